@@ -48,7 +48,7 @@ var groups = []group{
 	{"api", []string{"node/api/"}},
 	{"operator", []string{"node/operator/"}},
 	{"agent", []string{"node", "node/devfleet"}},
-	{"front end", []string{"node/cli", "node/console", "node/gateway/", "node/inbound", "."}},
+	{"front end", []string{"node/cli/", "node/console", "node/gateway/", "node/inbound", "."}},
 	{"test tools", []string{"scripts/"}},
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/cli/kit"
 	"fleet/node/lib/testcheck"
 )
 
@@ -99,7 +100,7 @@ const hostsRead = 100 * time.Millisecond
 func TestApplicationStartsWithoutQuorum(t *testing.T) {
 	w, f := startFleet(t, 4, 3)
 	for _, args := range [][]string{{"param", "put", "/app/url=http://db1"}, {"param", "grant", "/app", "--all"}} {
-		if code := w.run(t, args...); code != ExitDone {
+		if code := w.run(t, args...); code != kit.ExitDone {
 			t.Fatalf("%v: exit %d: %s", args, code, w.stderr.String())
 		}
 	}

@@ -7,62 +7,14 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
+	"fleet/node/cli/kit"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 )
-
-func TestSubjectHidesNothing(t *testing.T) {
-	var got strings.Builder
-	writeSubject(&got, &fleet.Subject{
-		Execution: "id", Step: 3, Type: fleet.RunbookType, Name: "deploy", Requester: "ann", RunsAs: "svc", Message: "fine\n\nstep fake\x1b[8m",
-		Values: map[string][]string{"Empty": {""}, "None": {}, "Two\n": {"a\u200bb", "c\u00a0\u202e\u3164\ufe0fé"}},
-		Commands: []fleet.PlannedCommand{
-			{Step: "one", Document: "D", RunAs: "app", Hosts: "web[1-2]", HostCount: 2, Parameters: map[string][]string{"commands": {"rm -r /srv\recho ok\n\tls"}}},
-			{Step: "two", Unknown: "it uses an output"},
-		},
-		Definitions: []fleet.PlannedDefinition{{Type: "Document", Name: "D", Version: 2, Content: "a\r\nb\n"}},
-	})
-	want := `request    id
-requester  ann
-for        runbook deploy
-runs as    svc
-step       3
-
-message
-  | fine
-  | ` + `
-  | step fake<U+001B>[8m
-
-values
-  Empty is empty
-  None is an empty list
-  Two<U+000A>[0] = a<U+200B>b
-  Two<U+000A>[1] = c<U+00A0><U+202E><U+3164><U+FE0F>é
-
-step one
-  runs           D
-  on             web[1-2] (2 hosts)
-  as             app
-  commands =
-    | rm -r /srv<U+000D>echo ok
-    | 	ls
-
-step two
-  not known yet  it uses an output
-
-document D, version 2
-  | a<U+000D>
-  | b
-`
-	if got.String() != want {
-		t.Errorf("got:\n%s\nwant:\n%s", &got, want)
-	}
-}
 
 // An approver without other permissions is told of requests, and answers on a terminal.
 func TestApproversAreNotified(t *testing.T) {
@@ -114,14 +66,14 @@ func TestApproversAreNotified(t *testing.T) {
 	w.check(t, 1, `^$`, `not found`, "approve", id, "--show", "--credential", key("eve"))
 
 	// The request goes to the terminal even if stdout does not.
-	w.inTTY = true
+	w.InTTY = true
 	w.stdin.WriteString("n\n")
 	w.check(t, 1, `^$`, `(?s)role secrets.*/db.*Approve request `+id+` by ann\? \[y/N\] error: aborted`, "approve", id, "--credential", key("bob"))
-	w.check(t, ExitNotAllowed, `^$`, `you cannot answer request`, "approve", id, "--credential", key("ann"))
+	w.check(t, kit.ExitNotAllowed, `^$`, `you cannot answer request`, "approve", id, "--credential", key("ann"))
 	w.stdin.WriteString("y\n")
 	w.check(t, 0, `^$`, `it has all its approvals`, "approve", id, "--credential", key("bob"))
 	expect(events.TypeAccess, "The request of ann for role secrets was granted; see: fleet approve "+id+" --show")
-	w.inTTY = false
+	w.InTTY = false
 
 	testcheck.NoError(t, os.WriteFile(key("ask.yaml"), []byte(`schemaVersion: '0.3'
 mainSteps:

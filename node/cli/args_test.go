@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet/node/cli/kit"
 	"fleet/node/operator/run"
 )
 
@@ -51,7 +52,7 @@ func TestGuessedCommandLine(t *testing.T) {
 		{[]string{"for i in 1 2;", "do echo x", "; done"}, "for i in 1 2; do echo x ; done", true},
 	} {
 		w := newWorld(t)
-		got, _, err := w.commandLine(tt.words, argsAuto, run.Auto)
+		got, _, err := w.CommandLine(tt.words, kit.ArgsAuto, run.Auto)
 		if got != tt.want || err != nil {
 			t.Errorf("%q: got %q, %v; want %q", tt.words, got, err, tt.want)
 		}
@@ -61,12 +62,12 @@ func TestGuessedCommandLine(t *testing.T) {
 			t.Errorf("%q: ambiguous is %v, but stderr is %q", tt.words, tt.ambiguous, note)
 		}
 		w.stderr.Reset()
-		if got, _, _ := w.commandLine(tt.words, argsJoin, run.Auto); got != strings.Join(tt.words, " ") || w.stderr.Len() > 0 {
+		if got, _, _ := w.CommandLine(tt.words, kit.ArgsJoin, run.Auto); got != strings.Join(tt.words, " ") || w.stderr.Len() > 0 {
 			t.Errorf("%q joined: got %q, stderr %q", tt.words, got, &w.stderr)
 		}
 	}
 	// In PowerShell a quoted string is a statement that works.
-	if got, _, _ := newWorld(t).commandLine([]string{"date;", "a b"}, argsAuto, run.PowerShell); got != "date; 'a b'" {
+	if got, _, _ := newWorld(t).CommandLine([]string{"date;", "a b"}, kit.ArgsAuto, run.PowerShell); got != "date; 'a b'" {
 		t.Errorf("PowerShell: got %q", got)
 	}
 }
@@ -83,7 +84,7 @@ func TestArgumentsAgainstShells(t *testing.T) {
 			word.WriteString(alphabet[random.IntN(len(alphabet))])
 		}
 		all = append(all, word.String())
-		if !ambiguous([]string{"printf", word.String()}) {
+		if !kit.Ambiguous([]string{"printf", word.String()}) {
 			quiet = append(quiet, word.String())
 		}
 	}
@@ -96,8 +97,8 @@ func TestArgumentsAgainstShells(t *testing.T) {
 			if _, err := exec.LookPath(shell); err != nil {
 				t.Skip(err)
 			}
-			for mode, words := range map[string][]string{argsExact: all, argsAuto: quiet} {
-				line, _, err := newWorld(t).commandLine(words, mode, run.Auto)
+			for mode, words := range map[string][]string{kit.ArgsExact: all, kit.ArgsAuto: quiet} {
+				line, _, err := newWorld(t).CommandLine(words, mode, run.Auto)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -114,22 +115,10 @@ func TestArgumentsAgainstShells(t *testing.T) {
 
 func TestExactArgumentsNeedAPOSIXShell(t *testing.T) {
 	for word, want := range map[string]string{"plain": run.Auto, "it's": run.Sh} {
-		if _, shell, err := newWorld(t).commandLine([]string{"echo", word}, argsExact, run.Auto); shell != want || err != nil {
+		if _, shell, err := newWorld(t).CommandLine([]string{"echo", word}, kit.ArgsExact, run.Auto); shell != want || err != nil {
 			t.Errorf("%s: got the shell %q, %v; want %q", word, shell, err, want)
 		}
 	}
-}
-
-func FuzzGuessLine(f *testing.F) {
-	f.Add("true\x00&&\x00uname -s")
-	f.Add("for i in 1;\x00do echo é\x00; done")
-	f.Fuzz(func(t *testing.T, text string) {
-		words := strings.Split(text, "\x00")
-		unquoted := func(s string) string { return strings.ReplaceAll(s, "'", "") }
-		if got := guessLine(words, true); unquoted(got) != unquoted(strings.Join(words, " ")) {
-			t.Errorf("%q became %q: more than quotes changed", words, got)
-		}
-	})
 }
 
 func TestExamplesAreUnambiguous(t *testing.T) {
@@ -145,7 +134,7 @@ func TestExamplesAreUnambiguous(t *testing.T) {
 			for _, m := range example.FindAllStringSubmatch(string(text), -1) {
 				found++
 				exact := regexp.MustCompile(`--(args|script|document)\b`).MatchString(m[1])
-				if !exact && ambiguous(typedWords(m[2])) {
+				if !exact && kit.Ambiguous(typedWords(m[2])) {
 					t.Errorf("%s: ambiguous example; quote the whole command or add --args: %s", file, m[0])
 				}
 			}

@@ -7,7 +7,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/operator"
+	"fleet/node/cli/documentcmd"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/servecmd"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 )
@@ -26,7 +28,7 @@ type line struct {
 // args is the line as urfave/cli reads it: flags first, and a double dash, so
 // that it takes no argument for a flag.
 func (l *line) args() []string {
-	return slices.Concat([]string{"fleet"}, names(l.path), l.flags, []string{"--"}, l.rest)
+	return slices.Concat([]string{"fleet"}, kit.Names(l.path), l.flags, []string{"--"}, l.rest)
 }
 
 // arrange finds the command and puts its flags, wherever they stand, before
@@ -50,10 +52,10 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 		case arg == "-h" || arg == "--help":
 			l.help = true
 		case arg == "--version" && len(l.path) == 0:
-			l.path, below = append(l.path, find(tree, "version")), nil
+			l.path, below = append(l.path, kit.Find(tree, "version")), nil
 		case len(arg) > 1 && arg[0] == '-':
 			name, value, hasValue := strings.Cut(strings.TrimLeft(arg, "-"), "=")
-			flag := findFlag(l.path, below, name)
+			flag := kit.FindFlag(l.path, below, name)
 			if flag == nil || strings.HasPrefix(arg, "---") || len(name) > 1 != strings.HasPrefix(arg, "--") {
 				return nil, unknownFlag(l, arg, name)
 			}
@@ -68,7 +70,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 			if !hasValue {
 				i++
 				if i == len(args) {
-					return nil, usagef("%s requires a value", arg)
+					return nil, kit.Usagef("%s requires a value", arg)
 				}
 				value = args[i]
 			}
@@ -78,9 +80,9 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 				l.help = true
 				continue
 			}
-			c := find(below, arg)
-			if c == nil && strings.HasPrefix(arg, "/") && len(l.path) > 0 && l.path[len(l.path)-1].Name == grantVerb { // "param grant /app/" puts
-				l.path, below, l.rest = append(l.path, find(below, "put")), nil, append(l.rest, arg)
+			c := kit.Find(below, arg)
+			if c == nil && strings.HasPrefix(arg, "/") && len(l.path) > 0 && l.path[len(l.path)-1].Name == documentcmd.GrantVerb { // "param grant /app/" puts
+				l.path, below, l.rest = append(l.path, kit.Find(below, "put")), nil, append(l.rest, arg)
 				continue
 			}
 			if c == nil {
@@ -98,7 +100,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 				i = len(args)
 			}
 		case l.path[0].Name == "aws":
-			return nil, usagef("fleet aws requires -- before the program").WithHint("%s", awsHint(arg))
+			return nil, kit.Usagef("fleet aws requires -- before the program").WithHint("%s", servecmd.AWSHint(arg))
 		default:
 			l.rest = append(l.rest, arg)
 		}
@@ -111,70 +113,35 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 		return l, nil
 	}
 	if len(below) > 0 {
-		return nil, usagef("%s requires a subcommand: %s", l.name(), strings.Join(names(below), ", ")).WithHint("%s --help", l.name())
+		return nil, kit.Usagef("%s requires a subcommand: %s", l.name(), strings.Join(kit.Names(below), ", ")).WithHint("%s --help", l.name())
 	}
 	if err := l.checkRun(); err != nil {
 		return nil, err
 	}
 	if slices.Contains(l.overridden(), "where") {
-		return nil, usagef("--where is given more than once, but only one would narrow the selection").
+		return nil, kit.Usagef("--where is given more than once, but only one would narrow the selection").
 			WithHint("combine the conditions in one query, with AND or INTERSECT")
 	}
 	return l, l.checkFlags()
 }
 
 func (l *line) name() string {
-	return strings.Join(append([]string{"fleet"}, names(l.path)...), " ")
+	return strings.Join(append([]string{"fleet"}, kit.Names(l.path)...), " ")
 }
 
 // checkFlags refuses flags that stood before the command and are another's.
 func (l *line) checkFlags() error {
 	for _, f := range l.flags {
 		name, _, _ := strings.Cut(strings.TrimPrefix(f, "--"), "=")
-		if flagOf(l.path[len(l.path)-1], name) == nil {
+		if kit.FlagOf(l.path[len(l.path)-1], name) == nil {
 			return unknownFlag(l, "--"+name, name)
 		}
 	}
 	return nil
 }
 
-func find(commands []*cli.Command, word string) *cli.Command {
-	for _, c := range commands {
-		if c.Name == word || slices.Contains(c.Aliases, word) {
-			return c
-		}
-	}
-	return nil
-}
-
-// findFlag finds a flag of the command, or, while that is not known yet, of
-// any command that it may become.
-func findFlag(path, below []*cli.Command, name string) cli.Flag {
-	if len(below) == 0 && len(path) > 0 {
-		return flagOf(path[len(path)-1], name)
-	}
-	for _, c := range below {
-		if f := flagOf(c, name); f != nil {
-			return f
-		}
-		if f := findFlag(nil, c.Subcommands, name); f != nil {
-			return f
-		}
-	}
-	return nil
-}
-
-func flagOf(c *cli.Command, name string) cli.Flag {
-	for _, f := range c.Flags {
-		if slices.Contains(f.Names(), name) {
-			return f
-		}
-	}
-	return nil
-}
-
 func unknownFlag(l *line, arg, name string) error {
-	err := usagef("%s has no flag %q", l.name(), strings.SplitN(arg, "=", 2)[0])
+	err := kit.Usagef("%s has no flag %q", l.name(), strings.SplitN(arg, "=", 2)[0])
 	var known []string
 	if len(l.path) > 0 {
 		c := l.path[len(l.path)-1]
@@ -182,7 +149,7 @@ func unknownFlag(l *line, arg, name string) error {
 			known = append(known, f.Names()[0])
 		}
 		if c.Name == "exec" && len(l.rest) > 1 {
-			return err.WithHint("put -- before the program: fleet exec %s -- %s %s ...", shellWord(l.rest[0]), shellWord(l.rest[1]), strings.SplitN(arg, "=", 2)[0])
+			return err.WithHint("put -- before the program: fleet exec %s -- %s %s ...", kit.ShellWord(l.rest[0]), kit.ShellWord(l.rest[1]), strings.SplitN(arg, "=", 2)[0])
 		}
 		if strings.Trim(name, "0123456789.") == "" && c.Name != "run" {
 			return err.WithHint("put -- before an argument that starts with a dash")
@@ -215,7 +182,7 @@ func dashNotes(args []string) (notes []string) {
 func (l *line) flagNotes() (notes []string) {
 	for _, f := range l.flags {
 		text, ok := strings.CutPrefix(f, "--label=")
-		if split := targets.SplitLabels(text); ok && split != text && !actsOnLabels(strings.Join(names(l.path), " ")) {
+		if split := targets.SplitLabels(text); ok && split != text && !kit.ActsOnLabels(strings.Join(kit.Names(l.path), " ")) {
 			notes = append(notes, fmt.Sprintf("--label %s is read as one label; for several labels, use --label %s", text, split))
 		}
 		if f == "--canary=" && l.name() == "fleet run" {
@@ -233,7 +200,7 @@ func (l *line) overridden() (flags []string) {
 	values := map[string]string{}
 	for _, f := range l.flags {
 		name, value, _ := strings.Cut(strings.TrimPrefix(f, "--"), "=")
-		_, single := findFlag(l.path, nil, name).(*cli.StringFlag)
+		_, single := kit.FindFlag(l.path, nil, name).(*cli.StringFlag)
 		if old, seen := values[name]; single && seen && old != value && !slices.Contains(flags, name) {
 			flags = append(flags, name)
 		}
@@ -250,18 +217,12 @@ var commandFor = map[string]string{
 }
 
 func unknownCommand(l *line, below []*cli.Command, word string) error {
-	err := usagef("%s has no command %q", l.name(), word)
+	err := kit.Usagef("%s has no command %q", l.name(), word)
 	if s := commandFor[word]; s != "" && len(l.path) == 0 {
 		return err.WithHint("did you mean fleet %s?", s)
 	}
-	if s := nodeset.Nearest(names(below), word); s != "" {
+	if s := nodeset.Nearest(kit.Names(below), word); s != "" {
 		return err.WithHint("did you mean %s %s?", l.name(), s)
 	}
 	return err.WithHint("list the commands with: %s --help", l.name())
 }
-
-func names(commands []*cli.Command) []string {
-	return operator.Map(commands, func(c *cli.Command) string { return c.Name })
-}
-
-var unknownValue = operator.UnknownValue

@@ -82,7 +82,7 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 	plant(filepath.Join(data, "blob", strings.Repeat("ab", 32)), "output", "CANARY")
 	plant(filepath.Join(data, "work", "x", "script"), "script", "CANARY")
 	plant(filepath.Join(data, "quorum", "raft.db"), "raft", strings.Repeat("\x00", 64)+"CANARY")
-	plant(filepath.Join(w.home, ".config", "fleet", "acme"), "credential", `{"version":1,"fleet":"f","key":"CANARY"}`)
+	plant(filepath.Join(w.Home, ".config", "fleet", "acme"), "credential", `{"version":1,"fleet":"f","key":"CANARY"}`)
 	// A key that lies in a file of certificates by mistake.
 	crt := filepath.Join(data, "keys", "agent.crt")
 	b, err := os.ReadFile(crt)
@@ -157,7 +157,7 @@ func TestBundleOfARunningHost(t *testing.T) {
 	for _, name := range []string{"keys/agent.key", "keys/quorum.key", "keys/issuer.key", "gossip.keys"} {
 		lines(filepath.Join(data, name))
 	}
-	b, err := os.ReadFile(filepath.Join(w.home, ".config", "fleet", "acme"))
+	b, err := os.ReadFile(filepath.Join(w.Home, ".config", "fleet", "acme"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/lib/testcheck"
-
 	"filippo.io/age"
 	"golang.org/x/sys/unix"
+
+	"fleet/node/lib/testcheck"
 )
 
 const (

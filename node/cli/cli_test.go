@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,9 +16,10 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/goccy/go-yaml"
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -69,14 +69,14 @@ type world struct {
 func newWorld(t *testing.T) *world {
 	t.Helper()
 	w := &world{stdin: &bytes.Buffer{}, vars: map[string]string{}}
-	w.env = &env{
-		in: w.stdin, out: &w.stdout, err: &w.stderr, getenv: func(k string) string { return w.vars[k] },
-		home: t.TempDir(), hostname: func() (string, error) { return "web1.example.net", nil },
-		now: func() time.Time { return testNow }, version: "1.2.3",
-		password: func() ([]byte, error) { return nil, io.EOF },
-		manager:  func() (service.Manager, error) { return nil, errNoManager },
-		program:  func() (string, error) { return "/usr/bin/fleet", nil }, readyTimeout: 30 * time.Second,
-	}
+	w.env = &env{&kit.Env{
+		In: w.stdin, Out: &w.stdout, Err: &w.stderr, Getenv: func(k string) string { return w.vars[k] },
+		Home: t.TempDir(), Hostname: func() (string, error) { return "web1.example.net", nil },
+		Now: func() time.Time { return testNow }, Version: "1.2.3",
+		Password: func() ([]byte, error) { return nil, io.EOF },
+		Manager:  func() (service.Manager, error) { return nil, errNoManager },
+		Program:  func() (string, error) { return "/usr/bin/fleet", nil }, ReadyTimeout: 30 * time.Second,
+	}}
 	return w
 }
 
@@ -134,7 +134,7 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 func TestHelp(t *testing.T) {
 	w := newWorld(t)
 	help := func(file string, args ...string) {
-		if code := w.run(t, args...); code != ExitDone {
+		if code := w.run(t, args...); code != kit.ExitDone {
 			t.Errorf("%v: exit %d: %s", args, code, w.stderr.String())
 		}
 		for l := range strings.Lines(w.stdout.String()) {
@@ -282,8 +282,8 @@ func TestMistakes(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorld(t)
-			if code := w.run(t, tt.args...); code != ExitUsage {
-				t.Errorf("exit %d, want %d", code, ExitUsage)
+			if code := w.run(t, tt.args...); code != kit.ExitUsage {
+				t.Errorf("exit %d, want %d", code, kit.ExitUsage)
 			}
 			if !strings.Contains(w.stderr.String(), tt.want) {
 				t.Errorf("got %q, want %q", w.stderr.String(), tt.want)
@@ -300,18 +300,18 @@ func TestExitCodes(t *testing.T) {
 		err  error
 		want int
 	}{
-		{nil, ExitDone},
-		{errors.New("x"), ExitFailed},
-		{fleet.Errorf(fleet.NotFound, "x"), ExitFailed},
-		{exitError(ExitSome), ExitSome},
-		{fleet.Errorf(fleet.NoQuorum, "x"), ExitNoQuorum},
-		{fmt.Errorf("call: %w", fleet.Errorf(fleet.NoQuorum, "x")), ExitNoQuorum},
-		{fleet.Errorf(fleet.Denied, "x"), ExitNotAllowed},
-		{fleet.Errorf(fleet.Unauthenticated, "x"), ExitNotAllowed},
-		{usagef("x"), ExitUsage},
+		{nil, kit.ExitDone},
+		{errors.New("x"), kit.ExitFailed},
+		{fleet.Errorf(fleet.NotFound, "x"), kit.ExitFailed},
+		{kit.ExitError(kit.ExitSome), kit.ExitSome},
+		{fleet.Errorf(fleet.NoQuorum, "x"), kit.ExitNoQuorum},
+		{fmt.Errorf("call: %w", fleet.Errorf(fleet.NoQuorum, "x")), kit.ExitNoQuorum},
+		{fleet.Errorf(fleet.Denied, "x"), kit.ExitNotAllowed},
+		{fleet.Errorf(fleet.Unauthenticated, "x"), kit.ExitNotAllowed},
+		{kit.Usagef("x"), kit.ExitUsage},
 	}
 	for _, tt := range tests {
-		if got := newWorld(t).fail(tt.err); got != tt.want {
+		if got := newWorld(t).Fail(tt.err); got != tt.want {
 			t.Errorf("%v: got %d, want %d", tt.err, got, tt.want)
 		}
 	}
@@ -320,7 +320,7 @@ func TestExitCodes(t *testing.T) {
 // What a server says is shown as text, whoever the server is.
 func TestErrorsAreEscaped(t *testing.T) {
 	w := newWorld(t)
-	w.fail(fleet.Errorf(fleet.NotFound, "no node \x1b]0;owned\x07").WithHint("try\x1b[2J\u202e"))
+	w.Fail(fleet.Errorf(fleet.NotFound, "no node \x1b]0;owned\x07").WithHint("try\x1b[2J\u202e"))
 	want := "error: no node \\x1b]0;owned\\x07\nhint:  try\\x1b[2J\\u202e\n"
 	if got := w.stderr.String(); got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -331,7 +331,7 @@ func TestTokenIsNeverAnArgument(t *testing.T) {
 	token := identity.JoinToken{Activation: "6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b", Code: identity.Code{1}, Addresses: []string{"10.0.0.1:7790"}}.Encode()
 	for _, args := range [][]string{{"join", token}, {"join", "--enroll-only", token}, {"join", "--", token}} {
 		w := newWorld(t)
-		if code := w.run(t, args...); code != ExitUsage || !strings.Contains(w.stderr.String(), "do not pass a token on the command line") {
+		if code := w.run(t, args...); code != kit.ExitUsage || !strings.Contains(w.stderr.String(), "do not pass a token on the command line") {
 			t.Errorf("%d: %s", code, w.stderr.String())
 		}
 		if strings.Contains(w.stdout.String()+w.stderr.String(), token[:20]) {
@@ -340,7 +340,7 @@ func TestTokenIsNeverAnArgument(t *testing.T) {
 	}
 	for _, args := range [][]string{{"join", "--token", token}, {"join", "--token=" + token}} {
 		w := newWorld(t)
-		if code := w.run(t, args...); code != ExitUsage || strings.Contains(w.stderr.String(), token[:20]) {
+		if code := w.run(t, args...); code != kit.ExitUsage || strings.Contains(w.stderr.String(), token[:20]) {
 			t.Errorf("%d: %s", code, w.stderr.String())
 		}
 	}
@@ -371,20 +371,20 @@ func TestTokenSources(t *testing.T) {
 		{"wrapped", "-", func(w *world) { w.stdin.WriteString(want.Encode()[:70] + "\r\n  " + want.Encode()[70:]) }},
 		{"wrapped at the prompt", "", func(w *world) {
 			rest := bytes.NewBufferString(want.Encode())
-			w.inTTY, w.password = true, func() ([]byte, error) { return rest.Next(70), nil }
+			w.InTTY, w.Password = true, func() ([]byte, error) { return rest.Next(70), nil }
 		}},
 		{"environment", "", func(w *world) { w.vars["FLEET_TOKEN"] = want.Encode() }},
 		{"file before environment", file, func(w *world) { w.vars["FLEET_TOKEN"] = "fleet1_other" }},
 		{"prompt", "", func(w *world) {
-			w.inTTY = true
-			w.password = func() ([]byte, error) { return []byte(want.Encode()), nil }
+			w.InTTY = true
+			w.Password = func() ([]byte, error) { return []byte(want.Encode()), nil }
 		}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorld(t)
 			tt.set(w)
-			got, err := w.token(tt.path, "")
+			got, err := hostcmd.On(w.Env).Token(tt.path, "")
 			if err != nil || got.Encode() != want.Encode() {
 				t.Errorf("got another token, or %v", err)
 			}
@@ -392,7 +392,7 @@ func TestTokenSources(t *testing.T) {
 	}
 	w := newWorld(t)
 	w.vars["FLEET_TOKEN"] = "fleet1_" + strings.Repeat("secret", 300)
-	if _, err := w.token("", ""); err == nil || strings.Contains(err.Error(), "secret") {
+	if _, err := hostcmd.On(w.Env).Token("", ""); err == nil || strings.Contains(err.Error(), "secret") {
 		t.Errorf("a damaged token: %v", err)
 	}
 }
@@ -404,7 +404,7 @@ func TestCredential(t *testing.T) {
 	}
 	save := func(w *world, name string) {
 		t.Helper()
-		path := filepath.Join(w.home, ".config", "fleet", name)
+		path := filepath.Join(w.Home, ".config", "fleet", name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -416,8 +416,8 @@ func TestCredential(t *testing.T) {
 	find := func(w *world, args ...string) (identity.Credential, error) {
 		var cred identity.Credential
 		var found error
-		app := &cli.App{Flags: clientFlags(), Action: func(c *cli.Context) error {
-			cred, _, found = w.credential(c)
+		app := &cli.App{Flags: kit.ClientFlags(), Action: func(c *cli.Context) error {
+			cred, _, found = w.Credential(c)
 			return nil
 		}}
 		if err := app.Run(append([]string{"x"}, args...)); err != nil {
@@ -428,10 +428,10 @@ func TestCredential(t *testing.T) {
 
 	w := newWorld(t)
 	_, err = find(w)
-	if !isNoCredential(err) || !strings.Contains(err.Error(), "no operator credential in "+w.home) || fleet.HintOf(err) == "" {
+	if !kit.IsNoCredential(err) || !strings.Contains(err.Error(), "no operator credential in "+w.Home) || fleet.HintOf(err) == "" {
 		t.Errorf("none: %v", err)
 	}
-	if _, err := find(w, "--context", "typo"); isNoCredential(err) || exitCode(err) != ExitNotAllowed {
+	if _, err := find(w, "--context", "typo"); kit.IsNoCredential(err) || kit.ExitCode(err) != kit.ExitNotAllowed {
 		t.Errorf("named, and none: %v: this host's fleet would be shown instead", err)
 	}
 	save(w, "acme")
@@ -439,7 +439,7 @@ func TestCredential(t *testing.T) {
 		t.Errorf("the only one: %v, %v", cred.Name, err)
 	}
 	save(w, "beta")
-	if _, err := find(w); exitCode(err) != ExitUsage || !strings.Contains(hintOf(err), "acme, beta") {
+	if _, err := find(w); kit.ExitCode(err) != kit.ExitUsage || !strings.Contains(kit.HintOf(err), "acme, beta") {
 		t.Errorf("two: %v", err)
 	}
 	if cred, err := find(w, "--context", "beta"); err != nil || cred.Name != "beta" {
@@ -453,10 +453,10 @@ func TestCredential(t *testing.T) {
 		!strings.Contains(fleet.HintOf(err), "acme, beta") {
 		t.Errorf("unknown: %v", err)
 	}
-	if _, err := find(w, "--context", "../x"); exitCode(err) != ExitUsage {
+	if _, err := find(w, "--context", "../x"); kit.ExitCode(err) != kit.ExitUsage {
 		t.Errorf("a path: %v", err)
 	}
-	w.vars["FLEET_CREDENTIAL"] = filepath.Join(w.home, ".config", "fleet", "beta")
+	w.vars["FLEET_CREDENTIAL"] = filepath.Join(w.Home, ".config", "fleet", "beta")
 	if cred, err := find(w); err != nil || cred.Name != "beta" {
 		t.Errorf("by path: %v, %v", cred.Name, err)
 	}
@@ -488,26 +488,12 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// What a terminal would obey reaches a reader of YAML as it was.
-func TestYAMLGivesBack(t *testing.T) {
-	for _, text := range []string{"a\x1bb\n", "a\u202eb", "\r\n", "x\x7f\u0085", "x\U000e0001", "1e9", "two\nlines\n", `\x1b`} {
-		printed, err := encodeResult(map[string]string{"Text": text}, formYAML)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var back map[string]string
-		if err := yaml.Unmarshal([]byte(printed), &back); err != nil || back["Text"] != text || escape(printed) != printed {
-			t.Errorf("%q was printed as %q and read as %q (%v)", text, printed, back["Text"], err)
-		}
-	}
-}
-
 // A system that starts has no network yet: that may go later, and is no wrong usage.
 func TestNoNetworkYet(t *testing.T) {
 	w := newWorld(t)
 	_, err := setup.Advertise(t.Context(), &config.Config{Listen: ":7790"}) // no route to anybody
-	if code := w.fail(err); code != ExitNoQuorum || !strings.Contains(w.stderr.String(), "--advertise IP:PORT") {
-		t.Errorf("exit code %d, want %d\n%s", code, ExitNoQuorum, w.stderr.String())
+	if code := w.Fail(err); code != kit.ExitNoQuorum || !strings.Contains(w.stderr.String(), "--advertise IP:PORT") {
+		t.Errorf("exit code %d, want %d\n%s", code, kit.ExitNoQuorum, w.stderr.String())
 	}
 }
 
@@ -539,30 +525,6 @@ func TestDurations(t *testing.T) {
 	}
 }
 
-func TestJSONKeepsItsMeaning(t *testing.T) {
-	in := map[string]string{"x": "a\u202eb\u0085c\x1bd\u2028\"\\ é😀\U000E0041"}
-	text, err := encodeResult(in, formJSON)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, r := range text {
-		if operator.IsHostile(r) && r != '\n' && r < 0x10000 {
-			t.Errorf("%U in %q", r, text)
-		}
-	}
-	var out map[string]string
-	if err := json.Unmarshal([]byte(text), &out); err != nil || out["x"] != in["x"] {
-		t.Errorf("got %q, %v, want %q", out["x"], err, in["x"])
-	}
-}
-
-func TestYAMLNumbers(t *testing.T) {
-	text, err := encodeResult(map[string]any{"a": []any{1.795319581554074e+09, 7}, "b": map[string]any{"c": 0.5, "d": "1e9"}}, formYAML)
-	if want := "a:\n- 1795319581.554074\n- 7\nb:\n  c: 0.5\n  d: \"1e9\"\n"; err != nil || text != want {
-		t.Errorf("got %q, %v, want %q", text, err, want)
-	}
-}
-
 // fullDisk takes nothing, as /dev/full.
 type fullDisk struct{}
 
@@ -573,8 +535,8 @@ func (fullDisk) Write([]byte) (int, error) {
 func TestWriteErrors(t *testing.T) {
 	for _, args := range [][]string{{"version"}, {"version", "-o", "json"}, {"version", "-o", "name"}, {"--help"}, {"run", "--help"}} {
 		w := newWorld(t)
-		w.out = fullDisk{}
-		if code := w.run(t, args...); code != ExitFailed || w.stderr.String() != "error: write output: no space left on device\n" {
+		w.Out = fullDisk{}
+		if code := w.run(t, args...); code != kit.ExitFailed || w.stderr.String() != "error: write output: no space left on device\n" {
 			t.Errorf("%v: exit %d: %s", args, code, w.stderr.String())
 		}
 	}
@@ -582,43 +544,15 @@ func TestWriteErrors(t *testing.T) {
 
 func TestConfirm(t *testing.T) {
 	w := newWorld(t)
-	if err := w.confirm("Go?"); exitCode(err) != ExitUsage || !strings.Contains(hintOf(err), "--yes") {
+	if err := w.Confirm("Go?"); kit.ExitCode(err) != kit.ExitUsage || !strings.Contains(kit.HintOf(err), "--yes") {
 		t.Errorf("without a terminal: %v", err)
 	}
-	w.inTTY = true
+	w.InTTY = true
 	for answer, yes := range map[string]bool{"y\n": true, "YES\n": true, "n\n": false, "\n": false, "": false, "yep\n": false} {
 		w.stdin.Reset()
 		w.stdin.WriteString(answer)
-		if err := w.confirm("Go?"); (err == nil) != yes {
+		if err := w.Confirm("Go?"); (err == nil) != yes {
 			t.Errorf("%q: %v", answer, err)
-		}
-	}
-}
-
-func TestOfflineAdvice(t *testing.T) {
-	if without, with := offlineAdvice("a", false), offlineAdvice("a", true); without != "a; use --online to skip them" || with != "a" {
-		t.Errorf("without --online: %q, with it: %q", without, with)
-	}
-}
-
-func TestTextWidth(t *testing.T) {
-	for text, want := range map[string]int{
-		"": 0, "web1": 4, "é": 1, "e\u0301": 1, "日本": 4, "한국": 4, "ｆ": 2, "🚀": 2, "a\u200db": 2, "Ω": 1, "…": 1,
-	} {
-		if got := textWidth(text); got != want {
-			t.Errorf("%q: got %d, want %d", text, got, want)
-		}
-	}
-	for _, tt := range []struct {
-		text    string
-		columns int
-		want    string
-	}{
-		{"short", 80, "short"}, {"exactly", 7, "exactly"}, {"too long", 7, "too lo…"}, {"too  long", 6, "too…"},
-		{"日本日本", 8, "日本日本"}, {"日本日本", 7, "日本日…"}, {"日本日本", 6, "日本…"},
-	} {
-		if got := cutWidth(tt.text, tt.columns); got != tt.want {
-			t.Errorf("%q in %d: got %q, want %q", tt.text, tt.columns, got, tt.want)
 		}
 	}
 }
@@ -626,13 +560,13 @@ func TestTextWidth(t *testing.T) {
 // On a terminal no line of a table goes on in the next; elsewhere nothing is cut.
 func TestNarrowTerminal(t *testing.T) {
 	w := newWorld(t)
-	table := newTable("NAME", "LABELS")
-	table.add("日本", strings.Repeat("x", 100))
-	table.add("web1", "y")
-	w.width = 20
+	table := kit.NewTable("NAME", "LABELS")
+	table.Add("日本", strings.Repeat("x", 100))
+	table.Add("web1", "y")
+	w.Width = 20
 	var cut, whole bytes.Buffer
-	table.write(&results{w: &cut, width: w.width})
-	table.write(&results{w: &whole})
+	table.Write(&kit.Results{W: &cut, Width: w.Width})
+	table.Write(&kit.Results{W: &whole})
 	if want := "NAME  LABELS\n日本  " + strings.Repeat("x", 13) + "…\nweb1  y\n"; cut.String() != want {
 		t.Errorf("got %q, want %q", cut.String(), want)
 	}
@@ -649,17 +583,17 @@ func TestStaleIsOffered(t *testing.T) {
 		args  []string
 		want  string
 	}{
-		{staleFlag(), nil, "start it; to read one host's possibly outdated copy, use --stale"},
-		{staleFlag(), []string{"--stale"}, "start it"},
+		{kit.StaleFlag(), nil, "start it; to read one host's possibly outdated copy, use --stale"},
+		{kit.StaleFlag(), []string{"--stale"}, "start it"},
 		{nil, nil, "start it"},
 	} {
 		app := &cli.App{ExitErrHandler: func(*cli.Context, error) {}, Commands: []*cli.Command{
-			leaf(&cli.Command{Name: "c", Flags: tt.flags}, 0, 0, func(*cli.Context) error {
+			kit.Leaf(&cli.Command{Name: "c", Flags: tt.flags}, 0, 0, func(*cli.Context) error {
 				return fleet.Errorf(fleet.NoQuorum, "no quorum").WithHint("start it")
 			}),
 		}}
 		err := app.Run(append([]string{"x", "c"}, tt.args...))
-		if got := hintOf(err); got != tt.want || w.fail(err) != ExitNoQuorum || err.Error() != "no quorum" {
+		if got := kit.HintOf(err); got != tt.want || w.Fail(err) != kit.ExitNoQuorum || err.Error() != "no quorum" {
 			t.Errorf("%v: got %q of %v", tt.args, got, err)
 		}
 	}

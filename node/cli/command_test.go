@@ -14,7 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/fleet"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
 	"fleet/node/operator"
 )
 
@@ -65,7 +66,7 @@ func TestRunWhereAndHow(t *testing.T) {
 	w.check(t, 0, `(?s)^NAME.*node01.*node03`, `^2 hosts would run it\n$`, "run", "--all", "-x", "node02", "--dry-run", "--", "rm", "-rf", "/")
 
 	// What.
-	w.check(t, 0, `^\|`+regexp.QuoteMeta(escape(nasty))+`\|$`, ``,
+	w.check(t, 0, `^\|`+regexp.QuoteMeta(kit.Escape(nasty))+`\|$`, ``,
 		"run", "-w", "node01", "--env", "V="+nasty, "--env", "E=", "--", `printf '|%s|%s' "$V" "$E"; test "${E-x}" = ""`)
 	w.check(t, 0, `^\| a,b=c \|\|\|\n`, ``, "run", "-w", "node01", "-e", "V= a,b=c ", "-e", "E=", "--", `echo "|$V||$E|"`)
 	w.check(t, 0, `^/usr/bin\n$`, ``, "run", "-w", "node01", "--workdir", "/usr/bin", "--", "pwd")
@@ -180,7 +181,7 @@ func TestCommandVerbs(t *testing.T) {
 		return b
 	}
 	w.check(t, 0, `^$`, `out.json: 2 hosts of 2\n`, "command", "export", id, filepath.Join(dir, "out.json"))
-	var r runResult
+	var r sending.RunResult
 	if err := json.Unmarshal(file("out.json"), &r); err != nil || len(r.Invocations) != 2 || !bytes.HasSuffix(r.Invocations[0].Stdout.Bytes, []byte("\xff\n")) || r.Invocations[0].Stderr.Text != "err match\n" {
 		t.Errorf("json: %v %+v", err, r)
 	}
@@ -228,7 +229,7 @@ func TestCommandVerbs(t *testing.T) {
 func TestInterruptOnATerminal(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
 	dir := shortDir(t)
-	w.inTTY, w.errTTY = true, true
+	w.InTTY, w.ErrTTY = true, true
 	w.vars["TERM"] = "dumb" // no progress
 	begin := func(answer string) (interrupt func(), done chan int) {
 		ctx, cancel := context.WithCancelCause(t.Context())
@@ -236,7 +237,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 		w.stdin.WriteString(answer)
 		w.stdout.Reset()
 		w.stderr.Reset()
-		w.again = func() (context.Context, context.CancelFunc) { return context.WithCancel(t.Context()) }
+		w.Again = func() (context.Context, context.CancelFunc) { return context.WithCancel(t.Context()) }
 		done = make(chan int, 1)
 		began, end := filepath.Join(dir, "began"), filepath.Join(dir, "end")
 		_ = os.Remove(began)
@@ -244,11 +245,11 @@ func TestInterruptOnATerminal(t *testing.T) {
 			done <- w.main(ctx, []string{"fleet", "run", "--all", "--", "touch " + began + "; while ! test -e " + end + "; do sleep 0.1; done; echo over"})
 		}()
 		await(t, began)
-		return func() { cancel(interrupted{os.Interrupt}) }, done
+		return func() { cancel(kit.Interrupted{os.Interrupt}) }, done
 	}
 	interrupt, done := begin("d\n")
 	interrupt()
-	if code := <-done; code != ExitFailed || !regexp.MustCompile(`(?s)1 with no result yet of 1: fleet command attach .*\n\[d\]etach.*continues on the hosts; reattach with: fleet command attach [0-9a-f-]{36}\n$`).MatchString(w.stderr.String()) {
+	if code := <-done; code != kit.ExitFailed || !regexp.MustCompile(`(?s)1 with no result yet of 1: fleet command attach .*\n\[d\]etach.*continues on the hosts; reattach with: fleet command attach [0-9a-f-]{36}\n$`).MatchString(w.stderr.String()) {
 		t.Errorf("detached: exit %d: %s", code, w.stderr.String())
 	}
 	interrupt, done = begin("\n")
@@ -256,7 +257,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "end"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code := <-done; code != ExitDone || !strings.Contains(w.stdout.String(), "over\n") || !strings.Contains(w.stderr.String(), "[d]etach") {
+	if code := <-done; code != kit.ExitDone || !strings.Contains(w.stdout.String(), "over\n") || !strings.Contains(w.stderr.String(), "[d]etach") {
 		t.Errorf("waited on: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	if err := os.Remove(filepath.Join(dir, "end")); err != nil {
@@ -264,48 +265,13 @@ func TestInterruptOnATerminal(t *testing.T) {
 	}
 	interrupt, done = begin("c\n")
 	interrupt()
-	if code := <-done; code != ExitSome || !strings.Contains(w.stderr.String(), "cancelled; waiting") ||
+	if code := <-done; code != kit.ExitSome || !strings.Contains(w.stderr.String(), "cancelled; waiting") ||
 		!strings.Contains(w.stderr.String(), "1 Cancelled of 1") || !strings.Contains(w.stderr.String(), " --failed\n") {
 		t.Errorf("cancelled: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	// SIGTERM does not ask: nobody may be there.
-	if w.whatNow(nil, newAnswers("c"), interrupted{syscall.SIGTERM}, &progress{}, nil) != nil {
+	if sending.On(w.Env).WhatNow(nil, sending.NewAnswers("c"), kit.Interrupted{syscall.SIGTERM}, &sending.Progress{}, nil) != nil {
 		t.Error("it was asked about")
-	}
-}
-
-func TestProgressText(t *testing.T) {
-	a := newAnswers("c")
-	a.Counts = fleet.CommandEvent{TargetCount: 200, CompletedCount: 50, ErrorCount: 2, InProgressCount: 30}
-	a.Expected = map[fleet.NodeID]string{"mi-1": "web1", "mi-2": "web2"}
-	now := time.Unix(1000, 0)
-	if got, want := progressText(a, 10*time.Second, now), "50 of 200 done, 2 failed, 30 running, 10s (5.0/s, about 30s left), waiting for web[1-2]"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	a.Counts = fleet.CommandEvent{TargetCount: 3, CompletedCount: 1}
-	if got, want := progressText(a, 100*time.Millisecond, now), "1 of 3 done, 0.1s, waiting for web[1-2]"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	a.Counts.CompletedCount = 2 // its result has not arrived
-	if got, want := progressText(a, 100*time.Millisecond, now), "2 of 3 done, 0.1s"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	// Two are down.
-	a.Counts = fleet.CommandEvent{TargetCount: 4, CompletedCount: 1, InProgressCount: 1, GivenUp: fleet.InstantOf(now.Add(140 * time.Second).UnixNano())}
-	if got, want := progressText(a, 10*time.Second, now), "1 of 4 done, 1 running, 10s, 2 not reached, giving up in 80s, waiting for web[1-2]"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	a.Counts = fleet.CommandEvent{TargetCount: 40, CompletedCount: 12, ErrorCount: 1, InProgressCount: 3, ReleasedCount: 1, StagedCount: 24}
-	a.Open = map[fleet.NodeID]fleet.InvocationEvent{
-		"a": {Name: "web1", StatusDetails: "InProgress"}, "b": {Name: "web2", StatusDetails: "Released"}, "c": {Name: "web3", StatusDetails: "Staged"},
-	}
-	if got, want := progressText(a, time.Minute, now), "12 of 40 done, 1 failed, 3 running, 1 starting, 24 queued, 60s (0.2/s, about 2m left), waiting for web[1-2]"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	a.Counts = fleet.CommandEvent{TargetCount: 40, CompletedCount: 38, ErrorCount: 3, InProgressCount: 2, TerminatedCount: 20}
-	delete(a.Open, "c")
-	if got, want := progressText(a, time.Minute, now), "38 of 40 done, 3 failed, 2 running, stopped after too many errors"; !strings.HasPrefix(got, want) {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -325,51 +291,8 @@ func TestFileName(t *testing.T) {
 		"web1.example.org": "web1.example.org", "../../etc/passwd": "etc-passwd", ".hidden": "hidden", "a/b\\c": "a-b-c", "a\x00b": "a-b", "": "",
 		"-rf": "rf", "NUL": "host-NUL", "con.x": "host-con.x", "é": "", strings.Repeat("x", 300): strings.Repeat("x", 200),
 	} {
-		if got := fileName(in); got != want {
+		if got := sending.FileName(in); got != want {
 			t.Errorf("%q: got %q, want %q", in, got, want)
-		}
-	}
-}
-
-func TestParseWhen(t *testing.T) {
-	now := time.Date(2026, 7, 7, 12, 0, 0, 0, time.FixedZone("x", 7200)) // a Tuesday
-	for text, want := range map[string]string{
-		"2h": "2026-07-07T08:00:00Z", "90": "", "90s": "2026-07-07T09:58:30Z", "7d": "2026-06-30T10:00:00Z", "2h ago": "2026-07-07T08:00:00Z",
-		"2026-07-07": "2026-07-06T22:00:00Z", "7.7.2026": "2026-07-06T22:00:00Z", "7 July 2026": "2026-07-06T22:00:00Z", "Jul 7, 2026": "2026-07-06T22:00:00Z",
-		"2026-07-07T09:30": "2026-07-07T07:30:00Z", "2026-07-07 09:30:05": "2026-07-07T07:30:05Z", "2026-07-07T09:30:00Z": "2026-07-07T09:30:00Z",
-		"2026-07-07 09:30:00+01:00": "2026-07-07T08:30:00Z",
-		"yesterday":                 "2026-07-05T22:00:00Z", "Today": "2026-07-06T22:00:00Z", "monday 9:30": "2026-07-06T07:30:00Z", "tue": "2026-07-06T22:00:00Z",
-		"9:30": "2026-07-07T07:30:00Z", "yesterday 3pm": "2026-07-06T13:00:00Z", "now": "2026-07-07T10:00:00Z",
-		"": "", "-5m": "", "0": "", "2026-13-01": "", "07/08/2026": "", "soon": "", "25:00": "",
-	} {
-		got, err := parseWhen("since", text, now, false)
-		if (err != nil) != (want == "") || err == nil && got.UTC().Format(time.RFC3339) != want {
-			t.Errorf("%q: got %v, %v; want %s", text, got, err, want)
-		}
-	}
-	if got, err := parseWhen("until", "yesterday", now, true); err != nil || got.UTC().Format(time.RFC3339) != "2026-07-06T22:00:00Z" {
-		t.Errorf("until yesterday: %v, %v", got, err)
-	}
-}
-
-func TestLineWriter(t *testing.T) {
-	for _, escaped := range []bool{true, false} {
-		var out bytes.Buffer
-		w := newLineWriter(&out, "h: ", escaped)
-		for _, part := range []string{"a", "b\nc\n\n\xc3", "\xa9\x1b", "z"} {
-			if _, err := w.Write([]byte(part)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if err := w.flush(); err != nil {
-			t.Fatal(err)
-		}
-		want := "h: ab\nh: c\nh: \nh: é\x1bz\n"
-		if escaped {
-			want = strings.ReplaceAll(want, "\x1b", `\x1b`)
-		}
-		if out.String() != want {
-			t.Errorf("got %q, want %q", out.String(), want)
 		}
 	}
 }
@@ -393,9 +316,9 @@ func TestManyHostsAreAskedAbout(t *testing.T) {
 		{"run --all -- x", false, 5000, "n\n", true, false},
 	} {
 		w := newWorld(t)
-		w.inTTY = c.tty
+		w.InTTY = c.tty
 		w.stdin.WriteString(c.answer)
-		err := w.confirmMany(runContext(t, c.line), c.hosts)
+		err := w.ConfirmMany(runContext(t, c.line), c.hosts)
 		if (err == nil) != c.ok || strings.Contains(w.stderr.String(), fmt.Sprintf("Run on %d hosts? [y/N]", c.hosts)) != c.asked {
 			t.Errorf("%s, %d hosts: %v, %q", c.line, c.hosts, err, w.stderr.String())
 		}
@@ -405,16 +328,16 @@ func TestManyHostsAreAskedAbout(t *testing.T) {
 // The line of the progress is not written at each of thousands of answers.
 func TestProgressIsPaced(t *testing.T) {
 	var out bytes.Buffer
-	p := &progress{w: &out, began: testNow}
-	a := newAnswers("c")
+	p := &sending.Progress{W: &out, Began: testNow}
+	a := sending.NewAnswers("c")
 	for i := range 1000 {
-		p.show(a, testNow.Add(time.Duration(i)*time.Millisecond))
+		p.Show(a, testNow.Add(time.Duration(i)*time.Millisecond))
 	}
 	if n := strings.Count(out.String(), "\r"); n != 10 {
 		t.Errorf("written %d times in a second, want 10", n)
 	}
-	p.clear()
-	p.show(a, testNow.Add(1001*time.Millisecond)) // what was cleared is written again
+	p.Clear()
+	p.Show(a, testNow.Add(1001*time.Millisecond)) // what was cleared is written again
 	if n := strings.Count(out.String(), "done"); n != 11 {
 		t.Errorf("written %d times after it was cleared, want 11", n)
 	}

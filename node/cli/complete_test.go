@@ -16,6 +16,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 )
@@ -62,7 +63,7 @@ func testAgent(t *testing.T) (socket string) {
 
 func TestComplete(t *testing.T) {
 	w := newWorld(t)
-	w.now = time.Now
+	w.Now = time.Now
 	w.vars["FLEET_SOCKET"] = testAgent(t)
 	saveCredential(t, w, "acme")
 	saveCredential(t, w, "beta")
@@ -113,7 +114,7 @@ func TestComplete(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.line, func(t *testing.T) {
-			if code := w.run(t, completeCommand, "--line", tt.line); code != 0 || w.stderr.Len() > 0 {
+			if code := w.run(t, kit.CompleteCommand, "--line", tt.line); code != 0 || w.stderr.Len() > 0 {
 				t.Errorf("exit %d, stderr %q", code, w.stderr.String())
 			}
 			var got []string
@@ -137,7 +138,7 @@ func saveCredential(t *testing.T, w *world, name string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	path := filepath.Join(w.home, ".config", "fleet", name)
+	path := filepath.Join(w.Home, ".config", "fleet", name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +151,7 @@ func saveCredential(t *testing.T, w *world, name string) {
 // Nobody waits long for what does not answer, and nobody hears of it.
 func TestCompleteIsQuickAndSilent(t *testing.T) {
 	w := newWorld(t)
-	w.now = time.Now
+	w.Now = time.Now
 	socket := filepath.Join(shortDir(t), "s")
 	l, err := net.Listen("unix", socket) // it never answers
 	if err != nil {
@@ -164,10 +165,10 @@ func TestCompleteIsQuickAndSilent(t *testing.T) {
 	defer deaf.Close()
 	saveCredential(t, w, "acme")
 	w.vars["FLEET_SOCKET"], w.vars["FLEET_ADDRESS"] = socket, deaf.Addr().String()
-	defer func(was time.Duration) { completeWithin = was }(completeWithin)
-	completeWithin = defaultCompleteWithin
+	defer func(was time.Duration) { kit.CompleteWithin = was }(kit.CompleteWithin)
+	kit.CompleteWithin = defaultCompleteWithin
 	var dials atomic.Int32
-	w.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+	w.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		dials.Add(1)
 		if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > defaultCompleteWithin {
 			t.Errorf("completion would wait until %s", deadline)
@@ -175,7 +176,7 @@ func TestCompleteIsQuickAndSilent(t *testing.T) {
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
 	for _, line := range []string{"fleet node show ", "fleet command show ", "fleet run --label "} {
-		if code := w.run(t, completeCommand, "--line", line); code != 0 || w.stderr.Len() > 0 || strings.Count(w.stdout.String(), "\n") != 1 {
+		if code := w.run(t, kit.CompleteCommand, "--line", line); code != 0 || w.stderr.Len() > 0 || strings.Count(w.stdout.String(), "\n") != 1 {
 			t.Errorf("%q: exit %d, %q, %q", line, code, w.stdout.String(), w.stderr.String())
 		}
 	}
@@ -193,7 +194,7 @@ func TestCompleteFromTheFleet(t *testing.T) {
 	offers := func(line string) string {
 		deadline := time.Now().Add(20 * time.Second)
 		for { // 300 ms may be too little for this machine now
-			w.run(t, completeCommand, "--line", line)
+			w.run(t, kit.CompleteCommand, "--line", line)
 			if strings.Count(w.stdout.String(), "\n") > 1 || time.Now().After(deadline) {
 				return w.stdout.String()
 			}
@@ -233,7 +234,7 @@ func TestCompleteFromTheFleet(t *testing.T) {
 	if got := offers("fleet state put x --document Fleet-File "); !strings.Contains(got, "\nPath=\t") {
 		t.Errorf("parameters of a built-in document: %q", got)
 	}
-	files, err := filepath.Glob(filepath.Join(w.home, ".cache", "fleet", "complete-*"))
+	files, err := filepath.Glob(filepath.Join(w.Home, ".cache", "fleet", "complete-*"))
 	if err != nil || len(files) != 1 {
 		t.Fatalf("files: %v, %v", files, err)
 	}
@@ -264,17 +265,6 @@ func TestCompleteFromTheFleet(t *testing.T) {
 	}
 }
 
-func TestParseOffered(t *testing.T) {
-	for name, text := range map[string]string{
-		"nothing": "", "another version": `{"version":2,"values":{}}`, "unknown member": `{"version":1,"values":{},"x":1}`,
-		"too long": `{"version":1,"values":{"nodes":["` + strings.Repeat("a", maxCompleteFile) + `"]}}`,
-	} {
-		if o, err := parseOffered([]byte(text)); err == nil {
-			t.Errorf("%s: got %+v", name, o)
-		}
-	}
-}
-
 // Whatever the line, the answer is a mode and then words in letters that mean
 // nothing to a shell.
 func FuzzComplete(f *testing.F) {
@@ -282,15 +272,15 @@ func FuzzComplete(f *testing.F) {
 	f.Add("fleet run --label env=")
 	f.Add("fleet 'a \\")
 	f.Fuzz(func(t *testing.T, line string) {
-		words := shellWords(line)
+		words := kit.ShellWords(line)
 		if len(words) == 0 {
 			t.Fatal("no word at the cursor")
 		}
-		e := &env{getenv: func(string) string { return "" }, now: time.Now}
-		r := e.newCompleter(t.Context()).completions(e.commands(), words)
-		for _, v := range r.values {
-			if strings.ContainsAny(v.value, "\n\t$`;|&<>\"'\\") && !strings.HasPrefix(v.value, "-") {
-				t.Errorf("%q offers %q", line, v.value)
+		e := &env{&kit.Env{Getenv: func(string) string { return "" }, Now: time.Now}}
+		r := e.NewCompleter(t.Context()).Completions(e.commands(), words)
+		for _, v := range r.Values {
+			if strings.ContainsAny(v.Value, "\n\t$`;|&<>\"'\\") && !strings.HasPrefix(v.Value, "-") {
+				t.Errorf("%q offers %q", line, v.Value)
 			}
 		}
 	})
@@ -303,8 +293,8 @@ func TestCompletionKnowsTheWordsOfTheHelp(t *testing.T) {
 	w.vars["FLEET_SOCKET"] = testAgent(t)
 	saveCredential(t, w, "acme")
 	cannotBeHere := []string{"COMMAND", "REQUEST", "SESSION", "ACTIVATION", "OPERATOR", "SECRET", "PROVIDER"} // the agent does not know them
-	check := func(path []*cli.Command, where, kind string, r completion) {
-		if kind == "" || r.mode != "" || len(r.values) > 0 || slices.Contains(notCompleted, kind) || slices.Contains(cannotBeHere, kind) {
+	check := func(path []*cli.Command, where, kind string, r kit.Completion) {
+		if kind == "" || r.Mode != "" || len(r.Values) > 0 || slices.Contains(notCompleted, kind) || slices.Contains(cannotBeHere, kind) {
 			return
 		}
 		t.Errorf("%s, %s: nothing completes %s: offer values for it beside the command, or add it to notCompleted",
@@ -312,17 +302,17 @@ func TestCompletionKnowsTheWordsOfTheHelp(t *testing.T) {
 	}
 	leaves(w.commands(), nil, func(path []*cli.Command) {
 		c := path[len(path)-1]
-		e := w.env.newCompleter(t.Context())
+		e := w.env.NewCompleter(t.Context())
 		for _, f := range c.Flags {
 			doc, ok := f.(cli.DocGenerationFlag)
 			if _, isBool := f.(*cli.BoolFlag); !ok || isBool {
 				continue
 			}
-			check(path, "--"+f.Names()[0], valueName(doc.GetUsage()), e.flagValues(path, f, "", ""))
+			check(path, "--"+f.Names()[0], kit.ValueName(doc.GetUsage()), e.FlagValues(path, f, "", ""))
 		}
-		for i, word := range argumentWord().FindAllStringSubmatch(c.ArgsUsage, -1) {
+		for i, word := range kit.ArgumentWord().FindAllStringSubmatch(c.ArgsUsage, -1) {
 			if c.Name != "run" {
-				check(path, fmt.Sprintf("argument %d", i+1), strings.TrimSuffix(word[1], "-"), e.argumentValues(path, i, ""))
+				check(path, fmt.Sprintf("argument %d", i+1), strings.TrimSuffix(word[1], "-"), e.ArgumentValues(path, i, ""))
 			}
 		}
 	})

@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"testing"
 
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sessioncmd"
 	"fleet/node/fleet"
 	"fleet/node/operator/credentials"
 )
@@ -25,7 +27,7 @@ func TestUnreadableCredential(t *testing.T) {
 // The keys of hosts that ssh was led to lie beside the credentials, and are none.
 func TestKnownHostsAreNoFleet(t *testing.T) {
 	w := newWorld(t)
-	known, err := w.knownHosts()
+	known, err := sessioncmd.On(w.Env).KnownHosts()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +37,7 @@ func TestKnownHostsAreNoFleet(t *testing.T) {
 	if err := os.WriteFile(known, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if all, err := w.store().Contexts(); err != nil || len(all) > 0 {
+	if all, err := w.Store().Contexts(); err != nil || len(all) > 0 {
 		t.Errorf("fleets: %q, %v; want none", all, err)
 	}
 }
@@ -43,11 +45,11 @@ func TestKnownHostsAreNoFleet(t *testing.T) {
 // A Go program connects with the credential directory that the CLI uses.
 func TestConnectByContext(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
-	if code := w.run(t, "login", "--key-file", w.getenv("FLEET_CREDENTIAL"), "--context", "acme"); code != ExitDone {
+	if code := w.run(t, "login", "--key-file", w.Getenv("FLEET_CREDENTIAL"), "--context", "acme"); code != kit.ExitDone {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
 	for name, found := range map[string]bool{"": true, "acme": true, "other": false} {
-		api, err := credentials.Connect(t.Context(), w.store(), name)
+		api, err := credentials.Connect(t.Context(), w.Store(), name)
 		if err == nil {
 			err = api.Call(t.Context(), "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, nil)
 			api.Close()

@@ -46,7 +46,7 @@ func TestFullDisk(t *testing.T) {
 		f.status = service.Status{Installed: true, Running: true, Config: f.spec.Config}
 		f.mu.Unlock()
 		a := newWorld(t)
-		a.now = time.Now
+		a.Now = time.Now
 		agents.Go(func() {
 			if code := a.main(ctx, []string{"fleet", "agent", "--config", f.spec.Config, "--log-level", "error"}); code != 0 {
 				t.Errorf("agent: exit %d: %s", code, a.stderr.String())

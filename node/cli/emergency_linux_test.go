@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet/node/cli/kit"
 	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -39,7 +40,7 @@ func TestEmergencyWithoutVoters(t *testing.T) {
 	}
 	// Without the listener, the port answers as an earlier release does.
 	_ = host.Listener(transport.Emergency).Close()
-	if code := w.run(t, args...); code != exitSession || !strings.Contains(w.stderr.String(), "does not support emergency access") {
+	if code := w.run(t, args...); code != kit.ExitSession || !strings.Contains(w.stderr.String(), "does not support emergency access") {
 		t.Errorf("earlier release: exit code %d: %s", code, &w.stderr)
 	}
 }

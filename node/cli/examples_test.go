@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/kit"
 	"fleet/node/identity"
 )
 
@@ -84,17 +85,17 @@ func TestExamples(t *testing.T) {
 		tree := w.commands()
 		l, err := arrange(tree, args[1:])
 		if err != nil {
-			t.Errorf("%s\n\t%v; %s", line, err, hintOf(err))
+			t.Errorf("%s\n\t%v; %s", line, err, kit.HintOf(err))
 			continue
 		}
 		// Those that speak to the fleet find no credential, and have read their line by
 		// then; others would do something to this machine.
-		if l.help || flagOf(l.path[len(l.path)-1], "connect") == nil || strings.Contains(line, " < ") { // a file that is not here
+		if l.help || kit.FlagOf(l.path[len(l.path)-1], "connect") == nil || strings.Contains(line, " < ") { // a file that is not here
 			continue
 		}
 		w.stdin.WriteString("true")
 		code := w.run(t, args[1:]...)
-		if said := w.stderr.String(); code == ExitUsage && !strings.Contains(said, "no such file") && !strings.Contains(said, "stdin is not a terminal") && !strings.Contains(said, "without a terminal") {
+		if said := w.stderr.String(); code == kit.ExitUsage && !strings.Contains(said, "no such file") && !strings.Contains(said, "stdin is not a terminal") && !strings.Contains(said, "without a terminal") {
 			t.Errorf("%s\n\t%s", line, said)
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 )
@@ -45,7 +47,7 @@ func startFleet(t *testing.T, nodes, voters int, edit ...func(*devfleet.Options)
 		t.Fatal(err)
 	}
 	w := newWorld(t)
-	w.now = time.Now
+	w.Now = time.Now
 	b, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -111,8 +113,8 @@ func TestVerbs(t *testing.T) {
 		{"command output LAST node02", 0, `^later\n$`, ``},
 		{"command output LAST node02 --stderr", 0, `^$`, ``},
 		{"command output 00000000-0000-4000-8000-000000000000", 1, ``, `^error: [^\n]*(\nhint:[^\n]*)?\n$`},
-		{"run --node node01 --timeout 1m -- head -c 12000000 /dev/zero | tr '\\0' x", ExitPart, `^x+\n?$`, `11.4 MiB.*10 MiB`},
-		{"run --node node01 --no-fold -- head -c 12000000 /dev/zero | tr '\\0' x", ExitPart, `^node01: x+\n?$`, `11.4 MiB.*10 MiB`},
+		{"run --node node01 --timeout 1m -- head -c 12000000 /dev/zero | tr '\\0' x", kit.ExitPart, `^x+\n?$`, `11.4 MiB.*10 MiB`},
+		{"run --node node01 --no-fold -- head -c 12000000 /dev/zero | tr '\\0' x", kit.ExitPart, `^node01: x+\n?$`, `11.4 MiB.*10 MiB`},
 		{"command output LAST node02 --step none", 1, ``, `specify one of the steps: runShellScript`},
 		{"command ls --limit 2", 0, `^COMMAND.*(\n.*/dev/zero.*){2}\n$`, ``},
 		{"command ls --status Failed -o name", 0, `^[0-9a-f-]{36}\n`, ``},
@@ -153,8 +155,8 @@ func TestVerbs(t *testing.T) {
 	}
 
 	// Who uses a saved target hears once that another has changed it.
-	w.errTTY = true
-	if err := os.MkdirAll(w.credentialDir(), 0o700); err != nil {
+	w.ErrTTY = true
+	if err := os.MkdirAll(w.CredentialDir(), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	other := filepath.Join(t.TempDir(), "other")
@@ -199,7 +201,7 @@ func TestRunEscapesHostileOutput(t *testing.T) {
 	if code := w.run(t, "run", "--all", "-o", "json", "--", script); code != 0 {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
-	var r runResult
+	var r sending.RunResult
 	if err := json.Unmarshal(w.stdout.Bytes(), &r); err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +211,7 @@ func TestRunEscapesHostileOutput(t *testing.T) {
 	if code := w.run(t, "run", "--all", "--raw", "--", "printf 'a\\033[31mb'"); code != 0 || !strings.Contains(w.stdout.String(), "a\x1b[31mb") {
 		t.Errorf("raw: exit %d, %q", code, w.stdout.String())
 	}
-	w.outTTY = true
+	w.OutTTY = true
 	if code := w.run(t, "run", "--all", "--raw", "--", "printf 'a\\033[31mb'"); code != 0 || strings.Contains(w.stdout.String(), "a\x1b[31mb") {
 		t.Errorf("raw on a terminal: exit %d, %q", code, w.stdout.String())
 	}
@@ -229,8 +231,8 @@ func TestInterruptedRun(t *testing.T) {
 	cancel()
 	select {
 	case got := <-code:
-		if got != ExitFailed {
-			t.Errorf("exit %d, want %d", got, ExitFailed)
+		if got != kit.ExitFailed {
+			t.Errorf("exit %d, want %d", got, kit.ExitFailed)
 		}
 	case <-time.After(5 * time.Second):
 		t.Fatal("it waits on")
@@ -250,8 +252,8 @@ func TestPartialAnswers(t *testing.T) {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
 	id := strings.TrimSpace(w.stdout.String())
-	if code := w.run(t, "command", "output", id, "--timeout", "3s"); code != ExitFailed {
-		t.Errorf("exit %d, want %d", code, ExitFailed)
+	if code := w.run(t, "command", "output", id, "--timeout", "3s"); code != kit.ExitFailed {
+		t.Errorf("exit %d, want %d", code, kit.ExitFailed)
 	}
 	if !regexp.MustCompile(`^node0[12] \(1\)\n  early\n$`).MatchString(w.stdout.String()) {
 		t.Errorf("stdout: %q", w.stdout.String())
@@ -309,7 +311,7 @@ func await(t *testing.T, path string) {
 
 func TestRunAsksBeforeMany(t *testing.T) {
 	w, _ := startFleet(t, 2, 1)
-	w.inTTY = true
+	w.InTTY = true
 	w.stdin.WriteString("n\n")
 	if code := w.run(t, "run", "--all", "--", "true"); code != 0 {
 		t.Errorf("two hosts: exit %d: %s", code, w.stderr.String())
@@ -324,8 +326,8 @@ func TestFirstHour(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)
 	w := newWorld(t)
-	w.now = time.Now
-	w.vars["HOME"] = w.home
+	w.Now = time.Now
+	w.vars["HOME"] = w.Home
 	key := filepath.Join(dir, "acme.key")
 	must := func(args ...string) string {
 		t.Helper()
@@ -347,7 +349,7 @@ func TestFirstHour(t *testing.T) {
 	agent := func(data, addr string) {
 		t.Helper()
 		a := newWorld(t)
-		a.now = time.Now
+		a.Now = time.Now
 		agents.Go(func() {
 			if code := a.main(ctx, []string{"fleet", "agent", "--data-dir", data, "--listen", addr, "--advertise", addr, "--log-level", "error"}); code != 0 {
 				t.Errorf("agent of %s: exit %d: %s", data, code, a.stderr.String())
@@ -420,7 +422,7 @@ func TestFirstHour(t *testing.T) {
 	}
 
 	// The credential has learnt where the voters are.
-	b, err := os.ReadFile(filepath.Join(w.home, ".config", "fleet", "acme"))
+	b, err := os.ReadFile(filepath.Join(w.Home, ".config", "fleet", "acme"))
 	if err != nil || strings.Count(string(b), "127.0.0.1:") != 3 {
 		t.Errorf("credential: %v\n%s", err, regexp.MustCompile(`"key": "[^"]*"`).ReplaceAllString(string(b), ""))
 	}
@@ -431,7 +433,7 @@ func TestFirstHour(t *testing.T) {
 	if code := stranger.run(t, "node", "ls"); code != 0 || !strings.Contains(stranger.stdout.String(), "host3") || !strings.Contains(stranger.stderr.String(), "this host's local copy") {
 		t.Errorf("node ls of a stranger: %d\n%s%s", code, stranger.stdout.String(), stranger.stderr.String())
 	}
-	if code := stranger.run(t, "run", "--all", "--", "id"); code != ExitNotAllowed || !strings.Contains(stranger.stderr.String(), "no operator credential for acme") {
+	if code := stranger.run(t, "run", "--all", "--", "id"); code != kit.ExitNotAllowed || !strings.Contains(stranger.stderr.String(), "no operator credential for acme") {
 		t.Errorf("run of a stranger: %d %s", code, stranger.stderr.String())
 	}
 }
@@ -440,7 +442,7 @@ func TestDev(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(shortDir(t), "dev")
 	w := newWorld(t)
-	w.now = time.Now
+	w.Now = time.Now
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	code := make(chan int, 1)
@@ -456,7 +458,7 @@ func TestDev(t *testing.T) {
 		t.Fatal("it does not stop")
 	}
 	w = newWorld(t)
-	if got := w.run(t, "dev", "--nodes", "2", "--quorum", "3"); got != ExitUsage || !strings.Contains(w.stderr.String(), "3 voters of 2 nodes") {
+	if got := w.run(t, "dev", "--nodes", "2", "--quorum", "3"); got != kit.ExitUsage || !strings.Contains(w.stderr.String(), "3 voters of 2 nodes") {
 		t.Errorf("exit %d: %s", got, w.stderr.String())
 	}
 }
@@ -482,9 +484,9 @@ func TestWithoutQuorum(t *testing.T) {
 		"run --all -- true":     `^$`,
 	} {
 		one := newWorld(t)
-		one.vars, one.now = w.vars, time.Now
+		one.vars, one.Now = w.vars, time.Now
 		all.Go(func() {
-			if code := one.run(t, words(args)...); code != ExitNoQuorum {
+			if code := one.run(t, words(args)...); code != kit.ExitNoQuorum {
 				t.Errorf("%s: exit %d", args, code)
 			}
 			if !regexp.MustCompile(want).MatchString(one.stdout.String()) {
@@ -501,20 +503,20 @@ func TestWithoutQuorum(t *testing.T) {
 	}
 
 	// An answer that did not come in time is that, whatever the reason.
-	if code := w.run(t, "node", "ls", "--timeout", "1s"); code != ExitFailed ||
+	if code := w.run(t, "node", "ls", "--timeout", "1s"); code != kit.ExitFailed ||
 		!strings.Contains(w.stderr.String(), "error: no response to DescribeNodes: timed out after 1s\nhint:") {
 		t.Errorf("short timeout: exit %d: %s", code, w.stderr.String())
 	}
 
 	// An ordinary host, without a credential, notices after a few heartbeats.
 	ordinary := newWorld(t)
-	ordinary.now = time.Now
+	ordinary.Now = time.Now
 	ordinary.vars["FLEET_SOCKET"] = strings.Replace(w.vars["FLEET_SOCKET"], "node01", "node04", 1)
 	deadline := time.Now().Add(time.Minute)
-	for ordinary.run(t, "status") == ExitDone && time.Now().Before(deadline) {
+	for ordinary.run(t, "status") == kit.ExitDone && time.Now().Before(deadline) {
 		time.Sleep(100 * time.Millisecond)
 	}
-	if code := ordinary.run(t, "status"); code != ExitNoQuorum || !strings.Contains(ordinary.stdout.String(), "not reached") ||
+	if code := ordinary.run(t, "status"); code != kit.ExitNoQuorum || !strings.Contains(ordinary.stdout.String(), "not reached") ||
 		!strings.Contains(ordinary.stderr.String(), "WARNING  this host does not reach the quorum") {
 		t.Errorf("status of an ordinary host: exit %d: %s%s", code, ordinary.stdout.String(), ordinary.stderr.String())
 	}

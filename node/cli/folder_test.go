@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"fleet/node/cli/kit"
 )
 
 // says runs a command line and gives what it wrote.
@@ -50,7 +52,7 @@ func TestApplyIsCut(t *testing.T) {
 	}
 	left := new(atomic.Int64)
 	left.Store(100_000) // about half of all
-	w.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+	w.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if left.Load() < 0 {
 			return nil, errors.New("the cable is cut")
 		}
@@ -58,25 +60,25 @@ func TestApplyIsCut(t *testing.T) {
 		return cutConn{conn, left}, err
 	}
 	delete(w.vars, "FLEET_SOCKET") // no other way
-	if code, _, _ := w.says(t, "apply", dir, "--timeout", "5s"); code == ExitDone {
+	if code, _, _ := w.says(t, "apply", dir, "--timeout", "5s"); code == kit.ExitDone {
 		t.Fatal("the cut did not come")
 	}
-	w.dial = nil
+	w.Dial = nil
 	_, names, _ := w.says(t, "document", "ls", "-o", "name")
 	if n := strings.Count(names, "\n"); n == 0 || n == files {
 		t.Fatalf("%d of %d documents are there after the cut: it shows nothing", n, files)
 	}
-	if code, out, stderr := w.says(t, "apply", dir); code != ExitDone {
+	if code, out, stderr := w.says(t, "apply", dir); code != kit.ExitDone {
 		t.Fatalf("apply again: %d\n%s%s", code, out, stderr)
 	}
-	if code, out, _ := w.says(t, "diff", dir, "--prune"); code != ExitDone || out != "" {
+	if code, out, _ := w.says(t, "diff", dir, "--prune"); code != kit.ExitDone || out != "" {
 		t.Errorf("diff after apply: exit code %d\n%s", code, out)
 	}
 	if _, out, _ := w.says(t, "document", "versions", "doc000", "-o", "name"); strings.Count(out, "\n") != 1 {
 		t.Errorf("versions of a document that was applied twice:\n%s", out)
 	}
 	exported := filepath.Join(filepath.Dir(dir), "out")
-	if code, _, stderr := w.says(t, "export", exported); code != ExitDone {
+	if code, _, stderr := w.says(t, "export", exported); code != kit.ExitDone {
 		t.Fatalf("export: %d %s", code, stderr)
 	}
 	for i := range files {
@@ -99,17 +101,17 @@ func TestApplyPrunes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if code, _, stderr := w.says(t, "apply", dir); code != ExitDone {
+	if code, _, stderr := w.says(t, "apply", dir); code != kit.ExitDone {
 		t.Fatal(stderr)
 	}
 	if err := os.Remove(filepath.Join(dir, "gone.json")); err != nil {
 		t.Fatal(err)
 	}
-	if code, out, stderr := w.says(t, "apply", dir); code != ExitDone || out != "" || !strings.Contains(stderr, "1 definition only in the fleet") {
+	if code, out, stderr := w.says(t, "apply", dir); code != kit.ExitDone || out != "" || !strings.Contains(stderr, "1 definition only in the fleet") {
 		t.Errorf("without --prune: %d %q %q", code, out, stderr)
 	}
 	for _, want := range []string{"- document   gone\n", ""} { // typed twice
-		if code, out, stderr := w.says(t, "apply", dir, "--prune"); code != ExitDone || out != want {
+		if code, out, stderr := w.says(t, "apply", dir, "--prune"); code != kit.ExitDone || out != want {
 			t.Errorf("with --prune: %d %q %q; want %q", code, out, stderr, want)
 		}
 	}
@@ -142,11 +144,11 @@ func TestFolderOfRules(t *testing.T) {
 			t.Errorf("fleet %q: exit code %d, want %d and %q\n%s%s", args, got, code, out, stdout, stderr)
 		}
 	}
-	wants(ExitDone, "+ rule       old-openssl  version 1", "apply", dir)
-	wants(ExitDone, "", "diff", dir)
+	wants(kit.ExitDone, "+ rule       old-openssl  version 1", "apply", dir)
+	wants(kit.ExitDone, "", "diff", dir)
 	exported := filepath.Join(shortDir(t), "out")
-	wants(ExitDone, "old-openssl.sql", "export", exported)
-	wants(ExitDone, "", "export", dir, "--prune")
+	wants(kit.ExitDone, "old-openssl.sql", "export", exported)
+	wants(kit.ExitDone, "", "export", dir, "--prune")
 	for name, text := range files {
 		for _, folder := range []string{dir, exported} {
 			if b, err := os.ReadFile(filepath.Join(folder, name)); err != nil || string(b) != text {
@@ -155,8 +157,8 @@ func TestFolderOfRules(t *testing.T) {
 		}
 	}
 	write("rules/old-openssl.sql", "-- severity: low\nSELECT node FROM application WHERE name = 'openssl'\n")
-	wants(ExitFailed, "severity: low", "diff", dir)
-	wants(ExitDone, "old-openssl  version 1 -> 2", "apply", dir)
+	wants(kit.ExitFailed, "severity: low", "diff", dir)
+	wants(kit.ExitDone, "old-openssl  version 1 -> 2", "apply", dir)
 	write("rules/old-openssl.sql", "SELECT node FROM nowhere\n")
-	wants(ExitFailed, "", "apply", dir)
+	wants(kit.ExitFailed, "", "apply", dir)
 }

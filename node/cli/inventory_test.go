@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"testing"
 
+	"fleet/node/cli/kit"
 	"fleet/node/devfleet"
 )
 
@@ -22,18 +23,18 @@ func TestInventoryCollect(t *testing.T) {
 		w.check(t, code, regexp.QuoteMeta(stdout), regexp.QuoteMeta(stderr), args...)
 	}
 	write("node02", "rack.json", `{"SchemaVersion": "1.0", "TypeName": "Custom:Rack", "Content": {"Room": "B12", "Unit": 7}}`)
-	wants(ExitDone, "node[01-02]  collected", "", "inventory", "collect")
-	wants(ExitDone, "node02,B12,7", "", "query", "-o", "csv", "SELECT node, room, unit FROM custom_rack")
-	wants(ExitDone, "custom_rack ", "", "query", "--schema")
-	wants(ExitDone, "Room", "", "query", "--schema", "custom_rack")
-	wants(ExitDone, "B12", "", "inventory", "show", "node02")
+	wants(kit.ExitDone, "node[01-02]  collected", "", "inventory", "collect")
+	wants(kit.ExitDone, "node02,B12,7", "", "query", "-o", "csv", "SELECT node, room, unit FROM custom_rack")
+	wants(kit.ExitDone, "custom_rack ", "", "query", "--schema")
+	wants(kit.ExitDone, "Room", "", "query", "--schema", "custom_rack")
+	wants(kit.ExitDone, "B12", "", "inventory", "show", "node02")
 
 	write("node01", "room.json", "{\n\"SchemaVersion\": \"1.0\",\n\"TypeName\"; \"Custom:Room\"}")
-	wants(ExitSome, "room.json: line 3", "", "inventory", "collect", "node01")
-	wants(ExitDone, "instance", "room.json: line 3", "inventory", "show", "node01")
+	wants(kit.ExitSome, "room.json: line 3", "", "inventory", "collect", "node01")
+	wants(kit.ExitDone, "instance", "room.json: line 3", "inventory", "show", "node01")
 
 	if err := f.Nodes()[1].Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	wants(ExitSome, "\nnode02  ", "", "inventory", "collect", "node02")
+	wants(kit.ExitSome, "\nnode02  ", "", "inventory", "collect", "node02")
 }

@@ -12,9 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/goccy/go-yaml"
-
 	"fleet/node"
+	"fleet/node/cli/kit"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/compliance"
@@ -48,7 +47,7 @@ func TestInputLimits(t *testing.T) {
 				{"import", path, "--to", t.TempDir()}, {"diff", filepath.Dir(path)}, {"document", "validate", path}, {"baseline", "put", path},
 				{"run", "--all", "--document", "AWS-RunShellScript", "--param-file", path},
 			} {
-				if code, _, stderr := w.says(t, args...); code == ExitDone || !strings.Contains(stderr, want) {
+				if code, _, stderr := w.says(t, args...); code == kit.ExitDone || !strings.Contains(stderr, want) {
 					t.Errorf("%v: exit code %d, %.300s; want %q", args, code, stderr, want)
 				}
 			}
@@ -56,7 +55,7 @@ func TestInputLimits(t *testing.T) {
 
 		cells := strings.Repeat("1,", 8<<20)
 		for name, start := range map[string]string{"wide.json": "[", "wide.csv": "name,value\n"} {
-			if code, _, stderr := w.says(t, "import", fileWith(t, name, start+cells), "--to", t.TempDir()); code == ExitDone || !strings.Contains(stderr, "more than") {
+			if code, _, stderr := w.says(t, "import", fileWith(t, name, start+cells), "--to", t.TempDir()); code == kit.ExitDone || !strings.Contains(stderr, "more than") {
 				t.Errorf("%s: exit code %d, %.300s", name, code, stderr)
 			}
 		}
@@ -67,7 +66,7 @@ func TestInputLimits(t *testing.T) {
 			fmt.Fprintf(&text, "k%d: v\n", i)
 		}
 		dir := t.TempDir()
-		if code, _, stderr := w.says(t, "import", fileWith(t, "map.yaml", text.String()), "--prefix", "/app", "--to", dir); code != ExitDone {
+		if code, _, stderr := w.says(t, "import", fileWith(t, "map.yaml", text.String()), "--prefix", "/app", "--to", dir); code != kit.ExitDone {
 			t.Fatalf("import of %d keys: %.300s", keys, stderr)
 		}
 		if _, names, stderr := w.says(t, "diff", dir, "-o", "name"); strings.Count(names, "\n") != keys {
@@ -92,16 +91,16 @@ func TestQueryLimits(t *testing.T) {
 			"memory": rows + "SELECT node, printf('%.*c', 900000, 'x') FROM node, n WHERE labels->>'big' = 'yes' ORDER BY i DESC, random()",
 			"size":   "SELECT node, zeroblob(1e9 * length(node)) FROM node WHERE labels->>'big' = 'yes'",
 		} {
-			if code, _, stderr := w.says(t, "rule", "put", fileWith(t, name+".sql", "-- title: A rule\n-- severity: low\n"+query)); code != ExitDone {
+			if code, _, stderr := w.says(t, "rule", "put", fileWith(t, name+".sql", "-- title: A rule\n-- severity: low\n"+query)); code != kit.ExitDone {
 				t.Fatalf("rule %s: %s", name, stderr)
 			}
 		}
-		if code, _, stderr := w.says(t, "node", "label", "node01", "big=yes"); code != ExitDone {
+		if code, _, stderr := w.says(t, "node", "label", "node01", "big=yes"); code != kit.ExitDone {
 			t.Fatal(stderr)
 		}
 		code, out, stderr := w.says(t, "compliance", "-o", "json")
 		var got struct{ Rules []compliance.Standing }
-		if err := json.Unmarshal([]byte(out), &got); err != nil || code != ExitFailed || len(got.Rules) != 3 {
+		if err := json.Unmarshal([]byte(out), &got); err != nil || code != kit.ExitFailed || len(got.Rules) != 3 {
 			t.Fatalf("exit code %d, %v\n%s%s", code, err, out, stderr)
 		}
 		if r := got.Rules; len(r[0].NonCompliant) != 1 || !strings.Contains(r[1].Problem, "256 MiB of memory") || !strings.Contains(r[2].Problem, "6 MiB") {
@@ -117,7 +116,7 @@ type stalledInput struct {
 }
 
 func (s stalledInput) Read([]byte) (int, error) {
-	s.signal(interrupted{os.Interrupt})
+	s.signal(kit.Interrupted{os.Interrupt})
 	<-s.end
 	return 0, io.ErrUnexpectedEOF
 }
@@ -126,8 +125,8 @@ func TestImportIsInterruptible(t *testing.T) {
 	w := newWorld(t)
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
-	w.in = stalledInput{cancel, t.Context().Done()}
-	if code := w.main(ctx, []string{"fleet", "import", "-", "--to", t.TempDir()}); code != ExitFailed || !strings.Contains(w.stderr.String(), "interrupt") {
+	w.In = stalledInput{cancel, t.Context().Done()}
+	if code := w.main(ctx, []string{"fleet", "import", "-", "--to", t.TempDir()}); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "interrupt") {
 		t.Errorf("exit code %d: %s", code, &w.stderr)
 	}
 }
@@ -138,7 +137,7 @@ func TestNoBreakSpaceIsNamed(t *testing.T) {
 		document = "schemaVersion: '2.2'\nmainSteps:\n- action: aws:runShellScript\n  name: a\n  inputs:\n    runCommand:\n    - |\n      echo a:\u00a0b\n"
 		baseline = "OperatingSystem: DEBIAN\nApprovalRules:\n- Classification: Security\n"
 	)
-	if code, _, stderr := w.says(t, "document", "validate", fileWith(t, "doc.yaml", document)); code != ExitDone {
+	if code, _, stderr := w.says(t, "document", "validate", fileWith(t, "doc.yaml", document)); code != kit.ExitDone {
 		t.Errorf("a no-break space in a script: %s", stderr)
 	}
 	for _, tt := range []struct {
@@ -156,7 +155,7 @@ func TestNoBreakSpaceIsNamed(t *testing.T) {
 	} {
 		path := fileWith(t, "web.yaml", strings.Replace(tt.text, tt.from, tt.to, 1))
 		want := fmt.Sprintf("line %d has a no-break space", tt.line)
-		if code, _, stderr := w.says(t, append(strings.Fields(tt.verb), path)...); code == ExitDone || !strings.Contains(stderr, want) {
+		if code, _, stderr := w.says(t, append(strings.Fields(tt.verb), path)...); code == kit.ExitDone || !strings.Contains(stderr, want) {
 			t.Errorf("%s with %q: exit code %d, %s; want %q", tt.verb, tt.to, code, stderr, want)
 		}
 	}
@@ -167,13 +166,5 @@ func TestParameterFileKeepsSpelling(t *testing.T) {
 	err := definitions.ReadParameters(fileWith(t, "p.yaml", "Version: 1.10\nMode: 0755\nOn: True\nList: [a, 1e3]\n"), got)
 	if want := (map[string][]string{"Version": {"1.10"}, "Mode": {"0755"}, "On": {"true"}, "List": {"a", "1e3"}}); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
-	}
-}
-
-func TestYAMLOutputKeepsLeadingTab(t *testing.T) {
-	text, err := encodeResult(map[string]string{"Value": "\tone\ntwo"}, formYAML)
-	var back map[string]string
-	if err != nil || yaml.Unmarshal([]byte(text), &back) != nil || back["Value"] != "\tone\ntwo" {
-		t.Errorf("%q, %v is read as %q", text, err, back)
 	}
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/kit"
 	"fleet/node/feature/session"
 	"fleet/node/system/config"
 	"fleet/node/system/service"
@@ -20,7 +22,7 @@ import (
 // noRoot is a directory that does not exist and that not even root can create.
 const noRoot = "/proc/none"
 
-var defaultCompleteWithin = completeWithin
+var defaultCompleteWithin = kit.CompleteWithin
 
 // TestMain runs the tests, or acts as the fleet binary for them. Neither sees the
 // configuration, data, socket or service of an agent that is installed on this machine.
@@ -28,8 +30,8 @@ func TestMain(m *testing.M) {
 	for _, path := range []*string{&config.DefaultFile, &config.DefaultDataDir, &config.DefaultSocket} {
 		*path = noRoot + *path
 	}
-	completeWithin = time.Minute // a busy machine must not lose candidates
-	devInventory = os.Getenv(noInventory) == ""
+	kit.CompleteWithin = time.Minute // a busy machine must not lose candidates
+	hostcmd.DevInventory = os.Getenv(noInventory) == ""
 	main := func(args []string) int {
 		return mainWith(args, "1.2.3", "", func() (service.Manager, error) { return nil, errNoManager })
 	}

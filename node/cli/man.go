@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 )
 
@@ -18,7 +19,7 @@ import (
 
 // manCommand is not in the help: it is for who builds packages.
 func (e *env) manCommand() *cli.Command {
-	return leaf(&cli.Command{
+	return kit.Leaf(&cli.Command{
 		Name: "man", Hidden: true, ArgsUsage: "DIR", Usage: "write the manual pages to a directory",
 		Description: `Creates the directory if necessary and overwrites existing pages.
 
@@ -31,7 +32,7 @@ Exit codes: 0 success, 1 failure, 64 usage error`,
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return fleet.Errorf(fleet.Invalid, "cannot create the directory for the manual pages: %w", err)
 		}
-		pages := manPages(e.commands(), e.version)
+		pages := manPages(e.commands(), e.Version)
 		var failures []error
 		for name, page := range pages {
 			failures = append(failures, os.WriteFile(filepath.Join(dir, name), page, 0o644))
@@ -39,7 +40,7 @@ Exit codes: 0 success, 1 failure, 64 usage error`,
 		if err := errors.Join(failures...); err != nil {
 			return err
 		}
-		fmt.Fprintf(e.err, "%s in %s\n", count(len(pages), "page"), dir)
+		fmt.Fprintf(e.Err, "%s in %s\n", kit.Count(len(pages), "page"), dir)
 		return nil
 	})
 }
@@ -59,7 +60,7 @@ func manPages(tree []*cli.Command, version string) map[string][]byte {
 				walk(c.Subcommands, here)
 				continue
 			}
-			name := "fleet-" + strings.Join(names(here), "-")
+			name := "fleet-" + strings.Join(kit.Names(here), "-")
 			all = append(all, ".BR "+roff(name)+" (1)")
 			pages[name+".1"] = manPage(here, version)
 		}
@@ -80,7 +81,7 @@ func manPages(tree []*cli.Command, version string) map[string][]byte {
 func manPage(path []*cli.Command, version string) []byte {
 	c := path[len(path)-1]
 	var b bytes.Buffer
-	roffHead(&b, "fleet-"+strings.Join(names(path), "-"), version, c.Usage)
+	roffHead(&b, "fleet-"+strings.Join(kit.Names(path), "-"), version, c.Usage)
 	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n%s\n", roff((&line{path: path}).name()), roff(strings.TrimSpace("[FLAGS] "+c.ArgsUsage)))
 	if c.Description != "" {
 		fmt.Fprintf(&b, ".SH DESCRIPTION\n.nf\n%s.fi\n", roffLines(strings.TrimSpace(c.Description)+"\n"))
@@ -88,7 +89,7 @@ func manPage(path []*cli.Command, version string) []byte {
 	if len(c.Flags) > 0 {
 		fmt.Fprint(&b, ".SH OPTIONS\n")
 		for _, f := range c.Flags {
-			row := flagRow(f)
+			row := kit.FlagRow(f)
 			fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", roff(strings.TrimSpace(row[0])), roff(row[1]))
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"fleet/node/cli/kit"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/folder"
@@ -108,7 +109,7 @@ func TestValuesSurviveMigration(t *testing.T) {
 	w.succeeds(t, "export", exported)
 	for _, dir := range []string{imported, exported} {
 		compare(filepath.Base(dir), read(dir, func(i *folder.Item) string {
-			return firstOf(i.Attributes[folder.AttributeType], "String") + " " + string(i.Content) + " " + i.Attributes[folder.AttributeDescription]
+			return kit.FirstOf(i.Attributes[folder.AttributeType], "String") + " " + string(i.Content) + " " + i.Attributes[folder.AttributeDescription]
 		}), func(p parameter) string {
 			if p.Type == "SecureString" {
 				return "" // must not be in a folder

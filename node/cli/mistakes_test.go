@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet/node/cli/kit"
 	"fleet/node/devfleet"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -47,11 +48,11 @@ func TestOversizedInput(t *testing.T) {
 			t.Errorf("%s: %s", line, &w.stderr)
 		}
 	}
-	if b, err := w.readPassphrase("VARIABLE", file); err != nil || len(b) != 4096 || !strings.Contains(w.stderr.String(), "only the first 4096") {
+	if b, err := w.ReadPassphrase("VARIABLE", file); err != nil || len(b) != 4096 || !strings.Contains(w.stderr.String(), "only the first 4096") {
 		t.Errorf("a long passphrase file: %d bytes, %v", len(b), err)
 	}
-	w.inTTY, w.password = true, func() ([]byte, error) { return make([]byte, 4095), nil }
-	_, err := w.secret("Value: ")
+	w.InTTY, w.Password = true, func() ([]byte, error) { return make([]byte, 4095), nil }
+	_, err := w.Secret("Value: ")
 	testcheck.Error(t, err, fleet.TooLarge, "may have been cut")
 }
 
@@ -64,7 +65,7 @@ func TestUnreadableOutput(t *testing.T) {
 		testcheck.NoError(t, os.Remove(blob))
 	}
 	for _, flag := range []string{"--raw", "--no-fold", "--diff"} {
-		w.check(t, ExitPart, `^(node\S+ \(\d\)\n)*$`, `cannot be read`, "command", "output", "last", flag)
+		w.check(t, kit.ExitPart, `^(node\S+ \(\d\)\n)*$`, `cannot be read`, "command", "output", "last", flag)
 	}
-	w.check(t, ExitPart, `OutputError`, ``, "command", "output", "last", "-o", "json")
+	w.check(t, kit.ExitPart, `OutputError`, ``, "command", "output", "last", "-o", "json")
 }

@@ -7,13 +7,16 @@ import (
 	"testing"
 
 	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/commandcmd"
+	"fleet/node/cli/kit"
 )
 
 // runContext is the context of a fleet run with these words.
 func runContext(t *testing.T, line string) *cli.Context {
 	t.Helper()
 	w := newWorld(t)
-	run := w.runCommand()
+	run := commandcmd.On(w.Env).RunCommand()
 	l, err := arrange([]*cli.Command{run}, strings.Fields(line))
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +54,7 @@ func TestSelectionInThePlaceOfACommand(t *testing.T) {
 		{"run -w= -- x", "", "", "--node is empty"},
 	} {
 		line := runContext(t, c.line)
-		s, err := readSelection(line)
+		s, err := kit.ReadSelection(line)
 		words := line.Args().Slice()
 		if err != nil || c.err != "" {
 			if err == nil || !strings.Contains(err.Error(), c.err) || c.err == "" {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 )
 
@@ -59,8 +60,8 @@ func TestNotify(t *testing.T) {
 	expect("notification", "hook")
 
 	w.check(t, 1, `^$`, `(?s)cannot notify hok.*did you mean hook`, "run", "--all", "--notify", "hok", "--", "true")
-	w.check(t, ExitUsage, `^$`, `--notify: invalid name`, "run", "--all", "--notify", "", "--", "true")
-	w.check(t, ExitUsage, `^$`, `at most 5`, "run", "--all", "--notify", "a,b,c,d,e,f", "--", "true")
+	w.check(t, kit.ExitUsage, `^$`, `--notify: invalid name`, "run", "--all", "--notify", "", "--", "true")
+	w.check(t, kit.ExitUsage, `^$`, `at most 5`, "run", "--all", "--notify", "a,b,c,d,e,f", "--", "true")
 	w.succeeds(t, "run", "--all", "--", "true") // it is not reported
 	id, _ := w.succeeds(t, "run", "--all", "--notify", "hook", "--notify", "hook", "--detach", "--", "true")
 	expect("command-id", strings.TrimSpace(id))
@@ -146,19 +147,4 @@ func TestNotificationsInFolders(t *testing.T) {
 	recipient, _ := w.succeeds(t, "backup", "keygen", backup+".key")
 	w.succeeds(t, "backup", "create", backup, "--recipient", strings.TrimSpace(recipient))
 	w.check(t, 0, `, 1 notification\n`, ``, "backup", "inspect", backup, "--identity", backup+".key")
-}
-
-func TestDeliveryStatus(t *testing.T) {
-	v := &fleet.NotificationView{Name: "hook", Sent: 1, LastSent: 10, Failures: []fleet.DeliveryFailureView{
-		{Since: 20, Until: 30, Dropped: true, Attempts: 8, Error: "400 \x1b[2J", FirstSeq: 7, LastSeq: 9},
-	}}
-	var out strings.Builder
-	writeNotification(&out, v)
-	if !regexp.MustCompile(`(?s)status +dropping since .*dropped +8 +7-9 +400 \\x1b`).MatchString(out.String()) {
-		t.Error(out.String())
-	}
-	v.LastSent = 40
-	if status, _ := deliveryStatus(v); status != "ok" {
-		t.Errorf("after a later delivery: %s", status)
-	}
 }

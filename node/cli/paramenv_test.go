@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"fleet/node/cli/kit"
 )
 
 // A shell that evaluates the output of "param env" gets every value byte for byte.
@@ -25,10 +27,10 @@ func TestParamEnvIsExact(t *testing.T) {
 		script += fmt.Sprintf(` "$V%d"`, i)
 		want += value + "\x00"
 	}
-	if code := w.run(t, put...); code != ExitDone {
+	if code := w.run(t, put...); code != kit.ExitDone {
 		t.Fatalf("put: exit %d: %s", code, w.stderr.String())
 	}
-	if code := w.run(t, "param", "env", "/app"); code != ExitDone {
+	if code := w.run(t, "param", "env", "/app"); code != kit.ExitDone {
 		t.Fatalf("env: exit %d: %s", code, w.stderr.String())
 	}
 	for _, shell := range []string{"sh", "bash", "zsh"} {

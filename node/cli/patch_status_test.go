@@ -2,13 +2,13 @@ package cli
 
 import (
 	"encoding/json"
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"testing"
 	"time"
 
+	"fleet/node/cli/kit"
 	"fleet/node/devfleet"
 	"fleet/node/feature/patch"
 	"fleet/node/operator/patching"
@@ -43,39 +43,29 @@ func TestPatchStatus(t *testing.T) {
 		r.Operation, r.Product, r.Baseline, r.Ended = patch.Scan, "Debian12", "AWS-DebianDefaultPatchBaseline", at
 		write(host+"/patch/state.json", patch.Saved{Last: r, Changes: []patch.Change{{At: at, Command: "c", Name: "bash.amd64", From: "1", To: "2", State: patch.Installed}}})
 	}
-	run(ExitDone, "", "inventory", "collect")
+	run(kit.ExitDone, "", "inventory", "collect")
 
-	run(ExitDone, `(?s)1 compliant, 1 missing \(0 critical\), 1 unknown.*node\[01-03\]  older release \(0.2.0\).*scanned 3 days ago`, "patch", "status")
+	run(kit.ExitDone, `(?s)1 compliant, 1 missing \(0 critical\), 1 unknown.*node\[01-03\]  older release \(0.2.0\).*scanned 3 days ago`, "patch", "status")
 	for _, verb := range []string{"status", "show"} {
 		const notes = "\nnode02  " + patching.LegacyResult + "\nnode02  scanned 3 days ago\n"
 		if _, out, stderr := w.says(t, "patch", verb, "node02"); !regexp.MustCompile(`\n=ssl.all .* node02\n$`).MatchString(out) || stderr != notes {
 			t.Errorf("patch %s: want stdout to end with the table, and the notes on stderr; got\n%s\nstderr:%s", verb, out, stderr)
 		}
 	}
-	run(ExitDone, `0 compliant, 0 missing \(0 critical\), 3 unknown`, "patch", "status", "--max-age", "2d")
-	run(ExitDone, `node02,mi-\w+,NON_COMPLIANT,.*Z,73,1,0,0,'=ssl.all=2,,,,,\n`, "patch", "status", "-o", "csv")
-	run(ExitFailed, "no data for 2020-01-01", "patch", "status", "--at", "2020-01-01")
-	run(ExitDone, `REBOOT +OPERATOR\n\S+ +node02 +bash.amd64 +upgrade +1 +2 +Success +- +-\n$`, "patch", "history", "node02", "--packages")
-	run(ExitDone, `^time,.*,reason\n$`, "patch", "history", "--packages", "--since", "2d", "-o", "csv")
-	run(ExitDone, "no rules are defined", "compliance")
-	run(ExitSome, `(?s)node01,fleet:patches,[^\n]*,UNKNOWN[^\n]*older release.*NON_COMPLIANT.*=ssl.all.*UNKNOWN.*refused`, "compliance", "--patches", "--evidence", "-o", "csv")
-	run(ExitFailed, "no data", "compliance", "--patches", "--at", "2020-01-01")
+	run(kit.ExitDone, `0 compliant, 0 missing \(0 critical\), 3 unknown`, "patch", "status", "--max-age", "2d")
+	run(kit.ExitDone, `node02,mi-\w+,NON_COMPLIANT,.*Z,73,1,0,0,'=ssl.all=2,,,,,\n`, "patch", "status", "-o", "csv")
+	run(kit.ExitFailed, "no data for 2020-01-01", "patch", "status", "--at", "2020-01-01")
+	run(kit.ExitDone, `REBOOT +OPERATOR\n\S+ +node02 +bash.amd64 +upgrade +1 +2 +Success +- +-\n$`, "patch", "history", "node02", "--packages")
+	run(kit.ExitDone, `^time,.*,reason\n$`, "patch", "history", "--packages", "--since", "2d", "-o", "csv")
+	run(kit.ExitDone, "no rules are defined", "compliance")
+	run(kit.ExitSome, `(?s)node01,fleet:patches,[^\n]*,UNKNOWN[^\n]*older release.*NON_COMPLIANT.*=ssl.all.*UNKNOWN.*refused`, "compliance", "--patches", "--evidence", "-o", "csv")
+	run(kit.ExitFailed, "no data", "compliance", "--patches", "--at", "2020-01-01")
 
 	baseline := write("web.json", json.RawMessage(`{"OperatingSystem": "DEBIAN", "PatchGroups": ["g"], "ApprovalRules": [{"Classification": "Securty"}]}`))
-	run(ExitDone, `warning: .*"Securty" is not one of`, "baseline", "put", baseline)
-	run(ExitDone, "", "node", "label", "node01", "PatchGroup=G")
-	run(ExitDone, `node01  warning: no DEBIAN baseline names the patch group "G"`, "patch", "status", "node01")
-	run(ExitDone, "", "node", "label", "node01", "PatchGroup=g")
-	run(ExitDone, "unknown: stale: .* the baseline is now web:1", "patch", "status", "node01")
-	run(ExitUsage, "--only requires at least one patch", "patch", "install", "node01", "--only", "")
-}
-
-func TestPlanOfBrokenPackage(t *testing.T) {
-	r := &patch.Report{
-		Format: 2, Patches: []patch.Patch{{Name: "a.all", Version: "2", Offered: "3", State: patch.Failed, Reason: "not configured"}},
-		Plan: &patch.Plan{Repair: []string{"a.all"}, Steps: []patch.Step{{Action: patch.Upgrade, Name: "a.all", From: "2", To: "3"}}},
-	}
-	if got, want := fmt.Sprint(new(patchView).planRows(r)), "[[upgrade a.all 2 3 patch] [repair a.all 2  not configured]]"; got != want {
-		t.Errorf("got %s, want %s", got, want)
-	}
+	run(kit.ExitDone, `warning: .*"Securty" is not one of`, "baseline", "put", baseline)
+	run(kit.ExitDone, "", "node", "label", "node01", "PatchGroup=G")
+	run(kit.ExitDone, `node01  warning: no DEBIAN baseline names the patch group "G"`, "patch", "status", "node01")
+	run(kit.ExitDone, "", "node", "label", "node01", "PatchGroup=g")
+	run(kit.ExitDone, "unknown: stale: .* the baseline is now web:1", "patch", "status", "node01")
+	run(kit.ExitUsage, "--only requires at least one patch", "patch", "install", "node01", "--only", "")
 }

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"testing"
 
+	"fleet/node/cli/kit"
 	"fleet/node/lib/testcheck"
 )
 
@@ -16,16 +17,16 @@ import (
 func TestGoPrograms(t *testing.T) {
 	testcheck.Long(t)
 	w, _ := startFleet(t, 1, 1)
-	w.check(t, ExitDone, "", "", "node", "label", "node01", "role=web")
+	w.check(t, kit.ExitDone, "", "", "node", "label", "node01", "role=web")
 	credential := w.vars["FLEET_CREDENTIAL"]
-	w.check(t, ExitDone, "", "", "login", "--key-file", credential)
+	w.check(t, kit.ExitDone, "", "", "login", "--key-file", credential)
 	bin := t.TempDir()
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", bin, "./testdata/released", "../operator/example").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	for name, want := range map[string]string{"released": `^\[value\]\nnode01 Success hello\n$`, "example": `^node01: Success\n.+\n$`} {
 		cmd := exec.CommandContext(t.Context(), filepath.Join(bin, name))
-		cmd.Env = []string{"FLEET_CREDENTIAL=" + credential, "HOME=" + w.home}
+		cmd.Env = []string{"FLEET_CREDENTIAL=" + credential, "HOME=" + w.Home}
 		if out, err := cmd.CombinedOutput(); err != nil || !regexp.MustCompile(want).Match(out) {
 			t.Errorf("%s: %v, output %q, want %s", name, err, out, want)
 		}

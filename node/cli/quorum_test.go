@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/cli/kit"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 )
@@ -23,7 +24,7 @@ func TestRootKeyIsPulledOut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.now = func() time.Time { // it is asked for the time between signing and the end
+	w.Now = func() time.Time { // it is asked for the time between signing and the end
 		if file, err := identity.ReadRootKeyFile(stick); err == nil && file.LastTrust > before.LastTrust {
 			if err := os.Remove(stick); err != nil {
 				t.Error(err)
@@ -32,7 +33,7 @@ func TestRootKeyIsPulledOut(t *testing.T) {
 		return time.Now()
 	}
 	code := w.run(t, "quorum", "recover", "--yes", "--root-key", stick, "--data-dir", filepath.Join(filepath.Dir(stick), "node01"))
-	if code != ExitDone || !strings.Contains(w.stdout.String(), "votes alone, in epoch 2") || !strings.Contains(w.stderr.String(), "the change succeeded, but") {
+	if code != kit.ExitDone || !strings.Contains(w.stdout.String(), "votes alone, in epoch 2") || !strings.Contains(w.stderr.String(), "the change succeeded, but") {
 		t.Errorf("exit %d\n%s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	if _, err := os.Stat(stick); err == nil {
@@ -48,19 +49,19 @@ func TestEligibleHostIsGone(t *testing.T) {
 	add := func(name string) int {
 		return w.run(t, "quorum", "add", name, "--yes", "--root-key", f.RootKeyFile())
 	}
-	if code := add("node02"); code != ExitDone {
+	if code := add("node02"); code != kit.ExitDone {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
 	if err := f.Nodes()[1].Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if code := add("node03"); code != ExitFailed || !strings.Contains(w.stderr.String(), "fleet quorum remove node02") {
+	if code := add("node03"); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "fleet quorum remove node02") {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
-	if code := w.run(t, "quorum", "remove", "node02"); code != ExitDone {
+	if code := w.run(t, "quorum", "remove", "node02"); code != kit.ExitDone {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
-	if code := w.run(t, "quorum", "add", "node03", "node04", "--yes", "--root-key", f.RootKeyFile()); code != ExitDone {
+	if code := w.run(t, "quorum", "add", "node03", "node04", "--yes", "--root-key", f.RootKeyFile()); code != kit.ExitDone {
 		t.Errorf("exit %d: %s", code, w.stderr.String())
 	}
 }

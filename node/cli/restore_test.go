@@ -51,7 +51,7 @@ func (h *hosts) start(i int) {
 	h.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	a, done := newWorld(h.t), make(chan struct{})
-	a.now = time.Now
+	a.Now = time.Now
 	go func() {
 		defer close(done)
 		if code := a.main(ctx, []string{"fleet", "agent", "--data-dir", h.data(i), "--listen", h.at(i), "--advertise", h.at(i), "--log-level", "error"}); code != 0 {
@@ -80,7 +80,7 @@ func (h *hosts) wait(i int, pattern string) {
 	h.t.Helper()
 	want := regexp.MustCompile(pattern)
 	probe := newWorld(h.t)
-	probe.now = time.Now
+	probe.Now = time.Now
 	for deadline := time.Now().Add(time.Minute); ; {
 		probe.stdout.Reset()
 		probe.stderr.Reset()
@@ -105,8 +105,8 @@ func TestRestore(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	w, h := newWorld(t), newHosts(t)
-	w.now = time.Now
-	w.vars["HOME"] = w.home
+	w.Now = time.Now
+	w.vars["HOME"] = w.Home
 	must := func(args ...string) string {
 		t.Helper()
 		if code := w.run(t, args...); code != 0 {
@@ -275,8 +275,8 @@ func nowhere(t *testing.T, dir, secret string) {
 // TestRestoreWithKeys is an empty machine that becomes the lost voter again.
 func TestRestoreWithKeys(t *testing.T) {
 	w, h := newWorld(t), newHosts(t)
-	w.now = time.Now
-	w.vars["HOME"] = w.home
+	w.Now = time.Now
+	w.vars["HOME"] = w.Home
 	must := func(args ...string) string {
 		t.Helper()
 		if code := w.run(t, args...); code != 0 {

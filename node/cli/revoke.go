@@ -8,13 +8,16 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/accesscmd"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/nodecmd"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 )
 
 func (e *env) revokeCommand() *cli.Command {
-	return leaf(&cli.Command{
-		Name: "revoke", Category: categoryNouns, ArgsUsage: "node|operator|activation|lease NAME...",
+	return kit.Leaf(&cli.Command{
+		Name: "revoke", Category: kit.CategoryNouns, ArgsUsage: "node|operator|activation|lease NAME...",
 		Usage: "revoke a node, operator, activation or lease",
 		Description: `Permanently revoke a key, as "fleet node rm", "fleet operator rm",
 "fleet activation rm" and "fleet lease rm" do. Open connections and streams close
@@ -33,8 +36,8 @@ Examples:
   fleet revoke operator ada@laptop --yes
   fleet revoke lease ci
   fleet revoke ci
-  fleet revoke alice@corp` + requestExits,
-		Flags: flags(yesFlag("skip the confirmation prompt"), outputFlag(), clientFlags(), timeoutFlag()),
+  fleet revoke alice@corp` + kit.RequestExits,
+		Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, -1, e.revoke)
 }
 
@@ -45,34 +48,34 @@ func (e *env) revoke(c *cli.Context) error {
 	}
 	switch strings.ToLower(kind) {
 	case "lease":
-		return e.connected(e.leaseRm)(withoutFirst(c))
+		return e.Connected(accesscmd.On(e.Env).LeaseRm)(withoutFirst(c))
 	case "node":
-		return e.connected(e.nodeRm)(withoutFirst(c))
+		return e.Connected(nodecmd.On(e.Env).NodeRm)(withoutFirst(c))
 	case "operator":
-		return e.operatorRm(withoutFirst(c))
+		return accesscmd.On(e.Env).OperatorRm(withoutFirst(c))
 	case "activation":
-		return e.activationRm(withoutFirst(c))
+		return nodecmd.On(e.Env).ActivationRm(withoutFirst(c))
 	}
 	if kind == fleet.RoleNameVoter || kind == "quorum" {
-		return usagef("to revoke a voter, remove it from the quorum with the root key").WithHint("fleet quorum replace OLD NEW --compromised --root-key FILE")
+		return kit.Usagef("to revoke a voter, remove it from the quorum with the root key").WithHint("fleet quorum replace OLD NEW --compromised --root-key FILE")
 	}
-	return usagef("%q cannot be revoked", kind).WithHint("use node, operator, activation or lease")
+	return kit.Usagef("%q cannot be revoked", kind).WithHint("use node, operator, activation or lease")
 }
 
 // revokeByName revokes a lease. Any other name is a usage error, so that a missing word
 // can neither remove a host or operator nor look like success.
 func (e *env) revokeByName(c *cli.Context, name string) error {
 	if slices.Contains([]string{"node", "operator", "activation", "lease", "quorum", fleet.RoleNameVoter}, strings.ToLower(name)) {
-		return usagef("fleet revoke requires %s", c.Command.ArgsUsage).WithHint("fleet revoke --help")
+		return kit.Usagef("fleet revoke requires %s", c.Command.ArgsUsage).WithHint("fleet revoke --help")
 	}
-	return e.connected(func(c *cli.Context, api *client.Client) error {
-		err := access.RevokeLease(c.Context, api, name, e.say)
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		err := access.RevokeLease(c.Context, api, name, e.Say)
 		if fleet.KindOf(err) == fleet.NotFound {
 			hint := `list leases with "fleet lease ls"; for anything else, use: fleet revoke node|operator|activation NAME`
 			if similar := access.SimilarLogins(c.Context, api, name); len(similar) > 0 {
 				hint = "did you mean " + strings.Join(similar, " or ") + "? " + hint
 			}
-			return usagef("nothing was revoked: %q is not a lease that you can see", name).WithHint("%s", hint)
+			return kit.Usagef("nothing was revoked: %q is not a lease that you can see", name).WithHint("%s", hint)
 		}
 		return err
 	})(c)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet/node/cli/sending"
 	"fleet/node/devfleet"
 )
 
@@ -35,7 +36,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	w.check(t, 0, `/a/\*\n  b`, `the hosts will run: printf '%s\\n' /a/\* b\n`, "run", "--all", "--", "printf", `'%s\n'`, "/a/* b")
 
 	// Input, any bytes of it.
-	input := make([]byte, maxInput)
+	input := make([]byte, sending.MaxInput)
 	for i := range input {
 		input[i] = byte(rand.Uint32())
 	}
@@ -74,12 +75,12 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	w.check(t, 64, `^$`, `cannot send --script: line 2 is not UTF-8`, "run", "--all", "--script", file)
 
 	// Long ones.
-	save("# " + strings.Repeat("x", maxScript-10) + "\necho x")
+	save("# " + strings.Repeat("x", sending.MaxScript-10) + "\necho x")
 	answer(`x`, "run", "--all", "--script", file)
 	w.stdin.Write(input)
 	w.check(t, 1, `^$`, `total 25\d\.\d KiB; the limit is 192 KiB`, "run", "--all", "-i", "--script", file)
 	w.stdin.Reset()
-	save(strings.Repeat("x", maxScript+1))
+	save(strings.Repeat("x", sending.MaxScript+1))
 	w.check(t, 1, `^$`, `has 131073 bytes, which exceeds the limit of 128 KiB`, "run", "--all", "--script", file)
 
 	// A comment stands beside what ran.
@@ -140,12 +141,12 @@ func TestHostsAreNamedAlike(t *testing.T) {
 	}
 
 	// From how many hosts on it asks is the fleet's to say.
-	w.inTTY = true
+	w.InTTY = true
 	w.stdin.WriteString("n\n")
 	w.check(t, 1, `^$`, `^Run on 4 hosts\? \[y/N\] error: aborted\n`, "run", "--all", "--", "echo x")
 	w.check(t, 0, `x\n`, ``, "run", "node[01-02]", "--", "echo x")
 	w.check(t, 0, `x\n`, ``, "run", "--all", "--yes", "--", "echo x")
-	w.inTTY = false
+	w.InTTY = false
 	w.check(t, 0, `^removed node03 mi-\w+\nremoved node04 mi-\w+\n$`, ``, "node", "rm", "node[03-04],node03", "--yes")
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/kit"
 	"fleet/node/console"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
@@ -236,7 +237,7 @@ func scriptCapture(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // commandWords are the names on the way to a command: "node", "ls".
-func commandWords(path []*cli.Command) []string { return names(path) }
+func commandWords(path []*cli.Command) []string { return kit.Names(path) }
 
 // Who adds a command is told here what it needs.
 func TestEveryCommandHasAScript(t *testing.T) {

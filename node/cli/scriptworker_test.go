@@ -21,6 +21,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/rogpeppe/go-internal/txtar"
 
+	"fleet/node/cli/quorumcmd"
 	"fleet/node/lib/testcheck"
 )
 
@@ -69,7 +70,7 @@ type commandResult struct {
 
 // serveCommands is the worker's main function.
 func serveCommands(main func(args []string) int) error {
-	passphraseWork = 10
+	quorumcmd.PassphraseWork = 10
 	requests, results := gob.NewDecoder(os.Stdin), gob.NewEncoder(os.Stdout)
 	defer runtime.KeepAlive(os.Stderr) // for panics
 	for {

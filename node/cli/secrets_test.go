@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"fleet/node/cli/kit"
 )
 
 // A key in the place of a name is in no error: logs of CI systems are read by many.
@@ -48,7 +50,7 @@ func TestNoErrorShowsASecret(t *testing.T) {
 		}
 		code := w.run(t, args...)
 		said := w.stderr.String()
-		if code == ExitDone || said == "" {
+		if code == kit.ExitDone || said == "" {
 			t.Errorf("%s, %s: exit %d: %q", tt.variable, tt.line, code, said)
 		}
 		for _, secret := range []string{seed, token[7:], ageKey[16:], "EIsecret", phrase} {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet/node/api"
+	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/system/service"
@@ -83,7 +84,7 @@ func (f *fakeService) called() string {
 // agent gets the configuration file and nothing from the command line of init or join.
 func (f *fakeService) runsAgent(t *testing.T, args ...string) {
 	a := newWorld(t)
-	a.now = time.Now
+	a.Now = time.Now
 	var agents sync.WaitGroup
 	t.Cleanup(agents.Wait)
 	f.start = func() {
@@ -119,8 +120,8 @@ func wantParts(t *testing.T, text string, parts ...string) {
 func withService(t *testing.T, f *fakeService) (*world, string) {
 	t.Helper()
 	w := newWorld(t)
-	w.now = time.Now
-	w.manager = func() (service.Manager, error) { return f, nil }
+	w.Now = time.Now
+	w.Manager = func() (service.Manager, error) { return f, nil }
 	dir := shortDir(t)
 	w.vars["FLEET_CONFIG"] = filepath.Join(dir, "etc", "fleet.yaml")
 	return w, dir
@@ -205,10 +206,10 @@ func (gonePipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 func TestEnrolmentIsFinished(t *testing.T) {
 	f := &fakeService{}
 	w, dir := withService(t, f)
-	w.readyTimeout = time.Millisecond // no agent comes
+	w.ReadyTimeout = time.Millisecond // no agent comes
 	args := []string{"fleet", "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1",
 		"--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t)}
-	w.out = gonePipe{}
+	w.Out = gonePipe{}
 	if code := w.main(t.Context(), args); code == 0 || f.called() != "install start" {
 		t.Errorf("without a reader: exit %d, calls %q\n%s", code, f.called(), w.stderr.String())
 	}
@@ -263,11 +264,11 @@ func TestServiceIsRefusedBeforeAnythingIsDone(t *testing.T) {
 		code    int
 		want    []string
 	}{
-		{"the manager refuses", fleet.Errorf(fleet.Denied, "installing the service requires root"), "", ExitNotAllowed, []string{"requires root"}},
-		{"the file says otherwise", nil, "version: 1\nlisten: 127.0.0.1:1\nlog:\n  level: debug\n", ExitFailed, []string{
+		{"the manager refuses", fleet.Errorf(fleet.Denied, "installing the service requires root"), "", kit.ExitNotAllowed, []string{"requires root"}},
+		{"the file says otherwise", nil, "version: 1\nlisten: 127.0.0.1:1\nlog:\n  level: debug\n", kit.ExitFailed, []string{
 			"conflicts with this command line", `listen is "127.0.0.1:2" from --listen, but "127.0.0.1:1" in the file`, `/var/lib/fleet" by default`,
 		}},
-		{"the file is wrong", nil, "version: 1\nadvertise: x\nlgo: y\n", ExitUsage, []string{"line 2: advertise", `line 3: unknown key "lgo"`}},
+		{"the file is wrong", nil, "version: 1\nadvertise: x\nlgo: y\n", kit.ExitUsage, []string{"line 2: advertise", `line 3: unknown key "lgo"`}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -302,7 +303,7 @@ func TestWithoutServiceManager(t *testing.T) {
 	for _, args := range [][]string{
 		{"init", "--name", "acme", "--root-key", filepath.Join(shortDir(t), "k")}, {"join"},
 	} {
-		if code := w.run(t, args...); code != ExitFailed || !strings.Contains(w.stderr.String(), "--foreground") {
+		if code := w.run(t, args...); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "--foreground") {
 			t.Errorf("%v: exit %d: %s", args, code, w.stderr.String())
 		}
 	}
@@ -317,7 +318,7 @@ func TestAgentThatDoesNotStayUp(t *testing.T) {
 		f.status = service.Status{Installed: true, Running: true, State: "activating (auto-restart)", Result: "exit-code", Restarts: 1, Config: f.spec.Config}
 	}
 	code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t))
-	if code != ExitFailed {
+	if code != kit.ExitFailed {
 		t.Errorf("exit %d", code)
 	}
 	wantParts(t, w.stderr.String(),
@@ -326,7 +327,7 @@ func TestAgentThatDoesNotStayUp(t *testing.T) {
 	)
 	// Once mended, the same host is taken up again.
 	f.start = nil
-	if code := w.run(t, "agent", "--service", "--data-dir", filepath.Join(dir, "none")); code != ExitFailed || !strings.Contains(w.stderr.String(), "fleet init") {
+	if code := w.run(t, "agent", "--service", "--data-dir", filepath.Join(dir, "none")); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "fleet init") {
 		t.Errorf("agent --service without a host: exit %d: %s", code, w.stderr.String())
 	}
 }
@@ -359,11 +360,11 @@ func TestAgentWithoutAVoter(t *testing.T) {
 	f := &fakeService{status: service.Status{Installed: true, Running: true, State: "active (running)"}}
 	w, dir := withService(t, f)
 	f.status.Config = w.vars["FLEET_CONFIG"]
-	w.readyTimeout = 500 * time.Millisecond
+	w.ReadyTimeout = 500 * time.Millisecond
 	socket := serveLocal(t, dir, lonely{})
 	code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--data-dir", filepath.Join(dir, "d"),
 		"--listen", testcheck.FreeAddress(t), "--socket", socket)
-	if code != ExitNoQuorum || !strings.Contains(w.stderr.String(), "no voter responded within 0.5s; the agent keeps trying") {
+	if code != kit.ExitNoQuorum || !strings.Contains(w.stderr.String(), "no voter responded within 0.5s; the agent keeps trying") {
 		t.Errorf("exit %d: %s", code, w.stderr.String())
 	}
 	if f.called() != "install restart" { // it ran already

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/cli/kit"
 	"fleet/node/identity"
 )
 
@@ -25,7 +26,7 @@ func TestOrdinaryHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	host := newWorld(t)
-	host.now = time.Now
+	host.Now = time.Now
 	socket := strings.Replace(w.vars["FLEET_SOCKET"], "node01", "node04", 1)
 	host.vars = map[string]string{"FLEET_CREDENTIAL": path, "FLEET_SOCKET": socket}
 	for args, want := range map[string]string{
@@ -37,10 +38,10 @@ func TestOrdinaryHost(t *testing.T) {
 		}
 		code := host.run(t, words(args)...)
 		// An election in between is none of this test's business.
-		for deadline := time.Now().Add(time.Minute); code == ExitNoQuorum && time.Now().Before(deadline); {
+		for deadline := time.Now().Add(time.Minute); code == kit.ExitNoQuorum && time.Now().Before(deadline); {
 			code = host.run(t, words(args)...)
 		}
-		if code != ExitDone || !strings.Contains(host.stdout.String(), want) {
+		if code != kit.ExitDone || !strings.Contains(host.stdout.String(), want) {
 			t.Errorf("%s: exit %d: %s%s", args, code, host.stdout.String(), host.stderr.String())
 		}
 	}
@@ -53,7 +54,7 @@ func TestOrdinaryHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	host.vars["FLEET_SOCKET"] = filepath.Join(t.TempDir(), "none")
-	if code := host.run(t, "run", "--all", "--", "true"); code != ExitNoQuorum || strings.Contains(host.stderr.String(), "agent") {
+	if code := host.run(t, "run", "--all", "--", "true"); code != kit.ExitNoQuorum || strings.Contains(host.stderr.String(), "agent") {
 		t.Errorf("without an agent: exit %d: %s", code, host.stderr.String())
 	}
 	host.vars["FLEET_SOCKET"] = socket
@@ -62,7 +63,7 @@ func TestOrdinaryHost(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if code := host.run(t, "node", "ls", "--timeout", "5s"); code != ExitNoQuorum ||
+	if code := host.run(t, "node", "ls", "--timeout", "5s"); code != kit.ExitNoQuorum ||
 		!strings.Contains(host.stderr.String(), "through this host's agent: this host cannot reach any voter") {
 		t.Errorf("with the quorum gone: exit %d: %s", code, host.stderr.String())
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -30,14 +31,14 @@ func TestUninstall(t *testing.T) {
 	w, f, dir := enrolled(t)
 	data, file := filepath.Join(dir, "d"), w.vars["FLEET_CONFIG"]
 
-	if code := w.run(t, "uninstall", "--yes"); code != ExitFailed ||
+	if code := w.run(t, "uninstall", "--yes"); code != kit.ExitFailed ||
 		!strings.Contains(w.stderr.String(), "host1 is a voter of fleet acme; without it, the fleet has no quorum") || f.called() != "" {
 		t.Errorf("a voter: exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
-	if code := w.run(t, "uninstall", "--force"); code != ExitUsage || !strings.Contains(w.stderr.String(), "confirm with --yes") || f.called() != "" {
+	if code := w.run(t, "uninstall", "--force"); code != kit.ExitUsage || !strings.Contains(w.stderr.String(), "confirm with --yes") || f.called() != "" {
 		t.Errorf("without a terminal: exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
-	w.inTTY = true
+	w.InTTY = true
 	w.stdin.WriteString("n\n")
 	if code := w.run(t, "uninstall", "--force", "--purge"); code == 0 || f.called() != "" {
 		t.Errorf("a no: exit %d, %s\n%s", code, f.called(), w.stderr.String())
@@ -94,8 +95,8 @@ func TestUninstallKeepsOtherDirectories(t *testing.T) {
 // In a container there is no service: --purge removes the rest.
 func TestUninstallWithoutServiceManager(t *testing.T) {
 	w, _, dir := enrolled(t)
-	w.manager = func() (service.Manager, error) { return nil, errNoManager }
-	if code := w.run(t, "uninstall", "--yes", "--force"); code != ExitFailed || !strings.Contains(w.stderr.String(), "systemd does not run this host") {
+	w.Manager = func() (service.Manager, error) { return nil, errNoManager }
+	if code := w.run(t, "uninstall", "--yes", "--force"); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "systemd does not run this host") {
 		t.Errorf("exit %d\n%s", code, w.stderr.String())
 	}
 	w.succeeds(t, "uninstall", "--yes", "--force", "--purge")
@@ -173,7 +174,7 @@ func TestSharedDataDirectory(t *testing.T) {
 // A directory with trust.json but without FORMAT is not always an interrupted init.
 func TestRootKeyIsNeverDeleted(t *testing.T) {
 	w, _, dir := enrolled(t)
-	key := filepath.Join(w.credentialDir(), "root")
+	key := filepath.Join(w.CredentialDir(), "root")
 	testcheck.NoError(t, errors.Join(os.Rename(filepath.Join(dir, "k"), key), enrol.RemoveOwn(filepath.Join(dir, "d"), "FORMAT", enrol.GenesisFile)))
 	w.check(t, 1, `^$`, `root key file .* already exists`, "init", "--name", "acme", "--root-key", key, "--advertise", "127.0.0.1:7790", "--enroll-only")
 	w.check(t, 1, `^$`, `is a root key, not a context`, "context", "rm", "root", "--yes")

@@ -1,0 +1,127 @@
+package accesscmd
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/access"
+)
+
+func (e *CLI) AccessCommand() *cli.Command {
+	return &cli.Command{
+		Name: "access", Category: kit.CategoryNouns, Usage: "request temporary access, and explain permissions",
+		Subcommands: append(e.accessRequestCommands(),
+			kit.Leaf(&cli.Command{
+				Name: "check", ArgsUsage: "OPERATOR OPERATION [HOST|NAME]", Usage: "check a permission and show the rule that decides",
+				Description: `Print yes or no, the reason, and the rule that allows the operation or comes closest.
+Nothing is run. OPERATOR is an operator, service account or lease. "me" is you, unless
+one of them has that name.
+
+The third argument is what the operation acts on: a host, a parameter name or path, or
+the name of a document, saved target or compliance rule. For Read, it is a host or a
+path that begins with a slash.
+
+If the operation is allowed for only some of the hosts, documents, parameters, accounts
+or names that you left out, the answer is "yes, with limits" and the exit code is 0.
+For an exact answer, specify them all. "fleet run -- COMMAND" uses the document
+Fleet-RunShellScript and the account root by default.
+
+Examples:
+  fleet access check oncall SendCommand db1
+  fleet access check oncall SendCommand db1 --document restart-app --parameter Service=nginx
+  fleet access check kim StartSession:deploy web1
+  fleet access check me GetSecrets /web/db-password
+
+Exit codes: 0 yes, 1 request failed, 3 no quorum, 4 no or permission denied,
+64 usage error`,
+				Flags: kit.Flags([]cli.Flag{
+					&cli.StringFlag{Name: "document", Usage: "check the document `NAME` or NAME:VERSION"},
+					&cli.StringSliceFlag{Name: "parameter", Aliases: []string{"param"}, Usage: "check the document parameter `NAME=VALUE`; may be repeated"},
+					&cli.StringFlag{Name: "account", Usage: "check the account `USER` on the host"},
+				}, kit.ReadFlags()),
+			}, 2, 3, e.accessCheck),
+		),
+	}
+}
+
+func (e *CLI) accessCheck(c *cli.Context) error {
+	req := fleet.CheckAccessRequest{
+		Operator: c.Args().First(), Document: c.String("document"), Account: c.String("account"), Parameters: map[string][]string{},
+	}
+	for _, pair := range c.StringSlice("parameter") {
+		name, value, ok := strings.Cut(pair, "=")
+		if !ok || name == "" {
+			return kit.Usagef("invalid --parameter %q: expected NAME=VALUE", pair)
+		}
+		req.Parameters[name] = append(req.Parameters[name], value)
+	}
+	req, err := access.Question(req, c.Args().Get(1), c.Args().Get(2))
+	if err != nil {
+		return err
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		a, err := access.Check(c.Context, api, req)
+		if err != nil {
+			return err
+		}
+		verdict := "no"
+		if a.Limited {
+			verdict = "yes, with limits"
+		} else if a.Allowed {
+			verdict = "yes"
+		}
+		err = e.Print(c, kit.Result{Value: a, Names: []string{verdict}, Table: func(w io.Writer) {
+			fmt.Fprintln(w, verdict)
+			pairs := []string{"operator", string(a.Operator), "reason", a.Reason}
+			if a.Rule != nil {
+				pairs = append(pairs, "rule", a.Role+": "+RuleSummary(a.Rule))
+			}
+			kit.Properties(w, pairs...)
+		}})
+		if err == nil && !a.Allowed {
+			return kit.ExitError(kit.ExitNotAllowed)
+		}
+		return err
+	})(c)
+}
+
+// RuleSummary describes a rule of a role on one line.
+func RuleSummary(r *fleet.AccessRule) string {
+	var labels, documents []string
+	if len(r.Labels) > 0 {
+		labels = append(labels, kit.LabelText(r.Labels))
+	}
+	if r.Voters {
+		labels = append(labels, "(including voters)")
+	}
+	for _, d := range r.Documents {
+		var parameters []string
+		for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
+			if values := d.Parameters[name]; len(values) > 0 {
+				name += "=" + strings.Join(values, "|")
+			}
+			parameters = append(parameters, name)
+		}
+		documents = append(documents, fmt.Sprintf("%s (%s)", d.Name, kit.FirstOf(strings.Join(parameters, " "), "no parameters")))
+	}
+	text := GrantText(r.Operations)
+	limit := func(what string, values []string) {
+		if len(values) > 0 {
+			text += "; " + what + " " + strings.Join(values, " ")
+		}
+	}
+	limit("hosts", labels)
+	limit("documents", documents)
+	limit("accounts", r.Accounts)
+	limit("paths", r.Paths)
+	limit("name prefixes", r.Prefixes)
+	return text
+}

@@ -1,0 +1,232 @@
+package accesscmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/fleet"
+	"fleet/node/operator/access"
+	"fleet/node/operator/approvals"
+	"fleet/node/operator/credentials"
+	"fleet/node/operator/executions"
+	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
+)
+
+func (e *CLI) accessRequestCommands() []*cli.Command {
+	return []*cli.Command{
+		kit.Leaf(&cli.Command{
+			Name: "request", ArgsUsage: "ROLE", Usage: "ask the approvers of a role for a temporary lease",
+			Description: `Generates a key, asks for a lease with one of your roles that has approvers, and waits
+for their answer. The lease starts with the last approval. A request expires after 24
+hours. After single sign-on, the lease ends with your login at the latest.
+
+The credential is saved first, as the context ROLE@FLEET or in --new FILE, and works once
+the request is approved. Your current context does not change. After --detach or Ctrl-C,
+repeat the command to wait again. Once the request or lease has ended, or the lease is
+suspended, repeating it makes a new request with a new key.
+
+To have a single command approved instead, use "fleet run --request ROLE".
+
+Examples:
+  fleet access request db-admin --until 2h --reason 'restore the orders table'
+  fleet shell db1 --context db-admin@acme
+  fleet access request deployer --until 30m --reason 'release 1.4' --new deploy.credential
+
+Exit codes: 0 approved or detached, 1 denied, expired, failed or wait interrupted,
+3 no quorum, 4 permission denied, 64 usage error`,
+			Flags: kit.Flags([]cli.Flag{
+				&cli.StringFlag{Name: "until", Usage: "end the lease `DURATION` after the approval, such as 30m or 2h (required)"},
+				&cli.StringFlag{Name: "reason", Usage: "`TEXT` that tells the approvers why (required)"},
+				&cli.StringFlag{Name: "new", Usage: "write the credential to `FILE` instead of a context"},
+				&cli.BoolFlag{Name: "detach", Usage: "print the ID of the request and do not wait"},
+			}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, 1, 1, e.accessRequest),
+		kit.Leaf(&cli.Command{
+			Name: "ls", Aliases: []string{"list"}, Usage: "list your requests for roles",
+			Description: `Lists your requests for leases, commands and runbooks, newest first. TIME is that of the
+approval, or else of the request. "fleet approve" lists the requests of others, and
+"fleet approve ID --show" prints one with its answers.
+
+Example:
+  fleet access ls` + kit.RequestExits,
+			Flags: kit.ReadFlags(),
+		}, 0, 0, e.Connected(e.accessLs)),
+		kit.Leaf(&cli.Command{
+			Name: "withdraw", Aliases: []string{"rm"}, ArgsUsage: "REQUEST", Usage: "withdraw a request that is waiting",
+			Description: `A request that has ended without its approval is not an error. To give up a lease that
+was approved, use "fleet lease rm".
+
+Example:
+  fleet access withdraw 3f2a91c4` + kit.RequestExits,
+			Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+		}, 1, 1, e.Connected(e.accessWithdraw)),
+	}
+}
+
+func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
+	t.Role = c.Args().First()
+	if err := policy.CheckName(t.Role); err != nil {
+		return t, err
+	}
+	switch t.Duration, err = kit.DurationFlag(c, "until"); {
+	case err != nil:
+		return t, err
+	case t.Duration == 0:
+		return t, kit.Usagef("--until is required").WithHint("for example --until 2h")
+	case t.Duration < time.Second || t.Duration > entry.MaxLeaseLife:
+		return t, kit.Usagef("invalid --until %s: expected 1s to %s", c.String("until"), kit.Short(entry.MaxLeaseLife))
+	case c.IsSet("new") && (c.String("new") == "" || c.String("new") == "-"):
+		return t, kit.Usagef("--new requires a file name: the key is saved before the request is made")
+	}
+	t.Reason, err = sending.RequestReason(c)
+	return t, err
+}
+
+// accessCredential returns where the credential of a request goes, and the flag that selects it.
+func (e *CLI) accessCredential(c *cli.Context, api *client.Client, role string) (path, flag string, err error) {
+	if path := c.String("new"); path != "" {
+		return path, "--credential " + path, nil
+	}
+	dir, name := e.Store(), role+"@"+api.FleetName()
+	if dir == "" || credentials.CheckName(name) != nil {
+		return "", "", kit.Usagef("cannot save the credential as the context %s", name).WithHint("choose a file with --new FILE")
+	}
+	// A context that is the default only because it is alone would stop being that.
+	if all, _ := dir.Contexts(); len(all) == 1 && all[0] != name {
+		if err := dir.Use(all[0]); err != nil {
+			return "", "", err
+		}
+	}
+	return dir.Path(name), "--context " + name, os.MkdirAll(string(dir), 0o700)
+}
+
+func (e *CLI) accessRequest(c *cli.Context) error {
+	terms, err := accessTerms(c)
+	if err != nil {
+		return err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	path, flag, err := e.accessCredential(c, api, terms.Role)
+	if err != nil {
+		return err
+	}
+	id, name, err := approvals.RequestAccessFile(c.Context, api, terms, path)
+	if err != nil {
+		return err
+	}
+	var who fleet.GetCallerIdentityResult
+	if ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who) == nil && who.Login != nil { // it is only advice
+		e.Notes([]string{"the lease ends with your login at the latest: on " + kit.Date(who.Until)})
+	}
+	if c.Bool("detach") {
+		e.Say("once the request is approved, use the lease with " + flag)
+		return sending.On(e.Env).PrintRequestID(c, id)
+	}
+	v, err := sending.On(e.Env).AwaitApproval(c, api, id)
+	if err == nil && v.Status != fleet.ExecutionSuccess {
+		err = approvals.Ended(v)
+	}
+	switch {
+	case v == nil:
+		e.Say("once it is approved, use the lease with " + flag)
+		return err
+	case err != nil:
+		return errors.Join(err, os.Remove(path))
+	}
+	l, err := access.FindLease(c.Context, api, string(name))
+	if err != nil {
+		return err
+	}
+	if l.Status != fleet.LeaseActive {
+		return fleet.Errorf(fleet.Other, "%s", strings.TrimSuffix(fmt.Sprintf("the request was approved, but lease %s is %s: %s", l.Name, l.Status, l.Reason), ": ")).
+			WithHint("repeat the command to make a new request")
+	}
+	return e.Print(c, kit.Result{Value: fleet.CreateLeaseResult{Lease: *l}, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
+		fmt.Fprintln(w, kit.EscapeCell(fmt.Sprintf("lease %s %s, until %s", l.Name, HeldText(l.May, l.Roles), kit.Date(l.Until))))
+		fmt.Fprintln(w, kit.EscapeCell("use it with "+flag))
+	}})
+}
+
+func (e *CLI) accessLs(c *cli.Context, api *client.Client) error {
+	all, err := approvals.Own(c.Context, api)
+	if err != nil {
+		return err
+	}
+	leases, err := access.Leases(c.Context, api, fleet.DescribeLeasesRequest{Ended: true})
+	if err != nil {
+		return err
+	}
+	t := kit.NewTable("ID", "TIME", "REQUEST", "STATUS", "APPROVALS", "LEASE", "REASON")
+	for i := range all {
+		v, reason := &all[i], ""
+		if v.Approval != nil {
+			reason = visible(v.Approval.Message)
+		}
+		t.Add(kit.ShortRunID(v), kit.Date(v.Due), requestText(v), requestStatus(v, leases), approvalCount(v.Approval), v.Lease, reason)
+	}
+	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
+}
+
+// requestStatus says what became of a request, or of the lease that it yielded.
+func requestStatus(v *fleet.ExecutionView, leases []fleet.LeaseView) string {
+	if denial := approvals.Denial(v.Approval); denial != nil {
+		return "Denied by " + string(denial.Person)
+	}
+	switch i := slices.IndexFunc(leases, func(l fleet.LeaseView) bool { return l.Request == v.ExecutionId }); {
+	case i >= 0 && leases[i].Status == fleet.LeaseActive:
+		return "Approved, active until " + kit.Date(leases[i].Until)
+	case i >= 0:
+		return "Approved, lease " + leases[i].Status
+	case v.Type == fleet.AccessType && v.Status == fleet.ExecutionSuccess: // ended leases are deleted
+		return "Approved, lease ended"
+	case v.Status == fleet.ExecutionFailed && v.Reason != "":
+		return "Failed: " + visible(v.Reason)
+	}
+	return string(v.Status)
+}
+
+func (e *CLI) accessWithdraw(c *cli.Context, api *client.Client) error {
+	r, err := approvals.Get(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	v := &r.Execution
+	if v.Role == "" {
+		return fleet.Errorf(fleet.NotFound, "%s is not a request for a role", kit.ShortRunID(v)).WithHint("list yours with: fleet access ls")
+	}
+	if refusal := approvals.Refusal(v); refusal != nil {
+		e.Say("nothing to do: " + refusal.Error())
+		return nil
+	}
+	if len(v.Steps) > 0 || approvals.Approved(v) {
+		return alreadyApproved(v)
+	}
+	if err := approvals.Withdraw(c.Context, api, v.ExecutionId); err != nil {
+		return err
+	}
+	// The last approval may have been committed first.
+	if v, err = executions.Wait(c.Context, api, v.ExecutionId, func(*fleet.ExecutionView, error) {}); err != nil {
+		return err
+	}
+	if approvals.Approved(v) {
+		return alreadyApproved(v)
+	}
+	e.Say("withdrew request " + kit.ShortRunID(v))
+	return nil
+}

@@ -1,0 +1,287 @@
+package accesscmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/approvals"
+)
+
+// digestPrefix is long enough that nobody can search for a second subject that has it.
+var digestPrefix = kit.OnFirstUse(`^[0-9a-f]{16,64}$`)
+
+func (e *CLI) ApproveCommand() *cli.Command {
+	e.Offer(requestSource.Complete, "REQUEST")
+	return kit.Interruptible(kit.Leaf(&cli.Command{
+		Name: "approve", Category: kit.CategoryDaily, ArgsUsage: "[REQUEST]", Usage: "list, review and approve requests",
+		Description: `Without an ID, lists the requests that wait, and whether you can answer them.
+
+With an ID or its first 8 characters, prints everything that the approval permits and
+asks for confirmation. Invisible characters are shown as <U+XXXX>. You sign the digest
+of what is printed: if any of it changes before the last approval, yours lapses.
+
+Without a terminal, review with --show and approve with --digest. --yes approves whatever
+waits at that moment, which in a runbook can be a later step.
+
+You cannot approve your own request. A lease counts as its issuer. Approving again, or
+after the others have, is not an error.
+
+Examples:
+  fleet approve
+  fleet approve 3f2a91c4 --comment 'checked the backup'
+  fleet approve 3f2a91c4 --show
+  fleet approve 3f2a91c4 --digest 9b1de0c47a55f203` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.BoolFlag{Name: "show", Usage: "print the request without answering it"},
+			&cli.StringFlag{Name: "digest", Usage: "approve without a prompt if the digest starts with `TEXT`, at least 16 hexadecimal digits"},
+			&cli.StringFlag{Name: "comment", Usage: "`TEXT` to store with your answer"},
+		}, kit.YesFlag("approve without a prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 0, 1, e.approve))
+}
+
+func (e *CLI) DenyCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "deny", Category: kit.CategoryDaily, ArgsUsage: "REQUEST", Usage: "deny a request for approval",
+		Description: `One denial is final, even if others have approved. Denying a request that was already
+denied, withdrawn or has expired is not an error. "fleet approve" lists the requests.
+
+Example:
+  fleet deny 3f2a91c4 --comment 'not during the sale'` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{&cli.StringFlag{Name: "comment", Usage: "`TEXT` to show to the requester"}}, kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, 1, e.Connected(e.deny))
+}
+
+func typedDigest(c *cli.Context) string {
+	return strings.ToLower(strings.TrimSpace(c.String("digest")))
+}
+
+func (e *CLI) approve(c *cli.Context) error {
+	for _, flag := range []string{"show", "digest", "comment", "yes"} {
+		switch {
+		case !c.IsSet(flag):
+		case c.NArg() == 0:
+			return kit.Usagef("--%s requires the ID of a request", flag).WithHint("list the requests that wait with: fleet approve")
+		case flag != "show" && c.Bool("show"):
+			return kit.Usagef("--%s cannot be used with --show, which does not answer", flag)
+		}
+	}
+	switch {
+	case c.IsSet("digest") && !digestPrefix().MatchString(typedDigest(c)):
+		return kit.Usagef("invalid --digest %.80q: expected 16 to 64 hexadecimal digits", c.String("digest")).WithHint("--show prints the digest")
+	case c.NArg() == 0:
+		return e.Connected(e.approveLs)(c)
+	}
+	return e.Connected(e.approveOne)(c)
+}
+
+func (e *CLI) approveLs(c *cli.Context, api *client.Client) error {
+	all, err := approvals.Pending(c.Context, api)
+	if err != nil {
+		return err
+	}
+	if len(all) == 0 {
+		e.Notes([]string{"no requests are waiting for approval"})
+	}
+	t := kit.NewTable("ID", "REQUESTER", "REQUEST", "APPROVALS", "EXPIRES", "YOU CAN ANSWER", "MESSAGE")
+	hostName := sending.HostNamer(c, api)
+	for i := range all {
+		if v, a := &all[i], all[i].Approval; a != nil {
+			can := "yes"
+			if a.Obstacle != "" {
+				can = "no: " + a.Obstacle
+			}
+			t.Add(kit.ShortRunID(v), string(a.Requester), requestText(v)+targetText(v, hostName), approvalCount(a), kit.Date(a.Expires), can, visible(a.Message))
+		}
+	}
+	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
+}
+
+func requestIDs(all []fleet.ExecutionView) []string {
+	return operator.Map(all, func(v fleet.ExecutionView) string { return v.ExecutionId })
+}
+
+// requestText names what an execution asks for.
+func requestText(v *fleet.ExecutionView) string {
+	text := map[string]string{fleet.AccessType: "lease", fleet.RolloutType: "command"}[v.Type]
+	if text = kit.FirstOf(text, "runbook "+v.Name); v.Approval != nil && v.Approval.Step > 0 && v.Approval.Step <= len(v.Steps) {
+		return text + ", step " + v.Steps[v.Approval.Step-1].Task
+	}
+	return text + " with role " + v.Role
+}
+
+// targetText tells the child runs of one step apart.
+func targetText(v *fleet.ExecutionView, hostName func(string) string) string {
+	if v.Run == nil || v.Run.Target == "" {
+		return ""
+	}
+	return " for " + visible(hostName(v.Run.Target))
+}
+
+// waitingChildren names the child runs of the argument that wait for an approval, or returns "".
+func waitingChildren(c *cli.Context, api *client.Client) string {
+	all, _ := approvals.WaitingBelow(c.Context, api, c.Args().First()) // it only adds to another message
+	if len(all) == 0 {
+		return ""
+	}
+	hostName := sending.HostNamer(c, api)
+	return fleet.FewOf(operator.Map(all, func(v fleet.ExecutionView) string { return kit.ShortRunID(&v) + targetText(&v, hostName) }))
+}
+
+func approvalCount(a *fleet.ApprovalView) string {
+	if a == nil {
+		return ""
+	}
+	return fmt.Sprintf("%d of %d", a.Approvers.Required-approvals.Missing(a), a.Approvers.Required)
+}
+
+// findRequest returns the request that the argument names. It has an Approval.
+func findRequest(c *cli.Context, api *client.Client) (*approvals.Request, error) {
+	r, err := approvals.Get(c.Context, api, c.Args().First())
+	if err != nil && fleet.KindOf(err) != fleet.NotFound || err == nil && r.Execution.Approval != nil {
+		return r, err
+	}
+	if children := waitingChildren(c, api); children != "" {
+		return nil, fleet.Errorf(fleet.Conflict, "it is the child runs of %.8s that wait for approval: %s", c.Args().First(), children).
+			WithHint("answer each by its own ID; list them with: fleet approve")
+	}
+	if err != nil {
+		return nil, err
+	}
+	v := &r.Execution
+	return nil, fleet.Errorf(fleet.Conflict, "%s has not asked for an approval; its status is %s", kit.ShortRunID(v), v.Status).
+		WithHint("list the requests that wait with: fleet approve")
+}
+
+func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
+	r, err := findRequest(c, api)
+	if err != nil {
+		return err
+	}
+	v, a := &r.Execution, r.Execution.Approval
+	show := func(table func(io.Writer)) error {
+		return e.Print(c, kit.Result{Value: r, Names: []string{v.ExecutionId}, Table: table})
+	}
+	if c.Bool("show") {
+		return show(func(w io.Writer) { writeRequest(w, r) })
+	}
+	if err := approvals.Refusal(v); err != nil {
+		return err
+	}
+	if !a.Waiting && !v.Status.Final() {
+		if children := waitingChildren(c, api); children != "" {
+			defer e.Notes([]string{"its child runs wait for approval: " + children})
+		}
+	}
+	missing := approvals.Missing(a)
+	if a.Waiting && r.Subject == nil {
+		return fleet.Errorf(fleet.Denied, "cannot show what request %s would permit: %s", kit.ShortRunID(v), kit.FirstOf(a.Obstacle, "the voter did not send it"))
+	}
+	if a.Waiting && !strings.HasPrefix(r.Digest, typedDigest(c)) {
+		return fleet.Errorf(fleet.Conflict, "not approved: request %s does not have that digest, so it may have changed", kit.ShortRunID(v)).
+			WithHint("review it again with: fleet approve %s --show", kit.ShortRunID(v))
+	}
+	if !a.Waiting && !approvals.Approved(v) {
+		return fleet.Errorf(fleet.Conflict, "request %s no longer waits for approval; its status is %s", kit.ShortRunID(v), v.Status)
+	}
+	already, err := approvals.HasApproved(c.Context, api, a)
+	switch {
+	case err != nil:
+		return err
+	case already:
+		e.Say(fmt.Sprintf("nothing to do: you have already approved %s; %s", kit.ShortRunID(v), missingText(missing)))
+	case !a.Waiting:
+		e.Say(fmt.Sprintf("nothing to do: %s already has all its approvals", kit.ShortRunID(v)))
+	default:
+		if err := e.review(c, r); err != nil {
+			return err
+		}
+		if err := approvals.Approve(c.Context, api, v.ExecutionId, r.Subject.Step, r.Digest, c.String("comment")); err != nil {
+			return err
+		}
+		// The approval stands even if this read fails, or the run has reached a later step.
+		missing = max(0, missing-1)
+		if after, err := approvals.Get(c.Context, api, v.ExecutionId); err == nil && after.Execution.Approval != nil && after.Execution.Approval.Step == a.Step {
+			r.Execution, missing = after.Execution, approvals.Missing(after.Execution.Approval)
+		}
+		e.Say(fmt.Sprintf("approved %s; %s", kit.ShortRunID(v), missingText(missing)))
+	}
+	return show(func(io.Writer) {})
+}
+
+// review prints a request, and asks for confirmation unless a flag gives it.
+func (e *CLI) review(c *cli.Context, r *approvals.Request) error {
+	id, confirmed := kit.ShortRunID(&r.Execution), c.Bool("yes") || c.IsSet("digest")
+	switch prompts := !confirmed && e.InTTY; {
+	case prompts && (!e.OutTTY || c.String("output") != kit.FormTable):
+		writeRequest(e.Err, r)
+	case c.String("output") == kit.FormTable:
+		writeRequest(e.Out, r)
+	}
+	switch obstacle := r.Execution.Approval.Obstacle; {
+	case confirmed: // the voters decide, and record a denied attempt
+		return nil
+	case obstacle != "":
+		return fleet.Errorf(fleet.Denied, "you cannot answer request %s: %s", id, obstacle)
+	case !e.InTTY:
+		return kit.Usagef("confirmation required, and stdin is not a terminal").WithHint("to approve exactly this: fleet approve %s --digest %.16s", id, r.Digest)
+	}
+	return e.Confirm(fmt.Sprintf("Approve request %s by %s?", id, visible(string(r.Subject.Requester))))
+}
+
+func missingText(missing int) string {
+	if missing == 0 {
+		return "it has all its approvals"
+	}
+	return "it needs " + kit.Count(missing, "more approval")
+}
+
+func (e *CLI) deny(c *cli.Context, api *client.Client) error {
+	r, err := findRequest(c, api)
+	if err != nil {
+		return err
+	}
+	v, a := &r.Execution, r.Execution.Approval
+	if refusal := approvals.Refusal(v); refusal != nil {
+		e.Say("nothing to do: " + refusal.Error())
+		return nil
+	}
+	if approvals.Approved(v) {
+		return alreadyApproved(v)
+	}
+	if err := approvals.Deny(c.Context, api, v.ExecutionId, a.Step, c.String("comment")); err != nil {
+		return err
+	}
+	e.Say(fmt.Sprintf("denied %s, which had %s approvals", kit.ShortRunID(v), approvalCount(a)))
+	return nil
+}
+
+// alreadyApproved is the error for who comes too late to prevent an approval.
+func alreadyApproved(v *fleet.ExecutionView) error {
+	late := fleet.Errorf(fleet.Conflict, "request %s is already approved; its status is %s", kit.ShortRunID(v), v.Status)
+	switch {
+	case v.Type == fleet.AccessType:
+		return late.WithHint("revoke its lease with: fleet lease rm %s", v.Lease)
+	case v.Status.Final():
+		return late
+	case v.Type == fleet.RunbookType:
+		return late.WithHint("stop it with: fleet runbook stop %s", kit.ShortRunID(v))
+	}
+	return late.WithHint("stop it with: fleet window stop %s", kit.ShortRunID(v))
+}
+
+var requestSource = kit.Source{Key: "requests", Valid: kit.Parses(fleet.ParseCommandID), Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+	waiting, err := approvals.Pending(ctx, api)
+	for i := range waiting {
+		all = append(all, kit.Described(waiting[i].ExecutionId, requestText(&waiting[i])))
+	}
+	return all, err
+}}

@@ -1,0 +1,157 @@
+package accesscmd
+
+// What an approver reads. Nothing of a subject is cut or left out, and no text in it can
+// imitate the lines around it.
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/approvals"
+)
+
+// visible returns text as one line, with a code for each character that shows nothing or
+// looks like a space without being one.
+func visible(text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		const blankBraille = 0x2800
+		if unicode.IsPrint(r) && r != blankBraille && !unicode.In(r, unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point) {
+			b.WriteRune(r)
+		} else {
+			fmt.Fprintf(&b, "<U+%04X>", r)
+		}
+	}
+	return b.String()
+}
+
+func visibleProperties(w io.Writer, pairs ...string) {
+	kit.Properties(w, operator.Map(pairs, visible)...)
+}
+
+// writeQuoted writes each line of a text after a margin. It keeps tabs.
+func writeQuoted(w io.Writer, indent, text string) {
+	for line := range strings.Lines(text) {
+		cells := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
+		fmt.Fprintf(w, "%s| %s\n", indent, strings.Join(operator.Map(cells, visible), "\t"))
+	}
+}
+
+// writeQuotedValues writes each item of each value.
+func writeQuotedValues(w io.Writer, values map[string][]string) {
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		items := values[name]
+		if len(items) == 0 {
+			fmt.Fprintf(w, "  %s is an empty list\n", visible(name))
+		}
+		for i, item := range items {
+			label := visible(name)
+			if len(items) > 1 {
+				label += fmt.Sprintf("[%d]", i)
+			}
+			switch {
+			case item == "":
+				fmt.Fprintf(w, "  %s is empty\n", label)
+			case strings.Contains(item, "\n"):
+				fmt.Fprintf(w, "  %s =\n", label)
+				writeQuoted(w, "    ", item)
+			default:
+				fmt.Fprintf(w, "  %s = %s\n", label, visible(item))
+			}
+		}
+	}
+}
+
+// writeRequest writes the signed subject of a request, if it still has one, and then its answers.
+func writeRequest(w io.Writer, r *approvals.Request) {
+	v, a := &r.Execution, r.Execution.Approval
+	var pairs []string
+	if r.Subject != nil {
+		writeSubject(w, r.Subject)
+		fmt.Fprintln(w)
+		pairs = []string{"expires", kit.Date(a.Expires), "you cannot answer", a.Obstacle, "digest", r.Digest}
+	} else {
+		visibleProperties(w, "request", v.ExecutionId, "requester", string(a.Requester), "for", requestText(v), "message", a.Message)
+		fmt.Fprintln(w)
+		pairs = []string{"status", string(v.Status), "reason", v.Reason}
+	}
+	answers := []string{"approvers", approvals.Who(&a.Approvers), "approvals", approvalCount(a)}
+	for _, answer := range a.Answers {
+		label, text := "denied by", fmt.Sprintf("%s at %s", answer.Person, kit.Date(answer.Time))
+		if answer.Approved {
+			label = "approved by"
+		}
+		if answer.Lapsed != "" {
+			label, text = "lapsed", text+" ("+answer.Lapsed+")"
+		}
+		answers = append(answers, label, strings.TrimSuffix(text+": "+answer.Comment, ": "))
+	}
+	visibleProperties(w, append(answers, pairs...)...)
+}
+
+func writeSubject(w io.Writer, s *fleet.Subject) {
+	kind := map[string]string{fleet.AccessType: "a lease for", fleet.RolloutType: "a command by", fleet.RunbookType: "runbook"}[s.Type]
+	pairs := []string{"request", s.Execution, "requester", string(s.Requester), "for", kit.FirstOf(kind, s.Type) + " " + s.Name, "runs as", string(s.RunsAs)}
+	if s.Step > 0 {
+		pairs = append(pairs, "step", fmt.Sprint(s.Step))
+	}
+	if l := s.Lease; l != nil {
+		var key fleet.PublicKey
+		copy(key[:], l.PublicKey)
+		duration := secondsText(l.Seconds) + " from the approval"
+		if s.EndsWithLogin {
+			duration += ", or until the requester's login ends"
+		}
+		pairs = append(pairs, "lease", l.Name, "duration", duration, "key", key.Text())
+	}
+	visibleProperties(w, pairs...)
+	if s.Message != "" {
+		fmt.Fprintln(w, "\nmessage")
+		writeQuoted(w, "  ", s.Message)
+	}
+	if s.Role != nil {
+		fmt.Fprintf(w, "\nrole %s\n", visible(s.Role.Name))
+		for i := range s.Role.Rules {
+			visibleProperties(w, rulePairs(i, &s.Role.Rules[i], "", "")...)
+		}
+	}
+	if len(s.Values) > 0 {
+		fmt.Fprintln(w, "\nvalues")
+		writeQuotedValues(w, s.Values)
+	}
+	for _, command := range s.Commands {
+		fmt.Fprintf(w, "\nstep %s\n", visible(command.Step))
+		hosts, account := "", command.RunAs
+		if command.HostCount > 0 || command.HostsDigest != "" {
+			hosts, account = fmt.Sprintf("%s (%s)", command.Hosts, kit.Count(command.HostCount, "host")), kit.FirstOf(account, "root")
+		}
+		visibleProperties(w, "  runs", command.Document, "  on", strings.TrimSpace(hosts), "  as", account,
+			"  canaries", command.Canaries, "  at a time", command.MaxConcurrency, "  max errors", command.MaxErrors, "  not known yet", command.Unknown)
+		writeQuotedValues(w, command.Parameters)
+	}
+	for _, d := range s.Definitions {
+		fmt.Fprintf(w, "\n%s %s, version %d\n", visible(strings.ToLower(d.Type)), visible(d.Name), d.Version)
+		writeQuoted(w, "  ", d.Content)
+	}
+}
+
+// secondsText returns an exact duration, such as "1h30m".
+func secondsText(seconds int64) (text string) {
+	for _, unit := range []struct {
+		name string
+		size time.Duration
+	}{{"d", 24 * time.Hour}, {"h", time.Hour}, {"m", time.Minute}, {"s", time.Second}} {
+		if size := int64(unit.size.Seconds()); seconds/size != 0 {
+			text, seconds = text+fmt.Sprint(seconds/size, unit.name), seconds%size
+		}
+	}
+	return kit.FirstOf(text, "0s")
+}

@@ -1,0 +1,224 @@
+package accesscmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+)
+
+func (e *CLI) LeaseCommand() *cli.Command {
+	return &cli.Command{
+		Name: "lease", Aliases: []string{"leases"}, Category: kit.CategoryNouns, Usage: "manage expiring credentials for CI and temporary access",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "create", ArgsUsage: "NAME", Usage: "issue or renew a lease",
+				Description: `Give a key some of your permissions for at most 90 days. This requires CreateLease.
+You are the lease's parent: it is suspended while you lack any of its permissions, and
+it ends when you are removed. A lease cannot change operators, roles or leases.
+
+Use --role to limit the lease to some hosts, documents or parameters. With --may it has
+no such limits and can read everything, as "fleet operator add --help" describes.
+
+--new FILE writes a credential. Repeating the command renews an active lease and keeps
+its key. If the lease has ended, FILE gets a new key. No other file is overwritten.
+"--new -" prints the credential to stdout instead, for a CI secret store.
+
+To use the lease, set FLEET_CREDENTIAL to the file's name or to its contents. No login,
+home directory or writable directory is needed. Once the lease has expired or been
+revoked, commands exit with 4 and open sessions end within 30 seconds.
+
+--key takes the public key that "fleet login --operator NAME" prints. It also renews an
+active lease without its credential: "fleet lease show" prints the key.
+
+Examples:
+  fleet lease create ci --role patcher --until 1h --new ci.credential
+  fleet lease create deploy --role web-ops --until 30d --new - | gh secret set FLEET_CREDENTIAL
+  fleet lease create vendor --role viewer --until friday --key ed25519:zH...` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{
+					&cli.StringFlag{Name: "key", Usage: "`PUBLICKEY` printed by \"fleet login\""},
+					&cli.StringFlag{Name: "new", Usage: "generate a key and write the credential to `FILE`, or to stdout for -"},
+				}, RightsFlags("expire at `DATE`: exactly after a duration such as 15m or 30d, at a time, or at the end of a day (required)"),
+					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, 1, e.leaseCreate),
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list leases",
+				Description: `List active and suspended leases. A lease is suspended while its parent lacks one of
+its permissions. An ended lease is kept for an hour, or as long as a command or another
+object that it signed. REQUEST is the approved "fleet access request" that it came from.
+If there are logins from single sign-on, PROVIDER and SUBJECT identify the people.
+
+Examples:
+  fleet lease ls
+  fleet lease ls --all` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "include expired and revoked leases"}}, kit.ReadFlags()),
+			}, 0, 0, e.Connected(e.leaseLs)),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a lease",
+				Description: `Show the lease that has the name, or else the last one that had it.
+
+Example:
+  fleet lease show ci` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 1, 1, e.Connected(e.leaseShow)),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "revoke leases",
+				Description: `Revoke leases. Their connections close immediately and their sessions within 30
+seconds. Commands they already sent keep running. A lease that has already ended is not
+an error. A name that is not found is, but the other leases are still revoked.
+
+A lease's parent and the lease itself can always revoke it. Other operators need
+RevokeLease.
+
+A person's name, such as alice@corp, revokes all their logins. They can log in again
+unless you disable their account at the identity provider.
+
+Example:
+  fleet lease rm ci` + kit.RequestExits,
+				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, -1, e.Connected(e.LeaseRm)),
+		},
+	}
+}
+
+// LeaseTerms reads the name, permissions and expiry of a new lease.
+func (e *CLI) LeaseTerms(c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
+	req.Name = c.Args().First()
+	if _, err := fleet.ParseOperatorName(req.Name); err != nil {
+		return req, kit.Usagef("%s", err)
+	}
+	if req.May, req.Roles, err = permissionOptions(c); err != nil {
+		return req, err
+	}
+	switch {
+	case len(req.May)+len(req.Roles) == 0:
+		return req, kit.Usagef("no permissions specified for %s", req.Name).WithHint("use --role NAME or --may OPERATION,...")
+	case !c.IsSet("until"):
+		return req, kit.Usagef("--until is required").WithHint("for example --until 1h")
+	}
+	req.Until, err = kit.UntilFlag(c, e.Now())
+	return req, err
+}
+
+// leaseRequest reads the arguments of "lease create".
+func (e *CLI) leaseRequest(c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
+	if req, err = e.LeaseTerms(c); err != nil {
+		return req, err
+	}
+	if c.String("new") == "-" && c.IsSet("output") {
+		return req, kit.Usagef("--output cannot be used with --new -, which prints the credential")
+	}
+	req.PublicKey, err = keyOption(c)
+	return req, err
+}
+
+func (e *CLI) leaseCreate(c *cli.Context) error {
+	req, err := e.leaseRequest(c)
+	if err != nil {
+		return err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	var made *fleet.CreateLeaseResult
+	var credential []byte
+	path := c.String("new")
+	switch path {
+	case "":
+		made, err = access.CreateLease(c.Context, api, req)
+	case "-":
+		made, credential, err = access.CreateLeaseText(c.Context, api, req)
+	default:
+		made, err = access.CreateLeaseFile(c.Context, api, req, path)
+	}
+	if err != nil {
+		return err
+	}
+	l := made.Lease
+	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, HeldText(l.May, l.Roles), kit.Date(l.Until))
+	if credential != nil {
+		e.Say(summary)
+		_, err := fmt.Fprintf(e.Out, "%s\n", credential)
+		return err
+	}
+	return e.Print(c, kit.Result{Value: made, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
+		fmt.Fprintln(w, kit.EscapeCell(summary))
+		if path != "" {
+			fmt.Fprintf(w, "credential  %s   use it with --credential or FLEET_CREDENTIAL\n", kit.EscapeCell(path))
+		}
+	}})
+}
+
+func (e *CLI) leaseLs(c *cli.Context, api *client.Client) error {
+	all, err := access.Leases(c.Context, api, fleet.DescribeLeasesRequest{Ended: c.Bool("all")})
+	if err != nil {
+		return err
+	}
+	head := []string{"NAME", "STATUS", "UNTIL", "PARENT", "ROLES", "MAY", "REQUEST"}
+	if slices.ContainsFunc(all, func(l fleet.LeaseView) bool { return l.Login != nil }) {
+		head = append(head, "PROVIDER", "SUBJECT")
+	}
+	t := kit.NewTable(head...)
+	for _, l := range all {
+		login := cmp.Or(l.Login, &fleet.Login{})
+		t.Add([]string{
+			string(l.Name), l.Status, kit.Date(l.Until), string(l.Parent), strings.Join(l.Roles, " "), GrantText(l.May), fmt.Sprintf("%.8s", l.Request),
+			login.Provider, login.Subject,
+		}[:len(head)]...)
+	}
+	names := operator.Map(all, func(l fleet.LeaseView) string { return string(l.Name) })
+	return e.Print(c, kit.Result{Value: fleet.DescribeLeasesResult{Leases: all}, Names: names, Table: t.Write})
+}
+
+func (e *CLI) leaseShow(c *cli.Context, api *client.Client) error {
+	l, err := access.FindLease(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	return e.Print(c, kit.Result{Value: l, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
+		kit.Properties(w, slices.Concat([]string{"name", string(l.Name), "status", l.Status, "reason", l.Reason, "roles", strings.Join(l.Roles, " "), "may", GrantText(l.May)},
+			OriginRows(l.Parent, l.Login), []string{"request", l.Request, "since", kit.Date(l.Created), "until", kit.Date(l.Until), "key", l.Key})...)
+	}})
+}
+
+// OriginRows are the properties that say where a lease came from. login may be nil.
+func OriginRows(parent fleet.OperatorName, login *fleet.Login) []string {
+	if login == nil {
+		return []string{"parent", string(parent)}
+	}
+	rows := []string{"provider", login.Provider, "user", login.User, "subject", login.Subject}
+	if !strings.HasPrefix(string(parent), fleet.ProviderPrefix) {
+		rows = append(rows, "parent", string(parent))
+	}
+	return rows
+}
+
+// LeaseRm tries every name, so that a typo does not leave the other leases active.
+func (e *CLI) LeaseRm(c *cli.Context, api *client.Client) (err error) {
+	own := false
+	for _, name := range c.Args().Slice() {
+		if name == string(api.Operator()) { // last, because no request is accepted after it
+			own = true
+		} else if failed := access.RevokeLease(c.Context, api, name, e.Say); fleet.KindOf(failed) == fleet.NotFound {
+			err = errors.Join(err, failed)
+		} else if failed != nil {
+			return errors.Join(failed, err)
+		}
+	}
+	if own {
+		return errors.Join(access.RevokeLease(c.Context, api, string(api.Operator()), e.Say), err)
+	}
+	return err
+}

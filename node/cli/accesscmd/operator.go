@@ -1,0 +1,441 @@
+package accesscmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+	"fleet/node/operator/params"
+	"fleet/node/spec/policy"
+	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
+)
+
+func (e *CLI) OperatorCommand() *cli.Command {
+	e.Offer(operatorSource.Complete, "OPERATOR", "operator NAME")
+	e.Offer(kit.OneOf(), "operator add *")
+	e.Offer(kit.OneOf(access.Grantable()...), "OPERATION")
+	return &cli.Command{
+		Name: "operator", Aliases: []string{"operators"}, Category: kit.CategoryNouns, Usage: "manage operators and their permissions",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list operators and their permissions",
+				Description: `List operators and service accounts. The ROLES column appears if any of them has a
+role. If your roles have limits, you see only yourself and those you can manage.
+
+Examples:
+  fleet operator ls
+  fleet operator ls --former` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "former", Usage: "list former operators instead"}},
+					kit.ReadFlags()),
+			}, 0, 0, e.Connected(e.operatorLs)),
+			kit.Leaf(&cli.Command{
+				Name: "add", Aliases: []string{"create"}, ArgsUsage: "NAME", Usage: "add an operator or service account",
+				Description: `Add an operator. Pass --key the public key that "fleet login" prints on their
+machine, or use --new to write a credential file that you copy there. Only the public
+key is sent to the fleet.
+
+Specify the permissions in one of three ways. You can grant only those you have.
+  --role   Roles limit what an operator can do and read, by host label, document,
+           account and parameter path. The built-in roles are viewer, auditor, patcher
+           and admin; see "fleet role --help" for your own.
+  --may    Operations, without limits. The operator can also read everything except
+           secrets (GetSecrets), recordings (ReplaySession) and backups (CreateBackup),
+           including all commands with their arguments and output. Read grants only that.
+  --admin  All permissions.
+
+--service adds a service account. It has no key and cannot log in. Make it the owner of
+grants and backup schedules (--owner), so that they keep working when a person leaves.
+For CI and temporary access, use "fleet lease create" instead.
+
+SendCommand also permits sessions and cancelling your own commands; CancelCommand
+covers those of others. PutTarget and RenameNode can change which hosts other
+operators' commands reach.
+
+AddTagsToResource sets host labels and RemoveTagsFromResource removes them. A role
+holder also needs ChangeAccessLabels for label keys that roles use, because those
+decide who can reach a host. DeregisterManagedInstance removes hosts, CreateActivation
+creates join tokens, and DefineGrant lets hosts read parameters.
+
+These apply only to roles, leases and service accounts whose permissions you have:
+  DefineRole   create, change and remove roles
+  CreateLease  issue leases
+  RevokeLease  revoke the leases of other operators; your own need no permission
+  ActAs        make a service account the owner of a grant or backup schedule
+
+All permissions:
+  ` + strings.Join(access.Grantable(), "\n  ") + `
+
+StartSession:USER permits sessions as that account only; repeat it for several.
+Granting it requires PutOperator, as do --role, --service and --until.
+
+--until makes the permissions expire after a duration, at a given time, or at the end
+of a day.
+
+Use --root-key if no remaining operator can add one. Run it as root on any host with
+a running agent. No credential is needed. The only role it can assign is admin.
+
+Examples:
+  fleet operator add ada@laptop --key ed25519:pQ... --admin
+  fleet operator add oncall --new oncall.credential --role patcher,viewer
+  fleet operator add backups --service --may ScheduleBackup,CreateBackup
+  fleet operator add ci --new ci.credential --may SendCommand
+  fleet operator add audit --new audit.credential --may Read
+  fleet operator add kim --key ed25519:zH... --may SendCommand --until 2027-03-31
+  sudo fleet operator add ada --new ada.credential --admin --root-key /media/usb/acme.key
+
+Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
+				Flags: kit.Flags([]cli.Flag{
+					&cli.StringFlag{Name: "key", Usage: "`PUBLICKEY` printed by \"fleet login\""},
+					&cli.StringFlag{Name: "new", Usage: "generate a key and write the credential to a new `FILE`"},
+					&cli.BoolFlag{Name: "service", Usage: "add a service account, which has no key"},
+				}, RightsFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d"),
+					[]cli.Flag{kit.RootKeyFlag()}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag(), kit.SocketFlag()),
+			}, 1, 1, kit.FormChecked(e.operatorAdd)),
+			kit.Leaf(&cli.Command{
+				Name: "put", ArgsUsage: "NAME", Usage: "change an operator's permissions or expiry",
+				Description: `--role, --may or --admin replaces all of the operator's roles and permissions. Without
+them, only the expiry changes. Their commands and anything they created are kept, but
+their leases, grants and backup schedules work only while they have the permissions.
+
+Examples:
+  fleet operator put oncall --role patcher --role auditor
+  fleet operator put ci --may SendCommand,CancelCommand
+  fleet operator put kim --may StartSession:deploy
+  fleet operator put kim --until 2027-03-31
+  fleet operator put kim --until never
+
+Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
+				Flags: kit.Flags(RightsFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d; \"never\" removes the expiry"),
+					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, 1, kit.FormChecked(e.operatorPut)),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove operators and revoke their keys",
+				Description: `Permanently revoke the operator's key and activations. Their connections close
+immediately and their sessions within 30 seconds. Commands they already sent keep
+running and are listed. The last administrator cannot be removed.
+
+Their leases end, and the grants and backup schedules they own stop working. These are
+listed on stderr first. To keep a grant or schedule, give it a service account as its
+owner, before or after. --dry-run prints the list to stdout and removes nothing.
+
+Examples:
+  fleet operator rm ci
+  fleet operator rm kim --dry-run
+  fleet operator rm ada@laptop --yes` + kit.RequestExits,
+				Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt when removing yourself"),
+					[]cli.Flag{&cli.BoolFlag{Name: "dry-run", Usage: "only list what would stop working"}}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, -1, e.OperatorRm),
+		},
+	}
+}
+
+// RightsFlags say what an operator may.
+func RightsFlags(until string) []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "role", Usage: "assign `ROLE`; comma-separated or repeated"},
+		&cli.StringSliceFlag{Name: "may", Usage: "`OPERATION` to allow; comma-separated or repeated"},
+		&cli.BoolFlag{Name: "admin", Usage: "grant all permissions"},
+		&cli.StringFlag{Name: "until", Usage: until},
+	}
+}
+
+// permissionOptions reads --role, --may and --admin. At most one of the results is not empty.
+func permissionOptions(c *cli.Context) (may, roles []string, err error) {
+	words := operator.SplitCommas(c.StringSlice("may"))
+	for _, role := range operator.SplitCommas(c.StringSlice("role")) {
+		if err := policy.CheckName(role); err != nil {
+			return nil, nil, kit.Usagef("%s", err)
+		}
+		if !slices.Contains(roles, role) {
+			roles = append(roles, role)
+		}
+	}
+	switch {
+	case len(roles) > 0 && (len(words) > 0 || c.Bool("admin")):
+		return nil, nil, kit.Usagef("--role cannot be used with --may or --admin").WithHint("put the additional permissions in a role: fleet role put --help")
+	case len(roles) > 0:
+		return []string{}, roles, nil
+	case c.Bool("admin") && len(words) > 0:
+		return nil, nil, kit.Usagef("--may cannot be used with --admin, which grants all permissions")
+	case c.Bool("admin"):
+		return []string{authz.All}, nil, nil
+	}
+	may, err = access.ParsePermissions(words)
+	return may, nil, err
+}
+
+func (e *CLI) operatorLs(c *cli.Context, api *client.Client) error {
+	all, err := access.Operators(c.Context, api)
+	if err != nil {
+		return err
+	}
+	list := all.Operators
+	if c.Bool("former") {
+		list = all.Former
+	}
+	names := operator.Map(list, func(o fleet.OperatorView) string { return string(o.Name) })
+	return e.Print(c, kit.Result{Value: all, Names: names, Table: func(w io.Writer) {
+		former := c.Bool("former")
+		ends := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return o.Until != 0 })
+		head := []string{"NAME", "MAY", "SINCE"}
+		switch {
+		case former:
+			head = append(head, "ENDED")
+		case ends:
+			head = append(head, "UNTIL")
+		}
+		head = append(head, "KEY")
+		if slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return len(o.Roles) > 0 }) {
+			head = append(head, "ROLES")
+		}
+		t := kit.NewTable(head...)
+		for _, o := range list {
+			row := []string{string(o.Name), GrantText(o.May), kit.Date(o.Created)}
+			switch {
+			case former:
+				row = append(row, kit.Date(o.Ended))
+			case ends && o.Until != 0 && o.Until.Nanos() <= e.Now().UnixNano():
+				row = append(row, "ended "+kit.Date(o.Until))
+			case ends:
+				row = append(row, kit.Date(o.Until))
+			}
+			key := strings.Join(o.Keys, " ")
+			if o.Service {
+				key = "service-account"
+			}
+			t.Add(append(row, key, strings.Join(o.Roles, " "))[:len(head)]...)
+		}
+		t.Write(w)
+	}})
+}
+
+// GrantText is what was granted to an operator, for a table.
+func GrantText(may []string) string {
+	if slices.Contains(may, authz.All) {
+		return "everything"
+	}
+	return strings.Join(may, " ")
+}
+
+// HeldText describes the roles, or else the permissions, of an operator or lease.
+func HeldText(may, roles []string) string {
+	switch len(roles) {
+	case 0:
+		return "may " + GrantText(may)
+	case 1:
+		return "has role " + roles[0]
+	}
+	return "has roles " + strings.Join(roles, " ")
+}
+
+// keyOption reads --key. The result is nil if --new was given instead.
+func keyOption(c *cli.Context) ([]byte, error) {
+	if (c.String("new") == "") == (c.String("key") == "") {
+		return nil, kit.Usagef("specify exactly one of --key PUBLICKEY and --new FILE").
+			WithHint("run \"fleet login\" on the operator's machine to generate and print a key")
+	}
+	if c.String("key") == "" {
+		return nil, nil
+	}
+	public, err := fleet.ParsePublicKey(c.String("key"))
+	return public[:], err
+}
+
+// operatorRequest reads the arguments of "operator add".
+func (e *CLI) operatorRequest(c *cli.Context) (req fleet.PutOperatorRequest, err error) {
+	req.Name, req.Service = c.Args().First(), c.Bool("service")
+	if _, err := fleet.ParseOperatorName(req.Name); err != nil {
+		return req, kit.Usagef("%s", err)
+	}
+	if req.May, req.Roles, err = permissionOptions(c); err != nil {
+		return req, err
+	}
+	root := c.String("root-key") != ""
+	if root && slices.Contains(req.Roles, policy.Admin) {
+		req.May, req.Roles = []string{authz.All}, nil
+	}
+	switch {
+	case len(req.May)+len(req.Roles) == 0:
+		return req, kit.Usagef("no permissions specified for %s", req.Name).
+			WithHint("use --role NAME, --may OPERATION,... or --admin; list the permissions with: fleet operator add --help")
+	case root && slices.ContainsFunc(req.May, authz.IsUser):
+		return req, kit.Usagef("StartSession:USER cannot be granted with --root-key").WithHint("add an operator with --admin, who can then grant it")
+	case root && (req.Service || len(req.Roles) > 0):
+		return req, kit.Usagef("--root-key cannot add a service account or assign a role other than admin").WithHint("add an operator with --admin, who can then do that")
+	case req.Service && c.String("new")+c.String("key") != "":
+		return req, kit.Usagef("--service cannot be used with --key or --new: a service account has no key").WithHint("for a CI credential, use: fleet lease create")
+	}
+	if req.Until, err = kit.UntilFlag(c, e.Now()); err == nil && !req.Service {
+		req.PublicKey, err = keyOption(c)
+	}
+	return req, err
+}
+
+func (e *CLI) operatorAdd(c *cli.Context) error {
+	req, err := e.operatorRequest(c)
+	if err != nil {
+		return err
+	}
+	path := c.String("new")
+	add := func(by *access.Grantor) error {
+		made, err := by.Add(c.Context, req, path)
+		if err != nil {
+			return err
+		}
+		return e.printRights(c, made, path)
+	}
+	if c.String("root-key") == "" {
+		return e.Connected(func(_ *cli.Context, api *client.Client) error { return add(access.AsOperator(api)) })(c)
+	}
+	if c.String("until") != "" {
+		return kit.Usagef("--until cannot be used with --root-key").WithHint("omit --until, then run: fleet operator put %s --until %s",
+			c.Args().First(), c.String("until"))
+	}
+	by, err := access.AsRoot(c.Context, e.Local(c), e.Now, func() (*identity.RootKeyFile, identity.PrivateKey, error) { return e.OpenRootKey(c) })
+	if err != nil {
+		return err
+	}
+	e.Sent = true
+	return add(by)
+}
+
+// printRights says what an operator may now; path is that of a new credential.
+func (e *CLI) printRights(c *cli.Context, made *fleet.CreateOperatorResult, path string) error {
+	o := made.Operator
+	return e.Print(c, kit.Result{Value: made, Names: []string{string(o.Name)}, Table: func(w io.Writer) {
+		end := ""
+		if o.Until != 0 {
+			end = ", until " + kit.Date(o.Until)
+		}
+		if o.Service {
+			fmt.Fprint(w, "service account ")
+		}
+		fmt.Fprintf(w, "%s %s%s\n", kit.EscapeCell(string(o.Name)), kit.EscapeCell(HeldText(o.May, o.Roles)), end)
+		if path != "" {
+			fmt.Fprintf(w, "credential  %s   carry it to the other machine: fleet login --key-file FILE\n", kit.EscapeCell(path))
+		}
+	}})
+}
+
+func (e *CLI) operatorPut(c *cli.Context) error {
+	name, err := fleet.ParseOperatorName(c.Args().First())
+	if err != nil {
+		return kit.Usagef("%s", err)
+	}
+	req := fleet.PutOperatorRequest{Name: string(name)}
+	if req.May, req.Roles, err = permissionOptions(c); err != nil {
+		return err
+	}
+	never := strings.EqualFold(c.String("until"), "never")
+	if !never {
+		if req.Until, err = kit.UntilFlag(c, e.Now()); err != nil {
+			return err
+		}
+	}
+	if len(req.May)+len(req.Roles) == 0 && !c.IsSet("until") {
+		return kit.Usagef("no change specified").WithHint("use --role NAME, --may OPERATION,..., --admin or --until DATE")
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	stopped := access.WatchDependents(c.Context, api, req.Name)
+	made, taken, err := access.Update(c.Context, api, req, never)
+	if err != nil {
+		return err
+	}
+	if len(taken) > 0 {
+		what := "permissions revoked from %s: %s\n"
+		if len(req.Roles) > 0 {
+			what = "the roles of %s replace: %s\n"
+		}
+		fmt.Fprintf(e.Err, what, kit.EscapeCell(string(name)), kit.EscapeCell(GrantText(taken)))
+		if stopped == nil {
+			e.WarningLines(params.DormantGrantWarnings(c.Context, api, name, e.Now()))
+		}
+	}
+	stored.On(e.Env).WarnStopped(stopped)
+	return e.printRights(c, made, "")
+}
+
+func (e *CLI) OperatorRm(c *cli.Context) error {
+	var names []fleet.OperatorName
+	for _, arg := range c.Args().Slice() {
+		name, err := fleet.ParseOperatorName(arg)
+		if err != nil {
+			return kit.Usagef("%s", err)
+		}
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	if c.Bool("dry-run") {
+		return e.printDependents(c, api, names)
+	}
+	for _, name := range names {
+		found, err := access.Dependents(c.Context, api, name)
+		switch kind := fleet.KindOf(err); {
+		case kind == fleet.NoQuorum:
+			return err
+		case err != nil && kind != fleet.NotFound && kind != fleet.Denied: // the removal reports those two
+			e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("cannot list what depends on %s: %v", name, err)}})
+		}
+		e.WarningLines(operator.Map(found, access.Dependent.Warning))
+	}
+	if slices.Contains(names, api.Operator()) {
+		if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Revoke your own access to fleet %s (you are %s)?", api.FleetName(), api.Operator())); err != nil {
+			return err
+		}
+	}
+	return access.Remove(c.Context, api, names, e.Say, func(name fleet.OperatorName) {
+		e.WarningLines(access.OpenCommands(c.Context, api, name))
+	})
+}
+
+// printDependents lists what would stop working if the operators were removed.
+func (e *CLI) printDependents(c *cli.Context, api *client.Client, names []fleet.OperatorName) error {
+	all := []access.Dependent{}
+	for _, name := range names {
+		found, err := access.Dependents(c.Context, api, name)
+		if err != nil {
+			return err
+		}
+		all = append(all, found...)
+	}
+	t := kit.NewTable("OPERATOR", "TYPE", "NAME", "ACTION")
+	for _, d := range all {
+		t.Add(string(d.Operator), d.Type, d.Name, d.Remedy)
+	}
+	return e.Print(c, kit.Result{
+		Value: map[string]any{"Dependents": all}, Names: operator.Map(all, func(d access.Dependent) string { return d.Name }), Table: t.Write,
+	})
+}
+
+var operatorSource = kit.Source{Key: "operators", Valid: kit.Parses(fleet.ParseOperatorName), Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+	var r fleet.DescribeOperatorsResult
+	err := ops.DescribeOperators.Call(ctx, api, fleet.DescribeOperatorsRequest{}, &r)
+	for _, v := range r.Operators {
+		all = append(all, string(v.Name))
+	}
+	return all, err
+}}

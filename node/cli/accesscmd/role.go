@@ -1,0 +1,182 @@
+package accesscmd
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+	"fleet/node/operator/approvals"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+)
+
+var roleNoun = &stored.Noun{Type: fleet.RoleType, Name: "role", Example: "web-ops"}
+
+func (e *CLI) RoleCommand() *cli.Command {
+	e.Offer(roleNames, "ROLE", "role NAME")
+	ls := kit.Leaf(&cli.Command{
+		Name: "ls", Aliases: []string{"list"}, Usage: "list the built-in and stored roles",
+		Description: "Examples:\n  fleet role ls\n  fleet role ls -o name" + kit.RequestExits, Flags: kit.ReadFlags(),
+	}, 0, 0, e.Connected(e.roleLs))
+	show := kit.Leaf(&cli.Command{
+		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME[:VERSION]", Usage: "show what a role allows and who holds it",
+		Description: `The output of -o yaml and -o json is a valid file for "fleet role put -f".
+
+Examples:
+  fleet role show web-ops
+  fleet role show web-ops -o yaml > web-ops.yaml` + kit.RequestExits, Flags: kit.ReadFlags(),
+	}, 1, 1, e.Connected(e.roleShow))
+	rm := kit.Leaf(&cli.Command{
+		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete roles",
+		Description: "A role cannot be deleted while an operator or lease holds it.\n\nExample:\n  fleet role rm web-ops" + kit.RequestExits,
+		Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, -1, func(c *cli.Context) error {
+		for _, name := range c.Args().Slice() {
+			if policy.BuiltIn(strings.ToLower(name)) != nil {
+				return kit.Usagef("%s is a built-in role and cannot be deleted", name)
+			}
+		}
+		return e.Connected(func(c *cli.Context, api *client.Client) error { return stored.On(e.Env).DefinitionRm(c, api, roleNoun) })(c)
+	})
+	versions := kit.Find(stored.On(e.Env).DefinitionVerbs(roleNoun), "versions")
+	versions.Description = "Lists the newest 100 versions. To read one: fleet role show NAME:VERSION.\n\nExample:\n  fleet role versions web-ops" + kit.RequestExits
+	return &cli.Command{
+		Name: "role", Aliases: []string{"roles"}, Category: kit.CategoryNouns, Usage: "manage roles, which limit what operators can do",
+		Subcommands: []*cli.Command{e.rolePutCommand(), ls, show, versions, rm},
+	}
+}
+
+func (e *CLI) roleLs(c *cli.Context, api *client.Client) error {
+	all, err := access.Roles(c.Context, api)
+	if err != nil {
+		return err
+	}
+	names := operator.Map(all, func(r *access.Role) string { return r.Name })
+	return e.Print(c, kit.Result{Value: map[string]any{"Roles": all}, Names: names, Table: func(w io.Writer) {
+		holders, err := access.RoleHolders(c.Context, api)
+		t := kit.NewTable("NAME", "VERSION", "HOLDERS", "OPERATIONS", "APPROVERS", "DESCRIPTION")
+		for _, role := range all {
+			var operations []string
+			for _, r := range role.Rules {
+				operations = append(operations, r.Operations...)
+			}
+			slices.Sort(operations)
+			held := fmt.Sprint(len(holders[role.Name]))
+			if err != nil {
+				held = "unknown"
+			}
+			t.Add(role.Name, roleVersion(role), held, strings.Join(slices.Compact(operations), ","), approversText(role.Approvers), kit.FirstLine(role.Description))
+		}
+		t.Write(w)
+	}})
+}
+
+func roleVersion(role *access.Role) string {
+	if role.BuiltIn {
+		return "built-in"
+	}
+	return fmt.Sprint(role.Version)
+}
+
+func (e *CLI) roleShow(c *cli.Context, api *client.Client) error {
+	role, err := access.FindRole(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	return e.Print(c, kit.Result{Value: role, Names: []string{role.Name}, Table: func(w io.Writer) {
+		kit.Properties(w, "name", role.Name, "version", roleVersion(role), "description", role.Description)
+		describeRole(c, api, w, role.Name, &role.AccessRole)
+	}})
+}
+
+func approversText(a *fleet.Approvers) string {
+	if a == nil {
+		return ""
+	}
+	return approvals.Who(a)
+}
+
+// describeRole prints a role's rules with the hosts that they match, its approvers and its holders.
+func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, role *fleet.AccessRole) {
+	visible := ""
+	if api.Limited() {
+		visible = " that you can see"
+	}
+	reaches, err := access.Reaches(c.Context, api, role.Rules)
+	for i := range role.Rules {
+		matches, excluded := "number unknown", ""
+		if err == nil {
+			matches, excluded = kit.Count(reaches[i].Hosts, "host")+visible, nodeset.Fold(reaches[i].ExcludedVoters)
+		}
+		fmt.Fprintln(w)
+		kit.Properties(w, rulePairs(i, &role.Rules[i], " ("+matches+")", excluded)...)
+	}
+	fmt.Fprintln(w)
+	kit.Properties(w, "approvers", approversText(role.Approvers))
+	if holders, err := access.RoleHolders(c.Context, api); err != nil {
+		kit.Properties(w, "held by", "unknown: "+err.Error())
+	} else {
+		kit.Properties(w, "held by", kit.FirstOf(strings.Join(holders[name], ", "), "nobody"+visible))
+	}
+}
+
+// rulePairs describes rule i. matches follows its hosts, and excluded names the voters that it leaves out.
+func rulePairs(i int, r *fleet.AccessRule, matches, excluded string) []string {
+	pairs := []string{fmt.Sprintf("rule %d", i+1), strings.Join(r.Operations, ", ")}
+	if access.ActsOnHosts(r) {
+		pairs = append(pairs, "  hosts", ruleHosts(r)+matches, "  excluded voters", excluded)
+	} else if len(r.Labels) > 0 {
+		pairs = append(pairs, "  grants to", ruleHosts(r))
+	}
+	pairs = append(pairs, "  accounts", strings.Join(r.Accounts, ", "), "  paths", strings.Join(r.Paths, ", "), "  prefixes", strings.Join(r.Prefixes, ", "))
+	if len(r.Documents) == 0 && slices.Contains(r.Operations, policy.SendCommand) {
+		pairs = append(pairs, "  documents", "any, as any account including root")
+	}
+	for j := range r.Documents {
+		pairs = append(pairs, documentRulePairs(&r.Documents[j])...)
+	}
+	return pairs
+}
+
+func ruleHosts(r *fleet.AccessRule) string {
+	text := kit.FirstOf(kit.LabelText(r.Labels), "all")
+	if r.Voters || len(r.Labels) == 0 {
+		text += ", including voters"
+	}
+	return text
+}
+
+func documentRulePairs(d *fleet.DocumentRule) []string {
+	digests := operator.Map(d.SHA256, func(digest string) string { return fmt.Sprintf("%.12s", digest) })
+	pairs := []string{"  document", d.Name + " (sha256 " + strings.Join(digests, ", ") + ")"}
+	var free []string
+	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
+		if values := d.Parameters[name]; len(values) > 0 {
+			pairs = append(pairs, "    requires", name+"="+strings.Join(values, " or "))
+		} else {
+			free = append(free, name)
+		}
+	}
+	pairs = append(pairs, "    any value of", strings.Join(free, ", "))
+	for _, name := range slices.Sorted(maps.Keys(d.Includes)) {
+		pairs = append(pairs, "    includes", fmt.Sprintf("%s (sha256 %.12s)", name, d.Includes[name]))
+	}
+	return pairs
+}
+
+// roleNames completes the built-in and stored roles, for any flag or argument called ROLE.
+func roleNames(c *kit.Completer, typed string) kit.Completion {
+	r := kit.Choices(policy.BuiltInNames()...)
+	r.Values = append(r.Values, kit.StoredNames(fleet.RoleType)(c, typed).Values...)
+	return r
+}

@@ -1,0 +1,232 @@
+package accesscmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/folder"
+)
+
+func (e *CLI) rolePutCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a role",
+		Description: `A role is a list of rules, each of which allows operations within limits. The flags
+define one rule. For several rules, use a YAML or JSON file:
+
+  kind: role
+  Rules:
+    - Operations: [SendCommand]
+      Labels: {role: web}
+      Documents:
+        - Name: Restart-App
+          Parameters: {Service: [nginx, php], Reason: []}   # only these; [] is any value
+    - Operations: [GetSecrets]
+      Paths: [/web]
+  Approvers: {From: [alice, "role:dba"], Required: 2}       # optional
+
+Documents are pinned to their current content, including the documents that they run.
+After one changes, --refresh allows the new version, but not its new parameters.
+
+By default, a document's parameters can have any value, except that AWS-RunPatchBaseline
+allows no hooks or overrides. A parameter that is restricted to values must be passed.
+--account without --document allows sessions and any script as that account.
+
+With approvers, holders can only read the role's hosts and documents until a request is
+approved: see "fleet access request" and "fleet run --request". --from and --refresh keep
+the approvers, unless you name others. To remove them, use --no-approvers or a file.
+
+Changes take effect immediately for everyone who holds the role.
+
+Examples:
+  fleet role put web-ops --may SendCommand --may StartSession:deploy --label role=web --path /web/
+  fleet role put helpdesk --may SendCommand --document Restart-App --parameter Service=nginx --label env=prod
+  fleet role put deployer --may SendCommand --account deploy --label role=web
+  fleet role put web-patcher --from patcher --label role=web
+  fleet role put db-admin --may SendCommand --label role=db --approver role:dba --approvals 2
+  fleet role put web-lead -f web-lead.yaml
+  fleet role put helpdesk --refresh` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringSliceFlag{Name: "may", Usage: "allow `OPERATION`; comma-separated or repeated"},
+			&cli.StringFlag{Name: "from", Usage: "copy the rules of `ROLE`, and add the limits"},
+			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the role from `FILE`; - is stdin"},
+			&cli.BoolFlag{Name: "refresh", Usage: "pin the current versions of the role's documents"},
+			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "limit to hosts with the label `KEY=VALUE`, except voters; KEY=A,B matches either; if repeated, all must match"},
+			&cli.BoolFlag{Name: "voters", Usage: "include the voters that have the labels"},
+			&cli.StringSliceFlag{Name: "document", Usage: "limit commands to the document `NAME` or NAME:VERSION; repeatable"},
+			&cli.StringSliceFlag{Name: "parameter", Aliases: []string{"param"}, Usage: "restrict a document parameter to `NAME=VALUE`, or allow any value with NAME; repeatable"},
+			&cli.StringSliceFlag{Name: "account", Usage: "limit commands and sessions to the account `USER` on the host; repeatable"},
+			&cli.StringSliceFlag{Name: "path", Usage: "cover the stored parameters at or below the path `NAME`, such as /web; repeatable"},
+			&cli.StringSliceFlag{Name: "prefix", Usage: "limit changes of documents, saved targets and rules to names that start with `TEXT`; repeatable"},
+			&cli.StringSliceFlag{Name: "approver", Usage: "require approval by `OPERATOR`, or by the holders of role:ROLE; comma-separated or repeated"},
+			&cli.IntFlag{Name: "approvals", Value: 1, Usage: "require `N` different approvers to agree (default 1)"},
+			&cli.BoolFlag{Name: "no-approvers", Usage: "remove the approvers, so that holders can use the role at any time"},
+			&cli.StringFlag{Name: "description", Usage: "describe the role with `TEXT`"},
+		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, 1, e.rolePut)
+}
+
+var (
+	// roleField also matches quoted values, so that they are left unchanged.
+	roleField      = kit.OnFirstUse(`"[^"]*"|the Voters setting|\w+`)
+	roleFieldFlags = map[string]string{
+		"Operations": "--may", "Labels": "--label", "the Voters setting": "--voters", "Documents": "--document",
+		"Accounts": "--account", "Paths": "--path", "Prefixes": "--prefix",
+	}
+)
+
+// asRoleFlags rewrites an error about a rule's fields in terms of the flags.
+func asRoleFlags(err error) error {
+	usage, ok := errors.AsType[*operator.UsageError](err)
+	if !ok {
+		return err
+	}
+	message := roleField().ReplaceAllStringFunc(strings.TrimPrefix(usage.Message, "rule 1: "), func(field string) string {
+		return kit.FirstOf(roleFieldFlags[field], field)
+	})
+	return &operator.UsageError{Message: message, Hint: usage.Hint}
+}
+
+func checkRoleFlags(c *cli.Context) error {
+	set := func(names ...string) []string {
+		return slices.DeleteFunc(names, func(name string) bool { return !c.IsSet(name) })
+	}
+	sources, limits := set("may", "from", "file"), set("label", "voters", "document", "account", "path", "prefix", "approver", "approvals", "no-approvers")
+	switch {
+	case len(sources) > 1:
+		return kit.Usagef("--%s cannot be used with --%s", sources[0], sources[1])
+	case len(sources) == 0 && (!c.Bool("refresh") || len(limits) > 0):
+		return kit.Usagef("specify what the role allows with --may, --from or --file").
+			WithHint("put replaces the whole role; to add limits to it, use --from %s", c.Args().First())
+	case c.Bool("no-approvers") && len(set("file", "approver", "approvals")) > 0:
+		return kit.Usagef("--no-approvers cannot be used with --%s", set("file", "approver", "approvals")[0])
+	case c.IsSet("file") && len(limits) > 0:
+		return kit.Usagef("--%s cannot be used with --file", limits[0]).WithHint("add it to the file")
+	case c.IsSet("may") && c.Bool("refresh"):
+		return kit.Usagef("--refresh cannot be used with --may, which always pins the current versions")
+	case c.IsSet("may") && c.IsSet("parameter") && len(set("document", "account")) == 0:
+		return kit.Usagef("--parameter requires --document").WithHint("for stored parameters, use --path")
+	}
+	return nil
+}
+
+// limitRole applies the flags to a role and checks the result.
+func limitRole(c *cli.Context, role *fleet.AccessRole) error {
+	limits := access.Limits{
+		Labels: c.StringSlice("label"), Voters: c.Bool("voters"), Documents: c.StringSlice("document"),
+		Accounts: c.StringSlice("account"), Paths: c.StringSlice("path"), Prefixes: c.StringSlice("prefix"),
+	}
+	if c.IsSet("description") {
+		role.Description = c.String("description")
+	}
+	if c.Bool("no-approvers") {
+		role.Approvers = nil
+	}
+	if c.IsSet("approver") {
+		required := 1
+		if role.Approvers != nil {
+			required = role.Approvers.Required
+		}
+		role.Approvers = &fleet.Approvers{From: c.StringSlice("approver"), Required: required}
+	}
+	if c.IsSet("approvals") {
+		if role.Approvers == nil {
+			return kit.Usagef("--approvals requires --approver")
+		}
+		role.Approvers.Required = c.Int("approvals")
+	}
+	if err := limits.Apply(role); err != nil {
+		return asRoleFlags(err)
+	}
+	return asRoleFlags(access.NormalizeRole(c.Args().First(), role))
+}
+
+// localRole returns the role of --may or --file, or nil if it is copied from the fleet.
+func (e *CLI) localRole(c *cli.Context) (role *fleet.AccessRole, err error) {
+	switch path := c.String("file"); {
+	case c.IsSet("may"):
+		role = &fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: c.StringSlice("may")}}}
+	case c.IsSet("file"):
+		b, err := e.ReadBytes(path, folder.MaxRoleFile)
+		if err != nil {
+			return nil, fleet.Errorf(fleet.Invalid, "%w", err)
+		}
+		if role, err = access.ReadRole(c.Args().First(), b); err != nil {
+			return nil, kit.Usagef("%s: %v", path, err)
+		}
+	default:
+		return role, nil
+	}
+	return role, limitRole(c, role)
+}
+
+func (e *CLI) rolePut(c *cli.Context) error {
+	if err := checkRoleFlags(c); err != nil {
+		return err
+	}
+	name := c.Args().First()
+	role, err := e.localRole(c)
+	if err != nil {
+		return err
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		var ifVersion *uint32
+		if role == nil {
+			from := name
+			if c.IsSet("from") {
+				from = c.String("from")
+			}
+			source, err := access.FindRole(c.Context, api, from)
+			if err != nil {
+				return err
+			}
+			if role = &source.AccessRole; from == name {
+				ifVersion = &source.Version
+			} else if source.Name != name {
+				role.Description = "" // it describes the role without the new limits
+			}
+			if err := limitRole(c, role); err != nil {
+				return err
+			}
+		}
+		before, err := access.StoredApprovers(c.Context, api, name)
+		if err != nil {
+			return err
+		}
+		if before != nil && role.Approvers == nil && !c.IsSet("file") && !c.Bool("no-approvers") {
+			return kit.Usagef("role %s has approvers, and this would let its holders use it without approval", name).
+				WithHint("to keep them, add --approver %s --approvals %d; to remove them, add --no-approvers", strings.Join(before.From, ","), before.Required)
+		}
+		warnings, err := access.NewPinner(definitions.Store(c.Context, api)).
+			Pin(name, role, access.PinOptions{Refresh: c.Bool("refresh"), Parameters: c.StringSlice("parameter")})
+		if err != nil {
+			return err
+		}
+		warnings = append(warnings, access.ReviewRoleApprovers(c.Context, api, name, before, role.Approvers)...)
+		stopped := access.WatchDependents(c.Context, api, "", name)
+		done, err := access.PutRole(c.Context, api, name, role, ifVersion)
+		if err != nil {
+			return err
+		}
+		defer stored.On(e.Env).WarnStopped(stopped)
+		defer e.WarningLines(warnings)
+		return e.Print(c, kit.Result{Value: []definitions.PutResult{done}, Names: []string{name}, Table: func(w io.Writer) {
+			if fmt.Fprintf(w, "%s version %d", name, done.Version); done.Unchanged {
+				fmt.Fprint(w, ", unchanged")
+			}
+			fmt.Fprintln(w)
+			describeRole(c, api, w, name, role)
+		}})
+	})(c)
+}

@@ -1,0 +1,135 @@
+package commandcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+	"fleet/node/spec/nodeset"
+	"fleet/node/ssm"
+)
+
+func (e *CLI) commandCancelCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "cancel", ArgsUsage: "COMMAND", Usage: "cancel a command on all or some hosts",
+		Description: `Cancels a command. Running processes get SIGTERM, then SIGKILL a few seconds later,
+and their output is kept. Hosts that have not started never will. Cancelling twice or
+too late is not an error. Patching stops after the running package transaction.
+
+Waits for each host to confirm. An unreachable host stays "Cancelling" until the
+delivery timeout. Ctrl-C and --timeout only stop the wait.
+
+` + commandIs + `
+
+Examples:
+  fleet command cancel last
+  fleet command cancel 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b --node web[01-03]
+  fleet command cancel 6d5f --detach
+
+Exit codes: 0 finished on all hosts, 1 request failed,
+2 some hosts have not confirmed, 3 no quorum, 4 permission denied, 64 usage error`,
+		Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+			&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"},
+				Usage: "cancel only on the hosts in `SET`: names, IDs, web[01-20], web*; comma-separated or repeated (default: all)"},
+			&cli.BoolFlag{Name: "detach", Usage: "do not wait for the hosts to confirm"},
+		}, kit.ClientFlags(), kit.WaitFlag()),
+	}, 1, 1, e.commandCancel)
+}
+
+func (e *CLI) commandCancel(c *cli.Context) error {
+	if err := run.CheckID(c.Args().First()); err != nil {
+		return err
+	}
+	for _, set := range c.StringSlice("node") {
+		if strings.Trim(set, ", ") == "" {
+			return kit.Usagef("--node is empty") // must not mean all of them
+		}
+	}
+	unbounded := c.Context
+	api, id, end, err := e.reachCommand(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	named, err := kit.NodesOf(c, api, c.StringSlice("node"))
+	if err != nil {
+		return err
+	}
+	nodes := operator.Map(named, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
+	if err := run.Cancel(c.Context, api, id, nodes); err != nil {
+		return err
+	}
+	if !c.Bool("detach") {
+		if err := e.AwaitCancelled(c.Context, api, id, nodes); err != nil && c.Context.Err() == nil {
+			return err
+		}
+	}
+	// What has come is told, also when the waiting was cut short.
+	c.Context = context.WithoutCancel(unbounded)
+	d, err := run.Describe(c.Context, api, id)
+	if err != nil {
+		return err
+	}
+	if len(nodes) > 0 {
+		d.Keep(named)
+	}
+	err = e.Print(c, kit.Result{Value: d, Names: []string{string(id)}, Table: func(w io.Writer) { writeStates(w, d) }})
+	open := slices.DeleteFunc(slices.Clone(d.CommandInvocations), func(i ssm.CommandInvocation) bool { return run.IsFinal(i.Status) })
+	if err != nil || len(open) == 0 {
+		return err
+	}
+	fmt.Fprintf(e.Err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", have(len(open)), id)
+	switch {
+	case errors.Is(unbounded.Err(), context.Canceled):
+		return kit.ExitError(kit.ExitFailed)
+	case c.Bool("detach"):
+		return nil
+	}
+	return kit.ExitError(kit.ExitSome)
+}
+
+func have(hosts int) string {
+	if hosts == 1 {
+		return "1 host has"
+	}
+	return fmt.Sprintf("%d hosts have", hosts)
+}
+
+// AwaitCancelled waits until these targets, or all, have ended.
+func (e *CLI) AwaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
+	return run.AwaitCancelled(ctx, api, id, nodes, func(missing []string) {
+		fmt.Fprintf(e.Err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
+			kit.EscapeCell(kit.FirstOf(nodeset.Fold(missing), "the hosts")))
+	})
+}
+
+// writeStates writes what became of a command, the hosts of one fate together.
+func writeStates(w io.Writer, d *run.Detail) {
+	type fate struct{ state, why string }
+	hosts := map[fate][]string{}
+	for _, i := range d.CommandInvocations {
+		f := fate{kit.StatusText(i.Status, i.StatusDetails), i.TraceOutput}
+		hosts[f] = append(hosts[f], kit.FirstOf(i.InstanceName, i.InstanceId))
+	}
+	fates := slices.SortedFunc(maps.Keys(hosts), func(a, b fate) int {
+		return cmp.Or(cmp.Compare(len(hosts[b]), len(hosts[a])), strings.Compare(a.state, b.state), strings.Compare(a.why, b.why))
+	})
+	t := kit.NewTable("STATUS", "HOSTS", "NAMES", "WHY")
+	for _, f := range fates {
+		t.Add(f.state, strconv.Itoa(len(hosts[f])), nodeset.Fold(hosts[f]), f.why)
+	}
+	t.Write(w)
+}

@@ -1,0 +1,316 @@
+package commandcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
+	"fleet/node/ssm"
+	"fleet/node/trust/ops"
+)
+
+func (e *CLI) CommandCommand() *cli.Command {
+	e.Offer(RecentCommands("commands", nil), "COMMAND")
+	e.Offer(kit.OneOf(run.Statuses...), "command --status")
+	return &cli.Command{
+		Name: "command", Aliases: []string{"commands"}, Category: kit.CategoryNouns, Usage: "inspect, cancel and rerun commands",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list commands, newest first",
+				Description: `Lists commands. --since and --until take a duration (90s, 2h, 7d) or a time:
+yesterday, monday 9:30, 14:00, 2026-07-07, 2026-07-07T09:30Z (default zone: local).
+
+Examples:
+  fleet command ls
+  fleet command ls --limit 200 --status Failed --since 24h
+  fleet command ls --since yesterday --until yesterday
+  fleet command ls --node web1 --operator ci` + kit.RequestExits,
+				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+					&cli.IntFlag{Name: "limit", Value: 20, Usage: "list at most `N` commands (default 20)"},
+					&cli.StringFlag{Name: "status",
+						Usage: "only commands with this `STATUS`: " + strings.Join(run.Statuses, ", ")},
+					&cli.StringFlag{Name: "node", Usage: "only commands that target `NODE`, a name or an ID"},
+					&cli.StringFlag{Name: "operator", Usage: "only commands sent by the operator `NAME`"},
+					&cli.StringFlag{Name: "since", Usage: "only commands sent after `WHEN`, a duration or a time"},
+					&cli.StringFlag{Name: "until", Usage: "only commands sent before `WHEN`, a duration or a time; a date includes that day"},
+					&cli.StringFlag{Name: "document", Usage: "only commands that ran the document `NAME`"},
+				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 0, 0, e.commandLs),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "COMMAND", Usage: "show a command, its status on each host and how to fix failures",
+				Description: commandIs + `
+
+Examples:
+  fleet command show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
+  fleet command show last --node 'web[01-03]'` + kit.RequestExits,
+				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+					&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "show only the hosts in `SET`"},
+				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, 1, e.commandShow),
+			kit.Leaf(&cli.Command{
+				Name: "attach", ArgsUsage: "COMMAND", Usage: "wait for a command and show its results",
+				Description: `Shows the results so far and waits for the rest. Ctrl-C works as in "fleet run".
+
+` + commandIs + `
+
+Examples:
+  fleet command attach 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
+  fleet command attach last
+
+Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
+3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
+				Flags: kit.Flags(sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags(), kit.WaitFlag()),
+			}, 1, 1, e.commandOutput),
+			kit.Leaf(&cli.Command{
+				Name: "output", ArgsUsage: "COMMAND [NODE...]", Usage: "show the output of a command",
+				Description: `Shows the results of all hosts, like "fleet run", and waits for missing ones until
+--timeout.
+
+With one NODE, writes that host's stored stdout or stderr and reports any truncation.
+With --raw, redirected output is written byte for byte. With several hosts or a node
+set, each line is prefixed with the host name.
+
+` + commandIs + `
+
+Examples:
+  fleet command output 6d5f
+  fleet command output 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b web1 --raw > web1.out
+  fleet command output 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b 'web[01-20]' --stderr
+
+Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
+4 permission denied, 5 output incomplete, 64 usage error`,
+				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+					&cli.BoolFlag{Name: "stderr", Usage: "show stderr instead of stdout; requires a NODE"},
+					&cli.StringFlag{Name: "step", Usage: "show the step `NAME` of a multi-step document; requires a NODE"},
+				}, sending.AnswerFlags(), kit.ClientFlags(), kit.WaitFlag()),
+			}, 1, -1, e.commandOutput),
+			e.grepCommand(), e.exportCommand(), e.commandCancelCommand(), e.rerunCommand(),
+		},
+	}
+}
+
+// commandFilters makes SSM's filters of the flags of command ls.
+func (e *CLI) commandFilters(c *cli.Context) ([]ssm.CommandFilter, error) {
+	return run.Filter{
+		Status: c.String("status"), Operator: c.String("operator"), Document: c.String("document"), Since: c.String("since"), Until: c.String("until"),
+	}.Parse(e.Now())
+}
+
+func (e *CLI) commandLs(c *cli.Context) error {
+	limit := c.Int("limit")
+	if limit < 1 || limit > 10000 {
+		return kit.Usagef("invalid --limit %d: expected 1 to 10000", limit)
+	}
+	filters, err := e.commandFilters(c)
+	if err != nil {
+		return err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	all, err := run.History(c.Context, api, filters, c.String("node"), limit)
+	if err != nil {
+		return err
+	}
+	ids := operator.Map(all.Commands, func(cmd ssm.Command) string { return cmd.CommandId })
+	t := kit.NewTable("COMMAND", "REQUESTED", "BY", "STATUS", "DONE", "ERRORS", "WHAT", "COMMENT")
+	for _, cmd := range all.Commands {
+		t.Add(cmd.CommandId, kit.Date(fleet.Instant(cmd.RequestedDateTime)), cmd.Operator, kit.StatusText(cmd.Status, cmd.StatusDetails),
+			fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount), strconv.Itoa(cmd.ErrorCount), kit.Cut(run.Summary(cmd), 60), cmd.Comment)
+	}
+	return e.Print(c, kit.Result{Value: all, Names: ids, Table: t.Write})
+}
+
+func (e *CLI) commandShow(c *cli.Context) error {
+	if err := run.CheckID(c.Args().First()); err != nil {
+		return err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	id, err := run.Find(c.Context, api, c.Args().First(), run.Commands)
+	if err != nil {
+		return err
+	}
+	d, err := run.Describe(c.Context, api, id)
+	if err != nil {
+		return err
+	}
+	if sets := c.StringSlice("node"); len(sets) > 0 {
+		nodes, err := kit.NodesOf(c, api, sets)
+		if err != nil {
+			return err
+		}
+		if d.Keep(nodes); len(d.CommandInvocations) == 0 {
+			fmt.Fprintf(e.Err, "the command was not sent to %s\n", kit.EscapeCell(strings.Join(sets, ",")))
+		}
+	}
+	return e.Print(c, kit.Result{Value: d, Names: []string{d.Command.CommandId}, Table: func(w io.Writer) { e.commandText(w, d) }})
+}
+
+func (e *CLI) commandText(w io.Writer, d *run.Detail) {
+	cmd := d.Command
+	kit.Properties(w, "command", cmd.CommandId, "document", cmd.DocumentName+" "+cmd.DocumentVersion, "what", run.Summary(cmd), "comment", cmd.Comment,
+		"requested", kit.Date(fleet.Instant(cmd.RequestedDateTime)), "by", cmd.Operator, "as user", cmd.RunAs, "status", kit.StatusText(cmd.Status, cmd.StatusDetails),
+		"cancelled by", strings.Join(cmd.CancelledBy, " "), "targets", fmt.Sprintf("%d, %d done, %d with errors, %d not heard of in time", cmd.TargetCount, cmd.CompletedCount,
+			cmd.ErrorCount, cmd.DeliveryTimedOutCount),
+		"pace", sending.PaceText(cmd.MaxConcurrency, cmd.MaxErrors, cmd.TargetCount),
+		"expires", kit.Date(fleet.Instant(cmd.ExpiresAfter)))
+	fmt.Fprintln(w)
+	slices.SortFunc(d.CommandInvocations, func(a, b ssm.CommandInvocation) int {
+		return nodeset.Compare(a.InstanceName, b.InstanceName)
+	})
+	t := kit.NewTable("NAME", "ID", "STATUS", "WHY")
+	for _, i := range d.CommandInvocations {
+		t.Add(i.InstanceName, i.InstanceId, kit.StatusText(i.Status, i.StatusDetails), i.TraceOutput)
+	}
+	t.Write(w)
+	switch {
+	case cmd.CompletedCount < cmd.TargetCount:
+		fmt.Fprintf(e.Err, "wait for the remaining hosts: fleet command attach %s\n", cmd.CommandId)
+	case cmd.CompletedCount > 0:
+		fmt.Fprintf(e.Err, "output: fleet command output %s\n", cmd.CommandId)
+	}
+	sending.On(e.Env).WriteFailures(e.Err, d.Answers())
+}
+
+func (e *CLI) commandOutput(c *cli.Context) error {
+	if err := sending.CheckAnswerFlags(c); err != nil {
+		return err
+	}
+	if err := run.CheckID(c.Args().First()); err != nil {
+		return err
+	}
+	names := c.Args().Tail()
+	switch {
+	case len(names) == 0 && (c.Bool("stderr") || c.String("step") != ""):
+		return kit.Usagef("--stderr and --step require a NODE")
+	case len(names) > 0 && c.String("output") != kit.FormTable:
+		return kit.Usagef("--output cannot be used with a NODE, whose output is written unformatted")
+	case len(names) > 0 && (c.Bool("diff") || c.Bool("no-fold")):
+		return kit.Usagef("--diff and --no-fold cannot be used with a NODE")
+	}
+	api, id, end, err := e.reachCommand(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	switch {
+	case len(names) == 0:
+		return sending.On(e.Env).Follow(c, api, sending.NewAnswers(id))
+	case len(names) > 1 || nodeset.IsExpression(names[0]):
+		return e.outputOfMany(c, api, id, names)
+	}
+	w := e.Out
+	if !c.Bool("raw") || e.OutTTY {
+		w = &kit.EscapeWriter{W: e.Out}
+	}
+	n, err := targets.One(c.Context, api, names[0], true)
+	if err == nil {
+		err = e.writeOutput(c, api, id, n, w)
+	}
+	if targets.IsMissing(err) {
+		if gone := run.RemovedTarget(c.Context, api, id, names[0], n); gone != nil {
+			return e.writeOutput(c, api, id, gone, w)
+		}
+	}
+	return err
+}
+
+// outputOfMany writes one stream of several hosts, each line after the host's
+// name. Those that have none, as they were not among the targets, are named at
+// the end.
+func (e *CLI) outputOfMany(c *cli.Context, api *client.Client, id fleet.CommandID, sets []string) error {
+	nodes, err := kit.ExpandSets(c, api, sets)
+	if err != nil {
+		return err
+	}
+	var outcome error
+	for i := range nodes {
+		mark := ": "
+		if c.Bool("stderr") {
+			mark = "! "
+		}
+		err := e.writeOutput(c, api, id, &nodes[i], kit.NewLineWriter(e.Out, kit.EscapeCell(nodes[i].Name)+mark, !c.Bool("raw") || e.OutTTY))
+		switch kind := fleet.KindOf(err); {
+		case kind == fleet.NotFound || kind == fleet.Unavailable && c.Context.Err() == nil:
+			fmt.Fprintf(e.Err, "%s: %s\n", kit.EscapeCell(nodes[i].Name), kit.EscapeCell(err.Error()))
+			outcome = kit.ExitError(kit.ExitSome)
+		case errors.Is(err, kit.ExitError(kit.ExitPart)):
+			outcome = cmp.Or(outcome, err)
+		case err != nil:
+			return err
+		}
+	}
+	return outcome
+}
+
+// writeOutput writes all that was kept of one stream of one host.
+func (e *CLI) writeOutput(c *cli.Context, api *client.Client, id fleet.CommandID, n *fleet.NodeView, w io.Writer) error {
+	req := fleet.GetCommandOutputRequest{CommandId: id, InstanceId: n.InstanceId, StepName: c.String("step")}
+	if c.Bool("stderr") {
+		req.Stream = fleet.StreamStderr
+	}
+	kept, total, err := run.Copy(c.Context, api, req, w)
+	if err != nil {
+		return err
+	}
+	if w, ok := w.(interface{ flush() error }); ok {
+		if err := w.flush(); err != nil {
+			return err
+		}
+	}
+	if kept < total {
+		fmt.Fprintf(e.Err, "%s: output truncated: stored %s of %s\n", kit.EscapeCell(n.Name), kit.Size(kept), kit.Size(total))
+		return kit.ExitError(kit.ExitPart)
+	}
+	return nil
+}
+
+// commandIs explains the argument COMMAND.
+const commandIs = `COMMAND is an ID, a prefix of one (four or more characters), or "last" for your own
+most recent command.`
+
+// reachCommand connects, within --timeout, and finds the command that the first
+// argument means; end closes the connection.
+func (e *CLI) reachCommand(c *cli.Context) (api *client.Client, id fleet.CommandID, end func(), err error) {
+	if api, end, err = e.ConnectWithin(c); err != nil {
+		return nil, "", nil, err
+	}
+	if id, err = run.Find(c.Context, api, c.Args().First(), run.Commands); err != nil {
+		end()
+		return nil, "", nil, err
+	}
+	return api, id, end, nil
+}
+
+// RecentCommands completes command IDs.
+func RecentCommands(key string, filters []ssm.CommandFilter) kit.CompleteFunc {
+	return kit.Source{Key: key, Valid: kit.Parses(fleet.ParseCommandID), Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+		var r ssm.ListCommandsResult
+		err := ops.ListCommands.Call(ctx, api, ssm.ListCommandsRequest{MaxResults: 50, Filters: filters}, &r)
+		for _, v := range r.Commands {
+			all = append(all, kit.Described(v.CommandId, v.Status+" "+run.Summary(v)))
+		}
+		return all, err
+	}}.Complete
+}

@@ -1,0 +1,188 @@
+package commandcmd
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/document"
+	"fleet/node/feature/transfer"
+	"fleet/node/operator"
+	"fleet/node/operator/copying"
+	"fleet/node/operator/platforms"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+)
+
+func (e *CLI) CpCommand() *cli.Command {
+	e.Offer(kit.CompleteFiles, "cp *")
+	return kit.Leaf(&cli.Command{
+		Name: "cp", Category: kit.CategoryDaily, Usage: "copy files and folders to hosts, or collect them", ArgsUsage: "SRC... SET:PATH | SET:PATH... DIR",
+		Description: `Hosts pass the data to each other, so you send it once. Unchanged files are skipped,
+and old files are replaced only when all new ones are complete. To resume an
+interrupted copy, repeat the command.
+
+PATH is absolute. It is the folder to copy into, or the new name of a single file.
+As in rsync, "app" copies that folder and "app/" its contents. To select hosts with
+flags, leave SET empty.
+
+Collected files go to DIR/HOST/. Their PATH can be a pattern.
+
+Examples:
+  fleet cp app.tar 'web[01-50]:/srv/'
+  fleet cp --label role=web --owner www-data --mode 0640 site/ :/var/www/
+  fleet cp 'web*:/var/log/nginx/*.log' logs
+
+Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
+4 permission denied, 64 usage error`,
+		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
+			&cli.BoolFlag{Name: "online", Usage: "skip offline hosts, which otherwise count as failed"},
+			&cli.StringFlag{Name: "owner", Usage: "set the `OWNER`: USER, USER:GROUP or :GROUP (default: that of the old file, or root)"},
+			&cli.StringFlag{Name: "mode", Usage: "set the mode of files to `OCTAL`, or to the source's with \"preserve\" (default: that of the old file, or the source's)"},
+			&cli.StringFlag{Name: "bwlimit", Usage: "limit each sender to `RATE` bytes per second, such as 500K or 10M; when collecting, all together"},
+			&cli.StringFlag{Name: "timeout", Usage: "stop a host after `DURATION`, up to 48h (default 24h)"},
+			&cli.StringFlag{Name: "comment", Usage: "`TEXT` for the command history and audit trail (default: the paths)"},
+			&cli.BoolFlag{Name: "recursive", Aliases: []string{"r"}, Usage: "has no effect: folders are always copied"},
+			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only failures and warnings"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+		}, kit.OutputFlag(), kit.ClientFlags()),
+	}, 2, -1, e.cp)
+}
+
+func (e *CLI) cp(c *cli.Context) error {
+	job := &copying.Copy{Options: copying.Options{Dial: e.Dial, Now: e.Now}}
+	if err := cmp.Or(kit.CheckForm(c), readCopyPaths(c, &job.Options), readCopyFlags(c, &job.Options)); err != nil {
+		return err
+	}
+	selector, err := kit.ReadSelection(c)
+	if err == nil {
+		selector.For, err = job.Permission()
+	}
+	if err != nil {
+		return err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	hosts, err := targets.Resolve(c.Context, api, selector)
+	if err != nil {
+		return err
+	}
+	e.Notes(hosts.Notes)
+	if err := cmp.Or(hosts.Require(), e.OnlyOnline(c, api, hosts)); err != nil {
+		return err
+	}
+	if !job.Collect {
+		e.Notes(platforms.OfAction(hosts.Nodes, document.ActionCopy))
+	}
+	if err := e.ConfirmMany(c, len(hosts.Nodes)); err != nil {
+		return err
+	}
+	e.Finishes()
+	stop, began := e.showCopyProgress(c, job), e.Now()
+	outcome, err := job.Run(c.Context, api, hosts.Nodes)
+	if stop(); err != nil && len(outcome.Commands) == 0 {
+		return err
+	}
+	if err != nil {
+		defer fmt.Fprintln(e.Err, "repeat the command to resume")
+	}
+	return cmp.Or(err, e.printCopy(c, job, outcome, e.Now().Sub(began)))
+}
+
+// cutRemote splits SET:PATH. As in scp, a slash before the colon makes a local path.
+func cutRemote(arg string) (set, path string, remote bool) {
+	set, path, remote = strings.Cut(arg, ":")
+	local := set != "" && set[0] != '@' && strings.Contains(nodeRange().ReplaceAllString(set, ""), "/")
+	return set, path, remote && !local && filepath.VolumeName(arg) == ""
+}
+
+var (
+	nodeRange    = kit.OnFirstUse(`\[[0-9,/-]+\]`) // may have a step, as in web[1-9/2]
+	absolutePath = kit.OnFirstUse(`^(/|[A-Za-z]:[/\\])`)
+	byteRate     = kit.OnFirstUse(`^([0-9]*\.?[0-9]+) ?([KMGkmg])(?:i?B)?(?:/s)?$`)
+)
+
+// readCopyPaths reads the arguments, and adds their hosts to --node.
+func readCopyPaths(c *cli.Context, o *copying.Options) error {
+	const forms = "fleet cp SRC... SET:PATH, or fleet cp SET:PATH DIR; with --label or --node, write :PATH; write a local name with a colon as ./NAME"
+	args := c.Args().Slice()
+	last := len(args) - 1
+	_, _, o.Collect = cutRemote(args[0])
+	var sets, paths []string
+	for i, arg := range args {
+		set, path, remote := cutRemote(arg)
+		switch {
+		case arg == "":
+			return kit.Usagef("argument %d is empty", i+1)
+		case arg == "-":
+			return kit.Usagef("fleet cp does not read stdin or write stdout").WithHint("use a file, or: fleet exec HOST -- cat FILE")
+		case remote != (o.Collect != (i == last)):
+			return kit.Usagef("either the destination or all sources must be on hosts, but not both").WithHint(forms)
+		case !remote:
+			paths = append(paths, arg)
+			continue
+		case !absolutePath().MatchString(path):
+			return kit.Usagef("the path in %q must be absolute", arg).WithHint(forms)
+		case i == last && strings.Contains(path, "*"):
+			return kit.Usagef("the destination %q cannot be a pattern", path)
+		case operator.CheckText(path) != nil || strings.ContainsAny(path, "\r\n"):
+			return kit.Usagef("the path in %q has a line break or is not UTF-8", arg)
+		case strings.Index(set, "@") > 0 && !strings.ContainsAny(set, ",!&^ "):
+			return kit.Usagef("%q names a user, but files are always copied as root", arg).WithHint("remove the user, and use --owner if needed")
+		}
+		sets, paths = append(sets, set), append(paths, path)
+	}
+	o.Sources, o.Destination = paths[:last], paths[last]
+	o.Comment = cmp.Or(c.String("comment"), fmt.Sprintf("cp %.97s", kit.EscapeCell(strings.Join(args, " "))))
+	switch {
+	case len(slices.Compact(sets)) > 1:
+		return kit.Usagef("all sources must name the same hosts")
+	case sets[0] == "":
+		return nil
+	case c.IsSet("all") || c.IsSet("node") || c.IsSet("target"):
+		return kit.Usagef("the hosts are given both before the colon and with a flag").WithHint("with --all, --node or --target, write only :PATH")
+	}
+	return c.Set("node", sets[0])
+}
+
+func readCopyFlags(c *cli.Context, o *copying.Options) (err error) {
+	o.Owner, o.Mode = strings.TrimSpace(c.String("owner")), strings.TrimSpace(c.String("mode"))
+	for _, flag := range []string{"owner", "mode", "bwlimit"} {
+		if c.IsSet(flag) && strings.TrimSpace(c.String(flag)) == "" {
+			return kit.Usagef("--%s is empty", flag)
+		}
+	}
+	if o.Collect && o.Owner+o.Mode != "" {
+		return kit.Usagef("--owner and --mode apply only to files that you copy to hosts")
+	} else if err := transfer.CheckPermissions(o.Owner, o.Mode); err != nil {
+		return kit.Usagef("%s", err)
+	}
+	if o.Rate, err = parseByteRate(c.String("bwlimit")); err == nil && c.IsSet("timeout") {
+		o.Timeout, err = run.ParseTimeout(c.String("timeout"))
+	}
+	return err
+}
+
+// parseByteRate requires a unit, because a bare number means KiB to rsync and kilobits to scp.
+func parseByteRate(text string) (int64, error) {
+	if text = strings.TrimSpace(text); text == "" || text == "0" {
+		return 0, nil
+	}
+	if m := byteRate().FindStringSubmatch(text); m != nil {
+		n, _ := strconv.ParseFloat(m[1], 64) // too many digits give infinity
+		if n = math.Ldexp(n, 10*strings.Index(" KMG", strings.ToUpper(m[2]))); n >= 1<<10 && n <= 1<<40 {
+			return int64(n), nil
+		}
+	}
+	return 0, kit.Usagef("invalid --bwlimit %.40q: expected bytes per second with a unit, from 1K to 1024G, such as 500K or 1.5M", text)
+}

@@ -1,0 +1,103 @@
+package commandcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator/copying"
+	"fleet/node/spec/nodeset"
+)
+
+// showCopyProgress keeps one line on the terminal current, until stop is called.
+func (e *CLI) showCopyProgress(c *cli.Context, job *copying.Copy) (stop func()) {
+	const every, samples, clearLine = 250 * time.Millisecond, 12, "\r\x1b[K"
+	if !e.ErrTTY || c.Bool("quiet") {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(c.Context)
+	var showing sync.WaitGroup
+	showing.Go(func() {
+		defer fmt.Fprint(e.Err, clearLine)
+		for recent := []int64{}; sleep.For(ctx, every); {
+			p := job.Progress()
+			line := fmt.Sprintf("%d/%d hosts", p.Finished, p.Hosts)
+			if p.Reading {
+				line = "reading"
+			}
+			if p.Total > 0 {
+				line += fmt.Sprintf("  %d%% of %s", p.Present*100/p.Total, kit.Size(uint64(p.Total)))
+				recent = append(recent[max(0, len(recent)-samples):], p.Present)
+				if rate := float64(p.Present-recent[0]) / every.Seconds() / float64(len(recent)-1); rate > 0 && len(recent) > samples/3 {
+					line += fmt.Sprintf("  %s/s  %s left", kit.Size(uint64(rate)), time.Duration(float64(p.Total-p.Present)/rate)*time.Second)
+				}
+			}
+			fmt.Fprint(e.Err, clearLine+line)
+		}
+	})
+	return func() {
+		cancel()
+		showing.Wait()
+	}
+}
+
+// printCopy prints the hosts grouped by outcome, and returns the exit code.
+func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, took time.Duration) error {
+	outcomes, rejected, statuses := map[string][]string{}, map[string][]string{}, map[string]int{}
+	var names, isolated []string
+	var received int64
+	for _, h := range r.Hosts {
+		outcome := h.Status
+		if h.Reason != "" {
+			outcome += ": " + h.Reason
+		}
+		if h.Status != copying.Failed {
+			names = append(names, h.Name)
+		} else if c.String("output") == kit.FormName {
+			fmt.Fprintf(e.Err, "%s: %s\n", kit.EscapeCell(h.Name), kit.EscapeCell(outcome))
+		}
+		if len(h.Unreachable) > 0 {
+			isolated = append(isolated, h.Name)
+		}
+		if h.Reason != "" || !c.Bool("quiet") {
+			outcomes[outcome] = append(outcomes[outcome], h.Name)
+		}
+		for _, peer := range h.Corrupt {
+			rejected[peer] = append(rejected[peer], h.Name)
+		}
+		statuses[h.Status]++
+		received += h.Received
+	}
+	if e.Notes(r.Notes); len(isolated) > 0 && !c.Bool("quiet") {
+		e.Notes([]string{nodeset.Fold(isolated) + " could not connect to a peer, which slows a copy; -o json names the peers"})
+	}
+	for _, peer := range slices.Sorted(maps.Keys(rejected)) {
+		fmt.Fprintf(e.Err, "%s %s had altered data, which %s rejected; check that host\n",
+			e.Paint(e.ErrTTY, kit.Red, "warning:"), kit.EscapeCell(peer), kit.EscapeCell(nodeset.Fold(rejected[peer])))
+	}
+	err := e.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
+		for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
+			fmt.Fprintf(w, "%s: %s\n", kit.EscapeCell(nodeset.Fold(outcomes[outcome])), kit.EscapeCell(outcome))
+		}
+		traffic := "sent " + kit.Size(uint64(r.Sent))
+		if job.Collect {
+			traffic = "received " + kit.Size(uint64(received))
+		}
+		if !c.Bool("quiet") {
+			fmt.Fprintf(e.Err, "hosts: %d copied, %d unchanged, %d failed; %s, %s; %s in %s\n", statuses[copying.Copied], statuses[copying.Unchanged],
+				statuses[copying.Failed], kit.Count(r.Files, "file"), kit.Size(uint64(r.Size)), traffic, kit.Short(took))
+		}
+	}})
+	if err == nil && statuses[copying.Failed] > 0 {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return err
+}

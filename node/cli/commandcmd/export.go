@@ -1,0 +1,96 @@
+package commandcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/fleet"
+	"fleet/node/operator/run"
+)
+
+func (e *CLI) exportCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "export", ArgsUsage: "COMMAND FILE", Usage: "export a command and its stored output to files",
+		Description: `Writes the command to FILE, which must not exist. For json and csv, - is stdout.
+
+json  {Command, Invocations}, each with its full output: as text, or as base64 in
+      Bytes if it is not UTF-8.
+csv   one row per host. Cells that a spreadsheet could treat as formulas start with
+      a single quote; control characters are escaped.
+dir   a directory with the statuses in index.json, and each host's exact output in
+      NAME.out and, if it wrote to stderr, NAME.err.
+
+Only the owner can read the files. An unfinished command is exported with its results
+so far.
+
+` + commandIs + `
+
+Examples:
+  fleet command export 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b out.json
+  fleet command export 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b -o csv - > out.csv
+  fleet command export 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b -o dir ./out
+
+Exit codes: 0 success, 1 request failed, 2 some output could not be read,
+3 no quorum, 4 permission denied, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "format", Aliases: []string{"o"}, Usage: "output `FORM`: json, csv or dir (default: from the extension of FILE, otherwise dir)"},
+		}, kit.ClientFlags(), kit.WaitFlag()),
+	}, 2, 2, e.export)
+}
+
+func (e *CLI) export(c *cli.Context) error {
+	if err := run.CheckID(c.Args().First()); err != nil {
+		return err
+	}
+	path := c.Args().Get(1)
+	form := cmp.Or(c.String("format"), map[string]string{".json": kit.FormJSON, ".csv": kit.FormCSV}[filepath.Ext(path)], kit.FormDir)
+	switch {
+	case !slices.Contains([]string{kit.FormJSON, kit.FormCSV, kit.FormDir}, form):
+		return kit.UnknownValue("--format", form, "json", "csv", "dir")
+	case form == kit.FormDir && path == "-":
+		return kit.Usagef("cannot write a directory to stdout").WithHint("use -o json or -o csv")
+	case path == "":
+		return kit.Usagef("the FILE argument is empty")
+	}
+	if _, err := os.Lstat(path); path != "-" && !errors.Is(err, fs.ErrNotExist) {
+		return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new path; export never overwrites")
+	}
+	api, id, end, err := e.reachCommand(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	d, err := run.Describe(c.Context, api, id)
+	if err != nil {
+		return err
+	}
+	a, err := run.Present(c.Context, api, id)
+	if err != nil {
+		return err
+	}
+	x := &sending.Exporter{Env: sending.On(e.Env), C: c, API: api, Detail: d, Answers: a}
+	if form == kit.FormDir {
+		err = x.Directory(path)
+	} else {
+		err = x.File(path, form)
+	}
+	if err != nil {
+		return err
+	}
+	if path != "-" {
+		fmt.Fprintf(e.Err, "%s: %s of %d\n", path, kit.Count(len(a.Final), "host"), a.Counts.TargetCount)
+	}
+	if x.Incomplete {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return nil
+}

@@ -1,0 +1,156 @@
+package commandcmd
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+	"fleet/node/ssm"
+)
+
+func (e *CLI) grepCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "grep", ArgsUsage: "PATTERN [COMMAND...]", Usage: "search the output of commands",
+		Description: `Searches the stored stdout and stderr of every host for PATTERN, an RE2 regular
+expression. "web1:12:text" is line 12 of stdout, "web1!3:text" line 3 of stderr.
+Lines over 64 KiB are searched in parts.
+
+Without a COMMAND, searches the newest one, or the newest N with --last. With several
+commands, each line starts with a short command ID.
+
+` + commandIs + `
+
+Examples:
+  fleet command grep 'I/O error'
+  fleet command grep -i -l warning 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
+  fleet command grep -c . --last 5
+
+Exit codes: 0 a line matched, 1 no match or request failed,
+2 some output could not be searched, 3 no quorum, 4 permission denied, 64 usage error`,
+		Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+			&cli.BoolFlag{Name: "ignore-case", Aliases: []string{"i"}, Usage: "match case-insensitively"},
+			&cli.BoolFlag{Name: "invert-match", Aliases: []string{"v"}, Usage: "select lines that do not match"},
+			&cli.BoolFlag{Name: "hosts", Aliases: []string{"l"}, Usage: "print only the names of hosts with a matching line"},
+			&cli.BoolFlag{Name: "count", Aliases: []string{"c"}, Usage: "print only the number of matching lines per host"},
+			&cli.IntFlag{Name: "last", Value: 1, Usage: "search the newest `N` commands if no COMMAND is given (default 1)"},
+		}, kit.ClientFlags(), kit.WaitFlag()),
+	}, 1, -1, e.grep)
+}
+
+func (e *CLI) grep(c *cli.Context) error {
+	text := c.Args().First()
+	if c.Bool("ignore-case") {
+		text = "(?i)" + text
+	}
+	pattern, err := regexp.Compile(text)
+	if err != nil {
+		return kit.Usagef("invalid PATTERN: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: ")).
+			WithHint("the syntax is RE2; escape special characters with a backslash: '\\[error\\]'")
+	}
+	if c.Bool("hosts") && c.Bool("count") {
+		return kit.Usagef("--hosts cannot be used with --count")
+	}
+	var ids []fleet.CommandID
+	for _, text := range c.Args().Tail() {
+		if err := run.CheckID(text); err != nil {
+			return err
+		}
+	}
+	last := c.Int("last")
+	switch {
+	case last < 1 || last > 1000:
+		return kit.Usagef("invalid --last %d: expected 1 to 1000", last)
+	case c.Args().Len() > 1 && c.IsSet("last"):
+		return kit.Usagef("--last cannot be used with a COMMAND")
+	}
+	api, end, err := e.ConnectWithin(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	for _, text := range c.Args().Tail() {
+		id, err := run.Find(c.Context, api, text, run.Commands)
+		if err != nil {
+			return err
+		}
+		ids = append(ids, id)
+	}
+	if len(ids) == 0 {
+		newest, err := run.Newest(c.Context, api, ssm.ListCommandsRequest{}, last)
+		if err != nil {
+			return err
+		}
+		ids = operator.Map(newest.Commands, func(cmd ssm.Command) fleet.CommandID { return fleet.CommandID(cmd.CommandId) })
+		if len(ids) == 0 {
+			return fleet.Errorf(fleet.NotFound, "no command has run yet").WithHint(run.SendHint)
+		}
+	}
+	return e.search(c, api, ids, &run.Search{Pattern: pattern, Invert: c.Bool("invert-match"), Matches: []run.Match{}})
+}
+
+// search searches the answers that the commands have by now, and prints what it finds.
+func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
+	table, onlyHosts, onlyCounts := c.String("output") == kit.FormTable, c.Bool("hosts"), c.Bool("count")
+	var head string // of the lines of the current host
+	if table {
+		s.Each = func(m run.Match) (err error) {
+			if !onlyHosts && !onlyCounts {
+				_, err = fmt.Fprintf(e.Out, "%s%s%d:%s\n", head, sending.StreamMarks[m.Stream], m.Line, kit.Escape(m.Text))
+			}
+			return err
+		}
+	}
+	var found []string
+	incomplete := false
+	for _, id := range ids {
+		a, err := run.Present(c.Context, api, id)
+		if err != nil {
+			return err
+		}
+		if missing := a.Counts.TargetCount - len(a.Final); missing > 0 {
+			fmt.Fprintf(e.Err, "%s: %s with no result yet\n", id, kit.Count(missing, "host"))
+		}
+		labels := a.Labels()
+		for _, i := range a.Sorted() {
+			name := kit.EscapeCell(labels[i.InstanceId])
+			if head = name; len(ids) > 1 {
+				head = string(id)[:8] + " " + name
+			}
+			n, err := s.Host(c.Context, api, id, i, func(err error) {
+				incomplete = true
+				fmt.Fprintf(e.Err, "%s: not searched: %s\n", name, kit.EscapeCell(err.Error()))
+			})
+			switch {
+			case err != nil:
+				return err
+			case table && onlyHosts && n > 0:
+				fmt.Fprintln(e.Out, head)
+			case table && onlyCounts:
+				fmt.Fprintf(e.Out, "%s:%d\n", head, n)
+			}
+			if n > 0 {
+				found = append(found, string(i.InstanceId))
+			}
+		}
+	}
+	if !table {
+		if err := e.Print(c, kit.Result{Value: s.Matches, Names: found}); err != nil {
+			return err
+		}
+	}
+	switch {
+	case incomplete:
+		return kit.ExitError(kit.ExitSome)
+	case len(found) == 0:
+		return kit.ExitError(kit.ExitFailed)
+	}
+	return nil
+}

@@ -1,0 +1,74 @@
+package commandcmd
+
+import (
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/operator/run"
+)
+
+func (e *CLI) rerunCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "rerun", ArgsUsage: "COMMAND", Usage: "run a command again",
+		Description: `Sends a new command with the same document, parameters, user, --concurrency,
+--max-errors, --notify and targets. Label selectors are evaluated again; named hosts
+stay the same. Output and prompts are as in "fleet run".
+
+--failed and --node narrow the original hosts. A patch scan or install uses each
+host's current baseline, unless the original command named one.
+
+` + commandIs + `
+
+Examples:
+  fleet command rerun last --failed
+  fleet command rerun 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b --node 'web[01-20]' --dry-run
+
+Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
+3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.BoolFlag{Name: "failed", Usage: "run only on hosts that finished without success"},
+			&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "run only on the original hosts that are in `SET`"},
+			&cli.StringFlag{Name: "timeout", Usage: "kill the command on a host after `DURATION`, 5s to 48h (default: as before)"},
+		}, sending.PaceFlags("as before"), sendFlags(), sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
+	}, 1, 1, e.rerun)
+}
+
+func (e *CLI) rerun(c *cli.Context) error {
+	if err := sending.CheckAnswerFlags(c); err != nil {
+		return err
+	}
+	if err := run.CheckID(c.Args().First()); err != nil {
+		return err
+	}
+	r := run.Rerun{Failed: c.Bool("failed")}
+	var err error
+	if r.Options, err = runOptions(c); err != nil {
+		return err
+	}
+	if r.Timeout, err = run.ParseTimeout(c.String("timeout")); err != nil {
+		return err
+	}
+	api, id, end, err := e.reachCommand(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	d, err := run.Describe(c.Context, api, id)
+	if err != nil {
+		return err
+	}
+	if r.Sets, err = kit.HostSets(c.StringSlice("node")); err != nil {
+		return err
+	}
+	command, notes, err := run.Again(c.Context, api, d.Command, d.CommandInvocations, r)
+	if e.Notes(notes); err != nil {
+		return err
+	}
+	if !c.Bool("dry-run") {
+		fmt.Fprintf(e.Err, "rerunning on %s (%d): %s\n", kit.EscapeCell(kit.FoldViews(command.Nodes)), len(command.Nodes), kit.EscapeCell(kit.Cut(run.Summary(d.Command), 100)))
+	}
+	return sending.On(e.Env).Launch(c, api, command)
+}

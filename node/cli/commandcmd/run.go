@@ -1,0 +1,199 @@
+package commandcmd
+
+import (
+	"errors"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+)
+
+func (e *CLI) RunCommand() *cli.Command {
+	e.Offer(kit.OneOf(), "run *")
+	e.Offer(kit.OneOf(sending.Shells...), "SHELL")
+	e.Offer(kit.OneOf(kit.ArgsModes...), "MODE")
+	return kit.Leaf(&cli.Command{
+		Name: "run", Category: kit.CategoryDaily, ArgsUsage: "SET [FLAGS] -- COMMAND...  |  run FLAGS [--] COMMAND...", Usage: "run a command on hosts and show the results",
+		Description: `Runs a command on the selected hosts, as root by default. Put the command after --.
+If flags select the hosts, it may also start at the first word that is not a flag.
+All later words, including flags, belong to the command.
+
+A single quoted word is a script for each host's shell. If there are several words
+and one has spaces or shell syntax, choose a mode: --args exact passes each word
+unchanged, and --args join joins them for the shell, as ssh does. Without a mode,
+fleet guesses and prints on stderr what the hosts will run.
+
+Without a command, the script is read from --script (its arguments follow --) or from
+redirected stdin. The command gets no input unless you pass --stdin.
+
+Select hosts with --all, --node, --target or --label, and remove some with --exclude.
+--node takes names, IDs and ClusterShell node sets: web[01-20], web[1-9/2],
+rack[1-2]n[01-04], web*, @* (all) and @NAME (a saved target). Combine sets with ","
+(union), "!" (difference), "&" (intersection) and "^" (symmetric difference), and
+quote them for your shell. --label KEY=A,B matches either value and KEY alone any
+value; repeated labels must all match.
+
+Identical results are shown once, with their hosts, followed by totals and advice for
+each failure. --diff compares results with the most common one. --no-fold shows each
+result when its host finishes, and --live streams output. Both prefix lines with
+"HOST:" for stdout and "HOST!" for stderr.
+
+--document NAME runs a document ("fleet document ls") with KEY=VALUE arguments as its
+parameters. NAME:VERSION overrides the default version.
+
+The script gets a minimal environment (PATH, HOME, LANG and variables that identify
+the command and host) plus --env values, passed unchanged. These are stored with the
+command, where other operators can read them: do not use them for secrets.
+
+--concurrency limits how many hosts run at a time. All hosts accept the command and
+wait; one starts first, then two more for each that starts, up to the limit. A host
+that goes offline keeps its concurrency slot until its timeout. Once --max-errors is
+exceeded, running hosts finish and the rest end as Terminated.
+
+--request ROLE sends the command to the approvers of one of your roles. It runs on the
+hosts selected now once they agree, even if you have detached; offline hosts are skipped
+unless you pass --deliver-within.
+
+The command keeps running if the client exits. On a terminal, Ctrl-C asks whether to
+cancel or detach; otherwise it detaches. Reattach with "fleet command attach".
+
+Examples:
+  fleet run --all -- uname -r
+  fleet run 'web[01-20]!web07' -- systemctl is-active nginx
+  fleet run --label env=prod --label role=web,api --diff -- cat /etc/resolv.conf
+  fleet run --node web1,web2 --timeout 10m -- 'apt-get update && apt-get -y upgrade'
+  fleet run web1 --args exact -- rmdir '/tmp/Tom & Jerry'
+  fleet run --label role=web --concurrency 10% --max-errors 2 -- apt-get -y upgrade
+  fleet run --all --exclude db1 --env "WHO=$USER" --script ./check.sh -- --verbose
+  fleet run 'web*' --stdin -- tee /etc/motd < motd
+  fleet run 'web*' --document rotate-logs Days=7
+  fleet run db1 --request db-admin --reason 'stuck vacuum' -- systemctl restart postgresql
+
+Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
+3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
+		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
+			&cli.StringFlag{Name: "timeout", Usage: "kill the command on a host after `DURATION`, 5s to 48h (default 1h)"},
+			&cli.StringFlag{Name: "script", Usage: "run the script in `FILE` (- for stdin); the words after -- are its arguments"},
+			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "send stdin, up to 96 KiB, to the command on every host"},
+			&cli.StringFlag{Name: "shell", Value: run.Auto,
+				Usage: "`SHELL` to use: auto, sh, bash or powershell; auto is the #! line or /bin/sh, and PowerShell on Windows"},
+			&cli.GenericFlag{Name: "env", Aliases: []string{"e"}, Value: &kit.RawValues{}, Usage: "set the environment variable `NAME=VALUE`; NAME alone passes its local value; repeatable"},
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER` instead of root"},
+			&cli.StringFlag{Name: "workdir", Usage: "run in `DIRECTORY`, absolute or relative to the user's home (default: the home directory)"},
+			&cli.StringFlag{Name: "comment", Usage: "`TEXT` to store with the command"},
+			&cli.StringSliceFlag{Name: "notify", Usage: "report the result to the notification `NAME` (\"fleet notify ls\"), even if you detach; repeatable"},
+			&cli.StringFlag{Name: "where", Usage: "keep only the selected hosts that this inventory `SQL` query returns: \"application WHERE name = 'nginx'\""},
+		}, kit.ArgsFlag(), sending.DocumentFlags(), sending.PaceFlags("all"), sendFlags(), sending.RolloutFlags(), sending.RequestRoleFlags(), sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
+	}, 0, -1, e.run)
+}
+
+// sendFlags say how a command is sent.
+func sendFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "deliver-within", Value: "60s",
+			Usage: "skip hosts that are not reached within `DURATION` (5s or more) of sending, or of getting a concurrency slot (default 60s)"},
+		&cli.BoolFlag{Name: "detach", Usage: "print the command ID and do not wait for results"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "list the target hosts without running anything"},
+		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not prompt; on a terminal, fleet prompts for 51 or more hosts (ask-from in the voters' fleet.yaml)"},
+	}
+}
+
+func (e *CLI) run(c *cli.Context) error {
+	role, reason, err := sending.RequestedRole(c, "canary", "pause", "comment", "notify")
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(sending.CheckAnswerFlags(c), sending.On(e.Env).CheckCanary(c)); err != nil {
+		return err
+	}
+	build := sending.On(e.Env).ScriptToRun
+	if c.IsSet("document") {
+		if err := sending.DocumentWords(c); err != nil {
+			return err
+		}
+		build = documentToRun
+	} else if c.IsSet("param-from") {
+		return kit.Usagef("--param-from requires --document")
+	}
+	selector, err := kit.ReadSelection(c)
+	if err != nil {
+		return err
+	}
+	options, err := runOptions(c)
+	if err != nil {
+		return err
+	}
+	command, err := build(c, options)
+	if err != nil {
+		return err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	notes, err := command.BindDocument(c.Context, api)
+	if e.Notes(notes); err != nil {
+		return err
+	}
+	selector.For, selector.Role = command.Permission(), role
+	hosts, err := targets.Resolve(c.Context, api, selector)
+	if err != nil {
+		return err
+	}
+	e.Notes(hosts.Notes)
+	if e.ErrTTY {
+		e.Notes(e.Store().ChangedTargets(api, hosts.Saved))
+	}
+	if err := e.Where(c, api, hosts); err != nil {
+		return err
+	}
+	if err := e.OnlyOnline(c, api, hosts); err != nil {
+		return err
+	}
+	notes, err = command.Bind(c.Context, api, hosts)
+	if e.Notes(notes); err != nil {
+		return err
+	}
+	if !c.Bool("stdin") && kit.Waits(e.In) {
+		e.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
+	}
+	if role != "" && !c.Bool("dry-run") {
+		return sending.On(e.Env).RequestRun(c, api, command, role, reason)
+	}
+	return sending.On(e.Env).Launch(c, api, command)
+}
+
+// documentToRun returns the command for --document.
+func documentToRun(c *cli.Context, options run.Options) (*run.Command, error) {
+	if c.IsSet("args") {
+		return nil, kit.Usagef("--args cannot be used with --document").WithHint("parameter values are always passed unchanged")
+	}
+	for _, flag := range []string{"script", "shell", "env", "workdir", "timeout"} {
+		if c.IsSet(flag) {
+			return nil, kit.Usagef("--%s cannot be used with --document", flag).WithHint("list its parameters with: fleet document show %s", c.String("document"))
+		}
+	}
+	parameters, err := sending.DocumentParameters(c)
+	return run.Document(c.String("document"), parameters, options), err
+}
+
+// runOptions reads the flags that scripts, documents and reruns share.
+func runOptions(c *cli.Context) (o run.Options, err error) {
+	o = run.Options{User: c.String("user"), Comment: c.String("comment"), Concurrency: c.String("concurrency"), MaxErrors: c.String("max-errors")}
+	if o.Notify, err = sending.NotifyOption(c); err != nil {
+		return o, err
+	}
+	if c.IsSet("deliver-within") {
+		if o.DeliverWithin, err = kit.DurationFlag(c, "deliver-within"); err != nil {
+			return o, err
+		}
+	}
+	if o.DeliverWithin != 0 && o.DeliverWithin < run.MinDelivery {
+		return o, kit.Usagef("invalid --deliver-within %s: expected at least %s", o.DeliverWithin, run.MinDelivery).WithHint("to skip offline hosts, use --online")
+	}
+	return o, sending.CheckPace(c)
+}

@@ -1,0 +1,148 @@
+package documentcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/cli/stored"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/runbook"
+)
+
+var documents = &stored.Noun{
+	Type: "Document", Name: "document", Example: "rotate-logs", ShowAliases: []string{"get"},
+	Columns: []string{"DESCRIPTION"},
+	Cells: func(v *fleet.DefinitionView) []string {
+		d, err := document.Parse(v.Bytes())
+		if err != nil {
+			return []string{""}
+		}
+		return []string{kit.FirstLine(d.Description)}
+	},
+	Show: showDocument, BuiltInNames: document.BuiltinNames, BuiltIn: bind.BuiltInDocument,
+}
+
+func (e *CLI) DocumentCommand() *cli.Command {
+	e.Offer(kit.StoredNames(documents.Type), "--document")
+	e.Offer(parameterAssignments, "--param")
+	e.Offer(parameterNames, "--each")
+	put := kit.Leaf(&cli.Command{
+		Name: "put", ArgsUsage: "FILE...", Usage: "create or update documents",
+		Description: `Stores SSM documents, in JSON or YAML. The name is the file name without its
+extension. Unchanged content does not create a new version.
+
+Examples:
+  fleet document put rotate-logs.yaml
+  fleet document put documents/*.json
+  fleet document put --name rotate-logs - < logs.json` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "document `NAME`, instead of the file name (one file only)"}}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, -1, func(c *cli.Context) error {
+		return stored.On(e.Env).PutFiles(c, documents, definition.CheckDocumentName, e.checkDocument)
+	})
+	validate := kit.Leaf(&cli.Command{
+		Name: "validate", ArgsUsage: "FILE...", Usage: "check documents for errors without contacting the fleet",
+		Description: `Example:
+  fleet document validate rotate-logs.yaml
+
+Exit codes: 0 all documents are valid, 1 some are invalid, 64 usage error`,
+	}, 1, -1, e.documentValidate)
+	return &cli.Command{
+		Name: "document", Aliases: []string{"documents", "doc"}, Category: kit.CategoryNouns, Usage: "manage SSM documents",
+		Subcommands: append([]*cli.Command{put, validate}, stored.On(e.Env).DefinitionVerbs(documents)...),
+	}
+}
+
+func (e *CLI) documentValidate(c *cli.Context) error {
+	bad := false
+	for _, path := range c.Args().Slice() {
+		name, content, err := e.ReadDocument(path)
+		if equivalent := document.Equivalent(kit.FirstOf(name, path)); equivalent != "" {
+			e.Notes([]string{fmt.Sprintf("fleet does not include %s; %s", kit.FirstOf(name, path), equivalent)})
+		}
+		if err != nil {
+			return err
+		}
+		summary, err := e.checkDocument(path, content)
+		if err != nil {
+			bad = true
+			e.Fail(err)
+			continue
+		}
+		fmt.Fprintln(e.Out, kit.EscapeCell(path+": "+summary))
+	}
+	if bad {
+		return kit.ExitError(kit.ExitFailed)
+	}
+	return nil
+}
+
+func showDocument(w io.Writer, v *fleet.DefinitionView) {
+	d, err := document.Parse(v.Bytes())
+	if err != nil {
+		kit.Properties(w, "unreadable", err.Error())
+		return
+	}
+	t, needed := sending.ParameterTable(d.Parameters)
+	kit.Properties(w, "about", kit.FirstLine(d.Description), "steps", fmt.Sprint(len(d.Steps)), "run it", "fleet run SET --document "+v.Name+needed)
+	kit.WriteTables(w, t)
+}
+
+// parametersOf is "NAME=" of each parameter of a document or runbook, with what it is.
+func parametersOf(v *fleet.DefinitionView) (all []string) {
+	var parameters map[string]document.Parameter
+	if d, err := document.Parse(v.Bytes()); err == nil {
+		parameters = d.Parameters
+	} else if rb, err := runbook.Parse(v.Bytes()); err == nil {
+		parameters = rb.Parameters
+	}
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		all = append(all, name+"=\t"+kit.FirstLine(parameters[name].Description))
+	}
+	return all
+}
+
+func (e *CLI) checkDocument(path string, content []byte) (string, error) {
+	summary, notes, err := definitions.CheckDocument(path, content)
+	e.Notes(notes)
+	return summary, err
+}
+
+// parameterAssignments completes "NAME=" for the document or runbook that the line names.
+func parameterAssignments(c *kit.Completer, typed string) kit.Completion {
+	typ, name := documents.Type, c.Given["document"]
+	if c.Given["runbook"] != "" {
+		typ, name = fleet.RunbookType, c.Given["runbook"]
+	}
+	s := kit.Source{Key: typ + " " + name, Valid: kit.ValidName, Ask: func(ctx context.Context, api *client.Client) ([]string, error) {
+		found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: []string{name}, Contents: true})
+		if err != nil || len(found.Definitions) == 0 {
+			return nil, err
+		}
+		return parametersOf(&found.Definitions[0]), nil
+	}}
+	if v, err := bind.BuiltInDocument(name); err == nil && typ == documents.Type { // the fleet does not store it
+		return kit.Completion{Mode: kit.ModeNoSpace, Values: s.Filter(parametersOf(v), typed).Values}
+	}
+	return kit.Completion{Mode: kit.ModeNoSpace, Values: s.Complete(c, typed).Values}
+}
+
+func parameterNames(c *kit.Completer, typed string) kit.Completion {
+	r := kit.Completion{Values: parameterAssignments(c, typed).Values}
+	for i, v := range r.Values {
+		r.Values[i].Value = strings.TrimSuffix(v.Value, "=")
+	}
+	return r
+}

@@ -1,0 +1,295 @@
+package documentcmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/patchcmd"
+	"fleet/node/cli/querycmd"
+	"fleet/node/cli/sending"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+	"fleet/node/operator/compliance"
+	"fleet/node/operator/folders"
+	"fleet/node/operator/platforms"
+	"fleet/node/operator/providers"
+	"fleet/node/spec/folder"
+)
+
+// This file has the commands that compare a folder with the fleet: apply, diff and export.
+
+func (e *CLI) ApplyCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "apply", Category: kit.CategoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
+		Description: `Applies the documents, parameters, grants, rules, baselines, roles, freezes, windows,
+runbooks, associations, notifications, recording policies and identity providers in DIR
+(see docs/folder.md). Only changed definitions get a new version, so it is safe to run
+again, even after an interruption. "fleet diff DIR" previews the changes.
+
+A role that names a document without SHA256 is pinned to its current version each time.
+So are the documents of a window, and its host names are resolved again. If you change
+a window, you become its owner, unless a service account owns it. A file can pause a
+window, but only "fleet window resume" resumes it. The same applies to associations.
+The command does not wait for their rollouts; "fleet state ls" shows the results.
+A runbook is pinned again too, and keeps its service account and host.
+
+Pruning deletes definitions with all their versions. Limit it with --prune-path,
+and add --confirm to review the list first. Secrets are never pruned.
+
+Examples:
+  fleet apply infra/
+  fleet apply infra/ --prune-path /app --confirm
+
+Exit codes: 0 success, 1 request failed or you declined, 3 no quorum,
+4 permission denied, 64 usage error`,
+		Flags: kit.Flags(pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"), confirmFlag(),
+			kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, 1, func(c *cli.Context) error { return e.withPlan(c, false, e.apply) })
+}
+
+func (e *CLI) DiffCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "diff", Category: kit.CategoryDaily, ArgsUsage: "DIR", Usage: "show what \"fleet apply\" would change",
+		Description: `Examples:
+  fleet diff infra/
+  fleet diff infra/ --prune-path /app -o name
+
+Exit codes: 0 no differences, 1 differences found, 2 request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
+		Flags: kit.Flags(pruneFlags("include what apply --prune would delete"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, 1, func(c *cli.Context) error { return e.troubled(e.withPlan(c, true, e.diff)) })
+}
+
+// withPlan reads the named folder, compares it with the fleet and calls the action.
+func (e *CLI) withPlan(c *cli.Context, contents bool, action func(*cli.Context, *client.Client, *folders.Plan) error) error {
+	if err := kit.CheckForm(c); err != nil {
+		return err
+	}
+	prune, err := folders.NewScope(c.Bool(pruneFlag), c.StringSlice(prunePathFlag))
+	if err != nil {
+		return err
+	}
+	items, err := folders.Read(c.Args().First())
+	if err != nil {
+		return err
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		found, err := folders.Compare(c.Context, api, items, prune, contents)
+		if err != nil {
+			return err
+		}
+		return action(c, api, found)
+	})(c)
+}
+
+func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) error {
+	var wrong []error
+	var removals, changedDocuments []string
+	for _, f := range found.Changes {
+		switch {
+		case f.Change == folders.Remove:
+			removals = append(removals, f.String())
+		case f.Type == folder.Rule: // it is asked before it is kept
+			if s, err := compliance.Judge(c.Context, api, "", f.Name, f.Item.Content); err != nil {
+				wrong = append(wrong, fmt.Errorf("%s: %w", f.Item.File, err))
+			} else {
+				querycmd.On(e.Env).RuleWarnings(s)
+			}
+		case f.Type == folder.Document:
+			changedDocuments = append(changedDocuments, f.Name)
+		case f.Type == folder.Baseline:
+			_, _ = patchcmd.On(e.Env).CheckBaseline(f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
+		}
+	}
+	if err := errors.Join(wrong...); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool {
+		return f.Change != folders.Remove && (f.Type == fleet.AssociationType || f.Type == fleet.WindowType || f.Type == fleet.RunbookType)
+	}) {
+		e.Notes(platforms.OfFleet(c.Context, api))
+	}
+	if err := e.confirmPrune(c, removals, "from the fleet, including all versions"); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.RoleType }) {
+		defer stored.On(e.Env).WarnStopped(access.WatchDependents(c.Context, api, ""))
+	}
+	suspended := func() []fleet.Warning { return nil }
+	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.ProviderType }) {
+		suspended = providers.WatchLogins(c.Context, api)
+	}
+	if err := found.Apply(c.Context, api); err != nil {
+		return err
+	}
+	defer e.WarningLines(suspended())
+	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.AssociationType && f.To > 0 && !f.Pause }) {
+		defer e.Notes([]string{"apply does not wait for rollouts; see their results with: fleet state ls"})
+	}
+	defer stored.On(e.Env).NoteStaleRoles(c, api, changedDocuments, found.RoleFiles)
+	return e.printChanges(c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, kit.EscapeCell(f.String())) })
+}
+
+func (e *CLI) printChanges(c *cli.Context, found *folders.Plan, show func(w io.Writer, f *folders.Change)) error {
+	changes := found.Changes
+	names := operator.Map(changes, func(f folders.Change) string { return f.Name })
+	err := e.Print(c, kit.Result{Value: found, Names: names, Table: func(w io.Writer) {
+		for i := range changes {
+			show(w, &changes[i])
+		}
+	}})
+	total := kit.Count(len(changes), "change")
+	if len(changes) == 0 {
+		total = "no changes"
+	}
+	if len(found.Pinned) > 0 {
+		total += "; " + kit.Count(len(found.Pinned), "definition") + " pinned to another version"
+	}
+	if found.Extra > 0 {
+		total += "; " + kit.Count(found.Extra, "definition") + " only in the fleet"
+		if !c.IsSet(prunePathFlag) {
+			total += " (to delete: --prune-path PATH or --prune, with --confirm)"
+		}
+	}
+	fmt.Fprintln(e.Err, total)
+	e.WarningLines(found.Warnings())
+	return err
+}
+
+func (e *CLI) diff(c *cli.Context, api *client.Client, found *folders.Plan) error {
+	err := e.printChanges(c, found, func(w io.Writer, f *folders.Change) {
+		fmt.Fprintln(w, kit.EscapeCell(f.String()))
+		if f.Change != folders.Update {
+			return
+		}
+		for _, line := range sending.UnifiedDiff(f.Texts()) {
+			fmt.Fprintln(w, "    "+kit.Escape(line))
+		}
+		for _, line := range f.AttributeLines() {
+			fmt.Fprintln(w, "    "+kit.EscapeCell(line))
+		}
+	})
+	if err == nil && len(found.Changes) > 0 {
+		e.WarningLines(found.Obstacles(c.Context, api))
+		return kit.ExitError(kit.ExitFailed) // as diff has it
+	}
+	return err
+}
+
+// troubled reports an error of a command that says "there are differences" by
+// the exit code 1, and gives it another.
+func (e *CLI) troubled(err error) error {
+	if err == nil || errors.As(err, new(kit.ExitError)) {
+		return err
+	}
+	code := e.Fail(err)
+	if code == kit.ExitFailed {
+		code = kit.ExitSome
+	}
+	return kit.ExitError(code)
+}
+
+const (
+	pruneFlag     = "prune"
+	prunePathFlag = "prune-path"
+)
+
+func pruneFlags(usage string) []cli.Flag {
+	return []cli.Flag{
+		&cli.BoolFlag{Name: pruneFlag, Usage: usage},
+		&cli.StringSliceFlag{Name: prunePathFlag, Usage: "like --prune, but only parameters and grants at or below `PATH`; may be repeated"},
+	}
+}
+
+func confirmFlag() []cli.Flag {
+	return []cli.Flag{&cli.BoolFlag{Name: "confirm", Usage: "list what would be pruned and ask for confirmation"}}
+}
+
+// confirmPrune lists removals and asks about them, if --confirm is set.
+func (e *CLI) confirmPrune(c *cli.Context, removals []string, where string) error {
+	if !c.Bool("confirm") || len(removals) == 0 {
+		return nil
+	}
+	for _, line := range removals {
+		fmt.Fprintln(e.Err, kit.EscapeCell(line))
+	}
+	if !e.InTTY {
+		return kit.Usagef("--confirm requires a terminal to confirm deleting %s; nothing was changed", kit.Count(len(removals), "definition")).
+			WithHint("if the list is correct, run the command again without --confirm")
+	}
+	return e.Confirm(fmt.Sprintf("Delete %s %s?", kit.Count(len(removals), "definition"), where))
+}
+
+func (e *CLI) ExportFolderCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "export", Category: kit.CategoryDaily, ArgsUsage: "DIR", Usage: "export the fleet's definitions to a folder",
+		Description: `Writes the newest version of every definition except secrets to DIR. A definition
+stays in the file that already contains it. Files that match the fleet are not
+rewritten, so they keep their comments. Roles, runbooks, windows, freezes, associations,
+notifications, recording policies and identity providers are added only if you may
+define them. Definitions that you cannot read are never pruned.
+
+Examples:
+  fleet export infra/
+  fleet export infra/ --prune-path /app --confirm && git -C infra diff
+
+Exit codes: 0 success, 1 request failed or you declined, 3 no quorum,
+4 permission denied, 64 usage error`,
+		Flags: kit.Flags(pruneFlags("delete definitions from the folder that are not in the fleet"), confirmFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, 1, e.Connected(e.exportFolder))
+}
+
+func (e *CLI) exportFolder(c *cli.Context, api *client.Client) error {
+	prune, err := folders.NewScope(c.Bool(pruneFlag), c.StringSlice(prunePathFlag))
+	if err != nil {
+		return err
+	}
+	x, err := folders.PlanExport(c.Context, api, c.Args().First(), prune)
+	if err != nil {
+		return err
+	}
+	for _, item := range x.Extra {
+		fmt.Fprintf(e.Err, "%s exists only in the folder (--prune removes it)\n", kit.EscapeCell(folders.Place(item)))
+	}
+	e.Notes(x.Notes)
+	e.WarningLines(x.Warnings)
+	removals := operator.Map(x.Remove, func(item *folder.Item) string { return "- " + folders.Place(item) })
+	if err := e.confirmPrune(c, removals, "from "+x.Folder.Dir); err != nil {
+		return err
+	}
+	e.WarningLines(x.PinWarnings)
+	return e.writeFolder(x)
+}
+
+// writeFolder writes into a folder and says what it did.
+func (e *CLI) writeFolder(x *folders.Edit) error {
+	f := x.Folder
+	w, err := f.Write(x.Items, x.Remove)
+	if w != nil {
+		for _, file := range w.Files {
+			fmt.Fprintln(e.Out, kit.EscapeCell(f.Path(file)))
+		}
+		for _, file := range w.Removed {
+			fmt.Fprintf(e.Err, "removed %s\n", kit.EscapeCell(f.Path(file)))
+		}
+		for _, file := range w.Hidden {
+			e.WarningLines([]fleet.Warning{{
+				Message: f.Path(file) + " is a hidden file: apply ignores it, and apply --prune deletes its definition",
+				Remedy:  "use a name that does not start with a dot",
+			}})
+		}
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(e.Err, "%s, %s written\n", kit.Count(len(x.Items), "definition"), kit.Count(len(w.Files), "file"))
+	return nil
+}

@@ -1,0 +1,138 @@
+package documentcmd
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/params"
+)
+
+const GrantVerb = "grant"
+
+func (e *CLI) grantCommand() *cli.Command {
+	return &cli.Command{
+		Name: GrantVerb, Usage: "manage which hosts and accounts can read parameters",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "put", ArgsUsage: "PATH|NAME", Usage: "allow hosts to read a parameter, or all parameters under a path",
+				Description: `Lets root and the --user accounts on the selected hosts read parameters without a
+credential, using "fleet param get", "fleet param exec" or any SSM client (see
+docs/secrets.md).
+
+The grant is valid only while its owner has the GetSecrets permission for the path.
+Giving a host a label that a grant uses also requires GetSecrets. A role with labels
+can grant only to hosts with those labels.
+
+You become the owner, unless a service account owns the grant or you name one with
+--owner. Both require ActAs. --owner without --label or --all changes only the owner
+of an existing grant; pass your own name to take it over.
+
+A NAME without a slash grants only that parameter. Before a PATH, "put" is optional.
+
+Examples:
+  fleet param grant /app/ --label role=web
+  fleet param grant put /app/ --label role=web --user app
+  fleet param grant put db-password --label role=db
+  fleet param grant put /app/ --owner app-secrets` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{
+					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "select hosts with the label `KEY=VALUE`; if repeated, all must match"},
+					&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "select all hosts"},
+					&cli.StringSliceFlag{Name: "user", Usage: "allow the account `NAME` in addition to root; may be repeated"},
+				}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, 1, e.grantPut),
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list grants",
+				Description: `Lists grants. The GIVES column shows how many parameters and hosts each grant
+currently covers, or why it has no effect. OWNER appears if a service account owns one.
+
+Example:
+  fleet param grant ls` + kit.RequestExits, Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.grantLs)),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "PATH|NAME...", Usage: "revoke grants",
+				Description: `Revokes grants. Hosts drop cached values when they next reach a voter, within
+minutes. Applications keep the values they have already read, so rotate any secrets.
+
+--label or --all removes only the entry that was added with the same flags. You become
+the owner of the remaining entries, unless a service account owns the grant.
+
+Examples:
+  fleet param grant rm /app/
+  fleet param grant rm /app/ --label role=web` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{
+					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "remove only the entry for the label `KEY=VALUE`; repeat for each of its labels"},
+					&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "remove only the entry for all hosts"},
+				}, kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, -1, e.grantRm),
+		},
+	}
+}
+
+func (e *CLI) grantRm(c *cli.Context) error {
+	var reader *fleet.Reader
+	if c.IsSet("label") || c.IsSet("all") {
+		r, err := params.NewReader(c.StringSlice("label"), c.Bool("all"), nil)
+		if err != nil {
+			return err
+		}
+		reader = &r
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		defer stored.On(e.Env).WarnOfStopped(c, api, associations.MissingGrants)()
+		return stored.On(e.Env).IfUnchanged(params.RemoveGrants(c.Context, api, c.Args().Slice(), reader))
+	})(c)
+}
+
+func (e *CLI) grantLs(c *cli.Context, api *client.Client) error {
+	all, access, err := params.Grants(c.Context, api, e.Now())
+	if err != nil {
+		return err
+	}
+	head := []string{"PATH", "HOSTS", "ACCOUNTS", "GIVES", "CHANGED", "BY"}
+	if slices.ContainsFunc(access, func(a params.Access) bool { return params.ServiceOwner(a.Grant) != "" }) {
+		head = append(head, "OWNER")
+	}
+	t := kit.NewTable(head...)
+	for _, a := range access {
+		t.Add([]string{
+			params.GrantLabel(a.Grant.Name), a.Reader.Hosts(), strings.Join(append([]string{"root"}, a.Reader.Users...), " "), a.Gives,
+			kit.Date(a.Grant.Modified), string(a.Grant.Operator), string(params.ServiceOwner(a.Grant)),
+		}[:len(head)]...)
+	}
+	return e.Print(c, kit.Result{Value: all, Names: definitions.Names(all.Definitions), Table: t.Write})
+}
+
+func (e *CLI) grantPut(c *cli.Context) error {
+	name, err := params.GrantName(c.Args().First())
+	if err != nil {
+		return err
+	}
+	owner, err := kit.OwnerOption(c)
+	if err != nil {
+		return err
+	}
+	var reader *fleet.Reader
+	if owner == "" || slices.ContainsFunc([]string{"label", "all", "user"}, c.IsSet) {
+		r, err := params.NewReader(c.StringSlice("label"), c.Bool("all"), operator.SplitCommas(c.StringSlice("user")))
+		if err != nil {
+			return err
+		}
+		reader = &r
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		done, err := params.PutGrant(c.Context, api, name, reader, owner, e.WarningLines)
+		if err != nil {
+			return err
+		}
+		return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return "" })
+	})(c)
+}

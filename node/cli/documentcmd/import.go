@@ -1,0 +1,120 @@
+package documentcmd
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator/folders"
+	"fleet/node/operator/params"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
+)
+
+func (e *CLI) ImportCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "import", Category: kit.CategoryDaily, ArgsUsage: "FILE...", Usage: "convert SSM exports and other files into a folder for \"fleet apply\"",
+		Description: `Reads the output of "aws ssm get-parameters-by-path", "describe-parameters",
+"get-document" and "describe-association", .env files, JSON, YAML, and CSV with the
+columns name and value. Use - for stdin. Anything that is not imported is listed on
+stderr, with the next step to take. See docs/migrating.md.
+
+SecureStrings are never written to the folder. --secrets encrypts them locally and
+stores them in the fleet immediately. Without it, the fleet is not contacted.
+
+Examples:
+  aws ssm get-parameters-by-path --path / --recursive --with-decryption |
+    fleet import - --to infra --secrets
+  fleet import prod.env --prefix /app/prod --to infra
+  fleet import prod.env --prefix /app/prod --to infra --secrets --as-secret '*PASSWORD'
+
+Exit codes: 0 success, 1 file error or request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "to", Usage: "write to the folder `DIR`, creating it if necessary"},
+			&cli.StringFlag{Name: "prefix", Usage: "prepend `PATH` to names without a path, such as those in .env files"},
+			&cli.BoolFlag{Name: "secrets", Usage: "encrypt SecureStrings and store them in the fleet"},
+			&cli.StringSliceFlag{Name: "as-secret", Usage: "treat parameters as SecureStrings if their name or its last part matches `GLOB`; may be repeated"},
+		}, kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, -1, e.importFiles)
+}
+
+func (e *CLI) importFiles(c *cli.Context) error {
+	im := &folder.Import{Prefix: c.String("prefix"), AsSecret: c.StringSlice("as-secret"), WithSecrets: c.Bool("secrets")}
+	if c.String("to") == "" && !im.WithSecrets {
+		return kit.Usagef("specify the destination folder with --to").WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
+	}
+	for _, name := range c.Args().Slice() {
+		b, err := e.ReadBytes(name, folder.MaxImport)
+		if err != nil {
+			return fleet.Errorf(fleet.Invalid, "%w", err)
+		}
+		im.File(name, b)
+	}
+	x, err := folders.PlanImport(im, c.String("to"))
+	if err != nil {
+		return err
+	}
+	e.importNotes("skipped:", im.Left)
+	e.importNotes(e.Paint(e.ErrTTY, kit.Yellow, "warning:"), im.Warnings)
+	if len(x.Items)+len(im.Secrets) == 0 {
+		return fleet.Errorf(fleet.NotFound, "nothing to import in %s", strings.Join(c.Args().Slice(), ", "))
+	}
+	e.Finishes()
+	if len(im.Secrets) > 0 {
+		err = e.Connected(func(c *cli.Context, api *client.Client) error { return e.importSecrets(c, api, im.Secrets) })(c)
+	}
+	if err != nil || x.Folder == nil {
+		return err
+	}
+	e.WarningLines(x.Warnings)
+	return e.writeFolder(x)
+}
+
+// importNotes prints notes grouped by their next step.
+func (e *CLI) importNotes(label string, notes []folder.Note) {
+	var steps []string
+	texts := map[string][]string{}
+	for _, n := range notes {
+		if texts[n.Next] == nil {
+			steps = append(steps, n.Next)
+		}
+		texts[n.Next] = append(texts[n.Next], n.Text)
+	}
+	for _, next := range steps {
+		for _, text := range texts[next] {
+			fmt.Fprintln(e.Err, label, kit.EscapeCell(text))
+		}
+		if next != "" {
+			fmt.Fprintln(e.Err, "    next:", next)
+		}
+	}
+}
+
+func (e *CLI) importSecrets(c *cli.Context, api *client.Client, items []*folder.Item) error {
+	if len(items) > 100 { // each takes a few requests
+		fmt.Fprintf(e.Err, "encrypting %d secrets\n", len(items))
+	}
+	done, err := folders.PutSecrets(c.Context, api, items)
+	if err != nil {
+		return err
+	}
+	written := 0
+	for _, d := range done {
+		if !d.Unchanged {
+			written++
+			fmt.Fprintf(e.Out, "%s version %d\n", d.Name, d.Version)
+			if d.Version > 1 {
+				e.WarningLines(params.PlaintextWarnings(c.Context, api, d.Name))
+			}
+		}
+	}
+	fmt.Fprintf(e.Err, "%s, %d stored in the fleet, %d unchanged\n", kit.Count(len(done), "secret"), written, len(done)-written)
+	stored.On(e.Env).WarnOfPinnedPuts(c, api, definition.Parameter, done)
+	return nil
+}

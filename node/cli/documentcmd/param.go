@@ -1,0 +1,342 @@
+package documentcmd
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/params"
+	"fleet/node/secrets"
+	"fleet/node/spec/definition"
+	"fleet/node/trust/ops"
+)
+
+var parameters = &stored.Noun{
+	Type: "Parameter", Name: "param", Example: "/app/db/url", Paths: true,
+	Columns: []string{"VALUE"},
+	Cells:   func(v *fleet.DefinitionView) []string { return []string{kit.Cut(kit.FirstLine(shownValue(v)), 60)} },
+	Show:    func(w io.Writer, v *fleet.DefinitionView) { kit.Properties(w, "value", shownValue(v)) },
+	LsFlags: []cli.Flag{
+		&cli.StringFlag{Name: "search", Usage: "list only parameters whose name or description contains each word of `TEXT`"},
+		&cli.BoolFlag{Name: "exposed", Usage: "list only secrets that a former voter could have read, which you should rotate"},
+	},
+	Only: func(c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
+		all = params.Search(all, c.String("search"))
+		if !c.Bool("exposed") {
+			return all, nil
+		}
+		_, exposed, err := params.Exposed(c.Context, api, all)
+		return exposed, err
+	},
+}
+
+func (e *CLI) ParamCommand() *cli.Command {
+	own := []*cli.Command{
+		kit.Leaf(&cli.Command{
+			Name: "put", ArgsUsage: "NAME [VALUE]  |  put NAME=VALUE...", Usage: "set parameters",
+			Description: `Sets a parameter to VALUE, or to a value from a prompt, stdin or --file. A final
+newline is removed, except from PEM and OpenSSH key files; --raw keeps every byte.
+
+Multiple NAME=VALUE pairs are set atomically. The type, description and pattern are
+kept unless you change them with a flag.
+
+Every operator can read plaintext values. --secret encrypts the value on this
+machine, and reading it requires the GetSecrets permission.
+
+Examples:
+  fleet param put /app/db/url postgres://db1/app
+  fleet param put /app/hosts web1,web2 --type StringList
+  fleet param put /app/motd < motd
+  fleet param put /app/db/password --secret
+  fleet param put /app/deploy-key --secret --file id_ed25519` + kit.RequestExits,
+			Flags: kit.Flags([]cli.Flag{
+				&cli.BoolFlag{Name: "secret", Usage: "encrypt the value, which must come from a prompt, stdin or --file"},
+				&cli.StringFlag{Name: "file", Usage: "read the value from `FILE`"},
+				&cli.BoolFlag{Name: "raw", Usage: "store the exact bytes of the file or stdin, which must be UTF-8 text"},
+				&cli.StringFlag{Name: "type", Usage: "set the type to `VALUE`: String, SecureString (same as --secret) or StringList (comma-separated) (default String)"},
+				&cli.StringFlag{Name: "description", Usage: "set the description to `TEXT`"},
+				&cli.StringFlag{Name: "pattern", Usage: "require values to match the regular expression `PATTERN`"},
+				&cli.IntFlag{Name: "if-version", Usage: "set the parameter only if its newest version is `N`; 0 means that it must not exist"},
+			}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, 1, -1, e.paramPut),
+		kit.Leaf(&cli.Command{
+			Name: "get", ArgsUsage: "NAME[:VERSION]...", Usage: "print parameter values",
+			Description: `Prints parameter values. VERSION is a number or a label. Without an operator
+credential, it reads what is granted to this host and account ("fleet param grant").
+
+A newline follows each value, unless it is a key file that already ends in one.
+
+Examples:
+  fleet param get /app/db/url
+  fleet param get /app/db/url:prod
+  fleet param get /app/license --raw > license.txt` + kit.RequestExits,
+			Flags: append(kit.ReadFlags(), &cli.BoolFlag{Name: "raw", Usage: "print the exact bytes of one value, without adding a newline"}),
+		}, 1, -1, e.paramGet),
+		kit.Leaf(&cli.Command{
+			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree", Description: "Example:\n  fleet param tree /app" + kit.RequestExits, Flags: kit.ReadFlags(),
+		}, 0, 1, e.paramTree),
+		kit.Leaf(&cli.Command{
+			Name: "env", ArgsUsage: "PATH...", Usage: "print parameters as shell variables",
+			Description: `Prints an export statement for each parameter, named after its relative path:
+/app/db/url becomes DB_URL. If several paths set a variable, the last one wins, with
+a warning. Variables such as PATH, HOME and LD_PRELOAD also cause a warning.
+
+Examples:
+  fleet param env /app
+  eval "$(fleet param env /app)"` + kit.RequestExits, Flags: kit.Flags(kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, 1, -1, e.paramEnv),
+		kit.Leaf(&cli.Command{
+			Name: "exec", ArgsUsage: "PATH... -- COMMAND...", Usage: "run a local command with parameters as environment variables",
+			Description: `Runs COMMAND on this machine and exits with its exit code. Without an operator
+credential, it reads what is granted to this host and account ("fleet param grant"),
+even while the voters are unreachable.
+
+Variables and warnings are as for "fleet param env". If the second PATH is also an
+executable file, it is treated as the command; add a trailing slash to prevent that.
+
+Examples:
+  fleet param exec /app -- ./server
+  fleet param exec /common /app -- ./server` + kit.RequestExits, Flags: kit.Flags(kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, 2, -1, e.paramExec),
+	}
+	own = append(own, e.grantCommand())
+	return &cli.Command{
+		Name: "param", Aliases: []string{"params", "parameter", "parameters"}, Category: kit.CategoryNouns, Usage: "manage parameters and secrets",
+		Subcommands: append(own, stored.On(e.Env).DefinitionVerbs(parameters)...),
+	}
+}
+
+// assignments reads the arguments of param put.
+func (e *CLI) assignments(c *cli.Context) ([]client.Change, error) {
+	args := c.Args().Slice()
+	change := func(name, value string) client.Change { return definitions.NewVersion(name, []byte(value), nil) }
+	if c.Bool("secret") && (len(args) > 1 || strings.Contains(args[0], "=")) {
+		return nil, kit.Usagef("cannot pass a secret as an argument: it would be visible to other local users and in the shell history").
+			WithHint("use fleet param put NAME --secret, which prompts for the value or reads it from stdin or --file FILE")
+	}
+	if c.IsSet("file") && (len(args) > 1 || strings.Contains(args[0], "=")) {
+		return nil, kit.Usagef("specify either a value argument or --file, not both")
+	}
+	if !strings.Contains(args[0], "=") {
+		if len(args) > 2 {
+			return nil, kit.Usagef("fleet param put takes one value, got %d", len(args)-1).WithHint("quote a value that contains spaces; to set several parameters, use NAME=VALUE NAME=VALUE")
+		}
+		if len(args) == 2 {
+			return []client.Change{change(args[0], args[1])}, nil
+		}
+		b, err := e.readValue(c, args[0])
+		return []client.Change{change(args[0], string(b))}, err
+	}
+	var all []client.Change
+	for i, arg := range args { // which may be a secret: no error shows it
+		name, value, ok := strings.Cut(arg, "=")
+		if !ok {
+			return nil, kit.Usagef("invalid argument %d: expected NAME=VALUE, like the first argument", i+1)
+		}
+		if slices.ContainsFunc(all, func(c client.Change) bool { return c.Name == name }) {
+			return nil, kit.Usagef("%s is set twice", name)
+		}
+		all = append(all, change(name, value))
+	}
+	return all, nil
+}
+
+func (e *CLI) paramPut(c *cli.Context) error {
+	items, err := e.assignments(c)
+	if err != nil {
+		return err
+	}
+	given := map[string]string{}
+	for flag, key := range map[string]string{
+		"type": definition.ParameterType, "description": definition.ParameterDescription, "pattern": definition.ParameterPattern,
+	} {
+		if c.IsSet(flag) {
+			given[key] = c.String(flag)
+		}
+	}
+	if c.Bool("secret") {
+		given[definition.ParameterType] = definition.TypeSecureString
+	}
+	if err := params.Prepare(items, given); err != nil {
+		return err
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		opts := params.PutOptions{FromArguments: c.NArg() > 1 || strings.Contains(c.Args().First(), "=")}
+		if c.IsSet("if-version") {
+			n := uint32(max(0, c.Int("if-version")))
+			opts.IfVersion = &n
+		}
+		done, err := params.Put(c.Context, api, items, opts)
+		if err != nil {
+			return err
+		}
+		for _, i := range items {
+			if definitions.IsSecret(i.Attributes) {
+				e.WarningLines(params.PlaintextWarnings(c.Context, api, i.Name))
+			}
+		}
+		stored.On(e.Env).WarnOfPinnedPuts(c, api, parameters.Type, done)
+		return stored.On(e.Env).PrintPut(c, done, func(string) string { return "" })
+	})(c)
+}
+
+func (e *CLI) paramGet(c *cli.Context) error {
+	if c.Bool("raw") && (c.NArg() > 1 || c.String("output") != kit.FormTable) {
+		return kit.Usagef("--raw requires a single name and cannot be used with --output")
+	}
+	all, err := e.values(c, "", c.Args().Slice(), true)
+	if err != nil {
+		return err
+	}
+	return e.Print(c, kit.Result{Value: &fleet.DescribeDefinitionsResult{Definitions: all}, Names: definitions.Names(all), Table: func(w io.Writer) {
+		for _, v := range all {
+			fmt.Fprint(w, v.Content) // exactly: a program reads it
+			if !c.Bool("raw") && !params.IsKeyFile(v.Content) {
+				fmt.Fprintln(w)
+			}
+		}
+	}})
+}
+
+// values is the parameters below a path, or of some names; secret ones in clear if they
+// are to be opened.
+func (e *CLI) values(c *cli.Context, path string, names []string, open bool) ([]fleet.DefinitionView, error) {
+	var all []fleet.DefinitionView
+	api, err := e.Connect(c)
+	if err == nil {
+		all, err = params.Get(c.Context, api, path, names, open)
+		api.Close()
+	}
+	if err != nil && open && e.hostAnswers(c, err) {
+		all, err = e.granted(c, err, path, names)
+	} else if fleet.KindOf(err) == fleet.Denied && fleet.MissingPermission.For(ops.GetSecrets.Name).In(err) {
+		err = fleet.Errorf(fleet.Denied, "%w", err).WithHint("ask an authorized operator for the GetSecrets permission. To use this host's grant instead,\n" +
+			"run without a credential: FLEET_CREDENTIAL= FLEET_CONTEXT= XDG_CONFIG_HOME=/nonexistent fleet param ...")
+	}
+	if err == nil && len(all) == 0 {
+		err = fleet.Errorf(fleet.NotFound, "no parameters found under %s", path).WithHint("list them with: fleet param ls")
+	}
+	return all, err
+}
+
+// below is the parameters below a path, and the path with its slash.
+func (e *CLI) below(c *cli.Context, path string, open bool) ([]fleet.DefinitionView, string, error) {
+	prefix := strings.TrimRight(path, "/") + "/"
+	if prefix[0] != '/' {
+		return nil, "", kit.Usagef("invalid path %q: must begin with /", path)
+	}
+	all, err := e.values(c, prefix, nil, open)
+	return all, prefix, err
+}
+
+func (e *CLI) paramTree(c *cli.Context) error {
+	all, path, err := e.below(c, c.Args().First(), false)
+	if err != nil {
+		return err
+	}
+	return e.Print(c, kit.Result{Value: all, Names: definitions.Names(all), Table: func(w io.Writer) {
+		fmt.Fprintln(w, path)
+		var last []string
+		for i := range all {
+			v := &all[i]
+			parts := strings.Split(strings.TrimPrefix(v.Name, path), "/")
+			same := 0
+			for same < len(parts)-1 && same < len(last)-1 && parts[same] == last[same] {
+				same++
+			}
+			for ; same < len(parts)-1; same++ {
+				fmt.Fprintf(w, "%s%s/\n", strings.Repeat("  ", same+1), parts[same])
+			}
+			fmt.Fprintln(w, kit.EscapeCell(fmt.Sprintf("%s%s = %s", strings.Repeat("  ", same+1), parts[same], kit.Cut(kit.FirstLine(shownValue(v)), 60))))
+			last = parts
+		}
+	}})
+}
+
+// shownValue is a parameter's value for people; a secret one is not shown.
+func shownValue(v *fleet.DefinitionView) string {
+	if definitions.IsSecret(v.Attributes) {
+		return "(sealed)"
+	}
+	return v.Content
+}
+
+// readValue prompts for the value of a parameter, or reads it from a file or stdin.
+func (e *CLI) readValue(c *cli.Context, name string) ([]byte, error) {
+	file := c.String("file")
+	if file == "" && e.InTTY {
+		first, err := e.Secret("Value of " + name + ": ")
+		if err != nil || !c.Bool("secret") {
+			return first, err
+		}
+		again, err := e.Secret("Repeat the value: ")
+		if err == nil && !bytes.Equal(first, again) {
+			err = fleet.Errorf(fleet.Invalid, "the values do not match").WithHint("for a value with several lines, use --file FILE")
+		}
+		return first, err
+	}
+	b, err := e.ReadEncoded(kit.FirstOf(file, "-"), secrets.MaxValue)
+	var named *fs.PathError
+	if errors.As(err, &named) && named.Op == "open" { // what was taken for a path may be the value
+		err = fmt.Errorf("cannot open --file: %w", named.Err)
+	}
+	if err == nil && !c.Bool("raw") {
+		b, err = params.TextValue(b)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("value of %s: %w", name, err)
+	}
+	return b, nil
+}
+
+// hostAnswers reports whether this host is to be asked for what could not be read as an
+// operator: there is no credential, or it is of this host's fleet, whose voters are away.
+func (e *CLI) hostAnswers(c *cli.Context, err error) bool {
+	if kit.ExitCode(kit.MayGoLater(err)) != kit.ExitNoQuorum {
+		return kit.IsNoCredential(err)
+	}
+	cred, _, err := e.Credential(c)
+	if err != nil {
+		return false
+	}
+	host, err := e.Local(c).Status(c.Context)
+	return err == nil && host.FleetId == cred.Fleet
+}
+
+// granted reads what grants give this host and this account, for who could not read as
+// an operator: why says so.
+func (e *CLI) granted(c *cli.Context, why error, path string, names []string) ([]fleet.DefinitionView, error) {
+	all, age, err := e.Local(c).Granted(c.Context, path, names)
+	switch fleet.KindOf(err) {
+	case fleet.Unavailable, fleet.Other:
+		if err != nil && e.EnrolledHere() {
+			return nil, kit.ExitError(e.Fail(kit.MayGoLater(err))) // --stale would not help
+		}
+		if err != nil { // this is no host of a fleet
+			return nil, why
+		}
+	case fleet.Denied:
+		if !kit.IsNoCredential(why) {
+			return nil, why
+		}
+		return nil, fleet.Errorf(fleet.Denied, "%w", err).WithHint("an operator can grant this host access with: fleet param grant put PATH --label KEY=VALUE --user NAME")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if age > 0 {
+		fmt.Fprintf(e.Err, "no voter is reachable: these cached values are %s old\n", age)
+	}
+	return params.FromHost(all, path), nil
+}

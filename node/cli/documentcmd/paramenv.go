@@ -1,0 +1,47 @@
+package documentcmd
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/fleet"
+	"fleet/node/operator/params"
+	"fleet/node/operator/run"
+	"fleet/node/system/process"
+)
+
+// This file turns parameters into environment variables, for "param env" and "param exec".
+
+// PathSeparator cannot occur in an argument.
+const PathSeparator = "\x00"
+
+func (e *CLI) paramEnv(c *cli.Context) error {
+	vars, err := e.variablesBelow(c, c.Args().Slice())
+	for _, v := range vars {
+		e.WarningLines(v.ShellWarnings())
+		fmt.Fprintf(e.Out, "export %s=%s\n", v.Name, run.Quote(v.Value))
+	}
+	return err
+}
+
+func (e *CLI) paramExec(c *cli.Context) error {
+	vars, err := e.variablesBelow(c, strings.Split(c.Args().First(), PathSeparator))
+	if err != nil {
+		return err
+	}
+	env := os.Environ()
+	for _, v := range vars {
+		env = append(slices.DeleteFunc(env, func(old string) bool { return strings.HasPrefix(old, v.Name+"=") }), v.Name+"="+v.Value)
+	}
+	return process.Become(c.Args().Tail(), env)
+}
+
+func (e *CLI) variablesBelow(c *cli.Context, paths []string) ([]params.Variable, error) {
+	vars, warnings, err := params.Variables(paths, func(path string) ([]fleet.DefinitionView, string, error) { return e.below(c, path, true) })
+	e.WarningLines(warnings)
+	return vars, err
+}

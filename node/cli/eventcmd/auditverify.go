@@ -1,0 +1,185 @@
+package eventcmd
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/audit"
+)
+
+func (e *CLI) auditExport(c *cli.Context) error {
+	for _, f := range auditRejectedFlags() {
+		if name := f.Names()[0]; c.IsSet(name) {
+			return kit.Usagef("an export cannot be filtered with --%s: leaving out lines would break the hash chain", name).
+				WithHint("limit it with --since and --until, or use: fleet audit ls -o json")
+		}
+	}
+	period, err := e.auditPeriod(c)
+	if err != nil {
+		return err
+	}
+	api, end, err := e.ConnectWithin(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	var report *audit.Report
+	switch path := c.Args().First(); {
+	case c.Args().Present() && path != "-":
+		report, err = audit.ExportFile(c.Context, api, period, path)
+	case e.OutTTY:
+		report, err = audit.Export(c.Context, api, period, &kit.EscapeWriter{W: e.Out})
+	default:
+		report, err = audit.Export(c.Context, api, period, e.Out)
+	}
+	if err != nil {
+		return err
+	}
+	e.Say(fmt.Sprintf("exported %s of fleet %s, from %s to %s", kit.Count(report.Lines, "line"), report.FleetId, audit.Date(report.From), audit.Date(report.To)))
+	return e.auditGaps(report)
+}
+
+func (e *CLI) auditGaps(report *audit.Report) error {
+	if len(report.Gaps) == 0 {
+		return nil
+	}
+	e.WarningLines([]fleet.Warning{{Message: "the export lacks Seq " + audit.Ranges(report.Gaps) + ", which the voter did not have; the checkpoint declares this"}})
+	return kit.ExitError(kit.ExitPart)
+}
+
+func (e *CLI) auditVerify(c *cli.Context) error {
+	if c.Args().Present() {
+		return e.auditVerifyFile(c, c.Args().First())
+	}
+	if c.IsSet("fleet-id") {
+		return kit.Usagef("--fleet-id requires FILE")
+	}
+	api, end, err := e.ConnectWithin(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	found, err := audit.VerifyVoters(c.Context, api)
+	if err != nil {
+		return err
+	}
+	t := kit.NewTable("VOTER", "STATUS", "SEQ")
+	for _, v := range found.Voters {
+		lines := ""
+		if v.First != 0 {
+			lines = fleet.AuditRange{First: v.First, Last: found.Last}.String()
+		}
+		t.Add(v.Name, v.Status, lines)
+	}
+	err = e.Print(c, kit.Result{Value: found, Names: audit.VotersWith(found, fleet.AuditIntact), Table: func(w io.Writer) {
+		t.Write(w)
+		for _, v := range found.Voters {
+			if v.Reason != "" {
+				fmt.Fprintln(w, kit.EscapeCell(v.Name+": "+v.Reason))
+			}
+			writeAuditProblems(w, v.Name+": ", v.Problems, v.MoreProblems)
+		}
+	}})
+	if err != nil {
+		return err
+	}
+	unverified, err := audit.Verdict(found)
+	if e.WarningLines(unverified); len(unverified) > 0 {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return err
+}
+
+func writeAuditProblems(w io.Writer, prefix string, problems []fleet.AuditProblem, more int) {
+	for _, p := range problems {
+		if p.Line > 0 {
+			p.File += fmt.Sprint(":", p.Line)
+		}
+		fmt.Fprintln(w, kit.EscapeCell(prefix+p.File+": "+p.Message))
+	}
+	if more > 0 {
+		fmt.Fprintln(w, kit.EscapeCell(prefix+kit.Count(more, "more problem")))
+	}
+}
+
+// auditAnchor returns the fleet that must have signed an export and where that is known from,
+// or nothing.
+func (e *CLI) auditAnchor(c *cli.Context) (id fleet.ID, source string, err error) {
+	if c.IsSet("fleet-id") {
+		if id, err = audit.ParseFleet(c.String("fleet-id")); err != nil {
+			return "", "", kit.Usagef("--fleet-id: %s", err)
+		}
+		return id, "--fleet-id", nil
+	}
+	cred, _, err := e.Credential(c)
+	if kit.IsNoCredential(err) && !c.IsSet("credential") && !c.IsSet("context") {
+		return "", "", nil
+	}
+	return cred.Fleet, "your credential", err
+}
+
+func (e *CLI) auditVerifyFile(c *cli.Context, path string) error {
+	expected, source, err := e.auditAnchor(c)
+	if err != nil {
+		return err
+	}
+	e.Sent = true // what is wrong from here on is wrong with the file
+	in := e.In
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		in = f
+	}
+	report, err := audit.Verify(in, expected)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	for i := range report.Problems {
+		report.Problems[i].File = path
+	}
+	var intact []string
+	if len(report.Problems) == 0 {
+		intact = []string{path}
+	}
+	if err := e.Print(c, kit.Result{Value: report, Names: intact, Table: func(w io.Writer) {
+		if writeAuditProblems(w, "", report.Problems, report.MoreProblems); intact == nil {
+			return
+		}
+		status, origin := fleet.AuditIntact, "matches "+source
+		if !report.Anchored {
+			status, origin = "consistent, but its origin is not verified", "as the file claims"
+		}
+		kit.Properties(w, "status", status, "fleet", fmt.Sprintf("%s (%s)", report.FleetId, origin),
+			"signed by", strings.Join(operator.Map(report.Signers, fleet.NodeID.String), ", "),
+			"lines", fmt.Sprintf("%d (Seq %s)", report.Lines, report.Seq), "gaps", audit.Ranges(report.Gaps),
+			"first", audit.Date(report.From), "last", audit.Date(report.To), "epoch", strings.TrimPrefix(fmt.Sprint(report.Epoch), "0"))
+	}}); err != nil {
+		return err
+	}
+	if intact == nil {
+		hint := "do not rely on it; export the period again, and compare the two files"
+		if expected != "" && report.FleetId != "" && !report.Anchored {
+			hint = "the expected fleet is that of " + source + "; to check another fleet's export, pass its ID with --fleet-id"
+		} else if report.UTF16 {
+			hint = "the file is UTF-16, and PowerShell's > can change non-ASCII text; write it with: fleet audit export FILE"
+		}
+		return fleet.Errorf(fleet.Conflict, "%s does not verify", path).WithHint("%s", hint)
+	}
+	if !report.Anchored {
+		e.WarningLines([]fleet.Warning{{
+			Message: "anyone can create a fleet and sign an export; this one was not compared with a fleet that you know",
+			Remedy:  "get the fleet ID from a source that you trust (\"fleet whoami\" shows it), and pass it with --fleet-id",
+		}})
+	}
+	return e.auditGaps(report)
+}

@@ -1,0 +1,228 @@
+package eventcmd
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/notification"
+)
+
+const eventExits = `
+
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+5 events may be missing, 64 usage error`
+
+func (e *CLI) EventCommand() *cli.Command {
+	filterFlags := func(own ...cli.Flag) []cli.Flag {
+		return kit.Flags(own, []cli.Flag{
+			&cli.StringSliceFlag{Name: "on", Usage: "only events of `PRESET`, such as failure, host or window; repeatable"},
+			&cli.StringFlag{Name: "pattern", Usage: "only events that match an EventBridge pattern: `JSON` or @FILE"},
+			&cli.StringSliceFlag{Name: "host", Usage: "only events about `NODE`, or a node set"},
+		}, kit.ReadFlags())
+	}
+	return &cli.Command{
+		Name: "event", Aliases: []string{"events"}, Category: kit.CategoryNouns, Usage: "list and follow what happens in the fleet",
+		Subcommands: []*cli.Command{
+			kit.Interruptible(kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list events, newest first",
+				Description: `Lists the events that you may read. With both --on and --pattern, an event must match
+one of them, as in a notification. Audit records are listed only if one selects them.
+"fleet notify put --help" lists the presets.
+
+Examples:
+  fleet event ls --on failure --since yesterday
+  fleet event ls --host web1
+  fleet event ls --pattern '{"detail": {"labels": {"env": ["prod"]}}}' -o json` + eventExits,
+				Flags: filterFlags(
+					&cli.StringFlag{Name: "since", Usage: "only events since `WHEN`, such as 2h, yesterday or 2026-07-07"},
+					&cli.StringFlag{Name: "until", Usage: "only events before `WHEN`"},
+					&cli.IntFlag{Name: "limit", Value: 50, Usage: "list at most `N` events; 0 lists all (default 50)"},
+				),
+			}, 0, 0, e.eventLs)),
+			kit.Interruptible(kit.Leaf(&cli.Command{
+				Name: "watch", Aliases: []string{"follow"}, Usage: "print events as they happen",
+				Description: `Runs until you interrupt it. If its voter fails, it continues on another without losing
+or repeating an event. With -o json, it prints one event per line.
+
+Examples:
+  fleet event watch
+  fleet event watch --on failure --since 1h -o json` + eventExits,
+				Flags: filterFlags(
+					&cli.StringFlag{Name: "since", Usage: "start with the events since `WHEN`, such as 10m or today"},
+					&cli.IntFlag{Name: "limit", Usage: "exit after `N` events"},
+				),
+			}, 0, 0, e.eventWatch)),
+		},
+	}
+}
+
+// eventLs prints tables and names as they arrive, because the list can be long.
+func (e *CLI) eventLs(c *cli.Context) error {
+	form, n := c.String("output"), 0
+	whole, all := form == kit.FormJSON || form == kit.FormYAML, []fleet.Event{}
+	missing, err := e.eachEvent(c, false, func(event *fleet.Event) error {
+		if n++; whole {
+			all = append(all, *event)
+			return nil
+		}
+		if n == 1 && form == kit.FormTable {
+			fmt.Fprintf(e.Out, eventRow, "TIME", "", "SUMMARY")
+		}
+		return e.printEvent(c, event)
+	})
+	if err != nil {
+		return err
+	}
+	if n == 0 {
+		e.Say("no events match")
+	} else if n == c.Int("limit") && !c.IsSet("limit") {
+		e.Say(fmt.Sprintf("these are the newest %d events; list all with --limit 0", n))
+	}
+	if whole {
+		err = e.Print(c, kit.Result{Value: fleet.ListEventsResult{Events: all}})
+	}
+	if err == nil && missing > 0 {
+		e.warnOfMissingLines(missing)
+		return kit.ExitError(kit.ExitPart)
+	}
+	return err
+}
+
+func (e *CLI) warnOfMissingLines(n uint64) {
+	e.WarningLines([]fleet.Warning{{
+		Message: "the voters that answered lack " + kit.Count(int(n), "line") + " of the audit trail, so events may be missing", Remedy: "fleet audit verify",
+	}})
+}
+
+// eventRow is not a row of a table, which would cut the summary at the terminal's edge.
+const eventRow = "%-19s  %1s %s\n"
+
+func (e *CLI) printEvent(c *cli.Context, event *fleet.Event) error {
+	when, mark := event.Time, ""
+	if t, err := time.Parse(time.RFC3339, when); err == nil {
+		when = t.Local().Format(time.DateTime)
+	}
+	if event.Failure() {
+		mark = "!"
+	}
+	return e.Print(c, kit.Result{Value: event, Names: []string{event.ID}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, eventRow, kit.EscapeCell(when), mark, kit.EscapeCell(event.Summary()))
+	}})
+}
+
+func (e *CLI) eventWatch(c *cli.Context) error {
+	missing, err := e.eachEvent(c, true, func(event *fleet.Event) error {
+		switch c.String("output") {
+		case kit.FormJSON:
+			line, err := json.Marshal(event)
+			if err == nil {
+				_, err = fmt.Fprintln(e.Out, kit.EscapeJSON(string(line)))
+			}
+			return err
+		case kit.FormYAML:
+			fmt.Fprintln(e.Out, "---")
+		}
+		return e.printEvent(c, event)
+	})
+	if err == nil && missing > 0 {
+		return kit.ExitError(kit.ExitPart)
+	}
+	return err
+}
+
+var errEnoughEvents = errors.New("the limit is reached")
+
+// eachEvent calls each for the events that the flags select, and counts the missing audit lines.
+func (e *CLI) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) error) (missing uint64, _ error) {
+	req, err := e.eventRequest(c)
+	if err != nil {
+		return 0, err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return 0, err
+	}
+	defer api.Close()
+	if c.IsSet("host") {
+		nodes, err := kit.NodesOf(c, api, c.StringSlice("host"))
+		if err != nil {
+			return 0, err
+		}
+		if len(nodes) == 0 {
+			return 0, fleet.Errorf(fleet.NotFound, "no host matches --host")
+		}
+		req.InstanceIds = operator.Map(targets.IDs(nodes), func(id string) fleet.NodeID { return fleet.NodeID(id) })
+	}
+	req.Follow = follow
+	left := c.Int("limit")
+	err = api.Events(c.Context, req, func(b *client.EventBatch) error {
+		if missing += b.Missing; follow && b.Missing > 0 {
+			e.warnOfMissingLines(b.Missing)
+		}
+		for i := range b.Events {
+			if err := each(&b.Events[i]); err != nil {
+				return err
+			}
+			if left--; left == 0 {
+				return errEnoughEvents
+			}
+		}
+		return nil
+	})
+	if errors.Is(err, errEnoughEvents) {
+		err = nil
+	}
+	return missing, err
+}
+
+// eventRequest reads and checks the flags that need no connection.
+func (e *CLI) eventRequest(c *cli.Context) (req fleet.ListEventsRequest, err error) {
+	if c.Int("limit") < 0 {
+		return req, kit.Usagef("invalid --limit %d: expected 0 or more", c.Int("limit"))
+	}
+	for _, flag := range []struct {
+		name string
+		to   *fleet.Instant
+	}{{"since", &req.Since}, {"until", &req.Until}} {
+		if c.IsSet(flag.name) {
+			t, err := kit.ParseWhen(flag.name, c.String(flag.name), e.Now(), flag.name == "until")
+			if err != nil {
+				return req, err
+			}
+			*flag.to = fleet.Instant(min(max(float64(t.UnixMilli())/1000, 1), 9e9)) // the range of nanoseconds
+		}
+	}
+	if req.Until != 0 && req.Until <= req.Since {
+		return req, kit.Usagef("--until must be later than --since")
+	}
+	filter := &fleet.Notification{On: c.StringSlice("on")}
+	if notification.Normalize(filter); c.IsSet("on") && len(filter.On) == 0 {
+		return req, kit.Usagef("--on is empty")
+	}
+	if c.IsSet("pattern") {
+		text := []byte(c.String("pattern"))
+		if path, ok := strings.CutPrefix(c.String("pattern"), "@"); ok {
+			if text, err = e.ReadInput(path, folder.MaxWindowFile); err != nil {
+				return req, err
+			}
+		}
+		if filter.Pattern, err = folder.ParsePattern(text); err != nil {
+			return req, err
+		}
+	}
+	req.On, req.Pattern = filter.On, filter.Pattern
+	_, err = notification.NewFilter(filter)
+	return req, err
+}

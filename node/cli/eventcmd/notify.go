@@ -1,0 +1,215 @@
+package eventcmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net/url"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/notifications"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/notification"
+)
+
+func (e *CLI) NotifyCommand() *cli.Command {
+	e.Offer(kit.StoredNames(fleet.NotificationType), "--notify")
+	e.Offer(kit.StoredNames(definition.Parameter), "notify SECRET")
+	e.Offer(kit.CommaList(kit.OneOf(notification.PresetNames()...)), "PRESET")
+	return &cli.Command{
+		Name: "notify", Aliases: []string{"notification", "notifications"}, Category: kit.CategoryNouns, Usage: "send events to webhooks, chat, mail, syslog and S3",
+		Subcommands: []*cli.Command{
+			kit.Interruptible(e.notifyPutCommand()),
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list notifications and the status of their sinks",
+				Description: `  ok        the last delivery succeeded
+  idle      no event has been sent yet; check the sink with "fleet notify test"
+  failing   a message is being retried, and later ones wait
+  dropping  the last message was dropped
+  blocked   nothing is sent, for example because a secret or the owner was removed
+
+Example:
+  fleet notify ls` + kit.RequestExits, Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.notifyLs)),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a notification with its recent failures",
+				Description: `Lists the periods in which the sink failed, and the messages that were dropped, with the
+lines of the audit trail that they concern.
+
+Examples:
+  fleet notify show oncall
+  fleet notify show oncall --content > oncall.yaml` + kit.RequestExits,
+				Flags: append(kit.ReadFlags(), &cli.BoolFlag{Name: "content", Usage: `print the notification as a file for "fleet notify put"`}),
+			}, 1, 1, stored.On(e.Env).ForNames(e.notifyShow)),
+			kit.Leaf(&cli.Command{
+				Name: "test", ArgsUsage: "NAME", Usage: "send a test event to a notification's sink",
+				Description: `The leader sends one test event, whatever the notification selects, and does not retry.
+If the sink accepts it, waiting messages are retried at once.
+
+Example:
+  fleet notify test oncall
+
+Exit codes: 0 the sink accepted the event, 1 the sink or the request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
+				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
+			}, 1, 1, stored.On(e.Env).ForNames(e.notifyTest)),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete notifications",
+				Description: "Events that are waiting are not sent.\n\nExample:\n  fleet notify rm oncall" + kit.RequestExits,
+				Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, -1, stored.On(e.Env).ForNames(e.notifyRm)),
+		},
+	}
+}
+
+func (e *CLI) notifyLs(c *cli.Context, api *client.Client) error {
+	all, err := api.Notifications(c.Context, "")
+	if err != nil {
+		return err
+	}
+	t := kit.NewTable("NAME", "STATUS", "SENT", "LAST", "ON", "SINK")
+	var problems []fleet.Warning
+	for i := range all {
+		v := &all[i]
+		status, reason := deliveryStatus(v)
+		t.Add(v.Name, status, fmt.Sprint(v.Sent), kit.Ago(e.Now(), v.LastSent), selectedEvents(&v.Notification), sinkText(&v.Notification))
+		if reason != "" {
+			problems = append(problems, fleet.Warning{Message: fmt.Sprintf("notification %s: %s", v.Name, reason), Remedy: "fleet notify show " + v.Name})
+		}
+	}
+	defer e.WarningLines(problems)
+	names := operator.Map(all, func(v fleet.NotificationView) string { return v.Name })
+	return e.Print(c, kit.Result{Value: fleet.DescribeNotificationsResult{Notifications: all}, Names: names, Table: t.Write})
+}
+
+// deliveryStatus returns the status of a sink, and the reason if it needs attention.
+func deliveryStatus(v *fleet.NotificationView) (status, reason string) {
+	switch {
+	case v.Problem != "":
+		return "blocked", v.Problem
+	case v.Error != "":
+		return "failing since " + kit.Date(v.FailingSince), v.Error
+	case len(v.Failures) > 0 && v.Failures[0].Dropped && v.Failures[0].Until >= v.LastSent:
+		return "dropping since " + kit.Date(v.Failures[0].Since), v.Failures[0].Error
+	case v.Sent == 0:
+		return "idle", ""
+	}
+	return "ok", ""
+}
+
+func selectedEvents(n *fleet.Notification) string {
+	text := strings.Join(n.On, ",")
+	if n.Pattern != "" {
+		text += ",(pattern)"
+	}
+	return strings.TrimPrefix(text, ",")
+}
+
+// sinkText names a sink. It omits a URL's path, which is often a credential.
+func sinkText(n *fleet.Notification) string {
+	host := func(text string) string {
+		if u, err := url.Parse(text); err == nil && u.Host != "" {
+			return u.Scheme + "://" + u.Host
+		}
+		return notification.SecretName(text)
+	}
+	switch {
+	case n.Webhook != nil:
+		return "webhook " + host(n.Webhook.URL)
+	case n.Slack != nil:
+		return "slack " + host(n.Slack.URL)
+	case n.Mail != nil:
+		return "mail " + strings.Join(n.Mail.To, ", ")
+	case n.Syslog != nil:
+		return "syslog " + n.Syslog.Server
+	case n.S3 != nil:
+		return n.S3.Location
+	}
+	return ""
+}
+
+func (e *CLI) notifyShow(c *cli.Context, api *client.Client) error {
+	v, err := notifications.State(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	if c.Bool("content") {
+		_, err := e.Out.Write((&folder.NotificationFile{Name: v.Name, Notification: v.Notification}).Format())
+		return err
+	}
+	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeNotification(w, v) }})
+}
+
+func writeNotification(w io.Writer, v *fleet.NotificationView) {
+	rows := []string{
+		"notification", fmt.Sprintf("%s, version %d", v.Name, v.Version), "description", v.Description, "owner", string(v.Owner),
+		"on", strings.Join(v.On, ", "), "lead", v.Lead, "pattern", v.Pattern, "sink", sinkText(&v.Notification),
+	}
+	add := func(present bool, name, text string) {
+		if present {
+			rows = append(rows, name, text)
+		}
+	}
+	switch {
+	case v.Webhook != nil:
+		rows = append(rows, "signing key", cmp.Or(v.Webhook.SigningKey, "none"), "authorization", v.Webhook.Authorization)
+	case v.Mail != nil:
+		rows = append(rows, "server", v.Mail.Server, "from", v.Mail.From, "user", v.Mail.User, "password", v.Mail.Password)
+	case v.S3 != nil:
+		rows = append(rows, "endpoint", v.S3.Endpoint, "region", v.S3.Region, "access key", v.S3.AccessKey, "secret key", v.S3.SecretKey)
+		add(v.S3.Output, "output", "of all commands")
+		add(v.S3.Recordings, "recordings", "of all recorded sessions")
+	}
+	add(v.CA != "", "CA", kit.Count(strings.Count(v.CA, "-----BEGIN"), "certificate"))
+	status, reason := deliveryStatus(v)
+	rows = append(rows, "proxy", v.Proxy, "status", status, "error", reason)
+	add(v.Backlog > 0, "waiting", kit.Count(int(v.Backlog), "audit line")+", not all of which match")
+	add(v.Sent > 0, "sent", fmt.Sprintf("%s, most recently at %s", kit.Count(int(v.Sent), "event"), kit.Date(v.LastSent)))
+	if kit.Properties(w, rows...); len(v.Failures) == 0 {
+		return
+	}
+	t := kit.NewTable("SINCE", "UNTIL", "RESULT", "ATTEMPTS", "LINES", "ERROR")
+	for _, f := range v.Failures {
+		outcome, lines := "recovered", fmt.Sprint(f.FirstSeq)
+		if f.Dropped {
+			outcome = "dropped"
+		}
+		if f.LastSeq > f.FirstSeq {
+			lines += fmt.Sprint("-", f.LastSeq)
+		}
+		t.Add(kit.Date(f.Since), kit.Date(f.Until), outcome, fmt.Sprint(f.Attempts), lines, f.Error)
+	}
+	fmt.Fprintln(w)
+	t.Write(w)
+}
+
+func (e *CLI) notifyTest(c *cli.Context, api *client.Client) error {
+	name := c.Args().First()
+	sent, err := api.TestNotification(c.Context, name)
+	if err != nil {
+		return err
+	}
+	return e.Print(c, kit.Result{Value: sent, Names: []string{sent.EventId}, Table: func(w io.Writer) {
+		fmt.Fprintln(w, kit.EscapeCell(fmt.Sprintf("%s sent test event %s to %s", sent.Voter, sent.EventId, name)))
+	}})
+}
+
+func (e *CLI) notifyRm(c *cli.Context, api *client.Client) error {
+	if _, err := api.Notifications(c.Context, ""); err != nil { // an older voter's answer says to upgrade
+		return err
+	}
+	gone, err := definitions.Remove(c.Context, api, fleet.NotificationType, c.Args().Slice())
+	for _, note := range gone {
+		_ = e.RemovedBefore(note) // it prints the note
+	}
+	return err
+}

@@ -1,0 +1,223 @@
+package eventcmd
+
+import (
+	"cmp"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/notifications"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/notification"
+	"fleet/node/spec/window"
+)
+
+func (e *CLI) notifyPutCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a notification",
+		Description: `Sends new events to one sink if they match a preset or the pattern, and if the owner may
+read them. You become the owner, unless a service account owns the notification or you
+name one with --owner. The flags replace the whole notification; --owner alone changes
+only the owner. Events that are waiting go to the new sink.
+
+Presets for --on:
+  failure                                   whatever needs attention
+  command, window, association, parameter   their changes
+  compliance, host, warning, session        their changes
+  patch-report                              the report of each patch run
+  window-upcoming                           a notice before each scheduled run of a window
+  runbook, step                             the runs of runbooks, or each of their steps
+  approval                                  requests that wait, and the end of those for leases
+  invocation                                a command's result on each host
+  findings                                  compliance in Security Hub's format
+  audit, denial                             audit records, or only those of denials
+  all                                       all but invocation, step, findings, audit and window-upcoming
+
+A SECRET is the path of a secret parameter ("fleet param put /PATH --secret"), never the
+value. --webhook, --slack, --s3-access-key and --proxy also accept one.
+
+Examples:
+  fleet notify put oncall --on failure --webhook https://alerts.example.com/fleet
+  fleet notify put chat --on failure,host --slack /alerts/slack-url
+  fleet notify put ops --on window --mail-to ops@example.com --mail-from fleet@example.com \
+    --smtp smtp://mail.example.com:587 --smtp-user fleet --smtp-password /alerts/smtp
+  fleet notify put siem --on audit --syslog tls://logs.example.com:6514 --ca ca.pem
+  fleet notify put db --pattern '{"detail": {"host-names": [{"prefix": "db"}]}}' --slack /alerts/slack-url
+  fleet notify put archive --s3 s3://logs/fleet --s3-output --s3-access-key /s3/id --s3-secret-key /s3/key
+  fleet notify put --file oncall.yaml` + kit.RequestExits,
+		Flags: kit.Flags(notificationFlags(), []cli.Flag{
+			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the notification from the YAML or JSON `FILE` (- for stdin); NAME is then optional"},
+		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags()),
+	}, 0, -1, e.notifyPut)
+}
+
+// notificationFlags define the content of a notification.
+func notificationFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "on", Usage: "send the events of `PRESET`; repeatable or comma-separated"},
+		&cli.StringFlag{Name: "lead", Usage: "send window-upcoming `DURATION` before a window opens, 1m to 30d (default 24h)"},
+		&cli.StringFlag{Name: "pattern", Usage: "send events that match this EventBridge pattern, in `JSON`"},
+		&cli.StringFlag{Name: "pattern-file", Usage: "read the pattern from the JSON or YAML `FILE`"},
+		&cli.StringFlag{Name: "webhook", Usage: "post each event as JSON to `URL`"},
+		&cli.StringFlag{Name: "signing-key", Usage: "sign webhook requests with the key in `SECRET`"},
+		&cli.StringFlag{Name: "authorization", Usage: "send the value of `SECRET` as the webhook's Authorization header"},
+		&cli.StringFlag{Name: "slack", Usage: "post digests to the Slack-compatible webhook whose URL is in `SECRET`"},
+		&cli.StringSliceFlag{Name: "mail-to", Usage: "mail digests to `ADDRESS`; repeatable or comma-separated"},
+		&cli.StringFlag{Name: "mail-from", Usage: "sender's `ADDRESS`"},
+		&cli.StringFlag{Name: "smtp", Usage: "mail server `URL`: smtp://HOST:PORT (STARTTLS), smtps:// or smtp+insecure://"},
+		&cli.StringFlag{Name: "smtp-user", Usage: "log in to the mail server as `USER`"},
+		&cli.StringFlag{Name: "smtp-password", Usage: "log in with the password in `SECRET`"},
+		&cli.StringFlag{Name: "syslog", Usage: "send each event to the syslog server `URL`: tls://HOST:PORT, tcp:// or udp://"},
+		&cli.StringFlag{Name: "s3", Usage: "store events and output at `LOCATION`: s3://BUCKET/PREFIX"},
+		&cli.StringFlag{Name: "s3-endpoint", Usage: "`URL` of an S3-compatible server (default: AWS)"},
+		&cli.StringFlag{Name: "s3-region", Usage: "`REGION` of the bucket"},
+		&cli.StringFlag{Name: "s3-access-key", Usage: "access key `ID`"},
+		&cli.StringFlag{Name: "s3-secret-key", Usage: "use the secret access key in `SECRET`"},
+		&cli.BoolFlag{Name: "s3-output", Usage: `store the output of all commands, not only of "fleet run --notify"`},
+		&cli.BoolFlag{Name: "s3-recordings", Usage: "store encrypted session recordings"},
+		&cli.StringFlag{Name: "ca", Usage: "trust the PEM certificates in `FILE` instead of the system's"},
+		&cli.StringFlag{Name: "proxy", Usage: "connect through the HTTP proxy `URL`, or none (default: the leader's environment)"},
+		&cli.StringFlag{Name: "description", Usage: "`TEXT` to store with the notification"},
+	}
+}
+
+// flagOfNotificationField names the flag that sets each field.
+var flagOfNotificationField = map[string]string{
+	"On": "on", "Lead": "lead", "Pattern": "pattern", "Description": "description", "CA": "ca", "Proxy": "proxy",
+	"Webhook.URL": "webhook", "Webhook.SigningKey": "signing-key", "Webhook.Authorization": "authorization", "Slack.URL": "slack", "Syslog.Server": "syslog",
+	"Mail.To": "mail-to", "Mail.From": "mail-from", "Mail.Server": "smtp", "Mail.User": "smtp-user", "Mail.Password": "smtp-password",
+	"S3.Location": "s3", "S3.Endpoint": "s3-endpoint", "S3.Region": "s3-region", "S3.AccessKey": "s3-access-key", "S3.SecretKey": "s3-secret-key",
+}
+
+// byNotificationFlag replaces the field that an error names with its flag.
+func byNotificationFlag(err error) error { return stored.ByFieldFlag(flagOfNotificationField, err) }
+
+func (e *CLI) readNotification(c *cli.Context) (in stored.PutInput[fleet.Notification], err error) {
+	line := stored.PutLine{Noun: "notification", Name: c.Args().First(), Path: c.String("file")}
+	if !c.IsSet("file") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name)) {
+		line.Path, line.Name = line.Name, ""
+	}
+	defined := slices.ContainsFunc(notificationFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
+	in.Name, in.Explain = line.Name, func(err error) error { return err }
+	switch {
+	case c.NArg() > 1: // it may be the second word of a credential, so it is not repeated
+		err = kit.Usagef("fleet notify put takes only one NAME").WithHint("quote values that contain spaces, and separate presets with commas")
+	case line.Path != "" && defined:
+		err = kit.Usagef("%s defines the whole notification: only --owner can be added", line.Path)
+	case line.Path != "":
+		return stored.ReadPutFile(stored.On(e.Env), line, func(content []byte) (in stored.PutInput[fleet.Notification], _ error) {
+			f, err := folder.ParseNotificationFile(content)
+			if err != nil {
+				return in, err
+			}
+			return stored.PutInput[fleet.Notification]{Name: f.Name, Content: &f.Notification, Owner: fleet.OperatorName(f.Owner)}, nil
+		})
+	case line.Name == "":
+		err = kit.Usagef("fleet notify put requires a NAME or --file FILE").WithHint("fleet notify put --help")
+	case defined || !c.IsSet("owner"):
+		in.Explain = byNotificationFlag
+		in.Content, err = e.notificationOfFlags(c)
+	}
+	return in, err
+}
+
+func checkNotificationFlags(c *cli.Context) error {
+	for _, f := range notificationFlags() {
+		if text, ok := f.(*cli.StringFlag); ok && text.Name != "description" && c.IsSet(text.Name) && strings.TrimSpace(c.String(text.Name)) == "" {
+			return kit.Usagef("--%s is empty", text.Name)
+		}
+	}
+	switch sinks := slices.DeleteFunc([]string{"webhook", "slack", "mail-to", "syslog", "s3"}, func(name string) bool { return !c.IsSet(name) }); {
+	case len(sinks) == 0:
+		return kit.Usagef("specify a sink: --webhook, --slack, --mail-to, --syslog or --s3").WithHint("put replaces the whole notification")
+	case len(sinks) > 1:
+		return kit.Usagef("--%s cannot be used with --%s: a notification has one sink", sinks[0], sinks[1]).WithHint("create one notification for each sink")
+	case c.IsSet("pattern") && c.IsSet("pattern-file"):
+		return kit.Usagef("--pattern cannot be used with --pattern-file")
+	}
+	return stored.CheckTaskFlags(c, []stored.FlagGroup{
+		stored.Require("signing-key authorization", "--webhook", c.IsSet("webhook")),
+		stored.Require("mail-from smtp smtp-user smtp-password", "--mail-to", c.IsSet("mail-to")),
+		stored.Require("s3-endpoint s3-region s3-access-key s3-secret-key s3-output s3-recordings", "--s3", c.IsSet("s3")),
+	})
+}
+
+func (e *CLI) notificationOfFlags(c *cli.Context) (*fleet.Notification, error) {
+	if err := checkNotificationFlags(c); err != nil {
+		return nil, err
+	}
+	n := &fleet.Notification{Description: c.String("description"), On: c.StringSlice("on"), Lead: c.String("lead"), Proxy: c.String("proxy")}
+	switch {
+	case c.IsSet("webhook"):
+		n.Webhook = &fleet.WebhookSink{URL: c.String("webhook"), SigningKey: c.String("signing-key"), Authorization: c.String("authorization")}
+	case c.IsSet("slack"):
+		n.Slack = &fleet.SlackSink{URL: c.String("slack")}
+	case c.IsSet("mail-to"):
+		n.Mail = &fleet.MailSink{Server: c.String("smtp"), From: c.String("mail-from"), To: c.StringSlice("mail-to"), User: c.String("smtp-user"), Password: c.String("smtp-password")}
+	case c.IsSet("syslog"):
+		n.Syslog = &fleet.SyslogSink{Server: c.String("syslog")}
+	default:
+		n.S3 = &fleet.S3Sink{
+			Location: c.String("s3"), Endpoint: c.String("s3-endpoint"), Region: c.String("s3-region"), AccessKey: c.String("s3-access-key"),
+			SecretKey: c.String("s3-secret-key"), Output: c.Bool("s3-output"), Recordings: c.Bool("s3-recordings"),
+		}
+	}
+	pattern, ca := []byte(c.String("pattern")), []byte(nil)
+	var err error
+	if c.IsSet("ca") {
+		_, ca, err = e.ReadDefinition(c.String("ca"))
+	}
+	if err == nil && c.IsSet("pattern-file") {
+		_, pattern, err = e.ReadDefinition(c.String("pattern-file"))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if n.CA = string(ca); len(pattern) > 0 {
+		n.Pattern, err = folder.ParsePattern(pattern)
+	}
+	if notification.Normalize(n); c.IsSet("on") && len(n.On) == 0 {
+		return nil, kit.Usagef("--on is empty")
+	}
+	return n, byNotificationFlag(cmp.Or(window.In("Pattern", err), notification.Check(n)))
+}
+
+func (e *CLI) notifyPut(c *cli.Context) error {
+	in, err := e.readNotification(c)
+	if err != nil {
+		return err
+	}
+	owner, err := kit.OwnerOption(c)
+	if err := cmp.Or(err, window.CheckName(in.Name)); err != nil {
+		return err
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		if in.Content == nil {
+			v, err := notifications.State(c.Context, api, in.Name)
+			if err != nil {
+				return err
+			}
+			in.Content = &v.Notification
+		}
+		done, err := notifications.Put(c.Context, api, in.Name, in.Content, cmp.Or(owner, in.Owner))
+		if err != nil {
+			return in.Explain(err)
+		}
+		var notes []string
+		if v, err := notifications.State(c.Context, api, in.Name); err == nil { // it is stored in any case
+			notes = v.Notes
+		}
+		if !done.Unchanged {
+			notes = slices.Concat(notes, notification.Notes(in.Content), []string{"check the sink with: fleet notify test " + in.Name})
+		}
+		defer e.Notes(notes)
+		return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return "sends to " + sinkText(in.Content) })
+	})(c)
+}

@@ -1,0 +1,217 @@
+package hostcmd
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node"
+	"fleet/node/cli/kit"
+	"fleet/node/cluster/enrol"
+	"fleet/node/feature/doorway"
+	"fleet/node/fleet"
+	"fleet/node/lib/logging"
+	"fleet/node/lib/sleep"
+	"fleet/node/system/config"
+	"fleet/node/system/process"
+	"fleet/node/system/service"
+)
+
+// stopTimeout bounds an orderly end of the agent.
+const stopTimeout = 20 * time.Second
+
+// logger is what an agent logs with, and its levels. With events it logs there
+// instead of to the standard error.
+func (e *CLI) logger(cfg *config.Config, events logging.Events) (*slog.Logger, *logging.Levels) {
+	var level slog.Level
+	if err := level.UnmarshalText([]byte(cfg.Log.Level)); err != nil {
+		level = slog.LevelInfo // config has checked it
+	}
+	form := logging.Form(cfg.Log.Format)
+	if form == logging.Text && logging.ToJournal(e.Err, e.Getenv) {
+		form = logging.Journal
+	}
+	levels := logging.NewLevels(level)
+	if events != nil {
+		return logging.NewEvents(events, levels), levels
+	}
+	return logging.New(e.Err, form, levels), levels
+}
+
+func (e *CLI) AgentCommand() *cli.Command {
+	e.Offer(kit.OneOf("debug", "info", "warn", "error"), "LEVEL", "--log-level")
+	e.Offer(kit.OneOf("text", "json"), "--log-format")
+	return kit.Leaf(&cli.Command{
+		Name: "agent", Category: kit.CategoryHost, Usage: "run the agent of an enrolled host, in this terminal or as a service",
+		Description: `Run the agent. The first Ctrl-C stops it gracefully, the second immediately.
+
+--service installs and starts the service, as "fleet init" and "fleet join" do, or
+restarts it. Where cgroups are available (see "fleet status"), commands keep running
+during a restart and the new agent reports their results.
+
+Example:
+  fleet agent --data-dir ` + config.DefaultDataDir + `
+  fleet agent --service
+
+Exit codes: 0 stopped or ready, 1 failed, 3 no quorum, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.BoolFlag{Name: "service", Usage: "install and start the service, or restart it if it is running"},
+			&cli.BoolFlag{Name: "force", Usage: "with --service: " + replaceUsage},
+		}, hostFlags()),
+	}, 0, 0, func(c *cli.Context) error {
+		if !c.Bool("service") {
+			// What is wrong with the configuration is for the manager's log too.
+			return service.Supervised(c.Context, e.Getenv, func(ctx context.Context, notify *service.Notifier) error {
+				cfg, err := e.HostConfig(c)
+				if err != nil {
+					return err
+				}
+				return e.runAgent(ctx, cfg, notify)
+			})
+		}
+		cfg, err := e.HostConfig(c)
+		if err != nil {
+			return err
+		}
+		if _, _, err := enrol.OpenDir(cfg.DataDir); err != nil {
+			return err
+		}
+		if err := e.checkCopy(c.Context, cfg); err != nil {
+			return err
+		}
+		p, err := e.PlanService(c, cfg)
+		if err != nil {
+			return err
+		}
+		e.Sent = true
+		e.Finishes()
+		return e.settle(c, cfg, p)
+	})
+}
+
+// runAgent runs a host until ctx is done or it fails. A copy of another host idles until an
+// administrator decides what it is, because the service manager would restart it anyway.
+func (e *CLI) runAgent(ctx context.Context, cfg *config.Config, notify *service.Notifier) error {
+	for {
+		reason := e.runHost(ctx, cfg, notify)
+		if _, _, err := enrol.OpenDir(cfg.DataDir); !enrol.IsCopy(err) {
+			return reason
+		}
+		log, _ := e.logger(cfg, notify.Events())
+		log.Error("the agent is idle", "reason", reason, "remedy", fleet.HintOf(reason))
+		tell := logNotifyError(log)
+		tell(notify.Ready("idle: this machine is a copy of another host"))
+		for enrol.IsCopy(reason) || errors.Is(reason, enrol.ErrNotEnrolled) {
+			if !sleep.For(ctx, time.Second) {
+				return nil
+			}
+			if notify.Interval() > 0 {
+				tell(notify.Alive())
+			}
+			_, _, reason = enrol.OpenDir(cfg.DataDir)
+		}
+		if reason != nil {
+			return reason
+		}
+	}
+}
+
+// logNotifyError returns a function that logs a failed notification. The agent keeps running.
+func logNotifyError(log *slog.Logger) func(error) {
+	return func(err error) {
+		if err != nil {
+			log.Warn("service manager not told", "err", err)
+		}
+	}
+}
+
+func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.Notifier) error {
+	e.Sent = true
+	log, levels := e.logger(cfg, notify.Events())
+	tell := logNotifyError(log)
+	started := sync.OnceFunc(notify.Starting(tell))
+	defer started()
+	limits, err := cfg.Limits(process.TotalMemory())
+	if err != nil {
+		return err
+	}
+	signers, err := cfg.UpgradeSigners()
+	if err != nil {
+		return err
+	}
+	auditors, required, err := cfg.Auditors()
+	if err != nil {
+		return err
+	}
+	policy := doorway.Policy{Auditors: auditors, Required: required}
+	policy.RemoteForwarding, policy.AgentForwarding = cfg.Forwarding()
+	policy.Syslog, policy.SyslogSocket = cfg.Syslog()
+	cgroups := process.OpenCgroups()
+	n, err := node.New(node.Config{
+		DataDir: cfg.DataDir, Listen: cfg.Listen, Advertise: cfg.Advertise, Socket: cfg.Socket, Metrics: cfg.Metrics, Version: e.Version,
+		Parameters: cfg.ParametersAddress(),
+		AskFrom:    cfg.AskFromHosts(), DiskBudget: cfg.Budget(), AuditRetention: cfg.Retention(), Logger: log, Levels: levels,
+		Keeper: e.keeper, Signers: signers, Sessions: policy, Inventory: cfg.InventoryDir(),
+		Cgroups: cgroups, Outlive: e.Keeps && cgroups.Outlive(), Restart: e.Keeps, Limits: process.Limits{Tasks: limits.Processes, Memory: limits.Memory, CPU: limits.CPU},
+		At: failpoints(), Direct: direct(), Settings: cfg.Settings(), InhibitorWait: cfg.InhibitorDelay(),
+	})
+	if err != nil {
+		return err
+	}
+	stop := func() error {
+		tell(notify.Stopping())
+		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+		defer cancel()
+		return n.Stop(within)
+	}
+	if err := n.Start(ctx); err != nil {
+		return errors.Join(err, stop())
+	}
+	status := n.LocalStatus()
+	log.Info("agent started", "version", e.Version, "commit", e.Commit, "fleet", status.FleetName, "node", n.ID(), "name", n.Name(), "role", status.Role,
+		"data", cfg.DataDir, "listen", cfg.Listen, "addr", n.Address(), "socket", cfg.Socket, "containment", cgroups, "next", nextStep(cfg))
+	started()
+	// Ready for the manager: it serves. That no voter has answered yet is no
+	// reason to be started again.
+	tell(notify.Ready("waiting for a voter"))
+	var alive <-chan time.Time
+	if every := notify.Interval(); every > 0 {
+		ticker := time.NewTicker(every)
+		defer ticker.Stop()
+		alive = ticker.C
+	}
+	ready := n.Ready()
+	for {
+		select {
+		case <-ready:
+			log.Info("agent ready", "node", n.ID())
+			tell(notify.State("member of " + status.FleetName))
+			ready = nil
+		case <-alive:
+			// Asks every part that could hang. If one does, nothing is said, and
+			// the manager ends this process with all its goroutines in the log.
+			n.LocalStatus()
+			tell(notify.Alive())
+		case <-n.Restart():
+			log.Info("agent ends for its new program to start", "node", n.ID())
+			return stop()
+		case <-n.Done():
+			return n.Err()
+		case <-ctx.Done():
+			log.Info("agent stops", "node", n.ID())
+			return stop()
+		}
+	}
+}
+
+// nextStep is what a person who started the agent may type.
+func nextStep(cfg *config.Config) string {
+	if cfg.Socket == config.DefaultSocket {
+		return "fleet status"
+	}
+	return "fleet status --socket " + cfg.Socket
+}

@@ -1,0 +1,161 @@
+package hostcmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
+)
+
+func (e *CLI) DebugCommand() *cli.Command {
+	return &cli.Command{
+		Name: "debug", Category: kit.CategoryHost, Usage: "debug this host's agent (root only); sign and verify files",
+		Subcommands: []*cli.Command{e.debugBundle(), e.debugLogLevel(), e.debugProfile(), e.signCommand(), e.verifyCommand()},
+	}
+}
+
+func (e *CLI) debugLogLevel() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "log-level", Usage: "show or change the running agent's log level", ArgsUsage: "[LEVEL]",
+		Description: `Set the log level, or show it if LEVEL is omitted. LEVEL is debug, info, warn, error,
+or "default" for the configured level. The change is not saved: without --for, it
+lasts until the agent exits.
+
+Example:
+  fleet debug log-level
+  fleet debug log-level debug --for 10m
+  fleet debug log-level debug --component gossip --for 1h
+  fleet debug log-level default
+
+Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "for", Usage: "restore the configured level after `DURATION`, such as 10m; at most 24h"},
+			&cli.StringFlag{Name: "component", Usage: "change only the component `NAME`, such as gossip, quorum, transport or runcmd"},
+		}, kit.OutputFlag(), kit.SocketFlag()),
+	}, 0, 1, func(c *cli.Context) error {
+		if err := kit.CheckForm(c); err != nil {
+			return err
+		}
+		levels, err := e.logLevels(c)
+		if err != nil {
+			return err
+		}
+		t := kit.NewTable("COMPONENT", "LEVEL", "UNTIL")
+		var names []string
+		for _, l := range levels.Levels {
+			t.Add(kit.FirstOf(l.Component, "(all)"), l.Level, kit.FirstOf(kit.Date(l.Until), "the agent ends"))
+			names = append(names, l.Level)
+		}
+		return e.Print(c, kit.Result{Value: levels, Names: names, Table: t.Write})
+	})
+}
+
+// logLevels sets the level, if one is given, and returns the levels in effect.
+func (e *CLI) logLevels(c *cli.Context) (*fleet.LogLevels, error) {
+	if !c.Args().Present() {
+		if c.IsSet("for") || c.IsSet("component") {
+			return nil, kit.Usagef("--for and --component require a LEVEL").WithHint("use debug, info, warn or error")
+		}
+		return e.Local(c).LogLevels(c.Context)
+	}
+	req := fleet.SetLogLevelRequest{Level: c.Args().First(), Component: c.String("component")}
+	d, err := kit.DurationFlag(c, "for")
+	if err != nil {
+		return nil, err
+	}
+	req.Seconds = d.Seconds()
+	switch known := []string{"debug", "info", "warn", "error"}; {
+	case req.Level == "default" && (d > 0 || req.Component != ""):
+		return nil, kit.Usagef("\"default\" resets every component and has no time limit").WithHint("omit --for and --component")
+	case req.Level == "default":
+		req.Level = ""
+	case !slices.Contains(known, req.Level):
+		err := kit.Usagef("invalid log level %q", req.Level)
+		if s := nodeset.Nearest(known, req.Level); s != "" {
+			return nil, err.WithHint("did you mean %s?", s)
+		}
+		return nil, err.WithHint("use debug, info, warn, error or default")
+	case d > 24*time.Hour:
+		return nil, kit.Usagef("--for %s exceeds the maximum of 24h", c.String("for"))
+	}
+	e.Sent = true
+	return e.Local(c).SetLogLevel(c.Context, req)
+}
+
+// profiles are those that the agent takes, and how.
+var profiles = map[string]string{
+	"cpu": "profile", "trace": "trace", "heap": "heap", "allocs": "allocs", "goroutine": "goroutine",
+	"mutex": "mutex", "block": "block", "threads": "threadcreate",
+}
+
+func (e *CLI) debugProfile() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "profile", Usage: "profile the running agent", ArgsUsage: "cpu|heap|allocs|goroutine|mutex|block|threads|trace",
+		Description: `Write a profile for "go tool pprof" or "go tool trace". The agent serves profiles
+only on its local socket, to root and to the user it runs as.
+
+Example:
+  fleet debug profile cpu --for 30s --file cpu.pprof
+
+Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "for", Usage: "`DURATION` of a cpu profile or trace (default 10s)"},
+			&cli.StringFlag{Name: "file", Usage: "write the profile to a new `FILE` (default: named after the profile, such as cpu.pprof)"},
+		}, kit.SocketFlag()),
+	}, 1, 1, func(c *cli.Context) (err error) {
+		kind := c.Args().First()
+		name, ok := profiles[kind]
+		if !ok {
+			return kit.Usagef("unknown profile %q", kind).WithHint("use one of %s", strings.Join(slices.Sorted(maps.Keys(profiles)), ", "))
+		}
+		d, err := kit.DurationFlag(c, "for")
+		if err != nil {
+			return err
+		}
+		timed := kind == "cpu" || kind == "trace"
+		switch {
+		case d > 0 && !timed:
+			return kit.Usagef("--for applies only to cpu and trace")
+		case d > 2*time.Minute:
+			return kit.Usagef("--for %s exceeds the maximum of 2m", c.String("for"))
+		case d == 0:
+			d = 10 * time.Second
+		}
+		query := url.Values{}
+		if timed {
+			query.Set("seconds", fmt.Sprint(max(1, int(d.Seconds()))))
+		}
+		e.Sent = true
+		return e.writeFile(kit.FirstOf(c.String("file"), kind+".pprof"), func(w io.Writer) error {
+			return e.Local(c).Profile(c.Context, name, query.Encode(), w)
+		})
+	})
+}
+
+// writeFile makes a new file that only its owner reads, whole or not at all,
+// and says where it is.
+func (e *CLI) writeFile(path string, write func(io.Writer) error) (err error) {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		if errors.Is(err, os.ErrExist) {
+			return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose another name with --file FILE")
+		}
+		return fleet.Errorf(fleet.Invalid, "%w", err)
+	}
+	if err := errors.Join(write(f), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(path))
+	}
+	fmt.Fprintln(e.Out, kit.EscapeCell(path))
+	return nil
+}

@@ -1,0 +1,115 @@
+package hostcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"filippo.io/age"
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/devfleet"
+	"fleet/node/lib/rmtree"
+	"fleet/node/system/config"
+	"fleet/node/system/process"
+)
+
+// DevInventory is false in tests that do not need each host to inventory the whole machine.
+var DevInventory = true
+
+// forkerFrom is the number of hosts whose open files make forks slow.
+const forkerFrom = 50
+
+func (e *CLI) DevCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "dev", Category: kit.CategoryHost, Usage: "run a local test fleet in this terminal",
+		Description: `Run real hosts, certificates and Raft in one process on loopback. When the fleet is
+ready, source DIR/env to use it from a shell. DIR/auditor.key is the key for
+"fleet session replay".
+
+Ctrl-C stops the fleet and, unless you set --dir, deletes DIR.
+
+Example:
+  fleet dev --nodes 5 --quorum 3 --dir /tmp/dev
+
+Exit codes: 0 stopped, 1 failed, 64 usage error`,
+		Flags: []cli.Flag{
+			&cli.IntFlag{Name: "nodes", Value: 3, Usage: "run `N` hosts, 1 to 1000 (default 3)"},
+			&cli.IntFlag{Name: "quorum", Usage: "make `N` hosts voters: 1, 3 or 5 (default 3, or 1 with fewer than 3 hosts)"},
+			&cli.StringFlag{Name: "dir", Usage: "new `DIR` for all files (default: a temporary directory)"},
+			&cli.StringFlag{Name: "log-level", Value: "error", Usage: "debug, info, warn or error (default error)"},
+		},
+	}, 0, 0, e.dev)
+}
+
+func (e *CLI) dev(c *cli.Context) (err error) {
+	voters := c.Int("quorum")
+	if voters == 0 {
+		voters = 3
+		if c.Int("nodes") < 3 {
+			voters = 1
+		}
+	}
+	var level slog.Level
+	if err := level.UnmarshalText([]byte(c.String("log-level"))); err != nil {
+		return kit.UnknownValue("--log-level", c.String("log-level"), "debug", "info", "warn", "error")
+	}
+	dir := c.String("dir")
+	if dir == "" {
+		if dir, err = os.MkdirTemp("", "fleet-dev-"); err != nil {
+			return fmt.Errorf("temporary directory: %w", err)
+		}
+		defer func() { err = errors.Join(err, rmtree.All(dir)) }()
+	}
+	// What DIR/env says must hold in every directory.
+	if dir, err = filepath.Abs(dir); err != nil {
+		return fmt.Errorf("--dir: %w", err)
+	}
+	log, _ := e.logger(&config.Config{Log: config.Log{Level: level.String(), Format: "text"}}, nil)
+	auditor, err := age.GenerateX25519Identity()
+	if err != nil {
+		return fmt.Errorf("generate the auditor key: %w", err)
+	}
+	if e.Keeps && c.Int("nodes") >= forkerFrom {
+		stop, err := process.UseForker()
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
+	f, err := devfleet.Start(c.Context, devfleet.Options{
+		Dir: dir, Nodes: c.Int("nodes"), Quorum: voters, Version: e.Version, Logger: log, Inventory: DevInventory, Auditors: []age.Recipient{auditor.Recipient()},
+		Parameters: e.Getenv("FLEET_PARAMETERS"),
+		Progress:   func(line string) { fmt.Fprintln(e.Err, line) },
+	})
+	if err != nil {
+		return err
+	}
+	defer func() {
+		within, cancel := context.WithTimeout(context.WithoutCancel(c.Context), stopTimeout)
+		defer cancel()
+		err = errors.Join(err, f.Stop(within))
+	}()
+	env, err := f.WriteEnv()
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(dir, "auditor.key"), []byte(auditor.String()+"\n"), 0o600); err != nil {
+		return fmt.Errorf("save the auditor key: %w", err)
+	}
+	fmt.Fprintf(e.Out, `%s, %s. In another terminal:
+
+  . %s
+  fleet status
+  fleet run --all -- uname -sr
+
+Ctrl-C here stops it.
+`, kit.Count(c.Int("nodes"), "node"), kit.Count(voters, "voter"), env)
+	<-c.Context.Done()
+	fmt.Fprintln(e.Err, "stopping")
+	return nil
+}

@@ -1,0 +1,122 @@
+package hostcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator/doctor"
+	"fleet/node/operator/setup"
+	"fleet/node/system/config"
+)
+
+func (e *CLI) DoctorCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "doctor", Category: kit.CategoryHost, Usage: "diagnose why this host cannot join or is unreachable",
+		ArgsUsage: "[ADDRESS...]",
+		Description: `Check this host's name, data directory, port, clock, firewall and installed binaries,
+and whether it is a clone. For each ADDRESS, check name resolution, TCP, UDP in both
+directions, packet size and clock offset. An enrolled host defaults to the last known
+addresses of the voters and a few other hosts. The default port is 7790.
+
+It changes nothing and needs no agent or credential. If no agent is running, it opens
+the port briefly so that the other host can test it.
+
+Example:
+  fleet doctor 10.0.0.5:7790
+
+Exit codes: 0 no problems, 1 problem found, 64 usage error`,
+		Flags: kit.Flags(kit.OutputFlag(), hostFlags()),
+	}, 0, -1, kit.FormChecked(e.doctor))
+}
+
+func (e *CLI) doctor(c *cli.Context) error {
+	cfg, err := e.HostConfig(c)
+	if err != nil {
+		return err
+	}
+	var addresses []string
+	for _, a := range c.Args().Slice() {
+		if _, _, err := net.SplitHostPort(a); err != nil {
+			a = net.JoinHostPort(strings.Trim(a, "[]"), strconv.Itoa(client.DefaultPort))
+		}
+		addresses = append(addresses, a)
+	}
+	findings := e.examine(c.Context, cfg, addresses)
+	var names []string // of what is wrong, for scripts
+	for _, f := range findings {
+		if f.State == doctor.Problem {
+			names = append(names, strings.TrimSpace(f.Host+" "+f.Check))
+		}
+	}
+	err = e.Print(c, kit.Result{Value: struct{ Findings []doctor.Finding }{findings}, Names: names, Table: func(w io.Writer) { e.findings(w, findings) }})
+	if err == nil && len(names) > 0 {
+		return kit.ExitError(kit.ExitFailed)
+	}
+	return err
+}
+
+// examine looks at this host and the ways to others; with no addresses, to the
+// quorum that it knows.
+func (e *CLI) examine(ctx context.Context, cfg *config.Config, addresses []string) []doctor.Finding {
+	o := doctor.Options{Config: cfg, Addresses: addresses, Getenv: e.Getenv, Now: e.Now, Dial: e.Dial}
+	o.Name, _ = setup.NodeName(cfg, e.Hostname) // an empty name is reported as a finding
+	o.ReadHost(ctx)
+	agent, _ := client.OpenLocal(cfg.Socket).Status(ctx) // nil if it does not run
+	o.Binaries = e.binaryWarnings(ctx, agent)
+	return doctor.Examine(ctx, o)
+}
+
+// findings writes what was found, this host first.
+func (e *CLI) findings(w io.Writer, findings []doctor.Finding) {
+	at := ""
+	problems, warnings := 0, 0
+	fmt.Fprintln(w, "this host")
+	for _, f := range findings {
+		if f.Host != at {
+			at = f.Host
+			fmt.Fprintf(w, "%s\n", kit.EscapeCell(at))
+		}
+		mark := e.Paint(e.OutTTY, kit.Green, "ok")
+		switch f.State {
+		case doctor.Problem:
+			problems++
+			mark = e.Paint(e.OutTTY, kit.Red, "PROBLEM")
+		case doctor.Warning:
+			warnings++
+			mark = e.Paint(e.OutTTY, kit.Yellow, "warning")
+		case doctor.Skipped:
+			mark = "skipped"
+		}
+		fmt.Fprintf(w, "  %-9s  %s: %s\n", f.Check, mark, kit.EscapeCell(f.Text))
+		if f.Remedy != "" {
+			fmt.Fprintf(w, "  %-9s  -> %s\n", "", kit.EscapeCell(f.Remedy))
+		}
+	}
+	fmt.Fprintf(e.Err, "%s, %s\n", kit.Count(problems, "problem"), kit.Count(warnings, "warning"))
+}
+
+// explainJoin prints, after a join that found nobody, what is wrong on the way
+// to the addresses of the token.
+func (e *CLI) explainJoin(c *cli.Context, cfg *config.Config, token identity.JoinToken, err error) {
+	if fleet.KindOf(err) != fleet.Unavailable || c.Context.Err() != nil {
+		return
+	}
+	fmt.Fprintf(e.Err, "no host responded; \"fleet doctor\" results for the addresses in the join token:\n")
+	var wrong []doctor.Finding
+	for _, f := range e.examine(context.WithoutCancel(c.Context), cfg, token.Addresses) {
+		if f.State == doctor.Problem || f.State == doctor.Warning {
+			wrong = append(wrong, f)
+		}
+	}
+	e.findings(e.Err, wrong)
+}

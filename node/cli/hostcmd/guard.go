@@ -1,0 +1,44 @@
+package hostcmd
+
+import (
+	"context"
+
+	"fleet/node/feature/upgrade"
+	"fleet/node/fleet"
+	"fleet/node/lib/logging"
+	"fleet/node/system/service"
+)
+
+// keeper is the manager of this host's service, if a program can be exchanged
+// under it.
+func (e *CLI) keeper() (service.Keeper, error) {
+	manager, err := e.Manager()
+	if err != nil {
+		return nil, err
+	}
+	keeper, ok := manager.(service.Keeper)
+	if !ok {
+		return nil, fleet.Errorf(fleet.Unavailable, "managed upgrades require systemd in this release").
+			WithHint("upgrade manually: run \"fleet agent --service\" with the new binary")
+	}
+	return keeper, nil
+}
+
+// Guard is what the old program does while the new one has to prove itself. No
+// person types it: its service file does.
+func (e *CLI) Guard(ctx context.Context, dir string) error {
+	keeper, err := e.keeper()
+	if err != nil {
+		return err
+	}
+	form := logging.Text
+	if logging.ToJournal(e.Err, e.Getenv) {
+		form = logging.Journal
+	}
+	notify := service.NewNotifier(e.Getenv)
+	g := upgrade.Guard{
+		DataDir: dir, Keeper: keeper, Now: e.Now, Ready: func() error { return notify.Ready("guarding") },
+		Log: logging.New(e.Err, form, logging.NewLevels(0)),
+	}
+	return g.Run(ctx)
+}

@@ -1,0 +1,171 @@
+package hostcmd
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"runtime"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator/platforms"
+	"fleet/node/operator/setup"
+	"fleet/node/system/config"
+)
+
+func (e *CLI) InitCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "init", Category: kit.CategoryHost, Usage: "create a new fleet with this host as its first voter",
+		Description: `Create the root key and the first operator's credential, install and start the
+service, and wait until the agent is ready. Keep the root key on removable media: you
+need it to change the quorum, for "fleet quorum renew" and "fleet ca rotate", for
+emergency sessions and for recovery.
+
+Host settings given as flags are saved to ` + config.DefaultFile + `.
+If init is interrupted, run it again to finish.
+
+Example:
+  fleet init --name acme --root-key /media/usb/acme.key
+
+Exit codes: 0 success, 1 failed, 3 no quorum, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "name", Usage: "`NAME` of the fleet"},
+			&cli.StringFlag{Name: "root-key", Usage: "write the root key to a new `FILE`, outside the data directory"},
+			&cli.BoolFlag{Name: "passphrase",
+				Usage: "encrypt the root key with a passphrase, prompted for or read from the file named by FLEET_ROOT_PASSPHRASE_FILE"},
+			&cli.StringFlag{Name: "node-name", Usage: "`NAME` of this host (default: the system's host name)"},
+			&cli.StringFlag{Name: "operator", Usage: "`NAME` of the first operator (default: user@host)"},
+			&cli.StringFlag{Name: "credential", Usage: "write the operator's credential to a new `FILE` (default ~/.config/fleet/NAME)"},
+		}, enrolFlags(), hostFlags()),
+	}, 0, 0, e.init)
+}
+
+func (e *CLI) init(c *cli.Context) error {
+	opts, err := e.initOptions(c)
+	if err != nil {
+		return err
+	}
+	cfg, err := e.HostConfig(c)
+	if err != nil {
+		return err
+	}
+	if runtime.GOOS != "linux" {
+		e.WarningLines([]fleet.Warning{platforms.OfVoter("this host")})
+	}
+	e.Finishes()
+	if err := e.checkCopy(c.Context, cfg); err != nil {
+		return err
+	}
+	if f, err := enrol.Enrolled(cfg.DataDir); err == nil && f != nil {
+		key, err := identity.ReadRootKeyFile(opts.RootKeyPath)
+		switch {
+		case f.Name != opts.Name:
+		case errors.Is(err, fs.ErrNotExist): // it is stored offline, as it should be
+			fmt.Fprintf(e.Err, "%s not found; the root key was generated when the fleet was created\n", opts.RootKeyPath)
+			return e.resume(c, cfg, f)
+		case err == nil && key.Fleet == f.Fleet:
+			return e.resume(c, cfg, f)
+		}
+		return f.Holds(cfg.DataDir)
+	}
+	if opts.NodeName, err = setup.NodeName(cfg, e.Hostname); err != nil {
+		return err
+	}
+	if opts.Operator == "" {
+		opts.Operator = kit.OperatorName(opts.NodeName)
+	}
+	opts.DataDir = cfg.DataDir
+	if opts.Advertise, err = setup.Advertise(c.Context, cfg, setup.DefaultRoute...); err != nil {
+		return err
+	}
+	plan, err := e.checkService(c, cfg)
+	if err == nil {
+		err = e.preflight(c, cfg, plan)
+	}
+	if err != nil {
+		return err
+	}
+	if c.Bool("passphrase") || e.Getenv(kit.PassphraseFile) != "" {
+		if opts.Passphrase, err = e.NewPassphraseOf("the root key", kit.PassphraseFile); err != nil {
+			return err
+		}
+	}
+	r, err := enrol.Init(c.Context, *opts)
+	if err != nil {
+		return err
+	}
+	e.Sent = true
+	e.describeInit(c, cfg, opts, r, plan)
+	err = e.settle(c, cfg, plan)
+	if plan != nil {
+		e.warnOneVoter(r.NodeName)
+	}
+	return err
+}
+
+func (e *CLI) initOptions(c *cli.Context) (*enrol.InitOptions, error) {
+	name := c.String("name")
+	if name == "" {
+		return nil, kit.Usagef("--name is required").WithHint("name the fleet with --name NAME")
+	}
+	if err := fleet.CheckName(name); err != nil {
+		return nil, err
+	}
+	if c.String("root-key") == "" {
+		return nil, kit.Usagef("--root-key is required").
+			WithHint("use --root-key FILE, preferably on removable media; you need the key to add, remove or recover voters")
+	}
+	credential := c.String("credential")
+	if credential == "" {
+		dir := e.CredentialDir()
+		if dir == "" {
+			return nil, kit.Usagef("cannot determine the home directory").WithHint("use --credential FILE")
+		}
+		credential = filepath.Join(dir, name)
+	}
+	return &enrol.InitOptions{
+		Name: name, RootKeyPath: c.String("root-key"), CredentialPath: credential,
+		Operator: fleet.OperatorName(c.String("operator")), Now: e.Now,
+	}, nil
+}
+
+func (e *CLI) describeInit(c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, r *enrol.InitResult, p *setup.Plan) {
+	fmt.Fprintf(e.Out, "fleet       %s  %s\n", r.Name, r.Fleet)
+	fmt.Fprintf(e.Out, "node        %s  %s  at %s\n", r.NodeName, r.Node, opts.Advertise)
+	e.otherAddresses(cfg, opts.Advertise, p)
+	fmt.Fprintf(e.Out, "root key    %s   store it offline; needed to add, remove or recover quorum hosts\n", r.RootKeyPath)
+	fmt.Fprintf(e.Out, "credential  %s   yours: operator %q, may do everything\n", e.Tilde(r.CredentialPath), opts.Operator)
+	fmt.Fprintf(e.Out, "            whoever is root on this host is that operator; to end that, take the file to your own machine (there: fleet login --key-file FILE), and here: rm %s\n",
+		e.Tilde(r.CredentialPath))
+	e.locations(cfg, p)
+	e.startHint(c, cfg)
+	if p == nil {
+		e.warnOneVoter(r.NodeName)
+	}
+}
+
+// otherAddresses says how another address of this host is taken than the one that was
+// found: where a NAT gives each machine the same one, no host would reach this one.
+func (e *CLI) otherAddresses(cfg *config.Config, taken string, p *setup.Plan) {
+	others := setup.OtherAddresses(cfg, taken)
+	if len(others) == 0 {
+		return
+	}
+	other := "run the agent with --advertise " + others[0]
+	if p != nil {
+		restart, _ := p.Manager.Commands()
+		other = fmt.Sprintf("write \"advertise: %s\" into %s, then %s", others[0], p.Spec.Config, restart)
+	}
+	fmt.Fprintf(e.Out, "address     %s   others must reach it there; this host has %s too; to take that: %s\n", taken, strings.Join(others, ", "), other)
+}
+
+func (e *CLI) warnOneVoter(name string) {
+	fmt.Fprintf(e.Err, "%s     only one voter: if %s stops, the fleet has no quorum. Next, join two more hosts (fleet activation create) and run fleet quorum add\n",
+		e.Paint(e.ErrTTY, kit.Yellow, "WARNING"), name)
+}

@@ -1,0 +1,279 @@
+package hostcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator/credentials"
+	"fleet/node/operator/setup"
+	"fleet/node/system/config"
+	"fleet/node/system/service"
+)
+
+// How long and how often join checks that a running agent has detected its removal.
+const (
+	removalTimeout = 2 * time.Minute
+	removalPoll    = 100 * time.Millisecond
+)
+
+func (e *CLI) JoinCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "join", Category: kit.CategoryHost, ArgsUsage: "[ADDRESS...]", Usage: "join this host to a fleet",
+		Description: `Enrol this host, install and start the service, and wait until the agent is ready. If
+join is interrupted, run it again to finish.
+
+The join token comes from --token-file, FLEET_TOKEN or a prompt, never an argument,
+which other users could see. With a token from "fleet activation create --replaces",
+the host takes the name of the host it replaces.
+
+For an activation from the SSM API, pass its ID with --activation-id, and its
+activation code in place of the token.
+
+--rejoin reconnects a host that lost contact with its fleet and renews its
+certificate. The host keeps its key, ID and name, and needs no token. If all
+addresses changed, run it on one voter with the new addresses of any hosts; those
+that respond learn where the voters are. A running agent continues automatically.
+
+On a clone of a running host, join enrolls the machine as a new host. If the clone
+replaces the original instead, shut that down and use --rejoin.
+
+Examples:
+  fleet join --token-file t
+  fleet join --activation-id 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b --token-file code
+  fleet join --rejoin
+  fleet join --rejoin 10.0.0.5:7790 10.0.0.6:7790
+
+Exit codes: 0 success, 1 failed, 3 no quorum, 4 permission denied, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "token-file",
+				Usage: "`FILE` with the join token from \"fleet activation create\"; - reads stdin"},
+			&cli.StringFlag{Name: "activation-id", Usage: "`ID` of an activation from the SSM API; the token is then its activation code"},
+			&cli.BoolFlag{Name: "rejoin", Usage: "reconnect this previously enrolled host; arguments are addresses (HOST:PORT) of hosts in its fleet"},
+			&cli.StringFlag{Name: "node-name", Usage: "`NAME` of this host (default: from the activation, or the system's host name)"},
+		}, enrolFlags(), hostFlags()),
+	}, 0, -1, e.join)
+}
+
+func (e *CLI) join(c *cli.Context) error {
+	if c.Bool("rejoin") {
+		return e.rejoin(c)
+	}
+	if arg := c.Args().First(); c.NArg() == 1 && len(arg) < 64 && !identity.IsJoinToken(arg) && !identity.IsActivationCode(arg) {
+		if _, err := os.Stat(arg); err == nil {
+			return kit.Usagef("fleet join takes no arguments").WithHint("to read the token from that file, run: fleet join --token-file %s", kit.ShellWord(arg))
+		}
+		return kit.Usagef("fleet join takes no address or host name: the join token contains the addresses").
+			WithHint("run fleet activation create on a host of the fleet, then run fleet join here and paste the token")
+	}
+	if c.Args().Present() {
+		// Whatever it is, it is not repeated: it may be a token.
+		return kit.Usagef("fleet join takes no arguments; do not pass a token on the command line, " +
+			"where every user of this host can see it").
+			WithHint("use --token-file FILE or FLEET_TOKEN; if you typed a token here, create a new activation")
+	}
+	cfg, err := e.HostConfig(c)
+	if err != nil {
+		return err
+	}
+	e.Finishes()
+	readToken := sync.OnceValues(func() (identity.JoinToken, error) { // stdin can be read only once
+		return e.Token(c.String("token-file"), c.String("activation-id"))
+	})
+	hasToken := c.String("token-file") != "" || e.Getenv("FLEET_TOKEN") != ""
+	if err := e.checkCopy(c.Context, cfg); enrol.IsCopy(err) && (hasToken || e.InTTY) && !enrol.HasLog(cfg.DataDir) {
+		e.Notes([]string{err.Error() + ". With a token, it joins as a new host"})
+	} else if err != nil {
+		return err
+	}
+	if f, err := enrol.Enrolled(cfg.DataDir); err == nil && f != nil {
+		if !hasToken {
+			if f.Alone(cfg.DataDir) { // the user probably ran init on every host
+				e.WarningLines([]fleet.Warning{{Message: "nothing was joined: this host has a fleet of its own, " + f.Name, Remedy: strings.ReplaceAll(fleet.HintOf(f.Holds(cfg.DataDir)), "\n", " ")}})
+			}
+			return e.resume(c, cfg, f)
+		}
+		token, err := readToken()
+		if errors.Is(err, fs.ErrNotExist) {
+			return e.resume(c, cfg, f)
+		} else if err != nil {
+			return fleet.Errorf(fleet.Conflict, "%v; %w", f.Holds(cfg.DataDir), err)
+		}
+		removed, err := e.wasRemoved(c.Context, cfg, token)
+		if err != nil {
+			return err
+		}
+		if !removed {
+			if root := f.Root(); token.Root != fleet.Sum(root[:]) {
+				return f.Holds(cfg.DataDir)
+			}
+			return e.resume(c, cfg, f)
+		}
+	}
+	plan, err := e.checkService(c, cfg)
+	if err == nil {
+		err = e.preflight(c, cfg, plan)
+	}
+	if err != nil {
+		return err
+	}
+	token, err := readToken()
+	if err != nil {
+		return err
+	}
+	address, err := setup.Advertise(c.Context, cfg, slices.Concat(token.Addresses, setup.DefaultRoute)...)
+	if err != nil {
+		return err
+	}
+	opts := enrol.JoinOptions{
+		DataDir: cfg.DataDir, Token: token, NodeName: cfg.Name, Advertise: address, Now: e.Now, Dial: e.Dial,
+		Waits: func(addr string) { fmt.Fprintf(e.Err, "no response from %s; trying the next host\n", addr) },
+		Busy: func() {
+			fmt.Fprintln(e.Err, "the fleet is busy, possibly with other joining hosts; retrying for two minutes")
+		},
+	}
+	e.Sent = true
+	r, err := enrol.Join(c.Context, opts)
+	if refused, ok := errors.AsType[*fleet.Error](err); ok && refused.Code == fleet.CodeNoNodeName && opts.NodeName == "" {
+		// The activation's name comes before the system's.
+		if opts.NodeName, err = setup.NodeName(cfg, e.Hostname); err != nil {
+			return err
+		}
+		r, err = enrol.Join(c.Context, opts)
+	}
+	if err != nil {
+		e.explainJoin(c, cfg, token, err)
+		return kit.MayGoLater(err)
+	}
+	fmt.Fprintf(e.Out, "fleet       %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
+	fmt.Fprintf(e.Out, "node        %s  %s  at %s\n", kit.EscapeCell(r.NodeName), r.Node, address)
+	if r.Replaces != "" {
+		fmt.Fprintf(e.Out, "replaces    %s, which is of the fleet no more\n", r.Replaces)
+		if opts.NodeName != "" && opts.NodeName != r.NodeName {
+			r.Warnings = append(r.Warnings, fmt.Sprintf("this host is named %s, after the host it replaces, not %s; rename it with: fleet node rename %s NAME",
+				r.NodeName, opts.NodeName, r.Node))
+		}
+	}
+	e.locations(cfg, plan)
+	for _, warning := range r.Warnings {
+		e.WarningLines([]fleet.Warning{{Message: warning}})
+	}
+	e.startHint(c, cfg)
+	return e.settle(c, cfg, plan)
+}
+
+// wasRemoved asks the voters whether this enrolled host was removed from its fleet. If
+// so, the data directory records the removal when it returns.
+func (e *CLI) wasRemoved(ctx context.Context, cfg *config.Config, token identity.JoinToken) (bool, error) {
+	dir, info, err := enrol.OpenDir(cfg.DataDir)
+	if err != nil {
+		return false, err
+	}
+	var gone *enrol.Gone
+	id, err := dir.LoadIdentity(enrol.Agent)
+	if err == nil {
+		host := &enrol.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: e.Now, Dial: e.Dial}
+		if gone, err = host.CheckMembership(ctx); err != nil && host.Unknown(ctx, token.Addresses) {
+			return false, fleet.Errorf(fleet.Conflict, "fleet %s does not know this host, probably because it was restored from an older backup", info.Name).
+				WithHint("run fleet uninstall --purge, then repeat this command")
+		}
+	}
+	if err != nil {
+		e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("could not confirm that this host is still in fleet %s: %v", info.Name, err)}})
+	}
+	if gone == nil {
+		return false, context.Cause(ctx)
+	}
+	if status, err := client.OpenLocal(cfg.Socket).Status(ctx); err != nil || status.InstanceId != info.Node {
+		return true, dir.SaveGone(*gone)
+	}
+	// A running agent writes to the data directory until it detects the removal itself.
+	fmt.Fprintln(e.Err, "this host was removed from its fleet; waiting for its agent to detect that")
+	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
+	defer cancel()
+	for sleep.For(ctx, removalPoll) {
+		if recorded, err := dir.Gone(); err != nil || recorded != nil {
+			return true, err
+		}
+	}
+	return true, fleet.Errorf(fleet.Conflict, "this host was removed from fleet %s, but its agent has not detected that yet", info.Name).
+		WithHint("stop the agent, then run the same command again")
+}
+
+// rejoin brings a host back that lost its fleet: one of them moved, or the host was
+// off until its certificate ended.
+func (e *CLI) rejoin(c *cli.Context) error {
+	if c.IsSet("token-file") || c.IsSet("node-name") {
+		return kit.Usagef("--token-file and --node-name cannot be used with --rejoin, which keeps the host's key and name").
+			WithHint("to join as a new host, use an empty --data-dir and run: fleet join --token-file FILE")
+	}
+	if c.IsSet("activation-id") {
+		return kit.Usagef("--activation-id cannot be used with --rejoin, which needs no activation")
+	}
+	addresses, err := credentials.ParseAddresses("ADDRESS", c.Args().Slice())
+	if err != nil {
+		return err
+	}
+	cfg, err := e.HostConfig(c)
+	if err != nil {
+		return err
+	}
+	e.Sent = true
+	opts := enrol.RejoinOptions{DataDir: cfg.DataDir, Addresses: addresses, Now: e.Now, Dial: e.Dial}
+	if err := e.checkCopy(c.Context, cfg); err != nil && !enrol.IsCopy(err) {
+		return err
+	}
+	took, err := enrol.TakeOver(c.Context, opts)
+	if err != nil {
+		return err
+	}
+	if took {
+		e.Say("this machine now has the host's identity; do not start the original again")
+	}
+	r, err := enrol.RejoinHost(c.Context, opts)
+	if err != nil && took && len(addresses) == 0 && !c.Bool("foreground") {
+		if f, unreadable := enrol.Enrolled(cfg.DataDir); unreadable == nil && f != nil && f.Alone(cfg.DataDir) {
+			e.Say("this host is the only voter, so it renews its own certificate; if its agent is stopped, run: fleet agent --service")
+			return nil
+		}
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(e.Out, "fleet  %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
+	state := "its certificate is renewed when the voters have found each other"
+	if r.Renewed {
+		state = "has a certificate of today"
+	}
+	fmt.Fprintf(e.Out, "node        %s  %s  %s\n", kit.EscapeCell(r.NodeName), r.Node, state)
+	for _, p := range r.Answered {
+		fmt.Fprintf(e.Out, "answers     %s  %s\n", p.Address, p.Node)
+	}
+	for _, addr := range r.Silent {
+		fmt.Fprintf(e.Out, "silent      %s  is asked again until a host of the fleet answers\n", addr)
+	}
+	for _, warning := range r.Warnings {
+		e.WarningLines([]fleet.Warning{{Message: warning}})
+	}
+	if c.Bool("foreground") {
+		return e.runAgent(c.Context, cfg, service.NewNotifier(e.Getenv))
+	}
+	if _, err := e.Local(c).Status(c.Context); err != nil { // one that runs goes on by itself
+		fmt.Fprintf(e.Out, "start  %s\n", AgentHint(c, cfg))
+	}
+	return nil
+}

@@ -1,0 +1,68 @@
+package hostcmd
+
+import (
+	"strings"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/savedtext"
+)
+
+// Token reads the join token: never from the command line. With an activation ID, it
+// reads the activation code instead.
+func (e *CLI) Token(path, activationID string) (identity.JoinToken, error) {
+	text := e.Getenv("FLEET_TOKEN")
+	switch {
+	case identity.IsJoinToken(path) && len(path) > 100:
+		return identity.JoinToken{}, kit.Usagef("--token-file takes the name of a file, not the token").
+			WithHint("run fleet join without it and paste the token at the prompt, or set FLEET_TOKEN")
+	case path != "":
+		b, err := e.ReadEncoded(path, identity.MaxJoinToken)
+		if err != nil {
+			return identity.JoinToken{}, fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
+		}
+		if decoded, err := savedtext.Decode(b); err == nil { // Windows PowerShell redirects as UTF-16
+			b = decoded
+		}
+		text = string(b)
+	case text == "" && e.InTTY:
+		return e.promptToken(activationID)
+	}
+	return parseToken(text, activationID)
+}
+
+// promptToken reads all lines of a wrapped token, which would otherwise go to the shell.
+func (e *CLI) promptToken(activationID string) (identity.JoinToken, error) {
+	text, blanks := "", 0 // pasting Windows line endings adds single blank lines
+	for prompt := "Token: "; ; prompt = "Rest of the token (Enter twice to stop): " {
+		line, err := e.Secret(prompt)
+		if err != nil {
+			return identity.JoinToken{}, err
+		}
+		text += string(line)
+		if blanks++; len(line) > 0 {
+			blanks = 0
+		}
+		token, err := parseToken(text, activationID)
+		started := identity.IsJoinToken(text) || activationID != "" && identity.IsActivationCode(text)
+		if err == nil || !started || blanks == 2 || len(text) > identity.MaxJoinToken {
+			return token, err
+		}
+	}
+}
+
+// parseToken accepts a token that mail or chat has wrapped or quoted.
+func parseToken(text, activationID string) (identity.JoinToken, error) {
+	if text = strings.Trim(strings.Join(strings.Fields(text), ""), "\"'`"); text == "" {
+		return identity.JoinToken{}, kit.Usagef("no join token given").
+			WithHint("use --token-file FILE or FLEET_TOKEN; an operator can create one with: fleet activation create")
+	}
+	if activationID != "" {
+		return identity.ParseActivationCode(activationID, text)
+	}
+	if identity.IsActivationCode(text) {
+		return identity.JoinToken{}, kit.Usagef("an activation code requires --activation-id")
+	}
+	return identity.ParseJoinToken(text)
+}

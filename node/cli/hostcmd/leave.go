@@ -1,0 +1,119 @@
+package hostcmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/operator/setup"
+	"fleet/node/spec/warning"
+	"fleet/node/system/config"
+	"fleet/raftfsm"
+)
+
+func (e *CLI) LeaveCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "leave", Category: kit.CategoryHost, Usage: "permanently remove this host from its fleet",
+		Description: `Remove this host from the fleet, revoke its key, stop its agent and disable its
+service. It refuses while commands are running here; --force cancels them and reports
+their results first.
+
+The data directory stays until "fleet uninstall --purge", and the fleet keeps the
+host's history. "fleet join" enrols the machine as a new host with a new key.
+
+Leaving requires a quorum, and voters cannot leave. To remove a host remotely, use
+"fleet node rm".
+
+Example:
+  fleet leave
+  fleet leave --force --yes
+
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 not root, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.BoolFlag{Name: "force", Usage: "cancel fleet commands that are running on this host"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "skip the confirmation prompt"},
+		}, kit.OutputFlag(), kit.SocketFlag()),
+	}, 0, 0, kit.FormChecked(e.leave))
+}
+
+func (e *CLI) leave(c *cli.Context) error {
+	local := e.Local(c)
+	status, err := local.Status(c.Context)
+	if err != nil {
+		if dir, left := e.leftHere(); left != nil {
+			fmt.Fprintf(e.Err, "nothing to do: %s\n", left)
+			_, err = e.disableService(c, dir) // the first time may have been cut off before
+		}
+		return err
+	}
+	if status.Role != fleet.RoleNameAgent && !enrol.Moved(status.DataDir, e.Now()) { // the agent has other advice for a clone
+		return raftfsm.OfTheQuorum(&fleet.Node{ID: status.InstanceId, Name: status.Name})
+	}
+	if !c.Bool("yes") {
+		running := ""
+		if n := status.OpenInvocations; n > 0 && c.Bool("force") {
+			running = fmt.Sprintf(", cancelling %s running here", kit.Count(n, "command"))
+		}
+		question := fmt.Sprintf("%s (%s) will permanently leave fleet %s%s, and its agent will stop. %s stays until fleet uninstall --purge, and the fleet keeps the host's history. Leave the fleet?",
+			status.Name, status.InstanceId, status.FleetName, running, status.DataDir)
+		if err := e.Confirm(question); err != nil {
+			return err
+		}
+	}
+	e.Sent = true
+	finished := e.WhileWaiting("waiting for the voters; they first finish any change of the quorum")
+	left, err := local.Leave(c.Context, fleet.LeaveRequest{Force: c.Bool("force")})
+	finished()
+	if err != nil {
+		return err
+	}
+	disabled, serviceErr := e.disableService(c, left.DataDir)
+	printErr := e.Print(c, kit.Result{Value: left, Names: []string{string(left.InstanceId)}, Table: func(w io.Writer) {
+		service := ""
+		if disabled && serviceErr == nil {
+			service = "stopped, and not started at boot any more"
+		}
+		cancelled := ""
+		if left.Cancelled > 0 {
+			cancelled = kit.Count(left.Cancelled, "command")
+		}
+		kit.Properties(w, "left", fmt.Sprintf("fleet %s on %s", left.FleetName, kit.Date(left.At)),
+			"host", left.Name+"  "+string(left.InstanceId), "cancelled", cancelled, "service", service,
+			"next", "fleet uninstall --purge; or make this host a new node: fleet join --token-file FILE")
+	}})
+	if left.Unreported > 0 {
+		e.WarningLines([]fleet.Warning{warning.Unreported.With(kit.Count(left.Unreported, "result"), left.DataDir)})
+	}
+	if serviceErr != nil {
+		return errors.Join(printErr, fleet.Errorf(fleet.KindOf(serviceErr), "the host left the fleet, but its service was not disabled: %w", serviceErr).
+			WithHint("prevent the service from starting with: fleet uninstall --purge"))
+	}
+	return printErr
+}
+
+// disableService ends the service that runs a data directory, if there is one.
+func (e *CLI) disableService(c *cli.Context, dataDir string) (bool, error) {
+	manager, err := e.Manager()
+	if err != nil {
+		return false, nil // no service manager that could have it
+	}
+	return setup.DisableService(c.Context, manager, dataDir)
+}
+
+// leftHere is what the data directory of this host says if the host left its
+// fleet, and which one that is; nil if it did not, or if that may not be read.
+func (e *CLI) leftHere() (dir string, left error) {
+	cfg, err := config.Load(config.Sources{File: kit.FirstOf(e.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: e.Getenv})
+	if err != nil {
+		return "", nil
+	}
+	if _, _, err := enrol.OpenDir(cfg.DataDir); errors.Is(err, enrol.ErrLeft) {
+		return cfg.DataDir, err
+	}
+	return "", nil
+}

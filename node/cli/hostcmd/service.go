@@ -1,0 +1,66 @@
+package hostcmd
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"runtime"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/setup"
+	"fleet/node/system/config"
+	"fleet/node/system/process"
+	"fleet/node/system/service"
+)
+
+// PlanService checks that the service can be installed and will read the
+// configuration that this command line has.
+func (e *CLI) PlanService(c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
+	manager, err := e.Manager()
+	if err != nil {
+		return nil, err
+	}
+	if runtime.GOOS != "linux" && e.Getenv(process.MarkVariable)+e.Getenv("FLEET_SESSION") != "" {
+		return nil, fleet.Errorf(fleet.Conflict, "cannot reinstall the service from a fleet command or session, which would end before it starts the service again").
+			WithHint("run it in a terminal on the host, or from a scheduled task")
+	}
+	if runtime.GOOS == "darwin" {
+		e.Notes([]string{"support for macOS is experimental and has never been tested there; try a spare host first"})
+	}
+	program, err := e.Program()
+	if err != nil {
+		return nil, fmt.Errorf("locate this binary: %w", err)
+	}
+	file, err := e.configFile(c)
+	if err != nil {
+		return nil, err
+	}
+	return setup.PlanService(c.Context, manager, service.Spec{Binary: program, Version: e.Version, Config: file, DataDir: cfg.DataDir, Force: c.Bool("force")}, cfg)
+}
+
+// configFile is the path of the configuration file.
+func (e *CLI) configFile(c *cli.Context) (string, error) {
+	file, err := filepath.Abs(kit.FirstOf(c.String("config"), e.Getenv("FLEET_CONFIG"), config.DefaultFile))
+	if err != nil {
+		return "", fmt.Errorf("--config: %w", err)
+	}
+	return file, nil
+}
+
+// startService applies the plan and reports the result.
+func (e *CLI) startService(ctx context.Context, p *setup.Plan) error {
+	took, log, err := p.Apply(ctx, e.ReadyTimeout)
+	if len(log) > 0 {
+		fmt.Fprintln(e.Err, "last lines of the agent's log:")
+	}
+	for _, line := range log {
+		fmt.Fprintf(e.Err, "  %s\n", kit.EscapeCell(line))
+	}
+	if err == nil {
+		fmt.Fprintf(e.Out, "service     ready after %s, started at boot\n", kit.Short(took))
+	}
+	return err
+}

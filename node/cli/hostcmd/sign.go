@@ -1,0 +1,91 @@
+package hostcmd
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/credentials"
+)
+
+// signatureSuffix names the signature that lies beside a file.
+const signatureSuffix = ".sig"
+
+// signCommand and verifyCommand vouch for files by an operator's key: the
+// checksums of a release, above all. They need no fleet that answers.
+func (e *CLI) signCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "sign", Usage: "sign a file with an operator's key", ArgsUsage: "FILE",
+		Description: `Writes the signature FILE.sig, which contains the file's SHA-256 and the operator's
+public key. No host is contacted. Check the signature with "fleet debug verify".
+
+Example:
+  fleet debug sign dist/SHA256SUMS
+
+Exit codes: 0 success, 1 signing failed, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "signature", Usage: "write the signature to `FILE` (default: the signed file's name plus .sig)"},
+		}, kit.ClientFlags()),
+	}, 1, 1, e.sign)
+}
+
+func (e *CLI) verifyCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "verify", Usage: "verify an operator's signature on a file", ArgsUsage: "FILE",
+		Description: `Checks that FILE.sig is a valid signature of FILE, made with --key or, by default,
+with the key of your credential. No host is contacted.
+
+Example:
+  fleet debug verify SHA256SUMS --key ed25519:zH0...
+
+Exit codes: 0 valid signature, 1 verification failed, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "signature", Usage: "read the signature from `FILE` (default: the signed file's name plus .sig)"},
+			&cli.StringFlag{Name: "key", Usage: "public `KEY` of the signer, as shown by \"fleet operator ls\" and \"fleet whoami\""},
+		}, kit.ClientFlags()),
+	}, 1, 1, e.verify)
+}
+
+func (e *CLI) sign(c *cli.Context) error {
+	path := c.Args().First()
+	cred, _, err := e.Credential(c)
+	if err != nil {
+		return err
+	}
+	to := kit.FirstOf(c.String("signature"), path+signatureSuffix)
+	if err := credentials.SignFile(cred, path, to, e.Now()); err != nil {
+		return err
+	}
+	fmt.Fprintf(e.Out, "%s  signed by %s, %s\n", to, cred.Operator, cred.Key.Public().Text())
+	return nil
+}
+
+func (e *CLI) verify(c *cli.Context) error {
+	path := c.Args().First()
+	want, err := e.signer(c)
+	if err != nil {
+		return err
+	}
+	e.Sent = true // what is wrong from here on is wrong with the files
+	s, err := credentials.VerifyFile(want, path, kit.FirstOf(c.String("signature"), path+signatureSuffix))
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(e.Out, "%s  signed by %s at %s\n", kit.EscapeCell(path), s.Operator, time.Unix(s.Made, 0).UTC().Format(time.RFC3339))
+	return nil
+}
+
+// signer is the key whose signature counts: as --key says, else one's own.
+func (e *CLI) signer(c *cli.Context) (fleet.PublicKey, error) {
+	if text := c.String("key"); text != "" {
+		return fleet.ParsePublicKey(text)
+	}
+	cred, _, err := e.Credential(c)
+	if err != nil {
+		return fleet.PublicKey{}, kit.Usagef("no credential found, so the signer's key is unknown").WithHint("specify it with --key KEY")
+	}
+	return cred.Key.Public(), nil
+}

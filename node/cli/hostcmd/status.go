@@ -1,0 +1,248 @@
+package hostcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/operator/voters"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/warning"
+	"fleet/node/trust/ops"
+)
+
+func (e *CLI) StatusCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "status", Category: kit.CategoryDaily, Usage: "show the status of this host and the fleet",
+		Description: `Show this host, if its agent is running, and the fleet, if you have a credential.
+Warnings and their remedies are printed to stderr.
+
+--check prints one line for monitoring systems such as Nagios. It exits with 0 if
+healthy, 1 if losing one more voter would lose the quorum, 2 if there is no quorum or
+this host's agent is down, and 3 if there is no agent or credential to check with.
+
+Examples:
+  fleet status
+  fleet status --check` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "check", Usage: "print one line and use monitoring exit codes"}}, kit.OutputFlag(), kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 0, 0, kit.FormChecked(e.status))
+}
+
+// statusResult is what status prints as JSON; a part that there is not is null.
+type statusResult struct {
+	Host  *fleet.LocalStatus     `json:"Host"`
+	Fleet *fleet.GetStatusResult `json:"Fleet"`
+}
+
+func (e *CLI) status(c *cli.Context) error {
+	if c.Bool("check") {
+		return e.check(c)
+	}
+	var s statusResult
+	local, localErr := e.Local(c).Status(c.Context)
+	var left error // what the data directory says of a host that has no agent any more
+	if localErr == nil {
+		s.Host = local
+	} else if _, left = e.leftHere(); left != nil {
+		localErr = left
+	}
+	if enrol.IsCopy(left) {
+		return left
+	}
+	if s.Host != nil && s.Host.Version != e.Version {
+		defer e.WarningLines(e.binaryWarnings(c.Context, s.Host))
+	}
+	dead := left == nil && fleet.KindOf(localErr) == fleet.Unavailable && e.EnrolledHere()
+	api, err := e.Connect(c)
+	if err == nil {
+		defer api.Close()
+		s.Fleet, err = voters.Status(c.Context, api)
+	}
+	if err == nil {
+		e.NoteHidden(c, api)
+	}
+	switch {
+	case s.Host == nil && kit.IsNoCredential(err):
+		return localErr
+	case s.Host == nil && s.Fleet == nil && err != nil:
+		return err
+	}
+	var names []string
+	switch {
+	case s.Fleet != nil:
+		names = []string{s.Fleet.Name}
+	case s.Host != nil:
+		names = []string{s.Host.FleetName}
+	}
+	alone := s.Host != nil && !s.Host.QuorumReachable
+	// A host that was removed does not reach the quorum because of that.
+	if alone && !slices.ContainsFunc(s.Host.Warnings, func(w fleet.Warning) bool { return w.Code == warning.NoQuorum.Code || w.Code == warning.Removed.Code }) {
+		s.Host.Warnings = append(s.Host.Warnings, warning.QuorumUnreachable.With())
+	}
+	printErr := e.Print(c, kit.Result{Value: s, Names: names, Table: func(w io.Writer) {
+		e.statusText(w, s)
+		if f := s.Fleet; f != nil && f.OnlyAdmin != "" && e.Store().FirstTime("only-admin-"+string(f.FleetId)) {
+			fmt.Fprintf(e.Err, "advice   %s is the only administrator; add another in case that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
+				kit.EscapeCell(string(f.OnlyAdmin)))
+		}
+	}})
+	if left != nil {
+		e.WarningLines([]fleet.Warning{warning.Left.With(left, fleet.HintOf(left))})
+	}
+	switch {
+	case printErr != nil:
+		return printErr
+	case err != nil && !kit.IsNoCredential(err):
+		return err
+	case dead: // the fleet is well, and this host is not in it
+		return localErr
+	case alone:
+		return kit.ExitError(kit.ExitNoQuorum)
+	}
+	return nil
+}
+
+// Exit codes of --check, which are Nagios'.
+var checkCodes = map[string]int{fleet.HealthOK: 0, fleet.HealthWarning: 1, fleet.HealthCritical: 2, healthUnknown: 3}
+
+const (
+	healthUnknown = "UNKNOWN"
+	checkTime     = 8 * time.Second // monitoring waits for ten
+)
+
+// check says in one line whether the fleet can decide: as this host's agent sees
+// it, or else a voter that the credential names.
+func (e *CLI) check(c *cli.Context) error {
+	ctx, cancel := context.WithTimeout(c.Context, checkTime)
+	defer cancel()
+	c.Context = ctx
+	h, err := e.Local(c).Health(ctx)
+	switch {
+	case err == nil:
+	case fleet.KindOf(err) == fleet.Unavailable && e.EnrolledHere():
+		if _, left := e.leftHere(); enrol.IsCopy(left) {
+			err = left
+		}
+		h = &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
+	default:
+		h = e.remoteHealth(c, err)
+	}
+	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can have lines
+	if err := e.Print(c, kit.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, "%s: %s\n", h.Status, kit.EscapeCell(h.Message))
+	}}); err != nil {
+		return err
+	}
+	if code := checkCodes[h.Status]; code != 0 {
+		return kit.ExitError(code)
+	}
+	return nil
+}
+
+// remoteHealth asks a voter, since no agent could be asked, for this reason.
+func (e *CLI) remoteHealth(c *cli.Context, reason error) *fleet.Health {
+	api, err := e.Connect(c)
+	if kit.IsNoCredential(err) {
+		return &fleet.Health{Status: healthUnknown, Message: reason.Error() + ", and there is no credential to ask a voter with"}
+	}
+	if err != nil {
+		return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
+	}
+	defer api.Close()
+	var s fleet.GetStatusResult
+	if err := ops.GetStatus.CallStale(c.Context, api, fleet.GetStatusRequest{}, &s); err != nil {
+		return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
+	}
+	h := fleet.HealthOf(s.Voters, s.Reachable, s.Leader != "")
+	return &h
+}
+
+func (e *CLI) statusText(w io.Writer, s statusResult) {
+	if h := s.Host; h != nil {
+		heard := "never"
+		if h.HeartbeatAge >= 0 {
+			heard = kit.Short(time.Duration(h.HeartbeatAge*float64(time.Second))) + " ago"
+		}
+		quorum := "not reached; last answer " + heard
+		if h.QuorumReachable {
+			quorum = "reached, last answer " + heard
+		}
+		kit.Properties(w, "host", h.Name+"  "+string(h.InstanceId), "fleet", h.FleetName+"  "+string(h.FleetId), "role", h.Role,
+			"address", strings.TrimSpace(h.Address+"  "+kit.ReachText(h.Reach, "")),
+			"quorum", quorum, "ring", fmt.Sprintf("%d alive", h.RingAlive), "running", fmt.Sprint(h.OpenInvocations), "containment", h.Containment,
+			"data", h.DataDir, "disk", diskText(h.Disk), "version", h.Version, "fingerprint", h.Candidate)
+		e.WarningLines(h.Warnings)
+	}
+	if s.Host != nil && s.Fleet != nil {
+		fmt.Fprintln(w)
+	}
+	if f := s.Fleet; f != nil {
+		var by []string
+		for _, state := range []string{fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown} {
+			if n := f.PingStatus[state]; n > 0 {
+				by = append(by, fmt.Sprintf("%d %s", n, state))
+			}
+		}
+		nodes := fmt.Sprint(f.Nodes)
+		if len(by) > 0 {
+			nodes += "  " + strings.Join(by, ", ")
+		}
+		if len(f.Unheard) > 0 {
+			nodes += ": " + nodeset.Fold(f.Unheard)
+		}
+		kit.Properties(w, "fleet", f.Name+"  "+string(f.FleetId), "nodes", nodes,
+			"quorum", fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
+			"leader", kit.FirstOf(f.LeaderName, string(f.Leader), "none"), "commands", fmt.Sprintf("%d running", f.OpenCommands),
+			"trust", fmt.Sprintf("version %d", f.TrustVersion), "features", fmt.Sprintf("level %d", f.FeatureLevel), "backups", lastBackups(f.Backups))
+		var warnings []fleet.Warning
+		for _, warning := range f.Warnings {
+			if s.Host == nil || !slices.Contains(s.Host.Warnings, warning) {
+				warnings = append(warnings, warning)
+			}
+		}
+		e.WarningLines(warnings)
+	}
+}
+
+// diskText is what a host's data takes of its disk.
+func diskText(d fleet.DiskState) string {
+	if d.Budget == 0 {
+		return "" // an agent of another version
+	}
+	text := fmt.Sprintf("%s of %s used", kit.Size(uint64(d.Used)), kit.Size(uint64(d.Budget)))
+	if d.Total > 0 {
+		text += ", " + kit.Size(uint64(d.Free)) + " free on the file system"
+	}
+	return text
+}
+
+// LastBackup is when the newest good backup was made, and how many voters have no
+// problem.
+func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, well string) {
+	n := 0
+	for _, v := range s.Voters {
+		last = max(last, v.Last)
+		if v.Problem == "" {
+			n++
+		}
+	}
+	return last, fmt.Sprintf("%d of %d voters", n, len(s.Voters))
+}
+
+// lastBackups is that of each schedule in one line.
+func lastBackups(all []fleet.BackupScheduleView) string {
+	var text []string
+	for _, s := range all {
+		last, well := LastBackup(s)
+		text = append(text, fmt.Sprintf("%s %s, well on %s", s.Name, kit.FirstOf(kit.Date(last), "none yet"), well))
+	}
+	return strings.Join(text, "; ")
+}

@@ -1,0 +1,112 @@
+package hostcmd
+
+import (
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/setup"
+	"fleet/node/system/config"
+)
+
+func (e *CLI) UninstallCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "uninstall", Category: kit.CategoryHost, Usage: "remove the service from this host, and with --purge its data",
+		Description: `List what will be removed, ask for confirmation, and remove it. Without --purge, the
+host keeps its identity and "fleet agent --service" restores the service. Files from
+a package are left to the package manager. Operator credentials and the binary you
+copied to /usr/local/bin are kept, even with --purge. If an upgrade replaced that
+binary with a link, it becomes a copy of the current binary. Your own files in
+the data directory, and file systems mounted below it, are always kept.
+
+Run "fleet leave" first, or the host stays registered until "fleet node rm NAME".
+On a clone, skip both: they would remove the original.
+
+Example:
+  fleet uninstall
+  fleet uninstall --purge --yes
+
+Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "purge", Usage: "also remove the configuration and fleet's files in the data directory, including this host's keys"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "skip the confirmation prompt"},
+			&cli.BoolFlag{Name: "force", Usage: "uninstall even if this host is a voter, leaving one fewer reachable voter"},
+			&cli.StringFlag{Name: "config", Usage: "host configuration `FILE` (default: the one the service uses)"},
+		},
+	}, 0, 0, e.uninstall)
+}
+
+func (e *CLI) uninstall(c *cli.Context) error {
+	manager, err := e.Manager()
+	if err != nil {
+		if !c.Bool("purge") {
+			return err // there is no service to remove
+		}
+		manager = nil
+	}
+	sources := config.Sources{File: kit.FirstOf(c.String("config"), e.Getenv("FLEET_CONFIG")), FileRequired: c.String("config") != "", Getenv: e.Getenv}
+	r, err := setup.PlanRemoval(c.Context, manager, sources, c.Bool("purge"))
+	if err != nil {
+		return err
+	}
+	if len(r.Paths) == 0 && r.Data == "" && r.Config == "" && !r.Status.Running {
+		fmt.Fprintln(e.Err, "nothing to remove")
+		return nil
+	}
+	if err := r.Check(c.Context, c.Bool("force")); err != nil {
+		return err
+	}
+	e.listRemoval(r)
+	if err := e.ConfirmUnlessYes(c, "Uninstall?"); err != nil {
+		return err
+	}
+	if err := r.Apply(c.Context); err != nil {
+		return err
+	}
+	fmt.Fprintln(e.Out, "removed")
+	if len(r.Mounted) > 0 {
+		e.WarningLines([]fleet.Warning{{
+			Message: fmt.Sprintf("fleet deletes nothing on another mount, so these remain in %s: %s", r.Data, operator.Some(r.Mounted)),
+			Remedy:  "check what is mounted there, and delete fleet's files yourself",
+		}})
+	}
+	if r.Host != nil && !r.Left && !r.Moved && (!r.Voter || r.Others > 0) { // else there is nobody left who keeps rows
+		// By its ID: another host may have its name by now.
+		fmt.Fprintf(e.Err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
+			kit.EscapeCell(r.Host.NodeName), kit.EscapeCell(r.Host.Name), r.Host.Node)
+	}
+	return nil
+}
+
+func (e *CLI) listRemoval(r *setup.Removal) {
+	if r.Status.Running {
+		fmt.Fprintf(e.Err, "stops    the service, %s; commands running on this host are killed\n", r.Status.State)
+	}
+	for _, p := range r.Paths {
+		fmt.Fprintf(e.Err, "removes  %s\n", p)
+	}
+	if r.Data != "" {
+		fmt.Fprintf(e.Err, "removes  fleet's files in %s: this host's keys, journal, command output and copy of the fleet state\n", r.Data)
+	}
+	if len(r.Kept) > 0 {
+		fmt.Fprintf(e.Err, "keeps    the other files in %s: %s\n", r.Data, kit.EscapeCell(operator.Some(r.Kept)))
+	}
+	if r.Config != "" {
+		fmt.Fprintf(e.Err, "removes  %s\n", r.Config)
+	}
+	if r.Status.Packaged {
+		fmt.Fprintln(e.Err, "keeps    the binary and the service file, which belong to a package")
+	}
+	if r.Data == "" && r.Host != nil {
+		fmt.Fprintln(e.Err, "keeps    the data directory and the configuration (--purge removes them)")
+	}
+	if r.Manager != nil {
+		fmt.Fprintln(e.Err, "keeps    the service's entries in the system log")
+	}
+	if r.Voter {
+		fmt.Fprintf(e.Err, "%s  %s is a voter: %d of %d voters will remain\n", e.Paint(e.ErrTTY, kit.Yellow, "WARNING"), kit.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)
+	}
+}

@@ -1,0 +1,268 @@
+package hostcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/feature/upgrade"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/bounded"
+	"fleet/node/operator"
+	"fleet/node/operator/rollout"
+	"fleet/node/spec/nodeset"
+	"fleet/node/system/service"
+)
+
+func (e *CLI) UpgradeCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "upgrade", Category: kit.CategoryHost, Usage: "upgrade the fleet binary on all hosts", ArgsUsage: "--file FILE | upgrade ls",
+		Description: `Checks the binary and uploads it to the voters; hosts then pass it on. Upgrades the
+canaries, then the other hosts --concurrency at a time, then the voters one at a
+time, leader last. The rollout stops when more than --max-errors hosts fail.
+
+Each host waits for its running commands, and checks that the new binary reports its
+version before installing it. The host rolls back automatically if the new agent
+keeps exiting or does not reach the quorum within --healthy-within.
+
+The upgrade runs the document Fleet-Upgrade and requires the SendCommand permission.
+To resume, run the command again; upgraded and offline hosts are skipped. To
+downgrade, pass an older binary.
+
+"fleet upgrade ls" shows which binaries the hosts run.
+
+Examples:
+  fleet upgrade --file ./fleet --canary 5 --concurrency 10%
+  fleet upgrade --file ./fleet --canary web01,web02 --dry-run
+  fleet upgrade --file ./fleet-amd64 --file ./fleet-arm64 --yes
+  fleet upgrade ls
+
+Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no quorum,
+4 permission denied, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringSliceFlag{Name: "file", Usage: "`FILE` with the new binary; repeat for each platform"},
+		}, sending.PhaseFlags("upgrade"), []cli.Flag{
+			&cli.StringFlag{Name: "healthy-within", Usage: "roll back if the new agent does not reach the quorum within `DURATION`, 20s to 1h (default 3m)"},
+			&cli.StringFlag{Name: "wait-for-commands", Usage: "wait at most `DURATION` for running commands on each host, up to 1h (default 10m)"},
+			&cli.StringSliceFlag{Name: "signature", Usage: "`FILE` with a builder's signature; may be repeated (default: the binary's name plus .sig, if it exists)"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "show the plan without upgrading"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 0, 1, func(c *cli.Context) error {
+		switch c.Args().First() {
+		case "ls", "list", "status":
+			return e.Connected(e.upgradeLs)(c)
+		case "":
+			return e.upgrade(c)
+		}
+		return kit.Usagef("unexpected argument %q for fleet upgrade", c.Args().First()).WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
+	})
+}
+
+func (e *CLI) upgrade(c *cli.Context) error {
+	if err := kit.CheckForm(c); err != nil {
+		return err
+	}
+	binaries, err := readBinaries(c)
+	if err != nil {
+		return err
+	}
+	options, err := sending.RolloutOptions(c)
+	if err != nil {
+		return err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	u, err := rollout.PlanUpgrade(c.Context, api, binaries, options)
+	if err != nil {
+		return err
+	}
+	e.Notes(u.Notes)
+	e.showUpgrade(binaries, u.Plan)
+	if c.Bool("dry-run") || u.Plan.Hosts() == 0 {
+		return e.upgraded(c, u, binaries.Name(), nil)
+	}
+	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Upgrade %s to %s?", kit.Count(u.Plan.Hosts(), "host"), binaries.Name())); err != nil {
+		return err
+	}
+	e.Finishes()
+	err = u.Run(c.Context, api, rollout.Progress[rollout.UpgradedHost]{
+		Sent: func(phase string, hosts []rollout.Host, id string) {
+			fmt.Fprintf(e.Err, "%s: %s  (command %s)\n", phase, kit.EscapeCell(sending.FoldHosts(hosts)), id)
+		},
+		Finished: func(h *rollout.UpgradedHost) {
+			fmt.Fprintf(e.Err, "  %s  %s\n", kit.EscapeCell(h.Name), sending.On(e.Env).HostMark(h.Status, h.Reason))
+		},
+	})
+	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
+		fmt.Fprintf(e.Err, "upgrades that have started continue; follow them with: fleet command attach %s\n", detached.CommandID)
+	}
+	return e.upgraded(c, u, binaries.Name(), err)
+}
+
+// readBinaries reads and checks --file, --signature and the time limits.
+func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
+	paths := c.StringSlice("file")
+	if len(paths) == 0 {
+		return nil, kit.Usagef("specify the new binary with --file").WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
+	}
+	b, signatures := &rollout.Binaries{}, c.StringSlice("signature")
+	for _, path := range paths {
+		if err := b.Add(c.Context, path); err != nil {
+			return nil, fmt.Errorf("--file: %w", err)
+		}
+		if _, err := os.Stat(path + signatureSuffix); !c.IsSet("signature") && !errors.Is(err, fs.ErrNotExist) {
+			signatures = append(signatures, path+signatureSuffix)
+		}
+	}
+	for _, path := range signatures {
+		text, err := bounded.ReadFile(path, identity.MaxFileSignature)
+		if err != nil {
+			return nil, err
+		}
+		s, err := identity.ParseFileSignature(text)
+		if err != nil {
+			return nil, fmt.Errorf("--signature %s: %w", path, err)
+		}
+		if b.Paths[s.Digest] == "" {
+			return nil, fleet.Errorf(fleet.Invalid, "--signature %s is for a different file, with SHA-256 %s", path, s.Digest)
+		}
+		b.Order.Signatures = append(b.Order.Signatures, text)
+	}
+	for _, d := range []struct {
+		flag        string
+		to          *time.Duration
+		least, most time.Duration
+	}{{"healthy-within", &b.Order.Healthy, 20 * time.Second, time.Hour}, {"wait-for-commands", &b.Order.Patience, time.Second, time.Hour}} {
+		v, err := kit.DurationFlag(c, d.flag)
+		if err != nil {
+			return nil, err
+		}
+		if v != 0 && (v < d.least || v > d.most) {
+			return nil, kit.Usagef("invalid --%s %s: expected %s to %s", d.flag, c.String(d.flag), d.least, d.most)
+		}
+		*d.to = v
+	}
+	_, err := upgrade.ParseOrder(b.Order.Parameters()) // as the hosts will read it
+	return b, err
+}
+
+// showUpgrade prints the binaries and the plan.
+func (e *CLI) showUpgrade(b *rollout.Binaries, p rollout.Plan) {
+	for _, program := range b.Order.Programs {
+		fmt.Fprintf(e.Err, "%s: %s, %s, %.1f MiB, SHA-256 %s\n", kit.EscapeCell(b.Paths[program.Digest]), kit.FirstOf(b.Order.Version, "unknown version (built for another platform)"),
+			program.Platform, float64(program.Size)/(1<<20), program.Digest)
+	}
+	var newer []string
+	for _, phase := range p.Phases {
+		for _, h := range phase.Hosts {
+			if is, known := service.NewerVersion(h.Version, b.Order.Version); is && known {
+				newer = append(newer, h.Name)
+			}
+		}
+	}
+	sending.On(e.Env).Phases(p)
+	if len(newer) > 0 {
+		fmt.Fprintf(e.Err, "%s this is a downgrade for %s. A voter rolls back automatically if its log has entries that %s cannot read\n",
+			e.Paint(e.ErrTTY, kit.Red, "warning:"), kit.EscapeCell(nodeset.Fold(newer)), b.Name())
+	}
+}
+
+// upgraded prints the result of an upgrade that ended with err.
+func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err error) error {
+	good, bad, untouched := len(u.Done), 0, 0
+	var names []string
+	for _, phase := range u.Phases {
+		for _, h := range phase.Hosts {
+			switch {
+			case h.Status == "Success":
+				good++
+			case h.Status != "" || h.CommandId != "":
+				bad++
+			default:
+				untouched++
+			}
+			names = append(names, h.Name)
+		}
+	}
+	printErr := e.Print(c, kit.Result{Value: u, Names: names, Table: func(w io.Writer) {
+		if c.Bool("dry-run") {
+			fmt.Fprintf(w, "%s would be upgraded\n", kit.Count(untouched, "host"))
+			return
+		}
+		fmt.Fprintln(w, kit.Count(good, "host")+" run "+version+sending.Unless0(bad, "do not")+sending.Unless0(untouched, "were not begun")+sending.Unless0(len(u.Away), "are away"))
+	}})
+	var stopped *rollout.Stopped
+	switch {
+	case printErr != nil:
+		return printErr
+	case errors.As(err, &stopped):
+		fmt.Fprintf(e.Err, "%s\nfix the cause and run the command again to resume\n", kit.EscapeCell(err.Error()))
+		return kit.ExitError(kit.ExitSome)
+	case err == nil && !c.Bool("dry-run") && bad+len(u.Away) > 0:
+		return kit.ExitError(kit.ExitSome)
+	}
+	return err
+}
+
+// programView is the hosts that run one program.
+type programView struct {
+	Version string                 `json:"Version"`
+	Digest  string                 `json:"Digest,omitempty"`
+	Hosts   []rollout.UpgradedHost `json:"Hosts"`
+}
+
+// upgradeLs shows which programs the hosts run.
+func (e *CLI) upgradeLs(c *cli.Context, api *client.Client) error {
+	hosts, err := rollout.Hosts(c.Context, api)
+	if err != nil {
+		return err
+	}
+	e.NoteHidden(c, api)
+	groups := map[string]*programView{}
+	for _, h := range hosts {
+		v := &programView{Version: h.Version}
+		if !h.Digest.IsZero() {
+			v.Digest = h.Digest.String()
+		}
+		key := v.Version + " " + v.Digest
+		if groups[key] == nil {
+			groups[key] = v
+		}
+		groups[key].Hosts = append(groups[key].Hosts, rollout.UpgradedHost{InstanceId: h.ID, Name: h.Name})
+	}
+	views := slices.SortedFunc(maps.Values(groups), func(a, b *programView) int {
+		return cmp.Or(cmp.Compare(len(b.Hosts), len(a.Hosts)), strings.Compare(a.Version, b.Version), strings.Compare(a.Digest, b.Digest))
+	})
+	versions := operator.Map(views, func(v *programView) string { return kit.FirstOf(v.Version, "unknown") })
+	return e.Print(c, kit.Result{Value: struct {
+		Programs []*programView `json:"Programs"`
+	}{views}, Names: versions, Table: func(w io.Writer) {
+		t := kit.NewTable("VERSION", "PROGRAM", "COUNT", "HOSTS")
+		for _, v := range views {
+			names := operator.Map(v.Hosts, func(h rollout.UpgradedHost) string { return h.Name })
+			t.Add(kit.FirstOf(v.Version, "not heard of"), kit.FirstOf(v.Digest, "-")[:min(12, len(kit.FirstOf(v.Digest, "-")))], strconv.Itoa(len(v.Hosts)), nodeset.Fold(names))
+		}
+		t.Write(w)
+		if len(views) > 1 {
+			fmt.Fprintf(e.Err, "the hosts run %s; to align them: fleet upgrade --file FILE\n", kit.Count(len(views), "different build"))
+		}
+	}})
+}

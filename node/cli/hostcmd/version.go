@@ -1,0 +1,48 @@
+package hostcmd
+
+import (
+	"fmt"
+	"io"
+	"runtime"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cluster/enrol"
+	"fleet/node/feature/upgrade"
+)
+
+type versionResult struct {
+	Version  string `json:"Version"`
+	Go       string `json:"Go"`
+	Platform string `json:"Platform"`
+
+	// DataDirs are the formats of the data directory that this program reads: a
+	// host asks a new program for them before it gets its place.
+	DataDirs []string `json:"DataDirs"`
+
+	Commit string `json:"Commit,omitempty"`
+}
+
+func (e *CLI) VersionCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "version", Category: kit.CategoryHost, Usage: "print the version",
+		Description: `Example:
+  fleet version -o json
+
+Exit codes: 0 success, 64 usage error`,
+		Flags: kit.OutputFlag(),
+	}, 0, 0, func(c *cli.Context) error {
+		v := versionResult{Version: e.Version, Go: runtime.Version(), Platform: upgrade.ThisPlatform(), DataDirs: []string{enrol.Format}, Commit: e.Commit}
+		return e.Print(c, kit.Result{
+			Value: v, Names: []string{v.Version},
+			Table: func(w io.Writer) {
+				fmt.Fprintf(w, "fleet %s (%s, %s)", v.Version, v.Go, v.Platform)
+				if v.Commit != "" {
+					fmt.Fprint(w, " commit ", v.Commit)
+				}
+				fmt.Fprintln(w)
+			},
+		})
+	})
+}

@@ -1,0 +1,154 @@
+package kit
+
+import (
+	"errors"
+	"flag"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/fleet"
+	"fleet/node/operator"
+)
+
+func Find(commands []*cli.Command, word string) *cli.Command {
+	for _, c := range commands {
+		if c.Name == word || slices.Contains(c.Aliases, word) {
+			return c
+		}
+	}
+	return nil
+}
+
+// FindFlag finds a flag of the command, or, while that is not known yet, of
+// any command that it may become.
+func FindFlag(path, below []*cli.Command, name string) cli.Flag {
+	if len(below) == 0 && len(path) > 0 {
+		return FlagOf(path[len(path)-1], name)
+	}
+	for _, c := range below {
+		if f := FlagOf(c, name); f != nil {
+			return f
+		}
+		if f := FindFlag(nil, c.Subcommands, name); f != nil {
+			return f
+		}
+	}
+	return nil
+}
+
+func FlagOf(c *cli.Command, name string) cli.Flag {
+	for _, f := range c.Flags {
+		if slices.Contains(f.Names(), name) {
+			return f
+		}
+	}
+	return nil
+}
+
+func Names(commands []*cli.Command) []string {
+	return operator.Map(commands, func(c *cli.Command) string { return c.Name })
+}
+
+var UnknownValue = operator.UnknownValue
+
+// Leaf completes the literal of a command that does something: a mistake in
+// its flags is a usage error, and it takes between least and most arguments
+// (most below 0 is any number).
+func Leaf(c *cli.Command, least, most int, action func(c *cli.Context) error) *cli.Command {
+	c.OnUsageError = func(_ *cli.Context, err error, _ bool) error {
+		text := err.Error()
+		if _, flag, ok := strings.Cut(text, "\" for -"); ok && strings.HasPrefix(text, "invalid boolean value") {
+			text = "--" + strings.TrimSuffix(flag, ": parse error") + " takes no value" // which may be a secret: --secret=...
+		}
+		return Usagef("%s: %s", c.HelpName, text)
+	}
+	c.HideHelp = true
+	c.Action = func(ctx *cli.Context) error {
+		n := ctx.Args().Len()
+		switch {
+		case n < least:
+			return Usagef("fleet %s requires %s", CommandName(ctx), c.ArgsUsage).WithHint("fleet %s --help", CommandName(ctx))
+		case most >= 0 && n > most:
+			return Usagef("fleet %s does not take the argument %q", CommandName(ctx), ctx.Args().Get(most)).
+				WithHint("fleet %s --help", CommandName(ctx))
+		}
+		return offerStale(ctx, action(ctx))
+	}
+	return c
+}
+
+// offerStale says, of a read that found no quorum, that there is an answer
+// without one.
+func offerStale(ctx *cli.Context, err error) error {
+	if fleet.KindOf(err) != fleet.NoQuorum || FlagOf(ctx.Command, "stale") == nil || ctx.Bool("stale") {
+		return err
+	}
+	var e *fleet.Error
+	if !errors.As(err, &e) || strings.Contains(fleet.HintOf(err), "--stale") {
+		return err
+	}
+	offered := fleet.Errorf(e.Kind, "%w", err)
+	return offered.WithHint("%s", strings.TrimPrefix(fleet.HintOf(err)+"; to read one host's possibly outdated copy, use --stale", "; "))
+}
+
+// CommandName is the path of the running command: "node ls".
+func CommandName(ctx *cli.Context) string {
+	return strings.TrimPrefix(ctx.Command.HelpName, "fleet ")
+}
+
+// Categories of the program's help.
+const (
+	CategoryDaily = "Common commands:"
+	CategoryHost  = "Setup and maintenance:"
+	CategoryMe    = "Client configuration:"
+	CategoryNouns = "Management commands:"
+)
+
+// RequestExits ends the description of a command that only makes requests.
+const RequestExits = `
+
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`
+
+// FlagRow is a flag and its usage; the word of the usage that stands in back
+// quotes is the name of its value.
+func FlagRow(f cli.Flag) [2]string {
+	var usage string
+	if doc, ok := f.(cli.DocGenerationFlag); ok {
+		usage = doc.GetUsage()
+	}
+	value := ""
+	if _, isBool := f.(*cli.BoolFlag); !isBool {
+		value = " " + FirstOf(ValueName(usage), "VALUE")
+	}
+	long := f.Names()[0]
+	text := "    --" + long + value
+	for _, n := range f.Names()[1:] {
+		if len(n) == 1 {
+			text = "-" + n + ", --" + long + value
+		}
+	}
+	return [2]string{text, strings.ReplaceAll(usage, "`", "")}
+}
+
+// ValueName is the word of a flag's usage that stands in back quotes.
+func ValueName(usage string) string {
+	_, rest, _ := strings.Cut(usage, "`")
+	name, _, ok := strings.Cut(rest, "`")
+	if !ok {
+		return ""
+	}
+	return name
+}
+
+// Flags joins lists of flags.
+func Flags(lists ...[]cli.Flag) []cli.Flag { return slices.Concat(lists...) }
+
+// WithArgs returns a context that has the flags of c and other arguments.
+func WithArgs(c *cli.Context, args []string) *cli.Context {
+	set := flag.NewFlagSet("", flag.ContinueOnError)
+	_ = set.Parse(append([]string{"--"}, args...)) // there are no flags to reject
+	return cli.NewContext(c.App, set, c)
+}

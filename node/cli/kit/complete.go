@@ -1,0 +1,335 @@
+package kit
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/operator"
+	"fleet/node/spec/definition"
+)
+
+// CompleteCommand is the word with which the scripts ask.
+const CompleteCommand = "__complete"
+
+// Modes of an answer.
+const (
+	modeValues  = ":values"
+	ModeNoSpace = ":nospace" // more belongs to the word
+	modeFiles   = ":files"
+	modeDirs    = ":dirs"
+)
+
+// candidate is a word that may stand at the cursor.
+type candidate struct{ Value, about string }
+
+type Completion struct {
+	Mode   string
+	Values []candidate
+}
+
+// Completer finds what may stand in place of the last word of a line.
+type Completer struct {
+	*Env
+	ctx      context.Context // of the one answer
+	Given    map[string]string
+	Argument int // the position of the argument at the cursor
+}
+
+// A CompleteFunc returns the candidates for a word that starts with typed.
+type CompleteFunc func(c *Completer, typed string) Completion
+
+// Offer registers completion. A key is a placeholder from the help ("WINDOW"), a flag ("--target"),
+// or "*" for every argument. A command in front limits it to that command: "target NAME".
+func (e *Env) Offer(f CompleteFunc, keys ...string) {
+	if e.offers == nil {
+		e.offers = map[string]CompleteFunc{}
+	}
+	for _, key := range keys {
+		e.offers[key] = f
+	}
+}
+
+// OfferCommon registers what belongs to no command. Commands can override it.
+func (e *Env) OfferCommon() {
+	e.offers = nil
+	e.Offer(CompleteFiles, "FILE", "PATH")
+	e.Offer(func(*Completer, string) Completion { return Completion{Mode: modeDirs} }, "DIR", "DIRECTORY")
+	e.Offer(OneOf(FormTable, FormJSON, FormYAML, FormName), "FORM")
+	e.Offer(CommaList(HostSource.Complete), "NODE", "HOST")
+	e.Offer((*Completer).labelValues, "KEY", "KEY=VALUE")
+	for _, t := range definition.Types {
+		e.Offer(StoredNames(t.Name), strings.ToUpper(t.Name), t.Command+" NAME")
+	}
+}
+
+// valuesOf completes with the first of the keys that is registered, preferring the longest command.
+func (e *Completer) valuesOf(path []*cli.Command, typed string, keys ...string) Completion {
+	for _, key := range keys {
+		for n := len(path); n >= 0; n-- {
+			if f := e.offers[strings.Join(append(Names(path[:n]), key), " ")]; f != nil {
+				return f(e, typed)
+			}
+		}
+	}
+	return Completion{}
+}
+
+func CompleteFiles(*Completer, string) Completion { return Completion{Mode: modeFiles} }
+
+// OneOf completes a fixed list.
+func OneOf(values ...string) CompleteFunc {
+	return func(*Completer, string) Completion { return Choices(values...) }
+}
+
+// CommaList completes the last item of a list.
+func CommaList(item CompleteFunc) CompleteFunc {
+	return func(c *Completer, typed string) Completion {
+		head := typed[:strings.LastIndexByte(typed, ',')+1]
+		return item(c, typed[len(head):]).After(head)
+	}
+}
+
+// After puts a prefix before each candidate.
+func (r Completion) After(prefix string) Completion {
+	for i := range r.Values {
+		r.Values[i].Value = prefix + r.Values[i].Value
+	}
+	return r
+}
+
+func (e *Env) NewCompleter(ctx context.Context) *Completer {
+	return &Completer{Env: e, ctx: ctx, Given: map[string]string{}}
+}
+
+// Complete answers a shell's script. It says nothing when it has nothing to
+// say: whatever it wrote would land in the line that somebody edits.
+func (e *Env) Complete(ctx context.Context, tree []*cli.Command, args []string) {
+	var words []string
+	switch {
+	case len(args) == 2 && args[0] == "--line":
+		words = ShellWords(args[1])
+		words = words[min(1, len(words)):] // the program
+	case len(args) > 0 && args[0] == "--":
+		words = args[1:]
+	}
+	if len(words) == 0 {
+		words = []string{""}
+	}
+	r := e.NewCompleter(ctx).Completions(tree, words)
+	last := words[len(words)-1]
+	fmt.Fprintln(e.Out, FirstOf(r.Mode, modeValues))
+	for _, v := range r.Values {
+		if strings.HasPrefix(v.Value, last) && !strings.ContainsAny(v.Value, "\t\n") {
+			fmt.Fprintf(e.Out, "%s\t%s\n", v.Value, plainText(v.about))
+		}
+	}
+}
+
+// Completions is what may stand in place of the last word.
+func (e *Completer) Completions(tree []*cli.Command, words []string) Completion {
+	var path []*cli.Command
+	below, arguments := tree, 0
+	var waiting cli.Flag // for its value
+	onlyArguments := false
+	for _, word := range words[:len(words)-1] {
+		switch {
+		case waiting != nil:
+			e.Given[waiting.Names()[0]] = word
+			waiting = nil
+		case !onlyArguments && word == "--":
+			onlyArguments = true
+		case !onlyArguments && len(word) > 1 && word[0] == '-':
+			name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
+			if flag := FindFlag(path, below, name); flag != nil {
+				e.Given[flag.Names()[0]] = value
+				if _, isBool := flag.(*cli.BoolFlag); !isBool && !hasValue {
+					waiting = flag
+				}
+			}
+		case len(below) > 0:
+			if word == "help" && len(path) == 0 {
+				continue
+			}
+			c := Find(below, word)
+			if c == nil {
+				return Completion{}
+			}
+			path, below = append(path, c), c.Subcommands
+		case path[0].Name == "run" && !onlyArguments && !e.selected():
+			e.Given["node"] = word
+		default:
+			if path[0].Name == "runbook" && path[len(path)-1].Name == "run" && arguments == 0 {
+				e.Given["runbook"] = word
+			}
+			arguments++
+			onlyArguments = onlyArguments || path[0].Name == "run" && e.Given["document"] == "" // the rest is for the hosts
+		}
+	}
+	last := words[len(words)-1]
+	switch {
+	case waiting != nil:
+		return e.FlagValues(path, waiting, "", last)
+	case !onlyArguments && strings.HasPrefix(last, "-"):
+		if name, value, ok := strings.Cut(last, "="); ok {
+			if flag := FindFlag(path, below, strings.TrimLeft(name, "-")); flag != nil {
+				return e.FlagValues(path, flag, name+"=", value)
+			}
+			return Completion{}
+		}
+		return e.flagNames(path)
+	case len(below) > 0:
+		return commandNames(below)
+	case len(path) == 0:
+		return Completion{}
+	case path[0].Name == "run" && !onlyArguments && !e.selected() && e.Given["document"] == "":
+		return e.valuesOf(path, last, "SET")
+	}
+	return e.ArgumentValues(path, arguments, last)
+}
+
+// selected reports whether the line of fleet run says already on which hosts.
+func (e *Completer) selected() bool {
+	for name := range e.Given {
+		if Selects("--" + name) {
+			return true
+		}
+	}
+	return false
+}
+
+func commandNames(commands []*cli.Command) Completion {
+	var r Completion
+	for _, c := range commands {
+		if !c.Hidden {
+			r.Values = append(r.Values, candidate{c.Name, c.Usage})
+		}
+	}
+	return r
+}
+
+// flagNames are the flags of the command that were not given yet.
+func (e *Completer) flagNames(path []*cli.Command) Completion {
+	r := Completion{Values: []candidate{{"--help", "show help"}}}
+	if len(path) == 0 {
+		r.Values = append(r.Values, candidate{"--version", "print the version"})
+		return r
+	}
+	for _, f := range path[len(path)-1].Flags {
+		name := f.Names()[0]
+		_, repeated := f.(*cli.StringSliceFlag)
+		_, given := e.Given[name]
+		if v, ok := f.(cli.VisibleFlag); ok && !v.IsVisible() || given && !repeated {
+			continue
+		}
+		r.Values = append(r.Values, candidate{"--" + name, FlagRow(f)[1]})
+	}
+	return r
+}
+
+// FlagValues are the values of a flag; each is put behind prefix.
+func (e *Completer) FlagValues(path []*cli.Command, f cli.Flag, prefix, typed string) Completion {
+	name, kind := f.Names()[0], ""
+	if doc, ok := f.(cli.DocGenerationFlag); ok {
+		kind = ValueName(doc.GetUsage())
+	}
+	return e.valuesOf(path, typed, "--"+name, kind).After(prefix)
+}
+
+// ArgumentWord is one word of ArgsUsage: "[NODE...]" is NODE, any number.
+var ArgumentWord = OnFirstUse(`([A-Z][A-Z-]*|[a-z]+(?:\|[a-z]+)+)[A-Z=]*(\.\.\.)?`)
+
+// ArgumentValues are the values of the n-th argument, by the words of the
+// command's ArgsUsage.
+func (e *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Completion {
+	c := path[len(path)-1]
+	words := ArgumentWord().FindAllStringSubmatch(c.ArgsUsage, -1)
+	if (c.Name == "run" || c.Name == "put" && n > 0) && e.Given["document"]+e.Given["runbook"] != "" {
+		return e.valuesOf(path, typed, "--param")
+	}
+	kind := ""
+	if len(words) > 0 && (n < len(words) || words[len(words)-1][2] != "") {
+		kind = words[min(n, len(words)-1)][1]
+	}
+	if strings.Contains(kind, "|") {
+		return Choices(strings.Split(kind, "|")...)
+	}
+	e.Argument = n
+	return e.valuesOf(path, typed, "*", strings.TrimSuffix(kind, "-")) // KEY- removes KEY
+}
+
+func Choices(values ...string) Completion {
+	return Completion{Values: operator.Map(values, func(v string) candidate { return candidate{Value: v} })}
+}
+
+// labelValues are the keys of labels and, behind a key, its values.
+func (e *Completer) labelValues(typed string) Completion {
+	all := labelSource.Complete(e, "").Values
+	if strings.Contains(typed, "=") {
+		return Completion{Values: all}
+	}
+	r := Completion{Mode: ModeNoSpace}
+	for _, label := range all {
+		key, _, _ := strings.Cut(label.Value, "=")
+		if v := (candidate{Value: key + "="}); !slices.Contains(r.Values, v) {
+			r.Values = append(r.Values, v)
+		}
+	}
+	return r
+}
+
+// plainText keeps of a description what any terminal and shell shows as it is.
+func plainText(s string) string {
+	const most = 60
+	s = strings.Map(func(r rune) rune {
+		if r > unicode.MaxASCII || !unicode.IsPrint(r) || strings.ContainsRune("`$\\\"'", r) {
+			return ' '
+		}
+		return r
+	}, s)
+	if len(s) > most {
+		s = s[:most-3] + "..."
+	}
+	return strings.TrimSpace(s)
+}
+
+// ShellWords splits an unfinished line as a shell would, without expanding
+// anything. The last word is the one at the cursor; it may be empty.
+func ShellWords(line string) []string {
+	var words []string
+	var word strings.Builder
+	began := false
+	quote := rune(0)
+	escaped := false
+	for _, r := range line {
+		switch {
+		case escaped:
+			word.WriteRune(r)
+			escaped = false
+		case r == '\\' && quote != '\'':
+			escaped, began = true, true
+		case quote != 0:
+			if r == quote {
+				quote = 0
+			} else {
+				word.WriteRune(r)
+			}
+		case r == '\'' || r == '"':
+			quote, began = r, true
+		case unicode.IsSpace(r):
+			if began {
+				words = append(words, word.String())
+				word.Reset()
+				began = false
+			}
+		default:
+			word.WriteRune(r)
+			began = true
+		}
+	}
+	return append(words, word.String())
+}

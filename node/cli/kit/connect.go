@@ -1,0 +1,200 @@
+package kit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator"
+	"fleet/node/operator/credentials"
+	"fleet/node/trust/ops"
+)
+
+// ContextFlags say whose key counts.
+func ContextFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "credential", Usage: "read the operator credential from `FILE` (FLEET_CREDENTIAL)"},
+		&cli.StringFlag{Name: "context", Usage: "use the credential for the fleet `NAME` in ~/.config/fleet (FLEET_CONTEXT)"},
+	}
+}
+
+// ClientFlags are shared by all commands that speak to the quorum.
+func ClientFlags() []cli.Flag {
+	return append(ContextFlags(), &cli.StringSliceFlag{Name: "connect",
+		Usage: "voter `ADDRESS` to use instead of those in the credential: DNS name or IP, optional :PORT; repeatable (FLEET_ADDRESS)"})
+}
+
+// TimeoutFlag bounds the request; run has another --timeout.
+func TimeoutFlag() []cli.Flag {
+	return []cli.Flag{&cli.StringFlag{Name: "timeout", Usage: "wait at most `DURATION` for a response, such as 30s (default 20s)"}}
+}
+
+func StaleFlag() []cli.Flag {
+	return []cli.Flag{&cli.BoolFlag{Name: "stale",
+		Usage: "read the contacted host's copy, which may be outdated; works without a quorum"}}
+}
+
+// ReadFlags are those of a command that reads from the quorum and prints the result.
+func ReadFlags() []cli.Flag { return Flags(OutputFlag(), StaleFlag(), ClientFlags(), TimeoutFlag()) }
+
+func SocketFlag() []cli.Flag {
+	return []cli.Flag{&cli.StringFlag{Name: "socket", Usage: "`PATH` of the local agent's socket (FLEET_SOCKET)"}}
+}
+
+// Connected is an action that needs the quorum from its first step.
+func (e *Env) Connected(action func(*cli.Context, *client.Client) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		api, err := e.Connect(c)
+		if err != nil {
+			return err
+		}
+		defer api.Close()
+		return action(c, api)
+	}
+}
+
+// Connect finds the operator's credential and a quorum host.
+func (e *Env) Connect(c *cli.Context) (*client.Client, error) {
+	if err := CheckForm(c); err != nil && c.IsSet("output") {
+		return nil, err
+	}
+	cred, path, opts, err := e.ClientOptions(c)
+	if err != nil {
+		return nil, err
+	}
+	api, err := credentials.Open(c.Context, cred, path, opts, e.Say)
+	if err != nil {
+		return nil, err
+	}
+	e.askFrom = api.AskFrom()
+	if err := e.checkLabels(c, api); err != nil {
+		api.Close()
+		return nil, err
+	}
+	return api, nil
+}
+
+// ClientOptions returns the operator's credential, its file, and the options that the flags set.
+func (e *Env) ClientOptions(c *cli.Context) (cred identity.Credential, path string, opts client.Options, err error) {
+	if cred, path, err = e.Credential(c); err != nil {
+		return cred, path, opts, e.NameFleet(c, err)
+	}
+	opts = client.Options{Dial: e.Dial, Now: e.Now, Stale: c.Bool("stale"), Command: RunningCommand(c), Agent: e.Local(c)}
+	if opts.Addresses, err = e.Addresses(c); err == nil && c.Command.Name != "run" && c.Command.Name != "cp" {
+		opts.Timeout, err = DurationFlag(c, "timeout")
+	}
+	e.Sent = e.Sent || err == nil
+	return cred, path, opts, err
+}
+
+// RunningCommand returns the name of the running command, such as "param get".
+func RunningCommand(c *cli.Context) (words string) {
+	for _, level := range c.Lineage() {
+		if level.Command != nil && level.Command.Name != "fleet" {
+			words = level.Command.Name + " " + words
+		}
+	}
+	return strings.TrimSpace(words)
+}
+
+// ConnectWithin connects and makes --timeout, if given, the limit for all that
+// follows, including waiting and reading. end closes the connection.
+func (e *Env) ConnectWithin(c *cli.Context) (_ *client.Client, end func(), err error) {
+	d, err := DurationFlag(c, "timeout")
+	if err != nil {
+		return nil, nil, err
+	}
+	cancel := func() {}
+	if d > 0 {
+		c.Context, cancel = context.WithTimeoutCause(c.Context, d,
+			fleet.Errorf(fleet.Unknown, "timed out after %s", d).WithHint("allow more time with --timeout DURATION"))
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		cancel()
+		return nil, nil, err
+	}
+	return api, func() { api.Close(); cancel() }, nil
+}
+
+// Addresses are those that the operator named, if any.
+func (e *Env) Addresses(c *cli.Context) ([]string, error) {
+	name, all := "--connect", c.StringSlice("connect")
+	if len(all) == 0 && e.Getenv("FLEET_ADDRESS") != "" {
+		name, all = "FLEET_ADDRESS", []string{e.Getenv("FLEET_ADDRESS")}
+	}
+	return credentials.ParseAddresses(name, operator.SplitCommas(all))
+}
+
+func IsNoCredential(err error) bool { return errors.Is(err, credentials.ErrNone) }
+
+// Local is the agent of this host, by its socket.
+func (e *Env) Local(c *cli.Context) *client.Local {
+	return client.OpenLocal(e.socket(c))
+}
+
+func FirstOf(values ...string) string { return cmp.Or(values...) }
+
+// DurationFlag reads a flag like 90s, 10m, 24h or 7d; 0 when it was not given. A
+// number without a unit is refused: half of those who write it mean seconds.
+func DurationFlag(c *cli.Context, name string) (time.Duration, error) {
+	return operator.ParseDurationFlag(name, c.String(name))
+}
+
+// Store is the operator's credential directory.
+func (e *Env) Store() credentials.Dir {
+	return credentials.DefaultDir(e.Getenv("XDG_CONFIG_HOME"), e.Home)
+}
+
+func (e *Env) CredentialDir() string { return string(e.Store()) }
+
+func (e *Env) NameFleet(c *cli.Context, err error) error {
+	return e.Store().Explain(c.Context, e.Local(c), err)
+}
+
+// RemoveEach parses all arguments, connects and removes each. One that does not exist is not an error.
+func RemoveEach[Name, Req, Resp any](e *Env, parse func(string) (Name, error), op ops.Op[Req, Resp], request func(Name) Req) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		var names []Name
+		for _, arg := range c.Args().Slice() {
+			name, err := parse(arg)
+			if err != nil {
+				return err
+			}
+			names = append(names, name)
+		}
+		api, err := e.Connect(c)
+		if err != nil {
+			return err
+		}
+		defer api.Close()
+		for _, name := range names {
+			if err := e.RemovedBefore(op.Call(c.Context, api, request(name), nil)); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// FormChecked rejects an unknown output format before the action starts.
+func FormChecked(action cli.ActionFunc) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if err := CheckForm(c); err != nil {
+			return err
+		}
+		return action(c)
+	}
+}
+
+// CallOnce connects for a single operation.
+func CallOnce[Req, Resp any](e *Env, c *cli.Context, op ops.Op[Req, Resp], req Req, resp *Resp) error {
+	return e.Connected(func(c *cli.Context, api *client.Client) error { return op.Call(c.Context, api, req, resp) })(c)
+}

@@ -1,0 +1,152 @@
+package kit
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"os/user"
+	"strings"
+
+	"filippo.io/age"
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator/backups"
+	"fleet/node/operator/credentials"
+	"fleet/node/system/config"
+)
+
+// BackupPassphraseFile is the variable that names a file with the passphrase of
+// backups.
+const BackupPassphraseFile = "FLEET_BACKUP_PASSPHRASE_FILE"
+
+// BackupPassphrase is that of a backup: of a new one it is asked for twice.
+func (e *Env) BackupPassphrase(fresh bool) ([]byte, error) {
+	path := e.Getenv(BackupPassphraseFile)
+	if path == "" && !e.InTTY {
+		flag := "--identity"
+		if fresh {
+			flag = "--recipient"
+		}
+		return nil, Usagef("the backup requires a key or a passphrase").
+			WithHint("use %s, or put the passphrase in a file and set %s to its path", flag, BackupPassphraseFile)
+	}
+	if fresh {
+		return e.NewPassphraseOf("the backup", BackupPassphraseFile)
+	}
+	return e.PassphraseOf("the backup", BackupPassphraseFile)
+}
+
+// Identities is what opens a backup.
+func (e *Env) Identities(c *cli.Context) ([]age.Identity, error) {
+	if path := c.String("identity"); path != "" {
+		return backups.Identities(path)
+	}
+	phrase, err := e.BackupPassphrase(false)
+	if err != nil {
+		return nil, err
+	}
+	return backups.PassphraseIdentity(phrase)
+}
+
+// Choose finds the operator's credential: what a flag says, else the
+// environment, else the current context, else the only one.
+func (e *Env) Choose(c *cli.Context) (credentials.Choice, error) {
+	return e.ChooseNamed(c.String("credential"), c.String("context"))
+}
+
+// ChooseNamed is choose for given values of --credential and --context.
+func (e *Env) ChooseNamed(path, name string) (credentials.Choice, error) {
+	reason := "--credential"
+	if path != "" && name != "" {
+		return credentials.Choice{}, Usagef("--credential cannot be used with --context: both select a credential")
+	}
+	if path == "" && name == "" {
+		path, name, reason = e.Getenv("FLEET_CREDENTIAL"), e.Getenv("FLEET_CONTEXT"), "FLEET_CREDENTIAL"
+		if path == "" {
+			reason = "FLEET_CONTEXT"
+		}
+	} else if path == "" {
+		reason = "--context"
+	}
+	isKey := strings.HasPrefix(strings.TrimSpace(path), "{") // what CI systems keep as secrets are values, not files
+	switch {
+	case isKey && reason == "--credential":
+		return credentials.Choice{}, Usagef("--credential takes a file name, not the key itself, which other users can see in the process list").
+			WithHint("FLEET_CREDENTIAL accepts either a file name or the key")
+	case isKey:
+		return credentials.Choice{Text: path, Reason: reason}, nil
+	case path != "":
+		return credentials.File(path, reason)
+	}
+	return e.Store().Choose(name, reason)
+}
+
+// Credential loads the operator's key. path is "" when it came without a file.
+func (e *Env) Credential(c *cli.Context) (_ identity.Credential, path string, _ error) {
+	which, err := e.Choose(c)
+	if err != nil {
+		return identity.Credential{}, "", err
+	}
+	cred, err := which.Load()
+	return cred, which.Path, err
+}
+
+// OperatorName is who types, for people: it proves nothing.
+func OperatorName(host string) fleet.OperatorName {
+	who := "operator"
+	if u, err := user.Current(); err == nil {
+		who = u.Username
+	}
+	short, _, _ := strings.Cut(host, ".")
+	name := fleet.OperatorName(who + "@" + short)
+	if _, err := fleet.ParseOperatorName(string(name)); err != nil {
+		return "operator"
+	}
+	return name
+}
+
+func RootKeyFlag() cli.Flag {
+	return &cli.StringFlag{Name: "root-key", Usage: "`FILE` with the fleet's root key"}
+}
+
+// OpenRootKey reads the root key of this fleet. Its error says what to type.
+func (e *Env) OpenRootKey(c *cli.Context) (*identity.RootKeyFile, identity.PrivateKey, error) {
+	if c.String("root-key") == "" {
+		return nil, identity.PrivateKey{}, Usagef("--root-key is required").WithHint("use --root-key FILE with the file that \"fleet init\" wrote")
+	}
+	if path := c.String("root-key"); identity.IsJoinToken(path) && len(path) > 100 {
+		return nil, identity.PrivateKey{}, fleet.Errorf(fleet.NotFound, "--root-key takes a file, but this is a join token").
+			WithHint("specify the file that \"fleet init --root-key\" created")
+	}
+	file, root, err := identity.OpenRootKeyFile(c.String("root-key"), e.passphrase)
+	if path, ok := errors.AsType[*fs.PathError](err); ok {
+		err = fleet.Errorf(fleet.NotFound, "--root-key: %w", path).WithHint("specify the file that \"fleet init\" wrote, and check that its storage is mounted")
+	}
+	return file, root, err
+}
+
+// socket is where the agent of this host answers: as told, else as its
+// configuration says.
+func (e *Env) socket(c *cli.Context) string {
+	if path := FirstOf(c.String("socket"), e.Getenv("FLEET_SOCKET")); path != "" {
+		return path
+	}
+	cfg, err := config.Load(config.Sources{File: FirstOf(e.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: e.Getenv})
+	if err != nil {
+		return config.DefaultSocket
+	}
+	return cfg.Socket
+}
+
+// EnrolledHere reports whether this host is to run an agent: it has a data
+// directory, into which others may not look.
+func (e *Env) EnrolledHere() bool {
+	cfg, err := config.Load(config.Sources{File: FirstOf(e.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: e.Getenv})
+	if err != nil {
+		return true // who configured an agent has one
+	}
+	_, err = os.Stat(cfg.DataDir)
+	return err == nil
+}

@@ -1,0 +1,65 @@
+package kit
+
+import (
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/operator"
+)
+
+var timeForms = []string{"2006-1-2 15:04", "2006-1-2T15:04", "2006-1-2 15:04:05", "2006-1-2T15:04:05"}
+
+// parseEnd reads the end of something that is to come. A day alone is meant whole:
+// its end is the next midnight here.
+func parseEnd(text string, now time.Time) (end time.Time, ok bool) {
+	text = strings.Join(strings.Fields(strings.ReplaceAll(text, ",", " ")), " ")
+	if d, err := operator.ParseDuration(text); err == nil && d > 0 {
+		return now.Add(d), true
+	}
+	if t, ok := parseInstant(text); ok {
+		return t, true
+	}
+	for _, form := range timeForms {
+		if t, err := time.ParseInLocation(form, text, now.Location()); err == nil {
+			return t, true
+		}
+	}
+	days := func(y int, m time.Month, d int) (time.Time, bool) {
+		return time.Date(y, m, d+1, 0, 0, 0, 0, now.Location()), true
+	}
+	for _, form := range operator.DayForms {
+		if t, err := time.ParseInLocation(form, text, now.Location()); err == nil {
+			return days(t.Date())
+		}
+	}
+	y, m, d := now.Date()
+	for ahead, word := range []string{"today", "tomorrow"} {
+		if strings.EqualFold(text, word) {
+			return days(y, m, d+ahead)
+		}
+	}
+	for ahead := range 7 {
+		if name := now.AddDate(0, 0, ahead).Weekday().String(); strings.EqualFold(text, name) || strings.EqualFold(text, name[:3]) {
+			return days(y, m, d+ahead)
+		}
+	}
+	return time.Time{}, false
+}
+
+// UntilFlag reads --until, in Unix seconds; 0 when it was not given.
+func UntilFlag(c *cli.Context, now time.Time) (int64, error) {
+	text := c.String("until")
+	if !c.IsSet("until") {
+		return 0, nil
+	}
+	end, ok := parseEnd(text, now)
+	if !ok {
+		return 0, Usagef("invalid --until %q: expected a date or time", text).WithHint("for example 2027-03-31, friday, 30d or \"2027-03-31 18:00\"")
+	}
+	if !end.After(now) {
+		return 0, Usagef("--until %q is in the past", text)
+	}
+	return end.Unix(), nil
+}

@@ -1,0 +1,312 @@
+package kit
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/private"
+	"fleet/node/lib/wire"
+	"fleet/node/operator/credentials"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
+)
+
+// Completion offers what the fleet answers, and caches it for a few seconds. Hosts and
+// labels come from the local agent instead, unless roles limit the credential.
+
+// A Source lists candidates that the caller can read from the fleet.
+type Source struct {
+	Key   string // in the cache
+	Valid func(string) bool
+	Ask   func(context.Context, *client.Client) ([]string, error) // each as described returns it
+}
+
+const dynamicNodes, dynamicLabels = "nodes", "labels"
+
+var (
+	HostSource  = Source{dynamicNodes, validHost, askNodes(dynamicNodes)}
+	labelSource = Source{dynamicLabels, validLabel, askNodes(dynamicLabels)}
+)
+
+// Described joins a candidate and its description.
+func Described(value, about string) string { return value + "	" + oneLine.Replace(about) }
+
+// Parses turns a parser into a check.
+func Parses[T any](parse func(string) (T, error)) func(string) bool {
+	return func(value string) bool { _, err := parse(value); return err == nil }
+}
+
+func validHost(value string) bool {
+	return Parses(fleet.ParseNodeID)(value) || fleet.CheckNodeName(value) == nil
+}
+func ValidName(value string) bool {
+	return entry.CheckDefinitionName(strings.TrimSuffix(value, "=")) == nil
+}
+
+func validLabel(value string) bool {
+	key, v, ok := strings.Cut(value, "=")
+	return ok && fleet.CheckLabel(key, v) == nil
+}
+
+// StoredNames completes the names of a definition type.
+func StoredNames(typ string) CompleteFunc {
+	return Source{typ, ValidName, func(ctx context.Context, api *client.Client) ([]string, error) {
+		found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ})
+		if err != nil {
+			return nil, err
+		}
+		return definitions.Names(found.Definitions), nil
+	}}.Complete
+}
+
+// CompleteWithin bounds an answer: a person waits for it at each key. Tests raise it.
+var CompleteWithin = 300 * time.Millisecond
+
+const (
+	// completePages is the extra time for a fleet that answered, but has more than one page of hosts.
+	completePages = 2 * time.Second
+
+	// completeFresh is how old the answer may be that is given again.
+	completeFresh = 5 * time.Second
+
+	maxOffered      = fleet.MaxHosts
+	maxCompleteFile = 2 << 20
+)
+
+// safeWord is what may be put into a shell's line: letters that mean nothing
+// to bash, zsh or fish. That a name passed its own check is not enough here:
+// what is allowed in names may grow.
+var safeWord = OnFirstUse(`^[a-zA-Z0-9/][a-zA-Z0-9_.:/=@+-]{0,260}$`)
+
+// OnFirstUse compiles a pattern when it is needed, not at each start.
+func OnFirstUse(pattern string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
+}
+
+// offered are the values of one kind that were learnt.
+type offered struct {
+	Version int                 `json:"version"`
+	Values  map[string][]string `json:"values"`            // by kind
+	Limited bool                `json:"limited,omitempty"` // the credential had only roles; this outlasts the values
+}
+
+// Complete is a completeFunc.
+func (s Source) Complete(e *Completer, typed string) Completion {
+	ctx, cancel := context.WithTimeout(e.ctx, CompleteWithin)
+	defer cancel()
+	return s.Filter(e.learn(ctx, s), typed)
+}
+
+// Filter returns the safe candidates that start with typed.
+func (s Source) Filter(all []string, typed string) Completion {
+	var r []candidate
+	for _, v := range all {
+		value, about, _ := strings.Cut(v, "\t")
+		if s.Key == dynamicNodes && strings.HasPrefix(value, "mi-") != strings.HasPrefix(typed, "mi-") {
+			continue // names, unless an ID was begun
+		}
+		if safeWord().MatchString(value) && s.Valid(value) && strings.HasPrefix(value, typed) {
+			r = append(r, candidate{value, about})
+		}
+		if len(r) == maxOffered {
+			break
+		}
+	}
+	return Completion{Values: r}
+}
+
+func (e *Completer) learn(ctx context.Context, s Source) []string {
+	kind := s.Key
+	c, err := e.lineContext(ctx)
+	if err != nil {
+		return nil
+	}
+	var local []string
+	if kind == dynamicNodes || kind == dynamicLabels {
+		if nodes, err := e.Local(c).Nodes(ctx); err == nil {
+			local = ofNodes(kind, len(nodes.Nodes), func(i int) (string, fleet.NodeID, map[string]string) {
+				n := nodes.Nodes[i]
+				return n.Name, n.InstanceId, n.Labels
+			})
+		}
+	}
+	cred, path, err := e.Credential(c)
+	if err != nil {
+		return local
+	}
+	file := e.completeFile(string(cred.Fleet) + " " + cred.Key.Public().Text())
+	o := e.readOffered(file)
+	if _, fresh := o.Values[kind]; !fresh {
+		api, err := e.openStale(ctx, c, cred, path)
+		if k := fleet.KindOf(err); k == fleet.Denied || k == fleet.Unauthenticated {
+			return nil
+		}
+		if err == nil {
+			defer api.Close()
+			o.Limited, o.Values = api.Limited(), nil
+			if local == nil || o.Limited {
+				if values, err := s.Ask(ctx, api); err == nil {
+					o.Values = map[string][]string{kind: values}
+				}
+			}
+			e.writeOffered(file, o)
+		}
+	}
+	if local != nil && !o.Limited {
+		return local
+	}
+	return o.Values[kind]
+}
+
+// lineContext holds the flags of the unfinished line that say whom to ask.
+func (e *Completer) lineContext(ctx context.Context) (*cli.Context, error) {
+	set := flag.NewFlagSet(CompleteCommand, flag.ContinueOnError)
+	set.SetOutput(io.Discard)
+	for _, f := range Flags(ClientFlags(), SocketFlag()) {
+		if err := f.Apply(set); err != nil {
+			return nil, err
+		}
+		name := f.Names()[0]
+		if value := e.Given[name]; value != "" {
+			if err := set.Set(name, value); err != nil {
+				return nil, err
+			}
+		}
+	}
+	c := cli.NewContext(cli.NewApp(), set, nil)
+	c.Context = ctx
+	return c, nil
+}
+
+func ofNodes(kind string, n int, get func(i int) (string, fleet.NodeID, map[string]string)) []string {
+	var all []string
+	for i := range n {
+		name, id, labels := get(i)
+		switch {
+		case kind == dynamicLabels:
+			for k, v := range labels {
+				if fleet.CheckLabel(k, v) == nil {
+					all = append(all, k+"="+v)
+				}
+			}
+		// Checked before they are joined by a tab: a name may hold one.
+		case validHost(name) && validHost(string(id)):
+			all = append(all, name+"\t"+string(id), string(id)+"\t"+name)
+		}
+	}
+	slices.SortFunc(all, nodeset.Compare)
+	return slices.Compact(all)
+}
+
+// openStale connects for reads from the memory of one host.
+func (e *Env) openStale(ctx context.Context, c *cli.Context, cred identity.Credential, path string) (*client.Client, error) {
+	addresses, err := e.Addresses(c)
+	if err != nil {
+		return nil, err
+	}
+	opts := client.Options{Dial: e.Dial, Now: e.Now, Stale: true, Addresses: addresses}
+	credentials.PinTrust(&opts, path, e.Say)
+	return client.Open(ctx, cred, opts)
+}
+
+func askNodes(kind string) func(context.Context, *client.Client) ([]string, error) {
+	return func(ctx context.Context, api *client.Client) (_ []string, err error) {
+		var r fleet.DescribeNodesResult
+		err = ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Brief: true}, &r)
+		if err == nil && r.NextToken != "" {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), completePages)
+			defer cancel()
+			var more []fleet.NodeView
+			more, err = targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true, NextToken: r.NextToken})
+			r.Nodes = append(r.Nodes, more...)
+		}
+		return ofNodes(kind, len(r.Nodes), func(i int) (string, fleet.NodeID, map[string]string) {
+			n := r.Nodes[i]
+			return n.Name, n.InstanceId, n.Labels
+		}), err
+	}
+}
+
+var oneLine = strings.NewReplacer("\t", " ", "\n", " ", "\r", " ")
+
+// completeFile is where the answers for a credential are kept for a moment; ""
+// when there is no place.
+func (e *Env) completeFile(credential string) string {
+	dir := e.Getenv("XDG_CACHE_HOME")
+	switch {
+	case filepath.IsAbs(dir):
+	case e.Home != "":
+		dir = filepath.Join(e.Home, ".cache")
+	default:
+		return ""
+	}
+	sum := fleet.Sum([]byte(credential))
+	return filepath.Join(dir, "fleet", "complete-"+sum.String()[:16])
+}
+
+// readOffered reads the cache, without its values if they are too old.
+func (e *Env) readOffered(path string) offered {
+	info, err := os.Stat(path)
+	if err != nil || !info.Mode().IsRegular() {
+		return offered{}
+	}
+	b, err := bounded.ReadFile(path, maxCompleteFile)
+	if err != nil {
+		return offered{}
+	}
+	o, err := parseOffered(b)
+	if err != nil {
+		return offered{}
+	}
+	if e.Now().Sub(info.ModTime()).Abs() > completeFresh {
+		o.Values = nil
+	}
+	return *o
+}
+
+func parseOffered(b []byte) (*offered, error) {
+	if len(b) > maxCompleteFile {
+		return nil, errors.New("it is too long")
+	}
+	var o offered
+	if err := wire.StrictJSON(b, &o); err != nil {
+		return nil, err
+	}
+	if o.Version != 1 {
+		return nil, errors.New("it is of another version")
+	}
+	return &o, nil
+}
+
+// writeOffered keeps answers for the next key. That it may fail is of no
+// account: the next one asks again.
+func (e *Env) writeOffered(path string, o offered) {
+	if path == "" || os.MkdirAll(filepath.Dir(path), 0o700) != nil {
+		return
+	}
+	o.Version = 1
+	b, err := json.Marshal(o)
+	if err != nil || len(b) > maxCompleteFile {
+		return
+	}
+	_ = private.Replace(path, b, 0o600) // the next one asks again
+}

@@ -1,0 +1,209 @@
+package kit
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
+	"fleet/node/operator"
+)
+
+// Forms of output.
+const (
+	FormTable = "table"
+	FormJSON  = "json"
+	FormYAML  = "yaml"
+	FormName  = "name"
+)
+
+// OutputFlag is -o.
+func OutputFlag() []cli.Flag {
+	return []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: FormTable,
+		Usage: "output `FORM`: table, json, yaml or name (default table)"}}
+}
+
+// Result is what a command prints: the API's struct for programs, a table for
+// people (which may change), and names for xargs.
+type Result struct {
+	Value any
+	Table func(w io.Writer)
+	Names []string
+}
+
+func (e *Env) Print(c *cli.Context, r Result) error {
+	switch form := c.String("output"); form {
+	case FormTable:
+		r.Table(e.Out)
+		return nil
+	case FormName:
+		for _, n := range r.Names {
+			if _, err := fmt.Fprintln(e.Out, EscapeCell(n)); err != nil {
+				return err
+			}
+		}
+		return nil
+	case FormJSON, FormYAML:
+		text, err := EncodeResult(r.Value, form)
+		if err != nil {
+			return err
+		}
+		_, err = io.WriteString(e.Out, text)
+		return err
+	default:
+		return unknownForm(form)
+	}
+}
+
+// CheckForm refuses an unknown form before anything is done.
+func CheckForm(c *cli.Context) error {
+	forms := []string{FormTable, FormJSON, FormYAML, FormName}
+	for _, f := range c.Command.Flags {
+		if f, ok := f.(*cli.StringFlag); ok && f.Name == "output" {
+			forms = append(forms, slices.DeleteFunc([]string{FormCSV, FormHTML}, func(form string) bool { return !strings.Contains(f.Usage, form) })...)
+		}
+	}
+	if slices.Contains(forms, c.String("output")) {
+		return nil
+	}
+	return UnknownValue("--output", c.String("output"), forms...)
+}
+
+func unknownForm(form string) error {
+	return UnknownValue("--output", form, FormTable, FormJSON, FormYAML, FormName)
+}
+
+func EncodeResult(v any, form string) (string, error) {
+	b, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return "", fmt.Errorf("encode: %w", err)
+	}
+	if form == FormJSON {
+		return EscapeJSON(string(b)) + "\n", nil
+	}
+	return datafile.ToYAML(b)
+}
+
+// maxPadded is the widest cell that its column is aligned to. A wider one is printed in
+// full and shifts the rest of its own row.
+const maxPadded = 512
+
+// Table aligns columns; cells are escaped.
+type Table struct{ Rows [][]string }
+
+func NewTable(head ...string) *Table { return &Table{Rows: [][]string{head}} }
+
+func (t *Table) Add(cells ...string) {
+	row := make([]string, len(cells))
+	for i, cell := range cells {
+		row[i] = EscapeCell(cell)
+		if row[i] == "" {
+			row[i] = "-"
+		}
+	}
+	t.Rows = append(t.Rows, row)
+}
+
+// Write writes the table. On a terminal a line that is too long is cut and ends
+// with "…": a line that goes on in the next is read as two.
+func (t *Table) Write(w io.Writer) {
+	var width []int
+	for _, row := range t.Rows {
+		for i, cell := range row {
+			if i == len(width) {
+				width = append(width, 0)
+			}
+			if n := TextWidth(cell); n <= maxPadded {
+				width[i] = max(width[i], n)
+			}
+		}
+	}
+	for _, row := range t.Rows {
+		var b strings.Builder
+		for i, cell := range row {
+			b.WriteString(cell)
+			if i < len(row)-1 {
+				b.WriteString(strings.Repeat(" ", max(0, width[i]-TextWidth(cell))+2))
+			}
+		}
+		line := b.String()
+		if r, ok := w.(*Results); ok && r.Width > 0 {
+			line = CutWidth(line, r.Width)
+		}
+		fmt.Fprintln(w, line)
+	}
+}
+
+// Properties writes names and values, one pair a line.
+func Properties(w io.Writer, pairs ...string) {
+	width := 0
+	for i := 0; i < len(pairs); i += 2 {
+		width = max(width, len(pairs[i]))
+	}
+	for i := 0; i+1 < len(pairs); i += 2 {
+		if pairs[i+1] != "" {
+			fmt.Fprintf(w, "%-*s  %s\n", width, pairs[i], EscapeCell(pairs[i+1]))
+		}
+	}
+}
+
+// Ago says how long ago something was, to two digits or so.
+func Ago(now time.Time, at fleet.Instant) string {
+	if at == 0 {
+		return "never"
+	}
+	d := max(now.Sub(time.Unix(0, at.Nanos())), 0)
+	return Short(d) + " ago"
+}
+
+func Size(n uint64) string { return operator.Size(n) }
+
+func Count(n int, noun string) string { return operator.Count(n, noun) }
+
+// RemovedBefore turns the error that there is no such thing into a word about it, for who
+// removes it: what is typed twice has the effect of once.
+func (e *Env) RemovedBefore(err error) error {
+	if fleet.KindOf(err) != fleet.NotFound {
+		return err
+	}
+	fmt.Fprintf(e.Err, "nothing to do: %s (%s)\n", EscapeCell(err.Error()), EscapeCell(fleet.HintOf(err)))
+	return nil
+}
+
+// WarningLines writes what is wrong and what to do, beside the result.
+func (e *Env) WarningLines(warnings []fleet.Warning) {
+	for _, warning := range warnings {
+		fmt.Fprintf(e.Err, "%s  %s\n", e.Paint(e.ErrTTY, Yellow, "WARNING"), EscapeCell(warning.Message))
+		if warning.Remedy != "" {
+			fmt.Fprintf(e.Err, "         %s\n", EscapeCell(warning.Remedy))
+		}
+	}
+}
+
+var (
+	Short, Date         = operator.Duration, operator.Date
+	TextWidth, CutWidth = operator.TextWidth, operator.CutWidth
+)
+
+// Forms of an export besides formJSON.
+const (
+	FormCSV = "csv"
+	FormDir = "dir"
+)
+
+var WriteRows = operator.WriteCSV
+
+const FormHTML = "html"
+
+// Notes writes what was noticed beside the result.
+func (e *Env) Notes(all []string) {
+	for _, n := range all {
+		fmt.Fprintf(e.Err, "note: %s\n", EscapeCell(n))
+	}
+}

@@ -1,0 +1,282 @@
+package kit
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/savedtext"
+	"fleet/node/operator/query"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+	"fleet/node/system/config"
+)
+
+const SelectTargetsHint = "--all, --node SET, --target NAME or --label KEY=VALUE"
+
+// SelectFlags say on which hosts. The short ones are those of ClusterShell.
+func SelectFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "select all hosts"},
+		&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"},
+			Usage: "select the hosts in `SET`: names, IDs, web[01-20], web*, @TARGET, @*, @./FILE; comma-separated or repeated"},
+		&cli.StringSliceFlag{Name: "target", Aliases: []string{"g"}, Usage: "select the hosts of the saved target `NAME`, like --node @NAME; repeatable"},
+		&cli.StringSliceFlag{Name: "exclude", Aliases: []string{"x"}, Usage: "exclude the hosts in `SET` from the selection"},
+		&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
+			Usage: "select hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match"},
+	}
+}
+
+// maxHostFile is the largest file of hosts: each of maxNamed has room for its name and
+// a word on it.
+const maxHostFile = 1 << 20
+
+// HostSets reads node sets as people keep them: also as files, @./FILE, and as what was
+// in one ("$(cat hosts)"): lines, with commas or not, with comments, of any editor.
+func HostSets(values []string) ([]string, error) {
+	sets := make([]string, 0, len(values))
+	for _, v := range values {
+		v = strings.TrimPrefix(v, "\ufeff")
+		path, isFile := strings.CutPrefix(v, "@")
+		if isFile = isFile && strings.ContainsAny(path, `/\`); isFile {
+			b, err := bounded.ReadFile(path, maxHostFile)
+			if err != nil {
+				return nil, err
+			}
+			if b, err = savedtext.Decode(b); err != nil {
+				return nil, Usagef("%s: %s", path, err)
+			}
+			v = string(b)
+		}
+		if isFile || strings.ContainsAny(v, "\r\n") {
+			var hosts []string
+			for line := range strings.Lines(v) {
+				line, _, _ = strings.Cut(line, "#")
+				if line = strings.Trim(line, ", \t\r\n"); line != "" {
+					hosts = append(hosts, line)
+				}
+			}
+			v = strings.Join(hosts, ",")
+		}
+		if isFile && v == "" {
+			return nil, Usagef("%s lists no hosts", path)
+		}
+		sets = append(sets, v)
+	}
+	return sets, nil
+}
+
+// ReadSelection reads the flags.
+func ReadSelection(c *cli.Context) (s targets.Selector, err error) {
+	s.All = c.Bool("all")
+	if s.Labels, s.Without, err = LabelFilters(c); err != nil {
+		return s, err
+	}
+	if s.Sets, err = HostSets(c.StringSlice("node")); err != nil {
+		return s, err
+	}
+	if s.Exclude, err = HostSets(c.StringSlice("exclude")); err != nil {
+		return s, err
+	}
+	for _, name := range c.StringSlice("target") {
+		if _, err := fleet.ParseTargetName(name); err != nil {
+			return s, err
+		}
+		s.Sets = append(s.Sets, "@"+name)
+	}
+	labels := len(s.Labels) + len(s.Without)
+	none := !s.All && len(s.Sets) == 0 && labels == 0
+	for flag, sets := range map[string][]string{"--node": s.Sets, "--exclude": s.Exclude} {
+		for _, set := range sets {
+			if strings.TrimSpace(set) == "" {
+				return s, Usagef("%s is empty", flag)
+			}
+		}
+	}
+	switch {
+	case s.All && (len(s.Sets) > 0 || labels > 0):
+		return s, Usagef("--all cannot be used with --node, --target or --label").WithHint("to leave out some hosts, use --all --exclude SET")
+	case none && len(s.Exclude) > 0:
+		return s, Usagef("no target hosts specified").WithHint("--exclude only narrows a selection: use --all --exclude SET")
+	case none && c.Command.Name != "run":
+		return s, Usagef("no target hosts specified").WithHint("use " + SelectTargetsHint)
+	case none:
+		return s, Usagef("no target hosts specified").WithHint("use " + SelectTargetsHint + "; or put the hosts first: fleet run SET -- COMMAND")
+	}
+	// What no fleet could mean is said before one is asked.
+	for _, set := range slices.Concat(s.Sets, s.Exclude) {
+		if err := targets.CheckSet(set); err != nil {
+			return s, err
+		}
+	}
+	return s, nil
+}
+
+// ActsOnLabels reports whether a command changes the hosts that its --label selects. The
+// exceptions only read, or have another syntax.
+func ActsOnLabels(command string) bool {
+	return !slices.Contains([]string{
+		"node ls", "inventory outliers", "patch status", "activation create", "role put", "param grant put", "param grant rm",
+	}, command)
+}
+
+// checkLabels stops a command whose --label is evidently a mistake.
+func (e *Env) checkLabels(c *cli.Context, api *client.Client) error {
+	if !c.IsSet("label") || !ActsOnLabels(RunningCommand(c)) {
+		return nil
+	}
+	with, without, err := LabelFilters(c)
+	if err != nil {
+		return err
+	}
+	if command := RunningCommand(c); command == "window put" || command == "state put" {
+		without = nil // windows.Resolve checks them, as it does for a file
+	}
+	notes, err := targets.CheckLabels(c.Context, api, with, without)
+	if c.Command.Name == "put" && err == nil && len(notes) == 0 { // it may be meant for future hosts
+		if suggestion := targets.SuggestLabel(c.Context, api, with); suggestion != "" {
+			notes = []string{"a label matches no host; " + suggestion}
+		}
+	}
+	if !c.Bool("quiet") { // from cron, it would be mailed on every run
+		e.Notes(notes)
+	}
+	return err
+}
+
+// Selects reports whether an argument looks like a flag that selects hosts.
+func Selects(arg string) bool {
+	name, _, _ := strings.Cut(arg, "=")
+	return slices.Contains([]string{"--all", "--node", "--target", "--label", "-l", "-w", "-g", "-a"}, name)
+}
+
+// NodesOf are the hosts that arguments name, as names, IDs or node sets, each once.
+func NodesOf(c *cli.Context, api *client.Client, args []string) ([]fleet.NodeView, error) {
+	if slices.ContainsFunc(args, func(a string) bool { return nodeset.IsExpression(a) || strings.Contains(a, "\n") }) {
+		return ExpandSets(c, api, args)
+	}
+	var nodes []fleet.NodeView
+	for _, name := range args {
+		n, err := targets.One(c.Context, api, strings.TrimSpace(name), true)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.ContainsFunc(nodes, func(known fleet.NodeView) bool { return known.InstanceId == n.InstanceId }) {
+			nodes = append(nodes, *n)
+		}
+	}
+	return nodes, nil
+}
+
+// ExpandSets returns the hosts of node sets that are given as arguments.
+func ExpandSets(c *cli.Context, api *client.Client, args []string) ([]fleet.NodeView, error) {
+	sets, err := HostSets(args)
+	if err != nil {
+		return nil, err
+	}
+	s, err := targets.Expand(c.Context, api, "", sets)
+	if err != nil {
+		return nil, err
+	}
+	return s.Nodes, nil
+}
+
+// NodesFor is nodesOf for the hosts on which the caller's roles allow all requests.
+func (e *Env) NodesFor(c *cli.Context, api *client.Client, args []string, requests ...policy.Request) ([]fleet.NodeView, error) {
+	if !api.Limited() {
+		return NodesOf(c, api, args)
+	}
+	sets, err := HostSets(args)
+	if err != nil {
+		return nil, err
+	}
+	s, err := targets.Expand(c.Context, api, "", sets, requests...)
+	if err != nil {
+		return nil, err
+	}
+	e.Notes(s.Notes)
+	return s.Nodes, nil
+}
+
+// NoteHidden reports that a result covers only the hosts that the caller can read.
+func (e *Env) NoteHidden(c *cli.Context, api *client.Client) {
+	if access, err := targets.AccessOf(c.Context, api); err == nil && access.HidesHosts() {
+		e.Notes([]string{"this covers only hosts " + access.Extent(policy.ReadHosts)})
+	}
+}
+
+// Where applies --where.
+func (e *Env) Where(c *cli.Context, api *client.Client, s *targets.Selection) error {
+	if !c.IsSet("where") {
+		return nil
+	}
+	if api.Limited() && len(s.Nodes) == 0 {
+		return s.Require()
+	}
+	a, err := s.Where(c.Context, api, c.String("where"))
+	if err != nil {
+		return err
+	}
+	e.QueryWarnings(a.Warnings...)
+	e.UnknownHosts(a)
+	if len(s.Nodes) == 0 {
+		return fleet.Errorf(fleet.NotFound, "--where matches none of %s", Count(a.Hosts, "host"))
+	}
+	e.Notes([]string{fmt.Sprintf("--where matches %d of %s: %s", len(s.Nodes), Count(a.Hosts, "host"), FoldViews(s.Nodes))})
+	return nil
+}
+
+// OnlyOnline applies --online.
+func (e *Env) OnlyOnline(c *cli.Context, api *client.Client, s *targets.Selection) error {
+	if !c.Bool("online") {
+		return nil
+	}
+	offline, err := s.KeepOnline(c.Context, api)
+	switch {
+	case err != nil || len(offline) == 0:
+		return err
+	case len(s.Nodes) == 0:
+		return fleet.Errorf(fleet.NotFound, "none of these hosts is online: %s", FoldViews(offline)).WithHint("see when they were last online: fleet node ls")
+	case !c.Bool("quiet"):
+		e.Notes([]string{"skipping offline hosts: " + FoldViews(offline)})
+	}
+	return nil
+}
+
+func FoldViews(nodes []fleet.NodeView) string { return nodeset.Fold(targets.Names(nodes)) }
+
+// ConfirmMany asks before a command goes to many hosts, where somebody can
+// answer.
+func (e *Env) ConfirmMany(c *cli.Context, hosts int) error {
+	if c.Bool("yes") || !e.InTTY || hosts < cmp.Or(e.askFrom, config.DefaultAskFrom) {
+		return nil
+	}
+	return e.Confirm(fmt.Sprintf("Run on %d hosts?", hosts))
+}
+
+// LabelFilters reads --label: what hosts must have, and with KEY!=VALUE what they must
+// not. Who has no such label at all is among the others.
+func LabelFilters(c *cli.Context) (with, without []fleet.LabelFilter, err error) {
+	return targets.ParseLabels(c.StringSlice("label"))
+}
+
+func (e *Env) QueryWarnings(all ...string) {
+	for _, text := range all {
+		fmt.Fprintf(e.Err, "warning: %s\n", EscapeCell(text))
+	}
+}
+
+// UnknownHosts says of which hosts nothing fresh is known.
+func (e *Env) UnknownHosts(a *fleet.QueryInventoryResult) {
+	e.Notes(query.UnknownNotes(a, e.Now()))
+}
+
+// SelectFlagNames are the names of selectFlags.
+const SelectFlagNames = "all node target exclude label"

@@ -1,0 +1,109 @@
+package kit
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+)
+
+// StatusText is the details, which say more, except where they say the same.
+func StatusText(status, details string) string { return cmp.Or(details, status) }
+
+func Cut(s string, n int) string {
+	r := []rune(s)
+	if len(r) <= n {
+		return s
+	}
+	return string(r[:n-3]) + "..."
+}
+
+func FirstLine(s string) string {
+	line, _, _ := strings.Cut(strings.TrimSpace(s), "\n")
+	return line
+}
+
+// Tilde writes paths below the home directory as people do.
+func (e *Env) Tilde(path string) string {
+	if rest, ok := strings.CutPrefix(path, e.Home+string(filepath.Separator)); ok && e.Home != "" {
+		return "~/" + rest
+	}
+	return path
+}
+
+func RoleText(role string, leader bool) string {
+	if leader {
+		return "leader"
+	}
+	return role
+}
+
+// ReachText says how the quorum calls a host.
+func ReachText(reach, via string) string {
+	if reach == fleet.ReachRelayed {
+		return strings.TrimSpace(reach + " " + via)
+	}
+	return reach
+}
+
+func LabelText(labels map[string]string) string {
+	all := operator.Map(slices.Sorted(maps.Keys(labels)), func(k string) string { return k + "=" + labels[k] })
+	return strings.Join(all, " ")
+}
+
+// Until is how long something still lasts.
+func Until(now time.Time, at fleet.Instant) string {
+	d := time.Unix(0, at.Nanos()).Sub(now)
+	if d <= 0 {
+		return "expired"
+	}
+	return "in " + Short(d)
+}
+
+// WriteTables writes the tables that have rows, each after an empty line.
+func WriteTables(w io.Writer, tables ...*Table) {
+	for _, t := range tables {
+		if len(t.Rows) > 1 {
+			fmt.Fprintln(w)
+			t.Write(w)
+		}
+	}
+}
+
+// reserved are words that shells have for themselves.
+var reserved = strings.Fields("if then else elif fi for while until do done case esac select function time coproc in end switch foreach")
+
+// ShellWord is run.Quote for those who read it: only what needs quotes has them.
+func ShellWord(w string) string {
+	special := func(r rune) bool {
+		return !(r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || strings.ContainsRune("/.-_:%@,+", r) ||
+			r == '=' && w[0] == '-') // else it may be an assignment
+	}
+	if w == "" || strings.ContainsFunc(w, special) || slices.Contains(reserved, w) {
+		return run.Quote(w)
+	}
+	return w
+}
+
+// JoinSet joins the parts that are not empty.
+func JoinSet(separator string, parts ...string) string {
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), separator)
+}
+
+func WriteHosts(w io.Writer, nodes []fleet.NodeView) {
+	t := NewTable("NAME", "ID", "LABELS")
+	for _, n := range nodes {
+		t.Add(n.Name, string(n.InstanceId), LabelText(n.Labels))
+	}
+	t.Write(w)
+}
+
+func ShortRunID(r *fleet.ExecutionView) string { return fmt.Sprintf("%.8s", r.ExecutionId) }

@@ -1,0 +1,29 @@
+//go:build unix
+
+package kit
+
+import (
+	"io"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// Waits reports whether there is input that nobody has read, and reads none.
+func Waits(in io.Reader) bool {
+	f, ok := in.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	switch {
+	case err != nil || info.Mode()&os.ModeCharDevice != 0: // a terminal, /dev/null
+		return false
+	case info.Mode().IsRegular():
+		at, err := f.Seek(0, io.SeekCurrent)
+		return err == nil && at < info.Size()
+	}
+	polled := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}
+	n, err := unix.Poll(polled, 0)
+	return err == nil && n == 1 && polled[0].Revents&unix.POLLIN != 0
+}

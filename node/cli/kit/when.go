@@ -1,0 +1,5 @@
+package kit
+
+import "fleet/node/operator"
+
+var ParseWhen, parseInstant = operator.ParseWhen, operator.ParseInstant

@@ -1,0 +1,210 @@
+package logincmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator/credentials"
+)
+
+func (e *CLI) ContextCommand() *cli.Command {
+	e.Offer(func(*kit.Completer, string) kit.Completion {
+		names, _ := e.Store().Contexts() //nolint:errcheck // completion prints no errors
+		return kit.Choices(names...)
+	}, "CONTEXT", "--context", "context NAME", "logout NAME")
+	return &cli.Command{
+		Name: "context", Aliases: []string{"contexts"}, Category: kit.CategoryMe, Usage: "manage the credentials stored on this machine",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list contexts; * marks the current one",
+				Description: `List the credentials in ~/.config/fleet. No host is contacted.
+
+Example:
+  fleet context ls
+
+Exit codes: 0 success, 1 failed, 64 usage error`,
+				Flags: kit.OutputFlag(),
+			}, 0, 0, kit.FormChecked(e.contextLs)),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "[NAME]", Usage: "show a context, or the current one and why it is selected",
+				Description: `Show a context. The current one is selected by --credential or --context, then
+FLEET_CREDENTIAL or FLEET_CONTEXT, then "fleet context use". If there is only one
+context, it is the default.
+
+Example:
+  fleet context show
+
+Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
+				Flags: kit.Flags(kit.OutputFlag(), kit.ContextFlags()),
+			}, 0, 1, kit.FormChecked(e.contextShow)),
+			kit.Leaf(&cli.Command{
+				Name: "use", ArgsUsage: "NAME", Usage: "set the current context",
+				Description: `Example:
+  fleet context use acme
+
+Exit codes: 0 success, 1 context not found, 64 usage error`,
+			}, 1, 1, e.contextUse),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete contexts and their credentials",
+				Description: `Delete credentials from this machine, as "fleet logout" does. The fleet still accepts
+their keys, except those of logins from single sign-on, which are revoked.
+
+Example:
+  fleet context rm acme
+
+Exit codes: 0 success, 1 failed, 64 usage error`,
+				Flags: kit.YesFlag("skip the confirmation prompt"),
+			}, 1, -1, func(c *cli.Context) error { return e.forget(c, true, c.Args().Slice()...) }),
+		},
+	}
+}
+
+type contextsResult struct {
+	Contexts []credentials.View `json:"Contexts"`
+}
+
+func (e *CLI) contextLs(c *cli.Context) error {
+	names, err := e.Store().Contexts()
+	if err != nil {
+		return err
+	}
+	which, chooseErr := e.Choose(c)
+	r := contextsResult{Contexts: []credentials.View{}}
+	for _, name := range names {
+		v := credentials.Choice{Name: name, Path: e.Store().Path(name)}.View()
+		if chooseErr == nil && which.Path == v.File {
+			v.Current, v.Reason = true, which.Reason
+		}
+		r.Contexts = append(r.Contexts, v)
+	}
+	if len(names) == 0 {
+		fmt.Fprintf(e.Err, "no credentials in %s; create one with: fleet login HOST\n", kit.FirstOf(e.Tilde(e.CredentialDir()), "~/.config/fleet"))
+	}
+	if chooseErr == nil && which.Name == "" {
+		fmt.Fprintf(e.Err, "using %s, selected by %s\n", kit.EscapeCell(kit.FirstOf(which.Path, "an inline key")), which.Reason)
+	}
+	return e.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
+		t := kit.NewTable("", "NAME", "FLEET", "OPERATOR", "KEY", "ADDRESSES")
+		for _, v := range r.Contexts {
+			mark := " "
+			if v.Current {
+				mark = "*"
+			}
+			if v.Problem != "" {
+				t.Add(mark, v.Name, "", "", "", "cannot be used: "+v.Problem)
+				continue
+			}
+			t.Add(mark, v.Name, v.FleetName+" "+string(v.FleetId)[:8], string(v.Operator), v.KeyId, strings.Join(v.Addresses, " "))
+		}
+		t.Write(w)
+	}})
+}
+
+func (e *CLI) contextShow(c *cli.Context) error {
+	which, err := e.Choose(c)
+	if name := c.Args().First(); name != "" {
+		if err := e.Store().Check(name); err != nil {
+			return err
+		}
+		path := e.Store().Path(name)
+		if err != nil || which.Path != path {
+			which = credentials.Choice{Path: path, Name: name}
+		}
+	} else if err != nil {
+		return e.NameFleet(c, err)
+	}
+	v := which.View()
+	v.Current, v.Reason = which.Reason != "", which.Reason
+	if v.Problem != "" {
+		_, err := which.Read()
+		return err
+	}
+	return e.Print(c, kit.Result{Value: v, Names: []string{kit.FirstOf(v.Name, v.File, v.FleetName)}, Table: func(w io.Writer) {
+		kit.Properties(w, "context", v.Name, "used", v.Reason, "fleet", v.FleetName+"  "+string(v.FleetId), "operator", string(v.Operator),
+			"key", v.KeyId, "public key", v.PublicKey, "file", e.Tilde(v.File), "addresses", strings.Join(v.Addresses, " "))
+	}})
+}
+
+func (e *CLI) contextUse(c *cli.Context) error {
+	name := c.Args().First()
+	if err := e.Store().Use(name); err != nil {
+		return err
+	}
+	fmt.Fprintf(e.Err, "switched to context %s\n", name)
+	e.warnOverride()
+	return nil
+}
+
+// forget deletes the credentials of contexts from this machine. With entirely, the next
+// single sign-on does not remember their fleets.
+func (e *CLI) forget(c *cli.Context, entirely bool, args ...string) error {
+	var names, logins []string
+	for _, name := range args {
+		switch err := e.Store().Check(name); {
+		case fleet.KindOf(err) == fleet.NotFound && e.Store().Deleted(name):
+			e.Say("nothing to do: " + name + " was already deleted")
+		case err != nil:
+			return err
+		case e.Store().IsLogin(name):
+			logins = append(logins, name)
+		case !slices.Contains(names, name):
+			names = append(names, name)
+		}
+	}
+	if err := e.deleteKeys(c, names); err != nil {
+		return err
+	}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(logins))) {
+		if err := e.endLogin(c, name); err != nil {
+			return err
+		}
+	}
+	for _, name := range args {
+		if entirely {
+			if err := e.Store().Forget(name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// deleteKeys deletes contexts that cannot be restored by logging in again.
+func (e *CLI) deleteKeys(c *cli.Context, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Delete the key for %s? It cannot be recovered unless you have a copy.", strings.Join(names, ", "))); err != nil {
+		return err
+	}
+	for _, name := range names {
+		path := e.Store().Path(name)
+		cred, loadErr := identity.LoadCredential(path)
+		if err := e.Store().Delete(name); err != nil {
+			return err
+		}
+		if loadErr != nil {
+			fmt.Fprintf(e.Err, "%s deleted\n", e.Tilde(path))
+			continue
+		}
+		fmt.Fprintf(e.Err, "%s deleted. Fleet %s still accepts the key of operator %s; revoke it with: fleet operator rm %s\n",
+			e.Tilde(path), cred.Name, cred.Operator, cred.Operator)
+	}
+	return nil
+}
+
+// warnOverride warns about variables that take precedence over the current context.
+func (e *CLI) warnOverride() {
+	for _, variable := range []string{"FLEET_CREDENTIAL", "FLEET_CONTEXT"} {
+		if e.Getenv(variable) != "" {
+			e.WarningLines([]fleet.Warning{{Message: variable + " is set and takes precedence", Remedy: "unset " + variable}})
+		}
+	}
+}

@@ -1,0 +1,315 @@
+package logincmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/accesscmd"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator/approvals"
+	"fleet/node/operator/credentials"
+	"fleet/node/transport"
+	"fleet/node/trust/ops"
+)
+
+const (
+	defaultLogin = 10 * time.Minute
+	longestLogin = 24 * time.Hour
+)
+
+// grantHint says what of the command is for who types it to decide.
+const grantHint = "this lets you run, cancel and read; use --admin instead of --may for all permissions"
+
+func (e *CLI) LoginCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "login", Category: kit.CategoryMe, ArgsUsage: "[HOST]", Usage: "log in to a fleet as an operator, or with single sign-on",
+		Description: `Generate a key that never leaves this machine, print the command that an
+administrator must run to add it, and wait. After Ctrl-C, run login again to continue
+with the same key.
+
+HOST is a voter's name or IP[:PORT], and is optional on a fleet host for root and the
+group fleet. Compare the root key fingerprint with the fleet ID in another operator's
+"fleet context show" or "fleet status", or pass the ID with --fleet. A host that cannot
+authenticate under that root key is rejected.
+
+--key-file imports an existing private key, or a complete credential such as the one
+that "fleet init" wrote.
+
+--sso logs in with your company account instead, and needs no administrator. It opens a
+browser or asks for your password, and gets a lease that expires, by default after 8
+hours. If the browser is on another machine, open the printed link there and paste the
+address of the last page. After the first time, HOST and --provider are optional. A login
+replaces the key of an earlier login, whose shells stay open until it expires or you log
+out. It never replaces an operator's key. Set BROWSER to choose the command that opens
+the link.
+
+Examples:
+  fleet login host1
+  fleet login 10.0.0.5 --fleet 5b2e0c6f8d1a4e7793c0a1b2c3d4e5f6 --operator ada@laptop
+  fleet login --key-file /media/usb/ada.credential
+  fleet login --sso host1
+  fleet login --sso
+
+Exit codes: 0 success, 1 failed or not added yet, 3 no quorum, 4 permission denied,
+64 usage error`,
+		Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+			&cli.StringFlag{Name: "operator", Usage: "your operator `NAME` (default: user@host)"},
+			&cli.StringFlag{Name: "fleet", Aliases: []string{"root"},
+				Usage: "expected fleet `ID` (the root key's fingerprint); skips the prompt and rejects any other fleet"},
+			&cli.StringFlag{Name: "context", Usage: "save the context as `NAME` (default: the fleet's name)"},
+			&cli.StringFlag{Name: "key-file", Usage: "use the credential or PEM Ed25519 key in `FILE` instead of a new key"},
+			&cli.BoolFlag{Name: "no-wait", Usage: "print the command for the administrator and exit; run login again to finish"},
+			&cli.StringFlag{Name: "timeout", Usage: "wait at most `DURATION` to be added, or for single sign-on (default 10m)"},
+			&cli.BoolFlag{Name: "sso", Usage: "log in through the fleet's identity provider"},
+			&cli.StringFlag{Name: "provider", Usage: "use the identity `PROVIDER` (default: the last one used, or the only one)"},
+			&cli.StringFlag{Name: "until", Usage: "end the login at `DATE`, such as 1h or 18:00, if that is before the provider's limit"},
+			&cli.StringFlag{Name: "user", Usage: "LDAP: log in as `USER`, USER@DOMAIN or DOMAIN\\USER"},
+		}, signOnFlags(), kit.SocketFlag()),
+	}, 0, 1, kit.FormChecked(e.login))
+}
+
+func (e *CLI) login(c *cli.Context) error {
+	wait, err := kit.DurationFlag(c, "timeout")
+	if err := cmp.Or(err, checkLoginFlags(c)); err != nil {
+		return err
+	}
+	if wait > longestLogin {
+		return kit.Usagef("--timeout %s exceeds the maximum of 24h", c.String("timeout"))
+	}
+	if name := c.String("context"); name != "" {
+		if err := credentials.CheckName(name); err != nil {
+			return err
+		}
+	}
+	if e.CredentialDir() == "" {
+		return kit.Usagef("cannot determine the home directory").WithHint("set HOME or XDG_CONFIG_HOME")
+	}
+	l := credentials.Login{Dir: e.Store(), Context: c.String("context"), Dial: e.Dial, Now: e.Now}
+	if c.Bool("sso") {
+		return e.loginSSO(c, l, cmp.Or(wait, defaultLogin))
+	}
+	var own *identity.PrivateKey
+	if path := c.String("key-file"); path != "" {
+		cred, key, err := credentials.LoadKeyFile(path)
+		if err != nil {
+			return err
+		}
+		if cred != nil {
+			return e.loginWithCredential(c, l, path, *cred)
+		}
+		own = key
+	}
+	t, err := e.loginTarget(c, l)
+	if err != nil {
+		return err
+	}
+	host, err := e.Hostname()
+	if err != nil {
+		host = "unknown"
+	}
+	cred, pending, err := l.Begin(t, c.String("operator"), string(kit.OperatorName(host)), own)
+	if err != nil {
+		return err
+	}
+	r := credentials.LoginResult{FleetId: t.Fleet, FleetName: t.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text()}
+	r.Command = fmt.Sprintf("fleet operator add %s --key %s --may SendCommand,CancelCommand", r.Operator, r.PublicKey)
+	e.Sent = true
+	if c.Bool("no-wait") {
+		if admitted, err := l.Try(c.Context, cred, t.Addresses); err == nil {
+			return e.keep(c, l, admitted, pending)
+		}
+		return e.Print(c, kit.Result{Value: r, Names: []string{r.PublicKey}, Table: func(w io.Writer) {
+			fmt.Fprintln(w, r.Command)
+			fmt.Fprintf(e.Err, "ask an administrator to run this command (%s), then run: fleet login %s --fleet %s\n", grantHint, kit.FirstOf(c.Args().First(), t.Addresses[0]),
+				t.Fleet)
+		}})
+	}
+	admitted, err := e.awaitAdmission(c, l, cred, t, r.Command, cmp.Or(wait, defaultLogin))
+	if err != nil {
+		return err
+	}
+	return e.keep(c, l, admitted, pending)
+}
+
+func (e *CLI) loginTarget(c *cli.Context, l credentials.Login) (*credentials.Target, error) {
+	pinned, err := credentials.ParseFleetID(c.String("fleet"))
+	if err != nil {
+		return nil, err
+	}
+	t, err := l.Find(c.Context, e.Local(c), c.Args().First(), pinned, func(address string, seen transport.Seen) error {
+		id := fleet.IDOf(seen.Root)
+		fmt.Fprintf(e.Err, "%s belongs to fleet %s\n  root key  %s\n  fleet ID  %s\n", address, kit.FirstOf(seen.Name, "(unnamed)"),
+			seen.Root.Fingerprint(), id)
+		if !e.InTTY {
+			return kit.Usagef("cannot confirm the fleet's identity without a terminal").WithHint("if this is the right fleet, pass --fleet %s", id)
+		}
+		return e.Confirm("Compare the fleet ID with the one that another operator sees. Is this the right fleet?")
+	})
+	return t, kit.MayGoLater(err)
+}
+
+// awaitAdmission waits until the fleet knows the key.
+func (e *CLI) awaitAdmission(c *cli.Context, l credentials.Login, cred identity.Credential, t *credentials.Target, command string,
+	wait time.Duration) (*credentials.Admission, error) {
+	ctx, cancel := context.WithTimeout(c.Context, wait)
+	defer cancel()
+	admitted, err := l.Wait(ctx, cred, t.Addresses, func(answered bool) {
+		if !answered {
+			e.Say("the quorum is not responding; retrying")
+			return
+		}
+		fmt.Fprintf(e.Err, "operator  %s\nkey       %s\nask an administrator to run:\n  %s\n  (%s)\nwaiting up to %s; after Ctrl-C, run the same command to continue\n",
+			cred.Operator, cred.Key.Public().ID(), command, grantHint, kit.Short(wait))
+	})
+	if err == nil || !errors.Is(err, ctx.Err()) {
+		return admitted, err
+	}
+	what := fmt.Sprintf("operator %s was not added within %s", cred.Operator, kit.Short(wait))
+	if c.Context.Err() != nil {
+		what = "interrupted before operator " + string(cred.Operator) + " was added"
+	}
+	return nil, fleet.Errorf(fleet.Unknown, "%s", what).
+		WithHint("ask an administrator to run: %s; then run: fleet login %s --fleet %s", command, kit.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
+}
+
+// keep finishes a login and prints the result.
+func (e *CLI) keep(c *cli.Context, l credentials.Login, admitted *credentials.Admission, pending string) error {
+	r, err := l.Finish(admitted, pending)
+	if err != nil {
+		return err
+	}
+	e.warnOverride()
+	return e.Print(c, kit.Result{Value: r, Names: []string{r.Context}, Table: func(w io.Writer) {
+		permissions := "may " + mayText(r.May)
+		if len(r.Roles) > 0 {
+			permissions = accesscmd.HeldText(nil, r.Roles)
+		}
+		kit.Properties(w, slices.Concat([]string{"fleet", r.FleetName + "  " + string(r.FleetId), "operator", string(r.Operator) + ", " + permissions},
+			accesscmd.OriginRows(r.Parent, r.Login), []string{"until", kit.Date(r.Until), "credential", e.Tilde(r.File), "context", r.Context + ", used from now on"})...)
+	}})
+}
+
+// loginWithCredential takes over a credential that exists.
+func (e *CLI) loginWithCredential(c *cli.Context, l credentials.Login, path string, cred identity.Credential) error {
+	if c.String("operator") != "" {
+		return kit.Usagef("--operator cannot be used with a credential: %s already names the operator", path)
+	}
+	pinned, err := credentials.ParseFleetID(c.String("fleet"))
+	if err != nil {
+		return err
+	}
+	if pinned != "" && pinned != cred.Fleet {
+		return fleet.Errorf(fleet.Invalid, "%s belongs to fleet %s, not %s", path, cred.Fleet, pinned)
+	}
+	addresses, err := l.Adopt(c.Context, &cred, c.Args().First())
+	if err != nil {
+		return err
+	}
+	e.Sent = true
+	admitted, err := l.Try(c.Context, cred, addresses)
+	if err != nil {
+		return err
+	}
+	return e.keep(c, l, admitted, "")
+}
+
+// mayText is what an operator may, for people.
+func mayText(may []string) string {
+	switch {
+	case slices.Contains(may, "*"):
+		return "do everything"
+	case len(may) == 0:
+		return "read"
+	}
+	return "read and " + strings.Join(may, ", ")
+}
+
+func (e *CLI) LogoutCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "logout", Category: kit.CategoryMe, ArgsUsage: "[NAME]", Usage: "delete a credential from this machine",
+		Description: `Delete the credential of context NAME (see "fleet context ls"), by default the
+current one. The fleet accepts the key until you run "fleet operator rm".
+
+A login from single sign-on is also revoked, with the logins that it replaced and the
+leases that were approved for them, and needs no confirmation. The fleet's address is
+kept for the next "fleet login --sso"; "fleet context rm" deletes that too.
+
+Example:
+  fleet logout acme
+
+Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
+		Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.ContextFlags()[1:]),
+	}, 0, 1, func(c *cli.Context) error {
+		name := c.Args().First()
+		if name == "" {
+			which, err := e.Choose(c)
+			if kit.IsNoCredential(err) && e.Store().Deleted("*") { // a named context gives another error
+				e.Say("nothing to do: the credential was already deleted")
+				return nil
+			}
+			if err != nil {
+				return e.NameFleet(c, err)
+			}
+			if which.Name == "" {
+				selected := "the file " + which.Path
+				if which.Path == "" {
+					selected = "an inline key"
+				}
+				return kit.Usagef("%s selects %s, but logout deletes only credentials in ~/.config/fleet", which.Reason, selected).
+					WithHint("run fleet logout NAME; list the names with: fleet context ls")
+			}
+			name = which.Name
+		}
+		return e.forget(c, false, name)
+	})
+}
+
+func (e *CLI) WhoamiCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "whoami", Category: kit.CategoryMe, Usage: "show your operator name and permissions",
+		Description: `Query the fleet, which confirms that it accepts your key. Each rule of your roles is
+shown on one line. For a lease, parent is the operator who issued it. After single
+sign-on, provider and subject identify you.
+
+Example:
+  fleet whoami` + kit.RequestExits,
+		Flags: kit.ReadFlags(),
+	}, 0, 0, e.Connected(func(c *cli.Context, api *client.Client) error {
+		var who fleet.GetCallerIdentityResult
+		if err := ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
+			return err
+		}
+		which, err := e.Choose(c)
+		if err != nil {
+			return err
+		}
+		return e.Print(c, kit.Result{Value: who, Names: []string{string(who.Operator)}, Table: func(w io.Writer) {
+			pairs := []string{"operator", string(who.Operator), "key", who.KeyId, "fleet", who.FleetName + "  " + string(who.FleetId)}
+			if len(who.Roles) == 0 || len(who.May) > 0 {
+				pairs = append(pairs, "may", mayText(who.May))
+			}
+			for _, role := range who.Roles {
+				for i := range role.Rules {
+					pairs = append(pairs, "role", role.Name+": "+accesscmd.RuleSummary(&role.Rules[i]))
+				}
+				if role.Approvers != nil {
+					pairs = append(pairs, "role", role.Name+": requires the approval of "+approvals.Who(role.Approvers))
+				}
+			}
+			pairs = append(pairs, accesscmd.OriginRows(who.Parent, who.Login)...)
+			kit.Properties(w, append(pairs, "since", kit.Date(who.Created), "until", kit.Date(who.Until),
+				"credential", e.Tilde(which.Path), "used", which.Reason)...)
+		}})
+	}))
+}

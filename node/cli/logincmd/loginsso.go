@@ -1,0 +1,273 @@
+package logincmd
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/bounded"
+	"fleet/node/operator/credentials"
+	"fleet/node/operator/logins"
+	"fleet/node/operator/providers"
+)
+
+// signOnFlags are shared by "login --sso" and "sso test".
+func signOnFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.BoolFlag{Name: "no-browser", Usage: "OIDC: print the link without opening a browser"},
+		&cli.BoolFlag{Name: "password-stdin", Usage: "LDAP: read the password from the first line of stdin"},
+	}
+}
+
+func checkLoginFlags(c *cli.Context) error {
+	for _, name := range []string{"operator", "key-file", "no-wait"} {
+		if c.Bool("sso") && c.IsSet(name) {
+			return kit.Usagef("--%s cannot be used with --sso", name)
+		}
+	}
+	return stored.CheckTaskFlags(c, []stored.FlagGroup{stored.Require("provider user password-stdin no-browser until", "--sso", c.Bool("sso"))})
+}
+
+// loginSSO logs in through an identity provider. wait limits the time that the user has for it.
+func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) error {
+	now := e.Now()
+	until, err := kit.UntilFlag(c, now)
+	if err != nil {
+		return err
+	}
+	var seconds int64
+	if until > 0 {
+		seconds = max(until-now.Unix(), 1)
+	}
+	l.SSO = new(credentials.Account)
+	t, err := e.ssoTarget(c, &l)
+	if err != nil {
+		return err
+	}
+	guest, last, err := l.Guest(t)
+	if err != nil {
+		return err
+	}
+	e.Sent = true
+	offer, err := chooseProvider(c, guest, last.Provider)
+	if err != nil {
+		return err
+	}
+	if l.SSO.Provider = offer.Name; offer.Name == last.Provider {
+		l.SSO.User = last.User
+	}
+	ctx, cancel := withinLogin(c.Context, wait)
+	defer cancel()
+	var lease *fleet.PlanLoginResult
+	cred := identity.Credential{Fleet: t.Fleet, Name: t.Name}
+	if offer.IsOIDC() {
+		lease, cred.Key, err = e.loginInBrowser(ctx, c, guest, offer, seconds)
+	} else {
+		lease, cred.Key, err = e.loginWithPassword(ctx, c, offer, l.SSO, logins.PasswordRequest{Fleet: t.Fleet, Provider: offer.Name, Seconds: seconds})
+	}
+	if err != nil {
+		return err
+	}
+	if cred.Operator, err = fleet.ParseOperatorName(string(lease.Name)); err != nil {
+		return err
+	}
+	cred.Addresses = credentials.MergeAddresses(guest.Addresses(), nil)
+	// A short login may have expired already, and then waiting does not help.
+	ctx, cancel = context.WithTimeout(c.Context, min(kit.LeaseVisible, cmp.Or(time.Duration(seconds)*time.Second, kit.LeaseVisible)))
+	defer cancel()
+	admitted, err := l.Wait(ctx, cred, cred.Addresses, func(bool) {})
+	if errors.Is(err, context.DeadlineExceeded) { // ask again for the reason
+		admitted, err = l.Try(c.Context, cred, cred.Addresses)
+	}
+	if err != nil {
+		return err
+	}
+	if lease.Until < until-int64(time.Minute/time.Second) {
+		e.Notes([]string{"the login expires before --until, which exceeds the lifetime that provider " + offer.Name + " allows"})
+	}
+	return e.keep(c, l, admitted, "")
+}
+
+func withinLogin(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, wait,
+		fleet.Errorf(fleet.Other, "the login was not completed within %s", kit.Short(wait)).WithHint("start again, or allow more time with --timeout DURATION"))
+}
+
+// ssoTarget finds the fleet: that of HOST, of a context, or of the local agent.
+func (e *CLI) ssoTarget(c *cli.Context, l *credentials.Login) (*credentials.Target, error) {
+	if c.NArg() > 0 {
+		return e.loginTarget(c, *l)
+	}
+	pinned, err := credentials.ParseFleetID(c.String("fleet"))
+	if err != nil {
+		return nil, err
+	}
+	if name := e.Getenv("FLEET_CONTEXT"); l.Context == "" && credentials.CheckName(name) == nil && e.Store().Deleted(name) {
+		l.Context = name // it may have been logged out of
+	}
+	selected, _ := e.ChooseNamed("", "") // without one, there are other sources
+	if t, err := l.Recall(selected, pinned); t != nil || err != nil {
+		return t, err
+	}
+	return e.loginTarget(c, *l)
+}
+
+// chooseProvider returns the provider of --provider, or else the last one used, or the only one.
+func chooseProvider(c *cli.Context, guest *client.Guest, last string) (*fleet.ProviderOffer, error) {
+	offers, err := guest.Providers(c.Context, "")
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(offers, func(o fleet.ProviderOffer) bool { return o.Name == last }) {
+		last = ""
+	}
+	return logins.Choose(offers, cmp.Or(strings.ToLower(strings.TrimSpace(c.String("provider"))), last))
+}
+
+func (e *CLI) browserLogin(c *cli.Context, provider string) (*providers.BrowserLogin, error) {
+	for _, name := range []string{"user", "ask-password", "password-stdin"} {
+		if c.IsSet(name) {
+			return nil, kit.Usagef("--%s cannot be used with provider %s, which logs you in with a browser", name, provider)
+		}
+	}
+	login := &providers.BrowserLogin{Pasted: e.In, Say: e.Say}
+	if !c.Bool("no-browser") {
+		login.Getenv = e.Getenv
+	}
+	return login, nil
+}
+
+func (e *CLI) loginInBrowser(ctx context.Context, c *cli.Context, guest *client.Guest, offer *fleet.ProviderOffer,
+	seconds int64) (_ *fleet.PlanLoginResult, key identity.PrivateKey, _ error) {
+	login, err := e.browserLogin(c, offer.Name)
+	if err != nil {
+		return nil, key, err
+	}
+	login.Guest, login.Offer, login.Seconds = guest, offer, seconds
+	result, key, err := login.Run(ctx)
+	if err != nil {
+		return nil, key, err
+	}
+	return &result.PlanLoginResult, key, nil
+}
+
+// loginWithPassword completes and sends req. account has the default user, and gets the one that was used.
+func (e *CLI) loginWithPassword(ctx context.Context, c *cli.Context, offer *fleet.ProviderOffer, account *credentials.Account,
+	req logins.PasswordRequest) (_ *fleet.PlanLoginResult, key identity.PrivateKey, err error) {
+	if req.User = c.String("user"); req.User == "" && e.InTTY && !c.Bool("password-stdin") {
+		fmt.Fprint(e.Err, kit.EscapeCell(strings.TrimSuffix(fmt.Sprintf("User at %s [%s]", offer.Name, account.User), " []")), ": ")
+		if req.User, err = e.awaitInput(ctx, e.readLine); err != nil {
+			return nil, key, err
+		}
+	}
+	if req.User = cmp.Or(strings.TrimSpace(req.User), account.User); req.User == "" {
+		return nil, key, kit.Usagef("provider %s requires a user", offer.Name).WithHint("specify it with --user NAME")
+	}
+	account.User = req.User
+	if _, err := logins.ProbeConsole(ctx, offer.ConsoleURL, offer.ConsoleCA); err != nil {
+		return nil, key, logins.Unreachable(offer, err)
+	}
+	if req.Password, err = e.directoryPassword(ctx, c, fmt.Sprintf("%s (sent to %s)", req.User, offer.ConsoleURL)); err != nil {
+		return nil, key, err
+	}
+	if key, err = identity.GenerateKey(); err != nil {
+		return nil, key, err
+	}
+	public := key.Public()
+	req.PublicKey = public[:]
+	lease, err := logins.SendPassword(ctx, offer, &req)
+	return lease, key, err
+}
+
+// directoryPassword reads a password from stdin, or asks for it without echo.
+func (e *CLI) directoryPassword(ctx context.Context, c *cli.Context, whose string) (string, error) {
+	read := e.readLine
+	switch {
+	case e.InTTY:
+		fmt.Fprintf(e.Err, "Password of %s: ", kit.EscapeCell(whose))
+		defer fmt.Fprintln(e.Err)
+		read = func() (string, error) {
+			b, err := e.Password()
+			return string(b), err
+		}
+	case !c.Bool("password-stdin"):
+		return "", kit.Usagef("cannot ask for the password: stdin is not a terminal").WithHint("pass it on stdin with --password-stdin")
+	}
+	password, err := e.awaitInput(ctx, read)
+	if err == nil && password == "" {
+		err = kit.Usagef("the password is empty")
+	}
+	return password, err
+}
+
+// readLine returns the next line of stdin without its line ending.
+func (e *CLI) readLine() (string, error) {
+	line, err := bufio.NewReader(bounded.Reader(e.In, kit.MaxTypedLine)).ReadString('\n')
+	switch {
+	case fleet.KindOf(err) == fleet.TooLarge:
+		return "", kit.Usagef("the line on stdin exceeds %d bytes", kit.MaxTypedLine)
+	case err != nil && !errors.Is(err, io.EOF):
+		return "", fmt.Errorf("read stdin: %w", err)
+	}
+	return strings.TrimSuffix(strings.TrimSuffix(line, "\n"), "\r"), nil
+}
+
+// awaitInput abandons a read when ctx ends, and then turns the terminal's echo back on.
+func (e *CLI) awaitInput(ctx context.Context, read func() (string, error)) (string, error) {
+	if f, ok := e.In.(*os.File); ok {
+		if state, err := term.GetState(int(f.Fd())); err == nil {
+			defer term.Restore(int(f.Fd()), state)
+		}
+	}
+	var text string
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		text, err = read()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return text, err
+	case <-ctx.Done():
+		return "", context.Cause(ctx)
+	}
+}
+
+// endLogin revokes the logins of a context, if the fleet can be reached, and deletes its key.
+func (e *CLI) endLogin(c *cli.Context, name string) error {
+	who := credentials.Choice{Path: e.Store().Path(name)}.View()
+	opts := client.Options{Dial: e.Dial, Now: e.Now, Command: kit.RunningCommand(c), Agent: e.Local(c)}
+	var err error
+	if opts.Addresses, err = e.Addresses(c); err != nil {
+		return err
+	}
+	warnings, revoked := e.Store().Revoke(c.Context, name, opts)
+	if err := e.Store().Delete(name); err != nil {
+		return err
+	}
+	e.Say(fmt.Sprintf("logged %s out of fleet %s", who.Operator, who.FleetName))
+	e.WarningLines(warnings)
+	if revoked != nil && fleet.KindOf(revoked) != fleet.Unauthenticated { // otherwise it has ended already
+		e.WarningLines([]fleet.Warning{{
+			Message: "the key was deleted, but its login was not revoked: " + strings.Join(strings.Fields(revoked.Error()), " "),
+			Remedy:  "it expires by itself; if the key may have been copied, run: fleet revoke " + string(who.Operator),
+		}})
+	}
+	return nil
+}

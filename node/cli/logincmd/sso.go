@@ -1,0 +1,165 @@
+package logincmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/providers"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/sso"
+)
+
+func (e *CLI) SSOCommand() *cli.Command {
+	e.Offer(kit.StoredNames(fleet.ProviderType), "PROVIDER")
+	e.Offer(kit.StoredNames(definition.Parameter), "sso SECRET")
+	return &cli.Command{
+		Name: "sso", Category: kit.CategoryNouns, Usage: "manage single sign-on with OIDC, LDAP and Active Directory",
+		Subcommands: []*cli.Command{
+			kit.Interruptible(e.ssoPutCommand()),
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list identity providers",
+				Description: "LOGINS counts the active logins; \"fleet lease ls\" lists them.\n\nExample:\n  fleet sso ls" + kit.RequestExits,
+				Flags:       kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.ssoLs)),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show an identity provider and the roles of its groups",
+				Description: "Examples:\n  fleet sso show corp\n  fleet sso show corp --content > corp.yaml" + kit.RequestExits,
+				Flags:       append(kit.ReadFlags(), &cli.BoolFlag{Name: "content", Usage: `print the provider as a file for "fleet sso put"`}),
+			}, 1, 1, e.forProvider(e.ssoShow)),
+			e.ssoTestCommand(),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete identity providers",
+				Description: `The provider's logins end at once, also if you put it back.
+
+Example:
+  fleet sso rm corp` + kit.RequestExits,
+				Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, -1, e.ssoRm),
+		},
+	}
+}
+
+// forProvider is an action on the provider that the first argument names.
+func (e *CLI) forProvider(action func(*cli.Context, *client.Client, *providers.View) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if err := sso.CheckName(c.Args().First()); err != nil {
+			return err
+		}
+		return e.Connected(func(c *cli.Context, api *client.Client) error {
+			v, err := providers.Find(c.Context, api, c.Args().First())
+			if err != nil {
+				return err
+			}
+			return action(c, api, v)
+		})(c)
+	}
+}
+
+// providerText returns a provider's protocol and address.
+func providerText(p *fleet.IdentityProvider) string {
+	if p.OIDC != nil {
+		return "OIDC " + p.OIDC.Issuer
+	}
+	return "LDAP " + strings.Join(p.LDAP.Servers, " ")
+}
+
+func (e *CLI) ssoLs(c *cli.Context, api *client.Client) error {
+	all, err := providers.List(c.Context, api)
+	if err != nil {
+		return err
+	}
+	t := kit.NewTable("NAME", "TYPE", "GROUPS", "LIFETIME", "LOGINS", "SERVER")
+	var warnings []fleet.Warning
+	for _, v := range all {
+		protocol, server, _ := strings.Cut(providerText(&v.IdentityProvider), " ")
+		t.Add(v.Name, protocol, fmt.Sprint(len(v.Groups)), sso.FormatLifetime(sso.Lifetime(&v.IdentityProvider)), fmt.Sprint(v.ActiveLogins), server)
+		warnings = append(warnings, v.Warnings()...)
+	}
+	defer e.WarningLines(warnings)
+	names := operator.Map(all, func(v providers.View) string { return v.Name })
+	return e.Print(c, kit.Result{Value: struct{ Providers []providers.View }{all}, Names: names, Table: t.Write})
+}
+
+func (e *CLI) ssoShow(c *cli.Context, _ *client.Client, v *providers.View) error {
+	p := &v.IdentityProvider
+	if c.Bool("content") {
+		_, err := e.Out.Write(folder.FormatProvider(v.Name, p))
+		return err
+	}
+	warnings := v.Warnings()
+	if v.Stopped != "" {
+		warnings = append(warnings, fleet.Warning{
+			Message: fmt.Sprintf("identity provider %s stopped working: %s", v.Name, v.Stopped), Remedy: "correct that, then check it with: fleet sso test " + v.Name,
+		})
+	}
+	defer e.WarningLines(warnings)
+	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
+		rows := []string{"provider", fmt.Sprintf("%s, version %d, put by %s on %s", v.Name, v.Version, v.Operator, kit.Date(v.Modified)), "description", p.Description}
+		for _, f := range append(sso.Fields(p), sso.Field{Name: "CA", Text: &p.CA}) {
+			text := f.Value()
+			if f.Name == "RedirectURL" {
+				text = cmp.Or(text, sso.DefaultRedirectURL)
+			} else if strings.HasSuffix(f.Name, "CA") && text != "" {
+				text = kit.Count(strings.Count(text, "-----BEGIN"), "certificate")
+			}
+			rows = append(rows, flagOfProviderField[f.Name], text)
+		}
+		kit.Properties(w, append(rows, "lifetime", sso.FormatLifetime(sso.Lifetime(p)), "logins", fmt.Sprint(v.ActiveLogins, " active"))...)
+		t := kit.NewTable("GROUP", "ROLES")
+		for _, g := range p.Groups {
+			t.Add(g.Group, strings.Join(operator.Map(g.Roles, func(role string) string {
+				if slices.Contains(v.MissingRoles, role) {
+					return role + " (missing)"
+				}
+				return role
+			}), ", "))
+		}
+		fmt.Fprintln(w)
+		t.Write(w)
+	}})
+}
+
+func (e *CLI) ssoRm(c *cli.Context) error {
+	names := slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))
+	for _, name := range names {
+		if err := sso.CheckName(name); err != nil {
+			return err
+		}
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		found, err := providers.List(c.Context, api, names...)
+		if err != nil {
+			return err
+		}
+		what := operator.Map(found, func(v providers.View) string {
+			return v.Name + " and end its " + kit.Count(v.ActiveLogins, "active login")
+		})
+		if len(found) > 0 {
+			if err := e.ConfirmUnlessYes(c, "Delete identity provider "+strings.Join(what, ", and ")+"?"); err != nil {
+				return err
+			}
+		}
+		gone, err := definitions.Remove(c.Context, api, fleet.ProviderType, names)
+		if err != nil {
+			return err
+		}
+		for _, note := range gone {
+			_ = e.RemovedBefore(note) // it prints the note
+		}
+		for _, v := range found {
+			e.Say(fmt.Sprintf("deleted identity provider %s; %s stopped working", v.Name, kit.Count(v.ActiveLogins, "login")))
+		}
+		return nil
+	})(c)
+}

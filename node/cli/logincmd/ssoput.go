@@ -1,0 +1,228 @@
+package logincmd
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/providers"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/sso"
+	"fleet/node/spec/window"
+)
+
+func (e *CLI) ssoPutCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "put", ArgsUsage: "NAME", Usage: "create or replace an identity provider",
+		Description: `Lets the members of the mapped groups log in as USER@NAME, with the roles of their
+groups. This requires all permissions, and an operator's own key that does not expire.
+The flags replace the whole provider. A login is suspended while its groups no longer
+map to its roles.
+
+With --issuer, people log in with a browser, and the voters connect to the provider.
+With --ldap, people send their password to a shared console ("fleet console --listen"),
+whose operator needs CreateLease and the mapped roles. LDAP connections always use TLS.
+
+A SECRET is the path of a secret parameter ("fleet param put /PATH --secret"), never the
+value. A GROUP of a directory is a DN, or a name that only one group has.
+
+Examples:
+  fleet sso put corp --issuer https://login.example.com --client-id fleet \
+    --group web-team=web-ops --group sre=admin
+  fleet sso put ad --ldap dc1.corp.example.com --ldap dc2.corp.example.com --ca corp-ca.cer \
+    --domain corp.example.com --console portal --console-url https://fleet.example.com \
+    --group 'CN=Web Team,OU=Groups,DC=corp,DC=example,DC=com=web-ops,viewer'
+  fleet sso put --file corp.yaml` + kit.RequestExits,
+		Flags: kit.Flags(providerFlags(), []cli.Flag{
+			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the provider from the YAML or JSON `FILE` (- for stdin); NAME is then optional"},
+		}, kit.OutputFlag(), kit.ClientFlags()),
+	}, 0, -1, e.ssoPut)
+}
+
+// providerFlags define the content of a provider.
+func providerFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.GenericFlag{Name: "group", Value: &kit.RawValues{}, Usage: "give roles to a group's members: `GROUP=ROLE`[,ROLE]; repeatable"},
+		&cli.StringFlag{Name: "issuer", Usage: "OIDC: the issuer's `URL`, exactly as its tokens have it"},
+		&cli.StringFlag{Name: "client-id", Usage: "OIDC: the client `ID` that is registered for fleet"},
+		&cli.StringFlag{Name: "client-secret", Usage: "OIDC: authenticate the client with the value of `SECRET` (default: a public client)"},
+		&cli.StringSliceFlag{Name: "scope", Usage: "OIDC: request `SCOPE` besides openid; repeatable (default: profile, email and groups, if offered)"},
+		&cli.StringFlag{Name: "user-claim", Usage: "OIDC: the `CLAIM` with the user's name (default: preferred_username, email or sub)"},
+		&cli.StringFlag{Name: "groups-claim", Usage: "OIDC: the `CLAIM` with the groups; dots select nested claims (default groups)"},
+		&cli.StringFlag{Name: "redirect-url", Usage: "OIDC: the loopback `URL` where the CLI waits (default " + sso.DefaultRedirectURL + ")"},
+		&cli.StringFlag{Name: "proxy", Usage: "OIDC: `URL` of an HTTP proxy, or none (default: each voter's environment)"},
+		&cli.StringSliceFlag{Name: "ldap", Usage: "LDAP: server `URL`: ldaps://HOST[:PORT], or ldap:// for StartTLS; repeatable"},
+		&cli.StringFlag{Name: "domain", Usage: "LDAP: the DNS `NAME` of an Active Directory domain"},
+		&cli.StringFlag{Name: "base-dn", Usage: "LDAP: search below `DN` (default: that of --domain)"},
+		&cli.StringFlag{Name: "bind-dn", Usage: "LDAP: search as the account `DN`, or with --domain also USER@DOMAIN (default: anonymously, or as the user)"},
+		&cli.StringFlag{Name: "bind-password", Usage: "LDAP: that account's password is in `SECRET`"},
+		&cli.StringFlag{Name: "user-attribute", Usage: "LDAP: the `ATTRIBUTE` with the user's name (default: uid, or sAMAccountName with --domain)"},
+		&cli.StringFlag{Name: "user-filter", Usage: "LDAP: accept only users who match `FILTER`"},
+		&cli.StringFlag{Name: "group-base-dn", Usage: "LDAP: search for groups below `DN` (default: the base DN)"},
+		&cli.StringSliceFlag{Name: "console", Usage: "LDAP: let the shared console of `OPERATOR` issue logins; repeatable"},
+		&cli.StringFlag{Name: "console-url", Usage: "LDAP: the `URL` of that console, where the CLI sends passwords"},
+		&cli.StringFlag{Name: "console-ca", Usage: "LDAP: verify the console with the certificates in `FILE` (default: the system's)"},
+		&cli.StringFlag{Name: "ca", Usage: "verify the provider with the PEM or DER certificates in `FILE` (default: the system's)"},
+		&cli.StringFlag{Name: "lifetime", Usage: "end each login after `DURATION`, at most 7d (default 8h)"},
+		&cli.StringFlag{Name: "description", Usage: "`TEXT` that anyone who can reach a voter may read"},
+	}
+}
+
+// flagOfProviderField names the flag that sets each field.
+var flagOfProviderField = map[string]string{
+	"Groups": "group", "CA": "ca", "Lifetime": "lifetime", "Description": "description",
+	"Issuer": "issuer", "ClientID": "client-id", "ClientSecret": "client-secret", "Scopes": "scope", "UserClaim": "user-claim",
+	"GroupsClaim": "groups-claim", "RedirectURL": "redirect-url", "Proxy": "proxy",
+	"Servers": "ldap", "Domain": "domain", "BaseDN": "base-dn", "BindDN": "bind-dn", "BindPassword": "bind-password", "UserAttribute": "user-attribute",
+	"UserFilter": "user-filter", "GroupBaseDN": "group-base-dn", "Consoles": "console", "ConsoleURL": "console-url", "ConsoleCA": "console-ca",
+}
+
+func (e *CLI) readProvider(c *cli.Context) (in stored.PutInput[fleet.IdentityProvider], err error) {
+	line := stored.PutLine{Noun: "sso", Name: c.Args().First(), Path: c.String("file")}
+	defined := slices.ContainsFunc(providerFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
+	if !c.IsSet("file") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name)) {
+		line.Path, line.Name = line.Name, ""
+	}
+	switch {
+	case c.NArg() > 1: // it may be the second word of a password, so it is not repeated
+		return in, kit.Usagef("fleet sso put takes only one NAME").WithHint("quote values that contain spaces, and repeat --group and --ldap for each value")
+	case line.Path != "" && defined:
+		return in, kit.Usagef("%s defines the whole provider: it cannot be combined with flags that define one", line.Path)
+	case line.Path != "":
+		return stored.ReadPutFile(stored.On(e.Env), line, func(content []byte) (in stored.PutInput[fleet.IdentityProvider], err error) {
+			if in.Name, in.Content, err = folder.ParseProvider(content); err == nil {
+				_, err = providers.Encode(in.Content)
+			}
+			return in, err
+		})
+	case line.Name == "":
+		return in, kit.Usagef("fleet sso put requires a NAME or --file FILE").WithHint("fleet sso put --help")
+	}
+	in.Name, in.Explain = line.Name, func(err error) error { return stored.ByFieldFlag(flagOfProviderField, err) }
+	if in.Content, err = e.providerOfFlags(c); err == nil {
+		_, err = providers.Encode(in.Content)
+	}
+	return in, in.Explain(err)
+}
+
+func checkProviderFlags(c *cli.Context) error {
+	for _, f := range providerFlags() {
+		if text, ok := f.(*cli.StringFlag); ok && text.Name != "description" && c.IsSet(text.Name) && strings.TrimSpace(c.String(text.Name)) == "" {
+			return kit.Usagef("--%s is empty", text.Name)
+		}
+	}
+	if c.IsSet("issuer") == c.IsSet("ldap") {
+		return kit.Usagef("specify either --issuer or --ldap").
+			WithHint("put replaces the whole provider; to change a part, edit the output of: fleet sso show NAME --content")
+	}
+	return stored.CheckTaskFlags(c, []stored.FlagGroup{
+		stored.Require("client-id client-secret scope user-claim groups-claim redirect-url proxy", "--issuer", c.IsSet("issuer")),
+		stored.Require("domain base-dn bind-dn bind-password user-attribute user-filter group-base-dn console console-url console-ca", "--ldap", c.IsSet("ldap")),
+	})
+}
+
+func (e *CLI) providerOfFlags(c *cli.Context) (p *fleet.IdentityProvider, err error) {
+	if err := checkProviderFlags(c); err != nil {
+		return nil, err
+	}
+	p = &fleet.IdentityProvider{Description: c.String("description")}
+	if c.IsSet("issuer") {
+		p.OIDC = new(fleet.OIDCProvider)
+	} else {
+		p.LDAP = new(fleet.LDAPProvider)
+	}
+	for _, f := range append(sso.Fields(p), sso.Field{Name: "CA", Text: &p.CA}) {
+		switch name := flagOfProviderField[f.Name]; {
+		case !c.IsSet(name):
+		case f.List != nil:
+			*f.List = c.StringSlice(name)
+		case strings.HasSuffix(f.Name, "CA"):
+			file, err := e.ReadBytes(c.String(name), 4*sso.MaxContent)
+			if err != nil {
+				return nil, kit.Usagef("--%s: %s", name, err)
+			}
+			if *f.Text, err = sso.DecodeCA(file); err != nil {
+				return nil, window.In(f.Name, err)
+			}
+		default:
+			*f.Text = c.String(name)
+		}
+	}
+	for _, text := range *c.Generic("group").(*kit.RawValues) {
+		g, err := sso.ParseGroup(text)
+		if err != nil {
+			return nil, window.In("Groups", err)
+		}
+		p.Groups = append(p.Groups, g)
+	}
+	if c.IsSet("lifetime") {
+		p.LifetimeSeconds, err = sso.ParseLifetime(c.String("lifetime"))
+	}
+	sso.Normalize(p)
+	return p, window.In("Lifetime", err)
+}
+
+func (e *CLI) ssoPut(c *cli.Context) error {
+	in, err := e.readProvider(c)
+	if err := cmp.Or(err, sso.CheckName(in.Name)); err != nil {
+		return err
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		suspended := providers.WatchLogins(c.Context, api)
+		done, old, err := providers.Put(c.Context, api, in.Name, in.Content)
+		if err != nil {
+			return in.Explain(err)
+		}
+		if !done.Unchanged {
+			defer func() {
+				e.WarningLines(suspended())
+				e.Notes(providerNotes(in.Name, old, in.Content))
+			}()
+		}
+		return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string {
+			return providerText(in.Content) + ", " + kit.Count(len(in.Content.Groups), "group")
+		})
+	})(c)
+}
+
+// providerNotes says what a put dropped, and what to do next. old may be nil.
+func providerNotes(name string, old, p *fleet.IdentityProvider) (notes []string) {
+	if old != nil {
+		fields, mappings := providers.Dropped(old, p)
+		dropped := slices.Concat(operator.Map(fields, func(field string) string { return "--" + flagOfProviderField[field] }),
+			operator.Map(mappings, func(mapping string) string { return "--group " + kit.ShellWord(mapping) }))
+		if len(dropped) > 0 {
+			notes = append(notes, "put replaces the whole provider; this dropped "+strings.Join(dropped, ", "))
+		}
+	}
+	if len(p.Groups) == 0 {
+		notes = append(notes, "nobody can log in until you map a group with --group GROUP=ROLE")
+	}
+	if old != nil && registration(old) == registration(p) {
+		return notes
+	}
+	if p.OIDC == nil {
+		return append(notes, fmt.Sprintf("start the shared console at %s, then check a user with: fleet sso test %s USER", p.LDAP.ConsoleURL, name))
+	}
+	return append(notes,
+		fmt.Sprintf("register the redirect URL %s at the provider, and for a shared console also https://CONSOLE/sso/callback", cmp.Or(p.OIDC.RedirectURL, sso.DefaultRedirectURL)),
+		"then check a login with: fleet sso test "+name)
+}
+
+// registration returns the settings that must match something outside the fleet.
+func registration(p *fleet.IdentityProvider) [3]string {
+	if p.OIDC == nil {
+		return [3]string{p.LDAP.ConsoleURL}
+	}
+	return [3]string{p.OIDC.Issuer, p.OIDC.ClientID, p.OIDC.RedirectURL}
+}

@@ -1,0 +1,139 @@
+package logincmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/providers"
+	"fleet/node/spec/sso"
+	"fleet/node/system/browser"
+)
+
+func (e *CLI) ssoTestCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "test", ArgsUsage: "NAME [USER]", Usage: "show a user's groups and roles, or why their login fails",
+		Description: `No lease is issued.
+
+OIDC: you log in with a browser, and every voter verifies the result. Without a terminal,
+a browser or --no-browser, only the voters' connection to the provider is tested.
+
+LDAP: this machine connects to each server and to the console, and looks up USER. You
+are asked for the user's password only with --ask-password, or if there is no bind account.
+
+Examples:
+  fleet sso test corp
+  fleet sso test ad alice
+
+Exit codes: 0 no problem found, 1 the login would fail or the request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
+		Flags: kit.Flags(signOnFlags(), []cli.Flag{
+			&cli.BoolFlag{Name: "ask-password", Usage: "LDAP: ask for the user's password, and check it"},
+			&cli.StringFlag{Name: "timeout", Usage: "wait at most `DURATION` for the login (default 10m)"},
+		}, kit.OutputFlag(), kit.ClientFlags()),
+	}, 1, -1, func(c *cli.Context) error {
+		if c.NArg() > 2 { // it may be a password, so it is not repeated
+			return kit.Usagef("fleet sso test takes only NAME and USER").WithHint("--ask-password takes no value")
+		}
+		return e.forProvider(e.ssoTest)(c)
+	})
+}
+
+func (e *CLI) ssoTest(c *cli.Context, api *client.Client, v *providers.View) error {
+	wait, err := kit.DurationFlag(c, "timeout")
+	if err != nil {
+		return err
+	}
+	ctx, cancel := withinLogin(c.Context, cmp.Or(wait, defaultLogin))
+	defer cancel()
+	test := e.testLDAP
+	if v.OIDC != nil {
+		test = e.testOIDC
+	}
+	r, err := test(ctx, c, api, v)
+	if err != nil {
+		return err
+	}
+	if v.Stopped != "" {
+		r.Problems = append(r.Problems, v.Stopped)
+	}
+	var names []string
+	if r.Lease != nil {
+		names = []string{string(r.Lease.Name)}
+	}
+	if err := e.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) { writeLoginReport(w, r, sso.Lifetime(&v.IdentityProvider)) }}); err != nil {
+		return err
+	}
+	e.WarningLines(append(v.Warnings(), operator.Map(r.Warnings, func(text string) fleet.Warning { return fleet.Warning{Message: text} })...))
+	if len(r.Problems) > 0 {
+		return fleet.Errorf(fleet.Other, "the login would fail: %s", strings.Join(r.Problems, "\n"))
+	}
+	return nil
+}
+
+func (e *CLI) testOIDC(ctx context.Context, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
+	login, err := e.browserLogin(c, v.Name)
+	switch {
+	case err != nil:
+		return nil, err
+	case !e.InTTY && !c.Bool("no-browser") && !browser.Available(e.Getenv):
+		login = nil
+		e.Notes([]string{
+			"there is no terminal or browser, so no login is tested; to get a link for one, add --no-browser",
+			"only a login checks the client ID, the client secret and the redirect URL",
+		})
+	case c.NArg() > 1:
+		e.Notes([]string{fmt.Sprintf("OIDC cannot look up a user: the result is for whoever logs in, so log in as %s", c.Args().Get(1))})
+	}
+	return providers.TestOIDC(ctx, api, v.Name, login)
+}
+
+func (e *CLI) testLDAP(ctx context.Context, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
+	user, asked := strings.TrimSpace(c.Args().Get(1)), c.Bool("ask-password") || c.Bool("password-stdin")
+	switch {
+	case user == "" && asked:
+		return nil, kit.Usagef("a password requires a USER").WithHint("fleet sso test %s USER", v.Name)
+	case user == "" || !asked && (v.LDAP.BindDN != "" || !e.InTTY):
+		return providers.TestLDAP(ctx, api, v.Name, user, nil)
+	}
+	password, err := e.directoryPassword(ctx, c, user)
+	if err != nil {
+		return nil, err
+	}
+	return providers.TestLDAP(ctx, api, v.Name, user, &password)
+}
+
+func writeLoginReport(w io.Writer, r *providers.Report, lifetime time.Duration) {
+	rows := []string{"provider", r.Provider, "login page", r.LoginPage, "scopes", strings.Join(r.Scopes, " ")}
+	for _, s := range r.Servers {
+		rows = append(rows, "server", s.Server+": "+cmp.Or(s.Problem, "ok"))
+	}
+	if s := r.Console; s != nil {
+		rows = append(rows, "console", s.Server+": "+cmp.Or(s.Problem, "ok"))
+	}
+	switch p := r.Person; {
+	case p != nil:
+		rows = append(rows, "user", p.User, "subject", p.Subject)
+		if len(p.Groups) == 0 {
+			rows = append(rows, "group", "none")
+		}
+		for _, group := range p.Groups { // one on each line, because DNs contain commas
+			rows = append(rows, "group", group)
+		}
+	case len(r.Problems) == 0:
+		rows = append(rows, "user", "none was tested")
+	}
+	if l := r.Lease; l != nil {
+		rows = append(rows, "name", string(l.Name), "roles", strings.Join(l.Roles, " "), "lifetime", sso.FormatLifetime(lifetime))
+	}
+	kit.Properties(w, rows...)
+}

@@ -1,0 +1,281 @@
+package nodecmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+	"fleet/node/operator/credentials"
+	"fleet/node/ssm"
+	"fleet/node/trust/ops"
+)
+
+const maxExpires = 30 * 24 * time.Hour
+
+func (e *CLI) ActivationCommand() *cli.Command {
+	e.Offer(activationSource.Complete, "ACTIVATION")
+	return &cli.Command{
+		Name: "activation", Aliases: []string{"activations"}, Category: kit.CategoryNouns, Usage: "manage activations, which let hosts join",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "create", Usage: "create an activation and print its join token",
+				Description: `Create an activation and print its join token, once. Anyone with the token can enrol
+up to --limit hosts until it expires. The hosts get the activation's labels.
+
+With --replaces, the one host that joins takes over the name and labels of NODE.
+NODE is removed at that moment, as by "fleet node rm", and its history stays under
+its old ID. Voters cannot be replaced this way. --replaces also requires the
+DeregisterManagedInstance permission.
+
+Examples:
+  fleet activation create --limit 2 --label env=prod --token-file t
+  fleet activation create --expires 2h --name web3
+  fleet activation create --replaces web7 --token-file t` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{
+					&cli.IntFlag{Name: "limit", Value: 1, Usage: "allow `N` hosts to join, 1 to 1000 (default 1)"},
+					&cli.StringFlag{Name: "expires", Value: "24h", Usage: "expire after `DURATION`, at most 30d (default 24h)"},
+					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
+						Usage: "give each host the label `KEY=VALUE`; may be repeated"},
+					&cli.StringFlag{Name: "name", Usage: "default `NAME` for a host that joins without one"},
+					&cli.StringFlag{Name: "replaces", Usage: "replace `NODE` with the host that joins; NODE is then removed"},
+					&cli.StringFlag{Name: "description", Usage: "description `TEXT` for the activation"},
+					&cli.StringSliceFlag{Name: "address",
+						Usage: "`ADDRESS` (DNS name or IP, optional :PORT) for joining hosts to contact instead of the voters' addresses; may be repeated"},
+					&cli.StringFlag{Name: "token-file", Usage: "write the token to a new `FILE` instead of stdout"},
+				}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 0, 0, kit.FormChecked(e.activationCreate)),
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list activations",
+				Description: `Example:
+  fleet activation ls` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.activationLs)),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "ACTIVATION", Usage: "show an activation",
+				Description: `Example:
+  fleet activation show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 1, 1, e.activationShow),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "ACTIVATION...",
+				Usage: "revoke activations; hosts that already joined stay",
+				Description: `Example:
+  fleet activation rm 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + kit.RequestExits,
+				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, -1, e.ActivationRm),
+		},
+	}
+}
+
+func (e *CLI) activationCreate(c *cli.Context) error {
+	if c.String("output") == kit.FormName && c.String("token-file") == "" {
+		return kit.Usagef("-o name requires --token-file: it prints only the activation ID, so the token would be lost").
+			WithHint("save the token with --token-file FILE, or print both with -o json")
+	}
+	o, err := activationOptions(c)
+	if err != nil {
+		return err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	made, err := access.CreateActivation(c.Context, api, *o)
+	if err != nil {
+		return err
+	}
+	if made.Existed {
+		e.Say("nothing to do: the activation already exists")
+	} else if n := made.Replaces; n != nil {
+		e.Say(fmt.Sprintf("the host that joins with this token replaces %s (%s), which is then removed from the fleet", n.Name, n.InstanceId))
+	}
+	return e.printActivation(c, made.Token, o.TokenFile)
+}
+
+func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
+	expires, err := kit.DurationFlag(c, "expires")
+	if err != nil {
+		return nil, err
+	}
+	if expires > maxExpires {
+		return nil, kit.Usagef("--expires %s exceeds the maximum of 30d", c.String("expires"))
+	}
+	limit := c.Int("limit")
+	if limit < 1 || limit > 1000 {
+		return nil, kit.Usagef("invalid --limit %d: expected 1 to 1000", limit)
+	}
+	if c.IsSet("replaces") {
+		if c.String("replaces") == "" {
+			return nil, kit.Usagef("--replaces requires a host")
+		}
+		if limit != 1 {
+			return nil, kit.Usagef("--limit %d cannot be used with --replaces: exactly one host can be the replacement", limit)
+		}
+		if len(c.StringSlice("label")) > 0 || c.String("name") != "" {
+			return nil, kit.Usagef("--label and --name cannot be used with --replaces: the new host inherits the old host's name and labels")
+		}
+	}
+	o := &access.ActivationOptions{
+		Limit: limit, Name: c.String("name"), Description: c.String("description"), Lifetime: expires, Labels: map[string]string{},
+		Replaces: c.String("replaces"), TokenFile: c.String("token-file"),
+	}
+	for _, text := range c.StringSlice("label") {
+		key, value, ok := strings.Cut(text, "=")
+		if !ok {
+			return nil, kit.Usagef("invalid --label %q: expected KEY=VALUE", text)
+		}
+		if err := fleet.CheckLabel(key, value); err != nil {
+			return nil, err
+		}
+		o.Labels[key] = value
+	}
+	addresses := operator.SplitCommas(c.StringSlice("address"))
+	if len(addresses) > access.MaxTokenAddresses {
+		return nil, kit.Usagef("too many addresses (%d): a join token holds at most %d", len(addresses), access.MaxTokenAddresses)
+	}
+	o.Addresses, err = credentials.ParseAddresses("--address", addresses)
+	return o, err
+}
+
+// activationResult is what activation create prints as JSON.
+type activationResult struct {
+	ActivationId string `json:"ActivationId"`
+	Token        string `json:"Token,omitempty"` // absent when it went to a file
+	TokenFile    string `json:"TokenFile,omitempty"`
+}
+
+func (e *CLI) printActivation(c *cli.Context, token identity.JoinToken, path string) error {
+	r := activationResult{ActivationId: string(token.Activation), TokenFile: path}
+	if path == "" {
+		r.Token = token.Encode()
+	}
+	return e.Print(c, kit.Result{Value: r, Names: []string{r.ActivationId}, Table: func(w io.Writer) {
+		if path == "" {
+			fmt.Fprintln(w, r.Token)
+			fmt.Fprintf(e.Err, "created activation %s; the token is not shown again. Run this on the host and enter the token:\n"+
+				"  fleet join\n", r.ActivationId)
+			return
+		}
+		fmt.Fprintln(w, r.ActivationId)
+		fmt.Fprintf(e.Err, "token written to %s. Copy it to the host and run:\n  fleet join --token-file %s\n", path, filepath.Base(path))
+	}})
+}
+
+func (e *CLI) activationLs(c *cli.Context, api *client.Client) error {
+	all, err := access.Activations(c.Context, api)
+	if err != nil {
+		return err
+	}
+	ids := operator.Map(all, func(a ssm.Activation) string { return a.ActivationId })
+	t := kit.NewTable("ACTIVATION", "USED", "EXPIRES", "BY", "NAME", "LABELS", "REPLACES", "DESCRIPTION")
+	for _, a := range all {
+		t.Add(a.ActivationId, usedText(a), e.expiry(a), a.Operator, a.DefaultInstanceName,
+			kit.LabelText(labelsOf(a.Tags)), kit.FirstOf(a.ReplacesName, a.Replaces), a.Description)
+	}
+	return e.Print(c, kit.Result{Value: ssm.DescribeActivationsResult{ActivationList: all}, Names: ids, Table: t.Write})
+}
+
+func usedText(a ssm.Activation) string {
+	return fmt.Sprintf("%d/%d", a.RegistrationsCount, a.RegistrationLimit)
+}
+
+func labelsOf(tags []ssm.Tag) map[string]string {
+	labels := map[string]string{}
+	for _, tag := range tags {
+		labels[tag.Key] = tag.Value
+	}
+	return labels
+}
+
+func (e *CLI) activationShow(c *cli.Context) error {
+	id, err := fleet.ParseActivationID(c.Args().First())
+	if err != nil {
+		return err
+	}
+	var page ssm.DescribeActivationsResult
+	err = kit.CallOnce(e.Env, c, ops.DescribeActivations, ssm.DescribeActivationsRequest{
+		Filters: []ssm.DescribeActivationsFilter{{FilterKey: "ActivationIds", FilterValues: []string{string(id)}}},
+	}, &page)
+	if err != nil {
+		return err
+	}
+	if len(page.ActivationList) != 1 {
+		return fleet.Errorf(fleet.NotFound, "activation %s not found", id).WithHint("it may have been revoked; list them with: fleet activation ls")
+	}
+	a := page.ActivationList[0]
+	return e.Print(c, kit.Result{Value: a, Names: []string{a.ActivationId}, Table: func(w io.Writer) {
+		replaces := a.Replaces
+		if a.ReplacesName != "" {
+			replaces = fmt.Sprintf("%s (%s)", a.ReplacesName, a.Replaces)
+		}
+		kit.Properties(w, "activation", a.ActivationId, "used", usedText(a), "created", kit.Date(fleet.Instant(a.CreatedDate)), "by", a.Operator,
+			"expires", kit.Date(fleet.Instant(a.ExpirationDate))+", "+e.expiry(a), "name", a.DefaultInstanceName,
+			"labels", kit.LabelText(labelsOf(a.Tags)), "replaces", replaces, "description", a.Description)
+	}})
+}
+
+// expiry is when an activation ends; that it has, the fleet knows.
+func (e *CLI) expiry(a ssm.Activation) string {
+	if a.Expired {
+		return "expired"
+	}
+	return kit.Until(e.Now(), fleet.Instant(a.ExpirationDate))
+}
+
+// endedActivations is what activation rm prints as JSON.
+type endedActivations struct {
+	ActivationIds []string `json:"ActivationIds"`
+}
+
+func (e *CLI) ActivationRm(c *cli.Context) error {
+	for _, id := range c.Args().Slice() {
+		if _, err := fleet.ParseActivationID(id); err != nil {
+			return err
+		}
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	ended := endedActivations{ActivationIds: []string{}}
+	list := func(w io.Writer) {
+		for _, id := range ended.ActivationIds {
+			fmt.Fprintf(w, "activation %s ended\n", id)
+		}
+	}
+	for _, id := range c.Args().Slice() {
+		err := ops.DeleteActivation.Call(c.Context, api, ssm.DeleteActivationRequest{ActivationId: id}, nil)
+		if fleet.KindOf(err) == fleet.NotFound {
+			_ = e.RemovedBefore(err) // it is said
+			continue
+		}
+		if err != nil {
+			list(e.Err) // what is done is done
+			return err
+		}
+		ended.ActivationIds = append(ended.ActivationIds, id)
+	}
+	return e.Print(c, kit.Result{Value: ended, Names: ended.ActivationIds, Table: list})
+}
+
+var activationSource = kit.Source{Key: "activations", Valid: kit.Parses(fleet.ParseActivationID), Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+	var r ssm.DescribeActivationsResult
+	err := ops.DescribeActivations.Call(ctx, api, ssm.DescribeActivationsRequest{}, &r)
+	for _, v := range r.ActivationList {
+		all = append(all, kit.Described(v.ActivationId, v.Description))
+	}
+	return all, err
+}}

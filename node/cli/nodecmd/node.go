@@ -1,0 +1,294 @@
+package nodecmd
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+	"fleet/node/operator/sessions"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+	"fleet/node/ssm"
+)
+
+func (e *CLI) NodeCommand() *cli.Command {
+	e.Offer(kit.OneOf(fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown), "STATUS")
+	return &cli.Command{
+		Name: "node", Aliases: []string{"nodes"}, Category: kit.CategoryNouns, Usage: "manage hosts",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, ArgsUsage: "[NODE...]", Usage: "list hosts",
+				Description: `Lists hosts. NODE is a name, an ID or a node set, as in "fleet run". Without an
+operator credential, shows this host's local copy and its age.
+
+Examples:
+  fleet node ls
+  fleet node ls 'web[01-20]!web07' --label role!=db
+  fleet node ls --label env=prod,test --status ConnectionLost -o name` + kit.RequestExits,
+				Flags: kit.Flags(kit.OutputFlag(), labelFlag(), []cli.Flag{
+					&cli.StringFlag{Name: "status",
+						Usage: "only hosts with this `STATUS`: Online, ConnectionLost, Unknown; comma-separated"},
+					&cli.StringFlag{Name: "search", Usage: "only hosts that match every word of `TEXT`: a node set, KEY=VALUE, or part of a name, address or label value"},
+					&cli.BoolFlag{Name: "removed", Usage: "list hosts that were removed or left the fleet"},
+				}, kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 0, -1, e.nodeLs),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NODE", Usage: "show one host",
+				Description: `Shows a host. "sessions" is the running agent's policy, unknown if the host is
+offline or has an older agent. For all hosts, query the table session_policy.
+
+Example:
+  fleet node show web1` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 1, 1, e.Connected(e.nodeShow)),
+			kit.Leaf(&cli.Command{
+				Name: "label", ArgsUsage: "NODE KEY=VALUE... [KEY-...]", Usage: "set or remove host labels",
+				Description: `Sets a label with KEY=VALUE, or removes it with KEY-. Only operators can set labels,
+because labels select hosts for commands. NODE may be a node set.
+
+Examples:
+  fleet node label web1 env=prod rack=b7
+  fleet node label 'web[02-04]' role=web
+  fleet node label web1 rack-` + kit.RequestExits,
+				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 2, -1, e.nodeLabel),
+			kit.Leaf(&cli.Command{
+				Name: "rename", ArgsUsage: "NODE NAME", Usage: "rename a host",
+				Description: `Changes a host's name in the fleet, not its system hostname. Names need not be
+unique; IDs are.
+
+Example:
+  fleet node rename mi-0123456789abcdef0 web1` + kit.RequestExits,
+				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 2, 2, e.nodeRename),
+			e.nodeRmCommand(),
+		},
+	}
+}
+
+func labelFlag() []cli.Flag {
+	return []cli.Flag{&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
+		Usage: "only hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match"}}
+}
+
+func (e *CLI) nodeLs(c *cli.Context) error {
+	labels, without, err := kit.LabelFilters(c)
+	if err != nil {
+		return err
+	}
+	req := fleet.DescribeNodesRequest{Nodes: c.Args().Slice(), Labels: labels,
+		PingStatus: operator.SplitCommas([]string{c.String("status")}), Removed: c.Bool("removed")}
+	if req.Removed && len(req.PingStatus) > 0 {
+		return kit.Usagef("--removed cannot be used with --status")
+	}
+	for _, s := range req.PingStatus {
+		if s != fleet.PingOnline && s != fleet.PingConnectionLost && s != fleet.PingUnknown {
+			return kit.UnknownValue("--status", s, fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown)
+		}
+	}
+	api, err := e.Connect(c)
+	if kit.IsNoCredential(err) && len(req.Nodes) == 0 && len(c.StringSlice("label")) == 0 && len(req.PingStatus) == 0 && !req.Removed && !c.IsSet("search") {
+		return e.localNodes(c, err)
+	}
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	var named map[fleet.NodeID]string
+	if slices.ContainsFunc(req.Nodes, func(n string) bool { return nodeset.IsExpression(n) || strings.Contains(n, "\n") }) {
+		of, err := kit.NodesOf(c, api, req.Nodes)
+		if err != nil {
+			return err
+		}
+		named, req.Nodes = targets.NamesByID(of), nil
+	}
+	nodes, err := targets.Describe(c.Context, api, req)
+	if err != nil {
+		return err
+	}
+	if len(nodes) == 0 && !req.Removed {
+		if suggestion := targets.SuggestLabel(c.Context, api, labels); suggestion != "" {
+			e.Notes([]string{"a label matches no host; " + suggestion})
+		}
+	}
+	nodes, notes, err := targets.Search(c.Context, api, nodes, c.String("search"))
+	if err != nil {
+		return err
+	}
+	e.Notes(notes)
+	nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool {
+		return targets.HasAny(n, without) || named != nil && named[n.InstanceId] == ""
+	})
+	if len(nodes) == 0 {
+		e.NoteHidden(c, api)
+	}
+	return e.Print(c, kit.Result{
+		Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes),
+		Table: func(w io.Writer) {
+			if req.Removed {
+				e.removedTable(w, nodes)
+			} else {
+				e.nodeTable(w, nodes)
+			}
+		},
+	})
+}
+
+func (e *CLI) nodeTable(w io.Writer, nodes []fleet.NodeView) {
+	slices.SortFunc(nodes, targets.ByName)
+	t := kit.NewTable("NAME", "ID", "ROLE", "STATUS", "HEARD", "REACH", "ADDRESS", "VERSION", "LABELS")
+	byID := targets.NamesByID(nodes)
+	for _, n := range nodes {
+		t.Add(n.Name, string(n.InstanceId), kit.RoleText(n.Role, n.Leader), n.PingStatus, kit.Ago(e.Now(), n.LastPing), kit.ReachText(n.Reach, byID[n.ReachVia]), n.Address,
+			n.AgentVersion, kit.LabelText(n.Labels))
+	}
+	t.Write(w)
+	warn := map[string][]string{}
+	for _, n := range nodes {
+		for _, code := range n.Warnings {
+			warn[code] = append(warn[code], n.Name)
+		}
+	}
+	for _, code := range slices.Sorted(maps.Keys(warn)) {
+		e.WarningLines([]fleet.Warning{{Message: nodeset.Fold(warn[code]) + ": " + code, Remedy: "for details, run fleet status on the host"}})
+	}
+}
+
+// localNodes lists what this host knows without a credential.
+func (e *CLI) localNodes(c *cli.Context, noCredential error) error {
+	if err := kit.CheckForm(c); err != nil {
+		return err
+	}
+	local, err := e.Local(c).Nodes(c.Context)
+	if err != nil {
+		return noCredential
+	}
+	names := operator.Map(local.Nodes, func(n fleet.LocalNode) string { return string(n.InstanceId) })
+	fmt.Fprintf(e.Err, "showing this host's local copy, last confirmed %s (no operator credential)\n", kit.Ago(e.Now(), local.AsOf))
+	return e.Print(c, kit.Result{Value: local, Names: names, Table: func(w io.Writer) {
+		slices.SortFunc(local.Nodes, func(a, b fleet.LocalNode) int { return nodeset.Compare(a.Name, b.Name) })
+		t := kit.NewTable("NAME", "ID", "ROLE", "GOSSIP", "ADDRESS", "LABELS")
+		for _, n := range local.Nodes {
+			t.Add(n.Name, string(n.InstanceId), n.Role, n.Gossip, n.Address, kit.LabelText(n.Labels))
+		}
+		t.Write(w)
+	}})
+}
+
+func (e *CLI) nodeShow(c *cli.Context, api *client.Client) error {
+	n, err := targets.OneOrRemoved(c.Context, api, c.Args().First(), false)
+	if err != nil {
+		return err
+	}
+	if n.Removed != nil {
+		return e.showRemoved(c, n)
+	}
+	shown := struct {
+		*fleet.NodeView
+		SessionPolicy *sessions.Policy `json:"SessionPolicy"` // null if unknown
+	}{n, sessions.PolicyOf(c.Context, api, n.InstanceId)}
+	return e.Print(c, kit.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
+		kit.Properties(w, "name", n.Name, "ID", string(n.InstanceId), "role", kit.RoleText(n.Role, n.Leader), "status", n.PingStatus,
+			"heard", kit.Ago(e.Now(), n.LastPing), "reach", kit.ReachText(n.Reach, string(n.ReachVia)), "address", n.Address, "version", n.AgentVersion, "labels", kit.LabelText(n.Labels),
+			"enrolled", kit.Date(n.Enrolled), "activation", string(n.ActivationId), "replaces", string(n.Replaces), "warnings", strings.Join(n.Warnings, " "),
+			"sessions", shown.SessionPolicy.String())
+	}})
+}
+
+func (e *CLI) nodeLabel(c *cli.Context) error {
+	set := []ssm.Tag{}
+	var remove []string
+	for _, arg := range c.Args().Tail() {
+		key, value, isSet := strings.Cut(arg, "=")
+		removed, isRemove := strings.CutSuffix(arg, "-")
+		switch {
+		case isSet:
+			if err := fleet.CheckLabel(key, value); err != nil {
+				return err
+			}
+			set = append(set, ssm.Tag{Key: key, Value: value})
+		case isRemove:
+			if err := fleet.CheckLabel(removed, ""); err != nil {
+				return err
+			}
+			remove = append(remove, removed)
+		default:
+			return kit.Usagef("invalid label %q: expected KEY=VALUE or KEY-", arg)
+		}
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	var need []policy.Request
+	if len(set) > 0 {
+		need = append(need, policy.Request{Operation: policy.AddTags})
+	}
+	if len(remove) > 0 {
+		need = append(need, policy.Request{Operation: policy.RemoveTags})
+	}
+	nodes, err := e.NodesFor(c, api, c.Args().Slice()[:1], need...)
+	if err != nil {
+		return err
+	}
+	var tags ssm.ListTagsForResourceResult
+	for i := range nodes {
+		if tags, err = targets.ChangeLabels(c.Context, api, nodes[i], set, remove); err != nil {
+			if i > 0 { // what is done is done
+				fmt.Fprintf(e.Err, "%s labelled before the error\n", kit.Count(i, "host"))
+			}
+			return err
+		}
+		nodes[i].Labels = labelsOf(tags.TagList)
+	}
+	value := any(tags) // of one host, as SSM has it
+	if nodeset.IsExpression(c.Args().First()) {
+		value = fleet.DescribeNodesResult{Nodes: nodes}
+	}
+	return e.Print(c, kit.Result{Value: value, Names: targets.IDs(nodes), Table: func(w io.Writer) {
+		for _, n := range nodes {
+			fmt.Fprintf(w, "%s  %s\n", kit.EscapeCell(n.Name), kit.FirstOf(kit.EscapeCell(kit.LabelText(n.Labels)), "no labels"))
+		}
+	}})
+}
+
+func (e *CLI) nodeRename(c *cli.Context) error {
+	name := c.Args().Get(1)
+	if err := fleet.CheckNodeName(name); err != nil {
+		return kit.Usagef("%s", err)
+	}
+	if _, err := fleet.ParseNodeID(name); err == nil {
+		return kit.Usagef("invalid name %s: it looks like a node ID", name)
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	n, was, err := access.RenameNode(c.Context, api, c.Args().First(), name)
+	if err != nil {
+		return err
+	}
+	if was == name {
+		fmt.Fprintf(e.Err, "nothing to do: %s is already named %s\n", n.InstanceId, kit.EscapeCell(name))
+		return e.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(io.Writer) {}})
+	}
+	// It is renamed: that others cannot be asked for is no failure of that.
+	if same, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}); err == nil && len(same) > 1 {
+		e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are now named %s: refer to them by ID", len(same), name)}})
+	}
+	return e.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, "%s  %s  was %s\n", n.InstanceId, kit.EscapeCell(name), kit.EscapeCell(was))
+	}})
+}

@@ -1,0 +1,106 @@
+package nodecmd
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/access"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/policy"
+)
+
+func (e *CLI) nodeRmCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "rm", Aliases: []string{"delete", "remove"}, ArgsUsage: "NODE...", Usage: "permanently remove hosts from the fleet",
+		Description: `Remove hosts, revoke their keys and close their connections to the voters. Their
+unfinished commands end as Undeliverable or Interrupted. Voters cannot be removed.
+
+To bring a machine back, run "fleet join" with a new activation; it joins as a new
+host with a new key. To pass a host's name and labels to another machine, use
+"fleet activation create --replaces" instead. A host can remove itself with
+"fleet leave".
+
+Examples:
+  fleet node rm web7
+  fleet node rm mi-0123456789abcdef0 'web[08-12]' --yes` + kit.RequestExits,
+		Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, -1, e.Connected(e.NodeRm))
+}
+
+func (e *CLI) NodeRm(c *cli.Context, api *client.Client) error {
+	args := c.Args().Slice()
+	need := policy.Request{Operation: "DeregisterManagedInstance"}
+	nodes, err := e.NodesFor(c, api, args, need) // all are known before one is removed
+	if targets.IsMissing(err) {
+		if args = access.NotRemoved(c.Context, api, args, e.Say); len(args) == 0 {
+			return nil
+		}
+		nodes, err = e.NodesFor(c, api, args, need)
+	}
+	if err != nil {
+		return err
+	}
+	if err := e.ConfirmUnlessYes(c, removalQuestion(api.FleetName(), nodes)); err != nil {
+		return err
+	}
+	removed, err := access.RemoveNodes(c.Context, api, nodes)
+	list := func(w io.Writer) {
+		for _, n := range removed {
+			fmt.Fprintf(w, "removed %s %s\n", kit.EscapeCell(n.Name), n.InstanceId)
+		}
+	}
+	if err != nil {
+		list(e.Err) // what is done is done
+		return err
+	}
+	return e.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: removed}, Names: targets.IDs(removed), Table: list})
+}
+
+func removalQuestion(fleetName string, nodes []fleet.NodeView) string {
+	const most = 10
+	var names []string
+	for _, n := range nodes[:min(len(nodes), most)] {
+		names = append(names, fmt.Sprintf("%s (%s)", n.Name, n.InstanceId))
+	}
+	text := strings.Join(names, ", ")
+	if len(nodes) > most {
+		text += fmt.Sprintf(" and %d more", len(nodes)-most)
+	}
+	return fmt.Sprintf("Permanently remove %s from fleet %s: %s?", kit.Count(len(nodes), "host"), fleetName, text)
+}
+
+// removedTable lists hosts that are of the fleet no more.
+func (e *CLI) removedTable(w io.Writer, nodes []fleet.NodeView) {
+	t := kit.NewTable("NAME", "ID", "REMOVED", "BY", "ENROLLED", "LABELS")
+	for _, n := range nodes {
+		if n.Removed == nil {
+			continue
+		}
+		t.Add(n.Name, string(n.InstanceId), kit.Date(n.Removed.At), removedBy(n.Removed), kit.Date(n.Enrolled), kit.LabelText(n.Labels))
+	}
+	t.Write(w)
+}
+
+func removedBy(r *fleet.RemovedView) string {
+	switch {
+	case r.ReplacedBy != "":
+		return string(r.Operator) + ", replaced by " + string(r.ReplacedBy)
+	case r.Operator == "":
+		return "itself"
+	}
+	return string(r.Operator)
+}
+
+// showRemoved prints a host that is no longer in the fleet.
+func (e *CLI) showRemoved(c *cli.Context, n *fleet.NodeView) error {
+	return e.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
+		kit.Properties(w, "name", n.Name, "ID", string(n.InstanceId), "removed", kit.Date(n.Removed.At)+" by "+removedBy(n.Removed),
+			"address", n.Address, "labels", kit.LabelText(n.Labels), "enrolled", kit.Date(n.Enrolled), "activation", string(n.ActivationId), "replaces", string(n.Replaces))
+	}})
+}

@@ -1,0 +1,174 @@
+package nodecmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
+	"fleet/node/trust/ops"
+)
+
+func (e *CLI) TargetCommand() *cli.Command {
+	e.Offer(targetSource.Complete, "TARGET", "--target", "target NAME")
+	e.Offer(kit.CommaList(completeSet), "SET")
+	return &cli.Command{
+		Name: "target", Aliases: []string{"targets"}, Category: kit.CategoryNouns, Usage: "manage saved targets",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list saved targets",
+				Description: `Examples:
+  fleet target ls
+  fleet target ls -o name` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.targetLs)),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a saved target and the hosts it currently selects",
+				Description: `Example:
+  fleet target show web` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 1, 1, e.Connected(e.targetShow)),
+			kit.Leaf(&cli.Command{
+				Name: "put", ArgsUsage: "NAME [SET...]", Usage: "create or replace a saved target",
+				Description: `Saves a selection for use as --target NAME, or as @NAME in a node set. SET is a node
+set as in "fleet run" and may include other targets (@db). Labels narrow SET, or
+select hosts on their own. Hosts are resolved each time the target is used;
+"fleet run" shows and signs them.
+
+Examples:
+  fleet target put web 'web[01-20]' --description "the front row"
+  fleet target put prod-db --label env=prod --label role=db
+  fleet target put canary '@web&*1'` + kit.RequestExits,
+				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+					&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "select the hosts in `SET`, like the argument"},
+					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
+						Usage: "select hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match"},
+					&cli.StringFlag{Name: "description", Usage: "`TEXT` that describes the target"},
+				}, kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, -1, e.targetPut),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete saved targets",
+				Description: `Deletes saved targets. Hosts and command history are not affected.
+
+Example:
+  fleet target rm web` + kit.RequestExits,
+				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, -1, kit.RemoveEach(e.Env, fleet.ParseTargetName, ops.DeleteTarget, func(name fleet.TargetName) fleet.DeleteTargetRequest {
+				return fleet.DeleteTargetRequest{Name: name}
+			})),
+		},
+	}
+}
+
+func (e *CLI) targetLs(c *cli.Context, api *client.Client) error {
+	all, err := targets.ListSaved(c.Context, api)
+	if err != nil {
+		return err
+	}
+	names := operator.Map(all, func(t fleet.TargetView) string { return string(t.Name) })
+	t := kit.NewTable("NAME", "NODES", "LABELS", "CHANGED", "BY", "DESCRIPTION")
+	for _, s := range all {
+		t.Add(string(s.Name), kit.Cut(s.NodeSet, 40), selectorText(s.Targets), kit.Date(s.Modified), string(s.Operator), s.Description)
+	}
+	return e.Print(c, kit.Result{Value: fleet.DescribeTargetsResult{Targets: all}, Names: names, Table: t.Write})
+}
+
+// selectorText writes selectors as they are typed: "env=prod,test rack".
+func selectorText(selectors []fleet.Target) string {
+	var all []string
+	for _, s := range selectors {
+		if key, isTag := strings.CutPrefix(s.Key, "tag:"); isTag {
+			all = append(all, key+"="+strings.Join(s.Values, ","))
+		} else {
+			all = append(all, strings.Join(s.Values, ","))
+		}
+	}
+	return strings.Join(all, " ")
+}
+
+func (e *CLI) targetShow(c *cli.Context, api *client.Client) error {
+	t, err := targets.FindSaved(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	d, err := targets.MembersOf(c.Context, api, *t)
+	if err != nil {
+		return err
+	}
+	e.Notes(d.Notes)
+	return e.Print(c, kit.Result{Value: d, Names: targets.IDs(d.Nodes), Table: func(w io.Writer) {
+		t := d.Target
+		kit.Properties(w, "name", string(t.Name), "description", t.Description, "nodes", t.NodeSet, "labels", selectorText(t.Targets),
+			"changed", kit.Date(t.Modified), "by", string(t.Operator), "hosts now", kit.Count(len(d.Nodes), "host"))
+		if len(d.Nodes) == 0 {
+			return
+		}
+		fmt.Fprintln(w)
+		kit.WriteHosts(w, d.Nodes)
+	}})
+}
+
+func (e *CLI) targetPut(c *cli.Context) error {
+	name, err := fleet.ParseTargetName(c.Args().First())
+	if err != nil {
+		return err
+	}
+	labels, without, err := kit.LabelFilters(c)
+	if err != nil {
+		return err
+	}
+	if len(without) > 0 {
+		return kit.Usagef("saved targets do not support --label KEY!=VALUE").
+			WithHint("save the hosts to exclude as another target, then subtract it: fleet target put %s '@*!@OTHER'", name)
+	}
+	sets, err := kit.HostSets(slices.Concat(c.StringSlice("node"), c.Args().Tail()))
+	if err != nil {
+		return err
+	}
+	for _, set := range sets {
+		if err := targets.CheckSet(set); err != nil {
+			return err
+		}
+	}
+	if len(sets) == 0 && len(labels) == 0 {
+		return kit.Usagef("no hosts specified for target %s", name).WithHint("give a node set, as in fleet target put %s 'web[01-20]', or --label KEY=VALUE", name)
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	m, err := targets.Save(c.Context, api, name, c.String("description"), sets, labels)
+	if err != nil {
+		return err
+	}
+	e.Notes(m.Notes)
+	return e.Print(c, kit.Result{Value: m.Target, Names: []string{string(name)}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, "%s  %s\n", name, kit.EscapeCell(strings.TrimSpace(kit.Count(len(m.Nodes), "host")+"  "+nodeset.Fold(targets.Names(m.Nodes)))))
+	}})
+}
+
+var targetSource = kit.Source{Key: "targets", Valid: kit.Parses(fleet.ParseTargetName), Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+	var r fleet.DescribeTargetsResult
+	err := ops.DescribeTargets.Call(ctx, api, fleet.DescribeTargetsRequest{}, &r)
+	for _, v := range r.Targets {
+		all = append(all, kit.Described(string(v.Name), kit.FirstOf(v.Description, v.NodeSet)))
+	}
+	return all, err
+}}
+
+func completeSet(c *kit.Completer, typed string) kit.Completion {
+	if name, ok := strings.CutPrefix(typed, "@"); ok {
+		return targetSource.Complete(c, name).After("@")
+	}
+	return kit.HostSource.Complete(c, typed)
+}

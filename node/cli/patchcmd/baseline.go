@@ -1,0 +1,69 @@
+package patchcmd
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/definition"
+)
+
+var baselines = &stored.Noun{
+	Type: "Baseline", Name: "baseline", Example: "web", ShowAliases: []string{"get"},
+	BuiltInNames: definition.PredefinedBaselines, BuiltIn: bind.BuiltInBaseline,
+	Columns: []string{"SYSTEM", "FOR"},
+	Cells: func(v *fleet.DefinitionView) []string {
+		b, err := definition.ParseBaseline(v.Bytes())
+		if err != nil {
+			return []string{"", ""}
+		}
+		if definition.BuiltIn(v.Name) && !definition.OptionalBaseline(v.Name) {
+			return []string{b.OperatingSystem, "hosts without a stored baseline"}
+		}
+		return []string{b.OperatingSystem, definitions.BaselineHosts(b)}
+	},
+	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintf(w, "\n%s", kit.Escape(v.Content)) },
+}
+
+func (e *CLI) BaselineCommand() *cli.Command {
+	put := kit.Leaf(&cli.Command{
+		Name: "put", ArgsUsage: "FILE...", Usage: "create or update patch baselines",
+		Description: `Stores patch baselines, which define the patches that hosts must have. Use the JSON
+or YAML output of "aws ssm get-patch-baseline", or this short form:
+
+  kind: baseline
+  OperatingSystem: DEBIAN
+  PatchGroups: [web]              # hosts with the label PatchGroup=web
+  ApprovalRules:
+    - Classification: Security
+      ApproveAfterDays: 3
+  RejectedPatches: [nginx]
+
+The name is the file name without its extension. DefaultBaseline: true covers all
+hosts of that OS that no patch group covers. By default, hosts use SSM's predefined
+baselines: fleet baseline show AWS-DebianDefaultPatchBaseline.
+
+Examples:
+  fleet baseline put web.yaml
+  fleet baseline put --name web - < baseline.json` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "baseline `NAME`, instead of the file name (one file only)"}}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, -1, func(c *cli.Context) error {
+		return stored.On(e.Env).PutFiles(c, baselines, definition.CheckBaselineName, e.CheckBaseline)
+	})
+	return &cli.Command{
+		Name: "baseline", Aliases: []string{"baselines"}, Category: kit.CategoryNouns, Usage: "manage patch baselines",
+		Subcommands: append([]*cli.Command{put}, stored.On(e.Env).DefinitionVerbs(baselines)...),
+	}
+}
+
+func (e *CLI) CheckBaseline(path string, content []byte) (string, error) {
+	summary, warnings, err := definitions.CheckBaseline(path, content)
+	e.QueryWarnings(warnings...)
+	return summary, err
+}

@@ -1,0 +1,362 @@
+package patchcmd
+
+import (
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/querycmd"
+	"fleet/node/cli/sending"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/targets"
+)
+
+const patchExits = `
+
+Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
+4 permission denied, 64 usage error`
+
+func patchSourceFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "via", Usage: "get indexes and packages from the hosts in `SET` instead of the repositories"},
+		&cli.StringFlag{Name: "timeout", Usage: "time out on each host after `DURATION`, 1m to 48h (default 30m)"},
+	}
+}
+
+func HealthFlag() cli.Flag {
+	return &cli.StringFlag{Name: "health", Usage: "require the script `FILE` to pass on each host before --before and after --after"}
+}
+
+func installFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "before", Usage: "run the script `FILE` on each host before installing"},
+		&cli.StringFlag{Name: "after", Usage: "run the script `FILE` on each host afterwards"},
+		&cli.StringFlag{Name: "watch", Value: "10s", Usage: "require previously running services to stay up for `DURATION`, up to 10m (default 10s; 60s on canaries)"},
+		HealthFlag(),
+	}
+}
+
+func (e *CLI) PatchCommand() *cli.Command {
+	with := func(groups ...[]cli.Flag) []cli.Flag {
+		return kit.Flags(append([][]cli.Flag{kit.SelectFlags()}, append(groups, kit.OutputFlag(), kit.ClientFlags())...)...)
+	}
+	what := func() []cli.Flag {
+		return []cli.Flag{
+			&cli.StringFlag{Name: "only", Usage: "select only packages, advisories or CVEs that match `PATTERN`, regardless of the baseline; comma-separated"},
+			&cli.StringSliceFlag{Name: "like", Usage: "select the package versions that the hosts in `SET` have; nothing is downgraded"},
+			&cli.StringFlag{Name: "baseline", Usage: "use the baseline `NAME` instead of each host's own"},
+			&cli.StringFlag{Name: "allow-remove", Usage: "allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"},
+			&cli.StringFlag{Name: "reboot", Value: "if-needed", Usage: "reboot hosts `WHEN`: if-needed or never (default if-needed)"},
+		}
+	}
+	return &cli.Command{
+		Name: "patch", Aliases: []string{"patches"}, Category: kit.CategoryNouns, Usage: "scan for and install operating system patches",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "status", Aliases: []string{"ls", "list"}, ArgsUsage: "[SET]", Usage: "show missing patches with their severity and age",
+				Description: `Shows the result of each host's last scan or installation, without contacting it.
+A host is unknown if it was never scanned, is offline, has changed since the scan, or
+its package sources lack data that its baseline needs. The exit code does not depend
+on the result; for that, use "fleet compliance --patches --strict".
+
+Examples:
+  fleet patch status
+  fleet patch status --label env=prod --max-age 7d
+  fleet patch status --at 2026-11-30 -o csv` + kit.RequestExits,
+				Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{querycmd.On(e.Env).AtFlag(), querycmd.MaxAgeFlag()}, querycmd.RowsFlag(), kit.ClientFlags()),
+			}, 0, 1, e.patchStatus),
+			kit.Leaf(&cli.Command{
+				Name: "scan", ArgsUsage: "[SET]", Usage: "scan hosts for missing patches",
+				Description: `Compares the package lists of each host's own mirrors with its baseline (see "fleet
+baseline --help"). Nothing is installed. Without a SET, all hosts are scanned.
+The exit code is 2 if any host is unknown.
+
+Examples:
+  fleet patch scan
+  fleet patch scan 'web[01-20]'
+  fleet patch scan --label zone=isolated --via gateway1` + patchExits,
+				Flags: with(patchSourceFlags()),
+			}, 0, 1, func(c *cli.Context) error { return e.patchScan(c, false) }),
+			kit.Leaf(&cli.Command{
+				Name: "plan", ArgsUsage: "[SET]", Usage: "preview what \"fleet patch install\" would do",
+				Description: `Scans the hosts and lists every upgrade, new package, removal and expected reboot.
+With --baseline, --only, --like or --allow-remove, their patch status is not updated.
+
+Examples:
+  fleet patch plan --label env=prod
+  fleet patch plan --all --only openssl` + patchExits,
+				Flags: with(what(), sending.PhaseFlags("patch"), patchSourceFlags(), []cli.Flag{
+					&cli.BoolFlag{Name: "strict", Usage: "exit with 2 if the installation would fail a patch, such as an unavailable version"},
+				}),
+			}, 0, 1, func(c *cli.Context) error { return e.patchScan(c, true) }),
+			kit.Leaf(&cli.Command{
+				Name: "install", ArgsUsage: "SET", Usage: "install missing patches, starting with canaries",
+				Description: `Patches the canaries, then the other hosts --concurrency at a time, then the voters
+one at a time, leader last. The first host to get any version is a canary for it.
+Hosts with the same "cluster" label go one at a time, and wait while patching has left
+one of them down, failed or drained. The rollout stops when more than --max-errors hosts
+fail. A host also fails if a service that was running before is not running afterwards.
+
+Each host plans as "fleet patch plan" does, and installs, removes and reboots only as
+planned. Existing configuration files are kept, and new ones are listed for merging.
+
+Use --before to take a host out of service and --after to put it back. If --before
+has started, --after always runs, even after a crash or a reboot. Its variable
+FLEET_PATCH_RESULT is Success or Failed.
+
+With --detach, the voters run the whole rollout, canaries included, and the command
+prints its ID and exits. No host starts after 24 hours, or once your credential has
+expired. Follow it with "fleet window show ID"; stop it with "fleet window stop ID".
+With --request, they run it once the approvers of that role agree.
+
+A timeout or cancellation takes effect after the running package transaction.
+
+To resume a rollout, run the command again; installed patches are skipped.
+
+Examples:
+  fleet patch install --label env=prod --canary 2
+  fleet patch install --label env=prod --like @staging --via gateway1
+  fleet patch install web1 --only openssl --reboot never
+  fleet patch install --all --before ./drain.sh --after ./undrain.sh --yes
+  fleet patch install --label env=prod --detach` + patchExits,
+				Flags: with(what(), sending.PhaseFlags("patch"), installFlags(), []cli.Flag{
+					&cli.BoolFlag{Name: "detach", Usage: "let the voters run the rollout; print its ID and exit"},
+					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+				}, sending.RequestRoleFlags(), patchSourceFlags()),
+			}, 0, 1, e.patchInstall),
+			e.patchReportCommand(), e.patchUndoCommand(), e.patchReleaseCommand(),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "HOST", Usage: "show the patches of one host",
+				Description: "Example:\n  fleet patch show web1" + kit.RequestExits, Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
+			}, 1, 1, e.Connected(e.patchShow)),
+			kit.Leaf(&cli.Command{
+				Name: "history", ArgsUsage: "[SET]", Usage: "list installations and scans, newest first",
+				Description: `With --packages, lists the packages that installations changed in the last year.
+
+Examples:
+  fleet patch history
+  fleet patch history web1 --packages
+  fleet patch history --packages --since 30d -o csv` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{
+					&cli.IntFlag{Name: "limit", Value: 20, Usage: "print at most `N` rows (default 20 commands, or all packages)"},
+					&cli.BoolFlag{Name: "packages", Usage: "list changed packages, with versions, operator and reboot"},
+					&cli.StringFlag{Name: "since", Usage: "with --packages, list only changes since `WHEN`: 2026-11-30, 12h or 30d (UTC)"},
+				}, querycmd.RowsFlag(), kit.ClientFlags()),
+			}, 0, 1, e.Connected(e.patchHistory)),
+		},
+	}
+}
+
+// patchView prints the patches of some hosts.
+type patchView struct {
+	*CLI
+	*patching.Set
+	c   *cli.Context
+	api *client.Client
+
+	notesToStderr bool // see remarks
+}
+
+func (e *CLI) viewPatches(c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
+	p := &patchView{CLI: e, Set: patching.NewSet(nodes, e.Now()), c: c, api: api}
+	p.At, p.Delayed = c.String("at"), func(host, why string) { e.Say("  " + host + "  " + why) }
+	return p
+}
+
+// newPatching finds the hosts that are meant; without a word about that all of them, if
+// they may be.
+func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
+	if err := kit.CheckForm(c); err != nil {
+		return nil, err
+	}
+	if set := c.Args().First(); set != "" {
+		if err := c.Set("node", set); err != nil {
+			return nil, err
+		}
+	}
+	if all && !slices.ContainsFunc([]string{"all", "node", "target", "exclude", "label"}, c.IsSet) {
+		if err := c.Set("all", "true"); err != nil {
+			return nil, err
+		}
+	}
+	selector, err := kit.ReadSelection(c)
+	if err != nil {
+		return nil, err
+	}
+	selector.Role = c.String("request")
+	api, err := e.Connect(c)
+	if err != nil {
+		return nil, err
+	}
+	s, err := targets.Resolve(c.Context, api, selector)
+	if err == nil {
+		e.Notes(s.Notes)
+		err = s.Require()
+	}
+	if err != nil {
+		api.Close()
+		return nil, err
+	}
+	p := e.viewPatches(c, api, s.Nodes)
+	p.Selection = s
+	return p, nil
+}
+
+// PatchOptions reads the flags that scans and installations share.
+func PatchOptions(c *cli.Context) (o patching.Options, err error) {
+	o = patching.Options{Only: c.String("only"), AllowRemove: c.String("allow-remove"), Baseline: c.String("baseline")}
+	o.Reboot = patching.RebootOptions[c.String("reboot")]
+	for flag, sets := range map[string]*[]string{"like": &o.Like, "via": &o.Via} {
+		if !c.IsSet(flag) {
+			continue
+		}
+		if slices.ContainsFunc(c.StringSlice(flag), func(set string) bool { return strings.TrimSpace(set) == "" }) {
+			return o, kit.Usagef("--%s is empty", flag)
+		}
+		if *sets, err = kit.HostSets(c.StringSlice(flag)); err != nil {
+			return o, err
+		}
+	}
+	switch o.Timeout, err = kit.DurationFlag(c, "timeout"); {
+	case err != nil:
+	case o.Timeout != 0 && (o.Timeout < time.Minute || o.Timeout > 48*time.Hour):
+		err = kit.Usagef("invalid --timeout %s: expected 1m to 48h", c.String("timeout"))
+	case c.IsSet("only") && strings.Trim(o.Only, ", \t\r\n") == "":
+		err = kit.Usagef("--only requires at least one patch").WithHint("omit it to install everything that the baseline approves")
+	case c.IsSet("only") && c.IsSet("like"):
+		err = kit.Usagef("--like cannot be used with --only")
+	case c.IsSet("reboot") && o.Reboot == "":
+		err = kit.Usagef("invalid --reboot %q: expected if-needed or never", c.String("reboot"))
+	}
+	return o, err
+}
+
+func (e *CLI) patchScan(c *cli.Context, plan bool) error {
+	p, err := e.newPatching(c, true)
+	if err != nil {
+		return err
+	}
+	defer p.api.Close()
+	options, err := PatchOptions(c)
+	if err != nil {
+		return err
+	}
+	preview := slices.ContainsFunc([]string{"only", "like", "baseline", "allow-remove"}, c.IsSet)
+	err = p.Scan(c.Context, p.api, options, preview, func(hosts int) {
+		if e.ErrTTY {
+			fmt.Fprintf(e.Err, "scanning %s ...\n", kit.Count(hosts, "host"))
+		}
+	})
+	if p.report(err); err != nil {
+		return err
+	}
+	if plan {
+		err = p.printPlan()
+	} else {
+		err = p.printStatus()
+	}
+	if err == nil && (plan && p.wouldFail() && c.Bool("strict") || p.matchedNothing() || slices.ContainsFunc(p.Sorted(), func(h *patching.Host) bool { return h.Status != "Success" })) {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return err
+}
+
+// wouldFail warns of the patches that an installation would fail.
+func (p *patchView) wouldFail() (some bool) {
+	p.hostLines(p.Err, func(h *patching.Host) []string {
+		if h.Report == nil || h.Report.Plan == nil || len(h.Report.Plan.Fails) == 0 {
+			return nil
+		}
+		some = true
+		return []string{"warning: the installation would fail for " + fleet.FewOf(h.Report.Plan.Fails) + "; with --strict, the exit code is 2"}
+	})
+	return some
+}
+
+// report prints the notes of a scan or installation that ended with err.
+func (p *patchView) report(err error) {
+	p.CLI.Notes(p.Notes)
+	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
+		fmt.Fprintf(p.Err, "the command continues in the background; follow it with: fleet command attach %s, then run: fleet patch status\n", detached.CommandID)
+	}
+}
+
+// matchedNothing reports the patterns of --only that match on no host.
+func (p *patchView) matchedNothing() bool {
+	patterns := p.Unmatched()
+	for _, pattern := range patterns {
+		fmt.Fprintf(p.Err, "--only %s matches nothing: no installed package, update or advisory has that name\n", kit.EscapeCell(pattern))
+	}
+	return len(patterns) > 0
+}
+
+// load reads the stored results, and applies --max-age.
+func (p *patchView) load() error {
+	age, err := kit.DurationFlag(p.c, "max-age")
+	if err != nil {
+		return err
+	}
+	return p.Load(p.c.Context, p.api, patching.MaxAge{Duration: age, Text: p.c.String("max-age")})
+}
+
+func (e *CLI) patchStatus(c *cli.Context) error {
+	p, err := e.newPatching(c, true)
+	if err != nil {
+		return err
+	}
+	defer p.api.Close()
+	if c.IsSet("at") {
+		if err := p.HostsOfTheDay(c.Context, p.api, !slices.ContainsFunc([]string{"node", "target", "exclude", "label"}, c.IsSet)); err != nil {
+			return err
+		}
+	}
+	if err := p.load(); err != nil {
+		return err
+	}
+	p.notesToStderr = true
+	return p.printStatus()
+}
+
+// writeCSV writes the patch state for auditors, one record per host. Counts that are not known are empty.
+func (p *patchView) writeCSV() error {
+	header := []string{
+		"as_of", "host", "host_id", "status", "reason", "patch_group", "system", "baseline", "scanned", "scan_age_hours", "missing", "failed", "critical",
+		"patches", "pending_updates", "security_waiting", "security_rejected", "security_pinned", "security_not_approved",
+	}
+	rows, asOf := [][]string{header}, p.AsOf()
+	for _, h := range p.Sorted() {
+		row := []string{asOf.UTC().Format(time.RFC3339), h.Name, string(h.InstanceId), h.Verdict(), h.Explain(), h.PatchGroup}
+		numbers := func(all ...int) {
+			for _, n := range all {
+				row = append(row, strconv.Itoa(n))
+			}
+		}
+		if r := h.Report; r != nil && r.Product != "" {
+			var names []string
+			critical := 0
+			for _, one := range patching.Offending(r) {
+				if names = append(names, one.Name+"="+kit.FirstOf(one.Offered, one.Version)); one.Critical() {
+					critical++
+				}
+			}
+			row = append(row, r.Product, r.Baseline, r.Ended.Format(time.RFC3339))
+			numbers(max(0, int(asOf.Sub(r.Ended).Hours())), r.Counts[patch.Missing], r.Counts[patch.Failed], critical)
+			if row = append(row, strings.Join(names, " ")); !r.Legacy() {
+				numbers(r.Pending, r.Security.Waiting, r.Security.Rejected, r.Security.Pinned, r.Security.Unapproved)
+			}
+		}
+		rows = append(rows, append(row, make([]string, len(header)-len(row))...))
+	}
+	return kit.WriteRows(csv.NewWriter(p.Out), rows)
+}

@@ -1,0 +1,105 @@
+package patchcmd
+
+import (
+	"encoding/csv"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/targets"
+	"fleet/node/ssm"
+)
+
+func (e *CLI) patchHistory(c *cli.Context, api *client.Client) error {
+	ids, err := historyHosts(c, api)
+	if err != nil {
+		return err
+	}
+	if c.Bool("packages") {
+		return e.packageHistory(c, api, ids)
+	}
+	if c.IsSet("since") || c.String("output") == kit.FormCSV {
+		return kit.Usagef("--since and -o csv require --packages")
+	}
+	list, err := patching.Commands(c.Context, api, ids, c.Int("limit"))
+	if err != nil {
+		return err
+	}
+	names := operator.Map(list.Commands, func(command ssm.Command) string { return command.CommandId })
+	t := kit.NewTable("SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT", "LIKE", "VIA")
+	for _, command := range list.Commands {
+		what := strings.Join(command.Parameters["Operation"], "")
+		like, via := patching.Sources(&command)
+		t.Add(kit.Date(fleet.Instant(command.RequestedDateTime)), command.CommandId, what, kit.StatusText(command.Status, command.StatusDetails), strconv.Itoa(command.TargetCount), strconv.Itoa(command.ErrorCount), command.Comment, like, via)
+	}
+	if !slices.ContainsFunc(list.Commands, func(c ssm.Command) bool { return len(c.Parameters["Like"])+len(c.Parameters["Via"]) > 0 }) {
+		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:len(row)-2] })
+	}
+	return e.Print(c, kit.Result{Value: list, Names: names, Table: t.Write})
+}
+
+// packageHistory lists the rows of patch_change, of some hosts or all.
+func (e *CLI) packageHistory(c *cli.Context, api *client.Client, hosts []string) error {
+	var since time.Time
+	var limit int
+	var err error
+	if c.IsSet("since") {
+		if since, err = kit.ParseWhen("since", c.String("since"), e.Now().UTC(), false); err != nil {
+			return err
+		}
+	}
+	if c.IsSet("limit") {
+		limit = c.Int("limit")
+	}
+	h, err := patching.Changes(c.Context, api, hosts, since, limit)
+	if err != nil {
+		return err
+	}
+	e.Notes(h.Notes())
+	var names []string
+	rows := [][]string{{"time", "host", "package", "action", "old_version", "new_version", "result", "reboot", "operator", "command_id", "host_id", "ids", "reason"}}
+	for _, change := range h.Changes {
+		row := operator.Map(h.Columns, func(column string) string { return change[column] })
+		rows, names = append(rows, row), append(names, change["Package"])
+	}
+	if c.String("output") == kit.FormCSV {
+		return kit.WriteRows(csv.NewWriter(e.Out), rows)
+	}
+	return e.Print(c, kit.Result{Value: h, Names: names, Table: func(w io.Writer) {
+		header := []string{"TIME", "HOST", "PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT", "OPERATOR"}
+		t := kit.NewTable(header...)
+		for _, row := range rows[1:] {
+			t.Add(row[:len(header)]...)
+		}
+		t.Write(w)
+	}})
+}
+
+// historyHosts returns the IDs of the argument's hosts, or nil without one.
+func historyHosts(c *cli.Context, api *client.Client) ([]string, error) {
+	switch set := c.Args().First(); {
+	case set == "":
+		return nil, nil
+	case strings.ContainsAny(set, ",[*?@!&^ "):
+		s, err := targets.Resolve(c.Context, api, targets.Selector{Sets: []string{set}})
+		if err != nil {
+			return nil, err
+		}
+		return operator.Map(s.Nodes, func(n fleet.NodeView) string { return string(n.InstanceId) }), s.Require()
+	default:
+		node, err := targets.One(c.Context, api, set, true)
+		if err != nil {
+			return nil, err
+		}
+		return []string{string(node.InstanceId)}, nil
+	}
+}

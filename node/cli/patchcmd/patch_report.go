@@ -1,0 +1,111 @@
+package patchcmd
+
+import (
+	"encoding/csv"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/patchreport"
+	"fleet/node/operator/run"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/window"
+)
+
+func (e *CLI) patchReportCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "report", ArgsUsage: "[RUN]", Usage: "show what a patch run did on each host, problems first",
+		Description: `Shows each host's outcome, cause, package changes and reboot, whether it is still drained,
+and what it is missing now. RUN is the ID of a window's run, a rollout or a patch command,
+or the start of one. The default is the newest run; --since selects all runs of a period.
+The table shortens long lists. The exit code does not depend on the outcomes.
+
+To get the report by mail after each run, use "fleet notify put NAME --on patch-report".
+
+Examples:
+  fleet patch report --window prod
+  fleet patch report --since 7d -o html > week.html` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "window", Usage: "only runs of the maintenance window `NAME`"},
+			&cli.StringFlag{Name: "since", Usage: "all runs since `WHEN`: 2026-11-30, 12h or 7d (UTC)"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: kit.FormTable, Usage: "output `FORM`: table, html, csv, json, yaml or name (default table)"},
+		}, kit.ClientFlags()),
+	}, 0, 1, e.Connected(e.patchReport))
+}
+
+// patchRunArgument returns the ID of a run as it was typed.
+func patchRunArgument(c *cli.Context) (string, error) {
+	id := strings.ToLower(strings.TrimSpace(c.Args().First()))
+	if c.NArg() > 0 && !run.IDPrefix.MatchString(id[:min(len(id), 35)]) {
+		return "", kit.Usagef("invalid RUN %.64q: expected an ID, or at least its first 4 characters", c.Args().First()).WithHint("find it with: fleet patch report --window NAME, or --since 7d")
+	}
+	return id, nil
+}
+
+func (e *CLI) patchReport(c *cli.Context, api *client.Client) error {
+	id, err := patchRunArgument(c)
+	if err != nil {
+		return err
+	}
+	req := fleet.DescribePatchRunsRequest{RunId: id, Window: c.String("window")}
+	if id != "" && (c.IsSet("since") || c.IsSet("window")) {
+		return kit.Usagef("RUN cannot be used with --since or --window")
+	}
+	if c.IsSet("since") {
+		since, err := kit.ParseWhen("since", c.String("since"), e.Now().UTC(), false)
+		if err != nil {
+			return err
+		}
+		if req.Since = fleet.InstantOf(max(since.UnixNano(), int64(time.Second))); e.Now().Sub(since) > 31*24*time.Hour {
+			e.Notes([]string{"results are kept for at most 30 days; for earlier changes, see: fleet patch history --packages"})
+		}
+	}
+	if c.IsSet("window") {
+		if err := window.CheckName(req.Window); err != nil {
+			return err
+		}
+		if _, err := windows.Runs.History(c.Context, api, req.Window, 1); err != nil { // it suggests a name
+			return err
+		}
+	}
+	report, err := patchreport.Read(c.Context, api, req, e.Now())
+	if err != nil {
+		return err
+	}
+	if e.Notes(report.Notes); len(report.Runs) == 0 {
+		e.Notes([]string{"no patches were installed in this period"})
+	}
+	return e.printPatchReport(c, report)
+}
+
+func (e *CLI) printPatchReport(c *cli.Context, report *patchreport.Report) error {
+	switch c.String("output") {
+	case kit.FormCSV:
+		return kit.WriteRows(csv.NewWriter(e.Out), report.Records())
+	case kit.FormHTML:
+		_, err := io.WriteString(e.Out, report.HTML())
+		return err
+	}
+	ids := operator.Map(report.Runs, func(r patchreport.Run) string { return r.RunId })
+	return e.Print(c, kit.Result{Value: report, Names: ids, Table: func(w io.Writer) {
+		for i, r := range report.Runs {
+			fmt.Fprintln(w, strings.Repeat("\n", min(i, 1))+kit.EscapeCell(r.Title()))
+			t := kit.NewTable("HOST", "OUTCOME", "DETAILS")
+			for _, h := range r.Hosts {
+				cells := h.Cells(2)
+				if cells[4] != "" {
+					cells[4] = "left to do: " + cells[4]
+				}
+				t.Add(cells[0], cells[1], kit.JoinSet("; ", cells[2:]...))
+			}
+			t.Write(w)
+		}
+	}})
+}

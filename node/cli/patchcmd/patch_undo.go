@@ -1,0 +1,200 @@
+package patchcmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/feature/patch"
+	"fleet/node/operator"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
+)
+
+func (e *CLI) patchUndoCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "undo", ArgsUsage: "RUN [SET]", Usage: "return hosts to the package versions from before a run",
+		Description: `Shows a plan, asks for confirmation, and downgrades the packages that the run upgraded.
+The earlier versions come from the host's package cache, a peer or a repository. The plan
+names what cannot be undone; the exit code is then 2. Data and configuration are not restored.
+
+Without a SET, it works on all hosts of the run. The selected hosts, even those that the run
+did not reach, do not install the undone versions again until "fleet patch release".
+The run's --before, --after, --health, --via, --reboot and --timeout apply unless you set them.
+
+Examples:
+  fleet patch undo 3f2a91c4 --dry-run
+  fleet patch undo 3f2a91c4 web1` + patchExits,
+		Flags: kit.Flags(kit.SelectFlags(), sending.PhaseFlags("undo")[1:], installFlags(), []cli.Flag{
+			&cli.StringFlag{Name: "reboot", Usage: "reboot hosts `WHEN`: if-needed or never"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "only show the plan"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+		}, patchSourceFlags(), kit.OutputFlag(), kit.ClientFlags()),
+	}, 1, 2, e.Connected(e.patchUndo))
+}
+
+// findUndo reads the run and the hosts.
+func (e *CLI) findUndo(c *cli.Context, api *client.Client) (*patching.Undo, error) {
+	id, err := patchRunArgument(c)
+	if err == nil && c.NArg() > 1 {
+		err = c.Set("node", c.Args().Get(1))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(strings.Fields(kit.SelectFlagNames), c.IsSet) {
+		return patching.NewUndo(c.Context, api, id, nil, e.Now())
+	}
+	selector, err := kit.ReadSelection(c)
+	if err != nil {
+		return nil, err
+	}
+	s, err := targets.Resolve(c.Context, api, selector)
+	if err != nil {
+		return nil, err
+	}
+	if e.Notes(s.Notes); s.Require() != nil {
+		return nil, s.Require()
+	}
+	return patching.NewUndo(c.Context, api, id, s.Nodes, e.Now())
+}
+
+func (e *CLI) patchUndo(c *cli.Context, api *client.Client) error {
+	install, err := readInstallation(c)
+	options, invalid := PatchOptions(c)
+	if err := cmp.Or(err, invalid); err != nil {
+		return err
+	}
+	u, err := e.findUndo(c, api)
+	if err == nil && !c.Bool("dry-run") {
+		err = u.CheckStopped()
+	}
+	if err != nil {
+		return err
+	}
+	p := &patchView{CLI: e, c: c, api: api}
+	planning := e.WhileWaiting("waiting for the hosts' plans")
+	p.Set, err = u.Plan(c.Context, api, options)
+	planning()
+	if p.report(err); err != nil {
+		return err
+	}
+	incomplete := p.failures("cannot plan the undo")
+	for _, h := range p.Hosts {
+		if h.Report != nil && h.Report.Plan != nil && len(h.Report.Plan.Kept) > 0 {
+			incomplete = kit.ExitError(kit.ExitSome)
+		}
+	}
+	if c.Bool("dry-run") || len(u.Changed.Hosts) == 0 {
+		p.notesToStderr = true
+		return cmp.Or(p.show(func(w io.Writer) { p.writeUndoPlan(w, u) }), incomplete)
+	}
+	p.writeUndoPlan(e.Err, u)
+	return cmp.Or(p.runUndo(u, options, install), incomplete)
+}
+
+// runUndo carries out the plan that p holds.
+func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install patching.Installation) error {
+	changed, others := *p, *p
+	changed.Set = u.Changed
+	prepared, err := changed.Prepare(p.c.Context, p.api, u.Options(options), install)
+	if err != nil {
+		return err
+	}
+	plan, limits, err := changed.order()
+	if err == nil {
+		err = p.ConfirmUnlessYes(p.c, fmt.Sprintf("Undo run %.8s on %s?", u.Run.RunId, kit.Count(plan.Hosts(), "host")))
+	}
+	if err != nil {
+		return err
+	}
+	p.Finishes()
+	if others.Set, err = u.HoldOthers(p.c.Context, p.api, options, p.Set); err != nil {
+		return err
+	}
+	unheld := others.failures("cannot put the versions on hold")
+	err = changed.install(prepared, plan, limits)
+	p.Say("undone versions stay on hold until: fleet patch release SET")
+	return cmp.Or(err, unheld)
+}
+
+func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
+	fmt.Fprintf(w, "run %.8s changed packages on %d of the %s that answered\n", u.Run.RunId, len(u.Changed.Hosts),
+		kit.Count(len(slices.DeleteFunc(p.Sorted(), func(h *patching.Host) bool { return h.Report == nil })), "host"))
+	p.hostTable(w, []string{"ACTION", "PACKAGE", "NOW", "EARLIER", "REASON"}, func(r *patch.Report) (rows [][]string) {
+		plan := cmp.Or(r.Plan, new(patch.Plan))
+		for _, s := range slices.Concat(plan.Steps, plan.Kept, plan.Added) {
+			rows = append(rows, []string{s.Action, s.Name, s.From, s.To, s.Reason})
+		}
+		for _, why := range plan.Reboot {
+			rows = append(rows, []string{patching.Reboot, "", "", "", why})
+		}
+		return rows
+	})
+	if len(u.Others) > 0 && len(u.Changed.Hosts) > 0 {
+		fmt.Fprintln(w, "also puts these versions on hold on:", kit.EscapeCell(nodeset.Fold(slices.Collect(maps.Values(targets.NamesByID(u.Others))))))
+	}
+	for _, name := range []string{"Before", "After", "Health"} {
+		if flag := strings.ToLower(name); u.Inherited[name] != nil && !p.c.IsSet(flag) {
+			fmt.Fprintf(w, "uses the run's --%s script\n", flag)
+		}
+	}
+}
+
+// failures prints the hosts on which a scan did not succeed, and returns the exit code for them.
+func (p *patchView) failures(what string) (err error) {
+	for _, h := range p.Sorted() {
+		if h.Status != "Success" && (h.Report == nil || h.Report.Error != "") { // being drained is no obstacle
+			p.Say(h.Name + ": " + what + ": " + kit.FirstOf(h.Reason, h.Status))
+			err = kit.ExitError(kit.ExitSome)
+		}
+	}
+	return err
+}
+
+func (e *CLI) patchReleaseCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "release", ArgsUsage: "SET", Usage: "let hosts install undone versions again",
+		Description: `Ends the holds of "fleet patch undo", and scans the hosts. Nothing is installed.
+
+Examples:
+  fleet patch release --all
+  fleet patch release web1 --only openssl` + patchExits,
+		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
+			&cli.StringFlag{Name: "only", Usage: "release only packages that match `PATTERN`; comma-separated"},
+		}, patchSourceFlags(), kit.OutputFlag(), kit.ClientFlags()),
+	}, 0, 1, e.patchRelease)
+}
+
+func (e *CLI) patchRelease(c *cli.Context) error {
+	options, err := PatchOptions(c)
+	if err != nil {
+		return err
+	}
+	p, err := e.newPatching(c, false)
+	if err != nil {
+		return err
+	}
+	defer p.api.Close()
+	err = p.Release(c.Context, p.api, options)
+	if p.report(err); err != nil {
+		return err
+	}
+	p.notesToStderr = true
+	return cmp.Or(p.show(func(w io.Writer) {
+		released := slices.DeleteFunc(p.Sorted(), func(h *patching.Host) bool { return h.Report == nil || len(h.Report.Released) == 0 })
+		fmt.Fprintln(w, "ended holds on", kit.Count(len(released), "host"))
+		p.hostTable(w, []string{"RELEASED"}, func(r *patch.Report) [][]string {
+			return operator.Map(r.Released, func(version string) []string { return []string{version} })
+		})
+	}), p.failures("cannot release"))
+}

@@ -1,0 +1,201 @@
+package patchcmd
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
+)
+
+// show prints the hosts, with a table of them for people.
+func (p *patchView) show(table func(io.Writer)) error {
+	for _, h := range p.Hosts {
+		h.Compliance, h.Legacy = h.Verdict(), h.Report != nil && h.Report.Legacy()
+	}
+	if p.c.String("output") == kit.FormCSV {
+		return p.writeCSV()
+	}
+	return p.Print(p.c, kit.Result{Value: struct {
+		Hosts patching.Sums    `json:"Hosts"`
+		Nodes []*patching.Host `json:"Nodes"`
+	}{p.Sums(), p.Sorted()}, Names: p.incompliant(), Table: func(w io.Writer) {
+		table(w)
+		p.remarks(w)
+	}})
+}
+
+func (p *patchView) printStatus() error {
+	return p.show(func(w io.Writer) {
+		s := p.Sums()
+		fmt.Fprintf(w, "hosts: %d compliant, %d missing (%d critical), %d unknown\n", s.Compliant, s.Missing, s.Critical, s.Unknown)
+		p.patchTable(w, p.Outstanding())
+		p.changeTable(w)
+	})
+}
+
+// incompliant are the names of hosts of which somebody should do something.
+func (p *patchView) incompliant() []string {
+	names := []string{}
+	for _, h := range p.Sorted() {
+		if h.Verdict() != patching.Compliant {
+			names = append(names, h.Name)
+		}
+	}
+	return names
+}
+
+// reasonWidth is how much of a reason fits into a table. Longer ones are remarks too.
+const reasonWidth = 60
+
+func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
+	if len(all) == 0 {
+		return
+	}
+	fmt.Fprintln(w)
+	t := kit.NewTable("PATCH", "VERSION", "CLASS", "SEVERITY", "SINCE", "STATE", "COUNT", "HOSTS")
+	for _, m := range all {
+		state := string(m.State)
+		if m.Reason != "" {
+			state += ": " + kit.Cut(m.Reason, reasonWidth)
+		}
+		severity := m.Severity
+		if m.Level == "CRITICAL" {
+			severity = "Critical"
+		}
+		since := "-"
+		if !m.Since.IsZero() {
+			since = m.Since.Format(time.DateOnly)
+		}
+		t.Add(m.Name, strings.TrimSpace(m.Replacement+" "+kit.FirstOf(m.Offered, m.Version)), m.Classification, severity, since, state, strconv.Itoa(len(m.Hosts)), nodeset.Fold(m.Hosts))
+	}
+	t.Write(w)
+}
+
+// remarks follows a table. Scripts read the findings of "patch status" and "patch show"
+// from stdout, so those commands print their notes to stderr.
+func (p *patchView) remarks(w io.Writer) {
+	if !p.notesToStderr {
+		p.hostLines(w, func(h *patching.Host) []string { return append(h.Findings(), p.hostNotes(h)...) })
+		return
+	}
+	p.hostLines(w, (*patching.Host).Findings)
+	p.hostLines(p.Err, p.hostNotes)
+}
+
+// hostNotes returns a host's advice, the age of its scan, and the reasons that the table shortened.
+func (p *patchView) hostNotes(h *patching.Host) []string {
+	all := h.Advice()
+	if h.Report == nil {
+		return all
+	}
+	if h.CommandId == "" { // a stored result
+		all = append(all, "scanned "+p.age(h.Report))
+	}
+	for _, one := range h.Report.Of(patch.Missing, patch.Failed) {
+		if len(one.Reason) > reasonWidth {
+			all = append(all, one.Name+": "+one.Reason)
+		}
+	}
+	return all
+}
+
+// hostLines prints each distinct line once, after the hosts that have it.
+func (p *patchView) hostLines(w io.Writer, lines func(*patching.Host) []string) {
+	by := map[string][]string{}
+	for _, h := range p.Sorted() {
+		for _, text := range lines(h) {
+			by[text] = append(by[text], h.Name)
+		}
+	}
+	if len(by) > 0 {
+		fmt.Fprintln(w)
+	}
+	for _, text := range slices.Sorted(maps.Keys(by)) {
+		fmt.Fprintln(w, kit.EscapeCell(nodeset.Fold(by[text])+"  "+text))
+	}
+}
+
+func (e *CLI) patchShow(c *cli.Context, api *client.Client) error {
+	node, err := targets.One(c.Context, api, c.Args().First(), true)
+	if err != nil {
+		return err
+	}
+	p := e.viewPatches(c, api, []fleet.NodeView{*node})
+	p.notesToStderr = true
+	h := p.Hosts[node.InstanceId]
+	if err := p.load(); err != nil {
+		return err
+	}
+	if h.Report == nil {
+		return fleet.Errorf(fleet.NotFound, "no patch data for %s", h.Name).WithHint("scan it with: fleet patch scan %s", h.Name)
+	}
+	return e.Print(c, kit.Result{Value: h, Names: []string{h.Name}, Table: func(w io.Writer) {
+		r := h.Report
+		kit.Properties(w, "host", h.Name, "system", r.Product, "baseline", r.Baseline, "state", r.Summary(), "seen", kit.Date(fleet.InstantOf(r.Ended.UnixNano())),
+			"installed", fmt.Sprintf("%d by the baseline, %d others", r.Counts[patch.Installed], r.Counts[patch.InstalledOther]))
+		p.patchTable(w, p.Listed())
+		p.remarks(w)
+	}})
+}
+
+// age is how old a report is, rounded so that hosts share a line.
+func (p *patchView) age(r *patch.Report) string {
+	d := p.AsOf().Sub(r.Ended)
+	switch {
+	case p.c.String("at") != "":
+		return "on " + r.Ended.Format(time.DateOnly)
+	case d < time.Hour:
+		return "less than an hour ago"
+	case d < 48*time.Hour:
+		return kit.Count(int(d.Hours()), "hour") + " ago"
+	}
+	return kit.Count(int(d.Hours()/24), "day") + " ago"
+}
+
+// hostTable prints the rows of all hosts, each distinct row once with its hosts.
+func (p *patchView) hostTable(w io.Writer, header []string, rows func(*patch.Report) [][]string) {
+	hosts := map[string][]string{}
+	for _, h := range p.Sorted() {
+		if h.Report != nil {
+			for _, row := range rows(h.Report) {
+				for i := range row {
+					row[i] = kit.FirstOf(strings.ReplaceAll(row[i], "\n", " "), "-")
+				}
+				key := strings.Join(row, "\n")
+				hosts[key] = append(hosts[key], h.Name)
+			}
+		}
+	}
+	if len(hosts) == 0 {
+		return
+	}
+	t := kit.NewTable(append(header, "HOSTS")...)
+	for _, key := range slices.Sorted(maps.Keys(hosts)) {
+		t.Add(append(strings.Split(key, "\n"), nodeset.Fold(hosts[key]))...)
+	}
+	fmt.Fprintln(w)
+	t.Write(w)
+}
+
+// changeTable prints what an installation changed.
+func (p *patchView) changeTable(w io.Writer) {
+	p.hostTable(w, []string{"PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT"}, func(r *patch.Report) (rows [][]string) {
+		for _, c := range r.Changes {
+			rows = append(rows, []string{c.Name, c.Action, c.From, c.To, c.Result(), c.Reboot})
+		}
+		return rows
+	})
+}

@@ -1,0 +1,256 @@
+package patchcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/savedtext"
+	"fleet/node/operator"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/rollout"
+	"fleet/node/spec/nodeset"
+)
+
+const maxHook = 32 << 10 // bytes of each script before and after
+
+// order plans the phases and prints them.
+func (p *patchView) order() (plan rollout.Plan, o rollout.Options, err error) {
+	if o, err = sending.RolloutOptions(p.c); err != nil {
+		return plan, o, err
+	}
+	if plan, err = p.Plan(p.c.Context, p.api, o); err != nil {
+		return plan, o, err
+	}
+	sending.On(p.Env).Phases(plan)
+	warnings, err := p.ClusterWarnings(p.c.Context, p.api)
+	p.CLI.Notes(warnings)
+	return plan, o, err
+}
+
+func (p *patchView) printPlan() error {
+	if _, _, err := p.order(); err != nil {
+		return err
+	}
+	return p.show(func(w io.Writer) {
+		wanted := p.Wanted()
+		on, with := map[string]bool{}, map[string][]string{}
+		for _, m := range wanted {
+			for _, name := range m.Hosts {
+				on[name] = true
+			}
+		}
+		fmt.Fprintf(w, "%s would be brought up to date on %s\n", kit.Count(len(wanted), "package"), kit.Count(len(on), "host"))
+		p.patchTable(w, wanted)
+		for _, h := range p.Sorted() {
+			if h.Report == nil {
+				continue
+			}
+			for _, name := range h.Report.With {
+				with[name] = append(with[name], h.Name)
+			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(with)) {
+			fmt.Fprintf(w, "%s  comes with them: %s\n", kit.EscapeCell(nodeset.Fold(with[name])), kit.EscapeCell(name))
+		}
+		p.hostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, p.planRows)
+	})
+}
+
+// planRows are a host's whole transaction, and the missing patches that it leaves out.
+func (p *patchView) planRows(r *patch.Report) [][]string {
+	return operator.Map(patching.Steps(r, r.Legacy() && p.c.String("reboot") != "never"), func(s patch.Step) []string {
+		reason := kit.FirstOf(s.Reason, "patch")
+		if s.Action == patching.Repair || s.Action == patching.Skip {
+			reason = kit.Cut(s.Reason, reasonWidth)
+		}
+		return []string{s.Action, s.Name, s.From, s.To, reason}
+	})
+}
+
+// PatchScript reads a file of lines that travel with the command.
+func PatchScript(c *cli.Context, flag string) ([]string, error) {
+	path := c.String(flag)
+	if path == "" && (flag != "health" || !c.IsSet(flag)) {
+		return nil, nil
+	}
+	b, err := bounded.ReadFile(path, maxHook)
+	if err == nil {
+		b, err = savedtext.Decode(b)
+	}
+	if err == nil {
+		err = operator.CheckText(string(b))
+	}
+	if err == nil && len(strings.TrimSpace(string(b))) == 0 {
+		err = errors.New("file is empty")
+	}
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "--%s %s: %w", flag, path, err)
+	}
+	return strings.Split(strings.TrimRight(string(b), "\n"), "\n"), nil
+}
+
+// readInstallation reads installFlags.
+func readInstallation(c *cli.Context) (install patching.Installation, _ error) {
+	watch, err := kit.DurationFlag(c, "watch")
+	if err != nil || watch > 10*time.Minute {
+		return install, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", c.String("watch"))
+	}
+	if install.Watch, install.CanaryWatch = watch, watch; !c.IsSet("watch") {
+		install.CanaryWatch = patching.DefaultCanaryWatch
+	}
+	var errs [3]error
+	install.Before, errs[0] = PatchScript(c, "before")
+	install.After, errs[1] = PatchScript(c, "after")
+	install.Health, errs[2] = PatchScript(c, "health")
+	return install, cmp.Or(errs[:]...)
+}
+
+func (e *CLI) patchInstall(c *cli.Context) error {
+	install, err := readInstallation(c)
+	if err != nil {
+		return err
+	}
+	if install.Role, install.Reason, err = sending.RequestedRole(c); err != nil {
+		return err
+	}
+	p, err := e.newPatching(c, false)
+	if err != nil {
+		return err
+	}
+	defer p.api.Close()
+	options, err := PatchOptions(c)
+	if err != nil {
+		return err
+	}
+	prepared, err := p.Prepare(c.Context, p.api, options, install)
+	if err != nil {
+		return err
+	}
+	e.Notes(p.Notes)
+	p.Notes = nil
+	plan, limits, err := p.order()
+	if err != nil {
+		return err
+	}
+	if plan.Hosts() == 0 {
+		return fleet.Errorf(fleet.Unavailable, "none of the selected hosts is online").WithHint("see when they were last seen with: fleet node ls")
+	}
+	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", kit.Count(plan.Hosts(), "host"))); err != nil {
+		return err
+	}
+	if e.Finishes(); c.Bool("detach") || install.Role != "" {
+		return p.detach(prepared, plan, limits)
+	}
+	return p.install(prepared, plan, limits)
+}
+
+// install drives a rollout and prints its progress.
+func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, limits rollout.Options) error {
+	var printing sync.Mutex
+	line := func(host, text string) {
+		printing.Lock()
+		defer printing.Unlock()
+		fmt.Fprintf(p.Err, "  %s  %s\n", kit.EscapeCell(host), text)
+	}
+	p.Delayed = func(host, why string) { line(host, kit.EscapeCell(why)) }
+	err := prepared.Run(p.c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{
+		Sent: func(phase string, hosts []rollout.Host, _ string) {
+			fmt.Fprintf(p.Err, "%s: %s\n", phase, kit.EscapeCell(sending.FoldHosts(hosts)))
+		},
+		Finished: func(h *patching.Host) { line(h.Name, p.installed(h)) },
+	})
+	return p.finish(plan, err)
+}
+
+// detach starts a rollout that the voters run. It prints the ID, or follows a request without --detach.
+func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits rollout.Options) error {
+	id, err := i.Detach(p.c.Context, p.api, plan, limits)
+	if p.CLI.Notes(p.Notes); err != nil {
+		return err
+	}
+	if i.Role != "" && p.c.Bool("detach") {
+		return sending.On(p.Env).PrintRequestID(p.c, id)
+	} else if i.Role != "" {
+		if _, err := sending.On(p.Env).AwaitApproval(p.c, p.api, id); err != nil {
+			return err
+		}
+		return sending.On(p.Env).FollowRun(p.c, p.api, id)
+	}
+	fmt.Fprintf(p.Err, "the voters run the rollout\nfollow it with: fleet window show %s\nstop it with:   fleet window stop %[1]s\n", id)
+	return p.Print(p.c, kit.Result{Value: fleet.SignalExecutionResult{ExecutionId: id}, Names: []string{id}, Table: func(w io.Writer) { fmt.Fprintln(w, id) }})
+}
+
+// installed describes the result of one host.
+func (p *patchView) installed(h *patching.Host) string {
+	mark := sending.On(p.Env).HostMark(h.Status, h.Reason)
+	switch {
+	case h.Untouched():
+		mark = "not started"
+	case h.Status != "Success":
+	case h.Unmatched():
+		mark = "--only matches nothing here"
+	case h.Report != nil && len(h.Report.Reboot) > 0:
+		mark = "ok, needs a reboot"
+	case h.Report != nil && h.Report.Rebooted:
+		mark = "ok, rebooted"
+	}
+	if left := fleet.ParsePatchRemark(h.Reason).Left; left != "" && h.Status == "Success" && !strings.HasPrefix(left, "needs a reboot") {
+		mark += ", but " + kit.EscapeCell(left)
+	}
+	return mark
+}
+
+// finish prints the result of an installation that ended with err.
+func (p *patchView) finish(plan rollout.Plan, err error) error {
+	p.report(err)
+	stopped, early := errors.AsType[*rollout.Stopped](err)
+	if err != nil && !early {
+		return err
+	}
+	good, partly, bad, untouched := 0, 0, 0, 0
+	for _, phase := range plan.Phases {
+		for _, host := range phase.Hosts {
+			switch h := p.Hosts[host.ID]; {
+			case h == nil || h.Untouched():
+				untouched++
+			case h.Status != "Success":
+				bad++
+			case fleet.ParsePatchRemark(h.Reason).Left != "":
+				partly++
+			case !h.Unmatched():
+				good++
+			}
+		}
+	}
+	done := "patched"
+	if p.c.Command.Name == "undo" {
+		done = "undone"
+	}
+	fmt.Fprintln(p.Err, kit.Count(good, "host")+" "+done+sending.Unless0(partly, "not fully "+done)+sending.Unless0(bad, "failed")+sending.Unless0(untouched, "not started")+sending.Unless0(len(plan.Away), "offline"))
+	if early {
+		fmt.Fprintln(p.Err, kit.EscapeCell(stopped.Error()))
+	}
+	if err := p.printStatus(); err != nil {
+		return err
+	}
+	fmt.Fprintf(p.Err, "see this run again with: fleet patch report %.8s\n", p.RunID)
+	if p.matchedNothing() || bad+untouched+len(plan.Away) > 0 {
+		fmt.Fprintln(p.Err, "fix the cause and run the command again to resume")
+		return kit.ExitError(kit.ExitSome)
+	}
+	return nil
+}

@@ -1,0 +1,292 @@
+package querycmd
+
+import (
+	"encoding/csv"
+	"encoding/json"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/feature/events"
+	"fleet/node/fleet"
+	"fleet/node/operator/compliance"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/patching"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/nodeset"
+	"fleet/raftfsm/entry"
+)
+
+var rules = &stored.Noun{
+	Type: definition.RuleType, Name: "rule", Example: "old-openssl",
+	Columns: []string{"SEVERITY", "TITLE"},
+	Cells: func(v *fleet.DefinitionView) []string {
+		r, _ := definition.ParseRule(v.Bytes()) // what can be read of it
+		return []string{strings.ToLower(r.Severity), r.Title}
+	},
+	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintln(w, "\n"+kit.Escape(v.Content)) },
+}
+
+func (e *CLI) RuleCommand() *cli.Command {
+	return &cli.Command{
+		Name: "rule", Aliases: []string{"rules"}, Category: kit.CategoryNouns, Usage: "manage compliance rules",
+		Subcommands: append([]*cli.Command{kit.Leaf(&cli.Command{
+			Name: "put", ArgsUsage: "FILE...", Usage: "create or update rules from SQL files",
+			Description: `Runs each rule once, then stores it under the name of its file. The query must return
+the non-compliant hosts in the column "node". Comments set the title and severity:
+
+  -- title: OpenSSL has the fixed version
+  -- severity: high
+  SELECT node FROM application WHERE name = 'openssl' AND version < '3.0.17'
+
+Severities are critical, high, medium, low, informational and unspecified.
+
+Examples:
+  fleet rule put old-openssl.sql
+  fleet rule put - --name old-openssl < question.sql` + kit.RequestExits,
+			Flags: kit.Flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "rule `NAME`, instead of the file name (one file only)"}}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, 1, -1, e.rulePut)}, stored.On(e.Env).DefinitionVerbs(rules)...),
+	}
+}
+
+func (e *CLI) rulePut(c *cli.Context) error {
+	var items []client.Change
+	for _, path := range c.Args().Slice() {
+		name := c.String("name")
+		switch {
+		case name != "" && c.Args().Len() > 1:
+			return kit.Usagef("--name requires a single file")
+		case name == "" && path == "-":
+			return kit.Usagef("--name is required to read a rule from stdin")
+		case name == "":
+			name = strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
+		}
+		b, err := e.ReadInput(path, entry.MaxDocument)
+		if err != nil {
+			return err
+		}
+		if err := definitions.Check(rules.Type, name, b, nil); err != nil {
+			return fmt.Errorf("%s: %w", path, err)
+		}
+		items = append(items, definitions.NewVersion(name, b, nil))
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	found := map[string]string{}
+	for _, i := range items {
+		s, err := compliance.Judge(c.Context, api, "", i.Name, i.Content)
+		if err != nil {
+			return fmt.Errorf("%s: %w", i.Name, err)
+		}
+		e.RuleWarnings(s)
+		found[i.Name] = fmt.Sprintf("%s not compliant, %d unknown", kit.Count(len(s.NonCompliant), "host"), len(s.Unknown))
+	}
+	done, err := definitions.Put(c.Context, api, rules.Type, items, nil)
+	if err != nil {
+		return err
+	}
+	stored.On(e.Env).WarnOfPinnedPuts(c, api, rules.Type, done)
+	return stored.On(e.Env).PrintPut(c, done, func(name string) string { return found[name] })
+}
+
+func (e *CLI) ComplianceCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "compliance", Category: kit.CategoryDaily, Usage: "check hosts against compliance rules",
+		Description: `Checks every host against the rules (see "fleet rule --help"). A host without current
+data is unknown, unless its last report already violates the rule. --at applies the
+current rules to the data of a past day.
+
+Each association (see "fleet state --help") appears as the rule state:NAME. Hosts that are
+in sync or corrected comply, and those that failed or drifted do not. Offline hosts are
+unknown. Recurring drift is reported on stderr.
+
+Examples:
+  fleet compliance
+  fleet compliance --patches --strict
+  fleet compliance --evidence --at 2026-11-30 -o csv
+  fleet compliance --patches --asff --aws-account 111122223333 --aws-region eu-west-1
+
+Exit codes: 0 no violations, 1 request failed or no data for --at, 2 some hosts are
+non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
+64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			e.AtFlag(),
+			&cli.BoolFlag{Name: "evidence", Usage: "list every host for every rule, with capture times, reasons and offending rows"},
+			&cli.BoolFlag{Name: "patches", Usage: "include each host's patch status as the rule fleet:patches"},
+			MaxAgeFlag(),
+			&cli.BoolFlag{Name: "strict", Usage: "exit with code 2 if any host is unknown"},
+		}, asffFlags(), RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 0, 0, func(c *cli.Context) error {
+		account, err := asffAccount(c)
+		if err != nil {
+			return err
+		}
+		return e.Connected(func(c *cli.Context, api *client.Client) error { return e.compliance(c, api, account) })(c)
+	})
+}
+
+func (e *CLI) compliance(c *cli.Context, api *client.Client, account events.Account) error {
+	if err := compliance.RequireHosts(c.Context, api); err != nil {
+		return err
+	}
+	if api.Limited() {
+		e.NoteHidden(c, api)
+	}
+	var list []*compliance.Standing
+	if c.Bool("patches") {
+		age, err := kit.DurationFlag(c, "max-age")
+		if err != nil {
+			return err
+		}
+		s, err := compliance.Patches(c.Context, api, c.String("at"), e.Now(), patching.MaxAge{Duration: age, Text: c.String("max-age")})
+		if err != nil {
+			return err
+		}
+		list = append(list, s)
+	} else if c.IsSet("max-age") {
+		return kit.Usagef("--max-age requires --patches")
+	}
+	stored, err := compliance.Evaluate(c.Context, api, c.String("at"))
+	if err != nil {
+		return err
+	}
+	return e.printCompliance(c, slices.Concat(list, stored), account)
+}
+
+// RuleWarnings prints a rule's problem and warnings to stderr.
+func (e *CLI) RuleWarnings(s *compliance.Standing) {
+	for _, text := range append([]string{s.Problem}, s.Warnings...) {
+		if text != "" {
+			e.QueryWarnings(s.Rule + ": " + text)
+		}
+	}
+}
+
+// printCompliance prints the standings and returns the exit status.
+func (e *CLI) printCompliance(c *cli.Context, list []*compliance.Standing, account events.Account) (err error) {
+	for _, s := range list {
+		e.RuleWarnings(s)
+	}
+	r := compliance.NewReport(list)
+	switch asCSV := c.String("output") == kit.FormCSV; {
+	case c.Bool("asff"):
+		err = e.printASFF(r, account)
+	case c.Bool("evidence") && asCSV:
+		err = evidenceCSV(e.Out, r.Evidence(c.String("at"), e.Now()))
+	case c.Bool("evidence"):
+		x := r.Evidence(c.String("at"), e.Now())
+		err = e.Print(c, kit.Result{Value: x, Names: r.Hosts, Table: func(w io.Writer) { evidenceTable(w, x) }})
+	case asCSV:
+		rows := [][]string{{"host", "rule", "severity", "title", "status"}}
+		for _, s := range r.Rules {
+			for _, host := range s.NonCompliant {
+				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, patching.NonCompliant})
+			}
+			for _, host := range s.Unknown {
+				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, patching.Unknown})
+			}
+		}
+		err = kit.WriteRows(csv.NewWriter(e.Out), rows)
+	default:
+		err = e.Print(c, kit.Result{Value: r, Names: r.Hosts, Table: func(w io.Writer) { complianceTable(w, r) }})
+	}
+	switch {
+	case err != nil:
+		return err
+	case len(list) == 0:
+		e.Notes([]string{"no rules are defined; to add one, see: fleet rule put --help"})
+	case r.Failed:
+		return kit.ExitError(kit.ExitFailed)
+	case len(r.Hosts) > 0, r.Unknown && c.Bool("strict"):
+		return kit.ExitError(kit.ExitSome)
+	}
+	return nil
+}
+
+func complianceTable(w io.Writer, r *compliance.Report) {
+	t := kit.NewTable("RULE", "SEVERITY", "COMPLIANT", "NOT", "UNKNOWN", "TITLE")
+	for _, s := range r.Rules {
+		if s.Problem != "" {
+			t.Add(s.Rule, strings.ToLower(s.Severity), "?", "?", "?", "cannot be asked: "+s.Problem)
+			continue
+		}
+		t.Add(s.Rule, strings.ToLower(s.Severity), fmt.Sprint(s.Compliant), fmt.Sprint(len(s.NonCompliant)), fmt.Sprint(len(s.Unknown)), s.Title)
+	}
+	t.Write(w)
+	if len(r.Hosts) == 0 {
+		return
+	}
+	// Hosts that break the same rules are one line.
+	fmt.Fprintln(w)
+	var order []string
+	same := map[string][]string{}
+	for _, host := range r.Hosts {
+		key := strings.Join(r.Broken[host], " ")
+		if same[key] == nil {
+			order = append(order, key)
+		}
+		same[key] = append(same[key], host)
+	}
+	t = kit.NewTable("HOSTS", "DO NOT COMPLY WITH")
+	for _, key := range order {
+		t.Add(nodeset.Fold(same[key]), key)
+	}
+	t.Write(w)
+}
+
+// evidenceCSV writes a record per offending row, because all of a host's rows may not fit
+// into one spreadsheet cell. A host without such rows has one record.
+func evidenceCSV(w io.Writer, x compliance.Evidence) error {
+	records := [][]string{{"host", "rule", "severity", "title", "status", "host_id", "rule_version", "reason", "captured", "as_of", "generated", "row"}}
+	for _, r := range x.Rules {
+		for _, h := range r.Hosts {
+			cells := make([]string, max(1, len(h.Rows)))
+			for i, row := range h.Rows {
+				b, err := json.Marshal(row)
+				if err != nil {
+					return err
+				}
+				cells[i] = kit.EscapeJSON(string(b))
+			}
+			for _, cell := range cells {
+				records = append(records, []string{
+					h.Name, r.Rule, r.Severity, r.Title, h.Status, string(h.ID), fmt.Sprint(r.Version), h.Reason, evidenceTime(h.Captured), x.AsOf, x.Generated, cell,
+				})
+			}
+		}
+	}
+	return kit.WriteRows(csv.NewWriter(w), records)
+}
+
+func evidenceTable(w io.Writer, x compliance.Evidence) {
+	fmt.Fprintf(w, "Evidence as of %s, generated %s\n\n", x.AsOf, x.Generated)
+	t := kit.NewTable("RULE", "VERSION", "HOST", "ID", "STATUS", "CAPTURED", "ROWS", "REASON")
+	for _, r := range x.Rules {
+		for _, h := range r.Hosts {
+			t.Add(r.Rule, fmt.Sprint(r.Version), h.Name, string(h.ID), h.Status, evidenceTime(h.Captured), fmt.Sprint(len(h.Rows)), h.Reason)
+		}
+	}
+	t.Write(w)
+}
+
+func evidenceTime(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.UTC().Format(time.RFC3339)
+}
+
+func MaxAgeFlag() cli.Flag {
+	return &cli.StringFlag{Name: "max-age", Usage: "count a host as unknown if its patch scan is older than `DURATION`, such as 7d"}
+}

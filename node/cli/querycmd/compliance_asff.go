@@ -1,0 +1,60 @@
+package querycmd
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/feature/events"
+	"fleet/node/operator/compliance"
+)
+
+func asffFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.BoolFlag{Name: "asff", Usage: "print findings for AWS Security Hub, one request of up to 100 findings per line"},
+		&cli.StringFlag{Name: "aws-account", Usage: "with --asff, the `ID` of the AWS account to import into"},
+		&cli.StringFlag{Name: "aws-region", Usage: "with --asff, the AWS `REGION` to import into"},
+	}
+}
+
+// asffAccount checks the flags of --asff, and returns the account that they name.
+func asffAccount(c *cli.Context) (events.Account, error) {
+	a := events.Account{
+		ID:     strings.ReplaceAll(strings.TrimSpace(c.String("aws-account")), "-", ""), // the AWS console groups the digits
+		Region: strings.ToLower(strings.TrimSpace(c.String("aws-region"))),
+	}
+	named := c.IsSet("aws-account") || c.IsSet("aws-region")
+	switch {
+	case !c.Bool("asff") && named:
+		return a, kit.Usagef("--aws-account and --aws-region require --asff")
+	case !c.Bool("asff"):
+	case c.IsSet("at"):
+		return a, kit.Usagef("--asff cannot be combined with --at: past results would replace the current findings")
+	case c.Bool("evidence"), c.IsSet("output") && c.String("output") != kit.FormJSON:
+		return a, kit.Usagef("--asff prints JSON, and cannot be combined with --evidence or another output form")
+	case named && !regexp.MustCompile(`^\d{12}$`).MatchString(a.ID):
+		return a, kit.Usagef("--aws-account must be an account ID of 12 digits, got %.40q", c.String("aws-account"))
+	case named && !regexp.MustCompile(`^[a-z]+(-[a-z]+)+-\d+$`).MatchString(a.Region):
+		return a, kit.Usagef("--aws-region must be a region such as eu-west-1, got %.40q", c.String("aws-region"))
+	}
+	return a, nil
+}
+
+// printASFF prints one BatchImportFindings request per line.
+func (e *CLI) printASFF(r *compliance.Report, account events.Account) error {
+	for batch := range slices.Chunk(r.ASFF(account, e.Now()), compliance.MaxImport) {
+		line, err := json.Marshal(map[string]any{"Findings": batch})
+		if err != nil {
+			return err
+		}
+		if _, err := fmt.Fprintln(e.Out, kit.EscapeJSON(string(line))); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,288 @@
+package querycmd
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/query"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+)
+
+func (e *CLI) InventoryCommand() *cli.Command {
+	read := func() []cli.Flag { return kit.Flags(RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()) }
+	return &cli.Command{
+		Name: "inventory", Aliases: []string{"inv"}, Category: kit.CategoryNouns, Usage: "view and compare host inventory",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "package", Aliases: []string{"packages"}, ArgsUsage: "NAME...", Usage: "show which hosts have a package, and which version",
+				Description: `Lists the hosts that have a package installed. A * in NAME matches any text.
+
+Examples:
+  fleet inventory package openssl
+  fleet inventory package 'linux-image-*' -o csv` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{e.AtFlag()}, read()),
+			}, 1, -1, func(c *cli.Context) error { return e.askAndPrint(c, query.PackageSQL(c.Args().Slice())) }),
+			kit.Leaf(&cli.Command{
+				Name: "show", ArgsUsage: "HOST", Usage: "show a host's inventory",
+				Description: `Shows a host's inventory. Packages, files, patches, associations and the session policy
+are shown only if you select them, for example with --type session_policy.
+
+Examples:
+  fleet inventory show web1
+  fleet inventory show web1 --type network --type port` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{typeFlag(), e.AtFlag()}, kit.ReadFlags()),
+			}, 1, 1, e.Connected(e.inventoryShow)),
+			kit.Leaf(&cli.Command{
+				Name: "diff", ArgsUsage: "HOST [HOST]", Usage: "compare two hosts, or a host with its earlier state",
+				Description: `Compares inventories, ignoring values that always differ, such as times and sizes.
+
+Examples:
+  fleet inventory diff web1 web2
+  fleet inventory diff web1 --since 7d
+  fleet inventory diff web1 --since 2026-11-30 --type application` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{typeFlag(), &cli.StringFlag{Name: "since", Usage: "compare with the end of `DATE` (2026-11-30, 7d, 2w), or with a time some hours ago (1h)"}},
+					RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, 2, e.inventoryDiff),
+			kit.Leaf(&cli.Command{
+				Name: "outliers", Usage: "show packages that differ from the majority of hosts",
+				Description: `Compares hosts that should be identical. Lists the packages and versions that only a
+minority of them has, and those that a minority lacks.
+
+Example:
+  fleet inventory outliers --label role=web` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
+					Usage: "compare hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match"}}, read()),
+			}, 0, 0, e.inventoryOutliers),
+			kit.Leaf(&cli.Command{
+				Name: "collect", ArgsUsage: "[HOST...]", Usage: "collect inventory now",
+				Description: `Collects inventory from the given hosts, or from all, and waits for the results.
+Hosts also collect it every ten minutes, and within seconds of a package change.
+
+Examples:
+  fleet inventory collect
+  fleet inventory collect web[1-20]
+
+Exit codes: 0 success, 1 request failed, 2 some hosts reported incomplete inventory,
+3 no quorum, 4 permission denied, 64 usage error`,
+				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 0, -1, e.Connected(e.inventoryCollect)),
+			kit.Leaf(&cli.Command{
+				Name: "ansible", Usage: "act as a dynamic inventory for Ansible",
+				Description: `Prints hosts as an Ansible dynamic inventory. Labels become groups: role=web is
+role_web. After "fleet ssh-config >> ~/.ssh/config", Ansible connects through fleet
+and hosts need no SSH keys. Save this as an executable file and pass it with -i:
+
+  #!/bin/sh
+  exec fleet inventory ansible "$@"
+
+Example:
+  fleet inventory ansible --list` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "list", Usage: "print all groups and hosts"},
+					&cli.StringFlag{Name: "host", Usage: "print the variables of the host `NAME`"}}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 0, 0, e.inventoryAnsible),
+		},
+	}
+}
+
+func typeFlag() cli.Flag {
+	return &cli.StringSliceFlag{Name: "type", Usage: "include only the table `NAME` (see fleet query --schema); may be repeated"}
+}
+
+// findHost finds the one host of a name or ID.
+func findHost(c *cli.Context, api *client.Client, word string) (*fleet.NodeView, error) {
+	nodes, err := kit.NodesOf(c, api, []string{word})
+	if err != nil {
+		return nil, err
+	}
+	if len(nodes) != 1 {
+		return nil, kit.Usagef("%s matches %s: specify exactly one", word, kit.Count(len(nodes), "host"))
+	}
+	return &nodes[0], nil
+}
+
+func (e *CLI) inventoryShow(c *cli.Context, api *client.Client) error {
+	host, err := findHost(c, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	h, err := query.OfHost(c.Context, api, host.InstanceId, c.StringSlice("type"), c.String("at"))
+	if err != nil {
+		return err
+	}
+	err = e.Print(c, kit.Result{Value: h.Parts, Names: []string{host.Name}, Table: func(w io.Writer) {
+		for _, p := range h.Parts {
+			if len(p.Rows) == 0 {
+				continue
+			}
+			fmt.Fprintln(w, e.Paint(e.OutTTY, kit.Bold, p.Schema.Table))
+			if len(p.Rows) == 1 {
+				var pairs []string
+				for _, a := range p.Schema.Attributes {
+					pairs = append(pairs, "  "+a.Name, p.Rows[0][a.Name])
+				}
+				kit.Properties(w, pairs...)
+				fmt.Fprintln(w)
+				continue
+			}
+			var used []string
+			for _, a := range p.Schema.Attributes {
+				if slices.ContainsFunc(p.Rows, func(r map[string]string) bool { return r[a.Name] != "" }) {
+					used = append(used, a.Name)
+				}
+			}
+			t := kit.NewTable(append([]string{" "}, used...)...)
+			for _, row := range p.Rows {
+				cells := []string{" "}
+				for _, name := range used {
+					cells = append(cells, row[name])
+				}
+				t.Add(cells...)
+			}
+			t.Write(w)
+			fmt.Fprintln(w)
+		}
+	}})
+	if err == nil && !c.IsSet("at") { // a report is about the present
+		var notes []string
+		notes, err = h.Problems(c.Context, api, host.Name)
+		e.Notes(notes)
+	}
+	if err == nil {
+		e.UnknownHosts(&fleet.QueryInventoryResult{Unknown: h.Unknown, Hosts: 1})
+	}
+	return err
+}
+
+func (e *CLI) inventoryDiff(c *cli.Context) error {
+	since, err := query.ParseDay("since", c.String("since"), e.Now())
+	if err != nil {
+		return err
+	}
+	if (since == "") == (c.Args().Len() == 1) {
+		return kit.Usagef("specify either a second host or --since").WithHint("to compare two hosts: fleet inventory diff web1 web2; to compare with an earlier state: fleet inventory diff web1 --since 7d")
+	}
+	tables, err := query.DiffTables(c.StringSlice("type"))
+	if err != nil {
+		return err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	a, err := findHost(c, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	past, notes, err := query.Since(c.Context, api, c.String("since"), e.Now())
+	if e.Notes(notes); err != nil {
+		return err
+	}
+	b := a
+	if since == "" {
+		if b, err = findHost(c, api, c.Args().Get(1)); err != nil {
+			return err
+		}
+	}
+	out, err := query.Diff(c.Context, api, tables, a, b, past)
+	if err != nil {
+		return err
+	}
+	return e.printRows(c, out)
+}
+
+func (e *CLI) inventoryOutliers(c *cli.Context) error {
+	labels, without, err := kit.LabelFilters(c)
+	if err != nil {
+		return err
+	}
+	return e.askAndPrint(c, query.OutliersSQL(labels, without))
+}
+
+func (e *CLI) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
+	var nodes []fleet.NodeView
+	switch need := (policy.Request{Operation: policy.SendCommand, Partial: true}); {
+	case c.Args().Present():
+		nodes, err = e.NodesFor(c, api, c.Args().Slice(), need)
+	case api.Limited():
+		nodes, err = e.NodesFor(c, api, []string{"@*"}, need)
+	default:
+		nodes, err = targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
+	}
+	if err != nil {
+		return err
+	}
+	all, err := query.Collect(c.Context, api, nodes)
+	if err != nil {
+		return err
+	}
+	var told []string
+	hosts := map[string][]string{} // by what stands beside them
+	for _, n := range all.Nodes {
+		if n.Problem == "" {
+			told = append(told, n.Name)
+		}
+		outcome := cmp.Or(n.Problem, "collected")
+		hosts[outcome] = append(hosts[outcome], n.Name)
+	}
+	err = e.Print(c, kit.Result{Value: all, Names: told, Table: func(w io.Writer) {
+		t := kit.NewTable("HOSTS", "INVENTORY")
+		for _, outcome := range slices.Sorted(maps.Keys(hosts)) {
+			t.Add(nodeset.Fold(hosts[outcome]), outcome)
+		}
+		t.Write(w)
+	}})
+	if err == nil && len(told) < len(all.Nodes) {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return err
+}
+
+func (e *CLI) inventoryAnsible(c *cli.Context) error {
+	if c.Bool("list") == (c.String("host") != "") {
+		return kit.Usagef("specify either --list or --host NAME").WithHint("Ansible passes these flags itself: ansible -i FILE all -m ping")
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	nodes, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
+	if err != nil {
+		return err
+	}
+	cred, _, err := e.Credential(c)
+	if err != nil {
+		return err
+	}
+	list, byHost, warnings := query.Ansible(nodes, cred.Name)
+	var answer any = list
+	switch host := c.String("host"); {
+	case host == "":
+		e.WarningLines(warnings)
+	case byHost[host] == nil:
+		if _, err := targets.One(c.Context, api, host, true); fleet.KindOf(err) == fleet.Denied {
+			return err
+		}
+		return fleet.Errorf(fleet.NotFound, "host %q not found", host)
+	default:
+		answer = byHost[host]
+	}
+	b, err := json.MarshalIndent(answer, "", "  ")
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(e.Out, kit.EscapeJSON(string(b)))
+	return err
+}

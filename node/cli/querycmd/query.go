@@ -1,0 +1,173 @@
+package querycmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/query"
+)
+
+func (e *CLI) QueryCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "query", Category: kit.CategoryDaily, ArgsUsage: "SQL", Usage: "query the inventory with SQL",
+		Description: `Runs a read-only SQLite query on the inventory: packages, services, addresses, users
+and more. Every table has the columns node, node_id and labels; --schema lists the
+tables. For offline hosts, the last report is used. The number of hosts without
+current data is printed to stderr.
+
+Versions compare as they do in package managers. Times are UTC: 2026-12-31 23:59:59.
+
+Examples:
+  fleet query "SELECT node, version FROM application WHERE name = 'openssl' AND version < '3.0.17'"
+  fleet query "SELECT node, name FROM service WHERE status = 'failed'"
+  fleet query "SELECT node FROM kernel WHERE running AND labels->>'role' = 'web'" -o name
+  fleet query --schema application
+  fleet query - < question.sql` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.BoolFlag{Name: "schema", Usage: "list the tables, or the columns of the given table"},
+			e.AtFlag(),
+			&cli.IntFlag{Name: "limit", Usage: "print at most `N` rows (default 10000)"},
+		}, RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 0, -1, kit.FormChecked(e.query))
+}
+
+// AtFlag takes a day as people type it, and holds it as the API wants it.
+func (e *CLI) AtFlag() cli.Flag {
+	return &cli.StringFlag{Name: "at", Usage: "use the data as of the end of a past `DATE`: 2026-11-30, yesterday (UTC)",
+		Action: func(c *cli.Context, _ string) error {
+			day, err := query.ParseDay("at", c.String("at"), e.Now())
+			if err != nil {
+				return err
+			}
+			return c.Set("at", day)
+		}}
+}
+
+func (e *CLI) query(c *cli.Context) error {
+	if c.Bool("schema") {
+		return e.schema(c)
+	}
+	sql := strings.Join(c.Args().Slice(), " ")
+	if sql == "-" {
+		b, err := e.ReadInput("-", 64<<10)
+		if err != nil {
+			return err
+		}
+		sql = string(b)
+	}
+	if strings.TrimSpace(sql) == "" {
+		return kit.Usagef("fleet query requires an SQL query").WithHint(`fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
+	}
+	return e.askAndPrint(c, sql, query.Advice(sql)...)
+}
+
+// askAndPrint runs a query and prints its result, after the notes.
+func (e *CLI) askAndPrint(c *cli.Context, sql string, notes ...string) error {
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	a, err := query.Ask(c.Context, api, fleet.QueryInventoryRequest{Query: sql, At: c.String("at"), MaxRows: c.Int("limit")})
+	if err != nil {
+		return err
+	}
+	e.Notes(notes)
+	return e.printRows(c, a)
+}
+
+// printRows prints an answer, and on the standard error how far it goes.
+func (e *CLI) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
+	cells, names := query.Texts(a), make([]string, len(a.Rows))
+	for i, row := range cells {
+		if len(row) > 0 {
+			names[i] = row[0]
+		}
+	}
+	if c.String("output") == kit.FormCSV {
+		if err := query.WriteCSV(e.Out, a); err != nil {
+			return err
+		}
+	} else if err := e.Print(c, kit.Result{Value: a, Names: slices.Compact(names), Table: func(w io.Writer) {
+		t := &kit.Table{}
+		t.Add(operator.Map(a.Columns, strings.ToUpper)...)
+		for _, row := range cells {
+			t.Add(row...)
+		}
+		t.Write(w)
+	}}); err != nil {
+		return err
+	}
+	if a.More {
+		e.Notes([]string{fmt.Sprintf("result truncated to %d rows: narrow the query or raise --limit", len(a.Rows))})
+	}
+	if a.NoData {
+		e.Notes([]string{"no data for " + c.String("at")})
+	}
+	e.QueryWarnings(a.Warnings...)
+	e.UnknownHosts(a)
+	return nil
+}
+
+// RowsFlag is outputFlag for rows that spreadsheets can have too.
+func RowsFlag() []cli.Flag {
+	return []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: kit.FormTable,
+		Usage: "output `FORM`: table, csv, json, yaml or name (default table)"}}
+}
+
+// schema prints the tables, or the columns of some. Only tables that users made up are
+// asked for.
+func (e *CLI) schema(c *cli.Context) error {
+	named := c.Args().Slice()
+	tables := slices.Concat(query.FleetTables, inventory.Types)
+	if len(named) == 0 || slices.ContainsFunc(named, func(name string) bool { return strings.HasPrefix(strings.ToLower(name), "custom") }) {
+		api, err := e.Connect(c)
+		if err == nil {
+			defer api.Close()
+			tables, err = query.Tables(c.Context, api)
+		}
+		if err != nil && len(named) > 0 {
+			return err
+		}
+		if err != nil {
+			e.Notes([]string{"custom inventory tables are not shown: " + err.Error()})
+		}
+	}
+	if len(named) == 0 {
+		return e.Print(c, kit.Result{Value: tables, Names: query.TableNames(tables), Table: func(w io.Writer) {
+			t := kit.NewTable("TABLE", "ROWS", "TYPE")
+			for _, typ := range tables {
+				t.Add(typ.Table, typ.Help, typ.Name)
+			}
+			t.Write(w)
+			fmt.Fprintln(w, "\nColumns: fleet query --schema application")
+		}})
+	}
+	types, err := query.FindTables(tables, named)
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, typ := range types {
+		for _, a := range typ.Attributes {
+			names = append(names, a.Name)
+		}
+	}
+	return e.Print(c, kit.Result{Value: types, Names: names, Table: func(w io.Writer) {
+		t := kit.NewTable("TABLE", "COLUMN", "TYPE", "WHAT IT IS")
+		for _, typ := range types {
+			for _, a := range query.Columns(typ) {
+				t.Add(typ.Table, a.Name, a.Kind.String(), a.Help)
+			}
+		}
+		t.Write(w)
+	}})
+}

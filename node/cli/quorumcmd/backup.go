@@ -1,0 +1,278 @@
+package quorumcmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"filippo.io/age"
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/kit"
+	"fleet/node/cluster/backup"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/operator/backups"
+	"fleet/node/spec/nodeset"
+	"fleet/node/system/config"
+)
+
+func (e *CLI) BackupCommand() *cli.Command {
+	return &cli.Command{
+		Name: "backup", Aliases: []string{"backups"}, Category: kit.CategoryNouns, Usage: "back up and restore fleet state",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "create", ArgsUsage: "FILE", Usage: "write a backup of the fleet state",
+				Description: `Back up hosts, people, secrets, all definitions, and commands with their results, but
+not their output. --with-audit adds the audit trail. FILE must not exist.
+The backup is signed with your operator key and encrypted to each --recipient or with
+a passphrase.
+
+Private keys are excluded unless you pass --with-keys, which adds this voter's keys
+so that you can restore it on an empty machine. Anyone who can decrypt such a backup
+can impersonate the voter.
+
+A recipient is an age public key (see "fleet backup keygen"); its private key is not
+needed to create backups. Without one, you are prompted for a passphrase, or it is
+read from the file named by ` + kit.BackupPassphraseFile + `.
+Restoring a backup also requires the root key.
+
+Examples:
+  fleet backup create acme-2026-11-26.backup --recipient age1qyqszq...
+  fleet backup create voter1.backup --recipient age1qyqszq... --with-keys
+  fleet backup create /mnt/safe/acme.backup --recipients-file /etc/fleet/backup.pub` + kit.RequestExits,
+				Flags: kit.Flags(recipientFlags(), []cli.Flag{
+					&cli.BoolFlag{Name: "with-keys", Usage: "include this voter's private keys; requires a recipient"},
+					withAuditFlag(),
+				}, dataDirFlags(), kit.OutputFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
+			}, 1, 1, kit.FormChecked(e.backupCreate)),
+			kit.Leaf(&cli.Command{
+				Name: "keygen", ArgsUsage: "FILE", Usage: "generate a key for backups or recordings and print its public key",
+				Description: `Write an age private key to FILE, in "age-keygen" format, and print its public key
+(the recipient). If FILE already holds a key, only print its public key.
+
+Store FILE with the root key, not on a fleet host. It decrypts every backup or
+recording encrypted to it, and they are unreadable without it.
+
+Examples:
+  fleet backup keygen /media/usb/backup.key
+  fleet backup create acme.backup --recipient "$(fleet backup keygen /media/usb/backup.key)"
+
+Exit codes: 0 success or key already exists, 1 failed, 64 usage error`,
+			}, 1, 1, e.backupKeygen),
+			kit.Leaf(&cli.Command{
+				Name: "inspect", Aliases: []string{"show"}, ArgsUsage: "FILE", Usage: "verify a backup and show its contents",
+				Description: `Read the whole backup and verify its signatures, as a restore does: the state must
+originate from the root key of the fleet shown, and an operator or voter of that
+fleet must have signed it. No host is contacted.
+
+Without --identity, you are prompted for the passphrase, or it is read from the file
+named by ` + kit.BackupPassphraseFile + `.
+
+Examples:
+  fleet backup inspect acme.backup --identity backup.key
+  fleet backup inspect acme.backup -o json
+
+Exit codes: 0 valid, 1 damaged, missing or signed by an unknown key,
+4 wrong key or passphrase, 64 usage error`,
+				Flags: kit.Flags(identityFlag(), kit.OutputFlag()),
+			}, 1, 1, kit.FormChecked(e.backupInspect)),
+			e.backupRestoreCommand(),
+			e.backupResumeCommand(),
+			e.backupScheduleCommand(),
+		},
+	}
+}
+
+// backupKeygen makes a recipient's key.
+func (e *CLI) backupKeygen(c *cli.Context) error {
+	path := c.Args().First()
+	e.Sent = true // what is wrong from here on is wrong with the file
+	recipient, created, err := backups.GenerateKey(path, e.Now())
+	if err != nil {
+		return err
+	}
+	if created {
+		e.Say(path + " decrypts the backups or recordings encrypted to this key: store it with the root key, not on a fleet host")
+	} else {
+		e.Say(path + " already contains a key")
+	}
+	fmt.Fprintln(e.Out, recipient)
+	return nil
+}
+
+// dataDirFlags name the data directory of this host.
+func dataDirFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "config", Usage: "configuration `FILE` to use instead of " + config.DefaultFile},
+		&cli.StringFlag{Name: "data-dir", Usage: "data directory `DIR` (default: from the configuration)"},
+	}
+}
+
+// recipientFlags say who can open a backup.
+func recipientFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "recipient", Aliases: []string{"r"}, Usage: "encrypt to the age public `KEY`; may be repeated"},
+		&cli.StringFlag{Name: "recipients-file", Aliases: []string{"R"}, Usage: "`FILE` with age public keys, one per line"},
+	}
+}
+
+func withAuditFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "with-audit", Usage: "include the audit trail"}
+}
+
+func identityFlag() []cli.Flag {
+	return []cli.Flag{&cli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` with the age private key that decrypts the backup"}}
+}
+
+func (e *CLI) backupPrint(c *cli.Context, info *backups.Info) error {
+	return e.Print(c, kit.Result{Value: info, Names: []string{info.File}, Table: func(w io.Writer) {
+		by := string(info.Operator)
+		if info.Voter != "" {
+			by = fmt.Sprintf("%s, a voter, by a schedule of %s", info.Voter, by)
+		}
+		if !info.KnownKey {
+			by += "  (a key that the fleet did not know as an operator's or a voter's)"
+		}
+		holds := []string{kit.Count(info.Hosts, "host"), kit.Count(info.Operators, "operator"), kit.Count(info.Targets, "saved target"), kit.Count(info.Commands, "command")}
+		for _, part := range []struct {
+			n    int
+			noun string
+		}{
+			{info.Roles, "role"}, {info.Leases, "lease"}, {info.Windows, "window"}, {info.Associations, "association"}, {info.Runbooks, "runbook"},
+			{info.Freezes, "freeze"}, {info.Notifications, "notification"}, {info.Providers, "identity provider"},
+		} {
+			if part.n > 0 {
+				holds = append(holds, kit.Count(part.n, part.noun))
+			}
+		}
+		also := fmt.Sprintf("documents: %d, parameters: %d, secrets: %d, grants: %d, baselines: %d, compliance rules: %d, recording policies: %d",
+			info.Documents, info.Parameters, info.Secrets, info.Grants, info.Baselines, info.Rules, info.RecordingPolicies)
+		trail := "not included"
+		if info.AuditTrail {
+			trail = "included"
+		}
+		kit.Properties(w, "backup", info.File, "size", kit.Size(uint64(info.Size)), "fleet", info.FleetName+"  "+string(info.FleetId), "signed by", by,
+			"made", kit.Date(info.Made), "last change", kit.Date(info.LastChange), "log index", fmt.Sprint(info.LogIndex),
+			"trust", fmt.Sprintf("version %d, epoch %d", info.Trust, info.Epoch), "voters", nodeset.Fold(info.Voters),
+			"keys of", info.Keys, "holds", strings.Join(holds, ", "), "also holds", also, "audit trail", trail)
+	}})
+}
+
+func (e *CLI) backupCreate(c *cli.Context) error {
+	path := c.Args().First()
+	if c.Bool("with-keys") && c.String("recipients-file") == "" && len(c.StringSlice("recipient")) == 0 {
+		return kit.Usagef("--with-keys requires a recipient, because a passphrase can be guessed").WithHint("use --recipient KEY")
+	}
+	recipients, err := e.recipients(c)
+	if err != nil {
+		return err
+	}
+	if _, err := os.Lstat(path); err == nil {
+		return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new file name; existing files are never overwritten")
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return fleet.Errorf(fleet.Invalid, "write the backup: %w", err)
+	}
+	cred, _, err := e.Credential(c)
+	if err != nil {
+		return err
+	}
+	var keys map[string][]byte
+	if c.Bool("with-keys") {
+		cfg, err := hostcmd.On(e.Env).HostConfig(c)
+		if err != nil {
+			return err
+		}
+		if keys, err = enrol.Kept(cfg.DataDir, cred.Fleet); err != nil {
+			return err
+		}
+	}
+	api, end, err := e.ConnectWithin(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	info, err := backups.Create(c.Context, api, cred, path, backups.Extras{Keys: keys, Audit: c.Bool("with-audit")}, recipients, e.Now())
+	if err != nil {
+		return err
+	}
+	if info.AuditProblem != "" {
+		e.WarningLines([]fleet.Warning{{Message: "the audit trail in the backup is incomplete: " + info.AuditProblem, Remedy: "fleet audit verify"}})
+	}
+	if info.NeedsNewerRelease {
+		e.WarningLines([]fleet.Warning{{
+			Message: "the fleet runs a newer release than this client: the backup is complete, but the summary counts only what this release can read",
+			Remedy:  "upgrade fleet on this machine before you inspect or restore the backup",
+		}})
+	}
+	return e.backupPrint(c, info)
+}
+
+// namedRecipients is who the flags say can open a backup; nil if they do not.
+func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
+	all, err := backups.Recipients(c.StringSlice("recipient"), c.String("recipients-file"))
+	for _, key := range c.StringSlice("recipient") {
+		if _, statErr := os.Stat(key); err != nil && statErr == nil {
+			return nil, fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("--recipient takes a key; for a file, use --recipients-file %s", key)
+		}
+	}
+	return all, err
+}
+
+// PassphraseWork is age's default scrypt cost, as a power of two. The quick tests lower it.
+var PassphraseWork = 18
+
+// recipients is who can open the backup.
+func (e *CLI) recipients(c *cli.Context) ([]age.Recipient, error) {
+	if all, err := namedRecipients(c); err != nil || len(all) > 0 {
+		return all, err
+	}
+	phrase, err := e.BackupPassphrase(true)
+	if err != nil {
+		return nil, err
+	}
+	r, err := age.NewScryptRecipient(string(phrase))
+	if err != nil {
+		return nil, fmt.Errorf("passphrase: %w", err)
+	}
+	r.SetWorkFactor(PassphraseWork)
+	return []age.Recipient{r}, nil
+}
+
+// openBackup reads and verifies a backup, and returns what decrypted it.
+func (e *CLI) openBackup(c *cli.Context, path string) (b *backup.Backup, ids []age.Identity, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, nil, fleet.Errorf(fleet.NotFound, "%w", err)
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	if ids, err = e.Identities(c); err != nil {
+		return nil, nil, err
+	}
+	e.Sent = true // any later error is about the file
+	b, err = backup.Read(f, ids...)
+	return b, ids, err
+}
+
+func (e *CLI) backupInspect(c *cli.Context) error {
+	path := c.Args().First()
+	b, _, err := e.openBackup(c, path)
+	if err != nil {
+		return err
+	}
+	info, err := backups.Describe(path, b)
+	if err != nil {
+		return err
+	}
+	slices.Sort(info.Voters)
+	if err := e.backupPrint(c, info); err != nil || info.KnownKey {
+		return err
+	}
+	return fleet.Errorf(fleet.Other, "the backup was signed by %s with a key that did not belong to an operator or voter of the fleet", info.Operator).
+		WithHint("find out who created it before you rely on it")
+}

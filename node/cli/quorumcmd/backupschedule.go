@@ -1,0 +1,211 @@
+package quorumcmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/backups"
+	"fleet/node/spec/schedule"
+	"fleet/node/trust/ops"
+)
+
+func (e *CLI) backupScheduleCommand() *cli.Command {
+	return &cli.Command{
+		Name: "schedule", Aliases: []string{"schedules"}, Usage: "manage scheduled backups",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list backup schedules and their last successful backup",
+				Description: `Examples:
+  fleet backup schedule ls
+  fleet backup schedule ls -o json` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 0, 0, e.backupScheduleLs),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a schedule and each voter's last successful backup",
+				Description: `Example:
+  fleet backup schedule show nightly` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 1, 1, e.backupScheduleShow),
+			kit.Leaf(&cli.Command{
+				Name: "put", ArgsUsage: "NAME", Usage: "create or replace a backup schedule",
+				Description: `Make every voter write backups to an existing directory on its own disk. The first
+backup starts immediately; repeating the same schedule changes nothing. Old backups
+are deleted once a newer one is complete and verified. Other files are never deleted.
+
+The backups have the same contents as "fleet backup create", are encrypted to the
+recipients, and never include private keys. The schedule runs only while its owner has
+the permissions ScheduleBackup and CreateBackup.
+
+You become the owner, unless a service account owns the schedule or you name one with
+--owner. Both require ActAs. --owner without other settings changes only the owner of
+an existing schedule; pass your own name to take it over.
+
+Schedules use SSM syntax: cron(MINUTE HOUR DAY MONTH WEEKDAY YEAR), with ? for either
+DAY or WEEKDAY, or rate(12 hours).
+
+Examples:
+  fleet backup schedule put nightly --directory /srv/backup --recipient age1qyqszq...
+  fleet backup schedule put sundays --schedule 'cron(30 3 ? * SUN *)' --timezone Europe/Berlin \
+    --keep 52 --directory /mnt/safe --recipients-file backup.pub
+  fleet backup schedule put nightly --owner backups` + kit.RequestExits,
+				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+					&cli.StringFlag{Name: "schedule", Value: "cron(0 2 * * ? *)", Usage: "`WHEN` to back up: cron(...) or rate(...) (default cron(0 2 * * ? *), daily at 02:00)"},
+					&cli.StringFlag{Name: "timezone", Usage: "time `ZONE` for cron, such as Europe/Berlin (default: UTC)"},
+					&cli.StringFlag{Name: "directory", Usage: "absolute path of the backup `DIR` on every voter"},
+					&cli.IntFlag{Name: "keep", Value: 14, Usage: "keep `N` backups on each voter (default 14)"},
+					withAuditFlag(),
+				}, recipientFlags(), kit.OwnerFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, 1, e.backupSchedulePut),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete backup schedules",
+				Description: `Existing backups are kept.
+
+Example:
+  fleet backup schedule rm nightly` + kit.RequestExits,
+				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, -1, kit.RemoveEach(e.Env, fleet.ParseScheduleName, ops.ScheduleBackup, func(name fleet.ScheduleName) fleet.ScheduleBackupRequest {
+				return fleet.ScheduleBackupRequest{Name: name, Remove: true}
+			})),
+		},
+	}
+}
+
+func (e *CLI) backupSchedules(c *cli.Context) (*fleet.DescribeBackupSchedulesResult, error) {
+	all := new(fleet.DescribeBackupSchedulesResult)
+	return all, kit.CallOnce(e.Env, c, ops.DescribeBackupSchedules, fleet.DescribeBackupSchedulesRequest{}, all)
+}
+
+func (e *CLI) backupScheduleLs(c *cli.Context) error {
+	all, err := e.backupSchedules(c)
+	if err != nil {
+		return err
+	}
+	names := operator.Map(all.Schedules, func(s fleet.BackupScheduleView) string { return string(s.Name) })
+	return e.Print(c, kit.Result{Value: all, Names: names, Table: func(w io.Writer) {
+		head := []string{"NAME", "SCHEDULE", "LAST", "NEXT", "KEEP", "DIRECTORY", "WELL"}
+		if slices.ContainsFunc(all.Schedules, func(s fleet.BackupScheduleView) bool { return s.Owner != "" }) {
+			head = append(head, "OWNER")
+		}
+		t := kit.NewTable(head...)
+		for _, s := range all.Schedules {
+			last, well := hostcmd.LastBackup(s)
+			t.Add([]string{string(s.Name), scheduleText(s), kit.Date(last), kit.Date(s.Next), fmt.Sprint(s.Keep), s.Directory, well, string(s.Owner)}[:len(head)]...)
+		}
+		t.Write(w)
+		for _, s := range all.Schedules {
+			e.backupProblems(s)
+		}
+	}})
+}
+
+func scheduleText(s fleet.BackupScheduleView) string {
+	return strings.TrimSpace(s.Schedule + " " + s.Timezone)
+}
+
+// backupProblems writes what is wrong beside the result.
+func (e *CLI) backupProblems(s fleet.BackupScheduleView) {
+	for _, v := range s.Voters {
+		if v.Problem != "" {
+			e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%s on %s: %s", s.Name, v.Name, v.Problem), Remedy: v.Remedy}})
+		}
+	}
+}
+
+func (e *CLI) backupScheduleShow(c *cli.Context) error {
+	name, err := fleet.ParseScheduleName(c.Args().First())
+	if err != nil {
+		return err
+	}
+	all, err := e.backupSchedules(c)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(all.Schedules, func(s fleet.BackupScheduleView) bool { return s.Name == name })
+	if i < 0 {
+		return fleet.Errorf(fleet.NotFound, "backup schedule %q not found", name).WithHint("list them with: fleet backup schedule ls")
+	}
+	s := all.Schedules[i]
+	return e.Print(c, kit.Result{Value: s, Names: []string{string(s.Name)}, Table: func(w io.Writer) {
+		kit.Properties(w, "name", string(s.Name), "schedule", scheduleText(s), "next", kit.Date(s.Next), "directory", s.Directory,
+			"keep", fmt.Sprintf("%d on each voter", s.Keep), "recipients", strings.Join(s.Recipients, " "), "changed", kit.Date(s.Modified), "by", string(s.Operator),
+			"owner", string(s.Owner), "audit", map[bool]string{true: "included"}[s.Audit])
+		fmt.Fprintln(w)
+		t := kit.NewTable("VOTER", "LAST", "SIZE", "FILE")
+		for _, v := range s.Voters {
+			bytes := ""
+			if v.Size > 0 {
+				bytes = kit.Size(uint64(v.Size))
+			}
+			t.Add(v.Name, kit.Date(v.Last), bytes, v.File)
+		}
+		t.Write(w)
+		e.backupProblems(s)
+	}})
+}
+
+// scheduleSettings reads the flags that describe a backup schedule.
+func (e *CLI) scheduleSettings(c *cli.Context) (*fleet.ScheduleBackupRequest, error) {
+	if _, err := schedule.Parse(c.String("schedule"), c.String("timezone"), e.Now()); err != nil {
+		return nil, err
+	}
+	if c.String("directory") == "" {
+		return nil, kit.Usagef("--directory is required").WithHint("use --directory DIR with an absolute path that exists on every voter")
+	}
+	recipients, err := namedRecipients(c)
+	if err != nil {
+		return nil, err
+	}
+	if len(recipients) == 0 {
+		return nil, kit.Usagef("a backup schedule requires a recipient").
+			WithHint("use --recipient KEY (create one with: fleet backup keygen FILE); a passphrase would have to be stored on every voter")
+	}
+	req := &fleet.ScheduleBackupRequest{Schedule: c.String("schedule"), Timezone: c.String("timezone"), Directory: c.String("directory"), Keep: c.Int("keep"), Audit: c.Bool("with-audit")}
+	for _, r := range recipients {
+		req.Recipients = append(req.Recipients, fmt.Sprint(r))
+	}
+	return req, nil
+}
+
+func (e *CLI) backupSchedulePut(c *cli.Context) error {
+	name, err := fleet.ParseScheduleName(c.Args().First())
+	if err != nil {
+		return err
+	}
+	owner, err := kit.OwnerOption(c)
+	if err != nil {
+		return err
+	}
+	var settings *fleet.ScheduleBackupRequest
+	if owner == "" || slices.ContainsFunc([]string{"schedule", "timezone", "directory", "keep", "with-audit", "recipient", "recipients-file"}, c.IsSet) {
+		if settings, err = e.scheduleSettings(c); err != nil {
+			return err
+		}
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	saved, err := backups.PutSchedule(c.Context, api, name, settings, owner)
+	if err != nil {
+		return err
+	}
+	if settings == nil {
+		e.Notes([]string{"the backups are still encrypted to " + strings.Join(saved.Recipients, " ")})
+	}
+	return e.Print(c, kit.Result{Value: saved, Names: []string{string(saved.Name)}, Table: func(w io.Writer) {
+		what := "the first is being made; how it went"
+		if saved.Unchanged {
+			what = "is so already; how it goes"
+		}
+		fmt.Fprintf(w, "%s  %s: fleet backup schedule show %s\n", saved.Name, what, saved.Name)
+	}})
+}

@@ -1,0 +1,77 @@
+package quorumcmd
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/operator/voters"
+)
+
+func (e *CLI) CACommand() *cli.Command {
+	return &cli.Command{
+		Name: "ca", Category: kit.CategoryNouns, Usage: "manage the keys that sign host certificates",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "status", Aliases: []string{"ls", "list", "show"}, Usage: "list the trusted issuing keys",
+				Description: `List the issuing keys in trust.json, one per voter. Certificates signed by a retired
+key stay valid until the date shown, so that hosts have time to renew.
+
+Example:
+  fleet ca status` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.caStatus)),
+			kit.Leaf(&cli.Command{
+				Name: "rotate", Usage: "rotate the voters' issuing keys",
+				Description: `Make each voter generate a new issuing key, which the root key certifies. No private
+key is transferred. Old certificates stay valid for 7 days, during which online hosts
+renew automatically. A host that was offline for longer renews when it hears from a
+voter, or with "fleet join --rejoin".
+
+Example:
+  fleet ca rotate --root-key /media/usb/acme.key
+
+` + rootKeyHelp,
+				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 0, 0, e.withRootKey(e.caRotate)),
+		},
+	}
+}
+
+func (e *CLI) caStatus(c *cli.Context, api *client.Client) error {
+	keys, err := voters.Issuers(c.Context, api)
+	if err != nil {
+		return err
+	}
+	return e.printIssuers(c, keys)
+}
+
+func (e *CLI) printIssuers(c *cli.Context, keys []voters.Issuer) error {
+	ids := []string{}
+	t := kit.NewTable("NAME", "ID", "KEY", "COUNTS")
+	for _, k := range keys {
+		counts := "in use"
+		if until := time.Unix(0, k.Until.Nanos()); k.Until != 0 {
+			counts = "until " + until.UTC().Format(time.RFC3339)
+			if until.Before(e.Now()) {
+				counts = "no more"
+			}
+		}
+		ids = append(ids, k.Fingerprint)
+		t.Add(k.Name, string(k.InstanceId), k.Fingerprint, counts)
+	}
+	return e.Print(c, kit.Result{Value: keys, Names: ids, Table: t.Write})
+}
+
+func (e *CLI) caRotate(c *cli.Context, r *voters.Change) error {
+	keys, err := r.RotateIssuers(c.Context, func() error {
+		return e.ConfirmUnlessYes(c, fmt.Sprintf("Rotate the issuing keys of the %s of fleet %s?", kit.Count(len(r.Trust.Voters), "voter"), r.API.FleetName()))
+	})
+	if err != nil {
+		return err
+	}
+	return e.printIssuers(c, keys)
+}

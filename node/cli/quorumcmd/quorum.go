@@ -1,0 +1,336 @@
+package quorumcmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/kit"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/voters"
+	"fleet/node/spec/nodeset"
+	"fleet/node/system/config"
+	"fleet/node/trust/ops"
+)
+
+func (e *CLI) QuorumCommand() *cli.Command {
+	return &cli.Command{
+		Name: "quorum", Category: kit.CategoryNouns, Usage: "manage the voters",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list", "show"}, Usage: "list voters and eligible hosts",
+				Description: `Example:
+  fleet quorum ls --stale` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 0, 0, e.quorumLs),
+			kit.Leaf(&cli.Command{
+				Name: "add", ArgsUsage: "NODE...", Usage: "make hosts voters",
+				Description: `Make hosts voters, using the root key. Compare each fingerprint shown with the one in
+"fleet status" on that host. It covers the host's ID and two keys, so it differs from
+the QUORUM KEY shown afterwards. No private key is transferred.
+
+A fleet has one, three or five voters. With an even number, the last host stays
+eligible until you add another.
+
+Example:
+  fleet quorum add host2 host3 --root-key /media/usb/acme.key
+
+` + rootKeyHelp,
+				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.YesFlag("skip the fingerprint confirmation"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, -1, e.withRootKey(e.quorumAdd)),
+			kit.Leaf(&cli.Command{
+				Name: "remove", Aliases: []string{"rm", "delete"}, ArgsUsage: "NODE...", Usage: "remove hosts from the quorum",
+				Description: `Demote voters to ordinary hosts and revoke their quorum certificates. A leader
+transfers leadership first. Certificates they issued stay valid for 7 days while
+hosts renew; --compromised revokes them immediately and hosts renew at once. To
+remove a host from the fleet too, run "fleet node rm" afterwards.
+
+A fleet has one, three or five voters, so you cannot remove just one of three:
+replace it, or remove two. A single voter authorises commands alone, and there is no
+quorum while it is down. Removing an eligible host does not require the root key.
+
+A change that would leave no reachable majority is refused without --force. If the
+unreachable voters then never return, you need "fleet quorum recover", which may lose
+committed changes.
+
+Examples:
+  fleet quorum remove host4 host5 --root-key /media/usb/acme.key
+  fleet quorum remove host4 host5 --compromised --root-key /media/usb/acme.key
+
+` + rootKeyHelp,
+				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag(), compromisedFlag(), forceFlag()}, kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, -1, e.quorumRemove),
+			kit.Leaf(&cli.Command{
+				Name: "replace", ArgsUsage: "NODE NODE", Usage: "replace a voter with another host",
+				Description: `Replace the first host with the second in a single update of trust.json, keeping the
+number of voters. The second host votes once it has caught up with the log. The
+first, which may be offline, is then demoted as by "fleet quorum remove".
+
+Compare the fingerprint with the one in "fleet status" on the second host.
+
+Example:
+  fleet quorum replace host2 host4 --root-key /media/usb/acme.key
+
+` + rootKeyHelp,
+				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag(), compromisedFlag(), forceFlag()}, kit.YesFlag("skip the fingerprint confirmation"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 2, 2, e.withRootKey(e.quorumReplace)),
+			kit.Leaf(&cli.Command{
+				Name: "renew", ArgsUsage: "[NODE...]", Usage: "renew voter certificates",
+				Description: `Renew the certificates of the named voters, or of all. Keys and trust.json do not
+change. Certificates last 400 days; "fleet quorum ls" shows when they expire, and
+"fleet status" warns 60 days before.
+
+If too many have expired, the voters cannot connect to each other. On each voter,
+stop the agent, renew with --here, and start it again ("systemctl start fleet").
+
+Examples:
+  fleet quorum renew --root-key /media/usb/acme.key
+  fleet quorum renew --here --root-key /media/usb/acme.key
+
+` + rootKeyHelp,
+				Flags: kit.Flags([]cli.Flag{
+					kit.RootKeyFlag(),
+					&cli.BoolFlag{Name: "here", Usage: "renew the certificates in this host's data directory, without contacting the fleet"},
+					&cli.StringFlag{Name: "config", Usage: "configuration `FILE` to use instead of " + config.DefaultFile + ", for --here"},
+					&cli.StringFlag{Name: "data-dir", Usage: "data directory `DIR`, for --here (default: from the configuration)"},
+				}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 0, -1, e.quorumRenew),
+			e.quorumRecoverCommand(),
+		},
+	}
+}
+
+const rootKeyHelp = `If the root key has a passphrase, you are prompted for it, or it is read from the
+file named by FLEET_ROOT_PASSPHRASE_FILE.` + kit.RequestExits
+
+func compromisedFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "compromised", Usage: "treat the host as compromised: immediately revoke the certificates it issued"}
+}
+
+func forceFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "force", Usage: "proceed even if no majority of voters would be reachable"}
+}
+
+func (e *CLI) quorumLs(c *cli.Context) error {
+	api, err := e.Connect(c)
+	if c.Bool("stale") && fleet.KindOf(err) == fleet.NoQuorum {
+		// A voter that started without the others has no state yet, and knows no
+		// operator. Its agent knows who votes.
+		if h, localErr := e.Local(c).Health(c.Context); localErr == nil && len(h.Members) > 0 {
+			fmt.Fprintf(e.Err, "%s; details are unavailable until a majority of voters is running\n", kit.EscapeCell(h.Message))
+			return e.showQuorum(c, &fleet.DescribeQuorumResult{Members: h.Members})
+		}
+	}
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	return e.printQuorum(c, api)
+}
+
+func (e *CLI) printQuorum(c *cli.Context, api *client.Client) error {
+	q, err := voters.ReadAnyway(c.Context, api, ops.DescribeQuorum, fleet.DescribeQuorumRequest{})
+	if q == nil {
+		return err
+	}
+	return errors.Join(err, e.showQuorum(c, q))
+}
+
+// printDecided shows the quorum after a change.
+func (e *CLI) printDecided(c *cli.Context, api *client.Client, done *fleet.ChangeQuorumResult) error {
+	if q := voters.Await(c.Context, api, done); q != nil {
+		return e.showQuorum(c, q)
+	}
+	return e.printQuorum(c, api)
+}
+
+func (e *CLI) showQuorum(c *cli.Context, q *fleet.DescribeQuorumResult) error {
+	ids := operator.Map(q.Members, func(m fleet.QuorumMember) string { return string(m.InstanceId) })
+	return e.Print(c, kit.Result{Value: q, Names: ids, Table: func(w io.Writer) {
+		slices.SortFunc(q.Members, func(a, b fleet.QuorumMember) int { return nodeset.Compare(a.Name, b.Name) })
+		t := kit.NewTable("NAME", "ID", "ROLE", "ANSWERS", "APPLIED", "ADDRESS", "EXPIRES", "QUORUM KEY")
+		for _, m := range q.Members {
+			answers := "no"
+			if m.Reachable {
+				answers = "yes"
+			}
+			expires := ""
+			if m.CertificateExpires != 0 {
+				expires = kit.Until(e.Now(), m.CertificateExpires)
+			}
+			t.Add(m.Name, string(m.InstanceId), kit.RoleText(m.Role, m.Leader), answers, fmt.Sprint(m.AppliedIndex),
+				m.Address, expires, m.Fingerprint)
+		}
+		t.Write(w)
+		if q.Threshold > 0 {
+			fmt.Fprintf(e.Err, "%s required to authorise a command; trust version %d\n", kit.Count(q.Threshold, "voter"), q.TrustVersion)
+		}
+	}})
+}
+
+// withRootKey is an action that changes the quorum with the root key.
+func (e *CLI) withRootKey(action func(*cli.Context, *voters.Change) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if c.String("root-key") == "" { // before anything is asked for
+			_, _, err := e.OpenRootKey(c)
+			return err
+		}
+		return e.Connected(func(c *cli.Context, api *client.Client) error {
+			file, root, err := e.OpenRootKey(c)
+			if err != nil {
+				return err
+			}
+			r := &voters.Change{API: api, File: file, Root: root, Now: e.Now, Note: e.Say, Warn: e.WarningLines}
+			if err := r.Load(c.Context); err != nil {
+				return err
+			}
+			return action(c, r)
+		})(c)
+	}
+}
+
+// commitQuorum commits a plan once the question is answered, and shows the new quorum.
+func (e *CLI) commitQuorum(c *cli.Context, r *voters.Change, plan *enrol.VoterPlan, question string) error {
+	if err := e.ConfirmUnlessYes(c, question); err != nil {
+		return err
+	}
+	finished := e.WhileWaiting("waiting for the voters to commit the change; a new voter first copies the log")
+	done, err := r.Commit(c.Context, plan, c.Bool("force"))
+	finished()
+	if err != nil {
+		return err
+	}
+	if len(plan.Removed) == 0 && len(plan.Eligible) > 0 {
+		fmt.Fprintf(e.Err, "eligible: %s; add one more host to reach %d voters: fleet quorum add NODE --root-key %s\n",
+			kit.EscapeCell(nameList(plan.Eligible, r.Names)), len(plan.Voters)+2, r.File.Path)
+	}
+	return e.printDecided(c, r.API, done)
+}
+
+func (e *CLI) quorumAdd(c *cli.Context, r *voters.Change) error {
+	plan, err := r.PlanAdd(c.Context, c.Args().Slice())
+	if err != nil {
+		return err
+	}
+	if plan == nil {
+		return e.printQuorum(c, r.API)
+	}
+	e.showPlan(plan, r.Names)
+	return e.commitQuorum(c, r, plan, "Do these fingerprints match \"fleet status\" on those hosts?")
+}
+
+func (e *CLI) quorumRemove(c *cli.Context) error {
+	signed := e.withRootKey(func(c *cli.Context, r *voters.Change) error { return e.takeOut(c, r, c.Args().Slice()) })
+	if c.String("root-key") != "" {
+		return signed(c)
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		done, err := voters.RemoveEligible(c.Context, api, c.Args().Slice(), e.Say)
+		switch {
+		case errors.Is(err, voters.ErrNeedsRootKey):
+			return signed(c) // it asks for --root-key
+		case err != nil:
+			return err
+		case done == nil:
+			return e.printQuorum(c, api)
+		}
+		return e.printDecided(c, api, done)
+	})(c)
+}
+
+// takeOut has hosts vote no more, those that still do, and ends what compromised ones
+// certified.
+func (e *CLI) takeOut(c *cli.Context, r *voters.Change, names []string) error {
+	plan, err := r.PlanRemove(c.Context, names, c.Bool("compromised"))
+	if err != nil {
+		return err
+	}
+	if plan == nil {
+		return e.printQuorum(c, r.API)
+	}
+	e.Say("voters after this change: " + nameList(plan.Voters, r.Names))
+	if len(plan.Voters) == 1 && len(r.Trust.Voters) > 1 {
+		e.WarningLines([]fleet.Warning{{
+			Message: "with one voter, compromising that host is enough to run commands on every host, and there is no quorum while it is offline",
+		}})
+	}
+	return e.commitQuorum(c, r, plan, fmt.Sprintf("Remove %s from the quorum of fleet %s?", nameList(plan.Removed, r.Names), r.API.FleetName()))
+}
+
+func (e *CLI) quorumReplace(c *cli.Context, r *voters.Change) error {
+	plan, err := r.PlanReplace(c.Context, c.Args().Get(0), c.Args().Get(1), c.Bool("compromised"))
+	if err != nil {
+		return err
+	}
+	if plan == nil {
+		return e.takeOut(c, r, c.Args().Slice()[:1])
+	}
+	e.showPlan(plan, r.Names)
+	return e.commitQuorum(c, r, plan, "Does this fingerprint match \"fleet status\" on that host?")
+}
+
+func (e *CLI) quorumRenew(c *cli.Context) error {
+	if c.Bool("here") {
+		return e.renewHere(c)
+	}
+	if c.IsSet("data-dir") || c.IsSet("config") {
+		return kit.Usagef("--data-dir and --config require --here")
+	}
+	return e.withRootKey(func(c *cli.Context, r *voters.Change) error {
+		done, err := r.Renew(c.Context, c.Args().Slice())
+		if err != nil {
+			return err
+		}
+		return e.printDecided(c, r.API, done)
+	})(c)
+}
+
+// renewHere renews the certificates in a data directory.
+func (e *CLI) renewHere(c *cli.Context) error {
+	if c.Args().Present() {
+		return kit.Usagef("--here applies to this host and takes no NODE")
+	}
+	cfg, err := hostcmd.On(e.Env).HostConfig(c)
+	if err != nil {
+		return err
+	}
+	file, root, err := e.OpenRootKey(c)
+	if err != nil {
+		return err
+	}
+	until, err := enrol.RenewHere(cfg.DataDir, root, file, e.Now())
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(e.Out, "certificates until %s\n", until.UTC().Format(time.DateOnly))
+	fmt.Fprintf(e.Out, "start  %s\n", hostcmd.AgentHint(c, cfg))
+	return nil
+}
+
+func (e *CLI) showPlan(plan *enrol.VoterPlan, names map[fleet.NodeID]string) {
+	t := kit.NewTable("NAME", "ID", "WILL BE", "FINGERPRINT")
+	for _, candidate := range plan.Candidates {
+		will := fleet.RoleNameVoter
+		if slices.Contains(plan.Eligible, candidate.Node) {
+			will = fleet.RoleNameEligible
+		}
+		t.Add(names[candidate.Node], string(candidate.Node), will, candidate.Fingerprint())
+	}
+	t.Write(e.Err)
+	fmt.Fprintf(e.Err, "voters after this change: %s\n", kit.EscapeCell(nameList(plan.Voters, names)))
+}
+
+func nameList(ids []fleet.NodeID, names map[fleet.NodeID]string) string {
+	all := operator.Map(ids, func(id fleet.NodeID) string { return kit.FirstOf(names[id], string(id)) })
+	slices.SortFunc(all, nodeset.Compare)
+	return strings.Join(all, ", ")
+}

@@ -1,0 +1,184 @@
+package quorumcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os/user"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/kit"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator/voters"
+	"fleet/node/system/config"
+)
+
+func (e *CLI) quorumRecoverCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "recover", Usage: "recover a lost quorum from one surviving voter",
+		Description: `Make this host the only voter after a majority is permanently lost. Run it as root on
+a surviving voter, with its agent stopped. If several survive, choose the one with
+the highest index.
+
+Everything in this host's log becomes committed, even entries that never reached a
+majority. Entries that only other voters had are lost. The fleet enters a new epoch,
+in which this host's signature alone authorises commands until you add voters. The
+lost voters are fenced: if they return, no host trusts them and they report it.
+"fleet quorum add" makes them voters again, with new keys.
+
+Recovery is refused if enough voters respond to form a quorum, which would split the
+fleet, or if this host missed the last quorum change. --force overrides both checks.
+
+Example:
+  systemctl stop fleet
+  fleet quorum recover --root-key /media/usb/acme.key
+  systemctl start fleet
+  fleet quorum add host2 host3 --root-key /media/usb/acme.key
+
+If the root key has a passphrase, you are prompted for it, or it is read from the
+file named by FLEET_ROOT_PASSPHRASE_FILE.
+
+Exit codes: 0 success, 1 failed and nothing changed, 64 usage error`,
+		Flags: recoveryFlags("recover even if other voters are reachable or this host is behind"),
+	}, 0, 0, kit.FormChecked(e.quorumRecover))
+}
+
+func recoveryFlags(force string) []cli.Flag {
+	return kit.Flags([]cli.Flag{
+		kit.RootKeyFlag(),
+		&cli.BoolFlag{Name: "dry-run", Usage: "only show what the fleet would go back to"},
+		&cli.BoolFlag{Name: "pause-automation", Usage: `hold associations, windows, triggers and parameter updates until "fleet backup resume"`},
+		&cli.BoolFlag{Name: "without-secrets", Usage: "continue even if the root key cannot decrypt the secrets; store them again afterwards"},
+		&cli.BoolFlag{Name: "force", Usage: force},
+	}, kit.YesFlag("skip the confirmation prompt"), dataDirFlags(), kit.OutputFlag())
+}
+
+// errDryRun ends a command where it would ask for confirmation.
+var errDryRun = errors.New("dry run")
+
+func unlessDryRun(err error) error {
+	if errors.Is(err, errDryRun) {
+		return nil
+	}
+	return err
+}
+
+// confirmRecovery asks whether to continue. One of the answers pauses automation.
+func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enrol.Recoverable, question string) error {
+	if file.Succession != nil {
+		e.WarningLines([]fleet.Warning{{
+			Message: "the root key has changed, so any host that runs a release before 0.4.0 cannot follow, and gets no commands",
+			Remedy:  "install 0.4.0 on it by hand; it need not join again",
+		}})
+	}
+	r.AutomationPaused = r.AutomationPaused || c.Bool("pause-automation")
+	if !r.AutomationPaused {
+		e.WarningLines([]fleet.Warning{{
+			Message: "if associations or secrets changed after that, hosts go back to the earlier versions within seconds",
+			Remedy:  "to review that first, use --pause-automation",
+		}})
+	}
+	switch {
+	case c.Bool("dry-run"):
+		e.Say("dry run: the checks passed; nothing was changed")
+		return errDryRun
+	case r.AutomationPaused || c.Bool("yes") || !e.InTTY:
+		return e.ConfirmUnlessYes(c, question)
+	}
+	// One question, so that a script that answers "y" on a terminal keeps working.
+	e.Say(`answer "p" to continue with automation paused (recommended)`)
+	answer, err := e.Ask(question)
+	if r.AutomationPaused = answer == "p" || answer == "pause"; err != nil || r.AutomationPaused {
+		return err
+	}
+	return kit.RequireYes(answer)
+}
+
+// localAccount names the person at this host for the audit trail.
+func (e *CLI) localAccount() string {
+	name := "unknown"
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	return cmp.Or(e.Getenv("SUDO_USER"), name)
+}
+
+func (e *CLI) quorumRecover(c *cli.Context) error {
+	cfg, err := hostcmd.On(e.Env).HostConfig(c)
+	if err != nil {
+		return err
+	}
+	file, root, err := e.OpenRootKey(c)
+	if err != nil {
+		return err
+	}
+	done, err := enrol.RecoverFleet(c.Context, enrol.RecoverOptions{
+		DataDir: cfg.DataDir, Root: root, File: file, By: e.localAccount(), Force: c.Bool("force"), WithoutSecrets: c.Bool("without-secrets"), Now: e.Now, Dial: e.Dial,
+		Confirm: func(r *enrol.Recoverable) error {
+			e.showRecoverable(r)
+			return e.confirmRecovery(c, file, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
+		},
+	})
+	if err != nil {
+		return unlessDryRun(err)
+	}
+	return e.recovered(c, cfg, file, done)
+}
+
+// recovered says what was done, and what comes next.
+func (e *CLI) recovered(c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
+	e.WarningLines(voters.NoteTrust(file, done.TrustVersion))
+	start := hostcmd.AgentHint(c, cfg)
+	if _, err := hostcmd.On(e.Env).PlanService(c, cfg); err == nil && !c.IsSet("data-dir") { // otherwise the agent is probably run in another way
+		start += " --service"
+	}
+	return e.Print(c, kit.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, "%s votes alone, in epoch %d, trust version %d\n", kit.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
+		fmt.Fprintf(w, "start  %s\n", start)
+		fmt.Fprintf(w, "then   fleet quorum add NODE NODE --root-key %s\n", kit.EscapeCell(file.Path))
+		if done.AutomationPaused {
+			fmt.Fprintln(w, "last   fleet backup resume")
+		}
+	}})
+}
+
+// showRecoverable says what counts from now on and what may be lost.
+func (e *CLI) showRecoverable(r *enrol.Recoverable) {
+	written := "time unknown"
+	if !r.Written.IsZero() {
+		written = fmt.Sprintf("written at %s, %s ago", r.Written.UTC().Format(time.RFC3339), e.Now().Sub(r.Written).Round(time.Second))
+	}
+	fmt.Fprintf(e.Err, "last log entry     %d, %s\n", r.Index, written)
+	fmt.Fprintf(e.Err, "this host's clock  %s\n", e.Now().UTC().Format(time.RFC3339))
+	fmt.Fprintf(e.Err, "other voters       %s\n", kit.EscapeCell(voterStates(r.Voters)))
+	e.WarningLines([]fleet.Warning{{
+		Message: "anything the other voters committed after that entry is lost; everything in this host's log becomes committed, even if it never reached a majority",
+	}, aloneWarning(r)})
+}
+
+// aloneWarning is what it means that one host votes.
+func aloneWarning(r *enrol.Recoverable) fleet.Warning {
+	return fleet.Warning{
+		Message: fmt.Sprintf("%s will be the only voter, in epoch %d: until there are three voters, compromising one host is enough to run commands on every host", r.NodeName, r.Epoch),
+	}
+}
+
+// voterStates is the other voters, and whether they run.
+func voterStates(all []enrol.RecoverableVoter) string {
+	var gone []string
+	for _, v := range all {
+		state := "unreachable"
+		if v.Answered {
+			state = "ANSWERS"
+		}
+		gone = append(gone, fmt.Sprintf("%s (%s)", v.Name, state))
+	}
+	return strings.Join(gone, ", ")
+}

@@ -1,0 +1,192 @@
+package quorumcmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/kit"
+	"fleet/node/cluster/backup"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/backups"
+	"fleet/node/spec/nodeset"
+	"fleet/node/system/config"
+)
+
+func (e *CLI) backupRestoreCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "restore", ArgsUsage: "FILE", Usage: "restore the fleet from a backup after losing every voter",
+		Description: `Restore a backup and make this host the only voter. If a voter survives with its log,
+use "fleet quorum recover" instead, which loses less.
+
+Run it as root, with the agent stopped, on a host that was in the fleet at the time
+of the backup. A --with-keys backup also works on an empty machine, which becomes the
+host that owned the keys.
+
+Changes after the backup are lost: newer hosts must join again, removed hosts and
+operators are back, and associations and secrets go back to their earlier versions.
+Hosts apply those within seconds, unless you pause automation.
+
+--dry-run lists what the fleet goes back to. Run it while the agent still runs, to see
+which hosts differ. With --root-key, it also makes the checks of a restore.
+
+The fleet enters a new epoch, in which this host's signature alone authorises commands
+until you add voters. A lost voter that returns is fenced as soon as it reaches a host
+or client that knows of the restore.
+
+You are prompted for the passphrases of the backup (without --identity) and the root
+key, or they are read from the files named by ` + kit.BackupPassphraseFile + ` and
+` + kit.PassphraseFile + `.
+
+Example:
+  fleet backup restore acme.backup --identity backup.key --dry-run
+  systemctl stop fleet
+  fleet backup restore acme.backup --identity backup.key --root-key acme.key --pause-automation
+  fleet agent --service
+  fleet quorum add host2 host3 --root-key acme.key
+  fleet backup resume
+
+Exit codes: 0 success, 1 failed and the fleet is unchanged,
+4 wrong key or passphrase, 64 usage error`,
+		Flags: kit.Flags(identityFlag(), recoveryFlags("restore even if voters are reachable or an unknown key signed the backup")),
+	}, 1, 1, kit.FormChecked(e.backupRestore))
+}
+
+func (e *CLI) backupRestore(c *cli.Context) error {
+	cfg, err := hostcmd.On(e.Env).HostConfig(c)
+	if err != nil {
+		return err
+	}
+	o := enrol.RestoreOptions{DataDir: cfg.DataDir, Path: c.Args().First(), By: e.localAccount(), Force: c.Bool("force"), WithoutSecrets: c.Bool("without-secrets"), Now: e.Now, Dial: e.Dial}
+	if !c.Bool("dry-run") || c.IsSet("root-key") {
+		if o.File, o.Root, err = e.OpenRootKey(c); err != nil {
+			return err
+		}
+	}
+	b, identities, err := e.openBackup(c, o.Path)
+	if err != nil {
+		return err
+	}
+	if c.Bool("dry-run") {
+		if err := e.previewRestore(c, cfg, b); err != nil || o.File == nil {
+			return err
+		}
+	}
+	o.Backup, o.Audit = b, func(to io.Writer) error {
+		if info, err := os.Stat(o.Path); err == nil && !info.Mode().IsRegular() {
+			return fleet.Errorf(fleet.Invalid, "a backup with an audit trail is read twice, so it must be a regular file")
+		}
+		f, err := os.Open(o.Path)
+		if err != nil {
+			return err
+		}
+		return errors.Join(b.CopyAudit(to, f, identities...), f.Close())
+	}
+	o.Confirm = func(r *enrol.Recoverable) error {
+		e.showRestorable(r, b)
+		return e.confirmRecovery(c, o.File, r, fmt.Sprintf("Restore this backup and make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
+	}
+	done, err := enrol.RestoreFleet(c.Context, o)
+	if err != nil {
+		return unlessDryRun(err)
+	}
+	err = e.recovered(c, cfg, o.File, done)
+	for _, s := range b.State().BackupSchedules() {
+		if dirErr := backup.CheckDirectory(cfg.DataDir, s.Directory); dirErr != nil {
+			e.WarningLines([]fleet.Warning{{
+				Message: fmt.Sprintf("backup schedule %s was restored, but cannot run: %v", s.Name, dirErr), Remedy: fleet.HintOf(dirErr),
+			}})
+		}
+	}
+	return err
+}
+
+func (e *CLI) previewRestore(c *cli.Context, cfg *config.Config, b *backup.Backup) error {
+	var current []fleet.LocalNode
+	local := client.OpenLocal(cfg.Socket)
+	if status, err := local.Status(c.Context); err == nil && status.FleetId == b.State().Fleet().ID {
+		if list, err := local.Nodes(c.Context); err == nil {
+			current = list.Nodes
+		}
+	}
+	e.Say(fmt.Sprintf("fleet %s would go back to %s; whatever is not listed would be lost", b.State().Fleet().Name, kit.Date(fleet.InstantOf(b.State().LastStamp()))))
+	if len(current) == 0 {
+		e.Say("no agent here has a list of the fleet's hosts, so hosts that joined or left after the backup are not marked")
+	}
+	items, t := backups.Preview(b, current, e.Now()), kit.NewTable("TYPE", "NAME", "AFTER THE RESTORE")
+	for _, item := range items {
+		t.Add(item.Type, item.Name, item.State)
+	}
+	return e.Print(c, kit.Result{Value: items, Names: operator.Map(items, func(i backups.Item) string { return i.Name }), Table: t.Write})
+}
+
+// showRestorable says what a backup brings back and what is lost.
+func (e *CLI) showRestorable(r *enrol.Recoverable, b *backup.Backup) {
+	fmt.Fprintf(e.Err, "backup        %s, signed by %s at %s\n", kit.Count(len(b.State().Nodes()), "host"), b.Signature.Operator,
+		time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339))
+	fmt.Fprintf(e.Err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), e.Now().Sub(r.Written).Round(time.Second))
+	fmt.Fprintf(e.Err, "other voters  %s\n", kit.EscapeCell(voterStates(r.Voters)))
+	e.WarningLines([]fleet.Warning{{
+		Message: "everything after the last change is lost: newer hosts must join again, and hosts and operators removed since then are restored",
+	}, aloneWarning(r)})
+}
+
+func (e *CLI) backupResumeCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "resume", Usage: "resume automation after a restore or recovery",
+		Description: `Show what changes when associations, windows and triggers run again and hosts get the
+restored parameters, then resume them. It requires all permissions.
+
+Before you resume, repeat the changes that the restore lost, for example with
+"fleet apply" and "fleet param put". Hosts then never see the earlier versions.
+
+Examples:
+  fleet backup resume --dry-run
+  fleet backup resume` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "dry-run", Usage: "only show what would change"}},
+			kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 0, 0, e.Connected(e.backupResume))
+}
+
+func (e *CLI) backupResume(c *cli.Context, api *client.Client) error {
+	plan, err := backups.PlanResume(c.Context, api)
+	if err != nil {
+		return err
+	}
+	t := kit.NewTable("TYPE", "NAME", "HOSTS", "CHANGE")
+	for _, change := range plan.Changes {
+		t.Add(change.Type, change.Name, change.Hosts, change.Change)
+	}
+	err = e.Print(c, kit.Result{Value: plan, Names: operator.Map(plan.Changes, func(c fleet.ResumeChange) string { return c.Name }), Table: func(w io.Writer) {
+		switch {
+		case plan.PausedSince == 0:
+			fmt.Fprintln(w, "automation is not paused")
+		case len(plan.Changes) == 0:
+			fmt.Fprintln(w, "no association or parameter changes on the hosts that answered")
+		default:
+			t.Write(w)
+		}
+	}})
+	if len(plan.Unknown) > 0 {
+		e.WarningLines([]fleet.Warning{{Message: "unknown changes on " + nodeset.Fold(plan.Unknown) + ": these hosts are offline, or run a release before 0.4.0"}})
+	}
+	if err != nil || plan.PausedSince == 0 || c.Bool("dry-run") {
+		return err
+	}
+	if err := e.ConfirmUnlessYes(c, "Resume automation?"); err != nil {
+		return err
+	}
+	if err := backups.Resume(c.Context, api); err != nil {
+		return err
+	}
+	e.Say("automation is resumed")
+	return nil
+}

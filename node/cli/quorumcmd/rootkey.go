@@ -1,0 +1,238 @@
+package quorumcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/kit"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/operator/rootkeys"
+	"fleet/node/operator/voters"
+	"fleet/node/spec/nodeset"
+)
+
+// NewPassphraseFile is the variable that names a file with the passphrase of a new root key.
+const NewPassphraseFile = "FLEET_NEW_ROOT_PASSPHRASE_FILE"
+
+func (e *CLI) RootKeyCommand() *cli.Command {
+	changeFlags := func(more ...cli.Flag) []cli.Flag {
+		return kit.Flags(more, []cli.Flag{
+			&cli.StringFlag{Name: "new-root-key", Usage: "write the new root key to `FILE`"},
+			&cli.BoolFlag{Name: "passphrase", Usage: "encrypt the new key with a passphrase, prompted for or read from the file named by " + NewPassphraseFile},
+		}, kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag())
+	}
+	return &cli.Command{
+		Name: "root-key", Category: kit.CategoryNouns, Usage: "rotate the root key, or replace a lost one",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "status", Usage: "show the root key's fingerprint and any replacement in progress",
+				Description: `Show the fingerprints of the current and former root keys, and which voters have
+confirmed the replacement of a lost key.
+
+Example:
+  fleet root-key status` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.rootKeyStatus)),
+			kit.Leaf(&cli.Command{
+				Name: "rotate", Usage: "replace the root key with a new one, without downtime",
+				Description: `Generate a new root key, and have the current one appoint it. Online hosts follow
+within seconds, and others when they return. The old key then opens no emergency
+shell, restores no backup and changes no voter. The new key also restores backups
+that were made before the rotation.
+
+All join tokens are revoked. Hosts that are too old to follow are listed first. If the
+old key has a passphrase, the new one gets one too. If the command is interrupted,
+keep both files and repeat it.
+
+Examples:
+  fleet root-key rotate --root-key acme.key --new-root-key acme-2.key --dry-run
+  fleet root-key rotate --root-key acme.key --new-root-key acme-2.key
+
+` + rootKeyHelp,
+				Flags: changeFlags(kit.RootKeyFlag(), &cli.BoolFlag{Name: "dry-run", Usage: "only show what the rotation affects"}),
+			}, 0, 0, e.changingRootKey(e.rootKeyRotate)),
+			kit.Leaf(&cli.Command{
+				Name: "replace", Usage: "replace a lost root key, with the approval of all voters",
+				Description: `Replace a lost root key in three steps:
+
+  1. Run this command. It writes the new key, prints its public half, and exits with 1.
+  2. As root on every voter, run "fleet root-key confirm" with that public key.
+  3. After 72 hours, repeat this command. It has the effects of "fleet root-key rotate".
+
+During the waiting period every host warns, and the old key can stop the replacement
+with "fleet root-key veto".
+
+Example:
+  fleet root-key replace --new-root-key /media/usb/acme-2.key` + kit.RequestExits,
+				Flags: changeFlags(),
+			}, 0, 0, e.changingRootKey(e.rootKeyReplace)),
+			kit.Leaf(&cli.Command{
+				Name: "confirm", ArgsUsage: "[KEY]", Usage: "confirm the replacement of a lost root key on this voter",
+				Description: `Start this voter's waiting period of 72 hours for the public key that
+"fleet root-key replace" printed. Run it as root on each voter. Once all have waited,
+the holder of that key controls the fleet.
+
+Examples:
+  fleet root-key confirm ed25519:Xq3v...
+  fleet root-key confirm --withdraw
+
+Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
+				Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "withdraw", Usage: "withdraw this voter's confirmation"}}, kit.SocketFlag(), kit.OutputFlag()),
+			}, 0, 1, kit.FormChecked(e.rootKeyConfirm)),
+			kit.Leaf(&cli.Command{
+				Name: "veto", Usage: "stop the replacement of a root key that is not lost",
+				Description: `Cancel the confirmations of all voters. Someone had root on the voters that confirmed:
+if you do not know who, treat those voters as compromised.
+
+Example:
+  fleet root-key veto --root-key /media/usb/acme.key
+
+` + rootKeyHelp,
+				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 0, 0, e.withRootKey(e.rootKeyVeto)),
+		},
+	}
+}
+
+func (e *CLI) rootKeyStatus(c *cli.Context, api *client.Client) error {
+	status, err := rootkeys.Describe(c.Context, api)
+	if err != nil {
+		return err
+	}
+	slices.SortFunc(status.Voters, func(a, b fleet.RootKeyVoter) int { return nodeset.Compare(a.Name, b.Name) })
+	return e.Print(c, kit.Result{Value: status, Names: []string{status.Fingerprint}, Table: func(w io.Writer) {
+		kit.Properties(w, "root key", status.Fingerprint, "former keys", strings.Join(status.Former, ", "))
+		if !slices.ContainsFunc(status.Voters, func(v fleet.RootKeyVoter) bool { return v.Key != "" }) {
+			return
+		}
+		t := kit.NewTable("VOTER", "CONFIRMED KEY", "APPROVES FROM")
+		for _, v := range status.Voters {
+			if v.Error != "" {
+				v.Key = "unknown: no answer"
+			}
+			t.Add(v.Name, cmp.Or(v.Key, "none"), kit.Date(v.Due))
+		}
+		fmt.Fprintln(w)
+		t.Write(w)
+	}})
+}
+
+// changingRootKey is an action that makes --new-root-key the root key.
+func (e *CLI) changingRootKey(action func(*cli.Context, *rootkeys.Change) (changed bool, _ error)) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		path := c.String("new-root-key")
+		if path == "" {
+			return kit.Usagef("--new-root-key is required").WithHint("name a new file, preferably on removable media")
+		}
+		if cfg, err := hostcmd.On(e.Env).HostConfig(c); err == nil { // an operator may not be able to read it
+			if err := enrol.CheckRootKeyPath(cfg.DataDir, path); err != nil {
+				return err
+			}
+		}
+		return e.Connected(func(c *cli.Context, api *client.Client) error {
+			changed, err := action(c, &rootkeys.Change{
+				API: api, Now: e.Now, Warn: e.WarningLines, Path: path, Passphrase: e.newRootPassphrase(c.Bool("passphrase")),
+				Confirm: func(impact *rootkeys.Impact) error { return e.confirmRootChange(c, api, impact) },
+			})
+			switch {
+			case err != nil:
+				return unlessDryRun(err)
+			case changed:
+				e.Say(path + " is now the root key: copy it to a safe place, then create a backup")
+			default:
+				e.Say(path + " is already the root key")
+			}
+			return e.rootKeyStatus(c, api)
+		})(c)
+	}
+}
+
+func (e *CLI) newRootPassphrase(wanted bool) func(create bool) ([]byte, error) {
+	variable := NewPassphraseFile
+	if e.Getenv(variable) == "" && e.Getenv(kit.PassphraseFile) != "" {
+		variable = kit.PassphraseFile
+	}
+	return func(create bool) ([]byte, error) {
+		switch {
+		case !create:
+			return e.PassphraseOf("the new root key", variable)
+		case wanted || e.Getenv(variable) != "":
+			return e.NewPassphraseOf("the new root key", variable)
+		}
+		return nil, nil
+	}
+}
+
+func (e *CLI) confirmRootChange(c *cli.Context, api *client.Client, impact *rootkeys.Impact) error {
+	warn := func(when bool, message, remedy string) {
+		if when {
+			e.WarningLines([]fleet.Warning{{Message: message, Remedy: remedy}})
+		}
+	}
+	warn(len(impact.TooOld) > 0, "too old to follow: "+nodeset.Fold(impact.TooOld)+"; these hosts keep running commands, but accept only the first root key, "+
+		"and cannot follow a later restore or change of voters", "upgrade them, before or after this change: fleet upgrade --help")
+	warn(len(impact.Offline) > 0, "offline: "+nodeset.Fold(impact.Offline)+"; these hosts accept the old key until they return, and then follow if they run 0.4.0 or later", "")
+	warn(impact.Activations > 0, kit.Count(impact.Activations, "join token")+" will be revoked", "afterwards, create new ones: fleet activation create")
+	e.Say("clients older than 0.4.0 will not be able to add hosts, and will stop working when the voters next get new certificates")
+	if c.Bool("dry-run") {
+		e.Say("dry run: the root key can be rotated; nothing was changed")
+		return errDryRun
+	}
+	return e.ConfirmUnlessYes(c, fmt.Sprintf("Replace the root key of fleet %s?", api.FleetName()))
+}
+
+func (e *CLI) rootKeyRotate(c *cli.Context, change *rootkeys.Change) (bool, error) {
+	file, root, err := e.OpenRootKey(c)
+	if err != nil {
+		return false, err
+	}
+	change.Passphrase = e.newRootPassphrase(file.Sealed || c.Bool("passphrase"))
+	return change.Rotate(c.Context, file, root)
+}
+
+func (e *CLI) rootKeyReplace(c *cli.Context, change *rootkeys.Change) (bool, error) {
+	changed, err := change.Replace(c.Context)
+	if key := change.Key().Text(); errors.Is(err, rootkeys.ErrNotApproved) {
+		value := fleet.RootKeyConfirmation{Key: key}
+		err = cmp.Or(e.Print(c, kit.Result{Value: value, Names: []string{key}, Table: func(w io.Writer) { fmt.Fprintln(w, key) }}), err)
+	}
+	return changed, err
+}
+
+func (e *CLI) rootKeyConfirm(c *cli.Context) error {
+	key := c.Args().First()
+	if c.Bool("withdraw") == (key != "") {
+		return kit.Usagef("specify either a public key or --withdraw")
+	}
+	if _, err := fleet.ParsePublicKey(key); key != "" && err != nil {
+		return kit.Usagef("%s", err).WithHint("copy the entire key that \"fleet root-key replace\" printed")
+	}
+	done, err := e.Local(c).ConfirmRootKey(c.Context, fleet.ConfirmRootKeyRequest{Key: key})
+	if err != nil {
+		return err
+	}
+	return e.Print(c, kit.Result{Value: done, Names: []string{done.Key}, Table: func(w io.Writer) {
+		if done.Key == "" {
+			fmt.Fprintln(w, "this voter has no confirmation")
+		} else {
+			fmt.Fprintf(w, "this voter approves the new root key from %s\n", kit.Date(done.Due))
+		}
+	}})
+}
+
+func (e *CLI) rootKeyVeto(c *cli.Context, r *voters.Change) error {
+	if err := rootkeys.Veto(c.Context, r); err != nil {
+		return err
+	}
+	fmt.Fprintln(e.Out, "all confirmations so far are cancelled; list them with: fleet audit ls --action "+fleet.ActionConfirmRoot)
+	return nil
+}

@@ -1,0 +1,77 @@
+package quorumcmd
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/params"
+	"fleet/node/spec/definition"
+)
+
+func (e *CLI) SecretKeyCommand() *cli.Command {
+	return &cli.Command{
+		Name: "secret-key", Category: kit.CategoryNouns, Usage: "manage the key that encrypts secrets",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "status", Aliases: []string{"show"}, Usage: "show the current key, who can decrypt secrets, and how many to rotate",
+				Description: `Shows the key that encrypts secrets. The voters hold the private key, and the root
+key can recover it. It is rotated whenever the voters change. A former voter could
+have read older secrets: change them where they are used, then store the new values.
+
+Example:
+  fleet secret-key status` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.secretKeyStatus)),
+			kit.Leaf(&cli.Command{
+				Name: "rotate", Usage: "rotate the secret key now",
+				Description: `Creates a new key, which encrypts all secrets stored from now on. The voters keep the
+old keys, so existing secrets remain readable.
+
+Example:
+  fleet secret-key rotate` + kit.RequestExits,
+				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 0, 0, e.Connected(e.secretKeyRotate)),
+		},
+	}
+}
+
+func (e *CLI) secretKeyStatus(c *cli.Context, api *client.Client) error {
+	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: definition.Parameter})
+	if err != nil {
+		return err
+	}
+	sealed := 0
+	for i := range all.Definitions {
+		if definitions.IsSecret(all.Definitions[i].Attributes) {
+			sealed++
+		}
+	}
+	key, known, err := params.Exposed(c.Context, api, all.Definitions)
+	if err != nil {
+		return err
+	}
+	return e.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
+		kit.Properties(w, "key", fmt.Sprintf("%d, made %s", key.Number, kit.Date(key.Made)), "opened by", strings.Join(key.Voters, " "),
+			"secrets", fmt.Sprint(sealed))
+		if len(known) > 0 {
+			kit.Properties(w, "to change", fmt.Sprintf("%d, which a former voter could read: fleet param ls --exposed", len(known)))
+		}
+	}})
+}
+
+func (e *CLI) secretKeyRotate(c *cli.Context, api *client.Client) error {
+	made, err := params.RotateSecretKey(c.Context, api)
+	if err != nil {
+		return err
+	}
+	return e.Print(c, kit.Result{Value: made, Names: []string{fmt.Sprint(made.Number)}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, "secrets are sealed to key %d\n", made.Number)
+	}})
+}

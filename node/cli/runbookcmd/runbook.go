@@ -1,0 +1,191 @@
+package runbookcmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/runbooks"
+	"fleet/node/spec/window"
+)
+
+const runbookExits = `
+
+Exit codes: 0 the run succeeded, 1 it did not, or the wait was interrupted, 2 it failed
+on some hosts or in child runs, 3 no quorum, 4 permission denied, 64 usage error`
+
+var runbookNoun = &stored.Noun{Type: fleet.RunbookType, Name: "runbook", Example: "rolling-restart"}
+
+func (e *CLI) RunbookCommand() *cli.Command {
+	e.Offer(kit.StoredNames(fleet.RunbookType), "--runbook")
+	e.Offer(completeRun, "runbook ID")
+	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
+	versionVerbs := slices.DeleteFunc(stored.On(e.Env).DefinitionVerbs(runbookNoun), func(c *cli.Command) bool {
+		c.Aliases = nil // "history" lists runs
+		return !slices.Contains([]string{"versions", "diff", "label"}, c.Name)
+	})
+	return &cli.Command{
+		Name: "runbook", Aliases: []string{"runbooks"}, Category: kit.CategoryNouns, Usage: "automate multi-step procedures",
+		Subcommands: append([]*cli.Command{
+			kit.Interruptible(e.runbookPutCommand()),
+			kit.Interruptible(kit.Leaf(&cli.Command{
+				Name: "validate", ArgsUsage: "FILE...", Usage: "check runbooks for errors without contacting the fleet",
+				Description: `Reports all errors with their lines. Only "fleet runbook put" checks that the documents,
+child runbooks and host exist.
+
+Example:
+  fleet runbook validate rolling-restart.yaml
+
+Exit codes: 0 all runbooks are valid, 1 some are invalid, 64 usage error`,
+			}, 1, -1, e.runbookValidate)),
+			e.runbookRunCommand(),
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list runbooks with their last runs",
+				Description: "Example:\n  fleet runbook ls" + kit.RequestExits, Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.runbookLs)),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME[:VERSION]|ID", Usage: "show a runbook, or one run with its steps",
+				Description: `For a runbook, shows its parameters, steps, triggers, owner and pinned versions. For a
+run, shows its steps, outputs, child runs and approvals. The first 8 characters of a
+run's ID are enough. With --follow, the output and exit codes are those of "fleet
+runbook run".
+
+Examples:
+  fleet runbook show rolling-restart
+  fleet runbook show rolling-restart:2 --content > rolling-restart.yaml
+  fleet runbook show 5f0c1a2e --follow` + kit.RequestExits,
+				Flags: append(kit.ReadFlags(),
+					&cli.BoolFlag{Name: "content", Usage: "print only the runbook's text, byte for byte"},
+					&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "follow the run until it ends"}),
+			}, 1, 1, e.Connected(e.runbookShow)),
+			kit.Leaf(&cli.Command{
+				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
+				Description: `Without a NAME, lists the runs of all runbooks, except for child runs.
+
+  Waiting    for an approval, or for "fleet runbook continue"
+  Success    every critical step succeeded
+  Failed     a critical step failed, or an approver denied the run
+  TimedOut   a critical step exceeded its time limit
+  Cancelled  the run was stopped
+
+Examples:
+  fleet runbook history rolling-restart
+  fleet runbook history --limit 0 -o json` + kit.RequestExits,
+				Flags: append(kit.ReadFlags(), &cli.IntFlag{Name: "limit", Value: 20, Usage: "list at most `N` runs; 0 lists all (default 20)"}),
+			}, 0, 1, stored.On(e.Env).ForNames(e.runbookHistory)),
+			kit.Leaf(&cli.Command{
+				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "ID|NAME", Usage: "stop a run",
+				Description: `Cancels the current step's command or child runs, and then runs its onCancel step. With a
+NAME, stops the runbook's run if there is only one. The command returns at once, and
+succeeds if nothing is running.
+
+Example:
+  fleet runbook stop 5f0c1a2e` + kit.RequestExits, Flags: changeFlags(),
+			}, 1, 1, stored.On(e.Env).ForNames(e.runbookStop)),
+			kit.Leaf(&cli.Command{
+				Name: "continue", ArgsUsage: "ID", Usage: "continue a run that waits at an aws:pause step",
+				Description: "The command returns at once.\n\nExample:\n  fleet runbook continue 5f0c1a2e" + kit.RequestExits, Flags: changeFlags(),
+			}, 1, 1, stored.On(e.Env).ForNames(e.runbookContinue)),
+			kit.Leaf(&cli.Command{
+				Name: "pause", ArgsUsage: "NAME...", Usage: "stop events from starting runbooks",
+				Description: `The triggers of a paused runbook start nothing. Runs in progress continue, and you can
+still start it by hand. The runbook stays paused if you put it again.
+
+Example:
+  fleet runbook pause clean-disk` + kit.RequestExits, Flags: changeFlags(),
+			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.runbookPause(c, api, true) })),
+			kit.Leaf(&cli.Command{
+				Name: "resume", ArgsUsage: "NAME...", Usage: "resume the triggers of paused runbooks",
+				Description: `To end an aws:pause step, use "fleet runbook continue" instead.
+
+Example:
+  fleet runbook resume clean-disk` + kit.RequestExits, Flags: changeFlags(),
+			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.runbookPause(c, api, false) })),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete runbooks and all their versions",
+				Description: `A run in progress finishes its current command and then fails, without its onCancel step;
+to avoid that, stop it first. "fleet runbook history NAME" still lists the runs.
+
+Example:
+  fleet runbook rm rolling-restart` + kit.RequestExits, Flags: changeFlags(),
+			}, 1, -1, e.Connected(e.runbookRm)),
+		}, versionVerbs...),
+	}
+}
+
+func (e *CLI) runbookLs(c *cli.Context, api *client.Client) error {
+	all, err := runbooks.List(c.Context, api)
+	if err != nil {
+		return err
+	}
+	t := kit.NewTable("NAME", "VERSION", "STEPS", "TRIGGERS", "OWNER", "LAST", "DESCRIPTION")
+	var problems []fleet.Warning
+	for i := range all {
+		v := &all[i]
+		t.Add(v.Name, fmt.Sprint(v.Version), fmt.Sprint(v.Steps), triggersText(v), string(v.Owner), lastRunText(v.Last), kit.FirstLine(v.Description))
+		problems = append(problems, runbooks.Problems(v)...)
+	}
+	defer e.WarningLines(problems)
+	names := operator.Map(all, func(v fleet.RunbookView) string { return v.Name })
+	return e.Print(c, kit.Result{Value: fleet.DescribeRunbooksResult{Runbooks: all}, Names: names, Table: t.Write})
+}
+
+func (e *CLI) runbookPause(c *cli.Context, api *client.Client, paused bool) error {
+	changed := false
+	for _, name := range c.Args().Slice() {
+		before, err := runbooks.SetPaused(c.Context, api, name, paused)
+		if !paused && fleet.KindOf(err) == fleet.NotFound {
+			if run, _ := runbooks.Runs.FindRun(c.Context, api, name); run != nil { // otherwise the first error stands
+				return kit.Usagef("%s is a run, not a runbook", name).WithHint("end its pause with: fleet runbook continue %s", name)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		if changed = changed || before.Paused != paused; paused && before.Triggers == 0 {
+			e.Notes([]string{"runbook " + name + " has no triggers; pausing affects neither its runs nor its windows"})
+		}
+	}
+	return stored.On(e.Env).IfUnchanged(changed, nil)
+}
+
+func (e *CLI) runbookRm(c *cli.Context, api *client.Client) error {
+	var open []fleet.ExecutionView
+	for _, name := range c.Args().Slice() {
+		if window.CheckName(name) == nil {
+			runs, _ := runbooks.Unfinished(c.Context, api, name) // only for the notes
+			open = append(open, runs...)
+		}
+	}
+	err := stored.On(e.Env).DefinitionRm(c, api, runbookNoun)
+	if err == nil {
+		e.Notes(operator.Map(open, func(r fleet.ExecutionView) string {
+			return fmt.Sprintf("run %[1]s of %[2]s starts no further step; wait for it with: fleet runbook show %[1]s --follow", kit.ShortRunID(&r), r.Name)
+		}))
+	}
+	return err
+}
+
+var unfinishedRuns = kit.Source{Key: "runs", Valid: kit.ValidName, Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType}, 50)
+	for i := range runs {
+		if r := &runs[i]; !r.Status.Final() {
+			all = append(all, kit.Described(r.ExecutionId, string(r.Status)+" "+r.Name))
+		}
+	}
+	return all, err
+}}
+
+func completeRun(c *kit.Completer, typed string) kit.Completion {
+	if c.Argument > 0 {
+		return kit.Completion{}
+	}
+	return unfinishedRuns.Complete(c, typed)
+}

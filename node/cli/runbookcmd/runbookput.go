@@ -1,0 +1,154 @@
+package runbookcmd
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator/access"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/runbooks"
+	"fleet/node/spec/window"
+)
+
+func (e *CLI) runbookPutCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "put", ArgsUsage: "FILE", Usage: "create or update a runbook",
+		Description: `Stores an SSM Automation document (schema 0.3), in JSON or YAML, as the default version.
+The name is the file name without its extension. If nothing has changed, no version is
+created. Store the documents and child runbooks that it uses first.
+
+A run has the permissions of whoever starts it. With --owner, every run has those of a
+service account. Runs that a trigger starts have the owner's: yours, without --owner.
+With an owner's permissions, a run uses the versions of documents and child runbooks that
+are pinned now; to update them, put the runbook again.
+
+Later versions keep the service account and the host. To change only those, give the
+runbook's name instead of a file.
+
+Examples:
+  fleet runbook put rolling-restart.yaml
+  fleet runbook put clean-disk.yaml --owner janitor --host ops1
+  fleet runbook put clean-disk --host ops2` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "name", Usage: "runbook `NAME`, instead of the file name"},
+			&cli.StringFlag{Name: "host", Usage: "run scripts and webhooks on `HOST`, unless their step has an InstanceId"},
+			&cli.BoolFlag{Name: "force", Usage: "create a version even if nothing has changed, to accept changes to documents that cannot be pinned"},
+		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, 1, e.runbookPut)
+}
+
+func (e *CLI) runbookPut(c *cli.Context) error {
+	d, summary, err := e.readRunbook(c)
+	if err != nil {
+		return err
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		done, err := runbooks.Put(c.Context, api, d)
+		if err != nil {
+			return err
+		}
+		if v, err := runbooks.State(c.Context, api, d.Name); err != nil {
+			e.Notes([]string{"the runbook is stored, but cannot be read back: " + err.Error()})
+		} else {
+			summary = kit.JoinSet(", ", summary, runsAsText(v))
+			defer e.WarningLines(slices.Concat(runbooks.Problems(v), pausedWarnings(v), delegationWarnings(c, api, v)))
+		}
+		if len(d.Name) < 3 {
+			e.Notes([]string{"AWS clients cannot start a runbook whose name has fewer than 3 characters"})
+		}
+		defer e.WarningLines(access.ReviewRunbookApprovers(c.Context, api, d.Name, d.Content))
+		return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return summary })
+	})(c)
+}
+
+// readRunbook returns the draft that the command line describes, and a summary of its file.
+func (e *CLI) readRunbook(c *cli.Context) (d runbooks.Draft, summary string, err error) {
+	path := c.Args().First()
+	d = runbooks.Draft{Host: strings.TrimSpace(c.String("host")), Force: c.Bool("force")}
+	if d.Owner, err = kit.OwnerOption(c); err != nil {
+		return d, "", err
+	}
+	if c.IsSet("host") && d.Host == "" {
+		return d, "", kit.Usagef("--host is empty")
+	}
+	if _, missing := os.Stat(path); missing != nil && (d.Owner != "" || d.Host != "") && !c.IsSet("name") && window.CheckName(path) == nil &&
+		!slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(path))) {
+		d.Name = path
+		return d, "", nil
+	}
+	name, content, err := e.ReadDocument(path)
+	if err != nil {
+		return d, "", err
+	}
+	if d.Name, d.Content, d.Path = kit.FirstOf(c.String("name"), name), content, path; d.Name == "" {
+		return d, "", kit.Usagef("--name is required to read a runbook from stdin").WithHint("fleet runbook put --name NAME -")
+	}
+	summary, err = e.checkRunbook(path, content)
+	return d, summary, cmp.Or(err, window.CheckName(d.Name))
+}
+
+// checkRunbook prints the warnings of a runbook and returns a summary.
+func (e *CLI) checkRunbook(path string, content []byte) (string, error) {
+	rb, warnings, err := runbooks.Check(path, content)
+	if e.Notes(warnings); err != nil {
+		return "", err
+	}
+	summary := kit.Count(len(rb.Steps), "step")
+	if len(rb.Triggers) > 0 {
+		summary += ", " + kit.Count(len(rb.Triggers), "trigger")
+	}
+	if len(rb.Parameters) > 0 {
+		summary += ", parameters: " + strings.Join(slices.Sorted(maps.Keys(rb.Parameters)), " ")
+	}
+	return summary, nil
+}
+
+func (e *CLI) runbookValidate(c *cli.Context) (failure error) {
+	for _, path := range c.Args().Slice() {
+		_, content, err := e.ReadDocument(path)
+		if err != nil {
+			return err
+		}
+		if summary, err := e.checkRunbook(path, content); err != nil {
+			failure = kit.ExitError(kit.ExitFailed)
+			e.Fail(err)
+		} else {
+			fmt.Fprintln(e.Out, kit.EscapeCell(path+": "+summary))
+		}
+	}
+	return failure
+}
+
+// delegationWarnings returns the warnings for a runbook that has a service account's permissions.
+func delegationWarnings(c *cli.Context, api *client.Client, v *fleet.RunbookView) []fleet.Warning {
+	if !v.Delegated {
+		return nil
+	}
+	_, rb, err := runbooks.Content(c.Context, api, v.Name)
+	if err != nil {
+		return []fleet.Warning{{Message: "cannot check the parameters of the runbook: " + err.Error()}}
+	}
+	return runbooks.Unrestricted(v.Name, v.Owner, rb)
+}
+
+// pausedWarnings explains why triggers start nothing.
+func pausedWarnings(v *fleet.RunbookView) (all []fleet.Warning) {
+	for _, note := range v.Notes {
+		all = append(all, fleet.Warning{Message: note, Remedy: "allow that, or choose another owner: fleet runbook put " + v.Name + " --owner NAME"})
+	}
+	if v.Paused {
+		all = append(all, fleet.Warning{Message: "the runbook is paused: its triggers start nothing", Remedy: "resume it with: fleet runbook resume " + v.Name})
+	}
+	return all
+}

@@ -1,0 +1,184 @@
+package runbookcmd
+
+// The commands that start, list and stop the runs of runbooks.
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/platforms"
+	"fleet/node/operator/runbooks"
+	"fleet/node/operator/targets"
+)
+
+func (e *CLI) runbookRunCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "run", ArgsUsage: "NAME[:VERSION] [KEY=VALUE...]", Usage: "start a runbook and follow its steps",
+		Description: `KEY=VALUE sets a parameter; repeat a key to pass a list. Progress is printed to stderr,
+and the runbook's outputs to stdout. The voters drive the run, so it continues if you
+press Ctrl-C or the client exits.
+
+With --each, the runbook runs once for each selected host, with the host's ID as that
+parameter, or once for each of --values.
+
+Examples:
+  fleet runbook run rolling-restart Service=app
+  fleet runbook run restart-one --each InstanceId --label role=web --concurrency 2
+  fleet runbook run vacuum --each Database --values orders,users --detach
+  fleet runbook run failover --request db-admin --reason 'db1 is out of disk'` + runbookExits,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.BoolFlag{Name: "detach", Usage: "print the ID of the run and do not wait"},
+			&cli.GenericFlag{Name: "param", Value: &kit.RawValues{}, Usage: "set the parameter `KEY=VALUE`, like an argument"},
+			&cli.StringFlag{Name: "param-file", Usage: "read parameters from `FILE`, in JSON or YAML"},
+			&cli.GenericFlag{Name: "param-from", Value: &kit.RawValues{}, Usage: "set a parameter to the text of a local file, as `KEY=FILE`; repeatable"},
+			&cli.StringFlag{Name: "each", Usage: "start a child run for each host or value, and pass it as `PARAMETER`"},
+			&cli.StringSliceFlag{Name: "values", Usage: "start a child run for the value `TEXT`, instead of for hosts; comma-separated or repeated"},
+		}, kit.SelectFlags(), []cli.Flag{
+			&cli.StringFlag{Name: "concurrency", Usage: "run at most `N` or N% of the child runs at a time (default 10)"},
+			&cli.StringFlag{Name: "max-errors", Usage: "start no more child runs once more than `N` or N% have failed (default 0)"},
+			&cli.StringFlag{Name: "request", Usage: "wait for the approvers of `ROLE`, and then run with its permissions"},
+			&cli.StringFlag{Name: "reason", Usage: "`TEXT` that tells the approvers why you need the role"},
+		}, kit.OutputFlag(), kit.ClientFlags()),
+	}, 1, -1, e.runbookRun)
+}
+
+func selectsHosts(c *cli.Context) bool {
+	return slices.ContainsFunc(strings.Fields(kit.SelectFlagNames), c.IsSet)
+}
+
+// readRunRequest reads the command line. hosts is nil unless the runbook runs for each host.
+func (e *CLI) readRunRequest(c *cli.Context) (req runbooks.Request, hosts *targets.Selector, err error) {
+	words := slices.DeleteFunc(c.Args().Tail(), func(word string) bool { return word == "--" })
+	if i := slices.IndexFunc(words, func(word string) bool { return !strings.Contains(word, "=") }); i >= 0 {
+		return req, nil, kit.Usagef("unexpected argument %.80q: expected KEY=VALUE", words[i]).WithHint("to run it for some hosts: --each PARAMETER --node SET")
+	}
+	if c.IsSet("request") && strings.TrimSpace(c.String("request")) == "" {
+		return req, nil, kit.Usagef("--request is empty")
+	}
+	if err := stored.CheckTaskFlags(c, []stored.FlagGroup{
+		stored.Require(kit.SelectFlagNames+" values concurrency max-errors", "--each PARAMETER", c.IsSet("each")),
+		stored.Require("each", "--values or hosts: "+kit.SelectTargetsHint, c.IsSet("values") || selectsHosts(c)),
+		stored.Require("reason", "--request", c.IsSet("request")),
+		stored.Require("request", "--reason", strings.TrimSpace(c.String("reason")) != ""),
+	}); err != nil {
+		return req, nil, err
+	}
+	req = runbooks.Request{Runbook: c.Args().First(), Role: c.String("request"), Reason: c.String("reason"), Input: fleet.RunbookInput{
+		TargetParameterName: c.String("each"), MaxConcurrency: c.String("concurrency"), MaxErrors: c.String("max-errors"),
+	}}
+	if req.Input.Parameters, err = sending.DocumentParameters(kit.WithArgs(c, words)); err != nil {
+		return req, nil, err
+	}
+	switch values := operator.SplitCommas(c.StringSlice("values")); {
+	case c.IsSet("values") && selectsHosts(c):
+		return req, nil, kit.Usagef("--values cannot be used with flags that select hosts")
+	case c.IsSet("values") && len(values) == 0:
+		return req, nil, kit.Usagef("--values is empty")
+	case c.IsSet("values"):
+		req.Input.Targets = []fleet.RunbookTarget{{Key: "ParameterValues", Values: e.withoutRepeats(values)}}
+	case c.IsSet("each"):
+		hosts = new(targets.Selector)
+		if *hosts, err = kit.ReadSelection(c); err != nil {
+			return req, nil, err
+		}
+	}
+	return req, hosts, sending.CheckPace(c)
+}
+
+func (e *CLI) withoutRepeats(values []string) (unique []string) {
+	seen := map[string]int{}
+	for _, value := range values {
+		switch seen[value]++; seen[value] {
+		case 1:
+			unique = append(unique, value)
+		case 2:
+			e.Notes([]string{fmt.Sprintf("--values repeats %.80q; it gets one child run", value)})
+		}
+	}
+	return unique
+}
+
+func (e *CLI) runbookRun(c *cli.Context) error {
+	req, hosts, err := e.readRunRequest(c)
+	if err != nil {
+		return err
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		if hosts != nil {
+			var notes []string
+			req.Input.Targets, notes, err = runbooks.HostTargets(c.Context, api, *hosts)
+			if e.Notes(notes); err != nil {
+				return err
+			}
+		}
+		e.Notes(platforms.OfFleet(c.Context, api))
+		id, err := runbooks.Start(c.Context, api, req)
+		if hosts != nil && fleet.KindOf(err) == fleet.Invalid && fleet.BadParameter.For(req.Input.TargetParameterName).In(err) {
+			e.Notes([]string{"--each passes the ID of each host, such as " + req.Input.Targets[0].Values[0] + "; to pass names, use --values"})
+		}
+		if err != nil {
+			return err
+		}
+		if c.Bool("detach") {
+			return sending.On(e.Env).PrintStarted(c, id)
+		}
+		fmt.Fprintf(e.Err, "started run %.8s\n", kit.EscapeCell(id))
+		return sending.On(e.Env).FollowRunbook(c, api, id)
+	})(c)
+}
+
+func (e *CLI) runbookHistory(c *cli.Context, api *client.Client) error {
+	limit := c.Int("limit")
+	if limit < 0 {
+		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
+	}
+	runs, err := runbooks.Runs.History(c.Context, api, c.Args().First(), limit)
+	if err != nil {
+		return err
+	}
+	if len(runs) == 0 {
+		e.Notes([]string{"there are no runs yet"})
+	}
+	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
+	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
+		t := kit.NewTable("RUN", "RUNBOOK", "TIME", "STARTED BY", "STATUS", "RESULT")
+		for i := range runs {
+			r := &runs[i]
+			t.Add(kit.ShortRunID(r), fmt.Sprintf("%s:%d", r.Name, r.Version), kit.Date(r.Due), runbooks.Starter(r), string(r.Status), runbooks.Summary(r))
+		}
+		t.Write(w)
+	}})
+}
+
+func (e *CLI) runbookStop(c *cli.Context, api *client.Client) error {
+	run, err := runbooks.Current(c.Context, api, c.Args().First())
+	if run != nil {
+		run, err = runbooks.Stop(c.Context, api, run.ExecutionId)
+	}
+	switch {
+	case err != nil:
+	case run == nil || run.Status.Final():
+		fmt.Fprintf(e.Err, "nothing to do: %s is not running\n", c.Args().First())
+	default:
+		e.Say(fmt.Sprintf("stopping run %[1]s; wait for it with: fleet runbook show %[1]s --follow", kit.ShortRunID(run)))
+	}
+	return err
+}
+
+func (e *CLI) runbookContinue(c *cli.Context, api *client.Client) error {
+	run, err := runbooks.Resume(c.Context, api, c.Args().First())
+	if err == nil {
+		e.Say(fmt.Sprintf("run %[1]s continues; follow it with: fleet runbook show %[1]s --follow", kit.ShortRunID(run)))
+	}
+	return err
+}

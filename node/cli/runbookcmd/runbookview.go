@@ -1,0 +1,133 @@
+package runbookcmd
+
+// How runbooks and their runs are printed.
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator/runbooks"
+	"fleet/node/spec/runbook"
+)
+
+func (e *CLI) runbookShow(c *cli.Context, api *client.Client) error {
+	reference := c.Args().First()
+	run, err := runbooks.Runs.FindRun(c.Context, api, reference)
+	switch {
+	case err != nil:
+		return err
+	case run == nil && c.Bool("follow"):
+		return kit.Usagef("--follow requires the ID of a run").WithHint("list runs with: fleet runbook history")
+	case run != nil && c.Bool("content"):
+		return kit.Usagef("--content requires the name of a runbook").WithHint("fleet runbook show %s:%d --content", run.Name, run.Version)
+	case c.Bool("follow"):
+		return sending.On(e.Env).FollowRunbook(c, api, run.ExecutionId)
+	case run != nil:
+		return sending.On(e.Env).PrintRunbookRun(c, api, run)
+	}
+	v, rb, err := runbooks.Content(c.Context, api, reference)
+	if v != nil && c.Bool("content") {
+		_, err = e.Out.Write(v.Bytes())
+		return err
+	}
+	if err != nil {
+		return err
+	}
+	state, err := runbooks.State(c.Context, api, v.Name)
+	if err != nil {
+		return err
+	}
+	pins, err := runbooks.PinsOf(v)
+	if err != nil {
+		return err
+	}
+	defer e.WarningLines(append(runbooks.Problems(state), pausedWarnings(state)...))
+	value := struct {
+		fleet.RunbookView
+		Definition *fleet.DefinitionView `json:"Definition"` // the version that was asked for
+	}{*state, v}
+	return e.Print(c, kit.Result{Value: value, Names: []string{v.Name}, Table: func(w io.Writer) {
+		parameters, needed := sending.ParameterTable(rb.Parameters)
+		var last, runsAs string
+		if state.Last != nil {
+			last = kit.ShortRunID(state.Last) + " " + lastRunText(state.Last)
+		}
+		if v.Version == state.Version {
+			runsAs = runsAsText(state)
+		}
+		kit.Properties(w, "name", v.Name, "description", kit.FirstLine(rb.Description), "version", stored.VersionText(v), "labels", strings.Join(v.Labels, " "),
+			"changed", kit.Date(v.Modified), "owner", kit.FirstOf(v.Attributes[fleet.OwnerAttribute], string(v.Operator)),
+			"permissions", kit.FirstOf(runsAs, "runs as whoever starts it"), "host", sending.HostNamer(c, api)(v.Attributes[runbook.HostAttribute]),
+			"outputs", strings.Join(rb.Outputs, " "), "last run", last, "run it", "fleet runbook run "+reference+needed)
+		kit.WriteTables(w, parameters, runbookSteps(rb), runbookTriggers(rb), runbookPins(pins))
+	}})
+}
+
+func runbookSteps(rb *runbook.Runbook) *kit.Table {
+	t := kit.NewTable("STEP", "ACTION", "ATTEMPTS", "ON FAILURE", "DESCRIPTION")
+	for _, s := range rb.Steps {
+		name, onFailure := s.Name, "abort"
+		for loop := s.Loop; loop != nil; loop = loop.Loop {
+			name = "  " + name
+		}
+		if s.OnFailure != nil {
+			onFailure = "step " + s.OnFailure.Name
+		} else if s.Continue {
+			onFailure = "continue"
+		}
+		t.Add(name, s.Action, fmt.Sprint(s.MaxAttempts), onFailure, kit.FirstLine(s.Description))
+	}
+	return t
+}
+
+func runbookTriggers(rb *runbook.Runbook) *kit.Table {
+	t := kit.NewTable("TRIGGER", "PER HOUR", "PATTERN")
+	for i, trigger := range rb.Triggers {
+		t.Add(fmt.Sprint(i+1), fmt.Sprint(trigger.PerHour), trigger.Pattern)
+	}
+	return t
+}
+
+func runbookPins(pins runbook.Pins) *kit.Table {
+	t := kit.NewTable("PINNED", "TYPE", "VERSION")
+	for _, key := range slices.Sorted(maps.Keys(pins)) {
+		typ, name, _ := strings.Cut(key, "/")
+		t.Add(name, strings.ToLower(typ), fmt.Sprint(pins[key].Version))
+	}
+	return t
+}
+
+// runsAsText says when a runbook has its owner's permissions. It is empty if it never has.
+func runsAsText(v *fleet.RunbookView) string {
+	switch {
+	case v.Delegated:
+		return "runs as " + string(v.Owner)
+	case v.Triggers > 0:
+		return "triggers run as " + string(v.Owner)
+	}
+	return ""
+}
+
+func triggersText(v *fleet.RunbookView) string {
+	if v.Paused {
+		return fmt.Sprintf("%d (paused)", v.Triggers)
+	}
+	return fmt.Sprint(v.Triggers)
+}
+
+func lastRunText(r *fleet.ExecutionView) string {
+	if r == nil {
+		return ""
+	}
+	return kit.Date(r.Due) + " " + string(r.Status)
+}

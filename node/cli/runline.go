@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"fleet/node/cli/documentcmd"
+	"fleet/node/cli/kit"
+)
+
+// runsDocument reports whether a line of fleet run is for a document: then its
+// flags may stand behind the hosts. rest is what follows the flags so far.
+func runsDocument(flags, rest []string) bool {
+	is := func(arg string) bool {
+		name, _, _ := strings.Cut(arg, "=")
+		return name == "--document" || name == "-d"
+	}
+	if slices.ContainsFunc(flags, is) {
+		return true
+	}
+	end := slices.Index(rest, "--")
+	return end < 0 && !slices.ContainsFunc(flags, kit.Selects) && slices.ContainsFunc(rest, is)
+}
+
+// joinPaths makes one argument of the paths of "param exec" when the parser reaches
+// the double dash, which the action does not see. The dash is optional, so in
+// "param exec /app /usr/bin/server -- --port 80" the second argument is the command:
+// an executable file is never taken for a path.
+func (l *line) joinPaths(command []string) {
+	if l.name() != "fleet param exec" || len(l.rest) < 2 || len(command) == 0 || !strings.HasPrefix(l.rest[1], "/") {
+		return
+	}
+	if info, err := os.Stat(l.rest[1]); err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
+		l.rest = []string{strings.Join(l.rest, documentcmd.PathSeparator)}
+	}
+}
+
+// runWord looks at the first of args, a word without a dash before it. Where no flag
+// has said on which hosts, it says so, as --node does; else the command begins with it,
+// and it is not ours.
+func (l *line) runWord(args []string) (ours bool, err error) {
+	word, dashes := args[0], slices.Contains(args, "--")
+	switch {
+	case l.hosts != "" && dashes:
+		return false, kit.Usagef("%s %s: separate hosts with a comma", l.hosts, word).WithHint("fleet run %s,%s -- COMMAND", l.hosts, word)
+	case l.hosts != "":
+		hint := fmt.Sprintf("put the command after --: fleet run %s -- %s", l.hosts, strings.Join(args, " "))
+		if info, err := os.Stat(word); err == nil && info.Mode().IsRegular() {
+			hint += fmt.Sprintf("; to run the local file: fleet run %s --script %s", l.hosts, word)
+		}
+		return false, kit.Usagef("no command specified for %s", l.hosts).WithHint("%s", hint)
+	case !slices.ContainsFunc(l.flags, kit.Selects):
+		l.hosts, l.flags = word, append(l.flags, "--node="+word)
+		return true, nil
+	case len(args) > 1 && args[1] == "--":
+		return false, kit.Usagef("ambiguous argument %s before --: the flags already select hosts", word).
+			WithHint("if it is a host, use --node %s; if it starts the command, put -- before it", word)
+	}
+	return false, nil
+}
+
+// checkRun refuses a word in the place of the hosts that nothing follows which could
+// run there: it may be the command, and the hosts forgotten.
+func (l *line) checkRun() error {
+	brings := func(flag string) bool {
+		return strings.HasPrefix(flag, "--script=") || strings.HasPrefix(flag, "--document=")
+	}
+	if l.hosts == "" || l.dashes || slices.ContainsFunc(l.flags, brings) {
+		return nil
+	}
+	return kit.Usagef("%s: specify both target hosts and a command", l.hosts).
+		WithHint("fleet run --all -- %s, or fleet run %s -- COMMAND; select hosts with %s", l.hosts, l.hosts, kit.SelectTargetsHint)
+}

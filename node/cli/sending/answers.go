@@ -1,0 +1,214 @@
+package sending
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/run"
+	"fleet/node/spec/nodeset"
+)
+
+// Answers is what the hosts of one command said, and how much of it has been shown.
+type Answers struct {
+	*run.Answers
+	sent    bool                  // by this program: it goes on whatever becomes of the watching
+	written map[fleet.NodeID]bool // whose answers stand on the screen
+
+	// whole gives an answer with all of its output that was kept, where the first
+	// of it is not enough; nil on a terminal. part is whether some is missing.
+	whole func(fleet.InvocationEvent) fleet.InvocationEvent
+	part  bool
+}
+
+func NewAnswers(command fleet.CommandID) *Answers {
+	return &Answers{Answers: run.NewAnswers(command), written: map[fleet.NodeID]bool{}}
+}
+
+// WriteFolded writes every answer, equal ones once. Output is indented, so that
+// no host can write a line that looks like the head of another's.
+func (e *CLI) WriteFolded(w io.Writer, a *Answers, raw bool) {
+	for _, f := range a.Groups(a.written, a.whole != nil) {
+		i := f.Example
+		if i.OutputError == "" && i.Stdout.Total == 0 && i.Stderr.Total == 0 && i.Status != "Success" {
+			continue // nothing to show: the list of who did not succeed says why
+		}
+		e.writeFold(w, a, f, raw)
+	}
+}
+
+// writeHead writes the line above a group's answer.
+func (e *CLI) writeHead(w io.Writer, f run.Group, more string) {
+	head := fmt.Sprintf("%s (%d)", nodeset.Fold(f.Hosts), len(f.Hosts))
+	fmt.Fprint(w, e.Paint(e.OutTTY, kit.Bold, kit.EscapeCell(head)))
+	if f.Example.Status != "Success" {
+		fmt.Fprintf(w, "  %s", e.Paint(e.OutTTY, kit.Red, kit.EscapeCell(run.Outcome(f.Example))))
+	}
+	fmt.Fprintln(w, kit.EscapeCell(more))
+}
+
+func (e *CLI) writeFold(w io.Writer, a *Answers, f run.Group, raw bool) {
+	i := a.full(f.Example)
+	e.writeHead(w, f, "")
+	if i.OutputError != "" {
+		fmt.Fprintf(e.Err, "%s: %s\n", kit.EscapeCell(nodeset.Fold(f.Hosts)), kit.EscapeCell(i.OutputError))
+	}
+	e.writeStream(w, "  ", a, i, fleet.StreamStdout, raw)
+	if i.Stderr.Total > 0 {
+		fmt.Fprintln(w, "  stderr:")
+		e.writeStream(w, "    ", a, i, fleet.StreamStderr, raw)
+	}
+}
+
+// full is an answer with all of its output where that is wanted.
+func (a *Answers) full(i fleet.InvocationEvent) fleet.InvocationEvent {
+	if a.whole == nil || !i.Stdout.Truncated && !i.Stderr.Truncated {
+		return i
+	}
+	return a.whole(i)
+}
+
+// writePlain writes what the only host of a command wrote as it is, for a
+// program or a file.
+func (e *CLI) writePlain(a *Answers, raw bool) {
+	for _, i := range a.Final {
+		i = a.full(i)
+		for stream, w := range map[string]io.Writer{fleet.StreamStdout: e.Out, fleet.StreamStderr: e.Err} {
+			text := run.Text(*run.Stream(&i, stream))
+			if !raw {
+				text = kit.Escape(text)
+			}
+			_, _ = io.WriteString(w, text) // e.out keeps the error
+			e.sayCut(e.Err, "", a, i, stream)
+		}
+		if i.OutputError != "" {
+			fmt.Fprintf(e.Err, "%s\n", kit.EscapeCell(i.OutputError))
+		}
+	}
+}
+
+// writeDiff writes the answer of the largest group, and how those of the others
+// differ from it.
+func (e *CLI) writeDiff(w io.Writer, a *Answers, raw bool) {
+	folds := a.Groups(a.written, a.whole != nil)
+	if len(folds) == 0 {
+		return
+	}
+	e.writeFold(w, a, folds[0], raw)
+	most := folds[0].Example
+	for _, f := range folds[1:] {
+		i := f.Example
+		if i.OutputError != "" {
+			e.writeFold(w, a, f, raw)
+			continue
+		}
+		e.writeHead(w, f, "  differs from "+nodeset.Fold(folds[0].Hosts))
+		same := true
+		for _, s := range []struct {
+			name     string
+			old, new fleet.OutputText
+		}{{"stdout", most.Stdout, i.Stdout}, {"stderr", most.Stderr, i.Stderr}} {
+			lines := UnifiedDiff(run.Text(s.old), run.Text(s.new))
+			if len(lines) > 0 {
+				same = false
+				if s.name == "stderr" {
+					fmt.Fprintln(w, "  stderr:")
+				}
+				e.writeDiffLines(w, lines, raw)
+			}
+			if s.old.Truncated || s.new.Truncated {
+				fmt.Fprintf(w, "  ... only the first %s of %s were compared\n", kit.Size(fleet.MaxEventOutput), s.name)
+			}
+		}
+		if same {
+			fmt.Fprintln(w, "  (the same output)")
+		}
+	}
+}
+
+func (e *CLI) writeDiffLines(w io.Writer, lines []string, raw bool) {
+	for _, l := range lines {
+		text := l
+		if !raw {
+			text = kit.Escape(l)
+		}
+		text = strings.ReplaceAll(text, "\n", "\n  ") // that a line has no end
+		switch l[0] {
+		case '-':
+			text = e.Paint(e.OutTTY, kit.Red, text)
+		case '+':
+			text = e.Paint(e.OutTTY, kit.Green, text)
+		}
+		fmt.Fprintf(w, "  %s\n", text)
+	}
+}
+
+// writeStream writes one stream, indented, and says where the rest is.
+func (e *CLI) writeStream(w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string, raw bool) {
+	text := run.Text(*run.Stream(&i, stream))
+	if !raw {
+		text = kit.Escape(text)
+	}
+	if text != "" {
+		for line := range strings.SplitSeq(strings.TrimSuffix(text, "\n"), "\n") {
+			fmt.Fprintf(w, "%s%s\n", indent, line)
+		}
+	}
+	e.sayCut(w, indent, a, i, stream)
+}
+
+// sayCut says that a stream is not all here: on a terminal in its place, else
+// beside the result, which a program reads.
+func (e *CLI) sayCut(w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string) {
+	o := run.Stream(&i, stream)
+	if !o.Truncated {
+		return
+	}
+	name := kit.EscapeCell(a.Argument(i))
+	more := fmt.Sprintf("fleet command output %s %s", a.Command, name)
+	if stream == fleet.StreamStderr {
+		more += " --stderr"
+	}
+	if a.whole != nil {
+		a.part = true
+		w, indent = e.Err, name+": "+stream+" "
+	}
+	switch {
+	case o.Kept == 0:
+		fmt.Fprintf(w, "%s... of %s, which were not kept\n", indent, kit.Size(o.Total))
+	case o.Kept < o.Total && a.whole != nil:
+		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored\n", indent, kit.Size(o.Total), kit.Size(o.Kept))
+	case o.Kept < o.Total:
+		fmt.Fprintf(w, "%s... of %s, of which %s are kept: %s\n", indent, kit.Size(o.Total), kit.Size(o.Kept), more)
+	default:
+		fmt.Fprintf(w, "%s... of %s: %s\n", indent, kit.Size(o.Total), more)
+	}
+}
+
+// WriteFailures lists who did not succeed, and the remarks of those who did.
+func (e *CLI) WriteFailures(w io.Writer, a *run.Answers) {
+	for n, f := range a.Failures() {
+		if n == 0 {
+			fmt.Fprintln(w, "\nnot successful:")
+		}
+		line := kit.EscapeCell(nodeset.Fold(f.Hosts)) + "  " + e.Paint(e.ErrTTY, kit.Red, kit.EscapeCell(f.Outcome))
+		if f.Reason != "" {
+			line += ": " + kit.EscapeCell(f.Reason)
+		}
+		fmt.Fprintf(w, "  %s\n", line)
+		if f.Remedy != "" {
+			fmt.Fprintf(w, "    %s\n", kit.EscapeCell(f.Remedy))
+		}
+	}
+	remarks := a.Remarks()
+	if len(remarks) > 0 {
+		fmt.Fprintln(w, "\nsuccessful, with warnings:")
+	}
+	for _, reason := range slices.Sorted(maps.Keys(remarks)) {
+		fmt.Fprintf(w, "  %s  %s\n", kit.EscapeCell(nodeset.Fold(remarks[reason])), kit.EscapeCell(reason))
+	}
+}

@@ -1,0 +1,186 @@
+package sending
+
+import (
+	"encoding/csv"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/run"
+)
+
+// Exporter writes one command to files.
+type Exporter struct {
+	Env        *CLI
+	C          *cli.Context
+	API        *client.Client
+	Detail     *run.Detail
+	Answers    *run.Answers
+	Incomplete bool // some output could not be read
+}
+
+// full is an invocation with its whole output. What cannot be read is said.
+func (x *Exporter) full(i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
+	return run.Whole(x.C.Context, x.API, x.Answers.Command, i, func(stream string, err error) {
+		x.Incomplete = true
+		fmt.Fprintf(x.Env.Err, "%s: cannot read %s: %s\n", kit.EscapeCell(kit.FirstOf(i.Name, string(i.InstanceId))), stream, kit.EscapeCell(err.Error()))
+	})
+}
+
+// File writes json or csv, host by host: all together may be more than memory.
+func (x *Exporter) File(path, form string) error {
+	write := x.json
+	if form == kit.FormCSV {
+		write = x.csv
+	}
+	if path == "-" {
+		return write(x.Env.Out)
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return fmt.Errorf("export: %w", err)
+	}
+	if err = errors.Join(write(f), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(path)) // half of it would look like all
+	}
+	return nil
+}
+
+func (x *Exporter) json(w io.Writer) error {
+	cmd, err := json.Marshal(x.Detail.Command)
+	if err != nil {
+		return fmt.Errorf("export: %w", err)
+	}
+	if _, err := fmt.Fprintf(w, "{\"Command\":%s,\n\"Invocations\":[", kit.EscapeJSON(string(cmd))); err != nil {
+		return err
+	}
+	separator := "\n"
+	for _, i := range x.Answers.Sorted() {
+		i, err := x.full(i)
+		if err != nil {
+			return err
+		}
+		b, err := json.Marshal(i)
+		if err != nil {
+			return fmt.Errorf("export: %w", err)
+		}
+		if _, err := io.WriteString(w, separator+kit.EscapeJSON(string(b))); err != nil {
+			return err
+		}
+		separator = ",\n"
+	}
+	_, err = io.WriteString(w, "\n]}\n")
+	return err
+}
+
+func (x *Exporter) csv(w io.Writer) error {
+	out := csv.NewWriter(w)
+	rows := [][]string{{"command", "node", "id", "status", "details", "exit_code", "reason", "started", "ended", "stdout", "stderr"}}
+	for _, i := range x.Answers.Sorted() {
+		i, err := x.full(i)
+		if err != nil {
+			return err
+		}
+		rows = append(rows, []string{
+			string(x.Answers.Command), i.Name, string(i.InstanceId), i.Status, i.StatusDetails, strconv.Itoa(i.ResponseCode), i.Reason,
+			kit.Date(i.Started), kit.Date(i.Ended), run.Text(i.Stdout), run.Text(i.Stderr),
+		})
+		if err := kit.WriteRows(out, rows); err != nil {
+			return err
+		}
+		rows = rows[:0]
+	}
+	return kit.WriteRows(out, rows) // the head, of a command without answers
+}
+
+// Directory writes one file for each stream of each host.
+func (x *Exporter) Directory(path string) error {
+	if err := os.Mkdir(path, 0o700); err != nil {
+		return fmt.Errorf("export: %w", err)
+	}
+	root, err := os.OpenRoot(path) // no name of a host leads out of it
+	if err != nil {
+		return fmt.Errorf("export: %w", err)
+	}
+	defer root.Close() //nolint:errcheck // its files are closed one by one
+	type entry struct {
+		fleet.InvocationEvent
+		OutFile string `json:"OutFile"`
+		ErrFile string `json:"ErrFile,omitempty"`
+	}
+	index := struct {
+		Command     any     `json:"Command"`
+		Invocations []entry `json:"Invocations"`
+	}{x.Detail.Command, []entry{}}
+	taken := map[string]bool{}
+	for _, i := range x.Answers.Sorted() {
+		name := FileName(i.Name)
+		if lower := strings.ToLower(name); name == "" || taken[lower] {
+			name += "." + FileName(string(i.InstanceId))
+		}
+		taken[strings.ToLower(name)] = true
+		i, err := x.full(i)
+		if err != nil {
+			return err
+		}
+		en := entry{InvocationEvent: i, OutFile: name + ".out"}
+		err = writeNew(root, en.OutFile, run.Text(i.Stdout))
+		if text := run.Text(i.Stderr); err == nil && text != "" {
+			en.ErrFile = name + ".err"
+			err = writeNew(root, en.ErrFile, text)
+		}
+		if err != nil {
+			return err
+		}
+		for _, o := range []*fleet.OutputText{&en.Stdout, &en.Stderr} {
+			o.Text, o.Bytes, o.Truncated = "", nil, false
+		}
+		index.Invocations = append(index.Invocations, en)
+	}
+	b, err := json.MarshalIndent(index, "", "  ")
+	if err != nil {
+		return fmt.Errorf("export: %w", err)
+	}
+	return writeNew(root, "index.json", kit.EscapeJSON(string(b))+"\n")
+}
+
+func writeNew(root *os.Root, name, text string) error {
+	f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err == nil {
+		_, err = f.WriteString(text)
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil {
+		return fmt.Errorf("export: %w", err)
+	}
+	return nil
+}
+
+// reservedNames are names of devices on Windows, whatever follows a dot.
+var reservedNames = []string{"con", "prn", "aux", "nul", "com1", "com2", "com3", "com4", "com5", "com6", "com7", "com8", "com9",
+	"lpt1", "lpt2", "lpt3", "lpt4", "lpt5", "lpt6", "lpt7", "lpt8", "lpt9"}
+
+var notInFileName = kit.OnFirstUse(`[^a-zA-Z0-9.-]`)
+
+// FileName is a host's name as the name of a file: what is no letter, digit,
+// dot or hyphen becomes a hyphen. Names of hosts have none of these, but what
+// names files here came over the network.
+func FileName(s string) string {
+	s = notInFileName().ReplaceAllString(s, "-")
+	s = strings.TrimLeft(s[:min(len(s), 200)], ".-")
+	first, _, _ := strings.Cut(strings.ToLower(s), ".")
+	if slices.Contains(reservedNames, first) {
+		return "host-" + s
+	}
+	return s
+}

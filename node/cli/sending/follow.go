@@ -1,0 +1,542 @@
+package sending
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
+	"fleet/node/ssm"
+)
+
+// send sends a command and follows it, unless --detach is given.
+func (e *CLI) send(c *cli.Context, api *client.Client, command *run.Command) error {
+	sent, err := command.Send(c.Context, api)
+	if err != nil {
+		return err
+	}
+	if c.Bool("detach") {
+		return e.Print(c, kit.Result{Value: ssm.SendCommandResult{Command: sent}, Names: []string{sent.CommandId}, Table: func(w io.Writer) {
+			fmt.Fprintln(w, sent.CommandId)
+			fmt.Fprintf(e.Err, "wait for the results: fleet command attach %s\n", sent.CommandId)
+		}})
+	}
+	a := NewAnswers(fleet.CommandID(sent.CommandId))
+	a.sent, a.Expected = true, map[fleet.NodeID]string{}
+	for _, n := range command.Nodes {
+		a.Expected[n.InstanceId] = kit.FirstOf(n.Name, string(n.InstanceId))
+	}
+	return e.Follow(c, api, a)
+}
+
+// RunResult is what run and command output print as JSON.
+type RunResult struct {
+	Command     fleet.CommandEvent      `json:"Command"`
+	Invocations []fleet.InvocationEvent `json:"Invocations"`
+	OutputCut   []fleet.NodeID          `json:"OutputCut,omitempty"`
+}
+
+const (
+	// tick is how often the progress is written anew while nothing happens.
+	tick = 500 * time.Millisecond
+	// leastTick is how often it is at most: naming who is missing costs time that
+	// grows with their number.
+	leastTick = 100 * time.Millisecond
+)
+
+// viewer shows the answers of one command.
+type viewer struct {
+	*CLI
+	c   *cli.Context
+	api *client.Client
+	raw bool
+
+	table  bool
+	quiet  bool        // where it succeeded nothing is said
+	stream bool        // each answer when its host is done
+	live   *liveOutput // nil: not line by line
+
+	screen   sync.Mutex // guards what follows, and what is written until the watch has ended
+	a        *Answers
+	progress *Progress
+	heard    time.Time // when the last event arrived
+	asked    time.Time // when it was asked last who is lost
+	askedAt  int       // results at that time
+	told     string    // of whom it was said that they are waited for
+	busy     bool      // it was said why a host does not begin at once
+	lost     int       // how many they are
+	asking   sync.WaitGroup
+}
+
+// Follow waits for the answers and prints them; what has come when the waiting
+// ends before the command is printed too.
+func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
+	v := &viewer{CLI: e, c: c, api: api, a: a, raw: c.Bool("raw") && !e.OutTTY, table: c.String("output") == kit.FormTable, stream: c.Bool("no-fold"), quiet: c.Bool("quiet")}
+	began := e.Now()
+	v.progress = e.newProgress(v.table && !v.quiet, began)
+	req := fleet.WatchCommandRequest{CommandId: a.Command, Output: true}
+	if c.Bool("live") {
+		v.live = &liveOutput{out: e.Out, raw: v.raw, begun: map[string]*bytes.Buffer{}}
+		req.Live, req.Output = &fleet.LiveOutput{}, false
+	} else if v.progress.W != nil {
+		req.Live = &fleet.LiveOutput{Newest: true}
+	}
+	if !e.OutTTY || !v.table {
+		a.whole = v.whole
+	}
+
+	// Not the context of the command line: a Ctrl-C first asks.
+	ctx, stop := context.WithCancelCause(context.WithoutCancel(c.Context))
+	defer stop(nil)
+	ended := make(chan error, 1)
+	older := func() {
+		if v.live != nil {
+			fmt.Fprintln(e.Err, "no live output: the voter runs an older release; output is shown as each host finishes")
+		}
+	}
+	go func() { ended <- run.Watch(ctx, api, req, older, v.event) }()
+	if !v.quiet {
+		v.asking.Go(func() { v.explainWait(ctx) })
+	}
+	err := v.await(ctx, ended, stop)
+	stop(nil)
+	v.asking.Wait()
+	late := errors.Is(err, errNotReached)
+	if late {
+		err = nil
+	}
+	v.progress.Clear()
+	if err != nil && a.Counts.TargetCount == 0 {
+		return e.leftBehind(a, err) // nothing has come
+	}
+	if !v.table {
+		for id, i := range a.Final {
+			a.Final[id] = a.full(i)
+			a.part = a.part || a.Final[id].Stdout.Truncated || a.Final[id].Stderr.Truncated
+		}
+	}
+	if v.quiet && err == nil && a.Counts.SuccessCount == a.Counts.TargetCount {
+		return nil
+	}
+	for id, i := range a.Final {
+		a.written[id] = a.written[id] || v.quiet && i.Status == "Success"
+		a.part = a.part || i.OutputError != ""
+	}
+	printErr := e.Print(c, kit.Result{
+		Value: RunResult{Command: a.Counts, Invocations: a.Sorted(), OutputCut: a.OutputCut()}, Names: []string{string(a.Command)},
+		Table: func(w io.Writer) {
+			v.write()
+			fmt.Fprintf(e.Err, "%s, %s\n", a.Totals(), kit.Short(e.Now().Sub(began)))
+			if late {
+				fmt.Fprintf(e.Err, "not reached in time, so the command will not start on: %s\n  check the final status: fleet command show %s\n", kit.EscapeCell(v.told), a.Command)
+			} else if missing := a.Missing(); err != nil && len(missing) > 0 {
+				text := nodeset.Fold(missing)
+				if others := a.Counts.TargetCount - len(a.Final) - len(missing); others > 0 {
+					text += fmt.Sprintf(" and %d that did not start", others)
+				}
+				fmt.Fprintf(e.Err, "no result yet: %s\n", kit.EscapeCell(text))
+			}
+			e.WriteFailures(e.Err, a.Answers)
+		},
+	})
+	switch {
+	case printErr != nil:
+		return printErr
+	case err != nil:
+		return e.leftBehind(a, err)
+	case a.Counts.SuccessCount < a.Counts.TargetCount:
+		return kit.ExitError(kit.ExitSome)
+	case a.part:
+		return kit.ExitError(kit.ExitPart)
+	}
+	return nil
+}
+
+// event takes what the watch says.
+func (v *viewer) event(ev fleet.WatchEvent) error {
+	v.screen.Lock()
+	defer v.screen.Unlock()
+	v.a.Add(ev)
+	if ev.Output != nil || ev.Invocation != nil {
+		v.heard = v.Now()
+	}
+	i := ev.Invocation
+	done := i != nil && i.Final
+	switch {
+	case v.live != nil && ev.Output != nil && ev.Output.Older:
+		v.progress.Clear()
+		fmt.Fprintf(v.Err, "no live output: %s runs an older release; its output is shown when it finishes\n", kit.EscapeCell(ev.Output.Name))
+	case v.live != nil && ev.Output != nil:
+		v.progress.Clear()
+		v.live.take(ev.Output)
+	case ev.Output != nil:
+		v.a.Hear(ev.Output)
+	case v.live != nil && done:
+		v.progress.Clear()
+		v.live.end(i)
+		if v.a.written[i.InstanceId] = true; i.OutputError != "" {
+			fmt.Fprintf(v.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.OutputError))
+		}
+		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
+			v.sayCut(v.Err, kit.EscapeCell(i.Name)+": ", v.a, *i, stream)
+		}
+	case v.stream && v.table && done && v.quiet && i.Status == "Success":
+	case v.stream && v.table && done:
+		v.progress.Clear()
+		v.writeStreamed(v.a, *i, v.raw)
+		v.a.written[i.InstanceId] = true
+	case i != nil && !done && i.Reason != "" && !v.busy:
+		v.busy = true // one line is enough for all
+		v.progress.Clear()
+		fmt.Fprintf(v.Err, "%s is waiting: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.Reason))
+	}
+	v.progress.Show(v.a, v.Now())
+	return nil
+}
+
+// write writes the answers that have come and are not written yet.
+func (v *viewer) write() {
+	switch {
+	case v.c.Bool("diff"):
+		v.writeDiff(v.Out, v.a, v.raw)
+	case !v.OutTTY && !v.stream && v.live == nil && v.a.Counts.TargetCount == 1:
+		v.writePlain(v.a, v.raw)
+	default:
+		v.WriteFolded(v.Out, v.a, v.raw)
+	}
+	for id := range v.a.Final {
+		v.a.written[id] = true
+	}
+}
+
+// whole fetches what was kept of an answer's output.
+func (v *viewer) whole(i fleet.InvocationEvent) fleet.InvocationEvent {
+	x := &Exporter{Env: v.CLI, C: v.c, API: v.api, Answers: v.a.Answers}
+	full, err := x.full(i)
+	if v.a.part = v.a.part || x.Incomplete || err != nil; err != nil {
+		fmt.Fprintf(v.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(err.Error()))
+	}
+	return full
+}
+
+// await waits until the watch has ended, or ends it.
+func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.CancelCauseFunc) error {
+	ticker := time.NewTicker(tick)
+	defer ticker.Stop()
+	interrupt := v.c.Context
+	silent := make(chan map[fleet.NodeID]fleet.NodeView, 1)
+	for {
+		select {
+		case err := <-ended:
+			return err
+		case <-ticker.C:
+			v.screen.Lock()
+			v.progress.Show(v.a, v.Now())
+			v.askLost(ctx, silent)
+			if left := v.a.Counts.TargetCount - v.a.Counts.CompletedCount; v.lost > 0 && left == v.lost && !v.api.Time().Before(run.ReachBy(v.a.Counts)) {
+				stop(errNotReached)
+			}
+			v.screen.Unlock()
+		case found := <-silent:
+			v.screen.Lock()
+			v.tellLost(found)
+			v.screen.Unlock()
+		case <-interrupt.Done():
+			// While somebody thinks, nothing is written over the question.
+			v.screen.Lock()
+			next := v.WhatNow(v.c, v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
+				return run.Cancel(ctx, v.api, v.a.Command, nil)
+			})
+			v.screen.Unlock()
+			if next == nil {
+				stop(context.Cause(interrupt))
+				return <-ended
+			}
+			var done context.CancelFunc
+			interrupt, done = next()
+			defer done() // there are as many as a person types
+		}
+	}
+}
+
+// errNotReached ends a wait when the time to reach hosts is over and only those are
+// missing that the fleet does not hear. That they did not begin is decided when that
+// holds by every clock of the fleet, which is a minute that nobody has to sit out.
+var errNotReached = errors.New("not reached in time")
+
+// askEvery is how often it is asked whether those that are waited for are lost.
+const askEvery = 5 * time.Second
+
+// busyFrom is how many results between two checks for offline hosts postpone the next.
+// Each check has the voters exchange what they heard of every host.
+const busyFrom = 100
+
+func busy(last *int, completed int) bool {
+	since := completed - *last
+	*last = completed
+	return since > busyFrom
+}
+
+// askLost asks, when nobody is at the command any more and some have not taken
+// it, whether those are lost. One that is there and does not take it is waited for
+// longer: the log will say why.
+func (v *viewer) askLost(ctx context.Context, found chan<- map[fleet.NodeID]fleet.NodeView) {
+	now, n := v.Now(), v.a.Counts
+	away := n.TargetCount - n.CompletedCount
+	if n.TargetCount == 0 || away == 0 || n.InProgressCount+n.CancellingCount+n.StagedCount+n.ReleasedCount > 0 ||
+		len(v.a.Final) < n.CompletedCount || !v.asked.IsZero() && now.Sub(v.asked) < askEvery {
+		return
+	}
+	v.asked = now
+	if busy(&v.askedAt, n.CompletedCount) && away > busyFrom {
+		return
+	}
+	late := v.api.Time().After(run.ReachBy(n))
+	var names map[fleet.NodeID]string
+	if v.a.Expected != nil {
+		names = v.a.Away()
+	}
+	v.asking.Go(func() {
+		ctx, cancel := context.WithTimeout(ctx, askEvery)
+		defer cancel()
+		if names == nil {
+			names = run.Pending(ctx, v.api, v.a.Command)
+		}
+		if len(names) != away {
+			return
+		}
+		if all, err := targets.Offline(ctx, v.api, names, late); err == nil && len(all) == away {
+			select {
+			case found <- all:
+			case <-ctx.Done(): // the watch has ended
+			}
+		}
+	})
+}
+
+// tellLost puts the answers on the screen when only lost hosts are waited for, and
+// says until when.
+func (v *viewer) tellLost(lost map[fleet.NodeID]fleet.NodeView) {
+	var names []string
+	for id, n := range lost {
+		if _, answered := v.a.Final[id]; answered {
+			return // it came back
+		}
+		names = append(names, kit.FirstOf(n.Name, string(id)))
+	}
+	text := nodeset.Fold(names)
+	v.lost = len(lost)
+	known := text == v.told
+	until := run.ReachBy(v.a.Counts)
+	left := until.Sub(v.api.Time())
+	if v.told = text; known || left <= 0 || !v.table || v.quiet {
+		return
+	}
+	v.progress.Clear()
+	if !v.c.Bool("diff") {
+		v.write()
+	}
+	fmt.Fprintf(v.Err, "waiting until %s (%s) for offline hosts: %s\n",
+		until.Format("15:04:05"), kit.Short(left), offlineAdvice(kit.EscapeCell(text), v.c.Bool("online")))
+}
+
+// offlineAdvice suggests --online after the names of hosts, unless it was given.
+func offlineAdvice(hosts string, online bool) string {
+	if online {
+		return hosts
+	}
+	return hosts + "; use --online to skip them"
+}
+
+// WhatNow asks what Ctrl-C meant. The answer is how to go on waiting, or nil
+// to stop. The command goes on in either case, unless it is cancelled; then the
+// waiting goes on too, until all hosts have said that it is over.
+func (e *CLI) WhatNow(c *cli.Context, a *Answers, cause error, p *Progress,
+	cancel func(context.Context) error) func() (context.Context, context.CancelFunc) {
+	var s kit.Interrupted
+	if !errors.As(cause, &s) || s.Signal != os.Interrupt || !e.InTTY || !e.ErrTTY || e.Again == nil {
+		return nil
+	}
+	p.Clear()
+	so := "no result yet"
+	if a.Counts.TargetCount > 0 {
+		so = a.Totals()
+	}
+	fmt.Fprintf(e.Err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter] ", so, a.Command)
+	answer, err := bufio.NewReader(bounded.Reader(e.In, kit.MaxTypedLine)).ReadString('\n')
+	answer = strings.ToLower(strings.TrimSpace(answer))
+	switch {
+	case err != nil || strings.HasPrefix(answer, "d"):
+		return nil
+	case strings.HasPrefix(answer, "c"):
+		// The context of the command line has ended.
+		if err := cancel(context.WithoutCancel(c.Context)); err != nil {
+			fmt.Fprintf(e.Err, "cannot cancel the command: %s\n", kit.EscapeCell(err.Error()))
+		} else {
+			fmt.Fprintln(e.Err, "cancelled; waiting for the hosts to confirm")
+		}
+	}
+	return e.Again
+}
+
+// leftBehind explains a wait that ended before the command did.
+func (e *CLI) leftBehind(a *Answers, err error) error {
+	if a.sent || a.Counts.TargetCount > 0 {
+		fmt.Fprintf(e.Err, "the command continues on the hosts; reattach with: fleet command attach %s\n", a.Command)
+	}
+	if errors.Is(err, context.Canceled) {
+		return kit.ExitError(kit.ExitFailed)
+	}
+	return err
+}
+
+// writeStreamed writes one answer, each line after the name of its host.
+func (e *CLI) writeStreamed(a *Answers, i fleet.InvocationEvent, raw bool) {
+	i = a.full(i)
+	name := kit.EscapeCell(kit.FirstOf(i.Name, string(i.InstanceId)))
+	e.writeStream(e.Out, name+": ", a, i, fleet.StreamStdout, raw)
+	e.writeStream(e.Out, name+"! ", a, i, fleet.StreamStderr, raw)
+	if i.OutputError != "" {
+		fmt.Fprintf(e.Err, "%s: %s\n", name, kit.EscapeCell(i.OutputError))
+	}
+}
+
+// progressWidth keeps a line from going on in the next row, where it could not be
+// taken back; for a terminal whose width is not known.
+const progressWidth = 79
+
+// Progress is a few lines on the terminal that are written again and again.
+type Progress struct {
+	W     io.Writer // nil: none
+	width int       // 0: not known
+	Began time.Time
+	last  time.Time // when it was written
+	rows  int       // that it takes now
+}
+
+func (e *CLI) newProgress(wanted bool, began time.Time) *Progress {
+	if !wanted || !e.ErrTTY || e.Getenv("TERM") == "dumb" {
+		return &Progress{}
+	}
+	width := 0
+	if e.OutTTY && e.Width > 1 {
+		width = e.Width - 1
+	}
+	return &Progress{W: e.Err, width: width, Began: began}
+}
+
+func (p *Progress) Show(a *Answers, now time.Time) {
+	if p.W == nil || p.rows > 0 && now.Sub(p.last) < leastTick {
+		return
+	}
+	lines := append([]string{progressText(a, now.Sub(p.Began), now)}, a.running(now)...)
+	for i, line := range lines {
+		lines[i] = kit.CutWidth(kit.EscapeCell(line), cmp.Or(p.width, progressWidth))
+	}
+	_, _ = io.WriteString(p.W, p.wipe()+strings.Join(lines, "\n"))
+	p.last, p.rows = now, len(lines)
+}
+
+// wipe is what takes back the lines that stand there.
+func (p *Progress) wipe() string {
+	return "\r\x1b[K" + strings.Repeat("\x1b[A\x1b[K", max(0, p.rows-1))
+}
+
+// saysWhy is after how long it is said what is waited for.
+const saysWhy = 5 * time.Second
+
+// progressText is how far it is, how fast, and until when: the rest at the rate
+// so far, which says something once a few have answered.
+func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
+	done, all := a.Counts.CompletedCount, a.Counts.TargetCount
+	text := fmt.Sprintf("%d of %d done", done, all)
+	text += Unless0(a.Counts.ErrorCount, "failed") + Unless0(a.Counts.InProgressCount, "running")
+	text += Unless0(a.Counts.ReleasedCount, "starting") + Unless0(a.Counts.StagedCount, "queued")
+	if a.Counts.TerminatedCount > 0 {
+		text += ", stopped after too many errors"
+	}
+	text += ", " + kit.Short(elapsed)
+	if done >= 5 && done < all && elapsed >= time.Second {
+		rate := float64(done) / elapsed.Seconds()
+		text += fmt.Sprintf(" (%.1f/s, about %s left)", rate, kit.Short(time.Duration(float64(all-done)/rate*float64(time.Second))))
+	}
+	// A host that is down is waited for until it may not start any more: a wait
+	// that nobody can explain looks like one without an end.
+	away := all - done - a.Counts.InProgressCount - a.Counts.CancellingCount - a.Counts.StagedCount - a.Counts.ReleasedCount
+	if left := run.ReachBy(a.Counts).Sub(now); away > 0 && elapsed >= saysWhy && left > 0 {
+		text += fmt.Sprintf(", %d not reached, giving up in %s", away, kit.Short(left))
+	}
+	// The counts can arrive before the results that they include.
+	if missing := a.Busy(); len(missing) > 0 && len(missing) <= all-done && len(a.Active) == 0 {
+		text += ", waiting for " + nodeset.Fold(missing)
+	}
+	return text
+}
+
+func (p *Progress) Clear() {
+	if p.rows > 0 {
+		_, _ = io.WriteString(p.W, p.wipe())
+		p.rows = 0
+	}
+}
+
+// maxChecked is how many running hosts are checked for missed heartbeats at a time.
+const maxChecked = 1000
+
+// explainWait reports hosts that go offline after accepting the command, until ctx ends.
+func (v *viewer) explainWait(ctx context.Context) {
+	reported := map[fleet.NodeID]bool{}
+	explainPause := v.live != nil && v.progress.W == nil // else the progress line names them
+	for completed := 0; sleep.For(ctx, askEvery); {
+		open := map[fleet.NodeID]string{}
+		v.screen.Lock()
+		if busy(&completed, len(v.a.Final)) {
+			v.screen.Unlock()
+			continue
+		}
+		for id, i := range v.a.Open {
+			if !reported[id] && len(open) < maxChecked {
+				open[id] = kit.FirstOf(i.Name, string(id))
+			}
+		}
+		if explainPause && len(open) > 0 && v.Now().Sub(v.heard) >= saysWhy {
+			explainPause = false
+			fmt.Fprintf(v.Err, "no new output; waiting for %s\n", kit.EscapeCell(nodeset.Fold(v.a.Busy())))
+		}
+		v.screen.Unlock()
+
+		asking, cancel := context.WithTimeout(ctx, askEvery)
+		offline, _ := targets.Offline(asking, v.api, open, true) // retried in the next round
+		cancel()
+
+		v.screen.Lock()
+		var names []string
+		for id := range offline {
+			if _, waiting := v.a.Open[id]; waiting {
+				reported[id], names = true, append(names, open[id])
+			}
+		}
+		if len(names) > 0 {
+			v.progress.Clear()
+			fmt.Fprintf(v.Err, "no recent heartbeat from %s; waiting for a reconnect or the command's timeout\n", kit.EscapeCell(nodeset.Fold(names)))
+		}
+		v.screen.Unlock()
+	}
+}

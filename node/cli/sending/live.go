@@ -1,0 +1,134 @@
+package sending
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/run"
+	"fleet/node/spec/nodeset"
+)
+
+// AnswerFlags say how answers are shown.
+func AnswerFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.BoolFlag{Name: "live", Aliases: []string{"follow"}, Usage: "stream output as it is written, each line prefixed with the host name"},
+		&cli.BoolFlag{Name: "diff", Usage: "show how results differ from the most common one"},
+		&cli.BoolFlag{Name: "no-fold", Usage: "show each result when its host finishes, each line prefixed with the host name"},
+		&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print nothing for hosts that succeed, and nothing at all if all do (for cron)"},
+		&cli.BoolFlag{Name: "raw", Usage: "do not escape control characters in output; ignored on a terminal"},
+	}
+}
+
+func CheckAnswerFlags(c *cli.Context) error {
+	if err := kit.CheckForm(c); err != nil {
+		return err
+	}
+	switch {
+	case c.Bool("diff") && c.Bool("no-fold"):
+		return kit.Usagef("--diff cannot be used with --no-fold: it needs the results of all hosts")
+	case c.Bool("diff") && c.Bool("live"):
+		return kit.Usagef("--diff cannot be used with --live: it needs the results of all hosts")
+	case c.Bool("quiet") && (c.Bool("live") || c.Bool("diff") || c.Bool("detach")):
+		return kit.Usagef("--quiet cannot be used with --live, --diff or --detach")
+	case c.Bool("live") && c.String("output") != kit.FormTable:
+		return kit.Usagef("--live cannot be used with --output %s", c.String("output"))
+	}
+	return nil
+}
+
+// maxLine is how much of a line is waited for until its end. What is longer comes
+// in parts: no host may fill the memory of who looks at it.
+const maxLine = 1 << 20
+
+// liveOutput writes lines of many hosts as they come, none into another.
+type liveOutput struct {
+	out   io.Writer
+	raw   bool
+	begun map[string]*bytes.Buffer
+}
+
+// take writes the lines that a piece ends, and keeps the beginning of the next.
+func (l *liveOutput) take(p *fleet.OutputPiece) {
+	l.write(p.Next.InstanceId, p.Name, fleet.StreamStdout, p.Stdout, false)
+	l.write(p.Next.InstanceId, p.Name, fleet.StreamStderr, p.Stderr, false)
+}
+
+// end writes what a host left without a line break.
+func (l *liveOutput) end(i *fleet.InvocationEvent) {
+	l.write(i.InstanceId, i.Name, fleet.StreamStdout, nil, true)
+	l.write(i.InstanceId, i.Name, fleet.StreamStderr, nil, true)
+}
+
+func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end bool) {
+	key := string(id) + stream
+	line := l.begun[key]
+	if line == nil {
+		if len(b) == 0 {
+			return
+		}
+		line = &bytes.Buffer{}
+		l.begun[key] = line
+	}
+	line.Write(b)
+	whole := bytes.LastIndexByte(line.Bytes(), '\n') + 1
+	if end || line.Len()-whole > maxLine {
+		whole = line.Len()
+	}
+	text := string(line.Next(whole))
+	if line.Len() == 0 {
+		delete(l.begun, key)
+	}
+	if text == "" {
+		return
+	}
+	if !l.raw {
+		text = kit.Escape(text)
+	}
+	before := kit.EscapeCell(kit.FirstOf(name, string(id))) + StreamMarks[stream] + " "
+	var lines strings.Builder
+	for part := range strings.Lines(text) {
+		lines.WriteString(before)
+		lines.WriteString(part)
+	}
+	if !strings.HasSuffix(text, "\n") {
+		lines.WriteByte('\n')
+	}
+	_, _ = io.WriteString(l.out, lines.String())
+}
+
+// shownHosts is how many hosts have a line of their own below the progress.
+const shownHosts = 5
+
+// running are lines about the hosts that have run longest: since when, and what
+// they wrote last.
+func (a *Answers) running(now time.Time) (lines []string) {
+	all := slices.SortedFunc(maps.Values(a.Active), func(x, y *run.Activity) int {
+		return cmp.Or(x.Started.Compare(y.Started), nodeset.Compare(x.Name, y.Name))
+	})
+	all = all[:min(len(all), shownHosts)]
+	width := 0
+	for _, n := range all {
+		width = max(width, kit.TextWidth(n.Name))
+	}
+	for _, n := range all {
+		since := ""
+		if !n.Started.IsZero() {
+			since = kit.Short(max(0, now.Sub(n.Started)))
+		}
+		lines = append(lines, fmt.Sprintf("  %s%s  %5s  %s", n.Name, strings.Repeat(" ", width-kit.TextWidth(n.Name)), since, n.Line))
+	}
+	return lines
+}
+
+// StreamMarks follow the name of a host before a line of its output.
+var StreamMarks = map[string]string{fleet.StreamStdout: ":", fleet.StreamStderr: "!"}

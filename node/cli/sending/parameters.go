@@ -1,0 +1,91 @@
+package sending
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/document"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/window"
+	"fleet/raftfsm/entry"
+)
+
+// ParameterTable lists parameters. needed has " NAME=..." for each that has no default.
+func ParameterTable(parameters map[string]document.Parameter) (t *kit.Table, needed string) {
+	t = kit.NewTable("PARAMETER", "TYPE", "DEFAULT", "ABOUT")
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		p := parameters[name]
+		initial := kit.FirstLine(p.DefaultText())
+		switch {
+		case p.Default == nil:
+			initial = "(needed)"
+			needed += " " + name + "=..."
+		case initial == "":
+			initial = "(empty)"
+		}
+		t.Add(name, string(p.Type), initial, kit.FirstLine(p.Description))
+	}
+	return t, needed
+}
+
+// DocumentFlags say of fleet run that it runs a document instead of a command.
+func DocumentFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "document", Usage: "run the document `NAME` or NAME:VERSION instead of a command; KEY=VALUE arguments set its parameters"},
+		&cli.GenericFlag{Name: "param", Value: &kit.RawValues{}, Usage: "set the document parameter `KEY=VALUE`; repeat a key to pass a list"},
+		&cli.StringFlag{Name: "param-file", Usage: "read document parameters from `FILE`, in JSON or YAML, as for aws ssm send-command --parameters"},
+		&cli.GenericFlag{Name: "param-from", Value: &kit.RawValues{}, Usage: "set a document parameter to the text of a local file, as `KEY=FILE`; repeatable"},
+	}
+}
+
+// DocumentWords takes the words of a line that runs a document: parameters, and
+// node sets, which become those of --node.
+func DocumentWords(c *cli.Context) error {
+	for _, word := range c.Args().Slice() {
+		if !strings.Contains(word, "=") && word != "--" {
+			if err := c.Set("node", word); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// DocumentParameters are those of the command line.
+func DocumentParameters(c *cli.Context) (map[string][]string, error) {
+	words := c.Args().Slice()
+	if given, ok := c.Generic("param").(*kit.RawValues); ok && given != nil {
+		words = slices.Concat(words, *given)
+	}
+	if given, ok := c.Generic("param-from").(*kit.RawValues); ok && given != nil {
+		for _, pair := range *given {
+			word, err := definitions.ParameterFromFile(pair)
+			if err != nil {
+				return nil, kit.Usagef("--param-from %.200s: %s", pair, err)
+			}
+			words = append(words, word)
+		}
+	}
+	return definitions.DocumentParameters(c.String("param-file"), words)
+}
+
+// NotifyOption reads --notify of "fleet run".
+func NotifyOption(c *cli.Context) (names []string, _ error) {
+	for _, list := range c.StringSlice("notify") {
+		for name := range strings.SplitSeq(list, ",") {
+			name = strings.TrimSpace(name)
+			if err := window.CheckName(name); err != nil {
+				return nil, kit.Usagef("--notify: %s", err)
+			}
+			names = append(names, name)
+		}
+	}
+	if names = slices.Compact(slices.Sorted(slices.Values(names))); len(names) > entry.MaxNotify {
+		return nil, kit.Usagef("--notify takes at most %d notifications", entry.MaxNotify)
+	}
+	return names, nil
+}

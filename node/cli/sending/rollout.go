@@ -1,0 +1,209 @@
+package sending
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+)
+
+// RolloutFlags say on whom a command begins.
+func RolloutFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.BoolFlag{Name: "online", Usage: "skip offline hosts and list them"},
+		&cli.StringFlag{Name: "canary", Usage: "run first on `N` hosts, or on named ones (web01,web02); continue if they succeed and you confirm"},
+		&cli.StringFlag{Name: "pause", Usage: "wait `DURATION` after the canaries instead of prompting"},
+	}
+}
+
+// CheckCanary refuses what cannot be rolled out in two steps.
+func (e *CLI) CheckCanary(c *cli.Context) error {
+	pause, err := kit.DurationFlag(c, "pause")
+	switch {
+	case err != nil:
+		return err
+	case c.String("canary") == "" && pause > 0:
+		return kit.Usagef("--pause requires --canary").WithHint("for example, add --canary 1")
+	case c.String("canary") == "":
+		return nil
+	case c.Bool("detach"):
+		return kit.Usagef("--canary cannot be used with --detach: the client must check the canaries' results")
+	case c.String("output") != kit.FormTable:
+		return kit.Usagef("--canary cannot be used with --output %s: it sends two commands", c.String("output"))
+	case pause == 0 && !e.InTTY && !c.Bool("yes") && !c.Bool("dry-run"):
+		return kit.Usagef("cannot prompt after the canaries: stdin is not a terminal").WithHint("use --pause 10m to wait instead, or --yes to continue immediately")
+	}
+	return nil
+}
+
+// ReadCanary reads --canary: a number from least to most, or a node set.
+func ReadCanary(c *cli.Context, o *rollout.Options, least, most int, allowed string) (err error) {
+	text := c.String("canary")
+	if o.Canary, err = strconv.Atoi(text); err == nil && (o.Canary < least || o.Canary > most) {
+		return kit.Usagef("invalid --canary %s: expected a number %s, or host names", text, allowed)
+	}
+	if err != nil && text != "" {
+		o.CanarySets, err = kit.HostSets([]string{text})
+		return err
+	}
+	return nil
+}
+
+// Launch sends a bound command and follows it, on the canaries first if there are any.
+func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) error {
+	var plan rollout.Plan
+	if c.String("canary") != "" {
+		o := rollout.Options{Plain: true, For: []policy.Request{command.Permission()}}
+		err := ReadCanary(c, &o, 1, math.MaxInt, "of 1 or more")
+		if err == nil {
+			plan, err = rollout.New(c.Context, api, command.Nodes, o)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	var others string
+	if len(plan.Phases) == 2 {
+		if err := command.On(rollout.Nodes(plan.Phases[1].Hosts, command.Nodes)).CheckSize(); err != nil {
+			return fleet.Errorf(fleet.KindOf(err), "--canary: %w", err).WithHint("select fewer hosts, or send large files with fleet cp")
+		}
+		others = fmt.Sprintf("the other %d", len(plan.Phases[1].Hosts))
+		fmt.Fprintf(e.Err, "first on %s, then on %s\n", kit.EscapeCell(FoldHosts(plan.Phases[0].Hosts)), others)
+	}
+	if c.Bool("dry-run") {
+		return e.dryRun(c, command)
+	}
+	if err := e.ConfirmMany(c, len(command.Nodes)); err != nil {
+		return err
+	}
+	if others == "" {
+		return e.send(c, api, command)
+	}
+	var incomplete error // the canaries succeeded, but some of their output is missing
+	return plan.Run(c.Context, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
+		part := command.On(rollout.Nodes(hosts, command.Nodes))
+		if phase.Name != rollout.Canaries {
+			if err := e.goOn(c, others); err != nil {
+				return 0, err
+			}
+			return 0, errors.Join(e.send(c, api, part), incomplete)
+		}
+		err := e.send(c, api, part)
+		if errors.Is(err, kit.ExitError(kit.ExitPart)) {
+			incomplete, err = err, nil
+		} else if err != nil {
+			fmt.Fprintf(e.Err, "not started on %s: %s\n", others, kit.EscapeCell(FoldHosts(plan.Phases[1].Hosts)))
+		}
+		return 0, err
+	})
+}
+
+func FoldHosts(hosts []rollout.Host) string { return nodeset.Fold(rollout.Names(hosts)) }
+
+// PhaseFlags set the canaries and the rate control of a patch rollout or an upgrade.
+func PhaseFlags(verb string) []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "canary", Value: "1", Usage: "start with `N` canary hosts, or with named ones: web01,web02 (default 1)"},
+		&cli.StringFlag{Name: "concurrency", Value: "10%", Usage: verb + " `N` or N% of the other hosts at a time (default 10%)"},
+		&cli.StringFlag{Name: "max-errors", Value: "0", Usage: "stop once more than `N` or N% of the other hosts have failed (default 0)"},
+	}
+}
+
+// RolloutOptions reads phaseFlags.
+func RolloutOptions(c *cli.Context) (o rollout.Options, err error) {
+	o, err = rollout.ParseOptions(c.String("canary"), c.String("concurrency"), c.String("max-errors"))
+	if err == nil && o.CanarySets != nil {
+		o.CanarySets, err = kit.HostSets(o.CanarySets)
+	}
+	return o, err
+}
+
+// Phases writes who comes when.
+func (e *CLI) Phases(p rollout.Plan) {
+	for _, phase := range p.Phases {
+		fmt.Fprintf(e.Err, "%-9s %s, %d at a time: %s\n", phase.Name, kit.Count(len(phase.Hosts), "host"), phase.AtOnce, kit.EscapeCell(planNames(phase)))
+	}
+	if len(p.Done) > 0 {
+		fmt.Fprintf(e.Err, "%-9s %s already up to date\n", "done", kit.Count(len(p.Done), "host"))
+	}
+	if len(p.Away) > 0 {
+		fmt.Fprintf(e.Err, "%-9s %s, skipped: %s\n", "offline", kit.Count(len(p.Away), "host"), kit.EscapeCell(FoldHosts(p.Away)))
+	}
+}
+
+// planNames are the names of a phase; of voters in their order.
+func planNames(p rollout.Phase) string {
+	names := rollout.Names(p.Hosts)
+	if p.Name == rollout.Voters {
+		return strings.Join(names, ", then ")
+	}
+	return nodeset.Fold(names)
+}
+
+// goOn waits or asks after the canaries.
+func (e *CLI) goOn(c *cli.Context, others string) error {
+	pause, _ := kit.DurationFlag(c, "pause") // it was checked
+	switch {
+	case pause > 0:
+		fmt.Fprintf(e.Err, "continuing with %s at %s; press Ctrl-C to stop here\n", others, e.Now().Add(pause).Format("15:04:05"))
+		if !sleep.For(c.Context, pause) {
+			return fleet.Errorf(fleet.Invalid, "not started on %s", others)
+		}
+		return nil
+	case c.Bool("yes"):
+		return nil
+	}
+	if err := e.Confirm("Continue with " + others + "?"); err != nil {
+		return fmt.Errorf("not started on %s: %w", others, err)
+	}
+	return nil
+}
+
+// HostMark is the result of one host in a rollout's progress.
+func (e *CLI) HostMark(status, reason string) string {
+	if status == "Success" {
+		return "ok"
+	}
+	return e.Paint(e.ErrTTY, kit.Red, status) + ": " + kit.EscapeCell(kit.FirstOf(reason, "no reason was given"))
+}
+
+// Unless0 is one more part of a summary line, or nothing if n is 0.
+func Unless0(n int, text string) string {
+	if n == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", %d %s", n, text)
+}
+
+// dryRun lists who would run a command.
+func (e *CLI) dryRun(c *cli.Context, command *run.Command) error {
+	nodes := command.Nodes
+	return e.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes), Table: func(w io.Writer) {
+		slices.SortFunc(nodes, targets.ByName)
+		kit.WriteHosts(w, nodes)
+		text := kit.Count(len(nodes), "host") + " would run it"
+		concurrency, maxErrors := command.Limits()
+		if pace := PaceText(concurrency, maxErrors, len(nodes)); pace != "" {
+			// The wording of paceText is fixed because "command show" prints it on stdout.
+			text += ": " + strings.NewReplacer("all at once when the first ones have begun", "no concurrency limit",
+				", whatever fails", "; continues after failures", ", until one fails", "; stops after the first failure",
+				", until ", "; stops after ", " fail", " failures").Replace(pace)
+		}
+		fmt.Fprintln(e.Err, text)
+	}})
+}

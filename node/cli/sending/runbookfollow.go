@@ -1,0 +1,214 @@
+package sending
+
+// How the run of a runbook is followed.
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/executions"
+	"fleet/node/operator/run"
+	"fleet/node/operator/runbooks"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/runbook"
+)
+
+// FollowRunbook reports the steps of a run on stderr, then prints its outputs and returns its exit code.
+func (e *CLI) FollowRunbook(c *cli.Context, api *client.Client, id string) error {
+	log := e.newStepLog(c, api)
+	r, err := executions.Wait(c.Context, api, id, log.progress)
+	if err != nil {
+		fmt.Fprintf(e.Err, "run %.8[1]s was not stopped; follow it with: fleet runbook show %.8[1]s --follow, or stop it with: fleet runbook stop %.8[1]s\n", kit.EscapeCell(id))
+		return err
+	}
+	log.progress(r, nil)
+	err = e.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
+		if r.Run != nil {
+			kit.Properties(w, valuePairs(r.Run, "", "", r.Run.Outputs)...)
+		}
+	}})
+	if err != nil {
+		return err
+	}
+	if r.Status == fleet.ExecutionSuccess {
+		e.Say(kit.JoinSet(" in ", "run "+kit.ShortRunID(r)+" succeeded", tookText(r.Started, r.Ended)))
+		return nil
+	}
+	err = fleet.Errorf(fleet.Other, "the run ended as %s", kit.JoinSet(": ", string(r.Status), r.Reason)).WithHint("see its steps with: fleet runbook show %s", kit.ShortRunID(r))
+	if r.Status != fleet.ExecutionCancelled && slices.ContainsFunc(r.Steps, failedOnHosts) {
+		e.Fail(err)
+		return kit.ExitError(kit.ExitSome)
+	}
+	return err
+}
+
+func failedOnHosts(s fleet.StepView) bool {
+	return s.Status.Final() && s.Status != fleet.ExecutionSuccess && s.Status != fleet.ExecutionCancelled && s.Hosts.Failed+s.Hosts.Offline > 0
+}
+
+// stepLog writes a line to stderr whenever a step of a run, or of a child run, changes.
+type stepLog struct {
+	ProgressLog
+	c        *cli.Context
+	api      *client.Client
+	hostName func(id string) string
+	ended    map[string]bool // the runs and steps whose end has been reported
+}
+
+func (e *CLI) newStepLog(c *cli.Context, api *client.Client) *stepLog {
+	return &stepLog{ProgressLog{Env: e, Last: map[string]string{}}, c, api, HostNamer(c, api), map[string]bool{}}
+}
+
+// HostNamer returns a function that replaces the ID of a host with its name, if the caller can read it.
+func HostNamer(c *cli.Context, api *client.Client) func(text string) string {
+	names := sync.OnceValue(func() map[fleet.NodeID]string {
+		nodes, _ := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true}) // the IDs will do
+		byID := map[fleet.NodeID]string{}
+		for i := range nodes {
+			byID[nodes[i].InstanceId] = nodes[i].Name
+		}
+		return byID
+	})
+	return func(text string) string {
+		id, err := fleet.ParseNodeID(text)
+		if err != nil {
+			return text
+		}
+		return kit.FirstOf(names()[id], text)
+	}
+}
+
+func (l *stepLog) progress(r *fleet.ExecutionView, err error) {
+	if l.reachable(err) {
+		l.steps("", r)
+	}
+}
+
+func (l *stepLog) steps(prefix string, r *fleet.ExecutionView) {
+	l.reportAs(r.ExecutionId+"/role", prefix+"role "+r.Role, roleWaitText(r))
+	l.reportAs(r.ExecutionId+"/stop", prefix+"run "+kit.ShortRunID(r), runbooks.Stopping(r))
+	var loops []int // ended loops, which are reported after their steps; the innermost is last
+	endLoops := func(within int) {
+		for ; len(loops) > 0 && loops[len(loops)-1] >= within; loops = loops[:len(loops)-1] {
+			l.step(prefix, r, loops[len(loops)-1])
+		}
+	}
+	for i := range r.Steps {
+		s := &r.Steps[i]
+		if endLoops(s.Loop); s.Action == runbook.ActionLoop && s.Status.Final() {
+			loops = append(loops, i)
+		} else {
+			l.step(prefix, r, i)
+		}
+	}
+	endLoops(0)
+}
+
+func (l *stepLog) step(prefix string, r *fleet.ExecutionView, i int) {
+	s, key := &r.Steps[i], fmt.Sprint(r.ExecutionId, "/", i)
+	if l.ended[key] {
+		return
+	}
+	l.children(prefix, r, i)
+	l.reportAs(key, prefix+runbooks.StepName(s), stepProgress(r, i))
+	if l.ended[key] = s.Status.Final(); failedOnHosts(*s) && s.CommandId != "" {
+		l.failures(s)
+	}
+}
+
+// tasks reports the child runs of a window's run.
+func (l *stepLog) tasks(r *fleet.ExecutionView) {
+	for i := range r.Steps {
+		if key := fmt.Sprint(r.ExecutionId, "/", i); !l.ended[key] {
+			l.children("", r, i)
+			l.ended[key] = r.Steps[i].Status.Final()
+		}
+	}
+}
+
+func (l *stepLog) children(prefix string, r *fleet.ExecutionView, step int) {
+	if r.Steps[step].Runbook == "" {
+		return
+	}
+	all, _ := runbooks.Children(l.c.Context, l.api, r.ExecutionId) // the step's own line still counts them
+	for _, child := range runbooks.StartedBy(r, step, all) {
+		l.child(prefix, &child)
+	}
+}
+
+func (l *stepLog) child(prefix string, r *fleet.ExecutionView) {
+	if l.ended[r.ExecutionId] {
+		return
+	}
+	name := prefix + r.Name
+	if r.Run != nil && r.Run.Target != "" {
+		name = prefix + l.hostName(r.Run.Target)
+	}
+	l.steps(name+" > ", r)
+	if l.ended[r.ExecutionId] = r.Status.Final(); r.Status.Final() {
+		l.Env.Say(fmt.Sprintf("%s: run %s: %s", name, kit.ShortRunID(r), kit.JoinSet(": ", string(r.Status), r.Reason)))
+	}
+}
+
+// failures prints the output of the hosts on which a command failed.
+func (l *stepLog) failures(s *fleet.StepView) {
+	const maxGroups = 5
+	if s.CommandHidden {
+		l.Env.Notes([]string{hiddenOutputText(s)})
+		return
+	}
+	e := *l.Env
+	e.OutTTY = e.ErrTTY // all of this goes to stderr
+	if present, err := run.Present(l.c.Context, l.api, s.CommandId); err == nil {
+		a := &Answers{Answers: present}
+		failed := slices.DeleteFunc(a.Groups(nil, false), func(g run.Group) bool { return g.Example.Status == "Success" })
+		for _, g := range failed[:min(len(failed), maxGroups)] {
+			if s.Status == fleet.ExecutionCutOff && g.Example.Status == "Cancelled" { // the timeout cancelled it
+				g.Example.StatusDetails = string(s.Status)
+			}
+			if e.writeFold(e.Err, a, g, false); g.Example.Reason != "" && g.Example.ResponseCode <= 0 {
+				e.Say("  " + g.Example.Reason)
+			}
+		}
+	}
+	e.Notes([]string{"see all of its output with: fleet command output " + string(s.CommandId)})
+}
+
+// hiddenOutputText replaces the advice to read a command that the caller may not read.
+func hiddenOutputText(s *fleet.StepView) string {
+	return fmt.Sprintf("you may not read the output of step %q; give this command ID to someone who may read its hosts: %s", s.Task, s.CommandId)
+}
+
+// stepProgress describes the state of a step, and what it waits for.
+func stepProgress(r *fleet.ExecutionView, step int) string {
+	if s := &r.Steps[step]; s.Status.Final() {
+		return kit.JoinSet(": ", string(s.Status), runbooks.StepSummary(r, step))
+	}
+	return kit.JoinSet("; ", kit.FirstOf(runbooks.StepSummary(r, step), "running"), nextAction(r, step+1))
+}
+
+// roleWaitText describes the wait for the approvers of a role, before any step.
+func roleWaitText(r *fleet.ExecutionView) string {
+	if !runbooks.AwaitsApproval(r, 0) {
+		return ""
+	}
+	return runbooks.ApprovalText(r.Approval) + "; " + nextAction(r, 0)
+}
+
+// nextAction names the command that a step, counted from 1, waits for. Step 0 is a request for a role.
+func nextAction(r *fleet.ExecutionView, step int) string {
+	switch {
+	case runbooks.AwaitsApproval(r, step):
+		return "to approve it: fleet approve " + kit.ShortRunID(r)
+	case step > 0 && runbooks.PausedAt(r) == step:
+		return "to continue: fleet runbook continue " + kit.ShortRunID(r)
+	}
+	return ""
+}

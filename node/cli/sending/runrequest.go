@@ -1,0 +1,128 @@
+package sending
+
+// Commands that run with a role once its approvers agree.
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/approvals"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/run"
+	"fleet/node/spec/policy"
+)
+
+func RequestRoleFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "request", Usage: "wait for the approvers of your role `ROLE`, then run with its permissions"},
+		&cli.StringFlag{Name: "reason", Usage: "`TEXT` that tells the approvers why (required with --request)"},
+	}
+}
+
+// RequestedRole reads requestRoleFlags. It rejects the flags that a request cannot carry.
+func RequestedRole(c *cli.Context, unsupported ...string) (role, reason string, err error) {
+	if !c.IsSet("request") {
+		if c.IsSet("reason") {
+			err = kit.Usagef("--reason requires --request ROLE")
+		}
+		return "", "", err
+	}
+	for _, flag := range unsupported {
+		if c.IsSet(flag) {
+			return "", "", kit.Usagef("--%s cannot be used with --request", flag).WithHint("ask for a lease instead: fleet access request ROLE")
+		}
+	}
+	if err := policy.CheckName(c.String("request")); err != nil {
+		return "", "", err
+	}
+	reason, err = RequestReason(c)
+	return c.String("request"), reason, err
+}
+
+// RequestRun hands a bound command to the voters, and shows its results once it is approved.
+func (e *CLI) RequestRun(c *cli.Context, api *client.Client, command *run.Command, role, reason string) error {
+	task, err := command.Task(c.Context, api)
+	if err != nil {
+		return err
+	}
+	if c.IsSet("deliver-within") {
+		within, _ := kit.DurationFlag(c, "deliver-within") // runOptions has checked it
+		task.DeliverWithin = within.String()
+	}
+	if err := e.ConfirmMany(c, len(command.Nodes)); err != nil {
+		return err
+	}
+	id, err := rollout.Request(c.Context, api, task, role, reason)
+	if err != nil {
+		return err
+	}
+	if c.Bool("detach") {
+		e.Say(fmt.Sprintf("wait for the results: fleet window attach %.8s", id))
+		return e.PrintRequestID(c, id)
+	}
+	if _, err := e.AwaitApproval(c, api, id); err != nil {
+		return err
+	}
+	sent, err := approvals.Command(c.Context, api, id)
+	if err != nil {
+		e.Say(fmt.Sprintf("request %.8s was approved; see its state with: fleet window show %.8[1]s", id))
+		return err
+	}
+	a := NewAnswers(sent)
+	a.Expected = map[fleet.NodeID]string{}
+	for _, n := range command.Nodes {
+		a.Expected[n.InstanceId] = kit.FirstOf(n.Name, string(n.InstanceId))
+	}
+	return e.Follow(c, api, a)
+}
+
+// RequestReason reads --reason.
+func RequestReason(c *cli.Context) (string, error) {
+	reason := strings.TrimSpace(c.String("reason"))
+	if reason == "" {
+		return "", kit.Usagef("--reason is required").WithHint("tell the approvers why, for example --reason 'restore the orders table'")
+	}
+	if err := operator.CheckText(reason); err != nil {
+		return "", kit.Usagef("invalid --reason: %s", err)
+	}
+	return reason, nil
+}
+
+func (e *CLI) PrintRequestID(c *cli.Context, id string) error {
+	e.Say(fmt.Sprintf("approvers answer with: fleet approve %.8s", id))
+	return e.Print(c, kit.Result{Value: fleet.SignalExecutionResult{ExecutionId: id}, Names: []string{id}, Table: func(w io.Writer) { fmt.Fprintln(w, kit.EscapeCell(id)) }})
+}
+
+// AwaitApproval shows for whom a request waits. It returns the execution with an error if
+// the request was refused, and none if the wait was interrupted.
+func (e *CLI) AwaitApproval(c *cli.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
+	p, request := ProgressLog{Env: e, Last: map[string]string{}}, fmt.Sprintf("request %.8s", id)
+	v, err := approvals.Wait(c.Context, api, id, func(v *fleet.ExecutionView, err error) {
+		if err != nil {
+			p.Run(nil, err, nil)
+		} else if a := v.Approval; a != nil && a.Waiting && approvals.Missing(a) > 0 {
+			text := "waiting for the approval of " + approvals.Who(&a.Approvers)
+			for _, answer := range a.Answers {
+				if answer.Lapsed != "" {
+					text += fmt.Sprintf("; the answer of %s lapsed (%s)", answer.Person, answer.Lapsed)
+				} else if answer.Approved {
+					text += fmt.Sprintf("; %s approved", answer.Person)
+				}
+			}
+			p.Report(request, text)
+			p.Report("approvers answer with", fmt.Sprintf("fleet approve %.8s", id))
+		}
+	})
+	if err != nil {
+		e.Say(fmt.Sprintf("%s was not withdrawn; check it with: fleet access ls, or end it with: fleet access withdraw %.8s", request, id))
+		return nil, err
+	}
+	return v, approvals.Refusal(v)
+}

@@ -1,0 +1,83 @@
+package sending
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/executions"
+	"fleet/node/operator/windows"
+)
+
+// PrintStarted prints the ID of a run that the client does not wait for.
+func (e *CLI) PrintStarted(c *cli.Context, id string) error {
+	return e.Print(c, kit.Result{Value: fleet.SignalExecutionResult{ExecutionId: id}, Names: []string{id}, Table: func(w io.Writer) { fmt.Fprintln(w, kit.EscapeCell(id)) }})
+}
+
+// ProgressLog writes a line to stderr whenever the state of a subject changes.
+type ProgressLog struct {
+	Env  *CLI
+	Last map[string]string
+}
+
+func (p ProgressLog) Report(subject, text string) { p.reportAs(subject, subject, text) }
+
+// reportAs is report for a subject whose name is not unique.
+func (p ProgressLog) reportAs(key, subject, text string) {
+	if p.Last[key] != text && text != "" {
+		p.Env.Say(subject + ": " + text)
+	}
+	p.Last[key] = text
+}
+
+// reachable reports the error of a read that will be repeated, and returns whether there was none.
+func (p ProgressLog) reachable(err error) bool {
+	text := ""
+	if err != nil {
+		text = err.Error()
+	}
+	p.Report("waiting for the voters", text)
+	return err == nil
+}
+
+// Run reports the steps of a run, or why they cannot be read.
+func (p ProgressLog) Run(r *fleet.ExecutionView, err error, name func(*fleet.StepView) string) {
+	if !p.reachable(err) {
+		return
+	}
+	p.Report("role "+r.Role, roleWaitText(r))
+	for i := range r.Steps {
+		p.Report(name(&r.Steps[i]), windows.StepSummary(&r.Steps[i]))
+	}
+}
+
+// FollowRun reports the progress of a run on stderr, then prints it and returns its exit code.
+func (e *CLI) FollowRun(c *cli.Context, api *client.Client, id string) error {
+	log := e.newStepLog(c, api)
+	run, err := executions.Wait(c.Context, api, id, func(r *fleet.ExecutionView, err error) {
+		if log.Run(r, err, windows.StepName); err == nil {
+			log.tasks(r)
+		}
+	})
+	if err != nil {
+		fmt.Fprintf(e.Err, "run %.8[1]s was not stopped; follow it with: fleet window attach %.8[1]s, or stop it with: fleet window stop %.8[1]s\n", kit.EscapeCell(id))
+		return err
+	}
+	log.tasks(run)
+	if err := e.PrintRun(c, api, run); err != nil || run.Status == fleet.ExecutionSuccess {
+		return err
+	}
+	if n := run.Hosts; n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || fleet.PatchesUnmatched.In(run.Reason) {
+		return kit.ExitError(kit.ExitSome)
+	}
+	failure := fleet.Errorf(fleet.Other, "the run ended as %s", strings.TrimSuffix(string(run.Status)+": "+run.Reason, ": "))
+	if run.Status == fleet.ExecutionSkipped && fleet.RunFrozen.In(run.Reason) {
+		return failure.WithHint("to start it anyway: fleet window run %s --ignore-freeze", run.Name)
+	}
+	return failure
+}

@@ -1,0 +1,186 @@
+package sending
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/runbooks"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/schedule"
+	"fleet/node/spec/window"
+)
+
+func tookText(started, ended fleet.Instant) string {
+	if started == 0 || ended == 0 {
+		return ""
+	}
+	return kit.Short(time.Duration(ended.Nanos() - started.Nanos()))
+}
+
+// valuePairs returns parameters, variables or outputs as arguments for properties, with a pair
+// for each line. label precedes a name in the output, and prefix precedes it in run.Lists.
+func valuePairs(run *fleet.RunView, label, prefix string, values map[string][]string) (pairs []string) {
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		key, text := kit.EscapeCell(label+name), strings.Join(values[name], ", ")
+		if slices.Contains(run.Lists, prefix+name) {
+			pairs = append(pairs, key, "["+text+"]")
+			continue
+		}
+		for line := range strings.SplitSeq(kit.FirstOf(strings.TrimRight(text, "\r\n"), "(empty)"), "\n") {
+			pairs, key = append(pairs, key, kit.FirstOf(strings.TrimSuffix(line, "\r"), " ")), " "
+		}
+	}
+	return pairs
+}
+
+func (e *CLI) PrintRunbookRun(c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
+	return e.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
+		details := r.Run
+		if details == nil {
+			details = new(fleet.RunView)
+		}
+		kit.Properties(w, slices.Concat([]string{
+			"run", r.ExecutionId, "runbook", fmt.Sprintf("%s version %d", r.Name, r.Version), "target", HostNamer(c, api)(details.Target),
+			"started by", runbooks.Starter(r), "runs as", string(r.Owner), "role", r.Role, "stopped by", string(r.StoppedBy),
+			"time", kit.Date(r.Due), "took", tookText(r.Started, r.Ended), "status", string(r.Status), "reason", kit.FirstOf(runbooks.Stopping(r), r.Reason, roleWaitText(r)),
+		}, valuePairs(details, "parameter ", "", details.Parameters), valuePairs(details, "variable ", "variable:", details.Variables),
+			valuePairs(details, "output ", "", details.Outputs))...)
+		steps, outputs := kit.NewTable("STEP", "ACTION", "STATUS", "TOOK", "COMMAND", "RESULT"), kit.NewTable("STEP OUTPUT", "VALUE")
+		var notes []string
+		for i := range r.Steps {
+			s := &r.Steps[i]
+			steps.Add(runbooks.StepName(s), s.Action, string(s.Status), tookText(s.Started, s.Ended), string(s.CommandId), runbooks.StepSummary(r, i))
+			for pair := range slices.Chunk(valuePairs(details, s.Task+".", s.Task+".", s.Outputs), 2) {
+				outputs.Add(pair...)
+			}
+			if next := nextAction(r, i+1); next != "" {
+				notes = append(notes, next)
+			}
+		}
+		kit.WriteTables(w, steps, outputs, e.childRuns(c, api, r), answersTable(r.Approval))
+		e.noteOutput(r)
+		e.Notes(notes)
+	}})
+}
+
+// childRuns lists the runs that the steps of a runbook or window have started.
+func (e *CLI) childRuns(c *cli.Context, api *client.Client, r *fleet.ExecutionView) *kit.Table {
+	t := kit.NewTable("CHILD RUN", "STEP", "RUNBOOK", "TARGET", "STATUS", "RESULT")
+	if !slices.ContainsFunc(r.Steps, func(s fleet.StepView) bool { return s.Runbook != "" }) {
+		return t
+	}
+	all, err := runbooks.Children(c.Context, api, r.ExecutionId)
+	if err != nil {
+		e.Notes([]string{"cannot list the child runs: " + err.Error()})
+	}
+	hostName := HostNamer(c, api)
+	for i := range r.Steps {
+		for _, child := range runbooks.StartedBy(r, i, all) {
+			target := ""
+			if child.Run != nil {
+				target = hostName(child.Run.Target)
+			}
+			t.Add(kit.ShortRunID(&child), r.Steps[i].Task, r.Steps[i].Runbook, target, string(child.Status), runbooks.Summary(&child))
+		}
+	}
+	return t
+}
+
+func answersTable(a *fleet.ApprovalView) *kit.Table {
+	t := kit.NewTable("APPROVER", "ANSWER", "TIME", "COMMENT")
+	if a == nil {
+		return t
+	}
+	for _, answer := range a.Answers {
+		verdict := "denied"
+		if answer.Lapsed != "" {
+			verdict = "lapsed: " + answer.Lapsed
+		} else if answer.Approved {
+			verdict = "approved"
+		}
+		t.Add(string(answer.Person), verdict, kit.Date(answer.Time), answer.Comment)
+	}
+	return t
+}
+
+// RunZones returns the time zone for each run of the named window, or of any: its window's if
+// the caller can read that, or else the local one.
+func RunZones(c *cli.Context, api *client.Client, name string) func(*fleet.ExecutionView) *time.Location {
+	all, _ := api.Windows(c.Context, name) // times are printed with their zone either way
+	return func(r *fleet.ExecutionView) *time.Location {
+		for i := range all {
+			if r.Type == fleet.WindowType && r.Name == all[i].Name {
+				return WindowZone(&all[i])
+			}
+		}
+		return time.Local
+	}
+}
+
+func (e *CLI) PrintRun(c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
+	if r.Type == fleet.RunbookType {
+		return e.PrintRunbookRun(c, api, r)
+	}
+	return e.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
+		zone, kind, source := RunZones(c, api, r.Name)(r), strings.ToLower(r.Type), r.Name
+		if r.Type == fleet.RolloutType {
+			kind, source = "type", "rollout"
+		} else if r.Version > 0 {
+			source += fmt.Sprintf(" version %d", r.Version)
+		}
+		trigger := "the schedule"
+		if r.Type == fleet.AssociationType {
+			trigger = "a change"
+		}
+		kit.Properties(w, "run", r.ExecutionId, kind, source, "owner", string(r.Owner), "started by", kit.FirstOf(string(r.StartedBy), trigger),
+			"stopped by", string(r.StoppedBy), "time", RunTime(r.Due, zone), "cutoff", RunTime(r.StartBy, zone), "took", tookText(r.Started, r.Ended),
+			"role", r.Role, "status", string(r.Status), "reason", kit.FirstOf(r.Reason, roleWaitText(r)), "hosts", windows.HostSummary(r))
+		t := kit.NewTable("STEP", "STATUS", "COMMAND", "RESULT")
+		for i := range r.Steps {
+			s := &r.Steps[i]
+			t.Add(windows.StepName(s), string(s.Status), string(s.CommandId), windows.StepSummary(s))
+		}
+		kit.WriteTables(w, t, e.childRuns(c, api, r), answersTable(r.Approval))
+		e.noteOutput(r)
+	}})
+}
+
+// noteOutput says how to see the output of the first step that failed, or else of the last.
+func (e *CLI) noteOutput(r *fleet.ExecutionView) {
+	var example *fleet.StepView
+	for i := range r.Steps {
+		if s := &r.Steps[i]; s.CommandId != "" && (example == nil || example.Status != fleet.ExecutionFailed) {
+			example = s
+		}
+	}
+	if example != nil && example.CommandHidden {
+		e.Notes([]string{hiddenOutputText(example)})
+	} else if example != nil && !example.Status.Final() { // its output would wait for all hosts
+		e.Notes([]string{fmt.Sprintf("see each host of step %q with: fleet command show %s", windows.StepName(example), example.CommandId)})
+	} else if example != nil {
+		e.Notes([]string{fmt.Sprintf("see the output of step %q with: fleet command output %s", windows.StepName(example), example.CommandId)})
+	}
+}
+
+func WindowZone(w *fleet.WindowView) *time.Location {
+	if zone, err := schedule.Zone(strings.TrimSpace(w.ScheduleTimezone)); err == nil {
+		return zone
+	}
+	return time.UTC
+}
+
+func RunTime(at fleet.Instant, zone *time.Location) string {
+	if at == 0 {
+		return ""
+	}
+	return time.Unix(0, at.Nanos()).In(zone).Format(window.TimeLayout)
+}

@@ -1,0 +1,145 @@
+package sending
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/command/runcmd"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+)
+
+// Limits of what travels with a command. Input becomes a third longer on its way.
+const (
+	MaxScript = run.MaxScript
+	MaxInput  = 96 << 10
+)
+
+// script reads the text, shell, arguments and input of a script: from the words of the
+// command line, a file, or what is piped in.
+func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
+	words := c.Args().Slice()
+	path, what, shell := c.String("script"), "--script", c.String("shell")
+	mode, err := e.ArgsMode(c)
+	if err != nil {
+		return s, err
+	}
+	var text string
+	switch {
+	case path != "" && len(words) > 0 && c.String("args") == kit.ArgsJoin:
+		return s, kit.Usagef("--args join cannot be used with --script").WithHint("a script's arguments are always passed unchanged")
+	case path == "" && len(words) == 1 && words[0] == "-":
+		path, what, words = "-", "stdin", nil
+	case path == "" && len(words) > 0:
+		if text, shell, err = e.CommandLine(words, mode, shell); err != nil {
+			return s, err
+		}
+		words = nil
+	case path == "" && (e.InTTY || c.Bool("stdin")):
+		return s, kit.Usagef("no command specified").WithHint(run.SendHint)
+	case path == "":
+		path, what = "-", "stdin"
+	}
+	if path == "-" && c.Bool("stdin") {
+		return s, kit.Usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
+	}
+	if path != "" {
+		if text, err = e.scriptFile(path, what); err != nil {
+			return s, err
+		}
+	}
+	if shell == run.PowerShell && (c.Bool("stdin") || len(words) > 0) {
+		return s, kit.Usagef("PowerShell scripts do not support --stdin or arguments").WithHint("pass values with --env NAME=VALUE")
+	}
+	s = run.Script{Text: text, Shell: shell, Args: words}
+	if c.Bool("stdin") {
+		s.Input, err = e.readScriptInput("-", "--stdin", MaxInput)
+	}
+	return s, err
+}
+
+// readScriptInput reads a script or its standard input.
+func (e *CLI) readScriptInput(path, what string, limit int64) ([]byte, error) {
+	b, err := e.ReadBytes(path, limit)
+	switch {
+	case fleet.KindOf(err) == fleet.TooLarge:
+		return nil, fleet.Errorf(fleet.TooLarge, "%w", err).WithHint("copy the file to the hosts with fleet cp, then use it there")
+	case err != nil:
+		return nil, fleet.Errorf(fleet.Invalid, "%s: %w", what, err)
+	}
+	return b, nil
+}
+
+func (e *CLI) scriptFile(path, what string) (string, error) {
+	b, err := e.readScriptInput(path, what, MaxScript)
+	if err != nil {
+		return "", err
+	}
+	text, err := run.ScriptText(b, what)
+	switch {
+	case err != nil:
+		return "", err
+	case strings.TrimSpace(text) == "" && path == "-":
+		return "", kit.Usagef("no command specified, and stdin is empty").WithHint(run.SendHint)
+	case strings.TrimSpace(text) == "":
+		return "", kit.Usagef("%s: the file is empty", what)
+	}
+	return text, nil
+}
+
+var Shells = []string{run.Auto, run.Sh, run.Bash, run.PowerShell}
+
+// ScriptToRun returns the command for a script and its flags.
+func (e *CLI) ScriptToRun(c *cli.Context, options run.Options) (*run.Command, error) {
+	timeout, err := run.ParseTimeout(c.String("timeout"))
+	if err != nil {
+		return nil, err
+	}
+	if s := c.String("shell"); !slices.Contains(Shells, s) {
+		return nil, kit.Usagef("invalid --shell %q: expected one of %s", s, strings.Join(Shells, ", ")).
+			WithHint("for another interpreter, use a --script that starts with a line such as #!/usr/bin/python3")
+	}
+	variables, err := e.variables(c)
+	if err != nil {
+		return nil, err
+	}
+	s, err := e.script(c)
+	if err != nil {
+		return nil, err
+	}
+	s.Env, s.Workdir, s.Timeout = variables, c.String("workdir"), timeout
+	return run.Shell(s, options)
+}
+
+// variables reads --env and checks it as the hosts will. A name alone is for values that
+// "ps" shall not show.
+func (e *CLI) variables(c *cli.Context) ([]string, error) {
+	values, ok := c.Generic("env").(*kit.RawValues)
+	if !ok {
+		return nil, nil
+	}
+	all := slices.Clone(*values)
+	for i, v := range all {
+		name, _, ok := strings.Cut(v, "=")
+		if !ok {
+			value := e.Getenv(name)
+			if value == "" {
+				return nil, kit.Usagef("invalid --env %.64q: expected NAME=VALUE or the name of a variable that is set locally", name).
+					WithHint("to set an empty value, use --env NAME=")
+			}
+			v = name + "=" + value
+			all[i] = v
+		}
+		if err := operator.CheckText(v); err != nil {
+			return nil, kit.Usagef("invalid --env %.64q: %s", name, err).WithHint("encode binary data, for example with base64")
+		}
+	}
+	if err := runcmd.CheckEnvironment(all); err != nil {
+		return nil, kit.Usagef("--env: %s", err)
+	}
+	return all, nil
+}

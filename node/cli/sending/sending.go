@@ -1,0 +1,11 @@
+// Package sending is what the commands that send work to hosts share: reading scripts and parameters,
+// and following commands and runs.
+package sending
+
+import "fleet/node/cli/kit"
+
+// CLI is one invocation with the methods of this package.
+type CLI struct{ *kit.Env }
+
+// On returns the CLI of an invocation.
+func On(e *kit.Env) *CLI { return &CLI{e} }

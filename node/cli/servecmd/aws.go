@@ -1,0 +1,82 @@
+package servecmd
+
+import (
+	"context"
+	"log"
+	"os"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/gateway"
+	"fleet/node/operator/credentials"
+)
+
+func (e *CLI) AWSCommand() *cli.Command {
+	e.Offer(kit.CompleteFiles, "aws *")
+	return kit.Leaf(&cli.Command{
+		Name: "aws", ArgsUsage: "-- PROGRAM [ARGUMENT...]", Category: kit.CategoryDaily, Usage: "run the AWS CLI, an SDK script or Terraform against the fleet",
+		Description: `Serves the API of AWS Systems Manager on 127.0.0.1 with your permissions, and runs
+PROGRAM with that endpoint, a region and temporary keys in its environment.
+
+Your own AWS setup is not used: PROGRAM gets neither your AWS files nor your AWS_*
+variables, except those for the region, output and retries. Its proxy variables name a
+local proxy, which blocks connections to AWS and passes on all others.
+
+Ctrl-C goes to PROGRAM, and the endpoint stays open until it exits. SIGTERM and SIGHUP
+are passed on. For clients on other machines, see "fleet gateway".
+
+Examples:
+  fleet aws -- aws ssm describe-instance-information
+  fleet aws -- tofu apply
+  fleet aws --owner deploy -- python3 create-windows.py
+
+Exit codes: 0 or any other code of PROGRAM, 128+N it was killed by signal N, 126 it
+cannot be run, 127 it was not found, 1 failed, 3 no quorum, 4 permission denied,
+64 usage error`,
+		Flags: kit.Flags(gatewayOwnerFlag(), kit.ClientFlags()),
+	}, 1, -1, e.aws)
+}
+
+func gatewayOwnerFlag() []cli.Flag {
+	return []cli.Flag{&cli.StringFlag{Name: "owner", Usage: "make the service account `NAME` the owner of new windows, associations and runbooks"}}
+}
+
+func (e *CLI) aws(c *cli.Context) error {
+	owner, err := kit.OwnerOption(c)
+	if err != nil {
+		return err
+	}
+	cred, path, opts, err := e.ClientOptions(c)
+	if err != nil {
+		return err
+	}
+	key := &gateway.Key{Owner: string(owner), Connect: func(ctx context.Context) (*client.Client, error) {
+		return credentials.Open(ctx, cred, path, opts, e.Say)
+	}}
+	cmd := gateway.Command{Args: c.Args().Slice(), Env: os.Environ(), Stdin: e.In, Stdout: e.Out, Stderr: e.Err}
+	if out, ok := e.Out.(*kit.Results); ok {
+		cmd.Stdout = out.W // the file itself, which may be a terminal
+	}
+	code, err := gateway.RunCommand(c.Context, cmd, key, gateway.Config{Dial: e.Dial, Directory: e.Store(), Log: log.New(e.Err, "warning: ", 0)})
+	if code == 0 {
+		return err
+	}
+	if code == gateway.ExitNotFound && err != nil && isAWSService(cmd.Args[0]) {
+		err = fleet.Errorf(fleet.NotFound, "%w", err).WithHint("%s", AWSHint(cmd.Args[0]))
+	}
+	e.Fail(err)
+	return kit.ExitError(code)
+}
+
+func isAWSService(word string) bool { return word == "ssm" || word == "sts" }
+
+// AWSHint shows the command line for the first word of a program. The other words may be secret.
+func AWSHint(word string) string {
+	if isAWSService(word) {
+		word = "aws " + word
+	}
+	return "use: fleet aws -- " + word + " ..."
+}

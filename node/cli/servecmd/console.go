@@ -1,0 +1,147 @@
+package servecmd
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"sync"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/console"
+	"fleet/node/fleet"
+	"fleet/node/operator/credentials"
+)
+
+func (e *CLI) ConsoleCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "console", Category: kit.CategoryDaily, Usage: "open the web console in your browser, or serve it to a team",
+		Description: `Serves the web console on 127.0.0.1 with your permissions, and opens your browser
+(BROWSER selects one). It stops on Ctrl-C, or when nobody has used it for
+--idle-timeout.
+
+A login link works once, within 5 minutes. To get one for another browser or an SSH
+tunnel, press Enter or use --print-link. Anyone who uses the link acts as you.
+
+With --listen, it is a shared console for other machines. TLS is required. People log in
+through an identity provider (see "fleet sso"), and each acts under their own lease. Give
+OIDC providers the redirect URL https://NAME[:PORT]/sso/callback.
+
+A shared console never uses your default credential or FLEET_CREDENTIAL. It finds the
+fleet through --credential, the local agent, or --connect with --fleet. To check LDAP
+passwords, it needs the --credential of one of the provider's consoles, and must not run
+on a voter. Renewed certificates apply at once; with --install, they apply after
+"systemctl restart fleet-console", which logs everyone out.
+
+Examples:
+  fleet console
+  fleet console --identity auditor.key
+  ssh -t -L 7791:127.0.0.1:7791 admin1 fleet console --port 7791 --print-link
+  fleet console --listen :8443 --tls-cert fullchain.pem --tls-key privkey.pem
+  fleet console --listen :443 --tls-cert fullchain.pem --tls-key privkey.pem --credential console.key --install
+
+Exit codes: 0 stopped, 1 failed, 4 permission denied, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.IntFlag{Name: "port", Usage: "listen on `PORT` (default: a free port)"},
+			&cli.BoolFlag{Name: "print-link", Usage: "print a one-time login link instead of opening a browser"},
+			&cli.StringFlag{Name: "idle-timeout", Usage: "log out after `DURATION` without keyboard or mouse input; a personal console also stops (default 30m)"},
+			&cli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` with an auditor's private key, to replay sessions"},
+		}, sharedConsoleFlags(), kit.SocketFlag(), kit.ClientFlags()),
+	}, 0, 0, e.console)
+}
+
+func (e *CLI) console(c *cli.Context) error {
+	if c.Bool("uninstall") {
+		return e.uninstallConsole(c)
+	}
+	if c.IsSet("listen") {
+		return e.sharedConsole(c)
+	}
+	for _, flag := range sharedConsoleFlags() {
+		if name := flag.Names()[0]; c.IsSet(name) {
+			return kit.Usagef("--%s requires --listen", name).WithHint("for example --listen :8443")
+		}
+	}
+	cfg, err := e.consoleConfig(c)
+	if err != nil {
+		return err
+	}
+	server, err := console.Listen(c.Context, cfg)
+	if err != nil {
+		return err
+	}
+	var printing sync.Mutex
+	printLink := func() {
+		printing.Lock()
+		defer printing.Unlock()
+		link, _ := server.LoginLink()
+		fmt.Fprintln(e.Out, link)
+	}
+	fmt.Fprintf(e.Err, "The console is at %s. Press Ctrl-C to stop it.\n", server.URL())
+	if e.InTTY {
+		fmt.Fprintln(e.Err, "Press Enter to print a one-time login link.")
+		go func() { // ends with the process: a read from the terminal cannot be interrupted
+			for lines := bufio.NewScanner(e.In); lines.Scan(); {
+				printLink()
+			}
+		}()
+	}
+
+	ctx, stop := context.WithCancel(c.Context)
+	defer stop()
+	var browser sync.WaitGroup
+	var unopened error
+	if c.Bool("print-link") {
+		printLink()
+	} else {
+		browser.Go(func() {
+			switch err := server.OpenBrowser(ctx, e.Getenv); {
+			case err != nil && e.InTTY:
+				e.Say(fmt.Sprintf("cannot open a browser: %s", err))
+			case err != nil: // nobody could ever log in
+				unopened = fleet.Errorf(fleet.Other, "cannot open a browser: %w", err).WithHint("use --print-link, and open the link yourself")
+				stop()
+			}
+		})
+	}
+	err = server.Serve(ctx)
+	stop()
+	browser.Wait()
+	if errors.Is(err, console.ErrIdle) {
+		fmt.Fprintf(e.Err, "The console stopped after %s without input.\n", kit.Short(cfg.IdleTimeout))
+		return nil
+	}
+	return cmp.Or(unopened, err)
+}
+
+func (e *CLI) consoleConfig(c *cli.Context) (cfg console.Config, err error) {
+	cfg = console.Config{Port: c.Int("port"), Dial: e.Dial, ErrorLog: log.New(e.Err, "warning: ", 0), Directory: e.Store()}
+	if cfg.Port < 0 || cfg.Port > 65535 {
+		return cfg, kit.Usagef("invalid --port %d: expected 1 to 65535", cfg.Port)
+	}
+	idle, err := kit.DurationFlag(c, "idle-timeout")
+	if err != nil {
+		return cfg, err
+	}
+	cfg.IdleTimeout = cmp.Or(idle, console.DefaultIdleTimeout)
+	if cfg.Assets, err = console.Assets(); err != nil {
+		return cfg, err
+	}
+	if c.IsSet("identity") {
+		if cfg.Identities, err = e.Identities(c); err != nil {
+			return cfg, err
+		}
+	}
+	cred, path, opts, err := e.ClientOptions(c)
+	cfg.Connect = func(ctx context.Context, stale bool) (*client.Client, error) {
+		opts := opts
+		opts.Stale = stale
+		return credentials.Open(ctx, cred, path, opts, e.Say)
+	}
+	return cfg, err
+}

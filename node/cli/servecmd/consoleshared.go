@@ -1,0 +1,241 @@
+package servecmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log"
+	"path/filepath"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/console"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/inbound"
+	"fleet/node/lib/bounded"
+	"fleet/node/operator/credentials"
+	"fleet/node/operator/logins"
+	"fleet/node/system/service"
+)
+
+const maxConsoleCredential = 64 << 10
+
+func sharedConsoleFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "listen", Usage: "serve a shared console on `ADDRESS:PORT`, or on all addresses for :PORT"},
+		&cli.StringFlag{Name: "tls-cert", Usage: "`FILE` with the certificate chain in PEM"},
+		&cli.StringFlag{Name: "tls-key", Usage: "`FILE` with the certificate's private key in PEM"},
+		&cli.StringFlag{Name: "url", Usage: "the `URL` that people open, such as that of a reverse proxy (default: the certificate's first name, and the port)"},
+		&cli.StringFlag{Name: "fleet", Usage: "the fleet's `ID`, for --connect without a credential"},
+		&cli.BoolFlag{Name: "on-voter", Usage: "check passwords even on a voter, which can then read them if it is compromised"},
+		&cli.BoolFlag{Name: "install", Usage: "install, enable and start the shared console as the systemd service fleet-console"},
+		&cli.BoolFlag{Name: "uninstall", Usage: "stop and remove that service"},
+	}
+}
+
+// A consoleFleet is the fleet of a shared console.
+type consoleFleet struct {
+	id         fleet.ID
+	addresses  []string
+	credential *identity.Credential
+	path       string // of the credential
+}
+
+func (e *CLI) sharedConsole(c *cli.Context) error {
+	warnings := log.New(e.Err, "warning: ", 0)
+	shared, err := sharedConsoleAddress(c)
+	if err != nil {
+		return err
+	}
+	idle, err := kit.DurationFlag(c, "idle-timeout")
+	if err != nil {
+		return err
+	}
+	if err := service.CheckConsoleFile(e.Getenv("CREDENTIALS_DIRECTORY"), c.String("tls-cert")); err != nil {
+		return err
+	}
+	if shared.TLS, err = inbound.LoadTLS(c.String("tls-cert"), c.String("tls-key"), warnings); err != nil {
+		return err
+	}
+	found, err := e.findConsoleFleet(c)
+	if err != nil {
+		return err
+	}
+	shared.Credential, shared.Log, shared.CheckHost = found.credential, log.New(e.Err, "", 0), e.passwordHostCheck(c)
+	if found.credential != nil {
+		if err := shared.CheckHost(c.Context); err != nil {
+			return err
+		}
+	}
+	cfg := console.Config{IdleTimeout: cmp.Or(idle, console.DefaultIdleTimeout), Dial: e.Dial, ErrorLog: warnings}
+	if cfg.Assets, err = console.Assets(); err != nil {
+		return err
+	}
+	if c.Bool("install") {
+		return e.installConsole(c, shared, found)
+	}
+
+	opts := client.Options{Addresses: found.addresses, Now: e.Now, Command: kit.RunningCommand(c), Agent: e.Local(c)}
+	beside := found.path
+	if dir := e.Getenv("STATE_DIRECTORY"); dir != "" { // systemd's
+		beside = filepath.Join(dir, string(found.id))
+	}
+	credentials.PinTrust(&opts, beside, func(note string) { warnings.Print(note) })
+	shared.Fleet = logins.NewConnector(found.id, opts, console.LimitConnections(e.Dial))
+	server, err := console.ListenShared(cfg, shared)
+	if err != nil {
+		return err
+	}
+	state := "serving the shared console at " + server.URL()
+	e.Say(state + "; the redirect URL for OIDC providers is " + server.URL() + console.CallbackPath)
+	if err := service.NewNotifier(e.Getenv).Ready(state); err != nil {
+		warnings.Print(err)
+	}
+	return server.Serve(c.Context)
+}
+
+// sharedConsoleAddress reads --listen and --url, and checks the flags that go with them.
+func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
+	for _, name := range []string{"port", "print-link", "identity"} {
+		if c.IsSet(name) {
+			return shared, kit.Usagef("--%s cannot be used with --listen: it is only for a personal console", name)
+		}
+	}
+	if c.String("tls-cert") == "" || c.String("tls-key") == "" {
+		return shared, kit.Usagef("--listen requires --tls-cert and --tls-key, because the console carries passwords and terminals")
+	}
+	if shared.Address, err = gatewayAddress(c); err == nil && c.IsSet("url") {
+		shared.URL, err = console.ParseURL(c.String("url"))
+	}
+	return shared, err
+}
+
+// findConsoleFleet needs no voter. Only a flag selects a credential: the environment and the
+// default context are those of whoever starts the console.
+func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
+	if found.id, err = credentials.ParseFleetID(c.String("fleet")); err != nil {
+		return found, err
+	}
+	if found.addresses, err = e.Addresses(c); err != nil {
+		return found, err
+	}
+	if c.String("credential") != "" || c.String("context") != "" {
+		cred, path, err := e.consoleCredential(c)
+		if err != nil {
+			return found, err
+		}
+		if found.id != "" && found.id != cred.Fleet {
+			return found, kit.Usagef("%s belongs to fleet %s, not %s", path, cred.Fleet, found.id)
+		}
+		found.id, found.credential, found.path = cred.Fleet, &cred, path
+		if len(found.addresses) == 0 {
+			found.addresses = cred.Addresses
+		}
+	}
+	if found.id != "" && len(found.addresses) > 0 {
+		return found, nil
+	}
+	const hint = "use --connect VOTER with --fleet ID, or --credential FILE"
+	local := e.Local(c)
+	status, err := local.Status(c.Context)
+	if err != nil {
+		return found, kit.Usagef("cannot find the fleet: %s", err).WithHint(hint)
+	}
+	if found.id != "" && found.id != status.FleetId {
+		return found, kit.Usagef("this host belongs to fleet %s, not %s", status.FleetId, found.id).WithHint(hint)
+	}
+	if found.id = status.FleetId; len(found.addresses) == 0 {
+		found.addresses = credentials.LocalVoters(c.Context, local, "")
+	}
+	if len(found.addresses) == 0 && c.Bool("install") { // otherwise, the console asks the agent again later
+		return found, kit.Usagef("this host's agent knows no voter yet").WithHint(hint)
+	}
+	return found, nil
+}
+
+// consoleCredential also accepts systemd's copy of a credential, whose ACL looks like access for a group.
+func (e *CLI) consoleCredential(c *cli.Context) (identity.Credential, string, error) {
+	path := c.String("credential")
+	if filepath.Dir(path) != e.Getenv("CREDENTIALS_DIRECTORY") {
+		return e.Credential(c)
+	}
+	b, err := bounded.ReadFile(path, maxConsoleCredential)
+	if err != nil {
+		return identity.Credential{}, "", err
+	}
+	cred, err := identity.ParseCredential(b, path)
+	return cred, path, err
+}
+
+// passwordHostCheck returns a function that fails while this host is, or may be, a quorum host.
+func (e *CLI) passwordHostCheck(c *cli.Context) func(context.Context) error {
+	allowed, local := c.Bool("on-voter"), e.Local(c)
+	installed := e.Getenv("CREDENTIALS_DIRECTORY") != "" // --install has checked, and the service may lack access to the agent
+	return func(ctx context.Context) error {
+		if allowed {
+			return nil
+		}
+		switch status, err := local.Status(ctx); {
+		case err == nil && status.Role != fleet.RoleNameAgent:
+			return kit.Usagef("this host is a voter or eligible to vote, and passwords must not reach one").
+				WithHint("run the console on another host, omit --credential if you use only OIDC, or accept the risk with --on-voter")
+		case fleet.KindOf(err) == fleet.Denied && !installed:
+			return fleet.Errorf(fleet.Denied, "cannot check that this host is not a voter: %s", err).WithHint("%s; or use --on-voter", fleet.HintOf(err))
+		}
+		return nil
+	}
+}
+
+func (e *CLI) installConsole(c *cli.Context, shared console.Shared, found consoleFleet) (err error) {
+	if shared.Address.Port == 0 {
+		return kit.Usagef("--install requires a fixed port in --listen")
+	}
+	url := shared.URL
+	if url == "" {
+		if url, err = console.DefaultURL(shared.TLS, shared.Address.Port); err != nil {
+			return err
+		}
+	}
+	spec := service.Console{
+		Version: e.Version, Args: []string{"--listen", c.String("listen"), "--fleet", string(found.id), "--connect", strings.Join(found.addresses, ",")},
+		Files:   map[string]string{"tls-cert": c.String("tls-cert"), "tls-key": c.String("tls-key")},
+		LowPort: shared.Address.Port < 1024,
+	}
+	if spec.Binary, err = kit.ProgramPath(); err != nil {
+		return err
+	}
+	if found.credential != nil {
+		spec.Files["credential"] = found.path
+	}
+	for _, name := range []string{"url", "idle-timeout", "on-voter"} {
+		if c.IsSet(name) {
+			spec.Args = append(spec.Args, fmt.Sprintf("--%s=%v", name, c.Value(name)))
+		}
+	}
+	if err := service.InstallConsole(c.Context, spec); err != nil {
+		return err
+	}
+	e.Say("fleet-console.service is serving " + url + "; the redirect URL for OIDC providers is " + url + console.CallbackPath)
+	e.Say("after you renew the certificate, run: systemctl restart fleet-console")
+	return nil
+}
+
+func (e *CLI) uninstallConsole(c *cli.Context) error {
+	if c.Bool("install") {
+		return kit.Usagef("--install cannot be used with --uninstall")
+	}
+	removed, err := service.UninstallConsole(c.Context)
+	switch {
+	case err != nil:
+		return err
+	case removed:
+		e.Say("stopped and removed fleet-console.service")
+	default:
+		e.Say("nothing to do: fleet-console.service is not installed")
+	}
+	return nil
+}

@@ -1,0 +1,272 @@
+package servecmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/accesscmd"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/gateway"
+	"fleet/node/inbound"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+	"fleet/node/system/service"
+)
+
+func (e *CLI) GatewayCommand() *cli.Command {
+	e.Offer(e.gatewayKeyNames, "gateway NAME")
+	return &cli.Command{
+		Name: "gateway", Category: kit.CategoryNouns, Usage: "serve the SSM API to other machines, with TLS and access keys",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "serve", Usage: "run the gateway",
+				Description: `Serve the API of AWS Systems Manager until interrupted. Clients set AWS_ENDPOINT_URL
+and use a key from "fleet gateway key create". For a command on this machine, "fleet aws"
+needs no setup.
+
+The gateway uses only the leases in its folder, not your credential. It starts even if
+no voter is reachable. New and removed keys and renewed certificates apply without a
+restart. TLS is required unless it listens on loopback. It supports systemd's Type=notify.
+
+Example:
+  fleet gateway serve --listen :8443 --tls-cert fullchain.pem --tls-key privkey.pem
+
+Exit codes: 0 stopped, 1 failed, 64 usage error`,
+				Flags: kit.Flags([]cli.Flag{
+					&cli.StringFlag{Name: "listen", Usage: "listen on `ADDRESS:PORT`, or on all addresses for :PORT (required)"},
+					&cli.StringFlag{Name: "tls-cert", Usage: "`FILE` with the certificate chain in PEM"},
+					&cli.StringFlag{Name: "tls-key", Usage: "`FILE` with the certificate's private key in PEM"},
+					kit.FlagOf(&cli.Command{Flags: kit.ClientFlags()}, "connect"),
+				}, gatewayDirFlag()),
+			}, 0, 0, e.gatewayServe),
+			{Name: "key", Aliases: []string{"keys"}, Usage: "manage the gateway's access keys", Subcommands: e.gatewayKeyCommands()},
+		},
+	}
+}
+
+func (e *CLI) gatewayKeyCommands() []*cli.Command {
+	return []*cli.Command{
+		kit.Leaf(&cli.Command{
+			Name: "create", ArgsUsage: "NAME", Usage: "issue or renew an access key",
+			Description: `Issue an access key, backed by a lease of the same name with some of your permissions.
+This requires CreateLease. Run it on the gateway's machine, as the gateway's account.
+
+The secret is printed once, as a section for ~/.aws/credentials. A key lasts at most
+90 days. Repeating the command renews an active key: it keeps its ID and secret, and no
+section is printed. If the lease has ended, you get a new ID and secret.
+
+To create windows and associations, a key needs --owner and a role with ActAs.
+
+Examples:
+  fleet gateway key create ci --role web-ops --until 30d >> ~/.aws/credentials
+  fleet gateway key create terraform --role infra --owner deploy --until 90d -o json` + kit.RequestExits,
+			Flags: kit.Flags(accesscmd.RightsFlags("expire at `DATE`: exactly after a duration such as 15m or 30d, at a time, or at the end of a day (required)"),
+				gatewayOwnerFlag(), gatewayDirFlag(), []cli.Flag{
+					&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: kit.FormTable, Usage: "output `FORM`: table, json or yaml (default table)"},
+				}, kit.ClientFlags(), kit.TimeoutFlag()),
+		}, 1, 1, e.gatewayKeyCreate),
+		kit.Leaf(&cli.Command{
+			Name: "ls", Aliases: []string{"list"}, Usage: "list access keys",
+			Description: `List the keys in the gateway's folder with the status of their leases. The status is
+unknown if the lease ended and was deleted, or if you cannot see it. It is incomplete if
+"key create" or "key rm" did not finish; repeat that command.
+
+Example:
+  fleet gateway key ls` + kit.RequestExits,
+			Flags: kit.Flags(gatewayDirFlag(), kit.ReadFlags()),
+		}, 0, 0, e.Connected(e.gatewayKeyLs)),
+		kit.Leaf(&cli.Command{
+			Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove access keys and revoke their leases",
+			Description: `Remove keys from the gateway's folder and revoke their leases. The gateway rejects them
+at once, even without a quorum; in that case, repeat the command later to revoke the leases.
+A name that is not found is an error, but the other keys are still removed.
+
+From any other machine, "fleet revoke NAME" ends a key's access too.
+
+Example:
+  fleet gateway key rm ci` + kit.RequestExits,
+			Flags: kit.Flags(gatewayDirFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, 1, -1, e.gatewayKeyRm),
+	}
+}
+
+func gatewayDirFlag() []cli.Flag {
+	return []cli.Flag{&cli.StringFlag{Name: "dir", Usage: "the gateway's private folder `DIR` (default ~/.config/fleet/.gateway)"}}
+}
+
+// gatewayDir returns the folder for the value of --dir. No context can have the default's name.
+func (e *CLI) gatewayDir(flag string) (gateway.KeyDir, error) {
+	if flag == "" && e.Store() == "" {
+		return "", kit.Usagef("--dir is required, because the home directory is unknown")
+	}
+	return gateway.KeyDir(kit.FirstOf(flag, filepath.Join(e.CredentialDir(), ".gateway"))), nil
+}
+
+// gatewayAddress reads --listen, and checks it against the TLS flags.
+func gatewayAddress(c *cli.Context) (*net.TCPAddr, error) {
+	text, encrypted := c.String("listen"), c.String("tls-cert") != ""
+	if text == "" {
+		return nil, kit.Usagef("--listen is required").WithHint("for example --listen :8443")
+	}
+	address, err := net.ResolveTCPAddr("tcp", text)
+	switch {
+	case err != nil:
+		return nil, kit.Usagef("invalid --listen: %s", err).WithHint("for example :8443 or 10.0.0.5:8443")
+	case encrypted != (c.String("tls-key") != ""):
+		return nil, kit.Usagef("--tls-cert and --tls-key must be used together")
+	case !encrypted && !address.IP.IsLoopback():
+		return nil, kit.Usagef("--listen %s requires TLS, because responses contain secrets", text).WithHint("add --tls-cert and --tls-key, or listen on 127.0.0.1")
+	}
+	return address, nil
+}
+
+func (e *CLI) gatewayServe(c *cli.Context) error {
+	address, err := gatewayAddress(c)
+	if err != nil {
+		return err
+	}
+	warnings := log.New(e.Err, "warning: ", 0)
+	keys := &gateway.KeyRing{Log: warnings, Options: client.Options{Dial: e.Dial, Now: e.Now, Command: kit.RunningCommand(c), Agent: e.Local(c)}}
+	if keys.Options.Addresses, err = e.Addresses(c); err != nil {
+		return err
+	}
+	if keys.Dir, err = e.gatewayDir(c.String("dir")); err != nil {
+		return err
+	}
+	cfg, scheme := gateway.Config{Key: keys.Find, Dial: e.Dial, Log: warnings}, "http"
+	if c.String("tls-cert") != "" {
+		if cfg.TLS, err = inbound.LoadTLS(c.String("tls-cert"), c.String("tls-key"), warnings); err != nil {
+			return err
+		}
+		scheme = "https"
+	}
+	if err := keys.Dir.Prepare(); err != nil {
+		return err
+	}
+	return gateway.ServeTCP(c.Context, address, cfg, func(bound net.Addr) {
+		state := fmt.Sprintf("serving %s://%s with the access keys in %s", scheme, bound, keys.Dir)
+		e.Say(state)
+		if err := service.NewNotifier(e.Getenv).Ready(state); err != nil {
+			warnings.Print(err)
+		}
+	})
+}
+
+func (e *CLI) gatewayKeyCreate(c *cli.Context) error {
+	req, err := accesscmd.On(e.Env).LeaseTerms(c)
+	if err != nil {
+		return err
+	}
+	if c.String("output") == kit.FormName {
+		return kit.Usagef("--output name would discard the secret, which is printed only once")
+	}
+	owner, err := kit.OwnerOption(c)
+	if err != nil {
+		return err
+	}
+	dir, err := e.gatewayDir(c.String("dir"))
+	if err != nil {
+		return err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	key, err := dir.Create(c.Context, api, req, string(owner))
+	if err != nil {
+		return err
+	}
+	if key.Owner != "" {
+		// The key exists, so its secret must be printed even if the check fails.
+		if a, err := access.Check(c.Context, api, fleet.CheckAccessRequest{Operator: key.Name, Operation: "ActAs"}); err == nil && !a.Allowed {
+			e.WarningLines([]fleet.Warning{{Message: "the key cannot give objects to " + key.Owner + ": " + a.Reason, Remedy: "give it a role with ActAs"}})
+		}
+	}
+	return e.Print(c, kit.Result{Value: key, Table: func(w io.Writer) {
+		terms := fmt.Sprintf("access key %s %s, until %s", key.Name, accesscmd.HeldText(key.Lease.May, key.Lease.Roles), kit.Date(key.Lease.Until))
+		if key.SecretAccessKey == "" {
+			e.Say(terms + "; its secret is unchanged")
+			return
+		}
+		e.Say(terms + "; its secret is not shown again")
+		fmt.Fprintf(w, "[%s]\naws_access_key_id = %s\naws_secret_access_key = %s\n", key.Name, key.AccessKeyId, key.SecretAccessKey)
+	}})
+}
+
+func (e *CLI) gatewayKeyLs(c *cli.Context, api *client.Client) error {
+	dir, err := e.gatewayDir(c.String("dir"))
+	if err != nil {
+		return err
+	}
+	keys, err := dir.List(c.Context, api)
+	if err != nil {
+		return err
+	}
+	t := kit.NewTable("NAME", "ACCESS KEY", "STATUS", "UNTIL", "OWNER", "ROLES", "MAY")
+	for _, key := range keys {
+		var until, roles, may string
+		if l := key.Lease; l != nil {
+			until, roles, may = kit.Date(l.Until), strings.Join(l.Roles, " "), accesscmd.GrantText(l.May)
+		}
+		t.Add(key.Name, key.AccessKeyId, key.Status, until, key.Owner, roles, may)
+	}
+	names := operator.Map(keys, func(key gateway.AccessKey) string { return key.Name })
+	return e.Print(c, kit.Result{Value: map[string]any{"AccessKeys": keys}, Names: names, Table: t.Write})
+}
+
+// gatewayKeyRm disables all keys before it needs the fleet.
+func (e *CLI) gatewayKeyRm(c *cli.Context) error {
+	dir, err := e.gatewayDir(c.String("dir"))
+	if err != nil {
+		return err
+	}
+	names := slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))
+	for _, name := range names {
+		if _, err := fleet.ParseOperatorName(name); err != nil {
+			return kit.Usagef("%s", err)
+		}
+	}
+	var failed error
+	names = slices.DeleteFunc(names, func(name string) bool {
+		err := dir.Disable(name)
+		failed = errors.Join(failed, err)
+		return err != nil
+	})
+	if len(names) == 0 {
+		return failed
+	}
+	err = e.Connected(func(c *cli.Context, api *client.Client) error {
+		for ; len(names) > 0; names = names[1:] {
+			if err := dir.Revoke(c.Context, api, names[0]); err != nil {
+				return err
+			}
+			e.Say("removed access key " + names[0] + " and revoked its lease")
+		}
+		return nil
+	})(c)
+	if err != nil {
+		e.Say("the gateway now rejects " + strings.Join(names, ", ") + "; repeat the command to revoke the leases too")
+	}
+	return errors.Join(err, failed)
+}
+
+// gatewayKeyNames completes the names of access keys.
+func (e *CLI) gatewayKeyNames(c *kit.Completer, _ string) kit.Completion {
+	dir, err := e.gatewayDir(c.Given["dir"])
+	if err != nil {
+		return kit.Completion{}
+	}
+	names, _ := dir.Names() // completion prints no errors
+	return kit.Choices(names...)
+}

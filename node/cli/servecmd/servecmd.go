@@ -1,0 +1,10 @@
+// Package servecmd has the commands for the web console and the SSM gateway.
+package servecmd
+
+import "fleet/node/cli/kit"
+
+// CLI is one invocation with the methods of this package.
+type CLI struct{ *kit.Env }
+
+// On returns the CLI of an invocation.
+func On(e *kit.Env) *CLI { return &CLI{e} }

@@ -1,0 +1,80 @@
+package sessioncmd
+
+import (
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+)
+
+func (e *CLI) ShellCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "shell", Category: kit.CategoryDaily, Usage: "open a shell on a host", ArgsUsage: "[USER@]HOST",
+		Description: `Opens an interactive shell. The host needs no SSH port or key, and its firewall may
+block all inbound connections. "fleet session ls" lists the session.
+
+HOST is a name, an ID or NAME.FLEET.
+
+At the start of a line, ~. disconnects and ~~ sends one tilde. The client also
+disconnects if the host does not respond for 90 seconds.
+
+Examples:
+  fleet shell web1
+  fleet shell deploy@web1 --reason "disk full, ticket 4711"
+
+Exit codes: 0 success, otherwise the shell's exit code;
+255 connection failed or lost, 64 usage error`,
+		Flags: shellFlags(),
+	}, 1, 1, func(c *cli.Context) error { return e.inSession(c, remoteProgram{terminal: e.InTTY && e.OutTTY}) })
+}
+
+func (e *CLI) ExecCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "exec", Category: kit.CategoryDaily, Usage: "run a program on one host, attached to this terminal or pipe",
+		ArgsUsage: "[USER@]HOST -- PROGRAM [ARGUMENT...]",
+		Description: `Runs a program and passes its stdin, stdout, stderr and exit code through unchanged.
+The host needs no SSH port or key, and its firewall may block all inbound
+connections.
+
+Each argument arrives unchanged. For pipes and patterns, run "sh -c" or use
+--args join, which joins the words for the user's shell as ssh does.
+
+HOST is a name, an ID or NAME.FLEET. With -t, stderr is merged into stdout, and the
+program does not see the end of piped input.
+
+After the program exits, exec waits for the end of its output. If a background
+process keeps the output open, exec returns after 10 seconds of silence or a minute
+in total, and reports the cut on stderr. If signal N kills the program, the exit code
+is 128+N.
+
+For many hosts, or for work that must survive a disconnect, use "fleet run".
+
+Examples:
+  fleet exec web1 -- systemctl status nginx
+  fleet exec -t web1 -- top
+  fleet exec postgres@db1 -- pg_dump shop > shop.sql
+  fleet exec web1 -- sh -c 'ls /var/log | wc -l'
+
+Exit codes: 0 success, otherwise the program's exit code;
+255 connection failed or lost, 64 usage error`,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "run the program in a terminal, even if stdin is not one (like ssh -tt)"},
+		}, kit.ArgsFlag(), shellFlags()),
+	}, 2, -1, e.exec)
+}
+
+func (e *CLI) exec(c *cli.Context) error {
+	mode, err := e.ArgsMode(c)
+	if err != nil {
+		return err
+	}
+	command := kit.ExactLine(c.Args().Tail())
+	if mode == kit.ArgsJoin {
+		command = strings.Join(c.Args().Tail(), " ")
+	}
+	if strings.TrimSpace(command) == "" { // an empty command would open a shell
+		return kit.Usagef("the command is empty").WithHint("for an interactive shell, use fleet shell")
+	}
+	return e.inSession(c, remoteProgram{command: command, terminal: c.Bool("tty")})
+}

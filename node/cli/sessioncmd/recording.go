@@ -1,0 +1,219 @@
+package sessioncmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/backups"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/sessions"
+	"fleet/node/spec/nodeset"
+)
+
+// recordingWait is how long put waits for hosts to confirm a policy.
+const recordingWait = 5 * time.Second
+
+func (e *CLI) recordingCommand() *cli.Command {
+	put := kit.Leaf(&cli.Command{
+		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a recording policy",
+		Description: `Records new sessions on the selected hosts, including hosts that join or get the
+labels later. Open sessions are not affected. A host encrypts its recordings to the
+auditors of all its policies and of its own fleet.yaml.
+
+Waits up to 5 seconds for hosts to confirm, and prints how many have. Requires the
+DefineRecordingPolicy permission.
+
+Examples:
+  fleet session recording put everywhere --all --new-key auditor.key
+  fleet session recording put prod --label env=prod --auditor age1... --syslog` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.BoolFlag{Name: "all", Usage: "record on all hosts"},
+			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
+				Usage: "record on hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match"},
+			&cli.StringSliceFlag{Name: "auditor", Usage: "encrypt recordings to the age public `KEY`; comma-separated or repeated, up to 8"},
+			&cli.StringFlag{Name: "new-key", Usage: "add an auditor and write their private key to `FILE`; a key that is already there is reused"},
+			&cli.BoolFlag{Name: "syslog", Usage: "also send unencrypted transcripts to each host's syslog"},
+		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, 1, e.recordingPut)
+	ls := kit.Leaf(&cli.Command{
+		Name: "ls", Aliases: []string{"list"}, Usage: "list recording policies",
+		Description: "Examples:\n  fleet session recording ls\n  fleet session recording ls -o json" + kit.RequestExits, Flags: kit.ReadFlags(),
+	}, 0, 0, e.Connected(e.recordingLs))
+	show := kit.Leaf(&cli.Command{
+		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a recording policy and how many hosts apply it",
+		Description: "Example:\n  fleet session recording show prod" + kit.RequestExits, Flags: kit.ReadFlags(),
+	}, 1, 1, e.Connected(e.recordingShow))
+	status := kit.Leaf(&cli.Command{
+		Name: "status", ArgsUsage: "[NODE...]", Usage: "show which hosts record sessions, and why",
+		Description: `Shows what each host has reported. SOURCE lists the policies in effect, and "(host)"
+if the host's own fleet.yaml has auditors.
+
+  recording         new sessions are recorded
+  off               they are not
+  pending           the host is online, but has not confirmed a change yet
+  refusing          the host requires recording and has no auditors
+  needs an upgrade  the agent ignores recording policies
+  unknown           the host is offline and has not confirmed, or has no report
+
+Examples:
+  fleet session recording status
+  fleet session recording status web1 -o json` + kit.RequestExits, Flags: kit.ReadFlags(),
+	}, 0, -1, e.Connected(e.recordingStatus))
+	rm := kit.Leaf(&cli.Command{
+		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete recording policies",
+		Description: `Hosts keep recording if another policy or their own fleet.yaml says so. Existing
+recordings and open sessions are not affected.
+
+Example:
+  fleet session recording rm prod` + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
+		return stored.On(e.Env).DefinitionRm(c, api, &stored.Noun{Type: fleet.RecordingPolicyType})
+	}))
+	return &cli.Command{
+		Name: "recording", Usage: "turn on session recording, and see where it is in effect",
+		Subcommands: []*cli.Command{put, ls, show, status, rm},
+	}
+}
+
+func (e *CLI) recordingPut(c *cli.Context) (err error) {
+	p := fleet.RecordingPolicy{All: c.Bool("all"), Auditors: operator.SplitCommas(c.StringSlice("auditor")), Syslog: c.Bool("syslog")}
+	if p.Labels, p.Without, err = kit.LabelFilters(c); err != nil {
+		return err
+	}
+	var newKey func() (string, error)
+	switch path := c.String("new-key"); {
+	case p.All == c.IsSet("label"):
+		return kit.Usagef("specify either --all or --label KEY=VALUE")
+	case path == "" && len(p.Auditors) == 0:
+		return kit.Usagef("specify who can replay the recordings").WithHint("use --new-key FILE to create a key, or --auditor age1...")
+	case path != "":
+		newKey = func() (string, error) {
+			key, created, err := backups.GenerateKey(path, e.Now())
+			if created {
+				e.Say(path + " decrypts the recordings: store it safely, not on a fleet host")
+			}
+			return key, err
+		}
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		done, err := sessions.PutRecordingPolicy(c.Context, api, c.Args().First(), p, newKey)
+		if err != nil {
+			return err
+		}
+		hosts, unknown := sessions.AwaitRecording(c.Context, api, done.Name, recordingWait)
+		return e.Print(c, kit.Result{Value: struct {
+			definitions.PutResult
+			Hosts []sessions.HostRecording `json:"Hosts"` // null if unknown
+		}{done, hosts}, Names: []string{done.Name}, Table: func(w io.Writer) {
+			unchanged := ""
+			if done.Unchanged {
+				unchanged = ", unchanged"
+			}
+			fmt.Fprintf(w, "%s version %d%s\n%s\n", done.Name, done.Version, unchanged, kit.EscapeCell(recordingSummary(hosts, unknown)))
+		}})
+	})(c)
+}
+
+// recordingSummary counts hosts by status, and names those that need attention.
+func recordingSummary(hosts []sessions.HostRecording, unknown error) string {
+	switch {
+	case unknown != nil:
+		return "the status of the hosts is unknown: " + unknown.Error()
+	case len(hosts) == 0:
+		return "no hosts match"
+	}
+	names := map[string][]string{}
+	for _, h := range hosts {
+		names[h.Status] = append(names[h.Status], h.Name)
+	}
+	var parts []string
+	for _, status := range sessions.RecordingStatuses {
+		part := fmt.Sprintf("%d %s", len(names[status]), status)
+		if len(names[status]) > 1 {
+			part = strings.Replace(part, "needs", "need", 1)
+		}
+		if status != sessions.RecordingOn && status != sessions.RecordingOff {
+			part += " (" + kit.CutWidth(nodeset.Fold(names[status]), 60) + ")"
+		}
+		if len(names[status]) > 0 {
+			parts = append(parts, part)
+		}
+	}
+	return kit.Count(len(hosts), "host") + ": " + strings.Join(parts, ", ")
+}
+
+func recordedHosts(p *fleet.RecordingPolicy) string {
+	var words []string
+	for i, f := range slices.Concat(p.Labels, p.Without) {
+		switch values := strings.Join(f.Values, ","); {
+		case i < len(p.Labels) && len(f.Values) == 0:
+			words = append(words, f.Key)
+		case i < len(p.Labels):
+			words = append(words, f.Key+"="+values)
+		default:
+			words = append(words, f.Key+"!="+kit.FirstOf(values, "*"))
+		}
+	}
+	return kit.FirstOf(strings.Join(words, " "), "all")
+}
+
+var onOrOff = map[bool]string{true: "on", false: "off"}
+
+func (e *CLI) recordingLs(c *cli.Context, api *client.Client) error {
+	all, err := sessions.RecordingPolicies(c.Context, api)
+	if err != nil {
+		return err
+	}
+	t := kit.NewTable("NAME", "VERSION", "HOSTS", "AUDITORS", "SYSLOG", "CHANGED", "BY")
+	for _, p := range all {
+		t.Add(p.Name, fmt.Sprint(p.Version), recordedHosts(&p.RecordingPolicy), fmt.Sprint(len(p.Auditors)), onOrOff[p.Syslog], kit.Date(p.Modified), string(p.Operator))
+	}
+	names := operator.Map(all, func(p *sessions.RecordingPolicy) string { return p.Name })
+	return e.Print(c, kit.Result{Value: map[string]any{"Policies": all}, Names: names, Table: t.Write})
+}
+
+func (e *CLI) recordingShow(c *cli.Context, api *client.Client) error {
+	p, err := sessions.FindRecordingPolicy(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	return e.Print(c, kit.Result{Value: p, Names: []string{p.Name}, Table: func(w io.Writer) {
+		kit.Properties(w, "name", p.Name, "version", fmt.Sprint(p.Version), "hosts", recordedHosts(&p.RecordingPolicy), "auditors", strings.Join(p.Auditors, " "),
+			"syslog", onOrOff[p.Syslog], "changed", kit.Date(p.Modified), "by", string(p.Operator),
+			"status", recordingSummary(sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{}, p.Name)))
+	}})
+}
+
+func (e *CLI) recordingStatus(c *cli.Context, api *client.Client) error {
+	hosts, err := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{Nodes: c.Args().Slice()}, "")
+	if err != nil {
+		return err
+	}
+	names := operator.Map(hosts, func(h sessions.HostRecording) string { return string(h.InstanceId) })
+	return e.Print(c, kit.Result{Value: map[string]any{"Hosts": hosts}, Names: names, Table: func(w io.Writer) {
+		t := kit.NewTable("HOST", "STATUS", "SOURCE", "SYSLOG", "REASON")
+		for _, h := range hosts {
+			var sources []string
+			if h.HostAuditors {
+				sources = []string{"(host)"}
+			}
+			source, syslog := strings.Join(append(sources, h.Policies...), ","), onOrOff[h.Syslog]
+			if h.Status == sessions.RecordingUnknown || h.Status == sessions.RecordingNeedsUpgrade {
+				source, syslog = "", ""
+			}
+			t.Add(h.Name, h.Status, source, syslog, h.Reason)
+		}
+		t.Write(w)
+		e.Say(kit.EscapeCell(recordingSummary(hosts, nil)))
+	}})
+}

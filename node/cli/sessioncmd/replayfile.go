@@ -1,0 +1,44 @@
+package sessioncmd
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"filippo.io/age"
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/feature/recordings"
+	"fleet/node/feature/session"
+)
+
+// isRecordingFile tells a path from a session ID, which has no dot or slash.
+func isRecordingFile(arg string) bool { return strings.ContainsAny(arg, `./\`) }
+
+// replayFile plays a recording that was downloaded from a bucket. It needs no fleet.
+func (e *CLI) replayFile(c *cli.Context, keys []age.Identity, pause time.Duration) error {
+	f, err := os.Open(c.Args().First())
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	plain := bufio.NewReader(recordings.OpenFile(f, keys...))
+	if _, err := plain.Peek(1); errors.As(err, new(*age.NoIdentityMatchError)) {
+		return err
+	} else if err != nil {
+		return fmt.Errorf("%s is not a valid recording: %w", f.Name(), err)
+	}
+	if c.Bool("cast") {
+		_, err := io.Copy(e.Out, plain)
+		return err
+	}
+	r, err := session.OpenRecording(plain)
+	if err != nil {
+		return err
+	}
+	return session.Player{Speed: c.Float64("speed"), Pause: pause}.Play(c.Context, e.Out, r)
+}

@@ -1,0 +1,208 @@
+package sessioncmd
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/commandcmd"
+	"fleet/node/cli/kit"
+	"fleet/node/feature/recordings"
+	"fleet/node/feature/session"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+	"fleet/node/operator/sessions"
+)
+
+func (e *CLI) SessionCommand() *cli.Command {
+	e.Offer(commandcmd.RecentCommands("sessions", run.Sessions.Filters), "SESSION")
+	return &cli.Command{
+		Name: "session", Aliases: []string{"sessions"}, Category: kit.CategoryNouns, Usage: "list, replay and kill sessions",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list sessions, newest first",
+				Description: `Lists sessions opened with "fleet shell", "fleet exec" or ssh.
+
+Recorded and emergency sessions are listed for a year, others for 30 days. --since
+and --until take a duration (2h, 7d) or a time (yesterday, 2026-07-07). The table
+shortens long values; JSON does not.
+
+Examples:
+  fleet session ls
+  fleet session ls --host web1 --operator kim --since 7d
+  fleet session ls --limit 200 -o json` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{
+					&cli.IntFlag{Name: "limit", Value: 50, Usage: "list at most `N` sessions (default 50)"},
+					&cli.StringFlag{Name: "host", Aliases: []string{"node"}, Usage: "only sessions on `NODE`, a name or an ID"},
+					&cli.StringFlag{Name: "operator", Usage: "only sessions opened by the operator `NAME`"},
+					&cli.StringFlag{Name: "user", Usage: "only sessions of the host account `NAME`"},
+					&cli.StringFlag{Name: "since", Usage: "only sessions opened after `WHEN`, a duration or a time"},
+					&cli.StringFlag{Name: "until", Usage: "only sessions opened before `WHEN`; a date includes that day"},
+					&cli.BoolFlag{Name: "emergency", Usage: "only sessions opened with the root key"},
+				}, kit.ReadFlags()),
+			}, 0, 0, e.sessionLs),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SESSION", Usage: "show a session's commands, files and forwarded addresses",
+				Description: `SESSION is an ID, a prefix of one, or "last" for your own most recent session.
+
+Examples:
+  fleet session show 6d5f
+  fleet session show last` + kit.RequestExits,
+				Flags: kit.ReadFlags(),
+			}, 1, 1, e.sessionShow),
+			kit.Leaf(&cli.Command{
+				Name: "replay", ArgsUsage: "SESSION --identity FILE", Usage: "replay the recording of a session",
+				Description: `Replays a recording, even of an open session. Requires the ReplaySession permission
+and the private key of one of the host's auditors, to whom recordings are encrypted:
+see "fleet session recording put".
+
+Examples:
+  fleet session replay 6d5f --identity auditor.key
+  fleet session replay 6d5f --identity auditor.key --speed 4 --pause 2s
+  fleet session replay 6d5f --identity auditor.key --cast > session.cast` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{
+					&cli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` with the age private key that decrypts the recording"},
+					&cli.Float64Flag{Name: "speed", Value: 1, Usage: "play at `N` times the original speed; 0 prints everything at once (default 1)"},
+					&cli.StringFlag{Name: "pause", Usage: "limit pauses to `DURATION`, such as 2s"},
+					&cli.BoolFlag{Name: "cast", Usage: "write the decrypted recording in asciinema format"},
+				}, kit.ClientFlags()),
+			}, 1, 1, e.sessionReplay),
+			kit.Leaf(&cli.Command{
+				Name: "kill", ArgsUsage: "SESSION", Usage: "kill a session and all its processes",
+				Description: `Stops the session's input and kills its processes, including detached ones.
+SendCommand or StartSession permits killing your own sessions, CancelCommand those of
+other operators.
+
+Examples:
+  fleet session kill 6d5f
+
+Exit codes: 0 killed or already ended, 1 request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
+				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, 1, e.sessionKill),
+			e.recordingCommand(),
+		},
+	}
+}
+
+func (e *CLI) sessionLs(c *cli.Context) error {
+	if c.Int("limit") < 1 {
+		return kit.Usagef("invalid --limit %d: expected 1 or more", c.Int("limit"))
+	}
+	q, filters, err := sessions.Filter{
+		Host: c.String("host"), User: c.String("user"), Operator: c.String("operator"),
+		Since: c.String("since"), Until: c.String("until"), Emergency: c.Bool("emergency"),
+	}.Query(e.Now())
+	if err != nil {
+		return err
+	}
+	api, err := e.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	all, err := e.sessions(api).List(c.Context, q, filters, c.Int("limit"))
+	if err != nil {
+		return err
+	}
+	names := operator.Map(all, func(s sessions.View) string { return s.CommandId })
+	t := kit.NewTable("ID", "HOST", "USER", "OPERATOR", "BEGAN", "TOOK", "STATUS", "REASON", "DID", "EXIT", "ENDING", "SOURCE", "RECORDED")
+	cell := func(text string, width int) string { return kit.CutWidth(kit.EscapeCell(text), width) }
+	for _, s := range all {
+		did, more := s.FirstEvent()
+		if did = cell(did, 48); more > 0 {
+			did += fmt.Sprintf(" (%d more)", more)
+		}
+		t.Add(s.CommandId[:8], cell(s.Name, 64), cell(s.User, 32), cell(s.Operator, 64), kit.Date(s.Began), s.Took(e.Now()), s.Status,
+			cell(s.Reason, 32), did, s.Exit(), s.EndingText(), cell(s.Source, 52), s.Recorded)
+	}
+	return e.Print(c, kit.Result{Value: struct {
+		Sessions []sessions.View `json:"Sessions"`
+	}{all}, Names: names, Table: t.Write})
+}
+
+func (e *CLI) sessionShow(c *cli.Context) error {
+	api, end, err := e.ConnectWithin(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	s, err := e.sessions(api).Describe(c.Context, c.Args().First())
+	if err != nil {
+		return err
+	}
+	return e.Print(c, kit.Result{Value: s, Names: []string{s.CommandId}, Table: func(w io.Writer) {
+		kit.Properties(w, "ID", s.CommandId, "host", s.Name, "user", s.User, "operator", s.Operator, "reason", s.Reason, "began", kit.Date(s.Began),
+			"took", s.Took(e.Now()), "status", s.Status, "why", s.Why, "exit", s.Exit(), "ending", s.EndingText(), "source", s.Source, "recorded", s.Recorded)
+		for _, line := range s.Did {
+			fmt.Fprintln(w, kit.Escape(line))
+		}
+	}})
+}
+
+func (e *CLI) sessionKill(c *cli.Context) error {
+	api, end, err := e.ConnectWithin(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	id, ended, err := e.sessions(api).Kill(c.Context, c.Args().First())
+	if err != nil {
+		return err
+	}
+	if ended {
+		fmt.Fprintf(e.Err, "nothing to do: %s has already ended\n", id)
+		return nil
+	}
+	return commandcmd.On(e.Env).AwaitCancelled(c.Context, api, id, nil)
+}
+
+func (e *CLI) sessionReplay(c *cli.Context) error {
+	pause, err := kit.DurationFlag(c, "pause")
+	if err != nil {
+		return err
+	}
+	if c.String("identity") == "" {
+		return kit.Usagef("--identity is required to decrypt the recording").WithHint("use --identity FILE with an auditor's private key")
+	}
+	keys, err := e.Identities(c)
+	if err != nil {
+		return err
+	}
+	if isRecordingFile(c.Args().First()) {
+		return e.replayFile(c, keys, pause)
+	}
+	api, end, err := e.ConnectWithin(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	id, err := e.sessions(api).FindID(c.Context, c.Args().First())
+	if err != nil {
+		return err
+	}
+	sealed, err := api.Recording(c.Context, id)
+	if err != nil {
+		return err
+	}
+	defer sealed.Close() //nolint:errcheck // only read
+	clear := recordings.Open(sealed, keys...)
+	if c.Bool("cast") {
+		_, err := io.Copy(e.Out, clear)
+		return err
+	}
+	r, err := session.OpenRecording(clear)
+	if err != nil {
+		return err
+	}
+	return session.Player{Speed: c.Float64("speed"), Pause: pause}.Play(c.Context, e.Out, r)
+}
+
+func (e *CLI) sessions(api *client.Client) sessions.Reader {
+	return sessions.Reader{API: api, Now: e.Now, Incomplete: func(voters []string) {
+		fmt.Fprintf(e.Err, "warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n", kit.EscapeCell(strings.Join(voters, ", ")))
+	}}
+}

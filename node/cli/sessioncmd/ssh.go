@@ -1,0 +1,136 @@
+package sessioncmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/sessions"
+)
+
+func (e *CLI) SSHConfigCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "ssh-config", Category: kit.CategoryDaily, Usage: "print an SSH configuration for ssh, scp, sftp, rsync and Ansible",
+		Description: `Prints lines for ~/.ssh/config that let any tool that uses ssh connect to HOST.FLEET.
+Hosts need no SSH server or authorized keys.
+
+Examples:
+  fleet ssh-config >> ~/.ssh/config
+  ssh web1.acme
+  rsync -a site/ web1.acme:/srv/site/
+  ansible all -i web1.acme,web2.acme -m setup` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Value: "root", Usage: "log in as the user `NAME` unless another is given (default root)"},
+		}, kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 0, 0, e.sshConfig)
+}
+
+func (e *CLI) SSHProxyCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "ssh-proxy", Category: kit.CategoryDaily, Hidden: true, Usage: "connect ssh to a host, as its ProxyCommand", ArgsUsage: "[USER@]HOST",
+		Description: `Connects stdin and stdout to the SSH server in the host's agent, after saving that
+server's host key for ssh to verify. See "fleet ssh-config".
+
+Examples:
+  fleet ssh-proxy root@web1.acme
+  ssh -o ProxyCommand="fleet ssh-proxy %r@%h" web1.acme
+
+Exit codes: 0 session ended, 255 connection failed, 64 usage error`,
+		Flags: kit.Flags(sessionFlags(), kit.ClientFlags()),
+	}, 1, 1, e.sshProxy)
+}
+
+// KnownHosts is the file of the keys of hosts' SSH servers. It begins with a dot, so
+// that it is no context.
+func (e *CLI) KnownHosts() (string, error) {
+	dir := e.CredentialDir()
+	if dir == "" {
+		return "", fleet.Errorf(fleet.Invalid, "cannot store SSH host keys: no home directory").WithHint("set HOME or XDG_CONFIG_HOME")
+	}
+	return filepath.Join(dir, ".known_hosts"), nil
+}
+
+func (e *CLI) sshConfig(c *cli.Context) error {
+	known, err := e.KnownHosts()
+	if err != nil {
+		return err
+	}
+	program, err := e.Program()
+	if err != nil {
+		return err
+	}
+	cred, path, err := e.Credential(c)
+	if err != nil {
+		return e.NameFleet(c, err)
+	}
+	words := []string{program, "ssh-proxy"}
+	if path == "" {
+		e.Say("note: the credential is not in a file, so set FLEET_CREDENTIAL wherever you run ssh")
+	} else if path, err := filepath.Abs(path); err == nil {
+		words = append(words, "--credential", path)
+	}
+	addresses, err := e.Addresses(c)
+	if err != nil {
+		return err
+	}
+	for _, a := range addresses {
+		words = append(words, "--connect", a)
+	}
+	for i, w := range words {
+		words[i] = kit.ShellWord(strings.ReplaceAll(w, "%", "%%")) // ssh replaces what begins with a percent sign, then a shell reads it
+	}
+	fmt.Fprintf(e.Out, `# The hosts of %[1]s, for ssh and all that uses it: ssh HOST.%[1]s
+Host *.%[1]s
+    ProxyCommand %[2]s %%r@%%h
+    User %[3]s
+    UserKnownHostsFile "%[4]s"
+    StrictHostKeyChecking yes
+    Ciphers aes128-gcm@openssh.com
+    ForwardAgent no
+    ForwardX11 no
+    ServerAliveInterval 30
+`, cred.Name, strings.Join(words, " "), c.String("user"), strings.ReplaceAll(known, "%", "%%"))
+	return nil
+}
+
+func (e *CLI) sshProxy(c *cli.Context) error {
+	typed, o, err := e.sessionOptions(c)
+	if err != nil {
+		return err
+	}
+	if err := e.proxy(c, typed, o); err != nil {
+		e.Fail(err)
+		return kit.ExitError(kit.ExitSession)
+	}
+	return nil
+}
+
+func (e *CLI) proxy(c *cli.Context, typed string, o sessions.Options) error {
+	known, err := e.KnownHosts()
+	if err != nil {
+		return err
+	}
+	o.Qualified = true
+	v, err := e.openSession(c, typed, o)
+	if err != nil {
+		return err
+	}
+	defer v.Conn.Close() //nolint:errcheck // the session is over
+	if err := v.KeepHostKey(known, typed); err != nil {
+		return fmt.Errorf("cannot store the SSH host key: %w", err)
+	}
+	stop := context.AfterFunc(c.Context, func() { _ = v.Conn.Close() })
+	defer stop()
+	go func() { // ends with this process: nothing ends a read of a pipe
+		_, _ = io.Copy(v.Conn, e.In) // ssh may leave at any time
+		_ = v.Conn.Close()
+	}()
+	_, _ = io.Copy(e.Out, v.Conn) // SSH has its own farewell; one that is missing ssh tells of
+	return nil
+}

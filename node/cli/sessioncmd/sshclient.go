@@ -1,0 +1,151 @@
+package sessioncmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/cli/kit"
+	"fleet/node/feature/session"
+	"fleet/node/operator"
+	"fleet/node/operator/sessions"
+)
+
+// remoteProgram is what shell or exec runs.
+type remoteProgram struct {
+	command  string // "" is a login shell
+	terminal bool
+	modes    ssh.TerminalModes // of the local terminal, before it was made raw
+}
+
+// inSession runs a program on the host that the first argument names, and returns its
+// exit code as an exitError.
+func (e *CLI) inSession(c *cli.Context, p remoteProgram) error {
+	host, o, err := e.sessionOptions(c)
+	if err != nil {
+		return err
+	}
+	open := e.openSession
+	if c.IsSet("root-key") {
+		open = e.openEmergency
+	}
+	v, err := open(c, host, o)
+	if c.IsSet("root-key") && errors.As(err, new(*operator.UsageError)) { // any other failure to connect exits with 255
+		return err
+	}
+	if err == nil {
+		err = e.runRemote(c.Context, v, p)
+	}
+	return e.sessionExit(c.Context, err)
+}
+
+// sessionExit reports how a session ended and converts that to an exit code.
+func (e *CLI) sessionExit(ctx context.Context, err error) error {
+	var ended *ssh.ExitError
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, &ended):
+		if ended.Signal() != "" && ended.Msg() != "" {
+			fmt.Fprintf(e.Err, "%s\n", kit.Escape(ended.Msg()))
+		}
+		if ended.ExitStatus()%256 == 0 { // from Windows; Unix would truncate it to success
+			return kit.ExitError(kit.ExitFailed)
+		}
+		return kit.ExitError(ended.ExitStatus())
+	case ctx.Err() != nil:
+		return kit.ExitError(kit.ExitSession)
+	}
+	e.Fail(sessions.Explain(err))
+	return kit.ExitError(kit.ExitSession)
+}
+
+// runRemote runs the program and closes the connection. It never waits for the network
+// or for local I/O itself, so it can always restore the terminal and return. Goroutines
+// that are blocked on the standard streams end with the process.
+func (e *CLI) runRemote(ctx context.Context, v *sessions.Session, p remoteProgram) error {
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	defer v.Close()
+	in := e.In
+	if p.terminal && e.InTTY {
+		p.modes = session.TerminalModes(os.Stdin)
+		restore, err := kit.RawTerminal(ctx, abort)
+		if err != nil {
+			return err
+		}
+		defer restore()
+		in = kit.WatchEscapes(ctx, in, abort)
+	}
+	done := make(chan error, 1)
+	go func() { done <- e.speakSSH(ctx, abort, v, p, in) }()
+	select {
+	case err := <-done:
+		return cmp.Or(context.Cause(ctx), err)
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (e *CLI) speakSSH(ctx context.Context, abort func(error), v *sessions.Session, p remoteProgram, in io.Reader) error {
+	client, err := v.Client(ctx, abort)
+	if err != nil {
+		return err
+	}
+	s, err := client.NewSession()
+	if err != nil {
+		return fmt.Errorf("start the session: %w", err)
+	}
+	s.Stdout, s.Stderr = abortingWriter{e.Out, abort}, abortingWriter{e.Err, abort}
+	stdin, err := s.StdinPipe()
+	if err != nil {
+		return err
+	}
+	if p.command == "" || p.terminal {
+		for _, name := range os.Environ() {
+			if name, value, _ := strings.Cut(name, "="); name == "LANG" || strings.HasPrefix(name, "LC_") {
+				_ = s.Setenv(name, value) // the host may not take it
+			}
+		}
+	}
+	if p.terminal {
+		if err := e.RequestTerminal(ctx, s, p.modes); err != nil {
+			return err
+		}
+	}
+	if p.command == "" {
+		err = s.Shell()
+	} else {
+		err = s.Start(p.command)
+	}
+	if err != nil {
+		return fmt.Errorf("start the program: %w", err)
+	}
+	go func() {
+		_, _ = io.Copy(stdin, in) // the program may exit before its input ends
+		_ = stdin.Close()
+	}()
+	return s.Wait()
+}
+
+// abortingWriter ends the session when local output fails. Otherwise the remote program
+// would block forever on output that nobody reads.
+type abortingWriter struct {
+	to    io.Writer
+	abort func(error)
+}
+
+func (w abortingWriter) Write(b []byte) (int, error) {
+	n, err := w.to.Write(b)
+	if err != nil {
+		w.abort(kit.ExitError(kit.ExitSession)) // results.outcome reports errors of stdout
+	}
+	return n, err
+}

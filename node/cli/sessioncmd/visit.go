@@ -1,0 +1,92 @@
+package sessioncmd
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/credentials"
+	"fleet/node/operator/sessions"
+)
+
+// sessionFlags are those of each command that opens a session.
+func sessionFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "log in as the user `NAME`, like USER@HOST (default root)"},
+		&cli.StringFlag{Name: "reason", Usage: "`TEXT` that explains the session's purpose, shown by fleet session ls"},
+	}
+}
+
+// sessionOptions reads the argument [USER@]HOST and the session flags.
+func (e *CLI) sessionOptions(c *cli.Context) (host string, o sessions.Options, err error) {
+	host, user, err := sessions.ParseTarget(c.Args().First(), c.String("user"))
+	if err != nil {
+		return "", o, err
+	}
+	return host, sessions.Options{User: user, Reason: c.String("reason"), Dial: e.Dial, Now: e.Now, Notes: e.Notes, Waiting: func(host string, limit time.Duration) {
+		fmt.Fprintf(e.Err, "waiting for %s, up to %s\n", kit.EscapeCell(host), kit.Short(limit))
+	}}, nil
+}
+
+// openSession connects to the quorum and opens a session on host.
+func (e *CLI) openSession(c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
+	api, err := e.Connect(c)
+	if err != nil {
+		return nil, err
+	}
+	defer api.Close()
+	return sessions.Open(c.Context, api, host, o)
+}
+
+// shellFlags returns the flags that shell and exec share.
+func shellFlags() []cli.Flag {
+	return kit.Flags(sessionFlags(), []cli.Flag{
+		&cli.StringFlag{Name: "root-key", Action: checkEmergencyFlags,
+			Usage: "emergency access without a quorum, using the root key in `FILE`; HOST is a name or ADDRESS[:PORT]"},
+		&cli.StringFlag{Name: "host-id", Action: checkEmergencyFlags, Usage: "with --root-key, connect only if the host has this node `ID`"},
+	}, kit.ClientFlags())
+}
+
+func checkEmergencyFlags(c *cli.Context, _ string) error {
+	_, err := fleet.ParseNodeID(c.String("host-id"))
+	switch {
+	case c.String("root-key") == "":
+		return kit.Usagef("emergency access requires --root-key FILE")
+	case c.IsSet("host-id") && err != nil:
+		return kit.Usagef("--host-id: %s", err)
+	case c.IsSet("connect"):
+		return kit.Usagef("--connect cannot be used with --root-key").WithHint("specify the host's address as HOST")
+	case len(c.String("reason")) > fleet.MaxSessionReason:
+		return kit.Usagef("--reason is longer than %d bytes", fleet.MaxSessionReason)
+	}
+	return nil
+}
+
+// openEmergency opens a session with the root key.
+func (e *CLI) openEmergency(c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
+	file, root, err := e.OpenRootKey(c)
+	if err != nil {
+		return nil, err
+	}
+	address, node, err := sessions.Locate(c.Context, e.Local(c), file, host)
+	if err != nil {
+		return nil, err
+	}
+	addresses, err := credentials.ParseAddresses("host", []string{address})
+	if err != nil {
+		return nil, err
+	}
+	s, peer, err := sessions.OpenEmergency(c.Context, file, root, addresses[0], cmp.Or(fleet.NodeID(c.String("host-id")), node), o)
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(e.Err, "emergency session %s on %s (%s)\n", s.ID, peer.Node, s.Host)
+	if e.Now().After(peer.NotAfter) {
+		fmt.Fprintf(e.Err, "warning: the host's certificate expired on %s\n", peer.NotAfter.UTC().Format(time.DateOnly))
+	}
+	return s, nil
+}

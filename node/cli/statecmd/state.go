@@ -1,0 +1,305 @@
+package statecmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/association"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/window"
+)
+
+const (
+	rolloutExits = `
+
+Exit codes: 0 success, 1 the rollout was cancelled or could not start, or the wait was
+interrupted, 2 hosts failed, were offline or were not started, 3 no quorum,
+4 permission denied, 64 usage error`
+
+	strictExits = `
+
+Exit codes: 0 success, 1 request failed, 2 --strict found a problem, 3 no quorum,
+4 permission denied, 64 usage error`
+)
+
+func (e *CLI) StateCommand() *cli.Command {
+	e.Offer(kit.OneOf(operator.Map(association.Severities, strings.ToLower)...), "SEVERITY")
+	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
+	strict := func() cli.Flag {
+		return &cli.BoolFlag{Name: "strict", Usage: "exit with code 2 if a host is failed, drifted or unknown, or a rollout failed or cannot start"}
+	}
+	return &cli.Command{
+		Name: "state", Aliases: []string{"association", "associations"}, Category: kit.CategoryNouns, Usage: "keep hosts in a desired state with associations",
+		Subcommands: []*cli.Command{
+			kit.Interruptible(e.statePutCommand()),
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list associations and how many hosts are in sync",
+				Description: `Each host counts once, by its last run:
+
+  in sync    the run succeeded and changed nothing
+  corrected  the run succeeded and changed something
+  drifted    the run only checked, and found something to change
+  failed     the run failed
+  unknown    the host has no current result; "fleet state show" gives the reason
+
+Examples:
+  fleet state ls
+  fleet state ls --host web1
+  fleet state ls --strict -o json` + strictExits,
+				Flags: append(kit.ReadFlags(), &cli.StringFlag{Name: "host", Usage: "list the associations of `HOST`, with its status for each"}, strict()),
+			}, 0, 0, e.Connected(e.stateLs)),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show an association and the status of its hosts",
+				Description: `Hosts are grouped by status, reason and changes. A host that needed three corrections
+in seven days is listed under recurring drift.
+
+Examples:
+  fleet state show no-telnet
+  fleet state show no-telnet --content > no-telnet.yaml` + strictExits,
+				Flags: append(kit.ReadFlags(), &cli.BoolFlag{Name: "content", Usage: `print the association as a file for "fleet state put"`}, strict()),
+			}, 1, 1, stored.On(e.Env).ForNames(e.stateShow)),
+			kit.Leaf(&cli.Command{
+				Name: "run", ArgsUsage: "NAME", Usage: "roll out an association now and wait for the result",
+				Description: `Applies the newest version on the canaries, then on the other online hosts. If a rollout
+is already running, waits for that one. The voters drive the rollout, so it continues if
+you press Ctrl-C. To stop it, pause the association.
+
+Example:
+  fleet state run no-telnet` + rolloutExits,
+				Flags: kit.Flags(followFlags(), kit.OutputFlag(), kit.ClientFlags()),
+			}, 1, 1, stored.On(e.Env).ForNames(e.stateRun)),
+			kit.Leaf(&cli.Command{
+				Name: "history", ArgsUsage: "[NAME [HOST]]", Usage: "list rollouts, or the recent runs on one host",
+				Description: `Without a HOST, lists the rollouts of one association or of all, newest first.
+
+Scheduled runs are recorded only on each host. With a HOST, which must be online, lists
+its recent runs, the time of its next run, and the output of its last run.
+
+Examples:
+  fleet state history no-telnet
+  fleet state history no-telnet web1` + kit.RequestExits,
+				Flags: append(kit.ReadFlags(), &cli.IntFlag{Name: "limit", Value: 20, Usage: "list at most `N` rollouts or runs; 0 lists all (default 20)"}),
+			}, 0, 2, e.Connected(e.stateHistory)),
+			kit.Leaf(&cli.Command{
+				Name: "pause", ArgsUsage: "NAME...", Usage: "stop applying associations",
+				Description: `Hosts stop applying the association, and a rollout in progress is stopped. Offline hosts
+continue until they reconnect. The association stays paused if you put it again.
+
+Example:
+  fleet state pause no-telnet` + kit.RequestExits, Flags: changeFlags(),
+			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.statePause(c, api, true) })),
+			kit.Leaf(&cli.Command{
+				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused associations",
+				Description: `Changes that were made during the pause are rolled out now.
+
+Example:
+  fleet state resume no-telnet` + kit.RequestExits, Flags: changeFlags(),
+			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.statePause(c, api, false) })),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete associations",
+				Description: `Hosts stop applying the association, but keep what it has applied. Offline hosts continue
+until they reconnect. To undo its effect, first put it with the opposite state.
+
+Example:
+  fleet state rm no-telnet` + kit.RequestExits, Flags: changeFlags(),
+			}, 1, -1, stored.On(e.Env).ForNames(e.stateRm)),
+		},
+	}
+}
+
+// strictly returns the exit code of a listing.
+func strictly(c *cli.Context, healthy bool, err error) error {
+	if err == nil && !healthy && c.Bool("strict") {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return err
+}
+
+func (e *CLI) stateLs(c *cli.Context, api *client.Client) error {
+	if c.IsSet("host") {
+		return e.stateOfHost(c, api)
+	}
+	all, err := associations.List(c.Context, api)
+	if err != nil {
+		return err
+	}
+	t, healthy := kit.NewTable("NAME", "HOSTS", "SCHEDULE", "NOTES"), true
+	for _, v := range all {
+		t.Add(v.Name, syncText(v.Hosts), v.Schedule, associations.Notes(&v, associations.Unapplied(c.Context, api, &v)))
+		healthy = healthy && associations.Healthy(&v)
+	}
+	names := operator.Map(all, func(v fleet.AssociationView) string { return v.Name })
+	err = e.Print(c, kit.Result{Value: fleet.DescribeAssociationsResult{Associations: all}, Names: names, Table: t.Write})
+	for _, v := range all {
+		e.WarningLines(associations.ProblemWarnings(&v))
+	}
+	e.NoteHidden(c, api)
+	return strictly(c, healthy, err)
+}
+
+func (e *CLI) stateOfHost(c *cli.Context, api *client.Client) error {
+	if c.String("host") == "" {
+		return kit.Usagef("--host is empty")
+	}
+	host, err := targets.One(c.Context, api, c.String("host"), true)
+	if err != nil {
+		return err
+	}
+	all, err := associations.OfHost(c.Context, api, host.InstanceId)
+	if err != nil {
+		return err
+	}
+	t, healthy := kit.NewTable("NAME", "STATUS", "VERSION", "SINCE", "DETAILS"), true
+	for _, h := range all {
+		t.Add(h.Name, syncWords[h.Status], versionNumber(h.Version), kit.Date(h.Since), associations.HostDetails(&h))
+		healthy = healthy && associations.Compliant(&h)
+	}
+	names := operator.Map(all, func(h fleet.AssociationHost) string { return h.Name })
+	return strictly(c, healthy, e.Print(c, kit.Result{Value: fleet.DescribeAssociationHostsResult{Hosts: all}, Names: names, Table: t.Write}))
+}
+
+func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
+	name := c.Args().First()
+	if c.Bool("content") {
+		a, err := associations.Content(c.Context, api, name)
+		if err == nil {
+			_, err = e.Out.Write((&folder.AssociationFile{Name: name, Association: *a}).Format())
+		}
+		return err
+	}
+	d, err := associations.Describe(c.Context, api, name)
+	if err != nil {
+		return err
+	}
+	err = e.Print(c, kit.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) {
+		writeAssociation(w, d, associations.Unapplied(c.Context, api, &d.AssociationView))
+		if r := d.Rollout; r != nil && !r.Activated {
+			if i := slices.IndexFunc(r.Steps, func(s fleet.StepView) bool { return s.Hosts.Failed > 0 }); i >= 0 {
+				e.Notes([]string{"see the output of the rollout with: fleet command output " + string(r.Steps[i].CommandId)})
+			}
+		}
+		if i := slices.IndexFunc(d.HostStatus, func(h fleet.AssociationHost) bool { return h.Status == fleet.SyncFailed }); i >= 0 {
+			e.Notes([]string{fmt.Sprintf("see a host's output with: fleet state history %s %s", name, d.HostStatus[i].Host)})
+		}
+	}})
+	e.WarningLines(associations.ProblemWarnings(&d.AssociationView))
+	e.NoteHidden(c, api)
+	return strictly(c, associations.Healthy(&d.AssociationView), err)
+}
+
+func (e *CLI) stateHistory(c *cli.Context, api *client.Client) error {
+	name, limit := c.Args().First(), c.Int("limit")
+	if limit < 0 {
+		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
+	}
+	if err := window.CheckName(name); err != nil && c.NArg() > 0 {
+		return err
+	}
+	if c.NArg() == 2 {
+		return e.stateRuns(c, api, limit)
+	}
+	read := limit
+	if limit > 0 {
+		read++ // a rollout is compared with the one before it
+	}
+	known, err := associations.History(c.Context, api, name, read)
+	if err != nil {
+		return err
+	}
+	all := known
+	if limit > 0 {
+		all = known[:min(limit, len(known))]
+	}
+	if len(all) == 0 {
+		e.Notes([]string{"there are no rollouts yet"})
+	}
+	ids := operator.Map(all, func(r fleet.ExecutionView) string { return r.ExecutionId })
+	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: ids, Table: func(w io.Writer) { writeRollouts(w, known, len(all), name == "") }})
+}
+
+func (e *CLI) stateRuns(c *cli.Context, api *client.Client, limit int) error {
+	name := c.Args().First()
+	host, own, err := associations.HostRuns(c.Context, api, name, c.Args().Get(1))
+	if err != nil {
+		return err
+	}
+	if len(own.Runs) == 0 {
+		e.Notes([]string{fmt.Sprintf("%s has not run %s", host.Name, name)})
+	}
+	if limit > 0 {
+		own.Runs = own.Runs[:min(limit, len(own.Runs))]
+	}
+	ids := operator.Map(own.Runs, func(r fleet.AssociationRun) string { return string(r.CommandId) })
+	return e.Print(c, kit.Result{Value: own, Names: ids, Table: func(w io.Writer) { writeHostRuns(w, own.Runs, own.Next) }})
+}
+
+func (e *CLI) statePause(c *cli.Context, api *client.Client, paused bool) error {
+	changed := false
+	for _, name := range c.Args().Slice() {
+		before, err := associations.SetPaused(c.Context, api, name, paused)
+		if err != nil {
+			return err
+		}
+		if before.Paused == paused {
+			continue
+		}
+		if changed = true; paused {
+			e.noteCancelled(before)
+		} else if before.ActiveVersion != before.Version {
+			e.noteResumed(c, api, name)
+		}
+	}
+	if changed && paused {
+		e.Notes([]string{"offline hosts continue until they reconnect"})
+	}
+	return stored.On(e.Env).IfUnchanged(changed, nil)
+}
+
+// noteResumed says what becomes of a version that is not active. A rollout that failed does not restart.
+func (e *CLI) noteResumed(c *cli.Context, api *client.Client, name string) {
+	switch v, err := associations.State(c.Context, api, name); {
+	case err != nil:
+	case associations.Busy(v) || associations.Passed(v):
+		e.Notes([]string{fmt.Sprintf("version %d is rolled out automatically; see the result with: fleet state show %s", v.Version, name)})
+	default:
+		e.Notes([]string{fmt.Sprintf("the rollout of version %d did not pass; try again with: fleet state run %s", v.Version, name)})
+	}
+}
+
+func (e *CLI) noteCancelled(v *fleet.AssociationView) {
+	if associations.Rolling(v) {
+		e.Notes([]string{fmt.Sprintf("stopping the rollout of %s: hosts that have started finish their run, and no others start", v.Name)})
+	}
+}
+
+func (e *CLI) stateRm(c *cli.Context, api *client.Client) error {
+	all, err := associations.List(c.Context, api)
+	if err != nil {
+		return err
+	}
+	gone, err := definitions.Remove(c.Context, api, fleet.AssociationType, c.Args().Slice())
+	for _, note := range gone {
+		_ = e.RemovedBefore(note) // it prints the note
+	}
+	all = slices.DeleteFunc(all, func(v fleet.AssociationView) bool { return !slices.Contains(c.Args().Slice(), v.Name) })
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	for _, v := range all {
+		e.noteCancelled(&v)
+	}
+	e.Notes([]string{"hosts keep what was applied; offline hosts continue to apply it until they reconnect"})
+	return nil
+}

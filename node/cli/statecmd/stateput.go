@@ -1,0 +1,222 @@
+package statecmd
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/cli/stored"
+	"fleet/node/cli/windowcmd"
+	"fleet/node/fleet"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/association"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/window"
+)
+
+func (e *CLI) statePutCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "put", ArgsUsage: "NAME [-- PROGRAM [ARGUMENT...]]", Usage: "create or replace an association, and roll it out",
+		Description: `Stores an association: a document, command or patch scan that the selected hosts apply on
+their own schedule, even without a quorum. Hosts that match later apply it too. A script
+reports a correction by printing a line that starts with "changed: ".
+
+A change goes to one canary, then to 10% of the hosts at a time, and becomes active unless
+the canary or more than 10% of the hosts fail. Until then, hosts keep the previous version.
+The command waits for this rollout, which continues if you press Ctrl-C. Putting the same
+association again stores no version, but repeats a rollout that did not pass.
+
+--schedule takes rate(N minutes|hours|days), cron(MINUTE HOUR DAY MONTH WEEKDAY YEAR),
+boot or once. The flags replace the whole association; --owner alone changes only the
+owner, whose permissions it runs with. Labels are evaluated continuously. Host names,
+patterns, saved targets and document versions are resolved now.
+
+Examples:
+  fleet state put no-telnet --label role=web --schedule 'rate(30 minutes)' --document Fleet-Port Port=23 State=closed
+  fleet state put motd --all --document Fleet-File Path=/etc/motd --param-from Content=motd.txt
+  fleet state put scan --all --schedule 'cron(0 3 ? * * *)' --timezone Europe/Berlin --patch-scan
+  fleet state put warm-cache --label role=web --schedule boot -- /opt/app/warm-cache
+  fleet state put --file no-telnet.yaml` + rolloutExits,
+		Flags: kit.Flags(stateFlags(), []cli.Flag{
+			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional"},
+			&cli.BoolFlag{Name: "paused", Usage: "also pause the association, so that nothing is rolled out"},
+		}, kit.OwnerFlag(), followFlags(), kit.OutputFlag(), kit.ClientFlags()),
+	}, 0, -1, e.statePut)
+}
+
+// stateFlags define the content of an association.
+func stateFlags() []cli.Flag {
+	return kit.Flags([]cli.Flag{
+		&cli.StringFlag{Name: "schedule", Usage: "`WHEN` hosts apply it: rate(...), cron(...), boot or once (default " + association.DefaultSchedule + ")"},
+		&cli.StringFlag{Name: "timezone", Usage: "IANA time `ZONE` of a cron() schedule, such as Europe/Berlin (default UTC)"},
+		&cli.IntFlag{Name: "offset", Usage: "run `N` days after each cron() date, 1 to 6"},
+		&cli.BoolFlag{Name: "only-at-schedule", Usage: "run only at the cron() times: a change has no rollout or canary, and missed runs are skipped"},
+		&cli.StringFlag{Name: "severity", Usage: "compliance `SEVERITY`: critical, high, medium, low, informational or unspecified"},
+		&cli.StringFlag{Name: "description", Usage: "`TEXT` to store with the association"},
+	}, kit.SelectFlags(), []cli.Flag{
+		&cli.StringFlag{Name: "document", Usage: "apply the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"},
+	}, sending.DocumentFlags()[1:], []cli.Flag{
+		&cli.BoolFlag{Name: "check", Usage: "report drift without correcting it; short for Check=True"},
+		&cli.BoolFlag{Name: "follow-documents", Usage: "roll out each new default version of the document; its editors can then act as the owner"},
+		&cli.BoolFlag{Name: "patch-scan", Aliases: []string{"scan"}, Usage: "scan for missing patches"},
+		&cli.StringFlag{Name: "baseline", Usage: "scan with the patch baseline `NAME` instead of each host's own"},
+	}, windowcmd.TaskScriptFlags(), []cli.Flag{
+		&cli.StringFlag{Name: "user", Aliases: []string{"u", "run-as"}, Usage: "run the document or command as `USER` instead of root"},
+		&cli.StringFlag{Name: "timeout", Usage: "time out on each host after `DURATION` (default 30m for a scan, 1h for a command)"},
+		&cli.StringFlag{Name: "canary", Usage: "roll out to `N` hosts first, or to named ones, and continue only if they succeed (default 1)"},
+		&cli.StringFlag{Name: "concurrency", Usage: "roll out to at most `N` or N% of the hosts at a time (default 10%)"},
+		&cli.StringFlag{Name: "max-errors", Usage: "fail the rollout once more than `N` or N% of the hosts have failed (default 10%)"},
+	})
+}
+
+func (e *CLI) readAssociation(c *cli.Context) (in stored.PutInput[fleet.Association], _ error) {
+	line, err := windowcmd.ReadPutLine(c, "association", stateFlags())
+	in.Name, in.Explain = line.Name, func(err error) error { return err }
+	switch {
+	case err != nil:
+	case line.Path != "":
+		return stored.ReadPutFile(stored.On(e.Env), line, func(content []byte) (in stored.PutInput[fleet.Association], _ error) {
+			f, err := folder.ParseAssociationFile(content)
+			if err != nil {
+				return in, err
+			}
+			return stored.PutInput[fleet.Association]{f.Name, &f.Association, f.Locate, fleet.OperatorName(f.Owner), f.Paused}, nil
+		})
+	case !line.OwnerOnly:
+		in.Explain = windowcmd.ByFlag
+		in.Content, err = e.associationOfFlags(c, line)
+	}
+	return in, err
+}
+
+func (e *CLI) associationOfFlags(c *cli.Context, line stored.PutLine) (*fleet.Association, error) {
+	if err := checkStateFlags(c, len(line.Command) > 0 || c.IsSet("script")); err != nil {
+		return nil, err
+	}
+	hosts, tasks, err := windowcmd.On(e.Env).TasksOfFlags(c, line)
+	if err != nil {
+		return nil, err
+	}
+	a := &fleet.Association{
+		Description: c.String("description"), Schedule: c.String("schedule"), ScheduleTimezone: c.String("timezone"), ScheduleOffset: c.Int("offset"),
+		ApplyOnlyAtCronInterval: c.Bool("only-at-schedule"), ComplianceSeverity: c.String("severity"),
+	}
+	t := &tasks[0]
+	t.Targets = hosts
+	association.SetTask(a, t, c.IsSet("canary") && t.CanaryHosts == nil)
+	if c.Bool("check") {
+		if slices.ContainsFunc(slices.Collect(maps.Keys(a.Parameters)), func(name string) bool { return strings.EqualFold(name, "Check") }) {
+			return nil, kit.Usagef("--check and the parameter Check set the same value: remove one")
+		}
+		a.Parameters["Check"] = []string{"True"}
+	}
+	return a, nil
+}
+
+// checkStateFlags rejects missing flags, and flags that would have no effect.
+func checkStateFlags(c *cli.Context, command bool) error {
+	scan, document := c.Bool("scan"), c.IsSet("document")
+	switch {
+	case !scan && !document && !command:
+		return kit.Usagef("the association has nothing to apply").WithHint("add --document NAME, --script FILE, --patch-scan or -- COMMAND; put replaces the whole association")
+	case scan && document, scan && command, document && command:
+		return kit.Usagef("specify only one of --document, --patch-scan and a command").WithHint("to apply several steps, put them in a document")
+	}
+	return stored.CheckTaskFlags(c, []stored.FlagGroup{
+		stored.Require("baseline", "--patch-scan", scan),
+		stored.Require("param param-file param-from follow-documents check", "--document", document),
+		stored.Require("shell env workdir args", "a command", command),
+		stored.Require("user", "--document or a command", document || command),
+		stored.Require("timeout", "--patch-scan or a command", scan || command),
+	})
+}
+
+func (e *CLI) statePut(c *cli.Context) error {
+	in, err := e.readAssociation(c)
+	if err != nil {
+		return err
+	}
+	owner, err := kit.OwnerOption(c)
+	if err := cmp.Or(err, window.CheckName(in.Name)); err != nil {
+		return err
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		a, err := e.resolveAssociation(c, api, in)
+		if err != nil {
+			return in.Explain(err)
+		}
+		pause := c.Bool("paused") || in.Paused
+		if err := e.confirmImpact(c, in.Name, associations.ImpactOf(c.Context, api, in.Name, a, cmp.Or(owner, in.Owner)), pause); err != nil {
+			return err
+		}
+		done, err := associations.Put(c.Context, api, in.Name, a, cmp.Or(owner, in.Owner), pause)
+		if err != nil {
+			return in.Explain(err)
+		}
+		return e.afterPut(c, api, a, done)
+	})(c)
+}
+
+// confirmImpact reports what a put will do to hosts, and asks at most one question.
+func (e *CLI) confirmImpact(c *cli.Context, name string, impact associations.Impact, pause bool) error {
+	e.Notes(impact.Notes)
+	if n := len(impact.Dropped); n > 0 {
+		e.WarningLines([]fleet.Warning{{
+			Message: fmt.Sprintf("this change removes %s from %s: %s", name, kit.Count(n, "host"), kit.Cut(nodeset.Fold(impact.Dropped), windowcmd.MaxHostList)),
+			Remedy:  "if that is not intended, correct the labels or host names and put it again",
+		}})
+	}
+	if pause {
+		return nil
+	}
+	if impact.Repeats {
+		e.Notes([]string{fmt.Sprintf("any change runs %s again, also on the hosts that have already applied it", name)})
+		if e.InTTY {
+			return e.ConfirmUnlessYes(c, fmt.Sprintf("Run %s on %s now?", name, kit.Count(impact.Hosts, "host")))
+		}
+	}
+	return e.ConfirmMany(c, impact.Hosts)
+}
+
+func (e *CLI) resolveAssociation(c *cli.Context, api *client.Client, in stored.PutInput[fleet.Association]) (*fleet.Association, error) {
+	if in.Content == nil {
+		return associations.Content(c.Context, api, in.Name)
+	}
+	notes, err := associations.Resolve(c.Context, api, definitions.Store(c.Context, api), in.Content, e.Now())
+	e.Notes(notes)
+	return in.Content, err
+}
+
+// afterPut reports a put, and follows or repeats its rollout.
+func (e *CLI) afterPut(c *cli.Context, api *client.Client, a *fleet.Association, done definitions.PutResult) error {
+	v, err := associations.State(c.Context, api, done.Name)
+	if err != nil {
+		return fmt.Errorf("version %d is stored, but cannot be read back: %w", done.Version, err)
+	}
+	if c.String("output") == kit.FormTable {
+		if err := stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return "runs as " + string(v.Owner) }); err != nil {
+			return err
+		}
+	}
+	e.WarningLines(associations.Warnings(c.Context, api, a))
+	switch settled := done.Unchanged && !associations.Busy(v); {
+	case v.Paused:
+		e.Notes([]string{"the association is paused, so nothing is rolled out; resume it with: fleet state resume " + v.Name})
+		return e.printState(c, stateResult{AssociationView: v, Unchanged: done.Unchanged}, "")
+	case settled && (associations.Passed(v) || a.ApplyOnlyAtCronInterval && v.ActiveVersion == v.Version):
+		return e.printState(c, stateResult{AssociationView: v, Unchanged: true}, activeText(v))
+	case settled:
+		e.Say("the last rollout did not pass; trying again")
+		return e.startRollout(c, api, done)
+	}
+	return e.followRollout(c, api, done, "")
+}

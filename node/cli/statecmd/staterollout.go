@@ -1,0 +1,198 @@
+package statecmd
+
+// Following the rollout of an association.
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/cli/windowcmd"
+	"fleet/node/fleet"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/nodeset"
+)
+
+const maxFailures = 10 // distinct reasons that are printed
+
+func followFlags() []cli.Flag {
+	return kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "detach", Usage: "do not wait for the rollout"}}, kit.YesFlag("do not ask for confirmation"))
+}
+
+// stateResult is the result of "state put" and "state run".
+type stateResult struct {
+	*fleet.AssociationView
+	Unchanged bool                   `json:"Unchanged,omitempty"` // no version was stored
+	Failures  []associations.Failure `json:"Failures,omitempty"`
+}
+
+// printState prints a result, whose table form is lines.
+func (e *CLI) printState(c *cli.Context, r stateResult, lines ...string) error {
+	return e.Print(c, kit.Result{Value: r, Names: []string{r.Name}, Table: func(w io.Writer) {
+		for _, line := range lines {
+			if line != "" {
+				fmt.Fprintln(w, kit.EscapeCell(line))
+			}
+		}
+	}})
+}
+
+func activeText(v *fleet.AssociationView) string {
+	return fmt.Sprintf("version %d is active: %s", v.ActiveVersion, syncText(v.Hosts))
+}
+
+func (e *CLI) stateRun(c *cli.Context, api *client.Client) error {
+	v, err := associations.State(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	n, put := v.Hosts, definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true}
+	if associations.Busy(v) && !v.Paused {
+		if associations.Rolling(v) || v.Problem == "" { // otherwise the progress starts with the problem
+			e.Notes([]string{"a rollout is already running or waiting to start"})
+		}
+		return e.followRollout(c, api, put, "")
+	}
+	if err := e.ConfirmMany(c, n.InSync+n.Corrected+n.Drifted+n.Failed+n.Unknown); err != nil {
+		return err
+	}
+	return e.startRollout(c, api, put)
+}
+
+func (e *CLI) startRollout(c *cli.Context, api *client.Client, put definitions.PutResult) error {
+	id, err := associations.Start(c.Context, api, put.Name)
+	if err != nil {
+		return err
+	}
+	return e.followRollout(c, api, put, id)
+}
+
+// followRollout reports the progress of a version's rollout on stderr, then prints the result
+// and returns its exit code.
+func (e *CLI) followRollout(c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
+	if c.Bool("detach") {
+		v, err := associations.State(c.Context, api, put.Name)
+		if err != nil {
+			return err
+		}
+		e.Notes([]string{"see the result of the rollout with: fleet state show " + put.Name})
+		return e.printState(c, stateResult{AssociationView: v, Unchanged: put.Unchanged})
+	}
+	p := sending.ProgressLog{Env: sending.On(e.Env), Last: map[string]string{}}
+	v, err := associations.Follow(c.Context, api, put.Name, put.Version, started, associations.Progress{
+		Pending: func(v *fleet.AssociationView) {
+			p.Report("waiting", kit.FirstOf(v.Problem, "the rollout has not started yet"))
+		},
+		Rollout: func(r *fleet.ExecutionView, err error) {
+			if err == nil && r.Version != 0 && r.Version < put.Version {
+				p.Report("waiting", fmt.Sprintf("hosts are finishing their runs of version %d", r.Version))
+				return
+			}
+			p.Run(r, err, func(s *fleet.StepView) string {
+				if s.Canaries {
+					return "canaries"
+				}
+				return "hosts"
+			})
+		},
+	})
+	if err != nil {
+		if fleet.KindOf(err) != fleet.NotFound {
+			e.Say(fmt.Sprintf("the rollout was not stopped; see it with: fleet state show %[1]s, or stop it with: fleet state pause %[1]s", put.Name))
+		}
+		return err
+	}
+	r := stateResult{AssociationView: v, Unchanged: put.Unchanged}
+	switch {
+	case v.Version > put.Version:
+		return fleet.Errorf(fleet.Conflict, "version %d replaced version %d", v.Version, put.Version).WithHint("see the rollouts with: fleet state history %s", v.Name)
+	case v.Pending || v.Rollout == nil || v.Rollout.Version != 0 && v.Rollout.Version != put.Version:
+		return e.notStarted(c, r)
+	}
+	return e.rolloutEnded(c, api, r)
+}
+
+// inEffect says what hosts apply after a rollout that has not passed.
+func inEffect(v *fleet.AssociationView) string {
+	switch {
+	case v.Paused:
+		return "the association is paused"
+	case v.ActiveVersion == 0:
+		return "no version is active"
+	}
+	return fmt.Sprintf("version %d stays active", v.ActiveVersion)
+}
+
+func (e *CLI) notStarted(c *cli.Context, r stateResult) error {
+	if err := e.printState(c, r, fmt.Sprintf("the rollout of version %d has not started; %s", r.Version, inEffect(r.AssociationView))); err != nil {
+		return err
+	}
+	if e.WarningLines(associations.ProblemWarnings(r.AssociationView)); associations.WaitsForCanaries(r.AssociationView) {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return kit.ExitError(kit.ExitFailed)
+}
+
+func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (err error) {
+	rollout := r.Rollout
+	if r.Failures, err = associations.Failures(c.Context, api, rollout); err != nil {
+		e.Notes([]string{"cannot read why hosts failed: " + err.Error()})
+	}
+	ending := "passed"
+	if !rollout.Activated {
+		ending = associations.RolloutEnding(rollout)
+	}
+	lines := []string{kit.JoinSet(": ", "rollout "+ending, windows.Summary(rollout))}
+	for _, f := range r.Failures[:min(len(r.Failures), maxFailures)] {
+		lines = append(lines, fmt.Sprintf("  %s: %s", kit.Cut(nodeset.Fold(f.Hosts), windowcmd.MaxHostList), f.Reason))
+	}
+	switch {
+	case !rollout.Activated:
+		lines = append(lines, inEffect(r.AssociationView)+fallbackText(c, api, r.AssociationView))
+	case len(rollout.Steps) == 0: // there was nothing to try
+		e.Notes([]string{rollout.Reason})
+		lines = []string{fmt.Sprintf("version %d is active", r.ActiveVersion)}
+	default:
+		associations.AwaitReports(c.Context, api, rollout)
+		if now, err := associations.State(c.Context, api, r.Name); err == nil {
+			r.Hosts = now.Hosts
+		}
+		lines = append(lines, activeText(r.AssociationView))
+	}
+	if err := e.printState(c, r, lines...); err != nil {
+		return err
+	}
+	if len(r.Failures) > 0 {
+		e.Notes([]string{"see the output with: fleet command output " + string(r.Failures[0].CommandId)})
+	}
+	if rollout.Activated && rollout.Hosts.Offline > 0 {
+		e.Notes([]string{
+			"offline hosts that have not applied this version do so when they reconnect; the others keep their schedule",
+			"older agents count as offline until you upgrade them",
+		})
+	}
+	switch n := rollout.Hosts; {
+	case rollout.Status != fleet.ExecutionCancelled && n.Failed+n.Offline+n.Partial+n.NotStarted > 0:
+		return kit.ExitError(kit.ExitSome)
+	case !rollout.Activated:
+		return kit.ExitError(kit.ExitFailed)
+	}
+	return nil
+}
+
+// fallbackText says what becomes of the hosts that ran a version that did not pass.
+func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) string {
+	switch n := v.Rollout.Hosts; {
+	case n.Succeeded+n.Failed == 0 || v.Paused || v.ActiveVersion == v.Version:
+		return ""
+	case v.ActiveVersion != 0 && associations.Reapplies(c.Context, api, v):
+		return fmt.Sprintf("; the hosts that ran version %d return to it", v.Version)
+	}
+	return fmt.Sprintf("; the hosts stay as version %d left them", v.Version)
+}

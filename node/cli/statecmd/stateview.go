@@ -1,0 +1,111 @@
+package statecmd
+
+// How associations are printed.
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cli/windowcmd"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/association"
+	"fleet/node/spec/nodeset"
+)
+
+var syncWords = map[fleet.SyncStatus]string{
+	fleet.SyncInSync: "in sync", fleet.SyncCorrected: "corrected", fleet.SyncDrifted: "drifted", fleet.SyncFailed: "failed", fleet.SyncUnknown: "unknown",
+}
+
+func versionNumber(version uint32) string {
+	if version == 0 {
+		return ""
+	}
+	return fmt.Sprint(version)
+}
+
+func syncText(n fleet.SyncCounts) string {
+	var drifted string
+	if n.Drifted > 0 {
+		drifted = fmt.Sprintf("%d drifted, ", n.Drifted)
+	}
+	return fmt.Sprintf("%d in sync, %d corrected, %s%d failed, %d unknown", n.InSync, n.Corrected, drifted, n.Failed, n.Unknown)
+}
+
+func parametersText(values map[string][]string) string {
+	return strings.Join(operator.Map(slices.Sorted(maps.Keys(values)), func(name string) string {
+		return kit.Cut(kit.WithoutSecrets(name+"="+strings.Join(values[name], ",")), windowcmd.MaxHostList)
+	}), " ")
+}
+
+func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
+	a, task := d.Content, &association.Rollout(d.Content).Tasks[0]
+	var last string
+	if r := d.Rollout; r != nil {
+		last = kit.JoinSet(": ", kit.Date(r.Due)+" "+string(r.Status), windows.Summary(r))
+	}
+	kit.Properties(w, "name", d.Name, "description", d.Description, "version", fmt.Sprint(d.Version), "active version", kit.FirstOf(versionNumber(d.ActiveVersion), "none"),
+		"changed", kit.Date(d.Modified), "owner", string(d.Owner), "action", windows.TaskAction(task, windowcmd.ScriptCell), "parameters", parametersText(a.Parameters),
+		"targets", strings.Join(operator.Map(a.Targets, windows.TargetText), "; "), "schedule", associations.ScheduleText(a), "severity", strings.ToLower(d.Severity),
+		"rollout limits", windows.TaskLimits(task), "last rollout", last, "hosts", syncText(d.Hosts), "notes", associations.Notes(&d.AssociationView, unapplied))
+	statuses, drift := kit.NewTable("STATUS", "COUNT", "HOSTS", "DETAILS"), kit.NewTable("RECURRING DRIFT", "CORRECTIONS IN 7 DAYS", "LAST", "CHANGES")
+	for _, g := range associations.Groups(d.HostStatus) {
+		statuses.Add(syncWords[g.Status], fmt.Sprint(len(g.Hosts)), kit.Cut(nodeset.Fold(g.Hosts), windowcmd.MaxHostList), kit.JoinSet("; ", g.Reason, g.Changes))
+	}
+	for _, h := range d.HostStatus {
+		if h.RecurringDrift {
+			drift.Add(h.Host, fmt.Sprint(h.Corrections), kit.Date(h.LastCorrected), h.Changes)
+		}
+	}
+	for _, t := range []*kit.Table{statuses, drift} {
+		if len(t.Rows) > 1 {
+			fmt.Fprintln(w)
+			t.Write(w)
+		}
+	}
+}
+
+// writeRollouts lists the first n rollouts.
+func writeRollouts(w io.Writer, all []fleet.ExecutionView, n int, named bool) {
+	t := kit.NewTable("NAME", "ROLLOUT", "TIME", "VERSION", "STARTED BY", "STATUS", "ACTIVATED", "RESULT")
+	for i, r := range all[:n] {
+		by := associations.StartedBy(all[i:])
+		activated := "no"
+		if r.Activated {
+			activated = "yes"
+		}
+		t.Add(r.Name, kit.ShortRunID(&r), kit.Date(r.Due), versionNumber(r.Version), by, string(r.Status), activated, windows.Summary(&r))
+	}
+	if !named {
+		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[1:] })
+	}
+	t.Write(w)
+}
+
+func writeHostRuns(w io.Writer, runs []fleet.AssociationRun, next fleet.Instant) {
+	t := kit.NewTable("STARTED", "TOOK", "VERSION", "STARTED BY", "STATUS", "DETAILS")
+	for _, r := range runs {
+		took, by, status := "", "the host", "running"
+		if r.Ended != 0 {
+			took, status = kit.Short(time.Duration(r.Ended.Nanos()-r.Started.Nanos())), syncWords[r.Status]
+		}
+		if r.Rollout {
+			by = "a rollout"
+		}
+		t.Add(kit.Date(r.Started), took, versionNumber(r.Version), by, status, kit.JoinSet("; ", r.Reason, strings.Join(r.Changes, "; ")))
+	}
+	t.Write(w)
+	if next != 0 {
+		fmt.Fprintf(w, "\nnext run: %s\n", kit.Date(next))
+	}
+	if i := slices.IndexFunc(runs, func(r fleet.AssociationRun) bool { return r.Ended != 0 }); i >= 0 && runs[i].Output != "" {
+		fmt.Fprintf(w, "\noutput of the run at %s:\n%s\n", kit.Date(runs[i].Started), kit.Escape(strings.TrimRight(runs[i].Output, "\n")))
+	}
+}

@@ -1,0 +1,32 @@
+package stored
+
+import (
+	"context"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/access"
+	"fleet/node/operator/definitions"
+)
+
+// WarnStopped prints the warnings of access.WatchDependents.
+func (e *CLI) WarnStopped(stopped func() []fleet.Warning) {
+	if stopped != nil {
+		e.WarningLines(stopped())
+	}
+}
+
+// NoteStaleRoles names the roles that do not allow the current version of changed documents.
+func (e *CLI) NoteStaleRoles(c *cli.Context, api *client.Client, changed []string, files map[string]string) {
+	for _, stale := range access.StaleRoles(c.Context, api, changed, files) {
+		e.Notes([]string{stale.Message + "; " + stale.Remedy})
+	}
+}
+
+// WarnOfStopped is called before a removal. The function that it returns prints the problems that are new.
+func (e *CLI) WarnOfStopped(c *cli.Context, api *client.Client, problems func(context.Context, *client.Client) []fleet.Warning) func() {
+	added := definitions.WatchProblems(c.Context, api, problems)
+	return func() { e.WarningLines(added()) }
+}

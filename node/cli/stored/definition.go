@@ -1,0 +1,307 @@
+package stored
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/notifications"
+	"fleet/node/operator/providers"
+	"fleet/node/operator/runbooks"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
+)
+
+// Noun is a type of definitions on the command line. What is the same for all of
+// them is made here; a noun adds how it is put, and verbs of its own.
+type Noun struct {
+	Type        string // as in the table of types
+	Name        string
+	Example     string // a name in examples
+	ShowAliases []string
+	Paths       bool // names are paths, and ls takes one
+
+	Columns []string // of ls, after name, version and labels
+	Cells   func(v *fleet.DefinitionView) []string
+	Show    func(w io.Writer, v *fleet.DefinitionView) // after the properties that all have
+
+	BuiltInNames func() []string // nil if the type has no built-ins
+	BuiltIn      func(name string) (*fleet.DefinitionView, error)
+
+	// ls may have flags of its own that leave some out.
+	LsFlags []cli.Flag
+	Only    func(c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error)
+}
+
+// DefinitionVerbs are the commands that every noun has.
+func (e *CLI) DefinitionVerbs(n *Noun) []*cli.Command {
+	help := func(text string) string {
+		return strings.NewReplacer("NOUN", n.Name, "EXAMPLE", n.Example).Replace(text) + kit.RequestExits
+	}
+	ls, most := &cli.Command{
+		Name: "ls", Aliases: []string{"list"}, Usage: "list " + n.Name + "s",
+		Description: help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name"), Flags: append(kit.ReadFlags(), n.LsFlags...),
+	}, 0
+	if n.Paths {
+		ls.ArgsUsage, most = "[PATH]", 1
+	}
+	ofNoun := func(verb func(*cli.Context, *client.Client, *Noun) error) cli.ActionFunc {
+		return e.Connected(func(c *cli.Context, api *client.Client) error { return verb(c, api, n) })
+	}
+	if n.BuiltIn != nil {
+		ls.Description = help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name\n  fleet NOUN ls --built-in")
+		ls.Flags = append(ls.Flags, &cli.BoolFlag{Name: "built-in", Usage: "list the built-in " + n.Name + "s instead of the stored ones"})
+	}
+	return []*cli.Command{
+		kit.Leaf(ls, 0, most, func(c *cli.Context) error {
+			if c.Bool("built-in") {
+				return e.builtInLs(c, n)
+			}
+			return ofNoun(e.definitionLs)(c)
+		}),
+		kit.Leaf(&cli.Command{
+			Name: "show", Aliases: n.ShowAliases, ArgsUsage: "NAME[:VERSION]", Usage: "show one version of a " + n.Name,
+			Description: help(`Shows the given VERSION, which is a number or a label. Without one, shows the version
+labeled "default", or else the newest.
+
+Examples:
+  fleet NOUN show EXAMPLE
+  fleet NOUN show EXAMPLE:2 --content > old`),
+			Flags: append(kit.ReadFlags(), &cli.BoolFlag{Name: "content", Usage: "print only the content, byte for byte"}),
+		}, 1, 1, func(c *cli.Context) error { return e.definitionShow(c, n) }),
+		kit.Leaf(&cli.Command{
+			Name: "versions", Aliases: []string{"history"}, ArgsUsage: "NAME", Usage: "list the versions of a " + n.Name + " and their authors",
+			Description: help("Lists the stored versions: the newest 100, and any that have a label.\n\nExample:\n  fleet NOUN versions EXAMPLE"), Flags: kit.ReadFlags(),
+		}, 1, 1, ofNoun(e.definitionVersions)),
+		kit.Leaf(&cli.Command{
+			Name: "diff", ArgsUsage: "NAME [VERSION [VERSION]]", Usage: "compare two versions of a " + n.Name,
+			Description: help(`Compares the newest version with the previous one, or with VERSION. With two
+VERSIONs, compares those. A VERSION is a number or a label.
+
+Examples:
+  fleet NOUN diff EXAMPLE
+  fleet NOUN diff EXAMPLE prod`), Flags: kit.ReadFlags(),
+		}, 1, 3, ofNoun(e.definitionDiff)),
+		kit.Leaf(&cli.Command{
+			Name: "label", ArgsUsage: "NAME[:VERSION] LABEL...", Usage: "label a version of a " + n.Name,
+			Description: help(`Adds labels to VERSION, or to the newest version. A label that is already on another
+version is moved. The version labeled "default" is used when no version is specified.
+
+Examples:
+  fleet NOUN label EXAMPLE:3 default
+  fleet NOUN label EXAMPLE prod
+  fleet NOUN label EXAMPLE prod --remove`),
+			Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "remove", Usage: "remove the labels"}}, kit.ClientFlags(), kit.TimeoutFlag()),
+		}, 2, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
+			changed, err := definitions.Label(c.Context, api, n.Type, c.Args().First(), c.Args().Tail(), c.Bool("remove"))
+			if name, _ := fleet.CutSelector(c.Args().First()); changed && err == nil && n.Type == folder.Document {
+				e.NoteStaleRoles(c, api, []string{name}, nil)
+			}
+			return e.IfUnchanged(changed, err)
+		})),
+		kit.Leaf(&cli.Command{
+			Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete " + n.Name + "s and all their versions",
+			Description: help("Example:\n  fleet NOUN rm EXAMPLE"), Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+		}, 1, -1, ofNoun(e.DefinitionRm)),
+	}
+}
+
+func (e *CLI) definitionLs(c *cli.Context, api *client.Client, n *Noun) error {
+	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: n.Type, Path: c.Args().First(), Contents: n.Cells != nil && c.String("output") == kit.FormTable})
+	if err != nil {
+		return err
+	}
+	if n.Only != nil {
+		if all.Definitions, err = n.Only(c, api, all.Definitions); err != nil {
+			return err
+		}
+	}
+	return e.printDefinitions(c, n, all)
+}
+
+// builtInLs lists the built-ins of this binary. It needs no connection.
+func (e *CLI) builtInLs(c *cli.Context, n *Noun) error {
+	var all fleet.DescribeDefinitionsResult
+	for _, name := range n.BuiltInNames() {
+		v, err := n.BuiltIn(name)
+		if err != nil {
+			return err
+		}
+		all.Definitions = append(all.Definitions, *v)
+	}
+	return e.printDefinitions(c, n, &all)
+}
+
+func (e *CLI) printDefinitions(c *cli.Context, n *Noun, all *fleet.DescribeDefinitionsResult) error {
+	return e.Print(c, kit.Result{Value: all, Names: definitions.Names(all.Definitions), Table: func(w io.Writer) {
+		t := kit.NewTable(slices.Concat([]string{"NAME", "VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY"})...)
+		for i := range all.Definitions {
+			v := &all.Definitions[i]
+			row := []string{v.Name, VersionText(v), strings.Join(v.Labels, " ")}
+			if n.Cells != nil {
+				row = append(row, n.Cells(v)...)
+			}
+			t.Add(append(row, kit.Date(v.Modified), string(v.Operator))...)
+		}
+		t.Write(w)
+	}})
+}
+
+// VersionText is the version that counts, and the newest where that is another.
+func VersionText(v *fleet.DefinitionView) string {
+	if v.Version == v.Newest {
+		return fmt.Sprint(v.Version)
+	}
+	return fmt.Sprintf("%d of %d", v.Version, v.Newest)
+}
+
+func (e *CLI) definitionShow(c *cli.Context, n *Noun) (err error) {
+	var v *fleet.DefinitionView
+	if name := c.Args().First(); n.BuiltIn != nil && definition.BuiltIn(name) {
+		v, err = n.BuiltIn(name)
+	} else {
+		err = e.Connected(func(c *cli.Context, api *client.Client) (err error) {
+			v, err = definitions.Find(c.Context, api, n.Type, name)
+			return err
+		})(c)
+	}
+	if err != nil {
+		return err
+	}
+	if c.Bool("content") {
+		_, err := e.Out.Write(v.Bytes())
+		return err
+	}
+	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
+		kit.Properties(w, "name", v.Name, "version", VersionText(v), "labels", strings.Join(v.Labels, " "), "changed", kit.Date(v.Modified),
+			"by", string(v.Operator), "sha256", v.SHA256)
+		for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
+			kit.Properties(w, k, v.Attributes[k])
+		}
+		n.Show(w, v)
+	}})
+}
+
+func (e *CLI) definitionVersions(c *cli.Context, api *client.Client, n *Noun) error {
+	all, err := definitions.Versions(c.Context, api, n.Type, c.Args().First())
+	if err != nil {
+		return err
+	}
+	slices.Reverse(all)
+	names := operator.Map(all, func(v fleet.DefinitionView) string { return fmt.Sprintf("%s:%d", v.Name, v.Version) })
+	return e.Print(c, kit.Result{Value: fleet.DescribeDefinitionsResult{Definitions: all}, Names: names, Table: func(w io.Writer) {
+		t := kit.NewTable(slices.Concat([]string{"VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY", "SHA256"})...)
+		for i := range all {
+			v := &all[i]
+			row := []string{fmt.Sprint(v.Version), strings.Join(v.Labels, " ")}
+			switch {
+			case v.Removed:
+				row = append(row, slices.Repeat([]string{"removed"}, len(n.Columns))...)
+			case n.Cells != nil:
+				row = append(row, n.Cells(v)...)
+			}
+			t.Add(append(row, kit.Date(v.Modified), string(v.Operator), v.SHA256[:min(12, len(v.SHA256))])...)
+		}
+		t.Write(w)
+	}})
+}
+
+func (e *CLI) definitionDiff(c *cli.Context, api *client.Client, n *Noun) error {
+	from, to, err := definitions.Pair(c.Context, api, n.Type, c.Args().First(), c.Args().Tail())
+	if err != nil {
+		return err
+	}
+	a, b := definitions.DiffTexts(from), definitions.DiffTexts(to)
+	lines := slices.Concat(sending.UnifiedDiff(a[0], b[0]), sending.UnifiedDiff(a[1], b[1]))
+	return e.Print(c, kit.Result{Value: map[string]any{"From": from, "To": to}, Names: lines, Table: func(w io.Writer) {
+		if len(lines) == 0 {
+			fmt.Fprintf(e.Err, "versions %d and %d are identical\n", from.Version, to.Version)
+			return
+		}
+		fmt.Fprintf(w, "--- %s:%d\n+++ %s:%d\n", from.Name, from.Version, to.Name, to.Version)
+		for _, line := range lines {
+			fmt.Fprintln(w, kit.Escape(strings.TrimSuffix(line, "\n")))
+		}
+	}})
+}
+
+func (e *CLI) DefinitionRm(c *cli.Context, api *client.Client, n *Noun) error {
+	if slices.Contains([]string{definition.Parameter, "Document", "Baseline"}, n.Type) {
+		defer e.WarnOfStopped(c, api, associations.Problems)()
+	}
+	if n.Type == definition.Parameter {
+		defer e.WarnOfStopped(c, api, notifications.Problems)()
+		defer e.WarnOfStopped(c, api, providers.Problems)()
+	}
+	gone, err := definitions.Remove(c.Context, api, n.Type, c.Args().Slice())
+	for _, note := range gone {
+		_ = e.RemovedBefore(note) // it is said
+	}
+	if err == nil && (n.Type == folder.Document || n.Type == fleet.RunbookType) {
+		e.WarningLines(runbooks.Dependents(c.Context, api, n.Type, c.Args().Slice()))
+	}
+	return err
+}
+
+// PutFiles puts the files that are named as definitions of one type. check says what is
+// wrong with one, or else what it is, in a line.
+func (e *CLI) PutFiles(c *cli.Context, n *Noun, checkName func(string) error, check func(path string, content []byte) (string, error)) error {
+	if c.IsSet("name") && c.NArg() > 1 {
+		return kit.Usagef("--name requires a single file, got %d", c.NArg())
+	}
+	var items []client.Change
+	summaries := map[string]string{}
+	for _, path := range c.Args().Slice() {
+		name, content, err := e.ReadDocument(path)
+		if err != nil {
+			return err
+		}
+		if name = kit.FirstOf(c.String("name"), name); name == "" {
+			return kit.Usagef("--name is required to read a %s from stdin", n.Name).WithHint("fleet %s put --name NAME -", n.Name)
+		}
+		if err := checkName(name); err != nil {
+			return err
+		}
+		if _, twice := summaries[name]; twice {
+			return kit.Usagef("two files define the %s %s", n.Name, name)
+		}
+		if summaries[name], err = check(path, content); err != nil {
+			return err
+		}
+		items = append(items, definitions.NewVersion(name, content, nil))
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		done, err := definitions.Put(c.Context, api, n.Type, items, nil)
+		if err != nil {
+			return err
+		}
+		e.WarnOfPinnedPuts(c, api, n.Type, done)
+		if n.Type == folder.Document {
+			defer e.NoteStaleRoles(c, api, definitions.ChangedNames(items), nil)
+		}
+		return e.PrintPut(c, done, func(name string) string { return summaries[name] })
+	})(c)
+}
+
+// IfUnchanged reports that a successful request had nothing to change.
+func (e *CLI) IfUnchanged(changed bool, err error) error {
+	if err == nil && !changed {
+		fmt.Fprintln(e.Err, "nothing to do: no change is needed")
+	}
+	return err
+}
+
+func (e *CLI) WarnOfPinnedPuts(c *cli.Context, api *client.Client, typ string, done []definitions.PutResult) {
+	e.WarningLines(definitions.PinWarnings(c.Context, api, typ, done))
+}

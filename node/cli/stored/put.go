@@ -1,0 +1,121 @@
+package stored
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/window"
+)
+
+// PrintPut says what became of each name.
+func (e *CLI) PrintPut(c *cli.Context, done []definitions.PutResult, about func(name string) string) error {
+	names := operator.Map(done, func(d definitions.PutResult) string { return d.Name })
+	return e.Print(c, kit.Result{Value: done, Names: names, Table: func(w io.Writer) {
+		for _, d := range done {
+			text := about(d.Name)
+			if d.Unchanged {
+				text = "unchanged"
+			}
+			fmt.Fprintln(w, kit.EscapeCell(strings.TrimRight(fmt.Sprintf("%s version %d, %s", d.Name, d.Version, text), ", ")))
+		}
+	}})
+}
+
+func ByFieldFlag(flagOf map[string]string, err error) error {
+	field, ok := errors.AsType[*window.FieldError](err)
+	switch {
+	case !ok:
+		return err
+	case fleet.KindOf(err) == fleet.Invalid:
+		return kit.Usagef("--%s: %s", flagOf[field.Field], field.Err).WithHint("%s", kit.HintOf(err))
+	}
+	return window.In("--"+flagOf[field.Field], field.Err)
+}
+
+// PutLine is the arguments of a put.
+type PutLine struct {
+	Noun                string
+	Name, Path          string
+	Parameters, Command []string
+	OwnerOnly           bool
+}
+
+// PutInput is a window or association as the command line gives it.
+type PutInput[T any] struct {
+	Name    string
+	Content *T                // nil keeps the stored content
+	Explain func(error) error // attributes an error to its flag or file
+
+	// A file can also state these.
+	Owner  fleet.OperatorName
+	Paused bool
+}
+
+// ReadPutFile reads the file of a put. The explain that parse returns may be nil.
+func ReadPutFile[T any](e *CLI, l PutLine, parse func(content []byte) (PutInput[T], error)) (in PutInput[T], _ error) {
+	base, content, err := e.ReadDefinition(l.Path)
+	if err != nil {
+		return in, err
+	}
+	if in, err = parse(content); err != nil {
+		return in, fleet.Errorf(fleet.Invalid, "%s: %w", l.Path, err)
+	}
+	locate := in.Explain
+	in.Explain = func(err error) error {
+		if locate != nil {
+			err = locate(err)
+		}
+		return fmt.Errorf("%s: %w", l.Path, err)
+	}
+	if in.Name = kit.FirstOf(l.Name, in.Name, base); in.Name == "" {
+		return in, kit.Usagef("the %s on stdin has no name", l.Noun).WithHint("fleet %s put NAME --file -", l.Noun)
+	}
+	return in, nil
+}
+
+// FlagGroup is flags that have an effect only if a condition is met.
+type FlagGroup struct {
+	flags, requires string
+	met             bool
+}
+
+// CheckTaskFlags rejects empty flags, and flags that would have no effect.
+func CheckTaskFlags(c *cli.Context, groups []FlagGroup) error {
+	for _, name := range []string{"schedule", "canary", "document", "script", "runbook", "each"} {
+		if c.IsSet(name) && strings.TrimSpace(c.String(name)) == "" {
+			return kit.Usagef("--%s is empty", name)
+		}
+	}
+	for _, group := range groups {
+		for name := range strings.FieldsSeq(group.flags) {
+			if c.IsSet(name) && !group.met {
+				return kit.Usagef("--%s requires %s", name, group.requires)
+			}
+		}
+	}
+	return nil
+}
+
+// ForNames is connected for a command whose arguments are names of windows or associations, or IDs of runs.
+func (e *CLI) ForNames(action func(*cli.Context, *client.Client) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		for _, name := range c.Args().Slice() {
+			if err := window.CheckName(name); err != nil {
+				return err
+			}
+		}
+		return e.Connected(action)(c)
+	}
+}
+
+// Require returns flags that can be given only if a condition is met.
+func Require(flags, requires string, met bool) FlagGroup { return FlagGroup{flags, requires, met} }

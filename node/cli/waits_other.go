@@ -1,8 +1,0 @@
-//go:build !unix
-
-package cli
-
-import "io"
-
-// waits cannot be told here without reading.
-func waits(io.Reader) bool { return false }

@@ -1,5 +1,0 @@
-package cli
-
-import "fleet/node/operator"
-
-var parseWhen, parseInstant = operator.ParseWhen, operator.ParseInstant

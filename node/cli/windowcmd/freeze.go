@@ -1,0 +1,279 @@
+package windowcmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/freezes"
+	"fleet/node/spec/icalendar"
+	"fleet/node/spec/schedule"
+	"fleet/node/spec/window"
+)
+
+var freezeNoun = &stored.Noun{Type: fleet.FreezeType, Name: "freeze", Example: "year-end"}
+
+// periodsAfterPut is how many periods put prints; show prints all.
+const periodsAfterPut = 10
+
+func (e *CLI) FreezeCommand() *cli.Command {
+	put := kit.Leaf(&cli.Command{
+		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a change freeze",
+		Description: `During a freeze, maintenance windows do not start, and their runs are recorded as
+skipped. Runs that have already started continue. "fleet run" and "fleet patch install"
+are not affected. To start one window anyway, use "fleet window run --ignore-freeze".
+
+--from and --until take a date (2027-12-20) or a time (2027-12-20T18:00). A date includes
+the whole day: --until 2028-01-03 ends at midnight between January 3 and 4.
+
+--calendar imports the events of an iCalendar (.ics) file, except past and cancelled ones.
+The file is read once: after it changes, run the command again. Recurring events are
+expanded up to --horizon. All-day events are in --timezone, or else in the calendar's
+own time zone (X-WR-TIMEZONE), or else in UTC.
+
+Examples:
+  fleet freeze put year-end --from 2027-12-20 --until 2028-01-03
+  fleet freeze put launch --from 2027-06-01T18:00 --until 2027-06-03 --timezone Europe/Berlin --window 'prod-*'
+  fleet freeze put holidays --calendar holidays.ics --timezone America/New_York` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{
+			&cli.StringFlag{Name: "from", Usage: "start at the date or time `WHEN` (default: today)"},
+			&cli.StringFlag{Name: "until", Usage: "end at the time `WHEN`; a date includes that whole day"},
+			&cli.StringFlag{Name: "calendar", Usage: "import the events of the iCalendar `FILE`; - is stdin"},
+			&cli.StringFlag{Name: "horizon", Usage: "expand recurring events up to the date `WHEN` (default: the end of the year after next)"},
+			&cli.StringFlag{Name: "timezone", Usage: "time `ZONE` of dates and times, such as Europe/Berlin (default: UTC)"},
+			&cli.StringSliceFlag{Name: "window", Usage: "freeze only the windows that match `PATTERN`, such as 'prod-*'; comma-separated or repeated (default: all)"},
+			&cli.StringFlag{Name: "description", Usage: "describe the freeze with `TEXT`"},
+		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, 1, e.freezePut)
+	ls := kit.Leaf(&cli.Command{
+		Name: "ls", Aliases: []string{"list"}, Usage: "list change freezes",
+		Description: `Shows the current or next period of each freeze, or the last one if all have ended.
+A period ends just before the time in ENDS.
+
+Examples:
+  fleet freeze ls
+  fleet freeze ls -o name` + kit.RequestExits, Flags: kit.ReadFlags(),
+	}, 0, 0, e.Connected(e.freezeLs))
+	show := kit.Leaf(&cli.Command{
+		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a freeze's periods and the runs that it skips",
+		Description: "Examples:\n  fleet freeze show year-end\n  fleet freeze show year-end -o json" + kit.RequestExits, Flags: kit.ReadFlags(),
+	}, 1, 1, e.Connected(e.freezeShow))
+	rm := kit.Find(stored.On(e.Env).DefinitionVerbs(freezeNoun), "rm")
+	rm.Usage = "delete change freezes"
+	rm.Description = "Windows start again at their next scheduled time. Skipped runs are not repeated.\n\n" + rm.Description
+	return &cli.Command{
+		Name: "freeze", Aliases: []string{"freezes"}, Category: kit.CategoryNouns, Usage: "manage change freezes, during which windows do not start",
+		Subcommands: []*cli.Command{put, ls, show, rm},
+	}
+}
+
+// freezeFromFlags returns the freeze that the flags describe, and notes about it.
+func (e *CLI) freezeFromFlags(c *cli.Context) (f *fleet.Freeze, notes []string, err error) {
+	switch imported := c.IsSet("calendar"); {
+	case imported && (c.IsSet("from") || c.IsSet("until")):
+		return nil, nil, kit.Usagef("--calendar cannot be used with --from or --until").WithHint("to limit recurring events, use --horizon")
+	case !imported && c.IsSet("horizon"):
+		return nil, nil, kit.Usagef("--horizon requires --calendar")
+	case !imported && !c.IsSet("until"):
+		return nil, nil, kit.Usagef("specify the period with --until, or use --calendar").WithHint("for example: --from 2027-12-20 --until 2028-01-03")
+	}
+	zone, err := schedule.Zone(strings.TrimSpace(c.String("timezone")))
+	if err != nil {
+		return nil, nil, kit.Usagef("--timezone: %v", err).WithHint("use a name such as Europe/Berlin or UTC")
+	}
+	f = &fleet.Freeze{Description: c.String("description")}
+	for _, patterns := range c.StringSlice("window") {
+		for pattern := range strings.SplitSeq(patterns, ",") {
+			f.Windows = append(f.Windows, strings.TrimSpace(pattern))
+		}
+	}
+	slices.Sort(f.Windows)
+	f.Windows = slices.Compact(f.Windows)
+	if c.IsSet("calendar") {
+		f.Periods, notes, err = e.calendarPeriods(c, zone)
+	} else {
+		from := e.Now().In(zone).Format(time.DateOnly)
+		if c.IsSet("from") {
+			from = c.String("from")
+		}
+		f.Periods = make([]fleet.FreezePeriod, 1)
+		f.Periods[0], err = window.ParsePeriod(from, c.String("until"), zone)
+	}
+	if err == nil {
+		_, err = freezes.Check(c.Args().First(), f)
+	}
+	if named, ok := errors.AsType[*window.FieldError](err); ok {
+		return nil, nil, kit.Usagef("--%s: %v", strings.TrimSuffix(strings.ToLower(named.Field), "s"), named.Err)
+	}
+	if fleet.KindOf(err) == fleet.TooLarge && c.IsSet("calendar") {
+		return nil, nil, kit.Usagef("the calendar is too large for one freeze: %v", err).WithHint("use an earlier --horizon, or export only the freeze events")
+	}
+	return f, notes, err
+}
+
+func (e *CLI) calendarPeriods(c *cli.Context, zone *time.Location) (_ []fleet.FreezePeriod, notes []string, _ error) {
+	now, path := e.Now().In(zone), c.String("calendar")
+	horizon := kit.FirstOf(c.String("horizon"), fmt.Sprintf("%d-12-31", now.Year()+2))
+	span, err := window.ParsePeriod("1970-01-01", horizon, zone) // only its end matters
+	if err != nil {
+		return nil, nil, window.In("Horizon", errors.Unwrap(err))
+	}
+	if !span.Until.After(now) {
+		return nil, nil, kit.Usagef("--horizon: %s is in the past", horizon)
+	}
+	if strings.Contains(path, "://") {
+		return nil, nil, kit.Usagef("--calendar takes a file, not a URL").WithHint("curl -fsS URL | fleet freeze put %s --calendar -", c.Args().First())
+	}
+	b, err := e.ReadBytes(path, icalendar.MaxFile)
+	if err != nil {
+		return nil, nil, fleet.Errorf(fleet.Invalid, "%w", err)
+	}
+	options := icalendar.Options{Now: now, Horizon: span.Until}
+	if c.String("timezone") != "" {
+		options.Zone = zone
+	}
+	calendar, err := icalendar.Read(b, options)
+	if err != nil {
+		if path == "-" {
+			path = "stdin"
+		}
+		return nil, nil, fleet.Errorf(fleet.KindOf(err), "%s: %w", path, err)
+	}
+	var omitted []string
+	for i, n := range []int{calendar.Past, calendar.Cancelled, calendar.Superseded, calendar.Others} {
+		if n > 0 {
+			omitted = append(omitted, kit.Count(n, []string{"past event", "cancelled event", "superseded event", "non-event item"}[i]))
+		}
+	}
+	if len(omitted) > 0 {
+		notes = append(notes, "not imported: "+strings.Join(omitted, ", "))
+	}
+	if calendar.Continues {
+		notes = append(notes, fmt.Sprintf("recurring events are imported up to %s; run this command again before then", horizon))
+	}
+	return calendar.Periods, notes, nil
+}
+
+func (e *CLI) freezePut(c *cli.Context) error {
+	f, notes, err := e.freezeFromFlags(c)
+	if err != nil {
+		return err
+	}
+	now := e.Now()
+	if remaining := freezes.Remaining(f, now); len(remaining) == 0 {
+		notes = append(notes, "the freeze has no effect, because it has no current or future period")
+	} else if _, local := now.Zone(); local != 0 && !c.IsSet("timezone") && strings.HasSuffix(periodTime(remaining[0].From), "UTC") {
+		notes = append(notes, "times are in UTC; for local time, use --timezone")
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		done, err := freezes.Put(c.Context, api, c.Args().First(), f, now)
+		if err != nil {
+			return err
+		}
+		effect, unknown := freezes.EffectOf(c.Context, api, f, now)
+		if unknown == nil {
+			notes = append(notes, operator.Map(effect.Unmatched, func(pattern string) string { return "no window matches " + pattern })...)
+		}
+		defer e.Notes(notes)
+		return e.Print(c, kit.Result{Value: []definitions.PutResult{done}, Names: []string{done.Name}, Table: func(w io.Writer) {
+			unchanged := ""
+			if done.Unchanged {
+				unchanged = ", unchanged"
+			}
+			fmt.Fprintf(w, "%s version %d%s\n", done.Name, done.Version, unchanged)
+			kit.Properties(w, "windows", frozenWindows(f), "state", freezes.State(f, now))
+			writePeriods(w, f.Periods[:min(len(f.Periods), periodsAfterPut)])
+			if more := len(f.Periods) - periodsAfterPut; more > 0 {
+				fmt.Fprintf(w, "and %d more: fleet freeze show %s\n", more, done.Name)
+			}
+			writeSkipped(w, effect, unknown)
+		}})
+	})(c)
+}
+
+func (e *CLI) freezeLs(c *cli.Context, api *client.Client) error {
+	all, err := freezes.List(c.Context, api)
+	if err != nil {
+		return err
+	}
+	names := operator.Map(all, func(f *freezes.Freeze) string { return f.Name })
+	return e.Print(c, kit.Result{Value: map[string]any{"Freezes": all}, Names: names, Table: func(w io.Writer) {
+		t, now := kit.NewTable("NAME", "STATE", "STARTS", "ENDS", "PERIODS", "WINDOWS", "DESCRIPTION"), e.Now()
+		for _, f := range all {
+			var from, until string
+			if p := freezes.Nearest(&f.Freeze, now); p != nil {
+				from, until = periodTime(p.From), periodTime(p.Until)
+			}
+			t.Add(f.Name, freezes.State(&f.Freeze, now), from, until, fmt.Sprint(len(f.Periods)), frozenWindows(&f.Freeze), kit.FirstLine(f.Description))
+		}
+		t.Write(w)
+	}})
+}
+
+func (e *CLI) freezeShow(c *cli.Context, api *client.Client) error {
+	f, err := freezes.Find(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	return e.Print(c, kit.Result{Value: f, Names: []string{f.Name}, Table: func(w io.Writer) {
+		kit.Properties(w, "name", f.Name, "version", fmt.Sprint(f.Version), "description", f.Description, "windows", frozenWindows(&f.Freeze),
+			"state", freezes.State(&f.Freeze, e.Now()), "changed", kit.Date(f.Modified), "by", string(f.Operator))
+		writePeriods(w, f.Periods)
+		effect, unknown := freezes.EffectOf(c.Context, api, &f.Freeze, e.Now())
+		writeSkipped(w, effect, unknown)
+	}})
+}
+
+func frozenWindows(f *fleet.Freeze) string { return kit.FirstOf(strings.Join(f.Windows, ","), "all") }
+
+// periodTime formats a bound of a period. A freeze stores offsets, not zone names.
+func periodTime(t time.Time) string {
+	layout := "2006-01-02 15:04"
+	if t.Second() != 0 {
+		layout += ":05"
+	}
+	return strings.Replace(t.Format(layout+" -07:00"), "+00:00", "UTC", 1)
+}
+
+func writePeriods(w io.Writer, periods []fleet.FreezePeriod) {
+	if len(periods) == 0 {
+		return
+	}
+	t := kit.NewTable("STARTS", "ENDS", "LAST DAY", "SUMMARY")
+	for _, p := range periods {
+		t.Add(periodTime(p.From), periodTime(p.Until), p.Until.Add(-time.Nanosecond).Format("Mon 2006-01-02"), p.Summary)
+	}
+	fmt.Fprintln(w)
+	t.Write(w)
+}
+
+func writeSkipped(w io.Writer, effect *freezes.Effect, unknown error) {
+	fmt.Fprintln(w)
+	switch {
+	case unknown != nil:
+		kit.Properties(w, "skipped runs", "unknown: "+unknown.Error())
+	case len(effect.Skipped) == 0:
+		fmt.Fprintln(w, "No scheduled runs will be skipped.")
+	default:
+		t := kit.NewTable("WINDOW", "SKIPPED RUNS", "FIRST", "LAST")
+		for _, s := range effect.Skipped {
+			runs, last := fmt.Sprint(len(s.Runs)), s.Runs[len(s.Runs)-1].Format(window.TimeLayout)
+			if len(s.Runs) == freezes.MaxSkipped {
+				runs, last = runs+" or more", ""
+			}
+			t.Add(s.Window, runs, s.Runs[0].Format(window.TimeLayout), last)
+		}
+		t.Write(w)
+	}
+}

@@ -1,0 +1,91 @@
+package windowcmd
+
+// What "window put" and "state put" share.
+
+import (
+	"cmp"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/run"
+	"fleet/node/operator/windows"
+)
+
+// ReadPutLine reads the arguments of a put. content are the flags that a file replaces.
+func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (stored.PutLine, error) {
+	l, words := stored.PutLine{Noun: noun, Path: c.String("file")}, c.Args().Slice()
+	if i := slices.Index(words, "--"); i >= 0 {
+		words, l.Command = words[:i], words[i+1:]
+	}
+	if len(words) > 0 {
+		l.Name, l.Parameters = words[0], words[1:]
+	}
+	if !c.IsSet("file") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(l.Name)) {
+		l.Path, l.Name = l.Name, "" // as in "fleet document put FILE"
+	}
+	if i := slices.IndexFunc(l.Parameters, func(w string) bool { return !c.IsSet("document") && !c.IsSet("runbook") || !strings.Contains(w, "=") }); i >= 0 {
+		return l, kit.Usagef("unexpected argument %.80q", l.Parameters[i]).WithHint("put a command after --, and separate hosts with commas: --node web1,web2")
+	}
+	defined := len(l.Command) > 0 || slices.ContainsFunc(content, func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
+	switch l.OwnerOnly = !defined && c.IsSet("owner"); {
+	case l.Path != "" && defined:
+		return l, kit.Usagef("%s defines the whole %s: only --owner and --paused can be added", l.Path, noun)
+	case l.Path == "" && l.Name == "":
+		return l, kit.Usagef("fleet %s requires a NAME or --file FILE", kit.CommandName(c)).WithHint("fleet %s --help", kit.CommandName(c))
+	}
+	return l, nil
+}
+
+func TaskScriptFlags() []cli.Flag {
+	return kit.Flags([]cli.Flag{
+		&cli.StringFlag{Name: "script", Usage: "run the script in `FILE` (- for stdin); the words after -- are its arguments"},
+		&cli.StringFlag{Name: "shell", Value: run.Auto, Usage: "`SHELL` for the command: auto, sh, bash or powershell"},
+		&cli.GenericFlag{Name: "env", Aliases: []string{"e"}, Value: &kit.RawValues{}, Usage: "set the command's environment variable `NAME=VALUE`; repeatable; not for secrets"},
+		&cli.StringFlag{Name: "workdir", Usage: "run the command in `DIRECTORY`"},
+	}, kit.ArgsFlag())
+}
+
+// TasksOfFlags returns the hosts and the tasks that the flags define, with their rate control.
+func (e *CLI) TasksOfFlags(c *cli.Context, l stored.PutLine) ([]fleet.WindowTarget, []fleet.WindowTask, error) {
+	var selected []fleet.WindowTarget
+	if onlyRunbook := c.IsSet("runbook") && !c.Bool("patch") && !c.Bool("scan") && !c.IsSet("script") && len(l.Command) == 0; !onlyRunbook || c.IsSet("each") {
+		hosts, err := kit.ReadSelection(c)
+		if err != nil {
+			return nil, nil, err
+		}
+		selected = []fleet.WindowTarget{{All: hosts.All, Labels: hosts.Labels, Without: hosts.Without, Nodes: hosts.Sets, Exclude: hosts.Exclude}}
+	}
+	tasks, err := e.windowTasks(c, l.Parameters, l.Command)
+	if err != nil {
+		return nil, nil, err
+	}
+	var canary rollout.Options
+	if err := cmp.Or(sending.CheckPace(c), sending.ReadCanary(c, &canary, 0, math.MaxInt, "of 0 or more")); err != nil {
+		return nil, nil, err
+	}
+	for i := range tasks {
+		t := &tasks[i]
+		if t.Priority, t.StopOnFailure = i+1, c.Bool("stop-on-failure"); !windows.RunsOnce(t) {
+			t.MaxConcurrency, t.MaxErrors = c.String("concurrency"), c.String("max-errors")
+		}
+		if t.Runbook != "" {
+			continue
+		}
+		if t.DeliverWithin = c.String("deliver-within"); c.IsSet("canary") {
+			t.Canary = canary.Canary
+		}
+		if canary.CanarySets != nil {
+			t.CanaryHosts = &fleet.WindowTarget{Nodes: canary.CanarySets}
+		}
+	}
+	return selected, tasks, nil
+}

@@ -1,0 +1,228 @@
+package windowcmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/folder"
+)
+
+const (
+	runExits = `
+
+Exit codes: 0 the run succeeded, 1 it was skipped or could not start, or the wait was
+interrupted, 2 hosts failed, were offline or were not started, 3 no quorum,
+4 permission denied, 64 usage error`
+
+	maxUpcoming = 1000
+)
+
+func (e *CLI) WindowCommand() *cli.Command {
+	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
+	return &cli.Command{
+		Name: "window", Aliases: []string{"windows"}, Category: kit.CategoryNouns, Usage: "schedule patching and commands in maintenance windows",
+		Subcommands: []*cli.Command{
+			kit.Interruptible(e.windowPutCommand()),
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list maintenance windows with their next and last runs",
+				Description: "Example:\n  fleet window ls" + kit.RequestExits, Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.windowLs)),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME|ID", Usage: "show a window, or one run with its steps",
+				Description: `For a window, shows its tasks, how many hosts match now, and its next runs. For a run,
+shows each step and the command that holds its output. The first 8 characters of a run's
+ID are enough.
+
+Examples:
+  fleet window show sunday
+  fleet window show sunday --content > sunday.yaml
+  fleet window show 5f0c1a2e` + kit.RequestExits,
+				Flags: append(kit.ReadFlags(), &cli.BoolFlag{Name: "content", Usage: `print the window as a file for "fleet window put"`}),
+			}, 1, 1, stored.On(e.Env).ForNames(e.windowShow)),
+			kit.Leaf(&cli.Command{
+				Name: "next", ArgsUsage: "[NAME]", Usage: "list the upcoming runs of one window or of all",
+				Description: `Times are in each window's time zone. Runs that a pause or a change freeze would skip
+are marked.
+
+Examples:
+  fleet window next
+  fleet window next sunday --limit 52` + kit.RequestExits,
+				Flags: append(kit.ReadFlags(), &cli.IntFlag{Name: "limit", Value: 10, Usage: "list `N` runs, up to 1000 (default 10)"}),
+			}, 0, 1, stored.On(e.Env).ForNames(e.windowNext)),
+			kit.Leaf(&cli.Command{
+				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
+				Description: `Without a NAME, lists the runs of all windows, and the rollouts of "fleet patch install
+--detach". Each host counts once, by its worst result. Times are in the window's time
+zone, or in yours for a rollout or a deleted window.
+
+  Success     every host succeeded
+  Incomplete  no host failed, but some were offline or had to be left out
+  TimedOut    the cutoff left some work undone
+  Failed      a host failed, or a task could not start
+  Cancelled   the run was stopped
+  Skipped     the window was paused, frozen or still running
+  Missed      the cutoff passed before the run could start
+
+Examples:
+  fleet window history sunday
+  fleet window history --limit 0 -o json` + kit.RequestExits,
+				Flags: append(kit.ReadFlags(), &cli.IntFlag{Name: "limit", Value: 20, Usage: "list at most `N` runs; 0 lists all (default 20)"}),
+			}, 0, 1, stored.On(e.Env).ForNames(e.windowHistory)),
+			kit.Leaf(&cli.Command{
+				Name: "run", ArgsUsage: "NAME", Usage: "start a window now and wait for its result",
+				Description: `Runs the window's tasks with its owner's permissions, even if it is paused. Its duration
+and cutoff count from now, and its schedule is unchanged.
+
+The voters drive the run, so it continues if you press Ctrl-C or the client exits.
+
+Examples:
+  fleet window run sunday
+  fleet window run sunday --detach --ignore-freeze` + runExits,
+				Flags: kit.Flags([]cli.Flag{
+					&cli.BoolFlag{Name: "detach", Usage: "print the ID of the run and do not wait"},
+					&cli.BoolFlag{Name: "ignore-freeze", Usage: "start even during a change freeze; requires DefineFreeze"},
+				}, kit.OutputFlag(), kit.ClientFlags()),
+			}, 1, 1, stored.On(e.Env).ForNames(e.windowRun)),
+			kit.Leaf(&cli.Command{
+				Name: "attach", Aliases: []string{"wait"}, ArgsUsage: "NAME|ID", Usage: "wait for a run and show its result",
+				Description: `With a NAME, waits for the window's current run, or shows its latest one.
+
+Examples:
+  fleet window attach sunday
+  fleet window attach 5f0c1a2e -o json` + runExits,
+				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
+			}, 1, 1, stored.On(e.Env).ForNames(e.windowAttach)),
+			kit.Leaf(&cli.Command{
+				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "NAME|ID", Usage: "stop a run of a window, or a rollout",
+				Description: `Hosts that have started finish their current task, and no others start. A task without
+rate control has already started on all hosts that are online.
+
+The command returns at once, and succeeds if nothing is running. Later runs start as
+scheduled; to prevent that, pause the window.
+
+Example:
+  fleet window stop sunday` + kit.RequestExits, Flags: changeFlags(),
+			}, 1, 1, stored.On(e.Env).ForNames(e.windowStop)),
+			kit.Leaf(&cli.Command{
+				Name: "pause", ArgsUsage: "NAME...", Usage: "skip the scheduled runs of windows",
+				Description: `Runs that are due while a window is paused are recorded as Skipped. A run in progress
+continues. The window stays paused if you put it again.
+
+Example:
+  fleet window pause sunday` + kit.RequestExits, Flags: changeFlags(),
+			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.windowPause(c, api, true) })),
+			kit.Leaf(&cli.Command{
+				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused windows",
+				Description: "Skipped runs are not repeated.\n\nExample:\n  fleet window resume sunday" + kit.RequestExits, Flags: changeFlags(),
+			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.windowPause(c, api, false) })),
+			kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete windows",
+				Description: `A run in progress is stopped: hosts that have started finish their current task, and no
+others start. "fleet window history NAME" still lists the runs of a deleted window.
+
+Example:
+  fleet window rm sunday` + kit.RequestExits, Flags: changeFlags(),
+			}, 1, -1, stored.On(e.Env).ForNames(e.windowRm)),
+		},
+	}
+}
+
+func (e *CLI) windowLs(c *cli.Context, api *client.Client) error {
+	all, err := windows.List(c.Context, api)
+	if err != nil {
+		return err
+	}
+	t := kit.NewTable("NAME", "SCHEDULE", "DURATION", "OWNER", "NEXT", "LAST")
+	var problems []fleet.Warning
+	for _, w := range all {
+		t.Add(w.Name, w.Schedule, w.Duration, string(w.Owner), nextText(&w), lastText(&w))
+		if w.Problem != "" {
+			problems = append(problems, fleet.Warning{Message: fmt.Sprintf("window %s cannot run: %s", w.Name, w.Problem), Remedy: "fleet window show " + w.Name})
+		}
+	}
+	defer e.WarningLines(problems)
+	names := operator.Map(all, func(w fleet.WindowView) string { return w.Name })
+	return e.Print(c, kit.Result{Value: fleet.DescribeWindowsResult{Windows: all}, Names: names, Table: t.Write})
+}
+
+func (e *CLI) windowShow(c *cli.Context, api *client.Client) error {
+	name := c.Args().First()
+	if c.Bool("content") {
+		w, err := windows.Content(c.Context, api, name)
+		if err == nil {
+			_, err = e.Out.Write(folder.WriteWindow(name, w))
+		}
+		return err
+	}
+	run, err := windows.Runs.FindRun(c.Context, api, name)
+	if err != nil {
+		return err
+	}
+	if run != nil {
+		return sending.On(e.Env).PrintRun(c, api, run)
+	}
+	d, err := windows.Describe(c.Context, api, name, e.Now())
+	if err != nil {
+		return err
+	}
+	defer e.WarningLines(d.Warnings)
+	return e.Print(c, kit.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) { writeWindow(w, d) }})
+}
+
+func (e *CLI) windowNext(c *cli.Context, api *client.Client) error {
+	limit := c.Int("limit")
+	if limit < 1 || limit > maxUpcoming {
+		return kit.Usagef("invalid --limit %d: expected 1 to %d", limit, maxUpcoming)
+	}
+	all, err := windows.Next(c.Context, api, c.Args().First(), e.Now(), limit)
+	if err != nil {
+		return err
+	}
+	if len(all) == 0 {
+		e.Notes([]string{"no runs are scheduled"})
+	}
+	names := operator.Map(all, func(o windows.Occurrence) string { return o.Window })
+	return e.Print(c, kit.Result{Value: map[string]any{"Upcoming": all}, Names: names, Table: func(w io.Writer) { writeUpcoming(w, all, c.NArg() == 0) }})
+}
+
+func (e *CLI) windowPause(c *cli.Context, api *client.Client, paused bool) error {
+	changed := false
+	for _, name := range c.Args().Slice() {
+		before, err := windows.SetPaused(c.Context, api, name, paused)
+		if err != nil {
+			return err
+		}
+		if changed = changed || before.Paused != paused; paused && windows.Running(before) {
+			e.Notes([]string{fmt.Sprintf("run %s continues; stop it with: fleet window stop %s", kit.ShortRunID(before.Last), name)})
+		}
+	}
+	return stored.On(e.Env).IfUnchanged(changed, nil)
+}
+
+func (e *CLI) windowRm(c *cli.Context, api *client.Client) error {
+	all, err := windows.List(c.Context, api)
+	if err != nil {
+		return err
+	}
+	gone, err := definitions.Remove(c.Context, api, fleet.WindowType, c.Args().Slice())
+	for _, note := range gone {
+		_ = e.RemovedBefore(note) // it prints the note
+	}
+	for _, w := range all {
+		if err == nil && windows.Running(&w) && slices.Contains(c.Args().Slice(), w.Name) {
+			e.noteStopping(w.Last.ExecutionId)
+		}
+	}
+	return err
+}

@@ -1,0 +1,92 @@
+package windowcmd
+
+// The commands for the runs of maintenance windows and rollouts.
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/windows"
+)
+
+func (e *CLI) windowHistory(c *cli.Context, api *client.Client) error {
+	name, limit := c.Args().First(), c.Int("limit")
+	if limit < 0 {
+		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
+	}
+	runs, err := windows.Runs.History(c.Context, api, name, limit)
+	if err != nil {
+		return err
+	}
+	if len(runs) == 0 {
+		e.Notes([]string{"there are no runs yet"})
+	}
+	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
+	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
+		t, zone, first := kit.NewTable("WINDOW", "RUN", "TIME", "STATUS", "RESULT"), sending.RunZones(c, api, name), min(1, c.NArg())
+		for _, r := range runs {
+			t.Add(runSource(&r), kit.ShortRunID(&r), sending.RunTime(r.Due, zone(&r)), string(r.Status), windows.Summary(&r))
+		}
+		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[first:] })
+		t.Write(w)
+	}})
+}
+
+func runSource(r *fleet.ExecutionView) string {
+	if r.Type == fleet.RolloutType {
+		return "rollout by " + r.Name
+	}
+	return r.Name
+}
+
+const MaxHostList = 60 // columns
+
+func (e *CLI) windowRun(c *cli.Context, api *client.Client) error {
+	id, err := windows.Start(c.Context, api, c.Args().First(), c.Bool("ignore-freeze"))
+	if err != nil {
+		return err
+	}
+	if c.Bool("detach") {
+		return sending.On(e.Env).PrintStarted(c, id)
+	}
+	fmt.Fprintf(e.Err, "started run %.8s\n", kit.EscapeCell(id))
+	return sending.On(e.Env).FollowRun(c, api, id)
+}
+
+func (e *CLI) windowAttach(c *cli.Context, api *client.Client) error {
+	name := c.Args().First()
+	run, err := windows.Current(c.Context, api, name)
+	if err != nil {
+		return err
+	}
+	if run == nil {
+		return fleet.Errorf(fleet.NotFound, "window %s has not run yet", name).WithHint("see when it will with: fleet window next %s", name)
+	}
+	if run.Type == fleet.RunbookType {
+		return sending.On(e.Env).FollowRunbook(c, api, run.ExecutionId)
+	}
+	return sending.On(e.Env).FollowRun(c, api, run.ExecutionId)
+}
+
+func (e *CLI) windowStop(c *cli.Context, api *client.Client) error {
+	id, err := windows.Stop(c.Context, api, c.Args().First())
+	switch {
+	case err != nil:
+	case id == "":
+		fmt.Fprintf(e.Err, "nothing to do: %s is not running\n", c.Args().First())
+	default:
+		e.noteStopping(id)
+	}
+	return err
+}
+
+func (e *CLI) noteStopping(id string) {
+	fmt.Fprintf(e.Err, "stopping run %.8[1]s: hosts that have started finish their task, and no others start\nwait for it with: fleet window attach %.8[1]s\n", kit.EscapeCell(id))
+}

@@ -1,0 +1,92 @@
+package windowcmd
+
+// How maintenance windows are printed.
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/window"
+)
+
+func nextText(w *fleet.WindowView) string {
+	next := sending.RunTime(w.Next, sending.WindowZone(w))
+	switch {
+	case w.Paused:
+		return "paused"
+	case w.Frozen != "":
+		return next + " (frozen)"
+	}
+	return next
+}
+
+func lastText(w *fleet.WindowView) string {
+	if w.Last == nil {
+		return ""
+	}
+	return sending.RunTime(w.Last.Due, sending.WindowZone(w)) + " " + string(w.Last.Status)
+}
+
+func writeWindow(w io.Writer, d *windows.Detail) {
+	var last, offset, zone string
+	if d.Last != nil {
+		last = strings.TrimSuffix(fmt.Sprintf("%s %s: %s", kit.ShortRunID(d.Last), lastText(&d.WindowView), windows.Summary(d.Last)), ": ")
+	}
+	if days := d.Content.ScheduleOffset; days != 0 {
+		offset = kit.Count(days, "day")
+	}
+	if d.Schedule != "" {
+		zone = sending.WindowZone(&d.WindowView).String()
+	}
+	kit.Properties(w, "name", d.Name, "description", d.Description, "version", fmt.Sprint(d.Version), "changed", kit.Date(d.Modified), "owner", string(d.Owner),
+		"schedule", kit.FirstOf(d.Schedule, "none"), "time zone", zone, "offset", offset, "start date", d.Content.StartDate, "end date", d.Content.EndDate,
+		"duration", d.Duration, "cutoff", d.Content.Cutoff, "last run", last)
+	writePlan(w, d)
+}
+
+// writePlan writes the tasks of a window in the order in which they run, and its next runs.
+func writePlan(w io.Writer, d *windows.Detail) {
+	t := kit.NewTable("TASK", "PRIORITY", "HOSTS", "TARGETS", "LIMITS", "ACTION")
+	for _, task := range windows.OrderedTasks(d.Content) {
+		hosts := "unknown"
+		if n, known := d.Hosts[task.Name]; known {
+			hosts = fmt.Sprint(n)
+		}
+		selected := strings.Join(operator.Map(window.TargetsOf(d.Content, &task), windows.TargetText), "; ")
+		if windows.RunsOnce(&task) {
+			hosts, selected = "", ""
+		}
+		t.Add(task.Name, fmt.Sprint(task.Priority), hosts, kit.Cut(selected, MaxHostList), windows.TaskLimits(&task), windows.TaskAction(&task, ScriptCell))
+	}
+	fmt.Fprintln(w)
+	t.Write(w)
+	if len(d.Upcoming) > 0 {
+		fmt.Fprintln(w)
+		writeUpcoming(w, d.Upcoming, false)
+	}
+}
+
+func ScriptCell(script string) string { return kit.Cut(kit.WithoutSecrets(script), MaxHostList) }
+
+func writeUpcoming(w io.Writer, all []windows.Occurrence, named bool) {
+	t := kit.NewTable("WINDOW", "START", "CUTOFF", "END", "SKIPPED")
+	for _, o := range all {
+		skipped := ""
+		if o.Paused {
+			skipped = "paused"
+		} else if o.Frozen != "" {
+			skipped = "change freeze " + o.Frozen
+		}
+		t.Add(o.Window, o.Start.Format("Mon "+window.TimeLayout), o.Cutoff.Format("15:04"), o.End.Format("15:04 MST"), skipped)
+	}
+	if !named {
+		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[1:] })
+	}
+	t.Write(w)
+}
