@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 )
@@ -43,9 +44,9 @@ Examples:
 Exit codes: 0 yes, 1 request failed, 3 no quorum, 4 no or permission denied,
 64 usage error`,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.StringFlag{Name: "document", Usage: "check the document `NAME` or NAME:VERSION"},
-					&cli.StringSliceFlag{Name: "parameter", Aliases: []string{"param"}, Usage: "check the document parameter `NAME=VALUE`; may be repeated"},
-					&cli.StringFlag{Name: "account", Usage: "check the account `USER` on the host"},
+					sending.Opt.Document.Define("check the document `NAME` or NAME:VERSION"),
+					opt.Parameter.Define("check the document parameter `NAME=VALUE`; may be repeated", "param"),
+					opt.Account.Define("check the account `USER` on the host"),
 				}, kit.ReadFlags()),
 			}, 2, 3, e.accessCheck),
 		),
@@ -54,9 +55,9 @@ Exit codes: 0 yes, 1 request failed, 3 no quorum, 4 no or permission denied,
 
 func (e *CLI) accessCheck(c *cli.Context) error {
 	req := fleet.CheckAccessRequest{
-		Operator: c.Args().First(), Document: c.String("document"), Account: c.String("account"), Parameters: map[string][]string{},
+		Operator: c.Args().First(), Document: sending.Opt.Document.Get(c), Account: opt.Account.Get(c), Parameters: map[string][]string{},
 	}
-	for _, pair := range c.StringSlice("parameter") {
+	for _, pair := range opt.Parameter.Get(c) {
 		name, value, ok := strings.Cut(pair, "=")
 		if !ok || name == "" {
 			return kit.Usagef("invalid --parameter %q: expected NAME=VALUE", pair)

@@ -8,3 +8,18 @@ type CLI struct{ *kit.Env }
 
 // On returns the CLI of an invocation.
 func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	Admin, Former, NoApprovers, Refresh, Service, Show, Voters kit.Bool
+
+	Approvals kit.Int
+
+	Approver, May, Parameter, Path, Prefix, Role kit.List
+
+	AccountList kit.List `flag:"account"`
+
+	DocumentList kit.List `flag:"document"`
+
+	Account, Comment, Description, Digest, File, From, Key, New kit.String
+}]()

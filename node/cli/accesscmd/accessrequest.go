@@ -47,10 +47,10 @@ Examples:
 Exit codes: 0 approved or detached, 1 denied, expired, failed or wait interrupted,
 3 no quorum, 4 permission denied, 64 usage error`,
 			Flags: kit.Flags([]cli.Flag{
-				&cli.StringFlag{Name: "until", Usage: "end the lease `DURATION` after the approval, such as 30m or 2h (required)"},
-				&cli.StringFlag{Name: "reason", Usage: "`TEXT` that tells the approvers why (required)"},
-				&cli.StringFlag{Name: "new", Usage: "write the credential to `FILE` instead of a context"},
-				&cli.BoolFlag{Name: "detach", Usage: "print the ID of the request and do not wait"},
+				kit.Opt.Until.Define("end the lease `DURATION` after the approval, such as 30m or 2h (required)"),
+				sending.Opt.Reason.Define("`TEXT` that tells the approvers why (required)"),
+				opt.New.Define("write the credential to `FILE` instead of a context"),
+				sending.Opt.Detach.Define("print the ID of the request and do not wait"),
 			}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 		}, 1, 1, e.accessRequest),
 		kit.Leaf(&cli.Command{
@@ -80,14 +80,14 @@ func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
 	if err := policy.CheckName(t.Role); err != nil {
 		return t, err
 	}
-	switch t.Duration, err = kit.DurationFlag(c, "until"); {
+	switch t.Duration, err = kit.Opt.Until.Duration(c); {
 	case err != nil:
 		return t, err
 	case t.Duration == 0:
 		return t, kit.Usagef("--until is required").WithHint("for example --until 2h")
 	case t.Duration < time.Second || t.Duration > entry.MaxLeaseLife:
-		return t, kit.Usagef("invalid --until %s: expected 1s to %s", c.String("until"), kit.Short(entry.MaxLeaseLife))
-	case c.IsSet("new") && (c.String("new") == "" || c.String("new") == "-"):
+		return t, kit.Usagef("invalid --until %s: expected 1s to %s", kit.Opt.Until.Get(c), kit.Short(entry.MaxLeaseLife))
+	case opt.New.IsSet(c) && (opt.New.Get(c) == "" || opt.New.Get(c) == "-"):
 		return t, kit.Usagef("--new requires a file name: the key is saved before the request is made")
 	}
 	t.Reason, err = sending.RequestReason(c)
@@ -96,7 +96,7 @@ func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
 
 // accessCredential returns where the credential of a request goes, and the flag that selects it.
 func (e *CLI) accessCredential(c *cli.Context, api *client.Client, role string) (path, flag string, err error) {
-	if path := c.String("new"); path != "" {
+	if path := opt.New.Get(c); path != "" {
 		return path, "--credential " + path, nil
 	}
 	dir, name := e.Store(), role+"@"+api.FleetName()
@@ -134,7 +134,7 @@ func (e *CLI) accessRequest(c *cli.Context) error {
 	if ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who) == nil && who.Login != nil { // it is only advice
 		e.Notes([]string{"the lease ends with your login at the latest: on " + kit.Date(who.Until)})
 	}
-	if c.Bool("detach") {
+	if sending.Opt.Detach.Get(c) {
 		e.Say("once the request is approved, use the lease with " + flag)
 		return sending.On(e.Env).PrintRequestID(c, id)
 	}

@@ -41,9 +41,9 @@ Examples:
   fleet approve 3f2a91c4 --show
   fleet approve 3f2a91c4 --digest 9b1de0c47a55f203` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.BoolFlag{Name: "show", Usage: "print the request without answering it"},
-			&cli.StringFlag{Name: "digest", Usage: "approve without a prompt if the digest starts with `TEXT`, at least 16 hexadecimal digits"},
-			&cli.StringFlag{Name: "comment", Usage: "`TEXT` to store with your answer"},
+			opt.Show.Define("print the request without answering it"),
+			opt.Digest.Define("approve without a prompt if the digest starts with `TEXT`, at least 16 hexadecimal digits"),
+			opt.Comment.Define("`TEXT` to store with your answer"),
 		}, kit.YesFlag("approve without a prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, 1, e.approve))
 }
@@ -56,27 +56,27 @@ denied, withdrawn or has expired is not an error. "fleet approve" lists the requ
 
 Example:
   fleet deny 3f2a91c4 --comment 'not during the sale'` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{&cli.StringFlag{Name: "comment", Usage: "`TEXT` to show to the requester"}}, kit.ClientFlags(), kit.TimeoutFlag()),
+		Flags: kit.Flags([]cli.Flag{opt.Comment.Define("`TEXT` to show to the requester")}, kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, e.Connected(e.deny))
 }
 
 func typedDigest(c *cli.Context) string {
-	return strings.ToLower(strings.TrimSpace(c.String("digest")))
+	return strings.ToLower(strings.TrimSpace(opt.Digest.Get(c)))
 }
 
 func (e *CLI) approve(c *cli.Context) error {
-	for _, flag := range []string{"show", "digest", "comment", "yes"} {
+	for _, flag := range kit.FlagNames(opt.Show, opt.Digest, opt.Comment, kit.Opt.Yes) {
 		switch {
 		case !c.IsSet(flag):
 		case c.NArg() == 0:
 			return kit.Usagef("--%s requires the ID of a request", flag).WithHint("list the requests that wait with: fleet approve")
-		case flag != "show" && c.Bool("show"):
+		case flag != "show" && opt.Show.Get(c):
 			return kit.Usagef("--%s cannot be used with --show, which does not answer", flag)
 		}
 	}
 	switch {
-	case c.IsSet("digest") && !digestPrefix().MatchString(typedDigest(c)):
-		return kit.Usagef("invalid --digest %.80q: expected 16 to 64 hexadecimal digits", c.String("digest")).WithHint("--show prints the digest")
+	case opt.Digest.IsSet(c) && !digestPrefix().MatchString(typedDigest(c)):
+		return kit.Usagef("invalid --digest %.80q: expected 16 to 64 hexadecimal digits", opt.Digest.Get(c)).WithHint("--show prints the digest")
 	case c.NArg() == 0:
 		return e.Connected(e.approveLs)(c)
 	}
@@ -170,7 +170,7 @@ func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
 	show := func(table func(io.Writer)) error {
 		return e.Print(c, kit.Result{Value: r, Names: []string{v.ExecutionId}, Table: table})
 	}
-	if c.Bool("show") {
+	if opt.Show.Get(c) {
 		return show(func(w io.Writer) { writeRequest(w, r) })
 	}
 	if err := approvals.Refusal(v); err != nil {
@@ -204,7 +204,7 @@ func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
 		if err := e.review(c, r); err != nil {
 			return err
 		}
-		if err := approvals.Approve(c.Context, api, v.ExecutionId, r.Subject.Step, r.Digest, c.String("comment")); err != nil {
+		if err := approvals.Approve(c.Context, api, v.ExecutionId, r.Subject.Step, r.Digest, opt.Comment.Get(c)); err != nil {
 			return err
 		}
 		// The approval stands even if this read fails, or the run has reached a later step.
@@ -219,11 +219,11 @@ func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
 
 // review prints a request, and asks for confirmation unless a flag gives it.
 func (e *CLI) review(c *cli.Context, r *approvals.Request) error {
-	id, confirmed := kit.ShortRunID(&r.Execution), c.Bool("yes") || c.IsSet("digest")
+	id, confirmed := kit.ShortRunID(&r.Execution), kit.Opt.Yes.Get(c) || opt.Digest.IsSet(c)
 	switch prompts := !confirmed && e.InTTY; {
-	case prompts && (!e.OutTTY || c.String("output") != kit.FormTable):
+	case prompts && (!e.OutTTY || kit.Opt.Output.Get(c) != kit.FormTable):
 		writeRequest(e.Err, r)
-	case c.String("output") == kit.FormTable:
+	case kit.Opt.Output.Get(c) == kit.FormTable:
 		writeRequest(e.Out, r)
 	}
 	switch obstacle := r.Execution.Approval.Obstacle; {
@@ -257,7 +257,7 @@ func (e *CLI) deny(c *cli.Context, api *client.Client) error {
 	if approvals.Approved(v) {
 		return alreadyApproved(v)
 	}
-	if err := approvals.Deny(c.Context, api, v.ExecutionId, a.Step, c.String("comment")); err != nil {
+	if err := approvals.Deny(c.Context, api, v.ExecutionId, a.Step, opt.Comment.Get(c)); err != nil {
 		return err
 	}
 	e.Say(fmt.Sprintf("denied %s, which had %s approvals", kit.ShortRunID(v), approvalCount(a)))

@@ -46,8 +46,8 @@ Examples:
   fleet lease create deploy --role web-ops --until 30d --new - | gh secret set FLEET_CREDENTIAL
   fleet lease create vendor --role viewer --until friday --key ed25519:zH...` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.StringFlag{Name: "key", Usage: "`PUBLICKEY` printed by \"fleet login\""},
-					&cli.StringFlag{Name: "new", Usage: "generate a key and write the credential to `FILE`, or to stdout for -"},
+					opt.Key.Define("`PUBLICKEY` printed by \"fleet login\""),
+					opt.New.Define("generate a key and write the credential to `FILE`, or to stdout for -"),
 				}, RightsFlags("expire at `DATE`: exactly after a duration such as 15m or 30d, at a time, or at the end of a day (required)"),
 					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 1, e.leaseCreate),
@@ -61,7 +61,7 @@ If there are logins from single sign-on, PROVIDER and SUBJECT identify the peopl
 Examples:
   fleet lease ls
   fleet lease ls --all` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "include expired and revoked leases"}}, kit.ReadFlags()),
+				Flags: kit.Flags([]cli.Flag{kit.Opt.All.Define("include expired and revoked leases", "a")}, kit.ReadFlags()),
 			}, 0, 0, e.Connected(e.leaseLs)),
 			kit.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a lease",
@@ -103,7 +103,7 @@ func (e *CLI) LeaseTerms(c *cli.Context) (req fleet.CreateLeaseRequest, err erro
 	switch {
 	case len(req.May)+len(req.Roles) == 0:
 		return req, kit.Usagef("no permissions specified for %s", req.Name).WithHint("use --role NAME or --may OPERATION,...")
-	case !c.IsSet("until"):
+	case !kit.Opt.Until.IsSet(c):
 		return req, kit.Usagef("--until is required").WithHint("for example --until 1h")
 	}
 	req.Until, err = kit.UntilFlag(c, e.Now())
@@ -115,7 +115,7 @@ func (e *CLI) leaseRequest(c *cli.Context) (req fleet.CreateLeaseRequest, err er
 	if req, err = e.LeaseTerms(c); err != nil {
 		return req, err
 	}
-	if c.String("new") == "-" && c.IsSet("output") {
+	if opt.New.Get(c) == "-" && kit.Opt.Output.IsSet(c) {
 		return req, kit.Usagef("--output cannot be used with --new -, which prints the credential")
 	}
 	req.PublicKey, err = keyOption(c)
@@ -134,7 +134,7 @@ func (e *CLI) leaseCreate(c *cli.Context) error {
 	defer api.Close()
 	var made *fleet.CreateLeaseResult
 	var credential []byte
-	path := c.String("new")
+	path := opt.New.Get(c)
 	switch path {
 	case "":
 		made, err = access.CreateLease(c.Context, api, req)
@@ -162,7 +162,7 @@ func (e *CLI) leaseCreate(c *cli.Context) error {
 }
 
 func (e *CLI) leaseLs(c *cli.Context, api *client.Client) error {
-	all, err := access.Leases(c.Context, api, fleet.DescribeLeasesRequest{Ended: c.Bool("all")})
+	all, err := access.Leases(c.Context, api, fleet.DescribeLeasesRequest{Ended: kit.Opt.All.Get(c)})
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -37,7 +38,7 @@ role. If your roles have limits, you see only yourself and those you can manage.
 Examples:
   fleet operator ls
   fleet operator ls --former` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "former", Usage: "list former operators instead"}},
+				Flags: kit.Flags([]cli.Flag{opt.Former.Define("list former operators instead")},
 					kit.ReadFlags()),
 			}, 0, 0, e.Connected(e.operatorLs)),
 			kit.Leaf(&cli.Command{
@@ -98,9 +99,9 @@ Examples:
 Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.StringFlag{Name: "key", Usage: "`PUBLICKEY` printed by \"fleet login\""},
-					&cli.StringFlag{Name: "new", Usage: "generate a key and write the credential to a new `FILE`"},
-					&cli.BoolFlag{Name: "service", Usage: "add a service account, which has no key"},
+					opt.Key.Define("`PUBLICKEY` printed by \"fleet login\""),
+					opt.New.Define("generate a key and write the credential to a new `FILE`"),
+					opt.Service.Define("add a service account, which has no key"),
 				}, RightsFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d"),
 					[]cli.Flag{kit.RootKeyFlag()}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag(), kit.SocketFlag()),
 			}, 1, 1, kit.FormChecked(e.operatorAdd)),
@@ -137,7 +138,7 @@ Examples:
   fleet operator rm kim --dry-run
   fleet operator rm ada@laptop --yes` + kit.RequestExits,
 				Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt when removing yourself"),
-					[]cli.Flag{&cli.BoolFlag{Name: "dry-run", Usage: "only list what would stop working"}}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+					[]cli.Flag{sending.Opt.DryRun.Define("only list what would stop working")}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, -1, e.OperatorRm),
 		},
 	}
@@ -146,17 +147,17 @@ Examples:
 // RightsFlags say what an operator may.
 func RightsFlags(until string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "role", Usage: "assign `ROLE`; comma-separated or repeated"},
-		&cli.StringSliceFlag{Name: "may", Usage: "`OPERATION` to allow; comma-separated or repeated"},
-		&cli.BoolFlag{Name: "admin", Usage: "grant all permissions"},
-		&cli.StringFlag{Name: "until", Usage: until},
+		opt.Role.Define("assign `ROLE`; comma-separated or repeated"),
+		opt.May.Define("`OPERATION` to allow; comma-separated or repeated"),
+		opt.Admin.Define("grant all permissions"),
+		kit.Opt.Until.Define(until),
 	}
 }
 
 // permissionOptions reads --role, --may and --admin. At most one of the results is not empty.
 func permissionOptions(c *cli.Context) (may, roles []string, err error) {
-	words := operator.SplitCommas(c.StringSlice("may"))
-	for _, role := range operator.SplitCommas(c.StringSlice("role")) {
+	words := operator.SplitCommas(opt.May.Get(c))
+	for _, role := range operator.SplitCommas(opt.Role.Get(c)) {
 		if err := policy.CheckName(role); err != nil {
 			return nil, nil, kit.Usagef("%s", err)
 		}
@@ -165,13 +166,13 @@ func permissionOptions(c *cli.Context) (may, roles []string, err error) {
 		}
 	}
 	switch {
-	case len(roles) > 0 && (len(words) > 0 || c.Bool("admin")):
+	case len(roles) > 0 && (len(words) > 0 || opt.Admin.Get(c)):
 		return nil, nil, kit.Usagef("--role cannot be used with --may or --admin").WithHint("put the additional permissions in a role: fleet role put --help")
 	case len(roles) > 0:
 		return []string{}, roles, nil
-	case c.Bool("admin") && len(words) > 0:
+	case opt.Admin.Get(c) && len(words) > 0:
 		return nil, nil, kit.Usagef("--may cannot be used with --admin, which grants all permissions")
-	case c.Bool("admin"):
+	case opt.Admin.Get(c):
 		return []string{authz.All}, nil, nil
 	}
 	may, err = access.ParsePermissions(words)
@@ -184,12 +185,12 @@ func (e *CLI) operatorLs(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	list := all.Operators
-	if c.Bool("former") {
+	if opt.Former.Get(c) {
 		list = all.Former
 	}
 	names := operator.Map(list, func(o fleet.OperatorView) string { return string(o.Name) })
 	return e.Print(c, kit.Result{Value: all, Names: names, Table: func(w io.Writer) {
-		former := c.Bool("former")
+		former := opt.Former.Get(c)
 		ends := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return o.Until != 0 })
 		head := []string{"NAME", "MAY", "SINCE"}
 		switch {
@@ -244,27 +245,27 @@ func HeldText(may, roles []string) string {
 
 // keyOption reads --key. The result is nil if --new was given instead.
 func keyOption(c *cli.Context) ([]byte, error) {
-	if (c.String("new") == "") == (c.String("key") == "") {
+	if (opt.New.Get(c) == "") == (opt.Key.Get(c) == "") {
 		return nil, kit.Usagef("specify exactly one of --key PUBLICKEY and --new FILE").
 			WithHint("run \"fleet login\" on the operator's machine to generate and print a key")
 	}
-	if c.String("key") == "" {
+	if opt.Key.Get(c) == "" {
 		return nil, nil
 	}
-	public, err := fleet.ParsePublicKey(c.String("key"))
+	public, err := fleet.ParsePublicKey(opt.Key.Get(c))
 	return public[:], err
 }
 
 // operatorRequest reads the arguments of "operator add".
 func (e *CLI) operatorRequest(c *cli.Context) (req fleet.PutOperatorRequest, err error) {
-	req.Name, req.Service = c.Args().First(), c.Bool("service")
+	req.Name, req.Service = c.Args().First(), opt.Service.Get(c)
 	if _, err := fleet.ParseOperatorName(req.Name); err != nil {
 		return req, kit.Usagef("%s", err)
 	}
 	if req.May, req.Roles, err = permissionOptions(c); err != nil {
 		return req, err
 	}
-	root := c.String("root-key") != ""
+	root := kit.Opt.RootKey.Get(c) != ""
 	if root && slices.Contains(req.Roles, policy.Admin) {
 		req.May, req.Roles = []string{authz.All}, nil
 	}
@@ -276,7 +277,7 @@ func (e *CLI) operatorRequest(c *cli.Context) (req fleet.PutOperatorRequest, err
 		return req, kit.Usagef("StartSession:USER cannot be granted with --root-key").WithHint("add an operator with --admin, who can then grant it")
 	case root && (req.Service || len(req.Roles) > 0):
 		return req, kit.Usagef("--root-key cannot add a service account or assign a role other than admin").WithHint("add an operator with --admin, who can then do that")
-	case req.Service && c.String("new")+c.String("key") != "":
+	case req.Service && opt.New.Get(c)+opt.Key.Get(c) != "":
 		return req, kit.Usagef("--service cannot be used with --key or --new: a service account has no key").WithHint("for a CI credential, use: fleet lease create")
 	}
 	if req.Until, err = kit.UntilFlag(c, e.Now()); err == nil && !req.Service {
@@ -290,7 +291,7 @@ func (e *CLI) operatorAdd(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	path := c.String("new")
+	path := opt.New.Get(c)
 	add := func(by *access.Grantor) error {
 		made, err := by.Add(c.Context, req, path)
 		if err != nil {
@@ -298,12 +299,12 @@ func (e *CLI) operatorAdd(c *cli.Context) error {
 		}
 		return e.printRights(c, made, path)
 	}
-	if c.String("root-key") == "" {
+	if kit.Opt.RootKey.Get(c) == "" {
 		return e.Connected(func(_ *cli.Context, api *client.Client) error { return add(access.AsOperator(api)) })(c)
 	}
-	if c.String("until") != "" {
+	if kit.Opt.Until.Get(c) != "" {
 		return kit.Usagef("--until cannot be used with --root-key").WithHint("omit --until, then run: fleet operator put %s --until %s",
-			c.Args().First(), c.String("until"))
+			c.Args().First(), kit.Opt.Until.Get(c))
 	}
 	by, err := access.AsRoot(c.Context, e.Local(c), e.Now, func() (*identity.RootKeyFile, identity.PrivateKey, error) { return e.OpenRootKey(c) })
 	if err != nil {
@@ -340,13 +341,13 @@ func (e *CLI) operatorPut(c *cli.Context) error {
 	if req.May, req.Roles, err = permissionOptions(c); err != nil {
 		return err
 	}
-	never := strings.EqualFold(c.String("until"), "never")
+	never := strings.EqualFold(kit.Opt.Until.Get(c), "never")
 	if !never {
 		if req.Until, err = kit.UntilFlag(c, e.Now()); err != nil {
 			return err
 		}
 	}
-	if len(req.May)+len(req.Roles) == 0 && !c.IsSet("until") {
+	if len(req.May)+len(req.Roles) == 0 && !kit.Opt.Until.IsSet(c) {
 		return kit.Usagef("no change specified").WithHint("use --role NAME, --may OPERATION,..., --admin or --until DATE")
 	}
 	api, err := e.Connect(c)
@@ -389,7 +390,7 @@ func (e *CLI) OperatorRm(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	if c.Bool("dry-run") {
+	if sending.Opt.DryRun.Get(c) {
 		return e.printDependents(c, api, names)
 	}
 	for _, name := range names {

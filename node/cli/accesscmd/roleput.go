@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -58,21 +59,21 @@ Examples:
   fleet role put web-lead -f web-lead.yaml
   fleet role put helpdesk --refresh` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringSliceFlag{Name: "may", Usage: "allow `OPERATION`; comma-separated or repeated"},
-			&cli.StringFlag{Name: "from", Usage: "copy the rules of `ROLE`, and add the limits"},
-			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the role from `FILE`; - is stdin"},
-			&cli.BoolFlag{Name: "refresh", Usage: "pin the current versions of the role's documents"},
-			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "limit to hosts with the label `KEY=VALUE`, except voters; KEY=A,B matches either; if repeated, all must match"},
-			&cli.BoolFlag{Name: "voters", Usage: "include the voters that have the labels"},
-			&cli.StringSliceFlag{Name: "document", Usage: "limit commands to the document `NAME` or NAME:VERSION; repeatable"},
-			&cli.StringSliceFlag{Name: "parameter", Aliases: []string{"param"}, Usage: "restrict a document parameter to `NAME=VALUE`, or allow any value with NAME; repeatable"},
-			&cli.StringSliceFlag{Name: "account", Usage: "limit commands and sessions to the account `USER` on the host; repeatable"},
-			&cli.StringSliceFlag{Name: "path", Usage: "cover the stored parameters at or below the path `NAME`, such as /web; repeatable"},
-			&cli.StringSliceFlag{Name: "prefix", Usage: "limit changes of documents, saved targets and rules to names that start with `TEXT`; repeatable"},
-			&cli.StringSliceFlag{Name: "approver", Usage: "require approval by `OPERATOR`, or by the holders of role:ROLE; comma-separated or repeated"},
-			&cli.IntFlag{Name: "approvals", Value: 1, Usage: "require `N` different approvers to agree (default 1)"},
-			&cli.BoolFlag{Name: "no-approvers", Usage: "remove the approvers, so that holders can use the role at any time"},
-			&cli.StringFlag{Name: "description", Usage: "describe the role with `TEXT`"},
+			opt.May.Define("allow `OPERATION`; comma-separated or repeated"),
+			opt.From.Define("copy the rules of `ROLE`, and add the limits"),
+			opt.File.Define("read the role from `FILE`; - is stdin", "f"),
+			opt.Refresh.Define("pin the current versions of the role's documents"),
+			kit.Opt.Label.Define("limit to hosts with the label `KEY=VALUE`, except voters; KEY=A,B matches either; if repeated, all must match", "l"),
+			opt.Voters.Define("include the voters that have the labels"),
+			opt.DocumentList.Define("limit commands to the document `NAME` or NAME:VERSION; repeatable"),
+			opt.Parameter.Define("restrict a document parameter to `NAME=VALUE`, or allow any value with NAME; repeatable", "param"),
+			opt.AccountList.Define("limit commands and sessions to the account `USER` on the host; repeatable"),
+			opt.Path.Define("cover the stored parameters at or below the path `NAME`, such as /web; repeatable"),
+			opt.Prefix.Define("limit changes of documents, saved targets and rules to names that start with `TEXT`; repeatable"),
+			opt.Approver.Define("require approval by `OPERATOR`, or by the holders of role:ROLE; comma-separated or repeated"),
+			opt.Approvals.Default(1).Define("require `N` different approvers to agree (default 1)"),
+			opt.NoApprovers.Define("remove the approvers, so that holders can use the role at any time"),
+			opt.Description.Define("describe the role with `TEXT`"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, e.rolePut)
 }
@@ -99,23 +100,23 @@ func asRoleFlags(err error) error {
 }
 
 func checkRoleFlags(c *cli.Context) error {
-	set := func(names ...string) []string {
-		return slices.DeleteFunc(names, func(name string) bool { return !c.IsSet(name) })
+	set := func(flags ...kit.Flag) []string {
+		return slices.DeleteFunc(kit.FlagNames(flags...), func(name string) bool { return !c.IsSet(name) })
 	}
-	sources, limits := set("may", "from", "file"), set("label", "voters", "document", "account", "path", "prefix", "approver", "approvals", "no-approvers")
+	sources, limits := set(opt.May, opt.From, opt.File), set(kit.Opt.Label, opt.Voters, sending.Opt.Document, opt.Account, opt.Path, opt.Prefix, opt.Approver, opt.Approvals, opt.NoApprovers)
 	switch {
 	case len(sources) > 1:
 		return kit.Usagef("--%s cannot be used with --%s", sources[0], sources[1])
-	case len(sources) == 0 && (!c.Bool("refresh") || len(limits) > 0):
+	case len(sources) == 0 && (!opt.Refresh.Get(c) || len(limits) > 0):
 		return kit.Usagef("specify what the role allows with --may, --from or --file").
 			WithHint("put replaces the whole role; to add limits to it, use --from %s", c.Args().First())
-	case c.Bool("no-approvers") && len(set("file", "approver", "approvals")) > 0:
-		return kit.Usagef("--no-approvers cannot be used with --%s", set("file", "approver", "approvals")[0])
-	case c.IsSet("file") && len(limits) > 0:
+	case opt.NoApprovers.Get(c) && len(set(opt.File, opt.Approver, opt.Approvals)) > 0:
+		return kit.Usagef("--no-approvers cannot be used with --%s", set(opt.File, opt.Approver, opt.Approvals)[0])
+	case opt.File.IsSet(c) && len(limits) > 0:
 		return kit.Usagef("--%s cannot be used with --file", limits[0]).WithHint("add it to the file")
-	case c.IsSet("may") && c.Bool("refresh"):
+	case opt.May.IsSet(c) && opt.Refresh.Get(c):
 		return kit.Usagef("--refresh cannot be used with --may, which always pins the current versions")
-	case c.IsSet("may") && c.IsSet("parameter") && len(set("document", "account")) == 0:
+	case opt.May.IsSet(c) && opt.Parameter.IsSet(c) && len(set(sending.Opt.Document, opt.Account)) == 0:
 		return kit.Usagef("--parameter requires --document").WithHint("for stored parameters, use --path")
 	}
 	return nil
@@ -124,27 +125,27 @@ func checkRoleFlags(c *cli.Context) error {
 // limitRole applies the flags to a role and checks the result.
 func limitRole(c *cli.Context, role *fleet.AccessRole) error {
 	limits := access.Limits{
-		Labels: c.StringSlice("label"), Voters: c.Bool("voters"), Documents: c.StringSlice("document"),
-		Accounts: c.StringSlice("account"), Paths: c.StringSlice("path"), Prefixes: c.StringSlice("prefix"),
+		Labels: kit.Opt.Label.Get(c), Voters: opt.Voters.Get(c), Documents: opt.DocumentList.Get(c),
+		Accounts: opt.AccountList.Get(c), Paths: opt.Path.Get(c), Prefixes: opt.Prefix.Get(c),
 	}
-	if c.IsSet("description") {
-		role.Description = c.String("description")
+	if opt.Description.IsSet(c) {
+		role.Description = opt.Description.Get(c)
 	}
-	if c.Bool("no-approvers") {
+	if opt.NoApprovers.Get(c) {
 		role.Approvers = nil
 	}
-	if c.IsSet("approver") {
+	if opt.Approver.IsSet(c) {
 		required := 1
 		if role.Approvers != nil {
 			required = role.Approvers.Required
 		}
-		role.Approvers = &fleet.Approvers{From: c.StringSlice("approver"), Required: required}
+		role.Approvers = &fleet.Approvers{From: opt.Approver.Get(c), Required: required}
 	}
-	if c.IsSet("approvals") {
+	if opt.Approvals.IsSet(c) {
 		if role.Approvers == nil {
 			return kit.Usagef("--approvals requires --approver")
 		}
-		role.Approvers.Required = c.Int("approvals")
+		role.Approvers.Required = opt.Approvals.Get(c)
 	}
 	if err := limits.Apply(role); err != nil {
 		return asRoleFlags(err)
@@ -154,10 +155,10 @@ func limitRole(c *cli.Context, role *fleet.AccessRole) error {
 
 // localRole returns the role of --may or --file, or nil if it is copied from the fleet.
 func (e *CLI) localRole(c *cli.Context) (role *fleet.AccessRole, err error) {
-	switch path := c.String("file"); {
-	case c.IsSet("may"):
-		role = &fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: c.StringSlice("may")}}}
-	case c.IsSet("file"):
+	switch path := opt.File.Get(c); {
+	case opt.May.IsSet(c):
+		role = &fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: opt.May.Get(c)}}}
+	case opt.File.IsSet(c):
 		b, err := e.ReadBytes(path, folder.MaxRoleFile)
 		if err != nil {
 			return nil, fleet.Errorf(fleet.Invalid, "%w", err)
@@ -184,8 +185,8 @@ func (e *CLI) rolePut(c *cli.Context) error {
 		var ifVersion *uint32
 		if role == nil {
 			from := name
-			if c.IsSet("from") {
-				from = c.String("from")
+			if opt.From.IsSet(c) {
+				from = opt.From.Get(c)
 			}
 			source, err := access.FindRole(c.Context, api, from)
 			if err != nil {
@@ -204,12 +205,12 @@ func (e *CLI) rolePut(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		if before != nil && role.Approvers == nil && !c.IsSet("file") && !c.Bool("no-approvers") {
+		if before != nil && role.Approvers == nil && !opt.File.IsSet(c) && !opt.NoApprovers.Get(c) {
 			return kit.Usagef("role %s has approvers, and this would let its holders use it without approval", name).
 				WithHint("to keep them, add --approver %s --approvals %d; to remove them, add --no-approvers", strings.Join(before.From, ","), before.Required)
 		}
 		warnings, err := access.NewPinner(definitions.Store(c.Context, api)).
-			Pin(name, role, access.PinOptions{Refresh: c.Bool("refresh"), Parameters: c.StringSlice("parameter")})
+			Pin(name, role, access.PinOptions{Refresh: opt.Refresh.Get(c), Parameters: opt.Parameter.Get(c)})
 		if err != nil {
 			return err
 		}

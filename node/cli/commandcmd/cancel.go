@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
@@ -42,9 +43,8 @@ Examples:
 Exit codes: 0 finished on all hosts, 1 request failed,
 2 some hosts have not confirmed, 3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
-			&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"},
-				Usage: "cancel only on the hosts in `SET`: names, IDs, web[01-20], web*; comma-separated or repeated (default: all)"},
-			&cli.BoolFlag{Name: "detach", Usage: "do not wait for the hosts to confirm"},
+			kit.Opt.Node.Define("cancel only on the hosts in `SET`: names, IDs, web[01-20], web*; comma-separated or repeated (default: all)", "w"),
+			sending.Opt.Detach.Define("do not wait for the hosts to confirm"),
 		}, kit.ClientFlags(), kit.WaitFlag()),
 	}, 1, 1, e.commandCancel)
 }
@@ -53,7 +53,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
-	for _, set := range c.StringSlice("node") {
+	for _, set := range kit.Opt.Node.Get(c) {
 		if strings.Trim(set, ", ") == "" {
 			return kit.Usagef("--node is empty") // must not mean all of them
 		}
@@ -64,7 +64,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	named, err := kit.NodesOf(c, api, c.StringSlice("node"))
+	named, err := kit.NodesOf(c, api, kit.Opt.Node.Get(c))
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 	if err := run.Cancel(c.Context, api, id, nodes); err != nil {
 		return err
 	}
-	if !c.Bool("detach") {
+	if !sending.Opt.Detach.Get(c) {
 		if err := e.AwaitCancelled(c.Context, api, id, nodes); err != nil && c.Context.Err() == nil {
 			return err
 		}
@@ -95,7 +95,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 	switch {
 	case errors.Is(unbounded.Err(), context.Canceled):
 		return kit.ExitError(kit.ExitFailed)
-	case c.Bool("detach"):
+	case sending.Opt.Detach.Get(c):
 		return nil
 	}
 	return kit.ExitError(kit.ExitSome)

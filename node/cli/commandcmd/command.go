@@ -41,14 +41,13 @@ Examples:
   fleet command ls --since yesterday --until yesterday
   fleet command ls --node web1 --operator ci` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
-					&cli.IntFlag{Name: "limit", Value: 20, Usage: "list at most `N` commands (default 20)"},
-					&cli.StringFlag{Name: "status",
-						Usage: "only commands with this `STATUS`: " + strings.Join(run.Statuses, ", ")},
-					&cli.StringFlag{Name: "node", Usage: "only commands that target `NODE`, a name or an ID"},
-					&cli.StringFlag{Name: "operator", Usage: "only commands sent by the operator `NAME`"},
-					&cli.StringFlag{Name: "since", Usage: "only commands sent after `WHEN`, a duration or a time"},
-					&cli.StringFlag{Name: "until", Usage: "only commands sent before `WHEN`, a duration or a time; a date includes that day"},
-					&cli.StringFlag{Name: "document", Usage: "only commands that ran the document `NAME`"},
+					opt.Limit.Default(20).Define("list at most `N` commands (default 20)"),
+					opt.Status.Define("only commands with this `STATUS`: " + strings.Join(run.Statuses, ", ")),
+					opt.NodeString.Define("only commands that target `NODE`, a name or an ID"),
+					opt.Operator.Define("only commands sent by the operator `NAME`"),
+					opt.Since.Define("only commands sent after `WHEN`, a duration or a time"),
+					kit.Opt.Until.Define("only commands sent before `WHEN`, a duration or a time; a date includes that day"),
+					sending.Opt.Document.Define("only commands that ran the document `NAME`"),
 				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 0, 0, e.commandLs),
 			kit.Leaf(&cli.Command{
@@ -59,7 +58,7 @@ Examples:
   fleet command show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
   fleet command show last --node 'web[01-03]'` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
-					&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "show only the hosts in `SET`"},
+					kit.Opt.Node.Define("show only the hosts in `SET`", "w"),
 				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 1, e.commandShow),
 			kit.Leaf(&cli.Command{
@@ -95,8 +94,8 @@ Examples:
 Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 4 permission denied, 5 output incomplete, 64 usage error`,
 				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
-					&cli.BoolFlag{Name: "stderr", Usage: "show stderr instead of stdout; requires a NODE"},
-					&cli.StringFlag{Name: "step", Usage: "show the step `NAME` of a multi-step document; requires a NODE"},
+					opt.Stderr.Define("show stderr instead of stdout; requires a NODE"),
+					opt.Step.Define("show the step `NAME` of a multi-step document; requires a NODE"),
 				}, sending.AnswerFlags(), kit.ClientFlags(), kit.WaitFlag()),
 			}, 1, -1, e.commandOutput),
 			e.grepCommand(), e.exportCommand(), e.commandCancelCommand(), e.rerunCommand(),
@@ -107,12 +106,12 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 // commandFilters makes SSM's filters of the flags of command ls.
 func (e *CLI) commandFilters(c *cli.Context) ([]ssm.CommandFilter, error) {
 	return run.Filter{
-		Status: c.String("status"), Operator: c.String("operator"), Document: c.String("document"), Since: c.String("since"), Until: c.String("until"),
+		Status: opt.Status.Get(c), Operator: opt.Operator.Get(c), Document: sending.Opt.Document.Get(c), Since: opt.Since.Get(c), Until: kit.Opt.Until.Get(c),
 	}.Parse(e.Now())
 }
 
 func (e *CLI) commandLs(c *cli.Context) error {
-	limit := c.Int("limit")
+	limit := opt.Limit.Get(c)
 	if limit < 1 || limit > 10000 {
 		return kit.Usagef("invalid --limit %d: expected 1 to 10000", limit)
 	}
@@ -125,7 +124,7 @@ func (e *CLI) commandLs(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	all, err := run.History(c.Context, api, filters, c.String("node"), limit)
+	all, err := run.History(c.Context, api, filters, opt.NodeString.Get(c), limit)
 	if err != nil {
 		return err
 	}
@@ -155,7 +154,7 @@ func (e *CLI) commandShow(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if sets := c.StringSlice("node"); len(sets) > 0 {
+	if sets := kit.Opt.Node.Get(c); len(sets) > 0 {
 		nodes, err := kit.NodesOf(c, api, sets)
 		if err != nil {
 			return err
@@ -202,11 +201,11 @@ func (e *CLI) commandOutput(c *cli.Context) error {
 	}
 	names := c.Args().Tail()
 	switch {
-	case len(names) == 0 && (c.Bool("stderr") || c.String("step") != ""):
+	case len(names) == 0 && (opt.Stderr.Get(c) || opt.Step.Get(c) != ""):
 		return kit.Usagef("--stderr and --step require a NODE")
-	case len(names) > 0 && c.String("output") != kit.FormTable:
+	case len(names) > 0 && kit.Opt.Output.Get(c) != kit.FormTable:
 		return kit.Usagef("--output cannot be used with a NODE, whose output is written unformatted")
-	case len(names) > 0 && (c.Bool("diff") || c.Bool("no-fold")):
+	case len(names) > 0 && (sending.Opt.Diff.Get(c) || sending.Opt.NoFold.Get(c)):
 		return kit.Usagef("--diff and --no-fold cannot be used with a NODE")
 	}
 	api, id, end, err := e.reachCommand(c)
@@ -221,7 +220,7 @@ func (e *CLI) commandOutput(c *cli.Context) error {
 		return e.outputOfMany(c, api, id, names)
 	}
 	w := e.Out
-	if !c.Bool("raw") || e.OutTTY {
+	if !sending.Opt.Raw.Get(c) || e.OutTTY {
 		w = &kit.EscapeWriter{W: e.Out}
 	}
 	n, err := targets.One(c.Context, api, names[0], true)
@@ -247,10 +246,10 @@ func (e *CLI) outputOfMany(c *cli.Context, api *client.Client, id fleet.CommandI
 	var outcome error
 	for i := range nodes {
 		mark := ": "
-		if c.Bool("stderr") {
+		if opt.Stderr.Get(c) {
 			mark = "! "
 		}
-		err := e.writeOutput(c, api, id, &nodes[i], kit.NewLineWriter(e.Out, kit.EscapeCell(nodes[i].Name)+mark, !c.Bool("raw") || e.OutTTY))
+		err := e.writeOutput(c, api, id, &nodes[i], kit.NewLineWriter(e.Out, kit.EscapeCell(nodes[i].Name)+mark, !sending.Opt.Raw.Get(c) || e.OutTTY))
 		switch kind := fleet.KindOf(err); {
 		case kind == fleet.NotFound || kind == fleet.Unavailable && c.Context.Err() == nil:
 			fmt.Fprintf(e.Err, "%s: %s\n", kit.EscapeCell(nodes[i].Name), kit.EscapeCell(err.Error()))
@@ -266,8 +265,8 @@ func (e *CLI) outputOfMany(c *cli.Context, api *client.Client, id fleet.CommandI
 
 // writeOutput writes all that was kept of one stream of one host.
 func (e *CLI) writeOutput(c *cli.Context, api *client.Client, id fleet.CommandID, n *fleet.NodeView, w io.Writer) error {
-	req := fleet.GetCommandOutputRequest{CommandId: id, InstanceId: n.InstanceId, StepName: c.String("step")}
-	if c.Bool("stderr") {
+	req := fleet.GetCommandOutputRequest{CommandId: id, InstanceId: n.InstanceId, StepName: opt.Step.Get(c)}
+	if opt.Stderr.Get(c) {
 		req.Stream = fleet.StreamStderr
 	}
 	kept, total, err := run.Copy(c.Context, api, req, w)

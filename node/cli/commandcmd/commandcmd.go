@@ -8,3 +8,14 @@ type CLI struct{ *kit.Env }
 
 // On returns the CLI of an invocation.
 func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	Count, Failed, Hosts, IgnoreCase, InvertMatch, Recursive, Stderr kit.Bool
+
+	Last, Limit kit.Int
+
+	Bwlimit, Comment, Format, Mode, Operator, Since, Status, Step, User kit.String
+
+	NodeString kit.String `flag:"node"`
+}]()

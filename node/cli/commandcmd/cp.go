@@ -43,15 +43,15 @@ Examples:
 Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
-			&cli.BoolFlag{Name: "online", Usage: "skip offline hosts, which otherwise count as failed"},
-			&cli.StringFlag{Name: "owner", Usage: "set the `OWNER`: USER, USER:GROUP or :GROUP (default: that of the old file, or root)"},
-			&cli.StringFlag{Name: "mode", Usage: "set the mode of files to `OCTAL`, or to the source's with \"preserve\" (default: that of the old file, or the source's)"},
-			&cli.StringFlag{Name: "bwlimit", Usage: "limit each sender to `RATE` bytes per second, such as 500K or 10M; when collecting, all together"},
-			&cli.StringFlag{Name: "timeout", Usage: "stop a host after `DURATION`, up to 48h (default 24h)"},
-			&cli.StringFlag{Name: "comment", Usage: "`TEXT` for the command history and audit trail (default: the paths)"},
-			&cli.BoolFlag{Name: "recursive", Aliases: []string{"r"}, Usage: "has no effect: folders are always copied"},
-			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only failures and warnings"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+			kit.Opt.Online.Define("skip offline hosts, which otherwise count as failed"),
+			kit.Opt.Owner.Define("set the `OWNER`: USER, USER:GROUP or :GROUP (default: that of the old file, or root)"),
+			opt.Mode.Define("set the mode of files to `OCTAL`, or to the source's with \"preserve\" (default: that of the old file, or the source's)"),
+			opt.Bwlimit.Define("limit each sender to `RATE` bytes per second, such as 500K or 10M; when collecting, all together"),
+			kit.Opt.Timeout.Define("stop a host after `DURATION`, up to 48h (default 24h)"),
+			opt.Comment.Define("`TEXT` for the command history and audit trail (default: the paths)"),
+			opt.Recursive.Define("has no effect: folders are always copied", "r"),
+			kit.Opt.Quiet.Define("print only failures and warnings", "q"),
+			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
 	}, 2, -1, e.cp)
 }
@@ -143,21 +143,21 @@ func readCopyPaths(c *cli.Context, o *copying.Options) error {
 		sets, paths = append(sets, set), append(paths, path)
 	}
 	o.Sources, o.Destination = paths[:last], paths[last]
-	o.Comment = cmp.Or(c.String("comment"), fmt.Sprintf("cp %.97s", kit.EscapeCell(strings.Join(args, " "))))
+	o.Comment = cmp.Or(opt.Comment.Get(c), fmt.Sprintf("cp %.97s", kit.EscapeCell(strings.Join(args, " "))))
 	switch {
 	case len(slices.Compact(sets)) > 1:
 		return kit.Usagef("all sources must name the same hosts")
 	case sets[0] == "":
 		return nil
-	case c.IsSet("all") || c.IsSet("node") || c.IsSet("target"):
+	case kit.Opt.All.IsSet(c) || kit.Opt.Node.IsSet(c) || kit.Opt.Target.IsSet(c):
 		return kit.Usagef("the hosts are given both before the colon and with a flag").WithHint("with --all, --node or --target, write only :PATH")
 	}
-	return c.Set("node", sets[0])
+	return c.Set(kit.Opt.Node.Name, sets[0])
 }
 
 func readCopyFlags(c *cli.Context, o *copying.Options) (err error) {
-	o.Owner, o.Mode = strings.TrimSpace(c.String("owner")), strings.TrimSpace(c.String("mode"))
-	for _, flag := range []string{"owner", "mode", "bwlimit"} {
+	o.Owner, o.Mode = strings.TrimSpace(kit.Opt.Owner.Get(c)), strings.TrimSpace(opt.Mode.Get(c))
+	for _, flag := range kit.FlagNames(kit.Opt.Owner, opt.Mode, opt.Bwlimit) {
 		if c.IsSet(flag) && strings.TrimSpace(c.String(flag)) == "" {
 			return kit.Usagef("--%s is empty", flag)
 		}
@@ -167,8 +167,8 @@ func readCopyFlags(c *cli.Context, o *copying.Options) (err error) {
 	} else if err := transfer.CheckPermissions(o.Owner, o.Mode); err != nil {
 		return kit.Usagef("%s", err)
 	}
-	if o.Rate, err = parseByteRate(c.String("bwlimit")); err == nil && c.IsSet("timeout") {
-		o.Timeout, err = run.ParseTimeout(c.String("timeout"))
+	if o.Rate, err = parseByteRate(opt.Bwlimit.Get(c)); err == nil && kit.Opt.Timeout.IsSet(c) {
+		o.Timeout, err = run.ParseTimeout(kit.Opt.Timeout.Get(c))
 	}
 	return err
 }

@@ -20,7 +20,7 @@ import (
 // showCopyProgress keeps one line on the terminal current, until stop is called.
 func (e *CLI) showCopyProgress(c *cli.Context, job *copying.Copy) (stop func()) {
 	const every, samples, clearLine = 250 * time.Millisecond, 12, "\r\x1b[K"
-	if !e.ErrTTY || c.Bool("quiet") {
+	if !e.ErrTTY || kit.Opt.Quiet.Get(c) {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(c.Context)
@@ -61,13 +61,13 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		}
 		if h.Status != copying.Failed {
 			names = append(names, h.Name)
-		} else if c.String("output") == kit.FormName {
+		} else if kit.Opt.Output.Get(c) == kit.FormName {
 			fmt.Fprintf(e.Err, "%s: %s\n", kit.EscapeCell(h.Name), kit.EscapeCell(outcome))
 		}
 		if len(h.Unreachable) > 0 {
 			isolated = append(isolated, h.Name)
 		}
-		if h.Reason != "" || !c.Bool("quiet") {
+		if h.Reason != "" || !kit.Opt.Quiet.Get(c) {
 			outcomes[outcome] = append(outcomes[outcome], h.Name)
 		}
 		for _, peer := range h.Corrupt {
@@ -76,7 +76,7 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		statuses[h.Status]++
 		received += h.Received
 	}
-	if e.Notes(r.Notes); len(isolated) > 0 && !c.Bool("quiet") {
+	if e.Notes(r.Notes); len(isolated) > 0 && !kit.Opt.Quiet.Get(c) {
 		e.Notes([]string{nodeset.Fold(isolated) + " could not connect to a peer, which slows a copy; -o json names the peers"})
 	}
 	for _, peer := range slices.Sorted(maps.Keys(rejected)) {
@@ -91,7 +91,7 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		if job.Collect {
 			traffic = "received " + kit.Size(uint64(received))
 		}
-		if !c.Bool("quiet") {
+		if !kit.Opt.Quiet.Get(c) {
 			fmt.Fprintf(e.Err, "hosts: %d copied, %d unchanged, %d failed; %s, %s; %s in %s\n", statuses[copying.Copied], statuses[copying.Unchanged],
 				statuses[copying.Failed], kit.Count(r.Files, "file"), kit.Size(uint64(r.Size)), traffic, kit.Short(took))
 		}

@@ -42,7 +42,7 @@ Examples:
 Exit codes: 0 success, 1 request failed, 2 some output could not be read,
 3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "format", Aliases: []string{"o"}, Usage: "output `FORM`: json, csv or dir (default: from the extension of FILE, otherwise dir)"},
+			opt.Format.Define("output `FORM`: json, csv or dir (default: from the extension of FILE, otherwise dir)", "o"),
 		}, kit.ClientFlags(), kit.WaitFlag()),
 	}, 2, 2, e.export)
 }
@@ -52,7 +52,7 @@ func (e *CLI) export(c *cli.Context) error {
 		return err
 	}
 	path := c.Args().Get(1)
-	form := cmp.Or(c.String("format"), map[string]string{".json": kit.FormJSON, ".csv": kit.FormCSV}[filepath.Ext(path)], kit.FormDir)
+	form := cmp.Or(opt.Format.Get(c), map[string]string{".json": kit.FormJSON, ".csv": kit.FormCSV}[filepath.Ext(path)], kit.FormDir)
 	switch {
 	case !slices.Contains([]string{kit.FormJSON, kit.FormCSV, kit.FormDir}, form):
 		return kit.UnknownValue("--format", form, "json", "csv", "dir")

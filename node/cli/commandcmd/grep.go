@@ -36,18 +36,18 @@ Examples:
 Exit codes: 0 a line matched, 1 no match or request failed,
 2 some output could not be searched, 3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
-			&cli.BoolFlag{Name: "ignore-case", Aliases: []string{"i"}, Usage: "match case-insensitively"},
-			&cli.BoolFlag{Name: "invert-match", Aliases: []string{"v"}, Usage: "select lines that do not match"},
-			&cli.BoolFlag{Name: "hosts", Aliases: []string{"l"}, Usage: "print only the names of hosts with a matching line"},
-			&cli.BoolFlag{Name: "count", Aliases: []string{"c"}, Usage: "print only the number of matching lines per host"},
-			&cli.IntFlag{Name: "last", Value: 1, Usage: "search the newest `N` commands if no COMMAND is given (default 1)"},
+			opt.IgnoreCase.Define("match case-insensitively", "i"),
+			opt.InvertMatch.Define("select lines that do not match", "v"),
+			opt.Hosts.Define("print only the names of hosts with a matching line", "l"),
+			opt.Count.Define("print only the number of matching lines per host", "c"),
+			opt.Last.Default(1).Define("search the newest `N` commands if no COMMAND is given (default 1)"),
 		}, kit.ClientFlags(), kit.WaitFlag()),
 	}, 1, -1, e.grep)
 }
 
 func (e *CLI) grep(c *cli.Context) error {
 	text := c.Args().First()
-	if c.Bool("ignore-case") {
+	if opt.IgnoreCase.Get(c) {
 		text = "(?i)" + text
 	}
 	pattern, err := regexp.Compile(text)
@@ -55,7 +55,7 @@ func (e *CLI) grep(c *cli.Context) error {
 		return kit.Usagef("invalid PATTERN: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: ")).
 			WithHint("the syntax is RE2; escape special characters with a backslash: '\\[error\\]'")
 	}
-	if c.Bool("hosts") && c.Bool("count") {
+	if opt.Hosts.Get(c) && opt.Count.Get(c) {
 		return kit.Usagef("--hosts cannot be used with --count")
 	}
 	var ids []fleet.CommandID
@@ -64,11 +64,11 @@ func (e *CLI) grep(c *cli.Context) error {
 			return err
 		}
 	}
-	last := c.Int("last")
+	last := opt.Last.Get(c)
 	switch {
 	case last < 1 || last > 1000:
 		return kit.Usagef("invalid --last %d: expected 1 to 1000", last)
-	case c.Args().Len() > 1 && c.IsSet("last"):
+	case c.Args().Len() > 1 && opt.Last.IsSet(c):
 		return kit.Usagef("--last cannot be used with a COMMAND")
 	}
 	api, end, err := e.ConnectWithin(c)
@@ -93,12 +93,12 @@ func (e *CLI) grep(c *cli.Context) error {
 			return fleet.Errorf(fleet.NotFound, "no command has run yet").WithHint(run.SendHint)
 		}
 	}
-	return e.search(c, api, ids, &run.Search{Pattern: pattern, Invert: c.Bool("invert-match"), Matches: []run.Match{}})
+	return e.search(c, api, ids, &run.Search{Pattern: pattern, Invert: opt.InvertMatch.Get(c), Matches: []run.Match{}})
 }
 
 // search searches the answers that the commands have by now, and prints what it finds.
 func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
-	table, onlyHosts, onlyCounts := c.String("output") == kit.FormTable, c.Bool("hosts"), c.Bool("count")
+	table, onlyHosts, onlyCounts := kit.Opt.Output.Get(c) == kit.FormTable, opt.Hosts.Get(c), opt.Count.Get(c)
 	var head string // of the lines of the current host
 	if table {
 		s.Each = func(m run.Match) (err error) {

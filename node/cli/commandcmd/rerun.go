@@ -29,9 +29,9 @@ Examples:
 Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
 3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.BoolFlag{Name: "failed", Usage: "run only on hosts that finished without success"},
-			&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "run only on the original hosts that are in `SET`"},
-			&cli.StringFlag{Name: "timeout", Usage: "kill the command on a host after `DURATION`, 5s to 48h (default: as before)"},
+			opt.Failed.Define("run only on hosts that finished without success"),
+			kit.Opt.Node.Define("run only on the original hosts that are in `SET`", "w"),
+			kit.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default: as before)"),
 		}, sending.PaceFlags("as before"), sendFlags(), sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 1, 1, e.rerun)
 }
@@ -43,12 +43,12 @@ func (e *CLI) rerun(c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
-	r := run.Rerun{Failed: c.Bool("failed")}
+	r := run.Rerun{Failed: opt.Failed.Get(c)}
 	var err error
 	if r.Options, err = runOptions(c); err != nil {
 		return err
 	}
-	if r.Timeout, err = run.ParseTimeout(c.String("timeout")); err != nil {
+	if r.Timeout, err = run.ParseTimeout(kit.Opt.Timeout.Get(c)); err != nil {
 		return err
 	}
 	api, id, end, err := e.reachCommand(c)
@@ -60,14 +60,14 @@ func (e *CLI) rerun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.Sets, err = kit.HostSets(c.StringSlice("node")); err != nil {
+	if r.Sets, err = kit.HostSets(kit.Opt.Node.Get(c)); err != nil {
 		return err
 	}
 	command, notes, err := run.Again(c.Context, api, d.Command, d.CommandInvocations, r)
 	if e.Notes(notes); err != nil {
 		return err
 	}
-	if !c.Bool("dry-run") {
+	if !sending.Opt.DryRun.Get(c) {
 		fmt.Fprintf(e.Err, "rerunning on %s (%d): %s\n", kit.EscapeCell(kit.FoldViews(command.Nodes)), len(command.Nodes), kit.EscapeCell(kit.Cut(run.Summary(d.Command), 100)))
 	}
 	return sending.On(e.Env).Launch(c, api, command)

@@ -75,17 +75,16 @@ Examples:
 Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
 3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
 		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "timeout", Usage: "kill the command on a host after `DURATION`, 5s to 48h (default 1h)"},
-			&cli.StringFlag{Name: "script", Usage: "run the script in `FILE` (- for stdin); the words after -- are its arguments"},
-			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "send stdin, up to 96 KiB, to the command on every host"},
-			&cli.StringFlag{Name: "shell", Value: run.Auto,
-				Usage: "`SHELL` to use: auto, sh, bash or powershell; auto is the #! line or /bin/sh, and PowerShell on Windows"},
-			&cli.GenericFlag{Name: "env", Aliases: []string{"e"}, Value: &kit.RawValues{}, Usage: "set the environment variable `NAME=VALUE`; NAME alone passes its local value; repeatable"},
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER` instead of root"},
-			&cli.StringFlag{Name: "workdir", Usage: "run in `DIRECTORY`, absolute or relative to the user's home (default: the home directory)"},
-			&cli.StringFlag{Name: "comment", Usage: "`TEXT` to store with the command"},
-			&cli.StringSliceFlag{Name: "notify", Usage: "report the result to the notification `NAME` (\"fleet notify ls\"), even if you detach; repeatable"},
-			&cli.StringFlag{Name: "where", Usage: "keep only the selected hosts that this inventory `SQL` query returns: \"application WHERE name = 'nginx'\""},
+			kit.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default 1h)"),
+			sending.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
+			sending.Opt.Stdin.Define("send stdin, up to 96 KiB, to the command on every host", "i"),
+			sending.Opt.Shell.Default(run.Auto).Define("`SHELL` to use: auto, sh, bash or powershell; auto is the #! line or /bin/sh, and PowerShell on Windows"),
+			sending.Opt.Env.Define("set the environment variable `NAME=VALUE`; NAME alone passes its local value; repeatable", "e"),
+			opt.User.Define("run as `USER` instead of root", "u"),
+			sending.Opt.Workdir.Define("run in `DIRECTORY`, absolute or relative to the user's home (default: the home directory)"),
+			opt.Comment.Define("`TEXT` to store with the command"),
+			sending.Opt.Notify.Define("report the result to the notification `NAME` (\"fleet notify ls\"), even if you detach; repeatable"),
+			kit.Opt.Where.Define("keep only the selected hosts that this inventory `SQL` query returns: \"application WHERE name = 'nginx'\""),
 		}, kit.ArgsFlag(), sending.DocumentFlags(), sending.PaceFlags("all"), sendFlags(), sending.RolloutFlags(), sending.RequestRoleFlags(), sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 0, -1, e.run)
 }
@@ -93,11 +92,10 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 // sendFlags say how a command is sent.
 func sendFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "deliver-within", Value: "60s",
-			Usage: "skip hosts that are not reached within `DURATION` (5s or more) of sending, or of getting a concurrency slot (default 60s)"},
-		&cli.BoolFlag{Name: "detach", Usage: "print the command ID and do not wait for results"},
-		&cli.BoolFlag{Name: "dry-run", Usage: "list the target hosts without running anything"},
-		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not prompt; on a terminal, fleet prompts for 51 or more hosts (ask-from in the voters' fleet.yaml)"},
+		sending.Opt.DeliverWithin.Default("60s").Define("skip hosts that are not reached within `DURATION` (5s or more) of sending, or of getting a concurrency slot (default 60s)"),
+		sending.Opt.Detach.Define("print the command ID and do not wait for results"),
+		sending.Opt.DryRun.Define("list the target hosts without running anything"),
+		kit.Opt.Yes.Define("do not prompt; on a terminal, fleet prompts for 51 or more hosts (ask-from in the voters' fleet.yaml)", "y"),
 	}
 }
 
@@ -110,12 +108,12 @@ func (e *CLI) run(c *cli.Context) error {
 		return err
 	}
 	build := sending.On(e.Env).ScriptToRun
-	if c.IsSet("document") {
+	if sending.Opt.Document.IsSet(c) {
 		if err := sending.DocumentWords(c); err != nil {
 			return err
 		}
 		build = documentToRun
-	} else if c.IsSet("param-from") {
+	} else if sending.Opt.ParamFrom.IsSet(c) {
 		return kit.Usagef("--param-from requires --document")
 	}
 	selector, err := kit.ReadSelection(c)
@@ -158,10 +156,10 @@ func (e *CLI) run(c *cli.Context) error {
 	if e.Notes(notes); err != nil {
 		return err
 	}
-	if !c.Bool("stdin") && kit.Waits(e.In) {
+	if !sending.Opt.Stdin.Get(c) && kit.Waits(e.In) {
 		e.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
 	}
-	if role != "" && !c.Bool("dry-run") {
+	if role != "" && !sending.Opt.DryRun.Get(c) {
 		return sending.On(e.Env).RequestRun(c, api, command, role, reason)
 	}
 	return sending.On(e.Env).Launch(c, api, command)
@@ -169,26 +167,26 @@ func (e *CLI) run(c *cli.Context) error {
 
 // documentToRun returns the command for --document.
 func documentToRun(c *cli.Context, options run.Options) (*run.Command, error) {
-	if c.IsSet("args") {
+	if kit.Opt.Args.IsSet(c) {
 		return nil, kit.Usagef("--args cannot be used with --document").WithHint("parameter values are always passed unchanged")
 	}
-	for _, flag := range []string{"script", "shell", "env", "workdir", "timeout"} {
+	for _, flag := range kit.FlagNames(sending.Opt.Script, sending.Opt.Shell, sending.Opt.Env, sending.Opt.Workdir, kit.Opt.Timeout) {
 		if c.IsSet(flag) {
-			return nil, kit.Usagef("--%s cannot be used with --document", flag).WithHint("list its parameters with: fleet document show %s", c.String("document"))
+			return nil, kit.Usagef("--%s cannot be used with --document", flag).WithHint("list its parameters with: fleet document show %s", sending.Opt.Document.Get(c))
 		}
 	}
 	parameters, err := sending.DocumentParameters(c)
-	return run.Document(c.String("document"), parameters, options), err
+	return run.Document(sending.Opt.Document.Get(c), parameters, options), err
 }
 
 // runOptions reads the flags that scripts, documents and reruns share.
 func runOptions(c *cli.Context) (o run.Options, err error) {
-	o = run.Options{User: c.String("user"), Comment: c.String("comment"), Concurrency: c.String("concurrency"), MaxErrors: c.String("max-errors")}
+	o = run.Options{User: opt.User.Get(c), Comment: opt.Comment.Get(c), Concurrency: sending.Opt.Concurrency.Get(c), MaxErrors: sending.Opt.MaxErrors.Get(c)}
 	if o.Notify, err = sending.NotifyOption(c); err != nil {
 		return o, err
 	}
-	if c.IsSet("deliver-within") {
-		if o.DeliverWithin, err = kit.DurationFlag(c, "deliver-within"); err != nil {
+	if sending.Opt.DeliverWithin.IsSet(c) {
+		if o.DeliverWithin, err = sending.Opt.DeliverWithin.Duration(c); err != nil {
 			return o, err
 		}
 	}

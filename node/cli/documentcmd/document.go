@@ -48,7 +48,7 @@ Examples:
   fleet document put rotate-logs.yaml
   fleet document put documents/*.json
   fleet document put --name rotate-logs - < logs.json` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "document `NAME`, instead of the file name (one file only)"}}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		Flags: kit.Flags([]cli.Flag{stored.Opt.Name.Define("document `NAME`, instead of the file name (one file only)")}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, -1, func(c *cli.Context) error {
 		return stored.On(e.Env).PutFiles(c, documents, definition.CheckDocumentName, e.checkDocument)
 	})

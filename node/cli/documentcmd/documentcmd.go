@@ -8,3 +8,14 @@ type CLI struct{ *kit.Env }
 
 // On returns the CLI of an invocation.
 func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	Confirm, Exposed, Prune, Secret, Secrets kit.Bool
+
+	IfVersion kit.Int
+
+	AsSecret, PrunePath, User kit.List
+
+	Description, File, Pattern, Prefix, Search, To, Type kit.String
+}]()

@@ -73,7 +73,7 @@ func (e *CLI) withPlan(c *cli.Context, contents bool, action func(*cli.Context, 
 	if err := kit.CheckForm(c); err != nil {
 		return err
 	}
-	prune, err := folders.NewScope(c.Bool(pruneFlag), c.StringSlice(prunePathFlag))
+	prune, err := folders.NewScope(opt.Prune.Get(c), opt.PrunePath.Get(c))
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func (e *CLI) printChanges(c *cli.Context, found *folders.Plan, show func(w io.W
 	}
 	if found.Extra > 0 {
 		total += "; " + kit.Count(found.Extra, "definition") + " only in the fleet"
-		if !c.IsSet(prunePathFlag) {
+		if !opt.PrunePath.IsSet(c) {
 			total += " (to delete: --prune-path PATH or --prune, with --confirm)"
 		}
 	}
@@ -197,25 +197,20 @@ func (e *CLI) troubled(err error) error {
 	return kit.ExitError(code)
 }
 
-const (
-	pruneFlag     = "prune"
-	prunePathFlag = "prune-path"
-)
-
 func pruneFlags(usage string) []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: pruneFlag, Usage: usage},
-		&cli.StringSliceFlag{Name: prunePathFlag, Usage: "like --prune, but only parameters and grants at or below `PATH`; may be repeated"},
+		opt.Prune.Define(usage),
+		opt.PrunePath.Define("like --prune, but only parameters and grants at or below `PATH`; may be repeated"),
 	}
 }
 
 func confirmFlag() []cli.Flag {
-	return []cli.Flag{&cli.BoolFlag{Name: "confirm", Usage: "list what would be pruned and ask for confirmation"}}
+	return []cli.Flag{opt.Confirm.Define("list what would be pruned and ask for confirmation")}
 }
 
 // confirmPrune lists removals and asks about them, if --confirm is set.
 func (e *CLI) confirmPrune(c *cli.Context, removals []string, where string) error {
-	if !c.Bool("confirm") || len(removals) == 0 {
+	if !opt.Confirm.Get(c) || len(removals) == 0 {
 		return nil
 	}
 	for _, line := range removals {
@@ -248,7 +243,7 @@ Exit codes: 0 success, 1 request failed or you declined, 3 no quorum,
 }
 
 func (e *CLI) exportFolder(c *cli.Context, api *client.Client) error {
-	prune, err := folders.NewScope(c.Bool(pruneFlag), c.StringSlice(prunePathFlag))
+	prune, err := folders.NewScope(opt.Prune.Get(c), opt.PrunePath.Get(c))
 	if err != nil {
 		return err
 	}

@@ -44,9 +44,9 @@ Examples:
   fleet param grant put db-password --label role=db
   fleet param grant put /app/ --owner app-secrets` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "select hosts with the label `KEY=VALUE`; if repeated, all must match"},
-					&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "select all hosts"},
-					&cli.StringSliceFlag{Name: "user", Usage: "allow the account `NAME` in addition to root; may be repeated"},
+					kit.Opt.Label.Define("select hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
+					kit.Opt.All.Define("select all hosts", "a"),
+					opt.User.Define("allow the account `NAME` in addition to root; may be repeated"),
 				}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 1, e.grantPut),
 			kit.Leaf(&cli.Command{
@@ -69,8 +69,8 @@ Examples:
   fleet param grant rm /app/
   fleet param grant rm /app/ --label role=web` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "remove only the entry for the label `KEY=VALUE`; repeat for each of its labels"},
-					&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "remove only the entry for all hosts"},
+					kit.Opt.Label.Define("remove only the entry for the label `KEY=VALUE`; repeat for each of its labels", "l"),
+					kit.Opt.All.Define("remove only the entry for all hosts", "a"),
 				}, kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, -1, e.grantRm),
 		},
@@ -79,8 +79,8 @@ Examples:
 
 func (e *CLI) grantRm(c *cli.Context) error {
 	var reader *fleet.Reader
-	if c.IsSet("label") || c.IsSet("all") {
-		r, err := params.NewReader(c.StringSlice("label"), c.Bool("all"), nil)
+	if kit.Opt.Label.IsSet(c) || kit.Opt.All.IsSet(c) {
+		r, err := params.NewReader(kit.Opt.Label.Get(c), kit.Opt.All.Get(c), nil)
 		if err != nil {
 			return err
 		}
@@ -121,8 +121,8 @@ func (e *CLI) grantPut(c *cli.Context) error {
 		return err
 	}
 	var reader *fleet.Reader
-	if owner == "" || slices.ContainsFunc([]string{"label", "all", "user"}, c.IsSet) {
-		r, err := params.NewReader(c.StringSlice("label"), c.Bool("all"), operator.SplitCommas(c.StringSlice("user")))
+	if owner == "" || kit.AnySet(c, kit.Opt.Label, kit.Opt.All, opt.User) {
+		r, err := params.NewReader(kit.Opt.Label.Get(c), kit.Opt.All.Get(c), operator.SplitCommas(opt.User.Get(c)))
 		if err != nil {
 			return err
 		}

@@ -36,17 +36,17 @@ Examples:
 Exit codes: 0 success, 1 file error or request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "to", Usage: "write to the folder `DIR`, creating it if necessary"},
-			&cli.StringFlag{Name: "prefix", Usage: "prepend `PATH` to names without a path, such as those in .env files"},
-			&cli.BoolFlag{Name: "secrets", Usage: "encrypt SecureStrings and store them in the fleet"},
-			&cli.StringSliceFlag{Name: "as-secret", Usage: "treat parameters as SecureStrings if their name or its last part matches `GLOB`; may be repeated"},
+			opt.To.Define("write to the folder `DIR`, creating it if necessary"),
+			opt.Prefix.Define("prepend `PATH` to names without a path, such as those in .env files"),
+			opt.Secrets.Define("encrypt SecureStrings and store them in the fleet"),
+			opt.AsSecret.Define("treat parameters as SecureStrings if their name or its last part matches `GLOB`; may be repeated"),
 		}, kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, -1, e.importFiles)
 }
 
 func (e *CLI) importFiles(c *cli.Context) error {
-	im := &folder.Import{Prefix: c.String("prefix"), AsSecret: c.StringSlice("as-secret"), WithSecrets: c.Bool("secrets")}
-	if c.String("to") == "" && !im.WithSecrets {
+	im := &folder.Import{Prefix: opt.Prefix.Get(c), AsSecret: opt.AsSecret.Get(c), WithSecrets: opt.Secrets.Get(c)}
+	if opt.To.Get(c) == "" && !im.WithSecrets {
 		return kit.Usagef("specify the destination folder with --to").WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
 	}
 	for _, name := range c.Args().Slice() {
@@ -56,7 +56,7 @@ func (e *CLI) importFiles(c *cli.Context) error {
 		}
 		im.File(name, b)
 	}
-	x, err := folders.PlanImport(im, c.String("to"))
+	x, err := folders.PlanImport(im, opt.To.Get(c))
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
@@ -28,12 +29,12 @@ var parameters = &stored.Noun{
 	Cells:   func(v *fleet.DefinitionView) []string { return []string{kit.Cut(kit.FirstLine(shownValue(v)), 60)} },
 	Show:    func(w io.Writer, v *fleet.DefinitionView) { kit.Properties(w, "value", shownValue(v)) },
 	LsFlags: []cli.Flag{
-		&cli.StringFlag{Name: "search", Usage: "list only parameters whose name or description contains each word of `TEXT`"},
-		&cli.BoolFlag{Name: "exposed", Usage: "list only secrets that a former voter could have read, which you should rotate"},
+		opt.Search.Define("list only parameters whose name or description contains each word of `TEXT`"),
+		opt.Exposed.Define("list only secrets that a former voter could have read, which you should rotate"),
 	},
 	Only: func(c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
-		all = params.Search(all, c.String("search"))
-		if !c.Bool("exposed") {
+		all = params.Search(all, opt.Search.Get(c))
+		if !opt.Exposed.Get(c) {
 			return all, nil
 		}
 		_, exposed, err := params.Exposed(c.Context, api, all)
@@ -61,13 +62,13 @@ Examples:
   fleet param put /app/db/password --secret
   fleet param put /app/deploy-key --secret --file id_ed25519` + kit.RequestExits,
 			Flags: kit.Flags([]cli.Flag{
-				&cli.BoolFlag{Name: "secret", Usage: "encrypt the value, which must come from a prompt, stdin or --file"},
-				&cli.StringFlag{Name: "file", Usage: "read the value from `FILE`"},
-				&cli.BoolFlag{Name: "raw", Usage: "store the exact bytes of the file or stdin, which must be UTF-8 text"},
-				&cli.StringFlag{Name: "type", Usage: "set the type to `VALUE`: String, SecureString (same as --secret) or StringList (comma-separated) (default String)"},
-				&cli.StringFlag{Name: "description", Usage: "set the description to `TEXT`"},
-				&cli.StringFlag{Name: "pattern", Usage: "require values to match the regular expression `PATTERN`"},
-				&cli.IntFlag{Name: "if-version", Usage: "set the parameter only if its newest version is `N`; 0 means that it must not exist"},
+				opt.Secret.Define("encrypt the value, which must come from a prompt, stdin or --file"),
+				opt.File.Define("read the value from `FILE`"),
+				sending.Opt.Raw.Define("store the exact bytes of the file or stdin, which must be UTF-8 text"),
+				opt.Type.Define("set the type to `VALUE`: String, SecureString (same as --secret) or StringList (comma-separated) (default String)"),
+				opt.Description.Define("set the description to `TEXT`"),
+				opt.Pattern.Define("require values to match the regular expression `PATTERN`"),
+				opt.IfVersion.Define("set the parameter only if its newest version is `N`; 0 means that it must not exist"),
 			}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 		}, 1, -1, e.paramPut),
 		kit.Leaf(&cli.Command{
@@ -81,7 +82,7 @@ Examples:
   fleet param get /app/db/url
   fleet param get /app/db/url:prod
   fleet param get /app/license --raw > license.txt` + kit.RequestExits,
-			Flags: append(kit.ReadFlags(), &cli.BoolFlag{Name: "raw", Usage: "print the exact bytes of one value, without adding a newline"}),
+			Flags: append(kit.ReadFlags(), sending.Opt.Raw.Define("print the exact bytes of one value, without adding a newline")),
 		}, 1, -1, e.paramGet),
 		kit.Leaf(&cli.Command{
 			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree", Description: "Example:\n  fleet param tree /app" + kit.RequestExits, Flags: kit.ReadFlags(),
@@ -121,11 +122,11 @@ Examples:
 func (e *CLI) assignments(c *cli.Context) ([]client.Change, error) {
 	args := c.Args().Slice()
 	change := func(name, value string) client.Change { return definitions.NewVersion(name, []byte(value), nil) }
-	if c.Bool("secret") && (len(args) > 1 || strings.Contains(args[0], "=")) {
+	if opt.Secret.Get(c) && (len(args) > 1 || strings.Contains(args[0], "=")) {
 		return nil, kit.Usagef("cannot pass a secret as an argument: it would be visible to other local users and in the shell history").
 			WithHint("use fleet param put NAME --secret, which prompts for the value or reads it from stdin or --file FILE")
 	}
-	if c.IsSet("file") && (len(args) > 1 || strings.Contains(args[0], "=")) {
+	if opt.File.IsSet(c) && (len(args) > 1 || strings.Contains(args[0], "=")) {
 		return nil, kit.Usagef("specify either a value argument or --file, not both")
 	}
 	if !strings.Contains(args[0], "=") {
@@ -159,13 +160,13 @@ func (e *CLI) paramPut(c *cli.Context) error {
 	}
 	given := map[string]string{}
 	for flag, key := range map[string]string{
-		"type": definition.ParameterType, "description": definition.ParameterDescription, "pattern": definition.ParameterPattern,
+		opt.Type.Name: definition.ParameterType, opt.Description.Name: definition.ParameterDescription, opt.Pattern.Name: definition.ParameterPattern,
 	} {
 		if c.IsSet(flag) {
 			given[key] = c.String(flag)
 		}
 	}
-	if c.Bool("secret") {
+	if opt.Secret.Get(c) {
 		given[definition.ParameterType] = definition.TypeSecureString
 	}
 	if err := params.Prepare(items, given); err != nil {
@@ -173,8 +174,8 @@ func (e *CLI) paramPut(c *cli.Context) error {
 	}
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		opts := params.PutOptions{FromArguments: c.NArg() > 1 || strings.Contains(c.Args().First(), "=")}
-		if c.IsSet("if-version") {
-			n := uint32(max(0, c.Int("if-version")))
+		if opt.IfVersion.IsSet(c) {
+			n := uint32(max(0, opt.IfVersion.Get(c)))
 			opts.IfVersion = &n
 		}
 		done, err := params.Put(c.Context, api, items, opts)
@@ -192,7 +193,7 @@ func (e *CLI) paramPut(c *cli.Context) error {
 }
 
 func (e *CLI) paramGet(c *cli.Context) error {
-	if c.Bool("raw") && (c.NArg() > 1 || c.String("output") != kit.FormTable) {
+	if sending.Opt.Raw.Get(c) && (c.NArg() > 1 || kit.Opt.Output.Get(c) != kit.FormTable) {
 		return kit.Usagef("--raw requires a single name and cannot be used with --output")
 	}
 	all, err := e.values(c, "", c.Args().Slice(), true)
@@ -202,7 +203,7 @@ func (e *CLI) paramGet(c *cli.Context) error {
 	return e.Print(c, kit.Result{Value: &fleet.DescribeDefinitionsResult{Definitions: all}, Names: definitions.Names(all), Table: func(w io.Writer) {
 		for _, v := range all {
 			fmt.Fprint(w, v.Content) // exactly: a program reads it
-			if !c.Bool("raw") && !params.IsKeyFile(v.Content) {
+			if !sending.Opt.Raw.Get(c) && !params.IsKeyFile(v.Content) {
 				fmt.Fprintln(w)
 			}
 		}
@@ -274,10 +275,10 @@ func shownValue(v *fleet.DefinitionView) string {
 
 // readValue prompts for the value of a parameter, or reads it from a file or stdin.
 func (e *CLI) readValue(c *cli.Context, name string) ([]byte, error) {
-	file := c.String("file")
+	file := opt.File.Get(c)
 	if file == "" && e.InTTY {
 		first, err := e.Secret("Value of " + name + ": ")
-		if err != nil || !c.Bool("secret") {
+		if err != nil || !opt.Secret.Get(c) {
 			return first, err
 		}
 		again, err := e.Secret("Repeat the value: ")
@@ -291,7 +292,7 @@ func (e *CLI) readValue(c *cli.Context, name string) ([]byte, error) {
 	if errors.As(err, &named) && named.Op == "open" { // what was taken for a path may be the value
 		err = fmt.Errorf("cannot open --file: %w", named.Err)
 	}
-	if err == nil && !c.Bool("raw") {
+	if err == nil && !sending.Opt.Raw.Get(c) {
 		b, err = params.TextValue(b)
 	}
 	if err != nil {

@@ -71,7 +71,7 @@ Exit codes: 0 intact, 1 damaged or request failed, 2 a voter could not be checke
 3 no quorum, 4 permission denied, 5 the export is intact but declares gaps,
 64 usage error`,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.StringFlag{Name: "fleet-id", Usage: "`ID` or root key fingerprint of the fleet that must have signed FILE"},
+					opt.FleetID.Define("`ID` or root key fingerprint of the fleet that must have signed FILE"),
 				}, kit.OutputFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
 			}, 0, 1, kit.FormChecked(e.auditVerify)),
 		},
@@ -80,8 +80,8 @@ Exit codes: 0 intact, 1 damaged or request failed, 2 a voter could not be checke
 
 func auditPeriodFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "since", Usage: "start at `WHEN`, such as 2h, yesterday or 2026-11-01"},
-		&cli.StringFlag{Name: "until", Usage: "end at `WHEN`; a date includes that whole day"},
+		opt.Since.Define("start at `WHEN`, such as 2h, yesterday or 2026-11-01"),
+		kit.Opt.Until.Define("end at `WHEN`; a date includes that whole day"),
 	}
 }
 
@@ -105,18 +105,18 @@ func auditFilterFlags() []cli.Flag {
 		list("host", "only lines about `HOST`, by name or ID; it may have been removed"),
 		list("target", "only lines about the object `NAME`: a name, parameter path or ID"),
 		list("address", "only requests from `IP`, or from a CIDR range"),
-		&cli.StringFlag{Name: "grep", Usage: "only lines in which a value contains `TEXT`"},
-		&cli.IntFlag{Name: "limit", Aliases: []string{"n"}, Usage: "list the newest `N` lines; 0 is all (default 100, or all with --since)"},
-		&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "include results of single hosts and other events"},
+		opt.Grep.Define("only lines in which a value contains `TEXT`"),
+		opt.Limit.Define("list the newest `N` lines; 0 is all (default 100, or all with --since)", "n"),
+		kit.Opt.All.Define("include results of single hosts and other events", "a"),
 	}
 }
 
 func (e *CLI) auditPeriod(c *cli.Context) (fleet.AuditPeriod, error) {
-	for _, flag := range []string{"since", "until"} {
+	for _, flag := range kit.FlagNames(opt.Since, kit.Opt.Until) {
 		if c.IsSet(flag) && c.String(flag) == "" { // probably an unset shell variable
 			_, err := kit.ParseWhen(flag, "", e.Now(), false)
 			return fleet.AuditPeriod{}, err
 		}
 	}
-	return audit.ParsePeriod(c.String("since"), c.String("until"), e.Now())
+	return audit.ParsePeriod(opt.Since.Get(c), kit.Opt.Until.Get(c), e.Now())
 }

@@ -20,7 +20,7 @@ const (
 )
 
 func (e *CLI) auditRequest(c *cli.Context) (req fleet.ListAuditRequest, err error) {
-	f := audit.Filter{Text: c.String("grep"), All: c.Bool("all")}
+	f := audit.Filter{Text: opt.Grep.Get(c), All: kit.Opt.All.Get(c)}
 	for _, list := range f.Lists() {
 		if *list.Values = c.StringSlice(list.Flag); c.IsSet(list.Flag) && len(operator.SplitCommas(*list.Values)) == 0 {
 			return req, kit.Usagef("--%s is empty", list.Flag)
@@ -29,9 +29,9 @@ func (e *CLI) auditRequest(c *cli.Context) (req fleet.ListAuditRequest, err erro
 	if req, err = f.Request(); err != nil {
 		return req, err
 	}
-	if req.Limit = c.Int("limit"); req.Limit < 0 {
+	if req.Limit = opt.Limit.Get(c); req.Limit < 0 {
 		return req, kit.Usagef("--limit must not be negative")
-	} else if !c.IsSet("limit") && !c.IsSet("since") {
+	} else if !opt.Limit.IsSet(c) && !opt.Since.IsSet(c) {
 		req.Limit = auditLimit
 	}
 	req.Period, err = e.auditPeriod(c)
@@ -48,7 +48,7 @@ func (e *CLI) auditLs(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	form, out, listed := c.String("output"), bufio.NewWriter(e.Out), 0
+	form, out, listed := kit.Opt.Output.Get(c), bufio.NewWriter(e.Out), 0
 	t := kit.NewTable("TIME", "OPERATOR", "ACTION", "OUTCOME", "DETAILS")
 	found, err := audit.List(c.Context, api, req, func(r *fleet.AuditRecord, line []byte) (err error) {
 		switch listed++; form {

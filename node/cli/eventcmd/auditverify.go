@@ -58,7 +58,7 @@ func (e *CLI) auditVerify(c *cli.Context) error {
 	if c.Args().Present() {
 		return e.auditVerifyFile(c, c.Args().First())
 	}
-	if c.IsSet("fleet-id") {
+	if opt.FleetID.IsSet(c) {
 		return kit.Usagef("--fleet-id requires FILE")
 	}
 	api, end, err := e.ConnectWithin(c)
@@ -112,14 +112,14 @@ func writeAuditProblems(w io.Writer, prefix string, problems []fleet.AuditProble
 // auditAnchor returns the fleet that must have signed an export and where that is known from,
 // or nothing.
 func (e *CLI) auditAnchor(c *cli.Context) (id fleet.ID, source string, err error) {
-	if c.IsSet("fleet-id") {
-		if id, err = audit.ParseFleet(c.String("fleet-id")); err != nil {
+	if opt.FleetID.IsSet(c) {
+		if id, err = audit.ParseFleet(opt.FleetID.Get(c)); err != nil {
 			return "", "", kit.Usagef("--fleet-id: %s", err)
 		}
 		return id, "--fleet-id", nil
 	}
 	cred, _, err := e.Credential(c)
-	if kit.IsNoCredential(err) && !c.IsSet("credential") && !c.IsSet("context") {
+	if kit.IsNoCredential(err) && !kit.Opt.Credential.IsSet(c) && !kit.Opt.Context.IsSet(c) {
 		return "", "", nil
 	}
 	return cred.Fleet, "your credential", err

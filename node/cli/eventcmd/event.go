@@ -27,9 +27,9 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 func (e *CLI) EventCommand() *cli.Command {
 	filterFlags := func(own ...cli.Flag) []cli.Flag {
 		return kit.Flags(own, []cli.Flag{
-			&cli.StringSliceFlag{Name: "on", Usage: "only events of `PRESET`, such as failure, host or window; repeatable"},
-			&cli.StringFlag{Name: "pattern", Usage: "only events that match an EventBridge pattern: `JSON` or @FILE"},
-			&cli.StringSliceFlag{Name: "host", Usage: "only events about `NODE`, or a node set"},
+			opt.On.Define("only events of `PRESET`, such as failure, host or window; repeatable"),
+			opt.Pattern.Define("only events that match an EventBridge pattern: `JSON` or @FILE"),
+			opt.Host.Define("only events about `NODE`, or a node set"),
 		}, kit.ReadFlags())
 	}
 	return &cli.Command{
@@ -46,9 +46,9 @@ Examples:
   fleet event ls --host web1
   fleet event ls --pattern '{"detail": {"labels": {"env": ["prod"]}}}' -o json` + eventExits,
 				Flags: filterFlags(
-					&cli.StringFlag{Name: "since", Usage: "only events since `WHEN`, such as 2h, yesterday or 2026-07-07"},
-					&cli.StringFlag{Name: "until", Usage: "only events before `WHEN`"},
-					&cli.IntFlag{Name: "limit", Value: 50, Usage: "list at most `N` events; 0 lists all (default 50)"},
+					opt.Since.Define("only events since `WHEN`, such as 2h, yesterday or 2026-07-07"),
+					kit.Opt.Until.Define("only events before `WHEN`"),
+					opt.Limit.Default(50).Define("list at most `N` events; 0 lists all (default 50)"),
 				),
 			}, 0, 0, e.eventLs)),
 			kit.Interruptible(kit.Leaf(&cli.Command{
@@ -60,8 +60,8 @@ Examples:
   fleet event watch
   fleet event watch --on failure --since 1h -o json` + eventExits,
 				Flags: filterFlags(
-					&cli.StringFlag{Name: "since", Usage: "start with the events since `WHEN`, such as 10m or today"},
-					&cli.IntFlag{Name: "limit", Usage: "exit after `N` events"},
+					opt.Since.Define("start with the events since `WHEN`, such as 10m or today"),
+					opt.Limit.Define("exit after `N` events"),
 				),
 			}, 0, 0, e.eventWatch)),
 		},
@@ -70,7 +70,7 @@ Examples:
 
 // eventLs prints tables and names as they arrive, because the list can be long.
 func (e *CLI) eventLs(c *cli.Context) error {
-	form, n := c.String("output"), 0
+	form, n := kit.Opt.Output.Get(c), 0
 	whole, all := form == kit.FormJSON || form == kit.FormYAML, []fleet.Event{}
 	missing, err := e.eachEvent(c, false, func(event *fleet.Event) error {
 		if n++; whole {
@@ -87,7 +87,7 @@ func (e *CLI) eventLs(c *cli.Context) error {
 	}
 	if n == 0 {
 		e.Say("no events match")
-	} else if n == c.Int("limit") && !c.IsSet("limit") {
+	} else if n == opt.Limit.Get(c) && !opt.Limit.IsSet(c) {
 		e.Say(fmt.Sprintf("these are the newest %d events; list all with --limit 0", n))
 	}
 	if whole {
@@ -124,7 +124,7 @@ func (e *CLI) printEvent(c *cli.Context, event *fleet.Event) error {
 
 func (e *CLI) eventWatch(c *cli.Context) error {
 	missing, err := e.eachEvent(c, true, func(event *fleet.Event) error {
-		switch c.String("output") {
+		switch kit.Opt.Output.Get(c) {
 		case kit.FormJSON:
 			line, err := json.Marshal(event)
 			if err == nil {
@@ -155,8 +155,8 @@ func (e *CLI) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) err
 		return 0, err
 	}
 	defer api.Close()
-	if c.IsSet("host") {
-		nodes, err := kit.NodesOf(c, api, c.StringSlice("host"))
+	if opt.Host.IsSet(c) {
+		nodes, err := kit.NodesOf(c, api, opt.Host.Get(c))
 		if err != nil {
 			return 0, err
 		}
@@ -166,7 +166,7 @@ func (e *CLI) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) err
 		req.InstanceIds = operator.Map(targets.IDs(nodes), func(id string) fleet.NodeID { return fleet.NodeID(id) })
 	}
 	req.Follow = follow
-	left := c.Int("limit")
+	left := opt.Limit.Get(c)
 	err = api.Events(c.Context, req, func(b *client.EventBatch) error {
 		if missing += b.Missing; follow && b.Missing > 0 {
 			e.warnOfMissingLines(b.Missing)
@@ -189,13 +189,13 @@ func (e *CLI) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) err
 
 // eventRequest reads and checks the flags that need no connection.
 func (e *CLI) eventRequest(c *cli.Context) (req fleet.ListEventsRequest, err error) {
-	if c.Int("limit") < 0 {
-		return req, kit.Usagef("invalid --limit %d: expected 0 or more", c.Int("limit"))
+	if opt.Limit.Get(c) < 0 {
+		return req, kit.Usagef("invalid --limit %d: expected 0 or more", opt.Limit.Get(c))
 	}
 	for _, flag := range []struct {
 		name string
 		to   *fleet.Instant
-	}{{"since", &req.Since}, {"until", &req.Until}} {
+	}{{opt.Since.Name, &req.Since}, {kit.Opt.Until.Name, &req.Until}} {
 		if c.IsSet(flag.name) {
 			t, err := kit.ParseWhen(flag.name, c.String(flag.name), e.Now(), flag.name == "until")
 			if err != nil {
@@ -207,13 +207,13 @@ func (e *CLI) eventRequest(c *cli.Context) (req fleet.ListEventsRequest, err err
 	if req.Until != 0 && req.Until <= req.Since {
 		return req, kit.Usagef("--until must be later than --since")
 	}
-	filter := &fleet.Notification{On: c.StringSlice("on")}
-	if notification.Normalize(filter); c.IsSet("on") && len(filter.On) == 0 {
+	filter := &fleet.Notification{On: opt.On.Get(c)}
+	if notification.Normalize(filter); opt.On.IsSet(c) && len(filter.On) == 0 {
 		return req, kit.Usagef("--on is empty")
 	}
-	if c.IsSet("pattern") {
-		text := []byte(c.String("pattern"))
-		if path, ok := strings.CutPrefix(c.String("pattern"), "@"); ok {
+	if opt.Pattern.IsSet(c) {
+		text := []byte(opt.Pattern.Get(c))
+		if path, ok := strings.CutPrefix(opt.Pattern.Get(c), "@"); ok {
 			if text, err = e.ReadInput(path, folder.MaxWindowFile); err != nil {
 				return req, err
 			}

@@ -8,3 +8,16 @@ type CLI struct{ *kit.Env }
 
 // On returns the CLI of an invocation.
 func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	S3Output, S3Recordings kit.Bool
+
+	Limit kit.Int
+
+	Host, MailTo, On kit.List
+
+	Authorization, CA, Description, File, FleetID, Grep, Lead, MailFrom, Pattern               kit.String
+	PatternFile, Proxy, S3, S3AccessKey, S3Endpoint, S3Region, S3SecretKey, SMTP, SMTPPassword kit.String
+	SMTPUser, SigningKey, Since, Slack, Syslog, Webhook                                        kit.String
+}]()

@@ -48,7 +48,7 @@ lines of the audit trail that they concern.
 Examples:
   fleet notify show oncall
   fleet notify show oncall --content > oncall.yaml` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), &cli.BoolFlag{Name: "content", Usage: `print the notification as a file for "fleet notify put"`}),
+				Flags: append(kit.ReadFlags(), stored.Opt.Content.Define(`print the notification as a file for "fleet notify put"`)),
 			}, 1, 1, stored.On(e.Env).ForNames(e.notifyShow)),
 			kit.Leaf(&cli.Command{
 				Name: "test", ArgsUsage: "NAME", Usage: "send a test event to a notification's sink",
@@ -142,7 +142,7 @@ func (e *CLI) notifyShow(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if c.Bool("content") {
+	if stored.Opt.Content.Get(c) {
 		_, err := e.Out.Write((&folder.NotificationFile{Name: v.Name, Notification: v.Notification}).Format())
 		return err
 	}

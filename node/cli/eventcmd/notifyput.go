@@ -53,7 +53,7 @@ Examples:
   fleet notify put archive --s3 s3://logs/fleet --s3-output --s3-access-key /s3/id --s3-secret-key /s3/key
   fleet notify put --file oncall.yaml` + kit.RequestExits,
 		Flags: kit.Flags(notificationFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the notification from the YAML or JSON `FILE` (- for stdin); NAME is then optional"},
+			opt.File.Define("read the notification from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 0, -1, e.notifyPut)
 }
@@ -61,30 +61,30 @@ Examples:
 // notificationFlags define the content of a notification.
 func notificationFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "on", Usage: "send the events of `PRESET`; repeatable or comma-separated"},
-		&cli.StringFlag{Name: "lead", Usage: "send window-upcoming `DURATION` before a window opens, 1m to 30d (default 24h)"},
-		&cli.StringFlag{Name: "pattern", Usage: "send events that match this EventBridge pattern, in `JSON`"},
-		&cli.StringFlag{Name: "pattern-file", Usage: "read the pattern from the JSON or YAML `FILE`"},
-		&cli.StringFlag{Name: "webhook", Usage: "post each event as JSON to `URL`"},
-		&cli.StringFlag{Name: "signing-key", Usage: "sign webhook requests with the key in `SECRET`"},
-		&cli.StringFlag{Name: "authorization", Usage: "send the value of `SECRET` as the webhook's Authorization header"},
-		&cli.StringFlag{Name: "slack", Usage: "post digests to the Slack-compatible webhook whose URL is in `SECRET`"},
-		&cli.StringSliceFlag{Name: "mail-to", Usage: "mail digests to `ADDRESS`; repeatable or comma-separated"},
-		&cli.StringFlag{Name: "mail-from", Usage: "sender's `ADDRESS`"},
-		&cli.StringFlag{Name: "smtp", Usage: "mail server `URL`: smtp://HOST:PORT (STARTTLS), smtps:// or smtp+insecure://"},
-		&cli.StringFlag{Name: "smtp-user", Usage: "log in to the mail server as `USER`"},
-		&cli.StringFlag{Name: "smtp-password", Usage: "log in with the password in `SECRET`"},
-		&cli.StringFlag{Name: "syslog", Usage: "send each event to the syslog server `URL`: tls://HOST:PORT, tcp:// or udp://"},
-		&cli.StringFlag{Name: "s3", Usage: "store events and output at `LOCATION`: s3://BUCKET/PREFIX"},
-		&cli.StringFlag{Name: "s3-endpoint", Usage: "`URL` of an S3-compatible server (default: AWS)"},
-		&cli.StringFlag{Name: "s3-region", Usage: "`REGION` of the bucket"},
-		&cli.StringFlag{Name: "s3-access-key", Usage: "access key `ID`"},
-		&cli.StringFlag{Name: "s3-secret-key", Usage: "use the secret access key in `SECRET`"},
-		&cli.BoolFlag{Name: "s3-output", Usage: `store the output of all commands, not only of "fleet run --notify"`},
-		&cli.BoolFlag{Name: "s3-recordings", Usage: "store encrypted session recordings"},
-		&cli.StringFlag{Name: "ca", Usage: "trust the PEM certificates in `FILE` instead of the system's"},
-		&cli.StringFlag{Name: "proxy", Usage: "connect through the HTTP proxy `URL`, or none (default: the leader's environment)"},
-		&cli.StringFlag{Name: "description", Usage: "`TEXT` to store with the notification"},
+		opt.On.Define("send the events of `PRESET`; repeatable or comma-separated"),
+		opt.Lead.Define("send window-upcoming `DURATION` before a window opens, 1m to 30d (default 24h)"),
+		opt.Pattern.Define("send events that match this EventBridge pattern, in `JSON`"),
+		opt.PatternFile.Define("read the pattern from the JSON or YAML `FILE`"),
+		opt.Webhook.Define("post each event as JSON to `URL`"),
+		opt.SigningKey.Define("sign webhook requests with the key in `SECRET`"),
+		opt.Authorization.Define("send the value of `SECRET` as the webhook's Authorization header"),
+		opt.Slack.Define("post digests to the Slack-compatible webhook whose URL is in `SECRET`"),
+		opt.MailTo.Define("mail digests to `ADDRESS`; repeatable or comma-separated"),
+		opt.MailFrom.Define("sender's `ADDRESS`"),
+		opt.SMTP.Define("mail server `URL`: smtp://HOST:PORT (STARTTLS), smtps:// or smtp+insecure://"),
+		opt.SMTPUser.Define("log in to the mail server as `USER`"),
+		opt.SMTPPassword.Define("log in with the password in `SECRET`"),
+		opt.Syslog.Define("send each event to the syslog server `URL`: tls://HOST:PORT, tcp:// or udp://"),
+		opt.S3.Define("store events and output at `LOCATION`: s3://BUCKET/PREFIX"),
+		opt.S3Endpoint.Define("`URL` of an S3-compatible server (default: AWS)"),
+		opt.S3Region.Define("`REGION` of the bucket"),
+		opt.S3AccessKey.Define("access key `ID`"),
+		opt.S3SecretKey.Define("use the secret access key in `SECRET`"),
+		opt.S3Output.Define(`store the output of all commands, not only of "fleet run --notify"`),
+		opt.S3Recordings.Define("store encrypted session recordings"),
+		opt.CA.Define("trust the PEM certificates in `FILE` instead of the system's"),
+		opt.Proxy.Define("connect through the HTTP proxy `URL`, or none (default: the leader's environment)"),
+		opt.Description.Define("`TEXT` to store with the notification"),
 	}
 }
 
@@ -100,8 +100,8 @@ var flagOfNotificationField = map[string]string{
 func byNotificationFlag(err error) error { return stored.ByFieldFlag(flagOfNotificationField, err) }
 
 func (e *CLI) readNotification(c *cli.Context) (in stored.PutInput[fleet.Notification], err error) {
-	line := stored.PutLine{Noun: "notification", Name: c.Args().First(), Path: c.String("file")}
-	if !c.IsSet("file") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name)) {
+	line := stored.PutLine{Noun: "notification", Name: c.Args().First(), Path: opt.File.Get(c)}
+	if !opt.File.IsSet(c) && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name)) {
 		line.Path, line.Name = line.Name, ""
 	}
 	defined := slices.ContainsFunc(notificationFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
@@ -121,7 +121,7 @@ func (e *CLI) readNotification(c *cli.Context) (in stored.PutInput[fleet.Notific
 		})
 	case line.Name == "":
 		err = kit.Usagef("fleet notify put requires a NAME or --file FILE").WithHint("fleet notify put --help")
-	case defined || !c.IsSet("owner"):
+	case defined || !kit.Opt.Owner.IsSet(c):
 		in.Explain = byNotificationFlag
 		in.Content, err = e.notificationOfFlags(c)
 	}
@@ -134,18 +134,19 @@ func checkNotificationFlags(c *cli.Context) error {
 			return kit.Usagef("--%s is empty", text.Name)
 		}
 	}
-	switch sinks := slices.DeleteFunc([]string{"webhook", "slack", "mail-to", "syslog", "s3"}, func(name string) bool { return !c.IsSet(name) }); {
+	switch sinks := slices.DeleteFunc(kit.FlagNames(opt.Webhook, opt.Slack, opt.MailTo, opt.Syslog, opt.S3), func(name string) bool { return !c.IsSet(name) }); {
 	case len(sinks) == 0:
 		return kit.Usagef("specify a sink: --webhook, --slack, --mail-to, --syslog or --s3").WithHint("put replaces the whole notification")
 	case len(sinks) > 1:
 		return kit.Usagef("--%s cannot be used with --%s: a notification has one sink", sinks[0], sinks[1]).WithHint("create one notification for each sink")
-	case c.IsSet("pattern") && c.IsSet("pattern-file"):
+	case opt.Pattern.IsSet(c) && opt.PatternFile.IsSet(c):
 		return kit.Usagef("--pattern cannot be used with --pattern-file")
 	}
 	return stored.CheckTaskFlags(c, []stored.FlagGroup{
-		stored.Require("signing-key authorization", "--webhook", c.IsSet("webhook")),
-		stored.Require("mail-from smtp smtp-user smtp-password", "--mail-to", c.IsSet("mail-to")),
-		stored.Require("s3-endpoint s3-region s3-access-key s3-secret-key s3-output s3-recordings", "--s3", c.IsSet("s3")),
+		stored.Require("--webhook", opt.Webhook.IsSet(c), opt.SigningKey, opt.Authorization),
+		stored.Require("--mail-to", opt.MailTo.IsSet(c), opt.MailFrom, opt.SMTP, opt.SMTPUser, opt.SMTPPassword),
+		stored.Require("--s3", opt.S3.IsSet(c),
+			opt.S3Endpoint, opt.S3Region, opt.S3AccessKey, opt.S3SecretKey, opt.S3Output, opt.S3Recordings),
 	})
 }
 
@@ -153,29 +154,29 @@ func (e *CLI) notificationOfFlags(c *cli.Context) (*fleet.Notification, error) {
 	if err := checkNotificationFlags(c); err != nil {
 		return nil, err
 	}
-	n := &fleet.Notification{Description: c.String("description"), On: c.StringSlice("on"), Lead: c.String("lead"), Proxy: c.String("proxy")}
+	n := &fleet.Notification{Description: opt.Description.Get(c), On: opt.On.Get(c), Lead: opt.Lead.Get(c), Proxy: opt.Proxy.Get(c)}
 	switch {
-	case c.IsSet("webhook"):
-		n.Webhook = &fleet.WebhookSink{URL: c.String("webhook"), SigningKey: c.String("signing-key"), Authorization: c.String("authorization")}
-	case c.IsSet("slack"):
-		n.Slack = &fleet.SlackSink{URL: c.String("slack")}
-	case c.IsSet("mail-to"):
-		n.Mail = &fleet.MailSink{Server: c.String("smtp"), From: c.String("mail-from"), To: c.StringSlice("mail-to"), User: c.String("smtp-user"), Password: c.String("smtp-password")}
-	case c.IsSet("syslog"):
-		n.Syslog = &fleet.SyslogSink{Server: c.String("syslog")}
+	case opt.Webhook.IsSet(c):
+		n.Webhook = &fleet.WebhookSink{URL: opt.Webhook.Get(c), SigningKey: opt.SigningKey.Get(c), Authorization: opt.Authorization.Get(c)}
+	case opt.Slack.IsSet(c):
+		n.Slack = &fleet.SlackSink{URL: opt.Slack.Get(c)}
+	case opt.MailTo.IsSet(c):
+		n.Mail = &fleet.MailSink{Server: opt.SMTP.Get(c), From: opt.MailFrom.Get(c), To: opt.MailTo.Get(c), User: opt.SMTPUser.Get(c), Password: opt.SMTPPassword.Get(c)}
+	case opt.Syslog.IsSet(c):
+		n.Syslog = &fleet.SyslogSink{Server: opt.Syslog.Get(c)}
 	default:
 		n.S3 = &fleet.S3Sink{
-			Location: c.String("s3"), Endpoint: c.String("s3-endpoint"), Region: c.String("s3-region"), AccessKey: c.String("s3-access-key"),
-			SecretKey: c.String("s3-secret-key"), Output: c.Bool("s3-output"), Recordings: c.Bool("s3-recordings"),
+			Location: opt.S3.Get(c), Endpoint: opt.S3Endpoint.Get(c), Region: opt.S3Region.Get(c), AccessKey: opt.S3AccessKey.Get(c),
+			SecretKey: opt.S3SecretKey.Get(c), Output: opt.S3Output.Get(c), Recordings: opt.S3Recordings.Get(c),
 		}
 	}
-	pattern, ca := []byte(c.String("pattern")), []byte(nil)
+	pattern, ca := []byte(opt.Pattern.Get(c)), []byte(nil)
 	var err error
-	if c.IsSet("ca") {
-		_, ca, err = e.ReadDefinition(c.String("ca"))
+	if opt.CA.IsSet(c) {
+		_, ca, err = e.ReadDefinition(opt.CA.Get(c))
 	}
-	if err == nil && c.IsSet("pattern-file") {
-		_, pattern, err = e.ReadDefinition(c.String("pattern-file"))
+	if err == nil && opt.PatternFile.IsSet(c) {
+		_, pattern, err = e.ReadDefinition(opt.PatternFile.Get(c))
 	}
 	if err != nil {
 		return nil, err
@@ -183,7 +184,7 @@ func (e *CLI) notificationOfFlags(c *cli.Context) (*fleet.Notification, error) {
 	if n.CA = string(ca); len(pattern) > 0 {
 		n.Pattern, err = folder.ParsePattern(pattern)
 	}
-	if notification.Normalize(n); c.IsSet("on") && len(n.On) == 0 {
+	if notification.Normalize(n); opt.On.IsSet(c) && len(n.On) == 0 {
 		return nil, kit.Usagef("--on is empty")
 	}
 	return n, byNotificationFlag(cmp.Or(window.In("Pattern", err), notification.Check(n)))

@@ -59,11 +59,11 @@ Example:
 
 Exit codes: 0 stopped or ready, 1 failed, 3 no quorum, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.BoolFlag{Name: "service", Usage: "install and start the service, or restart it if it is running"},
-			&cli.BoolFlag{Name: "force", Usage: "with --service: " + replaceUsage},
+			opt.Service.Define("install and start the service, or restart it if it is running"),
+			opt.Force.Define("with --service: " + replaceUsage),
 		}, hostFlags()),
 	}, 0, 0, func(c *cli.Context) error {
-		if !c.Bool("service") {
+		if !opt.Service.Get(c) {
 			// What is wrong with the configuration is for the manager's log too.
 			return service.Supervised(c.Context, e.Getenv, func(ctx context.Context, notify *service.Notifier) error {
 				cfg, err := e.HostConfig(c)

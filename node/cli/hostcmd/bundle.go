@@ -27,9 +27,9 @@ Example:
 
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "file", Aliases: []string{"o"}, Usage: "write the bundle to a new `FILE` (default fleet-HOST-TIME.tar.gz)"},
-			&cli.StringFlag{Name: "config", Usage: "host configuration `FILE`"},
-			&cli.StringFlag{Name: "data-dir", Usage: "data directory `DIR` (default: from the configuration)"},
+			opt.File.Define("write the bundle to a new `FILE` (default fleet-HOST-TIME.tar.gz)", "o"),
+			opt.Config.Define("host configuration `FILE`"),
+			opt.DataDir.Define("data directory `DIR` (default: from the configuration)"),
 		},
 	}, 0, 0, func(c *cli.Context) error {
 		b := doctor.Collect(c.Context, e.bundleOptions(c))
@@ -37,7 +37,7 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		if err != nil || fleet.CheckNodeName(host) != nil {
 			host = "host"
 		}
-		path := kit.FirstOf(c.String("file"), fmt.Sprintf("fleet-%s-%s.tar.gz", host, e.Now().UTC().Format("20060102T150405Z")))
+		path := kit.FirstOf(opt.File.Get(c), fmt.Sprintf("fleet-%s-%s.tar.gz", host, e.Now().UTC().Format("20060102T150405Z")))
 		if err := e.writeFile(path, func(w io.Writer) error { return b.Write(w, e.Now()) }); err != nil {
 			return err
 		}
@@ -55,7 +55,7 @@ func (e *CLI) bundleOptions(c *cli.Context) doctor.BundleOptions {
 		Version: versionResult{Version: e.Version, Commit: e.Commit, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH},
 	}
 	o.Sources.File, _ = e.configFile(c) // without a working directory, there is no file to read
-	if dir, err := filepath.Abs(c.String("data-dir")); err == nil && c.String("data-dir") != "" {
+	if dir, err := filepath.Abs(opt.DataDir.Get(c)); err == nil && opt.DataDir.Get(c) != "" {
 		o.Sources.Flags["data-dir"] = dir
 	}
 	return o

@@ -40,8 +40,8 @@ Example:
 
 Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "for", Usage: "restore the configured level after `DURATION`, such as 10m; at most 24h"},
-			&cli.StringFlag{Name: "component", Usage: "change only the component `NAME`, such as gossip, quorum, transport or runcmd"},
+			opt.For.Define("restore the configured level after `DURATION`, such as 10m; at most 24h"),
+			opt.Component.Define("change only the component `NAME`, such as gossip, quorum, transport or runcmd"),
 		}, kit.OutputFlag(), kit.SocketFlag()),
 	}, 0, 1, func(c *cli.Context) error {
 		if err := kit.CheckForm(c); err != nil {
@@ -64,13 +64,13 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 // logLevels sets the level, if one is given, and returns the levels in effect.
 func (e *CLI) logLevels(c *cli.Context) (*fleet.LogLevels, error) {
 	if !c.Args().Present() {
-		if c.IsSet("for") || c.IsSet("component") {
+		if opt.For.IsSet(c) || opt.Component.IsSet(c) {
 			return nil, kit.Usagef("--for and --component require a LEVEL").WithHint("use debug, info, warn or error")
 		}
 		return e.Local(c).LogLevels(c.Context)
 	}
-	req := fleet.SetLogLevelRequest{Level: c.Args().First(), Component: c.String("component")}
-	d, err := kit.DurationFlag(c, "for")
+	req := fleet.SetLogLevelRequest{Level: c.Args().First(), Component: opt.Component.Get(c)}
+	d, err := opt.For.Duration(c)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (e *CLI) logLevels(c *cli.Context) (*fleet.LogLevels, error) {
 		}
 		return nil, err.WithHint("use debug, info, warn, error or default")
 	case d > 24*time.Hour:
-		return nil, kit.Usagef("--for %s exceeds the maximum of 24h", c.String("for"))
+		return nil, kit.Usagef("--for %s exceeds the maximum of 24h", opt.For.Get(c))
 	}
 	e.Sent = true
 	return e.Local(c).SetLogLevel(c.Context, req)
@@ -110,8 +110,8 @@ Example:
 
 Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "for", Usage: "`DURATION` of a cpu profile or trace (default 10s)"},
-			&cli.StringFlag{Name: "file", Usage: "write the profile to a new `FILE` (default: named after the profile, such as cpu.pprof)"},
+			opt.For.Define("`DURATION` of a cpu profile or trace (default 10s)"),
+			opt.File.Define("write the profile to a new `FILE` (default: named after the profile, such as cpu.pprof)"),
 		}, kit.SocketFlag()),
 	}, 1, 1, func(c *cli.Context) (err error) {
 		kind := c.Args().First()
@@ -119,7 +119,7 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		if !ok {
 			return kit.Usagef("unknown profile %q", kind).WithHint("use one of %s", strings.Join(slices.Sorted(maps.Keys(profiles)), ", "))
 		}
-		d, err := kit.DurationFlag(c, "for")
+		d, err := opt.For.Duration(c)
 		if err != nil {
 			return err
 		}
@@ -128,7 +128,7 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		case d > 0 && !timed:
 			return kit.Usagef("--for applies only to cpu and trace")
 		case d > 2*time.Minute:
-			return kit.Usagef("--for %s exceeds the maximum of 2m", c.String("for"))
+			return kit.Usagef("--for %s exceeds the maximum of 2m", opt.For.Get(c))
 		case d == 0:
 			d = 10 * time.Second
 		}
@@ -137,7 +137,7 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 			query.Set("seconds", fmt.Sprint(max(1, int(d.Seconds()))))
 		}
 		e.Sent = true
-		return e.writeFile(kit.FirstOf(c.String("file"), kind+".pprof"), func(w io.Writer) error {
+		return e.writeFile(kit.FirstOf(opt.File.Get(c), kind+".pprof"), func(w io.Writer) error {
 			return e.Local(c).Profile(c.Context, name, query.Encode(), w)
 		})
 	})

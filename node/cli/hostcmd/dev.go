@@ -38,27 +38,27 @@ Example:
 
 Exit codes: 0 stopped, 1 failed, 64 usage error`,
 		Flags: []cli.Flag{
-			&cli.IntFlag{Name: "nodes", Value: 3, Usage: "run `N` hosts, 1 to 1000 (default 3)"},
-			&cli.IntFlag{Name: "quorum", Usage: "make `N` hosts voters: 1, 3 or 5 (default 3, or 1 with fewer than 3 hosts)"},
-			&cli.StringFlag{Name: "dir", Usage: "new `DIR` for all files (default: a temporary directory)"},
-			&cli.StringFlag{Name: "log-level", Value: "error", Usage: "debug, info, warn or error (default error)"},
+			opt.Nodes.Default(3).Define("run `N` hosts, 1 to 1000 (default 3)"),
+			opt.Quorum.Define("make `N` hosts voters: 1, 3 or 5 (default 3, or 1 with fewer than 3 hosts)"),
+			opt.Dir.Define("new `DIR` for all files (default: a temporary directory)"),
+			opt.LogLevel.Default("error").Define("debug, info, warn or error (default error)"),
 		},
 	}, 0, 0, e.dev)
 }
 
 func (e *CLI) dev(c *cli.Context) (err error) {
-	voters := c.Int("quorum")
+	voters := opt.Quorum.Get(c)
 	if voters == 0 {
 		voters = 3
-		if c.Int("nodes") < 3 {
+		if opt.Nodes.Get(c) < 3 {
 			voters = 1
 		}
 	}
 	var level slog.Level
-	if err := level.UnmarshalText([]byte(c.String("log-level"))); err != nil {
-		return kit.UnknownValue("--log-level", c.String("log-level"), "debug", "info", "warn", "error")
+	if err := level.UnmarshalText([]byte(opt.LogLevel.Get(c))); err != nil {
+		return kit.UnknownValue("--log-level", opt.LogLevel.Get(c), "debug", "info", "warn", "error")
 	}
-	dir := c.String("dir")
+	dir := opt.Dir.Get(c)
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "fleet-dev-"); err != nil {
 			return fmt.Errorf("temporary directory: %w", err)
@@ -74,7 +74,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("generate the auditor key: %w", err)
 	}
-	if e.Keeps && c.Int("nodes") >= forkerFrom {
+	if e.Keeps && opt.Nodes.Get(c) >= forkerFrom {
 		stop, err := process.UseForker()
 		if err != nil {
 			return err
@@ -82,7 +82,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 		defer stop()
 	}
 	f, err := devfleet.Start(c.Context, devfleet.Options{
-		Dir: dir, Nodes: c.Int("nodes"), Quorum: voters, Version: e.Version, Logger: log, Inventory: DevInventory, Auditors: []age.Recipient{auditor.Recipient()},
+		Dir: dir, Nodes: opt.Nodes.Get(c), Quorum: voters, Version: e.Version, Logger: log, Inventory: DevInventory, Auditors: []age.Recipient{auditor.Recipient()},
 		Parameters: e.Getenv("FLEET_PARAMETERS"),
 		Progress:   func(line string) { fmt.Fprintln(e.Err, line) },
 	})
@@ -108,7 +108,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
   fleet run --all -- uname -sr
 
 Ctrl-C here stops it.
-`, kit.Count(c.Int("nodes"), "node"), kit.Count(voters, "voter"), env)
+`, kit.Count(opt.Nodes.Get(c), "node"), kit.Count(voters, "voter"), env)
 	<-c.Context.Done()
 	fmt.Fprintln(e.Err, "stopping")
 	return nil

@@ -20,15 +20,14 @@ import (
 // hostFlags are what a host is told, in any way that config knows.
 func hostFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "config", Usage: "configuration `FILE` (default " + config.DefaultFile + ", if it exists)"},
-		&cli.StringFlag{Name: "data-dir", Usage: "data directory `DIR` for keys, journal and replicated state (default " + config.DefaultDataDir + ")"},
-		&cli.StringFlag{Name: "listen", Usage: "`ADDRESS:PORT` to listen on, TCP and UDP (default :7790)"},
-		&cli.StringFlag{Name: "advertise", Usage: "`IP:PORT` at which other hosts reach this one (default: detected from the route)"},
-		&cli.StringFlag{Name: "socket",
-			Usage: "`PATH` of the local socket (default " + config.DefaultSocket + ", or inside a non-default data directory)"},
-		&cli.StringFlag{Name: "log-level", Usage: "debug, info, warn or error (default info)"},
-		&cli.StringFlag{Name: "log-format", Usage: "text or json (default text)"},
-		&cli.StringFlag{Name: "disk-budget", Usage: "total `SIZE` of command output and history, journal, recordings and inventory, but not the Raft log (default 1GiB)"},
+		opt.Config.Define("configuration `FILE` (default " + config.DefaultFile + ", if it exists)"),
+		opt.DataDir.Define("data directory `DIR` for keys, journal and replicated state (default " + config.DefaultDataDir + ")"),
+		opt.Listen.Define("`ADDRESS:PORT` to listen on, TCP and UDP (default :7790)"),
+		opt.Advertise.Define("`IP:PORT` at which other hosts reach this one (default: detected from the route)"),
+		kit.Opt.Socket.Define("`PATH` of the local socket (default " + config.DefaultSocket + ", or inside a non-default data directory)"),
+		opt.LogLevel.Define("debug, info, warn or error (default info)"),
+		opt.LogFormat.Define("text or json (default text)"),
+		opt.DiskBudget.Define("total `SIZE` of command output and history, journal, recordings and inventory, but not the Raft log (default 1GiB)"),
 	}
 }
 
@@ -38,15 +37,15 @@ var replaceUsage = "overwrite a newer binary in " + filepath.Dir(service.Place) 
 // enrolFlags say what follows enrolment.
 func enrolFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "foreground", Usage: "run the agent in this terminal or container instead of as a service"},
-		&cli.BoolFlag{Name: "enroll-only", Usage: "enrol without starting the agent; start it later with \"fleet agent\""},
-		&cli.BoolFlag{Name: "force", Usage: replaceUsage},
+		opt.Foreground.Define("run the agent in this terminal or container instead of as a service"),
+		opt.EnrollOnly.Define("enrol without starting the agent; start it later with \"fleet agent\""),
+		opt.Force.Define(replaceUsage),
 	}
 }
 
 // checkService plans the service, unless a flag says what follows instead.
 func (e *CLI) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
-	switch foreground, only := c.Bool("foreground"), c.Bool("enroll-only"); {
+	switch foreground, only := opt.Foreground.Get(c), opt.EnrollOnly.Get(c); {
 	case foreground && only:
 		return nil, kit.Usagef("--foreground cannot be used with --enroll-only")
 	case foreground || only:
@@ -58,17 +57,17 @@ func (e *CLI) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, err
 // resume does what is left to do on a host that is of its fleet already: its enrolment
 // may have been cut off, or whoever starts this host types the same each time.
 func (e *CLI) resume(c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
-	if name := c.String("node-name"); name != "" && name != f.NodeName && enrol.Moved(cfg.DataDir, e.Now()) {
+	if name := opt.NodeName.Get(c); name != "" && name != f.NodeName && enrol.Moved(cfg.DataDir, e.Now()) {
 		return fleet.Errorf(fleet.Conflict, "%s was not enrolled: %s has the identity of %s, from another machine", name, cfg.DataDir, f.NodeName).
 			WithHint("%s", warning.MachineChanged.Remedy)
 	}
 	fmt.Fprintf(e.Out, "fleet       %s  %s\n", kit.EscapeCell(f.Name), f.Fleet)
 	fmt.Fprintf(e.Out, "node        %s  %s  enrolled already\n", kit.EscapeCell(f.NodeName), f.Node)
-	if name := c.String("node-name"); name != "" && name != f.NodeName {
+	if name := opt.NodeName.Get(c); name != "" && name != f.NodeName {
 		e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("this host is named %s, not %s", f.NodeName, name),
 			Remedy: fmt.Sprintf("fleet node rename %s %s", f.Node, name)}})
 	}
-	if !c.Bool("foreground") && !c.Bool("enroll-only") {
+	if !opt.Foreground.Get(c) && !opt.EnrollOnly.Get(c) {
 		if manager, err := e.Manager(); err == nil {
 			service, err := manager.Status(c.Context)
 			local, lerr := client.OpenLocal(cfg.Socket).Status(c.Context)
@@ -98,7 +97,7 @@ func (e *CLI) locations(cfg *config.Config, p *setup.Plan) {
 }
 
 func (e *CLI) startHint(c *cli.Context, cfg *config.Config) {
-	if c.Bool("enroll-only") {
+	if opt.EnrollOnly.Get(c) {
 		fmt.Fprintf(e.Out, "start it    %s\n", AgentHint(c, cfg))
 	}
 }
@@ -109,7 +108,7 @@ func (e *CLI) settle(c *cli.Context, cfg *config.Config, p *setup.Plan) error {
 	case p != nil:
 		defer e.warnOfHost(c.Context, cfg)
 		return e.startService(c.Context, p)
-	case c.Bool("enroll-only"):
+	case opt.EnrollOnly.Get(c):
 		return nil
 	}
 	return e.runAgent(c.Context, cfg, service.NewNotifier(e.Getenv))
@@ -127,7 +126,7 @@ func (e *CLI) HostConfig(c *cli.Context) (*config.Config, error) {
 // configSources is where the configuration of this host comes from.
 func (e *CLI) configSources(c *cli.Context) (config.Sources, error) {
 	given := map[string]string{}
-	for _, name := range []string{"node-name", "data-dir", "listen", "advertise", "socket", "log-level", "log-format", "disk-budget"} {
+	for _, name := range kit.FlagNames(opt.NodeName, opt.DataDir, opt.Listen, opt.Advertise, kit.Opt.Socket, opt.LogLevel, opt.LogFormat, opt.DiskBudget) {
 		if c.IsSet(name) {
 			given[name] = c.String(name)
 		}
@@ -143,7 +142,7 @@ func (e *CLI) configSources(c *cli.Context) (config.Sources, error) {
 		given[name] = abs
 	}
 	return config.Sources{
-		File: kit.FirstOf(c.String("config"), e.Getenv("FLEET_CONFIG"), config.DefaultFile), FileRequired: c.String("config") != "",
+		File: kit.FirstOf(opt.Config.Get(c), e.Getenv("FLEET_CONFIG"), config.DefaultFile), FileRequired: opt.Config.Get(c) != "",
 		Getenv: e.Getenv, Flags: given,
 	}, nil
 }
@@ -152,7 +151,7 @@ func (e *CLI) configSources(c *cli.Context) (config.Sources, error) {
 func AgentHint(c *cli.Context, cfg *config.Config) string {
 	words := []string{"fleet", "agent"}
 	for _, f := range [][2]string{
-		{"config", c.String("config")}, {"data-dir", cfg.DataDir}, {"listen", cfg.Listen}, {"advertise", cfg.Advertise},
+		{"config", opt.Config.Get(c)}, {"data-dir", cfg.DataDir}, {"listen", cfg.Listen}, {"advertise", cfg.Advertise},
 		{"socket", cfg.Socket},
 	} {
 		if c.IsSet(f[0]) {

@@ -8,3 +8,18 @@ type CLI struct{ *kit.Env }
 
 // On returns the CLI of an invocation.
 func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	Check, EnrollOnly, Force, Foreground, Passphrase, Purge, Rejoin, Service kit.Bool
+
+	Nodes, Quorum kit.Int
+
+	FileList kit.List `flag:"file"`
+
+	SignatureList kit.List `flag:"signature"`
+
+	ActivationID, Advertise, Component, Config, DataDir, Dir, DiskBudget, File, For      kit.String
+	HealthyWithin, Key, Listen, LogFormat, LogLevel, Name, NodeName, Operator, Signature kit.String
+	TokenFile, WaitForCommands                                                           kit.String
+}]()

@@ -35,13 +35,12 @@ Example:
 
 Exit codes: 0 success, 1 failed, 3 no quorum, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "name", Usage: "`NAME` of the fleet"},
-			&cli.StringFlag{Name: "root-key", Usage: "write the root key to a new `FILE`, outside the data directory"},
-			&cli.BoolFlag{Name: "passphrase",
-				Usage: "encrypt the root key with a passphrase, prompted for or read from the file named by FLEET_ROOT_PASSPHRASE_FILE"},
-			&cli.StringFlag{Name: "node-name", Usage: "`NAME` of this host (default: the system's host name)"},
-			&cli.StringFlag{Name: "operator", Usage: "`NAME` of the first operator (default: user@host)"},
-			&cli.StringFlag{Name: "credential", Usage: "write the operator's credential to a new `FILE` (default ~/.config/fleet/NAME)"},
+			opt.Name.Define("`NAME` of the fleet"),
+			kit.Opt.RootKey.Define("write the root key to a new `FILE`, outside the data directory"),
+			opt.Passphrase.Define("encrypt the root key with a passphrase, prompted for or read from the file named by FLEET_ROOT_PASSPHRASE_FILE"),
+			opt.NodeName.Define("`NAME` of this host (default: the system's host name)"),
+			opt.Operator.Define("`NAME` of the first operator (default: user@host)"),
+			kit.Opt.Credential.Define("write the operator's credential to a new `FILE` (default ~/.config/fleet/NAME)"),
 		}, enrolFlags(), hostFlags()),
 	}, 0, 0, e.init)
 }
@@ -91,7 +90,7 @@ func (e *CLI) init(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.Bool("passphrase") || e.Getenv(kit.PassphraseFile) != "" {
+	if opt.Passphrase.Get(c) || e.Getenv(kit.PassphraseFile) != "" {
 		if opts.Passphrase, err = e.NewPassphraseOf("the root key", kit.PassphraseFile); err != nil {
 			return err
 		}
@@ -110,18 +109,18 @@ func (e *CLI) init(c *cli.Context) error {
 }
 
 func (e *CLI) initOptions(c *cli.Context) (*enrol.InitOptions, error) {
-	name := c.String("name")
+	name := opt.Name.Get(c)
 	if name == "" {
 		return nil, kit.Usagef("--name is required").WithHint("name the fleet with --name NAME")
 	}
 	if err := fleet.CheckName(name); err != nil {
 		return nil, err
 	}
-	if c.String("root-key") == "" {
+	if kit.Opt.RootKey.Get(c) == "" {
 		return nil, kit.Usagef("--root-key is required").
 			WithHint("use --root-key FILE, preferably on removable media; you need the key to add, remove or recover voters")
 	}
-	credential := c.String("credential")
+	credential := kit.Opt.Credential.Get(c)
 	if credential == "" {
 		dir := e.CredentialDir()
 		if dir == "" {
@@ -130,8 +129,8 @@ func (e *CLI) initOptions(c *cli.Context) (*enrol.InitOptions, error) {
 		credential = filepath.Join(dir, name)
 	}
 	return &enrol.InitOptions{
-		Name: name, RootKeyPath: c.String("root-key"), CredentialPath: credential,
-		Operator: fleet.OperatorName(c.String("operator")), Now: e.Now,
+		Name: name, RootKeyPath: kit.Opt.RootKey.Get(c), CredentialPath: credential,
+		Operator: fleet.OperatorName(opt.Operator.Get(c)), Now: e.Now,
 	}, nil
 }
 

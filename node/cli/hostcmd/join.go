@@ -60,17 +60,16 @@ Examples:
 
 Exit codes: 0 success, 1 failed, 3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "token-file",
-				Usage: "`FILE` with the join token from \"fleet activation create\"; - reads stdin"},
-			&cli.StringFlag{Name: "activation-id", Usage: "`ID` of an activation from the SSM API; the token is then its activation code"},
-			&cli.BoolFlag{Name: "rejoin", Usage: "reconnect this previously enrolled host; arguments are addresses (HOST:PORT) of hosts in its fleet"},
-			&cli.StringFlag{Name: "node-name", Usage: "`NAME` of this host (default: from the activation, or the system's host name)"},
+			opt.TokenFile.Define("`FILE` with the join token from \"fleet activation create\"; - reads stdin"),
+			opt.ActivationID.Define("`ID` of an activation from the SSM API; the token is then its activation code"),
+			opt.Rejoin.Define("reconnect this previously enrolled host; arguments are addresses (HOST:PORT) of hosts in its fleet"),
+			opt.NodeName.Define("`NAME` of this host (default: from the activation, or the system's host name)"),
 		}, enrolFlags(), hostFlags()),
 	}, 0, -1, e.join)
 }
 
 func (e *CLI) join(c *cli.Context) error {
-	if c.Bool("rejoin") {
+	if opt.Rejoin.Get(c) {
 		return e.rejoin(c)
 	}
 	if arg := c.Args().First(); c.NArg() == 1 && len(arg) < 64 && !identity.IsJoinToken(arg) && !identity.IsActivationCode(arg) {
@@ -92,9 +91,9 @@ func (e *CLI) join(c *cli.Context) error {
 	}
 	e.Finishes()
 	readToken := sync.OnceValues(func() (identity.JoinToken, error) { // stdin can be read only once
-		return e.Token(c.String("token-file"), c.String("activation-id"))
+		return e.Token(opt.TokenFile.Get(c), opt.ActivationID.Get(c))
 	})
-	hasToken := c.String("token-file") != "" || e.Getenv("FLEET_TOKEN") != ""
+	hasToken := opt.TokenFile.Get(c) != "" || e.Getenv("FLEET_TOKEN") != ""
 	if err := e.checkCopy(c.Context, cfg); enrol.IsCopy(err) && (hasToken || e.InTTY) && !enrol.HasLog(cfg.DataDir) {
 		e.Notes([]string{err.Error() + ". With a token, it joins as a new host"})
 	} else if err != nil {
@@ -217,11 +216,11 @@ func (e *CLI) wasRemoved(ctx context.Context, cfg *config.Config, token identity
 // rejoin brings a host back that lost its fleet: one of them moved, or the host was
 // off until its certificate ended.
 func (e *CLI) rejoin(c *cli.Context) error {
-	if c.IsSet("token-file") || c.IsSet("node-name") {
+	if opt.TokenFile.IsSet(c) || opt.NodeName.IsSet(c) {
 		return kit.Usagef("--token-file and --node-name cannot be used with --rejoin, which keeps the host's key and name").
 			WithHint("to join as a new host, use an empty --data-dir and run: fleet join --token-file FILE")
 	}
-	if c.IsSet("activation-id") {
+	if opt.ActivationID.IsSet(c) {
 		return kit.Usagef("--activation-id cannot be used with --rejoin, which needs no activation")
 	}
 	addresses, err := credentials.ParseAddresses("ADDRESS", c.Args().Slice())
@@ -245,7 +244,7 @@ func (e *CLI) rejoin(c *cli.Context) error {
 		e.Say("this machine now has the host's identity; do not start the original again")
 	}
 	r, err := enrol.RejoinHost(c.Context, opts)
-	if err != nil && took && len(addresses) == 0 && !c.Bool("foreground") {
+	if err != nil && took && len(addresses) == 0 && !opt.Foreground.Get(c) {
 		if f, unreadable := enrol.Enrolled(cfg.DataDir); unreadable == nil && f != nil && f.Alone(cfg.DataDir) {
 			e.Say("this host is the only voter, so it renews its own certificate; if its agent is stopped, run: fleet agent --service")
 			return nil
@@ -269,7 +268,7 @@ func (e *CLI) rejoin(c *cli.Context) error {
 	for _, warning := range r.Warnings {
 		e.WarningLines([]fleet.Warning{{Message: warning}})
 	}
-	if c.Bool("foreground") {
+	if opt.Foreground.Get(c) {
 		return e.runAgent(c.Context, cfg, service.NewNotifier(e.Getenv))
 	}
 	if _, err := e.Local(c).Status(c.Context); err != nil { // one that runs goes on by itself

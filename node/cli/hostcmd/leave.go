@@ -35,8 +35,8 @@ Example:
 
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 not root, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.BoolFlag{Name: "force", Usage: "cancel fleet commands that are running on this host"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "skip the confirmation prompt"},
+			opt.Force.Define("cancel fleet commands that are running on this host"),
+			kit.Opt.Yes.Define("skip the confirmation prompt", "y"),
 		}, kit.OutputFlag(), kit.SocketFlag()),
 	}, 0, 0, kit.FormChecked(e.leave))
 }
@@ -54,9 +54,9 @@ func (e *CLI) leave(c *cli.Context) error {
 	if status.Role != fleet.RoleNameAgent && !enrol.Moved(status.DataDir, e.Now()) { // the agent has other advice for a clone
 		return raftfsm.OfTheQuorum(&fleet.Node{ID: status.InstanceId, Name: status.Name})
 	}
-	if !c.Bool("yes") {
+	if !kit.Opt.Yes.Get(c) {
 		running := ""
-		if n := status.OpenInvocations; n > 0 && c.Bool("force") {
+		if n := status.OpenInvocations; n > 0 && opt.Force.Get(c) {
 			running = fmt.Sprintf(", cancelling %s running here", kit.Count(n, "command"))
 		}
 		question := fmt.Sprintf("%s (%s) will permanently leave fleet %s%s, and its agent will stop. %s stays until fleet uninstall --purge, and the fleet keeps the host's history. Leave the fleet?",
@@ -67,7 +67,7 @@ func (e *CLI) leave(c *cli.Context) error {
 	}
 	e.Sent = true
 	finished := e.WhileWaiting("waiting for the voters; they first finish any change of the quorum")
-	left, err := local.Leave(c.Context, fleet.LeaveRequest{Force: c.Bool("force")})
+	left, err := local.Leave(c.Context, fleet.LeaveRequest{Force: opt.Force.Get(c)})
 	finished()
 	if err != nil {
 		return err

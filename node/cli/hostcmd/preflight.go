@@ -18,7 +18,7 @@ import (
 // preflight checks this host before it is enrolled.
 func (e *CLI) preflight(c *cli.Context, cfg *config.Config, plan *setup.Plan) error {
 	o := doctor.Options{Config: cfg, Now: e.Now, Running: plan != nil && plan.Restarts()} // a restart frees the port
-	warnings, err := doctor.Preflight(o, !c.Bool("enroll-only"))
+	warnings, err := doctor.Preflight(o, !opt.EnrollOnly.Get(c))
 	e.WarningLines(warnings)
 	return err
 }

@@ -38,12 +38,12 @@ func (e *CLI) PlanService(c *cli.Context, cfg *config.Config) (*setup.Plan, erro
 	if err != nil {
 		return nil, err
 	}
-	return setup.PlanService(c.Context, manager, service.Spec{Binary: program, Version: e.Version, Config: file, DataDir: cfg.DataDir, Force: c.Bool("force")}, cfg)
+	return setup.PlanService(c.Context, manager, service.Spec{Binary: program, Version: e.Version, Config: file, DataDir: cfg.DataDir, Force: opt.Force.Get(c)}, cfg)
 }
 
 // configFile is the path of the configuration file.
 func (e *CLI) configFile(c *cli.Context) (string, error) {
-	file, err := filepath.Abs(kit.FirstOf(c.String("config"), e.Getenv("FLEET_CONFIG"), config.DefaultFile))
+	file, err := filepath.Abs(kit.FirstOf(opt.Config.Get(c), e.Getenv("FLEET_CONFIG"), config.DefaultFile))
 	if err != nil {
 		return "", fmt.Errorf("--config: %w", err)
 	}

@@ -27,7 +27,7 @@ Example:
 
 Exit codes: 0 success, 1 signing failed, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "signature", Usage: "write the signature to `FILE` (default: the signed file's name plus .sig)"},
+			opt.Signature.Define("write the signature to `FILE` (default: the signed file's name plus .sig)"),
 		}, kit.ClientFlags()),
 	}, 1, 1, e.sign)
 }
@@ -43,8 +43,8 @@ Example:
 
 Exit codes: 0 valid signature, 1 verification failed, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "signature", Usage: "read the signature from `FILE` (default: the signed file's name plus .sig)"},
-			&cli.StringFlag{Name: "key", Usage: "public `KEY` of the signer, as shown by \"fleet operator ls\" and \"fleet whoami\""},
+			opt.Signature.Define("read the signature from `FILE` (default: the signed file's name plus .sig)"),
+			opt.Key.Define("public `KEY` of the signer, as shown by \"fleet operator ls\" and \"fleet whoami\""),
 		}, kit.ClientFlags()),
 	}, 1, 1, e.verify)
 }
@@ -55,7 +55,7 @@ func (e *CLI) sign(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	to := kit.FirstOf(c.String("signature"), path+signatureSuffix)
+	to := kit.FirstOf(opt.Signature.Get(c), path+signatureSuffix)
 	if err := credentials.SignFile(cred, path, to, e.Now()); err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (e *CLI) verify(c *cli.Context) error {
 		return err
 	}
 	e.Sent = true // what is wrong from here on is wrong with the files
-	s, err := credentials.VerifyFile(want, path, kit.FirstOf(c.String("signature"), path+signatureSuffix))
+	s, err := credentials.VerifyFile(want, path, kit.FirstOf(opt.Signature.Get(c), path+signatureSuffix))
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (e *CLI) verify(c *cli.Context) error {
 
 // signer is the key whose signature counts: as --key says, else one's own.
 func (e *CLI) signer(c *cli.Context) (fleet.PublicKey, error) {
-	if text := c.String("key"); text != "" {
+	if text := opt.Key.Get(c); text != "" {
 		return fleet.ParsePublicKey(text)
 	}
 	cred, _, err := e.Credential(c)

@@ -32,7 +32,7 @@ this host's agent is down, and 3 if there is no agent or credential to check wit
 Examples:
   fleet status
   fleet status --check` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "check", Usage: "print one line and use monitoring exit codes"}}, kit.OutputFlag(), kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		Flags: kit.Flags([]cli.Flag{opt.Check.Define("print one line and use monitoring exit codes")}, kit.OutputFlag(), kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, 0, kit.FormChecked(e.status))
 }
 
@@ -43,7 +43,7 @@ type statusResult struct {
 }
 
 func (e *CLI) status(c *cli.Context) error {
-	if c.Bool("check") {
+	if opt.Check.Get(c) {
 		return e.check(c)
 	}
 	var s statusResult

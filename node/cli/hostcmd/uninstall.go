@@ -31,10 +31,10 @@ Example:
 
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "purge", Usage: "also remove the configuration and fleet's files in the data directory, including this host's keys"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "skip the confirmation prompt"},
-			&cli.BoolFlag{Name: "force", Usage: "uninstall even if this host is a voter, leaving one fewer reachable voter"},
-			&cli.StringFlag{Name: "config", Usage: "host configuration `FILE` (default: the one the service uses)"},
+			opt.Purge.Define("also remove the configuration and fleet's files in the data directory, including this host's keys"),
+			kit.Opt.Yes.Define("skip the confirmation prompt", "y"),
+			opt.Force.Define("uninstall even if this host is a voter, leaving one fewer reachable voter"),
+			opt.Config.Define("host configuration `FILE` (default: the one the service uses)"),
 		},
 	}, 0, 0, e.uninstall)
 }
@@ -42,13 +42,13 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 func (e *CLI) uninstall(c *cli.Context) error {
 	manager, err := e.Manager()
 	if err != nil {
-		if !c.Bool("purge") {
+		if !opt.Purge.Get(c) {
 			return err // there is no service to remove
 		}
 		manager = nil
 	}
-	sources := config.Sources{File: kit.FirstOf(c.String("config"), e.Getenv("FLEET_CONFIG")), FileRequired: c.String("config") != "", Getenv: e.Getenv}
-	r, err := setup.PlanRemoval(c.Context, manager, sources, c.Bool("purge"))
+	sources := config.Sources{File: kit.FirstOf(opt.Config.Get(c), e.Getenv("FLEET_CONFIG")), FileRequired: opt.Config.Get(c) != "", Getenv: e.Getenv}
+	r, err := setup.PlanRemoval(c.Context, manager, sources, opt.Purge.Get(c))
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (e *CLI) uninstall(c *cli.Context) error {
 		fmt.Fprintln(e.Err, "nothing to remove")
 		return nil
 	}
-	if err := r.Check(c.Context, c.Bool("force")); err != nil {
+	if err := r.Check(c.Context, opt.Force.Get(c)); err != nil {
 		return err
 	}
 	e.listRemoval(r)

@@ -54,13 +54,13 @@ Examples:
 Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no quorum,
 4 permission denied, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringSliceFlag{Name: "file", Usage: "`FILE` with the new binary; repeat for each platform"},
+			opt.FileList.Define("`FILE` with the new binary; repeat for each platform"),
 		}, sending.PhaseFlags("upgrade"), []cli.Flag{
-			&cli.StringFlag{Name: "healthy-within", Usage: "roll back if the new agent does not reach the quorum within `DURATION`, 20s to 1h (default 3m)"},
-			&cli.StringFlag{Name: "wait-for-commands", Usage: "wait at most `DURATION` for running commands on each host, up to 1h (default 10m)"},
-			&cli.StringSliceFlag{Name: "signature", Usage: "`FILE` with a builder's signature; may be repeated (default: the binary's name plus .sig, if it exists)"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "show the plan without upgrading"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+			opt.HealthyWithin.Define("roll back if the new agent does not reach the quorum within `DURATION`, 20s to 1h (default 3m)"),
+			opt.WaitForCommands.Define("wait at most `DURATION` for running commands on each host, up to 1h (default 10m)"),
+			opt.SignatureList.Define("`FILE` with a builder's signature; may be repeated (default: the binary's name plus .sig, if it exists)"),
+			sending.Opt.DryRun.Define("show the plan without upgrading"),
+			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, 1, func(c *cli.Context) error {
 		switch c.Args().First() {
@@ -96,7 +96,7 @@ func (e *CLI) upgrade(c *cli.Context) error {
 	}
 	e.Notes(u.Notes)
 	e.showUpgrade(binaries, u.Plan)
-	if c.Bool("dry-run") || u.Plan.Hosts() == 0 {
+	if sending.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
 		return e.upgraded(c, u, binaries.Name(), nil)
 	}
 	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Upgrade %s to %s?", kit.Count(u.Plan.Hosts(), "host"), binaries.Name())); err != nil {
@@ -119,16 +119,16 @@ func (e *CLI) upgrade(c *cli.Context) error {
 
 // readBinaries reads and checks --file, --signature and the time limits.
 func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
-	paths := c.StringSlice("file")
+	paths := opt.FileList.Get(c)
 	if len(paths) == 0 {
 		return nil, kit.Usagef("specify the new binary with --file").WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
 	}
-	b, signatures := &rollout.Binaries{}, c.StringSlice("signature")
+	b, signatures := &rollout.Binaries{}, opt.SignatureList.Get(c)
 	for _, path := range paths {
 		if err := b.Add(c.Context, path); err != nil {
 			return nil, fmt.Errorf("--file: %w", err)
 		}
-		if _, err := os.Stat(path + signatureSuffix); !c.IsSet("signature") && !errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(path + signatureSuffix); !opt.Signature.IsSet(c) && !errors.Is(err, fs.ErrNotExist) {
 			signatures = append(signatures, path+signatureSuffix)
 		}
 	}
@@ -147,16 +147,16 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 		b.Order.Signatures = append(b.Order.Signatures, text)
 	}
 	for _, d := range []struct {
-		flag        string
+		flag        kit.String
 		to          *time.Duration
 		least, most time.Duration
-	}{{"healthy-within", &b.Order.Healthy, 20 * time.Second, time.Hour}, {"wait-for-commands", &b.Order.Patience, time.Second, time.Hour}} {
-		v, err := kit.DurationFlag(c, d.flag)
+	}{{opt.HealthyWithin, &b.Order.Healthy, 20 * time.Second, time.Hour}, {opt.WaitForCommands, &b.Order.Patience, time.Second, time.Hour}} {
+		v, err := d.flag.Duration(c)
 		if err != nil {
 			return nil, err
 		}
 		if v != 0 && (v < d.least || v > d.most) {
-			return nil, kit.Usagef("invalid --%s %s: expected %s to %s", d.flag, c.String(d.flag), d.least, d.most)
+			return nil, kit.Usagef("invalid --%s %s: expected %s to %s", d.flag.Name, d.flag.Get(c), d.least, d.most)
 		}
 		*d.to = v
 	}
@@ -203,7 +203,7 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 		}
 	}
 	printErr := e.Print(c, kit.Result{Value: u, Names: names, Table: func(w io.Writer) {
-		if c.Bool("dry-run") {
+		if sending.Opt.DryRun.Get(c) {
 			fmt.Fprintf(w, "%s would be upgraded\n", kit.Count(untouched, "host"))
 			return
 		}
@@ -216,7 +216,7 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 	case errors.As(err, &stopped):
 		fmt.Fprintf(e.Err, "%s\nfix the cause and run the command again to resume\n", kit.EscapeCell(err.Error()))
 		return kit.ExitError(kit.ExitSome)
-	case err == nil && !c.Bool("dry-run") && bad+len(u.Away) > 0:
+	case err == nil && !sending.Opt.DryRun.Get(c) && bad+len(u.Away) > 0:
 		return kit.ExitError(kit.ExitSome)
 	}
 	return err

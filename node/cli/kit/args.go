@@ -27,14 +27,13 @@ const argsVariable = "FLEET_ARGS"
 var ArgsModes = []string{ArgsExact, ArgsJoin, ArgsAuto}
 
 func ArgsFlag() []cli.Flag {
-	return []cli.Flag{&cli.StringFlag{Name: "args",
-		Usage: "`MODE` for the words after --: exact (pass each unchanged), join (join for the shell, like ssh) or auto (" + argsVariable + ")"}}
+	return []cli.Flag{Opt.Args.Define("`MODE` for the words after --: exact (pass each unchanged), join (join for the shell, like ssh) or auto (" + argsVariable + ")")}
 }
 
 // ArgsMode returns the value of --args, or else of FLEET_ARGS.
 func (e *Env) ArgsMode(c *cli.Context) (string, error) {
-	from, mode := "--args", c.String("args")
-	if !c.IsSet("args") {
+	from, mode := "--args", Opt.Args.Get(c)
+	if !Opt.Args.IsSet(c) {
 		from, mode = argsVariable, FirstOf(e.Getenv(argsVariable), ArgsAuto)
 	}
 	if !slices.Contains(ArgsModes, mode) {

@@ -82,7 +82,7 @@ func Leaf(c *cli.Command, least, most int, action func(c *cli.Context) error) *c
 // offerStale says, of a read that found no quorum, that there is an answer
 // without one.
 func offerStale(ctx *cli.Context, err error) error {
-	if fleet.KindOf(err) != fleet.NoQuorum || FlagOf(ctx.Command, "stale") == nil || ctx.Bool("stale") {
+	if fleet.KindOf(err) != fleet.NoQuorum || FlagOf(ctx.Command, "stale") == nil || Opt.Stale.Get(ctx) {
 		return err
 	}
 	var e *fleet.Error

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -20,32 +19,30 @@ import (
 // ContextFlags say whose key counts.
 func ContextFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "credential", Usage: "read the operator credential from `FILE` (FLEET_CREDENTIAL)"},
-		&cli.StringFlag{Name: "context", Usage: "use the credential for the fleet `NAME` in ~/.config/fleet (FLEET_CONTEXT)"},
+		Opt.Credential.Define("read the operator credential from `FILE` (FLEET_CREDENTIAL)"),
+		Opt.Context.Define("use the credential for the fleet `NAME` in ~/.config/fleet (FLEET_CONTEXT)"),
 	}
 }
 
 // ClientFlags are shared by all commands that speak to the quorum.
 func ClientFlags() []cli.Flag {
-	return append(ContextFlags(), &cli.StringSliceFlag{Name: "connect",
-		Usage: "voter `ADDRESS` to use instead of those in the credential: DNS name or IP, optional :PORT; repeatable (FLEET_ADDRESS)"})
+	return append(ContextFlags(), Opt.Connect.Define("voter `ADDRESS` to use instead of those in the credential: DNS name or IP, optional :PORT; repeatable (FLEET_ADDRESS)"))
 }
 
 // TimeoutFlag bounds the request; run has another --timeout.
 func TimeoutFlag() []cli.Flag {
-	return []cli.Flag{&cli.StringFlag{Name: "timeout", Usage: "wait at most `DURATION` for a response, such as 30s (default 20s)"}}
+	return []cli.Flag{Opt.Timeout.Define("wait at most `DURATION` for a response, such as 30s (default 20s)")}
 }
 
 func StaleFlag() []cli.Flag {
-	return []cli.Flag{&cli.BoolFlag{Name: "stale",
-		Usage: "read the contacted host's copy, which may be outdated; works without a quorum"}}
+	return []cli.Flag{Opt.Stale.Define("read the contacted host's copy, which may be outdated; works without a quorum")}
 }
 
 // ReadFlags are those of a command that reads from the quorum and prints the result.
 func ReadFlags() []cli.Flag { return Flags(OutputFlag(), StaleFlag(), ClientFlags(), TimeoutFlag()) }
 
 func SocketFlag() []cli.Flag {
-	return []cli.Flag{&cli.StringFlag{Name: "socket", Usage: "`PATH` of the local agent's socket (FLEET_SOCKET)"}}
+	return []cli.Flag{Opt.Socket.Define("`PATH` of the local agent's socket (FLEET_SOCKET)")}
 }
 
 // Connected is an action that needs the quorum from its first step.
@@ -62,7 +59,7 @@ func (e *Env) Connected(action func(*cli.Context, *client.Client) error) cli.Act
 
 // Connect finds the operator's credential and a quorum host.
 func (e *Env) Connect(c *cli.Context) (*client.Client, error) {
-	if err := CheckForm(c); err != nil && c.IsSet("output") {
+	if err := CheckForm(c); err != nil && Opt.Output.IsSet(c) {
 		return nil, err
 	}
 	cred, path, opts, err := e.ClientOptions(c)
@@ -86,9 +83,9 @@ func (e *Env) ClientOptions(c *cli.Context) (cred identity.Credential, path stri
 	if cred, path, err = e.Credential(c); err != nil {
 		return cred, path, opts, e.NameFleet(c, err)
 	}
-	opts = client.Options{Dial: e.Dial, Now: e.Now, Stale: c.Bool("stale"), Command: RunningCommand(c), Agent: e.Local(c)}
+	opts = client.Options{Dial: e.Dial, Now: e.Now, Stale: Opt.Stale.Get(c), Command: RunningCommand(c), Agent: e.Local(c)}
 	if opts.Addresses, err = e.Addresses(c); err == nil && c.Command.Name != "run" && c.Command.Name != "cp" {
-		opts.Timeout, err = DurationFlag(c, "timeout")
+		opts.Timeout, err = Opt.Timeout.Duration(c)
 	}
 	e.Sent = e.Sent || err == nil
 	return cred, path, opts, err
@@ -107,7 +104,7 @@ func RunningCommand(c *cli.Context) (words string) {
 // ConnectWithin connects and makes --timeout, if given, the limit for all that
 // follows, including waiting and reading. end closes the connection.
 func (e *Env) ConnectWithin(c *cli.Context) (_ *client.Client, end func(), err error) {
-	d, err := DurationFlag(c, "timeout")
+	d, err := Opt.Timeout.Duration(c)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -126,7 +123,7 @@ func (e *Env) ConnectWithin(c *cli.Context) (_ *client.Client, end func(), err e
 
 // Addresses are those that the operator named, if any.
 func (e *Env) Addresses(c *cli.Context) ([]string, error) {
-	name, all := "--connect", c.StringSlice("connect")
+	name, all := "--connect", Opt.Connect.Get(c)
 	if len(all) == 0 && e.Getenv("FLEET_ADDRESS") != "" {
 		name, all = "FLEET_ADDRESS", []string{e.Getenv("FLEET_ADDRESS")}
 	}
@@ -141,12 +138,6 @@ func (e *Env) Local(c *cli.Context) *client.Local {
 }
 
 func FirstOf(values ...string) string { return cmp.Or(values...) }
-
-// DurationFlag reads a flag like 90s, 10m, 24h or 7d; 0 when it was not given. A
-// number without a unit is refused: half of those who write it mean seconds.
-func DurationFlag(c *cli.Context, name string) (time.Duration, error) {
-	return operator.ParseDurationFlag(name, c.String(name))
-}
 
 // Store is the operator's credential directory.
 func (e *Env) Store() credentials.Dir {

@@ -40,7 +40,7 @@ func (e *Env) BackupPassphrase(fresh bool) ([]byte, error) {
 
 // Identities is what opens a backup.
 func (e *Env) Identities(c *cli.Context) ([]age.Identity, error) {
-	if path := c.String("identity"); path != "" {
+	if path := Opt.Identity.Get(c); path != "" {
 		return backups.Identities(path)
 	}
 	phrase, err := e.BackupPassphrase(false)
@@ -53,7 +53,7 @@ func (e *Env) Identities(c *cli.Context) ([]age.Identity, error) {
 // Choose finds the operator's credential: what a flag says, else the
 // environment, else the current context, else the only one.
 func (e *Env) Choose(c *cli.Context) (credentials.Choice, error) {
-	return e.ChooseNamed(c.String("credential"), c.String("context"))
+	return e.ChooseNamed(Opt.Credential.Get(c), Opt.Context.Get(c))
 }
 
 // ChooseNamed is choose for given values of --credential and --context.
@@ -108,19 +108,19 @@ func OperatorName(host string) fleet.OperatorName {
 }
 
 func RootKeyFlag() cli.Flag {
-	return &cli.StringFlag{Name: "root-key", Usage: "`FILE` with the fleet's root key"}
+	return Opt.RootKey.Define("`FILE` with the fleet's root key")
 }
 
 // OpenRootKey reads the root key of this fleet. Its error says what to type.
 func (e *Env) OpenRootKey(c *cli.Context) (*identity.RootKeyFile, identity.PrivateKey, error) {
-	if c.String("root-key") == "" {
+	if Opt.RootKey.Get(c) == "" {
 		return nil, identity.PrivateKey{}, Usagef("--root-key is required").WithHint("use --root-key FILE with the file that \"fleet init\" wrote")
 	}
-	if path := c.String("root-key"); identity.IsJoinToken(path) && len(path) > 100 {
+	if path := Opt.RootKey.Get(c); identity.IsJoinToken(path) && len(path) > 100 {
 		return nil, identity.PrivateKey{}, fleet.Errorf(fleet.NotFound, "--root-key takes a file, but this is a join token").
 			WithHint("specify the file that \"fleet init --root-key\" created")
 	}
-	file, root, err := identity.OpenRootKeyFile(c.String("root-key"), e.passphrase)
+	file, root, err := identity.OpenRootKeyFile(Opt.RootKey.Get(c), e.passphrase)
 	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		err = fleet.Errorf(fleet.NotFound, "--root-key: %w", path).WithHint("specify the file that \"fleet init\" wrote, and check that its storage is mounted")
 	}
@@ -130,7 +130,7 @@ func (e *Env) OpenRootKey(c *cli.Context) (*identity.RootKeyFile, identity.Priva
 // socket is where the agent of this host answers: as told, else as its
 // configuration says.
 func (e *Env) socket(c *cli.Context) string {
-	if path := FirstOf(c.String("socket"), e.Getenv("FLEET_SOCKET")); path != "" {
+	if path := FirstOf(Opt.Socket.Get(c), e.Getenv("FLEET_SOCKET")); path != "" {
 		return path
 	}
 	cfg, err := config.Load(config.Sources{File: FirstOf(e.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: e.Getenv})

@@ -50,8 +50,8 @@ func parseEnd(text string, now time.Time) (end time.Time, ok bool) {
 
 // UntilFlag reads --until, in Unix seconds; 0 when it was not given.
 func UntilFlag(c *cli.Context, now time.Time) (int64, error) {
-	text := c.String("until")
-	if !c.IsSet("until") {
+	text := Opt.Until.Get(c)
+	if !Opt.Until.IsSet(c) {
 		return 0, nil
 	}
 	end, ok := parseEnd(text, now)

@@ -25,8 +25,7 @@ const (
 
 // OutputFlag is -o.
 func OutputFlag() []cli.Flag {
-	return []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: FormTable,
-		Usage: "output `FORM`: table, json, yaml or name (default table)"}}
+	return []cli.Flag{Opt.Output.Default(FormTable).Define("output `FORM`: table, json, yaml or name (default table)", "o")}
 }
 
 // Result is what a command prints: the API's struct for programs, a table for
@@ -38,7 +37,7 @@ type Result struct {
 }
 
 func (e *Env) Print(c *cli.Context, r Result) error {
-	switch form := c.String("output"); form {
+	switch form := Opt.Output.Get(c); form {
 	case FormTable:
 		r.Table(e.Out)
 		return nil
@@ -69,10 +68,10 @@ func CheckForm(c *cli.Context) error {
 			forms = append(forms, slices.DeleteFunc([]string{FormCSV, FormHTML}, func(form string) bool { return !strings.Contains(f.Usage, form) })...)
 		}
 	}
-	if slices.Contains(forms, c.String("output")) {
+	if slices.Contains(forms, Opt.Output.Get(c)) {
 		return nil
 	}
-	return UnknownValue("--output", c.String("output"), forms...)
+	return UnknownValue("--output", Opt.Output.Get(c), forms...)
 }
 
 func unknownForm(form string) error {

@@ -133,7 +133,7 @@ func (e *Env) ReadPassphrase(variable, path string) ([]byte, error) {
 
 // ConfirmUnlessYes is confirm, unless --yes was given.
 func (e *Env) ConfirmUnlessYes(c *cli.Context, question string) error {
-	if c.Bool("yes") {
+	if Opt.Yes.Get(c) {
 		return nil
 	}
 	return e.Confirm(question)

@@ -24,13 +24,11 @@ const SelectTargetsHint = "--all, --node SET, --target NAME or --label KEY=VALUE
 // SelectFlags say on which hosts. The short ones are those of ClusterShell.
 func SelectFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "select all hosts"},
-		&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"},
-			Usage: "select the hosts in `SET`: names, IDs, web[01-20], web*, @TARGET, @*, @./FILE; comma-separated or repeated"},
-		&cli.StringSliceFlag{Name: "target", Aliases: []string{"g"}, Usage: "select the hosts of the saved target `NAME`, like --node @NAME; repeatable"},
-		&cli.StringSliceFlag{Name: "exclude", Aliases: []string{"x"}, Usage: "exclude the hosts in `SET` from the selection"},
-		&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
-			Usage: "select hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match"},
+		Opt.All.Define("select all hosts", "a"),
+		Opt.Node.Define("select the hosts in `SET`: names, IDs, web[01-20], web*, @TARGET, @*, @./FILE; comma-separated or repeated", "w"),
+		Opt.Target.Define("select the hosts of the saved target `NAME`, like --node @NAME; repeatable", "g"),
+		Opt.Exclude.Define("exclude the hosts in `SET` from the selection", "x"),
+		Opt.Label.Define("select hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match", "l"),
 	}
 }
 
@@ -75,17 +73,17 @@ func HostSets(values []string) ([]string, error) {
 
 // ReadSelection reads the flags.
 func ReadSelection(c *cli.Context) (s targets.Selector, err error) {
-	s.All = c.Bool("all")
+	s.All = Opt.All.Get(c)
 	if s.Labels, s.Without, err = LabelFilters(c); err != nil {
 		return s, err
 	}
-	if s.Sets, err = HostSets(c.StringSlice("node")); err != nil {
+	if s.Sets, err = HostSets(Opt.Node.Get(c)); err != nil {
 		return s, err
 	}
-	if s.Exclude, err = HostSets(c.StringSlice("exclude")); err != nil {
+	if s.Exclude, err = HostSets(Opt.Exclude.Get(c)); err != nil {
 		return s, err
 	}
-	for _, name := range c.StringSlice("target") {
+	for _, name := range Opt.Target.Get(c) {
 		if _, err := fleet.ParseTargetName(name); err != nil {
 			return s, err
 		}
@@ -129,7 +127,7 @@ func ActsOnLabels(command string) bool {
 
 // checkLabels stops a command whose --label is evidently a mistake.
 func (e *Env) checkLabels(c *cli.Context, api *client.Client) error {
-	if !c.IsSet("label") || !ActsOnLabels(RunningCommand(c)) {
+	if !Opt.Label.IsSet(c) || !ActsOnLabels(RunningCommand(c)) {
 		return nil
 	}
 	with, without, err := LabelFilters(c)
@@ -145,7 +143,7 @@ func (e *Env) checkLabels(c *cli.Context, api *client.Client) error {
 			notes = []string{"a label matches no host; " + suggestion}
 		}
 	}
-	if !c.Bool("quiet") { // from cron, it would be mailed on every run
+	if !Opt.Quiet.Get(c) { // from cron, it would be mailed on every run
 		e.Notes(notes)
 	}
 	return err
@@ -214,13 +212,13 @@ func (e *Env) NoteHidden(c *cli.Context, api *client.Client) {
 
 // Where applies --where.
 func (e *Env) Where(c *cli.Context, api *client.Client, s *targets.Selection) error {
-	if !c.IsSet("where") {
+	if !Opt.Where.IsSet(c) {
 		return nil
 	}
 	if api.Limited() && len(s.Nodes) == 0 {
 		return s.Require()
 	}
-	a, err := s.Where(c.Context, api, c.String("where"))
+	a, err := s.Where(c.Context, api, Opt.Where.Get(c))
 	if err != nil {
 		return err
 	}
@@ -235,7 +233,7 @@ func (e *Env) Where(c *cli.Context, api *client.Client, s *targets.Selection) er
 
 // OnlyOnline applies --online.
 func (e *Env) OnlyOnline(c *cli.Context, api *client.Client, s *targets.Selection) error {
-	if !c.Bool("online") {
+	if !Opt.Online.Get(c) {
 		return nil
 	}
 	offline, err := s.KeepOnline(c.Context, api)
@@ -244,7 +242,7 @@ func (e *Env) OnlyOnline(c *cli.Context, api *client.Client, s *targets.Selectio
 		return err
 	case len(s.Nodes) == 0:
 		return fleet.Errorf(fleet.NotFound, "none of these hosts is online: %s", FoldViews(offline)).WithHint("see when they were last online: fleet node ls")
-	case !c.Bool("quiet"):
+	case !Opt.Quiet.Get(c):
 		e.Notes([]string{"skipping offline hosts: " + FoldViews(offline)})
 	}
 	return nil
@@ -255,7 +253,7 @@ func FoldViews(nodes []fleet.NodeView) string { return nodeset.Fold(targets.Name
 // ConfirmMany asks before a command goes to many hosts, where somebody can
 // answer.
 func (e *Env) ConfirmMany(c *cli.Context, hosts int) error {
-	if c.Bool("yes") || !e.InTTY || hosts < cmp.Or(e.askFrom, config.DefaultAskFrom) {
+	if Opt.Yes.Get(c) || !e.InTTY || hosts < cmp.Or(e.askFrom, config.DefaultAskFrom) {
 		return nil
 	}
 	return e.Confirm(fmt.Sprintf("Run on %d hosts?", hosts))
@@ -264,7 +262,7 @@ func (e *Env) ConfirmMany(c *cli.Context, hosts int) error {
 // LabelFilters reads --label: what hosts must have, and with KEY!=VALUE what they must
 // not. Who has no such label at all is among the others.
 func LabelFilters(c *cli.Context) (with, without []fleet.LabelFilter, err error) {
-	return targets.ParseLabels(c.StringSlice("label"))
+	return targets.ParseLabels(Opt.Label.Get(c))
 }
 
 func (e *Env) QueryWarnings(all ...string) {
@@ -278,5 +276,7 @@ func (e *Env) UnknownHosts(a *fleet.QueryInventoryResult) {
 	e.Notes(query.UnknownNotes(a, e.Now()))
 }
 
-// SelectFlagNames are the names of selectFlags.
-const SelectFlagNames = "all node target exclude label"
+// SelectsHosts reports whether one of SelectFlags is set.
+func SelectsHosts(c *cli.Context) bool {
+	return AnySet(c, Opt.All, Opt.Node, Opt.Target, Opt.Exclude, Opt.Label)
+}

@@ -64,30 +64,29 @@ Examples:
 Exit codes: 0 success, 1 failed or not added yet, 3 no quorum, 4 permission denied,
 64 usage error`,
 		Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
-			&cli.StringFlag{Name: "operator", Usage: "your operator `NAME` (default: user@host)"},
-			&cli.StringFlag{Name: "fleet", Aliases: []string{"root"},
-				Usage: "expected fleet `ID` (the root key's fingerprint); skips the prompt and rejects any other fleet"},
-			&cli.StringFlag{Name: "context", Usage: "save the context as `NAME` (default: the fleet's name)"},
-			&cli.StringFlag{Name: "key-file", Usage: "use the credential or PEM Ed25519 key in `FILE` instead of a new key"},
-			&cli.BoolFlag{Name: "no-wait", Usage: "print the command for the administrator and exit; run login again to finish"},
-			&cli.StringFlag{Name: "timeout", Usage: "wait at most `DURATION` to be added, or for single sign-on (default 10m)"},
-			&cli.BoolFlag{Name: "sso", Usage: "log in through the fleet's identity provider"},
-			&cli.StringFlag{Name: "provider", Usage: "use the identity `PROVIDER` (default: the last one used, or the only one)"},
-			&cli.StringFlag{Name: "until", Usage: "end the login at `DATE`, such as 1h or 18:00, if that is before the provider's limit"},
-			&cli.StringFlag{Name: "user", Usage: "LDAP: log in as `USER`, USER@DOMAIN or DOMAIN\\USER"},
+			opt.Operator.Define("your operator `NAME` (default: user@host)"),
+			opt.Fleet.Define("expected fleet `ID` (the root key's fingerprint); skips the prompt and rejects any other fleet", "root"),
+			kit.Opt.Context.Define("save the context as `NAME` (default: the fleet's name)"),
+			opt.KeyFile.Define("use the credential or PEM Ed25519 key in `FILE` instead of a new key"),
+			opt.NoWait.Define("print the command for the administrator and exit; run login again to finish"),
+			kit.Opt.Timeout.Define("wait at most `DURATION` to be added, or for single sign-on (default 10m)"),
+			opt.SSO.Define("log in through the fleet's identity provider"),
+			opt.Provider.Define("use the identity `PROVIDER` (default: the last one used, or the only one)"),
+			kit.Opt.Until.Define("end the login at `DATE`, such as 1h or 18:00, if that is before the provider's limit"),
+			opt.User.Define("LDAP: log in as `USER`, USER@DOMAIN or DOMAIN\\USER"),
 		}, signOnFlags(), kit.SocketFlag()),
 	}, 0, 1, kit.FormChecked(e.login))
 }
 
 func (e *CLI) login(c *cli.Context) error {
-	wait, err := kit.DurationFlag(c, "timeout")
+	wait, err := kit.Opt.Timeout.Duration(c)
 	if err := cmp.Or(err, checkLoginFlags(c)); err != nil {
 		return err
 	}
 	if wait > longestLogin {
-		return kit.Usagef("--timeout %s exceeds the maximum of 24h", c.String("timeout"))
+		return kit.Usagef("--timeout %s exceeds the maximum of 24h", kit.Opt.Timeout.Get(c))
 	}
-	if name := c.String("context"); name != "" {
+	if name := kit.Opt.Context.Get(c); name != "" {
 		if err := credentials.CheckName(name); err != nil {
 			return err
 		}
@@ -95,12 +94,12 @@ func (e *CLI) login(c *cli.Context) error {
 	if e.CredentialDir() == "" {
 		return kit.Usagef("cannot determine the home directory").WithHint("set HOME or XDG_CONFIG_HOME")
 	}
-	l := credentials.Login{Dir: e.Store(), Context: c.String("context"), Dial: e.Dial, Now: e.Now}
-	if c.Bool("sso") {
+	l := credentials.Login{Dir: e.Store(), Context: kit.Opt.Context.Get(c), Dial: e.Dial, Now: e.Now}
+	if opt.SSO.Get(c) {
 		return e.loginSSO(c, l, cmp.Or(wait, defaultLogin))
 	}
 	var own *identity.PrivateKey
-	if path := c.String("key-file"); path != "" {
+	if path := opt.KeyFile.Get(c); path != "" {
 		cred, key, err := credentials.LoadKeyFile(path)
 		if err != nil {
 			return err
@@ -118,14 +117,14 @@ func (e *CLI) login(c *cli.Context) error {
 	if err != nil {
 		host = "unknown"
 	}
-	cred, pending, err := l.Begin(t, c.String("operator"), string(kit.OperatorName(host)), own)
+	cred, pending, err := l.Begin(t, opt.Operator.Get(c), string(kit.OperatorName(host)), own)
 	if err != nil {
 		return err
 	}
 	r := credentials.LoginResult{FleetId: t.Fleet, FleetName: t.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text()}
 	r.Command = fmt.Sprintf("fleet operator add %s --key %s --may SendCommand,CancelCommand", r.Operator, r.PublicKey)
 	e.Sent = true
-	if c.Bool("no-wait") {
+	if opt.NoWait.Get(c) {
 		if admitted, err := l.Try(c.Context, cred, t.Addresses); err == nil {
 			return e.keep(c, l, admitted, pending)
 		}
@@ -143,7 +142,7 @@ func (e *CLI) login(c *cli.Context) error {
 }
 
 func (e *CLI) loginTarget(c *cli.Context, l credentials.Login) (*credentials.Target, error) {
-	pinned, err := credentials.ParseFleetID(c.String("fleet"))
+	pinned, err := credentials.ParseFleetID(opt.Fleet.Get(c))
 	if err != nil {
 		return nil, err
 	}
@@ -202,10 +201,10 @@ func (e *CLI) keep(c *cli.Context, l credentials.Login, admitted *credentials.Ad
 
 // loginWithCredential takes over a credential that exists.
 func (e *CLI) loginWithCredential(c *cli.Context, l credentials.Login, path string, cred identity.Credential) error {
-	if c.String("operator") != "" {
+	if opt.Operator.Get(c) != "" {
 		return kit.Usagef("--operator cannot be used with a credential: %s already names the operator", path)
 	}
-	pinned, err := credentials.ParseFleetID(c.String("fleet"))
+	pinned, err := credentials.ParseFleetID(opt.Fleet.Get(c))
 	if err != nil {
 		return err
 	}

@@ -29,18 +29,19 @@ import (
 // signOnFlags are shared by "login --sso" and "sso test".
 func signOnFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "no-browser", Usage: "OIDC: print the link without opening a browser"},
-		&cli.BoolFlag{Name: "password-stdin", Usage: "LDAP: read the password from the first line of stdin"},
+		opt.NoBrowser.Define("OIDC: print the link without opening a browser"),
+		opt.PasswordStdin.Define("LDAP: read the password from the first line of stdin"),
 	}
 }
 
 func checkLoginFlags(c *cli.Context) error {
-	for _, name := range []string{"operator", "key-file", "no-wait"} {
-		if c.Bool("sso") && c.IsSet(name) {
+	for _, name := range kit.FlagNames(opt.Operator, opt.KeyFile, opt.NoWait) {
+		if opt.SSO.Get(c) && c.IsSet(name) {
 			return kit.Usagef("--%s cannot be used with --sso", name)
 		}
 	}
-	return stored.CheckTaskFlags(c, []stored.FlagGroup{stored.Require("provider user password-stdin no-browser until", "--sso", c.Bool("sso"))})
+	return stored.CheckTaskFlags(c, []stored.FlagGroup{stored.Require("--sso", opt.SSO.Get(c),
+		opt.Provider, opt.User, opt.PasswordStdin, opt.NoBrowser, kit.Opt.Until)})
 }
 
 // loginSSO logs in through an identity provider. wait limits the time that the user has for it.
@@ -113,7 +114,7 @@ func (e *CLI) ssoTarget(c *cli.Context, l *credentials.Login) (*credentials.Targ
 	if c.NArg() > 0 {
 		return e.loginTarget(c, *l)
 	}
-	pinned, err := credentials.ParseFleetID(c.String("fleet"))
+	pinned, err := credentials.ParseFleetID(opt.Fleet.Get(c))
 	if err != nil {
 		return nil, err
 	}
@@ -136,17 +137,17 @@ func chooseProvider(c *cli.Context, guest *client.Guest, last string) (*fleet.Pr
 	if !slices.ContainsFunc(offers, func(o fleet.ProviderOffer) bool { return o.Name == last }) {
 		last = ""
 	}
-	return logins.Choose(offers, cmp.Or(strings.ToLower(strings.TrimSpace(c.String("provider"))), last))
+	return logins.Choose(offers, cmp.Or(strings.ToLower(strings.TrimSpace(opt.Provider.Get(c))), last))
 }
 
 func (e *CLI) browserLogin(c *cli.Context, provider string) (*providers.BrowserLogin, error) {
-	for _, name := range []string{"user", "ask-password", "password-stdin"} {
+	for _, name := range kit.FlagNames(opt.User, opt.AskPassword, opt.PasswordStdin) {
 		if c.IsSet(name) {
 			return nil, kit.Usagef("--%s cannot be used with provider %s, which logs you in with a browser", name, provider)
 		}
 	}
 	login := &providers.BrowserLogin{Pasted: e.In, Say: e.Say}
-	if !c.Bool("no-browser") {
+	if !opt.NoBrowser.Get(c) {
 		login.Getenv = e.Getenv
 	}
 	return login, nil
@@ -169,7 +170,7 @@ func (e *CLI) loginInBrowser(ctx context.Context, c *cli.Context, guest *client.
 // loginWithPassword completes and sends req. account has the default user, and gets the one that was used.
 func (e *CLI) loginWithPassword(ctx context.Context, c *cli.Context, offer *fleet.ProviderOffer, account *credentials.Account,
 	req logins.PasswordRequest) (_ *fleet.PlanLoginResult, key identity.PrivateKey, err error) {
-	if req.User = c.String("user"); req.User == "" && e.InTTY && !c.Bool("password-stdin") {
+	if req.User = opt.User.Get(c); req.User == "" && e.InTTY && !opt.PasswordStdin.Get(c) {
 		fmt.Fprint(e.Err, kit.EscapeCell(strings.TrimSuffix(fmt.Sprintf("User at %s [%s]", offer.Name, account.User), " []")), ": ")
 		if req.User, err = e.awaitInput(ctx, e.readLine); err != nil {
 			return nil, key, err
@@ -205,7 +206,7 @@ func (e *CLI) directoryPassword(ctx context.Context, c *cli.Context, whose strin
 			b, err := e.Password()
 			return string(b), err
 		}
-	case !c.Bool("password-stdin"):
+	case !opt.PasswordStdin.Get(c):
 		return "", kit.Usagef("cannot ask for the password: stdin is not a terminal").WithHint("pass it on stdin with --password-stdin")
 	}
 	password, err := e.awaitInput(ctx, read)

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -35,7 +36,7 @@ func (e *CLI) SSOCommand() *cli.Command {
 			kit.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show an identity provider and the roles of its groups",
 				Description: "Examples:\n  fleet sso show corp\n  fleet sso show corp --content > corp.yaml" + kit.RequestExits,
-				Flags:       append(kit.ReadFlags(), &cli.BoolFlag{Name: "content", Usage: `print the provider as a file for "fleet sso put"`}),
+				Flags:       append(kit.ReadFlags(), stored.Opt.Content.Define(`print the provider as a file for "fleet sso put"`)),
 			}, 1, 1, e.forProvider(e.ssoShow)),
 			e.ssoTestCommand(),
 			kit.Leaf(&cli.Command{
@@ -93,7 +94,7 @@ func (e *CLI) ssoLs(c *cli.Context, api *client.Client) error {
 
 func (e *CLI) ssoShow(c *cli.Context, _ *client.Client, v *providers.View) error {
 	p := &v.IdentityProvider
-	if c.Bool("content") {
+	if stored.Opt.Content.Get(c) {
 		_, err := e.Out.Write(folder.FormatProvider(v.Name, p))
 		return err
 	}

@@ -44,7 +44,7 @@ Examples:
     --group 'CN=Web Team,OU=Groups,DC=corp,DC=example,DC=com=web-ops,viewer'
   fleet sso put --file corp.yaml` + kit.RequestExits,
 		Flags: kit.Flags(providerFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the provider from the YAML or JSON `FILE` (- for stdin); NAME is then optional"},
+			opt.File.Define("read the provider from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
 	}, 0, -1, e.ssoPut)
 }
@@ -52,29 +52,29 @@ Examples:
 // providerFlags define the content of a provider.
 func providerFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.GenericFlag{Name: "group", Value: &kit.RawValues{}, Usage: "give roles to a group's members: `GROUP=ROLE`[,ROLE]; repeatable"},
-		&cli.StringFlag{Name: "issuer", Usage: "OIDC: the issuer's `URL`, exactly as its tokens have it"},
-		&cli.StringFlag{Name: "client-id", Usage: "OIDC: the client `ID` that is registered for fleet"},
-		&cli.StringFlag{Name: "client-secret", Usage: "OIDC: authenticate the client with the value of `SECRET` (default: a public client)"},
-		&cli.StringSliceFlag{Name: "scope", Usage: "OIDC: request `SCOPE` besides openid; repeatable (default: profile, email and groups, if offered)"},
-		&cli.StringFlag{Name: "user-claim", Usage: "OIDC: the `CLAIM` with the user's name (default: preferred_username, email or sub)"},
-		&cli.StringFlag{Name: "groups-claim", Usage: "OIDC: the `CLAIM` with the groups; dots select nested claims (default groups)"},
-		&cli.StringFlag{Name: "redirect-url", Usage: "OIDC: the loopback `URL` where the CLI waits (default " + sso.DefaultRedirectURL + ")"},
-		&cli.StringFlag{Name: "proxy", Usage: "OIDC: `URL` of an HTTP proxy, or none (default: each voter's environment)"},
-		&cli.StringSliceFlag{Name: "ldap", Usage: "LDAP: server `URL`: ldaps://HOST[:PORT], or ldap:// for StartTLS; repeatable"},
-		&cli.StringFlag{Name: "domain", Usage: "LDAP: the DNS `NAME` of an Active Directory domain"},
-		&cli.StringFlag{Name: "base-dn", Usage: "LDAP: search below `DN` (default: that of --domain)"},
-		&cli.StringFlag{Name: "bind-dn", Usage: "LDAP: search as the account `DN`, or with --domain also USER@DOMAIN (default: anonymously, or as the user)"},
-		&cli.StringFlag{Name: "bind-password", Usage: "LDAP: that account's password is in `SECRET`"},
-		&cli.StringFlag{Name: "user-attribute", Usage: "LDAP: the `ATTRIBUTE` with the user's name (default: uid, or sAMAccountName with --domain)"},
-		&cli.StringFlag{Name: "user-filter", Usage: "LDAP: accept only users who match `FILTER`"},
-		&cli.StringFlag{Name: "group-base-dn", Usage: "LDAP: search for groups below `DN` (default: the base DN)"},
-		&cli.StringSliceFlag{Name: "console", Usage: "LDAP: let the shared console of `OPERATOR` issue logins; repeatable"},
-		&cli.StringFlag{Name: "console-url", Usage: "LDAP: the `URL` of that console, where the CLI sends passwords"},
-		&cli.StringFlag{Name: "console-ca", Usage: "LDAP: verify the console with the certificates in `FILE` (default: the system's)"},
-		&cli.StringFlag{Name: "ca", Usage: "verify the provider with the PEM or DER certificates in `FILE` (default: the system's)"},
-		&cli.StringFlag{Name: "lifetime", Usage: "end each login after `DURATION`, at most 7d (default 8h)"},
-		&cli.StringFlag{Name: "description", Usage: "`TEXT` that anyone who can reach a voter may read"},
+		opt.Group.Define("give roles to a group's members: `GROUP=ROLE`[,ROLE]; repeatable"),
+		opt.Issuer.Define("OIDC: the issuer's `URL`, exactly as its tokens have it"),
+		opt.ClientID.Define("OIDC: the client `ID` that is registered for fleet"),
+		opt.ClientSecret.Define("OIDC: authenticate the client with the value of `SECRET` (default: a public client)"),
+		opt.Scope.Define("OIDC: request `SCOPE` besides openid; repeatable (default: profile, email and groups, if offered)"),
+		opt.UserClaim.Define("OIDC: the `CLAIM` with the user's name (default: preferred_username, email or sub)"),
+		opt.GroupsClaim.Define("OIDC: the `CLAIM` with the groups; dots select nested claims (default groups)"),
+		opt.RedirectURL.Define("OIDC: the loopback `URL` where the CLI waits (default " + sso.DefaultRedirectURL + ")"),
+		opt.Proxy.Define("OIDC: `URL` of an HTTP proxy, or none (default: each voter's environment)"),
+		opt.LDAP.Define("LDAP: server `URL`: ldaps://HOST[:PORT], or ldap:// for StartTLS; repeatable"),
+		opt.Domain.Define("LDAP: the DNS `NAME` of an Active Directory domain"),
+		opt.BaseDN.Define("LDAP: search below `DN` (default: that of --domain)"),
+		opt.BindDN.Define("LDAP: search as the account `DN`, or with --domain also USER@DOMAIN (default: anonymously, or as the user)"),
+		opt.BindPassword.Define("LDAP: that account's password is in `SECRET`"),
+		opt.UserAttribute.Define("LDAP: the `ATTRIBUTE` with the user's name (default: uid, or sAMAccountName with --domain)"),
+		opt.UserFilter.Define("LDAP: accept only users who match `FILTER`"),
+		opt.GroupBaseDN.Define("LDAP: search for groups below `DN` (default: the base DN)"),
+		opt.Console.Define("LDAP: let the shared console of `OPERATOR` issue logins; repeatable"),
+		opt.ConsoleURL.Define("LDAP: the `URL` of that console, where the CLI sends passwords"),
+		opt.ConsoleCA.Define("LDAP: verify the console with the certificates in `FILE` (default: the system's)"),
+		opt.CA.Define("verify the provider with the PEM or DER certificates in `FILE` (default: the system's)"),
+		opt.Lifetime.Define("end each login after `DURATION`, at most 7d (default 8h)"),
+		opt.Description.Define("`TEXT` that anyone who can reach a voter may read"),
 	}
 }
 
@@ -88,9 +88,9 @@ var flagOfProviderField = map[string]string{
 }
 
 func (e *CLI) readProvider(c *cli.Context) (in stored.PutInput[fleet.IdentityProvider], err error) {
-	line := stored.PutLine{Noun: "sso", Name: c.Args().First(), Path: c.String("file")}
+	line := stored.PutLine{Noun: "sso", Name: c.Args().First(), Path: opt.File.Get(c)}
 	defined := slices.ContainsFunc(providerFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
-	if !c.IsSet("file") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name)) {
+	if !opt.File.IsSet(c) && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name)) {
 		line.Path, line.Name = line.Name, ""
 	}
 	switch {
@@ -121,13 +121,15 @@ func checkProviderFlags(c *cli.Context) error {
 			return kit.Usagef("--%s is empty", text.Name)
 		}
 	}
-	if c.IsSet("issuer") == c.IsSet("ldap") {
+	if opt.Issuer.IsSet(c) == opt.LDAP.IsSet(c) {
 		return kit.Usagef("specify either --issuer or --ldap").
 			WithHint("put replaces the whole provider; to change a part, edit the output of: fleet sso show NAME --content")
 	}
 	return stored.CheckTaskFlags(c, []stored.FlagGroup{
-		stored.Require("client-id client-secret scope user-claim groups-claim redirect-url proxy", "--issuer", c.IsSet("issuer")),
-		stored.Require("domain base-dn bind-dn bind-password user-attribute user-filter group-base-dn console console-url console-ca", "--ldap", c.IsSet("ldap")),
+		stored.Require("--issuer", opt.Issuer.IsSet(c),
+			opt.ClientID, opt.ClientSecret, opt.Scope, opt.UserClaim, opt.GroupsClaim, opt.RedirectURL, opt.Proxy),
+		stored.Require("--ldap", opt.LDAP.IsSet(c),
+			opt.Domain, opt.BaseDN, opt.BindDN, opt.BindPassword, opt.UserAttribute, opt.UserFilter, opt.GroupBaseDN, opt.Console, opt.ConsoleURL, opt.ConsoleCA),
 	})
 }
 
@@ -135,8 +137,8 @@ func (e *CLI) providerOfFlags(c *cli.Context) (p *fleet.IdentityProvider, err er
 	if err := checkProviderFlags(c); err != nil {
 		return nil, err
 	}
-	p = &fleet.IdentityProvider{Description: c.String("description")}
-	if c.IsSet("issuer") {
+	p = &fleet.IdentityProvider{Description: opt.Description.Get(c)}
+	if opt.Issuer.IsSet(c) {
 		p.OIDC = new(fleet.OIDCProvider)
 	} else {
 		p.LDAP = new(fleet.LDAPProvider)
@@ -158,15 +160,15 @@ func (e *CLI) providerOfFlags(c *cli.Context) (p *fleet.IdentityProvider, err er
 			*f.Text = c.String(name)
 		}
 	}
-	for _, text := range *c.Generic("group").(*kit.RawValues) {
+	for _, text := range opt.Group.Get(c) {
 		g, err := sso.ParseGroup(text)
 		if err != nil {
 			return nil, window.In("Groups", err)
 		}
 		p.Groups = append(p.Groups, g)
 	}
-	if c.IsSet("lifetime") {
-		p.LifetimeSeconds, err = sso.ParseLifetime(c.String("lifetime"))
+	if opt.Lifetime.IsSet(c) {
+		p.LifetimeSeconds, err = sso.ParseLifetime(opt.Lifetime.Get(c))
 	}
 	sso.Normalize(p)
 	return p, window.In("Lifetime", err)

@@ -37,8 +37,8 @@ Examples:
 Exit codes: 0 no problem found, 1 the login would fail or the request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 		Flags: kit.Flags(signOnFlags(), []cli.Flag{
-			&cli.BoolFlag{Name: "ask-password", Usage: "LDAP: ask for the user's password, and check it"},
-			&cli.StringFlag{Name: "timeout", Usage: "wait at most `DURATION` for the login (default 10m)"},
+			opt.AskPassword.Define("LDAP: ask for the user's password, and check it"),
+			kit.Opt.Timeout.Define("wait at most `DURATION` for the login (default 10m)"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
 	}, 1, -1, func(c *cli.Context) error {
 		if c.NArg() > 2 { // it may be a password, so it is not repeated
@@ -49,7 +49,7 @@ Exit codes: 0 no problem found, 1 the login would fail or the request failed, 3 
 }
 
 func (e *CLI) ssoTest(c *cli.Context, api *client.Client, v *providers.View) error {
-	wait, err := kit.DurationFlag(c, "timeout")
+	wait, err := kit.Opt.Timeout.Duration(c)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (e *CLI) testOIDC(ctx context.Context, c *cli.Context, api *client.Client, 
 	switch {
 	case err != nil:
 		return nil, err
-	case !e.InTTY && !c.Bool("no-browser") && !browser.Available(e.Getenv):
+	case !e.InTTY && !opt.NoBrowser.Get(c) && !browser.Available(e.Getenv):
 		login = nil
 		e.Notes([]string{
 			"there is no terminal or browser, so no login is tested; to get a link for one, add --no-browser",
@@ -98,7 +98,7 @@ func (e *CLI) testOIDC(ctx context.Context, c *cli.Context, api *client.Client, 
 }
 
 func (e *CLI) testLDAP(ctx context.Context, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
-	user, asked := strings.TrimSpace(c.Args().Get(1)), c.Bool("ask-password") || c.Bool("password-stdin")
+	user, asked := strings.TrimSpace(c.Args().Get(1)), opt.AskPassword.Get(c) || opt.PasswordStdin.Get(c)
 	switch {
 	case user == "" && asked:
 		return nil, kit.Usagef("a password requires a USER").WithHint("fleet sso test %s USER", v.Name)

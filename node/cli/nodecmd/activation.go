@@ -43,16 +43,14 @@ Examples:
   fleet activation create --expires 2h --name web3
   fleet activation create --replaces web7 --token-file t` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.IntFlag{Name: "limit", Value: 1, Usage: "allow `N` hosts to join, 1 to 1000 (default 1)"},
-					&cli.StringFlag{Name: "expires", Value: "24h", Usage: "expire after `DURATION`, at most 30d (default 24h)"},
-					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
-						Usage: "give each host the label `KEY=VALUE`; may be repeated"},
-					&cli.StringFlag{Name: "name", Usage: "default `NAME` for a host that joins without one"},
-					&cli.StringFlag{Name: "replaces", Usage: "replace `NODE` with the host that joins; NODE is then removed"},
-					&cli.StringFlag{Name: "description", Usage: "description `TEXT` for the activation"},
-					&cli.StringSliceFlag{Name: "address",
-						Usage: "`ADDRESS` (DNS name or IP, optional :PORT) for joining hosts to contact instead of the voters' addresses; may be repeated"},
-					&cli.StringFlag{Name: "token-file", Usage: "write the token to a new `FILE` instead of stdout"},
+					opt.Limit.Default(1).Define("allow `N` hosts to join, 1 to 1000 (default 1)"),
+					opt.Expires.Default("24h").Define("expire after `DURATION`, at most 30d (default 24h)"),
+					kit.Opt.Label.Define("give each host the label `KEY=VALUE`; may be repeated", "l"),
+					opt.Name.Define("default `NAME` for a host that joins without one"),
+					opt.Replaces.Define("replace `NODE` with the host that joins; NODE is then removed"),
+					opt.Description.Define("description `TEXT` for the activation"),
+					opt.Address.Define("`ADDRESS` (DNS name or IP, optional :PORT) for joining hosts to contact instead of the voters' addresses; may be repeated"),
+					opt.TokenFile.Define("write the token to a new `FILE` instead of stdout"),
 				}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 0, 0, kit.FormChecked(e.activationCreate)),
 			kit.Leaf(&cli.Command{
@@ -79,7 +77,7 @@ Examples:
 }
 
 func (e *CLI) activationCreate(c *cli.Context) error {
-	if c.String("output") == kit.FormName && c.String("token-file") == "" {
+	if kit.Opt.Output.Get(c) == kit.FormName && opt.TokenFile.Get(c) == "" {
 		return kit.Usagef("-o name requires --token-file: it prints only the activation ID, so the token would be lost").
 			WithHint("save the token with --token-file FILE, or print both with -o json")
 	}
@@ -105,33 +103,33 @@ func (e *CLI) activationCreate(c *cli.Context) error {
 }
 
 func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
-	expires, err := kit.DurationFlag(c, "expires")
+	expires, err := opt.Expires.Duration(c)
 	if err != nil {
 		return nil, err
 	}
 	if expires > maxExpires {
-		return nil, kit.Usagef("--expires %s exceeds the maximum of 30d", c.String("expires"))
+		return nil, kit.Usagef("--expires %s exceeds the maximum of 30d", opt.Expires.Get(c))
 	}
-	limit := c.Int("limit")
+	limit := opt.Limit.Get(c)
 	if limit < 1 || limit > 1000 {
 		return nil, kit.Usagef("invalid --limit %d: expected 1 to 1000", limit)
 	}
-	if c.IsSet("replaces") {
-		if c.String("replaces") == "" {
+	if opt.Replaces.IsSet(c) {
+		if opt.Replaces.Get(c) == "" {
 			return nil, kit.Usagef("--replaces requires a host")
 		}
 		if limit != 1 {
 			return nil, kit.Usagef("--limit %d cannot be used with --replaces: exactly one host can be the replacement", limit)
 		}
-		if len(c.StringSlice("label")) > 0 || c.String("name") != "" {
+		if len(kit.Opt.Label.Get(c)) > 0 || opt.Name.Get(c) != "" {
 			return nil, kit.Usagef("--label and --name cannot be used with --replaces: the new host inherits the old host's name and labels")
 		}
 	}
 	o := &access.ActivationOptions{
-		Limit: limit, Name: c.String("name"), Description: c.String("description"), Lifetime: expires, Labels: map[string]string{},
-		Replaces: c.String("replaces"), TokenFile: c.String("token-file"),
+		Limit: limit, Name: opt.Name.Get(c), Description: opt.Description.Get(c), Lifetime: expires, Labels: map[string]string{},
+		Replaces: opt.Replaces.Get(c), TokenFile: opt.TokenFile.Get(c),
 	}
-	for _, text := range c.StringSlice("label") {
+	for _, text := range kit.Opt.Label.Get(c) {
 		key, value, ok := strings.Cut(text, "=")
 		if !ok {
 			return nil, kit.Usagef("invalid --label %q: expected KEY=VALUE", text)
@@ -141,7 +139,7 @@ func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
 		}
 		o.Labels[key] = value
 	}
-	addresses := operator.SplitCommas(c.StringSlice("address"))
+	addresses := operator.SplitCommas(opt.Address.Get(c))
 	if len(addresses) > access.MaxTokenAddresses {
 		return nil, kit.Usagef("too many addresses (%d): a join token holds at most %d", len(addresses), access.MaxTokenAddresses)
 	}

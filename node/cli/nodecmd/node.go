@@ -36,10 +36,9 @@ Examples:
   fleet node ls 'web[01-20]!web07' --label role!=db
   fleet node ls --label env=prod,test --status ConnectionLost -o name` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), labelFlag(), []cli.Flag{
-					&cli.StringFlag{Name: "status",
-						Usage: "only hosts with this `STATUS`: Online, ConnectionLost, Unknown; comma-separated"},
-					&cli.StringFlag{Name: "search", Usage: "only hosts that match every word of `TEXT`: a node set, KEY=VALUE, or part of a name, address or label value"},
-					&cli.BoolFlag{Name: "removed", Usage: "list hosts that were removed or left the fleet"},
+					opt.Status.Define("only hosts with this `STATUS`: Online, ConnectionLost, Unknown; comma-separated"),
+					opt.Search.Define("only hosts that match every word of `TEXT`: a node set, KEY=VALUE, or part of a name, address or label value"),
+					opt.Removed.Define("list hosts that were removed or left the fleet"),
 				}, kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 0, -1, e.nodeLs),
 			kit.Leaf(&cli.Command{
@@ -77,8 +76,7 @@ Example:
 }
 
 func labelFlag() []cli.Flag {
-	return []cli.Flag{&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
-		Usage: "only hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match"}}
+	return []cli.Flag{kit.Opt.Label.Define("only hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match", "l")}
 }
 
 func (e *CLI) nodeLs(c *cli.Context) error {
@@ -87,7 +85,7 @@ func (e *CLI) nodeLs(c *cli.Context) error {
 		return err
 	}
 	req := fleet.DescribeNodesRequest{Nodes: c.Args().Slice(), Labels: labels,
-		PingStatus: operator.SplitCommas([]string{c.String("status")}), Removed: c.Bool("removed")}
+		PingStatus: operator.SplitCommas([]string{opt.Status.Get(c)}), Removed: opt.Removed.Get(c)}
 	if req.Removed && len(req.PingStatus) > 0 {
 		return kit.Usagef("--removed cannot be used with --status")
 	}
@@ -97,7 +95,7 @@ func (e *CLI) nodeLs(c *cli.Context) error {
 		}
 	}
 	api, err := e.Connect(c)
-	if kit.IsNoCredential(err) && len(req.Nodes) == 0 && len(c.StringSlice("label")) == 0 && len(req.PingStatus) == 0 && !req.Removed && !c.IsSet("search") {
+	if kit.IsNoCredential(err) && len(req.Nodes) == 0 && len(kit.Opt.Label.Get(c)) == 0 && len(req.PingStatus) == 0 && !req.Removed && !opt.Search.IsSet(c) {
 		return e.localNodes(c, err)
 	}
 	if err != nil {
@@ -121,7 +119,7 @@ func (e *CLI) nodeLs(c *cli.Context) error {
 			e.Notes([]string{"a label matches no host; " + suggestion})
 		}
 	}
-	nodes, notes, err := targets.Search(c.Context, api, nodes, c.String("search"))
+	nodes, notes, err := targets.Search(c.Context, api, nodes, opt.Search.Get(c))
 	if err != nil {
 		return err
 	}

@@ -8,3 +8,14 @@ type CLI struct{ *kit.Env }
 
 // On returns the CLI of an invocation.
 func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	Removed kit.Bool
+
+	Limit kit.Int
+
+	Address kit.List
+
+	Description, Expires, Name, Replaces, Search, Status, TokenFile kit.String
+}]()

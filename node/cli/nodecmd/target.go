@@ -49,10 +49,9 @@ Examples:
   fleet target put prod-db --label env=prod --label role=db
   fleet target put canary '@web&*1'` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
-					&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "select the hosts in `SET`, like the argument"},
-					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
-						Usage: "select hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match"},
-					&cli.StringFlag{Name: "description", Usage: "`TEXT` that describes the target"},
+					kit.Opt.Node.Define("select the hosts in `SET`, like the argument", "w"),
+					kit.Opt.Label.Define("select hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l"),
+					opt.Description.Define("`TEXT` that describes the target"),
 				}, kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, -1, e.targetPut),
 			kit.Leaf(&cli.Command{
@@ -130,7 +129,7 @@ func (e *CLI) targetPut(c *cli.Context) error {
 		return kit.Usagef("saved targets do not support --label KEY!=VALUE").
 			WithHint("save the hosts to exclude as another target, then subtract it: fleet target put %s '@*!@OTHER'", name)
 	}
-	sets, err := kit.HostSets(slices.Concat(c.StringSlice("node"), c.Args().Tail()))
+	sets, err := kit.HostSets(slices.Concat(kit.Opt.Node.Get(c), c.Args().Tail()))
 	if err != nil {
 		return err
 	}
@@ -147,7 +146,7 @@ func (e *CLI) targetPut(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	m, err := targets.Save(c.Context, api, name, c.String("description"), sets, labels)
+	m, err := targets.Save(c.Context, api, name, opt.Description.Get(c), sets, labels)
 	if err != nil {
 		return err
 	}

@@ -29,20 +29,20 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 
 func patchSourceFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "via", Usage: "get indexes and packages from the hosts in `SET` instead of the repositories"},
-		&cli.StringFlag{Name: "timeout", Usage: "time out on each host after `DURATION`, 1m to 48h (default 30m)"},
+		opt.Via.Define("get indexes and packages from the hosts in `SET` instead of the repositories"),
+		kit.Opt.Timeout.Define("time out on each host after `DURATION`, 1m to 48h (default 30m)"),
 	}
 }
 
 func HealthFlag() cli.Flag {
-	return &cli.StringFlag{Name: "health", Usage: "require the script `FILE` to pass on each host before --before and after --after"}
+	return opt.Health.Define("require the script `FILE` to pass on each host before --before and after --after")
 }
 
 func installFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "before", Usage: "run the script `FILE` on each host before installing"},
-		&cli.StringFlag{Name: "after", Usage: "run the script `FILE` on each host afterwards"},
-		&cli.StringFlag{Name: "watch", Value: "10s", Usage: "require previously running services to stay up for `DURATION`, up to 10m (default 10s; 60s on canaries)"},
+		opt.Before.Define("run the script `FILE` on each host before installing"),
+		opt.After.Define("run the script `FILE` on each host afterwards"),
+		opt.Watch.Default("10s").Define("require previously running services to stay up for `DURATION`, up to 10m (default 10s; 60s on canaries)"),
 		HealthFlag(),
 	}
 }
@@ -53,11 +53,11 @@ func (e *CLI) PatchCommand() *cli.Command {
 	}
 	what := func() []cli.Flag {
 		return []cli.Flag{
-			&cli.StringFlag{Name: "only", Usage: "select only packages, advisories or CVEs that match `PATTERN`, regardless of the baseline; comma-separated"},
-			&cli.StringSliceFlag{Name: "like", Usage: "select the package versions that the hosts in `SET` have; nothing is downgraded"},
-			&cli.StringFlag{Name: "baseline", Usage: "use the baseline `NAME` instead of each host's own"},
-			&cli.StringFlag{Name: "allow-remove", Usage: "allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"},
-			&cli.StringFlag{Name: "reboot", Value: "if-needed", Usage: "reboot hosts `WHEN`: if-needed or never (default if-needed)"},
+			opt.Only.Define("select only packages, advisories or CVEs that match `PATTERN`, regardless of the baseline; comma-separated"),
+			opt.Like.Define("select the package versions that the hosts in `SET` have; nothing is downgraded"),
+			opt.Baseline.Define("use the baseline `NAME` instead of each host's own"),
+			opt.AllowRemove.Define("allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"),
+			opt.Reboot.Default("if-needed").Define("reboot hosts `WHEN`: if-needed or never (default if-needed)"),
 		}
 	}
 	return &cli.Command{
@@ -97,7 +97,7 @@ Examples:
   fleet patch plan --label env=prod
   fleet patch plan --all --only openssl` + patchExits,
 				Flags: with(what(), sending.PhaseFlags("patch"), patchSourceFlags(), []cli.Flag{
-					&cli.BoolFlag{Name: "strict", Usage: "exit with 2 if the installation would fail a patch, such as an unavailable version"},
+					opt.Strict.Define("exit with 2 if the installation would fail a patch, such as an unavailable version"),
 				}),
 			}, 0, 1, func(c *cli.Context) error { return e.patchScan(c, true) }),
 			kit.Leaf(&cli.Command{
@@ -131,8 +131,8 @@ Examples:
   fleet patch install --all --before ./drain.sh --after ./undrain.sh --yes
   fleet patch install --label env=prod --detach` + patchExits,
 				Flags: with(what(), sending.PhaseFlags("patch"), installFlags(), []cli.Flag{
-					&cli.BoolFlag{Name: "detach", Usage: "let the voters run the rollout; print its ID and exit"},
-					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+					sending.Opt.Detach.Define("let the voters run the rollout; print its ID and exit"),
+					kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 				}, sending.RequestRoleFlags(), patchSourceFlags()),
 			}, 0, 1, e.patchInstall),
 			e.patchReportCommand(), e.patchUndoCommand(), e.patchReleaseCommand(),
@@ -149,9 +149,9 @@ Examples:
   fleet patch history web1 --packages
   fleet patch history --packages --since 30d -o csv` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.IntFlag{Name: "limit", Value: 20, Usage: "print at most `N` rows (default 20 commands, or all packages)"},
-					&cli.BoolFlag{Name: "packages", Usage: "list changed packages, with versions, operator and reboot"},
-					&cli.StringFlag{Name: "since", Usage: "with --packages, list only changes since `WHEN`: 2026-11-30, 12h or 30d (UTC)"},
+					opt.Limit.Default(20).Define("print at most `N` rows (default 20 commands, or all packages)"),
+					opt.Packages.Define("list changed packages, with versions, operator and reboot"),
+					opt.Since.Define("with --packages, list only changes since `WHEN`: 2026-11-30, 12h or 30d (UTC)"),
 				}, querycmd.RowsFlag(), kit.ClientFlags()),
 			}, 0, 1, e.Connected(e.patchHistory)),
 		},
@@ -170,7 +170,7 @@ type patchView struct {
 
 func (e *CLI) viewPatches(c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
 	p := &patchView{CLI: e, Set: patching.NewSet(nodes, e.Now()), c: c, api: api}
-	p.At, p.Delayed = c.String("at"), func(host, why string) { e.Say("  " + host + "  " + why) }
+	p.At, p.Delayed = opt.At.Get(c), func(host, why string) { e.Say("  " + host + "  " + why) }
 	return p
 }
 
@@ -181,12 +181,12 @@ func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
 		return nil, err
 	}
 	if set := c.Args().First(); set != "" {
-		if err := c.Set("node", set); err != nil {
+		if err := c.Set(kit.Opt.Node.Name, set); err != nil {
 			return nil, err
 		}
 	}
-	if all && !slices.ContainsFunc([]string{"all", "node", "target", "exclude", "label"}, c.IsSet) {
-		if err := c.Set("all", "true"); err != nil {
+	if all && !kit.AnySet(c, kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label) {
+		if err := c.Set(kit.Opt.All.Name, "true"); err != nil {
 			return nil, err
 		}
 	}
@@ -194,7 +194,7 @@ func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
 	if err != nil {
 		return nil, err
 	}
-	selector.Role = c.String("request")
+	selector.Role = sending.Opt.Request.Get(c)
 	api, err := e.Connect(c)
 	if err != nil {
 		return nil, err
@@ -215,9 +215,9 @@ func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
 
 // PatchOptions reads the flags that scans and installations share.
 func PatchOptions(c *cli.Context) (o patching.Options, err error) {
-	o = patching.Options{Only: c.String("only"), AllowRemove: c.String("allow-remove"), Baseline: c.String("baseline")}
-	o.Reboot = patching.RebootOptions[c.String("reboot")]
-	for flag, sets := range map[string]*[]string{"like": &o.Like, "via": &o.Via} {
+	o = patching.Options{Only: opt.Only.Get(c), AllowRemove: opt.AllowRemove.Get(c), Baseline: opt.Baseline.Get(c)}
+	o.Reboot = patching.RebootOptions[opt.Reboot.Get(c)]
+	for flag, sets := range map[string]*[]string{opt.Like.Name: &o.Like, opt.Via.Name: &o.Via} {
 		if !c.IsSet(flag) {
 			continue
 		}
@@ -228,16 +228,16 @@ func PatchOptions(c *cli.Context) (o patching.Options, err error) {
 			return o, err
 		}
 	}
-	switch o.Timeout, err = kit.DurationFlag(c, "timeout"); {
+	switch o.Timeout, err = kit.Opt.Timeout.Duration(c); {
 	case err != nil:
 	case o.Timeout != 0 && (o.Timeout < time.Minute || o.Timeout > 48*time.Hour):
-		err = kit.Usagef("invalid --timeout %s: expected 1m to 48h", c.String("timeout"))
-	case c.IsSet("only") && strings.Trim(o.Only, ", \t\r\n") == "":
+		err = kit.Usagef("invalid --timeout %s: expected 1m to 48h", kit.Opt.Timeout.Get(c))
+	case opt.Only.IsSet(c) && strings.Trim(o.Only, ", \t\r\n") == "":
 		err = kit.Usagef("--only requires at least one patch").WithHint("omit it to install everything that the baseline approves")
-	case c.IsSet("only") && c.IsSet("like"):
+	case opt.Only.IsSet(c) && opt.Like.IsSet(c):
 		err = kit.Usagef("--like cannot be used with --only")
-	case c.IsSet("reboot") && o.Reboot == "":
-		err = kit.Usagef("invalid --reboot %q: expected if-needed or never", c.String("reboot"))
+	case opt.Reboot.IsSet(c) && o.Reboot == "":
+		err = kit.Usagef("invalid --reboot %q: expected if-needed or never", opt.Reboot.Get(c))
 	}
 	return o, err
 }
@@ -252,7 +252,7 @@ func (e *CLI) patchScan(c *cli.Context, plan bool) error {
 	if err != nil {
 		return err
 	}
-	preview := slices.ContainsFunc([]string{"only", "like", "baseline", "allow-remove"}, c.IsSet)
+	preview := kit.AnySet(c, opt.Only, opt.Like, opt.Baseline, opt.AllowRemove)
 	err = p.Scan(c.Context, p.api, options, preview, func(hosts int) {
 		if e.ErrTTY {
 			fmt.Fprintf(e.Err, "scanning %s ...\n", kit.Count(hosts, "host"))
@@ -266,7 +266,7 @@ func (e *CLI) patchScan(c *cli.Context, plan bool) error {
 	} else {
 		err = p.printStatus()
 	}
-	if err == nil && (plan && p.wouldFail() && c.Bool("strict") || p.matchedNothing() || slices.ContainsFunc(p.Sorted(), func(h *patching.Host) bool { return h.Status != "Success" })) {
+	if err == nil && (plan && p.wouldFail() && opt.Strict.Get(c) || p.matchedNothing() || slices.ContainsFunc(p.Sorted(), func(h *patching.Host) bool { return h.Status != "Success" })) {
 		return kit.ExitError(kit.ExitSome)
 	}
 	return err
@@ -303,11 +303,11 @@ func (p *patchView) matchedNothing() bool {
 
 // load reads the stored results, and applies --max-age.
 func (p *patchView) load() error {
-	age, err := kit.DurationFlag(p.c, "max-age")
+	age, err := opt.MaxAge.Duration(p.c)
 	if err != nil {
 		return err
 	}
-	return p.Load(p.c.Context, p.api, patching.MaxAge{Duration: age, Text: p.c.String("max-age")})
+	return p.Load(p.c.Context, p.api, patching.MaxAge{Duration: age, Text: opt.MaxAge.Get(p.c)})
 }
 
 func (e *CLI) patchStatus(c *cli.Context) error {
@@ -316,8 +316,8 @@ func (e *CLI) patchStatus(c *cli.Context) error {
 		return err
 	}
 	defer p.api.Close()
-	if c.IsSet("at") {
-		if err := p.HostsOfTheDay(c.Context, p.api, !slices.ContainsFunc([]string{"node", "target", "exclude", "label"}, c.IsSet)); err != nil {
+	if opt.At.IsSet(c) {
+		if err := p.HostsOfTheDay(c.Context, p.api, !kit.AnySet(c, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label)); err != nil {
 			return err
 		}
 	}

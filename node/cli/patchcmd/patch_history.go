@@ -24,13 +24,13 @@ func (e *CLI) patchHistory(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if c.Bool("packages") {
+	if opt.Packages.Get(c) {
 		return e.packageHistory(c, api, ids)
 	}
-	if c.IsSet("since") || c.String("output") == kit.FormCSV {
+	if opt.Since.IsSet(c) || kit.Opt.Output.Get(c) == kit.FormCSV {
 		return kit.Usagef("--since and -o csv require --packages")
 	}
-	list, err := patching.Commands(c.Context, api, ids, c.Int("limit"))
+	list, err := patching.Commands(c.Context, api, ids, opt.Limit.Get(c))
 	if err != nil {
 		return err
 	}
@@ -52,13 +52,13 @@ func (e *CLI) packageHistory(c *cli.Context, api *client.Client, hosts []string)
 	var since time.Time
 	var limit int
 	var err error
-	if c.IsSet("since") {
-		if since, err = kit.ParseWhen("since", c.String("since"), e.Now().UTC(), false); err != nil {
+	if opt.Since.IsSet(c) {
+		if since, err = kit.ParseWhen("since", opt.Since.Get(c), e.Now().UTC(), false); err != nil {
 			return err
 		}
 	}
-	if c.IsSet("limit") {
-		limit = c.Int("limit")
+	if opt.Limit.IsSet(c) {
+		limit = opt.Limit.Get(c)
 	}
 	h, err := patching.Changes(c.Context, api, hosts, since, limit)
 	if err != nil {
@@ -71,7 +71,7 @@ func (e *CLI) packageHistory(c *cli.Context, api *client.Client, hosts []string)
 		row := operator.Map(h.Columns, func(column string) string { return change[column] })
 		rows, names = append(rows, row), append(names, change["Package"])
 	}
-	if c.String("output") == kit.FormCSV {
+	if kit.Opt.Output.Get(c) == kit.FormCSV {
 		return kit.WriteRows(csv.NewWriter(e.Out), rows)
 	}
 	return e.Print(c, kit.Result{Value: h, Names: names, Table: func(w io.Writer) {

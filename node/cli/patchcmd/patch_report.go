@@ -33,9 +33,9 @@ Examples:
   fleet patch report --window prod
   fleet patch report --since 7d -o html > week.html` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "window", Usage: "only runs of the maintenance window `NAME`"},
-			&cli.StringFlag{Name: "since", Usage: "all runs since `WHEN`: 2026-11-30, 12h or 7d (UTC)"},
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: kit.FormTable, Usage: "output `FORM`: table, html, csv, json, yaml or name (default table)"},
+			opt.Window.Define("only runs of the maintenance window `NAME`"),
+			opt.Since.Define("all runs since `WHEN`: 2026-11-30, 12h or 7d (UTC)"),
+			kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, html, csv, json, yaml or name (default table)", "o"),
 		}, kit.ClientFlags()),
 	}, 0, 1, e.Connected(e.patchReport))
 }
@@ -54,12 +54,12 @@ func (e *CLI) patchReport(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	req := fleet.DescribePatchRunsRequest{RunId: id, Window: c.String("window")}
-	if id != "" && (c.IsSet("since") || c.IsSet("window")) {
+	req := fleet.DescribePatchRunsRequest{RunId: id, Window: opt.Window.Get(c)}
+	if id != "" && (opt.Since.IsSet(c) || opt.Window.IsSet(c)) {
 		return kit.Usagef("RUN cannot be used with --since or --window")
 	}
-	if c.IsSet("since") {
-		since, err := kit.ParseWhen("since", c.String("since"), e.Now().UTC(), false)
+	if opt.Since.IsSet(c) {
+		since, err := kit.ParseWhen("since", opt.Since.Get(c), e.Now().UTC(), false)
 		if err != nil {
 			return err
 		}
@@ -67,7 +67,7 @@ func (e *CLI) patchReport(c *cli.Context, api *client.Client) error {
 			e.Notes([]string{"results are kept for at most 30 days; for earlier changes, see: fleet patch history --packages"})
 		}
 	}
-	if c.IsSet("window") {
+	if opt.Window.IsSet(c) {
 		if err := window.CheckName(req.Window); err != nil {
 			return err
 		}
@@ -86,7 +86,7 @@ func (e *CLI) patchReport(c *cli.Context, api *client.Client) error {
 }
 
 func (e *CLI) printPatchReport(c *cli.Context, report *patchreport.Report) error {
-	switch c.String("output") {
+	switch kit.Opt.Output.Get(c) {
 	case kit.FormCSV:
 		return kit.WriteRows(csv.NewWriter(e.Out), report.Records())
 	case kit.FormHTML:

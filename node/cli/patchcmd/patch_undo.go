@@ -35,9 +35,9 @@ Examples:
   fleet patch undo 3f2a91c4 --dry-run
   fleet patch undo 3f2a91c4 web1` + patchExits,
 		Flags: kit.Flags(kit.SelectFlags(), sending.PhaseFlags("undo")[1:], installFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "reboot", Usage: "reboot hosts `WHEN`: if-needed or never"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "only show the plan"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+			opt.Reboot.Define("reboot hosts `WHEN`: if-needed or never"),
+			sending.Opt.DryRun.Define("only show the plan"),
+			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, patchSourceFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 1, 2, e.Connected(e.patchUndo))
 }
@@ -46,12 +46,12 @@ Examples:
 func (e *CLI) findUndo(c *cli.Context, api *client.Client) (*patching.Undo, error) {
 	id, err := patchRunArgument(c)
 	if err == nil && c.NArg() > 1 {
-		err = c.Set("node", c.Args().Get(1))
+		err = c.Set(kit.Opt.Node.Name, c.Args().Get(1))
 	}
 	if err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(strings.Fields(kit.SelectFlagNames), c.IsSet) {
+	if !kit.SelectsHosts(c) {
 		return patching.NewUndo(c.Context, api, id, nil, e.Now())
 	}
 	selector, err := kit.ReadSelection(c)
@@ -75,7 +75,7 @@ func (e *CLI) patchUndo(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	u, err := e.findUndo(c, api)
-	if err == nil && !c.Bool("dry-run") {
+	if err == nil && !sending.Opt.DryRun.Get(c) {
 		err = u.CheckStopped()
 	}
 	if err != nil {
@@ -94,7 +94,7 @@ func (e *CLI) patchUndo(c *cli.Context, api *client.Client) error {
 			incomplete = kit.ExitError(kit.ExitSome)
 		}
 	}
-	if c.Bool("dry-run") || len(u.Changed.Hosts) == 0 {
+	if sending.Opt.DryRun.Get(c) || len(u.Changed.Hosts) == 0 {
 		p.notesToStderr = true
 		return cmp.Or(p.show(func(w io.Writer) { p.writeUndoPlan(w, u) }), incomplete)
 	}
@@ -170,7 +170,7 @@ Examples:
   fleet patch release --all
   fleet patch release web1 --only openssl` + patchExits,
 		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "only", Usage: "release only packages that match `PATTERN`; comma-separated"},
+			opt.Only.Define("release only packages that match `PATTERN`; comma-separated"),
 		}, patchSourceFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 0, 1, e.patchRelease)
 }

@@ -25,7 +25,7 @@ func (p *patchView) show(table func(io.Writer)) error {
 	for _, h := range p.Hosts {
 		h.Compliance, h.Legacy = h.Verdict(), h.Report != nil && h.Report.Legacy()
 	}
-	if p.c.String("output") == kit.FormCSV {
+	if kit.Opt.Output.Get(p.c) == kit.FormCSV {
 		return p.writeCSV()
 	}
 	return p.Print(p.c, kit.Result{Value: struct {
@@ -155,7 +155,7 @@ func (e *CLI) patchShow(c *cli.Context, api *client.Client) error {
 func (p *patchView) age(r *patch.Report) string {
 	d := p.AsOf().Sub(r.Ended)
 	switch {
-	case p.c.String("at") != "":
+	case opt.At.Get(p.c) != "":
 		return "on " + r.Ended.Format(time.DateOnly)
 	case d < time.Hour:
 		return "less than an hour ago"

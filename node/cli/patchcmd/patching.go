@@ -72,7 +72,7 @@ func (p *patchView) printPlan() error {
 
 // planRows are a host's whole transaction, and the missing patches that it leaves out.
 func (p *patchView) planRows(r *patch.Report) [][]string {
-	return operator.Map(patching.Steps(r, r.Legacy() && p.c.String("reboot") != "never"), func(s patch.Step) []string {
+	return operator.Map(patching.Steps(r, r.Legacy() && opt.Reboot.Get(p.c) != "never"), func(s patch.Step) []string {
 		reason := kit.FirstOf(s.Reason, "patch")
 		if s.Action == patching.Repair || s.Action == patching.Skip {
 			reason = kit.Cut(s.Reason, reasonWidth)
@@ -82,9 +82,9 @@ func (p *patchView) planRows(r *patch.Report) [][]string {
 }
 
 // PatchScript reads a file of lines that travel with the command.
-func PatchScript(c *cli.Context, flag string) ([]string, error) {
-	path := c.String(flag)
-	if path == "" && (flag != "health" || !c.IsSet(flag)) {
+func PatchScript(c *cli.Context, f kit.String) ([]string, error) {
+	flag, path := f.Name, f.Get(c)
+	if path == "" && (f != opt.Health || !f.IsSet(c)) {
 		return nil, nil
 	}
 	b, err := bounded.ReadFile(path, maxHook)
@@ -105,17 +105,17 @@ func PatchScript(c *cli.Context, flag string) ([]string, error) {
 
 // readInstallation reads installFlags.
 func readInstallation(c *cli.Context) (install patching.Installation, _ error) {
-	watch, err := kit.DurationFlag(c, "watch")
+	watch, err := opt.Watch.Duration(c)
 	if err != nil || watch > 10*time.Minute {
-		return install, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", c.String("watch"))
+		return install, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", opt.Watch.Get(c))
 	}
-	if install.Watch, install.CanaryWatch = watch, watch; !c.IsSet("watch") {
+	if install.Watch, install.CanaryWatch = watch, watch; !opt.Watch.IsSet(c) {
 		install.CanaryWatch = patching.DefaultCanaryWatch
 	}
 	var errs [3]error
-	install.Before, errs[0] = PatchScript(c, "before")
-	install.After, errs[1] = PatchScript(c, "after")
-	install.Health, errs[2] = PatchScript(c, "health")
+	install.Before, errs[0] = PatchScript(c, opt.Before)
+	install.After, errs[1] = PatchScript(c, opt.After)
+	install.Health, errs[2] = PatchScript(c, opt.Health)
 	return install, cmp.Or(errs[:]...)
 }
 
@@ -152,7 +152,7 @@ func (e *CLI) patchInstall(c *cli.Context) error {
 	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", kit.Count(plan.Hosts(), "host"))); err != nil {
 		return err
 	}
-	if e.Finishes(); c.Bool("detach") || install.Role != "" {
+	if e.Finishes(); sending.Opt.Detach.Get(c) || install.Role != "" {
 		return p.detach(prepared, plan, limits)
 	}
 	return p.install(prepared, plan, limits)
@@ -182,7 +182,7 @@ func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits r
 	if p.CLI.Notes(p.Notes); err != nil {
 		return err
 	}
-	if i.Role != "" && p.c.Bool("detach") {
+	if i.Role != "" && sending.Opt.Detach.Get(p.c) {
 		return sending.On(p.Env).PrintRequestID(p.c, id)
 	} else if i.Role != "" {
 		if _, err := sending.On(p.Env).AwaitApproval(p.c, p.api, id); err != nil {

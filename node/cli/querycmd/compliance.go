@@ -52,7 +52,7 @@ Severities are critical, high, medium, low, informational and unspecified.
 Examples:
   fleet rule put old-openssl.sql
   fleet rule put - --name old-openssl < question.sql` + kit.RequestExits,
-			Flags: kit.Flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "rule `NAME`, instead of the file name (one file only)"}}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			Flags: kit.Flags([]cli.Flag{stored.Opt.Name.Define("rule `NAME`, instead of the file name (one file only)")}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 		}, 1, -1, e.rulePut)}, stored.On(e.Env).DefinitionVerbs(rules)...),
 	}
 }
@@ -60,7 +60,7 @@ Examples:
 func (e *CLI) rulePut(c *cli.Context) error {
 	var items []client.Change
 	for _, path := range c.Args().Slice() {
-		name := c.String("name")
+		name := stored.Opt.Name.Get(c)
 		switch {
 		case name != "" && c.Args().Len() > 1:
 			return kit.Usagef("--name requires a single file")
@@ -122,10 +122,10 @@ non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
 			e.AtFlag(),
-			&cli.BoolFlag{Name: "evidence", Usage: "list every host for every rule, with capture times, reasons and offending rows"},
-			&cli.BoolFlag{Name: "patches", Usage: "include each host's patch status as the rule fleet:patches"},
+			opt.Evidence.Define("list every host for every rule, with capture times, reasons and offending rows"),
+			opt.Patches.Define("include each host's patch status as the rule fleet:patches"),
 			MaxAgeFlag(),
-			&cli.BoolFlag{Name: "strict", Usage: "exit with code 2 if any host is unknown"},
+			opt.Strict.Define("exit with code 2 if any host is unknown"),
 		}, asffFlags(), RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, 0, func(c *cli.Context) error {
 		account, err := asffAccount(c)
@@ -144,20 +144,20 @@ func (e *CLI) compliance(c *cli.Context, api *client.Client, account events.Acco
 		e.NoteHidden(c, api)
 	}
 	var list []*compliance.Standing
-	if c.Bool("patches") {
-		age, err := kit.DurationFlag(c, "max-age")
+	if opt.Patches.Get(c) {
+		age, err := opt.MaxAge.Duration(c)
 		if err != nil {
 			return err
 		}
-		s, err := compliance.Patches(c.Context, api, c.String("at"), e.Now(), patching.MaxAge{Duration: age, Text: c.String("max-age")})
+		s, err := compliance.Patches(c.Context, api, opt.At.Get(c), e.Now(), patching.MaxAge{Duration: age, Text: opt.MaxAge.Get(c)})
 		if err != nil {
 			return err
 		}
 		list = append(list, s)
-	} else if c.IsSet("max-age") {
+	} else if opt.MaxAge.IsSet(c) {
 		return kit.Usagef("--max-age requires --patches")
 	}
-	stored, err := compliance.Evaluate(c.Context, api, c.String("at"))
+	stored, err := compliance.Evaluate(c.Context, api, opt.At.Get(c))
 	if err != nil {
 		return err
 	}
@@ -179,13 +179,13 @@ func (e *CLI) printCompliance(c *cli.Context, list []*compliance.Standing, accou
 		e.RuleWarnings(s)
 	}
 	r := compliance.NewReport(list)
-	switch asCSV := c.String("output") == kit.FormCSV; {
-	case c.Bool("asff"):
+	switch asCSV := kit.Opt.Output.Get(c) == kit.FormCSV; {
+	case opt.ASFF.Get(c):
 		err = e.printASFF(r, account)
-	case c.Bool("evidence") && asCSV:
-		err = evidenceCSV(e.Out, r.Evidence(c.String("at"), e.Now()))
-	case c.Bool("evidence"):
-		x := r.Evidence(c.String("at"), e.Now())
+	case opt.Evidence.Get(c) && asCSV:
+		err = evidenceCSV(e.Out, r.Evidence(opt.At.Get(c), e.Now()))
+	case opt.Evidence.Get(c):
+		x := r.Evidence(opt.At.Get(c), e.Now())
 		err = e.Print(c, kit.Result{Value: x, Names: r.Hosts, Table: func(w io.Writer) { evidenceTable(w, x) }})
 	case asCSV:
 		rows := [][]string{{"host", "rule", "severity", "title", "status"}}
@@ -208,7 +208,7 @@ func (e *CLI) printCompliance(c *cli.Context, list []*compliance.Standing, accou
 		e.Notes([]string{"no rules are defined; to add one, see: fleet rule put --help"})
 	case r.Failed:
 		return kit.ExitError(kit.ExitFailed)
-	case len(r.Hosts) > 0, r.Unknown && c.Bool("strict"):
+	case len(r.Hosts) > 0, r.Unknown && opt.Strict.Get(c):
 		return kit.ExitError(kit.ExitSome)
 	}
 	return nil
@@ -288,5 +288,5 @@ func evidenceTime(t time.Time) string {
 }
 
 func MaxAgeFlag() cli.Flag {
-	return &cli.StringFlag{Name: "max-age", Usage: "count a host as unknown if its patch scan is older than `DURATION`, such as 7d"}
+	return opt.MaxAge.Define("count a host as unknown if its patch scan is older than `DURATION`, such as 7d")
 }

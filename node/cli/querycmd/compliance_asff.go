@@ -16,31 +16,31 @@ import (
 
 func asffFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "asff", Usage: "print findings for AWS Security Hub, one request of up to 100 findings per line"},
-		&cli.StringFlag{Name: "aws-account", Usage: "with --asff, the `ID` of the AWS account to import into"},
-		&cli.StringFlag{Name: "aws-region", Usage: "with --asff, the AWS `REGION` to import into"},
+		opt.ASFF.Define("print findings for AWS Security Hub, one request of up to 100 findings per line"),
+		opt.AwsAccount.Define("with --asff, the `ID` of the AWS account to import into"),
+		opt.AwsRegion.Define("with --asff, the AWS `REGION` to import into"),
 	}
 }
 
 // asffAccount checks the flags of --asff, and returns the account that they name.
 func asffAccount(c *cli.Context) (events.Account, error) {
 	a := events.Account{
-		ID:     strings.ReplaceAll(strings.TrimSpace(c.String("aws-account")), "-", ""), // the AWS console groups the digits
-		Region: strings.ToLower(strings.TrimSpace(c.String("aws-region"))),
+		ID:     strings.ReplaceAll(strings.TrimSpace(opt.AwsAccount.Get(c)), "-", ""), // the AWS console groups the digits
+		Region: strings.ToLower(strings.TrimSpace(opt.AwsRegion.Get(c))),
 	}
-	named := c.IsSet("aws-account") || c.IsSet("aws-region")
+	named := opt.AwsAccount.IsSet(c) || opt.AwsRegion.IsSet(c)
 	switch {
-	case !c.Bool("asff") && named:
+	case !opt.ASFF.Get(c) && named:
 		return a, kit.Usagef("--aws-account and --aws-region require --asff")
-	case !c.Bool("asff"):
-	case c.IsSet("at"):
+	case !opt.ASFF.Get(c):
+	case opt.At.IsSet(c):
 		return a, kit.Usagef("--asff cannot be combined with --at: past results would replace the current findings")
-	case c.Bool("evidence"), c.IsSet("output") && c.String("output") != kit.FormJSON:
+	case opt.Evidence.Get(c), kit.Opt.Output.IsSet(c) && kit.Opt.Output.Get(c) != kit.FormJSON:
 		return a, kit.Usagef("--asff prints JSON, and cannot be combined with --evidence or another output form")
 	case named && !regexp.MustCompile(`^\d{12}$`).MatchString(a.ID):
-		return a, kit.Usagef("--aws-account must be an account ID of 12 digits, got %.40q", c.String("aws-account"))
+		return a, kit.Usagef("--aws-account must be an account ID of 12 digits, got %.40q", opt.AwsAccount.Get(c))
 	case named && !regexp.MustCompile(`^[a-z]+(-[a-z]+)+-\d+$`).MatchString(a.Region):
-		return a, kit.Usagef("--aws-region must be a region such as eu-west-1, got %.40q", c.String("aws-region"))
+		return a, kit.Usagef("--aws-region must be a region such as eu-west-1, got %.40q", opt.AwsRegion.Get(c))
 	}
 	return a, nil
 }

@@ -51,7 +51,7 @@ Examples:
   fleet inventory diff web1 web2
   fleet inventory diff web1 --since 7d
   fleet inventory diff web1 --since 2026-11-30 --type application` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{typeFlag(), &cli.StringFlag{Name: "since", Usage: "compare with the end of `DATE` (2026-11-30, 7d, 2w), or with a time some hours ago (1h)"}},
+				Flags: kit.Flags([]cli.Flag{typeFlag(), opt.Since.Define("compare with the end of `DATE` (2026-11-30, 7d, 2w), or with a time some hours ago (1h)")},
 					RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 2, e.inventoryDiff),
 			kit.Leaf(&cli.Command{
@@ -61,8 +61,7 @@ minority of them has, and those that a minority lacks.
 
 Example:
   fleet inventory outliers --label role=web` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
-					Usage: "compare hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match"}}, read()),
+				Flags: kit.Flags([]cli.Flag{kit.Opt.Label.Define("compare hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l")}, read()),
 			}, 0, 0, e.inventoryOutliers),
 			kit.Leaf(&cli.Command{
 				Name: "collect", ArgsUsage: "[HOST...]", Usage: "collect inventory now",
@@ -88,15 +87,15 @@ and hosts need no SSH keys. Save this as an executable file and pass it with -i:
 
 Example:
   fleet inventory ansible --list` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "list", Usage: "print all groups and hosts"},
-					&cli.StringFlag{Name: "host", Usage: "print the variables of the host `NAME`"}}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: kit.Flags([]cli.Flag{opt.List.Define("print all groups and hosts"),
+					opt.Host.Define("print the variables of the host `NAME`")}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 0, 0, e.inventoryAnsible),
 		},
 	}
 }
 
 func typeFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "type", Usage: "include only the table `NAME` (see fleet query --schema); may be repeated"}
+	return opt.Type.Define("include only the table `NAME` (see fleet query --schema); may be repeated")
 }
 
 // findHost finds the one host of a name or ID.
@@ -116,7 +115,7 @@ func (e *CLI) inventoryShow(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	h, err := query.OfHost(c.Context, api, host.InstanceId, c.StringSlice("type"), c.String("at"))
+	h, err := query.OfHost(c.Context, api, host.InstanceId, opt.Type.Get(c), opt.At.Get(c))
 	if err != nil {
 		return err
 	}
@@ -153,7 +152,7 @@ func (e *CLI) inventoryShow(c *cli.Context, api *client.Client) error {
 			fmt.Fprintln(w)
 		}
 	}})
-	if err == nil && !c.IsSet("at") { // a report is about the present
+	if err == nil && !opt.At.IsSet(c) { // a report is about the present
 		var notes []string
 		notes, err = h.Problems(c.Context, api, host.Name)
 		e.Notes(notes)
@@ -165,14 +164,14 @@ func (e *CLI) inventoryShow(c *cli.Context, api *client.Client) error {
 }
 
 func (e *CLI) inventoryDiff(c *cli.Context) error {
-	since, err := query.ParseDay("since", c.String("since"), e.Now())
+	since, err := query.ParseDay("since", opt.Since.Get(c), e.Now())
 	if err != nil {
 		return err
 	}
 	if (since == "") == (c.Args().Len() == 1) {
 		return kit.Usagef("specify either a second host or --since").WithHint("to compare two hosts: fleet inventory diff web1 web2; to compare with an earlier state: fleet inventory diff web1 --since 7d")
 	}
-	tables, err := query.DiffTables(c.StringSlice("type"))
+	tables, err := query.DiffTables(opt.Type.Get(c))
 	if err != nil {
 		return err
 	}
@@ -185,7 +184,7 @@ func (e *CLI) inventoryDiff(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	past, notes, err := query.Since(c.Context, api, c.String("since"), e.Now())
+	past, notes, err := query.Since(c.Context, api, opt.Since.Get(c), e.Now())
 	if e.Notes(notes); err != nil {
 		return err
 	}
@@ -250,7 +249,7 @@ func (e *CLI) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 }
 
 func (e *CLI) inventoryAnsible(c *cli.Context) error {
-	if c.Bool("list") == (c.String("host") != "") {
+	if opt.List.Get(c) == (opt.Host.Get(c) != "") {
 		return kit.Usagef("specify either --list or --host NAME").WithHint("Ansible passes these flags itself: ansible -i FILE all -m ping")
 	}
 	api, err := e.Connect(c)
@@ -268,7 +267,7 @@ func (e *CLI) inventoryAnsible(c *cli.Context) error {
 	}
 	list, byHost, warnings := query.Ansible(nodes, cred.Name)
 	var answer any = list
-	switch host := c.String("host"); {
+	switch host := opt.Host.Get(c); {
 	case host == "":
 		e.WarningLines(warnings)
 	case byHost[host] == nil:

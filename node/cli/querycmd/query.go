@@ -32,27 +32,27 @@ Examples:
   fleet query --schema application
   fleet query - < question.sql` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.BoolFlag{Name: "schema", Usage: "list the tables, or the columns of the given table"},
+			opt.Schema.Define("list the tables, or the columns of the given table"),
 			e.AtFlag(),
-			&cli.IntFlag{Name: "limit", Usage: "print at most `N` rows (default 10000)"},
+			opt.Limit.Define("print at most `N` rows (default 10000)"),
 		}, RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, -1, kit.FormChecked(e.query))
 }
 
 // AtFlag takes a day as people type it, and holds it as the API wants it.
 func (e *CLI) AtFlag() cli.Flag {
-	return &cli.StringFlag{Name: "at", Usage: "use the data as of the end of a past `DATE`: 2026-11-30, yesterday (UTC)",
+	return &cli.StringFlag{Name: opt.At.Name, Usage: "use the data as of the end of a past `DATE`: 2026-11-30, yesterday (UTC)",
 		Action: func(c *cli.Context, _ string) error {
-			day, err := query.ParseDay("at", c.String("at"), e.Now())
+			day, err := query.ParseDay("at", opt.At.Get(c), e.Now())
 			if err != nil {
 				return err
 			}
-			return c.Set("at", day)
+			return c.Set(opt.At.Name, day)
 		}}
 }
 
 func (e *CLI) query(c *cli.Context) error {
-	if c.Bool("schema") {
+	if opt.Schema.Get(c) {
 		return e.schema(c)
 	}
 	sql := strings.Join(c.Args().Slice(), " ")
@@ -76,7 +76,7 @@ func (e *CLI) askAndPrint(c *cli.Context, sql string, notes ...string) error {
 		return err
 	}
 	defer api.Close()
-	a, err := query.Ask(c.Context, api, fleet.QueryInventoryRequest{Query: sql, At: c.String("at"), MaxRows: c.Int("limit")})
+	a, err := query.Ask(c.Context, api, fleet.QueryInventoryRequest{Query: sql, At: opt.At.Get(c), MaxRows: opt.Limit.Get(c)})
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (e *CLI) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 			names[i] = row[0]
 		}
 	}
-	if c.String("output") == kit.FormCSV {
+	if kit.Opt.Output.Get(c) == kit.FormCSV {
 		if err := query.WriteCSV(e.Out, a); err != nil {
 			return err
 		}
@@ -110,7 +110,7 @@ func (e *CLI) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 		e.Notes([]string{fmt.Sprintf("result truncated to %d rows: narrow the query or raise --limit", len(a.Rows))})
 	}
 	if a.NoData {
-		e.Notes([]string{"no data for " + c.String("at")})
+		e.Notes([]string{"no data for " + opt.At.Get(c)})
 	}
 	e.QueryWarnings(a.Warnings...)
 	e.UnknownHosts(a)
@@ -119,8 +119,7 @@ func (e *CLI) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 
 // RowsFlag is outputFlag for rows that spreadsheets can have too.
 func RowsFlag() []cli.Flag {
-	return []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: kit.FormTable,
-		Usage: "output `FORM`: table, csv, json, yaml or name (default table)"}}
+	return []cli.Flag{kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, csv, json, yaml or name (default table)", "o")}
 }
 
 // schema prints the tables, or the columns of some. Only tables that users made up are

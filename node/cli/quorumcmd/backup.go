@@ -47,7 +47,7 @@ Examples:
   fleet backup create voter1.backup --recipient age1qyqszq... --with-keys
   fleet backup create /mnt/safe/acme.backup --recipients-file /etc/fleet/backup.pub` + kit.RequestExits,
 				Flags: kit.Flags(recipientFlags(), []cli.Flag{
-					&cli.BoolFlag{Name: "with-keys", Usage: "include this voter's private keys; requires a recipient"},
+					opt.WithKeys.Define("include this voter's private keys; requires a recipient"),
 					withAuditFlag(),
 				}, dataDirFlags(), kit.OutputFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
 			}, 1, 1, kit.FormChecked(e.backupCreate)),
@@ -109,25 +109,25 @@ func (e *CLI) backupKeygen(c *cli.Context) error {
 // dataDirFlags name the data directory of this host.
 func dataDirFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "config", Usage: "configuration `FILE` to use instead of " + config.DefaultFile},
-		&cli.StringFlag{Name: "data-dir", Usage: "data directory `DIR` (default: from the configuration)"},
+		opt.Config.Define("configuration `FILE` to use instead of " + config.DefaultFile),
+		opt.DataDir.Define("data directory `DIR` (default: from the configuration)"),
 	}
 }
 
 // recipientFlags say who can open a backup.
 func recipientFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "recipient", Aliases: []string{"r"}, Usage: "encrypt to the age public `KEY`; may be repeated"},
-		&cli.StringFlag{Name: "recipients-file", Aliases: []string{"R"}, Usage: "`FILE` with age public keys, one per line"},
+		opt.Recipient.Define("encrypt to the age public `KEY`; may be repeated", "r"),
+		opt.RecipientsFile.Define("`FILE` with age public keys, one per line", "R"),
 	}
 }
 
 func withAuditFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "with-audit", Usage: "include the audit trail"}
+	return opt.WithAudit.Define("include the audit trail")
 }
 
 func identityFlag() []cli.Flag {
-	return []cli.Flag{&cli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` with the age private key that decrypts the backup"}}
+	return []cli.Flag{kit.Opt.Identity.Define("`FILE` with the age private key that decrypts the backup", "i")}
 }
 
 func (e *CLI) backupPrint(c *cli.Context, info *backups.Info) error {
@@ -166,7 +166,7 @@ func (e *CLI) backupPrint(c *cli.Context, info *backups.Info) error {
 
 func (e *CLI) backupCreate(c *cli.Context) error {
 	path := c.Args().First()
-	if c.Bool("with-keys") && c.String("recipients-file") == "" && len(c.StringSlice("recipient")) == 0 {
+	if opt.WithKeys.Get(c) && opt.RecipientsFile.Get(c) == "" && len(opt.Recipient.Get(c)) == 0 {
 		return kit.Usagef("--with-keys requires a recipient, because a passphrase can be guessed").WithHint("use --recipient KEY")
 	}
 	recipients, err := e.recipients(c)
@@ -183,7 +183,7 @@ func (e *CLI) backupCreate(c *cli.Context) error {
 		return err
 	}
 	var keys map[string][]byte
-	if c.Bool("with-keys") {
+	if opt.WithKeys.Get(c) {
 		cfg, err := hostcmd.On(e.Env).HostConfig(c)
 		if err != nil {
 			return err
@@ -197,7 +197,7 @@ func (e *CLI) backupCreate(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	info, err := backups.Create(c.Context, api, cred, path, backups.Extras{Keys: keys, Audit: c.Bool("with-audit")}, recipients, e.Now())
+	info, err := backups.Create(c.Context, api, cred, path, backups.Extras{Keys: keys, Audit: opt.WithAudit.Get(c)}, recipients, e.Now())
 	if err != nil {
 		return err
 	}
@@ -215,8 +215,8 @@ func (e *CLI) backupCreate(c *cli.Context) error {
 
 // namedRecipients is who the flags say can open a backup; nil if they do not.
 func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
-	all, err := backups.Recipients(c.StringSlice("recipient"), c.String("recipients-file"))
-	for _, key := range c.StringSlice("recipient") {
+	all, err := backups.Recipients(opt.Recipient.Get(c), opt.RecipientsFile.Get(c))
+	for _, key := range opt.Recipient.Get(c) {
 		if _, statErr := os.Stat(key); err != nil && statErr == nil {
 			return nil, fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("--recipient takes a key; for a file, use --recipients-file %s", key)
 		}

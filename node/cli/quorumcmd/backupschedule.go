@@ -57,10 +57,10 @@ Examples:
     --keep 52 --directory /mnt/safe --recipients-file backup.pub
   fleet backup schedule put nightly --owner backups` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
-					&cli.StringFlag{Name: "schedule", Value: "cron(0 2 * * ? *)", Usage: "`WHEN` to back up: cron(...) or rate(...) (default cron(0 2 * * ? *), daily at 02:00)"},
-					&cli.StringFlag{Name: "timezone", Usage: "time `ZONE` for cron, such as Europe/Berlin (default: UTC)"},
-					&cli.StringFlag{Name: "directory", Usage: "absolute path of the backup `DIR` on every voter"},
-					&cli.IntFlag{Name: "keep", Value: 14, Usage: "keep `N` backups on each voter (default 14)"},
+					opt.Schedule.Default("cron(0 2 * * ? *)").Define("`WHEN` to back up: cron(...) or rate(...) (default cron(0 2 * * ? *), daily at 02:00)"),
+					opt.Timezone.Define("time `ZONE` for cron, such as Europe/Berlin (default: UTC)"),
+					opt.Directory.Define("absolute path of the backup `DIR` on every voter"),
+					opt.Keep.Default(14).Define("keep `N` backups on each voter (default 14)"),
 					withAuditFlag(),
 				}, recipientFlags(), kit.OwnerFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 1, e.backupSchedulePut),
@@ -153,10 +153,10 @@ func (e *CLI) backupScheduleShow(c *cli.Context) error {
 
 // scheduleSettings reads the flags that describe a backup schedule.
 func (e *CLI) scheduleSettings(c *cli.Context) (*fleet.ScheduleBackupRequest, error) {
-	if _, err := schedule.Parse(c.String("schedule"), c.String("timezone"), e.Now()); err != nil {
+	if _, err := schedule.Parse(opt.Schedule.Get(c), opt.Timezone.Get(c), e.Now()); err != nil {
 		return nil, err
 	}
-	if c.String("directory") == "" {
+	if opt.Directory.Get(c) == "" {
 		return nil, kit.Usagef("--directory is required").WithHint("use --directory DIR with an absolute path that exists on every voter")
 	}
 	recipients, err := namedRecipients(c)
@@ -167,7 +167,7 @@ func (e *CLI) scheduleSettings(c *cli.Context) (*fleet.ScheduleBackupRequest, er
 		return nil, kit.Usagef("a backup schedule requires a recipient").
 			WithHint("use --recipient KEY (create one with: fleet backup keygen FILE); a passphrase would have to be stored on every voter")
 	}
-	req := &fleet.ScheduleBackupRequest{Schedule: c.String("schedule"), Timezone: c.String("timezone"), Directory: c.String("directory"), Keep: c.Int("keep"), Audit: c.Bool("with-audit")}
+	req := &fleet.ScheduleBackupRequest{Schedule: opt.Schedule.Get(c), Timezone: opt.Timezone.Get(c), Directory: opt.Directory.Get(c), Keep: opt.Keep.Get(c), Audit: opt.WithAudit.Get(c)}
 	for _, r := range recipients {
 		req.Recipients = append(req.Recipients, fmt.Sprint(r))
 	}
@@ -184,7 +184,7 @@ func (e *CLI) backupSchedulePut(c *cli.Context) error {
 		return err
 	}
 	var settings *fleet.ScheduleBackupRequest
-	if owner == "" || slices.ContainsFunc([]string{"schedule", "timezone", "directory", "keep", "with-audit", "recipient", "recipients-file"}, c.IsSet) {
+	if owner == "" || kit.AnySet(c, opt.Schedule, opt.Timezone, opt.Directory, opt.Keep, opt.WithAudit, opt.Recipient, opt.RecipientsFile) {
 		if settings, err = e.scheduleSettings(c); err != nil {
 			return err
 		}

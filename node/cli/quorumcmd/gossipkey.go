@@ -38,7 +38,7 @@ advisory.
 Examples:
   fleet gossip-key rotate
   fleet gossip-key rotate --wait` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "wait", Usage: "wait until the old key is retired"}},
+				Flags: kit.Flags([]cli.Flag{opt.Wait.Define("wait until the old key is retired")},
 					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 0, 0, e.Connected(e.gossipKeyRotate)),
 		},
@@ -85,7 +85,7 @@ func (e *CLI) gossipKeyRotate(c *cli.Context, api *client.Client) error {
 	if underWay != "" {
 		e.Say("nothing to do: " + underWay)
 	}
-	if !c.Bool("wait") {
+	if !opt.Wait.Get(c) {
 		return e.Print(c, kit.Result{Value: begun, Names: []string{fmt.Sprint(begun.Number)}, Table: func(w io.Writer) {
 			if underWay == "" {
 				fmt.Fprintf(w, "key %d is being spread; how far it is: fleet gossip-key status\n", begun.Number)

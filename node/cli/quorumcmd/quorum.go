@@ -99,9 +99,9 @@ Examples:
 ` + rootKeyHelp,
 				Flags: kit.Flags([]cli.Flag{
 					kit.RootKeyFlag(),
-					&cli.BoolFlag{Name: "here", Usage: "renew the certificates in this host's data directory, without contacting the fleet"},
-					&cli.StringFlag{Name: "config", Usage: "configuration `FILE` to use instead of " + config.DefaultFile + ", for --here"},
-					&cli.StringFlag{Name: "data-dir", Usage: "data directory `DIR`, for --here (default: from the configuration)"},
+					opt.Here.Define("renew the certificates in this host's data directory, without contacting the fleet"),
+					opt.Config.Define("configuration `FILE` to use instead of " + config.DefaultFile + ", for --here"),
+					opt.DataDir.Define("data directory `DIR`, for --here (default: from the configuration)"),
 				}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 0, -1, e.quorumRenew),
 			e.quorumRecoverCommand(),
@@ -113,16 +113,16 @@ const rootKeyHelp = `If the root key has a passphrase, you are prompted for it, 
 file named by FLEET_ROOT_PASSPHRASE_FILE.` + kit.RequestExits
 
 func compromisedFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "compromised", Usage: "treat the host as compromised: immediately revoke the certificates it issued"}
+	return opt.Compromised.Define("treat the host as compromised: immediately revoke the certificates it issued")
 }
 
 func forceFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "force", Usage: "proceed even if no majority of voters would be reachable"}
+	return opt.Force.Define("proceed even if no majority of voters would be reachable")
 }
 
 func (e *CLI) quorumLs(c *cli.Context) error {
 	api, err := e.Connect(c)
-	if c.Bool("stale") && fleet.KindOf(err) == fleet.NoQuorum {
+	if kit.Opt.Stale.Get(c) && fleet.KindOf(err) == fleet.NoQuorum {
 		// A voter that started without the others has no state yet, and knows no
 		// operator. Its agent knows who votes.
 		if h, localErr := e.Local(c).Health(c.Context); localErr == nil && len(h.Members) > 0 {
@@ -180,7 +180,7 @@ func (e *CLI) showQuorum(c *cli.Context, q *fleet.DescribeQuorumResult) error {
 // withRootKey is an action that changes the quorum with the root key.
 func (e *CLI) withRootKey(action func(*cli.Context, *voters.Change) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if c.String("root-key") == "" { // before anything is asked for
+		if kit.Opt.RootKey.Get(c) == "" { // before anything is asked for
 			_, _, err := e.OpenRootKey(c)
 			return err
 		}
@@ -204,7 +204,7 @@ func (e *CLI) commitQuorum(c *cli.Context, r *voters.Change, plan *enrol.VoterPl
 		return err
 	}
 	finished := e.WhileWaiting("waiting for the voters to commit the change; a new voter first copies the log")
-	done, err := r.Commit(c.Context, plan, c.Bool("force"))
+	done, err := r.Commit(c.Context, plan, opt.Force.Get(c))
 	finished()
 	if err != nil {
 		return err
@@ -230,7 +230,7 @@ func (e *CLI) quorumAdd(c *cli.Context, r *voters.Change) error {
 
 func (e *CLI) quorumRemove(c *cli.Context) error {
 	signed := e.withRootKey(func(c *cli.Context, r *voters.Change) error { return e.takeOut(c, r, c.Args().Slice()) })
-	if c.String("root-key") != "" {
+	if kit.Opt.RootKey.Get(c) != "" {
 		return signed(c)
 	}
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
@@ -250,7 +250,7 @@ func (e *CLI) quorumRemove(c *cli.Context) error {
 // takeOut has hosts vote no more, those that still do, and ends what compromised ones
 // certified.
 func (e *CLI) takeOut(c *cli.Context, r *voters.Change, names []string) error {
-	plan, err := r.PlanRemove(c.Context, names, c.Bool("compromised"))
+	plan, err := r.PlanRemove(c.Context, names, opt.Compromised.Get(c))
 	if err != nil {
 		return err
 	}
@@ -267,7 +267,7 @@ func (e *CLI) takeOut(c *cli.Context, r *voters.Change, names []string) error {
 }
 
 func (e *CLI) quorumReplace(c *cli.Context, r *voters.Change) error {
-	plan, err := r.PlanReplace(c.Context, c.Args().Get(0), c.Args().Get(1), c.Bool("compromised"))
+	plan, err := r.PlanReplace(c.Context, c.Args().Get(0), c.Args().Get(1), opt.Compromised.Get(c))
 	if err != nil {
 		return err
 	}
@@ -279,10 +279,10 @@ func (e *CLI) quorumReplace(c *cli.Context, r *voters.Change) error {
 }
 
 func (e *CLI) quorumRenew(c *cli.Context) error {
-	if c.Bool("here") {
+	if opt.Here.Get(c) {
 		return e.renewHere(c)
 	}
-	if c.IsSet("data-dir") || c.IsSet("config") {
+	if opt.DataDir.IsSet(c) || opt.Config.IsSet(c) {
 		return kit.Usagef("--data-dir and --config require --here")
 	}
 	return e.withRootKey(func(c *cli.Context, r *voters.Change) error {

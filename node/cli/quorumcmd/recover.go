@@ -53,10 +53,10 @@ Exit codes: 0 success, 1 failed and nothing changed, 64 usage error`,
 func recoveryFlags(force string) []cli.Flag {
 	return kit.Flags([]cli.Flag{
 		kit.RootKeyFlag(),
-		&cli.BoolFlag{Name: "dry-run", Usage: "only show what the fleet would go back to"},
-		&cli.BoolFlag{Name: "pause-automation", Usage: `hold associations, windows, triggers and parameter updates until "fleet backup resume"`},
-		&cli.BoolFlag{Name: "without-secrets", Usage: "continue even if the root key cannot decrypt the secrets; store them again afterwards"},
-		&cli.BoolFlag{Name: "force", Usage: force},
+		opt.DryRun.Define("only show what the fleet would go back to"),
+		opt.PauseAutomation.Define(`hold associations, windows, triggers and parameter updates until "fleet backup resume"`),
+		opt.WithoutSecrets.Define("continue even if the root key cannot decrypt the secrets; store them again afterwards"),
+		opt.Force.Define(force),
 	}, kit.YesFlag("skip the confirmation prompt"), dataDirFlags(), kit.OutputFlag())
 }
 
@@ -78,7 +78,7 @@ func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enr
 			Remedy:  "install 0.4.0 on it by hand; it need not join again",
 		}})
 	}
-	r.AutomationPaused = r.AutomationPaused || c.Bool("pause-automation")
+	r.AutomationPaused = r.AutomationPaused || opt.PauseAutomation.Get(c)
 	if !r.AutomationPaused {
 		e.WarningLines([]fleet.Warning{{
 			Message: "if associations or secrets changed after that, hosts go back to the earlier versions within seconds",
@@ -86,10 +86,10 @@ func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enr
 		}})
 	}
 	switch {
-	case c.Bool("dry-run"):
+	case opt.DryRun.Get(c):
 		e.Say("dry run: the checks passed; nothing was changed")
 		return errDryRun
-	case r.AutomationPaused || c.Bool("yes") || !e.InTTY:
+	case r.AutomationPaused || kit.Opt.Yes.Get(c) || !e.InTTY:
 		return e.ConfirmUnlessYes(c, question)
 	}
 	// One question, so that a script that answers "y" on a terminal keeps working.
@@ -120,7 +120,7 @@ func (e *CLI) quorumRecover(c *cli.Context) error {
 		return err
 	}
 	done, err := enrol.RecoverFleet(c.Context, enrol.RecoverOptions{
-		DataDir: cfg.DataDir, Root: root, File: file, By: e.localAccount(), Force: c.Bool("force"), WithoutSecrets: c.Bool("without-secrets"), Now: e.Now, Dial: e.Dial,
+		DataDir: cfg.DataDir, Root: root, File: file, By: e.localAccount(), Force: opt.Force.Get(c), WithoutSecrets: opt.WithoutSecrets.Get(c), Now: e.Now, Dial: e.Dial,
 		Confirm: func(r *enrol.Recoverable) error {
 			e.showRecoverable(r)
 			return e.confirmRecovery(c, file, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
@@ -136,7 +136,7 @@ func (e *CLI) quorumRecover(c *cli.Context) error {
 func (e *CLI) recovered(c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
 	e.WarningLines(voters.NoteTrust(file, done.TrustVersion))
 	start := hostcmd.AgentHint(c, cfg)
-	if _, err := hostcmd.On(e.Env).PlanService(c, cfg); err == nil && !c.IsSet("data-dir") { // otherwise the agent is probably run in another way
+	if _, err := hostcmd.On(e.Env).PlanService(c, cfg); err == nil && !opt.DataDir.IsSet(c) { // otherwise the agent is probably run in another way
 		start += " --service"
 	}
 	return e.Print(c, kit.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {

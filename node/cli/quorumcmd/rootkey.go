@@ -26,8 +26,8 @@ const NewPassphraseFile = "FLEET_NEW_ROOT_PASSPHRASE_FILE"
 func (e *CLI) RootKeyCommand() *cli.Command {
 	changeFlags := func(more ...cli.Flag) []cli.Flag {
 		return kit.Flags(more, []cli.Flag{
-			&cli.StringFlag{Name: "new-root-key", Usage: "write the new root key to `FILE`"},
-			&cli.BoolFlag{Name: "passphrase", Usage: "encrypt the new key with a passphrase, prompted for or read from the file named by " + NewPassphraseFile},
+			opt.NewRootKey.Define("write the new root key to `FILE`"),
+			opt.Passphrase.Define("encrypt the new key with a passphrase, prompted for or read from the file named by " + NewPassphraseFile),
 		}, kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag())
 	}
 	return &cli.Command{
@@ -58,7 +58,7 @@ Examples:
   fleet root-key rotate --root-key acme.key --new-root-key acme-2.key
 
 ` + rootKeyHelp,
-				Flags: changeFlags(kit.RootKeyFlag(), &cli.BoolFlag{Name: "dry-run", Usage: "only show what the rotation affects"}),
+				Flags: changeFlags(kit.RootKeyFlag(), opt.DryRun.Define("only show what the rotation affects")),
 			}, 0, 0, e.changingRootKey(e.rootKeyRotate)),
 			kit.Leaf(&cli.Command{
 				Name: "replace", Usage: "replace a lost root key, with the approval of all voters",
@@ -86,7 +86,7 @@ Examples:
   fleet root-key confirm --withdraw
 
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
-				Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "withdraw", Usage: "withdraw this voter's confirmation"}}, kit.SocketFlag(), kit.OutputFlag()),
+				Flags: kit.Flags([]cli.Flag{opt.Withdraw.Define("withdraw this voter's confirmation")}, kit.SocketFlag(), kit.OutputFlag()),
 			}, 0, 1, kit.FormChecked(e.rootKeyConfirm)),
 			kit.Leaf(&cli.Command{
 				Name: "veto", Usage: "stop the replacement of a root key that is not lost",
@@ -129,7 +129,7 @@ func (e *CLI) rootKeyStatus(c *cli.Context, api *client.Client) error {
 // changingRootKey is an action that makes --new-root-key the root key.
 func (e *CLI) changingRootKey(action func(*cli.Context, *rootkeys.Change) (changed bool, _ error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		path := c.String("new-root-key")
+		path := opt.NewRootKey.Get(c)
 		if path == "" {
 			return kit.Usagef("--new-root-key is required").WithHint("name a new file, preferably on removable media")
 		}
@@ -140,7 +140,7 @@ func (e *CLI) changingRootKey(action func(*cli.Context, *rootkeys.Change) (chang
 		}
 		return e.Connected(func(c *cli.Context, api *client.Client) error {
 			changed, err := action(c, &rootkeys.Change{
-				API: api, Now: e.Now, Warn: e.WarningLines, Path: path, Passphrase: e.newRootPassphrase(c.Bool("passphrase")),
+				API: api, Now: e.Now, Warn: e.WarningLines, Path: path, Passphrase: e.newRootPassphrase(opt.Passphrase.Get(c)),
 				Confirm: func(impact *rootkeys.Impact) error { return e.confirmRootChange(c, api, impact) },
 			})
 			switch {
@@ -183,7 +183,7 @@ func (e *CLI) confirmRootChange(c *cli.Context, api *client.Client, impact *root
 	warn(len(impact.Offline) > 0, "offline: "+nodeset.Fold(impact.Offline)+"; these hosts accept the old key until they return, and then follow if they run 0.4.0 or later", "")
 	warn(impact.Activations > 0, kit.Count(impact.Activations, "join token")+" will be revoked", "afterwards, create new ones: fleet activation create")
 	e.Say("clients older than 0.4.0 will not be able to add hosts, and will stop working when the voters next get new certificates")
-	if c.Bool("dry-run") {
+	if opt.DryRun.Get(c) {
 		e.Say("dry run: the root key can be rotated; nothing was changed")
 		return errDryRun
 	}
@@ -195,7 +195,7 @@ func (e *CLI) rootKeyRotate(c *cli.Context, change *rootkeys.Change) (bool, erro
 	if err != nil {
 		return false, err
 	}
-	change.Passphrase = e.newRootPassphrase(file.Sealed || c.Bool("passphrase"))
+	change.Passphrase = e.newRootPassphrase(file.Sealed || opt.Passphrase.Get(c))
 	return change.Rotate(c.Context, file, root)
 }
 
@@ -210,7 +210,7 @@ func (e *CLI) rootKeyReplace(c *cli.Context, change *rootkeys.Change) (bool, err
 
 func (e *CLI) rootKeyConfirm(c *cli.Context) error {
 	key := c.Args().First()
-	if c.Bool("withdraw") == (key != "") {
+	if opt.Withdraw.Get(c) == (key != "") {
 		return kit.Usagef("specify either a public key or --withdraw")
 	}
 	if _, err := fleet.ParsePublicKey(key); key != "" && err != nil {

@@ -62,8 +62,8 @@ Examples:
   fleet runbook show rolling-restart:2 --content > rolling-restart.yaml
   fleet runbook show 5f0c1a2e --follow` + kit.RequestExits,
 				Flags: append(kit.ReadFlags(),
-					&cli.BoolFlag{Name: "content", Usage: "print only the runbook's text, byte for byte"},
-					&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "follow the run until it ends"}),
+					stored.Opt.Content.Define("print only the runbook's text, byte for byte"),
+					opt.Follow.Define("follow the run until it ends", "f")),
 			}, 1, 1, e.Connected(e.runbookShow)),
 			kit.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
@@ -78,7 +78,7 @@ Examples:
 Examples:
   fleet runbook history rolling-restart
   fleet runbook history --limit 0 -o json` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), &cli.IntFlag{Name: "limit", Value: 20, Usage: "list at most `N` runs; 0 lists all (default 20)"}),
+				Flags: append(kit.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
 			}, 0, 1, stored.On(e.Env).ForNames(e.runbookHistory)),
 			kit.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "ID|NAME", Usage: "stop a run",

@@ -41,9 +41,9 @@ Examples:
   fleet runbook put clean-disk.yaml --owner janitor --host ops1
   fleet runbook put clean-disk --host ops2` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "name", Usage: "runbook `NAME`, instead of the file name"},
-			&cli.StringFlag{Name: "host", Usage: "run scripts and webhooks on `HOST`, unless their step has an InstanceId"},
-			&cli.BoolFlag{Name: "force", Usage: "create a version even if nothing has changed, to accept changes to documents that cannot be pinned"},
+			stored.Opt.Name.Define("runbook `NAME`, instead of the file name"),
+			opt.Host.Define("run scripts and webhooks on `HOST`, unless their step has an InstanceId"),
+			opt.Force.Define("create a version even if nothing has changed, to accept changes to documents that cannot be pinned"),
 		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, e.runbookPut)
 }
@@ -75,14 +75,14 @@ func (e *CLI) runbookPut(c *cli.Context) error {
 // readRunbook returns the draft that the command line describes, and a summary of its file.
 func (e *CLI) readRunbook(c *cli.Context) (d runbooks.Draft, summary string, err error) {
 	path := c.Args().First()
-	d = runbooks.Draft{Host: strings.TrimSpace(c.String("host")), Force: c.Bool("force")}
+	d = runbooks.Draft{Host: strings.TrimSpace(opt.Host.Get(c)), Force: opt.Force.Get(c)}
 	if d.Owner, err = kit.OwnerOption(c); err != nil {
 		return d, "", err
 	}
-	if c.IsSet("host") && d.Host == "" {
+	if opt.Host.IsSet(c) && d.Host == "" {
 		return d, "", kit.Usagef("--host is empty")
 	}
-	if _, missing := os.Stat(path); missing != nil && (d.Owner != "" || d.Host != "") && !c.IsSet("name") && window.CheckName(path) == nil &&
+	if _, missing := os.Stat(path); missing != nil && (d.Owner != "" || d.Host != "") && !stored.Opt.Name.IsSet(c) && window.CheckName(path) == nil &&
 		!slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(path))) {
 		d.Name = path
 		return d, "", nil
@@ -91,7 +91,7 @@ func (e *CLI) readRunbook(c *cli.Context) (d runbooks.Draft, summary string, err
 	if err != nil {
 		return d, "", err
 	}
-	if d.Name, d.Content, d.Path = kit.FirstOf(c.String("name"), name), content, path; d.Name == "" {
+	if d.Name, d.Content, d.Path = kit.FirstOf(stored.Opt.Name.Get(c), name), content, path; d.Name == "" {
 		return d, "", kit.Usagef("--name is required to read a runbook from stdin").WithHint("fleet runbook put --name NAME -")
 	}
 	summary, err = e.checkRunbook(path, content)

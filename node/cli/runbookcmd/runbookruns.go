@@ -37,23 +37,19 @@ Examples:
   fleet runbook run vacuum --each Database --values orders,users --detach
   fleet runbook run failover --request db-admin --reason 'db1 is out of disk'` + runbookExits,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.BoolFlag{Name: "detach", Usage: "print the ID of the run and do not wait"},
-			&cli.GenericFlag{Name: "param", Value: &kit.RawValues{}, Usage: "set the parameter `KEY=VALUE`, like an argument"},
-			&cli.StringFlag{Name: "param-file", Usage: "read parameters from `FILE`, in JSON or YAML"},
-			&cli.GenericFlag{Name: "param-from", Value: &kit.RawValues{}, Usage: "set a parameter to the text of a local file, as `KEY=FILE`; repeatable"},
-			&cli.StringFlag{Name: "each", Usage: "start a child run for each host or value, and pass it as `PARAMETER`"},
-			&cli.StringSliceFlag{Name: "values", Usage: "start a child run for the value `TEXT`, instead of for hosts; comma-separated or repeated"},
+			sending.Opt.Detach.Define("print the ID of the run and do not wait"),
+			sending.Opt.Param.Define("set the parameter `KEY=VALUE`, like an argument"),
+			sending.Opt.ParamFile.Define("read parameters from `FILE`, in JSON or YAML"),
+			sending.Opt.ParamFrom.Define("set a parameter to the text of a local file, as `KEY=FILE`; repeatable"),
+			stored.Opt.Each.Define("start a child run for each host or value, and pass it as `PARAMETER`"),
+			opt.Values.Define("start a child run for the value `TEXT`, instead of for hosts; comma-separated or repeated"),
 		}, kit.SelectFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "concurrency", Usage: "run at most `N` or N% of the child runs at a time (default 10)"},
-			&cli.StringFlag{Name: "max-errors", Usage: "start no more child runs once more than `N` or N% have failed (default 0)"},
-			&cli.StringFlag{Name: "request", Usage: "wait for the approvers of `ROLE`, and then run with its permissions"},
-			&cli.StringFlag{Name: "reason", Usage: "`TEXT` that tells the approvers why you need the role"},
+			sending.Opt.Concurrency.Define("run at most `N` or N% of the child runs at a time (default 10)"),
+			sending.Opt.MaxErrors.Define("start no more child runs once more than `N` or N% have failed (default 0)"),
+			sending.Opt.Request.Define("wait for the approvers of `ROLE`, and then run with its permissions"),
+			sending.Opt.Reason.Define("`TEXT` that tells the approvers why you need the role"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
 	}, 1, -1, e.runbookRun)
-}
-
-func selectsHosts(c *cli.Context) bool {
-	return slices.ContainsFunc(strings.Fields(kit.SelectFlagNames), c.IsSet)
 }
 
 // readRunRequest reads the command line. hosts is nil unless the runbook runs for each host.
@@ -62,31 +58,32 @@ func (e *CLI) readRunRequest(c *cli.Context) (req runbooks.Request, hosts *targe
 	if i := slices.IndexFunc(words, func(word string) bool { return !strings.Contains(word, "=") }); i >= 0 {
 		return req, nil, kit.Usagef("unexpected argument %.80q: expected KEY=VALUE", words[i]).WithHint("to run it for some hosts: --each PARAMETER --node SET")
 	}
-	if c.IsSet("request") && strings.TrimSpace(c.String("request")) == "" {
+	if sending.Opt.Request.IsSet(c) && strings.TrimSpace(sending.Opt.Request.Get(c)) == "" {
 		return req, nil, kit.Usagef("--request is empty")
 	}
 	if err := stored.CheckTaskFlags(c, []stored.FlagGroup{
-		stored.Require(kit.SelectFlagNames+" values concurrency max-errors", "--each PARAMETER", c.IsSet("each")),
-		stored.Require("each", "--values or hosts: "+kit.SelectTargetsHint, c.IsSet("values") || selectsHosts(c)),
-		stored.Require("reason", "--request", c.IsSet("request")),
-		stored.Require("request", "--reason", strings.TrimSpace(c.String("reason")) != ""),
+		stored.Require("--each PARAMETER", stored.Opt.Each.IsSet(c),
+			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label, opt.Values, sending.Opt.Concurrency, sending.Opt.MaxErrors),
+		stored.Require("--values or hosts: "+kit.SelectTargetsHint, opt.Values.IsSet(c) || kit.SelectsHosts(c), stored.Opt.Each),
+		stored.Require("--request", sending.Opt.Request.IsSet(c), sending.Opt.Reason),
+		stored.Require("--reason", strings.TrimSpace(sending.Opt.Reason.Get(c)) != "", sending.Opt.Request),
 	}); err != nil {
 		return req, nil, err
 	}
-	req = runbooks.Request{Runbook: c.Args().First(), Role: c.String("request"), Reason: c.String("reason"), Input: fleet.RunbookInput{
-		TargetParameterName: c.String("each"), MaxConcurrency: c.String("concurrency"), MaxErrors: c.String("max-errors"),
+	req = runbooks.Request{Runbook: c.Args().First(), Role: sending.Opt.Request.Get(c), Reason: sending.Opt.Reason.Get(c), Input: fleet.RunbookInput{
+		TargetParameterName: stored.Opt.Each.Get(c), MaxConcurrency: sending.Opt.Concurrency.Get(c), MaxErrors: sending.Opt.MaxErrors.Get(c),
 	}}
 	if req.Input.Parameters, err = sending.DocumentParameters(kit.WithArgs(c, words)); err != nil {
 		return req, nil, err
 	}
-	switch values := operator.SplitCommas(c.StringSlice("values")); {
-	case c.IsSet("values") && selectsHosts(c):
+	switch values := operator.SplitCommas(opt.Values.Get(c)); {
+	case opt.Values.IsSet(c) && kit.SelectsHosts(c):
 		return req, nil, kit.Usagef("--values cannot be used with flags that select hosts")
-	case c.IsSet("values") && len(values) == 0:
+	case opt.Values.IsSet(c) && len(values) == 0:
 		return req, nil, kit.Usagef("--values is empty")
-	case c.IsSet("values"):
+	case opt.Values.IsSet(c):
 		req.Input.Targets = []fleet.RunbookTarget{{Key: "ParameterValues", Values: e.withoutRepeats(values)}}
-	case c.IsSet("each"):
+	case stored.Opt.Each.IsSet(c):
 		hosts = new(targets.Selector)
 		if *hosts, err = kit.ReadSelection(c); err != nil {
 			return req, nil, err
@@ -129,7 +126,7 @@ func (e *CLI) runbookRun(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		if c.Bool("detach") {
+		if sending.Opt.Detach.Get(c) {
 			return sending.On(e.Env).PrintStarted(c, id)
 		}
 		fmt.Fprintf(e.Err, "started run %.8s\n", kit.EscapeCell(id))
@@ -138,7 +135,7 @@ func (e *CLI) runbookRun(c *cli.Context) error {
 }
 
 func (e *CLI) runbookHistory(c *cli.Context, api *client.Client) error {
-	limit := c.Int("limit")
+	limit := opt.Limit.Get(c)
 	if limit < 0 {
 		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
 	}

@@ -26,17 +26,17 @@ func (e *CLI) runbookShow(c *cli.Context, api *client.Client) error {
 	switch {
 	case err != nil:
 		return err
-	case run == nil && c.Bool("follow"):
+	case run == nil && opt.Follow.Get(c):
 		return kit.Usagef("--follow requires the ID of a run").WithHint("list runs with: fleet runbook history")
-	case run != nil && c.Bool("content"):
+	case run != nil && stored.Opt.Content.Get(c):
 		return kit.Usagef("--content requires the name of a runbook").WithHint("fleet runbook show %s:%d --content", run.Name, run.Version)
-	case c.Bool("follow"):
+	case opt.Follow.Get(c):
 		return sending.On(e.Env).FollowRunbook(c, api, run.ExecutionId)
 	case run != nil:
 		return sending.On(e.Env).PrintRunbookRun(c, api, run)
 	}
 	v, rb, err := runbooks.Content(c.Context, api, reference)
-	if v != nil && c.Bool("content") {
+	if v != nil && stored.Opt.Content.Get(c) {
 		_, err = e.Out.Write(v.Bytes())
 		return err
 	}

@@ -32,7 +32,7 @@ func (e *CLI) send(c *cli.Context, api *client.Client, command *run.Command) err
 	if err != nil {
 		return err
 	}
-	if c.Bool("detach") {
+	if Opt.Detach.Get(c) {
 		return e.Print(c, kit.Result{Value: ssm.SendCommandResult{Command: sent}, Names: []string{sent.CommandId}, Table: func(w io.Writer) {
 			fmt.Fprintln(w, sent.CommandId)
 			fmt.Fprintf(e.Err, "wait for the results: fleet command attach %s\n", sent.CommandId)
@@ -88,11 +88,11 @@ type viewer struct {
 // Follow waits for the answers and prints them; what has come when the waiting
 // ends before the command is printed too.
 func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
-	v := &viewer{CLI: e, c: c, api: api, a: a, raw: c.Bool("raw") && !e.OutTTY, table: c.String("output") == kit.FormTable, stream: c.Bool("no-fold"), quiet: c.Bool("quiet")}
+	v := &viewer{CLI: e, c: c, api: api, a: a, raw: Opt.Raw.Get(c) && !e.OutTTY, table: kit.Opt.Output.Get(c) == kit.FormTable, stream: Opt.NoFold.Get(c), quiet: kit.Opt.Quiet.Get(c)}
 	began := e.Now()
 	v.progress = e.newProgress(v.table && !v.quiet, began)
 	req := fleet.WatchCommandRequest{CommandId: a.Command, Output: true}
-	if c.Bool("live") {
+	if Opt.Live.Get(c) {
 		v.live = &liveOutput{out: e.Out, raw: v.raw, begun: map[string]*bytes.Buffer{}}
 		req.Live, req.Output = &fleet.LiveOutput{}, false
 	} else if v.progress.W != nil {
@@ -214,7 +214,7 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 // write writes the answers that have come and are not written yet.
 func (v *viewer) write() {
 	switch {
-	case v.c.Bool("diff"):
+	case Opt.Diff.Get(v.c):
 		v.writeDiff(v.Out, v.a, v.raw)
 	case !v.OutTTY && !v.stream && v.live == nil && v.a.Counts.TargetCount == 1:
 		v.writePlain(v.a, v.raw)
@@ -350,11 +350,11 @@ func (v *viewer) tellLost(lost map[fleet.NodeID]fleet.NodeView) {
 		return
 	}
 	v.progress.Clear()
-	if !v.c.Bool("diff") {
+	if !Opt.Diff.Get(v.c) {
 		v.write()
 	}
 	fmt.Fprintf(v.Err, "waiting until %s (%s) for offline hosts: %s\n",
-		until.Format("15:04:05"), kit.Short(left), offlineAdvice(kit.EscapeCell(text), v.c.Bool("online")))
+		until.Format("15:04:05"), kit.Short(left), offlineAdvice(kit.EscapeCell(text), kit.Opt.Online.Get(v.c)))
 }
 
 // offlineAdvice suggests --online after the names of hosts, unless it was given.

@@ -21,11 +21,11 @@ import (
 // AnswerFlags say how answers are shown.
 func AnswerFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "live", Aliases: []string{"follow"}, Usage: "stream output as it is written, each line prefixed with the host name"},
-		&cli.BoolFlag{Name: "diff", Usage: "show how results differ from the most common one"},
-		&cli.BoolFlag{Name: "no-fold", Usage: "show each result when its host finishes, each line prefixed with the host name"},
-		&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print nothing for hosts that succeed, and nothing at all if all do (for cron)"},
-		&cli.BoolFlag{Name: "raw", Usage: "do not escape control characters in output; ignored on a terminal"},
+		Opt.Live.Define("stream output as it is written, each line prefixed with the host name", "follow"),
+		Opt.Diff.Define("show how results differ from the most common one"),
+		Opt.NoFold.Define("show each result when its host finishes, each line prefixed with the host name"),
+		kit.Opt.Quiet.Define("print nothing for hosts that succeed, and nothing at all if all do (for cron)", "q"),
+		Opt.Raw.Define("do not escape control characters in output; ignored on a terminal"),
 	}
 }
 
@@ -34,14 +34,14 @@ func CheckAnswerFlags(c *cli.Context) error {
 		return err
 	}
 	switch {
-	case c.Bool("diff") && c.Bool("no-fold"):
+	case Opt.Diff.Get(c) && Opt.NoFold.Get(c):
 		return kit.Usagef("--diff cannot be used with --no-fold: it needs the results of all hosts")
-	case c.Bool("diff") && c.Bool("live"):
+	case Opt.Diff.Get(c) && Opt.Live.Get(c):
 		return kit.Usagef("--diff cannot be used with --live: it needs the results of all hosts")
-	case c.Bool("quiet") && (c.Bool("live") || c.Bool("diff") || c.Bool("detach")):
+	case kit.Opt.Quiet.Get(c) && (Opt.Live.Get(c) || Opt.Diff.Get(c) || Opt.Detach.Get(c)):
 		return kit.Usagef("--quiet cannot be used with --live, --diff or --detach")
-	case c.Bool("live") && c.String("output") != kit.FormTable:
-		return kit.Usagef("--live cannot be used with --output %s", c.String("output"))
+	case Opt.Live.Get(c) && kit.Opt.Output.Get(c) != kit.FormTable:
+		return kit.Usagef("--live cannot be used with --output %s", kit.Opt.Output.Get(c))
 	}
 	return nil
 }

@@ -13,20 +13,18 @@ import (
 // many may fail.
 func PaceFlags(unless string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "concurrency",
-			Usage: "run on at most `N` or N% of the hosts at a time (default " + unless + ")"},
-		&cli.StringFlag{Name: "max-errors",
-			Usage: "start no more hosts once more than `N` or N% have failed; 0 stops at the first failure (default " + unless + ")"},
+		Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default " + unless + ")"),
+		Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed; 0 stops at the first failure (default " + unless + ")"),
 	}
 }
 
 // CheckPace validates --concurrency and --max-errors.
 func CheckPace(c *cli.Context) error {
-	if err := run.CheckConcurrency(c.String("concurrency")); err != nil && c.IsSet("concurrency") {
+	if err := run.CheckConcurrency(Opt.Concurrency.Get(c)); err != nil && Opt.Concurrency.IsSet(c) {
 		return err
 	}
-	if c.IsSet("max-errors") {
-		return run.CheckMaxErrors(c.String("max-errors"))
+	if Opt.MaxErrors.IsSet(c) {
+		return run.CheckMaxErrors(Opt.MaxErrors.Get(c))
 	}
 	return nil
 }

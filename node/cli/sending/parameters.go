@@ -35,10 +35,10 @@ func ParameterTable(parameters map[string]document.Parameter) (t *kit.Table, nee
 // DocumentFlags say of fleet run that it runs a document instead of a command.
 func DocumentFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "document", Usage: "run the document `NAME` or NAME:VERSION instead of a command; KEY=VALUE arguments set its parameters"},
-		&cli.GenericFlag{Name: "param", Value: &kit.RawValues{}, Usage: "set the document parameter `KEY=VALUE`; repeat a key to pass a list"},
-		&cli.StringFlag{Name: "param-file", Usage: "read document parameters from `FILE`, in JSON or YAML, as for aws ssm send-command --parameters"},
-		&cli.GenericFlag{Name: "param-from", Value: &kit.RawValues{}, Usage: "set a document parameter to the text of a local file, as `KEY=FILE`; repeatable"},
+		Opt.Document.Define("run the document `NAME` or NAME:VERSION instead of a command; KEY=VALUE arguments set its parameters"),
+		Opt.Param.Define("set the document parameter `KEY=VALUE`; repeat a key to pass a list"),
+		Opt.ParamFile.Define("read document parameters from `FILE`, in JSON or YAML, as for aws ssm send-command --parameters"),
+		Opt.ParamFrom.Define("set a document parameter to the text of a local file, as `KEY=FILE`; repeatable"),
 	}
 }
 
@@ -47,7 +47,7 @@ func DocumentFlags() []cli.Flag {
 func DocumentWords(c *cli.Context) error {
 	for _, word := range c.Args().Slice() {
 		if !strings.Contains(word, "=") && word != "--" {
-			if err := c.Set("node", word); err != nil {
+			if err := c.Set(kit.Opt.Node.Name, word); err != nil {
 				return err
 			}
 		}
@@ -57,25 +57,20 @@ func DocumentWords(c *cli.Context) error {
 
 // DocumentParameters are those of the command line.
 func DocumentParameters(c *cli.Context) (map[string][]string, error) {
-	words := c.Args().Slice()
-	if given, ok := c.Generic("param").(*kit.RawValues); ok && given != nil {
-		words = slices.Concat(words, *given)
-	}
-	if given, ok := c.Generic("param-from").(*kit.RawValues); ok && given != nil {
-		for _, pair := range *given {
-			word, err := definitions.ParameterFromFile(pair)
-			if err != nil {
-				return nil, kit.Usagef("--param-from %.200s: %s", pair, err)
-			}
-			words = append(words, word)
+	words := slices.Concat(c.Args().Slice(), Opt.Param.Get(c))
+	for _, pair := range Opt.ParamFrom.Get(c) {
+		word, err := definitions.ParameterFromFile(pair)
+		if err != nil {
+			return nil, kit.Usagef("--param-from %.200s: %s", pair, err)
 		}
+		words = append(words, word)
 	}
-	return definitions.DocumentParameters(c.String("param-file"), words)
+	return definitions.DocumentParameters(Opt.ParamFile.Get(c), words)
 }
 
 // NotifyOption reads --notify of "fleet run".
 func NotifyOption(c *cli.Context) (names []string, _ error) {
-	for _, list := range c.StringSlice("notify") {
+	for _, list := range Opt.Notify.Get(c) {
 		for name := range strings.SplitSeq(list, ",") {
 			name = strings.TrimSpace(name)
 			if err := window.CheckName(name); err != nil {

@@ -25,27 +25,27 @@ import (
 // RolloutFlags say on whom a command begins.
 func RolloutFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "online", Usage: "skip offline hosts and list them"},
-		&cli.StringFlag{Name: "canary", Usage: "run first on `N` hosts, or on named ones (web01,web02); continue if they succeed and you confirm"},
-		&cli.StringFlag{Name: "pause", Usage: "wait `DURATION` after the canaries instead of prompting"},
+		kit.Opt.Online.Define("skip offline hosts and list them"),
+		Opt.Canary.Define("run first on `N` hosts, or on named ones (web01,web02); continue if they succeed and you confirm"),
+		Opt.Pause.Define("wait `DURATION` after the canaries instead of prompting"),
 	}
 }
 
 // CheckCanary refuses what cannot be rolled out in two steps.
 func (e *CLI) CheckCanary(c *cli.Context) error {
-	pause, err := kit.DurationFlag(c, "pause")
+	pause, err := Opt.Pause.Duration(c)
 	switch {
 	case err != nil:
 		return err
-	case c.String("canary") == "" && pause > 0:
+	case Opt.Canary.Get(c) == "" && pause > 0:
 		return kit.Usagef("--pause requires --canary").WithHint("for example, add --canary 1")
-	case c.String("canary") == "":
+	case Opt.Canary.Get(c) == "":
 		return nil
-	case c.Bool("detach"):
+	case Opt.Detach.Get(c):
 		return kit.Usagef("--canary cannot be used with --detach: the client must check the canaries' results")
-	case c.String("output") != kit.FormTable:
-		return kit.Usagef("--canary cannot be used with --output %s: it sends two commands", c.String("output"))
-	case pause == 0 && !e.InTTY && !c.Bool("yes") && !c.Bool("dry-run"):
+	case kit.Opt.Output.Get(c) != kit.FormTable:
+		return kit.Usagef("--canary cannot be used with --output %s: it sends two commands", kit.Opt.Output.Get(c))
+	case pause == 0 && !e.InTTY && !kit.Opt.Yes.Get(c) && !Opt.DryRun.Get(c):
 		return kit.Usagef("cannot prompt after the canaries: stdin is not a terminal").WithHint("use --pause 10m to wait instead, or --yes to continue immediately")
 	}
 	return nil
@@ -53,7 +53,7 @@ func (e *CLI) CheckCanary(c *cli.Context) error {
 
 // ReadCanary reads --canary: a number from least to most, or a node set.
 func ReadCanary(c *cli.Context, o *rollout.Options, least, most int, allowed string) (err error) {
-	text := c.String("canary")
+	text := Opt.Canary.Get(c)
 	if o.Canary, err = strconv.Atoi(text); err == nil && (o.Canary < least || o.Canary > most) {
 		return kit.Usagef("invalid --canary %s: expected a number %s, or host names", text, allowed)
 	}
@@ -67,7 +67,7 @@ func ReadCanary(c *cli.Context, o *rollout.Options, least, most int, allowed str
 // Launch sends a bound command and follows it, on the canaries first if there are any.
 func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) error {
 	var plan rollout.Plan
-	if c.String("canary") != "" {
+	if Opt.Canary.Get(c) != "" {
 		o := rollout.Options{Plain: true, For: []policy.Request{command.Permission()}}
 		err := ReadCanary(c, &o, 1, math.MaxInt, "of 1 or more")
 		if err == nil {
@@ -85,7 +85,7 @@ func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) e
 		others = fmt.Sprintf("the other %d", len(plan.Phases[1].Hosts))
 		fmt.Fprintf(e.Err, "first on %s, then on %s\n", kit.EscapeCell(FoldHosts(plan.Phases[0].Hosts)), others)
 	}
-	if c.Bool("dry-run") {
+	if Opt.DryRun.Get(c) {
 		return e.dryRun(c, command)
 	}
 	if err := e.ConfirmMany(c, len(command.Nodes)); err != nil {
@@ -118,15 +118,15 @@ func FoldHosts(hosts []rollout.Host) string { return nodeset.Fold(rollout.Names(
 // PhaseFlags set the canaries and the rate control of a patch rollout or an upgrade.
 func PhaseFlags(verb string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "canary", Value: "1", Usage: "start with `N` canary hosts, or with named ones: web01,web02 (default 1)"},
-		&cli.StringFlag{Name: "concurrency", Value: "10%", Usage: verb + " `N` or N% of the other hosts at a time (default 10%)"},
-		&cli.StringFlag{Name: "max-errors", Value: "0", Usage: "stop once more than `N` or N% of the other hosts have failed (default 0)"},
+		Opt.Canary.Default("1").Define("start with `N` canary hosts, or with named ones: web01,web02 (default 1)"),
+		Opt.Concurrency.Default("10%").Define(verb + " `N` or N% of the other hosts at a time (default 10%)"),
+		Opt.MaxErrors.Default("0").Define("stop once more than `N` or N% of the other hosts have failed (default 0)"),
 	}
 }
 
 // RolloutOptions reads phaseFlags.
 func RolloutOptions(c *cli.Context) (o rollout.Options, err error) {
-	o, err = rollout.ParseOptions(c.String("canary"), c.String("concurrency"), c.String("max-errors"))
+	o, err = rollout.ParseOptions(Opt.Canary.Get(c), Opt.Concurrency.Get(c), Opt.MaxErrors.Get(c))
 	if err == nil && o.CanarySets != nil {
 		o.CanarySets, err = kit.HostSets(o.CanarySets)
 	}
@@ -157,7 +157,7 @@ func planNames(p rollout.Phase) string {
 
 // goOn waits or asks after the canaries.
 func (e *CLI) goOn(c *cli.Context, others string) error {
-	pause, _ := kit.DurationFlag(c, "pause") // it was checked
+	pause, _ := Opt.Pause.Duration(c) // it was checked
 	switch {
 	case pause > 0:
 		fmt.Fprintf(e.Err, "continuing with %s at %s; press Ctrl-C to stop here\n", others, e.Now().Add(pause).Format("15:04:05"))
@@ -165,7 +165,7 @@ func (e *CLI) goOn(c *cli.Context, others string) error {
 			return fleet.Errorf(fleet.Invalid, "not started on %s", others)
 		}
 		return nil
-	case c.Bool("yes"):
+	case kit.Opt.Yes.Get(c):
 		return nil
 	}
 	if err := e.Confirm("Continue with " + others + "?"); err != nil {

@@ -21,15 +21,15 @@ import (
 
 func RequestRoleFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "request", Usage: "wait for the approvers of your role `ROLE`, then run with its permissions"},
-		&cli.StringFlag{Name: "reason", Usage: "`TEXT` that tells the approvers why (required with --request)"},
+		Opt.Request.Define("wait for the approvers of your role `ROLE`, then run with its permissions"),
+		Opt.Reason.Define("`TEXT` that tells the approvers why (required with --request)"),
 	}
 }
 
 // RequestedRole reads requestRoleFlags. It rejects the flags that a request cannot carry.
 func RequestedRole(c *cli.Context, unsupported ...string) (role, reason string, err error) {
-	if !c.IsSet("request") {
-		if c.IsSet("reason") {
+	if !Opt.Request.IsSet(c) {
+		if Opt.Reason.IsSet(c) {
 			err = kit.Usagef("--reason requires --request ROLE")
 		}
 		return "", "", err
@@ -39,11 +39,11 @@ func RequestedRole(c *cli.Context, unsupported ...string) (role, reason string, 
 			return "", "", kit.Usagef("--%s cannot be used with --request", flag).WithHint("ask for a lease instead: fleet access request ROLE")
 		}
 	}
-	if err := policy.CheckName(c.String("request")); err != nil {
+	if err := policy.CheckName(Opt.Request.Get(c)); err != nil {
 		return "", "", err
 	}
 	reason, err = RequestReason(c)
-	return c.String("request"), reason, err
+	return Opt.Request.Get(c), reason, err
 }
 
 // RequestRun hands a bound command to the voters, and shows its results once it is approved.
@@ -52,8 +52,8 @@ func (e *CLI) RequestRun(c *cli.Context, api *client.Client, command *run.Comman
 	if err != nil {
 		return err
 	}
-	if c.IsSet("deliver-within") {
-		within, _ := kit.DurationFlag(c, "deliver-within") // runOptions has checked it
+	if Opt.DeliverWithin.IsSet(c) {
+		within, _ := Opt.DeliverWithin.Duration(c) // runOptions has checked it
 		task.DeliverWithin = within.String()
 	}
 	if err := e.ConfirmMany(c, len(command.Nodes)); err != nil {
@@ -63,7 +63,7 @@ func (e *CLI) RequestRun(c *cli.Context, api *client.Client, command *run.Comman
 	if err != nil {
 		return err
 	}
-	if c.Bool("detach") {
+	if Opt.Detach.Get(c) {
 		e.Say(fmt.Sprintf("wait for the results: fleet window attach %.8s", id))
 		return e.PrintRequestID(c, id)
 	}
@@ -85,7 +85,7 @@ func (e *CLI) RequestRun(c *cli.Context, api *client.Client, command *run.Comman
 
 // RequestReason reads --reason.
 func RequestReason(c *cli.Context) (string, error) {
-	reason := strings.TrimSpace(c.String("reason"))
+	reason := strings.TrimSpace(Opt.Reason.Get(c))
 	if reason == "" {
 		return "", kit.Usagef("--reason is required").WithHint("tell the approvers why, for example --reason 'restore the orders table'")
 	}

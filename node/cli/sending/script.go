@@ -23,14 +23,14 @@ const (
 // command line, a file, or what is piped in.
 func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 	words := c.Args().Slice()
-	path, what, shell := c.String("script"), "--script", c.String("shell")
+	path, what, shell := Opt.Script.Get(c), "--script", Opt.Shell.Get(c)
 	mode, err := e.ArgsMode(c)
 	if err != nil {
 		return s, err
 	}
 	var text string
 	switch {
-	case path != "" && len(words) > 0 && c.String("args") == kit.ArgsJoin:
+	case path != "" && len(words) > 0 && kit.Opt.Args.Get(c) == kit.ArgsJoin:
 		return s, kit.Usagef("--args join cannot be used with --script").WithHint("a script's arguments are always passed unchanged")
 	case path == "" && len(words) == 1 && words[0] == "-":
 		path, what, words = "-", "stdin", nil
@@ -39,12 +39,12 @@ func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 			return s, err
 		}
 		words = nil
-	case path == "" && (e.InTTY || c.Bool("stdin")):
+	case path == "" && (e.InTTY || Opt.Stdin.Get(c)):
 		return s, kit.Usagef("no command specified").WithHint(run.SendHint)
 	case path == "":
 		path, what = "-", "stdin"
 	}
-	if path == "-" && c.Bool("stdin") {
+	if path == "-" && Opt.Stdin.Get(c) {
 		return s, kit.Usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
 	}
 	if path != "" {
@@ -52,11 +52,11 @@ func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 			return s, err
 		}
 	}
-	if shell == run.PowerShell && (c.Bool("stdin") || len(words) > 0) {
+	if shell == run.PowerShell && (Opt.Stdin.Get(c) || len(words) > 0) {
 		return s, kit.Usagef("PowerShell scripts do not support --stdin or arguments").WithHint("pass values with --env NAME=VALUE")
 	}
 	s = run.Script{Text: text, Shell: shell, Args: words}
-	if c.Bool("stdin") {
+	if Opt.Stdin.Get(c) {
 		s.Input, err = e.readScriptInput("-", "--stdin", MaxInput)
 	}
 	return s, err
@@ -95,11 +95,11 @@ var Shells = []string{run.Auto, run.Sh, run.Bash, run.PowerShell}
 
 // ScriptToRun returns the command for a script and its flags.
 func (e *CLI) ScriptToRun(c *cli.Context, options run.Options) (*run.Command, error) {
-	timeout, err := run.ParseTimeout(c.String("timeout"))
+	timeout, err := run.ParseTimeout(kit.Opt.Timeout.Get(c))
 	if err != nil {
 		return nil, err
 	}
-	if s := c.String("shell"); !slices.Contains(Shells, s) {
+	if s := Opt.Shell.Get(c); !slices.Contains(Shells, s) {
 		return nil, kit.Usagef("invalid --shell %q: expected one of %s", s, strings.Join(Shells, ", ")).
 			WithHint("for another interpreter, use a --script that starts with a line such as #!/usr/bin/python3")
 	}
@@ -111,18 +111,15 @@ func (e *CLI) ScriptToRun(c *cli.Context, options run.Options) (*run.Command, er
 	if err != nil {
 		return nil, err
 	}
-	s.Env, s.Workdir, s.Timeout = variables, c.String("workdir"), timeout
+	s.Env, s.Workdir, s.Timeout = variables, Opt.Workdir.Get(c), timeout
 	return run.Shell(s, options)
 }
 
 // variables reads --env and checks it as the hosts will. A name alone is for values that
 // "ps" shall not show.
 func (e *CLI) variables(c *cli.Context) ([]string, error) {
-	values, ok := c.Generic("env").(*kit.RawValues)
-	if !ok {
-		return nil, nil
-	}
-	all := slices.Clone(*values)
+	values := Opt.Env.Get(c)
+	all := slices.Clone(values)
 	for i, v := range all {
 		name, _, ok := strings.Cut(v, "=")
 		if !ok {

@@ -41,7 +41,7 @@ cannot be run, 127 it was not found, 1 failed, 3 no quorum, 4 permission denied,
 }
 
 func gatewayOwnerFlag() []cli.Flag {
-	return []cli.Flag{&cli.StringFlag{Name: "owner", Usage: "make the service account `NAME` the owner of new windows, associations and runbooks"}}
+	return []cli.Flag{kit.Opt.Owner.Define("make the service account `NAME` the owner of new windows, associations and runbooks")}
 }
 
 func (e *CLI) aws(c *cli.Context) error {

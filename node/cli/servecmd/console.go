@@ -47,19 +47,19 @@ Examples:
 
 Exit codes: 0 stopped, 1 failed, 4 permission denied, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.IntFlag{Name: "port", Usage: "listen on `PORT` (default: a free port)"},
-			&cli.BoolFlag{Name: "print-link", Usage: "print a one-time login link instead of opening a browser"},
-			&cli.StringFlag{Name: "idle-timeout", Usage: "log out after `DURATION` without keyboard or mouse input; a personal console also stops (default 30m)"},
-			&cli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` with an auditor's private key, to replay sessions"},
+			opt.Port.Define("listen on `PORT` (default: a free port)"),
+			opt.PrintLink.Define("print a one-time login link instead of opening a browser"),
+			opt.IdleTimeout.Define("log out after `DURATION` without keyboard or mouse input; a personal console also stops (default 30m)"),
+			kit.Opt.Identity.Define("`FILE` with an auditor's private key, to replay sessions", "i"),
 		}, sharedConsoleFlags(), kit.SocketFlag(), kit.ClientFlags()),
 	}, 0, 0, e.console)
 }
 
 func (e *CLI) console(c *cli.Context) error {
-	if c.Bool("uninstall") {
+	if opt.Uninstall.Get(c) {
 		return e.uninstallConsole(c)
 	}
-	if c.IsSet("listen") {
+	if opt.Listen.IsSet(c) {
 		return e.sharedConsole(c)
 	}
 	for _, flag := range sharedConsoleFlags() {
@@ -96,7 +96,7 @@ func (e *CLI) console(c *cli.Context) error {
 	defer stop()
 	var browser sync.WaitGroup
 	var unopened error
-	if c.Bool("print-link") {
+	if opt.PrintLink.Get(c) {
 		printLink()
 	} else {
 		browser.Go(func() {
@@ -120,11 +120,11 @@ func (e *CLI) console(c *cli.Context) error {
 }
 
 func (e *CLI) consoleConfig(c *cli.Context) (cfg console.Config, err error) {
-	cfg = console.Config{Port: c.Int("port"), Dial: e.Dial, ErrorLog: log.New(e.Err, "warning: ", 0), Directory: e.Store()}
+	cfg = console.Config{Port: opt.Port.Get(c), Dial: e.Dial, ErrorLog: log.New(e.Err, "warning: ", 0), Directory: e.Store()}
 	if cfg.Port < 0 || cfg.Port > 65535 {
 		return cfg, kit.Usagef("invalid --port %d: expected 1 to 65535", cfg.Port)
 	}
-	idle, err := kit.DurationFlag(c, "idle-timeout")
+	idle, err := opt.IdleTimeout.Duration(c)
 	if err != nil {
 		return cfg, err
 	}
@@ -132,7 +132,7 @@ func (e *CLI) consoleConfig(c *cli.Context) (cfg console.Config, err error) {
 	if cfg.Assets, err = console.Assets(); err != nil {
 		return cfg, err
 	}
-	if c.IsSet("identity") {
+	if kit.Opt.Identity.IsSet(c) {
 		if cfg.Identities, err = e.Identities(c); err != nil {
 			return cfg, err
 		}

@@ -26,14 +26,14 @@ const maxConsoleCredential = 64 << 10
 
 func sharedConsoleFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "listen", Usage: "serve a shared console on `ADDRESS:PORT`, or on all addresses for :PORT"},
-		&cli.StringFlag{Name: "tls-cert", Usage: "`FILE` with the certificate chain in PEM"},
-		&cli.StringFlag{Name: "tls-key", Usage: "`FILE` with the certificate's private key in PEM"},
-		&cli.StringFlag{Name: "url", Usage: "the `URL` that people open, such as that of a reverse proxy (default: the certificate's first name, and the port)"},
-		&cli.StringFlag{Name: "fleet", Usage: "the fleet's `ID`, for --connect without a credential"},
-		&cli.BoolFlag{Name: "on-voter", Usage: "check passwords even on a voter, which can then read them if it is compromised"},
-		&cli.BoolFlag{Name: "install", Usage: "install, enable and start the shared console as the systemd service fleet-console"},
-		&cli.BoolFlag{Name: "uninstall", Usage: "stop and remove that service"},
+		opt.Listen.Define("serve a shared console on `ADDRESS:PORT`, or on all addresses for :PORT"),
+		opt.TLSCert.Define("`FILE` with the certificate chain in PEM"),
+		opt.TLSKey.Define("`FILE` with the certificate's private key in PEM"),
+		opt.URL.Define("the `URL` that people open, such as that of a reverse proxy (default: the certificate's first name, and the port)"),
+		opt.Fleet.Define("the fleet's `ID`, for --connect without a credential"),
+		opt.OnVoter.Define("check passwords even on a voter, which can then read them if it is compromised"),
+		opt.Install.Define("install, enable and start the shared console as the systemd service fleet-console"),
+		opt.Uninstall.Define("stop and remove that service"),
 	}
 }
 
@@ -51,14 +51,14 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	idle, err := kit.DurationFlag(c, "idle-timeout")
+	idle, err := opt.IdleTimeout.Duration(c)
 	if err != nil {
 		return err
 	}
-	if err := service.CheckConsoleFile(e.Getenv("CREDENTIALS_DIRECTORY"), c.String("tls-cert")); err != nil {
+	if err := service.CheckConsoleFile(e.Getenv("CREDENTIALS_DIRECTORY"), opt.TLSCert.Get(c)); err != nil {
 		return err
 	}
-	if shared.TLS, err = inbound.LoadTLS(c.String("tls-cert"), c.String("tls-key"), warnings); err != nil {
+	if shared.TLS, err = inbound.LoadTLS(opt.TLSCert.Get(c), opt.TLSKey.Get(c), warnings); err != nil {
 		return err
 	}
 	found, err := e.findConsoleFleet(c)
@@ -75,7 +75,7 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 	if cfg.Assets, err = console.Assets(); err != nil {
 		return err
 	}
-	if c.Bool("install") {
+	if opt.Install.Get(c) {
 		return e.installConsole(c, shared, found)
 	}
 
@@ -100,16 +100,16 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 
 // sharedConsoleAddress reads --listen and --url, and checks the flags that go with them.
 func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
-	for _, name := range []string{"port", "print-link", "identity"} {
+	for _, name := range kit.FlagNames(opt.Port, opt.PrintLink, kit.Opt.Identity) {
 		if c.IsSet(name) {
 			return shared, kit.Usagef("--%s cannot be used with --listen: it is only for a personal console", name)
 		}
 	}
-	if c.String("tls-cert") == "" || c.String("tls-key") == "" {
+	if opt.TLSCert.Get(c) == "" || opt.TLSKey.Get(c) == "" {
 		return shared, kit.Usagef("--listen requires --tls-cert and --tls-key, because the console carries passwords and terminals")
 	}
-	if shared.Address, err = gatewayAddress(c); err == nil && c.IsSet("url") {
-		shared.URL, err = console.ParseURL(c.String("url"))
+	if shared.Address, err = gatewayAddress(c); err == nil && opt.URL.IsSet(c) {
+		shared.URL, err = console.ParseURL(opt.URL.Get(c))
 	}
 	return shared, err
 }
@@ -117,13 +117,13 @@ func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
 // findConsoleFleet needs no voter. Only a flag selects a credential: the environment and the
 // default context are those of whoever starts the console.
 func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
-	if found.id, err = credentials.ParseFleetID(c.String("fleet")); err != nil {
+	if found.id, err = credentials.ParseFleetID(opt.Fleet.Get(c)); err != nil {
 		return found, err
 	}
 	if found.addresses, err = e.Addresses(c); err != nil {
 		return found, err
 	}
-	if c.String("credential") != "" || c.String("context") != "" {
+	if kit.Opt.Credential.Get(c) != "" || kit.Opt.Context.Get(c) != "" {
 		cred, path, err := e.consoleCredential(c)
 		if err != nil {
 			return found, err
@@ -151,7 +151,7 @@ func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
 	if found.id = status.FleetId; len(found.addresses) == 0 {
 		found.addresses = credentials.LocalVoters(c.Context, local, "")
 	}
-	if len(found.addresses) == 0 && c.Bool("install") { // otherwise, the console asks the agent again later
+	if len(found.addresses) == 0 && opt.Install.Get(c) { // otherwise, the console asks the agent again later
 		return found, kit.Usagef("this host's agent knows no voter yet").WithHint(hint)
 	}
 	return found, nil
@@ -159,7 +159,7 @@ func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
 
 // consoleCredential also accepts systemd's copy of a credential, whose ACL looks like access for a group.
 func (e *CLI) consoleCredential(c *cli.Context) (identity.Credential, string, error) {
-	path := c.String("credential")
+	path := kit.Opt.Credential.Get(c)
 	if filepath.Dir(path) != e.Getenv("CREDENTIALS_DIRECTORY") {
 		return e.Credential(c)
 	}
@@ -173,7 +173,7 @@ func (e *CLI) consoleCredential(c *cli.Context) (identity.Credential, string, er
 
 // passwordHostCheck returns a function that fails while this host is, or may be, a quorum host.
 func (e *CLI) passwordHostCheck(c *cli.Context) func(context.Context) error {
-	allowed, local := c.Bool("on-voter"), e.Local(c)
+	allowed, local := opt.OnVoter.Get(c), e.Local(c)
 	installed := e.Getenv("CREDENTIALS_DIRECTORY") != "" // --install has checked, and the service may lack access to the agent
 	return func(ctx context.Context) error {
 		if allowed {
@@ -201,8 +201,8 @@ func (e *CLI) installConsole(c *cli.Context, shared console.Shared, found consol
 		}
 	}
 	spec := service.Console{
-		Version: e.Version, Args: []string{"--listen", c.String("listen"), "--fleet", string(found.id), "--connect", strings.Join(found.addresses, ",")},
-		Files:   map[string]string{"tls-cert": c.String("tls-cert"), "tls-key": c.String("tls-key")},
+		Version: e.Version, Args: []string{"--listen", opt.Listen.Get(c), "--fleet", string(found.id), "--connect", strings.Join(found.addresses, ",")},
+		Files:   map[string]string{"tls-cert": opt.TLSCert.Get(c), "tls-key": opt.TLSKey.Get(c)},
 		LowPort: shared.Address.Port < 1024,
 	}
 	if spec.Binary, err = kit.ProgramPath(); err != nil {
@@ -211,7 +211,7 @@ func (e *CLI) installConsole(c *cli.Context, shared console.Shared, found consol
 	if found.credential != nil {
 		spec.Files["credential"] = found.path
 	}
-	for _, name := range []string{"url", "idle-timeout", "on-voter"} {
+	for _, name := range kit.FlagNames(opt.URL, opt.IdleTimeout, opt.OnVoter) {
 		if c.IsSet(name) {
 			spec.Args = append(spec.Args, fmt.Sprintf("--%s=%v", name, c.Value(name)))
 		}
@@ -225,7 +225,7 @@ func (e *CLI) installConsole(c *cli.Context, shared console.Shared, found consol
 }
 
 func (e *CLI) uninstallConsole(c *cli.Context) error {
-	if c.Bool("install") {
+	if opt.Install.Get(c) {
 		return kit.Usagef("--install cannot be used with --uninstall")
 	}
 	removed, err := service.UninstallConsole(c.Context)

@@ -43,9 +43,9 @@ Example:
 
 Exit codes: 0 stopped, 1 failed, 64 usage error`,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.StringFlag{Name: "listen", Usage: "listen on `ADDRESS:PORT`, or on all addresses for :PORT (required)"},
-					&cli.StringFlag{Name: "tls-cert", Usage: "`FILE` with the certificate chain in PEM"},
-					&cli.StringFlag{Name: "tls-key", Usage: "`FILE` with the certificate's private key in PEM"},
+					opt.Listen.Define("listen on `ADDRESS:PORT`, or on all addresses for :PORT (required)"),
+					opt.TLSCert.Define("`FILE` with the certificate chain in PEM"),
+					opt.TLSKey.Define("`FILE` with the certificate's private key in PEM"),
 					kit.FlagOf(&cli.Command{Flags: kit.ClientFlags()}, "connect"),
 				}, gatewayDirFlag()),
 			}, 0, 0, e.gatewayServe),
@@ -72,7 +72,7 @@ Examples:
   fleet gateway key create terraform --role infra --owner deploy --until 90d -o json` + kit.RequestExits,
 			Flags: kit.Flags(accesscmd.RightsFlags("expire at `DATE`: exactly after a duration such as 15m or 30d, at a time, or at the end of a day (required)"),
 				gatewayOwnerFlag(), gatewayDirFlag(), []cli.Flag{
-					&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: kit.FormTable, Usage: "output `FORM`: table, json or yaml (default table)"},
+					kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, json or yaml (default table)", "o"),
 				}, kit.ClientFlags(), kit.TimeoutFlag()),
 		}, 1, 1, e.gatewayKeyCreate),
 		kit.Leaf(&cli.Command{
@@ -101,7 +101,7 @@ Example:
 }
 
 func gatewayDirFlag() []cli.Flag {
-	return []cli.Flag{&cli.StringFlag{Name: "dir", Usage: "the gateway's private folder `DIR` (default ~/.config/fleet/.gateway)"}}
+	return []cli.Flag{opt.Dir.Define("the gateway's private folder `DIR` (default ~/.config/fleet/.gateway)")}
 }
 
 // gatewayDir returns the folder for the value of --dir. No context can have the default's name.
@@ -114,7 +114,7 @@ func (e *CLI) gatewayDir(flag string) (gateway.KeyDir, error) {
 
 // gatewayAddress reads --listen, and checks it against the TLS flags.
 func gatewayAddress(c *cli.Context) (*net.TCPAddr, error) {
-	text, encrypted := c.String("listen"), c.String("tls-cert") != ""
+	text, encrypted := opt.Listen.Get(c), opt.TLSCert.Get(c) != ""
 	if text == "" {
 		return nil, kit.Usagef("--listen is required").WithHint("for example --listen :8443")
 	}
@@ -122,7 +122,7 @@ func gatewayAddress(c *cli.Context) (*net.TCPAddr, error) {
 	switch {
 	case err != nil:
 		return nil, kit.Usagef("invalid --listen: %s", err).WithHint("for example :8443 or 10.0.0.5:8443")
-	case encrypted != (c.String("tls-key") != ""):
+	case encrypted != (opt.TLSKey.Get(c) != ""):
 		return nil, kit.Usagef("--tls-cert and --tls-key must be used together")
 	case !encrypted && !address.IP.IsLoopback():
 		return nil, kit.Usagef("--listen %s requires TLS, because responses contain secrets", text).WithHint("add --tls-cert and --tls-key, or listen on 127.0.0.1")
@@ -140,12 +140,12 @@ func (e *CLI) gatewayServe(c *cli.Context) error {
 	if keys.Options.Addresses, err = e.Addresses(c); err != nil {
 		return err
 	}
-	if keys.Dir, err = e.gatewayDir(c.String("dir")); err != nil {
+	if keys.Dir, err = e.gatewayDir(opt.Dir.Get(c)); err != nil {
 		return err
 	}
 	cfg, scheme := gateway.Config{Key: keys.Find, Dial: e.Dial, Log: warnings}, "http"
-	if c.String("tls-cert") != "" {
-		if cfg.TLS, err = inbound.LoadTLS(c.String("tls-cert"), c.String("tls-key"), warnings); err != nil {
+	if opt.TLSCert.Get(c) != "" {
+		if cfg.TLS, err = inbound.LoadTLS(opt.TLSCert.Get(c), opt.TLSKey.Get(c), warnings); err != nil {
 			return err
 		}
 		scheme = "https"
@@ -167,14 +167,14 @@ func (e *CLI) gatewayKeyCreate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.String("output") == kit.FormName {
+	if kit.Opt.Output.Get(c) == kit.FormName {
 		return kit.Usagef("--output name would discard the secret, which is printed only once")
 	}
 	owner, err := kit.OwnerOption(c)
 	if err != nil {
 		return err
 	}
-	dir, err := e.gatewayDir(c.String("dir"))
+	dir, err := e.gatewayDir(opt.Dir.Get(c))
 	if err != nil {
 		return err
 	}
@@ -205,7 +205,7 @@ func (e *CLI) gatewayKeyCreate(c *cli.Context) error {
 }
 
 func (e *CLI) gatewayKeyLs(c *cli.Context, api *client.Client) error {
-	dir, err := e.gatewayDir(c.String("dir"))
+	dir, err := e.gatewayDir(opt.Dir.Get(c))
 	if err != nil {
 		return err
 	}
@@ -227,7 +227,7 @@ func (e *CLI) gatewayKeyLs(c *cli.Context, api *client.Client) error {
 
 // gatewayKeyRm disables all keys before it needs the fleet.
 func (e *CLI) gatewayKeyRm(c *cli.Context) error {
-	dir, err := e.gatewayDir(c.String("dir"))
+	dir, err := e.gatewayDir(opt.Dir.Get(c))
 	if err != nil {
 		return err
 	}

@@ -8,3 +8,12 @@ type CLI struct{ *kit.Env }
 
 // On returns the CLI of an invocation.
 func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	Install, OnVoter, PrintLink, Uninstall kit.Bool
+
+	Port kit.Int
+
+	Dir, Fleet, IdleTimeout, Listen, TLSCert, TLSKey, URL kit.String
+}]()

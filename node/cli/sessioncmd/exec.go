@@ -59,7 +59,7 @@ Examples:
 Exit codes: 0 success, otherwise the program's exit code;
 255 connection failed or lost, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "run the program in a terminal, even if stdin is not one (like ssh -tt)"},
+			opt.Tty.Define("run the program in a terminal, even if stdin is not one (like ssh -tt)", "t"),
 		}, kit.ArgsFlag(), shellFlags()),
 	}, 2, -1, e.exec)
 }
@@ -76,5 +76,5 @@ func (e *CLI) exec(c *cli.Context) error {
 	if strings.TrimSpace(command) == "" { // an empty command would open a shell
 		return kit.Usagef("the command is empty").WithHint("for an interactive shell, use fleet shell")
 	}
-	return e.inSession(c, remoteProgram{command: command, terminal: c.Bool("tty")})
+	return e.inSession(c, remoteProgram{command: command, terminal: opt.Tty.Get(c)})
 }

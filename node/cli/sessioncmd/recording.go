@@ -37,12 +37,11 @@ Examples:
   fleet session recording put everywhere --all --new-key auditor.key
   fleet session recording put prod --label env=prod --auditor age1... --syslog` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.BoolFlag{Name: "all", Usage: "record on all hosts"},
-			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
-				Usage: "record on hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match"},
-			&cli.StringSliceFlag{Name: "auditor", Usage: "encrypt recordings to the age public `KEY`; comma-separated or repeated, up to 8"},
-			&cli.StringFlag{Name: "new-key", Usage: "add an auditor and write their private key to `FILE`; a key that is already there is reused"},
-			&cli.BoolFlag{Name: "syslog", Usage: "also send unencrypted transcripts to each host's syslog"},
+			kit.Opt.All.Define("record on all hosts"),
+			kit.Opt.Label.Define("record on hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match", "l"),
+			opt.Auditor.Define("encrypt recordings to the age public `KEY`; comma-separated or repeated, up to 8"),
+			opt.NewKey.Define("add an auditor and write their private key to `FILE`; a key that is already there is reused"),
+			opt.Syslog.Define("also send unencrypted transcripts to each host's syslog"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, e.recordingPut)
 	ls := kit.Leaf(&cli.Command{
@@ -86,13 +85,13 @@ Example:
 }
 
 func (e *CLI) recordingPut(c *cli.Context) (err error) {
-	p := fleet.RecordingPolicy{All: c.Bool("all"), Auditors: operator.SplitCommas(c.StringSlice("auditor")), Syslog: c.Bool("syslog")}
+	p := fleet.RecordingPolicy{All: kit.Opt.All.Get(c), Auditors: operator.SplitCommas(opt.Auditor.Get(c)), Syslog: opt.Syslog.Get(c)}
 	if p.Labels, p.Without, err = kit.LabelFilters(c); err != nil {
 		return err
 	}
 	var newKey func() (string, error)
-	switch path := c.String("new-key"); {
-	case p.All == c.IsSet("label"):
+	switch path := opt.NewKey.Get(c); {
+	case p.All == kit.Opt.Label.IsSet(c):
 		return kit.Usagef("specify either --all or --label KEY=VALUE")
 	case path == "" && len(p.Auditors) == 0:
 		return kit.Usagef("specify who can replay the recordings").WithHint("use --new-key FILE to create a key, or --auditor age1...")

@@ -32,7 +32,7 @@ func (e *CLI) replayFile(c *cli.Context, keys []age.Identity, pause time.Duratio
 	} else if err != nil {
 		return fmt.Errorf("%s is not a valid recording: %w", f.Name(), err)
 	}
-	if c.Bool("cast") {
+	if opt.Cast.Get(c) {
 		_, err := io.Copy(e.Out, plain)
 		return err
 	}
@@ -40,5 +40,5 @@ func (e *CLI) replayFile(c *cli.Context, keys []age.Identity, pause time.Duratio
 	if err != nil {
 		return err
 	}
-	return session.Player{Speed: c.Float64("speed"), Pause: pause}.Play(c.Context, e.Out, r)
+	return session.Player{Speed: opt.Speed.Get(c), Pause: pause}.Play(c.Context, e.Out, r)
 }

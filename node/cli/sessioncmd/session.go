@@ -35,13 +35,13 @@ Examples:
   fleet session ls --host web1 --operator kim --since 7d
   fleet session ls --limit 200 -o json` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.IntFlag{Name: "limit", Value: 50, Usage: "list at most `N` sessions (default 50)"},
-					&cli.StringFlag{Name: "host", Aliases: []string{"node"}, Usage: "only sessions on `NODE`, a name or an ID"},
-					&cli.StringFlag{Name: "operator", Usage: "only sessions opened by the operator `NAME`"},
-					&cli.StringFlag{Name: "user", Usage: "only sessions of the host account `NAME`"},
-					&cli.StringFlag{Name: "since", Usage: "only sessions opened after `WHEN`, a duration or a time"},
-					&cli.StringFlag{Name: "until", Usage: "only sessions opened before `WHEN`; a date includes that day"},
-					&cli.BoolFlag{Name: "emergency", Usage: "only sessions opened with the root key"},
+					opt.Limit.Default(50).Define("list at most `N` sessions (default 50)"),
+					opt.Host.Define("only sessions on `NODE`, a name or an ID", "node"),
+					opt.Operator.Define("only sessions opened by the operator `NAME`"),
+					opt.User.Define("only sessions of the host account `NAME`"),
+					opt.Since.Define("only sessions opened after `WHEN`, a duration or a time"),
+					kit.Opt.Until.Define("only sessions opened before `WHEN`; a date includes that day"),
+					opt.Emergency.Define("only sessions opened with the root key"),
 				}, kit.ReadFlags()),
 			}, 0, 0, e.sessionLs),
 			kit.Leaf(&cli.Command{
@@ -64,10 +64,10 @@ Examples:
   fleet session replay 6d5f --identity auditor.key --speed 4 --pause 2s
   fleet session replay 6d5f --identity auditor.key --cast > session.cast` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` with the age private key that decrypts the recording"},
-					&cli.Float64Flag{Name: "speed", Value: 1, Usage: "play at `N` times the original speed; 0 prints everything at once (default 1)"},
-					&cli.StringFlag{Name: "pause", Usage: "limit pauses to `DURATION`, such as 2s"},
-					&cli.BoolFlag{Name: "cast", Usage: "write the decrypted recording in asciinema format"},
+					kit.Opt.Identity.Define("`FILE` with the age private key that decrypts the recording", "i"),
+					opt.Speed.Default(1).Define("play at `N` times the original speed; 0 prints everything at once (default 1)"),
+					opt.Pause.Define("limit pauses to `DURATION`, such as 2s"),
+					opt.Cast.Define("write the decrypted recording in asciinema format"),
 				}, kit.ClientFlags()),
 			}, 1, 1, e.sessionReplay),
 			kit.Leaf(&cli.Command{
@@ -89,12 +89,12 @@ Exit codes: 0 killed or already ended, 1 request failed, 3 no quorum,
 }
 
 func (e *CLI) sessionLs(c *cli.Context) error {
-	if c.Int("limit") < 1 {
-		return kit.Usagef("invalid --limit %d: expected 1 or more", c.Int("limit"))
+	if opt.Limit.Get(c) < 1 {
+		return kit.Usagef("invalid --limit %d: expected 1 or more", opt.Limit.Get(c))
 	}
 	q, filters, err := sessions.Filter{
-		Host: c.String("host"), User: c.String("user"), Operator: c.String("operator"),
-		Since: c.String("since"), Until: c.String("until"), Emergency: c.Bool("emergency"),
+		Host: opt.Host.Get(c), User: opt.User.Get(c), Operator: opt.Operator.Get(c),
+		Since: opt.Since.Get(c), Until: kit.Opt.Until.Get(c), Emergency: opt.Emergency.Get(c),
 	}.Query(e.Now())
 	if err != nil {
 		return err
@@ -104,7 +104,7 @@ func (e *CLI) sessionLs(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	all, err := e.sessions(api).List(c.Context, q, filters, c.Int("limit"))
+	all, err := e.sessions(api).List(c.Context, q, filters, opt.Limit.Get(c))
 	if err != nil {
 		return err
 	}
@@ -161,11 +161,11 @@ func (e *CLI) sessionKill(c *cli.Context) error {
 }
 
 func (e *CLI) sessionReplay(c *cli.Context) error {
-	pause, err := kit.DurationFlag(c, "pause")
+	pause, err := opt.Pause.Duration(c)
 	if err != nil {
 		return err
 	}
-	if c.String("identity") == "" {
+	if kit.Opt.Identity.Get(c) == "" {
 		return kit.Usagef("--identity is required to decrypt the recording").WithHint("use --identity FILE with an auditor's private key")
 	}
 	keys, err := e.Identities(c)
@@ -190,7 +190,7 @@ func (e *CLI) sessionReplay(c *cli.Context) error {
 	}
 	defer sealed.Close() //nolint:errcheck // only read
 	clear := recordings.Open(sealed, keys...)
-	if c.Bool("cast") {
+	if opt.Cast.Get(c) {
 		_, err := io.Copy(e.Out, clear)
 		return err
 	}
@@ -198,7 +198,7 @@ func (e *CLI) sessionReplay(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return session.Player{Speed: c.Float64("speed"), Pause: pause}.Play(c.Context, e.Out, r)
+	return session.Player{Speed: opt.Speed.Get(c), Pause: pause}.Play(c.Context, e.Out, r)
 }
 
 func (e *CLI) sessions(api *client.Client) sessions.Reader {

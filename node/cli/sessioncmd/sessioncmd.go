@@ -8,3 +8,16 @@ type CLI struct{ *kit.Env }
 
 // On returns the CLI of an invocation.
 func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	Cast, Emergency, Syslog, Tty kit.Bool
+
+	Speed kit.Float
+
+	Limit kit.Int
+
+	Auditor kit.List
+
+	Host, HostID, NewKey, Operator, Pause, Reason, Since, User kit.String
+}]()

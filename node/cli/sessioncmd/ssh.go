@@ -26,7 +26,7 @@ Examples:
   rsync -a site/ web1.acme:/srv/site/
   ansible all -i web1.acme,web2.acme -m setup` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Value: "root", Usage: "log in as the user `NAME` unless another is given (default root)"},
+			opt.User.Default("root").Define("log in as the user `NAME` unless another is given (default root)", "u"),
 		}, kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, 0, e.sshConfig)
 }
@@ -95,7 +95,7 @@ Host *.%[1]s
     ForwardAgent no
     ForwardX11 no
     ServerAliveInterval 30
-`, cred.Name, strings.Join(words, " "), c.String("user"), strings.ReplaceAll(known, "%", "%%"))
+`, cred.Name, strings.Join(words, " "), opt.User.Get(c), strings.ReplaceAll(known, "%", "%%"))
 	return nil
 }
 

@@ -33,11 +33,11 @@ func (e *CLI) inSession(c *cli.Context, p remoteProgram) error {
 		return err
 	}
 	open := e.openSession
-	if c.IsSet("root-key") {
+	if kit.Opt.RootKey.IsSet(c) {
 		open = e.openEmergency
 	}
 	v, err := open(c, host, o)
-	if c.IsSet("root-key") && errors.As(err, new(*operator.UsageError)) { // any other failure to connect exits with 255
+	if kit.Opt.RootKey.IsSet(c) && errors.As(err, new(*operator.UsageError)) { // any other failure to connect exits with 255
 		return err
 	}
 	if err == nil {

@@ -16,18 +16,18 @@ import (
 // sessionFlags are those of each command that opens a session.
 func sessionFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "log in as the user `NAME`, like USER@HOST (default root)"},
-		&cli.StringFlag{Name: "reason", Usage: "`TEXT` that explains the session's purpose, shown by fleet session ls"},
+		opt.User.Define("log in as the user `NAME`, like USER@HOST (default root)", "u"),
+		opt.Reason.Define("`TEXT` that explains the session's purpose, shown by fleet session ls"),
 	}
 }
 
 // sessionOptions reads the argument [USER@]HOST and the session flags.
 func (e *CLI) sessionOptions(c *cli.Context) (host string, o sessions.Options, err error) {
-	host, user, err := sessions.ParseTarget(c.Args().First(), c.String("user"))
+	host, user, err := sessions.ParseTarget(c.Args().First(), opt.User.Get(c))
 	if err != nil {
 		return "", o, err
 	}
-	return host, sessions.Options{User: user, Reason: c.String("reason"), Dial: e.Dial, Now: e.Now, Notes: e.Notes, Waiting: func(host string, limit time.Duration) {
+	return host, sessions.Options{User: user, Reason: opt.Reason.Get(c), Dial: e.Dial, Now: e.Now, Notes: e.Notes, Waiting: func(host string, limit time.Duration) {
 		fmt.Fprintf(e.Err, "waiting for %s, up to %s\n", kit.EscapeCell(host), kit.Short(limit))
 	}}, nil
 }
@@ -45,22 +45,22 @@ func (e *CLI) openSession(c *cli.Context, host string, o sessions.Options) (*ses
 // shellFlags returns the flags that shell and exec share.
 func shellFlags() []cli.Flag {
 	return kit.Flags(sessionFlags(), []cli.Flag{
-		&cli.StringFlag{Name: "root-key", Action: checkEmergencyFlags,
+		&cli.StringFlag{Name: kit.Opt.RootKey.Name, Action: checkEmergencyFlags,
 			Usage: "emergency access without a quorum, using the root key in `FILE`; HOST is a name or ADDRESS[:PORT]"},
-		&cli.StringFlag{Name: "host-id", Action: checkEmergencyFlags, Usage: "with --root-key, connect only if the host has this node `ID`"},
+		&cli.StringFlag{Name: opt.HostID.Name, Action: checkEmergencyFlags, Usage: "with --root-key, connect only if the host has this node `ID`"},
 	}, kit.ClientFlags())
 }
 
 func checkEmergencyFlags(c *cli.Context, _ string) error {
-	_, err := fleet.ParseNodeID(c.String("host-id"))
+	_, err := fleet.ParseNodeID(opt.HostID.Get(c))
 	switch {
-	case c.String("root-key") == "":
+	case kit.Opt.RootKey.Get(c) == "":
 		return kit.Usagef("emergency access requires --root-key FILE")
-	case c.IsSet("host-id") && err != nil:
+	case opt.HostID.IsSet(c) && err != nil:
 		return kit.Usagef("--host-id: %s", err)
-	case c.IsSet("connect"):
+	case kit.Opt.Connect.IsSet(c):
 		return kit.Usagef("--connect cannot be used with --root-key").WithHint("specify the host's address as HOST")
-	case len(c.String("reason")) > fleet.MaxSessionReason:
+	case len(opt.Reason.Get(c)) > fleet.MaxSessionReason:
 		return kit.Usagef("--reason is longer than %d bytes", fleet.MaxSessionReason)
 	}
 	return nil
@@ -80,7 +80,7 @@ func (e *CLI) openEmergency(c *cli.Context, host string, o sessions.Options) (*s
 	if err != nil {
 		return nil, err
 	}
-	s, peer, err := sessions.OpenEmergency(c.Context, file, root, addresses[0], cmp.Or(fleet.NodeID(c.String("host-id")), node), o)
+	s, peer, err := sessions.OpenEmergency(c.Context, file, root, addresses[0], cmp.Or(fleet.NodeID(opt.HostID.Get(c)), node), o)
 	if err != nil {
 		return nil, err
 	}

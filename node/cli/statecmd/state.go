@@ -38,7 +38,7 @@ func (e *CLI) StateCommand() *cli.Command {
 	e.Offer(kit.OneOf(operator.Map(association.Severities, strings.ToLower)...), "SEVERITY")
 	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
 	strict := func() cli.Flag {
-		return &cli.BoolFlag{Name: "strict", Usage: "exit with code 2 if a host is failed, drifted or unknown, or a rollout failed or cannot start"}
+		return opt.Strict.Define("exit with code 2 if a host is failed, drifted or unknown, or a rollout failed or cannot start")
 	}
 	return &cli.Command{
 		Name: "state", Aliases: []string{"association", "associations"}, Category: kit.CategoryNouns, Usage: "keep hosts in a desired state with associations",
@@ -58,7 +58,7 @@ Examples:
   fleet state ls
   fleet state ls --host web1
   fleet state ls --strict -o json` + strictExits,
-				Flags: append(kit.ReadFlags(), &cli.StringFlag{Name: "host", Usage: "list the associations of `HOST`, with its status for each"}, strict()),
+				Flags: append(kit.ReadFlags(), opt.Host.Define("list the associations of `HOST`, with its status for each"), strict()),
 			}, 0, 0, e.Connected(e.stateLs)),
 			kit.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show an association and the status of its hosts",
@@ -68,7 +68,7 @@ in seven days is listed under recurring drift.
 Examples:
   fleet state show no-telnet
   fleet state show no-telnet --content > no-telnet.yaml` + strictExits,
-				Flags: append(kit.ReadFlags(), &cli.BoolFlag{Name: "content", Usage: `print the association as a file for "fleet state put"`}, strict()),
+				Flags: append(kit.ReadFlags(), stored.Opt.Content.Define(`print the association as a file for "fleet state put"`), strict()),
 			}, 1, 1, stored.On(e.Env).ForNames(e.stateShow)),
 			kit.Leaf(&cli.Command{
 				Name: "run", ArgsUsage: "NAME", Usage: "roll out an association now and wait for the result",
@@ -90,7 +90,7 @@ its recent runs, the time of its next run, and the output of its last run.
 Examples:
   fleet state history no-telnet
   fleet state history no-telnet web1` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), &cli.IntFlag{Name: "limit", Value: 20, Usage: "list at most `N` rollouts or runs; 0 lists all (default 20)"}),
+				Flags: append(kit.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` rollouts or runs; 0 lists all (default 20)")),
 			}, 0, 2, e.Connected(e.stateHistory)),
 			kit.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "stop applying associations",
@@ -121,14 +121,14 @@ Example:
 
 // strictly returns the exit code of a listing.
 func strictly(c *cli.Context, healthy bool, err error) error {
-	if err == nil && !healthy && c.Bool("strict") {
+	if err == nil && !healthy && opt.Strict.Get(c) {
 		return kit.ExitError(kit.ExitSome)
 	}
 	return err
 }
 
 func (e *CLI) stateLs(c *cli.Context, api *client.Client) error {
-	if c.IsSet("host") {
+	if opt.Host.IsSet(c) {
 		return e.stateOfHost(c, api)
 	}
 	all, err := associations.List(c.Context, api)
@@ -150,10 +150,10 @@ func (e *CLI) stateLs(c *cli.Context, api *client.Client) error {
 }
 
 func (e *CLI) stateOfHost(c *cli.Context, api *client.Client) error {
-	if c.String("host") == "" {
+	if opt.Host.Get(c) == "" {
 		return kit.Usagef("--host is empty")
 	}
-	host, err := targets.One(c.Context, api, c.String("host"), true)
+	host, err := targets.One(c.Context, api, opt.Host.Get(c), true)
 	if err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func (e *CLI) stateOfHost(c *cli.Context, api *client.Client) error {
 
 func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
-	if c.Bool("content") {
+	if stored.Opt.Content.Get(c) {
 		a, err := associations.Content(c.Context, api, name)
 		if err == nil {
 			_, err = e.Out.Write((&folder.AssociationFile{Name: name, Association: *a}).Format())
@@ -200,7 +200,7 @@ func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
 }
 
 func (e *CLI) stateHistory(c *cli.Context, api *client.Client) error {
-	name, limit := c.Args().First(), c.Int("limit")
+	name, limit := c.Args().First(), opt.Limit.Get(c)
 	if limit < 0 {
 		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
 	}

@@ -8,3 +8,12 @@ type CLI struct{ *kit.Env }
 
 // On returns the CLI of an invocation.
 func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	Check, FollowDocuments, OnlyAtSchedule, PatchScan, Paused, Scan, Strict kit.Bool
+
+	Limit, Offset kit.Int
+
+	Baseline, Description, File, Host, Severity, Timezone, User kit.String
+}]()

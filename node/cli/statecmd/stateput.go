@@ -47,8 +47,8 @@ Examples:
   fleet state put warm-cache --label role=web --schedule boot -- /opt/app/warm-cache
   fleet state put --file no-telnet.yaml` + rolloutExits,
 		Flags: kit.Flags(stateFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional"},
-			&cli.BoolFlag{Name: "paused", Usage: "also pause the association, so that nothing is rolled out"},
+			opt.File.Define("read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
+			opt.Paused.Define("also pause the association, so that nothing is rolled out"),
 		}, kit.OwnerFlag(), followFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 0, -1, e.statePut)
 }
@@ -56,25 +56,25 @@ Examples:
 // stateFlags define the content of an association.
 func stateFlags() []cli.Flag {
 	return kit.Flags([]cli.Flag{
-		&cli.StringFlag{Name: "schedule", Usage: "`WHEN` hosts apply it: rate(...), cron(...), boot or once (default " + association.DefaultSchedule + ")"},
-		&cli.StringFlag{Name: "timezone", Usage: "IANA time `ZONE` of a cron() schedule, such as Europe/Berlin (default UTC)"},
-		&cli.IntFlag{Name: "offset", Usage: "run `N` days after each cron() date, 1 to 6"},
-		&cli.BoolFlag{Name: "only-at-schedule", Usage: "run only at the cron() times: a change has no rollout or canary, and missed runs are skipped"},
-		&cli.StringFlag{Name: "severity", Usage: "compliance `SEVERITY`: critical, high, medium, low, informational or unspecified"},
-		&cli.StringFlag{Name: "description", Usage: "`TEXT` to store with the association"},
+		stored.Opt.Schedule.Define("`WHEN` hosts apply it: rate(...), cron(...), boot or once (default " + association.DefaultSchedule + ")"),
+		opt.Timezone.Define("IANA time `ZONE` of a cron() schedule, such as Europe/Berlin (default UTC)"),
+		opt.Offset.Define("run `N` days after each cron() date, 1 to 6"),
+		opt.OnlyAtSchedule.Define("run only at the cron() times: a change has no rollout or canary, and missed runs are skipped"),
+		opt.Severity.Define("compliance `SEVERITY`: critical, high, medium, low, informational or unspecified"),
+		opt.Description.Define("`TEXT` to store with the association"),
 	}, kit.SelectFlags(), []cli.Flag{
-		&cli.StringFlag{Name: "document", Usage: "apply the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"},
+		sending.Opt.Document.Define("apply the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
 	}, sending.DocumentFlags()[1:], []cli.Flag{
-		&cli.BoolFlag{Name: "check", Usage: "report drift without correcting it; short for Check=True"},
-		&cli.BoolFlag{Name: "follow-documents", Usage: "roll out each new default version of the document; its editors can then act as the owner"},
-		&cli.BoolFlag{Name: "patch-scan", Aliases: []string{"scan"}, Usage: "scan for missing patches"},
-		&cli.StringFlag{Name: "baseline", Usage: "scan with the patch baseline `NAME` instead of each host's own"},
+		opt.Check.Define("report drift without correcting it; short for Check=True"),
+		opt.FollowDocuments.Define("roll out each new default version of the document; its editors can then act as the owner"),
+		opt.PatchScan.Define("scan for missing patches", "scan"),
+		opt.Baseline.Define("scan with the patch baseline `NAME` instead of each host's own"),
 	}, windowcmd.TaskScriptFlags(), []cli.Flag{
-		&cli.StringFlag{Name: "user", Aliases: []string{"u", "run-as"}, Usage: "run the document or command as `USER` instead of root"},
-		&cli.StringFlag{Name: "timeout", Usage: "time out on each host after `DURATION` (default 30m for a scan, 1h for a command)"},
-		&cli.StringFlag{Name: "canary", Usage: "roll out to `N` hosts first, or to named ones, and continue only if they succeed (default 1)"},
-		&cli.StringFlag{Name: "concurrency", Usage: "roll out to at most `N` or N% of the hosts at a time (default 10%)"},
-		&cli.StringFlag{Name: "max-errors", Usage: "fail the rollout once more than `N` or N% of the hosts have failed (default 10%)"},
+		opt.User.Define("run the document or command as `USER` instead of root", "u", "run-as"),
+		kit.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for a scan, 1h for a command)"),
+		sending.Opt.Canary.Define("roll out to `N` hosts first, or to named ones, and continue only if they succeed (default 1)"),
+		sending.Opt.Concurrency.Define("roll out to at most `N` or N% of the hosts at a time (default 10%)"),
+		sending.Opt.MaxErrors.Define("fail the rollout once more than `N` or N% of the hosts have failed (default 10%)"),
 	})
 }
 
@@ -99,7 +99,7 @@ func (e *CLI) readAssociation(c *cli.Context) (in stored.PutInput[fleet.Associat
 }
 
 func (e *CLI) associationOfFlags(c *cli.Context, line stored.PutLine) (*fleet.Association, error) {
-	if err := checkStateFlags(c, len(line.Command) > 0 || c.IsSet("script")); err != nil {
+	if err := checkStateFlags(c, len(line.Command) > 0 || sending.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
 	hosts, tasks, err := windowcmd.On(e.Env).TasksOfFlags(c, line)
@@ -107,13 +107,13 @@ func (e *CLI) associationOfFlags(c *cli.Context, line stored.PutLine) (*fleet.As
 		return nil, err
 	}
 	a := &fleet.Association{
-		Description: c.String("description"), Schedule: c.String("schedule"), ScheduleTimezone: c.String("timezone"), ScheduleOffset: c.Int("offset"),
-		ApplyOnlyAtCronInterval: c.Bool("only-at-schedule"), ComplianceSeverity: c.String("severity"),
+		Description: opt.Description.Get(c), Schedule: stored.Opt.Schedule.Get(c), ScheduleTimezone: opt.Timezone.Get(c), ScheduleOffset: opt.Offset.Get(c),
+		ApplyOnlyAtCronInterval: opt.OnlyAtSchedule.Get(c), ComplianceSeverity: opt.Severity.Get(c),
 	}
 	t := &tasks[0]
 	t.Targets = hosts
-	association.SetTask(a, t, c.IsSet("canary") && t.CanaryHosts == nil)
-	if c.Bool("check") {
+	association.SetTask(a, t, sending.Opt.Canary.IsSet(c) && t.CanaryHosts == nil)
+	if opt.Check.Get(c) {
 		if slices.ContainsFunc(slices.Collect(maps.Keys(a.Parameters)), func(name string) bool { return strings.EqualFold(name, "Check") }) {
 			return nil, kit.Usagef("--check and the parameter Check set the same value: remove one")
 		}
@@ -124,7 +124,7 @@ func (e *CLI) associationOfFlags(c *cli.Context, line stored.PutLine) (*fleet.As
 
 // checkStateFlags rejects missing flags, and flags that would have no effect.
 func checkStateFlags(c *cli.Context, command bool) error {
-	scan, document := c.Bool("scan"), c.IsSet("document")
+	scan, document := opt.Scan.Get(c), sending.Opt.Document.IsSet(c)
 	switch {
 	case !scan && !document && !command:
 		return kit.Usagef("the association has nothing to apply").WithHint("add --document NAME, --script FILE, --patch-scan or -- COMMAND; put replaces the whole association")
@@ -132,11 +132,12 @@ func checkStateFlags(c *cli.Context, command bool) error {
 		return kit.Usagef("specify only one of --document, --patch-scan and a command").WithHint("to apply several steps, put them in a document")
 	}
 	return stored.CheckTaskFlags(c, []stored.FlagGroup{
-		stored.Require("baseline", "--patch-scan", scan),
-		stored.Require("param param-file param-from follow-documents check", "--document", document),
-		stored.Require("shell env workdir args", "a command", command),
-		stored.Require("user", "--document or a command", document || command),
-		stored.Require("timeout", "--patch-scan or a command", scan || command),
+		stored.Require("--patch-scan", scan, opt.Baseline),
+		stored.Require("--document", document,
+			sending.Opt.Param, sending.Opt.ParamFile, sending.Opt.ParamFrom, opt.FollowDocuments, opt.Check),
+		stored.Require("a command", command, sending.Opt.Shell, sending.Opt.Env, sending.Opt.Workdir, kit.Opt.Args),
+		stored.Require("--document or a command", document || command, opt.User),
+		stored.Require("--patch-scan or a command", scan || command, kit.Opt.Timeout),
 	})
 }
 
@@ -154,7 +155,7 @@ func (e *CLI) statePut(c *cli.Context) error {
 		if err != nil {
 			return in.Explain(err)
 		}
-		pause := c.Bool("paused") || in.Paused
+		pause := opt.Paused.Get(c) || in.Paused
 		if err := e.confirmImpact(c, in.Name, associations.ImpactOf(c.Context, api, in.Name, a, cmp.Or(owner, in.Owner)), pause); err != nil {
 			return err
 		}
@@ -202,7 +203,7 @@ func (e *CLI) afterPut(c *cli.Context, api *client.Client, a *fleet.Association,
 	if err != nil {
 		return fmt.Errorf("version %d is stored, but cannot be read back: %w", done.Version, err)
 	}
-	if c.String("output") == kit.FormTable {
+	if kit.Opt.Output.Get(c) == kit.FormTable {
 		if err := stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return "runs as " + string(v.Owner) }); err != nil {
 			return err
 		}

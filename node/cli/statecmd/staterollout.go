@@ -22,7 +22,7 @@ import (
 const maxFailures = 10 // distinct reasons that are printed
 
 func followFlags() []cli.Flag {
-	return kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "detach", Usage: "do not wait for the rollout"}}, kit.YesFlag("do not ask for confirmation"))
+	return kit.Flags([]cli.Flag{sending.Opt.Detach.Define("do not wait for the rollout")}, kit.YesFlag("do not ask for confirmation"))
 }
 
 // stateResult is the result of "state put" and "state run".
@@ -76,7 +76,7 @@ func (e *CLI) startRollout(c *cli.Context, api *client.Client, put definitions.P
 // followRollout reports the progress of a version's rollout on stderr, then prints the result
 // and returns its exit code.
 func (e *CLI) followRollout(c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
-	if c.Bool("detach") {
+	if sending.Opt.Detach.Get(c) {
 		v, err := associations.State(c.Context, api, put.Name)
 		if err != nil {
 			return err

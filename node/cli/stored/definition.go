@@ -61,11 +61,11 @@ func (e *CLI) DefinitionVerbs(n *Noun) []*cli.Command {
 	}
 	if n.BuiltIn != nil {
 		ls.Description = help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name\n  fleet NOUN ls --built-in")
-		ls.Flags = append(ls.Flags, &cli.BoolFlag{Name: "built-in", Usage: "list the built-in " + n.Name + "s instead of the stored ones"})
+		ls.Flags = append(ls.Flags, Opt.BuiltIn.Define("list the built-in "+n.Name+"s instead of the stored ones"))
 	}
 	return []*cli.Command{
 		kit.Leaf(ls, 0, most, func(c *cli.Context) error {
-			if c.Bool("built-in") {
+			if Opt.BuiltIn.Get(c) {
 				return e.builtInLs(c, n)
 			}
 			return ofNoun(e.definitionLs)(c)
@@ -78,7 +78,7 @@ labeled "default", or else the newest.
 Examples:
   fleet NOUN show EXAMPLE
   fleet NOUN show EXAMPLE:2 --content > old`),
-			Flags: append(kit.ReadFlags(), &cli.BoolFlag{Name: "content", Usage: "print only the content, byte for byte"}),
+			Flags: append(kit.ReadFlags(), Opt.Content.Define("print only the content, byte for byte")),
 		}, 1, 1, func(c *cli.Context) error { return e.definitionShow(c, n) }),
 		kit.Leaf(&cli.Command{
 			Name: "versions", Aliases: []string{"history"}, ArgsUsage: "NAME", Usage: "list the versions of a " + n.Name + " and their authors",
@@ -102,9 +102,9 @@ Examples:
   fleet NOUN label EXAMPLE:3 default
   fleet NOUN label EXAMPLE prod
   fleet NOUN label EXAMPLE prod --remove`),
-			Flags: kit.Flags([]cli.Flag{&cli.BoolFlag{Name: "remove", Usage: "remove the labels"}}, kit.ClientFlags(), kit.TimeoutFlag()),
+			Flags: kit.Flags([]cli.Flag{Opt.Remove.Define("remove the labels")}, kit.ClientFlags(), kit.TimeoutFlag()),
 		}, 2, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
-			changed, err := definitions.Label(c.Context, api, n.Type, c.Args().First(), c.Args().Tail(), c.Bool("remove"))
+			changed, err := definitions.Label(c.Context, api, n.Type, c.Args().First(), c.Args().Tail(), Opt.Remove.Get(c))
 			if name, _ := fleet.CutSelector(c.Args().First()); changed && err == nil && n.Type == folder.Document {
 				e.NoteStaleRoles(c, api, []string{name}, nil)
 			}
@@ -118,7 +118,7 @@ Examples:
 }
 
 func (e *CLI) definitionLs(c *cli.Context, api *client.Client, n *Noun) error {
-	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: n.Type, Path: c.Args().First(), Contents: n.Cells != nil && c.String("output") == kit.FormTable})
+	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: n.Type, Path: c.Args().First(), Contents: n.Cells != nil && kit.Opt.Output.Get(c) == kit.FormTable})
 	if err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func (e *CLI) definitionShow(c *cli.Context, n *Noun) (err error) {
 	if err != nil {
 		return err
 	}
-	if c.Bool("content") {
+	if Opt.Content.Get(c) {
 		_, err := e.Out.Write(v.Bytes())
 		return err
 	}
@@ -257,7 +257,7 @@ func (e *CLI) DefinitionRm(c *cli.Context, api *client.Client, n *Noun) error {
 // PutFiles puts the files that are named as definitions of one type. check says what is
 // wrong with one, or else what it is, in a line.
 func (e *CLI) PutFiles(c *cli.Context, n *Noun, checkName func(string) error, check func(path string, content []byte) (string, error)) error {
-	if c.IsSet("name") && c.NArg() > 1 {
+	if Opt.Name.IsSet(c) && c.NArg() > 1 {
 		return kit.Usagef("--name requires a single file, got %d", c.NArg())
 	}
 	var items []client.Change
@@ -267,7 +267,7 @@ func (e *CLI) PutFiles(c *cli.Context, n *Noun, checkName func(string) error, ch
 		if err != nil {
 			return err
 		}
-		if name = kit.FirstOf(c.String("name"), name); name == "" {
+		if name = kit.FirstOf(Opt.Name.Get(c), name); name == "" {
 			return kit.Usagef("--name is required to read a %s from stdin", n.Name).WithHint("fleet %s put --name NAME -", n.Name)
 		}
 		if err := checkName(name); err != nil {

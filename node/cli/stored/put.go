@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -84,19 +85,20 @@ func ReadPutFile[T any](e *CLI, l PutLine, parse func(content []byte) (PutInput[
 
 // FlagGroup is flags that have an effect only if a condition is met.
 type FlagGroup struct {
-	flags, requires string
-	met             bool
+	flags    []string
+	requires string
+	met      bool
 }
 
 // CheckTaskFlags rejects empty flags, and flags that would have no effect.
 func CheckTaskFlags(c *cli.Context, groups []FlagGroup) error {
-	for _, name := range []string{"schedule", "canary", "document", "script", "runbook", "each"} {
+	for _, name := range kit.FlagNames(Opt.Schedule, sending.Opt.Canary, sending.Opt.Document, sending.Opt.Script, Opt.Runbook, Opt.Each) {
 		if c.IsSet(name) && strings.TrimSpace(c.String(name)) == "" {
 			return kit.Usagef("--%s is empty", name)
 		}
 	}
 	for _, group := range groups {
-		for name := range strings.FieldsSeq(group.flags) {
+		for _, name := range group.flags {
 			if c.IsSet(name) && !group.met {
 				return kit.Usagef("--%s requires %s", name, group.requires)
 			}
@@ -118,4 +120,6 @@ func (e *CLI) ForNames(action func(*cli.Context, *client.Client) error) cli.Acti
 }
 
 // Require returns flags that can be given only if a condition is met.
-func Require(flags, requires string, met bool) FlagGroup { return FlagGroup{flags, requires, met} }
+func Require(requires string, met bool, flags ...kit.Flag) FlagGroup {
+	return FlagGroup{kit.FlagNames(flags...), requires, met}
+}

@@ -8,3 +8,10 @@ type CLI struct{ *kit.Env }
 
 // On returns the CLI of an invocation.
 func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// Opt has the flags that this package reads or defines.
+var Opt = kit.Bind[struct {
+	BuiltIn, Content, Remove kit.Bool
+
+	Each, Name, Runbook, Schedule kit.String
+}]()

@@ -47,13 +47,13 @@ Examples:
   fleet freeze put launch --from 2027-06-01T18:00 --until 2027-06-03 --timezone Europe/Berlin --window 'prod-*'
   fleet freeze put holidays --calendar holidays.ics --timezone America/New_York` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			&cli.StringFlag{Name: "from", Usage: "start at the date or time `WHEN` (default: today)"},
-			&cli.StringFlag{Name: "until", Usage: "end at the time `WHEN`; a date includes that whole day"},
-			&cli.StringFlag{Name: "calendar", Usage: "import the events of the iCalendar `FILE`; - is stdin"},
-			&cli.StringFlag{Name: "horizon", Usage: "expand recurring events up to the date `WHEN` (default: the end of the year after next)"},
-			&cli.StringFlag{Name: "timezone", Usage: "time `ZONE` of dates and times, such as Europe/Berlin (default: UTC)"},
-			&cli.StringSliceFlag{Name: "window", Usage: "freeze only the windows that match `PATTERN`, such as 'prod-*'; comma-separated or repeated (default: all)"},
-			&cli.StringFlag{Name: "description", Usage: "describe the freeze with `TEXT`"},
+			opt.From.Define("start at the date or time `WHEN` (default: today)"),
+			kit.Opt.Until.Define("end at the time `WHEN`; a date includes that whole day"),
+			opt.Calendar.Define("import the events of the iCalendar `FILE`; - is stdin"),
+			opt.Horizon.Define("expand recurring events up to the date `WHEN` (default: the end of the year after next)"),
+			opt.Timezone.Define("time `ZONE` of dates and times, such as Europe/Berlin (default: UTC)"),
+			opt.Window.Define("freeze only the windows that match `PATTERN`, such as 'prod-*'; comma-separated or repeated (default: all)"),
+			opt.Description.Define("describe the freeze with `TEXT`"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, e.freezePut)
 	ls := kit.Leaf(&cli.Command{
@@ -80,35 +80,35 @@ Examples:
 
 // freezeFromFlags returns the freeze that the flags describe, and notes about it.
 func (e *CLI) freezeFromFlags(c *cli.Context) (f *fleet.Freeze, notes []string, err error) {
-	switch imported := c.IsSet("calendar"); {
-	case imported && (c.IsSet("from") || c.IsSet("until")):
+	switch imported := opt.Calendar.IsSet(c); {
+	case imported && (opt.From.IsSet(c) || kit.Opt.Until.IsSet(c)):
 		return nil, nil, kit.Usagef("--calendar cannot be used with --from or --until").WithHint("to limit recurring events, use --horizon")
-	case !imported && c.IsSet("horizon"):
+	case !imported && opt.Horizon.IsSet(c):
 		return nil, nil, kit.Usagef("--horizon requires --calendar")
-	case !imported && !c.IsSet("until"):
+	case !imported && !kit.Opt.Until.IsSet(c):
 		return nil, nil, kit.Usagef("specify the period with --until, or use --calendar").WithHint("for example: --from 2027-12-20 --until 2028-01-03")
 	}
-	zone, err := schedule.Zone(strings.TrimSpace(c.String("timezone")))
+	zone, err := schedule.Zone(strings.TrimSpace(opt.Timezone.Get(c)))
 	if err != nil {
 		return nil, nil, kit.Usagef("--timezone: %v", err).WithHint("use a name such as Europe/Berlin or UTC")
 	}
-	f = &fleet.Freeze{Description: c.String("description")}
-	for _, patterns := range c.StringSlice("window") {
+	f = &fleet.Freeze{Description: opt.Description.Get(c)}
+	for _, patterns := range opt.Window.Get(c) {
 		for pattern := range strings.SplitSeq(patterns, ",") {
 			f.Windows = append(f.Windows, strings.TrimSpace(pattern))
 		}
 	}
 	slices.Sort(f.Windows)
 	f.Windows = slices.Compact(f.Windows)
-	if c.IsSet("calendar") {
+	if opt.Calendar.IsSet(c) {
 		f.Periods, notes, err = e.calendarPeriods(c, zone)
 	} else {
 		from := e.Now().In(zone).Format(time.DateOnly)
-		if c.IsSet("from") {
-			from = c.String("from")
+		if opt.From.IsSet(c) {
+			from = opt.From.Get(c)
 		}
 		f.Periods = make([]fleet.FreezePeriod, 1)
-		f.Periods[0], err = window.ParsePeriod(from, c.String("until"), zone)
+		f.Periods[0], err = window.ParsePeriod(from, kit.Opt.Until.Get(c), zone)
 	}
 	if err == nil {
 		_, err = freezes.Check(c.Args().First(), f)
@@ -116,15 +116,15 @@ func (e *CLI) freezeFromFlags(c *cli.Context) (f *fleet.Freeze, notes []string, 
 	if named, ok := errors.AsType[*window.FieldError](err); ok {
 		return nil, nil, kit.Usagef("--%s: %v", strings.TrimSuffix(strings.ToLower(named.Field), "s"), named.Err)
 	}
-	if fleet.KindOf(err) == fleet.TooLarge && c.IsSet("calendar") {
+	if fleet.KindOf(err) == fleet.TooLarge && opt.Calendar.IsSet(c) {
 		return nil, nil, kit.Usagef("the calendar is too large for one freeze: %v", err).WithHint("use an earlier --horizon, or export only the freeze events")
 	}
 	return f, notes, err
 }
 
 func (e *CLI) calendarPeriods(c *cli.Context, zone *time.Location) (_ []fleet.FreezePeriod, notes []string, _ error) {
-	now, path := e.Now().In(zone), c.String("calendar")
-	horizon := kit.FirstOf(c.String("horizon"), fmt.Sprintf("%d-12-31", now.Year()+2))
+	now, path := e.Now().In(zone), opt.Calendar.Get(c)
+	horizon := kit.FirstOf(opt.Horizon.Get(c), fmt.Sprintf("%d-12-31", now.Year()+2))
 	span, err := window.ParsePeriod("1970-01-01", horizon, zone) // only its end matters
 	if err != nil {
 		return nil, nil, window.In("Horizon", errors.Unwrap(err))
@@ -140,7 +140,7 @@ func (e *CLI) calendarPeriods(c *cli.Context, zone *time.Location) (_ []fleet.Fr
 		return nil, nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
 	options := icalendar.Options{Now: now, Horizon: span.Until}
-	if c.String("timezone") != "" {
+	if opt.Timezone.Get(c) != "" {
 		options.Zone = zone
 	}
 	calendar, err := icalendar.Read(b, options)
@@ -173,7 +173,7 @@ func (e *CLI) freezePut(c *cli.Context) error {
 	now := e.Now()
 	if remaining := freezes.Remaining(f, now); len(remaining) == 0 {
 		notes = append(notes, "the freeze has no effect, because it has no current or future period")
-	} else if _, local := now.Zone(); local != 0 && !c.IsSet("timezone") && strings.HasSuffix(periodTime(remaining[0].From), "UTC") {
+	} else if _, local := now.Zone(); local != 0 && !opt.Timezone.IsSet(c) && strings.HasSuffix(periodTime(remaining[0].From), "UTC") {
 		notes = append(notes, "times are in UTC; for local time, use --timezone")
 	}
 	return e.Connected(func(c *cli.Context, api *client.Client) error {

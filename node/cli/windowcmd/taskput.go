@@ -22,21 +22,23 @@ import (
 
 // ReadPutLine reads the arguments of a put. content are the flags that a file replaces.
 func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (stored.PutLine, error) {
-	l, words := stored.PutLine{Noun: noun, Path: c.String("file")}, c.Args().Slice()
+	l, words := stored.PutLine{Noun: noun, Path: opt.File.Get(c)}, c.Args().Slice()
 	if i := slices.Index(words, "--"); i >= 0 {
 		words, l.Command = words[:i], words[i+1:]
 	}
 	if len(words) > 0 {
 		l.Name, l.Parameters = words[0], words[1:]
 	}
-	if !c.IsSet("file") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(l.Name)) {
+	if !opt.File.IsSet(c) && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(l.Name)) {
 		l.Path, l.Name = l.Name, "" // as in "fleet document put FILE"
 	}
-	if i := slices.IndexFunc(l.Parameters, func(w string) bool { return !c.IsSet("document") && !c.IsSet("runbook") || !strings.Contains(w, "=") }); i >= 0 {
+	if i := slices.IndexFunc(l.Parameters, func(w string) bool {
+		return !sending.Opt.Document.IsSet(c) && !stored.Opt.Runbook.IsSet(c) || !strings.Contains(w, "=")
+	}); i >= 0 {
 		return l, kit.Usagef("unexpected argument %.80q", l.Parameters[i]).WithHint("put a command after --, and separate hosts with commas: --node web1,web2")
 	}
 	defined := len(l.Command) > 0 || slices.ContainsFunc(content, func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
-	switch l.OwnerOnly = !defined && c.IsSet("owner"); {
+	switch l.OwnerOnly = !defined && kit.Opt.Owner.IsSet(c); {
 	case l.Path != "" && defined:
 		return l, kit.Usagef("%s defines the whole %s: only --owner and --paused can be added", l.Path, noun)
 	case l.Path == "" && l.Name == "":
@@ -47,17 +49,17 @@ func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (stored.PutLin
 
 func TaskScriptFlags() []cli.Flag {
 	return kit.Flags([]cli.Flag{
-		&cli.StringFlag{Name: "script", Usage: "run the script in `FILE` (- for stdin); the words after -- are its arguments"},
-		&cli.StringFlag{Name: "shell", Value: run.Auto, Usage: "`SHELL` for the command: auto, sh, bash or powershell"},
-		&cli.GenericFlag{Name: "env", Aliases: []string{"e"}, Value: &kit.RawValues{}, Usage: "set the command's environment variable `NAME=VALUE`; repeatable; not for secrets"},
-		&cli.StringFlag{Name: "workdir", Usage: "run the command in `DIRECTORY`"},
+		sending.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
+		sending.Opt.Shell.Default(run.Auto).Define("`SHELL` for the command: auto, sh, bash or powershell"),
+		sending.Opt.Env.Define("set the command's environment variable `NAME=VALUE`; repeatable; not for secrets", "e"),
+		sending.Opt.Workdir.Define("run the command in `DIRECTORY`"),
 	}, kit.ArgsFlag())
 }
 
 // TasksOfFlags returns the hosts and the tasks that the flags define, with their rate control.
 func (e *CLI) TasksOfFlags(c *cli.Context, l stored.PutLine) ([]fleet.WindowTarget, []fleet.WindowTask, error) {
 	var selected []fleet.WindowTarget
-	if onlyRunbook := c.IsSet("runbook") && !c.Bool("patch") && !c.Bool("scan") && !c.IsSet("script") && len(l.Command) == 0; !onlyRunbook || c.IsSet("each") {
+	if onlyRunbook := stored.Opt.Runbook.IsSet(c) && !opt.Patch.Get(c) && !opt.Scan.Get(c) && !sending.Opt.Script.IsSet(c) && len(l.Command) == 0; !onlyRunbook || stored.Opt.Each.IsSet(c) {
 		hosts, err := kit.ReadSelection(c)
 		if err != nil {
 			return nil, nil, err
@@ -74,13 +76,13 @@ func (e *CLI) TasksOfFlags(c *cli.Context, l stored.PutLine) ([]fleet.WindowTarg
 	}
 	for i := range tasks {
 		t := &tasks[i]
-		if t.Priority, t.StopOnFailure = i+1, c.Bool("stop-on-failure"); !windows.RunsOnce(t) {
-			t.MaxConcurrency, t.MaxErrors = c.String("concurrency"), c.String("max-errors")
+		if t.Priority, t.StopOnFailure = i+1, opt.StopOnFailure.Get(c); !windows.RunsOnce(t) {
+			t.MaxConcurrency, t.MaxErrors = sending.Opt.Concurrency.Get(c), sending.Opt.MaxErrors.Get(c)
 		}
 		if t.Runbook != "" {
 			continue
 		}
-		if t.DeliverWithin = c.String("deliver-within"); c.IsSet("canary") {
+		if t.DeliverWithin = sending.Opt.DeliverWithin.Get(c); sending.Opt.Canary.IsSet(c) {
 			t.Canary = canary.Canary
 		}
 		if canary.CanarySets != nil {

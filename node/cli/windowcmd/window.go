@@ -48,7 +48,7 @@ Examples:
   fleet window show sunday
   fleet window show sunday --content > sunday.yaml
   fleet window show 5f0c1a2e` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), &cli.BoolFlag{Name: "content", Usage: `print the window as a file for "fleet window put"`}),
+				Flags: append(kit.ReadFlags(), stored.Opt.Content.Define(`print the window as a file for "fleet window put"`)),
 			}, 1, 1, stored.On(e.Env).ForNames(e.windowShow)),
 			kit.Leaf(&cli.Command{
 				Name: "next", ArgsUsage: "[NAME]", Usage: "list the upcoming runs of one window or of all",
@@ -58,7 +58,7 @@ are marked.
 Examples:
   fleet window next
   fleet window next sunday --limit 52` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), &cli.IntFlag{Name: "limit", Value: 10, Usage: "list `N` runs, up to 1000 (default 10)"}),
+				Flags: append(kit.ReadFlags(), opt.Limit.Default(10).Define("list `N` runs, up to 1000 (default 10)")),
 			}, 0, 1, stored.On(e.Env).ForNames(e.windowNext)),
 			kit.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
@@ -77,7 +77,7 @@ zone, or in yours for a rollout or a deleted window.
 Examples:
   fleet window history sunday
   fleet window history --limit 0 -o json` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), &cli.IntFlag{Name: "limit", Value: 20, Usage: "list at most `N` runs; 0 lists all (default 20)"}),
+				Flags: append(kit.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
 			}, 0, 1, stored.On(e.Env).ForNames(e.windowHistory)),
 			kit.Leaf(&cli.Command{
 				Name: "run", ArgsUsage: "NAME", Usage: "start a window now and wait for its result",
@@ -90,8 +90,8 @@ Examples:
   fleet window run sunday
   fleet window run sunday --detach --ignore-freeze` + runExits,
 				Flags: kit.Flags([]cli.Flag{
-					&cli.BoolFlag{Name: "detach", Usage: "print the ID of the run and do not wait"},
-					&cli.BoolFlag{Name: "ignore-freeze", Usage: "start even during a change freeze; requires DefineFreeze"},
+					sending.Opt.Detach.Define("print the ID of the run and do not wait"),
+					opt.IgnoreFreeze.Define("start even during a change freeze; requires DefineFreeze"),
 				}, kit.OutputFlag(), kit.ClientFlags()),
 			}, 1, 1, stored.On(e.Env).ForNames(e.windowRun)),
 			kit.Leaf(&cli.Command{
@@ -158,7 +158,7 @@ func (e *CLI) windowLs(c *cli.Context, api *client.Client) error {
 
 func (e *CLI) windowShow(c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
-	if c.Bool("content") {
+	if stored.Opt.Content.Get(c) {
 		w, err := windows.Content(c.Context, api, name)
 		if err == nil {
 			_, err = e.Out.Write(folder.WriteWindow(name, w))
@@ -181,7 +181,7 @@ func (e *CLI) windowShow(c *cli.Context, api *client.Client) error {
 }
 
 func (e *CLI) windowNext(c *cli.Context, api *client.Client) error {
-	limit := c.Int("limit")
+	limit := opt.Limit.Get(c)
 	if limit < 1 || limit > maxUpcoming {
 		return kit.Usagef("invalid --limit %d: expected 1 to %d", limit, maxUpcoming)
 	}

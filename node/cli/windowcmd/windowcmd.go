@@ -8,3 +8,16 @@ type CLI struct{ *kit.Env }
 
 // On returns the CLI of an invocation.
 func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	FollowDocuments, IgnoreFreeze, Patch, Paused, Scan, StopOnFailure kit.Bool
+
+	Limit, Offset kit.Int
+
+	Like, Via, Window kit.List
+
+	After, AllowRemove, Baseline, Before, Calendar, Cutoff, Description, Duration, EndDate kit.String
+	File, From, Health, Horizon, Only, Reboot, StartDate, Timezone, User                   kit.String
+	Watch                                                                                  kit.String
+}]()

@@ -51,8 +51,8 @@ Examples:
   fleet window put --file sunday.yaml
   fleet window put sunday --owner patcher` + kit.RequestExits,
 		Flags: kit.Flags(windowFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the window from the YAML or JSON `FILE` (- for stdin); NAME is then optional"},
-			&cli.BoolFlag{Name: "paused", Usage: "also pause the window"},
+			opt.File.Define("read the window from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
+			opt.Paused.Define("also pause the window"),
 		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 0, -1, e.windowPut)
 }
@@ -60,40 +60,40 @@ Examples:
 // windowFlags define the content of a window.
 func windowFlags() []cli.Flag {
 	return kit.Flags([]cli.Flag{
-		&cli.StringFlag{Name: "schedule", Usage: "`WHEN` the window opens: cron(...), rate(...) or at(...)"},
-		&cli.StringFlag{Name: "timezone", Usage: "IANA time `ZONE` of the schedule, such as Europe/Berlin (default UTC)"},
-		&cli.StringFlag{Name: "duration", Usage: "keep the window open for `DURATION`, 1m to 24h (required)"},
-		&cli.StringFlag{Name: "cutoff", Usage: "start nothing in the last `DURATION` of the window"},
-		&cli.IntFlag{Name: "offset", Usage: "open `N` days after each cron() date, 1 to 6"},
-		&cli.StringFlag{Name: "start-date", Usage: "schedule no runs before `DATE`, in ISO 8601"},
-		&cli.StringFlag{Name: "end-date", Usage: "schedule no runs after `DATE`, in ISO 8601"},
-		&cli.StringFlag{Name: "description", Usage: "`TEXT` to store with the window"},
+		stored.Opt.Schedule.Define("`WHEN` the window opens: cron(...), rate(...) or at(...)"),
+		opt.Timezone.Define("IANA time `ZONE` of the schedule, such as Europe/Berlin (default UTC)"),
+		opt.Duration.Define("keep the window open for `DURATION`, 1m to 24h (required)"),
+		opt.Cutoff.Define("start nothing in the last `DURATION` of the window"),
+		opt.Offset.Define("open `N` days after each cron() date, 1 to 6"),
+		opt.StartDate.Define("schedule no runs before `DATE`, in ISO 8601"),
+		opt.EndDate.Define("schedule no runs after `DATE`, in ISO 8601"),
+		opt.Description.Define("`TEXT` to store with the window"),
 	}, kit.SelectFlags(), []cli.Flag{
-		&cli.BoolFlag{Name: "patch", Usage: `install missing patches, as "fleet patch install" does`},
-		&cli.BoolFlag{Name: "scan", Usage: "scan for missing patches"},
-		&cli.StringFlag{Name: "baseline", Usage: "use the patch baseline `NAME` instead of each host's own"},
-		&cli.StringFlag{Name: "reboot", Usage: "reboot patched hosts `WHEN`: if-needed or never (default if-needed)"},
-		&cli.StringFlag{Name: "only", Usage: "install only packages, advisories or CVEs that match `PATTERN`; comma-separated"},
-		&cli.StringSliceFlag{Name: "like", Usage: "install the package versions that the hosts in `SET` have when the task starts"},
-		&cli.StringSliceFlag{Name: "via", Usage: "get indexes and packages from the hosts in `SET` instead of the repositories"},
-		&cli.StringFlag{Name: "allow-remove", Usage: "allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"},
-		&cli.StringFlag{Name: "before", Usage: "run the script `FILE` on each host before installing patches"},
-		&cli.StringFlag{Name: "after", Usage: "run the script `FILE` on each host after installing patches"},
+		opt.Patch.Define(`install missing patches, as "fleet patch install" does`),
+		opt.Scan.Define("scan for missing patches"),
+		opt.Baseline.Define("use the patch baseline `NAME` instead of each host's own"),
+		opt.Reboot.Define("reboot patched hosts `WHEN`: if-needed or never (default if-needed)"),
+		opt.Only.Define("install only packages, advisories or CVEs that match `PATTERN`; comma-separated"),
+		opt.Like.Define("install the package versions that the hosts in `SET` have when the task starts"),
+		opt.Via.Define("get indexes and packages from the hosts in `SET` instead of the repositories"),
+		opt.AllowRemove.Define("allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"),
+		opt.Before.Define("run the script `FILE` on each host before installing patches"),
+		opt.After.Define("run the script `FILE` on each host after installing patches"),
 		patchcmd.HealthFlag(),
-		&cli.StringFlag{Name: "watch", Usage: "require previously running services to stay up for `DURATION` after patching, up to 10m"},
-		&cli.StringFlag{Name: "document", Usage: "run the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"},
-		&cli.StringFlag{Name: "runbook", Usage: "run the runbook `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"},
-		&cli.StringFlag{Name: "each", Usage: "run the runbook once for each host, with the host's ID as `PARAMETER`"},
+		opt.Watch.Define("require previously running services to stay up for `DURATION` after patching, up to 10m"),
+		sending.Opt.Document.Define("run the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
+		stored.Opt.Runbook.Define("run the runbook `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
+		stored.Opt.Each.Define("run the runbook once for each host, with the host's ID as `PARAMETER`"),
 	}, sending.DocumentFlags()[1:], []cli.Flag{
-		&cli.BoolFlag{Name: "follow-documents", Usage: "use the default version of each document at each run; its editors can then act as the owner"},
+		opt.FollowDocuments.Define("use the default version of each document at each run; its editors can then act as the owner"),
 	}, TaskScriptFlags(), []cli.Flag{
-		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the document and the command as `USER` instead of root"},
-		&cli.StringFlag{Name: "timeout", Usage: "time out on each host after `DURATION` (default 30m for patches, 1h for the command)"},
-		&cli.StringFlag{Name: "concurrency", Usage: "run on at most `N` or N% of the hosts at a time (default 10% for --patch, 50 for --scan, otherwise all)"},
-		&cli.StringFlag{Name: "max-errors", Usage: "start no more hosts once more than `N` or N% have failed (default 0 for --patch, otherwise no limit)"},
-		&cli.StringFlag{Name: "canary", Usage: "start with `N` hosts, or named ones, and continue only if they succeed (default 1 for --patch, otherwise 0)"},
-		&cli.StringFlag{Name: "deliver-within", Usage: "wait `DURATION` (30s or more) for offline hosts instead of skipping them"},
-		&cli.BoolFlag{Name: "stop-on-failure", Usage: "skip the remaining tasks once one has failed on any host"},
+		opt.User.Define("run the document and the command as `USER` instead of root", "u"),
+		kit.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for patches, 1h for the command)"),
+		sending.Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default 10% for --patch, 50 for --scan, otherwise all)"),
+		sending.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default 0 for --patch, otherwise no limit)"),
+		sending.Opt.Canary.Define("start with `N` hosts, or named ones, and continue only if they succeed (default 1 for --patch, otherwise 0)"),
+		sending.Opt.DeliverWithin.Define("wait `DURATION` (30s or more) for offline hosts instead of skipping them"),
+		opt.StopOnFailure.Define("skip the remaining tasks once one has failed on any host"),
 	})
 }
 
@@ -142,7 +142,7 @@ func (e *CLI) readWindow(c *cli.Context) (in stored.PutInput[fleet.Window], _ er
 }
 
 func (e *CLI) windowOfFlags(c *cli.Context, line stored.PutLine) (*fleet.Window, error) {
-	if err := checkWindowFlags(c, len(line.Command) > 0 || c.IsSet("script")); err != nil {
+	if err := checkWindowFlags(c, len(line.Command) > 0 || sending.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
 	hosts, tasks, err := e.TasksOfFlags(c, line)
@@ -150,15 +150,15 @@ func (e *CLI) windowOfFlags(c *cli.Context, line stored.PutLine) (*fleet.Window,
 		return nil, err
 	}
 	return &fleet.Window{
-		Description: c.String("description"), Schedule: c.String("schedule"), ScheduleTimezone: c.String("timezone"), ScheduleOffset: c.Int("offset"),
-		StartDate: c.String("start-date"), EndDate: c.String("end-date"), Duration: c.String("duration"), Cutoff: c.String("cutoff"), Tasks: tasks,
+		Description: opt.Description.Get(c), Schedule: stored.Opt.Schedule.Get(c), ScheduleTimezone: opt.Timezone.Get(c), ScheduleOffset: opt.Offset.Get(c),
+		StartDate: opt.StartDate.Get(c), EndDate: opt.EndDate.Get(c), Duration: opt.Duration.Get(c), Cutoff: opt.Cutoff.Get(c), Tasks: tasks,
 		Targets: hosts,
 	}, nil
 }
 
 // checkWindowFlags rejects missing flags, and flags that would have no effect.
 func checkWindowFlags(c *cli.Context, command bool) error {
-	install, scan, document, runbook := c.Bool("patch"), c.Bool("scan"), c.IsSet("document"), c.IsSet("runbook")
+	install, scan, document, runbook := opt.Patch.Get(c), opt.Scan.Get(c), sending.Opt.Document.IsSet(c), stored.Opt.Runbook.IsSet(c)
 	onHosts := install || scan || document || command
 	switch {
 	case document && runbook:
@@ -167,51 +167,54 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 		return kit.Usagef("the window has no task").WithHint("add --patch, --scan, --document NAME, --runbook NAME, --script FILE or -- COMMAND; put replaces the whole window")
 	case install && scan:
 		return kit.Usagef("--scan cannot be used with --patch, which also scans")
-	case !c.IsSet("duration"):
+	case !opt.Duration.IsSet(c):
 		return kit.Usagef("--duration is required").WithHint("for example, --duration 3h")
 	}
 	return stored.CheckTaskFlags(c, []stored.FlagGroup{
-		stored.Require("offset start-date end-date", "--schedule", c.IsSet("schedule")),
-		stored.Require("reboot only allow-remove before after health watch like", "--patch", install),
-		stored.Require("baseline via", "--patch or --scan", install || scan),
-		stored.Require("param param-file param-from follow-documents", "--document or --runbook", document || runbook),
-		stored.Require("each", "--runbook", runbook),
-		stored.Require(kit.SelectFlagNames+" concurrency max-errors", "--each with --runbook", onHosts || c.IsSet("each")),
-		stored.Require("canary deliver-within", "--patch, --scan, --document or a command", onHosts),
-		stored.Require("shell env workdir args", "a command", command),
-		stored.Require("user", "--document or a command", document || command),
-		stored.Require("timeout", "--patch, --scan or a command", install || scan || command),
+		stored.Require("--schedule", stored.Opt.Schedule.IsSet(c), opt.Offset, opt.StartDate, opt.EndDate),
+		stored.Require("--patch", install,
+			opt.Reboot, opt.Only, opt.AllowRemove, opt.Before, opt.After, opt.Health, opt.Watch, opt.Like),
+		stored.Require("--patch or --scan", install || scan, opt.Baseline, opt.Via),
+		stored.Require("--document or --runbook", document || runbook,
+			sending.Opt.Param, sending.Opt.ParamFile, sending.Opt.ParamFrom, opt.FollowDocuments),
+		stored.Require("--runbook", runbook, stored.Opt.Each),
+		stored.Require("--each with --runbook", onHosts || stored.Opt.Each.IsSet(c),
+			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label, sending.Opt.Concurrency, sending.Opt.MaxErrors),
+		stored.Require("--patch, --scan, --document or a command", onHosts, sending.Opt.Canary, sending.Opt.DeliverWithin),
+		stored.Require("a command", command, sending.Opt.Shell, sending.Opt.Env, sending.Opt.Workdir, kit.Opt.Args),
+		stored.Require("--document or a command", document || command, opt.User),
+		stored.Require("--patch, --scan or a command", install || scan || command, kit.Opt.Timeout),
 	})
 }
 
 // windowTasks returns the tasks that the flags define, in the order in which they run.
 func (e *CLI) windowTasks(c *cli.Context, parameters, command []string) (tasks []fleet.WindowTask, _ error) {
-	if c.Bool("patch") || c.Bool("scan") {
+	if opt.Patch.Get(c) || opt.Scan.Get(c) {
 		t, err := windowPatchTask(c)
 		if err != nil {
 			return nil, err
 		}
 		tasks = append(tasks, t)
 	}
-	if c.IsSet("document") || c.IsSet("runbook") {
+	if sending.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c) {
 		values, err := sending.DocumentParameters(kit.WithArgs(c, parameters))
 		if err != nil {
 			return nil, err
 		}
-		t := fleet.WindowTask{Name: "document", Document: c.String("document"), Parameters: values, FollowDocuments: c.Bool("follow-documents"), RunAs: c.String("user")}
-		if c.IsSet("runbook") {
-			t.Name, t.Runbook, t.TargetParameter, t.RunAs = "runbook", c.String("runbook"), c.String("each"), ""
+		t := fleet.WindowTask{Name: "document", Document: sending.Opt.Document.Get(c), Parameters: values, FollowDocuments: opt.FollowDocuments.Get(c), RunAs: opt.User.Get(c)}
+		if stored.Opt.Runbook.IsSet(c) {
+			t.Name, t.Runbook, t.TargetParameter, t.RunAs = "runbook", stored.Opt.Runbook.Get(c), stored.Opt.Each.Get(c), ""
 		}
 		tasks = append(tasks, t)
 	}
-	if len(command) > 0 || c.IsSet("script") {
+	if len(command) > 0 || sending.Opt.Script.IsSet(c) {
 		script, err := sending.On(e.Env).ScriptToRun(kit.WithArgs(c, command), run.Options{})
 		if err != nil {
 			return nil, err
 		}
 		values := maps.Clone(script.Parameters())
 		delete(values, "commands")
-		tasks = append(tasks, fleet.WindowTask{Name: "command", Script: strings.Join(script.Parameters()["commands"], "\n"), Parameters: values, RunAs: c.String("user")})
+		tasks = append(tasks, fleet.WindowTask{Name: "command", Script: strings.Join(script.Parameters()["commands"], "\n"), Parameters: values, RunAs: opt.User.Get(c)})
 	}
 	return tasks, nil
 }
@@ -222,7 +225,7 @@ func windowPatchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 		return t, err
 	}
 	t = fleet.WindowTask{Name: "patch", Patch: fleet.PatchInstall, Baseline: o.Baseline, Canary: 1, Parameters: map[string][]string{}}
-	if c.Bool("scan") {
+	if opt.Scan.Get(c) {
 		t.Name, t.Patch, t.Canary = "scan", fleet.PatchScan, 0
 	}
 	if o.Like != nil {
@@ -231,9 +234,9 @@ func windowPatchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 	if o.Via != nil {
 		t.Via = &fleet.WindowTarget{Nodes: o.Via}
 	}
-	watch, err := kit.DurationFlag(c, "watch")
+	watch, err := opt.Watch.Duration(c)
 	if err != nil || watch > 10*time.Minute {
-		return t, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", c.String("watch"))
+		return t, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", opt.Watch.Get(c))
 	}
 	for name, d := range map[string]time.Duration{"executionTimeout": o.Timeout, "WatchServices": watch} {
 		if d != 0 {
@@ -245,8 +248,8 @@ func windowPatchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 			t.Parameters[name] = []string{value}
 		}
 	}
-	for _, name := range []string{"Before", "After", "Health"} {
-		lines, err := patchcmd.PatchScript(c, strings.ToLower(name))
+	for i, name := range []string{"Before", "After", "Health"} {
+		lines, err := patchcmd.PatchScript(c, []kit.String{opt.Before, opt.After, opt.Health}[i])
 		if err != nil {
 			return t, err
 		}
@@ -279,7 +282,7 @@ func (e *CLI) windowPut(c *cli.Context) error {
 		if err := stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return "runs as " + string(d.Owner) }); err != nil {
 			return err
 		}
-		if c.String("output") == kit.FormTable {
+		if kit.Opt.Output.Get(c) == kit.FormTable {
 			writePlan(e.Out, d)
 		}
 		if d.Schedule == "" {
@@ -302,7 +305,7 @@ func (e *CLI) storeWindow(c *cli.Context, api *client.Client, in stored.PutInput
 	if e.Notes(notes); err != nil {
 		return none, err
 	}
-	if c.Bool("paused") || in.Paused {
+	if opt.Paused.Get(c) || in.Paused {
 		return windows.PutPaused(c.Context, api, in.Name, in.Content, owner, e.Now())
 	}
 	return windows.Put(c.Context, api, in.Name, in.Content, owner, e.Now())

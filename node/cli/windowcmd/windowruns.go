@@ -17,7 +17,7 @@ import (
 )
 
 func (e *CLI) windowHistory(c *cli.Context, api *client.Client) error {
-	name, limit := c.Args().First(), c.Int("limit")
+	name, limit := c.Args().First(), opt.Limit.Get(c)
 	if limit < 0 {
 		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
 	}
@@ -49,11 +49,11 @@ func runSource(r *fleet.ExecutionView) string {
 const MaxHostList = 60 // columns
 
 func (e *CLI) windowRun(c *cli.Context, api *client.Client) error {
-	id, err := windows.Start(c.Context, api, c.Args().First(), c.Bool("ignore-freeze"))
+	id, err := windows.Start(c.Context, api, c.Args().First(), opt.IgnoreFreeze.Get(c))
 	if err != nil {
 		return err
 	}
-	if c.Bool("detach") {
+	if sending.Opt.Detach.Get(c) {
 		return sending.On(e.Env).PrintStarted(c, id)
 	}
 	fmt.Fprintf(e.Err, "started run %.8s\n", kit.EscapeCell(id))

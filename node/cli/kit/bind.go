@@ -1,0 +1,148 @@
+package kit
+
+// A flag is a field of a struct. Commands define and read it through that field, so a wrong
+// name or type does not compile. A flag that the running command does not define reads as zero.
+
+import (
+	"cmp"
+	"reflect"
+	"slices"
+	"time"
+	"unicode"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/operator"
+)
+
+// Bind returns a struct of flags, each named after its field (DryRun is --dry-run) or its tag "flag".
+func Bind[Flags any]() (flags Flags) {
+	for field, value := range reflect.ValueOf(&flags).Elem().Fields() {
+		value.FieldByName("Name").SetString(cmp.Or(field.Tag.Get("flag"), flagName(field.Name)))
+	}
+	return flags
+}
+
+func flagName(field string) string {
+	var name []rune
+	for i, r := range field {
+		if i > 0 && unicode.IsUpper(r) && (!unicode.IsUpper(rune(field[i-1])) || i+1 < len(field) && unicode.IsLower(rune(field[i+1]))) {
+			name = append(name, '-')
+		}
+		name = append(name, unicode.ToLower(r))
+	}
+	return string(name)
+}
+
+// Flag is a field of any of the types below.
+type Flag interface{ name() string }
+
+type named struct{ Name string }
+
+func (f named) name() string { return f.Name }
+
+// IsSet reports whether the flag is on the command line.
+func (f named) IsSet(c *cli.Context) bool { return c.IsSet(f.Name) }
+
+// FlagNames returns the names of flags, without dashes.
+func FlagNames(flags ...Flag) []string { return operator.Map(flags, Flag.name) }
+
+// AnySet reports whether one of the flags is on the command line.
+func AnySet(c *cli.Context, flags ...Flag) bool {
+	return slices.ContainsFunc(FlagNames(flags...), c.IsSet)
+}
+
+// Bool is a flag without a value.
+type Bool struct{ named }
+
+// Define returns the flag for a command.
+func (f Bool) Define(usage string, aliases ...string) cli.Flag {
+	return &cli.BoolFlag{Name: f.Name, Usage: usage, Aliases: aliases}
+}
+
+// Get returns the value.
+func (f Bool) Get(c *cli.Context) bool { return c.Bool(f.Name) }
+
+// String is a flag with one value.
+type String struct {
+	named
+	value string
+}
+
+// Define returns the flag for a command.
+func (f String) Define(usage string, aliases ...string) cli.Flag {
+	return &cli.StringFlag{Name: f.Name, Usage: usage, Aliases: aliases, Value: f.value}
+}
+
+// Default sets the default for Define.
+func (f String) Default(value string) String { return String{f.named, value} }
+
+// Get returns the value.
+func (f String) Get(c *cli.Context) string { return c.String(f.Name) }
+
+// Duration reads a flag like 90s, 10m, 24h or 7d; 0 when it was not given. A
+// number without a unit is refused: half of those who write it mean seconds.
+func (f String) Duration(c *cli.Context) (time.Duration, error) {
+	return operator.ParseDurationFlag(f.Name, f.Get(c))
+}
+
+// Int is a flag with an integer.
+type Int struct {
+	named
+	value int
+}
+
+// Define returns the flag for a command.
+func (f Int) Define(usage string, aliases ...string) cli.Flag {
+	return &cli.IntFlag{Name: f.Name, Usage: usage, Aliases: aliases, Value: f.value}
+}
+
+// Default sets the default for Define.
+func (f Int) Default(value int) Int { return Int{f.named, value} }
+
+// Get returns the value.
+func (f Int) Get(c *cli.Context) int { return c.Int(f.Name) }
+
+// Float is a flag with a number.
+type Float struct {
+	named
+	value float64
+}
+
+// Define returns the flag for a command.
+func (f Float) Define(usage string, aliases ...string) cli.Flag {
+	return &cli.Float64Flag{Name: f.Name, Usage: usage, Aliases: aliases, Value: f.value}
+}
+
+// Default sets the default for Define.
+func (f Float) Default(value float64) Float { return Float{f.named, value} }
+
+// Get returns the value.
+func (f Float) Get(c *cli.Context) float64 { return c.Float64(f.Name) }
+
+// List is a flag that can be repeated.
+type List struct{ named }
+
+// Define returns the flag for a command.
+func (f List) Define(usage string, aliases ...string) cli.Flag {
+	return &cli.StringSliceFlag{Name: f.Name, Usage: usage, Aliases: aliases}
+}
+
+// Get returns the value.
+func (f List) Get(c *cli.Context) []string { return c.StringSlice(f.Name) }
+
+// Raw is a List that keeps white space and invalid UTF-8.
+type Raw struct{ named }
+
+// Define returns the flag for a command.
+func (f Raw) Define(usage string, aliases ...string) cli.Flag {
+	return &cli.GenericFlag{Name: f.Name, Usage: usage, Aliases: aliases, Value: &rawValues{}}
+}
+
+// Get returns the value.
+func (f Raw) Get(c *cli.Context) []string {
+	if values, ok := c.Generic(f.Name).(*rawValues); ok && values != nil {
+		return *values
+	}
+	return nil
+}
