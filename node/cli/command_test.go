@@ -245,7 +245,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 			done <- w.main(ctx, []string{"fleet", "run", "--all", "--", "touch " + began + "; while ! test -e " + end + "; do sleep 0.1; done; echo over"})
 		}()
 		await(t, began)
-		return func() { cancel(kit.Interrupted{os.Interrupt}) }, done
+		return func() { cancel(kit.Interrupted{Signal: os.Interrupt}) }, done
 	}
 	interrupt, done := begin("d\n")
 	interrupt()
@@ -270,7 +270,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 		t.Errorf("cancelled: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	// SIGTERM does not ask: nobody may be there.
-	if sending.On(w.Env).WhatNow(nil, sending.NewAnswers("c"), kit.Interrupted{syscall.SIGTERM}, &sending.Progress{}, nil) != nil {
+	if sending.On(w.Env).WhatNow(nil, sending.NewAnswers("c"), kit.Interrupted{Signal: syscall.SIGTERM}, &sending.Progress{}, nil) != nil {
 		t.Error("it was asked about")
 	}
 }

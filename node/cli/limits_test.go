@@ -116,7 +116,7 @@ type stalledInput struct {
 }
 
 func (s stalledInput) Read([]byte) (int, error) {
-	s.signal(kit.Interrupted{os.Interrupt})
+	s.signal(kit.Interrupted{Signal: os.Interrupt})
 	<-s.end
 	return 0, io.ErrUnexpectedEOF
 }

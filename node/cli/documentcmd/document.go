@@ -140,7 +140,7 @@ func parameterAssignments(c *kit.Completer, typed string) kit.Completion {
 }
 
 func parameterNames(c *kit.Completer, typed string) kit.Completion {
-	r := kit.Completion{Values: parameterAssignments(c, typed).Values}
+	r := kit.Completion{Mode: kit.ModeValues, Values: parameterAssignments(c, typed).Values}
 	for i, v := range r.Values {
 		r.Values[i].Value = strings.TrimSuffix(v.Value, "=")
 	}

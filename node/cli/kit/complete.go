@@ -18,7 +18,7 @@ const CompleteCommand = "__complete"
 
 // Modes of an answer.
 const (
-	modeValues  = ":values"
+	ModeValues  = ":values"
 	ModeNoSpace = ":nospace" // more belongs to the word
 	modeFiles   = ":files"
 	modeDirs    = ":dirs"
@@ -122,7 +122,7 @@ func (e *Env) Complete(ctx context.Context, tree []*cli.Command, args []string) 
 	}
 	r := e.NewCompleter(ctx).Completions(tree, words)
 	last := words[len(words)-1]
-	fmt.Fprintln(e.Out, FirstOf(r.Mode, modeValues))
+	fmt.Fprintln(e.Out, FirstOf(r.Mode, ModeValues))
 	for _, v := range r.Values {
 		if strings.HasPrefix(v.Value, last) && !strings.ContainsAny(v.Value, "\t\n") {
 			fmt.Fprintf(e.Out, "%s\t%s\n", v.Value, plainText(v.about))

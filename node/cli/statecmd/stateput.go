@@ -89,7 +89,7 @@ func (e *CLI) readAssociation(c *cli.Context) (in stored.PutInput[fleet.Associat
 			if err != nil {
 				return in, err
 			}
-			return stored.PutInput[fleet.Association]{f.Name, &f.Association, f.Locate, fleet.OperatorName(f.Owner), f.Paused}, nil
+			return stored.PutInput[fleet.Association]{Name: f.Name, Content: &f.Association, Explain: f.Locate, Owner: fleet.OperatorName(f.Owner), Paused: f.Paused}, nil
 		})
 	case !line.OwnerOnly:
 		in.Explain = windowcmd.ByFlag

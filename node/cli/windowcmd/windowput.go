@@ -132,7 +132,7 @@ func (e *CLI) readWindow(c *cli.Context) (in stored.PutInput[fleet.Window], _ er
 			if err != nil {
 				return in, err
 			}
-			return stored.PutInput[fleet.Window]{f.Name, &f.Window, nil, fleet.OperatorName(f.Owner), f.Paused}, nil
+			return stored.PutInput[fleet.Window]{Name: f.Name, Content: &f.Window, Owner: fleet.OperatorName(f.Owner), Paused: f.Paused}, nil
 		})
 	case !line.OwnerOnly:
 		in.Explain = ByFlag

@@ -49,7 +49,6 @@ type run struct {
 }
 
 func (r *run) open() bool         { return r.Ended == 0 }
-func (r *run) started() time.Time { return time.Unix(0, r.Started.Nanos()) }
 func (r *run) ended() time.Time   { return time.Unix(0, max(r.Started, r.Ended).Nanos()) }
 
 // corrections returns the corrections of drift within driftSpan.

@@ -42,7 +42,7 @@ func (p *duplexPair) server() *Server {
 	MethodAssignments.Handle(s, func(context.Context, identity.Peer, *Empty) (*AssignmentsResponse, error) {
 		return &AssignmentsResponse{List: largeList}, nil
 	})
-	(Op[Empty, Empty]{Name: MethodRenew.Name}).Handle(s, func(ctx context.Context, _ identity.Peer, _ *Empty) (*Empty, error) {
+	Op[Empty, Empty](MethodRenew).Handle(s, func(ctx context.Context, _ identity.Peer, _ *Empty) (*Empty, error) {
 		<-ctx.Done()
 		p.stopped <- struct{}{}
 		return nil, ctx.Err()
@@ -126,7 +126,7 @@ func TestDuplex(t *testing.T) {
 		p := newDuplexPair(t)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := (Op[Empty, Empty]{Name: MethodRenew.Name}).Call(ctx, p.host, atVoter, &Empty{})
+		_, err := Op[Empty, Empty](MethodRenew).Call(ctx, p.host, atVoter, &Empty{})
 		if synctest.Wait(); fleet.KindOf(err) != fleet.Unknown || len(p.stopped) != 1 {
 			t.Errorf("%v; %d handlers ended", err, len(p.stopped))
 		}

@@ -17,7 +17,9 @@ import (
 func TestAgentsAreLimited(t *testing.T) {
 	n := &lan{}
 	s := NewServer(quiet(), Methods, peerOf)
-	MethodListed.Handle(s, func(context.Context, identity.Peer, *ListedRequest) (*ListedResponse, error) { return &ListedResponse{}, nil })
+	MethodListed.Handle(s, func(context.Context, identity.Peer, *ListedRequest) (*ListedResponse, error) {
+		return &ListedResponse{}, nil
+	})
 	MethodApplied.Handle(s, func(context.Context, identity.Peer, *Empty) (*AppliedResponse, error) { return &AppliedResponse{}, nil })
 	serve(t, s, n.listen(atB))
 	ask := func(c *Client) error {

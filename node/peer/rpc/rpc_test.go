@@ -196,10 +196,10 @@ func TestRegistrationPanics(t *testing.T) {
 	}{
 		{"not in the table", func(s *Server) { (Op[Empty, Empty]{"Backdoor"}).Handle(s, ok) }},
 		{"twice", func(s *Server) {
-			(Op[Empty, Empty]{Name: MethodApplied.Name}).Handle(s, ok)
-			(Op[Empty, Empty]{Name: MethodApplied.Name}).Handle(s, ok)
+			Op[Empty, Empty](MethodApplied).Handle(s, ok)
+			Op[Empty, Empty](MethodApplied).Handle(s, ok)
 		}},
-		{"stream as call", func(s *Server) { (Op[Empty, Empty]{Name: MethodGetBlob.Name}).Handle(s, ok) }},
+		{"stream as call", func(s *Server) { Op[Empty, Empty](MethodGetBlob).Handle(s, ok) }},
 		{"table with a name twice", func(*Server) { byName(append([]Method{Methods[0]}, Methods...)) }},
 		{"table without a role", func(*Server) {
 			byName([]Method{{Name: "X", MaxRequest: 1, MaxResponse: 1, InFlightPerPeer: 1, Timeout: 1}})
