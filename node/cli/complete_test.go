@@ -324,3 +324,12 @@ var notCompleted = []string{
 	"VERSION", "LABEL", "DATE", "SQL", "PROGRAM", "ARGUMENT", "REGION", "IP", "JSON", "URL", "LOCATION", "PORT",
 	"GROUP=ROLE", "SCOPE", "CLAIM", "DN", "ATTRIBUTE", "FILTER", "OWNER", "OCTAL", "RATE", "RUN",
 }
+
+func TestFlagNameIsNotTheNoun(t *testing.T) {
+	w := newWorld(t)
+	for last, want := range map[string]bool{"--yes": true, "--path": false} {
+		if w.run(t, "__complete", "--", "role", "put", last, ""); strings.Contains(w.stdout.String(), "patcher") != want {
+			t.Errorf("after %s: got %q, want roles %v", last, &w.stdout, want)
+		}
+	}
+}

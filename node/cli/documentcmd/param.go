@@ -43,6 +43,7 @@ var parameters = &stored.Noun{
 }
 
 func (e *CLI) ParamCommand() *cli.Command {
+	e.Offer(kit.StoredNames(definition.Parameter), "param grant NAME")
 	own := []*cli.Command{
 		kit.Leaf(&cli.Command{
 			Name: "put", ArgsUsage: "NAME [VALUE]  |  put NAME=VALUE...", Usage: "set parameters",

@@ -237,6 +237,9 @@ func (e *Completer) FlagValues(path []*cli.Command, f cli.Flag, prefix, typed st
 	if doc, ok := f.(cli.DocGenerationFlag); ok {
 		kind = ValueName(doc.GetUsage())
 	}
+	if kind == "NAME" {
+		kind = "" // only as an argument does it name the command's own noun
+	}
 	return e.valuesOf(path, typed, "--"+name, kind).After(prefix)
 }
 

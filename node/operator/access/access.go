@@ -53,7 +53,7 @@ func ParsePermissions(words []string) ([]string, error) {
 func Grantable() []string {
 	all := []string{authz.ReadOnly, policy.ActAs, policy.ChangeAccessLabels}
 	for _, op := range ops.All {
-		if op.Class.Granted() {
+		if op.Class.Granted() && op != ops.ResumeAutomation.Operation { // it requires all permissions
 			all = append(all, op.Name)
 		}
 	}
