@@ -119,3 +119,23 @@ func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
 		f.expectRuns("edited afterwards", "same 1", 1, store("same", "same 1"))
 	})
 }
+
+func TestOnceThatARestoreBringsBack(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+		f.activate("removed", everyHost("removed 1", fleet.ScheduleOnce))
+		f.activate("edited", everyHost("edited 1", fleet.ScheduleOnce))
+		time.Sleep(time.Minute)
+		b, _ := f.backup()
+		f.define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: "removed", Expect: 1, Remove: true}})
+		f.activate("edited", everyHost("edited 2", fleet.ScheduleOnce))
+		time.Sleep(time.Minute)
+		f.crash("n1")
+		f.expectRuns("after the restore", "removed 1", 0, func() {
+			f.restore(b, "n2")
+			time.Sleep(3 * time.Minute)
+		})
+		f.expectRows("removed", 1, fleet.SyncInSync)
+		f.expectRows("edited", 1, fleet.SyncUnknown)
+	})
+}

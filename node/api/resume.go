@@ -79,6 +79,8 @@ func associationChanges(v state.View, catalog *derive.Catalog, n *fleet.Node, ra
 			change.Change = fmt.Sprintf("version %d is applied, without a canary; there is no record of an earlier run", a.Version)
 		case ran[i].Revision == a.Revision:
 			continue
+		case ran[i].Settled:
+			change.Change = fmt.Sprintf("hosts keep the effects of the lost version %d; version %d does not run again", ran[i].Version, a.Version)
 		case ran[i].Version == a.Version:
 			change.Change = fmt.Sprintf("version %d goes back to earlier parameter values, without a canary", a.Version)
 		default:

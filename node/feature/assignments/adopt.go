@@ -180,6 +180,7 @@ func (k *Keeper) adopt(list, held *association.List) {
 	k.disk.Lock()
 	defer k.disk.Unlock()
 	k.markLost(list)
+	k.trackDropped(list)
 	err := k.files.write(listFile, list.Encode())
 	if k.unstored = err != nil; k.unstored { // the next agent must not run the previous list
 		err = errors.Join(err, os.Remove(filepath.Join(k.files.dir, listFile)))

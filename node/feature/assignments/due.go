@@ -71,6 +71,8 @@ func (s *situation) plan() (next time.Time, unknown string) {
 		return s.now, "it has not run yet"
 	case s.Schedule.Expression == fleet.ScheduleBoot && own.Boot != s.boot:
 		return s.now, "it has not run since the host booted"
+	case s.Schedule.Expression == fleet.ScheduleOnce && s.record.Lost != nil && last.Revision != s.Revision:
+		return time.Time{}, "the host last ran a change that a restore lost; store that again, or apply this version with fleet state run"
 	case s.Schedule.Recurs() && last.Revision != s.Revision:
 		return s.now, "the host is undoing a change that was not activated"
 	case own.ended().After(s.now.Add(lateAfter)) && (own.Retry || s.Schedule.Recurs()):

@@ -1,8 +1,6 @@
 package assignments
 
 import (
-	"cmp"
-
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 )
@@ -12,12 +10,9 @@ func (k *Keeper) Held() (all []rpc.HeldVersion) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for name, r := range k.records {
-		last := r.last()
-		if a := k.list.Find(name); a != nil && a.Schedule.Expression == fleet.ScheduleOnce {
-			last = cmp.Or(r.lastOf(a.Revision), last) // it does not run again
-		}
-		if last != nil {
-			all = append(all, rpc.HeldVersion{Name: name, Version: last.Version, Revision: last.Revision})
+		if a, last := k.list.Find(name), r.last(); last != nil {
+			settled := a != nil && a.Schedule.Expression == fleet.ScheduleOnce && r.lastOf(a.Revision) != nil
+			all = append(all, rpc.HeldVersion{Name: name, Version: last.Version, Revision: last.Revision, Settled: settled})
 		}
 	}
 	return all

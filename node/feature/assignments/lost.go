@@ -4,6 +4,7 @@ package assignments
 // a new revision, but the host must not repeat its job.
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -26,22 +27,17 @@ type lostRun struct {
 
 // markLost marks the successful runs whose revision next does not have. The caller holds k.disk.
 func (k *Keeper) markLost(next *association.List) {
-	marked := map[string][]byte{}
-	k.mu.Lock()
-	for _, a := range k.list.Assignments {
-		r, now := k.records[a.Name], next.Find(a.Name)
-		if last := r.last(); next.Epoch > k.list.Epoch && a.Schedule.Expression == fleet.ScheduleOnce && last != nil && last.Revision == a.Revision &&
-			(last.Status == fleet.SyncInSync || last.Status == fleet.SyncCorrected) && (now == nil || now.Revision != a.Revision) {
-			r.Lost = &lostRun{a.Job, k.host.Now().UnixNano()}
-			marked[a.Name] = wire.MustMarshal(r)
+	k.rewrite(func() (changed []*record) {
+		for _, a := range k.list.Assignments {
+			r, now := k.records[a.Name], next.Find(a.Name)
+			if last := r.last(); next.Epoch > k.list.Epoch && a.Schedule.Expression == fleet.ScheduleOnce && last != nil && last.Revision == a.Revision &&
+				(last.Status == fleet.SyncInSync || last.Status == fleet.SyncCorrected) && (now == nil || now.Revision != a.Revision) {
+				r.Lost = &lostRun{a.Job, k.host.Now().UnixNano()}
+				changed = append(changed, r)
+			}
 		}
-	}
-	k.mu.Unlock()
-	for name, b := range marked {
-		if err := k.files.write(recordFile(name), b); err != nil {
-			k.log.Warn("run not recorded", "association", name, "err", err)
-		}
-	}
+		return changed
+	})
 }
 
 // inheritLost records a lost run of the same job as the first run of a revision. It reports whether there was one.
@@ -80,4 +76,42 @@ func (k *Keeper) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, param
 		job, err := k.files.job(d)
 		return err == nil && fleet.Sum(job.Document) == t.Document && job.RunAs == t.RunAs && maps.EqualFunc(job.Parameters, parameters, slices.Equal)
 	})
+}
+
+// droppedPrefix starts the name of a record that has only the last run of a "once" association that
+// the host no longer has. A restore can bring that association back. Real names have no slash.
+const droppedPrefix = "dropped/"
+
+// trackDropped creates such records, and uses them in a new epoch. The caller holds k.disk.
+func (k *Keeper) trackDropped(next *association.List) {
+	k.rewrite(func() (changed []*record) {
+		for _, a := range k.list.Assignments {
+			if own := k.records[a.Name].lastOf(a.Revision); own != nil && a.Schedule.Expression == fleet.ScheduleOnce && next.Find(a.Name) == nil {
+				r := &record{Format: recordFormat, Name: droppedPrefix + a.Name, Runs: []run{*own}, Lost: &lostRun{At: k.host.Now().UnixNano()}}
+				r.Runs[0].Output, changed = "", append(changed, r)
+			}
+		}
+		for _, a := range next.Assignments {
+			if own := k.records[droppedPrefix+a.Name].lastOf(a.Revision); own != nil && next.Epoch > k.list.Epoch && k.records[a.Name].lastOf(a.Revision) == nil {
+				r := cmp.Or(k.records[a.Name], &record{Format: recordFormat, Name: a.Name})
+				r.Runs, changed = slices.Insert(r.Runs, 0, *own), append(changed, r)
+			}
+		}
+		return changed
+	})
+}
+
+// rewrite calls change with k.mu held, and stores the records that it returns.
+func (k *Keeper) rewrite(change func() []*record) {
+	encoded := map[string][]byte{}
+	k.mu.Lock()
+	for _, r := range change() {
+		k.records[r.Name], encoded[r.Name] = r, wire.MustMarshal(r)
+	}
+	k.mu.Unlock()
+	for name, b := range encoded {
+		if err := k.files.write(recordFile(name), b); err != nil {
+			k.log.Warn("run not recorded", "association", name, "err", err)
+		}
+	}
 }

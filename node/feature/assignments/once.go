@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -57,6 +58,9 @@ func (k *Keeper) receipts() (all []receipt) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(k.records)) {
+		if strings.HasPrefix(name, droppedPrefix) {
+			continue
+		}
 		runs := []*run{k.records[name].last()}
 		if a := k.list.Find(name); a != nil {
 			if a.Schedule.Expression != fleet.ScheduleOnce {

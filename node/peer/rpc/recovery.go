@@ -12,4 +12,5 @@ type HeldVersion struct {
 	Version  uint32 `msgpack:"v"`
 	Revision string `msgpack:"r,omitempty"` // of an association
 	Stamp    int64  `msgpack:"s,omitempty"` // of a parameter
+	Settled  bool   `msgpack:"d,omitempty"` // it also ran the assigned revision, which runs only once
 }
