@@ -183,6 +183,8 @@ func TestRecoveryPaused(t *testing.T) {
 	d.on(4, 0, set("app", "again")+"; true").Has("automation is paused")
 	d.on(4, 0, "echo granted | fleet param put /late/key --secret && fleet param grant /late/ --all")
 	d.on(5, 0, "HOME=/none fleet param exec /late -- printenv KEY").Has("granted")
+	d.on(4, 0, "fleet param grant rm /late/")
+	d.until(d.host(5), "HOME=/none fleet param exec /late -- true || echo denied", "(?m)^denied")
 	time.Sleep(20 * time.Second)
 	unchanged()
 

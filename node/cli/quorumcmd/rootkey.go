@@ -76,7 +76,7 @@ Example:
 				Flags: changeFlags(),
 			}, 0, 0, e.changingRootKey(e.rootKeyReplace)),
 			kit.Leaf(&cli.Command{
-				Name: "confirm", ArgsUsage: "[KEY]", Usage: "confirm the replacement of a lost root key on this voter",
+				Name: "confirm", ArgsUsage: "[PUBLICKEY]", Usage: "confirm the replacement of a lost root key on this voter",
 				Description: `Start this voter's waiting period of 72 hours for the public key that
 "fleet root-key replace" printed. Run it as root on each voter. Once all have waited,
 the holder of that key controls the fleet.

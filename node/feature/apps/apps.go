@@ -261,12 +261,6 @@ func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
 	}
 	v := &view{kept: has, operation: operation, account: name, same: func(user string) bool { return d.isAccount(user, number, name) }}
 	result, err := serve(v, body)
-	if said, ok := errors.AsType[*fleet.Error](err); ok && said.Code == awsjson.AccessDenied && age == 0 { // a pause must not hold back a grant
-		if restored, failed := d.copied.unpaused(r.Context(), has); failed == nil && restored != has {
-			v.kept = restored
-			result, err = serve(v, body)
-		}
-	}
 	if said, ok := errors.AsType[*fleet.Error](err); ok && said.Code == awsjson.AccessDenied {
 		said.Message += d.noteDenial(age)
 	}

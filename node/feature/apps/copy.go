@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -172,7 +173,7 @@ func (c *copied) ask(done chan struct{}) {
 	c.mu.Lock()
 	req, wait := &rpc.GrantedRequest{}, firstPatience
 	if c.now != nil {
-		req.Held, wait = c.now.Granted.Digest, patience
+		req.Held, req.Since, wait = c.now.Granted.Digest, c.now.At, patience
 	}
 	c.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), wait)
@@ -204,6 +205,8 @@ func (c *copied) ask(done chan struct{}) {
 		same := c.now != nil && resp.Digest == c.now.Granted.Digest
 		if same {
 			resp = &c.now.Granted
+		} else if resp.Paused {
+			resp = merged(cmp.Or(c.now, new(kept)).Granted, resp)
 		}
 		c.now = &kept{1, began.UnixNano(), *resp}
 		if same && c.host.Now().Sub(c.saved) < keptEvery {

@@ -3,10 +3,34 @@ package apps
 // While automation is paused after a restore, applications keep getting the values from before it.
 
 import (
+	"cmp"
 	"context"
+	"slices"
 
+	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 )
+
+// merged returns the restored state, plus what the cache has and the restore may have lost.
+func merged(cache rpc.GrantedResponse, restored *rpc.GrantedResponse) *rpc.GrantedResponse {
+	grants := slices.DeleteFunc(slices.Clone(cache.Grants), func(g rpc.GrantedPath) bool {
+		return slices.Contains(restored.ChangedGrants, fleet.Sum([]byte(g.Path)))
+	})
+	for _, g := range restored.Grants {
+		if !slices.ContainsFunc(grants, func(cached rpc.GrantedPath) bool { return cached.Path == g.Path }) {
+			grants = append(grants, g)
+		}
+	}
+	all := slices.DeleteFunc(slices.Concat(cache.Parameters, restored.Parameters), func(p rpc.GrantedParameter) bool {
+		return len(p.Versions) == 0 || !slices.ContainsFunc(grants, func(g rpc.GrantedPath) bool { return fleet.Covers(g.Path, p.Name) })
+	})
+	newest := func(p rpc.GrantedParameter) int64 { return p.Versions[len(p.Versions)-1].Stamp }
+	slices.SortStableFunc(all, func(a, b rpc.GrantedParameter) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(newest(b), newest(a)))
+	})
+	all = slices.CompactFunc(all, func(a, b rpc.GrantedParameter) bool { return a.Name == b.Name })
+	return &rpc.GrantedResponse{Digest: restored.Digest, Grants: grants, Parameters: all}
+}
 
 // Held returns the version of each parameter that applications get.
 func (d *Apps) Held() (all []rpc.HeldVersion) {

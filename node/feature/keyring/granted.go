@@ -40,12 +40,17 @@ func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.Gran
 	for _, r := range rows {
 		sum.Write(r.digest[:])
 	}
-	resp.Digest = fleet.Digest(sum.Sum(nil))
-	if resp.Digest == req.Held {
-		return &rpc.GrantedResponse{Digest: resp.Digest}, nil
+	if resp.Paused = store.PausedSince() != 0 && !req.Held.IsZero(); resp.Paused {
+		for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
+			if d.Newest().Stamp > min(req.Since, store.PausedSince()) {
+				resp.ChangedGrants = append(resp.ChangedGrants, fleet.Sum([]byte(d.Name)))
+			}
+		}
+		fmt.Fprint(sum, "paused", resp.ChangedGrants) // a merged copy must be replaced when the pause ends
 	}
-	if store.PausedSince() != 0 && !req.Held.IsZero() {
-		return &rpc.GrantedResponse{Digest: req.Held, Paused: true}, nil
+	resp.Digest = fleet.Digest(sum.Sum(nil))
+	if resp.Digest == req.Held || resp.Paused && req.Since == 0 {
+		return &rpc.GrantedResponse{Digest: req.Held, Paused: resp.Paused}, nil
 	}
 	history := maxHistory
 	for _, r := range rows {

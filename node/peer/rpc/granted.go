@@ -5,6 +5,9 @@ import "fleet/node/fleet"
 // GrantedRequest asks a voter for the parameters that grants give the caller.
 type GrantedRequest struct {
 	Held fleet.Digest `msgpack:"h"` // of what the caller has; zero for nothing
+
+	// Since is when a voter last confirmed that. A caller that sets it can merge a paused response.
+	Since int64 `msgpack:"s,omitempty"`
 }
 
 // GrantedResponse is all of them; only their digest when the caller has them.
@@ -13,8 +16,10 @@ type GrantedResponse struct {
 	Grants     []GrantedPath      `msgpack:"g,omitempty"`
 	Parameters []GrantedParameter `msgpack:"p,omitempty"` // by name
 
-	// Paused is set if Digest only repeats the caller's, because automation is paused after a restore.
-	Paused bool `msgpack:"x,omitempty"`
+	// Paused is set while automation is paused after a restore: the caller keeps what the restore lost.
+	// ChangedGrants then has the digests of the paths whose grants are newer than the caller's copy.
+	Paused        bool           `msgpack:"x,omitempty"`
+	ChangedGrants []fleet.Digest `msgpack:"c,omitempty"`
 }
 
 // GrantedPath is a path that the caller may read below, and for which accounts.
