@@ -48,8 +48,8 @@ type run struct {
 	Corrected   []string        `msgpack:"cc,omitempty"` // the changes of the last one
 }
 
-func (r *run) open() bool         { return r.Ended == 0 }
-func (r *run) ended() time.Time   { return time.Unix(0, max(r.Started, r.Ended).Nanos()) }
+func (r *run) open() bool       { return r.Ended == 0 }
+func (r *run) ended() time.Time { return time.Unix(0, max(r.Started, r.Ended).Nanos()) }
 
 // corrections returns the corrections of drift within driftSpan.
 func (r *run) corrections(now time.Time) []fleet.Instant {
