@@ -19,7 +19,9 @@ GOLANGCI     ?= $(TOOLS)/golangci-lint-$(LINT_VERSION)
 # The tag leaves out a Markdown parser that nothing calls, and every start would set up.
 export CGO_ENABLED ?= 0
 RELEASE := -tags urfave_cli_no_docs -trimpath -buildvcs=false
-GOBUILD := $(GO) build $(RELEASE) -ldflags "-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
+# These front ends are not CPU-bound, and inlining them would exceed MAX_LINUX.
+SMALL := $(foreach package,cli/...cmd cli/stored console gateway,-gcflags=fleet/node/$(package)=-l)
+GOBUILD := $(GO) build $(RELEASE) $(SMALL) -ldflags "-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
 .DEFAULT_GOAL := build
 

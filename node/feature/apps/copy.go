@@ -220,7 +220,7 @@ func (c *copied) ask(done chan struct{}) {
 }
 
 func (c *copied) askVoters(ctx context.Context, req *rpc.GrantedRequest, wait time.Duration) (*rpc.GrantedResponse, error) {
-	resp, err := rpc.MethodGranted.CallAnyVoter(ctx, c.host.RPC(), c.host.Voters(), wait/2, req)
+	resp, err := rpc.CallAnyVoter(ctx, rpc.MethodGranted, c.host.RPC(), c.host.Voters(), wait/2, req)
 	if err != nil && fleet.KindOf(err) != fleet.Denied {
 		err = fleet.Errorf(fleet.Unavailable, "no voter is reachable: %w", err)
 	}

@@ -249,7 +249,7 @@ const (
 // callVoter calls any voter. A denial other than a revocation may be specific to one
 // voter, such as one with an outdated trust.json, so the others are tried too.
 func callVoter[Req any](ctx context.Context, h Host, method rpc.Op[Req, rpc.Empty], req *Req) error {
-	_, err := method.CallAnyVoterUntil(ctx, h.RPC(), h.Voters(), voterPatience, req, recordings.Revoked)
+	_, err := rpc.CallAnyVoterUntil(ctx, method, h.RPC(), h.Voters(), voterPatience, req, recordings.Revoked)
 	return err
 }
 

@@ -82,7 +82,7 @@ func (p *Part) relayPermits(ctx context.Context, dir string) {
 		if len(readSmall(answer)) > 0 || wire.Unmarshal(readSmall(question), &req) != nil {
 			continue
 		}
-		resp, err := rpc.MethodPatchBegin.CallAnyVoter(ctx, p.host.RPC(), p.host.Voters(), 10*time.Second, &req)
+		resp, err := rpc.CallAnyVoter(ctx, rpc.MethodPatchBegin, p.host.RPC(), p.host.Voters(), 10*time.Second, &req)
 		switch {
 		case err == nil:
 		case fleet.KindOf(err) == fleet.Denied:

@@ -83,7 +83,7 @@ func (a *Agent) admit(ctx context.Context, caller fleet.NodeID, b []byte) (fleet
 	if a.admitted.has(req) {
 		return t.Command, nil
 	}
-	proof, err := rpc.MethodPatchTarget.CallAnyVoter(ctx, a.host.RPC(), a.host.Voters(), 3*time.Second, &req)
+	proof, err := rpc.CallAnyVoter(ctx, rpc.MethodPatchTarget, a.host.RPC(), a.host.Voters(), 3*time.Second, &req)
 	if err != nil {
 		return "", err
 	}

@@ -208,7 +208,7 @@ func replicate[Req any](ctx context.Context, h Host, method rpc.Op[Req, rpc.Empt
 	if len(others) == 0 {
 		return nil
 	}
-	if _, err := method.CallAnyVoter(ctx, h.QuorumRPC(), others, copyPatience, req); err != nil {
+	if _, err := rpc.CallAnyVoter(ctx, method, h.QuorumRPC(), others, copyPatience, req); err != nil {
 		return fleet.Errorf(fleet.Unavailable, "no second voter takes the recording: %w", err)
 	}
 	return nil

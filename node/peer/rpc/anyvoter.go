@@ -16,12 +16,12 @@ import (
 // repeat. It begins with the one that answered last, and asks the next when one has
 // failed or was silent for a while: a voter that is off costs that while, once. A
 // refusal (fleet.Denied) is an answer.
-func (op Op[Req, Resp]) CallAnyVoter(ctx context.Context, c *Client, voters []fleet.NodeID, while time.Duration, req *Req) (*Resp, error) {
-	return op.CallAnyVoterUntil(ctx, c, voters, while, req, func(err error) bool { return fleet.KindOf(err) == fleet.Denied })
+func CallAnyVoter[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *Client, voters []fleet.NodeID, while time.Duration, req *Req) (*Resp, error) {
+	return CallAnyVoterUntil(ctx, op, c, voters, while, req, func(err error) bool { return fleet.KindOf(err) == fleet.Denied })
 }
 
 // CallAnyVoterUntil is CallAnyVoter with a function that selects the errors that are answers.
-func (op Op[Req, Resp]) CallAnyVoterUntil(ctx context.Context, c *Client, voters []fleet.NodeID, while time.Duration, req *Req,
+func CallAnyVoterUntil[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *Client, voters []fleet.NodeID, while time.Duration, req *Req,
 	final func(error) bool) (*Resp, error) {
 	voters = slices.Clone(voters)
 	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] }) // hosts are spread over them

@@ -37,7 +37,7 @@ func TestCallAnyVoter(t *testing.T) {
 		c := net.Client(t, identity.Peer{Role: fleet.RoleAgent, Node: "mi-00000000000000004"})
 		call := func(n uint32) error {
 			req := &rpc.RecordRequest{Command: "6d5f1bb4-0000-4000-8000-000000000001", N: n}
-			_, err := rpc.MethodRecord.CallAnyVoter(t.Context(), c, voters, time.Second, req)
+			_, err := rpc.CallAnyVoter(t.Context(), rpc.MethodRecord, c, voters, time.Second, req)
 			return err
 		}
 		for _, id := range voters {

@@ -167,17 +167,25 @@ func (c *Client) Close() error {
 // the peer's own (*fleet.Error with its kind, text escaped), or Unavailable if
 // the call was not sent, or Unknown if it was and no answer came.
 func (op Op[Req, Resp]) Call(ctx context.Context, c *Client, to Target, req *Req) (*Resp, error) {
-	name := op.Name
+	resp := new(Resp)
+	if err := c.call(ctx, to, op.Name, req, resp); err != nil {
+		return nil, err
+	}
+	return resp, nil
+}
+
+// call is not generic, because the binary would have a copy for each method.
+func (c *Client) call(ctx context.Context, to Target, name string, req, resp any) error {
 	m, ok := c.table[name]
 	if !ok || m.Stream {
 		panic("rpc: " + name + " is not a method with one answer")
 	}
 	frame, err := encodeFrame(req)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if len(frame)-frameHeader > m.MaxRequest {
-		return nil, fleet.Errorf(fleet.TooLarge, "request %s of %d bytes: at most %d", name, len(frame)-frameHeader, m.MaxRequest)
+		return fleet.Errorf(fleet.TooLarge, "request %s of %d bytes: at most %d", name, len(frame)-frameHeader, m.MaxRequest)
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 	defer cancel()
@@ -188,13 +196,12 @@ func (op Op[Req, Resp]) Call(ctx context.Context, c *Client, to Target, req *Req
 		answer, err = c.toVoter(ctx, to, m, frame)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	resp := new(Resp)
 	if err := decodeBody(answer, resp); err != nil {
-		return nil, fmt.Errorf("answer of %s to %s: %w", to, name, err)
+		return fmt.Errorf("answer of %s to %s: %w", to, name, err)
 	}
-	return resp, nil
+	return nil
 }
 
 // dialled sends one frame and reads one over a connection of our own. A kept
@@ -250,7 +257,10 @@ func (c *Client) exchange(ctx context.Context, pc *peerConn, m Method, frame []b
 // answer ends with io.EOF only if it is whole. The caller closes it, and ends a
 // body that blocks: a Read of it may be under way when the call has failed.
 func (op StreamOp[Head]) Call(ctx context.Context, c *Client, to Target, head Head, body io.Reader) (io.ReadCloser, error) {
-	name := op.Name
+	return c.callStream(ctx, to, op.Name, head, body)
+}
+
+func (c *Client) callStream(ctx context.Context, to Target, name string, head any, body io.Reader) (io.ReadCloser, error) {
 	m, ok := c.table[name]
 	if !ok || !m.Stream {
 		panic("rpc: " + name + " is not a stream")

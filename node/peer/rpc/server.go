@@ -91,16 +91,22 @@ func Whoever[Req, Resp any](f func(context.Context, *Req) (*Resp, error)) func(c
 // method or the method has a handler: both are mistakes of ours. A method of
 // the table without a handler answers NotFound.
 func (op Op[Req, Resp]) Handle(s *Server, f func(ctx context.Context, peer identity.Peer, req *Req) (*Resp, error)) {
-	m := s.register(op.Name, false)
-	s.handlers[op.Name] = func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error {
+	s.handle(op.Name, func(ctx context.Context, peer identity.Peer, head []byte) (any, error) {
+		req := new(Req)
+		if err := decodeBody(head, req); err != nil {
+			return nil, err
+		}
+		return f(ctx, peer, req)
+	})
+}
+
+func (s *Server) handle(name string, f func(ctx context.Context, peer identity.Peer, head []byte) (any, error)) {
+	m := s.register(name, false)
+	s.handlers[name] = func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error {
 		if _, err := io.Copy(io.Discard, body); err != nil { // the row allows nothing after the frame
 			return err
 		}
-		req := new(Req)
-		if err := decodeBody(head, req); err != nil {
-			return err
-		}
-		resp, err := f(ctx, peer, req)
+		resp, err := f(ctx, peer, head)
 		if err != nil {
 			return err
 		}
@@ -109,7 +115,7 @@ func (op Op[Req, Resp]) Handle(s *Server, f func(ctx context.Context, peer ident
 			return err
 		}
 		if len(frame)-frameHeader > m.MaxResponse {
-			return fmt.Errorf("answer of %s: %d bytes are over the limit of %d", op.Name, len(frame)-frameHeader, m.MaxResponse)
+			return fmt.Errorf("answer of %s: %d bytes are over the limit of %d", name, len(frame)-frameHeader, m.MaxResponse)
 		}
 		_, err = w.Write(frame)
 		return err

@@ -89,17 +89,17 @@ type Client interface {
 
 // Call makes one request. A nil result is discarded.
 func (op Op[Req, Result]) Call(ctx context.Context, c Client, req Req, result *Result) error {
-	return c.Call(ctx, op.Name, req, orNil(result))
+	return c.Call(ctx, op.Name, req, orNil(result, result == nil))
 }
 
 // CallStale is Call for a read that need not ask the quorum.
 func (op Op[Req, Result]) CallStale(ctx context.Context, c Client, req Req, result *Result) error {
-	return c.CallStale(ctx, op.Name, req, orNil(result))
+	return c.CallStale(ctx, op.Name, req, orNil(result, result == nil))
 }
 
-func orNil[T any](p *T) any {
-	if p == nil {
+func orNil(pointer any, isNil bool) any {
+	if isNil {
 		return nil
 	}
-	return p
+	return pointer
 }
