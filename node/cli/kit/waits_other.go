@@ -4,5 +4,5 @@ package kit
 
 import "io"
 
-// waits cannot be told here without reading.
-func waits(io.Reader) bool { return false }
+// Waits cannot be told here without reading.
+func Waits(io.Reader) bool { return false }
