@@ -42,23 +42,21 @@ const maxKeyFile = 64 << 10
 // GenerateKey writes a new age key to path and returns its recipient. If the file
 // already holds a key, it returns that key's recipient.
 func GenerateKey(path string, now time.Time) (recipient string, created bool, _ error) {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, fs.ErrExist) {
+	if _, err := os.Lstat(path); err == nil {
 		recipient, err = recipientOf(path)
 		return recipient, false, err
 	}
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		return "", false, err
+	}
+	// An interruption must not leave an empty key file, which a second attempt would refuse.
+	made, err := private.Beside(path, fmt.Appendf(nil, "# created: %s\n# public key: %s\n%s\n", now.Format(time.RFC3339), key.Recipient(), key), 0o600)
 	if err != nil {
 		return "", false, fleet.Errorf(fleet.Invalid, "write the key: %w", err)
 	}
-	key, err := age.GenerateX25519Identity()
-	if err == nil {
-		_, err = fmt.Fprintf(f, "# created: %s\n# public key: %s\n%s\n", now.Format(time.RFC3339), key.Recipient(), key)
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return "", false, errors.Join(fmt.Errorf("write the key: %w", err), os.Remove(path))
+	if err := intoPlace(made, path); err != nil {
+		return "", false, errors.Join(err, os.Remove(made))
 	}
 	return key.Recipient().String(), true, nil
 }
