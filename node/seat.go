@@ -60,7 +60,7 @@ func (st *seat) followTrust(held, next *identity.Trust) {
 }
 
 func fencedText(trust *identity.Trust) string {
-	return fmt.Sprintf(fleet.ReasonRecovered+" or restored without this host, as epoch %d; changes that only the former voters had are lost", trust.Epoch)
+	return fmt.Sprintf(fleet.ReasonRecovered+" by force without this host, as epoch %d; changes that only the former voters had are lost", trust.Epoch)
 }
 
 // seated reports whether this host's quorum half was given its place in Raft's
