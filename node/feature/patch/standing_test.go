@@ -53,7 +53,7 @@ func TestChecksOutlastCancellation(t *testing.T) {
 
 	service("failed")
 	h.write("/sick", "")
-	same(t, "unhealthy", trouble(), errStopped.Error())
+	same(t, "unhealthy", trouble(), "the health check of the last installation still fails: sh: exit code 1")
 	h.sh("rm sick")
 	same(t, "dead service", trouble(), servicesDown+"db.service (failed)")
 	service("active")
