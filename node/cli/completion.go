@@ -14,12 +14,12 @@ import (
 // Completion: the shells' scripts ask the hidden command __complete what may
 // stand at the cursor. What a flag's value or an argument is, is read from the
 // literal of the command, whose words the help shows as well: NODE, FILE,
-// KEY=VALUE. A command with other values registers them with offer.
+// KEY=VALUE. A command with other values registers them with kit.Env.Offer.
 //
 // The first line of the answer is the mode, then a value and what it is,
 // parted by a tab, on each line. Names of hosts are others' words: only those
 // that pass the check of names, in letters that mean nothing to any shell, are
-// offered (dynamic.go).
+// offered (kit/dynamic.go).
 
 //go:embed completion/fleet.bash
 var bashCompletion string
