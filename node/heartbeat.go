@@ -46,6 +46,9 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 
 		Inventory: hb.inventory.Digest(), Assignments: hb.assignments.Digest(), Unpacks: true, Level: entry.MaxLevel,
 	}
+	if trust.Succession == nil && hb.program.Proving.Load() {
+		req.Level = 0 // it cannot follow a new root key yet (see setTrust), and the voters must keep saying so
+	}
 	rand.Read(req.Nonce[:])
 	sent := hb.cfg.Now()
 	resp, err := rpc.MethodHeartbeat.Call(ctx, hb.rpc, rpc.QuorumHost(voter), req)

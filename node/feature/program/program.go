@@ -57,6 +57,7 @@ type Host interface {
 	// Knows is an error if a host of the quorum does not know who calls it.
 	Knows(peer identity.Peer) error
 
+	Beat()
 	Ready() <-chan struct{}
 	// Well is an error while something is missing that the host had with the program
 	// before, which voted or not.
@@ -206,6 +207,7 @@ func (p *Program) Run(ctx context.Context) error {
 		p.log.Warn("a shell finds another program", "err", err)
 	}
 	p.Proving.Store(false)
+	p.host.Beat() // a new root key may be waiting for this
 	return nil
 }
 

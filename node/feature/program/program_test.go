@@ -26,6 +26,7 @@ type host struct {
 }
 
 func (host) ID() fleet.NodeID                   { return "self" }
+func (host) Beat()                              {}
 func (host) Decided() *state.Store              { return nil }
 func (h host) Knows(identity.Peer) error        { return h.unknown }
 func (h host) Well(context.Context, bool) error { return h.unhealthy }
