@@ -7,8 +7,8 @@ import (
 	"os"
 	"time"
 
-	"fleet/node/feature/doorway"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/logging"
@@ -58,7 +58,7 @@ type Config struct {
 	Inventory string
 
 	// Sessions is the recording and forwarding policy of this host.
-	Sessions doorway.Policy
+	Sessions rendezvous.Policy
 
 	// Settings are the configuration values by key, as LocalStatus reports them.
 	Settings map[string]string

@@ -13,10 +13,10 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/apps"
 	"fleet/node/feature/assignments"
-	"fleet/node/feature/doorway"
 	"fleet/node/feature/events"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/feature/resource"
 	"fleet/node/feature/transfer"
 	"fleet/node/feature/triggers"
@@ -36,7 +36,7 @@ func (h *hostServices) hostParts() []namedPart {
 	h.inventory = inventory.New(h, h.cfg.Inventory)
 	h.apps = apps.New(h, h.cfg.Socket, h.cfg.Parameters)
 	h.assignments = assignments.New(h, h.inventory)
-	sessions := doorway.NewPart(h, h.cfg.Sessions)
+	sessions := rendezvous.NewPart(h, h.cfg.Sessions)
 	h.patches = patch.New(h, h.inventory, h.cfg.Restart)
 	parts := []namedPart{
 		{"upgrade", h.program},

@@ -24,7 +24,6 @@ import (
 	"fleet/node/command/orders"
 	"fleet/node/feature/apps"
 	"fleet/node/feature/assignments"
-	"fleet/node/feature/doorway"
 	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/keyring"
@@ -33,6 +32,7 @@ import (
 	"fleet/node/feature/patchgate"
 	"fleet/node/feature/program"
 	"fleet/node/feature/recordings"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/identity"
 	"fleet/node/lib/life"
 	"fleet/node/peer/presence"
@@ -137,7 +137,7 @@ type member struct {
 	answers    *rpc.Server // what it and its parts answer
 	keyring    *keyring.Keyring
 	api        *api.Server
-	ways       *doorway.Ways
+	ways       *rendezvous.Ways
 	recordings *recordings.Keeper
 	audit      *audit.Keeper
 	notifier   *notifier.Notifier

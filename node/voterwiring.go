@@ -11,12 +11,12 @@ import (
 	"fleet/node/command/copies"
 	"fleet/node/command/cosign"
 	"fleet/node/command/derive"
-	"fleet/node/feature/doorway"
 	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/notifier"
 	"fleet/node/feature/patchgate"
 	"fleet/node/feature/recordings"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/feature/signon"
 	"fleet/node/feature/sinks"
 	"fleet/node/feature/uploads"
@@ -80,7 +80,7 @@ func (m quorumHalf) buildFeatures() {
 		Now: m.cfg.Now, Others: m.OtherVoters, RPC: m.rpc, Logger: m.Log("backups"),
 	})
 	m.disk.Part("audit trail", m.audit.Used)
-	m.ways, m.recordings = doorway.NewWays(m), recordings.NewKeeper(m)
+	m.ways, m.recordings = rendezvous.NewWays(m), recordings.NewKeeper(m)
 	m.disk.Part("recordings", m.recordings.Used)
 	m.disk.Part("session summaries", m.recordings.IndexUsed)
 	m.notifier = notifier.New(m, notifier.Config{

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"fleet/node/cli/kit"
-	"fleet/node/feature/doorway"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/transport"
@@ -29,7 +29,7 @@ func TestEmergencyWithoutVoters(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := doorway.EnterEmergency(conn, key, nil, "root", ""); fleet.KindOf(err) != fleet.Denied {
+		if _, _, err := rendezvous.EnterEmergency(conn, key, nil, "root", ""); fleet.KindOf(err) != fleet.Denied {
 			t.Errorf("%s's key: %v, want a denial", name, err)
 		}
 		_ = conn.Close()

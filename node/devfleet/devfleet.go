@@ -26,7 +26,7 @@ import (
 	"fleet/node"
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
-	"fleet/node/feature/doorway"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/ssm"
@@ -236,7 +236,7 @@ func (f *Fleet) start(ctx context.Context, i int, port *port) (*node.Node, error
 		DataDir:    f.dataDir(i), Inventory: inventory, Advertise: port.addr(), Listener: port.tcp, Packet: port.udp,
 		Socket: filepath.Join(f.dataDir(i), "fleet.sock"), Version: f.opts.Version, Starter: f.opts.Starter,
 		Logger: f.opts.Logger.With("host", nodeName(i)), Timing: *f.opts.Timing, AskFrom: f.opts.AskFrom,
-		Cgroups: f.cgroups, Limits: process.Limits{Tasks: maxTasks}, Sessions: doorway.Policy{Auditors: f.opts.Auditors},
+		Cgroups: f.cgroups, Limits: process.Limits{Tasks: maxTasks}, Sessions: rendezvous.Policy{Auditors: f.opts.Auditors},
 	})
 	if err != nil {
 		return nil, errors.Join(err, port.close())

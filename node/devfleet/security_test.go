@@ -26,7 +26,7 @@ import (
 	"fleet/node"
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
-	"fleet/node/feature/doorway"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -588,7 +588,7 @@ func (r *raid) emergencyPort(ctx context.Context, at place, addr string) error {
 		return err
 	}
 	defer conn.Close() //nolint:errcheck // the test is over
-	if _, _, err := doorway.EnterEmergency(conn, r.key, nil, "root", ""); fleet.KindOf(err) != fleet.Denied {
+	if _, _, err := rendezvous.EnterEmergency(conn, r.key, nil, "root", ""); fleet.KindOf(err) != fleet.Denied {
 		return errors.Join(errors.New("emergency access was not denied"), err)
 	}
 	return nil
@@ -604,7 +604,7 @@ func (r *raid) sessionPort(ctx context.Context, at place, addr string) error {
 		return err
 	}
 	defer conn.Close() //nolint:errcheck // it is the thief's
-	if err := (&doorway.Visit{Key: r.key}).Knock(conn); err != nil {
+	if err := (&rendezvous.Visit{Key: r.key}).Knock(conn); err != nil {
 		return err
 	}
 	return silent(conn, 100*time.Millisecond)

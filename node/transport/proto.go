@@ -20,7 +20,7 @@ const (
 	Reverse Proto = "fleet-reverse" // opened by a host, so that the quorum can call methods of it
 	API     Proto = "fleet-api"     // operators
 	Join    Proto = "fleet-join"    // hosts that are not enrolled yet
-	Session Proto = "fleet-session" // an operator's session on this host, end to end (node/feature/doorway)
+	Session Proto = "fleet-session" // an operator's session on this host, end to end (node/feature/rendezvous)
 	Return  Proto = "fleet-return"  // opened by a host when a quorum host has somebody for it to meet
 
 	Emergency Proto = "fleet-emergency" // a session that the root key authorizes

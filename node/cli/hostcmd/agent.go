@@ -12,7 +12,7 @@ import (
 	"fleet/node"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
-	"fleet/node/feature/doorway"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/lib/logging"
 	"fleet/node/lib/sleep"
@@ -147,7 +147,7 @@ func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 	if err != nil {
 		return err
 	}
-	policy := doorway.Policy{Auditors: auditors, Required: required}
+	policy := rendezvous.Policy{Auditors: auditors, Required: required}
 	policy.RemoteForwarding, policy.AgentForwarding = cfg.Forwarding()
 	policy.Syslog, policy.SyslogSocket = cfg.Syslog()
 	cgroups := process.OpenCgroups()

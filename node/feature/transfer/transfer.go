@@ -23,7 +23,7 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
-	"fleet/node/feature/doorway"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
@@ -88,7 +88,7 @@ func (p *Part) Run(ctx context.Context) error {
 			}
 		}
 	})
-	return doorway.Accept(ctx, p.host.Listener(transport.Copy), func(conn *transport.Conn) {
+	return rendezvous.Accept(ctx, p.host.Listener(transport.Copy), func(conn *transport.Conn) {
 		if err := p.servePeer(ctx, conn, conn.Peer.Node); err != nil {
 			p.host.Log("copy").Debug("a peer's request failed", "peer", conn.Peer.Node, "err", err)
 		}

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/doorway"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
@@ -274,7 +274,7 @@ func OpenCommands(ctx context.Context, api *client.Client, name fleet.OperatorNa
 		return nil // his rights have ended, which is what was asked for
 	}
 	for _, cmd := range newest.Commands {
-		if cmd.DocumentName == doorway.Document {
+		if cmd.DocumentName == rendezvous.Document {
 			continue // the host ends it, as he may not have it any more
 		}
 		if cmd.Status == "Pending" || cmd.Status == "InProgress" {

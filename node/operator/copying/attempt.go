@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/feature/doorway"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -95,7 +95,7 @@ func (a *attempt) run(ctx context.Context) error {
 	return err
 }
 
-func (a *attempt) send(ctx context.Context) (v doorway.Visit, err error) {
+func (a *attempt) send(ctx context.Context) (v rendezvous.Visit, err error) {
 	if a.api.Trust() == nil {
 		return v, errors.New("a copy needs a client with Options.KeepTrust, to verify the hosts' tickets")
 	}
@@ -126,7 +126,7 @@ func (a *attempt) send(ctx context.Context) (v doorway.Visit, err error) {
 }
 
 // connect tries until ctx ends, because a busy host may start the command late.
-func (a *attempt) connect(ctx context.Context, v doorway.Visit, h *Host) net.Conn {
+func (a *attempt) connect(ctx context.Context, v rendezvous.Visit, h *Host) net.Conn {
 	v.Node = h.InstanceId
 	for {
 		conn, err := (&sessions.Options{Dial: a.Dial, Now: a.Now}).Connect(ctx, a.api, &h.node)

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/doorway"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
@@ -50,7 +50,7 @@ const SendHint = "fleet run --all -- uname -r"
 // The kinds of commands.
 var (
 	Commands = Kind{noun: "command", verb: "sent", hint: SendHint}
-	Sessions = Kind{"session", "opened", "fleet shell HOST", []ssm.CommandFilter{{Key: "DocumentName", Value: doorway.Document}}}
+	Sessions = Kind{"session", "opened", "fleet shell HOST", []ssm.CommandFilter{{Key: "DocumentName", Value: rendezvous.Document}}}
 )
 
 // Find resolves a command ID, a prefix of a recent command's ID (four characters or
@@ -98,7 +98,7 @@ func ownNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandI
 			return "", err
 		}
 		for _, cmd := range page.Commands {
-			if cmd.DocumentName != doorway.Document || of.noun == Sessions.noun {
+			if cmd.DocumentName != rendezvous.Document || of.noun == Sessions.noun {
 				return fleet.CommandID(cmd.CommandId), nil
 			}
 		}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/doorway"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/ssm"
 )
 
@@ -23,5 +23,5 @@ func FailedSince(ctx context.Context, api *client.Client, since time.Time) (fail
 		failed, more = append(failed, found.Commands...), more || len(found.Commands) > commandsPage
 	}
 	slices.SortStableFunc(failed, func(a, b ssm.Command) int { return cmp.Compare(b.RequestedDateTime, a.RequestedDateTime) })
-	return slices.DeleteFunc(failed, func(c ssm.Command) bool { return c.DocumentName == doorway.Document }), more, nil
+	return slices.DeleteFunc(failed, func(c ssm.Command) bool { return c.DocumentName == rendezvous.Document }), more, nil
 }

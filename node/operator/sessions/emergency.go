@@ -12,7 +12,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/doorway"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/transport"
@@ -41,7 +41,7 @@ func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identit
 		}
 	}()
 	s := &Session{User: cmp.Or(o.User, "root"), Conn: conn}
-	opened, reply, err := doorway.EnterEmergency(conn, root, file.Succession, s.User, o.Reason)
+	opened, reply, err := rendezvous.EnterEmergency(conn, root, file.Succession, s.User, o.Reason)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/doorway"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -80,7 +80,7 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 		return nil, err
 	}
 	if o.Notes != nil {
-		o.Notes(platforms.OfAction([]fleet.NodeView{*node}, doorway.Action))
+		o.Notes(platforms.OfAction([]fleet.NodeView{*node}, rendezvous.Action))
 	}
 	s, err := o.open(ctx, api, node)
 	if fleet.KindOf(err) == fleet.Denied {
@@ -139,7 +139,7 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 		parameters["reason"] = []string{o.Reason}
 	}
 	req := &ssm.SendCommandRequest{
-		DocumentName: doorway.Document, InstanceIds: []string{string(node.InstanceId)}, InstanceName: node.Name, Parameters: parameters,
+		DocumentName: rendezvous.Document, InstanceIds: []string{string(node.InstanceId)}, InstanceName: node.Name, Parameters: parameters,
 		TimeoutSeconds: int(sessionDelivery / time.Second), RunAs: user,
 	}
 	if err := bind.BuiltIn(req); err != nil {
@@ -149,7 +149,7 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	if err != nil {
 		return nil, err
 	}
-	v := &doorway.Visit{
+	v := &rendezvous.Visit{
 		Key: key, Node: node.InstanceId, Document: document, Parameters: fleet.Sum(wire.MustMarshal(wire.StringMap(parameters))),
 		Account: user, Trust: api.Trust(),
 	}
@@ -267,7 +267,7 @@ func firstWay[T any](ctx context.Context, ways int, dial func(ctx context.Contex
 
 // enter waits for the host's welcome. When it does not come at once, what the fleet
 // knows of the session says why.
-func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *doorway.Visit, conn *transport.Conn) (*doorway.Welcome, error) {
+func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *rendezvous.Visit, conn *transport.Conn) (*rendezvous.Welcome, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var listening sync.WaitGroup
 	defer listening.Wait()

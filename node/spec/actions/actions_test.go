@@ -8,10 +8,10 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
-	"fleet/node/feature/doorway"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/feature/program"
+	"fleet/node/feature/rendezvous"
 	"fleet/node/feature/resource"
 	"fleet/node/feature/transfer"
 	"fleet/node/feature/webhook"
@@ -21,7 +21,7 @@ import (
 func TestDescriptorsMatchPlugins(t *testing.T) {
 	plugins := runcmd.StandardPlugins()
 	for _, more := range []runcmd.Plugins{
-		new(doorway.Part).Plugins(), new(inventory.Inventory).Plugins(), new(patch.Part).Plugins(), new(program.Program).Plugins(),
+		new(rendezvous.Part).Plugins(), new(inventory.Inventory).Plugins(), new(patch.Part).Plugins(), new(program.Program).Plugins(),
 		new(resource.Part).Plugins(), new(transfer.Part).Plugins(), webhook.Plugins(),
 	} {
 		maps.Copy(plugins, more)

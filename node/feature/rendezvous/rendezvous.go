@@ -1,4 +1,4 @@
-// Package doorway is how an operator's program and one host meet for a session
+// Package rendezvous is how an operator's program and one host meet for a session
 // (node/feature/session): over a TLS connection from end to end, whoever passes it on.
 //
 // A session is a command of the built-in document Document, whose only step takes
@@ -17,7 +17,7 @@
 // quorum still decides.
 //
 // Without a quorum, the root key can authorize a session instead: see emergency.go.
-package doorway
+package rendezvous
 
 import (
 	"crypto/tls"

@@ -1,4 +1,4 @@
-package doorway
+package rendezvous
 
 import (
 	"context"

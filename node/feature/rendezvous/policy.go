@@ -1,4 +1,4 @@
-package doorway
+package rendezvous
 
 // How a host's own policy and the fleet's recording policies combine.
 
