@@ -19,7 +19,7 @@ type approvalRow struct {
 	Status                              fleet.ExecutionStatus
 	Due                                 fleet.Instant
 	Approval                            fleet.ApprovalView // without its subject
-	Missing                             int                // approvals
+	Missing                             int                // approvals still required
 }
 
 // approvalRowOf returns nil if the execution has not asked for an approval.
@@ -90,7 +90,7 @@ type approvalAnswer struct {
 
 type approvalConsent struct {
 	approvalAnswer
-	Digest string // of the subject that the page displayed
+	Digest string // digest of the subject that the page displayed
 }
 
 // approve never reads the subject again, because it may have changed since it was displayed.

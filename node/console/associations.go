@@ -22,7 +22,7 @@ var associationRoutes = []Route{
 
 const (
 	maxAssociationGroups = 200
-	maxAssociationNames  = 20 // in a group
+	maxAssociationNames  = 20 // host names per group
 )
 
 type associationRow struct {
@@ -141,7 +141,7 @@ func startAssociation(ctx context.Context, c *caller, req definitionVersion) (no
 	if err == nil {
 		err = req.require(v.Version)
 	}
-	if err == nil && (!associations.Busy(v) || v.Paused) { // otherwise the open rollout serves, as in "fleet state run"
+	if err == nil && (!associations.Busy(v) || v.Paused) { // otherwise reuse the rollout in progress, as "fleet state run" does
 		_, err = associations.Start(ctx, c.api, req.Name)
 	}
 	return none{}, err

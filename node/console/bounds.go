@@ -1,6 +1,6 @@
 package console
 
-// What keeps the size of a response independent of the size of the fleet.
+// These helpers keep the size of a response independent of the size of the fleet.
 
 import "fleet/node/spec/nodeset"
 

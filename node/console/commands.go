@@ -25,7 +25,7 @@ var commandRoutes = []Route{
 const (
 	commandMaxRows   = 500
 	commandMaxLine   = 200       // characters of a summary or a last line
-	commandMaxOutput = 256 << 10 // of one stream of one host
+	commandMaxOutput = 256 << 10 // bytes per stream and host
 )
 
 type commandSearch struct {
@@ -49,7 +49,7 @@ func commandRowOf(cmd ssm.Command) commandRow {
 type commandHistory struct {
 	Commands []commandRow
 	More     bool
-	Statuses []string // that the filter accepts
+	Statuses []string // valid values of the status filter
 }
 
 func commandList(ctx context.Context, c *caller, req commandSearch) (commandHistory, error) {
@@ -111,7 +111,7 @@ func (r commandStreamRef) request(ctx context.Context, c *caller) (fleet.GetComm
 // A commandText is the beginning of a stream.
 type commandText struct {
 	Text  string
-	Cut   bool   // Text is not all that the host wrote
+	Cut   bool   // Text is truncated
 	Total uint64 // bytes that the host wrote; 0 if that is unknown
 }
 

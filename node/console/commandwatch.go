@@ -21,13 +21,13 @@ const (
 	commandMaxSet      = 1000    // characters of a node set or a reason
 	commandLastLines   = 8
 
-	commandInterval        = 250 * time.Millisecond // between snapshots, at least
+	commandInterval        = 250 * time.Millisecond // minimum time between snapshots
 	commandOfflineInterval = 5 * time.Second
 )
 
 type commandWatchRequest struct {
 	ID   fleet.CommandID
-	Page int // of the groups, from 0
+	Page int // zero-based page of Groups
 }
 
 func commandHostsOf(names []string) hostSet { return hostSetOf(names, commandMaxSet) }
@@ -38,7 +38,7 @@ type commandSnapshot struct {
 	States     []commandState
 	Unfinished hostSet
 	LastLines  []commandLine
-	Warnings   []commandFailure // of hosts that succeeded
+	Warnings   []commandFailure // warnings from hosts that succeeded
 
 	Failures     []commandFailure
 	FailureCount int
@@ -62,7 +62,7 @@ type commandFailure struct {
 type commandGroup struct {
 	hostSet
 	Example                     fleet.NodeID
-	Name                        string // of Example
+	Name                        string // name of the Example host
 	State, Outcome, OutputError string
 	Stdout, Stderr              commandText
 }

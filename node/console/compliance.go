@@ -21,7 +21,7 @@ var complianceRoutes = []Route{
 
 const complianceRowsPerHost = 20
 
-// complianceRule is a standing with counts instead of hosts.
+// complianceRule is a rule's result, with counts instead of host lists.
 type complianceRule struct {
 	Rule, Title, Severity string
 	Version               uint32
@@ -67,7 +67,7 @@ type complianceQuery struct {
 	Patches bool
 }
 
-// complianceEvaluate returns the standings, the most severe first.
+// complianceEvaluate returns each rule's result, the most severe first.
 func complianceEvaluate(ctx context.Context, c *caller, req complianceQuery) (list []*compliance.Standing, _ error) {
 	if err := complianceCheckAccess(ctx, c); err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func complianceListRules(ctx context.Context, c *caller, req complianceQuery) ([
 
 type complianceRuleQuery struct {
 	Rule, At string
-	Status   string // of a verdict; empty is any
+	Status   string // verdict status to match; empty matches any
 	Text     string // a part of a host's name
 	Page     int    // from 0
 }

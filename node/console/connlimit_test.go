@@ -32,7 +32,7 @@ func TestConnLimit(t *testing.T) {
 			}
 			return conn
 		}
-		dial("alice", "first", false) // a failure takes no place
+		dial("alice", "first", false) // a failed dial uses no slot
 		down = false
 		var last net.Conn
 		for range maxPersonConns {

@@ -61,8 +61,8 @@ type Config struct {
 type Server struct {
 	cfg      Config
 	listener net.Listener
-	user     *user        // of a personal console
-	shared   *sharedState // of a shared one
+	user     *user        // set only in a personal console
+	shared   *sharedState // set only in a shared console
 	logins   *loginTable
 	streams  sync.WaitGroup // http.Server does not wait for hijacked connections, or for sessions
 }
@@ -123,7 +123,7 @@ func (s *Server) Serve(ctx context.Context) error {
 	stop()
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	if server.Shutdown(grace) != nil { // browsers open connections in advance and leave them silent
+	if server.Shutdown(grace) != nil { // browsers open speculative connections that never send a request
 		_ = server.Close() // the listener is closed already
 	}
 	s.streams.Wait()

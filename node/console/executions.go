@@ -61,8 +61,8 @@ type executionStep struct {
 	Name, Summary string
 	Status        fleet.ExecutionStatus
 	Command       fleet.CommandID
-	Runs          int    // of a runbook that it starts
-	Child         string // the first of them
+	Runs          int    // number of runbook runs that the step starts
+	Child         string // the first of those runs
 }
 
 func executionStepOf(s fleet.StepView) executionStep {

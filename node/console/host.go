@@ -87,7 +87,7 @@ func listHostReports(ctx context.Context, c *caller, req hostRef) ([]query.Repor
 
 type hostSummary struct {
 	Inventory hostInventory
-	Captured  fleet.Instant // of the oldest of its tables
+	Captured  fleet.Instant // capture time of the oldest table
 	Sessions  string        // the session policy
 }
 

@@ -109,7 +109,7 @@ func TestHostCacheDropsTheListAfterAnError(t *testing.T) {
 	})
 }
 
-// The page cancels its request on every key.
+// The page cancels its request on every keystroke.
 func TestHostCacheLoadOutlivesItsRequest(t *testing.T) {
 	withHostCache(t, 3*time.Second, func(f *hostCacheFixture) {
 		ctx, cancel := context.WithTimeout(f.t.Context(), time.Second)

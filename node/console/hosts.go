@@ -20,7 +20,7 @@ type hostPage struct {
 	Hosts    []fleet.NodeView
 	Paging   paging
 	Total    int            // hosts that the caller can read
-	Statuses map[string]int // of the hosts that match Text
+	Statuses map[string]int // counts by status of the hosts that match Text
 	Set      string         // the matches as a node set; empty if that is too long for a link
 	Notes    []string
 }

@@ -50,7 +50,7 @@ type loginTable struct {
 	links    map[digest]link
 	sessions map[digest]*session
 	endings  []endedSession // oldest first
-	until    time.Time      // of the whole console
+	until    time.Time      // idle deadline of the whole console
 	timer    *time.Timer
 	closed   bool
 }

@@ -79,7 +79,7 @@ type parameterPath struct {
 type parameterPage struct {
 	Parameters []parameterVersion
 	Paging     paging
-	Paths      []parameterPath // of the matches, one level down
+	Paths      []parameterPath // child paths that contain matches
 	TotalPaths int
 }
 

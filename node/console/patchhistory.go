@@ -22,7 +22,7 @@ import (
 const (
 	maxPatchCommands = 100
 	maxPatchChanges  = 1000
-	maxPatchRuns     = 200 // of windows and rollouts, among which installations are found
+	maxPatchRuns     = 200 // window runs and rollouts searched for installations
 )
 
 type patchCommand struct {
@@ -91,7 +91,7 @@ type patchRollout struct {
 	Hosts   []patchRolloutHost // those that need attention first
 	Paging  paging
 	Running hostSet
-	Waiting hostSet // for their turn in the current phase
+	Waiting hostSet // hosts queued in the current phase
 	Notes   []string
 }
 

@@ -73,7 +73,7 @@ type patchHostPage struct {
 	Hosts    []patchHost
 	Paging   paging
 	Readable int            // hosts that the caller can read
-	Verdicts map[string]int // of the hosts that match Text
+	Verdicts map[string]int // counts by verdict of the hosts that match Text
 	Matches  hostSet
 	Notes    []string
 }

@@ -19,7 +19,7 @@ const (
 	maxPersonSessions = 8
 	maxStreams        = 512 // half of the connections that inbound admits, so that calls get the rest
 	maxPersonStreams  = 64
-	maxEndings        = 1024 // reasons that wait for a page to ask
+	maxEndings        = 1024 // logout reasons kept until a page requests them
 
 	leaseCheckEvery = 15 * time.Second
 
@@ -48,7 +48,7 @@ type endedSession struct {
 // A person is the login behind a session of a shared console.
 type person struct {
 	name  fleet.OperatorName
-	until time.Time // of the lease
+	until time.Time // lease expiry
 	user  *user
 }
 
@@ -98,7 +98,7 @@ func (s *Server) watch(in *session, lease *time.Ticker) {
 	}
 }
 
-// checkLease ends a session whose key the fleet rejects. An outage ends none.
+// checkLease ends a session whose key the fleet rejects. An outage does not end sessions.
 func (s *Server) checkLease(ctx context.Context, in *session) {
 	err := logins.Rejected(ctx, in.person.user.live)
 	if err == nil {
@@ -156,7 +156,7 @@ func (l *loginTable) endLocked(s *session, reason ending) {
 	s.cancel()
 }
 
-// whyEnded returns an error that is errLoggedOut.
+// whyEnded returns an error that matches errLoggedOut, with the reason if it is known.
 func (l *loginTable) whyEnded(key digest) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -166,7 +166,7 @@ func (l *loginTable) whyEnded(key digest) error {
 	return errLoggedOut
 }
 
-// userOf returns for whom a session acts. A shared console has no user of its own.
+// userOf returns the user that a session acts as. A shared console has no user of its own.
 func (s *Server) userOf(in *session) *user {
 	if in.person != nil {
 		return in.person.user

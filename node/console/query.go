@@ -54,7 +54,7 @@ type queryResult struct {
 	More    bool
 	Day     string // empty for the present
 	Notes   []string
-	CSV     string // of the same rows
+	CSV     string // the same rows as CSV
 }
 
 func runQuery(ctx context.Context, c *caller, req queryRequest) (queryResult, error) {

@@ -25,7 +25,7 @@ func Routes() []Route {
 type Route struct {
 	Name     string
 	Request  reflect.Type
-	Response reflect.Type // of a stream: one event
+	Response reflect.Type // for a stream, the type of one event
 
 	call   func(ctx context.Context, c *caller, body []byte) (any, error)
 	stale  bool // without a quorum, the call may read one voter's copy

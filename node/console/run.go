@@ -78,16 +78,16 @@ type runForm struct {
 	Again  fleet.CommandID
 	Failed bool
 
-	Fingerprint string // of the preview; required to send
+	Fingerprint string // from the preview; required to send
 }
 
 // A runPlan is the preview of a form. It has a Fingerprint if the form can be sent.
 type runPlan struct {
 	Fields      map[string]*problem // by the name of a field of runForm, or "Parameters.KEY"
-	Problem     *problem            `json:",omitempty"` // of the whole command
+	Problem     *problem            `json:",omitempty"` // error that concerns the whole command
 	Targets     *targetPreview      `json:",omitempty"`
 	Warning     string              // about installing patches and rebooting
-	Accounts    []string            // that the caller's roles allow, if they deny the form's
+	Accounts    []string            // accounts that the caller's roles allow, if they deny the one in the form
 	Confirm     bool
 	Fingerprint string
 

@@ -37,7 +37,7 @@ type runbookDetail struct {
 	Text     string
 	Author   fleet.OperatorName
 	Modified fleet.Instant
-	State    fleet.RunbookView // of the default version
+	State    fleet.RunbookView // state of the default version
 }
 
 func describeRunbook(ctx context.Context, c *caller, req struct{ Reference string }) (runbookDetail, error) {

@@ -45,7 +45,7 @@ type Shared struct {
 // sharedState is what only a shared console has.
 type sharedState struct {
 	Shared
-	host       string            // of URL
+	host       string            // host part of URL
 	aliases    *x509.Certificate // its other names are redirected; nil with a given URL
 	attemptKey [32]byte          // derives the secrets of OIDC logins
 
@@ -130,7 +130,7 @@ func ParseURL(text string) (string, error) {
 	return "https://" + strings.TrimSuffix(net.JoinHostPort(name, strconv.FormatUint(port, 10)), ":443"), nil
 }
 
-// logf writes one line, whatever people and providers have put into it.
+// logf writes one log line, escaping untrusted input from users and providers.
 func (s *sharedState) logf(format string, args ...any) {
 	s.Log.Print(operator.Escape(fmt.Sprintf("%.1000s", strings.Join(strings.Fields(fmt.Sprintf(format, args...)), " "))))
 }

@@ -26,7 +26,7 @@ import (
 const CallbackPath = "/sso/callback"
 
 const (
-	attemptLifetime     = 15 * time.Minute // at the provider's login page
+	attemptLifetime     = 15 * time.Minute // time allowed at the provider's login page
 	anonymousTimeout    = 50 * time.Second
 	maxAnonymousRequest = 16 << 10
 	maxSources          = 10_000

@@ -10,7 +10,8 @@ import (
 	"fleet/node/spec/policy"
 )
 
-// The status is no read, because it finds out whether there is a quorum.
+// status is an action rather than a read, because it must detect a lost quorum instead of
+// falling back to a stale read.
 var statusRoutes = []Route{action("status", getStatus)}
 
 // status is what the frame around every view shows.
@@ -18,7 +19,7 @@ type status struct {
 	Fleet    string
 	Operator fleet.OperatorName
 	NoQuorum bool   // reads return one voter's copy
-	Zone     int    // of the times that the user types, in seconds east of UTC
+	Zone     int    // time zone for times that the user types, in seconds east of UTC
 	Scope    string `json:",omitempty"` // which hosts the operator sees, unless all
 	Until    int64  `json:",omitempty"` // when the login to a shared console expires, in Unix seconds
 

@@ -56,7 +56,7 @@ func (s *Server) serveStream(route Route) func(http.ResponseWriter, *http.Reques
 		defer s.streams.Done()
 		conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{subprotocol}})
 		if err != nil {
-			return // Accept has answered
+			return // Accept has written the error response
 		}
 		defer conn.CloseNow() //nolint:errcheck // the stream is over
 		conn.SetReadLimit(maxRequest)

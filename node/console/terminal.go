@@ -38,7 +38,7 @@ type terminalControl struct {
 
 // A terminalEvent has one field set.
 type terminalEvent struct {
-	Accounts []string        `json:",omitempty"` // that the operator may use instead of root
+	Accounts []string        `json:",omitempty"` // accounts that the operator may use instead of root
 	Opened   *terminalOpened `json:",omitempty"`
 	Typed    bool            `json:",omitempty"` // confirms one message of input
 	Silent   *bool           `json:",omitempty"` // the host has stopped or resumed responding
@@ -116,7 +116,7 @@ type terminalPage struct {
 
 	input   chan []byte
 	unshown chan none            // one for each unconfirmed message of output
-	size    chan terminalControl // the newest one that the host does not have yet
+	size    chan terminalControl // latest terminal size not yet sent to the host
 }
 
 // listen receives the page's messages until the socket is closed. It waits for nothing else.

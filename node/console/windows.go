@@ -63,7 +63,7 @@ func listWindowFreezes(ctx context.Context, c *caller, _ none) (windowFreezes, e
 type windowTask struct {
 	Name                    string
 	Priority                int
-	Hosts                   *int // that it selects now; nil if that is unknown
+	Hosts                   *int // number of hosts currently selected; nil if unknown
 	Action, Targets, Limits string
 	Script                  string
 	Parameters              map[string][]string

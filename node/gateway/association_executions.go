@@ -51,7 +51,7 @@ func (c *call) startAssociations(ctx context.Context, req *model.StartAssociatio
 	for i, v := range all {
 		if associations.Busy(v) { // scripts start an association right after they change it
 			quiet := associations.Progress{Pending: func(*fleet.AssociationView) {}, Rollout: func(*fleet.ExecutionView, error) {}}
-			_, _ = associations.Follow(waiting, c.api, v.Name, v.Version, "", quiet) // Start reports what is still in the way
+			_, _ = associations.Follow(waiting, c.api, v.Name, v.Version, "", quiet) // Start fails if the association is still busy
 		}
 		if _, err := associations.Start(client.WithRequestID(ctx, c.requestID+v.Name), c.api, v.Name); err != nil {
 			if i > 0 {
@@ -144,7 +144,7 @@ func (c *call) describeAssociationTargets(ctx context.Context, req *model.Descri
 	number, token, _ := strings.Cut(cmp.Or(req.NextToken, "0"), ":")
 	step, err := strconv.Atoi(number)
 	if err != nil || step < 0 || step >= max(len(steps), 1) {
-		return nil, awsjson.Errorf("InvalidNextToken", "the token is not one of this execution")
+		return nil, awsjson.Errorf("InvalidNextToken", "the token does not belong to this execution")
 	}
 	instance := ""
 	for _, f := range req.Filters {

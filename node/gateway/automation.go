@@ -78,7 +78,7 @@ func (c *call) startAutomation(ctx context.Context, req *model.StartAutomationEx
 		return nil, err
 	}
 	once := c.once(ctx)
-	if req.ClientToken != "" { // the ID of a run follows from the credential and this
+	if req.ClientToken != "" { // the run ID is derived from the credential and this token
 		once = client.WithRequestID(ctx, "ClientToken "+strings.ToLower(req.ClientToken))
 	}
 	id, err := runbooks.Start(once, c.api, runbooks.Request{Runbook: v.Name + ":" + documentNumber(v.Version), Input: input})

@@ -62,7 +62,7 @@ func (c *call) automationSteps(ctx context.Context, r *fleet.ExecutionView) ([]m
 			}
 		})...), err
 	}
-	// Whoever started a run can read it, but not always its runbook.
+	// The operator who started a run can read it, but not always its runbook.
 	v, rb, err := runbooks.Content(ctx, c.api, r.Name+":"+documentNumber(r.Version))
 	if err != nil && !slices.Contains([]fleet.Kind{fleet.NotFound, fleet.Denied, fleet.Invalid}, kindOf(err)) {
 		return nil, err

@@ -27,9 +27,9 @@ type call struct {
 	api    *client.Client
 	op     *operation
 
-	fields    map[string]any // of the request
+	fields    map[string]any // decoded request body
 	origin    string         // the gateway as the client reached it, such as https://host:port
-	requestID string         // of a change; its retries have the same one
+	requestID string         // identifies a change across retries
 }
 
 // has reports whether the request has a field, even an empty one.

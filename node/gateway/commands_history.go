@@ -42,7 +42,7 @@ func commandQueryOf(id string, filters []model.CommandFilter) (*commandQuery, er
 		case f.Key == "Status" && !slices.Contains(run.Statuses, f.Value):
 			return nil, awsjson.Invalidf("unknown value %q of the filter Status", f.Value)
 		case f.Key == "InvokedAfter" || f.Key == "InvokedBefore":
-			if at, err := time.Parse(time.RFC3339, f.Value); err == nil { // the voters report any other
+			if at, err := time.Parse(time.RFC3339, f.Value); err == nil { // the voters report invalid times
 				f.Value = at.UTC().Format(time.RFC3339Nano)
 			}
 		}

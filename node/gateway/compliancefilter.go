@@ -19,7 +19,7 @@ var (
 
 // complianceFilters is the filters of a request, all of which must match.
 type complianceFilters struct {
-	host  fleet.NodeID // if it is about one
+	host  fleet.NodeID // set if the request is for a single host
 	hosts string       // the filters on inventory types, as a condition on the table node
 	own   []model.ComplianceStringFilter
 }

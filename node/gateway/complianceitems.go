@@ -251,7 +251,7 @@ func (all complianceByHost) addCustom(row map[string]string, v compliance.Verdic
 	all.add(item, v)
 }
 
-// customComplianceRows is the reverse of addCustom.
+// customComplianceRows is the inverse of addCustomCompliance.
 func customComplianceRows(req *model.PutComplianceItemsRequest) []map[string]string {
 	number := 0
 	return operator.Map(req.Items, func(item model.ComplianceItemEntry) map[string]string {

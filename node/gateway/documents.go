@@ -40,7 +40,7 @@ const (
 const (
 	documentDisplayName = "DisplayName"
 	documentTargetType  = "TargetType"
-	documentVersionKey  = "Version:" // and a number; the value is a documentVersionInfo
+	documentVersionKey  = "Version:" // followed by a version number; the value is a documentVersionInfo
 )
 
 // documentVersionInfo is what SSM knows about one version and fleet does not.
@@ -128,7 +128,7 @@ func builtInDocumentVersions(name string) (all []fleet.DefinitionView, _ error) 
 // documentVersions returns all versions of a document, oldest first and each with the
 // annotations, and the number of the default one.
 func (c *call) documentVersions(ctx context.Context, k *kind, name string, contents bool) (all []fleet.DefinitionView, byDefault uint32, err error) {
-	if name = documentKind.withoutARN(name); strings.Contains(name, ":") { // the fleet would take it for a selector
+	if name = documentKind.withoutARN(name); strings.Contains(name, ":") { // the fleet would parse it as a version selector
 		return nil, 0, documentKind.notFound(name)
 	}
 	if definition.BuiltIn(name) && k == documentKind {

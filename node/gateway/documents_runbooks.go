@@ -60,7 +60,7 @@ func (c *call) settleRunbook(ctx context.Context, old *fleet.DefinitionView, ch 
 		return err
 	}
 	was := old.Attributes[fleet.OwnerAttribute]
-	if len(rb.Triggers) == 0 { // no run has the permissions of whoever signed it
+	if len(rb.Triggers) == 0 { // without triggers, no run uses the signer's permissions
 		old = new(fleet.DefinitionView)
 	}
 	if err := c.settleOwner(ctx, old, ch); err != nil {

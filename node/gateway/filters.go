@@ -11,7 +11,8 @@ import (
 
 const badFilter = "InvalidFilter"
 
-// filteredPage is pageOfRepeats for the items that match all filters, each of which has a Key and Values.
+// filteredPage applies pageOfRepeats to the items that match all filters, each of which has a
+// Key and Values.
 func filteredPage[T, F any](c *call, all []T, fields filterFields[T], filters []F, code string, key func(*T) string) (_ []T, nextToken string, err error) {
 	for _, f := range convert[[]ssm.Target](filters) {
 		if len(f.Values) == 0 {
@@ -35,7 +36,8 @@ func filterTime(key, value, code string) (at time.Time, err error) {
 	return at, nil
 }
 
-// pageOfRepeats is page for keys that are costly or can repeat. Items with the same key keep their order.
+// pageOfRepeats is like page, for keys that are costly or can repeat. Items with the same key
+// keep their order.
 func pageOfRepeats[T any](c *call, all []T, key func(*T) string) (items []T, nextToken string, err error) {
 	type keyed struct {
 		key  string

@@ -10,7 +10,7 @@ import (
 	"fleet/node/lib/awsjson"
 )
 
-// maxFillRounds is after how many of the voters' pages a short page is returned.
+// maxFillRounds is the number of pages fetched from the voters before a short page is returned.
 const maxFillRounds = 5
 
 // fillPage collects a page from a listing whose items fetch may drop. The page is empty only

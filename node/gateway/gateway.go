@@ -139,12 +139,12 @@ func Serve(ctx context.Context, l net.Listener, cfg Config) error {
 	return nil
 }
 
-// admitSession keeps the connection of a live session from being evicted. A key's sessions have
-// places of their own, so that they cannot crowd out its requests.
+// admitSession keeps the connection of a live session from being evicted. A key's sessions
+// have their own connection slots, so that they cannot crowd out its requests.
 func (s *Server) admitSession(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if live := s.sessions.find(r.PathValue("id")); live != nil {
-			inbound.Hold(r, "sessions of "+live.keyID) // without a place, it stays anonymous
+			inbound.Hold(r, "sessions of "+live.keyID) // if no slot is free, the connection stays anonymous
 		}
 		next(w, r)
 	}

@@ -1,6 +1,6 @@
 package gateway
 
-// A host speaks only for itself, so a change to its inventory is a command that it runs.
+// Only a host can report its own inventory, so a change is made by running a command on it.
 
 import (
 	"cmp"
@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	maxInventoryPut     = 128 << 10 // as it is in the signed request
+	maxInventoryPut     = 128 << 10 // bytes, as encoded in the signed request
 	inventoryPatience   = time.Minute
 	inventoryBadContent = "InvalidItemContentException"
 	inventoryTooLarge   = "ItemSizeLimitExceededException"
@@ -88,7 +88,7 @@ func (c *call) storeInventory(ctx context.Context, id string, items []inventory.
 			return awsjson.Errorf(inventoryBadContent, "%v", err)
 		}
 	}
-	text := strings.ReplaceAll(encode(items), "{{", `{\u007b`) // the same JSON, without what could refer to a parameter
+	text := strings.ReplaceAll(encode(items), "{{", `{\u007b`) // equivalent JSON that cannot contain a parameter reference
 	if size := len(encode(text)); size > maxInventoryPut {
 		return awsjson.Errorf("TotalSizeLimitExceededException", "the items take %d bytes in a command; the limit is %d", size, maxInventoryPut)
 	}

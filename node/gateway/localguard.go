@@ -57,7 +57,7 @@ func mayCoverAWS(entry string) bool {
 // client attempts if it ignores AWS_ENDPOINT_URL, and sends all others where they would have gone.
 type awsGuard struct {
 	address  url.URL // with a password, so that other local users cannot use it
-	noProxy  string  // the user's
+	noProxy  string  // the user's NO_PROXY
 	upstream func(*url.URL) (*url.URL, error)
 	forward  http.Handler
 	log      *log.Logger

@@ -122,7 +122,8 @@ func (c *call) list(ctx context.Context, k *kind, contents bool) ([]fleet.Defini
 	return found.Definitions, nil
 }
 
-// listParsed is list for contents that must all be readable, so that none is left out unnoticed.
+// listParsed is like list, but parses each definition and fails if one is unreadable, so that
+// none is silently omitted.
 func listParsed[T any](ctx context.Context, c *call, k *kind, parse func(*fleet.DefinitionView) (T, error)) ([]T, error) {
 	stored, err := c.list(ctx, k, true)
 	all := make([]T, len(stored))
@@ -348,10 +349,10 @@ func (ch *change) appliedTo(v fleet.DefinitionView, api *client.Client) *fleet.D
 	return &v
 }
 
-// errEditConflict makes untilSettled try again. If it reaches an SDK, that does so too.
+// errEditConflict makes retryOnConflict try again. SDKs also retry it.
 var errEditConflict = fleet.CodeErrorf(fleet.Throttled, awsjson.Throttling, "too many concurrent changes")
 
-// untilSettled repeats a change for as long as it loses against concurrent ones.
+// retryOnConflict retries a change while it conflicts with concurrent ones.
 func untilSettled[T any](ctx context.Context, try func() (T, error)) (T, error) {
 	for n := 1; ; n++ {
 		done, err := try()

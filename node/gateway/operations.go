@@ -21,8 +21,8 @@ type operation struct {
 	Name  string
 	Serve handler
 
-	Uses    string // have their effect; MaxResults and NextToken need not be listed
-	Inert   string // are stored and returned, and have no effect; A.B is inside a used field
+	Uses    string // fields that take effect; MaxResults and NextToken need not be listed
+	Inert   string // fields that are stored and returned but have no effect; A.B is nested in a used field
 	Rejects string // A.B inside a used field
 	Note    string // what differs from SSM, in Markdown
 

@@ -13,7 +13,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-const maxParameterLabels = 10 // of one version
+const maxParameterLabels = 10 // per version
 
 // labelledVersion returns the number of the version that has a label, or 0.
 func labelledVersion(all []fleet.DefinitionView, label string) uint32 {

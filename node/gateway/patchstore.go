@@ -26,7 +26,7 @@ const baselineCopyPrefix = "copy-of-"
 type baseline struct {
 	definition.Baseline
 	name   string
-	stored fleet.DefinitionView // of a predefined one: its copy, if it has one
+	stored fleet.DefinitionView // for a predefined baseline, its stored copy, if any
 }
 
 func (b *baseline) id() string       { return definition.BaselineID(b.name) }
@@ -149,8 +149,8 @@ func checkPatchSystem(system string) error {
 		WithHint("for the supported systems, see fleet baseline ls --built-in")
 }
 
-// withBaseline calls f with the baseline that has an ID, and again if its change loses against
-// another. A gateway changes one baseline at a time, because groups and defaults concern them all.
+// withBaseline calls f with the baseline that has an ID, and retries on a conflict. A gateway
+// changes one baseline at a time, because groups and defaults affect all of them.
 func (c *call) withBaseline(ctx context.Context, id string, f func(all baselineList, b *baseline) error) error {
 	defer c.server.objects.lock(baselineKind.typ)()
 	_, err := untilSettled(ctx, func() (*baseline, error) {

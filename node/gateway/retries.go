@@ -38,7 +38,7 @@ type attempt struct {
 	key    fleet.Digest
 	id     string
 	began  time.Time
-	client context.Context // of the latest request
+	client context.Context // context of the latest request
 	size   int
 
 	turn      chan struct{} // full while it runs; guards the fields below

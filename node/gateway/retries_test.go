@@ -16,7 +16,7 @@ import (
 type retryTest struct {
 	retries
 	runs    []string
-	invalid error // of the key
+	invalid error // result of the access key check
 }
 
 // send takes a second to fail with an error of a kind, or to succeed if the kind is nil.

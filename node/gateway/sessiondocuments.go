@@ -42,7 +42,7 @@ type sessionPlan struct {
 	datachannel.Handshake
 	document string
 	command  string // empty for a shell
-	address  string // to which the host connects
+	address  string // address that the host connects to
 }
 
 func planSession(name string, given map[string][]string) (*sessionPlan, error) {

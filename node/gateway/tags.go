@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	tagPrefix     = "tag:" // of a tag's annotation, and of the key of a target or filter
+	tagPrefix     = "tag:" // prefix of tag annotations, and of tag keys in targets and filters
 	maxTags       = 50
 	patchGroupTag = "Patch Group"
 )

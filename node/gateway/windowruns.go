@@ -136,7 +136,7 @@ func (c *call) windowRunTasks(ctx context.Context, id string) (*fleet.ExecutionV
 	}
 	found, err := c.api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.WindowType, Names: []string{fmt.Sprintf("%s:%d", r.Name, max(r.Version, 1))}, Contents: true})
 	if err != nil {
-		if kindOf(err) != fleet.Denied { // whoever started a run can read it, but not always its window
+		if kindOf(err) != fleet.Denied { // the operator who started a run can read it, but not always its window
 			return nil, nil, err
 		}
 		found = new(fleet.DescribeDefinitionsResult)

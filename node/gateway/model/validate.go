@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	maxViolations = 10  // that an error lists
+	maxViolations = 10  // violations listed per error
 	lastTimestamp = 9e9 // in 2255; later ones overflow a count of nanoseconds
 )
 
