@@ -66,10 +66,10 @@ func OnHosts(code, hosts string) fleet.Warning {
 			return k.With(hosts)
 		}
 	}
-	return fleet.Warning{Code: code, Message: hosts + ": " + code, Remedy: "fleet status on the host says more"}
+	return fleet.Warning{Code: code, Message: hosts + ": " + code, Remedy: "run fleet status on the host for details"}
 }
 
-// MorePatchedHosts stands for the hosts with a patch warning that are not listed.
+// MorePatchedHosts returns one summary warning for n further hosts that have the same patch warning.
 func MorePatchedHosts(k Kind, n int) fleet.Warning {
 	return fleet.Warning{Code: k.Code, Message: fmt.Sprintf("patching %d more hosts: %s", n, k.Code), Remedy: "fleet patch report --since 7d"}
 }
