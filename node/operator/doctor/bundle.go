@@ -29,16 +29,16 @@ import (
 	"fleet/node/system/service"
 )
 
-// A bundle is for somebody else's eyes. Two things keep secrets out of it: what
-// holds one (keys, gossip keys, journal, outputs, replicated state) is listed
-// and never read into it, and all that is in it passes a redactor that knows
-// the words of this host's secrets and the forms of all.
+// A support bundle is meant to be shared, so secrets are kept out in two ways. Files that can
+// hold secrets (keys, gossip keys, journal, outputs, replicated state) are listed but never
+// included. All included text passes through a redactor, which removes this host's keys and
+// anything that looks like a secret.
 
 const (
-	bundleLines  = 2000     // of the log
-	maxMember    = 32 << 20 // bytes of one file in it
-	maxSecret    = 64 << 10 // bytes that are read of a file with a secret
-	bundleHeader = 64       // bytes of a store's file that are shown
+	bundleLines  = 2000     // log lines to include
+	maxMember    = 32 << 20 // bytes per file in the archive
+	maxSecret    = 64 << 10 // bytes to read from a key file
+	bundleHeader = 64       // bytes to dump from the start of each database file
 )
 
 // BundleOptions describes the host that a bundle is collected from.
@@ -77,7 +77,7 @@ func Collect(ctx context.Context, o BundleOptions) *Bundle {
 	return b
 }
 
-// add takes one file. What could not be had is noted, in the bundle too.
+// add redacts and adds one file. If err is set, it records the file as missing instead.
 func (b *Bundle) add(name string, content []byte, err error) {
 	if err != nil {
 		b.Missing = append(b.Missing, b.hide.text(name+": "+err.Error()))
@@ -109,12 +109,12 @@ func (b *Bundle) Write(w io.Writer, now time.Time) error {
 	return errors.Join(t.Close(), z.Close())
 }
 
-// collectAgent asks the running agent.
+// collectAgent adds the status and runtime data of the running agent.
 func collectAgent(ctx context.Context, b *Bundle, local *client.Local) {
 	status, err := local.Status(ctx)
 	b.addJSON("status.json", status, err)
 	if err != nil {
-		return // it does not run: one line about that is enough
+		return // the agent is not running; one error is enough
 	}
 	nodes, err := local.Nodes(ctx)
 	b.addJSON("nodes.json", nodes, err)
@@ -134,8 +134,8 @@ func collectAgent(ctx context.Context, b *Bundle, local *client.Local) {
 	}
 }
 
-// collectData looks at the data directory: names and sizes of all, the content
-// of nothing but trust.json and certificates, which are public.
+// collectData adds a listing of the data directory, the headers of its databases, and the
+// public trust.json and certificates.
 func collectData(b *Bundle, dir string) {
 	var list strings.Builder
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -145,13 +145,13 @@ func collectData(b *Bundle, dir string) {
 		}
 		info, err := d.Info()
 		if err != nil {
-			return nil // gone since
+			return nil // deleted during the walk
 		}
-		rel, _ := filepath.Rel(dir, path) // it is below dir
+		rel, _ := filepath.Rel(dir, path) // cannot fail: path is below dir
 		if d.IsDir() && (rel == "work" || rel == "blob") {
 			entries, err := os.ReadDir(path)
 			fmt.Fprintf(&list, "%s %12s %s %s (%d entries, %v)\n", info.Mode(), "", info.ModTime().UTC().Format(time.RFC3339), rel, len(entries), err)
-			return fs.SkipDir // what commands made is theirs
+			return fs.SkipDir // do not list files created by commands
 		}
 		fmt.Fprintf(&list, "%s %12d %s %s\n", info.Mode(), info.Size(), info.ModTime().UTC().Format(time.RFC3339), rel)
 		return nil
@@ -167,9 +167,9 @@ func collectData(b *Bundle, dir string) {
 	}
 	var headers strings.Builder
 	for _, name := range []string{"journal", "quorum"} {
-		_ = filepath.WalkDir(filepath.Join(dir, name), func(path string, d fs.DirEntry, err error) error { // errors go into the text
+		_ = filepath.WalkDir(filepath.Join(dir, name), func(path string, d fs.DirEntry, err error) error { // errors are written to headers
 			if errors.Is(err, fs.ErrNotExist) {
-				return nil // an ordinary host has no store of the quorum
+				return nil // only quorum members have a quorum directory
 			}
 			if err != nil {
 				fmt.Fprintf(&headers, "%s: %v\n", path, err)
@@ -178,7 +178,7 @@ func collectData(b *Bundle, dir string) {
 			if !d.Type().IsRegular() || filepath.Base(path) != "journal" && filepath.Ext(path) != ".db" {
 				return nil
 			}
-			// The first bytes are a version or a page header, no content.
+			// The first bytes hold a version or a page header, and no user data.
 			head, err := readStart(path, bundleHeader)
 			if filepath.Base(path) == "journal" {
 				head, _, _ = bytes.Cut(head, []byte("\n"))
@@ -190,7 +190,7 @@ func collectData(b *Bundle, dir string) {
 	b.add("headers.txt", []byte(headers.String()), nil)
 }
 
-// describeCertificates says what certificates say; other blocks are left out.
+// describeCertificates summarizes the certificates in PEM data, and omits other block types.
 func describeCertificates(b []byte) []byte {
 	var text strings.Builder
 	for {
@@ -199,12 +199,12 @@ func describeCertificates(b []byte) []byte {
 			return []byte(text.String())
 		}
 		if block.Type != "CERTIFICATE" {
-			fmt.Fprintf(&text, "a block of type %q, which is left out\n\n", block.Type)
+			fmt.Fprintf(&text, "omitted a PEM block of type %q\n\n", block.Type)
 			continue
 		}
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			fmt.Fprintf(&text, "a damaged certificate: %v\n\n", err)
+			fmt.Fprintf(&text, "invalid certificate: %v\n\n", err)
 			continue
 		}
 		fmt.Fprintf(&text, "subject    %s\nnames      %v\nissuer     %s\nserial     %s\nfrom       %s\nto         %s\nkey        %s\nauthority  %t\nSHA-256    %s\n\n",
@@ -229,7 +229,7 @@ func collectService(ctx context.Context, b *Bundle, manager func() (service.Mana
 	b.add("log.txt", []byte(strings.Join(append(lines, ""), "\n")), err)
 }
 
-// collectSystem takes facts of the system that are nobody's secret.
+// collectSystem adds non-sensitive information about the operating system.
 func collectSystem(b *Bundle) {
 	for _, path := range []string{
 		"/etc/os-release", "/proc/version", "/proc/uptime", "/proc/loadavg", "/proc/meminfo", "/proc/self/mountinfo", "/proc/cgroups",
@@ -242,32 +242,31 @@ func collectSystem(b *Bundle) {
 	}
 }
 
-// redactor takes secrets out of text.
+// redactor removes secrets from text.
 type redactor struct{ words []string }
 
 // Redacted replaces a secret in text.
 const Redacted = "[redacted]"
 
-// secretWord matches the words of a secret file; shorter ones belong to its format.
+// secretWord matches key material in a key file. Shorter strings are part of the file format.
 var secretWord = lazyregexp.New(`[A-Za-z0-9+/_=-]{16,}`)
 
-// publicWords stand beside the keys in files that hold secrets.
+// publicWords matches the non-secret strings in key files: node IDs and PEM delimiters.
 var publicWords = lazyregexp.New(`^(mi-[0-9a-f]{17}|-+(BEGIN|END)|[A-Z]+-----)`)
 
-// learn reads what must not be in the bundle: every word of the files with
-// keys. Fields of a credential that are no key are public.
+// loadSecrets reads the strings to redact from the key files. In a credential, only the key is secret.
 func (r *redactor) learn(dataDir, credentials string) {
 	var files []string
 	for _, pattern := range []string{
 		filepath.Join(dataDir, "keys", "*.key"), filepath.Join(dataDir, "gossip.keys"), filepath.Join(credentials, "*"),
 	} {
-		found, _ := filepath.Glob(pattern) // the patterns are right
+		found, _ := filepath.Glob(pattern) // the patterns are valid
 		files = append(files, found...)
 	}
 	for _, path := range files {
 		b, err := readStart(path, maxSecret)
 		if err != nil {
-			continue // nor can anybody else read it as this user
+			continue // this user cannot read the file
 		}
 		var cred struct {
 			Key   string `json:"key"`
@@ -282,11 +281,11 @@ func (r *redactor) learn(dataDir, credentials string) {
 			}
 		}
 	}
-	// The longer first: a word may be a part of another.
+	// Redact longer strings first, because one may contain another.
 	slices.SortFunc(r.words, func(a, b string) int { return len(b) - len(a) })
 }
 
-// secretForms are what looks like a secret, whoever's it is.
+// secretForms matches common secret formats, including secrets of other hosts.
 var secretForms = []*regexp.Regexp{
 	regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*(PRIVATE|SECRET) KEY-----.*?(-----END [A-Z ]*KEY-----|$)`),
 	regexp.MustCompile(`fleet1_[A-Za-z0-9_.=-]+`), // join tokens

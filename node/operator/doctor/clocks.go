@@ -37,7 +37,7 @@ func (e *examination) blameClocks(peers []*remote) {
 		default:
 			f.Text = fmt.Sprintf("%s: it is %s UTC there and %s UTC here", theirs,
 				e.Now().Add(offset).UTC().Format(time.DateTime), e.Now().UTC().Format(time.DateTime))
-			f.Remedy = "set whichever is wrong: " + setClock
+			f.Remedy = "correct the clock that is wrong: " + setClock
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"fleet/node/operator/doctor"
 )
 
-// TestDataDirectory: what is too little room is what the agent refuses for.
+// Doctor uses the same free space threshold as the agent.
 func TestDataDirectory(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {

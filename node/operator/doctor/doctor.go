@@ -1,14 +1,11 @@
-// Package doctor finds out why a host does not do what it should: it looks at
-// this host (name, port, data directory, clock, firewall) and, for each address
-// of another, whether name, TCP, UDP in both directions, packet size and clock
-// are in order.
+// Package doctor diagnoses host and network problems. It checks this host (name, port, data
+// directory, clock, firewall) and, for each remote address, DNS, TCP and UDP in both
+// directions, MTU and clock skew.
 //
-// A finding says what was looked at, what was seen and what to type. The doctor
-// changes nothing and needs no agent, no credential and no data directory: it
-// is there for the host that could not join. What it can find out only from the
-// other side (can this host be reached?) it asks of the host at the address,
-// which answers strangers for that purpose (see node/cluster/enrol and node/transport,
-// where the limits are).
+// Each finding names the check, its result and a remedy. The checks change nothing and need no
+// agent, credential or data directory, so they work on a host that failed to join. To test
+// inbound connectivity, doctor asks the remote host to connect back. Hosts accept such probes
+// without authentication; see node/cluster/enrol and node/transport for the limits.
 package doctor
 
 import (
@@ -33,51 +30,51 @@ import (
 	"fleet/node/transport"
 )
 
-// State is how a check ended.
+// State is the outcome of a check.
 type State string
 
 // States.
 const (
 	OK      State = "ok"
-	Warning State = "warning" // it works, but not as it should
-	Problem State = "problem" // it keeps fleet from working
-	Skipped State = "skipped" // could not be looked at; the text says why
+	Warning State = "warning" // fleet works, but is degraded
+	Problem State = "problem" // prevents fleet from working
+	Skipped State = "skipped" // not checked; Text gives the reason
 )
 
-// Finding is one thing that was looked at.
+// Finding is the result of one check.
 type Finding struct {
-	Check  string `json:"Check"`            // short: "port", "udp"
-	Host   string `json:"Host,omitempty"`   // address of the other host; empty: this one
+	Check  string `json:"Check"`            // short name, such as "port" or "udp"
+	Host   string `json:"Host,omitempty"`   // address of the remote host; empty for this host
 	State  State  `json:"State"`            //
-	Text   string `json:"Text"`             // what was seen
-	Remedy string `json:"Remedy,omitempty"` // what to do, when there is something to do
+	Text   string `json:"Text"`             // the observed result
+	Remedy string `json:"Remedy,omitempty"` // suggested fix, if any
 }
 
-// Options says what to look at.
+// Options configures the checks.
 type Options struct {
 	Config    *config.Config
 	Addresses []string // "host:port" of other hosts
-	Name      string   // this host's name, as it would enrol; "" when the system's does not serve
+	Name      string   // the name this host would enroll with; "" if the hostname is not a valid node name
 
-	// Running says that this host's agent answered on its socket: then the port
-	// is its own. Containment is how it said that it holds its commands.
+	// Running is set if the local agent responded on its socket, in which case the agent owns the
+	// port. Containment is the agent's description of how it contains command processes.
 	Running     bool
 	Containment string
 
-	// Fleet is the fleet that the others should belong to; empty: any, but one.
+	// Fleet is the fleet that the remote hosts must belong to. If empty, any fleet is accepted.
 	Fleet fleet.ID
 
-	// Gone says why this host is of its fleet no more; empty while it is.
+	// Gone is the reason this host no longer belongs to its fleet, or empty if it still does.
 	Gone string
 
 	Getenv func(string) string
 	Now    func() time.Time
-	Dial   transport.DialFunc // nil: the system's
+	Dial   transport.DialFunc // nil selects the default dialer
 
 	// Binaries are warnings about the installed binaries.
 	Binaries []fleet.Warning
 
-	denied      bool // this user cannot ask the agent
+	denied      bool // this user cannot access the agent or the data directory
 	identity    []fleet.Warning
 	names       map[fleet.NodeID]string
 	onFleetTime bool // this host's clock agrees with the voters'
@@ -135,11 +132,11 @@ func latestAddresses(peers []enrol.Peer, self fleet.NodeID) (addresses []string)
 	return addresses
 }
 
-// probeTime bounds what is asked of one other host.
+// probeTime is the timeout for all checks of one remote host.
 const probeTime = 25 * time.Second
 
-// Examine looks at everything and gives what it found, this host first, then
-// the others in the order of their addresses.
+// Examine runs all checks. It returns the findings for this host, then those for each of
+// o.Addresses in order.
 func Examine(ctx context.Context, o Options) []Finding {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -148,8 +145,8 @@ func Examine(ctx context.Context, o Options) []Finding {
 	defer e.close()
 	e.name()
 	if e.Gone != "" {
-		e.add("fleet", Problem, e.Gone+": this host runs nothing any more",
-			"fleet join --token-file FILE makes it a new node, with a new activation")
+		e.add("fleet", Problem, e.Gone+": this host no longer runs commands",
+			"to join as a new node, create an activation and run: fleet join --token-file FILE")
 	}
 	for _, w := range e.identity {
 		state := Warning
@@ -183,16 +180,16 @@ func Examine(ctx context.Context, o Options) []Finding {
 	return e.found
 }
 
-// examination is one run.
+// examination holds the state of one call to Examine.
 type examination struct {
 	Options
 	found []Finding
 
-	// held is the port, opened so that others can try it; nil while the agent or
-	// another program has it.
+	// listener holds the fleet port open so that remote hosts can connect back. It is nil if the
+	// agent or another process is using the port.
 	held     net.Listener
 	packet   net.PacketConn
-	packetMu sync.Mutex // one at a time asks over packet
+	packetMu sync.Mutex // serializes probes on packet
 }
 
 func (e *examination) add(check string, state State, text, remedy string) {
@@ -201,7 +198,7 @@ func (e *examination) add(check string, state State, text, remedy string) {
 
 func (e *examination) close() {
 	if e.held != nil {
-		// Opened to be tried, and nothing waits in them.
+		// These sockets were only used for probes, so close errors do not matter.
 		_ = e.held.Close()
 		_ = e.packet.Close()
 	}
@@ -209,15 +206,14 @@ func (e *examination) close() {
 
 func (e *examination) name() {
 	if e.Name == "" {
-		e.add("name", Problem, "the host name of this system does not serve as a node's name",
-			"give one: --node-name NAME, FLEET_NAME, or name: in "+config.DefaultFile)
+		e.add("name", Problem, "this system's hostname is not a valid node name",
+			"set a name with --node-name NAME, FLEET_NAME, or name: in "+config.DefaultFile)
 		return
 	}
 	e.add("name", OK, e.Name, "")
 }
 
-// dataDir looks at the place of keys, journal and replicated state. What is too
-// little room is the agent's to say (node/system/disk).
+// dataDir checks the data directory, using the agent's free space thresholds (node/system/disk).
 func (e *examination) dataDir() {
 	dir := e.Config.DataDir
 	if e.denied {
@@ -225,7 +221,7 @@ func (e *examination) dataDir() {
 		return
 	}
 	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
-		e.add("data", Problem, dir+" is not a directory", "name another: --data-dir DIR")
+		e.add("data", Problem, dir+" is not a directory", "choose another directory with --data-dir DIR")
 		return
 	}
 	at := existing(dir)
@@ -250,7 +246,7 @@ func (e *examination) dataDir() {
 	e.add("data", OK, fmt.Sprintf("%s, %d MiB free", dir, account.State().Free>>20), "")
 }
 
-// existing is the nearest directory above a path that exists.
+// nearestExistingDir returns path if it is a directory, or else its closest existing ancestor.
 func existing(path string) string {
 	for {
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
@@ -264,11 +260,11 @@ func existing(path string) string {
 	}
 }
 
-// listenPort is the number of the port.
+// listenPort returns the configured port number.
 func (e *examination) listenPort() uint16 {
 	_, port, err := net.SplitHostPort(e.Config.Listen)
 	if err != nil {
-		return 0 // config has checked it
+		return 0 // unreachable: config validates Listen
 	}
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {
@@ -277,12 +273,12 @@ func (e *examination) listenPort() uint16 {
 	return uint16(n)
 }
 
-// port finds out who has the port, and takes it for the time of the examination
-// if nobody does.
+// port checks which process is using the port. If the port is free, it listens on it until the
+// checks finish.
 func (e *examination) port() {
 	port := e.listenPort()
 	if e.Running {
-		e.add("port", OK, fmt.Sprintf("%d is this host's agent's", port), "")
+		e.add("port", OK, fmt.Sprintf("%d is in use by this host's agent", port), "")
 		return
 	}
 	l, p, err := transport.Listen(e.Config.Listen)
@@ -290,16 +286,16 @@ func (e *examination) port() {
 	case err == nil:
 		e.held, e.packet = l, p
 		go accept(l)
-		e.add("port", OK, fmt.Sprintf("%d is free, TCP and UDP", port), "")
+		e.add("port", OK, fmt.Sprintf("%d is free for TCP and UDP", port), "")
 	case fleet.KindOf(err) == fleet.Conflict && e.denied:
 		e.add("port", Skipped, fmt.Sprintf("%d is in use, probably by this host's agent", port), "")
 	case fleet.KindOf(err) == fleet.Conflict:
 		owner := portOwner(port)
 		if owner == "" {
-			owner = "a process that this user cannot see (sudo fleet doctor names it)"
+			owner = "a process that this user cannot see (run sudo fleet doctor to identify it)"
 		}
-		e.add("port", Problem, fmt.Sprintf("%d is taken by %s", port, owner),
-			"stop it, or give fleet another port: --listen :PORT, and the same in the firewall")
+		e.add("port", Problem, fmt.Sprintf("%d is in use by %s", port, owner),
+			"stop that process, or choose another port with --listen :PORT and open it in the firewall")
 	case errors.Is(err, os.ErrPermission):
 		e.add("port", Problem, fmt.Sprintf("%d cannot be opened by this user", port), "use sudo")
 	default:
@@ -307,18 +303,18 @@ func (e *examination) port() {
 	}
 }
 
-// accept lets others connect and says nothing. It ends with the listener.
+// accept accepts and immediately closes connections until l is closed.
 func accept(l net.Listener) {
 	for {
 		conn, err := l.Accept()
 		if err != nil {
 			return
 		}
-		_ = conn.Close() // that it was opened is the answer
+		_ = conn.Close() // the probe only needs to connect
 	}
 }
 
-// system looks at what the operating system may forbid.
+// system checks operating system settings that can affect fleet.
 func (e *examination) system() {
 	e.clock()
 	e.proxy()
@@ -326,28 +322,28 @@ func (e *examination) system() {
 	e.found = append(e.found, platformFindings(e.Options)...)
 }
 
-// commands says how the commands of this host are held, as its agent found out.
+// commands reports how the agent contains command processes.
 func (e *examination) commands() {
 	switch {
 	case !e.Running && e.denied:
-		e.add("commands", Skipped, "this user cannot ask the agent", "")
+		e.add("commands", Skipped, "this user has no permission to query the agent", "")
 	case !e.Running:
-		e.add("commands", Skipped, "how commands are held (control groups) is found out by the agent, which does not run", "")
+		e.add("commands", Skipped, "cannot check process containment (control groups): the agent is not running", "")
 	case strings.HasPrefix(e.Containment, "process group only"):
-		e.add("commands", Warning, "held by a "+e.Containment, "without control groups what a command starts can escape its end; see docs/commands.md")
+		e.add("commands", Warning, "contained by a "+e.Containment, "without control groups, child processes can keep running after a command is stopped; see docs/commands.md")
 	default:
-		e.add("commands", OK, "held by "+e.Containment, "")
+		e.add("commands", OK, "contained by "+e.Containment, "")
 	}
 }
 
-// proxy: fleet speaks to its hosts directly, which people behind a proxy do not
-// expect.
+// proxy reports proxy variables, because users may not expect connections between hosts to
+// bypass the proxy.
 func (e *examination) proxy() {
 	for _, name := range []string{"HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"} {
 		if e.Getenv != nil && e.Getenv(name) != "" {
-			e.add("proxy", OK, name+" is set; only downloads in documents use a proxy: hosts are dialled directly", "")
+			e.add("proxy", OK, name+" is set; only downloads in documents use the proxy, and connections between hosts are direct", "")
 			return
 		}
 	}
-	e.add("proxy", OK, "none is set", "")
+	e.add("proxy", OK, "no proxy is set", "")
 }

@@ -16,7 +16,7 @@ import (
 	"fleet/node/system/config"
 )
 
-// examine looks from a host whose port is free at the addresses.
+// examine runs the checks against addresses, from a host whose port is free.
 func examine(t *testing.T, change func(*doctor.Options), addresses ...string) []doctor.Finding {
 	t.Helper()
 	cfg := config.Default()
@@ -28,7 +28,7 @@ func examine(t *testing.T, change func(*doctor.Options), addresses ...string) []
 	return doctor.Examine(t.Context(), o)
 }
 
-// want checks that a finding about a host (empty: this one) is there, and how.
+// want checks the state and text of a finding. An empty host means the local host.
 func want(t *testing.T, found []doctor.Finding, host, check string, state doctor.State, text string) {
 	t.Helper()
 	for _, f := range found {
@@ -42,7 +42,7 @@ func want(t *testing.T, found []doctor.Finding, host, check string, state doctor
 			return
 		}
 	}
-	t.Errorf("%s %s was not looked at: %+v", host, check, found)
+	t.Errorf("%s %s was not checked: %+v", host, check, found)
 }
 
 func TestHealthy(t *testing.T) {
@@ -56,15 +56,15 @@ func TestHealthy(t *testing.T) {
 	want(t, found, "", "name", doctor.OK, "web01")
 	want(t, found, "", "port", doctor.OK, "is free")
 	for _, host := range []string{voter, ordinary} {
-		want(t, found, host, "tcp", doctor.OK, "answers")
+		want(t, found, host, "tcp", doctor.OK, "responded in")
 		want(t, found, host, "clock", doctor.OK, "")
-		want(t, found, host, "way back", doctor.OK, "reaches this one")
-		want(t, found, host, "udp", doctor.OK, "answered")
-		want(t, found, host, "udp in", doctor.OK, "arrive")
-		want(t, found, host, "mtu", doctor.OK, "come through")
+		want(t, found, host, "way back", doctor.OK, "can connect back")
+		want(t, found, host, "udp", doctor.OK, "get a reply")
+		want(t, found, host, "udp in", doctor.OK, "reach this host")
+		want(t, found, host, "mtu", doctor.OK, "bytes arrive")
 	}
 
-	// Another fleet than the one that is meant, and a clock two hours off.
+	// The remote host is in a different fleet, and the clock is off by two hours.
 	found = examine(t, func(o *doctor.Options) {
 		o.Fleet = "00000000000000000000000000000000"
 		o.Now = func() time.Time { return time.Now().Add(2 * time.Hour) }
@@ -74,7 +74,7 @@ func TestHealthy(t *testing.T) {
 	found = examine(t, func(o *doctor.Options) { o.Now = func() time.Time { return time.Now().Add(2 * time.Hour) } }, voter, ordinary)
 	want(t, found, voter, "clock", doctor.Problem, "this host's clock is 2h0m0s ahead")
 
-	// A clock that is years off: the certificate itself is out of date.
+	// With the clock off by years, the certificate is outside its validity period.
 	found = examine(t, func(o *doctor.Options) { o.Now = func() time.Time { return time.Now().AddDate(-10, 0, 0) } }, voter)
 	want(t, found, voter, "clock", doctor.Problem, "")
 
@@ -85,11 +85,11 @@ func TestHealthy(t *testing.T) {
 	}
 	silent, used := doctor.AskAny(t.Context(), []string{"127.0.0.9", "127.0.0.1"}, port)
 	if used != "127.0.0.1" {
-		t.Errorf("asked %q", used)
+		t.Errorf("probed %q", used)
 	}
-	want(t, silent, net.JoinHostPort("name", port), "names", doctor.Warning, "127.0.0.9 of this name did not answer")
+	want(t, silent, net.JoinHostPort("name", port), "names", doctor.Warning, "127.0.0.9 did not respond")
 
-	// This host's agent runs: its port is not taken by a stranger, and not tried.
+	// With the local agent running, doctor attributes the port to it and does not try to bind it.
 	found = examine(t, func(o *doctor.Options) { o.Running, o.Containment = true, "process group only: no cgroups" }, voter)
 	want(t, found, "", "commands", doctor.Warning, "process group only")
 	want(t, found, "", "port", doctor.OK, "agent")
@@ -97,7 +97,7 @@ func TestHealthy(t *testing.T) {
 }
 
 func TestProblems(t *testing.T) {
-	other, err := net.Listen("tcp", "127.0.0.1:0") // a program that is no fleet
+	other, err := net.Listen("tcp", "127.0.0.1:0") // a server that is not a fleet agent
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,23 +116,23 @@ func TestProblems(t *testing.T) {
 	closed := testcheck.FreeAddress(t)
 	stranger := other.Addr().String()
 	found = examine(t, func(o *doctor.Options) { o.Name = "" }, closed, stranger, "no.such.invalid:7790", "nonsense")
-	want(t, found, "", "name", doctor.Problem, "host name")
-	want(t, found, closed, "tcp", doctor.Problem, "nothing listens")
-	want(t, found, closed, "udp", doctor.Problem, "not answered")
-	want(t, found, stranger, "tcp", doctor.Problem, "not a host of a fleet")
+	want(t, found, "", "name", doctor.Problem, "hostname")
+	want(t, found, closed, "tcp", doctor.Problem, "nothing is listening")
+	want(t, found, closed, "udp", doctor.Problem, "get no reply")
+	want(t, found, stranger, "tcp", doctor.Problem, "not a fleet agent")
 	want(t, found, "no.such.invalid:7790", "names", doctor.Problem, "no.such.invalid")
 	want(t, found, "nonsense", "address", doctor.Problem, "HOST:PORT")
 
 	found = examine(t, func(o *doctor.Options) { o.Config.Listen = stranger })
-	want(t, found, "", "port", doctor.Problem, "is taken by")
+	want(t, found, "", "port", doctor.Problem, "is in use by")
 	if os.Geteuid() == 0 {
 		want(t, found, "", "port", doctor.Problem, "doctor.test")
 	}
 }
 
-// TestOwnAddress: who names this host itself is told so.
+// Doctor reports when the given address is the local host's own.
 func TestOwnAddress(t *testing.T) {
 	var own string
 	found := examine(t, func(o *doctor.Options) { own = o.Config.Listen; o.Addresses = []string{own} })
-	want(t, found, own, "address", doctor.Problem, "this host itself")
+	want(t, found, own, "address", doctor.Problem, "belongs to the local host")
 }

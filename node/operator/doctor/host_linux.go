@@ -14,37 +14,36 @@ import (
 	"fleet/node/system/sysfile"
 )
 
-// mounted looks at how the file system of a directory is mounted and whether
-// this user may write there: OK, or what is wrong and what to do.
+// mounted checks the mount options of dir's file system, and whether this user can write to dir.
 func mounted(dir string) (state State, text, remedy string) {
 	var fsys unix.Statfs_t
 	err := unix.Statfs(dir, &fsys)
 	switch {
 	case err != nil:
-		return Problem, fmt.Sprintf("%s: %v", dir, err), "check the path: data-dir"
+		return Problem, fmt.Sprintf("%s: %v", dir, err), "check the data-dir setting"
 	case fsys.Flags&unix.ST_RDONLY != 0:
-		return Problem, dir + " is on a file system that is mounted read-only", "remount it, or name another: --data-dir DIR"
+		return Problem, dir + " is on a file system that is mounted read-only", "remount it read-write, or choose another directory with --data-dir DIR"
 	case unix.Access(dir, unix.W_OK) != nil:
-		return Problem, dir + " may not be written by this user", "use sudo, or name another: --data-dir DIR"
+		return Problem, dir + " is not writable by this user", "use sudo, or choose another directory with --data-dir DIR"
 	case fsys.Flags&unix.ST_NOEXEC != 0:
-		return Warning, dir + " is on a file system mounted noexec: scripts with a #! line of their own cannot run from it",
-			"mount it with exec, or name another: --data-dir DIR"
+		return Warning, dir + " is on a file system mounted noexec: scripts with a #! line cannot run from it",
+			"remount it with exec, or choose another directory with --data-dir DIR"
 	}
 	return OK, "", ""
 }
 
-// clock asks the kernel whether something keeps its clock.
+// clock checks whether the kernel reports the system clock as synchronized.
 func (e *examination) clock() {
 	var t unix.Timex
 	state, err := unix.Adjtimex(&t)
 	switch {
 	case err != nil:
-		e.add("clock", Skipped, fmt.Sprintf("the kernel does not say: %v", err), "")
+		e.add("clock", Skipped, fmt.Sprintf("cannot read the clock synchronization status: %v", err), "")
 	case state == unix.TIME_ERROR || t.Status&unix.STA_UNSYNC != 0:
 		e.add("clock", Warning, "this host's clock is not synchronized: "+e.Now().UTC().Format("2006-01-02 15:04:05 UTC"),
 			"install chrony or turn on systemd-timesyncd: timedatectl set-ntp true")
 	default:
-		e.add("clock", OK, "kept in step: "+e.Now().UTC().Format("2006-01-02 15:04:05 UTC"), "")
+		e.add("clock", OK, "synchronized: "+e.Now().UTC().Format("2006-01-02 15:04:05 UTC"), "")
 	}
 }
 
@@ -52,15 +51,15 @@ func platformFindings(Options) []Finding {
 	var found []Finding
 	if mode, err := os.ReadFile("/sys/fs/selinux/enforce"); err == nil && bytes.HasPrefix(mode, []byte("1")) {
 		found = append(found, Finding{Check: "selinux", State: OK,
-			Text: "enforcing; the installed binary needs its context: restorecon /usr/bin/fleet"})
+			Text: "enforcing; the installed binary needs the correct SELinux context: restorecon /usr/bin/fleet"})
 	}
 	if active := firewalls(); len(active) > 0 {
-		found = append(found, Finding{Check: "firewall", State: OK, Text: strings.Join(active, ", ") + " is active on this host; the port must be open in it, TCP and UDP"})
+		found = append(found, Finding{Check: "firewall", State: OK, Text: strings.Join(active, ", ") + " is active on this host; it must allow TCP and UDP on fleet's port"})
 	}
 	return found
 }
 
-// firewalls names what seems to filter on this host, by the files it leaves.
+// firewalls returns the firewalls that appear to be active, based on their files.
 func firewalls() []string {
 	var active []string
 	if _, err := os.Stat("/run/firewalld"); err == nil {
@@ -72,7 +71,7 @@ func firewalls() []string {
 	return active
 }
 
-// firewallRule is what opens a port, in the words of what filters here.
+// firewallRule returns the command that opens a port in this host's firewall.
 func firewallRule(port string) string {
 	for _, f := range firewalls() {
 		switch f {
@@ -82,7 +81,8 @@ func firewallRule(port string) string {
 			return fmt.Sprintf("ufw allow %s", port)
 		}
 	}
-	return fmt.Sprintf("nft insert rule inet filter input meta l4proto '{ tcp, udp }' th dport %s accept (the table and chain that \"nft list ruleset\" shows, and in the file that it is loaded from)", port)
+	return fmt.Sprintf("nft insert rule inet filter input meta l4proto '{ tcp, udp }' th dport %s accept (use the table and chain from \"nft "+
+		"list ruleset\", and also add the rule to your nftables configuration file)", port)
 }
 
 // portOwner names the process that has a port open, "" if it cannot be seen.
@@ -91,7 +91,7 @@ func portOwner(port uint16) string {
 	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
 		b, err := os.ReadFile("/proc/net/" + table)
 		if err != nil {
-			continue // no such family here
+			continue // this address family is not available
 		}
 		for line := range strings.Lines(string(b)) {
 			if s, ok := sysfile.ParseSocket(table, line); ok && s.Port == port && (s.Listening || s.Protocol == "udp") {
@@ -109,7 +109,7 @@ func portOwner(port uint16) string {
 	for _, dir := range processes {
 		files, err := os.ReadDir(filepath.Join(dir, "fd"))
 		if err != nil {
-			continue // of another user, or gone
+			continue // the process belongs to another user, or has exited
 		}
 		for _, f := range files {
 			link, err := os.Readlink(filepath.Join(dir, "fd", f.Name()))

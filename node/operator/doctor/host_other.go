@@ -7,16 +7,16 @@ import (
 	"runtime"
 )
 
-// mounted says nothing here.
+// mounted performs no checks on this platform.
 func mounted(string) (state State, text, remedy string) { return OK, "", "" }
 
 func (e *examination) clock() {
-	e.add("clock", Skipped, "whether the clock is kept in step is not looked at on "+runtime.GOOS, "")
+	e.add("clock", Skipped, "clock synchronization is not checked on "+runtime.GOOS, "")
 }
 
 func platformFindings(Options) []Finding { return nil }
 
-// firewallRule is what opens a port.
+// firewallRule returns instructions for opening a port.
 func firewallRule(port string) string {
 	if runtime.GOOS == "windows" {
 		return fmt.Sprintf("netsh advfirewall firewall add rule name=fleet dir=in action=allow protocol=TCP localport=%s"+

@@ -14,7 +14,7 @@ import (
 	"fleet/node/system/disk"
 )
 
-// enrollmentSpace holds a host's keys, its journal and an empty Raft log.
+// enrollmentSpace is the number of bytes needed for a host's keys, its journal and an empty Raft log.
 const enrollmentSpace = 256 << 10
 
 // Preflight checks this host before init or join changes anything. It fails only where
@@ -59,7 +59,7 @@ func tryWrite(dataDir string) error {
 	return nil // enrollment reports it, if it also affects the data directory
 }
 
-// otherFiles warns of a data directory that is not fleet's alone.
+// otherFiles warns if the data directory contains files that do not belong to fleet.
 func (e *examination) otherFiles() {
 	dir := e.Config.DataDir
 	_, others, _ := enrol.Contents(dir) // dataDir reports a directory that cannot be used

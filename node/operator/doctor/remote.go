@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,11 +20,11 @@ import (
 	"fleet/node/transport"
 )
 
-// remote examines the way to one other host and back.
+// remote checks connectivity to and from one remote host.
 type remote struct {
 	e      *examination
 	addr   string
-	answer *enrol.ProbeResult // nil if there was none
+	answer *enrol.ProbeResult // nil if the host did not respond
 	found  []Finding
 }
 
@@ -39,18 +40,18 @@ func (r *remote) examine(ctx context.Context) {
 	}
 	addresses, err := client.Resolve(ctx, r.addr)
 	if err != nil {
-		r.add("names", Problem, fmt.Sprintf("%s has no address: %v", host, err), "check the name, or use the IP address")
+		r.add("names", Problem, fmt.Sprintf("cannot resolve %s: %v", host, err), "check the name, or use the IP address")
 		return
 	}
 	ips := make([]string, len(addresses))
 	for i, a := range addresses {
-		ips[i] = netip.MustParseAddrPort(a).Addr().String() // Resolve made it
+		ips[i] = netip.MustParseAddrPort(a).Addr().String() // Resolve returns valid addresses
 	}
 	if net.ParseIP(host) == nil {
-		r.add("names", OK, host+" is "+strings.Join(ips, ", "), "")
+		r.add("names", OK, host+" resolves to "+strings.Join(ips, ", "), "")
 	}
 	if r.e.held != nil && port == strconv.Itoa(int(r.e.listenPort())) && isOwn(ips[0]) {
-		r.add("address", Problem, "this is this host itself, and no agent runs here", "name another host that is enrolled")
+		r.add("address", Problem, "this address belongs to the local host, where no agent is running", "specify another host that is in the fleet")
 		return
 	}
 	tries := r.e.Running || r.e.held != nil
@@ -80,16 +81,16 @@ func (r *remote) ask(ctx context.Context, ips []string, port string, tries bool)
 		silent = append(silent, ip)
 	}
 	if err == nil && len(silent) > 0 {
-		r.add("names", Warning, strings.Join(silent, ", ")+" of this name did not answer, "+ip+" did",
-			"take the address that does not answer out of the name, or use the other one")
+		r.add("names", Warning, strings.Join(silent, ", ")+" did not respond, but "+ip+" did",
+			"remove the unreachable address from DNS, or use the working address")
 	}
 	return answer, ip, err
 }
 
-// maxAddresses of one name are tried.
+// maxAddresses is the maximum number of addresses tried per name.
 const maxAddresses = 4
 
-// isOwn reports whether an IP address is one of this host.
+// isOwn reports whether an IP address belongs to this host.
 func isOwn(ip string) bool {
 	own, err := net.InterfaceAddrs()
 	if err != nil {
@@ -104,26 +105,27 @@ func isOwn(ip string) bool {
 	return want.IsLoopback()
 }
 
-// unreachable says why nobody of a fleet answered on TCP.
+// unreachable adds a finding that explains a failed TCP probe.
 func (r *remote) unreachable(err error, port string) {
 	var timeout net.Error
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		r.add("tcp", Problem, "the host is there, but nothing listens on port "+port,
-			"start fleet there (systemctl status fleet), or check the port; a firewall that rejects, on that host or on this one, looks the same")
+		r.add("tcp", Problem, "connection refused: nothing is listening on port "+port,
+			"check that fleet is running on that host (systemctl status fleet) and that the port is correct; "+
+				"a firewall reject rule on either host can also cause this")
 	case errors.Is(err, os.ErrPermission):
 		r.add("tcp", Problem, "a firewall or policy on this host forbids the connection", "allow outbound TCP to port "+port+" on this host")
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
-		r.add("tcp", Problem, "there is no way to it from here: "+reason(err), "check that the host is up, and the address, the routes and the firewalls of both hosts")
+		r.add("tcp", Problem, "no route to the host: "+reason(err), "check that the host is up, then check the address, and the routes and firewalls of both hosts")
 	case errors.As(err, &timeout) && timeout.Timeout(), errors.Is(err, context.DeadlineExceeded):
-		r.add("tcp", Problem, "no answer: the host is down, or a firewall drops TCP to port "+port+", outbound on this host or inbound on that one",
+		r.add("tcp", Problem, "connection timed out: the host is down, or a firewall drops TCP to port "+port+", outbound on this host or inbound on that one",
 			bothFirewalls(port))
 	case fleet.KindOf(err) == fleet.Expired:
 		r.add("tcp", OK, "port "+port+" is open", "")
 		r.add("clock", Problem, reason(err), fleet.ClockRemedy)
 	default:
-		r.add("tcp", Problem, "port "+port+" is open, but it is not a host of a fleet: "+reason(err),
-			"check the address; a proxy or load balancer that ends TLS cannot stand between hosts of a fleet")
+		r.add("tcp", Problem, "port "+port+" is open, but the server is not a fleet agent: "+reason(err),
+			"check the address; fleet hosts cannot connect through a proxy or load balancer that terminates TLS")
 	}
 }
 
@@ -131,7 +133,7 @@ func bothFirewalls(port string) string {
 	return "on this host, allow outbound traffic to port " + port + "; on that host: " + firewallRule(port)
 }
 
-// reason is the innermost text of an error of ours.
+// reason returns the message of the fleet.Error in err's chain, or else err's text.
 func reason(err error) string {
 	var e *fleet.Error
 	if errors.As(err, &e) && e.Message != "" {
@@ -142,39 +144,39 @@ func reason(err error) string {
 
 func (r *remote) answered(a *enrol.ProbeResult, port string, tried bool) {
 	if r.e.Fleet != "" && a.Fleet != r.e.Fleet {
-		r.add("fleet", Problem, fmt.Sprintf("it is a host of another fleet (%s, root fingerprint %s)", a.Fleet, a.Root.Fingerprint()),
+		r.add("fleet", Problem, fmt.Sprintf("that host belongs to another fleet (%s, root fingerprint %s)", a.Fleet, a.Root.Fingerprint()),
 			"check the address, or the token")
 	} else {
-		r.add("tcp", OK, fmt.Sprintf("%s of fleet %s answers in %s, as %s", a.Node, a.Fleet[:8], a.Took.Round(time.Millisecond), a.Role), "")
+		r.add("tcp", OK, fmt.Sprintf("%s of fleet %s responded in %s (role: %s)", cmp.Or(r.e.names[a.Node], string(a.Node)), a.Fleet[:8], a.Took.Round(time.Millisecond), a.Role), "")
 	}
 	if a.Offset.Abs() > enrol.ClockWarning {
 		r.add("clock", Problem, "", "") // blameClocks explains it
 	} else {
-		r.add("clock", OK, fmt.Sprintf("%s from that host's", a.Offset.Abs().Round(time.Millisecond)), "")
+		r.add("clock", OK, fmt.Sprintf("the clocks differ by %s", a.Offset.Abs().Round(time.Millisecond)), "")
 	}
 	own := strconv.Itoa(int(r.e.listenPort()))
-	from, _, _ := net.SplitHostPort(a.Observed) // "" is shown as it is
+	from, _, _ := net.SplitHostPort(a.Observed) // from is empty on error
 	switch {
 	case !tried:
-		r.add("way back", Skipped, "not tried: port "+own+" of this host is taken or may not be opened", "")
+		r.add("way back", Skipped, "not checked: port "+own+" on this host is in use or cannot be opened", "")
 	case a.CallBack == nil:
-		r.add("way back", OK, fmt.Sprintf("that host reaches this one at %s, TCP", net.JoinHostPort(from, own)), "")
+		r.add("way back", OK, fmt.Sprintf("that host can connect back to this one at %s over TCP", net.JoinHostPort(from, own)), "")
 	case fleet.KindOf(a.CallBack) == fleet.Throttled:
-		r.add("way back", Skipped, "that host did not try (it tries few at once)", "run this again in a moment")
+		r.add("way back", Skipped, "not checked: that host is busy with other probes", "run this again in a moment")
 	default:
-		r.add("way back", Warning, fmt.Sprintf("that host does not reach this one at %s, TCP: %s", net.JoinHostPort(from, own), reason(a.CallBack)),
-			"on this host: "+firewallRule(own)+"; also check that host's outbound rules; if nothing may come in here, fleet uses the connections that this host opens")
+		r.add("way back", Warning, fmt.Sprintf("that host cannot connect back to this one at %s over TCP: %s", net.JoinHostPort(from, own), reason(a.CallBack)),
+			"on this host: "+firewallRule(own)+"; also check that host's outbound rules; if inbound connections are not allowed, fleet uses this host's outbound connections instead")
 	}
 }
 
-// udp tries packets to a host and back, unasked ones, and large ones.
+// udp checks a UDP round trip, unsolicited inbound packets, and full-size packets.
 func (r *remote) udp(ctx context.Context, addr string, answers bool) {
 	to, err := net.ResolveUDPAddr("udp", addr)
 	if err != nil {
 		r.add("udp", Skipped, err.Error(), "")
 		return
 	}
-	_, port, _ := net.SplitHostPort(addr) // it was joined above
+	_, port, _ := net.SplitHostPort(addr) // cannot fail: addr comes from JoinHostPort
 	own := strconv.Itoa(int(r.e.listenPort()))
 	conn := r.e.packet
 	if conn == nil {
@@ -183,7 +185,7 @@ func (r *remote) udp(ctx context.Context, addr string, answers bool) {
 			r.add("udp", Skipped, err.Error(), "")
 			return
 		}
-		defer l.Close() //nolint:errcheck // opened for its packets
+		defer l.Close() //nolint:errcheck // only the UDP socket is used
 		defer p.Close() //nolint:errcheck // read and written only here
 		conn = p
 	} else {
@@ -194,29 +196,29 @@ func (r *remote) udp(ctx context.Context, addr string, answers bool) {
 	took, err := transport.ProbeUDP(ctx, conn, to, small, false)
 	if err != nil {
 		if answers {
-			r.add("udp", Warning, "packets to port "+port+" are not answered: a firewall drops them, or that host is not in the ring",
-				bothFirewalls(port)+"; fleet node ls shows whether others reach it")
+			r.add("udp", Warning, "packets to port "+port+" get no reply: a firewall drops them, or that host is not a gossip member",
+				bothFirewalls(port)+"; fleet node ls shows whether other hosts can reach it")
 		} else {
-			r.add("udp", Problem, "packets to port "+port+" are not answered: a firewall drops them, or no agent reads them there",
+			r.add("udp", Problem, "packets to port "+port+" get no reply: a firewall drops them, or the agent is not running on that host",
 				bothFirewalls(port))
 		}
 		return
 	}
-	r.add("udp", OK, fmt.Sprintf("packets to port %s are answered in %s", port, took.Round(100*time.Microsecond)), "")
+	r.add("udp", OK, fmt.Sprintf("packets to port %s get a reply in %s", port, took.Round(100*time.Microsecond)), "")
 	if r.e.packet != nil {
 		if _, err := transport.ProbeUDP(ctx, conn, to, small, true); err != nil {
-			r.add("udp in", Warning, "packets that this host did not ask for do not arrive at its port "+own,
-				"on this host: "+firewallRule(own)+"; without them the others learn late that this host is there")
+			r.add("udp in", Warning, "unsolicited UDP packets do not reach this host on port "+own,
+				"on this host: "+firewallRule(own)+"; otherwise other hosts take longer to detect that this host is online")
 		} else {
-			r.add("udp in", OK, "packets that this host did not ask for arrive at its port "+own, "")
+			r.add("udp in", OK, "unsolicited UDP packets reach this host on port "+own, "")
 		}
 	} else {
-		r.add("udp in", Skipped, "not tried: port "+own+" is in use; fleet status shows whether the ring sees this host", "")
+		r.add("udp in", Skipped, "not checked: port "+own+" is in use; fleet status shows whether this host is a gossip member", "")
 	}
 	if _, err := transport.ProbeUDP(ctx, conn, to, large, false); err != nil {
-		r.add("mtu", Warning, fmt.Sprintf("packets of %d bytes do not come through, small ones do", large),
-			"raise the MTU of the way (VPN, tunnel), or let ICMP \"fragmentation needed\" pass")
+		r.add("mtu", Warning, fmt.Sprintf("large packets (%d bytes) are dropped between these hosts, but small ones arrive", large),
+			"check the MTU of the VPN or tunnel, or allow ICMP \"fragmentation needed\" messages")
 	} else {
-		r.add("mtu", OK, fmt.Sprintf("packets of %d bytes come through", large), "")
+		r.add("mtu", OK, fmt.Sprintf("packets of %d bytes arrive", large), "")
 	}
 }
