@@ -45,7 +45,7 @@ var builtins = func() map[string][]string {
 	return all
 }()
 
-// BuiltinNames are the names of the documents that need no creating.
+// BuiltinNames returns the sorted names of the built-in documents.
 func BuiltinNames() []string { return slices.Sorted(maps.Keys(builtins)) }
 
 // BuiltinVersions returns the content of every version of a built-in document,

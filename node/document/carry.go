@@ -41,15 +41,14 @@ func (s *Step) downloads() bool {
 	return s.Action == ActionDownload || s.Action == ActionDownloadScripts
 }
 
-// sourceDocument is the kind of source, and of document, that is kept by the
-// fleet.
+// sourceDocument is the sourceType and documentType of a document stored in the fleet.
 const sourceDocument = "SSMDocument"
 
-// The parameters in which a command carries what its document refers to: so that
-// is signed with it, and each host that has the command has it. Each value is a
-// name as the document has it, a line feed, and the content.
+// Reserved parameters that embed a document's references in a command, so that they are signed
+// and delivered with it. Each value is the name as written in the document, a line feed, and
+// the content.
 const (
-	Documents = "FleetDocuments"  // that a step runs or downloads
+	Documents = "FleetDocuments"  // documents that a step runs or downloads
 	Stored    = "FleetParameters" // {{ssm:NAME}}
 
 	// StoredTypes has the content "StringList" for each stored parameter that is split into
@@ -68,24 +67,24 @@ const (
 	fromStep = "Fleet:FromStep"
 )
 
-// IsCarried reports whether a parameter is one of these, and no caller's.
+// IsCarried reports whether a parameter name is reserved, so that callers cannot set it.
 func IsCarried(parameter string) bool {
 	return slices.Contains([]string{Documents, Stored, StoredTypes, NeedsUpgrade, Association, fromStep}, parameter)
 }
 
-// Find finds what a document refers to: kind is Documents, Stored or StoredTypes. A
-// name may end in a version or label ("tidy:3").
+// Find looks up a reference in a document. kind is Documents, Stored or StoredTypes. A name
+// may end in a version or label ("tidy:3").
 type Find func(kind, name string) ([]byte, error)
 
-// Limits of what a command carries.
+// Limits on the documents and stored parameters embedded in a command.
 const (
 	maxCarried = 128 << 10 // bytes
-	MaxNesting = 3         // how deep documents run documents, as in SSM
+	MaxNesting = 3         // depth of nested documents, as in SSM
 )
 
-// Bind checks, before anybody signs them, the parameters that a caller gives for
-// a document, as every host will. It returns them with what the command has to
-// carry, which other finds; nil says that there is nothing.
+// Bind validates a caller's parameters before they are signed, with the same checks as a host.
+// It returns them with the referenced documents and stored parameters embedded. other looks up
+// those references; if it is nil, only built-in documents are found.
 func Bind(d *Document, parameters map[string][]string, other Find) (map[string][]string, error) {
 	for name := range parameters {
 		if IsCarried(name) {
@@ -158,7 +157,7 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 	return all, nil
 }
 
-// CarriedBy finds what a command with these parameters carries.
+// CarriedBy returns a Find for the content embedded in a command's parameters.
 func CarriedBy(parameters map[string][]string) Find {
 	return func(kind, name string) ([]byte, error) {
 		for _, s := range parameters[kind] {
@@ -173,9 +172,8 @@ func CarriedBy(parameters map[string][]string) Find {
 	}
 }
 
-// ExecutionSeconds is how long all steps may take together with these
-// parameters. It checks all that Resolve checks, also in documents that the
-// command carries.
+// ExecutionSeconds returns the sum of the step timeouts for these parameters. It performs the
+// same validation as Resolve, including on embedded documents.
 func ExecutionSeconds(d *Document, parameters map[string][]string) (int, error) {
 	return seconds(d, parameters, CarriedBy(parameters), 0)
 }
@@ -188,7 +186,7 @@ func seconds(d *Document, parameters map[string][]string, find Find, depth int) 
 	for i := range steps {
 		s := &steps[i]
 		if !slices.ContainsFunc(platforms, func(p string) bool { met, _ := s.Precondition.Met(p); return met }) {
-			continue // its parameters say that it runs nowhere
+			continue // the precondition is false on every platform
 		}
 		if s.needsUpgrade {
 			_, _ = find(NeedsUpgrade, "") // Bind records it; nothing is looked up
@@ -218,7 +216,7 @@ func seconds(d *Document, parameters map[string][]string, find Find, depth int) 
 				return 0, err
 			}
 			if in.Local {
-				break // it is read when it is there
+				break // a local file can only be read at run time
 			}
 			content, err := find(Documents, in.Path)
 			if err != nil {
@@ -253,11 +251,11 @@ func NameOf(reference string) string {
 	return reference
 }
 
-// Inner is what a step of ActionDocument or ActionRemoteDocument is to run.
+// Inner describes the nested document that an ActionDocument or ActionRemoteDocument step runs.
 type Inner struct {
 	Source     *Source // to download first, if not nil
-	Local      bool    // a file of the command's directory, else a document of the fleet
-	Path       string  // of the file, or the document's name
+	Local      bool    // Path is a file in the command's directory, not a stored document
+	Path       string  // file path or document name
 	Parameters map[string][]string
 }
 
@@ -309,12 +307,12 @@ func (s *Step) Document(find Find) (Inner, error) {
 	return in, nil
 }
 
-// mapInput is an input that is a map or the text of one: people write it as JSON
-// in a block of YAML, and put {{ name }} there without quotes.
+// mapInput parses an input given as a map or as text. Authors often write JSON in a YAML
+// block, with unquoted {{ name }} references.
 func mapInput(v any) (map[string]any, error) {
 	if text, ok := v.(string); ok && strings.TrimSpace(text) != "" {
 		tree, _, err := parseTree([]byte(text))
-		if err != nil { // {"id": {{ Id }}} is JSON no more, but YAML
+		if err != nil { // {"id": {{ Id }}} is invalid JSON but valid YAML
 			tree, _, err = parseYAML([]byte(text))
 		}
 		if err != nil {

@@ -2,8 +2,8 @@ package document
 
 import "errors"
 
-// Check returns why a caller cannot pass these values; none stands for the default.
-// Values that may refer to stored parameters are checked only by Bind.
+// Check validates a caller's values; an empty list selects the default. Values that may refer
+// to stored parameters are checked only by Bind.
 func (p Parameter) Check(values []string) error {
 	switch {
 	case len(values) == 0 && p.Default == nil:

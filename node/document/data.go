@@ -11,9 +11,9 @@ import (
 	"fleet/node/spec/actions"
 )
 
-// CheckData rejects a command whose document could treat one of some parameters as code.
-// parameters are those of the bound command. The result does not depend on the values of data,
-// except that they cannot form a reference to a secret.
+// CheckData rejects a command whose document could execute one of the parameters named in data
+// as code. parameters are those of the bound command. The result does not depend on the data
+// values, except that they must not form a reference to a secret.
 func CheckData(d *Document, parameters map[string][]string, data []string) error {
 	data = slices.DeleteFunc(slices.Clone(data), func(name string) bool {
 		p := d.Parameters[name] // the document's author has listed every value
@@ -99,7 +99,7 @@ func (c *dataCheck) input(s *Step, key string) error {
 	return fmt.Errorf("parameter %s comes from a host, an event or stored data, and cannot set this input: give the parameter allowedValues, or use a fixed value", name)
 }
 
-// checkSecrets rejects data that forms the mark of a secret together with what is around it.
+// checkSecrets rejects data that combines with the surrounding text to form a secret placeholder.
 func (c *dataCheck) checkSecrets(v any) error {
 	apart := c.resolver
 	apart.values = maps.Clone(c.values)
@@ -126,7 +126,8 @@ func (c *dataCheck) environment(s *Step) (names []string, err error) {
 	return names, nil
 }
 
-// checkScript resolves a script with a mark in place of each reference to data, and checks those.
+// checkScript resolves a script with a placeholder for each data reference, and checks the
+// shell context of each placeholder.
 func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 	variables, err := c.environment(s)
 	if err != nil {

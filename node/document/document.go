@@ -1,23 +1,21 @@
-// Package document reads SSM's command documents: it parses and checks them,
-// checks the values of their parameters, and resolves both into steps that a
-// host can run. It runs nothing and knows no plugin.
+// Package document parses and validates SSM command documents and their parameter values, and
+// resolves them into steps that a host can run. It executes nothing and does not depend on any
+// plugin.
 //
-// Schemas 1.2, 2.0 and 2.2 are read, JSON and YAML, into the same tree and from
-// there by one reader, so that no document means two things. A slip would
-// silently change what a document does, so keys that look like one, keys that
-// occur twice and values of another type are refused; keys that mean nothing
-// here are named and ignored, as SSM ignores them. An unknown action is kept,
-// because only a host knows its plugins.
+// Schemas 1.2, 2.0 and 2.2 are supported. JSON and YAML are parsed into the same tree and
+// share one reader, so both formats have the same meaning. A typo could silently change a
+// document's behavior, so likely misspellings, duplicate keys and values of the wrong type are
+// rejected. Other unknown keys produce a warning and are ignored, as in SSM. An unknown action
+// is kept, because only a host knows its plugins.
 //
-// {{ name }} means what it means in SSM wherever that does no harm: the text of
-// the value stands there. Harmless is what the document itself says, and what is
-// made of letters, digits and a few signs that no shell and no language takes
-// for more. Any other value becomes an environment variable where the shell of
-// the script expands one, and arrives byte for byte; where it does not, the
-// command is refused (resolve.go, shell.go). interpolationType decides where it
-// is given. Nothing is substituted twice: a value that holds {{ other }} or
-// {{ssm:x}} is only a value, except as a credential of a download (source.go).
-// Warnings lists where a command's result differs from SSM's for these reasons.
+// As in SSM, {{ name }} is replaced with the value's text, but only where that is safe: if the
+// value comes from the document itself, or consists of letters, digits and a few punctuation
+// characters that are not special in any shell or language. Any other value is passed
+// unchanged in an environment variable if the script's shell expands one at that position;
+// otherwise the command is rejected (resolve.go, shell.go). interpolationType overrides this
+// rule. Substitution is not recursive: {{ other }} or {{ssm:x}} in a value is literal text,
+// except in a download's credentials (source.go). Warnings lists where a command's result
+// differs from SSM's for these reasons.
 package document
 
 import (
@@ -35,11 +33,11 @@ const (
 	MaxContent    = 64 << 10 // bytes, as in SSM
 	MaxSteps      = 64
 	MaxParameters = 200
-	maxName       = 64  // of a step or action
-	maxText       = 256 // of the document, in an error message
+	maxName       = 64  // length of a step or action name
+	maxText       = 256 // length of document text quoted in an error
 )
 
-// SSM's codes of the errors here.
+// SSM error codes.
 const (
 	codeContent    = "InvalidDocumentContent"
 	codeVersion    = "InvalidDocumentSchemaVersion"
@@ -61,36 +59,35 @@ type Document struct {
 	Parameters    map[string]Parameter
 	Steps         []Step
 
-	// Idempotent says that a host may run the document again when it was cut
-	// off in the middle by a crash. Ours; SSM has no such key.
+	// Idempotent allows a host to rerun the document after a crash interrupted it. It is a fleet
+	// extension.
 	Idempotent bool
 }
 
-// Step is one step. In a Document its inputs are as written; Resolve replaces
-// what they take from parameters.
+// Step is one step of a document. In a Document its inputs are as written; Resolve substitutes
+// the parameters.
 type Step struct {
 	Name         string
 	Action       string // the plugin, such as "aws:runShellScript"
 	Precondition Precondition
-	Inputs       map[string]any // of string, int64, float64, spelledNumber, bool, nil, []any and map[string]any
+	Inputs       map[string]any // values are string, int64, float64, spelledNumber, bool, nil, []any or map[string]any
 
-	// Of the inputs, those that say how to go on; they are not in Inputs of a
-	// resolved step.
+	// Control-flow inputs. A resolved step has them here instead of in Inputs.
 	OnFailure OnFailure
 	OnSuccess OnSuccess
-	Finally   bool // run whatever happened; counts on the last step only
+	Finally   bool // run regardless of earlier results; applies only to the last step
 
-	// Old says that the schema is older than 2.2: what is not for a host fails there
-	// instead of being skipped.
+	// Old is set for schemas before 2.2, where a step that does not apply to a host fails instead
+	// of being skipped.
 	Old bool
 
-	spot     spot     // in the document
-	warnings []string // of a resolved step; see Warnings
+	spot     spot     // location in the document
+	warnings []string // set by Resolve; see Warnings
 
 	needsUpgrade bool // release 0.2.0 would resolve an input differently
 }
 
-// OnFailure says what follows a failed step; without it, the next step does.
+// OnFailure selects what happens after a step fails. By default, the next step runs.
 type OnFailure string
 
 // Values of OnFailure.
@@ -100,7 +97,7 @@ const (
 	FailureSuccess  OnFailure = "successAndExit" // the step counts as a success
 )
 
-// OnSuccess says what follows a step that succeeded.
+// OnSuccess selects what happens after a step succeeds.
 type OnSuccess string
 
 // Values of OnSuccess.
@@ -112,7 +109,7 @@ const (
 // controlKeys are the inputs that every plugin has.
 var controlKeys = []string{"onFailure", "onSuccess", "finallyStep"}
 
-// control takes one of them over into the step.
+// control sets the field of s that corresponds to one of controlKeys.
 func (s *Step) control(key string, v any) error {
 	switch key {
 	case "onFailure":
@@ -144,9 +141,9 @@ const (
 	MaxTimeout     = 48 * time.Hour
 )
 
-// Timeout is how long a resolved step may take: its input timeoutSeconds. (In SSM
-// an invalid one silently becomes the default. Here a value that a caller gave is
-// refused, and Read warns of one that stands in the document.)
+// Timeout returns a resolved step's timeoutSeconds input. SSM silently replaces an invalid
+// value with the default. Here an invalid value from a caller is rejected, and Read warns
+// about one in the document.
 func (s *Step) Timeout() (time.Duration, error) {
 	d, err := timeout(s.Inputs["timeoutSeconds"])
 	if err != nil {
@@ -170,8 +167,8 @@ func timeout(v any) (time.Duration, error) {
 	return time.Duration(seconds) * time.Second, nil
 }
 
-// Strings is an input that is a text or a list of texts as a list; a list that
-// a parameter put into a list is taken as its elements.
+// Strings converts a string or list input to a list of strings. A nested list, as inserted by
+// a list parameter, is flattened.
 func Strings(v any) ([]string, bool) {
 	switch v := v.(type) {
 	case string:
@@ -199,7 +196,7 @@ func Strings(v any) ([]string, bool) {
 	return nil, false
 }
 
-// kindOf names the type of a value for a person.
+// kindOf describes the type of a value for error messages.
 func kindOf(v any) string {
 	switch v.(type) {
 	case nil:
@@ -218,7 +215,7 @@ func kindOf(v any) string {
 	return fmt.Sprintf("%T", v)
 }
 
-// clip keeps foreign names in messages short.
+// clip truncates an untrusted name for use in a message.
 func clip(s string) string { return shorten(s, maxName) }
 
 func shorten(s string, n int) string {

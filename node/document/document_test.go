@@ -20,8 +20,8 @@ import (
 
 var update = testcheck.Update
 
-// withInputs is a JSON document with one parameter p of the given declaration
-// and one step of the given inputs: a script if they have one.
+// withInputs returns a JSON document with one parameter p and one step with the given inputs.
+// The step is a script if the inputs include one.
 func withInputs(parameter, inputs string) string {
 	if parameter == "" {
 		parameter = `{"type":"String","default":"x"}`
@@ -138,7 +138,7 @@ func TestParseRefuses(t *testing.T) {
 	tests := []struct {
 		name    string
 		content string
-		want    string // in the error
+		want    string // substring of the error
 	}{
 		{"empty", "", "empty"},
 		{"blank", " \n\t", "empty"},
@@ -223,7 +223,7 @@ func TestParseRefuses(t *testing.T) {
 }
 
 func asError(err error, to **fleet.Error) bool {
-	e, ok := err.(*fleet.Error) //nolint:errorlint // the outermost is meant
+	e, ok := err.(*fleet.Error) //nolint:errorlint // check only the outermost error
 	*to = e
 	return ok
 }
@@ -256,7 +256,7 @@ mainSteps:
 
 func TestTimeout(t *testing.T) {
 	tests := []struct {
-		value string // of a caller, unless it is of the document
+		value string // supplied by the caller, or written in the document
 		want  time.Duration
 	}{
 		{"null", time.Hour},
@@ -268,7 +268,7 @@ func TestTimeout(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.value, func(t *testing.T) {
-			// What the document says wrongly is the default, as in SSM, with a word.
+			// An invalid value in the document falls back to the default, as in SSM, with a warning.
 			d, problems := Read([]byte(withInputs("", `{"timeoutSeconds":`+test.value+`}`)))
 			steps, _, err := Resolve(d, nil, nil)
 			if err != nil {
@@ -333,7 +333,7 @@ func TestExecutionSeconds(t *testing.T) {
 func TestBuiltin(t *testing.T) {
 	for name, files := range builtins {
 		if len(BuiltinVersions(name)) != len(files) {
-			t.Fatalf("%s is not there", name)
+			t.Fatalf("%s not found", name)
 		}
 		for _, content := range BuiltinVersions(name) {
 			if findings := parse(t, string(content)).lint(); len(findings) > 0 {
@@ -341,7 +341,7 @@ func TestBuiltin(t *testing.T) {
 			}
 		}
 	}
-	// SSM's document is SSM's: what is ours beyond it stands in a document of ours.
+	// The AWS document has only SSM's parameters. Extensions belong in the Fleet document.
 	aws, _, _ := Builtin("AWS-RunShellScript")
 	ours, _, _ := Builtin("Fleet-RunShellScript")
 	if got := parse(t, string(aws)).parameterNames(); got != "commands, executionTimeout, workingDirectory" {
@@ -351,7 +351,7 @@ func TestBuiltin(t *testing.T) {
 		t.Errorf("Fleet-RunShellScript has the parameters %s", got)
 	}
 	if _, _, ok := Builtin("aws-runshellscript"); ok {
-		t.Error("another case was found")
+		t.Error("the lookup is not case-sensitive")
 	}
 	// Hosts compare digests: new content needs a new version.
 	golden := filepath.Join("testdata", "builtin.json")
@@ -400,7 +400,7 @@ func TestEnvironmentOfTheBuiltinDocument(t *testing.T) {
 		}
 	}
 	if _, _, err := Resolve(d, map[string][]string{"commands": {"true"}, "shell": {"zsh"}}, nil); fleet.KindOf(err) != fleet.Invalid {
-		t.Errorf("a shell that is none: %v", err)
+		t.Errorf("invalid shell: %v", err)
 	}
 }
 
@@ -508,7 +508,7 @@ mainSteps:
 	}
 }
 
-// Documents as editors save them are the same document.
+// Encodings and line endings used by editors do not change a document.
 func TestFilesAsTheyAreSaved(t *testing.T) {
 	for _, content := range []string{
 		"schemaVersion: '2.2'\nmainSteps:\n- action: aws:runShellScript\n  name: é𝄞\n  inputs:\n    runCommand:\n    - |\n      echo a\n      echo b\n",
@@ -583,7 +583,7 @@ func TestOlderSchemas(t *testing.T) {
 	}
 }
 
-// The page for users has each key that there is, and its example is right.
+// docs/documents.md mentions every key, and its example is valid.
 func TestThePageOfDocuments(t *testing.T) {
 	page, err := os.ReadFile("../../docs/documents.md")
 	if err != nil {

@@ -9,8 +9,9 @@ import (
 	"fleet/node/fleet"
 )
 
-// ExpandStored replaces {{ssm:NAME}} in a caller's values in one pass, as SSM does. References to
-// secrets remain, as do the parameters that Bind expands itself. find must return a mark only for a secret.
+// ExpandStored replaces {{ssm:NAME}} in a caller's values in one pass, as SSM does. References
+// to secrets remain, as do the parameters that Bind expands itself. find must return a secret
+// placeholder only for a secret.
 func ExpandStored(d *Document, parameters map[string][]string, find Find) (map[string][]string, error) {
 	expanded := maps.Clone(parameters)
 	r := resolver{values: map[string]any{}, find: find}

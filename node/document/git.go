@@ -21,7 +21,7 @@ type Repository struct {
 	Branch, Commit string // at most one; neither selects the default branch
 	Path           string // a file or directory in the repository; "" is the whole clone
 
-	User, Password, SSHKey string // may be marks of secrets
+	User, Password, SSHKey string // may be secret placeholders
 	SkipHostKeyChecking    bool
 }
 

@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// platforms are all that a precondition can name.
+// platforms lists the platforms that a precondition can name.
 var platforms = []string{PlatformLinux, PlatformMacOS, PlatformWindows}
 
-// lint looks for what parses but surprises, here as in SSM.
+// lint warns about constructs that are valid but behave unexpectedly, both here and in SSM.
 func (d *Document) lint() (all []Problem) {
 	warn := func(s spot, format string, args ...any) { all = append(all, s.problem(true, format, args...)) }
 	for i := range d.Steps {
@@ -48,8 +48,8 @@ func (d *Document) lint() (all []Problem) {
 	return all
 }
 
-// after is the first step that runs where step i does, after it, and that is not
-// meant to run whatever happened; nil is none.
+// after returns the first step after step i that runs on the same platform and is not a
+// finallyStep, or nil.
 func (d *Document) after(i int) *Step {
 	for j := i + 1; j < len(d.Steps); j++ {
 		next := &d.Steps[j]
@@ -76,7 +76,7 @@ func (s *Step) usesParameters() bool {
 	return false
 }
 
-// lintScript looks at the references in a script: each parameter once.
+// lintScript checks the references in a script, and warns at most once per parameter.
 func (d *Document) lintScript(s spot, v any, sh shell, warn func(s spot, format string, args ...any)) {
 	lines, ok := v.([]any)
 	if !ok {

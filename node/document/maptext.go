@@ -55,15 +55,16 @@ func (r *resolver) mapValue(s *Step, input string, v any) (any, error) {
 	return resolved, nil
 }
 
-// template is JSON or YAML text with a mark in place of each reference. Marks are numbers:
-// they are valid with and without quotes, and the parser reports which it was.
+// template is JSON or YAML text with a placeholder for each reference. Placeholders are
+// numbers: they are valid with and without quotes, and the parser reports whether they were
+// quoted.
 type template struct {
 	text   string
 	mark   *regexp.Regexp
-	values map[string]any // by mark
+	values map[string]any // by placeholder
 }
 
-// template marks the references in text, except those that paste selects.
+// template replaces the references in text with placeholders, except those that paste selects.
 func (r *resolver) template(text string, paste func(name string) bool) *template {
 	prefix := "9081726354"
 	for strings.Contains(text, prefix) {
@@ -104,7 +105,7 @@ func (t *template) parse(input string) (map[string]any, error) {
 	return m, err
 }
 
-// value converts a node and replaces its marks.
+// value converts a node and replaces its placeholders.
 func (t *template) value(n *datafile.Node, input string) (any, error) {
 	switch n.Kind {
 	case datafile.Map:
@@ -168,8 +169,8 @@ func unquoted(text string) any {
 	return text
 }
 
-// fill replaces the marks in s. If s is a JSON object, such as the value of a nested
-// document's StringMap, it stays one with the same keys.
+// fill replaces the placeholders in s. If s is a JSON object, such as the value of a nested
+// document's StringMap, the result is a JSON object with the same keys.
 func (t *template) fill(s string) string {
 	object := strings.HasPrefix(strings.TrimSpace(s), "{") && json.Valid([]byte(s))
 	var out strings.Builder

@@ -30,11 +30,11 @@ const (
 
 var types = []Type{String, StringList, Boolean, Integer, StringMap, MapList}
 
-// Interpolation says how a parameter reaches a script.
+// Interpolation selects how a parameter is passed to a script.
 type Interpolation string
 
-// Interpolations. By default a String is an environment variable; see the
-// package comment. AsText is ours; SSM has EnvVar only, and text as its default.
+// Interpolation types. By default a String is passed as an environment variable; see the
+// package comment. AsText is a fleet extension: SSM defines only EnvVar, and defaults to text.
 const (
 	ByDefault Interpolation = ""
 	EnvVar    Interpolation = "ENV_VAR"
@@ -51,13 +51,13 @@ type Parameter struct {
 	Default       any // nil when a value must be given
 	AllowedValues []string
 
-	// AllowedPattern must match the whole value (of a list, each element). It
-	// is RE2: what Java knows beyond it is refused by Parse. (SSM's agent looks
-	// for a match anywhere, so a forgotten ^ or $ opens its documents.)
+	// AllowedPattern must match the whole value, or each element of a list. The syntax is RE2;
+	// Parse rejects Java-only constructs. (SSM's agent accepts a partial match, so there a missing
+	// ^ or $ defeats the check.)
 	AllowedPattern string
 
-	MinItems, MaxItems int // of a list or map; MaxItems -1 is no limit
-	MinChars, MaxChars int // of a text, or each of a list; MaxChars -1 is no limit
+	MinItems, MaxItems int // size of a list or map; MaxItems -1 means unlimited
+	MinChars, MaxChars int // length of a string or of each list element; MaxChars -1 means unlimited
 
 	DisplayType   string // "textfield", "textarea" or ""
 	Interpolation Interpolation
@@ -65,7 +65,7 @@ type Parameter struct {
 	pattern *regexp.Regexp
 }
 
-// DefaultText is the default as a script gets it.
+// DefaultText returns the default value as it is passed to a script.
 func (p Parameter) DefaultText() string {
 	if p.Default == nil {
 		return ""
@@ -73,7 +73,7 @@ func (p Parameter) DefaultText() string {
 	return asText(p.Default)
 }
 
-// maxPattern keeps a pattern's program small; RE2 itself is linear in the value.
+// maxPattern limits the size of a compiled pattern. RE2 matching is linear in the length of the value.
 const maxPattern = 1024
 
 var parameterKeys = []string{
@@ -140,7 +140,7 @@ func (r *reader) parameter(s spot, v any) Parameter {
 		var err error
 		if p.Default, err = p.typedDefault(v); err != nil {
 			r.fail(s.key("default"), "%v", err)
-		} else if err := p.allows(p.Default); err != nil && v != "" && len(storeReferences(v)) == 0 { // "" stands for none in many documents
+		} else if err := p.allows(p.Default); err != nil && v != "" && len(storeReferences(v)) == 0 { // many documents use "" for unset
 			r.warn(s.key("default"), "the default is not an allowed value: %v", err)
 		}
 	}
@@ -160,7 +160,7 @@ func (r *reader) count(s spot, m map[string]any, key string, absent int) int {
 	return int(n)
 }
 
-// scalarText is a text, whole number or boolean as text.
+// scalarText formats a string, integer or boolean as a string.
 func scalarText(v any) (string, bool) {
 	switch v := v.(type) {
 	case string:
@@ -173,7 +173,7 @@ func scalarText(v any) (string, bool) {
 	return "", false
 }
 
-// typed turns a value of a document into one of the parameter's type.
+// typed converts a document value to the parameter's type.
 func (p *Parameter) typed(v any) (any, error) {
 	wrong := fmt.Errorf("expected a %s, got %s", p.Type, kindOf(v))
 	if p.Type == Integer {
@@ -229,7 +229,8 @@ func (p *Parameter) typed(v any) (any, error) {
 	return nil, wrong
 }
 
-// typedDefault is typed for a default, which SSM also accepts as text for lists and maps.
+// typedDefault converts a default to the parameter's type. Like SSM, it also accepts lists and
+// maps written as strings.
 func (p *Parameter) typedDefault(v any) (any, error) {
 	text, ok := v.(string)
 	if !ok || p.Type != StringList && p.Type != StringMap && p.Type != MapList {
@@ -252,7 +253,7 @@ func (p *Parameter) typedDefault(v any) (any, error) {
 	return p.typed(tree)
 }
 
-// given turns the texts that a caller gave into a value of the parameter's type.
+// parseValues converts a caller's strings to a value of the parameter's type.
 func (p *Parameter) given(values []string) (any, error) {
 	for _, s := range values {
 		if !utf8.ValidString(s) || strings.IndexByte(s, 0) >= 0 {
@@ -355,7 +356,7 @@ func span(low, high int) string {
 	return fmt.Sprintf("%d to %d", low, high)
 }
 
-// values checks what a caller gave and fills in the defaults.
+// values validates the caller's parameters and fills in the defaults.
 func (d *Document) values(given map[string][]string, find Find) (map[string]any, error) {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		if _, ok := d.Parameters[name]; !ok && !IsCarried(name) {
@@ -395,8 +396,8 @@ func (d *Document) values(given map[string][]string, find Find) (map[string]any,
 	return values, nil
 }
 
-// stored is the default with the stored parameters that it refers to. Their
-// values are held to the declared limits, as those of a caller are.
+// stored returns the default with its stored parameter references expanded. The result must
+// satisfy the same constraints as a caller's value.
 func (p *Parameter) stored(name string, find Find) (any, error) {
 	if len(storeReferences(p.Default)) == 0 {
 		return p.Default, nil
@@ -426,7 +427,7 @@ func (d *Document) parameterNames() string {
 	return strings.Join(slices.Sorted(maps.Keys(d.Parameters)), ", ")
 }
 
-// asText is a value inside of a text: a text as it is, anything else as JSON.
+// asText formats a value for insertion into a string: a string unchanged, anything else as JSON.
 func asText(v any) string {
 	switch v := v.(type) {
 	case string:
@@ -442,7 +443,7 @@ func asJSON(v any) string {
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
 	if err := enc.Encode(v); err != nil {
-		return "" // a tree of ours always encodes
+		return "" // unreachable: a parsed tree always encodes
 	}
 	return strings.TrimSuffix(b.String(), "\n")
 }

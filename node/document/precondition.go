@@ -7,19 +7,18 @@ import (
 	"strings"
 )
 
-// Precondition says when a step is run: arguments by operator. SSM knows the
-// operator StringEquals only; others are kept, and make the step fail.
+// Precondition is the condition for running a step, as a map from operator to arguments. SSM
+// supports only StringEquals; other operators are kept, and make the step fail.
 type Precondition map[string][]Argument
 
-// Argument is one argument as the document has it and with its parameters
-// replaced.
+// Argument is an operator's argument before and after parameter substitution.
 type Argument struct{ Initial, Resolved string }
 
 const platformType = "platformType"
 
-// Met decides whether a step is run on a platform. problems says which part is
-// not satisfied, or, when met is true, which part SSM would not understand: the
-// step then fails.
+// Met reports whether the step runs on a platform. If met is false, problems lists the
+// unsatisfied conditions. If met is true, problems lists conditions that SSM considers
+// invalid, which make the step fail.
 func (p Precondition) Met(platform string) (met bool, problems []string) {
 	met = true
 	for _, operator := range slices.Sorted(maps.Keys(p)) {

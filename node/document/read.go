@@ -16,15 +16,15 @@ import (
 	"fleet/node/spec/actions"
 )
 
-// Problem is something in a document that a person should look at.
+// Problem is an error or warning about a document.
 type Problem struct {
-	Line, Column int    // from 1; 0 when there is no place
-	Where        string // "mainSteps[0].inputs.runCommand"; "" is the whole
-	Text         string // what and why
-	Warning      bool   // the document works all the same
+	Line, Column int    // 1-based; 0 if the position is unknown
+	Where        string // such as "mainSteps[0].inputs.runCommand"; "" for the whole document
+	Text         string // the message
+	Warning      bool   // the document is still valid
 }
 
-// String is the problem on one line: "12:5: parameters.Days: ...".
+// String formats the problem on one line: "12:5: parameters.Days: ...".
 func (p Problem) String() string {
 	text := p.Text
 	if p.Where != "" {
@@ -36,11 +36,11 @@ func (p Problem) String() string {
 	return text
 }
 
-// maxShown is how many problems an error tells.
+// maxShown is the maximum number of problems listed in an error.
 const maxShown = 10
 
-// Parse reads a document: JSON if it begins with a brace, else YAML. Errors are
-// of kind Invalid (TooLarge over MaxContent) and name what Read finds.
+// Parse parses a document as JSON if it starts with a brace, and as YAML otherwise. An error
+// has kind Invalid (TooLarge above MaxContent) and lists the errors that Read reports.
 func Parse(content []byte) (*Document, error) {
 	d, problems := read(content)
 	if d != nil {
@@ -66,9 +66,8 @@ func Parse(content []byte) (*Document, error) {
 	return nil, fleet.CodeErrorf(kind, code, "document: %s", strings.Join(all, "; "))
 }
 
-// Read reads a document and tells all that is wrong with it, in the order of its
-// lines, and what works but surprises. There is a document unless one of the
-// problems is no warning.
+// Read parses a document and returns all errors and warnings in line order. The document is
+// nil if there are errors.
 func Read(content []byte) (*Document, []Problem) {
 	d, problems := read(content)
 	if d != nil {
@@ -84,7 +83,7 @@ func sortProblems(problems []Problem) {
 	})
 }
 
-// readTree is parseTree with the limit on size, and with its error as a problem.
+// readTree calls parseTree after checking the size limit, and converts its error to a Problem.
 func readTree(content []byte) (any, *place, []Problem) {
 	if len(content) > MaxContent {
 		return nil, nil, []Problem{{Text: fmt.Sprintf("too large: %d bytes, the limit is %d", len(content), MaxContent)}}
@@ -120,7 +119,7 @@ var (
 	actionName    = lazyregexp.New(`^[a-zA-Z]+:[a-zA-Z0-9]+$`)
 )
 
-// spot is a value in a document: how to name it, and where it stands.
+// spot is the path and source position of a value in a document.
 type spot struct {
 	path string
 	at   *place
@@ -142,7 +141,7 @@ func (s spot) item(i int) spot {
 	return inner
 }
 
-// problem is one at this place.
+// problem returns a Problem at this location.
 func (s spot) problem(warning bool, format string, args ...any) Problem {
 	p := Problem{Where: s.path, Text: fmt.Sprintf(format, args...), Warning: warning}
 	if s.at != nil {
@@ -162,7 +161,7 @@ func (r *reader) warn(s spot, format string, args ...any) {
 	r.problems = append(r.problems, s.problem(true, format, args...))
 }
 
-// object is the value at s as a map; a key whose value is null is an absent one.
+// object returns v as a map, without the keys whose value is null.
 func (r *reader) object(s spot, v any) map[string]any {
 	m, ok := v.(map[string]any)
 	if !ok {
@@ -174,9 +173,8 @@ func (r *reader) object(s spot, v any) map[string]any {
 	return m
 }
 
-// keys looks at the keys of a map that are not known: one that looks like a slip
-// of a known one is wrong, any other is ignored, as those in idle, of which SSM
-// says the same.
+// keys checks m for unknown keys. A likely misspelling of a known key is an error. Other keys,
+// including those in ignored (which SSM also ignores), produce a warning.
 func (r *reader) keys(s spot, m map[string]any, known, idle []string) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if slices.Contains(known, k) {
@@ -197,7 +195,7 @@ func (r *reader) keys(s spot, m map[string]any, known, idle []string) {
 	}
 }
 
-// slipOf is the known word that a person has probably meant; "" is none.
+// closestMatch returns the known word that word is probably a misspelling of, or "".
 func slipOf(word string, known []string) string {
 	if len(word) > maxName {
 		return ""
@@ -207,7 +205,7 @@ func slipOf(word string, known []string) string {
 	}
 	best, least := "", 3
 	for _, k := range known {
-		// Short words differ by less.
+		// Allow fewer edits for short words.
 		if slips := fleet.Slips(plain(word), plain(k)); slips < min(least, 1+len(k)/4) {
 			best, least = k, slips
 		}
@@ -215,7 +213,7 @@ func slipOf(word string, known []string) string {
 	return best
 }
 
-// text is the text at a key; "" if it is absent.
+// text returns the string at key, or "" if the key is absent.
 func (r *reader) text(s spot, m map[string]any, key string) string {
 	v, there := m[key]
 	text, ok := scalarText(v)
@@ -225,11 +223,10 @@ func (r *reader) text(s spot, m map[string]any, key string) string {
 	return text
 }
 
-// schemas are the versions of documents of type Command. The third numbers of 2.0
-// changed nothing that a document could tell.
+// schemas lists the schema versions of Command documents. The 2.0.x versions are equivalent.
 var schemas = []string{"1.2", "2.0", "2.0.1", "2.0.2", "2.0.3", "2.2"}
 
-// otherSchemas are those of documents that are no commands.
+// otherSchemas lists the schema versions of other document types.
 var otherSchemas = map[string]string{"0.3": "an Automation runbook", "1.0": "a Session document"}
 
 func (r *reader) document(s spot, tree any) *Document {
@@ -260,7 +257,7 @@ func (r *reader) document(s spot, tree any) *Document {
 			text = fmt.Sprintf("%s is %s, which hosts cannot run", d.SchemaVersion, kind)
 		}
 		r.fail(s.key("schemaVersion"), "%s: Command documents use \"1.2\", \"2.0\" or \"2.2\"", text)
-		return nil // its keys are others
+		return nil // other schemas have different keys
 	}
 	if v, there := m["idempotent"]; there {
 		b, ok := v.(bool)
@@ -305,7 +302,7 @@ func (r *reader) steps(s spot, d *Document, v any) {
 	}
 }
 
-// add adds a step, whose name must be its own.
+// add appends a step and checks that its name is unique.
 func (r *reader) add(s spot, d *Document, step Step) {
 	for i := range d.Steps {
 		if step.Name != "" && d.Steps[i].Name == step.Name {
@@ -316,8 +313,8 @@ func (r *reader) add(s spot, d *Document, step Step) {
 	d.Steps = append(d.Steps, step)
 }
 
-// Keys of a step. SSM's agent reads those that are idle and does nothing about
-// them; most are of Automation runbooks.
+// Keys of a step. SSM's agent accepts ignoredKeys but does not use them; most belong to
+// Automation runbooks.
 var (
 	stepKeys = []string{"action", "name", "precondition", "inputs"}
 	idleKeys = []string{
@@ -330,7 +327,7 @@ func (r *reader) step(s spot, v any) Step {
 	if m == nil {
 		return Step{}
 	}
-	delete(m, "description") // a document may say as much as it likes
+	delete(m, "description") // allowed without a warning
 	r.keys(s, m, stepKeys, idleKeys)
 	step := Step{Name: r.text(s, m, "name"), Action: r.text(s, m, "action"), Inputs: map[string]any{}}
 	if step.Name == "" || len(step.Name) > maxName || strings.ContainsFunc(step.Name, unprintable) {
@@ -352,15 +349,15 @@ func (r *reader) step(s spot, v any) Step {
 
 func unprintable(r rune) bool { return !strconv.IsPrint(r) }
 
-// plugins reads what schema 1.2 has for steps: by plugin a list of properties,
-// each of which is run.
+// plugins reads schema 1.2's runtimeConfig, which maps each plugin to a list of properties.
+// Each list element becomes a step.
 func (r *reader) plugins(s spot, d *Document, v any) {
 	plugins, ok := v.(map[string]any)
 	if !ok || len(plugins) == 0 {
 		r.fail(s, "expected a map with at least one plugin, such as aws:runShellScript")
 		return
 	}
-	// In the order in which they stand: a map has none, and SSM takes any.
+	// Use source order. SSM leaves the order unspecified.
 	names := slices.SortedFunc(maps.Keys(plugins), func(a, b string) int {
 		x, y := s.key(a).at, s.key(b).at
 		return cmp.Or(cmp.Compare(x.line, y.line), cmp.Compare(x.column, y.column), cmp.Compare(a, b))
@@ -388,7 +385,7 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 			}
 			step := Step{Name: action, Action: action}
 			if text, whole := v.(string); whole && isTemplate(text) {
-				step.Inputs = map[string]any{"properties": text} // all of it is a parameter
+				step.Inputs = map[string]any{"properties": text} // the whole value is a parameter reference
 			} else {
 				m := r.object(at, v)
 				if id, _ := m["id"].(string); len(list) > 1 && id != "" {
@@ -397,7 +394,7 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 				step.Inputs = r.inputs(at, action, m)
 			}
 			if slices.ContainsFunc(d.Steps, func(s Step) bool { return s.Name == step.Name }) {
-				step.Name = fmt.Sprintf("%s-%d", action, len(d.Steps)) // an ID means nothing, and many are there twice
+				step.Name = fmt.Sprintf("%s-%d", action, len(d.Steps)) // IDs have no effect, and documents often repeat them
 			}
 			r.add(at, d, step)
 		}
@@ -408,7 +405,7 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any {
 	if known := actions.All[action]; known.Required != "" {
 		all := slices.Concat(known.Inputs, controlKeys)
-		// SSM's agent reads them in any case, and its own documents have both.
+		// SSM's agent matches input names case-insensitively, and AWS's own documents rely on that.
 		for _, k := range slices.Sorted(maps.Keys(m)) {
 			i := slices.IndexFunc(all, func(name string) bool { return strings.EqualFold(name, k) })
 			if i < 0 || all[i] == k || m[all[i]] != nil {
@@ -427,7 +424,7 @@ func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any 
 			r.fail(s, "%s requires %s", action, known.Required)
 		}
 	}
-	// Those that take no parameter can be checked now.
+	// Inputs without parameter references can be validated now.
 	for _, key := range controlKeys {
 		if v, there := m[key]; there && !isTemplate(v) {
 			if err := (&Step{}).control(key, v); err != nil {

@@ -14,13 +14,13 @@ import (
 	"fleet/node/spec/actions"
 )
 
-// EnvPrefix begins the name of the environment variable of a parameter.
+// EnvPrefix is the prefix of the environment variable that holds a parameter.
 const EnvPrefix = "SSM_"
 
-// maxEnvValue keeps one variable below what an exec takes.
+// maxEnvValue keeps a single variable below the size limit of exec.
 const maxEnvValue = 96 << 10
 
-// referred is the name of a parameter of the document, or of a stored one.
+// referred matches the name of a document parameter or a stored parameter.
 const referred = `[a-zA-Z0-9]+|ssm(?:-secure)?:[a-zA-Z0-9_./:-]+`
 
 // cutStored returns the stored parameter that ssm:NAME or ssm-secure:NAME refers to.
@@ -52,11 +52,10 @@ func isTemplate(v any) bool {
 	return ok && reference.MatchString(s)
 }
 
-// Resolve checks the parameters that a caller gave (as in SSM, each a list of
-// texts) and gives the steps with all references replaced, and the environment
-// variables ("NAME=value", ascending) that their scripts read. Stored parameters
-// come from find. Errors are of kind Invalid with SSM's code and never show a
-// value.
+// Resolve validates the caller's parameters (each a list of strings, as in SSM). It returns
+// the steps with all references replaced, and the sorted environment variables ("NAME=value")
+// that their scripts read. Stored parameters come from find. Errors have kind Invalid and an
+// SSM code, and never include a value.
 func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []string, error) {
 	values, err := d.values(parameters, find)
 	if err != nil {
@@ -89,14 +88,14 @@ func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []
 
 type resolver struct {
 	doc    *Document
-	values map[string]any // also of stored parameters, as they are referred to
+	values map[string]any // by name as referenced, including stored parameters
 	given  map[string][]string
 	find   Find
 	env    map[string]string
 
-	escapeJSON bool // in text that is a JSON object
+	escapeJSON bool // set while substituting into the text of a JSON object
 
-	findErr  error    // of a lookup in list
+	findErr  error    // first lookup error in resolver.list
 	warnings []string // about the current step
 }
 
@@ -106,8 +105,8 @@ func (r *resolver) export(parameter string) {
 
 var noLetter = lazyregexp.New(`[^a-zA-Z0-9]`)
 
-// variable is the environment variable of a parameter. That of a stored one has
-// signs in its name, which no two may share.
+// variable returns the name of a parameter's environment variable. Punctuation in a stored
+// parameter's name is hex-escaped, so that names cannot collide.
 func variable(parameter string) string {
 	return EnvPrefix + noLetter.ReplaceAllStringFunc(parameter, func(sign string) string { return fmt.Sprintf("_%x", sign) })
 }
@@ -156,8 +155,7 @@ func (r *resolver) step(s Step) (Step, error) {
 	return out, nil
 }
 
-// storeReferences are the stored parameters that a value, as the document has it,
-// asks for.
+// storeReferences returns the stored parameter references in an unresolved value.
 func storeReferences(v any) (all []string) {
 	switch v := v.(type) {
 	case string:
@@ -174,12 +172,13 @@ func storeReferences(v any) (all []string) {
 	return all
 }
 
-// isStoredReference reports whether all of a text is one reference to a stored parameter.
+// isStoredReference reports whether text is exactly one reference to a stored parameter.
 func isStoredReference(text string) bool {
 	return wholeReference.MatchString(text) && storeReference.MatchString(text)
 }
 
-// storedName is the name in a reference to a stored parameter, with the prefix.
+// storedName returns the name in a stored parameter reference, including its ssm: or
+// ssm-secure: prefix.
 func storedName(ref string) (string, error) {
 	m := wholeReference.FindStringSubmatch(ref)
 	if m == nil {
@@ -188,7 +187,7 @@ func storedName(ref string) (string, error) {
 	return m[1], nil
 }
 
-// loadStored puts the stored parameters that v asks for into values.
+// loadStored adds the stored parameters that v references to values.
 func loadStored(v any, values map[string]any, find Find) error {
 	for _, ref := range storeReferences(v) {
 		name, err := storedName(ref)
@@ -208,9 +207,9 @@ func loadStored(v any, values map[string]any, find Find) error {
 	return nil
 }
 
-// list returns the elements of the stored StringList that v is a whole reference to.
-// It skips values that read the same as one element, so that their commands still
-// run on hosts that do not know StoredTypes.
+// list returns the elements of a stored StringList, if v is exactly one reference to it. It
+// skips values for which splitting makes no difference, so that their commands still run on
+// hosts that do not support StoredTypes.
 func (r *resolver) list(v any, inScript bool) (elements []any, ok bool) {
 	text, _ := v.(string)
 	m := wholeReference.FindStringSubmatch(text)
@@ -232,7 +231,7 @@ func (r *resolver) list(v any, inScript bool) (elements []any, ok bool) {
 	return elements, true
 }
 
-// replace is a value with its references replaced, once, by what they refer to.
+// replace returns v with its references substituted in a single pass.
 func (r *resolver) replace(v any) any {
 	switch v := v.(type) {
 	case string:
@@ -262,8 +261,8 @@ func (r *resolver) replace(v any) any {
 	return v
 }
 
-// text is a text with its references replaced. Names that are no parameters
-// stay: templates of other tools look the same.
+// text returns s with its references substituted. References to undeclared names are kept,
+// because other tools use the same template syntax.
 func (r *resolver) text(s string) string {
 	if r.escapeJSON && reference.MatchString(s) {
 		t := r.template(s, nil)
@@ -277,8 +276,8 @@ func (r *resolver) text(s string) string {
 	})
 }
 
-// script is a script of step s with its references replaced: by text where that
-// is harmless, else by a variable that the shell expands.
+// script substitutes the references in a script of step s. A value is inserted as text if that
+// is safe, and otherwise as a variable that the shell expands.
 func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 	lines, ok := v.([]any)
 	if !ok {
@@ -289,11 +288,11 @@ func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 	for i, line := range lines {
 		text, ok := line.(string)
 		if !ok {
-			out[i] = line // what is no text is for the plugin to refuse
+			out[i] = line // the plugin rejects non-string lines
 			continue
 		}
 		if m := wholeReference.FindStringSubmatch(text); m != nil && r.doc.Parameters[m[1]].Type == StringList {
-			out[i] = r.values[m[1]] // a whole list is the script itself
+			out[i] = r.values[m[1]] // the list's elements are lines of the script
 			continue
 		}
 		if elements, ok := r.list(text, true); ok {
@@ -340,7 +339,7 @@ func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 	return out, nil
 }
 
-// refuse says why a value cannot be where a document wants it, and what to do.
+// unsafeValueError explains why a value is unsafe at its position in a script, and how to fix that.
 func (r *resolver) refuse(s *Step, name, where string, sh shell) error {
 	place := "step " + s.Name
 	if s.spot.at != nil && s.spot.at.line > 0 {
@@ -355,13 +354,13 @@ func (r *resolver) refuse(s *Step, name, where string, sh shell) error {
 		WithHint("use only letters, digits and %s in the value; or change the document: put {{ %s }} in double quotes, %s", harmlessSigns, name, way)
 }
 
-// harmlessSigns are the signs that no shell and no language takes for more than
-// text, wherever in a script they stand.
+// safePunctuation lists the characters that are not special in any shell or language, at any
+// position in a script.
 const harmlessSigns = "_ . / : @ % + = , -"
 
-// isText reports whether the value of a parameter goes into a script as text, as
-// all do in SSM: when the document wants it so, when the document itself says
-// the value, and when no value like this one is harmful.
+// isText reports whether a parameter's value is inserted into a script as text, as SSM always
+// does. That is the case if the document requests it, if the value comes from the document, or
+// if the value has no unsafe characters.
 func (r *resolver) isText(name string) bool {
 	p := r.doc.Parameters[name]
 	text := asText(r.values[name])
@@ -373,8 +372,8 @@ func harmful(c rune) bool {
 	return !unicode.IsLetter(c) && !unicode.IsMark(c) && (c < '0' || c > '9') && (c == ' ' || !strings.ContainsRune(harmlessSigns, c))
 }
 
-// isWords reports whether a value is harmless words: they are the same as text
-// and as a variable that the shell splits.
+// isWords reports whether a value has only safe characters and spaces, so that inserting it as
+// text is equivalent to word-splitting a variable.
 func isWords(value string) bool {
 	return !strings.ContainsFunc(value, func(c rune) bool { return c != ' ' && harmful(c) })
 }

@@ -88,7 +88,7 @@ func TestParameterValues(t *testing.T) {
 	}
 }
 
-// nasty are values that a shell, a template or JSON could take for more.
+// nasty lists values that a shell, template or JSON parser could interpret as syntax.
 var nasty = []string{
 	"", " ", `"; rm -rf / #`, "'; id; '", "$(id)", "`id`", "$HOME", "${SSM_p}", "$$", "$1", "\\", "\\n", "a\nb", "\r\n",
 	"{{ p }}", "{{p}}", "{{ other }}", "{{ssm:/prod/key}}", "{{ssm-secure:key}}", "%s%n", "*", "?", "~", "!!", "-rf", "--", "é𝄞\u202e",
@@ -122,12 +122,12 @@ func TestValuesAreVariablesOfAScript(t *testing.T) {
 	}
 }
 
-// Where a shell expands no variable, or takes one for code, a value is text or
-// the command is refused.
+// Where a shell would not expand a variable, or would execute it, a value must be safe as text
+// or the command is rejected.
 func TestPlaces(t *testing.T) {
 	tests := []struct {
 		script string // with {{ p }}
-		want   string // of the value "a b;id": "variable", or words of the refusal
+		want   string // result for the value "a b;id": "variable", or part of the error
 	}{
 		{`echo {{ p }}`, "variable"},
 		{`echo "x {{ p }} y"`, "variable"},
@@ -173,7 +173,7 @@ func TestPlaces(t *testing.T) {
 			} else if err == nil || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "a b;id") {
 				t.Errorf("got %v, want a refusal with %q", err, test.want)
 			}
-			// A harmless value is text everywhere.
+			// A value without special characters is always inserted as text.
 			steps, _, err = Resolve(d, map[string][]string{"p": {"/a-b_c.d:e@f%g+h=i,9é"}}, nil)
 			if err != nil {
 				t.Fatal(err)
@@ -207,7 +207,7 @@ func TestPlacesOfPowerShell(t *testing.T) {
 	}
 }
 
-// What the document itself says is its author's: text, as in SSM.
+// Values from the document itself are trusted and inserted as text, as in SSM.
 func TestWhatTheDocumentSaysIsText(t *testing.T) {
 	for _, declared := range []string{`{"type":"String","default":"a 'b'"}`, `{"type":"String","allowedValues":["x","a 'b'"]}`} {
 		d := parse(t, withInputs(declared, `{"runCommand":["echo \"{{ p }}\" 'c'{{ p }}"]}`))
@@ -295,7 +295,7 @@ func TestResolveRefuses(t *testing.T) {
 			}
 		})
 	}
-	// A value is only a value.
+	// A reference inside a value is not expanded.
 	d := parse(t, withInputs("", `{"x":"{{ p }}"}`))
 	steps, _, err := Resolve(d, map[string][]string{"p": {"{{ssm:/prod/key}}"}}, nil)
 	if err != nil || steps[0].Inputs["x"] != "{{ssm:/prod/key}}" {
@@ -311,11 +311,11 @@ func TestStoredParameters(t *testing.T) {
 	d := parse(t, withInputs(`{"type":"String","default":""}`, `{"runCommand":["echo `+line+`"],"workingDirectory":"{{ssm:/b}} {{ q }}"}`))
 	find := func(kind, name string) ([]byte, error) {
 		if kind != Stored {
-			t.Errorf("%s is asked for as one of %s", name, kind)
+			t.Errorf("unexpected lookup of %s with kind %s", name, kind)
 		}
 		return []byte(map[string]string{"/a": "plain", "/a:3": "$(id) {{ssm:/b}}", "/b:prod": "x y", "/b": "'{{ p }}'"}[name]), nil
 	}
-	// What the client binds is what a host resolves.
+	// A host can resolve the parameters that the client bound.
 	bound, err := Bind(d, nil, find)
 	if err != nil {
 		t.Fatal(err)
@@ -388,7 +388,7 @@ func TestLint(t *testing.T) {
 	tests := []struct {
 		name    string
 		content string
-		want    string // in the one finding; "" is none
+		want    string // substring of the only finding; "" for no finding
 	}{
 		{"nothing", withInputs("", `{"runCommand":["echo \"{{ p }}\""]}`), ""},
 		{"text without limits", withInputs(`{"type":"String","interpolationType":"text"}`, `{"runCommand":["echo {{ p }}"]}`), "allowedPattern"},

@@ -1,6 +1,6 @@
 package document
 
-// Inputs of resource actions that every host would reject.
+// This file detects invalid inputs of resource actions before a command is sent.
 
 import (
 	"cmp"
@@ -28,7 +28,7 @@ func (s *Step) checkResource() error {
 		_, err := ParseMode(s.inputLine("mode"))
 		return cmp.Or(s.checkPath("path"), err, s.checkUnit("reload"), s.checkUnit("restart"))
 	case ActionUser:
-		// Only a host can open a secret, and removing a user ignores the hash.
+		// Only a host can decrypt a secret, and removing a user ignores the hash.
 		if hash := s.inputLine("passwordHash"); !secretMark.MatchString(hash) && s.inputWord("state") != "absent" {
 			if err := CheckPasswordHash(hash); err != nil {
 				return err
@@ -42,7 +42,8 @@ func (s *Step) checkResource() error {
 	return nil
 }
 
-// inputLine returns an input that is one value, also as a list, without the white space around it.
+// inputLine returns a single-valued input, which may be a one-element list, with surrounding
+// white space trimmed.
 func (s *Step) inputLine(name string) string {
 	values, ok := s.Inputs[name].([]any)
 	if !ok {

@@ -9,7 +9,7 @@ import (
 	"fleet/node/spec/actions"
 )
 
-// Actions that bring one resource of a host into a state, and report what they changed.
+// Actions that bring one resource on a host to its desired state, and report the changes.
 const (
 	ActionPackage    = "fleet:package"
 	ActionService    = "fleet:service"
@@ -62,9 +62,9 @@ func (r *resolver) exactText(v any) (any, error) {
 	return r.text(text), nil
 }
 
-// expandStored replaces the references to stored parameters in texts, once. It refuses plain
-// values that imitate a secret mark: otherwise permission to write one parameter would be
-// enough to have any secret written in its place.
+// expandStored replaces the references to stored parameters in texts, in one pass. It rejects
+// plain values that imitate a secret placeholder: otherwise permission to write one parameter
+// would be enough to substitute any secret for it.
 func expandStored(texts []string, find Find) ([]string, error) {
 	expanded := make([]string, len(texts))
 	for i, text := range texts {
@@ -89,7 +89,7 @@ func expandStored(texts []string, find Find) ([]string, error) {
 	return expanded, nil
 }
 
-// Spelled returns a number or boolean as the text that the document has. Other values are
+// Spelled returns a number or boolean as it is written in the document. Other values are
 // returned unchanged.
 func Spelled(v any) any {
 	switch v.(type) {

@@ -1,6 +1,6 @@
 package document
 
-// The syntax of resource inputs, which binding and hosts share.
+// This file parses resource inputs, both for Bind and on hosts.
 
 import (
 	"cmp"

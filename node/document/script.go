@@ -1,6 +1,6 @@
 package document
 
-// Scripts of runbooks, whose values follow the rules of a document's parameters.
+// This file composes runbook scripts. Their values follow the same rules as document parameters.
 
 import (
 	"errors"
@@ -14,14 +14,14 @@ import (
 // ScriptPart is text that a script's author wrote or, if it has a Name, the value of a reference.
 type ScriptPart struct {
 	Text, Name string
-	Untrusted  bool // no person wrote the value
+	Untrusted  bool // the value comes from a host, an event or stored data
 }
 
 // Script is a script whose lines contain values.
 type Script struct {
 	Lines      [][]ScriptPart
 	PowerShell bool
-	Untrusted  []string // the variables of its environment that no person wrote
+	Untrusted  []string // environment variables with untrusted values
 }
 
 // IsHarmless reports whether a value has no character that a shell or language interprets.
@@ -29,8 +29,8 @@ func IsHarmless(value string) bool { return !strings.ContainsFunc(value, harmful
 
 var hereDocument = lazyregexp.New(`<<-?[ \t]*["'\\]?([^\s"';&|<>()]+)`)
 
-// marked returns the lines of the script with a mark for each value that is not text, and those
-// values by mark.
+// marked returns the script's lines with a placeholder for each value that is not inserted as
+// text, and those values by placeholder index.
 func (s *Script) marked(isText func(*ScriptPart) bool) (lines []string, m *marks, values []*ScriptPart) {
 	var texts []any
 	for _, line := range s.Lines {
@@ -88,8 +88,9 @@ func (s *Script) wholeLines(sh shell) (whole []*ScriptPart, err error) {
 	return whole, nil
 }
 
-// Compose returns the lines of the script, and the variables ("NAME=value") that they read. A value
-// becomes text only if a person wrote it, and it is harmless or a whole line of code.
+// Compose returns the lines of the script, and the variables ("NAME=value") that they read. A
+// value is inserted as text only if it is trusted, and is either free of special characters or
+// a whole line of code.
 func (s *Script) Compose() (lines, env []string, err error) {
 	sh := bourne
 	if s.PowerShell {
@@ -105,7 +106,7 @@ func (s *Script) Compose() (lines, env []string, err error) {
 	}
 	script := strings.Join(lines, "\n") + "\n"
 	data := &scriptData{marks: m, variables: slices.Clone(s.Untrusted)}
-	special := &scriptData{marks: m} // a person's values, which can be those of a delegated runbook's starter
+	special := &scriptData{marks: m} // user-supplied values, possibly from the operator who started a delegated runbook
 	var interpreter string
 	if s.PowerShell {
 		interpreter = powerShellInterpreter.FindString(script)
@@ -141,7 +142,7 @@ func (s *Script) Compose() (lines, env []string, err error) {
 		}
 		read := sh.read(fmt.Sprint(scriptVariable, slices.Index(names, p.Name)+1))
 		if p.Untrusted && m.syntax[i] == unquotedSyntax && !slices.Contains(data.iterated, i) {
-			read = `"` + read + `"` // or its author could add arguments
+			read = `"` + read + `"` // unquoted, the value could inject arguments
 		}
 		replacements = append(replacements, m.mark(i), read)
 	}
@@ -153,6 +154,6 @@ func (s *Script) Compose() (lines, env []string, err error) {
 }
 
 const (
-	scriptVariable  = "RUNBOOK_VALUE_" // and a number
-	maxScriptValues = 500              // the analysis takes the square of it
+	scriptVariable  = "RUNBOOK_VALUE_" // followed by a number
+	maxScriptValues = 500              // the analysis is quadratic in this number
 )

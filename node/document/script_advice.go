@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// placeError is an untrusted value in a place where it could run.
+// placeError reports an untrusted value at a position where it could be executed.
 type placeError struct{ what, where string }
 
 func (e *placeError) Error() string {
@@ -23,7 +23,7 @@ func specialAt(what, where string) error {
 		what, withAdvice(where), strings.ReplaceAll(harmlessSigns, " ", ""))
 }
 
-// withAdvice replaces the explanation of a place with what to write instead.
+// withAdvice replaces the explanation in a shell context's description with a suggested fix.
 func withAdvice(where string) string {
 	place, _, _ := strings.Cut(where, ", wh")
 	name, isArgument := strings.CutPrefix(place, "in an argument of ")

@@ -1,7 +1,8 @@
 package document
 
-// Where a script may use untrusted values. This is stricter than shell.places, and follows a
-// value through assignments. It cannot know what a program does with its arguments or with a file.
+// This file checks where a script uses untrusted values. It is stricter than shell.places, and
+// tracks values through assignments. It cannot know what a program does with its arguments or
+// with a file.
 
 import (
 	"cmp"
@@ -16,16 +17,16 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-// scriptData is the untrusted values of one script.
+// scriptData tracks the untrusted values of one script.
 type scriptData struct {
 	marks     *marks
-	untrusted []int    // marks
-	variables []string // that contain untrusted values
+	untrusted []int    // indexes into marks
+	variables []string // names of variables that hold untrusted values
 
-	// pasted is set if a harmless value replaces its mark as text, as in a document.
+	// pasted is set if safe values replace their placeholders as text, as in a document.
 	pasted bool
 
-	iterated []int // check sets it to the marks in the list of a for loop
+	iterated []int // placeholders in the list of a for loop; set by check
 	examined uint  // bytes of commands, counted for each use of a value in them
 }
 
@@ -42,7 +43,8 @@ func (d *scriptData) first(text string) string {
 	return ""
 }
 
-// check rejects a script that could run an untrusted value. shell.places has accepted its marks.
+// check rejects a script that could execute an untrusted value. shell.places must already have
+// accepted its placeholders.
 func (d *scriptData) check(script string, isPowerShell bool) error {
 	if i := slices.IndexFunc(d.variables, codeVariable.MatchString); i >= 0 {
 		return untrustedAt("the value", "in "+d.variables[i]+", which decides what runs")
@@ -56,9 +58,9 @@ func (d *scriptData) check(script string, isPowerShell bool) error {
 	if d.first(script) == "" && !slices.ContainsFunc(d.variables, func(v string) bool { return strings.Contains(script, v) }) {
 		return nil
 	}
-	probe := newMarks([]any{script}) // in a comment, it finds out whether this is a shell script
+	probe := newMarks([]any{script}) // appended as a comment to detect whether this is a shell script
 	if where := bournePlaces(script+"# "+probe.add("")+"\n", probe)[0]; strings.HasPrefix(where, "in a script for ") {
-		return nil // it can only read its environment
+		return nil // a non-shell script gets values only through its environment
 	} else if where != "" {
 		return untrustedAt(cmp.Or(d.first(script), "a variable"), where)
 	}
@@ -236,7 +238,8 @@ func isArithmetic(n, child syntax.Node) bool {
 	return false
 }
 
-// codePlace says how the last of nodes would run what its child contains, or returns "".
+// codePlace describes how the last of nodes would execute the content of child, or returns ""
+// if it would not.
 func codePlace(nodes []syntax.Node, child syntax.Node) string {
 	n := nodes[len(nodes)-1]
 	if isArithmetic(n, child) {
@@ -357,7 +360,8 @@ var valueOptions = map[string]string{
 	"ionice": "c", "systemd-run": "upEM", "nsenter": "t",
 }
 
-// argumentPlace says how a command that begins with some words would run the next one.
+// argumentPlace describes how a command that starts with before would execute word, or returns
+// "" if it would not.
 func argumentPlace(before []string, word string) string {
 	words := launched(before)
 	if len(words) == 0 {
@@ -410,7 +414,7 @@ func hasProgram(arguments []string) bool {
 	return false
 }
 
-// inputPlace says which of the commands in a node would run its standard input, or returns "".
+// inputPlace describes the command in n that would execute its standard input, or returns "".
 func inputPlace(n syntax.Node) (where string) {
 	syntax.Walk(n, func(n syntax.Node) bool {
 		call, ok := n.(*syntax.CallExpr)
@@ -434,11 +438,12 @@ func inputPlace(n syntax.Node) (where string) {
 }
 
 var (
-	// powerShellInterpreter matches what reads text as code.
+	// powerShellInterpreter matches constructs that evaluate a string as code.
 	powerShellInterpreter = regexp.MustCompile(`(?im)\b(iex|Invoke-Expression|Add-Type|ExpandString|InvokeScript|NewScriptBlock)\b|scriptblock\]::Create|` +
 		`(?:^|[;|&({=])\s*(?:powershell|pwsh|cmd|sh|bash|ssh|wsl)(?:\.exe)?\s`)
 
-	// powerShellEvaluator also matches what runs the program that a text names, such as the call operators.
+	// powerShellEvaluator also matches constructs that run a program named by a string, such as
+	// the call operators.
 	powerShellEvaluator = lazyregexp.New(powerShellInterpreter.String() + `|\bStart-Process\b|(?:^|[;|&({=])\s*[&.]\s*["($]`)
 
 	// powerShellArgument matches the start of a line up to an argument of its command.

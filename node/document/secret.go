@@ -10,34 +10,34 @@ import (
 	"fleet/node/spec/actions"
 )
 
-// A command does not carry a stored secret but a mark that stands for it: the host
-// puts the secret in its place, if a grant lets it read that. A mark has signs that
-// no script takes as text, so it gets there as a variable.
+// A command contains a placeholder (a "mark") instead of a stored secret. The host substitutes
+// the secret if a grant allows it to read it. A placeholder contains special characters, so it
+// always reaches a script as a variable and never as text.
 
 var secretMark = regexp.MustCompile(`\{\{fleet-secret:([a-zA-Z0-9_./-]+):([1-9][0-9]{0,8})\}\}`)
 
-// SecretMark stands for a version of a secret parameter.
+// SecretMark returns the placeholder for a version of a secret parameter.
 func SecretMark(name string, version uint32) string {
 	return fmt.Sprintf("{{fleet-secret:%s:%d}}", name, version)
 }
 
-// HasSecretMark reports whether a host would put a secret into a value.
+// HasSecretMark reports whether value contains a secret placeholder.
 func HasSecretMark(value []byte) bool { return secretMark.Match(value) }
 
-// NamesSecret reports whether a text has a mark of the named secret.
+// NamesSecret reports whether text contains a placeholder for the named secret.
 func NamesSecret(text []byte, name string) bool {
 	return slices.ContainsFunc(secretMark.FindAllSubmatch(text, -1), func(m [][]byte) bool { return string(m[1]) == name })
 }
 
-// isFlatSecret reports whether a value is the mark of a secret whose name has no
-// leading slash. Release 0.2.0 would pass such a mark to the script as text.
+// isFlatSecret reports whether value is the placeholder of a secret whose name has no leading
+// slash. Release 0.2.0 would pass such a placeholder to the script as text.
 func isFlatSecret(value []byte) bool {
 	m := secretMark.FindSubmatch(value)
 	return m != nil && m[1][0] != '/'
 }
 
-// OpenSecrets puts secrets into an environment. The environment is the same if it
-// has no marks.
+// OpenSecrets replaces the secret placeholders in env with their values. An environment
+// without placeholders is returned unchanged.
 func OpenSecrets(env []string, find func(name string, version uint32) (string, error)) (opened []string, any bool, err error) {
 	opened = make([]string, len(env))
 	for i, variable := range env {
@@ -55,7 +55,7 @@ func OpenSecrets(env []string, find func(name string, version uint32) (string, e
 	return opened, any, err
 }
 
-// SecretsOf returns the sorted names of the secrets that a command can make a host open.
+// SecretsOf returns the sorted names of the secrets that a command can make a host decrypt.
 // For a document that a host reads from a file, only the parameters are known.
 func SecretsOf(d *Document, parameters map[string][]string) ([]string, error) {
 	return secretsOf(d, parameters, credentialKeys)
@@ -138,8 +138,8 @@ func (s *Step) passedOn(find Find, credentials []string) (texts []string, err er
 	return append(texts, env...), err
 }
 
-// refuseSecret refuses an input of a step that a secret would be in, which only a
-// script's environment and secret inputs may have. Step.Download checks sourceInfo.
+// refuseSecret rejects a step input that contains a secret. Secrets are allowed only in a
+// script's environment and in secret inputs. Step.Download checks sourceInfo.
 func refuseSecret(s *Step, input string, v any) error {
 	if s.runsDocument() || s.takesSecret(input) || s.downloads() && input == "sourceInfo" || !secretMark.MatchString(asText(v)) {
 		return nil

@@ -12,13 +12,13 @@ import (
 	"fleet/node/fleet"
 )
 
-// shell is what a script is written for.
+// shell describes a script language.
 type shell struct {
-	// read is how a script there reads an environment variable.
+	// read returns the expression that reads an environment variable.
 	read func(variable string) string
 
-	// places says for each mark in a script where it stands, if that is where no
-	// variable is expanded; "" is where one is, and is only data.
+	// places describes the context of each placeholder in a script. The description is "" where a
+	// variable would be expanded and treated only as data.
 	places func(script string, m *marks) []string
 }
 
@@ -27,22 +27,22 @@ var (
 	powerShell = shell{func(v string) string { return "${env:" + v + "}" }, powerShellPlaces}
 )
 
-// asCommand is the place of a command's name. A variable there is split into
-// words, but never read as a script.
+// asCommand describes the command name position. A variable there is split into words, but
+// never parsed as a script.
 const asCommand = "in the position of a command name"
 
-// marks stand for references in a script while it is looked at: words of letters
-// and digits, so that the script is read as it would be with a harmless value.
+// marks are the placeholders that replace references while a script is analyzed. They are
+// alphanumeric, so the script parses as it would with safe values.
 type marks struct {
 	prefix string
-	names  []string // of parameters, by mark
+	names  []string // parameter name of each placeholder
 
-	// syntax matches, by mark, the values that mean something else as script text
-	// than as a variable. shell.places sets it.
+	// syntax matches, for each placeholder, the values whose meaning as script text differs from
+	// their meaning in a variable. shell.places sets it.
 	syntax []*regexp.Regexp
 }
 
-// What a shell interprets in script text, by context.
+// Characters that a shell interprets in script text, by context.
 var (
 	anySyntax      = regexp.MustCompile(`(?s).`)
 	unquotedSyntax = regexp.MustCompile("[\"'`$\\\\;&|<>()\n]|(^|\\s)[#~]|\\{.*(,|\\.\\.).*\\}")
@@ -51,7 +51,8 @@ var (
 	commentSyntax  = regexp.MustCompile("\n")
 )
 
-// syntaxBelow returns what a Bourne shell interprets in a literal below these nodes.
+// syntaxBelow returns a pattern for the characters that a Bourne shell interprets in a literal
+// with these ancestors.
 func syntaxBelow(above []syntax.Node) *regexp.Regexp {
 	switch parent := above[len(above)-1].(type) {
 	case *syntax.DblQuoted:
@@ -66,11 +67,11 @@ func syntaxBelow(above []syntax.Node) *regexp.Regexp {
 
 const markPrefix = "Xmark"
 
-// newMarks makes marks that occur nowhere in the lines of a script.
+// newMarks chooses a placeholder prefix that does not occur in lines.
 func newMarks(lines []any) *marks {
 	m := &marks{prefix: markPrefix}
 	for slices.ContainsFunc(lines, func(v any) bool { s, _ := v.(string); return strings.Contains(s, m.prefix) }) {
-		m.prefix = markPrefix + fleet.Sum([]byte(m.prefix + asText(lines))).String()[:16] // no text can make it longer
+		m.prefix = markPrefix + fleet.Sum([]byte(m.prefix + asText(lines))).String()[:16] // hashing keeps the length fixed for any input
 	}
 	return m
 }
@@ -82,7 +83,7 @@ func (m *marks) add(name string) string {
 	return m.mark(len(m.names) - 1)
 }
 
-// each calls f with the marks in a text.
+// each calls f with the index of each placeholder in text.
 func (m *marks) each(text string, f func(i int)) {
 	if !strings.Contains(text, m.prefix) {
 		return
@@ -94,22 +95,20 @@ func (m *marks) each(text string, f func(i int)) {
 	}
 }
 
-// everywhere is one place for all marks.
+// everywhere returns the same context description for every placeholder.
 func (m *marks) everywhere(place string) []string {
 	return slices.Repeat([]string{place}, len(m.names))
 }
 
-// shells read a script as bournePlaces does.
+// shells lists the shells whose syntax bournePlaces understands.
 var shells = []string{"sh", "bash", "dash", "ash", "ksh", "zsh"}
 
-// interpreters take an argument or their input for a program: a value inside of
-// it would be code.
+// interpreters execute an argument or their standard input, so a value there would be code.
 var interpreters = append([]string{
 	"eval", "source", "su", "ssh", "awk", "gawk", "mawk", "sed", "perl", "python", "python2", "python3", "ruby", "node", "php", "pwsh", "trap",
 }, shells...)
 
-// maxNested is how often a script may open a command inside of another: the parser
-// takes the square of it.
+// maxNested limits the substitutions in a script, because the parser is quadratic in their nesting.
 const maxNested = 2000
 
 // The parser uses up to 4 KB of stack for each open bracket, and recover does not catch an overflow.
@@ -121,7 +120,7 @@ const (
 func bournePlaces(script string, m *marks) (places []string) {
 	const unreadable = "in a script that cannot be parsed"
 	defer func() {
-		if recover() != nil { // the parser's fault, and no reason for a host to end
+		if recover() != nil { // a parser bug must not crash the agent
 			places = m.everywhere(unreadable)
 		}
 	}()
@@ -169,10 +168,10 @@ func bournePlaces(script string, m *marks) (places []string) {
 	return places
 }
 
-// literalPlace is the place of what stands in a literal, whose nodes above are
-// known, the outermost first.
+// literalPlace describes the context of a placeholder in lit. above lists the ancestors of
+// lit, outermost first.
 func literalPlace(lit *syntax.Lit, above []syntax.Node, other string) string {
-	var word *syntax.Word // that the literal is part of
+	var word *syntax.Word // the word that contains the literal
 	for i, n := range slices.Backward(above) {
 		switch n := n.(type) {
 		case *syntax.DblQuoted:
@@ -211,7 +210,7 @@ func literalPlace(lit *syntax.Lit, above []syntax.Node, other string) string {
 				return "in an argument of " + name + ", which would run it as code"
 			}
 		}
-		break //nolint:staticcheck // the first node that is no part of the word decides
+		break //nolint:staticcheck // only the first ancestor outside the word matters
 	}
 	if word == nil {
 		return other
@@ -227,7 +226,7 @@ func quoted(w *syntax.Word) bool {
 	})
 }
 
-// interpreter is the first of some words that names one; "" is none.
+// interpreter returns the first of words that names an interpreter, or "".
 func interpreter(words []*syntax.Word) string {
 	for _, w := range words {
 		if name := path.Base(w.Lit()); slices.Contains(interpreters, name) {
@@ -237,7 +236,7 @@ func interpreter(words []*syntax.Word) string {
 	return ""
 }
 
-// alone reports whether a literal is all of its word, quoted or not.
+// isWholeWord reports whether lit is the entire word, quoted or not.
 func alone(w *syntax.Word, lit *syntax.Lit) bool {
 	if len(w.Parts) != 1 {
 		return false
@@ -254,11 +253,11 @@ func takesCode(w *syntax.Word) bool {
 	return slices.Contains(interpreters, path.Base(s)) || strings.HasPrefix(s, "-") && strings.ContainsAny(s[len(s)-1:], "ceErl")
 }
 
-// powerShellPlaces knows the quotes of PowerShell: 'a”s', "a`"s", @'...'@,
-// @"..."@, and comments.
+// powerShellPlaces implements shell.places for PowerShell. It recognizes comments,
+// here-strings, and single- and double-quoted strings with their escapes.
 func powerShellPlaces(script string, m *marks) []string {
 	places := m.everywhere("")
-	end, from := "", 0 // what ends the quote that is open, and where it began
+	end, from := "", 0 // terminator and start offset of the open quote
 	take := func(to int) {
 		if end == "'" || end == "\n'@" {
 			m.each(script[from:to], func(i int) { places[i] = "in single quotes, where PowerShell does not expand variables" })

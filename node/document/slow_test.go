@@ -10,8 +10,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// Whatever 64 KiB of YAML are, they are read or refused in a moment: within a
-// second on an idle machine. (Before the limits stood, some took a minute.)
+// Any 64 KiB of YAML is parsed or rejected within a second on an idle machine. Without the
+// limits, some inputs took a minute.
 func TestNoContentIsSlow(t *testing.T) {
 	const manyLines = 4000
 	fill := func(s string) string { return strings.Repeat(s, MaxContent/len(s)) }
@@ -67,7 +67,7 @@ func TestNoContentIsSlow(t *testing.T) {
 	}
 }
 
-// Nor is a script in which a reference has to be found.
+// Analyzing the references in a pathological script is also fast.
 func TestNoScriptIsSlow(t *testing.T) {
 	for _, repeated := range []string{
 		"$(", "`", "(", "{ ", "((", "[[ ", "$((", "${a:-", "\"$(", "if a; then ", "case a in a) ", "<<a\n", "a|", "!", "a[", "x() ", "'", "\"", "<(", "\\\n", "a=(", "@(", "for a in ",

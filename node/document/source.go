@@ -8,25 +8,25 @@ import (
 	"strings"
 )
 
-// Source is what a step downloads, and where to.
+// Source is the source and destination of a download.
 type Source struct {
 	Type        string            // as SSM spells it: HTTP, SSMDocument and others
-	Info        map[string]string // what the type needs; credentials may be marks of secrets
+	Info        map[string]string // sourceInfo; credentials may be secret placeholders
 	Git         *Repository       // for the types Git and GitHub
 	Destination string            // a file, or a directory when it exists or ends in a slash
 }
 
-// Carried reports whether the command itself brings it.
+// Carried reports whether the content is embedded in the command.
 func (s Source) Carried() bool { return s.Type == sourceDocument }
 
-// Name is what the file is called when only its directory is given.
+// Name returns the file name to use if the destination is a directory.
 func (s Source) Name() string {
 	if s.Git != nil {
 		return path.Base(s.Git.Path)
 	}
 	if s.Carried() {
 		name, _, _ := strings.Cut(NameOf(s.Info["name"]), ":")
-		return path.Base(name) + ".json" // as in SSM, whatever is in it
+		return path.Base(name) + ".json" // regardless of the format, as in SSM
 	}
 	u, err := url.Parse(s.Info["url"])
 	if err != nil || strings.Trim(u.Path, "/.") == "" {

@@ -15,15 +15,14 @@ import (
 // maxNodes limits the values of a tree. An alias counts each time it is used.
 const maxNodes = 20_000
 
-// place is where a value of a document begins, and where its parts do. What is
-// not known is nil or 0.
+// place is the source position of a value and of its children. Unknown positions are nil or 0.
 type place struct {
 	line, column int
 	keys         map[string]*place
 	items        []*place
 }
 
-// syntaxError says where a text is no JSON or YAML.
+// syntaxError is a JSON or YAML syntax error with its position.
 type syntaxError struct {
 	line, column int
 	text         string
@@ -51,8 +50,8 @@ func parseTree(content []byte) (any, *place, error) {
 	return v, at, err
 }
 
-// checkSpaces blames a misplaced no-break space if the document is invalid. YAML reads
-// one as part of a key or value, so it cannot be an error in a document that is valid.
+// checkSpaces reports a misplaced no-break space as the cause if the document is invalid. YAML
+// treats one as part of a key or value, so it is not an error in a valid document.
 func checkSpaces(content []byte, tree any, at *place) error {
 	if SchemaOf(tree) == RunbookSchema {
 		return nil // only ReadWith knows whether it is valid
@@ -151,7 +150,7 @@ func typed(n *datafile.Node) (any, *place, error) {
 			if err != nil {
 				return nil, nil, err
 			}
-			inner.line, inner.column = int(p.Line), int(p.Column) // a key is what a person looks for
+			inner.line, inner.column = int(p.Line), int(p.Column) // report the key's position, which is easier to find
 			m[p.Key], at.keys[p.Key] = v, inner
 		}
 		return m, at, nil

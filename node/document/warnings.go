@@ -33,7 +33,8 @@ func Warnings(d *Document, parameters map[string][]string) (all []string) {
 	return all
 }
 
-// A Literal is a reference in a caller's value that nothing resolves. Its texts are shortened.
+// A Literal is a reference in a caller's value that is sent unresolved. Its fields are
+// truncated for display.
 type Literal struct{ Parameter, Reference, Stored string }
 
 // Literals returns the first Literal of each of a command's bound parameters.
