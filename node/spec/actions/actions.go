@@ -7,7 +7,7 @@ package actions
 
 // Descriptor describes one action. The zero value is an action that runs only on Linux.
 type Descriptor struct {
-	Inputs      []string            // of scripts, resources and actions with Required; other plugins check their own
+	Inputs      []string            // set for scripts, resources and actions with Required; other plugins validate their own inputs
 	Required    string              // if set, parsing requires this input and checks the others against Inputs
 	Choices     map[string][]string // allowed values by input, case-insensitive
 	Secret      string              // the input that can contain secrets

@@ -18,9 +18,9 @@ import (
 
 // Limits and defaults.
 const (
-	Max = 500 // associations in a fleet
+	Max = 500 // associations per fleet
 
-	// RolloutTime is how long a rollout may start hosts.
+	// RolloutTime is how long a rollout may keep starting on further hosts.
 	RolloutTime = 24 * time.Hour
 
 	// DefaultSchedule is what front ends store if the user gives none.

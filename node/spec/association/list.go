@@ -1,6 +1,6 @@
 package association
 
-// What voters give to hosts.
+// This file defines the association lists and jobs that voters serve to hosts.
 
 import (
 	"fmt"
@@ -32,22 +32,22 @@ type List struct {
 	Fleet  fleet.ID     `msgpack:"f"`
 	Node   fleet.NodeID `msgpack:"n"`
 
-	// These order the lists of a host.
-	Epoch   uint32 `msgpack:"e"` // of trust.json; a restored fleet starts a new order
+	// These fields determine which of two lists for a host is newer.
+	Epoch   uint32 `msgpack:"e"` // trust.json epoch; a restore resets the ordering
 	Labels  uint64 `msgpack:"l"` // the log index of the host's row
-	Changed int64  `msgpack:"c"` // the last stamp at which a rollout ended, an association was created or removed, or permissions or a recording policy changed
+	Changed int64  `msgpack:"c"` // log time of the last rollout end, association creation or removal, or change to permissions or recording policies
 
-	Assignments []Assignment `msgpack:"a,omitempty"` // by name
-	Recordings  []Recording  `msgpack:"r,omitempty"` // by name
+	Assignments []Assignment `msgpack:"a,omitempty"` // sorted by name
+	Recordings  []Recording  `msgpack:"r,omitempty"` // sorted by name
 }
 
 // Assignment is the active version of an association, for one host.
 type Assignment struct {
 	Name     string   `msgpack:"n"`
 	Version  uint32   `msgpack:"v"`
-	Defined  int64    `msgpack:"d"` // the stamp of that version
+	Defined  int64    `msgpack:"d"` // log time at which that version was stored
 	Revision string   `msgpack:"r"` // identifies the version with the parameter values that it uses
-	Settled  int64    `msgpack:"s"` // the stamp at which the association's last rollout ended
+	Settled  int64    `msgpack:"s"` // log time at which the association's last rollout ended
 	Schedule Schedule `msgpack:"t"`
 	Severity string   `msgpack:"y"`
 
@@ -98,7 +98,8 @@ func (l *List) Find(name string) *Assignment {
 	return nil
 }
 
-// Older reports whether l would take a host back from held. now is fleet time, or zero if that is unknown.
+// Older reports whether l is older than held, the host's current list. now is fleet time, or
+// zero if that is unknown.
 func (l *List) Older(held *List, now time.Time) bool {
 	if l.Epoch != held.Epoch {
 		return l.Epoch < held.Epoch

@@ -37,7 +37,8 @@ type Timetable struct {
 	rate     time.Duration // 0 for cron()
 }
 
-// shortRate matches the rates that are too short for a window. A run costs the voters nothing.
+// shortRate matches rates below the minimum for windows. Associations allow them, because
+// their runs put no load on the voters.
 var shortRate = lazyregexp.New(`^(?i)\s*rate\s*\(\s*([1-4])\s*minutes?\s*\)\s*$`)
 
 // TimetableOf validates a schedule that was set at since. The timetable is nil unless it recurs.
@@ -71,8 +72,8 @@ func TimetableOf(s Schedule, since time.Time) (*Timetable, error) {
 	return t, nil
 }
 
-// Share returns a host's own delay for an association, below limit. It is whole seconds, so that
-// the rounded end of a very short run does not precede its due time.
+// Share returns a host's deterministic jitter for an association, below limit. It is whole
+// seconds, so that the rounded end of a very short run does not precede its due time.
 func Share(host fleet.NodeID, name string, limit time.Duration) time.Duration {
 	sum := fleet.Sum([]byte(string(host) + "/" + name))
 	return time.Duration(binary.BigEndian.Uint64(sum[:]) % uint64(max(limit, 1))).Truncate(time.Second)

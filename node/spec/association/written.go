@@ -8,8 +8,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// Normalize gives an association as it was written its default schedule, and the stored
-// spelling of its schedule and severity.
+// Normalize fills in an association's default schedule, and canonicalizes the spelling of its
+// schedule and severity.
 func Normalize(a *fleet.Association) {
 	a.Schedule = cmp.Or(strings.TrimSpace(a.Schedule), DefaultSchedule)
 	if word := strings.ToLower(a.Schedule); word == fleet.ScheduleBoot || word == fleet.ScheduleOnce {

@@ -46,8 +46,8 @@ func DocumentAsSSM(store Store, asked string, req *ssm.SendCommandRequest) (*doc
 }
 
 func bindDocument(store Store, asked string, req *ssm.SendCommandRequest, expand bool) (*document.Document, error) {
-	types := map[string]string{} // of the stored parameters that were read
-	var named [][]byte           // the documents that were read, and the marks of secrets
+	types := map[string]string{} // type of each stored parameter that was read
+	var named [][]byte           // the documents that were read, and secret placeholders
 	read := func(kind, asked string) ([]byte, error) {
 		typ := documentType
 		switch kind {
@@ -105,7 +105,7 @@ func bindDocument(store Store, asked string, req *ssm.SendCommandRequest, expand
 	named = append(named, fmt.Append(nil, req.Parameters))
 	find := read
 	if expand {
-		// The values become the caller's own text, so they are not uses.
+		// Expanded values become part of the caller's input, so they are not recorded in req.Uses.
 		uses, given := req.Uses, req.Parameters
 		if req.Parameters, err = document.ExpandStored(d, given, read); err != nil {
 			return nil, err
@@ -126,8 +126,9 @@ func bindDocument(store Store, asked string, req *ssm.SendCommandRequest, expand
 	return d, err
 }
 
-// refuseComposed refuses a command that opens a secret whose mark is in none of the named texts.
-// Plain stored values have then composed it, as neighbours or through JSON escapes.
+// refuseComposed rejects a command that uses a secret whose placeholder is in none of the
+// texts in named. Such a placeholder was assembled from plain stored values, by concatenation
+// or through JSON escapes.
 func refuseComposed(d *document.Document, parameters map[string][]string, named [][]byte) error {
 	secrets, err := document.SecretsOf(d, parameters)
 	for _, name := range secrets {

@@ -45,7 +45,8 @@ func TestDocument(t *testing.T) {
 	}
 }
 
-// A parameter's value in a built-in document is a use, so that changing it starts a rollout.
+// A stored parameter passed to a built-in document is recorded in Uses, so that changing it
+// starts a rollout.
 func TestStoredValueInBuiltIn(t *testing.T) {
 	s := store{"/port": "8080"}
 	req := ssm.SendCommandRequest{Parameters: map[string][]string{"Path": {"/f"}, "Content": {"listen {{ssm:/port}}"}}}

@@ -26,7 +26,7 @@ func BuiltIn(req *ssm.SendCommandRequest) error {
 	return nil
 }
 
-// BuiltInDocument finds a document that every release brings.
+// BuiltInDocument returns the built-in document NAME or NAME:VERSION.
 func BuiltInDocument(asked string) (*fleet.DefinitionView, error) {
 	name, _ := fleet.CutSelector(asked)
 	content, version, ok := document.Builtin(asked)

@@ -78,9 +78,9 @@ func withDefaultBaselines(carried string, entries []string) (string, error) {
 	return carried, nil
 }
 
-// PatchOrder makes the hosts of an installation wait for their turn, which lets the
-// leader keep apart those that stand in for each other. Unset limits get SSM's
-// defaults: 50 hosts at a time, until one fails.
+// PatchOrder enables rate control for a patch installation, so that the leader can avoid
+// patching redundant hosts at the same time. Unset limits get SSM's defaults: 50 hosts at a
+// time, until one fails.
 func PatchOrder(req *ssm.SendCommandRequest, hosts int) {
 	if slices.Contains(req.Parameters["Operation"], "Install") {
 		TakeTurns(req, hosts)

@@ -27,7 +27,7 @@ func PseudoParameters(name, task, execution string, command fleet.CommandID) map
 	}
 }
 
-// WithPseudoParameters returns a copy of some parameters in which those of a window are replaced.
+// WithPseudoParameters returns a copy of parameters with the window's pseudo parameters substituted.
 func WithPseudoParameters(parameters map[string][]string, pseudo map[string]string) map[string][]string {
 	replaced := make(map[string][]string, len(parameters))
 	for name, values := range parameters {
@@ -78,7 +78,7 @@ func chooseBaseline(store Store, name string, req *ssm.SendCommandRequest) error
 	return err
 }
 
-// StoreFunc is a Store made of its one method.
+// StoreFunc adapts a function to the Store interface.
 type StoreFunc func(typ, reference string) (*fleet.DefinitionView, error)
 
 // Find calls f.

@@ -14,18 +14,18 @@ import (
 	"fleet/node/lib/datafile"
 )
 
-// Baseline says which patches hosts are to have: SSM's patch baseline, as "aws ssm
-// get-patch-baseline" prints it. A rule may also be written short, with its filters
-// as keys of its own: {Classification: Security, ApproveAfterDays: 3}.
+// Baseline defines which patches hosts must have. It is SSM's patch baseline, in the format of
+// "aws ssm get-patch-baseline". A rule also has a short form, with its filters as top-level
+// keys: {Classification: Security, ApproveAfterDays: 3}.
 type Baseline struct {
 	OperatingSystem string // DEBIAN, UBUNTU, ...
 	Description     string
-	PatchGroups     []string // hosts whose label PatchGroup is one of these have it
-	Default         bool     // hosts of this system without a group that names one have it
+	PatchGroups     []string // applies to hosts whose PatchGroup label is one of these
+	Default         bool     // applies to hosts of this system whose patch group has no baseline
 
-	Global   []Filter // what does not match is not approved by rules
+	Global   []Filter // rules approve only patches that match these filters
 	Rules    []Rule
-	Approved []string // names, advisories, CVEs; "*" and "?" stand for others
+	Approved []string // names, advisories or CVEs; "*" and "?" are wildcards
 	Rejected []string
 	Level    string // compliance level of Approved
 	Block    bool   // a rejected patch is not installed as a dependency either
@@ -36,11 +36,11 @@ type Rule struct {
 	Filters     []Filter // all must match
 	Level       string   // compliance level; "" is UNSPECIFIED
 	AfterDays   int
-	Until       time.Time // approved if released before this; zero: AfterDays counts
-	NonSecurity bool      // also what mends no security
+	Until       time.Time // approves patches released before this; if zero, AfterDays applies
+	NonSecurity bool      // also approves non-security updates
 }
 
-// Filter matches patches of which the property Key is one of Values.
+// Filter matches patches whose property Key is one of Values.
 type Filter struct {
 	Key    string // PRODUCT, CLASSIFICATION, SEVERITY, ...
 	Values []string
@@ -49,8 +49,8 @@ type Filter struct {
 // Levels of compliance, the highest first.
 var Levels = []string{"CRITICAL", "HIGH", "MEDIUM", "LOW", "INFORMATIONAL", "UNSPECIFIED"}
 
-// PatchGroup is the label by which a host has its baseline: the one of SSM's two forms
-// that has no space.
+// PatchGroup is the label that selects a host's baseline. Of SSM's two spellings, it is the
+// one without a space.
 const PatchGroup = "PatchGroup"
 
 // Windows is the OperatingSystem of Windows hosts.
@@ -65,7 +65,7 @@ var (
 		"PRODUCT", "CLASSIFICATION", "SEVERITY", "PRIORITY", "SECTION", "NAME", "ARCH", "VERSION", "ADVISORY_ID", "CVE_ID", "REPOSITORY",
 	}
 	windowsFilterKeys = []string{"PATCH_SET", "PRODUCT_FAMILY", "PRODUCT", "CLASSIFICATION", "MSRC_SEVERITY", "PATCH_ID"}
-	// Of what SSM prints of a baseline, and no part of what it says.
+	// Keys in SSM's output that fleet ignores.
 	idleBaseline = []string{
 		"kind", "baselineid", "name", "createddate", "modifieddate", "approvedpatchesenablenonsecurity", "availablesecurityupdatescompliancestatus",
 	}
@@ -88,7 +88,7 @@ func checkBaseline(name string, content []byte, _ map[string]string) error {
 	return err
 }
 
-// CheckBaselineName accepts the name of a baseline of one's own.
+// CheckBaselineName validates the name of a custom baseline.
 func CheckBaselineName(name string) error { return checkName("baseline", name) }
 
 // ParseBaseline reads a baseline, JSON or YAML. The error has all problems.
@@ -108,14 +108,14 @@ func ParseBaseline(content []byte) (*Baseline, error) {
 // baselineReader turns a tree into a Baseline and collects what is wrong.
 type baselineReader struct {
 	problems []string
-	keys     []string // of filters; older hosts cannot parse a Linux baseline with those of Windows
+	keys     []string // valid filter keys; older hosts cannot parse a Linux baseline with Windows keys
 }
 
 func (r *baselineReader) wrong(format string, args ...any) {
 	r.problems = append(r.problems, fmt.Sprintf(format, args...))
 }
 
-// table is a value as a map with keys in small letters; reading a key takes it out.
+// table returns v as a map with normalized keys. Callers remove each key as they read it.
 func (r *baselineReader) table(what string, v any) map[string]any {
 	m, ok := v.(map[string]any)
 	if !ok {
@@ -141,14 +141,14 @@ func take(m map[string]any, key string) any {
 	return v
 }
 
-// rest names the keys that nobody has taken.
+// rejectUnknown reports the keys that remain in m as unknown.
 func (r *baselineReader) rest(where string, m map[string]any, known string) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		r.wrong("%sunknown key %.64q: valid keys are %s", where, k, known)
 	}
 }
 
-// texts is a list of texts, or one.
+// texts reads a list of strings, or a single string.
 func (r *baselineReader) texts(what string, v any, most int) []string {
 	list, isList := v.([]any)
 	if !isList && v != nil {
@@ -212,7 +212,7 @@ func (r *baselineReader) baseline(m map[string]any) *Baseline {
 	if text := take(m, "description"); text != nil {
 		b.Description = fmt.Sprint(text)
 	}
-	if list, _ := take(m, "sources").([]any); len(list) > 0 { //nolint:errcheck // absent is none
+	if list, _ := take(m, "sources").([]any); len(list) > 0 { //nolint:errcheck // a missing key is an empty list
 		r.wrong("Sources is not supported: hosts get patches from their configured repositories")
 	}
 	b.Global = r.filters("GlobalFilters", take(m, "globalfilters"))

@@ -51,9 +51,9 @@ var advisoryName = lazyregexp.New(`(?i)^(CVE|DSA|DLA|USN)-[0-9*]`)
 // NamesAdvisory reports whether a pattern is a CVE or a Debian or Ubuntu advisory.
 func NamesAdvisory(pattern string) bool { return advisoryName.MatchString(pattern) }
 
-// Flaws lists the parts of a baseline that can never match on its operating system.
-// They are not parse errors, because stored baselines must stay readable; a host that
-// has such a baseline is unknown.
+// Flaws lists the parts of a baseline that can never match on its operating system. They are
+// not parse errors, because stored baselines must stay readable. A host with such a baseline
+// has unknown compliance.
 func (b *Baseline) Flaws() (flaws []string) {
 	apt := UsesApt(b.OperatingSystem)
 	absent := []string{"PRIORITY", "SECTION"}

@@ -38,7 +38,7 @@ func (b *Baseline) JSON() []byte {
 	}
 	text, err := json.MarshalIndent(file, "", "  ")
 	if err != nil {
-		panic(err) // it has only text, numbers and lists
+		panic(err) // unreachable: strings, numbers and lists always encode
 	}
 	return append(text, '\n')
 }

@@ -110,7 +110,7 @@ func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string
 	return slices.Concat(original.groups, original.defaults, newer.groups, newer.defaults), nil
 }
 
-// claims maps a set of hosts, as an error names it, to its baseline.
+// claims maps the description of a set of hosts to the baseline that applies to it.
 type claims map[string]string
 
 func (c claims) add(name string, b *Baseline) error {

@@ -17,7 +17,7 @@ func storedBaselines(texts ...string) (stored []fleet.DefinitionView) {
 
 // An older host finds its baseline before any that it cannot parse.
 func TestBindBaselinesForOlderHosts(t *testing.T) {
-	const newer = "CENTOS" // plays a system that was added later
+	const newer = "CENTOS" // simulates a system that was added later
 	defer func(all []string) { originalSystems = all }(originalSystems)
 	originalSystems = slices.DeleteFunc(slices.Clone(originalSystems), func(s string) bool { return s == newer })
 	entries, err := BindBaselines(storedBaselines(

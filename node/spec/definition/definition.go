@@ -1,9 +1,10 @@
-// Package definition is the table of types of definitions: texts that operators
-// sign and the fleet keeps under names, with versions. The log takes any type
-// and knows none (raftfsm); what a type means, and what is wrong with a content,
-// its row here says, to who signs and to the leader before it proposes.
+// Package definition describes the types of definitions: named, versioned texts that operators
+// sign and the fleet stores. The Raft log (raftfsm) accepts any type name. Each type's entry
+// in Types validates its content, on the client before signing and on the leader before
+// proposing.
 //
-// The operation, permission, route, limits, completion and folder layout of a type all come from its row.
+// The entry also determines the type's operation, permission, route, limits, completion and
+// folder layout. Behavior specific to a type is implemented in other packages.
 package definition
 
 import (
@@ -24,8 +25,8 @@ import (
 // Type describes one type of definitions.
 type Type struct {
 	Name    string // as in the operation "Define"+Name
-	Noun    string // in prose
-	Command string // that manages it, without "fleet"
+	Noun    string // name used in messages
+	Command string // CLI command that manages it, without "fleet"
 
 	// Check returns nil, or an error of kind Invalid with all problems of one version.
 	Check func(name string, content []byte, attributes map[string]string) error
@@ -99,10 +100,10 @@ func (t Type) Plural() string {
 	return t.Noun + "s"
 }
 
-// Operation is what an operator signs to change definitions of the type.
+// Operation returns the name of the API operation that changes definitions of the type.
 func (t Type) Operation() string { return "Define" + t.Name }
 
-// Find finds a type by a function of it; false if there is none.
+// find returns the first type that matches, or a NotFound error.
 func find(same func(Type) bool) (Type, error) {
 	if i := slices.IndexFunc(Types, same); i >= 0 {
 		return Types[i], nil

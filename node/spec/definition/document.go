@@ -9,7 +9,7 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-// SSM's form of a document's name.
+// documentName matches the document names that SSM allows.
 var documentName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9_.-]{3,128}$`) })
 
 func checkDocument(name string, content []byte, _ map[string]string) error {
@@ -20,8 +20,8 @@ func checkDocument(name string, content []byte, _ map[string]string) error {
 	return err
 }
 
-// CheckDocumentName accepts the name of a document of one's own. Those that
-// begin with AWS- or Fleet- are of the built-in ones, in any letter case.
+// CheckDocumentName validates the name of a custom document. The prefixes AWS- and Fleet-, in
+// any letter case, are reserved for built-in documents.
 func CheckDocumentName(name string) error { return checkName("document", name) }
 
 func checkName(kind, name string) error {
@@ -37,5 +37,5 @@ func checkName(kind, name string) error {
 
 var builtIn = lazyregexp.New(`^(?i:aws-|fleet-|amazon-)`)
 
-// BuiltIn reports whether a name is one of built-in documents.
+// BuiltIn reports whether name has a prefix that is reserved for built-in documents.
 func BuiltIn(name string) bool { return builtIn.MatchString(name) }

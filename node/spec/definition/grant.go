@@ -10,9 +10,9 @@ import (
 	"fleet/node/lib/wire"
 )
 
-const maxReaders = 100 // of one grant
+const maxReaders = 100 // per grant
 
-// An account is a name as systems and directories have it, or a number.
+// accountName matches a local or directory account name, or a numeric ID.
 var accountName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[^\s:,/\x00-\x1f-][^\s:,/\x00-\x1f]{0,255}$`) })
 
 // ParseGrant reads the content of a grant.

@@ -11,32 +11,31 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-// Attributes of a parameter; its content is the value. Those that are empty are
-// left out, and so is the type String.
+// Parameter attributes. The definition's content is the value. Empty attributes and the
+// default type String are omitted.
 const (
-	Parameter = "Parameter" // the type of definitions
+	Parameter = "Parameter" // the definition type
 
 	ParameterType        = "Type"
-	ParameterKey         = "Key" // number of the secret key that a SecureString is sealed to
+	ParameterKey         = "Key" // number of the secret key that a SecureString is encrypted to
 	ParameterDescription = "Description"
 	ParameterPattern     = "AllowedPattern"
 )
 
-// Types of parameters. The elements of a StringList are parted by commas; the value
-// of a SecureString is sealed (node/secrets).
+// Parameter types. A StringList is comma-separated, and a SecureString is encrypted (node/secrets).
 const (
 	TypeString       = "String"
 	TypeStringList   = "StringList"
 	TypeSecureString = "SecureString"
 )
 
-// sealed is how what is sealed begins. What is in it, its pattern too, who seals it
-// has checked as a String.
+// ageHeader is the prefix of an encrypted value. The client validates the plaintext, including
+// its pattern, as a String before encrypting it.
 const sealed = "age-encryption.org/v1\n"
 
 var secretKeyNumber = lazyregexp.New(`^[1-9][0-9]{0,8}$`)
 
-const maxLevels = 15 // of a parameter's name, as in SSM
+const maxLevels = 15 // path depth of a parameter name, as in SSM
 
 // OtherSpelling returns "/name" for the flat name "name" and the reverse, or "" for
 // a name in a hierarchy. SSM treats the two as one parameter. fleet stores them
@@ -52,8 +51,8 @@ func OtherSpelling(name string) string {
 	return "/" + flat
 }
 
-// checkParameter holds to SSM's rules for names and values. It names no value:
-// errors go to logs.
+// checkParameter enforces SSM's rules for names and values. Its errors never include the
+// value, because they are logged.
 func checkParameter(name string, value []byte, attributes map[string]string) error {
 	wrong := func(format string, args ...any) *fleet.Error {
 		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "parameter %.140s: "+format, append([]any{name}, args...)...)

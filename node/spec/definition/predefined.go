@@ -7,7 +7,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// predefined are SSM's own baselines, by system: who has no other has these.
+// predefined holds SSM's default baselines by operating system. They apply to hosts that have
+// no other baseline.
 var predefined = map[string]struct{ name, content string }{
 	"DEBIAN":                  {"AWS-DebianDefaultPatchBaseline", securityOnly},
 	"UBUNTU":                  {"AWS-UbuntuDefaultPatchBaseline", securityOnly},
@@ -43,7 +44,7 @@ const (
 	everything        = "ApprovalRules:\n  - EnableNonSecurity: true\n    ApproveAfterDays: 7\n"
 )
 
-// PredefinedBaselines are the names of the baselines that need no creating.
+// PredefinedBaselines returns the names of the built-in baselines.
 func PredefinedBaselines() (names []string) {
 	names = slices.Collect(maps.Keys(optional))
 	for _, p := range predefined {
@@ -53,7 +54,7 @@ func PredefinedBaselines() (names []string) {
 	return names
 }
 
-// PredefinedBaseline is the content of one of them.
+// PredefinedBaseline returns the content of a built-in baseline.
 func PredefinedBaseline(name string) ([]byte, bool) {
 	if OptionalBaseline(name) {
 		return []byte("kind: baseline\nOperatingSystem: " + Windows + "\n" + optional[name]), true
@@ -66,7 +67,7 @@ func PredefinedBaseline(name string) ([]byte, bool) {
 	return nil, false
 }
 
-// DefaultBaseline is the one that SSM has for a system.
+// DefaultBaseline returns the predefined default baseline for an operating system.
 func DefaultBaseline(system string) (name string, b *Baseline, err error) {
 	p, ok := predefined[system]
 	if !ok {

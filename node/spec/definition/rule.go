@@ -13,16 +13,16 @@ import (
 	"fleet/node/spec/association"
 )
 
-// RuleType is the type of rules that hosts comply with.
+// RuleType is the definition type of compliance rules.
 const RuleType = "ComplianceRule"
 
-// Severities of a rule, greatest first; those of SSM's compliance.
+// Severities lists SSM's compliance severities, highest first.
 var Severities = association.Severities
 
-// ComplianceRule is a question to which no host is the answer while all is well. It is kept as
-// the SQL file that it was written as:
+// ComplianceRule is a query that returns the non-compliant hosts. It is stored as the original
+// SQL file:
 //
-//	-- title: OpenSSL has the mended version
+//	-- title: OpenSSL has the fixed version
 //	-- severity: high
 //	SELECT node FROM application WHERE name = 'openssl' AND version < '3.0.17'
 type ComplianceRule struct {

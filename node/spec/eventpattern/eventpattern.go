@@ -26,8 +26,8 @@ type Pattern struct {
 // leaf holds the alternatives for one field.
 type leaf struct {
 	tests  []test
-	texts  []string // those that are plain strings
-	absent bool     // {"exists": false} is one of them
+	texts  []string // the alternatives that are plain strings
+	absent bool     // one alternative is {"exists": false}
 }
 
 // Parse compiles a pattern. An error names the field that causes it.

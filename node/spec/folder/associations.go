@@ -19,8 +19,8 @@ import (
 //	Parameters: {Port: 23, State: closed}
 const kindAssociation = "association"
 
-// AssociationFile is what an association file states. Host names are not resolved, and
-// documents are not pinned.
+// AssociationFile is a parsed association file. Host names are not resolved, and documents are
+// not pinned.
 type AssociationFile struct {
 	Name        string // may be empty
 	Owner       string // a service account, or empty
@@ -64,7 +64,7 @@ func (f *AssociationFile) read(tree *value) error {
 		{"Description", into(&a.Description, stringOf)},
 		{"Owner", into(&f.Owner, stringOf)},
 		{"Paused", into(&f.Paused, boolOf)},
-		{"Schedule|ScheduleExpression", rejectEmpty(into(&a.Schedule, stringOf))}, // an empty one reads as "never"
+		{"Schedule|ScheduleExpression", rejectEmpty(into(&a.Schedule, stringOf))}, // an empty schedule could be meant as "never"
 		{"ScheduleTimezone|Timezone", into(&a.ScheduleTimezone, stringOf)},
 		{"ScheduleOffset|Offset", into(&a.ScheduleOffset, countOf)},
 		{"ApplyOnlyAtCronInterval|OnlyAtSchedule", into(&a.ApplyOnlyAtCronInterval, boolOf)},

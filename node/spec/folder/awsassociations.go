@@ -35,8 +35,8 @@ var (
 		"Parameters", "Targets", "ScheduleExpression", "ScheduleOffset", "ApplyOnlyAtCronInterval", "ComplianceSeverity", "MaxConcurrency", "MaxErrors",
 	}
 
-	// These have no equivalent. Without one of the first, an association would run when or
-	// where it must not.
+	// These keys have no equivalent in fleet. Ignoring one of awsAssociationLimits would run an
+	// association at the wrong time or on the wrong hosts.
 	awsAssociationLimits  = []string{"CalendarNames", "TargetLocations", "TargetMaps", "AutomationTargetParameterName"}
 	awsAssociationOptions = []string{"OutputLocation", "AlarmConfiguration", "Duration"}
 )

@@ -41,7 +41,7 @@ func (im *Import) linkScalars(source, name string, v *value) {
 	im.linkScalars(source, name, get(v, "value"))
 }
 
-// markCopies makes a secret of every parameter that contains one.
+// markCopies marks every parameter that contains a secret as secret.
 func (im *Import) markCopies() {
 	seen := map[any]bool{}
 	for _, key := range slices.Sorted(maps.Keys(im.items)) {

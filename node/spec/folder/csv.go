@@ -13,7 +13,7 @@ import (
 	"fleet/node/lib/datafile"
 )
 
-// columns are the names under which spreadsheets have what a parameter has.
+// columns maps each parameter field to its accepted CSV column names.
 var columns = map[string][]string{
 	"name":        {"name", "key", "parameter", "parameter name", "path"},
 	"value":       {"value", "parameter value"},
@@ -22,7 +22,7 @@ var columns = map[string][]string{
 	"pattern":     {"pattern", "allowedpattern", "allowed pattern"},
 }
 
-// titleRows is how many rows may stand above the header.
+// titleRows is the number of leading rows that are searched for the header.
 const titleRows = 20
 
 // The CSV reader takes about 60 bytes for each cell of a row, however short.
@@ -34,7 +34,7 @@ type header struct {
 	width int
 	line  int
 	comma rune
-	rest  []byte // the rows below it
+	rest  []byte // the rows after the header
 
 	spaced   bool     // a space follows every separator
 	repeated []string // known columns that occur more than once
@@ -147,8 +147,8 @@ func (im *Import) csv(source string, text, exact []byte) error {
 // lineCursor returns lines in ascending order.
 type lineCursor struct {
 	rest   []byte
-	number int  // of the first line of rest
-	crlf   bool // the header ends so
+	number int  // line number of the first line in rest
+	crlf   bool // the header ends in CRLF
 }
 
 // line returns a line without its LF.
@@ -160,8 +160,8 @@ func (c *lineCursor) line(number int) []byte {
 	return line
 }
 
-// restore gives the value of the current row what the CSV reader drops: leading
-// spaces and the CR of a CRLF. doubt is set if the author may have meant otherwise.
+// restore adds back what the CSV reader drops from the current row's value: leading spaces and
+// the CR of a CRLF. warning is set if the result may not be what the author intended.
 func (h *header) restore(r *csv.Reader, lines *lineCursor, cell string) (text, doubt string) {
 	number, column := r.FieldPos(h.at["value"])
 	line := lines.line(number)

@@ -23,8 +23,8 @@ import (
 type envEntry struct {
 	name, value string
 	line        int
-	doubts      []string          // what other tools read differently
-	uses        map[string]string // the variables that the value contains, with their values then
+	doubts      []string          // warnings about syntax that other tools read differently
+	uses        map[string]string // referenced variables, with their values at this line
 }
 
 const envUnsupported = "a $ was kept as written, because this form of ${...} is not supported"
@@ -42,8 +42,8 @@ var (
 type envParser struct {
 	rest     string
 	values   map[string]string
-	doubts   []string          // of the current assignment
-	uses     map[string]string // of the current assignment
+	doubts   []string          // warnings for the current assignment
+	uses     map[string]string // variables referenced by the current assignment
 	expanded int               // bytes that references have added
 }
 
@@ -150,7 +150,7 @@ func (p *envParser) quoted() (string, error) {
 	value, after := b.String(), strings.TrimLeft(p.rest, envBlanks)
 	switch {
 	case after == "" || after[0] == '#' || after[0] == '\r' || after[0] == '\n':
-		// A CRLF is part of the value only if the file does not end its lines so.
+		// A CRLF is part of the value only if the file does not use CRLF line endings.
 		if p.restOfLine(); !strings.HasPrefix(p.rest, "\n") && last == '\'' {
 			value = strings.ReplaceAll(value, "\r\n", "\n")
 		}
@@ -199,10 +199,10 @@ func (p *envParser) expand(text string, quoted bool) (string, error) {
 	return b.String(), nil
 }
 
-// maxExpansion bounds what references can make of a small file.
+// maxExpansion limits the bytes that variable expansion can add to a file.
 const maxExpansion = 16 << 20
 
-// reference returns what the $ that starts text stands for, and how many bytes it spans.
+// reference expands the $ reference at the start of text, and returns its value and length in bytes.
 func (p *envParser) reference(text string) (string, int) {
 	m := envReference.FindStringSubmatch(text)
 	if m == nil {

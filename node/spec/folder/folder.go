@@ -1,22 +1,21 @@
-// Package folder is a fleet as a folder that people keep in git: one file for
-// each definition, parameters many to a file. It reads and writes such folders,
-// compares them with what a fleet has, and makes them of what people have from
-// elsewhere.
+// Package folder represents a fleet's definitions as a directory that can be kept in git. Each
+// definition has its own file, except that one file can hold many parameters. The package
+// reads and writes such directories, and imports definitions from other formats.
 //
-// A document or runbook is a file as SSM has it, and its content is that file, byte for
-// byte. A file with parameters says so:
+// A document or runbook is a file in SSM's format, and the file is its content. A parameter
+// file declares its kind:
 //
 //	kind: parameters
 //	parameters:
 //	  /app/db/url: postgres://db1/app
 //	  /app/hosts: [web1, web2]
-//	  /app/mode: {value: fast, description: how it starts, pattern: fast|slow}
+//	  /app/mode: {value: fast, description: startup mode, pattern: fast|slow}
 //
-// Grants, which say who may read parameters, have files of their own (kindGrants),
-// and so has a patch baseline (kind: baseline), whose content the file is, and each
-// type with a Kind in definition.Types.
+// Grants, which control who may read parameters, have their own files (kindGrants). So do
+// patch baselines (kind: baseline), whose content is the file itself, and all types with a
+// Kind in definition.Types.
 //
-// The package knows no fleet: who calls it brings what the fleet has.
+// The package never contacts a fleet; callers supply the fleet's state.
 package folder
 
 import (
@@ -37,7 +36,7 @@ import (
 const (
 	Document  = "Document"
 	Parameter = "Parameter"
-	Rule      = "ComplianceRule" // a file .sql
+	Rule      = "ComplianceRule" // a .sql file
 	Baseline  = "Baseline"
 )
 
@@ -53,22 +52,22 @@ const (
 	MaxFiles = 20_000
 	MaxFile  = 4 << 20 // bytes
 
-	MaxImport = 64 << 20 // of a file that is imported
+	MaxImport = 64 << 20 // bytes per imported file
 )
 
-// Item is a definition as a folder has it.
+// Item is a definition in a folder.
 type Item struct {
 	Type       string
 	Name       string
 	Content    []byte
 	Attributes map[string]string
 
-	// File is where it stands, below the folder; Line of the file, if known.
+	// File is the path relative to the folder. Line is the line number in it, if known.
 	File string
 	Line int
 }
 
-// Key tells definitions apart.
+// Key uniquely identifies a definition.
 func (i *Item) Key() string { return i.Type + " " + i.Name }
 
 // Equal reports whether two items have the same content and attributes.
@@ -76,8 +75,8 @@ func (i *Item) Equal(j *Item) bool {
 	return bytes.Equal(i.Content, j.Content) && maps.Equal(i.Attributes, j.Attributes)
 }
 
-// Read reads a folder. All problems of its files come at once. Files that are none
-// of YAML, JSON and SQL, and hidden ones, are left alone. Symbolic links are followed.
+// Read reads a folder, and reports the errors of all its files together. It ignores hidden
+// files and files that are not YAML, JSON or SQL. Symbolic links are followed.
 func Read(dir string) ([]*Item, error) {
 	info, err := os.Stat(dir)
 	if err != nil {
@@ -138,7 +137,7 @@ func readFile(path, rel string) ([]*Item, error) {
 	tree, err := parseTree(text)
 	switch {
 	case err != nil && bytes.Contains(text, []byte("schemaVersion")):
-		// A document that is wrong is explained by who checks documents.
+		// Leave the syntax error to document validation.
 	case err != nil:
 		return nil, err
 	case awsAssociation(tree) != nil:
@@ -191,7 +190,7 @@ func kinds() string {
 	return strings.Join(all[:len(all)-1], ", ") + " or " + all[len(all)-1]
 }
 
-// isBaseline knows a patch baseline by its kind, or as SSM prints it.
+// isBaseline recognizes a patch baseline by its kind, or by SSM's output format.
 func isBaseline(tree *value) bool {
 	kind := get(tree, "kind")
 	return kind != nil && strings.EqualFold(textOf(kind), Baseline) || kind == nil && get(tree, "OperatingSystem") != nil

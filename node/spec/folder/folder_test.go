@@ -45,7 +45,7 @@ func save(t *testing.T, dir string, items []*Item, remove ...*Item) (*Written, e
 	return f.Write(items, remove)
 }
 
-// say writes items as lines.
+// formatItems formats items one per line.
 func say(items []*Item) string {
 	var b strings.Builder
 	for _, i := range sorted(items) {
@@ -118,7 +118,7 @@ func TestReadRefuses(t *testing.T) {
 	}
 }
 
-// What Write wrote Read reads, whatever the values are.
+// Arbitrary values survive a round trip through Write and Read.
 func TestWriteRoundTrip(t *testing.T) {
 	items := []*Item{{Type: Document, Name: "rotate", Content: []byte(doc)}, {Type: Document, Name: "hello", Content: []byte(`{"schemaVersion":"2.2"}`)}}
 	for i, text := range []string{
@@ -165,7 +165,7 @@ func TestWriteRoundTrip(t *testing.T) {
 	}
 }
 
-// Files that say what is wanted keep their comments and places.
+// Unchanged files keep their comments, and items stay in their files.
 func TestWriteKeepsFiles(t *testing.T) {
 	const app = "# ours\nkind: parameters\nparameters:\n  /app/b: 1 # one\n  /app/a: 2\n"
 	dir := t.TempDir()

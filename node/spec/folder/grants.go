@@ -13,7 +13,7 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// A file with grants says who may read the parameters below a path, or one by its name:
+// A grants file lists who may read the parameters below a path, or a single named parameter:
 //
 //	kind: grants
 //	grants:
@@ -28,7 +28,7 @@ import (
 //	      - label: [role=db]
 const kindGrants = "grants"
 
-// grants reads the table of such a file.
+// grants parses a grants file.
 func grants(tree *value) ([]*Item, error) {
 	list := get(tree, kindGrants)
 	if list == nil || len(list.Pairs) == 0 {

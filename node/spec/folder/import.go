@@ -25,7 +25,7 @@ import (
 //
 // Call File for each file, then Items once.
 type Import struct {
-	Prefix   string   // for names that have no path of their own: /app
+	Prefix   string   // prepended to names without a leading slash, such as /app
 	AsSecret []string // patterns of path.Match for the names, or their last parts, to treat as SecureStrings
 
 	// Existing are the definitions in the target folder. They supply what the
@@ -42,7 +42,7 @@ type Import struct {
 
 	items          map[string]*imported
 	copies         map[any][]any // see link
-	mayHaveAliases bool          // the current file
+	mayHaveAliases bool          // the current file may contain YAML aliases
 }
 
 // Note is a remark for the user. It never contains a value.
@@ -64,20 +64,20 @@ type imported struct {
 	version   string
 	described string // the version whose description and pattern the source states, even if empty
 	source    string
-	known     bool // the content
+	known     bool // the content is known
 	typed     bool // the source states the type
 	secret    bool
 	fromAWS   bool
 }
 
-// validName is a path of a parameter. Its parts have the characters that SSM allows.
+// validName matches a parameter path with the characters that SSM allows.
 var validName = lazyregexp.New(`^(/[a-zA-Z0-9_.-]+)+$`)
 
 // maxName is the length of the longest name, as in SSM.
 const maxName = 1011
 
-// envFile is how .env begins. Its parser takes NAME: VALUE too, and so would read
-// YAML with a mistake as something else.
+// envFile matches the start of a .env file. It is needed because parseEnv also accepts NAME:
+// VALUE, and would misread invalid YAML.
 var envFile = lazyregexp.New(`^(\s*(#.*)?\n)*\s*(export\s+)?[\w.-]+\s*=`)
 
 func (im *Import) leave(next, format string, args ...any) {
@@ -113,7 +113,7 @@ func (im *Import) add(source string, n *imported) {
 	im.items[n.Key()] = n
 }
 
-// inherit takes from an older record of a definition what n does not state.
+// inherit fills in the fields that n lacks from an older record of the same definition.
 func (n *imported) inherit(o *imported) {
 	if !n.known && o.known {
 		n.Content, n.known, n.version, n.source = o.Content, true, o.version, o.source
@@ -123,7 +123,7 @@ func (n *imported) inherit(o *imported) {
 	}
 	n.typed, n.fromAWS = n.typed || o.typed, n.fromAWS || o.fromAWS
 	if o.described != "" && newer(n.described, o.described) {
-		return // what the newer version lacks was removed
+		return // attributes missing from the newer version were removed
 	}
 	for _, key := range []string{AttributeDescription, AttributePattern} {
 		if n.described != "" && newer(o.described, n.described) {
@@ -255,7 +255,7 @@ func (im *Import) WarnOfCredentials(items []*Item) {
 	}
 }
 
-// File reads a file; name decides how where the content does not.
+// File imports a file. The format is detected from its name and content.
 func (im *Import) File(name string, b []byte) {
 	if err := im.file(name, b); err != nil {
 		im.Failed = append(im.Failed, fmt.Errorf("%s: %w", name, err))
@@ -280,7 +280,7 @@ func (im *Import) file(name string, b []byte) error {
 		return err
 	}
 	if !bytes.Contains(text, []byte("\n")) {
-		text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n")) // as some programs on a Mac save it
+		text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n")) // some Mac programs use CR line endings
 		exact = text
 	}
 	base := strings.ToLower(filepath.Base(name))
@@ -288,7 +288,8 @@ func (im *Import) file(name string, b []byte) error {
 	if extension == ".csv" || extension == ".tsv" {
 		return im.csv(name, text, exact)
 	}
-	// Standard input has no name that would tell. Many .env files are valid YAML too.
+	// Also check the content, because standard input has no file name. Try .env first, because
+	// many .env files are valid YAML too.
 	if named := strings.HasPrefix(base, ".env") || extension == ".env" || extension == ".properties"; named || envFile.Match(text) {
 		entries, err := parseEnv(string(exact))
 		if err == nil || named || !looksLikeTable(text) {
@@ -350,7 +351,7 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 	return nil
 }
 
-// plain imports values that are named by where they stand.
+// plain imports nested values, naming each by its key path.
 func (im *Import) plain(source, name string, v *value) {
 	if v.Kind != datafile.Map || len(name) > maxName {
 		im.define(source, name, v, false)

@@ -19,7 +19,7 @@ import (
 //	  SigningKey: /alerts/key
 const kindNotification = "notification"
 
-// NotificationFile is what a notification file states.
+// NotificationFile is a parsed notification file.
 type NotificationFile struct {
 	Name         string // may be empty
 	Owner        string // a service account, or empty

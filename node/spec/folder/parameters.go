@@ -36,7 +36,7 @@ func parameters(tree *value) ([]*Item, error) {
 	}
 	list := get(tree, kindParameters)
 	if list == nil || list.Kind == datafile.Null {
-		return nil, errors.Join(append(problems, errors.New("no parameters defined"))...) // a slip, such as a wrong indent
+		return nil, errors.Join(append(problems, errors.New("no parameters defined"))...) // probably a mistake, such as wrong indentation
 	}
 	if list.Kind != datafile.Map {
 		return nil, fmt.Errorf("%sparameters must be NAME: VALUE pairs, one per line", at(list))
@@ -53,7 +53,7 @@ func parameters(tree *value) ([]*Item, error) {
 	return items, errors.Join(problems...)
 }
 
-// parameter reads one parameter: a value, a list, or a table with more.
+// parameter parses one parameter: a scalar, a list, or a map with the value and its attributes.
 func parameter(name string, v *value) (*Item, error) {
 	item := &Item{Type: Parameter, Name: name, Line: int(v.Line)}
 	content := v
@@ -93,8 +93,7 @@ func parameter(name string, v *value) (*Item, error) {
 	return item, nil
 }
 
-// scalar is the text of a value, or that of a list, joined by commas as SSM
-// keeps it.
+// scalar returns the text of a value. A list is joined with commas, as SSM stores it.
 func scalar(v *value) (string, error) {
 	if isText(v) {
 		return textOf(v), nil
@@ -148,11 +147,11 @@ func formatParameters(items []*Item) []byte {
 	return b.Bytes()
 }
 
-// plainText is text that needs no quotes in YAML and is taken for nothing else.
+// plainText matches strings whose characters need no quotes in YAML.
 var plainText = lazyregexp.New(`^[A-Za-z/][A-Za-z0-9_./@%+=-]*(:[A-Za-z0-9_./@%+=-]+)*$`)
 
-// quote writes text so that every YAML reader gives it back: as it is, or in
-// the double quotes of JSON, which YAML has too.
+// quote formats s so that every YAML parser reads it back unchanged: unquoted if possible, and
+// otherwise as a JSON string.
 func quote(s string) string {
 	if plainText.MatchString(s) {
 		switch strings.ToLower(s) {
@@ -164,7 +163,7 @@ func quote(s string) string {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
-	if err := enc.Encode(s); err != nil { // a string always can be
+	if err := enc.Encode(s); err != nil { // unreachable: a string always encodes
 		panic(err)
 	}
 	return notYAML.ReplaceAllStringFunc(strings.TrimSuffix(b.String(), "\n"), func(c string) string {

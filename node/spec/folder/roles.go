@@ -98,7 +98,7 @@ func approversOf(key string, v *value) (a *fleet.Approvers, err error) {
 		err = fieldTable{{"From", from}, {"Required", into(&a.Required, countOf)}}.read(v)
 	}
 	if err == nil && len(a.From) == 0 { // it must not be read as "no approval needed"
-		err = v.Errorf("Approvers names nobody: list them under From, or remove the key")
+		err = v.Errorf("Approvers is empty: list the approvers under From, or remove the key")
 	}
 	return a, err
 }

@@ -83,7 +83,8 @@ func targetOf(v *value) (t fleet.WindowTarget, err error) {
 	return t, err
 }
 
-// emptySelector rejects what reads as "no hosts", but would select more.
+// emptySelector returns the error for an empty selector, which looks like "no hosts" but would
+// widen the selection.
 func emptySelector(key string, v *value) error {
 	return v.Errorf("%s is empty: give it a value, or remove the key", key)
 }
@@ -200,7 +201,7 @@ func parseFilter(text string) (f fleet.LabelFilter, negated bool, err error) {
 	return f, negated, fleet.CheckLabel(f.Key, "")
 }
 
-// writtenTarget is a target as a file has it.
+// writtenTarget is the file representation of a target.
 type writtenTarget struct {
 	fleet.WindowTarget
 	Labels  []any `json:"Labels,omitempty"`

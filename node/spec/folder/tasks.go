@@ -21,7 +21,7 @@ import (
 // taskOption is a key of a task that sets a parameter of its built-in document.
 type taskOption struct {
 	parameter string
-	requires  string // the kinds of task that have it
+	requires  string // the task kinds that accept this option
 	read      func(key string, v *value) ([]string, error)
 }
 
@@ -33,7 +33,7 @@ type taskReader struct {
 
 // fields returns the keys of a task, except for targetFields.
 func (r *taskReader) fields(t *fleet.WindowTask) fieldTable {
-	text := func(to *string) keyReader { return rejectEmpty(into(to, stringOf)) } // the default could be root, or no limit
+	text := func(to *string) keyReader { return rejectEmpty(into(to, stringOf)) } // an empty value would default to root, or to no limit
 	option := func(parameter, requires string, read func(string, *value) ([]string, error)) keyReader {
 		return func(key string, v *value) error {
 			r.options = append(r.options, func() error { return taskOption{parameter, requires, read}.set(t, key, v) })
@@ -119,7 +119,7 @@ func readTask(t *fleet.WindowTask, v *value) error {
 	if !r.canaryStated && installs(t) {
 		t.Canary = 1
 	}
-	if err != nil && t.Script+t.Patch+t.Document+t.Runbook == "" { // the options cannot be judged
+	if err != nil && t.Script+t.Patch+t.Document+t.Runbook == "" { // the options cannot be validated without the task's kind
 		return err
 	}
 	return errors.Join(err, each(r.options, func(set func() error) error { return set() }))
@@ -231,7 +231,7 @@ func variablesOf(key string, v *value) (variables []string, err error) {
 	return variables, err
 }
 
-// writtenTask is a task as a file has it.
+// writtenTask is the file representation of a task.
 type writtenTask struct {
 	fleet.WindowTask
 	Priority    *int            `json:"Priority,omitempty"`

@@ -31,7 +31,7 @@ func textOf(v *value) string {
 	return v.Text
 }
 
-// get is the value of a key in any case of letters; nil if there is none.
+// get returns the value of a key, matched case-insensitively, or nil.
 func get(v *value, key string) *value {
 	for _, p := range v.Pairs {
 		if strings.EqualFold(p.Key, key) {
@@ -41,7 +41,7 @@ func get(v *value, key string) *value {
 	return nil
 }
 
-// at names the place of a value for a message.
+// at returns a value's line number as a message prefix.
 func at(v *value) string {
 	if v.Line == 0 {
 		return ""

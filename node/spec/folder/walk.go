@@ -31,7 +31,7 @@ type walker struct {
 	problems []error
 }
 
-// walk reads one directory. parents are the real paths of those that lead to it.
+// walk reads one directory. parents holds the real paths of its ancestors.
 func (w *walker) walk(rel string, parents []string) {
 	dir := filepath.Join(w.dir, filepath.FromSlash(rel))
 	target, err := realPath(dir)

@@ -26,8 +26,7 @@ const kindWindow = "window"
 // MaxWindowFile limits a window or freeze file, in bytes.
 const MaxWindowFile = 1 << 20
 
-// WindowFile is what a window file states. Host names are not resolved, and documents are
-// not pinned.
+// WindowFile is a parsed window file. Host names are not resolved, and documents are not pinned.
 type WindowFile struct {
 	Name   string // may be empty
 	Owner  string // a service account, or empty

@@ -185,7 +185,7 @@ func same(a, b []*Item) bool {
 	return slices.EqualFunc(sorted(a), sorted(b), func(a, b *Item) bool { return a.Key() == b.Key() && a.Equal(b) })
 }
 
-// writeFile writes a file whole or not at all.
+// writeFile writes a file atomically.
 func writeFile(path string, items []*Item) error {
 	content := items[0].Content
 	if items[0].Type == Parameter {

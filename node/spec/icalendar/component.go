@@ -16,7 +16,7 @@ import (
 const (
 	maxDepth      = 8
 	maxLine       = 64 << 10 // bytes, after unfolding
-	maxSemicolons = 100      // in a line, which bounds its parameters
+	maxSemicolons = 100      // per line; limits the number of parameters
 )
 
 // relevant lists the properties that are read. The others, such as descriptions and
@@ -130,9 +130,9 @@ func parse(b []byte) ([]*component, error) {
 	lines = slices.DeleteFunc(lines, func(l line) bool { return strings.TrimSpace(l.text) == "" })
 	if len(lines) == 0 || !strings.EqualFold(strings.TrimSpace(lines[0].text), "BEGIN:VCALENDAR") {
 		if strings.HasPrefix(string(b), "PK\x03\x04") {
-			return nil, errors.New("it is a ZIP archive: extract the .ics file first")
+			return nil, errors.New("the file is a ZIP archive: extract the .ics file first")
 		}
-		return nil, errors.New("it is not an iCalendar file: the first line must be BEGIN:VCALENDAR")
+		return nil, errors.New("not an iCalendar file: the first line must be BEGIN:VCALENDAR")
 	}
 	file := &component{name: "text"}
 	open := []*component{file}

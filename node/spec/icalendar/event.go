@@ -24,7 +24,7 @@ type event struct {
 	// Occurrences that were deleted or moved, in Unix seconds.
 	withoutTimes, withoutDays map[int64]bool
 
-	past, current bool // whether it has such occurrences
+	past, current bool // whether the event has ended occurrences, and current or future ones
 }
 
 // expand adds the occurrences of an event, except those that changes replace.
@@ -82,7 +82,7 @@ func (e *event) until(start moment, p property, text string) (length, error) {
 	return between(start, end), nil
 }
 
-// own returns the zone of the event's values that have none.
+// defaultZone returns the zone for the event's values that do not specify one.
 func (e *event) own() *zone {
 	if e.start.zone == utc {
 		return e.floating
@@ -154,7 +154,7 @@ func (e *event) each(p property, visit func(moment, length) error) error {
 	return nil
 }
 
-// exclude removes an occurrence. Outlook identifies that of an all-day event by a time.
+// exclude removes an occurrence. Outlook uses a date-time even for an occurrence of an all-day event.
 func (e *event) exclude(m moment, _ length) error {
 	switch {
 	case e.start.date && m.zone == utc && !m.wall.Equal(m.wall.Truncate(day)): // local midnight, written in UTC

@@ -19,7 +19,7 @@ const (
 	MaxFile    = 8 << 20 // bytes
 	MaxPeriods = 1000
 
-	maxYears = 200     // of one occurrence
+	maxYears = 200     // length of one occurrence
 	maxSteps = 500_000 // occurrences that are examined, past ones included
 )
 
@@ -35,10 +35,10 @@ type Options struct {
 
 // Calendar is the result of reading a file.
 type Calendar struct {
-	Periods   []fleet.FreezePeriod // by start
+	Periods   []fleet.FreezePeriod // sorted by start
 	Continues bool                 // a rule has occurrences after the horizon
 
-	// What was left out.
+	// Counts of omitted items.
 	Past, Cancelled int // events
 	Superseded      int // earlier revisions of events
 	Others          int // components that are not events, such as tasks
@@ -50,7 +50,7 @@ type reader struct {
 	seen   map[occurrence]bool
 	steps  int
 
-	// Of the current calendar.
+	// State of the calendar being read.
 	floating    *zone
 	zones       map[string]*zone
 	definitions map[string]*component
@@ -105,7 +105,7 @@ func (r *reader) open(c *component) (events []*component, _ error) {
 		return nil, errors.New("vCalendar 1.0 is not supported: export the calendar as iCalendar (.ics)")
 	case c.text("CALSCALE") != "" && !c.is("CALSCALE", "GREGORIAN"):
 		return nil, fmt.Errorf("CALSCALE %.40q is not supported", c.text("CALSCALE"))
-	case c.is("X-CALENDAR-TYPE", "DEFAULT_CLOSED"): // of SSM Change Calendar
+	case c.is("X-CALENDAR-TYPE", "DEFAULT_CLOSED"): // set by SSM Change Calendar
 		return nil, errors.New("the events of a DEFAULT_CLOSED calendar allow changes, so they cannot be used as a freeze")
 	case c.text("DTSTART") != "":
 		return nil, errors.New("it has a DTSTART outside of an event")
@@ -167,7 +167,7 @@ func (r *reader) readEvents(events []*component) error {
 	return nil
 }
 
-// spend limits the work that one file can cause.
+// spend counts one occurrence against maxSteps, which limits the work that a file can cause.
 func (r *reader) spend() error {
 	if r.steps++; r.steps > maxSteps {
 		return fleet.Errorf(fleet.TooLarge, "the calendar has more than %d occurrences, past ones included", maxSteps)

@@ -24,7 +24,7 @@ const (
 )
 
 var (
-	endOfRules = time.Date(2201, time.January, 1, 0, 0, 0, 0, time.UTC) // of time zones
+	endOfRules = time.Date(2201, time.January, 1, 0, 0, 0, 0, time.UTC) // time zone rules are expanded up to this time
 	endOfTime  = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 	durationForm = lazyregexp.New(`^\+?P(?:(\d{1,4})W)?(?:(\d{1,5})D)?(?:T(?:(\d{1,6})H)?(?:(\d{1,7})M)?(?:(\d{1,9})S)?)?$`)
@@ -32,7 +32,7 @@ var (
 
 // moment is a date or a time in a zone.
 type moment struct {
-	wall time.Time // what clocks show, written as UTC
+	wall time.Time // wall-clock time, stored as UTC
 	zone *zone
 	date bool // it has no time of day
 }
@@ -77,7 +77,7 @@ func between(start, end moment) length {
 
 func (l length) after(start moment) time.Time {
 	end := start.zone.instant(start.wall.Add(l.wall)).Add(l.exact)
-	if from := start.instant(); !end.After(from) { // a skipped start has moved past the end
+	if from := start.instant(); !end.After(from) { // a start in a DST gap has moved past the end
 		return from.Add(l.wall).Add(l.exact)
 	}
 	return end

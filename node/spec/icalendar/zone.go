@@ -29,8 +29,8 @@ func zoneOf(location *time.Location) *zone {
 	}}
 }
 
-// instant returns when clocks show a wall time, which is written as UTC. As RFC 5545
-// requires, a skipped or repeated time has the offset from before the change.
+// instant converts a wall-clock time, stored as UTC, to an instant in z. As RFC 5545 requires,
+// a skipped or repeated time has the offset from before the change.
 func (z *zone) instant(wall time.Time) time.Time {
 	before, after := z.offset(wall.Add(-day)), z.offset(wall.Add(day))
 	if z.offset(wall.Add(-before)) != before && z.offset(wall.Add(-after)) == after {

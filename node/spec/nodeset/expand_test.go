@@ -98,8 +98,8 @@ func TestExpandRefuses(t *testing.T) {
 	}
 }
 
-// FuzzExpand holds that what is read stays within the fleet's bounds, and that
-// without groups and wildcards no fleet is needed.
+// FuzzExpand checks that results stay within the size limit, and that expressions without
+// groups or wildcards need no Fleet.
 func FuzzExpand(f *testing.F) {
 	for _, s := range []string{"@web!web1", "@rack[1-2],web*", "@*", "@", "*?", "@a[", "a!@b&c*^d"} {
 		f.Add(s)

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Fold writes names of hosts briefly: numbers that follow one another
-// become a range, "web[01-17,19]". Names are given in any order.
+// Fold formats host names as a compact node set, with consecutive numbers as ranges:
+// "web[01-17,19]". The names can be in any order.
 func Fold(names []string) string {
 	names = slices.Clone(names)
 	slices.SortFunc(names, Compare)
@@ -62,7 +62,7 @@ func Fold(names []string) string {
 	return strings.Join(out, ",")
 }
 
-// ranges writes ascending numbers: one as it is, several in brackets.
+// ranges formats ascending numbers. Brackets are used only if there are several.
 func ranges(numbers []uint64, width int) string {
 	text := func(n uint64) string { return fmt.Sprintf("%0*d", width, n) }
 	var parts []string
@@ -84,9 +84,9 @@ func ranges(numbers []uint64, width int) string {
 	return "[" + strings.Join(parts, ",") + "]"
 }
 
-// splitNumber splits a name at the last number of its first part: "web12.x" is
-// "web", "12", ".x". A name without one, with a very long one, or with an ID in
-// it has no digits.
+// splitNumber splits a name at the last number before its first dot: "web12.x" gives "web",
+// "12", ".x". digits is empty if there is no number, the number is too long, or the name
+// contains a node ID.
 func splitNumber(name string) (prefix, digits, suffix string) {
 	first, rest := name, ""
 	if dot := strings.IndexByte(name, '.'); dot > 0 {
@@ -107,7 +107,7 @@ func splitNumber(name string) (prefix, digits, suffix string) {
 	return first[:begin], first[begin:end], first[end:] + rest
 }
 
-// Compare orders names as people do: web2 before web10.
+// Compare orders names naturally: web2 before web10.
 func Compare(a, b string) int {
 	x, y := a, b
 	for x != "" && y != "" {

@@ -7,12 +7,12 @@ import (
 	"fleet/node/fleet"
 )
 
-// maxNearest is the longest word that is compared: longer ones are no names.
+// maxNearest is the maximum length of a compared word. Longer words cannot be host names.
 const maxNearest = 253
 
-// Nearest is the word that was probably meant by what somebody typed: one that
-// begins so, or differs in at most two letters (one, in words of three letters
-// or fewer); "" when none is near.
+// Nearest returns the best "did you mean" suggestion for typed, or "". A word qualifies if it
+// starts with typed, or is at most two edits away (one edit if typed has three letters or
+// fewer).
 func Nearest(words []string, typed string) string {
 	if len(typed) > maxNearest {
 		return ""

@@ -1,17 +1,14 @@
-// Package nodeset reads sets of node names in the notation of
-// ClusterShell: "web[01-20]", "web[1-10/2]", "rack[1-2]n[01-04]", "a,b[1-3]".
-// Operators work from left to right, without precedence: "," adds, "!" takes
-// away, "&" keeps what is in both, "^" what is in exactly one.
+// Package nodeset parses sets of node names in ClusterShell notation: "web[01-20]",
+// "web[1-10/2]", "rack[1-2]n[01-04]", "a,b[1-3]". Operators apply from left to right, without
+// precedence: "," is union, "!" difference, "&" intersection, and "^" symmetric difference.
 //
-// Names are those of ClusterShell 1.9: "1" and "01" are two numbers. The differences
-// are deliberate:
+// Names follow ClusterShell 1.9, where "1" and "01" are distinct. These differences are deliberate:
 //
-//   - Only what can be a node's name is accepted: no spaces within a name and
-//     no negative numbers. "@group" and wildcards need somebody who knows the
-//     fleet: Expand asks the caller.
-//   - "web1[8-12]" is refused. ClusterShell reads it as web[18-112], 95 hosts;
-//     who reads it aloud means five.
-//   - An expression is bounded before it is expanded, not after.
+//   - Only valid node names are accepted: no spaces within a name and no
+//     negative numbers. The caller of Expand resolves "@group" and wildcards.
+//   - "web1[8-12]" is rejected. ClusterShell reads it as web[18-112], 95 hosts,
+//     while the user probably means five.
+//   - An expression's size is checked before it is expanded.
 package nodeset
 
 import (
@@ -26,40 +23,37 @@ import (
 
 const (
 	operators = ",!&^"
-	first     = 0 // in the place of the operator before the first operand
-	// maxDigits is how long the numbers of a range may be: they fit in 64 bits.
-	// Longer ones may stand alone.
+	first     = 0 // pseudo-operator that precedes the first operand
+	// maxDigits limits the numbers in a range, so that they fit in 64 bits. A single number can be longer.
 	maxDigits = 18
 	maxName   = 253 // as fleet.CheckNodeName
-	// repeats is how many times max all operands together may expand to: room
-	// for differences, and a bound for "a[1-1000],a[1-1000],…".
+	// All operands together may expand to repeats*max names. This leaves room for set differences,
+	// but bounds "a[1-1000],a[1-1000],…".
 	repeats = 8
 )
 
-// IsExpression reports whether s is more than the name of one node, so that
-// Expand must expand it. It does not say that s is well formed.
+// IsExpression reports whether s uses node set syntax, as opposed to being a single name. It
+// does not validate s.
 func IsExpression(s string) bool { return strings.ContainsAny(s, "[]@*?"+operators) }
 
-// Fleet is what Expand asks about the fleet. Its functions may be nil: what
-// needs them is refused.
+// Fleet holds the lookups that Expand uses. If a function is nil, syntax that needs it is rejected.
 type Fleet struct {
-	// Group is the nodes of "@name"; the name has no "@". "@*" asks for "*".
-	// An error ends Expand and is its error.
+	// Group returns the nodes of "@name". name excludes the "@", and is "*" for "@*". Expand
+	// returns any error unchanged.
 	Group func(name string) ([]string, error)
 
-	// Match is the nodes whose names match a pattern with * and ?.
+	// Match returns the nodes whose names match a pattern with * and ?.
 	Match func(pattern string) []string
 
-	// Name is the one word for a node that several words may name, such as its
-	// name and its ID. Names are compared after it, so that "@web!web3" takes
-	// web3 away however the group names it. Not asked about Match's nodes.
+	// Name maps a node's name or ID to one canonical identifier. Set operations compare these, so
+	// "@web!web3" removes web3 however the group refers to it. It is not applied to the results of
+	// Match.
 	Name func(name string) string
 }
 
-// Expand gives the names of an expression, sorted. Neither an operand nor a result on
-// the way may have more than max names. Errors are of kind fleet.Invalid, name the
-// position, counted in bytes from 1, and hint at what to write. An expression of
-// nothing but spaces is the empty set.
+// Expand returns the sorted names of an expression. No operand or intermediate result may have
+// more than max names. Errors have kind fleet.Invalid, and include the 1-based byte position
+// and a hint. A blank expression is the empty set.
 func Expand(expr string, max int, f Fleet) ([]string, error) {
 	p := &parser{expr: expr, max: max, fleet: f}
 	if max > 0 {
@@ -105,7 +99,7 @@ func apply(set map[string]struct{}, op byte, names []string) map[string]struct{}
 			}
 		}
 		return both
-	case '^': // names has each once
+	case '^': // names has no duplicates
 		for _, name := range names {
 			if _, ok := set[name]; ok {
 				delete(set, name)
@@ -119,12 +113,12 @@ func apply(set map[string]struct{}, op byte, names []string) map[string]struct{}
 
 const space = " \t\r\n\v\f"
 
-// parser reads one expression. pos is where it is.
+// parser parses one expression. pos is the current byte offset.
 type parser struct {
 	expr   string
 	pos    int
 	max    int
-	budget int // names that operands may yet expand to
+	budget int // remaining number of names that operands may expand to
 	fleet  Fleet
 }
 
@@ -145,16 +139,16 @@ func quote(s string) string {
 	return strconv.Quote(s)
 }
 
-// part of an operand: text, or else numbers in brackets.
+// part is a piece of an operand: either literal text or numbers in brackets.
 type part struct {
 	text    string
-	numbers []string // each once
+	numbers []string // without duplicates
 	pos     int
-	ranges  string // what stood in the brackets
+	ranges  string // the text between the brackets
 }
 
-// operand reads up to the next operator or the end and expands what it read.
-// Each name comes once.
+// operand parses and expands the text up to the next operator or the end. The result has no
+// duplicates.
 func (p *parser) operand(op byte) ([]string, error) {
 	for p.pos < len(p.expr) && strings.IndexByte(space, p.expr[p.pos]) >= 0 {
 		p.pos++
@@ -171,8 +165,8 @@ func (p *parser) operand(op byte) ([]string, error) {
 	return p.canonical(names), err
 }
 
-// operandEnd is where the operand at pos ends: at the next operator that is
-// not in brackets.
+// operandEnd returns the end offset of the operand at pos, which is the next operator outside
+// brackets.
 func (p *parser) operandEnd() int {
 	inside := false
 	for i := p.pos; i < len(p.expr); i++ {
@@ -188,7 +182,7 @@ func (p *parser) operandEnd() int {
 	return len(p.expr)
 }
 
-// group reads what follows an @ and asks for its nodes: "@db", "@rack[1-3]".
+// group parses the text after an @ and returns its nodes: "@db", "@rack[1-3]".
 func (p *parser) group(start int) ([]string, error) {
 	var groups []string
 	if end := p.operandEnd(); strings.Trim(p.expr[p.pos:end], space) == "*" {
@@ -212,7 +206,7 @@ func (p *parser) group(start int) ([]string, error) {
 	return p.given(start, p.canonical(all))
 }
 
-// match asks for the nodes of a pattern.
+// match returns the nodes that match a wildcard pattern.
 func (p *parser) match(start, end int) ([]string, error) {
 	pattern := strings.TrimRight(p.expr[start:end], space)
 	if i := strings.IndexAny(pattern, "[]@"); i >= 0 {
@@ -225,7 +219,7 @@ func (p *parser) match(start, end int) ([]string, error) {
 	return p.given(start, p.fleet.Match(pattern))
 }
 
-// given counts the names that the caller gave, and gives each once.
+// limitNames deduplicates the result of a Fleet lookup and counts it against the size limits.
 func (p *parser) given(start int, names []string) ([]string, error) {
 	slices.Sort(names)
 	names = slices.Compact(names)
@@ -254,7 +248,7 @@ func (p *parser) overBudget(pos int) *fleet.Error {
 	return p.fail(pos, "the operands expand to more than %d names in total", p.max*repeats).WithHint("list each host only once")
 }
 
-// names reads an operand that is written out. op is what stands before it.
+// names parses an operand made of literal text and ranges. op is the preceding operator.
 func (p *parser) names(op byte, start int) ([]string, error) {
 	var parts []part
 	for p.pos < len(p.expr) && strings.IndexByte(operators, p.expr[p.pos]) < 0 {
@@ -287,7 +281,7 @@ func (p *parser) names(op byte, start int) ([]string, error) {
 	if len(parts) == 0 {
 		where, neighbour := "after", op
 		if op == first {
-			where, neighbour = "before", p.expr[p.pos] // not the end: Parse knows an empty expression
+			where, neighbour = "before", p.expr[p.pos] // p.pos is in range: Expand handles an empty expression
 		}
 		return nil, p.fail(start, "missing name %s %q", where, string(neighbour)).
 			WithHint("remove the operator, or put a host or a set on both sides of it: a,b[1-3]")
@@ -318,8 +312,8 @@ func (p *parser) checkText(text string, pos int) error {
 	return nil
 }
 
-// expand makes an operand's names: the product of its parts. Sizes are checked
-// before anything of that size is made.
+// expand returns an operand's names, the Cartesian product of its parts. It checks sizes
+// before allocating.
 func (p *parser) expand(parts []part) ([]string, error) {
 	count, longest := 1, 0
 	var first strings.Builder
@@ -375,8 +369,8 @@ func (p *parser) expand(parts []part) ([]string, error) {
 	return names, nil
 }
 
-// checkNeighbours refuses two brackets that only digits separate: which digit
-// belongs to which number could not be told from the names.
+// checkNeighbours rejects two ranges that are adjacent or separated only by digits, because
+// the resulting numbers would be ambiguous.
 func (p *parser) checkNeighbours(parts []part, i int) error {
 	before := i - 1
 	if before > 0 && strings.Trim(parts[before].text, "0123456789") == "" && parts[before].text != "" {
@@ -389,8 +383,7 @@ func (p *parser) checkNeighbours(parts []part, i int) error {
 	return nil
 }
 
-// numbers reads what stands in brackets: at most room numbers, repeated ones
-// counted.
+// numbers expands a bracketed list to at most room numbers, counting duplicates.
 func (p *parser) numbers(own *part, parts []part, i, room int) ([]string, error) {
 	leading := i > 0 && endsInDigit(parts[i-1].text)
 	trailing := i+1 < len(parts) && parts[i+1].text != "" && isDigit(parts[i+1].text[0])
@@ -427,7 +420,7 @@ func (p *parser) numbers(own *part, parts []part, i, room int) ([]string, error)
 	}
 	if leading && !trailing {
 		for _, n := range out {
-			// A range over the edge from 9 to 10, 99 to 100, …
+			// The range crosses from 9 to 10, 99 to 100, and so on.
 			if strings.Trim(n, "9") == "" && seen["1"+strings.Repeat("0", len(n))] {
 				return nil, p.fail(own.pos, "digits before a range from %s to 1%s are ambiguous", n, strings.Repeat("0", len(n))).
 					WithHint("put all digits inside the brackets: instead of web1[8-12], write web[18-19,110-112] or web[18-112]")

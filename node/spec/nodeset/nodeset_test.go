@@ -46,7 +46,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// sorted are the names of a text, as Expand gives them.
+// sorted splits names at spaces and sorts them as Expand does.
 func sorted(names string) []string {
 	all := strings.Fields(names)
 	slices.Sort(all)
@@ -113,8 +113,8 @@ func TestIsExpression(t *testing.T) {
 	}
 }
 
-// The recorded answers, whether or not ClusterShell is here. To record anew:
-// go test ./node/spec/nodeset -run TestRecorded -update
+// TestRecorded compares with recorded ClusterShell output, so ClusterShell need not be
+// installed. To record again: go test ./node/spec/nodeset -run TestRecorded -update
 func TestRecorded(t *testing.T) {
 	const file = "testdata/clustershell.tsv"
 	if *update {
@@ -141,13 +141,12 @@ func TestRecorded(t *testing.T) {
 	}
 }
 
-// TestAgainstClusterShell compares with the program itself on other random
-// expressions each time, so it is asked for by name (-oracle): what ClusterShell
-// reads in a way of its own and the package refuses with another message is for a
-// person to judge. The recorded answers are compared always.
+// TestAgainstClusterShell compares new random expressions with the installed ClusterShell. It
+// runs only with -oracle, because a difference may be a ClusterShell quirk that needs manual
+// review. TestRecorded always runs.
 func TestAgainstClusterShell(t *testing.T) {
 	if !*live {
-		t.Skip("compares random expressions with the program nodeset: go test ./node/spec/nodeset -oracle")
+		t.Skip("compares random expressions with ClusterShell; run with: go test ./node/spec/nodeset -oracle")
 	}
 	exprs := expressions(rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())), 1000)
 	for i, answer := range oracle(t, exprs) {
@@ -155,13 +154,14 @@ func TestAgainstClusterShell(t *testing.T) {
 	}
 }
 
-// deliberate are the refusals of what ClusterShell accepts.
+// deliberate lists the errors for expressions that ClusterShell accepts but this package
+// rejects on purpose.
 var deliberate = []string{
 	"are ambiguous", "a name cannot contain spaces", "invalid host name", "negative numbers", "invalid numeric range",
 }
 
-// compare checks an expression against ClusterShell's answer: all of it, but
-// for what the package's comment names.
+// compare checks an expression against ClusterShell's result, allowing only the differences
+// listed in the package comment.
 func compare(t *testing.T, expr, answer string) {
 	t.Helper()
 	got, err := Expand(expr, 100000, Fleet{})
@@ -173,13 +173,13 @@ func compare(t *testing.T, expr, answer string) {
 	}
 }
 
-// oracle asks ClusterShell, with the interpreter that its program nodeset runs
-// in: one start for all expressions.
+// oracle evaluates all expressions with ClusterShell in one process, using the interpreter of
+// its nodeset script.
 func oracle(t *testing.T, exprs []string) []string {
 	t.Helper()
 	program, err := exec.LookPath("nodeset")
 	if err != nil {
-		t.Skip("nodeset of ClusterShell is not installed (Debian: apt-get install clustershell): compared with recorded answers only")
+		t.Skip("ClusterShell's nodeset is not installed (Debian: apt-get install clustershell); only recorded results are compared")
 	}
 	script, err := os.ReadFile(program)
 	if err != nil {
@@ -188,7 +188,7 @@ func oracle(t *testing.T, exprs []string) []string {
 	line, _, _ := strings.Cut(string(script), "\n")
 	interpreter := strings.Fields(strings.TrimPrefix(line, "#!"))
 	if len(interpreter) == 0 || !strings.Contains(line, "python") {
-		t.Skipf("%s is not ClusterShell's: it begins %.80q", program, line)
+		t.Skipf("%s is not ClusterShell's nodeset: its first line is %.80q", program, line)
 	}
 	cmd := exec.CommandContext(t.Context(), interpreter[0], append(interpreter[1:], "testdata/oracle.py")...)
 	cmd.Env = append(os.Environ(), "PYTHONIOENCODING=utf-8")
@@ -205,7 +205,7 @@ func oracle(t *testing.T, exprs []string) []string {
 	return answers
 }
 
-// expressions are random ones that use the whole notation, some malformed.
+// expressions returns n random expressions that cover the whole notation. Some are malformed.
 func expressions(random *rand.Rand, n int) []string {
 	pick := func(of ...string) string { return of[random.IntN(len(of))] }
 	number := func() string {

@@ -76,7 +76,7 @@ func Check(n *fleet.Notification) error {
 		return invalid("Proxy", "an HTTP proxy cannot carry UDP: use tcp:// or tls://")
 	}
 	if n.Lead != "" && !slices.Contains(n.On, WindowUpcoming) {
-		return invalid("Lead", "it requires the preset %s", WindowUpcoming)
+		return invalid("Lead", "requires the preset %s", WindowUpcoming)
 	} else if Lead(n) == 0 {
 		return invalid("Lead", "invalid value %.40q: expected a duration from 1m to 30d, such as 24h", n.Lead)
 	}

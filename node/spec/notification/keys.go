@@ -27,10 +27,11 @@ var (
 	RecordKeys = strings.Fields("Action Address Count Detail Epoch Hosts Index Kind Observed Operator Outcome Parameters Parent Prev Seq Target Time Voter")
 )
 
-// widerKeys replaces the keys that only events about one host have.
+// widerKeys maps keys that exist only in single-host events to their multi-host equivalents.
 var widerKeys = map[string]string{"host-name": "host-names", "labels": "host-labels"}
 
-// patternNotes names the mistakes of a pattern, and the keys that fewer events have than it may seem.
+// patternNotes reports mistakes in a pattern, and keys that match fewer events than the author
+// may expect.
 func patternNotes(p *eventpattern.Pattern) []string {
 	notes := Mistakes(p)
 	for _, field := range p.Fields("detail") {

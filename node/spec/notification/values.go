@@ -76,7 +76,7 @@ var presetsOf = sync.OnceValue(func() map[string][]string {
 // valueNotes names the types, sources and statuses of a pattern that none of its events has.
 func valueNotes(p *eventpattern.Pattern) (notes []string) {
 	var names, sources, keys []string
-	statuses := map[string][]string{} // of the types that the pattern allows
+	statuses := map[string][]string{} // possible statuses of the event types that the pattern allows
 	for _, t := range EventTypes {
 		names, keys = append(names, t.Name), append(keys, t.StatusKey)
 		if p.MayMatch(map[string]any{"detail-type": t.Name}) {

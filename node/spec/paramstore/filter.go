@@ -159,7 +159,7 @@ func narrow(filters []ssm.ParameterStringFilter) (names []string, prefix string)
 	return nil, prefix
 }
 
-// prefixOf returns how the names below a path begin.
+// prefixOf returns the common prefix of the names below a path.
 func prefixOf(path string) string {
 	if path = strings.TrimRight(path, "/"); path == "" {
 		return ""

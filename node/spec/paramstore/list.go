@@ -27,7 +27,7 @@ func (p paging) cut(all []Version) ([]Version, string, error) {
 	return awsjson.Page(all, func(v *Version) string { return v.Name }, p.listing, p.token, p.size, p.limit)
 }
 
-// scan returns a page of what choose takes from each batch. It reads no further than it must.
+// scan reads batches and filters each with choose, stopping as soon as it has a full page.
 func (s Store) scan(ctx context.Context, r Range, p paging, choose func([]Version) ([]Version, error)) (all []Version, next string, err error) {
 	if _, _, err := p.cut(nil); err != nil { // validates the token and size
 		return nil, "", err
@@ -64,7 +64,7 @@ func (s Store) labelled(ctx context.Context, parameters []Version, labels []stri
 	found, err := s.Find(ctx, wanted)
 	for i := range parameters {
 		for _, label := range labels {
-			if v := found[parameters[i].Name+":"+label]; v != nil && slices.Contains(v.Labels, label) { // a number is no label
+			if v := found[parameters[i].Name+":"+label]; v != nil && slices.Contains(v.Labels, label) { // a version number does not count as a label
 				all = append(all, *v)
 				break
 			}

@@ -30,7 +30,7 @@ type Source interface {
 	// List returns default versions in the order of their names, and whether more follow.
 	List(ctx context.Context, r Range) (_ []Version, more bool, _ error)
 
-	// Decrypt makes sure that the content of each secret is its value.
+	// Decrypt replaces the content of each secret with its plaintext.
 	Decrypt(ctx context.Context, versions []Version) error
 }
 
@@ -45,7 +45,7 @@ type Range struct {
 type Store struct {
 	Source
 
-	// TagPrefix begins the annotations that are tags. Without it, tag filters are rejected.
+	// TagPrefix is the key prefix of annotations that are tags. If it is empty, tag filters are rejected.
 	TagPrefix string
 }
 

@@ -58,7 +58,8 @@ func Unlock(o *fleet.Operator, role string) *fleet.Operator {
 	return &unlocked
 }
 
-// lock sets aside the permissions from an index on. The reads that a request needs remain.
+// lock marks the permissions starting at index from as requiring approval. The reads needed to
+// make a request stay available.
 func (p *Permissions) lock(from int) {
 	added := slices.Clone(p.list[from:])
 	p.list = p.list[:from]
@@ -71,9 +72,9 @@ func (p *Permissions) lock(from int) {
 	}
 }
 
-// lacksLocked describes a permission that other can ask for, and that p cannot grant. Between
-// an operator and a lease it is enough to hold the same role. Otherwise it is not: whoever
-// could pass such a role to a new operator could create their own approver.
+// lacksLocked describes a permission that other can request, and that p cannot grant. When
+// issuing a lease, holding the same role is enough. In other cases it is not, because an
+// operator who could pass such a role to a new operator could create their own approver.
 func (p *Permissions) lacksLocked(other *Permissions) (what string, lacks bool) {
 	for i := range other.locked {
 		one := &other.locked[i]

@@ -10,8 +10,8 @@ import (
 // Admin is the built-in role that has all permissions.
 const Admin = "admin"
 
-// The digests are those of node/document's built-in documents. They are written out,
-// because voters of different releases must decide alike.
+// These are the digests of node/document's built-in documents. They are hard-coded, because
+// voters of different releases must make the same decisions.
 var (
 	sessionDocument = fleet.DocumentRule{
 		Name:       "Fleet-Session",

@@ -51,7 +51,7 @@ type Request struct {
 	SHA256     string
 	Parameters map[string][]string
 
-	// Partial ignores the limits on empty fields. It is for questions, not for enforcement.
+	// Partial ignores the limits on empty fields. Use it only for advisory checks, never for enforcement.
 	Partial bool
 }
 
@@ -62,7 +62,7 @@ func Account(runAs string) string { return cmp.Or(runAs, "root") }
 type Decision struct {
 	Allowed bool
 	Reason  string
-	Role    string            // whose rule allows the request, or comes closest; empty without one
+	Role    string            // the role whose rule allows the request or comes closest; empty if none
 	Rule    *fleet.AccessRule // nil when Role is empty
 }
 

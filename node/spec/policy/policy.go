@@ -68,11 +68,11 @@ type Scope uint8
 
 // Scopes.
 const (
-	FleetWide  Scope = iota // none; only a rule without limits allows it
+	FleetWide  Scope = iota // no limits apply; only a rule without limits allows it
 	OnHosts                 // Labels; also Documents and Accounts where there is a command
 	OnPaths                 // Paths
 	OnNames                 // Prefixes
-	Delegating              // none; it reaches only permissions that the operator has
+	Delegating              // no limits apply; it can pass on only the operator's own permissions
 )
 
 // ScopeOf returns the scope of an operation.
@@ -112,7 +112,7 @@ type Permissions struct {
 	all      bool
 	list     []permission
 
-	locked []permission // of roles with approvers
+	locked []permission // permissions of roles that require approval
 	lease  bool
 }
 

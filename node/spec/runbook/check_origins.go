@@ -1,6 +1,6 @@
 package runbook
 
-// The uses of values that a run is sure to refuse because of their origin.
+// This file detects uses of untrusted values that would always be rejected at run time.
 
 import (
 	"maps"
@@ -87,7 +87,8 @@ func (r *reader) checkScriptDefaults(s *Step, o origins) (ok bool) {
 	return err == nil
 }
 
-// personInputs are the inputs that only a person can choose.
+// personInputs lists the inputs that must come from the runbook's author or starter
+// (fleet.FromPerson).
 var personInputs = []string{
 	"DocumentName", "DocumentVersion", "RunAs", "TimeoutSeconds", "MaxConcurrency", "MaxErrors", "TargetParameterName",
 	"IntegrationName", "Runtime", "Handler", "Approvers", "MinRequiredApprovals", "MaxIterations", "IteratorDataType",

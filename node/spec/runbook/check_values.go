@@ -1,7 +1,7 @@
 package runbook
 
-// The inputs whose values are known before a run. The functions that evaluate a step check them,
-// so that a run accepts what the reader accepts.
+// This file validates the inputs whose values are known before a run. It uses the functions
+// that evaluate a step, so that validation and execution agree.
 
 import (
 	"errors"

@@ -26,8 +26,8 @@ type Command struct {
 	Task    fleet.WindowTask
 	Comment string
 
-	// Data names the parameters that contain values which no person wrote. The caller must pass
-	// them to document.CheckData once the document is bound.
+	// Data names the parameters that contain untrusted values. The caller must pass them to
+	// document.CheckData once the document is bound.
 	Data []string
 }
 
@@ -73,7 +73,7 @@ func (e *evaluator) runCommand(s *Step, c *Command) {
 	}
 	if isScript {
 		e.input = "Parameters: shell"
-		e.trusted(parameters["shell"]) // it decides how the script is read
+		e.trusted(parameters["shell"]) // the shell determines how the script is parsed
 		e.shellCommand(parameters, &c.Task)
 	}
 }

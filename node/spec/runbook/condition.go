@@ -22,7 +22,7 @@ var (
 		"Contains":         strings.Contains,
 	}
 
-	// numericOperators has the results of a comparison for which each holds.
+	// numericOperators maps each operator to the Cmp results that satisfy it.
 	numericOperators = map[string][]int{
 		"NumericEquals": {0}, "NumericGreater": {1}, "NumericLesser": {-1}, "NumericGreaterOrEquals": {0, 1}, "NumericLesserOrEquals": {-1, 0},
 	}
@@ -69,7 +69,7 @@ func (e *evaluator) holds(condition any) bool {
 	return false
 }
 
-// combine evaluates And or Or, and stops at the first condition that decides.
+// combine evaluates And or Or with short-circuiting.
 func (e *evaluator) combine(operator string, input any) bool {
 	conditions, _ := input.([]any)
 	if len(conditions) == 0 {

@@ -1,6 +1,6 @@
 package runbook
 
-// The references in the inputs of a step.
+// This file resolves the references in a step's inputs.
 
 import (
 	"encoding/json"
@@ -34,7 +34,7 @@ func (v verbatim) MarshalJSON() ([]byte, error) { return []byte(toJSON(v.Data)),
 // evaluator evaluates inputs. It keeps the first error, and its results are then meaningless.
 type evaluator struct {
 	scope       Scope
-	input       string // that errors name
+	input       string // the current input's name, for errors
 	substituted int
 	err         error
 }
@@ -66,13 +66,13 @@ func evaluated[T any](e *evaluator, v T) (T, error) {
 	return v, nil
 }
 
-// A segment of a text is what its author wrote or, if it has a name, the value of a reference.
+// A segment is literal text or, if it has a name, the value of a reference.
 type segment struct {
 	Value
 	name string
 }
 
-// split returns the segments of a text. None is empty text of the author.
+// split returns the segments of text, omitting empty literal segments.
 func (e *evaluator) split(text string) (segments []segment) {
 	end := 0
 	for _, m := range placeholder.FindAllStringSubmatchIndex(text, -1) {
@@ -180,7 +180,7 @@ func (e *evaluator) items(input any) (items []any) {
 	return items
 }
 
-// fields is items for a map. It also returns who chose the keys.
+// fields is like items, but for a map. It also returns the origin of the keys.
 func (e *evaluator) fields(input any) (map[string]any, Origin) {
 	if fields, ok := input.(map[string]any); ok || input == nil {
 		return fields, fleet.FromPerson
@@ -218,14 +218,14 @@ func (e *evaluator) requirePerson(origin Origin) {
 	}
 }
 
-// trusted is scalar for what only a person can choose.
+// trusted is like scalar, but rejects values whose origin is not fleet.FromPerson.
 func (e *evaluator) trusted(input any) string {
 	text, origin := e.scalar(input)
 	e.requirePerson(origin)
 	return strings.TrimSpace(text)
 }
 
-// integer is trusted for a whole number within limits.
+// integer is like trusted, but parses an integer from low to high.
 func (e *evaluator) integer(input any, absent, low, high int) int {
 	text := e.trusted(input)
 	if text == "" {
@@ -274,8 +274,9 @@ var storedReference = lazyregexp.New(`\{\{\s*(?:fleet-secret|ssm)[^{}]*(?:\}\})?
 
 var errAddsReference = errors.New("a value cannot refer to a secret or a stored parameter: refer to it in the document that the step runs")
 
-// texts evaluates a parameter of a command. No value can add or change a reference that a voter or
-// host would resolve. That includes a starter's, because a delegated run has its owner's permissions.
+// texts evaluates a parameter of a command. No value can add or change a reference that a
+// voter or host would resolve. This also applies to values from the operator who started the
+// run, because a delegated run has its owner's permissions.
 func (e *evaluator) texts(input any) ([]string, Origin) {
 	v := e.value(input)
 	own := evaluator{scope: func(name string) (Value, error) {

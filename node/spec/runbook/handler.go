@@ -63,7 +63,8 @@ func (e *evaluator) handlerContext() string {
 	return toJSON(context)
 }
 
-// handlerSource returns Script, in which a reference can only be a person's harmless value.
+// handlerSource returns the Script input. Its references must resolve to trusted values
+// without special characters.
 func (e *evaluator) handlerSource(s *Step) string {
 	text, _ := e.at(s.Inputs, "Script").(string)
 	segments := e.split(text)

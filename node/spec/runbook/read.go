@@ -61,13 +61,14 @@ type reader struct {
 	*document.Reader
 	rb      *Runbook
 	sources map[*Step]*stepSource
-	needed  map[string]bool // the parameters that something with an effect refers to
+	needed  map[string]bool // parameters that are referenced outside ignored inputs
 
-	builtins map[string]*document.Document // those that are parsed already
+	builtins map[string]*document.Document // cache of parsed built-in documents
 	failures int
 }
 
-// maxFailures bounds the problems of a runbook, and the search for what each unknown name means.
+// maxFailures limits the errors reported for a runbook, and with them the work spent on
+// spelling suggestions.
 const maxFailures = 300
 
 // Fail reports an error, unless there are too many.

@@ -16,8 +16,8 @@ type actionRule struct {
 	oneOf    []string // exactly one of these inputs is required
 	optional []string
 	idle     []string // inputs that mean something only in AWS
-	outputs  []string // those that need no declaration
-	selects  bool     // it can declare outputs
+	outputs  []string // outputs that need no declaration
+	selects  bool     // the step can declare outputs
 	timeout  time.Duration
 }
 
@@ -151,7 +151,7 @@ func (r *reader) inputKeys(at document.Spot, s *Step, rule actionRule, m map[str
 	known := slices.Concat(rule.required, rule.oneOf, rule.optional)
 	required := rule.required
 	if m["Attachment"] != nil || m["EnhancedApprovals"] != nil {
-		required = nil // their messages name the missing input
+		required = nil // the errors for these two inputs already name the missing one
 	}
 	r.require(at, m, required...)
 	if len(rule.oneOf) > 0 {

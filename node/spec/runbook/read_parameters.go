@@ -46,7 +46,8 @@ func (r *reader) declaration(at document.Spot, v any) map[string]any {
 	return m
 }
 
-// parameters must be read after everything that can refer to one.
+// parameters reads the parameter declarations. Call it after reading everything that can refer
+// to a parameter.
 func (r *reader) parameters(at document.Spot, declared map[string]any) {
 	idle := referencesIn(r.rb.AssumeRole)
 	for _, s := range r.rb.Steps {

@@ -36,7 +36,8 @@ func (rb *Runbook) defaults(name string) (Value, error) {
 	return Value{}, errNotYetKnown
 }
 
-// Reference returns what a step runs. It is zero if that is nothing, or if scope does not say.
+// Reference returns the document or runbook that a step runs. It is zero if there is none, or
+// if scope cannot resolve the name.
 func (s *Step) Reference(scope Scope) Reference {
 	e, typ := &evaluator{scope: scope}, map[string]string{ActionCommand: "Document", ActionRunbook: fleet.RunbookType}[s.Action]
 	if name := e.documentName(s); typ != "" && e.err == nil {

@@ -16,7 +16,7 @@ type stepSource struct {
 	idle  []string       // the references in inputs that have no effect
 	leads []*Step        // the steps that can run directly after it
 
-	// rejected says that its action cannot run here. Its inputs and outputs are then unknown.
+	// rejected is set if the step's action is not supported. Its inputs and outputs are then unknown.
 	rejected bool
 }
 

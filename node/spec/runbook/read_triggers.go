@@ -10,7 +10,7 @@ import (
 	"fleet/node/spec/notification"
 )
 
-// How many runs a trigger starts in an hour.
+// Limits on the runs that a trigger starts per hour.
 const (
 	defaultPerHour = 10
 	maxPerHour     = 100

@@ -14,20 +14,20 @@ import (
 
 // Limits of runbooks and their runs.
 const (
-	MaxRunbooks   = 1000 // in a fleet
+	MaxRunbooks   = 1000 // per fleet
 	MaxSteps      = 100  // in a runbook, including those in loops
 	MaxStepRuns   = 500  // in one run, counting each attempt and iteration
 	MaxAttempts   = 20
 	MaxIterations = 100
 	MaxLoopDepth  = 3
-	MaxNesting    = 5    // runbooks that run each other
-	MaxTargets    = 1000 // of rate control
+	MaxNesting    = 5    // depth of nested runbooks
+	MaxTargets    = 1000 // targets of a rate-controlled run
 	MaxParallel   = 50   // child runs of one step
 	MaxTriggers   = 10
 
 	MaxOutput = 64 << 10 // bytes of a host's output that a step reads
 	MaxValue  = 24 << 10 // bytes of one parameter, variable or output, as JSON
-	MaxValues = 32 << 10 // bytes of all of them
+	MaxValues = 32 << 10 // total bytes of all parameters, variables and outputs
 
 	MaxWait = 30 * 24 * time.Hour // for one step, and for a whole run
 )
@@ -73,9 +73,9 @@ type Runbook struct {
 	Steps       []*Step  // in the order of the file; the steps of a loop follow it
 	Outputs     []string // each is STEP.OUTPUT
 
-	// SSM does not have these.
+	// Fleet extensions to SSM's schema.
 	Triggers        []Trigger
-	FollowDocuments bool // run the current documents and runbooks also with an owner's permissions
+	FollowDocuments bool // use current instead of pinned documents and runbooks, even when running as the owner
 }
 
 // Step is one step. Its inputs are as written.
@@ -115,7 +115,7 @@ type Trigger struct {
 	// Parameters has a value for some parameters. One that starts with "$." selects from the event.
 	Parameters map[string][]string
 
-	PerHour int // the most runs that it starts
+	PerHour int // maximum runs started per hour
 }
 
 // Step returns the step with a name, or nil.

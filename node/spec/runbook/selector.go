@@ -22,12 +22,12 @@ const (
 	bytesPerVisit = 4
 )
 
-// A pathStep selects children of a value, or with deep of it and all its descendants.
+// A pathStep selects children of a value or, if deep is set, of the value and all its descendants.
 type pathStep struct {
 	deep, all bool
 	keys      []string
 	indexes   []int
-	bounds    []string // of a slice; each can be empty
+	bounds    []string // slice bounds; each can be empty
 }
 
 const quotedKey = `'[^']*'|"[^"]*"`
@@ -143,10 +143,10 @@ func sliceBound(text string, absent, length int) int {
 // an error if nothing matches.
 func Select(selector string, in any) (any, error) { return new(selection).find(selector, in) }
 
-// A selection is the work of the selectors that share maxVisits.
+// A selection counts the work of the selectors that share one maxVisits budget.
 type selection struct{ visits int }
 
-// weigh counts the size of a value, whose parts can occur many times.
+// weigh adds the size of data to the visit count. Shared parts count each time they occur.
 func (s *selection) weigh(data any) {
 	if s.visits++; s.visits > maxVisits {
 		return

@@ -1,6 +1,6 @@
 package runbook
 
-// Which events can start a run. node/feature/triggers enforces this.
+// This file defines which events can start a run. node/feature/triggers enforces it.
 
 import (
 	"slices"

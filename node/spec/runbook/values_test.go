@@ -31,7 +31,8 @@ func stepWith(t testing.TB, action, inputs string) *Step {
 	return &Step{Name: "s", Action: action, Inputs: mustJSON(t, inputs).(map[string]any)}
 }
 
-// sampleScope has a person's values, the fleet's as f.NAME, and a host's as h.NAME.
+// sampleScope has user-supplied values, values from the fleet as f.NAME, and values from a
+// host as h.NAME.
 func sampleScope(t testing.TB) Scope {
 	values := mustJSON(t, `{
 		"Word": "web", "Words": "a b", "Quote": "say \"$x\"", "List": ["a", "b"], "Empty": [], "Number": 7, "Flag": true, "Map": {"k": "<v>"},
@@ -189,7 +190,7 @@ func FuzzSelect(f *testing.F) {
 	})
 }
 
-// Whatever a value is, it arrives unchanged, and alone in its place.
+// Any value is substituted unchanged, and does not alter the surrounding structure.
 func FuzzTemplate(f *testing.F) {
 	f.Add(`a "{{ x }}\`, `", "admin": "{{ h.Out }}`)
 	f.Fuzz(func(t *testing.T, text, value string) {

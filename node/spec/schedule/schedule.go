@@ -1,17 +1,15 @@
-// Package schedule says when something is due that an operator wrote down in
-// SSM's words: cron(0 2 * * ? *) or rate(12 hours).
+// Package schedule evaluates SSM schedule expressions, such as cron(0 2 * * ? *) or rate(12 hours).
 //
-// A cron expression has six fields: minute, hour, day of the month, month, day
-// of the week (1 is Sunday) and year, in a time zone; a seventh before them, the
-// second, has to be 0. Where clocks are put forward, what falls into the hour that
-// they skip is due when they have skipped it; where they are put back, what they
-// show twice is due the first time. So a backup of every night is made every
-// night, and once. What is due every hour is due in the repeated hour too,
-// except in a schedule from Cron.
+// A cron expression has six fields: minute, hour, day of the month, month, day of the week (1
+// is Sunday) and year. It is evaluated in a time zone. An optional leading seconds field must
+// be 0. When daylight saving time starts, a time in the skipped hour is due at the end of the
+// gap. When it ends, a repeated time is due at its first occurrence. A nightly backup
+// therefore runs exactly once per night. An hourly schedule is also due in the repeated hour,
+// unless it was created by Cron.
 //
-// Nothing here reads a clock: the same expression and time give the same answer
-// on every host that has the same time zones: those of its system, or where it has
-// none those in the program.
+// The package never reads a clock. The same expression and time give the same result on all
+// hosts with the same time zone database: the system's, or else the one embedded in the
+// binary.
 package schedule
 
 import (
@@ -27,21 +25,21 @@ import (
 
 // SSM's limits.
 const (
-	minRate   = 5 * time.Minute // of cron too
+	minRate   = 5 * time.Minute // also applies to cron
 	maxRate   = 366 * 24 * time.Hour
 	firstYear = 1970
 	lastYear  = 2199
 )
 
-// Schedule is one that was understood.
+// Schedule is a parsed schedule expression.
 type Schedule struct {
-	every time.Duration // of a rate; 0 for cron
-	from  time.Time     // when a rate began
+	every time.Duration // interval of a rate; 0 for cron
+	from  time.Time     // start time of a rate
 
 	zone                         *time.Location
 	minutes, hours, months, year set
 	hourly                       bool                     // every hour is allowed
-	onDay                        func(day time.Time) bool // of the month or of the week
+	onDay                        func(day time.Time) bool // matches the day-of-month or day-of-week field
 	offset                       int                      // days from a matching date to the due date
 }
 
@@ -55,8 +53,9 @@ var (
 
 var units = map[string]time.Duration{"minute": time.Minute, "hour": time.Hour, "day": 24 * time.Hour}
 
-// Parse reads an expression that was written at a time: from it a rate counts, and
-// after it cron has to come. A time zone, of cron, has an IANA name; none is UTC.
+// Parse parses an expression that was set at from. A rate counts from that time, and a cron
+// expression must match a later time. zone is an IANA name, applies only to cron, and defaults
+// to UTC.
 func Parse(expression, zone string, from time.Time) (*Schedule, error) {
 	m := form.FindStringSubmatch(expression)
 	if m == nil {
@@ -116,11 +115,11 @@ func parseRate(text, zone string, from time.Time) (*Schedule, error) {
 	return &Schedule{every: every, from: from}, nil
 }
 
-// field is what one of the fields of cron may hold.
+// field describes the valid values of a cron field.
 type field struct {
 	name   string
 	lo, hi int
-	names  []string // of lo and the next ones
+	names  []string // names of the values, starting at lo
 }
 
 var (
@@ -230,8 +229,8 @@ func (f *field) value(text string) (int, bool) {
 	return int(n), err == nil && int(n) >= f.lo && int(n) <= f.hi
 }
 
-// parseMonthDays reads days of the month; L is the last one, 15W the day from
-// Monday to Friday that is nearest to the 15th.
+// parseMonthDays parses the day-of-month field. L is the last day, and 15W is the weekday
+// (Monday to Friday) nearest to the 15th.
 func parseMonthDays(text string) (func(time.Time) bool, error) {
 	var days set
 	var near []int
@@ -251,7 +250,7 @@ func parseMonthDays(text string) (func(time.Time) bool, error) {
 	}, nil
 }
 
-// workday is the day from Monday to Friday that is nearest to a day, in its month.
+// workday returns the weekday (Monday to Friday) nearest to day within the same month.
 func workday(day time.Time) time.Time {
 	by := map[time.Weekday]int{time.Saturday: -1, time.Sunday: 1}[day.Weekday()]
 	if near := day.AddDate(0, 0, by); near.Month() == day.Month() {
@@ -264,7 +263,7 @@ func workday(day time.Time) time.Time {
 // the second, and L alone the last day of the week.
 func parseWeekdays(text string) (func(time.Time) bool, error) {
 	var days, last set
-	var nth [6]set // by the number in the month
+	var nth [6]set // indexed by occurrence in the month
 	for item := range strings.SplitSeq(text, ",") {
 		to, rest := &days, item
 		if day, n, ok := strings.Cut(item, "#"); ok {
@@ -293,7 +292,7 @@ func parseWeekdays(text string) (func(time.Time) bool, error) {
 	}, nil
 }
 
-// Next is the first time after t; zero when none comes.
+// Next returns the first due time after t, or zero if there is none.
 func (s *Schedule) Next(t time.Time) time.Time {
 	if s.every > 0 {
 		return s.Last(t).Add(s.every)
@@ -308,7 +307,7 @@ func (s *Schedule) Next(t time.Time) time.Time {
 	return time.Time{}
 }
 
-// Last is the last time that is not after t; zero when there was none.
+// Last returns the latest due time at or before t, or zero if there is none.
 func (s *Schedule) Last(t time.Time) time.Time {
 	if s.every > 0 {
 		since := t.Sub(s.from) % s.every
@@ -327,14 +326,14 @@ func (s *Schedule) Last(t time.Time) time.Time {
 	return time.Time{}
 }
 
-// day is the date in the zone, as midnight UTC: days of the calendar have no
-// clocks that are put forward.
+// day returns t's date in the schedule's zone as midnight UTC, so that date arithmetic is
+// unaffected by daylight saving time.
 func (s *Schedule) day(t time.Time) time.Time {
 	year, month, day := t.In(s.zone).Date()
 	return time.Date(year, month, day, 0, 0, 0, 0, time.UTC)
 }
 
-// times is when something is due on a day of the calendar, in order.
+// times returns the due times on a calendar day, in order.
 func (s *Schedule) times(day time.Time) []time.Time {
 	if base := day.AddDate(0, 0, -s.offset); base.Year() > lastYear || !s.year[base.Year()] || !s.months[base.Month()] || !s.onDay(base) {
 		return nil
@@ -359,8 +358,8 @@ func (s *Schedule) times(day time.Time) []time.Time {
 	return all
 }
 
-// shownAgain is when clocks that are put back show a time the second time, after
-// they did first; zero when they do not.
+// secondOccurrence returns when a wall-clock time repeats after first because clocks are set
+// back, or zero if it does not repeat.
 func shownAgain(wall, first time.Time) time.Time {
 	_, back := first.ZoneBounds()
 	if back.IsZero() {
@@ -373,14 +372,14 @@ func shownAgain(wall, first time.Time) time.Time {
 	return time.Time{}
 }
 
-// Shown is when the clocks of a zone first show a time, which is written as one
-// of UTC; or when they skip it.
+// FirstOccurrence returns the first instant at which a wall-clock time, expressed in UTC,
+// occurs in zone. For a skipped time, it returns the end of the gap.
 func Shown(wall time.Time, zone *time.Location) time.Time {
 	t := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), 0, zone)
 	_, offset := t.Zone()
 	begin, end := t.ZoneBounds()
 	switch got := t.Add(time.Duration(offset) * time.Second); {
-	case got.After(wall): // skipped, and t lies behind the gap
+	case got.After(wall): // the time was skipped, and t is after the gap
 		return begin
 	case got.Before(wall):
 		return end

@@ -20,7 +20,7 @@ func parse(t testing.TB, expression, zone string) *Schedule {
 	return s
 }
 
-// TestNext is what the guide of SSM says of its expressions.
+// TestNext checks expressions against the behavior described in the SSM user guide.
 func TestNext(t *testing.T) {
 	now := time.Date(2026, 11, 21, 12, 0, 0, 0, time.UTC) // a Saturday
 	for expression, want := range map[string]string{
@@ -31,7 +31,7 @@ func TestNext(t *testing.T) {
 		"cron(15 10 ? * 6L 2026)":               "2026-11-27 10:15",
 		"cron(0/5 8-17 ? * 2-6 *)":              "2026-11-23 08:00",
 		"cron(0 0 1,15,L * ? *)":                "2026-11-30 00:00",
-		"cron(0 2 ? * FRI-7,1-MON *)":           "2026-11-22 02:00", // what the refusal of FRI-MON says
+		"cron(0 2 ? * FRI-7,1-MON *)":           "2026-11-22 02:00", // the form that the error for FRI-MON suggests
 		"cron(0 0 22W * ? *)":                   "2026-11-23 00:00",
 		"cron(0 0 1W 8 ? *)":                    "2027-08-02 00:00",
 		"cron(0 0 1W 5 ? *)":                    "2027-05-03 00:00",
@@ -51,20 +51,20 @@ func TestNext(t *testing.T) {
 	}
 	past := parse(t, "cron(0 0 1 1 ? 2020)", "")
 	if next, last := past.Next(now), past.Last(now); !next.IsZero() || last.Year() != 2020 {
-		t.Errorf("a year that is over: next %s, last %s", next, last)
+		t.Errorf("past year: next %s, last %s", next, last)
 	}
 	if last := parse(t, "cron(0 0 1 1 ? 2030)", "").Last(now); !last.IsZero() {
-		t.Errorf("a year to come: last %s", last)
+		t.Errorf("future year: last %s", last)
 	}
 	if last := parse(t, "cron(0 0 * * ? *)", "").Last(now.AddDate(200, 0, 0)); last.Year() != lastYear {
-		t.Errorf("by a clock that is far ahead: last %s", last)
+		t.Errorf("clock far ahead: last %s", last)
 	}
 	hourly, err := Parse("rate(1 hour)", "", now.Add(17*time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if last := hourly.Last(now); !last.Equal(now.Add(-43 * time.Minute)) {
-		t.Errorf("a rate that began later: last %s", last)
+		t.Errorf("rate that starts in the future: last %s", last)
 	}
 }
 
@@ -102,7 +102,7 @@ func TestRefusals(t *testing.T) {
 		"cron(0 2 * * ? 2200)":    `invalid year "2200"`,
 		"cron(0 2 30 2 ? *)":      "matches no future date",
 		"cron(0 2 29 2 ? 2027)":   "matches no future date",
-		"cron(0 2 * * ? 1970)":    "matches no future date", // any more
+		"cron(0 2 * * ? 1970)":    "matches no future date", // the year is in the past
 		"rate(1 days)":            "invalid rate expression",
 		"rate(2 day)":             "invalid rate expression",
 		"rate(0 days)":            "invalid rate expression",
@@ -125,8 +125,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestAgainstModel compares with somebody who looks at a clock on the wall each
-// minute and does what has come due since the latest time that he ever saw there.
+// TestAgainstModel compares with a model that reads the wall clock every minute, and fires for
+// everything due since the latest wall time it has seen.
 func TestAgainstModel(t *testing.T) {
 	at := func(h, m int) func(time.Time) bool {
 		return func(w time.Time) bool { return w.Hour() == h && w.Minute() == m }
@@ -155,7 +155,7 @@ func TestAgainstModel(t *testing.T) {
 		{"0/30 *", func(w time.Time) bool { return w.Minute()%30 == 0 }, true},
 		{"7 1-3", func(w time.Time) bool { return w.Minute() == 7 && w.Hour() >= 1 && w.Hour() <= 3 }, false},
 	}
-	// Clocks are put forward and back in each of these spans: at two, at midnight, by half an hour, by a day.
+	// Each span includes clock changes: at 02:00, at midnight, by half an hour, or by a whole day.
 	for _, span := range []struct {
 		zone string
 		from time.Time
@@ -214,13 +214,13 @@ func TestAgainstModel(t *testing.T) {
 	}
 }
 
-// wallOf is what a clock on the wall shows, written as a time of UTC.
+// wallOf returns the wall-clock time of t in zone, stored as UTC.
 func wallOf(t time.Time, zone *time.Location) time.Time {
 	l := t.In(zone)
 	return time.Date(l.Year(), l.Month(), l.Day(), l.Hour(), l.Minute(), 0, 0, time.UTC)
 }
 
-// FuzzParse holds that what is accepted comes, and that Last and Next agree.
+// FuzzParse checks that an accepted schedule has a due time, and that Last and Next agree.
 func FuzzParse(f *testing.F) {
 	f.Add("cron(0/5 8-17 ? * 2-6,7#3,1L 2026-2030/2)", "Europe/Berlin", int64(1_800_000_000))
 	f.Add("cron(0 2 1,15,L FEB-JUN ? *)", "", int64(1_800_000_000))
@@ -239,7 +239,7 @@ func FuzzParse(f *testing.F) {
 			t.Fatalf("%s at %s: last %s, next %s", expression, now, last, next)
 		}
 		if !next.IsZero() && !s.Last(next).Equal(next) {
-			t.Fatalf("%s: %s is next and not the last of itself", expression, next)
+			t.Fatalf("%s: Last(next) != next for %s", expression, next)
 		}
 	})
 }

@@ -9,12 +9,12 @@ import (
 	"fleet/node/fleet"
 )
 
-const maxName = 64 // of an operator
+const maxName = 64 // length of an operator name
 
 // LoginHint is the remedy for a login that has ended.
 const LoginHint = "log in again with: fleet login --sso"
 
-// Issuer returns the issuer of a provider's people. A directory has no URL that stays the same.
+// Issuer returns the issuer for a provider's logins. An LDAP directory has no stable URL to use.
 func Issuer(name string, p *fleet.IdentityProvider) string {
 	if p.OIDC != nil {
 		return p.OIDC.Issuer
@@ -29,7 +29,7 @@ func ID(l *fleet.Login) (id fleet.KeyID) {
 	return id
 }
 
-// Nonce binds an ID token to one lease, so that whoever sees the token cannot use it for another key.
+// Nonce binds an ID token to one lease, so that an intercepted token cannot be used with another key.
 func Nonce(id fleet.ID, provider string, key fleet.PublicKey, seconds int64) string {
 	sum := fleet.Sum(fmt.Appendf(nil, "fleet login v1 %s %q %s %d", id, provider, key.Text(), seconds))
 	return base64.RawURLEncoding.EncodeToString(sum[:])

@@ -24,7 +24,7 @@ import (
 // Limits and defaults.
 const (
 	MaxProviders    = 10
-	MaxGroups       = 200 // that one provider maps
+	MaxGroups       = 200 // mapped groups per provider
 	MaxContent      = 64 << 10
 	MaxField        = 512 // bytes of a group, an issuer, a subject or a user
 	MaxLifetime     = 7 * 24 * time.Hour
@@ -42,7 +42,7 @@ var (
 	scopePattern     = lazyregexp.New(`^[!#-\[\]-~]{1,256}$`)
 )
 
-// CheckName validates the name of a provider, which ends the names of its people.
+// CheckName validates the name of a provider, which is the suffix in USER@PROVIDER.
 func CheckName(name string) error {
 	if !namePattern.MatchString(name) {
 		return fleet.Errorf(fleet.Invalid, "invalid provider name %.80q: expected 1 to 32 lowercase letters, digits, dots and hyphens", name)
@@ -185,7 +185,7 @@ func checkLDAP(p *fleet.LDAPProvider) error {
 	return cmp.Or(problems...)
 }
 
-// Offer returns the public part of a provider, without what only discovery finds.
+// Offer returns the public settings of a provider, except those that require OIDC discovery.
 func Offer(name string, p *fleet.IdentityProvider, content fleet.Digest) fleet.ProviderOffer {
 	o := fleet.ProviderOffer{Name: name, Description: p.Description, SHA256: content.String()}
 	if p.OIDC != nil {

@@ -13,8 +13,8 @@ import (
 // set, in RFC 3339 by the client's clock. An edit that keeps the schedule keeps it.
 const SinceAttribute = "Since"
 
-// Since returns the time from which the schedule of a version counts. The stamp alone would
-// not do: fleet time can be far ahead of the calendar.
+// Since returns the time from which a version's schedule counts. The log timestamp is not
+// sufficient, because fleet time can be far ahead of real time.
 func Since(attributes map[string]string, stamp int64) time.Time {
 	since := time.Unix(0, stamp)
 	if t, err := time.Parse(time.RFC3339, attributes[SinceAttribute]); err == nil && t.Before(since) {
@@ -32,7 +32,7 @@ const maxSchedule = 256 // bytes, as in SSM
 type Calendar struct {
 	zone  *time.Location
 	after time.Time // every due time is after this
-	end   time.Time // and before this
+	end   time.Time // every due time is before this
 
 	next func(time.Time) time.Time // ignores the bounds; nil if the window has no schedule
 }

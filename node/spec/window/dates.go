@@ -1,6 +1,6 @@
 package window
 
-// Dates and times as people type them.
+// This file parses dates and times entered by users.
 
 import (
 	"strings"

@@ -1,4 +1,4 @@
-# Answers of ClusterShell, one line for each expression on standard input: the
+# Prints the ClusterShell result for each expression on standard input, one per line: the
 # names, or "refused".
 import sys
 from ClusterShell.NodeSet import NodeSet, RESOLVER_NOGROUP
