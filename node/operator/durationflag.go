@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// ParseDurationFlag reads the positive duration that the named flag has. Empty text is 0.
+// ParseDurationFlag parses the value of the named flag as a positive duration. Empty text returns 0.
 func ParseDurationFlag(name, text string) (time.Duration, error) {
 	if text == "" {
 		return 0, nil

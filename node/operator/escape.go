@@ -57,12 +57,13 @@ func clean(s string, keep func(rune) bool) bool {
 	return true
 }
 
-// IsHostile reports whether a terminal does more with r than show it.
+// IsHostile reports whether r is a control or formatting character that is unsafe to print to
+// a terminal.
 func IsHostile(r rune) bool {
 	switch {
 	case r < 0x20, r >= 0x7f && r < 0xa0: // C0, DEL, C1
 		return true
-	case r == 0x061c, r == 0x200e, r == 0x200f, r >= 0x202a && r <= 0x202e, r >= 0x2066 && r <= 0x2069: // order of letters
+	case r == 0x061c, r == 0x200e, r == 0x200f, r >= 0x202a && r <= 0x202e, r >= 0x2066 && r <= 0x2069: // bidirectional controls
 		return true
 	case r == 0x2028, r == 0x2029: // line and paragraph separators
 		return true

@@ -97,14 +97,13 @@ func CellText(v any) string {
 		return ""
 	case string:
 		return v
-	case float64: // JSON knows no other number
+	case float64: // JSON decodes every number as float64
 		return strconv.FormatFloat(v, 'f', -1, 64)
 	}
 	return fmt.Sprint(v)
 }
 
-// CheckText accepts what travels in JSON as it is: other bytes would silently
-// become other ones.
+// CheckText rejects invalid UTF-8, which JSON encoding would silently replace, and NUL bytes.
 func CheckText(s string) error {
 	if !utf8.ValidString(s) || strings.IndexByte(s, 0) >= 0 {
 		return errors.New("not valid UTF-8, or contains a NUL byte")
@@ -128,7 +127,7 @@ func Size(bytes uint64) string {
 	return text(1<<30, "GiB")
 }
 
-// Some lists the first few of many names.
+// Some joins the first few names, and counts the rest.
 func Some(names []string) string {
 	const shown = 5
 	if len(names) > shown {
@@ -154,8 +153,7 @@ func Duration(d time.Duration) string {
 
 const DateForm = "2006-01-02 15:04:05Z07:00"
 
-// Date is an instant for people, in their own zone, which it names: tables are sent to
-// others, and read from logs.
+// Date formats a time in the local zone. It includes the zone, because tables are shared and logged.
 func Date(at fleet.Instant) string {
 	if at == 0 {
 		return ""

@@ -5,8 +5,8 @@ import (
 	"unicode"
 )
 
-// wide are the letters that terminals give two columns (East Asian Wide and
-// Fullwidth, and emoji), by blocks: finer differences cost a column at worst.
+// wide lists the characters that occupy two terminal columns (East Asian Wide and Fullwidth,
+// and emoji). It uses whole Unicode blocks, so a character's width can be off by one column.
 var wide = &unicode.RangeTable{
 	R16: []unicode.Range16{
 		{Lo: 0x1100, Hi: 0x115f, Stride: 1}, {Lo: 0x231a, Hi: 0x231b, Stride: 1}, {Lo: 0x2329, Hi: 0x232a, Stride: 1},
@@ -27,7 +27,7 @@ func runeWidth(r rune) int {
 	case r < 0x300:
 		return 1
 	case unicode.In(r, unicode.Mn, unicode.Me, unicode.Cf):
-		return 0 // on the letter before it
+		return 0 // combines with the previous character
 	case unicode.Is(wide, r):
 		return 2
 	}

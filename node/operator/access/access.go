@@ -133,8 +133,7 @@ func (g *Grantor) Add(ctx context.Context, req fleet.PutOperatorRequest, path st
 	if path == "" {
 		return g.add(ctx, req)
 	}
-	// It is written first: a key that the fleet knows and nobody has would
-	// hold the name.
+	// Write the credential first. Otherwise a failed write would leave the name registered to a lost key.
 	own := g.template
 	own.Operator = fleet.OperatorName(req.Name)
 	public, wrote, err := newCredential(path, own)
@@ -149,8 +148,8 @@ func (g *Grantor) Add(ctx context.Context, req fleet.PutOperatorRequest, path st
 	return made, err
 }
 
-// newCredential makes a key and writes it to path. One of the same operator that
-// is there already, as when this is typed twice, is used as it is.
+// newCredential generates a key and writes it to path. An existing credential for the same
+// operator is reused, so that the command is idempotent.
 func newCredential(path string, cred identity.Credential) (public fleet.PublicKey, wrote bool, err error) {
 	if _, err := os.Lstat(path); err == nil {
 		old, err := identity.LoadCredential(path)
@@ -215,7 +214,7 @@ func findOperator(ctx context.Context, api *client.Client, name string) (*fleet.
 // Remove revokes operators and their usable activations, and reports each step to
 // note. It calls removed after revoking each operator other than the caller.
 func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName, note func(string), removed func(fleet.OperatorName)) error {
-	if i := slices.Index(names, api.Operator()); i >= 0 { // last, since nothing can be asked for after it
+	if i := slices.Index(names, api.Operator()); i >= 0 { // remove the caller last, because later requests would be denied
 		names = slices.Concat(names[:i], names[i+1:], names[i:i+1])
 	}
 	for _, name := range names {
@@ -233,8 +232,7 @@ func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName,
 	return nil
 }
 
-// endTokens ends the activations that an operator made and with which hosts could still
-// join.
+// revokeActivations revokes the activations created by an operator that hosts could still use to join.
 func endTokens(ctx context.Context, api *client.Client, name fleet.OperatorName, note func(string)) error {
 	all, err := usableActivations(ctx, api, name)
 	if err != nil {
@@ -264,18 +262,18 @@ func usableActivations(ctx context.Context, api *client.Client, name fleet.Opera
 	}), err
 }
 
-// OpenCommands warns about those of a removed operator's newest commands that still run.
+// OpenCommands warns about a removed operator's recent commands that are still running.
 func OpenCommands(ctx context.Context, api *client.Client, name fleet.OperatorName) (warnings []fleet.Warning) {
 	var newest ssm.ListCommandsResult
 	err := ops.ListCommands.Call(ctx, api, ssm.ListCommandsRequest{
 		MaxResults: 50, Filters: []ssm.CommandFilter{{Key: "Operator", Value: string(name)}},
 	}, &newest)
 	if err != nil {
-		return nil // his rights have ended, which is what was asked for
+		return nil // best effort: the removal itself succeeded
 	}
 	for _, cmd := range newest.Commands {
 		if cmd.DocumentName == rendezvous.Document {
-			continue // the host ends it, as he may not have it any more
+			continue // the host closes the session of a revoked operator
 		}
 		if cmd.Status == "Pending" || cmd.Status == "InProgress" {
 			warnings = append(warnings, fleet.Warning{Message: "a command from this operator is still running: " + run.Summary(cmd), Remedy: "fleet command cancel " + cmd.CommandId})

@@ -80,7 +80,7 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 		req.Replaces = string(a.Replaces.InstanceId)
 	}
 
-	// All that can fail comes before the activation exists.
+	// Do everything that can fail before creating the activation.
 	if a.Token, err = newToken(ctx, api, o.Addresses); err != nil {
 		return nil, err
 	}
@@ -115,8 +115,8 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 	return &a, err
 }
 
-// madeBefore is the token in the token file, if its activation is what req asks
-// for and still counts: what is typed twice makes one.
+// existingToken returns the token in the token file if its activation matches req and has not
+// expired. This makes the command idempotent.
 func madeBefore(ctx context.Context, api *client.Client, o ActivationOptions, req *ssm.CreateActivationRequest, wanted identity.JoinToken) (
 	token identity.JoinToken, ok bool) {
 	text, err := bounded.ReadFile(o.TokenFile, identity.MaxJoinToken+64)
@@ -133,8 +133,8 @@ func madeBefore(ctx context.Context, api *client.Client, o ActivationOptions, re
 	})
 }
 
-// newToken makes the token but for the activation's ID: what joining hosts
-// trust, and whom they ask.
+// newToken builds a join token, without the activation ID, from the root of trust and the
+// addresses to contact.
 func newToken(ctx context.Context, api *client.Client, addresses []string) (token identity.JoinToken, _ error) {
 	var trust fleet.GetTrustResult
 	if err := ops.GetTrust.Call(ctx, api, fleet.GetTrustRequest{}, &trust); err != nil {

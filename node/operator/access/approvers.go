@@ -1,6 +1,7 @@
 package access
 
-// This file warns about approvers who cannot answer, and about roles that lose theirs.
+// This file warns about approvers who cannot approve requests, and about roles that lose their
+// approvers.
 
 import (
 	"context"
@@ -16,8 +17,9 @@ import (
 	"fleet/node/spec/sso"
 )
 
-// ReviewApprovers warns about names that stand for nobody who can answer. what names the
-// owner of the list, such as "role db-admin". It checks nothing if the caller cannot see all operators.
+// ReviewApprovers warns about approver names that match no one who can approve. what names the
+// owner of the list, such as "role db-admin". It checks nothing if the caller cannot see all
+// operators.
 func ReviewApprovers(ctx context.Context, api *client.Client, what string, a *fleet.Approvers) (warnings []fleet.Warning) {
 	if a == nil || api.Limited() {
 		return nil
@@ -52,7 +54,7 @@ func ReviewApprovers(ctx context.Context, api *client.Client, what string, a *fl
 		case isRole:
 			warn("no person holds the approving role " + role)
 		case slices.ContainsFunc(all.Operators, func(o fleet.OperatorView) bool { return string(o.Name) == name }):
-			warn("approver " + name + " is a service account, which cannot answer")
+			warn("approver " + name + " is a service account, which cannot approve requests")
 		default:
 			warn("approver " + name + " is not an operator")
 		}
@@ -63,8 +65,8 @@ func ReviewApprovers(ctx context.Context, api *client.Client, what string, a *fl
 	return warnings
 }
 
-// signOnApprovers returns the approvers that can stand for people who log in: role:NAME for each
-// mapped role, and names that end in @PROVIDER.
+// signOnApprovers returns the approver names that can match single sign-on users: role:NAME
+// for each mapped role, and the suffixes @PROVIDER.
 func signOnApprovers(ctx context.Context, api *client.Client) (roles, suffixes []string) {
 	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.ProviderType, Contents: true})
 	if err != nil { // older voters have no providers
@@ -93,15 +95,15 @@ func ReviewRunbookApprovers(ctx context.Context, api *client.Client, name string
 	return warnings
 }
 
-// ReviewRoleApprovers is ReviewApprovers for a role that is put. It also warns if the role then
-// needs fewer approvals than before, and names who can then use it without any.
+// ReviewRoleApprovers is ReviewApprovers for a role that is created or updated. It also warns
+// if the role then needs fewer approvals than before, and names the holders if it needs none.
 func ReviewRoleApprovers(ctx context.Context, api *client.Client, name string, before, after *fleet.Approvers) []fleet.Warning {
 	warnings := ReviewApprovers(ctx, api, "role "+name, after)
 	switch {
 	case before == nil:
 	case after == nil:
-		who := "whoever holds it"
-		if holders, _ := RoleHolders(ctx, api); len(holders[name]) > 0 { // the warning stands without the names
+		who := "anyone who holds it"
+		if holders, _ := RoleHolders(ctx, api); len(holders[name]) > 0 { // on error, warn without the names
 			if who = strings.Join(holders[name], ", "); api.Limited() {
 				who += " and any holders that you cannot see"
 			}
@@ -121,7 +123,7 @@ func ReviewRoleApprovers(ctx context.Context, api *client.Client, name string, b
 // StoredApprovers returns the approvers of a role, or nil if it has none or does not exist.
 func StoredApprovers(ctx context.Context, api *client.Client, name string) (*fleet.Approvers, error) {
 	role, err := FindRole(ctx, api, name)
-	if kind := fleet.KindOf(err); kind == fleet.NotFound || kind == fleet.Denied { // who cannot read it cannot change it either
+	if kind := fleet.KindOf(err); kind == fleet.NotFound || kind == fleet.Denied { // a caller who cannot read the role cannot change it either
 		return nil, nil
 	}
 	if err != nil {

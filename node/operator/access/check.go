@@ -12,7 +12,7 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// Me names the caller in a question, unless they can see an operator or lease of that name.
+// Me refers to the caller in an access check, unless they can see an operator or lease of that name.
 const Me = "me"
 
 // Question completes req with an operation in any letter case, and with the host or name
@@ -49,7 +49,7 @@ func Question(req fleet.CheckAccessRequest, operation, object string) (fleet.Che
 	return req, nil
 }
 
-// Answer is the decision on a question.
+// Answer is the result of an access check.
 type Answer struct {
 	Operator fleet.OperatorName `json:"Operator"`
 	fleet.CheckAccessResult

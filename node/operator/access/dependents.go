@@ -36,7 +36,7 @@ type Dependent struct {
 	Remedy string `json:"Remedy,omitempty"`
 }
 
-// Warning says what the removal of the operator does.
+// Warning describes the effect of removing the operator.
 func (d Dependent) Warning() fleet.Warning {
 	if d.Type == typeRoleApprover || d.Type == typeRunbookApprover {
 		return fleet.Warning{Message: fmt.Sprintf("%s is an %s %s", d.Operator, d.Type, d.Name), Remedy: d.Remedy}
@@ -44,12 +44,12 @@ func (d Dependent) Warning() fleet.Warning {
 	return fleet.Warning{Message: fmt.Sprintf("removing %s stops %s %s", d.Operator, d.Type, d.Name), Remedy: d.Remedy}
 }
 
-// leaseReplacer returns a function that gives the command for replacing a lease. A lease that was
-// approved is asked for again, because "fleet lease create" would go around the approvers.
+// leaseReplacer returns a function that returns the command for replacing a lease. An approved
+// lease must be requested again, because "fleet lease create" would bypass the approvers.
 func leaseReplacer(ctx context.Context, api *client.Client) func(name string) string {
 	requested := sync.OnceValue(func() map[string]string {
 		roles := map[string]string{}
-		leases, _ := Leases(ctx, api, fleet.DescribeLeasesRequest{}) // it is only advice
+		leases, _ := Leases(ctx, api, fleet.DescribeLeasesRequest{}) // best effort: only used for a hint
 		for _, l := range leases {
 			if l.Request != "" && len(l.Roles) > 0 {
 				roles[string(l.Name)] = l.Roles[0]
@@ -72,7 +72,7 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 	var found fleet.DescribeDependentsResult
 	err := ops.DescribeDependents.Call(ctx, api, fleet.DescribeDependentsRequest{Name: string(name)}, &found)
 	keep, owner := "to keep it", "SERVICE-ACCOUNT"
-	if fleet.KindOf(err) == fleet.NotFound { // the operator, or the operation
+	if fleet.KindOf(err) == fleet.NotFound { // unknown operator, or voters too old for this operation
 		keep, owner = "to take it over afterwards", string(api.Operator())
 		found.Dependents, err = signedBy(ctx, api, name)
 	}

@@ -32,7 +32,7 @@ func inUse(l fleet.LeaseView) bool {
 	return l.Status == fleet.LeaseActive || l.Status == fleet.LeaseSuspended
 }
 
-// FindLease returns the lease that has a name, or else the last one that had it.
+// FindLease returns the current lease with this name, or else the most recent one.
 func FindLease(ctx context.Context, api *client.Client, name string) (*fleet.LeaseView, error) {
 	if _, err := fleet.ParseOperatorName(name); err != nil { // an empty name would match all
 		return nil, operator.Usagef("%s", err)
@@ -52,7 +52,7 @@ func FindLease(ctx context.Context, api *client.Client, name string) (*fleet.Lea
 
 // SimilarLogins returns the names of the logins whose user is that of name, USER[@PROVIDER].
 func SimilarLogins(ctx context.Context, api *client.Client, name string) (names []string) {
-	all, _ := Leases(ctx, api, fleet.DescribeLeasesRequest{}) // it is only advice
+	all, _ := Leases(ctx, api, fleet.DescribeLeasesRequest{}) // best effort: only used for a hint
 	want, _, _ := strings.Cut(name, "@")
 	for _, l := range all {
 		if l.Login == nil {

@@ -37,7 +37,7 @@ func RemoveNodes(ctx context.Context, api *client.Client, nodes []fleet.NodeView
 // RenameNode renames a host and returns it with its previous name. Repeating it is not an error.
 func RenameNode(ctx context.Context, api *client.Client, host, name string) (_ *fleet.NodeView, was string, _ error) {
 	n, err := targets.One(ctx, api, host, true)
-	if fleet.KindOf(err) == fleet.NotFound { // typed twice, the first time has taken the old name away
+	if fleet.KindOf(err) == fleet.NotFound { // an earlier call may already have renamed the host
 		if renamed, again := targets.One(ctx, api, name, true); again == nil {
 			n, err = renamed, nil
 		}

@@ -56,8 +56,8 @@ func (p *Pinner) carried(reference string) ([]byte, error) {
 	return savedtext.Decode(v.Bytes())
 }
 
-// versions returns the contents that a rule allows, or will allow once it is pinned. Of
-// a pinned stored document it finds only the version in use.
+// versions returns the contents that a rule allows, or will allow once it is pinned. For a
+// pinned stored document it finds only the version in use.
 func (p *Pinner) versions(d *fleet.DocumentRule) ([][]byte, error) {
 	contents := document.BuiltinVersions(d.Name)
 	if contents == nil {
@@ -146,7 +146,7 @@ func parseParameters(list []string) (map[string][]string, error) {
 	return chosen, nil
 }
 
-// pinning is the work on one document of one rule.
+// pinning holds the state for pinning one document of one rule.
 type pinning struct {
 	*Pinner
 	role    string

@@ -1,6 +1,6 @@
 package access
 
-// This file builds rules from what people type.
+// This file builds rules from user input.
 
 import (
 	"cmp"
@@ -157,7 +157,7 @@ func (l Limits) Apply(role *fleet.AccessRole) error {
 		}
 		all = append(all, rules...)
 	}
-	// NormalizeRole explains why the limits that no rule took do not apply.
+	// NormalizeRole reports the error for limits that apply to no rule.
 	if len(all) > 0 {
 		rules, err := unused.narrow(all[0])
 		if err != nil {

@@ -51,7 +51,7 @@ func RolesUnsupported(err error) error {
 	return fleet.Errorf(fleet.Unavailable, "the voters do not support roles yet").WithHint("upgrade them: fleet upgrade --help")
 }
 
-// requireRoles tells voters without roles from a missing role, which is not an error here.
+// requireRoles fails if the voters do not support roles. A missing role is not an error here.
 func requireRoles(ctx context.Context, api *client.Client, name string) error {
 	_, err := definitions.Newest(ctx, api, fleet.RoleType, false, name)
 	return RolesUnsupported(err)

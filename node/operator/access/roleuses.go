@@ -17,8 +17,8 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// Marks stand for values that are not known until a command is sent. They are plain words,
-// so that they survive in the JSON or YAML that a step passes to a nested document.
+// Placeholders for values that are not known until a command is sent. They are plain words, so
+// that they survive in the JSON or YAML that a step passes to a nested document.
 const (
 	unknownMark = "fleetunknown_"
 	freeMark    = unknownMark + "free_" // followed by the name of the unrestricted parameter
@@ -72,7 +72,7 @@ func (p *Pinner) inspect(versions []*document.Document, allowed map[string][]str
 	return u, nil
 }
 
-// withoutStored records the stored parameters in a text, and replaces them with a mark.
+// withoutStored records the stored parameter references in text, and replaces them with a placeholder.
 func (u *uses) withoutStored(text string) string {
 	return placeholder().ReplaceAllStringFunc(text, func(match string) string {
 		name := placeholder().FindStringSubmatch(match)[2]
@@ -271,7 +271,7 @@ func (u *uses) locate(s *document.Step) (name string, parameters map[string][]st
 			return source.Info["name"], nil
 		}
 	}
-	// Parameters that cannot be read, such as a mark in place of the map, may be anything.
+	// Parameters that cannot be parsed, such as a placeholder instead of the map, may have any value.
 	inner, err := s.Document(credential)
 	if err != nil {
 		markIn(u.scripts, fmt.Sprint(s.Inputs["documentParameters"]))

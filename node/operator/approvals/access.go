@@ -54,17 +54,19 @@ func Own(ctx context.Context, api *client.Client) ([]fleet.ExecutionView, error)
 // Terms describe the lease that is asked for.
 type Terms struct {
 	Role, Reason string
-	Duration     time.Duration // from the approval
+	Duration     time.Duration // measured from the time of approval
 }
 
-// leaseName follows from the key, so that it is unique and identifies a credential as that of a request.
+// leaseName derives the name from the key, so that it is unique and identifies a credential as
+// belonging to an access request.
 func leaseName(requester fleet.OperatorName, role string, key fleet.PublicKey) fleet.OperatorName {
 	return fleet.OperatorName(fmt.Sprintf("%.57s-%.6s", string(requester)+"-"+role, key.ID().String()))
 }
 
-// RequestAccessFile saves a new credential at path, then asks for its lease. If path has the
-// credential of an equal request that waits or whose lease is active, it returns that request.
-// It replaces the credential of an ended request for the role, and no other file.
+// RequestAccessFile saves a new credential at path, then requests its lease. If path holds the
+// credential of an identical request that is pending or has an active lease, it returns that
+// request. The only file that it overwrites is the credential of a finished request for the
+// same role.
 func RequestAccessFile(ctx context.Context, api *client.Client, t Terms, path string) (id string, lease fleet.OperatorName, err error) {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		old, err := identity.LoadCredential(path)

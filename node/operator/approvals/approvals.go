@@ -26,8 +26,8 @@ func Pending(ctx context.Context, api *client.Client) ([]fleet.ExecutionView, er
 	return api.Executions(ctx, fleet.DescribeExecutionsRequest{Approvals: true}, 0)
 }
 
-// WaitingBelow returns the child runs, at any depth, that wait for an approval. id is the ID of
-// their ancestor, or its beginning.
+// WaitingBelow returns the child runs, at any depth, that are awaiting approval. id is their
+// ancestor's ID, or a prefix of it.
 func WaitingBelow(ctx context.Context, api *client.Client, id string) ([]fleet.ExecutionView, error) {
 	all, err := Pending(ctx, api)
 	parentOf := func(v *fleet.ExecutionView) string { return cmp.Or(v.Run, &fleet.RunView{}).Parent }
@@ -50,9 +50,10 @@ func WaitingBelow(ctx context.Context, api *client.Client, id string) ([]fleet.E
 
 // Request is an execution with what its approvers are asked to permit.
 type Request struct {
-	Execution fleet.ExecutionView `json:"Execution"` // Approval is nil if it has not asked for one
+	Execution fleet.ExecutionView `json:"Execution"` // Approval is nil if no approval was requested
 
-	// These are set only while it waits. Digest is the SHA-256 of the bytes of Subject, in hex.
+	// Subject and Digest are set only while approval is pending. Digest is the hex SHA-256 of the
+	// encoded Subject.
 	Subject *fleet.Subject `json:"Subject,omitempty"`
 	Digest  string         `json:"Digest,omitempty"`
 }
@@ -61,7 +62,7 @@ var idPrefix = lazyregexp.New(`^[0-9a-f]{8}(-[0-9a-f-]*)?$`)
 
 // Get returns the request of the execution whose ID is id, or starts with it.
 func Get(ctx context.Context, api *client.Client, id string) (*Request, error) {
-	const hint = "list the requests that wait with: fleet approve"
+	const hint = "list pending requests with: fleet approve"
 	if id = strings.ToLower(strings.TrimSpace(id)); !idPrefix.MatchString(id) {
 		return nil, operator.Usagef("invalid request ID %q: expected an ID, or at least its first 8 characters", id).WithHint(hint)
 	}

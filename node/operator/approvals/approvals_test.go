@@ -42,7 +42,7 @@ func FuzzParse(f *testing.F) {
 
 func TestExpiredRequestIsNotApproved(t *testing.T) {
 	v := &fleet.ExecutionView{ExecutionId: "id", Status: fleet.ExecutionCutOff, Reason: "too late", Approval: &fleet.ApprovalView{
-		Approvers: fleet.Approvers{Required: 1}, Answers: []fleet.AnswerView{{Person: "bob", Approved: true}}, // it had lapsed
+		Approvers: fleet.Approvers{Required: 1}, Answers: []fleet.AnswerView{{Person: "bob", Approved: true}}, // this approval had expired
 	}}
 	if err := Refusal(v); Approved(v) || err == nil || err.Error() != "request id ended as TimedOut: too late" {
 		t.Errorf("approved: %t, refusal: %v", Approved(v), err)

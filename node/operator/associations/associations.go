@@ -26,7 +26,7 @@ func Resolve(ctx context.Context, api *client.Client, store bind.Store, a *fleet
 	if len(a.Targets) == 0 || a.Patch == fleet.PatchInstall { // a window's errors would mislead
 		return nil, association.Check(a)
 	}
-	w := association.Rollout(a) // it shares the targets
+	w := association.Rollout(a) // w shares its targets with a
 	if notes, err = windows.ResolveWith(ctx, api, store, w); err != nil {
 		return nil, association.WithoutTask(err)
 	}
@@ -75,7 +75,7 @@ func List(ctx context.Context, api *client.Client) ([]fleet.AssociationView, err
 
 // State returns the state of one association. If there is none, the error suggests a similar name.
 func State(ctx context.Context, api *client.Client, name string) (*fleet.AssociationView, error) {
-	if err := window.CheckName(name); err != nil { // an empty one would match all
+	if err := window.CheckName(name); err != nil { // an empty name would match all
 		return nil, err
 	}
 	found, err := api.Associations(ctx, name)
@@ -96,7 +96,7 @@ func Content(ctx context.Context, api *client.Client, name string) (*fleet.Assoc
 	return contentOf(ctx, api, name, fleet.SelectNewest)
 }
 
-// Active returns the version of an association that hosts keep.
+// Active returns the version of an association that hosts currently apply.
 func Active(ctx context.Context, api *client.Client, v *fleet.AssociationView) (*fleet.Association, error) {
 	return contentOf(ctx, api, v.Name, fmt.Sprint(v.ActiveVersion))
 }

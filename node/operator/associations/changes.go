@@ -1,6 +1,7 @@
 package associations
 
-// What a change does to associations. All of it is advice: a read that fails gives no result.
+// This file predicts how a change affects associations. The results are advisory, so read
+// errors are ignored.
 
 import (
 	"context"
@@ -16,14 +17,14 @@ import (
 	"fleet/node/spec/association"
 )
 
-const searchedRollouts = 50 // for the one that passed last
+const searchedRollouts = 50 // how far back to search for the last successful rollout
 
-// Impact is what a put does to hosts.
+// Impact describes how storing an association affects hosts.
 type Impact struct {
-	Hosts   int      // how many match
-	Dropped []string // those that have the association, and no longer match
+	Hosts   int      // number of matching hosts
+	Dropped []string // hosts that have the association but no longer match
 	Repeats bool     // hosts that have applied it run it again, although it does not recur
-	Notes   []string // about hosts on which it would run untested code
+	Notes   []string // warnings about hosts that would run untested code
 }
 
 // ImpactOf predicts the effect of Put with the same arguments.
@@ -76,7 +77,7 @@ func Problems(ctx context.Context, api *client.Client) (warnings []fleet.Warning
 		if problem := StatusOf(&v).Problem; problem != "" {
 			warnings = append(warnings, fleet.Warning{
 				Message: fmt.Sprintf("association %s cannot run: %s", v.Name, problem),
-				Remedy:  "restore what it uses, put it again without that, or delete it with: fleet state rm " + v.Name,
+				Remedy:  "restore the dependency, update the association to not use it, or delete the association with: fleet state rm " + v.Name,
 			})
 		}
 	}
@@ -101,8 +102,8 @@ func MissingGrants(ctx context.Context, api *client.Client) (warnings []fleet.Wa
 	return warnings
 }
 
-// Triggers returns the parameters, documents and baselines, as NAME:VERSION, whose change started
-// the first of some rollouts, which are newest first.
+// Triggers returns the parameters, documents and baselines, as NAME:VERSION, whose change
+// triggered rollouts[0]. rollouts is sorted newest first.
 func Triggers(rollouts []fleet.ExecutionView) []string {
 	return changedUses(&rollouts[0], rollouts[1:], func(fleet.ExecutionView) bool { return true })
 }

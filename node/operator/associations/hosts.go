@@ -61,7 +61,7 @@ var worstFirst = []fleet.SyncStatus{fleet.SyncFailed, fleet.SyncUnknown, fleet.S
 
 // CurrentChanges returns what a host's last run changed or would change.
 func CurrentChanges(h *fleet.AssociationHost) string {
-	if h.Status == fleet.SyncInSync || h.Status == fleet.SyncUnknown { // they are from an earlier run
+	if h.Status == fleet.SyncInSync || h.Status == fleet.SyncUnknown { // h.Changes is from an earlier run
 		return ""
 	}
 	return h.Changes

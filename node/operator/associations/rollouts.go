@@ -26,10 +26,10 @@ const (
 	sampledHosts   = 3
 )
 
-// Rolling reports whether a rollout is open.
+// Rolling reports whether a rollout is in progress.
 func Rolling(v *fleet.AssociationView) bool { return v.Rollout != nil && !v.Rollout.Status.Final() }
 
-// Busy reports whether a rollout is open or about to start.
+// Busy reports whether a rollout is in progress or about to start.
 func Busy(v *fleet.AssociationView) bool { return v.Pending || Rolling(v) }
 
 // Passed reports whether the newest version is active, and its last rollout made it so.
@@ -42,7 +42,7 @@ func Start(ctx context.Context, api *client.Client, name string) (string, error)
 	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.AssociationType, Name: name})
 }
 
-// Progress receives what Follow waits for.
+// Progress holds the progress callbacks of Follow.
 type Progress struct {
 	Pending func(*fleet.AssociationView)      // no rollout has started
 	Rollout func(*fleet.ExecutionView, error) // as for executions.Wait

@@ -19,7 +19,7 @@ func join(parts ...string) string {
 
 func usesText(uses []string) string { return windows.Abbreviate(strings.Join(uses, ", ")) }
 
-// StartedBy names who or what started the first of some rollouts, which are newest first.
+// StartedBy returns the operator or change that started rollouts[0]. rollouts is sorted newest first.
 func StartedBy(rollouts []fleet.ExecutionView) string {
 	return cmp.Or(string(rollouts[0].StartedBy), usesText(Triggers(rollouts)), "a change")
 }
@@ -72,11 +72,11 @@ func ProblemWarnings(v *fleet.AssociationView) []fleet.Warning {
 	case v.AutomationPaused:
 		return []fleet.Warning{{Message: fmt.Sprintf("association %s is waiting: %s", v.Name, v.Problem)}}
 	case WaitsForCanaries(v):
-		return []fleet.Warning{{Message: fmt.Sprintf("association %s is waiting: %s", v.Name, v.Problem), Remedy: "the rollout starts when one is available; see: fleet node ls"}}
+		return []fleet.Warning{{Message: fmt.Sprintf("association %s is waiting: %s", v.Name, v.Problem), Remedy: "the rollout starts when a canary is available; see: fleet node ls"}}
 	}
 	return []fleet.Warning{{
 		Message: fmt.Sprintf("association %s cannot run: %s", v.Name, v.Problem),
-		Remedy:  "fix the cause, or put it again; to change only its owner: fleet state put " + v.Name + " --owner NAME",
+		Remedy:  "fix the cause, or update the association; to change only its owner: fleet state put " + v.Name + " --owner NAME",
 	}}
 }
 

@@ -22,11 +22,11 @@ import (
 
 // Matching returns the hosts that a resolved association selects, as far as the caller can read them.
 func Matching(ctx context.Context, api *client.Client, a *fleet.Association) []fleet.NodeView {
-	nodes, _ := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true}) // the result is only advice
+	nodes, _ := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true}) // best effort: the result is advisory
 	return windows.Matching(nodes, association.Rollout(a))
 }
 
-// Warnings names what is valid in an association, but is unlikely to work as intended.
+// Warnings reports settings of an association that are valid but unlikely to work as intended.
 func Warnings(ctx context.Context, api *client.Client, a *fleet.Association) (warnings []fleet.Warning) {
 	if strings.Contains(a.Script, "{{ssm") {
 		warnings = append(warnings, fleet.Warning{Message: "a script does not resolve {{ssm:NAME}}", Remedy: "use a document instead: fleet document put --help"})
@@ -77,6 +77,6 @@ func secretsOf(ctx context.Context, api *client.Client, a *fleet.Association) []
 	if err != nil {
 		return nil
 	}
-	names, _ := document.SecretsOf(d, req.Parameters) // the leader has accepted them
+	names, _ := document.SecretsOf(d, req.Parameters) // the leader already validated the parameters
 	return names
 }

@@ -43,10 +43,10 @@ func Export(ctx context.Context, api *client.Client, period fleet.AuditPeriod, t
 		if failed == nil {
 			failed = out.Flush()
 		}
-		_ = w.Close() // it has no error
+		_ = w.Close() // closing a pipe never fails
 	}()
 	report, err := Verify(r, api.Fleet())
-	_ = r.Close() // it has no error
+	_ = r.Close() // closing a pipe never fails
 	<-done
 	switch {
 	case failed != nil && !errors.Is(failed, io.ErrClosedPipe):
@@ -76,7 +76,7 @@ func ExportFile(ctx context.Context, api *client.Client, period fleet.AuditPerio
 		err = closeErr
 	}
 	if err != nil {
-		_ = os.Remove(path) // what is left does not verify
+		_ = os.Remove(path) // best effort: a leftover file fails verification
 		return nil, err
 	}
 	return report, nil

@@ -47,7 +47,7 @@ func Gaps(found *fleet.ListAuditResult) []fleet.Warning {
 	if found.MissingLines > 0 {
 		warnings = append(warnings, fleet.Warning{
 			Message: fmt.Sprintf("%s lacks %s that could match, starting with Seq %s", found.Voter, operator.Count(int(found.MissingLines), "line"), Ranges(found.Missing)),
-			Remedy:  "it copies them within a minute if another voter has them; check with: fleet audit verify",
+			Remedy:  "the voter fetches the missing lines within a minute if another voter has them; check with: fleet audit verify",
 		})
 	}
 	if found.Damaged != 0 {

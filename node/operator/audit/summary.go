@@ -14,12 +14,12 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// Ranges writes ranges of lines as a list.
+// Ranges formats ranges of audit lines as a list.
 func Ranges(all []fleet.AuditRange) string {
 	return strings.Join(operator.Map(all, fleet.AuditRange.String), ", ")
 }
 
-// Date writes the time of a line in the local zone.
+// Date formats the timestamp of an audit line in the local zone.
 func Date(text string) string {
 	t, err := time.Parse(fleet.AuditTimeLayout, text)
 	if err != nil {
@@ -109,7 +109,7 @@ func changes(r *fleet.AuditRecord) (parts []string) {
 			parts = append(parts, prefix+operator.CutWidth(text, 100))
 		}
 	}
-	if req.Action != "" { // of an execution
+	if req.Action != "" { // a signal to an execution
 		add("", strings.TrimSpace(strings.ToLower(req.Action)+" "+req.Name))
 	}
 	if req.Service {

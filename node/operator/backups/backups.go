@@ -32,8 +32,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// maxGuess bounds what a backup may ask for one try of a passphrase, as a power of
-// two: 1 GiB of memory. Who made it would otherwise choose.
+// maxWorkFactor caps the scrypt work factor (log2) at 1 GiB of memory. Without a cap, the
+// backup file would control the cost.
 const maxGuess = 20
 
 // maxKeyFile bounds the files that name recipients and identities, in bytes.
@@ -61,7 +61,7 @@ func GenerateKey(path string, now time.Time) (recipient string, created bool, _ 
 	return key.Recipient().String(), true, nil
 }
 
-// recipientOf is the public half of a key that is there already.
+// recipientOf returns the public key for an existing key file.
 func recipientOf(path string) (string, error) {
 	b, err := bounded.ReadFile(path, maxKeyFile)
 	if err != nil {
@@ -124,16 +124,16 @@ type Info struct {
 	Size       int64              `json:"Size"`
 	FleetId    fleet.ID           `json:"FleetId"`
 	FleetName  string             `json:"FleetName"`
-	Operator   fleet.OperatorName `json:"Operator"`        // whose key signed it
-	Voter      string             `json:"Voter,omitempty"` // who made it by that operator's schedule, and signed it with its own key
-	KnownKey   bool               `json:"KnownKey"`        // whether that key is an operator's or a voter's of the state itself
-	Made       fleet.Instant      `json:"Made"`            // by the clock of who signed it
-	LastChange fleet.Instant      `json:"LastChange"`      // by the fleet's time
+	Operator   fleet.OperatorName `json:"Operator"`        // the signer, or the operator of the backup schedule
+	Voter      string             `json:"Voter,omitempty"` // for a scheduled backup, the voter that created and signed it
+	KnownKey   bool               `json:"KnownKey"`        // the signing key belongs to an operator or voter in the backed-up state
+	Made       fleet.Instant      `json:"Made"`            // by the signer's clock
+	LastChange fleet.Instant      `json:"LastChange"`      // in fleet time
 	LogIndex   uint64             `json:"LogIndex"`
 	Trust      uint32             `json:"Trust"`
 	Epoch      uint32             `json:"Epoch"`
 	Voters     []string           `json:"Voters"`
-	Keys       string             `json:"Keys,omitempty"` // the host whose private keys are in it
+	Keys       string             `json:"Keys,omitempty"` // the host whose private keys are included
 	Hosts      int                `json:"Hosts"`
 	Operators  int                `json:"Operators"`
 	Targets    int                `json:"Targets"`
@@ -209,7 +209,7 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 	return info, nil
 }
 
-// Extras is what a backup holds only on request.
+// Extras selects the optional contents of a backup.
 type Extras struct {
 	Keys  map[string][]byte // a voter's private keys, from enrol.Kept
 	Audit bool
@@ -242,8 +242,7 @@ func Create(ctx context.Context, api *client.Client, cred identity.Credential, p
 	return info, err
 }
 
-// write writes a whole backup or none: what lies under its name is
-// complete and on disk.
+// write creates a backup atomically: once path exists, the file is complete and synced to disk.
 func write(path string, cred identity.Credential, state io.Reader, keys map[string][]byte, audit backup.AuditSource,
 	recipients []age.Recipient, now time.Time) (_ *backup.Backup, err error) {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.partial") // 0600
@@ -280,9 +279,9 @@ func write(path string, cred identity.Credential, state io.Reader, keys map[stri
 	return b, intoPlace(f.Name(), path)
 }
 
-// intoPlace gives a file its name, which nothing has yet, for good. A link fails
-// where the name exists by now; a rename would replace it, and is for file systems
-// without links, such as those of sticks.
+// renameNoReplace durably moves a file to path, which must not exist. It uses a hard link,
+// which fails if path has been created meanwhile. On file systems without hard links, as on
+// USB drives, it falls back to a rename.
 func intoPlace(made, path string) error {
 	err := os.Link(made, path)
 	if err == nil {
@@ -293,7 +292,7 @@ func intoPlace(made, path string) error {
 	if err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}
-	if err := private.SyncDir(filepath.Dir(path)); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems cannot
+	if err := private.SyncDir(filepath.Dir(path)); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems cannot fsync a directory
 		return fmt.Errorf("write the backup: %w", err)
 	}
 	return nil

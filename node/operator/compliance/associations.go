@@ -1,6 +1,6 @@
 package compliance
 
-// Associations as rules.
+// This file presents associations as compliance rules.
 
 import (
 	"cmp"
@@ -23,13 +23,14 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// Associations returns a standing for each association that the caller may read, now or on
-// the past day at. A voter of an older release has none.
+// Associations returns a Standing for each association that the caller may read, now or on the
+// past day at. A voter of an older release has none.
 func Associations(ctx context.Context, api *client.Client, at string) ([]*Standing, error) {
 	return associationStandings(ctx, api, at, "")
 }
 
-// AssociationsOf returns the present standings with the verdicts of one host, or of all if host is empty.
+// AssociationsOf returns the current association results for one host, or for all hosts if
+// host is empty.
 func AssociationsOf(ctx context.Context, api *client.Client, host fleet.NodeID) ([]*Standing, error) {
 	return associationStandings(ctx, api, "", host)
 }
@@ -103,7 +104,7 @@ func associationStanding(v *fleet.AssociationView, hosts []fleet.AssociationHost
 	return s
 }
 
-// obstacles explains why hosts do not keep the newest version of an association.
+// obstacles explains why hosts are not applying the newest version of an association.
 func obstacles(v *fleet.AssociationView) []string {
 	switch r := v.Rollout; {
 	case v.Problem != "":
@@ -144,8 +145,8 @@ func associationVerdict(h *fleet.AssociationHost) Verdict {
 	return v
 }
 
-// pastHosts returns what hosts reported by the end of a day. A host of that day which should
-// keep an association now, but had not reported it, is unknown.
+// pastHosts returns the association statuses that hosts had reported by the end of a day. A
+// host that existed on that day and is targeted now, but had not reported, has unknown status.
 func pastHosts(ctx context.Context, api *client.Client, at string, present []fleet.AssociationHost) (hosts []fleet.AssociationHost, _ error) {
 	const sql = "SELECT node, node_id, Name, Version, Status, Reason, Changes, Corrections FROM association"
 	day, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: sql + " LIMIT 1", At: at, ListNodes: true})

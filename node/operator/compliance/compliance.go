@@ -31,8 +31,8 @@ type Verdict struct {
 	Captured time.Time        `json:"Captured,omitzero"`
 	Rows     []map[string]any `json:"Rows,omitempty"` // the offending rows
 
-	Sync fleet.SyncStatus     `json:"-"` // of an association
-	Scan *events.PatchSummary `json:"-"` // of the patch rule, if the host was scanned
+	Sync fleet.SyncStatus     `json:"-"` // set for an association
+	Scan *events.PatchSummary `json:"-"` // set for the patch rule, if the host was scanned
 }
 
 // Standing is the result of one rule for the fleet.
@@ -50,7 +50,7 @@ type Standing struct {
 
 	Version  uint32    `json:"-"` // 0 for a built-in rule
 	Query    string    `json:"-"`
-	Document string    `json:"-"` // of an association
+	Document string    `json:"-"` // set for an association
 	Hosts    []Verdict `json:"-"`
 }
 
@@ -81,7 +81,7 @@ func (s *Standing) fail(ctx context.Context, api *client.Client, at string, caus
 	return err
 }
 
-// queriedNodes lists the hosts of a day, on a voter of any release.
+// queriedNodes lists the hosts that existed on the day at. It works with voters of any release.
 func queriedNodes(ctx context.Context, api *client.Client, at string) (nodes []fleet.QueriedNode, err error) {
 	a, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT node_id, node FROM node ORDER BY 2, 1", At: at, MaxRows: 100_000})
 	for _, row := range query.Texts(a) {
@@ -129,7 +129,7 @@ type findings struct {
 	rows map[foundHost][]map[string]any
 }
 
-// foundHost is a host as a row names it. The ID is empty unless the rule selects node_id.
+// foundHost identifies the host in a result row. The ID is empty unless the rule selects node_id.
 type foundHost struct{ id, name string }
 
 func runRule(ctx context.Context, api *client.Client, at string, req fleet.QueryInventoryRequest) (*findings, error) {
@@ -145,7 +145,7 @@ func runRule(ctx context.Context, api *client.Client, at string, req fleet.Query
 	switch {
 	case name < 0:
 		return nil, fleet.Errorf(fleet.Invalid, "the query must return a column named node").WithHint("SELECT node, ... FROM ...")
-	case f.More: // the hosts of the rest would count as compliant
+	case f.More: // hosts in the truncated rows would count as compliant
 		return nil, fleet.Errorf(fleet.Invalid, "the query returns more than %d rows: use SELECT DISTINCT node to list each host once", len(f.Rows))
 	case f.NoData, f.Hosts == 0 && req.At != "":
 		return nil, fleet.Errorf(fleet.Invalid, "no data for %s: the history starts later", req.At)
@@ -214,7 +214,7 @@ func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (host
 	if err := separateNamesakes(ctx, api, at, sql, named); err != nil {
 		return nil, nil, err
 	}
-	var others []Verdict // removed hosts, or names that the query made up
+	var others []Verdict // removed hosts, or names in the result that match no host
 	for found, rows := range f.rows {
 		matches := named[cmp.Or(found.id, strings.ToLower(found.name))]
 		if len(matches) == 0 {
@@ -328,7 +328,7 @@ func PatchVerdict(h *patching.Host) Verdict {
 			InstalledOther: r.Counts[patch.InstalledOther], InstalledRejected: r.Counts[patch.InstalledRejects], PendingReboot: r.Counts[patch.PendingReboot],
 		}
 	}
-	if r.Legacy() && v.Status == patching.Compliant { // it never checked its evidence
+	if r.Legacy() && v.Status == patching.Compliant { // legacy scans did not validate their data
 		v.Status = patching.Unknown
 	}
 	for _, one := range patching.Offending(r) {

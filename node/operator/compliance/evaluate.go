@@ -97,7 +97,8 @@ func (s *Standing) Association() string {
 var WorstFirst = []string{patching.NonCompliant, patching.Unknown, patching.Compliant}
 
 // ByHost returns the worst status of each host that has a verdict. While a rule cannot be
-// evaluated, no host is compliant. A host that a query made up has its name as the key.
+// evaluated, no host is compliant. A name in a query result that matches no host is used as
+// its own key.
 func ByHost(list []*Standing) map[fleet.NodeID]string {
 	best := patching.Compliant
 	if slices.ContainsFunc(list, func(s *Standing) bool { return s.Problem != "" }) {

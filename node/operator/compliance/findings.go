@@ -1,6 +1,6 @@
 package compliance
 
-// Verdicts as findings.
+// This file exports verdicts as Security Hub findings.
 
 import (
 	"time"

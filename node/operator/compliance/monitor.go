@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// ageing is the longest time between evaluations. Hosts go offline without a report.
+	// maxInterval is the longest time between evaluations. It is needed because a host that goes
+	// offline sends no report to trigger one.
 	ageing = 5 * time.Minute
 
 	// restFactor limits the share of its time that the leader spends on evaluations.
@@ -134,9 +135,9 @@ func (m *Monitor) standings(ctx context.Context, v state.View, hadPatches bool, 
 type round struct {
 	*Monitor
 	view     state.View
-	reported map[fleet.NodeID]int64               // of each enrolled host, before any query
-	recorded map[string]map[fleet.NodeID]recorded // of the rules that are not compared yet
-	room     int                                  // for new findings; negative if some were left out
+	reported map[fleet.NodeID]int64               // report time of each enrolled host, read before any query
+	recorded map[string]map[fleet.NodeID]recorded // committed findings of the rules not yet compared
+	room     int                                  // capacity left for new findings; negative if some were dropped
 }
 
 func (m *Monitor) newRound() *round {
@@ -211,7 +212,7 @@ func (r *round) compare(s *Standing) (metrics.RuleCount, *transitions) {
 			continue
 		}
 		switch {
-		case !enrolled: // a name that the query made up
+		case !enrolled: // the query returned a name that matches no host
 		case reported == 0 && v.Reason != "": // a rule that requires a package also finds hosts before their first report
 		case f.Status == events.Compliant && !old.status.Violated():
 		case f.Status == old.status && digest(f) == old.digest:

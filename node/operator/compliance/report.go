@@ -14,7 +14,7 @@ import (
 type Report struct {
 	Rules []*Standing `json:"Rules"` // the most severe first
 
-	Hosts   []string            `json:"-"` // that break a rule, sorted
+	Hosts   []string            `json:"-"` // sorted names of the hosts that violate a rule
 	Broken  map[string][]string `json:"-"` // rules by host name
 	Failed  bool                `json:"-"` // some rule could not be evaluated
 	Unknown bool                `json:"-"` // some host's result is unknown

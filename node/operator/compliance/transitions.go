@@ -1,7 +1,8 @@
 package compliance
 
-// The conditions that record findings. A rule and host have one from their first violation
-// until the rule no longer applies to the host, so compliant fleets store and report nothing.
+// Findings are recorded as conditions. A rule and host pair has a condition from its first
+// violation until the rule no longer applies to the host, so compliant fleets store and report
+// nothing.
 
 import (
 	"encoding/json"
@@ -31,8 +32,8 @@ const (
 type recorded struct {
 	status   events.Status
 	severity string
-	digest   string // of what makes a violation worth reporting again
-	reported int64  // the host's report that it is based on, or a later one
+	digest   string // hash of the details whose change triggers a new report
+	reported int64  // time of the host report that the finding is based on, or of a later one
 }
 
 func (r recorded) String() string {
@@ -45,7 +46,7 @@ func recordedFindings(v state.View) (all map[string]map[fleet.NodeID]recorded, c
 	for _, c := range v.Conditions(conditionPrefix) {
 		host, rule, _ := strings.Cut(strings.TrimPrefix(c.Key, conditionPrefix), "/")
 		var r recorded
-		_, _ = fmt.Sscan(c.Value, &r.status, &r.severity, &r.digest, &r.reported) // what is missing counts as a change
+		_, _ = fmt.Sscan(c.Value, &r.status, &r.severity, &r.digest, &r.reported) // a missing field counts as a change
 		if all[rule] == nil {
 			all[rule] = map[fleet.NodeID]recorded{}
 		}
@@ -55,7 +56,7 @@ func recordedFindings(v state.View) (all map[string]map[fleet.NodeID]recorded, c
 	return all, count
 }
 
-// digest ignores what changes with every scan or installation.
+// digest hashes a finding, excluding the fields that change with every scan or installation.
 func digest(f *events.Finding) string {
 	var patches []any
 	if p := f.Patches; p != nil {
@@ -66,14 +67,14 @@ func digest(f *events.Finding) string {
 
 // transitions groups the hosts that have the same change.
 type transitions struct {
-	groups [][]entry.Note // the first note of each has the line
-	open   map[string]int // by line; the group that takes the next host
+	groups [][]entry.Note // each group's first note carries the audit line
+	open   map[string]int // index of the group being filled, by audit line
 }
 
 // add records a change. An empty value ends the condition.
 func (t *transitions) add(h fleet.AuditHost, f *events.Finding, previous events.Status, value string) {
 	line := f.Activity(previous)
-	key, _ := json.Marshal(line) // it has only strings
+	key, _ := json.Marshal(line) // cannot fail: the line has only strings
 	note := entry.Note{Condition: conditionPrefix + string(h.ID) + "/" + f.Rule, Value: value}
 	if i, ok := t.open[string(key)]; ok && len(t.groups[i]) < entry.MaxLineHosts {
 		t.groups[i][0].Hosts = append(t.groups[i][0].Hosts, h)

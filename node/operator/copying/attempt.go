@@ -27,8 +27,8 @@ import (
 const (
 	offlineEvery  = 3 * time.Second
 	cancelTimeout = 5 * time.Second
-	drainTimeout  = 10 * time.Second // for what a host sent before its result
-	voterPatience = 5 * time.Minute  // without an answer from any voter
+	drainTimeout  = 10 * time.Second // time to read the data that a host sent before its result
+	voterPatience = 5 * time.Minute  // how long to wait while no voter responds
 )
 
 // attempt is one command of a copy.
@@ -40,7 +40,7 @@ type attempt struct {
 	// connected uses the connection to an attached host, and closes it.
 	connected func(ctx context.Context, h *Host, conn net.Conn)
 
-	// finished is called with the lock, once for each host.
+	// finished is called once for each host, with the lock held.
 	finished func(h *Host, result *fleet.InvocationEvent)
 
 	id      fleet.CommandID
@@ -79,7 +79,7 @@ func (a *attempt) run(ctx context.Context) error {
 	}
 	abandoned, err := a.wait(ctx)
 	if abandoned || err != nil {
-		// A host that returns must not change its files after it was reported as failed.
+		// A host that comes back online must not change its files after it was reported as failed.
 		cancelling, stop := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
 		if err := run.Cancel(cancelling, a.api, a.id, nil); err != nil {
 			a.locked(func() {
@@ -131,7 +131,7 @@ func (a *attempt) connect(ctx context.Context, v rendezvous.Visit, h *Host) net.
 	for {
 		conn, err := (&sessions.Options{Dial: a.Dial, Now: a.Now}).Connect(ctx, a.api, &h.node)
 		if err == nil {
-			stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // ends Enter
+			stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks Enter
 			if err = v.Knock(conn); err == nil {
 				_, err = v.Enter(conn)
 			}

@@ -12,7 +12,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// collect copies files of the hosts to a local folder for each.
+// collect copies files from the hosts into one local folder per host.
 func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 	if err := os.MkdirAll(c.Destination, 0o777); err != nil {
 		return err

@@ -22,7 +22,7 @@ import (
 // them. Only tests change it.
 var maxAttached = 32
 
-// maxStalls is how many commands in a row may finish no host.
+// maxStalls is the limit on consecutive attempts in which no host finishes.
 const maxStalls = 2
 
 // Options describes a copy.
@@ -50,9 +50,9 @@ const (
 
 // Result is the outcome of a copy.
 type Result struct {
-	Files    int      `json:"Files"` // of the source, or of all hosts when collecting
+	Files    int      `json:"Files"` // files in the source, or from all hosts when collecting
 	Size     int64    `json:"Size"`
-	Sent     int64    `json:"Sent"` // bytes, by the client
+	Sent     int64    `json:"Sent"` // bytes sent by the client
 	Commands []string `json:"Commands"`
 	Hosts    []*Host  `json:"Hosts"`
 	Notes    []string `json:"Notes,omitempty"`
@@ -66,7 +66,7 @@ type Host struct {
 	Reason      string           `json:"Reason,omitempty"`
 	Changed     int              `json:"Changed"`               // files, folders and links
 	Received    int64            `json:"Received"`              // bytes
-	From        map[string]int64 `json:"From,omitempty"`        // the same by sender: a host or "client"
+	From        map[string]int64 `json:"From,omitempty"`        // bytes received per sender: a host or "client"
 	Corrupt     []string         `json:"Corrupt,omitempty"`     // senders whose data this host rejected
 	Unreachable []string         `json:"Unreachable,omitempty"` // senders that it could not connect to
 

@@ -47,7 +47,7 @@ func (c *Copy) distribute(ctx context.Context, nodes []fleet.NodeView) error {
 
 // record adds the result of one attempt to a host.
 func (c *Copy) record(h *Host, result *fleet.InvocationEvent) {
-	if h.Status != "" { // it only served its site
+	if h.Status != "" { // the host had already finished, and only served data to its site
 		return
 	}
 	var report transfer.Report

@@ -35,40 +35,40 @@ func Connect(ctx context.Context, dir Dir, name string) (*client.Client, error) 
 	return Open(ctx, cred, which.Path, client.Options{}, func(string) {})
 }
 
-// Open opens a client with pinned trust and saves the voters' addresses in the
-// credential file at path, unless path is empty. note is told if saving fails.
+// Open opens a client with pinned trust and saves the voters' addresses in the credential file
+// at path, unless path is empty. It calls note if saving fails.
 func Open(ctx context.Context, cred identity.Credential, path string, opts client.Options, note func(string)) (*client.Client, error) {
 	PinTrust(&opts, path, note)
 	api, err := client.Open(ctx, cred, opts)
 	if err == nil && path != "" {
 		quorum := api.Quorum()
 		if at := api.Address(); len(opts.Addresses) > 0 && !slices.Contains(quorum, at) {
-			quorum = append(quorum, at) // the voters may be at others, or those not lead here
+			quorum = append(quorum, at) // the advertised addresses may be unreachable from here
 		}
 		remember(path, cred, quorum, note)
 	}
 	return api, err
 }
 
-// trustFile is where the newest trust.json is kept that was seen with a credential.
+// trustFile returns the path that stores the newest trust.json seen with a credential.
 func trustFile(credential string) string {
 	dir, name := filepath.Split(credential)
 	return filepath.Join(dir, "."+name+".trust")
 }
 
-// PinTrust makes opts verify hosts against the newest trust.json seen with the
-// credential file, and save newer ones. note is told if saving fails.
+// PinTrust makes opts verify hosts against the newest trust.json seen with the credential
+// file, and save newer ones. It calls note if saving fails.
 func PinTrust(opts *client.Options, credential string, note func(string)) {
-	if credential == "" { // what was seen is kept nowhere, and counts for this connection
+	if credential == "" { // no file: trust is pinned for this connection only
 		opts.KeepTrust = func(fleet.PublicKey, *identity.Trust) {}
 		return
 	}
 	file := trustFile(credential)
-	opts.SeenTrust, _ = os.ReadFile(file) // without one, the first host shows it
+	opts.SeenTrust, _ = os.ReadFile(file) // if missing, the first host contacted supplies it
 	opts.KeepTrust = func(root fleet.PublicKey, t *identity.Trust) {
 		err := identity.SaveSeenTrust(file, root, t)
 		if err == nil || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrNotExist) {
-			return // as in remember; beside /dev/fd/3 there is no place for a file
+			return // best effort, as in saveAddresses; the credential may also be a path like /dev/fd/3
 		}
 		note("cannot save the fleet's trusted voters: " + err.Error())
 	}
@@ -77,13 +77,12 @@ func PinTrust(opts *client.Options, credential string, note func(string)) {
 // maxRemembered is how many addresses a credential keeps: two quorums of five.
 const maxRemembered = 10
 
-// remember keeps where the voters answer in the credential, so that it still
-// leads to the fleet when the hosts that it began with are gone. What it held
-// stays, after the new: a host that lies about the quorum must not be able to
-// leave only itself.
+// saveAddresses stores the voters' current addresses in the credential, so that it keeps
+// working after the original voters are replaced. The old addresses are kept after the new
+// ones, so that a host that lies about the quorum cannot make itself the only contact.
 func remember(path string, cred identity.Credential, quorum []string, note func(string)) {
 	all := MergeAddresses(quorum, cred.Addresses)
-	// The order of the voters changes from answer to answer and means nothing.
+	// Ignore the order of the voters, which varies between responses.
 	known := len(quorum) <= len(cred.Addresses) &&
 		slices.Equal(slices.Sorted(slices.Values(quorum)), slices.Sorted(slices.Values(cred.Addresses[:len(quorum)])))
 	if known {
@@ -92,7 +91,7 @@ func remember(path string, cred identity.Credential, quorum []string, note func(
 	cred.Addresses = all
 	err := identity.SaveCredential(path, cred)
 	if err == nil || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
-		return // it is a help for later, and the file may be read-only on purpose
+		return // best effort: the file may be read-only on purpose
 	}
 	note("cannot save the voters' addresses: " + err.Error())
 }
@@ -127,8 +126,8 @@ func (d Dir) Explain(ctx context.Context, local *client.Local, err error) error 
 	if localErr != nil || fleet.CheckName(status.FleetName) != nil {
 		return err
 	}
-	// What the agent passes on came from others: only a name that is one is
-	// put into a command that somebody will type.
+	// Names from the agent are untrusted input. Validate them before suggesting a command that
+	// contains one.
 	host := "HOST"
 	if nodes, localErr := local.Nodes(ctx); localErr == nil {
 		var voters []string

@@ -43,16 +43,16 @@ func DefaultDir(configHome, home string) Dir {
 // Path returns the path of a file in the directory.
 func (d Dir) Path(name string) string { return filepath.Join(string(d), name) }
 
-// contextFile holds the name of the current context. It begins with a dot, so
-// that it is no credential.
+// contextFile holds the name of the current context. The leading dot keeps it from being
+// listed as a credential.
 const contextFile = ".context"
 
-// contextFileVersion is the version of its format.
+// contextFileVersion is the format version of contextFile.
 const contextFileVersion = 1
 
 const maxContextFile = 4 << 10
 
-// contextPattern leaves out hidden files and what editors leave behind (name~).
+// contextPattern matches context names. It excludes hidden files and editor backups (name~).
 var contextPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,63}$`) })
 
 // CheckName validates the name of a context.
@@ -92,7 +92,7 @@ func parseContext(b []byte) (string, error) {
 	return c.Current, nil
 }
 
-// current is the name of the current context; "" when none was chosen.
+// current returns the name of the current context, or "" if none is selected.
 func (d Dir) current() (string, error) {
 	path := d.Path(contextFile)
 	b, err := bounded.ReadFile(path, maxContextFile)
@@ -110,7 +110,7 @@ func (d Dir) current() (string, error) {
 	return name, nil
 }
 
-// setCurrent remembers the current context; "" forgets it.
+// setCurrent saves the name of the current context; "" clears it.
 func (d Dir) setCurrent(name string) error {
 	path := d.Path(contextFile)
 	if name == "" {
@@ -191,7 +191,7 @@ func (d Dir) Delete(name string) error {
 	if err := os.Remove(d.Path(name)); err != nil {
 		return fmt.Errorf("delete the credential: %w", err)
 	}
-	_ = os.WriteFile(d.Path(deletedPrefix+name), nil, 0o600) // without it the second time is an error
+	_ = os.WriteFile(d.Path(deletedPrefix+name), nil, 0o600) // best effort: the marker only makes a repeated delete succeed
 	if !login {
 		if err := d.Forget(name); err != nil {
 			return err
@@ -216,13 +216,14 @@ func (d Dir) Deleted(name string) bool {
 // Choice is a selected credential.
 type Choice struct {
 	Path   string
-	Name   string // of the context; "" when a file was named
+	Name   string // context name; "" if a file was specified
 	Reason string // why it was selected
 	Text   string // the credential itself, if there is no Path
 }
 
-// File selects a credential file. reason is the flag or variable that named it. A name that
-// leads to no file may be a mangled credential, so errors omit it unless it is clearly a path.
+// File selects a credential file. reason is the flag or variable that specified it. A path
+// that does not exist may be a mangled credential, so errors omit it unless it is clearly a
+// path.
 func File(path, reason string) (Choice, error) {
 	_, err := os.Stat(path)
 	failed, ok := errors.AsType[*fs.PathError](err)
@@ -279,7 +280,7 @@ func (d Dir) Choose(name, reason string) (Choice, error) {
 			return Choice{}, refused.WithHint("did you mean %s? Available contexts: %s", s, strings.Join(found, ", "))
 		}
 		return Choice{}, refused.WithHint("available contexts: %s", strings.Join(found, ", "))
-	case name != "": // who names a fleet does not mean this host's
+	case name != "": // not ErrNone, because Explain would suggest the local agent's fleet
 		return Choice{}, fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: %s contains no credentials", name, d).WithHint(credentialHint)
 	case len(found) == 0:
 		return Choice{}, noCredential("no operator credential in %s", d)
@@ -378,7 +379,7 @@ func (d Dir) FirstTime(what string) bool {
 	if err != nil {
 		return !errors.Is(err, fs.ErrExist)
 	}
-	_ = f.Close() // it is empty
+	_ = f.Close() // nothing was written
 	return true
 }
 
@@ -400,7 +401,7 @@ func (d Dir) ChangedTargets(api *client.Client, used []fleet.TargetView) (notes 
 			if err == nil && t.Operator != api.Operator() {
 				notes = append(notes, TargetChange(t))
 			}
-			_ = os.WriteFile(path, []byte(now), 0o600) // without it nothing is said the next time either
+			_ = os.WriteFile(path, []byte(now), 0o600) // best effort: on failure, the next change may go unreported
 		}
 	}
 	return notes

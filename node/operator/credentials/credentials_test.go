@@ -43,7 +43,7 @@ func FuzzParseContext(f *testing.F) {
 	})
 }
 
-// What is beside the credentials is none.
+// Other files in the credential directory are not listed as contexts.
 func TestContextsAreCredentialsOnly(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "sub"), 0o700); err != nil {
@@ -76,7 +76,7 @@ func TestRemember(t *testing.T) {
 	}{
 		{nil, "10.0.0.1:1 10.0.0.2:1"},
 		{[]string{"10.0.0.2:1", "10.0.0.1:1"}, "10.0.0.1:1 10.0.0.2:1"},
-		{[]string{"10.9.9.9:1"}, "10.9.9.9:1 10.0.0.1:1 10.0.0.2:1"}, // one that would leave only itself
+		{[]string{"10.9.9.9:1"}, "10.9.9.9:1 10.0.0.1:1 10.0.0.2:1"}, // a host that claims to be the only voter
 		{[]string{"10.0.0.2:1", "10.0.0.3:1"}, "10.0.0.2:1 10.0.0.3:1 10.9.9.9:1 10.0.0.1:1"},
 		{[]string{"10.0.1.1:1", "10.0.1.2:1", "10.0.1.3:1", "10.0.1.4:1", "10.0.1.5:1"},
 			"10.0.1.1:1 10.0.1.2:1 10.0.1.3:1 10.0.1.4:1 10.0.1.5:1 10.0.0.2:1 10.0.0.3:1 10.9.9.9:1 10.0.0.1:1"},

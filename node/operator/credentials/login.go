@@ -20,12 +20,12 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// loginPause is between two looks whether the fleet knows the key.
+// loginPollInterval is the time between checks of whether the fleet accepts the key.
 const loginPause = 2 * time.Second
 
-// pendingPrefix begins the name of the file that holds a key which the fleet
-// does not know yet; the fleet's ID follows. The same key is used when login
-// is repeated, so that what somebody was told to add stays right.
+// pendingPrefix, followed by the fleet ID, names the file that holds a key which has not been
+// added to the fleet yet. A repeated login reuses that key, so that the command already sent
+// to an administrator stays valid.
 const pendingPrefix = ".login-"
 
 // Login adds a credential to a directory. The steps are Find and Begin for a new
@@ -33,7 +33,7 @@ const pendingPrefix = ".login-"
 type Login struct {
 	Dir     Dir
 	Context string             // a name that passes CheckName; "" is the fleet's name
-	Dial    transport.DialFunc // nil is the system's
+	Dial    transport.DialFunc // nil selects the default dialer
 	Now     func() time.Time
 
 	// SSO is set for single sign-on, which replaces an earlier login. Its steps are Recall or
@@ -55,14 +55,14 @@ type LoginResult struct {
 	FleetName string             `json:"FleetName"`
 	Operator  fleet.OperatorName `json:"Operator"`
 	PublicKey string             `json:"PublicKey"`
-	Known     bool               `json:"Known"`             // the fleet knows the key
-	Command   string             `json:"Command,omitempty"` // what lets it in
+	Known     bool               `json:"Known"`             // the fleet accepts the key
+	Command   string             `json:"Command,omitempty"` // the command that adds the key
 	Context   string             `json:"Context,omitempty"`
 	File      string             `json:"File,omitempty"`
 	May       []string           `json:"May,omitempty"`
 	Roles     []string           `json:"Roles,omitempty"`
-	Parent    fleet.OperatorName `json:"Parent,omitempty"` // of a lease
-	Until     fleet.Instant      `json:"Until,omitempty"`  // of a lease
+	Parent    fleet.OperatorName `json:"Parent,omitempty"` // set for a lease
+	Until     fleet.Instant      `json:"Until,omitempty"`  // set for a lease
 	Login     *fleet.Login       `json:"Login,omitempty"`  // after single sign-on
 }
 
@@ -74,7 +74,7 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 	t := &Target{Fleet: pinned}
 	reason := "--fleet"
 
-	// The agent of this host knows its fleet, and its hosts by name.
+	// The local agent can supply the fleet ID and resolve host names.
 	status, unasked := local.Status(ctx)
 	if unasked == nil {
 		if id, err := fleet.ParseID(string(status.FleetId)); err == nil && (pinned == "" || pinned == id) {
@@ -120,8 +120,8 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 	return t, l.checkFree(t.Name, t.Fleet, nil)
 }
 
-// fingerprintOf writes a fleet's ID as the fingerprint of its root key: both
-// are the first 16 bytes of one hash.
+// fingerprintOf formats a fleet ID as the fingerprint of its root key. Both are the first 16
+// bytes of the same hash.
 func fingerprintOf(id fleet.ID) string {
 	var groups []string
 	for chunk := range slices.Chunk([]byte(id), 4) {
@@ -130,7 +130,7 @@ func fingerprintOf(id fleet.ID) string {
 	return strings.Join(groups, "-")
 }
 
-// peek asks the addresses in turn which fleet they are of.
+// peek returns the fleet identity presented by the first address that responds.
 func (l Login) peek(ctx context.Context, addresses []string) (seen transport.Seen, address string, _ error) {
 	var failures []error
 	for _, addr := range addresses {
@@ -146,8 +146,8 @@ func (l Login) peek(ctx context.Context, addresses []string) (seen transport.See
 	return seen, "", errors.Join(failures...)
 }
 
-// checkFree refuses a name under which another key is kept. own is the key
-// that may be there already.
+// checkFree fails if the context name is in use by a different key. own is the credential that
+// may already be stored there.
 func (l Login) checkFree(fleetName string, id fleet.ID, own *identity.Credential) error {
 	name := cmp.Or(l.Context, fleetName)
 	path := l.Dir.Path(name)
@@ -326,7 +326,7 @@ func (l Login) Finish(a *Admission, pending string) (*LoginResult, error) {
 	return r, nil
 }
 
-// ParseFleetID accepts a fleet's ID or its root key's fingerprint. Empty text is no ID.
+// ParseFleetID accepts a fleet's ID or its root key's fingerprint. Empty text returns an empty ID.
 func ParseFleetID(text string) (fleet.ID, error) {
 	if text == "" {
 		return "", nil

@@ -56,7 +56,7 @@ func VerifyFile(want fleet.PublicKey, path, signature string) (s identity.FileSi
 	return s, nil
 }
 
-// digestOf reads a file to its end.
+// digestOf returns the digest and size of a file.
 func digestOf(path string) (_ fleet.Digest, size int64, err error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -1,7 +1,8 @@
 package credentials
 
-// A context from single sign-on has a record beside its credential. It proves without the fleet
-// that the key belongs to a login and can be replaced, and it outlasts a logout.
+// A single sign-on context has a record file next to its credential. The record shows, without
+// contacting the fleet, that the key belongs to a login and can be replaced. It is kept after
+// logout.
 
 import (
 	"cmp"
@@ -28,7 +29,7 @@ const (
 	recordSuffix  = ".sso"
 	recordVersion = 1
 	maxRecord     = 16 << 10
-	maxLogins     = 20 // in a record
+	maxLogins     = 20 // per record
 
 	revokeTimeout = 10 * time.Second
 )
@@ -36,13 +37,13 @@ const (
 // Account is how someone logged in.
 type Account struct {
 	Provider string `json:"provider"`
-	User     string `json:"user,omitempty"` // as typed, for a directory
+	User     string `json:"user,omitempty"` // the user name as typed, for LDAP logins
 }
 
 type loginRecord struct {
 	Version   int      `json:"version"`
 	Fleet     fleet.ID `json:"fleet"`
-	Name      string   `json:"name"` // of the fleet
+	Name      string   `json:"name"` // fleet name
 	Addresses []string `json:"addresses"`
 	Account   Account  `json:"account"`
 
@@ -50,14 +51,14 @@ type loginRecord struct {
 	// written before the credential.
 	Keys []string `json:"keys"`
 
-	// Logins has those since the last logout, oldest first. A replaced login keeps working, so
-	// that its shells stay open.
+	// Logins lists the logins since the last logout, oldest first. A replaced login keeps working,
+	// so that its shells stay open.
 	Logins []recordedLogin `json:"logins"`
 }
 
 type recordedLogin struct {
 	Name  fleet.OperatorName `json:"name"`
-	Key   string             `json:"key"` // public
+	Key   string             `json:"key"` // public key
 	Until fleet.Instant      `json:"until"`
 }
 
@@ -77,7 +78,7 @@ func (d Dir) recordPath(name string) string { return d.Path("." + name + recordS
 
 // record returns nil if a context has no valid record. Its key then counts as an operator's.
 func (d Dir) record(name string) *loginRecord {
-	b, _ := bounded.ReadFile(d.recordPath(name), maxRecord) // nothing does not parse either
+	b, _ := bounded.ReadFile(d.recordPath(name), maxRecord) // after a read error, parsing fails too
 	if r, err := parseRecord(b); err == nil {
 		return r
 	}
@@ -98,7 +99,7 @@ func (d Dir) exists(name string) bool {
 
 // logins returns the contexts that hold a login or were logged out of, the latest login first.
 func (d Dir) logins() (names []string) {
-	entries, _ := os.ReadDir(string(d)) // there is none before the first login
+	entries, _ := os.ReadDir(string(d)) // the directory does not exist before the first login
 	at := map[string]time.Time{}
 	for _, entry := range entries {
 		name, ok := strings.CutSuffix(strings.TrimPrefix(entry.Name(), "."), recordSuffix)
@@ -179,7 +180,7 @@ func (l *Login) Guest(t *Target) (_ *client.Guest, last Account, _ error) {
 	return client.NewGuest(t.Fleet, l.options(t.Addresses)), last, nil
 }
 
-// save stores a credential. That of a login replaces an earlier login.
+// save stores a credential. A single sign-on credential replaces the previous login.
 func (l Login) save(name string, cred identity.Credential, until fleet.Instant) error {
 	path := l.Dir.Path(name)
 	if l.SSO == nil {

@@ -99,7 +99,7 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 	return nil, missing
 }
 
-// errRemoved is in the chain of errors about a definition that there was.
+// errRemoved is wrapped by errors about a definition that has been deleted.
 var errRemoved = errors.New("") // no text, so that it adds nothing to the message
 
 // Store returns the fleet's definitions as the binder reads them.
@@ -176,8 +176,8 @@ func Pair(ctx context.Context, api *client.Client, typ, name string, selectors [
 	return &all[pair[0]], &all[pair[1]], nil
 }
 
-// DiffTexts returns the texts by which versions are compared: the attributes, one per
-// line, and the content. A secret's content is only identified.
+// DiffTexts returns the texts by which versions are compared: the attributes, one per line,
+// and the content. For a secret, a digest replaces the content.
 func DiffTexts(v *fleet.DefinitionView) (texts [2]string) {
 	for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
 		texts[0] += k + ": " + v.Attributes[k] + "\n"

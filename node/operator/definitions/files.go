@@ -122,7 +122,7 @@ func DocumentParameters(path string, words []string) (map[string][]string, error
 		if err := operator.CheckText(value); err != nil {
 			return nil, operator.Usagef("parameter %.64q: %s", key, err)
 		}
-		if _, replaced := fromFile[key]; replaced { // the command line counts more
+		if _, replaced := fromFile[key]; replaced { // the command line overrides the file
 			delete(fromFile, key)
 			all[key] = nil
 		}

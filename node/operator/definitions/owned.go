@@ -57,7 +57,7 @@ func SettleOwner(api *client.Client, attributes map[string]string) fleet.Operato
 // there is a problem: the owner may have been removed and added again.
 func (o Owned) Put(ctx context.Context, api *client.Client) (none PutResult, _ error) {
 	for try := 1; ; try++ {
-		// This comes first because an older voter's answer to it says to upgrade.
+		// Read the status first, because with older voters its error tells the user to upgrade.
 		status, err := o.Status()
 		if err != nil {
 			return none, err

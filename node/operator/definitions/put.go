@@ -15,7 +15,7 @@ import (
 type PutResult struct {
 	Name      string `json:"Name"`
 	Version   uint32 `json:"Version"`
-	Unchanged bool   `json:"Unchanged,omitempty"` // it had this content already
+	Unchanged bool   `json:"Unchanged,omitempty"` // the content was already current
 }
 
 // MaxTries limits the attempts at a change that conflicts with concurrent ones.
@@ -87,7 +87,7 @@ func Put(ctx context.Context, api *client.Client, typ string, items []client.Cha
 type Pin struct {
 	Type    string `json:"Type"`
 	Name    string `json:"Name"`
-	Version uint32 `json:"Version"` // the one in use
+	Version uint32 `json:"Version"` // the version in use
 }
 
 // Warnings explains pins and how to remove them.
@@ -101,7 +101,7 @@ func Warnings(pins []Pin) (warnings []fleet.Warning) {
 	return warnings
 }
 
-// PinWarnings returns a warning for each result of a put that a pin keeps out of use.
+// PinWarnings warns about each newly stored version that is not used because of a pin.
 func PinWarnings(ctx context.Context, api *client.Client, typ string, done []PutResult) (warnings []fleet.Warning) {
 	var names []string
 	for _, d := range done {

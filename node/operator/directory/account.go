@@ -84,7 +84,8 @@ func (c *conn) authenticateFirst(n name, password string) (*account, error) {
 	return a, err
 }
 
-// lookUp finds an account without its password, so it also rejects what a bind would decide.
+// lookUp finds an account without its password, so it must also reject the accounts that a
+// bind would reject.
 func (c *conn) lookUp(n name) (*account, error) {
 	if c.domain != "" && c.bindName == "" {
 		return nil, fleet.Errorf(fleet.Invalid, "without a bind account, Active Directory can be searched only with the user's password")
@@ -110,7 +111,7 @@ func (c *conn) bindAndFind(n name) (*account, error) {
 	return c.find(n)
 }
 
-// find returns the only entry that has a name, unless it cannot log in.
+// find returns the single entry that matches a user name. It fails if that account cannot log in.
 func (c *conn) find(n name) (*account, error) {
 	if own, err := c.isOwnDomain(n.domain); !own {
 		return nil, cmp.Or(err, rejected("the user name has a domain other than %s", c.domain))
@@ -143,7 +144,7 @@ func (c *conn) find(n name) (*account, error) {
 	return a, nil
 }
 
-// obstacle returns why the account cannot log in, whatever a bind would say.
+// obstacle returns why the account cannot log in even if a bind succeeds, or "".
 func (a *account) obstacle(now time.Time) string {
 	malformed := ""
 	number := func(attribute string, absent int64) int64 {
@@ -182,7 +183,7 @@ func (a *account) timedLock() string {
 
 func (a *account) value(attribute string) string { return a.GetEqualFoldAttributeValue(attribute) }
 
-// spelling returns the same value of an attribute every time: that in the DN, or the lowest.
+// spelling picks a stable value of a multi-valued attribute: the one in the DN, or else the lowest.
 func spelling(e *ldap.Entry, attribute string) string {
 	values := e.GetEqualFoldAttributeValues(attribute)
 	if first := firstValue(e.DN); slices.Contains(values, first) {

@@ -260,7 +260,7 @@ func (c *conn) bindUser(who, password, locked string) error {
 	c.sent = true
 	reason, err := c.bind(who, password)
 	if reason == wrongPassword {
-		reason = cmp.Or(locked, reason) // OpenLDAP does not tell them apart
+		reason = cmp.Or(locked, reason) // OpenLDAP reports a lockout like a wrong password
 	}
 	if reason != "" {
 		return rejected("%s", reason)

@@ -88,7 +88,8 @@ type knownUser struct{ error }
 
 func (e knownUser) Unwrap() error { return e.error }
 
-// UserExists reports whether an error is about a name that an entry has. Only such a name may be logged.
+// UserExists reports whether err concerns a user name that exists in the directory. Only such
+// names may be logged.
 func UserExists(err error) bool { return errors.As(err, new(knownUser)) }
 
 type untried struct{ error }
@@ -101,7 +102,8 @@ func Untried(err error) bool { return errors.As(err, new(untried)) }
 // isFinal reports whether no other server may be asked. Only such errors have a kind.
 func isFinal(err error) bool { return fleet.KindOf(err) != fleet.Other }
 
-// rejected never gets the name that was typed, because people type passwords there.
+// rejected returns an authentication error. Never pass it the typed user name, because people
+// enter passwords there by mistake.
 func rejected(format string, args ...any) error {
 	return fleet.Errorf(fleet.Unauthenticated, format, args...)
 }

@@ -24,7 +24,7 @@ func TestFailover(t *testing.T) {
 		{"misnamed.sub ldap://misnamed.sub good", "secret", alice, good, 0},
 		{"crashing good", "secret", alice, "crashing reader, crashing alice, crashing reader, " + good, 0},
 
-		// Whatever answer a password gets, it goes to no other server.
+		// Once a server has answered a bind, the password is not sent to another server.
 		{"good other", "wrong", denied + wrongPassword, "good reader, good alice", 0},
 		{"good other", "secret ", denied + wrongPassword, "good reader, good alice", 0},
 		{"locking good", "secret", denied + "the directory rejects the account: Constraint Violation", "locking reader, locking alice", 0},

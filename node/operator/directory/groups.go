@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	maxGroups = 1000 // of one person, nested ones included
+	maxGroups = 1000 // per person, including nested groups
 	batchSize = 50   // groups whose parents one search finds
 )
 
-// groupsOf returns all groups of an account by groupKey, or an error: never only some.
+// groupsOf returns all groups of an account by groupKey. It fails rather than return a partial result.
 //
-// It also walks Active Directory one level at a time. The in-chain matching rule would pass
-// through distribution groups, whose members Windows grants nothing.
+// It walks nested groups one level at a time, even in Active Directory. The in-chain matching
+// rule would pass through distribution groups, through which Windows grants no access.
 func (c *conn) groupsOf(a *account) (map[string]*ldap.Entry, error) {
 	terms := c.memberTerms(a.DN)
 	if c.domain != "" {
@@ -93,7 +93,7 @@ func (c *conn) match(groups map[string]*ldap.Entry) ([]string, error) {
 	return matched, nil
 }
 
-// resolve returns the group that a mapping means, none, or two if it is ambiguous.
+// resolve returns the groups that match a mapping: none, one, or two if it is ambiguous.
 func (c *conn) resolve(m mapping) ([]*ldap.Entry, error) {
 	if m.dn != nil {
 		entries, err := c.searchTwo(m.dn, ldap.ScopeBaseObject, c.groupClass, c.groupAttributes()...)

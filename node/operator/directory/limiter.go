@@ -67,8 +67,8 @@ func accountKey(user string) string {
 	return fold(user)
 }
 
-// fold drops all that some directory ignores when it compares names: case, width, accents,
-// spaces and punctuation. Names that differ can have the same result.
+// fold removes everything that a directory might ignore when comparing names: case, width,
+// accents, spaces and punctuation. Different names can have the same result.
 func fold(name string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) || unicode.IsDigit(r) {

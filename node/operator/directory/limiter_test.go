@@ -20,7 +20,7 @@ func numbered(i int) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
 }
 
-// attempt expects to be throttled for a time, or with 0, to be admitted.
+// attempt starts a login and expects it to be throttled for wait, or admitted if wait is 0.
 func attempt(t *testing.T, l *Limiter, source netip.Addr, user string, now time.Time, wait time.Duration) (succeeded func()) {
 	t.Helper()
 	succeeded, err := l.Begin(source, "corp", user, now)

@@ -106,7 +106,7 @@ func TestSlapdUsers(t *testing.T) {
 	checkUsers(t, d, map[string]string{
 		"alice": alice, " ALICE\n": alice, "alice@Example.org": alice, "ａlice": alice,
 		"bob":     "bob [db-team] [db-team]",
-		"carol":   "carol [admins] []", // of two groups with that name
+		"carol":   "carol [admins] []", // two groups have that name
 		"posix":   "posix [unix] [unix]",
 		"JOSÉ":    "José [frontend web-team] [web-team]",
 		"st*r(x)": "st*r(x) [frontend web-team] [web-team]",

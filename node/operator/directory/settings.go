@@ -11,12 +11,13 @@ import (
 	"fleet/node/spec/window"
 )
 
-// schema is what differs between Active Directory and other directories in searches.
+// schema holds the search settings that differ between Active Directory and other directories.
 type schema struct {
 	userAttribute, userClass   string
 	groupAttribute, groupClass string
 
-	// The first that an entry has counts. The server's own comes first, because users may be able to write others.
+	// The first of these attributes that an entry has is its ID. The server-managed one comes
+	// first, because users may be able to write the others.
 	idAttributes []string
 }
 
@@ -46,13 +47,13 @@ type settings struct {
 	bindName, bindPassword string
 	userFilter             string
 	userBase, groupBase    *ldap.DN
-	walkBase               *ldap.DN // where memberships count: the whole domain, or else groupBase
+	walkBase               *ldap.DN // search base for memberships: the whole domain, or else groupBase
 	mappings               []mapping
 }
 
 // mapping is a mapped group, which has either a DN or a name.
 type mapping struct {
-	text string // as the provider has it
+	text string // as written in the provider
 	dn   *ldap.DN
 	name name
 }

@@ -41,7 +41,8 @@ func (k Kind[View]) FindRun(ctx context.Context, api *client.Client, text string
 	return run, err
 }
 
-// History returns the newest runs of a definition, even a removed one, or else All. A limit of 0 is none.
+// History returns the newest runs of a definition, even a removed one, or else All. A limit of
+// 0 means no limit.
 func (k Kind[View]) History(ctx context.Context, api *client.Client, name string, limit int) ([]fleet.ExecutionView, error) {
 	if name == "" {
 		return k.All(ctx, api, limit)

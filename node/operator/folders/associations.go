@@ -50,7 +50,7 @@ func exportAssociation(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 		return file.Format(), nil
 	}
 	if f, err := folder.ParseAssociationFile(d.item.Content); err == nil {
-		if f.Name = ""; f.Owner == string(d.state.Owner) { // the service account may have stored it itself
+		if f.Name = ""; f.Owner == string(d.state.Owner) { // the service account may own it as the signer, without an owner attribute
 			file.Owner = f.Owner
 		}
 		association.Normalize(&f.Association)

@@ -1,8 +1,8 @@
 package folders
 
-// This file has what roles, windows, associations, notifications and freezes share: the fleet
-// stores them in another form than their files have, and changing them requires a permission
-// of its own.
+// This file has the code shared by roles, windows, associations, notifications and freezes.
+// Their stored form differs from their file format, and changing them requires a separate
+// permission.
 
 import (
 	"context"
@@ -49,7 +49,7 @@ func definer(ctx context.Context, api *client.Client, typ string) (func(name str
 		return func(string) bool { return may }, err
 	}
 	operation := "Define" + typ
-	if isOwned(typ) && api.Limited() { // a role can limit it to some names
+	if isOwned(typ) && api.Limited() { // a role can limit the permission to some names
 		caller, err := targets.AccessOf(ctx, api)
 		return func(name string) bool {
 			return caller.Check(policy.Request{Operation: operation, Name: name}, nil) == nil
@@ -88,7 +88,7 @@ func (f *Change) Texts() (before, after string) {
 func (f *Change) AttributeLines() (lines []string) {
 	add := func(sign string, attributes map[string]string) {
 		for _, k := range slices.Sorted(maps.Keys(attributes)) {
-			if f.Item.Attributes[k] != f.Have.Attributes[k] && k != window.SinceAttribute { // it follows from the schedule
+			if f.Item.Attributes[k] != f.Have.Attributes[k] && k != window.SinceAttribute { // Since is derived from the schedule
 				lines = append(lines, sign+k+": "+attributes[k])
 			}
 		}

@@ -29,7 +29,7 @@ type Change struct {
 	Type   string `json:"Type"`
 	Name   string `json:"Name"`
 	From   uint32 `json:"From,omitempty"` // the version that the fleet has
-	To     uint32 `json:"To,omitempty"`   // the version that was made
+	To     uint32 `json:"To,omitempty"`   // the version that Apply created
 
 	Pause bool `json:"Pause,omitempty"` // the change pauses a window or association
 
@@ -83,8 +83,8 @@ func Read(dir string) ([]*folder.Item, error) {
 type Plan struct {
 	Changes []Change            `json:"Changes"`
 	Pinned  []definitions.Pin   `json:"Pinned,omitempty"`
-	Extra   int                 `json:"-"` // definitions of the folder's types that only the fleet has, and that stay
-	spared  map[string][]string // by type: what pruning keeps because the folder has nothing of that type
+	Extra   int                 `json:"-"` // number of unpruned definitions of the folder's types that exist only in the fleet
+	spared  map[string][]string // names by type that are not pruned because the folder has nothing of that type
 
 	RoleFiles map[string]string `json:"-"` // the file of each role in the folder, by name
 	warnings  []fleet.Warning
@@ -275,7 +275,7 @@ func (p Scope) covers(name string) bool {
 	return p.on && (len(p.paths) == 0 || slices.ContainsFunc(p.paths, func(path string) bool { return fleet.Covers(path, name) }))
 }
 
-// stored is what the fleet has of one type of definitions, by name.
+// stored holds the fleet's definitions of one type, by name.
 type stored struct {
 	newest, inUse map[string]fleet.DefinitionView
 }

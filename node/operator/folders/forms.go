@@ -19,9 +19,9 @@ import (
 
 // A form converts between the files of a type and what the fleet stores.
 type form struct {
-	check    func(*folder.Item) error                                 // needs no fleet; nil checks the file as stored content
+	check    func(*folder.Item) error                                 // validates offline; if nil, the file is validated as stored content
 	convert  func(context.Context, *Plan, pair) (*folder.Item, error) // the item as it would be stored
-	export   func(context.Context, *Edit, pair) ([]byte, error)       // the file; the existing one if it yields what is stored
+	export   func(context.Context, *Edit, pair) ([]byte, error)       // returns the file content; keeps the existing file if it is equivalent
 	text     func(stored []byte) ([]byte, error)                      // for a diff; nil compares the stored content
 	statuses func(context.Context, *client.Client) (statuses, error)  // only for an owned type
 }
@@ -36,7 +36,7 @@ type pair struct {
 	pinner *access.Pinner // only in an export
 }
 
-// statuses are by name.
+// statuses maps definition names to their status.
 type statuses map[string]definitions.Status
 
 // forms has no entry for a type whose files are stored as they are.

@@ -10,8 +10,8 @@ import (
 	"fleet/node/spec/window"
 )
 
-// storedFreeze returns a freeze's item as it would be stored. If old differs only in the
-// time zone that it was written in, that is old.
+// storedFreeze returns a freeze's item as it would be stored. It keeps old's content if only
+// the time zone notation differs.
 func storedFreeze(item *folder.Item, old *fleet.DefinitionView) (*folder.Item, error) {
 	f, err := folder.ParseFreeze(item.Content)
 	if err != nil {

@@ -19,7 +19,7 @@ func convertNotification(ctx context.Context, r *Plan, d pair) (*folder.Item, er
 		return nil, err
 	}
 	if statesNotification(f, d.stored) && (f.Owner == "" || f.Owner == string(d.state.Owner)) {
-		if d.state.Problem != "" && len(r.Changes) == 0 { // a change may be what fixes it
+		if d.state.Problem != "" && len(r.Changes) == 0 { // a planned change might fix the problem
 			r.warnf("for details: fleet notify show "+d.item.Name, "notification %s cannot send: %s", d.item.Name, d.state.Problem)
 		}
 		return asStored(d.item, d.stored), nil

@@ -45,8 +45,8 @@ func roleFile(name string, content []byte) ([]byte, error) {
 	return folder.FormatRole(&role.AccessRole)
 }
 
-// pinRoles returns the folder's roles as they would be stored once the planned documents
-// are. For a caller who may not change roles, it skips those that cannot be compared, and
+// pinRoles returns the folder's roles as they would be stored after the planned document
+// changes. For a caller who may not change roles, it skips those that cannot be compared, and
 // keeps the others from being pruned.
 func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, documents []*folder.Item, have *stored) (pinned []*folder.Item, _ error) {
 	if len(items) == 0 {

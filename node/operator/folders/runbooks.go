@@ -62,7 +62,7 @@ func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err e
 		return nil, err
 	}
 	if definitions.Matches(d.stored, converted.Content, converted.Attributes) {
-		if d.state.Problem != "" && len(r.Changes) == 0 { // a change may be what fixes it
+		if d.state.Problem != "" && len(r.Changes) == 0 { // a planned change might fix the problem
 			r.warnf("for details: fleet runbook show "+d.item.Name, "runbook %s cannot run as %s: %s", d.item.Name, d.state.Owner, d.state.Problem)
 		}
 		return &converted, nil

@@ -25,8 +25,9 @@ import (
 	"fleet/node/spec/window"
 )
 
-// convert returns the folder's freezes or owned definitions as they would be stored. Of those that the
-// caller may not change, it skips the ones that cannot be compared, and none are pruned.
+// convert returns the folder's freezes or owned definitions as they would be stored.
+// Definitions that the caller may not change are never pruned, and are skipped if they cannot
+// be compared.
 func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, items []*folder.Item, have *stored) (converted []*folder.Item, _ error) {
 	own := slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool { return item.Type != typ })
 	if len(own)+len(have.newest) == 0 {
@@ -85,11 +86,11 @@ func asStored(item *folder.Item, v *fleet.DefinitionView) *folder.Item {
 type resolved struct {
 	owner       string
 	paused      bool
-	window      *fleet.Window // of an association, its rollout
+	window      *fleet.Window // for an association, its rollout
 	content     []byte
 	attributes  map[string]string
 	notes       []string
-	badSchedule error // it matters only for a new version
+	badSchedule error // reported only if a new version is stored
 }
 
 func resolveWindow(ctx context.Context, api *client.Client, store bind.Store, text []byte, old *fleet.DefinitionView) (*resolved, error) {
@@ -119,8 +120,8 @@ func storedWindow(typ string, content []byte) (*fleet.Window, error) {
 	return association.Rollout(a), nil
 }
 
-// convertOwned returns the item of a window or association as it would be stored once the
-// planned changes are.
+// convertOwned returns the item of a window or association as it would be stored after the
+// planned changes.
 func convertOwned(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
 	resolve, store := resolveWindow, r.store(ctx, d.api)
 	if d.item.Type == fleet.AssociationType {
@@ -144,7 +145,7 @@ func convertOwned(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
 		r.warnf("to resume it: "+command+" resume "+d.item.Name, "%s is paused, and apply does not resume it", what)
 	}
 	if bytes.Equal(f.content, d.stored.Bytes()) && (f.owner == "" || f.owner == string(d.state.Owner)) {
-		if d.state.Problem != "" && len(r.Changes) == 0 { // a change may be what fixes it
+		if d.state.Problem != "" && len(r.Changes) == 0 { // a planned change might fix the problem
 			r.warnf("for details: "+command+" show "+d.item.Name, "%s cannot run: %s", what, d.state.Problem)
 		}
 		return asStored(d.item, d.stored), nil
@@ -174,7 +175,7 @@ const (
 	hostNames    = "hosts"
 )
 
-// resolutions returns what each kind and name in a window stands for.
+// resolutions maps each kind and name in a window to the values that it resolves to.
 func resolutions(w *fleet.Window) map[[2]string][]string {
 	all := map[[2]string][]string{}
 	add := func(kind, name string, values ...string) {
@@ -206,15 +207,15 @@ func resolutions(w *fleet.Window) map[[2]string][]string {
 
 func compareKeys(a, b [2]string) int { return slices.Compare(a[:], b[:]) }
 
-// warnOfOutsideChanges warns of what a window starts to use although no file has changed,
-// so that nobody has reviewed it with the folder.
+// warnOfOutsideChanges warns if a window's names resolve differently because of changes
+// outside the folder, which were not reviewed with it.
 func (r *Plan) warnOfOutsideChanges(what string, was, w *fleet.Window, items []*folder.Item) {
 	before, after := resolutions(was), resolutions(w)
 	for _, key := range slices.SortedFunc(maps.Keys(after), compareKeys) {
 		switch document, _ := fleet.CutSelector(key[1]); {
 		case before[key] == nil || slices.Equal(before[key], after[key]):
 		case key[0] == hostNames:
-			r.warnf("review them with: fleet node ls", "%s: %s now stands for different hosts", what, key[1])
+			r.warnf("review them with: fleet node ls", "%s: %s now resolves to different hosts", what, key[1])
 		case key[0] == documentName && find(items, folder.Document, document) == nil, key[0] == runbookName && find(items, fleet.RunbookType, document) == nil:
 			r.warnf("review it with: fleet "+key[0]+" diff "+document, "%s: this change runs another version of %s, which is not in the folder", what, document)
 		}
@@ -222,7 +223,7 @@ func (r *Plan) warnOfOutsideChanges(what string, was, w *fleet.Window, items []*
 }
 
 // windowText returns the stored form of a window as a file, followed by comments that show
-// what its names stand for.
+// what its names resolve to.
 func windowText(content []byte) ([]byte, error) {
 	w, err := window.Parse(content)
 	if err != nil {
@@ -277,7 +278,7 @@ func exportWindow(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 		return file.Format(), nil
 	}
 	if f, err := folder.ParseWindowFile(d.item.Content); err == nil {
-		if f.Owner == string(d.state.Owner) { // the service account may have stored it itself
+		if f.Owner == string(d.state.Owner) { // the service account may own it as the signer, without an owner attribute
 			file.Owner = f.Owner
 		}
 		f.Name = ""

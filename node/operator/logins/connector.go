@@ -17,8 +17,8 @@ import (
 // offersAge is how long a list of providers, or the failure to get one, is reused.
 const offersAge = 3 * time.Second
 
-// A Connector connects a long-running server and its people to a fleet. It needs no voter until
-// it is used, and all its clients share the newest addresses and trust.json.
+// A Connector connects a long-running server and its users to a fleet. It contacts no voter
+// until it is used, and all its clients share the newest addresses and trust.json.
 type Connector struct {
 	id     fleet.ID
 	agent  *client.Local
@@ -46,7 +46,7 @@ func NewConnector(id fleet.ID, opts client.Options, dialer func(fleet.OperatorNa
 		defer c.mu.Unlock()
 		if c.trust == nil || t.Replaces(c.trust) {
 			c.trust, c.opts.SeenTrust = t, t.Raw()
-			renewed := c.opts // the guest must know it too
+			renewed := c.opts // the guest client also needs the new trust.json
 			renewed.Addresses = c.guest.Addresses()
 			c.guest = client.NewGuest(c.id, renewed)
 			keep(root, t)
@@ -59,7 +59,7 @@ func NewConnector(id fleet.ID, opts client.Options, dialer func(fleet.OperatorNa
 // ID returns the fleet's ID.
 func (c *Connector) ID() fleet.ID { return c.id }
 
-// Guest returns a guest of the fleet.
+// Guest returns an unauthenticated client for the fleet.
 func (c *Connector) Guest() *client.Guest {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -37,11 +37,11 @@ func Choose(offers []fleet.ProviderOffer, name string) (*fleet.ProviderOffer, er
 	return &offers[0], nil
 }
 
-// An Attempt is one OIDC login. The key, the state and the PKCE verifier follow from Secret, so a
-// server that can compute it again needs no table of attempts.
+// An Attempt is one OIDC login. The key, the state and the PKCE verifier are derived from
+// Secret, so a server that can recompute Secret does not need to store attempts.
 type Attempt struct {
 	Provider       string
-	Issuer         string // of the provider's offer
+	Issuer         string // from the ProviderOffer
 	RedirectURL    string
 	Seconds        int64    // 0 is the provider's lifetime
 	Reauthenticate bool     // the provider must ask who the user is, even if it has a session

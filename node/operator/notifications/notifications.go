@@ -56,7 +56,7 @@ func StatusOf(v *fleet.NotificationView) definitions.Status {
 
 // State returns one notification. If there is none, the error suggests a similar name.
 func State(ctx context.Context, api *client.Client, name string) (*fleet.NotificationView, error) {
-	if err := window.CheckName(name); err != nil { // an empty one would match all
+	if err := window.CheckName(name); err != nil { // an empty name would match all
 		return nil, err
 	}
 	found, err := api.Notifications(ctx, name)
@@ -76,7 +76,7 @@ func Problems(ctx context.Context, api *client.Client) (warnings []fleet.Warning
 		if v.Problem != "" {
 			warnings = append(warnings, fleet.Warning{
 				Message: fmt.Sprintf("notification %s cannot send: %s", v.Name, v.Problem),
-				Remedy:  "restore what it uses, put it again without that, or delete it with: fleet notify rm " + v.Name,
+				Remedy:  "restore the dependency, update the notification to not use it, or delete the notification with: fleet notify rm " + v.Name,
 			})
 		}
 	}

@@ -33,7 +33,7 @@ func Search(all []fleet.DefinitionView, text string) []fleet.DefinitionView {
 // WithValues reads up to fleet.MaxNames versions again with their content. Secrets stay
 // encrypted, and versions that were deleted meanwhile are left out.
 func WithValues(ctx context.Context, api *client.Client, versions []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
-	if len(versions) == 0 { // no names would match all
+	if len(versions) == 0 { // an empty list of names would match all
 		return nil, nil
 	}
 	names := operator.Map(versions, func(v fleet.DefinitionView) string { return fmt.Sprintf("%s:%d", v.Name, v.Version) })

@@ -260,8 +260,8 @@ func describeGrants(ctx context.Context, api *client.Client, now time.Time) (*fl
 	return all, nil
 }
 
-// gives says what a grant for a path lets one reader read now. allHosts is false if the
-// caller's roles may hide some hosts.
+// describeAccess describes what a grant for a path currently lets one reader read. allHosts is
+// false if the caller's roles may hide some hosts.
 func gives(path string, r *fleet.Reader, params []fleet.DefinitionView, nodes []fleet.NodeView, allHosts bool) string {
 	hosts, below := 0, 0
 	for i := range nodes {

@@ -131,7 +131,7 @@ func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView
 		if !definitions.IsSecret(v.Attributes) || v.Version != counts[v.Name] && len(v.Labels) == 0 {
 			continue
 		}
-		if n, _ := strconv.Atoi(v.Attributes[definition.ParameterKey]); n <= key.Exposed { // it was checked when it was set
+		if n, _ := strconv.Atoi(v.Attributes[definition.ParameterKey]); n <= key.Exposed { // validated when it was stored
 			found = append(found, v)
 		}
 	}

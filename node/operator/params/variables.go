@@ -26,8 +26,8 @@ var shellVariables = []string{
 	"UID", "EUID", "GID", "EGID", "GROUPS", "USERNAME", "PPID", "RANDOM", "SECONDS", "LINENO", "OPTIND", "SHELLOPTS", "BASHOPTS", "BASHPID", "_",
 }
 
-// Variables returns the parameters below the paths as variables. A later path
-// overrides an earlier one. Below one path nothing decides a conflict, so it is an error.
+// Variables returns the parameters below the paths as environment variables. A later path
+// overrides an earlier one. A conflict within one path is an error.
 func Variables(paths []string, below func(path string) (all []fleet.DefinitionView, prefix string, err error)) ([]Variable, []fleet.Warning, error) {
 	var vars []Variable
 	var warnings []fleet.Warning

@@ -120,7 +120,7 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 		return err
 	}
 	for id := range offline {
-		p.Hosts[id].Reason = "the fleet does not hear it"
+		p.Hosts[id].Reason = "the host is offline"
 	}
 	online := slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool { _, is := offline[n.InstanceId]; return is })
 	if started(len(online)); len(online) > 0 {
@@ -128,7 +128,7 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 		if scanned == nil {
 			scanned = func(*Host) {}
 		}
-		// 50 at a time spare the mirrors, and one host's failure says nothing about the others.
+		// Scan 50 hosts at a time to limit the load on mirrors. One host's failure does not stop the others.
 		options := run.Options{Comment: "look for missing patches", Concurrency: "50", MaxErrors: fleet.Unlimited}
 		if p.beingPatched(ctx, api) {
 			options.DeliverWithin = run.PatchDelivery
@@ -157,12 +157,12 @@ func (p *Set) Plan(ctx context.Context, api *client.Client, o rollout.Options) (
 
 // Installation is a planned installation.
 type Installation struct {
-	Before, After, Health []string // lines of the scripts that run around it on each host
+	Before, After, Health []string // lines of the hook scripts that run on each host
 
 	// Watch is how long the services that ran before must keep running afterwards.
 	Watch, CanaryWatch time.Duration
 
-	// With a Role, Detach asks its approvers, and tells them the Reason.
+	// If Role is set, Detach requests approval from that role's approvers, giving Reason.
 	Role, Reason string
 
 	set    *Set
@@ -287,10 +287,10 @@ func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeVie
 	return nil
 }
 
-// maxPatchReport is far more than the report of a host of which every package is old.
+// maxPatchReport is well above the report size of a host on which every package is outdated.
 const maxPatchReport = 4 << 20
 
-// readReport reads what a host wrote; nil if it is no report.
+// readReport parses a host's output as a patch report. It returns nil if the output is not a report.
 func readReport(ctx context.Context, api *client.Client, command string, i *fleet.InvocationEvent) (*patch.Report, error) {
 	text := []byte(i.Stdout.Text)
 	if i.Stdout.Truncated {
@@ -305,7 +305,7 @@ func readReport(ctx context.Context, api *client.Client, command string, i *flee
 	}
 	r := new(patch.Report)
 	if json.Unmarshal(text, r) != nil || r.Operation == "" {
-		return nil, nil // somebody ran it by hand for text, or it never began
+		return nil, nil // the command was run with text output, or never started
 	}
 	return r, nil
 }

@@ -30,7 +30,7 @@ const taskName = "patch"
 // offline take part, so that the run reports them.
 func (i *Installation) Detach(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options) (string, error) {
 	task := fleet.WindowTask{Name: taskName, Patch: fleet.PatchInstall, Parameters: maps.Clone(i.params)}
-	for _, name := range []string{"Operation", "Format"} { // the task sets the first; people read the output
+	for _, name := range []string{"Operation", "Format"} { // the task sets Operation, and its output should be human-readable
 		delete(task.Parameters, name)
 	}
 	if i.Watch == DefaultWatch && i.CanaryWatch == DefaultCanaryWatch {

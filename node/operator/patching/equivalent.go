@@ -25,7 +25,7 @@ type earlierBaseline struct {
 	unassigned bool   // it had no patch group and was not a default
 }
 
-// approvals returns all of a baseline that affects the result of a scan.
+// approvals returns the parts of a baseline that affect the result of a scan.
 func approvals(b definition.Baseline) string {
 	b.Description, b.PatchGroups, b.Default = "", nil, false
 	return string(b.JSON())

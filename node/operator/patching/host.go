@@ -21,15 +21,15 @@ const (
 // LegacyResult qualifies a report from release 0.2.0.
 const LegacyResult = "older release (0.2.0) on the host or voter: sources, dependencies, reboots and --only are not verified; upgrade fleet and scan again"
 
-// Host is what is known of one host's patches.
+// Host is the patch state of one host.
 type Host struct {
 	InstanceId fleet.NodeID  `json:"InstanceId"`
 	Name       string        `json:"Name"`
 	CommandId  string        `json:"CommandId,omitempty"`
-	Status     string        `json:"Status,omitempty"` // of the command there
+	Status     string        `json:"Status,omitempty"` // status of the command on this host
 	Reason     string        `json:"Reason,omitempty"`
-	Report     *patch.Report `json:"Report,omitempty"` // absent: unknown
-	Silent     bool          `json:"Silent,omitempty"` // the report is the last of a host that says nothing any more
+	Report     *patch.Report `json:"Report,omitempty"` // nil if the state is unknown
+	Silent     bool          `json:"Silent,omitempty"` // the host has stopped reporting; Report is its last report
 
 	Compliance string   `json:"Compliance"` // COMPLIANT, NON_COMPLIANT or UNKNOWN
 	PatchGroup string   `json:"PatchGroup,omitempty"`
@@ -43,7 +43,7 @@ func newHost(n fleet.NodeView) *Host {
 	return &Host{InstanceId: n.InstanceId, Name: cmp.Or(n.Name, string(n.InstanceId)), PatchGroup: n.Labels[definition.PatchGroup]}
 }
 
-// Untouched reports whether a command did nothing there.
+// Untouched reports whether the command did not run on the host.
 func (h *Host) Untouched() bool { return h.Status == "" || h.Status == fleet.Terminated.Details() }
 
 // Unmatched reports whether no pattern of --only matches anything on the host.
@@ -51,7 +51,7 @@ func (h *Host) Unmatched() bool {
 	return h.Report != nil && len(h.Report.Only) > 0 && len(h.Report.Unmatched) == len(h.Report.Only)
 }
 
-// Doubt is why a host's patch state is unknown, or "".
+// Doubt returns why a host's patch state is unknown, or "".
 func (h *Host) Doubt() string {
 	switch {
 	case h.Report == nil:
@@ -62,7 +62,7 @@ func (h *Host) Doubt() string {
 	return h.Report.Doubt()
 }
 
-// Verdict is Compliant, NonCompliant or Unknown.
+// Verdict returns Compliant, NonCompliant or Unknown.
 func (h *Host) Verdict() string {
 	switch {
 	case h.Doubt() != "":
@@ -73,7 +73,7 @@ func (h *Host) Verdict() string {
 	return NonCompliant
 }
 
-// Explain is everything that qualifies a host's status, apart from its patches.
+// Explain returns the notes on a host's status, excluding its patches.
 func (h *Host) Explain() string {
 	all := []string{h.Doubt()}
 	if r := h.Report; r != nil {
@@ -91,7 +91,7 @@ func (h *Host) Explain() string {
 	return strings.Join(slices.DeleteFunc(slices.Compact(append(all, h.Warnings...)), func(s string) bool { return s == "" }), "; ")
 }
 
-// Offending are the patches that make a host non-compliant.
+// Offending returns the patches that make a host non-compliant.
 func Offending(r *patch.Report) []patch.Patch {
 	return r.Of(patch.Missing, patch.Failed, patch.InstalledRejects, patch.PendingReboot)
 }

@@ -73,7 +73,7 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 		return fleet.Errorf(fleet.Conflict, "reference host %s %s", h.Name, why).WithHint("fix and scan that host, or leave it out")
 	}
 	if h.Report != nil && strings.HasPrefix(h.Report.Stale, fleet.ReasonNewlyApproved) {
-		h.Report.Stale = "" // that changes what it misses, not what it has tested
+		h.Report.Stale = "" // a stale scan affects the missing patches, not the installed versions
 	}
 	if doubt := h.Doubt(); doubt != "" {
 		return nil, unusable("is unknown: " + doubt)

@@ -16,7 +16,7 @@ import (
 	"fleet/node/spec/policy"
 )
 
-// Set is some hosts and what is known of their patches.
+// Set holds the patch state of a set of hosts.
 type Set struct {
 	Hosts map[fleet.NodeID]*Host
 	Notes []string // warnings for the user
@@ -38,9 +38,9 @@ type Set struct {
 	// RunID identifies the last installation that this client has driven.
 	RunID string
 
-	need     []policy.Request // of the scan or installation
+	need     []policy.Request // permissions that the scan or installation requires
 	nodes    []fleet.NodeView
-	baseline string // that the operator chose for a scan or installation
+	baseline string // the baseline that the operator specified, if any
 }
 
 // NewSet returns a set of hosts without results.
@@ -52,21 +52,20 @@ func NewSet(nodes []fleet.NodeView, now time.Time) *Set {
 	return p
 }
 
-// Sorted is the hosts by name.
+// Sorted returns the hosts sorted by name.
 func (p *Set) Sorted() []*Host {
 	return slices.SortedFunc(maps.Values(p.Hosts), func(a, b *Host) int {
 		return cmp.Or(nodeset.Compare(a.Name, b.Name), cmp.Compare(a.InstanceId, b.InstanceId))
 	})
 }
 
-// Missing is a patch with all hosts that miss it.
+// Missing is a patch and the hosts that are missing it.
 type Missing struct {
 	patch.Patch
 	Hosts []string
 }
 
-// Patches groups what hosts miss: the critical first, then what has been missing for
-// longest.
+// Patches groups hosts by missing patch. Critical patches come first, then those missing the longest.
 func (p *Set) Patches(states ...patch.State) []*Missing {
 	by := map[string]*Missing{}
 	for _, h := range p.Sorted() {
@@ -98,11 +97,11 @@ func (p *Set) Patches(states ...patch.State) []*Missing {
 	})
 }
 
-// Sums is the fleet in one line.
+// Sums holds the host counts for the summary line.
 type Sums struct {
 	Compliant int `json:"Compliant"`
-	Missing   int `json:"Missing"`  // hosts that miss something
-	Critical  int `json:"Critical"` // of those: something critical
+	Missing   int `json:"Missing"`  // hosts with missing patches
+	Critical  int `json:"Critical"` // hosts with missing critical patches
 	Unknown   int `json:"Unknown"`
 }
 

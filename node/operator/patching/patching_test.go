@@ -26,7 +26,7 @@ func TestEvidenceNamesWithheldFixes(t *testing.T) {
 	}
 }
 
-// Only a host that was looked at can be compliant.
+// Only a scanned host can be compliant.
 func TestPatchSums(t *testing.T) {
 	missing := func(p patch.Patch) *patch.Report {
 		p.State = patch.Missing

@@ -41,7 +41,7 @@ func Runs(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 	}
 }
 
-// followDelays passes on what the hosts of a command are waiting for, until the returned function is called.
+// followDelays reports what a command's hosts are waiting for, until the returned function is called.
 func (p *Set) followDelays(ctx context.Context, api *client.Client, command string) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var following sync.WaitGroup
@@ -116,7 +116,7 @@ func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings
 
 // beingPatched reports whether a scan will have to wait for an installation on one of the hosts.
 func (p *Set) beingPatched(ctx context.Context, api *client.Client) (waits bool) {
-	runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{Since: fleet.InstantOf(p.Now.UnixNano())}, 0) //nolint:errcheck // older voters do not know
+	runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{Since: fleet.InstantOf(p.Now.UnixNano())}, 0) //nolint:errcheck // older voters lack this operation
 	for _, run := range runs {
 		for _, h := range run.Hosts {
 			if h.Outcome == fleet.PatchRunning && p.Hosts[h.InstanceId] != nil {

@@ -90,7 +90,7 @@ func (p *Set) loadPatches(ctx context.Context, api *client.Client, of string, ho
 		return nil
 	}
 	_, err := query.EachRow(ctx, api, "SELECT * FROM patch"+of+", Title", p.At, func(row patch.Row) {
-		if h := p.Hosts[fleet.NodeID(row["node_id"])]; h != nil && h.Report != nil { // else it was scanned since
+		if h := p.Hosts[fleet.NodeID(row["node_id"])]; h != nil && h.Report != nil { // otherwise the host was scanned after the summaries were read
 			h.Report.Patches = append(h.Report.Patches, row.Patch())
 		}
 	}, hosts...)
@@ -109,7 +109,7 @@ func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored boo
 	for _, v := range all.Definitions {
 		b, err := definition.ParseBaseline(v.Bytes())
 		if err != nil {
-			continue // of a later release; patch commands report it
+			continue // a baseline from a newer release; patch commands report the error
 		}
 		name := fmt.Sprintf("%s:%d", v.Name, v.Version)
 		for _, group := range b.PatchGroups {
@@ -159,7 +159,8 @@ func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored boo
 // indexWait is how long a command waits for its results to reach the inventory.
 const indexWait = 10 * time.Second
 
-// awaitIndex lets a status, history or compliance command that follows see these results.
+// awaitIndex waits until the results are indexed, so that a following status, history or
+// compliance command sees them.
 func (p *Set) awaitIndex(ctx context.Context, api *client.Client) {
 	waiting := map[string]time.Time{}
 	for id, h := range p.Hosts {

@@ -15,12 +15,13 @@ import (
 	"fleet/node/operator/targets"
 )
 
-// Undo takes back the package changes of a run.
+// Undo reverts the package changes of a run.
 type Undo struct {
 	Run fleet.PatchRun
-	// Changed are the hosts on which the run started. Plan leaves those on which it changed something.
+	// Changed holds the hosts on which the run started. Plan keeps only those on which it changed
+	// something.
 	Changed *Set
-	// Others only get the undone versions put on hold.
+	// Others are the remaining hosts, on which the reverted versions are only put on hold.
 	Others []fleet.NodeView
 	// Inherited are the parameters of the run that the undo uses as well, unless it has its own.
 	Inherited map[string][]string

@@ -129,7 +129,7 @@ func (r *Report) Records() [][]string {
 	for _, run := range r.Runs {
 		hosts := run.Hosts
 		if len(hosts) == 0 {
-			hosts = []Host{{}} // for its reason
+			hosts = []Host{{}} // emit one row, so that the run's reason appears
 		}
 		for _, h := range hosts {
 			rows = append(rows, []string{

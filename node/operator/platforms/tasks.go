@@ -40,6 +40,6 @@ func OfFleet(ctx context.Context, api *client.Client) []string {
 	if access, err := targets.AccessOf(ctx, api); err != nil || !access.ReadsHosts() {
 		return nil
 	}
-	hosts, _ := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true}) // the result is only advice
+	hosts, _ := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true}) // best effort: the result is advisory
 	return operator.Map(OfAction(hosts, anyAction), func(warning string) string { return "if this targets " + warning })
 }

@@ -32,7 +32,7 @@ type BrowserLogin struct {
 // Run returns the lease and its key.
 func (b BrowserLogin) Run(ctx context.Context) (result *fleet.FinishLoginResult, key identity.PrivateKey, err error) {
 	attempt := logins.Attempt{Provider: b.Offer.Name, Issuer: b.Offer.Issuer, RedirectURL: b.Offer.RedirectURL, Seconds: b.Seconds}
-	_, _ = rand.Read(attempt.Secret[:]) // it cannot fail
+	_, _ = rand.Read(attempt.Secret[:]) // rand.Read never fails
 	link, err := attempt.URL(ctx, b.Guest)
 	if err != nil {
 		return nil, key, err

@@ -18,16 +18,16 @@ import (
 type View struct {
 	Name     string             `json:"Name"`
 	Version  uint32             `json:"Version"`
-	Operator fleet.OperatorName `json:"Operator"` // who put it
+	Operator fleet.OperatorName `json:"Operator"` // the operator who stored this version
 	Modified fleet.Instant      `json:"Modified"`
 	fleet.IdentityProvider
 
-	ActiveLogins int      `json:"ActiveLogins"` // that the caller can see
+	ActiveLogins int      `json:"ActiveLogins"` // counts only logins visible to the caller
 	MissingRoles []string `json:"MissingRoles,omitempty"`
 	Stopped      string   `json:"Stopped,omitempty"` // why logins fail; only Find sets it
 }
 
-// explain replaces the answer of voters that do not know the type.
+// explain converts the NotFound error from voters without identity providers into an upgrade hint.
 func explain(err error) error {
 	if fleet.KindOf(err) == fleet.NotFound {
 		return fleet.Errorf(fleet.Unavailable, "the voters do not support identity providers yet").WithHint("upgrade them: fleet upgrade --help")
@@ -42,7 +42,7 @@ func List(ctx context.Context, api *client.Client, names ...string) ([]View, err
 		return nil, explain(err)
 	}
 	all := []View{}
-	if len(found.Definitions)+len(names) == 0 && api.Limited() { // an empty list would claim that there is none
+	if len(found.Definitions)+len(names) == 0 && api.Limited() { // an empty list would wrongly suggest that no provider exists
 		_, err := definitions.Newest(ctx, api, fleet.ProviderType, false, "any")
 		if fleet.KindOf(err) == fleet.Denied {
 			err = fleet.Errorf(fleet.Denied, "operator %q may not list identity providers: that requires Read without limits", api.Operator())
@@ -71,7 +71,7 @@ func List(ctx context.Context, api *client.Client, names ...string) ([]View, err
 				v.ActiveLogins++
 			}
 		}
-		if !api.Limited() { // otherwise a role may only be hidden
+		if !api.Limited() { // for a limited caller, a missing role might just be hidden
 			v.MissingRoles = missingRoles(p, roles)
 		}
 		all = append(all, v)
@@ -105,7 +105,7 @@ func (v *View) Warnings() (warnings []fleet.Warning) {
 	for _, role := range v.MissingRoles {
 		warnings = append(warnings, fleet.Warning{
 			Message: fmt.Sprintf("identity provider %s maps a group to role %s, which does not exist", v.Name, role),
-			Remedy:  "create the role, or put the provider again without it",
+			Remedy:  "create the role, or remove it from the provider",
 		})
 	}
 	return warnings

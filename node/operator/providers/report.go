@@ -16,19 +16,19 @@ import (
 // Report is the result of testing a provider.
 type Report struct {
 	Provider  string                  `json:"Provider"`
-	LoginPage string                  `json:"LoginPage,omitempty"` // that the voters discovered
+	LoginPage string                  `json:"LoginPage,omitempty"` // from the voters' OIDC discovery
 	Scopes    []string                `json:"Scopes,omitempty"`
 	Servers   []directory.ServerCheck `json:"Servers,omitempty"`
 	Console   *directory.ServerCheck  `json:"Console,omitempty"`
 
 	Person *fleet.Person          `json:"Person,omitempty"`
-	Lease  *fleet.PlanLoginResult `json:"Lease,omitempty"` // that the person would get
+	Lease  *fleet.PlanLoginResult `json:"Lease,omitempty"` // the lease that the user would get
 
 	Problems []string `json:"Problems,omitempty"` // why the login would fail
 	Warnings []string `json:"Warnings,omitempty"`
 }
 
-// fail records why a login fails. It returns the errors that say nothing about the provider.
+// fail records err as a login problem. Errors unrelated to the provider are returned instead.
 func (r *Report) fail(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil || fleet.KindOf(err) == fleet.NoQuorum {
 		return err

@@ -15,8 +15,8 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// differing are the columns by which hosts are compared: those that say which row it
-// is, a nil, and those that say how it is.
+// diffColumns lists, for each table, the key columns that identify a row and the value columns
+// that are compared.
 var differing = map[string][2][]string{
 	"instance":    {{"PlatformName"}, {"PlatformVersion", "AgentVersion", "TimeZone"}},
 	"application": {{"Name", "Architecture"}, {"FullVersion"}},
@@ -96,7 +96,8 @@ func Diff(ctx context.Context, api *client.Client, tables []inventory.Type, a, b
 	return out, nil
 }
 
-// rowsBy is what a host has in a table: how it is, by which it is.
+// rowsBy returns a host's rows in a table as a map from the key columns (by[0]) to the value
+// columns (by[1]).
 func rowsBy(ctx context.Context, api *client.Client, table string, by [2][]string, host fleet.NodeID, req fleet.QueryInventoryRequest, all *fleet.QueryInventoryResult) (map[string]string, error) {
 	req.MaxRows = 100_000
 	req.Query = "SELECT " + strings.Join(slices.Concat(by[0], by[1]), ", ") + " FROM " + table + " WHERE node_id = " + Literal(string(host)) + " ORDER BY 1, 2"

@@ -83,7 +83,7 @@ func (h *Host) Problems(ctx context.Context, api *client.Client, name string) (n
 	return notes, err
 }
 
-// collectAtOnce is how many hosts one request asks to look anew.
+// collectAtOnce is the number of hosts per collection request.
 const collectAtOnce = 100
 
 // Collect makes hosts collect their inventory now, and waits for it.

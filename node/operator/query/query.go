@@ -115,7 +115,7 @@ SELECT t.node, u.name, '', u.version FROM usual u CROSS JOIN told t WHERE NOT EX
 ORDER BY 1, 2, 3`
 }
 
-// labelSQL is a filter of labels in SQL.
+// labelSQL converts a label filter to an SQL condition.
 func labelSQL(l fleet.LabelFilter) string {
 	value := `(labels->>` + Literal(`$."`+l.Key+`"`) + `)`
 	if len(l.Values) == 0 {

@@ -15,8 +15,8 @@ import (
 
 // Binaries are the files of an upgrade, one for each platform.
 type Binaries struct {
-	Order upgrade.Order           // what the hosts are told; set Healthy and Patience before the rollout
-	Paths map[fleet.Digest]string // of Order.Programs
+	Order upgrade.Order           // sent to the hosts; set Healthy and Patience before the rollout
+	Paths map[fleet.Digest]string // local path of each binary in Order.Programs
 }
 
 // Add checks a binary and adds it. A binary for this platform is run to read its version.
@@ -43,10 +43,10 @@ func (b *Binaries) Name() string {
 	return cmp.Or(b.Order.Version, "the program "+b.Order.Programs[0].Digest.String()[:12])
 }
 
-// askTime is what a program may take to say its version.
+// versionTimeout is how long a binary may take to report its version.
 const askTime = 30 * time.Second
 
-// askVersion has the program itself say what it is, as each host will.
+// queryVersion runs the binary to get its version, as each host will.
 func askVersion(ctx context.Context, path string) (string, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {

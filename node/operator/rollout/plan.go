@@ -12,23 +12,23 @@ import (
 	"fleet/node/spec/policy"
 )
 
-// Host is a host as a plan sees it.
+// Host is the state of a host that is relevant to planning.
 type Host struct {
 	ID      fleet.NodeID
 	Name    string
 	Version string
-	Digest  fleet.Digest // of its program; zero for not known
+	Digest  fleet.Digest // digest of its binary; zero if unknown
 	Voter   bool
 	Leader  bool
 	Online  bool
 }
 
-// Phase is a part of a plan that has to be over before the next one begins.
+// Phase is a stage of a plan. It must finish before the next one starts.
 type Phase struct {
 	Name      string
 	Hosts     []Host // in the order in which they are upgraded
-	AtOnce    int    // of them, at most
-	MaxErrors int    // more than these end the phase
+	AtOnce    int    // maximum concurrency
+	MaxErrors int    // the phase stops after more failures than this
 }
 
 // Names of the phases.
@@ -40,20 +40,20 @@ const (
 
 // Plan is the order in which hosts take part in a rollout.
 type Plan struct {
-	Phases []Phase // none is empty
-	Done   []Host  // run the program already
-	Away   []Host  // are not heard of: they are not upgraded now
+	Phases []Phase // empty phases are omitted
+	Done   []Host  // hosts that already run the binary
+	Away   []Host  // offline hosts, which are skipped
 
 	round int // the most hosts in one step of Run; 0 is no limit
 }
 
-// Portion is a number of hosts, or a share of them.
+// Portion is a number or percentage of hosts.
 type Portion struct {
 	N       int
 	Percent bool
 }
 
-// ParsePortion reads "5" or "10%". The least is 0 or 1.
+// ParsePortion parses "5" or "10%". least is the minimum, 0 or 1.
 func ParsePortion(s string, least int) (Portion, error) {
 	text, percent := strings.CutSuffix(s, "%")
 	n, err := strconv.Atoi(text)
@@ -70,7 +70,7 @@ func (p Portion) String() string {
 	return strconv.Itoa(p.N)
 }
 
-// of is the portion of so many, rounded down, as SSM rounds; at least least.
+// of returns the portion of all hosts, rounded down as in SSM, with a minimum of least.
 func (p Portion) of(all, least int) int {
 	n := p.N
 	if p.Percent {
@@ -116,9 +116,9 @@ type Options struct {
 	installed map[fleet.Digest]bool // hosts that run one of these binaries are done
 }
 
-// makePlan puts hosts into phases: canaries, the others, then voters one at a
-// time, the leader last. The canaries of a number are the same ones each time:
-// who begins again after a failure goes on where it was.
+// makePlan divides hosts into phases: canaries, other hosts, then voters one at a time with
+// the leader last. Canaries are chosen deterministically, so that a retry after a failure
+// resumes where it stopped.
 func makePlan(hosts []Host, c Options) Plan {
 	hosts = slices.SortedFunc(slices.Values(hosts), func(a, b Host) int {
 		if c.Plain {
@@ -174,7 +174,7 @@ func makePlan(hosts []Host, c Options) Plan {
 			p.Phases = append(p.Phases, Phase{name, todo, max(1, min(atOnce, len(todo))), maxErrors})
 		}
 	}
-	// A voter among the canaries goes alone too.
+	// If the canaries include a voter, they also go one at a time.
 	atOnce := len(canaries)
 	if slices.ContainsFunc(canaries, func(h Host) bool { return h.Voter }) {
 		atOnce = 1
@@ -186,7 +186,7 @@ func makePlan(hosts []Host, c Options) Plan {
 	return p
 }
 
-// Hosts is how many are to be upgraded.
+// Hosts returns the number of hosts in all phases.
 func (p Plan) Hosts() (n int) {
 	for _, phase := range p.Phases {
 		n += len(phase.Hosts)
@@ -194,11 +194,11 @@ func (p Plan) Hosts() (n int) {
 	return n
 }
 
-// Next are the hosts of a phase that the next command goes to, when the first
-// done of them are over and failed of those did not succeed; none when the phase
-// is over. One command has a whole phase (up to Plan.round), paced by the quorum, which goes on
-// when the terminal that began it has gone. Only voters get one each, because
-// before each of them is looked whether the others answer.
+// Next returns the hosts for the phase's next command, given how many have finished and how
+// many of those failed. It returns none when the phase is over. One command covers a whole
+// phase (up to Plan.round hosts); the quorum applies rate control, so the phase continues if
+// the client exits. Voters get one command each, because the other voters must be checked
+// before each one.
 func (p Phase) Next(done, failed int) []Host {
 	if failed > p.MaxErrors || done >= len(p.Hosts) {
 		return nil
@@ -213,9 +213,9 @@ func (p Phase) voters() bool {
 	return slices.ContainsFunc(p.Hosts, func(h Host) bool { return h.Voter })
 }
 
-// Pace is how a command of a phase is paced: how many of so many hosts at once,
-// and past how many failures it begins nowhere any more. A host that begins and is
-// not heard of again is a failure when it must be over (fleet.Command.Failures).
+// RateControl returns the concurrency and error limit for a command that covers this many of
+// the phase's hosts. A host that starts and never reports counts as failed after its deadline
+// (fleet.Command.Failures).
 func (p Phase) Pace(hosts int) (concurrency, maxErrors string) {
 	if p.AtOnce >= hosts && p.Name != Rest {
 		return "100%", "100%"
@@ -223,5 +223,5 @@ func (p Phase) Pace(hosts int) (concurrency, maxErrors string) {
 	return strconv.Itoa(min(p.AtOnce, hosts)), strconv.Itoa(min(p.MaxErrors, hosts))
 }
 
-// rounds is how often, one after the other, hosts of a command begin.
+// rounds returns the number of sequential batches needed for this many hosts.
 func (p Phase) rounds(hosts int) int { return (hosts + p.AtOnce - 1) / p.AtOnce }

@@ -13,7 +13,7 @@ func hostN(n int) Host {
 	return Host{ID: fleet.NodeID(fmt.Sprintf("mi-%017x", n)), Name: fmt.Sprintf("h%d", n), Online: true}
 }
 
-// describe is a plan in one line.
+// describe formats a plan on one line.
 func describe(p Plan) string {
 	var parts []string
 	names := func(hosts []Host) string {
@@ -38,7 +38,7 @@ func describe(p Plan) string {
 func TestPlan(t *testing.T) {
 	program := fleet.Sum([]byte("new"))
 	wanted := map[fleet.Digest]bool{program: true}
-	// 1 to 3 vote, 2 leads, 4 to 9 do not vote.
+	// Hosts 1 to 3 are voters, 2 is the leader, and 4 to 9 are ordinary hosts.
 	fleetOf := func(change func(n int, h *Host)) []Host {
 		var all []Host
 		for n := 9; n >= 1; n-- {
@@ -84,9 +84,8 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// Of any fleet and any choice: each host stands in one place; voters come one at
-// a time after all others; past the errors of a phase nobody begins; and never
-// more at once than was said.
+// For any fleet and options: each host appears exactly once, voters go last and one at a time,
+// no host starts after a phase exceeds its error limit, and the concurrency limit holds.
 func TestPlanProperties(t *testing.T) {
 	program := fleet.Sum([]byte("new"))
 	for seed := range uint64(2000) {
@@ -120,7 +119,7 @@ func TestPlanProperties(t *testing.T) {
 			for j, h := range phase.Hosts {
 				seen[h.ID]++
 				if h.Voter != (phase.Name == Voters) || h.Leader && j != len(phase.Hosts)-1 {
-					t.Fatalf("seed %d: %s stands in %s at %d", seed, h.Name, phase.Name, j)
+					t.Fatalf("seed %d: %s is in phase %s at index %d", seed, h.Name, phase.Name, j)
 				}
 			}
 			done, failed, began := 0, 0, 0
@@ -128,10 +127,10 @@ func TestPlanProperties(t *testing.T) {
 				at, errors := phase.Pace(len(next))
 				n, err := ParsePortion(at, 1)
 				if err != nil || n.of(len(next), 1) > phase.AtOnce || failed > phase.MaxErrors {
-					t.Fatalf("seed %d: %d hosts, %s at once, begin after %d failures", seed, len(next), at, failed)
+					t.Fatalf("seed %d: %d hosts with concurrency %s started after %d failures", seed, len(next), at, failed)
 				}
 				if m, err := ParsePortion(errors, 0); err != nil || phase.Name == Rest && m.of(len(next), 0) > phase.MaxErrors {
-					t.Fatalf("seed %d: %s errors of %d hosts are let pass, %d may be", seed, errors, len(next), phase.MaxErrors)
+					t.Fatalf("seed %d: max errors is %s for %d hosts, but the phase allows %d", seed, errors, len(next), phase.MaxErrors)
 				}
 				if next[0].Voter && len(next) != 1 {
 					t.Fatalf("seed %d: %d voters at once", seed, len(next))
@@ -143,7 +142,7 @@ func TestPlanProperties(t *testing.T) {
 				}
 			}
 			if failed <= phase.MaxErrors && began != len(phase.Hosts) {
-				t.Fatalf("seed %d: %d of %d began", seed, began, len(phase.Hosts))
+				t.Fatalf("seed %d: %d of %d hosts started", seed, began, len(phase.Hosts))
 			}
 		}
 		if len(seen) != len(hosts) {
@@ -151,7 +150,7 @@ func TestPlanProperties(t *testing.T) {
 		}
 		for id, n := range seen {
 			if n != 1 {
-				t.Fatalf("seed %d: %s stands %d times", seed, id, n)
+				t.Fatalf("seed %d: %s appears %d times", seed, id, n)
 			}
 		}
 	}
@@ -203,7 +202,7 @@ func TestPortion(t *testing.T) {
 func TestRequireCanary(t *testing.T) {
 	first := []fleet.NodeID{hostN(1).ID}
 	for _, c := range []struct {
-		online  int // the last hosts of three
+		online  int // how many of the three hosts are online, counted from the last
 		options Options
 		want    string
 	}{

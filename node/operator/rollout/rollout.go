@@ -130,7 +130,7 @@ func (p Plan) LeaderOrdered() Plan {
 // Stopped reports that a rollout did not continue after a phase.
 type Stopped struct {
 	Phase  string
-	Failed int // hosts in it
+	Failed int // number of failed hosts in the phase
 	Reason string
 }
 
@@ -165,8 +165,8 @@ func (p Plan) Run(ctx context.Context, api *client.Client, step func(Phase, []Ho
 	return nil
 }
 
-// awaitVoters waits until every voter answers: the next one's restart must not
-// be what loses the quorum.
+// awaitVoters waits until all voters are reachable, so that restarting next cannot cause a
+// loss of quorum.
 func awaitVoters(ctx context.Context, api *client.Client, next Host) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()

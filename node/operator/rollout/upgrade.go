@@ -32,7 +32,7 @@ type Upgrade struct {
 	Notes []string `json:"-"` // warnings for the user
 
 	binaries *Binaries
-	sources  []Host // run the binary, and can pass it on
+	sources  []Host // hosts that already run the binary and can serve it
 }
 
 // PhaseCommand is a command that an upgrade sent.
@@ -53,7 +53,7 @@ type UpgradePhase struct {
 type UpgradedHost struct {
 	InstanceId fleet.NodeID `json:"InstanceId"`
 	Name       string       `json:"Name"`
-	Was        string       `json:"Was,omitempty"` // version
+	Was        string       `json:"Was,omitempty"` // previous version
 	Status     string       `json:"Status,omitempty"`
 	Reason     string       `json:"Reason,omitempty"`
 	CommandId  string       `json:"CommandId,omitempty"`
@@ -73,7 +73,7 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 	if u.Plan, err = New(ctx, api, nodes, o); err != nil {
 		return nil, err
 	}
-	u.Plan.round = entry.MaxTargetNodes // the voters go last, so their release may accept no more
+	u.Plan.round = entry.MaxTargetNodes // voters are upgraded last, and their old release may reject more targets
 	results := func(hosts []Host) (all []UpgradedHost) {
 		for _, h := range hosts {
 			all = append(all, UpgradedHost{InstanceId: h.ID, Name: h.Name, Was: h.Version})
@@ -128,7 +128,7 @@ func (u *Upgrade) Run(ctx context.Context, api *client.Client, progress Progress
 			switch r := results[ev.InstanceId]; {
 			case r == nil:
 			case ev.StatusDetails == fleet.Terminated.Details():
-				r.CommandId = "" // too many had failed before its turn
+				r.CommandId = "" // not started, because too many hosts had failed
 			default:
 				r.Status, r.Reason = ev.StatusDetails, ev.Reason
 				if fleet.BinaryTooLarge.In(r.Reason) {
@@ -158,8 +158,9 @@ func (u *Upgrade) Run(ctx context.Context, api *client.Client, progress Progress
 
 const oldLimit = "runs a release that accepts binaries of at most 64 MiB: upgrade it with a smaller binary or a package first"
 
-// deliverTime is how long the command stays valid: a host that its own restart cuts off
-// reports its result until then. The 20 minutes cover waiting for a source and the restart.
+// deliverTime returns how long the command stays valid. A host that restarts during the
+// upgrade can report its result until then. The 20 minutes cover waiting for a source and the
+// restart.
 func (u *Upgrade) deliverTime() time.Duration {
 	o := u.binaries.Order
 	var download time.Duration
@@ -196,8 +197,8 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 	return sent.CommandId, err
 }
 
-// spread are hosts that have a program, for those that come next to ask: those
-// that were last, and not too many.
+// downloadSources returns a limited number of the most recently upgraded hosts, from which the
+// next hosts download the binary.
 func spread(have []Host) []fleet.NodeID {
 	var ids []fleet.NodeID
 	for _, h := range slices.Backward(have) {

@@ -1,5 +1,5 @@
-// Package rootkeys rotates a fleet's root key, and replaces a lost one. The new key is on disk
-// before the fleet hears of it, and an interrupted change can be repeated.
+// Package rootkeys rotates a fleet's root key, and replaces a lost one. The new key is written
+// to disk before it is submitted to the fleet, and an interrupted change can be retried.
 package rootkeys
 
 import (
@@ -34,9 +34,9 @@ func Describe(ctx context.Context, api *client.Client) (*fleet.DescribeRootKeyRe
 
 // Impact lists what a change of the root key affects.
 type Impact struct {
-	TooOld      []string // hosts that cannot follow
+	TooOld      []string // hosts whose release cannot accept a new root key
 	Offline     []string // other hosts that are not online
-	Activations int      // usable ones, which are revoked
+	Activations int      // usable activations, which the change revokes
 }
 
 // Change is one change of the root key.
@@ -45,8 +45,8 @@ type Change struct {
 	Now  func() time.Time
 	Warn func([]fleet.Warning)
 
-	Path       string                            // of the new key; it is created if it does not exist
-	Passphrase func(create bool) ([]byte, error) // of that file; empty for none
+	Path       string                            // file of the new key; created if it does not exist
+	Passphrase func(create bool) ([]byte, error) // returns the passphrase for Path; empty for none
 	Confirm    func(*Impact) error               // is called before the fleet changes
 
 	first    fleet.PublicKey
@@ -110,7 +110,7 @@ func (c *Change) impact(ctx context.Context) (*Impact, error) {
 	impact := new(Impact)
 	for _, n := range nodes {
 		switch old := targets.Before040(n); {
-		case slices.Contains(c.eligible, n.InstanceId): // only its certificate admits it, and the old key signed that
+		case slices.Contains(c.eligible, n.InstanceId): // an eligible host is admitted only by its certificate, which the old key signed
 			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible, but not a voter", n.Name).WithHint("remove it from the quorum first: fleet quorum remove %s", n.Name)
 		case old && c.trust.HasVoter(n.InstanceId):
 			return nil, fleet.Errorf(fleet.Conflict, "voter %s runs a release that cannot change the root key", n.Name).WithHint("upgrade it: fleet upgrade --help")
@@ -187,7 +187,7 @@ func (c *Change) Replace(ctx context.Context) (changed bool, _ error) {
 	if done {
 		return false, c.inheritSecrets(ctx, c.trust.Succession)
 	}
-	if _, err := c.impact(ctx); err != nil { // before the waiting period
+	if _, err := c.impact(ctx); err != nil { // fail before the waiting period starts
 		return false, err
 	}
 	if err := c.create(); err != nil {
@@ -216,7 +216,7 @@ func (c *Change) approvals(ctx context.Context) (all identity.Approvals, _ error
 	for _, v := range status.Voters {
 		switch all.Voters = append(all.Voters, v.Approval); {
 		case v.Error != "":
-			missing = append(missing, v.Name+" does not answer")
+			missing = append(missing, v.Name+" is unreachable")
 		case v.Key != "" && v.Key != c.Key().Text():
 			missing = append(missing, v.Name+" has confirmed another key, "+v.Key)
 			hint = "use the file of that key, or start again as root on each voter: fleet root-key confirm " + c.Key().Text()

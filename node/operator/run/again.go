@@ -25,9 +25,9 @@ import (
 type Rerun struct {
 	Failed  bool          // only on the hosts that did not succeed
 	Sets    []string      // only on those of its hosts that are in these node sets
-	Timeout time.Duration // 0 is as before
+	Timeout time.Duration // 0 keeps the original timeout
 
-	// Of these, User, Comment and Notify are ignored, and empty limits are as before.
+	// User, Comment and Notify are ignored. Empty limits keep their original values.
 	Options
 }
 

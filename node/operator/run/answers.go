@@ -21,10 +21,10 @@ import (
 // Answers collects the state of one command from its watch events. It is not safe for concurrent use.
 type Answers struct {
 	Command     fleet.CommandID
-	Counts      fleet.CommandEvent // the newest
+	Counts      fleet.CommandEvent // the latest counters
 	Final, Open map[fleet.NodeID]fleet.InvocationEvent
 	Expected    map[fleet.NodeID]string    // names of the targets, if the caller knows them
-	Active      map[fleet.NodeID]*Activity // of running hosts; see Hear
+	Active      map[fleet.NodeID]*Activity // latest output of each running host; see RecordOutput
 }
 
 // NewAnswers returns the empty state of a command.
@@ -70,7 +70,7 @@ func (a *Answers) Missing() []string {
 	return slices.Collect(maps.Values(names))
 }
 
-// Away returns the expected hosts that are not known to have the command.
+// Undelivered returns the expected hosts that are not known to have received the command.
 func (a *Answers) Away() map[fleet.NodeID]string {
 	names := map[fleet.NodeID]string{}
 	for id, name := range a.Expected {
@@ -96,7 +96,8 @@ func (a *Answers) Busy() []string {
 	return all
 }
 
-// Argument returns what names a host on a command line: its name, or its ID if the name is ambiguous.
+// Argument returns how to specify a host on a command line: its name, or its ID if the name is
+// ambiguous.
 func (a *Answers) Argument(i fleet.InvocationEvent) string {
 	for id, other := range a.Final {
 		if other.Name == i.Name && id != i.InstanceId {
@@ -172,7 +173,7 @@ type Activity struct {
 	Started    time.Time
 }
 
-// Hear updates the Activity of a host.
+// RecordOutput updates a host's Activity from a piece of live output.
 func (a *Answers) Hear(p *fleet.OutputPiece) {
 	if _, done := a.Final[p.Next.InstanceId]; done || p.Older {
 		return
@@ -186,7 +187,7 @@ func (a *Answers) Hear(p *fleet.OutputPiece) {
 		n.Started = time.Unix(0, p.Started.Nanos())
 	}
 	for _, b := range [][]byte{p.Stdout, p.Stderr} {
-		// A carriage return begins a line anew, as bars of progress do.
+		// Treat a carriage return as a line break, since progress bars use it to redraw.
 		lines := strings.FieldsFunc(string(b), func(r rune) bool { return r == '\n' || r == '\r' })
 		for _, line := range slices.Backward(lines) {
 			if line = strings.TrimSpace(line); line != "" {
@@ -197,7 +198,7 @@ func (a *Answers) Hear(p *fleet.OutputPiece) {
 	}
 }
 
-// Present returns the answers that a command has by now, without waiting for more.
+// Present returns a command's results so far, without waiting for more.
 func Present(ctx context.Context, api *client.Client, id fleet.CommandID) (*Answers, error) {
 	a := NewAnswers(id)
 	// The present state of each target comes first, and then the counters.
@@ -214,8 +215,8 @@ func Present(ctx context.Context, api *client.Client, id fleet.CommandID) (*Answ
 	return a, err
 }
 
-// errSeenEnough ends a watch; no other attempt would show more.
-var errSeenEnough = fleet.Errorf(fleet.Invalid, "the present state has been seen")
+// errSeenEnough stops a watch. Its kind prevents a retry.
+var errSeenEnough = fleet.Errorf(fleet.Invalid, "watch stopped after reading the current state")
 
 // Watch follows a command. If the voter's release has no live output, it calls older
 // and continues with the output of finished hosts.

@@ -19,7 +19,7 @@ func (c *Command) UnsupportedPlatforms() []string {
 	if c.parsed == nil || slices.ContainsFunc(c.parsed.Steps, func(s document.Step) bool { return len(s.Precondition) == 0 }) {
 		return nil
 	}
-	steps, _, _ := document.Resolve(c.parsed, c.request.Parameters, document.CarriedBy(c.request.Parameters)) // binding has checked them
+	steps, _, _ := document.Resolve(c.parsed, c.request.Parameters, document.CarriedBy(c.request.Parameters)) // BindDocument already validated the parameters
 	all := []string{document.PlatformLinux, document.PlatformMacOS, document.PlatformWindows}
 	unsupported := slices.DeleteFunc(slices.Clone(all), func(platform string) bool {
 		return slices.ContainsFunc(steps, func(s document.Step) bool { met, _ := s.Precondition.Met(platform); return met })

@@ -16,12 +16,11 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// lastCommand is the word for the newest command of who says it: what somebody else
-// has sent meanwhile is not his to cancel.
+// lastCommand selects the caller's own newest command, so that they cannot accidentally cancel
+// one that another operator sent in the meantime.
 const lastCommand = "last"
 
-// prefixesFrom is how many of the newest commands are searched for one whose ID
-// begins as was typed.
+// prefixSearchLimit is the number of recent commands that are searched for an ID prefix.
 const prefixesFrom = 200
 
 // IDPrefix matches an abbreviated command ID.
@@ -40,7 +39,7 @@ func CheckID(text string) error {
 
 // Kind is the kind of commands that Find searches.
 type Kind struct {
-	noun, verb, hint string // hint is how the first one is made
+	noun, verb, hint string // hint shows how to create the first one
 	Filters          []ssm.CommandFilter
 }
 
@@ -60,7 +59,7 @@ func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.
 		return id, nil
 	}
 	switch text {
-	case "": // it would match all
+	case "": // an empty prefix would match all
 		return "", operator.Usagef("the %s ID is empty", of.noun).WithHint("list them with: fleet %s ls", of.noun)
 	case lastCommand:
 		return ownNewest(ctx, api, of)
@@ -88,8 +87,8 @@ func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.
 	return "", fleet.Errorf(fleet.Conflict, "%d %ss have an ID that starts with %s", len(found), of.noun, text).WithHint("%s", strings.Join(found[:min(len(found), 5)], ", "))
 }
 
-// ownNewest is what "last" means. Who looks at a host in a session, and then cancels his
-// last command, does not mean that session.
+// ownNewest resolves "last". When searching commands it skips sessions: an operator who opens
+// a shell to inspect a host and then cancels "last" means the earlier command.
 func ownNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandID, error) {
 	req := ssm.ListCommandsRequest{MaxResults: 10, Filters: append(slices.Clip(of.Filters), ssm.CommandFilter{Key: "Operator", Value: string(api.Operator())})}
 	for {
@@ -108,8 +107,8 @@ func ownNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandI
 	}
 }
 
-// commandsPage is how many commands are asked for at a time: each may name all
-// hosts and hold a script.
+// commandsPage is the page size for listing commands. It is small because each command may
+// list all hosts and include a script.
 const commandsPage = 20
 
 // Newest lists at most limit commands, newest first.
@@ -192,7 +191,7 @@ func (d *Detail) Keep(nodes []fleet.NodeView) {
 func RemovedTarget(ctx context.Context, api *client.Client, id fleet.CommandID, name string, now *fleet.NodeView) *fleet.NodeView {
 	d, err := Describe(ctx, api, id)
 	if err != nil {
-		return nil // the first error says more
+		return nil // the caller's original error is more useful
 	}
 	for _, i := range d.CommandInvocations {
 		if (i.InstanceName == name || i.InstanceId == name) && (now == nil || i.InstanceId != string(now.InstanceId)) {

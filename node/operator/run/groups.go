@@ -29,7 +29,7 @@ func (a *Answers) Groups(skip map[fleet.NodeID]bool, exact bool) []Group {
 		key := fmt.Sprintf("%s\x00%d\x00%s\x00%q\x00%q",
 			i.StatusDetails, i.ResponseCode, i.OutputError, streamKey(i.Stdout), streamKey(i.Stderr))
 		if exact && (i.Stdout.Truncated && i.Stdout.Digest == "" || i.Stderr.Truncated && i.Stderr.Digest == "") {
-			key = string(id) // of an older voter: only the beginning is known to be the same
+			key = string(id) // older voters send no digest, so truncated outputs cannot be compared
 		}
 		byAnswer[key] = Group{i, append(byAnswer[key].Hosts, labels[id])}
 	}
@@ -53,12 +53,12 @@ func Outcome(i fleet.InvocationEvent) string {
 	return i.StatusDetails
 }
 
-// fellSilent is a state of remedies that no invocation has: a host that did not
-// start a command in time, and one that may have run it, end as DeliveryTimedOut.
+// lostContact is a pseudo-state used only as a key of remedies. It marks a host that may have
+// run the command, which ends as DeliveryTimedOut just like a host that never started it.
 const fellSilent = "FellSilent"
 
-// More such states: of a host that was removed while it ran a command, or before, and of
-// a failure without an exit code or without output.
+// Further pseudo-states, for example for a host that was removed during or before a command,
+// or a failure without an exit code or output.
 const (
 	removedWithin  = "Removed"
 	removedBefore  = "RemovedBefore"
@@ -68,8 +68,8 @@ const (
 	skippedOffline = "SkippedOffline"
 )
 
-// remedies says for each state that is not success what a person can do; %s is
-// the command's ID, NODE the first of the hosts.
+// remedies holds the advice for each unsuccessful state. %s is replaced with the command ID,
+// and NODE with the first host.
 var remedies = map[string]string{
 	"Failed":            "see the output above, or run: fleet command output %s NODE --stderr",
 	"ExecutionTimedOut": "the command was killed at its timeout: raise --timeout, or find out why it hangs",
@@ -140,7 +140,8 @@ func (a *Answers) remedy(i fleet.InvocationEvent, reason string) string {
 	return strings.NewReplacer("%s", string(a.Command), "NODE", a.Argument(i)).Replace(remedies[state])
 }
 
-// Remarks returns the hosts that succeeded with a remark, by remark. Skipped steps are no remark.
+// Remarks groups the hosts that succeeded with a remark by that remark. Skipped steps do not
+// count as remarks.
 func (a *Answers) Remarks() map[string][]string {
 	groups := map[string][]string{}
 	for id, label := range a.Labels() {
@@ -151,7 +152,7 @@ func (a *Answers) Remarks() map[string][]string {
 	return groups
 }
 
-// withoutCode is a reason without the exit code, which the outcome says.
+// withoutCode removes the exit code from reason, because the outcome already shows it.
 func withoutCode(reason, code string) string {
 	if reason == code {
 		return ""

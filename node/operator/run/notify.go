@@ -13,7 +13,7 @@ import (
 func (c *Command) checkNotify(ctx context.Context, api *client.Client) (notes []string, _ error) {
 	for _, name := range c.request.Notify {
 		switch v, err := notifications.State(ctx, api, name); {
-		case fleet.KindOf(err) == fleet.Denied: // naming one does not require reading it
+		case fleet.KindOf(err) == fleet.Denied: // using a notification does not require permission to read it
 		case err != nil:
 			return notes, fmt.Errorf("cannot notify %s: %w", name, err)
 		case v.Problem != "" || v.Error != "":

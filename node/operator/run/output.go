@@ -33,7 +33,8 @@ func Stream(i *fleet.InvocationEvent, stream string) *fleet.OutputText {
 	return &i.Stdout
 }
 
-// open reads all that was kept of a stream: from the event if it is complete, else from the fleet.
+// open returns the stored output of a stream: from the event if it is complete, otherwise from
+// the fleet.
 func open(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent, stream string) (io.ReadCloser, error) {
 	if text := Stream(&i, stream); !text.Truncated && i.OutputError == "" {
 		return io.NopCloser(strings.NewReader(Text(*text))), nil
@@ -42,7 +43,7 @@ func open(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.I
 	return &reader{ReadCloser: out}, err
 }
 
-// reader explains errors of reading, and keeps them to tell them from those of writing.
+// reader wraps and records read errors, to distinguish them from write errors.
 type reader struct {
 	io.ReadCloser
 	failed *fleet.Error
@@ -68,7 +69,7 @@ func Unfinished(ctx context.Context, api *client.Client, id fleet.CommandID, hos
 	return page.CommandInvocations[0].Status
 }
 
-// Copy writes all that was kept of a stream to w. total is how much the host wrote.
+// Copy writes the stored output of a stream to w. total is the number of bytes that the host produced.
 func Copy(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest, w io.Writer) (kept, total uint64, err error) {
 	out, err := api.Output(ctx, req)
 	if err != nil {
@@ -91,7 +92,7 @@ func Whole(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.
 		r, err := open(ctx, api, id, i, stream)
 		if err == nil {
 			b, err = io.ReadAll(r)
-			_ = r.Close() // nothing is written
+			_ = r.Close() // read-only stream
 		}
 		text := Stream(&i, stream)
 		switch kind := fleet.KindOf(err); {
@@ -112,7 +113,7 @@ func Whole(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.
 }
 
 const (
-	maxMatches  = 100_000 // that are held in memory
+	maxMatches  = 100_000 // limits memory use
 	maxGrepLine = 64 << 10
 )
 
@@ -153,7 +154,7 @@ func (s *Search) Host(ctx context.Context, api *client.Client, id fleet.CommandI
 				found++
 				return s.take(Match{id, i.InstanceId, i.Name, stream, n, string(line)})
 			})
-			_ = r.Close() // nothing is written
+			_ = r.Close() // read-only stream
 		}
 		switch {
 		case err == nil:
@@ -178,8 +179,8 @@ func (s *Search) take(m Match) error {
 	return nil
 }
 
-// eachLine calls f with each line, without its end, and its number from 1. A
-// long line comes in parts of one number.
+// eachLine calls f with each line, without its terminator, and its 1-based number. A long line
+// is passed in several parts with the same number.
 func eachLine(src io.Reader, f func(n int, line []byte) error) error {
 	r := bufio.NewReaderSize(src, maxGrepLine)
 	for n, whole := 1, true; ; {

@@ -29,7 +29,7 @@ func TestEachLine(t *testing.T) {
 	}
 }
 
-// Every state that can end a host's part has an advice.
+// Every unsuccessful final state has a remedy.
 func TestRemedies(t *testing.T) {
 	for s := fleet.Pending; s.Valid(); s++ {
 		if _, ok := remedies[s.Details()]; ok != (s.Final() && s != fleet.Success) {

@@ -21,7 +21,7 @@ import (
 type Draft struct {
 	Name    string
 	Content []byte // if nil, Put keeps the content and the pins of the default version
-	Path    string // of its file, for errors; the default is Name
+	Path    string // file path for error messages; defaults to Name
 
 	// Owner names a service account, or the caller to take the runbook over. If it is empty, a
 	// service account that owns the runbook keeps it, and otherwise the signer owns it.

@@ -18,7 +18,7 @@ func List(ctx context.Context, api *client.Client) ([]fleet.RunbookView, error) 
 
 // State returns the state of one runbook. If there is none, the error suggests a similar name.
 func State(ctx context.Context, api *client.Client, name string) (*fleet.RunbookView, error) {
-	if err := window.CheckName(name); err != nil { // an empty one would match all
+	if err := window.CheckName(name); err != nil { // an empty name would match all
 		return nil, err
 	}
 	found, err := api.Runbooks(ctx, name)

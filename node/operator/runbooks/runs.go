@@ -52,7 +52,7 @@ func Find(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionV
 	return run, err
 }
 
-// Runs are those of runbooks. The history without a name omits child runs.
+// Runs finds and lists runbook runs. The history without a name omits child runs.
 var Runs = executions.Kind[fleet.RunbookView]{Type: fleet.RunbookType, State: State, Find: Find, All: topLevel}
 
 func topLevel(ctx context.Context, api *client.Client, limit int) ([]fleet.ExecutionView, error) {
@@ -85,7 +85,7 @@ func Resume(ctx context.Context, api *client.Client, id string) (*fleet.Executio
 	if step == 0 {
 		hint := cmp.Or(WaitingChildren(ctx, api, run), "see its steps with: fleet runbook show "+run.ExecutionId)
 		if run.Approval != nil && run.Approval.Waiting {
-			hint = "it waits for approval: fleet approve " + run.ExecutionId
+			hint = "the run is waiting for approval: fleet approve " + run.ExecutionId
 		}
 		return nil, fleet.Errorf(fleet.Conflict, "run %s is not at a pause step; its status is %s", run.ExecutionId, run.Status).WithHint("%s", hint)
 	}

@@ -30,7 +30,7 @@ func Summary(r *fleet.ExecutionView) string {
 	if AwaitsApproval(r, 0) {
 		return ApprovalText(r.Approval)
 	}
-	for i := len(r.Steps) - 1; i >= 0; i-- { // the innermost one of a loop
+	for i := len(r.Steps) - 1; i >= 0; i-- { // search backward to find the innermost step of a loop
 		if s := &r.Steps[i]; !s.Status.Final() && !r.Status.Final() {
 			return join("; ", Stopping(r), "step "+StepName(s)+": "+cmp.Or(StepSummary(r, i), "running"))
 		}
@@ -94,7 +94,7 @@ func resultText(r *fleet.ExecutionView, index int) string {
 	case s.Action == "" || s.Status == fleet.ExecutionSuccess:
 	case total <= 1 || n.Succeeded == total:
 		return s.Reason
-	case s.Status != fleet.ExecutionFailed: // what was cancelled counts as failed
+	case s.Status != fleet.ExecutionFailed: // n.Failed includes cancelled hosts
 		return join("; ", fmt.Sprintf("%d of %d succeeded", n.Succeeded, total), s.Reason)
 	}
 	return windows.StepSummary(s)

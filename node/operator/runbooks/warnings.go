@@ -13,12 +13,12 @@ import (
 	"fleet/node/spec/runbook"
 )
 
-// Problems returns the warning for a runbook whose runs would fail, if it is one.
+// Problems returns a warning if runs of the runbook would fail.
 func Problems(v *fleet.RunbookView) []fleet.Warning {
 	if v.Problem == "" {
 		return nil
 	}
-	w := fleet.Warning{Message: fmt.Sprintf("runbook %s cannot run: %s", v.Name, v.Problem), Remedy: "fix the cause, or put the runbook again"}
+	w := fleet.Warning{Message: fmt.Sprintf("runbook %s cannot run: %s", v.Name, v.Problem), Remedy: "fix the cause, or update the runbook"}
 	if v.Delegated || v.Triggers > 0 {
 		w.Message = fmt.Sprintf("runbook %s cannot run as %s: %s", v.Name, v.Owner, v.Problem)
 		w.Remedy += "; to change only its owner: fleet runbook put " + v.Name + " --owner NAME"
@@ -64,6 +64,6 @@ func Unrestricted(name string, owner fleet.OperatorName, rb *runbook.Runbook) []
 	}
 	return []fleet.Warning{{
 		Message: fmt.Sprintf("runbook %s runs as %s with any value of %s", name, owner, strings.Join(open, ", ")),
-		Remedy:  "whoever starts it chooses the values: limit them with allowedValues or allowedPattern",
+		Remedy:  "anyone who can start the runbook chooses the values: limit them with allowedValues or allowedPattern",
 	}}
 }

@@ -21,7 +21,7 @@ func (r Reader) Active(ctx context.Context, q fleet.ListSessionSummariesRequest,
 		return nil, err
 	}
 	if q.Operator == "" || q.Operator == recordings.RootOperator {
-		// No session lasts longer than a day. The second one allows for wrong clocks.
+		// No session lasts longer than a day. Search two days to allow for clock skew.
 		q.Operator, q.Since = recordings.RootOperator, max(q.Since, fleet.InstantOf(r.Now().AddDate(0, 0, -2).UnixNano()))
 		emergencies, err := r.summaries(ctx, q, math.MaxInt)
 		if err != nil {

@@ -43,8 +43,8 @@ type View struct {
 	Began      fleet.Instant `json:"Began"`
 	Ended      fleet.Instant `json:"Ended,omitempty"`
 	Status     string        `json:"Status"`
-	Why        string        `json:"Why,omitempty"` // it ended otherwise than by its user
-	Did        []string      `json:"Did,omitempty"` // in a list once it is over, and the beginning of it
+	Why        string        `json:"Why,omitempty"` // why the session ended, if its user did not end it
+	Did        []string      `json:"Did,omitempty"` // session events; List returns only the first ones, and only after the session ends
 
 	Seconds   float64 `json:"Seconds,omitempty"`
 	ExitCode  *int    `json:"ExitCode"`
@@ -115,7 +115,7 @@ func (r Reader) commands(ctx context.Context, of ssm.ListCommandsRequest, user s
 				continue
 			}
 			if run.IsFinal(cmd.Status) {
-				s.Ended = s.Began // unless its host says when: it may never have begun
+				s.Ended = s.Began // fallback if the host reports no end time; the session may never have started
 			}
 			index[cmd.CommandId] = n
 			if found, n = append(found, s), n+1; n == limit {
@@ -285,14 +285,14 @@ func (r Reader) Find(ctx context.Context, text string, details bool) (*View, err
 	return nil, fleet.Errorf(fleet.NotFound, "session %s not found", id).WithHint("list them with: fleet session ls")
 }
 
-// events are the lines of what a session did.
+// events splits a session's output into its event lines.
 func events(output string) []string {
 	return slices.DeleteFunc(strings.Split(output, "\n"), func(line string) bool { return line == "" })
 }
 
-// soFar is what a session that goes on did until now, if its host says it soon.
+// liveEvents returns the event log of an open session so far, waiting only briefly for the host.
 func soFar(ctx context.Context, api *client.Client, id fleet.CommandID) string {
-	const first, next = 3 * time.Second, 300 * time.Millisecond // until a piece of it comes
+	const first, next = 3 * time.Second, 300 * time.Millisecond // timeouts for the first and each later piece of output
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	late := time.AfterFunc(first, cancel)
@@ -304,7 +304,7 @@ func soFar(ctx context.Context, api *client.Client, id fleet.CommandID) string {
 			late.Reset(next)
 		}
 		return nil
-	}) // it ends with an error, being cut off
+	}) // the watch is canceled on purpose, so an error is expected
 	return did.String()
 }
 
@@ -322,7 +322,7 @@ func (r Reader) Describe(ctx context.Context, text string) (*View, error) {
 			s.Status = "InProgress"
 		}
 	default:
-		// All of it, where a list has the beginning.
+		// Fetch the full event log; a listing has only its start.
 		out, err := r.API.Output(ctx, fleet.GetCommandOutputRequest{CommandId: fleet.CommandID(s.CommandId), InstanceId: fleet.NodeID(s.InstanceId), Stream: "stdout"})
 		if err == nil {
 			b, readErr := io.ReadAll(out)

@@ -1,6 +1,6 @@
 package sessions
 
-// Where recording is in effect, according to the hosts.
+// This file reports on which hosts recording is in effect, based on their inventory.
 
 import (
 	"cmp"
@@ -94,7 +94,8 @@ func assessRecording(policies []*RecordingPolicy, nodes []fleet.NodeView, report
 	return hosts
 }
 
-// assess takes the host's last report, which may be nil, and why it is not current.
+// assess sets the status from the host's last report, which may be nil. gap is the reason that
+// report is not current, if any.
 func (h *HostRecording) assess(row []string, gap string) {
 	var on, required bool
 	if len(row) == 6 {

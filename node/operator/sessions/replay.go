@@ -23,7 +23,7 @@ const (
 	maxColumns, maxRows = 1000, 500
 )
 
-// A Frame is output that can only draw, or a new size of the terminal.
+// A Frame is either sanitized terminal output or a terminal resize.
 type Frame struct {
 	At      float64 // seconds; never less than in the previous frame
 	Text    string  `json:",omitempty"`
@@ -34,9 +34,9 @@ type Frame struct {
 // A Replay is what "fleet session replay" shows, for a player that can seek.
 type Replay struct {
 	Frames         []Frame // the first one is a size
-	Cut            bool    // at the size limit
+	Cut            bool    // truncated at the size limit
 	Damage         string  `json:",omitempty"` // why the rest cannot be read
-	OtherTerminals bool    // the session had more than the one in Frames
+	OtherTerminals bool    // the session had terminals besides the one in Frames
 }
 
 // LoadReplay decrypts a recording, up to about limit bytes of frames.

@@ -33,16 +33,16 @@ import (
 )
 
 const (
-	// sessionDelivery is how long the quorum tries to reach the host. Nobody waits
-	// longer at a prompt.
+	// sessionDelivery is how long the quorum tries to reach the host. It is short because a user
+	// is waiting.
 	sessionDelivery = 30 * time.Second
 
-	// directPatience is how long only the host itself is tried: it may be behind a
-	// firewall that does not say so.
+	// directHeadStart is how long to try a direct connection before also trying through the
+	// quorum. A firewall may drop the packets silently.
 	directPatience = 200 * time.Millisecond
 
-	// listenAfter is how long a session may take to begin before the fleet is asked
-	// what holds it up, and how often whether it still hears of the host.
+	// statusInterval is how long to wait for a session to start before querying its status. It is
+	// also the interval for checking that the host is online.
 	listenAfter = time.Second
 )
 
@@ -69,7 +69,8 @@ type Session struct {
 	Conn    net.Conn
 	HostKey ssh.PublicKey
 
-	// Silent, if set before Client, is told when the host stops and resumes responding.
+	// Silent, if set before Client is called, is called with true when the host stops responding
+	// and with false when it resumes.
 	Silent func(bool)
 }
 
@@ -123,8 +124,8 @@ func sessionDenied(err error, who fleet.OperatorName, user string) error {
 		WithHint("ask for the permission StartSession:%s, or StartSession for all accounts", user)
 }
 
-// open asks the fleet for a session with a host and enters it. The quorum checks
-// that the host's name and ID belong together.
+// open requests a session on a host and connects to it. The quorum checks that the host's name
+// matches its ID.
 func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.NodeView) (_ *Session, err error) {
 	key, err := identity.GenerateKey()
 	if err != nil {
@@ -162,7 +163,7 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	var conn *transport.Conn
 	defer func() {
 		if err != nil && conn != nil {
-			_ = conn.Close() // the other error is the one that matters
+			_ = conn.Close() // already returning an error
 		}
 	}()
 	var dialErr error
@@ -177,7 +178,7 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 		cancel(sessionDenied(err, api.Operator(), cmp.Or(user, "root")))
 	}
 	dialling.Wait()
-	if err == nil { // else the refusal ended the dialling
+	if err == nil { // otherwise dialErr only reflects the cancellation
 		err = dialErr
 	}
 	if err != nil && ctx.Err() != nil {
@@ -198,15 +199,15 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	return &Session{ID: id, Host: node.Name, User: cmp.Or(user, "root"), Conn: conn, HostKey: hostKey}, nil
 }
 
-// hear says, when a session does not begin at once, whom it waits for. It ends the
-// waiting when the fleet does not hear of the host either: that is off, most likely.
+// watchHost runs while a session is starting. It calls o.Waiting if the start is slow, and
+// cancels the attempt if the fleet reports the host as offline.
 func (o *Options) hear(ctx context.Context, api *client.Client, node *fleet.NodeView, end context.CancelCauseFunc) {
 	for n := 1; sleep.For(ctx, listenAfter); n++ {
 		silent, err := targets.Offline(ctx, api, map[fleet.NodeID]string{node.InstanceId: node.Name}, true)
 		if ctx.Err() != nil {
 			return
 		}
-		if host, ok := silent[node.InstanceId]; ok && err == nil && host.LastPing != 0 { // else this voter has only begun to listen
+		if host, ok := silent[node.InstanceId]; ok && err == nil && host.LastPing != 0 { // LastPing is 0 if this voter has only just started
 			end(fleet.Errorf(fleet.Unavailable, "%s is not responding; its last heartbeat was at %s", node.Name, operator.Date(host.LastPing)).
 				WithHint("check that the host is up and its agent is running: fleet node show %s", node.Name))
 			return
@@ -217,7 +218,7 @@ func (o *Options) hear(ctx context.Context, api *client.Client, node *fleet.Node
 	}
 }
 
-// hostNamed finds one host by its name or ID, as the host that is asked knows it.
+// hostNamed finds one host by name or ID, using a stale read.
 func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.NodeView, error) {
 	var found fleet.DescribeNodesResult
 	if err := ops.DescribeNodes.CallStale(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}, &found); err != nil {
@@ -226,8 +227,8 @@ func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.Nod
 	return targets.Only(found.Nodes, name)
 }
 
-// Connect opens a connection to the host: directly or, where that takes a moment, through
-// the quorum as well.
+// Connect opens a connection to the host. It dials directly and, after a short delay, also
+// through the quorum.
 func (o *Options) Connect(ctx context.Context, api *client.Client, node *fleet.NodeView) (*transport.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, sessionDelivery)
 	defer cancel()
@@ -246,9 +247,9 @@ func (o *Options) Connect(ctx context.Context, api *client.Client, node *fleet.N
 	return conn, nil
 }
 
-// firstWay tries all ways until one leads there, as long as the host is heard of: when
-// a firewall has just closed its port, the quorum takes some seconds to notice, and
-// the host to open a connection instead.
+// dialAnyRoute tries all routes until one connects, and retries while the host is online.
+// After a firewall closes the host's port, it takes a few seconds for the quorum to notice and
+// for the host to connect outbound instead.
 func firstWay[T any](ctx context.Context, ways int, dial func(ctx context.Context, i int) (T, error), heard func(context.Context) bool) (T, error) {
 	for {
 		conn, failures := stagger.First(ctx, ways, directPatience, func(ctx context.Context, i int, _ func()) (T, error) { return dial(ctx, i) })
@@ -257,7 +258,7 @@ func firstWay[T any](ctx context.Context, ways int, dial func(ctx context.Contex
 		}
 		err := errors.Join(failures...)
 		if err == nil {
-			err = context.Cause(ctx) // nobody was asked
+			err = context.Cause(ctx) // canceled before any route was tried
 		}
 		if ctx.Err() != nil || !heard(ctx) || !sleep.For(ctx, time.Second) {
 			return conn, err
@@ -265,14 +266,14 @@ func firstWay[T any](ctx context.Context, ways int, dial func(ctx context.Contex
 	}
 }
 
-// enter waits for the host's welcome. When it does not come at once, what the fleet
-// knows of the session says why.
+// enter waits for the host's welcome message. If that is delayed, it watches the session's
+// command to find out whether it failed.
 func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *rendezvous.Visit, conn *transport.Conn) (*rendezvous.Welcome, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var listening sync.WaitGroup
 	defer listening.Wait()
 	defer cancel(nil)
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends what waits, which reports it
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // unblocks v.Enter
 	listening.Go(func() {
 		if !sleep.For(ctx, listenAfter) {
 			return

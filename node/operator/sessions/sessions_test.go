@@ -92,7 +92,7 @@ func TestSilence(t *testing.T) {
 }
 
 func TestFirstWay(t *testing.T) {
-	silent := func(ctx context.Context) (string, error) { // a firewall that does not say so
+	silent := func(ctx context.Context) (string, error) { // a firewall that drops packets
 		select {
 		case <-time.After(10 * time.Second):
 			return "", errors.New("timeout")
@@ -103,7 +103,7 @@ func TestFirstWay(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		direct      bool
-		opens       time.Duration // when the quorum finds the host again
+		opens       time.Duration // when the route through the quorum starts working
 		heard       bool
 		want        string
 		least, most time.Duration

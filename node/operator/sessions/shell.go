@@ -1,6 +1,6 @@
 package sessions
 
-// What a front end needs to run a shell in a terminal of its own.
+// This file lets a front end run a shell in its own terminal emulator.
 
 import (
 	"context"
@@ -56,8 +56,8 @@ func (s *Session) Close() {
 	sleep.For(ctx, 200*time.Millisecond)
 }
 
-// A Shell is a login shell in a UTF-8 xterm. Writing to it types. Its methods can block
-// until the session is closed.
+// A Shell is a login shell in a UTF-8 xterm. Writes are sent as keyboard input. Its methods
+// can block until the session is closed.
 type Shell struct {
 	io.Writer
 	remote *ssh.Session
@@ -91,7 +91,7 @@ func (p Program) Start(conn *ssh.Client, screen io.Writer) (*Shell, error) {
 	if err != nil {
 		return nil, err
 	}
-	_ = remote.Setenv("LANG", "C.UTF-8") // the host may not take it
+	_ = remote.Setenv("LANG", "C.UTF-8") // best effort: the host may reject it
 	if p.Terminal {
 		if err := remote.RequestPty("xterm-256color", p.Rows, p.Columns, ssh.TerminalModes{ssh.IUTF8: 1}); err != nil {
 			return nil, fmt.Errorf("request a terminal: %w", err)

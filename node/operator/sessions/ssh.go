@@ -45,7 +45,7 @@ func (s *Session) Client(ctx context.Context, abort func(error)) (*ssh.Client, e
 	conn, channels, requests, err := ssh.NewClientConn(watched, s.Host, &ssh.ClientConfig{
 		User: s.User, HostKeyCallback: ssh.FixedHostKey(s.HostKey),
 		ClientVersion: "SSH-2.0-fleet",                                                                                       // the host limits its wait for output for this client
-		Config:        ssh.Config{KeyExchanges: []string{ssh.KeyExchangeCurve25519}, Ciphers: []string{ssh.CipherAES128GCM}}, // TLS is around it
+		Config:        ssh.Config{KeyExchanges: []string{ssh.KeyExchangeCurve25519}, Ciphers: []string{ssh.CipherAES128GCM}}, // SSH runs inside TLS
 	})
 	if err != nil {
 		return nil, fmt.Errorf("SSH handshake with the host: %w", err)

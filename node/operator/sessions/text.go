@@ -49,7 +49,7 @@ func (s *View) Exit() string {
 func (s *View) FirstEvent() (event string, more int) {
 	lines := s.Did
 	if len(lines) > 1 && strings.HasSuffix(lines[0], " sftp") {
-		lines = lines[1:] // the files say more
+		lines = lines[1:] // the file operations are more informative
 	}
 	if len(lines) == 0 {
 		return "", 0

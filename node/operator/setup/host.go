@@ -13,7 +13,7 @@ import (
 	"fleet/node/system/config"
 )
 
-// NodeName is the host's name: as configured, else the system's.
+// NodeName returns the configured node name, or else the system hostname.
 func NodeName(cfg *config.Config, hostname func() (string, error)) (string, error) {
 	if cfg.Name != "" {
 		return cfg.Name, nil
@@ -29,8 +29,8 @@ func NodeName(cfg *config.Config, hostname func() (string, error)) (string, erro
 	return name, nil
 }
 
-// Advertise is where the others reach this host: as configured, else the local
-// address of the route to the first of the targets that has one.
+// Advertise returns the address at which other hosts reach this one: the configured address,
+// or else the local address of the route to the first routable target.
 func Advertise(ctx context.Context, cfg *config.Config, targets ...string) (string, error) {
 	if cfg.Advertise != "" {
 		return cfg.Advertise, nil
@@ -47,7 +47,7 @@ func Advertise(ctx context.Context, cfg *config.Config, targets ...string) (stri
 			return net.JoinHostPort(addr.String(), port), nil
 		}
 	}
-	// As where no quorum host answers: a system that starts has no network yet.
+	// Use the same error kind as for an unreachable quorum: during boot, the network may not be up yet.
 	return "", fleet.Errorf(fleet.NoQuorum, "cannot determine the address to advertise to other hosts: no route").
 		WithHint("use --advertise IP:PORT, for example --advertise 10.0.0.5:%s", port)
 }
@@ -86,7 +86,7 @@ func OtherAddresses(cfg *config.Config, taken string) (others []string) {
 		return nil
 	}
 	if listen, err := netip.ParseAddrPort(cfg.Listen); err == nil && !listen.Addr().IsUnspecified() {
-		return nil // nobody answers at another one
+		return nil // the agent listens on only one address
 	}
 	for _, addr := range enrol.OwnAddresses() {
 		if addr != at.Addr() && addr.Is4() == at.Addr().Is4() {

@@ -28,8 +28,8 @@ const (
 	ReadyTimeout = 60 * time.Second
 
 	readyPoll = 200 * time.Millisecond
-	downTime  = 5 * time.Second // of a service that was started, before it counts as failed
-	failLines = 15              // of the log, when the agent does not become ready
+	downTime  = 5 * time.Second // how long a started service may be down before it counts as failed
+	failLines = 15              // log lines to show if the agent does not become ready
 )
 
 // Plan is a checked installation of the service. Make it before the host is enrolled.
@@ -37,8 +37,8 @@ type Plan struct {
 	Manager service.Manager
 	Spec    service.Spec
 	socket  string
-	content []byte // of the configuration file that is to be written; nil for none
-	running bool   // the service runs already
+	content []byte // configuration file to write; nil for none
+	running bool   // the service is already running
 }
 
 // PlanService checks that the service can be installed and will run with cfg.
@@ -73,9 +73,9 @@ func dataDirOf(status service.Status) string {
 	return ""
 }
 
-// configToWrite is what the configuration file must say so that the service
-// runs as this command line says. A file that is there is never changed: if it
-// says otherwise, that is an error.
+// configToWrite returns the configuration file content that makes the service match cfg, or
+// nil if none is needed. An existing file is never modified; it is an error if it conflicts
+// with cfg.
 func configToWrite(file string, cfg *config.Config) ([]byte, error) {
 	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
 		return cfg.EncodeChanges(), nil
@@ -138,7 +138,7 @@ func (p *Plan) Apply(ctx context.Context, timeout time.Duration) (took time.Dura
 	return time.Since(began), nil, nil
 }
 
-// writeConfig writes a file that is not there yet, whole or not at all.
+// writeConfig atomically creates the configuration file.
 func writeConfig(path string, b []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
@@ -151,14 +151,14 @@ func writeConfig(path string, b []byte) error {
 	return private.Replace(path, b, 0o644)
 }
 
-// awaitReady returns when a voter has answered the agent. It gives up at its
-// time, and sooner when the manager says that the agent fails to start.
+// awaitReady waits until the agent has reached a voter. It fails after timeout, or earlier if
+// the service manager reports that the agent does not stay running.
 func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restarts int) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	local := client.OpenLocal(p.socket)
 	var answered bool
-	lastUp := time.Now() // restarting, it is down for a moment
+	lastUp := time.Now() // the service is briefly down during a restart
 	for {
 		status, err := local.Status(ctx)
 		answered = answered || err == nil

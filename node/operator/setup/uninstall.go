@@ -23,10 +23,10 @@ import (
 type Removal struct {
 	Manager service.Manager // nil if the host has none
 	Status  service.Status
-	Paths   []string     // that the manager removes
+	Paths   []string     // files that the service manager removes
 	Host    *enrol.Fleet // nil if the host is not enrolled
 	Left    bool         // the host has left its fleet or was removed from it
-	Moved   bool         // the data came from another machine, which may still be the host
+	Moved   bool         // the data was copied from another machine, which may still use this identity
 	Voter   bool
 	Others  int      // voters besides this host
 	Data    string   // directory to be purged; "" keeps it
@@ -70,8 +70,8 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 	return r, nil
 }
 
-// look reads what the data directory says of this host. A directory that does
-// not hold a fleet is never removed.
+// inspectDataDir reads this host's enrollment and voter status from dir. A directory without
+// fleet data is never removed.
 func (r *Removal) look(dir string) error {
 	d, host, err := enrol.OpenDir(dir)
 	if errors.Is(err, enrol.ErrNotEnrolled) {
@@ -85,10 +85,10 @@ func (r *Removal) look(dir string) error {
 	if err != nil {
 		return err
 	}
-	r.Left = r.Left || gone != nil // it was removed: there is no row of it
+	r.Left = r.Left || gone != nil // the host was removed from the fleet
 	r.Moved = enrol.Moved(dir, time.Now())
 	if gone != nil && gone.How == enrol.GoneCopy {
-		return nil // the original votes, if either does
+		return nil // a clone is never the voter
 	}
 	trust, err := d.Trust(host.Root())
 	if err != nil {
@@ -152,7 +152,7 @@ func (r *Removal) Apply(ctx context.Context) error {
 		if err := os.Remove(r.Config); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove the configuration: %w", err)
 		}
-		_ = syscall.Rmdir(filepath.Dir(r.Config)) // if nothing else is in it
+		_ = syscall.Rmdir(filepath.Dir(r.Config)) // succeeds only if the directory is empty
 	}
 	return nil
 }
@@ -163,5 +163,5 @@ func DisableService(ctx context.Context, manager service.Manager, dataDir string
 	if dir := dataDirOf(status); err != nil || dir == "" || filepath.Clean(dir) != filepath.Clean(dataDir) {
 		return false, err
 	}
-	return true, manager.Disable(context.WithoutCancel(ctx)) // the host has left
+	return true, manager.Disable(context.WithoutCancel(ctx)) // must finish, because the host has already left the fleet
 }

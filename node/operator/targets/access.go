@@ -20,8 +20,8 @@ import (
 type Access struct {
 	operator fleet.OperatorName
 	may      *policy.Permissions
-	accounts []string            // those that the roles name
-	labels   []map[string]string // of each rule
+	accounts []string            // accounts named in the roles
+	labels   []map[string]string // label selector of each rule
 	voter    func(fleet.NodeID) bool
 	eligible []fleet.NodeID
 }

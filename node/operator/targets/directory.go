@@ -15,26 +15,26 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// Directory is the whole fleet by name, to expand node sets in.
+// Directory indexes the fleet's hosts by name and ID, for expanding node sets.
 type Directory struct {
 	all    []fleet.NodeView
-	byWord map[string][]*fleet.NodeView // by ID, one each, and by name
+	byWord map[string][]*fleet.NodeView // by ID (unique) and by name (not unique)
 
 	byLower map[string][]*fleet.NodeView // by name in lower case; built when first needed
-	limit   int                          // on the hosts of a node set, if it exceeds maxNamed
+	limit   int                          // maximum hosts in a node set; used if above maxNamed
 
 	// target finds a saved target.
 	target func(name string) (*fleet.TargetView, error)
-	known  map[string][]string // IDs of the nodes of targets that were looked up
-	notes  []string            // what a person should know about them
+	known  map[string][]string // cached node IDs of each saved target
+	notes  []string            // warnings about the saved targets
 
-	targets []fleet.TargetView // those that were looked up
+	targets []fleet.TargetView // saved targets that were looked up
 
 	// confirm asks for hidden hosts by name, so that a voter records the denial.
 	confirm func(names []string)
 
 	access    *Access
-	operation string                // what the hosts are for; denials name it
+	operation string                // the operation to name in denials
 	explicit  map[fleet.NodeID]bool // hosts that a node set named, outside saved targets
 }
 
@@ -55,15 +55,14 @@ func newDirectory(ctx context.Context, api *client.Client, access *Access, opera
 	d := &Directory{all: all, target: func(name string) (*fleet.TargetView, error) { return FindSaved(ctx, api, name) }}
 	d.access, d.operation = access, operation
 	d.confirm = func(names []string) {
-		_, _ = Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: names[:min(len(names), entry.MaxLineHosts)], Brief: true}) // unknown has the better hint
+		_, _ = Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: names[:min(len(names), entry.MaxLineHosts)], Brief: true}) // Directory.unknown returns a more helpful error
 	}
 	d.index()
 	return d, nil
 }
 
-// index enters every node by its ID and its name. A name in the form of an ID
-// is not entered: hosts choose their names when they join, and one that took
-// another's ID would get what is meant for that.
+// index indexes every node by ID and name. Names that look like IDs are skipped: hosts choose
+// their own names, and one named after another host's ID would receive that host's commands.
 func (d *Directory) index() {
 	d.byWord, d.known = make(map[string][]*fleet.NodeView, 2*len(d.all)), map[string][]string{}
 	d.explicit = map[fleet.NodeID]bool{}
@@ -84,9 +83,8 @@ func isID(name string) bool {
 	return err == nil
 }
 
-// Expand is the nodes of node sets. A name that no host has, or several have,
-// is refused wherever it stands: who takes away a host that does not exist has
-// mistyped one that does.
+// Expand returns the nodes in the node sets. An unknown or ambiguous name is an error even in
+// an exclusion, where it is probably a typo for a host that should be excluded.
 func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, error) {
 	var nodes []fleet.NodeView
 	seen := map[fleet.NodeID]bool{}
@@ -98,7 +96,7 @@ func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, erro
 		case len(missing) > 0:
 			return nil, d.unknown(missing)
 		case len(ids) == 0:
-			// It must not fall back to other selectors.
+			// An empty set must not fall back to other selectors.
 			return nil, operator.InOption(option, fleet.Errorf(fleet.NotFound, "%s matches no hosts%s", text, d.within()).WithHint("list them with: fleet node ls"))
 		}
 		for _, id := range ids {
@@ -111,9 +109,8 @@ func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, erro
 	return nodes, nil
 }
 
-// members is the IDs of the nodes of a saved target. within are the targets in
-// whose node sets it was met. A host of the set that the fleet does not have is
-// noted only: a target outlives hosts.
+// members returns the node IDs of a saved target. within lists the enclosing targets, to
+// detect cycles. An unknown host produces only a note, because saved targets outlive hosts.
 func (d *Directory) members(name string, within []string) ([]string, error) {
 	if ids, ok := d.known[name]; ok {
 		return slices.Clone(ids), nil
@@ -147,8 +144,8 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 	return slices.Clone(ids), nil
 }
 
-// ids is the IDs of the nodes of a node set, and the names in it, wherever they
-// stand, that no node has.
+// ids returns the node IDs in a node set, and all names in it that match no node, including
+// those in exclusions.
 func (d *Directory) ids(text string, within []string) (ids, missing []string, err error) {
 	var ambiguous error
 	names, err := nodeset.Expand(text, max(maxNamed, d.limit), nodeset.Fleet{
@@ -207,7 +204,7 @@ func sameName(nodes []*fleet.NodeView, name string) error {
 	return err
 }
 
-// within qualifies a statement that the directory has no such host.
+// within returns a suffix for "not found" messages if the caller's roles may hide hosts.
 func (d *Directory) within() string {
 	if !d.access.HidesHosts() {
 		return ""
@@ -215,7 +212,7 @@ func (d *Directory) within() string {
 	return " " + d.access.Extent(d.operation)
 }
 
-// unknown is the error for names that no host has, all at once.
+// unknown returns one error for all names that match no host.
 func (d *Directory) unknown(missing []string) error {
 	const hint = "list them with: fleet node ls"
 	if d.access.HidesHosts() {
@@ -244,8 +241,8 @@ func (d *Directory) unknown(missing []string) error {
 	return e.WithHint(hint)
 }
 
-// named is the nodes that a word names: as it is written, or else in any letter
-// case, as host names are.
+// named returns the nodes with the given name or ID. An exact match takes precedence over a
+// case-insensitive one.
 func (d *Directory) named(word string) []*fleet.NodeView {
 	if found := d.byWord[word]; len(found) > 0 {
 		return found
@@ -294,7 +291,7 @@ func Expand(ctx context.Context, api *client.Client, option string, sets []strin
 	return s, nil
 }
 
-// CheckSet reads a node set without a fleet: what is wrong with its form.
+// CheckSet validates the syntax of a node set without contacting the fleet.
 func CheckSet(set string) error {
 	if strings.TrimSpace(set) == "" {
 		return operator.Usagef("the node set is empty")

@@ -1,7 +1,7 @@
 package targets
 
-// Label values can contain almost any character, so only the hosts' real labels tell a
-// mistyped selector from an unusual one.
+// This file detects mistyped label selectors. Values can contain almost any character, so a
+// typo can only be recognized by comparing with the hosts' actual labels.
 
 import (
 	"cmp"
@@ -37,7 +37,7 @@ func labelValuesOf(nodes []fleet.NodeView) labelValues {
 // those that may. A value that some host has always passes.
 func CheckLabels(ctx context.Context, api *client.Client, with, without []fleet.LabelFilter) (notes []string, _ error) {
 	if len(without) == 0 && !slices.ContainsFunc(with, func(f fleet.LabelFilter) bool { return len(f.Values) > 1 }) {
-		return nil, nil // a mistake can only select nothing
+		return nil, nil // a typo here cannot select extra hosts
 	}
 	nodes, err := Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil && fleet.KindOf(err) != fleet.Denied {
@@ -60,7 +60,7 @@ func (known labelValues) check(with, without []fleet.LabelFilter) (notes []strin
 			key, near := known.nearest(f.Key, value)
 			switch {
 			case near != "" && sameWord(near, value) && listed(slices.Concat(without, []fleet.LabelFilter{f}), key, near):
-				// It covers several spellings on purpose.
+				// The filter deliberately lists several spellings.
 			case i > 0 && known.isSelector(f.Key, value):
 				return nil, operator.Usagef("label %s: a comma separates alternative values of %s, and no host has the value %q", typed, f.Key, value).
 					WithHint("to require several labels, repeat the flag: --label %s", SplitLabels(typed))

@@ -61,7 +61,7 @@ func IDs(nodes []fleet.NodeView) []string {
 	return operator.Map(nodes, func(n fleet.NodeView) string { return string(n.InstanceId) })
 }
 
-// One finds the node that a person means.
+// One finds a single node by name or ID.
 func One(ctx context.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
 	nodes, err := Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: brief})
 	if err != nil {
@@ -82,7 +82,7 @@ func OneOrRemoved(ctx context.Context, api *client.Client, name string, brief bo
 	return n, err
 }
 
-// Only refuses a name that several hosts have: each has an ID of its own.
+// Only returns the single node that matched name. If several did, the error lists their IDs.
 func Only(nodes []fleet.NodeView, name string) (*fleet.NodeView, error) {
 	if len(nodes) == 1 {
 		return &nodes[0], nil
@@ -91,9 +91,9 @@ func Only(nodes []fleet.NodeView, name string) (*fleet.NodeView, error) {
 		WithHint("specify an ID (%s), or rename one host: fleet node rename ID NAME", strings.Join(IDs(nodes), ", "))
 }
 
-// ChangeLabels sets and removes labels of a host, and returns those that it has then.
-// Unchanged labels are sent too, which signs those of an earlier release. They are left
-// out only if the caller may not change a label that roles use.
+// ChangeLabels sets and removes labels on a host, and returns the resulting labels. Unchanged
+// labels are sent too, so that labels set by an earlier release get a signature. They are
+// omitted only if the caller may not change a label that roles use.
 func ChangeLabels(ctx context.Context, api *client.Client, n fleet.NodeView, set []ssm.Tag, remove []string) (tags ssm.ListTagsForResourceResult, err error) {
 	const kind = ssm.ResourceManagedInstance
 	id := string(n.InstanceId)
@@ -124,7 +124,7 @@ func ChangeLabels(ctx context.Context, api *client.Client, n fleet.NodeView, set
 	return tags, nil
 }
 
-// sendChanges sends changes of labels, and again without the unchanged ones if a label is reserved.
+// sendChanges sends label changes. If a label is reserved, it retries without the unchanged ones.
 func sendChanges[T any](changes []T, unchanged func(T) bool, send func([]T) error) error {
 	if len(changes) == 0 {
 		return nil
@@ -136,7 +136,7 @@ func sendChanges[T any](changes []T, unchanged func(T) bool, send func([]T) erro
 	return sendChanges(slices.DeleteFunc(slices.Clone(changes), unchanged), unchanged, send)
 }
 
-// HasAny reports whether a node has a label that one of the filters keeps.
+// HasAny reports whether a node matches any of the filters.
 func HasAny(n fleet.NodeView, filters []fleet.LabelFilter) bool {
 	return slices.ContainsFunc(filters, func(f fleet.LabelFilter) bool { return fleet.HasLabels(n.Labels, []fleet.LabelFilter{f}) })
 }

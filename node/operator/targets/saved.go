@@ -21,8 +21,7 @@ func ListSaved(ctx context.Context, api *client.Client, names ...string) ([]flee
 		func(p *fleet.DescribeTargetsResult) ([]fleet.TargetView, string) { return p.Targets, p.NextToken })
 }
 
-// FindSaved finds one saved target; for a name that there is not, it knows a
-// similar one.
+// FindSaved returns one saved target. If it does not exist, the error suggests a similar name.
 func FindSaved(ctx context.Context, api *client.Client, name string) (*fleet.TargetView, error) {
 	found, err := ListSaved(ctx, api, name)
 	if err == nil {
@@ -33,7 +32,7 @@ func FindSaved(ctx context.Context, api *client.Client, name string) (*fleet.Tar
 	}
 	all, allErr := ListSaved(ctx, api)
 	if allErr != nil {
-		return nil, err // the first says more
+		return nil, err // the original error is more useful
 	}
 	names := operator.Map(all, func(t fleet.TargetView) string { return string(t.Name) })
 	if s := nodeset.Nearest(names, name); s != "" {
@@ -42,7 +41,7 @@ func FindSaved(ctx context.Context, api *client.Client, name string) (*fleet.Tar
 	return nil, err
 }
 
-// targetLabels are the labels of a saved target.
+// targetLabels returns the label filters of a saved target.
 func targetLabels(t fleet.TargetView) ([]fleet.LabelFilter, bool) {
 	targets := operator.Map(t.Targets, func(s fleet.Target) ssm.Target { return ssm.Target(s) })
 	labels, _, ok := FromTargets(targets)

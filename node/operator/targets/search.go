@@ -24,7 +24,7 @@ func ParseLabels(texts []string) (with, without []fleet.LabelFilter, err error) 
 		if key == "" || not && !hasValues {
 			return nil, nil, operator.Usagef("invalid --label %q: expected KEY, KEY=VALUE or KEY!=VALUE", text)
 		}
-		if err := fleet.CheckLabel(key, ""); err != nil { // no host can have it
+		if err := fleet.CheckLabel(key, ""); err != nil { // no host can have an invalid key
 			if fixed := respell(text); fixed != "" {
 				err = fleet.Errorf(fleet.Invalid, "%w", err).WithHint("did you mean %s?", fixed)
 			}

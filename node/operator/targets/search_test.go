@@ -123,7 +123,7 @@ func FuzzSearch(f *testing.F) {
 	})
 }
 
-// BenchmarkSearch is the console's work for one key, with 10,000 hosts.
+// BenchmarkSearch measures the console's search per keystroke, with 10,000 hosts.
 func BenchmarkSearch(b *testing.B) {
 	nodes := manyHosts()
 	for _, text := range []string{"w", "role!=db", "fra-*", "fra-web-[0001-9999]"} {

@@ -49,13 +49,13 @@ type Selection struct {
 	all    bool
 	labels []fleet.LabelFilter
 	named  bool     // the request lists the IDs of Nodes
-	listed bool     // in Targets, however few they are
+	listed bool     // always put the IDs in Targets, even if there are few
 	asked  []string // if set, the request lists these IDs instead, and the voters apply the labels
 
-	suggestion string // for labels that match no host
+	suggestion string // hint for labels that match no host
 
 	access    *Access
-	operation string                // that it was last restricted to
+	operation string                // the operation last passed to Restrict
 	explicit  map[fleet.NodeID]bool // named by the caller, not matched
 }
 
@@ -213,8 +213,8 @@ func labelTargets(labels []fleet.LabelFilter) (all []ssm.Target) {
 	return all
 }
 
-// FromTargets reads the targets of a command back into what run takes; false if
-// they name hosts.
+// FromTargets converts a command's targets back to label filters. ok is false if the targets
+// list specific hosts.
 func FromTargets(targets []ssm.Target) (labels []fleet.LabelFilter, all, ok bool) {
 	for _, t := range targets {
 		key, isTag := strings.CutPrefix(t.Key, "tag:")

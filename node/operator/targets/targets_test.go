@@ -10,7 +10,7 @@ import (
 	"fleet/node/ssm"
 )
 
-// someDirectory is a fleet of hosts named by words; one name twice.
+// someDirectory returns a Directory of hosts with the space-separated names, which may repeat.
 func someDirectory(names string) *Directory {
 	targets := map[string]fleet.TargetView{
 		"front":  {NodeSet: "web[01-02]"},
@@ -91,7 +91,7 @@ func TestNodeSets(t *testing.T) {
 	}
 }
 
-// What is signed holds IDs and labels, never a name or a set.
+// The signed request contains IDs and labels, never names or node sets.
 func TestFill(t *testing.T) {
 	many := someDirectory(strings.Repeat("web ", 60)).all
 	few := many[:2]
@@ -122,8 +122,7 @@ func TestFill(t *testing.T) {
 	}
 }
 
-// TestNamedAsAnothersID: a host that joined under the ID of another is never
-// taken for that, whichever of them is listed first.
+// A host named after another host's ID is never mistaken for that host, regardless of list order.
 func TestNamedAsAnothersID(t *testing.T) {
 	d := someDirectory("mi-00000000000000001 web01")
 	for _, set := range []string{"web01", "web*", "mi-00000000000000001", "@*!mi-00000000000000000"} {

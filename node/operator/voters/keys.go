@@ -20,7 +20,7 @@ type Issuer struct {
 	InstanceId  fleet.NodeID  `json:"InstanceId"`
 	Name        string        `json:"Name"`
 	Fingerprint string        `json:"Fingerprint"`
-	Until       fleet.Instant `json:"Until,omitempty"` // absent for one that is in use
+	Until       fleet.Instant `json:"Until,omitempty"` // zero for a key that is in use
 }
 
 // Issuers returns the fleet's issuing keys, verified against its root key.

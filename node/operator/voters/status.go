@@ -13,8 +13,8 @@ func Status(ctx context.Context, api *client.Client) (*fleet.GetStatusResult, er
 	return ReadAnyway(ctx, api, ops.GetStatus, fleet.GetStatusRequest{})
 }
 
-// ReadAnyway is a read that is also useful without a quorum. Then it returns both that
-// error and, if a voter answers, that voter's view.
+// ReadAnyway performs a read, and falls back to a stale read if there is no quorum. In that
+// case it returns both the error and, if a voter responds, that voter's view.
 func ReadAnyway[Req, Resp any](ctx context.Context, api *client.Client, op ops.Op[Req, Resp], req Req) (*Resp, error) {
 	resp := new(Resp)
 	err := op.Call(ctx, api, req, resp)

@@ -80,7 +80,7 @@ func (r *Change) votes(id fleet.NodeID) bool {
 	return slices.Contains(r.voters(), id)
 }
 
-// candidates fetches the requests of hosts.
+// candidates fetches the hosts' certificate requests.
 func (r *Change) candidates(ctx context.Context, ids []fleet.NodeID, newIssuer bool) ([][]byte, error) {
 	var all [][]byte
 	for _, id := range ids {
@@ -98,8 +98,8 @@ func (r *Change) candidates(ctx context.Context, ids []fleet.NodeID, newIssuer b
 	return all, nil
 }
 
-// keys gives the agent keys of the hosts whose requests were asked for. A node
-// ID is a hash of the key: what the fleet says cannot be another's.
+// keys returns a lookup for the agent keys of the requested hosts. A node ID is a hash of its
+// key, so the fleet cannot substitute another host's key.
 func (r *Change) keys(asked []fleet.NodeID) enrol.KeyOf {
 	return func(id fleet.NodeID) (fleet.PublicKey, error) {
 		for _, n := range r.nodes {
@@ -115,7 +115,7 @@ func (r *Change) keys(asked []fleet.NodeID) enrol.KeyOf {
 
 // PlanAdd plans to make hosts voters. The plan is nil if all of them vote already.
 func (r *Change) PlanAdd(ctx context.Context, names []string) (*enrol.VoterPlan, error) {
-	ids := slices.Clone(r.eligible) // those that an earlier call left so
+	ids := slices.Clone(r.eligible) // hosts left eligible by an earlier call
 	for _, id := range ids {
 		if _, err := r.candidates(ctx, []fleet.NodeID{id}, false); fleet.KindOf(err) == fleet.Unavailable {
 			name := cmp.Or(r.Names[id], string(id))
@@ -292,8 +292,7 @@ func RemoveEligible(ctx context.Context, api *client.Client, names []string, not
 	return done, ops.ChangeQuorum.Call(ctx, api, req, done)
 }
 
-// decidedWait is how long a voter may take to hear of a change that the others
-// have decided.
+// commitWait is how long to wait for a voter to apply a committed change.
 const decidedWait = 5 * time.Second
 
 // Await returns the quorum once it shows a committed change, or nil on an error or

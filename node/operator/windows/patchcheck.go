@@ -18,8 +18,9 @@ import (
 	"fleet/node/spec/window"
 )
 
-// checkPatching compares a patch task with the inventory, which the voters do not consult when they
-// accept a window. What can still change before the night is a note.
+// checkPatching compares a patch task with the inventory, which the voters do not consult when
+// they accept a window. Problems that could be resolved before the window runs are only
+// warnings.
 func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.WindowTask) error {
 	only := operator.SplitCommas(t.Parameters["InstallOverrideList"])
 	if t.Patch == "" || t.Like == nil && t.Via == nil && len(only) == 0 && t.Parameters["Health"] == nil {
@@ -47,7 +48,7 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 			r.notef("warning: task %s also patches its only peer, %s; hosts that need it during its reboot fail", t.Name, peers[0].Name)
 		}
 	}
-	if t.Like == nil || len(among(*t.Like)) == 0 { // the voters reject the latter
+	if t.Like == nil || len(among(*t.Like)) == 0 { // the voters reject a Like that matches no host
 		return nil
 	}
 	return window.In("Like", r.checkReferences(ctx, t, hosts, among(*t.Like)))

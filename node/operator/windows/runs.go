@@ -9,7 +9,7 @@ import (
 	"fleet/node/operator/executions"
 )
 
-// Runs are those of windows. The history without a name includes rollouts.
+// Runs finds and lists window runs. The history without a name includes rollouts.
 var Runs = executions.Kind[fleet.WindowView]{Type: fleet.WindowType, State: State, Find: findRun, All: allHistory}
 
 func findRun(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
@@ -49,7 +49,7 @@ func Start(ctx context.Context, api *client.Client, name string, ignoreFreeze bo
 	id, err := api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: name, IgnoreFreeze: ignoreFreeze})
 	if fleet.KindOf(err) == fleet.NotFound {
 		if _, missing := State(ctx, api, name); fleet.KindOf(missing) == fleet.NotFound {
-			err = missing // it suggests a name
+			err = missing // this error suggests a similar name
 		}
 	}
 	return id, err

@@ -105,7 +105,7 @@ func (t *timetable) upcoming(s *scheduled, now time.Time, limit int) []Occurrenc
 	for _, v := range t.freezes {
 		f, unreadable := window.ParseFreeze(v.Bytes())
 		for i := range all {
-			if unreadable != nil || window.Frozen(f, s.Name, all[i].Start) != nil { // as the voters decide
+			if unreadable != nil || window.Frozen(f, s.Name, all[i].Start) != nil { // like the voters, treat an unreadable freeze as active
 				all[i].Frozen = cmp.Or(all[i].Frozen, v.Name)
 			}
 		}
@@ -197,7 +197,7 @@ func (d *Detail) checkState() {
 		d.warnf("list hosts and their labels with: fleet node ls", "no hosts match now, so these tasks would fail: %s", strings.Join(unmatched, ", "))
 	}
 	if d.Problem != "" {
-		d.warnf("fix the cause, or put the window again; to change only its owner: fleet window put "+d.Name+" --owner NAME", "the window cannot run: %s", d.Problem)
+		d.warnf("fix the cause, or update the window; to change only its owner: fleet window put "+d.Name+" --owner NAME", "the window cannot run: %s", d.Problem)
 	}
 	if d.Paused {
 		d.warnf("resume it with: fleet window resume "+d.Name, "the window is paused: its scheduled runs are skipped")

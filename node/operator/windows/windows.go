@@ -77,7 +77,7 @@ func List(ctx context.Context, api *client.Client) ([]fleet.WindowView, error) {
 
 // State returns the state of one window. If there is none, the error suggests a similar name.
 func State(ctx context.Context, api *client.Client, name string) (*fleet.WindowView, error) {
-	if err := window.CheckName(name); err != nil { // an empty one would match all
+	if err := window.CheckName(name); err != nil { // an empty name would match all
 		return nil, err
 	}
 	found, err := api.Windows(ctx, name)
