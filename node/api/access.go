@@ -50,7 +50,7 @@ func (c *call) overseen(store *state.Store, name string) (*fleet.Operator, error
 	if c.scope.all || err == nil && oversees(by, o) {
 		return o, err
 	}
-	if name == "me" && c.op.Name == ops.CheckAccess.Name { // clients then ask about the caller; it is no denial to record
+	if name == "me" && c.op.Name == ops.CheckAccess.Name { // clients then retry for the caller, so do not record a denial
 		return nil, fleet.Errorf(fleet.NotFound, "operator %q not found", name)
 	}
 	return nil, policy.Denied("operator %q may not read the permissions of %.80q: that requires Read without limits", by.Name, name)
@@ -140,7 +140,7 @@ func (c *call) stoppedDependents(store *state.Store, req *fleet.DescribeDependen
 	for _, d := range store.Definitions(fleet.NotificationType, "", "", 0) {
 		if v := d.Newest(); !v.Removed {
 			if _, err := control.PermitNotification(store.View, v, now); fleet.KindOf(err) == fleet.Denied {
-				add(fleet.Dependent{Type: "notification", Name: d.Name, Reason: "its owner " + string(state.OwnerName(v)) + " may not read what it needs"},
+				add(fleet.Dependent{Type: "notification", Name: d.Name, Reason: "its owner " + string(state.OwnerName(v)) + " may not read the data that the notification requires"},
 					c.scope.seesNotification(d), state.OwnerName(v))
 			}
 		}
@@ -179,7 +179,7 @@ func withLease(all []fleet.Dependent, l *state.Lease, reason string) []fleet.Dep
 	return append(all, d)
 }
 
-// describeDependents lists what stops when an operator is removed.
+// describeDependents lists everything that stops working when an operator is removed.
 func describeDependents(_ context.Context, c *call, store *state.Store, req *fleet.DescribeDependentsRequest) (*fleet.DescribeDependentsResult, error) {
 	if req.Stopped {
 		return &fleet.DescribeDependentsResult{Dependents: c.stoppedDependents(store, req)}, nil
@@ -275,7 +275,7 @@ func (c *call) approvedBy(store *state.Store, o *fleet.Operator) (all []fleet.De
 	return all
 }
 
-// checkAccess explains a decision. It uses the same rules as the log.
+// checkAccess explains whether an operation is permitted, using the same rules as Apply.
 func checkAccess(ctx context.Context, c *call, store *state.Store, req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
 	o, err := c.overseen(store, req.Operator)
 	if err != nil {
@@ -309,7 +309,7 @@ func checkAccess(ctx context.Context, c *call, store *state.Store, req *fleet.Ch
 	return &fleet.CheckAccessResult{Allowed: d.Allowed, Reason: d.Reason, Role: d.Role, Rule: d.Rule}, nil
 }
 
-// readOf returns the read that a question about Read means.
+// readOf returns the specific read operation to check when a request asks about Read.
 func readOf(req *fleet.CheckAccessRequest) string {
 	switch {
 	case req.Name != "":
@@ -353,7 +353,7 @@ func (c *call) hostToCheck(ctx context.Context, name, operation string) (*policy
 		if operation != policy.SendCommand && operation != policy.StartSession {
 			return host, nil
 		}
-		eligible, err := c.cfg.Control.Eligible(ctx) // the leader treats them as voters for these two
+		eligible, err := c.cfg.Control.Eligible(ctx) // the leader treats eligible hosts as voters for these two operations
 		host.Voter = host.Voter || slices.Contains(eligible, nodes[0].ID)
 		return host, err
 	}

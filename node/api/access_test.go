@@ -30,7 +30,7 @@ func TestDescribeLeases(t *testing.T) {
 	w.web.addLease("expired", -time.Minute, "web")
 	w.web.addLease("revoked", time.Hour, "web").revoke()
 	w.web.addLease("wide", time.Hour, "viewer")
-	w.as("wendy").addLease("orphan", time.Hour, "web") // of an earlier operator with that name
+	w.as("wendy").addLease("orphan", time.Hour, "web") // issued by an earlier operator with the same name
 	for _, c := range []struct {
 		as   *fixture
 		req  fleet.DescribeLeasesRequest
@@ -79,7 +79,7 @@ func TestDescribeDependents(t *testing.T) {
 	dependents(w.fixture, "wendy", "grant:/hush-earlier grant:/web/app lease:web-ci window:web-window")
 	dependents(w.lead, "wendy", "grant:"+hiddenName+" grant:/web/app lease:web-ci window:web-window")
 	dependents(w.fixture, "lee", "")
-	// A change to one operator or role is not blamed for what others own.
+	// Filtering by one operator or role excludes dependents that others own.
 	for _, req := range []fleet.DescribeDependentsRequest{{Stopped: true, Name: "nobody"}, {Stopped: true, Roles: []string{"viewer"}}} {
 		if got := ask[fleet.DescribeDependentsResult](t, w.client(), "DescribeDependents", req).Dependents; len(got) > 0 {
 			t.Errorf("%+v: %+v", req, got)

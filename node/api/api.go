@@ -1,21 +1,19 @@
-// Package api is the door for operators: one table of operations (routes.go),
-// served over connections of the protocol fleet-api, and a second, small door
-// for whoever may open the local socket.
+// Package api serves the operator API (routes.go) over the fleet-api protocol, and a small
+// second API on the local socket.
 //
-// A connection begins with a preamble: the operator proves a key, bound to
-// this TLS connection, and hears the fleet's time. HTTP/1.1 follows, POST
-// /v1/<Operation> with JSON both ways. Reads are covered by the connection's
-// proof; a mutation carries a proof of its own, which travels on into the log.
+// A connection starts with a preamble: the operator proves possession of a key, bound to this
+// TLS connection, and receives the fleet time. HTTP/1.1 follows, as POST /v1/<Operation> with
+// JSON in both directions. The connection's proof covers reads; each mutation carries its own
+// proof, which is stored in the log.
 //
-// Invariants: nothing of HTTP is parsed before the preamble is proved; every
-// request is authorised anew, so that a right that ends, ends on open
-// connections too, and a stream asks again at every heartbeat; bodies,
-// connections, times and answers are bounded in one wrapper and nowhere else;
-// an error without a kind is logged and its text stays here. The package
-// decides nothing: mutations are package control's.
+// Invariants: no HTTP is parsed before the preamble is verified. Every request is authorized
+// again, as is every stream at each heartbeat, so revocation also affects open connections.
+// Limits on bodies, connections, durations and responses are enforced in a single wrapper. The
+// text of an error without a kind is logged but never sent to the client. Mutations are
+// delegated to package control.
 //
-// HTTP/1.1 and not HTTP/2, because one connection is one operator's command
-// line: multiplexing would only add a second layer of flow control to it.
+// The API uses HTTP/1.1 because each connection serves a single CLI invocation, where HTTP/2
+// multiplexing would only add a second layer of flow control.
 package api
 
 import (
@@ -48,38 +46,39 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Control is what the operations need of package control.
+// Control is the part of package control that the handlers use.
 type Control interface {
-	// Mutate decides a signed request and gives the operation's answer in
-	// JSON. It verifies the proof and the operator's rights itself.
+	// Mutate commits a signed request and returns the JSON response. It verifies the proof and the
+	// operator's permissions itself.
 	Mutate(ctx context.Context, operation string, body, proof []byte) ([]byte, error)
 
-	// Read gives a state that covers every write acknowledged before the call,
-	// or with stale what this host has.
+	// Read returns a state that includes every write acknowledged before the call, or this host's
+	// local state if stale is set.
 	Read(ctx context.Context, stale bool) (*state.Store, error)
 
-	// WriteState writes a snapshot of what Read gives, for a reader of the given feature level.
+	// WriteState writes a snapshot of the state that Read returns, for a reader at the given
+	// feature level.
 	WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error
 
-	// Presence merges what the voters have heard. It must return within
-	// seconds also when voters do not answer.
+	// Presence merges the heartbeats that the voters have received. It must return within seconds
+	// even if voters are unreachable.
 	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 
-	// History is the rows of a command that are sealed.
+	// History returns the invocations of an archived command.
 	History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invocation, error)
 
-	// Detail is nil when the invocation has no details.
+	// Detail returns nil if the invocation has no details.
 	Detail(ctx context.Context, cmd *fleet.Command, inv *fleet.Invocation) (*runcmd.Detail, error)
 
-	// Blob finds content; host is who made it. The caller closes it.
+	// Blob opens a blob that host produced. The caller must close it.
 	Blob(ctx context.Context, host fleet.NodeID, digest fleet.Digest) (io.ReadCloser, error)
 
-	// ReadOutput asks a host for what a running command has written. An error of
-	// kind NotFound says that its release cannot tell.
+	// ReadOutput fetches the output of a running command from a host. A NotFound error means that
+	// the host's release does not support this.
 	ReadOutput(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error)
 
-	// HasProgram reports whether a program is on this host, KeepProgram takes one
-	// and brings it to as many voters as is due, which it counts.
+	// HasProgram reports whether this host stores a binary. KeepProgram stores one, replicates it
+	// to the required number of voters, and returns the number of copies.
 	HasProgram(d fleet.Digest) bool
 	KeepProgram(ctx context.Context, d fleet.Digest, size int64, body io.Reader) (copies int, err error)
 
@@ -89,7 +88,7 @@ type Control interface {
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
 }
 
-// Notes is audit.Notes.
+// Notes is implemented by audit.Notes.
 type Notes interface {
 	Add(a fleet.Activity)
 	Wait(ctx context.Context)
@@ -106,32 +105,31 @@ const (
 	writeTimeout      = time.Minute
 	idleTimeout       = 2 * time.Minute
 
-	// readTime and mutateTime bound the work on one request.
+	// readTime and mutateTime are the timeouts for handling one request.
 	readTime   = 20 * time.Second
 	mutateTime = 30 * time.Second
-	// membershipTime is for ChangeQuorum, which waits for logs to be copied.
+	// membershipTime is the timeout for ChangeQuorum, which waits for log replication.
 	membershipTime = 2 * time.Minute
 )
 
-// Config is what the operators' door needs.
+// Config configures a Server.
 type Config struct {
 	// Prefetch copies details that are about to be read to this host; it may be nil.
 	Prefetch func(ctx context.Context, details []fleet.Digest)
 
-	Self    fleet.NodeID // this quorum host
-	Version string       // of the program
+	Self    fleet.NodeID // this quorum member
+	Version string       // version of the running binary
 	Control Control
-	RPC     *rpc.Client // calls hosts as this quorum host
+	RPC     *rpc.Client // calls hosts with this host's quorum identity
 
-	// Warnings is what the host itself knows to be wrong with the quorum; nil
-	// for nothing.
+	// Warnings returns the quorum problems that this host has detected. It may be nil.
 	Warnings func() []fleet.Warning
 
-	// Backups asks the voters how they stand with the schedules of backups; who is
-	// missing did not answer. It must return within seconds.
+	// Backups returns each voter's status for the backup schedules, omitting voters that do not
+	// respond. It must return within seconds.
 	Backups func(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResponse
 
-	// OpenSecret opens the sealed value of a parameter.
+	// OpenSecret decrypts a parameter value.
 	OpenSecret func(name string, sealed []byte) ([]byte, error)
 
 	// Reach opens a connection to the port of a host, for a session.
@@ -140,9 +138,9 @@ type Config struct {
 	// Sessions lists the session summaries of all voters.
 	Sessions func(ctx context.Context, req *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error)
 
-	Facts *facts.Facts // what hosts say of themselves; nil where nobody keeps it
+	Facts *facts.Facts // host inventory; nil if this host stores none
 
-	// Collect has a host look anew, and returns what it then says once Facts has it.
+	// Collect makes a host refresh its inventory, and returns the new report once Facts has stored it.
 	Collect func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error)
 
 	// Catalog returns the active associations.
@@ -151,13 +149,13 @@ type Config struct {
 	// Runs asks a host for its recent runs of an association.
 	Runs func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error)
 
-	// Recording writes what was recorded of a session, sealed to its auditors.
+	// Recording writes a session's recording, encrypted to its auditors.
 	Recording func(ctx context.Context, id fleet.CommandID, to io.Writer) error
 
 	// Trail is this voter's copy of the audit trail.
 	Trail *audit.Store
 
-	// Notes takes activities that have no log entry of their own; nil discards them.
+	// Notes records activities that have no log entry of their own; nil discards them.
 	Notes Notes
 
 	// CheckAudit has one voter check its trail.
@@ -168,25 +166,26 @@ type Config struct {
 
 	SignOn SignOn // serves guests; nil rejects them
 
-	// AskFrom is told to clients; 0 is nothing.
+	// AskFrom is the number of target hosts at which clients prompt for confirmation; 0 leaves it
+	// to the client.
 	AskFrom int
 
-	// MaxConns bounds the connections of operators; 0 is 256.
+	// MaxConns limits operator connections. The default is 256.
 	MaxConns int
 
-	// OperatorRate is what one operator may ask for; zero is 200 a second, and
-	// 400 at once after a rest.
+	// OperatorRate is the request rate limit per operator. The default is 200 per second, with a
+	// burst of 400.
 	OperatorRate quota.Rate
 
-	// Lost is how long after its last heartbeat a host counts as lost; 0 is
-	// three heartbeats of the default interval.
+	// Lost is how long after its last heartbeat a host counts as lost. The default is three
+	// default heartbeat intervals.
 	Lost time.Duration
 
-	// Heartbeat is how often a stream says that it lives; 0 is 5 s.
+	// Heartbeat is the interval between heartbeats on a stream. The default is 5 s.
 	Heartbeat time.Duration
 
 	Now       func() time.Time // this host's clock
-	FleetTime func() time.Time // what signed requests and stamps are compared with; nil is Now
+	FleetTime func() time.Time // clock for checking signed requests and log timestamps; defaults to Now
 	Logger    *slog.Logger
 }
 
@@ -196,8 +195,8 @@ type Server struct {
 	mux      *http.ServeMux
 	quota    *quota.Limiter[fleet.KeyID]
 	leases   *quota.Limiter[fleet.KeyID] // by parent; in addition to quota
-	noted    *quota.Limiter[fleet.KeyID] // refusals that are logged
-	backups  chan struct{}               // a token for each backup that is being written
+	noted    *quota.Limiter[fleet.KeyID] // rate-limits logging of rejected requests
+	backups  chan struct{}               // semaphore for backups in progress
 	refusals *transport.RefusalLog
 	listing  listingPresence
 
@@ -208,7 +207,7 @@ type Server struct {
 	open map[*provedConn]struct{}
 }
 
-// NewServer makes a server; Serve starts it.
+// NewServer returns a Server. Call Serve to start it.
 func NewServer(cfg Config) *Server {
 	cfg.Lost = cmp.Or(cfg.Lost, 3*presence.DefaultInterval)
 	cfg.MaxConns = cmp.Or(cfg.MaxConns, defaultMaxConns)
@@ -225,15 +224,15 @@ func NewServer(cfg Config) *Server {
 		guests: quota.NewPlaces[netip.Addr](maxGuests, maxGuestsOfAddress), guestRates: quota.New[netip.Addr](guestRate, maxOperators),
 	}
 	for _, r := range routes {
-		op, _ := ops.Lookup(r.name) // a test holds that every route is in the table
+		op, _ := ops.Lookup(r.name) // a test checks that every route has an operation
 		s.mux.Handle("POST "+pathOf(r.name), s.wrap(op, r))
 	}
 	s.mux.Handle("/", http.HandlerFunc(s.notFound))
 	return s
 }
 
-// Serve accepts connections of l, which must be TLS, until ctx is done, and
-// returns when all have ended. It closes l.
+// Serve accepts TLS connections from l until ctx is done, and returns once all of them are
+// closed. It closes l.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -253,33 +252,33 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	}
 	var parts sync.WaitGroup
 	parts.Go(func() {
-		// It ends with ErrServerClosed or with the queue.
+		// Closing the server or the queue is a normal shutdown.
 		if err := server.Serve(proved); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
-			s.cfg.Logger.Error("api stopped", "err", err)
+			s.cfg.Logger.Error("API server stopped", "err", err)
 		}
 	})
 	parts.Go(func() { s.endConnections(ctx) })
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() })
 	err := s.accept(ctx, l, proved, &parts)
 	if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
-		err = nil // whoever closed l knows why
+		err = nil // l was closed deliberately
 	}
 	cancel() // ends streams and preambles
 	stop()
 	_ = l.Close()      // it may be closed already
-	_ = proved.Close() // it has no error
+	_ = proved.Close() // never fails
 	within, done := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer done()
 	if server.Shutdown(within) != nil {
-		_ = server.Close() // the requests had their time
+		_ = server.Close() // the grace period is over
 	}
 	parts.Wait()
 	return err
 }
 
-// accept runs a preamble for each connection, at most MaxConns of them open at
-// a time; one more is closed, because a queue would only make its client wait
-// for a timeout. Who has not proved yet who he is counts by his address.
+// accept runs the preamble on each connection. Connections beyond MaxConns are closed, because
+// queuing them would only make the client wait for a timeout. Unauthenticated connections are
+// also limited per source address.
 func (s *Server) accept(ctx context.Context, l net.Listener, proved *listeners.Queue, parts *sync.WaitGroup) error {
 	slots := make(chan struct{}, s.cfg.MaxConns)
 	strangers := quota.NewPlaces[netip.Addr](s.cfg.MaxConns, max(1, s.cfg.MaxConns/strangerConns))
@@ -290,7 +289,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener, proved *listeners.Q
 		}
 		source := transport.SourceOf(conn.RemoteAddr())
 		if !strangers.Enter(source) {
-			s.refuse(conn, fleet.Errorf(fleet.Throttled, "too many from its address have not said who they are"))
+			s.refuse(conn, fleet.Errorf(fleet.Throttled, "too many unauthenticated connections from this address"))
 			continue
 		}
 		select {
@@ -310,7 +309,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener, proved *listeners.Q
 				s.refuse(pc, err)
 				return
 			}
-			if pc.caller.operator == "" || !proved.Offer(ctx, pc) { // a guest has been served
+			if pc.caller.operator == "" || !proved.Offer(ctx, pc) { // a guest's single call was served during the preamble
 				_ = pc.Close()
 			}
 		})
@@ -320,36 +319,36 @@ func (s *Server) accept(ctx context.Context, l net.Listener, proved *listeners.Q
 // refuse closes a connection and logs why.
 func (s *Server) refuse(conn net.Conn, why error) {
 	s.refusals.Connection(time.Now(), conn.RemoteAddr(), transport.API, why)
-	_ = conn.Close() // nothing is kept or sent any more, and why is the error that counts
+	_ = conn.Close() // only the reason for the rejection matters
 }
 
-// caller is who proved the connection.
+// caller is the authenticated identity of a connection.
 type caller struct {
 	operator fleet.OperatorName
 	key      fleet.KeyID
-	limited  bool               // when the connection was opened
-	parent   fleet.OperatorName // of a lease
-	payer    fleet.KeyID        // whose quota it uses: its own, its parent's, or its person's
-	person   bool               // it is a login, or a lease that a login asked for
+	limited  bool               // had only roles when the connection was opened
+	parent   fleet.OperatorName // set for a lease
+	payer    fleet.KeyID        // the quota to charge: the caller's own, the parent's or the person's
+	person   bool               // the caller is a login, or a lease that a login requested
 }
 
 type callerKey struct{}
 
-// provedConn is a connection past its preamble.
+// authConn is a connection that has completed the preamble.
 type provedConn struct {
 	net.Conn
-	caller  caller // set when the connection gets its place
+	caller  caller // set by admit
 	release func()
 }
 
-// Close closes the connection and frees its place.
+// Close closes the connection and releases its slot.
 func (c *provedConn) Close() error {
 	err := c.Conn.Close()
 	c.release()
 	return err
 }
 
-// tlsConn is what the preamble needs of a connection (*transport.Conn has it).
+// tlsConn is the part of *transport.Conn that the preamble uses.
 type tlsConn interface {
 	net.Conn
 	ConnectionState() tls.ConnectionState

@@ -41,7 +41,7 @@ func TestEveryRouteHasAPermission(t *testing.T) {
 			t.Errorf("%s has no permission in authz", r.name)
 		}
 		if op.Class == ops.Local {
-			t.Errorf("%s is of the local socket", r.name)
+			t.Errorf("%s belongs on the local socket", r.name)
 		}
 		if r.serve == nil {
 			t.Errorf("%s has no handler", r.name)
@@ -50,7 +50,7 @@ func TestEveryRouteHasAPermission(t *testing.T) {
 	for _, r := range localRoutes {
 		served[r.name] = true
 		if op, ok := ops.Lookup(r.name); !ok || op.Class != ops.Local {
-			t.Errorf("%s is served locally and is not of that class", r.name)
+			t.Errorf("%s is served locally but is not a local operation", r.name)
 		}
 	}
 	for _, op := range ops.All {
@@ -74,7 +74,7 @@ func TestSignedOperationsNeedAProof(t *testing.T) {
 	}
 }
 
-// post makes a request over a proved connection, without the client's help.
+// post sends a raw request over an authenticated connection, bypassing the client.
 func (f *fixture) post(operation, body string, header http.Header) (int, string) {
 	f.t.Helper()
 	conn := f.dial()
@@ -99,7 +99,7 @@ func (f *fixture) post(operation, body string, header http.Header) (int, string)
 	return res.StatusCode, b.String()
 }
 
-// proof makes the proof for a connection, changed by the test.
+// proof returns a connection proof, modified by change.
 func (f *fixture) proof(conn *transport.Conn, change func(*identity.Proof)) []byte {
 	f.t.Helper()
 	binding, err := client.Binding(conn.ConnectionState())
@@ -127,7 +127,7 @@ func (f *fixture) greet(conn *transport.Conn, proof []byte) client.Welcome {
 func TestPreamble(t *testing.T) {
 	f := newFixture(t)
 	other := newKey(t)
-	another := f.dial() // whose proof is replayed
+	another := f.dial() // this connection's proof is replayed
 	tests := []struct {
 		name  string
 		proof func(conn *transport.Conn) []byte
@@ -138,7 +138,7 @@ func TestPreamble(t *testing.T) {
 		{"wrong key", func(c *transport.Conn) []byte {
 			p, err := identity.ParseProof(f.proof(c, nil))
 			testcheck.NoError(t, err)
-			return identity.SignProof(other, p.Proof) // names the operator's key, is signed by another
+			return identity.SignProof(other, p.Proof) // claims the operator's key but is signed by another
 		}, fleet.Unauthenticated, ""},
 		{"unknown key", func(c *transport.Conn) []byte {
 			p, err := identity.ParseProof(f.proof(c, nil))
@@ -194,12 +194,12 @@ func TestPreambleFrameIsBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := conn.Read(make([]byte, 1)); err == nil {
-		t.Error("a frame of 2 GiB was waited for")
+		t.Error("the server waited for a 2 GiB frame")
 	}
 }
 
-// A host that started a moment ago does not know the operator yet: it asks the
-// quorum before it says no.
+// A host that just started may not know the operator yet, so it checks with the quorum before
+// rejecting them.
 func TestPreambleAsksTheQuorum(t *testing.T) {
 	f := newFixture(t)
 	_, err := f.open(func(c *identity.Credential, _ *client.Options) { c.Operator = "newcomer" })
@@ -245,7 +245,7 @@ func TestClientListsWhatEachAddressSaid(t *testing.T) {
 	if fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), dead) || !strings.Contains(err.Error(), "127.0.0.1:1:") {
 		t.Errorf("got %v, want both addresses", err)
 	}
-	// One that answers is enough, wherever it stands.
+	// One reachable address is enough, at any position in the list.
 	c := f.client(func(_ *identity.Credential, o *client.Options) { o.Addresses = []string{dead, f.addr} })
 	if err := c.Call(t.Context(), "DescribeNodes", nil, nil); err != nil {
 		t.Error(err)
@@ -295,9 +295,9 @@ func TestErrorMapping(t *testing.T) {
 				t.Errorf("body: got %+v, want %+v", got, tt.body)
 			}
 			if strings.Contains(body, "/dev/sdb1") {
-				t.Errorf("our detail reached the caller: %s", body)
+				t.Errorf("internal details leaked to the caller: %s", body)
 			}
-			// And back again.
+			// The client must parse the response back into the same error.
 			back := client.ParseError(status, []byte(body))
 			if back.Kind != tt.body.Kind || back.Message != tt.body.Message || back.Hint != tt.body.Hint {
 				t.Errorf("parsed: got %+v", back)
@@ -305,7 +305,7 @@ func TestErrorMapping(t *testing.T) {
 		})
 	}
 	if !strings.Contains(f.logged.String(), "/dev/sdb1") {
-		t.Error("our detail is not in the log")
+		t.Error("internal details are missing from the log")
 	}
 }
 
@@ -318,7 +318,7 @@ func (f *fixture) postSigned(operation, body string) (int, string) {
 	return f.post(operation, body, http.Header{client.ProofHeader: {encodeProof(proof)}})
 }
 
-// What was signed goes on exactly as it came.
+// The signed bytes are forwarded unmodified.
 func TestMutationPassesBytesOn(t *testing.T) {
 	f := newFixture(t)
 	var got struct{ operation, body, proof string }
@@ -395,8 +395,8 @@ func TestClientDoesNotRepeatWhatIsDecided(t *testing.T) {
 	}
 }
 
-// A host that sees no quorum has waited for one: the others are asked, it is
-// not asked again.
+// A host that reports no quorum has already waited for one, so the client tries the others
+// instead of retrying it.
 func TestClientGoesPastAHostWithoutQuorum(t *testing.T) {
 	cutOff := newFixture(t)
 	reads := 0
@@ -437,7 +437,7 @@ func TestStaleReadsNeedNoQuorum(t *testing.T) {
 	}
 }
 
-// A right that ends, ends on open connections too.
+// Revocation also applies to open connections.
 func TestRevokedOperator(t *testing.T) {
 	f := newFixture(t)
 	c := f.client()
@@ -459,14 +459,14 @@ func TestOperatorWithoutTheRight(t *testing.T) {
 	})
 	c := f.client()
 	if err := c.Call(t.Context(), "SendCommand", ssm.SendCommandRequest{}, nil); err != nil {
-		t.Errorf("what it may: %v", err)
+		t.Errorf("permitted operation: %v", err)
 	}
 	if err := c.Call(t.Context(), "CreateActivation", ssm.CreateActivationRequest{}, nil); fleet.KindOf(err) != fleet.Denied {
-		t.Errorf("what it may not: got %v, want denied", err)
+		t.Errorf("forbidden operation: got %v, want denied", err)
 	}
 }
 
-// Who did what, or was not let, stands in the log of a voter as people run it.
+// Successful and denied operations are logged with their operator at the default log level.
 func TestWhoDidIt(t *testing.T) {
 	f := newFixture(t)
 	c := f.client()
@@ -493,7 +493,7 @@ func TestWhoDidIt(t *testing.T) {
 			}
 		}
 		if strings.Contains(line, "a value") {
-			t.Errorf("a value in %s", line)
+			t.Errorf("a request value leaked into %s", line)
 		}
 		if strings.Contains(line, "operation done") {
 			done++
@@ -502,11 +502,11 @@ func TestWhoDidIt(t *testing.T) {
 		}
 	}
 	if done != 1 || refused < refusalRate.Burst || refused > refusalRate.Burst+10 {
-		t.Errorf("%d lines of what was done, want 1; %d of refusals, want %d", done, refused, refusalRate.Burst)
+		t.Errorf("%d success lines, want 1; %d rejection lines, want %d", done, refused, refusalRate.Burst)
 	}
 }
 
-// The log names what a change was for, in whatever form it travels.
+// The log names a change's target for every request format.
 func TestTargetOf(t *testing.T) {
 	define, err := json.Marshal(fleet.DefineRequest{Items: []fleet.DefineItem{{Name: "/app/a"}, {Name: "/app/b"}}})
 	testcheck.NoError(t, err)
@@ -601,7 +601,7 @@ func TestTooManyConnections(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
-	// One operator alone may not take all of them.
+	// A single operator cannot use all connections, so add a second.
 	second := f.cred
 	second.Operator, second.Key = "second@host1", newKey(t)
 	f.write(func(txn *state.Txn) {
@@ -644,7 +644,7 @@ func TestTooManyConnections(t *testing.T) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("places are not freed: %v", err)
+			t.Fatalf("connection slots were not released: %v", err)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -747,7 +747,7 @@ func TestLocalSocketOfADeadAgent(t *testing.T) {
 	testcheck.NoError(t, l.Close())
 	again, err := ListenLocal(path)
 	if err != nil {
-		t.Fatalf("a socket that nobody serves: %v", err)
+		t.Fatalf("stale socket: %v", err)
 	}
 	if err := again.Close(); err != nil {
 		t.Error(err)
@@ -756,8 +756,7 @@ func TestLocalSocketOfADeadAgent(t *testing.T) {
 	testcheck.Error(t, err, fleet.Unavailable, "no agent runs on this host")
 }
 
-// TestLocalSocketWhereAnybodyWrites: in such a directory another user could put
-// a socket of his in the place of the agent's.
+// In a world-writable directory, another user could replace the agent's socket.
 func TestLocalSocketWhereAnybodyWrites(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("directories have no modes here")

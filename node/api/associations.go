@@ -1,6 +1,6 @@
 package api
 
-// The reads about associations.
+// This file implements the read operations for associations.
 
 import (
 	"cmp"
@@ -40,8 +40,8 @@ func (s *scope) associations(name string) ([]*fleet.Definition, error) {
 	}), nil
 }
 
-// versionsInUse returns the newest version of an association and, if it is another, the
-// active one. Each has its own owner.
+// versionsInUse returns the newest version of an association and, if different, the active
+// one. Each has its own owner.
 func versionsInUse(v state.View, d *fleet.Definition) []*fleet.DefinitionVersion {
 	if d.Newest().Removed {
 		return nil
@@ -122,7 +122,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 	return view
 }
 
-// documentOf returns the document that an association runs, as it refers to it.
+// documentOf returns an association's document reference.
 func documentOf(a *fleet.Association) string {
 	switch {
 	case a.Script != "":

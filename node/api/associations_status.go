@@ -15,7 +15,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// evidence is what one request knows about the hosts that it covers.
+// evidence holds the host data from which one request computes association statuses.
 type evidence struct {
 	*call
 
@@ -28,7 +28,7 @@ type evidence struct {
 
 func (c *call) evidence(ctx context.Context, nodes []*fleet.Node) (_ *evidence, err error) {
 	if c.cfg.Facts == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host keeps no inventory")
+		return nil, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
 	}
 	e := &evidence{call: c, nodes: nodes, active: map[string]*derive.Active{}}
 	if e.said, err = c.ask(ctx); err != nil {
@@ -59,8 +59,8 @@ func (e *evidence) absence(id fleet.NodeID) string {
 	return ""
 }
 
-// assess calls each for the hosts that should keep an association, by ID. If no version is
-// active, these are the hosts of the newest one.
+// assess calls each for every host that an association targets, in ID order. If no version is
+// active, it uses the targets of the newest one.
 func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*facts.AssociationState)) error {
 	reports, err := e.cfg.Facts.AssociationReports(ctx, d.Name)
 	if err != nil {
@@ -108,8 +108,8 @@ func (c *call) assessAll(ctx context.Context, each func(*facts.AssociationState)
 	return err
 }
 
-// expect returns the hosts and severity of an association, and why none of the hosts can have
-// a result. That is never empty if no version is active.
+// expect returns an association's host filter and severity and, as obstacle, any reason why no
+// host can have a result. obstacle is always set if no version is active.
 func (e *evidence) expect(d *fleet.Definition) (keeps func(*fleet.Node) bool, severity, obstacle string) {
 	v, version := e.scope.store.View, d.Newest()
 	if v.Paused(d.Type, d.Name) {

@@ -23,7 +23,7 @@ const (
 	onWebHosts = `{"Script":"true","Targets":[{"Labels":[{"Key":"role","Values":["web"]}]}],"Schedule":"boot"}`
 )
 
-// seedAssociations adds two that every host keeps. The keeper may read one of them.
+// seedAssociations adds two associations that target every host. w.stateAdmin may read one of them.
 func (w *teams) seedAssociations() {
 	w.putRole("state", fleet.AccessRule{Prefixes: []string{"web-"}, Operations: []string{"DefineAssociation"}})
 	w.keeper = w.addOperator("kim", "web", "state")
@@ -292,7 +292,7 @@ func BenchmarkAssociations(b *testing.B) {
 	}
 }
 
-// manyAssociations adds associations a0, a1 and so on, and new hosts that keep them.
+// manyAssociations adds associations a0, a1 and so on, and new hosts that they target.
 func manyAssociations(t testing.TB, hosts, associations int, text string) *teams {
 	w := newTeams(t)
 	var rows []inventory.Association

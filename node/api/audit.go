@@ -80,7 +80,8 @@ func exportAudit(ctx context.Context, c *call, store *state.Store, req *fleet.Ex
 	})
 }
 
-// signCheckpoint returns the first signatures that suffice, so that an offline voter delays nothing.
+// signCheckpoint returns as soon as enough voters have signed, so that an offline voter causes
+// no delay.
 func (c *call) signCheckpoint(ctx context.Context, store *state.Store, point []byte, req *rpc.CheckAuditRequest) (map[fleet.NodeID][]byte, error) {
 	ctx, enough := context.WithCancel(ctx)
 	defer enough()
@@ -88,7 +89,7 @@ func (c *call) signCheckpoint(ctx context.Context, store *state.Store, point []b
 	var refusals []string
 	c.checkOnVoters(ctx, trust, req, func(v identity.TrustVoter, resp *rpc.CheckAuditResponse, err error) {
 		if err == nil && !identity.Verify(v.Key, identity.UseAudit, point, resp.Signature) {
-			err = errors.New("it has different lines")
+			err = errors.New("its audit trail differs")
 		}
 		if err != nil {
 			refusals = append(refusals, fmt.Sprintf("\n%s: %v", nameOf(store, v.Node), err))
@@ -131,7 +132,7 @@ func verifyAudit(ctx context.Context, c *call, store *state.Store, _ *fleet.Veri
 		case err != nil:
 			v.Status, v.Reason = fleet.AuditUnknown, fmt.Sprintf("%.500s", err)
 		case !resp.Hash.IsZero() && resp.Hash != head.Hash:
-			v.Status, v.Reason = fleet.AuditDiffers, fmt.Sprintf("its trail up to Seq %d is not that of %s", head.Seq, nameOf(store, c.cfg.Self))
+			v.Status, v.Reason = fleet.AuditDiffers, fmt.Sprintf("its audit trail up to Seq %d differs from that of %s", head.Seq, nameOf(store, c.cfg.Self))
 		case len(resp.Problems) > 0:
 			v.Status = fleet.AuditDamaged
 		case resp.Hash.IsZero():

@@ -55,7 +55,7 @@ func auditStream[Req, Result any](f func(ctx context.Context, c *call, store *st
 				return err
 			}
 			if fleet.KindOf(err) == fleet.Other {
-				c.cfg.Logger.Error("stream ended", "operation", c.op.Name, "operator", c.caller.operator, "err", err)
+				c.cfg.Logger.Error("stream failed", "operation", c.op.Name, "operator", c.caller.operator, "err", err)
 			}
 			c.noteFailure(err)
 			end = client.AuditEnd{Error: new(client.BodyOf(public(err)))}
@@ -99,7 +99,7 @@ type auditWriter struct {
 	buffer  *bufio.Writer
 }
 
-// Write is for buffer.
+// Write sends the buffer's contents to the client.
 func (w *auditWriter) Write(b []byte) (int, error) {
 	if err := w.rc.SetWriteDeadline(time.Now().Add(auditWrite)); err != nil {
 		return 0, fmt.Errorf("set write deadline: %w", err)

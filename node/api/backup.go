@@ -16,13 +16,13 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// maxBackups is how many backups a host writes at once: each holds on to a
-// state that the fleet may have left behind long ago.
+// maxBackups limits concurrent backups on a host, because each one pins a possibly old version
+// of the state in memory.
 const maxBackups = 2
 
-// createBackup streams the fleet's state as a snapshot; the client makes a
-// backup of it. What was sent is whole if its trailer is: the client verifies
-// it, and a broken connection is an error besides.
+// createBackup streams a snapshot of the state, from which the client builds the backup. The
+// client detects truncation by verifying the trailer, and also treats a broken connection as
+// an error.
 func createBackup(ctx context.Context, c *call, _ *fleet.CreateBackupRequest) error {
 	level, err := c.clientLevel()
 	if err != nil {
@@ -38,7 +38,8 @@ func createBackup(ctx context.Context, c *call, _ *fleet.CreateBackupRequest) er
 	return c.cfg.Control.WriteState(ctx, c.stale, level, patient{c})
 }
 
-// clientLevel returns the highest feature level that the client can read. Release 0.2.0 states none.
+// clientLevel returns the highest feature level that the client can read. Release 0.2.0 does
+// not send the header.
 func (c *call) clientLevel() (uint32, error) {
 	text := cmp.Or(c.header.Get(client.LevelHeader), "0")
 	level, err := strconv.ParseUint(text, 10, 32)
@@ -48,8 +49,7 @@ func (c *call) clientLevel() (uint32, error) {
 	return max(uint32(level), raftfsm.EnvelopeLevel), nil
 }
 
-// describeBackupSchedules lists the schedules, when each is due next, and how each
-// voter stands with it.
+// describeBackupSchedules lists the schedules, with each one's next run and its status on each voter.
 func describeBackupSchedules(ctx context.Context, c *call, store *state.Store,
 	_ *fleet.DescribeBackupSchedulesRequest) (*fleet.DescribeBackupSchedulesResult, error) {
 	return &fleet.DescribeBackupSchedulesResult{Schedules: c.backupSchedules(ctx, store)}, nil
@@ -64,7 +64,7 @@ func (c *call) backupSchedules(ctx context.Context, store *state.Store) []fleet.
 	said := c.cfg.Backups(ctx)
 	for _, s := range all {
 		v := fleet.BackupScheduleOf(s)
-		if when, _, err := backup.ParseSchedule(s); err == nil { // else each voter says what is wrong with it
+		if when, _, err := backup.ParseSchedule(s); err == nil { // otherwise each voter reports the parse error
 			if next := when.Next(c.cfg.Now()); !next.IsZero() {
 				v.Next = fleet.InstantOf(next.UnixNano())
 			}
@@ -81,12 +81,12 @@ func (c *call) backupSchedules(ctx context.Context, store *state.Store) []fleet.
 func voterBackup(store *state.Store, s *fleet.BackupSchedule, voter fleet.NodeID, said *rpc.BackupsResponse) fleet.VoterBackup {
 	v := fleet.VoterBackup{InstanceId: voter, Name: nameOf(store, voter)}
 	if said == nil {
-		v.Problem = "it does not answer"
+		v.Problem = "the voter is unreachable"
 		return v
 	}
 	i := slices.IndexFunc(said.Rows, func(r rpc.BackupRow) bool { return r.Schedule == s.Name })
 	if i < 0 {
-		v.Problem = "it does not know of the schedule yet"
+		v.Problem = "the voter has not received the schedule yet"
 		return v
 	}
 	row := said.Rows[i]
@@ -98,7 +98,7 @@ func voterBackup(store *state.Store, s *fleet.BackupSchedule, voter fleet.NodeID
 	return v
 }
 
-// separator is that of the host that a path is of.
+// separator infers the path separator from an absolute path on another host.
 func separator(path string) string {
 	if strings.HasPrefix(path, "/") {
 		return "/"

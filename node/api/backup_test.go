@@ -30,7 +30,7 @@ func TestCreateBackup(t *testing.T) {
 	if got, err := read(f.client()); err != nil || got != "all of it" {
 		t.Errorf("got %q, %v", got, err)
 	}
-	// Who may run commands may not therefore take everything home.
+	// Permission to run commands does not include permission to create backups.
 	key := newKey(t)
 	f.write(func(txn *state.Txn) {
 		txn.PutOperator(&fleet.Operator{Name: "ci", Keys: []fleet.PublicKey{key.Public()}, May: []string{"SendCommand"}})
@@ -45,7 +45,7 @@ func TestCreateBackup(t *testing.T) {
 	if _, err := read(f.client(ci)); err != nil {
 		t.Error(err)
 	}
-	// Without a quorum only who says so gets what one host has.
+	// Without a quorum, a backup requires an explicit stale read.
 	f.control.set(func(c *fakeControl) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum") })
 	if _, err := read(f.client()); fleet.KindOf(err) != fleet.NoQuorum {
 		t.Errorf("got %v, want no quorum", err)
@@ -102,8 +102,8 @@ func TestDescribeBackupSchedules(t *testing.T) {
 		said *rpc.BackupsResponse
 		want fleet.VoterBackup
 	}{
-		"silent":  {nil, fleet.VoterBackup{Problem: "it does not answer"}},
-		"behind":  {&rpc.BackupsResponse{}, fleet.VoterBackup{Problem: "it does not know of the schedule yet"}},
+		"offline": {nil, fleet.VoterBackup{Problem: "the voter is unreachable"}},
+		"behind":  {&rpc.BackupsResponse{}, fleet.VoterBackup{Problem: "the voter has not received the schedule yet"}},
 		"no file": {&rpc.BackupsResponse{Rows: []rpc.BackupRow{{Schedule: "nightly", Problem: "p", Remedy: "r"}}}, fleet.VoterBackup{Problem: "p", Remedy: "r"}},
 		"well": {&rpc.BackupsResponse{Rows: []rpc.BackupRow{{Schedule: "nightly", Last: made.Unix(), File: "f", Size: 9}}},
 			fleet.VoterBackup{Last: fleet.InstantOf(made.UnixNano()), File: "/b/f", Size: 9}},

@@ -7,7 +7,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// getCallerIdentity tells an operator who the fleet takes them for.
+// getCallerIdentity returns the caller's authenticated identity.
 func getCallerIdentity(_ context.Context, c *call, store *state.Store,
 	_ *fleet.GetCallerIdentityRequest) (*fleet.GetCallerIdentityResult, error) {
 	o, f := c.scope.by, store.Fleet()

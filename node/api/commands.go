@@ -25,7 +25,7 @@ const (
 	detailsAtATime = 8
 )
 
-// commandsAfter is all commands, newest first, after the one named.
+// commandsAfter iterates over commands, newest first, starting after the given one.
 func commandsAfter(store *state.Store, after fleet.CommandID) iter.Seq[*fleet.Command] {
 	return func(yield func(*fleet.Command) bool) {
 		for {
@@ -70,7 +70,7 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 		}
 		commands = func(yield func(*fleet.Command) bool) { yield(p.cmd) }
 	}
-	// Reducing a command can read an archive, so the filters that need no counts come first.
+	// c.reduced may have to read an archive, so apply the filters that need no counts first.
 	matches, err := ssmview.CommandFilter(slices.DeleteFunc(req.Filters, func(f ssm.CommandFilter) bool { return f.Key == "Status" || f.Key == "ExecutionStage" }), false)
 	if err != nil {
 		return nil, err
@@ -117,7 +117,7 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 // maxListedTargets ends a page of commands early, before their host IDs overflow a response.
 const maxListedTargets = 200_000
 
-// cancelledBy is who had hosts leave a command, by what they signed.
+// cancelledBy returns the operators who signed a cancellation of the command.
 func cancelledBy(store *state.Store, id fleet.CommandID) []string {
 	var all []string
 	for _, r := range store.Requests() {
@@ -145,8 +145,8 @@ func (s *scope) findCommand(text string) (*portion, error) {
 	return p, nil
 }
 
-// parseInstance parses the ID of a node that is, or was, of the fleet: what ran
-// on a host can be read when it is gone.
+// parseInstance parses the ID of a current or removed node. Command results remain readable
+// after a host is removed.
 func (s *scope) parseInstance(text string) (fleet.NodeID, error) {
 	id, err := fleet.ParseNodeID(text)
 	if err != nil {
@@ -162,8 +162,7 @@ func (s *scope) parseInstance(text string) (fleet.NodeID, error) {
 	return id, nil
 }
 
-// position is where a list of invocations goes on: after this target of this
-// command.
+// position is a pagination cursor for invocations: the last command and target returned.
 type position struct {
 	command fleet.CommandID
 	index   uint32
@@ -219,7 +218,7 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 	if err != nil {
 		return nil, err
 	}
-	// What is sealed is not read for nothing.
+	// Check the counts first, to avoid reading archives that cannot match.
 	may := func(cmd *fleet.Command) bool {
 		for s, n := range cmd.Counts {
 			if n > 0 && keep(cmd, fleet.InvocationState(s).Status()) {
@@ -266,10 +265,10 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 type row struct {
 	cmd  *fleet.Command
 	inv  *fleet.Invocation
-	lost error // what became of it is sealed and cannot be read: inv has its place alone
+	lost error // set if the archived result cannot be read; inv then has only its Index
 }
 
-// status is SSM's; empty when it is not known.
+// status returns the SSM status, or "" if it is unknown.
 func (r row) status() string {
 	if r.lost != nil {
 		return ""
@@ -277,7 +276,7 @@ func (r row) status() string {
 	return r.inv.State.Status()
 }
 
-// invocation is the row of one target, sealed or not; nil if there is none.
+// invocation returns one target's invocation, from the state or the archive, or nil if there is none.
 func (c *call) invocation(ctx context.Context, store *state.Store, cmd *fleet.Command, index uint32) (*fleet.Invocation, error) {
 	if cmd.History == nil {
 		return store.Invocation(cmd.ID, index), nil
@@ -291,9 +290,8 @@ func (c *call) invocation(ctx context.Context, store *state.Store, cmd *fleet.Co
 
 func (r row) node() fleet.NodeID { return r.cmd.Targets[r.inv.Index] }
 
-// invocations goes through the targets of one command or of all, newest first,
-// of one node or of all, after a position. It leaves out commands that may does
-// not accept.
+// invocations iterates over invocations, newest command first, starting after from. command
+// and instance are optional filters. It skips commands for which mayMatch returns false.
 func (c *call) invocations(ctx context.Context, store *state.Store, command, instance string, from *position,
 	may func(*fleet.Command) bool) (iter.Seq[row], error) {
 	var node fleet.NodeID
@@ -316,7 +314,7 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 				commandsAfter(store, "")(yield)
 				return
 			}
-			// The command of the position may have more targets to give.
+			// The cursor's command may have targets left.
 			if cmd := store.Command(from.command); cmd != nil && !yield(cmd) {
 				return
 			}
@@ -367,13 +365,13 @@ func invocationView(store *state.Store, r row) ssm.CommandInvocation {
 	return v
 }
 
-// fetched is the details of one invocation or why there are none.
+// fetched is the result of fetching one invocation's details.
 type fetched struct {
 	detail *runcmd.Detail
 	err    error
 }
 
-// details fetches those of all rows, a few at a time.
+// details fetches the details of all rows with bounded concurrency.
 func (c *call) details(ctx context.Context, rows []row) []fetched {
 	all := make([]fetched, len(rows))
 	slots := make(chan struct{}, detailsAtATime)
@@ -429,7 +427,7 @@ func getCommandInvocation(ctx context.Context, c *call, store *state.Store,
 	}
 	if detail == nil || len(detail.Steps) == 0 {
 		if r.inv.State.Final() {
-			result.StandardErrorContent = r.inv.Reason // nothing ran that could say more
+			result.StandardErrorContent = r.inv.Reason // no step ran, so there is no stderr
 		}
 		return result, nil
 	}
@@ -453,8 +451,8 @@ func getCommandInvocation(ctx context.Context, c *call, store *state.Store,
 	return result, nil
 }
 
-// findInvocation finds one target; all ways of not finding it are SSM's
-// InvocationDoesNotExist, on which clients wait and ask again.
+// findInvocation looks up one invocation. Every not-found case returns SSM's
+// InvocationDoesNotExist, which clients retry.
 func (c *call) findInvocation(ctx context.Context, store *state.Store, command, instance string) (row, error) {
 	id, err := fleet.ParseCommandID(command)
 	if err != nil {

@@ -21,27 +21,27 @@ import (
 	"fleet/node/system/adminpipe"
 )
 
-// Debug is what the local socket serves to root and to the user that the agent
-// runs as: what looks into the process or changes how it logs, and what the root
-// key signed. Nothing of it is served anywhere else.
+// Debug has the operations that the local socket restricts to root and the agent's user:
+// process inspection, log levels, and requests signed by the root key. They are not served
+// anywhere else.
 type Debug interface {
 	Version() string
 	Started() time.Time
-	Levels() *logging.Levels // of the agent's log; nil: its log is another's
+	Levels() *logging.Levels // nil if the agent uses an external logger
 	Log(component string) *slog.Logger
 
-	// Appoint brings an operator whom the root key appoints to the quorum.
+	// Appoint forwards an operator appointment, signed by the root key, to the quorum.
 	Appoint(context.Context, fleet.AppointOperatorRequest) (*fleet.CreateOperatorResult, error)
 
 	ConfirmRootKey(fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error)
 }
 
-// debugTime bounds one debug answer: a profile is taken for a time.
+// debugTime is the timeout for a debug response. It is long because profiles take time to collect.
 const debugTime = 5 * time.Minute
 
 const maxLocalRequest = 16 << 10
 
-// debugRoutes is the whole of that door.
+// debugRoutes lists all debug endpoints.
 var debugRoutes = map[string]func(Debug, http.ResponseWriter, *http.Request) error{
 	"POST " + pathOf("SetLogLevel"): func(d Debug, w http.ResponseWriter, r *http.Request) error {
 		var req fleet.SetLogLevelRequest
@@ -89,7 +89,7 @@ var debugRoutes = map[string]func(Debug, http.ResponseWriter, *http.Request) err
 			pprof.Trace(w, r)
 		case "heap", "allocs", "goroutine", "block", "mutex", "threadcreate":
 			pprof.Handler(name).ServeHTTP(w, r)
-		default: // cmdline among them: the command line is nobody's business
+		default: // includes cmdline, which must not be exposed
 			return fleet.Errorf(fleet.NotFound, "profile %.40q not found", name).
 				WithHint("use profile, trace, heap, allocs, goroutine, block, mutex or threadcreate")
 		}
@@ -112,35 +112,35 @@ func readLocal(w http.ResponseWriter, r *http.Request, req any) error {
 func answerJSON(w http.ResponseWriter, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
-		return fmt.Errorf("encode answer: %w", err)
+		return fmt.Errorf("encode response: %w", err)
 	}
 	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Content-Length", strconv.Itoa(len(b))) // whole, though the connection may be cut after it
-	_, _ = w.Write(b)                                      // the client may be gone; there is nobody else to tell
+	w.Header().Set("Content-Length", strconv.Itoa(len(b))) // marks the response as complete even if the connection then drops
+	_, _ = w.Write(b)                                      // nothing to do if the client has disconnected
 	return nil
 }
 
-// leavingTime bounds the answer to a farewell: commands are ended and reported
-// first, and the quorum may be electing a leader.
+// leavingTime is the timeout for Leave, which first stops and reports running commands, and
+// may have to wait for a leader election.
 const leavingTime = 2 * time.Minute
 
-// serveLeave adds the way out of the fleet to the local door, for who owns the
-// host. The agent stops after the answer, so that is sent before.
+// serveLeave registers the Leave endpoint, for root and the agent's user. It flushes the
+// response before stopping the agent.
 func serveLeave(mux *http.ServeMux, l Local) {
 	mux.HandleFunc("POST "+pathOf("Leave"), func(w http.ResponseWriter, r *http.Request) {
 		done, err := leave(l, w, r)
 		if err != nil {
 			writeError(w, err)
 		}
-		_ = http.NewResponseController(w).Flush() // the client may be gone; the host has left all the same
+		_ = http.NewResponseController(w).Flush() // the host has left even if the client has disconnected
 		if done != nil {
 			done()
 		}
 	})
 }
 
-// leave answers a request to leave. done is not nil once the host has left,
-// whatever became of the answer: then the agent must stop.
+// leave handles a Leave request. Once the host has left, done is non-nil even if the response
+// failed, and the caller must call it to stop the agent.
 func leave(l Local, w http.ResponseWriter, r *http.Request) (done func(), err error) {
 	if err := onlyOwner(r.Context()); err != nil {
 		return nil, err
@@ -152,7 +152,7 @@ func leave(l Local, w http.ResponseWriter, r *http.Request) (done func(), err er
 	if err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(leavingTime)); err != nil {
 		return nil, err
 	}
-	// Who asked and hung up has asked all the same: half a farewell is none.
+	// Continue if the client disconnects, so that the host does not leave only partially.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), leavingTime)
 	defer cancel()
 	result, done, err := l.Leave(ctx, req)
@@ -162,7 +162,7 @@ func leave(l Local, w http.ResponseWriter, r *http.Request) (done func(), err er
 	return done, answerJSON(w, result)
 }
 
-// serveDebug adds the debug routes to the local door.
+// serveDebug registers the debug endpoints on the local socket.
 func serveDebug(mux *http.ServeMux, d Debug) {
 	for pattern, serve := range debugRoutes {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
@@ -184,13 +184,13 @@ func serveDebug(mux *http.ServeMux, d Debug) {
 
 type localConnKey struct{}
 
-// withConn keeps the connection, for who is at its other end.
+// withConn stores the connection in ctx, so that handlers can identify the peer.
 func withConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, localConnKey{}, c)
 }
 
-// onlyOwner refuses all but root and the agent's own user, by the kernel's
-// word: the group of the socket may read the status, not the memory.
+// onlyOwner uses the socket's peer credentials to reject everyone but root and the agent's
+// user. The socket's group may read the status, but not the agent's memory.
 func onlyOwner(ctx context.Context) error {
 	conn, _ := ctx.Value(localConnKey{}).(net.Conn)
 	if limited, ok := conn.(*listeners.LimitedConn); ok {
@@ -217,22 +217,22 @@ func onlyOwner(ctx context.Context) error {
 	return nil
 }
 
-// maxLevelTime bounds for how long a level may be set: who forgets it finds
-// the disk as it was within a day.
+// maxLevelTime limits the duration of a log level override, so that a forgotten one stops
+// filling the disk within a day.
 const maxLevelTime = 24 * time.Hour
 
-// setLogLevel changes what the agent logs, for a time or until it ends.
+// setLogLevel overrides the log level, for a duration or until the agent exits.
 func setLogLevel(d Debug, req fleet.SetLogLevelRequest) error {
 	levels := d.Levels()
 	if levels == nil {
-		return nil // answerLevels says so
+		return nil // respondLevels reports the error
 	}
 	if req.Seconds < 0 || req.Seconds > maxLevelTime.Seconds() {
 		return fleet.Errorf(fleet.Invalid, "the log level can be overridden for at most %s", maxLevelTime)
 	}
 	if req.Level == "" && req.Component == "" {
 		levels.Reset()
-		d.Log("api").Info("log level as configured")
+		d.Log("api").Info("log level reset to the configured value")
 		return nil
 	}
 	var level slog.Level
@@ -260,7 +260,7 @@ func answerLevels(w http.ResponseWriter, d Debug) error {
 	return answerJSON(w, fleet.LogLevels{Levels: levels.State()})
 }
 
-// runtimeFacts are figures of this process.
+// runtimeFacts returns runtime statistics of this process.
 func runtimeFacts(d Debug) fleet.RuntimeFacts {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
@@ -271,11 +271,11 @@ func runtimeFacts(d Debug) fleet.RuntimeFacts {
 	}
 }
 
-// openFiles counts this process's open files where the system shows them.
+// openFiles counts this process's open files, or returns -1 if /proc is unavailable.
 func openFiles() int {
 	entries, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		return -1
 	}
-	return len(entries) - 1 // less the one that this reads with
+	return len(entries) - 1 // exclude ReadDir's own descriptor
 }

@@ -42,7 +42,7 @@ func debugSocket(t *testing.T) string {
 	return path
 }
 
-// askAll asks everything that is for root only, and gives what was refused.
+// askAll calls every root-only operation, and returns those that were rejected.
 func askAll(ctx context.Context, socket string) (refused []string) {
 	l := client.OpenLocal(socket)
 	note := func(what string, err error) {
@@ -79,10 +79,10 @@ func TestDebugForTheOwner(t *testing.T) {
 	}
 }
 
-// A user whom the socket lets in reads the status and nothing else.
+// Other users with access to the socket can read only the status.
 func TestDebugIsRefusedToOthers(t *testing.T) {
 	const nobody = 65534
-	if socket := os.Getenv("FLEET_TEST_SOCKET"); socket != "" { // the child below
+	if socket := os.Getenv("FLEET_TEST_SOCKET"); socket != "" { // running as the child process
 		if _, err := client.OpenLocal(socket).Status(context.Background()); err != nil {
 			fmt.Printf("status: %v\n", err)
 		}
@@ -105,8 +105,7 @@ func TestDebugIsRefusedToOthers(t *testing.T) {
 	}
 }
 
-// Root of a container that the kernel calls root here: its user namespace maps 0
-// to 0. It owns the container, not the host.
+// Root in a container is rejected even if its user namespace maps UID 0 to the host's UID 0.
 func TestDebugIsRefusedToContainers(t *testing.T) {
 	if os.Getenv("FLEET_TEST_SOCKET") != "" {
 		TestDebugIsRefusedToOthers(t)
@@ -129,12 +128,12 @@ func TestDebugIsRefusedToContainers(t *testing.T) {
 	}
 }
 
-// askElsewhere runs a test of this program as somebody else, who asks at a
-// socket of ours, and gives what it printed.
+// askElsewhere reruns a test in a child process with other credentials, against a socket
+// served here, and returns its output.
 func askElsewhere(t *testing.T, test string, as *syscall.SysProcAttr) string {
 	t.Helper()
 	socket := debugSocket(t)
-	program, err := os.ReadFile(os.Args[0]) // which lies where another user may not look
+	program, err := os.ReadFile(os.Args[0]) // copied, because other users cannot access its directory
 	testcheck.NoError(t, err)
 	path := filepath.Join(filepath.Dir(socket), "test")
 	testcheck.NoError(t, os.WriteFile(path, program, 0o755))

@@ -11,7 +11,7 @@ import (
 
 const (
 	definitionsPage = 1000
-	definitionsSize = 4 << 20 // of the contents of one page, when one more would be over it
+	definitionsSize = 4 << 20 // a page ends before its contents would exceed this many bytes
 )
 
 // describeDefinitions reads definitions of every type.
@@ -49,7 +49,7 @@ func describeDefinitions(_ context.Context, c *call, store *state.Store,
 		default:
 			v := d.Select(selector)
 			if v == nil && selector == fleet.SelectNewest {
-				v = d.Newest() // who writes must know that it was removed
+				v = d.Newest() // writers need to see that it was removed
 			}
 			if v == nil || !c.scope.seesVersion(d, v) {
 				result.Missing = append(result.Missing, asked)
@@ -74,7 +74,7 @@ func describeDefinitions(_ context.Context, c *call, store *state.Store,
 		if v == nil || !c.scope.seesDefinition(d.Type, d.Name) {
 			continue
 		}
-		if bytes += 2 * fleet.AnnotationBytes(d.Annotations); req.Contents { // their values are often JSON, which is escaped
+		if bytes += 2 * fleet.AnnotationBytes(d.Annotations); req.Contents { // annotation values are often JSON, which grows when escaped
 			bytes += len(store.DefinedContent(v.Content))
 		}
 		if n := len(result.Definitions); n == size || n > 0 && bytes > definitionsSize {

@@ -12,7 +12,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// statuses is the one place where a kind becomes an HTTP status.
+// statuses maps error kinds to HTTP status codes.
 var statuses = map[fleet.Kind]int{
 	fleet.Other:           http.StatusInternalServerError,
 	fleet.Invalid:         http.StatusBadRequest,
@@ -30,8 +30,8 @@ var statuses = map[fleet.Kind]int{
 	fleet.Unknown:         http.StatusGatewayTimeout,
 }
 
-// public is what of an error the caller may see. An error without a kind is
-// ours: its text is for the log.
+// public returns the part of an error that the caller may see. An error without a kind is
+// internal, and its text is only logged.
 func public(err error) *fleet.Error {
 	if e, ok := errors.AsType[*fleet.Error](err); ok {
 		return &fleet.Error{Kind: e.Kind, Code: e.Code, Message: e.Message, Hint: fleet.HintOf(err), RetryAfter: e.RetryAfter}
@@ -42,7 +42,7 @@ func public(err error) *fleet.Error {
 	return fleet.Errorf(fleet.Other, "internal error; see the host's log for details")
 }
 
-// writeError answers with an error.
+// writeError writes an error response.
 func writeError(w http.ResponseWriter, err error) {
 	e := public(err)
 	status, ok := statuses[e.Kind]
@@ -58,5 +58,5 @@ func writeError(w http.ResponseWriter, err error) {
 		w.Header().Set("Retry-After", strconv.Itoa(int((e.RetryAfter+time.Second-1)/time.Second)))
 	}
 	w.WriteHeader(status)
-	_, _ = w.Write(b) // the client may be gone; there is nobody to tell
+	_, _ = w.Write(b) // nothing to do if the client has disconnected
 }

@@ -22,11 +22,11 @@ var eventRoutes = []route{streamed(ops.ListEvents, listEvents)}
 // eventStream is one response to ListEvents.
 type eventStream struct {
 	*call
-	filter       *notification.Filter // nil for all but audit records
+	filter       *notification.Filter // nil matches everything except audit records
 	hosts        map[fleet.NodeID]bool
-	since, until string // as in a line; empty for no limit
+	since, until string // in the time format of audit lines; empty for no limit
 
-	next uint64    // the line to read
+	next uint64    // sequence number of the next audit line to read
 	beat time.Time // when the stream last confirmed that it is current
 }
 
@@ -61,7 +61,7 @@ func listEvents(ctx context.Context, c *call, req *fleet.ListEventsRequest) (err
 	}
 	if err != nil && ctx.Err() == nil && c.w.began {
 		if fleet.KindOf(err) == fleet.Other {
-			c.cfg.Logger.Error("stream ended", "operation", c.op.Name, "operator", c.caller.operator, "err", err)
+			c.cfg.Logger.Error("stream failed", "operation", c.op.Name, "operator", c.caller.operator, "err", err)
 		}
 		c.noteFailure(err)
 		return s.send(client.EventBatch{Error: new(client.BodyOf(public(err)))})
@@ -87,8 +87,8 @@ func (s *eventStream) refresh(ctx context.Context, stale bool) error {
 	return err
 }
 
-// advance refreshes the scope. At each heartbeat it also asks the quorum, so that a voter that
-// is cut off ends the stream, and tells the client its position.
+// advance refreshes the scope. At each heartbeat it also does a consistent read, so that a
+// partitioned voter ends the stream, and sends the client its position.
 func (s *eventStream) advance(ctx context.Context) error {
 	if time.Since(s.beat) < s.cfg.Heartbeat {
 		return s.refresh(ctx, true)
@@ -114,7 +114,7 @@ func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) er
 		s.next = head
 	}
 	if req.Until != 0 {
-		// Only a line that this voter has can show that later ones are not needed.
+		// Skip later lines only if a line that this voter has proves that they are past Until.
 		found := errors.New("found")
 		if err := s.cfg.Trail.ReadConfirmed(ctx, s.oldest(req.Until), s.next, s.scope.store.Audit(), func(seq uint64, line []byte) error {
 			if audit.TimeOf(line) < s.until {
@@ -193,11 +193,11 @@ func (s *eventStream) scan(ctx context.Context, first, last uint64, backward boo
 			}
 			batch.Missing = uint64(taken)
 		} else if matching, err := s.matching(lines[0]); err != nil {
-			batch.Missing = 1 // damaged; another voter may have it
+			batch.Missing = 1 // corrupt; another voter may have an intact copy
 		} else {
 			batch.Events = matching
 		}
-		if batch.Missing > 0 { // the client asks other voters from here
+		if batch.Missing > 0 { // the client resumes from this position on another voter
 			if err := s.send(client.EventBatch{}); err != nil {
 				return err
 			}

@@ -12,7 +12,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// sharedWarning reports whether all hosts have a warning for one cause.
+// sharedWarning reports whether a warning has a single cause that all affected hosts share.
 func sharedWarning(w fleet.Warning) bool {
 	return w.Code == warning.VotersUnreachable.Code || w.Code == warning.VersionSkew.Code
 }

@@ -12,14 +12,14 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// queryInventory asks this host's index of what hosts say of themselves.
+// queryInventory runs a query against this host's inventory index.
 func queryInventory(ctx context.Context, c *call, store *state.Store, req *fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
 	scope, err := c.scope.inventory(req.Query)
 	if err != nil {
 		return nil, err
 	}
 	if c.cfg.Facts == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host keeps no inventory")
+		return nil, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
 	}
 	var said *said
 	if len(req.Only) > 0 {
@@ -37,8 +37,9 @@ func queryInventory(ctx context.Context, c *call, store *state.Store, req *fleet
 	})
 }
 
-// inventory returns what a query of the caller can read, or nil for everything. To read
-// associations, even from the index's own tables, a query must contain their table's name.
+// inventory returns the scope of the caller's query, or nil if it is unrestricted. A query can
+// read associations, even through the index's internal tables, only if it contains the name of
+// the association table.
 func (s *scope) inventory(query string) (*facts.Scope, error) {
 	if s.all || s.readable == nil && !strings.Contains(strings.ToLower(query), facts.AssociationTable) {
 		return nil, nil
@@ -60,14 +61,15 @@ func (s *scope) inventory(query string) (*facts.Scope, error) {
 }
 
 const (
-	// maxCollect is how many hosts one request asks to look anew, all at once.
+	// maxCollect is the maximum number of hosts in one CollectInventory request. They are
+	// contacted concurrently.
 	maxCollect = 100
 
-	// collectTime is less than readTime: who does not answer costs the others nothing.
+	// collectTime is shorter than readTime, so that an unresponsive host does not fail the whole request.
 	collectTime = 15 * time.Second
 )
 
-// collectInventory has hosts look anew.
+// collectInventory makes hosts refresh their inventory.
 func collectInventory(ctx context.Context, c *call, store *state.Store, req *fleet.CollectInventoryRequest) (*fleet.CollectInventoryResult, error) {
 	if len(req.InstanceIds) == 0 || len(req.InstanceIds) > maxCollect {
 		return nil, fleet.Errorf(fleet.Invalid, "%d hosts specified: expected 1 to %d", len(req.InstanceIds), maxCollect)
@@ -79,7 +81,7 @@ func collectInventory(ctx context.Context, c *call, store *state.Store, req *fle
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, collectTime, fleet.Errorf(fleet.Unavailable, "no answer within %s; what it finds comes by itself", collectTime))
+	ctx, cancel := context.WithTimeoutCause(ctx, collectTime, fleet.Errorf(fleet.Unavailable, "no response within %s; the host will send its inventory when collection finishes", collectTime))
 	defer cancel()
 	result := &fleet.CollectInventoryResult{Nodes: make([]fleet.CollectedInventory, len(req.InstanceIds))}
 	for i, id := range req.InstanceIds {
@@ -93,7 +95,7 @@ func collectInventory(ctx context.Context, c *call, store *state.Store, req *fle
 	for i := range result.Nodes {
 		n := &result.Nodes[i]
 		if said.ping(n.InstanceId) != fleet.PingOnline {
-			n.Problem = "it was not heard of lately"
+			n.Problem = "the host is offline"
 			continue
 		}
 		wg.Go(func() { n.Problem = c.collect(ctx, n.InstanceId) })
@@ -114,7 +116,7 @@ func (s *scope) checkCollect(ids []fleet.NodeID) error {
 	return nil
 }
 
-// collect is what keeps a host from telling all; "" for nothing.
+// collect refreshes one host's inventory, and returns why it is incomplete, or "" on success.
 func (c *call) collect(ctx context.Context, node fleet.NodeID) string {
 	list, err := c.cfg.Collect(ctx, node)
 	switch {

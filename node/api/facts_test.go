@@ -52,7 +52,7 @@ func newInventoryFixture(t *testing.T) *inventoryFixture {
 		c.Facts = index
 		c.Collect = func(context.Context, fleet.NodeID) (*inventory.Signed, error) { return &inventory.Signed{}, nil }
 	})
-	t.Cleanup(func() { testcheck.NoError(t, index.Run(t.Context())) }) // the context has ended, so it only closes the files
+	t.Cleanup(func() { testcheck.NoError(t, index.Run(t.Context())) }) // the context is done, so Run only closes the files
 	f.ids["voter"] = f.self
 	f.write(func(txn *state.Txn) { txn.PutNode(newNode(1, "voter", map[string]string{"role": "web"})) })
 	seen := map[fleet.NodeID]presence.Seen{}

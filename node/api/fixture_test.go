@@ -26,8 +26,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// fixture is a quorum host's door over real TLS on loopback, in front of a
-// state that the test writes and a control that it directs.
+// fixture is an API server on loopback with real TLS, backed by a state and a fake Control
+// that the test manipulates.
 type fixture struct {
 	t       testing.TB
 	fsm     *raftfsm.FSM
@@ -93,7 +93,7 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 		c(&cfg)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	door := tr.Listener(transport.API) // before the first connection can come
+	door := tr.Listener(transport.API) // must exist before the first connection arrives
 	var parts sync.WaitGroup
 	parts.Go(func() {
 		if err := tr.Run(ctx); err != nil {
@@ -173,7 +173,7 @@ func newTrust(t testing.TB, root identity.PrivateKey, node fleet.NodeID, key fle
 	return trust
 }
 
-// fakeKey is an agent key that only its ID is needed of.
+// fakeKey returns an agent key that is only good for deriving an ID.
 func fakeKey(i int) fleet.PublicKey { return fleet.PublicKey{byte(i), byte(i >> 8), 1} }
 
 func nodeID(i int) fleet.NodeID { return fleet.NodeIDOf(fakeKey(i)) }
@@ -184,21 +184,21 @@ func newNode(i int, name string, labels map[string]string) *fleet.Node {
 	}
 }
 
-// fakeControl answers from a store and from what a test sets.
+// fakeControl implements Control with a store and canned responses.
 type fakeControl struct {
 	store *state.Store
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below
 	mutate      func(operation string, body, proof []byte) ([]byte, error)
-	readErr     error // of linearizable reads
-	reads       int   // linearizable ones
+	readErr     error // returned by linearizable reads
+	reads       int   // number of linearizable reads
 	seen        map[fleet.NodeID]presence.Seen
 	details     map[fleet.Digest]*runcmd.Detail
 	blobs       map[fleet.Digest][]byte
 	quorum      control.QuorumView
 	eligible    []fleet.NodeID
-	state       []byte // of WriteState
-	readerLevel uint32 // of the last WriteState
+	state       []byte // written by WriteState
+	readerLevel uint32 // level passed to the last WriteState
 	hold        chan struct{}
 	output      func(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error)
 

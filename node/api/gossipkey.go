@@ -10,7 +10,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// maxBehind is how many hosts are named that do not have the gossip key yet.
+// maxBehind limits how many hosts are listed as lacking the new gossip key.
 const maxBehind = 100
 
 func describeGossipKey(ctx context.Context, c *call, store *state.Store,

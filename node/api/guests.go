@@ -1,6 +1,7 @@
 package api
 
-// The connections of people who log in, and what consoles ask for them. See client.Guest.
+// This file serves login requests, both from unauthenticated clients and from consoles acting
+// for them. See client.Guest.
 
 import (
 	"context"
@@ -19,20 +20,20 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// SignOn is signon.Service.
+// SignOn is implemented by signon.Service.
 type SignOn interface {
 	Providers(ctx context.Context, challenge []byte, discover string) ([]byte, []identity.KeySignature, error)
 	Finish(ctx context.Context, req *fleet.FinishLoginRequest, source string) (*fleet.FinishLoginResult, error)
 }
 
-// Anyone can be a guest, and make voters connect to the provider. While it hangs, guests must
-// leave most connections to operators.
+// Guests are unauthenticated, and can make voters connect to the identity provider. These
+// limits keep most connections free for operators if the provider hangs.
 const (
 	maxGuests          = 32
-	maxGuestsOfAddress = 16 // a shared console is one address
+	maxGuestsOfAddress = 16 // all users of a shared console have the same address
 )
 
-var guestRate = quota.Rate{PerSecond: 10, Burst: 50} // of one address
+var guestRate = quota.Rate{PerSecond: 10, Burst: 50} // per source address
 
 // serveGuest answers the one call of a connection that sent client.GuestPreamble.
 func (s *Server) serveGuest(ctx context.Context, conn *provedConn) error {
@@ -71,7 +72,7 @@ func (s *Server) serveGuest(ctx context.Context, conn *provedConn) error {
 func (s *Server) answerGuest(ctx context.Context, conn *provedConn, body []byte) ([]byte, []identity.KeySignature, error) {
 	call, err := decode[client.GuestCall](body)
 	if err != nil {
-		return nil, nil, fleet.Errorf(fleet.Invalid, "cannot parse the login request") // the details could quote a code
+		return nil, nil, fleet.Errorf(fleet.Invalid, "cannot parse the login request") // the parse error could leak an authorization code
 	}
 	source := transport.SourceOf(conn.RemoteAddr())
 	if s.guestRates.Take(source, time.Now()) > 0 || !s.guests.Enter(source) {

@@ -12,8 +12,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// seal takes the rows of the command number i out of the state, and gives them to
-// the control.
+// archive moves the invocations of command i from the state to the fake Control.
 func (f *fixture) seal(i int) fleet.Digest {
 	id := fleet.CommandID(uuid(i))
 	rows := f.store.Invocations(id)
@@ -28,8 +27,7 @@ func (f *fixture) seal(i int) fleet.Digest {
 	return digest
 }
 
-// TestSealedCommands: whoever asks for an ended command hears the same before and
-// after its rows are sealed. Where they are lost he hears that, by name.
+// A finished command reads the same before and after archiving. A lost archive is reported explicitly.
 func TestSealedCommands(t *testing.T) {
 	testcheck.Long(t)
 	f := newFixture(t)

@@ -34,8 +34,9 @@ func inProcessRead[Req, Resp any](f func(context.Context, *call, *state.Store, *
 	}
 }
 
-// ComplianceReader returns a client with which the agent evaluates compliance for the whole
-// fleet, from this voter's own state. No connection leads to it, and it can change nothing.
+// ComplianceReader returns a read-only, in-process client with which the agent evaluates
+// compliance for the whole fleet, from this voter's own state. It is not reachable over the
+// network.
 func (s *Server) ComplianceReader() *client.Client {
 	return s.Reader(&fleet.Operator{Name: "(agent)", May: []string{policy.Read}})
 }

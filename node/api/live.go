@@ -19,36 +19,35 @@ import (
 )
 
 const (
-	// liveMemory is what one watcher may hold of hosts' output: each host's next
-	// piece is asked for when the last was taken.
+	// liveMemory limits the output buffered per watcher. A host's next chunk is fetched only after
+	// the previous one has been sent.
 	liveMemory = 8 << 20
 	leastPiece = 4 << 10
 
-	newestHosts = 8               // whose newest lines are asked for at a time
-	newestAfter = 2 * time.Second // what ends sooner needs no sign of life
-	newestEvery = time.Second     // for one host
+	newestHosts = 8               // hosts polled concurrently for their newest lines
+	newestAfter = 2 * time.Second // commands that finish sooner need no progress output
+	newestEvery = time.Second     // polling interval per host
 
-	firstAgain = 250 * time.Millisecond // before a host that did not answer is asked again
+	firstAgain = 250 * time.Millisecond // initial delay before retrying an unresponsive host
 	lastAgain  = 5 * time.Second
 )
 
-// live sends what hosts write while they write it. One goroutine a host pulls by
-// offset and writes to the watcher, who thereby sets the pace: what he has not
-// taken is not asked for.
+// live streams the output of running commands. One goroutine per host fetches by offset and
+// writes to the watcher, so a slow client applies backpressure.
 type live struct {
 	w      *watcher
 	places map[fleet.NodeID]fleet.OutputPlace
 	fail   context.CancelCauseFunc
 
-	hosts map[uint32]*liveHost // by index; of the loop that reports
+	hosts map[uint32]*liveHost // by target index; owned by the watcher's reporting loop
 	pulls sync.WaitGroup
-	slots chan struct{} // for newest lines, and for what ended hosts have left
+	slots chan struct{} // limits concurrent fetches of newest lines and of finished hosts' remaining output
 }
 
 // liveHost is one target whose output is being sent.
 type liveHost struct {
-	stop context.CancelFunc // ends the asking: there is a result
-	end  row                // it; set before stop is called
+	stop context.CancelFunc // stops polling once the target has a result
+	end  row                // the result; set before stop is called
 }
 
 func newLive(w *watcher) *live {
@@ -59,13 +58,13 @@ func newLive(w *watcher) *live {
 	return l
 }
 
-// pieceSize is a target's share of liveMemory.
+// pieceSize returns a target's share of liveMemory.
 func pieceSize(r row) int {
 	return min(rpc.MaxPiece, max(leastPiece, liveMemory/len(r.cmd.Targets)))
 }
 
-// begin gives the context of the watching, which ends when a write fails, and
-// what ends and awaits the pulls.
+// start returns a context that is canceled when a write fails, and a function that stops the
+// fetch goroutines and waits for them.
 func (l *live) begin(ctx context.Context) (context.Context, func()) {
 	ctx, l.fail = context.WithCancelCause(ctx)
 	return ctx, func() {
@@ -74,8 +73,8 @@ func (l *live) begin(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// take starts and ends pulls by new states, and gives those that are to be
-// reported as without it.
+// update starts and stops fetch goroutines as invocations change state. It returns the rows
+// that the watcher must still report itself.
 func (l *live) take(ctx context.Context, store *state.Store, changed []row) (others []row) {
 	for _, r := range changed {
 		final, newest := r.inv.State.Final(), l.w.req.Live.Newest
@@ -112,7 +111,7 @@ func (l *live) take(ctx context.Context, store *state.Store, changed []row) (oth
 // drain waits until everything has been sent.
 func (l *live) drain(ctx context.Context) error {
 	done := make(chan struct{})
-	go func() { // ends with ctx at the latest, which the pulls do
+	go func() { // does not leak: the fetch goroutines exit when ctx is done
 		l.pulls.Wait()
 		close(done)
 	}()
@@ -128,8 +127,8 @@ func (l *live) drain(ctx context.Context) error {
 	}
 }
 
-// host sends the output of one target, and then its result. An error is one of
-// the watcher's connection.
+// host sends one target's output, followed by its result. It fails only if writing to the
+// watcher fails.
 func (l *live) host(ctx, running context.Context, store *state.Store, h *liveHost, r row) error {
 	place := l.places[r.node()]
 	place.InstanceId = r.node()
@@ -142,7 +141,7 @@ func (l *live) host(ctx, running context.Context, store *state.Store, h *liveHos
 		return nil
 	}
 	e := l.w.event(store, h.end)
-	if piece.Next.Step != math.MaxUint32 { // else it was told all before it was cut off
+	if piece.Next.Step != math.MaxUint32 { // otherwise the client received all output before it reconnected
 		if err := l.rest(ctx, h.end, e, &piece); err != nil {
 			return err
 		}
@@ -150,7 +149,7 @@ func (l *live) host(ctx, running context.Context, store *state.Store, h *liveHos
 	return l.w.send(client.EventData, fleet.WatchEvent{Invocation: e})
 }
 
-// pull asks the host until the command is over there, or its result is here.
+// pull polls the host for output until the command finishes there or its result arrives.
 func (l *live) pull(running context.Context, r row, piece *fleet.OutputPiece) error {
 	newest := l.w.req.Live.Newest
 	if newest {
@@ -203,8 +202,7 @@ func (l *live) send(piece *fleet.OutputPiece, stdout, stderr []byte) error {
 	return l.w.send(client.EventData, fleet.WatchEvent{Output: piece})
 }
 
-// rest sends what was kept after the place to which the host was asked. What
-// cannot be read stands in the event.
+// sendRemaining sends the stored output that pull has not sent. Read errors are reported in e.
 func (l *live) rest(ctx context.Context, r row, e *fleet.InvocationEvent, piece *fleet.OutputPiece) error {
 	select {
 	case l.slots <- struct{}{}:
@@ -251,8 +249,8 @@ func (l *live) rest(ctx context.Context, r row, e *fleet.InvocationEvent, piece 
 	return nil
 }
 
-// stream sends one stream from a place on: unread is why not all of it could be
-// read, err that it could not be sent.
+// stream sends one stream, starting at offset *at. It returns read errors as readErr and send
+// errors as err.
 func (l *live) stream(ctx context.Context, r row, s *runcmd.StreamDetail, at *uint64, put func([]byte) error) (unread, err error) {
 	src, err := l.w.open(ctx, r.node(), s)
 	if err != nil {

@@ -12,9 +12,8 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// What hosts write comes once and whole, whatever breaks: the connection in the
-// middle, a host that cannot be asked, one of an older release, and what nobody
-// had asked for when the result was there.
+// Output arrives completely and exactly once despite a dropped connection, an unreachable
+// host, a host on an older release, or a result that arrives before the output was fetched.
 func TestWatchLive(t *testing.T) {
 	f := newFixture(t)
 	f.fill(4)
@@ -30,7 +29,7 @@ func TestWatchLive(t *testing.T) {
 			case nodeID(3):
 				return nil, fleet.Errorf(fleet.NotFound, "no method ReadOutput")
 			}
-			const written = 100_003 // so far: in the middle of a line
+			const written = 100_003 // bytes written so far; ends mid-line
 			n := min(uint64(req.Limit), written-req.From.Stdout)
 			if n == 0 {
 				<-ctx.Done()
@@ -78,9 +77,9 @@ func TestWatchLive(t *testing.T) {
 	}
 }
 
-// A hundred hosts write 256 KiB each, and the reader stops: no more is asked of
-// the hosts than one piece of each and what the connection holds. When he goes on he
-// gets all of it, in order.
+// 100 hosts write 256 KiB each while the reader is stalled. The server fetches at most one
+// chunk per host, plus what the connection buffers. When the reader resumes, it gets
+// everything in order.
 func TestWatchLiveStops(t *testing.T) {
 	f := newFixture(t)
 	const hosts = 100
@@ -119,13 +118,13 @@ func TestWatchLiveStops(t *testing.T) {
 				before = asked.Load()
 			}
 			if n := asked.Load(); n > 2*liveMemory {
-				t.Errorf("%d MiB are asked for, and nobody reads", n>>20)
+				t.Errorf("fetched %d MiB while the reader was stalled", n>>20)
 			}
 			f.send(1, ended...)
 		}
 		at := got[e.Output.Next.InstanceId]
 		if !strings.HasPrefix(all[at:], string(e.Output.Stdout)) {
-			t.Fatalf("%s: another text at byte %d", e.Output.Name, at)
+			t.Fatalf("%s: output differs at byte %d", e.Output.Name, at)
 		}
 		got[e.Output.Next.InstanceId] = at + len(e.Output.Stdout)
 		return nil
@@ -140,7 +139,7 @@ func TestWatchLiveStops(t *testing.T) {
 	}
 }
 
-// Who wants to see only that there is progress gets the results as ever.
+// A client that watches only the newest lines still gets the normal results.
 func TestWatchNewest(t *testing.T) {
 	f := newFixture(t)
 	f.fill(1)
@@ -148,7 +147,7 @@ func TestWatchNewest(t *testing.T) {
 	f.control.set(func(c *fakeControl) {
 		c.output = func(_ context.Context, _ fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 			if !req.Newest {
-				t.Error("all of it is asked for")
+				t.Error("the full output was requested")
 			}
 			return &rpc.ReadOutputResponse{Stdout: []byte("hel")}, nil
 		}

@@ -23,8 +23,8 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// Local is what the local socket serves: what this host knows, to whoever the
-// file system lets in. It gives no right over the fleet.
+// Local is the API of the local socket. It exposes this host's view to any user whom the
+// socket's file mode admits, and grants no fleet permissions.
 type Local interface {
 	LocalStatus() fleet.LocalStatus
 	LocalNodes() fleet.LocalNodes
@@ -32,15 +32,14 @@ type Local interface {
 	Health(context.Context) fleet.Health
 	Debug // for root only
 
-	// Leave takes the host out of the fleet, for root only; done stops it.
+	// Leave removes the host from the fleet, and requires root. done stops the agent.
 	Leave(context.Context, fleet.LeaveRequest) (result *fleet.LeaveResult, done func(), err error)
 
-	// Splice opens a connection to the port of a quorum host, which the host
-	// has proved to be one. See splice.go.
+	// Splice connects to the port of a host that this host has verified as a quorum member. See splice.go.
 	Splice(ctx context.Context) (net.Conn, error)
 }
 
-// localRoutes is the whole of the local door.
+// localRoutes lists the status endpoints of the local socket.
 var localRoutes = []struct {
 	name  string
 	serve func(context.Context, Local) any
@@ -53,9 +52,8 @@ var localRoutes = []struct {
 
 const maxLocalConns = 64
 
-// ListenLocal opens the local socket at path: for root and, where there is
-// one, the group fleet. A socket that a dead process left is replaced, one
-// that answers is a Conflict.
+// ListenLocal opens the local socket at path, accessible to root and to the group "fleet" if
+// it exists. It replaces a stale socket, and returns Conflict if the socket is in use.
 func ListenLocal(path string) (net.Listener, error) {
 	if err := makeSocketDir(filepath.Dir(path)); err != nil {
 		return nil, err
@@ -97,8 +95,8 @@ func ListenLocal(path string) (net.Listener, error) {
 	return l, nil
 }
 
-// makeSocketDir makes the directory of the local socket. One in which others
-// may put a socket of theirs in the place of the agent's is refused.
+// makeSocketDir creates the directory of the local socket. It rejects a directory in which
+// other users could replace the socket.
 func makeSocketDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("directory of the local socket: %w", err)
@@ -114,7 +112,7 @@ func makeSocketDir(dir string) error {
 	return nil
 }
 
-// answers reports whether somebody serves the socket at path.
+// socketInUse reports whether a process is listening on the socket at path.
 func answers(path string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -155,7 +153,7 @@ func ServeLocal(ctx context.Context, l net.Listener, local Local, log *slog.Logg
 	closed := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(closed)
-		_ = server.Close() // nothing here is worth waiting for
+		_ = server.Close() // local requests need no graceful shutdown
 	})
 	err := server.Serve(listeners.Limit(l, maxLocalConns))
 	if !stop() {
@@ -167,7 +165,7 @@ func ServeLocal(ctx context.Context, l net.Listener, local Local, log *slog.Logg
 	return fmt.Errorf("serve the local socket: %w", err)
 }
 
-// refuseBrowsers refuses what a page in a browser could be made to send.
+// refuseBrowsers rejects requests that could come from a web page.
 func refuseBrowsers(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Host != client.LocalHost || r.Header.Get("Origin") != "" || r.Header.Get("Referer") != "" {

@@ -60,7 +60,7 @@ func TestPersonSeesWhatEarlierLoginsStarted(t *testing.T) {
 	by, err := f.store.Principal("alice@ad", f.addLogin("alice", "viewer", epoch.UnixNano()).key().ID())
 	testcheck.NoError(t, err)
 	s := &scope{store: f.store, by: by}
-	for at, want := range map[int64]bool{first + int64(time.Second): true, first - int64(time.Second): false} { // the second may be a namesake's
+	for at, want := range map[int64]bool{first + int64(time.Second): true, first - int64(time.Second): false} { // the earlier time may belong to another person with the same name
 		sent := s.sent(&fleet.Command{Operator: "alice@ad", Execution: uuid(1), Created: at})
 		if noted := s.isCaller("alice@ad", time.Unix(0, at).UTC().Format(fleet.AuditTimeLayout)); sent != want || noted != want {
 			t.Errorf("the command is theirs: %v, the event: %v; want %v", sent, noted, want)

@@ -24,7 +24,7 @@ const (
 	maxNodeFilter = 1000
 )
 
-// said is what was said lately about the fleet, beside what was decided.
+// clusterView is the recent heartbeats and quorum status, which are not part of the replicated state.
 type said struct {
 	seen   map[fleet.NodeID]presence.Seen
 	quorum control.QuorumView
@@ -32,8 +32,8 @@ type said struct {
 	lost   time.Duration
 }
 
-// ask asks the voters for what they have heard and who they are, both at once:
-// either may wait for a voter that does not answer.
+// fetchClusterView fetches the heartbeats and the quorum status concurrently, because either
+// may wait for an unreachable voter.
 func (c *call) ask(ctx context.Context) (*said, error) {
 	s := &said{now: c.cfg.Now(), lost: c.cfg.Lost}
 	var err error
@@ -44,7 +44,7 @@ func (c *call) ask(ctx context.Context) (*said, error) {
 	return s, err
 }
 
-// ping is how a host seems.
+// ping returns a host's ping status.
 func (s *said) ping(id fleet.NodeID) string {
 	seen, ok := s.seen[id]
 	switch {
@@ -90,7 +90,7 @@ func (s *said) view(n *fleet.Node) fleet.NodeView {
 	return v
 }
 
-// reach is how the leader gets to a host, by what it and the others say.
+// reach returns the leader's route to a host, based on the voters' reports.
 func (s *said) reach(id fleet.NodeID) (how string, via fleet.NodeID) {
 	of := s.seen[id].Reach
 	leader := of[s.quorum.Leader]
@@ -104,11 +104,11 @@ func (s *said) reach(id fleet.NodeID) (how string, via fleet.NodeID) {
 	known := s.quorum.Leader != ""
 	switch {
 	case known && !leader.Reverse && len(others) == 0 && s.ping(id) == fleet.PingConnectionLost:
-		return fleet.ReachUnreachable, "" // whatever was once known of dialling it
+		return fleet.ReachUnreachable, "" // regardless of earlier dial results
 	case leader.Dial == presence.Answers:
 		return fleet.ReachDirect, ""
 	case leader.Reverse && leader.Dial == presence.NotDialled:
-		return "", "" // it is called, and one does not know yet whether it could be dialled
+		return "", "" // the host has a reverse connection, but a direct dial has not been tried yet
 	case leader.Reverse:
 		return fleet.ReachReverse, ""
 	case len(others) > 0 && known:
@@ -132,7 +132,7 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 	}
 	all := c.scope.enrolled()
 	if req.Removed {
-		all, req.Brief = removedNodes(c.scope), true // nothing is said about them any more
+		all, req.Brief = removedNodes(c.scope), true // removed hosts have no live status
 	}
 	if len(req.Nodes) == 0 && !req.Removed {
 		all.list = store.Nodes // pageOfNodes leaves out the hidden ones
@@ -183,11 +183,10 @@ type registry struct {
 	node  func(fleet.NodeID) *fleet.Node
 	named func(string) []*fleet.Node
 	list  func() []*fleet.Node
-	gone  func(fleet.NodeID) *fleet.Removal // nil: it lists those that are gone
+	gone  func(fleet.NodeID) *fleet.Removal // nil if the registry itself lists removed nodes
 }
 
-// removedNodes is the rows of the hosts that are of the fleet no more, as they
-// were last.
+// removedNodes returns the last known rows of removed hosts.
 func removedNodes(s *scope) registry {
 	var rows []*fleet.Node
 	for _, r := range s.store.Removals() {
@@ -218,7 +217,7 @@ func removedView(r *fleet.Removal) *fleet.RemovedView {
 	return &fleet.RemovedView{At: fleet.InstantOf(r.At), Operator: r.Operator, ReplacedBy: r.ReplacedBy}
 }
 
-// nameOf is the name of a host that is, or was, of the fleet.
+// nameOf returns the name of a current or removed host.
 func nameOf(store *state.Store, id fleet.NodeID) string {
 	if n := store.Node(id); n != nil {
 		return n.Name
@@ -229,7 +228,7 @@ func nameOf(store *state.Store, id fleet.NodeID) string {
 	return ""
 }
 
-// noNode says that there is no node of that name, and which was perhaps meant.
+// noNode returns a not-found error that suggests a similar name, if there is one.
 func noNode(in registry, name string) error {
 	const hint = "list them with: fleet node ls"
 	e := fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "host %.80q not found", name)
@@ -269,7 +268,7 @@ func namedNodes(in registry, names []string) ([]*fleet.Node, error) {
 		} else {
 			matches = in.named(name)
 		}
-		if len(matches) == 0 { // names of hosts have no letter case
+		if len(matches) == 0 { // host names are case-insensitive
 			for _, n := range in.list() {
 				if strings.EqualFold(n.Name, name) {
 					matches = append(matches, n)
@@ -332,8 +331,8 @@ func describeInstanceInformation(ctx context.Context, c *call, store *state.Stor
 	return &ssm.DescribeInstanceInformationResult{InstanceInformationList: list, NextToken: next}, nil
 }
 
-// information is a node in SSM's shape, which has no word for "not heard of
-// yet": Inactive comes closest.
+// information converts a node to SSM's format. SSM has no status for a host that has not sent
+// a heartbeat yet; Inactive is the closest.
 func (s *said) information(n *fleet.Node, activations *ssmview.Activations) ssm.InstanceInformation {
 	v, info := s.view(n), ssmview.Instance(n, activations)
 	info.PingStatus, info.LastPingDateTime, info.AgentVersion = pingOf(v.PingStatus), ssm.Time(v.LastPing), v.AgentVersion

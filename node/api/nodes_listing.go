@@ -10,20 +10,21 @@ import (
 // It is far shorter than the interval between heartbeats.
 const maxListingAge = 2 * time.Second
 
-// listingPresence lets the pages of a host list share one round of asking the voters.
-// Each round transfers the heartbeats of all hosts, however few a page has.
+// listingPresence caches the cluster view across the pages of a host list, because each fetch
+// transfers the heartbeats of all hosts regardless of page size.
 type listingPresence struct {
 	mu     sync.Mutex // guards newest
 	newest *said      // never modified; the same for all callers
 }
 
-// forPage always asks for a first page, so a list is never older than its request.
+// forPage always fetches a fresh view for the first page, so a list is never older than its request.
 func (l *listingPresence) forPage(ctx context.Context, token string, now time.Time, ask func(context.Context) (*said, error)) (*said, error) {
 	return l.get(ctx, now, ask, func(*said) bool { return token != "" })
 }
 
-// forSomeHosts serves inventory requests about some hosts, which come in series. They share
-// a round only in a fleet of more than one page, where it costs more than such a request.
+// forSomeHosts serves inventory requests for specific hosts, which arrive in series. It uses
+// the cache only if the fleet has more than one page of hosts, where a fetch costs more than
+// the request itself.
 func (l *listingPresence) forSomeHosts(ctx context.Context, now time.Time, ask func(context.Context) (*said, error)) (*said, error) {
 	return l.get(ctx, now, ask, func(s *said) bool { return len(s.seen) > maxNodesPage })
 }
@@ -36,7 +37,7 @@ func (l *listingPresence) get(ctx context.Context, now time.Time, ask func(conte
 		return s, nil
 	}
 	s, err := ask(ctx)
-	if err != nil || ctx.Err() != nil { // a cancelled round lacks the other voters' heartbeats
+	if err != nil || ctx.Err() != nil { // a canceled fetch lacks the other voters' heartbeats
 		return s, err
 	}
 	l.mu.Lock()

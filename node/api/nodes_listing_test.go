@@ -18,7 +18,7 @@ func TestPagesOfAHostListSharePresence(t *testing.T) {
 	for _, step := range []struct {
 		name, token string
 		ctx         context.Context
-		at, want    time.Duration // when the page is requested, and when its presence was
+		at, want    time.Duration // when the page is requested, and when its heartbeats were fetched
 	}{
 		{"a list from another voter continues", "next", t.Context(), 0, 0},
 		{"a first page", "", t.Context(), 1, 1},

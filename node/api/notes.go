@@ -17,7 +17,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// This file records in the audit trail what has no log entry: denials, refusals and guarded reads.
+// This file adds audit records for activities that have no log entry: denials, rejected
+// requests and guarded reads.
 
 const (
 	actionConnect = "Connect"
@@ -69,7 +70,8 @@ func (c *call) activity(outcome string) fleet.Activity {
 	return a
 }
 
-// noteSuccess runs before the first byte of an answer, so that nothing leaves unrecorded.
+// noteSuccess runs before the first byte of a response, so that no data is sent without an
+// audit record.
 func (c *call) noteSuccess() {
 	if needsNote(c.op) && c.outcome == "" {
 		c.outcome = fleet.OutcomeSuccess
@@ -90,7 +92,7 @@ func (c *call) noteFailure(err error) {
 	case c.outcome != "":
 		return
 	case !needsNote(c.op) && (!signed || undecided):
-		return // if an undecided change takes effect, its log entry says so
+		return // if the change is committed after all, its log entry records it
 	case signed && undecided:
 		c.outcome = outcomeUnknown
 	default:
@@ -104,7 +106,8 @@ func (c *call) noteFailure(err error) {
 	c.addNote(a)
 }
 
-// checkAttempt is checkAccess, but denies what the caller says that they attempted and may not do.
+// checkAttempt wraps checkAccess. If the caller marks the check as an actual attempt, a
+// negative result is returned as a denial.
 func checkAttempt(ctx context.Context, c *call, store *state.Store, req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
 	result, err := checkAccess(ctx, c, store, req)
 	if err != nil || result.Allowed || req.Operator != "" || c.header.Get(client.AttemptHeader) == "" {

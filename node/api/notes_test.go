@@ -114,7 +114,7 @@ func TestEverySuccessIsNoted(t *testing.T) {
 	})
 	w.define(fleet.NotificationType, "alerts", []byte("{}"))
 	w.control.set(func(c *fakeControl) { c.blobs, c.state = map[fleet.Digest][]byte{}, []byte("state") })
-	logged := map[string]bool{} // raftfsm derives the lines of these from their entries
+	logged := map[string]bool{} // operations whose audit lines raftfsm derives from log entries
 	for kind := range entry.Kind(255) {
 		logged[kind.Operation()] = true
 	}

@@ -21,7 +21,7 @@ var notificationRoutes = []route{
 	read(ops.TestNotification, testNotification).within(testTime),
 }
 
-// seesNotification also lets owners read theirs.
+// seesNotification reports whether the caller may read a notification. Owners may read their own.
 func (s *scope) seesNotification(d *fleet.Definition) bool {
 	v := d.Newest()
 	return s.seesDefinition(d.Type, d.Name) || state.OwnerName(v) == s.by.Name && s.store.Owner(s.by.Name, v.Stamp) != nil

@@ -26,7 +26,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// ask is Call that must succeed.
+// ask makes a call that must succeed.
 func ask[Resp any](t *testing.T, c *client.Client, operation string, req any) Resp {
 	t.Helper()
 	var resp Resp
@@ -36,13 +36,13 @@ func ask[Resp any](t *testing.T, c *client.Client, operation string, req any) Re
 	return resp
 }
 
-// code is Call that must fail, with SSM's name or the kind's.
+// code makes a call that must fail, and returns the SSM error code or the name of the kind.
 func code(t *testing.T, c *client.Client, operation string, req any) string {
 	t.Helper()
 	err := c.Call(t.Context(), operation, req, nil)
 	var e *fleet.Error
 	if !errors.As(err, &e) {
-		t.Fatalf("%s: got %v, want an error of the fleet's", operation, err)
+		t.Fatalf("%s: got %v, want a fleet.Error", operation, err)
 	}
 	if e.Code != "" {
 		return e.Code
@@ -50,7 +50,7 @@ func code(t *testing.T, c *client.Client, operation string, req any) string {
 	return e.Kind.String()
 }
 
-// fill makes n nodes, web1 to webN, of which three say different things.
+// fill creates nodes web1 to webN. The first three have different heartbeat states.
 func (f *fixture) fill(n int) {
 	f.write(func(txn *state.Txn) {
 		for i := 1; i <= n; i++ {
@@ -69,7 +69,7 @@ func (f *fixture) fill(n int) {
 func TestDescribeNodes(t *testing.T) {
 	f := newFixture(t)
 	f.fill(25)
-	f.write(func(txn *state.Txn) { txn.PutNode(newNode(900, "web1", nil)) }) // a second one of this name
+	f.write(func(txn *state.Txn) { txn.PutNode(newNode(900, "web1", nil)) }) // a duplicate name
 	c := f.client()
 
 	all := ask[fleet.DescribeNodesResult](t, c, "DescribeNodes", nil).Nodes
@@ -88,7 +88,7 @@ func TestDescribeNodes(t *testing.T) {
 		t.Errorf("the lost one: %+v", two)
 	}
 	if three.PingStatus != fleet.PingUnknown || three.Role != fleet.RoleNameAgent || three.LastPing != 0 {
-		t.Errorf("one that was never heard of: %+v", three)
+		t.Errorf("host without a heartbeat: %+v", three)
 	}
 	key := fakeKey(3)
 	if !bytes.Equal(three.PublicKey, key[:]) {
@@ -280,10 +280,10 @@ func (f *fixture) put(txn *state.Txn, i int, states ...fleet.InvocationState) {
 	}
 }
 
-// detailOf names the details of node i, wherever a test keeps them.
+// detailOf returns the digest of node i's invocation details.
 func detailOf(i int) fleet.Digest { return fleet.Sum(fmt.Append(nil, "detail of ", i)) }
 
-// wrote keeps what node i wrote, in one step.
+// setOutput stores node i's output as a single step.
 func (f *fixture) wrote(i int, stdout, stderr string) {
 	f.control.set(func(c *fakeControl) {
 		if c.details == nil {
@@ -296,7 +296,7 @@ func (f *fixture) wrote(i int, stdout, stderr string) {
 	})
 }
 
-// stream keeps short text inside and long text in a blob.
+// stream stores short text inline and long text in a blob.
 func (f *fakeControl) stream(text string) runcmd.StreamDetail {
 	s := runcmd.StreamDetail{Total: uint64(len(text)), Digest: fleet.Sum([]byte(text)), Stored: uint64(len(text))}
 	if len(text) <= 4096 {
@@ -426,7 +426,7 @@ func TestListCommandInvocations(t *testing.T) {
 		t.Errorf("details: got %+v", plugins)
 	}
 	if got := byName["web2"]; got.Status != "InProgress" || len(got.CommandPlugins) != 0 {
-		t.Errorf("one that runs: got %+v", got)
+		t.Errorf("running invocation: got %+v", got)
 	}
 	if got := code(t, c, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{NextToken: pageToken("nonsense")}); got != ssm.InvalidNextToken {
 		t.Errorf("bad token: got %s", got)
@@ -501,7 +501,7 @@ func TestJoinOutput(t *testing.T) {
 			}
 			whole := utf8.RuneCountInString(tt.stdout)+utf8.RuneCountInString(tt.stderr)+len(errorRule) <= ssm.MaxPluginOutput
 			if want := tt.stdout + errorRule + tt.stderr; tt.stderr != "" && whole && got != want {
-				t.Errorf("cut without need: %d of %d", len(got), len(want))
+				t.Errorf("truncated unnecessarily: %d of %d", len(got), len(want))
 			}
 			if !utf8.ValidString(got) {
 				t.Error("a character was cut")
@@ -534,15 +534,15 @@ func TestGetCommandOutput(t *testing.T) {
 		t.Errorf("stderr: %q, %v", got, err)
 	}
 	if _, err := read(fleet.GetCommandOutputRequest{InstanceId: nodeID(2)}); fleet.KindOf(err) != fleet.NotFound || !strings.Contains(err.Error(), "InProgress") {
-		t.Errorf("of one that runs: %v", err)
+		t.Errorf("running invocation: %v", err)
 	}
 	if _, err := read(fleet.GetCommandOutputRequest{InstanceId: nodeID(1), Stream: "stdlog"}); fleet.KindOf(err) != fleet.Invalid {
-		t.Errorf("of no stream: %v", err)
+		t.Errorf("invalid stream: %v", err)
 	}
 	// A blob that is gone is an error, not an empty output.
 	f.control.set(func(c *fakeControl) { clear(c.blobs) })
 	if _, err := read(fleet.GetCommandOutputRequest{InstanceId: nodeID(1)}); fleet.KindOf(err) != fleet.Unavailable {
-		t.Errorf("of a lost blob: %v", err)
+		t.Errorf("lost blob: %v", err)
 	}
 }
 
@@ -587,7 +587,7 @@ func TestWatchCommand(t *testing.T) {
 			}
 		}
 	}
-	wait(2) // web2 runs, counters
+	wait(2) // one event for web2 running, and one for the counters
 	f.send(1, fleet.Success, fleet.InProgress, fleet.Pending)
 	wait(2)
 	// One change while a heartbeat is due, then the rest in one.
@@ -611,7 +611,7 @@ func TestWatchCommand(t *testing.T) {
 		t.Errorf("stderr: %d bytes, %+v", len(o.Text), o.Truncated)
 	}
 	if e := finals["web3"]; e.StatusDetails != "DeliveryTimedOut" || e.OutputError == "" {
-		t.Errorf("output on no host that answers: %+v", e)
+		t.Errorf("output that no reachable host has: %+v", e)
 	}
 }
 
@@ -629,15 +629,15 @@ func TestWatchOfAnEndedCommand(t *testing.T) {
 	if fleet.KindOf(err) != fleet.NotFound {
 		t.Errorf("an unknown command: %v", err)
 	}
-	// Also with an error for which a request would be sent again.
+	// A callback error ends the watch even if its kind is retryable.
 	enough := fleet.Errorf(fleet.Unavailable, "enough")
 	if err := c.Watch(t.Context(), fleet.WatchCommandRequest{CommandId: id}, func(fleet.WatchEvent) error { return enough }); err != enough {
-		t.Errorf("who wanted no more got %v", err)
+		t.Errorf("got %v, want the callback's error", err)
 	}
 }
 
-// A host that is cut off from the quorum must not let a watcher wait for
-// changes that it will not hear of.
+// A host that is partitioned from the quorum must not leave a watcher waiting for changes that
+// it will never receive.
 func TestWatchNoticesALostQuorum(t *testing.T) {
 	f := newFixture(t)
 	f.fill(1)
@@ -656,7 +656,7 @@ func TestWatchNoticesALostQuorum(t *testing.T) {
 	}
 }
 
-// A stream that broke is opened again, and each final state is told once.
+// The client reconnects a broken stream, and delivers each final state once.
 func TestWatchComesBack(t *testing.T) {
 	f := newFixture(t)
 	f.fill(2)
@@ -734,7 +734,7 @@ func TestStatusAndQuorum(t *testing.T) {
 	})
 	full := func(w fleet.Warning) bool { return w.Remedy == entry.DefinedRemedy }
 	if now := ask[fleet.GetStatusResult](t, c, "GetStatus", nil); slices.ContainsFunc(s.Warnings, full) || !slices.ContainsFunc(now.Warnings, full) {
-		t.Errorf("definitions take nine tenths of what they may: %v", now.Warnings)
+		t.Errorf("definitions at 90 percent of the limit: %v", now.Warnings)
 	}
 	q := ask[fleet.DescribeQuorumResult](t, c, "DescribeQuorum", nil)
 	if len(q.Members) != 4 || q.Leader != nodeID(1) || q.Members[3].Role != fleet.RoleNameEligible || q.Threshold != 1 || q.Members[0].Fingerprint == "" {

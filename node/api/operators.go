@@ -32,18 +32,18 @@ func describeOperators(_ context.Context, c *call, store *state.Store,
 	return result, nil
 }
 
-// farewell is how long an answer may take that is on its way when the rights of
-// whom it is for have ended: he may have ended them himself.
+// revokeGrace is how long an in-flight response may take after the caller's access is revoked,
+// since callers can revoke themselves.
 const farewell = time.Second
 
-// endConnections closes the connections of operators whose rights have ended,
-// once this host has applied it. (A request on one is refused from then on:
-// this ends streams, and gives the place back.)
+// closeRevoked closes the connections of revoked or expired operators once this host has
+// applied the change. New requests are already rejected by then; closing also ends streams and
+// frees the connection slots.
 func (s *Server) endConnections(ctx context.Context) {
 	for {
 		store, err := s.cfg.Control.Read(ctx, true)
 		if err != nil {
-			return // stopped: a stale read has no other error
+			return // a stale read fails only on shutdown
 		}
 		operators, leases, roles, abandoned := store.WatchOperators(), store.WatchLeases(), store.WatchRoles(), store.Abandoned()
 		providers, now := store.WatchDefinitions(), s.cfg.Now().UnixNano()
@@ -58,7 +58,7 @@ func (s *Server) endConnections(ctx context.Context) {
 			sleep.For(ctx, farewell)
 		}
 		for _, c := range ended {
-			s.cfg.Logger.Info("connection closed: the operator's rights have ended", "operator", c.caller.operator, "addr", c.RemoteAddr())
+			s.cfg.Logger.Info("closed the connection of a revoked or expired operator", "operator", c.caller.operator, "addr", c.RemoteAddr())
 			c.abort()
 		}
 		next := time.NewTimer(untilNextEnd(store, now))
@@ -94,7 +94,7 @@ func untilNextEnd(store *state.Store, now int64) time.Duration {
 	return wait
 }
 
-// connections is those past their preamble.
+// connections returns the authenticated connections.
 func (s *Server) connections() []*provedConn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,10 +107,10 @@ func (s *Server) untrack(c *provedConn) {
 	delete(s.open, c)
 }
 
-// abort closes a connection without a word to the client, which may not read.
+// abort closes a connection without notifying the client, which may not be reading.
 func (c *provedConn) abort() {
 	if t, ok := c.Conn.(interface{ NetConn() net.Conn }); ok {
-		_ = t.NetConn().Close() // it is being thrown away
+		_ = t.NetConn().Close() // the connection is being discarded
 	}
-	_ = c.Close() // gives its place back; the connection is gone already
+	_ = c.Close() // releases the slot; the socket is already closed
 }

@@ -17,7 +17,7 @@ import (
 	"fleet/node/ssm"
 )
 
-// Marks that SSM puts into output that was cut.
+// Markers that SSM adds to truncated output.
 const (
 	cutMark       = "--output truncated--"
 	errorRule     = "\n----------ERROR-------\n"
@@ -25,11 +25,10 @@ const (
 	cutMarkStderr = "\n---Error truncated----"
 )
 
-// outputWrite is how long a client may take for one part of the output.
+// outputWrite is the write timeout for each chunk of output.
 const outputWrite = 30 * time.Second
 
-// findStep finds the step that a request means; without a name there must be
-// one only.
+// findStep returns the named step. The name may be empty if there is only one step.
 func findStep(d *runcmd.Detail, name string) (*runcmd.StepDetail, error) {
 	if name == "" && len(d.Steps) == 1 {
 		return &d.Steps[0], nil
@@ -44,7 +43,7 @@ func findStep(d *runcmd.Detail, name string) (*runcmd.StepDetail, error) {
 	return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidPluginName, "specify one of the steps: %s", strings.Join(names, ", "))
 }
 
-// open gives what was kept of one stream.
+// open returns a reader for the stored part of a stream.
 func (c *call) open(ctx context.Context, host fleet.NodeID, s *runcmd.StreamDetail) (io.ReadCloser, error) {
 	if s.Blob.IsZero() {
 		return io.NopCloser(strings.NewReader(string(s.Inline))), nil
@@ -65,8 +64,7 @@ func (c *call) head(ctx context.Context, host fleet.NodeID, s *runcmd.StreamDeta
 	return b, nil
 }
 
-// streamText is the first limit characters of a stream as text, and whether
-// there is more.
+// streamText returns the first limit characters of a stream, and whether there are more.
 func (c *call) streamText(ctx context.Context, host fleet.NodeID, s *runcmd.StreamDetail,
 	limit int) (text string, more bool, err error) {
 	b, err := c.head(ctx, host, s, limit*utf8.UTFMax)
@@ -77,7 +75,7 @@ func (c *call) streamText(ctx context.Context, host fleet.NodeID, s *runcmd.Stre
 	return text, cut || uint64(len(b)) < s.Total, nil
 }
 
-// cutText is streamText with SSM's mark, mark included in the limit.
+// cutText is like streamText but appends SSM's truncation marker, which counts toward the limit.
 func (c *call) cutText(ctx context.Context, host fleet.NodeID, s *runcmd.StreamDetail, limit int) (string, error) {
 	text, more, err := c.streamText(ctx, host, s, limit)
 	if err != nil || !more {
@@ -97,9 +95,8 @@ func firstRunes(s string, n int) (string, bool) {
 	return s, false
 }
 
-// joinOutput is SSM's text of both streams of a step, at most MaxPluginOutput
-// characters: when both are too long each gets half, when one is short the
-// other gets the rest.
+// joinOutput combines a step's stdout and stderr as SSM does, in at most MaxPluginOutput
+// characters. If both are too long, each gets half; if one is short, the other gets the rest.
 func joinOutput(stdout, stderr string) string {
 	if stderr == "" {
 		return cutTo(stdout, ssm.MaxPluginOutput, cutMarkStdout)
@@ -116,8 +113,7 @@ func joinOutput(stdout, stderr string) string {
 	return cutTo(stdout, outRoom, cutMarkStdout) + errorRule + cutTo(stderr, room-outRoom, cutMarkStderr)
 }
 
-// cutTo is s in at most limit characters, with the mark at the end when some
-// are missing.
+// cutTo truncates s to limit characters, ending it with mark if anything was removed.
 func cutTo(s string, limit int, mark string) string {
 	if whole, cut := firstRunes(s, limit); !cut {
 		return whole
@@ -177,7 +173,7 @@ func getCommandOutput(ctx context.Context, c *call, req *fleet.GetCommandOutputR
 		if err != nil {
 			return err
 		}
-		c.w.Header().Set("Content-Type", "application/octet-stream") // now that it is no error
+		c.w.Header().Set("Content-Type", "application/octet-stream") // set only now that the response cannot be an error
 		c.w.Header().Set(client.TotalHeader, strconv.FormatUint(total, 10))
 		if len(streams) == 1 {
 			c.w.Header().Set(client.DigestHeader, s.Digest.String())
@@ -189,8 +185,7 @@ func getCommandOutput(ctx context.Context, c *call, req *fleet.GetCommandOutputR
 	return nil
 }
 
-// copy sends a stream part by part; a client that does not take a part in time
-// is cut off.
+// copy sends a stream in chunks, and disconnects a client that reads too slowly.
 func (c *call) copy(src io.Reader) error {
 	buf := make([]byte, 64<<10)
 	for {
@@ -209,7 +204,7 @@ func (c *call) copy(src io.Reader) error {
 	}
 }
 
-// patient writes part by part to a client that must take each in time.
+// deadlineWriter sets a new write deadline before each write.
 type patient struct{ *call }
 
 func (p patient) Write(b []byte) (int, error) {

@@ -8,13 +8,13 @@ import (
 	"fleet/node/ssm"
 )
 
-// A page ends with a token that holds the key of its last row: rows that come
-// or go between two pages neither repeat nor hide others.
+// A page token holds the key of the page's last row, so adding or removing rows between
+// requests causes no duplicates or gaps.
 
-// pageToken makes the token for the rows after key.
+// pageToken returns the token for the rows after key.
 func pageToken(key string) string { return fleet.PageToken(key) }
 
-// pageKey reads a token; "" for none.
+// pageKey decodes a token. An empty token yields "".
 func pageKey(token string) (string, error) {
 	if token == "" {
 		return "", nil
@@ -27,7 +27,7 @@ func pageKey(token string) (string, error) {
 	return key, nil
 }
 
-// pageSize checks MaxResults; 0 is most.
+// pageSize validates MaxResults. Zero selects the maximum.
 func pageSize(asked, least, most int) (int, error) {
 	if asked == 0 {
 		return most, nil
@@ -39,8 +39,8 @@ func pageSize(asked, least, most int) (int, error) {
 	return asked, nil
 }
 
-// pageOf cuts a page out of rows, which are in ascending order of their keys:
-// the first size rows after the token, and the token of the next page.
+// pageOf returns the first size rows after token, and the token for the next page. rows must
+// be sorted by key.
 func pageOf[T any](rows []T, key func(T) string, token string, size int) ([]T, string, error) {
 	after, err := pageKey(token)
 	if err != nil {

@@ -68,7 +68,8 @@ func (c *call) patchRun(ctx context.Context, store *state.Store, r *patchrun.Run
 	return view
 }
 
-// narrowPatchRun is narrow for a patch report. Only readers of the execution get its counts.
+// narrowPatchRun restricts a patch report to the caller's scope, like narrow. Only readers of
+// the execution get its counts.
 func (s *scope) narrowPatchRun(r *fleet.AuditRecord) bool {
 	if s.seesExecution(s.store.Execution(r.Target)) {
 		return true
@@ -77,7 +78,7 @@ func (s *scope) narrowPatchRun(r *fleet.AuditRecord) bool {
 	return slices.ContainsFunc(patchrun.Since(s.store.View, 0), func(run *patchrun.Run) bool { return run.ID == r.Target && s.seesPatchRun(run) })
 }
 
-// reason returns the reason of a row, or what delays it.
+// reason returns an invocation's status reason, or why it is waiting.
 func (s *scope) reason(store *state.Store, r row) string {
 	if text := patchrun.Reason(store.View, r.cmd, r.inv); text != r.inv.Reason {
 		return patchrun.WithNames(store.View, text, s.sees)
@@ -85,7 +86,7 @@ func (s *scope) reason(store *state.Store, r row) string {
 	return r.inv.Reason
 }
 
-// delays summarizes what patching makes the visible hosts of a command wait for.
+// delays summarizes why the visible hosts of a patch command are waiting.
 func (s *scope) delays(cmd *fleet.Command) string {
 	const most = 3
 	prefix, hosts := state.InvocationKey(state.PatchDelayPrefix, cmd.ID, ""), map[string][]string{}

@@ -2,7 +2,7 @@ package api
 
 import "golang.org/x/sys/unix"
 
-// uidOf asks for the user of a socket's other end, as he was when it opened.
+// uidOf returns the peer's user ID at the time it connected.
 func uidOf(fd int) (int, error) {
 	cred, err := unix.GetsockoptXucred(fd, unix.SOL_LOCAL, unix.LOCAL_PEERCRED)
 	if err != nil {
@@ -11,5 +11,5 @@ func uidOf(fd int) (int, error) {
 	return int(cred.Uid), nil
 }
 
-// sameNamespace accepts all: this system has one set of user IDs.
+// sameNamespace always succeeds, because macOS has no user namespaces.
 func sameNamespace(int) error { return nil }

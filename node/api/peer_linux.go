@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// uidOf asks for the user of a socket's other end, as he was when it opened.
+// uidOf returns the peer's user ID at the time it connected.
 func uidOf(fd int) (int, error) {
 	cred, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
 	if err != nil {
@@ -18,9 +18,9 @@ func uidOf(fd int) (int, error) {
 	return int(cred.Uid), nil
 }
 
-// sameNamespace accepts a socket's other end if its process is in the user
-// namespace of this one. The kernel translates user IDs, but a container may map
-// its root to ours: that is not who owns the host.
+// sameNamespace checks that the peer is in this process's user namespace. The kernel
+// translates user IDs, but a container may map its root to the host's root, and must not be
+// treated as the host's administrator.
 func sameNamespace(fd int) error {
 	cred, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
 	if err != nil {
@@ -29,8 +29,8 @@ func sameNamespace(fd int) error {
 	if cred.Pid <= 0 {
 		return errors.New("the calling process is not visible to the agent")
 	}
-	// A number is given again when its process has ended. Where the kernel can
-	// say so (6.5 and later), the process that was looked at is the one that asks.
+	// PIDs can be reused. On Linux 6.5 and later, a pidfd confirms that the inspected process is
+	// still the caller.
 	pidfd, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PEERPIDFD)
 	switch {
 	case err == nil:

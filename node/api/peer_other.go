@@ -7,10 +7,10 @@ import (
 	"net"
 )
 
-// peerUID has no answer here.
+// peerUID is not supported on this platform.
 func peerUID(*net.UnixConn) (int, error) {
 	return -1, errors.New("this system cannot identify the user of a local socket connection")
 }
 
-// peerIsOfThisHost is never reached: peerUID has refused.
+// checkPeerNamespace is never reached, because peerUID always fails.
 func peerIsOfThisHost(*net.UnixConn) error { return nil }

@@ -7,18 +7,17 @@ import (
 	"net"
 )
 
-// peerUID asks the kernel whose process opened the other end.
+// peerUID returns the user ID of the peer process.
 func peerUID(c *net.UnixConn) (uid int, err error) {
-	uid = -1 // not root's, whoever forgets the error
+	uid = -1 // not 0 (root), in case a caller ignores the error
 	err = ofSocket(c, func(fd int) (err error) { uid, err = uidOf(fd); return err })
 	return uid, err
 }
 
-// peerIsOfThisHost accepts the other end if its user IDs mean what they mean
-// here.
+// checkPeerNamespace checks that the peer shares this process's user namespace.
 func peerIsOfThisHost(c *net.UnixConn) error { return ofSocket(c, sameNamespace) }
 
-// ofSocket asks something of a socket.
+// withSocketFD calls fn with the socket's file descriptor.
 func ofSocket(c *net.UnixConn, ask func(fd int) error) error {
 	raw, err := c.SyscallConn()
 	if err != nil {

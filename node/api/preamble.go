@@ -19,17 +19,17 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// prove runs the preamble: it reads the operator's proof, checks it against
-// the operator's row, gives the connection its place and answers. It stays open
-// only if that returns no error.
+// authenticate runs the preamble: it reads the operator's proof, verifies it against the
+// stored operator, admits the connection and replies. On error, the caller must close the
+// connection.
 func (s *Server) prove(ctx context.Context, conn *provedConn) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			s.cfg.Logger.Error("panic while an operator proved who he is", "panic", p, "stack", string(debug.Stack()))
+			s.cfg.Logger.Error("panic while authenticating an operator", "panic", p, "stack", string(debug.Stack()))
 			err = errors.New("panic")
 		}
 	}()
-	// Real time, as the connection counts it; Now is the host's clock.
+	// Deadlines use real time, not the configurable cfg.Now.
 	if err := conn.SetDeadline(time.Now().Add(preambleTimeout)); err != nil {
 		return fmt.Errorf("set deadline: %w", err)
 	}
@@ -105,7 +105,7 @@ func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ call
 	return who, store, nil
 }
 
-// voterAddresses is where the voters answer.
+// voterAddresses returns the voters' addresses.
 func voterAddresses(store *state.Store) []string {
 	trust := store.Trust()
 	if trust == nil {
@@ -120,8 +120,8 @@ func voterAddresses(store *state.Store) []string {
 	return all
 }
 
-// clockError says how far the client's clock is off: a client makes its proof
-// when it sends it.
+// clockError reports the client's clock skew, which can be derived from notAfter because a
+// client signs its proof just before sending it.
 func clockError(notAfter int64, now time.Time) error {
 	offset := time.Unix(0, notAfter).Add(-client.ProofValid).Sub(now).Round(time.Second)
 	direction := "ahead of"
@@ -133,8 +133,8 @@ func clockError(notAfter int64, now time.Time) error {
 		WithHint("run timedatectl set-ntp true on this machine; if its clock is correct, the voter's is wrong: fleet doctor ADDRESS compares them")
 }
 
-// operator finds the operator or lease that has the key: in this host's state and,
-// since that may be old, in the quorum's.
+// operator looks up the operator or lease that has the key, first in the local state and then,
+// since that may be stale, with a consistent read.
 func (s *Server) operator(ctx context.Context, name fleet.OperatorName, key fleet.KeyID) (*state.Store, *fleet.Operator, error) {
 	for stale := true; ; stale = false {
 		store, err := s.cfg.Control.Read(ctx, stale)
@@ -184,8 +184,8 @@ func (s *Server) principal(store *state.Store, c caller) (*fleet.Operator, error
 	return nil, fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is no longer known to the fleet", c.operator)
 }
 
-// authorize checks again that the caller may do the operation, and sets c.scope. It reads
-// this host's state, so a revocation counts here once it has arrived here.
+// authorize rechecks the caller's permission for the operation, and sets c.scope. It reads the
+// local state, so a revocation takes effect once this host has applied it.
 func (c *call) authorize(ctx context.Context) (err error) {
 	defer func() {
 		if err != nil && c.w.began { // a stream reports the error itself, and returns none

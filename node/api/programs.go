@@ -12,10 +12,10 @@ import (
 	"fleet/node/fleet"
 )
 
-// uploadPart is how long a client may take for one part of a program.
+// uploadPart is the read timeout for each chunk of an uploaded binary.
 const uploadPart = 30 * time.Second
 
-// describeProgram asks no quorum: it is about this host.
+// describeProgram reports on this host only, so it needs no quorum.
 func describeProgram(_ context.Context, c *call, req *fleet.DescribeProgramRequest) error {
 	d, err := fleet.ParseDigest(req.Digest)
 	if err != nil {
@@ -24,7 +24,7 @@ func describeProgram(_ context.Context, c *call, req *fleet.DescribeProgramReque
 	return c.writeJSON(fleet.DescribeProgramResult{Digest: req.Digest, Here: c.cfg.Control.HasProgram(d)})
 }
 
-// putProgram takes the bytes of a program.
+// putProgram receives an uploaded binary.
 func putProgram(ctx context.Context, c *call) error {
 	d, err := fleet.ParseDigest(c.header.Get(client.DigestHeader))
 	if err != nil {
@@ -51,7 +51,7 @@ func putProgram(ctx context.Context, c *call) error {
 	return c.writeJSON(fleet.PutProgramResult{Digest: d.String(), Copies: copies})
 }
 
-// slowly reads part by part; a client that does not send one in time is cut off.
+// deadlineReader sets a new read deadline before each read, to disconnect stalled clients.
 type slowly struct {
 	r  io.Reader
 	rc *http.ResponseController
@@ -67,7 +67,7 @@ func (p *slowly) Read(b []byte) (int, error) {
 func (c *call) writeJSON(v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
-		return fmt.Errorf("encode answer: %w", err)
+		return fmt.Errorf("encode response: %w", err)
 	}
 	return c.write(b)
 }

@@ -127,8 +127,8 @@ func describeRootKey(ctx context.Context, c *call, store *state.Store, _ *fleet.
 	return result, nil
 }
 
-// getStatus also answers from a host's own memory, as far as that goes: it is
-// what people ask when nothing else answers.
+// getStatus also works on a host's local state, as far as possible, because operators rely on
+// it during outages.
 func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetStatusRequest) (*fleet.GetStatusResult, error) {
 	var backups []fleet.BackupScheduleView
 	var asking sync.WaitGroup
@@ -181,7 +181,7 @@ func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetSta
 	return result, nil
 }
 
-// voters counts the voters, and those that answered.
+// voters returns the total and reachable number of voters.
 func (s *said) voters() (all, reachable int) {
 	for _, server := range s.quorum.Servers {
 		if server.Voter {
@@ -194,7 +194,7 @@ func (s *said) voters() (all, reachable int) {
 	return all, reachable
 }
 
-// unstable names the hosts that start again and again.
+// unstable warns about hosts whose agent restarts repeatedly.
 func (s *said) unstable(nodes []*fleet.Node) []fleet.Warning {
 	var hosts []string
 	for _, n := range nodes {
@@ -256,7 +256,7 @@ func (s *said) hostWarnings(nodes []*fleet.Node, own []fleet.Warning) []fleet.Wa
 		}
 	}
 	all = append(all, s.unstable(nodes)...)
-	known := map[string]bool{fleet.WarnCloned: true, fleet.WarnQuorumStore: true} // what the host that answers has said itself
+	known := map[string]bool{fleet.WarnCloned: true, fleet.WarnQuorumStore: true} // codes that are already reported
 	for _, w := range own {
 		known[w.Code] = true
 	}

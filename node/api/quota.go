@@ -8,19 +8,18 @@ import (
 	"fleet/node/lib/quota"
 )
 
-// What one operator may ask of one quorum host. A program that went wild, or a
-// stolen key, shall not keep the other operators out.
+// operatorRate limits one operator's requests to one quorum member, so that a runaway script
+// or a stolen key cannot lock out other operators.
 var operatorRate = quota.Rate{PerSecond: 200, Burst: 400}
 
 const (
-	// maxOperators is how many operators are told apart by their keys.
+	// maxOperators is the number of keys that the rate limiters track.
 	maxOperators = 4096
 
-	// operatorConns is the share of all connections that one operator may hold.
+	// One operator may hold 1/operatorConns of all connections.
 	operatorConns = 2
 
-	// strangerConns is the share that those of one address may hold who have not
-	// proved yet who they are.
+	// Unauthenticated clients from one address may hold 1/unauthenticatedConns of all connections.
 	strangerConns = 2
 )
 
@@ -32,9 +31,9 @@ func leaseRate(r quota.Rate) quota.Rate {
 	return quota.Rate{PerSecond: r.PerSecond * leaseShare, Burst: max(1, int(float64(r.Burst)*leaseShare))}
 }
 
-// refuseOver is an error for an operator who asks too often.
+// checkRate returns an error if the caller has exceeded the rate limit.
 func (s *Server) refuseOver(who caller) error {
-	now := time.Now() // elapsed time, not the fleet's
+	now := time.Now() // monotonic time, not fleet time
 	var wait time.Duration
 	rate := s.cfg.OperatorRate
 	if who.parent != "" {
@@ -61,8 +60,9 @@ func (c caller) limitHolder() string {
 	return "operator " + string(c.operator)
 }
 
-// admit gives a connection its place among those of its operator, or an error if
-// he holds his share. It does both at once: his next connection may be asking.
+// admit registers a connection, or fails if its operator is at the connection limit. It checks
+// and registers under one lock, because the operator may be opening other connections
+// concurrently.
 func (s *Server) admit(conn *provedConn, who caller) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,7 +83,7 @@ func (s *Server) admit(conn *provedConn, who caller) error {
 		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "%s has reached the limit of %d connections to this host", who.limitHolder(), held).
 			WithHint("run fewer commands at once, or use another voter with --connect").RetryIn(time.Second)
 	}
-	if who.person && people >= max(1, int(float64(s.cfg.MaxConns)*leaseShare)) { // an operator must be able to revoke them
+	if who.person && people >= max(1, int(float64(s.cfg.MaxConns)*leaseShare)) { // leave room for an operator to connect and revoke the logins
 		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "logins have reached the limit of %d connections to this host", people).
 			WithHint("use another voter with --connect").RetryIn(time.Second)
 	}

@@ -17,8 +17,8 @@ import (
 	"fleet/node/transport"
 )
 
-// An operator who asks too often is told so with 429 and when to come again; the
-// client waits and tries again, within its time.
+// An operator over the rate limit gets a 429 with Retry-After. The client waits and retries
+// within its timeout.
 func TestOperatorsAreLimited(t *testing.T) {
 	f := newFixture(t, func(cfg *Config) { cfg.OperatorRate = quota.Rate{PerSecond: 2, Burst: 3} })
 	c := f.client(func(_ *identity.Credential, o *client.Options) { o.Timeout = 30 * time.Second })
@@ -27,9 +27,9 @@ func TestOperatorsAreLimited(t *testing.T) {
 		testcheck.NoError(t, c.Call(t.Context(), "GetCallerIdentity", nil, nil))
 	}
 	if took := time.Since(began); took < 500*time.Millisecond {
-		t.Errorf("five calls at two a second and three at once took %s", took)
+		t.Errorf("five calls at 2/s with a burst of 3 took %s", took)
 	}
-	// Who has no time to wait is told at once.
+	// A call whose deadline is too short to wait fails immediately.
 	for i := 0; ; i++ {
 		ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
 		err := c.Call(ctx, "GetCallerIdentity", nil, nil)
@@ -65,7 +65,7 @@ func TestRetryAfterHeader(t *testing.T) {
 	}
 }
 
-// One operator holds half of the places at most; the others get in.
+// One operator can hold at most half of the connections, leaving room for others.
 func TestConnectionsOfOneOperator(t *testing.T) {
 	f := newFixture(t, func(cfg *Config) { cfg.MaxConns = 8 })
 	open, refused := 0, 0
@@ -86,8 +86,8 @@ func TestConnectionsOfOneOperator(t *testing.T) {
 	}
 }
 
-// Who does not say who he is holds half of the places at most from one address; an
-// operator at another gets in.
+// Unauthenticated clients from one address can hold at most half of the connections, so an
+// operator at another address can still connect.
 func TestSilentStrangers(t *testing.T) {
 	f := newFixture(t, func(cfg *Config) { cfg.MaxConns = 8 })
 	from := func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -96,7 +96,7 @@ func TestSilentStrangers(t *testing.T) {
 	if c, err := from(t.Context(), "tcp", f.addr); err != nil {
 		t.Skipf("this machine has one loopback address only: %v", err)
 	} else {
-		_ = c.Close() // it was opened to see that the address is there
+		_ = c.Close() // only opened to check that the address exists
 	}
 	for range 16 {
 		conn, err := transport.DialAPI(t.Context(), from, f.addr, f.cred.Fleet, "", f.clock)
@@ -107,7 +107,7 @@ func TestSilentStrangers(t *testing.T) {
 	}
 	c, err := f.open(func(_ *identity.Credential, o *client.Options) { o.Timeout = preambleTimeout / 2 })
 	if err != nil {
-		t.Fatalf("an operator does not get in: %v", err)
+		t.Fatalf("the operator cannot connect: %v", err)
 	}
 	c.Close()
 }

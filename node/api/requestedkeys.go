@@ -1,6 +1,6 @@
 package api
 
-// Why the key of a request for access does not work.
+// This file builds the errors that explain why an access request's key was rejected.
 
 import (
 	"fmt"

@@ -19,9 +19,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-const heldAtOnce = 256 // hosts
+const heldAtOnce = 256 // hosts queried concurrently
 
-// planResume compares what the hosts kept from before a restore with the restored state.
+// planResume compares the hosts' data from before a restore with the restored state.
 func planResume(ctx context.Context, c *call, store *state.Store, _ *fleet.PlanResumeRequest) (*fleet.PlanResumeResult, error) {
 	v := store.View
 	result := &fleet.PlanResumeResult{Changes: []fleet.ResumeChange{}}
@@ -114,7 +114,7 @@ func parameterChanges(store *state.Store, n *fleet.Node, cached []rpc.HeldVersio
 	return all
 }
 
-// heldWork lists what the voters start or continue.
+// heldWork lists the work that the voters will start or continue when automation resumes.
 func heldWork(v state.View, now time.Time) (all []fleet.ResumeChange) {
 	add := func(typ, name, format string, args ...any) {
 		all = append(all, fleet.ResumeChange{Type: typ, Name: name, Change: fmt.Sprintf(format, args...)})

@@ -71,8 +71,8 @@ var routes = slices.Concat(signedRoutes(), auditRoutes, eventRoutes, notificatio
 	streamed(ops.ReplaySession, replaySession),
 })
 
-// Times of a route that bounds itself: one that answers a stream, and one that
-// takes one.
+// Special values of route.time, for handlers that manage their own deadlines: streamed
+// responses and streamed uploads.
 const (
 	stream time.Duration = 0
 	upload time.Duration = -1
@@ -80,7 +80,7 @@ const (
 
 type route struct {
 	name  string
-	time  time.Duration // for the whole work
+	time  time.Duration // timeout for the whole request
 	serve func(ctx context.Context, c *call) error
 }
 
@@ -111,9 +111,9 @@ func (r route) requiring(op ops.Operation) route {
 type call struct {
 	*Server
 	op     ops.Operation
-	req    *http.Request // of an upload: its body is the handler's to read
+	req    *http.Request // an upload handler reads the body itself
 	caller caller
-	scope  *scope // in this host's state; read replaces it
+	scope  *scope // based on the local state until readScope replaces it
 	stale  bool
 	body   []byte
 	header http.Header
@@ -122,7 +122,7 @@ type call struct {
 
 	action  string // for the audit trail, if it is not the operation
 	target  string // for the audit trail, if the body does not name it
-	outcome string // that the trail has
+	outcome string // already recorded in the audit trail; "" if none
 }
 
 func pathOf(operation string) string { return client.PathPrefix + operation }
@@ -135,8 +135,8 @@ func (s *Server) notFound(w http.ResponseWriter, r *http.Request) {
 	writeError(w, fleet.Errorf(fleet.NotFound, "there is no operation at %.80q", r.URL.Path).Because(fleet.UnknownOperation))
 }
 
-// wrap is what all operations share: authorisation, limits, times, the log and
-// the form of errors.
+// wrap adds the behavior common to all operations: authorization, limits, timeouts, logging
+// and error responses.
 func (s *Server) wrap(op ops.Operation, r route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		began := time.Now()
@@ -175,15 +175,14 @@ func (s *Server) wrap(op ops.Operation, r route) http.Handler {
 		case !tracked.began:
 			writeError(tracked, err)
 		default:
-			// Half an answer went out: only a broken connection says that it
-			// is not a whole one.
+			// Part of the response was already sent. Abort the connection, so that the client sees that it
+			// is incomplete.
 			panic(http.ErrAbortHandler)
 		}
 	})
 }
 
-// run is one operation between the wrapper and its handler; a panic of the
-// handler becomes an error of this request.
+// run authorizes a request and calls its handler. It converts a handler panic to an error.
 func (c *call) run(req *http.Request, r route) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -195,7 +194,7 @@ func (c *call) run(req *http.Request, r route) (err error) {
 	}
 	if err := c.authorize(req.Context()); err != nil {
 		if r.time != upload {
-			c.body, _ = io.ReadAll(http.MaxBytesReader(c.w.ResponseWriter, req.Body, maxBody)) // the log says what it was for
+			c.body, _ = io.ReadAll(http.MaxBytesReader(c.w.ResponseWriter, req.Body, maxBody)) // read only to log the request's target
 		}
 		return err
 	}
@@ -211,8 +210,8 @@ func (c *call) run(req *http.Request, r route) (err error) {
 		}
 		return fleet.Errorf(fleet.Invalid, "the request is truncated")
 	}
-	// The server's timeout for reading would end a long operation: net/http
-	// reads on to notice a client that leaves.
+	// Clear the read deadline, which would cancel a long operation: net/http keeps reading to
+	// detect client disconnects.
 	if err := c.rc.SetReadDeadline(time.Time{}); err != nil {
 		return fmt.Errorf("clear read deadline: %w", err)
 	}
@@ -228,14 +227,14 @@ func (c *call) run(req *http.Request, r route) (err error) {
 	return r.serve(ctx, c)
 }
 
-// refusalRate is how many refusals of one operator are logged, so that a program that
-// tries for ever does not fill the log.
+// refusalRate limits logging of rejected requests per operator, so that a client that retries
+// forever cannot fill the log.
 var refusalRate = quota.Rate{PerSecond: 0.1, Burst: 50}
 
-// maxTarget bounds what a line of the log says of whom an operation is for.
+// maxTarget limits the length of the target field in a log line.
 const maxTarget = 200
 
-// targetOf is what a request names, for the log: names and IDs, never values.
+// targetOf returns the names and IDs in a request, for logging. It never includes values.
 func targetOf(body []byte) string {
 	text := strings.Join(namesOf(body), " ")
 	if len(text) > maxTarget {
@@ -254,11 +253,11 @@ func namesOf(body []byte) []string {
 		Targets     []fleet.Target
 		Items       []struct{ Name string }
 		Candidates  []struct{ InstanceId string }
-		Remove      json.RawMessage // hosts, of a change of the quorum; true, of a schedule
+		Remove      json.RawMessage // a host list in a quorum change, or a bool in a backup schedule
 
-		Request []byte // definitions, as they were signed
+		Request []byte // nested signed request for definitions
 	}
-	_ = json.Unmarshal(body, &names) // what cannot be read was refused, and names nobody
+	_ = json.Unmarshal(body, &names) // an unparsable request is rejected anyway, and has no names
 	if names.Request != nil {
 		return namesOf(names.Request)
 	}
@@ -279,7 +278,7 @@ func namesOf(body []byte) []string {
 	return slices.DeleteFunc(all, func(s string) bool { return s == "" })
 }
 
-// trackedWriter knows whether an answer has begun.
+// trackedWriter records whether the response has started.
 type trackedWriter struct {
 	http.ResponseWriter
 	began  bool
@@ -306,7 +305,7 @@ func (t *trackedWriter) Write(b []byte) (int, error) {
 // Unwrap lets http.ResponseController find the connection.
 func (t *trackedWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }
 
-// mutate passes a signed request on, exactly as it came.
+// mutate forwards a signed request unmodified.
 func mutate(ctx context.Context, c *call) error {
 	proof, err := base64.RawURLEncoding.DecodeString(c.header.Get(client.ProofHeader))
 	if err != nil || len(proof) == 0 || len(proof) > identity.MaxProof {
@@ -327,7 +326,7 @@ func mutate(ctx context.Context, c *call) error {
 	return c.write(answer)
 }
 
-// read serves an operation with a function from a state and a request to a result.
+// read returns a route for a handler that computes its response from the state and the request.
 func read[Req, Resp any](op ops.Op[Req, Resp], f func(context.Context, *call, *state.Store, *Req) (*Resp, error)) route {
 	return route{op.Name, readTime, decoded(func(ctx context.Context, c *call, req *Req) error {
 		if err := c.readScope(ctx); err != nil {
@@ -367,7 +366,7 @@ func decode[Req any](body []byte) (*Req, error) {
 func (c *call) write(answer []byte) error {
 	c.w.Header().Set("Content-Type", "application/json")
 	if _, err := c.w.Write(answer); err != nil {
-		return fleet.Errorf(fleet.Unavailable, "write answer: %w", err)
+		return fleet.Errorf(fleet.Unavailable, "write response: %w", err)
 	}
 	return nil
 }

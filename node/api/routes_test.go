@@ -27,7 +27,7 @@ import (
 // object is a JSON object.
 type object = map[string]any
 
-// publicRoutes answer every operator about nothing but themselves.
+// publicRoutes are open to every operator, and return only the caller's own data.
 var publicRoutes = []string{"GetCallerIdentity"}
 
 // readProbes returns, for each route that is not signed, requests that show an
@@ -48,7 +48,7 @@ func readProbes() map[string][]object {
 		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role", "Window": "hush-window", "Association": "hush-state",
 			"Notification": "hush-notification", "RecordingPolicy": "hush-recording", "Runbook": "hush-runbook", fleet.ProviderType: "hush-provider"}[t.Name]
 		if !ok && (t.Name == "Baseline" || t.Name == definition.RuleType || t.Name == fleet.FreezeType) {
-			continue // whoever sends commands reads these
+			continue // readable by anyone who may send commands
 		}
 		definitions = append(definitions, object{"Type": t.Name, "Contents": true},
 			object{"Type": t.Name, "Names": []string{name}, "Contents": true}, object{"Type": t.Name, "Names": []string{name}, "Versions": true, "Contents": true})
@@ -208,8 +208,8 @@ func TestHiddenLooksMissing(t *testing.T) {
 	}
 }
 
-// decide answers a signed request as the log would, and changes nothing. An operation
-// that is not listed is accepted, so it must have been denied before.
+// dryRun evaluates a signed request as Apply would, without changing anything. It accepts
+// unlisted operations, so those must be denied earlier.
 func (w *teams) decide(operation string, body, proof []byte) ([]byte, error) {
 	a := entry.Authority{Stamp: epoch.UnixNano(), Request: body, Proof: proof}
 	creation := a

@@ -54,7 +54,7 @@ func (c *call) runbookView(v state.View, d *fleet.Definition) fleet.RunbookView 
 	if owner, inactive := v.ActiveOwner(version, c.cfg.FleetTime().UnixNano()); err == nil && inactive == nil && view.Triggers > 0 {
 		view.Notes = newScope(c.scope.store, owner).unreadableTriggers(book.Triggers)
 	}
-	if err == nil && !view.Delegated { // pins can outlast a label
+	if err == nil && !view.Delegated { // a pinned version can outlive its version label
 		err = missingReference(v, book)
 	}
 	if err != nil {
@@ -98,7 +98,7 @@ func startOf(v state.View, e *state.Execution) *entry.SignalV1 {
 	return nil
 }
 
-// addRequest adds what started an execution.
+// addRequest adds the request that started an execution to its view.
 func (s *scope) addRequest(view *fleet.ExecutionView, e *state.Execution) {
 	if view.Role = e.Role; e.Sequence == 0 && awaitsApproval(s.store.View, e) {
 		view.Status = fleet.ExecutionWaiting

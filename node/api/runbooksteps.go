@@ -1,6 +1,7 @@
 package api
 
-// What the steps of a run do not record: their iteration, and the offline hosts that they wait for.
+// This file computes step details that are not stored: the iteration, and the offline hosts
+// that a step is waiting for.
 
 import (
 	"cmp"
@@ -17,7 +18,8 @@ import (
 // slowStep is the age at which a step's hosts are checked. Most steps end sooner, and a check asks every voter.
 const slowStep = 5 * time.Second
 
-// addIterations does nothing once the version of the runbook is removed.
+// addIterations adds each step's iteration to the view. It does nothing if the runbook version
+// has been removed.
 func addIterations(v state.View, view *fleet.ExecutionView, e *state.Execution) {
 	if !slices.ContainsFunc(view.Steps, func(s fleet.StepView) bool { return s.Action == runbook.ActionLoop }) {
 		return

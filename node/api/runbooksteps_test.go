@@ -15,7 +15,7 @@ func TestRunNamesTheOfflineHostsOfItsStep(t *testing.T) {
 	f.fill(2) // web2 is offline
 	c := f.client()
 	for i, test := range []struct {
-		state    fleet.InvocationState // of web2
+		state    fleet.InvocationState // web2's state
 		deadline int64
 		limit    time.Duration // 0 if it waits for no offline host
 	}{

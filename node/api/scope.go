@@ -60,8 +60,8 @@ func (s *scope) hasAny(operations ...string) bool {
 	return slices.ContainsFunc(operations, func(name string) bool { return authz.Allowed(*s.by, name) == nil })
 }
 
-// require accepts a caller who may read everything, or who has one of the operations
-// that need a read.
+// require permits the named read if the caller may read everything or is allowed one of the
+// operations.
 func (s *scope) require(read string, operations ...string) error {
 	if s.all || s.hasAny(operations...) {
 		return nil
@@ -74,8 +74,8 @@ func (s *scope) require(read string, operations ...string) error {
 	return policy.Denied("operator %q may not %s: that requires Read without limits, or %s", s.by.Name, read, strings.Join(permissions, " or "))
 }
 
-// outside is the denial for something that is not within a read permission. It does not
-// depend on whether that exists.
+// outside returns the denial for an object outside the caller's read permission. It does not
+// reveal whether the object exists.
 func (s *scope) outside(what, read string) *fleet.Error {
 	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s is not within the roles of operator %q, which allow reading %s",
 		what, s.by.Name, cmp.Or(s.may.Extent(read), "none")).WithHint("show your permissions with: fleet whoami")
@@ -86,7 +86,7 @@ func (s *scope) noHost(name string) *fleet.Error {
 	return s.outside(fmt.Sprintf("host %.80q", name), policy.ReadHosts)
 }
 
-// hostTest returns a test for the hosts on which the caller may do something.
+// hostTest returns a predicate for the hosts on which the caller is allowed r.
 func (s *scope) hostTest(r policy.Request) func(*fleet.Node) bool {
 	permitted := s.may.Hosts(r)
 	return func(n *fleet.Node) bool {

@@ -12,7 +12,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// commandKind is what read permissions distinguish commands by, apart from their hosts.
+// commandKind has the attributes of a command, other than its hosts, that read permissions depend on.
 type commandKind struct{ document, account string }
 
 // commandTest returns a test for the hosts on which the caller may read the commands of
@@ -44,7 +44,8 @@ type portion struct {
 	targets []fleet.NodeID // the visible ones, ascending
 }
 
-// sent is SentBy, but includes the executions of a person's earlier logins.
+// sent reports whether the caller sent cmd. Unlike SentBy, it includes the executions of a
+// person's earlier logins.
 func (s *scope) sent(cmd *fleet.Command) bool {
 	return s.store.SentBy(cmd, s.by) || cmd.Execution != "" && cmd.Operator == s.by.Name && s.store.NamedSince(s.by) <= cmd.Created
 }

@@ -70,7 +70,7 @@ func (s *scope) definition(typ, name string) (*fleet.Definition, error) {
 	}
 	what := fmt.Sprintf("%s %.140q", state.DefinitionNoun(typ), name)
 	switch typ {
-	case fleet.RoleType: // no limit on names says whether it is hidden
+	case fleet.RoleType: // a role's visibility does not depend on a name restriction
 	case definition.Parameter, fleet.GrantType:
 		if !s.seesOtherSpelling(name) {
 			return nil, s.outside(what, policy.ReadParameters)
@@ -88,7 +88,7 @@ func (s *scope) definition(typ, name string) (*fleet.Definition, error) {
 			if d := s.may.Decide(need); !d.Allowed && typ != fleet.WindowType {
 				return nil, policy.Denied("operator %q may not read %s: %s", s.by.Name, what, d.Reason)
 			}
-			return nil, s.may.Check(need) // it names the permitted prefixes
+			return nil, s.may.Check(need) // the error lists the permitted prefixes
 		}
 		needed := entry.DefineOperation + typ
 		if typ == fleet.WindowType || typ == fleet.AssociationType {

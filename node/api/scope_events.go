@@ -40,8 +40,8 @@ func (s *scope) events(line []byte) ([]events.Event, error) {
 	return all, nil
 }
 
-// narrow reports whether the caller may read the events of a record, and removes from it what
-// they may not.
+// narrow reports whether the caller may read a record's events, and redacts the parts that
+// they may not read.
 func (s *scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
 	switch subject {
 	case events.AboutHost:
@@ -62,14 +62,16 @@ func (s *scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
 	return false
 }
 
-// isCaller reports whether a name meant the caller at a time, and not an earlier namesake.
+// isCaller reports whether name referred to the caller at the given time, rather than to an
+// earlier operator with the same name.
 func (s *scope) isCaller(name fleet.OperatorName, at string) bool {
 	t, err := time.Parse(fleet.AuditTimeLayout, at)
 	return err == nil && name == s.by.Name && t.UnixMilli() >= time.Unix(0, s.store.NamedSince(s.by)).UnixMilli()
 }
 
-// narrowExecution keeps the counts, as DescribeExecutions does. They say which hosts failed and
-// which were offline, so a hidden host becomes an empty entry.
+// narrowExecution redacts an execution record. Like DescribeExecutions, it keeps the counts.
+// Those determine which listed hosts failed and which were offline, so a hidden host becomes
+// an empty entry.
 func (s *scope) narrowExecution(r *fleet.AuditRecord) bool {
 	e := &fleet.Execution{ID: r.Detail["Execution"], Type: r.Detail["Type"], Name: r.Target, Role: r.Detail["Role"]}
 	stored := s.store.Execution(e.ID)
@@ -126,8 +128,8 @@ func (s *scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
 	return s.narrowEnd(r, p, named == total-succeeded)
 }
 
-// narrowEnd gives the end of a command its status on the visible targets. The record names the
-// visible hosts that did not succeed; all of them, if complete is set.
+// narrowEnd recomputes a command's final status from the visible targets. The record lists
+// visible hosts that did not succeed; complete means that it lists all of them.
 func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool {
 	count := func(succeeded int) {
 		r.Detail["HostCount"], r.Detail["Succeeded"] = fmt.Sprint(len(p.targets)), fmt.Sprint(succeeded)
@@ -146,14 +148,14 @@ func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool 
 		return false // the result on the visible targets is unknown
 	case len(r.Hosts) == 0:
 		r.Outcome = "Success"
-	case r.Outcome != "Success" && r.Outcome != "Cancelled": // hidden hosts can have decided between the others
+	case r.Outcome != "Success" && r.Outcome != "Cancelled": // hidden hosts may have determined which failure status it got
 		r.Outcome = "Failed"
 	}
 	r.Detail["StatusDetails"] = r.Outcome
 	return true
 }
 
-// unreadablePresets explains each preset of which the caller may read no event.
+// unreadablePresets returns a note for each preset whose events are all hidden from the caller.
 func (s *scope) unreadablePresets(presets []string) (notes []string) {
 	for _, preset := range presets {
 		if needs := s.lacksFor(preset); needs != "" {
@@ -163,7 +165,8 @@ func (s *scope) unreadablePresets(presets []string) (notes []string) {
 	return notes
 }
 
-// lacksFor returns the permission without which the caller reads no event of a preset, or "".
+// missingPermission returns the permission that the caller needs to read any event of a
+// preset, or "" if they have it.
 func (s *scope) lacksFor(preset string) string {
 	switch {
 	case s.all:
@@ -180,7 +183,7 @@ func (s *scope) lacksFor(preset string) string {
 	return ""
 }
 
-// unreadableTriggers explains each trigger of which the caller may read no event.
+// unreadableTriggers returns a note for each trigger whose events are all hidden from the caller.
 func (s *scope) unreadableTriggers(triggers []runbook.Trigger) (notes []string) {
 	for i, trigger := range triggers {
 		var needs []string

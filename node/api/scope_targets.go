@@ -61,7 +61,7 @@ func (x *targetExpander) expand(t *fleet.SavedTarget) *expansion {
 		return e
 	}
 	e := &expansion{}
-	x.done[t.Name] = e // a target that refers to itself finds it hidden
+	x.done[t.Name] = e // breaks cycles: a self-reference is treated as hidden
 	ids, namesHidden := x.members(t)
 	mayChange := func(operation string) bool {
 		return x.scope.may.Allows(policy.Request{Operation: operation, Name: string(t.Name)})

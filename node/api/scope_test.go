@@ -137,11 +137,11 @@ func TestScopedCommands(t *testing.T) {
 	}
 }
 
-// A stream follows the scope: it starts and stops showing a host when its label changes,
-// and ends when the visible targets have.
+// A stream follows the scope: it starts and stops showing a host when its label changes, and
+// ends when the visible targets have finished.
 func TestScopedWatch(t *testing.T) {
 	w := newTeams(t)
-	pulling := make(chan bool, 10) // from the host that changes teams
+	pulling := make(chan bool, 10) // signals output fetches from the host that changes teams
 	w.control.set(func(c *fakeControl) {
 		c.output = func(ctx context.Context, id fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 			if req.From.Stdout == 0 {

@@ -14,8 +14,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// keyTime is how long who asks for the secret key waits for the one that the voters
-// make when they are others: longer than they wait for each other.
+// keyTime is how long DescribeSecretKey waits for the new key after a voter change. It exceeds
+// the time that voters wait for each other.
 const keyTime = 6 * time.Second
 
 func describeSecretKey(ctx context.Context, c *call, store *state.Store,
@@ -55,7 +55,7 @@ func describeSecretKey(ctx context.Context, c *call, store *state.Store,
 	return result, nil
 }
 
-// getSecrets opens secret parameters, for an operator who may (authz).
+// getSecrets decrypts secret parameters for an authorized operator.
 func getSecrets(_ context.Context, c *call, store *state.Store, req *fleet.GetSecretsRequest) (*fleet.GetSecretsResult, error) {
 	if len(req.Names) > fleet.MaxNames {
 		return nil, fleet.Errorf(fleet.Invalid, "%d names exceed the limit of %d", len(req.Names), fleet.MaxNames)

@@ -16,15 +16,15 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// A program that cannot dial a host for its session asks a quorum host for the way:
-// POST /v1/StartSession with "Upgrade: fleet-splice" is answered 101, and from then
-// on bytes pass both ways unread. What is spoken is TLS between program and host.
+// A client that cannot dial a session's host directly tunnels through a quorum member: POST
+// /v1/StartSession with "Upgrade: fleet-splice" returns 101, after which bytes are forwarded
+// in both directions. The tunnel carries end-to-end TLS between the client and the host.
 
-// reachTime is how long a quorum host tries to reach the host.
+// reachTime is the timeout for connecting to the session's host.
 const reachTime = 10 * time.Second
 
-// longestSession ends a way on which nothing passes. The host ends its sessions
-// before, and TCP what is half open.
+// longestSession is the tunnel's idle timeout. It is a backstop: the host ends sessions
+// sooner, and TCP detects half-open connections.
 const longestSession = 49 * time.Hour
 
 func startSession(ctx context.Context, c *call) error {
@@ -53,25 +53,25 @@ func startSession(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	defer host.Close() //nolint:errcheck // both ends see it
+	defer host.Close() //nolint:errcheck // both peers see the connection close
 	c.noteSuccess()
 	conn, buffered, err := c.rc.Hijack()
 	if err != nil {
 		return err
 	}
-	defer conn.Close() //nolint:errcheck // both ends see it
+	defer conn.Close() //nolint:errcheck // both peers see the connection close
 	if err := conn.SetDeadline(time.Time{}); err != nil {
-		return nil //nolint:nilerr // the program has gone
+		return nil //nolint:nilerr // the client disconnected
 	}
 	const head = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + client.SpliceProtocol + "\r\n\r\n"
 	if _, err := io.WriteString(conn, head); err != nil {
-		return nil //nolint:nilerr // the program has gone
+		return nil //nolint:nilerr // the client disconnected
 	}
 	transport.Splice(ctx, readerConn{conn, buffered.Reader}, host, longestSession)
 	return nil
 }
 
-// replaySession gives the recording of a session, which auditors can open.
+// replaySession streams a session's recording, which only auditors can decrypt.
 func replaySession(ctx context.Context, c *call, req *fleet.ReplaySessionRequest) error {
 	id, err := fleet.ParseCommandID(req.CommandId)
 	if err != nil {
@@ -178,7 +178,7 @@ func (c *call) visibleSessions(ctx context.Context, req *fleet.ListSessionSummar
 	}
 }
 
-// unanswered returns how to name a voter that did not answer.
+// unanswered returns the name under which to show an unresponsive voter to the caller.
 func (s *scope) unanswered(name string) string {
 	for _, id := range s.trust.VoterIDs() {
 		if n := s.row(id); n.Name == name {

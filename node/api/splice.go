@@ -16,17 +16,15 @@ import (
 	"fleet/node/transport"
 )
 
-// An operator on a host that is not of the quorum reaches a quorum host through
-// the local socket: POST /v1/Splice with "Upgrade: fleet-splice" is answered
-// 101, and from then on bytes pass both ways unread. What is spoken is the
-// protocol fleet-api, end to end: the operator's program checks the quorum
-// host's certificate, the quorum host the operator's proof, which is bound to
-// their TLS connection. This host asserts nobody's identity and reads nothing
-// but sizes and times; it can drop and delay.
+// On a host outside the quorum, an operator can reach a quorum member through the local
+// socket: POST /v1/Splice with "Upgrade: fleet-splice" returns 101, after which bytes are
+// forwarded in both directions. The tunnel carries fleet-api end to end: the client verifies
+// the quorum member's certificate, and the quorum member verifies the operator's proof, which
+// is bound to their TLS connection. This host vouches for no identity and sees only sizes and
+// timing, though it can drop or delay traffic.
 
 const (
-	// maxSplices leaves half of the local socket's connections to who only asks
-	// how this host is.
+	// maxSplices reserves half of the local socket's connections for status requests.
 	maxSplices = maxLocalConns / 2
 
 	spliceDialTimeout = 10 * time.Second
@@ -34,7 +32,7 @@ const (
 
 // splicer serves the splices of one local socket.
 type splicer struct {
-	ctx   context.Context // ends them
+	ctx   context.Context // closes all splices when done
 	dial  func(context.Context) (net.Conn, error)
 	slots chan struct{}
 	open  sync.WaitGroup
@@ -54,7 +52,7 @@ func (s *splicer) serve(w http.ResponseWriter, r *http.Request) {
 			WithHint("wait until one of them disconnects"))
 		return
 	}
-	s.open.Add(1) // the server waits for nobody whose connection was taken over
+	s.open.Add(1) // http.Server does not wait for hijacked connections
 	defer s.open.Done()
 	ctx, cancel := context.WithTimeout(s.ctx, spliceDialTimeout)
 	quorum, err := s.dial(ctx)
@@ -63,25 +61,25 @@ func (s *splicer) serve(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	defer quorum.Close() //nolint:errcheck // both ends see it
+	defer quorum.Close() //nolint:errcheck // both peers see the connection close
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		writeError(w, err)
 		return
 	}
-	defer conn.Close() //nolint:errcheck // both ends see it
+	defer conn.Close() //nolint:errcheck // both peers see the connection close
 	if err := conn.SetDeadline(time.Time{}); err != nil {
-		return // the client has gone
+		return // the client disconnected
 	}
 	const head = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + client.SpliceProtocol + "\r\n\r\n"
 	if _, err := io.WriteString(conn, head); err != nil {
-		return // the client has gone
+		return // the client disconnected
 	}
-	s.log.Debug("operator passed on to the quorum", "addr", quorum.RemoteAddr())
+	s.log.Debug("forwarding an operator connection to a quorum member", "addr", quorum.RemoteAddr())
 	transport.Splice(s.ctx, readerConn{conn, buffered.Reader}, quorum, transport.SpliceIdle)
 }
 
-// readerConn is a connection of which some bytes were read already.
+// readerConn is a connection that reads through a buffer, which may already hold data.
 type readerConn struct {
 	net.Conn
 	r *bufio.Reader

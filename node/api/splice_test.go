@@ -33,7 +33,7 @@ func localSocket(t *testing.T, f func(context.Context) (net.Conn, error)) (socke
 	return client.OpenLocal(path), stop
 }
 
-// echo is a quorum host that says back what it hears; it tells when it is left.
+// echo fakes a quorum member that echoes its input, and signals left on disconnect.
 func echo(left chan<- struct{}) func(context.Context) (net.Conn, error) {
 	return func(context.Context) (net.Conn, error) {
 		ours, theirs := net.Pipe()
@@ -57,7 +57,7 @@ func TestSplice(t *testing.T) {
 		}
 		heard := make([]byte, len(said))
 		if _, err := io.ReadFull(c, heard); err != nil || string(heard) != string(said) {
-			t.Errorf("heard %q, %v; want %q", heard, err, said)
+			t.Errorf("read %q, %v; want %q", heard, err, said)
 		}
 	}
 	first, err := socket.Splice(t.Context())
@@ -66,13 +66,13 @@ func TestSplice(t *testing.T) {
 	if err := first.Close(); err != nil {
 		t.Error(err)
 	}
-	<-left // the quorum host sees that the operator has gone
+	<-left // the quorum member sees the disconnect
 
 	var all []net.Conn
 	for len(all) < maxSplices {
 		c, err := socket.Splice(t.Context())
 		if fleet.KindOf(err) == fleet.Throttled && len(all) == maxSplices-1 {
-			continue // the first one's place is not free yet
+			continue // the first splice has not released its slot yet
 		}
 		if err != nil {
 			t.Fatalf("splice %d: %v", len(all)+1, err)
@@ -88,7 +88,7 @@ func TestSplice(t *testing.T) {
 	for _, c := range all {
 		say(c)
 	}
-	stop() // ends them all, and returns
+	stop() // must close all splices and return
 	for _, c := range all {
 		if _, err := c.Read(make([]byte, 1)); err == nil {
 			t.Error("a splice outlives its agent")
@@ -119,7 +119,7 @@ func TestSpliceWithoutQuorum(t *testing.T) {
 	})
 	if c, err := silent.Splice(ctx); err == nil {
 		_ = c.Close()
-		t.Error("an agent that does not answer was waited for")
+		t.Error("the client kept waiting for an unresponsive agent")
 	} else {
 		testcheck.Error(t, err, fleet.Unavailable, "did not connect to a voter")
 	}

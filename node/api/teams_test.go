@@ -36,9 +36,9 @@ type teams struct {
 	*fixture // as the administrator
 
 	web      *fixture // uses the web hosts
-	lease    *fixture // of web, with the same role
+	lease    *fixture // a lease of web, with the same role
 	lead     *fixture // also manages the team's hosts, names and operators
-	other    *fixture // of the other team
+	other    *fixture // a member of the other team
 	theirs   *fixture // a lease of other
 	keeper   *fixture // like web, and manages the team's associations
 	sessions []fleet.SessionSummary
@@ -71,8 +71,8 @@ const (
 	hushRootSession
 	webSession
 	webPruned
-	hushRun // of a window
-	webRun  // of the team's window, with a host that has left the team since
+	hushRun // a window run
+	webRun  // a run of the team's window, with a host that has since left the team
 	noSuchCommand
 )
 

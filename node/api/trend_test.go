@@ -128,7 +128,7 @@ func TestTrendsOverSeveralDays(t *testing.T) {
 			t.Errorf("rules %d days ago: got %s, want %s", tt.ago, got, tt.rules)
 		}
 
-		// What fleet patch status --at does must agree.
+		// The result must match that of fleet patch status --at.
 		p, status := &patching.Set{At: day, Now: epoch}, map[fleet.NodeID]string(nil)
 		testcheck.NoError(t, p.HostsOfTheDay(ctx, tt.api, true))
 		if p.Load(ctx, tt.api, patching.MaxAge{}) == nil {

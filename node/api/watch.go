@@ -21,21 +21,21 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// eventWrite is how long a client may take for one event. One that takes
-// longer is cut off and comes again: nothing is queued for it.
+// eventWrite is the write timeout for one event. Events are not queued: a slower client is
+// disconnected and has to reconnect.
 const eventWrite = 15 * time.Second
 
-// maxSharedWrite is how many bytes of small events share one write, and so one eventWrite.
+// maxSharedWrite is how many bytes of small events are batched into one write, under one
+// eventWrite timeout.
 const maxSharedWrite = 16 << 10
 
-// eventFetch is how long the output of a few hosts may take to come; less than
-// a client waits for a sign of life.
+// eventFetch is the timeout for fetching the output of one batch of hosts. It is shorter than
+// the client's idle timeout.
 const eventFetch = 10 * time.Second
 
-// watchCommand streams the course of a command: first its present state, then
-// each change, until it ended. The stream follows the state of this host and
-// asks the quorum at every heartbeat whether that is still the fleet's; if not,
-// it says so and ends, and the client goes to another host.
+// watchCommand streams a command's current state and then each change, until the command
+// finishes. It follows the local state, and checks with the quorum at every heartbeat that
+// this state is current. If not, it sends an error and the client reconnects to another host.
 func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) error {
 	store, err := c.confirmed(ctx)
 	if err != nil {
@@ -56,8 +56,8 @@ func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) 
 	}
 	err = w.follow(ctx, store)
 	if err != nil && ctx.Err() == nil && c.w.began {
-		if fleet.KindOf(err) == fleet.Other { // the caller is told that the log has more
-			c.cfg.Logger.Error("stream ended", "operation", c.op.Name, "operator", c.caller.operator, "command", req.CommandId, "err", err)
+		if fleet.KindOf(err) == fleet.Other { // the client's error refers to this log line
+			c.cfg.Logger.Error("stream failed", "operation", c.op.Name, "operator", c.caller.operator, "command", req.CommandId, "err", err)
 		}
 		c.noteFailure(err)
 		return w.send(client.EventError, client.BodyOf(public(err)))
@@ -65,7 +65,7 @@ func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) 
 	return err
 }
 
-// confirmed is a read that the quorum stands behind.
+// consistentRead returns a state that the quorum has confirmed as current.
 func (c *call) confirmed(ctx context.Context) (*state.Store, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTime)
 	defer cancel()
@@ -75,14 +75,14 @@ func (c *call) confirmed(ctx context.Context) (*state.Store, error) {
 type watcher struct {
 	*call
 	req  *fleet.WatchCommandRequest
-	sent map[uint32]fleet.InvocationState // by index
+	sent map[uint32]fleet.InvocationState // last state sent, by target index
 	last fleet.CommandEvent
-	live *live // nil: nobody asked for it
+	live *live // nil unless live output was requested
 	tick *time.Ticker
 
-	targets []fleet.NodeID // that were visible when the stream began
+	targets []fleet.NodeID // targets that were visible when the stream started
 
-	writing sync.Mutex // held for one event
+	writing sync.Mutex // serializes writes
 }
 
 func (w *watcher) follow(ctx context.Context, store *state.Store) error {
@@ -122,7 +122,7 @@ func (w *watcher) follow(ctx context.Context, store *state.Store) error {
 	}
 }
 
-// beat says that the stream lives, if it should.
+// beat rechecks the caller's permissions and the quorum, and then sends a heartbeat.
 func (w *watcher) beat(ctx context.Context) error {
 	if err := w.authorize(ctx); err != nil {
 		return err
@@ -158,8 +158,7 @@ func (w *watcher) portion(store *state.Store) (*portion, error) {
 	return p, nil
 }
 
-// report sends what changed since the last report; ended is whether that was
-// all there will be.
+// report sends the changes since the last report, and returns whether the command has ended.
 func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, err error) {
 	p, err := w.portion(store)
 	if err != nil {
@@ -209,7 +208,7 @@ func (w *watcher) sendRows(ctx context.Context, store *state.Store, rows []row) 
 		}
 		w.cfg.Prefetch(ctx, details)
 	}
-	// A part at a time, so that the first output is seen before the last is fetched.
+	// Send in batches, so that the client sees the first output before the last is fetched.
 	for part := range slices.Chunk(rows, detailsAtATime) {
 		var events []any
 		for i, e := range w.events(ctx, store, part) {
@@ -223,8 +222,8 @@ func (w *watcher) sendRows(ctx context.Context, store *state.Store, rows []row) 
 	return nil
 }
 
-// events makes those of a few rows, with their output if it was asked for. It
-// is bounded in time, because nothing is sent meanwhile.
+// events builds the events for a batch of rows, with output if requested. It has a timeout,
+// because no heartbeat is sent meanwhile.
 func (w *watcher) events(ctx context.Context, store *state.Store, rows []row) []*fleet.InvocationEvent {
 	ctx, cancel := context.WithTimeout(ctx, eventFetch)
 	defer cancel()
@@ -267,7 +266,7 @@ func (w *watcher) addOutput(ctx context.Context, e *fleet.InvocationEvent, r row
 	}
 }
 
-// together joins one stream of all steps, in their order.
+// joinSteps concatenates stdout or stderr of all steps, in order.
 func (w *watcher) together(ctx context.Context, host fleet.NodeID, d *runcmd.Detail,
 	pick func(*runcmd.StepDetail) *runcmd.StreamDetail) (fleet.OutputText, error) {
 	var out fleet.OutputText
@@ -301,7 +300,7 @@ func (w *watcher) together(ctx context.Context, host fleet.NodeID, d *runcmd.Det
 	return out, nil
 }
 
-// wholeRunes is b without a character that the cut has split.
+// wholeRunes removes an incomplete UTF-8 sequence from the end of b.
 func wholeRunes(b []byte) []byte {
 	for i := 1; i < utf8.UTFMax && i <= len(b); i++ {
 		if start := len(b) - i; utf8.RuneStart(b[start]) {
@@ -348,7 +347,7 @@ func (w *watcher) send(name string, events ...any) error {
 	return w.write(all)
 }
 
-// write sends at once, within the time of one event.
+// write writes and flushes b, with the eventWrite timeout.
 func (w *watcher) write(b []byte) error {
 	w.writing.Lock()
 	defer w.writing.Unlock()

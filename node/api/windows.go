@@ -36,7 +36,7 @@ func (c *call) windowView(v state.View, d *fleet.Definition, countHosts bool) fl
 	version := d.Newest()
 	view := fleet.WindowView{Name: d.Name, Version: version.N, Owner: state.OwnerName(version), Modified: fleet.InstantOf(version.Stamp), Paused: v.Paused(fleet.WindowType, d.Name)}
 	if runs := v.ExecutionsOf(d.Type, d.Name); len(runs) > 0 {
-		// A run that is still open matters more than the later one that it made skip.
+		// Prefer a run that is still in progress to a later one that was skipped because of it.
 		last := c.scope.executionView(slices.MaxFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(recency(a), recency(b)) }))
 		view.Last = &last
 	}

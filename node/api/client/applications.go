@@ -14,15 +14,14 @@ import (
 	"fleet/node/ssm"
 )
 
-// What the door for applications is asked with (node/feature/apps).
+// Constants of the applications endpoint (see node/feature/apps).
 const (
 	applicationsSuffix = ".apps"
 	applicationsAge    = "Fleet-Age"
 )
 
-// Granted reads the parameters below a path, or those of the names, that the fleet's
-// grants give this host and the account of this process. Age is how old the values
-// are when no voter answers.
+// Granted reads parameters by path or by name, limited to those granted to this host and this
+// process's account. If no voter is reachable, age is the age of the cached values.
 func (l *Local) Granted(ctx context.Context, path string, names []string) (all []ssm.Parameter, age time.Duration, err error) {
 	for _, name := range names {
 		var one ssm.GetParameterResult
@@ -47,7 +46,7 @@ func (l *Local) Granted(ctx context.Context, path string, names []string) (all [
 	}
 }
 
-// doorKinds are the errors of the door that are more than a failure.
+// appErrorKinds maps the error types of the applications endpoint to error kinds.
 var doorKinds = map[string]fleet.Kind{
 	"AccessDeniedException": fleet.Denied, "ParameterNotFound": fleet.NotFound, "ParameterVersionNotFound": fleet.NotFound,
 	"ServiceUnavailable": fleet.NotLeader, "ValidationException": fleet.Invalid,
@@ -71,7 +70,7 @@ func (l *Local) askDoor(ctx context.Context, operation string, req, into any) (t
 	defer res.Body.Close() //nolint:errcheck // nothing is written
 	b, err := bounded.Read(res.Body, maxAnswer)
 	if err != nil {
-		return 0, fmt.Errorf("read response to %s: %w", l.socket, err)
+		return 0, fmt.Errorf("read response from %s: %w", l.socket, err)
 	}
 	if res.StatusCode != http.StatusOK {
 		var said struct {
@@ -79,10 +78,10 @@ func (l *Local) askDoor(ctx context.Context, operation string, req, into any) (t
 			Message string `json:"message"`
 		}
 		if err := json.Unmarshal(b, &said); err != nil {
-			return 0, fmt.Errorf("response to %s: %w", l.socket, err)
+			return 0, fmt.Errorf("response from %s: %w", l.socket, err)
 		}
 		return 0, fleet.CodeErrorf(doorKinds[said.Type], said.Type, "%s", said.Message)
 	}
-	seconds, _ := strconv.Atoi(res.Header.Get(applicationsAge)) // 0 without one
+	seconds, _ := strconv.Atoi(res.Header.Get(applicationsAge)) // 0 if the header is missing
 	return time.Duration(seconds) * time.Second, json.Unmarshal(b, into)
 }

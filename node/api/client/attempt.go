@@ -10,7 +10,7 @@ import (
 
 type attemptKey struct{}
 
-// ReportAttempt asks a voter about something that the client refuses to send for a lack of
+// ReportAttempt reports an operation that the client did not send because the operator lacks
 // permission. If the voter agrees, it records and returns a denial. Nothing is executed.
 func (c *Client) ReportAttempt(ctx context.Context, req fleet.CheckAccessRequest) error {
 	return c.Call(context.WithValue(ctx, attemptKey{}, true), ops.CheckAccess.Name, req, nil)

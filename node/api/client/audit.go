@@ -37,7 +37,8 @@ func (c *Client) VerifyAudit(ctx context.Context) (*fleet.VerifyAuditResult, err
 	return result, c.auditStream(ctx, ops.VerifyAudit.Name, fleet.VerifyAuditRequest{}, result, func([]byte) error { return nil })
 }
 
-// auditStream repeats a request that fails before its first line, for at most Options.Timeout.
+// auditStream reads a stream of audit lines. It retries failures before the first line for up
+// to Options.Timeout.
 func (c *Client) auditStream(ctx context.Context, operation string, req, result any, each func(line []byte) error) error {
 	body, err := encode(req)
 	if err != nil {
@@ -45,7 +46,7 @@ func (c *Client) auditStream(ctx context.Context, operation string, req, result 
 	}
 	retries, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
-	var failed error // after the first line
+	var failed error // an error after the first line, which is not retried
 	_, err = c.repeat(retries, func(attempt context.Context) ([]byte, error) {
 		began := false
 		ctx := context.WithValue(ctx, skipKey{}, attempt.Value(skipKey{}))
@@ -76,7 +77,7 @@ func (c *Client) auditOnce(ctx context.Context, r request, result any, each func
 	defer res.Body.Close() //nolint:errcheck // nothing is written
 	for in := bufio.NewReaderSize(res.Body, 2*maxEventLine); ; quiet.Reset(silence) {
 		line, err := in.ReadSlice('\n')
-		quiet.Stop() // each may wait for a pager
+		quiet.Stop() // the callback may block on a pager
 		switch {
 		case err != nil:
 			return c.streamError(ctx, fleet.Errorf(fleet.Unavailable, "the response to %s ended early: %w", r.operation, err))

@@ -8,8 +8,8 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// State opens the fleet's decided state, as a snapshot that package raftfsm
-// reads: an answer that was cut short does not read as one. The caller closes it.
+// State streams the committed state as a raftfsm snapshot. A truncated response fails to
+// parse. The caller must close the reader.
 func (c *Client) State(ctx context.Context) (io.ReadCloser, error) {
 	body, err := encode(fleet.CreateBackupRequest{})
 	if err != nil {

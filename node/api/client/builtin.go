@@ -15,10 +15,10 @@ import (
 // the leader does not have the requested version of a built-in document.
 var ErrOldVoters = errors.New("the voters need an upgrade")
 
-// explainOldVoters rewrites the rejection of a SendCommand body by such a leader,
-// which checks the request against version 1 and so reports an unknown parameter
-// or a wrong digest, or does not find the document at all. It also explains the
-// rejection of document.NeedsUpgrade. Other errors are returned unchanged.
+// explainOldVoters rewrites the error from a leader that lacks the requested version of a
+// built-in document. Such a leader validates SendCommand against version 1, and so reports an
+// unknown parameter, a wrong digest or a missing document. It also explains the rejection of
+// document.NeedsUpgrade. Other errors are returned unchanged.
 func explainOldVoters(body []byte, err error) error {
 	var rejected *fleet.Error
 	var req ssm.SendCommandRequest

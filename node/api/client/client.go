@@ -1,16 +1,13 @@
-// Package client speaks to the quorum for an operator: it finds a quorum host,
-// proves the operator's key once for the connection, signs every mutation, and
-// repeats what may be repeated.
+// Package client is the operator's API client. It connects to a quorum member, authenticates
+// once per connection, signs every mutation, and retries where that is safe.
 //
-// Invariants: nothing is sent before the host has shown a quorum certificate
-// of the fleet in the credential; a mutation is repeated only with the same
-// bytes and the same proof, so that the fleet does it once however often it
-// arrives; what a host answers is bounded. Not built on the standard library's
-// https support, because the certificates name nodes instead of DNS names and
-// the proof must be bound to the TLS connection before HTTP begins.
+// Invariants: nothing is sent until the host has presented a quorum certificate for the
+// credential's fleet. A mutation is retried only with the same body and proof, so the fleet
+// applies it at most once. Response sizes are limited.
 //
-// The package also holds what both sides of the connection must agree on: the
-// preamble and the form of errors.
+// The package does not use the standard library's HTTPS support, because certificates identify
+// nodes rather than DNS names, and the proof must be bound to the TLS connection before HTTP
+// starts. It also defines the preamble and the error format, which the server shares.
 package client
 
 import (
@@ -43,94 +40,92 @@ const (
 	// ProofHeader carries the proof of a mutation, in base64url.
 	ProofHeader = "Fleet-Proof"
 
-	// ConsistencyHeader with the value ConsistencyStale asks a read to answer
-	// from the memory of the host that was asked, also without a quorum. Without
-	// it a read covers every write that was acknowledged before it began.
+	// ConsistencyHeader, set to ConsistencyStale, requests a read from the host's local state,
+	// which works without a quorum. By default, a read includes every write acknowledged before it
+	// started.
 	ConsistencyHeader = "Fleet-Consistency"
 	ConsistencyStale  = "stale"
 
 	// LevelHeader is the newest feature level that a caller of CreateBackup or GetTrust can read.
 	LevelHeader = "Fleet-Feature-Level"
 
-	// DigestHeader is the SHA-256 of a body that is bytes, in hex.
+	// DigestHeader is the hex SHA-256 of a binary request body.
 	DigestHeader = "Fleet-Digest"
 
 	// CommandHeader names the CLI command that caused a request, for the audit trail.
 	CommandHeader = "Fleet-Command"
 
-	// AttemptHeader makes CheckAccess deny and record what it would answer with no.
+	// AttemptHeader makes CheckAccess return a negative result as a denial, and record it in the
+	// audit trail.
 	AttemptHeader = "Fleet-Attempt"
 
 	// PathPrefix comes before the name of the operation.
 	PathPrefix = "/v1/"
 
-	dialTimeout      = 5 * time.Second        // for one address
-	defaultTimeout   = 20 * time.Second       // for one call, repeats included
-	patience         = 250 * time.Millisecond // with one address, before the next is tried as well
-	otherVoters      = 4 * time.Second        // for all others, after one has said that there is no quorum
+	dialTimeout      = 5 * time.Second        // per address
+	defaultTimeout   = 20 * time.Second       // per call, including retries
+	patience         = 250 * time.Millisecond // delay before also dialing the next address
+	otherVoters      = 4 * time.Second        // total for the other voters, after one has reported no quorum
 	firstBackoff     = 100 * time.Millisecond
 	longestBackoff   = 2 * time.Second
-	longestOperation = 3 * time.Minute // ChangeQuorum waits for logs to be copied
+	longestOperation = 3 * time.Minute // ChangeQuorum waits for log replication
 	maxAnswer        = 8 << 20
 	maxQuorum        = 5
 	maxAddresses     = 16
 	maxError         = 64 << 10
 )
 
-// Options change how a Client works; the zero value is right for most.
+// Options configures a Client. The zero value suits most callers.
 type Options struct {
-	// Addresses replace those of the credential.
+	// Addresses overrides the credential's addresses.
 	Addresses []string
 
-	// Agent is the agent of this host, which passes connections on to a quorum
-	// host when the credential's addresses do not answer. Nil, or with
-	// Addresses, there is no other way.
+	// Agent is the local agent, which forwards connections to a quorum member if the credential's
+	// addresses are unreachable. There is no fallback if Agent is nil or Addresses is set.
 	Agent *Local
 
-	// Dial opens connections; nil is the system's.
+	// Dial opens connections. The default is a net.Dialer.
 	Dial transport.DialFunc
 
 	// Now is the clock for certificates and proofs; nil is time.Now.
 	Now func() time.Time
 
-	// Timeout bounds a call, repeats included, whose context has no deadline;
-	// 0 is 20 s.
+	// Timeout limits a call, including retries, if its context has no deadline. The default is 20 s.
 	Timeout time.Duration
 
-	// Stale makes reads answer without asking the quorum.
+	// Stale serves reads from the host's local state, without contacting the quorum.
 	Stale bool
 
 	// Command is the value of CommandHeader, such as "param get". It must not contain arguments.
 	Command string
 
-	// KeepTrust is given each trust.json that is newer than SeenTrust, which is
-	// the newest that this machine has seen. A host that is no voter by the newest
-	// is refused. Nil: whoever shows a quorum certificate of the fleet counts.
+	// KeepTrust is called to save each trust.json that is newer than SeenTrust, the newest one
+	// that this machine has seen. Hosts that are not voters in the newest one are rejected. If
+	// KeepTrust is nil, any host with a quorum certificate for the fleet is accepted.
 	KeepTrust func(root fleet.PublicKey, t *identity.Trust)
 	SeenTrust []byte
 }
 
-// Client speaks to one fleet as one operator. Its methods may be called from
-// any goroutine.
+// Client calls one fleet as one operator. It is safe for concurrent use.
 type Client struct {
 	cred identity.Credential
 	opts Options
 	http *http.Client
 
-	ready chan net.Conn // the connection that Open made, until a request takes it
+	ready chan net.Conn // holds the connection from Open until the first request
 
-	mu        sync.Mutex // guards what follows
-	addresses []string   // the one that answered last comes first
+	mu        sync.Mutex // guards the fields below
+	addresses []string   // most recently successful first
 	node      fleet.NodeID
-	quorum    []string                       // where the voters answer, as the host says that answered last
-	trust     *identity.Trust                // the newest that was seen; nil before the first
+	quorum    []string                       // voter addresses from the last Welcome
+	trust     *identity.Trust                // newest trust.json seen; initially nil
 	root      fleet.PublicKey                // the fleet's first root key
-	ahead     map[fleet.NodeID]time.Duration // how far the fleet's time is ahead of this machine's clock, by each voter's word
+	ahead     map[fleet.NodeID]time.Duration // fleet time minus the local clock, as reported by each voter
 	askFrom   int
 	limited   bool
 }
 
-// Open connects to a quorum host. Its errors list what each address said.
+// Open connects to a quorum member. On failure, the error lists the result for each address.
 func Open(ctx context.Context, cred identity.Credential, opts Options) (*Client, error) {
 	if opts.Now == nil {
 		opts.Now = time.Now
@@ -150,11 +145,11 @@ func Open(ctx context.Context, cred identity.Credential, opts Options) (*Client,
 	}
 	rand.Shuffle(len(c.addresses), func(i, j int) { c.addresses[i], c.addresses[j] = c.addresses[j], c.addresses[i] })
 	if agent {
-		c.addresses = append(c.addresses, throughAgent) // the last to try
+		c.addresses = append(c.addresses, throughAgent) // tried last
 	}
 
-	// The connection that is opened here is the first that HTTP will use:
-	// errors of reaching anybody are found before a request is made.
+	// Dial now, so that connection errors surface before the first request. That request reuses
+	// the connection.
 	ctx, cancel := context.WithTimeout(ctx, opts.Timeout)
 	defer cancel()
 	first, err := c.dial(ctx)
@@ -179,7 +174,7 @@ func Open(ctx context.Context, cred identity.Credential, opts Options) (*Client,
 		IdleConnTimeout:     time.Minute,
 
 		MaxResponseHeaderBytes: 16 << 10,
-		// A request answers within its operation's timeout; a stream begins at once.
+		// Responses arrive within the operation's timeout; streams start immediately.
 		ResponseHeaderTimeout: longestOperation,
 	}, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	return c, nil
@@ -195,24 +190,24 @@ func (c *Client) Close() {
 	c.http.CloseIdleConnections()
 }
 
-// Fleet is the ID of the fleet that is spoken to.
+// Fleet returns the fleet's ID.
 func (c *Client) Fleet() fleet.ID { return c.cred.Fleet }
 
-// FleetName is its name.
+// FleetName returns the fleet's name.
 func (c *Client) FleetName() string { return c.cred.Name }
 
-// Operator is who speaks.
+// Operator returns the name of the credential's operator.
 func (c *Client) Operator() fleet.OperatorName { return c.cred.Operator }
 
-// Node is the quorum host that answered last.
+// Node returns the quorum member that the client last connected to.
 func (c *Client) Node() fleet.NodeID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.node
 }
 
-// AskFrom is from how many hosts on a person is to be asked, by the host that answered
-// last; 0 when it does not say.
+// AskFrom returns the number of target hosts at which to prompt for confirmation, as
+// configured on the last host connected to, or 0 if it is not set.
 func (c *Client) AskFrom() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -227,7 +222,7 @@ func (c *Client) Limited() bool {
 	return c.limited
 }
 
-// Quorum is where the voters answer, as the host says that answered last.
+// Quorum returns the voter addresses reported by the last host connected to.
 func (c *Client) Quorum() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -245,7 +240,7 @@ func (c *Client) dial(ctx context.Context) (net.Conn, error) {
 	if i := slices.Index(addresses, throughAgent); i > 0 {
 		r = c.dialBoth(ctx, slices.Delete(addresses, i, i+1))
 	} else {
-		r = c.dialEach(ctx, addresses) // without the agent, or after it was the way the last time
+		r = c.dialEach(ctx, addresses) // there is no agent, or it is first because it worked last time
 	}
 	if r.conn == nil {
 		return nil, c.noneAnswered(r.failures)
@@ -254,9 +249,8 @@ func (c *Client) dial(ctx context.Context) (net.Conn, error) {
 	return r.conn, nil
 }
 
-// dialEach tries addresses in order until one answers and accepts the operator.
-// One that has not answered after a moment is not waited for alone: hosts that
-// are gone without a word must not take their time one after the other.
+// dialEach tries addresses in order until one accepts the operator. Attempts overlap, starting
+// dialStagger apart, so that the timeouts of unreachable hosts do not add up.
 func (c *Client) dialEach(ctx context.Context, addresses []string) (r reached) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -290,7 +284,7 @@ func (c *Client) dialEach(ctx context.Context, addresses []string) (r reached) {
 				r = reached{conn: a.conn, addr: addresses[a.index], quorum: a.quorum}
 				cancel()
 			case a.err == nil:
-				_ = a.conn.Close() // another was faster: nothing was asked over this one
+				_ = a.conn.Close() // lost the race; no request was sent
 			}
 			if r.conn != nil || ctx.Err() != nil {
 				begun = len(addresses)
@@ -312,11 +306,11 @@ func (c *Client) dialEach(ctx context.Context, addresses []string) (r reached) {
 func (c *Client) dialOne(ctx context.Context, addr string) (_ *transport.Conn, quorum []string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	began := time.Now() // elapsed time, not the fleet's
+	began := time.Now() // monotonic time, not fleet time
 	late := func(err error) error {
 		var timeout net.Error
 		if kind := fleet.KindOf(err); kind != fleet.Other && kind != fleet.Unavailable {
-			return err // an answer
+			return err // the host responded, so this is not a timeout
 		}
 		if ctx.Err() != nil || errors.As(err, &timeout) && timeout.Timeout() {
 			return fleet.Errorf(fleet.Unavailable, "no response within %s", time.Since(began).Round(100*time.Millisecond))
@@ -339,7 +333,7 @@ func (c *Client) dialOne(ctx context.Context, addr string) (_ *transport.Conn, q
 		err = c.judge(ctx, conn, w)
 	}
 	if err != nil {
-		_ = conn.Close() // the other error is the one that matters
+		_ = conn.Close() // report the earlier error instead
 		return nil, nil, late(err)
 	}
 	c.hear(conn.Peer.Node, w.Time)
@@ -349,9 +343,8 @@ func (c *Client) dialOne(ctx context.Context, addr string) (_ *transport.Conn, q
 	return conn, w.Quorum[:min(len(w.Quorum), maxQuorum)], nil
 }
 
-// prefer makes addr the first to try, and the voters' addresses the last,
-// unless the caller named addresses: those may be the only ones that lead
-// anywhere from here.
+// prefer moves addr to the front of the address list. It also appends the voters' addresses,
+// unless the caller specified addresses, which may be the only routable ones.
 func (c *Client) prefer(addr string, node fleet.NodeID, quorum []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -366,15 +359,14 @@ func (c *Client) prefer(addr string, node fleet.NodeID, quorum []string) {
 	c.addresses = append([]string{addr}, slices.DeleteFunc(c.addresses, func(a string) bool { return a == addr })...)
 }
 
-// Address is the one that answered last.
+// Address returns the address that the client last connected to.
 func (c *Client) Address() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.addresses[0]
 }
 
-// avoid drops the idle connections and makes the address that answered last
-// the last to try.
+// rotateAddress moves the current address to the end of the list and closes idle connections.
 func (c *Client) avoid() {
 	c.mu.Lock()
 	c.addresses = append(slices.Clone(c.addresses[1:]), c.addresses[0])
@@ -382,11 +374,11 @@ func (c *Client) avoid() {
 	c.http.CloseIdleConnections()
 }
 
-// errHungUp is what a host does that has nobody to pass an operator on to. It
-// could be no host of the fleet at all.
+// errHungUp means that the host closed the connection, as a non-voter does when it has no
+// voter to forward to. The host might also not belong to the fleet.
 var errHungUp = errors.New("connection closed without a response; the host may be a non-voter that cannot reach any voter")
 
-// silent can be found by errors.Is and prints nothing.
+// hiddenError wraps an error for errors.Is without adding any text.
 type silent struct{ error }
 
 func (silent) Error() string   { return "" }
@@ -397,8 +389,8 @@ type dialFailure struct {
 	err  error
 }
 
-// decided reports that a host of the fleet spoke about the operator. What the
-// agent of this host says is not that.
+// rejected reports whether a fleet host rejected the operator. Errors from the local agent do
+// not count.
 func (f dialFailure) decided() bool {
 	switch fleet.KindOf(f.err) {
 	case fleet.Unauthenticated, fleet.Expired, fleet.Denied, fleet.Throttled:
@@ -412,8 +404,8 @@ func (f dialFailure) ofAgent() bool {
 	return errors.As(f.err, &of)
 }
 
-// noneAnswered is the one error for several addresses. What a host of the
-// fleet said about the operator counts more than that another was not reached.
+// combineFailures merges the errors of several addresses. A rejection of the operator takes
+// precedence over connection failures.
 func (c *Client) noneAnswered(failures []dialFailure) error {
 	var chosen *fleet.Error
 	var hint string
@@ -450,7 +442,7 @@ func (c *Client) noneAnswered(failures []dialFailure) error {
 		"to try another address, use --connect IP:PORT")
 }
 
-// sameAnswer is the addresses of failures that all say the same; else nil.
+// addrsIfSameError returns the failed addresses if all have the same error text, or else nil.
 func sameAnswer(failures []dialFailure) []string {
 	var addrs []string
 	for _, f := range failures {
@@ -462,14 +454,14 @@ func sameAnswer(failures []dialFailure) []string {
 	return addrs
 }
 
-// CallStale is Call for a read that need not ask the quorum.
+// CallStale is like Call, but allows a stale read that needs no quorum.
 func (c *Client) CallStale(ctx context.Context, operation string, req, resp any) error {
 	return c.call(ctx, operation, req, resp, true)
 }
 
-// Call makes one request. resp may be nil; req nil is the empty request.
-// Mutations are signed; what may be repeated is repeated until the timeout:
-// reads always, mutations with the same proof.
+// Call sends one request. resp may be nil, and a nil req is an empty request. Mutations are
+// signed. Transient failures are retried until the timeout, with the same proof for a
+// mutation.
 func (c *Client) Call(ctx context.Context, operation string, req, resp any) error {
 	return c.call(ctx, operation, req, resp, c.opts.Stale)
 }
@@ -534,7 +526,7 @@ func encode(req any) ([]byte, error) {
 	return body, nil
 }
 
-// sign makes the proof of one mutation.
+// sign returns the proof for a mutation.
 func (c *Client) sign(ctx context.Context, operation string, body []byte) ([]byte, error) {
 	now, err := c.FleetTime(ctx)
 	if err != nil {
@@ -543,11 +535,11 @@ func (c *Client) sign(ctx context.Context, operation string, body []byte) ([]byt
 	return newProof(ctx, c.cred, operation, fleet.Sum(body), now), nil
 }
 
-// repeat calls f until it succeeds, fails for good or the time is up.
+// withRetries calls f until it succeeds, fails permanently or times out.
 func (c *Client) repeat(ctx context.Context, f func(context.Context) ([]byte, error)) ([]byte, error) {
 	backoff := firstBackoff
-	var told error            // the last error that says more than that time ran out
-	skip := map[string]bool{} // addresses of hosts that said that there is no quorum: each has waited for one
+	var told error            // the last error that is more informative than a timeout
+	skip := map[string]bool{} // addresses that reported no quorum; each has already waited for one
 	ctx = context.WithValue(ctx, skipKey{}, skip)
 	for {
 		answer, err := f(ctx)
@@ -555,7 +547,7 @@ func (c *Client) repeat(ctx context.Context, f func(context.Context) ([]byte, er
 			return answer, nil
 		}
 		if len(skip) > 0 && fleet.KindOf(err) == fleet.Expired {
-			return nil, told // a voter has accepted this machine's clock, so its answer says more
+			return nil, told // an earlier voter accepted this machine's clock, so its error is more useful
 		}
 		if told == nil || ctx.Err() == nil && !(len(skip) > 0 && errors.Is(err, errNoneAnswered)) {
 			told = err
@@ -578,9 +570,8 @@ func (c *Client) repeat(ctx context.Context, f func(context.Context) ([]byte, er
 		}
 		pause := backoff/2 + rand.N(backoff/2)
 		if after := fleet.RetryAfterOf(err); after > 0 {
-			// The host works, and says when: asking others instead would only
-			// spread what is too much. Those that were refused together shall not
-			// return together.
+			// The host is healthy but throttling, and switching hosts would only spread the overload. Add
+			// jitter, so that throttled clients do not all retry at once.
 			pause = max(pause, after+rand.N(after/2+1))
 			if deadline, bounded := ctx.Deadline(); bounded && time.Until(deadline) < pause {
 				return nil, told
@@ -595,13 +586,13 @@ func (c *Client) repeat(ctx context.Context, f func(context.Context) ([]byte, er
 	}
 }
 
-// skipKey is the key of the addresses that a call does not try again.
+// skipKey is the context key for the addresses that a call must not retry.
 type skipKey struct{}
 
-// errNoneAnswered is in the chain of the error that no address answered.
+// errNoneAnswered is wrapped by the error returned when no address responds.
 var errNoneAnswered = errors.New("no address responded")
 
-// again reports whether the same request may succeed later or elsewhere.
+// retryable reports whether the same request may succeed later or on another host.
 func again(err error) bool {
 	switch fleet.KindOf(err) {
 	case fleet.Unavailable, fleet.Unknown, fleet.NoQuorum, fleet.NotLeader:
@@ -612,7 +603,7 @@ func again(err error) bool {
 	return false
 }
 
-// request is what is sent, once or again.
+// request is an encoded request, reused for retries.
 type request struct {
 	operation string
 	body      []byte
@@ -639,7 +630,7 @@ func (c *Client) once(ctx context.Context, r request) ([]byte, error) {
 	return answer, nil
 }
 
-// post sends one request and answers the response of a success.
+// post sends one request and returns the response if its status is 2xx.
 func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://fleet"+PathPrefix+r.operation, bytes.NewReader(r.body))
 	if err != nil {
@@ -675,7 +666,7 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 	return res, nil
 }
 
-// noAnswer says why waiting for an answer ended with the context.
+// contextError returns the error for a request whose context ended before the response arrived.
 func noAnswer(ctx context.Context, r request) error {
 	cause := context.Cause(ctx)
 	var e *fleet.Error
@@ -695,14 +686,14 @@ func noAnswer(ctx context.Context, r request) error {
 	return e.WithHint("increase --timeout, or use --stale if one host's local state is enough")
 }
 
-// sendError classifies what went wrong between sending and the answer.
+// sendError classifies an error from an HTTP round trip.
 func sendError(ctx context.Context, r request, err error) error {
 	var e *fleet.Error
 	switch {
 	case ctx.Err() != nil && errors.Is(err, context.Cause(ctx)):
 		return noAnswer(ctx, r)
 	case errors.As(err, &e):
-		return e // of dial: nothing was sent
+		return e // a dial error, so nothing was sent
 	case ctx.Err() != nil:
 		return noAnswer(ctx, r)
 	}

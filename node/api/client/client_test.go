@@ -101,7 +101,7 @@ func FuzzParseError(f *testing.F) {
 	})
 }
 
-// TestNoneAccepts: hosts that all say the same are not quoted one by one.
+// Identical errors from several hosts are reported once.
 func TestNoneAccepts(t *testing.T) {
 	c := &Client{cred: identity.Credential{Name: "acme", Operator: "ada"}}
 	unknown := func() error { return fleet.Errorf(fleet.Unauthenticated, "the key is not known").WithHint("log in") }

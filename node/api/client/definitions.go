@@ -9,24 +9,23 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// Change is one change of a definition: a new version with a content, a removal,
-// or labels that move. SHA256 is set from the content.
+// Change is one change to a definition: a new version, a removal, or a move of version labels.
+// SHA256 is computed from Content.
 type Change struct {
 	fleet.DefineItem
 	Content []byte // nil for no new version
 }
 
-// What one signed request takes: items, and bytes of contents, so that the log
-// entry stays below its limit.
+// Limits on the items and content bytes in one signed request, which keep the log entry below
+// its size limit.
 const (
 	maxChanges     = 100
 	maxChangeBytes = 160 << 10
 )
 
-// Define changes definitions of one type. What fits into one request is done as
-// a whole or not at all; more is done in several, in order, and an error says
-// nothing of those before it. What was changed since the caller read it is
-// refused with fleet.Conflict.
+// Define changes definitions of one type. Changes that fit in one request are atomic. Larger
+// sets are sent as several requests in order, and a failure does not undo the earlier ones.
+// Define fails with fleet.Conflict if a definition has changed since the caller read it.
 func (c *Client) Define(ctx context.Context, typ string, changes []Change) ([]fleet.DefinedItem, error) {
 	var done []fleet.DefinedItem
 	for len(changes) > 0 {
@@ -36,7 +35,7 @@ func (c *Client) Define(ctx context.Context, typ string, changes []Change) ([]fl
 			item := changes[n].DefineItem
 			size += len(changes[n].Content) + 4*len(item.Name)
 			for k, v := range item.Attributes {
-				size += 2 * (len(k) + len(v)) // as JSON has them
+				size += 2 * (len(k) + len(v)) // allow for JSON escaping
 			}
 			for k, v := range item.Annotations {
 				size += 2 * (len(k) + len(v))
@@ -61,18 +60,18 @@ func (c *Client) Define(ctx context.Context, typ string, changes []Change) ([]fl
 	return done, nil
 }
 
-// defining is a request whose contents travel beside what is signed.
+// defineBatch is a DefineRequest plus its contents, which are sent outside the signed bytes.
 type defining struct {
 	fleet.DefineRequest
 	contents [][]byte
 }
 
-// envelope is what is sent: the signed bytes and the contents.
+// envelope returns the request body: the signed bytes and the contents.
 func (d *defining) envelope(signed []byte) ([]byte, error) {
 	return json.Marshal(fleet.SignedDefine{Request: signed, Contents: d.contents})
 }
 
-// Definitions reads definitions, all pages of them and however many names.
+// Definitions returns all matching definitions. It handles pagination and any number of names.
 func (c *Client) Definitions(ctx context.Context, req fleet.DescribeDefinitionsRequest) (*fleet.DescribeDefinitionsResult, error) {
 	all := &fleet.DescribeDefinitionsResult{Definitions: []fleet.DefinitionView{}}
 	names := req.Names

@@ -11,22 +11,21 @@ import (
 	"fleet/node/fleet"
 )
 
-// ErrorBody is the JSON of an error, as SSM's with additional members.
+// ErrorBody is a JSON error response: SSM's format with additional fields.
 type ErrorBody struct {
-	Type    string      `json:"__type"` // SSM's name, else the kind's
+	Type    string      `json:"__type"` // SSM's error code, or else the name of the kind
 	Message string      `json:"message"`
 	Hint    string      `json:"hint,omitempty"`
 	Kind    fleet.Kind  `json:"kind"`
 	Cause   fleet.Cause `json:"cause,omitempty"`
 }
 
-// BodyOf is what of an error crosses to the caller. What has no kind stays
-// here: its text is for the log.
+// BodyOf converts an error to a response body. Errors without a kind should be logged instead of sent.
 func BodyOf(err *fleet.Error) ErrorBody {
 	return ErrorBody{Type: cmp.Or(err.Code, typeName(err.Kind)), Message: err.Message, Hint: cmp.Or(err.Hint, fleet.HintOf(err)), Kind: err.Kind, Cause: fleet.CauseOf(err)}
 }
 
-// typeName is a kind as the name of an error: "no quorum" is NoQuorum.
+// typeName converts a kind to an error type name, such as "no quorum" to NoQuorum.
 func typeName(k fleet.Kind) string {
 	var name strings.Builder
 	for word := range strings.FieldsSeq(k.String()) {
@@ -35,7 +34,7 @@ func typeName(k fleet.Kind) string {
 	return name.String()
 }
 
-// Err is the error that the body tells of.
+// Err converts the body to an error.
 func (b ErrorBody) Err() *fleet.Error {
 	e := fleet.Errorf(b.Kind, "%s", b.Message).Because(b.Cause)
 	if b.Type != typeName(b.Kind) {
@@ -47,10 +46,10 @@ func (b ErrorBody) Err() *fleet.Error {
 	return e
 }
 
-// longestRetry is the longest that a host can make a client wait.
+// longestRetry caps the Retry-After delay.
 const longestRetry = time.Minute
 
-// retryAfter reads the header of this name: seconds; zero for anything else.
+// retryAfter parses a Retry-After header in seconds. It returns 0 for any other format.
 func retryAfter(header string) time.Duration {
 	seconds, err := strconv.ParseUint(header, 10, 16)
 	if err != nil {
@@ -59,7 +58,7 @@ func retryAfter(header string) time.Duration {
 	return min(time.Duration(seconds)*time.Second, longestRetry)
 }
 
-// ParseError is the error that an answer with this status and body tells of.
+// ParseError converts an HTTP error response to an error.
 func ParseError(status int, body []byte) *fleet.Error {
 	var b ErrorBody
 	if err := json.Unmarshal(body, &b); err == nil && b.Type != "" {

@@ -12,12 +12,12 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// maxEventBatch holds the events of one audit line: 64 hosts with all their labels.
+// maxEventBatch is large enough for the events of one audit line: 64 hosts with all their labels.
 const maxEventBatch = 8 << 20
 
-// EventBatch is one line of the response to ListEvents. One without events is a sign of life.
+// EventBatch is one line of the response to ListEvents. A batch without events is a heartbeat.
 type EventBatch struct {
-	Events  []fleet.Event `json:"Events,omitempty"`  // of one audit line
+	Events  []fleet.Event `json:"Events,omitempty"`  // all from one audit line
 	Missing uint64        `json:"Missing,omitempty"` // audit lines that this voter does not have, or cannot confirm
 	Next    uint64        `json:"Next"`              // the audit line at which the stream continues
 	End     bool          `json:"End,omitempty"`
@@ -30,7 +30,7 @@ var errMissingLines = fleet.Errorf(fleet.Unavailable, "the voter lacks a part of
 type eventGap struct {
 	line     uint64
 	asked    int
-	voters   map[fleet.NodeID]bool // several addresses can lead to one
+	voters   map[fleet.NodeID]bool // keyed by ID, since a voter can have several addresses
 	shortest *EventBatch
 }
 
@@ -55,8 +55,8 @@ func (g *eventGap) add(c *Client, line uint64, b *EventBatch) *EventBatch {
 // that breaks continues on another voter, without a gap or a duplicate. Lines are reported as
 // missing only after other voters were asked.
 func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each func(*EventBatch) error) error {
-	var failed error                              // of each, whatever its kind
-	backoff, lastGood := firstBackoff, time.Now() // elapsed time, not the fleet's
+	var failed error                              // any error from the callback
+	backoff, lastGood := firstBackoff, time.Now() // monotonic time, not fleet time
 	var missing eventGap
 	for {
 		err := c.eventStream(ctx, req, func(b *EventBatch) error {
@@ -111,7 +111,7 @@ func (c *Client) eventStream(ctx context.Context, req fleet.ListEventsRequest, e
 	lines := bufio.NewScanner(res.Body)
 	lines.Buffer(nil, maxEventBatch)
 	for lines.Scan() {
-		quiet.Stop() // a slow consumer is not a silent voter
+		quiet.Stop() // time spent in the callback does not count as idle
 		var b EventBatch
 		if err := json.Unmarshal(lines.Bytes(), &b); err != nil {
 			return fleet.Errorf(fleet.Unavailable, "malformed event: %w", err)

@@ -21,12 +21,12 @@ import (
 	"fleet/node/transport"
 )
 
-// The protocol of guests.
+// Constants of the guest protocol.
 const (
 	GuestPreamble = "fleet-login/1"
 	MaxGuestCall  = 16 << 10
 	MaxGuestReply = 1 << 20
-	GuestTimeout  = 30 * time.Second // for the voter's work
+	GuestTimeout  = 30 * time.Second // time limit for the voter to handle the call
 )
 
 // GuestCall has either Finish, or a Challenge that asks for the providers. It is sent as JSON.
@@ -52,7 +52,7 @@ type Guest struct {
 	id     fleet.ID
 
 	mu        sync.Mutex
-	addresses []string // the one that answered last comes first
+	addresses []string // most recently successful first
 }
 
 // NewGuest returns a guest of a fleet. It uses Addresses, Dial, Now, SeenTrust and KeepTrust of
@@ -73,20 +73,20 @@ func NewGuest(id fleet.ID, opts Options) *Guest {
 // Fleet returns the fleet's ID.
 func (g *Guest) Fleet() fleet.ID { return g.id }
 
-// Addresses returns where the voters may answer.
+// Addresses returns the known voter addresses.
 func (g *Guest) Addresses() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.Clone(g.addresses)
 }
 
-// Providers returns the identity providers that k voters confirm, by name. If discover names one
-// that has OIDC, the voters connect to it, and its offer is complete.
+// Providers returns the identity providers that k voters confirm, sorted by name. If discover
+// names an OIDC provider, the voters contact it to complete its offer.
 func (g *Guest) Providers(ctx context.Context, discover string) (offers []fleet.ProviderOffer, err error) {
 	call := GuestCall{Challenge: []byte(rand.Text()), Discover: discover}
 	err = g.call(ctx, call, func(r *GuestReply) error {
 		if !g.client.Trust().SignedBy(identity.UseProviders, identity.ProvidersStatement(g.id, call.Challenge, r.Body), r.Signatures) {
-			return fleet.Errorf(fleet.Unavailable, "it sent identity providers that the other voters did not sign").WithHint("this voter may be compromised")
+			return fleet.Errorf(fleet.Unavailable, "the voter sent identity providers that the other voters did not sign").WithHint("this voter may be compromised")
 		}
 		return json.Unmarshal(r.Body, &offers)
 	})
@@ -99,7 +99,7 @@ func (g *Guest) FinishLogin(ctx context.Context, req *fleet.FinishLoginRequest) 
 	return result, g.call(ctx, GuestCall{Finish: req}, func(r *GuestReply) error { return json.Unmarshal(r.Body, result) })
 }
 
-// call tries each voter until one answers for good.
+// call tries each voter until one succeeds or returns a permanent error.
 func (g *Guest) call(ctx context.Context, call GuestCall, read func(*GuestReply) error) error {
 	body, err := json.Marshal(call)
 	if err != nil {
@@ -153,7 +153,7 @@ func (g *Guest) prefer(first, last []string) {
 	g.addresses = all
 }
 
-// exchange sends a call, but only to a voter by the newest trust.json that was seen.
+// exchange sends a call, provided that the host is a voter in the newest known trust.json.
 func (g *Guest) exchange(ctx context.Context, addr string, call []byte) (*GuestReply, error) {
 	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -171,7 +171,7 @@ func (g *Guest) exchange(ctx context.Context, addr string, call []byte) (*GuestR
 		return nil, err
 	}
 	if !w.OK {
-		return nil, errors.New("its release has no single sign-on")
+		return nil, errors.New("the host's release does not support single sign-on")
 	}
 	shown, err := wire.ReadFrame(conn, MaxGuestReply)
 	if err != nil {
@@ -183,7 +183,7 @@ func (g *Guest) exchange(ctx context.Context, addr string, call []byte) (*GuestR
 	}
 	g.client.newestTrust(root, g.client.opts.SeenTrust)
 	if t := g.client.newestTrust(root, shown); t == nil || !t.IsVoter(conn.Peer.Node, conn.Peer.Key) {
-		return nil, errors.New("it is not a voter")
+		return nil, errors.New("the host is not a voter")
 	}
 	g.prefer(nil, w.Quorum[:min(len(w.Quorum), maxQuorum)])
 	if err := cmp.Or(conn.SetDeadline(time.Now().Add(GuestTimeout+dialTimeout)), wire.WriteFrame(conn, call)); err != nil {
@@ -193,7 +193,7 @@ func (g *Guest) exchange(ctx context.Context, addr string, call []byte) (*GuestR
 	return reply, wire.ReadMessage(conn, MaxGuestReply, reply)
 }
 
-// Guest returns a guest of the client's fleet that trusts what the client has seen.
+// Guest returns a Guest for the client's fleet, starting from the client's trust.json.
 func (c *Client) Guest() *Guest {
 	c.mu.Lock()
 	defer c.mu.Unlock()

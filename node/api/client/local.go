@@ -25,16 +25,16 @@ import (
 
 const localTimeout = 5 * time.Second
 
-// Local speaks to the agent of this host over its socket; it needs no
-// credential. Anyone whom the socket lets in can read; what looks into the
-// agent, changes how it logs or takes the host out of the fleet is for root.
+// Local calls the local agent over its socket, without a credential. Any user with access to
+// the socket can read the status. Inspecting the agent, changing its log level and leaving the
+// fleet require root.
 type Local struct {
 	socket string
 	http   *http.Client // bounded by localTimeout
 	long   *http.Client // bounded by the context alone
 }
 
-// OpenLocal names the socket; nothing is dialled yet.
+// OpenLocal returns a client for the socket. It does not connect yet.
 func OpenLocal(socket string) *Local {
 	transport := socketTransport(socket)
 	return &Local{
@@ -51,39 +51,38 @@ func socketTransport(socket string) *http.Transport {
 	}
 }
 
-// SetLogLevel changes what the agent logs.
+// SetLogLevel changes the agent's log level.
 func (l *Local) SetLogLevel(ctx context.Context, req fleet.SetLogLevelRequest) (*fleet.LogLevels, error) {
 	var levels fleet.LogLevels
 	return &levels, l.post(ctx, l.http, "SetLogLevel", req, &levels)
 }
 
-// LogLevels are those that count now.
+// LogLevels returns the agent's current log levels.
 func (l *Local) LogLevels(ctx context.Context) (*fleet.LogLevels, error) {
 	var levels fleet.LogLevels
 	return &levels, l.get(ctx, "LogLevels", &levels)
 }
 
-// RuntimeFacts are figures of the agent's process.
+// RuntimeFacts returns runtime statistics of the agent process.
 func (l *Local) RuntimeFacts(ctx context.Context) (*fleet.RuntimeFacts, error) {
 	var f fleet.RuntimeFacts
 	return &f, l.get(ctx, "RuntimeFacts", &f)
 }
 
-// Leave takes this host out of its fleet; it waits for the quorum as long as
-// ctx does.
+// Leave removes this host from its fleet. It waits for a quorum until ctx is done.
 func (l *Local) Leave(ctx context.Context, req fleet.LeaveRequest) (*fleet.LeaveResult, error) {
 	var result fleet.LeaveResult
 	return &result, l.post(ctx, l.long, "Leave", req, &result)
 }
 
-// Appoint has the fleet take an operator whom the root key appoints; it waits for
-// the quorum as long as ctx does.
+// Appoint adds an operator with a request signed by the root key. It waits for a quorum until
+// ctx is done.
 func (l *Local) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (*fleet.CreateOperatorResult, error) {
 	var result fleet.CreateOperatorResult
 	return &result, l.post(ctx, l.long, "AppointOperator", req, &result)
 }
 
-// ConfirmRootKey starts or withdraws this voter's part in replacing a lost root key.
+// ConfirmRootKey gives or withdraws this voter's confirmation for replacing a lost root key.
 func (l *Local) ConfirmRootKey(ctx context.Context, req fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error) {
 	var result fleet.RootKeyConfirmation
 	return &result, l.post(ctx, l.http, "ConfirmRootKey", req, &result)
@@ -100,11 +99,11 @@ func (l *Local) trust(ctx context.Context) []byte {
 	return result.Trust
 }
 
-// maxProfile bounds what is read of a profile.
+// maxProfile limits the size of a profile.
 const maxProfile = 256 << 20
 
-// Profile writes a profile of the agent to w, as net/http/pprof makes them;
-// query is such as "seconds=10" or "debug=2".
+// Profile writes a net/http/pprof profile of the agent to w. query is, for example,
+// "seconds=10" or "debug=2".
 func (l *Local) Profile(ctx context.Context, name, query string, w io.Writer) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+LocalHost+"/debug/pprof/"+url.PathEscape(name)+"?"+query, nil)
 	if err != nil {
@@ -118,7 +117,7 @@ func (l *Local) Profile(ctx context.Context, name, query string, w io.Writer) er
 	if res.StatusCode != http.StatusOK {
 		b, err := bounded.Read(res.Body, maxAnswer)
 		if err != nil {
-			return fmt.Errorf("read response to %s: %w", l.socket, err)
+			return fmt.Errorf("read response from %s: %w", l.socket, err)
 		}
 		return ParseError(res.StatusCode, b)
 	}
@@ -128,25 +127,25 @@ func (l *Local) Profile(ctx context.Context, name, query string, w io.Writer) er
 	return nil
 }
 
-// there reports whether there is a socket, whether it answers or not.
+// socketExists reports whether the socket exists, even if nothing is listening.
 func (l *Local) there() bool {
 	_, err := os.Stat(l.socket)
 	return !errors.Is(err, fs.ErrNotExist) || adminpipe.Exists(l.socket)
 }
 
-// Status is what the host says of itself.
+// Status returns this host's status.
 func (l *Local) Status(ctx context.Context) (*fleet.LocalStatus, error) {
 	var s fleet.LocalStatus
 	return &s, l.get(ctx, ops.LocalStatus.Name, &s)
 }
 
-// Nodes is the host's own copy of the fleet's list.
+// Nodes returns this host's local list of fleet members.
 func (l *Local) Nodes(ctx context.Context) (*fleet.LocalNodes, error) {
 	var n fleet.LocalNodes
 	return &n, l.get(ctx, ops.LocalNodes.Name, &n)
 }
 
-// Health asks the agent whether the fleet can decide.
+// Health asks the agent whether the fleet has a quorum.
 func (l *Local) Health(ctx context.Context) (*fleet.Health, error) {
 	var h fleet.Health
 	return &h, l.get(ctx, ops.LocalHealth.Name, &h)
@@ -176,19 +175,19 @@ func (l *Local) do(ctx context.Context, with *http.Client, method, path string, 
 	defer res.Body.Close() //nolint:errcheck // nothing is written
 	b, err := bounded.Read(res.Body, maxAnswer)
 	if err != nil {
-		return fmt.Errorf("read response to %s: %w", l.socket, err)
+		return fmt.Errorf("read response from %s: %w", l.socket, err)
 	}
 	if res.StatusCode != http.StatusOK {
 		return explainOldAgent(strings.TrimPrefix(path, PathPrefix), ParseError(res.StatusCode, b))
 	}
 	if err := json.Unmarshal(b, into); err != nil {
-		return fmt.Errorf("response to %s: %w", l.socket, err)
+		return fmt.Errorf("response from %s: %w", l.socket, err)
 	}
 	return nil
 }
 
-// LocalHost is the only Host that the local socket answers to: a page in a
-// browser that was made to talk to it would name another.
+// LocalHost is the only Host header that the local socket accepts. A request from a web page
+// would carry a different one.
 const LocalHost = "local.fleet"
 
 func (l *Local) dialError(err error) error {

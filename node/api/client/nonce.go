@@ -9,9 +9,9 @@ import (
 
 type requestIDKey struct{}
 
-// WithRequestID makes a change repeatable, also by another process with the same credential.
-// For ProofValid after a change is applied, the same operation with the same ID returns the
-// first answer if its request is identical, and otherwise fails with fleet.Conflict.
+// WithRequestID makes a change idempotent, even across processes with the same credential. For
+// ProofValid after a change is applied, the same operation with the same ID returns the
+// original response if its request is identical, and otherwise fails with fleet.Conflict.
 func WithRequestID(ctx context.Context, id string) context.Context {
 	return context.WithValue(ctx, requestIDKey{}, id)
 }

@@ -7,7 +7,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// A request that needs packing is longer than this.
+// Requests of up to packAbove bytes never need packing.
 const packAbove = entry.MaxTargetNodes * len(`"mi-0123456789abcdef0",`)
 
 // EncodeCommand returns a request as Call signs it. A list of hosts is packed only if it

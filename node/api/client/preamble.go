@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// ProofValid is how long the client's proofs last. It is half of what the
-	// fleet accepts, so that a clock may be wrong by that much either way.
+	// ProofValid is the lifetime of the client's proofs. It is half the maximum that the fleet
+	// accepts, which tolerates that much clock skew in either direction.
 	ProofValid = identity.ProofLifetime / 2
 
 	// MaxPreamble bounds each frame of the preamble.
@@ -25,25 +25,23 @@ const (
 	exporterLabel = "EXPORTER-fleet-api"
 )
 
-// Welcome is the quorum host's only frame before HTTP begins; the operator's
-// only frame is a proof of the operation identity.OperationConnect whose body
-// is the Binding of the connection.
+// Welcome is the only frame that the server sends before HTTP starts. It answers the client's
+// only frame: a proof for identity.OperationConnect over the connection's Binding.
 type Welcome struct {
 	OK      bool       `msgpack:"ok"`
-	Time    int64      `msgpack:"t"` // the fleet's, as the host has it
+	Time    int64      `msgpack:"t"` // fleet time on the host
 	Kind    fleet.Kind `msgpack:"k,omitempty"`
 	Message string     `msgpack:"m,omitempty"`
 	Hint    string     `msgpack:"h,omitempty"`
 
-	// Quorum is where the voters answer, so that the next connection can be
-	// made when this host is gone; at most 5, only with OK.
+	// Quorum lists up to 5 voter addresses for failover. It is set only if OK is true.
 	Quorum []string `msgpack:"q,omitempty"`
 
-	// AskFrom is from how many hosts on a person is asked before a command runs; 0
-	// leaves that to the client.
+	// AskFrom is the number of target hosts at which the client prompts for confirmation; 0 leaves
+	// it to the client.
 	AskFrom int `msgpack:"af,omitempty"`
 
-	// TrustEpoch and TrustVersion are of the trust.json that the host holds.
+	// TrustEpoch and TrustVersion identify the host's trust.json.
 	TrustEpoch   uint32 `msgpack:"te,omitempty"`
 	TrustVersion uint32 `msgpack:"tv,omitempty"`
 
@@ -51,9 +49,8 @@ type Welcome struct {
 	Limited bool `msgpack:"l,omitempty"`
 }
 
-// Binding is what ties a proof to one TLS connection: both ends compute it, a
-// third cannot choose it, so a proof that was seen on one connection counts on
-// no other.
+// Binding returns the channel binding of a TLS connection. Both ends compute it and no third
+// party can choose it, so a proof cannot be replayed on another connection.
 func Binding(state tls.ConnectionState) (fleet.Digest, error) {
 	material, err := state.ExportKeyingMaterial(exporterLabel, nil, 32)
 	if err != nil {
@@ -62,8 +59,7 @@ func Binding(state tls.ConnectionState) (fleet.Digest, error) {
 	return fleet.Sum(material), nil
 }
 
-// greet proves the operator to the host and reads its answer, which says yes
-// if there is no error.
+// greet authenticates the operator and reads the host's Welcome. It returns a rejection as an error.
 func greet(ctx context.Context, conn *transport.Conn, cred identity.Credential, now time.Time) (*Welcome, error) {
 	binding, err := Binding(conn.ConnectionState())
 	if err != nil {
@@ -74,15 +70,15 @@ func greet(ctx context.Context, conn *transport.Conn, cred identity.Credential, 
 			return nil, fmt.Errorf("set deadline: %w", err)
 		}
 	}
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends what waits, which reports it
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // interrupts blocked I/O, which returns the error
 	defer stop()
 	proof := newProof(context.Background(), cred, identity.OperationConnect, binding, now)
 	if err := wire.WriteFrame(conn, proof); err != nil {
-		return nil, fmt.Errorf("greet: %w", err)
+		return nil, fmt.Errorf("authenticate: %w", err)
 	}
 	var w Welcome
 	if err := wire.ReadMessage(conn, MaxPreamble, &w); err != nil {
-		return nil, fmt.Errorf("greet: %w", err)
+		return nil, fmt.Errorf("authenticate: %w", err)
 	}
 	if !w.OK {
 		e := fleet.Errorf(w.Kind, "%s", w.Message)
@@ -92,7 +88,7 @@ func greet(ctx context.Context, conn *transport.Conn, cred identity.Credential, 
 		return nil, e
 	}
 	if !stop() {
-		return nil, ctx.Err() // its deadline is being set
+		return nil, ctx.Err() // the AfterFunc is already expiring the deadline
 	}
 	return &w, conn.SetDeadline(time.Time{})
 }
@@ -105,8 +101,8 @@ func newProof(ctx context.Context, cred identity.Credential, operation string, b
 	})
 }
 
-// unwrapURL removes the method and URL that net/http puts before an error: the
-// URL is a fiction.
+// unwrapURL strips the method and URL that net/http adds to an error, because the URL is only
+// a placeholder.
 func unwrapURL(err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		return u.Err

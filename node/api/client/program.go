@@ -17,8 +17,8 @@ import (
 // UploadTime is the timeout for uploading a binary to one voter and copying it to a second.
 func UploadTime(size int64) time.Duration { return 10*time.Minute + 2*fleet.BinaryTime(size) }
 
-// PutProgram brings a program to the quorum, unless the quorum host that answers
-// has it. open gives its bytes from the beginning, each time that they are sent.
+// PutProgram uploads a binary, unless the connected quorum member already has it. open is
+// called for each attempt, and must return the binary from its start.
 func (c *Client) PutProgram(ctx context.Context, d fleet.Digest, size int64, open func() (io.ReadCloser, error)) error {
 	var there fleet.DescribeProgramResult
 	if err := ops.DescribeProgram.Call(ctx, c, fleet.DescribeProgramRequest{Digest: d.String()}, &there); err != nil || there.Here {

@@ -12,14 +12,13 @@ import (
 	"fleet/node/fleet"
 )
 
-// DefaultPort is a host's port unless another is said.
+// DefaultPort is the port used if none is specified.
 const DefaultPort = 7790
 
 const lookupTimeout = 5 * time.Second
 
-// Resolve turns what a person calls a host into addresses of its port: an IP
-// address or a DNS name, with or without a port. What is stored are the
-// addresses: a name that moves must not move whom a credential trusts.
+// Resolve converts an IP address or DNS name, with an optional port, to IP:PORT addresses.
+// Credentials store these addresses, so that a DNS change cannot redirect them.
 func Resolve(ctx context.Context, text string) ([]string, error) {
 	host, port := text, strconv.Itoa(DefaultPort)
 	if h, p, err := net.SplitHostPort(text); err == nil {
@@ -55,8 +54,8 @@ func Resolve(ctx context.Context, text string) ([]string, error) {
 	return all, nil
 }
 
-// LocalAddress is the address of this host on the route to target
-// ("host:port"): what target would see. Nothing is sent.
+// LocalAddress returns this host's source address on the route to target ("host:port"). It
+// sends no packets.
 func LocalAddress(ctx context.Context, target string) (netip.Addr, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "udp", target)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// SecretKey is the key that secrets are sealed to, once enough voters vouch for it:
-// the host that was asked could else hand out one of its own.
+// SecretKey returns the public key for encrypting secrets. It verifies that enough voters
+// signed the key, so that a single host cannot substitute its own.
 func (c *Client) SecretKey(ctx context.Context) (*identity.SecretKey, error) {
 	var key fleet.DescribeSecretKeyResult
 	if err := ops.DescribeSecretKey.Call(ctx, c, fleet.DescribeSecretKeyRequest{}, &key); err != nil {
@@ -32,7 +32,7 @@ func (c *Client) SecretKey(ctx context.Context) (*identity.SecretKey, error) {
 	return &signed.SecretKey, nil
 }
 
-// Secrets reads parameters in clear; each name may have a selector.
+// Secrets returns decrypted parameter values. Each name may have a selector.
 func (c *Client) Secrets(ctx context.Context, names []string) ([]string, error) {
 	var all []string
 	for part := range slices.Chunk(names, fleet.MaxNames) {

@@ -18,23 +18,23 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// What a program says to the local socket to be passed on to a quorum host.
+// The operation and Upgrade protocol with which a client asks the local agent for a tunnel to
+// a quorum member.
 const (
 	SpliceName     = "Splice"
 	SpliceProtocol = "fleet-splice"
 )
 
-// throughAgent stands among a client's addresses for the way through the agent
-// of this host, and in its errors for what that said.
+// throughAgent is the pseudo-address of the route through the local agent. It also appears in
+// error messages.
 const throughAgent = "through this host's agent"
 
-// directFirst is how long only the addresses of the credential are tried: where
-// a firewall drops what goes there, nobody should wait for it to say so.
+// directFirst is the head start that the credential's addresses get over the local agent. It
+// is short because a firewall may silently drop direct connections.
 const directFirst = time.Second
 
-// Splice opens a connection to the port of a quorum host that the agent
-// chooses. The agent passes bytes on and takes no part: the caller has to
-// check whom it speaks with.
+// Splice opens a tunnel to a quorum member that the agent chooses. The agent only forwards
+// bytes, so the caller must authenticate the peer.
 func (l *Local) Splice(ctx context.Context) (_ net.Conn, err error) {
 	conn, err := adminpipe.Dial(ctx, l.socket)
 	if err != nil {
@@ -42,7 +42,7 @@ func (l *Local) Splice(ctx context.Context) (_ net.Conn, err error) {
 	}
 	defer func() {
 		if err != nil {
-			_ = conn.Close() // the other error is the one that matters
+			_ = conn.Close() // report the earlier error instead
 		}
 	}()
 	upgraded, err := upgrade(ctx, conn, SpliceName, LocalHost, nil)
@@ -58,9 +58,8 @@ func (l *Local) Splice(ctx context.Context) (_ net.Conn, err error) {
 	return upgraded, err
 }
 
-// Reach opens a connection to the port of a host through the quorum host that
-// answered last. That passes bytes on and takes no part: the caller has to check
-// whom it speaks with.
+// Reach opens a tunnel to a host through the current quorum member, which only forwards bytes.
+// The caller must authenticate the peer.
 func (c *Client) Reach(ctx context.Context, node fleet.NodeID) (net.Conn, error) {
 	body, err := encode(fleet.StartSessionRequest{InstanceId: string(node)})
 	if err != nil {
@@ -72,23 +71,23 @@ func (c *Client) Reach(ctx context.Context, node fleet.NodeID) (net.Conn, error)
 	}
 	upgraded, err := upgrade(ctx, conn, ops.StartSession.Name, "fleet", body)
 	if err != nil {
-		_ = conn.Close() // the other error is the one that matters
+		_ = conn.Close() // report the earlier error instead
 		return nil, err
 	}
 	return upgraded, nil
 }
 
-// upgrade asks for an operation that is answered by a connection: this one, from
-// then on. An answer that is none is an error of its kind.
+// upgrade sends an HTTP Upgrade request and returns the upgraded connection. It converts any
+// other response to an error.
 func upgrade(ctx context.Context, conn net.Conn, operation, host string, body []byte) (net.Conn, error) {
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends what waits, which reports it
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // interrupts blocked I/O, which returns the error
 	defer stop()
 	if _, err := fmt.Fprintf(conn, "POST %s%s HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: %s\r\nContent-Length: %d\r\n\r\n%s",
 		PathPrefix, operation, host, SpliceProtocol, len(body), body); err != nil {
 		return nil, err
 	}
 	r := bufio.NewReader(conn)
-	res, err := http.ReadResponse(r, nil) //nolint:bodyclose // the body is the connection, which goes on or is closed by the caller
+	res, err := http.ReadResponse(r, nil) //nolint:bodyclose // the body is the connection, which the caller owns
 	if err != nil {
 		return nil, err
 	}
@@ -100,12 +99,12 @@ func upgrade(ctx context.Context, conn net.Conn, operation, host string, body []
 		return nil, ParseError(res.StatusCode, b)
 	}
 	if !stop() {
-		return nil, ctx.Err() // the deadline is being set
+		return nil, ctx.Err() // the AfterFunc is already expiring the deadline
 	}
 	return readerConn{conn, r}, nil
 }
 
-// readerConn is a connection of which some bytes were read already.
+// readerConn is a connection that reads through a buffer, which may already hold data.
 type readerConn struct {
 	net.Conn
 	r *bufio.Reader
@@ -113,7 +112,7 @@ type readerConn struct {
 
 func (c readerConn) Read(b []byte) (int, error) { return c.r.Read(b) }
 
-// dialer opens the plain connection to one of a client's addresses.
+// dialer returns the function that opens the underlying connection to addr.
 func (c *Client) dialer(addr string) transport.DialFunc {
 	if addr != throughAgent {
 		return c.opts.Dial
@@ -127,12 +126,12 @@ func (c *Client) dialer(addr string) transport.DialFunc {
 	}
 }
 
-// agentError is what the agent of this host says about passing a connection on.
+// agentError is an error from the local agent while opening a tunnel.
 type agentError struct{ error }
 
 func (e agentError) Unwrap() error { return e.error }
 
-// reached is a connection, or why there is none.
+// dialResult holds either a connection or the failure for each address.
 type reached struct {
 	conn     *transport.Conn
 	addr     string
@@ -140,9 +139,9 @@ type reached struct {
 	failures []dialFailure
 }
 
-// dialBoth tries the addresses and, when they have all failed or had a second,
-// the agent of this host as well. The first to succeed counts; so does a quorum
-// host's word that the operator may not enter.
+// dialBoth dials the addresses, and also the local agent once they have all failed or
+// directFirst has elapsed. It returns on the first success, or when a quorum member rejects
+// the operator.
 func (c *Client) dialBoth(ctx context.Context, addresses []string) reached {
 	ctx, cancel := context.WithCancel(ctx)
 	answers := make(chan reached, 2)
@@ -155,7 +154,7 @@ func (c *Client) dialBoth(ctx context.Context, addresses []string) reached {
 		cancel()
 		for range open {
 			if late := <-answers; late.conn != nil {
-				_ = late.conn.Close() // nobody asked anything over it
+				_ = late.conn.Close() // lost the race; no request was sent
 			}
 		}
 	}()

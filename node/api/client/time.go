@@ -10,14 +10,15 @@ import (
 	"fleet/node/fleet"
 )
 
-// This file is for a fleet whose time is ahead of the clocks, since a voter's was
-// once. What is signed for it ends later than this machine's clock would have it,
-// and whoever keeps it back could use it then: so one voter's word is not enough.
+// This file handles fleet time that is ahead of the real clocks, because a voter's clock was
+// once wrong. A proof signed with that time expires later than the local clock would allow, so
+// an attacker could withhold it and use it later. The client therefore requires k voters to
+// confirm the time.
 
-// agreeing is how far apart the voters' answers may lie.
+// maxTimeSpread is the largest difference at which voters' times still agree.
 const agreeing = time.Minute
 
-// hear notes what a voter says of the fleet's time.
+// recordTime records the fleet time that a voter reported.
 func (c *Client) hear(voter fleet.NodeID, said int64) {
 	ahead := time.Unix(0, said).Sub(c.opts.Now().Round(0))
 	c.mu.Lock()
@@ -28,16 +29,15 @@ func (c *Client) hear(voter fleet.NodeID, said int64) {
 	c.ahead[voter] = ahead
 }
 
-// Time is the fleet's time by the word of the voter that answers: what is waited for
-// goes by it, and nothing is signed for it.
+// Time returns the fleet time according to the connected voter. Use it for waiting, never for signing.
 func (c *Client) Time() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.opts.Now().Add(c.ahead[c.node])
 }
 
-// FleetTime is the time by which the fleet judges what is signed now: this
-// machine's clock, unless so many voters as sign a ticket say that it is later.
+// FleetTime returns the time to sign requests with: the local clock, unless k voters confirm
+// that fleet time is later.
 func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 	now := c.opts.Now()
 	c.mu.Lock()
@@ -50,7 +50,8 @@ func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 		return now.Add(ahead), nil
 	}
 	if c.opts.Agent != nil {
-		// The agent of this machine has asked them. Whoever it obeys sets the clock too.
+		// The local agent has already confirmed the time with the voters. Anyone who controls the
+		// agent could also set the local clock.
 		if s, err := c.opts.Agent.Status(ctx); err == nil && s.FleetId == c.cred.Fleet && s.FleetTime > 0 {
 			return time.Unix(0, s.FleetTime.Nanos()), nil
 		}
@@ -63,7 +64,7 @@ func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 	for _, addr := range slices.Compact(addresses) {
 		asked.Go(func() {
 			if conn, _, err := c.dialOne(ctx, addr); err == nil {
-				_ = conn.Close() // it has said what time it is
+				_ = conn.Close() // dialOne has recorded the voter's time
 			}
 		})
 	}
@@ -76,8 +77,8 @@ func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 		WithHint("compare the clocks (date -u); if they are correct, run the command on a host in the fleet, or on a machine that can reach two voters")
 }
 
-// agreed is how far the fleet's time is ahead by the word of k voters: the earlier
-// of those that agree, so that nothing lasts longer than it must.
+// agreedOffset returns how far fleet time is ahead according to k voters. It uses the earliest
+// of the agreeing times, to keep proof lifetimes short.
 func (c *Client) agreed() (time.Duration, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

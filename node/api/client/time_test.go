@@ -8,8 +8,7 @@ import (
 	"fleet/node/identity"
 )
 
-// TestFleetTimeNeedsKVoters has voters say how far the fleet's time is ahead: one
-// of three alone is not believed.
+// One voter out of three is not enough to confirm that fleet time is ahead.
 func TestFleetTimeNeedsKVoters(t *testing.T) {
 	trust := &identity.Trust{K: 2, Voters: []identity.TrustVoter{{Node: "a"}, {Node: "b"}, {Node: "c"}}}
 	for name, test := range map[string]struct {
@@ -21,7 +20,7 @@ func TestFleetTimeNeedsKVoters(t *testing.T) {
 		"two that agree":            {map[fleet.NodeID]time.Duration{"a": time.Hour, "b": time.Hour - time.Second}, time.Hour - time.Second, true},
 		"two that do not":           {said: map[fleet.NodeID]time.Duration{"a": time.Hour, "b": 0}},
 		"one lies":                  {map[fleet.NodeID]time.Duration{"a": 24 * time.Hour, "b": 0, "c": time.Second}, 0, true},
-		"one that votes no more":    {said: map[fleet.NodeID]time.Duration{"a": time.Hour, "x": time.Hour}},
+		"a former voter":            {said: map[fleet.NodeID]time.Duration{"a": time.Hour, "x": time.Hour}},
 		"the latest two that agree": {map[fleet.NodeID]time.Duration{"a": time.Hour, "b": time.Hour, "c": time.Hour - 2*time.Second}, time.Hour, true},
 	} {
 		c := &Client{trust: trust, ahead: test.said}

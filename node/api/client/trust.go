@@ -20,12 +20,12 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// This file is how an operator's machine tells a voter from a host that was one: a
-// certificate of the quorum lasts 400 days, trust.json says who counts now. The
-// root key signed it, so it may come from any host; the newest that was seen is
-// kept, so that a stolen host that is of the quorum no more cannot show an older.
+// This file lets the client distinguish current voters from former ones. A quorum certificate
+// is valid for 400 days, so only trust.json shows who is a voter now. It is signed by the root
+// key, so any host may supply it. The client keeps the newest version, so that a stolen former
+// voter cannot present an older one.
 
-// noVoter is that a host which shows a quorum certificate does not vote.
+// notVoterError means that a host presented a quorum certificate but is not a voter.
 type noVoter struct{ error }
 
 func (e noVoter) Unwrap() error { return e.error }
@@ -41,14 +41,14 @@ func firstRootKey(conn *transport.Conn) (fleet.PublicKey, error) {
 func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 	root, err := firstRootKey(to)
 	if err != nil || c.opts.KeepTrust == nil {
-		return // judge reports the error
+		return // verifyVoter reports the error
 	}
 	c.newestTrust(root, c.opts.SeenTrust)
 	t := c.newestTrust(root, c.opts.Agent.trust(ctx))
 	if t == nil || t.Epoch <= 1 || t.IsVoter(to.Peer.Node, to.Peer.Key) || addr == throughAgent {
 		return
 	}
-	// Whether or not this succeeds, judge keeps requests away from such a voter.
+	// Even if this fails, verifyVoter keeps requests away from such a voter.
 	if conn, err := transport.DialJoin(ctx, c.opts.Dial, addr, fleet.Sum(root[:]), c.opts.Now); err == nil {
 		hello := struct { // as package enrol reads it
 			Version int    `msgpack:"v"`
@@ -61,8 +61,8 @@ func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 	}
 }
 
-// judge refuses a host that is no voter by the newest trust.json that was seen,
-// after it had the chance to show a newer one.
+// verifyVoter rejects a host that is not a voter in the newest known trust.json, after letting
+// it present a newer version.
 func (c *Client) judge(ctx context.Context, conn *transport.Conn, w *Welcome) error {
 	if c.opts.KeepTrust == nil {
 		return nil
@@ -77,7 +77,7 @@ func (c *Client) judge(ctx context.Context, conn *transport.Conn, w *Welcome) er
 			conn.Peer.Node, newest.Version).
 			WithHint("no request was sent to it. Use a current voter with --connect IP:PORT")}
 	}
-	// A new voter is in none that was seen before it became one.
+	// A newly added voter is missing from older versions of trust.json.
 	if newest == nil || w.TrustEpoch > newest.Epoch || w.TrustEpoch == newest.Epoch && w.TrustVersion > newest.Version ||
 		!newest.IsVoter(conn.Peer.Node, conn.Peer.Key) {
 		shown, err := askTrust(ctx, conn)
@@ -98,15 +98,15 @@ func (c *Client) judge(ctx context.Context, conn *transport.Conn, w *Welcome) er
 	return nil
 }
 
-// Trust is the newest trust.json that was seen; nil without Options.KeepTrust.
+// Trust returns the newest known trust.json, or nil if Options.KeepTrust is not set.
 func (c *Client) Trust() *identity.Trust {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.trust
 }
 
-// newestTrust is the newest trust.json that was seen, shown included. What the root
-// key did not sign counts as none.
+// newestTrust adopts presented if it is newer and signed by the root key, and returns the
+// newest known trust.json.
 func (c *Client) newestTrust(root fleet.PublicKey, shown []byte) *identity.Trust {
 	t, err := identity.ParseTrust(shown, root)
 	c.mu.Lock()
@@ -121,15 +121,14 @@ func (c *Client) newestTrust(root fleet.PublicKey, shown []byte) *identity.Trust
 	return t
 }
 
-// askTrust asks a host for its trust.json, over a connection on which nothing was
-// asked yet and which can be used afterwards.
+// fetchTrust requests a host's trust.json over an unused connection, which remains usable afterward.
 func askTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := conn.SetDeadline(deadline); err != nil {
 			return nil, fmt.Errorf("set deadline: %w", err)
 		}
 	}
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends what waits, which reports it
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // interrupts blocked I/O, which returns the error
 	defer stop()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://fleet"+PathPrefix+ops.GetTrust.Name, bytes.NewReader([]byte("{}")))
 	if err != nil {
@@ -154,7 +153,7 @@ func askTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 		return nil, fleet.Errorf(fleet.Unavailable, "the host closed the connection after sending trust.json")
 	}
 	if !stop() {
-		return nil, ctx.Err() // the deadline is being set
+		return nil, ctx.Err() // the AfterFunc is already expiring the deadline
 	}
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("set deadline: %w", err)

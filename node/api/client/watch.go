@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// silence is how long a stream may say nothing: three missed heartbeats.
+	// streamIdleTimeout ends a stream after three missed heartbeats.
 	silence      = 16 * time.Second
 	maxEventLine = 1 << 20
 )
@@ -31,13 +31,13 @@ const (
 	EventError = "error" // an ErrorBody; the stream ends
 )
 
-// Watch calls f with each event of a command until the command has ended, f
-// fails or ctx is done. A stream that breaks is opened again, at another host;
-// f sees each final state once. f runs on the caller's goroutine.
+// Watch calls f with each event of a command until the command has ended, f fails or ctx is
+// done. If the stream breaks, Watch reconnects to another host; f still sees each final state
+// once. f runs on the caller's goroutine.
 func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f func(fleet.WatchEvent) error) error {
 	seen := map[fleet.NodeID]fleet.InvocationEvent{}
-	places := map[fleet.NodeID]fleet.OutputPlace{} // up to which f was given live output
-	var failed error                               // of f, whatever its kind: it ends the watch
+	places := map[fleet.NodeID]fleet.OutputPlace{} // how much live output f has received, by host
+	var failed error                               // any error from f ends the watch
 	tell := func(e fleet.WatchEvent) error {
 		failed = f(e)
 		return failed
@@ -56,13 +56,13 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 			seen[e.Invocation.InstanceId] = fleet.InvocationEvent{Final: e.Invocation.Final,
 				StatusDetails: e.Invocation.StatusDetails}
 			if e.Invocation.Final {
-				places[e.Invocation.InstanceId] = fleet.OutputPlace{InstanceId: e.Invocation.InstanceId, Step: math.MaxUint32} // there is no more
+				places[e.Invocation.InstanceId] = fleet.OutputPlace{InstanceId: e.Invocation.InstanceId, Step: math.MaxUint32} // marks the output as complete
 			}
 		}
 		return tell(e)
 	}
 	backoff := firstBackoff
-	lastGood := time.Now() // elapsed time, not the fleet's
+	lastGood := time.Now() // monotonic time, not fleet time
 	for {
 		if req.Live != nil {
 			live := *req.Live
@@ -100,8 +100,8 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 	}
 }
 
-// stream reads one stream to its end. A nil error means that the command
-// ended; events counts what came.
+// stream reads one stream to its end and returns the number of events. A nil error means that
+// the command ended.
 func (c *Client) stream(ctx context.Context, body []byte, f func(fleet.WatchEvent) error) (events int, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -122,9 +122,8 @@ func (c *Client) stream(ctx context.Context, body []byte, f func(fleet.WatchEven
 	return events, c.streamError(ctx, fleet.Errorf(fleet.Unavailable, "the stream ended early"))
 }
 
-// readEvents calls f with the events of a stream, and alive at each sign of
-// life, until the command ended (done), the stream did, or there is an error
-// that reading on would not mend.
+// readEvents calls f for each event and alive for each line, until the command ends (done),
+// the stream ends, or an unrecoverable error occurs.
 func readEvents(r io.Reader, alive func(), f func(fleet.WatchEvent) error) (events int, done bool, err error) {
 	lines := bufio.NewScanner(r)
 	lines.Buffer(make([]byte, 0, 16<<10), maxEventLine)
@@ -157,7 +156,7 @@ func readEvents(r io.Reader, alive func(), f func(fleet.WatchEvent) error) (even
 	return events, false, nil
 }
 
-// streamError prefers the reason for which the stream was cut.
+// streamError returns the context's cancellation cause if there is one, or else err.
 func (c *Client) streamError(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
@@ -183,14 +182,14 @@ func handleEvent(name string, data []byte, f func(fleet.WatchEvent) error) (done
 		}
 		return e.Command != nil && e.Command.Ended, nil
 	}
-	return false, nil // a later release may send more
+	return false, nil // ignore event types from newer releases
 }
 
-// TotalHeader of GetCommandOutput is how many bytes the step wrote, of which
-// fewer may be kept.
+// TotalHeader, in a GetCommandOutput response, is the number of bytes that the step wrote.
+// Fewer may have been stored.
 const TotalHeader = "Fleet-Total"
 
-// Output is what was kept of one stream; Total is how many bytes were written.
+// Output is the stored part of one stream. Total is the number of bytes that the step wrote.
 type Output struct {
 	io.ReadCloser
 	Total uint64
@@ -216,7 +215,7 @@ func (c *Client) Output(ctx context.Context, req fleet.GetCommandOutputRequest) 
 	return out, nil
 }
 
-// Recording opens what was recorded of a session, as it was sealed. The caller closes it.
+// Recording streams a session's encrypted recording. The caller must close it.
 func (c *Client) Recording(ctx context.Context, id fleet.CommandID) (io.ReadCloser, error) {
 	body, err := encode(fleet.ReplaySessionRequest{CommandId: string(id)})
 	if err != nil {
