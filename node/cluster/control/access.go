@@ -80,9 +80,9 @@ func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error 
 	return policy.Of(by).Check(r)
 }
 
-// checkSecrets denies a role holder's command if a host would open a secret outside their
-// paths for it. Apply does not read documents, so it cannot see a mark that appears only
-// after values are unescaped or joined.
+// checkSecrets denies a role holder's command if it would make a host decrypt a secret outside
+// their paths. Apply does not read documents, so it cannot see a secret reference that appears
+// only after values are unescaped or joined.
 func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document, proof []byte) error {
 	by, err := c.signer(proof)
 	if err != nil || !by.Limited() {

@@ -26,7 +26,7 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 		return withField(err)
 	}
 	if active := store.Rollouts(item.Name).Active; active != nil && item.Next()-active.Version >= entry.KeptVersions {
-		return fleet.Errorf(fleet.TooLarge, "another version would delete version %d, which hosts still keep", active.Version).Because(fleet.VersionInUse).
+		return fleet.Errorf(fleet.TooLarge, "another version would delete version %d, which is still active on hosts", active.Version).Because(fleet.VersionInUse).
 			WithHint("remove the association, and put it again")
 	}
 	if err := checkHandover(store.View, item, a, owner); err != nil {

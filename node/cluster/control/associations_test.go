@@ -59,7 +59,7 @@ func TestAssociationIsCheckedAtPut(t *testing.T) {
 	testcheck.Error(t, checkCount(txn.View, definition.Of(fleet.AssociationType), []entry.DefineItemV1{{Name: "web-new"}}), fleet.TooLarge, "500 associations")
 	testcheck.NoError(t, checkCount(txn.View, definition.Of(fleet.AssociationType), []entry.DefineItemV1{{Name: "web-0"}}))
 	testcheck.NoError(t, put(entry.DefineItemV1{Name: "web-0", Expect: entry.KeptVersions - 1}, asIs, full))
-	testcheck.Error(t, put(entry.DefineItemV1{Name: "web-0", Expect: entry.KeptVersions}, asIs, full), fleet.TooLarge, "hosts still keep")
+	testcheck.Error(t, put(entry.DefineItemV1{Name: "web-0", Expect: entry.KeptVersions}, asIs, full), fleet.TooLarge, "still active on hosts")
 }
 
 func TestNewOwnerAddsNoHosts(t *testing.T) {

@@ -33,15 +33,15 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 		}
 	}
 	e := &entry.ScheduleBackup{Authority: c.authority(body, proof)}
-	if !req.Remove { // Apply looks at the form only
+	if !req.Remove { // Apply checks only the syntax
 		if _, _, err := backup.ParseSchedule(&fleet.BackupSchedule{
 			Schedule: req.Schedule, Timezone: req.Timezone, Recipients: req.Recipients, Modified: e.Stamp,
 		}); err != nil {
 			return nil, err
 		}
 	}
-	// Each decision makes a backup at once, and the oldest goes for it: one that changes
-	// nothing must not.
+	// Each committed change triggers an immediate backup, which evicts the oldest one, so skip
+	// requests that change nothing.
 	store, err := c.Read(ctx, false)
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package control
 
-// A host can run commands over its own outbound connections, with any clock. A voter cannot.
+// This file checks voter candidates. Unlike an ordinary host, a voter must accept inbound
+// connections and have an accurate clock.
 
 import (
 	"cmp"
@@ -27,7 +28,7 @@ func (c *Control) probe(ctx context.Context, n *fleet.Node) (time.Duration, erro
 	if err == nil {
 		return offset, nil
 	}
-	c.cfg.Logger.Warn("cannot connect to a candidate", "peer", n.ID, "err", err)
+	c.cfg.Logger.Warn("cannot connect to a voter candidate", "peer", n.ID, "err", err)
 	return 0, portClosed(c.cfg.FSM.Store().NodeName(c.cfg.Self), n)
 }
 
@@ -52,20 +53,20 @@ func (c *Control) requireOpenPorts(ctx context.Context, next *identity.Trust) er
 	return cmp.Or(failures...)
 }
 
-// probeBack returns an error if a host reports that it cannot connect to this voter's registered
-// address. It may still know another one.
+// probeBack returns an error if a host reports that it cannot connect to this voter's
+// registered address. The host may still reach it at another address.
 func (c *Control) probeBack(ctx context.Context, id fleet.NodeID) error {
 	store := c.cfg.FSM.Store()
 	self := store.Node(c.cfg.Self)
 	resp, err := rpc.MethodDialBack.Call(ctx, c.cfg.RPC, rpc.Agent(id), &rpc.Empty{})
 	if err != nil || resp.TCP || self == nil {
-		return nil // an older release cannot tell
+		return nil // older releases do not support this probe
 	}
 	return portClosed(store.NodeName(id), self)
 }
 
-// awaitCandidate waits until a host has copied the log. If that takes long, it checks whether
-// it can: a new store first connects to the voters.
+// awaitCandidate waits until a host has replicated the log. If that is slow, it checks that
+// the host can connect back, because a host with a new store first contacts the voters.
 func (c *Control) awaitCandidate(ctx context.Context, id fleet.NodeID) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -18,7 +18,7 @@ func clocksDisagree(err error) bool {
 	return ok && e.Code == fleet.WarnClocksDisagree
 }
 
-// mayStamp returns an error unless this leader's clock may date an entry.
+// mayStamp returns an error unless this leader's clock can be trusted to timestamp the entry.
 func (c *Control) mayStamp(body entry.Body) error {
 	err := c.cfg.Clock()
 	if _, changesQuorum := body.(*entry.Trust); err == nil || !changesQuorum {
@@ -27,10 +27,10 @@ func (c *Control) mayStamp(body entry.Body) error {
 	if clocksDisagree(err) {
 		return nil
 	}
-	return fleet.Errorf(fleet.NotLeader, "%w", err) // route retries, after a comparison or an election
+	return fleet.Errorf(fleet.NotLeader, "%w", err) // route retries after the next clock comparison or election
 }
 
-// decideFor decides a request that a client sent to a voter. If it seems expired while the
+// executeFor executes a request that a client sent to a voter. If it seems expired while the
 // leader's clock is in doubt, the error blames that clock and not the client's.
 func (c *Control) decideFor(ctx context.Context, voter fleet.NodeID, operation string, body, proof []byte) ([]byte, error) {
 	answer, err := c.decide(ctx, operation, body, proof)

@@ -9,8 +9,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// commit puts an entry into the log and gives what the state machine answered
-// when it was committed. It is the one place at which control proposes.
+// commit appends an entry to the log, waits until it is committed, and returns the state
+// machine's result. All proposals in this package go through it.
 func (c *Control) commit(ctx context.Context, _ entry.Body, log []byte) (raftfsm.Answer, error) {
 	return c.cfg.Quorum.Propose(ctx, log)
 }

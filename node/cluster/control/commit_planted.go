@@ -9,7 +9,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// A planted bug: whoever asked is answered while the entry is on its way.
+// This version of commit is for mutation testing: it responds before the entry is committed.
 func (c *Control) commit(ctx context.Context, body entry.Body, log []byte) (raftfsm.Answer, error) {
 	a := c.cfg.FSM.Try(body)
 	go func() { _, _ = c.cfg.Quorum.Propose(context.WithoutCancel(ctx), log) }()

@@ -1,13 +1,14 @@
-// Package control is the only writer of decided truth. Every change, from
-// whichever door it comes, passes Mutate: it is decoded strictly, its proof
-// and its operator's rights are checked, the leader stamps it and proposes it
-// as a log entry that carries the request exactly as it was signed. Apply
-// checks the proof again on every voter, so what control adds is not trust but
-// manners: a refusal before the log, answers for a person, and the way to the
-// leader from any host of the quorum.
+// Package control is the only writer of the replicated state. Every change, from any endpoint,
+// goes through Mutate, which decodes it strictly and checks its proof and the operator's
+// permissions. The leader then timestamps it and proposes a log entry with the request exactly
+// as it was signed.
 //
-// Reads pass Read, which says when the local state covers every acknowledged
-// write. No other package proposes operators' requests.
+// Apply verifies the proof again on every voter, so that check does not depend on this
+// package. What control adds is early rejection, readable errors, and forwarding to the leader
+// from any quorum member.
+//
+// Reads go through Read, which waits until the local state includes every acknowledged write.
+// No other package proposes operator requests.
 package control
 
 import (
@@ -41,74 +42,73 @@ const (
 	// leaderWait is how long a request waits for an election to end.
 	leaderWait = 8 * time.Second
 	leaderPoll = 50 * time.Millisecond
-	// hopeAfter is when a request that still waits asks whether enough voters
-	// answer for an election to end at all, and hopeTime how long they have.
+	// quorumProbeDelay is how long a request waits before checking whether enough voters are
+	// reachable to elect a leader. quorumProbeTimeout limits that check.
 	hopeAfter  = 2500 * time.Millisecond
 	hopeTime   = 1500 * time.Millisecond
-	askTimeout = 2 * time.Second // for what another voter only knows
+	askTimeout = 2 * time.Second // for simple status queries to other voters
 )
 
-// Config is what control works with.
+// Config configures a Control.
 type Config struct {
 	Self     fleet.NodeID
 	Quorum   *quorum.Quorum
 	FSM      *raftfsm.FSM
 	RPC      *rpc.Client
-	Presence func() *rpc.PresenceResponse // what this host heard, as it would answer another
+	Presence func() *rpc.PresenceResponse // the heartbeats that this host received, in RPC form
 	Blobs    *blob.Store
-	Spread   func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error // brings a blob of this host to another voter
+	Spread   func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error // copies a local blob to another voter
 	Now      func() time.Time
 	Logger   *slog.Logger
 
 	// Wall is the clock that drives schedules. Now is fleet time.
 	Wall func() time.Time
 
-	// NextSecretKey makes another key that secrets are sealed to.
+	// NextSecretKey creates a new encryption key for secrets.
 	NextSecretKey func(ctx context.Context) (*state.SecretKey, error)
 
-	// Histories has the sealed rows of ended commands.
+	// Histories stores the archived invocations of finished commands.
 	Histories *blob.Store
 
-	// Expires is when this host's quorum certificate ends.
+	// Expires returns when this host's quorum certificate expires.
 	Expires func() time.Time
 
-	// Farewell is called when this host leads, is to leave the quorum and another
-	// is about to lead: the hosts may know no other voter. It must return within
-	// seconds.
+	// Farewell is called before a leader that is leaving the quorum transfers leadership, because
+	// the hosts may know no other voter. It must return within seconds.
 	Farewell func(ctx context.Context)
 
-	// Clock is nil while this host's clock agrees with the other voters'. Stamps
-	// never fall: one entry of a leader whose clock is days ahead would make
-	// every signed request of those days look expired.
+	// Clock returns nil while this host's clock agrees with the other voters'. Log timestamps
+	// never decrease, so one entry from a leader whose clock is days ahead would make all signed
+	// requests look expired for days.
 	Clock func() error
 
 	// Probe opens a new connection to a host's port, and returns how far its clock is ahead.
 	Probe func(context.Context, fleet.NodeID) (time.Duration, error)
 
-	// Level is the newest feature level that this host can be counted on to know.
+	// Level returns the highest feature level that this host is guaranteed to support.
 	Level func() uint32
 
-	// At is nil but in tests.
+	// At is a failpoint hook, set only in tests.
 	At failpoint.Hook
 }
 
-// Control serves the quorum host that it runs on.
+// Control handles reads and writes on one quorum member.
 type Control struct {
 	cfg Config
 
-	membership chan struct{} // holds a token while the quorum changes: one change at a time
+	membership chan struct{} // serializes quorum changes
 	programs   programs
 	raising    raising
 	history    lastHistory
 }
 
-// New makes a control.
+// New returns a Control.
 func New(cfg Config) *Control {
 	return &Control{cfg: cfg, membership: make(chan struct{}, 1), raising: raising{turn: make(chan struct{}, 1)}}
 }
 
-// Names of what hosts, not operators, ask to be decided. They carry signatures of
-// their own or of the root key; no door for operators accepts them.
+// Internal operations, requested by hosts rather than operators. They carry their own
+// signatures or the root key's, and the operator API does not accept them.
 const (
 	opEnrol         = "fleet:Enrol"
 	opChangeAddress = "fleet:ChangeAddress"
@@ -117,9 +117,8 @@ const (
 	opLogin         = "fleet:Login"
 )
 
-// Mutate decides an operator's signed request, here or on the leader, and
-// gives the operation's answer in JSON. A repeated request, that is one with
-// the same proof, gets its first answer again.
+// Mutate commits an operator's signed request, forwarding it to the leader if necessary, and
+// returns the JSON response. A retry with the same proof gets the original response.
 func (c *Control) Mutate(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
 	if err := c.checkForwardable(ctx, operation, body); err != nil {
 		return nil, err
@@ -130,8 +129,7 @@ func (c *Control) Mutate(ctx context.Context, operation string, body, proof []by
 	return c.route(ctx, operation, body, proof)
 }
 
-// Forwarded decides what another quorum host forwarded. It is not forwarded
-// again.
+// Forwarded executes a request that another quorum member forwarded. It does not forward it again.
 func (c *Control) Forwarded(ctx context.Context, from identity.Peer, req *rpc.ForwardRequest) (*rpc.ForwardResponse, error) {
 	body, err := c.decideFor(WithSource(ctx, req.Source), from.Node, req.Operation, req.Body, req.Proof)
 	if err != nil {
@@ -140,14 +138,13 @@ func (c *Control) Forwarded(ctx context.Context, from identity.Peer, req *rpc.Fo
 	return &rpc.ForwardResponse{Body: body}, nil
 }
 
-// route decides on the leader: this host, or the one that it knows of. It
-// waits out an election.
+// route executes a request on the leader, waiting for an election if necessary.
 func (c *Control) route(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
 	hope, end := c.hope(ctx)
 	defer end()
 	deadline, cancel := context.WithTimeout(hope, leaderWait)
 	defer cancel()
-	forward := hope // a leader that does not answer is not waited for when there can be no other
+	forward := hope // stop waiting for an unresponsive leader once quorum is lost
 	if operation == ops.ChangeQuorum.Name {
 		forward = ctx
 	}
@@ -172,11 +169,11 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 		case clocksDisagree(err):
 			return nil, fleet.Errorf(fleet.NoQuorum, "%w", err).WithHint("%s", fleet.HintOf(err))
 		case kind == fleet.Denied && errors.As(err, &told) && told.Code == fleet.CodeNotOfQuorum:
-			// The change that this host passes on may be its own end.
+			// The forwarded change may have removed this host from the quorum.
 			return nil, fleet.Errorf(fleet.Unavailable, "this host is no longer a voter").WithHint("connect to another voter")
 		case kind == fleet.NotLeader, kind == fleet.NoQuorum, kind == fleet.Unavailable && operation != ops.ChangeQuorum.Name:
-			// The leader changed or is gone; nothing was decided by this try.
-			// (A change of the quorum asks other hosts, whose silence is an answer.)
+			// The leader changed or is gone, and this attempt committed nothing, so retry. For
+			// ChangeQuorum, Unavailable is final, because it can refer to another host.
 		default:
 			return answer, err
 		}
@@ -186,8 +183,8 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 	}
 }
 
-// hope gives a context that ends when so many voters do not answer that waiting
-// for an election is in vain; its cause says who.
+// cancelOnQuorumLoss returns a context that is canceled if too few voters are reachable to
+// elect a leader. Its cause names the unreachable voters.
 func (c *Control) hope(ctx context.Context) (context.Context, func()) {
 	ctx, give := context.WithCancelCause(ctx)
 	doubt := time.AfterFunc(hopeAfter, func() {
@@ -207,10 +204,10 @@ func (c *Control) hope(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// decide decides on this host, which must lead.
+// execute runs a request on this host, which must be the leader.
 func (c *Control) decide(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
 	if !c.cfg.Quorum.Ready() {
-		return nil, fleet.Errorf(fleet.NotLeader, "%s is not the leader", c.cfg.Self)
+		return nil, fleet.Errorf(fleet.NotLeader, "%s is not the leader", c.cfg.FSM.Store().NodeName(c.cfg.Self))
 	}
 	switch operation {
 	case opEnrol:
@@ -240,7 +237,7 @@ func (c *Control) decide(ctx context.Context, operation string, body, proof []by
 	return mutation(c, ctx, body, proof)
 }
 
-// authenticate refuses what Apply would refuse, before it costs a log entry.
+// authenticate checks the proof and permission as Apply would, to avoid wasting a log entry.
 func (c *Control) authenticate(operation string, body, proof []byte) error {
 	p, err := identity.ParseProof(proof)
 	if err != nil {
@@ -266,10 +263,9 @@ func (c *Control) signer(proof []byte) (*fleet.Operator, error) {
 	return c.cfg.FSM.Store().Principal(p.Operator, p.Key)
 }
 
-// VerifyProof checks everything about a proof except whether it was used
-// before: that one of the operator's keys made it, for this fleet, operation
-// and body, and that it is valid at now, with an error that names the clock
-// when the clocks disagree.
+// VerifyProof checks that a proof was signed by one of the operator's keys, for this fleet,
+// operation and body, and is valid at now. It does not check for replay. If the cause is clock
+// skew, the error says so.
 func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator, operation string, body fleet.Digest, now time.Time) error {
 	var key fleet.PublicKey
 	for _, k := range operator.Keys {
@@ -316,8 +312,8 @@ func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator,
 
 func clock(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
 
-// propose puts an entry that somebody signed into the log and gives what Apply
-// answered. What Apply would refuse is refused here, before it costs an entry.
+// propose commits a signed entry and returns Apply's result. It first does a dry run, so that
+// rejected requests do not use a log entry.
 func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 	c.addSource(ctx, body)
 	log, err := entry.Encode(body)
@@ -331,9 +327,8 @@ func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 		return nil, err
 	}
 	if c.cfg.FSM.Try(body).Err != nil {
-		// A refusal says what is so, "there is no target t", and must cover every
-		// acknowledged write, as any answer: a leader that was paused does not
-		// know yet what another has decided since.
+		// A rejection such as "target not found" is a read, and must reflect every acknowledged write.
+		// A leader that was paused may not know what a newer leader has committed.
 		index, err := c.cfg.Quorum.ReadIndex(ctx)
 		if err != nil {
 			return nil, err
@@ -355,8 +350,8 @@ func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 	return a.Value, a.Err
 }
 
-// Propose puts the leader's own entries into the log (results, mints,
-// expiries): what needs no operator's word.
+// Propose commits the leader's own entries (results, mints, expirations), which need no
+// operator signature.
 func (c *Control) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error) {
 	if err := body.Check(); err != nil {
 		return raftfsm.Answer{}, err
@@ -382,10 +377,10 @@ func (c *Control) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer,
 	return a, err
 }
 
-// points are where the leader stands when it proposes an entry.
+// points are the failpoints before and after an entry is committed.
 type points struct{ before, after failpoint.Point }
 
-// pointsOf says where an entry stands in the life of a command, and of which.
+// pointsOf returns the command that an entry belongs to, and its failpoints.
 func pointsOf(body entry.Body) (fleet.CommandID, points) {
 	switch e := body.(type) {
 	case *entry.SendCommand:
@@ -394,7 +389,7 @@ func pointsOf(body entry.Body) (fleet.CommandID, points) {
 		return "", points{failpoint.Propose, failpoint.Committed}
 	case *entry.Results:
 		for _, row := range e.Rows {
-			if row.State.Final() { // not that a host has accepted it
+			if row.State.Final() { // skip rows that only record acceptance
 				return e.Command, points{failpoint.Decide, failpoint.Decided}
 			}
 		}
@@ -402,8 +397,8 @@ func pointsOf(body entry.Body) (fleet.CommandID, points) {
 	return "", points{}
 }
 
-// Read gives a state that covers every write acknowledged before the call;
-// with stale, whatever this host has.
+// Read returns a state that includes every write acknowledged before the call, or the local
+// state if stale is set.
 func (c *Control) Read(ctx context.Context, stale bool) (*state.Store, error) {
 	if stale {
 		return c.cfg.FSM.Store(), nil
@@ -450,8 +445,8 @@ func (c *Control) readIndex(ctx context.Context) (uint64, error) {
 	return resp.Index, nil
 }
 
-// noQuorum says who answers and who does not, because that is what the reader
-// has to mend. ctx is that of the waiting, which has ended.
+// noQuorum returns an error that names the unreachable voters, so that the operator knows what
+// to fix. ctx is the expired context of the wait for a leader.
 func (c *Control) noQuorum(ctx context.Context, cause error) error {
 	if known, ok := errors.AsType[*fleet.Error](context.Cause(ctx)); ok && known.Kind == fleet.NoQuorum {
 		return known
@@ -469,7 +464,7 @@ func (c *Control) noQuorum(ctx context.Context, cause error) error {
 	return noMajority(voters, reachable, silent)
 }
 
-// answering counts the voters, and names those that do not answer.
+// countVoters counts all and reachable voters, and names the unreachable ones.
 func (c *Control) answering(view QuorumView) (voters, reachable int, silent []string) {
 	store := c.cfg.FSM.Store()
 	for _, s := range view.Servers {
@@ -492,10 +487,10 @@ func noMajority(voters, reachable int, silent []string) error {
 		WithHint("commands and changes require %d running voters that can reach each other: start fleet on %s", voters/2+1, strings.Join(silent, ", "))
 }
 
-// QuorumView is who decides, as this host sees it.
+// QuorumView is this host's view of the quorum.
 type QuorumView struct {
 	Leader  fleet.NodeID // empty when there is none
-	Servers []ServerView // by ID
+	Servers []ServerView // sorted by ID
 	Trust   *identity.Trust
 }
 
@@ -505,11 +500,11 @@ type ServerView struct {
 	Voter     bool
 	Reachable bool
 	Applied   uint64    // last log index that it has applied
-	Expires   time.Time // of its quorum certificate; zero for not known
-	Level     uint32    // the newest feature level that it knows; 0 when it did not answer
+	Expires   time.Time // expiry of its quorum certificate; zero if unknown
+	Level     uint32    // highest feature level it supports; 0 if unreachable
 }
 
-// Quorum asks every host of the quorum how far it is.
+// Quorum fetches the status of every quorum member.
 func (c *Control) Quorum(ctx context.Context) (QuorumView, error) {
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
@@ -584,7 +579,7 @@ func (c *Control) Eligible(context.Context) ([]fleet.NodeID, error) {
 	return ids, nil
 }
 
-// Presence merges what the voters that answer have heard.
+// Presence merges the heartbeats that the reachable voters have received.
 func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 	own := c.cfg.Presence()
 	all := make(map[fleet.NodeID]presence.Seen, len(own.Rows))
@@ -602,7 +597,7 @@ func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 	merge(c.cfg.Self, own)
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
-		c.cfg.Logger.Warn("presence of other voters not asked", "err", err)
+		c.cfg.Logger.Warn("cannot fetch host heartbeats from the other voters", "err", err)
 		return all
 	}
 	for i, a := range askOthers(ctx, c, idsOf(servers), rpc.MethodPresence) {

@@ -13,8 +13,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// define changes definitions of one type. What was signed travels with the
-// contents that it names by digest.
+// define changes definitions of one type. The body holds the signed request and the contents
+// that it references by digest.
 func (c *Control) define(ctx context.Context, t definition.Type, body, proof []byte) ([]byte, error) {
 	var sent fleet.SignedDefine
 	if err := wire.StrictJSON(body, &sent); err != nil {
@@ -81,8 +81,8 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 	return json.Marshal(result)
 }
 
-// documentOf is the content of the document that a request is for, and its
-// version: a built-in one, or one that is defined.
+// documentOf returns the content and version of a request's document, which is either built in
+// or stored.
 func (c *Control) documentOf(req *entry.SendCommandV1) (content []byte, version string, err error) {
 	if content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash); ok {
 		return content, version, nil

@@ -15,29 +15,29 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// A voter stops at an entry that it cannot read. So the leader proposes entries
-// of newer kinds only from the feature level on that every host of the quorum
-// has said it knows, on its own connection; what gossip says counts for
-// nothing. The level is decided by the log and never falls.
+// A voter halts at an entry that it cannot read. So the leader proposes new entry kinds only
+// after every quorum member has reported support for their feature level over its own RPC
+// connection; gossip is not trusted for this. The level is committed to the log and never
+// decreases.
 
 const (
-	// raiseEvery is how often a leader asks whether the level may rise.
+	// raiseEvery is how often the leader checks whether the level can be raised.
 	raiseEvery = 15 * time.Second
 
-	// raiseAgain is for how long an answer that it may not counts.
+	// raiseRetry is how long a failure to raise the level is cached.
 	raiseAgain = 2 * time.Second
 )
 
-// raising is what the last try to raise the level said.
+// raising holds the result of the last attempt to raise the level.
 type raising struct {
-	turn chan struct{} // holds a token while somebody tries
+	turn chan struct{} // serializes attempts
 
-	mu  sync.Mutex // guards what follows
+	mu  sync.Mutex // guards the fields below
 	at  time.Time
 	err error
 }
 
-// requireLevel is nil when a feature level is in force. It raises the level if it can.
+// requireLevel returns nil if a feature level is in effect, raising the level first if possible.
 func (c *Control) requireLevel(ctx context.Context, need uint32) error {
 	if need <= c.cfg.FSM.Store().Features() {
 		return nil
@@ -64,7 +64,8 @@ func (c *Control) requireLevel(ctx context.Context, need uint32) error {
 	return err
 }
 
-// raise raises the level to what all know, which must be need at least.
+// raise raises the level to the highest that all quorum members support. It fails if that is
+// below need.
 func (c *Control) raise(ctx context.Context, need uint32) error {
 	levels, err := c.levels(ctx)
 	if err != nil {
@@ -99,7 +100,7 @@ func (c *Control) raise(ctx context.Context, need uint32) error {
 	if c.cfg.FSM.Store().Features() < need {
 		return a.Err
 	}
-	return nil // by this entry, or by another that came first
+	return nil // raised by this entry or a concurrent one
 }
 
 // checkNoneBehind names the voters that report a level below need.
@@ -145,8 +146,8 @@ func needsRoleLevel(operation string, body []byte) bool {
 	return err == nil && (t.Level > 0 || req.NeedsRoleLevel())
 }
 
-// levels asks every host of the quorum, by trust.json and by Raft, which feature
-// level it knows; 0 where it does not answer.
+// levels returns the feature level supported by each host in trust.json or the Raft
+// configuration, or 0 for an unreachable host.
 func (c *Control) levels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
@@ -172,8 +173,7 @@ func (c *Control) levels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
 	return levels, nil
 }
 
-// RaiseFeatures raises the level whenever it may rise, on a leader, until ctx is
-// done.
+// RaiseFeatures runs on the leader until ctx is done, and raises the level whenever possible.
 func (c *Control) RaiseFeatures(ctx context.Context) {
 	for {
 		if err := c.mayRaise(ctx); err != nil && ctx.Err() == nil {

@@ -11,13 +11,11 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// GossipKeyAge is how long one gossip key is in use before the leader makes
-// another.
+// GossipKeyAge is the age at which the leader rotates the gossip key.
 const GossipKeyAge = 30 * 24 * time.Hour
 
-// rotateGossipKey begins a rotation. The key is drawn here: it grants nothing,
-// and the leader is believed with it as every member is. The leader takes the
-// steps that follow by itself.
+// rotateGossipKey starts a rotation, which the leader then completes automatically. Generating
+// the key here is safe: it grants no permissions, and every member knows it anyway.
 func (c *Control) rotateGossipKey(ctx context.Context, body, proof []byte) ([]byte, error) {
 	if _, err := entry.ParseRotateGossipKey(body); err != nil {
 		return nil, err

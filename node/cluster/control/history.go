@@ -13,16 +13,16 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// lastHistory is the one that was read last: a list of a command's targets comes
-// in pages.
+// lastHistory caches the most recently read archive, because a command's invocations are
+// listed in pages.
 type lastHistory struct {
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	digest fleet.Digest
 	rows   []fleet.Invocation
 }
 
-// History is the rows of a command that are sealed. They are shared and must not
-// be changed.
+// History returns the invocations of an archived command. The slice is shared and must not be
+// modified.
 func (c *Control) History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invocation, error) {
 	c.history.mu.Lock()
 	digest, rows := c.history.digest, c.history.rows
@@ -31,7 +31,7 @@ func (c *Control) History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invo
 		return rows, nil
 	}
 	b, err := c.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory)
-	if err != nil { // it is not here, or is damaged and not here any more
+	if err != nil { // missing, or corrupt and now deleted
 		if err := c.FetchHistory(ctx, cmd); err != nil {
 			return nil, err
 		}
@@ -48,15 +48,14 @@ func (c *Control) History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invo
 	return rows, nil
 }
 
-// ForgetHistory frees what History keeps.
+// ForgetHistory clears the cache of History.
 func (c *Control) ForgetHistory() {
 	c.history.mu.Lock()
 	defer c.history.mu.Unlock()
 	c.history.digest, c.history.rows = fleet.Digest{}, nil
 }
 
-// FetchHistory brings the sealed rows of a command here, from another host of the
-// quorum.
+// FetchHistory copies a command's archive from another quorum member.
 func (c *Control) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
@@ -77,10 +76,10 @@ func (c *Control) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
 		WithHint("start the offline voters; fleet command ls shows how many hosts succeeded, and a backup from that time contains the details")
 }
 
-// WriteState writes a snapshot of a state that covers every write acknowledged
-// before the call, or with stale of what this host has. Rows that are sealed are
-// in it as if they were not: it stands for itself. Those that no host has any
-// more are named by their digest. level is the highest feature level that the reader supports.
+// WriteState writes a snapshot that includes every write acknowledged before the call, or the
+// local state if stale is set. Archived invocations are inlined, so the snapshot is
+// self-contained; an archive that no host has is referenced by its digest. level is the
+// highest feature level that the reader supports.
 func (c *Control) WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error {
 	if _, err := c.Read(ctx, stale); err != nil {
 		return err
@@ -88,7 +87,7 @@ func (c *Control) WriteState(ctx context.Context, stale bool, level uint32, to i
 	return c.cfg.FSM.WriteBackup(to, level, func(cmd *fleet.Command) []fleet.Invocation {
 		rows, err := c.History(ctx, cmd)
 		if err != nil {
-			c.cfg.Logger.Warn("sealed rows are not in the backup", "command", cmd.ID, "err", err)
+			c.cfg.Logger.Warn("cannot include a command's archived results in the backup", "command", cmd.ID, "err", err)
 		}
 		return rows
 	})

@@ -36,7 +36,7 @@ func (c *Control) login(ctx context.Context, body []byte) ([]byte, error) {
 	return nil, err
 }
 
-// checkProvider rejects a provider through which nobody could log in as intended.
+// checkProvider rejects an identity provider whose configuration could not produce working logins.
 func checkProvider(v state.View, content []byte, stamp int64) error {
 	p, err := sso.Parse(content)
 	if err != nil {

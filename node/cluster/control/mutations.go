@@ -15,7 +15,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// mutations is what each signed operation becomes: one row an operation.
+// mutations maps each signed operation to its handler.
 var mutations = map[string]func(c *Control, ctx context.Context, body, proof []byte) ([]byte, error){
 	ops.CreateActivation.Name:       (*Control).createActivation,
 	ops.DeleteActivation.Name:       (*Control).deleteActivation,
@@ -40,25 +40,25 @@ var mutations = map[string]func(c *Control, ctx context.Context, body, proof []b
 	ops.RevokeLease.Name:               (*Control).revokeLease,
 }
 
-// authority stamps a request: all that is not determined by it is decided
-// here, by the proposer, and travels in the entry.
+// authority timestamps a request. The proposer chooses all nondeterministic values and stores
+// them in the entry.
 func (c *Control) authority(body, proof []byte) entry.Authority {
 	return entry.Authority{Stamp: c.cfg.Now().UnixNano(), Request: body, Proof: proof}
 }
 
-// creation is authority for an entry that creates an object.
+// creation is like authority, but also generates an ID for the new object.
 func (c *Control) creation(body, proof []byte) entry.Authority {
 	a := c.authority(body, proof)
 	a.ID = fleet.RandomID()
 	return a
 }
 
-// decideEntry proposes an authority entry and checks the type of the answer.
+// proposeAs proposes an authority entry and returns its result as a T.
 func decideEntry[T any](ctx context.Context, c *Control, body entry.Body) (T, error) {
 	value, err := c.propose(ctx, body)
 	answer, ok := value.(T)
 	if err == nil && !ok {
-		err = fmt.Errorf("apply answered %T, want %T", value, answer)
+		err = fmt.Errorf("apply returned %T, want %T", value, answer)
 	}
 	return answer, err
 }
@@ -74,7 +74,7 @@ func (c *Control) createActivation(ctx context.Context, body, proof []byte) ([]b
 		}
 	}
 	tags := req.Tags
-	if old := c.cfg.FSM.Store().Node(fleet.NodeID(req.Replaces)); old != nil { // whose labels it gives
+	if old := c.cfg.FSM.Store().Node(fleet.NodeID(req.Replaces)); old != nil { // the new host inherits the old host's labels
 		for key, value := range old.Labels {
 			tags = append(tags, entry.Tag{Key: key, Value: value})
 		}
@@ -183,8 +183,8 @@ func (c *Control) cancelCommand(ctx context.Context, body, proof []byte) ([]byte
 	return json.Marshal(ssm.CancelCommandResult{})
 }
 
-// Enrol decides a join request, here or on the leader. It checks what can be
-// checked before the log: Apply checks it all again.
+// Enrol commits a join request through the leader. It validates what it can before proposing;
+// Apply validates everything again.
 func (c *Control) Enrol(ctx context.Context, request []byte) (*fleet.Node, error) {
 	return routeForHost[fleet.Node](ctx, c, opEnrol, request)
 }
@@ -195,7 +195,7 @@ func (c *Control) enrol(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, err
 	}
 	body := &entry.Enrol{Stamp: c.cfg.Now().UnixNano(), Request: request}
-	// A host that asks again gets its row; only what changes something is logged.
+	// A retry gets the existing row; only actual changes are written to the log.
 	if row := c.cfg.FSM.Store().NodeByKey(p.Key); row != nil && row.Address == p.Address {
 		if a := c.cfg.FSM.Try(body); a.Err != nil {
 			return nil, a.Err
@@ -209,7 +209,7 @@ func (c *Control) enrol(ctx context.Context, request []byte) ([]byte, error) {
 			}
 			defer done()
 		} else if p.Name == "" && a.DefaultName == "" {
-			// Its ID would become its name: the host knows a better one.
+			// The name would default to the ID, so make the host supply a better one.
 			return nil, fleet.CodeErrorf(fleet.Invalid, fleet.CodeNoNodeName, "the host has no name, and activation %s has no default name", a.ID).
 				WithHint("specify one with --node-name NAME")
 		}
@@ -224,7 +224,7 @@ func (c *Control) enrol(ctx context.Context, request []byte) ([]byte, error) {
 	return wire.Marshal(node)
 }
 
-// ChangeAddress decides a host's signed word that it answers elsewhere now.
+// ChangeAddress commits a host's signed address change.
 func (c *Control) ChangeAddress(ctx context.Context, change []byte) (*fleet.Node, error) {
 	return routeForHost[fleet.Node](ctx, c, opChangeAddress, change)
 }

@@ -24,7 +24,7 @@ func (c *Control) checkNotification(item *entry.DefineItemV1, content, proof []b
 	return withField(err)
 }
 
-// PermittedNotification is a notification whose owner may do all that it needs.
+// PermittedNotification is a notification whose owner has all the required permissions.
 type PermittedNotification struct {
 	*fleet.Notification
 	Owner   *fleet.Operator

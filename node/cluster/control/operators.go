@@ -17,8 +17,7 @@ func (c *Control) createOperator(ctx context.Context, body, proof []byte) ([]byt
 	return c.decideOperator(ctx, req.May, &entry.CreateOperator{Authority: c.authority(body, proof)})
 }
 
-// Appoint decides on an operator whom the root key appoints, here or on the
-// leader.
+// Appoint commits an operator appointment signed by the root key, through the leader.
 func (c *Control) Appoint(ctx context.Context, body, proof []byte) ([]byte, error) {
 	return c.route(ctx, opAppoint, body, proof)
 }
@@ -44,7 +43,7 @@ func (c *Control) putOperator(ctx context.Context, body, proof []byte) ([]byte, 
 	return c.decideOperator(ctx, req.May, &entry.PutOperator{Authority: c.authority(body, proof)})
 }
 
-// decideOperator proposes what somebody may from now on.
+// proposeOperator proposes an entry that sets an operator's permissions.
 func (c *Control) decideOperator(ctx context.Context, may []string, body entry.Body) ([]byte, error) {
 	if err := checkGrantable(may); err != nil {
 		return nil, err
@@ -53,7 +52,7 @@ func (c *Control) decideOperator(ctx context.Context, may []string, body entry.B
 	if err != nil {
 		return nil, err
 	}
-	c.cfg.Logger.Info("operator's rights decided", "operator", o.Name, "may", o.May, "roles", o.Roles, "by", body.Kind())
+	c.cfg.Logger.Info("operator permissions set", "operator", o.Name, "may", o.May, "roles", o.Roles, "by", body.Kind())
 	return json.Marshal(fleet.CreateOperatorResult{Operator: OperatorView(o)})
 }
 
@@ -65,11 +64,11 @@ func (c *Control) deleteOperator(ctx context.Context, body, proof []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	c.cfg.Logger.Info("operator's rights ended", "operator", name)
+	c.cfg.Logger.Info("operator revoked", "operator", name)
 	return json.Marshal(fleet.DeleteOperatorResult{})
 }
 
-// OperatorView is an operator as the API shows him.
+// OperatorView returns the API representation of an operator.
 func OperatorView(o *fleet.Operator) fleet.OperatorView {
 	v := fleet.OperatorView{
 		Name: o.Name, Keys: []string{}, May: append([]string{}, o.May...), Created: fleet.InstantOf(o.Created), Roles: o.Roles, Service: o.Service(),

@@ -16,8 +16,8 @@ import (
 	"fleet/node/system/blob"
 )
 
-// Detail finds the details of a final invocation: on this host, on another of
-// the quorum, or on the host that ran it. Nil when the invocation has none.
+// Detail returns a finished invocation's details from this host, another quorum member, or the
+// host that ran it. It returns nil if there are none.
 func (c *Control) Detail(ctx context.Context, cmd *fleet.Command, inv *fleet.Invocation) (*runcmd.Detail, error) {
 	if inv.Detail.IsZero() {
 		return nil, nil
@@ -26,7 +26,7 @@ func (c *Control) Detail(ctx context.Context, cmd *fleet.Command, inv *fleet.Inv
 		return nil, fmt.Errorf("invocation %d of a command with %d targets", inv.Index, len(cmd.Targets))
 	}
 	b, err := c.read(ctx, cmd.Targets[inv.Index], inv.Detail)
-	if fleet.KindOf(err) == fleet.Corrupt { // it was on this disk, and is not any more
+	if fleet.KindOf(err) == fleet.Corrupt { // the corrupt local copy was deleted, so fetch a new one
 		b, err = c.read(ctx, cmd.Targets[inv.Index], inv.Detail)
 	}
 	if err != nil {
@@ -47,16 +47,16 @@ func (c *Control) read(ctx context.Context, host fleet.NodeID, d fleet.Digest) (
 	return b, nil
 }
 
-// Blob finds content by its digest: on this host, on another of the quorum, or
-// on the host that made it. What was fetched stays here as long as there is room.
+// Blob opens a blob from this host, another quorum member, or the host that produced it.
+// Fetched blobs are cached while there is space.
 func (c *Control) Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
 	return c.find(ctx, host, d, (*blob.Store).Create)
 }
 
-// creator begins a blob in a store.
+// creator starts writing a blob to a store.
 type creator func(s *blob.Store, limit int64) (*blob.Writer, error)
 
-// ReadOutput asks a host for what a running command has written.
+// ReadOutput fetches the output of a running command from a host.
 func (c *Control) ReadOutput(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 	return rpc.MethodReadOutput.Call(ctx, c.cfg.RPC, rpc.Agent(host), req)
 }
@@ -70,7 +70,7 @@ func (c *Control) find(ctx context.Context, host fleet.NodeID, d fleet.Digest, c
 		return nil, err
 	}
 	others := slices.DeleteFunc(idsOf(servers), func(id fleet.NodeID) bool { return id == c.cfg.Self })
-	rpc.AskFirst(others, c.cfg.Quorum.Leader()) // hosts bring it their results
+	rpc.AskFirst(others, c.cfg.Quorum.Leader()) // hosts send their results to the leader
 	var targets []rpc.Target
 	for _, id := range others {
 		targets = append(targets, rpc.QuorumHost(id))
@@ -85,19 +85,18 @@ func (c *Control) find(ctx context.Context, host fleet.NodeID, d fleet.Digest, c
 
 // fetchAny fetches a blob from the first target that has it, and returns the failures.
 func (c *Control) fetchAny(ctx context.Context, into *blob.Store, create creator, targets []rpc.Target, d fleet.Digest) []error {
-	// One of them may be cut off: whoever waits for it has no time left for those
-	// who have the blob.
+	// Overlap the attempts, so that an unreachable target does not use up the whole deadline.
 	_, failures := stagger.First(ctx, len(targets), fetchPatience, func(ctx context.Context, i int, answering func()) (struct{}, error) {
 		err := c.fetch(ctx, into, create, targets[i], d, answering)
 		if err != nil {
-			err = fmt.Errorf("%s: %w", targets[i].Node, err)
+			err = fmt.Errorf("%s: %w", c.cfg.FSM.Store().NodeName(targets[i].Node), err)
 		}
 		return struct{}{}, err
 	})
 	return failures
 }
 
-// fetch brings a blob here, if what came is what was asked for.
+// fetch downloads a blob and stores it if its digest matches.
 func (c *Control) fetch(ctx context.Context, into *blob.Store, create creator, from rpc.Target, d fleet.Digest, answering func()) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -112,7 +111,7 @@ func (c *Control) fetch(ctx context.Context, into *blob.Store, create creator, f
 	}
 	_, err = io.Copy(w, r)
 	if err = errors.Join(err, r.Close()); err == nil && w.Digest() != d {
-		err = fleet.Errorf(fleet.Corrupt, "the blob that came is %s", w.Digest())
+		err = fleet.Errorf(fleet.Corrupt, "the received blob has the wrong digest %s", w.Digest())
 	}
 	if err != nil {
 		return errors.Join(err, w.Abort())
@@ -121,8 +120,8 @@ func (c *Control) fetch(ctx context.Context, into *blob.Store, create creator, f
 	return err
 }
 
-// fetchTimeout bounds the fetching of one blob from one host.
+// fetchTimeout is the timeout for fetching one blob from one host.
 const fetchTimeout = 30 * time.Second
 
-// fetchPatience is how long one host is waited for before the next is asked too.
+// fetchStagger is how long to wait for one host before also trying the next.
 const fetchPatience = time.Second

@@ -12,8 +12,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// maxPrograms is how many programs that operators sent are kept from being given
-// up for room on one host; those of a longer time ago are blobs as others.
+// maxPrograms is how many recently uploaded binaries a host pins. Older ones can be evicted
+// like any other blob.
 const maxPrograms = 4
 
 // copyGrace plus fleet.BinaryTime is the timeout for copying a binary to another voter.
@@ -21,17 +21,17 @@ const copyGrace = 45 * time.Second
 
 const noRoomHint = "free disk space or raise disk-budget on the voters; restarting a voter's agent releases earlier uploads"
 
-// programs are those that were sent to this host, the newest last.
+// programs tracks the binaries uploaded to this host, oldest first.
 type programs struct {
 	mu     sync.Mutex // guards pinned
 	pinned []fleet.Digest
 }
 
-// HasProgram reports whether a program is on this host.
+// HasProgram reports whether this host stores a binary.
 func (c *Control) HasProgram(d fleet.Digest) bool { return c.cfg.Blobs.Has(d) }
 
-// KeepProgram takes a program from an operator, if it is what he says, and
-// brings it to other voters until two have it, or all if there are fewer.
+// KeepProgram stores an uploaded binary if it matches d and size, and replicates it until two
+// voters have it, or all if there are fewer.
 func (c *Control) KeepProgram(ctx context.Context, d fleet.Digest, size int64, body io.Reader) (copies int, err error) {
 	if err := c.takeProgram(d, size, body); err != nil {
 		return 0, err
@@ -67,7 +67,7 @@ func (c *Control) KeepProgram(ctx context.Context, d fleet.Digest, size int64, b
 			if kind := fleet.KindOf(err); kind == fleet.TooLarge || kind == fleet.Invalid {
 				rejected++
 			}
-			failures = append(failures, fmt.Errorf("%s: %w", v, err))
+			failures = append(failures, fmt.Errorf("%s: %w", c.cfg.FSM.Store().NodeName(v), err))
 			continue
 		}
 		copies++
@@ -83,8 +83,8 @@ func (c *Control) KeepProgram(ctx context.Context, d fleet.Digest, size int64, b
 	return copies, nil
 }
 
-// takeProgram stores what is sent. It also reads to the end what is here
-// already: whoever sends does not know that.
+// storeProgram stores an upload. It drains the body even if the binary is already stored,
+// because the client keeps sending.
 func (c *Control) takeProgram(d fleet.Digest, size int64, body io.Reader) error {
 	if c.cfg.Blobs.Has(d) {
 		c.pinProgram(d)
@@ -92,7 +92,7 @@ func (c *Control) takeProgram(d fleet.Digest, size int64, body io.Reader) error 
 		return ended(err)
 	}
 	if !c.cfg.Blobs.Fits(size, false) { // before any output is evicted for it
-		return fleet.Errorf(fleet.TooLarge, "voter %s has no room for a binary of %d bytes", c.cfg.Self, size).WithHint(noRoomHint)
+		return fleet.Errorf(fleet.TooLarge, "voter %s has no room for a binary of %d bytes", c.cfg.FSM.Store().NodeName(c.cfg.Self), size).WithHint(noRoomHint)
 	}
 	w, err := c.cfg.Blobs.Create(size)
 	if err != nil {
@@ -127,7 +127,7 @@ func (c *Control) removeProgram(d fleet.Digest) error {
 	return c.cfg.Blobs.Remove(d)
 }
 
-// pinProgram keeps a program until others were sent after it.
+// pinProgram protects a binary from eviction until maxPrograms newer ones are uploaded.
 func (c *Control) pinProgram(d fleet.Digest) {
 	p := &c.programs
 	p.mu.Lock()
@@ -137,7 +137,7 @@ func (c *Control) pinProgram(d fleet.Digest) {
 		return
 	}
 	if !c.cfg.Blobs.Pin(d) {
-		return // given up in this moment: it is sent again when it is missed
+		return // just evicted; it is uploaded again when found missing
 	}
 	p.pinned = append(p.pinned, d)
 	if len(p.pinned) > maxPrograms {

@@ -19,9 +19,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Candidate asks a host for its request to become a voter. The host makes its
-// quorum and issuing keys for it if it has none; with newIssuer, another issuing
-// key beside the one that it uses.
+// Candidate fetches a host's request to become a voter. The host generates quorum and issuing
+// keys if it has none. With newIssuer, it generates a new issuing key in addition to the
+// current one.
 func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bool) ([]byte, error) {
 	store, err := c.Read(ctx, false)
 	if err != nil {
@@ -46,12 +46,12 @@ func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bo
 	return resp.Candidate, nil
 }
 
-// changeQuorum gives hosts what the root key signed for them and, when the
-// request brings the next trust.json, makes Raft's voters those that it names.
-// It runs on the leader. Each step may be repeated, so the same request may be
-// sent again after a failure: who votes does not change before the new
-// trust.json is committed, and that happens after every candidate holds its
-// certificates and the log, and when enough of those who are to vote answer.
+// changeQuorum runs on the leader. It installs root-signed certificates on the candidates and,
+// if the request has a new trust.json, updates Raft's voters to match.
+//
+// Each step is idempotent, so a failed request can be retried. The voters do not change until
+// the new trust.json is committed, which requires every candidate to have its certificates and
+// the log, and enough of the future voters to be reachable.
 func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error) {
 	done, err := c.takeTurn(ctx)
 	if err != nil {
@@ -76,7 +76,7 @@ func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error)
 		return nil, err
 	}
 	if len(req.Trust) > 0 {
-		// Before anything is signed into a log by a leader that is none any more.
+		// Transfer leadership first, so that an outgoing leader writes none of the change to the log.
 		if err := c.handOver(ctx, next); err != nil {
 			return nil, err
 		}
@@ -99,7 +99,7 @@ func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error)
 	}
 	for _, id := range req.Remove {
 		if err := c.cfg.Quorum.RemoveServer(ctx, id); err != nil {
-			return nil, fmt.Errorf("remove %s from the quorum: %w", id, err)
+			return nil, fmt.Errorf("remove %s from the quorum: %w", c.cfg.FSM.Store().NodeName(id), err)
 		}
 	}
 	servers, err := c.cfg.Quorum.Servers()
@@ -119,10 +119,9 @@ func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error)
 	return json.Marshal(result)
 }
 
-// takeTurn waits for its turn to change who decides; done ends the turn. It
-// does not refuse at once: what is under way is often the same request, whose
-// caller lost its connection, or Reconcile on a leader that was elected in the
-// middle of it.
+// lockMembership acquires the lock for quorum changes; done releases it. It waits instead of
+// failing at once, because the holder is often the same request, whose caller lost its
+// connection, or Reconcile on a leader that was elected during that request.
 func (c *Control) takeTurn(ctx context.Context) (done func(), _ error) {
 	ctx, cancel := context.WithTimeout(ctx, membershipWait)
 	defer cancel()
@@ -134,10 +133,9 @@ func (c *Control) takeTurn(ctx context.Context) (done func(), _ error) {
 	}
 }
 
-// nextTrust reads the trust.json of the request: a version after the committed
-// one, or the committed one itself when the request is repeated. Without one it
-// is the committed version. after is the version that it was made from, 0 if that
-// is not known.
+// nextTrust parses the request's trust.json, which must be newer than the committed one or, on
+// a retry, identical. If raw is empty, it returns the committed one. after is the version that
+// raw is based on, or 0 if unknown.
 func (c *Control) nextTrust(store *state.Store, raw []byte, after uint32) (*identity.Trust, error) {
 	current := store.Trust()
 	if current == nil {
@@ -168,7 +166,7 @@ func (c *Control) nextTrust(store *state.Store, raw []byte, after uint32) (*iden
 	return next, nil
 }
 
-// checkRemovals accepts hosts that follow the log and neither vote nor will.
+// checkRemovals rejects the removal of a current or future voter.
 func (c *Control) checkRemovals(next *identity.Trust, remove []fleet.NodeID) error {
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
@@ -176,15 +174,15 @@ func (c *Control) checkRemovals(next *identity.Trust, remove []fleet.NodeID) err
 	}
 	for _, id := range remove {
 		if next.HasVoter(id) || slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.ID == id && s.Voter }) {
-			return fleet.Errorf(fleet.Invalid, "%s is a voter: removing it requires a trust.json that does not list it", id)
+			return fleet.Errorf(fleet.Invalid, "%s is a voter: removing it requires a trust.json that does not list it", c.cfg.FSM.Store().NodeName(id))
 		}
 	}
 	return nil
 }
 
-// handOver makes another host lead when this one is not to vote any more: its
-// own signature would not count, and nobody can take himself out of the quorum.
-// Nothing of the request is done yet; whoever leads now does all of it.
+// handOver transfers leadership if this host is not a voter in next, because its signature
+// would no longer count and a leader cannot remove itself. The new leader then carries out the
+// request.
 func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
 	if next.HasVoter(c.cfg.Self) {
 		return nil
@@ -209,16 +207,16 @@ func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
 			continue
 		}
 		if err := c.cfg.Quorum.TransferTo(ctx, id); err != nil {
-			c.cfg.Logger.Warn("leadership not handed over", "peer", id, "err", err)
+			c.cfg.Logger.Warn("leadership transfer failed", "peer", id, "err", err)
 			continue
 		}
-		c.cfg.Logger.Info("leadership handed over: this host is to leave the quorum", "peer", id)
-		return fleet.Errorf(fleet.NotLeader, "%s is no longer the leader", c.cfg.Self)
+		c.cfg.Logger.Info("transferred leadership because this host is leaving the quorum", "peer", id)
+		return fleet.Errorf(fleet.NotLeader, "%s is no longer the leader", c.cfg.FSM.Store().NodeName(c.cfg.Self))
 	}
-	return nil // nobody who stays votes yet: seat hands over when somebody does
+	return nil // no future voter can take over yet; syncVoters transfers leadership later
 }
 
-// answers asks hosts whether they are there.
+// reachability reports which of the hosts respond.
 func (c *Control) answers(ctx context.Context, ids []fleet.NodeID) map[fleet.NodeID]bool {
 	all := map[fleet.NodeID]bool{}
 	for i, resp := range askOthers(ctx, c, ids, rpc.MethodApplied) {
@@ -227,9 +225,8 @@ func (c *Control) answers(ctx context.Context, ids []fleet.NodeID) map[fleet.Nod
 	return all
 }
 
-// feasible refuses a change after which, or in the middle of which, fewer than
-// a majority of the voters would answer. Candidates count: they are asked when
-// they get their certificates.
+// checkMajority rejects a change that would leave no reachable majority of voters at any step.
+// Candidates count as reachable, because installing their certificates verifies that.
 func (c *Control) feasible(ctx context.Context, next *identity.Trust, candidates []fleet.NewVoter, force bool) error {
 	now, err := c.votingNow()
 	if err != nil {
@@ -241,7 +238,7 @@ func (c *Control) feasible(ctx context.Context, next *identity.Trust, candidates
 	}
 	_, err = steps(now, next, answers)
 	if err != nil && force {
-		c.cfg.Logger.Warn("change of the quorum is forced", "err", err)
+		c.cfg.Logger.Warn("forcing a quorum change that may leave no quorum", "err", err)
 		return nil
 	}
 	return err
@@ -261,16 +258,15 @@ func (c *Control) votingNow() ([]fleet.NodeID, error) {
 	return ids, nil
 }
 
-// change is one step: a host gets a vote, or loses it.
+// change adds or removes one voter.
 type change struct {
 	node fleet.NodeID
 	add  bool
 }
 
-// steps orders a change of who votes: first whoever comes, then whoever goes,
-// and of those first the ones that do not answer, which can only be in the way
-// of a majority. The error says that one of the steps would leave no majority
-// that answers; the steps are those all the same.
+// steps orders a voter change: additions first, then removals, starting with unreachable
+// voters because they only make a majority harder to reach. If a step would leave no reachable
+// majority, it returns an error along with the steps.
 func steps(now []fleet.NodeID, next *identity.Trust, answers map[fleet.NodeID]bool) (all []change, err error) {
 	for _, v := range next.Voters {
 		if !slices.Contains(now, v.Node) {
@@ -307,7 +303,7 @@ func steps(now []fleet.NodeID, next *identity.Trust, answers map[fleet.NodeID]bo
 	return all, err
 }
 
-// admit gives a host its certificates and lets it follow the log.
+// admit installs a candidate's certificates and adds it to Raft as a non-voter.
 func (c *Control) admit(ctx context.Context, store *state.Store, cand fleet.NewVoter) error {
 	n := store.Node(cand.InstanceId)
 	if n == nil {
@@ -320,7 +316,7 @@ func (c *Control) admit(ctx context.Context, store *state.Store, cand fleet.NewV
 	if err := c.cfg.Quorum.AddNonvoter(ctx, n.ID); err != nil {
 		return fmt.Errorf("replicate the log to %s: %w", n.Name, err)
 	}
-	c.cfg.Logger.Info("host holds certificates of the quorum", "peer", n.ID)
+	c.cfg.Logger.Info("installed quorum certificates on a host", "peer", n.ID)
 	if trust := store.Trust(); trust.K == 1 || trust.HasVoter(n.ID) {
 		return nil
 	}
@@ -332,7 +328,7 @@ func (c *Control) admit(ctx context.Context, store *state.Store, cand fleet.NewV
 	if err != nil {
 		return err
 	}
-	// It leaves fleet time as it is, because this change may replace a voter whose clock is wrong.
+	// Do not advance fleet time, because this change may replace a voter whose clock is wrong.
 	body := &entry.Marks{Stamp: store.LastStamp(), Marks: marks}
 	log, err := entry.Encode(body)
 	if err == nil {
@@ -341,8 +337,7 @@ func (c *Control) admit(ctx context.Context, store *state.Store, cand fleet.NewV
 	return err
 }
 
-// promote commits the new trust.json and makes Raft's voters those that it
-// names.
+// promote commits the new trust.json and updates Raft's voters to match.
 func (c *Control) promote(ctx context.Context, store *state.Store, next *identity.Trust) error {
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
@@ -355,18 +350,18 @@ func (c *Control) promote(ctx context.Context, store *state.Store, next *identit
 	for _, v := range next.Voters {
 		votes, known := voting[v.Node]
 		if !known {
-			return fleet.Errorf(fleet.Invalid, "the signed trust.json lists %s, which is not a voter or a candidate", v.Node)
+			return fleet.Errorf(fleet.Invalid, "the signed trust.json lists %s, which is not a voter or a candidate", c.cfg.FSM.Store().NodeName(v.Node))
 		}
 		if votes {
-			continue // one that is away must not keep another from taking its place
+			continue // an offline voter must not block its own replacement
 		}
 		if err := c.awaitCandidate(ctx, v.Node); err != nil {
 			return err
 		}
 	}
 	if next.Version != store.Trust().Version {
-		// Once this is committed the rest happens, also if the caller goes away
-		// or this leader does: Reconcile finishes it.
+		// Once this is committed, Reconcile finishes the change even if the caller disconnects or this
+		// leader fails.
 		if _, err := c.propose(ctx, &entry.Trust{Stamp: c.cfg.Now().UnixNano(), Trust: next.Raw()}); err != nil {
 			return err
 		}
@@ -374,8 +369,8 @@ func (c *Control) promote(ctx context.Context, store *state.Store, next *identit
 	return c.seat(ctx, next)
 }
 
-// seat makes those vote whom trust.json names, and nobody else. A leader that
-// it does not name leads until somebody else can.
+// syncVoters makes Raft's voters match trust.json. A leader that is not listed keeps leading
+// until another voter can take over.
 func (c *Control) seat(ctx context.Context, trust *identity.Trust) error {
 	now, err := c.votingNow()
 	if err != nil {
@@ -393,7 +388,7 @@ func (c *Control) seat(ctx context.Context, trust *identity.Trust) error {
 	}
 	todo, risk := steps(now, trust, c.answers(ctx, ask))
 	if risk != nil {
-		c.cfg.Logger.Warn("the quorum changes while voters are away", "err", risk)
+		c.cfg.Logger.Warn("changing the quorum while voters are unreachable", "err", risk)
 	}
 	for _, step := range todo {
 		switch {
@@ -402,28 +397,27 @@ func (c *Control) seat(ctx context.Context, trust *identity.Trust) error {
 				return fleet.Errorf(fleet.Unavailable, "%s has not caught up with the log: %w", c.cfg.FSM.Store().NodeName(step.node), err)
 			}
 			if err := c.cfg.Quorum.AddVoter(ctx, step.node); err != nil {
-				return fmt.Errorf("make %s a voter: %w", step.node, err)
+				return fmt.Errorf("make %s a voter: %w", c.cfg.FSM.Store().NodeName(step.node), err)
 			}
 			c.cfg.Logger.Info("host became a voter", "peer", step.node)
 		case step.node == c.cfg.Self:
 			c.cfg.Farewell(ctx)
 			if err := c.handOver(ctx, trust); err != nil {
-				return err // the next leader goes on: see Reconcile
+				return err // the next leader continues in Reconcile
 			}
-			return fleet.Errorf(fleet.Unavailable, "no other voter is reachable to take over as leader from %s, which is leaving the quorum", c.cfg.Self)
+			return fleet.Errorf(fleet.Unavailable, "no other voter is reachable to take over as leader from %s, which is leaving the quorum", c.cfg.FSM.Store().NodeName(c.cfg.Self))
 		default:
 			if err := c.cfg.Quorum.RemoveServer(ctx, step.node); err != nil {
-				return fmt.Errorf("demote voter %s: %w", step.node, err)
+				return fmt.Errorf("demote voter %s: %w", c.cfg.FSM.Store().NodeName(step.node), err)
 			}
-			c.cfg.Logger.Info("host votes no more", "peer", step.node)
+			c.cfg.Logger.Info("host is no longer a voter", "peer", step.node)
 		}
 	}
 	return nil
 }
 
-// Reconcile holds, on a leader, that Raft's voters are those of trust.json: it
-// finishes a change that was cut short after its trust.json was committed. It
-// returns when ctx is done.
+// Reconcile runs on the leader until ctx is done, and keeps Raft's voters in sync with
+// trust.json. It finishes changes that were interrupted after their trust.json was committed.
 func (c *Control) Reconcile(ctx context.Context) {
 	for {
 		store := c.cfg.FSM.Store()
@@ -434,7 +428,7 @@ func (c *Control) Reconcile(ctx context.Context) {
 		}
 		var again <-chan time.Time
 		if err != nil {
-			c.cfg.Logger.Warn("trust.json and Raft do not agree yet on who votes", "err", err)
+			c.cfg.Logger.Warn("cannot update the Raft voters to match trust.json; retrying", "err", err)
 			again = time.After(reconcileRetry)
 		}
 		select {
@@ -459,23 +453,23 @@ func (c *Control) reconcile(ctx context.Context) error {
 }
 
 const (
-	// reconcileTry bounds one try of Reconcile, so that a host that does not
-	// answer keeps no other change of the quorum waiting.
+	// reconcileTry is the timeout for one attempt, so that an unreachable host does not block
+	// other quorum changes.
 	reconcileTry = 10 * time.Second
 
-	// reconcileRetry is how long Reconcile waits for a host that does not answer.
+	// reconcileRetry is the delay after a failed attempt.
 	reconcileRetry = 5 * time.Second
 
-	// membershipWait is how long one change of the quorum waits for another:
-	// less than its caller waits, who is told why.
+	// membershipWait is how long a quorum change waits for another. It is shorter than the
+	// client's timeout, so that the client receives the reason.
 	membershipWait = time.Minute
 )
 
-// CertificateWarning is how long before its end a quorum certificate is warned
-// of: it lasts 400 days, and the root key that signs the next one is offline.
+// CertificateWarning is how long before a quorum certificate expires the warning starts.
+// Certificates last 400 days, and renewal needs the offline root key.
 const CertificateWarning = 60 * 24 * time.Hour
 
-// CertificateEnds is the warning that a host's quorum certificate ends, or did.
+// CertificateEnds returns the warning for an expiring or expired quorum certificate.
 func CertificateEnds(name string, left time.Duration) fleet.Warning {
 	if left < 0 {
 		return warning.QuorumCertificateExpired.With(name)

@@ -10,11 +10,11 @@ import (
 	"fleet/node/identity"
 )
 
-// TestSteps orders changes of who votes and tells which of them would end in the
-// middle.
+// TestSteps checks the order of voter changes, and that those that would lose quorum midway
+// are rejected.
 func TestSteps(t *testing.T) {
 	for _, tc := range []struct {
-		now, next, silent string // a letter a host
+		now, next, silent string // one letter per host
 		want              string
 		refused           bool
 	}{
@@ -23,7 +23,7 @@ func TestSteps(t *testing.T) {
 		{"abc", "abd", "c", "+d -c", false},
 		{"abc", "abc", "b", "", false},
 		{"abc", "a", "", "-b -c", false},
-		{"abc", "a", "c", "-c -b", false}, // b is needed to take c out
+		{"abc", "a", "c", "-c -b", false}, // removing c needs b's vote
 		{"abc", "c", "c", "-a -b", true},
 		{"abcde", "abc", "de", "-d -e", false},
 		{"abcde", "abc", "bc", "-d -e", true},
@@ -54,7 +54,7 @@ func TestSteps(t *testing.T) {
 			if strings.Join(got, " ") != tc.want || (err != nil) != tc.refused {
 				t.Errorf("got %v, %v; want %s, refused %v", got, err, tc.want, tc.refused)
 			}
-			// Whoever is to vote does afterwards, and nobody else.
+			// The steps must end with exactly the new voters.
 			for _, s := range all {
 				if s.add {
 					now = append(now, s.node)
@@ -63,7 +63,7 @@ func TestSteps(t *testing.T) {
 				}
 			}
 			if len(now) != len(next.Voters) {
-				t.Errorf("%v vote in the end", now)
+				t.Errorf("final voters: %v", now)
 			}
 		})
 	}

@@ -32,7 +32,7 @@ func (c *Control) removeNode(ctx context.Context, body, proof []byte) ([]byte, e
 	return json.Marshal(ssm.DeregisterManagedInstanceResult{})
 }
 
-// Leave decides a host's signed word that it goes out of the fleet.
+// Leave commits a host's signed request to leave the fleet.
 func (c *Control) Leave(ctx context.Context, farewell []byte) (*fleet.Removal, error) {
 	return routeForHost[fleet.Removal](ctx, c, opLeave, farewell)
 }
@@ -55,14 +55,13 @@ func (c *Control) leave(ctx context.Context, farewell []byte) ([]byte, error) {
 	return wire.Marshal(r)
 }
 
-// refuseMember refuses the end of a host that is in Raft's configuration. Apply
-// refuses that of voters itself; a host that is only eligible it does not know.
-// Until done is called nobody changes the quorum: a host that is being made a
-// voter must not be removed in the middle of it.
+// refuseMember rejects the removal of a host that is in Raft's configuration. Apply does this
+// for voters, but does not know which hosts are eligible. Quorum changes are blocked until
+// done is called, so that a host cannot be removed while it is being promoted.
 func (c *Control) refuseMember(ctx context.Context, id fleet.NodeID) (done func(), err error) {
 	n := c.cfg.FSM.Store().Node(id)
 	if n == nil {
-		return func() {}, nil // Apply says why
+		return func() {}, nil // Apply reports the unknown host
 	}
 	if done, err = c.takeTurn(ctx); err != nil {
 		return nil, err

@@ -15,8 +15,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// rotateSecretKey makes another key that secrets are sealed to, if nobody did since
-// the operator looked.
+// rotateSecretKey creates a new encryption key for secrets, unless the key has changed since
+// the operator read it.
 func (c *Control) rotateSecretKey(ctx context.Context, body, _ []byte) ([]byte, error) {
 	var req fleet.RotateSecretKeyRequest
 	if err := wire.StrictJSON(body, &req); err != nil {
@@ -32,8 +32,8 @@ func (c *Control) rotateSecretKey(ctx context.Context, body, _ []byte) ([]byte, 
 	return json.Marshal(fleet.RotateSecretKeyResult{Number: int(key.N)})
 }
 
-// checkSealed refuses a secret that is sealed to another key than the one for the
-// voters as they are: who votes no more could open it.
+// checkEncryptionKey rejects a secret that is not encrypted to the current voters' key,
+// because a former voter could decrypt it.
 func (c *Control) checkSealed(name string, attributes map[string]string) error {
 	if attributes[definition.ParameterType] != definition.TypeSecureString {
 		return nil
@@ -46,8 +46,9 @@ func (c *Control) checkSealed(name string, attributes map[string]string) error {
 	return nil
 }
 
-// mayLabel refuses labels that a grant names to who may not read what it gives: he
-// could give them to a host of his own. One that joins reads what every host may, too.
+// mayLabel rejects labels that a grant selects unless the operator may read the grant's
+// secrets, since they could otherwise label a host they control. If joins is set, grants to
+// all hosts count too.
 func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
 	operator, err := c.signer(proof)
 	if err != nil {

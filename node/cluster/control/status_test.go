@@ -6,8 +6,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// TestCommandStatus: the state of a whole command by those of its targets, as
-// SSM's user guide has it.
+// A command's status follows from those of its targets, as described in SSM's user guide.
 func TestCommandStatus(t *testing.T) {
 	const unlimited = fleet.Unlimited
 	type counts map[fleet.InvocationState]int

@@ -16,7 +16,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// ownerOf returns the owner of a new version. It comes first, because other errors reveal what exists.
+// ownerOf returns the owner of a new version. Call it before other checks, whose errors reveal
+// which objects exist.
 func (c *Control) ownerOf(v state.View, operation string, item *entry.DefineItemV1, proof []byte) (*fleet.Operator, error) {
 	owner, err := c.signer(proof)
 	if err == nil && owner.Limited() {
@@ -78,7 +79,7 @@ func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]by
 	return json.Marshal(fleet.SignalExecutionResult{ExecutionId: id})
 }
 
-// checkSignal rejects at once what the voters would decline, or would not count.
+// checkSignal rejects a signal early if the voters would decline or ignore it.
 func (c *Control) checkSignal(ctx context.Context, req *entry.SignalV1, body, proof []byte) error {
 	if req.Content == "" && req.Action != fleet.SignalApprove {
 		return nil
