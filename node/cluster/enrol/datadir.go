@@ -22,64 +22,64 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// Format is the version of the data directory's layout. It stands alone in the
-// file FORMAT; another version is refused, never guessed.
+// Format is the version of the data directory's layout, stored in the file FORMAT. Any other
+// version is rejected.
 const Format = "1"
 
 // Dir is the data directory of one enrolled host:
 //
 //	FORMAT          version of this layout
-//	fleet.json      which fleet this is, which host, the root certificate
-//	trust.json      the newest trust.json held
+//	fleet.json      fleet and host identity, and the root certificate
+//	trust.json      the newest known trust.json
 //	keys/           agent.key agent.crt; on candidates and voters quorum.key quorum.crt issuer.key issuer.crt
-//	gossip.keys     hex, one a line, the first is used
-//	peers.json      where the quorum and some other hosts answered last
-//	journal  blob/  what ran here and what it printed
+//	gossip.keys     hex, one per line, primary key first
+//	peers.json      last known addresses of the quorum and some other hosts
+//	journal  blob/  commands that ran here, and their output
 //	quorum/         Raft's stores, on candidates and voters
-//	gone.json       that the host is of the fleet no more, and why
+//	gone.json       why the host is no longer in the fleet
 //
-// The keys stay on the host: no private key travels. Methods are safe for
-// concurrent use; files are replaced by rename, never written in place.
+// Private keys are never sent to other hosts. Methods are safe for concurrent use; files are
+// replaced by rename, never written in place.
 type Dir struct {
 	path string
 	node fleet.NodeID // the host that OpenDir found
-	mu   sync.Mutex   // serialises replacing files
+	mu   sync.Mutex   // serializes file replacement
 }
 
 // Fleet is the content of fleet.json.
 type Fleet struct {
-	Version         int          `json:"version"` // 1
+	Version         int          `json:"version"` // always 1
 	Fleet           fleet.ID     `json:"fleet"`
-	Name            string       `json:"name"` // the fleet's
+	Name            string       `json:"name"` // the fleet's name
 	Node            fleet.NodeID `json:"node"`
 	NodeName        string       `json:"node_name"`
 	RootCertificate []byte       `json:"root_certificate"` // DER
 	RootKey         []byte       `json:"root_key"`         // the 32-byte public key
 }
 
-// Root is the root's public key.
+// Root returns the root public key.
 func (f *Fleet) Root() fleet.PublicKey {
 	var k fleet.PublicKey
 	copy(k[:], f.RootKey)
 	return k
 }
 
-// Peer is a host and where it may answer; one without an ID is whoever is there.
+// Peer is a host and its last known address. Node is empty if only the address is known.
 type Peer struct {
 	Node    fleet.NodeID `json:"node"`
 	Address string       `json:"address"`
 }
 
 type peersFile struct {
-	Version int    `json:"version"` // 1
+	Version int    `json:"version"` // always 1
 	Peers   []Peer `json:"peers"`
 }
 
 // ErrNotEnrolled is returned by OpenDir for a directory without a fleet in it.
 var ErrNotEnrolled = errors.New("this host is not enrolled")
 
-// ErrLeft is in the chain of what OpenDir says of a directory whose host left
-// its fleet, beside what the directory holds. The error around it has the words.
+// ErrLeft is wrapped by OpenDir's error if the host has left its fleet; OpenDir then still
+// returns the directory. ErrLeft has no text, because the wrapping error has the message.
 var ErrLeft error = errLeft{}
 
 type errLeft struct{}
@@ -131,8 +131,8 @@ func OpenDir(path string) (*Dir, *Fleet, error) {
 	return d, &f, nil
 }
 
-// Enrolled is the fleet that the host of a data directory is of; nil if there is none,
-// or it is of that fleet no more.
+// Enrolled returns the fleet that a data directory's host belongs to, or nil if the host is
+// not, or no longer, a member.
 func Enrolled(path string) (*Fleet, error) {
 	d, f, err := OpenDir(path)
 	if errors.Is(err, ErrNotEnrolled) || errors.Is(err, ErrLeft) {
@@ -147,8 +147,7 @@ func Enrolled(path string) (*Fleet, error) {
 	return f, nil
 }
 
-// refuseEnrolled is an error unless the directory is absent or empty of a fleet.
-// One whose host is of its fleet no more counts as empty.
+// refuseEnrolled returns an error if the directory belongs to a current fleet member.
 func refuseEnrolled(path string) error {
 	f, err := Enrolled(path)
 	if err != nil || f == nil {
@@ -163,7 +162,8 @@ func (f *Fleet) Alone(path string) bool {
 	return err == nil && len(trust.Voters) == 1 && trust.HasVoter(f.Node)
 }
 
-// Holds is the error for enrolling a data directory that already belongs to a fleet.
+// AlreadyEnrolledError returns the error for enrolling a data directory that already belongs
+// to a fleet.
 func (f *Fleet) Holds(path string) error {
 	e := fleet.Errorf(fleet.Conflict, "%s already contains host %s of fleet %s (%s)", path, f.NodeName, f.Name, f.Fleet)
 	if !f.Alone(path) {
@@ -174,8 +174,8 @@ func (f *Fleet) Holds(path string) error {
 		"fleet uninstall --purge --force && fleet context rm %s", f.Name)
 }
 
-// refuseUsurped refuses a directory in which another user of the host could put
-// what this program then believes.
+// refuseInsecure rejects a directory in which another local user could plant files that fleet
+// would trust.
 func refuseUsurped(path string) error {
 	why, err := private.Usurped(path)
 	if err != nil {
@@ -188,14 +188,14 @@ func refuseUsurped(path string) error {
 	return nil
 }
 
-// createDir makes a data directory, which must be absent or empty of a fleet.
+// createDir creates a data directory. An existing one must not belong to a fleet member.
 func createDir(path string) (*Dir, error) {
 	if err := refuseEnrolled(path); err != nil {
 		return nil, err
 	}
 	_, err := os.Lstat(path)
 	fresh := errors.Is(err, fs.ErrNotExist)
-	if !fresh { // what is in it may be of another hand
+	if !fresh { // another user may have created its contents
 		if err := refuseUsurped(path); err != nil {
 			return nil, err
 		}
@@ -206,15 +206,15 @@ func createDir(path string) (*Dir, error) {
 	if err := (&Dir{path: path}).forgetGone(); err != nil {
 		return nil, err
 	}
-	// Others may pass through the directory, to the working directory of a
-	// command that runs as them, and see nothing else.
+	// Other users may traverse the directory, to reach the working directory of a command that
+	// runs as them, but may not list it.
 	if err := private.MakePassable(path); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	if err := private.Restrict(path); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
-	if err := refuseUsurped(path); err != nil { // by who made it in between
+	if err := refuseUsurped(path); err != nil { // another user may have created it since the first check
 		return nil, err
 	}
 	for _, dir := range []string{"keys", "blob"} {
@@ -225,8 +225,8 @@ func createDir(path string) (*Dir, error) {
 	return &Dir{path: path}, nil
 }
 
-// finish writes FORMAT, last of all: a directory without it is not enrolled,
-// so that an enrolment cut short can be done again.
+// finish writes FORMAT last. A directory without it is not enrolled, so an interrupted
+// enrollment can be retried.
 func (d *Dir) finish(f *Fleet) error {
 	f.Version = 1
 	if err := d.writeJSON("fleet.json", f, 0o600); err != nil {
@@ -235,17 +235,17 @@ func (d *Dir) finish(f *Fleet) error {
 	return d.write("FORMAT", []byte(Format+"\n"), 0o600)
 }
 
-// SaveName writes down that the host has another name.
+// SaveName records the host's new name.
 func (d *Dir) SaveName(f *Fleet, name string) error {
 	next := *f
 	next.NodeName = name
 	return d.writeJSON("fleet.json", &next, 0o600)
 }
 
-// Path is the directory itself.
+// Path returns the directory's path.
 func (d *Dir) Path() string { return d.path }
 
-// File is the path of a file in the directory.
+// File returns the path of a file in the directory.
 func (d *Dir) File(name string) string { return filepath.Join(d.path, filepath.FromSlash(name)) }
 
 // Trust reads trust.json and verifies it under the root key.
@@ -264,7 +264,7 @@ func (d *Dir) Trust(root fleet.PublicKey) (*identity.Trust, error) {
 // SaveTrust replaces trust.json.
 func (d *Dir) SaveTrust(t *identity.Trust) error { return d.write("trust.json", t.Raw(), 0o644) }
 
-// Peers reads peers.json; none when it is absent.
+// Peers reads peers.json. It returns nil if the file does not exist.
 func (d *Dir) Peers() ([]Peer, error) {
 	var p peersFile
 	err := d.readJSON("peers.json", &p)
@@ -302,7 +302,7 @@ func (d *Dir) GossipKeys() ([][]byte, error) {
 	return keys, nil
 }
 
-// SaveGossipKeys replaces the gossip keys; the first seals.
+// SaveGossipKeys replaces the gossip keys. The first one is used for encryption.
 func (d *Dir) SaveGossipKeys(keys [][]byte) error {
 	var b bytes.Buffer
 	for _, k := range keys {
@@ -311,9 +311,9 @@ func (d *Dir) SaveGossipKeys(keys [][]byte) error {
 	return d.write("gossip.keys", b.Bytes(), 0o600)
 }
 
-// createJournal makes the agent's journal, unless an earlier try of the same
-// enrolment did. Made here it knows since when it is; one that the agent has to
-// make again later has lost that, and refuses what may have run before.
+// createJournal creates the agent's journal, unless an earlier enrollment attempt did. It
+// records origin as the journal's start time. A journal that the agent has to re-create later
+// lacks this, and so rejects commands that may already have run.
 func (d *Dir) createJournal(origin int64) error {
 	path := d.File("journal")
 	if _, err := os.Lstat(path); err == nil {
@@ -331,7 +331,7 @@ type Identity struct {
 	Chain [][]byte // DER; for an issuer the issuer and the root certificate
 }
 
-// TLS is the identity as crypto/tls wants it.
+// TLS returns the identity as a tls.Certificate.
 func (i *Identity) TLS() tls.Certificate { return identity.TLSCertificate(i.Key, i.Chain...) }
 
 // Names of the identities in keys/.
@@ -341,7 +341,7 @@ const (
 	Issuer = "issuer"
 )
 
-// LoadIdentity reads a key and its chain; fs.ErrNotExist when the host has none.
+// LoadIdentity reads a key and its chain. It returns fs.ErrNotExist if they are missing.
 func (d *Dir) LoadIdentity(name string) (*Identity, error) {
 	key, err := identity.LoadKey(d.File("keys/" + name + ".key"))
 	if err != nil {
@@ -365,7 +365,7 @@ func (d *Dir) LoadIdentity(name string) (*Identity, error) {
 	return id, nil
 }
 
-// LoadOrCreateKey reads a key, or makes and keeps a new one.
+// LoadOrCreateKey reads a key, or generates and saves a new one.
 func (d *Dir) LoadOrCreateKey(name string) (identity.PrivateKey, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -410,7 +410,7 @@ func (d *Dir) writeJSON(name string, v any, mode fs.FileMode) error {
 	return d.write(name, append(b, '\n'), mode)
 }
 
-// write replaces a file so that a crash leaves the old or the new one.
+// write replaces a file atomically.
 func (d *Dir) write(name string, b []byte, mode fs.FileMode) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -420,7 +420,7 @@ func (d *Dir) write(name string, b []byte, mode fs.FileMode) error {
 func (d *Dir) writeError(name string, err error) error {
 	if errors.Is(err, syscall.ENOSPC) {
 		return fleet.Errorf(fleet.Conflict, "write %s: the disk containing %s is full", name, d.path).
-			WithHint("free some space and run the command again; a repeated join counts only once")
+			WithHint("free some space and run the command again; retrying a join does not count against the activation's limit")
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)

@@ -28,8 +28,8 @@ var (
 	testStart = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 )
 
-// rootDER is the root certificate in testdata: certificates have random serial
-// numbers, and goldens must not.
+// rootDER returns the root certificate from testdata. A new one would have a random serial
+// number, which would break the golden files.
 func rootDER(t testing.TB) []byte {
 	t.Helper()
 	path := filepath.Join("testdata", "root-certificate.hex")
@@ -124,7 +124,7 @@ func TestFileModes(t *testing.T) {
 			t.Errorf("%s: mode %v, %v; want %v", name, info.Mode(), err, want)
 		}
 	}
-	// Replacing a file that somebody opened up closes it again.
+	// Replacing a file restores its restrictive mode.
 	testcheck.NoError(t, os.Chmod(d.File("peers.json"), 0o666))
 	testcheck.NoError(t, d.SavePeers(nil))
 	if info, err := os.Stat(d.File("peers.json")); err != nil || info.Mode() != 0o600 {
@@ -237,7 +237,7 @@ func TestKeys(t *testing.T) {
 	if id.Key.Public() != first.Public() || len(id.Chain) != 2 || string(id.Chain[0]) != "leaf" || string(id.Chain[1]) != "root" {
 		t.Errorf("identity %v", id)
 	}
-	// A damaged key is not replaced by a new one: the host would become another.
+	// A corrupt key must not be regenerated, which would change the host's identity.
 	testcheck.NoError(t, os.WriteFile(d.File("keys/quorum.key"), []byte("damaged"), 0o600))
 	if _, err := d.LoadOrCreateKey(Quorum); err == nil {
 		t.Error("a damaged key was replaced")

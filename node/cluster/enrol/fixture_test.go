@@ -29,12 +29,12 @@ import (
 
 func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
 
-// testKey is a key that is the same in each run.
+// testKey returns a deterministic key.
 func testKey(kind byte, n int) identity.PrivateKey {
 	return identity.KeyFromSeed([32]byte{kind, byte(n)})
 }
 
-// must is the value; an error ends the test.
+// must returns a function that unwraps a value, and fails the test on error.
 func must[T any](t testing.TB) func(T, error) T {
 	return func(v T, err error) T {
 		t.Helper()
@@ -111,7 +111,7 @@ func (w *world) used(token identity.JoinToken) uint32 {
 	return w.fsm.Store().Activation(token.Activation).Used
 }
 
-// enrol is what the quorum does with a join request.
+// enrol handles a join request as the quorum would.
 func (w *world) enrol(_ context.Context, request []byte) (*fleet.Node, error) {
 	a := w.apply(&entry.Enrol{Stamp: time.Now().UnixNano(), Request: request})
 	if a.Err != nil {
@@ -132,7 +132,7 @@ func (w *world) issuing() (*Issuing, error) {
 	}, nil
 }
 
-// config is a quorum host's.
+// config returns a quorum member's ServerConfig.
 func (w *world) config() ServerConfig {
 	return ServerConfig{
 		Peers: func() []Peer { return []Peer{{Node: w.result.Node, Address: "10.0.0.1:7790"}} },
@@ -155,8 +155,7 @@ func (w *world) agentCert() *tls.Certificate {
 	return &c
 }
 
-// listen opens the port of a host that holds one identity and gives the
-// listener of its joiners.
+// listen starts a host with the given identity, and returns its join listener.
 func (w *world) listen(ip string, quorum, agent *tls.Certificate) net.Listener {
 	w.t.Helper()
 	h := w.net.Host(ip)

@@ -74,9 +74,8 @@ func (p *pipe) Write(b []byte) (int, error) { return p.out.Write(b) }
 func (p *pipe) Close() error                { return nil }
 func (p *pipe) RemoteAddr() net.Addr        { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, 9)} }
 
-// FuzzServerDecide: whatever a stranger sends, the server answers one frame or
-// none, and enrols only what carries two good signatures and an address that
-// it can certify.
+// For any input, the server sends at most one frame, and enrolls only a request with two valid
+// signatures and a valid address.
 func FuzzServerDecide(f *testing.F) {
 	frame := func(b []byte) []byte { return append(binary.BigEndian.AppendUint32(nil, uint32(len(b))), b...) }
 	f.Add(frame(wire.MustMarshal(fixedHello(f))))
@@ -131,8 +130,7 @@ func FuzzServerDecide(f *testing.F) {
 	})
 }
 
-// FuzzAnswer: whatever a host answers, the joiner neither panics nor ends up
-// enrolled.
+// No fuzzed response may make the joining host panic or end up enrolled.
 func FuzzAnswer(f *testing.F) {
 	f.Add(wire.MustMarshal(fixedAnswer()))
 	good := fixedAnswer()
@@ -157,7 +155,7 @@ func FuzzAnswer(f *testing.F) {
 	})
 }
 
-// FuzzFleetFile: whatever stands in fleet.json, OpenDir answers or refuses.
+// OpenDir must not panic on any content of fleet.json.
 func FuzzFleetFile(f *testing.F) {
 	d := enrolled(f)
 	good := must[[]byte](f)(os.ReadFile(d.File("fleet.json")))

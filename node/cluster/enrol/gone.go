@@ -10,26 +10,25 @@ import (
 	"fleet/node/fleet"
 )
 
-// GoneFile stands in the data directory of a host that is of the fleet no more.
+// GoneFile exists in the data directory of a host that is no longer in the fleet.
 const GoneFile = "gone.json"
 
-// How a host came to be of the fleet no more.
+// Reasons why a host is no longer in the fleet.
 const (
 	GoneRemoved = "removed" // by an operator
-	GoneLeft    = "left"    // by its own word
+	GoneLeft    = "left"    // at its own request
 	GoneCopy    = "copy"    // the original is still a member
 )
 
-// Gone says that the host whose data directory this is is of the fleet no more.
+// Gone records that a data directory's host is no longer in the fleet.
 type Gone struct {
-	Version int           `json:"version"` // 1
+	Version int           `json:"version"` // always 1
 	How     string        `json:"how"`
-	Message string        `json:"message"` // for a person: who, when
-	At      fleet.Instant `json:"at"`      // when this host learnt of it, by its own clock
+	Message string        `json:"message"` // human-readable details, such as who removed it and when
+	At      fleet.Instant `json:"at"`      // local time at which this host found out
 }
 
-// Gone is what the directory says about the end of its host; nil while the
-// host is of the fleet.
+// Gone reads GoneFile. It returns nil if the host is still in the fleet.
 func (d *Dir) Gone() (*Gone, error) {
 	var g Gone
 	err := d.readJSON(GoneFile, &g)
@@ -44,7 +43,7 @@ func (d *Dir) Gone() (*Gone, error) {
 	return &g, nil
 }
 
-// SaveGone writes down that the host is of the fleet no more.
+// SaveGone records that the host is no longer in the fleet.
 func (d *Dir) SaveGone(g Gone) error {
 	if d.node != "" { // a join may have replaced the host since
 		var f Fleet
@@ -59,9 +58,8 @@ func (d *Dir) SaveGone(g Gone) error {
 	return d.writeJSON(GoneFile, &g, 0o600)
 }
 
-// forgetGone empties the directory of a host that is of the fleet no more, so that
-// another can be enrolled in it, with keys of its own. FORMAT goes first: what
-// is cut short is a directory that holds no host.
+// forgetGone clears a former member's data, so that the directory can be enrolled again with
+// new keys. It removes FORMAT first, so that an interruption leaves an unenrolled directory.
 func (d *Dir) forgetGone() error {
 	if gone, err := d.Gone(); err != nil || gone == nil {
 		return err

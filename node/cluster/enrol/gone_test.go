@@ -10,8 +10,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestGone is the directory of a host that is of its fleet no more: it opens to
-// say so after a removal, not after a farewell, and can be enrolled in anew.
+// A former member's directory still opens after a removal, but not after the host left. It can
+// be enrolled again.
 func TestGone(t *testing.T) {
 	d := enrolled(t)
 	if g, err := d.Gone(); g != nil || err != nil {

@@ -17,26 +17,26 @@ import (
 	"fleet/node/lib/rmtree"
 )
 
-// InitOptions says what fleet to start and where.
+// InitOptions configures Init.
 type InitOptions struct {
 	DataDir string
-	Name    string // of the fleet
+	Name    string // the fleet's name
 
-	// RootKeyPath is where the root key is written; a path inside DataDir is
-	// refused, because a stolen host would then be the whole fleet.
+	// RootKeyPath is where the root key is written. It must be outside DataDir, or stealing the
+	// host would give control of the whole fleet.
 	RootKeyPath string
 	Passphrase  []byte // protects the root-key file when not empty
 
-	NodeName  string // of this host
-	Advertise string // "ip:port" where the others reach this host
+	NodeName  string // this host's name
+	Advertise string // "ip:port" at which other hosts reach this one
 
 	Operator       fleet.OperatorName // the first operator
-	CredentialPath string             // where its key is written
+	CredentialPath string             // where the first operator's key is written
 
 	Now func() time.Time
 }
 
-// InitResult says what Init made.
+// InitResult describes the fleet that Init created.
 type InitResult struct {
 	Fleet          fleet.ID
 	Name           string
@@ -51,15 +51,14 @@ type InitResult struct {
 // GenesisFile is where Init leaves log entry 1 for the first start of the host.
 const GenesisFile = "genesis"
 
-// Init starts a fleet on this host: it makes the root key, the first operator
-// and this host as the only voter. On error nothing is left that would stand
-// in the way of another try.
+// Init creates a fleet with a new root key, a first operator, and this host as the only voter.
+// On error it cleans up, so that it can be retried.
 func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 	if err := checkInit(&o); err != nil {
 		return nil, err
 	}
-	// What is not there yet is removed again on error. What is there stays: an
-	// agent key, for example, may be that of an enrolment that was cut short.
+	// On error, remove only the paths that did not exist before. An existing agent key, for
+	// example, may belong to an interrupted enrollment.
 	var undo []string
 	made := func(paths ...string) {
 		for _, path := range paths {
@@ -146,8 +145,8 @@ func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 		}
 	}
 
-	// The two files that leave the data directory come after all that can
-	// fail inside it; FORMAT, which makes the host enrolled, comes last.
+	// Write the two files outside the data directory only after the steps inside it have
+	// succeeded. FORMAT, which marks the host as enrolled, comes last.
 	if err := identity.CreateRootKeyFile(o.RootKeyPath, o.Name, root, rootDER, o.Passphrase, now); err != nil {
 		return nil, err
 	}
@@ -200,8 +199,8 @@ func checkInit(o *InitOptions) error {
 	if o.CredentialPath == "" {
 		return fleet.Errorf(fleet.Invalid, "no path specified for the first operator's credential").WithHint("specify --credential FILE")
 	}
-	// Before the files below: they are there too, and must not be moved away,
-	// if this fleet was started already.
+	// Check this first. If the fleet already exists, so do the files below, and the user must not
+	// be told to move them.
 	if err := refuseEnrolled(o.DataDir); err != nil {
 		return err
 	}
@@ -223,8 +222,8 @@ func checkInit(o *InitOptions) error {
 	return nil
 }
 
-// forgetUnfinished removes root key and credential of a fleet whose Init was cut off
-// before this host was of it: so nobody ever was.
+// forgetUnfinished removes the root key and credential left by an interrupted Init. That is
+// safe because the fleet never had a member.
 func forgetUnfinished(o *InitOptions) error {
 	dir := &Dir{path: o.DataDir}
 	if _, err := os.Lstat(dir.File("FORMAT")); !errors.Is(err, fs.ErrNotExist) {
@@ -235,14 +234,14 @@ func forgetUnfinished(o *InitOptions) error {
 	}
 	key, err := identity.ReadRootKeyFile(o.RootKeyPath)
 	if err != nil {
-		return nil // there is none, or not one that we wrote
+		return nil // missing, or not a root key file
 	}
 	root, err := identity.VerifyRoot(key.Certificate, key.Fleet)
 	if err != nil {
 		return nil
 	}
 	if _, err := dir.Trust(root); err != nil {
-		return nil // of another fleet
+		return nil // the key belongs to another fleet
 	}
 	if c, err := identity.LoadCredential(o.CredentialPath); err == nil && c.Fleet == key.Fleet {
 		if err := os.Remove(o.CredentialPath); err != nil {
@@ -255,9 +254,8 @@ func forgetUnfinished(o *InitOptions) error {
 	return nil
 }
 
-// resolve follows the symbolic links of an absolute path, also those that lead
-// to what does not exist yet: Init makes the data directory, and a link to it
-// then leads into it.
+// resolve follows the symbolic links in an absolute path, including dangling ones, which may
+// point into the data directory that Init is about to create.
 func resolve(path string) string { return resolveLinks(path, 40) }
 
 func resolveLinks(path string, links int) string {
@@ -285,7 +283,7 @@ func within(dir, path string) bool {
 	return err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator))
 }
 
-// CheckRootKeyPath rejects a place in the data directory.
+// CheckRootKeyPath rejects a path inside the data directory.
 func CheckRootKeyPath(dataDir, path string) error {
 	data, err := filepath.Abs(dataDir)
 	if err != nil {

@@ -165,8 +165,7 @@ func TestInitTwice(t *testing.T) {
 	o := initOptions(t.TempDir())
 	must[*InitResult](t)(Init(t.Context(), o))
 	before := files(t, filepath.Dir(o.DataDir))
-	// The same command again: what is wrong is the fleet that is there, not the
-	// root key file that must not be moved away.
+	// Repeating the command must report the existing fleet, rather than advise moving the root key file.
 	_, err := Init(t.Context(), o)
 	testcheck.Error(t, err, fleet.Conflict, "already contains host")
 	if hint := fleet.HintOf(err); hint == "" {
@@ -184,7 +183,7 @@ func TestInitTwice(t *testing.T) {
 func TestInitCanBeRepeatedAfterAFailure(t *testing.T) {
 	base := t.TempDir()
 	o := initOptions(base)
-	write(t, filepath.Join(base, "cred")) // in the credential's way, which comes last
+	write(t, filepath.Join(base, "cred")) // makes the last step, writing the credential, fail
 	if _, err := Init(t.Context(), o); err == nil {
 		t.Fatal("a credential in a file's place was accepted")
 	}
@@ -199,8 +198,7 @@ func TestInitCanBeRepeatedAfterAFailure(t *testing.T) {
 	}
 }
 
-// TestFailedInitKeepsWhatWasThere: the agent key of an enrolment that was cut
-// short is a host's identity.
+// A failed Init keeps the agent key of an interrupted enrollment, because it is the host's identity.
 func TestFailedInitKeepsWhatWasThere(t *testing.T) {
 	base := t.TempDir()
 	o := initOptions(base)

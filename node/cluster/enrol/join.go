@@ -24,58 +24,54 @@ import (
 )
 
 const (
-	joinTimeout  = 15 * time.Second // for one address
-	joinPatience = 2 * time.Second  // then the next is asked too
-	maxRounds    = 3                // of redirects by ordinary hosts
-	maxTried     = 16               // addresses in all
-	// maxRedirects is how many addresses of one host are followed.
+	joinTimeout  = 15 * time.Second // per address
+	joinPatience = 2 * time.Second  // delay before also trying the next address
+	maxRounds    = 3                // limit on redirects by hosts outside the quorum
+	maxTried     = 16               // limit on addresses tried
+	// maxRedirects limits the addresses accepted from one redirect.
 	maxRedirects = 8
-	// maxTwins is how many hosts of the same name a joiner is told of.
+	// maxTwins limits how many hosts with the same name are reported to a joining host.
 	maxTwins = 4
 
-	// Hundreds of hosts that join at once are more than the quorum takes in at a
-	// time. Who is turned away asks again, for busyFor in all.
+	// When hundreds of hosts join at once, the quorum rejects some as busy. They retry for up to busyFor.
 	busyFor   = 2 * time.Minute
-	busyFirst = 500 * time.Millisecond // stretched or shrunk by up to a half, as all of them
+	busyFirst = 500 * time.Millisecond // initial backoff; every delay gets ±50% jitter
 	busyMost  = 8 * time.Second
 
-	// ClockWarning is the offset from which a joiner is told that its clock is wrong.
+	// ClockWarning is the clock skew above which a joining host gets a warning.
 	ClockWarning = 60 * time.Second
 )
 
-// JoinOptions says how to enrol this host.
+// JoinOptions configures Join.
 type JoinOptions struct {
 	DataDir   string
 	Token     identity.JoinToken
-	NodeName  string // empty: the activation's default name, else refused by the fleet
-	Advertise string // "ip:port" where the others reach this host
+	NodeName  string // required unless the activation has a default name
+	Advertise string // "ip:port" at which other hosts reach this one
 	Now       func() time.Time
-	Dial      func(ctx context.Context, network, addr string) (net.Conn, error) // nil: the system's
+	Dial      func(ctx context.Context, network, addr string) (net.Conn, error) // nil uses the default dialer
 
-	// Waits is told of an address that gave no answer so far, as the next is
-	// asked. nil: nobody is.
+	// OnSlow, if set, is called for an address that has not responded by the time the next one is tried.
 	Waits func(addr string)
 
-	// Busy is told once when this host was turned away, as when many others are
-	// joining, and is going to ask again. nil: nobody is.
+	// Busy, if set, is called once before retrying because the voters are busy.
 	Busy func()
 }
 
-// JoinResult says what Join enrolled in.
+// JoinResult describes a successful enrollment.
 type JoinResult struct {
 	Fleet       fleet.ID
 	Name        string
 	Node        fleet.NodeID
 	NodeName    string
-	Replaces    fleet.NodeID // whose place this host took; empty for none
+	Replaces    fleet.NodeID // the host that this one replaced, if any
 	Quorum      []Peer
-	ClockOffset time.Duration // of the fleet's clock from this host's
-	Warnings    []string      // for a person
+	ClockOffset time.Duration // the fleet's clock minus this host's
+	Warnings    []string      // human-readable
 }
 
-// Join enrols this host. It may be repeated after a failure: the agent key is
-// kept, and the same key gets the same row without counting the activation
-// twice.
+// Join enrolls this host. It is safe to retry: the agent key is kept, and the same key gets
+// the same row without counting against the activation twice.
 func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -120,8 +116,8 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	// What answered is tried again, whatever the fleet says of where its hosts are: it
-	// may be a name, or the only family of addresses that this host has.
+	// Save the address that worked, even if the fleet does not list it. It may be a DNS name, or
+	// in the only address family that this host has.
 	if here := (Peer{Node: f.peer.Node, Address: f.addr}); !slices.Contains(r.Quorum, here) {
 		r.Quorum = append(r.Quorum, here)
 		err = dir.SavePeers(r.Quorum)
@@ -129,36 +125,36 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 	return r, err
 }
 
-// joiner asks the hosts of a quorum for what only they can give.
+// joiner finds a quorum member and sends it a join or rejoin request.
 type joiner struct {
-	dial  transport.DialFunc // nil: the system's
+	dial  transport.DialFunc // nil uses the default dialer
 	now   func() time.Time
-	root  fleet.Digest // of the fleet's root key
+	root  fleet.Digest // hash of the fleet's root key
 	key   identity.PrivateKey
-	hello func(peer identity.Peer) (hello, error) // the question to a host of the quorum
-	waits func(addr string)                       // nil: nobody is told
+	hello func(peer identity.Peer) (hello, error) // builds the request for a quorum member
+	waits func(addr string)                       // optional; see JoinOptions.OnSlow
 
-	mu       sync.Mutex      // guards what follows
-	tried    map[string]bool // addresses that were asked
-	answered map[string]bool // those that are not silent, or were said to be: once is enough
+	mu       sync.Mutex      // guards the fields below
+	tried    map[string]bool // addresses already contacted
+	answered map[string]bool // addresses that responded or were already reported as slow
 	failures []error
 }
 
-// found is what a host of the quorum answered.
+// quorumReply is a quorum member's response.
 type found struct {
-	addr    string // where it did
+	addr    string // the address that responded
 	peer    identity.Peer
 	answer  *answer
-	refusal error // others would say the same; of the answer only Trust counts then
+	refusal error // a final rejection; only answer.Trust is valid then
 	offset  time.Duration
 }
 
-// errBusy is how a host turns away who is one too many at a time: it hangs up.
+// errBusy means that a host closed the connection, as it does at its connection limit.
 var errBusy error = fleet.Errorf(fleet.Unavailable, "the host closed the connection: it is busy or shutting down").
 	WithHint("run the same command again in a few minutes")
 
-// askPatiently asks again for a while when this host was turned away, also when
-// the others of the quorum, or the one that starts anew, give no answer since.
+// askWithRetry calls ask, and retries with backoff once a host has been busy. From then on it
+// also retries if the voters are unreachable, since one may be restarting.
 func (j *joiner) askPatiently(ctx context.Context, addresses []string, busy func()) (*found, error) {
 	until := time.Now().Add(busyFor)
 	turnedAway := false
@@ -182,7 +178,7 @@ func (j *joiner) askPatiently(ctx context.Context, addresses []string, busy func
 	}
 }
 
-// mayPass reports whether another answer may come of asking again.
+// isTransient reports whether a retry could succeed.
 func mayPass(f *found, err error) bool {
 	kind := fleet.KindOf(err)
 	return f.refusal == nil && (kind == fleet.Unavailable || kind == fleet.NoQuorum)
@@ -192,9 +188,8 @@ func interrupted(ctx context.Context) error {
 	return fmt.Errorf("contact the voters: %w", context.Cause(ctx))
 }
 
-// ask asks at the addresses, and at those it is sent to, in random order, until
-// a host of the quorum has answered. It does not wait for the silent: asking
-// twice is safe, because the same key gets the same row.
+// ask tries the addresses and any redirects in random order until a quorum member responds.
+// Attempts overlap, which is safe because requests with the same key are idempotent.
 func (j *joiner) ask(ctx context.Context, addresses []string) (*found, error) {
 	f := j.askAny(ctx, addresses, maxRounds)
 	switch {
@@ -208,7 +203,7 @@ func (j *joiner) ask(ctx context.Context, addresses []string) (*found, error) {
 	return &found{}, noAnswer(j.failures)
 }
 
-// askAny asks some addresses; nil when none leads to an answer.
+// askAny returns the first reply obtained through any of the addresses, or nil.
 func (j *joiner) askAny(ctx context.Context, addresses []string, rounds int) *found {
 	if rounds == 0 {
 		return nil
@@ -227,7 +222,7 @@ func (j *joiner) askAny(ctx context.Context, addresses []string, rounds int) *fo
 	return f
 }
 
-// askAt asks at one address and, if it knows others, at those.
+// askAt tries one address and follows its redirects.
 func (j *joiner) askAt(ctx context.Context, addr string, rounds int) *found {
 	if !j.begin(addr) {
 		return nil
@@ -260,13 +255,14 @@ func (j *joiner) askAt(ctx context.Context, addr string, rounds int) *found {
 	return j.askAny(ctx, redirect, rounds-1)
 }
 
-// errItself is that a host was sent to itself, which no waiting mends.
+// errItself returns the permanent error for a host that was directed to its own address.
 func errItself(addr string) error {
 	return fleet.Errorf(fleet.Conflict, "%s is this host's own address, which can happen when NAT gives every machine the same one", addr).
 		WithHint("set a reachable address on the intended host (advertise: IP:PORT in its fleet.yaml), restart fleet there, and create a new join token")
 }
 
-// begin reports whether an address is to be asked, and counts it.
+// markTried records an attempt on addr. It returns false if addr was already tried or the
+// limit is reached.
 func (j *joiner) begin(addr string) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -283,7 +279,7 @@ func (j *joiner) begin(addr string) bool {
 	return true
 }
 
-// tellOf says that an address gave no answer so far.
+// reportSlow calls onSlow once for an address that has not responded yet.
 func (j *joiner) tellOf(addr string) {
 	j.mu.Lock()
 	tell := j.waits != nil && !j.answered[addr]
@@ -294,10 +290,9 @@ func (j *joiner) tellOf(addr string) {
 	}
 }
 
-// noAnswer is the error after every address has failed. Its kind and hint are
-// those of the failure that says most: a host that could not be trusted before
-// one that says that nothing can be decided, and that before one that could not
-// be reached. That there was nobody to ask but this host itself stays so.
+// noAnswer combines the failures of all addresses. The kind and hint come from the most
+// informative one: an untrusted host, then no quorum, then an unreachable host. If every
+// address was this host's own, the kind remains Conflict.
 func noAnswer(failures []error) error {
 	all := errors.Join(failures...)
 	e := fleet.Errorf(fleet.Unavailable, "no voter responded: %w", all)
@@ -316,8 +311,8 @@ func noAnswer(failures []error) error {
 	return e.WithHint("%s", cmp.Or(hint, "check that these hosts are running and that this host can reach their TCP port"))
 }
 
-// askOne asks one host. It finds an answer, or addresses of others, or an error
-// after which others may still answer.
+// askOne contacts one host. It returns a reply, addresses to try instead, or an error that
+// applies only to this host.
 func (j *joiner) askOne(ctx context.Context, addr string) (_ *found, redirect []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
@@ -328,8 +323,8 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *found, redirect []
 	case err != nil:
 		return nil, nil, err
 	}
-	defer conn.Close() //nolint:errcheck // the answer was read or the error says more
-	// An answer that comes from elsewhere ends the waiting for this one.
+	defer conn.Close() //nolint:errcheck // the response was read, or an earlier error is returned
+	// Stop waiting once another host has responded.
 	stop := context.AfterFunc(ctx, func() { conn.Close() }) //nolint:errcheck // as above
 	defer stop()
 	deadline, _ := ctx.Deadline()
@@ -378,8 +373,8 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *found, redirect []
 	return f, nil, nil
 }
 
-// isDecided reports whether a refusal is the quorum's: another of its hosts may
-// know better what this one could only not find out.
+// isFinal reports whether a rejection is authoritative, rather than a failure that another
+// quorum member might not have.
 func isDecided(err *fleet.Error) bool {
 	if err.Code == codeActivation || err.Code == fleet.CodeNodeRemoved {
 		return true
@@ -391,8 +386,7 @@ func isDecided(err *fleet.Error) bool {
 	return true
 }
 
-// renewed is what a quorum host sent to a host, checked under the root key that
-// the host pinned.
+// verifiedReply is a quorum member's response, verified against the pinned root key.
 type renewed struct {
 	root  fleet.PublicKey
 	trust *identity.Trust
@@ -424,8 +418,7 @@ func (j *joiner) check(a *answer, offset time.Duration) (*renewed, error) {
 		}
 		chain = append(chain, cert)
 	}
-	// The fleet's time decides here: this host's clock may be wrong, which is
-	// warned of, not a reason to stay out.
+	// Verify with the fleet's time. A wrong local clock causes a warning, but does not prevent joining.
 	peer, err := identity.VerifyChain(chain, trust.Fleet, j.now().Add(offset))
 	if err != nil {
 		return nil, fmt.Errorf("verify the certificate in the response: %w", err)
@@ -440,7 +433,7 @@ func (j *joiner) check(a *answer, offset time.Duration) (*renewed, error) {
 	return &renewed{root: root, trust: trust, peer: peer, peers: peers}, nil
 }
 
-// keep checks what the quorum sent and fills the data directory.
+// save verifies the response and populates the data directory.
 func (j *joiner) keep(dir *Dir, a *answer, offset time.Duration, rootPin string) (*JoinResult, error) {
 	checked, err := j.check(a, offset)
 	if err != nil {
@@ -481,9 +474,8 @@ func (j *joiner) keep(dir *Dir, a *answer, offset time.Duration, rootPin string)
 	return r, nil
 }
 
-// twinWarning is empty when no other host has the name. Names need not be
-// unique, but a second one is nearly always a mistake, and the place to learn of
-// it is where it was made.
+// twinWarning returns a warning if other hosts have the same name, or else "". Names need not
+// be unique, but a duplicate is nearly always a mistake, best reported when it is made.
 func twinWarning(name string, node fleet.NodeID, twins []string) string {
 	var ids []string
 	for _, t := range twins[:min(len(twins), maxTwins)] {
@@ -498,7 +490,7 @@ func twinWarning(name string, node fleet.NodeID, twins []string) string {
 		name, strings.Join(ids, ", "), node)
 }
 
-// clockWarning is empty for a clock that is near enough.
+// clockWarning returns a warning about clock skew, or "" if it is within ClockWarning.
 func clockWarning(offset time.Duration) string {
 	if offset.Abs() <= ClockWarning {
 		return ""
@@ -506,7 +498,7 @@ func clockWarning(offset time.Duration) string {
 	return ClockText(offset) + ": commands still use fleet time; set this host's clock (chronyc makestep, timedatectl)"
 }
 
-// ClockText says how far this host's clock is off, for a person.
+// ClockText describes this host's clock skew for display.
 func ClockText(offset time.Duration) string {
 	return "this host's clock is " + fleet.OffsetText(-offset) + " the fleet's"
 }

@@ -29,8 +29,8 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// bubble runs a test in fake time, with a fleet on an in-memory network. It
-// also fails when a goroutine is left behind.
+// simulate runs a test in virtual time, with a fleet on an in-memory network. It also fails if
+// a goroutine leaks.
 func bubble(t *testing.T, name string, f func(t *testing.T, w *world)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestJoin(t *testing.T) {
 		_, err := Join(t.Context(), o)
 		testcheck.Error(t, err, fleet.Conflict, "already contains host")
 		if w.used(token) != 1 {
-			t.Error("joining an enrolled host counted")
+			t.Error("joining an enrolled host used the activation")
 		}
 	})
 	bubble(t, "ordinary host says where", func(t *testing.T, w *world) {
@@ -79,7 +79,7 @@ func TestJoin(t *testing.T) {
 		_, err := Join(t.Context(), w.joinOptions(w.activation(1, time.Hour, "10.0.0.2:7790")))
 		testcheck.Error(t, err, fleet.Unavailable, "10.0.0.2:7790")
 		if heard.Version != 1 || len(heard.Request) != 0 {
-			t.Errorf("an ordinary host heard %+v", heard)
+			t.Errorf("a host outside the quorum received %+v", heard)
 		}
 	})
 	bubble(t, "a chain of redirects", func(t *testing.T, w *world) {
@@ -105,7 +105,7 @@ func TestJoin(t *testing.T) {
 		w.serve("10.0.0.2", w.quorumCert(), nil, func(c *ServerConfig) {
 			c.Issuing = func() (*Issuing, error) { return nil, fleet.Errorf(fleet.Unavailable, "this host does not vote yet") }
 			c.Enrol = func(context.Context, []byte) (*fleet.Node, error) {
-				t.Error("it enrolled whom it cannot certify")
+				t.Error("the server enrolled a host that it cannot certify")
 				return nil, errors.New("no")
 			}
 		})
@@ -134,7 +134,7 @@ func TestJoin(t *testing.T) {
 		}
 	})
 	bubble(t, "the same key again", func(t *testing.T, w *world) {
-		// The first answer is lost after the row was decided.
+		// The first response is lost after the row is committed.
 		lost := errors.New("disk on fire")
 		w.quorumHost(func(c *ServerConfig) {
 			c.Enrol = func(ctx context.Context, request []byte) (*fleet.Node, error) {
@@ -163,7 +163,7 @@ func TestJoin(t *testing.T) {
 	})
 	for name, off := range map[string]time.Duration{
 		"an hour behind": -time.Hour, "an hour ahead": time.Hour, "a minute behind": -time.Minute, "a day behind": -23 * time.Hour,
-		"forty days ahead": 40 * 24 * time.Hour, // the new certificate has ended by it
+		"forty days ahead": 40 * 24 * time.Hour, // by this clock, the new certificate has already expired
 	} {
 		bubble(t, "clock "+name, func(t *testing.T, w *world) {
 			w.quorumHost()
@@ -192,7 +192,7 @@ func (w *world) quorumHostAt(ip string, change ...func(*ServerConfig)) {
 	w.serve(ip, w.quorumCert(), nil, change...)
 }
 
-// TestTakenName: a second host of a name is enrolled, and told.
+// A host with a duplicate name is enrolled with a warning.
 func TestTakenName(t *testing.T) {
 	bubble(t, "twin", func(t *testing.T, w *world) {
 		var twins []fleet.NodeID
@@ -201,7 +201,7 @@ func TestTakenName(t *testing.T) {
 		o := w.joinOptions(token)
 		first := must[*JoinResult](t)(Join(t.Context(), o))
 		if len(first.Warnings) != 0 {
-			t.Errorf("the first of its name is warned: %q", first.Warnings)
+			t.Errorf("the first host with the name got warnings: %q", first.Warnings)
 		}
 		twins, o.DataDir = []fleet.NodeID{first.Node, "no ID"}, t.TempDir()
 		r := must[*JoinResult](t)(Join(t.Context(), o))
@@ -213,7 +213,7 @@ func TestTakenName(t *testing.T) {
 	})
 }
 
-// TestWaits: while one address is silent and others are left, it is said which.
+// An unresponsive address is reported while there are others left to try.
 func TestWaits(t *testing.T) {
 	bubble(t, "two of three are silent", func(t *testing.T, w *world) {
 		w.quorumHost()
@@ -223,14 +223,13 @@ func TestWaits(t *testing.T) {
 		o.Waits = func(addr string) { waited = append(waited, addr) }
 		_, err := Join(t.Context(), o)
 		testcheck.Error(t, err, fleet.Unavailable, "10.0.0.2:7790")
-		if len(waited) != 1 { // of the last there is nothing to wait for
+		if len(waited) != 1 { // the last address is not reported
 			t.Errorf("waited for %q", waited)
 		}
 	})
 }
 
-// TestSilentHostsCostLittle: who does not answer is not waited for, whichever is
-// asked first, nor while another says where the quorum is.
+// Unresponsive hosts barely delay a join, in any order and also with redirects.
 func TestSilentHostsCostLittle(t *testing.T) {
 	for _, tc := range []struct {
 		name      string
@@ -261,15 +260,15 @@ func TestSilentHostsCostLittle(t *testing.T) {
 	}
 }
 
-// TestSentToItself: a host that was sent to nobody but itself need not try again; who was
-// silent besides may answer later.
+// Being directed only to one's own address is a permanent error. It is transient if another
+// address did not respond.
 func TestSentToItself(t *testing.T) {
 	itself, silent := errItself("10.0.2.15:7790"), errors.New("10.0.0.1:7790: no answer")
 	testcheck.Error(t, noAnswer([]error{itself}), fleet.Conflict, "10.0.2.15:7790 is this host's own address")
 	testcheck.Error(t, noAnswer([]error{itself, silent}), fleet.Unavailable, "10.0.2.15:7790 is this host's own address")
 }
 
-// TestDiskFull: what a full disk stops says so, and what to do.
+// A full disk is reported as such, with a remedy.
 func TestDiskFull(t *testing.T) {
 	d := &Dir{path: "/var/lib/fleet"}
 	err := d.writeError("trust.json", &fs.PathError{Op: "write", Path: "/var/lib/fleet/.new-1", Err: syscall.ENOSPC})
@@ -282,8 +281,7 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// TestClockTooWrong: before its clock is set such a host cannot even check whom
-// it speaks to.
+// With a badly wrong clock, a host cannot even verify the server's certificate.
 func TestClockTooWrong(t *testing.T) {
 	for name, off := range map[string]time.Duration{"three days behind": -72 * time.Hour, "two years ahead": 2 * 365 * 24 * time.Hour} {
 		bubble(t, name, func(t *testing.T, w *world) {
@@ -293,7 +291,7 @@ func TestClockTooWrong(t *testing.T) {
 			_, err := Join(t.Context(), o)
 			testcheck.Error(t, err, fleet.Expired, "10.0.0.1:7790")
 			if n := strings.Count(err.Error(), "10.0.0.1:7790"); n != 1 {
-				t.Errorf("the address stands %d times in %q", n, err)
+				t.Errorf("the address appears %d times in %q", n, err)
 			}
 			if hint := fleet.HintOf(err); !strings.Contains(hint, "clock") {
 				t.Errorf("hint %q", hint)
@@ -303,7 +301,7 @@ func TestClockTooWrong(t *testing.T) {
 	}
 }
 
-// TestServerDecides is what costs an activation and what does not.
+// TestServerHandle checks which requests use an activation.
 func TestServerDecides(t *testing.T) {
 	named := func(t *testing.T, name string) []byte {
 		p, _, err := identity.ParseJoinRequest(fixedHello(t).Request)
@@ -325,7 +323,7 @@ func TestServerDecides(t *testing.T) {
 		hello   *hello
 		issuing error
 		asked   bool
-		kind    fleet.Kind // Other: an answer
+		kind    fleet.Kind // Other means success
 		part    string
 	}{
 		{"only asks where", &hello{Version: 1}, nil, false, fleet.Other, ""},
@@ -513,7 +511,7 @@ func TestJoinRefused(t *testing.T) {
 	}
 }
 
-// TestJoinChecksOptions: a mistake shows before anything is written or sent.
+// Invalid options are rejected before anything is written or sent.
 func TestJoinChecksOptions(t *testing.T) {
 	for name, change := range map[string]func(*JoinOptions){
 		"no address":   func(o *JoinOptions) { o.Advertise = "" },
@@ -540,20 +538,19 @@ func TestJoinChecksOptions(t *testing.T) {
 	}
 }
 
-// TestJoinAgainstStrangeServers: hosts that hold a certificate of the fleet
-// and do not keep to the protocol.
+// These servers have a fleet certificate but violate the protocol.
 func TestJoinAgainstStrangeServers(t *testing.T) {
 	frame := func(n int) []byte { return binary.BigEndian.AppendUint32(nil, uint32(n)) }
 	for _, tc := range []struct {
 		name   string
-		answer func(w *world) []byte // as it is written
+		answer func(w *world) []byte // raw bytes to send
 		hold   bool                  // keep the connection open afterwards
 		part   string
 		waits  time.Duration
 	}{
 		{"never answers", func(*world) []byte { return nil }, true, "read response", joinTimeout},
 		{"stops in the middle", func(*world) []byte { return append(frame(100), "half"...) }, true, "read response", joinTimeout},
-		{"hangs up", func(*world) []byte { return nil }, false, "closed the connection: it is busy", busyFor}, // and is asked again
+		{"hangs up", func(*world) []byte { return nil }, false, "closed the connection: it is busy", busyFor}, // retried until busyFor elapses
 		{"over the limit", func(*world) []byte { return frame(maxAnswer + 1) }, true, "over the limit", 0},
 		{"garbage", func(*world) []byte { return append(frame(5), 0xdd, 0xff, 0xff, 0xff, 0xff) }, false, "read response", 0},
 		{"another version", func(*world) []byte { return framed(&answer{Version: 2}) }, false, "join protocol version 2", 0},
@@ -604,7 +601,7 @@ func TestJoinAgainstStrangeServers(t *testing.T) {
 	}
 }
 
-// goodAnswer is an answer to a joiner with another key.
+// goodAnswer returns a valid response for a different host's key.
 func (w *world) goodAnswer() *answer {
 	issuing := must[*Issuing](w.t)(w.issuing())
 	key := testKey('A', 88).Public()
@@ -621,8 +618,7 @@ func framed(a *answer) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(b))), b...)
 }
 
-// TestOrdinaryHostDecidesNothing: an enrolled host that answers with an error
-// must not keep others from joining.
+// An error from a host outside the quorum must not prevent a join.
 func TestOrdinaryHostDecidesNothing(t *testing.T) {
 	bubble(t, "", func(t *testing.T, w *world) {
 		w.quorumHost()
@@ -639,7 +635,7 @@ func TestOrdinaryHostDecidesNothing(t *testing.T) {
 	})
 }
 
-// TestRedirectsAreBounded: a host may not send joiners round the whole network.
+// A host cannot use redirects to make a joining host scan the network.
 func TestRedirectsAreBounded(t *testing.T) {
 	bubble(t, "", func(t *testing.T, w *world) {
 		w.serve("10.0.0.2", nil, w.agentCert(), func(c *ServerConfig) {
@@ -696,7 +692,7 @@ func TestJoinIsCancelled(t *testing.T) {
 	})
 }
 
-// TestServerEnds: Serve returns when its context ends, with joiners under way.
+// Serve returns when its context is done, even with joins in progress.
 func TestServerEnds(t *testing.T) {
 	bubble(t, "", func(t *testing.T, w *world) {
 		l := w.listen("10.0.0.1", w.quorumCert(), nil)
@@ -718,7 +714,7 @@ func TestServerEnds(t *testing.T) {
 	})
 }
 
-// TestServerAnswersNobodyForLong: whoever says nothing, or half, is dropped.
+// A client that sends nothing, or a partial frame, is disconnected.
 func TestServerAnswersNobodyForLong(t *testing.T) {
 	for name, out := range map[string]string{"silent": "", "half a frame": "\x00\x00\x00\x50abc"} {
 		bubble(t, name, func(t *testing.T, w *world) {
@@ -766,7 +762,7 @@ func (w *world) dialRaw(addr string) net.Conn {
 	return conn
 }
 
-// TestServerIsBusy: beyond the budget a joiner is turned away at once.
+// Connections over the limit are closed immediately.
 func TestServerIsBusy(t *testing.T) {
 	bubble(t, "", func(t *testing.T, w *world) {
 		client, server := net.Pipe()
@@ -790,8 +786,7 @@ func TestServerIsBusy(t *testing.T) {
 	})
 }
 
-// TestStorm has more hosts join at once, from one address, than a host of the quorum
-// takes in at a time.
+// More hosts join at once from one address than a quorum member accepts concurrently.
 func TestStorm(t *testing.T) {
 	bubble(t, "", func(t *testing.T, w *world) {
 		const hosts = 2 * maxFromOne
@@ -824,8 +819,7 @@ func TestStorm(t *testing.T) {
 	})
 }
 
-// TestTurnedAwayByOneThatStops: the host of the quorum that hangs up is started
-// anew, is away for a while, and then answers.
+// The quorum member closes the connection, is down for a while during a restart, and then responds.
 func TestTurnedAwayByOneThatStops(t *testing.T) {
 	bubble(t, "", func(t *testing.T, w *world) {
 		w.quorumHost()
@@ -845,12 +839,12 @@ func TestTurnedAwayByOneThatStops(t *testing.T) {
 		o.Busy = func() { said++ }
 		checkJoined(t, w, o, must[*JoinResult](t)(Join(t.Context(), o)))
 		if dials < 3 || said != 1 {
-			t.Errorf("%d dials, told %d times", dials, said)
+			t.Errorf("%d dials, %d calls of Busy", dials, said)
 		}
 	})
 }
 
-// TestInterruptedWhileItWaits: who gives up is not told that no host answers.
+// Canceling during the backoff reports the cancellation, not unreachable hosts.
 func TestInterruptedWhileItWaits(t *testing.T) {
 	bubble(t, "", func(t *testing.T, w *world) {
 		w.answering("10.0.0.1", w.quorumCert(), nil, func(net.Conn) {})

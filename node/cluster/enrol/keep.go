@@ -14,18 +14,17 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// keptParts is what a backup keeps of one host of the quorum: who it is. It is
-// enough to be this host again on another machine.
+// hostFiles are the identity files of a quorum member that a backup can include. They are
+// enough to re-create the host on another machine.
 var keptParts = []string{
 	"fleet.json", "trust.json", "gossip.keys", "keys/agent.key", "keys/agent.crt", "keys/quorum.key", "keys/quorum.crt", "keys/issuer.key", "keys/issuer.crt",
 }
 
-// keptPrefix begins the names of these parts in a backup.
+// hostPartPrefix is the prefix of their part names in a backup.
 const keptPrefix = "host/"
 
-// Kept gives what a backup keeps of the host of a data directory, by the name of
-// the part: private keys among it. The host must be one of the quorum, which
-// can go on from a backup; a reinstalled ordinary host enrols anew.
+// BackupParts returns a host's identity files, including private keys, by backup part name.
+// The host must be a quorum member; other hosts simply enroll again after a reinstall.
 func Kept(dataDir string, of fleet.ID) (map[string][]byte, error) {
 	d, f, err := OpenDir(dataDir)
 	if err != nil {
@@ -49,7 +48,7 @@ func Kept(dataDir string, of fleet.ID) (map[string][]byte, error) {
 	return parts, nil
 }
 
-// KeptHost is the host whose keys a backup has; nil if it has none.
+// BackupHost returns the host whose keys are in a backup, or nil if there are none.
 func KeptHost(parts map[string][]byte) (*Fleet, error) {
 	b, ok := parts[keptPrefix+"fleet.json"]
 	if !ok {
@@ -75,8 +74,8 @@ func KeptHost(parts map[string][]byte) (*Fleet, error) {
 	return &f, nil
 }
 
-// restoreHost makes a data directory of the host whose keys are in a backup; its
-// journal begins at origin. finish is called when all that is to be in it is.
+// restoreHost creates a data directory for the host whose keys are in a backup, with a journal
+// that starts at origin. Call finish once the directory is fully populated.
 func restoreHost(path string, f *Fleet, parts map[string][]byte, origin int64) (d *Dir, finish func() error, err error) {
 	for _, name := range keptParts {
 		if _, ok := parts[keptPrefix+name]; !ok {
@@ -88,7 +87,7 @@ func restoreHost(path string, f *Fleet, parts map[string][]byte, origin int64) (
 	}
 	for _, name := range keptParts {
 		if name == "fleet.json" {
-			continue // with FORMAT, at the end
+			continue // finish writes it, along with FORMAT
 		}
 		if err := d.write(name, parts[keptPrefix+name], 0o600); err != nil {
 			return nil, nil, err

@@ -153,7 +153,7 @@ func Purge(dataDir string) error {
 	if err := RemoveOwn(dataDir, append(names, last...)...); err != nil {
 		return err
 	}
-	if info, err := os.Lstat(filepath.Clean(dataDir)); err != nil || !info.IsDir() { // the user's link
+	if info, err := os.Lstat(filepath.Clean(dataDir)); err != nil || !info.IsDir() { // keep a symbolic link that the user created
 		return err
 	}
 	return ignoreKept(os.Remove(dataDir))

@@ -17,7 +17,7 @@ const ProvisionalTime = 24 * time.Hour
 // Machine is the content of MachineFile. The identifiers are hashed, as machine-id(5) asks,
 // and empty where they cannot be read.
 type Machine struct {
-	Version  int    `json:"version"` // 1
+	Version  int    `json:"version"` // always 1
 	System   string `json:"system,omitempty"`
 	Hardware string `json:"hardware,omitempty"`
 	Address  string `json:"address,omitempty"`
@@ -50,7 +50,7 @@ func (m Machine) Provisional(now time.Time) bool {
 	return m.Changed != 0 && now.Sub(time.Unix(m.Changed, 0)) < ProvisionalTime
 }
 
-// Moved reports whether a data directory came from another machine, which nobody has confirmed.
+// Moved reports whether a data directory came from another machine, and the move is not confirmed yet.
 func Moved(dataDir string, now time.Time) bool {
 	m := (&Dir{path: dataDir}).Machine()
 	return m.Elsewhere() || m.Provisional(now)

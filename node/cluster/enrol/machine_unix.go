@@ -4,7 +4,7 @@ package enrol
 
 import "os"
 
-// machineIDs returns "" for what a system lacks. macOS has neither file.
+// machineIDs returns the system and hardware IDs, or "" where unavailable. macOS has neither file.
 func machineIDs() (system, hardware string) {
 	id, _ := os.ReadFile("/etc/machine-id")
 	uuid, _ := os.ReadFile("/sys/class/dmi/id/product_uuid")

@@ -2,7 +2,8 @@ package enrol
 
 import "golang.org/x/sys/windows/registry"
 
-// machineIDs returns "" for what it cannot read. LastConfig is the SMBIOS UUID.
+// machineIDs returns the system and hardware IDs, or "" where unreadable. LastConfig is the
+// SMBIOS UUID.
 func machineIDs() (system, hardware string) {
 	read := func(path, name string) string {
 		key, err := registry.OpenKey(registry.LOCAL_MACHINE, path, registry.QUERY_VALUE|registry.WOW64_64KEY)

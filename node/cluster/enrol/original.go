@@ -22,13 +22,13 @@ import (
 
 const (
 	searchTime = 3 * time.Second
-	locateTime = 2 * time.Second // for a voter's call, within searchTime
+	locateTime = 2 * time.Second // timeout for a voter's call; must fit within searchTime
 )
 
 // A Search looks for another running agent with this host's identity.
 type Search struct {
 	Rejoiner
-	Instance  string   // of this agent, in case an address leads back to it
+	Instance  string   // this agent's instance ID, to detect an address that leads back to it
 	Addresses []string // where the original may be
 
 	// Voters also asks the voters to call the host, which finds an original that accepts no
@@ -115,12 +115,13 @@ func (s Search) Check(ctx context.Context) error {
 	return nil
 }
 
-// Yield records that this is a copy of the host at an address, and returns the error that says
-// so. The record stays, or the copy would take over whenever the original reboots.
+// Yield records that this host is a copy of the one at the given address, and returns the
+// corresponding error. The record is permanent; otherwise the copy would take over whenever
+// the original reboots.
 func (s Search) Yield(original string) error {
 	at, err := netip.ParseAddrPort(original)
 	if s.Dial == nil && err == nil && (at.Addr().IsLoopback() || slices.Contains(OwnAddresses(), at.Addr())) {
-		// The other agent may use this very directory.
+		// The other agent may be using this same directory.
 		return fleet.Errorf(fleet.Conflict, "%s, or a copy of it, already runs at this machine's address %s", s.Info.NodeName, original).
 			WithHint("to run a second host, join with an empty directory: fleet join --data-dir DIR --listen :PORT")
 	}

@@ -5,12 +5,11 @@ import (
 	"net/netip"
 )
 
-// OwnAddresses are the addresses of this machine at which others may reach it:
-// none of loopback, none that is for one link only.
+// OwnAddresses returns this machine's IP addresses, excluding loopback and link-local ones.
 func OwnAddresses() []netip.Addr {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
-		return nil // what is not known is not said
+		return nil // best effort
 	}
 	var own []netip.Addr
 	for _, a := range all {

@@ -14,14 +14,13 @@ import (
 	"fleet/node/transport"
 )
 
-// A host that cannot join, or that others cannot reach, asks one that runs to
-// try the way back. Whoever asks is not enrolled, so the answer must be of no
-// use to anybody else: the host connects to the address that the question came
-// from and to no other, says nothing on that connection, and tries few at once.
+// A host that cannot join, or is unreachable, can ask a running host to connect back to it.
+// The caller is unauthenticated, so this must not be abusable: the server connects only to the
+// request's source address, sends no data, and limits concurrent attempts.
 const (
 	callBackTime = 3 * time.Second
-	maxCallBacks = 8    // at once, one of them to an address or a /64 of IPv6
-	minCallBack  = 1024 // ports below belong to other programs' services
+	maxCallBacks = 8    // concurrent callbacks; at most one per address or IPv6 /64
+	minCallBack  = 1024 // lower ports belong to other services
 
 	callBackOpen    = "open"
 	callBackRefused = "refused"
@@ -29,7 +28,7 @@ const (
 	callBackBusy    = "busy"
 )
 
-// callBack tries a port of the address that a question came from.
+// callBack tries to connect to a port on the request's source address.
 func (s *Server) callBack(ctx context.Context, from net.Addr, port uint16) string {
 	host, _, err := net.SplitHostPort(from.String())
 	source := transport.SourceOf(from)
@@ -49,32 +48,31 @@ func (s *Server) callBack(ctx context.Context, from net.Addr, port uint16) strin
 	return callBackSilent
 }
 
-// ProbeOptions says whom Probe asks.
+// ProbeOptions configures Probe.
 type ProbeOptions struct {
 	Address  string // "host:port" of an enrolled host
-	CallBack uint16 // the port of this host that the other is to try; 0: none
+	CallBack uint16 // local port that the other host should connect back to; 0 skips the test
 	Now      func() time.Time
-	Dial     transport.DialFunc // nil: the system's
+	Dial     transport.DialFunc // nil uses the default dialer
 }
 
-// ProbeResult is what an enrolled host answered. Nobody vouches for it: it may
-// be any fleet's.
+// ProbeResult is an enrolled host's response. It is untrusted, and may come from any fleet.
 type ProbeResult struct {
 	Fleet    fleet.ID
-	Root     fleet.PublicKey // of the fleet that answered
+	Root     fleet.PublicKey // root key of the responding host's fleet
 	Node     fleet.NodeID
 	Role     fleet.Role
-	Observed string        // the address that it sees this host at
-	Offset   time.Duration // of its clock from this host's
-	Took     time.Duration // until it had proved who it is; what it tried for this host comes after
+	Observed string        // this host's address as seen by the remote host
+	Offset   time.Duration // the remote clock minus this host's
+	Took     time.Duration // time to connect and complete the handshake, excluding the callback
 
-	// CallBack is nil when the host could connect to the port; of kind
-	// Unavailable when it could not, of kind Throttled when it did not try.
+	// CallBack is nil if the host connected back. Its kind is Unavailable if that failed, and
+	// Throttled if the host did not try.
 	CallBack error
 }
 
-// Probe asks an enrolled host who it is, what time it is, and whether it can
-// connect back to this one.
+// Probe fetches an enrolled host's identity and time, and tests whether it can connect back to
+// this one.
 func Probe(ctx context.Context, o ProbeOptions) (*ProbeResult, error) {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -87,18 +85,18 @@ func Probe(ctx context.Context, o ProbeOptions) (*ProbeResult, error) {
 		return nil, err
 	}
 	answered := o.Now().Sub(began)
-	defer conn.Close() //nolint:errcheck // the answer was read or the error says more
+	defer conn.Close() //nolint:errcheck // the response was read, or an earlier error is returned
 	deadline, _ := ctx.Deadline()
 	if err := conn.SetDeadline(deadline); err != nil {
 		return nil, err
 	}
 	sent := o.Now()
 	if err := writeMessage(conn, &hello{Version: 1, CallBack: o.CallBack}); err != nil {
-		return nil, fmt.Errorf("ask %s: %w", o.Address, err)
+		return nil, fmt.Errorf("send probe to %s: %w", o.Address, err)
 	}
 	var a answer
 	if err := wire.ReadMessage(conn, maxAnswer, &a); err != nil {
-		return nil, fmt.Errorf("read the answer of %s: %w", o.Address, err)
+		return nil, fmt.Errorf("read probe response from %s: %w", o.Address, err)
 	}
 	took := o.Now().Sub(sent)
 	r := &ProbeResult{
@@ -113,9 +111,9 @@ func Probe(ctx context.Context, o ProbeOptions) (*ProbeResult, error) {
 	case callBackRefused:
 		r.CallBack = fleet.Errorf(fleet.Unavailable, "the connection was refused")
 	case callBackSilent:
-		r.CallBack = fleet.Errorf(fleet.Unavailable, "there was no answer in %s", callBackTime)
+		r.CallBack = fleet.Errorf(fleet.Unavailable, "the connection timed out after %s", callBackTime)
 	default:
-		r.CallBack = fleet.Errorf(fleet.Throttled, "it did not try")
+		r.CallBack = fleet.Errorf(fleet.Throttled, "the remote host did not attempt the connection")
 	}
 	return r, nil
 }

@@ -19,7 +19,7 @@ import (
 	"fleet/node/transport"
 )
 
-// TestCallBack: a host tries only the address that asks, few at once, and no
+// A host calls back only the requester's address, with limited concurrency, and never on a
 // port below 1024.
 func TestCallBack(t *testing.T) {
 	var mu sync.Mutex
@@ -77,8 +77,8 @@ func TestCallBacksAreFew(t *testing.T) {
 	}
 }
 
-// A stranger with a /64 of IPv6 has as many addresses as he likes; they count as
-// one, for what is tried for him and for the places of joiners.
+// A client with an IPv6 /64 has unlimited addresses, so the callback and join limits count
+// them as one.
 func TestStrangersOfOneNetworkAreOne(t *testing.T) {
 	hold := make(chan struct{})
 	s := NewServer(ServerConfig{Reaches: func(context.Context, string) error { <-hold; return nil }})
@@ -122,7 +122,7 @@ func TestStrangersOfOneNetworkAreOne(t *testing.T) {
 func TestProbe(t *testing.T) {
 	w := newWorld(t, memnet.New(1))
 	const skew = 3 * time.Hour
-	var tried atomic.Int64 // how long the call back takes, by the clock of who asked
+	var tried atomic.Int64 // duration of the callback on the requester's clock
 	w.serve("10.0.0.1", w.quorumCert(), w.agentCert(), func(c *ServerConfig) {
 		now := c.Now
 		c.Now = func() time.Time { return now().Add(skew + time.Duration(tried.Load())) }

@@ -12,15 +12,14 @@ import (
 	"fleet/node/identity"
 )
 
-// This file is what of the data directory belongs to a host of the quorum: how
-// it takes a new issuing key into use, and how it stops being of the quorum.
+// This file manages a quorum member's files in the data directory: activating a new issuing
+// key, and leaving the quorum.
 
-// NextIssuer is an issuing key that has its certificate and waits for a
-// trust.json that names it.
+// NextIssuer is a certified issuing key that is pending until a trust.json lists it.
 const NextIssuer = "issuer-next"
 
-// UseNextIssuer puts the waiting issuing key in the place of the present one.
-// What is cut short is finished by LoadIssuer.
+// UseNextIssuer replaces the current issuing key with the pending one. If it is interrupted,
+// LoadIssuer finishes the job.
 func (d *Dir) UseNextIssuer() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -59,23 +58,22 @@ func (d *Dir) LoadIssuer() (*Identity, error) {
 	return d.LoadIdentity(Issuer)
 }
 
-// Names of what stays of a host's time in the quorum.
+// Files that remain after a host leaves the quorum.
 const (
 	RetiredFile = "retired.json"
-	RetiredDir  = "quorum.retired" // its log
+	RetiredDir  = "quorum.retired" // the archived Raft log
 )
 
-// Retired says that the host voted, or followed the log, and does so no more.
+// Retired records that the host is no longer a quorum member.
 type Retired struct {
-	Version int           `json:"version"` // 1
-	Message string        `json:"message"` // for a person: why
-	Fenced  bool          `json:"fenced"`  // the fleet was recovered by force without it: its log may hold what is nowhere else
+	Version int           `json:"version"` // always 1
+	Message string        `json:"message"` // human-readable reason
+	Fenced  bool          `json:"fenced"`  // the fleet was force-recovered without this host, whose log may hold the only copy of some entries
 	At      fleet.Instant `json:"at"`
-	Done    bool          `json:"done"` // false: keys and log are still in place
+	Done    bool          `json:"done"` // false while the keys and log are still in place
 }
 
-// Retired is what the directory says about the host's time in the quorum; nil
-// if there was none or it lasts.
+// Retired reads RetiredFile. It returns nil if the host is a quorum member or never was one.
 func (d *Dir) Retired() (*Retired, error) {
 	var r Retired
 	err := d.readJSON(RetiredFile, &r)
@@ -90,11 +88,11 @@ func (d *Dir) Retired() (*Retired, error) {
 	return &r, nil
 }
 
-// Retire ends the host's time in the quorum: keys and certificates go, so that
-// it makes new ones if it is to come back, and the log is set aside, in the
-// place of an earlier one. A log must never be taken up again: what the others
-// decided meanwhile may contradict it. Written down first, so that what is cut
-// short is finished (see FinishRetiring) and not mistaken for a loss.
+// Retire cleans up after the host leaves the quorum. It deletes the quorum keys and
+// certificates, so that rejoining creates new ones, and archives the log in place of any
+// earlier archive. The log must never be reused, because entries committed since may
+// contradict it. Retire records its intent first, so that an interruption is completed by
+// FinishRetiring and not mistaken for data loss.
 func (d *Dir) Retire(r Retired) error {
 	r.Version, r.Done = 1, false
 	if err := d.writeJSON(RetiredFile, &r, 0o600); err != nil {
@@ -106,7 +104,7 @@ func (d *Dir) Retire(r Retired) error {
 // fencedMark keeps a retired log from being replaced: it may be the only record of what a restore lost.
 const fencedMark = "/fenced"
 
-// FinishRetiring does what is left of Retire.
+// FinishRetiring completes any remaining steps of Retire.
 func (d *Dir) FinishRetiring() error {
 	r, err := d.Retired()
 	if err != nil || r == nil || r.Done {
@@ -146,7 +144,7 @@ func (d *Dir) FinishRetiring() error {
 	return d.writeJSON(RetiredFile, r, 0o600)
 }
 
-// ForgetRetired notes that the host is of the quorum again.
+// ForgetRetired removes RetiredFile when the host rejoins the quorum.
 func (d *Dir) ForgetRetired() error {
 	if err := os.Remove(d.File(RetiredFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove %s: %w", RetiredFile, err)

@@ -18,40 +18,41 @@ import (
 	"fleet/raftfsm/quorum"
 )
 
-// RecoverOptions says how to make a fleet whose quorum is lost decide again.
+// RecoverOptions configures the recovery of a fleet that has lost its quorum.
 type RecoverOptions struct {
-	DataDir string // of a voter whose agent does not run
+	DataDir string // must belong to a voter whose agent is stopped
 	Root    identity.PrivateKey
 	File    *identity.RootKeyFile
 
-	// Confirm is asked before anything changes; an error ends it.
+	// Confirm is called before anything changes. An error aborts the recovery.
 	Confirm func(*Recoverable) error
 
-	// Force goes on although so many other voters answer that there is a quorum.
+	// Force continues even if enough other voters are reachable to form a quorum.
 	Force bool
 
 	// WithoutSecrets continues although the root key cannot decrypt the secrets.
 	WithoutSecrets bool
 
-	By string // the local account that asks, for the audit trail
+	By string // the local account running the recovery, for the audit trail
 
 	Now  func() time.Time
-	Dial transport.DialFunc // nil: the system's
+	Dial transport.DialFunc // nil uses the default dialer
 }
 
-// Recoverable is what a recovery begins with, for a person.
+// Recoverable describes the state that a recovery would start from, for confirmation.
 type Recoverable struct {
 	Fleet    string
 	Node     fleet.NodeID
 	NodeName string
 
-	Index   uint64    // of the newest entry that this host has
-	Written time.Time // when it was made, by the clock of the leader of then; zero for not known
-	Epoch   uint32    // that the fleet will be in
+	Index   uint64    // index of this host's newest log entry
+	Written time.Time // the leader's timestamp on that entry; zero if unknown
+	Epoch   uint32    // the epoch after recovery
 
-	Voters []RecoverableVoter // the others that voted
+	Voters []RecoverableVoter // the other voters before recovery
 
-	// AutomationPaused is set if the state is from a pause. Confirm sets it to ask for one.
+	// AutomationPaused reports whether automation is paused in the state. Confirm can set it to
+	// request a pause.
 	AutomationPaused bool `json:",omitempty"`
 }
 
@@ -60,20 +61,20 @@ type RecoverableVoter struct {
 	Node     fleet.NodeID
 	Name     string
 	Address  string
-	Answered bool // it runs: with it there may be a quorum
+	Answered bool // the voter is running, so there may still be a quorum
 }
 
-// Recovered says what was done.
+// Recovered is the result of a recovery.
 type Recovered struct {
 	Recoverable
 
-	// TrustVersion is for the root-key file too (identity.RootKeyFile.NoteTrust).
-	// That it cannot be written any more is no failure of what is done.
+	// TrustVersion should also be recorded in the root key file (identity.RootKeyFile.NoteTrust).
+	// Failing to write it there does not invalidate the recovery.
 	TrustVersion uint32
 }
 
-// checkClock refuses to sign on a host whose clock is behind what was decided: what
-// is signed would end too early, or count nowhere.
+// checkClock rejects a clock that is behind the last committed entry, because anything signed
+// with it would expire early or never be valid.
 func checkClock(stamp int64, now time.Time) error {
 	newest := time.Unix(0, stamp)
 	if !now.Before(newest.Add(-maxSkew)) {
@@ -84,14 +85,13 @@ func checkClock(stamp int64, now time.Time) error {
 		WithHint("set the clock (timedatectl set-time, or chronyc makestep), then run the command again; if the clock is correct, use --force")
 }
 
-// answerTime bounds the question to the other voters whether they are there.
+// answerTime is the timeout for checking whether the other voters are running.
 const answerTime = 5 * time.Second
 
-// RecoverFleet makes the host of a data directory the only voter, in a new
-// epoch, with all that its log holds: also what no majority ever had. What only
-// the others hold is lost. The root key signs the trust.json that says so, by
-// which every host refuses whatever the others may still decide; and new
-// certificates, since those may have ended.
+// RecoverFleet makes a data directory's host the only voter, in a new epoch. It keeps the
+// host's entire log, including uncommitted entries; entries that only other voters have are
+// lost. The root key signs a new trust.json, which makes every host reject the former voters,
+// and new certificates, in case the old ones have expired.
 func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err error) {
 	dir, info, err := OpenDir(o.DataDir)
 	if err != nil {
@@ -178,7 +178,7 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 	after, trail := raftfsm.New(info.Fleet), audit.Open(dir.File(audit.Dir))
-	after.KeepTrail(trail) // the snapshot of the recovery syncs it
+	after.KeepTrail(trail) // the recovery snapshot syncs the trail
 	recovery := &entry.Recovery{Pause: found.AutomationPaused, Detail: map[string]string{"Account": o.By}}
 	if err := store.Run(after, &entry.Trust{Stamp: o.Now().UnixNano(), Trust: req.Trust, Secrets: key, Recovery: recovery}, o.Now()); err != nil {
 		return nil, err
@@ -201,16 +201,16 @@ func openStopped(dir *Dir, info *Fleet) (*quorum.Recovery, error) {
 	return store, err
 }
 
-// newestOf is trust with the version and the epoch that the root key knows of, where
-// those are higher: what is signed next must come after all that was signed.
+// newestOf returns trust with its version and epoch raised to those in the root key file, so
+// that the next trust.json supersedes every one signed before.
 func newestOf(trust *identity.Trust, file *identity.RootKeyFile) *identity.Trust {
 	next := *trust
 	next.Version, next.Epoch = max(trust.Version, file.TrustShown), max(trust.Epoch, file.Epoch)
 	return &next
 }
 
-// newestTrust is the trust.json of the log, or the one that the host holds if
-// that is newer: it may have heard of one that its log lacks.
+// newestTrust returns the newer of the trust.json in the log and the one on disk, which the
+// host may have received ahead of its log.
 func newestTrust(dir *Dir, info *Fleet, state *raftfsm.FSM) (*identity.Trust, error) {
 	held, err := dir.Trust(info.Root())
 	if err != nil {
@@ -226,7 +226,7 @@ func newestTrust(dir *Dir, info *Fleet, state *raftfsm.FSM) (*identity.Trust, er
 	return logged, nil
 }
 
-// certify signs certificates of today for the keys that the host has.
+// certify issues fresh certificates for the host's existing keys.
 func (o *RecoverOptions) certify(dir *Dir, info *Fleet, keys map[string]identity.PrivateKey) error {
 	quorumCert, err := identity.IssueQuorum(o.Root, o.File.Certificate, info.Node, keys[Quorum].Public(), o.Now())
 	if err != nil {
@@ -241,9 +241,8 @@ func (o *RecoverOptions) certify(dir *Dir, info *Fleet, keys map[string]identity
 		dir.SaveChain(Quorum, quorumCert, o.File.Certificate))
 }
 
-// askOthers finds out which other voters run. With a majority there is a quorum,
-// or there will be when this host's agent runs: a recovery would then make two
-// fleets of one.
+// askOthers checks which other voters are running. It fails if they form a majority together
+// with this host, because a recovery would then split the fleet.
 func (o *RecoverOptions) askOthers(ctx context.Context, info *Fleet, state *raftfsm.FSM, trust *identity.Trust, peers []Peer,
 	found *Recoverable) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
@@ -258,7 +257,7 @@ func (o *RecoverOptions) askOthers(ctx context.Context, info *Fleet, state *raft
 		}
 		found.Voters = append(found.Voters, other)
 	}
-	// They may have moved since the log was written: this host wrote down where to.
+	// Try both the log's addresses and peers.json, which has newer ones for voters that moved.
 	for _, v := range found.Voters {
 		peers = append(peers, Peer{Node: v.Node, Address: v.Address})
 	}
@@ -298,9 +297,9 @@ func (o *RecoverOptions) askOthers(ctx context.Context, info *Fleet, state *raft
 	return nil
 }
 
-// RenewHere signs new certificates for the quorum keys in a data directory whose
-// agent does not run, and gives when they end: for a quorum whose certificates
-// have ended, so that its hosts do not speak with each other.
+// RenewHere issues new certificates for the quorum keys of a stopped agent, and returns their
+// expiry. It is for voters that can no longer connect to each other because their certificates
+// have expired.
 func RenewHere(dataDir string, root identity.PrivateKey, file *identity.RootKeyFile, now time.Time) (until time.Time, err error) {
 	dir, info, err := OpenDir(dataDir)
 	if err != nil {
@@ -325,7 +324,7 @@ func RenewHere(dataDir string, root identity.PrivateKey, file *identity.RootKeyF
 	if !trust.IsVoter(info.Node, keys[Quorum].Public()) {
 		return until, fleet.Errorf(fleet.Conflict, "this host is not a voter in trust.json version %d", trust.Version)
 	}
-	store, err := openStopped(dir, info) // its lock: an agent would not notice
+	store, err := openStopped(dir, info) // opened for its lock: a running agent would not notice the new certificates
 	if err != nil {
 		return until, err
 	}

@@ -7,12 +7,12 @@ import (
 	"fleet/node/identity"
 )
 
-// noteRefusal records a refused join. Nothing in the request is verified, so it is all detail.
+// noteRefusal audits a rejected join. The request is unverified, so its fields go only into Detail.
 func (s *Server) noteRefusal(address string, h *hello, refused *answer) {
 	kind := fleet.Kind(refused.Kind)
 	switch kind {
 	case fleet.Other, fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable, fleet.Unknown:
-		return // nothing was decided, and the host tries again
+		return // not a final rejection; the host will retry
 	}
 	if s.cfg.Note == nil {
 		return

@@ -15,18 +15,18 @@ import (
 	"fleet/node/transport"
 )
 
-// Rejoiner asks the quorum, for a host that enrolled before, whether it is
-// still of the fleet. It needs no certificate: that may have ended while the
-// host was off, and a removed host's is refused everywhere.
+// Rejoiner asks the quorum whether a previously enrolled host is still a member. It needs no
+// certificate, because that may have expired while the host was off, and a removed host's
+// certificate is rejected everywhere.
 type Rejoiner struct {
 	Dir  *Dir
 	Info *Fleet
 	Key  identity.PrivateKey // agent key
 	Now  func() time.Time
-	Dial transport.DialFunc // nil: the system's
+	Dial transport.DialFunc // nil uses the default dialer
 }
 
-// Renewal is what a host gets that is still of the fleet.
+// Renewal holds the new certificates for a host that is still a member.
 type Renewal struct {
 	Certificate, Issuer, Root []byte // DER
 	NodeRecord                []byte
@@ -34,13 +34,12 @@ type Renewal struct {
 	IssuedBy                  fleet.PublicKey // key of Issuer
 
 	NodeName    string
-	ClockOffset time.Duration // of the fleet's clock from this host's
+	ClockOffset time.Duration // the fleet's clock minus this host's
 }
 
-// Ask asks the quorum at the given addresses until one of its hosts has
-// decided, and gives which did. An error of kind Denied with the code
-// CodeNodeRemoved is that host's word that this one is of the fleet no more; with
-// it comes a Renewal that holds nothing but the fleet's trust.json, if any.
+// Ask tries the addresses until a quorum member gives a final response, and returns that
+// member. A Denied error with CodeNodeRemoved means that the member reports this host as
+// removed; the Renewal then holds only the fleet's trust.json, if any.
 func (r *Rejoiner) Ask(ctx context.Context, addresses []string) (identity.Peer, *Renewal, error) {
 	request, err := identity.NewRejoin(identity.Rejoin{
 		Fleet: r.Info.Fleet, Key: r.Key.Public(), Epoch: uint32(r.Now().Unix()),
@@ -74,27 +73,27 @@ func (r *Rejoiner) Ask(ctx context.Context, addresses []string) (identity.Peer, 
 	}, nil
 }
 
-// RejoinOptions says how to bring this host back.
+// RejoinOptions configures RejoinHost.
 type RejoinOptions struct {
 	DataDir   string
-	Addresses []string // of hosts of the fleet, whichever; empty: those that the host wrote down
+	Addresses []string // any fleet hosts; defaults to peers.json
 	Now       func() time.Time
-	Dial      transport.DialFunc // nil: the system's
+	Dial      transport.DialFunc // nil uses the default dialer
 }
 
-// Rejoined is what came of it.
+// Rejoined is the result of RejoinHost.
 type Rejoined struct {
 	JoinResult
-	Answered []Peer   // who is at the addresses that were named
-	Silent   []string // those of them where nobody of the fleet is now
-	Renewed  bool     // the host has a certificate of today
+	Answered []Peer   // hosts found at the given addresses
+	Silent   []string // given addresses where no fleet host responded
+	Renewed  bool     // the host received a new certificate
 }
 
-// RejoinHost brings the host in a data directory back to its fleet, with the key and
-// the ID that it has. At the addresses that are named it tells, if it votes, where it
-// is, and writes down who answered; the agent reads that, and asks at the others until
-// somebody does. Then it renews the certificate, which may have ended while the host
-// was off; one that was removed from the fleet is refused.
+// RejoinHost reconnects a data directory's host to its fleet, keeping its key and ID. It
+// contacts the given addresses, announces its own address if it is a voter, and saves the
+// results in peers.json; the agent keeps retrying the addresses that did not respond. It then
+// renews the certificate, which may have expired while the host was off. A removed host is
+// rejected.
 func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -114,7 +113,7 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 	r := &Rejoined{JoinResult: JoinResult{Fleet: info.Fleet, Name: info.Name, Node: info.Node, NodeName: info.NodeName}}
 	r.visit(ctx, &o, dir, info)
 	if len(r.Answered) > 0 {
-		peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.Node == "" }) // named the last time
+		peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.Node == "" }) // drop the unresolved addresses of the previous rejoin
 		peers = slices.Concat(r.Answered, peers)
 		for _, addr := range r.Silent {
 			peers = append(peers, Peer{Address: addr})
@@ -137,7 +136,7 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 	}
 	_, renewal, err := (&Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: o.Now, Dial: o.Dial}).Ask(ctx, ask)
 	if kind := fleet.KindOf(err); len(r.Answered) > 0 && (kind == fleet.Unavailable || kind == fleet.NoQuorum) && o.Now().Before(id.TLS().Leaf.NotAfter) {
-		return r, nil // the voters have yet to find together, and the one that it has still counts
+		return r, nil // the voters have not reconnected yet, and the current certificate is still valid
 	}
 	if err != nil {
 		return nil, err
@@ -145,9 +144,9 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 	return r, r.renew(dir, info, renewal)
 }
 
-// visit asks at the addresses that were named who is there.
+// visit identifies the hosts at the given addresses.
 func (r *Rejoined) visit(ctx context.Context, o *RejoinOptions, dir *Dir, info *Fleet) {
-	record, _ := os.ReadFile(dir.File("keys/node.record")) // without one there is nothing to tell
+	record, _ := os.ReadFile(dir.File("keys/node.record")) // without a record, there is no address to announce
 	var mu sync.Mutex                                      // guards r
 	var wg sync.WaitGroup
 	for _, addr := range o.Addresses {
@@ -168,7 +167,7 @@ func (r *Rejoined) visit(ctx context.Context, o *RejoinOptions, dir *Dir, info *
 	slices.SortFunc(r.Answered, func(a, b Peer) int { return order(a.Address, b.Address) })
 }
 
-// renew takes a certificate of today into use.
+// renew saves the renewed certificate.
 func (r *Rejoined) renew(dir *Dir, info *Fleet, renewal *Renewal) error {
 	held, err := dir.Trust(info.Root())
 	if err != nil {

@@ -22,40 +22,38 @@ import (
 	"fleet/raftfsm/quorum"
 )
 
-// RestoreOptions says how to make a fleet decide again from a backup, when
-// every voter is lost.
+// RestoreOptions configures a restore from a backup, after all voters are lost.
 type RestoreOptions struct {
-	// DataDir is that of a host of the fleet whose agent does not run and that
-	// has no log of its own, or of none: then the backup must have a host's keys.
+	// DataDir belongs to a fleet host that is stopped and has no Raft log. It may instead be
+	// unenrolled, if the backup contains a host's keys.
 	DataDir string
 	Backup  *backup.Backup
 	Root    identity.PrivateKey
 	File    *identity.RootKeyFile
 
-	// Confirm is asked before anything changes; an error ends it.
+	// Confirm is called before anything changes. An error aborts the restore.
 	Confirm func(*Recoverable) error
 
-	// Force goes on although voters answer, or nobody whom the state knows signed
-	// the backup.
+	// Force continues even if voters are reachable or the backup's signer is unknown.
 	Force bool
 
 	// WithoutSecrets continues although the root key cannot decrypt the secrets.
 	WithoutSecrets bool
 
-	// Path is the backup's file, and By the local account that asks. Both are for the audit trail.
+	// Path is the backup file, and By is the local account running the restore. Both are for the
+	// audit trail.
 	Path, By string
 
-	// Audit writes the audit lines of the backup. It is called only if that has some.
+	// Audit writes the backup's audit lines. It is called only if the backup has any.
 	Audit func(io.Writer) error
 
 	Now  func() time.Time
-	Dial transport.DialFunc // nil: the system's
+	Dial transport.DialFunc // nil uses the default dialer
 }
 
-// RestoreFleet makes a host the only voter of its fleet, in a new epoch, with
-// what a backup holds. What was decided after the backup is lost. The root key
-// signs for it, as for a recovery (RecoverFleet), which loses less where a voter
-// is left.
+// RestoreFleet makes a host the only voter of its fleet, in a new epoch, with the state from a
+// backup. Changes committed after the backup are lost. It needs the root key, like
+// RecoverFleet, which loses less data if a voter survives.
 func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err error) {
 	b, store := o.Backup, o.Backup.State()
 	if id := store.Fleet().ID; o.File.Fleet != id {
@@ -86,7 +84,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 	trust = newestOf(trust, o.File)
-	if _, err := recovery.secretKeyFor(store, trust); err != nil { // before an epoch is used up
+	if _, err := recovery.secretKeyFor(store, trust); err != nil { // fail before using up an epoch
 		return nil, err
 	}
 	if err := checkClock(store.LastStamp(), o.Now()); err != nil && !o.Force {
@@ -161,14 +159,14 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	return &Recovered{Recoverable: *found, TrustVersion: next.Version}, nil
 }
 
-// createStore creates the quorum store with the backup's state and audit trail, whole or not at all.
+// createStore atomically creates the quorum store with the backup's state and audit trail.
 func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity.Trust, secretKey []byte, pause bool) error {
 	b, path := o.Backup, dir.File("quorum")
-	if err := rmtree.All(path + quorum.Staged); err != nil { // of an interrupted restore
+	if err := rmtree.All(path + quorum.Staged); err != nil { // left over from an interrupted restore
 		return err
 	}
 	after, trail := raftfsm.New(next.Fleet), audit.Open(filepath.Join(path+quorum.Staged, filepath.Base(audit.Dir)))
-	after.KeepTrail(trail) // the snapshot of the recovery syncs it
+	after.KeepTrail(trail) // the recovery snapshot syncs the trail
 	lines := o.Audit
 	if !b.HasAudit {
 		lines = func(io.Writer) error { return nil }
@@ -198,9 +196,9 @@ func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity
 	return nil
 }
 
-// certifyAgent gives the host a certificate of the new issuing key if the one
-// that it has is over. Hosts that have not heard of the new voter believe the old
-// one: from its ring they then hear of it.
+// certifyAgent issues an agent certificate from the new issuing key, but only if the current
+// one has expired. Hosts that do not know the new voter yet still trust the old certificate,
+// and then learn of the voter through gossip.
 func (o *RestoreOptions) certifyAgent(dir *Dir, info *Fleet, keys map[string]identity.PrivateKey) error {
 	if id, err := dir.LoadIdentity(Agent); err == nil && o.Now().Before(id.TLS().Leaf.NotAfter) {
 		return nil
@@ -219,10 +217,10 @@ func (o *RestoreOptions) certifyAgent(dir *Dir, info *Fleet, keys map[string]ide
 // restoreTarget is the host that a backup is restored on.
 type restoreTarget struct {
 	info  *Fleet
-	held  *identity.Trust // the newest that it has
+	held  *identity.Trust // the host's newest trust.json
 	peers []Peer
 
-	// open gives the data directory, made if there is none yet; finish comes last.
+	// open returns the data directory, creating it if necessary. Call finish last.
 	open func() (d *Dir, finish func() error, err error)
 }
 
@@ -269,13 +267,12 @@ func (o *RestoreOptions) keptTarget() (*restoreTarget, error) {
 		return nil, err
 	}
 	return &restoreTarget{info, held, nil, func() (*Dir, func() error, error) {
-		// What was decided until now may have run here, by whatever clock.
+		// Any command committed so far may already have run on this host, so use the later of the two clocks.
 		return restoreHost(o.DataDir, info, o.Backup.Parts, max(o.Now().UnixNano(), o.Backup.State().LastStamp()))
 	}}, nil
 }
 
-// planRestore decides that one host votes alone, in the next epoch, whether or
-// not it voted before.
+// planRestore plans the next epoch with self as the only voter, whether or not it was a voter before.
 func planRestore(trust *identity.Trust, self fleet.NodeID, quorumKey, issuerKey fleet.PublicKey, now time.Time) *VoterPlan {
 	plan := &VoterPlan{Voters: []fleet.NodeID{self}}
 	plan.begin(trust)

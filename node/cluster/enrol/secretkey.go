@@ -7,9 +7,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// secretKeyFor is the next key for secrets, for the voters of a fleet that is made to
-// decide again: they may be hosts that never voted, and the root key has what they
-// need to open what was sealed before. Nil if the fleet has none.
+// secretKeyFor returns the next secret key for the voters of a recovered fleet, or nil if the
+// fleet has none. Those hosts may never have been voters, so the root key supplies the earlier
+// keys that decrypt existing secrets.
 func (o *RecoverOptions) secretKeyFor(store *state.Store, next *identity.Trust) ([]byte, error) {
 	row, root := store.SecretKey(), o.Root
 	if row == nil {

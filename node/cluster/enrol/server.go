@@ -18,50 +18,47 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// codeActivation is SSM's name for the refusal of an activation. No other host
-// would answer otherwise, even where the kind (Throttled: it is spent) sounds so.
+// codeActivation is SSM's error code for a rejected activation. It is final even if the kind
+// looks transient, as Throttled does for a used-up activation.
 const codeActivation = "InvalidActivation"
 
 const (
-	serverDeadline = 20 * time.Second // for a whole enrolment
-	maxEnrolments  = 64               // under way at once on one host
-	maxFromOne     = 32               // of them from one address, or one /64 of IPv6
-	// maxSkew is how far the clocks of the quorum may lie apart.
+	serverDeadline = 20 * time.Second // timeout for a whole enrollment
+	maxEnrolments  = 64               // concurrent enrollments per server
+	maxFromOne     = 32               // concurrent enrollments per source address or IPv6 /64
+	// maxSkew is the maximum clock skew between quorum members.
 	maxSkew = 60 * time.Second
-	// RecordValidity is how long a node record counts; it is reissued with the
-	// certificate.
+	// RecordValidity is the lifetime of a node record, which is reissued with the certificate.
 	RecordValidity = identity.AgentValidity
 )
 
-// ServerConfig is what a host needs to answer joiners.
+// ServerConfig configures a Server.
 type ServerConfig struct {
-	// Peers lists the hosts of the quorum and their addresses.
+	// Peers lists the quorum members and their addresses.
 	Peers func() []Peer
 
-	// Enrol decides a verified join request and answers the host's row. It is
-	// nil on an ordinary host, which only answers where the quorum is.
+	// Enrol commits a verified join request and returns the host's row. It is nil on hosts outside
+	// the quorum, which only redirect to the quorum.
 	Enrol func(ctx context.Context, request []byte) (*fleet.Node, error)
 
-	// Rejoin answers the row of a host that enrolled before, or that it was
-	// removed; nil on an ordinary host.
+	// Rejoin returns the row of an enrolled host, or an error if it was removed. It is nil on
+	// hosts outside the quorum.
 	Rejoin func(ctx context.Context, request []byte) (*fleet.Node, error)
 
-	// Told takes the node record that a voter brings; nil takes none. It verifies
-	// it: who brings it is not known.
+	// OnRecord, if set, receives a voter's node record. It must verify the record, because the
+	// sender is unauthenticated.
 	Told func(record []byte)
 
 	// SwapTrust adopts a trust.json if it is newer, and returns the one that the host then has.
 	SwapTrust func(raw []byte) []byte
 
-	// Twins names other hosts that are called like this one; nil knows of none.
+	// Twins, if set, returns the other hosts with the same name as node.
 	Twins func(node *fleet.Node) []fleet.NodeID
 
-	// Issuing is what a quorum host signs with; of kind Unavailable while it
-	// does not vote.
+	// Issuing returns this host's issuing key. It fails with Unavailable while the host is not a voter.
 	Issuing func() (*Issuing, error)
 
-	// Reaches tries a TCP connection; nil tries none. It is asked for the
-	// address of whoever asks only.
+	// Reaches, if set, tests a TCP connection. It is called only with the requester's own address.
 	Reaches func(ctx context.Context, addr string) error
 
 	// Locate returns the address of a host if it answers a call. Instance identifies this run of the agent.
@@ -72,11 +69,11 @@ type ServerConfig struct {
 	Note func(fleet.Activity)
 
 	Now       func() time.Time // this host's clock
-	FleetTime func() time.Time // what stamps are compared with; nil is Now
+	FleetTime func() time.Time // clock to compare log timestamps with; defaults to Now
 	Logger    *slog.Logger
 }
 
-// Issuing is an issuing key with what an answer to a joiner carries.
+// Issuing is an issuing key, plus the fleet data included in a join response.
 type Issuing struct {
 	FleetName   string
 	Key         identity.PrivateKey
@@ -89,7 +86,7 @@ type Issuing struct {
 	Cell        string
 }
 
-// Certify signs an agent certificate and a node record for a decided row.
+// Certify signs an agent certificate and a node record for a committed row.
 func (i *Issuing) Certify(n *fleet.Node, now time.Time) (certificate, record []byte, err error) {
 	if certificate, err = identity.IssueAgent(i.Key, i.Issuer, n.ID, n.Key, now); err != nil {
 		return nil, nil, err
@@ -98,7 +95,7 @@ func (i *Issuing) Certify(n *fleet.Node, now time.Time) (certificate, record []b
 	return certificate, record, err
 }
 
-// SignRecord signs with an issuing key where a host is.
+// SignRecord signs a node record with an issuing key.
 func SignRecord(issuer identity.PrivateKey, node fleet.NodeID, address, cell string, now time.Time) ([]byte, error) {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -110,14 +107,14 @@ func SignRecord(issuer identity.PrivateKey, node fleet.NodeID, address, cell str
 	})
 }
 
-// Server answers joiners.
+// Server handles join requests.
 type Server struct {
 	cfg       ServerConfig
-	enrolling *quota.Places[netip.Addr] // by source, as transport.SourceOf counts it
+	enrolling *quota.Places[netip.Addr] // keyed by transport.SourceOf
 	calling   *quota.Places[netip.Addr] // see callBack
 }
 
-// NewServer makes a server; Serve starts it.
+// NewServer returns a Server. Call Serve to start it.
 func NewServer(cfg ServerConfig) *Server {
 	if cfg.FleetTime == nil {
 		cfg.FleetTime = cfg.Now
@@ -142,8 +139,8 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			return err
 		}
 		source := transport.SourceOf(conn.RemoteAddr())
-		if !s.enrolling.Enter(source) { // over the budget: the joiner tries another host
-			conn.Close() //nolint:errcheck // nothing was promised
+		if !s.enrolling.Enter(source) { // over the limit; the client tries another host
+			conn.Close() //nolint:errcheck // the connection is being rejected
 			continue
 		}
 		wg.Go(func() {
@@ -162,7 +159,7 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 	var h hello
 	if err := wire.ReadMessage(conn, MaxMessage, &h); err != nil {
 		if !errors.Is(err, io.EOF) {
-			s.cfg.Logger.Debug("join request not read", "addr", conn.RemoteAddr().String(), "err", err)
+			s.cfg.Logger.Debug("cannot read join request", "addr", conn.RemoteAddr().String(), "err", err)
 		}
 		return
 	}
@@ -193,7 +190,7 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 	}
 	a.Version, a.Time, a.Observed = 1, s.cfg.Now().UnixNano(), conn.RemoteAddr().String()
 	if err := writeMessage(conn, a); err != nil {
-		s.cfg.Logger.Debug("join answer not written", "addr", conn.RemoteAddr().String(), "err", err)
+		s.cfg.Logger.Debug("cannot send join response", "addr", conn.RemoteAddr().String(), "err", err)
 	}
 }
 
@@ -215,10 +212,10 @@ func (s *Server) decide(ctx context.Context, h *hello) (*answer, error) {
 	if s.cfg.Enrol == nil || len(h.Request) == 0 {
 		return a, nil
 	}
-	// What this host could not certify must not be enrolled: the activation
-	// would be counted for nothing.
+	// Do not enroll a host without being able to issue its certificate, which would waste a use of
+	// the activation.
 	if issuing, err := s.cfg.Issuing(); fleet.KindOf(err) == fleet.Unavailable {
-		return a, nil // it holds a quorum certificate but does not vote yet: others do
+		return a, nil // this host is not a voter yet, so redirect to the voters
 	} else if err != nil {
 		return nil, err
 	} else if h.RootPin != issuing.RootPin {
@@ -240,8 +237,8 @@ func (s *Server) decide(ctx context.Context, h *hello) (*answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A row that was there before is that of a host that lost its data: what was
-	// sent to it so far may have run there.
+	// A preexisting row means that the host lost its data, so commands sent to it until now may
+	// already have run.
 	a.Origin = node.Enrolled
 	if node.Enrolled < began.Add(-maxSkew).UnixNano() {
 		a.Origin = began.UnixNano()
@@ -261,8 +258,8 @@ func (s *Server) decide(ctx context.Context, h *hello) (*answer, error) {
 	return a, nil
 }
 
-// trust is the trust.json of the fleet, for a host that was of it: if it voted, it
-// must learn that it does so no more. Nil if this host does not know.
+// trust returns the fleet's trust.json, or nil if it is unavailable. A removed host needs it
+// to learn that it is no longer a voter.
 func (s *Server) trust() []byte {
 	if s.cfg.Issuing == nil {
 		return nil
@@ -274,14 +271,14 @@ func (s *Server) trust() []byte {
 	return issuing.Trust
 }
 
-// rejoin gives a host that enrolled before a certificate of today.
+// rejoin issues a new certificate to an enrolled host.
 func (s *Server) rejoin(ctx context.Context, a *answer, h *hello) error {
 	if s.cfg.Rejoin == nil {
-		return nil // an ordinary host: it says where the quorum is
+		return nil // not a quorum member, so only redirect
 	}
 	node, err := s.cfg.Rejoin(ctx, h.Rejoin)
 	if fleet.KindOf(err) == fleet.Unavailable {
-		return nil // as above
+		return nil // redirect to the other quorum members
 	}
 	if err != nil {
 		return err
@@ -293,7 +290,7 @@ func (s *Server) rejoin(ctx context.Context, a *answer, h *hello) error {
 	return nil
 }
 
-// certify puts into an answer what a host of this row needs.
+// certify adds the host's certificate, node record and fleet data to a response.
 func (s *Server) certify(a *answer, h *hello, node *fleet.Node) error {
 	issuing, err := s.cfg.Issuing()
 	if err != nil {
@@ -310,15 +307,15 @@ func (s *Server) certify(a *answer, h *hello, node *fleet.Node) error {
 	return nil
 }
 
-// refusal is what a joiner is told of an error: the message of a fleet.Error,
-// nothing of an internal one.
+// refusal converts an error to a response. It exposes the message of a fleet.Error, but hides
+// internal errors.
 func refusal(err error) *answer {
 	var e *fleet.Error
 	if !errors.As(err, &e) {
 		return &answer{Kind: uint8(fleet.Other), Message: "the host could not process this request; see its log for details"}
 	}
 	a := &answer{Kind: uint8(e.Kind), Code: e.Code, Message: e.Message, Hint: fleet.HintOf(err)}
-	if a.Message == "" { // an answer without one is no refusal
+	if a.Message == "" { // an empty message would mean success
 		a.Message = e.Kind.String()
 	}
 	return a

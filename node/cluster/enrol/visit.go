@@ -11,16 +11,16 @@ import (
 	"fleet/node/transport"
 )
 
-// visitTime bounds one visit.
+// visitTime is the timeout for Visit.
 const visitTime = 3 * time.Second
 
-// VisitOptions says where Visit asks, and what it tells.
+// VisitOptions configures Visit.
 type VisitOptions struct {
-	Address string          // "host:port", of whichever host is there
-	Root    fleet.PublicKey // of the fleet
-	Record  []byte          // this host's node record if it votes: where it is now
+	Address string          // "host:port" of any fleet host
+	Root    fleet.PublicKey // the fleet's root key
+	Record  []byte          // this host's node record, to announce its address if it is a voter
 	Now     func() time.Time
-	Dial    transport.DialFunc // nil: the system's
+	Dial    transport.DialFunc // nil uses the default dialer
 
 	// Trust is handed to the host, and Adopt gets the host's trust.json in return, unverified.
 	// A release before 0.4.0 returns none.
@@ -28,10 +28,10 @@ type VisitOptions struct {
 	Adopt func(raw []byte)
 }
 
-// Visit asks the host at an address where the quorum is, and gives which host of
-// the fleet answered. It goes through the door for joiners: nothing else opens
-// without the other's ID, or with a certificate that has ended. Where the answer
-// says that a host is is as good as who says it; to find out costs a try.
+// Visit asks the host at an address for the quorum's addresses, and also returns that host's
+// identity. It uses the join endpoint, the only one that works without knowing the peer's ID
+// or with an expired certificate. The returned addresses are unverified hints; a wrong one
+// costs only a connection attempt.
 func Visit(ctx context.Context, o VisitOptions) (identity.Peer, []Peer, error) {
 	ctx, cancel := context.WithTimeout(ctx, visitTime)
 	defer cancel()
@@ -39,7 +39,7 @@ func Visit(ctx context.Context, o VisitOptions) (identity.Peer, []Peer, error) {
 	if err != nil {
 		return identity.Peer{}, nil, err
 	}
-	defer conn.Close() //nolint:errcheck // the answer was read or the error says more
+	defer conn.Close() //nolint:errcheck // the response was read, or an earlier error is returned
 	deadline, _ := ctx.Deadline()
 	if err := conn.SetDeadline(deadline); err != nil {
 		return identity.Peer{}, nil, err
@@ -57,10 +57,10 @@ func Visit(ctx context.Context, o VisitOptions) (identity.Peer, []Peer, error) {
 	return conn.Peer, a.peers(), nil
 }
 
-// maxPeers is how many addresses of one answer are read.
+// maxPeers limits the addresses accepted from one response.
 const maxPeers = 32
 
-// peers are the addresses in an answer that can be dialled.
+// peers returns the well-formed peers in a response.
 func (a *answer) peers() []Peer {
 	var peers []Peer
 	for _, p := range a.Peers[:min(len(a.Peers), maxPeers)] {

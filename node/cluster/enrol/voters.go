@@ -8,30 +8,29 @@ import (
 	"fleet/node/identity"
 )
 
-// VoterPlan is what the root key is about to sign: shown to the operator
-// before, sent as the request after.
+// VoterPlan is a quorum change to be signed with the root key. It is shown to the operator
+// first, and then sent as a request.
 type VoterPlan struct {
-	Candidates []*identity.SignedCandidate // verified, in the order in which they were named
-	Voters     []fleet.NodeID              // who votes afterwards
-	Eligible   []fleet.NodeID              // who follows the log but does not vote afterwards
-	Removed    []fleet.NodeID              // who votes no more
-	next       *identity.Trust             // of the version that the fleet has; nil when trust.json stays as it is
+	Candidates []*identity.SignedCandidate // verified, in the order specified
+	Voters     []fleet.NodeID              // voters after the change
+	Eligible   []fleet.NodeID              // eligible non-voters after the change
+	Removed    []fleet.NodeID              // voters being removed
+	next       *identity.Trust             // draft, still with the current version number; nil if trust.json does not change
 }
 
-// maxVoters is the largest quorum.
+// maxVoters is the maximum number of voters.
 const maxVoters = 5
 
-// IssuerOverlap is how long what an issuing key signed counts after the key was
-// taken out of use: long enough for every host that is on to get another
-// certificate, several times over.
+// IssuerOverlap is how long a retired issuing key's signatures remain valid. It gives every
+// online host several chances to renew its certificate.
 const IssuerOverlap = 7 * 24 * time.Hour
 
-// KeyOf gives the agent key of a node, by which its request is verified.
+// KeyOf returns a node's agent key, for verifying its request.
 type KeyOf func(fleet.NodeID) (fleet.PublicKey, error)
 
-// PlanVoters decides who votes when candidates join a quorum: 1, 3 or 5 hosts
-// can vote, so of an even number the last one stays eligible. Those that a
-// former call left eligible are among candidates, with requests made anew.
+// PlanVoters plans the addition of candidates to the quorum. A fleet has 1, 3 or 5 voters, so
+// if the total is even, the last candidate stays an eligible non-voter. Hosts that an earlier
+// call left eligible are passed as candidates again, with fresh requests.
 func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterPlan, error) {
 	plan := &VoterPlan{}
 	for _, b := range candidates {
@@ -67,11 +66,13 @@ func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterP
 	return plan, nil
 }
 
-// PlanRemoval decides who votes when hosts vote no more. What they certified
-// counts for IssuerOverlap, or from now on not at all if they are compromised: then
-// it may be of hosts that went before. 1, 3 or 5 hosts vote: an even number survives no more losses than one less,
-// and a quorum that shrinks to one host needs one signature for a ticket, so
-// neither happens unasked.
+// PlanRemoval plans the removal of voters. Certificates that they issued remain valid for
+// IssuerOverlap, or are revoked immediately if compromised is set, in which case remove may
+// also list former voters.
+//
+// Exactly 1, 3 or 5 voters must remain. An even number adds no fault tolerance, and shrinking
+// to one voter lowers tickets to a single signature, so the count is never adjusted
+// automatically.
 func PlanRemoval(trust *identity.Trust, remove []fleet.NodeID, compromised bool, now time.Time) (*VoterPlan, error) {
 	plan := &VoterPlan{}
 	plan.begin(trust)
@@ -95,14 +96,13 @@ func PlanRemoval(trust *identity.Trust, remove []fleet.NodeID, compromised bool,
 	return plan, nil
 }
 
-// Certifies reports whether what a host certified counts, as it does for a while after
-// it voted.
+// Certifies reports whether trust.json lists an issuing key of the host, as it does for a
+// while after a voter is removed.
 func Certifies(trust *identity.Trust, id fleet.NodeID) bool {
 	return slices.ContainsFunc(trust.Issuers, func(i identity.TrustIssuer) bool { return i.Node == id })
 }
 
-// PlanReplacement decides that a candidate votes in the place of a voter, in
-// one version of trust.json.
+// PlanReplacement plans replacing a voter with a candidate, in a single version of trust.json.
 func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, keys KeyOf, compromised bool, now time.Time) (*VoterPlan, error) {
 	plan := &VoterPlan{}
 	c, err := plan.take(trust, candidate, keys)
@@ -122,7 +122,7 @@ func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, 
 	return plan, nil
 }
 
-// PlanRenewal signs new certificates for the keys that voters have.
+// PlanRenewal plans new certificates for the voters' existing keys.
 func PlanRenewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterPlan, error) {
 	plan := &VoterPlan{}
 	for _, b := range candidates {
@@ -141,8 +141,8 @@ func PlanRenewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Voter
 	return plan, nil
 }
 
-// PlanRotation decides that voters issue with new keys; what the old ones
-// signed counts for IssuerOverlap.
+// PlanRotation plans new issuing keys for voters. Signatures by the old keys remain valid for
+// IssuerOverlap.
 func PlanRotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now time.Time) (*VoterPlan, error) {
 	plan := &VoterPlan{}
 	plan.begin(trust)
@@ -164,8 +164,8 @@ func PlanRotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now ti
 	return plan, nil
 }
 
-// PlanRecovery decides that one host votes alone, in the next epoch: whatever
-// the others decide or sign from then on counts nowhere.
+// PlanRecovery plans the next epoch with self as the only voter. Anything that the former
+// voters commit or sign afterward is invalid.
 func PlanRecovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicKey, now time.Time) (*VoterPlan, error) {
 	if !trust.HasVoter(self) {
 		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter: only voters have the complete log", self).
@@ -179,7 +179,7 @@ func PlanRecovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicK
 			plan.unseat(v.Node, false, now)
 		}
 	}
-	// The key that the host has, if its change to another was cut short.
+	// After an interrupted key rotation, list the issuing key that the host actually has.
 	if !slices.Contains(plan.next.Issuers, identity.TrustIssuer{Node: self, Key: issuer}) {
 		plan.retireIssuers(self, false, now)
 		plan.next.Issuers = slices.DeleteFunc(plan.next.Issuers, func(i identity.TrustIssuer) bool { return i.Key == issuer })
@@ -195,7 +195,7 @@ func PlanUnchanged(trust *identity.Trust) *VoterPlan {
 	return plan
 }
 
-// take verifies a candidate's request.
+// addCandidate verifies a candidate's request and adds it to the plan.
 func (p *VoterPlan) take(trust *identity.Trust, b []byte, keys KeyOf) (*identity.SignedCandidate, error) {
 	c, err := identity.ParseCandidate(b)
 	if err != nil {
@@ -218,7 +218,7 @@ func (p *VoterPlan) take(trust *identity.Trust, b []byte, keys KeyOf) (*identity
 	return c, nil
 }
 
-// begin makes the next trust.json a copy of the one that the fleet has.
+// startFrom initializes the next trust.json as a copy of the current one.
 func (p *VoterPlan) begin(trust *identity.Trust) {
 	next := *trust
 	next.FirstOperator = nil
@@ -227,7 +227,7 @@ func (p *VoterPlan) begin(trust *identity.Trust) {
 }
 
 func (p *VoterPlan) seat(c *identity.SignedCandidate) {
-	// A host that voted before comes back with a key that is still listed.
+	// A former voter may return with an issuing key that is still listed.
 	p.next.Issuers = slices.DeleteFunc(p.next.Issuers, func(i identity.TrustIssuer) bool { return i.Key == c.Issuer })
 	p.next.Voters = append(p.next.Voters, identity.TrustVoter{Node: c.Node, Key: c.Quorum})
 	p.next.Issuers = append(p.next.Issuers, identity.TrustIssuer{Node: c.Node, Key: c.Issuer})
@@ -243,8 +243,8 @@ func (p *VoterPlan) unseat(id fleet.NodeID, compromised bool, now time.Time) {
 	}
 }
 
-// retireIssuers ends a host's issuing keys: after the overlap, or now. One that
-// ends already does not end later.
+// retireIssuers expires a host's issuing keys after IssuerOverlap, or immediately if
+// compromised. It never extends an existing expiry.
 func (p *VoterPlan) retireIssuers(id fleet.NodeID, compromised bool, now time.Time) {
 	var left []identity.TrustIssuer
 	for _, i := range p.next.Issuers {
@@ -263,8 +263,8 @@ func (p *VoterPlan) retireIssuers(id fleet.NodeID, compromised bool, now time.Ti
 // more to sign than certificates.
 func (p *VoterPlan) Changes() bool { return p.next != nil }
 
-// Sign makes the request: the candidates' certificates and, when trust.json
-// changes, the next one, which the root-key file remembers before it leaves (see
+// Sign builds the request, with the candidates' certificates and, if it changes, the next
+// trust.json. The root key file records that version before it is returned (see
 // identity.RootKeyFile.SignTrust).
 func (p *VoterPlan) Sign(root identity.PrivateKey, file *identity.RootKeyFile, now time.Time) (*fleet.ChangeQuorumRequest, error) {
 	req := &fleet.ChangeQuorumRequest{}
@@ -282,13 +282,13 @@ func (p *VoterPlan) Sign(root identity.PrivateKey, file *identity.RootKeyFile, n
 	if p.next == nil {
 		return req, nil
 	}
-	// Keys whose time is over say nothing any more, and there is room for so many.
+	// Drop expired keys, because the list has a size limit.
 	p.next.Issuers = slices.DeleteFunc(p.next.Issuers, func(i identity.TrustIssuer) bool {
 		return i.Until != 0 && i.Until < now.UnixNano()
 	})
 	for len(p.next.Issuers) > identity.MaxIssuers {
-		// A change must not fail for want of room: the key that would end first
-		// ends now, and what hosts have of it they renew at once.
+		// Rather than fail at the limit, drop the key that expires first. Hosts with certificates from
+		// it renew them immediately.
 		first := -1
 		for n, i := range p.next.Issuers {
 			if i.Until != 0 && (first < 0 || i.Until < p.next.Issuers[first].Until) {

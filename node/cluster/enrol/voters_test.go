@@ -40,7 +40,7 @@ func candidate(t *testing.T, n int) []byte {
 	}, testKey('A', n), testKey('Q', n), testKey('I', n)))
 }
 
-// agentKey is the row's key of hosts 1 to 9.
+// agentKey returns the agent key of hosts 1 to 9.
 func agentKey(id fleet.NodeID) (fleet.PublicKey, error) {
 	for n := range 10 {
 		if host(n) == id {
@@ -53,15 +53,15 @@ func agentKey(id fleet.NodeID) (fleet.PublicKey, error) {
 func TestPlanVoters(t *testing.T) {
 	for _, tc := range []struct {
 		voters, candidates []int
-		votes, eligible    []int // afterwards
-		k                  int   // of the next trust.json; 0: there is none
+		votes, eligible    []int // after the change
+		k                  int   // k in the next trust.json; 0 if it does not change
 	}{
 		{[]int{1}, []int{2, 3}, []int{1, 2, 3}, nil, 2},
 		{[]int{1}, []int{2}, []int{1}, []int{2}, 0},
 		{[]int{1}, []int{2, 3, 4}, []int{1, 2, 3}, []int{4}, 2},
 		{[]int{1}, []int{2, 3, 4, 5}, []int{1, 2, 3, 4, 5}, nil, 2},
 		{[]int{1}, []int{3, 2}, []int{1, 3, 2}, nil, 2},
-		{[]int{1}, []int{4, 3, 2}, []int{1, 4, 3}, []int{2}, 2}, // the last one named waits
+		{[]int{1}, []int{4, 3, 2}, []int{1, 4, 3}, []int{2}, 2}, // the last candidate stays a non-voter
 		{[]int{1, 2, 3}, []int{4}, []int{1, 2, 3}, []int{4}, 0},
 		{[]int{1, 2, 3}, []int{4, 5}, []int{1, 2, 3, 4, 5}, nil, 2},
 	} {
@@ -131,7 +131,7 @@ func checkSigned(t *testing.T, req *fleet.ChangeQuorumRequest, numbers []int) {
 		if err != nil || peer.Role != fleet.RoleQuorum || peer.Node != host(n) || peer.Key != testKey('Q', n).Public() || c.InstanceId != host(n) {
 			t.Errorf("host %d: %+v, %v", n, peer, err)
 		}
-		// The issuing certificate shows in what it certifies.
+		// Check the issuing certificate by verifying a certificate issued with it.
 		agent := testKey('A', 99)
 		der := must[[]byte](t)(identity.IssueAgent(testKey('I', n), c.IssuerCertificate, fleet.NodeIDOf(agent.Public()), agent.Public(), testStart))
 		chain := []*x509.Certificate{
@@ -169,7 +169,7 @@ func TestPlanVotersRefuses(t *testing.T) {
 		{"named twice", []int{1}, func(t *testing.T) [][]byte { return [][]byte{candidate(t, 2), candidate(t, 2)} }, agentKey, fleet.Conflict, "specified twice"},
 		{"another fleet", []int{1}, func(t *testing.T) [][]byte { return [][]byte{foreign(t)} }, agentKey, fleet.Denied, "become a voter in a different fleet"},
 		{"altered", []int{1}, func(t *testing.T) [][]byte { return [][]byte{altered(candidate(t, 2)), candidate(t, 3)} }, agentKey,
-			fleet.Unauthenticated, "does not show that it has the keys"},
+			fleet.Unauthenticated, "did not prove possession of its quorum and issuing keys"},
 		{"a row with another key", []int{1}, func(t *testing.T) [][]byte { return [][]byte{candidate(t, 2)} },
 			func(fleet.NodeID) (fleet.PublicKey, error) { return testKey('A', 3).Public(), nil }, fleet.Unauthenticated, "not signed by"},
 		{"a row without a key", []int{1}, func(t *testing.T) [][]byte { return [][]byte{candidate(t, 2)} },
@@ -187,7 +187,7 @@ func TestPlanVotersRefuses(t *testing.T) {
 	}
 }
 
-// TestTwoCandidatesWithOneKey: each request is in order, both together are not.
+// Two requests that are valid separately are rejected together if they share a key.
 func TestTwoCandidatesWithOneKey(t *testing.T) {
 	same := func(n int) []byte {
 		return must[[]byte](t)(identity.NewCandidate(identity.Candidate{
