@@ -11,7 +11,7 @@ import (
 
 const (
 	maxPieces   = 2 * SegmentLines // bounds the memory for a file that is damaged throughout
-	maxProblems = 100              // that are reported for one voter or export
+	maxProblems = 100              // limit on problems reported per voter or export
 )
 
 // A span is a range of lines that a file must hold.
@@ -40,8 +40,8 @@ type piece struct {
 	fleet.AuditRange     // zero for text that is not an audit line
 	line, lines      int // where it starts in the file, and its length
 	prev, hash       fleet.Digest
-	good, bad        uint64 // the first line that is not original is after good, and bad at the latest
-	cut              bool   // it is the beginning of an audit line
+	good, bad        uint64 // the first altered line is in the range (good, bad]
+	cut              bool   // the text is a truncated audit line
 	used             bool
 }
 

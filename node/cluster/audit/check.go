@@ -15,7 +15,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// catchUp is how long a voter may take to apply the line that a check names.
+// catchUp is how long a check waits for this voter to apply the requested audit line.
 const catchUp = 15 * time.Second
 
 // CheckOn has a voter, which may be this one, check its files or sign a checkpoint. key is
@@ -53,7 +53,7 @@ func (k *Keeper) awaitLine(ctx context.Context, seq uint64) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-late.C:
-			return fleet.Errorf(fleet.Unavailable, "its log is behind: it has audit line %d of %d", store.Audit().Seq, seq)
+			return fleet.Errorf(fleet.Unavailable, "the voter's log is behind: it has audit line %d of %d", store.Audit().Seq, seq)
 		}
 	}
 }
@@ -94,7 +94,7 @@ func (s *Store) checkFiles(ctx context.Context, compared uint64, head state.Audi
 	repair func(k uint64, f checkedFile, problems []fleet.AuditProblem, original *segment)) (*rpc.CheckAuditResponse, error) {
 	resp := &rpc.CheckAuditResponse{}
 	if err := s.Flush(); err != nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "it cannot write its audit trail: %w", err)
+		return nil, fleet.Errorf(fleet.Unavailable, "the voter cannot write its audit trail: %w", err)
 	}
 	s.scan()
 	var top uint64
@@ -172,7 +172,7 @@ type checkedFile struct {
 
 func (s *Store) readForCheck(k, head uint64, current func() state.Audit, allowTorn bool) (f checkedFile) {
 	f.path, f.text, f.err = s.File(k)
-	remembered := s.remembered(k)                                // before the state: a line leaves memory only after the state has it
+	remembered := s.remembered(k)                                // read memory before the state, because a line leaves memory only after the state has it
 	if allowTorn && !s.file(k).sealed && remembered.end() == 0 { // not written since a crash
 		f.text = f.text[:bytes.LastIndexByte(f.text, '\n')+1]
 	}

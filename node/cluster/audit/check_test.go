@@ -57,7 +57,7 @@ func (s *sampleTrail) store(t testing.TB) *Store {
 	return Open(store.dir)
 }
 
-// sampleExport is signed by so many of three voters.
+// sampleExport returns an export signed by the given number of three voters.
 func sampleExport(t testing.TB, store *Store, head state.Audit, r fleet.AuditRange, signers int) []string {
 	root := identity.KeyFromSeed([32]byte{9})
 	gaps, err := store.Gaps(t.Context(), r)

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	maxGaps    = 32 // they must fit into a CheckAuditRequest
+	maxGaps    = 32 // the gaps must fit in a CheckAuditRequest
 	maxMarks   = 2048
 	markDigits = 8
 )
@@ -24,7 +24,7 @@ type Checkpoint struct {
 	FleetId fleet.ID           `json:"FleetId"`
 	Seq     fleet.AuditRange   `json:"Seq"`
 	Gaps    []fleet.AuditRange `json:"Gaps,omitempty"` // lines that the export lacks, ascending
-	Hashes  []string           `json:"Hashes"`         // of the last line, and of the line before each gap, ascending
+	Hashes  []string           `json:"Hashes"`         // hashes of the line before each gap and of the last line, in order
 
 	// Marks joins the first digits of the hashes of up to 2,048 evenly spaced lines. They show
 	// where a recomputed chain starts.
@@ -131,7 +131,7 @@ type SignedCheckpoint struct {
 	Checkpoint json.RawMessage         `json:"Checkpoint"`
 	Signatures map[fleet.NodeID][]byte `json:"Signatures"`
 	Trust      []byte                  `json:"Trust"`   // trust.json, which names the voters' keys
-	RootKey    string                  `json:"RootKey"` // which signed Trust; its hash is the fleet ID
+	RootKey    string                  `json:"RootKey"` // the key that signed Trust; its hash is the fleet ID
 }
 
 // parseCheckpoint verifies the first line of an export, and returns the voters that signed it.

@@ -7,8 +7,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// ReadConfirmed is Read without the lines of files that the next line, or head, does not
-// confirm. If it finds damage, the keeper repairs it.
+// ReadConfirmed is like Read, but omits lines from disk whose hash is not confirmed by the
+// next line or by head. The Maintainer repairs any corruption that it finds.
 func (s *Store) ReadConfirmed(ctx context.Context, first, last uint64, head state.Audit, each func(seq uint64, line []byte) error) error {
 	return s.read(ctx, first, min(last, head.Seq), func(k uint64) *segment { return s.confirmed(k, head) }, each)
 }

@@ -19,12 +19,12 @@ import (
 
 const (
 	evidenceDir  = "damaged"   // holds copies of files as they were before a repair
-	reportSuffix = ".problems" // of the file that lists the damage in a copy
-	maxEvidence  = 16          // copies; further damage is only recorded in the trail
+	reportSuffix = ".problems" // suffix of the report that lists the damage in a copy
+	maxEvidence  = 16          // limit on copies; further damage is only recorded in the trail
 )
 
-// overwritten returns the damage that replacing the text of a file with lines would hide.
-// logged has the lines that came from the log. What a crash leaves at the end is not damage.
+// overwritten returns the damage that replacing a file's text with lines would hide. logged
+// has the lines that came from the Raft log. A torn write at the end does not count as damage.
 func overwritten(k uint64, text []byte, lines, logged *segment) []fleet.AuditProblem {
 	var c chain
 	next := 0
@@ -80,7 +80,7 @@ func (s *Store) keepEvidence(path string, problems []fleet.AuditProblem) error {
 // scanEvidence lists the copies, and deletes the reports of deleted ones. The caller holds s.disk.
 func (s *Store) scanEvidence() (paths []string) {
 	dir := filepath.Join(s.dir, evidenceDir)
-	entries, _ := os.ReadDir(dir) // it rarely exists
+	entries, _ := os.ReadDir(dir) // the directory rarely exists
 	for _, e := range entries {
 		path, isReport := strings.CutSuffix(filepath.Join(dir, e.Name()), reportSuffix)
 		if isReport && !slices.Contains(paths, path) { // a copy sorts before its report

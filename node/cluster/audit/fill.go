@@ -14,13 +14,13 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// askAgain is the pause before voters are asked again for lines that none of them had.
+// refetchInterval is the delay before retrying lines that no voter had.
 const askAgain = time.Hour
 
-// filling is one pass over the segments.
+// fillPass is the state of one pass over the segments.
 type filling struct {
 	head        state.Audit
-	voters      []fleet.NodeID // those that have not failed in this pass
+	voters      []fleet.NodeID // voters that have not failed in this pass
 	unreachable bool
 	copied      int
 	start       uint64 // the earliest line that an answering voter keeps
@@ -71,7 +71,7 @@ func (k *Keeper) fill(ctx context.Context) (done bool) {
 			break
 		}
 	}
-	// Lines that every other voter has given up are not missing here either.
+	// Lines that every other voter has deleted do not count as missing.
 	if !f.unreachable && f.start > k.Start() && f.start == k.firstHeld(ctx) {
 		if err := k.StartAt(f.start); err != nil {
 			k.log.Warn("cannot record where the audit trail starts", "err", err)
@@ -107,7 +107,7 @@ func (s *Store) has(k uint64, last int) bool {
 	return s.fromMemory(k, first, last) != nil || !slices.ContainsFunc(s.segment(k)[first:last+1], func(line []byte) bool { return line == nil })
 }
 
-// fillSegment asks the voters for a segment until it is whole.
+// fillSegment fetches a segment from one voter after another until it is complete.
 func (k *Keeper) fillSegment(ctx context.Context, f *filling, n uint64) (whole bool, err error) {
 	last, want := SegmentLines-1, f.head.Hash
 	if newest, at := place(f.head.Seq); n == newest {
@@ -151,7 +151,8 @@ func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (t
 	return taken, whole, s.save(k, lines)
 }
 
-// stopAppending precedes a save, after which the file may end with lines that are still to be flushed.
+// stopAppending must be called before a save, because the saved file may already end with
+// lines that are waiting to be flushed.
 func (s *Store) stopAppending(k uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

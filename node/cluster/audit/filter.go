@@ -70,7 +70,7 @@ func (f *filter) anyOf(values []string, matches func(r *fleet.AuditRecord, value
 	needles := make([][]byte, len(values))
 	for i, v := range values {
 		for part := range strings.FieldsFuncSeq(v, func(r rune) bool { return r < ' ' || r > '~' || r == '"' || r == '\\' }) {
-			if len(part) > len(needles[i]) { // JSON writes these characters as they are
+			if len(part) > len(needles[i]) { // JSON does not escape these characters
 				needles[i] = []byte(strings.ToLower(part))
 			}
 		}

@@ -22,7 +22,7 @@ func (s *Store) Import(head state.Audit, write func(io.Writer) error) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { to.CloseWithError(write(to)) })
 	defer wg.Wait()
-	defer from.Close() //nolint:errcheck // it has no errors
+	defer from.Close() //nolint:errcheck // never fails
 
 	first, last := head.Seq+1, uint64(0)
 	lines := bufio.NewScanner(from)

@@ -19,7 +19,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Host is the quorum host that keeps the trail.
+// Host is the quorum member that stores the trail.
 type Host interface {
 	ID() fleet.NodeID
 	Leader() fleet.NodeID
@@ -33,13 +33,13 @@ type Host interface {
 }
 
 const (
-	writePause    = 100 * time.Millisecond // collects the lines of several entries
+	writePause    = 100 * time.Millisecond // batches the lines of several log entries
 	writeRetry    = 5 * time.Second
 	maintainEvery = time.Minute
 	fillRetry     = 5 * time.Second
 )
 
-// Keeper is the part that maintains a Store.
+// Maintainer writes, repairs and trims a Store.
 type Keeper struct {
 	*Store
 	Notes *Notes
@@ -52,10 +52,10 @@ type Keeper struct {
 	lacking  map[uint64]time.Time // when no voter could complete a segment
 	verified bool                 // the newest segment was found to match the state
 
-	keeps atomic.Pointer[string] // the time of the oldest line, while the budget cuts the retention short
+	keeps atomic.Pointer[string] // time of the oldest line; set while the disk budget shortens retention
 }
 
-// New returns the keeper of the store in dir. Lines are kept for retention.
+// New returns a Maintainer for the store in dir. Lines are kept for retention.
 func New(h Host, dir string, retention time.Duration) *Keeper {
 	log := h.Log("audit")
 	return &Keeper{Store: Open(dir), Notes: openNotes(h, dir, log), host: h, log: log, retention: retention, lacking: map[uint64]time.Time{}}
@@ -168,7 +168,7 @@ func (k *Keeper) Warnings() []fleet.Warning {
 	return all
 }
 
-// Answer serves other voters.
+// Answer registers the RPC handlers for other voters.
 func (k *Keeper) Answer(s *rpc.Server) {
 	rpc.MethodAuditLines.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.AuditLinesRequest) (*rpc.AuditLinesResponse, error) {
 		if !slices.Contains(k.Segments(), req.Segment) {

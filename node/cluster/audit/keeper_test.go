@@ -79,7 +79,7 @@ type fakeHost struct {
 	peers  []fleet.NodeID
 	asked  atomic.Int64
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	noQuorum bool
 	noted    []entry.Note
 }
@@ -119,7 +119,7 @@ func (h *fakeHost) addPeer(lines [][]byte) (down *atomic.Bool) {
 	return down
 }
 
-// keep runs a keeper until stop is called or the test ends.
+// startMaintainer runs a Maintainer until stop is called or the test ends.
 func (h *fakeHost) keep(dir string, retention time.Duration) (k *Keeper, stop func()) {
 	k = New(h, dir, retention)
 	ctx, cancel := context.WithCancel(h.t.Context())

@@ -31,15 +31,15 @@ const (
 	notePause = 100 * time.Millisecond
 	noteRetry = time.Second
 
-	// Beyond noteRate, equal activities of one operator are counted, and written as one line.
+	// Above noteRate, identical activities of one operator are counted and written as one line.
 	countEvery = 30 * time.Second
 	maxCounted = 5000
 )
 
 var noteRate = quota.Rate{PerSecond: 1, Burst: 200}
 
-// Notes brings activities that only this voter saw into the trail. They wait in a file until
-// the log has them, so they survive a restart and a lost quorum.
+// Notes adds activities that only this voter observed to the trail. They are queued in a file
+// until committed, so they survive a restart or a loss of quorum.
 type Notes struct {
 	host Host
 	path string
@@ -47,9 +47,9 @@ type Notes struct {
 	rate *quota.Limiter[string]
 	wake chan struct{}
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	waiting []entry.Note
-	size    int // of waiting, in the file
+	size    int // bytes that the waiting notes take in the file
 	last    int64
 	lost    int
 	counted map[countKey]*entry.Note
@@ -98,7 +98,7 @@ func clipped(note entry.Note) entry.Note {
 func (n *Notes) Add(a fleet.Activity) {
 	note := clipped(entry.Note{Activity: a, At: n.host.Stamp().UnixNano()})
 	who := string(a.Kind) + "/" + string(cmp.Or(a.Parent, a.Operator))
-	if a.Parent != "" && n.host.Store().IsPerson(a.Operator) { // one person's flood must not blur the lines of the others
+	if a.Parent != "" && n.host.Store().IsPerson(a.Operator) { // a flood from one person must not cause other people's lines to be aggregated
 		who = string(a.Kind) + "/" + string(a.Operator)
 	}
 	n.mu.Lock()
@@ -108,7 +108,7 @@ func (n *Notes) Add(a fleet.Activity) {
 		return
 	}
 	key := countKey{action: a.Action, outcome: a.Outcome, operator: a.Operator}
-	if a.Outcome == fleet.OutcomeSuccess && len(n.counted) < maxCounted { // what was read matters; what was denied can be endless
+	if a.Outcome == fleet.OutcomeSuccess && len(n.counted) < maxCounted { // keep the targets of successful reads; denied targets are unbounded
 		key.target = note.Target
 	}
 	first := n.counted[key]
@@ -174,8 +174,8 @@ func (n *Notes) enqueue(note entry.Note) {
 		_, err = f.Write(line)
 		err = errors.Join(err, f.Close())
 	}
-	if err != nil { // Keeper.Warnings reports the same disk
-		n.log.Debug("an audit note is only in memory", "err", err)
+	if err != nil { // Maintainer.Warnings already reports errors on this disk
+		n.log.Debug("cannot write an audit note to disk; keeping it in memory", "err", err)
 	}
 	select {
 	case n.wake <- struct{}{}:
@@ -247,7 +247,7 @@ func (n *Notes) run(ctx context.Context) {
 		var again <-chan time.Time
 		if len(batch) > 0 {
 			if err := n.send(ctx, batch); err != nil {
-				n.log.Debug("audit notes are waiting", "err", err)
+				n.log.Debug("cannot commit audit notes yet", "err", err)
 				sleep.For(ctx, noteRetry)
 			} else {
 				n.confirm(len(batch))

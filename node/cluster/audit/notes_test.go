@@ -21,7 +21,7 @@ func (h *fakeHost) setQuorum(has bool) {
 	h.noQuorum = !has
 }
 
-// activities counts those that were proposed, by action.
+// activities counts the proposed activities by action.
 func (h *fakeHost) activities() (counts map[string]int, notes int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -45,7 +45,8 @@ func (s *Store) read(ctx context.Context, first, last uint64, load func(k uint64
 	return nil
 }
 
-// fromMemory returns a range of lines if all are in memory, as those of a follower of the trail are.
+// fromMemory returns a range of lines if all are in memory, which is typical for a reader that
+// tails the trail.
 func (s *Store) fromMemory(k uint64, from, to int) [][]byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +64,7 @@ func (s *Store) fromMemory(k uint64, from, to int) [][]byte {
 	return lines
 }
 
-// Seek returns the number of a line that is not later than the first one at or after a time.
+// Seek returns a lower bound for the sequence number of the first line at or after t.
 func (s *Store) Seek(t time.Time) uint64 {
 	segments, want := s.Segments(), t.UTC().Format(fleet.AuditTimeLayout)
 	i := sort.Search(len(segments), func(i int) bool {
@@ -127,8 +128,8 @@ func (s *Store) loadFile(k uint64) (*segment, error) {
 	return parseSegment(k, text), err
 }
 
-// load returns the lines of the file, if there is one, with those in memory. After an error,
-// saving them would lose those that were not readable.
+// load merges the lines of a segment's file, if any, with those in memory. After an error, do
+// not save the result: that would lose the unreadable lines.
 func (s *Store) load(k uint64) (*segment, error) {
 	lines, err := s.loadFile(k)
 	s.mu.Lock()

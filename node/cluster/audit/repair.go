@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	firstCheck = time.Minute // after the start
+	firstCheck = time.Minute // delay after startup
 	checkEvery = 24 * time.Hour
 	checkPause = 10 * time.Second // limits the checks that readers cause
 )
@@ -88,7 +88,8 @@ func (k *Keeper) repairFiles(ctx context.Context) error {
 	return err
 }
 
-// repair writes the original lines of a segment. It leaves lines that were never written to fill.
+// repair writes the original lines of a segment. Lines that were never written are left to
+// Maintainer.fill.
 func (s *Store) repair(k uint64, f checkedFile, problems []fleet.AuditProblem, original *segment) error {
 	s.disk.Lock()
 	defer s.disk.Unlock()

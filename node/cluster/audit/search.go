@@ -47,7 +47,7 @@ func (s *Store) around(ctx context.Context, t time.Time, head uint64) (before, f
 	return before, from, err
 }
 
-// walk is Read that also reports the lines that this voter lacks.
+// walk is like Read, but also reports the ranges that this voter lacks.
 func (s *Store) walk(ctx context.Context, r fleet.AuditRange, missing func(fleet.AuditRange), each func(seq uint64, line []byte) error) error {
 	next := r.First
 	err := s.Read(ctx, r.First, r.Last, func(seq uint64, line []byte) error {
@@ -65,8 +65,8 @@ func (s *Store) walk(ctx context.Context, r fleet.AuditRange, missing func(fleet
 
 // linkCheck finds the first break in ascending lines, of which some may be missing.
 type linkCheck struct {
-	seq     uint64       // of the last line
-	hash    fleet.Digest // of the last line
+	seq     uint64       // sequence number of the last line
+	hash    fleet.Digest // hash of the last line
 	damaged uint64
 }
 
@@ -86,7 +86,7 @@ func (l *linkCheck) fail(seq uint64) {
 }
 
 // Search calls each for the lines up to head that match a request, oldest first. It holds one
-// segment in memory. hostIDs returns the hosts that now have a name.
+// segment in memory. hostIDs resolves a current host name to IDs.
 func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head state.Audit, hostIDs func(name string) []fleet.NodeID,
 	each func(line []byte) error) (*fleet.ListAuditResult, error) {
 	f, err := newFilter(req, hostIDs)

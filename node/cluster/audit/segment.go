@@ -18,7 +18,7 @@ const SegmentLines = 1024
 
 const (
 	maxSegment = SegmentLines * (entry.MaxLine + 1)
-	window     = 1 << 20 // spans several commands, which name the same hosts
+	window     = 1 << 20 // compression window; spans several commands, which repeat host names
 )
 
 // segment holds lines by position. A missing line is nil.
@@ -66,7 +66,7 @@ func TimeOf(line []byte) string {
 	return string(rest[:len(fleet.AuditTimeLayout)])
 }
 
-// parseSegment ignores what is not a complete line of segment k.
+// parseSegment parses the text of segment k, skipping incomplete lines and those of other segments.
 func parseSegment(k uint64, text []byte) *segment {
 	lines := new(segment)
 	for line := range bytes.Lines(text) {
@@ -157,7 +157,7 @@ func compress(text []byte) []byte {
 // readAll returns the text of a file, or as much of it as is readable.
 func readAll(r io.Reader, size int64, sealed bool) ([]byte, error) {
 	if sealed {
-		size *= 6 // a guess
+		size *= 6 // estimated compression ratio
 		z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8*window))
 		if err != nil {
 			return nil, err

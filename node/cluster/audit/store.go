@@ -24,8 +24,8 @@ import (
 	"fleet/node/lib/private"
 )
 
-// Dir is the trail's directory in the data directory. It is part of the quorum store, so that
-// it is set aside with a log that lost a forced recovery.
+// Dir is the trail's path in the data directory. It is inside the quorum store, so that it is
+// moved aside together with a log that a forced recovery superseded.
 const Dir = "quorum/audit"
 
 // maxUnwritten limits the bytes that wait in memory while files cannot be written.
@@ -39,18 +39,18 @@ type Store struct {
 
 	disk sync.RWMutex // held to read or change files; taken before mu
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	files     map[uint64]file
 	recent    map[uint64]*recent
 	unwritten int    // bytes
 	start     uint64 // earlier lines were deleted on purpose, or preceded a restore
-	err       error  // of the last write
+	err       error  // result of the last write
 
 	derived fleet.AuditRange // the last unbroken run of lines that Append received
 
 	evidence   []string             // the paths of the copies of damaged files
 	unrepaired []uint64             // segments of which the last check found no intact copy
-	repaired   []fleet.AuditProblem // the first of each replaced file, until the trail records it
+	repaired   []fleet.AuditProblem // first problem of each replaced file, kept until the trail records it
 }
 
 type file struct {
@@ -59,7 +59,8 @@ type file struct {
 	unsynced bool
 }
 
-// recent is what Append received for a segment. It stays until it is written and a later one begins.
+// recent holds the lines that Append received for a segment. They stay in memory until they
+// are written and a later segment starts.
 type recent struct {
 	lines     segment
 	unwritten []int // positions
@@ -109,8 +110,8 @@ func (s *Store) DerivedFrom(head uint64) uint64 {
 	return min(s.derived.First, head+1)
 }
 
-// Flush writes the lines that wait in memory. After a crash the log repeats them, so only
-// Sync waits for the disk.
+// Flush writes buffered lines without an fsync, because log replay recreates them after a
+// crash. Use Sync for durability.
 func (s *Store) Flush() error {
 	s.disk.Lock()
 	defer s.disk.Unlock()
@@ -260,14 +261,14 @@ func (s *Store) Used() (size int64) {
 	return size
 }
 
-// Start returns the first line that this voter means to keep.
+// Start returns the first line of the range that this voter retains.
 func (s *Store) Start() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.start
 }
 
-// Segments lists those that have a file or lines in memory, oldest first.
+// Segments lists the segments that have a file or lines in memory, oldest first.
 func (s *Store) Segments() []uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -308,7 +309,7 @@ func (s *Store) scan() {
 		k, _ := place(first)
 		sealed := e.Name() == filepath.Base(s.path(k, true))
 		if info, err := e.Info(); err == nil && (sealed || e.Name() == filepath.Base(s.path(k, false))) {
-			files[k] = file{size: info.Size(), sealed: sealed, unsynced: !sealed} // a sealed file sorts last, and wins
+			files[k] = file{size: info.Size(), sealed: sealed, unsynced: !sealed} // a compressed file sorts last, and takes precedence
 		}
 	}
 	var start uint64
@@ -321,7 +322,7 @@ func (s *Store) scan() {
 	s.files, s.start = files, max(s.start, start)
 }
 
-// StartAt gives up the lines before one, for good, and deletes their segments.
+// StartAt permanently discards the lines before start, and deletes their segments.
 func (s *Store) StartAt(start uint64) error {
 	if start <= 1 { // the trail may not exist yet
 		return nil

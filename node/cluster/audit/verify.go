@@ -19,8 +19,8 @@ import (
 // maxExportLine is the size of the longest line of an export, which is the checkpoint.
 const maxExportLine = 256 << 10
 
-// An ExportReport says what an export holds. Anyone can create a fleet and sign an export, so
-// it proves nothing until FleetId is compared with a known one.
+// An ExportReport describes an export. Anyone can create a fleet and sign an export, so it
+// proves nothing until FleetId is compared with a known one.
 type ExportReport struct {
 	FleetId fleet.ID           `json:"FleetId,omitempty"` // empty without a valid checkpoint
 	Signers []fleet.NodeID     `json:"Signers,omitempty"`
@@ -28,8 +28,8 @@ type ExportReport struct {
 	Gaps    []fleet.AuditRange `json:"Gaps,omitempty"` // declared by the signers
 	Lines   int                `json:"Lines"`
 	From    string             `json:"From,omitempty"`  // the time of the first line
-	To      string             `json:"To,omitempty"`    // and of the last
-	Epoch   uint32             `json:"Epoch,omitempty"` // of the last line, after a restore
+	To      string             `json:"To,omitempty"`    // the time of the last line
+	Epoch   uint32             `json:"Epoch,omitempty"` // the epoch of the last line; set after a restore
 
 	UTF16        bool                 `json:"UTF16,omitempty"` // the file was converted, which can change its text
 	Problems     []fleet.AuditProblem `json:"Problems,omitempty"`

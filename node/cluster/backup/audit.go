@@ -19,7 +19,7 @@ const auditWindow = 1 << 20
 // AuditSource calls each for the lines of the audit trail, oldest first.
 type AuditSource func(each func(line []byte) error) error
 
-// writeAudit writes the part.
+// writeAudit writes auditPart.
 func (w *Writer) writeAudit() error {
 	return pipe(func(to io.Writer) error {
 		z, err := zstd.NewWriter(to, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(auditWindow))

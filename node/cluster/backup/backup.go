@@ -1,18 +1,17 @@
-// Package backup is the file that a fleet's decided state is kept in outside of
-// the fleet.
+// Package backup reads and writes backups of a fleet's committed state.
 //
-// A backup is encrypted (age: to public keys, or to a passphrase) and signed:
-// what is inside ends with a signature over all that stands before it, by an
-// operator, or by a voter that makes one by a schedule (Keeper), so that who can
-// write to the place where backups lie cannot make one of this fleet. Inside are
-// parts: the state, as a snapshot of a voter (raftfsm), and where it was asked for
-// the keys of one host of the quorum. Reading one verifies all of it, the
-// signatures of everything that operators and the root key signed included,
-// before a caller learns anything from it: what is restored must be as good as
-// what a voter would accept from another voter.
+// A backup is encrypted with age, to public keys or a passphrase. Its plaintext ends with a
+// signature over everything before it, made by an operator or, for a scheduled backup, by a
+// voter (see Scheduler). Write access to the backup location is therefore not enough to forge
+// one.
 //
-// What is not in a backup: the root key, operators' keys, and what is bulk (the
-// output of commands), which is content-addressed and lies on the hosts.
+// A backup consists of parts: the state as a raftfsm snapshot and, on request, the keys of one
+// quorum member. Read verifies everything before returning any of it, including all operator
+// and root key signatures, so a restored state is as trustworthy as a snapshot from another
+// voter.
+//
+// A backup does not contain the root key, operator keys or bulk data (command output), which
+// is content-addressed and stays on the hosts.
 //
 // A client that is older than the fleet receives and stores the state in an envelope
 // (raftfsm.FSM.Unwrap). Only then is the whole state held as bytes; otherwise it streams.
@@ -39,10 +38,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// What is encrypted is 8 bytes magic, 1 byte version and the fleet's ID, then
-// frames {1 byte kind, u32 length, body}. A part is a frame with its name and then frames of
-// data; the last frame is the signature of all bytes before it
-// (identity.FileSignature), and nothing follows it.
+// The plaintext is an 8-byte magic, a 1-byte version and the fleet ID, followed by frames {1
+// byte kind, u32 length, body}. A part is a name frame followed by data frames. The final
+// frame is the signature over all preceding bytes (identity.FileSignature).
 const (
 	magic    = "FLEETBAK"
 	fleetLen = 32 // characters of a fleet's ID
@@ -60,13 +58,12 @@ const (
 	maxData = 1 << 20
 	maxName = 64
 
-	// maxParts and maxSmall bound what a reader keeps of parts other than the
-	// state.
+	// maxParts and maxSmall limit the memory that a reader uses for parts other than the state.
 	maxParts = 32 // the state included
 	maxSmall = 64 << 10
 )
 
-// StatePart is the name of the part that every backup has, the first.
+// StatePart is the name of the mandatory first part.
 const StatePart = "state"
 
 var partName = lazyregexp.New(`^[a-z][a-z0-9./-]*$`)
@@ -75,7 +72,7 @@ var partName = lazyregexp.New(`^[a-z][a-z0-9./-]*$`)
 type Writer struct {
 	Audit AuditSource // if set, State adds the audit trail
 
-	sealed io.WriteCloser // age
+	sealed io.WriteCloser // the age encryptor
 	out    *bufio.Writer
 	header []byte // written with the first frame
 	sum    hash.Hash
@@ -83,8 +80,7 @@ type Writer struct {
 	parts  int
 }
 
-// NewWriter begins a backup of a fleet for those who hold a key of one of the
-// recipients.
+// NewWriter starts a backup of a fleet, encrypted to the recipients.
 func NewWriter(to io.Writer, id fleet.ID, recipients ...age.Recipient) (*Writer, error) {
 	sealed, err := age.Encrypt(to, recipients...)
 	if err != nil {
@@ -93,7 +89,7 @@ func NewWriter(to io.Writer, id fleet.ID, recipients ...age.Recipient) (*Writer,
 	return newWriter(sealed, id), nil
 }
 
-// newWriter begins what is encrypted.
+// newWriter returns a Writer that writes the plaintext to encryptor.
 func newWriter(sealed io.WriteCloser, id fleet.ID) *Writer {
 	header := append(append([]byte(magic), baseVersion), id...)
 	return &Writer{sealed: sealed, out: bufio.NewWriterSize(sealed, 1<<16), header: header, sum: sha256.New()}
@@ -115,11 +111,11 @@ func (w *Writer) frame(kind byte, body []byte) error {
 	return w.write(body)
 }
 
-// State writes the state, a snapshot: the first part. It verifies all of it first,
-// because the header depends on its feature level, and returns it.
+// State writes a snapshot as the first part, and returns the state. It verifies the whole
+// snapshot first, because the header depends on its feature level.
 func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 	if w.parts != 0 {
-		return nil, errors.New("the state is the first part of a backup")
+		return nil, errors.New("the state must be the first part of a backup")
 	}
 	st := readState(id)
 	_, err := io.Copy(st, from)
@@ -145,7 +141,7 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 	return st.fsm, err
 }
 
-// Part writes another part: all of from.
+// Part writes an additional part with the contents of from.
 func (w *Writer) Part(name string, from io.Reader) error {
 	if len(name) > maxName || !partName.MatchString(name) || name == StatePart || w.parts == 0 || w.parts == maxParts {
 		return fmt.Errorf("a backup cannot have the part %q here", name)
@@ -167,7 +163,7 @@ func (w *Writer) part(name string, from io.Reader) error {
 			}
 		}
 		switch {
-		case err == io.EOF || err == io.ErrUnexpectedEOF: // by io.ReadFull itself; a broken source has another error around it
+		case err == io.EOF || err == io.ErrUnexpectedEOF: // compare with ==, because errors from a broken source are wrapped
 			return nil
 		case err != nil:
 			return err
@@ -175,8 +171,8 @@ func (w *Writer) part(name string, from io.Reader) error {
 	}
 }
 
-// Close signs the backup with an operator's key and ends it. s has the fleet,
-// the operator and the time; the rest is filled in.
+// Close signs and finishes the backup. The caller sets the fleet, operator and time in s;
+// Close fills in the rest.
 func (w *Writer) Close(key identity.PrivateKey, s identity.FileSignature) error {
 	s.Digest, s.Size = fleet.Digest(w.sum.Sum(nil)), w.size
 	signature, err := identity.SignBackup(key, s)
@@ -186,26 +182,25 @@ func (w *Writer) Close(key identity.PrivateKey, s identity.FileSignature) error 
 	return errors.Join(w.frame(frameSignature, signature), w.out.Flush(), w.sealed.Close())
 }
 
-// Backup is one that was read and verified.
+// Backup is a decrypted and verified backup.
 type Backup struct {
 	Signature identity.FileSignature
-	FSM       *raftfsm.FSM      // the state, as a voter holds it
-	Parts     map[string][]byte // those other than the state and the audit trail
+	FSM       *raftfsm.FSM      // the restored state machine
+	Parts     map[string][]byte // excludes the state and the audit trail
 	HasAudit  bool
 }
 
-// State is the state as it was.
+// State returns the state in the backup.
 func (b *Backup) State() *state.Store { return b.FSM.Store() }
 
-// SignedByOperator reports whether the key that made the signature is that of
-// an operator of the state itself.
+// SignedByOperator reports whether the signing key belongs to an operator in the backed-up state.
 func (b *Backup) SignedByOperator() bool {
 	o, err := b.State().Principal(b.Signature.Operator, b.Signature.Key.ID())
 	return err == nil && slices.Contains(o.Keys, b.Signature.Key)
 }
 
-// Voter is whose key made the signature if a voter made the backup by a
-// schedule, for the operator who signed that; else it is empty.
+// Voter returns the voter that signed a scheduled backup on behalf of the schedule's operator,
+// or "" for other backups.
 func (b *Backup) Voter() fleet.NodeID {
 	for _, v := range b.State().Trust().Voters {
 		if v.Key == b.Signature.Key {
@@ -215,13 +210,13 @@ func (b *Backup) Voter() fleet.NodeID {
 	return ""
 }
 
-// Known reports whether somebody of the fleet in it signed the backup.
+// SignerKnown reports whether the signer is an operator or voter in the backed-up state.
 func (b *Backup) Known() bool { return b.SignedByOperator() || b.Voter() != "" }
 
-// Read reads a backup with whatever of the identities fits and verifies it:
-// that it is whole, that the key in it signed it, and that the state is one of
-// the fleet that it names. A file that nobody here can open is of kind Denied,
-// one that is damaged Corrupt, and one from a newer release Invalid.
+// Read decrypts a backup with any matching identity, and verifies that it is complete, that
+// its embedded key signed it, and that the state belongs to the fleet it names. The error kind
+// is Denied if no identity matches, Corrupt for a corrupt file, and Invalid for a backup from
+// a newer release.
 func Read(from io.Reader, identities ...age.Identity) (*Backup, error) {
 	return read(from, io.Discard, identities)
 }
@@ -247,7 +242,7 @@ func read(from io.Reader, audit io.Writer, identities []age.Identity) (*Backup, 
 
 const upgradeHint = "upgrade fleet on this machine, then try again"
 
-// readPlain reads what was encrypted.
+// readPlain parses the decrypted stream.
 func readPlain(from io.Reader, audit io.Writer) (*Backup, error) {
 	return (&reader{r: bufio.NewReaderSize(from, 1<<16), sum: sha256.New()}).read(audit)
 }
@@ -259,7 +254,7 @@ type reader struct {
 }
 
 func (r *reader) take(n int) ([]byte, error) {
-	var b bytes.Buffer // grows with what is there, not with what is declared
+	var b bytes.Buffer // grows with the actual data, since n is untrusted
 	if _, err := io.CopyN(&b, r.r, int64(n)); err != nil {
 		if errors.Is(err, io.EOF) {
 			err = io.ErrUnexpectedEOF
@@ -274,7 +269,7 @@ func (r *reader) note(b []byte) {
 	r.size += int64(len(b))
 }
 
-// frame reads one frame; signed is what the signature covers if it is the last.
+// frame reads one frame. signed and size describe all preceding bytes, for checking a signature frame.
 func (r *reader) frame() (kind byte, body []byte, signed fleet.Digest, size int64, err error) {
 	signed, size = fleet.Digest(r.sum.Sum(nil)), r.size
 	head, err := r.take(5)
@@ -293,7 +288,7 @@ func (r *reader) frame() (kind byte, body []byte, signed fleet.Digest, size int6
 	return head[0], body, signed, size, nil
 }
 
-// read reads all. The state goes to where it is verified as it comes.
+// read parses the whole backup, streaming the state to a stateReader.
 func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
 	head, err := r.take(len(magic) + 1 + fleetLen)
 	if err != nil {
@@ -376,7 +371,7 @@ func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
 	}
 }
 
-// verify checks the signature, which names the fleet that the state must be of.
+// verify checks the signature, and that it names the same fleet as the state.
 func (b *Backup) verify(signature []byte, signed fleet.Digest, size int64) error {
 	s, err := identity.ParseBackupSignature(signature)
 	if err != nil {
@@ -392,19 +387,19 @@ func (b *Backup) verify(signature []byte, signed fleet.Digest, size int64) error
 	return nil
 }
 
-// stateReader is a state that is verified while it comes.
+// stateReader restores and verifies a snapshot as it is written.
 type stateReader struct {
 	fsm  *raftfsm.FSM
 	to   *io.PipeWriter
-	done chan error // the verdict, once
+	done chan error // receives the result of Restore
 }
 
 func readState(id fleet.ID) *stateReader {
 	from, to := io.Pipe()
 	s := &stateReader{fsm: raftfsm.New(id), to: to, done: make(chan error, 1)}
 	go func() {
-		err := s.fsm.Restore(io.NopCloser(from)) // which would close it, and lose why
-		from.CloseWithError(err)                 // who writes on hears of it
+		err := s.fsm.Restore(io.NopCloser(from)) // Restore would close the pipe without the error
+		from.CloseWithError(err)                 // fails further writes with err
 		s.done <- err
 	}()
 	return s
@@ -412,16 +407,16 @@ func readState(id fleet.ID) *stateReader {
 
 func (s *stateReader) Write(b []byte) (int, error) { return s.to.Write(b) }
 
-// end says that all of the state has come, and waits for what comes of it.
+// end signals the end of the snapshot and waits for the result.
 func (s *stateReader) end() error {
-	s.to.Close() //nolint:errcheck // it has no errors
+	s.to.Close() //nolint:errcheck // never fails
 	err := <-s.done
 	s.done <- err
 	return err
 }
 
-// stop ends the reading, whether or not it has ended.
+// stop aborts the restore if it is still running, and waits for it.
 func (s *stateReader) stop(err error) {
-	s.to.CloseWithError(err) //nolint:errcheck // it has no errors
+	s.to.CloseWithError(err) //nolint:errcheck // never fails
 	<-s.done
 }

@@ -22,7 +22,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// founded is a fleet of one host, as its first entry makes it.
+// testFleet is a single-host fleet right after its genesis entry.
 type founded struct {
 	id       fleet.ID
 	operator identity.PrivateKey
@@ -66,7 +66,7 @@ func found(t testing.TB) *founded {
 	return f
 }
 
-// state is the fleet's state as a part has it.
+// state returns the fleet's state, encoded as a backup part.
 func (f *founded) state(t testing.TB) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -85,13 +85,13 @@ func recipient(t testing.TB) *age.X25519Identity {
 	return k
 }
 
-// part is what a test puts into a backup.
+// part is a named backup part.
 type part struct {
 	name string
 	data []byte
 }
 
-// written is a backup with these parts.
+// written returns a backup with the given parts.
 func (f *founded) written(t testing.TB, to age.Recipient, parts ...part) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -114,7 +114,7 @@ func TestRoundTrip(t *testing.T) {
 	got, err := Read(bytes.NewReader(b), k)
 	testcheck.NoError(t, err)
 	if got.FSM.Hash() != f.fsm.Hash() || got.FSM.Applied() != 1 {
-		t.Error("another state than was written")
+		t.Error("the state differs from the one written")
 	}
 	if !bytes.Equal(got.Parts["keys/agent.key"], key) || got.Parts["keys/none"] == nil || len(got.Parts) != 2 {
 		t.Errorf("got the parts %v", got.Parts)
@@ -132,7 +132,7 @@ func TestAStrangersSignatureIsSeen(t *testing.T) {
 	got, err := Read(bytes.NewReader(f.written(t, k.Recipient(), part{StatePart, f.state(t)})), k)
 	testcheck.NoError(t, err)
 	if got.SignedByOperator() {
-		t.Error("a stranger's backup counts as an operator's")
+		t.Error("a backup signed by an unknown key counts as an operator's")
 	}
 }
 
@@ -148,14 +148,14 @@ func TestReadRefuses(t *testing.T) {
 	testcheck.Error(t, read([]byte("hello"), k), fleet.Corrupt, "not a fleet backup")
 	for cut := 1; cut < len(whole); cut += 97 {
 		if err := read(whole[:cut], k); err == nil {
-			t.Fatalf("a backup cut to %d of %d bytes is taken", cut, len(whole))
+			t.Fatalf("a backup truncated to %d of %d bytes was accepted", cut, len(whole))
 		}
 	}
 	for at := 0; at < len(whole); at += 61 {
 		b := bytes.Clone(whole)
 		b[at] ^= 1
 		if err := read(b, k); err == nil {
-			t.Fatalf("a backup with byte %d changed is taken", at)
+			t.Fatalf("a backup with byte %d changed was accepted", at)
 		}
 	}
 	damaged := bytes.Clone(state)
@@ -199,7 +199,7 @@ type plain struct{ bytes.Buffer }
 
 func (*plain) Close() error { return nil }
 
-// inner is what is encrypted, made by steps that need not follow the rules.
+// inner builds a backup's plaintext from steps, which may violate the format.
 func (f *founded) inner(t testing.TB, steps ...func(*Writer) error) []byte {
 	t.Helper()
 	var b plain
@@ -233,7 +233,7 @@ func TestForm(t *testing.T) {
 			return w.Close(f.operator, s)
 		}
 	}
-	late := func(w *Writer) error { // what comes after the end is not signed
+	late := func(w *Writer) error { // trailing data is not covered by the signature
 		if err := f.end(w); err != nil {
 			return err
 		}
@@ -269,7 +269,7 @@ func TestForm(t *testing.T) {
 		})
 	}
 	if _, err := readPlain(bytes.NewReader(f.inner(t, state, f.end)), io.Discard); err != nil {
-		t.Error("the whole one:", err)
+		t.Error("valid backup:", err)
 	}
 	newer := f.inner(t, state, f.end)
 	newer[len(magic)] = version + 1
@@ -277,7 +277,7 @@ func TestForm(t *testing.T) {
 	testcheck.Error(t, err, fleet.Invalid, "it has version 4")
 }
 
-// TestGolden reads a backup of version 1 as it lies in somebody's safe.
+// TestGolden checks that a stored version 1 backup is still readable.
 func TestGolden(t *testing.T) {
 	path := filepath.Join("testdata", "backup.v1")
 	if *testcheck.Update {

@@ -37,70 +37,69 @@ import (
 )
 
 const (
-	// lookEvery is how often a Keeper looks whether something is due. It looks at
-	// the clock each time, so one that jumps is noticed.
+	// checkInterval is how often the Scheduler checks whether a backup is due. It reads the clock
+	// each time, so it notices clock jumps.
 	lookEvery = time.Minute
 
-	// pause is for how many looks it leaves a backup alone that it began to write
-	// and could not end: each try reads and verifies all of the state.
+	// backoffChecks is how many checks to skip after a failed write, because each attempt reads
+	// and verifies the whole state.
 	pause = 10
 
-	// late is for how many looks one may be at work before that is a warning.
+	// overdueChecks is how many checks a backup may run for before it causes a warning.
 	late = 60
 
-	// atOnce is how many are written at a time: each has a copy of the state in
-	// memory, which is verified. Who has waited for its turn as long as late goes on:
-	// those before it hang.
+	// maxConcurrent limits concurrent backups, because each holds a copy of the state in memory
+	// for verification. A backup that has waited for overdueChecks starts anyway, assuming that
+	// the others are hung.
 	atOnce = 2
 
-	// endTime is how long Run waits for what is at work when it is to end. Nothing
-	// ends a call to a file system that does not answer.
+	// shutdownTimeout is how long Run waits for running backups on shutdown. A call to a hung file
+	// system cannot be interrupted.
 	endTime = 5 * time.Second
 )
 
-// KeeperConfig is what a Keeper needs.
+// SchedulerConfig configures a Scheduler.
 type KeeperConfig struct {
 	Trail   *audit.Store
 	Self    fleet.NodeID
 	Fleet   fleet.ID
-	DataDir string // of this host: no backups go there
+	DataDir string // this host's data directory; backups must be outside it
 
-	Store func() *state.Store                           // what was decided, as this host has it
+	Store func() *state.Store                           // the local copy of the committed state
 	State func(ctx context.Context, to io.Writer) error // a snapshot that covers every acknowledged write
-	Key   func() (key identity.PrivateKey, votes bool)  // what this voter signs with
+	Key   func() (key identity.PrivateKey, votes bool)  // this voter's signing key
 	Now   func() time.Time
 
 	Others func() []fleet.NodeID // the other voters
-	RPC    *rpc.Client           // by which they are asked
+	RPC    *rpc.Client           // for calls to the other voters
 
 	Logger *slog.Logger
 }
 
-// Keeper makes the backups that operators scheduled, on one voter: each voter
-// writes its own, so that none is lost with another.
+// Scheduler creates scheduled backups on one voter. Each voter writes its own, so losing one
+// voter does not lose the others' backups.
 //
-// What is in the directory decides what is due: a backup is made when the newest
-// there is older than the last time of the schedule, or than the schedule. So one
-// that was missed is made later, one that was taken away is made again, a new
-// schedule shows at once whether it works, and there is no other record that
-// could say something else. A file has its name when it is whole, on disk, and
-// was read again; only then an old one goes for it, and never another file than
-// those that bear the name of this schedule and this host.
+// The directory's contents are the only record of past backups. A backup is due when the
+// newest file is older than the last scheduled time, or than the schedule itself. So a missed
+// backup is made later, a deleted one is re-created, and a new schedule shows immediately
+// whether it works. A file gets its final name once it is complete, synced and read back. Only
+// then is an old one deleted to make up for it, and only files named for this schedule and
+// host are ever deleted.
 //
-// The time in a file's name is that of this host's clock. Names of the future
-// were given by a clock that was wrong: they count for nothing and are the first
-// to be removed. A clock that jumps costs a backup too many, never one too few.
+// File names use this host's clock. Files dated in the future came from a wrong clock; they
+// are ignored and deleted first. A clock jump can cause an extra backup, but never a missed
+// one.
 type Keeper struct {
 	cfg KeeperConfig
 
-	writing chan struct{} // holds a token for each backup that is being written
+	writing chan struct{} // semaphore for backups in progress
 
-	mu   sync.Mutex // guards rows
+	mu   sync.Mutex // guards jobs
 	rows map[place]*row
 }
 
-// place is where the backups of a schedule go. One that was put somewhere else does
-// not wait for the directory that it left, which may hang.
+// destination identifies a job. It includes the directory, so that a schedule that was moved
+// does not wait for its old directory, which may be hung.
 type place struct {
 	schedule  fleet.ScheduleName
 	directory string
@@ -108,25 +107,25 @@ type place struct {
 
 func placeOf(s *fleet.BackupSchedule) place { return place{s.Name, filepath.Clean(s.Directory)} }
 
-// row is how this voter stands with a schedule in a place.
+// job is this voter's state for one destination.
 type row struct {
-	schedule *fleet.BackupSchedule // that was looked at last
-	left     bool                  // it is there no more, and this row goes when it is not busy
-	busy     bool                  // it is being looked at, or written
-	looks    int                   // while it is busy; else those that it still waits
+	schedule *fleet.BackupSchedule // as of the last check
+	left     bool                  // the schedule was deleted or moved; drop the job once it is idle
+	busy     bool                  // a check or write is in progress
+	looks    int                   // checks elapsed while busy; otherwise checks left to skip
 	kept     Kept
 }
 
-// Kept is what a voter has of a schedule.
+// Status is the status of a schedule on one voter.
 type Kept struct {
 	Schedule fleet.ScheduleName
-	Last     time.Time // of the newest good backup; zero if there is none
-	File     string    // its path
+	Last     time.Time // time of the newest good backup; zero if there is none
+	File     string    // path of the newest good backup
 	Size     int64
-	Err      error // why there is no newer one; nil while all is well
+	Err      error // why the last attempt failed, or nil
 }
 
-// NewKeeper makes a Keeper; Run starts it.
+// NewScheduler returns a Scheduler. Call Run to start it.
 func NewKeeper(cfg KeeperConfig) *Keeper {
 	return &Keeper{cfg: cfg, writing: make(chan struct{}, atOnce), rows: map[place]*row{}}
 }
@@ -149,7 +148,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			select {
 			case <-ended:
 			case <-time.After(endTime):
-				k.cfg.Logger.Warn("a directory of backups does not answer, and is left alone")
+				k.cfg.Logger.Warn("shutting down without waiting for an unresponsive backup directory")
 			}
 			return nil
 		case <-changed:
@@ -159,9 +158,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// begin takes the schedules that are to be looked at now. Each is looked at by
-// itself: a directory that does not answer, as on a server that is gone, holds up
-// no other.
+// claimJobs returns the jobs to check now, and marks them busy. Each runs in its own
+// goroutine, so that a hung directory, such as a dead network mount, does not block the
+// others.
 func (k *Keeper) begin(store *state.Store) []*row {
 	all := store.BackupSchedules()
 	if _, votes := k.cfg.Key(); !votes {
@@ -195,20 +194,20 @@ func (k *Keeper) begin(store *state.Store) []*row {
 	return begun
 }
 
-// look makes a backup if one is due.
+// runJob creates a backup if one is due, and records the result.
 func (k *Keeper) look(ctx context.Context, r *row) {
 	k.mu.Lock()
 	s, before := r.schedule, r.kept
 	k.mu.Unlock()
 	kept, wrote, err := k.keep(ctx, s, before)
 	if ctx.Err() != nil {
-		err = nil // this host stops
+		err = nil // shutting down
 	}
 	switch {
 	case err != nil && (before.Err == nil || before.Err.Error() != err.Error()):
-		k.cfg.Logger.Error("scheduled backup not made", "schedule", s.Name, "err", err, "next", fleet.HintOf(err))
+		k.cfg.Logger.Error("scheduled backup failed", "schedule", s.Name, "err", err, "next", fleet.HintOf(err))
 	case err == nil && wrote:
-		k.cfg.Logger.Info("scheduled backup made", "schedule", s.Name, "file", kept.File, "size", kept.Size)
+		k.cfg.Logger.Info("scheduled backup created", "schedule", s.Name, "file", kept.File, "size", kept.Size)
 	}
 	kept.Err = err
 	k.mu.Lock()
@@ -219,7 +218,7 @@ func (k *Keeper) look(ctx context.Context, r *row) {
 	}
 }
 
-// Kept is how this voter stands with each schedule, by name.
+// Statuses returns the status of each schedule on this voter, sorted by name.
 func (k *Keeper) Kept() []Kept {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -230,8 +229,8 @@ func (k *Keeper) Kept() []Kept {
 		}
 		kept := r.kept
 		if r.busy && r.looks >= late {
-			kept.Err = errLate{fleet.Errorf(fleet.Unavailable, "it has been at work for more than %s", late*lookEvery).
-				WithHint("look whether %s answers", r.schedule.Directory)}
+			kept.Err = errLate{fleet.Errorf(fleet.Unavailable, "the backup has been running for more than %s", late*lookEvery).
+				WithHint("check that the file system of %s is responding", r.schedule.Directory)}
 		}
 		all = append(all, kept)
 	}
@@ -243,26 +242,26 @@ type errLate struct{ error }
 
 func (e errLate) Unwrap() error { return e.error }
 
-// Warnings says what is wrong with the backups of this host.
+// Warnings reports failed and overdue backups on this host.
 func (k *Keeper) Warnings() (ws []fleet.Warning) {
 	for _, kept := range k.Kept() {
 		if kept.Err == nil {
 			continue
 		}
-		kind, newest := warning.BackupFailed, "there is none here"
+		kind, newest := warning.BackupFailed, "this host has no backup"
 		if errors.As(kept.Err, new(errLate)) {
 			kind = warning.BackupOverdue
 		}
 		if !kept.Last.IsZero() {
-			newest = "the newest was made at " + kept.Last.UTC().Format(time.RFC3339)
+			newest = "the latest backup is from " + kept.Last.UTC().Format(time.RFC3339)
 		}
 		ws = append(ws, kind.With(kept.Schedule, kept.Err, newest, fleet.HintOf(kept.Err)))
 	}
 	return ws
 }
 
-// ParseSchedule reads what an operator wants to be signed, or what he signed: the
-// log holds only its form.
+// ParseSchedule parses a schedule's expression and recipients, before or after it is signed.
+// Apply checks only their form.
 func ParseSchedule(s *fleet.BackupSchedule) (*schedule.Schedule, []age.Recipient, error) {
 	when, err := schedule.Parse(s.Schedule, s.Timezone, signed(s))
 	if err != nil {
@@ -272,8 +271,7 @@ func ParseSchedule(s *fleet.BackupSchedule) (*schedule.Schedule, []age.Recipient
 	return when, to, err
 }
 
-// ParseRecipients reads age public keys, one a line, to which one file can be
-// encrypted.
+// ParseRecipients parses age public keys, one per line, and checks that they can be used together.
 func ParseRecipients(lines string) ([]age.Recipient, error) {
 	to, err := age.ParseRecipients(strings.NewReader(lines))
 	if err != nil {
@@ -287,11 +285,11 @@ func ParseRecipients(lines string) ([]age.Recipient, error) {
 	return to, nil
 }
 
-// signed is when a schedule was signed, in seconds as the names of files have them.
+// signedAt returns when a schedule was signed, truncated to seconds like the times in file names.
 func signed(s *fleet.BackupSchedule) time.Time { return time.Unix(0, s.Modified).Truncate(time.Second) }
 
-// keep looks at what there is of a schedule, makes a backup if that is due, and
-// removes what is too much. wrote says whether it began to write one.
+// backUpIfDue lists a schedule's files, creates a backup if one is due, and prunes old ones.
+// wrote reports whether it started writing.
 func (k *Keeper) keep(ctx context.Context, s *fleet.BackupSchedule, before Kept) (kept Kept, wrote bool, err error) {
 	kept = before
 	when, err := schedule.Parse(s.Schedule, s.Timezone, signed(s))
@@ -308,7 +306,7 @@ func (k *Keeper) keep(ctx context.Context, s *fleet.BackupSchedule, before Kept)
 	defer func() { err = errors.Join(err, dir.Close()) }()
 	now := k.cfg.Now()
 	if at := signed(s); at.After(now) && at.Sub(now) <= entry.Skew {
-		now = at // clocks differ, and what is made for this schedule is newer than it
+		now = at // despite clock skew, a backup must not predate its schedule
 	}
 	all, err := k.files(dir, s.Name, now)
 	if err != nil {
@@ -322,11 +320,11 @@ func (k *Keeper) keep(ctx context.Context, s *fleet.BackupSchedule, before Kept)
 	if at := signed(s); at.After(due) && !at.After(now) {
 		due = at
 	}
-	all, err = prune(dir, all, s.Keep) // who wants fewer may want their room
+	all, err = prune(dir, all, s.Keep) // prune first, since Keep may have been lowered to free space
 	if !kept.Last.Before(due) {
 		return kept, false, err
 	}
-	_, to, err := ParseSchedule(s) // only now: checking the recipients encrypts to them
+	_, to, err := ParseSchedule(s) // deferred until needed, because checking the recipients runs an encryption
 	if err != nil {
 		return kept, false, err
 	}
@@ -341,12 +339,12 @@ func (k *Keeper) keep(ctx context.Context, s *fleet.BackupSchedule, before Kept)
 	if err != nil {
 		return kept, true, err
 	}
-	all = slices.DeleteFunc(all, func(f file) bool { return f.name == made.name }) // it was replaced
+	all = slices.DeleteFunc(all, func(f file) bool { return f.name == made.name }) // an existing file with this name was overwritten
 	_, err = prune(dir, append(all, made), s.Keep)
 	return made.kept(s), true, err
 }
 
-// prune removes what counts least, until no more than keep are left.
+// prune deletes files from the front of all until at most keep remain.
 func prune(dir *os.Root, all []file, keep int) ([]file, error) {
 	for ; len(all) > keep; all = all[1:] {
 		if err := dir.Remove(all[0].name); err != nil {
@@ -356,8 +354,7 @@ func prune(dir *os.Root, all []file, keep int) ([]file, error) {
 	return all, nil
 }
 
-// CheckDirectory says why a host with this data directory can make no backups in
-// the directory of a schedule; nil if it can.
+// CheckDirectory returns an error if a host with this data directory cannot write backups to path.
 func CheckDirectory(dataDir, path string) error {
 	dir, err := openDirectory(dataDir, path)
 	if err != nil {
@@ -366,50 +363,50 @@ func CheckDirectory(dataDir, path string) error {
 	return dir.Close()
 }
 
-// openDirectory opens the directory of a schedule. It is not made: where another
-// disk is to be mounted, backups would fill this one.
+// openDirectory opens a backup directory. It does not create it, because backups would fill
+// the wrong disk if a mount were missing.
 func openDirectory(dataDir, path string) (*os.Root, error) {
 	info, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fleet.Errorf(fleet.NotFound, "there is no directory %s on this host", path).
-			WithHint("mount what belongs there, or make it: install -d -m 700 %s", path)
+		return nil, fleet.Errorf(fleet.NotFound, "backup directory %s does not exist on this host", path).
+			WithHint("mount its file system, or create it: install -d -m 700 %s", path)
 	case err != nil:
-		return nil, fleet.Errorf(fleet.Invalid, "the directory of backups: %w", err)
+		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
 	case info.Mode()&fs.ModeSymlink != 0:
-		return nil, fleet.Errorf(fleet.Invalid, "%s is a symbolic link", path).WithHint("schedule backups into the directory itself")
+		return nil, fleet.Errorf(fleet.Invalid, "%s is a symbolic link", path).WithHint("use the link's target as the backup directory")
 	case !info.IsDir():
-		return nil, fleet.Errorf(fleet.Invalid, "%s is no directory", path)
+		return nil, fleet.Errorf(fleet.Invalid, "%s is not a directory", path)
 	case runtime.GOOS != "windows" && info.Mode().Perm()&0o022 != 0:
-		return nil, fleet.Errorf(fleet.Invalid, "others can change what is in %s: its mode is %#o", path, info.Mode().Perm()).
+		return nil, fleet.Errorf(fleet.Invalid, "backup directory %s is writable by other users (mode %#o)", path, info.Mode().Perm()).
 			WithHint("chmod 700 %s", path)
 	}
 	real, err := filepath.EvalSymlinks(path)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the directory of backups: %w", err)
+		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
 	}
 	data, err := filepath.EvalSymlinks(dataDir)
 	if err != nil {
-		return nil, fmt.Errorf("the data directory: %w", err)
+		return nil, fmt.Errorf("data directory: %w", err)
 	}
 	if in, err := filepath.Rel(data, real); err == nil && filepath.IsLocal(in) {
-		return nil, fleet.Errorf(fleet.Invalid, "%s lies in the data directory of this host, and would be lost with it", path).
-			WithHint("schedule backups into another directory, best on another disk")
+		return nil, fleet.Errorf(fleet.Invalid, "%s is inside this host's data directory, so the backups would be lost with it", path).
+			WithHint("use another backup directory, preferably on another disk")
 	}
 	dir, err := os.OpenRoot(path)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the directory of backups: %w", err)
+		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
 	}
 	if opened, err := dir.Stat("."); err != nil || !os.SameFile(info, opened) {
-		return nil, errors.Join(fleet.Errorf(fleet.Conflict, "%s was replaced while it was opened", path), err, dir.Close())
+		return nil, errors.Join(fleet.Errorf(fleet.Conflict, "%s was replaced while it was being opened", path), err, dir.Close())
 	}
 	return dir, nil
 }
 
-// file is a backup of a schedule and this host.
+// file is a scheduled backup that this host wrote.
 type file struct {
 	name string
-	at   time.Time // when it was made; zero for one that does not count
+	at   time.Time // creation time; zero if the file is invalid
 	size int64
 }
 
@@ -422,23 +419,23 @@ const (
 	nameLayout = "20060102T150405Z"
 )
 
-// prefix is how the names of this host's files of a schedule begin.
+// prefix returns the file name prefix for this host's backups of a schedule.
 func (k *Keeper) prefix(name fleet.ScheduleName) string {
 	return fmt.Sprintf("%s.%s.", name, k.cfg.Self)
 }
 
-// file names a backup: by when it was made and by its size, so that one that was cut
-// off is known, also by who was not there.
+// file builds a backup's name from its time and size, so that truncation can be detected from
+// the name alone.
 func (k *Keeper) file(name fleet.ScheduleName, at time.Time, size int64) file {
 	return file{fmt.Sprintf("%s%s.%d%s", k.prefix(name), at.UTC().Format(nameLayout), size, suffix), at.Truncate(time.Second), size}
 }
 
-// files is what there is of a schedule, what counts least first: what is not as it
-// was written or of the future, then the oldest.
+// files lists a schedule's backups in pruning order: first those with a wrong size or a future
+// date, then the oldest.
 func (k *Keeper) files(dir *os.Root, name fleet.ScheduleName, now time.Time) ([]file, error) {
 	listed, err := fs.ReadDir(dir.FS(), ".")
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the directory of backups: %w", err)
+		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
 	}
 	var all []file
 	for _, e := range listed {
@@ -448,14 +445,14 @@ func (k *Keeper) files(dir *os.Root, name fleet.ScheduleName, now time.Time) ([]
 		size, _ := strconv.ParseInt(strings.TrimSuffix(rest, suffix), 10, 64)
 		f := k.file(name, at, size)
 		if f.name != e.Name() || !e.Type().IsRegular() {
-			continue // of somebody else
+			continue // not a backup of this schedule and host
 		}
 		info, err := e.Info()
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err != nil {
-			return nil, fleet.Errorf(fleet.Invalid, "the directory of backups: %w", err)
+			return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
 		}
 		if info.Size() != f.size || at.Sub(now) > entry.Skew {
 			f.at = time.Time{}
@@ -466,11 +463,11 @@ func (k *Keeper) files(dir *os.Root, name fleet.ScheduleName, now time.Time) ([]
 	return all, nil
 }
 
-// write writes a whole backup or none.
+// write creates a backup atomically.
 func (k *Keeper) write(ctx context.Context, dir *os.Root, s *fleet.BackupSchedule, to []age.Recipient, now time.Time) (made file, err error) {
 	partial := "." + k.prefix(s.Name) + "partial"
-	if err := dir.Remove(partial); err != nil && !errors.Is(err, fs.ErrNotExist) { // of a host that died
-		return file{}, fmt.Errorf("remove a backup that was not ended: %w", err)
+	if err := dir.Remove(partial); err != nil && !errors.Is(err, fs.ErrNotExist) { // left over from a crash
+		return file{}, fmt.Errorf("remove an incomplete backup: %w", err)
 	}
 	room := disk.New(s.Directory, 0, k.cfg.Now).Check
 	if err := room(); err != nil {
@@ -492,7 +489,7 @@ func (k *Keeper) write(ctx context.Context, dir *os.Root, s *fleet.BackupSchedul
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-			return file{}, fleet.Errorf(fleet.Unavailable, "the disk is full: %w", err).WithHint("free some space there, or keep fewer backups")
+			return file{}, fleet.Errorf(fleet.Unavailable, "the disk is full: %w", err).WithHint("free space on the backup disk, or keep fewer backups")
 		}
 		return file{}, fmt.Errorf("write a backup: %w", err)
 	}
@@ -503,17 +500,17 @@ func (k *Keeper) write(ctx context.Context, dir *os.Root, s *fleet.BackupSchedul
 	if err := dir.Rename(partial, made.name); err != nil {
 		return file{}, fmt.Errorf("write a backup: %w", err)
 	}
-	if err := private.SyncRoot(dir); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems cannot
+	if err := private.SyncRoot(dir); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems cannot fsync a directory
 		return made, fmt.Errorf("write a backup: %w", err)
 	}
 	return made, nil
 }
 
-// fill writes what a backup holds, and verifies it on the way.
+// fill verifies the state and writes the backup's contents to out.
 func (k *Keeper) fill(ctx context.Context, out io.Writer, s *fleet.BackupSchedule, to []age.Recipient, now time.Time) error {
 	key, votes := k.cfg.Key()
 	if !votes {
-		return fleet.Errorf(fleet.Unavailable, "this host does not vote any more")
+		return fleet.Errorf(fleet.Unavailable, "this host is no longer a voter")
 	}
 	w, err := NewWriter(out, k.cfg.Fleet, to...)
 	if err != nil {
@@ -534,20 +531,20 @@ func (k *Keeper) fill(ctx context.Context, out io.Writer, s *fleet.BackupSchedul
 		return err
 	}
 	if !b.Known() {
-		return fleet.Errorf(fleet.Unavailable, "this host does not vote by the state that it would write")
+		return fleet.Errorf(fleet.Unavailable, "this host is not a voter in the state being backed up")
 	}
 	return w.Close(key, b.Signature)
 }
 
-// output counts what is written and leaves room for the fleet itself, whose log
-// may lie on the same disk.
+// output counts and hashes the bytes written. It stops before the disk is full, because the
+// Raft log may be on the same disk.
 type output struct {
 	ctx  context.Context
 	to   io.Writer
 	sum  hash.Hash
 	size int64
 	room func() error
-	next int64 // when size is this the room is looked at
+	next int64 // size at which to check free space again
 }
 
 const roomEvery = 1 << 20
@@ -569,15 +566,15 @@ func (o *output) Write(b []byte) (int, error) {
 func reread(dir *os.Root, name string, want []byte) error {
 	f, err := dir.Open(name)
 	if err != nil {
-		return fmt.Errorf("read the backup again: %w", err)
+		return fmt.Errorf("read back the backup: %w", err)
 	}
 	sum := sha256.New()
 	_, err = io.Copy(sum, f)
 	if err := errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("read the backup again: %w", err)
+		return fmt.Errorf("read back the backup: %w", err)
 	}
 	if !bytes.Equal(sum.Sum(nil), want) {
-		return fleet.Errorf(fleet.Corrupt, "the backup is not what was written: the disk or server of %s alters files", dir.Name())
+		return fleet.Errorf(fleet.Corrupt, "the backup differs when read back: the disk or file server of %s corrupts data", dir.Name())
 	}
 	return nil
 }

@@ -10,8 +10,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestKeeperFullDisk: backups leave room for the log of the fleet, which may lie on
-// the same disk; they give up no old one for a new one, and go on when there is room.
+// Backups leave free space for the Raft log, which may share the disk. They never delete an
+// old backup to make room, and resume once space is available.
 func TestKeeperFullDisk(t *testing.T) {
 	keeping(t, func(k *kept) {
 		if err := syscall.Mount("fleet-test", k.dir, "tmpfs", 0, "size=12m,mode=700"); err != nil {
@@ -25,7 +25,7 @@ func TestKeeperFullDisk(t *testing.T) {
 		testcheck.NoError(t, os.WriteFile(filler, make([]byte, 3<<20), 0o600))
 		k.pass(2 * day)
 		k.want("nightly", "20000101T020000", "20000102T020000", "20000103T020000")
-		k.warns("BackupFailed: no backup by the schedule nightly: DiskFull: ")
+		k.warns("BackupFailed: backup schedule nightly did not create a backup: DiskFull: ")
 		testcheck.NoError(t, os.Remove(filler))
 		k.pass((pause + 1) * time.Minute)
 		k.warns("")

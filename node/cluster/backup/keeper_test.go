@@ -30,7 +30,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// kept is a voter with its directory of backups, in virtual time.
+// testVoter is a voter with a backup directory, in virtual time.
 type kept struct {
 	*founded
 	t      *testing.T
@@ -40,12 +40,12 @@ type kept struct {
 	nonce  byte
 	index  uint64
 
-	skew  atomic.Int64 // of the voter's clock
+	skew  atomic.Int64 // offset of the voter's clock
 	votes atomic.Bool
-	state atomic.Pointer[func(context.Context, io.Writer) error] // nil: the fleet's
+	state atomic.Pointer[func(context.Context, io.Writer) error] // overrides the snapshot source if set
 }
 
-// keeping runs a test in a bubble with a voter that makes backups.
+// simulate runs a test in virtual time, with a voter that runs a Scheduler.
 func keeping(t *testing.T, test func(k *kept)) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &kept{founded: found(t), t: t, key: recipient(t), dir: filepath.Join(t.TempDir(), "backups"), index: 1}
@@ -77,7 +77,7 @@ func keeping(t *testing.T, test func(k *kept)) {
 
 func (k *kept) now() time.Time { return time.Now().Add(time.Duration(k.skew.Load())) }
 
-// apply has an operator sign a request, and waits for what comes of it.
+// apply applies a request signed by an operator, and waits for its effects.
 func (k *kept) apply(operation string, req any, make func(entry.Authority) entry.Body) {
 	k.t.Helper()
 	b, err := json.Marshal(req)
@@ -105,7 +105,7 @@ func (k *kept) schedule(name, when string, edit func(*entry.ScheduleBackupV1)) {
 	k.apply("ScheduleBackup", req, func(a entry.Authority) entry.Body { return &entry.ScheduleBackup{Authority: a} })
 }
 
-// pass lets time go by.
+// pass advances virtual time.
 func (k *kept) pass(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
@@ -113,8 +113,7 @@ func (k *kept) pass(d time.Duration) {
 
 var madeAt = regexp.MustCompile(`^([0-9]{8}T[0-9]{6})Z\.[1-9][0-9]*\.backup$`)
 
-// times is when the backups of a schedule say that they were made. All of them
-// must be good ones.
+// times returns the creation times of a schedule's backups, and checks that all are valid.
 func (k *kept) times(name string) []string {
 	k.t.Helper()
 	listed, err := os.ReadDir(k.dir)
@@ -148,7 +147,7 @@ func (k *kept) want(name string, times ...string) {
 	}
 }
 
-// warns checks the only warning; none is "".
+// warns checks that there is exactly one matching warning, or none if want is "".
 func (k *kept) warns(want string) {
 	k.t.Helper()
 	ws := k.keeper.Warnings()
@@ -162,8 +161,7 @@ const (
 	day     = 24 * time.Hour
 )
 
-// TestKeeper is a week of nights, from the first moment of 2000, when bubbles
-// begin.
+// TestScheduler runs a week of nightly backups. Virtual time starts on 2000-01-01.
 func TestKeeper(t *testing.T) {
 	keeping(t, func(k *kept) {
 		ours := "nightly." + string(k.node) + ".19990101T020000Z.1.backup"
@@ -178,7 +176,7 @@ func TestKeeper(t *testing.T) {
 		testcheck.NoError(t, os.Symlink("notes.txt", filepath.Join(k.dir, ours)))
 		k.pass(12 * time.Hour)
 		k.schedule("nightly", nightly, nil)
-		k.want("nightly", "20000101T120000") // a new one shows at once whether it works
+		k.want("nightly", "20000101T120000") // a new schedule creates a backup immediately
 		k.pass(12 * time.Hour)
 		k.want("nightly", "20000101T120000")
 		k.pass(2*time.Hour + time.Minute)
@@ -192,14 +190,14 @@ func TestKeeper(t *testing.T) {
 		}
 		for _, name := range append(foreign, ours) {
 			if b, err := os.ReadFile(filepath.Join(k.dir, name)); string(b) != "x" || err != nil {
-				t.Errorf("%s was not ours: %q, %v", name, b, err)
+				t.Errorf("unrelated file %s was changed: %q, %v", name, b, err)
 			}
 		}
-		// Replaced: there is one at once that the new recipient can open, and as many as are wanted now.
+		// Replacing the schedule immediately creates a backup for the new recipient, and applies the new Keep.
 		k.key = recipient(t)
 		k.schedule("nightly", nightly, func(r *entry.ScheduleBackupV1) { r.Keep = 1 })
 		k.want("nightly", "20000107T020100")
-		// Ended: what there is stays.
+		// Removing the schedule keeps the existing backups.
 		k.apply("ScheduleBackup", entry.ScheduleBackupV1{Name: "nightly", Remove: true}, func(a entry.Authority) entry.Body { return &entry.ScheduleBackup{Authority: a} })
 		k.pass(2 * day)
 		k.want("nightly", "20000107T020100")
@@ -209,7 +207,7 @@ func TestKeeper(t *testing.T) {
 	})
 }
 
-// TestKeeperMissed is a voter that was off in the night, or did not vote.
+// A backup that was missed while the host was down, or not a voter, is made later.
 func TestKeeperMissed(t *testing.T) {
 	keeping(t, func(k *kept) {
 		k.schedule("nightly", nightly, nil)
@@ -227,7 +225,7 @@ func TestKeeperMissed(t *testing.T) {
 	})
 }
 
-// TestKeeperClocks: a clock that jumps costs a backup too many, never one too few.
+// A clock jump can cause an extra backup, but never a missed one.
 func TestKeeperClocks(t *testing.T) {
 	testcheck.Long(t)
 	keeping(t, func(k *kept) {
@@ -239,7 +237,7 @@ func TestKeeperClocks(t *testing.T) {
 		k.want("nightly", "20000102T020000", "20000103T020000", "20010103T000100")
 		k.skew.Store(0)
 		k.pass(day)
-		k.want("nightly", "20000102T020000", "20000103T020000", "20000104T020000") // the one of the future went first
+		k.want("nightly", "20000102T020000", "20000103T020000", "20000104T020000") // the future-dated backup was pruned first
 		k.skew.Store(-int64(365 * day))
 		k.pass(30 * time.Minute)
 		k.want("nightly", "19990105T010100", "20000103T020000", "20000104T020000")
@@ -250,15 +248,14 @@ func TestKeeperClocks(t *testing.T) {
 		k.want("nightly", "19990107T020000", "20000108T013100", "20000108T020000")
 		k.pass(30 * time.Minute)
 		k.want("nightly", "20000108T013100", "20000108T020000", "20000109T020000")
-		k.skew.Store(-int64(90 * time.Second)) // two o'clock comes twice
+		k.skew.Store(-int64(90 * time.Second)) // 02:00 occurs twice
 		k.pass(time.Hour)
 		k.want("nightly", "20000108T013100", "20000108T020000", "20000109T020000")
 		k.warns("")
 	})
 }
 
-// TestKeeperDamage: what was cut off, emptied or taken away is made again, and
-// good ones are not removed for it.
+// A truncated, emptied or deleted backup is re-created without pruning good ones.
 func TestKeeperDamage(t *testing.T) {
 	keeping(t, func(k *kept) {
 		k.schedule("nightly", nightly, nil)
@@ -277,18 +274,17 @@ func TestKeeperDamage(t *testing.T) {
 		testcheck.NoError(t, os.Truncate(older[0], 0))
 		k.pass(2 * time.Hour)
 		k.want("nightly", "20000101T000000", "20000103T000300", "20000103T020000")
-		// The newest is cut off, and no other can be made for a while: it does not
-		// count as good again.
+		// A truncated backup stays invalid while no replacement can be made.
 		broken := func(context.Context, io.Writer) error { return fleet.Errorf(fleet.NoQuorum, "no quorum") }
 		k.state.Store(&broken)
 		newest = k.keeper.Kept()[0].File
 		testcheck.NoError(t, os.Truncate(newest, 100))
 		k.pass(30 * time.Minute)
-		k.warns("no quorum; the newest was made at 2000-01-03T00:03:00Z")
+		k.warns("no quorum; the latest backup is from 2000-01-03T00:03:00Z")
 		k.state.Store(nil)
 		k.pass((pause + 1) * time.Minute)
 		k.want("nightly", "20000101T000000", "20000103T000300", "20000103T023700")
-		// One that was cut off while this host did not vote, or was off.
+		// Truncation is detected even if it happened while the host was down or not a voter.
 		newest = k.keeper.Kept()[0].File
 		k.votes.Store(false)
 		k.pass(time.Minute)
@@ -296,19 +292,19 @@ func TestKeeperDamage(t *testing.T) {
 		k.votes.Store(true)
 		k.pass(time.Minute)
 		k.want("nightly", "20000101T000000", "20000103T000300", "20000103T024600")
-		// A host that died while it wrote.
+		// A crash leaves a partial file.
 		partial := filepath.Join(k.dir, ".nightly."+string(k.node)+".partial")
 		testcheck.NoError(t, os.WriteFile(partial, []byte("half"), 0o600))
 		k.pass(day)
 		k.want("nightly", "20000103T000300", "20000103T024600", "20000104T020000")
 		if _, err := os.Lstat(partial); err == nil {
-			t.Error("what was not ended is still there")
+			t.Error("the partial file was not removed")
 		}
 	})
 }
 
-// TestKeeperFails: each failure has a name, nothing half is left, nothing old is
-// removed, and it goes on by itself when the cause is gone.
+// Each failure is reported, leaves no partial file and deletes no old backup. Backups resume
+// once the cause is fixed.
 func TestKeeperFails(t *testing.T) {
 	testcheck.Long(t)
 	aside := ""
@@ -332,20 +328,20 @@ func TestKeeperFails(t *testing.T) {
 	for name, c := range map[string]struct {
 		spoil, mend func(*kept)
 		want        string
-		next        string // of the backup after it was mended
+		next        string // time of the first backup after the fix
 	}{
-		"no directory": {away, back, "BackupFailed: no backup by the schedule nightly: there is no directory ", "20000102T030100"},
+		"no directory": {away, back, "BackupFailed: backup schedule nightly did not create a backup: backup directory DIR does not exist", "20000102T030100"},
 		"a link": {func(k *kept) {
 			away(k)
 			testcheck.NoError(t, os.Symlink(aside, k.dir))
-		}, back, "is a symbolic link; the newest was made at 2000-01-01T02:00:00Z", "20000102T030100"},
+		}, back, "is a symbolic link; the latest backup is from 2000-01-01T02:00:00Z", "20000102T030100"},
 		"a file": {func(k *kept) {
 			away(k)
 			testcheck.NoError(t, os.WriteFile(k.dir, nil, 0o600))
-		}, back, "is no directory", "20000102T030100"},
+		}, back, "is not a directory", "20000102T030100"},
 		"open to all": {
 			func(k *kept) { testcheck.NoError(t, os.Chmod(k.dir, 0o777)) }, func(k *kept) { testcheck.NoError(t, os.Chmod(k.dir, 0o700)) },
-			"others can change what is in", "20000102T030100",
+			"is writable by other users", "20000102T030100",
 		},
 		"no quorum": {writes(func(context.Context, *kept, io.Writer) error {
 			return fleet.Errorf(fleet.NoQuorum, "no quorum: 1 of 3 voters can be reached from here")
@@ -362,7 +358,7 @@ func TestKeeperFails(t *testing.T) {
 		"a server that is gone": {writes(func(ctx context.Context, _ *kept, _ io.Writer) error {
 			<-time.After(90*time.Minute + time.Second)
 			return fleet.Errorf(fleet.Unavailable, "gone")
-		}), well, "BackupOverdue: no backup by the schedule nightly: it has been at work for more than 1h0m0s; the newest was made at", "20000102T034100"},
+		}), well, "BackupOverdue: backup schedule nightly did not create a backup: the backup has been running for more than 1h0m0s; the latest backup is from", "20000102T034100"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			keeping(t, func(k *kept) {
@@ -372,7 +368,7 @@ func TestKeeperFails(t *testing.T) {
 				k.warns("")
 				c.spoil(k)
 				k.pass(3*time.Hour + time.Second)
-				k.warns(c.want)
+				k.warns(strings.ReplaceAll(c.want, "DIR", k.dir))
 				c.mend(k)
 				k.want("nightly", "20000101T000000", "20000101T020000")
 				k.pass(time.Hour)
@@ -386,8 +382,7 @@ func TestKeeperFails(t *testing.T) {
 	}
 }
 
-// TestKeeperHangs: a server that never answers again holds up no other directory,
-// nor the end of the quorum half of this host.
+// A hung file server blocks neither other directories nor shutdown.
 func TestKeeperHangs(t *testing.T) {
 	keeping(t, func(k *kept) {
 		gone := make(chan struct{})
@@ -417,7 +412,7 @@ func TestKeeperHangs(t *testing.T) {
 	})
 }
 
-// TestKeeperFewer: where a disk is full, keeping fewer helps.
+// Lowering Keep frees space even if no new backup can be written.
 func TestKeeperFewer(t *testing.T) {
 	keeping(t, func(k *kept) {
 		k.schedule("nightly", nightly, nil)
@@ -431,20 +426,20 @@ func TestKeeperFewer(t *testing.T) {
 	})
 }
 
-// TestKeeperRefuses are schedules that can never work on this host.
+// These schedules can never work on this host.
 func TestKeeperRefuses(t *testing.T) {
 	for name, c := range map[string]struct {
 		edit func(k *kept, r *entry.ScheduleBackupV1)
 		want string
 	}{
-		"in the data directory": {func(k *kept, r *entry.ScheduleBackupV1) { r.Directory = k.keeper.cfg.DataDir }, "lies in the data directory"},
+		"in the data directory": {func(k *kept, r *entry.ScheduleBackupV1) { r.Directory = k.keeper.cfg.DataDir }, "is inside this host's data directory"},
 		"below it, by a link": {func(k *kept, r *entry.ScheduleBackupV1) {
 			testcheck.NoError(k.t, os.Mkdir(filepath.Join(k.keeper.cfg.DataDir, "b"), 0o700))
 			testcheck.NoError(k.t, os.Symlink(k.keeper.cfg.DataDir, filepath.Join(k.dir, "link")))
 			r.Directory = filepath.Join(k.dir, "link", "b")
-		}, "lies in the data directory"},
-		"words of another release": {func(_ *kept, r *entry.ScheduleBackupV1) { r.Schedule = "sometimes(often)" }, "invalid schedule"},
-		"a key of another release": {func(_ *kept, r *entry.ScheduleBackupV1) { r.Recipients = []string{"age1new"} }, "not an age public key"},
+		}, "is inside this host's data directory"},
+		"syntax of another release": {func(_ *kept, r *entry.ScheduleBackupV1) { r.Schedule = "sometimes(often)" }, "invalid schedule"},
+		"a key of another release":  {func(_ *kept, r *entry.ScheduleBackupV1) { r.Recipients = []string{"age1new"} }, "not an age public key"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			keeping(t, func(k *kept) {
@@ -460,8 +455,7 @@ func TestKeeperRefuses(t *testing.T) {
 	}
 }
 
-// TestKeeperManySchedules are due at one moment in one directory, and one does not
-// answer.
+// Several schedules are due at once in one directory, and one of them hangs.
 func TestKeeperManySchedules(t *testing.T) {
 	keeping(t, func(k *kept) {
 		for _, name := range []string{"a", "a-b", "b"} {
@@ -477,8 +471,8 @@ func TestKeeperManySchedules(t *testing.T) {
 	})
 }
 
-// TestKeeperOfADismissedOperator: who may not read everything any more, or stole
-// the key of one who might, does not get it every night.
+// A schedule stops when its operator loses permission, so that a revoked operator or stolen
+// key does not keep receiving backups.
 func TestKeeperOfADismissedOperator(t *testing.T) {
 	keeping(t, func(k *kept) {
 		k.schedule("nightly", nightly, nil)
@@ -487,11 +481,11 @@ func TestKeeperOfADismissedOperator(t *testing.T) {
 		txn.Commit()
 		k.pass(2 * day)
 		k.want("nightly", "20000101T000000")
-		k.warns("was signed by ada@desk, whose key has no rights any more")
+		k.warns("was signed by ada@desk, whose key was revoked or has expired")
 	})
 }
 
-// TestReread holds that a disk that does not keep what it is given is noticed.
+// TestReread checks that silent disk corruption is detected.
 func TestReread(t *testing.T) {
 	dir, err := os.OpenRoot(t.TempDir())
 	testcheck.NoError(t, err)
@@ -501,7 +495,7 @@ func TestReread(t *testing.T) {
 	testcheck.NoError(t, reread(dir, "a", sum[:]))
 	testcheck.NoError(t, dir.WriteFile("a", bytes.Repeat([]byte{0}, 4), 0o600))
 	if err := reread(dir, "a", sum[:]); fleet.KindOf(err) != fleet.Corrupt {
-		t.Errorf("zeros in place of it: %v", err)
+		t.Errorf("zeroed file: %v", err)
 	}
 }
 
@@ -517,6 +511,6 @@ func TestParseRecipients(t *testing.T) {
 		}
 	}
 	if _, err := ParseRecipients(a + "\n" + b); err == nil || !strings.Contains(err.Error(), "these recipients cannot be combined") {
-		t.Errorf("a schedule by which no backup can be made: %v", err)
+		t.Errorf("unusable schedule: %v", err)
 	}
 }

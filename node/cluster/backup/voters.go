@@ -11,11 +11,10 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// votersTime is how long the other voters have to say how they stand with the
-// schedules.
+// votersTime is the timeout for fetching the other voters' backup status.
 const votersTime = 3 * time.Second
 
-// Answer says how this voter stands with the schedules.
+// Answer registers the RPC handler that reports this voter's backup status.
 func (k *Keeper) Answer(s *rpc.Server) {
 	rpc.MethodBackups.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.BackupsResponse, error) { return k.said(), nil })
 }
@@ -35,7 +34,7 @@ func (k *Keeper) said() *rpc.BackupsResponse {
 	return resp
 }
 
-// OfVoters asks every voter; who does not answer is not in the map.
+// VoterStatuses returns each voter's backup status, omitting voters that do not respond.
 func (k *Keeper) OfVoters(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResponse {
 	ctx, cancel := context.WithTimeout(ctx, votersTime)
 	defer cancel()
@@ -46,7 +45,7 @@ func (k *Keeper) OfVoters(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResp
 		wg.Go(func() {
 			resp, err := rpc.MethodBackups.Call(ctx, k.cfg.RPC, rpc.QuorumHost(id), &rpc.Empty{})
 			if err != nil {
-				return // who asked names it
+				return // the caller reports missing voters
 			}
 			mu.Lock()
 			defer mu.Unlock()

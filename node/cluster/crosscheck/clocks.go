@@ -18,34 +18,33 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// A leader stamps what it decides, and stamps never fall: an honest leader with
-// a fast clock would make rows expire and signed requests look late, long after
-// its clock was set right. So it decides only while its clock agrees with the
-// other voters'. Otherwise it transfers leadership to a voter whose clock does. If there is
-// none, it stays the leader, because an election would not help.
+// The leader timestamps log entries, and timestamps never decrease. A leader with a fast clock
+// would expire rows and signed requests prematurely, long after its clock was corrected. So it
+// commits entries only while its clock agrees with the other voters'. Otherwise it transfers
+// leadership to a voter whose clock does. If there is none, it stays the leader, because an
+// election would not help.
 
 const (
-	clockCheck    = 15 * time.Second // between two comparisons
-	clockRetry    = time.Second      // while no other voter answers
-	clockQuestion = 2 * time.Second  // for an answer
-	clockStale    = 3 * clockCheck   // a comparison counts for so long
-	clockJump     = 5 * time.Second  // of the wall clock against the monotonic one
+	clockCheck    = 15 * time.Second // interval between comparisons
+	clockRetry    = time.Second      // interval while no other voter responds
+	clockQuestion = 2 * time.Second  // RPC timeout
+	clockStale    = 3 * clockCheck   // how long a comparison stays valid
+	clockJump     = 5 * time.Second  // tolerated drift between the wall and monotonic clocks
 )
 
-// clockState is what the last comparison said.
+// clockState is the result of a clock comparison.
 type clockState struct {
 	known  bool          // another voter answered
-	offset time.Duration // the others' clock less this one's
-	at     time.Time     // when, by this host's clock
+	offset time.Duration // the closest other voter's clock minus this host's
+	at     time.Time     // local time of the comparison
 
 	// If offset is too large, one of these is set.
-	successor    fleet.NodeID // a voter that agrees with another
+	successor    fleet.NodeID // a voter whose clock agrees with another voter's
 	disagreement error
 }
 
-// err is nil while this host, whose clock says now, may stamp. A comparison
-// counts only while the clock runs on as it did: one that was set since must be
-// compared again before anything is stamped.
+// err returns nil if this host may timestamp entries at local time now. A clock jump
+// invalidates the comparison, which must then be repeated first.
 func (s *clockState) err(now time.Time) error {
 	switch {
 	case s == nil || !s.known || s.jumped(now):
@@ -65,7 +64,7 @@ func (s *clockState) jumped(now time.Time) bool {
 	return age < 0 || age > clockStale || (wall-age).Abs() > clockJump
 }
 
-// watchClock compares while this host leads.
+// watchClock periodically compares clocks while this host is the leader.
 func (c *Checker) watchClock(ctx context.Context) {
 	for {
 		s := c.compareClocks(ctx)
@@ -83,7 +82,7 @@ func (c *Checker) watchClock(ctx context.Context) {
 				c.host.Log("crosscheck").Debug("cannot transfer leadership", "peer", s.successor, "err", err)
 			}
 		} else if s.disagreement != nil {
-			wait = clockRetry // work resumes as soon as a clock is set
+			wait = clockRetry // so that work resumes as soon as a clock is corrected
 		}
 		select {
 		case <-ctx.Done():
@@ -94,10 +93,10 @@ func (c *Checker) watchClock(ctx context.Context) {
 	}
 }
 
-// MayStamp is nil while this host's clock may stamp what the quorum decides.
+// MayStamp returns nil if this host's clock can be trusted to timestamp log entries.
 func (c *Checker) MayStamp() error {
 	if len(c.host.Trust().Voters) == 1 {
-		return nil // nobody to compare with
+		return nil // no other voter to compare with
 	}
 	err := c.clock.Load().err(c.host.Now())
 	if err != nil {
@@ -109,9 +108,8 @@ func (c *Checker) MayStamp() error {
 	return err
 }
 
-// compareClocks asks every other voter for its time and takes the answer that
-// lies nearest to this host's: an honest leader does not step down because one
-// other clock is wrong.
+// compareClocks fetches every other voter's time and uses the one closest to this host's, so
+// that a single wrong clock elsewhere does not make the leader step down.
 func (c *Checker) compareClocks(ctx context.Context) clockState {
 	ctx, cancel := context.WithTimeout(ctx, clockQuestion)
 	defer cancel()
@@ -160,7 +158,7 @@ func (c *Checker) compareClocks(ctx context.Context) clockState {
 	return s
 }
 
-// observeClocks compares on every quorum host, for its warnings.
+// observeClocks periodically compares clocks on every quorum member, to produce warnings.
 func (c *Checker) observeClocks(ctx context.Context) {
 	for wait := clockCheck; sleep.For(ctx, wait); {
 		s := c.compareClocks(ctx)
@@ -179,8 +177,8 @@ func (c *Checker) Disagreement() error {
 	return nil
 }
 
-// clockWarnings says that this voter's clock is off, or
-// that it is right and the fleet's time is ahead.
+// clockWarnings reports clock skew between voters, or a fleet time that is ahead of this
+// voter's clock.
 func (c *Checker) clockWarnings() []fleet.Warning {
 	if err := c.Disagreement(); err != nil {
 		return []fleet.Warning{warning.ClocksDisagree.With(err, fleet.HintOf(err))}

@@ -1,6 +1,5 @@
-// Package crosscheck has the voters of a fleet compare what should be the same on
-// each: their clocks, their states, and how far their logs have come. Who is found to
-// differ from the others does not lead, and operators are told.
+// Package crosscheck compares the voters' clocks, state hashes and log positions. A voter that
+// differs from the others gives up leadership, and operators get a warning.
 package crosscheck
 
 import (
@@ -19,7 +18,7 @@ import (
 	"fleet/raftfsm/quorum"
 )
 
-// Host is the host of the quorum that compares itself.
+// Host is the quorum member that runs the checks.
 type Host interface {
 	ID() fleet.NodeID
 	Name() string
@@ -30,34 +29,33 @@ type Host interface {
 	Quorum() *quorum.Quorum
 	FSM() *raftfsm.FSM
 	Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error)
-	HandOver(ctx context.Context) // leadership, if this host leads
+	HandOver(ctx context.Context) // transfers leadership if this host is the leader
 	Now() time.Time
 	Stamp() time.Time
-	Ahead() time.Duration // Stamp less Now
+	Ahead() time.Duration // Stamp minus Now
 	Log(component string) *slog.Logger
 }
 
-// Checker is the part of a host that compares.
+// Checker compares this host with the other voters.
 type Checker struct {
 	host     Host
-	clock    atomic.Pointer[clockState] // of the time in which this host leads; nil before the first comparison
-	observed atomic.Pointer[clockState] // whether it leads or not
-	doubt    chan struct{}              // asks for a comparison of clocks now
-	states   atomic.Pointer[comparison] // the last one; nil before the first
+	clock    atomic.Pointer[clockState] // latest comparison in the current leadership term; initially nil
+	observed atomic.Pointer[clockState] // latest comparison for warnings, on leaders and followers
+	doubt    chan struct{}              // requests an immediate clock comparison
+	states   atomic.Pointer[comparison] // latest state comparison; initially nil
 
 	confirmed atomic.Bool // see newvoter.go
 	started   time.Time   // monotonic
 }
 
-// New makes the part.
+// New returns a Checker for host.
 func New(host Host) *Checker {
 	c := &Checker{host: host, doubt: make(chan struct{}, 1), started: time.Now()}
 	c.confirmed.Store(missing(host.File(UnconfirmedFile)))
 	return c
 }
 
-// Lead compares clocks while this host leads, and writes down how far the voters
-// have come.
+// Lead runs on the leader. It compares clocks and records the voters' log positions.
 func (c *Checker) Lead(ctx context.Context) {
 	c.clock.Store(nil)
 	var wg sync.WaitGroup
@@ -66,13 +64,13 @@ func (c *Checker) Lead(ctx context.Context) {
 	wg.Wait()
 }
 
-// FleetWarnings says what is wrong with clocks, stores and states.
+// FleetWarnings reports clock skew, rolled-back stores and diverged states.
 func (c *Checker) FleetWarnings() []fleet.Warning {
 	return append(append(c.clockWarnings(), c.storeWarnings()...), c.stateWarnings()...)
 }
 
-// ReplaceText is what to do about a voter whose store is not to be believed.
+// ReplaceText returns the remedy for a voter whose store cannot be trusted.
 func ReplaceText(name string) string {
-	return fmt.Sprintf("have another host vote in its place, where the root key is: fleet quorum replace %s OTHER --root-key FILE; "+
-		"if there is no other, take it and a second voter out (fleet quorum remove) and add both again (fleet quorum add)", name)
+	return fmt.Sprintf("replace this voter, from the machine that has the root key: fleet quorum replace %s OTHER --root-key FILE; "+
+		"if you have no spare host, remove it and a second voter (fleet quorum remove), then add both again (fleet quorum add)", name)
 }

@@ -10,31 +10,30 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// MarkEvery is how often a leader writes into the log how far each voter has
-// come.
+// MarkEvery is how often the leader records each voter's log position in the log.
 const MarkEvery = time.Minute
 
-// noteMarks does so while this host leads.
+// recordMarks periodically proposes a Marks entry while this host is the leader.
 func (c *Checker) noteMarks(ctx context.Context) {
 	for sleep.For(ctx, MarkEvery) {
 		marks, err := c.host.Quorum().Marks()
 		if err == nil && (len(marks) < 2 || c.host.FSM().Store().Features() < entry.KindMarks.Level()) {
-			continue // nobody to be asked by, or one that could not read it
+			continue // there is no other voter, or not all voters support the entry
 		}
 		if err == nil {
 			_, err = c.host.Propose(ctx, &entry.Marks{Stamp: c.host.Stamp().UnixNano(), Marks: marks})
 		}
 		if err != nil && ctx.Err() == nil {
-			c.host.Log("crosscheck").Debug("how far the voters have come is not written down", "err", err)
+			c.host.Log("crosscheck").Debug("cannot record the voters' log positions", "err", err)
 		}
 	}
 }
 
-// waitsWarning is how long a voter may ask the others whether its store is an
-// older copy before it is warned of.
+// waitsWarning is how long a voter may wait for the others to confirm that its store was not
+// rolled back, before that causes a warning.
 const waitsWarning = 10 * time.Second
 
-// storeWarnings says which stores are older copies, or may be.
+// storeWarnings reports stores that were, or may have been, rolled back.
 func (c *Checker) storeWarnings() []fleet.Warning {
 	var ws []fleet.Warning
 	if why, since := c.host.Quorum().Waits(); why != "" && time.Since(since) > waitsWarning {

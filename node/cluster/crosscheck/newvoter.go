@@ -18,12 +18,12 @@ import (
 // signs nothing until k voters have reported the same state at a Marks entry. Until then it
 // does not count as having caught up, and an honest leader does not promote it.
 
-// UnconfirmedFile exists in the data directory of such a voter.
+// UnconfirmedFile exists in a new voter's data directory until its state is confirmed.
 const UnconfirmedFile = "unconfirmed"
 
 const confirmEvery = 200 * time.Millisecond
 
-// ErrUnconfirmed is the answer of such a voter.
+// ErrUnconfirmed is returned by a new voter until its state is confirmed.
 var ErrUnconfirmed error = fleet.Errorf(fleet.Unavailable, "the other voters have not confirmed the state that this host received from the leader")
 
 // BeginUnconfirmed creates the file for a host that joins the quorum. If the fleet has only one
@@ -56,7 +56,8 @@ func (c *Checker) awaitConfirmation(ctx context.Context) {
 	}
 }
 
-// votersAgree asks the voters of trust.json, because the leader decides Raft's configuration.
+// votersAgree reports whether k voters have the same state as this host. It asks the voters in
+// trust.json, because the leader controls Raft's configuration.
 func (c *Checker) votersAgree(ctx context.Context) bool {
 	trust := c.host.Trust()
 	index, _ := c.host.FSM().Marked()

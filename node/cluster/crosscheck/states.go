@@ -14,23 +14,22 @@ import (
 	"fleet/node/spec/warning"
 )
 
-// The same log gives the same state on every voter: tests hold that. Memory that
-// fails, or a mistake in a release, would make one voter sign and answer by
-// another truth, and nobody would know. So at each Marks entry, which leaders
-// write every minute, every voter compares the digest of its state with the
-// others', who took theirs at the same entry.
+// The same log produces the same state on every voter, as tests verify. But faulty memory or a
+// bug could make one voter diverge unnoticed, and then sign and serve wrong data. So at each
+// Marks entry, which the leader writes every minute, the voters compare the hashes of their
+// states at that entry.
 
-// StatesTime is how long the others have to come to the entry, and to answer.
+// StatesTime is how long the other voters have to apply the entry and respond.
 const StatesTime = 20 * time.Second
 
-// comparison is what the last one said.
+// comparison is the result of comparing state hashes at one log index.
 type comparison struct {
 	index   uint64
-	differs []fleet.NodeID // from most, by ID
-	of      int            // who took part
+	differs []fleet.NodeID // voters that differ from the majority, sorted by ID
+	of      int            // number of voters compared
 }
 
-// Compared is how many voters took part in the last comparison of states.
+// Compared returns how many voters took part in the last state comparison.
 func (c *Checker) Compared() int {
 	if last := c.states.Load(); last != nil {
 		return last.of
@@ -38,7 +37,7 @@ func (c *Checker) Compared() int {
 	return 0
 }
 
-// Run compares at each Marks entry until ctx is done.
+// Run compares states at each Marks entry until ctx is done.
 func (c *Checker) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -57,7 +56,7 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// Answer says which state this voter had at an entry.
+// Answer registers the RPC handler that returns this voter's state hash at a log index.
 func (c *Checker) Answer(s *rpc.Server) {
 	rpc.MethodStateHash.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.StateHashRequest) (*rpc.StateHashResponse, error) {
 		if !c.Confirmed() {
@@ -87,14 +86,14 @@ func (c *Checker) compareAt(ctx context.Context, index uint64) {
 	next := &comparison{index: index, differs: odd(said), of: len(said)}
 	before := c.states.Swap(next)
 	if len(next.differs) > 0 && (before == nil || !slices.Equal(before.differs, next.differs)) {
-		c.host.Log("crosscheck").Error("the states of the voters differ", "index", index, "peers", fmt.Sprint(next.differs), "of", next.of)
+		c.host.Log("crosscheck").Error("the voters' states have diverged", "index", index, "peers", fmt.Sprint(next.differs), "of", next.of)
 	}
 	if c.host.Quorum().Leader() == c.host.ID() && slices.Contains(next.differs, c.host.ID()) && 2*len(next.differs) < next.of {
 		c.host.HandOver(ctx)
 	}
 }
 
-// askHashes asks the other voters at once, and calls each for one answer at a time.
+// askHashes fetches the other voters' hashes concurrently. Calls to each are serialized.
 func (c *Checker) askHashes(ctx context.Context, index uint64, voters []fleet.NodeID, each func(fleet.NodeID, fleet.Digest)) {
 	ctx, cancel := context.WithTimeout(ctx, StatesTime)
 	defer cancel()
@@ -117,8 +116,8 @@ func (c *Checker) askHashes(ctx context.Context, index uint64, voters []fleet.No
 	wg.Wait()
 }
 
-// odd is who says something else than most; everybody who does not say what the
-// first one does, and he, when there is no most.
+// outliers returns the voters whose hash differs from the majority's, or all voters if no hash
+// has a majority.
 func odd(said map[fleet.NodeID]fleet.Digest) []fleet.NodeID {
 	votes := map[fleet.Digest]int{}
 	for _, hash := range said {

@@ -1,8 +1,7 @@
-// Package gossipkeys replaces the key that the ring seals its packets with. The leader
-// makes another when an operator asks, when a host is removed that knows the old one,
-// or when that is old; hosts get it in the answers to their heartbeats; and the old one
-// is dropped when they have it. Whoever was away gets it with his first heartbeat,
-// which needs no gossip.
+// Package gossipkeys rotates the gossip encryption key. The leader creates a new key when an
+// operator requests it, when a host that knows the current key is removed, or when the key is
+// old. Hosts receive it in heartbeat responses, after which the old key is dropped. An offline
+// host gets it with its first heartbeat, which does not depend on gossip.
 package gossipkeys
 
 import (
@@ -17,9 +16,9 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// Host is the host whose keys they are.
+// Host is the host that uses the keys.
 type Host interface {
-	Ring() *gossip.Ring // nil while it is in none
+	Ring() *gossip.Ring // nil while gossip is not running
 	Beat()              // sends a heartbeat now
 	Now() time.Time
 	Log(component string) *slog.Logger
@@ -30,19 +29,20 @@ type Keys struct {
 	host Host
 	dir  *enrol.Dir
 
-	mu      sync.Mutex // guards the rest
-	version uint32     // 0 until a voter said it
+	mu      sync.Mutex // guards the fields below
+	version uint32     // 0 until received from a voter
 	keys    [][]byte   // nil until loaded
 
-	// What the ring had opened and refused, and since when it opened no more.
+	// The decrypted and rejected packet counts when a decryption was last observed, and the time
+	// of that observation.
 	opened, refused uint64
 	since           time.Time
 }
 
-// New makes them; they are read from the data directory when they are needed.
+// New returns Keys that are loaded lazily from the data directory.
 func New(host Host, dir *enrol.Dir) *Keys { return &Keys{host: host, dir: dir} }
 
-// Load gives the keys.
+// Load returns the keys, reading them from disk on first use.
 func (k *Keys) Load() ([][]byte, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -56,7 +56,7 @@ func (k *Keys) Load() ([][]byte, error) {
 	return k.keys, nil
 }
 
-// Use gives the ring the keys as they are now.
+// Use installs the current keys in the gossip layer.
 func (k *Keys) Use() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -66,20 +66,20 @@ func (k *Keys) Use() {
 func (k *Keys) useLocked() {
 	if ring := k.host.Ring(); ring != nil && k.keys != nil {
 		if err := ring.SetKeys(k.keys); err != nil {
-			k.host.Log("gossip").Warn("gossip keys not taken into use", "err", err)
+			k.host.Log("gossip").Warn("cannot install gossip keys", "err", err)
 		}
 	}
 }
 
-// A host that was told false keys is noticed by nobody: its connections still
-// work, and memberlist falls back to them. When it could open no packet for so
-// long, and refused some, it asks for the keys whatever their version.
+// Wrong keys would go unnoticed, because the host's connections still work and memberlist
+// falls back to them. So a host that has decrypted no packet for suspectAfter, and has
+// rejected at least suspectPackets, requests the keys regardless of their version.
 const (
 	doubtedAfter = time.Minute
-	doubtedFor   = 20 // packets
+	doubtedFor   = 20
 )
 
-// Wanted is the version that a heartbeat says is held; 0 asks for the keys.
+// Wanted returns the key version to report in a heartbeat. Zero requests the keys.
 func (k *Keys) Wanted() uint32 {
 	var s gossip.Stats
 	if ring := k.host.Ring(); ring != nil {
@@ -88,7 +88,7 @@ func (k *Keys) Wanted() uint32 {
 	now := k.host.Now()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if s.PacketsOpened != k.opened || s.PacketsRefused < k.refused || k.since.IsZero() { // another ring counts anew
+	if s.PacketsOpened != k.opened || s.PacketsRefused < k.refused || k.since.IsZero() { // the counters reset when gossip restarts
 		k.opened, k.refused, k.since = s.PacketsOpened, s.PacketsRefused, now
 	}
 	if now.Sub(k.since) >= doubtedAfter && s.PacketsRefused-k.refused >= doubtedFor {
@@ -97,9 +97,9 @@ func (k *Keys) Wanted() uint32 {
 	return k.version
 }
 
-// Take takes what a voter said for use, also an older version (see Rotation.For),
-// unless another voter has answered since with a newer one. Asked is what the
-// heartbeat named.
+// Update installs the keys from a heartbeat response. It accepts an older version (see
+// Rotation.For), unless another voter has since sent a newer one. reported is the version that
+// the heartbeat carried.
 func (k *Keys) Take(said *rpc.GossipKeys, asked uint32) {
 	if said == nil {
 		return
@@ -112,14 +112,14 @@ func (k *Keys) Take(said *rpc.GossipKeys, asked uint32) {
 	if said.Version == k.version && slices.EqualFunc(said.Keys, k.keys, bytes.Equal) {
 		return
 	}
-	// A host that starts with keys that count no more is alone until its first
-	// heartbeat. That is better than to be alone now.
+	// Use the keys even if saving them fails. Stale keys on disk only isolate the host from a
+	// restart until its first heartbeat.
 	log := k.host.Log("gossip")
 	if err := k.dir.SaveGossipKeys(said.Keys); err != nil {
-		log.Warn("gossip keys not written down", "err", err)
+		log.Warn("cannot save gossip keys", "err", err)
 	}
 	log.Info("gossip keys changed", "version", said.Version, "was", k.version)
 	k.version, k.keys = said.Version, said.Keys
-	k.host.Beat() // the leader waits to hear of it
+	k.host.Beat() // the leader is waiting for confirmation
 	k.useLocked()
 }

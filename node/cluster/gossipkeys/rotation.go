@@ -16,42 +16,42 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// QuorumHost is the host of the quorum that may rotate the keys.
+// QuorumHost is the quorum member that a Rotation runs on.
 type QuorumHost interface {
 	ID() fleet.NodeID
 	Leader() fleet.NodeID
 	Store() *state.Store
 	Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error)
-	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen // by all voters
-	Live(seen presence.Seen) bool                                // was heard of lately
+	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen // merged from all voters
+	Live(seen presence.Seen) bool                                // whether the last heartbeat is recent
 	Now() time.Time
 	Stamp() time.Time
 	Log(component string) *slog.Logger
 }
 
-// Rotation is the part of a host of the quorum.
+// Rotation distributes the gossip keys from a quorum member, and rotates them on the leader.
 type Rotation struct {
 	host   QuorumHost
 	policy policy
 }
 
-// policy says when the leader takes the next step of a rotation.
+// policy determines when the leader takes the next rotation step.
 type policy struct {
-	age   time.Duration // after which a new key is made
-	beats time.Duration // after a step, until each live host has been heard again
-	grace time.Duration // after a step, until those that were not are not waited for
+	age   time.Duration // key age that triggers a rotation
+	beats time.Duration // minimum wait after a step, for a heartbeat from each online host
+	grace time.Duration // maximum wait after a step for hosts that lag behind
 }
 
-// NewRotation makes the part. Hosts send a heartbeat every so often; after a step who
-// is not heard is waited for as long as grace.
+// NewRotation returns a Rotation. heartbeat is the hosts' heartbeat interval, and grace is the
+// maximum wait for lagging hosts after each step.
 func NewRotation(host QuorumHost, heartbeat, grace time.Duration) *Rotation {
 	return &Rotation{host, policy{age: control.GossipKeyAge, beats: 2 * heartbeat, grace: grace}}
 }
 
-// For is what a host is told that holds a version of the keys; nil if it needs
-// nothing. A voter may be behind, so only the leader takes a host back to an older
-// version: after the fleet was recovered or restored, or when a stolen voter had told
-// keys of its own under a number that no rotation will reach.
+// For returns the keys to send to a host that has version held, or nil if it needs none. A
+// follower may lag, so only the leader rolls a host back to an older version. That is needed
+// after a recovery or restore, or if a compromised voter sent its own keys with a very high
+// version.
 func (r *Rotation) For(held uint32) *rpc.GossipKeys {
 	g := r.host.Store().GossipKeys()
 	if g == nil || g.Version == held || g.Version < held && r.host.Leader() != r.host.ID() {
@@ -60,9 +60,8 @@ func (r *Rotation) For(held uint32) *rpc.GossipKeys {
 	return &rpc.GossipKeys{Version: g.Version, Keys: g.Raw()}
 }
 
-// next is the step that is due at now; 0 if none. Behind is how many live hosts
-// do not have the keys as they are, removed the log index of the last removal of
-// a host.
+// next returns the step that is due at now, or 0. behind is the number of online hosts without
+// the current keys, and removed is the log index of the last host removal.
 func (p policy) next(keys *state.GossipKeys, behind int, removed uint64, now time.Time) entry.GossipStep {
 	since := now.Sub(time.Unix(0, keys.Stepped))
 	spread := since >= p.grace || behind == 0 && since >= p.beats
@@ -77,27 +76,27 @@ func (p policy) next(keys *state.GossipKeys, behind int, removed uint64, now tim
 	return 0
 }
 
-// Run has nothing to do on who does not lead.
+// Run only waits for ctx, because followers have no work to do.
 func (r *Rotation) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
 
-// Lead takes the steps of a rotation while this host leads.
+// Lead advances rotations while this host is the leader.
 func (r *Rotation) Lead(ctx context.Context) {
 	began := r.host.Now()
 	for sleep.For(ctx, r.policy.beats/4) {
 		store := r.host.Store()
 		keys := store.GossipKeys()
 		if keys == nil || r.host.Now().Sub(began) < r.policy.beats {
-			continue // a new leader has yet to hear who lives
+			continue // a new leader must first learn which hosts are online
 		}
 		var removed uint64
 		for _, gone := range store.Removals() {
 			removed = max(removed, gone.Index)
 		}
 		behind := 0
-		if len(keys.Keys) > 1 { // else nobody is waited for
+		if len(keys.Keys) > 1 { // a rotation is in progress
 			heard := r.host.Presence(ctx)
 			for _, node := range store.Nodes() {
 				if seen := heard[node.ID]; r.host.Live(seen) && seen.Keys != keys.Version {
@@ -126,10 +125,10 @@ func (r *Rotation) take(ctx context.Context, step entry.GossipStep, version uint
 		err = answer.Err
 	}
 	if fleet.KindOf(err) == fleet.Conflict {
-		return nil // an operator was first; the next look knows more
+		return nil // an operator's rotation came first; reevaluate on the next pass
 	}
 	if err == nil {
-		r.host.Log("gossip").Info("gossip key", "step", steps[step], "version", version+1)
+		r.host.Log("gossip").Info("gossip key rotation advanced", "step", steps[step], "version", version+1)
 	}
 	return err
 }

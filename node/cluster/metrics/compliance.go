@@ -18,7 +18,7 @@ type RuleCount struct {
 	Failed                           bool // the rule could not be evaluated
 }
 
-// gauges has four series for each rule, and none for a host.
+// gauges returns four series per rule. There are no per-host series.
 func (c *Compliance) gauges() []Gauge {
 	if c == nil {
 		return nil

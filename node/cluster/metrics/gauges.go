@@ -4,8 +4,8 @@ import (
 	"context"
 )
 
-// Gauges are the figures of this host; of the fleet where this host knows them: the
-// voters who of them answers, the leader which hosts are lost.
+// Gauges returns this host's metrics. Voters add voter reachability, and the leader adds
+// fleet-wide metrics such as lost hosts.
 func (s *Server) Gauges(ctx context.Context) []Gauge {
 	own := s.LocalStatus()
 	var all []Gauge
@@ -18,14 +18,14 @@ func (s *Server) Gauges(ctx context.Context) []Gauge {
 		}
 		return 0
 	}
-	add("fleet_info", "1; the labels say who this host is.", 1, Label{Name: "fleet", Value: own.FleetName},
+	add("fleet_info", "Always 1; the labels identify this host.", 1, Label{Name: "fleet", Value: own.FleetName},
 		Label{Name: "name", Value: own.Name}, Label{Name: "role", Value: own.Role}, Label{Name: "version", Value: own.Version})
-	add("fleet_quorum_reached", "1 while this host hears from a voter that knows a leader.", flag(own.QuorumReachable))
+	add("fleet_quorum_reached", "1 if this host can reach a voter that has a leader.", flag(own.QuorumReachable))
 	if own.HeartbeatAge >= 0 {
 		add("fleet_heartbeat_age_seconds", "Time since a voter last answered this host.", own.HeartbeatAge)
 	}
-	add("fleet_commands_open", "Commands that run or wait on this host.", float64(own.OpenInvocations))
-	add("fleet_disk_used_bytes", "What outputs and journal take of this host's disk.", float64(own.Disk.Used))
+	add("fleet_commands_open", "Commands running or queued on this host.", float64(own.OpenInvocations))
+	add("fleet_disk_used_bytes", "Disk space used by command output and the journal on this host.", float64(own.Disk.Used))
 	if own.Disk.Total > 0 {
 		add("fleet_disk_free_bytes", "Free bytes of the file system with the data directory.", float64(own.Disk.Free))
 	}
@@ -41,25 +41,25 @@ func (s *Server) Gauges(ctx context.Context) []Gauge {
 		return all
 	}
 	h := s.Health(ctx)
-	add("fleet_voters", "Hosts that decide.", float64(h.Voters))
-	add("fleet_voters_answering", "Voters that answer this one, itself included.", float64(h.Answering))
-	add("fleet_leader", "1 on the voter that leads.", flag(s.Leads()))
+	add("fleet_voters", "Number of voters.", float64(h.Voters))
+	add("fleet_voters_answering", "Voters reachable from this voter, including itself.", float64(h.Answering))
+	add("fleet_leader", "1 if this voter is the leader.", flag(s.Leads()))
 	add("fleet_audit_last_seq", "Sequence number of the last audit line that this voter has applied.", float64(decided.Audit().Seq))
 	for _, kept := range s.Backups() {
 		if !kept.Last.IsZero() {
-			add("fleet_backup_last_timestamp_seconds", "When this voter made its last good backup by a schedule.", float64(kept.Last.Unix()),
+			add("fleet_backup_last_timestamp_seconds", "Time of this voter's last successful scheduled backup.", float64(kept.Last.Unix()),
 				Label{Name: "schedule", Value: string(kept.Schedule)})
 		}
 	}
-	if s.Leads() { // every host sends it heartbeats
+	if s.Leads() { // the leader receives heartbeats from every host
 		nodes, lost := decided.Nodes(), 0
 		for _, row := range nodes {
 			if !s.Live(s.Heard(row.ID)) {
 				lost++
 			}
 		}
-		add("fleet_hosts", "Hosts of the fleet; on the leader.", float64(len(nodes)))
-		add("fleet_hosts_lost", "Hosts of which nothing was heard lately; on the leader.", float64(lost))
+		add("fleet_hosts", "Number of hosts in the fleet; on the leader.", float64(len(nodes)))
+		add("fleet_hosts_lost", "Hosts without a recent heartbeat; on the leader.", float64(lost))
 		for _, d := range decided.Deliveries() {
 			name := Label{Name: "notification", Value: d.Name}
 			add("fleet_notification_failing", "1 while deliveries to the notification's sink fail; on the leader.", flag(d.FailingSince != 0), name)

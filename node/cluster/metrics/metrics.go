@@ -1,11 +1,9 @@
-// Package metrics shows what a host measures to Prometheus: what raft and
-// memberlist tell go-metrics all the time, and figures of our own that are read
-// when somebody asks.
+// Package metrics exposes a host's metrics to Prometheus: those that raft and memberlist emit
+// through go-metrics, and fleet's own, which are computed on each scrape.
 //
-// The text format is written here. go-metrics has a sink for Prometheus' client
-// library, which would bring protobuf and ten more modules into a program that
-// runs as root, for a format of two kinds of lines. Prometheus' own parser reads
-// it in the tests.
+// The package writes the simple text format itself. The Prometheus sink of go-metrics would
+// add protobuf and ten more modules to a binary that runs as root. The tests check the output
+// with Prometheus' own parser.
 package metrics
 
 import (
@@ -22,7 +20,7 @@ import (
 	gometrics "github.com/hashicorp/go-metrics"
 )
 
-// Kinds of families.
+// Metric types.
 const (
 	gauge   = "gauge"
 	counter = "counter"
@@ -32,7 +30,7 @@ const (
 // Label is a name and its value.
 type Label = gometrics.Label
 
-// Gauge is one figure of our own.
+// Gauge is one of fleet's own metric values.
 type Gauge struct {
 	Name   string
 	Help   string
@@ -42,26 +40,26 @@ type Gauge struct {
 	Counter bool // the value only grows
 }
 
-// Sink keeps what is measured. It is the go-metrics sink of the process.
+// Sink is the process-wide go-metrics sink.
 type Sink struct {
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards families
 	families map[string]*family
 }
 
 type family struct {
 	kind, help string
-	series     map[string]*series // by labels, as written
+	series     map[string]*series // keyed by the formatted labels
 }
 
 type series struct {
-	value float64 // of a summary, the sum
-	count uint64  // of its samples
+	value float64 // for a summary, the sum
+	count uint64  // for a summary, the number of samples
 }
 
 var _ gometrics.MetricSink = (*Sink)(nil)
 
-// collect makes a sink and has raft and memberlist tell it what they measure,
-// which they do for the whole process.
+// collect creates a sink and installs it globally, because raft and memberlist emit to the
+// global sink.
 func collect() (*Sink, error) {
 	s := &Sink{families: map[string]*family{}}
 	cfg := gometrics.DefaultConfig("")
@@ -72,7 +70,7 @@ func collect() (*Sink, error) {
 	return s, nil
 }
 
-// add changes one series; a family keeps the kind that it had first.
+// add updates one series. It ignores an update whose kind differs from the family's.
 func (s *Sink) add(kind string, key []string, labels []Label, change func(*series)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +93,7 @@ func (f *family) at(labels []Label) *series {
 	return f.series[key]
 }
 
-// SetGauge is of go-metrics, as are all that follow.
+// SetGauge implements gometrics.MetricSink, as do the methods below.
 func (s *Sink) SetGauge(key []string, v float32) { s.SetGaugeWithLabels(key, v, nil) }
 
 // SetGaugeWithLabels keeps the newest value.
@@ -103,13 +101,13 @@ func (s *Sink) SetGaugeWithLabels(key []string, v float32, labels []Label) {
 	s.add(gauge, key, labels, func(x *series) { x.value = float64(v) })
 }
 
-// EmitKey has no like in Prometheus.
+// EmitKey does nothing, because Prometheus has no equivalent.
 func (s *Sink) EmitKey([]string, float32) {}
 
-// IncrCounter counts.
+// IncrCounter adds v to a counter.
 func (s *Sink) IncrCounter(key []string, v float32) { s.IncrCounterWithLabels(key, v, nil) }
 
-// IncrCounterWithLabels counts.
+// IncrCounterWithLabels adds v to a labeled counter.
 func (s *Sink) IncrCounterWithLabels(key []string, v float32, labels []Label) {
 	s.add(counter, key, labels, func(x *series) { x.value += float64(v) })
 }
@@ -122,7 +120,7 @@ func (s *Sink) AddSampleWithLabels(key []string, v float32, labels []Label) {
 	s.add(summary, key, labels, func(x *series) { x.value += float64(v); x.count++ })
 }
 
-// write writes own and all that was measured, in Prometheus' text format.
+// write writes own and the collected metrics in the Prometheus text format.
 func (s *Sink) write(w io.Writer, own []Gauge) error {
 	var out bytes.Buffer
 	families := map[string]*family{}
@@ -148,7 +146,7 @@ func (s *Sink) write(w io.Writer, own []Gauge) error {
 func writeFamilies(out *bytes.Buffer, families map[string]*family) {
 	for _, name := range slices.Sorted(maps.Keys(families)) {
 		f := families[name]
-		fmt.Fprintf(out, "# HELP %s %s\n", name, cmp.Or(f.help, "Measured by the library of that name; times are in milliseconds."))
+		fmt.Fprintf(out, "# HELP %s %s\n", name, cmp.Or(f.help, "Emitted by the library named in the prefix; times are in milliseconds."))
 		fmt.Fprintf(out, "# TYPE %s %s\n", name, f.kind)
 		for _, labels := range slices.Sorted(maps.Keys(f.series)) {
 			x := f.series[labels]
@@ -162,7 +160,7 @@ func writeFamilies(out *bytes.Buffer, families map[string]*family) {
 	}
 }
 
-// nameOf makes a name of letters, digits and underlines.
+// nameOf replaces characters that are invalid in a metric name with underscores.
 func nameOf(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '_' || r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' {

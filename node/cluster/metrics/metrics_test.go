@@ -40,7 +40,7 @@ func get(t *testing.T, server *httptest.Server, path string) (int, string) {
 	return resp.StatusCode, string(b)
 }
 
-// TestMetrics has Prometheus' own parser read what is served.
+// TestMetrics checks the output with Prometheus' own parser.
 func TestMetrics(t *testing.T) {
 	sink := &Sink{families: map[string]*family{}}
 	sink.SetGauge([]string{"raft", "peers"}, 3)
@@ -49,7 +49,7 @@ func TestMetrics(t *testing.T) {
 	sink.IncrCounter([]string{"raft", "apply"}, 2)
 	sink.AddSampleWithLabels([]string{"raft", "replication", "heart-beat"}, 1.5, []Label{{Name: "peer_id", Value: "mi-1"}})
 	sink.AddSampleWithLabels([]string{"raft", "replication", "heart-beat"}, 2, []Label{{Name: "peer_id", Value: "mi-1"}})
-	sink.IncrCounter([]string{"raft", "peers"}, 9) // another kind under one name
+	sink.IncrCounter([]string{"raft", "peers"}, 9) // same name, different metric type
 	server := httptest.NewServer(handler(sink, host{}))
 	defer server.Close()
 
@@ -81,10 +81,10 @@ func TestHealth(t *testing.T) {
 	}{
 		{fleet.HealthOf(3, 3, true), 200, "OK: 3 of 3 voters answer\n"},
 		{fleet.HealthOf(5, 4, true), 200, "OK: 4 of 5 voters answer\n"},
-		{fleet.HealthOf(3, 2, true), 200, "WARNING: 2 of 3 voters answer: one less and nothing can be decided\n"},
-		{fleet.HealthOf(1, 1, true), 200, "WARNING: 1 of 1 voters answer: one less and nothing can be decided\n"},
-		{fleet.HealthOf(3, 1, true), 503, "CRITICAL: 1 of 3 voters answer: nothing can be decided\n"},
-		{fleet.HealthOf(3, 3, false), 503, "CRITICAL: 3 of 3 voters answer, and none leads: nothing can be decided now\n"},
+		{fleet.HealthOf(3, 2, true), 200, "WARNING: 2 of 3 voters answer: if one fails, you cannot run commands\n"},
+		{fleet.HealthOf(1, 1, true), 200, "WARNING: 1 of 1 voters answer: if one fails, you cannot run commands\n"},
+		{fleet.HealthOf(3, 1, true), 503, "CRITICAL: 1 of 3 voters answer: no quorum, so you cannot run commands\n"},
+		{fleet.HealthOf(3, 3, false), 503, "CRITICAL: 3 of 3 voters answer, but there is no leader, so you cannot run commands\n"},
 	} {
 		server := httptest.NewServer(handler(nil, host{c.health}))
 		if status, text := get(t, server, "/health"); status != c.status || text != c.want {
@@ -94,7 +94,7 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-// TestAlerts has the alerts of docs/monitoring.md fire, by Prometheus' promtool.
+// TestAlerts uses promtool to check that the alerts in docs/monitoring.md fire.
 func TestAlerts(t *testing.T) {
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {

@@ -18,30 +18,30 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Host is the host whose figures are shown.
+// Host is the host whose metrics are served.
 type Host interface {
 	LocalStatus() fleet.LocalStatus
-	Health(ctx context.Context) fleet.Health // whether the fleet can decide, as this host sees it
-	Decided() *state.Store                   // nil on a host that is not of the quorum
+	Health(ctx context.Context) fleet.Health // quorum health as seen from this host
+	Decided() *state.Store                   // nil on hosts outside the quorum
 	Leads() bool
-	Backups() []backup.Kept                // by this voter
-	Heard(node fleet.NodeID) presence.Seen // by this voter
-	Live(seen presence.Seen) bool          // was heard of lately
+	Backups() []backup.Kept                // this voter's scheduled backups
+	Heard(node fleet.NodeID) presence.Seen // the last heartbeat that this voter received
+	Live(seen presence.Seen) bool          // whether the last heartbeat is recent
 	Compliance() *Compliance               // nil unless this voter leads and has evaluated it
 	Log(component string) *slog.Logger
 }
 
-// Server is the part of a host that answers Prometheus and load balancers.
+// Server serves metrics for Prometheus and health checks for load balancers.
 type Server struct {
 	Host
 	addr   string
-	unread atomic.Pointer[fleet.Warning] // nil unless the address cannot be had
+	unread atomic.Pointer[fleet.Warning] // set while the server cannot listen on addr
 }
 
-// New makes the part, which listens on addr.
+// New returns a Server that will listen on addr.
 func New(host Host, addr string) *Server { return &Server{Host: host, addr: addr} }
 
-// Warnings says that nobody can read the metrics.
+// Warnings reports a failure to serve the metrics.
 func (s *Server) Warnings() []fleet.Warning {
 	if w := s.unread.Load(); w != nil {
 		return []fleet.Warning{*w}
@@ -50,14 +50,15 @@ func (s *Server) Warnings() []fleet.Warning {
 }
 
 const (
-	// answerTime bounds one answer: Prometheus waits for ten seconds.
+	// requestTimeout is below Prometheus' scrape timeout of ten seconds.
 	answerTime = 8 * time.Second
 
-	// again is how long after an error the address is tried again.
+	// listenRetry is the delay before listening again after an error.
 	again = 30 * time.Second
 )
 
-// Run answers until ctx is done. A port that is taken is no reason for a host to stop.
+// Run serves until ctx is done. It retries errors such as a port in use, rather than stopping
+// the agent.
 func (s *Server) Run(ctx context.Context) error {
 	sink, err := collect()
 	if err != nil {
@@ -70,7 +71,7 @@ func (s *Server) Run(ctx context.Context) error {
 			return nil
 		}
 		if s.unread.Swap(new(warning.MetricsNotServed.With(err))) == nil {
-			log.Error("nobody can read the metrics; it is tried again", "err", err)
+			log.Error("cannot serve metrics; retrying", "err", err)
 		}
 		if !sleep.For(ctx, again) {
 			return nil
@@ -79,14 +80,14 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// source is what the answers are made of.
+// source provides the data for the responses.
 type source interface {
 	Gauges(ctx context.Context) []Gauge
 	Health(ctx context.Context) fleet.Health
 }
 
-// serve answers GET /metrics and GET /health until ctx is done. It changes nothing
-// and asks nobody who he is: the address says who gets there.
+// serve handles GET /metrics and GET /health until ctx is done. Both are read-only and
+// unauthenticated; only the listen address restricts access.
 func serve(ctx context.Context, addr string, sink *Sink, from source, log *slog.Logger) error {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", addr)
 	if err != nil {
@@ -99,7 +100,7 @@ func serve(ctx context.Context, addr string, sink *Sink, from source, log *slog.
 	closed := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(closed)
-		_ = server.Close() // nothing here is worth waiting for
+		_ = server.Close() // scrapes need no graceful shutdown
 	})
 	err = server.Serve(l)
 	if !stop() {

@@ -28,11 +28,11 @@ const (
 	fileName = "next-root.json"
 	maxFile  = 1 << 10
 
-	// heardFor is how long an announcement lasts, because a host does not keep asking the same voters.
+	// announcementTTL expires announcements, because a host does not always poll the same voters.
 	heardFor = 5 * time.Minute
 )
 
-// Host is any host.
+// Host is the local host, which need not be a voter.
 type Host interface {
 	ID() fleet.NodeID
 	Trust() *identity.Trust
@@ -44,13 +44,13 @@ type Host interface {
 
 // confirmation is the content of the file, or what another voter has announced.
 type confirmation struct {
-	Version int       `json:"version"` // 1
+	Version int       `json:"version"` // always 1
 	Key     string    `json:"key"`
 	Due     time.Time `json:"due"`
-	Epoch   uint32    `json:"epoch"` // of trust.json
-	Trust   uint32    `json:"trust"` // its version
+	Epoch   uint32    `json:"epoch"` // epoch of trust.json
+	Trust   uint32    `json:"trust"` // version of trust.json
 
-	heard time.Time // monotonic; zero for this host's own
+	heard time.Time // monotonic time of receipt; zero for this host's own confirmation
 }
 
 // Replacement holds the confirmations that a host knows of.
@@ -144,7 +144,7 @@ func (r *Replacement) Approve(quorumKey identity.PrivateKey) *fleet.RootKeyConfi
 	return answer
 }
 
-// Heard takes the announcement in a heartbeat reply, which is usually nil.
+// RecordAnnouncement stores the announcement from a heartbeat reply, which is usually nil.
 func (r *Replacement) Heard(voter fleet.NodeID, announced *fleet.RootKeyConfirmation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,6 +1,6 @@
 package roster
 
-// The voters' side: the rows that a host's view lacks.
+// This file runs on voters, and computes the rows that a host's View is missing.
 
 import (
 	"cmp"
@@ -19,7 +19,7 @@ const (
 	maxView      = 1000
 	maxViewBytes = 1 << 20
 
-	// maxPlain is the most rows that are encoded for a single host that could take a packed page.
+	// maxPlain is the most rows sent unpacked to a host that supports packed pages.
 	maxPlain = 32
 
 	// A large list is rebuilt at most this often: rebuildPause for every 200 hosts.
@@ -30,9 +30,9 @@ const (
 // Changes is the registry in the order of its changes. Every host that starts reads all of it,
 // so it is sorted and compressed once for all of them. The zero value is ready.
 type Changes struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	pages []*page
-	keep  time.Time // no rebuild before then
+	keep  time.Time // earliest time of the next rebuild
 
 	nodes, removals, abandoned <-chan struct{}
 }
@@ -42,7 +42,7 @@ type Changes struct {
 type page struct {
 	rows    []rpc.ViewRow
 	indexes []uint64
-	packed  []func() []byte // the rows from each multiple of maxPlain on
+	packed  []func() []byte // packed encodings, starting at each multiple of maxPlain
 }
 
 func (p *page) last() uint64 { return p.indexes[len(p.indexes)-1] }

@@ -11,30 +11,28 @@ import (
 )
 
 const (
-	// PlacesOf is how many addresses of one host are kept besides those of the
-	// registry and the ring: two of each family, one new and one old.
+	// MaxAddressesPerHost limits the addresses kept for a host in addition to those from the
+	// registry and gossip: a new and an old one for each IP family.
 	PlacesOf = 4
 
-	// maxNamed is how many addresses are kept of which nobody knows whose they are.
-	// Voters ask there every minute, for a day.
+	// maxNamed limits the addresses whose host is unknown. Voters try them every minute for a day.
 	maxNamed  = 64
 	maxMisses = 24 * 60
 )
 
-// Nobody stands for the host at an address that a person named and where nobody
-// has answered yet.
+// UnknownHost is the placeholder ID for a user-supplied address that has not responded yet.
 const Nobody fleet.NodeID = ""
 
-// Places are the addresses at which hosts answered, or said that they are.
+// AddressBook holds the addresses at which hosts have responded, or that they have announced.
 type Places struct {
-	mu     sync.Mutex                // guards all below
-	at     map[fleet.NodeID][]string // the last word first
-	epochs map[fleet.NodeID]uint32   // of the newest node record that was taken, by voter
-	misses map[string]int            // by address of Nobody
-	saved  []enrol.Peer              // what was written down last
+	mu     sync.Mutex                // guards the fields below
+	at     map[fleet.NodeID][]string // most recent first
+	epochs map[fleet.NodeID]uint32   // epoch of the newest accepted node record, by voter
+	misses map[string]int            // failed attempts per UnknownHost address
+	saved  []enrol.Peer              // the peers last saved to disk
 }
 
-// NewPlaces makes an empty one.
+// NewAddressBook returns an empty AddressBook.
 func NewPlaces() *Places {
 	return &Places{at: map[fleet.NodeID][]string{}, epochs: map[fleet.NodeID]uint32{}, misses: map[string]int{}}
 }
@@ -65,7 +63,7 @@ func (p *Places) putLocked(node fleet.NodeID, addr string) bool {
 	return len(others) == len(known)
 }
 
-// Take adds what was written down and is not known.
+// Merge adds the saved peers that are not already known.
 func (p *Places) Take(peers []enrol.Peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -76,21 +74,21 @@ func (p *Places) Take(peers []enrol.Peer) {
 	}
 }
 
-// IDs are the hosts of which an address is known.
+// IDs returns the hosts that have a known address.
 func (p *Places) IDs() []fleet.NodeID {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.DeleteFunc(slices.Collect(maps.Keys(p.at)), func(id fleet.NodeID) bool { return id == Nobody })
 }
 
-// Of are the addresses of a host, the last word first.
+// Of returns a host's addresses, most recent first.
 func (p *Places) Of(node fleet.NodeID) []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.at[node])
 }
 
-// Missed notes that nobody answered at an address.
+// Missed records a failed attempt on an UnknownHost address, and drops the address after maxMisses.
 func (p *Places) Missed(addr string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -103,7 +101,7 @@ func (p *Places) Missed(addr string) {
 	}
 }
 
-// Newer reports whether an epoch is above all that were heard of a voter.
+// Newer reports whether epoch is the highest seen for a voter, and records it if so.
 func (p *Places) Newer(node fleet.NodeID, epoch uint32) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -132,7 +130,7 @@ func markFirst(peers []enrol.Peer) map[enrol.Peer]bool {
 	return first
 }
 
-// Wrote notes what was written down.
+// MarkSaved records the peers that were saved to disk.
 func (p *Places) Wrote(peers []enrol.Peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

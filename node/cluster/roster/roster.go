@@ -1,5 +1,5 @@
-// Package roster is what a host knows of the others without asking: its copy of the
-// registry, where each was found, and how the voters answer it.
+// Package roster is a host's local cache of information about other hosts: the registry, their
+// known addresses, and the voters' reachability.
 package roster
 
 import (
@@ -13,34 +13,33 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// View is what an ordinary host knows of the others: its own copy of the
-// registry, from heartbeat answers.
+// View is a host's copy of the registry, built from heartbeat responses.
 type View struct {
 	now func() time.Time
 
-	mu    sync.Mutex // guards all below
+	mu    sync.Mutex // guards the fields below
 	rows  map[fleet.NodeID]rpc.ViewRow
 	size  int                     // bytes of text in rows
-	gone  map[fleet.NodeID]bool   // removed from the fleet, as a voter says
-	index map[fleet.NodeID]uint64 // by voter: how far its rows reach; a voter that lies spoils its own only
+	gone  map[fleet.NodeID]bool   // hosts that a voter reported as removed
+	index map[fleet.NodeID]uint64 // last index received, per voter, so a malicious voter can corrupt only its own
 	asOf  time.Time
 	lead  fleet.NodeID
-	named map[fleet.NodeID]fleet.NodeID // by voter: who leads, as it said last
+	named map[fleet.NodeID]fleet.NodeID // the leader that each voter last reported
 }
 
-// NewView makes a view that knows nobody.
+// NewView returns an empty View.
 func NewView(now func() time.Time) *View {
 	return &View{now: now, rows: map[fleet.NodeID]rpc.ViewRow{}, gone: map[fleet.NodeID]bool{}, index: map[fleet.NodeID]uint64{}, named: map[fleet.NodeID]fleet.NodeID{}}
 }
 
-// What a view holds at most: one voter that makes rows up must not fill the
-// memory of every host. A fleet of these sizes is several cells long before.
+// Size limits, so that a voter that fabricates rows cannot exhaust every host's memory. A real
+// fleet would be split into cells long before reaching them.
 const (
-	maxRows     = 32 << 10 // hosts, and as many that are gone
-	maxRowBytes = 32 << 20 // of their text
+	maxRows     = 32 << 10 // applies separately to current and removed hosts
+	maxRowBytes = 32 << 20 // total text in the rows
 )
 
-// putLocked takes a row if there is room for it.
+// putLocked stores a row unless that would exceed the limits.
 func (v *View) putLocked(row rpc.ViewRow) {
 	before, known := v.rows[row.ID]
 	size := v.size + sizeOf(row)
@@ -48,12 +47,12 @@ func (v *View) putLocked(row rpc.ViewRow) {
 		size -= sizeOf(before)
 	}
 	if size > maxRowBytes || !known && len(v.rows) >= maxRows {
-		return // what was known of the host stands
+		return // keep the previous row, if any
 	}
 	v.rows[row.ID], v.size = row, size
 }
 
-// removeLocked takes a host out for good and reports whether that is news.
+// removeLocked permanently removes a host, and reports whether it was newly marked as removed.
 func (v *View) removeLocked(id fleet.NodeID) bool {
 	if row, known := v.rows[id]; known {
 		delete(v.rows, id)
@@ -66,16 +65,15 @@ func (v *View) removeLocked(id fleet.NodeID) bool {
 	return true
 }
 
-// Merge takes a voter's answer and reports whether a host is newly gone. A
-// removal is for good: a row that a slower voter still has does not bring the
-// host back.
+// Merge applies a voter's heartbeat response, and reports whether a host was newly removed.
+// Removals are permanent: a stale row from a lagging voter does not restore the host.
 func (v *View) Merge(voter fleet.NodeID, resp *rpc.HeartbeatResponse) (removed bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if resp.ViewIndex < v.index[voter] {
-		return false // an answer overtaken by a newer one
+		return false // a newer response has already been applied
 	}
-	var labels map[string]string // shared by consecutive rows: hosts that join together have the same
+	var labels map[string]string // shared by consecutive rows, since hosts that join together have the same labels
 	for _, row := range resp.View {
 		if !maps.Equal(row.Labels, labels) {
 			labels = row.Labels
@@ -93,8 +91,8 @@ func (v *View) Merge(voter fleet.NodeID, resp *rpc.HeartbeatResponse) (removed b
 	return removed
 }
 
-// Leads reports whether k voters say that this one leads: what only the leader
-// may tell a host is not taken from any voter that calls itself one.
+// Leads reports whether k voters name voter as the leader. A voter's own claim is not enough
+// for messages that only the leader may send.
 func (v *View) Leads(voter fleet.NodeID, k int) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -107,15 +105,16 @@ func (v *View) Leads(voter fleet.NodeID, k int) bool {
 	return say >= k
 }
 
-// IsRemoved reports whether a voter said that a host was removed.
+// IsRemoved reports whether a voter has reported a host as removed.
 func (v *View) IsRemoved(node fleet.NodeID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.gone[node]
 }
 
-// At returns the index after which a voter is asked for rows. What two of the voters have sent
-// is not fetched from a third: every host would do so at once when a voter fails.
+// At returns the index after which to request rows from a voter. Rows already received from
+// two voters are not fetched from a third, because every host would do so at once when a voter
+// fails.
 func (v *View) At(voter fleet.NodeID, voters []fleet.NodeID) uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -126,35 +125,35 @@ func (v *View) At(voter fleet.NodeID, voters []fleet.NodeID) uint64 {
 	return max(v.index[voter], second)
 }
 
-// Leader is who leads, as the last voter said.
+// Leader returns the leader named in the latest response.
 func (v *View) Leader() fleet.NodeID {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.lead
 }
 
-// Address is a host's in the registry; "" if it is not known.
+// Address returns a host's registered address, or "" if it is unknown.
 func (v *View) Address(node fleet.NodeID) string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.rows[node].Address
 }
 
-// Name is a host's in the registry; "" if it is not known.
+// Name returns a host's registered name, or "" if it is unknown.
 func (v *View) Name(node fleet.NodeID) string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.rows[node].Name
 }
 
-// IDs are all hosts.
+// IDs returns the IDs of all hosts.
 func (v *View) IDs() []fleet.NodeID {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return slices.Collect(maps.Keys(v.rows))
 }
 
-// List is a copy of the rows by name, and when they were last confirmed.
+// List returns a copy of the rows sorted by name, and when they were last confirmed.
 func (v *View) List() ([]rpc.ViewRow, time.Time) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -164,7 +163,7 @@ func (v *View) List() ([]rpc.ViewRow, time.Time) {
 	return rows, v.asOf
 }
 
-// sizeOf is how many bytes of text a row has.
+// sizeOf returns the bytes of text in a row.
 func sizeOf(row rpc.ViewRow) int {
 	size := len(row.ID) + len(row.Name) + len(row.Address)
 	for k, v := range row.Labels {

@@ -10,7 +10,7 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// TestAVoterThatMakesHostsUp: a view stays bounded, and what it held stands.
+// If a voter fabricates hosts, the view stays bounded and keeps its existing rows.
 func TestAVoterThatMakesHostsUp(t *testing.T) {
 	v := NewView(time.Now)
 	real := rpc.ViewRow{ID: "mi-00000000000000001", Name: "web01", Address: "10.0.0.1:7790"}
@@ -34,7 +34,7 @@ func TestAVoterThatMakesHostsUp(t *testing.T) {
 		t.Error("a host that was known is not known any more")
 	}
 
-	// Long rows in the place of short ones.
+	// Replace short rows with long ones.
 	long := strings.Repeat("x", 4096)
 	for i := range maxRows {
 		v.Merge("liar", &rpc.HeartbeatResponse{View: []rpc.ViewRow{made(i, false, long)}, ViewIndex: maxRows * 2})

@@ -13,16 +13,16 @@ import (
 	"fleet/node/spec/warning"
 )
 
-// Voters are what this host's heartbeats say of each voter: whether it answered
-// the last one, and which version it runs. The zero value is empty.
+// Voters tracks whether each voter responded to this host's last heartbeat, and which version
+// it runs. The zero value is ready to use.
 type Voters struct {
 	mu   sync.Mutex // guards rows
 	rows map[fleet.NodeID]voterHeard
 }
 
 type voterHeard struct {
-	failed  time.Time // since when it has not answered; zero when it did
-	at      time.Time // of the last try
+	failed  time.Time // start of the current run of failures; zero after a success
+	at      time.Time // time of the last attempt
 	version string    // "" while it is not known
 	told    time.Time // when it last reported its version
 }
@@ -38,7 +38,7 @@ func (t *Voters) change(voter fleet.NodeID, f func(*voterHeard)) {
 	t.rows[voter] = row
 }
 
-// Note records the end of one heartbeat.
+// Note records the result of a heartbeat.
 func (t *Voters) Note(voter fleet.NodeID, now time.Time, err error) {
 	t.change(voter, func(r *voterHeard) {
 		r.at = now
@@ -58,7 +58,7 @@ func (t *Voters) Runs(voter fleet.NodeID, version string, now time.Time) {
 	}
 }
 
-// of gives the rows of hosts that vote now.
+// current drops former voters and returns a copy of the remaining rows.
 func (t *Voters) of(voters []fleet.NodeID) map[fleet.NodeID]voterHeard {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -66,7 +66,7 @@ func (t *Voters) of(voters []fleet.NodeID) map[fleet.NodeID]voterHeard {
 	return maps.Clone(t.rows)
 }
 
-// Answering is how many of voters answered the last heartbeat.
+// Answering returns how many of the voters responded to their last heartbeat.
 func (t *Voters) Answering(voters []fleet.NodeID) (n int) {
 	for _, row := range t.of(voters) {
 		if !row.at.IsZero() && row.failed.IsZero() {
@@ -76,18 +76,18 @@ func (t *Voters) Answering(voters []fleet.NodeID) (n int) {
 	return n
 }
 
-// unreached decides at now whether the voter counts as not reached. One
-// heartbeat that failed is no news: a voter, this host too, may just be starting.
+// unreached reports whether the voter counts as unreachable. A single failed heartbeat is not
+// enough, because the voter or this host may be starting up.
 func (r voterHeard) unreached(now time.Time, interval time.Duration) bool {
 	return !r.failed.IsZero() && r.at.Sub(r.failed) >= interval/2 && now.Sub(r.at) < heardFresh*interval
 }
 
-// heardFresh is for how long a heartbeat that was not answered counts, in
-// heartbeats: a voter in second place is not asked again while others answer.
+// failureTTLBeats is how many heartbeat intervals a failure counts for. It must expire,
+// because a fallback voter is not retried while others respond.
 const heardFresh = 4
 
-// Warnings says which of voters this host cannot reach, and whether it runs another
-// version than they do. They are told by name; where says at which address.
+// Warnings reports unreachable voters and version skew. name and addressOf resolve a voter's
+// name and address.
 func (t *Voters) Warnings(voters []fleet.NodeID, name, where func(fleet.NodeID) string, mine string, now time.Time, interval time.Duration) []fleet.Warning {
 	rows := t.of(voters)
 	// Only versions from the latest round of heartbeats count. A round asks two voters,

@@ -57,7 +57,7 @@ func TestTouch(t *testing.T) {
 		t.Errorf("%+v", rows)
 	}
 	if down(now) {
-		t.Error("one heartbeat that failed counts")
+		t.Error("a single failed heartbeat marks the voter unreachable")
 	}
 	now = now.Add(interval)
 	tc.Note(a, now, no)
@@ -65,7 +65,7 @@ func TestTouch(t *testing.T) {
 		t.Error("a voter that did not answer for an interval is not unreachable")
 	}
 	if down(now.Add(5 * interval)) {
-		t.Error("what was not tried for long still counts")
+		t.Error("a stale failure still marks the voter unreachable")
 	}
 	tc.Note(a, now, nil)
 	if down(now) {
@@ -73,9 +73,9 @@ func TestTouch(t *testing.T) {
 	}
 	tc.Note(a, now, no)
 	if down(now) {
-		t.Error("the time before it answered counts")
+		t.Error("failures from before the last success still count")
 	}
-	// Who votes no more is forgotten.
+	// Former voters are dropped.
 	if rows := tc.of([]fleet.NodeID{a}); len(rows) != 1 {
 		t.Errorf("%+v", rows)
 	}

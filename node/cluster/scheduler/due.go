@@ -13,7 +13,7 @@ import (
 type dueTimes struct {
 	windows map[string]dueTime
 
-	// No window is due from quietFrom to quietUntil, unless stale says otherwise.
+	// No window is due between quietFrom and quietUntil, unless a watch in stale has fired.
 	quietFrom, quietUntil time.Time
 	stale                 watches
 }
@@ -35,7 +35,7 @@ func (w watches) fired() bool {
 
 type dueTime struct {
 	version  uint64    // log index
-	from, at time.Time // it is valid between these; at is zero for never
+	from, at time.Time // the cached entry is valid between these times; at is zero if the window is never due
 }
 
 // jobs returns the work that is due, and the time until there is more. Open executions come

@@ -15,8 +15,9 @@ import (
 
 const maxPatchOutput = 4 << 20
 
-// doubtful reports whether a host's successful patch command lacks evidence. The output of
-// a host that runs the leader's release is not read; one that cannot be read is doubtful.
+// doubtful reports whether a host's patch command may have failed despite reporting success.
+// Hosts on the leader's release are trusted without reading their output. Unreadable output
+// counts as doubtful.
 func (h *hostView) doubtful(c *fleet.Command, row *fleet.Invocation) bool {
 	id := c.Targets[row.Index]
 	if h.seen(id).Version == h.host.Version() {

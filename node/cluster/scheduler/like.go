@@ -23,7 +23,7 @@ type Versions func(ctx context.Context, hosts []*fleet.Node) ([]string, error)
 // reportDelay is how long the inventory may lag behind an installation.
 const reportDelay = 20 * time.Second
 
-// leaderLike is derive.Input.Like for a proposal.
+// leaderLike returns derive.Input.Like for the leader, when it proposes a record.
 func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.DeriveRequest, view *hostView, o obstacle) func(string, []*fleet.Node) ([]string, error) {
 	return func(task string, hosts []*fleet.Node) ([]string, error) {
 		if derive.BeingPatched(v, hosts) || justPatched(v, hosts, req.Stamp) {
@@ -52,7 +52,7 @@ func justPatched(v state.View, hosts []*fleet.Node, stamp int64) bool {
 	})
 }
 
-// voterLike is derive.Input.Like for a signature.
+// voterLike returns derive.Input.Like for a voter, when it co-signs a record.
 func (s *Scheduler) voterLike(ctx context.Context, req *rpc.DeriveRequest) func(string, []*fleet.Node) ([]string, error) {
 	return func(task string, hosts []*fleet.Node) ([]string, error) {
 		for _, entry := range req.Unlike {

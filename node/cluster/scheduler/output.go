@@ -14,7 +14,7 @@ import (
 
 const (
 	outputTimeout  = 10 * time.Second
-	outputPatience = 2 * time.Minute // then the step fails
+	outputPatience = 2 * time.Minute // the step fails if the output is unavailable for this long
 )
 
 // stdout returns the standard output of all steps of an invocation, whole or not at all.

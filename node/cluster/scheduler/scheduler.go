@@ -27,7 +27,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Host is the quorum host that the scheduler runs on.
+// Host is the quorum member that the scheduler runs on.
 type Host interface {
 	FSM() *raftfsm.FSM
 	Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error)
@@ -40,7 +40,7 @@ type Host interface {
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
 
 	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
-	LostAfter() time.Duration // without a heartbeat, a host is offline
+	LostAfter() time.Duration // time without a heartbeat after which a host is offline
 	Version() string
 	Detail(ctx context.Context, c *fleet.Command, row *fleet.Invocation) (*runcmd.Detail, error)
 	Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error)
@@ -48,7 +48,7 @@ type Host interface {
 }
 
 const (
-	// The leader looks at the wall clock at least this often, because it can be set.
+	// The leader checks the wall clock at least this often, because it can jump.
 	idleCheck = 10 * time.Second
 	busyCheck = time.Second // while an execution is open
 
@@ -61,7 +61,7 @@ const (
 // errSettling delays a step that would skip hosts.
 var errSettling = fleet.Errorf(fleet.Unavailable, "the leader was waiting for offline hosts after an election or a clock change")
 
-// Scheduler is the part of a quorum host that signs records and, while it leads, proposes them.
+// Scheduler signs execution records on a quorum member, and proposes them on the leader.
 type Scheduler struct {
 	Versions Versions // set it before Run
 
@@ -86,7 +86,8 @@ type obstacle struct {
 	err          error
 }
 
-// lasting reports whether an obstacle is more than a step of an election or a lost message.
+// lasting reports whether an obstacle has persisted longer than an election or a lost message
+// would explain.
 func (o obstacle) lasting() bool { return o.err != nil && time.Since(o.since) >= maxRetry }
 
 // New returns the scheduler of a host.
@@ -170,7 +171,7 @@ func (s *Scheduler) attempt(ctx context.Context, j job, hosts *hostView) {
 	if o.err == nil {
 		o.since = time.Now()
 	}
-	s.host.Log("scheduler").Debug("execution not advanced", "execution", j.execution, "window", j.window, "association", j.association, "err", err)
+	s.host.Log("scheduler").Debug("cannot advance execution", "execution", j.execution, "window", j.window, "association", j.association, "err", err)
 	s.obstacles[j] = obstacle{o.since, time.Now().Add(min(time.Since(o.since), maxRetry)), err}
 }
 
@@ -186,7 +187,7 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 	doubtful := map[uint32]bool{}
 	row := store.Execution(j.execution)
 	rollsOut := j.association != "" || row != nil && row.Type == fleet.AssociationType
-	absent := false // an old agent is left out too, but waiting does not change that
+	absent := false // hosts with an outdated agent are also skipped, but waiting would not help them
 	e, err := s.derive(ctx, store, req, derive.Input{
 		Like: s.leaderLike(ctx, store.View, req, hosts, o),
 		Offline: func(id fleet.NodeID) bool {

@@ -212,7 +212,7 @@ func TestSign(t *testing.T) {
 	for name, c := range map[string]struct {
 		early       time.Duration // before the window, by the voter's clock
 		wall, stamp time.Duration // how far the leader is ahead
-		entries     uint64        // that the voter lacks
+		entries     uint64        // log entries that the voter lacks
 		refusal     fleet.Kind
 	}{
 		"due":                     {},

@@ -23,7 +23,7 @@ import (
 // maxWait is how long a voter waits for its own clock to reach a due time.
 const maxWait = 3 * time.Second
 
-// Answer serves the leader.
+// Answer registers the RPC handler that signs records for the leader.
 func (s *Scheduler) Answer(server *rpc.Server) { rpc.MethodDerive.Handle(server, s.Sign) }
 
 // Sign derives the record that the leader asks for, and signs it if this voter's clocks agree.
@@ -130,7 +130,7 @@ func (s *Scheduler) collect(ctx context.Context, trust *identity.Trust, e *entry
 					return nil
 				}
 				patience = time.After(sparePatience)
-			} else if i == 0 { // a refusal arrives before a timeout, and says more
+			} else if i == 0 { // keep the first error: a rejection arrives before a timeout, and is more informative
 				err = v.err
 			}
 		}
@@ -141,7 +141,7 @@ func (s *Scheduler) collect(ctx context.Context, trust *identity.Trust, e *entry
 	return err
 }
 
-// sparePatience is how long the leader waits for one more signature than it needs.
+// spareWait is how long the leader waits for one more signature than it needs.
 const sparePatience = 250 * time.Millisecond
 
 // mayWaitLong reports whether a record is worth a spare signature, with which it stays endorsed

@@ -1,6 +1,6 @@
 package scheduler
 
-// Runs that events start. node/feature/triggers finds and confirms the events.
+// This file starts event-triggered runs. node/feature/triggers finds and confirms the events.
 
 import (
 	"context"

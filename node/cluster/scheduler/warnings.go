@@ -19,17 +19,17 @@ import (
 const (
 	stuckAfter   = 30 * time.Second
 	overdueAfter = 2 * time.Minute
-	maxWarnings  = 10 // of each code
+	maxWarnings  = 10 // per warning code
 )
 
-// checkedWindows caches what is slow to find out: every status request, metrics scrape and
-// watchdog check asks for the warnings.
+// checkedWindows caches expensive checks, because every status request, metrics scrape and
+// watchdog check reads the warnings.
 type checkedWindows struct {
 	mu  sync.Mutex // guards all fields
 	due dueTimes
 
 	problems      map[string]error // by window
-	associations  map[string]error // their problems, by name
+	associations  map[string]error // problems by association name
 	runbooks      warnings
 	problemsStale watches
 
