@@ -15,7 +15,7 @@ import (
 
 const (
 	maxAnonymous      = 256  // connections that have not authenticated yet
-	maxConnections    = 1024 // those that have
+	maxConnections    = 1024 // authenticated connections
 	maxKeyConnections = 256
 	maxSources        = 10_000
 )
@@ -39,7 +39,7 @@ type admissionConn struct {
 	net.Conn
 	of     *admission
 	source netip.Prefix
-	holder string // whose place it has; empty if it is anonymous or closed
+	holder string // the client that the connection counts against; empty if anonymous or closed
 }
 
 func newAdmission(l net.Listener) *admission {
@@ -57,7 +57,7 @@ func Source(r *http.Request) netip.Addr {
 	return from.Addr().Unmap().WithZone("")
 }
 
-// Network returns what limits count by: a client's IPv4 address or IPv6 network.
+// Network returns the key for per-client limits: the IPv4 address or IPv6 network.
 func Network(addr netip.Addr) netip.Prefix {
 	if addr.IsLoopback() {
 		return netip.PrefixFrom(addr, addr.BitLen())
@@ -77,7 +77,7 @@ func (a *admission) Accept() (net.Conn, error) {
 			continue
 		}
 		if evicted := a.add(conn); evicted != nil {
-			_ = evicted.Close() // likewise
+			_ = evicted.Close() // the evicted client may try again
 		}
 		return conn, nil
 	}
@@ -104,7 +104,7 @@ func (a *admission) forget(conn *admissionConn) {
 	a.anonymous = slices.DeleteFunc(a.anonymous, func(c *admissionConn) bool { return c == conn })
 }
 
-// admit gives the connection one of holder's places, unless it has a place already.
+// admit assigns the connection one of holder's slots, unless it already has a slot.
 func (c *admissionConn) admit(holder string) bool {
 	a := c.of
 	a.mu.Lock()

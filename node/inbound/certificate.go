@@ -16,7 +16,7 @@ const maxCertificateFile = 256 << 10
 
 // certificateFiles is a certificate that is read for each handshake, so that a renewal applies at once.
 type certificateFiles struct {
-	paths    [2]string // of the chain and the key
+	paths    [2]string // certificate chain and key
 	log      *log.Logger
 	failures RareLog
 

@@ -13,10 +13,10 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// inheritance lets a root key decrypt the secrets in backups from before its time. It is
-// encrypted to that key, and stored only in its file.
+// inheritance lets a root key decrypt the secrets in backups that predate it. It is encrypted
+// to that key, and stored only in its file.
 type inheritance struct {
-	Seeds [][32]byte `msgpack:"s,omitempty"` // of former root keys
+	Seeds [][32]byte `msgpack:"s,omitempty"` // seeds of former root keys
 
 	// Ring is the first secret key after a root key was lost. It includes all earlier ones.
 	Ring *identity.SecretKey `msgpack:"r,omitempty"`
@@ -80,5 +80,5 @@ func OpenInherited(k *identity.SecretKey, root identity.PrivateKey, inherited []
 			}
 		}
 	}
-	return Ring{}, fmt.Errorf("no former root key fits either: %w", direct)
+	return Ring{}, fmt.Errorf("cannot decrypt with the current or any former root key: %w", direct)
 }

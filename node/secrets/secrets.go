@@ -1,13 +1,13 @@
-// Package secrets seals the values of secret parameters, and opens them.
+// Package secrets encrypts and decrypts the values of secret parameters.
 //
-// A value is sealed where it is typed, with age, to the fleet's secret key
-// (identity.SecretKey), before anything is signed or sent: the log, snapshots and
-// backups hold what only the voters and the root key open. Fleet and name stand
-// inside the sealed text, so that who may change one parameter cannot have another
-// one's secret opened under its name.
+// The client encrypts a value with age to the fleet's secret key (identity.SecretKey) before
+// anything is signed or sent, so the log, snapshots and backups hold only ciphertext that the
+// voters and the root key can decrypt. The plaintext includes the fleet ID and parameter name,
+// so that someone who can write one parameter cannot get another's secret decrypted under its
+// name.
 //
-// The voters' private half is a Ring. It is sealed for their quorum keys, which are
-// Ed25519 keys as those of SSH: agessh has the way from one to the other.
+// The private keys form a Ring, which is encrypted to the voters' quorum keys. Those are
+// Ed25519 keys, which age supports through agessh.
 package secrets
 
 import (
@@ -28,18 +28,19 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// MaxValue is the largest secret, in bytes: sealed it fits into a definition.
+// MaxValue is the maximum size of a secret in bytes, chosen so that the ciphertext fits in a
+// definition.
 const MaxValue = 60 << 10
 
-// content is what is sealed.
+// content is the plaintext of an encrypted value.
 type content struct {
 	Version uint8    `msgpack:"v"`
 	Fleet   fleet.ID `msgpack:"f"`
-	Name    string   `msgpack:"n"` // of the parameter
+	Name    string   `msgpack:"n"` // the parameter's name
 	Value   []byte   `msgpack:"s"`
 }
 
-// Seal seals a value for a parameter. The caller has verified the key.
+// Seal encrypts a parameter's value. The caller must have verified the key.
 func Seal(to *identity.SecretKey, name string, value []byte) ([]byte, error) {
 	if len(value) > MaxValue {
 		return nil, fleet.Errorf(fleet.TooLarge, "the secret is too large: %d bytes, the limit is %d", len(value), MaxValue)
@@ -74,11 +75,11 @@ func unseal(sealed []byte, with ...age.Identity) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// Ring is the private halves of a fleet's secret keys. It is neither printed nor
-// logged. The zero value opens nothing.
+// Ring holds the private halves of a fleet's secret keys. It is redacted when printed or
+// logged. The zero value decrypts nothing.
 type Ring struct {
-	// In a function, as in identity.PrivateKey: what prints a struct that holds a
-	// Ring must find an address and no bytes.
+	// keys is a function, as in identity.PrivateKey, so that printing a struct that contains a
+	// Ring shows an address instead of key bytes.
 	keys func() []*age.X25519Identity
 }
 
@@ -99,7 +100,7 @@ func (Ring) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[redacted]") }
 // LogValue hides the keys.
 func (Ring) LogValue() slog.Value { return slog.StringValue("[redacted]") }
 
-// Newest is the public half of the newest key; empty without one.
+// Newest returns the newest public key, or "" if the ring is empty.
 func (r Ring) Newest() string {
 	keys := r.all()
 	if len(keys) == 0 {
@@ -108,7 +109,7 @@ func (r Ring) Newest() string {
 	return keys[len(keys)-1].Recipient().String()
 }
 
-// Covers reports whether r opens all that older opens.
+// Covers reports whether r contains every key in older.
 func (r Ring) Covers(older Ring) bool {
 	have := map[string]bool{}
 	for _, k := range r.all() {
@@ -122,11 +123,11 @@ func (r Ring) Covers(older Ring) bool {
 	return true
 }
 
-// Open opens the value of a parameter.
+// Open decrypts a parameter's value.
 func (r Ring) Open(of fleet.ID, name string, sealed []byte) ([]byte, error) {
 	keys := r.all()
 	with := make([]age.Identity, 0, len(keys))
-	for i := len(keys) - 1; i >= 0; i-- { // the newest has most of them
+	for i := len(keys) - 1; i >= 0; i-- { // newest first, since most values use it
 		with = append(with, keys[i])
 	}
 	if len(with) == 0 {
@@ -147,8 +148,8 @@ func (r Ring) Open(of fleet.ID, name string, sealed []byte) ([]byte, error) {
 	return c.Value, nil
 }
 
-// Next makes the key that follows older, and seals it with all before it for the
-// voters of t and the root key. The caller signs it.
+// Next generates a new key, and encrypts it together with the keys in older to the voters of t
+// and the root key. The caller signs the result.
 func Next(older Ring, n uint32, t *identity.Trust, root fleet.PublicKey) (identity.SecretKey, error) {
 	made, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -183,7 +184,7 @@ func recipientOf(key fleet.PublicKey) (age.Recipient, error) {
 	return agessh.NewEd25519Recipient(public)
 }
 
-// SealFile seals a file of a host for its own key, OpenFile opens it.
+// SealFile encrypts a host's file to the host's own key.
 func SealFile(plain []byte, key fleet.PublicKey) ([]byte, error) {
 	to, err := recipientOf(key)
 	if err != nil {
@@ -192,7 +193,7 @@ func SealFile(plain []byte, key fleet.PublicKey) ([]byte, error) {
 	return seal(plain, to)
 }
 
-// OpenFile opens what SealFile sealed.
+// OpenFile decrypts the output of SealFile.
 func OpenFile(sealed []byte, with identity.PrivateKey) ([]byte, error) {
 	by, err := identityOf(with)
 	if err != nil {
@@ -209,11 +210,11 @@ func identityOf(key identity.PrivateKey) (age.Identity, error) {
 	return agessh.NewEd25519Identity(raw)
 }
 
-// errNotSealedFor is that a ring is not sealed for a key.
+// errNotSealedFor means that a ring was not encrypted to the given key.
 var errNotSealedFor = errors.New("not encrypted for this host's key")
 
-// OpenRing opens the private halves with a quorum key or the root key, and holds
-// that the public half is that of the last of them.
+// OpenRing decrypts the private keys with a quorum key or the root key, and checks that the
+// newest one matches k.Public.
 func OpenRing(k *identity.SecretKey, with identity.PrivateKey) (Ring, error) {
 	by, err := identityOf(with)
 	if err != nil {
@@ -229,19 +230,19 @@ func OpenRing(k *identity.SecretKey, with identity.PrivateKey) (Ring, error) {
 	}
 	all, err := age.ParseIdentities(bytes.NewReader(plain))
 	if err != nil {
-		return Ring{}, fleet.Errorf(fleet.Corrupt, "secret key %d holds no keys", k.N) // the error may quote one
+		return Ring{}, fleet.Errorf(fleet.Corrupt, "secret key %d holds no keys", k.N) // omit err, which may quote a private key
 	}
 	keys := make([]*age.X25519Identity, 0, len(all))
 	for _, one := range all {
 		key, ok := one.(*age.X25519Identity)
 		if !ok {
-			return Ring{}, fleet.Errorf(fleet.Corrupt, "secret key %d holds a key of another kind", k.N)
+			return Ring{}, fleet.Errorf(fleet.Corrupt, "secret key %d contains an unsupported key type", k.N)
 		}
 		keys = append(keys, key)
 	}
 	ring := ringOf(keys)
 	if ring.Newest() != k.Public {
-		return Ring{}, fleet.Errorf(fleet.Corrupt, "secret key %d is not the public half of what it holds", k.N)
+		return Ring{}, fleet.Errorf(fleet.Corrupt, "secret key %d: the public key does not match the private key", k.N)
 	}
 	return ring, nil
 }

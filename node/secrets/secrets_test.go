@@ -13,7 +13,7 @@ import (
 
 var update = flag.Bool("update", false, "make the golden files that are not there")
 
-// golden is a file that is made once: there is chance in it.
+// golden returns a file that is generated only once, because encryption is randomized.
 func golden(t *testing.T, path string, make func() ([]byte, error)) []byte {
 	t.Helper()
 	b, err := os.ReadFile(path)
@@ -28,8 +28,8 @@ func golden(t *testing.T, path string, make func() ([]byte, error)) []byte {
 	return b
 }
 
-// TestGolden: what was sealed once is opened by the voters and by the root key, as
-// long as there are backups of it.
+// The voters and the root key must be able to decrypt old ciphertexts for as long as backups
+// contain them.
 func TestGolden(t *testing.T) {
 	root, voter := identity.KeyFromSeed([32]byte{'R'}), identity.KeyFromSeed([32]byte{'Q'})
 	of := fleet.IDOf(root.Public())
