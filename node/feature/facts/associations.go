@@ -28,8 +28,8 @@ type AssociationReport struct {
 	Captured             fleet.Instant // when the host signed its last inventory report
 }
 
-// AssociationGaps returns an entry for each host that has reported its associations. It is
-// empty, or says why the report is not evidence of the present.
+// AssociationGaps returns an entry for each host that has reported its associations. The value
+// is empty, or explains why the report may not reflect the current state.
 func (f *Facts) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, error) {
 	gaps, now := map[fleet.NodeID]string{}, f.host.Stamp()
 	return gaps, f.read(ctx, "SELECT node, made, problem FROM host JOIN part ON part.host = id AND type = ?", func(s *sqlite3.Stmt) {

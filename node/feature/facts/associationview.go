@@ -1,8 +1,8 @@
 package facts
 
-// The table "association". For the present it has a row for every host that should keep an
-// association, with the status that the API gives, so a missing report cannot look like a pass.
-// For the past it has what the hosts reported.
+// This file implements the table "association". A query of the current state has a row for
+// every targeted host, with the same status as in the API, so a missing report cannot look
+// like a pass. A historical query has only what hosts reported.
 
 import (
 	"fmt"
@@ -19,10 +19,10 @@ const (
 
 	assessedTable = "assessed associations"
 
-	pastAssociations = "the history has only what hosts reported: a host that should have kept an association, but did not report it, has no row"
+	pastAssociations = "the history contains only reported results: a targeted host that did not report an association has no row"
 )
 
-// AssociationState is the status of an association on a host that should keep it.
+// AssociationState is the status of an association on a host that it targets.
 type AssociationState struct {
 	fleet.AssociationHost
 
@@ -35,7 +35,7 @@ func (a *answering) assesses(t *table) bool {
 	return t.Table == AssociationTable && a.q.Associations != nil && a.at == nil && a.q.Rewind == 0
 }
 
-// createAssessed creates the view of the present.
+// createAssessed creates the view of the current state.
 func (a *answering) createAssessed(t *table) error {
 	var declared, selected strings.Builder
 	for _, attribute := range t.Attributes {

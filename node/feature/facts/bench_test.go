@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// BenchmarkFleet fills an index with 1,000 hosts of 1,500 packages, and asks it.
+// BenchmarkFleet fills an index with 1,000 hosts of 1,500 packages each, and queries it.
 func BenchmarkFleet(b *testing.B) {
 	const hosts, packages = 1000, 1500
 	h := newQuorumHost(b)

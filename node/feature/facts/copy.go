@@ -12,16 +12,16 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// Hosts tell the leader, and one more. The other quorum hosts copy from the leader
-// what they do not have, so that each can answer a question.
+// Hosts send their reports to the leader and one other voter. The remaining quorum members
+// replicate from the leader, so that each can answer queries.
 
 const (
-	copyWait  = time.Minute     // for something new
-	copyPause = 5 * time.Second // after a failure, or while nobody leads
-	copyList  = 200             // lists in one answer
+	copyWait  = time.Minute     // long-poll timeout
+	copyPause = 5 * time.Second // delay after a failure, or while there is no leader
+	copyList  = 200             // maximum reports per response
 )
 
-// Answer gives other quorum hosts what this one has heard.
+// Answer serves this host's stored reports to other quorum members.
 func (f *Facts) Answer(s *rpc.Server) {
 	rpc.MethodInventories.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
 		resp := &rpc.InventoriesResponse{Boot: f.boot, Last: req.After}
@@ -78,11 +78,11 @@ func (f *Facts) listsAfter(ctx context.Context, resp *rpc.InventoriesResponse) e
 	})
 }
 
-// copy copies from the leader until ctx ends.
+// replicate copies reports from the leader until ctx is done.
 func (f *Facts) copy(ctx context.Context) {
 	var from fleet.NodeID
 	var last rpc.InventoriesRequest
-	var asked day // for what was before this host kept anything
+	var asked day // when older history was last requested
 	for ctx.Err() == nil {
 		leader := f.host.Leader()
 		if leader != from {
@@ -98,7 +98,7 @@ func (f *Facts) copy(ctx context.Context) {
 			if err = errors.Join(err, f.copyFrom(ctx, leader, &last)); err == nil {
 				continue
 			}
-			f.host.Log("facts").Debug("not copied", "from", leader, "err", err)
+			f.host.Log("facts").Debug("failed to copy inventory from the leader", "from", leader, "err", err)
 		}
 		sleep.For(ctx, copyPause)
 	}
@@ -119,8 +119,8 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 			return err
 		}
 		node := f.host.Store().Node(list.Node)
-		if node == nil { // the list comes again with the next try
-			return fleet.Errorf(fleet.Unavailable, "the leader knows %s, and this host's log does not yet", list.Node)
+		if node == nil { // the next attempt fetches the report again
+			return fleet.Errorf(fleet.Unavailable, "received inventory for %s, which is not in this host's Raft log yet", list.Node)
 		}
 		if f.newer(list) {
 			continue
@@ -139,7 +139,7 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 			}
 			still := inventory.Missing(list, contents, f.Has)
 			if len(still) == len(missing) {
-				break // the host has said something else since: that list comes next
+				break // the host has sent a newer report, which follows
 			}
 			missing = still
 		}
@@ -154,8 +154,8 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 	return nil
 }
 
-// newer reports whether what this host has of another is as new as a list, or newer.
-// What was made by a clock that was ahead is not.
+// upToDate reports whether the stored report for list's host is at least as new as list. A
+// stored report with a future timestamp does not count as newer.
 func (f *Facts) newer(list *inventory.Signed) bool {
 	has, _ := f.held.Load(list.Node)
 	h, ok := has.(held)

@@ -15,8 +15,8 @@ import (
 
 const versions = "SELECT node, version FROM application"
 
-// A voter comes to say what the leader says: of a host that it heard of later than the
-// leader did, and of one whose clock was ahead.
+// A follower converges on the leader's inventory, including a host that it learns of late and
+// one whose clock was ahead.
 func TestVotersAgree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader, voter, net := newQuorumHost(t), newQuorumHost(t), &rpctest.Net{}
@@ -48,7 +48,7 @@ func TestVotersAgree(t *testing.T) {
 	})
 }
 
-// What one host says and nobody can read is not kept: no index could be built of it.
+// Unreadable content is rejected, because it would break index rebuilds.
 func TestUnreadableContent(t *testing.T) {
 	h := newQuorumHost(t)
 	h.enrol(t, "web1", nil)
@@ -61,7 +61,7 @@ func TestUnreadableContent(t *testing.T) {
 	list, err := inventory.ParseReport(r.Sign(h.keys["odd"]))
 	testcheck.NoError(t, err)
 	if f.Take(t.Context(), list, map[fleet.Digest][]byte{fleet.Sum(junk): junk}) == nil {
-		t.Error("it was taken")
+		t.Error("unreadable content was accepted")
 	}
 	stop()
 	testcheck.NoError(t, os.Remove(f.indexFile()))
@@ -69,7 +69,7 @@ func TestUnreadableContent(t *testing.T) {
 	h.want(t, f, versions, "", "web1 1 ?odd")
 }
 
-// A host that has said nothing since is unknown on the days after its last word.
+// A host is unknown on the days after its last report.
 func TestSilentInThePast(t *testing.T) {
 	h := newQuorumHost(t)
 	h.enrol(t, "web1", nil)

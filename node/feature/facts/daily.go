@@ -14,17 +14,18 @@ import (
 	"fleet/node/fleet"
 )
 
-// Lists say what is so now. What was so is in the index alone: once a day, before the
-// first change, it is copied, and a damaged one begins anew from the copy.
+// Reports describe only the current state; history exists only in the index. The index is
+// therefore copied once a day, before its first change, and a corrupt index is rebuilt from
+// that copy.
 
-// keepDays is how long it is known what was so, if it fits into its share of the disk.
+// keepDays is how long history is retained, if it fits in its disk budget.
 const keepDays = 366
 
 const copyPattern = "index-%06d.db"
 
 func (f *Facts) copyName(d day) string { return filepath.Join(f.dir, fmt.Sprintf(copyPattern, d)) }
 
-// copies are the copies of the index, newest first.
+// copies returns the paths of the index copies, newest first.
 func (f *Facts) copies() []string {
 	all, _ := filepath.Glob(filepath.Join(f.dir, "index-*.db")) // the pattern is well formed
 	slices.Sort(all)
@@ -32,7 +33,7 @@ func (f *Facts) copies() []string {
 	return all
 }
 
-// daily does what is due once a day. The caller holds mu.
+// daily prunes and copies the index, once a day. The caller holds mu.
 func (f *Facts) daily(ctx context.Context) error {
 	today := dayOf(f.host.Stamp())
 	if f.tidied == today {
@@ -55,7 +56,7 @@ func (f *Facts) daily(ctx context.Context) error {
 			return err
 		}
 		since = max(since, today-(today-first)/2)
-		f.host.Log("facts").Warn("half of what is known of the past is forgotten, for room on the disk", "bytes", used, "days", int64(today-since))
+		f.host.Log("facts").Warn("inventory exceeds its disk budget; dropping the older half of its history", "bytes", used, "days", int64(today-since))
 	}
 	if err := errors.Join(f.reports.forget(gone), f.index.tidy(gone, today, since)); err != nil {
 		return err
@@ -76,13 +77,13 @@ func (f *Facts) daily(ctx context.Context) error {
 		}
 	}
 	f.tidied = today
-	if full { // the copy is as small as can be
-		return f.rebuild(context.WithoutCancel(ctx), errors.New("it takes too much room"))
+	if full { // rebuild from the compacted copy to free the space
+		return f.rebuild(context.WithoutCancel(ctx), errors.New("the index exceeds its disk budget"))
 	}
 	return nil
 }
 
-// restore makes the index of the newest copy that is whole; nil if there is none.
+// restore creates the index from the newest intact copy. It returns nil if there is none.
 func (f *Facts) restore(ctx context.Context) *index {
 	for _, name := range f.copies() {
 		var x *index
@@ -93,15 +94,15 @@ func (f *Facts) restore(ctx context.Context) *index {
 		if err == nil && ctx.Err() == nil {
 			return x
 		}
-		f.host.Log("facts").Warn("a copy of the index cannot be used", "file", name, "err", err)
+		f.host.Log("facts").Warn("cannot use a copy of the inventory index", "file", name, "err", err)
 		if err := errors.Join(remove(name), remove(f.indexFile())); err != nil {
-			f.host.Log("facts").Warn("not removed", "err", err)
+			f.host.Log("facts").Warn("failed to remove an unusable copy of the inventory index", "err", err)
 		}
 	}
 	return nil
 }
 
-// forget drops the lists of hosts that are of the fleet no more.
+// forget deletes the reports of removed hosts.
 func (r *reports) forget(gone func(fleet.NodeID) bool) error {
 	var nodes []string
 	err := r.db.run("SELECT node FROM list", func(s *sqlite3.Stmt) error {
@@ -123,8 +124,7 @@ func (r *reports) forget(gone func(fleet.NodeID) bool) error {
 	})
 }
 
-// tidy ends the rows of hosts that are gone, and drops what ended before a day: of the
-// time before, nothing is known any more.
+// tidy sets the end day on the rows of removed hosts, and deletes the history before since.
 func (x *index) tidy(gone func(fleet.NodeID) bool, today, since day) error {
 	var hosts []int64
 	err := x.db.run("SELECT id, node FROM host WHERE id IN (SELECT host FROM part)", func(s *sqlite3.Stmt) error {

@@ -1,13 +1,12 @@
-// Package facts is what a quorum host knows of all hosts: it keeps the reports that
-// they signed, and answers questions about them in SQL.
+// Package facts stores the signed inventory reports of all hosts on a quorum member, and
+// answers SQL queries about them.
 //
-// Two SQLite files lie in its directory. reports.db is the truth: the newest signed
-// list of each host with its contents. index.db is made from it, a table for each
-// type of package inventory, and can be thrown away: it is built anew when it is
-// missing, damaged or of another release; what was so on days before is then taken
-// from the copy that is made of it each day. Rows that hosts share, as most packages
-// are, stand in the index once; what a host has is a reference with a first and a
-// last day, which is how it answers for days that are over.
+// Its directory has two SQLite files. reports.db is the source of truth: each host's newest
+// signed report, with its contents. index.db is derived from it, with a table for each type in
+// package inventory. The index is rebuilt if it is missing, corrupt or from another release;
+// its history then comes from a daily copy. Rows that hosts share, such as most packages, are
+// stored once. Each host references its rows with a first and a last day, which allows
+// historical queries.
 package facts
 
 import (
@@ -40,46 +39,46 @@ type Host interface {
 	Disk() *disk.Budget
 }
 
-// Facts is the part of a quorum host. Its methods may be called by several
-// goroutines. The files are opened when the first of them needs one.
+// Facts is the inventory store of a quorum member. It is safe for concurrent use. The files
+// are opened on first use.
 type Facts struct {
 	host Host
 	dir  string
 
-	boot      string        // of this process
+	boot      string        // random ID of this process
 	queryTime time.Duration // tests shorten it
 
-	held   sync.Map      // fleet.NodeID -> held; asked with each heartbeat
-	places chan struct{} // one for each question that is being answered
+	held   sync.Map      // fleet.NodeID -> held; read on each heartbeat
+	places chan struct{} // semaphore for running queries
 
 	mu      sync.Mutex // guards what follows
 	ended   bool
-	changed chan struct{} // closed with the next list that is taken
+	changed chan struct{} // closed when the next report is stored
 	reports *reports
 	index   *index
-	tidied  day       // when that was last done
-	cut     day       // when the past was last shortened
-	broken  error     // why they could not be opened
-	again   time.Time // when that is tried again
+	tidied  day       // when daily last completed
+	cut     day       // when history was last truncated
+	broken  error     // why the files could not be opened
+	again   time.Time // when to retry opening them
 }
 
 const openPause = time.Minute
 
-// New makes the part.
+// New returns the inventory store for h.
 func New(h Host) *Facts {
 	return &Facts{host: h, boot: rand.Text(), queryTime: queryTime, places: make(chan struct{}, atOnce), changed: make(chan struct{})}
 }
 
-// held is which list is held of a host.
+// held identifies the report that is stored for a host.
 type held struct {
 	digest   fleet.Digest
 	made     int64
 	platform string
 }
 
-// Used is how many bytes the files take.
+// Used returns the total size of the files in bytes.
 func (f *Facts) Used() (bytes int64) {
-	entries, _ := os.ReadDir(f.host.File("facts")) // nothing before the first report
+	entries, _ := os.ReadDir(f.host.File("facts")) // the directory does not exist before the first report
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil {
 			bytes += info.Size()
@@ -88,20 +87,20 @@ func (f *Facts) Used() (bytes int64) {
 	return bytes
 }
 
-// kept reports whether anything was ever kept here.
+// exists reports whether the reports database has been created.
 func (f *Facts) kept() bool {
 	_, err := os.Stat(filepath.Join(f.host.File("facts"), reportsFile))
 	return err == nil
 }
 
-// news is closed when the next list is taken.
+// watch returns a channel that is closed when the next report is stored.
 func (f *Facts) news() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.changed
 }
 
-// Run copies what other quorum hosts heard until ctx ends, and then closes the files.
+// Run replicates reports from the leader until ctx is done, and then closes the files.
 func (f *Facts) Run(ctx context.Context) error {
 	f.copy(ctx)
 	f.mu.Lock()
@@ -115,19 +114,19 @@ func (f *Facts) close() {
 	log := f.host.Log("facts")
 	if f.index != nil {
 		if err := f.index.close(); err != nil {
-			log.Warn("index not closed", "err", err)
+			log.Warn("failed to close the inventory index", "err", err)
 		}
 	}
 	if f.reports != nil {
 		if err := f.reports.close(); err != nil {
-			log.Warn("reports not closed", "err", err)
+			log.Warn("failed to close the inventory reports database", "err", err)
 		}
 	}
 	f.index, f.reports = nil, nil
 }
 
 func (f *Facts) open(ctx context.Context) error {
-	f.close() // the reports, when the index could not be built anew
+	f.close() // the reports database is still open after a failed rebuild
 	f.dir = f.host.File("facts")
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
 		return err
@@ -135,8 +134,8 @@ func (f *Facts) open(ctx context.Context) error {
 	name := filepath.Join(f.dir, reportsFile)
 	var err error
 	if f.reports, err = openReports(name); err != nil {
-		// Hosts tell again what they told.
-		f.host.Log("facts").Warn("the reports of hosts are damaged; they are asked for again", "err", err)
+		// Hosts will resend their reports.
+		f.host.Log("facts").Warn("inventory reports database is corrupt; requesting the reports again", "err", err)
 		if err := remove(name); err != nil {
 			return err
 		}
@@ -152,7 +151,7 @@ func (f *Facts) open(ctx context.Context) error {
 		return err
 	}
 	f.index, err = openIndex(f.indexFile())
-	if errors.Is(err, errOtherColumns) { // after an upgrade; the past stays
+	if errors.Is(err, errOtherColumns) { // after an upgrade; history is preserved
 		if err := f.takeOver(ctx, f.indexFile()); err != nil || f.index != nil {
 			return err
 		}
@@ -167,12 +166,11 @@ const reportsFile = "reports.db"
 
 func (f *Facts) indexFile() string { return filepath.Join(f.dir, "index.db") }
 
-// rebuild makes the index anew from the reports. The caller holds mu, or nobody
-// else has f yet.
+// rebuild recreates the index from the reports. The caller holds mu, or has not shared f yet.
 func (f *Facts) rebuild(ctx context.Context, why error) error {
 	began := time.Now()
 	if f.index != nil {
-		_ = f.index.close() // it is damaged
+		_ = f.index.close() // the index is being discarded
 		f.index = nil
 	}
 	if err := remove(f.indexFile()); err != nil {
@@ -191,18 +189,18 @@ func (f *Facts) rebuild(ctx context.Context, why error) error {
 		return index.take(list, f.reports.content, f.host.Store(), f.host.Stamp())
 	})
 	if err != nil {
-		_ = index.close() // the first error says more
+		_ = index.close() // the first error is more useful
 		return err
 	}
 	f.index = index
 	if hosts == 0 {
-		return nil // it is the first one
+		return nil // initial creation, not worth logging
 	}
-	f.host.Log("facts").Info("index of what hosts say built anew", "why", why, "hosts", hosts, "dur", time.Since(began))
+	f.host.Log("facts").Info("rebuilt the inventory index", "why", why, "hosts", hosts, "dur", time.Since(began))
 	return nil
 }
 
-// remove removes a database with what SQLite keeps beside it.
+// remove deletes a database and SQLite's auxiliary files.
 func remove(name string) error {
 	for _, end := range []string{"", "-wal", "-shm", "-journal"} {
 		if err := os.Remove(name + end); err != nil && !os.IsNotExist(err) {
@@ -212,7 +210,7 @@ func remove(name string) error {
 	return nil
 }
 
-// use runs fn with the files open and nobody else at them.
+// use opens the files if necessary, and runs fn with mu held.
 func (f *Facts) use(ctx context.Context, fn func() error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -227,33 +225,33 @@ func (f *Facts) use(ctx context.Context, fn func() error) error {
 			f.close()
 			f.again = time.Now().Add(openPause)
 			f.broken = fleet.Errorf(fleet.Unavailable, "the inventory store is unavailable: %w", err)
-			f.host.Log("facts").Error("the files cannot be opened", "err", err)
+			f.host.Log("facts").Error("failed to open the inventory store", "err", err)
 			return f.broken
 		}
 	}
 	return fn()
 }
 
-// Holds is the digest of the list that is held of a host; zero for none.
+// Holds returns the digest of a host's stored report, or zero.
 func (f *Facts) Holds(node fleet.NodeID) fleet.Digest {
 	has, _ := f.held.Load(node)
 	h, _ := has.(held)
 	return h.digest
 }
 
-// Has reports whether a content is held.
+// Has reports whether the content with this digest is stored.
 func (f *Facts) Has(content fleet.Digest) bool {
 	return f.use(context.Background(), func() error {
 		if !f.reports.has(content) {
-			return fleet.Errorf(fleet.NotFound, "there is no content %s", content)
+			return fleet.Errorf(fleet.NotFound, "inventory content %s not found", content)
 		}
 		return nil
 	}) == nil
 }
 
-// Take keeps a list that was verified, with the contents that Has did not know.
+// Take stores a verified report. contents supplies the parts that are not stored yet.
 func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[fleet.Digest][]byte) error {
-	for _, packed := range contents { // one that cannot be read would keep the index from being built anew
+	for _, packed := range contents { // unreadable content would make every index rebuild fail
 		if _, err := inventory.Unpack(packed); err != nil {
 			return err
 		}
@@ -267,7 +265,7 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 		f.changed = make(chan struct{})
 		err := f.daily(ctx)
 		if err != nil && !isDamage(err) && f.index != nil {
-			f.host.Log("facts").Warn("the index was not copied; another try comes with the next report", "err", err)
+			f.host.Log("facts").Warn("daily copy of the inventory index failed; retrying with the next report", "err", err)
 			err = nil
 		}
 		if err == nil {
@@ -280,7 +278,7 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 	})
 }
 
-// day counts days of UTC.
+// day is a UTC date, in days since the Unix epoch.
 type day int64
 
 func dayOf(t time.Time) day { return day(t.Unix() / 86400) }

@@ -24,7 +24,7 @@ import (
 
 const testFleet = fleet.ID("0123456789abcdef0123456789abcdef")
 
-// quorumHost is a host of the quorum with a clock of its own.
+// quorumHost is a fake quorum member with its own clock.
 type quorumHost struct {
 	dir   string
 	now   time.Time
@@ -63,7 +63,7 @@ func (h *quorumHost) enrol(t testing.TB, name string, labels map[string]string) 
 	tx.Commit()
 }
 
-// report makes the list of a host, as its puller gives it.
+// report builds a host's signed report, as the Puller would deliver it.
 func (h *quorumHost) report(t testing.TB, name string, contents map[string]inventory.Content) (*inventory.Signed, map[fleet.Digest][]byte) {
 	t.Helper()
 	key := h.keys[name]
@@ -164,7 +164,7 @@ func TestQuery(t *testing.T) {
 	h.want(t, f, "SELECT node FROM application WHERE name = 'bash' ORDER BY 1", "", "web1 ?db1")
 	h.want(t, f, "SELECT count(*) FROM application", "2026-12-19", "0 ?db1 ?web1 ?web2")
 
-	// What was lost and came back on one day was always there.
+	// A row that is removed and restored on the same day leaves no gap in the history.
 	h.packages(t, f, "web1", "openssl=3.0.17-1")
 	h.want(t, f, "SELECT count(*) FROM application WHERE name = 'bash'", "", "0 ?db1")
 	h.packages(t, f, "web1", "openssl=3.0.17-1", "bash=5.2-1")
@@ -183,7 +183,7 @@ func TestQuery(t *testing.T) {
 		t.Errorf("a value of 200 MB: %v, want an error of kind TooLarge", err)
 	}
 
-	// A damaged or missing index is built anew.
+	// A corrupt or missing index is rebuilt.
 	const all = "SELECT node, name, full_version FROM application ORDER BY 1, 2"
 	for name, damage := range map[string]func(string) error{
 		"deleted": os.Remove,
@@ -201,7 +201,7 @@ func TestQuery(t *testing.T) {
 	}
 }
 
-// An upgrade that brings or drops columns and tables leaves the past as it was.
+// History survives an upgrade that adds or drops columns and tables.
 func TestIndexOfAnotherRelease(t *testing.T) {
 	h := newQuorumHost(t)
 	h.enrol(t, "web1", nil)
@@ -224,7 +224,7 @@ INSERT INTO type VALUES('Fleet:Later', 'later', 'Name')`), x.close()); err != ni
 	h.want(t, f, all, "2026-12-20", "openssl 3.0.9-1 <nil>")
 }
 
-// A table of a user's own is one of the fleet's, and what is wrong with one is known.
+// The report table lists custom types like built-in ones, with their collection errors.
 func TestReportTable(t *testing.T) {
 	h := newQuorumHost(t)
 	f, _ := h.start(t)
@@ -274,7 +274,7 @@ func TestCustomAttributesCannotNameAnotherHost(t *testing.T) {
 	h.want(t, f, `SELECT node, node_id, labels->>'role', "node:1", "node_id:1" FROM custom_rack`, "", "web1 "+string(list.Node)+" web db1 mi-other")
 }
 
-// What a list names and nobody has any more is asked for again, not taken for held.
+// A report whose content is missing does not count as stored, so it is fetched again.
 func TestContentIsGone(t *testing.T) {
 	h := newQuorumHost(t)
 	f, _ := h.start(t)

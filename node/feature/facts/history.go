@@ -15,11 +15,11 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// What was so before a host was of the quorum, or before it lost its files, is in no
-// report: it takes over the leader's copy of the index. Those days are then as true as
-// the leader was; what hosts say now they have signed.
+// Reports do not contain the history from before this host became a quorum member or lost its
+// files, so it imports the leader's copy of the index. That history is only as trustworthy as
+// the leader, whereas current reports are signed by their hosts.
 
-// firstDay is the first day of which the index knows anything; today if there is none.
+// firstDay returns the earliest day in the index, or today if the index is empty.
 func (f *Facts) firstDay() (first day, err error) {
 	first = dayOf(f.host.Stamp())
 	err = f.index.db.run("SELECT first FROM host ORDER BY first LIMIT 1", func(s *sqlite3.Stmt) error {
@@ -29,7 +29,8 @@ func (f *Facts) firstDay() (first day, err error) {
 	return first, err
 }
 
-// pieceOfCopy answers with a piece of the newest copy, if that knows of days before one.
+// readCopyChunk fills resp with a chunk of the newest index copy, if the history starts
+// earlier than before.
 func (f *Facts) pieceOfCopy(before day, offset int64, resp *rpc.InventoriesResponse) error {
 	first, err := f.firstDay()
 	all := f.copies()
@@ -54,7 +55,7 @@ func (f *Facts) pieceOfCopy(before day, offset int64, resp *rpc.InventoriesRespo
 	return err
 }
 
-// inherit takes over what the leader knows of days before this host kept anything.
+// inherit imports the leader's history, if it goes back further than this host's.
 func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
 	var first day
 	var name string
@@ -63,7 +64,7 @@ func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
 		first, err = f.firstDay()
 		return errors.Join(err, remove(name))
 	})
-	if err != nil || first <= dayOf(f.host.Stamp())-keepDays+7 { // another one forgets them these days
+	if err != nil || first <= dayOf(f.host.Stamp())-keepDays+7 { // older history is about to expire anyway
 		return err
 	}
 	file, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
@@ -77,12 +78,13 @@ func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
 	return errors.Join(err, remove(name))
 }
 
-// fetchCopy writes the leader's copy to a file; nothing if it knows no more, or too much.
+// fetchCopy downloads the leader's index copy. It returns 0 if the copy has no older history,
+// or is too large.
 func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, to io.WriterAt) (size int64, err error) {
 	used := f.Used()
-	room := (min(f.host.Disk().Quarter(), f.host.Disk().Half(used)) - used) / 3 // for a while there are three of them
+	room := (min(f.host.Disk().Quarter(), f.host.Disk().Half(used)) - used) / 3 // the import temporarily needs three copies
 
-	var of int64 // its day
+	var of int64 // detects a new copy during the download
 	for at := int64(0); ; {
 		resp, err := f.ask(ctx, leader, &rpc.InventoriesRequest{Before: int64(before), Offset: at})
 		switch {
@@ -91,10 +93,10 @@ func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, 
 		case resp.Copy == 0:
 			return 0, nil
 		case resp.Size > room:
-			f.host.Log("facts").Warn("there is no room for what the leader knows of the past", "bytes", resp.Size, "room", room)
+			f.host.Log("facts").Warn("not enough disk space for the leader's inventory history", "bytes", resp.Size, "room", room)
 			return 0, nil
 		case of != 0 && resp.Copy != of, len(resp.Piece) == 0:
-			return 0, fleet.Errorf(fleet.Unavailable, "the copy of day %d ended early, at %d of %d bytes", resp.Copy, at, resp.Size)
+			return 0, fleet.Errorf(fleet.Unavailable, "download of the inventory index for day %d ended early, at %d of %d bytes", resp.Copy, at, resp.Size)
 		}
 		of = resp.Copy
 		if _, err := to.WriteAt(resp.Piece, at); err != nil {
@@ -106,15 +108,15 @@ func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, 
 	}
 }
 
-// takeOver makes the rows of another index, of another host or release, the past of this
-// one. One that cannot be read changes nothing. The caller holds mu.
+// importHistory replaces the history with that of an index from another host or release. An
+// unreadable index changes nothing. The caller holds mu.
 func (f *Facts) takeOver(ctx context.Context, name string) error {
 	made := filepath.Join(f.dir, "half.db")
 	if err := remove(made); err != nil {
 		return err
 	}
 	if err := copyRows(name, made); err != nil {
-		f.host.Log("facts").Warn("another index cannot be used", "file", name, "err", err)
+		f.host.Log("facts").Warn("cannot import inventory history", "file", name, "err", err)
 		return remove(made)
 	}
 	for _, old := range f.copies() {
@@ -125,11 +127,11 @@ func (f *Facts) takeOver(ctx context.Context, name string) error {
 	if err := os.Rename(made, f.copyName(dayOf(f.host.Stamp()))); err != nil {
 		return err
 	}
-	return f.rebuild(ctx, errors.New("another one knows of days before"))
+	return f.rebuild(ctx, errors.New("imported history from another index"))
 }
 
-// copyRows makes a new index with the rows of another one, and nothing else that may
-// stand in a file that somebody else made.
+// copyRows creates a new index with the rows of another. It copies only rows, because the
+// source file is untrusted.
 func copyRows(from, to string) error {
 	other, err := openAnyIndex(from)
 	if err != nil {
@@ -148,7 +150,7 @@ func (x *index) takeRows(other *index) error {
 	}
 	return x.db.atomically(func() error {
 		for _, t := range other.tables {
-			if x.tables[t.Name] == nil { // made up by a user
+			if x.tables[t.Name] == nil { // a custom type
 				if err := x.addTable(t.Type); err != nil {
 					return err
 				}

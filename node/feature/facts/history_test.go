@@ -13,8 +13,8 @@ import (
 	"fleet/node/peer/rpc/rpctest"
 )
 
-// A new voter knows what was so before it was one, and so does one that has lost all its
-// files. What the leader has in a file that is not right changes nothing.
+// A new voter, or one that lost its files, imports the leader's history. A corrupt copy from
+// the leader changes nothing.
 func TestHistoryOfANewVoter(t *testing.T) {
 	leader := newQuorumHost(t)
 	leader.enrol(t, "web1", nil)
@@ -68,8 +68,8 @@ func TestHistoryOfANewVoter(t *testing.T) {
 	}
 }
 
-// What takes over a quarter of the disk's budget is made less: the older half of the past is
-// forgotten, and known to be unknown.
+// When the files exceed a quarter of the disk budget, the older half of the history is dropped
+// and reported as unknown.
 func TestHistoryWithinTheBudget(t *testing.T) {
 	h := newQuorumHost(t)
 	h.enrol(t, "web1", nil)
@@ -90,7 +90,7 @@ func TestHistoryWithinTheBudget(t *testing.T) {
 	h.budget = 2 * before // a quarter of it is too little
 	change(10)
 	if after := f.Used(); after > before*3/4 {
-		t.Errorf("of %d bytes %d are left", before, after)
+		t.Errorf("size was %d bytes before truncation, %d after", before, after)
 	}
 	const one = "SELECT version FROM application WHERE name = 'package-7'"
 	h.want(t, f, one, "", "10 ?web1") // a day ago

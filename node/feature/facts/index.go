@@ -19,13 +19,13 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// indexVersion is the form of the index. Another one is built anew.
+// indexVersion is the schema version. An index with a different version is rebuilt.
 const indexVersion = 1
 
-// index is the tables that questions are asked of. For each type there are two:
+// index is the database that queries run against. Each type has two tables:
 //
-//	row_application   rows that hosts have, each once; times left out, which differ by host
-//	has_application   host, row, first day, day of its end (NULL: it has it), and the times
+//	row_application   distinct rows, without timestamps, which differ by host
+//	has_application   host, row, first day, end day (NULL if current), and the timestamps
 type index struct {
 	name    string
 	db      *database
@@ -33,18 +33,18 @@ type index struct {
 	foreign bool              // it has tables or columns that this release does not know
 }
 
-// table is the tables of one type.
+// table describes the two tables of one type.
 type table struct {
 	inventory.Type
 
 	columns map[string]column // by name in lower case
-	shared  []string          // names of columns, in their order
-	own     []string          // those of times
+	shared  []string          // columns of the row_ table, in order
+	own     []string          // timestamp columns, in the has_ table
 }
 
 type column struct {
 	kind inventory.Kind
-	at   int // in shared or own
+	at   int // position in shared or own
 }
 
 const indexSchema = `
@@ -59,7 +59,7 @@ const addedSchema = seenSchema + undoSchema
 
 const customPrefix = "Custom:"
 
-// maxCustom bounds the types that users make up, in the whole fleet.
+// maxCustom limits the number of custom types in the fleet.
 const maxCustom = 200
 
 func createIndex(name string) (*index, error) {
@@ -85,10 +85,10 @@ func createIndex(name string) (*index, error) {
 	return x, nil
 }
 
-// errOtherColumns says that an index is whole, and of a release that knows other columns.
-var errOtherColumns = errors.New("the index is of a release with other columns")
+// errOtherColumns means that an index is intact, but was written by a release with different columns.
+var errOtherColumns = errors.New("the index was written by a release with different columns")
 
-// openIndex opens an index that is whole and of this release.
+// openIndex opens an index, which must be intact and have this release's columns.
 func openIndex(name string) (*index, error) {
 	x, err := openAnyIndex(name)
 	if err != nil {
@@ -102,8 +102,8 @@ func openIndex(name string) (*index, error) {
 	return x, nil
 }
 
-// openAnyIndex opens an index that is whole. Of one of another release it knows the
-// tables and columns that this one has too.
+// openAnyIndex opens an intact index from any release. It ignores tables and columns that this
+// release does not have.
 func openAnyIndex(name string) (*index, error) {
 	db, err := openDatabase(context.Background(), name, toWrite)
 	if err != nil {
@@ -132,9 +132,9 @@ func (x *index) load() error {
 	case err != nil:
 		return err
 	case version != indexVersion:
-		return fmt.Errorf("the index has the form %d, not %d", version, indexVersion)
+		return fmt.Errorf("the index has schema version %d, expected %d", version, indexVersion)
 	case state != "ok":
-		return fmt.Errorf("the index is damaged: %s", state)
+		return fmt.Errorf("the index is corrupt: %s", state)
 	}
 	if err := x.db.Exec(addedSchema); err != nil {
 		return err
@@ -196,7 +196,7 @@ var notInTable = lazyregexp.New(`[^a-z0-9]+`)
 // customTable is "custom_rack_unit" for "Custom:Rack-Unit".
 func customTable(typ string) string { return notInTable.ReplaceAllString(strings.ToLower(typ), "_") }
 
-// addTable makes the tables of a type.
+// addTable creates the tables of a type.
 func (x *index) addTable(t inventory.Type) error {
 	n := x.remember(t)
 	var shared, own strings.Builder
@@ -217,13 +217,13 @@ CREATE INDEX "has_%[1]s_row" ON "has_%[1]s"("row id", "end day");`, n.Table, sha
 	}
 	if err := x.db.Exec(sql); err != nil {
 		delete(x.tables, t.Name)
-		return fmt.Errorf("make the table %s: %w", n.Table, err)
+		return fmt.Errorf("create table %s: %w", n.Table, err)
 	}
 	return x.db.run("INSERT INTO type VALUES(?, ?, ?)", nil, t.Name, t.Table, attributesOf(t))
 }
 
-// declare is the type of a column. Names and words are found in any letter case,
-// and versions compare as versions.
+// declare returns the SQL type of a column. Text is case-insensitive, and versions use version
+// ordering.
 func declare(a inventory.Attribute) string {
 	switch {
 	case a.Kind == inventory.Digits:
@@ -234,7 +234,7 @@ func declare(a inventory.Attribute) string {
 	return "TEXT COLLATE NOCASE"
 }
 
-// take makes the index say what a list says.
+// ingest updates the index from a host's report.
 func (x *index) take(list *inventory.Signed, content func(fleet.Digest) ([]byte, error), store *state.Store, now time.Time) error {
 	today := dayOf(now)
 	if err := x.retryOperators(store, list.Node); err != nil {
@@ -307,7 +307,7 @@ func (x *index) take(list *inventory.Signed, content func(fleet.Digest) ([]byte,
 	})
 }
 
-// intake is one host's report on its way into the index.
+// intake holds the state for indexing one host's report.
 type intake struct {
 	*index
 	store  *state.Store
@@ -339,7 +339,7 @@ func (x *index) host(list *inventory.Signed, today day) (id int64, err error) {
 	return id, err
 }
 
-// says reports whether the index says already what a part says.
+// hasPart reports whether this version of a report part is already indexed.
 func (x *index) says(node fleet.NodeID, p inventory.Part) (same bool, err error) {
 	err = x.db.run("SELECT 1 FROM part JOIN host ON id = host WHERE node = ? AND type = ? AND digest = ?", func(*sqlite3.Stmt) error {
 		same = true
@@ -348,12 +348,12 @@ func (x *index) says(node fleet.NodeID, p inventory.Part) (same bool, err error)
 	return same, err
 }
 
-// replace makes the rows of one type those of a content.
+// replace replaces the host's rows of one type with those in c.
 func (x intake) replace(typ string, c inventory.Content) error {
 	host, today := x.hostID, dayOf(x.now)
 	t := x.tables[typ]
 	if t == nil {
-		return nil // of a later release, or one too many
+		return nil // a type from a newer release, or beyond maxCustom
 	}
 	had, err := x.rowsOf(t, host, today)
 	if err != nil {
@@ -374,7 +374,7 @@ func (x intake) replace(typ string, c inventory.Content) error {
 		h, has := had[key]
 		delete(had, key)
 		switch {
-		case h.ended: // what it lost today it never did
+		case h.ended: // removed and added again today: undo the removal
 			err = x.db.run(fmt.Sprintf(`UPDATE "has_%s" SET "end day" = NULL WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`, t.Table), nil, host, id, h.since)
 		case !has:
 			inserted[id] = true
@@ -400,8 +400,8 @@ func (x intake) replace(typ string, c inventory.Content) error {
 	return x.recordUndo(t, before, after)
 }
 
-// learn makes tables for types that users made up, and columns for what hosts say
-// in them. It is called outside of transactions, so that memory and file agree.
+// extendSchema adds the tables and columns that a custom type needs. It must be called outside
+// a transaction, so that the in-memory schema matches the file.
 func (x *index) learn(p inventory.Part, c inventory.Content) error {
 	if !strings.HasPrefix(p.Type, customPrefix) {
 		return nil
@@ -456,7 +456,7 @@ type having struct {
 	ended bool
 }
 
-// rowsOf are the rows that a host has, and those that it lost today.
+// rowsOf returns a host's current rows, and those that were removed today.
 func (x *index) rowsOf(t *table, host int64, today day) (map[string]having, error) {
 	rows := map[string]having{}
 	own := make([]any, len(t.own))
@@ -474,7 +474,7 @@ func (x *index) rowsOf(t *table, host int64, today day) (map[string]having, erro
 	return rows, err
 }
 
-// names is `, "A", "B"`.
+// names formats columns as `, "A", "B"`.
 func names(columns []string) string {
 	var b strings.Builder
 	for _, c := range columns {
@@ -493,8 +493,8 @@ func rowKey(id int64, own []any) string {
 	return string(b)
 }
 
-// split parts a row into what hosts share and times, both in the order of columns.
-// What the table does not know is left out.
+// split separates a row into shared values and timestamps, both in column order. Unknown
+// attributes are dropped.
 func (t *table) split(attributes, row []string) (shared, own []any) {
 	shared, own = make([]any, len(t.shared)), make([]any, len(t.own))
 	for i, a := range attributes {
@@ -511,7 +511,7 @@ func (t *table) split(attributes, row []string) (shared, own []any) {
 	return shared, own
 }
 
-// row finds or makes a row that hosts share.
+// row returns the ID of a shared row, and inserts the row if necessary.
 func (x *index) row(t *table, values []any) (id int64, err error) {
 	h := sha256.New()
 	for i, v := range values {

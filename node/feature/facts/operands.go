@@ -51,8 +51,8 @@ const (
 // operand is a reference to a version column, as token positions.
 type operand struct {
 	column        string
-	first, last   int // of [table.]column
-	before, after int // its neighbours, outside any parentheses, min() or max()
+	first, last   int // the span of [table.]column
+	before, after int // the adjacent tokens, outside any parentheses, min() or max()
 	aggregate     bool
 }
 
@@ -158,8 +158,9 @@ func (a *answering) tagVersions() string {
 	if len(spellings) == 0 {
 		return sql
 	}
-	// An operand can be tagged if its format column is in scope and belongs to the same
-	// table. Then writing one for the other moves as many references between the two.
+	// An operand can be tagged if its format column is in scope and belongs to the same table. In
+	// that case, substituting the format column adds as many references to it as the version
+	// column loses.
 	original, tags := a.references(sql), map[operand]string{}
 	for _, operands := range spellings {
 		for name, format := range packageColumns {

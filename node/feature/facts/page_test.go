@@ -11,8 +11,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// The questions of docs/inventory.md find the host of which they are true, and not the
-// one of which they are not.
+// The example queries in docs/inventory.md find the matching host, and not the other one.
 func TestQuestionsOfThePage(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/inventory.md")
 	testcheck.NoError(t, err)

@@ -16,8 +16,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// The voter adds to the patch tables what it does not take a host's word for: the patch
-// group and the operator. Both are stored in the rows, so copies of the index keep them.
+// The voter fills in the patch group and the operator, because it does not trust hosts to
+// report them. Both are stored in the rows, so copies of the index keep them.
 
 const (
 	patchType   = "AWS:PatchCompliance"
@@ -172,7 +172,8 @@ func unreached(store *state.Store, id fleet.NodeID, scan fleet.CommandID, ended 
 	return fmt.Sprintf("%s%.8s; run fleet patch scan", fleet.ReasonUnreached, run)
 }
 
-// outOfService returns what patching has done to a host that cannot report it.
+// outOfService describes the problem of a host that stalled or went offline during patching,
+// and so cannot report it.
 func outOfService(store *state.Store, id fleet.NodeID, online bool) string {
 	h := store.PatchHost(id)
 	if h.Kind == "" || online && h.Kind != state.PatchStalled {

@@ -20,7 +20,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Limits of a question. An answer must fit into one of the API.
+// Query limits. A result must fit in one API response.
 const (
 	queryTime   = 15 * time.Second
 	queryMemory = 256 << 20
@@ -30,19 +30,19 @@ const (
 	maxAnswer   = 6 << 20
 	maxEncoded  = 8 << 20 // clients reject a longer answer
 
-	// atOnce is how many questions are answered at one time; the others wait.
+	// maxConcurrent is how many queries run at once; the others wait.
 	atOnce = 2
 )
 
-// fresh is the age up to which a list counts: hosts sign it anew each hour.
+// maxReportAge is the age at which a report becomes stale. Hosts sign a new one every hour.
 const fresh = 90 * time.Minute
 
-// Question is a query with what the index does not know.
+// Question is a query, with the context that is not stored in the index.
 type Question struct {
 	fleet.QueryInventoryRequest
 
 	Store  *state.Store
-	Online func(fleet.NodeID) bool // whether the host was heard of lately
+	Online func(fleet.NodeID) bool // reports whether the host has sent a recent heartbeat
 	Scope  *Scope                  // nil for a caller who may read all hosts
 
 	// Associations lists the present rows of the table "association" that the caller may read.
@@ -50,7 +50,7 @@ type Question struct {
 	Associations func(each func(*AssociationState)) error
 }
 
-// Query answers a question.
+// Query runs a read-only SQL query against the index.
 func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryResult, error) {
 	if q.MaxRows == 0 {
 		q.MaxRows = defaultRows
@@ -80,7 +80,7 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 	}
 	result, err := f.answer(ctx, q, at, tables)
 	if isDamage(err) {
-		f.host.Log("facts").Warn("the index is damaged", "err", err)
+		f.host.Log("facts").Warn("inventory index is corrupt; rebuilding it", "err", err)
 		if err := f.use(ctx, func() error { return f.rebuild(context.WithoutCancel(ctx), err) }); err != nil {
 			return nil, err
 		}
@@ -89,7 +89,7 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 	return result, err
 }
 
-// parseDay is nil for the present.
+// parseDay parses a date. It returns nil for "" or today.
 func parseDay(text string, today day) (*day, error) {
 	if text == "" {
 		return nil, nil
@@ -126,7 +126,7 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
 	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
 	a := &answering{db: db, q: q, at: at, tokens: tokenize(q.Query), asked: map[string]bool{}, reads: map[string]int{}}
-	db.Begin() // one state of the index for all that follows; closing ends it
+	db.Begin() // all reads below see one snapshot; closing db ends the transaction
 	if q.Scope != nil {
 		if tables, err = a.confine(tables); err != nil {
 			return nil, err
@@ -176,17 +176,17 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 	return result, nil
 }
 
-// answering is one question on a connection of its own. What it needs beside the
-// index are tables and views that only this connection has.
+// queryRun is one query with its own connection, which holds the temporary tables and views
+// that the query needs.
 type answering struct {
 	db    *database
 	q     Question
 	at    *day
 	asked map[string]bool   // the types that the query reads
-	types map[string]string // by the table that references their rows
+	types map[string]string // type names, by the table that references their rows
 
 	reads  map[string]int // references to each "table.column", in lower case
-	tokens tokens         // of the query
+	tokens tokens         // the tokenized query
 	order  *packageOrder
 	tagged string // the query as it is run: see tagVersions
 
@@ -196,7 +196,7 @@ type answering struct {
 	unassessed map[fleet.NodeID]string // why one of a host's associations is Unknown
 }
 
-// arrange makes the tables that people see.
+// createViews creates the tables and views that users query.
 func (a *answering) arrange(tables []*table) error {
 	if err := a.db.Exec(`CREATE TEMP TABLE "all hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
 CREATE TEMP TABLE "log hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
@@ -253,7 +253,7 @@ CREATE INDEX temp."all hosts by ID" ON "all hosts"(node_id)`); err != nil {
 	var views strings.Builder
 	for _, t := range tables {
 		switch {
-		case !strings.Contains(query, t.Table): // each view takes its time
+		case !strings.Contains(query, t.Table): // skip unused views, which are slow to create
 		case a.assesses(t):
 			if err := a.createAssessed(t); err != nil {
 				return err
@@ -295,7 +295,7 @@ FROM %s h JOIN "row_%[1]s" r ON r."row id" = h."row id" JOIN "%[4]s" n ON n.host
 `, t.Table, columns.String(), has, hosts, a.when())
 }
 
-// nodes are the hosts of the fleet, on the day that is asked about.
+// nodes returns the fleet's hosts on the queried day.
 func (a *answering) nodes() []*fleet.Node {
 	if a.at == nil && len(a.q.Only) > 0 {
 		var some []*fleet.Node
@@ -347,7 +347,7 @@ func (a *answering) requested() string {
 	return "host.node IN (SELECT value FROM json_each(" + sqlite3.Quote(string(list)) + "))"
 }
 
-// allow lets a query read and reckon, and nothing else.
+// allow returns an authorizer that permits only reads and function calls.
 func (a *answering) allow(tables map[string]string) func(sqlite3.AuthorizerActionCode, string, string, string, string) sqlite3.AuthorizerReturnCode {
 	return func(action sqlite3.AuthorizerActionCode, name3rd, name4th, _, _ string) sqlite3.AuthorizerReturnCode {
 		switch action {
@@ -455,7 +455,7 @@ func columnValue(s *sqlite3.Stmt, i int) any {
 	return nil
 }
 
-// explain makes an error of SQLite one that says what to type.
+// explain converts an SQLite error into a user-facing error with a hint.
 func explain(err error) error {
 	if isDamage(err) || errors.Is(err, sqlite3.INTERRUPT) {
 		return err

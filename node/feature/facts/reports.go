@@ -10,7 +10,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// reports is the newest signed list of each host, and the contents that they name.
+// reports stores each host's newest signed report, and the contents that the reports reference.
 type reports struct{ db *database }
 
 const reportsSchema = `
@@ -32,7 +32,7 @@ func openReports(name string) (*reports, error) {
 
 func (r *reports) close() error { return r.db.close() }
 
-// put replaces what a host said before.
+// put replaces a host's previous report.
 func (r *reports) put(list *inventory.Signed, contents map[fleet.Digest][]byte) error {
 	node := string(list.Node)
 	return r.db.atomically(func() error {
@@ -58,8 +58,8 @@ func (r *reports) put(list *inventory.Signed, contents map[fleet.Digest][]byte) 
 				return err
 			}
 			if packed, ok := contents[p.Digest]; !ok {
-				if !r.has(p.Digest) { // another host's list, which named it too, has gone since
-					return fleet.Errorf(fleet.Unavailable, "the content %s was dropped meanwhile", p.Digest)
+				if !r.has(p.Digest) { // the other host's report that referenced it has since been replaced
+					return fleet.Errorf(fleet.Unavailable, "inventory content %s was deleted concurrently", p.Digest)
 				}
 			} else if err := r.db.run("INSERT OR IGNORE INTO content VALUES(?, ?)", nil, p.Digest[:], packed); err != nil {
 				return err
@@ -74,7 +74,7 @@ func (r *reports) put(list *inventory.Signed, contents map[fleet.Digest][]byte) 
 	})
 }
 
-// has reports whether a content is there.
+// has reports whether the content with this digest is stored.
 func (r *reports) has(digest fleet.Digest) (found bool) {
 	err := r.db.run("SELECT 1 FROM content WHERE digest = ?", func(*sqlite3.Stmt) error {
 		found = true
@@ -83,19 +83,19 @@ func (r *reports) has(digest fleet.Digest) (found bool) {
 	return found && err == nil
 }
 
-// content is the packed content of a digest; an error of kind NotFound if there is none.
+// content returns the packed content for a digest, or a NotFound error.
 func (r *reports) content(digest fleet.Digest) (packed []byte, err error) {
 	err = r.db.run("SELECT packed FROM content WHERE digest = ?", func(s *sqlite3.Stmt) error {
 		packed = s.ColumnBlob(0, nil)
 		return nil
 	}, digest[:])
 	if err == nil && packed == nil {
-		err = fleet.Errorf(fleet.NotFound, "there is no content %s", digest)
+		err = fleet.Errorf(fleet.NotFound, "inventory content %s not found", digest)
 	}
 	return packed, err
 }
 
-// after calls fn with lists in the order in which they came, from number n on.
+// after calls fn for the reports after sequence number n, in order of arrival.
 func (r *reports) after(n int64, most int, fn func(n int64, node fleet.NodeID, raw []byte)) error {
 	return r.db.run("SELECT n, node, raw FROM list WHERE n > ? ORDER BY n LIMIT ?", func(s *sqlite3.Stmt) error {
 		fn(s.ColumnInt64(0), fleet.NodeID(s.ColumnText(1)), s.ColumnBlob(2, nil))
@@ -103,7 +103,7 @@ func (r *reports) after(n int64, most int, fn func(n int64, node fleet.NodeID, r
 	}, n, int64(most))
 }
 
-// each calls fn with the list of each host.
+// each calls fn with each host's report.
 func (r *reports) each(ctx context.Context, fn func(*inventory.Signed) error) error {
 	return r.db.run("SELECT raw FROM list ORDER BY node", func(s *sqlite3.Stmt) error {
 		list, err := inventory.ParseReport(s.ColumnBlob(0, nil))

@@ -14,7 +14,7 @@ type database struct {
 	prepared map[string]*sqlite3.Stmt
 }
 
-// How files are opened.
+// Flags for opening a database.
 const (
 	toWrite  = "?mode=rw&" + writing
 	toCreate = "?mode=rwc&" + writing
@@ -42,7 +42,7 @@ func (d *database) close() error {
 	return errors.Join(append(all, d.Close())...)
 }
 
-// run runs a statement with arguments, and row for each row of its answer.
+// run executes a statement, and calls row for each result row.
 func (d *database) run(sql string, row func(*sqlite3.Stmt) error, args ...any) error {
 	s := d.prepared[sql]
 	if s == nil {
@@ -92,12 +92,12 @@ func (d *database) atomically(fn func() error) (err error) {
 	return fn()
 }
 
-// isDamage reports whether the file itself is at fault.
+// isCorrupt reports whether err means that the database file is corrupt.
 func isDamage(err error) bool {
 	return errors.Is(err, sqlite3.CORRUPT) || errors.Is(err, sqlite3.NOTADB) || errors.Is(err, sqlite3.IOERR_SHORT_READ)
 }
 
-// escapePath writes a path for a URI of SQLite.
+// escapePath escapes a path for use in an SQLite URI.
 func escapePath(name string) string {
 	var b []byte
 	for _, c := range []byte(name) {

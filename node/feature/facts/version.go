@@ -35,8 +35,8 @@ func cutRelease(v string) (version, release string) {
 	return v, ""
 }
 
-// Ranks of what may follow an equal beginning, lowest first: 1.0~rc1, 1.0_rc1 (apk),
-// 1.0, 1.0^git1 (rpm), 1.0a, 1.0+dfsg, 1.0.el9, 1.0.1.
+// Ranks of what can follow a common prefix, lowest first: 1.0~rc1, 1.0_rc1 (apk), 1.0,
+// 1.0^git1 (rpm), 1.0a, 1.0+dfsg, 1.0.el9, 1.0.1.
 const (
 	rankBefore = iota
 	rankEnd
@@ -47,7 +47,7 @@ const (
 	rankDigits
 )
 
-// part is a run of digits or letters, with what stood before it.
+// part is a run of digits or letters, ranked by the separator before it.
 type part struct {
 	rank int
 	text string
@@ -72,7 +72,7 @@ func compareParts(a, b string) int {
 	return 0
 }
 
-// apkBefore are the suffixes of apk that come before the version itself.
+// apkBefore lists apk's pre-release suffixes, which sort before the plain version.
 var apkBefore = []string{"_alpha", "_beta", "_pre", "_rc"}
 
 func nextPart(v string) (part, string) {

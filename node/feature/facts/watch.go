@@ -1,6 +1,6 @@
 package facts
 
-// Cheap checks for those who follow the reports without running a query.
+// Cheap checks for callers that track reports without running a query.
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// Watch is closed when the next report arrives.
+// Watch returns a channel that is closed when the next report arrives.
 func (f *Facts) Watch() <-chan struct{} { return f.news() }
 
 // Reported returns when a host made the report that this voter has, in Unix nanoseconds by

@@ -12,20 +12,20 @@ import (
 	"fleet/node/identity"
 )
 
-// BenchmarkCollect is the processor time of one full collection, packed and signed,
-// beside that of what others use for it.
+// BenchmarkCollect measures the CPU time of a full collection, packed and signed, and compares
+// it with other tools.
 func BenchmarkCollect(b *testing.B) {
 	b.Run("fleet", func(b *testing.B) {
 		h := &standIn{key: identity.KeyFromSeed([32]byte{1})}
 		began := cpu(syscall.RUSAGE_SELF)
 		for b.Loop() {
-			i := New(h, b.TempDir()) // a host that has seen nothing yet
+			i := New(h, b.TempDir()) // nothing is cached yet
 			i.Refresh()
 			i.collect(b.Context())
 		}
 		b.ReportMetric(float64((cpu(syscall.RUSAGE_SELF)-began).Milliseconds())/float64(b.N), "cpu-ms/op")
 	})
-	b.Run("fleet-again", func(b *testing.B) { // as every ten minutes, when packages are as they were
+	b.Run("fleet-again", func(b *testing.B) { // the periodic case, with unchanged packages
 		i := New(&standIn{key: identity.KeyFromSeed([32]byte{1})}, b.TempDir())
 		i.collect(b.Context())
 		began := cpu(syscall.RUSAGE_SELF)
@@ -48,7 +48,7 @@ func BenchmarkCollect(b *testing.B) {
 			for b.Loop() {
 				cmd := exec.Command(other[0], other[1:]...)
 				cmd.Env = append(os.Environ(), "LC_ALL=C.UTF-8", "ANSIBLE_LOCAL_TEMP="+b.TempDir(), "ANSIBLE_REMOTE_TEMP="+b.TempDir())
-				var exit *exec.ExitError // it told what it could
+				var exit *exec.ExitError // partial output is acceptable
 				if out, err := cmd.CombinedOutput(); err != nil && !errors.As(err, &exit) {
 					b.Fatalf("%v: %.400s", err, out)
 				}

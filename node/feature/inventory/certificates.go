@@ -17,16 +17,16 @@ import (
 	"fleet/node/fleet"
 )
 
-// Where services keep their certificates; and folders below that hold what
-// everybody trusts, or what a renewal left behind.
+// Directories to search for service certificates, and subdirectories to skip because they hold
+// CA trust stores or superseded certificates.
 var (
 	certificatePlaces = []string{"/etc", "/var/lib/acme", "/var/lib/caddy", "/var/lib/kubelet/pki"}
 	certificateOthers = []string{"/etc/ca-certificates", "/etc/pki/ca-trust", "/etc/pki/java", "/etc/letsencrypt/archive", "/etc/ssl/certs/java"}
 )
 
 const (
-	maxFolders      = 5000 // that one collector looks into
-	maxChain        = 10   // certificates of one file; with more it is a list of whom to trust
+	maxFolders      = 5000 // directories that one collector may visit
+	maxChain        = 10   // certificates per file; a file with more is treated as a CA bundle
 	maxCertificates = 1000
 )
 
@@ -38,12 +38,12 @@ func (h host) certificates(ctx context.Context) ([]Certificate, error) {
 	for _, place := range certificatePlaces {
 		err := filepath.WalkDir(h.path(place), func(path string, d fs.DirEntry, err error) error {
 			if err != nil {
-				return nil //nolint:nilerr // a folder that is gone or another's has none of ours
+				return nil //nolint:nilerr // skip missing or unreadable directories
 			}
 			name := filepath.ToSlash("/" + strings.TrimPrefix(strings.TrimPrefix(path, h.root), "/"))
 			if d.IsDir() {
 				if folders++; folders > maxFolders {
-					return fmt.Errorf("more than %d folders under %s", maxFolders, strings.Join(certificatePlaces, ", "))
+					return fmt.Errorf("more than %d directories under %s", maxFolders, strings.Join(certificatePlaces, ", "))
 				}
 				if slices.Contains(certificateOthers, name) {
 					return fs.SkipDir
@@ -55,13 +55,13 @@ func (h host) certificates(ctx context.Context) ([]Certificate, error) {
 			default:
 				return nil
 			}
-			// There, links lead to the authorities that the distribution trusts.
+			// Symlinks in this directory point to the distribution's CA certificates.
 			if d.Type()&fs.ModeSymlink != 0 && strings.HasPrefix(name, "/etc/ssl/certs/") {
 				return nil
 			}
 			b, err := h.read(name)
 			if err != nil {
-				return nil //nolint:nilerr // a link that leads nowhere, or a large list
+				return nil //nolint:nilerr // a dangling symlink, or a large CA bundle
 			}
 			for _, c := range parseCertificates(b) {
 				if c.Path = name; !seen[c.Fingerprint] && len(list) < maxCertificates {
@@ -78,8 +78,8 @@ func (h host) certificates(ctx context.Context) ([]Certificate, error) {
 	return list, nil
 }
 
-// parseCertificates reads the certificates of a file, PEM or DER; none of a list
-// of authorities. Private keys that stand beside them are passed over.
+// parseCertificates parses a PEM or DER file. It ignores private keys, and returns nil for a
+// CA bundle.
 func parseCertificates(b []byte) []Certificate {
 	var ders [][]byte
 	if len(b) > 0 && b[0] == 0x30 {
@@ -102,7 +102,7 @@ func parseCertificates(b []byte) []Certificate {
 	for _, der := range ders {
 		c, err := x509.ParseCertificate(der)
 		if err != nil {
-			continue // something else in the same wrapping
+			continue // not an X.509 certificate
 		}
 		names := slices.Clone(c.DNSNames)
 		for _, ip := range c.IPAddresses {

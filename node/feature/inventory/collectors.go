@@ -13,23 +13,23 @@ import (
 	"time"
 )
 
-// collector finds the rows of one type.
+// collector gathers the rows of one type.
 type collector struct {
 	typ      string
 	collect  func(ctx context.Context) (Content, error)
-	packages bool // it is asked again when packages have changed
+	packages bool // run again whenever packages change
 
-	busy atomic.Bool // it has not come back
+	busy atomic.Bool // a call of collect is still running
 }
 
-// errUnchanged is the answer of a collector that need not look again.
-var errUnchanged = errors.New("as before")
+// errUnchanged is returned by a collector whose previous result is still valid.
+var errUnchanged = errors.New("unchanged since the last collection")
 
 // nativeCollectors maps types to the collectors of Windows or macOS.
 type nativeCollectors map[string]func(context.Context) (Content, error)
 
-// collectors are the host's own. All but a few read what only Linux has; other systems
-// replace them with native ones.
+// collectors returns the built-in collectors. Most work only on Linux; other systems replace
+// them with native ones.
 func (i *Inventory) collectors(h host) []*collector {
 	linux := func(c *collector) *collector {
 		if runtime.GOOS != "linux" {
@@ -48,7 +48,7 @@ func (i *Inventory) collectors(h host) []*collector {
 			if address, _, err := net.SplitHostPort(i.host.Address()); err == nil {
 				row.IpAddress = address
 			}
-			// The kernel reckons it from a clock that is corrected all the time.
+			// Ignore jitter: the kernel derives the boot time from a clock that is continually adjusted.
 			if row.StartTime.Sub(started).Abs() <= 2*time.Minute {
 				row.StartTime = started
 			}
@@ -85,7 +85,7 @@ func (i *Inventory) collectors(h host) []*collector {
 	return all
 }
 
-// of makes a collector's function of one that gives structs.
+// of adapts a function that returns structs to a collect function.
 func of[T any](f func(context.Context) ([]T, error)) func(context.Context) (Content, error) {
 	return func(ctx context.Context) (Content, error) {
 		list, err := f(ctx)
@@ -107,22 +107,22 @@ func sorted[T any](f func(context.Context) ([]T, error)) func(context.Context) (
 	}
 }
 
-// run runs the collector within its time. One that does not come back, because a
-// disk or a server holds it, is left alone and asked again when it has.
+// run runs the collector with a timeout. A collector that hangs on a disk or server is
+// abandoned, and is not started again until it returns.
 func (c *collector) run(ctx context.Context, log *slog.Logger) found {
 	if !c.busy.CompareAndSwap(false, true) {
-		return found{typ: c.typ, err: errors.New("it still waits for something that it read long ago")}
+		return found{typ: c.typ, err: errors.New("the previous collection is still running")}
 	}
 	ctx, cancel := context.WithTimeout(ctx, collectTime)
 	defer cancel()
 	result := make(chan found, 1)
-	go func() { // ends with the collector
+	go func() { // exits when the collector returns
 		defer c.busy.Store(false)
 		f := found{typ: c.typ}
 		defer func() {
-			if broken := recover(); broken != nil { // by what stands in some file: the others go on
-				f.err = fmt.Errorf("the collector broke: %v", broken)
-				log.Error("collector broke", "type", c.typ, "err", f.err, "stack", string(debug.Stack()))
+			if broken := recover(); broken != nil { // a malformed file must not stop the other collectors
+				f.err = fmt.Errorf("the collector panicked: %v", broken)
+				log.Error("inventory collector panicked", "type", c.typ, "err", f.err, "stack", string(debug.Stack()))
 			}
 			result <- f
 		}()
@@ -132,6 +132,6 @@ func (c *collector) run(ctx context.Context, log *slog.Logger) found {
 	case f := <-result:
 		return f
 	case <-ctx.Done():
-		return found{typ: c.typ, err: fmt.Errorf("it takes longer than %s", collectTime)}
+		return found{typ: c.typ, err: fmt.Errorf("collection timed out after %s", collectTime)}
 	}
 }

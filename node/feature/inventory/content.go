@@ -18,17 +18,17 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// Limits of one part; those of AWS, but for the bytes.
+// Limits of one report part. They match those of AWS, except for the byte sizes.
 const (
 	MaxRows       = 10_000
 	MaxAttributes = 50
 	MaxName       = 64      // bytes of an attribute's name
 	MaxText       = 4096    // bytes of one value
 	MaxContent    = 8 << 20 // bytes of all text of a part
-	MaxPacked     = 1 << 20 // bytes as it is kept and sent
+	MaxPacked     = 1 << 20 // compressed bytes, as stored and sent
 )
 
-// Content is what one part says: rows of text under the names of attributes.
+// Content is the data of one report part: rows of text, with named attributes as columns.
 type Content struct {
 	Attributes []string   `msgpack:"a"`
 	Rows       [][]string `msgpack:"r"` // each as long as Attributes
@@ -36,7 +36,7 @@ type Content struct {
 	captured time.Time // if a custom type's file states it; not packed
 }
 
-// Rows makes the content of a list of the structs that Types names.
+// Rows converts a list of one of the structs in Types to a Content.
 func Rows[T any](list []T) Content {
 	t := reflect.TypeFor[T]()
 	c := Content{Attributes: make([]string, t.NumField()), Rows: make([][]string, len(list))}
@@ -57,17 +57,17 @@ func Rows[T any](list []T) Content {
 	return c
 }
 
-// writers are used again: each has tables of most of a megabyte, and a host packs a
-// dozen parts in a row.
+// writers pools compressors: each allocates almost a megabyte, and a host packs a dozen parts
+// in a row.
 var writers = sync.Pool{New: func() any {
-	w, _ := flate.NewWriter(nil, flate.DefaultCompression) // it knows this level
+	w, _ := flate.NewWriter(nil, flate.DefaultCompression) // the level is valid
 	return w
 }}
 
 var readers = sync.Pool{New: func() any { return flate.NewReader(nil) }}
 
-// Pack makes the bytes that are kept, sent and named by their digest. Equal
-// contents give equal bytes.
+// Pack encodes and compresses c for storage and transfer. Equal contents give equal bytes, and
+// so equal digests.
 func (c Content) Pack() ([]byte, error) {
 	if err := c.check(); err != nil {
 		return nil, err
@@ -87,67 +87,66 @@ func (c Content) Pack() ([]byte, error) {
 		return nil, err
 	}
 	if packed.Len() > MaxPacked {
-		return nil, fleet.Errorf(fleet.TooLarge, "%d bytes, packed; a part has at most %d", packed.Len(), MaxPacked)
+		return nil, fleet.Errorf(fleet.TooLarge, "inventory data has %d bytes after compression; the limit is %d", packed.Len(), MaxPacked)
 	}
 	return packed.Bytes(), nil
 }
 
-// Unpack reads what Pack made, on another host.
+// Unpack decodes and validates the output of Pack, which comes from another host.
 func Unpack(packed []byte) (Content, error) {
 	if len(packed) > MaxPacked {
-		return Content{}, fleet.Errorf(fleet.TooLarge, "a part of %d bytes, packed", len(packed))
+		return Content{}, fleet.Errorf(fleet.TooLarge, "compressed inventory data is too large (%d bytes)", len(packed))
 	}
-	// Of each value there are up to five bytes of length besides its text.
+	// Each value has a length prefix of up to five bytes.
 	const most = 2 * MaxContent
 	r := readers.Get().(io.Reader)
 	defer readers.Put(r)
 	_ = r.(flate.Resetter).Reset(bytes.NewReader(packed), nil) // never fails
 	body, err := bounded.Read(r, most)
 	if err != nil {
-		return Content{}, fleet.Errorf(cmp.Or(fleet.KindOf(err), fleet.Invalid), "part: %w", err)
+		return Content{}, fleet.Errorf(cmp.Or(fleet.KindOf(err), fleet.Invalid), "inventory data: %w", err)
 	}
 	var c Content
 	if err := wire.Unmarshal(body, &c); err != nil {
-		return Content{}, fleet.Errorf(fleet.Invalid, "part: %w", err)
+		return Content{}, fleet.Errorf(fleet.Invalid, "inventory data: %w", err)
 	}
 	return c, c.check()
 }
 
 func (c Content) check() error {
 	bad := func(kind fleet.Kind, format string, args ...any) error {
-		return fleet.Errorf(kind, "part: %s", fmt.Sprintf(format, args...))
+		return fleet.Errorf(kind, "inventory data: %s", fmt.Sprintf(format, args...))
 	}
 	if len(c.Rows) > MaxRows {
-		return bad(fleet.TooLarge, "%d rows; at most %d", len(c.Rows), MaxRows)
+		return bad(fleet.TooLarge, "%d rows; the limit is %d", len(c.Rows), MaxRows)
 	}
 	if len(c.Attributes) > MaxAttributes {
-		return bad(fleet.TooLarge, "%d attributes; at most %d", len(c.Attributes), MaxAttributes)
+		return bad(fleet.TooLarge, "%d attributes; the limit is %d", len(c.Attributes), MaxAttributes)
 	}
 	for _, name := range c.Attributes {
 		if name == "" || len(name) > MaxName {
-			return bad(fleet.Invalid, "an attribute's name has 1 to %d bytes", MaxName)
+			return bad(fleet.Invalid, "an attribute name must have 1 to %d bytes", MaxName)
 		}
 	}
 	all := 0
 	for _, row := range c.Rows {
 		if len(row) != len(c.Attributes) {
-			return bad(fleet.Invalid, "a row of %d values for %d attributes", len(row), len(c.Attributes))
+			return bad(fleet.Invalid, "a row has %d values, but there are %d attributes", len(row), len(c.Attributes))
 		}
 		for i, text := range row {
 			if len(text) > MaxText {
-				return bad(fleet.TooLarge, "%s has %d bytes; at most %d", c.Attributes[i], len(text), MaxText)
+				return bad(fleet.TooLarge, "%s has %d bytes; the limit is %d", c.Attributes[i], len(text), MaxText)
 			}
 			all += len(text)
 		}
 	}
 	if all > MaxContent {
-		return bad(fleet.TooLarge, "%d bytes of text; at most %d", all, MaxContent)
+		return bad(fleet.TooLarge, "%d bytes of text; the limit is %d", all, MaxContent)
 	}
 	return nil
 }
 
-// text makes a value of bytes that somebody else wrote: UTF-8, on one line, and
-// no longer than a value may be.
+// text sanitizes untrusted input to one line of valid UTF-8, of at most MaxText bytes.
 func text[T ~string | ~[]byte](b T) string {
 	if len(b) > MaxText {
 		b = b[:MaxText]

@@ -17,25 +17,25 @@ import (
 
 const (
 	customPrefix = "Custom:"
-	maxCustom    = 20 // types, as AWS has it
+	maxCustom    = 20 // custom types per host, as in AWS
 	maxTypeName  = 100
 )
 
 var customName = lazyregexp.New(`^Custom:[A-Za-z0-9][A-Za-z0-9_.-]*$`)
 
-// found is what one collector found.
+// found is the result of one collector.
 type found struct {
 	typ     string
 	content Content
 	err     error
 }
 
-// custom reads the JSON files of the inventory folder, in the form of AWS:
+// custom reads the JSON files in the inventory directory, which have the AWS format:
 //
 //	{"SchemaVersion": "1.0", "TypeName": "Custom:Rack", "Content": {"Room": "B12", "Unit": "7"}}
 //
-// Content may be a list of such rows. A file that cannot be read becomes a type
-// with a problem, named as the file is, so that somebody sees it.
+// Content may be a list of such rows. An unreadable file is reported as a failed type named
+// after the file, so that users see the error.
 func (h host) custom(folder string) []found {
 	entries, err := os.ReadDir(folder)
 	if err != nil {
@@ -57,7 +57,7 @@ func (h host) custom(folder string) []found {
 		name := filepath.Join(folder, e.Name())
 		typ, content, err := readCustom(name)
 		if err == nil && types[strings.ToLower(typ)] {
-			err = fmt.Errorf("another file is of type %s too", typ)
+			err = fmt.Errorf("another file already defines type %s", typ)
 		}
 		if err != nil {
 			content, err = Content{}, fmt.Errorf("%s: %w", name, err)
@@ -72,11 +72,11 @@ func (h host) custom(folder string) []found {
 	return all
 }
 
-// folderStamp changes when a file of the inventory folder does.
+// folderStamp returns a string that changes whenever a file in the inventory directory does.
 func folderStamp(folder string) string {
 	entries, err := os.ReadDir(folder)
 	if err != nil {
-		return "" // there is none, which custom tells if it is wrong
+		return "" // custom reports any error other than a missing directory
 	}
 	var stamp strings.Builder
 	for _, e := range entries[:min(len(entries), 2*maxCustom)] {
@@ -119,7 +119,7 @@ func parseCustom(b []byte) (typ string, c Content, err error) {
 		rows = content.Items
 	}
 	if len(rows) > MaxRows {
-		return "", c, rows[MaxRows].Errorf("%d rows; at most %d", len(rows), MaxRows)
+		return "", c, rows[MaxRows].Errorf("%d rows; the limit is %d", len(rows), MaxRows)
 	}
 	if c.Attributes, err = customAttributes(rows); err != nil {
 		return "", c, err
@@ -128,7 +128,7 @@ func parseCustom(b []byte) (typ string, c Content, err error) {
 		values := make([]string, len(c.Attributes))
 		for _, p := range row.Pairs {
 			if p.Value.Kind == datafile.List || p.Value.Kind == datafile.Map {
-				return "", c, p.Errorf("%s is a list or a group; an attribute is text", p.Key)
+				return "", c, p.Errorf("attribute %s must be text, not a list or an object", p.Key)
 			}
 			values[slices.Index(c.Attributes, p.Key)] = p.Value.Text
 		}
@@ -142,7 +142,7 @@ func customAttributes(rows []*datafile.Node) ([]string, error) {
 	folded := map[string]string{}
 	for _, row := range rows {
 		if row.Kind != datafile.Map && row.Kind != datafile.Null {
-			return nil, row.Errorf(`Content is to be a row, {"Name": "value"}, or a list of rows`)
+			return nil, row.Errorf(`Content must be an object such as {"Name": "value"}, or a list of objects`)
 		}
 		for _, p := range row.Pairs {
 			if other, ok := folded[strings.ToLower(p.Key)]; ok && other != p.Key {

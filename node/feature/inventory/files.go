@@ -20,16 +20,16 @@ import (
 )
 
 const (
-	maxFiles    = 500      // that match; AWS has the same limit
+	maxFiles    = 500      // matching files; AWS has the same limit
 	maxPatterns = 100      //
-	maxHashed   = 1 << 20  // bytes of a file of which the digest is told
-	maxHashing  = 32 << 20 // bytes that are read for digests in all
+	maxHashed   = 1 << 20  // size of the largest file that is hashed
+	maxHashing  = 32 << 20 // total bytes hashed per collection
 )
 
-// patternFile is the file of the inventory folder with the patterns, one a line.
+// patternFile is the file in the inventory directory that lists the patterns, one per line.
 const patternFile = "files"
 
-// files lists what matches the patterns of the inventory folder.
+// files lists the files that match the patterns in patternFile.
 func (h host) files(ctx context.Context, folder string) ([]File, error) {
 	patterns, err := readPatterns(filepath.Join(folder, patternFile))
 	if err != nil {
@@ -48,12 +48,12 @@ func (h host) files(ctx context.Context, folder string) ([]File, error) {
 		}
 		err := filepath.WalkDir(base, func(at string, d fs.DirEntry, err error) error {
 			if err != nil {
-				return nil //nolint:nilerr // gone or closed to us: nothing there matches
+				return nil //nolint:nilerr // skip missing or unreadable directories
 			}
 			name := filepath.ToSlash(strings.TrimPrefix(at, strings.TrimSuffix(filepath.Clean(h.root), string(filepath.Separator))))
 			if d.IsDir() {
 				if folders++; folders > maxFolders {
-					return fmt.Errorf("the patterns of %s lead into more than %d folders; the one at work is %s", filepath.Join(folder, patternFile), maxFolders, p)
+					return fmt.Errorf("the patterns in %s cover more than %d directories (limit reached at pattern %s)", filepath.Join(folder, patternFile), maxFolders, p)
 				}
 				if !p.leads(name) {
 					return fs.SkipDir
@@ -65,11 +65,11 @@ func (h host) files(ctx context.Context, folder string) ([]File, error) {
 			}
 			info, err := os.Stat(at)
 			if err != nil || !info.Mode().IsRegular() {
-				return nil //nolint:nilerr // a link that leads nowhere, a pipe
+				return nil //nolint:nilerr // a dangling symlink or special file
 			}
 			seen[name] = true
 			if len(list) == maxFiles {
-				return fmt.Errorf("more than %d files match; the pattern at work is %s", maxFiles, p)
+				return fmt.Errorf("more than %d files match (limit reached at pattern %s)", maxFiles, p)
 			}
 			f := File{
 				Name: path.Base(name), InstalledDir: path.Dir(name), Path: name, Size: N(info.Size()), ModificationTime: info.ModTime(),
@@ -90,7 +90,7 @@ func (h host) files(ctx context.Context, folder string) ([]File, error) {
 	return list, nil
 }
 
-// special are the three bits above the permissions, as chmod counts them.
+// special returns the setuid, setgid and sticky bits in chmod's numbering.
 func special(m fs.FileMode) (bits fs.FileMode) {
 	for i, bit := range []fs.FileMode{fs.ModeSticky, fs.ModeSetgid, fs.ModeSetuid} {
 		if m&bit != 0 {
@@ -111,8 +111,8 @@ func digestOf(name string) (string, error) {
 	return hex.EncodeToString(sum.Sum(nil)), err
 }
 
-// pattern is a path of which each part may have *, ? and [...]; the part ** is any
-// number of folders.
+// pattern is a path whose components can contain *, ? and [...]. The component ** matches any
+// number of directories.
 type pattern []string
 
 func (p pattern) String() string { return "/" + strings.Join(p, "/") }
@@ -167,7 +167,7 @@ func parsePattern(s string) (pattern, error) {
 	}
 	for _, part := range p {
 		if _, err := path.Match(part, ""); err != nil {
-			return nil, fmt.Errorf("%.80q: a [ without its ]", s)
+			return nil, fmt.Errorf("%.80q has an unclosed [", s)
 		}
 	}
 	return p, nil
@@ -178,7 +178,7 @@ func hasDrive(name string) bool { return len(filepath.VolumeName(name)) == len("
 
 func pathParts(name string) []string { return strings.Split(strings.Trim(name, "/"), "/") }
 
-// foldName makes names equal that Windows does not distinguish.
+// foldName lowercases a name on Windows, where file names are case-insensitive.
 func foldName(name string) string {
 	if runtime.GOOS == "windows" {
 		return strings.ToLower(name)
@@ -186,7 +186,7 @@ func foldName(name string) string {
 	return name
 }
 
-// base is the folder, or the file, below which all that matches lies.
+// base returns the longest leading path without wildcards.
 func (p pattern) base() string {
 	at := slices.IndexFunc(p, func(part string) bool { return strings.ContainsAny(part, `*?[\`) })
 	if at < 0 {
@@ -197,18 +197,19 @@ func (p pattern) base() string {
 
 func (p pattern) match(name string) bool { return matchParts(p, pathParts(name), false) }
 
-// leads reports whether something in a folder may match.
+// mayMatchBelow reports whether a file below a directory could match.
 func (p pattern) leads(folder string) bool {
 	return folder == "/" || folder == "" || matchParts(p, pathParts(folder), true)
 }
 
-// matchParts matches a path with a pattern; as a beginning, if more may follow.
+// matchParts matches path components against p. With prefix set, it reports whether a longer
+// path could match.
 func matchParts(p pattern, parts []string, beginning bool) bool {
 	for len(p) > 0 && p[0] != "**" {
 		if len(parts) == 0 {
 			return beginning
 		}
-		if ok, _ := path.Match(foldName(p[0]), foldName(parts[0])); !ok { // its form was checked
+		if ok, _ := path.Match(foldName(p[0]), foldName(parts[0])); !ok { // parsePattern has validated the pattern
 			return false
 		}
 		p, parts = p[1:], parts[1:]

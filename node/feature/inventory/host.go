@@ -13,26 +13,24 @@ import (
 	"fleet/node/lib/bounded"
 )
 
-// host is where collectors read: the file tree of this host, or one that a test
-// laid out.
+// host is the file system that collectors read: the real one, or a test fixture.
 type host struct {
-	root string // "/"
+	root string // "/" except in tests
 }
 
-// maxFile bounds what is read of a file that has no limit of its own.
+// maxFile is the default size limit for reading a file.
 const maxFile = 1 << 20
 
 func (h host) path(name string) string { return filepath.Join(h.root, name) }
 
-// open opens a file; only a regular one, so that a pipe or a device in the place
-// of a file holds nobody up.
+// open opens a regular file. It rejects pipes and devices, which could block.
 func (h host) open(name string) (*os.File, error) {
 	info, err := os.Stat(h.path(name))
 	if err != nil {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s is no regular file", name)
+		return nil, fmt.Errorf("%s is not a regular file", name)
 	}
 	return os.Open(h.path(name))
 }
@@ -47,8 +45,7 @@ func (h host) read(name string) ([]byte, error) {
 	return bounded.ReadInput(name, f, maxFile)
 }
 
-// line is the text of a small file of the kernel or of a system that has one;
-// "" where it has none.
+// line returns the first line of a small system file, or "" if it cannot be read.
 func (h host) line(name string) string {
 	b, err := h.read(name)
 	if err != nil {
@@ -64,7 +61,7 @@ func (h host) has(name string) bool {
 	return err == nil
 }
 
-// list names what is in a folder; nothing where there is none.
+// list returns the entries of a directory, or nil if it does not exist.
 func (h host) list(name string) ([]fs.DirEntry, error) {
 	entries, err := os.ReadDir(h.path(name))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -73,11 +70,11 @@ func (h host) list(name string) ([]fs.DirEntry, error) {
 	return entries, err
 }
 
-// maxLine bounds one line of a file; what is longer is cut.
+// maxLine is the length at which lines are truncated.
 const maxLine = 64 << 10
 
-// eachLine calls f with each line of r, without its end. A line that is too long
-// is cut: one field of one package must not cost the others.
+// eachLine calls f with each line of r, without the line ending. Long lines are truncated, so
+// that one oversized field does not fail the whole package list.
 func eachLine(r io.Reader, f func(line []byte)) error {
 	in := bufio.NewReaderSize(r, maxLine)
 	for {
@@ -95,7 +92,7 @@ func eachLine(r io.Reader, f func(line []byte)) error {
 	}
 }
 
-// linked reports whether a name exists, also as a link that leads nowhere.
+// linked reports whether a path exists, even as a dangling symlink.
 func (h host) linked(name string) bool {
 	_, err := os.Lstat(h.path(name))
 	return err == nil

@@ -1,10 +1,9 @@
-// Package inventory is what a host says about itself: which packages,
-// services, addresses, disks and users it has. Collectors read it from files
-// and from the kernel; the host signs a list of what they found, and whoever
-// wants to know asks the host for the contents that he does not have yet.
+// Package inventory collects a host's packages, services, addresses, disks, users and more.
+// Collectors read files and query the kernel. The host signs a report that lists the digest of
+// each result, and quorum members fetch the contents that they do not have yet.
 //
-// Types is the whole vocabulary, for people too: an index makes its tables from
-// it. A type is a struct, so that its collector, the table and the help agree.
+// Types defines the schema, from which the index creates its tables. Each type is a struct,
+// which keeps its collector, table and help text consistent.
 package inventory
 
 import (
@@ -25,21 +24,20 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// When a host looks.
+// Collection intervals.
 const (
-	// Every is how often all of it is collected, give or take a fifth.
+	// Every is the interval between full collections, with 20% jitter.
 	Every = 10 * time.Minute
 
-	// lookEvery is how often the package database and the inventory folder are looked
-	// at: one call a file, which costs less than to be told of changes by every system
-	// in its own way.
+	// pollEvery is how often the package database and the inventory directory are checked for
+	// changes. One stat per file is cheaper than supporting each system's change notifications.
 	lookEvery = 4 * time.Second
 
-	// renewAfter is the age at which a list is signed anew though nothing changed,
-	// so that a reader can tell "still so" from "silent".
+	// renewAfter is the age at which an unchanged report is signed again, so that readers can
+	// distinguish an unchanged host from an offline one.
 	renewAfter = time.Hour
 
-	// collectTime bounds one collector.
+	// collectTime is the timeout for one collector.
 	collectTime = time.Minute
 )
 
@@ -59,7 +57,7 @@ type Host interface {
 	Beat() // sends a heartbeat now
 }
 
-// Inventory is the part of a host that says what it is and has.
+// Inventory collects and serves the inventory of its host.
 type Inventory struct {
 	host   Host
 	folder string
@@ -70,36 +68,36 @@ type Inventory struct {
 
 	mu     sync.Mutex // guards what follows
 	wanted map[string]bool
-	waits  []chan struct{} // closed when all of it has been collected anew
+	waits  []chan struct{} // closed after the next full collection
 	parts  map[string]kept
 	signed []byte
-	digest *fleet.Digest // of signed
+	digest *fleet.Digest // digest of signed
 	made   time.Time
 }
 
-// kept is a part with its content.
+// storedPart is a report part with its packed content.
 type kept struct {
 	Part
 	packed []byte
 }
 
-// everything is what wanted holds when all is to be collected.
+// everything is the key in wanted that requests a full collection.
 const everything = ""
 
-// New makes the part. The folder is where users leave patterns of files and types
-// of their own; "" makes a host that says nothing.
+// New returns the inventory of h. folder holds the user's file patterns and custom types; ""
+// disables the inventory.
 func New(h Host, folder string) *Inventory {
 	i := &Inventory{host: h, folder: folder, kick: make(chan struct{}, 1), wanted: map[string]bool{}, parts: map[string]kept{}}
 	i.own = i.collectors(host{"/"})
 	return i
 }
 
-// Add makes another package's collector one of this host's. It is called before Run.
+// Add registers a collector from another package. Call it before Run.
 func (i *Inventory) Add(c Collector) {
 	i.own = append(i.own, &collector{typ: c.Type(), collect: c.Collect, packages: true})
 }
 
-// Refresh asks for types to be collected soon; for all of them if none is named.
+// Refresh schedules a collection of the given types, or of all types if none is given.
 func (i *Inventory) Refresh(types ...string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -115,14 +113,14 @@ func (i *Inventory) want(types ...string) {
 	}
 	select {
 	case i.kick <- struct{}{}:
-	default: // somebody asked already
+	default: // already signaled
 	}
 }
 
-// Collect collects everything and returns when that is signed.
+// Collect runs a full collection, and waits until the report is signed.
 func (i *Inventory) Collect(ctx context.Context) error {
 	if i.folder == "" {
-		return fleet.Errorf(fleet.Unavailable, "this host keeps no inventory")
+		return fleet.Errorf(fleet.Unavailable, "inventory is disabled on this host")
 	}
 	done := make(chan struct{})
 	i.mu.Lock()
@@ -137,14 +135,14 @@ func (i *Inventory) Collect(ctx context.Context) error {
 	}
 }
 
-// Digest names the newest list; nil while there is none.
+// Digest returns the digest of the newest report, or nil if there is none yet.
 func (i *Inventory) Digest() *fleet.Digest {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.digest
 }
 
-// Answer gives the list and contents to hosts of the quorum.
+// Answer serves the report and its contents to quorum members.
 func (i *Inventory) Answer(s *rpc.Server) {
 	rpc.MethodInventory.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
 		if req.Collect {
@@ -156,8 +154,8 @@ func (i *Inventory) Answer(s *rpc.Server) {
 	})
 }
 
-// answer holds the newest list, and of the contents that were asked for as many as
-// fit: who misses some asks again.
+// answer returns the newest report, and as many of the wanted contents as fit. The caller
+// requests the rest again.
 func (i *Inventory) answer(wanted []fleet.Digest) *rpc.InventoryResponse {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -213,12 +211,10 @@ func (i *Inventory) Run(ctx context.Context) error {
 	}
 }
 
-// soon is d give or take a fifth, so that hosts that started together do not stay
-// together.
+// jitter returns d plus or minus up to 20%, to spread out hosts that started together.
 func soon(d time.Duration) time.Duration { return d - d/5 + rand.N(2*d/5+1) }
 
-// collect runs the collectors that are wanted, one after the other, and signs what
-// came of it.
+// collect runs the requested collectors in sequence, and signs the result.
 func (i *Inventory) collect(ctx context.Context) {
 	i.mu.Lock()
 	wanted, waits := i.wanted, i.waits
@@ -247,21 +243,21 @@ func (i *Inventory) collect(ctx context.Context) {
 	for _, done := range waits {
 		close(done)
 	}
-	// What was read is a multiple of what an idle host uses, and not needed for a
-	// while. In a large heap it does not justify a full collection.
+	// Collecting allocates several times the memory of an idle agent, so return it to the OS. With
+	// a large heap, that is not worth a full GC.
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	if metrics.Read(live); live[0].Value.Uint64() < largeHeap {
 		debug.FreeOSMemory()
 	}
 }
 
-// take keeps what was found, and signs a list if there is something to say. It
-// reports whether it did.
+// publish stores the results, and signs a new report if they changed, the last report is old,
+// or force is set. It reports whether it signed one.
 func (i *Inventory) take(results []found, all bool, now time.Time, must bool) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	parts := maps.Clone(i.parts)
-	if all { // a custom type may have gone
+	if all { // a custom type may have been removed
 		maps.DeleteFunc(parts, func(typ string, _ kept) bool {
 			return !slices.ContainsFunc(results, func(f found) bool { return f.typ == typ })
 		})
@@ -275,14 +271,14 @@ func (i *Inventory) take(results []found, all bool, now time.Time, must bool) bo
 			packed, err = f.content.Pack()
 		}
 		switch {
-		case err == errUnchanged: //nolint:errorlint // it is ours, and not wrapped
+		case err == errUnchanged: //nolint:errorlint // never wrapped
 			part.Captured = now.UnixNano()
 		case errors.Is(err, ErrUnsupported):
 			part = kept{Part: Part{Type: f.typ, Problem: problem(err)}}
 		case err != nil:
 			part.Type, part.Problem = f.typ, problem(err)
 			if part.Problem != old.Problem {
-				i.host.Log("inventory").Warn("not collected", "type", f.typ, "err", err)
+				i.host.Log("inventory").Warn("failed to collect inventory", "type", f.typ, "err", err)
 			}
 		default:
 			part = kept{Part{Type: f.typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: now.UnixNano()}, packed}

@@ -8,7 +8,7 @@ import (
 	"fleet/node/identity"
 )
 
-// standIn is a host for the inventory.
+// fakeHost implements Host.
 type standIn struct {
 	key   identity.PrivateKey
 	beats int

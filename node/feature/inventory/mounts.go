@@ -7,14 +7,14 @@ import (
 	"fleet/node/system/sysfile"
 )
 
-// remote are file systems whose server may be away: who asks for their size may
-// wait for ever.
+// remote reports whether a file system depends on a server. Querying its size can block
+// forever if the server is down.
 func remote(m sysfile.Mount) bool {
 	return slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "afs", "glusterfs"}, m.Type) || strings.HasPrefix(m.Type, "fuse")
 }
 
-// mounts lists the file systems that keep data, each once, as df does: a folder
-// of one that is mounted elsewhere too is the same data.
+// mounts lists the persistent file systems. Like df, it lists each only once, even if it has
+// bind mounts.
 func (h host) mounts() ([]Mount, error) {
 	lines, err := h.lines("/proc/self/mountinfo")
 	if err != nil {
@@ -28,12 +28,12 @@ func (h host) mounts() ([]Mount, error) {
 			continue
 		}
 		same := func(o sysfile.Mount) bool {
-			return o.Device == m.Device && (m.Type != "btrfs" || o.Root == m.Root) // whose subvolumes share a device
+			return o.Device == m.Device && (m.Type != "btrfs" || o.Root == m.Root) // btrfs subvolumes share a device
 		}
 		at := slices.IndexFunc(kept, same)
 		over := slices.IndexFunc(kept, func(o sysfile.Mount) bool { return o.Path == m.Path })
 		switch {
-		case over >= 0: // the later one hides it
+		case over >= 0: // a later mount hides an earlier one at the same path
 			kept[over] = m
 		case at < 0:
 			kept = append(kept, m)
@@ -52,11 +52,10 @@ func (h host) mounts() ([]Mount, error) {
 	return list, nil
 }
 
-// passing are the kinds of file systems that have no device: what is in them is
-// made by the kernel or gone with the next start. The kernel lists them; some
-// keep data all the same.
+// virtualTypes returns the file system types without persistent data: those that the kernel
+// marks nodev, with a few exceptions.
 func (h host) passing() map[string]bool {
-	kinds := map[string]bool{"squashfs": true} // packages of snap
+	kinds := map[string]bool{"squashfs": true} // snap packages
 	if lines, err := h.lines("/proc/filesystems"); err == nil {
 		for _, line := range lines {
 			if kind, ok := strings.CutPrefix(line, "nodev"); ok {
@@ -70,7 +69,7 @@ func (h host) passing() map[string]bool {
 	return kinds
 }
 
-// percent is how much of a whole is used, rounded up as df does.
+// percent returns the percentage used, rounded up as in df.
 func percent(used, free uint64) Number {
 	if used+free == 0 {
 		return ""

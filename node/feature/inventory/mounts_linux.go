@@ -5,7 +5,7 @@ import "golang.org/x/sys/unix"
 func (h host) measure(m *Mount) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(h.path(m.Path), &s); err != nil {
-		return // not known: it is mounted where this process may not look
+		return // size unknown: this process cannot access the mount point
 	}
 	m.Size = N(s.Blocks * uint64(s.Frsize))
 	m.UsedPercent = percent(s.Blocks-s.Bfree, s.Bavail)

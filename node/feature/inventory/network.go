@@ -11,7 +11,7 @@ import (
 	"fleet/node/system/sysfile"
 )
 
-// network lists the interfaces that the kernel has, of every system.
+// network lists the network interfaces. It works on every operating system.
 func (h host) network() ([]Network, error) {
 	interfaces, err := net.Interfaces()
 	if err != nil {
@@ -36,7 +36,7 @@ func (h host) network() ([]Network, error) {
 	return list, nil
 }
 
-// spread gives an interface as many rows as it has addresses of one kind.
+// spread expands an interface into rows with at most one IPv4 and one IPv6 address each.
 func spread(n Network, addrs []net.Addr) []Network {
 	rows := []Network{n}
 	row := func(at int) *Network {
@@ -62,13 +62,12 @@ func spread(n Network, addrs []net.Addr) []Network {
 	return rows
 }
 
-// gateways finds the router of each interface's default route: for IPv4, and for
-// IPv6 where there is no other.
+// gateways returns each interface's default gateway, preferring IPv4 to IPv6.
 func (h host) gateways() map[string]string {
 	found := map[string]string{}
 	ipv6, err := h.lines("/proc/net/ipv6_route")
 	if err == nil {
-		for _, line := range ipv6 { // target, its length, source, its length, router, ..., interface
+		for _, line := range ipv6 { // destination, prefix length, source, prefix length, gateway, ..., interface
 			f := strings.Fields(line)
 			if len(f) == 10 && f[0] == strings.Repeat("0", 32) && f[1] == "00" && f[4] != f[0] {
 				if b, err := hex.DecodeString(f[4]); err == nil {
@@ -79,7 +78,7 @@ func (h host) gateways() map[string]string {
 	}
 	ipv4, err := h.lines("/proc/net/route")
 	if err == nil {
-		for _, line := range ipv4 { // interface, target, router, flags, ..., mask at 7
+		for _, line := range ipv4 { // interface, destination, gateway, flags, ..., mask at index 7
 			f := strings.Fields(line)
 			if len(f) > 7 && f[1] == "00000000" && f[7] == "00000000" && f[2] != f[1] {
 				if ip := sysfile.KernelIP(f[2]); ip != nil {
@@ -91,8 +90,8 @@ func (h host) gateways() map[string]string {
 	return found
 }
 
-// nameServers are those that programs ask, or, where that is a cache on this
-// host, those that it asks.
+// nameServers returns the configured DNS servers, or the upstream servers if the host uses the
+// systemd-resolved stub.
 func (h host) nameServers() []string {
 	var servers []string
 	for _, name := range []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"} {
@@ -116,8 +115,7 @@ func (h host) nameServers() []string {
 	return servers
 }
 
-// dhcpServer finds who gave an interface its address, in the notes of the usual
-// programs.
+// dhcpServer finds an interface's DHCP server in the lease files of common DHCP clients.
 func (h host) dhcpServer(i net.Interface) string {
 	notes := []string{fmt.Sprintf("/run/systemd/netif/leases/%d", i.Index)}
 	for _, pattern := range []string{
@@ -138,7 +136,7 @@ func (h host) dhcpServer(i net.Interface) string {
 		if err != nil {
 			continue
 		}
-		for _, line := range slices.Backward(lines) { // the newest lease stands last
+		for _, line := range slices.Backward(lines) { // the newest lease is last
 			for _, key := range []string{"SERVER_ADDRESS=", "option dhcp-server-identifier "} {
 				if server, ok := strings.CutPrefix(line, key); ok {
 					return strings.TrimSuffix(server, ";")

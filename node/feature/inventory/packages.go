@@ -19,8 +19,7 @@ import (
 	"fleet/node/system/process"
 )
 
-// The databases of package managers. Where one has several places, a host has
-// one of them.
+// Paths of the package databases. Where there are alternatives, a host has one of them.
 var (
 	dpkgStatus = "/var/lib/dpkg/status"
 	apkPlaces  = []string{"/lib/apk/db/installed", "/usr/lib/apk/db/installed"}
@@ -30,8 +29,8 @@ var (
 	}
 )
 
-// packagesStamp changes when a package database does. It is cheap enough to be
-// asked for every few seconds.
+// packagesStamp returns a string that changes whenever a package database does. It is cheap
+// enough to call every few seconds.
 func (h host) packagesStamp() string {
 	var stamp strings.Builder
 	for _, place := range slices.Concat([]string{dpkgStatus}, apkPlaces, rpmPlaces) {
@@ -84,7 +83,7 @@ func (h host) database(place string, parse func(io.Reader) ([]Application, error
 
 func (h host) dpkg(context.Context) ([]Application, error) {
 	list, err := h.database(dpkgStatus, parseDpkg)
-	// dpkg writes a package's list of files anew when it unpacks it.
+	// dpkg rewrites a package's file list on unpacking, so its mtime is the installation time.
 	for i := range list {
 		a := &list[i]
 		for _, name := range []string{a.Name, a.Name + ":" + a.Architecture} {
@@ -97,8 +96,7 @@ func (h host) dpkg(context.Context) ([]Application, error) {
 	return list, err
 }
 
-// parseDpkg reads dpkg's status file. What was removed and left only its
-// configuration is no package any more.
+// parseDpkg parses dpkg's status file. It skips removed packages that left only configuration files.
 func parseDpkg(r io.Reader) ([]Application, error) {
 	var list []Application
 	var a Application
@@ -149,9 +147,8 @@ func (a *Application) split(release string) {
 	}
 }
 
-// stanzas reads "Name: value" lines in groups that empty lines end. Lines that
-// go on with a space belong to the value before them and are passed over: all
-// that is wanted fits on the first.
+// stanzas parses groups of "Name: value" lines separated by blank lines. It skips continuation
+// lines, since callers need only a value's first line.
 func stanzas(r io.Reader, field func(name string, value []byte), end func()) error {
 	open := false
 	err := eachLine(r, func(line []byte) {
@@ -182,8 +179,7 @@ func (h host) apk(context.Context) ([]Application, error) {
 	return nil, fs.ErrNotExist
 }
 
-// parseApk reads the database of apk, whose fields have names of one letter.
-// Lower and upper case differ.
+// parseApk parses apk's database, whose field names are single, case-sensitive letters.
 func parseApk(r io.Reader) ([]Application, error) {
 	var list []Application
 	var a Application
@@ -215,9 +211,9 @@ func parseApk(r io.Reader) ([]Application, error) {
 	return list, err
 }
 
-// rpm's database has three formats, two of them without a reader that could be
-// relied on, and rpm is wherever one of them is. It runs when the database
-// has changed.
+// rpm lists packages by running rpm. The database has three formats, two of which have no
+// reliable reader, and every host with a database has the binary. It runs only when the
+// database has changed.
 func (h host) rpm(ctx context.Context) ([]Application, error) {
 	at := slices.IndexFunc(rpmPlaces, h.has)
 	if at < 0 {
@@ -233,10 +229,10 @@ func (h host) rpm(ctx context.Context) ([]Application, error) {
 		}
 		return parseRpm(out), nil
 	}
-	return nil, errors.New("there is a database of rpm, and no program rpm to read it")
+	return nil, errors.New("found an RPM database, but the rpm binary is not installed")
 }
 
-// Separators of ASCII that no text of a package has, also not a broken one.
+// ASCII separators, which do not occur even in malformed package metadata.
 const (
 	fieldEnd, rowEnd = "\x1f", "\x1e"
 
@@ -244,15 +240,14 @@ const (
 		"%{INSTALLTIME}" + fieldEnd + "%{VENDOR}" + fieldEnd + "%{GROUP}" + fieldEnd + "%{URL}" + fieldEnd + "%{SOURCERPM}" + fieldEnd + "%{SUMMARY}" + rowEnd
 )
 
-// parseRpm reads what rpm wrote by rpmFormat. It says "(none)" for what a package
-// does not have.
+// parseRpm parses output in rpmFormat. rpm prints "(none)" for a missing field.
 func parseRpm(out []byte) []Application {
 	var list []Application
 	for row := range bytes.SplitSeq(out, []byte(rowEnd)) {
 		var f [11]string
 		fields := bytes.Split(row, []byte(fieldEnd))
 		if len(fields) != len(f) || len(list) > MaxRows {
-			continue // the end
+			continue // for example, the empty text after the last row
 		}
 		for i, b := range fields {
 			if f[i] = text(b); f[i] == "(none)" {
@@ -279,7 +274,7 @@ func parseRpm(out []byte) []Application {
 // maxPrinted bounds what a program may print.
 const maxPrinted = 16 << 20
 
-// run runs a program of the system and gives what it printed.
+// run runs a system program and returns its stdout.
 func run(ctx context.Context, args []string) ([]byte, error) {
 	out, complaint, exit, err := process.Output(ctx, process.Spec{
 		Args: args, Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C", "HOME=/"}, Timeout: time.Minute,
@@ -291,9 +286,9 @@ func run(ctx context.Context, args []string) ([]byte, error) {
 	case bytes.Contains(complaint.Bytes, []byte("error:")): // rpm exits 0 after reading part of a damaged database
 		return nil, fmt.Errorf("%s: %s", name, text(complaint.Bytes))
 	case out.Truncated:
-		return nil, fmt.Errorf("%s: it prints more than %d bytes", name, out.Limit)
+		return nil, fmt.Errorf("%s: stdout exceeds %d bytes", name, out.Limit)
 	case complaint.Truncated:
-		return nil, fmt.Errorf("%s: it prints more than %d bytes", name, complaint.Limit)
+		return nil, fmt.Errorf("%s: stderr exceeds %d bytes", name, complaint.Limit)
 	case exit.Code != 0:
 		return nil, fmt.Errorf("%s: exit code %d: %s", name, exit.Code, text(complaint.Bytes))
 	}

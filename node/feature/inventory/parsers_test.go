@@ -17,7 +17,7 @@ import (
 	"fleet/node/system/service"
 )
 
-// tree lays out files as a host has them.
+// tree returns a host whose root directory contains the given files.
 func tree(t *testing.T, files map[string]string) host {
 	t.Helper()
 	root := t.TempDir()
@@ -181,11 +181,11 @@ func TestMounts(t *testing.T) {
 		t.Errorf("mounts are %q", p)
 	}
 	if got[2].Size != "" {
-		t.Error("a server that may be away was asked")
+		t.Error("a remote file system was measured")
 	}
 }
 
-// Patterns as people write them, and how far one looks for what they match.
+// TestFiles checks which files typical patterns match, and which directories they search.
 func TestFiles(t *testing.T) {
 	h := tree(t, map[string]string{"/etc/app/a.conf": "x", "/etc/app/sub/deep/b.conf": "", "/etc/app/sub/c.txt": "", "/srv/www/index.html": ""})
 	folder := t.TempDir()
@@ -196,7 +196,7 @@ func TestFiles(t *testing.T) {
 		{"/etc/app/", "/etc/app/a.conf"},
 		{"/none/*", ""},
 		{"etc/*", "line 1: \"etc/*\" does not begin with /"},
-		{"/etc/[a", "line 1: \"/etc/[a\": a [ without its ]"},
+		{"/etc/[a", "line 1: \"/etc/[a\" has an unclosed ["},
 	} {
 		testcheck.NoError(t, os.WriteFile(filepath.Join(folder, patternFile), []byte(c.patterns), 0o600))
 		list, err := h.files(t.Context(), folder)
@@ -238,7 +238,7 @@ func TestCustom(t *testing.T) {
 		"Custom:Rack B12,,7", "Custom:Asset ,1 ops,",
 		`Custom:c c.json: line 2: JSON: invalid character '"' after object key`,
 		`Custom:d d.json: TypeName is "AWS:Application": write "Custom:" and a name of letters, digits, _, . and -`,
-		"Custom:e e.json: another file is of type Custom:rack too", "Custom:f f.json: line 1: the attributes Ab and ab differ only in case",
+		"Custom:e e.json: another file already defines type Custom:rack", "Custom:f f.json: line 1: the attributes Ab and ab differ only in case",
 	})
 }
 
@@ -250,7 +250,7 @@ func utf16le(s string) []byte {
 	return b
 }
 
-// A host speaks for itself alone, and only what it signed counts.
+// A report is valid only for the host that signed it.
 func TestReport(t *testing.T) {
 	key, other := identity.KeyFromSeed([32]byte{1}), identity.KeyFromSeed([32]byte{2})
 	r := Report{Fleet: fleet.IDOf(key.Public()), Node: fleet.NodeIDOf(key.Public()), Made: 7, Parts: []Part{
@@ -263,15 +263,15 @@ func TestReport(t *testing.T) {
 	}
 	for name, b := range map[string][]byte{"signed by another": r.Sign(other), "cut": r.Sign(key)[:90]} {
 		if s, err := ParseReport(b); err == nil && s.Verify(r.Fleet, key.Public()) == nil {
-			t.Errorf("a list %s counts", name)
+			t.Errorf("invalid report accepted: %s", name)
 		}
 	}
 	if s.Verify(fleet.IDOf(other.Public()), key.Public()) == nil || s.Verify(r.Fleet, other.Public()) == nil {
-		t.Error("a list counts in another fleet, or for another host")
+		t.Error("a report verified for another fleet or host")
 	}
 	r.Parts[0], r.Parts[1] = r.Parts[1], r.Parts[0]
 	if _, err := ParseReport(r.Sign(key)); err == nil {
-		t.Error("a list out of order counts")
+		t.Error("a report with unsorted parts was accepted")
 	}
 }
 
@@ -281,7 +281,7 @@ func TestContent(t *testing.T) {
 	testcheck.NoError(t, err)
 	again, err := c.Pack()
 	if err != nil || !bytes.Equal(packed, again) {
-		t.Error("equal contents give other bytes", err)
+		t.Error("equal contents packed to different bytes", err)
 	}
 	if got, err := Unpack(packed); err != nil || !reflect.DeepEqual(got, c) {
 		t.Errorf("unpacked %+v, %v", got, err)
@@ -291,13 +291,12 @@ func TestContent(t *testing.T) {
 		"a short row": {Attributes: []string{"A", "B"}, Rows: [][]string{{"x"}}},
 	} {
 		if _, err := bad.Pack(); err == nil {
-			t.Errorf("%s is taken", name)
+			t.Errorf("%s was accepted", name)
 		}
 	}
 }
 
-// One collector that breaks or finds nothing costs the others nothing, and what it
-// found before stays.
+// A failing collector does not affect the others, and keeps its previous result.
 func TestBrokenCollector(t *testing.T) {
 	h := &standIn{key: identity.KeyFromSeed([32]byte{1})}
 	i := New(h, t.TempDir())
@@ -332,7 +331,7 @@ func FuzzUnpack(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if c, err := Unpack(b); err == nil {
 			if _, err := c.Pack(); err != nil {
-				t.Error("what was read cannot be written:", err)
+				t.Error("cannot pack the unpacked content:", err)
 			}
 		}
 	})
@@ -344,7 +343,7 @@ func FuzzReport(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, b []byte) { _, _ = ParseReport(b) })
 }
 
-// Every parser takes any bytes, and what it makes of them can be sent.
+// No input crashes a parser, and every result can be packed.
 func FuzzParsers(f *testing.F) {
 	f.Add([]byte(debianStatus))
 	f.Add([]byte("P:busybox\nV:1.36.1-r29\n\n"))
@@ -377,20 +376,20 @@ func FuzzParsers(f *testing.F) {
 	})
 }
 
-// The table of types is what queries are written with.
+// Type, table and column names are unique and documented.
 func TestTypes(t *testing.T) {
 	seen := map[string]bool{}
 	for _, typ := range Types {
 		for _, name := range []string{typ.Name, typ.Table} {
 			if seen[strings.ToLower(name)] || name == "" {
-				t.Errorf("%q stands twice, or is empty", name)
+				t.Errorf("%q is duplicated or empty", name)
 			}
 			seen[strings.ToLower(name)] = true
 		}
 		columns := map[string]bool{}
 		for _, a := range typ.Attributes {
 			if columns[strings.ToLower(a.Name)] || a.Help == "" {
-				t.Errorf("%s.%s stands twice, or has no help", typ.Table, a.Name)
+				t.Errorf("%s.%s is duplicated or has no help", typ.Table, a.Name)
 			}
 			columns[strings.ToLower(a.Name)] = true
 		}

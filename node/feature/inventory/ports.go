@@ -14,7 +14,7 @@ import (
 	"fleet/node/system/sysfile"
 )
 
-// ports lists what listens, and finds the programs by what they have open.
+// ports lists the listening sockets, and finds their programs through open file descriptors.
 func (h host) ports(ctx context.Context) ([]Port, error) {
 	var sockets []sysfile.Socket
 	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
@@ -53,7 +53,7 @@ func (h host) ports(ctx context.Context) ([]Port, error) {
 	slices.SortFunc(list, func(a, b Port) int {
 		return strings.Compare(fmt.Sprintf("%5s %s %s %s", a.Port, a.Protocol, a.Address, a.Program), fmt.Sprintf("%5s %s %s %s", b.Port, b.Protocol, b.Address, b.Program))
 	})
-	return slices.Compact(list), nil // many may share one port
+	return slices.Compact(list), nil // several sockets can share a port
 }
 
 // holders finds a process for each socket. It stops when it has all.
@@ -77,7 +77,7 @@ func (h host) holders(ctx context.Context, sockets []sysfile.Socket) (map[string
 		folder := h.path("/proc/" + p.Name() + "/fd")
 		files, err := os.ReadDir(folder)
 		if err != nil {
-			continue // it has ended, or is another's
+			continue // the process has exited, or belongs to another user
 		}
 		for _, f := range files {
 			if f.Type()&fs.ModeSymlink == 0 {
@@ -99,7 +99,7 @@ func (h host) holders(ctx context.Context, sockets []sysfile.Socket) (map[string
 	return found, nil
 }
 
-// serviceOf is the unit that a process belongs to, by its control group.
+// serviceOf returns the unit that a process belongs to, from its cgroup.
 func (h host) serviceOf(pid string) string {
 	lines, err := h.lines("/proc/" + pid + "/cgroup")
 	if err != nil {

@@ -10,16 +10,16 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Index keeps what hosts say. Its methods are called by several goroutines; of
-// two that take lists of one host the later wins, and its next heartbeat sets it right.
+// Index stores the reports of hosts. It must be safe for concurrent use. If two calls of Take
+// race for one host, the later wins, and the host's next heartbeat corrects a stale result.
 type Index interface {
-	// Holds is the digest of the signed list that is held of a host; zero for none.
+	// Holds returns the digest of a host's stored report, or zero.
 	Holds(node fleet.NodeID) fleet.Digest
-	// Has reports whether a content is held, of whichever host.
+	// Has reports whether the content with this digest is stored for any host.
 	Has(content fleet.Digest) bool
-	// Take takes a list that was verified, with the packed contents that it names
-	// and Has did not know; their digests are right. What a host says now takes the
-	// place of what it said before, whatever the times in it are.
+	// Take stores a verified report, with those of its packed contents that are not stored yet.
+	// Their digests are already checked. The report replaces the host's previous one, regardless
+	// of timestamps.
 	Take(ctx context.Context, list *Signed, contents map[fleet.Digest][]byte) error
 }
 
@@ -31,11 +31,11 @@ type Quorum interface {
 	Log(component string) *slog.Logger
 }
 
-// pullers is how many hosts are asked at once.
+// pullers is the number of concurrent fetches.
 const pullers = 8
 
-// Puller is the part of a quorum host that fetches what other hosts say of
-// themselves when their heartbeats tell that it is new.
+// Puller runs on quorum members, and fetches a host's inventory when its heartbeat announces a
+// new report.
 type Puller struct {
 	host  Quorum
 	index Index
@@ -43,15 +43,15 @@ type Puller struct {
 
 	mu     sync.Mutex // guards what follows
 	wanted map[fleet.NodeID]bool
-	asked  map[fleet.NodeID]bool // at this moment
+	asked  map[fleet.NodeID]bool // hosts with a fetch in progress
 }
 
-// NewPuller makes the part.
+// NewPuller returns a Puller that stores reports in index.
 func NewPuller(h Quorum, index Index) *Puller {
 	return &Puller{host: h, index: index, kick: make(chan struct{}, pullers), wanted: map[fleet.NodeID]bool{}, asked: map[fleet.NodeID]bool{}}
 }
 
-// Heard takes the digest that came with a heartbeat of an enrolled host.
+// ObserveDigest schedules a fetch if the digest in an enrolled host's heartbeat is new.
 func (p *Puller) Heard(node fleet.NodeID, digest *fleet.Digest) {
 	if digest == nil || digest.IsZero() || *digest == p.index.Holds(node) {
 		return
@@ -61,7 +61,7 @@ func (p *Puller) Heard(node fleet.NodeID, digest *fleet.Digest) {
 	p.mu.Unlock()
 	select {
 	case p.kick <- struct{}{}:
-	default: // all are awake
+	default: // all workers are already signaled
 	}
 }
 
@@ -79,7 +79,7 @@ func (p *Puller) Run(ctx context.Context) error {
 				}
 				for node := p.next(); node != "" && ctx.Err() == nil; node = p.next() {
 					if _, err := p.Pull(ctx, node, false); err != nil && ctx.Err() == nil {
-						p.host.Log("inventory").Info("inventory of a host not fetched; its next heartbeat brings another try", "node", node, "err", err)
+						p.host.Log("inventory").Info("failed to fetch a host's inventory; retrying after its next heartbeat", "node", node, "err", err)
 					}
 					p.done(node)
 				}
@@ -108,7 +108,7 @@ func (p *Puller) done(node fleet.NodeID) {
 	delete(p.asked, node)
 }
 
-// Pull fetches what a host says, after it has looked anew if that is asked for.
+// Pull fetches and stores a host's report. With collect set, the host runs a full collection first.
 func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Signed, error) {
 	row := p.host.Store().Node(node)
 	if row == nil {
@@ -149,11 +149,11 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 		if len(contents) == before && again.Digest == list.Digest {
 			return nil, fleet.Errorf(fleet.Invalid, "%s did not send the data that its inventory report lists", row.Name)
 		}
-		list = again // it may have looked anew meanwhile
+		list = again // the host may have a newer report by now
 	}
 }
 
-// Missing are the contents that a list names, and that are neither at hand nor kept.
+// Missing returns the digests of a report's contents that are neither in have nor stored.
 func Missing(list *Signed, have map[fleet.Digest][]byte, kept func(fleet.Digest) bool) []fleet.Digest {
 	var all []fleet.Digest
 	for _, part := range list.Parts {

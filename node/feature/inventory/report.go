@@ -11,38 +11,37 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// Collector finds out the rows of one type. It reads files and asks the kernel;
-// it starts no program. An error is what a person reads who looks for the rows.
+// Collector gathers the rows of one type from files and the kernel, without running programs.
+// Its errors are shown to users who query that type.
 type Collector interface {
 	Type() string // "AWS:Application"
 	Collect(ctx context.Context) (Content, error)
 }
 
-// ErrUnsupported is the error of a collector that has nothing to read on this
-// kind of host: "not known here", where no rows would say "there is none".
+// ErrUnsupported is returned by a collector that does not work on this kind of host. It
+// distinguishes "unknown" from an empty result.
 var ErrUnsupported = errors.New("not supported on this host")
 
-// Part is what the signed list says of one type.
+// Part is a report's entry for one type.
 type Part struct {
 	Type     string       `msgpack:"t"`
-	Digest   fleet.Digest `msgpack:"d"` // of the packed content; zero when there never was one
-	Size     uint32       `msgpack:"z"` // of the packed content in bytes
-	Captured int64        `msgpack:"c"` // when the content was last found so
-	Problem  string       `msgpack:"p"` // why it is no newer, or absent; "" when all is well
+	Digest   fleet.Digest `msgpack:"d"` // digest of the packed content; zero if never collected
+	Size     uint32       `msgpack:"z"` // size of the packed content in bytes
+	Captured int64        `msgpack:"c"` // when the content was last collected
+	Problem  string       `msgpack:"p"` // why the content is stale or missing; "" on success
 }
 
-// Unsupported reports whether this kind of host has nothing of that type.
+// Unsupported reports whether this kind of host cannot collect the type.
 func (p Part) Unsupported() bool { return strings.HasPrefix(p.Problem, ErrUnsupported.Error()) }
 
 // Limits of a report.
 const (
-	MaxReport  = 64 << 10 // bytes, signed
+	MaxReport  = 64 << 10 // bytes, including the signature
 	maxParts   = 100
 	maxProblem = 256 // bytes
 )
 
-// Report is the list that a host signs. Its times are the fleet's where the host
-// knows them.
+// Report is the list of parts that a host signs. Its timestamps use fleet time if the host has it.
 type Report struct {
 	Fleet fleet.ID     `msgpack:"f"`
 	Node  fleet.NodeID `msgpack:"n"`
@@ -55,12 +54,11 @@ type report struct {
 	Report  `msgpack:",inline"`
 }
 
-// Signed is a Report as it travels. Whoever keeps Raw can prove later what the
-// host said.
+// Signed is a Report with its wire encoding. Raw proves what the host reported.
 type Signed struct {
 	Report
 	Raw    []byte
-	Digest fleet.Digest // of Raw
+	Digest fleet.Digest // digest of Raw
 
 	payload, signature []byte
 }
@@ -83,7 +81,7 @@ func ParseReport(b []byte) (*Signed, error) {
 		return nil, err
 	}
 	if r.Version != 1 {
-		return nil, bad("version %d: this release knows version 1", r.Version)
+		return nil, bad("unsupported report version %d: this release supports version 1", r.Version)
 	}
 	if _, err := fleet.ParseID(string(r.Fleet)); err != nil {
 		return nil, bad("%w", err)
@@ -92,7 +90,7 @@ func ParseReport(b []byte) (*Signed, error) {
 		return nil, bad("%w", err)
 	}
 	if len(r.Parts) > maxParts || r.Made < 0 {
-		return nil, bad("%d parts of the time %d", len(r.Parts), r.Made)
+		return nil, bad("too many parts (%d) or invalid timestamp (%d)", len(r.Parts), r.Made)
 	}
 	last := ""
 	for _, p := range r.Parts {
@@ -105,8 +103,8 @@ func ParseReport(b []byte) (*Signed, error) {
 	return &Signed{Report: r.Report, Raw: b, Digest: fleet.Sum(b), payload: payload, signature: signature}, nil
 }
 
-// Verify checks that the host itself, whose agent key is given, said so in its
-// fleet. The error is of kind Unauthenticated.
+// Verify checks that the report is for this fleet, and was signed by the host with the given
+// agent key. The error is of kind Unauthenticated.
 func (s *Signed) Verify(fleetID fleet.ID, agent fleet.PublicKey) error {
 	if s.Fleet != fleetID || s.Node != fleet.NodeIDOf(agent) || !identity.Verify(agent, identity.UseInventory, s.payload, s.signature) {
 		return fleet.Errorf(fleet.Unauthenticated, "inventory: not signed by %s", s.Node)

@@ -14,7 +14,7 @@ import (
 // services lists the services of systemd or OpenRC.
 func (h host) services(ctx context.Context) ([]Service, error) {
 	switch {
-	case h.has("/run/systemd/system"): // as sd_booted asks
+	case h.has("/run/systemd/system"): // the same check as sd_booted
 		units, files, err := service.ListUnits(ctx, h.path(service.SystemdSocket))
 		if err != nil {
 			return nil, err
@@ -23,7 +23,7 @@ func (h host) services(ctx context.Context) ([]Service, error) {
 	case h.has("/run/openrc/softlevel"):
 		return h.openrc()
 	}
-	return nil, fmt.Errorf("%w: neither systemd nor OpenRC runs", ErrUnsupported)
+	return nil, fmt.Errorf("%w: neither systemd nor OpenRC is running", ErrUnsupported)
 }
 
 // systemdServices selects the services among units, and resolves their aliases.
@@ -45,7 +45,7 @@ func (h host) systemdServices(units []service.LoadedUnit, files []service.UnitFi
 	return services
 }
 
-// joinUnits puts together what is loaded and what could be.
+// joinUnits merges the loaded units with the installed unit files.
 func joinUnits(units []service.LoadedUnit, files []service.UnitFile) []Service {
 	starts := map[string]string{}
 	for _, f := range files {
@@ -54,19 +54,19 @@ func joinUnits(units []service.LoadedUnit, files []service.UnitFile) []Service {
 	var list []Service
 	for _, u := range units {
 		start, ok := starts[u.Name]
-		if !ok { // an instance starts as its template does
+		if !ok { // an instance inherits its template's start type
 			if before, _, instance := strings.Cut(u.Name, "@"); instance {
 				start = starts[before+"@.service"]
 			}
 		}
 		delete(starts, u.Name)
 		if u.Load == "not-found" && u.Active != "failed" {
-			continue // another unit names it, and there is none
+			continue // referenced by another unit, but not installed
 		}
 		list = append(list, Service{Name: u.Name, DisplayName: u.Description, Status: unitStatus(u.Active, u.Sub), StartType: start})
 	}
 	for name, start := range starts {
-		if !strings.HasSuffix(name, "@.service") { // a template is none itself
+		if !strings.HasSuffix(name, "@.service") { // a template is not a service
 			list = append(list, Service{Name: name, Status: "Stopped", StartType: start})
 		}
 	}
@@ -98,10 +98,10 @@ func startType(state string) string {
 	case "masked", "masked-runtime":
 		return "Disabled"
 	}
-	return "Manual" // or by another unit
+	return "Manual" // includes services that another unit starts
 }
 
-// openrc reads what OpenRC keeps in folders: a link for each service.
+// openrc reads OpenRC's state directories, which have a symlink for each service.
 func (h host) openrc() ([]Service, error) {
 	scripts, err := h.list("/etc/init.d")
 	if err != nil {

@@ -102,11 +102,11 @@ func (p storePlugin) apply(t *runcmd.Task) error {
 	case !t.Account.Own:
 		return errors.New("only root can change the custom inventory")
 	case p.inventory.folder == "":
-		return errors.New("this host keeps no inventory")
+		return errors.New("inventory is disabled on this host")
 	case (items == "") == (remove == ""):
 		return errors.New("specify either items or a type to remove")
 	case where != "" && (remove != "" || !strings.Contains(where, "=")):
-		return errors.New("the input where requires items, and the form ATTRIBUTE=VALUE")
+		return errors.New("the input \"where\" requires items, and must have the form ATTRIBUTE=VALUE")
 	}
 	p.inventory.storing.Lock()
 	defer p.inventory.storing.Unlock()
@@ -188,7 +188,7 @@ func storeItems(folder string, files []customFile, items []Item, where string) (
 	return err
 }
 
-// freePath returns a path for a new type's file, also where names ignore case.
+// freePath returns an unused path for a new type's file, even on a case-insensitive file system.
 func freePath(folder string, files []customFile, typ string) string {
 	for name := strings.TrimPrefix(typ, customPrefix); ; name += "_" {
 		path := filepath.Join(folder, name+".json")

@@ -14,8 +14,7 @@ import (
 	"fleet/node/system/sysfile"
 )
 
-// instance is what the host is. Who it is in its fleet is filled in by whoever
-// knows.
+// instance describes the host's platform. The caller fills in the fleet-specific fields.
 func (h host) instance() Instance {
 	release := h.osRelease()
 	i := Instance{
@@ -25,7 +24,7 @@ func (h host) instance() Instance {
 		TimeZone:     h.timeZone(), StartTime: h.started(),
 	}
 	i.PlatformName = cmp.Or(i.PlatformName, i.PlatformType)
-	// Debian's VERSION_ID has no point release, and "testing" is no number.
+	// Debian's VERSION_ID lacks the point release. debian_version has it, but is not numeric on testing.
 	if v := h.line("/etc/debian_version"); i.PlatformId == "debian" && v != "" && v[0] >= '0' && v[0] <= '9' {
 		i.PlatformVersion = v
 	}
@@ -42,7 +41,7 @@ func (h host) osRelease() map[string]string {
 	return nil
 }
 
-// machine is the kernel's word for the architecture; Go has others for some.
+// machine returns the kernel's name for the architecture, which can differ from GOARCH.
 func machine() string {
 	known := map[string]string{"amd64": "x86_64", "arm64": "aarch64", "386": "i686", "arm": "armv7l"}
 	if name := known[runtime.GOARCH]; name != "" && runtime.GOOS == "linux" {
@@ -60,7 +59,7 @@ func (h host) timeZone() string {
 	return h.line("/etc/timezone")
 }
 
-// started is when the kernel began, to the minute.
+// started returns the boot time, rounded to the minute.
 func (h host) started() time.Time {
 	b, err := h.read("/proc/stat")
 	if err != nil {
@@ -76,7 +75,7 @@ func (h host) started() time.Time {
 	return time.Time{}
 }
 
-// system is the machine under the host.
+// system describes the hardware.
 func (h host) system() ([]System, error) {
 	info, err := h.read("/proc/cpuinfo")
 	if err != nil {
@@ -85,7 +84,7 @@ func (h host) system() ([]System, error) {
 	s := System{
 		Vendor: h.dmi("sys_vendor"), Product: h.dmi("product_name"), SerialNumber: h.dmi("product_serial"), Virtualization: h.virtualization(info),
 	}
-	if s.Product == "" { // boards without firmware of a PC
+	if s.Product == "" { // boards without DMI
 		s.Product = h.line("/proc/device-tree/model")
 	}
 	s.CPUModel = cpuModel(info)
@@ -111,7 +110,7 @@ func (h host) system() ([]System, error) {
 	return []System{s}, nil
 }
 
-// dmi is what the firmware says; "" for what its maker left to others.
+// dmi returns a DMI field, or "" if it holds a vendor placeholder.
 func (h host) dmi(name string) string { return firmwareText(h.line("/sys/class/dmi/id/" + name)) }
 
 // firmwareText drops the placeholders that vendors leave in firmware.
@@ -124,7 +123,7 @@ func firmwareText(said string) string {
 }
 
 func cpuModel(info []byte) string {
-	for _, name := range []string{"model name", "cpu model", "Model", "Processor", "cpu"} { // of x86, MIPS, ARM, POWER
+	for _, name := range []string{"model name", "cpu model", "Model", "Processor", "cpu"} { // the keys on x86, MIPS, ARM and POWER
 		for line := range bytes.Lines(info) {
 			if key, value, ok := bytes.Cut(line, []byte(":")); ok && string(bytes.TrimSpace(key)) == name {
 				return text(bytes.TrimSpace(value))
@@ -138,7 +137,7 @@ func cpuModel(info []byte) string {
 func (h host) processors(s *System) {
 	entries, err := h.list("/sys/devices/system/cpu")
 	if err != nil {
-		return // not known
+		return // leave the counts unknown
 	}
 	cpus, cores, sockets := 0, map[string]bool{}, map[string]bool{}
 	for _, e := range entries {
@@ -149,7 +148,7 @@ func (h host) processors(s *System) {
 		at := "/sys/devices/system/cpu/" + e.Name()
 		socket, core := h.line(at+"/topology/physical_package_id"), h.line(at+"/topology/core_id")
 		if core == "" {
-			continue // switched off
+			continue // the CPU is offline
 		}
 		cpus++
 		sockets[socket], cores[socket+" "+core] = true, true
@@ -163,8 +162,7 @@ func (h host) processors(s *System) {
 	}
 }
 
-// virtualization names what this host runs in, with the words of
-// systemd-detect-virt.
+// virtualization returns the hypervisor or container type, named as by systemd-detect-virt.
 func (h host) virtualization(cpuinfo []byte) string {
 	switch {
 	case h.line("/run/systemd/container") != "":
@@ -205,7 +203,7 @@ func hypervisor(said string) string {
 	return ""
 }
 
-// kernels lists the kernel that runs and those that could be started.
+// kernels lists the running kernel and the installed ones.
 func (h host) kernels() ([]Kernel, error) {
 	running := Kernel{
 		Release: h.line("/proc/sys/kernel/osrelease"), Running: Yes(true), Installed: Yes(false), Build: h.line("/proc/sys/kernel/version"),
@@ -218,7 +216,7 @@ func (h host) kernels() ([]Kernel, error) {
 			return nil, err
 		}
 		for _, e := range entries {
-			// What is left of a removed kernel has no order of its modules.
+			// The leftover directory of a removed kernel has no modules.order.
 			if !h.has(folder + "/" + e.Name() + "/modules.order") {
 				continue
 			}
@@ -233,8 +231,7 @@ func (h host) kernels() ([]Kernel, error) {
 	return list, nil
 }
 
-// disks lists the disks of the machine: not what is made of them or of files and
-// memory, which has no device behind it, nor drives for media.
+// disks lists the physical disks. It skips virtual block devices, and optical and floppy drives.
 func (h host) disks() ([]Disk, error) {
 	entries, err := h.list("/sys/block")
 	if err != nil {
@@ -243,7 +240,7 @@ func (h host) disks() ([]Disk, error) {
 	var list []Disk
 	for _, e := range entries {
 		at := "/sys/block/" + e.Name()
-		sectors, err := strconv.ParseInt(h.line(at+"/size"), 10, 64) // of 512 bytes, whatever the disk's own are
+		sectors, err := strconv.ParseInt(h.line(at+"/size"), 10, 64) // always in 512-byte sectors
 		if err != nil || sectors == 0 || !h.has(at+"/device") || h.line(at+"/hidden") == "1" ||
 			strings.HasPrefix(e.Name(), "sr") || strings.HasPrefix(e.Name(), "fd") {
 			continue
@@ -257,7 +254,7 @@ func (h host) disks() ([]Disk, error) {
 	return list, nil
 }
 
-// lines reads a small file of lines, without comments and empty ones.
+// lines returns the lines of a small file, except comments and blank lines.
 func (h host) lines(name string) ([]string, error) {
 	b, err := h.read(name)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-// timers lists what cron and systemd start by themselves.
+// timers lists cron jobs and systemd timers.
 func (h host) timers() ([]Timer, error) {
 	var list []Timer
 	crontab := func(file, owner string) error {
@@ -32,16 +32,16 @@ func (h host) timers() ([]Timer, error) {
 	}
 	err := h.eachFile("/etc/cron.d", func(name string) error {
 		if strings.ContainsAny(name, ".~") {
-			return nil // cron passes these over: copies that packages and editors leave
+			return nil // cron ignores these backup files from packages and editors
 		}
 		return crontab("/etc/cron.d/"+name, "")
 	})
 	if err != nil {
 		return nil, err
 	}
-	for _, folder := range []string{"/var/spool/cron/crontabs", "/var/spool/cron", "/etc/crontabs"} { // of Debian, Red Hat, Alpine
+	for _, folder := range []string{"/var/spool/cron/crontabs", "/var/spool/cron", "/etc/crontabs"} { // Debian, Red Hat, Alpine
 		if folder == "/etc/crontabs" && h.has("/var/spool/cron/crontabs") {
-			continue // the same through a link
+			continue // the same directory, through a symlink
 		}
 		if err := h.eachFile(folder, func(name string) error { return crontab(folder+"/"+name, name) }); err != nil {
 			return nil, err
@@ -79,8 +79,8 @@ func (h host) eachFile(folder string, f func(name string) error) error {
 	return nil
 }
 
-// parseCron reads a line of a crontab. Those of the system name an account before
-// the command; owner is that of all others.
+// parseCron parses a crontab line. owner is "" for a system crontab, whose lines name the
+// account before the command.
 func parseCron(line, owner string) (Timer, bool) {
 	fields := 5
 	if strings.HasPrefix(line, "@") {
@@ -111,8 +111,8 @@ func parseCron(line, owner string) (Timer, bool) {
 	return Timer{Manager: "cron", Schedule: strings.Join(schedule, " "), Owner: owner, Command: hideSecrets(rest), Enabled: Yes(true)}, true
 }
 
-// unitFolders are where systemd finds units; what stands in one hides what has the
-// same name in those after it.
+// unitFolders is systemd's unit search path. A unit in an earlier directory overrides one of
+// the same name in a later one.
 var unitFolders = []string{"/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"}
 
 func (h host) unitTimers() ([]Timer, error) {
@@ -124,7 +124,7 @@ func (h host) unitTimers() ([]Timer, error) {
 			return nil, err
 		}
 		for _, e := range entries {
-			if strings.HasSuffix(e.Name(), ".wants") { // a link in there starts a unit
+			if strings.HasSuffix(e.Name(), ".wants") { // a symlink in this directory enables a unit
 				wanted, err := h.list(folder + "/" + e.Name())
 				if err != nil {
 					return nil, err
@@ -151,7 +151,7 @@ func (h host) unitTimers() ([]Timer, error) {
 	return list, nil
 }
 
-// parseTimer reads a unit of a timer.
+// parseTimer parses a timer unit.
 func parseTimer(name string, lines []string) Timer {
 	t := Timer{Name: name, Manager: "systemd", Owner: "root", Command: strings.TrimSuffix(name, path.Ext(name)) + ".service"}
 	var when []string
@@ -171,11 +171,10 @@ func parseTimer(name string, lines []string) Timer {
 	return t
 }
 
-// secrets are what people write into command lines and should not: --password X,
-// TOKEN=X, https://name:X@host.
+// secrets matches credentials in command lines: --password X, TOKEN=X, https://name:X@host.
 var secrets = lazyregexp.New(`(?i)([\w-]*(?:password|passwd|passphrase|secret|token|api_?-?key|credential)[\w-]*["']?[=:]\s*|--?[\w-]*(?:password|passwd|passphrase|secret|token|api_?-?key|credential)[\w-]*\s+)(?:"[^"]*"|'[^']*'|[^\s"']+)|(://[^\s/:@]*:)[^\s/@]+(@)`)
 
-// hideSecrets takes out what looks like one: everybody who may ask reads it.
+// hideSecrets redacts apparent credentials, because anyone who can query the inventory sees the text.
 func hideSecrets(s string) string {
 	return secrets.ReplaceAllString(s, "${1}${2}***${3}")
 }

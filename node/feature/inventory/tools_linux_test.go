@@ -13,10 +13,10 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// What the tools of the trade say of this machine, the collectors say too. A tool
-// that is not here, or has nothing to tell, skips its test.
+// These tests compare the collectors with standard tools on this machine. A test is skipped if
+// its tool is missing or fails.
 
-// tool runs a program and gives its lines.
+// tool runs a program and returns its output lines.
 func tool(t *testing.T, args ...string) []string {
 	t.Helper()
 	if _, err := exec.LookPath(args[0]); err != nil {
@@ -42,12 +42,12 @@ func same(t *testing.T, what string, got, want []string) {
 	}
 	for _, s := range want {
 		if !slices.Contains(got, s) {
-			t.Errorf("%s has %q, the inventory has not", what, s)
+			t.Errorf("%s has %q, the inventory does not", what, s)
 		}
 	}
 	for _, s := range got {
 		if !slices.Contains(want, s) {
-			t.Errorf("the inventory has %q, %s has not", s, what)
+			t.Errorf("the inventory has %q, %s does not", s, what)
 		}
 	}
 }
@@ -67,7 +67,7 @@ func TestAgainstDpkg(t *testing.T) {
 	}), want)
 }
 
-// A real root of rpm, with packages that were made for it.
+// The test uses a real RPM database with purpose-built packages.
 func TestAgainstRpm(t *testing.T) {
 	root := t.TempDir()
 	db := filepath.Join(root, "var/lib/rpm")
@@ -154,8 +154,8 @@ func TestAgainstIP(t *testing.T) {
 	same(t, "ip", got, want)
 }
 
-// Others open and close ports meanwhile: what ss sees before and after must be
-// there, and nothing that it saw neither time.
+// Other processes open and close ports concurrently. The inventory must have every port that
+// ss lists both before and after, and none that it never lists.
 func TestAgainstSS(t *testing.T) {
 	ask := func() []string {
 		return lines(tool(t, "ss", "-Hltun"), func(s string) string {
@@ -178,12 +178,12 @@ func TestAgainstSS(t *testing.T) {
 	got := lines(list, func(p Port) string { return p.Protocol + " " + strings.Trim(p.Address, "[]") + " " + string(p.Port) })
 	for _, s := range before {
 		if slices.Contains(after, s) && !slices.Contains(got, s) {
-			t.Errorf("ss has %q, the inventory has not", s)
+			t.Errorf("ss has %q, the inventory does not", s)
 		}
 	}
 	for _, s := range got {
 		if !slices.Contains(before, s) && !slices.Contains(after, s) {
-			t.Errorf("the inventory has %q, ss has not", s)
+			t.Errorf("the inventory has %q, ss does not", s)
 		}
 	}
 }
@@ -257,7 +257,7 @@ func TestAgainstSystemctl(t *testing.T) {
 		name, _, _ := strings.Cut(s, " ")
 		known[name] = true
 		if !slices.Contains(got, s) {
-			t.Errorf("systemctl has %q, the inventory has not", s)
+			t.Errorf("systemctl has %q, the inventory does not", s)
 		}
 	}
 	for _, line := range tool(t, "systemctl", "list-unit-files", "--plain", "--no-legend", "--type=service") {
@@ -273,12 +273,12 @@ func TestAgainstSystemctl(t *testing.T) {
 			}
 		}
 		if f[1] != "alias" && !slices.ContainsFunc(list, func(s Service) bool { return s.Name == f[0] && s.StartType == startType(f[1]) }) {
-			t.Errorf("systemctl has the file %s, %s; the inventory has not", f[0], f[1])
+			t.Errorf("systemctl has the file %s, %s; the inventory does not", f[0], f[1])
 		}
 	}
 	for _, s := range list {
 		if !known[s.Name] {
-			t.Errorf("the inventory has %s, systemctl has not", s.Name)
+			t.Errorf("the inventory has %s, systemctl does not", s.Name)
 		}
 	}
 }
@@ -290,7 +290,7 @@ func TestAgainstSystemctlTimers(t *testing.T) {
 	var want []string
 	for _, line := range tool(t, "systemctl", "list-unit-files", "--plain", "--no-legend", "--type=timer") {
 		if f := strings.Fields(line); !strings.HasSuffix(f[0], "@.timer") && f[1] != "masked" && f[1] != "alias" {
-			wanted := tool(t, "systemctl", "show", "-P", "WantedBy", f[0])[0] // also of a static one
+			wanted := tool(t, "systemctl", "show", "-P", "WantedBy", f[0])[0] // works for static units too
 			want = append(want, fmt.Sprintf("%s %t", f[0], wanted != ""))
 		}
 	}
@@ -316,13 +316,13 @@ func TestAgainstOpenssl(t *testing.T) {
 	}
 	c := list[0]
 	if end := c.NotAfter.UTC().Format("2006-01-02 15:04:05Z"); end != said["notAfter"] {
-		t.Errorf("it ends at %s, openssl says %q", end, said["notAfter"])
+		t.Errorf("certificate expires at %s, openssl reports %q", end, said["notAfter"])
 	}
 	if print := strings.ToLower(strings.ReplaceAll(said["sha256 Fingerprint"], ":", "")); c.Fingerprint != print {
 		t.Errorf("its fingerprint is %s, openssl says %q", c.Fingerprint, print)
 	}
 	if c.Path != "/etc/nginx/web.pem" || c.Subject != "CN=web1,O=Example" || c.Names != "web1.example.org,10.0.0.1" || c.Key != "ECDSA P-256" {
-		t.Errorf("it is %+v", c)
+		t.Errorf("unexpected certificate %+v", c)
 	}
 }
 

@@ -2,10 +2,9 @@ package inventory
 
 import "time"
 
-// Types is every type that a host may tell, besides those that its users make
-// up ("Custom:"). Attributes of AWS's types have the names and meanings that AWS
-// gives them; those that say nothing here are left out, and ours stand behind
-// theirs.
+// Types lists the built-in inventory types; users can add "Custom:" types. AWS types keep
+// AWS's attribute names and meanings. Attributes that do not apply are omitted, and fleet's
+// own come last.
 var Types = []Type{
 	typeOf[Instance]("AWS:InstanceInformation", "instance", "the host and its operating system; one row"),
 	typeOf[System]("AWS:InstanceDetailedInformation", "system", "processors, memory and hardware vendor; one row"),

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// users lists the accounts of the host's own files. What a directory service adds
-// is the same on all hosts, and may be a whole company.
+// users lists the local accounts. It omits those from a directory service, which are the same
+// on all hosts and can be very numerous.
 func (h host) users() ([]User, error) {
 	lines, err := h.lines("/etc/passwd")
 	if err != nil {
@@ -23,7 +23,7 @@ func (h host) users() ([]User, error) {
 			}
 		}
 	}
-	if all, err := h.lines("/etc/shadow"); err == nil { // only root reads it
+	if all, err := h.lines("/etc/shadow"); err == nil { // readable only by root
 		for _, line := range all { // name:hash:changed:...:expires:
 			if f := strings.Split(line, ":"); len(f) > 7 {
 				shadow[f[0]] = f
@@ -34,9 +34,9 @@ func (h host) users() ([]User, error) {
 	for _, line := range lines { // name:password:uid:gid:full name:home:shell
 		f := strings.Split(line, ":")
 		if len(f) < 7 {
-			continue // "+" of NIS
+			continue // a "+" entry for NIS
 		}
-		fullName, _, _ := strings.Cut(f[4], ",") // then room and telephones
+		fullName, _, _ := strings.Cut(f[4], ",") // the other GECOS fields are room and phone numbers
 		u := User{
 			Name: f[0], UID: Number(f[2]), GID: Number(f[3]), FullName: fullName, Home: f[5], Shell: f[6],
 			Groups: strings.Join(groups[f[0]], ","),
@@ -52,11 +52,11 @@ func (h host) users() ([]User, error) {
 	return list, nil
 }
 
-// password says what the field of a password means, and nothing that is in it.
+// password classifies a password field without revealing the hash.
 func password(field string) string {
 	switch {
 	case field == "x":
-		return "" // it stands where this process may not read
+		return "" // the hash is in /etc/shadow, which this process cannot read
 	case field == "":
 		return "none"
 	case field[0] == '!' || field[0] == '*':
@@ -65,7 +65,7 @@ func password(field string) string {
 	return "set"
 }
 
-// day is a date as shadow has it: days since 1970.
+// day parses a date from /etc/shadow, in days since 1970.
 func day(days string) time.Time {
 	n, err := strconv.ParseInt(days, 10, 32)
 	if err != nil || n <= 0 {
@@ -74,7 +74,7 @@ func day(days string) time.Time {
 	return time.Unix(n*24*3600, 0)
 }
 
-// names are the accounts or groups of a file, by number.
+// names maps the numeric IDs in a passwd or group file to names.
 func (h host) names(file string) map[string]string {
 	names := map[string]string{}
 	if lines, err := h.lines(file); err == nil {

@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// Kind is what the text of an attribute means.
+// Kind is the data type of an attribute.
 type Kind uint8
 
-// Kinds. An empty text is "not known" or "has none", whatever the kind.
+// Attribute kinds. For every kind, "" means unknown or absent.
 const (
 	Text   Kind = iota
 	Digits      // a whole number, in decimal digits
-	Moment      // as time.RFC3339 has it, in UTC: 2026-12-21T06:55:54Z
+	Moment      // an RFC 3339 time in UTC: 2026-12-21T06:55:54Z
 )
 
 func (k Kind) String() string { return [...]string{"text", "number", "time"}[k] }
@@ -27,18 +27,18 @@ type Attribute struct {
 	Help string // one line
 }
 
-// Type is a kind of fact that a host tells.
+// Type is the schema of one inventory type.
 type Type struct {
-	Name       string // as AWS Systems Manager has it, "AWS:Application"; ours begin with "Fleet:"
+	Name       string // the SSM name, such as "AWS:Application"; fleet's own start with "Fleet:"
 	Table      string // for queries: "application"
 	Help       string // one line
 	Attributes []Attribute
 }
 
-// Number is a number that may be unknown: "".
+// Number is a decimal integer, or "" if unknown.
 type Number string
 
-// N is the Number of n.
+// N converts n to a Number.
 func N[T ~int | ~int32 | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64](n T) Number {
 	if n < 0 {
 		return Number(strconv.FormatInt(int64(n), 10))
@@ -46,7 +46,7 @@ func N[T ~int | ~int32 | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64](n T) Num
 	return Number(strconv.FormatUint(uint64(n), 10))
 }
 
-// Yes is the Number of a fact that is true or not: 1 or 0.
+// Yes converts a bool to the Number 1 or 0.
 func Yes(is bool) Number {
 	if is {
 		return "1"
@@ -54,7 +54,7 @@ func Yes(is bool) Number {
 	return "0"
 }
 
-// TypeNamed finds a type by its name or by that of its table, in any case.
+// TypeNamed finds a type by its name or table name, ignoring case.
 func TypeNamed(name string) (Type, bool) {
 	for _, t := range Types {
 		if strings.EqualFold(t.Name, name) || strings.EqualFold(t.Table, name) {
@@ -64,8 +64,7 @@ func TypeNamed(name string) (Type, bool) {
 	return Type{}, false
 }
 
-// typeOf makes the row of Types that T describes: a struct of string, Number
-// and time.Time, each with its help as a tag.
+// typeOf derives a Type from T, a struct of string, Number and time.Time fields with help tags.
 func typeOf[T any](name, table, help string) Type {
 	t := Type{Name: name, Table: table, Help: help}
 	for f := range reflect.TypeFor[T]().Fields() {
@@ -78,7 +77,7 @@ func typeOf[T any](name, table, help string) Type {
 		case reflect.TypeFor[time.Time]():
 			a.Kind = Moment
 		default:
-			panic(fmt.Sprintf("inventory: %s.%s is of no kind", name, f.Name))
+			panic(fmt.Sprintf("inventory: field %s.%s has an unsupported type", name, f.Name))
 		}
 		t.Attributes = append(t.Attributes, a)
 	}
