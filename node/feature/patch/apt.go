@@ -15,7 +15,7 @@ import (
 // apt is the package manager of Debian and its derivatives.
 type apt struct {
 	*tools
-	codename string // of the host's release: bookworm
+	codename string // the host's release, such as bookworm
 }
 
 var aptLocked = []string{"Could not get lock", "Unable to acquire the dpkg frontend lock", "Unable to lock", "locked by another process"}
@@ -82,7 +82,7 @@ func (a *apt) look(ctx context.Context) (*found, error) {
 	for _, l := range all {
 		lists[l.description] = l
 	}
-	for some := range slices.Chunk(packages, 2000) { // of what fits into a command line
+	for some := range slices.Chunk(packages, 2000) { // stay within the command line limit
 		args := []string{"apt-cache", "policy"}
 		for _, p := range some {
 			args = append(args, p.name+":"+p.arch)
@@ -102,8 +102,8 @@ func (a *apt) look(ctx context.Context) (*found, error) {
 	return f, a.addSources(ctx, f, all)
 }
 
-// cutOff is of a package that was being unpacked.
-const cutOff = "it is installed in part, and must be installed again"
+// cutOff describes a package whose unpacking was interrupted.
+const cutOff = "the package is partly installed and must be reinstalled"
 
 // parseDpkg reads the installed packages.
 func parseDpkg(out string) (all []pkg, err error) {
@@ -122,11 +122,11 @@ func parseDpkg(out string) (all []pkg, err error) {
 		switch c[0][1] {
 		case 'i', 't', 'W': // triggers run with the next package
 		case 'F':
-			p.broken = "its installation began and failed: it is not configured"
+			p.broken = "the package is not configured because its installation failed"
 		case 'U':
-			p.broken = "it is unpacked and not configured"
+			p.broken = "the package is unpacked but not configured"
 		default:
-			p.broken = "it is installed in part"
+			p.broken = "the package is partly installed"
 		}
 		if strings.Contains(c[0], "R") {
 			p.broken = cutOff

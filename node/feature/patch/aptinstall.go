@@ -117,7 +117,7 @@ func parseSimulation(out, native string, packages []pkg) (steps []Step, err erro
 	return steps, nil
 }
 
-// unmet is what apt says on its output of packages that do not go together.
+// unmet extracts the unmet dependencies from apt's output.
 func unmet(out string) string {
 	_, text, ok := strings.Cut(out, "The following packages have unmet dependencies:\n")
 	if !ok {
@@ -137,8 +137,8 @@ func (a *apt) fetch(ctx context.Context, req request) error { return a.get(ctx, 
 
 func (a *apt) install(ctx context.Context, req request) error {
 	err := a.get(ctx, req, a.once)
-	if said(err, "dpkg was interrupted") { // a package that cannot be set up may leave it like that
-		_ = a.configure(ctx) //nolint:errcheck // what apt says next counts
+	if said(err, "dpkg was interrupted") { // a package that fails to configure can leave dpkg in this state
+		_ = a.configure(ctx) //nolint:errcheck // the next apt call reports any remaining problem
 		err = a.get(ctx, req, a.once)
 	}
 	return err
@@ -149,7 +149,7 @@ func (a *apt) mend(ctx context.Context, allow func([]Step) error) error {
 		out, err := a.read(ctx, "dpkg", "--audit")
 		return err == nil && strings.TrimSpace(out) == ""
 	}
-	journal, _ := os.ReadDir(a.path("/var/lib/dpkg/updates")) //nolint:errcheck // it is there, or dpkg says so
+	journal, _ := os.ReadDir(a.path("/var/lib/dpkg/updates")) //nolint:errcheck // dpkg reports it if it is missing
 	if len(journal) == 0 && audit() {
 		return nil
 	}
@@ -177,7 +177,7 @@ func (a *apt) mend(ctx context.Context, allow func([]Step) error) error {
 	if audit() {
 		return nil
 	}
-	// A version that the mirrors do not have any more is replaced by this.
+	// This replaces a version that the mirrors no longer have.
 	if last := repair(request{}, "-f"); last != nil {
 		return errors.Join(err, wrong, last)
 	}

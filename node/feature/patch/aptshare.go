@@ -86,7 +86,7 @@ Acquire { GzipIndexes false; IndexTargets::deb::Packages::KeepCompressed false; 
 	return lists, os.WriteFile(s.dir+"/apt.conf", []byte(config), 0o644)
 }
 
-// update requires a call of targets.
+// update must be called after targets.
 func (s *aptSharer) update(ctx context.Context) error {
 	s.addOptions("-c", s.dir+"/apt.conf")
 	return s.refresh(ctx)

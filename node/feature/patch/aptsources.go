@@ -21,7 +21,7 @@ type aptList struct {
 	prefix      string          // path of its Release file, without "Release" or "InRelease"
 	entry       string          // "file:number" that configures it
 	suite       string          // as in the source entry
-	packages    map[string]bool // the installed ones that it has any version of
+	packages    map[string]bool // installed packages of which this list has any version
 }
 
 // config reads one setting of apt.
@@ -63,7 +63,7 @@ func (l *aptList) securedBy(other *aptList) bool {
 		(l.origin != "" && l.origin == other.origin || other.suite == l.suite+"-security" || 2*shared > len(other.packages))
 }
 
-// oldSource is the age from which a source of fixes is worth a note.
+// oldSource is the age at which a source of security fixes is reported as outdated.
 const oldSource = 30 * 24 * time.Hour
 
 // checkAge reports an expired Release. apt checks that only when the file has changed,

@@ -10,19 +10,19 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// security is the classification of what mends security.
+// security is the classification of security updates.
 const security = "Security"
 
 // times is when the host first saw each version, by "name.arch version".
 type times map[string]time.Time
 
-// learn takes what others saw before this host did: answers to AskFirstSeen.
+// learn merges earlier first-seen times from other hosts. seen holds rows of the AskFirstSeen query.
 func (t times) learn(seen []string) {
 	for _, line := range seen {
 		i := strings.LastIndexByte(line, ' ')
 		at, err := time.Parse(time.RFC3339, line[i+1:])
 		if err != nil || i < 0 {
-			continue // this host has its own word
+			continue // malformed: keep this host's own time
 		}
 		if own, ok := t[line[:i]]; !ok || at.Before(own) {
 			t[line[:i]] = at
@@ -65,15 +65,15 @@ const (
 	rejected     = "rejected"
 	unapproved   = "not approved"
 	Unlisted     = "not in the list of this installation"
-	waits        = "approved from " // a day
+	waits        = "approved from " // followed by a date
 )
 
-// verdict is what a baseline says about an offer.
+// verdict is a baseline's decision on an offer.
 type verdict struct {
 	*offer
-	level  string    // of compliance; empty unless approved
+	level  string    // compliance level; empty unless approved
 	reason string    // why it is not approved
-	due    time.Time // when it will be, if it waits
+	due    time.Time // when a delayed approval takes effect
 }
 
 func (f *found) approve(b *definition.Baseline, p *pkg, o *offer, now time.Time) verdict {
@@ -105,7 +105,7 @@ func (f *found) approve(b *definition.Baseline, p *pkg, o *offer, now time.Time)
 	return v
 }
 
-// earlier is the earlier of two times; a zero time is none.
+// earlier returns the earlier of two times, ignoring a zero time.
 func earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
@@ -113,7 +113,7 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// higherLevel is the higher of two compliance levels; "" is none.
+// higherLevel returns the higher of two compliance levels, ignoring "".
 func higherLevel(a, b string) string {
 	if a == "" || b != "" && slices.Index(definition.Levels, b) < slices.Index(definition.Levels, a) {
 		return b
@@ -176,7 +176,7 @@ func (patch *Patch) choose(p *pkg, all []verdict, only []string, like *reference
 		listed, approved, free := selected(v), v.level != "", v.hold == ""
 		return slices.Index([]bool{listed && free, listed, approved && free, approved, v.secures, !v.due.IsZero(), true}, true)
 	}
-	v := slices.MinFunc(all, func(a, b verdict) int { return cmp.Compare(rank(a), rank(b)) }) // of equals, the newest
+	v := slices.MinFunc(all, func(a, b verdict) int { return cmp.Compare(rank(a), rank(b)) }) // the newest wins a tie
 	patch.Offered, patch.Classification, patch.Severity, patch.IDs, patch.Since = v.version, v.sum.classification, v.sum.severity, v.sum.ids, v.sum.released
 	if v.id() != p.id() {
 		patch.Replacement = v.id()

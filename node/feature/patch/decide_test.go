@@ -78,8 +78,8 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// A list narrows what is installed, not what is missing; and a package that is installed
-// in part gets the version that mends it.
+// An override list limits what is installed, not what is reported as missing. A partly
+// installed package gets the version that repairs it.
 func TestWanted(t *testing.T) {
 	_, b, err := definition.DefaultBaseline("DEBIAN")
 	if err != nil {

@@ -20,7 +20,7 @@ type dnf struct {
 	*tools
 	five   bool
 	amazon bool     // repositories are locked to the installed release by default
-	ids    []string // of the enabled repositories, once known
+	ids    []string // IDs of the enabled repositories, once known
 	cache  string   // replaces dnfCache
 }
 
@@ -38,7 +38,7 @@ const (
 
 func (d *dnf) cacheDir() string { return d.path(cmp.Or(d.cache, dnfCache)) }
 
-// ownRelease is why an Amazon Linux host is not compared with the latest release.
+// ownRelease returns why an Amazon Linux host is not compared with the latest release, or "".
 func (d *dnf) ownRelease() string {
 	if pin := cmp.Or(readLine(d.path("/etc/dnf/vars/releasever")), readLine(d.path("/etc/yum/vars/releasever"))); pin != "" && pin != "latest" {
 		return "releasever is pinned to " + pin

@@ -25,7 +25,7 @@ type dnfSharer struct {
 
 const (
 	repomdPath = "/repodata/repomd.xml"
-	oldRepo    = "-fleet-old-" // between the ID of a repository and the number of an earlier copy
+	oldRepo    = "-fleet-old-" // separates a repository's ID from the number of an earlier copy
 )
 
 func (s *dnfSharer) view() manager {

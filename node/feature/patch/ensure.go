@@ -33,7 +33,7 @@ const ownPackage = "fleet"
 type Desired struct {
 	Packages      []Named
 	State         string
-	AllowRemovals bool // of packages that depend on these or conflict with them
+	AllowRemovals bool // allow removing packages that depend on these or conflict with them
 	Check         bool // only report the changes
 
 	Dir, Command string // for the patch lock
@@ -315,7 +315,7 @@ func (e *ensurer) change(ctx context.Context, action string, names []Named) (cha
 	var before []pkg
 	var plan []Step
 	started := false
-	// Plan before every attempt: whoever held the lock may have changed the packages.
+	// Plan before every attempt: the previous lock holder may have changed the packages.
 	err = unlocked(ctx, func() (err error) {
 		if before, err = e.m.installed(ctx); err != nil {
 			return err

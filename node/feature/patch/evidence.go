@@ -9,8 +9,8 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// doubts lists why the sources cannot answer a baseline's question, each with its remedy.
-// What limits the answer without voiding it goes to note.
+// doubts lists the reasons why the sources cannot establish compliance with a baseline, each
+// with its remedy. Lesser limitations are passed to note.
 func (f *found) doubts(b *definition.Baseline, note func(format string, args ...any)) []string {
 	for _, text := range f.notes {
 		note("%s", text)
@@ -74,7 +74,7 @@ func (f *found) unclassified(b *definition.Baseline, classed, plain [][]definiti
 				continue
 			}
 			if o.chosen(b.Approved, p) || matches(plain, fix{}) || slices.ContainsFunc(o.grounds, func(x fix) bool { return x.classification == security && matches(classed, x) }) {
-				break // it is approved or waits, and it supersedes the older offers
+				break // this offer is or will be approved, and supersedes the older ones
 			}
 			for _, x := range o.grounds {
 				if x.classification == security && severityRank(x.severity) == 0 && len(x.ids) > 0 && matches(classed, x, "SEVERITY") {
@@ -99,8 +99,8 @@ func (f *found) unclassified(b *definition.Baseline, classed, plain [][]definiti
 	if len(unrated) > 0 {
 		doubts = append(doubts, fmt.Sprintf("the baseline filters by Severity, but %s has none; add None to the filter, or approve or reject the advisory", abbreviate(unrated)))
 	}
-	// Without pending updates a host may still lack its security source altogether. Only a
-	// rule that takes whole repositories states that the fixes arrive there.
+	// Even without pending updates, a host may lack its security source altogether. Only a rule
+	// that approves whole repositories implies that security fixes arrive there.
 	whole := slices.ContainsFunc(plain, func(filters []definition.Filter) bool {
 		return len(withKeys(filters, "NAME", "SECTION", "VERSION")) == 0
 	})

@@ -68,7 +68,7 @@ func (h *testHost) sh(script string) string {
 	return strings.TrimSpace(out)
 }
 
-// run does an order, with the rules of a baseline or else the default one.
+// run executes an order, with the given baseline rules or the default baseline.
 func (h *testHost) run(o Order, rules string) (r *Report, restart bool) {
 	h.commands++
 	if o.Dir = h.path("/state"); o.Command == "" {

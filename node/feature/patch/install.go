@@ -43,7 +43,7 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 		w.applyFailures()
 		return nil, cmp.Or(context.Cause(ctx), w.undoProblem())
 	}
-	if old := w.saved.Open; old != nil && len(w.o.After) == 0 { // it is drained still
+	if old := w.saved.Open; old != nil && len(w.o.After) == 0 { // the host is still drained
 		w.o.After = old.Order.After
 	}
 	open := &Run{Order: w.o, Began: now(), Tried: patches, Failures: w.failures, Plan: w.r.Plan, Unmatched: w.r.Unmatched, Drained: len(w.o.Before)+len(w.o.After) > 0}
@@ -107,7 +107,7 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 	return false, err
 }
 
-// rebootProblem returns why the reboot that a run asked for has missed its purpose.
+// rebootProblem returns an error if the requested reboot did not happen, or booted the old kernel.
 func (w *worker) rebootProblem(open *Run) error {
 	switch {
 	case w.o.NoReboot != "":
@@ -122,7 +122,7 @@ func (w *worker) rebootProblem(open *Run) error {
 func (w *worker) change(ctx context.Context, open *Run) error {
 	if !open.Ready {
 		if err := w.script(ctx, beforeScript, w.o.Before); err != nil {
-			return fmt.Errorf("nothing was installed: the script before the installation: %w", err)
+			return fmt.Errorf("nothing was installed: the --before script failed: %w", err)
 		}
 	}
 	if open.Before == nil {
@@ -149,8 +149,8 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 	return errors.Join(context.Cause(ctx), w.saved.save(w.o.Dir))
 }
 
-// mend has the package manager finish an interrupted transaction. The repair may change
-// packages only as the open run planned it. Like a transaction, it is not stopped.
+// repairDatabase has the package manager finish an interrupted transaction. The repair may
+// change packages only as the open run planned. Like a transaction, it cannot be canceled.
 func (w *worker) mend(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
@@ -178,7 +178,7 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 		w.installUpdates(ctx, patches)
 		return
 	}
-	// Resolve before every attempt: whoever held the lock may have changed the packages.
+	// Resolve before every attempt: the previous lock holder may have changed the packages.
 	err := unlocked(ctx, func() error {
 		req, _, err := w.resolve(ctx, patches)
 		if err != nil {
@@ -219,15 +219,15 @@ func has(packages []pkg, t target) bool {
 	return slices.ContainsFunc(packages, func(p pkg) bool { return p.is(t) && p.broken == "" })
 }
 
-// remaining are the patches that are not installed. One that failed while it was being
-// configured is not tried again.
+// remaining returns the patches that are not installed. One that failed during configuration
+// is not retried.
 func remaining(patches []Patch, packages []pkg) []Patch {
 	return slices.DeleteFunc(slices.Clone(patches), func(p Patch) bool {
 		return slices.ContainsFunc(packages, func(q pkg) bool { return q.is(p.target()) && q.broken != cutOff })
 	})
 }
 
-// applyFailures makes what is missing although it was tried a failure, as in SSM.
+// applyFailures marks patches that were attempted but are still missing as Failed, as SSM does.
 func (w *worker) applyFailures() {
 	for i := range w.r.Patches {
 		p := &w.r.Patches[i]
@@ -241,8 +241,8 @@ func (w *worker) applyFailures() {
 	}
 }
 
-// finish puts the host back into service: also when this run is being ended. It returns cause,
-// which is why the installation failed, and its own error.
+// finish returns the host to service, even if the run was canceled. cause is why the
+// installation failed, if it did; finish joins its own error to it.
 func (w *worker) finish(ctx context.Context, cause error) error {
 	if ctx.Err() != nil { // it may have been stopped before a repair
 		last, cancel := w.lastWords(ctx)
@@ -268,7 +268,7 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 		}
 	}
 	if w.afterErr = w.script(ctx, afterScript, open.Order.After, resultVariables(open.Problem)...); w.afterErr != nil {
-		w.r.Drained, open.Failed = "the script after the installation: "+w.afterErr.Error(), true
+		w.r.Drained, open.Failed = "the --after script failed: "+w.afterErr.Error(), true
 		if open.Problem != "" {
 			w.r.Drained = open.Problem + "; " + w.r.Drained
 		}
@@ -278,7 +278,7 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 	return errors.Join(cause, w.saved.save(w.o.Dir))
 }
 
-// lastWords is a context for what must be done also when this run is told to end.
+// cleanupContext returns a context for work that must happen even after ctx is canceled.
 func (w *worker) lastWords(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Err() == nil {
 		return context.WithCancel(ctx)
@@ -286,10 +286,10 @@ func (w *worker) lastWords(ctx context.Context) (context.Context, context.Cancel
 	return context.WithTimeout(context.WithoutCancel(ctx), lastTime)
 }
 
-// finishOpen ends what another command began here and did not end.
+// finishOpen completes an installation that another command left open.
 func (w *worker) finishOpen(ctx context.Context) error {
 	w.mend(ctx)
-	if err := w.scan(ctx); err != nil { // for the record of its reboot
+	if err := w.scan(ctx); err != nil { // needed to record whether the host rebooted
 		w.note("%v", err)
 	}
 	open := w.saved.Open
@@ -297,9 +297,10 @@ func (w *worker) finishOpen(ctx context.Context) error {
 		if _, err := w.awaitServices(ctx, open.Services, 0); err != nil { // they may be starting; settleServices checks them
 			w.note("%v", err)
 		}
-		return w.finish(ctx, fmt.Errorf("command %s was cut off here, and was ended now", open.Order.Command))
+		return w.finish(ctx, fmt.Errorf("command %s was interrupted on this host, and has now been cleaned up", open.Order.Command))
 	}
-	// A corrected script replaces the one that failed. That of another drain would not undo this one.
+	// A corrected after script replaces the one that failed, but only if the before script is the
+	// same. Otherwise it would not undo this drain.
 	if w.o.Operation == Install && len(w.o.After) > 0 && slices.Equal(w.o.Before, open.Order.Before) {
 		open.Order.After = w.o.After
 	}

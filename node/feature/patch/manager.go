@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// manager is the package manager of a host. It reports facts and runs requests; baselines
-// are none of its business. Output that does not parse is an error, never an empty list.
+// manager is a host's package manager. It reports facts and runs requests, and knows nothing
+// about baselines. Unparsable output is an error, never an empty list.
 type manager interface {
 	// refresh downloads the package lists. Any source that cannot be read is an error.
 	// No other method may download lists, or an installation could differ from its plan.
@@ -17,7 +17,7 @@ type manager interface {
 	// installed lists every installed version of every package.
 	installed(ctx context.Context) ([]pkg, error)
 
-	// look reads what is installed and what the lists offer.
+	// inspect returns the installed packages and the available updates.
 	look(ctx context.Context) (*found, error)
 
 	// files lists the paths that installed packages own.
@@ -33,7 +33,7 @@ type manager interface {
 	// for a lock (see tools.once and locked): the caller resolves again before it retries.
 	install(ctx context.Context, req request) error
 
-	// mend finishes an interrupted transaction. It asks allow before it adds a package
+	// repairDatabase finishes an interrupted transaction. It calls allow before it adds a package
 	// version, or removes anything but the older half of a duplicate.
 	mend(ctx context.Context, allow func([]Step) error) error
 }
@@ -90,7 +90,7 @@ type pkg struct {
 type source struct {
 	names      []string // for the Repository filter; the first one is displayed
 	origin     string   // publisher, where fixes are known only by their source
-	classifies bool     // security updates in it can be told from others
+	classifies bool     // the repository marks its security updates
 }
 
 // update is an available version that would replace an installed package: a newer one,
@@ -101,7 +101,7 @@ type update struct {
 	hold    string // why the host's configuration forbids it: heldReason or pinnedReason
 }
 
-// fix says that a version of a package, and every later one, corrects something.
+// fix records that a package version, and every later one, corrects an issue.
 type fix struct {
 	name, version  string
 	classification string    // Security, Bugfix, Enhancement, ...
@@ -110,28 +110,28 @@ type fix struct {
 	ids            []string  // the advisory, then its CVEs
 	released       time.Time // zero if not published
 
-	properties map[string][]string // of a Windows update, by filter key
+	properties map[string][]string // Windows updates only, by filter key
 }
 
-// found is what a host has and is offered. No list needs to be sorted.
+// found holds a host's installed packages and available updates. The lists need not be sorted.
 type found struct {
 	product  string // Debian12; set by the caller
 	compare  func(a, b string) int
 	plain    string    // classification of updates without a fix, if any
 	packages []pkg     // as manager.installed lists them
 	sources  []*source // all enabled ones
-	problems []string  // why sources are no evidence although they refreshed, with the remedy
+	problems []string  // why sources are unreliable despite a successful refresh, with the remedy
 	notes    []string
 	like     *reference // selects the updates, if set; set by the caller
 
 	updates map[string][]update // by pkg.id, including those that the host forbids
 
-	// fixes by pkg.id: of the package, installed already or not, available or not, and of
-	// packages that obsolete it. Fixes of packages that are not installed may be listed
-	// under their own ID, so that rejected advisories apply to new dependencies.
+	// fixes maps pkg.id to the fixes of that package, whether or not they are installed or
+	// available, and of packages that obsolete it. Fixes of packages that are not installed may be
+	// listed under their own ID, so that rejected advisories apply to new dependencies.
 	fixes map[string][]fix
 
-	onRequest  []update // newer versions that are no updates, such as backports
+	onRequest  []update // newer versions that are installed only on request, such as backports
 	standalone []*offer // Windows updates, installed or not; they belong to no package
 }
 

@@ -8,7 +8,7 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// values are what the filters of a baseline are compared with.
+// values returns the values that a baseline filter with the given key is matched against.
 func (f *found) values(p *pkg, u *update, x *fix, key string) []string {
 	if x != nil && x.properties != nil {
 		return x.properties[key]
@@ -45,8 +45,8 @@ func (f *found) values(p *pkg, u *update, x *fix, key string) []string {
 	return nil
 }
 
-// named reports whether a list of a baseline names a version of a package: by the
-// name, in the forms that SSM knows, or by an advisory or CVE.
+// named reports whether a baseline's list matches a package version, either by name in one of
+// SSM's formats, or by advisory or CVE.
 func named(list []string, p target, ids []string) bool {
 	if len(list) == 0 {
 		return false
@@ -75,13 +75,13 @@ func (f *found) matches(filters []definition.Filter, p *pkg, u *update, x *fix) 
 	return true
 }
 
-// withKeys selects the filters with one of some keys.
+// withKeys returns the filters that have one of the given keys.
 func withKeys(filters []definition.Filter, keys ...string) []definition.Filter {
 	return slices.DeleteFunc(slices.Clone(filters), func(f definition.Filter) bool { return !slices.Contains(keys, f.Key) })
 }
 
-// unmatched are the patterns that name no installed package, update or advisory. What is
-// already installed matches, so that repeating a command is no error.
+// unmatched returns the patterns that match no installed package, update or advisory.
+// Installed packages match, so that repeating a command is not an error.
 func (f *found) unmatched(patterns []string) []string {
 	return slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
 		list := []string{pattern}

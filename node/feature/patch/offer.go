@@ -11,7 +11,7 @@ import (
 type offer struct {
 	update
 	grounds []fix // a rule approves the offer if it approves one of these
-	sum     fix   // all that it fixes, for display and for lists of names
+	sum     fix   // all of its fixes merged, for display and for matching name lists
 	secures bool  // it is the oldest offer with some security fix
 }
 
@@ -20,8 +20,8 @@ func (o *offer) named(list []string, p *pkg) bool {
 	return named(list, o.target, o.sum.ids) || o.name != p.name && named(list, target{name: p.name, arch: p.arch}, nil)
 }
 
-// chosen is named for lists that approve: an advisory selects only the offers that it is
-// a ground for, not a vendor's later version.
+// chosen is like named, but for approval lists. An advisory selects only the offers that have
+// it in grounds, not a vendor's later version.
 func (o *offer) chosen(list []string, p *pkg) bool {
 	own := offer{update: o.update}
 	for _, x := range o.grounds {
@@ -46,12 +46,12 @@ func (f *found) missingFixes(p *pkg) []fix {
 	return fixes
 }
 
-// offers lists the updates of a package, the best first: replacements, then by version.
+// offers lists the updates of a package, best first: replacements, then by version.
 //
-// A fix is a ground for the oldest version that has it, from the date of the fix, so a
-// mirror that prunes versions does not delay it. It is also a ground for later versions
-// in the same repository, from their own date. A fix that no source has gets an offer
-// that cannot be installed.
+// A fix justifies approving the oldest version that contains it, from the date of the fix, so
+// a mirror that prunes versions does not delay approval. It also justifies later versions in
+// the same repository, from their own dates. A fix that no source has gets an offer that
+// cannot be installed.
 func (f *found) offers(p *pkg, firstSeen func(version string) time.Time) (all []*offer) {
 	for _, u := range f.updates[p.id()] {
 		if u.name != p.name || f.compare(u.version, p.version) > 0 {

@@ -13,19 +13,19 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// Order is what a command has a host do: parameters of Document, so the host has it
-// from a ticket that k voters signed.
+// Order is the patch operation that a command requests. It comes from the parameters of
+// Document, and so from a ticket that k voters signed.
 type Order struct {
 	Command   string   `json:"Command"`
 	Operation string   `json:"Operation"`           // Scan or Install
-	Reboot    bool     `json:"Reboot,omitempty"`    // restart the host where that is needed
-	Only      []string `json:"Only,omitempty"`      // install these, whatever the baseline says
-	Baselines []string `json:"Baselines,omitempty"` // see Carry; the first that is for this host counts
+	Reboot    bool     `json:"Reboot,omitempty"`    // reboot if needed
+	Only      []string `json:"Only,omitempty"`      // install these, regardless of the baseline
+	Baselines []string `json:"Baselines,omitempty"` // see Carry; the first that applies to this host is used
 	FirstSeen []string `json:"FirstSeen,omitempty"` // see AskFirstSeen
 	Before    []string `json:"Before,omitempty"`    // lines of a script that takes the host out of service
-	After     []string `json:"After,omitempty"`     // and of one that puts it back
-	Watch     int      `json:"Watch,omitempty"`     // seconds for which services must have run again
-	JSON      bool     `json:"JSON,omitempty"`      // the report for programs
+	After     []string `json:"After,omitempty"`     // lines of a script that returns it to service
+	Watch     int      `json:"Watch,omitempty"`     // seconds for which services must stay up afterward
+	JSON      bool     `json:"JSON,omitempty"`      // print the report as JSON
 	Preview   bool     `json:"Preview,omitempty"`   // a scan that stores nothing
 	Removable []string `json:"Removable,omitempty"` // packages that may be removed to resolve a conflict
 
@@ -33,11 +33,11 @@ type Order struct {
 	Via  []pkgshare.Peer `json:"Via,omitempty"`  // replace the host's repositories
 
 	Self     fleet.NodeID `json:"Self"`
-	Dir      string       `json:"Dir"`      // of state.json
-	Restarts bool         `json:"Restarts"` // this host's agent may restart it
+	Dir      string       `json:"Dir"`      // directory of state.json
+	Restarts bool         `json:"Restarts"` // the agent may reboot this host
 
 	Health  []string `json:"Health,omitempty"`  // lines of a script that must pass before and after
-	Undo    []string `json:"Undo,omitempty"`    // the commands whose changes are taken back
+	Undo    []string `json:"Undo,omitempty"`    // the commands whose changes are reverted
 	Hold    []string `json:"Hold,omitempty"`    // "name.arch version" to put on hold, as an undo does
 	Release []string `json:"Release,omitempty"` // patterns of the packages whose hold ends
 
@@ -49,7 +49,7 @@ type Order struct {
 const (
 	Scan    = "Scan"
 	Install = "Install"
-	Finish  = "Finish" // end what another command began here: by the host itself
+	Finish  = "Finish" // started by the agent, to complete an interrupted installation
 )
 
 const maxWatch = 600 // seconds, as in the document
@@ -59,13 +59,13 @@ func Carry(name string, hosts []fleet.NodeID, content []byte) string {
 	return definition.Carry(name, hosts, content)
 }
 
-// baseline is what the order says that this host must have: one for this host, then
-// one for all of its system, then that which SSM has for the system.
+// baseline returns the first baseline in the order that applies to this host and its operating
+// system, or else SSM's predefined one.
 func (o *Order) baseline(system string) (name string, b *definition.Baseline, err error) {
 	for _, carried := range o.Baselines {
 		parts := strings.SplitN(carried, "\n", 3)
 		if len(parts) != 3 {
-			return "", nil, fleet.Errorf(fleet.Invalid, "a baseline that the command carries cannot be read")
+			return "", nil, fleet.Errorf(fleet.Invalid, "the command contains a malformed baseline")
 		}
 		if parts[1] != "*" && !slices.Contains(strings.Fields(parts[1]), string(o.Self)) {
 			continue
@@ -90,7 +90,7 @@ func parseOrder(s *document.Step) (o Order, err error) {
 	list := func(name string) []string {
 		v, ok := document.Strings(s.Inputs[name])
 		if !ok && s.Inputs[name] != nil {
-			err = fleet.Errorf(fleet.Invalid, "%s must be a list of texts", name)
+			err = fleet.Errorf(fleet.Invalid, "%s must be a list of strings", name)
 		}
 		return v
 	}
@@ -135,7 +135,7 @@ func parseOrder(s *document.Step) (o Order, err error) {
 	}
 	for _, name := range o.Only {
 		if strings.Contains(name, "://") {
-			return o, fleet.Errorf(fleet.Invalid, "InstallOverrideList holds names of patches here, parted by commas, and no address")
+			return o, fleet.Errorf(fleet.Invalid, "InstallOverrideList must be a comma-separated list of patch names; URLs are not supported")
 		}
 	}
 	var wrong error

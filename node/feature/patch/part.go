@@ -29,8 +29,8 @@ type Host interface {
 	Log(component string) *slog.Logger
 }
 
-// Part is what a host does about its patches besides commands: it ends what a crash cut
-// off, and says in its inventory what is missing.
+// Part is the agent's background work for patching. It completes installations that a crash
+// interrupted, and reports patch state in the inventory.
 type Part struct {
 	host      Host
 	restarts  bool
@@ -38,7 +38,7 @@ type Part struct {
 	share     *pkgshare.Agent
 }
 
-// New makes the part. restarts says that a step may restart this host.
+// New returns the Part for h. restarts allows a step to reboot the host.
 func New(h Host, i *inventory.Inventory, restarts bool) *Part {
 	p := &Part{host: h, restarts: restarts, inventory: i, share: pkgshare.NewAgent(h, newShareServer(tools{}))}
 	i.Add(summary{p, &packageWatch{tools: &tools{log: io.Discard}}})
@@ -52,7 +52,7 @@ const DirName = "patch"
 
 func (p *Part) dir() string { return p.host.File(DirName) }
 
-// Plugins are the kinds of steps of this package.
+// Plugins returns the plugins for the patch actions.
 func (p *Part) Plugins() runcmd.Plugins {
 	return runcmd.Plugins{Action: plugin{p}, definition.PatchActionV2: plugin{p}, definition.PatchActionV3: plugin{p}}
 }
@@ -76,14 +76,14 @@ func (p *Part) installing() fleet.CommandID {
 // ownTime is how long Windows Update may continue after its command was stopped.
 const ownTime = 5 * time.Minute
 
-// Run puts the host back into service where the command that took it out does not.
+// Run returns the host to service if the command that drained it ended without doing so.
 func (p *Part) Run(ctx context.Context) error {
 	if !supported {
 		<-ctx.Done()
 		return nil
 	}
 	log := p.host.Log("patch")
-	pause, closed := time.Minute, time.Time{} // closed is the time of a state with nothing to finish
+	pause, closed := time.Minute, time.Time{} // closed is the mtime of a state file with nothing to finish
 	if runtime.GOOS == "windows" {
 		pause = ownTime
 	}
@@ -94,22 +94,22 @@ func (p *Part) Run(ctx context.Context) error {
 		}
 		s, err := Load(p.dir())
 		if err != nil {
-			log.Warn("state of patches not read", "err", err)
+			log.Warn("failed to read the patch state", "err", err)
 			continue
 		}
 		if s.Open == nil || s.Open.Failed {
 			closed = info.ModTime()
 			continue
 		}
-		log.Warn("an installation was cut off and is ended", "command", s.Open.Order.Command)
+		log.Warn("finishing an interrupted patch installation", "command", s.Open.Order.Command)
 		if err := p.finish(ctx); err != nil {
-			log.Warn("an installation that was cut off is not ended", "err", err)
+			log.Warn("failed to finish an interrupted patch installation", "err", err)
 		}
 	}
 	return nil
 }
 
-// finish has a process of its own end what is open.
+// finish completes the open installation in a separate process.
 func (p *Part) finish(ctx context.Context) error {
 	path := filepath.Join(p.dir(), "finish.json")
 	b, err := json.Marshal(Order{Operation: Finish, Self: p.host.ID(), Dir: p.dir()})
@@ -136,10 +136,10 @@ func (p *Part) finish(ctx context.Context) error {
 
 func ownProgram() (string, error) {
 	program, err := os.Executable()
-	return strings.TrimSuffix(program, " (deleted)"), err // another one may lie there by now
+	return strings.TrimSuffix(program, " (deleted)"), err // an upgrade may have replaced the binary
 }
 
-// changed has the inventory tell what there is to tell anew.
+// changed refreshes the inventory types that patching affects.
 func (p *Part) changed() {
 	// The packages are reported with the result, because --like reads both.
 	p.inventory.Refresh("AWS:Application", summary{}.Type(), compliance{}.Type(), changes{}.Type())

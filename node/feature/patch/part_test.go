@@ -42,7 +42,7 @@ func TestSlowInstallationIsNotRecovered(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 			defer cancel()
 			same(t, "Run", (&Part{host: h}).Run(ctx), nil)
-			return strings.Contains(h.log.String(), "cut off")
+			return strings.Contains(h.log.String(), "interrupted patch installation")
 		}
 		release, _, _ := lock(filepath.Join(h.dir, lockFile)) // without naming a holder, like an older worker
 		same(t, "recovers while the worker runs", recovers(), false)

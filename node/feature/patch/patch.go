@@ -1,27 +1,26 @@
-// Package patch keeps the packages of a host as its baseline wants them: it sees what
-// the host's own mirrors offer, says what is missing, and installs it.
+// Package patch keeps a host's packages compliant with its baseline. It checks the host's own
+// mirrors, reports missing patches, and installs them.
 //
-//   - A run is a step of a command (Plugin). It is done by a process of its own (Work),
-//     which goes on when the agent is started anew, as when fleet itself is upgraded.
-//   - What is true is measured: after an installation the packages are looked at again,
-//     and each patch has one of SSM's states by what is there, never by an exit code.
+//   - A run is a command step (plugin.go). It executes in a separate process (Work),
+//     which survives an agent restart, as when fleet itself is upgraded.
+//   - Results are measured. After an installation the packages are scanned again, and
+//     each patch's SSM state comes from the package database, never from an exit code.
 //   - A scan and an installation resolve the transaction with the same code (plan.go).
-//     The installation runs nothing, and reboots for nothing, that is outside that plan.
-//   - A host is compliant only if its sources can answer the baseline (evidence.go).
-//   - Before anything is changed stands in state.json what is to follow: the script that
-//     puts the host back into service runs also after a crash or a restart, by the
-//     command itself or by Recover, else the host is shown as drained.
+//     The installation makes no change and no reboot outside that plan.
+//   - A host is compliant only if its sources have the data that the baseline needs
+//     (evidence.go).
+//   - The remaining steps are saved in state.json before any change. After a crash or
+//     reboot, the command or Part.Run still runs the script that returns the host to
+//     service. Until that succeeds, the host is shown as drained.
 //   - Reference hosts can select the versions (like.go), and peers can replace the
 //     mirrors (via.go).
-//   - The leader permits each installation (permit.go), and asks how it went (standing.go).
+//   - The leader permits each installation (permit.go), and polls its status (status.go).
 //   - A timeout or cancel takes effect between transactions, never during one.
-//   - Nobody is asked: package managers run without a terminal, and old configuration
-//     files are kept.
-//   - On Windows the same worker drives the Windows Update Agent (win*.go). There it ends
-//     with the agent, and a timeout or cancel kills it; Part.Run finishes what it began.
+//   - Package managers run non-interactively, and keep existing configuration files.
+//   - On Windows the same worker drives the Windows Update Agent (win*.go). There it exits
+//     with the agent, and a timeout or cancel kills it; Part.Run finishes the installation.
 //
-// What approves a patch is pure and stands apart (decide.go), as does what reads each
-// package manager's words (manager.go).
+// The approval logic (decide.go) is pure, and separate from the package manager drivers (manager.go).
 package patch
 
 import (
@@ -47,41 +46,40 @@ type State string
 // States.
 const (
 	Installed        State = "Installed"
-	InstalledOther   State = "InstalledOther" // and not approved by the baseline
+	InstalledOther   State = "InstalledOther" // installed, but not approved by the baseline
 	PendingReboot    State = "InstalledPendingReboot"
 	InstalledRejects State = "InstalledRejected"
 	Missing          State = "Missing"
 	Failed           State = "Failed"
-	NotApplicable    State = "NotApplicable" // approved by name, and not on this host
+	NotApplicable    State = "NotApplicable" // approved by name, but not present on this host
 )
 
-// Compliant reports whether a host with a patch in this state is as it should be.
+// Compliant reports whether a patch in this state counts as compliant.
 func (s State) Compliant() bool {
 	return s == Installed || s == InstalledOther || s == NotApplicable
 }
 
-// Patch is one package, with the version that the host has and the one that it should
-// have or could have.
+// Patch is one package, with its installed version and the available update.
 type Patch struct {
 	Name           string    `json:"Name"`              // openssl.amd64
 	Version        string    `json:"Version,omitempty"` // installed
-	Offered        string    `json:"Offered,omitempty"` // by the mirrors: approved where State is Missing
+	Offered        string    `json:"Offered,omitempty"` // available version; approved if State is Missing
 	State          State     `json:"State"`
 	Classification string    `json:"Classification,omitempty"` // Security, Bugfix, ...
 	Severity       string    `json:"Severity,omitempty"`       // as the distribution publishes it
-	Level          string    `json:"Level,omitempty"`          // of compliance, by the baseline
-	Since          time.Time `json:"Since,omitzero"`           // since when it is offered
+	Level          string    `json:"Level,omitempty"`          // compliance level from the baseline
+	Since          time.Time `json:"Since,omitzero"`           // when the update was released or first seen
 	InstalledTime  time.Time `json:"InstalledTime,omitzero"`
 	IDs            []string  `json:"IDs,omitempty"` // advisories and CVEs
 	Reason         string    `json:"Reason,omitempty"`
-	Repository     string    `json:"Repository,omitempty"`  // that has Offered
+	Repository     string    `json:"Repository,omitempty"`  // the source of Offered
 	Replacement    string    `json:"Replacement,omitempty"` // name.arch that Offered is a version of, if not Name
 
 	selected bool // by the baseline or the order
 	wanted   bool // an installation is to install Offered
 }
 
-// Critical reports whether it is critical that the patch is missing.
+// Critical reports whether the patch's compliance level or severity is critical.
 func (p *Patch) Critical() bool {
 	return p.Level == "CRITICAL" || strings.EqualFold(p.Severity, "Critical")
 }
@@ -91,7 +89,7 @@ func (p *Patch) Security() bool {
 	return p.Classification == security || p.Classification == securityUpdates
 }
 
-// Report is what a host says of its patches.
+// Report is the result of a scan or installation on one host.
 type Report struct {
 	Operation string    `json:"Operation"` // Scan or Install
 	Command   string    `json:"Command,omitempty"`
@@ -101,14 +99,14 @@ type Report struct {
 	Ended     time.Time `json:"Ended"`
 
 	Counts  map[State]int `json:"Counts"`
-	Patches []Patch       `json:"Patches"` // but those of which nothing can be said but that they are installed
+	Patches []Patch       `json:"Patches"` // omits compliant packages that have no update
 	With    []string      `json:"With,omitempty"`
-	Reboot  []string      `json:"Reboot,omitempty"`  // why the host must be restarted
-	Merge   []string      `json:"Merge,omitempty"`   // configuration files that packages brought and nobody has merged
-	Stopped []string      `json:"Stopped,omitempty"` // services that ran before the installation and do not since
+	Reboot  []string      `json:"Reboot,omitempty"`  // why the host needs a reboot
+	Merge   []string      `json:"Merge,omitempty"`   // new configuration files from packages that are not merged yet
+	Stopped []string      `json:"Stopped,omitempty"` // services that ran before the installation and are now down
 	Drained string        `json:"Drained,omitempty"` // why the host is not back in service
-	Notes   []string      `json:"Notes,omitempty"`   // what went wrong on the way
-	Error   string        `json:"Error,omitempty"`   // why the host could not be looked at, or was not patched
+	Notes   []string      `json:"Notes,omitempty"`   // non-fatal problems
+	Error   string        `json:"Error,omitempty"`   // why the scan or installation failed
 
 	Format       int      `json:"Format,omitempty"`  // scanFormat; absent from agents that verify neither sources nor transactions
 	Unknown      string   `json:"Unknown,omitempty"` // why compliance cannot be established, and the remedy
@@ -133,16 +131,16 @@ const scanFormat = 2
 
 // Withheld counts the packages with a security fix that an installation leaves out.
 type Withheld struct {
-	Waiting    int `json:"Waiting"` // for the approval date
+	Waiting    int `json:"Waiting"` // approval date not reached
 	Rejected   int `json:"Rejected"`
-	Pinned     int `json:"Pinned"`     // or held or excluded on the host
-	Unapproved int `json:"Unapproved"` // by any rule
+	Pinned     int `json:"Pinned"`     // pinned, held or excluded on the host
+	Unapproved int `json:"Unapproved"` // no rule approves the fix
 }
 
 // Legacy reports whether the agent verified neither its sources nor the whole transaction.
 func (r *Report) Legacy() bool { return r.Format < scanFormat }
 
-// Doubt is why the report does not establish whether the host is compliant; "" if it does.
+// Doubt returns why the report does not establish whether the host is compliant, or "".
 func (r *Report) Doubt() string {
 	switch {
 	case r.Unknown != "":
@@ -160,7 +158,7 @@ func (r *Report) Doubt() string {
 	return ""
 }
 
-// Of are the patches in one of some states.
+// Of returns the patches in any of the given states.
 func (r *Report) Of(states ...State) (all []Patch) {
 	for _, p := range r.Patches {
 		if slices.Contains(states, p.State) {
@@ -180,7 +178,7 @@ func (r *Report) Compliant() bool {
 	return r.Error == "" && r.Doubt() == "" && len(r.Reboot)+len(r.Restart) == 0
 }
 
-// sort puts first what somebody has to do something about.
+// sort puts the patches that need attention first.
 func (r *Report) sort() {
 	rank := func(p *Patch) int {
 		n := slices.Index([]State{Failed, Missing, InstalledRejects, PendingReboot, InstalledOther, Installed, NotApplicable}, p.State) * 4
@@ -196,9 +194,9 @@ func (r *Report) sort() {
 	slices.SortFunc(r.Patches, func(a, b Patch) int { return cmp.Or(cmp.Compare(rank(&a), rank(&b)), strings.Compare(a.Name, b.Name)) })
 }
 
-// Write writes the report for people.
+// Write writes the report in human-readable form.
 func (r *Report) Write(w io.Writer) {
-	line := func(format string, args ...any) { _, _ = fmt.Fprintf(w, format+"\n", args...) } // the output of a step never fails
+	line := func(format string, args ...any) { _, _ = fmt.Fprintf(w, format+"\n", args...) } // writing a step's output never fails
 	if r.Error != "" {
 		line("error: %s", r.Error)
 	}
@@ -240,7 +238,7 @@ func (r *Report) Write(w io.Writer) {
 	}
 }
 
-// String is the patch on one line.
+// String formats the patch on one line.
 func (p *Patch) String() string {
 	text := fmt.Sprintf("%-10s %s %s", p.State, p.Name, p.Version)
 	if p.Offered != "" {
@@ -257,7 +255,7 @@ func (p *Patch) String() string {
 	return text
 }
 
-// Summary is the report in a few words.
+// Summary returns a one-line summary of the report.
 func (r *Report) Summary() string {
 	var parts []string
 	if r.Doubt() != "" {

@@ -12,7 +12,7 @@ import (
 
 const (
 	sharedCache   = "/var/cache/fleet/shared/files"   // what a peer serves
-	sharedIndexes = "/var/cache/fleet/shared/indexes" // of a peer's package manager
+	sharedIndexes = "/var/cache/fleet/shared/indexes" // the peer's package manager indexes
 	peerView      = "/var/cache/fleet/via"            // what a host received from peers
 )
 

@@ -14,7 +14,7 @@ import (
 // Plan is everything that an installation may do on a host.
 type Plan struct {
 	Steps  []Step   `json:"Steps"`
-	Reboot []string `json:"Reboot,omitempty"` // why a reboot is expected; without a reason there is none
+	Reboot []string `json:"Reboot,omitempty"` // why a reboot is expected; if empty, the host is not rebooted
 	Repair []string `json:"Repair,omitempty"` // partly installed debs that are configured first
 	Fails  []string `json:"Fails,omitempty"`  // patches that the installation would fail
 	Kept   []Step   `json:"Kept,omitempty"`   // changes that an undo cannot take back
@@ -86,7 +86,7 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 	if err := w.refresh(ctx); err != nil {
 		w.saved.Refresh = err.Error()
 	}
-	clear(w.failures) // of a scan with the previous lists
+	clear(w.failures) // left from a scan with the previous package lists
 	if err := cmp.Or(w.scan(ctx), w.unlike); err != nil {
 		return nil, err
 	}
@@ -114,7 +114,8 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 		}
 	}
 	w.r.Plan = plan
-	// A pending reboot alone is reason enough, unless the command has missed its purpose.
+	// A pending reboot alone justifies rebooting, unless the command found nothing to install
+	// because of an unknown result, an unmatched name or an undo.
 	missed := len(patches) == 0 && (w.r.Unknown != "" || len(w.r.Unmatched)+len(w.o.Undo) > 0)
 	if w.o.Reboot && w.o.Restarts && !missed {
 		expected, err := w.expectReboot(ctx, plan.Steps)

@@ -16,7 +16,7 @@ import (
 	"fleet/node/system/process"
 )
 
-// WorkCommand is the word on the command line by which this program does an order.
+// WorkCommand is the hidden subcommand that runs Work.
 const WorkCommand = "__patch"
 
 // supported is whether this system can be patched.
@@ -32,7 +32,7 @@ const (
 	reasonFile = "patch.reason"
 	socketFile = "via"
 
-	mostLost = 3 // times that the process may be lost
+	mostLost = 3 // how often the worker process may die unexpectedly
 )
 
 // Busy reports whether a command's process holds the patch lock.
@@ -44,16 +44,16 @@ func (p plugin) Unfinished(command fleet.CommandID) bool {
 	return err == nil && s.Open != nil && s.Open.Order.Command == string(command)
 }
 
-// Run has a process of its own do the order.
+// Run executes the order in a separate process.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	fail := func(err error) runcmd.Outcome {
 		return runcmd.Outcome{State: fleet.Failed, Code: -1, Reason: err.Error()}
 	}
 	if !supported {
-		return fail(fleet.Errorf(fleet.Invalid, "patches of %s are not supported", runtime.GOOS))
+		return fail(fleet.Errorf(fleet.Invalid, "patching is not supported on %s", runtime.GOOS))
 	}
 	if !t.Account.Own {
-		return fail(fleet.Errorf(fleet.Invalid, "patches are installed by root: run it without another user"))
+		return fail(fleet.Errorf(fleet.Invalid, "patching requires root: run the command without specifying another user"))
 	}
 	o, err := parseOrder(t.Step)
 	if err != nil {
@@ -87,8 +87,8 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	relaying, stop := context.WithCancel(ctx)
 	defer stop()
 	relay.Go(func() { p.relayPermits(relaying, t.DirPath) })
-	// A host that lost its power goes on: the process knows from state.json how far it
-	// was. One that is killed again and again does not.
+	// After a power failure, the worker is restarted and resumes from state.json. Give up if it is
+	// killed repeatedly.
 	var exit process.Exit
 	for range mostLost {
 		exit, err = t.Start(ctx, process.Spec{
@@ -105,7 +105,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		}
 	}
 	p.changed()
-	reason, _ := t.Dir.ReadFile(reasonFile) //nolint:errcheck // absent when there is nothing to say
+	reason, _ := t.Dir.ReadFile(reasonFile) //nolint:errcheck // absent if the worker gave no reason
 	switch {
 	case errors.Is(err, process.ErrLost):
 		return runcmd.Outcome{State: fleet.Interrupted, Code: -1, Reason: err.Error()}
@@ -114,7 +114,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	case err != nil || exit.Cancelled:
 		return runcmd.StoppedOutcome(ctx, int32(exit.Code))
 	case exit.TimedOut:
-		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: int32(exit.Code), Reason: fmt.Sprintf("not done after %s, and ended", o.Timeout)}
+		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: int32(exit.Code), Reason: fmt.Sprintf("timed out after %s", o.Timeout)}
 	case exit.Code != 0:
 		return runcmd.Outcome{State: fleet.Failed, Code: int32(exit.Code), Reason: cmp.Or(string(reason), fmt.Sprintf("exit code %d", exit.Code))}
 	}

@@ -19,10 +19,10 @@ import (
 // rebootRequired is the file by which a deb asks for a reboot.
 const rebootRequired = "/run/reboot-required"
 
-// oldKernelRuns ends the reason that a newer kernel is installed.
+// oldKernelRuns is the suffix of the reboot reason for a newer installed kernel.
 const oldKernelRuns = " runs"
 
-// rebootReasons says why a host must reboot to run what is installed, and which services
+// rebootReasons returns why the host must reboot to run the installed code, and which services
 // and programs need only a restart.
 func rebootReasons(root string, f *found) (why, restart []string) {
 	running := readLine(filepath.Join(root, "proc/sys/kernel/osrelease"))
@@ -120,7 +120,7 @@ func systemLibrary(path string) bool {
 }
 
 func readSmall(path string) []byte {
-	b, _ := os.ReadFile(path) //nolint:errcheck // what is not there says nothing
+	b, _ := os.ReadFile(path) //nolint:errcheck // a missing file reads as empty
 	return b
 }
 

@@ -11,7 +11,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// A host restarts for a newer kernel of its flavour, or when its own was replaced.
+// A host needs a reboot for a newer kernel of its flavor, or if the running one was replaced.
 func TestRebootForKernel(t *testing.T) {
 	for name, c := range map[string]struct{ kernels, replaced, want string }{
 		"the newest runs":  {"6.1.0-9-amd64 6.1.0-10-amd64", "", ""},

@@ -54,7 +54,7 @@ func (w *worker) record(ctx context.Context, open *Run) {
 	gone, added := without(open.Before, after), without(after, open.Before)
 	open.Before = nil
 	if w.wu != nil {
-		gone = nil // sources stop listing superseded updates, which is no removal
+		gone = nil // sources stop listing superseded updates, but that is not a removal
 	}
 	add := func(s Step, done bool) {
 		c := Change{At: at, Command: open.Order.Command, Action: s.Action, Name: s.Name, From: s.From, To: s.To, Reason: s.Reason, State: Installed}

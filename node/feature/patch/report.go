@@ -10,7 +10,7 @@ import (
 	"fleet/node/feature/inventory"
 )
 
-// This file tells in the host's inventory what its last scan or installation found.
+// This file reports the result of the last scan or installation in the host's inventory.
 
 type (
 	summary struct { // AWS:PatchSummary
@@ -25,11 +25,11 @@ func (summary) Type() string    { return "AWS:PatchSummary" }
 func (changes) Type() string    { return "Fleet:PatchChange" }
 func (compliance) Type() string { return "AWS:PatchCompliance" }
 
-// listed parts what is a list in a report and one text in the inventory.
+// listSeparator joins the items of a report's list into one inventory value.
 const listed = "; "
 
-// AskFirstSeen answers since when the fleet knows versions of what waits for its day
-// somewhere: since one was offered to a host, or installed there.
+// AskFirstSeen is a query about the packages that await their approval date on some host. For
+// each version, it returns when any host was first offered it or installed it.
 const AskFirstSeen = `WITH waits AS (SELECT DISTINCT Title, rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name FROM patch WHERE Reason LIKE '` + waits + `%')
 SELECT Title || ' ' || Version || ' ' || strftime('%Y-%m-%dT%H:%M:%SZ', min(Seen)) FROM (
 SELECT Title, substr(KBId, length(Title) + 2) AS Version, Since AS Seen FROM patch WHERE Title IN (SELECT Title FROM waits) AND Since IS NOT NULL
@@ -87,7 +87,7 @@ func (row Row) Patch() Patch {
 	return p
 }
 
-// last is the newest report; nil where the host never looked.
+// last returns the saved state, or nil if the host has never been scanned.
 func (p *Part) last() (*Saved, error) {
 	s, err := Load(p.dir())
 	if err != nil || s.Last == nil {

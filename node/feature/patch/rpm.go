@@ -38,7 +38,7 @@ type rpm struct {
 
 func rpmManager(t *tools, r release) manager {
 	m := &rpm{tools: t, resolved: map[string]request{}}
-	program, _ := filepath.EvalSymlinks(t.find("dnf")) //nolint:errcheck // then it is no link to dnf5
+	program, _ := filepath.EvalSymlinks(t.find("dnf")) //nolint:errcheck // then it is not a link to dnf5
 	switch system, _ := r.system(); {
 	case system == "SUSE" && t.find("zypper") != "":
 		m.frontend = &zypper{tools: t}
@@ -83,7 +83,7 @@ func unparsed(what, text string) error {
 	return fmt.Errorf("cannot parse %s: %.200q", what, strings.TrimSpace(text))
 }
 
-// exitedWith reports whether a program failed with one of some exit codes.
+// exitedWith reports whether a program failed with one of the given exit codes.
 func exitedWith(err error, codes ...int) bool {
 	var t *toolError
 	return errors.As(err, &t) && slices.Contains(codes, t.code)
@@ -200,7 +200,7 @@ func (m *rpm) run(ctx context.Context, req request, downloadOnly bool) error {
 	return m.apply(ctx, req, downloadOnly)
 }
 
-// mend needs no permission: it removes at most the older halves of duplicates.
+// repairDatabase needs no permission: it removes at most the older halves of duplicates.
 func (m *rpm) mend(ctx context.Context, _ func([]Step) error) error {
 	packages, err := m.installed(ctx)
 	if err != nil {

@@ -32,9 +32,9 @@ type catalog struct {
 	builds          []build
 	problems, notes []string
 
-	// Set by look.
+	// Set by inspect.
 	byName  map[string][]*build
-	vendors map[target]string // of installed packages
+	vendors map[target]string // vendors of the installed packages
 	native  string            // the host's main architecture
 }
 
@@ -107,7 +107,8 @@ func (c *catalog) index(packages []pkg) error {
 	return nil
 }
 
-// mergeUpdate lists each version once. It is free if any of its repositories permits it.
+// mergeUpdate adds u, listing each version once. A version is not held if any of its
+// repositories permits it.
 func mergeUpdate(all []update, u update) []update {
 	switch i := slices.IndexFunc(all, func(v update) bool { return v.target == u.target }); {
 	case i < 0:

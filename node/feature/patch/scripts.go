@@ -27,7 +27,7 @@ func (w *worker) script(ctx context.Context, name string, lines []string, env ..
 	if len(lines) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, scriptTime, fmt.Errorf("not done after %s, and ended", scriptTime))
+	ctx, cancel := context.WithTimeoutCause(ctx, scriptTime, fmt.Errorf("timed out after %s", scriptTime))
 	defer cancel()
 	shell, text := *w.tools, strings.Join(lines, "\n")+"\n"
 	shell.env = slices.Concat(shell.env, env)
@@ -55,8 +55,8 @@ func resultVariables(problem string) []string {
 	return []string{"FLEET_PATCH_RESULT=" + result, fmt.Sprintf("FLEET_PATCH_REASON=%.1000s", strings.ReplaceAll(problem, "\x00", ""))}
 }
 
-// checkHealth runs the health script until it passes, for up to patience. A host remembers a
-// script that failed, so that a scan can find out when it has recovered.
+// checkHealth retries the health script until it passes or timeout elapses. The host saves a
+// script that failed, so that a later scan can detect recovery.
 func (w *worker) checkHealth(ctx context.Context, when string, patience time.Duration) error {
 	for deadline := time.Now().Add(patience); ; {
 		err := w.script(ctx, healthScript, w.o.Health, "FLEET_PATCH_PHASE="+when)

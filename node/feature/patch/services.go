@@ -17,7 +17,7 @@ func (t *tools) services() service.Client {
 	}
 }
 
-// runningServices are the services that run now; none where there is no systemd.
+// runningServices returns the running services, or nil on a host without systemd.
 func (t *tools) runningServices(ctx context.Context) ([]string, error) {
 	if t.find("systemctl") == "" {
 		return nil, nil
@@ -30,18 +30,18 @@ func (t *tools) runningServices(ctx context.Context) ([]string, error) {
 }
 
 const (
-	serviceStart = 90 * time.Second // which a service may take to run again
-	serviceLook  = 2 * time.Second  // how often it is looked
+	serviceStart = 90 * time.Second // how long a service may take to come back
+	serviceLook  = 2 * time.Second  // poll interval
 )
 
-// awaitServices waits until all of some services have run for a while without a
-// restart, and answers those that do not come to that.
+// awaitServices waits until the named services have all run for stableFor without a restart,
+// and returns those that do not.
 func (t *tools) awaitServices(ctx context.Context, names []string, while time.Duration) (stopped []string, err error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
 	deadline := time.Now().Add(serviceStart + while)
-	var well time.Time // since when all run
+	var well time.Time // since when all services have been running
 	before := map[string]string{}
 	for {
 		var restarts map[string]string
@@ -51,7 +51,7 @@ func (t *tools) awaitServices(ctx context.Context, names []string, while time.Du
 		for name, n := range restarts {
 			if old, ok := before[name]; ok && old != n {
 				well = time.Time{}
-				stopped = append(stopped, name+" (it ends again and again)")
+				stopped = append(stopped, name+" (keeps restarting)")
 			}
 		}
 		before = restarts
@@ -78,7 +78,8 @@ func (t *tools) showUnits(ctx context.Context, names []string) (map[string]servi
 	return t.services().ShowAll(ctx, properties, names)
 }
 
-// stoppedServices returns those of some services that are down, as "NAME (STATE)", and how often each has restarted.
+// stoppedServices returns the named services that are down, as "NAME (STATE)", and how often
+// each has restarted.
 func (t *tools) stoppedServices(ctx context.Context, names []string) (stopped []string, restarts map[string]string, _ error) {
 	units, err := t.showUnits(ctx, names)
 	if err != nil {
@@ -112,7 +113,7 @@ func serviceDown(u service.Unit, triggers map[string]service.Unit) bool {
 		return false
 	case strings.Contains(u["BindsTo"], ".service") && (enabled || u["ExecMainCode"] != "0"): // another service took it down
 		return true
-	case enabled && (u["Restart"] == "always" || u["ExecMainCode"] != exited): // it did not leave because it was idle
+	case enabled && (u["Restart"] == "always" || u["ExecMainCode"] != exited): // it did not simply exit when idle
 		return true
 	}
 	return !slices.ContainsFunc(strings.Fields(u["TriggeredBy"]), func(name string) bool { return triggers[name]["ActiveState"] == "active" })

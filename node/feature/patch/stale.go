@@ -11,7 +11,7 @@ import (
 // inventory's collector uses it, one call at a time.
 type packageWatch struct {
 	*tools
-	stamp, digest string // of the package database when it was last read
+	stamp, digest string // identify the package database when it was last read
 }
 
 // stale is why the last report is out of date, or "". The packages are listed again only

@@ -17,9 +17,10 @@ import (
 	"fleet/node/system/process"
 )
 
-// The host tells the leader how its installation is going, and what the last one left behind.
+// This file reports to the leader the progress of an installation, and any problems that the
+// last one left.
 
-// stallTime is how long a package manager may be silent before that is reported.
+// stallTime is how long a package manager may produce no output before it is reported as stalled.
 const stallTime = 5 * time.Minute
 
 // progressFile exists during a transaction. It has the last line of output that names a package,
@@ -112,7 +113,8 @@ func (w *worker) servicesLeftDown(ctx context.Context) ([]string, error) {
 	return union(down, w.stillFailing(ctx, reported)), err
 }
 
-// settleServices adds them to the report. Otherwise a canary would pass the second time, with nothing to install.
+// settleServices adds the services that earlier installations left down to the report.
+// Otherwise a canary would pass on its second run, with nothing to install.
 func (w *worker) settleServices(ctx context.Context) {
 	last, cancel := w.lastWords(ctx)
 	defer cancel()
@@ -125,8 +127,8 @@ func (w *worker) settleServices(ctx context.Context) {
 	}
 }
 
-// settleTrouble records whether patching has left the host unfit for service. Only an installation
-// can cause that. A later scan or installation ends it, if it finds the host in order.
+// settleTrouble records whether patching has left the host unfit for service. Only an
+// installation sets that state. A later scan or installation clears it if the host is healthy.
 func (w *worker) settleTrouble(ctx context.Context) {
 	s, r := w.saved, w.r
 	if w.o.Operation == Scan && s.Health != nil {

@@ -12,16 +12,15 @@ import (
 	"fleet/node/lib/private"
 )
 
-// Saved is what a host remembers of its patches, in patch/state.json of the data
-// directory. It is the host's own word to itself, and readable by root alone: scripts
-// may stand in it.
+// Saved is a host's local patch state, stored in patch/state.json in the data directory. Only
+// root can read the file, because it can contain scripts.
 type Saved struct {
-	Seen    times    `json:"Seen,omitempty"`    // of versions that the distribution gives no date
-	Open    *Run     `json:"Open,omitempty"`    // began and is not over
-	Changes []Change `json:"Changes,omitempty"` // the newest last
+	Seen    times    `json:"Seen,omitempty"`    // first-seen times, for versions without a release date
+	Open    *Run     `json:"Open,omitempty"`    // the unfinished installation, if any
+	Changes []Change `json:"Changes,omitempty"` // oldest first
 	Last    *Report  `json:"Last,omitempty"`
 
-	LastNoReboot time.Time `json:"LastNoReboot,omitzero"` // installation that left the restart to others
+	LastNoReboot time.Time `json:"LastNoReboot,omitzero"` // last installation that deferred a needed reboot
 
 	Fixes    map[string][]knownFix `json:"Fixes,omitempty"`    // by name.arch
 	Refresh  string                `json:"Refresh,omitempty"`  // why the last refresh of the sources failed
@@ -38,18 +37,18 @@ type Saved struct {
 	Unchecked []string `json:"Unchecked,omitempty"`
 }
 
-// Run is an installation on the way.
+// Run is an installation in progress.
 type Run struct {
 	Order    Order     `json:"Order"`
 	Began    time.Time `json:"Began"`
-	Services []string  `json:"Services,omitempty"` // that ran before it
-	Tried    []Patch   `json:"Tried,omitempty"`    // what it installs
-	Drained  bool      `json:"Drained,omitempty"`  // the script before it began, and that after it has not succeeded
-	Ready    bool      `json:"Ready,omitempty"`    // the script before it succeeded
-	Failed   bool      `json:"Failed,omitempty"`   // the script after it ran and did not succeed
-	Restarts bool      `json:"Restarts,omitempty"` // all is installed, and the host restarts for it
+	Services []string  `json:"Services,omitempty"` // services that were running beforehand
+	Tried    []Patch   `json:"Tried,omitempty"`    // the patches to install
+	Drained  bool      `json:"Drained,omitempty"`  // the before script has started, and the after script has not succeeded
+	Ready    bool      `json:"Ready,omitempty"`    // the before script succeeded
+	Failed   bool      `json:"Failed,omitempty"`   // the after script failed
+	Restarts bool      `json:"Restarts,omitempty"` // the packages are installed, and the host is rebooting
 
-	Failures map[string]string `json:"Failures,omitempty"` // why packages were not installed, for after a restart
+	Failures map[string]string `json:"Failures,omitempty"` // why packages were not installed; saved across a reboot
 
 	Plan      *Plan    `json:"Plan,omitempty"`
 	Unmatched []string `json:"Unmatched,omitempty"`
@@ -79,7 +78,7 @@ const maxChanges = 2000
 
 func statePath(dir string) string { return filepath.Join(dir, "state.json") }
 
-// Load reads what a host remembers; nothing where it never looked.
+// Load reads the patch state in dir. The state is empty if the host has never been scanned.
 func Load(dir string) (*Saved, error) {
 	s := &Saved{Seen: times{}}
 	b, err := os.ReadFile(statePath(dir))
@@ -90,7 +89,7 @@ func Load(dir string) (*Saved, error) {
 		err = json.Unmarshal(b, s)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("what this host remembers of its patches: %w", err)
+		return nil, fmt.Errorf("read the patch state: %w", err)
 	}
 	if s.Seen == nil {
 		s.Seen = times{}
@@ -98,7 +97,7 @@ func Load(dir string) (*Saved, error) {
 	return s, nil
 }
 
-// save writes it so that it is there whole after a loss of power.
+// save writes the state atomically and durably.
 func (s *Saved) save(dir string) error {
 	for len(s.Changes) > maxChanges && s.Changes[0].Command != s.Changes[len(s.Changes)-1].Command {
 		s.Changes = s.Changes[1:]

@@ -26,14 +26,14 @@ func managerOf(t *tools) (manager, release, error) {
 			return m, r, nil
 		}
 	}
-	return nil, r, fleet.Errorf(fleet.Invalid, "patches of %s are not supported: only apt, dnf, yum and zypper are", cmp.Or(r["PRETTY_NAME"], "this system"))
+	return nil, r, fleet.Errorf(fleet.Invalid, "patching is not supported on %s: it requires apt, dnf, yum or zypper", cmp.Or(r["PRETTY_NAME"], "this system"))
 }
 
-// release is what os-release says.
+// release holds the fields of os-release.
 type release map[string]string
 
 func readRelease(path string) release {
-	return sysfile.OSRelease(string(readSmall(path))) // a system without one is not known, and that is said
+	return sysfile.OSRelease(string(readSmall(path))) // a missing file is reported later as an unsupported system
 }
 
 var systems = map[string]struct{ system, product string }{
@@ -43,7 +43,8 @@ var systems = map[string]struct{ system, product string }{
 	"amzn": {"AMAZON_LINUX_2023", "AmazonLinux"}, "suse": {"SUSE", "Suse"}, "sles": {"SUSE", "Suse"}, "fedora": {"FEDORA", "Fedora"},
 }
 
-// system is the one of this release or, for one that says so, that it is like.
+// system returns the SSM operating system and product for the release's ID or, failing that,
+// its ID_LIKE.
 func (r release) system() (system, product string) {
 	for _, id := range append([]string{r["ID"]}, strings.Fields(r["ID_LIKE"])...) {
 		if s, ok := systems[id]; ok {

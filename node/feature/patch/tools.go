@@ -22,21 +22,21 @@ import (
 
 // tools runs the programs of a host.
 type tools struct {
-	log  io.Writer // what they print while they change something
+	log  io.Writer // receives the output of programs that make changes
 	env  []string
-	root string // of the host's files; empty except in tests
+	root string // file system root; empty except in tests
 
 	options   map[string][]string // first arguments, by program
 	workdir   string
 	peers     pkgshare.Fetch
-	permitted func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error) // nil does not ask
+	permitted func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error) // asks the leader for permission to install; may be nil
 	windows   *windowsHost                                                                 // nil on other systems
 }
 
 // path locates a file of the host.
 func (t *tools) path(name string) string { return filepath.Join(t.root, name) }
 
-// programs is where the programs of an administrator are.
+// programs is the search path for system programs.
 var programs = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
 
 func (t *tools) find(name string) string {
@@ -51,9 +51,8 @@ func (t *tools) find(name string) string {
 	return ""
 }
 
-// Nobody is asked, nothing is coloured or translated, and the tools that look for old
-// libraries after an installation neither ask nor restart anything: the service of the
-// agent, whose command this is, would be among that.
+// batchEnv disables prompts, colors and translations. It also keeps needrestart from
+// restarting services, which would include the agent that runs this command.
 var quietly = []string{
 	"PATH=" + strings.Join(programs, ":"), "HOME=/root", "LC_ALL=C.UTF-8", "TERM=dumb", "DEBIAN_FRONTEND=noninteractive", "DEBCONF_NONINTERACTIVE_SEEN=true",
 	"UCF_FORCE_CONFFOLD=1", "APT_LISTCHANGES_FRONTEND=none", "APT_LISTBUGS_FRONTEND=none", "NEEDRESTART_MODE=l", "NEEDRESTART_SUSPEND=1",
@@ -61,7 +60,7 @@ var quietly = []string{
 
 const (
 	maxRead  = 64 << 20 // bytes of a program's output that are read
-	maxError = 4 << 10  // of its last words
+	maxError = 4 << 10  // bytes from the end of stderr that go into an error
 )
 
 // toolError is a program that failed.
@@ -77,7 +76,7 @@ func (e *toolError) Error() string {
 	return e.what + ": " + e.said
 }
 
-// said reports whether a program failed and said one of some texts.
+// failedWith reports whether a program failed with a message that contains one of texts.
 func said(err error, texts ...string) bool {
 	var t *toolError
 	return errors.As(err, &t) && slices.ContainsFunc(texts, func(s string) bool { return strings.Contains(t.said, s) })
@@ -139,17 +138,18 @@ func (t *tools) start(ctx context.Context, limit int, log io.Writer, args ...str
 	case exit.Code != 0:
 		err = &toolError{what, complaint(errs.String()[max(0, len(errs.Bytes)-maxError):]), exit.Code}
 	case limit > 0 && out.Truncated:
-		err = fmt.Errorf("%s: it printed too much", what)
+		err = fmt.Errorf("%s: output exceeds the size limit", what)
 	case exit.Output != nil:
 		err = fmt.Errorf("%s: %w", what, exit.Output)
 	}
 	return out.String(), errs.String(), err
 }
 
-// complaint is what matters of a program's last words: its errors, else all of it.
+// errorSummary extracts the error lines from a program's stderr, or all lines if none is
+// marked as an error.
 func complaint(text string) string {
 	var errs, all []string
-	why := false // dpkg says on the next line what is wrong with a package
+	why := false // dpkg prints the cause of a package error on the next line
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		rest, is := strings.CutPrefix(line, "E: ")
@@ -172,7 +172,7 @@ func complaint(text string) string {
 	return text
 }
 
-// about is what errors say of one package, else the first of them.
+// packageError returns the part of errs that mentions a package, or else the first error.
 func about(name string, errs ...error) string {
 	name, _ = splitID(name)
 	for _, err := range errs {
@@ -188,15 +188,15 @@ func about(name string, errs ...error) string {
 	return errs[0].Error()
 }
 
-// lockTime is how long somebody else may hold the package database.
+// lockTime is how long to wait for another process to unlock the package database.
 const lockTime = 5 * time.Minute
 
-// locked reports whether another program had the package database all that time.
+// locked reports whether err means that another program holds the package database lock.
 func locked(err error) bool {
 	return said(err, slices.Concat(aptLocked, rpmLocked)...) || errors.Is(err, wua.ErrBusy)
 }
 
-// unlocked tries again while another program has a lock.
+// retryWhileLocked retries f while another program holds the lock, for up to lockTime.
 func unlocked(ctx context.Context, f func() error) error {
 	deadline := time.Now().Add(lockTime)
 	for {

@@ -67,7 +67,7 @@ func (tx *transaction) plan(ctx context.Context) (steps []Step, err error) {
 	return steps, nil
 }
 
-// providers is a hint at what an rpm manager took a name for.
+// providers returns a hint that names the packages to which an rpm manager resolved a name.
 func (tx *transaction) providers(ctx context.Context, n Named, steps []Step) string {
 	out, err := tx.read(ctx, "rpm", "-q", "--qf", `%{NAME}\n`, "--whatprovides", "--", n.Name)
 	names := strings.Fields(out)

@@ -32,7 +32,7 @@ type assessed struct {
 	*wua.Update
 	verdict
 	patch      Patch
-	successors []*assessed // supersede it, directly or not
+	successors []*assessed // updates that supersede this one, directly or indirectly
 	redundant  bool        // a successor takes its place
 }
 
@@ -153,8 +153,8 @@ func (a *assessed) setState(only []string, block bool) {
 	p.IDs = slices.Concat([]string{a.ID}, a.Bulletins, a.CVEs)
 }
 
-// replaces reports whether an update that a supersedes need not be listed. An update that
-// will not be installed never displaces one that is approved, or that will be.
+// replaces reports whether old, which a supersedes, can be left out of the report. An update
+// that will not be installed never displaces one that is or will be approved.
 func (a *assessed) replaces(old *assessed) bool {
 	switch {
 	case present(old.Update) || slices.Contains(a.successors, old): // a cycle must not hide both

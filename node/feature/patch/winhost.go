@@ -48,7 +48,7 @@ func (t *tools) runPowerShell(ctx context.Context, path, text string) error {
 	if first, _, _ := strings.Cut(text, "\n"); strings.HasPrefix(first, "#!") && !strings.Contains(first, "pwsh") {
 		return errors.New("it starts with #!, but Windows hosts need a PowerShell script")
 	}
-	if err := os.WriteFile(path, []byte("\ufeff"+text), 0o600); err != nil { // the mark selects UTF-8
+	if err := os.WriteFile(path, []byte("\ufeff"+text), 0o600); err != nil { // the BOM selects UTF-8
 		return err
 	}
 	defer os.Remove(path)
@@ -63,7 +63,7 @@ func (t *tools) runPowerShell(ctx context.Context, path, text string) error {
 func markKilled(o *Order) error {
 	release, free, err := lock(filepath.Join(o.Dir, lockFile))
 	if !free {
-		return err // the holder stores a newer result
+		return err // the lock holder stores a newer result
 	}
 	defer release()
 	s, err := Load(o.Dir)

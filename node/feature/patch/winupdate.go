@@ -27,9 +27,9 @@ type windowsUpdate struct {
 	source wua.Source
 	agent  *wua.Agent // nil before the first search
 
-	last     *wua.Result // of the last search that did not fail
-	searched bool        // since the last change; a search takes minutes
-	failure  error       // of that search
+	last     *wua.Result // result of the last successful search
+	searched bool        // a search has run since the last change; one takes minutes
+	failure  error       // error of the latest search
 
 	downloads map[string]error // by update ID
 	added     []*wua.Update    // installed by this process, according to the agent

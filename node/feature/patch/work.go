@@ -24,33 +24,33 @@ import (
 	"fleet/node/system/disk"
 )
 
-// exitRestart asks the agent to restart the host, and to run the step again then.
+// exitRestart asks the agent to reboot the host and then run the step again.
 const exitRestart, exitRestartWindows = 194, 3010
 
 const (
-	scriptTime = 10 * time.Minute // of each of the scripts before and after
-	lastTime   = 80 * time.Second // for the package database, and for the host, of one that was told to stop
+	scriptTime = 10 * time.Minute // timeout for each before or after script
+	lastTime   = 80 * time.Second // timeout for each cleanup stage after a cancel
 )
 
-// errStopped replaces the name of the signal.
+// errStopped is reported instead of the signal that stopped the worker.
 var errStopped = errors.New("the command was cancelled or timed out")
 
-// worker does one order.
+// worker executes one order.
 type worker struct {
 	*tools
-	afterErr error // of the last run of the after script
+	afterErr error // result of the last run of the after script
 	o        Order
 	m        manager
 	wu       *windowsUpdate // m, on Windows
 	product  string
 	saved    *Saved
-	resumed  bool // this command began before, and was cut off or restarted the host
+	resumed  bool // this command is continuing after an interruption or reboot
 	touched  bool // it took the host out of service, or found it unhealthy
 
-	name     string // of the baseline
+	name     string // the baseline's name
 	baseline *definition.Baseline
 	r        *Report
-	found    *found            // by the last scan
+	found    *found            // result of the last scan
 	due      time.Time         // see Saved.Due
 	failures map[string]string // why a package could not be installed
 
@@ -58,7 +58,7 @@ type worker struct {
 	unlike error      // why Order.Like does not apply to this host
 }
 
-// Work does the order in a file and answers the exit code.
+// Work executes the order in the file at path, and returns the exit code.
 func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -71,12 +71,12 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	log := stdout
 	switch {
 	case o.Operation == Scan:
-		log = io.Discard // what fails says so itself
+		log = io.Discard // errors include the relevant output
 	case o.JSON:
 		log = stderr
 	}
 	t := &tools{log: log, peers: pkgshare.Dial(filepath.Join(filepath.Dir(path), socketFile)), windows: thisWindows()}
-	if o.Timeout != 0 { // an older agent does not relay
+	if o.Timeout != 0 { // an older agent does not relay permit requests
 		t.permitted = permitter(filepath.Dir(path))
 	}
 	working, stop := context.WithCancelCause(context.WithoutCancel(ctx))
@@ -178,7 +178,7 @@ func (w *worker) compare() func(a, b string) int {
 
 func now() time.Time { return time.Now().UTC().Truncate(time.Second) }
 
-const lockFile, holderFile = "lock", "holder" // the second names the last command that held the first
+const lockFile, holderFile = "lock", "holder" // holderFile names the last command that held the lock
 
 func holdsLock(dir, command string) bool {
 	return string(readSmall(filepath.Join(dir, holderFile))) == command && lockHeld(dir)
@@ -203,7 +203,7 @@ func awaitLock(ctx context.Context, dir, command string, wait time.Duration) (re
 			return release, err
 		}
 		if time.Since(began) >= wait || !sleep.For(ctx, time.Second) {
-			return nil, fleet.Errorf(fleet.Conflict, "another command patches this host")
+			return nil, fleet.Errorf(fleet.Conflict, "another command is patching this host")
 		}
 	}
 }
@@ -277,16 +277,16 @@ func (w *worker) openManager() (system string, err error) {
 }
 
 const (
-	refreshTime = 10 * time.Minute // for the lists of all mirrors, with the time to get the lock
-	leastRoom   = 50 << 20         // bytes for them: apt waits for ever when the disk is full
+	refreshTime = 10 * time.Minute // for all package lists, including the wait for the lock
+	leastRoom   = 50 << 20         // bytes; apt hangs when the disk is full
 )
 
-// refresh reads the lists of the mirrors anew.
+// refresh downloads the package lists.
 func (w *worker) refresh(ctx context.Context) error {
 	if err := room(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, refreshTime, fmt.Errorf("not done after %s, and ended", refreshTime))
+	ctx, cancel := context.WithTimeoutCause(ctx, refreshTime, fmt.Errorf("timed out after %s", refreshTime))
 	defer cancel()
 	return w.m.refresh(ctx)
 }
@@ -297,7 +297,7 @@ func room() error {
 	}
 	s, err := disk.Free("/var")
 	if err == nil && s.Free < leastRoom {
-		err = fleet.Errorf(fleet.Unavailable, "no space is left on the disk of /var: %d MiB are free, %d are needed", s.Free>>20, leastRoom>>20)
+		err = fleet.Errorf(fleet.Unavailable, "not enough disk space in /var: %d MiB are free, %d are needed", s.Free>>20, leastRoom>>20)
 	}
 	return err
 }
@@ -336,15 +336,14 @@ func (w *worker) scan(ctx context.Context) error {
 
 func (w *worker) markDrained() {
 	if open := w.saved.Open; open != nil && open.Drained {
-		w.r.Drained = "the script after the installation has not succeeded since " + open.Began.Format(time.RFC3339)
+		w.r.Drained = "the --after script has not succeeded since " + open.Began.Format(time.RFC3339)
 		if w.afterErr != nil {
 			w.r.Drained += ": " + w.afterErr.Error()
 		}
 	}
 }
 
-// markPending gives what was installed since the host started, and needs a restart,
-// its state.
+// markPending marks the packages installed since boot as PendingReboot, if the host needs a reboot.
 func (w *worker) markPending() {
 	if len(w.r.Reboot) == 0 {
 		return
@@ -364,8 +363,7 @@ func (w *worker) markPending() {
 	}
 }
 
-// toMerge are new configuration files that packages brought, where somebody had changed
-// the old ones.
+// toMerge returns the new configuration files that packages installed next to locally modified ones.
 func toMerge(dir string) (files []string) {
 	_ = filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error { //nolint:errcheck // what cannot be read is not listed
 		if err == nil && !d.IsDir() && slices.Contains([]string{".dpkg-dist", ".dpkg-new", ".ucf-dist", ".rpmnew"}, filepath.Ext(path)) {

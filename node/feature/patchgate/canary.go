@@ -20,10 +20,10 @@ import (
 
 const (
 	canaryWatch = 60 // seconds
-	// A host waits only for the canaries that start within chainTime of its first question, because
-	// waiting uses up its timeout. Then it is a canary itself.
+	// A host waits only for the canaries that start within chainTime of its first request, because
+	// waiting uses up its timeout. After that it becomes a canary itself.
 	chainTime = 5 * time.Minute
-	trialAge  = 24 * time.Hour // since a run's last question
+	trialAge  = 24 * time.Hour // how long a run's trials are kept after its last request
 )
 
 type trials struct {
@@ -69,7 +69,7 @@ func (g *Gate) tryOut(v state.View, t target, req *rpc.PatchBeginRequest) *rpc.P
 	defer g.mu.Unlock()
 	maps.DeleteFunc(g.trials, func(_ string, all *trials) bool { return time.Since(all.used) > trialAge })
 	all := cmp.Or(g.trials[run], &trials{byPackage: map[string]*trial{}, byHost: map[target]*trial{}})
-	if g.trials[run], all.used = all, time.Now(); all.byHost[t] != nil { // it did not get the first answer
+	if g.trials[run], all.used = all, time.Now(); all.byHost[t] != nil { // the host missed the first response
 		return &rpc.PatchBeginResponse{Watch: watch}
 	}
 	var untested []string

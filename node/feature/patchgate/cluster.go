@@ -17,18 +17,18 @@ import (
 
 const (
 	askTime     = 3 * time.Second
-	silenceTime = 15 * time.Second // for which a host that did not answer is not asked again
-	maxAsked    = 64               // hosts at a time
+	silenceTime = 15 * time.Second // how long an unreachable host is not queried again
+	maxAsked    = 64               // concurrent requests
 )
 
-// answer is what a host said about itself.
+// answer is a host's reported patch state.
 type answer struct {
 	rpc.PatchStateResponse
 	up     bool
-	legacy bool // its release has no such method
+	legacy bool // the host's release lacks the PatchState RPC
 }
 
-// ask asks hosts about the commands that they run, if any.
+// ask queries hosts in parallel for their patch state and that of their command, if any.
 func (g *Gate) ask(ctx context.Context, hosts []target) []answer {
 	answers, slots := make([]answer, len(hosts)), make(chan struct{}, maxAsked)
 	var all sync.WaitGroup
@@ -57,7 +57,7 @@ func (g *Gate) ask(ctx context.Context, hosts []target) []answer {
 	return answers
 }
 
-// fromInventory answers for a host that is online, but too old to be asked.
+// fromInventory derives the state of an online host whose release is too old to report it.
 func (g *Gate) fromInventory(ctx context.Context, id fleet.NodeID) answer {
 	drained, stopped, err := g.host.PatchHarm(ctx, id)
 	a := answer{rpc.PatchStateResponse{Drained: drained != "", Trouble: drained}, err == nil, true}
@@ -107,7 +107,7 @@ func (s *survey) askMembers(ctx context.Context, members []*fleet.Node) {
 	}
 }
 
-// harm returns what patching has done to a member, or "".
+// harm describes the problem that patching caused on a cluster member, or returns "".
 func (s *survey) harm(id fleet.NodeID) string {
 	a, row, recorded := s.answers[id], target{s.c.ID, id}.row(s.v), s.v.PatchHost(id)
 	switch {
@@ -121,10 +121,10 @@ func (s *survey) harm(id fleet.NodeID) string {
 	return ""
 }
 
-// A verdict is what the state of its cluster means for a host.
+// A verdict states whether a host may be patched, given the state of its cluster.
 type verdict struct {
-	wait string // for whom
-	risk string // the warning if it goes ahead
+	wait string // the member to wait for, and why
+	risk string // the warning to raise if the host proceeds
 }
 
 func (s *survey) judge(ctx context.Context, id fleet.NodeID) (v verdict) {

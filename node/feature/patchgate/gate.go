@@ -1,9 +1,9 @@
-// Package patchgate is the leader's part in patching. It decides which host may start (turn.go),
-// keeps clusters available (cluster.go), chooses canaries by package (canary.go), raises alarms
-// (monitor.go), and announces runs (announce.go).
+// Package patchgate coordinates patching on the leader. It decides which host may start
+// (turn.go), keeps clusters available (cluster.go), chooses canaries by package (canary.go),
+// raises alarms (monitor.go), and announces runs (announce.go).
 //
-// Hosts know best whether they are in service, so the gate asks them. What must be known about a
-// host that does not answer is committed before it leaves service, and so outlasts the leader.
+// The gate asks hosts whether they are in service. The state needed to handle an unreachable
+// host is committed before the host leaves service, and so survives a change of leader.
 package patchgate
 
 import (
@@ -21,7 +21,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Host is the quorum host that the gate runs on.
+// Host is the quorum member that the gate runs on.
 type Host interface {
 	ID() fleet.NodeID
 	Leads() bool
@@ -38,16 +38,16 @@ type Host interface {
 	SetConditions(ctx context.Context, notes []entry.Note) error
 }
 
-// Gate is the part.
+// Gate decides when hosts may install patches.
 type Gate struct {
 	host Host
 	wake chan struct{} // an installation is open
 
 	mu      sync.Mutex // guards:
 	given   map[string]turn
-	waits   map[target]string          // for whom, as of the last decision
-	blocked map[target]bool            // they wait for a broken cluster, so nobody waits for them
-	started map[fleet.NodeID]time.Time // hosts that got a turn, which the monitor has yet to see through
+	waits   map[target]string          // what each target waits for, as of the last decision
+	blocked map[target]bool            // targets that wait for a broken cluster, and so do not delay others
+	started map[fleet.NodeID]time.Time // hosts that recently got a turn, which the monitor must check
 	silent  map[fleet.NodeID]time.Time // when hosts last failed to answer
 	trials  map[string]*trials         // by run
 

@@ -18,7 +18,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// leader is a Host with a store. A host that is not in says is healthy, and a nil one is down.
+// leader is a Host with a store. A host that is absent from responses is healthy, and one with
+// a nil entry is down.
 type leader struct {
 	Host
 	store     *state.Store

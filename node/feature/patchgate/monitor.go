@@ -18,21 +18,22 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// The leader follows the hosts that are being patched, and commits what is wrong with them.
+// The leader monitors the hosts that are being patched, and commits their problems as conditions.
 
 const (
 	busyLook = 2 * time.Second
 	idleLook = 30 * time.Second
-	// overdueAfter is how long a host may be silent during an installation, unless its timeout is shorter.
+	// overdueAfter is how long a host may be unreachable during an installation, unless its
+	// timeout is shorter.
 	overdueAfter = 5 * time.Minute
 
 	maxWarnings = 20
 )
 
-// monitor is the memory of one term.
+// monitor holds the leader's in-memory state for one term.
 type monitor struct {
 	*Gate
-	unheard map[fleet.NodeID]time.Time // since when
+	unheard map[fleet.NodeID]time.Time // when each host stopped responding
 }
 
 // Lead keeps the conditions up to date until ctx is done.
@@ -68,7 +69,7 @@ func (g *Gate) Lead(ctx context.Context) {
 
 // follow returns the conditions of all hosts that wait, install, or were left out of service.
 func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note) {
-	running, harmed := map[fleet.NodeID]fleet.CommandID{}, map[string]string{} // the second by cluster
+	running, harmed := map[fleet.NodeID]fleet.CommandID{}, map[string]string{} // harmed is keyed by cluster
 	for _, c := range v.Conditions(state.PatchHostPrefix) {
 		id := fleet.NodeID(strings.TrimPrefix(c.Key, state.PatchHostPrefix))
 		if running[id] = ""; clusterOf(v, id) != "" && v.PatchHost(id).Problem() != "" {

@@ -19,11 +19,11 @@ import (
 
 // Which host starts next, within one command and across all of them.
 
-// voting is the cluster of the voters; no label can be that.
+// voting is the implicit cluster of the voters. No label can have this value.
 const voting = "\x00"
 
-// installs reports whether a command may install patches; of a document that runs ours as
-// one of its steps nobody knows more than that.
+// installs reports whether a command may install patches. Any other document with a patch step
+// is assumed to.
 func (g *Gate) installs(store state.View, c *fleet.Command) bool {
 	if c.DocumentName != definition.PatchDocument {
 		return bytes.Contains(store.Content(c.Document), []byte(definition.PatchAction)) || bytes.Contains(c.Parameters, []byte(definition.PatchAction)) ||
@@ -58,17 +58,17 @@ func (g *Gate) hasPatchStep(store state.View, c *fleet.Command) bool {
 	return has
 }
 
-// turn is the last of a cluster. Two commands may be decided about at once, before a row
-// of either says that it began.
+// turn is the latest permission to start within a cluster. Two commands can be evaluated
+// concurrently, before either has an invocation that shows the start.
 type turn struct {
 	target
 	at time.Time
 }
 
-// turnKnown is when a row says what came of a turn, if anything did.
+// turnKnown is the time after which the invocation reflects a turn, if the host used it.
 const turnKnown = time.Minute
 
-// has returns the host of a turn that no row may show yet, or "".
+// has returns the turn's host while its invocation may not show the start yet, or "".
 func (t turn) has(store state.View) fleet.NodeID {
 	if row := t.row(store); time.Since(t.at) > turnKnown || row == nil || row.State.Final() {
 		return ""
@@ -95,22 +95,24 @@ func openRows(store state.View, c *fleet.Command, voters []fleet.NodeID, leader 
 	return slices.Concat(others, followers, last)
 }
 
-// A decision is what the open installations mean for the targets of one command.
+// A decision holds the state of all open installations, for deciding which targets of one
+// command may start.
 type decision struct {
 	*survey
 	voters []fleet.NodeID
 
 	installing map[fleet.NodeID]fleet.CommandID
 	busy       map[string]fleet.NodeID // the member of each cluster that has started
-	first      map[string]fleet.NodeID // or that starts without a turn, and so may have
+	first      map[string]fleet.NodeID // the first member of each cluster that needs no turn, and so may have started
 
-	// The open targets of this command that vote, and the others. Those that wait for a broken cluster do not count.
+	// Counts of this command's unfinished voters and other targets, except those that wait for a
+	// broken cluster.
 	openVoters, openOthers int
 	free                   int
 }
 
-// Apart returns a test for the targets of a command that must not start now, or nil if all may.
-// A host that it lets start has its turn.
+// Apart returns a function that reports whether a target must wait, or nil if none must. When
+// the function returns false, it gives that host its turn.
 func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) bool {
 	v := g.host.Store().View
 	installs := g.installs(v, c)
@@ -182,8 +184,9 @@ func (d *decision) clusters(id fleet.NodeID) (all []string) {
 	return all
 }
 
-// holds reports whether a host must wait, and for whom, unless that is the normal order of its
-// command. Voters go one at a time after all other hosts, and the leader last.
+// holds reports whether a host must wait. blocker is the reason, or "" if the wait is part of
+// the command's normal order. Voters go one at a time after all other hosts, and the leader
+// last.
 func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, whom string) {
 	for _, cluster := range d.clusters(id) {
 		switch by := cmp.Or(d.busy[cluster], d.first[cluster]); {

@@ -12,19 +12,19 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// A fleet of seven hosts in the clusters a1 a2, b1 b2 and v2 w1; v1 and v2
-// vote, and v1 leads. It is asked about all targets of a command, in their order, as the
-// dispatcher does, while others are on the way.
+// The fleet has seven hosts, with the clusters {a1, a2}, {b1, b2} and {v2, w1}. v1 and v2 are
+// voters, and v1 is the leader. Like the dispatcher, the test checks each target of a command
+// in order, while other commands are running.
 func TestApart(t *testing.T) {
 	const staged, whole = "50%", fleet.Unlimited
 	type row = map[fleet.NodeID]fleet.InvocationState
 	for _, c := range []struct {
 		name   string
-		pace   string // of the command that is asked about, to all of
+		pace   string // rate control of the command under test
 		to     string
-		others []row // commands before it, of one or more hosts, and how far they are
+		others []row // earlier commands, with their hosts and progress
 		later  []row
-		scans  bool // the others only look
+		scans  bool // the earlier commands are scans
 		silent bool // another voter does not answer
 		want   string
 	}{
@@ -111,14 +111,14 @@ func TestApart(t *testing.T) {
 			if got := ask(); got != c.want {
 				t.Errorf("%q begin, want %q", got, c.want)
 			}
-			if got := ask(); got != c.want { // nothing was decided since
+			if got := ask(); got != c.want { // nothing was committed in between
 				t.Errorf("asked again: %q begin, want %q", got, c.want)
 			}
 		})
 	}
 }
 
-// Two commands may be decided about at once, before a row says that one has begun.
+// Two commands can be evaluated concurrently, before an invocation shows that either has started.
 func TestApartAtOnce(t *testing.T) {
 	store := state.New()
 	tx := store.Write()
@@ -142,7 +142,7 @@ func TestApartAtOnce(t *testing.T) {
 	}
 }
 
-// A document of the fleet's own may run ours as a step.
+// A custom document can run the patch document as a step.
 func TestApartNested(t *testing.T) {
 	checkApart(t, `{"schemaVersion": "2.2", "mainSteps": [{"action": "fleet\u003apatch", "name": "p", "inputs": {"operation": "Install"}}]}`)
 	checkApart(t, `schemaVersion: "2.2"

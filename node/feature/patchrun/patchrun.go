@@ -36,7 +36,7 @@ const OthersParameter = "FirstSeen"
 
 const laterHosts, offlineHosts = "later-hosts", "offline-hosts"
 
-// Others returns those entries.
+// Others returns the entries for OthersParameter.
 func Others(later, offline []fleet.NodeID) []string {
 	list := func(name string, ids []fleet.NodeID) string { return name + " " + strings.Trim(fmt.Sprint(ids), "[]") }
 	return []string{list(laterHosts, later), list(offlineHosts, offline)}
@@ -69,7 +69,7 @@ func First(v state.View, c *fleet.Command) *fleet.Command {
 // Run is the installations of an execution, or of one rollout by a client.
 type Run struct {
 	ID             string
-	Execution      *state.Execution // nil for a client's
+	Execution      *state.Execution // nil for a client-driven rollout
 	Commands       []*fleet.Command // those that are still stored, oldest first
 	Started, Ended int64            // stamps; Ended is 0 while it is open
 }
@@ -201,7 +201,8 @@ func Delayed(row *fleet.Invocation) bool {
 
 var hostID = lazyregexp.New(`mi-[0-9a-f]{17}`)
 
-// WithNames replaces the IDs in a text. One about a host that the reader may not see loses its details.
+// WithNames replaces host IDs in text with names. It removes the details about a host that the
+// reader may not see.
 func WithNames(v state.View, text string, sees func(fleet.NodeID) bool) string {
 	for _, m := range hostID.FindAllStringSubmatch(text, -1) {
 		if start, _, _ := strings.Cut(text, m[0]); !sees(fleet.NodeID(m[0])) {

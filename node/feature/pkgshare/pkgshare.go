@@ -56,7 +56,7 @@ const (
 	indexVersion = 1
 	maxIndex     = 1 << 20 // bytes
 
-	refreshAge  = 5 * time.Minute // for which the hosts of one command share a refresh
+	refreshAge  = 5 * time.Minute // how long the hosts of one command share a refresh
 	maxCommands = 1024
 )
 
@@ -91,10 +91,10 @@ type Server struct {
 	cache  cache
 
 	turn      chan struct{} // held while the source runs or the cache changes; guards:
-	index     []byte        // of the last refresh
-	failure   error         // of the last refresh
+	index     []byte        // result of the last refresh
+	failure   error         // error of the last refresh
 	refreshed time.Time
-	commands  map[fleet.CommandID]bool // that began before the last refresh
+	commands  map[fleet.CommandID]bool // commands that started before the last refresh
 }
 
 // NewServer returns a server that creates its cache in dir on first use.
@@ -142,7 +142,7 @@ func (s *Server) indexFor(ctx context.Context, command fleet.CommandID, pkg stri
 // urlSecrets matches a URL. Its user, path and query can all contain credentials.
 var urlSecrets = lazyregexp.New(`(://)(?:\S*@)?([^\s/?]*)\S*`)
 
-// exclusive runs f in its turn, and returns an error that another host may see.
+// exclusive runs f while holding s.turn, and redacts its error for other hosts.
 func (s *Server) exclusive(ctx context.Context, f func() error) error {
 	select {
 	case s.turn <- struct{}{}:
@@ -186,7 +186,7 @@ func (s *Server) readSource(ctx context.Context) ([]byte, error) {
 
 // download caches a package together with the index that lists it.
 func (s *Server) download(ctx context.Context, command fleet.CommandID, req Request) (*os.File, error) {
-	if f, err := s.cache.open(req.Digest.String()); err == nil { // another host had the turn before
+	if f, err := s.cache.open(req.Digest.String()); err == nil { // an earlier request has downloaded it
 		return f, nil
 	}
 	if s.index == nil || !s.commands[command] { // the caller may have its index from another peer
