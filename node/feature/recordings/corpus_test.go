@@ -26,7 +26,7 @@ func TestCorpus(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := `{"version":2,"width":80,"height":24}` + "\n" + strings.Repeat(`[0.5,"o","y\r\n"]`+"\n", 16000) // three pieces
+	want := `{"version":2,"width":80,"height":24}` + "\n" + strings.Repeat(`[0.5,"o","y\r\n"]`+"\n", 16000) // three chunks
 	if dir := os.Getenv("FLEET_CORPUS"); dir != "" {
 		k := NewKeeper(voter{dir: dir, budget: disk.New(dir, 1<<20, time.Now)})
 		w := NewWriter(t.Context(), []age.Recipient{auditor.Recipient()}, func(_ context.Context, n uint32, sealed []byte) error {

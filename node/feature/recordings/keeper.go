@@ -29,7 +29,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Host is the quorum host whose Keeper keeps recordings.
+// Host is the quorum member that a Store runs on.
 type Host interface {
 	Name() string
 	NameOf(id fleet.NodeID) string
@@ -45,7 +45,7 @@ type Host interface {
 	Notes() *audit.Notes
 }
 
-// Keeper is the part of a quorum host.
+// Store holds session recordings and summaries on a quorum member.
 type Keeper struct {
 	host  Host
 	note  func(fleet.Activity)
@@ -53,19 +53,20 @@ type Keeper struct {
 	used  atomic.Int64 // bytes of all files; changes while mu is held
 
 	mu   sync.Mutex                 // held while a file is written; guards last
-	last map[fleet.CommandID]uint32 // of the sessions that were written lately: how many pieces, counted by their numbers
+	last map[fleet.CommandID]uint32 // next chunk number of each recently written session
 }
 
-// NewKeeper makes the part.
+// NewStore returns the Store for h.
 func NewKeeper(h Host) *Keeper {
 	return &Keeper{host: h, note: func(a fleet.Activity) { h.Notes().Add(a) }, index: index{host: h}, last: map[fleet.CommandID]uint32{}}
 }
 
-// Run removes what was kept for long enough.
+// Run periodically deletes expired recordings and summaries, and indexes recordings that have
+// no summary.
 func (k *Keeper) Run(ctx context.Context) error {
 	for {
 		if err := errors.Join(k.sweep(), k.index.sweep()); err != nil {
-			k.host.Log("recordings").Warn("old recordings are not removed", "err", err)
+			k.host.Log("recordings").Warn("failed to remove expired recordings", "err", err)
 		}
 		if err := k.backfill(ctx); err != nil && ctx.Err() == nil {
 			k.host.Log("recordings").Warn("cannot index recordings", "err", err)
@@ -76,10 +77,10 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// Used is how many bytes of the disk recordings take.
+// Used returns the disk space that recordings use, in bytes.
 func (k *Keeper) Used() int64 { return k.used.Load() }
 
-// Warnings says when little more can be recorded.
+// Warnings reports when recordings or summaries are close to their disk budget.
 func (k *Keeper) Warnings() (ws []fleet.Warning) {
 	if used, limit := k.IndexUsed(), k.index.limit(); used > limit/10*9 {
 		ws = append(ws, warning.SummariesBudget.With(used>>20, limit>>20))
@@ -92,7 +93,7 @@ func (k *Keeper) Warnings() (ws []fleet.Warning) {
 	return append(ws, warning.RecordingsBudget.With(used>>20, room>>20))
 }
 
-const roomHint = "raise disk-budget, of which recordings take half at most, or free space on the disk"
+const roomHint = "raise disk-budget (recordings can use up to half of it), or free disk space"
 
 func (k *Keeper) dir() string { return k.host.File("recordings") }
 
@@ -116,15 +117,15 @@ func (k *Keeper) sweep() error {
 		used += info.Size()
 	}
 	k.used.Store(used)
-	clear(k.last) // read again from the files
+	clear(k.last) // rebuilt from the files on demand
 	return err
 }
 
-// Answer takes pieces of hosts and of other voters, and gives what there is.
+// Answer registers the RPC handlers that store, replicate and read recordings.
 func (k *Keeper) Answer(s *rpc.Server) {
 	k.answerSummaries(s)
 	rpc.MethodRecord.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
-		// Only the host of an open session has something to say about it.
+		// Only the session's own host may add to its recording.
 		c, err := k.sessionOf(peer.Node, req.Command)
 		if err != nil {
 			return nil, err
@@ -142,7 +143,8 @@ func (k *Keeper) Answer(s *rpc.Server) {
 				return nil, err
 			}
 		}
-		// A session ends with the right to it: its host asks, also with nothing to keep.
+		// A session ends when its operator loses permission. The host polls for that, with empty
+		// requests if necessary.
 		store, user := k.host.Store(), policy.Account(c.RunAs)
 		need := policy.Request{Operation: policy.StartSession, Host: store.Host(peer.Node), Account: user}
 		o, err := store.Signer(entry.KindSendCommand, string(c.ID))
@@ -199,17 +201,17 @@ func Revoked(err error) bool {
 	return fleet.KindOf(err) == fleet.Denied && fleet.SessionRevoked.In(err)
 }
 
-// copyPatience is how long a voter may be silent before another is asked.
+// copyHedgeDelay is how long to wait for a voter before trying another.
 const copyPatience = 500 * time.Millisecond
 
-// replicate has another voter keep a piece or a summary too. A fleet of one voter has no other.
+// replicate stores a chunk or summary on one other voter. It does nothing in a single-voter fleet.
 func replicate[Req any](ctx context.Context, h Host, method rpc.Op[Req, rpc.Empty], req *Req) error {
 	others := h.OtherVoters()
 	if len(others) == 0 {
 		return nil
 	}
 	if _, err := rpc.CallAnyVoter(ctx, method, h.QuorumRPC(), others, copyPatience, req); err != nil {
-		return fleet.Errorf(fleet.Unavailable, "no second voter takes the recording: %w", err)
+		return fleet.Errorf(fleet.Unavailable, "cannot store the recording on a second voter: %w", err)
 	}
 	return nil
 }
@@ -219,7 +221,7 @@ func (k *Keeper) path(id fleet.CommandID) (string, error) {
 	return filepath.Join(k.dir(), string(id)), err
 }
 
-// keep adds a piece to a session's file, unless it is there.
+// appendChunk adds a chunk to a session's file, unless it is already stored.
 func (k *Keeper) keep(req *rpc.RecordRequest) error {
 	path, err := k.path(req.Command)
 	if err != nil {
@@ -234,17 +236,17 @@ func (k *Keeper) keep(req *rpc.RecordRequest) error {
 		}
 	}
 	if req.N < have {
-		return nil // it came twice
+		return nil // duplicate
 	}
 	if used := k.Used(); used+int64(len(req.Sealed)) > k.host.Disk().Half(used) {
-		return fleet.Errorf(fleet.Unavailable, "%s has no room for recordings", k.host.Name()).WithHint(roomHint)
+		return fleet.Errorf(fleet.Unavailable, "%s has no disk space for recordings", k.host.Name()).WithHint(roomHint)
 	}
 	if err := os.MkdirAll(k.dir(), 0o700); err != nil {
-		return fmt.Errorf("keep the recording: %w", err)
+		return fmt.Errorf("store the recording: %w", err)
 	}
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fmt.Errorf("keep the recording: %w", err)
+		return fmt.Errorf("store the recording: %w", err)
 	}
 	info, err := f.Stat()
 	if err == nil && info.Size()+int64(len(req.Sealed)) > maxLength {
@@ -252,19 +254,19 @@ func (k *Keeper) keep(req *rpc.RecordRequest) error {
 	}
 	if err == nil {
 		if err = wire.WriteFrame(f, frame(req.N, req.Sealed)); err != nil {
-			err = errors.Join(err, f.Truncate(info.Size())) // half a piece would hide those after it
+			err = errors.Join(err, f.Truncate(info.Size())) // a partial chunk would hide all later ones
 		}
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("keep the recording: %w", err)
+		return fmt.Errorf("store the recording: %w", err)
 	}
 	k.last[req.Command] = req.N + 1
 	k.used.Add(int64(len(req.Sealed)) + frameHead)
 	return nil
 }
 
-// count reads which piece is the next of a file, and cuts off half a one that a power
-// cut left.
+// count returns the next chunk number for a file, and truncates a partial chunk left by a
+// power failure.
 func count(path string) (uint32, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -273,12 +275,12 @@ func count(path string) (uint32, error) {
 	if err != nil {
 		return 0, fmt.Errorf("read the recording: %w", err)
 	}
-	defer f.Close() //nolint:errcheck // a cut that is lost is made again
+	defer f.Close() //nolint:errcheck // a lost truncation is repeated
 	have, whole := uint32(0), int64(0)
 	for {
 		n, sealed, err := next(f)
 		if err != nil {
-			return have, f.Truncate(whole) // it is as long already, as a rule
+			return have, f.Truncate(whole) // usually a no-op
 		}
 		have, whole = n+1, whole+frameHead+int64(len(sealed))
 	}
@@ -296,7 +298,7 @@ func (k *Keeper) open(id fleet.CommandID) (*os.File, error) {
 	return f, err
 }
 
-// Read writes a recording as the voters have it, sealed: for Open.
+// Read writes the encrypted recording, merged from all voters. Open decrypts it.
 func (k *Keeper) Read(ctx context.Context, id fleet.CommandID, to io.Writer) error {
 	m, err := k.merge(ctx, id, to)
 	if fleet.KindOf(err) == fleet.NotFound {
@@ -318,7 +320,7 @@ func (k *Keeper) ReadComplete(ctx context.Context, id fleet.CommandID, to io.Wri
 
 // merged describes what a merged recording may lack.
 type merged struct {
-	failures    []error // of voters whose chunks were not all read
+	failures    []error // errors from voters whose chunks were not all read
 	unreachable []fleet.NodeID
 	gap         bool
 }
@@ -331,7 +333,7 @@ func (k *Keeper) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m
 			if p.err != nil && p.err != io.EOF {
 				m.failures = append(m.failures, p.err)
 			}
-			_ = p.r.Close() // only read
+			_ = p.r.Close() // read-only
 		}
 	}()
 	var missing error
@@ -376,7 +378,7 @@ func (k *Keeper) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m
 	}
 }
 
-// part is what one voter has of a recording.
+// part reads one voter's chunks of a recording.
 type part struct {
 	r      io.ReadCloser
 	n      uint32

@@ -1,19 +1,18 @@
-// Package recordings keeps what was recorded of sessions: sealed on the host, for
-// auditors alone, and on two voters while it happens.
+// Package recordings stores session recordings. They are encrypted on the host for the
+// auditors only, and streamed to two voters during the session.
 //
-// A host seals each piece to the auditors' keys (age) and brings it to a voter, which
-// gives it to another before it says that it has it. While that takes long, what the
-// session shows waits; when no voter takes it, the session ends. So whoever becomes
-// root in a session can stop its recording, and with that the session, and cannot
-// take back what was recorded.
+// The host encrypts each chunk to the auditors' age keys and sends it to a voter, which
+// replicates it to a second voter before acknowledging. Slow delivery blocks the session's
+// output, and the session ends if no voter accepts a chunk. A user who gains root can
+// therefore stop the recording, and with it the session, but cannot erase what was recorded.
 //
-// Voters keep the pieces of a session in a file of its own, in the order of their
-// numbers, each once; a host that goes to another voter in between leaves a part on
-// each, and who reads joins them. A file goes after Kept.
+// A voter stores each session in one file, with the chunks in order and without duplicates. If
+// a host switches voters, each has part of the recording, and readers merge the parts. Files
+// are deleted after Retention.
 //
-// Two voters also store a summary of each session (index.go), which hosts deliver
-// through a Spool. It makes a recording findable after its command has been pruned,
-// and is the only record that voters have of an emergency session.
+// Two voters also store a summary of each session (index.go), which hosts deliver through a
+// Spool. It makes a recording findable after its command has been pruned, and is the only
+// record that voters have of an emergency session.
 package recordings
 
 import (
@@ -34,35 +33,35 @@ import (
 )
 
 const (
-	// Kept is how long a recording is kept.
+	// Retention is how long a recording is kept.
 	Kept = 365 * 24 * time.Hour
 
-	maxPlain  = 128 << 10 // of one piece
-	maxSealed = 192 << 10 // the same, when nothing of it could be compressed
-	maxLength = 1 << 30   // of one recording
+	maxPlain  = 128 << 10 // plaintext bytes per chunk
+	maxSealed = 192 << 10 // encrypted bytes per chunk, even if it is incompressible
+	maxLength = 1 << 30   // bytes per recording
 )
 
-// seal compresses a piece and seals it to the auditors.
+// seal compresses a chunk and encrypts it to the auditors.
 func seal(to []age.Recipient, plain []byte) ([]byte, error) {
 	var sealed bytes.Buffer
 	w, err := age.Encrypt(&sealed, to...)
 	if err != nil {
-		return nil, fmt.Errorf("seal the recording: %w", err)
+		return nil, fmt.Errorf("encrypt the recording: %w", err)
 	}
-	z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // the level exists
+	z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // the level is valid
 	if _, err := z.Write(plain); err != nil {
-		return nil, fmt.Errorf("seal the recording: %w", err)
+		return nil, fmt.Errorf("encrypt the recording: %w", err)
 	}
 	if err := errors.Join(z.Close(), w.Close()); err != nil {
-		return nil, fmt.Errorf("seal the recording: %w", err)
+		return nil, fmt.Errorf("encrypt the recording: %w", err)
 	}
 	return sealed.Bytes(), nil
 }
 
-// frameHead is what a frame has before the piece: its length and its number.
+// frameHead is the size of a frame's header: the length and the chunk number.
 const frameHead = 8
 
-// frame is how a piece lies in files and travels to readers: its number, then itself.
+// frame encodes a chunk for storage and transfer: its number, then its data.
 func frame(n uint32, sealed []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, n), sealed...)
 }
@@ -79,8 +78,7 @@ func next(r io.Reader) (n uint32, sealed []byte, err error) {
 	return binary.BigEndian.Uint32(b), b[4:], nil
 }
 
-// Open gives the recording in clear to who holds an auditor's key. What is missing in
-// the middle is an error where it is missing.
+// Open decrypts a recording with an auditor's key. Reading fails when it reaches a missing chunk.
 func Open(r io.Reader, keys ...age.Identity) io.Reader { return &opened{r: r, keys: keys} }
 
 // endFrame is the number of the empty frame that ends a complete recording in a bucket.

@@ -24,7 +24,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// TestRecording is a recording on its way from the host to an auditor.
+// TestRecording encrypts a recording as a host, and decrypts it as an auditor.
 func TestRecording(t *testing.T) {
 	auditor, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -37,12 +37,12 @@ func TestRecording(t *testing.T) {
 			return err
 		}
 		if bytes.Contains(sealed, []byte("secret")) {
-			t.Error("a piece is in clear")
+			t.Error("a chunk is not encrypted")
 		}
 		kept = append(kept, b.Bytes()...)
 		return nil
 	})
-	text := strings.Repeat("a secret line\n", 20000) // more than two pieces
+	text := strings.Repeat("a secret line\n", 20000) // more than two chunks
 	if _, err := io.WriteString(w, text); err != nil {
 		t.Fatal(err)
 	}
@@ -55,11 +55,11 @@ func TestRecording(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := io.ReadAll(Open(bytes.NewReader(kept[8+len(first):]), auditor)); fleet.KindOf(err) != fleet.Corrupt {
-		t.Errorf("without its first piece: %v", err)
+		t.Errorf("without its first chunk: %v", err)
 	}
 }
 
-// TestRecordingRefused: what no voter takes ends the session.
+// The session ends if no voter accepts the recording.
 func TestRecordingRefused(t *testing.T) {
 	auditor, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -75,7 +75,7 @@ func TestRecordingRefused(t *testing.T) {
 	}
 }
 
-// TestRecordingWaits: who writes waits for voters that are behind, a minute at most.
+// Writes block for up to a minute while the voters are behind.
 func TestRecordingWaits(t *testing.T) {
 	auditor, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -99,20 +99,20 @@ func TestRecordingWaits(t *testing.T) {
 		}
 		go write(5)
 		synctest.Wait()
-		if wrote != 3 { // the last one found a MiB, not more
-			t.Errorf("%d halves of a MiB were taken while no voter took any", wrote)
+		if wrote != 3 { // the third write found exactly 1 MiB buffered, which is within the limit
+			t.Errorf("%d writes of 512 KiB succeeded while delivery was blocked", wrote)
 		}
 		close(taken)
 		synctest.Wait()
 		if wrote != 5 {
-			t.Errorf("%d halves of a MiB were taken once the voters took them", wrote)
+			t.Errorf("%d writes of 512 KiB succeeded after delivery resumed", wrote)
 		}
 
 		answer = fleet.Errorf(fleet.Unavailable, "away")
 		began := time.Now()
 		write(100)
 		if took := time.Since(began); took < insist || took > insist+2*patience || wrote > 9 {
-			t.Errorf("without voters it ended after %s and %d halves of a MiB", took, wrote)
+			t.Errorf("without voters, writing failed after %s and %d writes of 512 KiB", took, wrote)
 		}
 		if err := w.Close(); fleet.KindOf(err) != fleet.Unavailable {
 			t.Errorf("closed with %v", err)
@@ -120,7 +120,7 @@ func TestRecordingWaits(t *testing.T) {
 	})
 }
 
-// voter is the only one of its fleet.
+// voter is the Host of a single-voter fleet.
 type voter struct {
 	Host
 	dir    string
@@ -135,8 +135,7 @@ func (v voter) Store() *state.Store       { return v.store }
 func (voter) OtherVoters() []fleet.NodeID { return nil }
 func (voter) Now() time.Time              { return time.Now() }
 
-// TestRoom: recordings are of the disk's budget, leave half of it to commands, and
-// count again after a restart.
+// Recordings can use half of the disk budget, and are counted again after a restart.
 func TestRoom(t *testing.T) {
 	dir := t.TempDir()
 	v := voter{dir: dir, budget: disk.New(dir, 10<<10, time.Now)}
@@ -151,7 +150,7 @@ func TestRoom(t *testing.T) {
 		t.Errorf("warned early: %v", w)
 	}
 	if err := piece(1); err != nil {
-		t.Errorf("a piece that came twice: %v", err)
+		t.Errorf("duplicate chunk: %v", err)
 	}
 	if err := piece(2); fleet.KindOf(err) != fleet.Unavailable || fleet.HintOf(err) == "" {
 		t.Errorf("beyond half of the budget: %v", err)
@@ -162,8 +161,8 @@ func TestRoom(t *testing.T) {
 	}
 }
 
-// TestRightEnds: a session of root ends when its operator may take only others, and what
-// it showed until then is kept.
+// A root session ends when its operator is limited to other accounts. The output up to then is
+// still stored.
 func TestRightEnds(t *testing.T) {
 	const session, host, id = "6d5f1bb4-0000-4000-8000-000000000001", "mi-00000000000000002", "mi-00000000000000001"
 	dir, net := t.TempDir(), &rpctest.Net{}
@@ -198,7 +197,7 @@ func TestRightEnds(t *testing.T) {
 		before := k.Used()
 		_, err := rpc.MethodRecord.Call(t.Context(), c, rpc.QuorumHost(id), &rpc.RecordRequest{Command: session, N: n, Sealed: []byte("x")})
 		if goesOn && err != nil || !goesOn && fleet.KindOf(err) != fleet.Denied || k.Used() == before {
-			t.Errorf("%s: %v, %d bytes kept; want the piece kept and that it goes on: %v", may, err, k.Used()-before, goesOn)
+			t.Errorf("%s: %v, %d bytes stored; want the chunk stored, and session continues = %v", may, err, k.Used()-before, goesOn)
 		}
 		n++
 	}

@@ -35,13 +35,13 @@ const (
 	summarySuffix = ".summary"
 	maxSpoolEntry = 32 << 10 // bytes
 	maxSpooled    = 1000     // summaries
-	maxSpoolBytes = 64 << 20 // of recordings
+	maxSpoolBytes = 64 << 20 // total size of spooled recordings
 
 	reportDelay = 200 * time.Millisecond // shorter sessions are reported only once
 	reportRetry = 5 * time.Second
 	maxFailures = 3 // in one round of reports
 
-	warnFor = 3 * day // after an emergency session was reported
+	warnFor = 3 * day // how long to warn after an emergency session was reported
 )
 
 // Spool holds a host's session summaries, and the recordings of its emergency sessions,
@@ -205,8 +205,8 @@ func (s *Spool) Put(report rpc.SessionReport) {
 	s.notify()
 }
 
-// Append stores a piece of an emergency session's recording. After an error, the caller
-// must not append to that recording again.
+// Append stores a chunk of an emergency session's recording. After an error, the caller must
+// not append to that recording again.
 func (s *Spool) Append(id fleet.CommandID, n uint32, sealed []byte) error {
 	var b bytes.Buffer
 	if err := wire.WriteFrame(&b, frame(n, sealed)); err != nil {
@@ -334,7 +334,7 @@ func (s *Spool) deliverRecording(ctx context.Context, e *spooled) error {
 			return err
 		}
 		if err != nil {
-			return nil //nolint:nilerr // the end, possibly a piece that is incomplete
+			return nil //nolint:nilerr // EOF, possibly after a partial chunk
 		}
 		if err := s.send(ctx, &piece); err != nil {
 			return err

@@ -49,10 +49,10 @@ func (k *Keeper) answerSummaries(s *rpc.Server) {
 func (k *Keeper) sessionOf(node fleet.NodeID, id fleet.CommandID) (*fleet.Command, error) {
 	c := k.host.Store().Command(id)
 	if c == nil {
-		return nil, fleet.Errorf(fleet.NotFound, "no command %s is known here yet", id)
+		return nil, fleet.Errorf(fleet.NotFound, "this voter does not know command %s yet", id)
 	}
 	if c.DocumentName != entry.SessionDocument || len(c.Targets) != 1 || c.Targets[0] != node {
-		return nil, fleet.Errorf(fleet.Denied, "%s is no session of %s", id, node)
+		return nil, fleet.Errorf(fleet.Denied, "command %s is not a session on host %s", id, node)
 	}
 	return c, nil
 }

@@ -174,7 +174,7 @@ func TestSpoolSurvivesCrashAndOutage(t *testing.T) {
 		for n, text := range []string{"one ", "two"} {
 			check(s.Append(id, uint32(n), must(seal([]age.Recipient{auditorKey.Recipient()}, []byte(text)))))
 		}
-		must(appendFile(s.path(id), []byte{0, 0, 1, 0, 9}, false)) // a torn piece
+		must(appendFile(s.path(id), []byte{0, 0, 1, 0, 9}, false)) // a torn chunk
 
 		calls := 0
 		s = OpenSpool(dir, func(_ context.Context, r *rpc.SessionReport) error {

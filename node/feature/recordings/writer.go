@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	every    = 500 * time.Millisecond // how long a piece is gathered
-	waiting  = 1 << 20                // bytes that no voter has yet, before the session waits
-	insist   = time.Minute            // for one piece
-	patience = 2 * time.Second        // before the next try
+	every    = 500 * time.Millisecond // how long output is buffered for one chunk
+	waiting  = 1 << 20                // undelivered bytes at which the session blocks
+	insist   = time.Minute            // how long delivery of one chunk is retried
+	patience = 2 * time.Second        // pause between attempts
 
 	// grace bounds delivery after the context has ended. It is well below the agent's stop timeout.
 	grace = 8 * time.Second
@@ -28,17 +28,17 @@ type Writer struct {
 	send func(ctx context.Context, n uint32, sealed []byte) error
 
 	mu   sync.Mutex // guards all below
-	room *sync.Cond // there is room again, or an error
+	room *sync.Cond // signals free buffer space, or an error
 	buf  []byte
 	err  error
 	last bool
 
 	wake chan struct{}
-	done chan struct{} // closed when all is sent, or nothing more is
+	done chan struct{} // closed when delivery has finished or failed
 }
 
-// NewWriter begins a recording that is sealed to the auditors. send brings a piece to
-// the voters. When ctx ends, writes no longer wait, and delivery stops after grace.
+// NewWriter starts a recording that is encrypted to the auditors. send delivers a chunk to the
+// voters. When ctx ends, writes no longer block, and delivery stops after grace.
 func NewWriter(ctx context.Context, to []age.Recipient, send func(ctx context.Context, n uint32, sealed []byte) error) *Writer {
 	w := &Writer{ctx: ctx, to: to, send: send, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	w.room = sync.NewCond(&w.mu)
@@ -46,7 +46,7 @@ func NewWriter(ctx context.Context, to []age.Recipient, send func(ctx context.Co
 	return w
 }
 
-// Write takes a part of the recording. It waits while the voters are behind.
+// Write appends to the recording. It blocks while too much is undelivered.
 func (w *Writer) Write(b []byte) (int, error) {
 	stop := context.AfterFunc(w.ctx, func() { w.fail(nil) }) // only wakes the loop below
 	defer stop()
@@ -68,7 +68,7 @@ func (w *Writer) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Close sends what is left and answers whether all of the recording is kept.
+// Close flushes the recording, and returns an error unless all of it was stored.
 func (w *Writer) Close() error {
 	w.mu.Lock()
 	w.last = true
@@ -87,7 +87,7 @@ func (w *Writer) nudge() {
 	}
 }
 
-// fail keeps the first error, on which writes end.
+// fail records the first error, which later writes return.
 func (w *Writer) fail(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -97,7 +97,8 @@ func (w *Writer) fail(err error) {
 	w.room.Broadcast()
 }
 
-// run sends pieces until the last one. It goes on after ctx: what was shown is kept.
+// run sends all chunks. It continues after ctx ends, so that output that was displayed is
+// still stored.
 func (w *Writer) run() {
 	defer close(w.done)
 	ctx, cancel := context.WithCancel(context.WithoutCancel(w.ctx))
@@ -137,7 +138,7 @@ func (w *Writer) run() {
 	}
 }
 
-// pause waits until something is to be sent at once, or for a while.
+// pause waits for flushEvery, or until a flush is requested.
 func (w *Writer) pause() {
 	select {
 	case <-w.wake:
@@ -145,7 +146,7 @@ func (w *Writer) pause() {
 	}
 }
 
-// deliver tries until a voter has the piece, for a while.
+// deliver sends a chunk to a voter, retrying for up to deliverTimeout.
 func (w *Writer) deliver(ctx context.Context, n uint32, sealed []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, insist)
 	defer cancel()

@@ -14,17 +14,17 @@ import (
 	"fleet/node/transport"
 )
 
-// door is where connections and tickets meet, on the host.
+// matcher pairs incoming client connections with session tickets, on the host.
 type door struct {
 	mu       sync.Mutex // guards what follows
 	waiting  int        // connections without a ticket
 	meetings map[fleet.PublicKey]*meeting
 }
 
-// meeting is where a connection and its ticket find each other.
+// meeting hands a connection to the step whose ticket names the same key.
 type meeting struct {
 	conn chan *transport.Conn
-	here int // who holds it: the meeting ends with the last
+	here int // reference count; the meeting is deleted at zero
 }
 
 func newDoor() *door { return &door{meetings: map[fleet.PublicKey]*meeting{}} }
@@ -47,18 +47,17 @@ func (d *door) enter(key fleet.PublicKey) (m *meeting, leave func()) {
 	}
 }
 
-// serve takes connections of l, each a *transport.Conn, until ctx is done, and
-// closes l.
+// serve accepts connections until ctx is done, and then closes l. Each must be a *transport.Conn.
 func (d *door) serve(ctx context.Context, l net.Listener, log *slog.Logger) error {
 	return Accept(ctx, l, func(conn *transport.Conn) {
 		if err := d.receive(ctx, conn); err != nil {
-			log.Debug("a connection is for no session", "addr", conn.RemoteAddr(), "err", err)
-			_ = conn.Close() // the program sees that
+			log.Debug("rejected a connection that matches no session", "addr", conn.RemoteAddr(), "err", err)
+			_ = conn.Close() // closing tells the client
 		}
 	})
 }
 
-// receive brings a connection to the session that it is for.
+// receive authenticates a connection and hands it to its session.
 func (d *door) receive(ctx context.Context, conn *transport.Conn) error {
 	d.mu.Lock()
 	full := d.waiting >= maxWaiting
@@ -67,7 +66,7 @@ func (d *door) receive(ctx context.Context, conn *transport.Conn) error {
 	}
 	d.mu.Unlock()
 	if full {
-		return fleet.Errorf(fleet.Throttled, "%d connections wait for their session", maxWaiting)
+		return fleet.Errorf(fleet.Throttled, "too many connections are waiting for a session (limit %d)", maxWaiting)
 	}
 	defer func() {
 		d.mu.Lock()
@@ -86,7 +85,7 @@ func (d *door) receive(ctx context.Context, conn *transport.Conn) error {
 		return err
 	}
 	if !identity.Verify(h.Key, identity.UseSession, bound, h.Signature) {
-		return fleet.Errorf(fleet.Unauthenticated, "it does not prove its key")
+		return fleet.Errorf(fleet.Unauthenticated, "the client's signature is invalid")
 	}
 	if err := conn.SetDeadline(time.Now().Add(patience + helloTime)); err != nil {
 		return err
@@ -97,14 +96,14 @@ func (d *door) receive(ctx context.Context, conn *transport.Conn) error {
 	case m.conn <- conn:
 		return nil
 	case <-time.After(patience):
-		return fleet.Errorf(fleet.Expired, "no ticket names its key")
+		return fleet.Errorf(fleet.Expired, "no ticket for the client's key arrived in time")
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-// admit waits for the one connection that proves key, greets it and gives it. What
-// comes first on it is of the session.
+// admit waits for the connection that authenticates with key, sends the welcome, and returns
+// the connection. All further data belongs to the session.
 func (d *door) admit(ctx context.Context, key fleet.PublicKey, w Welcome) (*transport.Conn, error) {
 	m, leave := d.enter(key)
 	defer leave()
@@ -116,11 +115,11 @@ func (d *door) admit(ctx context.Context, key fleet.PublicKey, w Welcome) (*tran
 		}
 		if err != nil {
 			_ = conn.Close() // the other error is the one that matters
-			return nil, fmt.Errorf("greet the operator's program: %w", err)
+			return nil, fmt.Errorf("send the session greeting to the client: %w", err)
 		}
 		return conn, nil
 	case <-time.After(patience):
-		return nil, fleet.Errorf(fleet.Expired, "the operator's program did not come within %s", patience)
+		return nil, fleet.Errorf(fleet.Expired, "the client did not connect within %s", patience)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}

@@ -29,7 +29,7 @@ import (
 	"fleet/node/transport"
 )
 
-// Host is what sessions need of the host that they are on.
+// Host is the host that sessions run on.
 type Host interface {
 	Listener(p transport.Proto) net.Listener
 	Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error)
@@ -50,21 +50,21 @@ type Host interface {
 	AddCollector(c inventory.Collector)
 }
 
-// Part lets operators' programs in and serves their sessions.
+// Part admits clients and serves their sessions.
 type Part struct {
 	host Host
 
 	policy Policy
 
 	door *door
-	key  func() ssh.Signer // of the SSH server: a program learns it with the welcome
+	key  func() ssh.Signer // the SSH host key, which clients receive in the Welcome
 
 	spool func() *recordings.Spool
 
 	lastDrop atomic.Pointer[drop]
 }
 
-// NewPart makes the part of a host.
+// NewPart returns the session server for h.
 func NewPart(h Host, policy Policy) *Part {
 	p := &Part{host: h, policy: policy, door: newDoor(), key: sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) })}
 	p.spool = sync.OnceValue(func() *recordings.Spool {
@@ -76,18 +76,18 @@ func NewPart(h Host, policy Policy) *Part {
 	return p
 }
 
-// serverKey is the key of a host's SSH server, always the same one: it is made of a
-// signature that nobody but the host can make, and that it shows to nobody.
+// serverKey derives a stable SSH host key from a signature that only this host can make, and
+// that it never reveals.
 func serverKey(agent identity.PrivateKey) ssh.Signer {
 	seed := sha256.Sum256(agent.Sign(identity.UseSession, []byte("key of the SSH server")))
 	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(seed[:]))
 	if err != nil {
-		panic(err) // every Ed25519 key signs
+		panic(err) // cannot fail for an Ed25519 key
 	}
 	return signer
 }
 
-// Run opens the door until ctx is done.
+// Run accepts session connections until ctx is done.
 func (p *Part) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -113,15 +113,15 @@ func (p *Part) Admit(ctx context.Context, key fleet.PublicKey, ticket []byte) (n
 	return conn, nil
 }
 
-// Plugins are the step of a session.
+// Plugins returns the plugin for the session action.
 func (p *Part) Plugins() runcmd.Plugins { return runcmd.Plugins{Action: plugin{p}} }
 
 type plugin struct{ *Part }
 
-// Attended says that a session ends with the agent.
+// Attended marks sessions as steps that end when the agent stops.
 func (plugin) Attended() {}
 
-// Run is one session: it lets one program in and serves it until one of them ends it.
+// Run admits one client, and serves its session until either side ends it.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	o, err := parseOrder(t.Step.Inputs)
 	if err != nil {
@@ -144,8 +144,8 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 	}
 	policy := p.policy.with(policies)
 	if policy.Required && len(policy.Auditors) == 0 {
-		return fleet.Errorf(fleet.Denied, "this host records every session, and no auditor is named who could read it").
-			WithHint("name one in its fleet.yaml: sessions.auditors, or use: fleet session recording put")
+		return fleet.Errorf(fleet.Denied, "this host requires session recording, but no auditor key is configured").
+			WithHint("set sessions.auditors in the host's fleet.yaml, or use: fleet session recording put")
 	}
 	conn, err := p.door.admit(ctx, o.Key, Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal()})
 	if err != nil {
@@ -215,9 +215,9 @@ func (p *Part) sessionContext(step context.Context) (context.Context, context.Ca
 	}
 }
 
-// cut is a connection that asks before it says that it broke: a voter cuts off who may
-// have no session any more, and then nothing of his is to go on here, as it may when
-// somebody only left.
+// revocableConn checks for a revocation before it returns a read error. Voters disconnect a
+// revoked operator, whose processes must then be killed. After an ordinary hangup they may
+// keep running.
 type cut struct {
 	net.Conn
 	ask func()
@@ -232,14 +232,14 @@ func (c *cut) Read(b []byte) (int, error) {
 }
 
 const (
-	// askEvery is how often a host asks whether a session may go on, and ends it when a
-	// voter says that its operator lost the right.
+	// revocationPoll is how often a host asks the voters whether a session's operator still has
+	// permission.
 	askEvery = 10 * time.Second
 
-	// cutPatience is how long the end of a connection waits for that answer.
+	// revocationTimeout limits that check when the connection breaks.
 	cutPatience = 2 * time.Second
 
-	// voterPatience is how long a voter may be silent before another is asked.
+	// voterHedgeDelay is how long to wait for a voter before trying another.
 	voterPatience = 800 * time.Millisecond
 
 	// flushTimeout is how long the end of a session waits for voters to store its summary.
@@ -253,14 +253,14 @@ func callVoter[Req any](ctx context.Context, h Host, method rpc.Op[Req, rpc.Empt
 	return err
 }
 
-// sendPiece delivers a piece of a recording and calls end if the session was revoked.
-// Users see its error, so the details go to the log.
+// sendChunk delivers a chunk of a recording, and calls end if the session was revoked. Users
+// see its error, so the details go to the log.
 func (p *Part) sendPiece(ctx context.Context, req *rpc.RecordRequest, end context.CancelCauseFunc) error {
 	err := callVoter(ctx, p.host, rpc.MethodRecord, req)
 	if err == nil {
 		return nil
 	}
-	if recordings.Revoked(err) { // voters store the piece before they check
+	if recordings.Revoked(err) { // voters store the chunk before they check
 		end(session.Kill(err))
 		return nil
 	}
@@ -271,11 +271,11 @@ func (p *Part) sendPiece(ctx context.Context, req *rpc.RecordRequest, end contex
 	return fleet.Errorf(fleet.Unavailable, "voters are unavailable or out of space")
 }
 
-// order is what the step of a session is told.
+// order holds the inputs of a session step.
 type order struct {
-	Key    fleet.PublicKey // of the program that is let in
+	Key    fleet.PublicKey // the client's session key
 	Reason string
-	Idle   time.Duration // without a byte either way
+	Idle   time.Duration // timeout without traffic in either direction
 	Whole  time.Duration
 }
 

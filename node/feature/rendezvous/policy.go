@@ -23,11 +23,11 @@ const warnDroppedFor = time.Hour
 
 // Policy is a host's configuration for sessions.
 type Policy struct {
-	Auditors []age.Recipient // nobody: nothing is recorded
-	Required bool            // no session begins without auditors
+	Auditors []age.Recipient // if empty, nothing is recorded
+	Required bool            // refuse sessions if there are no auditors
 
 	Syslog       bool   // send transcripts to syslog
-	SyslogSocket string // if empty, their lines count as dropped
+	SyslogSocket string // if empty, transcript lines count as dropped
 
 	RemoteForwarding, AgentForwarding bool
 }

@@ -1,20 +1,19 @@
-// Package rendezvous is how an operator's program and one host meet for a session
-// (node/feature/session): over a TLS connection from end to end, whoever passes it on.
+// Package rendezvous connects a client to a host for a session (node/feature/session). The
+// connection uses end-to-end TLS, even if a voter relays it.
 //
-// A session is a command of the built-in document Document, whose only step takes
-// one connection. The operator signs the host's name and ID, the account and a key
-// that his program made for this session alone. Then both sides prove what they are
-// before either says anything:
+// A session is a command of the built-in document Document, whose only step accepts one
+// connection. The operator signs the host's name and ID, the account, and a key that the
+// client generated for this session. Both sides authenticate before any session data is sent:
 //
-//   - The host shows the agent's key that its ID is made of, and the ticket: k
-//     voters say that an operator asked for exactly this session, and that the host
-//     of this ID has this name (raftfsm checks the pair). So neither a voter that
-//     lies about names nor one that passes the bytes on can be taken for the host.
-//   - The program signs this TLS connection with the key that the ticket names. The
-//     host takes one such connection and no other.
+//   - The host presents the agent key from which its ID is derived, and the ticket.
+//     With it, k voters attest that an operator requested exactly this session, and
+//     that this ID has this name (raftfsm checks the pair). A voter therefore cannot
+//     impersonate the host, whether it lies about names or relays the connection.
+//   - The client signs the TLS channel binding with the key that the ticket names.
+//     The host accepts only one such connection.
 //
-// Host and program may arrive in either order: the connection is opened while the
-// quorum still decides.
+// The ticket and the connection can arrive in either order, because the client connects while
+// the command is still being committed.
 //
 // Without a quorum, the root key can authorize a session instead: see emergency.go.
 package rendezvous
@@ -41,15 +40,15 @@ const (
 const (
 	maxHello   = 1 << 10
 	maxWelcome = 16 << 10
-	helloTime  = 5 * time.Second // for the hello, once TLS stands
+	helloTime  = 5 * time.Second // timeout for the hello, after the TLS handshake
 
-	// maxWaiting is how many connections wait for their ticket at once; patience is
-	// how long one does, and how long a ticket waits for its connection.
+	// maxWaiting limits the connections that are waiting for a ticket. matchTimeout is how long a
+	// connection waits for its ticket, and a ticket for its connection.
 	maxWaiting = 256
 	patience   = 30 * time.Second
 )
 
-// hello is the program's only frame before the session.
+// hello is the client's only frame before the session.
 type hello struct {
 	Key       fleet.PublicKey `msgpack:"k"`
 	Signature []byte          `msgpack:"s"` // by Key over the binding of this TLS connection
@@ -58,10 +57,10 @@ type hello struct {
 // Welcome is the host's only frame before the session.
 type Welcome struct {
 	Ticket  []byte `msgpack:"t"` // ticket.Signed: the quorum's order for this session
-	HostKey []byte `msgpack:"h"` // with which the host's SSH server proves itself, as SSH writes public keys
+	HostKey []byte `msgpack:"h"` // the SSH host key, in SSH wire format
 }
 
-// binding is what ties a hello to one TLS connection.
+// binding returns the TLS channel binding, which ties a hello to one connection.
 func binding(state tls.ConnectionState) ([]byte, error) {
 	b, err := state.ExportKeyingMaterial("EXPORTER-fleet-session", nil, 32)
 	if err != nil {
@@ -70,19 +69,19 @@ func binding(state tls.ConnectionState) ([]byte, error) {
 	return b, nil
 }
 
-// Visit is the program's side: what it asked the quorum for.
+// Handshake is the client's side. Its fields describe the session that the client requested.
 type Visit struct {
-	Key        identity.PrivateKey // made for this session
+	Key        identity.PrivateKey // generated for this session
 	Node       fleet.NodeID
 	Document   fleet.Digest
-	Parameters fleet.Digest // as in the row of the command
+	Parameters fleet.Digest // as in the committed command
 	Account    string       // empty is root
 	Trust      *identity.Trust
 
 	Targets [32]byte // the ticket.Root of a command on several hosts; zero if Node is the only one
 }
 
-// Knock says for which session a connection is, which transport.DialSession opened.
+// SendHello identifies the session on a connection from transport.DialSession.
 func (v *Visit) Knock(conn *transport.Conn) error {
 	bound, err := binding(conn.ConnectionState())
 	if err != nil {
@@ -91,8 +90,8 @@ func (v *Visit) Knock(conn *transport.Conn) error {
 	return wire.WriteFrame(conn, wire.MustMarshal(hello{Key: v.Key.Public(), Signature: v.Key.Sign(identity.UseSession, bound)}))
 }
 
-// Enter waits for the host's welcome and believes it only with the ticket of k
-// voters for exactly this session. From then on the connection is the session's.
+// AwaitWelcome reads the host's welcome, and verifies that k voters signed its ticket for
+// exactly this session. The connection then carries the session.
 func (v *Visit) Enter(conn *transport.Conn) (*Welcome, error) {
 	b, err := wire.ReadFrame(conn, maxWelcome)
 	if err != nil {

@@ -64,7 +64,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// serve opens the door of who shows cert.
+// serve starts a matcher on a host that presents cert.
 func (w *world) serve(cert *tls.Certificate) *door {
 	at := w.net.Host("10.0.0.1")
 	tr := must(transport.New(transport.Config{
@@ -91,7 +91,7 @@ func (w *world) dial() (*transport.Conn, error) {
 	return transport.DialSession(w.t.Context(), w.net.Host("10.0.0.9").DialContext, address, w.fleet, w.host, nil)
 }
 
-// visit is what an operator's program asked for, and the command of it.
+// handshake returns a client's Handshake and the matching command.
 func (w *world) visit() (*Visit, *fleet.Command) {
 	c := &fleet.Command{
 		ID: "01234567-89ab-cdef-0123-456789abcdef", Attempt: 1, DocumentName: Document, DocumentVersion: "1",
@@ -104,7 +104,7 @@ func (w *world) visit() (*Visit, *fleet.Command) {
 	}, c
 }
 
-// order is the ticket of a command with the signatures of some voters.
+// order returns the ticket of a command, signed by the given voters.
 func (w *world) order(c *fleet.Command, voters ...identity.PrivateKey) []byte {
 	s := &ticket.Signed{Ticket: ticket.ForCommand(c, w.fleet, w.trust.Epoch).Bytes()}
 	for _, v := range voters {
@@ -113,8 +113,8 @@ func (w *world) order(c *fleet.Command, voters ...identity.PrivateKey) []byte {
 	return s.Encode()
 }
 
-// Who holds all keys of one voter can certify hosts, but none with the ID of another
-// one's key.
+// An attacker with all of one voter's keys can issue host certificates, but cannot impersonate
+// another host's ID.
 func TestNobodyAnswersForAnotherHost(t *testing.T) {
 	w := newWorld(t)
 	public, private, err := ed25519.GenerateKey(rand.Reader)
@@ -122,7 +122,7 @@ func TestNobodyAnswersForAnotherHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	forged := tls.Certificate{PrivateKey: private, Certificate: append([][]byte{
-		// All that the host's own says, for another key.
+		// A copy of the host's certificate, with a different key.
 		must(x509.CreateCertificate(rand.Reader, must(x509.ParseCertificate(w.cert.Certificate[0])), must(x509.ParseCertificate(w.issDER)), public, w.issuer.Signer())),
 	}, w.cert.Certificate[1:]...)}
 	w.serve(&forged)
@@ -131,8 +131,8 @@ func TestNobodyAnswersForAnotherHost(t *testing.T) {
 	}
 }
 
-// A voter that lies about names leads to a host of its own, which proves its ID: what
-// it cannot show is the order of enough voters for this session there.
+// A voter that lies about names can direct the client to its own host. That host has a valid
+// ID, but no ticket from k voters for this session.
 func TestOnlyTheQuorumsOrderIsBelieved(t *testing.T) {
 	w := newWorld(t)
 	d := w.serve(&w.cert)
@@ -141,7 +141,7 @@ func TestOnlyTheQuorumsOrderIsBelieved(t *testing.T) {
 		name   string
 		change func(*fleet.Command)
 		voters []identity.PrivateKey
-		want   string // in the error; empty: it is believed
+		want   string // substring of the error; empty if the ticket is accepted
 	}{
 		{"as asked", func(*fleet.Command) {}, both, ""},
 		{"signed by one voter", func(*fleet.Command) {}, w.voters[:1], "sign"},
@@ -154,12 +154,12 @@ func TestOnlyTheQuorumsOrderIsBelieved(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			v, command := w.visit()
 			c.change(command)
-			go func() { _, _ = d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: w.order(command, c.voters...)}) }() // the program tells what came of it
+			go func() { _, _ = d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: w.order(command, c.voters...)}) }() // the client side checks the result
 			conn, err := w.dial()
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer conn.Close() //nolint:errcheck // all was said
+			defer conn.Close() //nolint:errcheck // test cleanup
 			testcheck.NoError(t, v.Knock(conn))
 			_, err = v.Enter(conn)
 			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
@@ -169,8 +169,8 @@ func TestOnlyTheQuorumsOrderIsBelieved(t *testing.T) {
 	}
 }
 
-// The host lets in the program that the ticket names, and no other: not one with a key
-// of its own, nor one that says the right key and does not hold it.
+// The host admits only the client that the ticket names. It rejects one with another key, and
+// one that claims the right key without holding it.
 func TestOnlyTheProgramOfTheTicketIsLetIn(t *testing.T) {
 	w := newWorld(t)
 	d := w.serve(&w.cert)
@@ -187,18 +187,18 @@ func TestOnlyTheProgramOfTheTicketIsLetIn(t *testing.T) {
 
 	other, _ := w.visit()
 	stranger := must(w.dial())
-	defer stranger.Close() //nolint:errcheck // all was said
+	defer stranger.Close() //nolint:errcheck // test cleanup
 	testcheck.NoError(t, other.Knock(stranger))
 
 	liar := must(w.dial())
-	defer liar.Close() //nolint:errcheck // all was said
+	defer liar.Close() //nolint:errcheck // test cleanup
 	testcheck.NoError(t, claim(liar, v.Key.Public(), other.Key))
 	if _, err := v.Enter(liar); fleet.KindOf(err) != fleet.Unavailable {
-		t.Errorf("who does not hold the key: %v", err)
+		t.Errorf("client without the private key: %v", err)
 	}
 	select {
 	case e := <-in:
-		t.Fatalf("somebody else was let in: %v", e.err)
+		t.Fatalf("the wrong client was admitted: %v", e.err)
 	default:
 	}
 
@@ -212,13 +212,13 @@ func TestOnlyTheProgramOfTheTicketIsLetIn(t *testing.T) {
 		t.Fatal(e.err)
 	}
 	if e.conn.RemoteAddr().String() != right.LocalAddr().String() {
-		t.Errorf("%s was let in, not %s", e.conn.RemoteAddr(), right.LocalAddr())
+		t.Errorf("admitted %s, want %s", e.conn.RemoteAddr(), right.LocalAddr())
 	}
-	_ = e.conn.Close() // all was said
+	_ = e.conn.Close() // the test is done with it
 	_ = right.Close()
 }
 
-// heard is a connection of which who passes it on keeps all bytes.
+// tappedConn records all traffic, as a relay could.
 type heard struct {
 	net.Conn
 	mu  sync.Mutex // guards all
@@ -242,7 +242,7 @@ func (h *heard) Write(b []byte) (int, error) {
 	return h.Conn.Write(b)
 }
 
-// Who passes a session on reads neither side, nor what it is for.
+// A relay can read neither the session's data nor its handshake.
 func TestWhoPassesItOnReadsNothing(t *testing.T) {
 	w := newWorld(t)
 	d := w.serve(&w.cert)
@@ -252,7 +252,7 @@ func TestWhoPassesItOnReadsNothing(t *testing.T) {
 	go func() { // ends with the connection
 		conn, err := d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: order})
 		if err != nil {
-			return // the program tells
+			return // the client side reports the failure
 		}
 		b := make([]byte, len(asked))
 		if _, err := io.ReadFull(conn, b); err == nil && string(b) == asked {
@@ -268,7 +268,7 @@ func TestWhoPassesItOnReadsNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer conn.Close() //nolint:errcheck // all was said
+	defer conn.Close() //nolint:errcheck // test cleanup
 	testcheck.NoError(t, v.Knock(conn))
 	if _, err := v.Enter(conn); err != nil {
 		t.Fatal(err)
@@ -285,15 +285,15 @@ func TestWhoPassesItOnReadsNothing(t *testing.T) {
 	key := v.Key.Public()
 	for what, clear := range map[string][]byte{"the question": []byte(asked), "the answer": []byte(answer), "the ticket": order[:64], "the program's key": key[:]} {
 		if bytes.Contains(way.all, clear) {
-			t.Errorf("who passes it on reads %s", what)
+			t.Errorf("the relay can read %s", what)
 		}
 	}
 	if len(way.all) < len(order)+len(asked)+len(answer) {
-		t.Errorf("only %d bytes were heard", len(way.all))
+		t.Errorf("only %d bytes were captured", len(way.all))
 	}
 }
 
-// claim knocks with the name of one key and the signature of another.
+// claim sends a hello that names one key but is signed with another.
 func claim(conn *transport.Conn, key fleet.PublicKey, signer identity.PrivateKey) error {
 	bound, err := binding(conn.ConnectionState())
 	if err != nil {

@@ -19,12 +19,12 @@ import (
 	"fleet/node/transport"
 )
 
-// This file is the way to a host that a program cannot dial: a quorum host, which
-// every host keeps a connection to, asks it to open one more and joins that to the
-// program's. A connection of its own, so that a session that moves much, or is not
-// read, holds up nothing else. What passes there is TLS between program and host.
+// This file implements reverse connections to hosts that a client cannot dial. A quorum
+// member, to which the host is already connected, asks the host to open another connection,
+// and splices it to the client's. With a dedicated connection, a busy or stalled session
+// blocks nothing else. It carries end-to-end TLS between client and host.
 
-// Ways is the quorum host's part.
+// ReverseDialer runs on quorum members, and has hosts connect back to them.
 type Ways struct {
 	host QuorumHost
 
@@ -37,7 +37,7 @@ type ticketOf struct {
 	token [16]byte
 }
 
-// QuorumHost is what Ways needs of the host that it is on.
+// QuorumHost is the host that a ReverseDialer runs on.
 type QuorumHost interface {
 	ID() fleet.NodeID
 	Listener(p transport.Proto) net.Listener
@@ -45,15 +45,15 @@ type QuorumHost interface {
 	Log(component string) *slog.Logger
 }
 
-// NewWays makes the part of a quorum host.
+// NewReverseDialer returns the ReverseDialer for h.
 func NewWays(h QuorumHost) *Ways { return &Ways{host: h, awaited: map[ticketOf]chan net.Conn{}} }
 
-// Run takes the connections that hosts were asked for, until ctx is done.
+// Run accepts the requested reverse connections until ctx is done.
 func (w *Ways) Run(ctx context.Context) error {
 	return Accept(ctx, w.host.Listener(transport.Return), func(conn *transport.Conn) {
 		if err := w.receive(conn); err != nil {
-			w.host.Log("sessions").Debug("a host came for nobody", "peer", conn.Peer.Node, "err", err)
-			_ = conn.Close() // the host sees that
+			w.host.Log("sessions").Debug("rejected a reverse connection", "peer", conn.Peer.Node, "err", err)
+			_ = conn.Close() // closing tells the host
 		}
 	})
 }
@@ -73,19 +73,19 @@ func (w *Ways) receive(conn *transport.Conn) error {
 	defer w.mu.Unlock()
 	here := w.awaited[want]
 	if here == nil {
-		return fleet.Errorf(fleet.NotFound, "nobody waits for it")
+		return fleet.Errorf(fleet.NotFound, "no pending request matches the connection's token")
 	}
 	delete(w.awaited, want)
-	here <- conn // has room for one
+	here <- conn // buffered, so this does not block
 	return nil
 }
 
-// Reach opens a connection to the port of a host, which the host itself opens.
-// source is the address of the client that it is for.
+// Reach asks a host to connect back, and returns that connection. It behaves like one to the
+// host's port. source is the client's address.
 func (w *Ways) Reach(ctx context.Context, node fleet.NodeID, source string) (net.Conn, error) {
 	want := ticketOf{node: node}
 	if _, err := rand.Read(want.token[:]); err != nil {
-		return nil, fmt.Errorf("make a token: %w", err)
+		return nil, fmt.Errorf("generate a token: %w", err)
 	}
 	here := make(chan net.Conn, 1)
 	w.mu.Lock()
@@ -104,7 +104,7 @@ func (w *Ways) Reach(ctx context.Context, node fleet.NodeID, source string) (net
 			return conn, nil
 		case err := <-refused:
 			if err == nil {
-				refused = nil // it is on its way
+				refused = nil // the host has dialed; wait for the connection
 				continue
 			}
 			w.forget(want, here)
@@ -116,22 +116,22 @@ func (w *Ways) Reach(ctx context.Context, node fleet.NodeID, source string) (net
 	}
 }
 
-// forget waits no more; a connection that came in this moment is closed.
+// forget cancels a pending request, and closes its connection if one has just arrived.
 func (w *Ways) forget(want ticketOf, here chan net.Conn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.awaited, want)
 	select {
 	case conn := <-here:
-		_ = conn.Close() // nothing was said on it
+		_ = conn.Close() // never used
 	default:
 	}
 }
 
-// Answer lets quorum hosts ask this host to meet somebody.
+// Answer registers the RPC handler through which quorum members request a reverse connection.
 func (p *Part) Answer(s *rpc.Server) { rpc.MethodMeet.Handle(s, p.meet) }
 
-// meet opens a connection to a voter and serves it as one that came to the port.
+// meet dials a voter, and serves the connection as if it were inbound.
 func (p *Part) meet(ctx context.Context, _ identity.Peer, req *rpc.MeetRequest) (*rpc.Empty, error) {
 	if !slices.Contains(p.host.Voters(), req.At) {
 		return nil, fleet.Errorf(fleet.Denied, "%s is not a voter", req.At)
@@ -143,9 +143,9 @@ func (p *Part) meet(ctx context.Context, _ identity.Peer, req *rpc.MeetRequest) 
 	if _, err := conn.Write(req.Token[:]); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	go func() { // ends with the handshake, for which there is a time
+	go func() { // ends with the handshake, which has a timeout
 		if err := p.host.Take(relayed{conn, req.Source}); err != nil {
-			p.host.Log("sessions").Warn("an operator's program was not let in", "err", err)
+			p.host.Log("sessions").Warn("failed to accept a relayed client connection", "err", err)
 		}
 	}()
 	return &rpc.Empty{}, nil
@@ -172,7 +172,7 @@ func (c relayed) RemoteAddr() net.Addr {
 func Accept(ctx context.Context, l net.Listener, f func(*transport.Conn)) error {
 	var open sync.WaitGroup
 	defer open.Wait()
-	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // ends Accept, which says so
+	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // unblocks Accept below
 	defer stop()
 	for {
 		c, err := l.Accept()

@@ -31,10 +31,9 @@ import (
 	"fleet/node/system/process"
 )
 
-// BenchmarkSession measures a session beside one of OpenSSH's server, with the same
-// client: the time to a prompt, the echo of a key, bytes a second out of it, and the
-// memory of one in which nothing happens. As root, with sshd installed; FLEET_USER is
-// whose sessions they are. What his .bashrc does counts in both.
+// BenchmarkSession compares a session with OpenSSH's server, using the same client: time to a
+// prompt, keystroke echo, output throughput, and idle memory. It requires root and sshd.
+// FLEET_USER selects the account, whose .bashrc affects both.
 func BenchmarkSession(b *testing.B) {
 	account, err := process.LookupUser(os.Getenv("FLEET_USER"))
 	if err != nil || os.Geteuid() != 0 {
@@ -62,7 +61,7 @@ type benched struct {
 	dial   func() (net.Conn, error)
 	client *ssh.ClientConfig
 	pid    int
-	heap   bool // it is this process, and its own memory counts too
+	heap   bool // the server runs in this process, so count its heap too
 }
 
 func benchFleet(b *testing.B, account process.Account, signer ssh.Signer) *benched {
@@ -104,7 +103,7 @@ func benchFleet(b *testing.B, account process.Account, signer ssh.Signer) *bench
 	return &benched{
 		pid: os.Getpid(), heap: true,
 		dial: func() (net.Conn, error) {
-			return tls.Dial("tcp", l.Addr().String(), &tls.Config{InsecureSkipVerify: true}) // the measured one is our own
+			return tls.Dial("tcp", l.Addr().String(), &tls.Config{InsecureSkipVerify: true}) // the server is the benchmark's own
 		},
 		client: &ssh.ClientConfig{User: account.Name, HostKeyCallback: ssh.InsecureIgnoreHostKey(), Config: ssh.Config{Ciphers: ciphers[:1]}},
 	}
@@ -144,7 +143,7 @@ func benchOpenSSH(b *testing.B, account process.Account, signer ssh.Signer) *ben
 			b.Fatal(err)
 		}
 	}
-	if err := os.MkdirAll("/run/sshd", 0o755); err != nil { // where it wants to be, and its service makes it
+	if err := os.MkdirAll("/run/sshd", 0o755); err != nil { // sshd requires this directory, which its service normally creates
 		b.Fatal(err)
 	}
 	cmd := exec.Command(sshd, "-D", "-e", "-f", dir+"/config")
@@ -160,7 +159,7 @@ func benchOpenSSH(b *testing.B, account process.Account, signer ssh.Signer) *ben
 		dial: func() (net.Conn, error) { return net.Dial("tcp", address.String()) },
 		client: &ssh.ClientConfig{
 			User: account.Name, Auth: []ssh.AuthMethod{ssh.PublicKeys(signer)}, HostKeyCallback: ssh.InsecureIgnoreHostKey(),
-			Config: ssh.Config{Ciphers: []string{"chacha20-poly1305@openssh.com"}}, // which its own client prefers
+			Config: ssh.Config{Ciphers: []string{"chacha20-poly1305@openssh.com"}}, // the OpenSSH client's default
 		},
 	}
 	for range 100 {
@@ -244,7 +243,7 @@ func (s *benched) echo(b *testing.B) {
 	for b.Loop() {
 		key := "a"
 		if len(took)%80 == 79 {
-			key = "\x15" // a line has an end; what it shows is thrown away below
+			key = "\x15" // Ctrl-U, since lines have a length limit; its output is discarded below
 		}
 		began := time.Now()
 		if _, err := io.WriteString(in, key); err != nil {
@@ -300,7 +299,7 @@ func (s *benched) idle(b *testing.B) {
 	b.ReportMetric(float64(s.memory(b)-before)/sessions/1024, "KiB/session")
 }
 
-// memory is that of a server with all that it started. Ours has the clients in it too.
+// memory returns the memory use of a server and its children. For fleet, that includes the clients.
 func (s *benched) memory(b *testing.B) (sum int64) {
 	parents := map[int]int{}
 	stats, err := filepath.Glob("/proc/[0-9]*/stat")
@@ -310,7 +309,7 @@ func (s *benched) memory(b *testing.B) (sum int64) {
 	for _, name := range stats {
 		text, err := os.ReadFile(name)
 		if err != nil {
-			continue // it has ended
+			continue // the process has exited
 		}
 		f := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
 		pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(name)))

@@ -12,17 +12,17 @@ import (
 	"fleet/node/system/login"
 )
 
-// channel is a shell, a command or a subsystem, with its child.
+// channel is an SSH session channel, which runs a shell, command or subsystem.
 type channel struct {
 	ssh.Channel
 	s      *session
-	number int // from 1, in the recording
+	number int // identifies the channel in the recording; starts at 1
 
 	stdout, stderr *lockedWriter
 
-	env      []string  // of the client
+	env      []string  // variables that the client set
 	agent    string    // SSH_AUTH_SOCK, if the client asked for it
-	terminal *terminal // nil: none
+	terminal *terminal // nil without a terminal
 	command  *command  // nil until one is requested
 
 	closed  chan struct{}
@@ -50,18 +50,18 @@ func (c *channel) closeWrite() {
 	_ = c.CloseWrite() // the client may have left
 }
 
-// terminal is that of a channel.
+// terminal is a channel's pseudoterminal.
 type terminal struct {
 	device
 	term   string
 	shown  *output
-	resize string // code of events
+	resize string // the recording's event code for resizes
 }
 
-// size is that of a terminal, in characters and in pixels.
+// size is a terminal's size, in characters and in pixels.
 type size struct{ Columns, Rows, Width, Height uint32 }
 
-// bounded is a size that a terminal can have: some clients have none to tell.
+// bounded clamps each dimension to 16 bits.
 func (s size) bounded() size {
 	const most = 1<<16 - 1
 	s.Columns, s.Rows, s.Width, s.Height = min(s.Columns, most), min(s.Rows, most), min(s.Width, most), min(s.Height, most)
@@ -70,11 +70,11 @@ func (s size) bounded() size {
 
 func (s size) String() string { return fmt.Sprintf("%dx%d", s.Columns, s.Rows) }
 
-// What clients send with a request; the fields are those of RFC 4254.
+// Payloads of channel requests, as defined in RFC 4254.
 type (
 	envRequest      struct{ Name, Value string }
 	execRequest     struct{ Command string }
-	nameRequest     struct{ Name string } // of a signal or subsystem
+	nameRequest     struct{ Name string } // a signal or subsystem name
 	terminalRequest struct {
 		Term                         string
 		Columns, Rows, Width, Height uint32
@@ -91,7 +91,7 @@ func (s *session) serveChannel(n ssh.NewChannel) error {
 		Channel: ch, s: s, number: int(s.numbers.Add(1)), closed: make(chan struct{}),
 		stdout: &lockedWriter{w: ch}, stderr: &lockedWriter{w: ch.Stderr()},
 	}
-	defer ch.Close() // it may be closed
+	defer ch.Close() // may already be closed
 	defer c.hangUp()
 	for r := range requests {
 		started := c.command != nil
@@ -103,7 +103,7 @@ func (s *session) serveChannel(n ssh.NewChannel) error {
 	return nil
 }
 
-// request does what a client asks of a channel.
+// request handles a channel request, and reports whether it succeeded.
 func (c *channel) request(r *ssh.Request) bool {
 	switch r.Type {
 	case "env":
@@ -129,7 +129,7 @@ func (c *channel) request(r *ssh.Request) bool {
 			return false
 		}
 		s = s.bounded()
-		if c.terminal.setSize(s) != nil { // it is closed
+		if c.terminal.setSize(s) != nil { // the terminal is closed
 			return false
 		}
 		return c.s.record.write(c.terminal.resize, s.String()) == nil
@@ -199,10 +199,10 @@ func (c *channel) open(r terminalRequest) (err error) {
 	return nil
 }
 
-// record is what keeps what passes.
+// record receives a copy of a stream, for the recording.
 type record interface{ write(b []byte) error }
 
-// output is a way to the user. What he reads was recorded before.
+// output writes to the client. Data is recorded before it is sent.
 type output struct {
 	s      *session
 	record record
@@ -218,7 +218,7 @@ func (o *output) Write(b []byte) (int, error) {
 	return o.to.Write(b)
 }
 
-// input is what comes from the user.
+// input reads from the client.
 type input struct {
 	s      *session
 	record record // nil: not recorded
@@ -237,18 +237,19 @@ func (i *input) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// stream is one of this channel's that has no terminal.
+// stream returns the recorder for stdin, stdout or stderr of a channel without a terminal.
 func (c *channel) stream(name string) *stream {
 	return &stream{r: &c.s.record, code: fmt.Sprintf("%s.%d", name, c.number)}
 }
 
-// say writes a line of the agent's own to the user. He may have left.
+// notify writes a message from the agent to the user. It ignores errors, since the client may
+// have left.
 func (c *channel) say(text string) {
 	line := "fleet: " + strings.ReplaceAll(text, "\n", " ")
 	if t := c.terminal; t != nil {
 		line = "\r\n" + line + "\r\n"
-		// Not by its Write: a warning keeps no session awake, and the user of one that
-		// is not recorded any more must read why it ends.
+		// Bypass output.Write: a warning must not reset the idle timer, and the user must see why a
+		// session ends even if recording has failed.
 		_ = t.shown.record.write([]byte(line))
 		_, _ = io.WriteString(c.stdout, line)
 		return

@@ -12,8 +12,7 @@ import (
 	"fleet/node/system/login"
 )
 
-// ChildCommand is the word on the command line by which this program is a child of
-// a session, as its account; Child says of what kinds there are.
+// ChildCommand is the hidden subcommand that runs a session's helper process; see Child.
 const ChildCommand = "__session"
 
 const (
@@ -21,7 +20,7 @@ const (
 	childLogin = "login" // see package login
 )
 
-// Child is the work of such a child.
+// Child runs the helper process of the given kind.
 func Child(what string) error {
 	switch what {
 	case childFiles:

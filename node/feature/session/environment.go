@@ -11,20 +11,20 @@ import (
 	"fleet/node/system/process"
 )
 
-// maxBrought is how many variables a client may bring.
+// maxClientEnv is how many environment variables a client may set.
 const maxBrought = 32
 
-// mayBring reports whether a client may set a variable: those that say how he reads
-// and writes, as sshd takes them on most systems.
+// acceptEnv reports whether a client may set a variable. Like sshd on most systems, it allows
+// only locale variables.
 func mayBring(name string) bool {
 	return name == "LANG" || strings.HasPrefix(name, "LC_")
 }
 
-// systemFiles are where systems keep what each login gets, in lines of NAME=value.
-// A later one counts.
+// systemFiles hold the system-wide login environment, as NAME=value lines. Later files take
+// precedence.
 var systemFiles = []string{"/etc/locale.conf", "/etc/default/locale", "/etc/environment"}
 
-// defaultEnvironment is what a login has unless PAM sets something else.
+// defaultEnvironment returns the login environment, which PAM can override.
 func defaultEnvironment() []string {
 	if runtime.GOOS == "windows" { // where any user can create \etc
 		return nil
@@ -36,7 +36,7 @@ func defaultEnvironment() []string {
 	return environmentList(env)
 }
 
-// environment is what describes the account, the connection and the channel.
+// environment returns the variables that describe the account, the connection and the channel.
 func (c *channel) environment() []string {
 	s, a := c.s, c.s.Account
 	env := map[string]string{"FLEET_SESSION": string(s.ID)}
@@ -46,7 +46,7 @@ func (c *channel) environment() []string {
 	if c.agent != "" {
 		env["SSH_AUTH_SOCK"] = c.agent
 	}
-	// Programs tell by these that they are used from afar.
+	// Programs use these to detect a remote session.
 	if from, port, err := net.SplitHostPort(s.from.String()); err == nil {
 		if to, own, err := net.SplitHostPort(s.to.String()); err == nil {
 			env["SSH_CLIENT"] = from + " " + port + " " + own
@@ -66,7 +66,7 @@ func (c *channel) environment() []string {
 func environmentList(env map[string]string) []string {
 	var list []string
 	for name, value := range env {
-		if v := name + "=" + value; process.CheckEnv([]string{v}) == nil { // one that is not possible must not keep people out
+		if v := name + "=" + value; process.CheckEnv([]string{v}) == nil { // an invalid variable must not prevent the login
 			list = append(list, v)
 		}
 	}
@@ -74,11 +74,11 @@ func environmentList(env map[string]string) []string {
 	return list
 }
 
-// readEnvironment adds what a file of the system sets, as pam_env reads it.
+// readEnvironment adds the variables in a file to env, parsing it as pam_env does.
 func readEnvironment(name string, env map[string]string) {
 	b, err := os.ReadFile(name)
 	if err != nil {
-		return // most systems have one of them
+		return // most systems have only some of these files
 	}
 	for line := range strings.Lines(string(b)) {
 		line = strings.TrimPrefix(strings.TrimSpace(line), "export ")

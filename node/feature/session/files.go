@@ -55,7 +55,7 @@ func (f *file) String() string {
 	return fmt.Sprintf("get %s (%d bytes)", f.name, f.read)
 }
 
-// request sees a packet of the client.
+// request processes a packet from the client.
 func (f *files) request(p packet) error {
 	if p.kind == sftpInit {
 		return nil
@@ -81,7 +81,7 @@ func (f *files) forget(handle string) {
 	}
 }
 
-// answer sees a packet of the child.
+// answer processes a packet from the SFTP server.
 func (f *files) answer(p packet) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

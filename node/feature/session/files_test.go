@@ -62,8 +62,7 @@ get D/a b (320000 bytes), not closed`, "D", dir)
 	}
 }
 
-// Whatever the pieces in which a stream comes, and whatever lengths it claims, the
-// packets in it are the same.
+// A stream yields the same packets however it is split into writes, even with bogus lengths.
 func FuzzPackets(f *testing.F) {
 	f.Add([]byte("\x00\x00\x00\x0d\x06\x00\x00\x00\x01\x00\x00\x00\x01a123\x00\x00\x00\x01\x05"), 3)
 	f.Add([]byte("\x00\x00\x00\x00\x00\xff\xff\xff\xff\x03abc"), 1)

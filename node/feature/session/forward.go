@@ -14,10 +14,10 @@ import (
 // dialPatience is how long a forwarded connection may take to open.
 const dialPatience = 20 * time.Second
 
-// maxRemembered is of how many addresses a session knows that it told of them.
+// maxRemembered limits the set of forwarded addresses that is kept to avoid duplicate events.
 const maxRemembered = 1000
 
-// What clients send to open a forwarded connection.
+// Payloads of requests to open a forwarded connection.
 type (
 	forwardTCP struct {
 		Host       string
@@ -32,7 +32,7 @@ type (
 	}
 )
 
-// address is where a client wants a connection to.
+// address returns the destination of a forwarding request.
 func address(n ssh.NewChannel) (network, to string, err error) {
 	if n.ChannelType() == "direct-tcpip" {
 		var f forwardTCP
@@ -44,8 +44,8 @@ func address(n ssh.NewChannel) (network, to string, err error) {
 	return "unix", f.Path, err
 }
 
-// serveForward serves a connection that the client forwards. It is opened with the
-// rights of the account: that of a socket in the file system asks for them.
+// serveForward serves a local port forward. It dials as the session's account, so that the
+// file permissions of Unix sockets apply.
 func (s *session) serveForward(n ssh.NewChannel) error {
 	network, to, err := address(n)
 	if err != nil {
@@ -90,12 +90,12 @@ func (s *session) relay(ch ssh.Channel, requests <-chan *ssh.Request, conn net.C
 	_ = ch.CloseWrite()
 }
 
-// unkept is the record of what is known by its address only.
+// discardRecord records nothing. Only the address of a forwarded connection is recorded.
 type unkept struct{}
 
 func (unkept) write([]byte) error { return nil }
 
-// forwards tells once of each address.
+// recordForward emits an event the first time that an address is forwarded.
 func (s *session) forwards(to string) error {
 	s.mu.Lock()
 	told := s.forwarded[to]

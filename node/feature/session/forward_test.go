@@ -16,7 +16,7 @@ import (
 	"fleet/node/system/process"
 )
 
-// echo answers what it is told on a listener, until the other side has said all.
+// echo starts a server that echoes its input until EOF.
 func echo(t *testing.T, network, address string) net.Listener {
 	t.Helper()
 	l, err := net.Listen(network, address)
@@ -74,13 +74,14 @@ func TestForward(t *testing.T) {
 	}
 }
 
-// Another account reaches what it may reach, and no socket or file of root's.
+// A session of another account has only that account's permissions, and cannot access root's
+// sockets or files.
 func TestAsAnother(t *testing.T) {
 	account, err := process.LookupUser("nobody")
 	if err != nil || os.Geteuid() != 0 {
-		t.Skip("needs root, and somebody else")
+		t.Skip("requires root and the account nobody")
 	}
-	account.Shell = "/bin/sh" // his own lets nobody in
+	account.Shell = "/bin/sh" // the account's own shell refuses logins
 	dir := t.TempDir()
 	testcheck.NoError(t, os.Chmod(filepath.Dir(dir), 0o755))
 	open, closed := filepath.Join(dir, "open"), filepath.Join(dir, "closed")
@@ -92,7 +93,7 @@ func TestAsAnother(t *testing.T) {
 	h := serve(t, func(c *Config) { c.Account = account })
 	for range 2 {
 		if got, err := h.ask("unix", open); err != nil || got != "there" {
-			t.Errorf("a socket for all: %q, %v", got, err)
+			t.Errorf("world-accessible socket: %q, %v", got, err)
 		}
 		if _, err := h.ask("unix", closed); err == nil || !strings.Contains(err.Error(), "permission denied") {
 			t.Errorf("a socket of root's: %v", err)
@@ -120,7 +121,7 @@ func TestAsAnother(t *testing.T) {
 	}
 }
 
-// What a session does not have is refused in words.
+// Unsupported features are refused with an explanation.
 func TestRefused(t *testing.T) {
 	h := serve(t, nil)
 	if l, err := h.client.Listen("tcp", "127.0.0.1:0"); err == nil {

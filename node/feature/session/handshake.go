@@ -32,7 +32,7 @@ func (s *session) handshake(ctx context.Context, conn net.Conn) (channels <-chan
 	var opened sync.WaitGroup
 	var loginErr, rejected error
 	opened.Go(func() {
-		from, _, _ := net.SplitHostPort(s.from.String()) // empty if it is no IP address
+		from, _, _ := net.SplitHostPort(s.from.String()) // empty if it is not an IP address
 		s.login, loginErr = login.Open(opening, login.Config{Account: s.Account, From: from, Start: s.Start, Args: []string{ChildCommand, childLogin}})
 	})
 	server := &ssh.ServerConfig{

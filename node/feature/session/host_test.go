@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// host is a session that runs, and what came of it.
+// host is a running session and its results.
 type host struct {
 	client *ssh.Client
 	kill   context.CancelCauseFunc
@@ -50,7 +50,7 @@ func (h *host) seen() string {
 	return strings.Join(h.events, "\n")
 }
 
-// serve begins a session as the account that runs the test and connects to it.
+// serve starts a session as the account that runs the test, and connects to it.
 func serve(t *testing.T, change func(*Config)) *host {
 	t.Helper()
 	return serveClient(t, "SSH-2.0-fleet", change)
@@ -71,7 +71,7 @@ func serveClient(t *testing.T, version string, change func(*Config)) *host {
 	if err != nil {
 		t.Fatal(err)
 	}
-	account.Shell = "/bin/sh" // without what the tester's own reads first
+	account.Shell = "/bin/sh" // avoid the startup files of the tester's shell
 	ctx, kill := context.WithCancelCause(t.Context())
 	h := &host{kill: kill, served: make(chan error, 1)}
 	var c Config
@@ -119,7 +119,7 @@ func serveClient(t *testing.T, version string, change func(*Config)) *host {
 	return h
 }
 
-// end lets the client leave, and is what came of the session.
+// end disconnects the client, and returns the error from Serve.
 func (h *host) end() error {
 	_ = h.client.Close()
 	err := <-h.served

@@ -9,28 +9,27 @@ import (
 )
 
 const (
-	// warning is how long before its end the user of a session reads of it; at most
-	// a quarter of the limit.
+	// warning is how long before a session's end the user is warned. It is capped at a quarter of
+	// the limit.
 	warning = time.Minute
 
-	// leaveIn is how long a session goes on that was dismissed.
+	// dismissGrace is how long a session continues after it is dismissed.
 	leaveIn = time.Minute
 
-	// aliveEvery is how often a client is asked whether it is there, and
-	// alivePatience how long it may take to say so.
+	// The interval between keepalive requests, and the time that a client has to reply.
 	aliveEvery, alivePatience = 30 * time.Second, time.Minute
 )
 
-// active notes that a byte went either way.
+// active resets the idle timer.
 func (s *session) active() { s.last.Store(int64(time.Since(s.began))) }
 
-// watch warns the user before a limit, and returns the reason when it has been
-// reached; nil when ctx or the session ended before.
+// watch warns the user before a limit, and returns the cause when the limit is reached. It
+// returns nil if ctx or the session ends first.
 func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	dismissed := s.Dismissed
-	var warned time.Time // of the end at that time
+	var warned time.Time // the deadline that the user was last warned about
 	for {
 		select {
 		case <-ctx.Done():
@@ -46,7 +45,7 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 		end, before, why := s.end()
 		switch left := time.Until(end); {
 		case end.IsZero():
-			continue // for ever
+			continue // no limit
 		case left <= 0:
 			return why
 		case left <= before && !warned.Equal(end):
@@ -61,8 +60,8 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 	}
 }
 
-// end is when a session ends as it stands, how long before that its user is warned,
-// and why it ends; a zero time is never.
+// end returns the session's current deadline, how long before it to warn, and its cause. A
+// zero time means no deadline.
 func (s *session) end() (end time.Time, before time.Duration, why error) {
 	if s.Idle > 0 {
 		last := s.began.Add(time.Duration(s.last.Load()))
@@ -80,7 +79,7 @@ func (s *session) end() (end time.Time, before time.Duration, why error) {
 	return end, before, why
 }
 
-// short is 30m for 30m0s.
+// short formats a duration without trailing zero units: 30m instead of 30m0s.
 func short(d time.Duration) string {
 	s := d.String()
 	if strings.HasSuffix(s, "m0s") {
@@ -92,8 +91,8 @@ func short(d time.Duration) string {
 	return s
 }
 
-// works reports whether a command runs without a terminal: it may be silent, and it
-// ends by itself.
+// hasBatchCommand reports whether a command is running without a terminal. Such a command
+// exits by itself, and is not idle just because it has no output.
 func (s *session) works() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,8 +104,7 @@ func (s *session) works() bool {
 	return false
 }
 
-// keepAlive closes the connection of a client that is there no more, and keeps that
-// of another open on its way.
+// keepAlive disconnects an unresponsive client, and keeps an idle connection open through firewalls.
 func (s *session) keepAlive() {
 	tick := time.NewTicker(aliveEvery)
 	defer tick.Stop()

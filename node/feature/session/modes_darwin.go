@@ -2,7 +2,7 @@ package session
 
 import "golang.org/x/sys/unix"
 
-// How macOS keeps the modes of a terminal.
+// termios constants for macOS.
 const (
 	getModes, putModes = unix.TIOCGETA, unix.TIOCSETA
 	noControl          = 255

@@ -2,7 +2,7 @@ package session
 
 import "golang.org/x/sys/unix"
 
-// How Linux keeps the modes of a terminal.
+// termios constants for Linux.
 const (
 	getModes, putModes = unix.TCGETS, unix.TCSETS
 	noControl          = 0

@@ -13,27 +13,26 @@ import (
 	"unicode/utf8"
 )
 
-// A recording is an asciicast of version 2: the players of asciinema show the first
-// terminal of a session. Everything else stands in events with codes of our own,
-// which they pass over:
+// A recording is an asciicast v2 file, so asciinema players show the session's first terminal.
+// Other data uses custom event codes, which players ignore:
 //
-//	o, r           what the first terminal showed, and its new size
-//	m              a thing of note, as Config.Event gets it; players show it as a mark
-//	terminal.N     what the terminal of channel N showed, when it is not the first
-//	resize.N       its new size
-//	stdin.N        base64: the first bytes that channel N without a terminal got,
-//	stdout.N       that it wrote,
-//	stderr.N       and that it wrote as errors
+//	o, r           output and resizes of the first terminal
+//	m              an audit event, as passed to Config.Event; players show a marker
+//	terminal.N     output of an additional terminal, on channel N
+//	resize.N       a resize of that terminal
+//	stdin.N        base64: the start of the input of channel N, without a terminal
+//	stdout.N       base64: the start of its stdout
+//	stderr.N       base64: the start of its stderr
 //
-// What somebody types into a terminal is not recorded: what is to be seen of it is
-// shown, and the rest are passwords.
+// Keystrokes in a terminal are not recorded: echoed input appears in the output, and the rest
+// may be passwords.
 const (
 	codeShown  = "o"
 	codeResize = "r"
 	codeMark   = "m"
 )
 
-// maxUnseen is how much is kept of each stream of a channel without a terminal.
+// maxStreamBytes is how much of each stream is recorded for a channel without a terminal.
 const maxUnseen = 1 << 20
 
 // castHeader is the first line of an asciicast.
@@ -46,19 +45,19 @@ type castHeader struct {
 	Env       map[string]string `json:"env,omitempty"`
 }
 
-// recorder writes the recording of a session; one without a writer writes none.
+// recorder writes a session's recording. It records nothing if w is nil.
 type recorder struct {
 	title      string
 	transcript *Transcript
 
 	mu    sync.Mutex // guards all below, and the order of lines
 	w     io.Writer
-	began time.Time // of the header; zero before it
-	shown bool      // there was a terminal
-	err   error     // the first one of w
+	began time.Time // when the header was written; zero until then
+	shown bool      // the first terminal has been opened
+	err   error     // the first error from w
 }
 
-// write writes an event. It returns when the recording has taken it.
+// write records an event, and blocks until the writer accepts it.
 func (r *recorder) write(code, data string) error {
 	if code == codeMark {
 		r.transcript.event(data)
@@ -98,7 +97,7 @@ func (r *recorder) lineLocked(v any) {
 	}
 }
 
-// terminal begins the record of a terminal and gives the codes of its events.
+// terminal starts recording a terminal, and returns its event codes.
 func (r *recorder) terminal(channel int, term string, s size) (shown, resize string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -114,14 +113,14 @@ func (r *recorder) terminal(channel int, term string, s size) (shown, resize str
 	return shown, resize, r.writeLocked(resize, s.String())
 }
 
-// stream records what goes one way through a channel.
+// stream records one direction of a channel.
 type stream struct {
 	r    *recorder
 	code string
-	text bool // of a terminal: recorded whole, as text
+	text bool // terminal output, which is recorded in full as text
 
-	kept int    // bytes
-	part []byte // the beginning of a character that the next piece completes
+	kept int    // bytes seen so far
+	part []byte // an incomplete UTF-8 sequence, which the next write completes
 }
 
 func (s *stream) write(b []byte) error {
@@ -163,7 +162,7 @@ func (s *stream) transcribe(b []byte) {
 	}
 }
 
-// wholeText is the length of b without a character that is not complete.
+// wholeText returns the length of b without a trailing incomplete UTF-8 sequence.
 func wholeText(b []byte) int {
 	for i := 1; i < utf8.UTFMax && i <= len(b); i++ {
 		if start := len(b) - i; utf8.RuneStart(b[start]) {

@@ -16,35 +16,35 @@ import (
 	"fleet/node/lib/sleep"
 )
 
-// maxLine is how long a line of a recording may be: maxUnseen bytes at once as base64,
-// or a read of a terminal of which each byte is escaped.
+// maxLine limits a line of a recording. It fits maxStreamBytes in base64, or one terminal read
+// with every byte escaped.
 const maxLine = 2 << 20
 
-// Event is one of a recording.
+// Event is an entry in a recording.
 type Event struct {
-	At      float64 `json:"at"`                // seconds since the first one
+	At      float64 `json:"at"`                // seconds since the recording started
 	Kind    string  `json:"kind"`              // shown, resize, note, stdin, stdout or stderr
-	Channel int     `json:"channel,omitempty"` // that it belongs to; 0 for the first terminal and for notes
+	Channel int     `json:"channel,omitempty"` // 0 for the first terminal and for notes
 	Text    string  `json:"text"`
 }
 
-// kinds are those of events by their codes; see record.go.
+// kinds maps event codes to Event.Kind; see record.go.
 var kinds = map[string]string{
 	codeShown: "shown", codeResize: "resize", codeMark: "note", "terminal": "shown", "resize": "resize",
 	"stdin": "stdin", "stdout": "stdout", "stderr": "stderr",
 }
 
-// Recording reads a recording, in clear, as it comes.
+// Recording is a streaming reader for a decrypted recording.
 type Recording struct {
 	lines *bufio.Scanner
 	line  int
 
 	Began time.Time
 	Title string
-	Size  string // of the first terminal, when it began: "80x24"
+	Size  string // initial size of the first terminal, such as "80x24"
 }
 
-// OpenRecording reads the beginning of a recording.
+// OpenRecording reads a recording's header.
 func OpenRecording(from io.Reader) (*Recording, error) {
 	r := &Recording{lines: bufio.NewScanner(from)}
 	r.lines.Buffer(nil, maxLine)
@@ -62,8 +62,8 @@ func OpenRecording(from io.Reader) (*Recording, error) {
 	return r, nil
 }
 
-// read reads a line. The last one may be cut off where the host or its way to the
-// voters was: what is there counts.
+// read decodes the next line. The last line may be truncated if the host failed or lost its
+// connection to the voters; earlier lines remain valid.
 func (r *Recording) read(to any) error {
 	if !r.lines.Scan() {
 		if err := r.lines.Err(); err != nil {
@@ -78,7 +78,7 @@ func (r *Recording) read(to any) error {
 	return nil
 }
 
-// Next is the next event; io.EOF at the end.
+// Next returns the next event, or io.EOF.
 func (r *Recording) Next() (Event, error) {
 	var fields [3]json.RawMessage
 	var e Event
@@ -115,14 +115,13 @@ func (r *Recording) Next() (Event, error) {
 
 // Player shows a recording in a terminal.
 type Player struct {
-	Speed    float64       // 2 is twice as fast; 0 shows all at once
-	Pause    time.Duration // the longest; 0 is as long as they were
-	Terminal int           // the channel of which the terminal is shown; 0 is the first one
+	Speed    float64       // 2 is twice as fast; 0 plays without delays
+	Pause    time.Duration // longest pause between events; 0 means no limit
+	Terminal int           // the channel whose terminal is played; 0 is the first terminal
 }
 
-// Play shows a recording until its end or that of ctx. What could do more to the
-// terminal than to show something is left out. Of a session without a terminal it
-// shows what the commands read and wrote.
+// Play plays a recording until it ends or ctx is done. It removes escape sequences that do
+// more than draw. For a session without a terminal, it shows the commands' input and output.
 func (p Player) Play(ctx context.Context, to io.Writer, r *Recording) error {
 	screen := NewScreen(to, p.Terminal)
 	defer screen.safe.close()
@@ -163,7 +162,7 @@ func (s *Screen) Show(e Event) error {
 	case e.Kind == "shown" && e.Channel == s.channel:
 		s.terminal = true
 		return s.safe.write(e.Text)
-	case s.terminal: // anything else would stand in the middle of its screen
+	case s.terminal: // other events would garble the terminal's screen
 	case e.Kind == "note":
 		return s.safe.annotate("[" + visible(e.Text) + "]\n")
 	case e.Kind == "stdin":
@@ -180,7 +179,7 @@ func (s *Screen) Show(e Event) error {
 
 // wait waits for the time between two events.
 func (p Player) wait(ctx context.Context, seconds float64) error {
-	if p.Speed <= 0 || !(seconds > 0) { // nor for what is no number
+	if p.Speed <= 0 || !(seconds > 0) { // also catches NaN
 		return ctx.Err()
 	}
 	d := time.Duration(min(seconds*float64(time.Second), math.MaxInt64/2))

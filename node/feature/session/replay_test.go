@@ -106,7 +106,7 @@ func TestSafeScreen(t *testing.T) {
 		"a\x1b[1;31mred\x1b[0m\r\n":                   "a\x1b[1;31mred\x1b[0m\r\n",
 		"\x1b[?1049h\x1b[2J\x1b[10;20Hvim\x1b[?25l":   "\x1b[?1049h\x1b[2J\x1b[10;20Hvim\x1b[?25l",
 		"\x1b(0lqk\x1b(B":                             "\x1b(0lqk\x1b(B",
-		"\x1b[c\x1b[6n\x1b[21t\x1b[5i\x1b[?1000h":     "", // answers, prints, mouse
+		"\x1b[c\x1b[6n\x1b[21t\x1b[5i\x1b[?1000h":     "", // queries, printing and mouse tracking
 		"\x1b[?1000;25h":                              "",
 		"\x1b]52;c;cm0gLXJm\x07\x1b]0;x\x1b\\after":   "after",
 		"\x1bP$qm\x1b\\\x1b_x\x1b\\\x1bktitle\x1b\\b": "b",
@@ -116,7 +116,7 @@ func TestSafeScreen(t *testing.T) {
 	} {
 		var out strings.Builder
 		s := safeScreen{to: &out}
-		for _, r := range in { // each by itself, as writes may cut them
+		for _, r := range in { // one rune at a time, since writes can split a sequence
 			testcheck.NoError(t, s.write(string(r)))
 		}
 		if out.String() != want {
@@ -125,7 +125,7 @@ func TestSafeScreen(t *testing.T) {
 	}
 }
 
-// harmless is all that may come out besides text.
+// harmless matches the only escape sequences allowed in the output.
 var harmless = regexp.MustCompile("\x1b(\\[[0-9;:?]*[@A-Za-z`]|[78DEHMc]|[()*+][0AB])")
 
 func FuzzSafeScreen(f *testing.F) {

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// safeScreen shows what a terminal showed to somebody else. A recording was made by
-// whoever could write to that terminal, so only what moves, colours and clears gets
-// through: nothing that makes a terminal answer, which would be typed into the shell
-// of who watches, nor what sets titles, fills a clipboard, prints or reads a mouse.
+// safeScreen filters recorded terminal output, which is untrusted input. It passes only text,
+// cursor movement, colors and erasing. It drops terminal queries, whose replies would be typed
+// into the viewer's shell, and sequences that set the title, write the clipboard, print or
+// enable the mouse.
 type safeScreen struct {
 	to    io.Writer
 	state screenState
-	seq   strings.Builder // the sequence that comes, from its escape on
+	seq   strings.Builder // the escape sequence being parsed
 	used  bool            // something was shown, so there is something to restore
 }
 
@@ -24,15 +24,15 @@ const (
 	inEscape                // after ESC
 	inSequence              // after ESC [
 	inCharset               // after ESC ( or the like
-	inString                // of a command to the terminal that is left out
-	inStringEsc             // and in it after ESC
+	inString                // inside a control string, which is dropped
+	inStringEsc             // after ESC inside a control string
 )
 
-// maxSequence is how long one is that does something.
+// maxSequence limits the length of a sequence's parameters; longer sequences are dropped.
 const maxSequence = 64
 
-// restored puts back what a recording that ended anywhere may have changed: colours,
-// letters, scrolling, the cursor and the second screen.
+// resetTerminal undoes what a truncated recording may have changed: colors, character set,
+// scroll region, cursor and alternate screen.
 const restored = "\x0f\x1b(B\x1b[0m\x1b[4l\x1b[?5l\x1b[?6l\x1b[?7h\x1b[?25h\x1b[?47l\x1b7\x1b[r\x1b8\n"
 
 func (s *safeScreen) write(text string) error {
@@ -62,12 +62,12 @@ var keepPrintable = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\t`, "\t")
 
 func (s *safeScreen) close() {
 	if s.used {
-		_, _ = io.WriteString(s.to, restored) // who watched may have left
+		_, _ = io.WriteString(s.to, restored) // the viewer may have left
 	}
 }
 
 func (s *safeScreen) next(out *strings.Builder, r rune) {
-	if r == 0x18 || r == 0x1a { // end any sequence, for every terminal
+	if r == 0x18 || r == 0x1a { // CAN and SUB abort any sequence
 		s.state = inText
 		return
 	}
@@ -95,7 +95,7 @@ func (s *safeScreen) next(out *strings.Builder, r rune) {
 			out.WriteString("\x1b" + string(r))
 		case r == 0x1b:
 			s.state = inEscape
-		case r >= 0x20 && r < 0x30: // one more follows
+		case r >= 0x20 && r < 0x30: // an intermediate byte, so one more follows
 			s.state = inCharset
 			s.seq.Reset()
 		}
@@ -133,21 +133,20 @@ func (s *safeScreen) next(out *strings.Builder, r rune) {
 	}
 }
 
-// modes are those that change only what is to be seen: of the cursor, the edges and
-// the second screen.
+// modes lists the terminal modes that affect only the display: cursor, margins and alternate screen.
 var modes = map[string]bool{
 	"4": true, "?5": true, "?6": true, "?7": true, "?12": true, "?25": true, "?47": true, "?1047": true, "?1048": true, "?1049": true,
 	"?2026": true,
 }
 
-// shows reports whether a sequence only changes what is to be seen.
+// onlyDraws reports whether a CSI sequence affects only the display.
 func shows(parameters string, final rune) bool {
 	digits := 0
 	for _, r := range parameters {
 		if digits++; r < '0' || r > '9' {
 			digits = 0
 		}
-		if digits > 5 || r < 0x30 { // work for hours; or a sequence with other meanings
+		if digits > 5 || r < 0x30 { // a huge count could hang the terminal; intermediate bytes change the meaning
 			return false
 		}
 	}

@@ -1,15 +1,15 @@
-// Package session is what happens inside the connection of a session, on the host.
+// Package session implements the host's side of a session.
 //
-// The agent is an SSH server over a connection that was proved before: whoever
-// speaks there is the operator of the session, and the account is decided. So
-// every client of SSH works, and the host needs neither sshd nor keys of people.
+// The agent runs an SSH server over a connection that is already authenticated as the
+// session's operator, with a fixed account. Any SSH client works, and the host needs neither
+// sshd nor authorized keys.
 //
-// The agent carries bytes and records them. Shells, commands, files and forwarded
-// connections belong to a login of the account (package login), so a session can do
-// only what the account can.
+// The agent only relays and records data. Shells, commands, files and forwarded connections
+// belong to a login of the account (package login), so a session can do only what the account
+// can.
 //
-// A session that is killed leaves no process behind. Every other ending is a hangup,
-// which leaves what sshd would leave, such as tmux.
+// A session that is killed leaves no process behind. Every other ending is a hangup, which
+// leaves what sshd would leave, such as tmux.
 package session
 
 import (
@@ -40,32 +40,32 @@ const (
 	// flushTimeout is how long input may take to be delivered after its client has left.
 	flushTimeout = 2 * time.Second
 
-	// tellPatience is how long the end of a session waits for its user to read why.
+	// broadcastTimeout limits the wait for a client to read a notice, such as why its session ends.
 	tellPatience = time.Second
 
-	// maxEvent is how long the line of an event gets, in bytes.
+	// maxEvent is the length in bytes at which an event is truncated.
 	maxEvent = 2048
 
-	// maxChannels is how many shells, commands and forwarded connections a session
-	// has at once: a browser behind a forward opens dozens.
+	// maxChannels limits a session's concurrent shells, commands and forwarded connections. A
+	// browser behind a forward opens dozens.
 	maxChannels = 256
 )
 
-// Config is what a session is.
+// Config configures a session.
 type Config struct {
 	ID      fleet.CommandID
-	Account process.Account // that everything runs as
+	Account process.Account // the account that all processes run as
 
-	// Start starts its login process, and gives it its user, mark and control group.
+	// Start starts the login process, and sets its user, mark and cgroup.
 	Start process.Starter
 
 	HostKey ssh.Signer
 
-	// Record gets the recording in clear: whole lines with each Write, which blocks
-	// while they are not taken; then the user's output waits. An error ends the
-	// session; one must come when ctx of Serve ends. Nil records nothing.
+	// Record receives the plaintext recording, in whole lines. While a Write blocks, the user's
+	// output waits. An error ends the session, and a blocked Write must fail when Serve's context
+	// ends. If Record is nil, nothing is recorded.
 	Record io.Writer
-	Title  string // of the recording: who, where, as whom and why
+	Title  string // the recording's title: host, account and reason
 
 	// Transcript gets the output and events of the recording, but no input. It may be nil.
 	Transcript *Transcript
@@ -73,13 +73,12 @@ type Config struct {
 	// Event gets one short line for each command, file and forwarded address.
 	Event func(line string)
 
-	// Dismissed, once closed, hangs the session up after leaveIn, with a warning; nil
-	// never does.
+	// Closing Dismissed warns the user, and hangs up after dismissGrace. It may be nil.
 	Dismissed <-chan struct{}
 
-	// Idle is how long a session may be without a byte either way, unless a command
-	// without a terminal runs in it; Whole is how long it may be at all. 0 is for ever.
-	// At the end of either it is hung up, after a warning.
+	// Idle is the timeout without traffic in either direction; it does not apply while a command
+	// runs without a terminal. MaxDuration limits the whole session. 0 means no limit. At either
+	// limit the session is hung up, after a warning.
 	Idle, Whole time.Duration
 
 	// RemoteForwarding permits "ssh -R", and AgentForwarding "ssh -A".
@@ -91,29 +90,29 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// session is one that runs.
+// session is the state of a running session.
 type session struct {
 	Config
 	conn     *ssh.ServerConn
 	login    *login.Login
-	over     context.Context         // ends with the reason why the host ends the session
+	over     context.Context         // canceled when the host ends the session, with the cause
 	ctx      context.Context         // ends with the connection
-	busy     sync.WaitGroup          // what serves the client
-	places   chan struct{}           // of maxChannels
-	fail     context.CancelCauseFunc // ends over, and so the session
+	busy     sync.WaitGroup          // the goroutines that serve the client
+	places   chan struct{}           // semaphore for maxChannels
+	fail     context.CancelCauseFunc // cancels over, which ends the session
 	from, to net.Addr
 	began    time.Time
 	record   recorder
-	numbers  atomic.Int64 // of channels
-	last     atomic.Int64 // when a byte went either way: nanoseconds after began
+	numbers  atomic.Int64 // the last channel number assigned
+	last     atomic.Int64 // time of the last traffic, in nanoseconds since began
 
-	leaves time.Time // when it was dismissed; of watch alone
+	leaves time.Time // used only by watch
 
-	agentSocket func() (string, error) // forwardAgent, once
+	agentSocket func() (string, error) // calls forwardAgent once
 
 	mu        sync.Mutex            // guards all below
-	channels  map[*channel]struct{} // those with a child
-	forwarded map[string]bool       // addresses that were told of
+	channels  map[*channel]struct{} // channels that have a process
+	forwarded map[string]bool       // addresses already reported in an event
 	notices   []string              // for the next command to show
 	result    Result
 }
@@ -194,8 +193,7 @@ func (s *session) kill() {
 	s.tell(func(c *channel) { <-c.closed })
 }
 
-// tell calls f for each channel that has a command. It does not wait long for a client
-// that reads nothing.
+// broadcast calls f for each channel that has a command, and waits for at most broadcastTimeout.
 func (s *session) tell(f func(*channel)) {
 	var told sync.WaitGroup
 	s.mu.Lock()
@@ -241,11 +239,11 @@ func (s *session) setResult(r Result) {
 	s.result = r
 }
 
-// ciphers are those that processors have instructions for. TLS is around them, so
-// the fastest is good enough.
+// ciphers lists the hardware-accelerated ciphers. The connection is already inside TLS, so
+// speed matters most.
 var ciphers = []string{"aes128-gcm@openssh.com", "aes256-gcm@openssh.com", "aes128-ctr", "aes256-ctr"}
 
-// event tells of a thing of note, in the recording and outside of it.
+// event writes an audit event to the recording and to Config.Event.
 func (s *session) event(line string) error {
 	line = oneLine.Replace(line)
 	if err := s.record.write(codeMark, line); err != nil {
@@ -261,10 +259,10 @@ func (s *session) event(line string) error {
 
 var oneLine = strings.NewReplacer("\n", `\n`, "\r", `\r`)
 
-// unrecorded ends a session whose recording is not taken any more.
+// unrecorded ends the session because its recording has failed.
 func (s *session) unrecorded(err error) { s.fail(endError{err, RecordingFailed}) }
 
-// accept begins a channel.
+// accept starts serving a new channel.
 func (s *session) accept(n ssh.NewChannel) {
 	select {
 	case s.places <- struct{}{}:
@@ -285,7 +283,7 @@ func (s *session) accept(n ssh.NewChannel) {
 	s.busy.Go(func() {
 		defer func() { <-s.places }()
 		if err := serve(n); err != nil && !errors.Is(err, io.EOF) {
-			s.Logger.Debug("channel of a session", "command", s.ID, "err", err)
+			s.Logger.Debug("session channel failed", "command", s.ID, "err", err)
 		}
 	})
 }

@@ -72,7 +72,7 @@ func TestTerminal(t *testing.T) {
 	until("# ")
 	_, _ = io.WriteString(in, "sh -c 'echo begun; exec sleep 100'\n")
 	until("begun\r\n")
-	_, _ = io.WriteString(in, "\x03") // what is typed before its effect is thrown away
+	_, _ = io.WriteString(in, "\x03") // input is discarded until Ctrl-C takes effect
 	until("# ")
 	_, _ = io.WriteString(in, "sleep 1 & exit 5\n")
 	var exit *ssh.ExitError
@@ -88,7 +88,7 @@ func TestTerminal(t *testing.T) {
 	}
 }
 
-// recordingOver is one that is not taken any more when it is set.
+// recordingOver is a recording writer that fails once it is set.
 type recordingOver struct{ atomic.Bool }
 
 func (r *recordingOver) Write(b []byte) (int, error) {
@@ -98,7 +98,7 @@ func (r *recordingOver) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// A session that is dismissed says so to its user, and when it ends.
+// A dismissed session warns its user of when it will end.
 func TestDismissed(t *testing.T) {
 	dismissed := make(chan struct{})
 	h := serve(t, func(c *Config) { c.Dismissed = dismissed })

@@ -185,15 +185,15 @@ func (p *packet) request() sftpRequest {
 	return r
 }
 
-// maxSeen is how much of a packet is looked at: two of the longest paths.
+// maxSeen is how much of a packet is inspected. It fits two paths of maximum length.
 const maxSeen = 10 << 10
 
-// packets cuts a stream into packets: each is a length, a kind and the rest.
+// packets splits a stream into SFTP packets, each with a length, a type and a body.
 type packets struct {
 	see func(packet) error
 
-	head []byte // of the packet that comes
-	left int64  // bytes that are still to come of it, when it was seen
+	head []byte // buffered start of the current packet
+	left int64  // bytes of the current packet to skip, after its start was inspected
 }
 
 const packetHead = 5 // length and kind
@@ -225,12 +225,12 @@ func (p *packets) write(b []byte) error {
 	return nil
 }
 
-// wanted is how much of the packet in head is looked at, with its length and kind.
+// wanted returns how many bytes of the current packet to inspect, including its length and type.
 func (p *packets) wanted() int {
 	most := int64(maxSeen)
 	switch p.head[4] {
 	case sftpData:
-		most = packetHead + 4 + 4 // its number and how long the data are
+		most = packetHead + 4 + 4 // request ID and data length
 	case sftpWrite:
 		most = packetHead + 4 + 4 + 256 + 8 + 4 // a handle has at most 256 bytes
 	}

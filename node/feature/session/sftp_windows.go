@@ -20,5 +20,5 @@ func serveFiles() error {
 	if err := s.Serve(); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	return s.Close() // and with it what the client left open
+	return s.Close() // also closes the files that the client left open
 }

@@ -47,8 +47,8 @@ func (device) drain(o *outputs, drained <-chan struct{}) {
 	o.limit(drained, terminalDrain, terminalDrain)
 }
 
-// openTerminal makes a terminal for an account: the end that a child gets and the
-// one that shows and types.
+// openTerminal opens a pseudoterminal for an account. child is the process's end, and screen
+// is the agent's.
 func openTerminal(a process.Account, s size, modes string) (child, screen *os.File, err error) {
 	blocking, child, err := pty.Open()
 	if err != nil {
@@ -66,14 +66,14 @@ func openTerminal(a process.Account, s size, modes string) (child, screen *os.Fi
 		err = resize(screen, s)
 	}
 	if err != nil {
-		_, _ = child.Close(), screen.Close() // the first error counts
+		_, _ = child.Close(), screen.Close() // report the first error
 		return nil, nil, fmt.Errorf("open a terminal: %w", err)
 	}
 	return child, screen, nil
 }
 
-// own gives a terminal to its user, who opens it by name (tmux, gpg), and to the
-// group by which "write" and "wall" reach it.
+// own sets a terminal's owner to the user, so that tmux and gpg can open it by name, and its
+// group to tty, for write and wall.
 func own(f *os.File, a process.Account) error {
 	if a.Own {
 		return nil
@@ -84,12 +84,12 @@ func own(f *os.File, a process.Account) error {
 	}
 	gid := -1
 	if g, err := user.LookupGroup("tty"); err == nil {
-		gid, _ = strconv.Atoi(g.Gid) // a number, or the lookup had failed
+		gid, _ = strconv.Atoi(g.Gid) // always numeric after a successful lookup
 	}
 	return f.Chown(uid, gid)
 }
 
-// interruptible is the same file again, of which a read ends when it is closed.
+// interruptible returns a non-blocking duplicate of f, so that Close interrupts a read.
 func interruptible(f *os.File) (*os.File, error) {
 	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
@@ -108,7 +108,7 @@ func resize(f *os.File, s size) error {
 	})
 }
 
-// control calls do with the descriptor of f. Its Fd would make reads block again.
+// control calls do with f's descriptor. f.Fd would put it back in blocking mode.
 func control(f *os.File, do func(fd int) error) error {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -135,8 +135,8 @@ func readBuffered(f *os.File, b []byte) (n int, err error) {
 	return n, nil
 }
 
-// Modes of a terminal by their numbers in RFC 4254 8: characters that control it,
-// and flags. Those that only one system has are left out.
+// Control characters and flags by their opcodes in RFC 4254, section 8. Modes that only one
+// system has are omitted.
 var (
 	controls = map[byte]int{
 		1: unix.VINTR, 2: unix.VQUIT, 3: unix.VERASE, 4: unix.VKILL, 5: unix.VEOF, 6: unix.VEOL, 7: unix.VEOL2, 8: unix.VSTART,
@@ -153,8 +153,8 @@ var (
 	outputFlags = map[byte]flags{70: unix.OPOST, 72: unix.ONLCR, 73: unix.OCRNL, 74: unix.ONOCR, 75: unix.ONLRET}
 )
 
-// setModes gives a terminal the modes of the user's own. They are pairs of a byte
-// and a number; what this system does not know is passed over.
+// setModes applies the client's terminal modes, which are encoded as opcode and value pairs.
+// It ignores unknown opcodes.
 func setModes(f *os.File, modes string) error {
 	if modes == "" {
 		return nil
@@ -173,7 +173,7 @@ func setModes(f *os.File, modes string) error {
 			op, value := modes[0], binary.BigEndian.Uint32([]byte(modes[1:5]))
 			if i, ok := controls[op]; ok {
 				t.Cc[i] = byte(value)
-				if value == 255 { // none
+				if value == 255 { // disabled
 					t.Cc[i] = noControl
 				}
 			}

@@ -26,13 +26,13 @@ type destination struct {
 	rename  string // the new name of a single file
 	writer  string // distinguishes the partial files of hosts that share a file system
 	want    permissions
-	omitted *omissions // of a collection; if nil, all files are required
+	omitted *omissions // set for a collection; if nil, all files are required
 
 	folders  cursor
 	buffer   []byte
-	partials map[*entry]fileID // of the files whose content changes
+	partials map[*entry]fileID // the partial file of each entry whose content changes
 	needed   map[uint64]int64  // bytes still to write, by device
-	changed  int               // entries
+	changed  int               // number of changed entries
 
 	have    []atomic.Bool // by chunk
 	closed  atomic.Bool

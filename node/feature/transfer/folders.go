@@ -94,9 +94,9 @@ func openChild(dir *os.Root, name string) (*os.Root, error) {
 // folderMaker creates a missing folder of a path.
 type folderMaker func(dir *os.Root, name string, last bool) error
 
-// resolve opens the folder that contains an absolute path, and returns the name in it, which is
-// no link. It follows only links that no other user controls. If mkdir is not nil, it creates
-// what is missing.
+// resolve opens the folder that contains an absolute path, and returns the name in it, which
+// is not a link. It follows only links that no other user controls. If mkdir is not nil, it
+// creates missing folders.
 func resolve(path string, mkdir folderMaker) (dir *os.Root, name string, err error) {
 	for range maxLinks {
 		top := filepath.VolumeName(path) + string(filepath.Separator)
@@ -162,7 +162,7 @@ func openFolder(path string, mkdir folderMaker) (*os.Root, error) {
 // cursor keeps the folders from a base to the current entry open. It follows no link.
 type cursor struct {
 	open  []*os.Root // the first is the base
-	names []string   // of the others
+	names []string   // names of open[1:]
 }
 
 // at returns the folder that contains a path of the manifest, and the name in it.

@@ -37,9 +37,9 @@ const (
 )
 
 type request struct {
-	Command  fleet.CommandID `msgpack:"c,omitempty"` // of a request to a peer
+	Command  fleet.CommandID `msgpack:"c,omitempty"` // set in a request to a peer
 	Manifest bool            `msgpack:"m,omitempty"`
-	Chunks   []byte          `msgpack:"w,omitempty"` // a bit for each, the lowest first
+	Chunks   []byte          `msgpack:"w,omitempty"` // bitmap of the wanted chunks, lowest bit first
 
 	// These need no answer.
 	Present int64 `msgpack:"p,omitempty"` // bytes that the receiver has
@@ -102,7 +102,7 @@ func readData(r io.Reader, limit int64) (int64, error) {
 	}
 }
 
-// timedReader fails when a sender goes silent.
+// timedReader fails a read after readTimeout without data.
 type timedReader struct{ conn net.Conn }
 
 func (r timedReader) Read(b []byte) (int, error) {

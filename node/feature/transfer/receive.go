@@ -32,7 +32,7 @@ type receiver struct {
 	report  Report
 	present atomic.Int64 // bytes
 
-	sources []fleet.NodeID // that have not failed
+	sources []fleet.NodeID // senders that have not failed yet
 	client  func() (net.Conn, error)
 }
 
@@ -49,13 +49,14 @@ func (p *Part) receive(ctx context.Context, t *runcmd.Task, o *Order) error {
 	defer p.publish(t.Command, routedOffer{r.offer, o.Route})()
 	err := r.run(ctx)
 	if err != nil {
-		r.offer.update(func() { r.offer.err = errors.New("the copy failed there") })
+		r.offer.update(func() { r.offer.err = errors.New("the copy failed on that peer") })
 	}
 	return errors.Join(err, json.NewEncoder(t.Stdout).Encode(r.report))
 }
 
-// attach accepts the client's connection, and reports progress until ctx ends. A connection that
-// arrives after that is accepted too, because it would otherwise hold a place that sessions need.
+// attach accepts the client's connection, and reports progress until ctx ends. A later
+// connection is accepted too, because it would otherwise hold a waiting slot that sessions
+// need.
 func (r *receiver) attach(ctx context.Context, ticket []byte) {
 	var conn net.Conn
 	var err error

@@ -9,11 +9,12 @@ import (
 	"fleet/node/fleet"
 )
 
-// Route says who receives from whom. The sites form a binary tree, and so do the hosts of each
-// site, unless a chain is faster. A host only asks hosts that come before it, so nobody waits in a cycle.
+// Route defines each host's senders. The sites form a binary tree, and so do the hosts of each
+// site, unless a chain is faster. A host requests data only from hosts that precede it, which
+// rules out cycles.
 type Route []Site
 
-// Site is hosts with fast links between them. Those that can be dialled come first.
+// Site is a group of hosts with fast links between them. Those that can be dialed come first.
 type Site struct {
 	Fanout int // 1 or 2
 	Stops  []Stop
@@ -22,7 +23,7 @@ type Site struct {
 // Stop is a host on a route.
 type Stop struct {
 	ID       fleet.NodeID
-	Outbound bool // it cannot be dialled, so it serves nobody
+	Outbound bool // the host cannot be dialed, so it serves no peers
 	Attached bool // the client connects to it, for progress and as its last resort
 }
 
@@ -101,7 +102,8 @@ func (s *Site) servers() []Stop {
 	return s.Stops
 }
 
-// Sources returns whom a host asks, in order: first in its own site, then in others.
+// Sources returns the peers that a host requests data from, in order: first in its own site,
+// then in others.
 func (r Route) Sources(site, stop int) (sources []fleet.NodeID) {
 	servers := r[site].servers()
 	for _, i := range upstream(stop, len(servers), r[site].Fanout) {

@@ -23,7 +23,7 @@ type content interface {
 // offer is what a sender has so far.
 type offer struct {
 	uplink  *Uplink
-	omitted *omissions // of a collection; if nil, an unreadable file ends the answer
+	omitted *omissions // set for a collection; if nil, an unreadable file ends the response
 
 	mu      sync.Mutex // guards what follows
 	m       *Manifest

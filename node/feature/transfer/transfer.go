@@ -70,7 +70,7 @@ type routedOffer struct {
 	route Route
 }
 
-// New returns the part of a host.
+// New returns the Part for h.
 func New(h Host, admit Admit) *Part {
 	return &Part{host: h, admit: admit, partials: partialFiles{host: h}, offers: map[fleet.CommandID]routedOffer{}, added: make(chan struct{})}
 }
@@ -106,7 +106,7 @@ func (p *Part) servePeer(ctx context.Context, conn net.Conn, peer fleet.NodeID) 
 	}
 	o := p.awaitOffer(ctx, req.Command)
 	if _, _, named := o.route.find(peer); !named {
-		return writeRecord(conn, recordError, []byte("it has no such copy for this host"))
+		return writeRecord(conn, recordError, []byte("the peer is not serving this copy to this host"))
 	}
 	return o.answer(ctx, conn, &req)
 }
