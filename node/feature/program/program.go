@@ -1,6 +1,7 @@
-// Package program is how a host gets another program: the step of a command fetches
-// it, from hosts that run it and from voters, and has it exchanged (node/feature/upgrade); the
-// new program confirms itself; and every host gives its own to those that ask.
+// Package program upgrades a host's fleet binary. A command step downloads the new binary from
+// voters or from hosts that already run it, and installs it (node/feature/upgrade). The new
+// binary confirms the upgrade once it is healthy. Every host serves its own binary to the
+// others.
 package program
 
 import (
@@ -32,63 +33,63 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Config is what a host is told of its program.
+// Config describes the agent's binary and how to upgrade it.
 type Config struct {
 	DataDir string
-	Path    string // of its file; "" finds it
+	Path    string // path of the binary; "" for the running executable
 	Version string
-	Keeper  func() (service.Keeper, error) // of the agent's service; nil: it is none
-	Signers []fleet.PublicKey              // who must all have signed another one
+	Keeper  func() (service.Keeper, error) // returns the agent's service manager; nil if it is not a service
+	Signers []fleet.PublicKey              // keys that must all have signed a new binary
 	Now     func() time.Time
 	Logger  *slog.Logger
 }
 
-// Host is the host whose program it is.
+// Host is the host whose binary is managed.
 type Host interface {
 	ID() fleet.NodeID
 	Fleet() fleet.ID
 	Voters() []fleet.NodeID
-	AnyHost() fleet.NodeID // another one, at random; "" where none is known
+	AnyHost() fleet.NodeID // a random other host, or "" if none is known
 	RPC() *rpc.Client
 	Blobs() *blob.Store
 
-	// Decided is nil on a host that is not of the quorum.
+	// Decided returns the committed state, or nil if this host is not a quorum member.
 	Decided() *state.Store
-	// Knows is an error if a host of the quorum does not know who calls it.
+	// Knows returns an error if this host is a quorum member and does not know the caller.
 	Knows(peer identity.Peer) error
 
 	Beat()
 	Ready() <-chan struct{}
-	// Well is an error while something is missing that the host had with the program
-	// before, which voted or not.
+	// Well returns an error until the host is as healthy as before the upgrade. voted is whether
+	// it was a quorum member then.
 	Well(ctx context.Context, voted bool) error
 }
 
-// Program is the program of a host.
+// Program manages a host's fleet binary.
 type Program struct {
 	cfg     Config
 	host    Host
 	log     *slog.Logger
 	digest  func() (fleet.Digest, error)
-	serving chan struct{} // holds a token for each answer that is being sent
-	restart chan struct{} // closed when the agent is to end, for its new program
+	serving chan struct{} // semaphore for uploads in progress
+	restart chan struct{} // closed when the agent must exit to run a new binary
 	ask     sync.Once     // closes restart
-	turn    sync.Mutex    // held by the upgrade that is under way
-	back    string        // why the last upgrade went back; "" if it did not
-	quorum  bool          // while it has to be confirmed: the one before had a part in the quorum
+	turn    sync.Mutex    // held during an upgrade
+	back    string        // why the last upgrade was rolled back; "" if it was not
+	quorum  bool          // the host was a quorum member before the pending upgrade
 
-	// Proving is whether it is new and has to be confirmed: the host starts nothing.
+	// Unconfirmed is set while a new binary awaits confirmation. The host starts no commands until then.
 	Proving atomic.Bool
 }
 
-// Answers that a host sends at once. A voter has what nobody else has yet.
+// Limits on concurrent uploads. Voters allow more, because at first only they have a new binary.
 const (
 	hostServes  = 4
 	voterServes = 12
 )
 
-// ownProgram is the digest of the file that this process runs. It is read once:
-// a process may be many nodes.
+// ownBinaryDigest returns the digest of the running executable. It is computed once, because
+// one process can run many nodes.
 var ownProgram = sync.OnceValues(func() (fleet.Digest, error) {
 	path, err := ownProgramPath()
 	if err != nil {
@@ -97,8 +98,8 @@ var ownProgram = sync.OnceValues(func() (fleet.Digest, error) {
 	return upgrade.DigestOf(path)
 })
 
-// ownProgramPath leads to the program that runs, also when another lies in its
-// place by now, where the system can say that.
+// ownBinaryPath returns a path to the running executable. On Linux it remains valid after the
+// file is replaced.
 func ownProgramPath() (string, error) {
 	if runtime.GOOS == "linux" {
 		return "/proc/self/exe", nil
@@ -106,8 +107,8 @@ func ownProgramPath() (string, error) {
 	return os.Executable()
 }
 
-// Begin sees whether this is the first start of a new program. It comes before all
-// else that a host does, so that a program that cannot go on is counted.
+// Begin checks whether a new binary is starting. Call it before any other startup work, so
+// that failed starts are counted.
 func Begin(cfg Config) (*Program, error) {
 	p := &Program{
 		cfg: cfg, log: cfg.Logger.With("component", "upgrade"), digest: ownProgram,
@@ -121,15 +122,15 @@ func Begin(cfg Config) (*Program, error) {
 	}
 	self, err := p.digest()
 	if err != nil {
-		return nil, fmt.Errorf("read the program that runs: %w", err)
+		return nil, fmt.Errorf("read the running binary: %w", err)
 	}
 	prove, err := upgrade.Begin(cfg.DataDir, self, cfg.Now())
 	if errors.Is(err, upgrade.ErrGivenUp) {
 		return nil, err
 	}
 	if err != nil {
-		// A host that runs is worth more than the account of how it came to this.
-		p.log.Error("the record of the last upgrade is not believed, or not written", "err", err)
+		// Starting the agent matters more than the upgrade record.
+		p.log.Error("failed to read or update the record of the last upgrade", "err", err)
 	}
 	p.Proving.Store(prove)
 	if r, err := upgrade.Load(cfg.DataDir); err == nil && r != nil {
@@ -141,33 +142,33 @@ func Begin(cfg Config) (*Program, error) {
 	return p, nil
 }
 
-// Of makes it the part of a host.
+// Of attaches p to its host, and returns p.
 func (p *Program) Of(host Host) *Program {
 	p.host = host
 	return p
 }
 
-// Digest is what this host says that it runs; zero when it cannot tell.
+// Digest returns the digest of the running binary, or zero if it cannot be read.
 func (p *Program) Digest() fleet.Digest {
 	d, err := p.digest()
 	if err != nil {
-		p.log.Debug("the program that runs cannot be read", "err", err)
+		p.log.Debug("cannot read the running binary", "err", err)
 		return fleet.Digest{}
 	}
 	return d
 }
 
-// Restart is closed when the host has another program in its place, and the agent is
-// to end so that it is started.
+// Restart returns a channel that is closed when a new binary is installed, and the agent must
+// exit to start it.
 func (p *Program) Restart() <-chan struct{} { return p.restart }
 
-// Times of the proof.
+// Interval between health checks of an unconfirmed binary.
 const (
 	proofPoll = 500 * time.Millisecond
 )
 
-// Run confirms a new program when the quorum has answered this host,
-// k voters agree on the time, and, on a voter, its log has reached the quorum's.
+// Run confirms a new binary once the quorum has responded, k voters agree on the time, and, on
+// a voter, the log has caught up.
 func (p *Program) Run(ctx context.Context) error {
 	if !p.Proving.Load() {
 		return nil
@@ -191,7 +192,7 @@ func (p *Program) Run(ctx context.Context) error {
 			}
 		}
 		if said := err.Error(); said != last {
-			p.log.Info("the new program is not confirmed yet", "err", err)
+			p.log.Info("the new binary is not confirmed yet", "err", err)
 			last = said
 		}
 		if !sleep.For(ctx, proofPoll) {
@@ -199,24 +200,24 @@ func (p *Program) Run(ctx context.Context) error {
 		}
 	}
 	if !confirmed {
-		p.log.Error("the new program is well and was given up before: the old one is in its place")
+		p.log.Error("the new binary became healthy too late: the upgrade was already rolled back")
 		return nil
 	}
-	p.log.Info("the new program is confirmed", "version", p.cfg.Version)
+	p.log.Info("the new binary is confirmed", "version", p.cfg.Version)
 	if err := upgrade.Follow(p.cfg.DataDir); err != nil {
-		p.log.Warn("a shell finds another program", "err", err)
+		p.log.Warn("failed to update the fleet binary that shells run", "err", err)
 	}
 	p.Proving.Store(false)
 	p.host.Beat() // a new root key may be waiting for this
 	return nil
 }
 
-// Plugins has the step that exchanges the program.
+// Plugins returns the plugin for the upgrade action.
 func (p *Program) Plugins() runcmd.Plugins { return runcmd.Plugins{upgrade.Action: plugin{p}} }
 
 type plugin struct{ *Program }
 
-// Run exchanges the program of this host.
+// Run replaces this host's binary.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	fail := func(err error) runcmd.Outcome {
 		reason := err.Error()
@@ -226,7 +227,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: reason}
 	}
 	if !t.Account.Own {
-		return fail(fleet.Errorf(fleet.Invalid, "the agent replaces its own program: it cannot do that as another user"))
+		return fail(fleet.Errorf(fleet.Invalid, "an upgrade must run as the agent's own account, not as another user"))
 	}
 	o, err := upgrade.ParseInputs(t.Step.Inputs)
 	if err != nil {
@@ -234,12 +235,12 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	}
 	self, err := p.digest()
 	if err != nil {
-		return fail(fmt.Errorf("read the program that runs: %w", err))
+		return fail(fmt.Errorf("read the running binary: %w", err))
 	}
 	keeper := p.cfg.Keeper
 	if keeper == nil {
 		keeper = func() (service.Keeper, error) {
-			return nil, fleet.Errorf(fleet.Unavailable, "this agent is no service")
+			return nil, fleet.Errorf(fleet.Unavailable, "this agent is not running as a service")
 		}
 	}
 	step := upgrade.Step{
@@ -270,9 +271,9 @@ const (
 // maxPause is the longest wait between two rounds of a download.
 const maxPause = 20 * time.Second
 
-// fetch asks hosts that may run the program already, then the voters,
-// until one has sent it whole. What fails is asked again after a while: in a
-// large fleet all are busy at first, and each host that has it sends it on.
+// fetch downloads a binary from hosts that may already run it, or else from the voters. It
+// retries with backoff: in a large fleet all sources are busy at first, but each upgraded host
+// becomes a source.
 func (p *Program) fetch(ctx context.Context, o upgrade.Order, want upgrade.Program, take func(io.Reader) error) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTime+fleet.BinaryTime(want.Size))
 	defer cancel()
@@ -281,17 +282,16 @@ func (p *Program) fetch(ctx context.Context, o upgrade.Order, want upgrade.Progr
 		for _, target := range p.sources(o) {
 			err := p.fetchFrom(ctx, target, want, take)
 			if err == nil {
-				p.log.Info("program fetched", "peer", target.Node, "sha256", want.Digest)
+				p.log.Info("downloaded the new binary", "peer", target.Node, "sha256", want.Digest)
 				return nil
 			}
 			if upgrade.OfThisHost(err) {
 				return err
 			}
 			last[target.Node] = err
-			p.log.Debug("program not fetched", "peer", target.Node, "err", err)
+			p.log.Debug("failed to download the new binary", "peer", target.Node, "err", err)
 		}
-		// Between half of the pause and all of it, so that hosts do not come
-		// back together.
+		// Add jitter, so that hosts do not retry together.
 		pause := min(time.Duration(round+1)*time.Second, maxPause)
 		if !sleep.For(ctx, pause/2+rand.N(pause/2)) {
 			break
@@ -303,11 +303,11 @@ func (p *Program) fetch(ctx context.Context, o upgrade.Order, want upgrade.Progr
 			failures = append(failures, err)
 		}
 	}
-	return fleet.Errorf(fleet.Unavailable, "nobody sent the program: %w", errors.Join(failures...))
+	return fleet.Errorf(fleet.Unavailable, "cannot download the binary from any host: %w", errors.Join(failures...))
 }
 
-// sources are whom to ask in one round: two of the hosts that the order
-// names, one at random, and the voters.
+// sources returns the hosts to try in one round: two that the order names, one at random, and
+// the voters.
 func (p *Program) sources(o upgrade.Order) []rpc.Target {
 	self := func(id fleet.NodeID) bool { return id == p.host.ID() }
 	named := slices.DeleteFunc(slices.Clone(o.Sources), self)
@@ -327,7 +327,7 @@ func (p *Program) sources(o upgrade.Order) []rpc.Target {
 			all = append(all, rpc.Agent(id))
 		}
 	}
-	if p.host.Decided() != nil { // what was sent to this host for others
+	if p.host.Decided() != nil { // a quorum member may have the binary in its own blob store
 		all = append(all, rpc.QuorumHost(p.host.ID()))
 	}
 	for _, id := range voters {
@@ -357,13 +357,12 @@ func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgrade.P
 	return errors.Join(take(r), r.Close())
 }
 
-// Answer gives the program to other hosts.
+// Answer serves binaries to other hosts.
 func (p *Program) Answer(s *rpc.Server) { rpc.MethodFetchProgram.Handle(s, p.send) }
 
-// send gives a host of the fleet the program that runs here, and on a
-// host of the quorum also one that an open command has it fetch. That is no
-// secret: who is of the fleet has one. What it may cost is bounded: one answer
-// to a host at a time (the table), few in all.
+// send serves the running binary to another host. A quorum member also serves a binary that an
+// open command tells the caller to fetch. Binaries are not secret, since every host has one.
+// The RPC method table allows one call per host at a time, and p.serving limits the total.
 func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
 	h, err := rpc.ParseBlobHead(head)
 	if err != nil {
@@ -383,12 +382,12 @@ func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.
 	}
 	defer open.Close() //nolint:errcheck // read only
 	if len(p.serving) >= most {
-		return fleet.Errorf(fleet.Throttled, "%d hosts are being sent a program by %s", most, p.host.ID())
+		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", most, p.host.ID())
 	}
 	select {
 	case p.serving <- struct{}{}:
 	default:
-		return fleet.Errorf(fleet.Throttled, "%d hosts are being sent a program by %s", voterServes, p.host.ID())
+		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", voterServes, p.host.ID())
 	}
 	defer func() { <-p.serving }()
 	_, err = io.Copy(w, bounded.Reader(open, fleet.MaxBinary))
@@ -407,16 +406,16 @@ func (p *Program) open(store *state.Store, peer fleet.NodeID, d fleet.Digest) (i
 		return os.Open(path)
 	}
 	if store == nil || !ordered(store, peer, d) {
-		return nil, fleet.Errorf(fleet.NotFound, "%s has no program %s for %s", p.host.ID(), d, peer)
+		return nil, fleet.Errorf(fleet.NotFound, "%s has no binary %s for %s", p.host.ID(), d, peer)
 	}
 	r, err := p.host.Blobs().Get(d)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.NotFound, "the program %s is not on %s", d, p.host.ID())
+		return nil, fleet.Errorf(fleet.NotFound, "binary %s not found on %s", d, p.host.ID())
 	}
 	return r, nil
 }
 
-// ordered reports whether an open command has a host fetch a program.
+// ordered reports whether an open command tells host to fetch the binary with digest d.
 func ordered(store *state.Store, host fleet.NodeID, d fleet.Digest) bool {
 	for _, c := range store.OpenCommands() {
 		if c.DocumentName != upgrade.Document || !slices.Contains(c.Targets, host) {
@@ -433,8 +432,8 @@ func ordered(store *state.Store, host fleet.NodeID, d fleet.Digest) bool {
 	return false
 }
 
-// Warnings says that the last upgrade of this host went back. It was read when the
-// host started: whatever becomes of an upgrade is decided then.
+// Warnings reports that this host's last upgrade was rolled back. The record is read only at
+// startup, when the outcome is already final.
 func (p *Program) Warnings() []fleet.Warning {
 	if p.back == "" {
 		return nil

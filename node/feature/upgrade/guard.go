@@ -13,27 +13,27 @@ import (
 	"fleet/node/system/service"
 )
 
-// look is how often the guard looks.
+// guardPoll is the guard's poll interval.
 const look = time.Second
 
-// Guard is the old program while the new one has to prove itself.
+// Guard runs from the old binary, and supervises the new one until it is confirmed.
 type Guard struct {
 	DataDir string
 	Keeper  service.Keeper
-	Ready   func() error // tells the manager that the guard watches
+	Ready   func() error // notifies the service manager that the guard is running
 	Now     func() time.Time
 	Log     *slog.Logger
 }
 
-// Run watches until the upgrade is over, and puts the old program back when it
-// has to. Then it takes its own service away.
+// Run watches until the upgrade ends, and rolls it back if necessary. It then removes the
+// guard's own service.
 func (g *Guard) Run(ctx context.Context) error {
 	began := g.Now()
-	before := -1 // how often the service had ended at the first answer
+	before := -1 // the service's restart count at the first successful query
 	ends := func() int {
 		status, err := g.Keeper.Status(ctx)
 		if err != nil {
-			g.Log.Warn("the agent's service not seen", "err", err)
+			g.Log.Warn("cannot read the status of the agent's service", "err", err)
 			return 0
 		}
 		if before < 0 {
@@ -58,7 +58,7 @@ func (g *Guard) Run(ctx context.Context) error {
 		over, reason := judge(sight{stage: r.Stage, ends: ends(), elapsed: g.Now().Sub(began), healthy: time.Duration(r.Healthy) * time.Second})
 		switch {
 		case over:
-			g.Log.Info("the upgrade is over", "stage", r.Stage, "reason", r.Reason)
+			g.Log.Info("the upgrade has finished", "stage", r.Stage, "reason", r.Reason)
 			return g.Keeper.Unguard(ctx)
 		case reason != "":
 			return g.putBack(ctx, reason)
@@ -69,11 +69,11 @@ func (g *Guard) Run(ctx context.Context) error {
 	}
 }
 
-// lastLines is how far back the guard reads the log of the service, which the
-// manager writes to as well.
+// lastLines is how many lines of the service's log the guard reads. Some of them are from the
+// service manager.
 const lastLines = 20
 
-// lastWord is the last that a program said in the lines of its service.
+// lastMessage returns the last message that fleet itself wrote to the service's log.
 func lastWord(lines []string) string {
 	for _, line := range slices.Backward(lines) {
 		if _, rest, ok := strings.Cut(line, " fleet["); ok {
@@ -85,43 +85,41 @@ func lastWord(lines []string) string {
 	return ""
 }
 
-// putBack gives the old program its place again and has it started. It goes on
-// until both are done and written down: the host may have nobody else.
+// rollBack restores the old binary and restarts the agent. It retries until both are done and
+// recorded, because nothing else may be able to recover the host.
 func (g *Guard) putBack(ctx context.Context, reason string) error {
 	if lines, err := g.Keeper.Logs(ctx, lastLines); err == nil {
 		if said := lastWord(lines); said != "" {
-			reason += "; it last said: " + said
+			reason += "; last log message: " + said
 		}
 	}
 	placed, restarted, last := false, false, ""
 	for {
 		err := update(g.DataDir, func(r *Record) (*Record, bool, error) {
 			if r == nil || r.Stage != Pending {
-				return r, false, nil // it confirmed itself in this moment
+				return r, false, nil // the new binary has just confirmed itself
 			}
 			if !placed {
 				p := place{r.Program}
 				if there, err := DigestOf(p.program); err == nil && there.String() != r.To.Digest {
-					// Neither: somebody has replaced it, or the power was cut before the
-					// exchange. It is not ours to change.
-					reason = "the new program was not in its place: " + reason
+					// Something else replaced the binary, or power failed before the swap. Leave the file alone.
+					reason = "the installed binary is not the new one: " + reason
 				} else if err := p.putBack(); err != nil {
-					return r, false, fmt.Errorf("put %s back: %w", r.From.Version, err)
+					return r, false, fmt.Errorf("restore version %s: %w", r.From.Version, err)
 				}
 				placed = true
 			}
 			if !restarted {
 				if err := g.Keeper.Relabel(ctx, r.Program); err != nil {
-					g.Log.Warn("the previous program may not start", "err", err)
+					g.Log.Warn("failed to relabel the previous binary, which may not start", "err", err)
 				}
-				// Before it is written down, which a full disk may keep from
-				// happening, and under the lock, so that the program that starts reads
-				// what became of it.
+				// Restart before saving the record, because a full disk can prevent saving. The lock is still
+				// held, so the restarted agent reads the final outcome.
 				if err := g.Keeper.Restart(ctx); err != nil {
 					return r, false, fmt.Errorf("start %s: %w", r.From.Version, err)
 				}
 				restarted = true
-				g.Log.Error("the previous program is in its place again", "reason", reason)
+				g.Log.Error("rolled back to the previous binary", "reason", reason)
 			}
 			r.Stage, r.Ended, r.Reason = Back, g.Now().Unix(), reason
 			return r, true, nil
@@ -130,7 +128,7 @@ func (g *Guard) putBack(ctx context.Context, reason string) error {
 			return g.Keeper.Unguard(ctx)
 		}
 		if said := err.Error(); said != last {
-			g.Log.Error("the upgrade is not taken back yet", "err", err)
+			g.Log.Error("failed to roll back the upgrade; retrying", "err", err)
 			last = said
 		}
 		if !sleep.For(ctx, look) {

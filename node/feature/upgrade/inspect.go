@@ -15,11 +15,10 @@ import (
 	"fleet/node/fleet"
 )
 
-// modulePath is the main module of every program of fleet, as its build says.
+// modulePath is the main module in the build info of every fleet binary.
 const modulePath = "fleet"
 
-// Inspect reads of a file which program it is and for which platform, and
-// refuses what is no program of fleet.
+// Inspect returns the platform, size and digest of a file. It fails unless the file is a fleet binary.
 func Inspect(path string) (p Program, err error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -56,7 +55,7 @@ func Inspect(path string) (p Program, err error) {
 	return p, nil
 }
 
-// platformOf reads the head of an executable file.
+// platformOf reads the platform from an executable's header.
 func platformOf(f io.ReaderAt) (string, error) {
 	head := make([]byte, 4)
 	if _, err := f.ReadAt(head, 0); err != nil {

@@ -7,57 +7,57 @@ import (
 	"fleet/node/fleet"
 )
 
-// Numbers of starts after which a new program is given up.
+// Numbers of failed starts after which a new binary is rolled back.
 const (
-	maxEnds  = 3 // that the guard sees: each within seconds of the last
-	maxTries = 6 // that the new program counts itself, should the guard be gone
+	maxEnds  = 3 // exits that the guard observes
+	maxTries = 6 // starts that the new binary counts itself, in case the guard is gone
 )
 
-// Course is what an agent that starts has to do about its last upgrade.
+// StartupAction is what a starting agent must do about its last upgrade.
 type Course uint8
 
-// Courses.
+// Startup actions.
 const (
-	Nothing Course = iota // there is none, or it is over
-	Prove                 // this is the new program: it has to be confirmed
-	PutBack               // it was started too often: this program gives itself up
-	WasBack               // the old program runs again, and nobody has written that down
+	Nothing Course = iota // no upgrade is pending
+	Prove                 // this is the new binary, and it must be confirmed
+	PutBack               // the new binary has started too often, and must roll itself back
+	WasBack               // the new binary is not the one running, but the record is still pending
 )
 
-// Wake decides it from the record and the digest of the program that starts.
+// OnStartup returns the action for the binary with digest self, and the reason for any rollback.
 func Wake(r *Record, self fleet.Digest) (Course, string) {
 	switch {
 	case r == nil || r.Stage != Pending:
 		return Nothing, ""
 	case r.To.Digest != self.String():
-		return WasBack, "the host ended before the new program had run, or the program was replaced by hand"
+		return WasBack, "the host stopped before the new binary ran, or the binary was replaced manually"
 	case r.Tries >= maxTries:
-		return PutBack, fmt.Sprintf("it was started %d times and was never well", r.Tries)
+		return PutBack, fmt.Sprintf("the new binary started %d times without becoming healthy", r.Tries)
 	}
 	return Prove, ""
 }
 
-// sight is what the guard sees at one look.
+// observation is the result of one poll by the guard.
 type sight struct {
 	stage   Stage
-	ends    int           // of the service's process since the guard began, the ordered one among them
-	elapsed time.Duration // since then
-	healthy time.Duration // that the new program may take
+	ends    int           // agent exits since the guard started, including the planned one
+	elapsed time.Duration // time since the guard started
+	healthy time.Duration // time allowed for the new binary to become healthy
 }
 
-// orderlyStop is what the old program may take to end, on top.
+// orderlyStop is the extra time allowed for the old binary to shut down.
 const orderlyStop = 30 * time.Second
 
-// judge is the guard's decision: over (nothing is to be done any more), or the
-// reason for which the old program goes back; neither while it is to be waited.
+// judge returns the guard's decision: either the upgrade is over, or there is a reason to roll
+// back. With neither, the guard keeps waiting.
 func judge(s sight) (over bool, reason string) {
 	switch {
 	case s.stage != Pending:
 		return true, ""
-	case s.ends > maxEnds: // one of them was that of the old program
-		return false, fmt.Sprintf("it ended %d times before it was well", s.ends-1)
+	case s.ends > maxEnds: // the first exit was the old binary's
+		return false, fmt.Sprintf("the new binary exited %d times without becoming healthy", s.ends-1)
 	case s.elapsed > s.healthy+orderlyStop:
-		return false, fmt.Sprintf("the quorum had not answered it within %s", s.healthy)
+		return false, fmt.Sprintf("the new binary did not reach the quorum within %s", s.healthy)
 	}
 	return false, ""
 }

@@ -8,8 +8,7 @@ import (
 	"syscall"
 )
 
-// lock waits for a lock between processes. It goes with the open file, so that
-// no crash keeps it.
+// lock waits for an inter-process lock. It is tied to the open file, so a crash releases it.
 func lock(path string) (unlock func() error, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {

@@ -2,7 +2,7 @@ package upgrade
 
 import "fleet/node/fleet"
 
-// lock is not there: no service of Windows has a guard yet (service.Keeper).
+// lock always fails, because the upgrade guard is not implemented for Windows services.
 func lock(string) (func() error, error) {
-	return nil, fleet.Errorf(fleet.Unavailable, "upgrades by the fleet are not for Windows in this release")
+	return nil, fleet.Errorf(fleet.Unavailable, "fleet upgrade is not supported on Windows in this release")
 }

@@ -16,31 +16,31 @@ import (
 	"fleet/node/system/service"
 )
 
-// Names beside the program.
+// Suffixes of the temporary files next to the binary.
 const (
 	newSuffix  = ".new"
 	backSuffix = ".back"
 )
 
-// place is where the service's program lies.
+// installation manages the files at the path of the service's binary.
 type place struct{ program string }
 
 func (p place) previous() string { return p.program + service.PreviousSuffix }
 func (p place) next() string     { return p.program + newSuffix }
 
-// diskError is an error of this host, which no other source of the program mends.
+// diskError is a local failure, which downloading from another source cannot fix.
 type diskError struct{ error }
 
 func (d diskError) Unwrap() error { return d.error }
 
-// OfThisHost reports whether an error is of the disk here, and not of whoever
-// sent the program.
+// IsDiskError reports whether err was caused by the local disk rather than by the sender of
+// the binary.
 func OfThisHost(err error) bool {
 	var d diskError
 	return errors.As(err, &d)
 }
 
-// plain says what is wrong with the disk, for people.
+// wrapDiskError converts a non-nil err to a diskError with a user-facing message.
 func (p place) plain(what string, err error) error {
 	if err == nil {
 		return nil
@@ -52,23 +52,22 @@ func (p place) said(what string, err error) error {
 	dir := filepath.Dir(p.program)
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return fleet.Errorf(fleet.TooLarge, "the disk of %s is full: %s: %w", dir, what, err).
-			WithHint("a program needs its size twice there")
+		return fleet.Errorf(fleet.TooLarge, "no disk space left in %s: %s: %w", dir, what, err).
+			WithHint("an upgrade needs space for two copies of the binary")
 	case errors.Is(err, syscall.EROFS):
 		return fleet.Errorf(fleet.Unavailable, "%s is read-only: %s: %w", dir, what, err).
-			WithHint("replace the program in the image of the host")
+			WithHint("replace the binary in the host's image")
 	case errors.Is(err, fs.ErrPermission):
-		return fleet.Errorf(fleet.Denied, "the agent may not write to %s: %s: %w", dir, what, err).WithHint("it has to run as root")
+		return fleet.Errorf(fleet.Denied, "the agent may not write to %s: %s: %w", dir, what, err).WithHint("run the agent as root")
 	}
 	return fmt.Errorf("%s: %w", what, err)
 }
 
-// write takes the new program and puts it on disk, beside the old one. What is
-// not of the digest is removed again.
+// write stores the new binary next to the old one, and removes it if its size or digest is wrong.
 func (p place) write(want Program, from io.Reader) (err error) {
 	f, err := os.OpenFile(p.next(), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return p.plain("make the new program", err)
+		return p.plain("create the new binary", err)
 	}
 	defer func() {
 		if err != nil {
@@ -78,28 +77,28 @@ func (p place) write(want Program, from io.Reader) (err error) {
 	w := &hashed{w: f, left: want.Size, sum: sha256.New()}
 	_, err = io.Copy(w, from)
 	if w.err != nil {
-		err = p.plain("write the new program", w.err)
+		err = p.plain("write the new binary", w.err)
 	}
 	if got := fleet.Digest(w.sum.Sum(nil)); err == nil && (w.left != 0 || got != want.Digest) {
-		err = fleet.Errorf(fleet.Corrupt, "what came is not the program of the order: its SHA-256 is %s, and it is %d bytes short", got, w.left)
+		err = fleet.Errorf(fleet.Corrupt, "the download does not match the requested binary: its SHA-256 is %s, and it is %d bytes short", got, w.left)
 	}
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
-	return p.plain("write the new program", errors.Join(f.Chmod(0o755), f.Sync(), f.Close()))
+	return p.plain("write the new binary", errors.Join(f.Chmod(0o755), f.Sync(), f.Close()))
 }
 
-// hashed counts and hashes what goes to a file, and takes no more than is due.
+// hashed hashes the data written to a file, and rejects data beyond the expected size.
 type hashed struct {
 	w    *os.File
 	left int64
 	sum  hash.Hash
-	err  error // the first of the disk
+	err  error // any error from writing the file
 }
 
 func (h *hashed) Write(b []byte) (int, error) {
 	if int64(len(b)) > h.left {
-		return 0, fleet.Errorf(fleet.TooLarge, "more bytes came than the program has")
+		return 0, fleet.Errorf(fleet.TooLarge, "the download is larger than the requested binary")
 	}
 	n, err := h.w.Write(b)
 	_, _ = h.sum.Write(b[:n]) // a hash never fails
@@ -108,30 +107,29 @@ func (h *hashed) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// discard removes a new program that is not to be used.
+// discard removes the downloaded binary.
 func (p place) discard() error {
 	if err := os.Remove(p.next()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return p.plain("remove the new program", err)
+		return p.plain("remove the new binary", err)
 	}
 	return nil
 }
 
-// keep makes the program that is in its place the previous one as well.
+// backUp saves the installed binary as the previous one.
 func (p place) keep() error { return p.double(p.program, p.previous()) }
 
-// exchange puts the new program into its place.
+// exchange renames the new binary over the installed one.
 func (p place) exchange() error {
 	if err := os.Rename(p.next(), p.program); err != nil {
-		return p.plain("put the new program into its place", err)
+		return p.plain("install the new binary", err)
 	}
-	return p.plain("write the directory", private.SyncDir(filepath.Dir(p.program)))
+	return p.plain("fsync the directory", private.SyncDir(filepath.Dir(p.program)))
 }
 
-// putBack puts the previous program into its place again.
+// rollBack reinstalls the previous binary.
 func (p place) putBack() error { return p.double(p.previous(), p.program) }
 
-// double gives a file a second name, or where the file system has none, a copy;
-// the file of the second name is there whole at every moment, the old or the new.
+// linkOrCopy atomically replaces to with a hard link to from, or with a copy if linking fails.
 func (p place) double(from, to string) error {
 	tmp := to + backSuffix
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -143,13 +141,13 @@ func (p place) double(from, to string) error {
 		}
 	}
 	if err := os.Rename(tmp, to); err != nil {
-		return p.plain("put "+to+" into its place", err)
+		return p.plain("move "+to+" into place", err)
 	}
-	// Of two names of one file a rename leaves both.
+	// Renaming is a no-op if both names are links to the same file.
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return p.plain("remove "+tmp, err)
 	}
-	return p.plain("write the directory", private.SyncDir(filepath.Dir(to)))
+	return p.plain("fsync the directory", private.SyncDir(filepath.Dir(to)))
 }
 
 func copyFile(from, to string) (err error) {
@@ -166,7 +164,7 @@ func copyFile(from, to string) (err error) {
 	return errors.Join(err, dst.Chmod(0o755), dst.Sync(), dst.Close())
 }
 
-// DigestOf is the SHA-256 of a file.
+// DigestOf returns the SHA-256 of a file.
 func DigestOf(path string) (_ fleet.Digest, err error) {
 	f, err := os.Open(path)
 	if err != nil {

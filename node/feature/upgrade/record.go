@@ -24,87 +24,86 @@ const (
 	maxReason     = 1 << 10
 )
 
-// Stage is how far an upgrade of this host is.
+// Stage is the state of this host's upgrade.
 type Stage string
 
-// Stages. Pending is from before the programs are exchanged until one of the
-// two that judge has spoken; the others are final.
+// Stages. Pending lasts from before the binaries are swapped until the upgrade is confirmed or
+// rolled back. The others are final.
 const (
 	Pending Stage = "pending"
-	Done    Stage = "done" // the new program confirmed itself
-	Back    Stage = "back" // the old program is in its place again
+	Done    Stage = "done" // the new binary confirmed itself
+	Back    Stage = "back" // the old binary was restored
 )
 
-// Build names one program on this host.
+// Build identifies a binary by version and digest.
 type Build struct {
 	Version string `json:"version"`
 	Digest  string `json:"sha256"`
 }
 
-// Record is what this host wrote down of its last upgrade. It stays until the
-// next one: the result of the command is read from it, however often the agent
-// was started in between.
+// Record describes this host's last upgrade, and is kept until the next one. The command's
+// result is read from it, so the result survives agent restarts.
 type Record struct {
-	Format   int             `json:"format"` // 1
+	Format   int             `json:"format"` // always 1
 	Command  fleet.CommandID `json:"command"`
 	Attempt  uint32          `json:"attempt"`
 	From     Build           `json:"from"`
 	To       Build           `json:"to"`
-	Program  string          `json:"program"`  // path in whose place both lie
-	Previous string          `json:"previous"` // path of the old one
+	Program  string          `json:"program"`  // path of the service's binary
+	Previous string          `json:"previous"` // path of the old binary's backup
 	Stage    Stage           `json:"stage"`
 	Began    int64           `json:"began"`           // Unix seconds, by this host's clock
 	Ended    int64           `json:"ended,omitempty"` // when Stage became final
 	Healthy  int             `json:"healthy_within"`  // seconds
-	Tries    int             `json:"tries"`           // starts of the new program while Pending
-	Quorum   bool            `json:"quorum"`          // the old program had a part in the quorum: so must the new
+	Tries    int             `json:"tries"`           // starts of the new binary while Pending
+	Quorum   bool            `json:"quorum"`          // the host was a quorum member, and must be one again
 	Reason   string          `json:"reason,omitempty"`
 }
 
 // ParseRecord reads a record.
 func ParseRecord(b []byte) (*Record, error) {
 	if len(b) > maxRecord {
-		return nil, fleet.Errorf(fleet.TooLarge, "the record of the last upgrade has over %d bytes", maxRecord)
+		return nil, fleet.Errorf(fleet.TooLarge, "the upgrade record exceeds %d bytes", maxRecord)
 	}
 	var head struct {
 		Format int `json:"format"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil {
-		return nil, fleet.Errorf(fleet.Corrupt, "the record of the last upgrade cannot be read: %w", err)
+		return nil, fleet.Errorf(fleet.Corrupt, "cannot parse the upgrade record: %w", err)
 	}
 	if head.Format != recordVersion {
-		return nil, fleet.Errorf(fleet.Corrupt, "the record of the last upgrade has format %d; this program reads format %d", head.Format, recordVersion)
+		return nil, fleet.Errorf(fleet.Corrupt, "the upgrade record has format %d; this release supports format %d", head.Format, recordVersion)
 	}
 	var r Record
 	if err := wire.StrictJSON(b, &r); err != nil {
-		return nil, fleet.Errorf(fleet.Corrupt, "the record of the last upgrade cannot be read: %w", err)
+		return nil, fleet.Errorf(fleet.Corrupt, "cannot parse the upgrade record: %w", err)
 	}
 	switch r.Stage {
 	case Pending, Done, Back:
 	default:
-		return nil, fleet.Errorf(fleet.Corrupt, "the record of the last upgrade has stage %.20q", r.Stage)
+		return nil, fleet.Errorf(fleet.Corrupt, "the upgrade record has the unknown stage %.20q", r.Stage)
 	}
 	if _, err := fleet.ParseCommandID(string(r.Command)); err != nil {
-		return nil, fleet.Errorf(fleet.Corrupt, "the record of the last upgrade: %w", err)
+		return nil, fleet.Errorf(fleet.Corrupt, "invalid upgrade record: %w", err)
 	}
 	for _, b := range []Build{r.From, r.To} {
 		if _, err := fleet.ParseDigest(b.Digest); err != nil {
-			return nil, fleet.Errorf(fleet.Corrupt, "the record of the last upgrade: %w", err)
+			return nil, fleet.Errorf(fleet.Corrupt, "invalid upgrade record: %w", err)
 		}
 	}
 	if !filepath.IsAbs(r.Program) || !filepath.IsAbs(r.Previous) || r.Program == r.Previous {
-		return nil, fleet.Errorf(fleet.Corrupt, "the record of the last upgrade names no two programs")
+		return nil, fleet.Errorf(fleet.Corrupt, "the upgrade record has invalid binary paths")
 	}
 	return &r, nil
 }
 
-// Encode is the record as it is written.
+// Encode returns the record's stored form.
 func (r *Record) Encode() ([]byte, error) {
 	r.Format = recordVersion
 	r.Reason = cut(r.Reason, maxReason)
 	b, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
-		return nil, fmt.Errorf("encode record of the upgrade: %w", err)
+		return nil, fmt.Errorf("encode the upgrade record: %w", err)
 	}
 	return append(b, '\n'), nil
 }
@@ -116,16 +115,16 @@ func Load(dir string) (*Record, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read record of the upgrade: %w", err)
+		return nil, fmt.Errorf("read the upgrade record: %w", err)
 	}
 	b, err := bounded.Read(f, maxRecord)
 	if err = errors.Join(err, f.Close()); err != nil {
-		return nil, fmt.Errorf("read record of the upgrade: %w", err)
+		return nil, fmt.Errorf("read the upgrade record: %w", err)
 	}
 	return ParseRecord(b)
 }
 
-// save writes the record so that it is whole at every moment.
+// save writes the record atomically.
 func save(dir string, r *Record) error {
 	b, err := r.Encode()
 	if err != nil {
@@ -134,7 +133,7 @@ func save(dir string, r *Record) error {
 	tmp := filepath.Join(dir, RecordFile+".tmp")
 	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return fmt.Errorf("write record of the upgrade: %w", err)
+		return fmt.Errorf("write the upgrade record: %w", err)
 	}
 	_, err = f.Write(b)
 	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
@@ -144,17 +143,17 @@ func save(dir string, r *Record) error {
 		err = private.SyncDir(dir)
 	}
 	if err != nil {
-		return fmt.Errorf("write record of the upgrade: %w", err)
+		return fmt.Errorf("write the upgrade record: %w", err)
 	}
 	return nil
 }
 
-// update changes the record under the lock that the agent and the guard share.
-// f is given nil when there is none; nothing is written when it answers false.
+// update changes the record under the lock that the agent and the guard share. f receives nil
+// if there is no record. Nothing is written if f returns false.
 func update(dir string, f func(*Record) (*Record, bool, error)) (err error) {
 	unlock, err := lock(filepath.Join(dir, RecordFile+".lock"))
 	if err != nil {
-		return fmt.Errorf("lock record of the upgrade: %w", err)
+		return fmt.Errorf("lock the upgrade record: %w", err)
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
 	r, err := Load(dir)
@@ -168,8 +167,8 @@ func update(dir string, f func(*Record) (*Record, bool, error)) (err error) {
 	return save(dir, r)
 }
 
-// Confirm says that the new program is well. It reports false when the old one
-// was put back before.
+// Confirm records that the new binary is healthy. It returns false if the upgrade was already
+// rolled back.
 func Confirm(dir string, to fleet.Digest, now time.Time) (confirmed bool, err error) {
 	err = update(dir, func(r *Record) (*Record, bool, error) {
 		if r == nil || r.To.Digest != to.String() {

@@ -19,13 +19,13 @@ import (
 	"fleet/node/system/service"
 )
 
-// GuardCommand is the word on the command line by which a program is the guard.
+// GuardCommand is the hidden subcommand that runs the guard.
 const GuardCommand = "__upgrade-guard"
 
-// askTime is what a program may take to say its version.
+// versionTimeout is how long a new binary may take to print its version.
 const askTime = 30 * time.Second
 
-// Facts is what a program says of itself, asked for its version as JSON.
+// Facts is the output of "fleet version -o json".
 type Facts struct {
 	Version  string   `json:"Version"`
 	Platform string   `json:"Platform"`
@@ -38,46 +38,44 @@ type Step struct {
 	Attempt uint32
 
 	Fleet    fleet.ID
-	Self     fleet.Digest // of the program that runs
-	Version  string       // of it
-	Platform string       // of it
-	PID      int          // of it
+	Self     fleet.Digest // digest of the running binary
+	Version  string       // version of the running binary
+	Platform string       // platform of the running binary
+	PID      int          // the agent's process ID
 	DataDir  string
-	Format   string // of the data directory
-	Quorum   bool   // this host has a part in the quorum
+	Format   string // format of the data directory
+	Quorum   bool   // this host is a quorum member
 	Signers  []fleet.PublicKey
 
-	// Keeper finds the manager of this host's service; an error says why
-	// nobody would start a new program here.
+	// Manager returns this host's service manager. An error means that nothing would start a new
+	// binary here.
 	Keeper func() (service.Keeper, error)
 
-	// Fetch finds somebody who has the program, and gives what he sends to
-	// take, until take succeeds or fails for a reason OfThisHost.
+	// Fetch downloads the binary from one source after another and passes it to consume, until
+	// that succeeds or returns a disk error (see IsDiskError).
 	Fetch func(ctx context.Context, o Order, p Program, take func(io.Reader) error) error
 
-	// Turn is held by the one upgrade of this host that may go on: two would write
-	// to one file, and wait for each other.
+	// Turn allows one upgrade at a time. Two would write to the same file, and wait for each other.
 	Turn *sync.Mutex
 
-	// Alone waits until nothing else runs on this host, and lets nothing begin
-	// until release is called.
+	// Alone waits until no other command is running on this host, and blocks new ones until
+	// release is called.
 	Alone func(ctx context.Context) (release func(), err error)
 
-	// Restart asks the agent to end in order. Its manager starts the program
-	// that lies in its place then.
+	// Restart asks the agent to shut down cleanly. The service manager then starts the installed binary.
 	Restart func()
 
 	Now func() time.Time
 	Log *slog.Logger
-	Out io.Writer // of the step, for whoever reads the command's output
+	Out io.Writer // the step's stdout
 }
 
-// ErrRestarting is returned by Run when the agent is about to end: whether the
-// new program is well is seen when the step runs again, in it or in the old one.
-var ErrRestarting = errors.New("the agent ends, for its new program to start")
+// ErrRestarting is returned by Run when the agent is about to exit. The step runs again after
+// the restart, in the new or the old binary, and then reports the outcome.
+var ErrRestarting = errors.New("the agent is restarting to run the new binary")
 
-// Run brings the host to the program of the order. nil says that it runs, and
-// is well.
+// Run upgrades the host to the binary in the order. It returns nil once that binary is running
+// and healthy.
 func (s *Step) Run(ctx context.Context, o Order) error {
 	want, ok := o.For(s.Platform)
 	if !ok {
@@ -85,7 +83,7 @@ func (s *Step) Run(ctx context.Context, o Order) error {
 		for _, p := range o.Programs {
 			have = append(have, p.Platform)
 		}
-		return fleet.Errorf(fleet.Invalid, "there is no program for %s in the order, only for %s", s.Platform, strings.Join(have, ", ")).
+		return fleet.Errorf(fleet.Invalid, "the upgrade has no binary for %s, only for %s", s.Platform, strings.Join(have, ", ")).
 			WithHint("fleet upgrade --file may be repeated, once for each platform")
 	}
 	r, err := Load(s.DataDir)
@@ -101,13 +99,12 @@ func (s *Step) Run(ctx context.Context, o Order) error {
 		s.say("runs %s already", s.Version)
 		return nil
 	case mine && r.Stage == Back:
-		return fleet.Errorf(fleet.Conflict, "it went back to %s: %s", s.Version, r.Reason)
+		return fleet.Errorf(fleet.Conflict, "rolled back to %s: %s", s.Version, r.Reason)
 	case mine && r.Stage == Done:
-		return fleet.Errorf(fleet.Conflict, "%s ran here and was replaced since, by another hand", r.To.Version)
+		return fleet.Errorf(fleet.Conflict, "%s was installed, but something else has since replaced the binary", r.To.Version)
 	case r != nil && r.Stage == Pending:
-		// Wake has written down how an upgrade ended that this program did not
-		// survive: this one is under way at this moment.
-		return fleet.Errorf(fleet.Conflict, "another upgrade of this host is under way: %s", r.Command)
+		// Begin has already finalized any interrupted upgrade, so this one is still in progress.
+		return fleet.Errorf(fleet.Conflict, "another upgrade of this host is in progress: %s", r.Command)
 	}
 	return s.replace(ctx, o, want)
 }
@@ -118,16 +115,16 @@ func (s *Step) say(format string, args ...any) {
 
 func (s *Step) replace(ctx context.Context, o Order, want Program) error {
 	if !s.Turn.TryLock() {
-		return fleet.Errorf(fleet.Conflict, "another upgrade of this host is under way").WithHint("see how far it is: fleet command ls")
+		return fleet.Errorf(fleet.Conflict, "another upgrade of this host is in progress").WithHint("check its status with: fleet command ls")
 	}
 	defer s.Turn.Unlock()
 	if err := CheckSigned(want, s.Fleet, o.Signatures, s.Signers); err != nil {
 		return err
 	}
 	keeper, err := s.Keeper()
-	if err != nil { // its own hint is for who installs fleet
-		return fleet.Errorf(fleet.Unavailable, "nobody would start the new program: %s", err).
-			WithHint("replace the program where the agent is started: image, --foreground, init system")
+	if err != nil { // drop the original hint, which is about installing fleet
+		return fleet.Errorf(fleet.Unavailable, "no service manager is available to start the new binary: %s", err).
+			WithHint("replace the binary manually wherever the agent is started (image, --foreground or init system)")
 	}
 	if err := keeper.Runs(ctx, s.PID); err != nil {
 		return err
@@ -135,10 +132,10 @@ func (s *Step) replace(ctx context.Context, o Order, want Program) error {
 	p := place{keeper.Program()}
 	there, err := DigestOf(p.program)
 	if err != nil {
-		return p.plain("read the program", err)
+		return p.plain("read the installed binary", err)
 	}
 	if there != s.Self {
-		return fleet.Errorf(fleet.Conflict, "%s is not the program that runs: it was replaced, and the agent not started since", p.program).
+		return fleet.Errorf(fleet.Conflict, "%s is not the running binary: it was replaced after the agent started", p.program).
 			WithHint("restart the agent, and upgrade again")
 	}
 	if err := s.Fetch(ctx, o, want, func(from io.Reader) error { return p.write(want, from) }); err != nil {
@@ -150,7 +147,7 @@ func (s *Step) replace(ctx context.Context, o Order, want Program) error {
 	}
 	s.say("%s is here and starts: %s", facts.Version, want.Digest)
 	waiting, cancel := context.WithTimeoutCause(ctx, o.Patience, fleet.Errorf(fleet.Unavailable,
-		"other commands still ran on this host after %s: nothing was changed", o.Patience))
+		"other commands were still running on this host after %s; nothing was changed", o.Patience))
 	defer cancel()
 	release, err := s.Alone(waiting)
 	if err != nil {
@@ -160,8 +157,8 @@ func (s *Step) replace(ctx context.Context, o Order, want Program) error {
 	return s.exchange(ctx, keeper, p, o, want, facts)
 }
 
-// check has the new program say who it is: one that cannot be started, is for
-// another platform, hangs, or cannot read this host's data never gets its place.
+// check runs the new binary's version command. It rejects a binary that does not start, hangs,
+// is for another platform, or cannot read this host's data.
 func (s *Step) check(ctx context.Context, keeper service.Keeper, p place, o Order) (Facts, error) {
 	if err := keeper.Relabel(ctx, p.next()); err != nil {
 		return Facts{}, err
@@ -170,41 +167,40 @@ func (s *Step) check(ctx context.Context, keeper service.Keeper, p place, o Orde
 	defer cancel()
 	out, err := keeper.Ask(asking, p.next(), "version", "-o", "json")
 	for tries := 0; err != nil && strings.Contains(err.Error(), "text file busy") && tries < 20; tries++ {
-		// A child that was being started while the file was written has it
-		// open until its own program begins.
+		// A child that was forked while the file was being written holds it open until its exec.
 		if !sleep.For(asking, 50*time.Millisecond) {
 			break
 		}
 		out, err = keeper.Ask(asking, p.next(), "version", "-o", "json")
 	}
 	bad := func(format string, args ...any) (Facts, error) {
-		return Facts{}, fleet.Errorf(fleet.Invalid, "the new program is not used: "+format, args...)
+		return Facts{}, fleet.Errorf(fleet.Invalid, "rejected the new binary: "+format, args...)
 	}
 	switch {
 	case asking.Err() != nil && ctx.Err() == nil:
-		return bad("it did not say its version within %s", askTime)
+		return bad("it did not print its version within %s", askTime)
 	case err != nil && strings.Contains(err.Error(), "permission denied"):
-		return bad("it may not be started from %s, which may be mounted noexec: %w", filepath.Dir(p.program), err)
+		return bad("it cannot be executed from %s, which may be mounted noexec: %w", filepath.Dir(p.program), err)
 	case err != nil:
 		return bad("it does not start: %w", err)
 	}
 	var f Facts
 	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.Version) > maxVersion {
-		return bad("it does not say its version as fleet does")
+		return bad("its version output is not that of fleet")
 	}
 	switch {
 	case f.Platform != s.Platform:
 		return bad("it is for %.40q, this host is %s", f.Platform, s.Platform)
 	case o.Version != "" && f.Version != o.Version:
-		return bad("it says that it is %.64q, the order says %s", f.Version, o.Version)
+		return bad("it reports version %.64q, expected %s", f.Version, o.Version)
 	case !slices.Contains(f.DataDirs, s.Format):
 		return bad("%s reads data directories of format %s, this host has format %s", f.Version, strings.Join(f.DataDirs, ", "), s.Format)
 	}
 	return f, nil
 }
 
-// exchange is the part in which the order of things counts: the guard runs, and
-// would run again after a power cut, before the new program is in its place.
+// exchange installs the new binary. The order matters: first the guard must be running, and
+// set to start again after a power failure.
 func (s *Step) exchange(ctx context.Context, keeper service.Keeper, p place, o Order, want Program, facts Facts) error {
 	if err := p.keep(); err != nil {
 		return errors.Join(err, p.discard())
@@ -217,7 +213,7 @@ func (s *Step) exchange(ctx context.Context, keeper service.Keeper, p place, o O
 		Program: p.program, Previous: p.previous(), Stage: Pending, Began: s.Now().Unix(), Healthy: int(o.Healthy / time.Second), Quorum: s.Quorum,
 	}
 	if err := update(s.DataDir, func(*Record) (*Record, bool, error) { return r, true, nil }); err != nil {
-		return s.undo(p, err) // it may stand there all the same
+		return s.undo(p, err) // the record may have been written despite the error
 	}
 	err := keeper.Guard(ctx, []string{p.previous(), GuardCommand, s.DataDir})
 	if err == nil {
@@ -229,15 +225,14 @@ func (s *Step) exchange(ctx context.Context, keeper service.Keeper, p place, o O
 	if err != nil {
 		return s.undo(p, err)
 	}
-	s.Log.Info("program exchanged", "version", facts.Version, "was", s.Version, "command", s.Command)
+	s.Log.Info("installed the new binary", "version", facts.Version, "was", s.Version, "command", s.Command)
 	s.say("%s is in the place of %s; the agent starts anew", facts.Version, s.Version)
 	s.Restart()
 	<-ctx.Done()
 	return ErrRestarting
 }
 
-// undo takes back an exchange that did not come about. The guard sees by the
-// record that it is over.
+// undo reverts a failed exchange. The guard exits when it sees the updated record.
 func (s *Step) undo(p place, why error) error {
 	return errors.Join(why, p.putBack(), p.discard(), update(s.DataDir, func(r *Record) (*Record, bool, error) {
 		if r == nil || r.Command != s.Command || r.Stage != Pending {
@@ -248,13 +243,12 @@ func (s *Step) undo(p place, why error) error {
 	}))
 }
 
-// ErrGivenUp is returned by Begin when the agent must end, for the program
-// before it to start.
-var ErrGivenUp = errors.New("the new program gives itself up")
+// ErrRolledBack is returned by Begin when the agent must exit so that the previous binary can start.
+var ErrGivenUp = errors.New("the upgrade was rolled back")
 
-// Begin is what an agent does about its last upgrade before it does anything
-// else: it counts the start, and says whether it has to be confirmed. Errors
-// other than ErrGivenUp are of the record, which may lie on a full disk.
+// Begin must be called first at agent startup. It counts the start, and reports whether this
+// binary needs confirmation. Errors other than ErrRolledBack concern the upgrade's files,
+// which may be on a full disk.
 func Begin(dir string, self fleet.Digest, now time.Time) (prove bool, err error) {
 	var given error
 	err = update(dir, func(r *Record) (*Record, bool, error) {
@@ -266,11 +260,11 @@ func Begin(dir string, self fleet.Digest, now time.Time) (prove bool, err error)
 			return r, true, nil
 		case PutBack:
 			if err := (place{r.Program}).putBack(); err != nil {
-				prove = true // there is no other
+				prove = true // the rollback failed, so continue with this binary
 				return r, false, err
 			}
 			r.Stage, r.Ended, r.Reason = Back, now.Unix(), why
-			given = fleet.Errorf(fleet.Unavailable, "%w: %s: %s; %s is in its place again", ErrGivenUp, r.To.Version, why, r.From.Version)
+			given = fleet.Errorf(fleet.Unavailable, "%w: %s: %s; restored %s", ErrGivenUp, r.To.Version, why, r.From.Version)
 			return r, true, nil
 		case WasBack:
 			r.Stage, r.Ended, r.Reason = Back, now.Unix(), why
@@ -281,18 +275,18 @@ func Begin(dir string, self fleet.Digest, now time.Time) (prove bool, err error)
 	return prove, errors.Join(err, given)
 }
 
-// Exists reports whether there is a record, so that a host that was never
-// upgraded makes no lock.
+// Exists reports whether there is an upgrade record. It avoids creating the lock file on a
+// host that was never upgraded.
 func Exists(dir string) bool {
 	_, err := os.Lstat(filepath.Join(dir, RecordFile))
 	return err == nil
 }
 
-// ahead is where a shell looks before it comes to the program of the service.
+// shadowPaths come before the service's binary in a shell's PATH.
 var ahead = []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"}
 
-// Follow has a shell find the program that was confirmed: where the one before it was
-// installed from, a link now leads to it. What is not that program stays.
+// RelinkCopies makes shells run the confirmed binary. It replaces copies of the previous
+// binary in shadowPaths with symlinks to it, and leaves other files alone.
 func Follow(dir string) error {
 	r, err := Load(dir)
 	if err != nil || r == nil || r.Stage != Done {
@@ -308,10 +302,10 @@ func Follow(dir string) error {
 		}
 		tmp := path + newSuffix
 		if err := os.Symlink(r.Program, tmp); err != nil {
-			return fmt.Errorf("have a shell find the new program: %w", err)
+			return fmt.Errorf("create a symlink to the new binary: %w", err)
 		}
 		if err := os.Rename(tmp, path); err != nil {
-			return errors.Join(fmt.Errorf("have a shell find the new program: %w", err), os.Remove(tmp))
+			return errors.Join(fmt.Errorf("create a symlink to the new binary: %w", err), os.Remove(tmp))
 		}
 	}
 	return nil

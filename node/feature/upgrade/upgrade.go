@@ -1,23 +1,21 @@
-// Package upgrade replaces the program of an agent by another one, and goes
-// back by itself where the new one does not come up.
+// Package upgrade replaces an agent's binary, and rolls back automatically if the new one does
+// not become healthy.
 //
-//   - What to replace it by is an Order: parameters of a command, so a host
-//     has it from a ticket that k voters signed. Who brings the bytes does not
-//     count: length and digest are checked before anything is done with them.
-//   - At every moment there is a whole program in the place of the service:
-//     the new one is written beside it, made to say its version, and renamed
-//     over it; the old one stays beside it as NAME.previous.
-//   - Two judge the new program. It confirms itself when the quorum has
-//     answered it and, on a voter, its log is caught up. The guard, which is
-//     the old program as a service of its own, puts the old one back when that
-//     has not happened in time or the new one ends again and again. The guard
-//     runs before the programs are exchanged, and starts again at boot: a
-//     power cut at any moment leaves a host that heals.
-//   - Both write into one record, upgrade.json in the data directory, under a
-//     lock: whoever is first decides. The command's result is read from it.
+//   - An Order names the new binary. It comes from a command's parameters, and so
+//     from a ticket that k voters signed. The download source is untrusted: size
+//     and digest are verified before use.
+//   - The service's path always holds a complete binary. The new one is written
+//     next to it, run to check its version, and renamed over it. The old one is
+//     kept as NAME.previous.
+//   - The new binary confirms itself once the quorum has responded and, on a voter,
+//     its log has caught up. The guard, which is the old binary running as a
+//     separate service, rolls back if that takes too long or the new binary keeps
+//     exiting. The guard starts before the swap and again at boot, so the host
+//     recovers from a power failure at any point.
+//   - Both update upgrade.json in the data directory under a lock, and the first
+//     to write wins. The command's result is read from that record.
 //
-// What decides is pure (judge.go, phases.go); what acts on the host takes its
-// effects from service.Keeper.
+// The decision logic is pure (judge.go). Services are controlled through package service.
 package upgrade
 
 import (
@@ -34,8 +32,7 @@ import (
 	"fleet/node/identity"
 )
 
-// Document is the document of a command that upgrades, Action the plugin of
-// its step.
+// Document is the built-in upgrade document, and Action is the plugin of its step.
 const (
 	Document = "Fleet-Upgrade"
 	Action   = "fleet:upgrade"
@@ -43,7 +40,7 @@ const (
 
 // Limits of an order.
 const (
-	maxOrdered = 8 // programs, each for a platform of its own
+	maxOrdered = 8 // binaries, one per platform
 	MaxSources = 20
 	maxSigned  = 16
 	maxVersion = 64
@@ -55,17 +52,17 @@ const (
 	maxPatience     = time.Hour
 )
 
-// Program is a program for one platform.
+// Program identifies a fleet binary for one platform.
 type Program struct {
 	Platform string // "linux/amd64"
 	Digest   fleet.Digest
 	Size     int64
 }
 
-// String is the program as parameters and people have it.
+// String returns the form used in parameters and messages.
 func (p Program) String() string { return fmt.Sprintf("%s %s %d", p.Platform, p.Digest, p.Size) }
 
-// ThisPlatform is that of the running program.
+// ThisPlatform returns the platform of the running binary.
 func ThisPlatform() string { return runtime.GOOS + "/" + runtime.GOARCH }
 
 // ParseProgram reads what String wrote.
@@ -96,19 +93,19 @@ func word(s string) bool {
 	})
 }
 
-// Order is what a host is to do.
+// Order holds the parameters of an upgrade.
 type Order struct {
 	Programs   []Program
-	Version    string         // that the programs say of themselves; "" is not compared
-	Sources    []fleet.NodeID // hosts that have one of the programs, to be asked before the voters
-	Signatures [][]byte       // of builders, over the programs
+	Version    string         // the version that the binaries must report; "" skips the check
+	Sources    []fleet.NodeID // hosts that have a binary, to try before the voters
+	Signatures [][]byte       // builders' signatures of the binaries
 
-	// Healthy is how long the new program may take until the quorum has
-	// answered it; Patience how long the host may wait until nothing else runs.
+	// Healthy is how long the new binary may take to reach the quorum. Patience is how long the
+	// host waits for other commands to finish.
 	Healthy, Patience time.Duration
 }
 
-// Parameters is the order as parameters of a command of Document.
+// Parameters encodes the order as the parameters of Document.
 func (o Order) Parameters() map[string][]string {
 	p := map[string][]string{}
 	for _, program := range o.Programs {
@@ -143,7 +140,7 @@ func ParseInputs(inputs map[string]any) (Order, error) {
 				return Order{}, fleet.Errorf(fleet.Invalid, "%s must be a list of texts", name)
 			}
 			values[name] = list
-		case "timeoutSeconds": // for the quorum: when it gives the host up
+		case "timeoutSeconds": // used only by the quorum, to time the host out
 		case "version", "healthyWithin", "waitForCommands":
 			text, ok := inputs[name].(string)
 			if !ok {
@@ -220,7 +217,7 @@ func seconds(text string, absent, least, most time.Duration) (time.Duration, err
 	return d, nil
 }
 
-// For is the program for a platform.
+// For returns the binary for a platform.
 func (o Order) For(platform string) (Program, bool) {
 	for _, p := range o.Programs {
 		if p.Platform == platform {
@@ -230,8 +227,8 @@ func (o Order) For(platform string) (Program, bool) {
 	return Program{}, false
 }
 
-// Names reports whether parameters of a command name a program. It is asked of
-// commands that somebody may have sent by hand: what cannot be read names none.
+// Names reports whether a command's parameters name the binary with digest d. It ignores
+// malformed entries, since the command may have been written by hand.
 func Names(parameters map[string][]string, d fleet.Digest) (size int64, named bool) {
 	for _, s := range parameters["programs"] {
 		if p, err := ParseProgram(s); err == nil && p.Digest == d {
@@ -241,8 +238,8 @@ func Names(parameters map[string][]string, d fleet.Digest) (size int64, named bo
 	return 0, false
 }
 
-// CheckSigned refuses a program for which not every one of some builders has
-// signed: one whose build, or whose key, was stolen does not get the hosts.
+// CheckSigned returns an error unless every signer has signed the binary. One compromised
+// build or key is then not enough to take over the hosts.
 func CheckSigned(p Program, id fleet.ID, signatures [][]byte, signers []fleet.PublicKey) error {
 	signed := map[fleet.PublicKey]bool{}
 	for _, b := range signatures {
@@ -253,8 +250,8 @@ func CheckSigned(p Program, id fleet.ID, signatures [][]byte, signers []fleet.Pu
 	}
 	for _, k := range signers {
 		if !signed[k] {
-			return fleet.Errorf(fleet.Denied, "the program is not signed by %s, as upgrade.signers of this host demands", k.Text()).
-				WithHint("fleet debug sign FILE with that key, then fleet upgrade --signature FILE.sig")
+			return fleet.Errorf(fleet.Denied, "the binary is not signed by %s, which this host's upgrade.signers requires", k.Text()).
+				WithHint("run fleet debug sign FILE with that key, then fleet upgrade --signature FILE.sig")
 		}
 	}
 	return nil

@@ -30,19 +30,18 @@ var (
 	newText = []byte("the new program")
 )
 
-// manager is a service manager: its service has the program that lies in a
-// place, and its guard is told of.
+// manager is a fake service manager that records restarts and the guard's command.
 type manager struct {
-	service.Keeper // what is not below is not called
+	service.Keeper // methods that are not overridden are never called
 	dir            string
 
 	mu       sync.Mutex // guards what follows
-	facts    string     // what the new program says
+	facts    string     // the new binary's version output
 	askErr   error
 	runsErr  error
 	guardErr error
-	blind    int // so many questions for the status get no answer
-	deaf     int // so many restarts are refused
+	blind    int // number of Status calls that fail
+	deaf     int // number of Restart calls that fail
 	ends     int
 	log      []string
 	guarded  []string // nil: no guard
@@ -98,7 +97,7 @@ func (m *manager) Restart(context.Context) error {
 
 func (m *manager) Logs(context.Context, int) ([]string, error) { return m.log, nil }
 
-// host is a machine with the old program.
+// host is a machine that runs the old binary.
 type host struct {
 	t *testing.T
 	*manager
@@ -161,8 +160,8 @@ func (h *host) record() *Record {
 	return r
 }
 
-// The whole way of an upgrade that goes well: exchanged, started, confirmed,
-// and the step, run again by the new program, has succeeded.
+// In a successful upgrade, the binary is swapped, started and confirmed. The step then
+// succeeds when the new binary runs it again.
 func TestUpgrade(t *testing.T) {
 	h := newHost(t)
 	if err := h.run(order(), 1); !errors.Is(err, ErrRestarting) {
@@ -183,7 +182,7 @@ func TestUpgrade(t *testing.T) {
 	h.self = fleet.Sum(newText)
 	prove, err := Begin(h.data, h.self, time.Now())
 	if err != nil || !prove {
-		t.Fatalf("the new program: prove %t, %v", prove, err)
+		t.Fatalf("the new binary: needs confirmation %t, %v", prove, err)
 	}
 	confirmed, err := Confirm(h.data, h.self, time.Now())
 	if err != nil || !confirmed {
@@ -196,12 +195,11 @@ func TestUpgrade(t *testing.T) {
 		t.Errorf("output %q", h.out.String())
 	}
 	if err := h.run(order(), 2); err != nil || h.fetched != 1 {
-		t.Errorf("another command for the same program: %v, fetched %d times", err, h.fetched)
+		t.Errorf("another command for the same binary: %v, fetched %d times", err, h.fetched)
 	}
 }
 
-// What is refused changes nothing: neither the program, nor the record, and no
-// guard is started.
+// A rejected upgrade changes neither the binary nor the record, and starts no guard.
 func TestRefusals(t *testing.T) {
 	big := bytes.Repeat([]byte("x"), len(newText))
 	tests := []struct {
@@ -209,24 +207,24 @@ func TestRefusals(t *testing.T) {
 		do   func(h *host, o *Order)
 		want string
 	}{
-		{"no program for this platform", func(_ *host, o *Order) { o.Programs[0].Platform = "plan9/mips" }, "no program for " + ThisPlatform()},
+		{"no binary for this platform", func(_ *host, o *Order) { o.Programs[0].Platform = "plan9/mips" }, "no binary for " + ThisPlatform()},
 		{"not run by the manager", func(h *host, _ *Order) { h.runsErr = fleet.Errorf(fleet.Unavailable, "not started by systemd") }, "not started by systemd"},
-		{"another program in the place", func(h *host, _ *Order) { testcheck.NoError(h.t, os.WriteFile(h.Program(), []byte("other"), 0o755)) }, "is not the program that runs"},
-		{"other bytes", func(h *host, _ *Order) { h.send = big }, "not the program of the order"},
+		{"installed binary was replaced", func(h *host, _ *Order) { testcheck.NoError(h.t, os.WriteFile(h.Program(), []byte("other"), 0o755)) }, "is not the running binary"},
+		{"other bytes", func(h *host, _ *Order) { h.send = big }, "does not match the requested binary"},
 		{"too short", func(h *host, _ *Order) { h.send = newText[:3] }, "bytes short"},
-		{"too long", func(h *host, _ *Order) { h.send = append(bytes.Clone(newText), 'x') }, "more bytes came"},
+		{"too long", func(h *host, _ *Order) { h.send = append(bytes.Clone(newText), 'x') }, "larger than the requested binary"},
 		{"another platform in the file", func(h *host, _ *Order) { h.facts = `{"Version":"2.0.0","Platform":"plan9/mips","DataDirs":["1"]}` }, "it is for"},
 		{"another version", func(h *host, _ *Order) {
 			h.facts = strings.Replace(h.facts, "2.0.0", "2.0.1", 1)
-		}, "the order says 2.0.0"},
-		{"no fleet", func(h *host, _ *Order) { h.facts = "hello" }, "does not say its version"},
+		}, "expected 2.0.0"},
+		{"no fleet", func(h *host, _ *Order) { h.facts = "hello" }, "version output is not that of fleet"},
 		{"another data directory", func(h *host, _ *Order) { h.facts = strings.Replace(h.facts, `["1"]`, `["2","3"]`, 1) }, "reads data directories of format 2, 3"},
 		{"exits at once", func(h *host, _ *Order) { h.askErr = errors.New("exit code 1") }, "does not start"},
 		{"noexec", func(h *host, _ *Order) { h.askErr = errors.New("permission denied") }, "noexec"},
-		{"hangs", func(h *host, _ *Order) { h.hang = true }, "did not say its version within"},
+		{"hangs", func(h *host, _ *Order) { h.hang = true }, "did not print its version within"},
 		{"never alone", func(h *host, _ *Order) {
 			h.alone = func(ctx context.Context) (func(), error) { <-ctx.Done(); return nil, context.Cause(ctx) }
-		}, "other commands still ran"},
+		}, "other commands were still running"},
 		{"not signed", func(h *host, _ *Order) { h.signers = []fleet.PublicKey{identity.KeyFromSeed([32]byte{1}).Public()} }, "not signed by"},
 	}
 	for _, tt := range tests {
@@ -243,15 +241,14 @@ func TestRefusals(t *testing.T) {
 					t.Errorf("changed: %q, %+v, guard %q", h.inPlace(), h.record(), h.guarded)
 				}
 				if _, err := os.Stat(h.Program() + newSuffix); !errors.Is(err, os.ErrNotExist) {
-					t.Errorf("the new program is still there: %v", err)
+					t.Errorf("the new binary was not removed: %v", err)
 				}
 			})
 		})
 	}
 }
 
-// A directory that cannot be written to is an error of this host, for which no
-// other source is asked.
+// An unwritable directory is a local error, so no other source is tried.
 func TestReadOnly(t *testing.T) {
 	if os.Geteuid() == 0 {
 		t.Skip("root may write everywhere")
@@ -264,15 +261,15 @@ func TestReadOnly(t *testing.T) {
 	}
 }
 
-// What is wrong with the disk is said by its name, and no other source is asked.
+// Disk errors name their cause, and no other source is tried.
 func TestDisk(t *testing.T) {
 	for _, tt := range []struct {
 		err  error
 		kind fleet.Kind
 		want string
 	}{
-		{syscall.ENOSPC, fleet.TooLarge, "the disk of /usr/bin is full"},
-		{syscall.EDQUOT, fleet.TooLarge, "the disk of /usr/bin is full"},
+		{syscall.ENOSPC, fleet.TooLarge, "no disk space left in /usr/bin"},
+		{syscall.EDQUOT, fleet.TooLarge, "no disk space left in /usr/bin"},
 		{syscall.EROFS, fleet.Unavailable, "/usr/bin is read-only"},
 		{syscall.EACCES, fleet.Denied, "may not write to /usr/bin"},
 		{syscall.EIO, fleet.Other, "input/output error"},
@@ -283,12 +280,11 @@ func TestDisk(t *testing.T) {
 		}
 	}
 	if err := (place{"/usr/bin/fleet"}).plain("write", nil); err != nil {
-		t.Errorf("nothing is wrong: %v", err)
+		t.Errorf("nil error became %v", err)
 	}
 }
 
-// When the guard does not start, nothing has changed, and the result says so
-// also after a restart.
+// If the guard does not start, nothing changes, and the result reports that even after a restart.
 func TestNoGuard(t *testing.T) {
 	h := newHost(t)
 	h.guardErr = errors.New("systemd: no")
@@ -306,7 +302,7 @@ func TestNoGuard(t *testing.T) {
 	}
 }
 
-// guard runs the guard beside what do does, in virtual time.
+// guard runs the guard concurrently with do, in virtual time.
 func (h *host) guard(do func()) error {
 	ended := make(chan error, 1)
 	go func() {
@@ -331,18 +327,18 @@ func TestGuard(t *testing.T) {
 			_, err := Confirm(h.data, fleet.Sum(newText), time.Now())
 			testcheck.NoError(h.t, err)
 		}, false, "", 12 * time.Second},
-		{"ends again and again", func(h *host) {
+		{"crash loop", func(h *host) {
 			h.manager.log = []string{
 				"2026-11-26T10:00:00+0000 web1 fleet[123]: the store is damaged", "2026-11-26T10:00:00+0000 web1 systemd[1]: fleet.service: Failed"}
-			for range 4 { // the old program's end is the first
+			for range 4 { // the first exit is the old binary's
 				time.Sleep(5 * time.Second)
 				h.mu.Lock()
 				h.ends++
 				h.mu.Unlock()
 			}
-		}, true, "ended 3 times before it was well; it last said: the store is damaged", 25 * time.Second},
-		{"never well", func(*host) {}, true, "not answered it within 1m0s", 95 * time.Second},
-		{"replaced by hand", func(h *host) { testcheck.NoError(h.t, os.WriteFile(h.Program(), []byte("by hand"), 0o755)) }, true, "was not in its place", 95 * time.Second},
+		}, true, "exited 3 times without becoming healthy; last log message: the store is damaged", 25 * time.Second},
+		{"never healthy", func(*host) {}, true, "did not reach the quorum within 1m0s", 95 * time.Second},
+		{"replaced by hand", func(h *host) { testcheck.NoError(h.t, os.WriteFile(h.Program(), []byte("by hand"), 0o755)) }, true, "is not the new one", 95 * time.Second},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -376,7 +372,7 @@ func TestGuard(t *testing.T) {
 				if h.inPlace() != want {
 					t.Errorf("in place: %q", h.inPlace())
 				}
-				// The new program comes too late; the step tells what happened.
+				// The new binary confirms too late, and the step reports the rollback.
 				if confirmed, err := Confirm(h.data, fleet.Sum(newText), time.Now()); err != nil || confirmed {
 					t.Errorf("confirmed %t, %v", confirmed, err)
 				}
@@ -388,16 +384,15 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-// What the service manager does not answer at once costs no host: it is asked
-// again, and a program is not given up for what others before it did.
+// The guard retries failed calls to the service manager, and ignores restarts from before the upgrade.
 func TestGuardAsksAgain(t *testing.T) {
-	t.Run("how often it ended", func(t *testing.T) {
+	t.Run("status", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h := newHost(t)
 			if err := h.run(order(), 1); !errors.Is(err, ErrRestarting) {
 				t.Fatal(err)
 			}
-			h.blind, h.ends = 1, 7 // in the weeks before
+			h.blind, h.ends = 1, 7 // restarts from before the upgrade
 			if err := h.guard(func() {
 				time.Sleep(10 * time.Second)
 				_, err := Confirm(h.data, fleet.Sum(newText), time.Now())
@@ -407,7 +402,7 @@ func TestGuardAsksAgain(t *testing.T) {
 			}
 		})
 	})
-	t.Run("to start the old program", func(t *testing.T) {
+	t.Run("restart", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h := newHost(t)
 			if err := h.run(order(), 1); !errors.Is(err, ErrRestarting) {
@@ -425,7 +420,7 @@ func TestGuardAsksAgain(t *testing.T) {
 	})
 }
 
-// fullDisk keeps the record from being written, until what it returns is called.
+// fullDisk makes writing the record fail, until the returned function is called.
 func (h *host) fullDisk() (room func()) {
 	h.t.Helper()
 	tmp := filepath.Join(h.data, RecordFile+".tmp")
@@ -433,8 +428,7 @@ func (h *host) fullDisk() (room func()) {
 	return func() { testcheck.NoError(h.t, os.Remove(tmp)) }
 }
 
-// Where the record cannot be written the old program still gets its place, and
-// is started once.
+// If the record cannot be written, the old binary is still restored, and started once.
 func TestGuardOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(t)
@@ -451,21 +445,21 @@ func TestGuardOnAFullDisk(t *testing.T) {
 				t.Errorf("%d restarts, in place %q", restarts, h.inPlace())
 			}
 			room()
-		}); err != nil || h.restarts != 1 || h.record().Stage != Back || !strings.Contains(h.record().Reason, "not answered it within") {
+		}); err != nil || h.restarts != 1 || h.record().Stage != Back || !strings.Contains(h.record().Reason, "did not reach the quorum within") {
 			t.Errorf("%v, %d restarts, record %+v", err, h.restarts, h.record())
 		}
 	})
 }
 
-// A second order that comes while the first is under way changes nothing of it.
+// A second upgrade does not disturb one that is in progress.
 func TestTwoOrders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(t)
 		first, second := order(), order()
 		var other error
 		h.alone = func(context.Context) (func(), error) {
-			h.alone = func(context.Context) (func(), error) { // as the runner answers
-				return nil, fleet.Errorf(fleet.Conflict, "another command of this host waits to be alone, or is")
+			h.alone = func(context.Context) (func(), error) { // same behavior as the runner
+				return nil, fleet.Errorf(fleet.Conflict, "another exclusive command is running or waiting on this host")
 			}
 			other = h.run(second, 2)
 			return func() {}, nil
@@ -479,15 +473,15 @@ func TestTwoOrders(t *testing.T) {
 	})
 }
 
-// A power cut at each moment of an upgrade leaves one whole program in its
-// place, and what starts then comes to a final stage.
+// A power failure at any point leaves a complete binary installed, and the upgrade then
+// reaches a final stage.
 func TestPowerCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(t)
 		if err := h.run(order(), 1); !errors.Is(err, ErrRestarting) {
 			t.Fatal(err)
 		}
-		// Before the exchange: the record was written, the old program is there.
+		// Before the swap: the record is written, and the old binary is still installed.
 		testcheck.NoError(t, place{h.Program()}.putBack())
 		prove, err := Begin(h.data, fleet.Sum(oldText), time.Now())
 		if err != nil || prove || h.record().Stage != Back {
@@ -496,7 +490,7 @@ func TestPowerCut(t *testing.T) {
 		if err := h.guard(func() {}); err != nil || h.guarded != nil || h.restarts != 0 {
 			t.Errorf("its guard: %v, %q, %d restarts", err, h.guarded, h.restarts)
 		}
-		// After it, with a guard that is gone: the program gives itself up.
+		// After the swap, without a guard: the new binary rolls itself back.
 		if err := h.run(order(), 2); !errors.Is(err, ErrRestarting) {
 			t.Fatal(err)
 		}
@@ -505,7 +499,7 @@ func TestPowerCut(t *testing.T) {
 				t.Fatalf("prove %t, %v", prove, err)
 			}
 		}
-		if _, err := Begin(h.data, fleet.Sum(newText), time.Now()); err == nil || !strings.Contains(err.Error(), "gives itself up") {
+		if _, err := Begin(h.data, fleet.Sum(newText), time.Now()); err == nil || !strings.Contains(err.Error(), "the upgrade was rolled back") {
 			t.Fatalf("after %d starts: %v", maxTries, err)
 		}
 		if h.inPlace() != string(oldText) || h.record().Stage != Back {
@@ -530,7 +524,7 @@ func TestSigned(t *testing.T) {
 		signers    []fleet.PublicKey
 		ok         bool
 	}{
-		{"nobody demanded", nil, nil, true},
+		{"no signers required", nil, nil, true},
 		{"one of one", [][]byte{good}, []fleet.PublicKey{a.Public()}, true},
 		{"one of two", [][]byte{good}, []fleet.PublicKey{a.Public(), b.Public()}, false},
 		{"two of two", [][]byte{sign(b, id, p.Digest, p.Size), good}, []fleet.PublicKey{a.Public(), b.Public()}, true},
@@ -556,10 +550,10 @@ func TestOrder(t *testing.T) {
 		t.Errorf("got %+v, %v, want %+v", back, err, o)
 	}
 	if size, named := Names(o.Parameters(), fleet.Sum(newText)); !named || size != int64(len(newText)) {
-		t.Error("the order does not name its program")
+		t.Error("the order does not name its binary")
 	}
 	if _, named := Names(o.Parameters(), fleet.Sum(oldText)); named {
-		t.Error("the order names another program")
+		t.Error("the order names another binary")
 	}
 	digest := fleet.Sum(newText).String()
 	for _, bad := range []map[string][]string{
@@ -579,11 +573,11 @@ func TestOrder(t *testing.T) {
 		}
 	}
 	if _, err := ParseInputs(map[string]any{"programs": []any{"linux/amd64 " + digest + " 7"}, "more": "x"}); err == nil {
-		t.Error("an unknown input is taken")
+		t.Error("an unknown input was accepted")
 	}
 }
 
-// TestFollow: where the old program was installed from, a shell finds the new one.
+// A copy of the old binary on the PATH becomes a link to the new one.
 func TestFollow(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name, text string) string {
@@ -674,7 +668,7 @@ func FuzzParseProgram(f *testing.F) {
 	})
 }
 
-// Inspect knows this test's program as one of fleet for this platform.
+// Inspect recognizes the test binary as a fleet binary for this platform.
 func TestInspect(t *testing.T) {
 	self, err := os.Executable()
 	testcheck.NoError(t, err)
@@ -684,7 +678,7 @@ func TestInspect(t *testing.T) {
 		t.Errorf("this test: %+v, %v", p, err)
 	}
 	goTool, err := exec.LookPath("go")
-	if err == nil { // a program of Go, and not fleet
+	if err == nil { // a Go binary that is not fleet
 		if p, err := Inspect(goTool); err == nil || !strings.Contains(err.Error(), "not fleet") {
 			t.Errorf("%s: %+v, %v", goTool, p, err)
 		}
@@ -700,6 +694,6 @@ func TestInspect(t *testing.T) {
 		}
 	}
 	if _, err := Inspect(dir); err == nil {
-		t.Error("a directory is a program")
+		t.Error("a directory was accepted as a binary")
 	}
 }
