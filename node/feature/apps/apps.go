@@ -1,16 +1,15 @@
-// Package apps is where applications on a host read parameters, with no credential:
-// the fleet's grants say which hosts and which accounts may read what, the kernel
-// says which account asks.
+// Package apps serves parameters to the applications on a host, without credentials. Grants
+// define which hosts and accounts may read which paths, and the kernel identifies the calling
+// account.
 //
-// It answers as SSM does, so that SDKs and tools that know SSM need only its
-// address. That is a port below 1024 of the loopback interface: no other account can
-// take it while the agent is off, and be given secrets that somebody wants to set or
-// lead an application astray. What a browser or a proxy sends is refused: an address
-// on loopback can be reached by pages and forwards that belong to somebody else.
-// The same is served on a socket, for "fleet param".
+// It implements the SSM API, so SDKs and tools need only its address. That is a loopback port
+// below 1024, so that no other account can bind it while the agent is stopped, and then
+// capture secrets or serve false values. Requests from browsers and proxies are rejected,
+// because web pages and port forwards can reach loopback on behalf of other users. The same
+// API is served on a Unix socket, for "fleet param".
 //
-// Values are those of a voter's last answer (copied): asked for anew when somebody
-// reads, and given out for a while when no voter answers.
+// Values come from a cache of the last voter response. Reads refresh the cache, and stale
+// values are served for up to MaxAge while no voter is reachable.
 package apps
 
 import (
@@ -41,24 +40,24 @@ import (
 )
 
 const (
-	// SocketSuffix makes the path of the socket of that of the agent's.
+	// SocketSuffix is appended to the agent's socket path to form this server's.
 	SocketSuffix = ".apps"
 
-	// AgeHeader says how many seconds old the values are, when no voter answers.
+	// AgeHeader holds the age of cached values in seconds, when no voter is reachable.
 	AgeHeader = "Fleet-Age"
 
 	target     = awsjson.TargetPrefix
-	lookEvery  = 5 * time.Minute  // without a reader: what is kept must not grow old
-	retryEvery = 30 * time.Second // instead, after a denial: the grant may be restored
+	lookEvery  = 5 * time.Minute  // keeps the cache fresh when there are no reads
+	retryEvery = 30 * time.Second // refresh interval after a denial, since the grant may be restored
 	retryFor   = time.Hour
 	openEvery  = 30 * time.Second
 	idle       = time.Minute
 	maxConns   = 1024
-	knownFor   = time.Minute // that an account has a number
+	knownFor   = time.Minute // how long an account's UID is cached
 	amzJSON    = awsjson.ContentType
 )
 
-// Host is what the door needs of its host.
+// Host is the part of the host that Apps depends on.
 type Host interface {
 	Key() identity.PrivateKey
 	Voters() []fleet.NodeID
@@ -69,28 +68,28 @@ type Host interface {
 	Left() bool
 }
 
-// Apps is a part of every host.
+// Apps is the parameter server. It runs on every host.
 type Apps struct {
 	host    Host
-	socket  string // of the agent; "" for none
+	socket  string // the agent's socket path; "" for none
 	address string // "127.0.0.1:779"; "" for none
 	copied  *copied
 
 	mu       sync.Mutex // guards the rest
 	denied   time.Time  // when a read was last denied
-	closed   error      // why the address is not open
+	closed   error      // why listening on address failed
 	accounts map[string]account
 }
 
-// account is what the system said of a name.
+// account is a cached account lookup.
 type account struct {
-	uid     string // "" if there is none of this name
+	uid     string // "" if the account does not exist
 	at      time.Time
 	claimed string // the UID of the caller with this name that caused the lookup, if any
 }
 
-// New makes one that answers at an address of the loopback interface and beside the agent's
-// socket; each may be "".
+// New returns a server that listens on a loopback address and on a socket next to the agent's.
+// Either may be "".
 func New(host Host, socket, address string) *Apps {
 	return &Apps{host: host, socket: socket, address: address, copied: &copied{host: host}, accounts: map[string]account{}}
 }
@@ -98,7 +97,7 @@ func New(host Host, socket, address string) *Apps {
 // Run serves until ctx is done.
 func (d *Apps) Run(ctx context.Context) error {
 	if err := d.copied.load(); err != nil {
-		d.log().Warn("last known parameters are lost", "err", err)
+		d.log().Warn("failed to load the parameter cache", "err", err)
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -111,7 +110,7 @@ func (d *Apps) Run(ctx context.Context) error {
 	for waited := time.Duration(0); ; waited += retryEvery {
 		if d.refreshDue(waited) {
 			if _, _, err := d.copied.get(ctx, false); err != nil && ctx.Err() == nil {
-				d.log().Debug("parameters not read", "err", err)
+				d.log().Debug("failed to refresh parameters", "err", err)
 			}
 		}
 		if !sleep.For(ctx, retryEvery) {
@@ -140,7 +139,7 @@ func (d *Apps) noteDenial(age time.Duration) string {
 
 func (d *Apps) log() *slog.Logger { return d.host.Log("apps") }
 
-// Warnings says that the address cannot be had, where somebody may need it.
+// Warnings reports a failure to listen on the address, if this host has any grants.
 func (d *Apps) Warnings() []fleet.Warning {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -150,7 +149,7 @@ func (d *Apps) Warnings() []fleet.Warning {
 	return []fleet.Warning{warning.ParametersNotServed.With(d.address, d.closed)}
 }
 
-// keepOpen serves an address, as soon as it can be had.
+// keepOpen serves on address, and retries whenever listening fails.
 func (d *Apps) keepOpen(ctx context.Context, network, address string) {
 	for ctx.Err() == nil {
 		l, err := listen(network, address)
@@ -163,13 +162,13 @@ func (d *Apps) keepOpen(ctx context.Context, network, address string) {
 			err = d.serve(ctx, l)
 		}
 		if err != nil {
-			d.log().Debug("parameters are not served", "addr", address, "err", err)
+			d.log().Debug("failed to serve parameters", "addr", address, "err", err)
 		}
 		sleep.For(ctx, openEvery)
 	}
 }
 
-// listen opens an address. Everybody may connect: who asks is known.
+// listen opens a listener. Any account may connect, since each caller is identified by UID.
 func listen(network, address string) (net.Listener, error) {
 	if network == "tcp" {
 		return net.Listen(network, address)
@@ -189,7 +188,7 @@ type callerKey struct{}
 // caller is the account at the other end of a connection.
 type caller struct {
 	uid   uint32
-	local bool // over the socket
+	local bool // connected over the Unix socket
 	err   error
 }
 
@@ -197,7 +196,7 @@ func (d *Apps) serve(ctx context.Context, l net.Listener) error {
 	server := &http.Server{
 		Handler:           d,
 		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second, WriteTimeout: 20 * time.Second, IdleTimeout: idle,
-		MaxHeaderBytes: 32 << 10, // with a session token
+		MaxHeaderBytes: 32 << 10, // leaves room for a session token
 		ErrorLog:       slog.NewLogLogger(d.log().Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			if limited, ok := c.(*listeners.LimitedConn); ok {
@@ -267,7 +266,7 @@ func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
 	return result, age, err
 }
 
-// refuse refuses what no SDK on this host sends.
+// checkRequest rejects requests that an SDK on this host would not send.
 func (d *Apps) refuse(r *http.Request, who caller) error {
 	denied := func(format string, args ...any) error {
 		return awsjson.Errorf("AccessDeniedException", format, args...)
@@ -297,12 +296,12 @@ func (d *Apps) refuse(r *http.Request, who caller) error {
 	return nil
 }
 
-// isAccount reports whether a name in a grant is of the account with a number.
-// callerName is that account's current name. If it contradicts the cache, the account
-// is new or was renumbered, which causes one early lookup.
+// isAccount reports whether an account name in a grant resolves to uid. callerName is that
+// UID's current name. If it contradicts the cache, the account is new or was renumbered, which
+// causes one early lookup.
 func (d *Apps) isAccount(name, uid, callerName string) bool {
 	if name == "root" {
-		return uid == "0" || uid == strconv.Itoa(os.Geteuid()) // an unprivileged agent's account has its keys
+		return uid == "0" || uid == strconv.Itoa(os.Geteuid()) // the account of an unprivileged agent can read the host's keys anyway
 	}
 	if name == uid {
 		return true
@@ -322,7 +321,7 @@ func (d *Apps) isAccount(name, uid, callerName string) bool {
 			known.claimed = uid
 		}
 		d.mu.Lock()
-		d.accounts[name] = known // as many as grants name
+		d.accounts[name] = known // bounded by the number of accounts in grants
 		d.mu.Unlock()
 	}
 	return known.uid == uid

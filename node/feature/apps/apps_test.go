@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// What a browser, a proxy or a forward sends is refused before anything is read.
+// Requests from browsers, proxies and port forwards are rejected before any parameter is read.
 func TestRefused(t *testing.T) {
 	d := &Apps{address: "127.0.0.1:779"}
 	for name, c := range map[string]struct {

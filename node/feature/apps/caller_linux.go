@@ -11,8 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// uidOf is the account of the process at the other end of a connection on this host,
-// by the kernel's word.
+// uidOf asks the kernel for the UID of the peer of a local connection.
 func uidOf(c net.Conn) (uint32, error) {
 	if local, ok := c.(*net.UnixConn); ok {
 		return unixUID(local)
@@ -44,8 +43,8 @@ func unixUID(c *net.UnixConn) (uint32, error) {
 	return cred.Uid, nil
 }
 
-// inetDiagRequest is inet_diag_req_v2 behind its netlink header, as the kernel has
-// them (linux/inet_diag.h); ports and addresses are in network order.
+// inetDiagRequest is a netlink header followed by inet_diag_req_v2 (linux/inet_diag.h). Ports
+// and addresses are in network byte order.
 type inetDiagRequest struct {
 	header             unix.NlMsghdr
 	family, protocol   uint8
@@ -65,8 +64,8 @@ const (
 	diagSize  = 72
 )
 
-// tcpUID asks the kernel for the socket of a connection that began at far. One that
-// is closed already belongs to nobody: the kernel would call it root's.
+// tcpUID returns the owner of the socket that connected from far to near. It fails for a
+// closed socket, which the kernel would report as owned by root.
 func tcpUID(far, near netip.AddrPort) (uint32, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// uidOf has no answer: which account is at the other end, only Linux tells.
+// uidOf always fails: identifying the peer's account is only supported on Linux.
 func uidOf(net.Conn) (uint32, error) {
 	return 0, fleet.Errorf(fleet.Unavailable, "not supported on this operating system")
 }

@@ -21,60 +21,59 @@ import (
 )
 
 const (
-	// fresh is for how long an answer of a voter counts for those who read after it:
-	// an application that starts reads twenty parameters, and a voter is asked once.
+	// cacheTTL is how long a voter's response is reused, so that an application that reads twenty
+	// parameters at startup causes one RPC.
 	fresh = 100 * time.Millisecond
 
-	// patience is how long a reader waits for a voter, before what this host knows
-	// has to do; for respite after that no application waits.
+	// fetchTimeout is how long a read waits for a voter before falling back to the cache. For
+	// failureBackoff after that, reads do not wait at all.
 	patience = 2 * time.Second
 	respite  = 10 * time.Second
 
-	// firstPatience is the same on a host that knows nothing yet, so that its
-	// applications start. It asks again and again, with pauses that grow: of thousands
-	// of hosts that start at once a voter takes some hundreds at a time.
+	// firstFetchTimeout replaces fetchTimeout while the cache is empty, so that applications can
+	// start. The fetch is retried with backoff, because thousands of hosts may start at once and a
+	// voter serves only a few hundred at a time.
 	firstPatience = 9 * time.Second
 	firstPause    = 50 * time.Millisecond
 
-	// MaxAge is how long the values of the last answer are given out while no voter
-	// answers.
+	// MaxAge is how long cached values are served while no voter is reachable.
 	MaxAge = 72 * time.Hour
 
-	keptEvery = 10 * time.Minute // the time of the last answer is written down so often
+	keptEvery = 10 * time.Minute // how often the timestamp of an unchanged cache is saved
 	maxKept   = 64 << 20
 )
 
-// kept is what a host has of the parameters that grants give it, as it is written.
+// cacheEntry is the stored form of the parameters granted to a host.
 type kept struct {
 	Version uint8               `msgpack:"v"`
-	At      int64               `msgpack:"a"` // when a voter said last that it is so, by this host's clock
+	At      int64               `msgpack:"a"` // when a voter last confirmed the values, by this host's clock
 	Granted rpc.GrantedResponse `msgpack:"g"`
 }
 
-// copied is the last answer of a voter. It is in memory, and on disk sealed for this
-// host's key, so that a file that is copied alone opens for nobody.
+// paramCache holds the last voter response in memory and on disk. The file is encrypted to
+// this host's key, so a copy of the file alone is useless.
 type copied struct {
 	host Host
 
 	mu     sync.Mutex // guards the rest
-	now    *kept      // nil for nothing
+	now    *kept      // nil if the cache is empty
 	saved  time.Time
-	failed time.Time     // when no voter answered last; zero after an answer
-	under  chan struct{} // closed when the question ends that is under way; nil without one
-	began  time.Time     // when the last question that was answered began
+	failed time.Time     // time of the last failed fetch; zero after a success
+	under  chan struct{} // closed when the current fetch ends; nil if there is none
+	began  time.Time     // start time of the last successful fetch
 	paused bool          // see rpc.GrantedResponse
 }
 
 func (c *copied) file() string { return c.host.File("parameters.sealed") }
 
-// load reads what is on disk. What cannot be opened counts for nothing.
+// load reads the cache file, and deletes it if it is unreadable.
 func (c *copied) load() error {
 	b, err := os.ReadFile(c.file())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err == nil && len(b) > maxKept {
-		err = errors.New("it is too large")
+		err = errors.New("file is too large")
 	}
 	var k kept
 	if err == nil {
@@ -87,7 +86,7 @@ func (c *copied) load() error {
 		err = fmt.Errorf("unsupported version %d", k.Version)
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("last known parameters in %s: %w", c.file(), err), os.Remove(c.file()))
+		return errors.Join(fmt.Errorf("parameter cache %s: %w", c.file(), err), os.Remove(c.file()))
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,7 +94,7 @@ func (c *copied) load() error {
 	return nil
 }
 
-// saveLocked writes down what there is.
+// saveLocked writes the cache file, or removes it if there are no grants.
 func (c *copied) saveLocked() error {
 	if c.now == nil || len(c.now.Granted.Grants) == 0 {
 		if err := os.Remove(c.file()); !errors.Is(err, fs.ErrNotExist) {
@@ -114,8 +113,8 @@ func (c *copied) saveLocked() error {
 	return nil
 }
 
-// get gives what a voter says now, or said last while none answers, and how old that
-// is then. With anew nothing counts that was asked before.
+// get returns the current parameters or, if no voter is reachable, the cached ones and their
+// age. With force, it ignores the outcome of earlier fetches.
 func (c *copied) get(ctx context.Context, anew bool) (_ *kept, age time.Duration, err error) {
 	if c.host.Left() {
 		return nil, 0, errors.Join(fleet.Errorf(fleet.Denied, "this host is no longer a member of the fleet"), c.forget())
@@ -133,7 +132,7 @@ func (c *copied) get(ctx context.Context, anew bool) (_ *kept, age time.Duration
 		}
 		if c.under == nil {
 			c.under = make(chan struct{})
-			go c.ask(c.under) // it has a bound of its own
+			go c.ask(c.under) // has its own timeout
 		}
 		if !c.failed.Before(asked) || c.now != nil && !c.failed.Before(failedSince) {
 			defer c.mu.Unlock()
@@ -167,7 +166,7 @@ func (c *copied) oldLocked() (*kept, time.Duration, error) {
 	return c.now, age, nil
 }
 
-// ask asks the voters.
+// fetch refreshes the cache from the voters, and closes done.
 func (c *copied) ask(done chan struct{}) {
 	began := c.host.Now()
 	c.mu.Lock()
@@ -191,12 +190,12 @@ func (c *copied) ask(done chan struct{}) {
 	defer close(done)
 	c.under = nil
 	switch {
-	case fleet.KindOf(err) == fleet.Denied: // the host is of the fleet no more
+	case fleet.KindOf(err) == fleet.Denied: // this host was removed from the fleet
 		c.now, c.began, c.failed = nil, began, time.Time{}
 		err = c.saveLocked()
 	case err != nil:
 		if c.failed.IsZero() {
-			c.host.Log("apps").Warn("parameters are those that were known last: no voter answers", "err", err)
+			c.host.Log("apps").Warn("no voter is reachable; serving cached parameters", "err", err)
 		}
 		c.failed = c.host.Now()
 		return
@@ -215,7 +214,7 @@ func (c *copied) ask(done chan struct{}) {
 		err = c.saveLocked()
 	}
 	if err != nil {
-		c.host.Log("apps").Warn("last known parameters not written down", "err", err)
+		c.host.Log("apps").Warn("failed to save the parameter cache", "err", err)
 	}
 }
 
@@ -227,15 +226,15 @@ func (c *copied) askVoters(ctx context.Context, req *rpc.GrantedRequest, wait ti
 	return resp, err
 }
 
-// may reports whether a grant lets an account read a name. The names of the accounts
-// are looked up by same.
+// allows reports whether a grant lets the caller read a parameter. isCaller reports whether an
+// account name is the caller's.
 func (k *kept) may(name string, same func(user string) bool) bool {
 	return k != nil && slices.ContainsFunc(k.Granted.Grants, func(g rpc.GrantedPath) bool {
 		return fleet.Covers(g.Path, name) && (same("root") || slices.ContainsFunc(g.Users, same))
 	})
 }
 
-// find finds a parameter; nil if there is none.
+// find returns the named parameter, or nil.
 func (k *kept) find(name string) *rpc.GrantedParameter {
 	all := k.Granted.Parameters
 	i, found := slices.BinarySearchFunc(all, name, func(p rpc.GrantedParameter, name string) int { return strings.Compare(p.Name, name) })
@@ -245,18 +244,17 @@ func (k *kept) find(name string) *rpc.GrantedParameter {
 	return &all[i]
 }
 
-// some reports whether grants give this host anything.
+// hasGrants reports whether any grant applies to this host.
 func (c *copied) some() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.now != nil && len(c.now.Granted.Grants) > 0
 }
 
-// Secret is a version of a parameter for a command: who ordered that has root's
-// rights here.
+// Secret returns a version of a parameter for use in a command. Commands read with root's permissions.
 func (d *Apps) Secret(ctx context.Context, name string, version uint32) (string, error) {
 	value, err := d.secret(ctx, name, version, false)
-	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.NotFound { // grant and version may be as young as the command
+	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.NotFound { // the grant or version may be newer than the cache
 		return d.secret(ctx, name, version, true)
 	}
 	return value, err
@@ -281,5 +279,5 @@ func (d *Apps) secret(ctx context.Context, name string, version uint32, anew boo
 			}
 		}
 	}
-	return "", fleet.Errorf(fleet.NotFound, "this host knows no version %d of %s", version, name)
+	return "", fleet.Errorf(fleet.NotFound, "version %d of %s is not available on this host", version, name)
 }

@@ -48,7 +48,7 @@ func cacheOf(t *testing.T, host Host, plain []byte) *copied {
 
 func TestCacheOfUnknownVersion(t *testing.T) {
 	c := cacheOf(t, corpusHost{dir: t.TempDir()}, wire.MustMarshal(&kept{Version: 2}))
-	want := "last known parameters in " + c.file() + ": unsupported version 2"
+	want := "parameter cache " + c.file() + ": unsupported version 2"
 	if err := c.load(); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}

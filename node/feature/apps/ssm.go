@@ -15,13 +15,12 @@ import (
 	"fleet/node/spec/paramstore"
 )
 
-// This file answers SSM's operations on parameters from what the host's grants cover.
+// This file implements SSM's parameter operations over the parameters granted to the host.
 
 // maxRequest is the size of the largest request, in bytes.
 const maxRequest = 64 << 10
 
-// operations are those that are answered, by the name that X-Amz-Target has behind
-// the point.
+// operations maps the operation name in X-Amz-Target (after the dot) to its handler.
 var operations = map[string]func(v *view, body []byte) (any, error){
 	"GetParameter":        handle(paramstore.Store.GetParameter),
 	"GetParameters":       handle(paramstore.Store.GetParameters),
@@ -56,7 +55,7 @@ type view struct {
 	*kept
 	operation string
 	account   string
-	same      func(user string) bool // whether a name is of the account
+	same      func(user string) bool // reports whether an account name is the caller's
 }
 
 // Allow returns an error unless the account may read a name, or for "", anything at all.

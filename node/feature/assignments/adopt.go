@@ -1,6 +1,7 @@
 package assignments
 
-// How a host gets its list. A digest in a heartbeat reply is only a hint.
+// This file fetches a host's list of associations from the voters. A digest in a heartbeat
+// reply is only a hint.
 
 import (
 	"cmp"
@@ -25,14 +26,14 @@ const (
 	warnAfter  = 2 * time.Minute
 	auditEvery = 30 * time.Minute
 
-	// These pauses follow each attempt, so that a lying voter causes little work.
+	// These pauses follow each attempt, to limit the work that a malicious voter can cause.
 	pauseAfterChange = 100 * time.Millisecond
 	pauseAfterNone   = 2 * time.Second
 )
 
 var (
-	errNoAgreement = errors.New("the voters return different lists")
-	errDelayed     = errors.New("one voter returns another list, so the others may be withholding a change")
+	errNoAgreement = errors.New("the voters returned different association lists")
+	errDelayed     = errors.New("one voter returned a different association list, so the others may be withholding a change")
 )
 
 // Digest identifies the list that this host has.
@@ -42,7 +43,7 @@ func (k *Keeper) Digest() *fleet.Digest {
 	return new(k.digest)
 }
 
-// Heard takes the digest of a heartbeat reply, which may be nil.
+// ObserveDigest records the list digest from a voter's heartbeat reply. digest may be nil.
 func (k *Keeper) Heard(voter fleet.NodeID, digest *fleet.Digest) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -67,7 +68,7 @@ func (k *Keeper) Heard(voter fleet.NodeID, digest *fleet.Digest) {
 	}
 }
 
-// confirmedLocked returns the time since which k voters have named the list, or zero.
+// confirmedLocked returns the latest time since which k voters have confirmed the list, or zero.
 func (k *Keeper) confirmedLocked() time.Time {
 	var times []time.Time
 	for _, voter := range k.host.Voters() {
@@ -90,7 +91,7 @@ func (k *Keeper) Warnings() []fleet.Warning {
 	return []fleet.Warning{warning.AssociationsStale.With(k.dispute)}
 }
 
-// follow updates the list whenever a voter has another one.
+// follow updates the list whenever a voter reports a different one.
 func (k *Keeper) follow(ctx context.Context) {
 	audit := time.NewTimer(association.Share(k.host.ID(), "", auditEvery))
 	defer audit.Stop()
@@ -118,7 +119,7 @@ func (k *Keeper) follow(ctx context.Context) {
 			k.disputed = time.Time{}
 		} else if k.disputed.IsZero() && ctx.Err() == nil {
 			k.disputed = k.host.Now()
-			k.log.Info("list of associations not updated", "err", err)
+			k.log.Info("failed to update the association list", "err", err)
 		}
 		pause := pauseAfterChange
 		if k.digest == before {
@@ -132,8 +133,9 @@ func (k *Keeper) follow(ctx context.Context) {
 	}
 }
 
-// doubtSilentVoter makes the next update ask a voter that gets no heartbeats, if there is one.
-// The two that get them could be a stolen leader and a voter that it keeps behind.
+// auditUnpolledVoter makes the next update query a voter that this host sends no heartbeats
+// to, if there is one. The two that get heartbeats could be a compromised leader and a voter
+// that it keeps out of date.
 func (k *Keeper) doubtSilentVoter() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -191,7 +193,7 @@ func (k *Keeper) adopt(list, held *association.List) {
 	keep := k.forgetLocked(held)
 	k.mu.Unlock()
 	if err = errors.Join(err, k.files.prune(keep)); err != nil {
-		k.log.Warn("list of associations not stored", "err", err)
+		k.log.Warn("failed to store the association list", "err", err)
 	}
 	if !sameRecordings(list.Recordings, held.Recordings) {
 		k.log.Info("recording policies updated", "policies", fmt.Sprint(list.Recordings))
@@ -202,7 +204,7 @@ func (k *Keeper) adopt(list, held *association.List) {
 	}
 }
 
-// agreed asks one voter after another, until k have returned the same list.
+// fetchAgreed queries the voters in turn, until k have returned the same list.
 func (k *Keeper) agreed(ctx context.Context, held *association.List) (list *association.List, by []fleet.NodeID, outvoted bool, err error) {
 	voters, need := k.rankedVoters(), k.host.Trust().K
 	votes := map[fleet.Digest][]fleet.NodeID{}
@@ -228,14 +230,15 @@ func (k *Keeper) rankedVoters() []fleet.NodeID {
 	voters := slices.Clone(k.host.Voters())
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	// Those that answer heartbeats have an open connection. One that names another list comes first.
+	// Prefer voters that answer heartbeats, since a connection is already open. A voter that
+	// reported a different list comes first.
 	slices.SortStableFunc(voters, func(a, b fleet.NodeID) int {
 		return cmp.Or(k.dissent[b].Compare(k.dissent[a]), k.answered[b].Compare(k.answered[a]))
 	})
 	return voters
 }
 
-// ask returns the list of one voter, unless that would take this host back.
+// fetchList returns one voter's list, or an error if it is older than held.
 func (k *Keeper) ask(ctx context.Context, voter fleet.NodeID, held *association.List) (*association.List, error) {
 	resp, err := rpc.MethodAssignments.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), &rpc.Empty{})
 	if err != nil {
@@ -246,9 +249,9 @@ func (k *Keeper) ask(ctx context.Context, voter fleet.NodeID, held *association.
 	case err != nil:
 		return nil, err
 	case list.Fleet != k.host.Fleet() || list.Node != k.host.ID():
-		return nil, errors.New("it returns the list of another host")
+		return nil, errors.New("received the association list of another host")
 	case list.Older(held, now) || list.Unpauses(held, resp.Applied):
-		return nil, errors.New("it returns an older list than this host has")
+		return nil, errors.New("received an association list older than the current one")
 	}
 	return list, nil
 }
@@ -265,7 +268,7 @@ func (k *Keeper) fetchJobs(ctx context.Context, list *association.List, voters [
 			missing = append(missing, a.Job)
 		}
 	}
-	failure := errors.New("the voters did not send the documents that the list names")
+	failure := errors.New("the voters did not send the documents that the association list refers to")
 	for len(missing) > 0 {
 		if len(voters) == 0 {
 			return failure
@@ -278,7 +281,7 @@ func (k *Keeper) fetchJobs(ctx context.Context, list *association.List, voters [
 		for _, job := range resp.Jobs {
 			if i := slices.Index(missing, fleet.Sum(job)); i >= 0 {
 				if err := k.files.write(jobFile(missing[i]), job); err != nil {
-					k.log.Warn("document of an association not stored", "err", err)
+					k.log.Warn("failed to store an association's document", "err", err)
 				}
 				missing = slices.Delete(missing, i, i+1)
 			}
@@ -290,7 +293,7 @@ func (k *Keeper) fetchJobs(ctx context.Context, list *association.List, voters [
 	return nil
 }
 
-// useLocked makes a list the present one.
+// useLocked makes list the current list.
 func (k *Keeper) useLocked(list *association.List) {
 	known, now := k.timetables, k.host.Now()
 	k.list, k.digest, k.timetables = list, list.Digest(), map[string]timetable{}

@@ -1,6 +1,6 @@
 package assignments
 
-// The voters' side: each host's list, from this voter's state.
+// This file is the voter side: it builds each host's association list from this voter's state.
 
 import (
 	"context"
@@ -21,7 +21,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Quorum is the quorum host that an Assigner runs on.
+// Quorum is the quorum member that an Assigner runs on.
 type Quorum interface {
 	FSM() *raftfsm.FSM
 	Store() *state.Store
@@ -35,14 +35,15 @@ type Quorum interface {
 }
 
 const (
-	// hintAge is how old a catalog may be for heartbeat replies, which bounds the cost of binding.
+	// hintAge is how stale the catalog may be for heartbeat replies. It limits how often the
+	// catalog is rebuilt.
 	hintAge = time.Second
 
 	notifyPause = 250 * time.Millisecond
 	notifiers   = 32
 )
 
-// Assigner is the part of a quorum host that gives hosts their lists.
+// Assigner runs on quorum members and serves each host its association list.
 type Assigner struct {
 	host Quorum
 
@@ -51,8 +52,8 @@ type Assigner struct {
 	built    time.Time // monotonic
 	stale    []<-chan struct{}
 	eligible []fleet.NodeID
-	digests  map[fleet.NodeID]listDigest   // for catalog
-	held     map[fleet.NodeID]fleet.Digest // what each host has, or was last told to fetch
+	digests  map[fleet.NodeID]listDigest   // cache, valid for the current catalog
+	held     map[fleet.NodeID]fleet.Digest // the list that each host has, or was last told to fetch
 }
 
 type listDigest struct {
@@ -60,12 +61,12 @@ type listDigest struct {
 	digest fleet.Digest
 }
 
-// NewAssigner returns the assigner of a quorum host.
+// NewAssigner returns the assigner of a quorum member.
 func NewAssigner(host Quorum) *Assigner {
 	return &Assigner{host: host, held: map[fleet.NodeID]fleet.Digest{}}
 }
 
-// Run does nothing: a follower only answers.
+// Run waits until ctx is done. A follower has no background work.
 func (a *Assigner) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
@@ -121,7 +122,8 @@ func (a *Assigner) digestLocked(v state.View, n *fleet.Node) fleet.Digest {
 	return known.digest
 }
 
-// Heard takes the digest in a host's heartbeat, and returns the one for the reply. Both can be nil.
+// ExchangeDigest records the list digest from a host's heartbeat, and returns the digest for
+// the reply. Both can be nil.
 func (a *Assigner) Heard(ctx context.Context, node fleet.NodeID, held *fleet.Digest) *fleet.Digest {
 	store := a.host.Store()
 	n := store.Node(node)
@@ -143,7 +145,7 @@ func (a *Assigner) list(ctx context.Context, store *state.Store, node fleet.Node
 	}
 	n := store.Node(node)
 	if n == nil {
-		return nil, nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", node)
+		return nil, nil, fleet.Errorf(fleet.Unavailable, "this voter does not know host %s", node)
 	}
 	list, jobs := catalog.List(store.View, n)
 	return list, jobs, nil
@@ -201,7 +203,7 @@ func (a *Assigner) Lead(ctx context.Context) {
 	}
 }
 
-// outdated returns the online hosts that have not been told of their present list.
+// outdated returns the online hosts that have not been notified of their current list.
 func (a *Assigner) outdated(ctx context.Context, store *state.Store) (hosts []fleet.NodeID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -230,7 +232,7 @@ func (a *Assigner) notify(ctx context.Context, hosts []fleet.NodeID) {
 			for _, id := range share {
 				_, err := rpc.MethodReassign.Call(ctx, a.host.QuorumRPC(), rpc.Agent(id), &rpc.Empty{})
 				if err != nil {
-					a.host.Log("associations").Debug("host not notified", "node", id, "err", err)
+					a.host.Log("associations").Debug("failed to notify host of changed associations", "node", id, "err", err)
 				}
 			}
 		})

@@ -1,12 +1,12 @@
 // Package assignments keeps hosts in the state that their associations describe.
 //
-// Each voter binds a host's list of associations from its own state (Assigner). The host adopts
-// a list that k voters return, never an older one, and stores it (Keeper). It then runs the
-// associations by its own clock, also without a quorum, and reports changed results in its
-// inventory. Nothing of this is written to the log.
+// Each voter builds a host's list of associations from its own state (Assigner). The host
+// adopts a list that k voters return, never an older one, and stores it (Reconciler). It then
+// runs the associations by its own clock, even without a quorum, and reports changed results
+// in its inventory. None of this is written to the log.
 //
-// A change reaches the lists only after its rollout has passed. The rollout's command counts as
-// a run, and the host suspends the previous revision until the rollout has ended.
+// A change reaches the lists only after its rollout has passed. The rollout's command counts
+// as a run, and the host suspends the previous revision until the rollout has ended.
 //
 // The list also carries the recording policies that cover the host.
 package assignments
@@ -26,7 +26,7 @@ import (
 	"fleet/node/system/process"
 )
 
-// Host is the host that a Keeper runs on.
+// Host is the host that a Reconciler runs on.
 type Host interface {
 	ID() fleet.NodeID
 	Fleet() fleet.ID
@@ -56,7 +56,7 @@ type Inventory interface {
 	Refresh(types ...string)
 }
 
-// Keeper is the part of every host that keeps its associations.
+// Reconciler fetches and applies a host's associations. It runs on every host.
 type Keeper struct {
 	host      Host
 	inventory Inventory
@@ -64,18 +64,18 @@ type Keeper struct {
 	log       *slog.Logger
 	boot      string
 
-	fetch chan struct{} // a voter has another list
-	wake  chan struct{} // something may be due
+	fetch chan struct{} // signals that a voter has a different list
+	wake  chan struct{} // signals that a run may be due
 	send  chan struct{} // the receipts or the voters may have changed
 
 	confirming chan struct{} // holds a token during a confirmation
 
-	disk     sync.RWMutex // held to remove files, and shared to write a record
+	disk     sync.RWMutex // locked to remove files, read-locked to write a record
 	unstored bool         // the list is not on disk; only follow uses this
 
 	mu         sync.Mutex // guards what follows
 	list       *association.List
-	digest     fleet.Digest // of list
+	digest     fleet.Digest // digest of list
 	timetables map[string]timetable
 	records    map[string]*record
 	busy       map[string]*activity
@@ -84,13 +84,13 @@ type Keeper struct {
 	nextRound  *confirmation // nil if no session waits for one
 
 	answered  map[fleet.NodeID]time.Time // when each voter last answered a heartbeat
-	confirmed map[fleet.NodeID]time.Time // when each voter last named the list that this host has
-	dissent   map[fleet.NodeID]time.Time // when each voter last named another list
-	disputed  time.Time                  // since when a voter names another list that cannot be adopted
-	dispute   error                      // why
+	confirmed map[fleet.NodeID]time.Time // when each voter last confirmed this host's list
+	dissent   map[fleet.NodeID]time.Time // when each voter last reported a different list
+	disputed  time.Time                  // when a voter first reported a different list that cannot be adopted
+	dispute   error                      // why that list cannot be adopted
 }
 
-// New returns the keeper of a host, with what an earlier agent stored.
+// New returns a host's Reconciler, with its stored state loaded.
 func New(host Host, i Inventory) *Keeper {
 	k := &Keeper{
 		host: host, inventory: i, files: files{host.File(dirName)}, log: host.Log("associations"),
@@ -101,7 +101,7 @@ func New(host Host, i Inventory) *Keeper {
 	k.boot, _ = process.BootID() // without one, a boot schedule runs once
 	list, records, err := k.files.load(host.Fleet(), host.ID())
 	if err != nil {
-		k.log.Warn("stored associations not read", "err", err)
+		k.log.Warn("failed to read stored associations", "err", err)
 	}
 	k.records = records
 	for name, r := range records {
@@ -132,14 +132,14 @@ func (k *Keeper) Run(ctx context.Context) error {
 	wg.Wait()
 	if k.host.Left() {
 		if err := k.files.remove(); err != nil {
-			k.log.Warn("stored associations not removed", "err", err)
+			k.log.Warn("failed to remove stored associations", "err", err)
 		}
 	}
 	<-ctx.Done()
 	return nil
 }
 
-// Answer serves the voters.
+// Answer registers the RPC handlers that voters call.
 func (k *Keeper) Answer(s *rpc.Server) {
 	rpc.MethodReassign.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.Empty, error) {
 		signal(k.fetch)
@@ -153,6 +153,6 @@ func (k *Keeper) Answer(s *rpc.Server) {
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
-	default: // it is signalled already
+	default: // already signaled
 	}
 }

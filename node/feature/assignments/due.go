@@ -1,6 +1,6 @@
 package assignments
 
-// When an association runs next.
+// This file computes when an association runs next.
 
 import (
 	"time"
@@ -20,7 +20,7 @@ const (
 	suspendOffline = time.Hour
 )
 
-// scheduleOrigin precedes every clock that works, so that a schedule is valid on all hosts.
+// scheduleOrigin is earlier than any plausible clock, so that a schedule is valid on all hosts.
 var scheduleOrigin = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // timetable is the parsed schedule of an assignment.
@@ -34,17 +34,17 @@ type timetable struct {
 	checkFailed time.Time // when too few voters responded to mayStart; may be zero
 }
 
-// situation is everything that decides about an assignment.
+// situation holds the inputs for scheduling an assignment.
 type situation struct {
 	*association.Assignment
 
 	host      fleet.NodeID
-	epoch     uint32 // of the list
+	epoch     uint32 // the list's epoch
 	timetable timetable
 	record    *record // may be nil
 	boot      string
 	now       time.Time
-	confirmed time.Time // when k voters last named the list; may be zero
+	confirmed time.Time // when k voters last confirmed the list; may be zero
 }
 
 // plan returns the time of the next run, or zero. unknown is why the last result, if there is
@@ -60,7 +60,7 @@ func (s *situation) plan() (next time.Time, unknown string) {
 		return time.Time{}, "the association is paused"
 	}
 	if until := s.suspendedUntil(last); until.After(s.now) {
-		return until, "the host has tried a change whose rollout has not ended"
+		return until, "the host applied a change whose rollout is still in progress"
 	}
 	switch {
 	case s.Schedule.OnlyAtCron:
@@ -72,7 +72,7 @@ func (s *situation) plan() (next time.Time, unknown string) {
 	case s.Schedule.Expression == fleet.ScheduleBoot && own.Boot != s.boot:
 		return s.now, "it has not run since the host booted"
 	case s.Schedule.Expression == fleet.ScheduleOnce && s.record.Lost != nil && last.Revision != s.Revision:
-		return time.Time{}, "the host last ran a change that a restore lost; store that again, or apply this version with fleet state run"
+		return time.Time{}, "the version that the host last ran was lost in a restore; store it again, or apply this version with fleet state run"
 	case s.Schedule.Recurs() && last.Revision != s.Revision:
 		return s.now, "the host is undoing a change that was not activated"
 	case own.ended().After(s.now.Add(lateAfter)) && (own.Retry || s.Schedule.Recurs()):
@@ -89,7 +89,7 @@ func (s *situation) plan() (next time.Time, unknown string) {
 	return next, unknown
 }
 
-// suspendedUntil returns until when a run of another revision suspends this one, or zero.
+// suspendedUntil returns the end of the suspension caused by a run of another revision, or zero.
 func (s *situation) suspendedUntil(last *run) time.Time {
 	if last == nil || !last.Rollout || last.Revision == s.Revision || last.Sent <= s.Settled || last.ended().After(s.now.Add(lateAfter)) {
 		return time.Time{}
@@ -107,7 +107,7 @@ func (s *situation) suspendedUntil(last *run) time.Time {
 	return until.Add(suspendOffline)
 }
 
-// atCron plans a run that is never made up.
+// atCron plans the next scheduled run, without catching up on missed ones.
 func (s *situation) atCron(own *run) (next time.Time, unknown string) {
 	from, earliest, latest := s.timetable.since, s.now.Add(-lateAfter), s.now.Add(lateAfter)
 	if from.Before(earliest) || from.After(latest) { // or the clock was set back

@@ -58,8 +58,8 @@ func TestPlan(t *testing.T) {
 		"boot":                   {schedule: fleet.ScheduleBoot, runs: []run{earlierBoot}, unknown: "booted"},
 		"boot, agent restarted":  {schedule: fleet.ScheduleBoot, runs: []run{own(-h)}, next: never},
 
-		"suspended offline": {runs: []run{own(-h), tried}, next: h - m, unknown: "has not ended"},
-		"suspended online":  {runs: []run{own(-h), tried}, change: func(s *situation) { s.confirmed = noon }, next: h, unknown: "has not ended"},
+		"suspended offline": {runs: []run{own(-h), tried}, next: h - m, unknown: "still in progress"},
+		"suspended online":  {runs: []run{own(-h), tried}, change: func(s *situation) { s.confirmed = noon }, next: h, unknown: "still in progress"},
 		"rollout failed":    {runs: []run{own(-h), tried}, change: func(s *situation) { s.Settled = 10 }, unknown: "undoing"},
 		"fleet restored":    {runs: []run{own(-h), tried}, change: func(s *situation) { s.epoch = 1 }, unknown: "undoing"},
 		"suspended too long": {runs: []run{own(-h), tried}, next: 26 * h, unknown: "undoing", change: func(s *situation) {

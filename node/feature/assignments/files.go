@@ -51,7 +51,7 @@ func (f files) job(d fleet.Digest) (*association.Job, error) {
 		return nil, err
 	}
 	if fleet.Sum(b) != d {
-		return nil, fleet.Errorf(fleet.Corrupt, "%s is damaged", jobFile(d))
+		return nil, fleet.Errorf(fleet.Corrupt, "%s is corrupt", jobFile(d))
 	}
 	return association.ParseJob(b)
 }
@@ -65,7 +65,7 @@ func parseRecord(b []byte) (*record, error) {
 		return nil, err
 	}
 	if r.Format != recordFormat {
-		return nil, fmt.Errorf("it has format %d; this release supports format %d", r.Format, recordFormat)
+		return nil, fmt.Errorf("the run record has format %d; this release supports format %d", r.Format, recordFormat)
 	}
 	return r, nil
 }

@@ -55,7 +55,7 @@ func (k *Keeper) inheritLost(name, revision string, version uint32, same func(jo
 	}
 	last.Revision, last.Version, last.Inherited = revision, version, k.host.Now().UnixNano()
 	if err := k.store(name, last); err != nil {
-		k.log.Warn("run not recorded", "association", name, "err", err)
+		k.log.Warn("failed to record association run", "association", name, "err", err)
 	}
 	return true
 }
@@ -111,7 +111,7 @@ func (k *Keeper) rewrite(change func() []*record) {
 	k.mu.Unlock()
 	for name, b := range encoded {
 		if err := k.files.write(recordFile(name), b); err != nil {
-			k.log.Warn("run not recorded", "association", name, "err", err)
+			k.log.Warn("failed to record association run", "association", name, "err", err)
 		}
 	}
 }

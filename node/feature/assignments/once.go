@@ -162,7 +162,7 @@ func (k *Keeper) mayStart(ctx context.Context, list *association.List, name stri
 			k.log.Warn("voter returned an invalid run receipt", "peer", voter, "err", err)
 			delete(replies, voter)
 		} else if err := k.store(name, run{AssociationRun: r.Run, Revision: r.Revision}); err != nil {
-			k.log.Warn("run not recorded", "association", name, "err", err)
+			k.log.Warn("failed to record association run", "association", name, "err", err)
 		}
 	}
 	k.mu.Lock()

@@ -1,6 +1,6 @@
 package assignments
 
-// What a run changed, read from its output.
+// This file extracts the changes that a run made from its output.
 
 import (
 	"bytes"
@@ -14,10 +14,10 @@ import (
 	"fleet/node/fleet"
 )
 
-// Limits of what a run keeps.
+// Limits on the output stored for a run.
 const (
 	maxChanges = 10
-	maxLine    = 160 // bytes of each
+	maxLine    = 160 // bytes per change
 	maxReason  = 256
 	maxTail    = 2 << 10
 )
@@ -105,7 +105,7 @@ func (o *output) result() (changes []string, tail string) {
 	return changes, strings.ToValidUTF8(string(o.tail), "")
 }
 
-// status judges a run whose result has been read.
+// status derives the sync status of a run. Call it after result.
 func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

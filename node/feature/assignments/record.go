@@ -1,6 +1,6 @@
 package assignments
 
-// What a host remembers of its runs.
+// This file defines the run history that a host stores.
 
 import (
 	"slices"
@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	keptRuns    = 5  // the newest
+	keptRuns    = 5  // most recent runs
 	keptNotable = 15 // older ones that were not in sync
 
 	driftSpan      = 7 * 24 * time.Hour
@@ -33,9 +33,9 @@ type run struct {
 
 	Revision string           `msgpack:"rv"`
 	Sent     int64            `msgpack:"st,omitempty"` // the stamp of a rollout's command
-	Epoch    uint32           `msgpack:"ep,omitempty"` // of its ticket
+	Epoch    uint32           `msgpack:"ep,omitempty"` // the epoch of the rollout's ticket
 	Boot     string           `msgpack:"bo,omitempty"`
-	Job      fleet.Digest     `msgpack:"j"`            // of a local run
+	Job      fleet.Digest     `msgpack:"j"`            // set for a local run
 	Spawned  *journal.Spawned `msgpack:"sp,omitempty"` // the last process of an open local run
 	Retry    bool             `msgpack:"rt,omitempty"` // it has no result, and running it again is safe
 
@@ -43,9 +43,9 @@ type run struct {
 
 	// These accumulate over the runs of a revision.
 	Since       fleet.Instant   `msgpack:"si,omitempty"` // when the first of the runs with this status ended
-	Applied     bool            `msgpack:"ap,omitempty"` // one has succeeded, so further changes are drift
-	Corrections []fleet.Instant `msgpack:"co,omitempty"` // of drift
-	Corrected   []string        `msgpack:"cc,omitempty"` // the changes of the last one
+	Applied     bool            `msgpack:"ap,omitempty"` // a run has succeeded, so further changes are drift
+	Corrections []fleet.Instant `msgpack:"co,omitempty"` // when drift was corrected
+	Corrected   []string        `msgpack:"cc,omitempty"` // the changes made by the last correction
 }
 
 func (r *run) open() bool       { return r.Ended == 0 }

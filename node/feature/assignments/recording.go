@@ -22,7 +22,8 @@ const (
 	presenceTimeout = time.Second
 )
 
-// confirmation is one round of questions. All sessions that arrived before it began share it.
+// confirmation is one round of requests to the voters. All sessions that arrived before it
+// started share it.
 type confirmation struct {
 	done     bool
 	policies []association.Recording
@@ -68,7 +69,7 @@ func (k *Keeper) confirm(ctx context.Context, held *association.List) ([]associa
 	askMore := func(n int) {
 		for ; n > 0 && len(voters) > 0; n, open, voters = n-1, open+1, voters[1:] {
 			go func(voter fleet.NodeID) {
-				list, _ := k.ask(ctx, voter, held) // an error is no answer
+				list, _ := k.ask(ctx, voter, held) // an error counts as no response
 				replies <- list
 			}(voters[0])
 		}

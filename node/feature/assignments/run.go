@@ -1,6 +1,6 @@
 package assignments
 
-// Starting runs, and recording those of rollouts.
+// This file starts local runs, and records the runs of rollouts.
 
 import (
 	"context"
@@ -24,8 +24,8 @@ const (
 	// A new agent waits this long for the voters before it runs a list that may be outdated.
 	startWait = 15 * time.Second
 
-	// Due associations run one after another, by name. A run that takes longer than
-	// patience no longer delays the next, up to maxParallel.
+	// Due associations run one after another, by name. A run that takes longer than overlapAfter
+	// no longer delays the next, up to maxParallel.
 	patience    = 30 * time.Second
 	maxParallel = 3
 
@@ -84,7 +84,7 @@ func (k *Keeper) startDue(ctx context.Context, wg *sync.WaitGroup, began time.Ti
 	return min(wait, patience)
 }
 
-// queueLocked makes waiting the associations that are due. It returns the time until the next is.
+// queueLocked puts the due associations in k.waiting. It returns the time until the next one is due.
 func (k *Keeper) queueLocked() time.Duration {
 	var due []string
 	wait := clockCheck
@@ -204,7 +204,7 @@ func (k *Keeper) Rollout(ctx context.Context, t *ticket.Ticket, values []string,
 		Revision:       mark.Revision, Sent: t.Created, Epoch: t.Epoch, Boot: k.boot,
 	}
 	if err := k.begin(mark.Name, r); err != nil {
-		k.log.Warn("run not recorded", "association", mark.Name, "err", err)
+		k.log.Warn("failed to record association run", "association", mark.Name, "err", err)
 	}
 	return new(observer(parameters, func(o runcmd.Outcome, out *output) {
 		k.conclude(mark.Name, r, o, out)
@@ -256,7 +256,7 @@ func (k *Keeper) finish(name string, r run, status fleet.SyncStatus, reason stri
 		k.log.Info("association ran", "association", name, "version", r.Version, "status", status, "reason", r.Reason, "changes", r.Changes)
 	}
 	if err := k.store(name, r); err != nil {
-		k.log.Warn("run not recorded", "association", name, "err", err)
+		k.log.Warn("failed to record association run", "association", name, "err", err)
 	}
 }
 

@@ -29,8 +29,8 @@ const (
 
 var testVoters = []fleet.NodeID{"mi-00000000000000011", "mi-00000000000000012", "mi-00000000000000013"}
 
-// world is the host, runner, inventory and voters of a real Keeper, in virtual time. A run
-// prints its document.
+// world fakes the host, runner, inventory and voters of a real Reconciler, in virtual time. A
+// run prints its document.
 type world struct {
 	*Keeper
 	t      *testing.T

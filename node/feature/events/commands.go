@@ -76,8 +76,8 @@ func (l Line) sentParameters() map[string][]string {
 	return parameters
 }
 
-// storedParameters returns those of a command that was not pruned yet, shortened and without
-// passwords like those in a line.
+// storedParameters returns the parameters of a command that has not been pruned yet, truncated
+// and with passwords redacted as in an audit line.
 func (l Line) storedParameters() map[string][]string {
 	parameters, room := map[string][]string{}, entry.MaxLineText
 	c := l.view.Command(fleet.CommandID(l.Record.Target))

@@ -42,8 +42,8 @@ type Status string
 const (
 	Compliant    Status = "Compliant"
 	NonCompliant Status = "NonCompliant"
-	Drifted      Status = "Drifted" // only of associations
-	Failed       Status = "Failed"  // only of associations
+	Drifted      Status = "Drifted" // associations only
+	Failed       Status = "Failed"  // associations only
 	Unknown      Status = "Unknown" // only in exports
 )
 
@@ -56,7 +56,7 @@ type Finding struct {
 	Version  uint32
 	Title    string
 	Severity string
-	Document string // of an association
+	Document string // set for an association
 	Status   Status
 	Archived bool // the rule no longer applies to the host; Status is the last one
 	Patches  *PatchSummary

@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// debouncer delays changes until they have lasted, and releases those that began together
-// at once.
+// debouncer delays each change until it has persisted long enough, and batches changes that
+// started together.
 type debouncer struct {
-	gather  time.Duration // ripe changes wait for those that become ripe within this time
-	longest time.Duration // but no longer than this
+	gather  time.Duration // ready changes wait for others that become ready within this time
+	longest time.Duration // upper limit on that wait
 
-	ripe map[string]time.Time // by key
+	ripe map[string]time.Time // when each key's change becomes ready
 }
 
 // step takes the changes that are pending now, each with the time that it must last. It returns
@@ -24,7 +24,7 @@ func (d *debouncer) step(now time.Time, pending map[string]time.Duration) (due [
 	maps.DeleteFunc(d.ripe, func(key string, _ time.Time) bool { _, ok := pending[key]; return !ok })
 	growing, overdue := false, false
 	for key, wait := range pending {
-		if d.ripe[key].IsZero() || now.Add(wait).Before(d.ripe[key]) { // the reason for patience can end
+		if d.ripe[key].IsZero() || now.Add(wait).Before(d.ripe[key]) { // the required wait can become shorter
 			d.ripe[key] = now.Add(wait)
 		}
 		if left := d.ripe[key].Sub(now); left > 0 {
@@ -40,7 +40,7 @@ func (d *debouncer) step(now time.Time, pending map[string]time.Duration) (due [
 	return due
 }
 
-// ripeBy reports whether a change is ripe at a time.
+// readyBy reports whether any change is ready at t.
 func (d *debouncer) ripeBy(t time.Time) bool {
 	for _, ripe := range d.ripe {
 		if !ripe.After(t) {

@@ -22,7 +22,7 @@ func (l Line) patchReport() []Event {
 		title = "Patch undo report"
 	}
 	summary := sentence(join(" of window ", title, r.Detail["Window"]), join("; ", counts, r.Detail["Reason"]), fmt.Sprintf("fleet patch report %.8s", r.Target))
-	return []Event{l.event(SourceFleet, TypePatchReport, summary, false, nil, d)} // the end of the run is the failure
+	return []Event{l.event(SourceFleet, TypePatchReport, summary, false, nil, d)} // the run's own event reports any failure
 }
 
 func (l Line) upcoming() []Event {
@@ -33,7 +33,7 @@ func (l Line) upcoming() []Event {
 	})}
 }
 
-// PatchRunOf returns the ID of the patch run whose report or end an event is, or "".
+// PatchRunOf returns the patch run's ID if the event is that run's report or end, and "" otherwise.
 func PatchRunOf(v state.View, e *fleet.Event) string {
 	switch e.DetailType {
 	case TypePatchReport:

@@ -50,17 +50,17 @@ const (
 
 // Times, in thirds of the heartbeat interval. By default that unit is 5 seconds.
 const (
-	idleLook = 6 // between observations
-	busyLook = 2 // while a change is about to be reported
+	idleLook = 6 // interval between observations
+	busyLook = 2 // interval while a change is about to be reported
 
-	settle      = 4   // how long a host stays offline or online; more than the spread of heartbeats
-	longestHold = 4   // how much longer it waits for hosts that follow
-	raiseAfter  = 12  // how long a warning lasts
-	clearAfter  = 24  // and stays away
-	lingerAfter = 60  // how long a warning lasts that a returned voter may have left behind
+	settle      = 4   // how long a host must stay offline or online; more than the spread of heartbeats
+	longestHold = 4   // longest extra wait to batch further hosts
+	raiseAfter  = 12  // how long a warning must persist before it is reported
+	clearAfter  = 24  // how long a warning must be absent before it is cleared
+	lingerAfter = 60  // replaces raiseAfter for a warning that may be left over from a voter's outage
 	warmUp      = 12  // until a new leader has heard from all hosts
-	patience    = 120 // for a reboot in a window, a first heartbeat, or a new leader's own warnings
-	flapping    = 360 // a problem that returns within this time must then stay away as long
+	patience    = 120 // grace period for a reboot in a window, a first heartbeat, or a new leader's own warnings
+	flapping    = 360 // a problem that recurs within this time must then be absent as long
 )
 
 // Watcher is the part of the leader that reports lost hosts and status warnings.
@@ -96,7 +96,7 @@ func (w *Watcher) Lead(ctx context.Context) {
 	}
 }
 
-// term is what a leader remembers beside the committed conditions.
+// term is the leader's in-memory state, in addition to the committed conditions.
 type term struct {
 	*Watcher
 	began time.Time
@@ -107,7 +107,8 @@ type term struct {
 
 func (t *term) units(n int) time.Duration { return t.Heartbeat * time.Duration(n) / 3 }
 
-// notBefore returns wait, or longer if the term would be younger than age after it.
+// notBefore returns wait, extended if necessary so that it ends at least age after the start
+// of the term.
 func (t *term) notBefore(age, wait int) time.Duration {
 	return max(t.units(wait), t.units(age)-time.Since(t.began))
 }
@@ -251,7 +252,7 @@ func parseWarningKey(key string) (code string, host fleet.NodeID) {
 	return code, ""
 }
 
-// endsAfter returns how long a condition must stay away.
+// endsAfter returns how long a condition must be absent before it is cleared.
 func (t *term) endsAfter(c *state.Condition, usual time.Duration) time.Duration {
 	if strings.HasPrefix(c.Value, markFlapping) {
 		return t.units(flapping)

@@ -15,12 +15,11 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// maxHistory is for how many bytes of values a host gets versions that have no
-// label and do not count any more.
+// maxHistory limits the total bytes of superseded, unlabeled versions that a host receives.
 const maxHistory = 4 << 20
 
-// granted answers a host what grants give it. Whether it has that already shows a
-// digest, so that a question costs little while nothing changes.
+// granted returns the parameters granted to a host. The host sends the digest of its cache, so
+// the request is cheap if nothing has changed.
 func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.GrantedRequest) (*rpc.GrantedResponse, error) {
 	live, err := k.host.Read(ctx)
 	if err != nil {
@@ -29,7 +28,7 @@ func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.Gran
 	store := live.Snapshot()
 	node := store.Node(peer.Node)
 	if node == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", peer.Node)
+		return nil, fleet.Errorf(fleet.Unavailable, "this voter does not know host %s", peer.Node)
 	}
 	resp := &rpc.GrantedResponse{Grants: GrantsFor(store, node.Labels)}
 	sum := sha256.New()
@@ -132,9 +131,9 @@ func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *in
 				return p, err
 			}
 			if err != nil {
-				// It was sealed for another name, or damaged before it was signed: that
-				// must not keep all others from the host.
-				k.log().Warn("a secret is left out", "parameter", d.Name, "version", v.N, "err", err)
+				// The secret was encrypted for another name, or corrupted before it was signed. The host must
+				// still get the others.
+				k.log().Warn("skipping a secret that cannot be decrypted", "parameter", d.Name, "version", v.N, "err", err)
 				continue
 			}
 		}
@@ -146,8 +145,8 @@ func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *in
 	return p, nil
 }
 
-// GrantsFor is what a host with these labels may read, by path. A grant counts while
-// its owner may read those secrets.
+// GrantsFor returns the paths that a host with these labels may read. A grant applies only
+// while its owner may read those secrets.
 func GrantsFor(store *state.Store, labels map[string]string) []rpc.GrantedPath {
 	var all []rpc.GrantedPath
 	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
@@ -156,7 +155,7 @@ func GrantsFor(store *state.Store, labels map[string]string) []rpc.GrantedPath {
 		}
 		g, err := definition.ParseGrant(store.DefinedContent(d.Newest().Content))
 		if err != nil {
-			continue // of a later release: it gives nothing here
+			continue // a grant from a newer release has no effect here
 		}
 		path := rpc.GrantedPath{Path: d.Name}
 		any := false
@@ -173,8 +172,8 @@ func GrantsFor(store *state.Store, labels map[string]string) []rpc.GrantedPath {
 	return all
 }
 
-// Dormant reports whether a grant gives nothing: it was removed, or its owner may no
-// longer read the secrets below its path.
+// Dormant reports whether a grant has no effect: it was removed, or its owner may no longer
+// read the secrets below its path.
 func Dormant(store *state.Store, d *fleet.Definition) bool {
 	v := d.Newest()
 	if v.Removed {

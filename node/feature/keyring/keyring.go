@@ -1,15 +1,15 @@
-// Package keyring is a voter's part in the fleet's secret key: it has the private
-// half and opens secrets with it, for those whom others have let in; it makes the
-// next key when the voters are others, and vouches for one that another made.
+// Package keyring manages the fleet's secret key on a voter. It holds the private half and
+// decrypts secrets for callers that are already authorized. It generates a new key when the
+// voters change, and co-signs keys that other voters generate.
 //
-// What secrets are sealed to must be a key that the quorum has, not one that a
-// single voter made up for somebody who asks it. So a voter signs a key only after
-// it has opened its own copy and found all older ones in it, and k signatures stand
-// with the key in the log, where Apply and every client check them.
+// Secrets must be encrypted to a key that the quorum holds, not to one that a single voter
+// forged. A voter therefore signs a key only after decrypting its own copy and finding all
+// older keys in it. The key is committed with k signatures, which Apply and every client
+// verify.
 //
-// The leader makes the next key, or asks a voter that has the older ones: a host
-// that has just begun to vote has none. After that it has all. A voter that was
-// taken out keeps what it had, and gets no more.
+// The leader generates the next key. A new voter lacks the older keys until then, so as leader
+// it asks another voter to do so. A removed voter keeps the keys that it had, but receives no
+// new ones.
 package keyring
 
 import (
@@ -34,10 +34,10 @@ import (
 
 const (
 	askTimeout = 5 * time.Second // for the other voters' signatures
-	tryEvery   = time.Second     // while there is a key to make
+	tryEvery   = time.Second     // retry interval while a new key is due
 )
 
-// Host is what a voter has.
+// Host is the voter that a Keyring runs on.
 type Host interface {
 	ID() fleet.NodeID
 	QuorumKey() identity.PrivateKey
@@ -51,36 +51,36 @@ type Host interface {
 	Notes() *audit.Notes
 }
 
-// Keyring is that of one voter.
+// Keyring holds one voter's copy of the secret keys.
 type Keyring struct {
 	host Host
 	note func(fleet.Activity)
 
 	mu     sync.Mutex // guards the rest
 	ring   secrets.Ring
-	opened *state.SecretKey // that ring is of
+	opened *state.SecretKey // the row that ring was decrypted from
 
-	// values are secrets that were opened, by what they are sealed as: many hosts
-	// read the same. They go when there are maxOpened, and with the key.
+	// values caches decrypted secrets by the digest of name and ciphertext, because many hosts
+	// read the same ones. It is cleared at maxOpened entries, and when the key changes.
 	values map[fleet.Digest][]byte
 
-	received map[fleet.NodeID]fleet.Digest // of the secrets that each host was last sent
+	received map[fleet.NodeID]fleet.Digest // digest of the secrets that each host was last sent
 }
 
 const maxOpened = 2000
 
-// New makes a keyring.
+// New returns the keyring of a voter.
 func New(host Host) *Keyring {
 	return &Keyring{host: host, note: func(a fleet.Activity) { host.Notes().Add(a) }, received: map[fleet.NodeID]fleet.Digest{}}
 }
 
-// Run waits for the end: a keyring answers, and leads.
+// Run waits until ctx is done. All work happens in the RPC handlers and in Lead.
 func (k *Keyring) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
 
-// Answer takes the leader's questions, and those of hosts.
+// Answer registers the RPC handlers for the leader and for hosts.
 func (k *Keyring) Answer(s *rpc.Server) {
 	rpc.MethodSecretKey.Handle(s, k.asked)
 	rpc.MethodGranted.Handle(s, k.granted)
@@ -94,8 +94,7 @@ func (k *Keyring) ask(ctx context.Context, voter fleet.NodeID, made []byte) (*id
 	return identity.ParseSecretKey(resp.Key)
 }
 
-// current is the decided key, with what this voter has of it. Before the first key
-// all is zero.
+// current returns the committed key and this voter's private keys. Both are zero before the first key.
 func (k *Keyring) current() (*identity.SignedSecretKey, secrets.Ring, error) {
 	row := k.host.Store().SecretKey()
 	if row == nil {
@@ -118,7 +117,7 @@ func (k *Keyring) current() (*identity.SignedSecretKey, secrets.Ring, error) {
 	return signed, ring, nil
 }
 
-// Open opens the secret of a parameter. Who may read it was decided before.
+// Open decrypts a secret parameter. The caller must have checked permissions.
 func (k *Keyring) Open(name string, sealed []byte) ([]byte, error) {
 	_, ring, err := k.current()
 	if err != nil {
@@ -143,7 +142,7 @@ func (k *Keyring) Open(name string, sealed []byte) ([]byte, error) {
 	return value, nil
 }
 
-// make makes the key after the decided one and signs it.
+// generate creates and signs the successor of the committed key.
 func (k *Keyring) make() (*identity.SignedSecretKey, error) {
 	last, ring, err := k.current()
 	if err != nil {
@@ -157,27 +156,26 @@ func (k *Keyring) make() (*identity.SignedSecretKey, error) {
 	return identity.SignSecretKey(next, k.host.QuorumKey()), nil
 }
 
-// vouch signs a key that another voter made, if it is what this one would take.
+// vouch validates and signs a key that another voter generated.
 func (k *Keyring) vouch(made *identity.SignedSecretKey) (*identity.SignedSecretKey, error) {
 	last, have, err := k.current()
 	if last == nil {
 		return nil, err
 	}
 	if made.N != last.N+1 || made.Fleet != k.host.Store().Fleet().ID || !made.For(k.host.Store().Trust()) {
-		return nil, fleet.Errorf(fleet.Conflict, "secret key %d is not the one that is due after %d for the voters as they are", made.N, last.N)
+		return nil, fleet.Errorf(fleet.Conflict, "secret key %d is not the successor of key %d for the current voters", made.N, last.N)
 	}
 	ring, err := secrets.OpenRing(&made.SecretKey, k.host.QuorumKey())
 	if err != nil {
 		return nil, err
 	}
-	if !ring.Covers(have) { // nothing is covered always: a new voter has no older keys
-		return nil, fleet.Errorf(fleet.Denied, "secret key %d comes without older ones: what was sealed to them would be lost", made.N)
+	if !ring.Covers(have) { // always passes on a new voter, which has no older keys
+		return nil, fleet.Errorf(fleet.Denied, "secret key %d does not include the older keys, so existing secrets would become unreadable", made.N)
 	}
 	return identity.SignSecretKey(made.SecretKey, k.host.QuorumKey()), nil
 }
 
-// asked is the leader's question to this voter: for a key when it brings none, else
-// for a signature.
+// handleSecretKey signs the key in the leader's request, or generates one if the request has none.
 func (k *Keyring) asked(ctx context.Context, _ identity.Peer, req *rpc.SecretKeyMessage) (*rpc.SecretKeyMessage, error) {
 	if _, err := k.host.Read(ctx); err != nil { // the voters may have changed just now
 		return nil, err
@@ -200,7 +198,7 @@ func (k *Keyring) answer(made []byte) (*identity.SignedSecretKey, error) {
 	return k.vouch(asked)
 }
 
-// Next makes the next key and decides it, on the leader.
+// Next generates and commits the next key. It runs on the leader.
 func (k *Keyring) Next(ctx context.Context) (*state.SecretKey, error) {
 	asking, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -217,11 +215,11 @@ func (k *Keyring) Next(ctx context.Context) (*state.SecretKey, error) {
 	if err = errors.Join(err, answer.Err); err != nil {
 		return nil, err
 	}
-	k.log().Info("secret key made", "number", made.N, "voters", len(made.Voters))
+	k.log().Info("generated a new secret key", "number", made.N, "voters", len(made.Voters))
 	return answer.Value.(*state.SecretKey), nil
 }
 
-// made is a key that another voter made, since this one cannot.
+// generateOnPeer asks the other voters to generate a key, after this voter failed to.
 func (k *Keyring) made(ctx context.Context, why error) (*identity.SignedSecretKey, error) {
 	failures := []error{why}
 	for _, voter := range k.host.OtherVoters() {
@@ -250,10 +248,10 @@ func (k *Keyring) collect(ctx context.Context, made *identity.SignedSecretKey) {
 		wg.Go(func() {
 			theirs, err := k.ask(ctx, v.Node, asking)
 			if err == nil && (!bytes.Equal(theirs.Payload, made.Payload) || len(theirs.Signatures) != 1 || !theirs.SignedBy(v.Key)) {
-				err = errors.New("it vouches for another")
+				err = errors.New("the reply is not this voter's signature of the proposed key")
 			}
 			if err != nil {
-				k.log().Warn("voter does not vouch for the secret key", "peer", v.Node, "err", err)
+				k.log().Warn("voter did not sign the new secret key", "peer", v.Node, "err", err)
 				return
 			}
 			answers <- theirs
@@ -268,8 +266,7 @@ func (k *Keyring) collect(ctx context.Context, made *identity.SignedSecretKey) {
 
 func (k *Keyring) log() *slog.Logger { return k.host.Log("keyring") }
 
-// Lead makes a key whenever the voters are not those that the last one is for,
-// while this host leads.
+// Lead rotates the key whenever the voters change, while this host is the leader.
 func (k *Keyring) Lead(ctx context.Context) {
 	said := ""
 	for {
@@ -280,7 +277,7 @@ func (k *Keyring) Lead(ctx context.Context) {
 			_, err := k.Next(ctx)
 			if err != nil && ctx.Err() == nil {
 				if err.Error() != said {
-					k.log().Warn("no new secret key", "err", err)
+					k.log().Warn("failed to rotate the secret key", "err", err)
 				}
 				said = err.Error()
 			}

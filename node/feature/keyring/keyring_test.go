@@ -23,7 +23,7 @@ var (
 	fleetID = fleet.IDOf(root.Public())
 )
 
-// voter is a host with a state of its own.
+// voter is a fake Host with its own state store.
 type voter struct {
 	n     int
 	store *state.Store
@@ -42,7 +42,7 @@ func (v *voter) Propose(context.Context, entry.Body) (raftfsm.Answer, error) {
 	return raftfsm.Answer{}, nil
 }
 
-// trustOf is a trust.json in which voters vote.
+// trustOf returns a trust.json with the given voters.
 func trustOf(t *testing.T, version uint32, voters ...int) *identity.Trust {
 	t.Helper()
 	tr := identity.Trust{Fleet: fleetID, Version: version, K: identity.ThresholdFor(len(voters))}
@@ -62,7 +62,7 @@ func trustOf(t *testing.T, version uint32, voters ...int) *identity.Trust {
 	return parsed
 }
 
-// decided is the keyring of voter n in a fleet with a trust.json and a secret key.
+// keyringOf returns the keyring of voter n, with the given trust.json and committed secret key.
 func decided(n int, trust *identity.Trust, k *identity.SignedSecretKey) *Keyring {
 	v := &voter{n, state.New()}
 	txn := v.store.Write()
@@ -75,8 +75,7 @@ func decided(n int, trust *identity.Trust, k *identity.SignedSecretKey) *Keyring
 	return New(v)
 }
 
-// TestOneVoterLies: what one voter makes up gets no other voter's word, so no client
-// seals to it.
+// No other voter signs a key that one voter forged, so no client encrypts to it.
 func TestOneVoterLies(t *testing.T) {
 	trust := trustOf(t, 2, 0, 1, 2)
 	first, err := decided(0, trust, nil).make()
@@ -100,7 +99,7 @@ func TestOneVoterLies(t *testing.T) {
 		t.Fatal(err)
 	}
 	own := next(ring, 2, trust)
-	own.Public = next(secrets.Ring{}, 2, trust).Public // the private half of which only the liar has
+	own.Public = next(secrets.Ring{}, 2, trust).Public // only the malicious voter has the private half
 	own = identity.SignSecretKey(own.SecretKey, key('Q', 0))
 	for name, lie := range map[string]*identity.SignedSecretKey{
 		"a public half of its own":     own,
@@ -110,10 +109,10 @@ func TestOneVoterLies(t *testing.T) {
 		"the number of the one before": next(ring, 1, trust),
 	} {
 		if _, err := honest.vouch(lie); err == nil {
-			t.Errorf("%s: another voter vouches for it", name)
+			t.Errorf("%s: another voter signed the key", name)
 		}
 		if err := lie.Verify(trust, root.Public()); fleet.KindOf(err) != fleet.Unauthenticated {
-			t.Errorf("%s: a client takes it: %v", name, err)
+			t.Errorf("%s: a client accepted the key: %v", name, err)
 		}
 	}
 	good := next(ring, 2, trust)
@@ -133,7 +132,7 @@ func TestOneVoterLies(t *testing.T) {
 	}
 }
 
-// TestRemovedVoter: who votes no more opens what was sealed before, and nothing after.
+// A removed voter can decrypt older secrets, but not those encrypted after its removal.
 func TestRemovedVoter(t *testing.T) {
 	before, after := trustOf(t, 2, 0, 1, 2), trustOf(t, 3, 0, 1, 3)
 	first, err := decided(0, before, nil).make()
@@ -149,10 +148,10 @@ func TestRemovedVoter(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := decided(2, after, second).Open("/app/password", later); err == nil {
-		t.Error("a removed voter opens the newest key")
+		t.Error("a removed voter decrypted the newest key")
 	}
 	if _, err := decided(2, before, first).Open("/app/password", later); err == nil {
-		t.Error("a removed voter opens a later secret with the key that it has")
+		t.Error("a removed voter decrypted a later secret with its old key")
 	}
 	if value, err := decided(3, after, second).Open("/app/password", later); err != nil || string(value) != "new" {
 		t.Errorf("a new voter: %q, %v", value, err)

@@ -23,7 +23,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Host is the quorum host that the notifier runs on.
+// Host is the quorum member that the notifier runs on.
 type Host interface {
 	ID() fleet.NodeID
 	Leader() fleet.NodeID
@@ -37,7 +37,7 @@ type Host interface {
 	Log(component string) *slog.Logger
 }
 
-// Config holds what other parts do for the notifier.
+// Config holds the notifier's dependencies.
 type Config struct {
 	OpenSecret func(name string, sealed []byte) ([]byte, error)
 
@@ -58,7 +58,7 @@ type Uploader interface {
 	Close()
 }
 
-// Notifier is the part.
+// Notifier delivers notifications while its host is the leader.
 type Notifier struct {
 	host Host
 	cfg  Config

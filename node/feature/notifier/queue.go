@@ -68,7 +68,7 @@ func (w *worker) fill(ctx context.Context) error {
 			return errStop
 		}
 		all, err := visible(line)
-		if err != nil { // damaged, so as good as missing
+		if err != nil { // treat a corrupt line as missing
 			next = seq + 1
 			return errStop
 		}
@@ -105,7 +105,7 @@ func (w *worker) next() []item {
 			}
 		}
 		if len(uploads) > 0 && w.attempts > 0 {
-			return uploads[:1] // a failure must concern one upload before it is dropped
+			return uploads[:1] // retry one upload at a time, so that only the failing one is dropped
 		} else if len(uploads) > 0 {
 			return uploads
 		}

@@ -17,7 +17,7 @@ import (
 
 // route is a notification that is ready to send.
 type route struct {
-	key     string // differs if anything below would
+	key     string // changes whenever the route must be rebuilt
 	name    string
 	version uint32
 	config  *fleet.Notification // with the values of secrets
@@ -31,8 +31,8 @@ type route struct {
 	owner *fleet.Operator
 }
 
-// resolve checks the owner's permissions and opens the secrets. It returns old if that is
-// still correct.
+// resolve checks the owner's permissions and decrypts the secrets. It returns old if that is
+// still current.
 func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route, error) {
 	version := store.Newest(fleet.NotificationType, name)
 	if version == nil {
@@ -42,7 +42,7 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 	if err != nil {
 		return nil, err
 	}
-	// Services on a voter's loopback trust whoever connects.
+	// Services on a voter's loopback interface may trust any local client.
 	may := policy.Of(p.Owner)
 	confined := !may.Unlimited(policy.SendCommand) && !may.Unlimited(policy.DefineNotification)
 	key := fmt.Sprint(version.Index, confined)
@@ -63,7 +63,7 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 			if err != nil {
 				return nil, err
 			}
-			*field = strings.TrimRight(string(value), "\r\n") // as a file ends
+			*field = strings.TrimRight(string(value), "\r\n") // a secret from a file ends in a newline
 		}
 	}
 	cfg := sinks.Config{Notification: *r.config, Name: name, Fleet: store.Fleet().Name, Confined: confined}
@@ -89,7 +89,7 @@ func (r *route) close() {
 	}
 }
 
-// digests reports whether people read the sink.
+// digests reports whether the sink is chat or mail, which batch events into digests.
 func (r *route) digests() bool { return r.config.Slack != nil || r.config.Mail != nil }
 
 // An item is one thing to deliver: an event, or an upload that the event stands for.

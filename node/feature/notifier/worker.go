@@ -26,21 +26,22 @@ const (
 	minBackoff = 100 * time.Millisecond
 	maxBackoff = 5 * time.Minute
 
-	// A digest waits until no event has come for digestQuiet, but at most digestWait. Digests
-	// are digestGap apart, and so are objects of events in a bucket by objectGap.
+	// A digest is sent after digestQuiet without a new event, or after digestWait at the latest.
+	// digestGap is the minimum interval between digests, and objectGap between event objects in a
+	// bucket.
 	digestQuiet = 5 * time.Second
 	digestWait  = 30 * time.Second
 	digestGap   = 30 * time.Second
 	objectGap   = 5 * time.Second
 
-	maxRejections = 8                // of one message, or failures to read it, before it is dropped
+	maxRejections = 8                // rejections or read failures before a message is dropped
 	rejectionWait = 10 * time.Minute // a receiver that is being deployed can reject valid messages
 	gapWait       = 10 * time.Minute // for other voters to supply missing lines
 	sourceWait    = time.Hour        // for a host that has output or a recording
 	failingAfter  = 5 * time.Second  // shorter failures are not recorded
 
 	commitEvery     = time.Second
-	idleCommitEvery = time.Hour // if the lines that passed had nothing to send
+	idleCommitEvery = time.Hour // commit interval while there is nothing to send
 )
 
 // worker delivers one notification.
@@ -51,7 +52,7 @@ type worker struct {
 	route   *route
 	queue   queue
 	handled map[itemID]bool // items after the position that need not be sent again
-	due     time.Time       // of the next digest or object
+	due     time.Time       // when the next digest or object is sent
 
 	progress    fleet.Delivery
 	committed   fleet.Delivery
@@ -173,7 +174,7 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 	return false, nil
 }
 
-// gather waits for more events, where one message is better than many.
+// gather waits for more events, for sinks that batch them.
 func (w *worker) gather(ctx context.Context) error {
 	for began, size := time.Now(), 0; w.attempts == 0 && len(w.queue.items) > 0 && !w.next()[0].upload; {
 		pause := time.Until(w.due)
@@ -266,7 +267,7 @@ func (w *worker) failingSince() int64 {
 // recovered ends a period of failures.
 func (w *worker) recovered(last uint64) {
 	if w.progress.Error != "" {
-		w.log.Info("a notification works again", "name", w.progress.Name)
+		w.log.Info("a notification has recovered", "name", w.progress.Name)
 		w.record(w.progress.Error, false, min(w.progress.Seq+1, last), last)
 	}
 	w.attempts, w.rejections = 0, 0
@@ -347,7 +348,7 @@ func (w *worker) commit(ctx context.Context) time.Duration {
 	}
 	a, err := w.host.Propose(ctx, &entry.Delivered{Stamp: w.host.Stamp().UnixNano(), Delivery: *now})
 	if err = cmp.Or(err, a.Err); err != nil {
-		w.log.Debug("the progress of a notification is not committed", "name", now.Name, "err", err)
+		w.log.Debug("failed to commit a notification's progress", "name", now.Name, "err", err)
 		return commitEvery
 	}
 	w.committed, w.committedAt, w.edited = *now, time.Now(), false

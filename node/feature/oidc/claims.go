@@ -1,6 +1,6 @@
 package oidc
 
-// From verified claims to a person.
+// This file converts verified claims to a fleet.Person.
 
 import (
 	"bytes"

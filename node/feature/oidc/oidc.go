@@ -134,7 +134,7 @@ func (p *Provider) Exchange(ctx context.Context, login *fleet.FinishLoginRequest
 	r := request{
 		what: "token endpoint", url: p.discovery.TokenURL,
 		form: url.Values{"grant_type": {"authorization_code"}, "code": {login.Code}, "code_verifier": {login.Verifier}, "redirect_uri": {login.RedirectURL}},
-		// The secret comes first, so that a chosen code cannot break it up.
+		// Redact the secret first, so that a crafted code cannot split it and defeat redaction.
 		private: []string{secret, url.QueryEscape(secret), basic, login.Code, login.Verifier},
 	}
 	// A code works once, so there is no second attempt with another method.

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	maxAge    = 5 * time.Minute // of an ID token
+	maxAge    = 5 * time.Minute // maximum age of an ID token
 	clockSkew = time.Minute
 )
 
@@ -26,7 +26,7 @@ var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
 }
 
-// Verify returns the person whom fresh tokens with this nonce identify.
+// Verify checks the tokens, including their age and nonce, and returns the person that they identify.
 func (p *Provider) Verify(ctx context.Context, tokens Tokens, nonce string, now time.Time) (*fleet.Person, error) {
 	if _, err := parseToken("ID token", tokens.ID); err != nil {
 		return nil, err

@@ -125,7 +125,8 @@ func (d *domain) testAccount(ctx context.Context) (*rejection, error) {
 	return nil, d.explain(err)
 }
 
-// changeAccount joins or rejoins. The account's name completes what.
+// changeAccount joins or rejoins the domain. The change is reported as what, followed by the
+// account name.
 func (d *domain) changeAccount(ctx context.Context, what string, do func(ctx context.Context, account string) error) error {
 	account, err := d.accountName()
 	if err != nil {

@@ -24,7 +24,7 @@ type domain struct {
 	server   string
 	user     string
 	password string // only the reference to a secret
-	hostName string // of the machine account
+	hostName string // name of the machine account
 	digits   string
 	dns      []string
 }

@@ -1,6 +1,6 @@
 package resource
 
-// What fleet:file does in the same way on every system.
+// The platform-independent parts of fleet:file.
 
 import (
 	"context"
@@ -104,8 +104,8 @@ func (v fileService) changeFile(ctx context.Context, s *step, path, what string,
 	return v.finish(ctx, s, path)
 }
 
-// changeGuarded applies a change and its reload as one, under the guard. No reload is owed
-// afterwards, because the guard rolls back an interrupted change.
+// changeGuarded applies a change and its reload as one unit, under the guard. No reload is
+// left pending, because the guard rolls back an interrupted change.
 func (v fileService) changeGuarded(ctx context.Context, s *step, what string, save func() (undo, error), apply fileWriter) error {
 	reload, err := v.due(ctx, s)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// applyToLink sets the owner of a symbolic link, and of nothing that was put in its place.
+// applyToLink sets the owner of a symbolic link. It fails if the link was replaced by something else.
 func (p permissions) applyToLink(dir *os.File, name string) error {
 	link, err := unix.Openat(fd(dir), name, unix.O_SYMLINK|unix.O_CLOEXEC|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 	if err != nil {

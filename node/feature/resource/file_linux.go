@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// applyToLink sets the owner of a symbolic link, and of nothing that was put in its place.
+// applyToLink sets the owner of a symbolic link. It fails if the link was replaced by something else.
 func (p permissions) applyToLink(dir *os.File, name string) error {
 	link, err := openAt(fd(dir), name, unix.O_PATH)
 	if err != nil {

@@ -116,7 +116,7 @@ func (f fileSpec) compare(e *entry) (what string, commit func() error, err error
 		return "set the content, make it private", write, nil
 	case differs:
 		return "set the content", write, nil
-	case loose && f.content != nil: // whoever has the old file open would keep access to it
+	case loose && f.content != nil: // a process that has the old file open would keep its access
 		return "make it private", write, nil
 	case loose:
 		return "make it private", func() error { return e.restrict(sddl) }, nil
@@ -124,7 +124,7 @@ func (f fileSpec) compare(e *entry) (what string, commit func() error, err error
 	return "", nil, nil
 }
 
-// save returns what restores an entry.
+// save returns the undo data that restores an entry.
 func (e *entry) save() (undo, error) {
 	if e.kind == kindAbsent {
 		return undo{Files: []savedFile{{Path: e.path, Absent: true}}}, nil

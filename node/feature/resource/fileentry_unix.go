@@ -27,9 +27,9 @@ type entry struct {
 	path, name string
 	dir        *os.File
 	dirStat    unix.Stat_t
-	stat       unix.Stat_t // zero if nothing has the name
-	file       *os.File    // of a regular file or a directory
-	target     string      // of a symbolic link
+	stat       unix.Stat_t // zero if the entry does not exist
+	file       *os.File    // set for a regular file or a directory
+	target     string      // set for a symbolic link
 	movable    bool        // another user can rename a directory in the path
 }
 
@@ -118,7 +118,7 @@ func (e *entry) close() {
 	_, _ = e.dir.Close(), e.file.Close() // read-only, or nil
 }
 
-// kind returns the file type, such as unix.S_IFREG; 0 if nothing has the name.
+// kind returns the file type, such as unix.S_IFREG, or 0 if the entry does not exist.
 func (e *entry) kind() uint32 { return uint32(e.stat.Mode) & unix.S_IFMT } //nolint:unconvert // 16 bits on macOS
 
 func kindName(kind uint32) string {

@@ -30,7 +30,7 @@ const (
 type entry struct {
 	path, name string
 	dir        *os.File
-	file       *os.File // nil if nothing has the name
+	file       *os.File // nil if the entry does not exist
 	kind       fileKind
 	info       windows.ByHandleFileInformation
 }

@@ -1,6 +1,6 @@
 package resource
 
-// What the file and user actions share: reading many inputs, and taking turns.
+// Input parsing and locking, shared by the file and user actions.
 
 import (
 	"cmp"

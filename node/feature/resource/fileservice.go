@@ -18,8 +18,8 @@ import (
 	"fleet/node/lib/rmtree"
 )
 
-// reloadsDir has an empty file for each reload that is owed. It is created before the change, so
-// that the next run makes up for a reload that failed or was interrupted.
+// reloadsDir has an empty marker file for each pending reload. The marker is created before
+// the change, so that the next run retries a reload that failed or was interrupted.
 const reloadsDir = "reloads"
 
 // fileService is the service that reads a file. The zero value is none.
@@ -69,7 +69,7 @@ func (v fileService) owe(s *step, path string) error {
 	return errors.Join(private.Replace(marker, nil, 0o600), private.SyncDir(filepath.Dir(filepath.Dir(marker))))
 }
 
-// finish makes the reload, if one is owed.
+// finish performs the pending reload, if there is one.
 func (v fileService) finish(ctx context.Context, s *step, path string) error {
 	if v.unit == "" {
 		return nil
@@ -92,8 +92,9 @@ func (v fileService) change(ctx context.Context, s *step) error {
 	return s.change(v.String(), func() error { return v.apply(ctx, s, false) })
 }
 
-// due reports whether the service needs to be told. One that was stopped stays stopped, and reads
-// the file when it starts. One that failed, perhaps because of an earlier content, is started.
+// due reports whether the service needs a reload or restart. A stopped service stays stopped,
+// and reads the file when it starts. A failed one is started, since the previous content may
+// have caused the failure.
 func (v fileService) due(ctx context.Context, s *step) (bool, error) {
 	if v.unit == "" {
 		return false, nil
@@ -111,9 +112,9 @@ func (v fileService) due(ctx context.Context, s *step) (bool, error) {
 	return u["ActiveState"] != "inactive", nil
 }
 
-// apply starts only one process of the step, because the next agent takes them back by position.
-// Under the guard it starts none: the next agent rolls the change back, and would then take the
-// earlier reload for the one of its own attempt.
+// apply starts only one step process, because a restarted agent reattaches to processes by
+// position. Under the guard it starts none: a restarted agent rolls the change back, and would
+// then mistake the earlier reload for that of its own attempt.
 func (v fileService) apply(ctx context.Context, s *step, guarded bool) error {
 	if runtime.GOOS != "linux" {
 		return v.restartDaemon(ctx, s, systemDaemon(s, v.unit), guarded)

@@ -42,11 +42,11 @@ type Member interface {
 const (
 	guardFile    = "guard.json"
 	guardVersion = 1
-	maxRollbacks = 256 // that are remembered
+	maxRollbacks = 256 // how many rollbacks are remembered
 
 	settleTime   = 2 * time.Second  // a reload can return before it takes effect
-	verifyTime   = 20 * time.Second // for the links to work again
-	verifyRounds = 3                // at least, however slow the host is
+	verifyTime   = 20 * time.Second // how long to wait for the links to work again
+	verifyRounds = 3                // minimum number of checks, however slow the host is
 	firstBackoff = time.Hour        // doubles with each rollback
 	maxDoublings = 5
 )
@@ -114,7 +114,7 @@ type guard struct {
 	turn   chan struct{} // full while the guard is held
 	holder atomic.Pointer[step]
 
-	// Only for the holder.
+	// Only the guard's holder may use these.
 	restored  bool // fleet's nftables table has been loaded
 	firewalld firewalldCache
 }
@@ -162,9 +162,10 @@ func (g *guard) recover(ctx context.Context) {
 	}
 }
 
-// hold waits until no other change is unverified, and allows none until release is called.
-// Without it, a step could take a state for granted that is about to be rolled back. It rolls
-// back what an earlier agent did not verify, and the first call loads fleet's nftables table.
+// hold waits until no other change is unverified, and blocks new ones until release is called.
+// Otherwise a step could rely on state that is about to be rolled back. It rolls back any
+// change that an earlier agent left unverified, and the first call loads fleet's nftables
+// table.
 func (g *guard) hold(ctx context.Context, s *step) (release func(), err error) {
 	if g.holder.Load() == s {
 		return func() {}, nil
@@ -286,9 +287,9 @@ func (g *guard) rollBack(ctx context.Context, st *guardState, cause error, attem
 	return fmt.Errorf("rolled back: %w", cause)
 }
 
-// baseline returns the links that work before a change. A link that it misses is not protected,
-// so it tries twice. A command has just arrived from the fleet, so for one it also outwaits a
-// witness that is itself about to roll back.
+// baseline returns the links that work before a change. A link that it misses is not
+// protected, so it tries twice. For a command, which proves that the fleet was just reachable,
+// it also waits out a witness that is about to roll back a change of its own.
 func baseline(ctx context.Context, w links.Witnesses, scheduled bool) links.Report {
 	r, start := links.Report{}, time.Now()
 	complete := func() bool { return w.Complete(r) }
@@ -301,7 +302,7 @@ func baseline(ctx context.Context, w links.Witnesses, scheduled bool) links.Repo
 	}
 }
 
-// verify returns nil once the links of before work again.
+// verify returns nil once the links that worked before the change work again.
 func verify(ctx context.Context, w links.Witnesses, before links.Report) error {
 	if w.Offline(before) {
 		return nil

@@ -36,7 +36,7 @@ type savedFile struct {
 
 const undoCommandTimeout = 2 * time.Minute
 
-// run goes on after an error, to revert as much as possible.
+// run continues after an error, to revert as much as possible.
 func (u undo) run(ctx context.Context) error {
 	var errs []error
 	for _, f := range u.Files {

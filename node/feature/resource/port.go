@@ -84,7 +84,8 @@ func changePort(ctx context.Context, s *step, r portRule, backend string, u undo
 					return err
 				}
 			}
-			// These get no keeper: the next agent rolls the change back instead of resuming it.
+			// These commands run without a keeper process: a restarted agent rolls the change back instead
+			// of resuming it.
 			for _, args := range commands {
 				if _, err := s.read(ctx, args[0], args[1:]...); err != nil {
 					return err

@@ -24,8 +24,8 @@ type firewall interface {
 }
 
 type firewallPolicy struct {
-	profiles    int32 // that are active
-	off         bool  // in an active profile
+	profiles    int32 // the active profiles
+	off         bool  // the firewall is off in an active profile
 	modifyState int32
 	rules       []firewallRule // at least fleet's own, and those that block
 }

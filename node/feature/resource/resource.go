@@ -28,10 +28,10 @@ type Part struct {
 	guard *guard
 }
 
-// New returns the part of a host.
+// New returns the Part for host.
 func New(host Host) *Part { return &Part{guard: newGuard(host)} }
 
-// Run finishes what a crash left open, and then waits.
+// Run recovers from a change that a crash interrupted, and then waits until ctx is done.
 func (p *Part) Run(ctx context.Context) error {
 	p.guard.recover(ctx)
 	<-ctx.Done()
@@ -90,7 +90,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	case errors.Is(err, errReboot):
 		return runcmd.Outcome{State: fleet.Failed, Code: exitReboot}
 	case limited.Err() != nil:
-		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("not finished after %s", timeout)}
+		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", timeout)}
 	}
 	fmt.Fprintln(t.Stderr, err) // the reason is cut after 256 bytes
 	return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: err.Error()}

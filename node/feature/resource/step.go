@@ -31,7 +31,7 @@ type step struct {
 
 	check       bool     // only report differences
 	verifying   bool     // this is the last pass, which changes nothing
-	differences []string // of this pass
+	differences []string // found in this pass
 	reported    []string
 }
 
@@ -84,7 +84,7 @@ func (s *step) texts(name string) ([]string, error) {
 	}
 	texts, ok := document.Strings(v)
 	if !ok {
-		return nil, fmt.Errorf("input %s: expected text or a list of texts", name)
+		return nil, fmt.Errorf("input %s: expected a string or a list of strings", name)
 	}
 	return slices.DeleteFunc(slices.Clone(texts), func(text string) bool { return text == "" }), nil
 }

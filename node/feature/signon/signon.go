@@ -60,7 +60,7 @@ func (s *Service) Providers(ctx context.Context, challenge []byte, discover stri
 	return offers, signatures, err
 }
 
-// at names this voter in an error about reaching the provider.
+// at adds this voter's name to an error about reaching the provider.
 func (s *Service) at(store *state.Store, err error) error {
 	for _, voter := range store.Trust().Voters {
 		if fleet.KindOf(err) == fleet.Unavailable && voter.Key == s.QuorumKey().Public() {
@@ -169,7 +169,7 @@ func (s *Service) noteRefusal(req *fleet.FinishLoginRequest, person *fleet.Perso
 		return
 	}
 	detail := map[string]string{"Provider": req.Provider, "Error": kind.String()}
-	if person.Subject != "" { // before that, an error can quote what anyone sent
+	if person.Subject != "" { // before verification, an error can quote untrusted input
 		detail["Subject"], detail["User"], detail["Groups"], detail["Reason"] = person.Subject, person.User, fleet.FewOf(person.Groups), err.Error()
 	}
 	s.Notes().Add(fleet.Activity{Kind: fleet.AuditDenial, Action: fleet.ActionLogin, Outcome: fleet.OutcomeDenied, Address: source, Target: req.Provider, Detail: detail})

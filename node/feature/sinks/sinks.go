@@ -23,11 +23,11 @@ type Config struct {
 	// Notification has the values of its secrets in place of the references.
 	fleet.Notification
 
-	Name  string // of the notification
-	Fleet string // its name
+	Name  string // the notification's name
+	Fleet string // the fleet's name
 
-	// Confined forbids connections to this host and its link. It is set for owners whose
-	// roles give them no access to voters.
+	// Confined forbids connections to this host and to link-local addresses. It is set for owners
+	// whose roles give them no access to voters.
 	Confined bool
 }
 
@@ -45,7 +45,7 @@ type Sink interface {
 type Message struct {
 	Events []fleet.Event // never empty
 
-	// A digest for people stands for more events than it lists. These count the others.
+	// Counts of the events that a digest covers but does not list.
 	Omitted, OmittedFailures int
 
 	// Send sets Refused if it succeeded for only some recipients. It names the others.

@@ -39,7 +39,7 @@ func (t *Triggers) confirm(ctx context.Context, v state.View, e *events.Event) e
 	case r.Detail["Execution"] != "" && run == nil:
 		return never("its execution is no longer stored")
 	case run != nil && run.Run != nil && run.Run.Event != "":
-		return never("a run that was itself triggered caused it")
+		return never("it was caused by a run that a trigger started")
 	}
 	switch r.Action {
 	case fleet.ActionExecution, fleet.ActionStep:
@@ -93,7 +93,7 @@ func (t *Triggers) confirmExecution(v state.View, e *state.Execution) error {
 		case c == nil || c.History != nil:
 			return never("the results of command %s are no longer stored", step.Command)
 		case step.Counts.Failed > len(c.Targets)-c.Count(fleet.Success), fleet.OutputLost.In(step.Reason):
-			return never("only the leader doubts a success in command %s", c.ID)
+			return never("only the leader disputes a successful result of command %s", c.ID)
 		}
 		for _, row := range v.Invocations(c.ID) {
 			if !row.State.Final() || derive.EvidenceOf(v, c, &row) == derive.NeverStarted {
@@ -107,13 +107,13 @@ func (t *Triggers) confirmExecution(v state.View, e *state.Execution) error {
 	return nil
 }
 
-// confirmResult requires the host's signature, unless this voter also missed the host.
+// confirmResult requires the host's signature, unless this voter also saw the host offline.
 func (t *Triggers) confirmResult(v state.View, c *fleet.Command, row *fleet.Invocation) error {
 	host := c.Targets[row.Index]
 	switch derive.EvidenceOf(v, c, row) {
 	case derive.Signed:
 		if row.State == fleet.Cancelled && !cancelRequested(v, c) { // hosts obey one voter's order to cancel
-			return never("nobody asked to cancel command %s", c.ID)
+			return never("command %s was cancelled without a cancel request", c.ID)
 		}
 		return nil
 	case derive.Unreachable:
@@ -171,7 +171,7 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 	}
 	switch at := timeOf(r); {
 	case e.Text(fleet.EventHostName) != host.Name:
-		return never("it has another name for %s", host.Name)
+		return never("it uses a different name for host %s", host.Name)
 	case seen.status != status || at.Before(from) || at.After(seen.since.Add(reportedLate)):
 		return fleet.Errorf(fleet.Conflict, "this voter has not seen that change on %s", host.Name)
 	case seen.finding != nil && !describes(r, seen.finding):

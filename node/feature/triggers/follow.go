@@ -1,6 +1,6 @@
 package triggers
 
-// The leader's way through the audit trail.
+// The leader follows the audit trail, and starts runs for matching events.
 
 import (
 	"context"
@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	readPause = 100 * time.Millisecond // collects the lines of several entries, and follows each refused run
+	readPause = 100 * time.Millisecond // batches the lines of several entries; also the pause after a refused run
 
 	// Other voters can take a while to see a change. The pause before the next attempt doubles.
 	minRetry   = time.Second
 	maxRetry   = time.Minute
-	maxWaiting = 1000 // events; the oldest gives way
+	maxWaiting = 1000 // events; the oldest is dropped first
 )
 
 // A candidate is an event that matches a trigger.

@@ -29,7 +29,7 @@ import (
 // maxAge is how long an event can start a run. Runs are kept for much longer, so none starts twice.
 const maxAge = 15 * time.Minute
 
-// Host is the quorum host that the part runs on.
+// Host is the quorum member that the part runs on.
 type Host interface {
 	ID() fleet.NodeID
 	Store() *state.Store
@@ -37,7 +37,7 @@ type Host interface {
 	Now() time.Time   // the wall clock
 	Stamp() time.Time // fleet time
 
-	// These give what this voter has heard itself, not what other voters say.
+	// These report this voter's own observations, not those of other voters.
 	Heard(fleet.NodeID) presence.Seen
 	QuorumRPC() *rpc.Client
 	LostAfter() time.Duration
@@ -45,7 +45,7 @@ type Host interface {
 	Log(component string) *slog.Logger
 }
 
-// Config holds what other parts do for this one.
+// Config holds the dependencies of Triggers.
 type Config struct {
 	// Visible returns a function that renders the events of a line that an owner may read.
 	Visible func(store *state.Store, owner *fleet.Operator) func(line []byte) ([]events.Event, error)
@@ -58,7 +58,7 @@ type Config struct {
 	Starter func(ctx context.Context) func(rpc.EventKey) error
 }
 
-// Triggers is the part.
+// Triggers starts runbooks from events on the leader, and confirms those events on each voter.
 type Triggers struct {
 	host Host
 	cfg  Config
@@ -79,7 +79,7 @@ type armed struct {
 	patterns []*eventpattern.Pattern // one for each trigger
 }
 
-// New returns the part of a host.
+// New returns the Triggers for h.
 func New(h Host, cfg Config) *Triggers {
 	return &Triggers{host: h, cfg: cfg, log: h.Log("triggers"), abandoned: map[string]failure{}}
 }

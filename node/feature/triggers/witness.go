@@ -1,7 +1,8 @@
 package triggers
 
-// What each voter sees of the changes that only the leader reports. The present state would not
-// be enough: it confirms the return of any host that is online.
+// Each voter records its own observations of the changes that only the leader reports.
+// Checking the current state would not be enough: it would confirm a false "back online" event
+// for any online host.
 
 import (
 	"context"
@@ -40,7 +41,7 @@ type change struct {
 	status  string
 	finding *events.Finding
 	since   time.Time // when this voter first saw the status
-	before  time.Time // and the one before it; zero if there was none
+	before  time.Time // when it first saw the previous status; zero if there was none
 }
 
 // witness holds at most one change for each host and rule. A topic that has always been healthy has none.

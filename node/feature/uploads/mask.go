@@ -9,7 +9,7 @@ const (
 	mask = "***"
 
 	minMasked     = 4 // bytes; masking shorter values would reveal them by what is missing
-	minMaskedLine = 8 // of one line of a secret
+	minMaskedLine = 8 // shortest line of a multi-line secret that is masked
 )
 
 // masker replaces secrets in a stream. Close writes the rest.

@@ -111,7 +111,8 @@ func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID,
 	return u.bucket.Put(ctx, object)
 }
 
-// classify rejects a failed search for a blob if everyone who could have it said that they do not.
+// classify turns a failed blob lookup into a permanent rejection if every host that could have
+// the blob returned NotFound.
 func (u *Uploader) classify(ctx context.Context, err error, host fleet.NodeID, what string) error {
 	if err == nil || ctx.Err() != nil {
 		return err
