@@ -36,7 +36,7 @@ type AccessRule struct {
 	Voters bool              `json:"Voters,omitempty"`
 
 	Documents []DocumentRule `json:"Documents,omitempty"` // absent: any document
-	Accounts  []string       `json:"Accounts,omitempty"`  // on the host; absent: any account
+	Accounts  []string       `json:"Accounts,omitempty"`  // OS accounts on the host; absent: any account
 
 	// Paths are parameter paths without a trailing slash; "/" covers all parameters.
 	// A rule that has other limits and no Paths covers no parameters.
@@ -51,7 +51,7 @@ type AccessRule struct {
 // does not change what the rule allows.
 type DocumentRule struct {
 	Name   string   `json:"Name"`
-	SHA256 []string `json:"SHA256,omitempty"` // of each allowed version; required when stored
+	SHA256 []string `json:"SHA256,omitempty"` // digest of each allowed version; required when stored
 
 	// Parameters lists the parameters that may be passed. One with an empty list may
 	// have any value. One with values must be passed, and only with those values.
@@ -118,14 +118,14 @@ type DescribeLeasesResult struct {
 const (
 	LeaseActive    = "active"
 	LeaseExpired   = "expired"
-	LeaseRevoked   = "revoked"   // the lease or its parent
-	LeaseSuspended = "suspended" // the parent no longer has all of its permissions
+	LeaseRevoked   = "revoked"   // the lease or its issuer was revoked
+	LeaseSuspended = "suspended" // the issuer no longer has all of the lease's permissions
 )
 
 // LeaseView is one lease.
 type LeaseView struct {
 	Name    OperatorName `json:"Name"`
-	Key     string       `json:"Key"`    // as PublicKey.Text writes it
+	Key     string       `json:"Key"`    // in the format of PublicKey.Text
 	Parent  OperatorName `json:"Parent"` // the operator who issued it
 	May     []string     `json:"May,omitempty"`
 	Roles   []string     `json:"Roles,omitempty"`
@@ -138,7 +138,7 @@ type LeaseView struct {
 	Login   *Login `json:"Login,omitempty"`   // set if a person logged in; Name is then the person's
 }
 
-// Expiry says what expired, for an operator or lease that is Over.
+// Expiry describes what expired, for an operator or lease for which Over is true.
 func (o *Operator) Expiry() string {
 	at := time.Unix(0, o.Until).UTC().Format(time.RFC3339)
 	switch {
@@ -161,14 +161,14 @@ type CheckAccessRequest struct {
 	Document   string              `json:"Document,omitempty"` // NAME or NAME:VERSION
 	Parameters map[string][]string `json:"Parameters,omitempty"`
 	Account    string              `json:"Account,omitempty"`
-	Name       string              `json:"Name,omitempty"` // of a parameter, grant, document or saved target
+	Name       string              `json:"Name,omitempty"` // name of a parameter, grant, document or saved target
 }
 
 // CheckAccessResult is a decision and its reason.
 type CheckAccessResult struct {
 	Allowed bool        `json:"Allowed"`
 	Reason  string      `json:"Reason"`
-	Role    string      `json:"Role,omitempty"` // whose rule allows it, or comes closest
+	Role    string      `json:"Role,omitempty"` // the role that allows the request, or the closest match
 	Rule    *AccessRule `json:"Rule,omitempty"`
 }
 

@@ -8,21 +8,21 @@ const AccessType = "Access"
 
 // AccessRequest is the Content of a request for a role, in JSON.
 type AccessRequest struct {
-	Name      string `json:"Name"`      // of the lease
+	Name      string `json:"Name"`      // lease name
 	PublicKey []byte `json:"PublicKey"` // Ed25519
 	Seconds   int64  `json:"Seconds"`   // how long the lease lasts after the approval
 }
 
-// RolePrefix begins an approver that stands for all holders of a role.
+// RolePrefix marks an approver entry that means all holders of a role.
 const RolePrefix = "role:"
 
-// Approvers says who must agree. The requester never counts, and a lease counts as its issuer.
+// Approvers specifies who must approve. The requester never counts, and a lease counts as its issuer.
 type Approvers struct {
 	From     []string `json:"From"     msgpack:"f"` // operators, or RolePrefix and a role
 	Required int      `json:"Required" msgpack:"r"` // how many different people
 }
 
-// Approved is what the first approval of an execution fixed.
+// Approved records the definitions and hosts pinned by an execution's first approval.
 type Approved struct {
 	Index uint64          `msgpack:"i"`           // no definition that it uses may change after this log index
 	Uses  []ExecutionUse  `msgpack:"u,omitempty"` // the definitions that the approvers saw
@@ -37,10 +37,10 @@ type ApprovedHosts struct {
 
 // ApprovalView is a request for approval that is waiting, or the last one of an execution.
 type ApprovalView struct {
-	Step      int          `json:"Step"` // from 1; 0 is the approval of a role, before any step
+	Step      int          `json:"Step"` // 1-based; 0 is the approval of a role, before any step
 	Requester OperatorName `json:"Requester"`
 	Approvers Approvers    `json:"Approvers"`
-	Message   string       `json:"Message,omitempty"` // of the step, or the requester's reason
+	Message   string       `json:"Message,omitempty"` // the step's message, or the requester's reason
 	Waiting   bool         `json:"Waiting"`
 	Expires   Instant      `json:"Expires,omitzero"`
 
@@ -75,26 +75,26 @@ type Subject struct {
 	RunsAs    OperatorName `json:"RunsAs"`
 	Message   string       `json:"Message,omitempty"`
 
-	Role  *HeldRole      `json:"Role,omitempty"` // whose permissions the approval unlocks
+	Role  *HeldRole      `json:"Role,omitempty"` // the role whose permissions the approval unlocks
 	Lease *AccessRequest `json:"Lease,omitempty"`
 
 	EndsWithLogin bool `json:"EndsWithLogin,omitempty"` // the lease ends with the requester's login at the latest
 
 	Values      map[string][]string `json:"Values,omitempty"`      // parameters, variables and outputs so far
-	Commands    []PlannedCommand    `json:"Commands,omitempty"`    // that can still run
+	Commands    []PlannedCommand    `json:"Commands,omitempty"`    // commands that can still run
 	Definitions []PlannedDefinition `json:"Definitions,omitempty"` // the runbook first, then what it uses
 }
 
 // PlannedCommand is a command or child runbook as far as it is known before its step starts.
 type PlannedCommand struct {
 	Step       string              `json:"Step"`
-	Document   string              `json:"Document,omitempty"` // or runbook
+	Document   string              `json:"Document,omitempty"` // document or runbook name
 	Parameters map[string][]string `json:"Parameters,omitempty"`
 	RunAs      string              `json:"RunAs,omitempty"`
 
 	Hosts       string `json:"Hosts,omitempty"` // a node set
 	HostCount   int    `json:"HostCount,omitempty"`
-	HostsDigest string `json:"HostsDigest,omitempty"` // of their IDs
+	HostsDigest string `json:"HostsDigest,omitempty"` // digest of the host IDs
 
 	// These are set for a rollout, and for a step that starts several child runs.
 	MaxConcurrency string `json:"MaxConcurrency,omitempty"`

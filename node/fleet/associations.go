@@ -74,7 +74,7 @@ type AssociationRun struct {
 	Ended     Instant    `json:"Ended,omitzero" msgpack:"e,omitempty"` // zero while it runs
 	Status    SyncStatus `json:"Status" msgpack:"s"`
 	Reason    string     `json:"Reason,omitempty" msgpack:"r,omitempty"`
-	Changes   []string   `json:"Changes,omitempty" msgpack:"g,omitempty"` // made, or found by a check
+	Changes   []string   `json:"Changes,omitempty" msgpack:"g,omitempty"` // changes made, or drift found by a check
 	Output    string     `json:"Output,omitempty" msgpack:"t,omitempty"`  // the end of stdout and stderr
 }
 
@@ -93,8 +93,8 @@ type DescribeAssociationsResult struct {
 // AssociationView is the state of an association.
 type AssociationView struct {
 	Name          string       `json:"Name"`
-	Version       uint32       `json:"Version"`       // the newest
-	ActiveVersion uint32       `json:"ActiveVersion"` // the one that hosts keep; 0 for none
+	Version       uint32       `json:"Version"`       // the latest version
+	ActiveVersion uint32       `json:"ActiveVersion"` // the version that hosts enforce; 0 for none
 	Owner         OperatorName `json:"Owner"`
 	Modified      Instant      `json:"Modified"`
 	Paused        bool         `json:"Paused,omitempty"`
@@ -104,11 +104,11 @@ type AssociationView struct {
 	Schedule    string `json:"Schedule"`
 	Severity    string `json:"Severity"`
 
-	Hosts SyncCounts `json:"Hosts"` // those that the caller may read
+	Hosts SyncCounts `json:"Hosts"` // counts only hosts that the caller may read
 
-	Rollout *ExecutionView `json:"Rollout,omitempty"` // the open one, or else the newest
+	Rollout *ExecutionView `json:"Rollout,omitempty"` // the rollout in progress, or else the latest
 	Pending bool           `json:"Pending,omitempty"` // a change waits for its rollout to start
-	Problem string         `json:"Problem,omitempty"` // why that cannot start, or why hosts cannot run the active version
+	Problem string         `json:"Problem,omitempty"` // why the rollout cannot start, or why hosts cannot run the active version
 
 	AutomationPaused bool `json:"AutomationPaused,omitempty"` // the Problem is the pause after a restore
 }
@@ -156,7 +156,7 @@ type DescribeAssociationHostsResult struct {
 	NextToken string            `json:"NextToken,omitempty"`
 }
 
-// AssociationHost is the status of an association on a host that should keep it.
+// AssociationHost is the status of an association on one of its target hosts.
 type AssociationHost struct {
 	Name       string     `json:"Name"`
 	InstanceId NodeID     `json:"InstanceId"`
@@ -166,12 +166,12 @@ type AssociationHost struct {
 
 	// These are as the host last reported them, even if Status is SyncUnknown.
 	Reported       SyncStatus `json:"Reported,omitempty"`
-	Captured       Instant    `json:"Captured,omitzero"` // when it last confirmed them
+	Captured       Instant    `json:"Captured,omitzero"` // when the host last confirmed these values
 	Version        uint32     `json:"Version,omitempty"`
 	Since          Instant    `json:"Since,omitzero"`
 	Changes        string     `json:"Changes,omitempty"`
 	LastCorrected  Instant    `json:"LastCorrected,omitzero"`
-	Corrections    int        `json:"Corrections,omitempty"` // of drift, in the last 7 days
+	Corrections    int        `json:"Corrections,omitempty"` // drift corrections in the last 7 days
 	RecurringDrift bool       `json:"RecurringDrift,omitempty"`
 }
 
@@ -181,7 +181,7 @@ type DescribeAssociationRunsRequest struct {
 	InstanceId NodeID `json:"InstanceId"`
 }
 
-// DescribeAssociationRunsResult lists them, newest first, with times by the host's clock.
+// DescribeAssociationRunsResult lists the runs, newest first, with times by the host's clock.
 type DescribeAssociationRunsResult struct {
 	Runs []AssociationRun `json:"Runs"`
 	Next Instant          `json:"Next,omitzero"`

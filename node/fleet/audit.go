@@ -33,7 +33,7 @@ const (
 	ActionHostResult   = "HostResult" // the final state of a command on some hosts
 	ActionEndCommand   = "EndCommand"
 	ActionExecution    = "Execution"     // a run of a window, or a rollout, changed its status
-	ActionStep         = "ExecutionStep" // so did one of its steps
+	ActionStep         = "ExecutionStep" // a step of an execution changed its status
 
 	ActionPatchReport    = "PatchReport"
 	ActionWindowUpcoming = "WindowUpcoming"
@@ -66,13 +66,13 @@ type Activity struct {
 	Outcome  string       `msgpack:"r,omitempty" json:"Outcome,omitempty"`
 	Operator OperatorName `msgpack:"o,omitempty" json:"Operator,omitempty"`
 	Parent   OperatorName `msgpack:"p,omitempty" json:"Parent,omitempty"`  // who issued the lease that Operator names
-	Address  string       `msgpack:"s,omitempty" json:"Address,omitempty"` // of the client, as the voter saw it
+	Address  string       `msgpack:"s,omitempty" json:"Address,omitempty"` // client address, as seen by the voter
 	Target   string       `msgpack:"t,omitempty" json:"Target,omitempty"`  // the name or ID of the object
 	Count    int          `msgpack:"n,omitempty" json:"Count,omitempty"`   // set if the line stands for several activities
 
 	Hosts      []AuditHost       `msgpack:"h,omitempty" json:"Hosts,omitempty"`
 	Detail     map[string]string `msgpack:"d,omitempty" json:"Detail,omitempty"`
-	Parameters map[string]string `msgpack:"-" json:"Parameters,omitempty"` // of a command; line feeds separate the items of a list
+	Parameters map[string]string `msgpack:"-" json:"Parameters,omitempty"` // command parameters; newlines separate the items of a list
 }
 
 // AuditHost is a host with the name that it had at the time.
@@ -96,7 +96,7 @@ type AuditRecord struct {
 	// The position of a line is Epoch and Seq together.
 	Epoch uint32 `json:"Epoch,omitempty"`
 
-	Index uint64 `json:"Index"` // of the log entry
+	Index uint64 `json:"Index"` // Raft log index
 	Prev  string `json:"Prev"`  // SHA-256 of the previous line, without its line feed
 }
 

@@ -21,7 +21,7 @@ func (r AuditRange) String() string {
 // AuditProblem is damage to a file of the audit trail, or to an export.
 type AuditProblem struct {
 	File    string `msgpack:"f,omitempty" json:"File,omitempty"`
-	Line    int    `msgpack:"l,omitempty" json:"Line,omitempty"` // in the file, from 1; 0 for the whole file
+	Line    int    `msgpack:"l,omitempty" json:"Line,omitempty"` // 1-based line number; 0 for the whole file
 	Message string `msgpack:"m" json:"Message"`
 
 	// Repairable is set if the voter found an intact copy of all lines of the file.
@@ -52,7 +52,7 @@ type ListAuditRequest struct {
 	Limit int  `json:"Limit,omitempty"` // only the newest lines that match; 0 is all
 }
 
-// ListAuditResult follows the lines of ListAudit.
+// ListAuditResult is the trailer sent after the lines of ListAudit.
 type ListAuditResult struct {
 	Voter  string `json:"Voter"`            // the name of the voter that was searched
 	More   bool   `json:"More,omitempty"`   // Limit left out older lines
@@ -71,10 +71,10 @@ type ExportAuditRequest struct {
 // VerifyAuditRequest asks all voters to check their files.
 type VerifyAuditRequest struct{}
 
-// VerifyAuditResult is what they found.
+// VerifyAuditResult is the result of the voters' checks.
 type VerifyAuditResult struct {
 	Last   uint64       `json:"Last"` // the line at which the voters were compared
-	Hash   string       `json:"Hash"` // of that line
+	Hash   string       `json:"Hash"` // hash of line Last
 	Voters []VoterAudit `json:"Voters"`
 }
 
@@ -82,7 +82,7 @@ type VerifyAuditResult struct {
 const (
 	AuditIntact  = "intact"
 	AuditDamaged = "damaged"
-	AuditDiffers = "differs" // from the trail of the voter that answered the request
+	AuditDiffers = "differs" // differs from the trail of the voter that served the request
 	AuditUnknown = "unknown"
 )
 

@@ -1,10 +1,9 @@
 package fleet
 
-// ScheduleBackupRequest makes every voter write backups by a schedule, or
-// replaces that schedule, or ends it.
+// ScheduleBackupRequest creates, replaces or removes a schedule on which every voter writes backups.
 type ScheduleBackupRequest struct {
 	Name       ScheduleName `json:"Name"`
-	Remove     bool         `json:"Remove,omitempty"` // ends it; then all below is absent
+	Remove     bool         `json:"Remove,omitempty"` // remove the schedule; the fields below must be absent
 	Schedule   string       `json:"Schedule,omitempty"`
 	Timezone   string       `json:"Timezone,omitempty"`
 	Directory  string       `json:"Directory,omitempty"`
@@ -17,8 +16,7 @@ type ScheduleBackupRequest struct {
 // DescribeBackupSchedulesRequest has no members.
 type DescribeBackupSchedulesRequest struct{}
 
-// DescribeBackupSchedulesResult is all schedules by name, and what each voter
-// made of them.
+// DescribeBackupSchedulesResult lists all schedules by name, with their status on each voter.
 type DescribeBackupSchedulesResult struct {
 	Schedules []BackupScheduleView `json:"Schedules"`
 }
@@ -34,24 +32,24 @@ type BackupScheduleView struct {
 	Operator   OperatorName  `json:"Operator"`
 	Modified   Instant       `json:"Modified"`
 	Next       Instant       `json:"Next,omitempty"`
-	Unchanged  bool          `json:"Unchanged,omitempty"` // answer of ScheduleBackup: it stood so already
-	Voters     []VoterBackup `json:"Voters,omitempty"`    // not in the answer of ScheduleBackup
+	Unchanged  bool          `json:"Unchanged,omitempty"` // set by ScheduleBackup if the request changed nothing
+	Voters     []VoterBackup `json:"Voters,omitempty"`    // not set by ScheduleBackup
 	Owner      OperatorName  `json:"Owner,omitempty"`     // a service account; absent if Operator owns it
 	Audit      bool          `json:"Audit,omitempty"`     // backups include the audit trail
 }
 
-// VoterBackup is how one voter stands with a schedule.
+// VoterBackup is the status of a backup schedule on one voter.
 type VoterBackup struct {
 	InstanceId NodeID  `json:"InstanceId"`
 	Name       string  `json:"Name"`
-	Last       Instant `json:"Last,omitempty"` // when the newest good one was made; absent: there is none
-	File       string  `json:"File,omitempty"` // its path on that host
+	Last       Instant `json:"Last,omitempty"` // time of the last successful backup; absent if none
+	File       string  `json:"File,omitempty"` // path of that backup on the voter
 	Size       int64   `json:"Size,omitempty"`
-	Problem    string  `json:"Problem,omitempty"` // why there is no newer one, or that the voter does not answer
+	Problem    string  `json:"Problem,omitempty"` // why there is no newer backup, or that the voter is unreachable
 	Remedy     string  `json:"Remedy,omitempty"`
 }
 
-// BackupScheduleOf is a schedule as it is shown.
+// BackupScheduleOf returns the API view of a schedule.
 func BackupScheduleOf(s *BackupSchedule) BackupScheduleView {
 	return BackupScheduleView{
 		Name: s.Name, Schedule: s.Schedule, Timezone: s.Timezone, Directory: s.Directory, Keep: s.Keep, Audit: s.Audit, Recipients: s.Recipients,

@@ -12,11 +12,11 @@ type Cause string
 
 // The causes. A comment gives the subject, if there is one.
 const (
-	MissingPermission Cause = "MissingPermission" // the permission
+	MissingPermission Cause = "MissingPermission" // subject: the permission
 	ReservedLabel     Cause = "ReservedLabel"
 	UnknownOperation  Cause = "UnknownOperation"
 	UnknownMethod     Cause = "UnknownMethod"
-	BadParameter      Cause = "BadParameter" // its name
+	BadParameter      Cause = "BadParameter" // subject: the parameter name
 	TooManyOfType     Cause = "TooManyOfType"
 	VersionInUse      Cause = "VersionInUse"
 	NoSuchVersion     Cause = "NoSuchVersion"

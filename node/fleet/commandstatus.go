@@ -15,7 +15,7 @@ func (c *Command) Status() (status, details string) {
 	case total == 0:
 		return "Failed", "NoInstancesInTag"
 	}
-	// The limit is passed, not reached: with 0 none may be so.
+	// The limit must be exceeded, not just reached: a limit of 0 tolerates no errors.
 	_, limit := c.Limits()
 	refused := count(Undeliverable, InvalidPlatform)
 	switch success := count(Success); {
@@ -24,7 +24,7 @@ func (c *Command) Status() (status, details string) {
 	case refused == total:
 		return "Failed", "Undeliverable"
 	case count(Cancelled) > 0 && count(Cancelled)+success+refused == total:
-		return "Cancelled", "Cancelled" // before it was completed; nothing else went wrong
+		return "Cancelled", "Cancelled" // canceled before completion, with no other failure
 	case count(Failed, Interrupted) > limit:
 		return "Failed", "Failed"
 	case count(ExecutionTimedOut) == total, count(ExecutionTimedOut) > limit:

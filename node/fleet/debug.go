@@ -1,27 +1,27 @@
 package fleet
 
-// What the agent of a host says of its process and its disk.
+// This file has the types with which an agent reports on its process and disk usage.
 
-// LogLevel is a level that counts now.
+// LogLevel is a log level currently in effect.
 type LogLevel struct {
-	Component string  `json:"Component,omitempty"` // "" is every component without its own
+	Component string  `json:"Component,omitempty"` // "" is the default for components without their own level
 	Level     string  `json:"Level"`               // debug, info, warn or error
-	Until     Instant `json:"Until,omitempty"`     // then the configured level counts again; 0 is until the agent ends
+	Until     Instant `json:"Until,omitempty"`     // when the configured level is restored; 0 means when the agent exits
 }
 
 // SetLogLevelRequest changes what the agent logs.
 type SetLogLevelRequest struct {
-	Component string  `json:"Component,omitempty"` // "" is all
-	Level     string  `json:"Level"`               // debug, info, warn or error; "" is the configured one
-	Seconds   float64 `json:"Seconds,omitempty"`   // 0 is until the agent ends
+	Component string  `json:"Component,omitempty"` // "" means all components
+	Level     string  `json:"Level"`               // debug, info, warn or error; "" restores the configured level
+	Seconds   float64 `json:"Seconds,omitempty"`   // 0 means until the agent exits
 }
 
-// LogLevels is the answer: what counts now.
+// LogLevels lists the log levels currently in effect.
 type LogLevels struct {
 	Levels []LogLevel `json:"Levels"`
 }
 
-// RuntimeFacts are figures of the agent's process.
+// RuntimeFacts are runtime statistics of the agent process.
 type RuntimeFacts struct {
 	Version    string  `json:"Version"`
 	Go         string  `json:"Go"`
@@ -30,29 +30,29 @@ type RuntimeFacts struct {
 	Started    Instant `json:"Started"`
 	Goroutines int     `json:"Goroutines"`
 	CPUs       int     `json:"Cpus"`
-	HeapBytes  uint64  `json:"HeapBytes"` // in use
-	SysBytes   uint64  `json:"SysBytes"`  // taken from the system
+	HeapBytes  uint64  `json:"HeapBytes"` // heap in use
+	SysBytes   uint64  `json:"SysBytes"`  // memory obtained from the OS
 	GCs        uint32  `json:"Gcs"`
-	OpenFiles  int     `json:"OpenFiles"` // negative where it is not known
+	OpenFiles  int     `json:"OpenFiles"` // negative if unknown
 }
 
-// DiskState is what a host's data takes of its disk.
+// DiskState is the disk usage of a host's data.
 type DiskState struct {
-	Budget  int64       `json:"Budget"` // bytes that the parts may take in all
-	Used    int64       `json:"Used"`   // bytes that they take
+	Budget  int64       `json:"Budget"` // limit for all Parts together, in bytes
+	Used    int64       `json:"Used"`   // bytes used by all Parts
 	Parts   []DiskPart  `json:"Parts,omitempty"`
-	Free    int64       `json:"Free"` // bytes of the file system; 0 of 0 where that is not known
+	Free    int64       `json:"Free"` // free bytes on the file system; Free and Total are 0 if unknown
 	Total   int64       `json:"Total"`
 	Dropped DiskDropped `json:"Dropped"`
 }
 
-// DiskPart is one part of it.
+// DiskPart is the disk usage of one category of data.
 type DiskPart struct {
 	Name  string `json:"Name"`
 	Bytes int64  `json:"Bytes"`
 }
 
-// DiskDropped is what was given up for room since the agent started.
+// DiskDropped counts the data evicted to free space since the agent started.
 type DiskDropped struct {
 	Number int64   `json:"Number"`
 	Bytes  int64   `json:"Bytes"`

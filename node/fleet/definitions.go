@@ -6,15 +6,15 @@ import (
 	"unicode/utf8"
 )
 
-// Definition is the decided row of a name of one type: text that operators
-// signed, with versions. Contents and signed requests are kept beside it.
+// Definition is the committed record of a versioned, operator-signed text, identified by type
+// and name. The contents and signed requests are stored separately.
 type Definition struct {
 	Type     string              `msgpack:"t"`
 	Name     string              `msgpack:"n"`
-	Versions []DefinitionVersion `msgpack:"v"` // ascending; after a removal only that
+	Versions []DefinitionVersion `msgpack:"v"` // ascending; a removal leaves only the removal marker
 	Labels   []DefinitionLabel   `msgpack:"l,omitempty"`
 
-	Annotations []DefinitionAnnotation `msgpack:"a,omitempty"` // by key
+	Annotations []DefinitionAnnotation `msgpack:"a,omitempty"` // sorted by key
 }
 
 // DefinitionAnnotation is a value that belongs to a definition as a whole, such as an SSM
@@ -23,7 +23,7 @@ type Definition struct {
 type DefinitionAnnotation struct {
 	Key   string `msgpack:"k"`
 	Value string `msgpack:"v"`
-	Index uint64 `msgpack:"i"` // of the log entry that set it
+	Index uint64 `msgpack:"i"` // index of the log entry that set it
 }
 
 // AnnotationBytes returns the total length of the keys and values.
@@ -34,7 +34,7 @@ func AnnotationBytes(all []DefinitionAnnotation) (n int) {
 	return n
 }
 
-// DefinitionVersion is one version of a definition: a content, or a removal.
+// DefinitionVersion is one version of a definition: either content or a removal marker.
 type DefinitionVersion struct {
 	N          uint32            `msgpack:"n"`
 	Removed    bool              `msgpack:"r,omitempty"`
@@ -42,20 +42,20 @@ type DefinitionVersion struct {
 	Attributes map[string]string `msgpack:"a,omitempty"`
 	Operator   OperatorName      `msgpack:"o"`
 	Stamp      int64             `msgpack:"s"`
-	Index      uint64            `msgpack:"i"` // of the log entry, and of the signed request
+	Index      uint64            `msgpack:"i"` // log index, which also identifies the signed request
 }
 
-// DefinitionLabel says which version has a label.
+// DefinitionLabel attaches a label to a version.
 type DefinitionLabel struct {
 	Label   string `msgpack:"l"`
 	Version uint32 `msgpack:"v"`
-	Index   uint64 `msgpack:"i"` // of the log entry that put it there
+	Index   uint64 `msgpack:"i"` // index of the log entry that set the label
 }
 
 // Newest is the newest version, which may be a removal.
 func (d *Definition) Newest() *DefinitionVersion { return &d.Versions[len(d.Versions)-1] }
 
-// Version is the version of this number; nil if there is none.
+// Version returns version n, or nil if it does not exist.
 func (d *Definition) Version(n uint32) *DefinitionVersion {
 	for i := range d.Versions {
 		if d.Versions[i].N == n {
@@ -65,7 +65,7 @@ func (d *Definition) Version(n uint32) *DefinitionVersion {
 	return nil
 }
 
-// Labelled is the version that has a label; 0 if none has.
+// Labelled returns the version that has the label, or 0 if there is none.
 func (d *Definition) Labelled(label string) uint32 {
 	for _, l := range d.Labels {
 		if l.Label == label {
@@ -75,18 +75,18 @@ func (d *Definition) Labelled(label string) uint32 {
 	return 0
 }
 
-// DefaultLabel is the label of the version that is meant when none is named.
+// DefaultLabel marks the version that is used when none is specified.
 const DefaultLabel = "default"
 
-// Selectors that are no label and no number. The empty one is the version with
-// the label "default", or the newest when none has it.
+// Special version selectors. The empty selector means the version labeled "default", or else
+// the newest.
 const (
 	SelectNewest  = "$LATEST"
 	SelectDefault = "$DEFAULT"
 )
 
-// Select is the version that a selector means: a number, a label, or one of the
-// words above. It is nil if there is none, and for what was removed.
+// Select returns the version for a selector: a number, a label or a special selector. It
+// returns nil if there is no match or the definition was removed.
 func (d *Definition) Select(selector string) *DefinitionVersion {
 	if d.Newest().Removed {
 		return nil
@@ -106,23 +106,23 @@ func (d *Definition) Select(selector string) *DefinitionVersion {
 	return d.Version(d.Labelled(selector))
 }
 
-// CutSelector parts "name:selector".
+// CutSelector splits "name:selector".
 func CutSelector(text string) (name, selector string) {
 	name, selector, _ = strings.Cut(text, ":")
 	return name, selector
 }
 
-// DefineRequest changes definitions of one type, all or nothing. The operation
-// is "Define" and the type.
+// DefineRequest atomically changes definitions of one type. The operation name is "Define"
+// followed by the type.
 type DefineRequest struct {
 	Items []DefineItem `json:"Items"`
 }
 
-// DefineItem is one change: a new version when it has a SHA256, a removal, or
-// with neither only labels that move.
+// DefineItem is one change: a new version if SHA256 is set, a removal if Remove is set, and
+// otherwise only label moves.
 type DefineItem struct {
 	Name       string            `json:"Name"`
-	Expect     uint32            `json:"Expect,omitempty"` // the newest version that the writer saw, a removal too; 0 is none
+	Expect     uint32            `json:"Expect,omitempty"` // the latest version that the writer saw, including a removal; 0 for none
 	SHA256     string            `json:"SHA256,omitempty"`
 	Remove     bool              `json:"Remove,omitempty"`
 	Attributes map[string]string `json:"Attributes,omitempty"`
@@ -140,35 +140,34 @@ type LabelMove struct {
 	To    uint32 `json:"To,omitempty"`
 }
 
-// SignedDefine is how a DefineRequest travels: as it was signed, with the
-// contents that it names by digest, each once, in the order of the items.
+// SignedDefine is the wire format of a DefineRequest: the signed bytes, plus the contents that
+// it references by digest, deduplicated and in item order.
 type SignedDefine struct {
 	Request  []byte   `json:"Request"`
 	Contents [][]byte `json:"Contents,omitempty"`
 }
 
-// DefineResult says which versions the changes made.
+// DefineResult lists the versions that the changes created.
 type DefineResult struct {
 	Items []DefinedItem `json:"Items"`
 }
 
-// DefinedItem is what became of one item.
+// DefinedItem is the result of one DefineItem.
 type DefinedItem struct {
 	Name    string `json:"Name"`
-	Version uint32 `json:"Version"` // the newest
+	Version uint32 `json:"Version"` // the latest version
 }
 
 // MaxNames is how many names one request may ask for.
 const MaxNames = 100
 
-// DescribeDefinitionsRequest asks for definitions of one type: those named, with
-// a selector or without, or all below a path. Only "name:$LATEST" finds that a
-// name was removed.
+// DescribeDefinitionsRequest asks for definitions of one type, either by name, with an
+// optional selector, or by path. Only "name:$LATEST" returns a removal marker.
 type DescribeDefinitionsRequest struct {
 	Type       string   `json:"Type"`
 	Names      []string `json:"Names,omitempty"`    // "name", "name:3", "name:label"; at most MaxNames
-	Path       string   `json:"Path,omitempty"`     // "/app/": what begins so
-	Versions   bool     `json:"Versions,omitempty"` // all of them instead of one; only with Names
+	Path       string   `json:"Path,omitempty"`     // name prefix, such as "/app/"
+	Versions   bool     `json:"Versions,omitempty"` // return all versions; requires Names
 	Contents   bool     `json:"Contents,omitempty"`
 	MaxResults int      `json:"MaxResults,omitempty"`
 	NextToken  string   `json:"NextToken,omitempty"`
@@ -177,7 +176,7 @@ type DescribeDefinitionsRequest struct {
 // DescribeDefinitionsResult is one page.
 type DescribeDefinitionsResult struct {
 	Definitions []DefinitionView `json:"Definitions"`
-	Missing     []string         `json:"Missing,omitempty"` // of the names that were asked for
+	Missing     []string         `json:"Missing,omitempty"` // requested names that were not found
 	NextToken   string           `json:"NextToken,omitempty"`
 }
 
@@ -185,8 +184,8 @@ type DescribeDefinitionsResult struct {
 type DefinitionView struct {
 	Name       string            `json:"Name"`
 	Version    uint32            `json:"Version"`
-	Newest     uint32            `json:"Newest"`            // version of this name
-	Removed    bool              `json:"Removed,omitempty"` // this version says that the name is gone
+	Newest     uint32            `json:"Newest"`            // the definition's latest version
+	Removed    bool              `json:"Removed,omitempty"` // this version is a removal marker
 	Labels     []string          `json:"Labels,omitempty"`
 	SHA256     string            `json:"SHA256,omitempty"`
 	Attributes map[string]string `json:"Attributes,omitempty"`
@@ -200,7 +199,7 @@ type DefinitionView struct {
 	// Voters that do not support roles omit it.
 	GrantStatus string `json:"GrantStatus,omitempty"`
 
-	// The content, as text or, when it is none, as bytes.
+	// The content is in Content if it is text, and otherwise in Binary.
 	Content string `json:"Content,omitempty"`
 	Binary  []byte `json:"Binary,omitempty"`
 }

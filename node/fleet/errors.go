@@ -6,25 +6,25 @@ import (
 	"time"
 )
 
-// Kind is the one classification of errors: it crosses RPC, becomes the HTTP
-// status in node/api and the exit code in node/cli.
+// Kind classifies an error. It is preserved across RPC, and determines the HTTP status in
+// node/api and the exit code in node/cli.
 type Kind uint8
 
 // Kinds of errors. The numbers cross the wire: append only.
 const (
 	Other           Kind = 0  // not classified; shown as internal
 	Invalid         Kind = 1  // the request is malformed; do not retry it
-	NotFound        Kind = 2  // what it names does not exist
-	Conflict        Kind = 3  // what it creates exists, or changed meanwhile
+	NotFound        Kind = 2  // the object does not exist
+	Conflict        Kind = 3  // the object already exists, or was changed concurrently
 	Denied          Kind = 4  // known caller, not allowed
 	Unauthenticated Kind = 5  // the caller or its proof could not be verified
-	NoQuorum        Kind = 6  // nothing can be decided now; retry later
+	NoQuorum        Kind = 6  // no change can be committed now; retry later
 	NotLeader       Kind = 7  // ask the leader; never shown to a person
 	Unavailable     Kind = 8  // this host cannot answer now; try another
-	Expired         Kind = 9  // a certificate, proof or activation ran out
-	Throttled       Kind = 10 // over a limit of rate or number; retry later
-	TooLarge        Kind = 11 // over a limit of size
-	Corrupt         Kind = 12 // bytes that should be ours are damaged
+	Expired         Kind = 9  // a certificate, proof or activation has expired
+	Throttled       Kind = 10 // a rate limit or quota was exceeded; retry later
+	TooLarge        Kind = 11 // a size limit was exceeded
+	Corrupt         Kind = 12 // data written by fleet is corrupt
 	Unknown         Kind = 13 // the outcome is not known; retry with the same nonce
 )
 
@@ -41,20 +41,17 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind(%d)", uint8(k))
 }
 
-// CodeNoNodeName is the Code of the refusal of a host that joins without a
-// name, with an activation that gives none.
+// CodeNoNodeName is the Code for a join in which neither the host nor the activation provides a name.
 const CodeNoNodeName = "NoNodeName"
 
-// CodeNodeRemoved is the Code of what a host is told that was removed from the
-// fleet.
+// CodeNodeRemoved is the Code returned to a host that was removed from the fleet.
 const CodeNodeRemoved = "NodeRemoved"
 
-// CodeOldSecretKey is the Code of the refusal of a secret that was sealed to a key
-// before the newest: who sealed it can do so again.
+// CodeOldSecretKey is the Code for a secret that was encrypted to an outdated key. The client
+// can encrypt it again and retry.
 const CodeOldSecretKey = "OldSecretKey"
 
-// CodeNotOfQuorum is the Code of what a host is told that speaks as one of the
-// quorum and is none, or none any more.
+// CodeNotOfQuorum is the Code for a call that treats a host as a quorum member when it is not one.
 const CodeNotOfQuorum = "NotOfTheQuorum"
 
 // CodeNonceReused is the Code for a request whose nonce was already used for another one.
@@ -71,8 +68,8 @@ type Error struct {
 	Hint    string
 	Err     error
 
-	// RetryAfter is in how long the same request may succeed, of kind Throttled;
-	// zero if waiting alone does not help.
+	// RetryAfter is how long to wait before retrying a Throttled request; zero if waiting alone
+	// does not help.
 	RetryAfter time.Duration
 
 	Cause Cause
@@ -91,15 +88,15 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap gives the detail.
+// Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Errorf makes an error of a kind. A %w in the format becomes the detail as
-// well as part of the message.
+// Errorf returns an error of the given kind. An error formatted with %w is both wrapped and
+// included in the message.
 func Errorf(kind Kind, format string, args ...any) *Error {
 	wrapped := fmt.Errorf(format, args...)
 	detail := errors.Unwrap(wrapped)
-	if _, several := wrapped.(interface{ Unwrap() []error }); several { // of more than one %w
+	if _, several := wrapped.(interface{ Unwrap() []error }); several { // the format has more than one %w
 		detail = wrapped
 	}
 	return &Error{Kind: kind, Message: wrapped.Error(), Err: hide(detail)}
@@ -118,13 +115,13 @@ func (e *Error) WithHint(format string, args ...any) *Error {
 	return e
 }
 
-// RetryIn says in how long the same request may succeed.
+// RetryIn sets RetryAfter.
 func (e *Error) RetryIn(d time.Duration) *Error {
 	e.RetryAfter = d
 	return e
 }
 
-// RetryAfterOf is in how long a refused request may succeed; zero if waiting
+// RetryAfterOf returns how long to wait before retrying a rejected request, or zero if waiting
 // alone does not help.
 func RetryAfterOf(err error) time.Duration {
 	var e *Error
@@ -161,8 +158,8 @@ func HintOf(err error) string {
 	return ""
 }
 
-// hide keeps a wrapped error reachable for errors.Is and As without printing
-// it twice: its text already stands in the message.
+// hide keeps a wrapped error reachable for errors.Is and As without printing it twice, since
+// its text is already in the message.
 func hide(err error) error {
 	if err == nil {
 		return nil

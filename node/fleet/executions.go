@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// RolloutType is the type of an execution that brought its own tasks. Its name is that of
-// the operator or lease that started it.
+// RolloutType is the type of an ad hoc execution whose request includes its tasks. Its name is
+// that of the operator or lease that started it.
 const RolloutType = "Rollout"
 
 // ExecutionStatus is the state of an execution or of one of its steps.
@@ -18,7 +18,7 @@ type ExecutionStatus string
 const (
 	ExecutionPending    ExecutionStatus = "Pending" // requested; the voters have not started it
 	ExecutionInProgress ExecutionStatus = "InProgress"
-	ExecutionWaiting    ExecutionStatus = "Waiting" // for an approval, or to be resumed
+	ExecutionWaiting    ExecutionStatus = "Waiting" // waiting for an approval, or to be resumed
 	ExecutionSuccess    ExecutionStatus = "Success"
 	ExecutionIncomplete ExecutionStatus = "Incomplete" // no host failed, but some were offline or had to be left out
 	ExecutionCutOff     ExecutionStatus = "TimedOut"   // no host failed, but the cutoff left some work undone
@@ -35,12 +35,12 @@ func (s ExecutionStatus) Final() bool {
 
 // Execution is one run of a window or runbook, one rollout or one request for access, as k voters signed it.
 type Execution struct {
-	ID       string `msgpack:"i"` // a UUID that follows from the window and Due, or from the operator's request
+	ID       string `msgpack:"i"` // a UUID derived from the window and Due, or from the operator's request
 	Sequence uint32 `msgpack:"q"` // counts its signed records; 0 while it is pending
 
 	Type    string       `msgpack:"t"` // WindowType, RolloutType, AssociationType, RunbookType or AccessType
 	Name    string       `msgpack:"n"`
-	Version uint32       `msgpack:"v,omitempty"` // of the window
+	Version uint32       `msgpack:"v,omitempty"` // version of the window
 	Source  uint64       `msgpack:"x,omitempty"` // the log index of that version
 	Owner   OperatorName `msgpack:"o,omitempty"`
 
@@ -56,19 +56,20 @@ type Execution struct {
 	Reason string          `msgpack:"r,omitempty"`
 	Halted bool            `msgpack:"k,omitempty"` // no further host starts
 	Steps  []ExecutionStep `msgpack:"p,omitempty"`
-	Hosts  HostOutcomes    `msgpack:"h"` // over all steps, once it has ended
+	Hosts  HostOutcomes    `msgpack:"h"` // totals over all steps, set when the execution ends
 
 	// These are set in the rollout of an association.
 	Uses      []ExecutionUse `msgpack:"u,omitempty"`
 	Revision  string         `msgpack:"rv,omitempty"` // identifies the version and Uses; empty if it did not start
-	Activated bool           `msgpack:"ac,omitempty"` // it passed, so hosts keep this revision from now on
+	Activated bool           `msgpack:"ac,omitempty"` // the rollout passed, so hosts enforce this revision from now on
 
 	Run      *Run      `msgpack:"rb,omitempty"`
-	Role     string    `msgpack:"ro,omitempty"` // the role whose approvers its starter asked
+	Role     string    `msgpack:"ro,omitempty"` // the role requested at the start, which needs approval
 	Approved *Approved `msgpack:"ap,omitempty"`
 }
 
-// Personal reports whether an execution has the permissions of whoever started it, not an owner's.
+// Personal reports whether an execution runs with the permissions of the operator who started
+// it, rather than an owner's.
 func (e *Execution) Personal() bool {
 	return e.Type == RolloutType || e.Type == AccessType || e.Type == RunbookType && (e.Run == nil || !e.Run.Delegated)
 }
@@ -81,13 +82,13 @@ func (e *Execution) Parent() string {
 	return e.Run.Parent
 }
 
-// ExecutionUse is the version of a document, parameter or baseline that a reference meant.
+// ExecutionUse is the version of a document, parameter or baseline that a reference resolved to.
 type ExecutionUse struct {
 	Type     string `msgpack:"t"`
 	Name     string `msgpack:"n"`
 	Selector string `msgpack:"s,omitempty"`
 	Version  uint32 `msgpack:"v"`
-	Stamp    int64  `msgpack:"a"` // of that version, because numbers can be used again after a removal
+	Stamp    int64  `msgpack:"a"` // the version's timestamp, because numbers can be reused after a removal
 }
 
 // Open reports whether an execution has not ended.
@@ -112,37 +113,37 @@ type ExecutionStep struct {
 	Canaries bool            `msgpack:"y,omitempty"`
 	Status   ExecutionStatus `msgpack:"st"`
 	Reason   string          `msgpack:"r,omitempty"`
-	Counts   HostCounts      `msgpack:"n"` // once it has ended
+	Counts   HostCounts      `msgpack:"n"` // set when the step ends
 
 	Command   CommandID `msgpack:"c,omitempty"` // empty if none was sent
-	Digest    Digest    `msgpack:"d"`           // of the command's request, document and time limit
+	Digest    Digest    `msgpack:"d"`           // digest of the command's request, document and time limit
 	Started   int64     `msgpack:"s,omitempty"`
 	NotAfter  int64     `msgpack:"a,omitempty"`  // the cutoff in fleet time
 	Installs  bool      `msgpack:"i,omitempty"`  // it may run a package manager, which must not be interrupted
 	Withheld  int       `msgpack:"w,omitempty"`  // voters that were left out, because another one was offline
-	Cancelled bool      `msgpack:"k,omitempty"`  // at the cutoff, also on running hosts
-	Turns     bool      `msgpack:"tu,omitempty"` // each host waits for the leader, even if it is the only one, until NotAfter
+	Cancelled bool      `msgpack:"k,omitempty"`  // canceled at the cutoff, including on hosts where it was running
+	Turns     bool      `msgpack:"tu,omitempty"` // each host, even a single target, waits for the leader's release until NotAfter
 
-	Children *Children `msgpack:"ch,omitempty"` // Counts then counts these runs
+	Children *Children `msgpack:"ch,omitempty"` // child runs; if set, Counts counts runs instead of hosts
 
 	// These are set in the run of a runbook.
 	Action    string     `msgpack:"ac,omitempty"` // without "aws:"
 	Attempt   int        `msgpack:"at,omitempty"` // the number of earlier attempts
 	Ended     int64      `msgpack:"e,omitempty"`
 	Deadline  int64      `msgpack:"dl,omitempty"` // when it times out, or when a sleep ends
-	Cleanup   bool       `msgpack:"cl,omitempty"` // it follows from onCancel, so it runs despite the stop
+	Cleanup   bool       `msgpack:"cl,omitempty"` // an onCancel step, which runs even though the execution was stopped
 	Approvers *Approvers `msgpack:"ap,omitempty"`
-	Message   string     `msgpack:"m,omitempty"` // to the approvers
+	Message   string     `msgpack:"m,omitempty"` // shown to the approvers
 }
 
 // HostCounts counts hosts by outcome.
 type HostCounts struct {
 	Succeeded  int `msgpack:"s,omitempty" json:"Succeeded"`
-	Failed     int `msgpack:"f,omitempty" json:"Failed"` // also those whose result is unknown
+	Failed     int `msgpack:"f,omitempty" json:"Failed"` // includes hosts whose result is unknown
 	Offline    int `msgpack:"o,omitempty" json:"Offline"`
 	NotStarted int `msgpack:"n,omitempty" json:"NotStarted"`
 	Partial    int `msgpack:"p,omitempty" json:"Partial"` // succeeded in some tasks, and did not start others
-	Running    int `msgpack:"-" json:"Running,omitempty"` // or waiting for their turn; only in views
+	Running    int `msgpack:"-" json:"Running,omitempty"` // includes hosts waiting for a concurrency slot; set only in API views
 }
 
 // MaxListedHosts is how many hosts an execution names for each outcome.
@@ -157,7 +158,7 @@ type HostOutcomes struct {
 	Partial    []NodeID   `msgpack:"p,omitempty"`
 }
 
-// DerivedID returns the UUID (version 8) that follows from some names.
+// DerivedID returns a deterministic UUID (version 8) derived from parts.
 func DerivedID(parts ...string) string {
 	b := Sum([]byte(strings.Join(parts, "\x00")))
 	b[6], b[8] = b[6]&0x0f|0x80, b[8]&0x3f|0x80
@@ -218,8 +219,8 @@ type SignalExecutionRequest struct {
 	// ExecutionId is the execution to stop or answer. After a stop, hosts that have started finish
 	// their command, except in a runbook.
 	ExecutionId string `json:"ExecutionId,omitempty"`
-	Step        int    `json:"Step,omitempty"`   // of an answer, as in ApprovalView; a pause also counts from 1
-	SHA256      string `json:"SHA256,omitempty"` // of the Subject that is approved
+	Step        int    `json:"Step,omitempty"`   // the step being approved, denied or resumed; 1-based, as in ApprovalView
+	SHA256      string `json:"SHA256,omitempty"` // digest of the Subject being approved
 }
 
 // SignalExecutionResult names the execution that was started or stopped.
@@ -230,7 +231,7 @@ type SignalExecutionResult struct {
 // DescribeExecutionsRequest asks for one execution by ID, or for those of a type and name.
 // Empty fields match all.
 type DescribeExecutionsRequest struct {
-	ExecutionId string `json:"ExecutionId,omitempty"` // or its first eight or more characters
+	ExecutionId string `json:"ExecutionId,omitempty"` // the full ID, or a prefix of at least eight characters
 	Type        string `json:"Type,omitempty"`
 	Name        string `json:"Name,omitempty"`
 	Parent      string `json:"Parent,omitempty"`    // only the child runs of this execution, by its full ID
@@ -280,8 +281,8 @@ type ExecutionView struct {
 	Uses      []string `json:"Uses,omitempty"`
 
 	Run      *RunView      `json:"Run,omitempty"`
-	Role     string        `json:"Role,omitempty"`  // that its starter asked for
-	Lease    string        `json:"Lease,omitempty"` // that a request for access is for
+	Role     string        `json:"Role,omitempty"`  // the role requested at the start
+	Lease    string        `json:"Lease,omitempty"` // the lease that an access request asks for
 	Approval *ApprovalView `json:"Approval,omitempty"`
 }
 
@@ -305,7 +306,7 @@ type StepView struct {
 	// These are set in the run of a runbook. Only the newest attempt of a step has Outputs, and
 	// only if the run was asked for by its ID.
 	Action   string              `json:"Action,omitempty"`  // such as aws:runCommand
-	Attempt  int                 `json:"Attempt,omitempty"` // from 1
+	Attempt  int                 `json:"Attempt,omitempty"` // 1-based
 	Ended    Instant             `json:"Ended,omitzero"`
 	Deadline Instant             `json:"Deadline,omitzero"` // when it times out, or when a sleep ends
 	Outputs  map[string][]string `json:"Outputs,omitempty"`
@@ -314,7 +315,7 @@ type StepView struct {
 	Loop      int `json:"Loop,omitempty"`
 	Iteration int `json:"Iteration,omitempty"`
 
-	Offline *OfflineHosts `json:"Offline,omitempty"` // set while it waits for such hosts
+	Offline *OfflineHosts `json:"Offline,omitempty"` // set while the step waits for offline hosts
 }
 
 // OfflineHosts are the hosts that are offline and have not finished the command of a step.

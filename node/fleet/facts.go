@@ -1,10 +1,10 @@
 package fleet
 
-// QueryInventoryRequest asks what hosts say of themselves, in SQL. The query and its
-// result cover only the hosts that the caller may read.
+// QueryInventoryRequest queries the hosts' inventory with SQL. The query and its result cover
+// only the hosts that the caller may read.
 type QueryInventoryRequest struct {
 	Query   string `json:"Query"`
-	At      string `json:"At,omitempty"`      // a day that is over, 2026-11-30; absent: what is so now
+	At      string `json:"At,omitempty"`      // a past day, such as 2026-11-30; absent: the current inventory
 	MaxRows int    `json:"MaxRows,omitempty"` // 1 to 100000; absent: 10000
 
 	ListNodes bool     `json:"ListNodes,omitempty"` // fill Nodes in the result
@@ -20,14 +20,14 @@ type QueryInventoryRequest struct {
 	Rewind Instant `json:"Rewind,omitempty"`
 }
 
-// QueryInventoryResult is the rows, and how far they can be trusted to be all.
+// QueryInventoryResult holds the result rows and describes how complete they are.
 type QueryInventoryResult struct {
 	Columns []string `json:"Columns"`
-	Rows    [][]any  `json:"Rows"`           // of text, numbers and null
+	Rows    [][]any  `json:"Rows"`           // values are strings, numbers or null
 	More    bool     `json:"More,omitempty"` // there are more rows than are shown
 
-	// Hosts is how many there are; Unknown those of which nothing fresh is known
-	// that the query is about.
+	// Hosts is the number of hosts queried. Unknown lists those whose data for this query is
+	// missing or stale.
 	Hosts   int            `json:"Hosts"`
 	Unknown []UnknownFacts `json:"Unknown"`
 
@@ -40,32 +40,32 @@ type QueryInventoryResult struct {
 type QueriedNode struct {
 	InstanceId NodeID  `json:"InstanceId"`
 	Name       string  `json:"Name"`
-	Captured   Instant `json:"Captured,omitempty"` // of the oldest data that the query read
+	Captured   Instant `json:"Captured,omitempty"` // capture time of the oldest data that the query read
 }
 
-// CollectInventoryRequest has hosts look anew at what they are and have.
+// CollectInventoryRequest makes hosts collect their inventory now.
 type CollectInventoryRequest struct {
 	InstanceIds []NodeID `json:"InstanceIds"` // 1 to 100
 }
 
-// CollectInventoryResult says of each host whether it told all.
+// CollectInventoryResult reports for each host whether the collection was complete.
 type CollectInventoryResult struct {
 	Nodes []CollectedInventory `json:"Nodes"`
 }
 
-// CollectedInventory is one host that was asked to look anew.
+// CollectedInventory is the result of a collection on one host.
 type CollectedInventory struct {
 	InstanceId NodeID `json:"InstanceId"`
 	Name       string `json:"Name"`
-	Problem    string `json:"Problem,omitempty"` // why it did not tell all; absent: it did
+	Problem    string `json:"Problem,omitempty"` // why the collection was incomplete; absent on success
 }
 
-// UnknownFacts is a host that does not say, or has not said lately, what was asked.
+// UnknownFacts is a host whose data for a query is missing or stale.
 type UnknownFacts struct {
 	InstanceId NodeID  `json:"InstanceId"`
 	Name       string  `json:"Name"`
-	Reported   Instant `json:"Reported,omitempty"` // when it last did; its rows are from then
-	Problem    string  `json:"Problem,omitempty"`  // what it says about it
+	Reported   Instant `json:"Reported,omitempty"` // time of the host's last report, which its rows come from
+	Problem    string  `json:"Problem,omitempty"`  // the reason given by the host
 
 	// Current is true if the host is online and reporting, and is unknown only because
 	// its patch scan is missing, failed, inconclusive or stale.

@@ -5,8 +5,7 @@ import (
 	"strings"
 )
 
-// FewOf names the first three of some hosts, and says how many more they are: one line
-// for a warning.
+// FewOf formats a host list for a one-line warning: the first three names and a count of the rest.
 func FewOf(hosts []string) string {
 	text := strings.Join(hosts[:min(len(hosts), 3)], ", ")
 	if len(hosts) > 3 {

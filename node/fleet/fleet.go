@@ -1,11 +1,10 @@
-// Package fleet is the vocabulary of the program: typed IDs, records and
-// error kinds that every other package speaks. It has no behaviour and
-// imports nothing of ours, so that a reader can learn the words here before
-// reading any machinery.
+// Package fleet defines the typed IDs, records and error kinds shared by all other packages.
+// It has almost no logic and imports no other package of this module, so it is a good place to
+// start reading.
 //
-// Times are int64 nanoseconds since the Unix epoch, UTC, wherever a record is
-// stored or sent ("stamp" when the leader of the quorum decided them). IDs are
-// parsed at the edge (flag, URL, RPC, log entry) and trusted inside.
+// In stored or transmitted records, times are int64 nanoseconds since the Unix epoch, UTC. A
+// "stamp" is a time assigned by the Raft leader. IDs are parsed at the edge (flag, URL, RPC,
+// log entry) and trusted inside.
 package fleet
 
 import (
@@ -32,17 +31,17 @@ type CommandID string
 // ActivationID names one activation: a lower-case UUID of 36 characters.
 type ActivationID string
 
-// TargetName names a saved choice of nodes.
+// TargetName names a saved selection of nodes.
 type TargetName string
 
-// ScheduleName names a schedule of backups, and begins the names of its files.
+// ScheduleName names a backup schedule, and is the prefix of its file names.
 type ScheduleName string
 
 // OperatorName names a person or program that holds an operator key.
 type OperatorName string
 
-// KeyID is the first 8 bytes of SHA-256 over a public key. It finds a key
-// among a few; it proves nothing.
+// KeyID is the first 8 bytes of SHA-256 over a public key. It is a lookup hint, and is too
+// short to authenticate the key.
 type KeyID [8]byte
 
 // Digest is a SHA-256.
@@ -51,14 +50,14 @@ type Digest [32]byte
 // PublicKey is an Ed25519 public key.
 type PublicKey [32]byte
 
-// Role is what an identity certificate makes its holder.
+// Role is the role that an identity certificate grants its holder.
 type Role uint8
 
 // Roles. RoleNone is a peer without a certificate.
 const (
 	RoleNone   Role = 0
 	RoleAgent  Role = 1 // every enrolled host
-	RoleQuorum Role = 2 // a host certified by the root key to decide
+	RoleQuorum Role = 2 // a quorum member, certified by the root key
 	RoleIssuer Role = 3 // a voter's issuing key; never a TLS peer
 )
 
@@ -79,7 +78,7 @@ func (n OperatorName) String() string  { return string(n) }
 func (k KeyID) String() string         { return hex.EncodeToString(k[:]) }
 func (d Digest) String() string        { return hex.EncodeToString(d[:]) }
 
-// ParseDigest reads what Digest.String wrote: 64 lower-case hex digits.
+// ParseDigest parses the format of Digest.String: 64 lower-case hex digits.
 func ParseDigest(s string) (Digest, error) {
 	b, err := hex.DecodeString(s)
 	if err != nil || len(b) != len(Digest{}) || hex.EncodeToString(b) != s {
@@ -112,13 +111,13 @@ func (k PublicKey) Fingerprint() string {
 	return strings.Join(groups, "-")
 }
 
-// publicKeyPrefix names the algorithm, so that another one can come.
+// publicKeyPrefix names the algorithm, so that others can be added.
 const publicKeyPrefix = "ed25519:"
 
-// Text is the key as one word, to be copied; ParsePublicKey reads it.
+// Text encodes the key as a single token for copying. ParsePublicKey decodes it.
 func (k PublicKey) Text() string { return publicKeyPrefix + base64.RawURLEncoding.EncodeToString(k[:]) }
 
-// ParsePublicKey parses what Text makes.
+// ParsePublicKey parses the format of PublicKey.Text.
 func ParsePublicKey(s string) (PublicKey, error) {
 	text, ok := strings.CutPrefix(strings.TrimSpace(s), publicKeyPrefix)
 	b, err := base64.RawURLEncoding.Strict().DecodeString(text)
@@ -144,8 +143,8 @@ func NodeIDOf(agent PublicKey) NodeID {
 	return NodeID("mi-" + hex.EncodeToString(sum[:])[:17])
 }
 
-// lazy compiles a pattern when it is first used: compiling all of them took a
-// fifth of the start of the program, which completion pays at each key.
+// lazy compiles a pattern on first use. Compiling all of them took a fifth of the startup
+// time, which shell completion incurs on every keypress.
 func lazy(pattern string) lazyPattern {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
 }
@@ -218,8 +217,8 @@ func ParseOperatorName(s string) (OperatorName, error) {
 	return OperatorName(s), nil
 }
 
-// ParseTargetName parses the name of a saved target: 1 to 64 letters, digits,
-// dots and hyphens, as in names of nodes, so that it can stand in a node set.
+// ParseTargetName parses the name of a saved target: 1 to 64 letters, digits, dots and
+// hyphens, as in node names, so that it can be used in a node set.
 func ParseTargetName(s string) (TargetName, error) {
 	if !targetPattern.MatchString(s) {
 		return "", Errorf(Invalid, "target name %.80q: use 1 to 64 letters, digits, dots and hyphens, beginning and ending with a letter or digit", s)
@@ -227,8 +226,8 @@ func ParseTargetName(s string) (TargetName, error) {
 	return TargetName(s), nil
 }
 
-// ParseScheduleName parses the name of a schedule: 1 to 32 of a-z, 0-9 and "-",
-// so that it is one name on every file system.
+// ParseScheduleName parses the name of a schedule: 1 to 32 of a-z, 0-9 and "-", so that it is
+// a portable file name.
 func ParseScheduleName(s string) (ScheduleName, error) {
 	if !schedulePattern.MatchString(s) {
 		return "", Errorf(Invalid, "schedule name %.80q: use 1 to 32 of a-z, 0-9 and -, beginning and ending with a letter or digit", s)

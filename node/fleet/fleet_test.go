@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// as makes a check of a parser with any result type.
+// as adapts a parser of any string type to return a plain string.
 func as[T ~string](parse func(string) (T, error)) func(string) (string, error) {
 	return func(s string) (string, error) { v, err := parse(s); return string(v), err }
 }

@@ -1,16 +1,16 @@
 package fleet
 
-// Stages of the gossip key.
+// Stages of a gossip key rotation.
 const (
 	GossipKeySettled   = "Settled"   // every host uses one key
-	GossipKeySpreading = "Spreading" // hosts are given a new one, and use the old one
-	GossipKeyRetiring  = "Retiring"  // hosts use the new one, and still read what comes under the old one
+	GossipKeySpreading = "Spreading" // hosts receive the new key, but still encrypt with the old one
+	GossipKeyRetiring  = "Retiring"  // hosts encrypt with the new key, but still accept the old one
 )
 
 // RotateGossipKeyRequest has no members.
 type RotateGossipKeyRequest struct{}
 
-// RotateGossipKeyResult says which key is being spread.
+// RotateGossipKeyResult identifies the key that is being distributed.
 type RotateGossipKeyResult struct {
 	Number int `json:"Number"`
 }
@@ -18,15 +18,15 @@ type RotateGossipKeyResult struct {
 // DescribeGossipKeyRequest has no members.
 type DescribeGossipKeyRequest struct{}
 
-// DescribeGossipKeyResult is how the fleet's gossip key stands. The key itself
-// is told to nobody but the agents of hosts.
+// DescribeGossipKeyResult is the rotation status of the gossip key. The key itself is sent
+// only to agents.
 type DescribeGossipKeyResult struct {
-	Number  int      `json:"Number"` // of the newest key; 1 is that of fleet init
+	Number  int      `json:"Number"` // sequence number of the newest key; fleet init creates key 1
 	Made    Instant  `json:"Made"`
 	Stage   string   `json:"Stage"`
 	Since   Instant  `json:"Since"`   // when this stage began
-	Holding int      `json:"Holding"` // live hosts that have what this stage gives them
+	Holding int      `json:"Holding"` // online hosts that have reached this stage
 	Live    int      `json:"Live"`
-	Behind  []string `json:"Behind,omitempty"` // names of live hosts that do not, at most 100
-	Next    Instant  `json:"Next"`             // when the next key is made by itself, at the latest
+	Behind  []string `json:"Behind,omitempty"` // names of online hosts that have not reached this stage; at most 100
+	Next    Instant  `json:"Next"`             // latest time of the next automatic rotation
 }

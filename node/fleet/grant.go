@@ -14,18 +14,18 @@ import (
 // name, which has no slash, covers only that parameter.
 const GrantType = "Grant"
 
-// ReadGrant is the content of one: who may read.
+// ReadGrant is the content of a grant: the list of permitted readers.
 type ReadGrant struct {
 	Readers []Reader `json:"Readers"`
 }
 
-// Reader is hosts, and the accounts on them.
+// Reader selects hosts and accounts on them.
 type Reader struct {
-	Labels map[string]string `json:"Labels,omitempty"` // that a host must have, all of them; none is every host
-	Users  []string          `json:"Users,omitempty"`  // names or numbers of accounts besides root
+	Labels map[string]string `json:"Labels,omitempty"` // a host must have all of these; empty matches every host
+	Users  []string          `json:"Users,omitempty"`  // account names or numeric IDs, in addition to root
 }
 
-// Hosts says in words which hosts a reader is.
+// Hosts returns a human-readable description of the selected hosts.
 func (r *Reader) Hosts() string {
 	if len(r.Labels) == 0 {
 		return "every host"
@@ -37,7 +37,7 @@ func (r *Reader) Hosts() string {
 	return strings.Join(all, " ")
 }
 
-// Is reports whether a host with these labels is one of them.
+// Is reports whether r selects a host with these labels.
 func (r *Reader) Is(labels map[string]string) bool {
 	for k, v := range r.Labels {
 		if have, there := labels[k]; !there || have != v {
@@ -47,13 +47,13 @@ func (r *Reader) Is(labels map[string]string) bool {
 	return true
 }
 
-// Covers reports whether a grant for path is one for the parameter name.
+// Covers reports whether a grant for path applies to the named parameter.
 func Covers(path, name string) bool {
 	rest, ok := strings.CutPrefix(name, path)
 	return ok && (rest == "" || rest[0] == '/')
 }
 
-// Encode gives the same bytes for the same grant.
+// Encode returns the canonical encoding of the grant.
 func (g *ReadGrant) Encode() []byte {
 	all := make([]Reader, len(g.Readers))
 	for i, r := range g.Readers {
@@ -64,7 +64,7 @@ func (g *ReadGrant) Encode() []byte {
 	})
 	b, err := json.Marshal(&ReadGrant{all})
 	if err != nil {
-		panic(fmt.Sprintf("encode a grant: %v", err)) // texts always encode
+		panic(fmt.Sprintf("encode a grant: %v", err)) // encoding strings cannot fail
 	}
 	return b
 }

@@ -2,35 +2,35 @@ package fleet
 
 import "fmt"
 
-// How near a fleet is to deciding nothing, in the words that monitoring knows.
+// Quorum health statuses, named as in monitoring systems.
 const (
 	HealthOK       = "OK"
-	HealthWarning  = "WARNING"  // one more voter lost and nothing can be decided
-	HealthCritical = "CRITICAL" // nothing can be decided
+	HealthWarning  = "WARNING"  // losing one more voter would lose the quorum
+	HealthCritical = "CRITICAL" // no quorum
 )
 
-// Health is how a fleet stands, as one host sees it.
+// Health is the health of the quorum, as seen by one host.
 type Health struct {
 	Status    string `json:"Status"`
 	Message   string `json:"Message"` // one line
 	Voters    int    `json:"Voters"`
-	Answering int    `json:"Answering"` // of the voters
+	Answering int    `json:"Answering"` // number of reachable voters
 
-	// Members is the voters, when a host was asked: one that started without the
-	// others knows no more of the quorum.
+	// Members lists the voters. It is set when a host is queried directly, because a host that
+	// started while the others were offline knows nothing else about the quorum.
 	Members []QuorumMember `json:"Members,omitempty"`
 }
 
-// HealthOf judges by how many voters answer and whether one leads.
+// HealthOf computes the health from the number of reachable voters and whether there is a leader.
 func HealthOf(voters, answering int, leader bool) Health {
 	h := Health{Status: HealthOK, Message: fmt.Sprintf("%d of %d voters answer", answering, voters), Voters: voters, Answering: answering}
 	switch majority := voters/2 + 1; {
 	case answering < majority:
-		h.Status, h.Message = HealthCritical, h.Message+": nothing can be decided"
+		h.Status, h.Message = HealthCritical, h.Message+": no quorum, so you cannot run commands"
 	case !leader:
-		h.Status, h.Message = HealthCritical, h.Message+", and none leads: nothing can be decided now"
+		h.Status, h.Message = HealthCritical, h.Message+", but there is no leader, so you cannot run commands"
 	case answering == majority:
-		h.Status, h.Message = HealthWarning, h.Message+": one less and nothing can be decided"
+		h.Status, h.Message = HealthWarning, h.Message+": if one fails, you cannot run commands"
 	}
 	return h
 }

@@ -1,19 +1,17 @@
 package fleet
 
-// LeaveRequest asks the agent of a host, on its local socket, to take the host
-// out of the fleet for good.
+// LeaveRequest asks an agent, on its local socket, to remove its host from the fleet permanently.
 type LeaveRequest struct {
-	Force bool `json:"Force,omitempty"` // cancel what runs there
+	Force bool `json:"Force,omitempty"` // cancel commands that are running on the host
 }
 
-// LeaveResult says that the host is of the fleet no more. Its agent stops after
-// this answer.
+// LeaveResult confirms that the host has left the fleet. The agent stops after sending it.
 type LeaveResult struct {
 	FleetName  string  `json:"FleetName"`
 	InstanceId NodeID  `json:"InstanceId"`
 	Name       string  `json:"Name"`
 	DataDir    string  `json:"DataDir"`
 	At         Instant `json:"At"`
-	Cancelled  int     `json:"Cancelled,omitempty"`  // commands that ran or waited and were cancelled
-	Unreported int     `json:"Unreported,omitempty"` // results that the quorum did not take in time
+	Cancelled  int     `json:"Cancelled,omitempty"`  // running or queued commands that were canceled
+	Unreported int     `json:"Unreported,omitempty"` // results that could not be reported in time
 }

@@ -58,17 +58,17 @@ type S3Sink struct {
 	AccessKey string `json:"AccessKey"` // can be a secret
 	SecretKey string `json:"SecretKey"` // secret
 
-	Output     bool `json:"Output,omitempty"`     // of all commands, not only those that name the notification
-	Recordings bool `json:"Recordings,omitempty"` // they stay encrypted to the auditors
+	Output     bool `json:"Output,omitempty"`     // upload the output of all commands, not only those that name the notification
+	Recordings bool `json:"Recordings,omitempty"` // upload session recordings, which stay encrypted to the auditors
 }
 
 // Delivery is the committed progress of a notification. Times are Unix nanoseconds.
 type Delivery struct {
 	Name    string `msgpack:"n"`
-	Created uint64 `msgpack:"c"` // log index; tells it from an earlier notification of that name
+	Created uint64 `msgpack:"c"` // log index; distinguishes it from an earlier notification of the same name
 	Seq     uint64 `msgpack:"q"` // all audit lines up to this one are handled
 
-	Sent     uint64 `msgpack:"e,omitempty"` // events
+	Sent     uint64 `msgpack:"e,omitempty"` // number of events sent
 	LastSent int64  `msgpack:"l,omitempty"`
 
 	// These are set while the next message is being retried.
@@ -85,16 +85,16 @@ type DeliveryFailure struct {
 	Attempts int    `msgpack:"a"`
 	Error    string `msgpack:"x"`
 	Dropped  bool   `msgpack:"d,omitempty"` // it will not be sent again
-	First    uint64 `msgpack:"f"`           // the audit lines that it concerns
+	First    uint64 `msgpack:"f"`           // start of the range of affected audit lines
 	Last     uint64 `msgpack:"l"`
 }
 
 // DescribeNotificationsRequest asks for the notifications that the caller may read.
 type DescribeNotificationsRequest struct {
-	Name string `json:"Name,omitempty"` // only this one
+	Name string `json:"Name,omitempty"` // return only this notification
 }
 
-// DescribeNotificationsResult lists them by name.
+// DescribeNotificationsResult lists notifications by name.
 type DescribeNotificationsResult struct {
 	Notifications []NotificationView `json:"Notifications"`
 }
@@ -107,13 +107,13 @@ type NotificationView struct {
 	Notification
 
 	Problem string   `json:"Problem,omitempty"` // why it sends nothing, such as a removed owner or secret
-	Notes   []string `json:"Notes,omitempty"`   // about presets whose events the owner may not read
+	Notes   []string `json:"Notes,omitempty"`   // warnings about presets whose events the owner may not read
 
 	Sent         uint64  `json:"Sent"`
 	LastSent     Instant `json:"LastSent,omitempty"`
 	FailingSince Instant `json:"FailingSince,omitempty"`
 	Error        string  `json:"Error,omitempty"`
-	Backlog      uint64  `json:"Backlog"` // audit lines that wait while it fails; not all of them match
+	Backlog      uint64  `json:"Backlog"` // audit lines queued while delivery fails, including lines that will not match
 
 	Failures []DeliveryFailureView `json:"Failures"` // newest first
 }
@@ -134,8 +134,8 @@ type TestNotificationRequest struct {
 	Name string `json:"Name"`
 }
 
-// TestNotificationResult confirms that the sink accepted it.
+// TestNotificationResult confirms that the sink accepted the test event.
 type TestNotificationResult struct {
 	EventId string `json:"EventId"`
-	Voter   string `json:"Voter"` // that sent it
+	Voter   string `json:"Voter"` // the voter that sent the event
 }

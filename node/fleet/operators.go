@@ -4,32 +4,31 @@ package fleet
 type CreateOperatorRequest struct {
 	Name      string   `json:"Name"`
 	PublicKey []byte   `json:"PublicKey"` // Ed25519
-	May       []string `json:"May"`       // names of operations, or "*" alone; nothing that the caller may not do
+	May       []string `json:"May"`       // operation names, or only "*"; must be a subset of the caller's permissions
 }
 
-// CreateOperatorResult is the operator that was made.
+// CreateOperatorResult is the operator that was created.
 type CreateOperatorResult struct {
 	Operator OperatorView `json:"Operator"`
 }
 
-// PutOperatorRequest says what an operator may from now on.
+// PutOperatorRequest creates an operator or replaces their permissions.
 type PutOperatorRequest struct {
 	Name      string   `json:"Name"`
-	PublicKey []byte   `json:"PublicKey,omitempty"` // of an operator who is to be made; absent, there is one
+	PublicKey []byte   `json:"PublicKey,omitempty"` // set to create an operator; absent to update one
 	May       []string `json:"May"`
 	Until     int64    `json:"Until,omitempty"`   // Unix seconds; if absent, the permissions do not expire
 	Roles     []string `json:"Roles,omitempty"`   // instead of May
 	Service   bool     `json:"Service,omitempty"` // create a service account, which has no PublicKey
 }
 
-// AppointOperatorRequest is a CreateOperatorRequest that the root key signed, as
-// the local socket takes it.
+// AppointOperatorRequest is a CreateOperatorRequest signed by the root key, for the local socket.
 type AppointOperatorRequest struct {
 	Request []byte `json:"Request"`
 	Proof   []byte `json:"Proof"`
 }
 
-// DeleteOperatorRequest ends an operator's rights.
+// DeleteOperatorRequest revokes an operator.
 type DeleteOperatorRequest struct {
 	Name string `json:"Name"`
 }
@@ -40,8 +39,7 @@ type DeleteOperatorResult struct{}
 // DescribeOperatorsRequest has no members.
 type DescribeOperatorsRequest struct{}
 
-// DescribeOperatorsResult is the operators by name, and those whose rights
-// have ended.
+// DescribeOperatorsResult lists current and former operators by name.
 type DescribeOperatorsResult struct {
 	Operators []OperatorView `json:"Operators"`
 	Former    []OperatorView `json:"Former,omitempty"`
@@ -50,10 +48,10 @@ type DescribeOperatorsResult struct {
 // OperatorView is one operator.
 type OperatorView struct {
 	Name    OperatorName `json:"Name"`
-	Keys    []string     `json:"Keys"` // as PublicKey.Text writes them
+	Keys    []string     `json:"Keys"` // in the format of PublicKey.Text
 	May     []string     `json:"May"`
 	Created Instant      `json:"Created"`
-	Until   Instant      `json:"Until,omitempty"` // when his rights end, or ended, by themselves
+	Until   Instant      `json:"Until,omitempty"` // when the operator's permissions expire or expired
 	Ended   Instant      `json:"Ended,omitempty"`
 	Roles   []string     `json:"Roles,omitempty"`
 	Service bool         `json:"Service,omitempty"`

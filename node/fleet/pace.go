@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Unlimited is MaxConcurrency or MaxErrors without effect.
+// Unlimited is the value of MaxConcurrency or MaxErrors that imposes no limit.
 const Unlimited = "100%"
 
 // SSM's patterns of MaxConcurrency and MaxErrors.
@@ -15,7 +15,7 @@ var (
 	maxErrorsPattern   = lazy(`^(0|[1-9][0-9]{0,6}|[1-9][0-9]%|[0-9]%|100%)$`)
 )
 
-// CheckConcurrency accepts a MaxConcurrency.
+// CheckConcurrency validates a MaxConcurrency.
 func CheckConcurrency(s string) error {
 	if len(s) <= 7 && concurrencyPattern().MatchString(s) {
 		return nil
@@ -24,7 +24,7 @@ func CheckConcurrency(s string) error {
 		WithHint("for example 10, or 25%% of the targets")
 }
 
-// CheckMaxErrors accepts a MaxErrors.
+// CheckMaxErrors validates a MaxErrors.
 func CheckMaxErrors(s string) error {
 	if len(s) <= 7 && maxErrorsPattern().MatchString(s) {
 		return nil
@@ -33,70 +33,69 @@ func CheckMaxErrors(s string) error {
 		WithHint("for example 0, to stop at the first error, or 10%% of the targets")
 }
 
-// share is the part of n targets that a number or "N%" is, rounded down.
+// share converts a number or "N%" to a count out of n targets, rounded down.
 func share(s string, n int) int {
 	if digits, ok := strings.CutSuffix(s, "%"); ok {
-		percent, _ := strconv.Atoi(digits) // what was checked is a number
+		percent, _ := strconv.Atoi(digits) // already validated
 		return n * percent / 100
 	}
 	number, _ := strconv.Atoi(s)
 	return min(number, n)
 }
 
-// Limits is how many targets may be at the command at once, and with how many
-// errors it goes on: of n targets N% is rounded down, for the first of them to
-// at least 1. It may begin on nobody else when more than errors targets failed.
+// Limits returns how many targets may run the command concurrently, and how many errors it
+// tolerates. Percentages are rounded down, but concurrency is at least 1. Once more than
+// errors targets have failed, no further target starts.
 func (c *Command) Limits() (concurrency, errors int) {
 	n := len(c.Targets)
 	return max(1, share(c.MaxConcurrency, n)), share(c.MaxErrors, n)
 }
 
-// Staged reports whether hosts take the command and wait until their turn comes.
-// Where no limit can ever take effect they begin at once: all of them may, and
-// to stop it would need that the last one failed too.
+// Staged reports whether hosts accept the command and then wait to be released. Hosts start
+// immediately if neither limit can take effect: all targets may run at once, and MaxErrors
+// could be exceeded only by the last one.
 func (c *Command) Staged() bool {
 	n := len(c.Targets)
 	concurrency, errors := c.Limits()
 	return c.Turns || n > 1 && (concurrency < n || errors < n-1)
 }
 
-// Failures is how many targets ended with what counts towards MaxErrors: what
-// SSM counts, and those that had their turn and were never heard of again. A
-// mistake that kills every host that begins it brings no error from any.
+// Failures returns how many targets count toward MaxErrors: those that SSM counts, plus
+// released targets that never reported a result. Otherwise a command that crashes every host
+// would produce no errors.
 func (c *Command) Failures() int {
 	return c.Count(Failed, ExecutionTimedOut, Interrupted) + int(c.Silent)
 }
 
-// Stopped reports whether a staged command begins nowhere any more, because too
-// many of its targets failed.
+// Stopped reports whether a staged command has exceeded MaxErrors, so that no more targets start.
 func (c *Command) Stopped() bool {
 	_, errors := c.Limits()
 	return c.Staged() && c.Failures() > errors
 }
 
-// Held is how many targets have a place of MaxConcurrency: those that were
-// released and whose end is not known.
+// Held returns how many targets occupy a concurrency slot: those that were released and have
+// no result yet.
 func (c *Command) Held() int { return c.Count(Released, InProgress, CancelInProgress) }
 
-// ReachBy is the stamp after which a host that never took the command may not
-// begin it.
+// ReachBy returns the delivery deadline, after which a host that has not accepted the command
+// must not start it.
 func (c *Command) ReachBy() int64 {
 	return min(c.NotAfter, c.Created+int64(c.DeliverySeconds)*int64(time.Second))
 }
 
-// StartBy is the stamp by which a target that was released at a stamp has to
-// begin: as much later as hosts have to be reached.
+// StartBy returns the start deadline of a target released at the given time: one delivery
+// timeout later, but not after NotAfter.
 func (c *Command) StartBy(released int64) int64 {
 	return min(c.NotAfter, released+int64(c.DeliverySeconds)*int64(time.Second))
 }
 
-// OverBy is the stamp by which a target that was released at a stamp has ended,
-// whether or not anybody hears of it.
+// OverBy returns the time by which a target released at the given time must have finished,
+// whether or not it reports a result.
 func (c *Command) OverBy(released int64) int64 { return c.StartBy(released) + (c.Expires - c.NotAfter) }
 
-// Hear is the state of a row when its host says that it has the command (Staged
-// or InProgress). A host that says it began what was never released there
-// changes nothing: it does not make a place, only its end is believed.
+// Hear returns an invocation's next state after its host reports Staged or InProgress. A host
+// that reports InProgress without having been released is ignored, so it cannot claim a
+// concurrency slot; only its final result is accepted.
 func (c *Command) Hear(row, said InvocationState) InvocationState {
 	switch staged := c.Staged(); {
 	case staged && said == Staged && row == Pending:

@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// TestLimits: SSM rounds somehow; here N% is rounded down, and at least one
-// target may always be at work.
+// TestLimits checks that percentages are rounded down, and that concurrency is at least 1.
 func TestLimits(t *testing.T) {
 	for _, c := range []struct {
 		concurrency, errors string
@@ -17,11 +16,11 @@ func TestLimits(t *testing.T) {
 		{"100%", "100%", 0, 1, 0, false},
 		{"100%", "100%", 1, 1, 1, false},
 		{"100%", "100%", 50, 50, 50, false},
-		{"50", "0", 1, 1, 0, false}, // SSM's limits do nothing for one
+		{"50", "0", 1, 1, 0, false}, // SSM's default limits have no effect on a single target
 		{"50", "0", 2, 2, 0, true},
 		{"50", "0", 51, 50, 0, true},
 		{"50", "100%", 50, 50, 50, false},
-		{"50", "49", 50, 50, 49, false}, // to pass the limit all must have failed
+		{"50", "49", 50, 50, 49, false}, // the limit is exceeded only if all targets fail
 		{"50", "48", 50, 50, 48, true},
 		{"9999999", "9999999", 3, 3, 3, false},
 		{"10%", "10%", 50, 5, 5, true},
@@ -42,14 +41,14 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// TestStopped: of 50 targets with 10% the sixth error is the one too many.
+// TestStopped checks that with 50 targets and MaxErrors 10%, the sixth error stops the command.
 func TestStopped(t *testing.T) {
 	for _, c := range []struct {
 		errors string
 		at     int
 	}{{"3", 4}, {"0", 1}, {"10%", 6}, {"0%", 1}} {
 		cmd := &Command{MaxConcurrency: "5", MaxErrors: c.errors, Targets: make([]NodeID, 50), Counts: make([]uint32, 15)}
-		cmd.Counts[DeliveryTimedOut], cmd.Counts[Undeliverable], cmd.Counts[InvalidPlatform], cmd.Counts[Cancelled] = 9, 9, 9, 9 // do not count
+		cmd.Counts[DeliveryTimedOut], cmd.Counts[Undeliverable], cmd.Counts[InvalidPlatform], cmd.Counts[Cancelled] = 9, 9, 9, 9 // these states do not count as errors
 		for n := 1; n <= c.at; n++ {
 			cmd.Counts[[]InvocationState{Failed, ExecutionTimedOut, Interrupted}[n%3]]++
 			if cmd.Stopped() != (n == c.at) {

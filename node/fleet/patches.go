@@ -2,7 +2,7 @@ package fleet
 
 import "strings"
 
-// Labels of hosts that stand in for each other.
+// Labels that group redundant hosts.
 const (
 	ClusterLabel = "cluster"          // hosts with the same value are patched one at a time
 	MaxDownLabel = "cluster-max-down" // the most members that may be down for any reason, the patched one included
@@ -31,7 +31,7 @@ func (r PatchRemark) String() (text string) {
 	if r.Rebooted {
 		text += remarkRebooted
 	}
-	if list := strings.Join(r.Unmatched, ","); list != "" { // a reason has 256 bytes
+	if list := strings.Join(r.Unmatched, ","); list != "" { // a reason is limited to 256 bytes
 		text += remarkUnmatched + strings.ToValidUTF8(list[:min(len(list), 170)], "") + "; "
 	}
 	if r.Left != "" {
@@ -54,7 +54,7 @@ func ParsePatchRemark(reason string) (r PatchRemark) {
 
 // DescribePatchRunsRequest selects patch installations. Empty fields match all.
 type DescribePatchRunsRequest struct {
-	RunId     string  `json:"RunId,omitempty"` // the start of the ID of a run or of one of its commands
+	RunId     string  `json:"RunId,omitempty"` // a prefix of the ID of a run or of one of its commands
 	Window    string  `json:"Window,omitempty"`
 	Since     Instant `json:"Since,omitzero"` // only runs that had not ended by then
 	NextToken string  `json:"NextToken,omitempty"`
@@ -68,7 +68,7 @@ type DescribePatchRunsResult struct {
 
 // PatchRun is the installations of one run of a window, runbook or "fleet patch install".
 type PatchRun struct {
-	RunId    string         `json:"RunId"` // of its execution, or else of its first command
+	RunId    string         `json:"RunId"` // the ID of its execution, or else of its first command
 	Window   string         `json:"Window,omitempty"`
 	Operator OperatorName   `json:"Operator"`
 	Undo     bool           `json:"Undo,omitempty"`
@@ -101,5 +101,5 @@ type PatchRunHost struct {
 	Warning    string    `json:"Warning,omitempty"`
 	Canary     bool      `json:"Canary"`
 	Rebooted   bool      `json:"Rebooted"`
-	Drained    bool      `json:"Drained"` // now
+	Drained    bool      `json:"Drained"` // the host is currently drained
 }

@@ -1,7 +1,7 @@
 package fleet
 
 // Reasons are stored in replicated state, signed by hosts, and compared by released clients.
-// These texts are therefore tokens: never reword them. Decide by their ReasonCode.
+// These texts are therefore tokens: never reword them. Match them with a ReasonCode.
 
 import (
 	"slices"
@@ -15,26 +15,26 @@ const (
 	ReasonNotTaken     = "the host did not take the command before the time to deliver was over; its last answer: "
 )
 
-// Reasons of targets that ended as DeliveryTimedOut and may have run the command:
-// their hosts had it, and said nothing more.
+// Reasons for DeliveryTimedOut targets that may have run the command: the host accepted it and
+// never reported a result.
 const (
 	ReasonNotReported    = "the host took the command, but no result came before the command expired"
 	ReasonSilentReleased = "its turn came, and the host said nothing before its time was over: it may have run"
 	ReasonSilentBegun    = "the host began the command and fell silent: no result came before its time was over"
 )
 
-// Reasons of targets that ended as Interrupted because their hosts went while they ran
-// the command. Such a host is told nothing any more.
+// Reasons for Interrupted targets whose hosts left the fleet or were removed while running the
+// command. Nothing more is sent to such a host.
 const (
 	ReasonRemoved  = "the host was removed from the fleet before its result came"
 	ReasonReplaced = "the host was replaced by another before its result came"
 	ReasonLeft     = "the host left the fleet before its result came"
 )
 
-// ReasonSkipped begins the reason of a success that has nothing to say but that.
+// ReasonSkipped is the prefix of the reason for a success in which the steps were skipped.
 const ReasonSkipped = "skipped: "
 
-// Reasons of targets that ended as Undeliverable because their hosts went.
+// Reasons for Undeliverable targets whose hosts left the fleet or were removed.
 const (
 	ReasonRemovedBefore  = "the host was removed from the fleet before it was known to have begun the command"
 	ReasonReplacedBefore = "the host was replaced by another before it was known to have begun the command"
@@ -97,7 +97,8 @@ var (
 	VoterFenced       = starting(ReasonRecovered)
 	LinesRemoved      = starting(ReasonLinesRemoved)
 
-	// BinaryTooLarge is how 0.2.0 rejects one: as a host, as the voter that receives it, and as the second voter.
+	// BinaryTooLarge matches the errors with which 0.2.0 rejects a large binary: on a host, on the
+	// voter that receives it, and on the second voter.
 	BinaryTooLarge = containing("from 1 to 67108864 bytes", "at most 67108864", "where 67108864 are allowed")
 )
 
@@ -106,8 +107,8 @@ func (c ReasonCode) In(reason string) bool {
 	return slices.ContainsFunc(c.tokens, func(token string) bool { return c.match(reason, token) })
 }
 
-// FellSilent is HostSilent.In, for programs written against a release.
+// FellSilent is HostSilent.In, kept for backward compatibility.
 func FellSilent(reason string) bool { return HostSilent.In(reason) }
 
-// OutputWasCut is OutputCut.In, for programs written against a release.
+// OutputWasCut is OutputCut.In, kept for backward compatibility.
 func OutputWasCut(reason string) bool { return OutputCut.In(reason) }

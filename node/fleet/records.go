@@ -5,42 +5,42 @@ import (
 	"slices"
 )
 
-// Node is the decided row of one enrolled host.
+// Node is the committed record of an enrolled host.
 type Node struct {
 	ID   NodeID    `msgpack:"i"`
-	Name string    `msgpack:"n"` // as the host gave it at enrolment; not unique
+	Name string    `msgpack:"n"` // initially chosen at enrollment; not unique
 	Key  PublicKey `msgpack:"k"` // agent key; ID is derived from it
 
-	// Address is "host:port" where the host's one port answers. The host signs
-	// changes of it; AddressEpoch (Unix seconds) orders them.
+	// Address is the "host:port" at which the host is reachable. The host signs changes to it, and
+	// AddressEpoch (Unix seconds) orders them.
 	Address      string `msgpack:"a"`
 	AddressEpoch uint32 `msgpack:"ae"`
 
-	// Labels were set by operators (or came with the activation); only they
-	// select a host. Nil when there are none.
+	// Labels are set by operators or by the activation, and are the only attributes that selectors
+	// match. Nil when there are none.
 	Labels map[string]string `msgpack:"l,omitempty"`
 
 	Activation ActivationID `msgpack:"x,omitempty"`  // empty for the first host
-	Replaces   NodeID       `msgpack:"rp,omitempty"` // whose place it took when it enrolled; empty for most
-	Enrolled   int64        `msgpack:"e"`            // stamp
+	Replaces   NodeID       `msgpack:"rp,omitempty"` // the host that this one replaced at enrollment, if any
+	Enrolled   int64        `msgpack:"e"`            // log timestamp
 	Index      uint64       `msgpack:"ix"`           // log index of the last change
 }
 
-// Removal is the decided row of a host that is of the fleet no more. It stays
-// for ever, so that the host's key and ID never count again.
+// Removal is the committed record of a host that is no longer in the fleet. It is kept
+// forever, so that the host's key and ID are never accepted again.
 type Removal struct {
-	Node     Node         `msgpack:"n"`           // its row as it was at the end
-	At       int64        `msgpack:"t"`           // stamp
-	Operator OperatorName `msgpack:"o,omitempty"` // who asked for it; empty when the host itself left
+	Node     Node         `msgpack:"n"`           // the node's record at the time of removal
+	At       int64        `msgpack:"t"`           // log timestamp
+	Operator OperatorName `msgpack:"o,omitempty"` // the operator who removed the host; empty if it left voluntarily
 
-	// ReplacedBy is the host that enrolled in its place, with an activation of
-	// Operator's; empty for a host whose place nobody took.
+	// ReplacedBy is the host that replaced this one, using an activation created by Operator;
+	// empty if there is none.
 	ReplacedBy NodeID `msgpack:"rb,omitempty"`
 
 	Index uint64 `msgpack:"ix"` // log index of the removal
 }
 
-// Operator is the decided row of a person or program that may sign requests.
+// Operator is the committed record of a person or program that may sign requests.
 type Operator struct {
 	Name OperatorName `msgpack:"n"`
 	Keys []PublicKey  `msgpack:"k"`
@@ -51,10 +51,10 @@ type Operator struct {
 
 	Created int64 `msgpack:"c"`
 
-	// What follows is told by the log's appointments and stored nowhere else.
+	// The remaining fields are derived from the appointments in the log, and are not stored.
 
-	Until int64   `msgpack:"-"` // when his rights end by themselves, Unix nanoseconds; 0 is never
-	Past  []Grant `msgpack:"-"` // what he might before, oldest first: what he signed then is judged by it
+	Until int64   `msgpack:"-"` // when the permissions expire, in Unix nanoseconds; 0 means never
+	Past  []Grant `msgpack:"-"` // earlier permissions, oldest first, for verifying requests signed at the time
 
 	// Roles replace May, which is then empty, or "*" if one of them is admin.
 	Roles []string `msgpack:"-"`
@@ -78,30 +78,30 @@ func (o *Operator) HasKey(key KeyID) bool {
 	return slices.ContainsFunc(o.Keys, func(k PublicKey) bool { return k.ID() == key })
 }
 
-// Grant is what an operator might until it was changed.
+// Grant is a set of permissions that an operator held before a change.
 type Grant struct {
 	May     []string
 	Roles   []string
 	Until   int64
-	Changed int64 // stamp
+	Changed int64 // log timestamp
 }
 
-// Over reports whether an operator's rights have ended by themselves.
+// Over reports whether an operator's permissions have expired.
 func (o *Operator) Over(now int64) bool { return o.Until != 0 && now >= o.Until }
 
-// Activation is the decided row of a permission to enrol hosts.
+// Activation is the committed record of a permission to enroll hosts.
 type Activation struct {
 	ID          ActivationID      `msgpack:"i"`
-	Key         PublicKey         `msgpack:"k"` // its seed is the code, which never travels
-	Limit       uint32            `msgpack:"l"` // hosts that may enrol with it, 1 to 1000
-	Used        uint32            `msgpack:"u"` // hosts that did
+	Key         PublicKey         `msgpack:"k"` // derived from the activation code, which is never transmitted
+	Limit       uint32            `msgpack:"l"` // maximum number of enrollments, 1 to 1000
+	Used        uint32            `msgpack:"u"` // enrollments so far
 	Expires     int64             `msgpack:"e"`
 	Labels      map[string]string `msgpack:"t,omitempty"` // given to each host
 	DefaultName string            `msgpack:"d,omitempty"` // for hosts that give no name
 	Description string            `msgpack:"s,omitempty"`
 	Operator    OperatorName      `msgpack:"o"`
 	Created     int64             `msgpack:"c"`
-	Replaces    NodeID            `msgpack:"r,omitempty"` // whose place the host takes that enrols with it; empty: none's
+	Replaces    NodeID            `msgpack:"r,omitempty"` // the host that the enrolling host replaces, if any
 }
 
 // Target is one selector of a command, as SSM's: Key is "InstanceIds" (or
@@ -112,70 +112,68 @@ type Target struct {
 	Values []string `msgpack:"v" json:"Values"`
 }
 
-// SavedTarget is a choice of nodes under a name: those of the node set, those
-// that the selectors select, or those that are in both.
+// SavedTarget is a named selection of nodes: a node set, label selectors, or the intersection of both.
 type SavedTarget struct {
 	Name        TargetName   `msgpack:"n"`
 	Description string       `msgpack:"d,omitempty"`
-	NodeSet     string       `msgpack:"s,omitempty"` // as node/spec/nodeset reads it
+	NodeSet     string       `msgpack:"s,omitempty"` // in the syntax of node/spec/nodeset
 	Selectors   []Target     `msgpack:"t,omitempty"` // labels
 	Operator    OperatorName `msgpack:"o"`
-	Modified    int64        `msgpack:"m"` // stamp
+	Modified    int64        `msgpack:"m"` // log timestamp
 }
 
-// BackupSchedule says when each voter makes a backup of what was decided, into a
-// directory of its own host.
+// BackupSchedule specifies when each voter backs up the committed state to a local directory.
 type BackupSchedule struct {
 	Name       ScheduleName `msgpack:"n"`
-	Schedule   string       `msgpack:"s"`           // as node/spec/schedule reads it
-	Timezone   string       `msgpack:"z,omitempty"` // IANA's name; empty: UTC
+	Schedule   string       `msgpack:"s"`           // in the syntax of node/spec/schedule
+	Timezone   string       `msgpack:"z,omitempty"` // IANA name; empty means UTC
 	Directory  string       `msgpack:"d"`
-	Keep       int          `msgpack:"k"` // how many on each voter
-	Recipients []string     `msgpack:"r"` // age public keys, each of which opens them
+	Keep       int          `msgpack:"k"` // number of backups that each voter retains
+	Recipients []string     `msgpack:"r"` // age public keys that backups are encrypted to
 	Operator   OperatorName `msgpack:"o"`
-	Modified   int64        `msgpack:"m"`           // stamp
+	Modified   int64        `msgpack:"m"`           // log timestamp
 	Owner      OperatorName `msgpack:"w,omitempty"` // a service account; empty if Operator owns it
 	Audit      bool         `msgpack:"a,omitempty"` // backups include the audit trail
 }
 
-// VoterMark is how far a voter's log had come: it had stored the entry Index
-// while it was in Term. Zeros say nothing.
+// VoterMark records the progress of a voter's log: it had stored entry Index while in Term.
+// Zero values mean unknown.
 type VoterMark struct {
 	Node  NodeID `msgpack:"n"`
 	Term  uint64 `msgpack:"t"`
 	Index uint64 `msgpack:"i"`
 }
 
-// Mint is the newest right to issue a ticket for a command.
+// Mint is the latest authorization to sign a ticket for a command.
 type Mint struct {
-	N         uint32 `msgpack:"n"` // 1, 2, ...
-	NotBefore int64  `msgpack:"b"` // stamp of the mint
+	N         uint32 `msgpack:"n"` // sequence number, starting at 1
+	NotBefore int64  `msgpack:"b"` // log timestamp of this authorization
 }
 
-// Command is the decided row of one command. Its targets' rows are kept beside
-// it in shards (see Invocation).
+// Command is the committed record of a command. The per-target records are stored separately
+// in shards (see Invocation).
 type Command struct {
 	ID       CommandID    `msgpack:"i"`
 	Attempt  uint32       `msgpack:"a"` // 1; a deliberate retry is a new attempt
 	Operator OperatorName `msgpack:"o"`
-	Request  Digest       `msgpack:"q"` // of the signed request
+	Request  Digest       `msgpack:"q"` // digest of the signed request
 
 	DocumentName    string `msgpack:"dn"`
 	DocumentVersion string `msgpack:"dv"`
-	Document        Digest `msgpack:"dd"` // of its content
+	Document        Digest `msgpack:"dd"` // digest of the document's content
 
 	Parameters       []byte `msgpack:"p"` // canonical msgpack of map[string][]string
 	ParametersDigest Digest `msgpack:"pd"`
 	RunAs            string `msgpack:"u,omitempty"` // "" is root (SYSTEM)
 	Comment          string `msgpack:"s,omitempty"`
 
-	Selectors []Target `msgpack:"ts,omitempty"` // as asked; empty when IDs were named
-	Targets   []NodeID `msgpack:"t"`            // resolved, ascending; the index of a target is its place here
+	Selectors []Target `msgpack:"ts,omitempty"` // as requested; empty if targets were given by ID
+	Targets   []NodeID `msgpack:"t"`            // resolved and sorted; Invocation.Index refers to this slice
 
-	Created          int64  `msgpack:"c"`  // stamp
-	DeliverySeconds  uint32 `msgpack:"ds"` // how long a host may be without it before it may not start it
-	ExecutionSeconds uint32 `msgpack:"es"` // the longest that its steps may take together
-	NotAfter         int64  `msgpack:"na"` // start by: Created + DeliverySeconds, and more when hosts wait for their turn
+	Created          int64  `msgpack:"c"`  // log timestamp
+	DeliverySeconds  uint32 `msgpack:"ds"` // delivery timeout; a host that receives the command later must not start it
+	ExecutionSeconds uint32 `msgpack:"es"` // total timeout for all steps
+	NotAfter         int64  `msgpack:"na"` // start deadline: Created + DeliverySeconds, or later under rate control
 	Expires          int64  `msgpack:"e"`  // NotAfter + ExecutionSeconds + ExpiryGrace
 
 	// MaxConcurrency and MaxErrors are a number or "N%" of the targets: see Limits.
@@ -183,32 +181,32 @@ type Command struct {
 	MaxErrors      string `msgpack:"me"`
 
 	Mint   Mint     `msgpack:"m"`
-	Counts []uint32 `msgpack:"n"`            // of targets, by InvocationState
-	Silent uint32   `msgpack:"sl,omitempty"` // of targets that had their turn and ended without their host's word
-	Ended  int64    `msgpack:"z"`            // stamp; 0 while open
+	Counts []uint32 `msgpack:"n"`            // number of targets in each InvocationState
+	Silent uint32   `msgpack:"sl,omitempty"` // number of released targets that ended without a result from the host
+	Ended  int64    `msgpack:"z"`            // log timestamp; 0 while open
 	Index  uint64   `msgpack:"ix"`
 
-	History *History `msgpack:"h,omitempty"` // what became of the rows; nil while they are in the state
+	History *History `msgpack:"h,omitempty"` // the archived invocations; nil while they are still in the state
 
 	Notify []string `msgpack:"nf,omitempty"` // the notifications that report its end
 
 	ServiceRole string `msgpack:"sr,omitempty"` // only returned to SSM clients
 
 	Execution string `msgpack:"x,omitempty"`  // the ID of the execution that sent it; Operator is then its owner
-	Turns     bool   `msgpack:"tu,omitempty"` // as in its ExecutionStep
+	Turns     bool   `msgpack:"tu,omitempty"` // see ExecutionStep.Turns
 }
 
-// History names the rows of an ended command that are sealed: a blob, which hosts
-// of the quorum have.
+// History identifies the blob, stored on quorum members, with a finished command's archived
+// invocations.
 type History struct {
 	Digest Digest `msgpack:"d"`
 	Size   uint32 `msgpack:"s"`
 }
 
-// Open reports whether a target has not reached its final state.
+// Open reports whether any target has not reached a final state.
 func (c *Command) Open() bool { return c.Ended == 0 }
 
-// Count is how many targets are in one of some states.
+// Count returns the number of targets in any of the given states.
 func (c *Command) Count(states ...InvocationState) (n int) {
 	for _, s := range states {
 		if int(s) < len(c.Counts) {
@@ -231,48 +229,47 @@ func (c *Command) Cancelled() bool {
 
 // Invocation is one command on one node: the row of one target.
 type Invocation struct {
-	Index      uint32          `msgpack:"i"` // in Command.Targets
+	Index      uint32          `msgpack:"i"` // index into Command.Targets
 	State      InvocationState `msgpack:"s"`
 	Code       int32           `msgpack:"c"`           // exit code; -1 before a step ran
 	Started    int64           `msgpack:"b,omitempty"` // by the host's clock
 	Ended      int64           `msgpack:"e,omitempty"` // by the host's clock
-	Detail     Digest          `msgpack:"d"`           // of the detail blob (node/command/runcmd); zero when there is none
+	Detail     Digest          `msgpack:"d"`           // digest of the detail blob (node/command/runcmd); zero if there is none
 	DetailSize uint32          `msgpack:"z,omitempty"`
-	Reason     string          `msgpack:"r,omitempty"` // for a person, at most 256 bytes
-	Signature  []byte          `msgpack:"g,omitempty"` // the host's, over its result; empty when the quorum set the state
+	Reason     string          `msgpack:"r,omitempty"` // human-readable, at most 256 bytes
+	Signature  []byte          `msgpack:"g,omitempty"` // the host's signature over the result; empty if the quorum set the state
 	Decided    uint64          `msgpack:"x,omitempty"` // log index of the final state
-	Released   int64           `msgpack:"l,omitempty"` // stamp of its release; 0 while a staged command waits there, and in others
+	Released   int64           `msgpack:"l,omitempty"` // when the target was released; 0 while it waits, or if the command is not staged
 }
 
-// ShardSize is how many invocation rows travel and are stored together.
+// ShardSize is how many invocations are sent and stored together.
 const ShardSize = 256
 
-// InvocationState is the one state of one target. Each is a pair of SSM's
-// Status and StatusDetails.
+// InvocationState is the state of one target. Each maps to a pair of SSM's Status and StatusDetails.
 type InvocationState uint8
 
 // States of an invocation. The numbers are stored and sent: append only.
 const (
 	Pending           InvocationState = 0 // not known to have reached the host
-	InProgress        InvocationState = 1 // the host accepted it; of a staged command: began it
+	InProgress        InvocationState = 1 // the host accepted the command or, if it is staged, started it
 	Success           InvocationState = 2
 	Failed            InvocationState = 3
 	ExecutionTimedOut InvocationState = 4
-	DeliveryTimedOut  InvocationState = 5 // it may no longer start there, or was never heard of again
+	DeliveryTimedOut  InvocationState = 5 // the start deadline passed, or the host never reported a result
 	Cancelled         InvocationState = 6
 	Undeliverable     InvocationState = 7 // the host refused it before start; not an error of the command
 	Interrupted       InvocationState = 8 // the host died between start and end; it is not run again
-	Terminated        InvocationState = 9 // never released: the limit of errors was passed
+	Terminated        InvocationState = 9 // never released, because MaxErrors was exceeded
 	InvalidPlatform   InvocationState = 10
 
-	// An operator cancelled it and the end is not known yet. What was known
-	// before stays known: it decides how long the host may still be at it.
-	CancelPending    InvocationState = 11 // while it was Pending or Staged
-	CancelInProgress InvocationState = 12 // while it was InProgress or Released
+	// Canceled by an operator, with no result yet. The previous state is preserved, because it
+	// determines how long the host may still be running the command.
+	CancelPending    InvocationState = 11 // canceled while Pending or Staged
+	CancelInProgress InvocationState = 12 // canceled while InProgress or Released
 
-	// Of a staged command, between Pending and InProgress.
-	Staged   InvocationState = 13 // the host has it, and waits for its turn
-	Released InvocationState = 14 // its turn has come: it may begin, and is not known to have
+	// States of a staged command between Pending and InProgress.
+	Staged   InvocationState = 13 // the host has the command and is waiting to be released
+	Released InvocationState = 14 // the host may start, but has not reported doing so
 )
 
 var states = map[InvocationState]struct{ status, details string }{
@@ -296,8 +293,7 @@ var states = map[InvocationState]struct{ status, details string }{
 // Status is SSM's CommandInvocationStatus.
 func (s InvocationState) Status() string { return states[s].status }
 
-// Details is SSM's StatusDetails; "Interrupted", "Staged" and "Released" are
-// ours.
+// Details is SSM's StatusDetails; "Interrupted", "Staged" and "Released" are fleet extensions.
 func (s InvocationState) Details() string { return states[s].details }
 
 func (s InvocationState) String() string {
@@ -319,17 +315,15 @@ func (s InvocationState) Final() bool {
 	return true
 }
 
-// Holds reports whether the host may be at the command: such a target has a
-// place of MaxConcurrency.
+// Holds reports whether the host may be running the command, and so occupies a concurrency slot.
 func (s InvocationState) Holds() bool {
 	return s == Released || s == InProgress || s == CancelInProgress
 }
 
-// Cancelling reports whether it was cancelled and has not ended.
+// Cancelling reports whether the invocation was canceled and has not ended yet.
 func (s InvocationState) Cancelling() bool { return s == CancelPending || s == CancelInProgress }
 
-// Cancel is the state of a row when an operator cancels it: a final row stays
-// what it is.
+// Cancel returns the state after an operator cancels the invocation. Final states do not change.
 func (s InvocationState) Cancel() InvocationState {
 	switch s {
 	case Pending, Staged:

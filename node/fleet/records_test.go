@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// TestStates is the whole table of states: numbers are stored and sent.
+// TestStates pins all invocation states, because their numbers are stored and sent.
 func TestStates(t *testing.T) {
-	// SSM's CommandInvocationStatus, and the details that it documents for an
-	// invocation; the last three are ours.
+	// SSM's CommandInvocationStatus values and documented status details. The last three details
+	// are fleet extensions.
 	statuses := []string{"Pending", "InProgress", "Delayed", "Success", "Cancelled", "TimedOut", "Failed", "Cancelling"}
 	details := []string{
 		"Pending", "InProgress", "Delayed", "Success", "DeliveryTimedOut", "ExecutionTimedOut", "Failed", "Cancelled", "Cancelling",

@@ -14,31 +14,32 @@ const (
 
 // ConfirmRootKeyRequest confirms a new root key on the local socket of a voter.
 type ConfirmRootKeyRequest struct {
-	Key string `json:"Key"` // as PublicKey.Text writes it; empty withdraws the confirmation
+	Key string `json:"Key"` // in the format of PublicKey.Text; empty withdraws the confirmation
 }
 
-// RootKeyConfirmation is a voter's part in replacing a lost root key. It is zero if there is none.
+// RootKeyConfirmation is a voter's confirmation for replacing a lost root key. It is zero if
+// there is none.
 type RootKeyConfirmation struct {
 	Key      string  `json:"Key,omitempty" msgpack:"k,omitempty"`
 	Due      Instant `json:"Due,omitempty" msgpack:"d,omitempty"`      // the end of the waiting period
-	Approval []byte  `json:"Approval,omitempty" msgpack:"a,omitempty"` // the voter's signature, after that
+	Approval []byte  `json:"Approval,omitempty" msgpack:"a,omitempty"` // the voter's signature, available after Due
 }
 
 // DescribeRootKeyRequest asks for the root key, and for a replacement in progress.
 type DescribeRootKeyRequest struct{}
 
-// DescribeRootKeyResult is the answer.
+// DescribeRootKeyResult describes the root key and each voter's pending confirmation.
 type DescribeRootKeyResult struct {
 	Fingerprint string         `json:"Fingerprint"`
 	Former      []string       `json:"Former,omitempty"` // fingerprints, oldest first
 	Voters      []RootKeyVoter `json:"Voters"`           // in the order of trust.json
 }
 
-// RootKeyVoter is what one voter answered.
+// RootKeyVoter is the response of one voter.
 type RootKeyVoter struct {
 	InstanceId NodeID `json:"InstanceId"`
 	Name       string `json:"Name"`
-	Error      string `json:"Error,omitempty"` // why it did not
+	Error      string `json:"Error,omitempty"` // why the voter did not respond
 	RootKeyConfirmation
 }
 
@@ -48,11 +49,11 @@ type ResumeAutomationRequest struct{}
 // PlanResumeRequest asks what ResumeAutomation would change.
 type PlanResumeRequest struct{}
 
-// PlanResumeResult is the answer.
+// PlanResumeResult lists the effects of resuming automation.
 type PlanResumeResult struct {
 	PausedSince Instant        `json:"PausedSince,omitempty"` // absent if automation is not paused
 	Changes     []ResumeChange `json:"Changes"`
-	Unknown     []string       `json:"Unknown,omitempty"` // hosts that are offline, or too old to answer
+	Unknown     []string       `json:"Unknown,omitempty"` // hosts that are offline, or whose release is too old to respond
 }
 
 // ResumeChange is one effect of resuming.

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// The operations that SSM does not have, in SSM's style: a request and a
-// result each, json tags as they travel. (SSM's own are in node/ssm.)
+// This file has the JSON request and result types of the operations that fleet adds to SSM.
+// SSM's own are in node/ssm.
 
 // Instant is a time in requests and answers: seconds since the Unix epoch as a
 // JSON number, 0 for none.
@@ -18,29 +18,28 @@ func InstantOf(nanos int64) Instant { return Instant(float64(nanos/1000) / 1e6) 
 // Nanos converts back, to the microsecond.
 func (i Instant) Nanos() int64 { return int64(math.Round(float64(i)*1e6)) * 1000 }
 
-// What a host is to the quorum, as people read it.
+// Display names of a host's quorum role.
 const (
 	RoleNameVoter    = "voter"
 	RoleNameEligible = "eligible" // holds a quorum certificate, does not vote
 	RoleNameAgent    = "agent"
 )
 
-// How a host seems, from its heartbeats.
+// Connection status of a host, based on its heartbeats.
 const (
 	PingOnline         = "Online"
-	PingConnectionLost = "ConnectionLost" // it was heard of, not lately
-	PingUnknown        = "Unknown"        // not heard of since the voters that answered started
+	PingConnectionLost = "ConnectionLost" // sent heartbeats before, but not recently
+	PingUnknown        = "Unknown"        // no heartbeat since the responding voters started
 )
 
-// Warning is a thing that is wrong, or will be, with what to do about it.
+// Warning describes a current or upcoming problem and its remedy.
 type Warning struct {
-	Code    string `json:"Code"`    // one word, stable
-	Message string `json:"Message"` // for a person
+	Code    string `json:"Code"`    // stable one-word identifier
+	Message string `json:"Message"` // human-readable
 	Remedy  string `json:"Remedy"`  // a command to type, or what to change
 }
 
-// WarnCloned is the code of the warning that several hosts say they are one
-// node.
+// WarnCloned is the code of the warning that several hosts use the same node identity.
 const WarnCloned = "ClonedIdentity"
 
 // WarnMachineChanged is the code of the warning that a host recently ran on another machine.
@@ -50,27 +49,26 @@ const WarnMachineChanged = "MachineChanged"
 // clock of a voter.
 const WarnTimeAhead = "FleetTimeAhead"
 
-// WarnUnstable is the code of the warning that a host starts again and again.
+// WarnUnstable is the code of the warning that an agent restarts repeatedly.
 const WarnUnstable = "Unstable"
 
-// UnstableStarts is how many starts in ten minutes are too many.
+// UnstableStarts is the number of starts within ten minutes that triggers WarnUnstable.
 const UnstableStarts = 5
 
-// ClonedRemedy is what to do about it.
+// ClonedRemedy is the remedy for WarnCloned.
 const ClonedRemedy = "on the copy, run fleet uninstall --purge, then fleet join; until then, neither machine receives commands"
 
-// WarnQuorumStore is the code of the warning that a host of the quorum does not
-// vote because its store was refused.
+// WarnQuorumStore is the code of the warning that a quorum member does not vote because its
+// Raft store is unusable.
 const WarnQuorumStore = "QuorumStoreRefused"
 
-// LabelFilter keeps the nodes whose label has one of the values; any value
-// when there are none.
+// LabelFilter matches nodes whose label Key has one of Values, or any value if Values is empty.
 type LabelFilter struct {
 	Key    string   `json:"Key"`
 	Values []string `json:"Values,omitempty"`
 }
 
-// HasLabels reports whether all filters keep a node with these labels.
+// HasLabels reports whether labels match all filters.
 func HasLabels(labels map[string]string, filters []LabelFilter) bool {
 	return !slices.ContainsFunc(filters, func(f LabelFilter) bool {
 		value, ok := labels[f.Key]
@@ -87,12 +85,12 @@ type DescribeNodesRequest struct {
 	MaxResults int           `json:"MaxResults,omitempty"` // 1 to 1000, default 1000
 	NextToken  string        `json:"NextToken,omitempty"`
 
-	// Removed asks for the hosts that were removed from the fleet, or left it,
-	// in place of those that are in it. It excludes PingStatus.
+	// Removed lists the hosts that were removed or left, instead of current ones. It cannot be
+	// combined with PingStatus.
 	Removed bool `json:"Removed,omitempty"`
 
-	// Brief leaves out what was said lately (role, leader, ping, version,
-	// warnings), for which the voters would be asked. It excludes PingStatus.
+	// Brief omits the live status (role, leader, ping, version, warnings), which requires querying
+	// the voters. It cannot be combined with PingStatus.
 	Brief bool `json:"Brief,omitempty"`
 }
 
@@ -102,7 +100,7 @@ type DescribeNodesResult struct {
 	NextToken string     `json:"NextToken,omitempty"`
 }
 
-// NodeView is one host: what was decided about it and what was said lately.
+// NodeView combines a host's committed record with its live status.
 type NodeView struct {
 	InstanceId   NodeID            `json:"InstanceId"`
 	Name         string            `json:"Name"`
@@ -114,16 +112,15 @@ type NodeView struct {
 	PingStatus   string            `json:"PingStatus,omitempty"`
 	LastPing     Instant           `json:"LastPing,omitempty"`
 	AgentVersion string            `json:"AgentVersion,omitempty"`
-	AgentDigest  string            `json:"AgentDigest,omitempty"` // SHA-256 of its program, in hex
+	AgentDigest  string            `json:"AgentDigest,omitempty"` // SHA-256 of the agent binary, in hex
 	ActivationId ActivationID      `json:"ActivationId,omitempty"`
-	Replaces     NodeID            `json:"Replaces,omitempty"` // whose place it took when it enrolled
+	Replaces     NodeID            `json:"Replaces,omitempty"` // the host that this one replaced at enrollment
 	Enrolled     Instant           `json:"Enrolled"`
 	Warnings     []string          `json:"Warnings,omitempty"`
-	Removed      *RemovedView      `json:"Removed,omitempty"` // of a host that is of the fleet no more
+	Removed      *RemovedView      `json:"Removed,omitempty"` // set if the host is no longer in the fleet
 
-	// Reach is how the quorum calls the host, one of the words Reach...; absent
-	// while nothing is known, and when Brief. ReachVia is the quorum host with
-	// ReachVia.
+	// Reach is how the quorum connects to the host, as one of the Reach constants. It is absent if
+	// unknown, and with Brief. For ReachRelayed, ReachVia is the relaying quorum member.
 	Reach    string `json:"Reach,omitempty"`
 	ReachVia NodeID `json:"ReachVia,omitempty"`
 
@@ -131,18 +128,18 @@ type NodeView struct {
 	Platform string `json:"Platform,omitempty"`
 }
 
-// StartSessionRequest asks for the way to a host, for a session that is a command of
-// its own.
+// StartSessionRequest asks for a connection to a host. The session itself is sent as a
+// separate command.
 type StartSessionRequest struct {
 	InstanceId string `json:"InstanceId"`
 }
 
-// ReplaySessionRequest asks for the recording of a session, as it was sealed.
+// ReplaySessionRequest asks for the encrypted recording of a session.
 type ReplaySessionRequest struct {
 	CommandId string `json:"CommandId"`
 }
 
-// RenameNodeRequest gives a node another name; several nodes may have one.
+// RenameNodeRequest renames a node. Names need not be unique.
 type RenameNodeRequest struct {
 	InstanceId string `json:"InstanceId"`
 	Name       string `json:"Name"`
@@ -151,47 +148,47 @@ type RenameNodeRequest struct {
 // RenameNodeResult has no members.
 type RenameNodeResult struct{}
 
-// RemovedView is the end of a host in the fleet.
+// RemovedView describes a host's removal from the fleet.
 type RemovedView struct {
 	At       Instant      `json:"At"`
 	Operator OperatorName `json:"Operator,omitempty"` // who removed it; empty when it left by itself
 
-	// ReplacedBy is the host that took its place, with an activation of
-	// Operator's; absent when none did.
+	// ReplacedBy is the host that replaced this one, using an activation created by Operator;
+	// absent if there is none.
 	ReplacedBy NodeID `json:"ReplacedBy,omitempty"`
 }
 
-// How the quorum calls a host.
+// Values of NodeView.Reach.
 const (
 	ReachDirect      = "direct"        // the leader can dial it
-	ReachReverse     = "outbound-only" // only over the connection that it keeps to the leader
-	ReachRelayed     = "via"           // only through another quorum host to which it keeps one
-	ReachUnreachable = "unreachable"   // neither
+	ReachReverse     = "outbound-only" // reachable only over the host's own connection to the leader
+	ReachRelayed     = "via"           // reachable only over the host's connection to another quorum member
+	ReachUnreachable = "unreachable"   // not reachable by any route
 )
 
 // GetCallerIdentityRequest has no members.
 type GetCallerIdentityRequest struct{}
 
-// GetCallerIdentityResult is who asks, as the fleet has it.
+// GetCallerIdentityResult is the caller's identity and permissions.
 type GetCallerIdentityResult struct {
 	FleetId   ID           `json:"FleetId"`
 	FleetName string       `json:"FleetName"`
 	Operator  OperatorName `json:"Operator"`
-	KeyId     string       `json:"KeyId"` // of the key that proved the connection
-	Keys      int          `json:"Keys"`  // that the operator has
-	May       []string     `json:"May"`   // operations that change something; "*" is all
+	KeyId     string       `json:"KeyId"` // the key that authenticated the connection
+	Keys      int          `json:"Keys"`  // number of keys that the operator has
+	May       []string     `json:"May"`   // permitted write operations; "*" means all
 	Created   Instant      `json:"Created"`
-	Until     Instant      `json:"Until,omitempty"` // when the rights end by themselves
+	Until     Instant      `json:"Until,omitempty"` // when the permissions expire
 
 	Roles  []HeldRole   `json:"Roles,omitempty"`  // with roles other than admin, May is empty
-	Parent OperatorName `json:"Parent,omitempty"` // of a lease: the operator who issued it
-	Login  *Login       `json:"Login,omitempty"`  // of a person who logged in
+	Parent OperatorName `json:"Parent,omitempty"` // for a lease, the operator who issued it
+	Login  *Login       `json:"Login,omitempty"`  // set if a person logged in
 }
 
 // DescribeQuorumRequest has no members.
 type DescribeQuorumRequest struct{}
 
-// DescribeQuorumResult is who decides, and how well.
+// DescribeQuorumResult lists the quorum members and their status.
 type DescribeQuorumResult struct {
 	Leader       NodeID         `json:"Leader,omitempty"` // none while there is no leader
 	Threshold    int            `json:"Threshold"`        // signatures that a ticket needs
@@ -209,65 +206,65 @@ type QuorumMember struct {
 	Leader       bool   `json:"Leader,omitempty"`
 	Reachable    bool   `json:"Reachable"`
 	AppliedIndex uint64 `json:"AppliedIndex"`
-	Fingerprint  string `json:"Fingerprint,omitempty"` // of its quorum key
+	Fingerprint  string `json:"Fingerprint,omitempty"` // fingerprint of the quorum key
 
-	CertificateExpires Instant `json:"CertificateExpires,omitempty"` // absent while it does not answer
+	CertificateExpires Instant `json:"CertificateExpires,omitempty"` // absent while the member is unreachable
 }
 
 // GetStatusRequest has no members.
 type GetStatusRequest struct{}
 
-// GetStatusResult is the fleet on one screen.
+// GetStatusResult is a summary of the fleet's status.
 type GetStatusResult struct {
 	FleetId      ID             `json:"FleetId"`
 	Name         string         `json:"Name"`
-	Time         Instant        `json:"Time"` // of the host that answered
+	Time         Instant        `json:"Time"` // time on the responding host
 	Answered     NodeID         `json:"Answered"`
-	Version      string         `json:"Version"` // of the host that answered
+	Version      string         `json:"Version"` // version of the responding host
 	Leader       NodeID         `json:"Leader,omitempty"`
 	LeaderName   string         `json:"LeaderName,omitempty"`
 	Voters       int            `json:"Voters"`
-	Reachable    int            `json:"Reachable"` // of the voters
+	Reachable    int            `json:"Reachable"` // number of reachable voters
 	Threshold    int            `json:"Threshold"`
 	TrustVersion uint32         `json:"TrustVersion"`
 	Nodes        int            `json:"Nodes"`
 	PingStatus   map[string]int `json:"PingStatus"`        // nodes by state
-	Unheard      []string       `json:"Unheard,omitempty"` // names of those that are not Online, 100 at most
+	Unheard      []string       `json:"Unheard,omitempty"` // names of nodes that are not Online; at most 100
 	OpenCommands int            `json:"OpenCommands"`
-	OnlyAdmin    OperatorName   `json:"OnlyAdmin,omitempty"` // who alone may do everything, for good; absent when there are several
-	FeatureLevel uint32         `json:"FeatureLevel"`        // decided: what every host of the quorum knows
+	OnlyAdmin    OperatorName   `json:"OnlyAdmin,omitempty"` // the only operator with full, non-expiring permissions; absent if there are several
+	FeatureLevel uint32         `json:"FeatureLevel"`        // the committed level, which every quorum member supports
 	Warnings     []Warning      `json:"Warnings,omitempty"`
 
 	Backups []BackupScheduleView `json:"Backups,omitempty"`
 }
 
-// WatchCommandRequest asks for the course of one command as server-sent
-// events, from its present state on, until it ended.
+// WatchCommandRequest streams a command's progress as server-sent events, from its current
+// state until it ends.
 type WatchCommandRequest struct {
 	CommandId CommandID `json:"CommandId"`
 
 	// Output is whether events of final states carry output.
 	Output bool `json:"Output,omitempty"`
 
-	// Live asks for what hosts write while they write it.
+	// Live streams output while hosts produce it.
 	Live *LiveOutput `json:"Live,omitempty"`
 }
 
-// LiveOutput says whose output comes while it is written. The event of a final
-// state comes when all of that host's output has, and carries none.
+// LiveOutput selects the hosts whose output is streamed. A host's final event follows all of
+// its output, and carries none itself.
 type LiveOutput struct {
-	InstanceIds []NodeID `json:"InstanceIds,omitempty"` // absent: of all targets
+	InstanceIds []NodeID `json:"InstanceIds,omitempty"` // absent: all targets
 
-	// Newest is for who wants to see that there is progress: the end of what a few
-	// of the hosts write, now and then. Final states carry their output then.
+	// Newest streams only periodic samples of the latest output of a few hosts, to show progress.
+	// Final events then do carry their output.
 	Newest bool `json:"Newest,omitempty"`
 
-	// From is where to go on for who was cut off; absent hosts begin at the start.
+	// From gives the positions at which to resume an interrupted stream. Other hosts start from
+	// the beginning.
 	From []OutputPlace `json:"From,omitempty"`
 }
 
-// OutputPlace is a place in what one host writes: a step, and how many bytes of
-// its streams lie before the place.
+// OutputPlace is a position in a host's output: a step, and a byte offset in each of its streams.
 type OutputPlace struct {
 	InstanceId NodeID `json:"InstanceId"`
 	Step       uint32 `json:"Step,omitempty"`
@@ -275,14 +272,14 @@ type OutputPlace struct {
 	Stderr     uint64 `json:"Stderr,omitempty"`
 }
 
-// OutputPiece is what a host has written after a place.
+// OutputPiece is a chunk of a host's live output.
 type OutputPiece struct {
 	Name    string      `json:"Name"`
-	Next    OutputPlace `json:"Next"` // where to go on
+	Next    OutputPlace `json:"Next"` // the position after this chunk
 	Stdout  []byte      `json:"Stdout,omitempty"`
 	Stderr  []byte      `json:"Stderr,omitempty"`
-	Started Instant     `json:"Started,omitempty"` // the command on this host
-	Older   bool        `json:"Older,omitempty"`   // its release has no live output: all comes when it is done
+	Started Instant     `json:"Started,omitempty"` // when the command started on this host
+	Older   bool        `json:"Older,omitempty"`   // the host's release lacks live output, so all output arrives at the end
 }
 
 // MaxEventOutput is how much of one stream a WatchEvent carries, in bytes.
@@ -308,17 +305,17 @@ type InvocationEvent struct {
 	Final         bool       `json:"Final,omitempty"`
 	Stdout        OutputText `json:"Stdout"`
 	Stderr        OutputText `json:"Stderr"`
-	OutputError   string     `json:"OutputError,omitempty"` // why the output is not here
+	OutputError   string     `json:"OutputError,omitempty"` // why the output is missing
 }
 
 // OutputText is the beginning of what one stream of one host wrote.
 type OutputText struct {
-	Text      string `json:"Text"`            // when it is UTF-8
-	Bytes     []byte `json:"Bytes,omitempty"` // when it is not
+	Text      string `json:"Text"`            // set if the output is valid UTF-8
+	Bytes     []byte `json:"Bytes,omitempty"` // set instead of Text otherwise
 	Total     uint64 `json:"Total"`           // bytes written
-	Kept      uint64 `json:"Kept"`            // of them, what GetCommandOutput gives
+	Kept      uint64 `json:"Kept"`            // bytes retained, which GetCommandOutput returns
 	Truncated bool   `json:"Truncated,omitempty"`
-	Digest    string `json:"Digest,omitempty"` // equal where all that was written is; if it is not all here
+	Digest    string `json:"Digest,omitempty"` // identifies the complete output, for comparison; set only if this is a part of it
 }
 
 // CommandEvent counts the targets of a command.
@@ -332,16 +329,16 @@ type CommandEvent struct {
 	ErrorCount            int       `json:"ErrorCount"`
 	DeliveryTimedOutCount int       `json:"DeliveryTimedOutCount"`
 	InProgressCount       int       `json:"InProgressCount"`
-	StagedCount           int       `json:"StagedCount,omitempty"`     // have it and wait for their turn
-	ReleasedCount         int       `json:"ReleasedCount,omitempty"`   // their turn came, and they were not heard since
-	TerminatedCount       int       `json:"TerminatedCount,omitempty"` // never began: too many others had failed
-	MaxConcurrency        string    `json:"MaxConcurrency,omitempty"`  // of a command with limits
+	StagedCount           int       `json:"StagedCount,omitempty"`     // targets waiting for a concurrency slot
+	ReleasedCount         int       `json:"ReleasedCount,omitempty"`   // targets that were released and have not reported since
+	TerminatedCount       int       `json:"TerminatedCount,omitempty"` // targets that never started because MaxErrors was exceeded
+	MaxConcurrency        string    `json:"MaxConcurrency,omitempty"`  // set for a rate-controlled command
 	MaxErrors             string    `json:"MaxErrors,omitempty"`
 	CancellingCount       int       `json:"CancellingCount,omitempty"`
 	Ended                 bool      `json:"Ended,omitempty"`
 
-	// GivenUp is when a host that was not reached is given up: it may not start
-	// the command then, by any clock that a host may have.
+	// GivenUp is when delivery to unreached hosts is abandoned. After it, no host can start the
+	// command, even allowing for clock skew.
 	GivenUp Instant `json:"GivenUp,omitempty"`
 }
 
@@ -351,20 +348,19 @@ const (
 	StreamStderr = "stderr"
 )
 
-// GetCommandOutputRequest asks for the bytes of one stream of one step of one
-// node, all that were kept. The answer is not JSON.
+// GetCommandOutputRequest asks for all retained bytes of one stream of one step on one node.
+// The response is not JSON.
 type GetCommandOutputRequest struct {
 	CommandId  CommandID `json:"CommandId"`
 	InstanceId NodeID    `json:"InstanceId"`
-	StepName   string    `json:"StepName,omitempty"` // absent: of all steps, in their order
+	StepName   string    `json:"StepName,omitempty"` // absent: all steps, in order
 	Stream     string    `json:"Stream,omitempty"`   // default stdout
 }
 
-// CreateBackupRequest asks for the whole decided state, as a voter's snapshot.
-// The answer is not JSON.
+// CreateBackupRequest asks for a voter's snapshot of the committed state. The response is not JSON.
 type CreateBackupRequest struct{}
 
-// PutTargetRequest saves a choice of nodes under a name, or replaces it.
+// PutTargetRequest creates or replaces a saved target.
 type PutTargetRequest struct {
 	Name        TargetName `json:"Name"`
 	Description string     `json:"Description,omitempty"`
@@ -372,7 +368,7 @@ type PutTargetRequest struct {
 	Targets     []Target   `json:"Targets,omitempty"` // tag:KEY or tag-key
 }
 
-// DeleteTargetRequest forgets a saved target.
+// DeleteTargetRequest deletes a saved target.
 type DeleteTargetRequest struct {
 	Name TargetName `json:"Name"`
 }
@@ -382,7 +378,7 @@ type DeleteTargetResult struct{}
 
 // DescribeTargetsRequest asks for a page of saved targets, by name.
 type DescribeTargetsRequest struct {
-	Names      []string `json:"Names,omitempty"`      // one that there is not is an error
+	Names      []string `json:"Names,omitempty"`      // an unknown name is an error
 	MaxResults int      `json:"MaxResults,omitempty"` // 1 to 100
 	NextToken  string   `json:"NextToken,omitempty"`
 }
@@ -393,8 +389,7 @@ type DescribeTargetsResult struct {
 	NextToken string       `json:"NextToken,omitempty"`
 }
 
-// TargetView is one saved target. It says what was asked for, not whom that
-// means: see DescribeNodes.
+// TargetView is the definition of a saved target. Use DescribeNodes to find the nodes that it selects.
 type TargetView struct {
 	Name        TargetName   `json:"Name"`
 	Description string       `json:"Description,omitempty"`
@@ -404,7 +399,7 @@ type TargetView struct {
 	Modified    Instant      `json:"Modified"`
 }
 
-// ViewOf is a saved target as it is shown.
+// ViewOf returns the API view of a saved target.
 func ViewOf(t *SavedTarget) TargetView {
 	return TargetView{
 		Name: t.Name, Description: t.Description, NodeSet: t.NodeSet, Targets: t.Selectors, Operator: t.Operator,
@@ -415,15 +410,15 @@ func ViewOf(t *SavedTarget) TargetView {
 // GetTrustRequest has no members.
 type GetTrustRequest struct{}
 
-// GetTrustResult is what the root key must see before it signs the next version.
+// GetTrustResult is what the holder of the root key needs to sign the next trust.json.
 type GetTrustResult struct {
 	Trust           []byte   `json:"Trust"` // trust.json as signed
 	RootCertificate []byte   `json:"RootCertificate"`
 	Eligible        []NodeID `json:"Eligible"`
 }
 
-// GetCandidateRequest asks a host for its request to become a voter; with
-// NewIssuer, a voter for its request to issue with a new key.
+// GetCandidateRequest fetches a host's request to become a voter or, with NewIssuer, a voter's
+// request to rotate its issuing key.
 type GetCandidateRequest struct {
 	InstanceId NodeID `json:"InstanceId"`
 	NewIssuer  bool   `json:"NewIssuer,omitempty"`
@@ -435,35 +430,35 @@ type GetCandidateResult struct {
 	Warnings  []Warning `json:"Warnings,omitempty"` // what would make the host a poor voter
 }
 
-// NewVoter is one candidate with what the root key signed for it.
+// NewVoter is a candidate with the certificates that the root key signed for it.
 type NewVoter struct {
 	InstanceId        NodeID `json:"InstanceId"`
 	QuorumCertificate []byte `json:"QuorumCertificate"`
 	IssuerCertificate []byte `json:"IssuerCertificate"`
 }
 
-// ChangeQuorumRequest is what the root key signed to change who decides:
-// certificates for hosts, and the next trust.json. Hosts that it names and that
-// do not vote yet become voters, voters that it does not name vote no more.
+// ChangeQuorumRequest changes the quorum membership. It carries host certificates and the next
+// trust.json, both signed by the root key. Exactly the hosts listed in that trust.json become
+// the voters.
 type ChangeQuorumRequest struct {
 	Candidates []NewVoter `json:"Candidates,omitempty"`
-	Trust      []byte     `json:"Trust,omitempty"`  // absent: it stays as it is, and candidates that do not vote are eligible
-	Remove     []NodeID   `json:"Remove,omitempty"` // eligible hosts that follow the log no more
-	Force      bool       `json:"Force,omitempty"`  // also when fewer than a majority of those who are to vote answer
+	Trust      []byte     `json:"Trust,omitempty"`  // absent: trust.json is unchanged, and non-voting candidates become eligible
+	Remove     []NodeID   `json:"Remove,omitempty"` // eligible hosts to remove from the quorum
+	Force      bool       `json:"Force,omitempty"`  // proceed even if no majority of the new voters is reachable
 
-	// After is the version that Trust was made from: if the fleet has another one by
-	// now, Trust would undo a change. 0 does not say.
+	// After is the version that Trust is based on. If the fleet has moved past it, Trust would
+	// undo a concurrent change. 0 skips the check.
 	After uint32 `json:"After,omitempty"`
 }
 
-// ChangeQuorumResult says who votes now.
+// ChangeQuorumResult is the quorum membership after the change.
 type ChangeQuorumResult struct {
 	Voters       []NodeID `json:"Voters"`
 	Eligible     []NodeID `json:"Eligible,omitempty"`
 	TrustVersion uint32   `json:"TrustVersion"`
 }
 
-// LocalStatus is what one host says of itself to whoever may open its socket.
+// LocalStatus is the status that a host reports to any user who can open its local socket.
 type LocalStatus struct {
 	Version         string    `json:"Version"`
 	FleetId         ID        `json:"FleetId"`
@@ -472,16 +467,16 @@ type LocalStatus struct {
 	Name            string    `json:"Name"`
 	Role            string    `json:"Role"`
 	DataDir         string    `json:"DataDir"`
-	Address         string    `json:"Address"`         // where others reach it
-	Reach           string    `json:"Reach,omitempty"` // ReachDirect or ReachReverse, as the leader says; absent while it does not
+	Address         string    `json:"Address"`         // advertised address
+	Reach           string    `json:"Reach,omitempty"` // ReachDirect or ReachReverse; absent until the leader reports it
 	Leader          NodeID    `json:"Leader,omitempty"`
 	QuorumReachable bool      `json:"QuorumReachable"`
-	HeartbeatAge    float64   `json:"HeartbeatAge"` // seconds since a voter answered one; negative for never
+	HeartbeatAge    float64   `json:"HeartbeatAge"` // seconds since the last heartbeat response; negative for never
 	RingAlive       int       `json:"RingAlive"`    // members that gossip believes alive, itself included
 	OpenInvocations int       `json:"OpenInvocations"`
-	FleetTime       Instant   `json:"FleetTime,omitempty"` // on which as many voters agree as sign a ticket; absent while they do not
+	FleetTime       Instant   `json:"FleetTime,omitempty"` // absent until as many voters agree on the time as must sign a ticket
 	Disk            DiskState `json:"Disk"`
-	Containment     string    `json:"Containment"` // how the processes of commands are held together, and what limits them
+	Containment     string    `json:"Containment"` // how command processes are contained, and their resource limits
 	Warnings        []Warning `json:"Warnings,omitempty"`
 
 	// Candidate is the fingerprint of the keys that this host offers to the
@@ -493,36 +488,35 @@ type LocalStatus struct {
 	Settings map[string]string `json:"Settings,omitempty"`
 }
 
-// LocalNodes is a host's own copy of the fleet's list, with its age.
+// LocalNodes is a host's cached node list, with its age.
 type LocalNodes struct {
 	AsOf  Instant     `json:"AsOf"` // when a voter last confirmed it; 0 for never
 	Nodes []LocalNode `json:"Nodes"`
 }
 
-// LocalNode is one host in it.
+// LocalNode is one entry of LocalNodes.
 type LocalNode struct {
 	InstanceId NodeID            `json:"InstanceId"`
 	Name       string            `json:"Name"`
 	Labels     map[string]string `json:"Labels,omitempty"`
 	Address    string            `json:"Address,omitempty"`
 	Role       string            `json:"Role,omitempty"`
-	Gossip     string            `json:"Gossip,omitempty"` // alive, suspect, dead or "" for not in the ring: a hint
+	Gossip     string            `json:"Gossip,omitempty"` // advisory: alive, suspect, dead, or "" if not a gossip member
 }
 
-// DescribeProgramRequest asks whether a program, named by its SHA-256 in hex, is
-// on the quorum host that answers.
+// DescribeProgramRequest asks whether the responding quorum member has a binary, identified by
+// its SHA-256 in hex.
 type DescribeProgramRequest struct {
 	Digest string `json:"Digest"`
 }
 
-// DescribeProgramResult says it.
+// DescribeProgramResult reports whether the binary is present.
 type DescribeProgramResult struct {
 	Digest string `json:"Digest"`
 	Here   bool   `json:"Here"`
 }
 
-// PutProgramResult says on how many voters a program is that was sent as the
-// body of PutProgram.
+// PutProgramResult reports how many voters stored the binary uploaded with PutProgram.
 type PutProgramResult struct {
 	Digest string `json:"Digest"`
 	Copies int    `json:"Copies"`

@@ -34,20 +34,20 @@ type Origin uint8
 // Origins, from the most trusted.
 const (
 	FromPerson Origin = iota // the runbook's author or its starter
-	FromFleet                // an event, a stored parameter or another read: never code
-	FromHost                 // the output of a host: never code, and it selects no host
+	FromFleet                // an event, a stored parameter or another read; never run as code
+	FromHost                 // a host's output; never run as code or used to select hosts
 )
 
 // RunValue is a parameter, variable or output of a run.
 type RunValue struct {
-	Name   string `msgpack:"n"` // as a reference spells it
+	Name   string `msgpack:"n"` // the name as written in references
 	JSON   string `msgpack:"j"`
 	Origin Origin `msgpack:"o,omitempty"`
 }
 
 // Run is the part of an Execution that only the run of a runbook has.
 type Run struct {
-	Requester OperatorName `msgpack:"r,omitempty"` // the person who cannot approve it
+	Requester OperatorName `msgpack:"r,omitempty"` // the person who requested the run, and so cannot approve it
 	Delegated bool         `msgpack:"d,omitempty"` // it has an owner's permissions, not its starter's
 	Spreads   bool         `msgpack:"m,omitempty"` // its only step starts a child run for each target
 
@@ -61,14 +61,14 @@ type Run struct {
 	Step   int    `msgpack:"ps,omitempty"`
 	Child  int    `msgpack:"pc,omitempty"`
 	Depth  int    `msgpack:"pd,omitempty"`
-	Target string `msgpack:"pt,omitempty"` // what rate control started it for
+	Target string `msgpack:"pt,omitempty"` // the target of this child run under rate control
 
-	Values []RunValue `msgpack:"v,omitempty"` // by name; of a step that ran several times, the newest
+	Values []RunValue `msgpack:"v,omitempty"` // sorted by name; a step that ran several times keeps its latest outputs
 
 	Next      string          `msgpack:"n,omitempty"` // the step to start
-	Attempt   int             `msgpack:"a,omitempty"` // how often Next has just failed
+	Attempt   int             `msgpack:"a,omitempty"` // consecutive failures of step Next
 	NotBefore int64           `msgpack:"b,omitempty"` // the time of its next attempt
-	Failure   ExecutionStatus `msgpack:"f,omitempty"` // of the first critical step that failed; Reason says why
+	Failure   ExecutionStatus `msgpack:"f,omitempty"` // status of the first critical step that failed; Reason has the cause
 	Stopping  int64           `msgpack:"s,omitempty"` // when the voters noticed a stop
 
 	Labels []HeldLabel `msgpack:"l,omitempty"`
@@ -81,7 +81,7 @@ type HeldLabel struct {
 	Value string `msgpack:"v"`
 }
 
-// Children describes the runs that a step starts. Their IDs follow from ChildID.
+// Children describes the runs that a step starts. ChildID computes their IDs.
 type Children struct {
 	Runbook string `msgpack:"n"`
 	Version uint32 `msgpack:"v"`
@@ -141,9 +141,9 @@ type RunbookView struct {
 	Version     uint32       `json:"Version"`
 	Description string       `json:"Description,omitempty"`
 	Modified    Instant      `json:"Modified"`
-	Owner       OperatorName `json:"Owner"`               // whose permissions the runs of its triggers have
-	Delegated   bool         `json:"Delegated,omitempty"` // runs that a person starts have them too
-	Host        string       `json:"Host,omitempty"`      // for scripts and webhooks that name none
+	Owner       OperatorName `json:"Owner"`               // triggered runs use this operator's permissions
+	Delegated   bool         `json:"Delegated,omitempty"` // manually started runs also use Owner's permissions
+	Host        string       `json:"Host,omitempty"`      // default host for script and webhook steps
 	Steps       int          `json:"Steps"`
 	Triggers    int          `json:"Triggers,omitempty"`
 	Paused      bool         `json:"Paused,omitempty"` // its triggers start nothing
@@ -153,5 +153,5 @@ type RunbookView struct {
 	// Problem is why a run would fail, such as a removed document or owner.
 	Problem string `json:"Problem,omitempty"`
 
-	Notes []string `json:"Notes,omitempty"` // about triggers whose events the owner may not read
+	Notes []string `json:"Notes,omitempty"` // warnings about triggers whose events the owner may not read
 }

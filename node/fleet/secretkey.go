@@ -1,11 +1,11 @@
 package fleet
 
-// RotateSecretKeyRequest asks for another key that secrets are sealed to.
+// RotateSecretKeyRequest rotates the key that secrets are encrypted to.
 type RotateSecretKeyRequest struct {
-	After int `json:"After"` // number of the key that is to be replaced: asked twice, it is once
+	After int `json:"After"` // number of the key to replace, which makes the request idempotent
 }
 
-// RotateSecretKeyResult says which key there is now.
+// RotateSecretKeyResult has the number of the current key.
 type RotateSecretKeyResult struct {
 	Number int `json:"Number"`
 }
@@ -13,16 +13,16 @@ type RotateSecretKeyResult struct {
 // DescribeSecretKeyRequest has no members.
 type DescribeSecretKeyRequest struct{}
 
-// DescribeSecretKeyResult is the key that secrets are sealed to.
+// DescribeSecretKeyResult describes the key that secrets are encrypted to.
 type DescribeSecretKeyResult struct {
 	Number  int      `json:"Number"`
 	Made    Instant  `json:"Made"`
-	Exposed int      `json:"Exposed"` // who votes no more could open what is sealed to this key or one before
-	Voters  []string `json:"Voters"`  // names of those who open secrets
-	Signed  []byte   `json:"Signed"`  // the key, its private half sealed for the voters, with their signatures
+	Exposed int      `json:"Exposed"` // a former voter could decrypt secrets encrypted to this key number or lower
+	Voters  []string `json:"Voters"`  // names of the voters that can decrypt secrets
+	Signed  []byte   `json:"Signed"`  // the public key, the private key encrypted for the voters, and their signatures
 }
 
-// GetSecretsRequest asks for secret parameters in clear.
+// GetSecretsRequest asks for the plaintext of secret parameters.
 type GetSecretsRequest struct {
 	Names []string `json:"Names"` // "name", "name:3", "name:label"; at most MaxNames
 }

@@ -25,7 +25,7 @@ type SessionSummary struct {
 	// Voters copy these from the session's command, unless it is an emergency session.
 	CommandId  CommandID `json:"CommandId" msgpack:"c"`
 	InstanceId NodeID    `json:"InstanceId,omitempty" msgpack:"i,omitempty"`
-	Name       string    `json:"Name,omitempty" msgpack:"n,omitempty"` // of the host
+	Name       string    `json:"Name,omitempty" msgpack:"n,omitempty"` // host name
 	User       string    `json:"User,omitempty" msgpack:"u,omitempty"`
 	Operator   string    `json:"Operator,omitempty" msgpack:"o,omitempty"`
 	Reason     string    `json:"Reason,omitempty" msgpack:"r,omitempty"`
@@ -65,7 +65,7 @@ func (s *SessionSummary) Validate() error {
 
 // ListSessionSummariesRequest selects summaries, newest first. Empty fields match all.
 type ListSessionSummariesRequest struct {
-	Prefix     string  `json:"Prefix,omitempty" msgpack:"p,omitempty"` // of the session ID
+	Prefix     string  `json:"Prefix,omitempty" msgpack:"p,omitempty"` // session ID prefix
 	Host       string  `json:"Host,omitempty" msgpack:"h,omitempty"`   // node ID, or name at the time
 	User       string  `json:"User,omitempty" msgpack:"u,omitempty"`
 	Operator   string  `json:"Operator,omitempty" msgpack:"o,omitempty"`

@@ -1,7 +1,7 @@
 package fleet
 
-// Slips is how many slips of the fingers turn one word into the other: letters
-// more, less, other, or in the place of their neighbours.
+// Slips returns the edit distance between two words, counting insertions, deletions,
+// substitutions and transpositions of adjacent letters.
 func Slips(a, b string) int {
 	rows := make([][]int, len(a)+1)
 	for i := range rows {

@@ -17,7 +17,7 @@ type IdentityProvider struct {
 	LDAP        *LDAPProvider `json:"LDAP,omitempty"`
 
 	Groups          []GroupRoles `json:"Groups,omitempty"`
-	LifetimeSeconds int64        `json:"LifetimeSeconds,omitempty"` // the longest login; absent: 8 hours
+	LifetimeSeconds int64        `json:"LifetimeSeconds,omitempty"` // maximum login duration; absent: 8 hours
 	CA              string       `json:"CA,omitempty"`              // PEM certificates that replace the system's roots
 }
 
@@ -39,7 +39,7 @@ type OIDCProvider struct {
 	Scopes      []string `json:"Scopes,omitempty"`
 	UserClaim   string   `json:"UserClaim,omitempty"`   // absent: preferred_username, email or sub
 	GroupsClaim string   `json:"GroupsClaim,omitempty"` // absent: groups; dots select nested claims
-	RedirectURL string   `json:"RedirectURL,omitempty"` // of the CLI; absent: sso.DefaultRedirectURL
+	RedirectURL string   `json:"RedirectURL,omitempty"` // used by the CLI; absent: sso.DefaultRedirectURL
 	Proxy       string   `json:"Proxy,omitempty"`       // URL of an HTTP proxy, or "none"; absent: the agent's environment
 }
 
@@ -57,20 +57,20 @@ type LDAPProvider struct {
 	BindPassword string `json:"BindPassword,omitempty"` // {{ssm-secure:NAME}}
 
 	UserAttribute string `json:"UserAttribute,omitempty"` // absent: uid, or sAMAccountName with Domain
-	UserFilter    string `json:"UserFilter,omitempty"`    // that a user's entry must also match
+	UserFilter    string `json:"UserFilter,omitempty"`    // an additional filter that a user's entry must match
 	GroupBaseDN   string `json:"GroupBaseDN,omitempty"`   // absent: BaseDN
 
 	Consoles   []string `json:"Consoles"`            // the operators whose consoles may issue logins
 	ConsoleURL string   `json:"ConsoleURL"`          // https://HOST[:PORT], where the CLI sends passwords
-	ConsoleCA  string   `json:"ConsoleCA,omitempty"` // as CA, for ConsoleURL
+	ConsoleCA  string   `json:"ConsoleCA,omitempty"` // like CA, but for ConsoleURL
 }
 
 // Person is someone whom a provider has authenticated.
 type Person struct {
 	Subject string   `json:"Subject"` // never changes: sub, objectGUID or entryUUID
 	User    string   `json:"User"`    // as the provider spells it
-	Groups  []string `json:"Groups"`  // all of them, for display
-	Matched []string `json:"Matched"` // each GroupRoles.Group that has them as a member, as it is written there
+	Groups  []string `json:"Groups"`  // all of the person's groups, for display
+	Matched []string `json:"Matched"` // each GroupRoles.Group that the person belongs to, spelled as configured
 }
 
 // Login is the person behind a lease. Issuer and Subject identify them.
@@ -99,7 +99,7 @@ type PlanLoginResult struct {
 type ProviderOffer struct {
 	Name        string `json:"Name"`
 	Description string `json:"Description,omitempty"`
-	SHA256      string `json:"SHA256"` // of the definition
+	SHA256      string `json:"SHA256"` // digest of the provider's definition
 
 	// Only for OIDC. AuthURL and Scopes are set only for the provider that was asked for.
 	Issuer      string   `json:"Issuer,omitempty"`
@@ -127,7 +127,7 @@ type FinishLoginRequest struct {
 	Test        bool   `json:"Test,omitempty"` // ask every voter, and issue nothing
 }
 
-// FinishLoginResult is the lease of a login. After a test, it is the lease that there would be.
+// FinishLoginResult is the lease of a login. For a test, it is the lease that would have been issued.
 type FinishLoginResult struct {
 	Person Person `json:"Person"`
 	PlanLoginResult

@@ -85,7 +85,7 @@ type WindowTask struct {
 	Pinned          map[string]DocumentPin `json:"Pinned,omitempty"`
 	FollowDocuments bool                   `json:"FollowDocuments,omitempty"`
 
-	Baseline string `json:"Baseline,omitempty"` // of a Patch task, instead of each host's own
+	Baseline string `json:"Baseline,omitempty"` // for a Patch task, overrides each host's own baseline
 	RunAs    string `json:"RunAs,omitempty"`
 
 	// Like selects the reference hosts of an installation, and Via the peers of any Patch task.

@@ -1,6 +1,6 @@
 package ssm
 
-// CreateActivationRequest makes a permission to enrol hosts.
+// CreateActivationRequest creates an activation, which permits hosts to enroll.
 type CreateActivationRequest struct {
 	Description         string `json:"Description,omitempty"`         // at most 256
 	DefaultInstanceName string `json:"DefaultInstanceName,omitempty"` // at most 256; for hosts that give no name
@@ -9,24 +9,25 @@ type CreateActivationRequest struct {
 	Tags                []Tag  `json:"Tags,omitempty"`
 	IamRole             string `json:"IamRole,omitempty"` // has no effect
 
-	// LiteralTags is ours: SSM clients see the label PatchGroup under that key, not as "Patch Group".
+	// LiteralTags is a fleet extension: SSM clients see the label PatchGroup under that key, not
+	// as "Patch Group".
 	LiteralTags bool `json:"LiteralTags,omitempty"`
 
-	// PublicKey is ours: the Ed25519 key whose seed is the code. The caller
-	// makes the code, so it never travels.
+	// PublicKey is a fleet extension: the Ed25519 key whose seed is the activation code. The
+	// caller generates the code, so it is never transmitted.
 	PublicKey []byte `json:"PublicKey,omitempty"`
 
-	// Replaces is ours: the ID of a node whose place the host takes.
+	// Replaces is a fleet extension: the ID of the node that the new host replaces.
 	Replaces string `json:"Replaces,omitempty"`
 }
 
 // CreateActivationResult names the activation.
 type CreateActivationResult struct {
 	ActivationId   string `json:"ActivationId"`
-	ActivationCode string `json:"ActivationCode,omitempty"` // empty when the caller made the code
+	ActivationCode string `json:"ActivationCode,omitempty"` // empty if the caller generated the code
 }
 
-// DeleteActivationRequest ends an activation; hosts that enrolled with it stay.
+// DeleteActivationRequest deletes an activation. Hosts that enrolled with it remain.
 type DeleteActivationRequest struct {
 	ActivationId string `json:"ActivationId"`
 }
@@ -66,11 +67,10 @@ type Activation struct {
 	Tags                []Tag  `json:"Tags,omitempty"`
 	IamRole             string `json:"IamRole,omitempty"`
 
-	LiteralTags bool `json:"LiteralTags,omitempty"` // ours: as in the request
+	LiteralTags bool `json:"LiteralTags,omitempty"` // fleet extension; see CreateActivationRequest
 
-	// Ours: whose place the host takes that enrols with it, and what that one is
-	// called.
+	// Fleet extensions: the ID and name of the node that the enrolling host replaces.
 	Replaces     string `json:"Replaces,omitempty"`
 	ReplacesName string `json:"ReplacesName,omitempty"`
-	Operator     string `json:"Operator,omitempty"` // who made it
+	Operator     string `json:"Operator,omitempty"` // the activation's creator
 }

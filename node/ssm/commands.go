@@ -1,6 +1,6 @@
 package ssm
 
-// Limits of texts in answers, in characters.
+// Limits of the output in responses, in characters.
 const (
 	MaxStandardOutput = 24000 // GetCommandInvocation, stdout
 	MaxStandardError  = 8000  // GetCommandInvocation, stderr
@@ -15,37 +15,36 @@ type Target struct {
 
 // SendCommandRequest runs a document on the selected nodes.
 type SendCommandRequest struct {
-	InstanceIds      []string            `json:"InstanceIds,omitempty"` // at most 50; excludes Targets
+	InstanceIds      []string            `json:"InstanceIds,omitempty"` // at most 50; cannot be combined with Targets
 	Targets          []Target            `json:"Targets,omitempty"`     // at most 5, joined by AND
 	DocumentName     string              `json:"DocumentName"`
 	DocumentVersion  string              `json:"DocumentVersion,omitempty"`
 	DocumentHash     string              `json:"DocumentHash,omitempty"`     // hex SHA-256 of the content
 	DocumentHashType string              `json:"DocumentHashType,omitempty"` // Sha256
-	TimeoutSeconds   int                 `json:"TimeoutSeconds,omitempty"`   // delivery, 30 to 2592000, default 3600
+	TimeoutSeconds   int                 `json:"TimeoutSeconds,omitempty"`   // delivery timeout, 30 to 2592000, default 3600
 	Comment          string              `json:"Comment,omitempty"`          // at most 100
 	Parameters       map[string][]string `json:"Parameters,omitempty"`
 	MaxConcurrency   string              `json:"MaxConcurrency,omitempty"`
 	MaxErrors        string              `json:"MaxErrors,omitempty"`
 	ServiceRoleArn   string              `json:"ServiceRoleArn,omitempty"` // has no effect
 
-	// RunAs is ours: the user that the steps run as; "" is root.
+	// RunAs is a fleet extension: the user that the steps run as; "" is root.
 	RunAs string `json:"RunAs,omitempty"`
 
-	// Uses is ours: the versions of definitions that the command is made of.
+	// Uses is a fleet extension: the versions of the definitions that the command uses.
 	Uses []Use `json:"Uses,omitempty"`
 
-	// DeliverSeconds is ours, in the place of TimeoutSeconds: from 5 on.
+	// DeliverSeconds is a fleet extension that replaces TimeoutSeconds and has a minimum of 5.
 	DeliverSeconds int `json:"DeliverSeconds,omitempty"`
 
-	// InstanceName is ours: what the one host of a session is called.
+	// InstanceName is a fleet extension: the name of a session's host.
 	InstanceName string `json:"InstanceName,omitempty"`
 
-	// Notify is ours: the notifications that report the command's end.
+	// Notify is a fleet extension: the notifications that report the command's end.
 	Notify []string `json:"Notify,omitempty"`
 }
 
-// Use is a version of a definition that a command uses: what was asked for, and
-// what was found under it.
+// Use is a command's reference to a definition, with the version that it resolved to.
 type Use struct {
 	Type     string `json:"Type"`
 	Name     string `json:"Name"`
@@ -62,7 +61,7 @@ type SendCommandResult struct {
 // CancelCommandRequest cancels a command, or some targets of it.
 type CancelCommandRequest struct {
 	CommandId   string   `json:"CommandId"`
-	InstanceIds []string `json:"InstanceIds,omitempty"` // at most 50; none is all
+	InstanceIds []string `json:"InstanceIds,omitempty"` // at most 50; empty means all targets
 }
 
 // CancelCommandResult has no members.
@@ -76,8 +75,8 @@ type Command struct {
 	Comment               string              `json:"Comment,omitempty"`
 	ExpiresAfter          Time                `json:"ExpiresAfter"`
 	Parameters            map[string][]string `json:"Parameters,omitempty"`
-	InstanceIds           []string            `json:"InstanceIds,omitempty"` // when IDs were named
-	Targets               []Target            `json:"Targets,omitempty"`     // when selectors were
+	InstanceIds           []string            `json:"InstanceIds,omitempty"` // set if targets were given by ID
+	Targets               []Target            `json:"Targets,omitempty"`     // set if targets were given by selectors
 	RequestedDateTime     Time                `json:"RequestedDateTime"`
 	Status                string              `json:"Status"`
 	StatusDetails         string              `json:"StatusDetails"`
@@ -90,20 +89,19 @@ type Command struct {
 	TimeoutSeconds        int                 `json:"TimeoutSeconds"`
 	ServiceRole           string              `json:"ServiceRole,omitempty"`
 
-	// Ours: who sent it, and the user that its steps run as ("" is root).
+	// Fleet extensions: the sender, and the user that the steps run as ("" is root).
 	Operator string `json:"Operator,omitempty"`
 	RunAs    string `json:"RunAs,omitempty"`
 
-	CancelledBy []string `json:"CancelledBy,omitempty"` // operators, when one command was asked for
+	CancelledBy []string `json:"CancelledBy,omitempty"` // operator names; set only when a single command is requested
 
-	ExecutionId string `json:"ExecutionId,omitempty"` // ours: the run of a window or rollout that sent it
+	ExecutionId string `json:"ExecutionId,omitempty"` // fleet extension: the window run or rollout that sent the command
 
-	Notify []string `json:"Notify,omitempty"` // ours: the notifications that report its end
+	Notify []string `json:"Notify,omitempty"` // fleet extension: the notifications that report the command's end
 }
 
-// CommandFilter keys: InvokedAfter, InvokedBefore (ISO 8601), Status,
-// DocumentName; ExecutionStage (Executing, Complete) for commands. Ours:
-// Operator.
+// CommandFilter keys: InvokedAfter, InvokedBefore (ISO 8601), Status, DocumentName;
+// ExecutionStage (Executing, Complete) for commands. Operator is a fleet extension.
 type CommandFilter struct {
 	Key   string `json:"key"`
 	Value string `json:"value"`
@@ -153,13 +151,13 @@ type CommandInvocation struct {
 	Status            string          `json:"Status"`
 	StatusDetails     string          `json:"StatusDetails"`
 	ServiceRole       string          `json:"ServiceRole,omitempty"`
-	TraceOutput       string          `json:"TraceOutput,omitempty"` // what a person should know of the outcome
+	TraceOutput       string          `json:"TraceOutput,omitempty"` // human-readable explanation of the outcome
 	CommandPlugins    []CommandPlugin `json:"CommandPlugins"`        // empty unless Details was asked for
 }
 
 // CommandPlugin is one step of a document on one node.
 type CommandPlugin struct {
-	Name                   string `json:"Name"` // of the step
+	Name                   string `json:"Name"` // step name
 	Status                 string `json:"Status"`
 	StatusDetails          string `json:"StatusDetails"`
 	ResponseCode           int    `json:"ResponseCode"`

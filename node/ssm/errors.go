@@ -1,6 +1,6 @@
 package ssm
 
-// Names of SSM's errors that operations here answer with.
+// SSM error codes that fleet returns.
 const (
 	InvalidInstanceId                     = "InvalidInstanceId"
 	InvalidCommandId                      = "InvalidCommandId"

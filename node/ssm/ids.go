@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Account and Region stand for the fleet wherever SSM's formats need them.
+// Account and Region are placeholders for SSM formats that require them.
 const (
 	Account = "000000000000"
 	Region  = "fleet"

@@ -4,7 +4,7 @@ package ssm
 const (
 	PingOnline         = "Online"
 	PingConnectionLost = "ConnectionLost"
-	PingInactive       = "Inactive" // known, but never heard of since the quorum started
+	PingInactive       = "Inactive" // enrolled, but no heartbeat since the quorum started
 )
 
 // InstanceInformationFilter is the older filter form; same keys.
@@ -42,7 +42,7 @@ type InstanceInformation struct {
 	LastPingDateTime Time   `json:"LastPingDateTime,omitempty"`
 	AgentVersion     string `json:"AgentVersion,omitempty"`
 	ActivationId     string `json:"ActivationId,omitempty"`
-	IamRole          string `json:"IamRole,omitempty"` // of its activation
+	IamRole          string `json:"IamRole,omitempty"` // copied from the node's activation
 	RegistrationDate Time   `json:"RegistrationDate,omitempty"`
 	ResourceType     string `json:"ResourceType"`
 	Name             string `json:"Name,omitempty"`
@@ -50,7 +50,7 @@ type InstanceInformation struct {
 	ComputerName     string `json:"ComputerName,omitempty"`
 }
 
-// DeregisterManagedInstanceRequest removes a node from the fleet for good.
+// DeregisterManagedInstanceRequest permanently removes a node from the fleet.
 type DeregisterManagedInstanceRequest struct {
 	InstanceId string `json:"InstanceId"`
 }

@@ -1,6 +1,6 @@
 package ssm
 
-// Parameter is one version of a parameter, as reads give it.
+// Parameter is one version of a parameter, as returned by read operations.
 type Parameter struct {
 	Name             string `json:"Name"`
 	Type             string `json:"Type"` // String, StringList or SecureString
@@ -14,7 +14,7 @@ type Parameter struct {
 
 // GetParameterRequest asks for one parameter.
 type GetParameterRequest struct {
-	Name           string `json:"Name"` // a name or an ARN, with ":3" or ":label" or without
+	Name           string `json:"Name"` // a name or an ARN, optionally followed by ":3" or ":label"
 	WithDecryption bool   `json:"WithDecryption"`
 }
 
@@ -29,20 +29,20 @@ type GetParametersRequest struct {
 	WithDecryption bool     `json:"WithDecryption"`
 }
 
-// GetParametersResult has those that there are.
+// GetParametersResult has the parameters that were found.
 type GetParametersResult struct {
 	Parameters        []Parameter `json:"Parameters"`
 	InvalidParameters []string    `json:"InvalidParameters"`
 }
 
-// ParameterStringFilter leaves out what none of its values matches.
+// ParameterStringFilter selects the parameters that match any of its values.
 type ParameterStringFilter struct {
 	Key    string   `json:"Key"`
 	Option string   `json:"Option"` // Equals, BeginsWith, Contains, Recursive or OneLevel
 	Values []string `json:"Values"`
 }
 
-// GetParametersByPathRequest asks for what is below a path.
+// GetParametersByPathRequest asks for the parameters below a path.
 type GetParametersByPathRequest struct {
 	Path             string                  `json:"Path"`
 	Recursive        bool                    `json:"Recursive"`
@@ -79,7 +79,7 @@ type ParameterHistory struct {
 	Version          int64    `json:"Version"`
 	Labels           []string `json:"Labels"`
 	Tier             string   `json:"Tier"`     // "Standard"
-	Policies         []string `json:"Policies"` // none
+	Policies         []string `json:"Policies"` // always empty
 	DataType         string   `json:"DataType"`
 }
 
@@ -89,14 +89,14 @@ type GetParameterHistoryResult struct {
 	NextToken  string             `json:"NextToken,omitempty"`
 }
 
-// ParametersFilter is the older form of ParameterStringFilter: a value is the
-// beginning of a name, or the whole of a type or key.
+// ParametersFilter is the older form of ParameterStringFilter. It matches names by prefix, and
+// types and keys exactly.
 type ParametersFilter struct {
 	Key    string   `json:"Key"` // Name, Type or KeyId
 	Values []string `json:"Values"`
 }
 
-// DescribeParametersRequest asks which parameters there are.
+// DescribeParametersRequest lists parameters.
 type DescribeParametersRequest struct {
 	Filters          []ParametersFilter      `json:"Filters"`
 	ParameterFilters []ParameterStringFilter `json:"ParameterFilters"`

@@ -1,15 +1,13 @@
-// Package ssm holds the request and response shapes of AWS Systems Manager
-// (API version 2014-11-06) that this program answers, written as they travel:
-// the json tags are the service model's member names and nothing is renamed,
-// so that what reads SSM's answers reads ours. It has no behaviour.
+// Package ssm defines the request and response types of the AWS Systems Manager API (version
+// 2014-11-06) that fleet serves. The JSON tags are the service model's member names, so SSM
+// clients can read fleet's responses.
 //
-// Two fields are ours and say so (CreateActivationRequest.PublicKey,
-// SendCommandRequest.RunAs). Members of the model that this release cannot
-// honour are left out rather than accepted and ignored: strict decoding then
-// names them to the caller.
+// Fields that SSM lacks, such as SendCommandRequest.RunAs, are marked as fleet extensions.
+// Unsupported members of the model are omitted rather than ignored, so that strict decoding
+// reports them to the caller.
 //
-// Instants are epoch seconds as a JSON number (Time), except where the model
-// says text: there they are ISO 8601 in UTC (see ISO).
+// Times are epoch seconds as a JSON number (Time), except where the model specifies a string,
+// in which case they are ISO 8601 in UTC (see ISO).
 package ssm
 
 import "time"
@@ -24,8 +22,7 @@ func TimeOf(nanos int64) Time { return Time(float64(nanos/1000) / 1e6) }
 // Nanos converts back, to the microsecond.
 func (t Time) Nanos() int64 { return int64(float64(t)*1e6+0.5) * 1000 }
 
-// ISO is nanoseconds since the Unix epoch in the text form of the members that
-// want text; "" for 0.
+// ISO formats nanoseconds since the Unix epoch as ISO 8601. It returns "" for 0.
 func ISO(nanos int64) string {
 	if nanos == 0 {
 		return ""
@@ -73,7 +70,7 @@ type ListTagsForResourceRequest struct {
 	ResourceId   string `json:"ResourceId"`
 }
 
-// ListTagsForResourceResult lists them by key.
+// ListTagsForResourceResult lists the labels, sorted by key.
 type ListTagsForResourceResult struct {
 	TagList []Tag `json:"TagList"`
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// testdata/model.json holds, of the public service model, the members of the
-// shapes used here and the names of all errors.
+// model is testdata/model.json, an extract of SSM's public service model with the shapes used
+// here and all error names.
 type model struct {
 	Shapes map[string]map[string]string `json:"shapes"`
 	Errors []string                     `json:"errors"`
@@ -29,7 +29,7 @@ func loadModel(t *testing.T) model {
 	return m
 }
 
-// ours are the members that SSM does not have.
+// extensions are the members that SSM does not have.
 var ours = map[string]bool{
 	"CreateActivationRequest.PublicKey":   true,
 	"CreateActivationRequest.Replaces":    true,
@@ -114,7 +114,7 @@ func kindOf(t reflect.Type) string {
 }
 
 func TestErrorsAreTheModels(t *testing.T) {
-	known := map[string]bool{ValidationException: true} // of the protocol, not of the service
+	known := map[string]bool{ValidationException: true} // defined by the protocol, not by the service model
 	for _, name := range loadModel(t).Errors {
 		known[name] = true
 	}
