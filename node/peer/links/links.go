@@ -39,10 +39,10 @@ type Set [kinds]bool
 // Witnesses are the hosts that a host tests its links with.
 type Witnesses struct {
 	Hosts []fleet.NodeID // none in a fleet of one host
-	Need  int            // how many of them are enough to take part in the fleet
+	Need  int            // how many must be reachable for the host to work in the fleet
 	Voter bool           // the tested host is a voter, so it cannot be outbound-only
 
-	// Probe tests the links with one of them. It returns within seconds.
+	// Probe tests the links with one witness. It returns within seconds.
 	Probe func(ctx context.Context, witness fleet.NodeID) Set
 }
 
@@ -93,7 +93,7 @@ func (w Witnesses) Complete(r Report) bool {
 // Offline reports whether no link works.
 func (w Witnesses) Offline(r Report) bool { return w.counts(r) == [kinds]int{} }
 
-// CoversPort reports whether a comparison with r would show harm from closing the host's port.
+// CoversPort reports whether a comparison with r would detect that the host's port was closed.
 func (w Witnesses) CoversPort(r Report) bool {
 	return !w.Offline(r) && (!w.Voter || w.counts(r)[InboundTCP] > 0)
 }

@@ -14,15 +14,14 @@ import (
 	"fleet/node/fleet"
 )
 
-// BeatsConfig is what the heartbeat loop of a host needs.
+// BeatsConfig configures a host's heartbeat loop.
 type BeatsConfig struct {
 	Self     fleet.NodeID
-	Interval time.Duration // between heartbeats, jittered by a fifth either way; 15 s when zero
+	Interval time.Duration // time between heartbeats, with 20% jitter; 15 s when zero
 	Voters   func() []fleet.NodeID
-	Leader   func() fleet.NodeID // the last leader heard of; may be empty
+	Leader   func() fleet.NodeID // the last known leader; may be empty
 
-	// Send asks one voter and gives what time it said. It must return when ctx
-	// is done.
+	// Send sends a heartbeat to one voter and returns the voter's time. It must return when ctx is done.
 	Send func(ctx context.Context, voter fleet.NodeID) (said time.Time, err error)
 
 	Clock  *Clock
@@ -33,7 +32,7 @@ type BeatsConfig struct {
 // DefaultInterval is the time between two heartbeats of a host.
 const DefaultInterval = 15 * time.Second
 
-// Wanted is how many voters a host keeps in touch with.
+// Wanted is how many voters a host sends heartbeats to.
 const Wanted = 2
 
 // Beats sends heartbeats until its context ends.
@@ -51,11 +50,11 @@ func NewBeats(cfg BeatsConfig) *Beats {
 	return &Beats{cfg: cfg, kick: make(chan struct{}, 1)}
 }
 
-// Kick asks for a heartbeat now: fleet time is wanted, or something changed.
+// Kick requests an immediate heartbeat, to get fleet time or report a change.
 func (b *Beats) Kick() {
 	select {
 	case b.kick <- struct{}{}:
-	default: // one is already asked for
+	default: // a heartbeat is already pending
 	}
 }
 
@@ -66,8 +65,8 @@ func (b *Beats) LastHeard() time.Time {
 	return b.last
 }
 
-// Run sends a round of heartbeats at once and then every interval. While too
-// few voters answer it tries again sooner, from a tenth of the interval up.
+// Run sends a round of heartbeats immediately and then every interval. While too few voters
+// respond it retries sooner, backing off from a tenth of the interval.
 func (b *Beats) Run(ctx context.Context) error {
 	wait := time.Duration(0)
 	failures := 0
@@ -91,14 +90,13 @@ func (b *Beats) Run(ctx context.Context) error {
 	}
 }
 
-// answerTimeout is how long a voter may take before another is asked in its
-// place: one that takes the call and says nothing must not cost the round.
+// answerTimeout is how long to wait for a voter before trying another, so that a hung voter
+// does not fail the round.
 const answerTimeout = 3 * time.Second
 
-// round asks two voters, and others in place of those that do not answer in
-// time. When their answers give no fleet time, because one of their clocks is
-// off, it asks all the rest: any k honest voters are enough. It reports whether
-// as many answered as are wanted or exist, and agreed.
+// round sends heartbeats to two voters, falling back to others on failure or timeout. If clock
+// skew keeps the responses from establishing fleet time, it tries the remaining voters, since
+// any k that agree are enough. It reports whether enough voters responded and agreed.
 func (b *Beats) round(ctx context.Context) bool {
 	order := b.order()
 	wanted := min(Wanted, len(order))
@@ -109,7 +107,7 @@ func (b *Beats) round(ctx context.Context) bool {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	answered := make(chan bool, 2*len(order)) // each voter answers, and may be late before that
+	answered := make(chan bool, 2*len(order)) // each voter can produce a timeout and then a late response
 	next := 0
 	start := func() {
 		voter := order[next]
@@ -160,8 +158,8 @@ func (b *Beats) ask(ctx context.Context, voter fleet.NodeID) bool {
 	return true
 }
 
-// order lists the voters: the leader first, because results go there, then the
-// others in an order of this host's own, which spreads the hosts over them.
+// order lists the voters: the leader first, because results go there, then the others in a
+// per-host order that balances the load.
 func (b *Beats) order() []fleet.NodeID {
 	voters := b.cfg.Voters()
 	leader := b.cfg.Leader()
@@ -175,8 +173,7 @@ func (b *Beats) order() []fleet.NodeID {
 	return slices.SortedFunc(slices.Values(voters), func(x, y fleet.NodeID) int { return cmp.Compare(weight(x), weight(y)) })
 }
 
-// jitter is d give or take a fifth, so that hosts that started together do not
-// stay together.
+// jitter randomizes d by 20% either way, so that hosts that started together spread out.
 func jitter(d time.Duration) time.Duration {
 	if d <= 0 {
 		return 0

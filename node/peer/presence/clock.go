@@ -9,38 +9,37 @@ import (
 )
 
 const (
-	// MaxSpread is how far apart the answers of the voters may lie.
+	// MaxSpread is the largest difference between voters' times that still counts as agreement.
 	MaxSpread = 60 * time.Second
-	// MaxAge is how long an answer counts, in monotonic time.
+	// MaxAge is how long a time sample stays valid, in monotonic time.
 	MaxAge = 10 * time.Minute
-	// maxRoundTrip bounds what an answer that was held back may shift the clock.
+	// maxRoundTrip limits how far a delayed response can shift the clock.
 	maxRoundTrip = 10 * time.Second
 )
 
-// Clock is the fleet's time as a host knows it. Only answers of voters that
-// the newest trust.json names are asked for, so a voter that was removed or
-// replaced cannot shift it.
+// Clock is a host's estimate of fleet time. It uses only samples from voters in the latest
+// trust.json, so a removed or replaced voter cannot shift it.
 type Clock struct {
 	now    func() time.Time
 	voters func() (ids []fleet.NodeID, k int)
 
-	mu     sync.Mutex // guards heards
+	mu     sync.Mutex // guards samples
 	heards map[fleet.NodeID]heard
 }
 
 type heard struct {
-	said time.Time // what the voter said
-	at   time.Time // our clock when the answer came, with its monotonic reading
+	said time.Time // the time that the voter reported
+	at   time.Time // local time of receipt, with its monotonic reading
 }
 
-// NewClock makes a clock that has heard nothing. voters gives the voters of
-// the newest trust.json held and how many of them must agree.
+// NewClock returns a clock with no samples. voters returns the current voters and how many of
+// them must agree.
 func NewClock(now func() time.Time, voters func() ([]fleet.NodeID, int)) *Clock {
 	return &Clock{now: now, voters: voters, heards: map[fleet.NodeID]heard{}}
 }
 
-// Heard records a voter's answer to a question sent at sent. An answer that
-// took longer than 10 s is dropped: it may be old.
+// Heard records the time that a voter returned for a request sent at sent. A response that
+// took longer than maxRoundTrip is dropped, because it may be stale.
 func (c *Clock) Heard(voter fleet.NodeID, said, sent time.Time) {
 	at := c.now()
 	if at.Sub(sent) > maxRoundTrip {
@@ -61,13 +60,12 @@ func (c *Clock) Heard(voter fleet.NodeID, said, sent time.Time) {
 	c.heards = known
 }
 
-// FleetTime is the time on which k voters agree within MaxSpread, the latest
-// of the agreeing answers: an error of the clock then makes an order expire,
-// not live longer. It is false when fewer than k answered in the last MaxAge.
+// FleetTime returns the time on which k voters agree within MaxSpread. It uses the latest of
+// their times, so that clock error makes orders expire early rather than late. It returns
+// false if fewer than k agreeing voters responded within MaxAge.
 func (c *Clock) FleetTime() (time.Time, bool) { return c.fleetTime(MaxAge) }
 
-// lasting reports whether there will be fleet time for a while without another
-// answer.
+// lasting reports whether fleet time will stay available for at least MaxAge/2 without new samples.
 func (c *Clock) lasting() bool {
 	_, ok := c.fleetTime(MaxAge / 2)
 	return ok
@@ -85,7 +83,7 @@ func (c *Clock) fleetTime(maxAge time.Duration) (time.Time, bool) {
 		}
 		age := now.Sub(h.at)                              // monotonic
 		wall := now.Round(0).Sub(h.at.Round(0))           // by the wall clock
-		if drift := wall - age; drift.Abs() > MaxSpread { // suspended, or the wall clock was set: ask again
+		if drift := wall - age; drift.Abs() > MaxSpread { // discard the sample after a suspend or a clock step
 			continue
 		}
 		if age >= 0 && age <= maxAge {
@@ -105,7 +103,7 @@ func (c *Clock) fleetTime(maxAge time.Duration) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// Offset is fleet time minus this host's clock; false as FleetTime.
+// Offset returns fleet time minus the local time, or false if fleet time is unknown.
 func (c *Clock) Offset() (time.Duration, bool) {
 	t, ok := c.FleetTime()
 	if !ok {

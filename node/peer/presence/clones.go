@@ -7,14 +7,13 @@ import (
 	"fleet/node/fleet"
 )
 
-// Two hosts with a copy of one data directory are one node to everybody. What
-// tells them apart is that each start of an agent draws an instance: a host that
-// was started anew is heard with another instance and never with the old one
-// again, two that run are heard in turns.
+// Two hosts with copies of one data directory appear to be the same node. To detect this, each
+// run of an agent has a random instance ID. After a restart the old ID is never seen again,
+// whereas heartbeats from clones alternate between IDs.
 
 const (
-	// cloneTurns is how often an instance must be heard again after another was.
-	// Once is not enough: a heartbeat may be late that was sent before a restart.
+	// cloneAlternations is how often an earlier instance must reappear to indicate a clone. Once
+	// is not enough, because a heartbeat sent before a restart may arrive late.
 	cloneTurns = 2
 
 	// maxInstances is how many instances of one node are remembered.
@@ -24,29 +23,28 @@ const (
 // instance is one run of an agent.
 type instance struct {
 	boot   string
-	source string // where it was heard from
+	source string // source address of its heartbeats
 	heard  time.Time
 }
 
-// turns is what is remembered of the instances of one node.
+// instanceHistory tracks the recent instances of one node.
 type turns struct {
-	known []instance // the one that was heard last stands last
-	count int        // how often one came again, without a pause
-	last  time.Time  // when that was
+	known []instance // ordered by last heartbeat, oldest first
+	count int        // how often an earlier instance reappeared; reset after a quiet window
+	last  time.Time  // when count last increased
 
 	boot   string      // the newest instance
-	starts []time.Time // when newer ones were first heard, at most maxStarts
+	starts []time.Time // when each new instance was first seen; at most maxStarts
 }
 
-// A host that starts again and again is of no use as it is, and a person should
-// look at it: so many starts in so long are told of.
+// Agent starts are counted over startsSpan to detect crash loops, which need an operator's attention.
 const (
 	startsSpan = 10 * time.Minute
-	maxStarts  = 64 // are counted
+	maxStarts  = 64 // upper bound of the count
 )
 
-// start notes the instance that was heard. The first of a node, after a voter's
-// own start, is none.
+// start counts a new instance as an agent start. The first instance that this voter sees after
+// its own start is not counted.
 func (t *turns) start(boot string, now time.Time) {
 	if boot == t.boot || slices.ContainsFunc(t.known, func(i instance) bool { return i.boot == boot }) {
 		return
@@ -65,7 +63,7 @@ func (t *turns) forgetStarts(now time.Time) {
 	t.starts = slices.DeleteFunc(t.starts, func(at time.Time) bool { return now.Sub(at) > startsSpan })
 }
 
-// hear takes a heartbeat. Window is how long what was heard counts.
+// observe records a heartbeat, and forgets observations older than window.
 func (t *turns) hear(boot, source string, now time.Time, window time.Duration) {
 	if now.Sub(t.last) > window {
 		t.count = 0
@@ -83,8 +81,8 @@ func (t *turns) hear(boot, source string, now time.Time, window time.Duration) {
 	t.known = append(t.known, instance{boot, source, now})
 }
 
-// clones is where the hosts that take turns were heard from, in order; nil for
-// one host.
+// clones returns the sorted source addresses of the alternating instances, or nil if no clone
+// was detected.
 func (t *turns) clones(now time.Time, window time.Duration) []string {
 	if t.count < cloneTurns || now.Sub(t.last) > window {
 		return nil
@@ -97,7 +95,7 @@ func (t *turns) clones(now time.Time, window time.Duration) []string {
 	return sources
 }
 
-// Hear notes which instance of a node was heard, and from where.
+// RecordInstance records the instance ID and source address of a node's heartbeat.
 func (t *Table) Hear(node fleet.NodeID, boot, source string, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -110,7 +108,7 @@ func (t *Table) Hear(node fleet.NodeID, boot, source string, now time.Time) {
 	h.hear(boot, source, now, t.window)
 }
 
-// Starts is how often a node was heard to have started in the last ten minutes.
+// Starts returns how many agent starts were seen for a node in the last ten minutes.
 func (t *Table) Starts(node fleet.NodeID, now time.Time) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -122,8 +120,8 @@ func (t *Table) Starts(node fleet.NodeID, now time.Time) int {
 	return len(h.starts)
 }
 
-// Clones is where the hosts were heard from that say they are this node; nil
-// while one does.
+// Clones returns the addresses of the hosts that share this node's identity, or nil if there
+// is only one.
 func (t *Table) Clones(node fleet.NodeID, now time.Time) []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

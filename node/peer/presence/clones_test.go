@@ -15,7 +15,7 @@ func TestClones(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		beats []beat
-		later time.Duration // after the last
+		later time.Duration // time since the last heartbeat
 		want  []string
 	}{
 		"one host":             {[]beat{{"a", "1", 0}, {"a", "1", 15}, {"a", "1", 30}}, 0, nil},

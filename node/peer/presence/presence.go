@@ -1,11 +1,11 @@
-// Package presence knows who was heard from, and what time the fleet says it
-// is. Both come from heartbeats, which every host sends to two voters.
+// Package presence tracks host liveness and fleet time. Both come from heartbeats, which every
+// host sends to two voters.
 //
-// A voter keeps the last heartbeat of each host in a Table, in memory only:
-// after a restart a host is unknown, not lost. A host keeps in a Clock what
-// time the voters said, because it may start a command only on the word of k
-// of them (k as in trust.json), never on its own clock, which may be wrong or
-// set back on purpose. Beats is the loop that feeds both.
+// A voter keeps the last heartbeat of each host in a Table, in memory only, so after the voter
+// restarts a host is unknown rather than lost. A host keeps the voters' times in a Clock. It
+// starts a command only if k voters (see trust.json) agree on the time, and never relies on
+// its own clock, which may be wrong or deliberately set back. Beats is the loop that feeds
+// both.
 package presence
 
 import (
@@ -16,57 +16,57 @@ import (
 	"fleet/node/fleet"
 )
 
-// Seen is what a voter last heard from a host.
+// Seen is a host's state as of its last heartbeat to a voter.
 type Seen struct {
 	LastSeen time.Time              // by the voter's clock
-	Version  string                 // of the program on the host
-	Program  fleet.Digest           // its SHA-256; zero for not known
+	Version  string                 // version of the host's binary
+	Program  fleet.Digest           // SHA-256 of the binary; zero if unknown
 	Boot     string                 // the host's boot ID
-	Source   string                 // the IP address that it called from
+	Source   string                 // source IP address of the heartbeat
 	Trust    uint32                 // version of trust.json that the host holds
 	Warnings []string               // codes, at most 8
-	Starts   int                    // how often it was started in the last ten minutes, in answers; 0 in a Table
-	Keys     uint32                 // version of the gossip keys that the host holds; 0 for not known
-	Reach    map[fleet.NodeID]Reach // by quorum host, in answers that several made; nil in a Table
-	Clones   []string               // where several hosts were heard from that say they are this one; nil for one
+	Starts   int                    // agent starts in the last ten minutes; set in responses, 0 in a Table
+	Keys     uint32                 // version of the host's gossip keys; 0 if unknown
+	Reach    map[fleet.NodeID]Reach // by quorum member; set in merged responses, nil in a Table
+	Clones   []string               // addresses of the hosts that share this identity; nil if there is only one
 
-	Associations bool // its release supports them
+	Associations bool // the host's release supports associations
 }
 
-// Reach is how one quorum host gets to a host.
+// Reach describes how one quorum member can reach a host.
 type Reach struct {
-	Reverse bool // the host keeps a connection open to it
+	Reverse bool // the host keeps a connection open to the member
 	Dial    Dial
 }
 
-// Dial is what a quorum host knows of dialling a host. The numbers cross the
+// Dial is the result of a quorum member's attempts to dial a host. The numbers are sent on the
 // wire: append only.
 type Dial uint8
 
-// What is known of dialling.
+// Values of Dial.
 const (
 	NotDialled Dial = 0
 	Answers    Dial = 1
-	Silent     Dial = 2 // it did not answer several times
+	Silent     Dial = 2 // several consecutive dials failed
 )
 
 // Table holds the newest heartbeat of each host. It is bounded by its caller,
 // which records enrolled hosts only.
 type Table struct {
-	window time.Duration // for which instances of a node are compared
+	window time.Duration // time window for clone detection
 
-	mu    sync.Mutex // guards rows and turns
+	mu    sync.Mutex // guards rows and instances
 	rows  map[fleet.NodeID]Seen
 	turns map[fleet.NodeID]*turns
 }
 
-// NewTable makes an empty table. Window is for how long two hosts that say they
-// are one node are remembered: a few heartbeats.
+// NewTable returns an empty table. window is how long a detected clone is remembered,
+// typically a few heartbeat intervals.
 func NewTable(window time.Duration) *Table {
 	return &Table{window: window, rows: map[fleet.NodeID]Seen{}, turns: map[fleet.NodeID]*turns{}}
 }
 
-// Record keeps s if it is newer than what is known.
+// Record stores s if it is newer than the current entry.
 func (t *Table) Record(node fleet.NodeID, s Seen) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -75,7 +75,7 @@ func (t *Table) Record(node fleet.NodeID, s Seen) {
 	}
 }
 
-// Get answers what is known of one host.
+// Get returns the entry of one host.
 func (t *Table) Get(node fleet.NodeID) (Seen, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -83,7 +83,7 @@ func (t *Table) Get(node fleet.NodeID) (Seen, bool) {
 	return s, ok
 }
 
-// Forget drops a host that is of the fleet no more.
+// Forget drops a host that is no longer in the fleet.
 func (t *Table) Forget(node fleet.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -100,12 +100,12 @@ func (t *Table) All() map[fleet.NodeID]Seen {
 	return all
 }
 
-// Merge adds rows of another voter's table; the newer of two rows stays. What
-// each says of its way to the host is kept.
+// Merge adds an entry from another voter's table. The newer entry wins, but every voter's
+// Reach is kept.
 func Merge(into map[fleet.NodeID]Seen, node fleet.NodeID, s Seen) {
 	have := into[node]
 	reach, clones, starts := have.Reach, have.Clones, have.Starts
-	if clones == nil { // one voter may hear only one of the hosts
+	if clones == nil { // a voter may get heartbeats from only one of the clones
 		clones = s.Clones
 	}
 	if s.LastSeen.After(have.LastSeen) {
@@ -121,8 +121,8 @@ func Merge(into map[fleet.NodeID]Seen, node fleet.NodeID, s Seen) {
 	into[node] = have
 }
 
-// Online reports whether a host sent a heartbeat within lost, or has a connection to a voter
-// on which it answers pings. Gossip is never asked: any member could call a host dead.
+// Online reports whether a host sent a heartbeat within lost, or has a live connection to a
+// voter. Gossip is not consulted, because any member could declare a host dead.
 func (s Seen) Online(now time.Time, lost time.Duration) bool {
 	connected := false
 	for _, r := range s.Reach {

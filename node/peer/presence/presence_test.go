@@ -62,8 +62,8 @@ func TestFleetTimeNeedsKVotersThatAgree(t *testing.T) {
 }
 
 func TestFleetTimeForgetsAfterASuspend(t *testing.T) {
-	// A suspended machine's monotonic clock stands still while its wall clock
-	// goes on: the answer must not count, whatever its monotonic age.
+	// During a suspend the monotonic clock stops while the wall clock advances. The sample must be
+	// discarded regardless of its monotonic age.
 	base := time.Now()
 	now := base
 	c := NewClock(func() time.Time { return now }, func() ([]fleet.NodeID, int) { return []fleet.NodeID{v1}, 1 })
@@ -136,8 +136,8 @@ func TestBeatsReplaceAVoterThatDoesNotAnswer(t *testing.T) {
 	})
 }
 
-// TestAnyTwoHonestVotersAreEnough holds fleet time against one voter of three
-// that lies or takes calls and is silent, whichever it is.
+// TestAnyTwoHonestVotersAreEnough checks that fleet time survives any one of three voters
+// lying or hanging.
 func TestAnyTwoHonestVotersAreEnough(t *testing.T) {
 	voters := []fleet.NodeID{v1, v2, v3}
 	for _, bad := range voters {

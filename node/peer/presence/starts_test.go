@@ -19,7 +19,7 @@ func TestStarts(t *testing.T) {
 	for i := range 7 {
 		now = now.Add(3 * time.Second)
 		table.Hear(node, fmt.Sprint("boot", i), "10.0.0.1", now)
-		table.Hear(node, fmt.Sprint("boot", i), "10.0.0.1", now.Add(time.Second)) // of the same run
+		table.Hear(node, fmt.Sprint("boot", i), "10.0.0.1", now.Add(time.Second)) // a second heartbeat from the same instance
 	}
 	if n := table.Starts(node, now); n != 7 {
 		t.Errorf("%d starts, want 7", n)
@@ -27,7 +27,7 @@ func TestStarts(t *testing.T) {
 	if n := table.Starts(node, now.Add(startsSpan+time.Minute)); n != 0 {
 		t.Errorf("%d starts after a quiet time", n)
 	}
-	// Two that take turns are clones, and not starts without end.
+	// Two alternating instances are clones, and must not count as repeated starts.
 	for i := range 100 {
 		now = now.Add(time.Second)
 		table.Hear(twin, []string{"a", "b"}[i%2], "10.0.0.2", now)
@@ -35,7 +35,7 @@ func TestStarts(t *testing.T) {
 	if n := table.Starts(twin, now); n > 1 || table.Clones(twin, now) == nil {
 		t.Errorf("%d starts of two clones", n)
 	}
-	for i := range 10_000 { // what is remembered is bounded
+	for i := range 10_000 { // the history must stay bounded
 		table.Hear(node, fmt.Sprint("more", i), "10.0.0.1", now)
 	}
 	if n := table.Starts(node, now); n > maxStarts {

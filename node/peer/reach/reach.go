@@ -1,12 +1,11 @@
-// Package reach has the leader find out which hosts can be dialled: it prefers the
-// connections that they open, so nothing else would. Operators see which hosts only
-// reach out (such a host can run commands, and cannot vote), and the host is told, so
-// that it stays out of the ring, where it could not answer.
+// Package reach makes the leader probe which hosts accept inbound connections. Normal traffic
+// would not reveal this, because the leader prefers the connections that hosts open. Operators
+// see which hosts are outbound-only (they can run commands but cannot vote). Each host learns
+// its result too, so that it stays out of gossip if it cannot answer probes.
 //
-// A host is dialled when this host begins to lead or first hears of it, and then every
-// quarter of an hour, one every pace at most: ten thousand hosts cost eleven handshakes
-// a second. One that does not answer is dialled again soon, because one lost connection
-// proves nothing.
+// A host is probed when this voter becomes leader or first sees it, and then about every 15
+// minutes. Probes are at least probeSpacing apart; 10,000 hosts cost about 11 handshakes per
+// second. A failed probe is retried soon, because a single failure is inconclusive.
 package reach
 
 import (
@@ -25,29 +24,29 @@ import (
 const (
 	every  = 15 * time.Minute
 	again  = 20 * time.Second // after the first failure
-	failed = 5 * time.Minute  // after more
+	failed = 5 * time.Minute  // after repeated failures
 	pace   = 20 * time.Millisecond
 	atOnce = 8
 	look   = 5 * time.Second
 )
 
-// Host is the host of the quorum that dials.
+// Host is the quorum member that sends the probes.
 type Host interface {
 	ID() fleet.NodeID
 	Store() *state.Store
 	QuorumRPC() *rpc.Client
-	Heard(node fleet.NodeID) presence.Seen // by this host
-	Live(seen presence.Seen) bool          // was heard of lately
+	Heard(node fleet.NodeID) presence.Seen // the last heartbeat that this host received
+	Live(seen presence.Seen) bool          // whether the heartbeat is recent
 	Log(component string) *slog.Logger
 }
 
-// Prober is the part of a host of the quorum.
+// Prober is the component of a quorum member that probes hosts.
 type Prober struct{ host Host }
 
-// New makes the part.
+// New returns a Prober for host.
 func New(host Host) *Prober { return &Prober{host} }
 
-// Run has nothing to do on who does not lead.
+// Run blocks until ctx is done. Only the leader probes; see Lead.
 func (p *Prober) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
@@ -71,7 +70,7 @@ func (p *Prober) Lead(ctx context.Context) {
 			dials.Go(func() {
 				defer func() { <-slots }()
 				if err := p.host.QuorumRPC().Probe(ctx, row.ID); err != nil {
-					p.host.Log("reach").Debug("host cannot be dialled", "peer", row.ID, "err", err)
+					p.host.Log("reach").Debug("cannot dial host", "peer", row.ID, "err", err)
 				}
 			})
 			if !sleep.For(ctx, pace) {
@@ -84,16 +83,16 @@ func (p *Prober) Lead(ctx context.Context) {
 	}
 }
 
-// due reports whether a host that is there is to be dialled now.
+// due reports whether a host is online and due for a probe.
 func (p *Prober) due(id fleet.NodeID) bool {
 	if id == p.host.ID() {
 		return false
 	}
 	reach := p.host.QuorumRPC().Reach(id)
 	if !reach.Reverse && !p.host.Live(p.host.Heard(id)) {
-		return false // it is off, as far as one knows
+		return false // the host appears to be offline
 	}
-	// Spread, so that hosts that were dialled together are not again.
+	// Add per-host jitter, so that probes spread out over time.
 	wait := every - every/4*time.Duration(fleet.Sum([]byte(id))[0])/256
 	switch {
 	case reach.Dialled.IsZero():
@@ -106,7 +105,7 @@ func (p *Prober) due(id fleet.NodeID) bool {
 	return time.Since(reach.Dialled) >= wait
 }
 
-// Of is how this host gets to another.
+// Of returns how this quorum member can reach a host.
 func (p *Prober) Of(id fleet.NodeID) presence.Reach {
 	r := p.host.QuorumRPC().Reach(id)
 	reach := presence.Reach{Reverse: r.Reverse}

@@ -1,8 +1,7 @@
-// Package reverse keeps a connection open from a host to every voter, over which the
-// quorum calls it when it cannot be dialled, or need not be (node/peer/rpc: Client). To
-// every voter and not to two of them: there are five at most, and so the next leader
-// has its connections at once when the last one is gone. The host's own calls use the
-// same connections, so a voter has one for each host.
+// Package reverse keeps a connection open from a host to every voter, so that voters can call
+// the host without dialing it (see Client in node/peer/rpc). There are at most five voters,
+// and connecting to all of them lets a new leader reach the host immediately. The host's own
+// calls use the same connections, so a voter has one per host.
 package reverse
 
 import (
@@ -23,33 +22,33 @@ import (
 	"fleet/node/transport"
 )
 
-// Pauses before a lost connection is opened again. A voter that starts anew is
-// called by the whole fleet, so the first pause is spread too.
+// Reconnect backoff. The first delay is jittered too, because the whole fleet reconnects when
+// a voter restarts.
 const (
 	first  = time.Second
 	long   = 15 * time.Second
-	steady = 30 * time.Second // a connection that lasted this long was in order
+	steady = 30 * time.Second // a connection that lasted this long counts as healthy
 )
 
 // Host is the host that keeps the connections.
 type Host interface {
 	ID() fleet.NodeID
 	Voters() []fleet.NodeID
-	TrustChanged() <-chan struct{} // others may vote
-	InFleet() context.Context      // ends when the host is of the fleet no more, or stops
+	TrustChanged() <-chan struct{} // closed when the voters may have changed
+	InFleet() context.Context      // canceled when the host leaves the fleet or stops
 	Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error)
 	RPCServer() *rpc.Server
 	RPC() *rpc.Client
 	Log(component string) *slog.Logger
 }
 
-// Connections are the part of a host.
+// Connections is the component that maintains a host's connections to the voters.
 type Connections struct {
 	host  Host
-	tried chan struct{} // gets a value after each attempt to connect, while it has room
+	tried chan struct{} // signaled, without blocking, after each connection attempt
 }
 
-// New makes the part.
+// New returns the Connections for host.
 func New(host Host) *Connections { return &Connections{host, make(chan struct{}, 8)} }
 
 // AwaitFirst waits up to a second for the first attempt at each voter. Heartbeats that start
@@ -80,7 +79,7 @@ func (k *Connections) Run(ctx context.Context) error {
 
 type queues map[transport.Proto]*listeners.Queue
 
-// keep has one keeper run for each voter that trust.json names.
+// keep runs keepTo for each voter in trust.json.
 func (k *Connections) keep(ctx context.Context, to queues) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -113,7 +112,7 @@ func (k *Connections) keep(ctx context.Context, to queues) {
 	}
 }
 
-// keepTo keeps one connection to one voter.
+// keepTo maintains the connection to one voter.
 func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to queues) {
 	pause := time.Duration(0)
 	for {
@@ -122,14 +121,14 @@ func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to queues)
 		case <-ctx.Done():
 			timer.Stop()
 			return
-		case <-k.host.InFleet().Done(): // no voter takes it
+		case <-k.host.InFleet().Done(): // voters reject a host that has left the fleet
 			timer.Stop()
 			return
 		case <-timer.C:
 		}
-		began := time.Now() // elapsed time, not the fleet's
+		began := time.Now() // for measuring a duration, so not fleet time
 		if err := k.open(ctx, voter, to); err != nil && ctx.Err() == nil {
-			k.host.Log("reverse").Debug("no reverse connection", "peer", voter, "err", err)
+			k.host.Log("reverse").Debug("reverse connection failed", "peer", voter, "err", err)
 		}
 		if time.Since(began) >= steady {
 			pause = 0
@@ -162,6 +161,6 @@ func (k *Connections) open(ctx context.Context, voter fleet.NodeID, to queues) e
 	case <-conn.Done():
 		return nil
 	case <-ctx.Done():
-		return c.Close() // the voter is none any more, or this host stops: calls had their grace
+		return c.Close() // the peer is no longer a voter, or this host is stopping; the grace period for calls is over
 	}
 }

@@ -12,22 +12,21 @@ import (
 	"fleet/node/lib/stagger"
 )
 
-// CallAnyVoter calls a method that each of some voters can answer, and that is safe to
-// repeat. It begins with the one that answered last, and asks the next when one has
-// failed or was silent for a while: a voter that is off costs that while, once. A
-// refusal (fleet.Denied) is an answer.
+// CallAnyVoter calls an idempotent method that any of the given voters can serve. It starts
+// with the voter that last responded, and tries the next after a failure or after hedgeDelay,
+// so an offline voter causes that delay only once. A fleet.Denied error is final.
 func CallAnyVoter[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *Client, voters []fleet.NodeID, while time.Duration, req *Req) (*Resp, error) {
 	return CallAnyVoterUntil(ctx, op, c, voters, while, req, func(err error) bool { return fleet.KindOf(err) == fleet.Denied })
 }
 
-// CallAnyVoterUntil is CallAnyVoter with a function that selects the errors that are answers.
+// CallAnyVoterUntil is like CallAnyVoter, with a function that selects the errors that are final.
 func CallAnyVoterUntil[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *Client, voters []fleet.NodeID, while time.Duration, req *Req,
 	final func(error) bool) (*Resp, error) {
 	voters = slices.Clone(voters)
-	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] }) // hosts are spread over them
+	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] }) // balance the load across voters
 	c.mu.Lock()
 	i := slices.Index(voters, c.answered)
-	if i < 0 { // one that needs no handshake
+	if i < 0 { // prefer a voter that is already connected
 		i = slices.IndexFunc(voters, func(id fleet.NodeID) bool { return c.uplinks[QuorumHost(id)] != nil || c.conns[QuorumHost(id)] != nil })
 	}
 	if i > 0 {

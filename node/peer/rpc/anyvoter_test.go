@@ -14,7 +14,7 @@ import (
 	"fleet/node/peer/rpc/rpctest"
 )
 
-// Voters that fell silent cost a while each, once, however many calls follow.
+// Each unresponsive voter causes a delay only once, however many calls follow.
 func TestCallAnyVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := &rpctest.Net{}

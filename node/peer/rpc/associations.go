@@ -8,7 +8,7 @@ const MaxJobs = 4 << 20
 // AssignmentsResponse is the caller's node/spec/association.List.
 type AssignmentsResponse struct {
 	List    []byte `msgpack:"l"`
-	Applied uint64 `msgpack:"i"` // the voter had applied this log entry when it bound the list
+	Applied uint64 `msgpack:"i"` // the voter's applied index when it built the list
 }
 
 // JobsRequest asks for jobs that the caller's list names.
@@ -16,7 +16,7 @@ type JobsRequest struct {
 	Digests []fleet.Digest `msgpack:"d"`
 }
 
-// JobsResponse holds as many of them as fit.
+// JobsResponse holds as many of the requested jobs as fit.
 type JobsResponse struct {
 	Jobs [][]byte `msgpack:"j"`
 }
@@ -26,10 +26,10 @@ type RunsRequest struct {
 	Name string `msgpack:"n"`
 }
 
-// RunsResponse lists them, newest first. All text in it is untrusted.
+// RunsResponse lists the runs, newest first. All text in it is untrusted.
 type RunsResponse struct {
 	Runs []fleet.AssociationRun `msgpack:"r"`
-	Next int64                  `msgpack:"n,omitempty"` // by the host's clock; 0 for none
+	Next int64                  `msgpack:"n,omitempty"` // time of the next run, by the host's clock; 0 for none
 }
 
 // MaxOnceRuns is the size limit of a host's run receipts: two for each association.
@@ -44,7 +44,7 @@ type OnceRunsRequest struct {
 	Revision string   `msgpack:"v,omitempty"`
 }
 
-// OnceRunsResponse holds that receipt, if the voter has it.
+// OnceRunsResponse holds the requested receipt, if the voter has it.
 type OnceRunsResponse struct {
 	Receipt []byte `msgpack:"r,omitempty"`
 }

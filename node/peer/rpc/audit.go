@@ -34,5 +34,5 @@ type AuditLinesResponse struct {
 // TestSinkRequest asks the leader to send a test event to a notification's sink.
 type TestSinkRequest struct {
 	Name string `msgpack:"n"`
-	ID   string `msgpack:"i"` // of the event
+	ID   string `msgpack:"i"` // event ID
 }

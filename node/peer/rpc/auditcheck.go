@@ -12,8 +12,8 @@ type CheckAuditRequest struct {
 
 // CheckAuditResponse is what the voter found.
 type CheckAuditResponse struct {
-	First    uint64               `msgpack:"f,omitempty"` // the oldest line that it means to keep
-	Hash     fleet.Digest         `msgpack:"h"`           // of line Head; zero if it cannot tell
+	First    uint64               `msgpack:"f,omitempty"` // the oldest line that the voter should still have
+	Hash     fleet.Digest         `msgpack:"h"`           // hash of line Head; zero if unknown
 	Problems []fleet.AuditProblem `msgpack:"p,omitempty"`
 	More     int                  `msgpack:"m,omitempty"` // problems that are not listed
 

@@ -15,8 +15,7 @@ import (
 	"fleet/node/identity"
 )
 
-// bubble runs a test in fake time. It also fails when a goroutine of a client
-// or server is left behind.
+// runSimulated runs a subtest in virtual time. It also fails if a client or server leaks a goroutine.
 func bubble(t *testing.T, name string, f func(t *testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
@@ -228,7 +227,7 @@ func TestConnections(t *testing.T) {
 		var dead atomic.Bool
 		first := true
 		dial := n.dialAs(voter)
-		table := make([]Method, len(Methods)) // with a timeout longer than it takes to notice
+		table := make([]Method, len(Methods)) // use a timeout longer than it takes to detect the dead connection
 		for i, m := range Methods {
 			m.Timeout = time.Hour
 			table[i] = m

@@ -12,52 +12,52 @@ import (
 	"fleet/node/identity"
 )
 
-// This file is the stream from a parent to a child of the relay tree (package
-// node/command/relay): one order down, then acknowledgements and cancels down and what
-// hosts said up, each in a frame of its own, until either side ends it.
+// This file implements the Carry stream between a parent and a child in the relay tree
+// (node/command/relay). The parent sends one order, then acknowledgments, cancels and
+// releases. The child sends the hosts' status reports. Each message is one frame, and either
+// side can end the stream.
 
 // Limits of a Carry stream.
 const (
-	// MaxCarried is how many targets one order is for, the child included.
+	// MaxCarried is the maximum number of targets in one order, including the child.
 	MaxCarried = 4096
 
-	// MaxCarrySaid and MaxCarryBytes bound one report upwards: it is sent when
-	// either is reached.
+	// MaxCarrySaid and MaxCarryBytes limit the entries and bytes in a report to the parent. The
+	// report is sent when either is reached.
 	MaxCarrySaid  = fleet.ShardSize
 	MaxCarryBytes = 128 << 10
 
-	// MaxCarriedDetail is the size of the largest details of a result that climb
-	// with it, in bytes; larger ones go from the host to a voter.
+	// MaxCarriedDetail is the largest result detail, in bytes, that is relayed with its result.
+	// Hosts send larger ones directly to a voter.
 	MaxCarriedDetail = 8 << 10
 
-	// orderTime and reportTime are how long a parent may take to finish its order,
-	// and to make room for a report: what is held for it is not held for long.
+	// orderTime and reportTime limit how long a parent may take to send its order and to read a
+	// report, so that a slow parent cannot tie up resources.
 	orderTime  = 15 * time.Second
 	reportTime = 15 * time.Second
 
 	maxCarryOrder = 4 << 20
-	maxCarryUp    = MaxCarryBytes + 16<<10 // and the one that made it full
+	maxCarryUp    = MaxCarryBytes + 16<<10 // allows for the entry that crosses the limit
 	maxCarryDown  = 8 << 10
 )
 
 // CarryItem is one target of an order.
 type CarryItem struct {
 	Node  fleet.NodeID `msgpack:"n"`
-	Index uint32       `msgpack:"i"` // among the targets of the command
+	Index uint32       `msgpack:"i"` // index into the command's targets
 	Path  [][32]byte   `msgpack:"p,omitempty"`
-	Below uint32       `msgpack:"b,omitempty"` // how many of the items after it are its to carry
+	Below uint32       `msgpack:"b,omitempty"` // number of following items that form this target's subtree
 }
 
-// CarryOrder brings a command to the child and to the targets below it. The
-// child trusts nothing in it but the signatures of the ticket and the digests
-// that stand there. No item has an address: a host has those from the quorum,
-// and must not dial where a parent sends it.
+// CarryOrder delivers a command to the child and the targets below it. The child trusts only
+// the ticket's signatures and the digests in the ticket. Items have no addresses: a host gets
+// those from the quorum, so that a parent cannot make it dial arbitrary destinations.
 type CarryOrder struct {
 	Ticket       []byte      `msgpack:"t"` // ticket.Signed
 	Document     []byte      `msgpack:"d"`
 	DocumentName string      `msgpack:"n"`
 	Parameters   []byte      `msgpack:"a,omitempty"`
-	Items        []CarryItem `msgpack:"i"` // the child first, each before those below it
+	Items        []CarryItem `msgpack:"i"` // the subtree in preorder, starting with the child
 
 	Operator fleet.OperatorName `msgpack:"o,omitempty"` // as in a DeliverRequest
 }
@@ -65,10 +65,10 @@ type CarryOrder struct {
 // Validate checks the sizes and the shape of the tree.
 func (o *CarryOrder) Validate() error {
 	if n := len(o.Items); n < 1 || n > MaxCarried {
-		return fleet.Errorf(fleet.Invalid, "an order for %d targets: 1 to %d expected", n, MaxCarried)
+		return fleet.Errorf(fleet.Invalid, "relay order has %d targets, expected 1 to %d", n, MaxCarried)
 	}
 	if int(o.Items[0].Below) != len(o.Items)-1 {
-		return fleet.Errorf(fleet.Invalid, "the first target does not carry all others")
+		return fleet.Errorf(fleet.Invalid, "invalid relay order: the first target is not the root of the tree")
 	}
 	if err := errors.Join(checkText("document name", o.DocumentName, 256), checkText("operator", string(o.Operator), 128)); err != nil {
 		return err
@@ -77,7 +77,7 @@ func (o *CarryOrder) Validate() error {
 		size{"parameters", len(o.Parameters), 192 << 10}); err != nil {
 		return err
 	}
-	var ends []int // where the subtrees end that we are in
+	var ends []int // end indexes of the enclosing subtrees
 	for i := range o.Items {
 		item := &o.Items[i]
 		if err := checkNode(item.Node); err != nil {
@@ -91,7 +91,7 @@ func (o *CarryOrder) Validate() error {
 		}
 		end := i + 1 + int(item.Below)
 		if int64(item.Below) >= MaxCarried || len(ends) > 0 && end > ends[len(ends)-1] || end > len(o.Items) {
-			return fleet.Errorf(fleet.Invalid, "target %d carries more than there are", i)
+			return fleet.Errorf(fleet.Invalid, "invalid relay order: the subtree of target %d is out of bounds", i)
 		}
 		ends = append(ends, end)
 	}
@@ -106,12 +106,11 @@ type CarryDown struct {
 	Release []byte `msgpack:"r,omitempty"` // ticket.SignedRelease
 }
 
-// CarryUnreached stands in a CarrySaid in place of a host's DeliverState: the
-// parent of the host did not get it to say anything.
+// CarryUnreached is the DeliverState that a relay reports for a host that did not respond.
 const CarryUnreached DeliverState = 100
 
-// CarrySaid is what came of one target. Receipt and Result are the host's own
-// words, as it signed them; the rest is the relay's and proves nothing.
+// CarrySaid is the delivery status of one target. The host signs Receipt and Result; the other
+// fields come from the relay and are untrusted.
 type CarrySaid struct {
 	Index   uint32       `msgpack:"i"`
 	State   DeliverState `msgpack:"s"`
@@ -121,28 +120,28 @@ type CarrySaid struct {
 	Reason  string       `msgpack:"m,omitempty"`
 }
 
-// Size is about how many bytes it takes in a report.
+// Size estimates the encoded size in bytes.
 func (s *CarrySaid) Size() int {
 	return 64 + len(s.Receipt) + len(s.Result) + len(s.Detail) + len(s.Reason)
 }
 
-// CarryUp is one message from child to parent. The first accepts the order;
-// from then on one comes every second at least.
+// CarryUp is one message from child to parent. The first accepts the order; after that the
+// child sends at least one per second.
 type CarryUp struct {
-	Accepted uint32      `msgpack:"a,omitempty"` // how many targets the child carries to, itself included
-	Heard    uint32      `msgpack:"h,omitempty"` // how many of them have said something
+	Accepted uint32      `msgpack:"a,omitempty"` // number of targets in the child's subtree, including itself
+	Heard    uint32      `msgpack:"h,omitempty"` // number of those targets that have responded
 	Said     []CarrySaid `msgpack:"s,omitempty"`
 }
 
-// Validate checks the sizes and cleans the reasons, which are foreign text.
+// Validate checks the sizes and sanitizes the reasons, which are untrusted input.
 func (u *CarryUp) Validate() error {
 	if len(u.Said) > MaxCarrySaid {
-		return fleet.Errorf(fleet.TooLarge, "a report of %d targets: at most %d", len(u.Said), MaxCarrySaid)
+		return fleet.Errorf(fleet.TooLarge, "relay report has %d targets, expected at most %d", len(u.Said), MaxCarrySaid)
 	}
 	for i := range u.Said {
 		s := &u.Said[i]
 		if s.State != CarryUnreached && (s.State < DeliverAccepted || s.State > DeliverNotHere) {
-			return fleet.Errorf(fleet.Invalid, "delivery state %d is not known", s.State)
+			return fleet.Errorf(fleet.Invalid, "unknown delivery state %d", s.State)
 		}
 		s.Reason = clean(s.Reason, MaxWarningText)
 		if err := checkSizes(size{"receipt", len(s.Receipt), 256}, size{"result", len(s.Result), 1 << 10}, size{"detail", len(s.Detail), MaxCarriedDetail}); err != nil {
@@ -159,7 +158,7 @@ func sendFrame(w io.Writer, v any, max int) error {
 		return err
 	}
 	if len(frame)-frameHeader > max {
-		return fleet.Errorf(fleet.TooLarge, "message of %d bytes: at most %d", len(frame)-frameHeader, max)
+		return fleet.Errorf(fleet.TooLarge, "message has %d bytes, expected at most %d", len(frame)-frameHeader, max)
 	}
 	_, err = w.Write(frame)
 	return err
@@ -182,15 +181,15 @@ type CarryStream struct {
 	once   sync.Once
 }
 
-// OpenCarry gives an order to a child. It returns when the child has begun to
-// answer, which it does with a message that Recv gives.
+// OpenCarry sends an order to a child. It returns once the child starts responding; use Recv
+// to read the first message.
 func OpenCarry(ctx context.Context, c *Client, to Target, order *CarryOrder) (*CarryStream, error) {
 	frame, err := encodeFrame(order)
 	if err != nil {
 		return nil, err
 	}
 	if len(frame)-frameHeader > maxCarryOrder {
-		return nil, fleet.Errorf(fleet.TooLarge, "order of %d bytes: at most %d", len(frame)-frameHeader, maxCarryOrder)
+		return nil, fleet.Errorf(fleet.TooLarge, "relay order has %d bytes, expected at most %d", len(frame)-frameHeader, maxCarryOrder)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()
@@ -198,13 +197,13 @@ func OpenCarry(ctx context.Context, c *Client, to Target, order *CarryOrder) (*C
 	answer, err := MethodCarry.Call(ctx, c, to, Empty{}, first)
 	if err != nil {
 		cancel()
-		_ = r.CloseWithError(err) // ends a read of it that is under way
+		_ = r.CloseWithError(err) // unblocks a pending read
 		return nil, err
 	}
 	return &CarryStream{down: w, answer: answer, cancel: cancel}, nil
 }
 
-// orderReader gives the order, then what is sent after it.
+// orderReader yields the order frame, followed by later messages.
 type orderReader struct {
 	frame []byte
 	more  *io.PipeReader
@@ -219,7 +218,7 @@ func (o *orderReader) Read(p []byte) (int, error) {
 	return o.more.Read(p)
 }
 
-// Send sends one message down.
+// Send sends one message to the child.
 func (s *CarryStream) Send(m *CarryDown) error { return sendFrame(s.down, m, maxCarryDown) }
 
 // Recv waits for the child's next message.
@@ -231,7 +230,7 @@ func (s *CarryStream) Recv() (*CarryUp, error) {
 	return up, nil
 }
 
-// Close ends the stream, and a Send that waits; the child sees that.
+// Close ends the stream, which the child sees, and unblocks a pending Send.
 func (s *CarryStream) Close() error {
 	var err error
 	s.once.Do(func() {
@@ -241,14 +240,13 @@ func (s *CarryStream) Close() error {
 	return err
 }
 
-// CarryHandler answers one Carry stream: recv gives the parent's messages after
-// the order, and an error when it has ended the stream; send sends one up, by
-// one goroutine at a time.
+// CarryHandler serves one Carry stream. recv returns the parent's messages after the order,
+// and an error once the parent ends the stream. send sends a message to the parent, and must
+// not be called concurrently.
 type CarryHandler func(ctx context.Context, peer identity.Peer, order *CarryOrder, recv func() (*CarryDown, error), send func(*CarryUp) error) error
 
-// after calls f in d unless stop is called before, which says so. An f that has
-// begun stop waits for: it uses an answer that may not be touched any more when
-// its handler has returned.
+// after calls f after d. stop reports whether it prevented the call. If f has already started,
+// stop waits for it, because f uses a ResponseWriter that is invalid once the handler returns.
 func after(d time.Duration, f func()) (stop func() bool) {
 	done := make(chan struct{})
 	timer := time.AfterFunc(d, func() {
@@ -269,8 +267,8 @@ func HandleCarry(s *Server, f CarryHandler) {
 	MethodCarry.Handle(s, func(ctx context.Context, peer identity.Peer, _ []byte, body io.Reader, w io.Writer) error {
 		answer := w.(*answerWriter)
 		control := http.NewResponseController(answer.w)
-		// Only a parent that is late costs a call of these: they go through the one
-		// loop of the connection.
+		// Set deadlines only when the parent is late, because each call goes through the connection's
+		// single serve loop.
 		late := after(orderTime, func() { _ = control.SetReadDeadline(time.Now()) })
 		order := new(CarryOrder)
 		err := recvFrame(body, maxCarryOrder, order)

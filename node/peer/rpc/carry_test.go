@@ -119,8 +119,8 @@ func TestCarryLimits(t *testing.T) {
 	}
 }
 
-// TestSilentParent: who opens a stream and then does not read, or does not even
-// finish its order, holds nothing here for long.
+// TestStalledParent checks that a stream times out if the parent stops reading or never
+// finishes sending its order.
 func TestSilentParent(t *testing.T) {
 	serving := func(t *testing.T, f CarryHandler) *Client {
 		n := &lan{}

@@ -17,14 +17,14 @@ import (
 
 // Limits of a client.
 const (
-	maxConns       = 512             // kept connections; a leader delivers to a few hundred hosts at a time
-	connIdle       = 2 * time.Minute // without a call, then it is closed
+	maxConns       = 512             // pooled connections; a leader delivers to a few hundred hosts at a time
+	connIdle       = 2 * time.Minute // idle time before a connection is closed
 	dialTimeout    = 10 * time.Second
 	maxHeaderBytes = 4 << 10
 )
 
-// AskFirst puts one host before the others, whose order stays. One that is not
-// among them, or none, changes nothing.
+// AskFirst moves first to the front of order, keeping the order of the rest. It does nothing
+// if first is empty or not in order.
 func AskFirst(order []fleet.NodeID, first fleet.NodeID) {
 	slices.SortStableFunc(order, func(a, b fleet.NodeID) int {
 		switch first {
@@ -37,17 +37,17 @@ func AskFirst(order []fleet.NodeID, first fleet.NodeID) {
 	})
 }
 
-// Target is a peer as the caller means it: the connection is refused unless
-// the other end proves exactly this node with a certificate of this role.
+// Target identifies the peer of a call. The connection is rejected unless the other end
+// authenticates as this node with a certificate of this role.
 type Target struct {
 	Node fleet.NodeID
 	Role fleet.Role
 }
 
-// Agent is a host in its role as an agent.
+// Agent returns the Target for a host's agent identity.
 func Agent(id fleet.NodeID) Target { return Target{Node: id, Role: fleet.RoleAgent} }
 
-// QuorumHost is a host in its role in the quorum.
+// QuorumHost returns the Target for a host's quorum identity.
 func QuorumHost(id fleet.NodeID) Target { return Target{Node: id, Role: fleet.RoleQuorum} }
 
 func (t Target) String() string { return t.Role.String() + " " + t.Node.String() }
@@ -58,27 +58,27 @@ func (t Target) String() string { return t.Role.String() + " " + t.Node.String()
 type Client struct {
 	table      map[string]Method
 	dial       func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error)
-	transport  *http.Transport // of connections that are dialled
-	back       *http.Transport // of connections that hosts opened: see reverse.go
-	backDuplex *http.Transport // the same without pings: a duplex connection has its own
+	transport  *http.Transport // for dialed connections
+	back       *http.Transport // for connections that hosts opened; see reverse.go
+	backDuplex *http.Transport // like back, but without pings, which a duplex connection does itself
 	relays     func() []fleet.NodeID
-	ctx        context.Context // done when Close was called: ends dials
+	ctx        context.Context // canceled by Close, which aborts dials
 	cancel     context.CancelFunc
 	work       sync.WaitGroup // dials and closes under way
 
 	mu    sync.Mutex             // guards what follows
-	conns map[Target]*peerConn   // the one that new calls use
-	all   map[*peerConn]struct{} // not closed yet
-	clock uint64                 // counts uses, to find the least recent
+	conns map[Target]*peerConn   // the connection that new calls use
+	all   map[*peerConn]struct{} // all open connections
+	clock uint64                 // logical clock for LRU eviction
 
 	reverse map[fleet.NodeID]*peerConn // the connection that the host opened
-	ways    map[fleet.NodeID]way       // what was learnt of hosts that could not be dialled
+	ways    map[fleet.NodeID]way       // dial and relay history, by host
 
 	uplinks  map[Target]*uplink // the duplex connections that this host opened
 	answered fleet.NodeID       // the voter that last answered CallAnyVoter
 }
 
-// peerConn is one kept connection, or the attempt to make it.
+// peerConn is a pooled connection, or a dial in progress.
 type peerConn struct {
 	target Target
 	ready  chan struct{}    // closed when conn or err is set
@@ -86,17 +86,17 @@ type peerConn struct {
 	err    error
 
 	// Guarded by Client.mu:
-	used    uint64 // by Client.clock
-	calls   int    // using or waiting for it
+	used    uint64 // Client.clock at the last use
+	calls   int    // calls that are using or waiting for the connection
 	uses    int    // calls so far
 	retired bool   // not in Client.conns or reverse: closed when the last call is done
-	doubted bool   // of a reverse connection: a call got no answer; it may be half open
+	doubted bool   // a call on this reverse connection got no response, so it may be half open
 	closed  bool
 }
 
-// NewClient makes a client. dial opens an authenticated HTTP/2 connection to
-// the given identity of a node; which identity of ours it shows is the
-// caller's choice, so a quorum host has a client for each of its two.
+// NewClient returns a client. dial opens an authenticated HTTP/2 connection to the given
+// identity of a node. It also determines which local identity is presented, so a quorum member
+// has one client for each of its two.
 func NewClient(dial func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error)) *Client {
 	return newClient(Methods, dial)
 }
@@ -117,11 +117,11 @@ func newClient(methods []Method, dial func(context.Context, fleet.NodeID, fleet.
 	return c
 }
 
-// newTransport speaks HTTP/2 over what open gives. Connections end when they
-// have been idle for a while (0: never) or when a ping is not answered.
+// newTransport returns an HTTP/2 transport over the connections from open. They are closed
+// after the idle timeout (0 means never) or when a ping fails.
 func newTransport(idle time.Duration, open func(ctx context.Context) (net.Conn, error)) *http.Transport {
 	var protocols http.Protocols
-	protocols.SetUnencryptedHTTP2(true) // what open returns is TLS already
+	protocols.SetUnencryptedHTTP2(true) // the connections already use TLS
 	return &http.Transport{
 		Protocols:              &protocols,
 		DisableCompression:     true,
@@ -146,12 +146,11 @@ func newTransport(idle time.Duration, open func(ctx context.Context) (net.Conn, 
 }
 
 type (
-	targetKey struct{} // of the Target that a dial is for
-	connKey   struct{} // of the connection that a host opened
+	targetKey struct{} // context key for the Target being dialed
+	connKey   struct{} // context key for a connection that a host opened
 )
 
-// Close closes every connection, which breaks off the calls that run on them,
-// and returns when nothing of the client's own is under way.
+// Close closes every connection, aborting its calls, and waits for the client's goroutines.
 func (c *Client) Close() error {
 	c.cancel()
 	c.mu.Lock()
@@ -163,9 +162,9 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Call asks a peer. The context may shorten the method's timeout. The error is
-// the peer's own (*fleet.Error with its kind, text escaped), or Unavailable if
-// the call was not sent, or Unknown if it was and no answer came.
+// Call calls the method on a peer. The context may shorten the method's timeout. The error is
+// the peer's own (a *fleet.Error with escaped text), Unavailable if the request was not sent,
+// or Unknown if it was sent and no response arrived.
 func (op Op[Req, Resp]) Call(ctx context.Context, c *Client, to Target, req *Req) (*Resp, error) {
 	resp := new(Resp)
 	if err := c.call(ctx, to, op.Name, req, resp); err != nil {
@@ -178,14 +177,14 @@ func (op Op[Req, Resp]) Call(ctx context.Context, c *Client, to Target, req *Req
 func (c *Client) call(ctx context.Context, to Target, name string, req, resp any) error {
 	m, ok := c.table[name]
 	if !ok || m.Stream {
-		panic("rpc: " + name + " is not a method with one answer")
+		panic("rpc: " + name + " is not a unary method")
 	}
 	frame, err := encodeFrame(req)
 	if err != nil {
 		return err
 	}
 	if len(frame)-frameHeader > m.MaxRequest {
-		return fleet.Errorf(fleet.TooLarge, "request %s of %d bytes: at most %d", name, len(frame)-frameHeader, m.MaxRequest)
+		return fleet.Errorf(fleet.TooLarge, "%s request has %d bytes, expected at most %d", name, len(frame)-frameHeader, m.MaxRequest)
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 	defer cancel()
@@ -199,14 +198,14 @@ func (c *Client) call(ctx context.Context, to Target, name string, req, resp any
 		return err
 	}
 	if err := decodeBody(answer, resp); err != nil {
-		return fmt.Errorf("answer of %s to %s: %w", to, name, err)
+		return fmt.Errorf("response from %s to %s: %w", to, name, err)
 	}
 	return nil
 }
 
-// dialled sends one frame and reads one over a connection of our own. A kept
-// connection may have died unnoticed, so a call that got no answer on one is
-// repeated once on another. answered says that result or error are the peer's.
+// callDirect sends one frame and reads one over a dialed connection. A pooled connection may
+// have died unnoticed, so a call that gets no response on one is retried once on another.
+// answered is true if the result or error came from the peer.
 func (c *Client) dialled(ctx context.Context, to Target, m Method, frame []byte) (answer []byte, answered bool, err error) {
 	for again := true; ; again = false {
 		pc, kept, err := c.conn(ctx, to)
@@ -223,7 +222,7 @@ func (c *Client) dialled(ctx context.Context, to Target, m Method, frame []byte)
 	}
 }
 
-// attempt uses a connection once and gives it back.
+// attempt makes one call on a connection and releases it.
 func (c *Client) attempt(ctx context.Context, pc *peerConn, m Method, frame []byte) (answer []byte, answered bool, err error) {
 	answer, err = c.exchange(ctx, pc, m, frame)
 	if pc.broken() {
@@ -234,7 +233,7 @@ func (c *Client) attempt(ctx context.Context, pc *peerConn, m Method, frame []by
 	return answer, err == nil || errors.As(err, &told), err
 }
 
-// exchange is one attempt; an error that is no *fleet.Error means no answer.
+// exchange makes one round trip. Any error other than a *fleet.Error means that there was no response.
 func (c *Client) exchange(ctx context.Context, pc *peerConn, m Method, frame []byte) ([]byte, error) {
 	resp, err := roundTrip(ctx, pc, m, int64(len(frame)), bytes.NewReader(frame))
 	if err != nil {
@@ -251,11 +250,10 @@ func (c *Client) exchange(ctx context.Context, pc *peerConn, m Method, frame []b
 	return answer, err
 }
 
-// Call sends head and, after it, what body yields until io.EOF (nil:
-// nothing), and returns the answer's bytes. A nil error means that the peer
-// has begun to answer; for a method that answers nothing, that it is done. The
-// answer ends with io.EOF only if it is whole. The caller closes it, and ends a
-// body that blocks: a Read of it may be under way when the call has failed.
+// Call sends head followed by body, which may be nil, and returns the response stream. A nil
+// error means that the peer has started responding or, for a method with no response body, has
+// finished. The response ends with io.EOF only if it is complete. The caller must close it,
+// and must unblock body, because a Read may still be pending after the call fails.
 func (op StreamOp[Head]) Call(ctx context.Context, c *Client, to Target, head Head, body io.Reader) (io.ReadCloser, error) {
 	return c.callStream(ctx, to, op.Name, head, body)
 }
@@ -270,7 +268,7 @@ func (c *Client) callStream(ctx context.Context, to Target, name string, head an
 		return nil, err
 	}
 	if len(frame)-frameHeader > maxHead {
-		return nil, fleet.Errorf(fleet.TooLarge, "head of %s of %d bytes: at most %d", name, len(frame)-frameHeader, maxHead)
+		return nil, fleet.Errorf(fleet.TooLarge, "%s stream header has %d bytes, expected at most %d", name, len(frame)-frameHeader, maxHead)
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 	pc, err := c.streamConn(ctx, to)
@@ -279,7 +277,7 @@ func (c *Client) callStream(ctx context.Context, to Target, name string, head an
 		return nil, err
 	}
 	end := sync.OnceFunc(func() {
-		cancel() // before the answer is closed: closing waits for a Read of body unless the call is cancelled
+		cancel() // cancel first, or closing the response would wait for a pending Read of body
 		c.release(pc)
 	})
 	content, length := io.Reader(bytes.NewReader(frame)), int64(len(frame))
@@ -301,7 +299,7 @@ func (c *Client) callStream(ctx context.Context, to Target, name string, head an
 		fail: func(err error) error { return noAnswer(to, name, err) }}, nil
 }
 
-// answerReader is the answer of a stream.
+// answerReader is the response body of a stream.
 type answerReader struct {
 	body  io.Closer
 	limit bodyReader
@@ -329,7 +327,7 @@ func roundTrip(ctx context.Context, pc *peerConn, m Method, length int64, conten
 		return nil, err
 	}
 	req.ContentLength = length
-	req.Header["User-Agent"] = []string{""} // sends none
+	req.Header["User-Agent"] = []string{""} // suppresses the header
 	resp, err := pc.conn.RoundTrip(req)
 	if err != nil {
 		return nil, err
@@ -337,8 +335,7 @@ func roundTrip(ctx context.Context, pc *peerConn, m Method, length int64, conten
 	return resp, nil
 }
 
-// readError reads the error of an answer. A peer that cannot even say that is
-// treated as one that did not answer.
+// readError decodes an error response. A malformed one is treated as no response.
 func readError(status int, r io.Reader) error {
 	body, err := readFrame(r, maxErrorBody)
 	if err != nil {
@@ -355,8 +352,7 @@ func noAnswer(to Target, name string, err error) error {
 	return fleet.Errorf(fleet.Unknown, "no response from %s to %s: %w", to, name, err)
 }
 
-// conn gives a connection to a target, made now or kept. The caller gives it
-// back with release.
+// conn returns a new or pooled connection to a target. The caller must call release.
 func (c *Client) conn(ctx context.Context, to Target) (pc *peerConn, kept bool, err error) {
 	c.mu.Lock()
 	if c.ctx.Err() != nil {
@@ -399,8 +395,7 @@ func (c *Client) conn(ctx context.Context, to Target) (pc *peerConn, kept bool, 
 	return pc, kept, nil
 }
 
-// open dials for everybody who waits for pc: it outlives the call that asked
-// first.
+// open dials on behalf of all callers waiting for pc, so it outlives the call that started it.
 func (c *Client) open(pc *peerConn) {
 	defer c.work.Done()
 	ctx, cancel := context.WithTimeout(context.WithValue(c.ctx, targetKey{}, pc.target), dialTimeout)
@@ -421,7 +416,7 @@ func (c *Client) open(pc *peerConn) {
 	}
 }
 
-// watch takes a connection out of use when it breaks.
+// watch retires a connection when it breaks.
 func (c *Client) watch(pc *peerConn) {
 	pc.conn.SetStateHook(func(cc *http.ClientConn) {
 		if cc.Err() != nil {
@@ -430,7 +425,7 @@ func (c *Client) watch(pc *peerConn) {
 	})
 }
 
-// release ends the use of a connection that conn gave.
+// release releases a connection obtained from conn.
 func (c *Client) release(pc *peerConn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -438,8 +433,7 @@ func (c *Client) release(pc *peerConn) {
 	c.closeIfDoneLocked(pc, false)
 }
 
-// Forget closes the connection with a target that was asked one thing and will
-// hardly be asked another soon.
+// Forget closes the connection to a target that is unlikely to be called again soon.
 func (c *Client) Forget(to Target) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -448,7 +442,7 @@ func (c *Client) Forget(to Target) {
 	}
 }
 
-// retire takes a connection out of use; calls that run on it may end.
+// retire removes a connection from the pool, and lets its running calls finish.
 func (c *Client) retire(pc *peerConn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -466,20 +460,20 @@ func (c *Client) retireLocked(pc *peerConn, now bool) {
 	c.closeIfDoneLocked(pc, now)
 }
 
-// closeIfDoneLocked closes a retired connection that no call uses, or that is
-// to be closed in any case. Closing TLS writes to the peer, which may take
-// seconds, so it happens aside.
+// closeIfDoneLocked closes a retired connection that has no calls, or any connection if now is
+// set. It does so in the background, because closing TLS writes to the peer and can take
+// seconds.
 func (c *Client) closeIfDoneLocked(pc *peerConn, now bool) {
 	if pc.closed || !pc.isReady() || pc.conn == nil || !now && (!pc.retired || pc.calls > 0) {
 		return
 	}
 	pc.closed = true
 	delete(c.all, pc)
-	c.work.Go(func() { _ = pc.conn.Close() }) // broken or unused: nobody waits for the outcome
+	c.work.Go(func() { _ = pc.conn.Close() }) // the connection is broken or unused, so the error is irrelevant
 }
 
-// makeRoomLocked retires the least recently used connection without a call if
-// there are too many; false if all have calls.
+// makeRoomLocked evicts the least recently used idle connection if the pool is full. It
+// returns false if all connections are busy.
 func (c *Client) makeRoomLocked() bool {
 	if len(c.conns) < maxConns {
 		return true
@@ -506,15 +500,14 @@ func (pc *peerConn) isReady() bool {
 	}
 }
 
-// takesCalls reports whether one more call may go over a connection that was
-// made: not if it is full, or if the peer said that it is about to close it and
-// waits for the calls that run there.
+// takesCalls reports whether an established connection can accept another call: it is not
+// full, and the peer is not draining it.
 func (pc *peerConn) takesCalls() bool {
 	return pc.isReady() && pc.err == nil && pc.conn.Err() == nil && pc.conn.Available() > 0
 }
 
-// broken reports a connection that is of no use any more. (One that is full also
-// has none available, but has some in flight.)
+// broken reports whether a connection is unusable. A full connection also has no streams
+// available, but has calls in flight.
 func (pc *peerConn) broken() bool {
 	if !pc.isReady() {
 		return false

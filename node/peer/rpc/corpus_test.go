@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestCorpus reads every message that a release sent: hosts of that release are
-// in one fleet with this one. scripts/upgrade/corpus.sh keeps them.
+// TestCorpus decodes the messages of every earlier release, because a fleet can mix releases.
+// scripts/upgrade/corpus.sh records them.
 func TestCorpus(t *testing.T) {
 	files, err := filepath.Glob("testdata/corpus/*/frames.golden")
 	if err != nil || len(files) == 0 {

@@ -25,9 +25,9 @@ const (
 	segmentCall   segmentKind = 2 // a method's name, a zero byte and the request's frame
 	segmentCancel segmentKind = 3
 	segmentPart   segmentKind = 4 // part of a reply's frame
-	segmentReply  segmentKind = 5 // its last part
+	segmentReply  segmentKind = 5 // the last part of a reply's frame
 	segmentError  segmentKind = 6 // an error's frame
-	segmentPing   segmentKind = 7 // from the host; the voter returns it
+	segmentPing   segmentKind = 7 // sent by the host and echoed by the voter
 )
 
 const (

@@ -20,21 +20,21 @@ type errorBody struct {
 	Code    string `msgpack:"c,omitempty"`
 	Message string `msgpack:"m,omitempty"`
 	Hint    string `msgpack:"h,omitempty"`
-	After   uint32 `msgpack:"a,omitempty"` // milliseconds until it may succeed; 0 if waiting does not help
+	After   uint32 `msgpack:"a,omitempty"` // retry delay in milliseconds; 0 if waiting does not help
 	Cause   string `msgpack:"w,omitempty"`
 }
 
-// Limits of an error's text, in bytes of what is shown.
+// Limits of an error's text, in bytes after escaping.
 const (
 	maxErrorText = 1 << 10
 	maxErrorCode = 64
 	maxErrorBody = 8 << 10
 
-	maxAfter = 60_000 // milliseconds; a peer cannot make another wait for longer
+	maxAfter = 60_000 // the longest retry delay that a peer can request, in milliseconds
 )
 
-// toBody is what of err a peer may see: only what an Error says, not its
-// detail, and of any other error only that there was one.
+// toBody returns the part of err that a peer may see: a fleet.Error without its underlying
+// error, or a generic message for any other error.
 func toBody(err error) errorBody {
 	var e *fleet.Error
 	if !errors.As(err, &e) {
@@ -52,11 +52,11 @@ func toBody(err error) errorBody {
 	return b
 }
 
-// toError is the error that a peer reported. Its text is foreign: cut, with
-// everything that could steer a terminal escaped.
+// toError converts an error reported by a peer. Its text is untrusted, so it is truncated and
+// terminal control characters are escaped.
 func (b errorBody) toError() *fleet.Error {
 	kind := fleet.Kind(b.Kind)
-	if b.Kind > uint8(fleet.Unknown) { // a later release's; unclassified here
+	if b.Kind > uint8(fleet.Unknown) { // an unknown kind from a newer release
 		kind = fleet.Other
 	}
 	e := &fleet.Error{Kind: kind, Code: clean(b.Code, maxErrorCode), Message: clean(b.Message, maxErrorText),
@@ -65,11 +65,11 @@ func (b errorBody) toError() *fleet.Error {
 	return e.Because(fleet.Cause(clean(b.Cause, maxErrorText)))
 }
 
-// Printable makes of any text one that a message may hold.
+// Printable escapes and truncates s so that it is valid in an RPC message.
 func Printable(s string) string { return clean(s, maxErrorText) }
 
-// clean escapes what is not printable (so also line ends and characters that
-// reorder text) and cuts s to at most max bytes.
+// clean escapes non-printable characters, including newlines and bidirectional controls, and
+// truncates s to max bytes.
 func clean(s string, max int) string {
 	var b strings.Builder
 	for i, r := range s {

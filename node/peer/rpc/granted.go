@@ -4,17 +4,17 @@ import "fleet/node/fleet"
 
 // GrantedRequest asks a voter for the parameters that grants give the caller.
 type GrantedRequest struct {
-	Held fleet.Digest `msgpack:"h"` // of what the caller has; zero for nothing
+	Held fleet.Digest `msgpack:"h"` // digest of the caller's cached parameters; zero if it has none
 
-	// Since is when a voter last confirmed that. A caller that sets it can merge a paused response.
+	// Since is when a voter last confirmed Held. A caller that sets it can merge a paused response.
 	Since int64 `msgpack:"s,omitempty"`
 }
 
-// GrantedResponse is all of them; only their digest when the caller has them.
+// GrantedResponse has all granted parameters, or only their digest if the caller is up to date.
 type GrantedResponse struct {
 	Digest     fleet.Digest       `msgpack:"d"`
 	Grants     []GrantedPath      `msgpack:"g,omitempty"`
-	Parameters []GrantedParameter `msgpack:"p,omitempty"` // by name
+	Parameters []GrantedParameter `msgpack:"p,omitempty"` // sorted by name
 
 	// Paused is set while automation is paused after a restore: the caller keeps what the restore lost.
 	// ChangedGrants then has the digests of the paths whose grants are newer than the caller's copy.
@@ -25,17 +25,17 @@ type GrantedResponse struct {
 // GrantedPath is a path that the caller may read below, and for which accounts.
 type GrantedPath struct {
 	Path  string   `msgpack:"p"`
-	Users []string `msgpack:"u,omitempty"` // besides root
+	Users []string `msgpack:"u,omitempty"` // accounts in addition to root
 }
 
 // GrantedParameter is a parameter with the versions that are kept, oldest first.
 type GrantedParameter struct {
 	Name     string           `msgpack:"n"`
-	Default  uint32           `msgpack:"d"` // the version that counts when none is named
+	Default  uint32           `msgpack:"d"` // the version used when none is specified
 	Versions []GrantedVersion `msgpack:"v"`
 }
 
-// GrantedVersion is one version, in clear.
+// GrantedVersion is one version of a parameter, in plaintext.
 type GrantedVersion struct {
 	N          uint32             `msgpack:"n"`
 	Value      []byte             `msgpack:"v"`
@@ -43,5 +43,5 @@ type GrantedVersion struct {
 	Labels     []string           `msgpack:"l,omitempty"`
 	Operator   fleet.OperatorName `msgpack:"o"`
 	Stamp      int64              `msgpack:"s"`
-	Content    fleet.Digest       `msgpack:"c"` // of the value as the fleet keeps it: sealed, if it is secret
+	Content    fleet.Digest       `msgpack:"c"` // digest of the stored value, which for a secret is the ciphertext
 }

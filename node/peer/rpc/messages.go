@@ -9,37 +9,36 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// What a []byte holds that is signed or defined elsewhere is named in its
-// comment; it is carried as it is and checked by whoever opens it.
+// The comment on an opaque []byte field names its format. RPC passes such bytes unchanged, and
+// the consumer verifies them.
 
-// Empty is a request or an answer that says nothing.
+// Empty is a request or response with no fields.
 type Empty struct{}
 
-// Limits of what hosts say of themselves.
+// Limits of the text that hosts report about themselves.
 const (
 	MaxWarnings    = 8
 	MaxWarningText = 256 // bytes of one warning
 	maxShortText   = 64  // bytes of a version or a boot ID
 )
 
-// HeartbeatRequest is what a host says to a quorum host every few seconds.
+// HeartbeatRequest is the status that a host sends periodically to a quorum member.
 type HeartbeatRequest struct {
-	Nonce        [16]byte `msgpack:"n"` // comes back in the answer: its time is not older than this question
+	Nonce        [16]byte `msgpack:"n"` // echoed in the response, to prove that its time is fresh
 	Version      string   `msgpack:"v"`
-	TrustVersion uint32   `msgpack:"t"` // of the trust.json held
-	ViewIndex    uint64   `msgpack:"i"` // of the view held; 0 asks for all of it
+	TrustVersion uint32   `msgpack:"t"` // version of the caller's trust.json
+	ViewIndex    uint64   `msgpack:"i"` // index of the caller's cached host list; 0 requests the full list
 	Boot         string   `msgpack:"b"` // changes when the agent is started
 	Warnings     []string `msgpack:"w,omitempty"`
-	TrustEpoch   uint32   `msgpack:"e"`           // of the trust.json held
-	Quorum       bool     `msgpack:"q,omitempty"` // the caller has a quorum half that was given its place: is it Outside?
+	TrustEpoch   uint32   `msgpack:"e"`           // epoch of the caller's trust.json
+	Quorum       bool     `msgpack:"q,omitempty"` // the caller considers itself a Raft member, and asks for Outside in the response
 
-	// Program is the SHA-256 of the program that runs; zero where that is not
-	// known, as of a release before this field.
+	// Program is the SHA-256 of the running binary; zero if unknown, as with older releases.
 	Program fleet.Digest `msgpack:"p"`
 	Keys    uint32       `msgpack:"k,omitempty"` // version of the gossip keys held; 0 asks for them
 
-	// Inventory is the SHA-256 of the newest signed list of what this host has
-	// (node/feature/inventory); nil while there is none.
+	// Inventory is the SHA-256 of the host's latest signed inventory report
+	// (node/feature/inventory); nil if there is none.
 	Inventory *fleet.Digest `msgpack:"y,omitempty"`
 
 	// Assignments is the digest of this host's list of associations; nil in releases without them.
@@ -58,28 +57,27 @@ func (r *HeartbeatRequest) Validate() error {
 	return checkSaid(r.Version, r.Warnings)
 }
 
-// HeartbeatResponse is a quorum host's answer.
+// HeartbeatResponse is a quorum member's response to a heartbeat.
 type HeartbeatResponse struct {
 	Nonce      [16]byte     `msgpack:"n"`
-	Time       int64        `msgpack:"t"`           // the fleet's, as the quorum host has it
+	Time       int64        `msgpack:"t"`           // fleet time according to the responder
 	Trust      []byte       `msgpack:"s,omitempty"` // trust.json, when newer
 	View       []ViewRow    `msgpack:"v,omitempty"` // what changed since ViewIndex
-	ViewIndex  uint64       `msgpack:"i"`           // what the view covers after these rows
+	ViewIndex  uint64       `msgpack:"i"`           // index of the host list after these rows are applied
 	Leader     fleet.NodeID `msgpack:"l,omitempty"`
-	NodeRecord []byte       `msgpack:"r,omitempty"` // a newer one of the caller's own
-	Clones     []string     `msgpack:"c,omitempty"` // where hosts are heard from that say they are the caller
+	NodeRecord []byte       `msgpack:"r,omitempty"` // a newer node record for the caller
+	Clones     []string     `msgpack:"c,omitempty"` // addresses of the hosts that share the caller's identity
 
-	// Dial says whether the leader can dial the caller: a number of
-	// presence.Dial; 0 for not known.
+	// Dial is a presence.Dial that reports whether the leader can dial the caller; 0 if unknown.
 	Dial uint8 `msgpack:"d,omitempty"`
 
-	Version string `msgpack:"p,omitempty"` // of the program on the quorum host
+	Version string `msgpack:"p,omitempty"` // version of the responder's binary
 
-	// Outside says, to a host with a quorum half, that this one leads and that
-	// Raft's committed configuration does not name the caller.
+	// Outside is set, for a request with Quorum, if the responder is the leader and the caller is
+	// not in the committed Raft configuration.
 	Outside bool `msgpack:"o,omitempty"`
 
-	Keys *GossipKeys `msgpack:"k,omitempty"` // the gossip keys, when others than the caller has
+	Keys *GossipKeys `msgpack:"k,omitempty"` // set if the caller's gossip keys differ
 
 	Starts uint32 `msgpack:"a,omitempty"` // how often the caller was started in the last ten minutes
 
@@ -95,7 +93,7 @@ type HeartbeatResponse struct {
 	NextRoot *fleet.RootKeyConfirmation `msgpack:"nr,omitempty"`
 }
 
-// GossipKeys are the keys of the ring: the first seals, all open.
+// GossipKeys are the gossip encryption keys. The first encrypts, and all decrypt.
 type GossipKeys struct {
 	Version uint32   `msgpack:"v"`
 	Keys    [][]byte `msgpack:"k"`
@@ -106,11 +104,11 @@ func (k *GossipKeys) validate() error {
 		return nil
 	}
 	if k.Version == 0 || len(k.Keys) < 1 || len(k.Keys) > 2 {
-		return fleet.Errorf(fleet.Invalid, "%d gossip keys of version %d", len(k.Keys), k.Version)
+		return fleet.Errorf(fleet.Invalid, "invalid gossip key set: %d keys, version %d", len(k.Keys), k.Version)
 	}
 	for _, key := range k.Keys {
 		if len(key) != 32 {
-			return fleet.Errorf(fleet.Invalid, "a gossip key of %d bytes", len(key))
+			return fleet.Errorf(fleet.Invalid, "gossip key has %d bytes, expected 32", len(key))
 		}
 	}
 	return nil
@@ -135,12 +133,12 @@ func (r *HeartbeatResponse) Validate() error {
 	return checkOptionalNode(r.Leader)
 }
 
-// maxClones bounds the addresses that are told of one node.
+// maxClones limits the clone addresses reported for one node.
 const maxClones = 8
 
 func checkClones(sources []string) error {
 	if len(sources) > maxClones {
-		return fleet.Errorf(fleet.Invalid, "%d addresses of one node are over the limit of %d", len(sources), maxClones)
+		return fleet.Errorf(fleet.Invalid, "%d clone addresses exceed the limit of %d", len(sources), maxClones)
 	}
 	for _, s := range sources {
 		if err := checkText("address", s, 64); err != nil {
@@ -150,7 +148,7 @@ func checkClones(sources []string) error {
 	return nil
 }
 
-// ViewRow is what every host may know of another.
+// ViewRow is the part of a node's record that is shared with all hosts.
 type ViewRow struct {
 	ID      fleet.NodeID      `msgpack:"i"`
 	Name    string            `msgpack:"n,omitempty"`
@@ -174,7 +172,7 @@ func (r *ViewRow) validate() error {
 	return checkText("address", r.Address, 300)
 }
 
-// ReportRequest brings one host's result of one invocation.
+// ReportRequest carries a host's result for one invocation.
 type ReportRequest struct {
 	Result []byte `msgpack:"r"`           // ticket.SignResult
 	Detail []byte `msgpack:"d,omitempty"` // runcmd's detail, at most 64 KiB
@@ -185,12 +183,12 @@ func (r *ReportRequest) Validate() error {
 	return checkSizes(size{"result", len(r.Result), 8 << 10}, size{"detail", len(r.Detail), 64 << 10})
 }
 
-// ReportResponse says that the result was decided.
+// ReportResponse confirms that the result was committed.
 type ReportResponse struct {
 	Index uint64 `msgpack:"i"` // log index that holds it; never 0
 }
 
-// Validate refuses an acknowledgement that acknowledges nothing.
+// Validate rejects an acknowledgment without a log index.
 func (r *ReportResponse) Validate() error {
 	if r.Index == 0 {
 		return fleet.Errorf(fleet.Invalid, "acknowledged without a log index")
@@ -198,8 +196,8 @@ func (r *ReportResponse) Validate() error {
 	return nil
 }
 
-// ForwardReportRequest is a host's report that reached a voter which is not
-// the leader. Node is the host whose connection brought it.
+// ForwardReportRequest forwards a host's report from a follower to the leader. Node is the
+// authenticated sender of the report.
 type ForwardReportRequest struct {
 	Node   fleet.NodeID  `msgpack:"n"`
 	Report ReportRequest `msgpack:"r"`
@@ -213,11 +211,11 @@ func (r *ForwardReportRequest) Validate() error {
 	return r.Report.Validate()
 }
 
-// BlobHead begins a stream: it says which blob follows or is asked for.
+// BlobHead is the stream header that identifies the blob being sent or requested.
 type BlobHead struct {
 	Digest fleet.Digest `msgpack:"d"`
 	Size   int64        `msgpack:"s,omitempty"` // PutBlob, CopyBlob: exact number of bytes that follow
-	Spare  bool         `msgpack:"f,omitempty"` // CopyBlob: only where no other blob has to go for it
+	Spare  bool         `msgpack:"f,omitempty"` // CopyBlob: store the blob only if that evicts no other
 }
 
 // ParseBlobHead decodes the head of PutBlob, CopyBlob and GetBlob.
@@ -227,16 +225,15 @@ func ParseBlobHead(head []byte) (BlobHead, error) {
 		return h, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
 	if h.Digest.IsZero() || h.Size < 0 || h.Size > fleet.MaxBinary {
-		return h, fleet.Errorf(fleet.Invalid, "blob without a digest, or of %d bytes where %d are allowed", h.Size, fleet.MaxBinary)
+		return h, fleet.Errorf(fleet.Invalid, "blob header has no digest or an invalid size (%d bytes, limit %d)", h.Size, fleet.MaxBinary)
 	}
 	return h, nil
 }
 
-// MaxDetails bounds the details of one CopyDetailsRequest together.
+// MaxDetails limits the total size of the details in one CopyDetailsRequest.
 const MaxDetails = 1 << 20
 
-// CopyDetailsRequest brings details of results, which are small and many, to a
-// second voter.
+// CopyDetailsRequest replicates a batch of result details to a second voter.
 type CopyDetailsRequest struct {
 	Details [][]byte `msgpack:"d"`
 }
@@ -254,22 +251,21 @@ func (r *CopyDetailsRequest) Validate() error {
 // MaxAskedBlobs is how many blobs one MissingBlobs asks for.
 const MaxAskedBlobs = 1024
 
-// MissingBlobs names blobs, and in the answer those of them that the voter does
-// not have.
+// MissingBlobs lists the blobs to check in a request, and those that the voter lacks in a response.
 type MissingBlobs struct {
 	Digests []fleet.Digest `msgpack:"d"`
 }
 
-// Validate checks the number.
+// Validate checks the number of digests.
 func (r *MissingBlobs) Validate() error {
 	if len(r.Digests) > MaxAskedBlobs {
-		return fleet.Errorf(fleet.TooLarge, "%d blobs are asked for, at most %d are allowed", len(r.Digests), MaxAskedBlobs)
+		return fleet.Errorf(fleet.TooLarge, "%d blobs requested, at most %d are allowed", len(r.Digests), MaxAskedBlobs)
 	}
 	return nil
 }
 
-// MakeHistoryRequest has a voter store the rows of an ended command as the blob
-// that a leader is about to seal them as.
+// MakeHistoryRequest asks a voter to store a finished command's invocations as a blob, before
+// the leader commits that they are archived.
 type MakeHistoryRequest struct {
 	Command fleet.CommandID `msgpack:"c"`
 	Digest  fleet.Digest    `msgpack:"d"`
@@ -290,71 +286,70 @@ type RenewResponse struct {
 	Root        []byte `msgpack:"o,omitempty"` // the certificate that signed Issuer; absent before release 0.4.0
 }
 
-// ChangeAddressRequest says where the caller now answers.
+// ChangeAddressRequest reports the caller's new address.
 type ChangeAddressRequest struct {
 	Change []byte `msgpack:"c"` // identity.NewAddressChange
 }
 
-// ChangeAddressResponse brings the node record with the new address.
+// ChangeAddressResponse carries the node record with the new address.
 type ChangeAddressResponse struct {
 	NodeRecord []byte `msgpack:"r"`
 }
 
-// LeaveRequest says that the caller goes out of the fleet for good.
+// LeaveRequest asks to remove the caller from the fleet permanently.
 type LeaveRequest struct {
 	Farewell []byte `msgpack:"f"` // identity.NewLeave
 }
 
-// AppointRequest brings an operator whom the root key appoints.
+// AppointRequest creates an operator with the root key's authority.
 type AppointRequest struct {
 	Request []byte `msgpack:"r"` // JSON, fleet.CreateOperatorRequest
 	Proof   []byte `msgpack:"p"` // identity.SignProof, by the root key
 }
 
-// AppointResponse is the operator that was made.
+// AppointResponse is the operator that was created.
 type AppointResponse struct {
 	Result []byte `msgpack:"r"` // JSON, fleet.CreateOperatorResult
 }
 
-// ListedRequest asks another host whether its ring lists the caller, and says
-// which trust.json that holds.
+// ListedRequest asks whether the caller is in another host's gossip member list. It includes
+// the version of the caller's trust.json.
 type ListedRequest struct {
 	Epoch   uint32 `msgpack:"e"`
 	Version uint32 `msgpack:"v"`
 }
 
-// ListedResponse says whether the ring of the host that answers lists its caller
-// as alive.
+// ListedResponse reports whether the responder lists the caller as a live gossip member.
 type ListedResponse struct {
 	Listed bool `msgpack:"l"`
 
-	// Trust is the trust.json of the host that answers, if it is newer: the root
-	// key signed it, so that it does not matter who passes it on. So hosts hear of
-	// voters whom those that they know cannot tell them of any more.
+	// Trust is the responder's trust.json, if it is newer. Any host can pass it on, because the
+	// root key signed it. This lets a host discover new voters after all those that it knew are
+	// gone.
 	Trust []byte `msgpack:"t,omitempty"`
 }
 
 // Validate checks the sizes.
 func (r *ListedResponse) Validate() error { return checkSizes(size{"trust", len(r.Trust), 64 << 10}) }
 
-// LeaveResponse says that it is decided.
+// LeaveResponse confirms that the removal was committed.
 type LeaveResponse struct {
-	At int64 `msgpack:"t"` // stamp
+	At int64 `msgpack:"t"` // log timestamp
 }
 
-// DeliverRequest brings a command to a host. The host trusts nothing in it but
-// the signatures of the ticket and the digests that stand there.
+// DeliverRequest delivers a command to a host. The host trusts only the ticket's signatures
+// and the digests in the ticket.
 type DeliverRequest struct {
 	Ticket       []byte     `msgpack:"t"` // ticket.Signed
-	Index        uint32     `msgpack:"i"` // of the host among the targets
+	Index        uint32     `msgpack:"i"` // the host's index in the command's targets
 	Path         [][32]byte `msgpack:"p,omitempty"`
 	Document     []byte     `msgpack:"d"` // content
 	DocumentName string     `msgpack:"n"`
 	Parameters   []byte     `msgpack:"a,omitempty"` // canonical msgpack
 	Trust        []byte     `msgpack:"s,omitempty"` // trust.json, when the host's may be older
 
-	// Operator is who sent it, for turns on a busy host. No signature covers it: who
-	// brings the command can delay it anyway.
+	// Operator is the command's sender, used for fair queuing on a busy host. It is unsigned,
+	// because the peer that delivers the command could delay it anyway.
 	Operator fleet.OperatorName `msgpack:"o,omitempty"`
 }
 
@@ -370,10 +365,10 @@ func (r *DeliverRequest) Validate() error {
 		size{"document", len(r.Document), 64 << 10}, size{"parameters", len(r.Parameters), 192 << 10}, size{"trust", len(r.Trust), 64 << 10})
 }
 
-// MeetRequest asks a host to open a connection (transport.Return) to a quorum host,
-// which passes an operator's program on over it.
+// MeetRequest asks a host to open a connection (transport.Return) to a quorum member, which
+// proxies an operator's client over it.
 type MeetRequest struct {
-	At    fleet.NodeID `msgpack:"a"` // the quorum host: another may have carried the request
+	At    fleet.NodeID `msgpack:"a"` // the quorum member to connect to, which may not be the caller
 	Token [16]byte     `msgpack:"t"` // the first bytes on that connection
 
 	Source string `msgpack:"s,omitempty"` // the client's IP:PORT as the quorum host sees it
@@ -382,10 +377,10 @@ type MeetRequest struct {
 // Validate checks the ID.
 func (r *MeetRequest) Validate() error { return checkNode(r.At) }
 
-// RecordRequest brings a piece of the recording of a session.
+// RecordRequest uploads a chunk of a session recording.
 type RecordRequest struct {
 	Command fleet.CommandID `msgpack:"c"`
-	N       uint32          `msgpack:"n"` // of the piece, from 0
+	N       uint32          `msgpack:"n"` // chunk number, from 0
 	Sealed  []byte          `msgpack:"s"`
 }
 
@@ -397,7 +392,7 @@ func (r *RecordRequest) Validate() error {
 	return checkSizes(size{"piece", len(r.Sealed), 192 << 10})
 }
 
-// RecordHead names the recording that is read; it is the head of a stream.
+// RecordHead is the stream header that identifies the recording to read.
 type RecordHead struct {
 	Command fleet.CommandID `msgpack:"c"`
 }
@@ -428,7 +423,7 @@ type SessionsRequest struct {
 	Query fleet.ListSessionSummariesRequest `msgpack:"q"`
 }
 
-// SessionsResponse is that page.
+// SessionsResponse is one page of session summaries.
 type SessionsResponse struct {
 	Sessions []fleet.SessionSummary `msgpack:"s"`
 }
@@ -443,14 +438,13 @@ func (r *SessionsResponse) Validate() error {
 	return checkSizes(size{"sessions", len(r.Sessions), fleet.MaxSessionsPage})
 }
 
-// CancelRequest ends a command on a host, or keeps it from beginning there. The
-// host trusts nothing in it but the signature of the Cancel. The answer is a
-// DeliverResponse: Accepted while the command is being ended, Done with its
-// result, also if it never came, Refused without one if the Cancel cannot be
-// verified.
+// CancelRequest stops a command on a host, or prevents it from starting. The host trusts only
+// the signed Cancel. The response is a DeliverResponse: Accepted while the command is
+// stopping, Done with a result (even if the command never arrived), or Refused if the Cancel
+// cannot be verified.
 type CancelRequest struct {
 	Cancel []byte     `msgpack:"c"` // ticket.SignedCancel
-	Index  uint32     `msgpack:"i"` // of the host among the targets
+	Index  uint32     `msgpack:"i"` // the host's index in the command's targets
 	Path   [][32]byte `msgpack:"p,omitempty"`
 	Trust  []byte     `msgpack:"s,omitempty"` // trust.json, when the host's may be older
 }
@@ -460,11 +454,10 @@ func (r *CancelRequest) Validate() error {
 	return checkSizes(size{"cancel", len(r.Cancel), 4 << 10}, size{"path", len(r.Path), 32}, size{"trust", len(r.Trust), 64 << 10})
 }
 
-// ReleaseRequest says that the turn of a staged command has come. The host trusts
-// nothing in it but the signature of the Release, and compares that with the
-// ticket that it holds. The answer is a DeliverResponse: Accepted when the command
-// has begun, Staged while all else of the host is before it, Done with its result,
-// NotHere if it has no such command, Refused if the Release cannot be verified.
+// ReleaseRequest lets a host start a staged command. The host trusts only the signed Release,
+// and checks it against its stored ticket. The response is a DeliverResponse: Accepted if the
+// command has started, Staged if it is queued behind others, Done with a result, NotHere if
+// the host lacks the command, or Refused if the Release cannot be verified.
 type ReleaseRequest struct {
 	Release []byte `msgpack:"r"`           // ticket.SignedRelease
 	Trust   []byte `msgpack:"s,omitempty"` // trust.json, when the host's may be older
@@ -475,17 +468,17 @@ func (r *ReleaseRequest) Validate() error {
 	return checkSizes(size{"release", len(r.Release), 4 << 10}, size{"trust", len(r.Trust), 64 << 10})
 }
 
-// DeliverState is what a host has done about one command.
+// DeliverState is the state of a command on a host.
 type DeliverState uint8
 
 // States of a delivery. The numbers cross the wire: append only.
 const (
-	DeliverAccepted DeliverState = 1 // in its journal; the result will be reported
-	DeliverDone     DeliverState = 2 // has a result: it is in the answer
-	DeliverRefused  DeliverState = 3 // will not run it: Reason, and a signed result if it could verify the ticket
-	DeliverNotReady DeliverState = 4 // cannot decide now (no fleet time, queue full): deliver again later
-	DeliverStaged   DeliverState = 5 // in its journal; it begins when a Release says so, and has not
-	DeliverNotHere  DeliverState = 6 // was to begin what it does not hold: it has to be delivered first
+	DeliverAccepted DeliverState = 1 // journaled; the result will be reported later
+	DeliverDone     DeliverState = 2 // finished; the response includes the result
+	DeliverRefused  DeliverState = 3 // rejected, with a Reason and, if the ticket was valid, a signed result
+	DeliverNotReady DeliverState = 4 // temporary failure (no fleet time, queue full); deliver again later
+	DeliverStaged   DeliverState = 5 // journaled but not started; needs a Release to start
+	DeliverNotHere  DeliverState = 6 // released, but the host lacks the command; deliver it first
 )
 
 // DeliverResponse is the host's answer to Deliver, Cancel, Release and
@@ -494,20 +487,19 @@ type DeliverResponse struct {
 	State  DeliverState `msgpack:"s"`
 	Result []byte       `msgpack:"r,omitempty"` // ticket.SignResult
 	Detail []byte       `msgpack:"d,omitempty"`
-	Reason string       `msgpack:"m,omitempty"` // for a person, at most 256 bytes
+	Reason string       `msgpack:"m,omitempty"` // human-readable, at most 256 bytes
 }
 
-// Validate checks the sizes and cleans the reason, which is foreign text.
+// Validate checks the sizes and sanitizes the reason, which is untrusted input.
 func (r *DeliverResponse) Validate() error {
 	if r.State < DeliverAccepted || r.State > DeliverNotHere {
-		return fleet.Errorf(fleet.Invalid, "delivery state %d is not known", r.State)
+		return fleet.Errorf(fleet.Invalid, "unknown delivery state %d", r.State)
 	}
 	r.Reason = clean(r.Reason, MaxWarningText)
 	return checkSizes(size{"result", len(r.Result), 8 << 10}, size{"detail", len(r.Detail), 64 << 10})
 }
 
-// QueryCommandRequest asks a host what became of a command. A host that never
-// heard of it answers NotFound.
+// QueryCommandRequest asks a host for the state of a command. An unknown command returns NotFound.
 type QueryCommandRequest struct {
 	Command fleet.CommandID `msgpack:"c"`
 	Attempt uint32          `msgpack:"a"`
@@ -517,26 +509,25 @@ type QueryCommandRequest struct {
 func (r *QueryCommandRequest) Validate() error { return checkCommand(r.Command) }
 
 const (
-	// MaxPiece is how much of a command's output one ReadOutput gives.
+	// MaxPiece is the most output, in bytes, that one ReadOutput call returns.
 	MaxPiece = 64 << 10
-	// ReadWait is how long a host waits for output that there is not yet.
+	// ReadWait is how long a ReadOutput call waits for new output.
 	ReadWait = 10 * time.Second
 
-	maxStep = 1 << 10 // of any document
+	maxStep = 1 << 10 // upper bound for a step index
 )
 
-// ReadOutputRequest asks a host for what a running command has written after a
-// place. A host waits for it, up to ReadWait.
+// ReadOutputRequest asks a host for a running command's output after a position. The host
+// waits up to ReadWait for new output.
 type ReadOutputRequest struct {
 	Command fleet.CommandID `msgpack:"c"`
 	Attempt uint32          `msgpack:"a"`
 	From    OutputPlace     `msgpack:"f"`
 	Limit   uint32          `msgpack:"m"`           // bytes; at most MaxPiece
-	Newest  bool            `msgpack:"n,omitempty"` // the end of what came, not the beginning
+	Newest  bool            `msgpack:"n,omitempty"` // return the tail of the new output instead of its start
 }
 
-// OutputPlace is a step of a command, and how many bytes of its streams lie
-// before the place.
+// OutputPlace is a position in a command's output: a step, and a byte offset in each of its streams.
 type OutputPlace struct {
 	Step   uint32 `msgpack:"p,omitempty"`
 	Stdout uint64 `msgpack:"o,omitempty"`
@@ -545,26 +536,26 @@ type OutputPlace struct {
 
 func (p OutputPlace) validate() error {
 	if p.Step > maxStep || max(p.Stdout, p.Stderr) > 1<<62 {
-		return fleet.Errorf(fleet.Invalid, "no output has the place %d, %d, %d", p.Step, p.Stdout, p.Stderr)
+		return fleet.Errorf(fleet.Invalid, "invalid output position: step %d, stdout offset %d, stderr offset %d", p.Step, p.Stdout, p.Stderr)
 	}
 	return nil
 }
 
-// Validate checks the command ID and the place.
+// Validate checks the limit, the command ID and the position.
 func (r *ReadOutputRequest) Validate() error {
 	if r.Limit == 0 || r.Limit > MaxPiece {
-		return fleet.Errorf(fleet.Invalid, "%d bytes of output are asked for, 1 to %d are allowed", r.Limit, MaxPiece)
+		return fleet.Errorf(fleet.Invalid, "%d bytes of output requested, expected 1 to %d", r.Limit, MaxPiece)
 	}
 	return errors.Join(checkCommand(r.Command), r.From.validate())
 }
 
-// ReadOutputResponse is what came after that place.
+// ReadOutputResponse is the output after the requested position.
 type ReadOutputResponse struct {
-	Next    OutputPlace `msgpack:"f"` // where to go on
+	Next    OutputPlace `msgpack:"f"` // position for the next request
 	Stdout  []byte      `msgpack:"o,omitempty"`
 	Stderr  []byte      `msgpack:"e,omitempty"`
 	Started int64       `msgpack:"t,omitempty"` // when the command began, by the host's clock
-	Over    bool        `msgpack:"x,omitempty"` // it writes no more: the rest is in its result
+	Over    bool        `msgpack:"x,omitempty"` // the command has finished writing; any remaining output is in its result
 }
 
 // Validate checks the sizes.
@@ -572,28 +563,28 @@ func (r *ReadOutputResponse) Validate() error {
 	return errors.Join(r.Next.validate(), checkSizes(size{"output", len(r.Stdout) + len(r.Stderr), MaxPiece}))
 }
 
-// MaxInventory is how many bytes of its inventory a host gives in one answer.
+// MaxInventory limits the inventory bytes in one response.
 const MaxInventory = 4 << 20
 
-// maxParts bounds the contents that are asked for at once.
+// maxParts limits the number of inventory parts in one request.
 const maxParts = 100
 
-// InventoryRequest asks a host for the signed list of what it has, and for
-// contents that a list of its named.
+// InventoryRequest asks a host for its signed inventory report, and for parts that a report
+// references by digest.
 type InventoryRequest struct {
-	Collect  bool           `msgpack:"c,omitempty"` // look anew first
+	Collect  bool           `msgpack:"c,omitempty"` // collect the inventory again first
 	Contents []fleet.Digest `msgpack:"d,omitempty"`
 }
 
-// Validate checks the number.
+// Validate checks the number of requested parts.
 func (r *InventoryRequest) Validate() error {
 	return checkSizes(size{"contents", len(r.Contents), maxParts})
 }
 
-// InventoryResponse has the list, and those of the contents that are still there
-// and fit: who misses one asks again.
+// InventoryResponse has the report, and the requested parts that still exist and fit. The
+// caller requests any others again.
 type InventoryResponse struct {
-	Signed   []byte   `msgpack:"s"` // of node/feature/inventory: ParseReport
+	Signed   []byte   `msgpack:"s"` // see ParseReport in node/feature/inventory
 	Contents [][]byte `msgpack:"c,omitempty"`
 }
 
@@ -606,16 +597,15 @@ func (r *InventoryResponse) Validate() error {
 	return checkSizes(size{"contents", len(r.Contents), maxParts}, size{"inventory", all, MaxInventory})
 }
 
-// InventoriesRequest asks a quorum host what it has heard of others: the lists that
-// came after a number that it gave, or contents that lists named. It waits a while
-// for a new list. Or for a piece of what it knows of days that are over.
+// InventoriesRequest asks a quorum member for other hosts' inventory: the reports after
+// sequence number After (a long poll), parts by digest, or a chunk of its historical index.
 type InventoriesRequest struct {
-	Boot     string         `msgpack:"b,omitempty"` // of the answer that After is from; another one begins at the first list
+	Boot     string         `msgpack:"b,omitempty"` // Boot of the response that After came from; a mismatch restarts from the first report
 	After    int64          `msgpack:"a,omitempty"`
 	Contents []fleet.Digest `msgpack:"d,omitempty"`
 
-	// Before asks for the newest copy of the index, from Offset on, if that knows of
-	// days before this one, counted from 1970.
+	// Before requests the latest snapshot of the index, starting at Offset, if it covers days
+	// before this one (in days since 1970).
 	Before int64 `msgpack:"h,omitempty"`
 	Offset int64 `msgpack:"o,omitempty"`
 }
@@ -625,15 +615,15 @@ func (r *InventoriesRequest) Validate() error {
 	return errors.Join(checkText("boot", r.Boot, maxShortText), checkSizes(size{"contents", len(r.Contents), maxParts}))
 }
 
-// InventoriesResponse has what fits of that.
+// InventoriesResponse has as much of the requested data as fits.
 type InventoriesResponse struct {
 	Boot     string   `msgpack:"b"`
-	Last     int64    `msgpack:"l"` // the number of the last list; that of the request when there is none
+	Last     int64    `msgpack:"l"` // sequence number of the last report, or the request's After if there is none
 	Lists    [][]byte `msgpack:"s,omitempty"`
 	Contents [][]byte `msgpack:"c,omitempty"`
 
-	Copy  int64  `msgpack:"d,omitempty"` // the day of the copy that Piece is of; 0: there is none that knows more
-	Size  int64  `msgpack:"z,omitempty"` // of that copy
+	Copy  int64  `msgpack:"d,omitempty"` // day of the snapshot that Piece belongs to; 0 if none has older history
+	Size  int64  `msgpack:"z,omitempty"` // total size of the snapshot
 	Piece []byte `msgpack:"p,omitempty"`
 }
 
@@ -648,7 +638,7 @@ func (r *InventoriesResponse) Validate() error {
 	return errors.Join(checkText("boot", r.Boot, maxShortText), checkSizes(size{"inventories", all, MaxInventory}))
 }
 
-// TrustRequest tells a host which trust.json the caller holds.
+// TrustRequest carries the caller's trust.json.
 type TrustRequest struct {
 	Trust []byte `msgpack:"t"`
 }
@@ -656,7 +646,7 @@ type TrustRequest struct {
 // Validate checks the size.
 func (r *TrustRequest) Validate() error { return checkSizes(size{"trust", len(r.Trust), 64 << 10}) }
 
-// TrustResponse is the trust.json that a host holds after that.
+// TrustResponse is the host's trust.json after it has processed the caller's.
 type TrustResponse struct {
 	Trust []byte `msgpack:"t"`
 }
@@ -664,8 +654,8 @@ type TrustResponse struct {
 // Validate checks the size.
 func (r *TrustResponse) Validate() error { return checkSizes(size{"trust", len(r.Trust), 64 << 10}) }
 
-// CandidateRequest asks for a host's request to become a voter; with NewIssuer,
-// for that of a voter to issue with a new key.
+// CandidateRequest fetches a host's request to become a voter or, with NewIssuer, a voter's
+// request to rotate its issuing key.
 type CandidateRequest struct {
 	NewIssuer bool `msgpack:"i,omitempty"`
 }
@@ -676,22 +666,21 @@ type CandidateResponse struct {
 	Level     uint32 `msgpack:"f,omitempty"` // the newest feature level that the host knows, as in AppliedResponse
 }
 
-// InstallQuorumRequest makes a host a quorum host: the certificates that the
-// root key signed for its candidate request and the trust.json that names it.
+// InstallQuorumRequest makes a host a quorum member. It carries the certificates that the root
+// key signed for the host's candidate request, and trust.json.
 type InstallQuorumRequest struct {
 	QuorumCert []byte `msgpack:"q"` // DER
 	IssuerCert []byte `msgpack:"i"` // DER
 	Trust      []byte `msgpack:"t"`
 }
 
-// ForwardRequest carries an operator's request from the voter that he reached
-// to the leader, as he signed it. It is forwarded once: a leader that is none
-// answers NotLeader.
+// ForwardRequest forwards an operator's signed request, unchanged, from a voter to the leader.
+// It is forwarded only once: a recipient that is not the leader returns NotLeader.
 type ForwardRequest struct {
 	Operation string             `msgpack:"o"`
 	Body      []byte             `msgpack:"b"`           // exact JSON
 	Proof     []byte             `msgpack:"p"`           // identity.SignProof
-	Operator  fleet.OperatorName `msgpack:"u,omitempty"` // whom the voter authenticated; the leader checks the proof itself
+	Operator  fleet.OperatorName `msgpack:"u,omitempty"` // as authenticated by the voter; the leader verifies the proof itself
 	Source    string             `msgpack:"s,omitempty"` // the address of the operator's client
 }
 
@@ -718,7 +707,7 @@ type CoSignRequest struct {
 	Command fleet.CommandID `msgpack:"c"`
 	Attempt uint32          `msgpack:"a"`
 	Mint    uint32          `msgpack:"m"`
-	Index   uint64          `msgpack:"i"` // log index to wait for before looking
+	Index   uint64          `msgpack:"i"` // log index that the voter must apply first
 }
 
 // Validate checks the command ID.
@@ -748,7 +737,7 @@ type DeriveRequest struct {
 type EventKey struct {
 	Runbook string `msgpack:"r"`
 	Line    uint64 `msgpack:"l"`
-	Index   uint32 `msgpack:"i"` // among the events of the line that the runbook's owner may read
+	Index   uint32 `msgpack:"i"` // index among the line's events that the runbook's owner may read
 }
 
 // Validate requires exactly one subject.
@@ -766,7 +755,7 @@ func (r *DeriveRequest) Validate() error {
 // DeriveResponse is the voter's signature over the record that it derived.
 type DeriveResponse struct {
 	Signature []byte `msgpack:"s"`
-	Effect    []byte `msgpack:"x,omitempty"` // over the statement of its effect, if it has one
+	Effect    []byte `msgpack:"x,omitempty"` // signature over the record's effect, if it has one
 }
 
 // CoSignResponse is the voter's signature.
@@ -777,13 +766,13 @@ type CoSignResponse struct {
 // Validate checks the size.
 func (r *CoSignResponse) Validate() error {
 	if len(r.Signature) != 72 {
-		return fleet.Errorf(fleet.Invalid, "ticket signature of %d bytes: 72 expected", len(r.Signature))
+		return fleet.Errorf(fleet.Invalid, "ticket signature has %d bytes, expected 72", len(r.Signature))
 	}
 	return nil
 }
 
-// SecretKeyMessage is a secret key with signatures (identity.ParseSecretKey). A
-// leader that brings one asks for a signature, one that brings none for a key.
+// SecretKeyMessage is a secret key with signatures (identity.ParseSecretKey). The leader sets
+// Key to request a signature, and leaves it empty to request a key.
 type SecretKeyMessage struct {
 	Key []byte `msgpack:"k,omitempty"`
 }
@@ -793,15 +782,15 @@ type ReadIndexResponse struct {
 	Index uint64 `msgpack:"i"`
 }
 
-// AppliedResponse is the last log index that the voter applied, its clock, and
-// the newest feature level (raftfsm/entry) that it knows; 0 from a release
-// before there were levels, which is the first.
+// AppliedResponse has a voter's applied index, its time, and the highest feature level
+// (raftfsm/entry) that it supports. Releases that predate feature levels send 0, which means
+// the first level.
 type AppliedResponse struct {
 	Index uint64 `msgpack:"i"`
 	Time  int64  `msgpack:"t"`
 	Level uint32 `msgpack:"f,omitempty"`
 
-	// Expires is when the quorum certificate of the host ends, Unix nanoseconds.
+	// Expires is when the host's quorum certificate expires, in Unix nanoseconds.
 	Expires int64 `msgpack:"e,omitempty"`
 
 	Rebooting bool `msgpack:"r,omitempty"` // a command or association is about to reboot the host
@@ -813,24 +802,24 @@ type StateHashRequest struct {
 	Index uint64 `msgpack:"i"`
 }
 
-// StateHashResponse is that digest; zero when the host has none of this entry.
+// StateHashResponse is the state digest, or zero if the host has none for that entry.
 type StateHashResponse struct {
 	Hash fleet.Digest `msgpack:"h"`
 }
 
-// BackupsResponse is how a voter stands with each schedule of backups.
+// BackupsResponse is the status of each backup schedule on a voter.
 type BackupsResponse struct {
 	Rows []BackupRow `msgpack:"r,omitempty"`
 }
 
-// BackupRow is how it stands with one.
+// BackupRow is the status of one backup schedule.
 type BackupRow struct {
 	Schedule fleet.ScheduleName `msgpack:"s"`
-	Last     int64              `msgpack:"t,omitempty"` // when the newest good one was made, Unix seconds; 0: there is none
-	File     string             `msgpack:"f,omitempty"` // its name in the directory of the schedule
+	Last     int64              `msgpack:"t,omitempty"` // time of the last successful backup, in Unix seconds; 0 if none
+	File     string             `msgpack:"f,omitempty"` // file name in the schedule's directory
 	Size     int64              `msgpack:"z,omitempty"`
-	Problem  string             `msgpack:"p,omitempty"` // Printable; why there is no newer one
-	Remedy   string             `msgpack:"h,omitempty"` // Printable
+	Problem  string             `msgpack:"p,omitempty"` // why there is no newer backup; escaped with Printable
+	Remedy   string             `msgpack:"h,omitempty"` // escaped with Printable
 }
 
 // Validate checks every row.
@@ -848,8 +837,8 @@ func (r *BackupsResponse) Validate() error {
 	return nil
 }
 
-// VouchRequest is how far the store of the caller, which has just started, had
-// come.
+// VouchRequest describes the Raft store of a caller that has just started, so that peers can
+// detect data loss.
 type VouchRequest struct {
 	Term  uint64 `msgpack:"t"`
 	Index uint64 `msgpack:"i"`
@@ -859,8 +848,8 @@ type VouchRequest struct {
 // maxMissing bounds the text of a VouchResponse.
 const maxMissing = 256
 
-// VouchResponse says what the caller's store lacks of what it acknowledged; ""
-// is nothing that the host that answers knows of.
+// VouchResponse describes data that the caller once acknowledged but no longer has. It is
+// empty if the responder knows of none.
 type VouchResponse struct {
 	Missing string `msgpack:"m,omitempty"`
 }
@@ -868,12 +857,11 @@ type VouchResponse struct {
 // Validate checks the text.
 func (r *VouchResponse) Validate() error { return checkText("missing", r.Missing, maxMissing) }
 
-// RelayRequest asks a quorum host to call a host that keeps a connection open
-// to it.
+// RelayRequest asks a quorum member to call a host over that host's reverse connection.
 type RelayRequest struct {
 	Node   fleet.NodeID `msgpack:"n"`
 	Method string       `msgpack:"m"`
-	Body   []byte       `msgpack:"b"` // of the method's request
+	Body   []byte       `msgpack:"b"` // the encoded request
 }
 
 // Validate checks the node ID and the size.
@@ -884,15 +872,15 @@ func (r *RelayRequest) Validate() error {
 	return checkSizes(size{"method", len(r.Method), maxShortText}, size{"body", len(r.Body), maxRelayed})
 }
 
-// RelayResponse is the host's answer. Found is false if the host has no
-// connection open to the one that was asked.
+// RelayResponse is the host's response. Found is false if the host is not connected to the
+// relaying member.
 type RelayResponse struct {
 	Found bool       `msgpack:"f,omitempty"`
-	Body  []byte     `msgpack:"b,omitempty"` // of the method's answer
-	Error *errorBody `msgpack:"e,omitempty"` // the host's own error, instead
+	Body  []byte     `msgpack:"b,omitempty"` // the encoded response
+	Error *errorBody `msgpack:"e,omitempty"` // the host's error, instead of Body
 }
 
-// Err is the host's own error; nil if it answered, or was not found.
+// Err returns the host's error, or nil if the call succeeded or the host was not found.
 func (r *RelayResponse) Err() error {
 	if r.Error == nil {
 		return nil
@@ -900,25 +888,25 @@ func (r *RelayResponse) Err() error {
 	return r.Error.toError()
 }
 
-// PresenceResponse is whom a voter has heard of.
+// PresenceResponse is a voter's heartbeat table.
 type PresenceResponse struct {
 	Rows []PresenceRow `msgpack:"r,omitempty"`
 }
 
-// PresenceRow is the last that a voter heard of one host.
+// PresenceRow is a voter's latest state for one host.
 type PresenceRow struct {
 	ID       fleet.NodeID `msgpack:"i"`
-	LastSeen int64        `msgpack:"t"` // the voter's clock; 0 for not yet
+	LastSeen int64        `msgpack:"t"` // by the voter's clock; 0 if there was no heartbeat yet
 	Version  string       `msgpack:"v,omitempty"`
 	Warnings []string     `msgpack:"w,omitempty"`
-	Clones   []string     `msgpack:"c,omitempty"` // where hosts are heard from that say they are this one
+	Clones   []string     `msgpack:"c,omitempty"` // addresses of the hosts that share this identity
 	Reverse  bool         `msgpack:"o,omitempty"` // the host keeps a connection open to the voter
 	Dial     uint8        `msgpack:"d,omitempty"` // presence.Dial
-	Program  fleet.Digest `msgpack:"p"`           // that the host runs; zero for not known
+	Program  fleet.Digest `msgpack:"p"`           // digest of the host's binary; zero if unknown
 	Keys     uint32       `msgpack:"k,omitempty"` // version of the gossip keys that the host holds
 	Starts   uint32       `msgpack:"s,omitempty"` // how often it was started in the last ten minutes
 
-	Associations bool `msgpack:"as,omitempty"` // its release supports them
+	Associations bool `msgpack:"as,omitempty"` // the host's release supports associations
 }
 
 // Validate checks every row.
@@ -954,13 +942,13 @@ func checkCommand(id fleet.CommandID) error {
 	return err
 }
 
-// checkSaid checks what a host says of itself: short, printable text.
+// checkHostText checks that a host's version and warnings are short and printable.
 func checkSaid(version string, warnings []string) error {
 	if err := checkText("version", version, maxShortText); err != nil {
 		return err
 	}
 	if len(warnings) > MaxWarnings {
-		return fleet.Errorf(fleet.Invalid, "%d warnings: at most %d", len(warnings), MaxWarnings)
+		return fleet.Errorf(fleet.Invalid, "got %d warnings, expected at most %d", len(warnings), MaxWarnings)
 	}
 	for _, w := range warnings {
 		if err := checkText("warning", w, MaxWarningText); err != nil {
@@ -973,10 +961,10 @@ func checkSaid(version string, warnings []string) error {
 // checkText accepts at most max bytes of printable text.
 func checkText(what, s string, max int) error {
 	if len(s) > max {
-		return fleet.Errorf(fleet.Invalid, "%s of %d bytes: at most %d", what, len(s), max)
+		return fleet.Errorf(fleet.Invalid, "%s has %d bytes, expected at most %d", what, len(s), max)
 	}
 	if clean(s, len(s)+len("…")) != s {
-		return fleet.Errorf(fleet.Invalid, "%s %.80q holds characters that cannot be shown", what, s)
+		return fleet.Errorf(fleet.Invalid, "%s %.80q contains non-printable characters", what, s)
 	}
 	return nil
 }
@@ -990,7 +978,7 @@ type size struct {
 func checkSizes(sizes ...size) error {
 	for _, s := range sizes {
 		if s.n > s.max {
-			return fleet.Errorf(fleet.TooLarge, "%s of %d: at most %d", s.what, s.n, s.max)
+			return fleet.Errorf(fleet.TooLarge, "%s has length %d, expected at most %d", s.what, s.n, s.max)
 		}
 	}
 	return nil

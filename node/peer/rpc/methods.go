@@ -6,23 +6,23 @@ import (
 	"fleet/node/fleet"
 )
 
-// Method is one row of the table of what peers may ask of each other.
+// Method describes an RPC method: its permitted callers and its limits.
 type Method struct {
 	Name  string
-	Roles []fleet.Role // of the caller's certificate; any other is refused
+	Roles []fleet.Role // certificate roles that may call the method
 
-	// MaxRequest and MaxResponse limit the bytes of the frame's body; of a
-	// stream they limit what follows the head (request) or all (response).
+	// MaxRequest and MaxResponse limit the frame body, in bytes. For a stream they limit the
+	// request data after the head, and the whole response.
 	MaxRequest, MaxResponse int
 
-	// InFlightPerPeer is how many calls of this method one peer may have
-	// running here; one more is answered Throttled.
+	// InFlightPerPeer limits one peer's concurrent calls of this method. Further calls fail with
+	// Throttled.
 	InFlightPerPeer int
 
 	// Timeout limits the call from its first byte to its last, on both sides.
 	Timeout time.Duration
 
-	// Stream says that raw bytes follow the request's frame and are the answer.
+	// Stream is true if raw bytes follow the request frame and make up the response.
 	Stream bool
 }
 
@@ -48,7 +48,7 @@ func streaming[Head any](name string, roles []fleet.Role, maxRequest, maxRespons
 // maxHead limits the head of a stream.
 const maxHead = 1 << 10
 
-// maxRelayed limits the request that one quorum host passes on for another.
+// maxRelayed limits the size of a request that one quorum member relays for another.
 const maxRelayed = 512 << 10
 
 // MaxBlob is the largest blob that one call carries, except for an upgrade's binary.
@@ -62,7 +62,7 @@ var (
 
 // All methods between hosts.
 var (
-	// What a host says of itself to quorum hosts, with its agent identity.
+	// Called by a host on quorum members, with its agent identity.
 	MethodHeartbeat     = unary[HeartbeatRequest, HeartbeatResponse]("Heartbeat", fromAgents, 4<<10, 4<<20, 2, 10*time.Second)
 	MethodReport        = unary[ReportRequest, ReportResponse]("Report", fromAgents, 80<<10, 1<<10, 8, 30*time.Second)
 	MethodPutBlob       = streaming[BlobHead]("PutBlob", fromAgents, MaxBlob, 0, 4, 10*time.Minute)
@@ -72,7 +72,7 @@ var (
 	MethodChangeAddress = unary[ChangeAddressRequest, ChangeAddressResponse]("ChangeAddress", fromAgents, 2<<10, 1<<10, 1, 30*time.Second)
 	MethodLeave         = unary[LeaveRequest, LeaveResponse]("Leave", fromAgents, 2<<10, 1<<10, 1, 30*time.Second)
 
-	// What grants let a host read, in clear.
+	// Returns the parameters granted to a host, in plaintext.
 	MethodGranted = unary[GrantedRequest, GrantedResponse]("Granted", fromAgents, 1<<10, 16<<20, 2, 15*time.Second)
 
 	// A host's own associations.
@@ -80,10 +80,10 @@ var (
 	MethodJobs        = unary[JobsRequest, JobsResponse]("Jobs", fromAgents, 32<<10, MaxJobs+16<<10, 1, 2*time.Minute)
 	MethodOnceRuns    = unary[OnceRunsRequest, OnceRunsResponse]("OnceRuns", fromAgents, MaxOnceRuns, 2<<10, 4, 5*time.Second)
 
-	// What a host passes on for its root: the root key's signature makes it true.
+	// Forwarded by a host for its local root user; authorized by the root key's signature.
 	MethodAppoint = unary[AppointRequest, AppointResponse]("Appoint", fromAgents, 16<<10, 16<<10, 1, 30*time.Second)
 
-	// What any host asks of any other.
+	// Called by any host on any other.
 	MethodListed       = unary[ListedRequest, ListedResponse]("Listed", fromAgents, 1<<10, 68<<10, 2, 5*time.Second)
 	MethodFetchProgram = streaming[BlobHead]("FetchProgram", fromAgents, 0, fleet.MaxBinary, 1, 45*time.Minute)
 
@@ -95,18 +95,18 @@ var (
 	MethodPatchBegin = unary[PatchBeginRequest, PatchBeginResponse]("PatchBegin", fromAgents, 512<<10, 4<<10, 2, 10*time.Second)
 	MethodPatchState = unary[PatchStateRequest, PatchStateResponse]("PatchState", fromQuorum, 1<<10, 16<<10, 16, 5*time.Second)
 
-	// What any host brings to any other: an order that k voters signed, which the
-	// host verifies before it serves anybody (carry.go, node/command/relay). It lasts as long
-	// as the command; what takes longer goes on without relays.
+	// Relays an order signed by k voters, which the recipient verifies before forwarding it
+	// (carry.go, node/command/relay). The stream lasts as long as the command; a command that
+	// outlives the timeout continues without relays.
 	MethodCarry = streaming[Empty]("Carry", fromHosts, 16<<20, 64<<20, 32, 24*time.Hour)
 
-	// What any two hosts tell each other: the root key's signature makes it true.
+	// Exchanges trust.json between any two hosts; the root key's signature authenticates it.
 	MethodTrust = unary[TrustRequest, TrustResponse]("Trust", fromHosts, 66<<10, 66<<10, 2, 5*time.Second)
 
 	// A host asks a voter, or a voter any host, to connect to the caller's registered address.
 	MethodDialBack = unary[Empty, DialBackResponse]("DialBack", fromHosts, 1<<10, 1<<10, 2, 10*time.Second)
 
-	// What quorum hosts ask of any host.
+	// Called by quorum members on any host.
 	MethodDeliver       = unary[DeliverRequest, DeliverResponse]("Deliver", fromQuorum, 512<<10, 80<<10, 16, 15*time.Second)
 	MethodCancel        = unary[CancelRequest, DeliverResponse]("Cancel", fromQuorum, 80<<10, 80<<10, 16, 15*time.Second)
 	MethodRelease       = unary[ReleaseRequest, DeliverResponse]("Release", fromQuorum, 80<<10, 80<<10, 16, 15*time.Second)
@@ -122,7 +122,7 @@ var (
 	MethodCandidate     = unary[CandidateRequest, CandidateResponse]("Candidate", fromQuorum, 1<<10, 4<<10, 2, 30*time.Second)
 	MethodInstallQuorum = unary[InstallQuorumRequest, Empty]("InstallQuorum", fromQuorum, 96<<10, 1<<10, 1, 60*time.Second)
 
-	// What quorum hosts ask of each other.
+	// Called by quorum members on each other.
 	MethodForward       = unary[ForwardRequest, ForwardResponse]("Forward", fromQuorum, 1<<20+8<<10, 1<<20, 100, 30*time.Second)
 	MethodForwardReport = unary[ForwardReportRequest, ReportResponse]("ForwardReport", fromQuorum, 80<<10, 1<<10, 100, 30*time.Second)
 	MethodCoSign        = unary[CoSignRequest, CoSignResponse]("CoSign", fromQuorum, 1<<10, 1<<10, 100, 10*time.Second)
@@ -153,13 +153,13 @@ var (
 	MethodRelay         = unary[RelayRequest, RelayResponse]("Relay", fromQuorum, maxRelayed+1<<10, 96<<10, 100, 60*time.Second)
 )
 
-// byName indexes a table; it panics on a name that stands twice or a limit
-// that is missing, which are mistakes of ours.
+// byName indexes a method table. It panics on a duplicate name or a missing limit, which are
+// programming errors.
 func byName(methods []Method) map[string]Method {
 	m := make(map[string]Method, len(methods))
 	for _, row := range methods {
 		if _, twice := m[row.Name]; twice {
-			panic("rpc: method " + row.Name + " stands twice in the table")
+			panic("rpc: method " + row.Name + " is declared twice")
 		}
 		if row.Name == "" || len(row.Roles) == 0 || row.InFlightPerPeer <= 0 || row.Timeout <= 0 ||
 			(!row.Stream && (row.MaxRequest <= 0 || row.MaxResponse <= 0)) {

@@ -27,7 +27,7 @@ func PackView(rows []ViewRow) []byte {
 	w.Reset(&packed)
 	_, err := w.Write(wire.MustMarshal(rows))
 	if err = errors.Join(err, w.Close()); err != nil {
-		panic(err) // a buffer takes every write
+		panic(err) // writing to a buffer cannot fail
 	}
 	return packed.Bytes()
 }

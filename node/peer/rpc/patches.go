@@ -4,12 +4,13 @@ import (
 	"fleet/node/fleet"
 )
 
-// PatchStateRequest asks a host what patching is doing to it, or has left behind.
+// PatchStateRequest asks a host for the state of its running or last patch installation.
 type PatchStateRequest struct {
 	Command fleet.CommandID `msgpack:"c,omitempty"` // the installation that the caller believes is running
 }
 
-// PatchStateResponse is the host's own account. It can only hold other hosts back.
+// PatchStateResponse is self-reported by the host, so it is used only to hold back the
+// patching of other hosts.
 type PatchStateResponse struct {
 	Drained bool   `msgpack:"d,omitempty"`
 	Trouble string `msgpack:"t,omitempty"` // why the host is not in service after an installation
@@ -29,7 +30,7 @@ type PatchBeginRequest struct {
 
 // PatchBeginResponse lets the host begin, unless it has Wait or Stop.
 type PatchBeginResponse struct {
-	Wait  string `msgpack:"w,omitempty"` // for whom; the host asks again
+	Wait  string `msgpack:"w,omitempty"` // the hosts to wait for; the caller retries
 	Stop  string `msgpack:"s,omitempty"` // why it must not install
-	Watch int    `msgpack:"l,omitempty"` // the least seconds for which it watches its services
+	Watch int    `msgpack:"l,omitempty"` // minimum time, in seconds, for which the host monitors its services
 }

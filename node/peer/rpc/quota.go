@@ -8,22 +8,21 @@ import (
 	"fleet/node/lib/quota"
 )
 
-// What one agent may ask of one host in a second, all its connections together.
-// Beside the calls that it may have running, this bounds what a stolen agent key
-// can cost: an honest host sends a few heartbeats a minute, results as commands
-// end, and a change of its address now and then. Quorum hosts are not limited by
-// rate: they are few, and what they carry is the work of the whole fleet.
+// Rate limits for one agent, across all its connections to this host. Together with the
+// in-flight limits they bound the load that a stolen agent key can cause. A normal host sends
+// a few heartbeats per minute, results as commands finish, and an occasional address change.
+// Quorum members are not rate limited, because they are few and carry the work of the whole
+// fleet.
 var (
 	askRate    = quota.Rate{PerSecond: 20, Burst: 60}
-	resultRate = quota.Rate{PerSecond: 50, Burst: 500} // after a time without the quorum, all that it kept
-	decideRate = quota.Rate{PerSecond: 0.1, Burst: 10} // what costs a log entry or a certificate
+	resultRate = quota.Rate{PerSecond: 50, Burst: 500} // the burst covers a backlog after a quorum outage
+	decideRate = quota.Rate{PerSecond: 0.1, Burst: 10} // calls that write a log entry or issue a certificate
 )
 
-// maxQuotas is how many agents a host tells apart; every host of a fleet has a
-// place.
+// maxQuotas is the number of agents tracked individually, which is more than a fleet can have.
 const maxQuotas = 32 << 10
 
-// quotas are the buckets of a server.
+// quotas are a server's rate limiters.
 type quotas struct {
 	ask, result, decide, session *quota.Limiter[fleet.NodeID]
 }
@@ -35,8 +34,8 @@ func newQuotas() quotas {
 	}
 }
 
-// of is the bucket of a method that agents call. What quorum hosts may ask too is
-// the work of the fleet, which an agent passes on.
+// of returns the limiter for a method that agents call. Methods that quorum members can also
+// call carry relayed fleet traffic, so they get the higher result rate.
 func (q quotas) of(m Method) (*quota.Limiter[fleet.NodeID], quota.Rate) {
 	if allowed(m, fleet.RoleQuorum) {
 		return q.result, resultRate
@@ -52,7 +51,7 @@ func (q quotas) of(m Method) (*quota.Limiter[fleet.NodeID], quota.Rate) {
 	return q.ask, askRate
 }
 
-// take counts one more call of a peer, or refuses it.
+// take counts a call against the peer's rate limit, or rejects it.
 func (q quotas) take(m Method, peer identity.Peer, now time.Time) error {
 	if peer.Role != fleet.RoleAgent {
 		return nil

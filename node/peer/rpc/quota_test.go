@@ -12,8 +12,8 @@ import (
 	"fleet/node/identity"
 )
 
-// One agent may ask so often and no more, whatever it asks and over however many
-// connections; others are not affected, and it is told when to come again.
+// An agent's rate limit covers all its connections, does not affect other agents, and reports
+// a retry delay.
 func TestAgentsAreLimited(t *testing.T) {
 	n := &lan{}
 	s := NewServer(quiet(), Methods, peerOf)
@@ -55,11 +55,11 @@ func TestAgentsAreLimited(t *testing.T) {
 		}
 	}
 	if n := s.quotas.ask.Known(); n != 2 {
-		t.Errorf("%d agents are told apart, want 2", n)
+		t.Errorf("the limiter tracks %d agents, want 2", n)
 	}
 }
 
-// The refusals of a flood are a line or two of the log at Warn, not one each.
+// A flood of rejected calls logs only one or two warnings.
 func TestFloodOfRefusalsIsNotLogged(t *testing.T) {
 	var out bytes.Buffer
 	s := NewServer(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelWarn})), Methods, peerOf)
@@ -72,7 +72,7 @@ func TestFloodOfRefusalsIsNotLogged(t *testing.T) {
 	}
 }
 
-// What costs a log entry or a certificate is not paid for from the same purse.
+// Calls that write a log entry or issue a certificate have a separate rate limit.
 func TestQuotasOfMethods(t *testing.T) {
 	q := newQuotas()
 	now := time.Unix(1000, 0)
@@ -102,7 +102,7 @@ func TestQuotasOfMethods(t *testing.T) {
 		}
 	}
 	if err := q.take(Method{Name: MethodHeartbeat.Name}, agent, now); err != nil {
-		t.Errorf("a heartbeat pays for changes of address: %v", err)
+		t.Errorf("address changes used up the heartbeat quota: %v", err)
 	}
 	if err := q.take(changes, agent, now.Add(11*time.Second)); err != nil {
 		t.Errorf("a change after a while: %v", err)
@@ -119,6 +119,6 @@ func TestRetryAfterCrosses(t *testing.T) {
 		}
 	}
 	if got := (errorBody{After: 1 << 31}).toError().RetryAfter; got != time.Minute {
-		t.Errorf("a peer makes another wait for %s", got)
+		t.Errorf("a peer's retry delay was not capped: %s", got)
 	}
 }

@@ -10,7 +10,7 @@ type HeldResponse struct {
 type HeldVersion struct {
 	Name     string `msgpack:"n"`
 	Version  uint32 `msgpack:"v"`
-	Revision string `msgpack:"r,omitempty"` // of an association
-	Stamp    int64  `msgpack:"s,omitempty"` // of a parameter
-	Settled  bool   `msgpack:"d,omitempty"` // it also ran the assigned revision, which runs only once
+	Revision string `msgpack:"r,omitempty"` // set for an association
+	Stamp    int64  `msgpack:"s,omitempty"` // set for a parameter
+	Settled  bool   `msgpack:"d,omitempty"` // the host has also run the assigned revision of a run-once association
 }

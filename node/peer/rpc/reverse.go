@@ -14,51 +14,48 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// This file is how a quorum host calls a host that may not be dialled: over the
-// connection that the host opened (transport.Reverse), on which the quorum host
-// speaks HTTP/2 as the client, or through another quorum host that has one.
+// This file lets a quorum member call a host without dialing it: over the connection that the
+// host opened (transport.Reverse), on which the member is the HTTP/2 client, or through
+// another member that has such a connection.
 //
-// A connection that the host opened is preferred to dialling, as in Nomad. It is
-// there: no call waits for a handshake, or for a firewall that drops and does
-// not say so, and a leader of thousands of hosts needs no second connection to
-// each. What speaks against it is that such a connection may be half open. So a
-// call that gets no answer on one within half of its time goes another way, the
-// connection is doubted from then on (the other ways come first), and pings end
-// it within half a minute. A call that arrives twice is harmless: see the package
-// comment.
+// As in Nomad, a connection that the host opened is preferred to dialing. Calls do not wait
+// for a handshake or for a firewall that silently drops packets, and a leader of thousands of
+// hosts needs no second connection to each. The drawback is that the connection may be half
+// open. So a call that gets no response within half of its timeout tries another route and
+// marks the connection as suspect, after which other routes are tried first. Pings close a
+// dead connection within 30 seconds. Duplicate calls are harmless; see the package comment.
 
-// A dial that failed is not repeated before another way was tried, for redial
-// long. What was learnt is kept of maxWays hosts.
+// For the redial period after a failed dial, other routes are tried first. Route history is
+// kept for at most maxRoutes hosts.
 const (
 	redial  = time.Minute
 	maxWays = 16384
 )
 
-// way is what calls to one host taught.
+// routeState is the dial and relay history of one host.
 type way struct {
-	dialled time.Time    // when it was dialled last; zero for never
-	fails   int          // dials in a row that failed since it last answered
-	via     fleet.NodeID // the quorum host through which the last call went; "" for none
+	dialled time.Time    // time of the last dial; zero for never
+	fails   int          // consecutive failed dials
+	via     fleet.NodeID // the quorum member that last relayed a call; "" for none
 }
 
 func (w way) dialFails() bool {
 	return w.fails > 0 && time.Since(w.dialled) < redial
 }
 
-// UseRelays names the quorum hosts, other than this one, through which hosts may
-// be reached that this client does not reach itself. It is called before the
-// first call.
+// UseRelays sets the other quorum members through which to call hosts that this client cannot
+// reach. It must be called before the first RPC.
 func (c *Client) UseRelays(relays func() []fleet.NodeID) { c.relays = relays }
 
-// ServeReverse takes the connections that hosts open, until ctx is done, and
-// closes l. peer tells whose connection it is; the newest of a host counts. The
-// connections are closed by Close.
+// ServeReverse accepts the connections that hosts open until ctx is done, and then closes l.
+// peer identifies the host of a connection; a host's newest connection replaces its older one.
+// Close closes the connections.
 func (c *Client) ServeReverse(ctx context.Context, l net.Listener, peer func(net.Conn) (identity.Peer, bool)) error {
 	return c.serveOpened(ctx, l, peer, func(conn net.Conn, _ identity.Peer) net.Conn { return conn })
 }
 
 func (c *Client) serveOpened(ctx context.Context, l net.Listener, peer func(net.Conn) (identity.Peer, bool), wrap func(net.Conn, identity.Peer) net.Conn) error {
-	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // ends Accept, which says so
+	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // unblocks Accept
 	defer stop()
 	for {
 		conn, err := l.Accept()
@@ -70,13 +67,13 @@ func (c *Client) serveOpened(ctx context.Context, l net.Listener, peer func(net.
 		}
 		p, ok := peer(conn)
 		if !ok || p.Role != fleet.RoleAgent || !c.adopt(p.Node, wrap(conn, p)) {
-			_ = conn.Close() // nothing was said
+			_ = conn.Close() // nothing was sent on it
 		}
 	}
 }
 
-// adopt makes a connection the way to the host that opened it; false when the
-// client is closed.
+// adopt registers a connection as the route to the host that opened it. It returns false if
+// the client is closed.
 func (c *Client) adopt(node fleet.NodeID, conn net.Conn) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -94,7 +91,7 @@ func (c *Client) adopt(node fleet.NodeID, conn net.Conn) bool {
 		}
 		cc, err := back.NewClientConn(ctx, "http", "peer:1")
 		if err != nil {
-			_ = conn.Close() // the peer sees that it was of no use
+			_ = conn.Close() // lets the peer see that setup failed
 		}
 		c.mu.Lock()
 		pc.conn, pc.err = cc, err
@@ -103,7 +100,7 @@ func (c *Client) adopt(node fleet.NodeID, conn net.Conn) bool {
 			delete(c.all, pc)
 		} else if c.ctx.Err() == nil {
 			if old := c.reverse[node]; old != nil {
-				c.retireLocked(old, false) // its calls may still be answered
+				c.retireLocked(old, false) // let its running calls finish
 			}
 			c.reverse[node] = pc
 		}
@@ -116,8 +113,8 @@ func (c *Client) adopt(node fleet.NodeID, conn net.Conn) bool {
 	return true
 }
 
-// reverseTo is the connection that a host opened, counted as used; nil if there
-// is none, or if it is doubted and that is not good enough.
+// reverseTo acquires the connection that a host opened, or returns nil if there is none. A
+// suspect connection is returned only if allowSuspect is set.
 func (c *Client) reverseTo(node fleet.NodeID, doubted bool) *peerConn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,16 +125,16 @@ func (c *Client) reverseTo(node fleet.NodeID, doubted bool) *peerConn {
 	case pc.broken():
 		c.retireLocked(pc, false)
 		return nil
-	case !pc.takesCalls(): // the host opens another, or this one has room again
+	case !pc.takesCalls(): // temporary: the host reconnects, or a stream becomes free
 		return nil
 	}
 	pc.calls++
 	return pc
 }
 
-// doubt notes whether a call over a reverse connection got its answer. One that
-// its caller broke off says nothing of the connection: a leader that is none any
-// more breaks off all of them at once.
+// noteOutcome marks a reverse connection as suspect if a call got no response, and clears the
+// mark otherwise. Canceled calls are ignored, because a leader that steps down cancels all of
+// its calls at once.
 func (c *Client) doubt(call context.Context, pc *peerConn, answered bool) {
 	if !answered && errors.Is(call.Err(), context.Canceled) {
 		return
@@ -153,8 +150,8 @@ func (c *Client) wayTo(node fleet.NodeID) way {
 	return c.ways[node]
 }
 
-// learnLocked changes what is known of the way to a host. Of too many, any one
-// is forgotten: that costs a dial.
+// updateRouteLocked updates a host's route history. If the table is full it evicts an
+// arbitrary entry, which costs at most a dial.
 func (c *Client) learnLocked(node fleet.NodeID, change func(w *way)) {
 	w, known := c.ways[node]
 	if !known && len(c.ways) >= maxWays {
@@ -179,7 +176,7 @@ func (c *Client) noteDialLocked(to Target, err error) {
 	}
 }
 
-// trip is one call on its way to a host.
+// hostCall is the state of one call as it tries the routes to a host.
 type trip struct {
 	c     *Client
 	ctx   context.Context
@@ -189,19 +186,18 @@ type trip struct {
 
 	reversed     bool // the connection that the host opened was tried
 	answer       []byte
-	err          error // the host's own, once it answered
-	sent, unsent error // of the last way that failed, after and before sending
+	err          error // the error returned by the host
+	sent, unsent error // the last errors of routes that failed after and before sending the request
 }
 
-// toHost calls a host by whatever way leads to it. If none does, the error is
-// that of a way that got as far as sending, if there is one: the host may have
-// done what it was asked.
+// toHost calls a host over any route that works. If all fail, it prefers the error of a route
+// that sent the request, because the host may have executed it.
 func (c *Client) toHost(ctx context.Context, to Target, m Method, frame []byte) ([]byte, error) {
 	t := &trip{c: c, ctx: ctx, to: to, m: m, frame: frame}
 	known := c.wayTo(to.Node)
 	done := t.overReverse(false)
-	// Another voter is asked before a dial that may have to be waited for: it
-	// says at once if it does not reach the host either.
+	// If a dial is likely to hang, try the other voters first; they respond immediately if they
+	// cannot reach the host either.
 	last := t.reversed || known.dialFails()
 	done = done || !last && t.dial() || t.relay(known.via) || t.overReverse(true) || last && t.dial()
 	switch {
@@ -215,8 +211,7 @@ func (c *Client) toHost(ctx context.Context, to Target, m Method, frame []byte) 
 	return nil, fleet.Errorf(fleet.Unavailable, "reach %s: %w", to, context.Cause(ctx))
 }
 
-// over reports whether the host answered; an error that is not its own says
-// why it did not.
+// record stores the outcome of one route and reports whether the host responded.
 func (t *trip) over(answer []byte, answered bool, err error) bool {
 	switch {
 	case answered:
@@ -257,7 +252,7 @@ func (t *trip) overReverse(doubted bool) bool {
 	return t.over(answer, answered, err)
 }
 
-// partOfTime gives one of n equal parts of the time that ctx leaves.
+// partOfTime returns a context with 1/n of ctx's remaining time.
 func partOfTime(ctx context.Context, n int) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
@@ -266,8 +261,8 @@ func partOfTime(ctx context.Context, n int) (context.Context, context.CancelFunc
 	return context.WithTimeout(ctx, time.Until(deadline)/time.Duration(n))
 }
 
-// relay asks the other quorum hosts to call the host, the one that could last
-// time first. Each that has no connection says so at once.
+// relay asks the other quorum members to call the host, starting with the one that last
+// succeeded. A member with no connection to the host responds immediately.
 func (t *trip) relay(first fleet.NodeID) bool {
 	if t.c.relays == nil || !relayable(t.m) {
 		return false
@@ -278,7 +273,7 @@ func (t *trip) relay(first fleet.NodeID) bool {
 		if t.ctx.Err() != nil || by == t.to.Node {
 			continue
 		}
-		ctx, cancel := partOfTime(t.ctx, len(relays)-i+1) // the last part is for what comes after
+		ctx, cancel := partOfTime(t.ctx, len(relays)-i+1) // reserve one share for the remaining routes
 		answer, answered, err := t.c.relayThrough(ctx, by, t.to.Node, t.m, t.frame)
 		cancel()
 		if answered {
@@ -288,14 +283,14 @@ func (t *trip) relay(first fleet.NodeID) bool {
 			return t.over(answer, true, err)
 		}
 		if fleet.KindOf(err) == fleet.Unknown {
-			t.sent = err // that it has no connection there is nothing to tell of
+			t.sent = err // other errors, such as a missing connection, are not worth reporting
 		}
 	}
 	return false
 }
 
-// relayable says which methods travel through another quorum host: what the
-// quorum asks of hosts, in one frame, and not a second hop.
+// relayable reports whether a method can be relayed: it must be unary, restricted to quorum
+// members, and not Relay itself.
 func relayable(m Method) bool {
 	return !m.Stream && m.Name != MethodRelay.Name && len(m.Roles) == 1 && m.Roles[0] == fleet.RoleQuorum && m.MaxRequest <= maxRelayed
 }
@@ -310,24 +305,24 @@ func (c *Client) relayThrough(ctx context.Context, by, node fleet.NodeID, m Meth
 	case resp.Error != nil:
 		return nil, true, resp.Err()
 	case len(resp.Body) > m.MaxResponse:
-		return nil, true, fleet.Errorf(fleet.TooLarge, "answer of %s: %d bytes are over the limit of %d", node, len(resp.Body), m.MaxResponse)
+		return nil, true, fleet.Errorf(fleet.TooLarge, "response from %s: %d bytes exceed the limit of %d", node, len(resp.Body), m.MaxResponse)
 	}
 	if err := wire.Check(resp.Body); err != nil {
-		return nil, true, fleet.Errorf(fleet.Invalid, "answer of %s: %w", node, err)
+		return nil, true, fleet.Errorf(fleet.Invalid, "response from %s: %w", node, err)
 	}
 	return resp.Body, true, nil
 }
 
-// Relay makes a call for another quorum host over the connection that a host
-// opened to this one, and over no other. The bytes pass unread: the host that
-// they are for judges them, and sees this host's identity.
+// Relay calls a host on behalf of another quorum member, using only the host's reverse
+// connection. The request is forwarded without decoding; the host validates it, and sees this
+// member as the caller.
 func (c *Client) Relay(ctx context.Context, req *RelayRequest) (*RelayResponse, error) {
 	m, known := c.table[req.Method]
 	if !known || !relayable(m) {
-		return nil, fleet.Errorf(fleet.Denied, "%.64q is not passed on to hosts", req.Method)
+		return nil, fleet.Errorf(fleet.Denied, "method %.64q cannot be relayed to hosts", req.Method)
 	}
 	if len(req.Body) > m.MaxRequest {
-		return nil, fleet.Errorf(fleet.TooLarge, "request %s of %d bytes: at most %d", m.Name, len(req.Body), m.MaxRequest)
+		return nil, fleet.Errorf(fleet.TooLarge, "%s request has %d bytes, expected at most %d", m.Name, len(req.Body), m.MaxRequest)
 	}
 	pc := c.reverseTo(req.Node, true)
 	if pc == nil {
@@ -347,7 +342,7 @@ func (c *Client) Relay(ctx context.Context, req *RelayRequest) (*RelayResponse, 
 	return &RelayResponse{Found: true, Body: body}, nil
 }
 
-// streamConn is the way of a stream, which is chosen once: it is not relayed.
+// streamConn picks the connection for a stream. Streams are never relayed or retried on another route.
 func (c *Client) streamConn(ctx context.Context, to Target) (*peerConn, error) {
 	if to.Role == fleet.RoleAgent {
 		if pc := c.reverseTo(to.Node, c.wayTo(to.Node).dialFails()); pc != nil {
@@ -365,14 +360,14 @@ func (c *Client) Reversed() []fleet.NodeID {
 	return slices.Collect(maps.Keys(c.reverse))
 }
 
-// Probe dials a host to find out whether it can be.
+// Probe dials a host to test whether it accepts inbound connections.
 func (c *Client) Probe(ctx context.Context, node fleet.NodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	to := Target{Node: node, Role: fleet.RoleAgent}
 	conn, err := c.dial(ctx, to.Node, to.Role)
 	if err != nil && errors.Is(context.Cause(ctx), context.Canceled) {
-		return err // it says nothing of the host
+		return err // a canceled probe is not a dial failure
 	}
 	c.mu.Lock()
 	c.noteDialLocked(to, err)
@@ -383,8 +378,8 @@ func (c *Client) Probe(ctx context.Context, node fleet.NodeID) error {
 	return conn.Close()
 }
 
-// Undialled forgets what dialling a host taught: it came back, and that nobody
-// answered while it was off says nothing of it.
+// ResetDialState clears the dial history of a host that is back online, since failures while
+// it was off are irrelevant.
 func (c *Client) Undialled(node fleet.NodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -393,15 +388,15 @@ func (c *Client) Undialled(node fleet.NodeID) {
 	}
 }
 
-// Reach is how calls from here get to a host.
+// Reach describes the routes from this client to a host.
 type Reach struct {
 	Reverse bool         // the host keeps a connection open to this one
-	Dialled time.Time    // when it was dialled last; zero for never
-	Fails   int          // dials in a row that failed since it last answered
-	Via     fleet.NodeID // the quorum host through which the last call went
+	Dialled time.Time    // time of the last dial; zero for never
+	Fails   int          // consecutive failed dials
+	Via     fleet.NodeID // the quorum member that last relayed a call
 }
 
-// Reach says what this client knows of the way to a host.
+// Reach returns the known routes to a host.
 func (c *Client) Reach(node fleet.NodeID) Reach {
 	c.mu.Lock()
 	defer c.mu.Unlock()

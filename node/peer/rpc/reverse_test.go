@@ -17,7 +17,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// agentB is the host that opens connections, atHost how it is called.
+// agentB is the identity of the host that opens connections, and atHost is its RPC target.
 var (
 	agentB = identity.Peer{Role: fleet.RoleAgent, Node: nodeB}
 	atHost = Target{nodeB, fleet.RoleAgent}
@@ -47,7 +47,7 @@ func newVoterSide(t *testing.T) *voterSide {
 	return v
 }
 
-// opens gives a connection from B to the voter.
+// opens opens a connection from B to the voter.
 func (v *voterSide) opens(t *testing.T) net.Conn {
 	t.Helper()
 	c, err := v.n.dialAs(agentB)(t.Context(), nodeA, fleet.RoleQuorum)
@@ -55,7 +55,7 @@ func (v *voterSide) opens(t *testing.T) net.Conn {
 	return c
 }
 
-// host serves Candidate and, never answering, InstallQuorum on what it opens.
+// host serves two methods on conns: Candidate, and InstallQuorum, which never responds.
 func host(t *testing.T, conns ...net.Conn) {
 	t.Helper()
 	s := NewServer(quiet(), Methods, peerOf)
@@ -109,7 +109,7 @@ func TestReverse(t *testing.T) {
 			_ = r.Close()
 			time.Sleep(24 * time.Hour)
 		}
-		if got := v.n.dialled() - 1; got != 0 { // one was B's
+		if got := v.n.dialled() - 1; got != 0 { // exclude B's own dial
 			t.Errorf("%d dials by the voter, want none", got)
 		}
 	})
@@ -124,7 +124,7 @@ func TestReverse(t *testing.T) {
 		})
 		serve(t, s, v.n.listen(atHost))
 		dead.Store(true)
-		for i, most := range []time.Duration{10 * time.Second, time.Second} { // the method has 20 s
+		for i, most := range []time.Duration{10 * time.Second, time.Second} { // the method's timeout is 20 s
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			start := time.Now()
 			got, err := candidate(ctx, v.Client)
@@ -210,7 +210,7 @@ func TestReverse(t *testing.T) {
 			})
 			serve(t, s, v.n.listen(Target{id, fleet.RoleQuorum}))
 		}
-		for i, want := range []int{2, 3} { // the one that found it is asked first the next time
+		for i, want := range []int{2, 3} { // the relay that succeeded is tried first the next time
 			before := v.n.dialled()
 			got, err := candidate(t.Context(), v.Client)
 			if err != nil || got != "Candidate of "+string(nodeB) || asked != want {
@@ -295,7 +295,7 @@ func TestHostileReverse(t *testing.T) {
 	})
 }
 
-// closeTold tells when it is closed.
+// closeNotifier is a connection that signals when it is closed.
 type closeTold struct {
 	net.Conn
 	closed chan struct{}

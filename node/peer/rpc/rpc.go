@@ -1,27 +1,25 @@
-// Package rpc carries calls between the hosts of one fleet: HTTP/2 over the
-// connections that node/transport authenticated, msgpack bodies.
+// Package rpc carries calls between the hosts of one fleet: HTTP/2 with msgpack bodies, over
+// connections authenticated by node/transport.
 //
-// A call is POST /fleet/<Method>; each body is one frame {version 1 byte,
-// length u32 big-endian, msgpack}. What exists is one table, Methods: who may
-// call, how large request and answer may be, how many calls of one peer may
-// run, how long they may take. Nothing is reachable that is not in it, and the
-// caller's role is compared with it before a byte of the body is read.
+// A call is POST /fleet/<Method>; each body is one frame {version 1 byte, length u32
+// big-endian, msgpack}. The Methods table declares every method with its permitted callers,
+// size limits, per-peer concurrency and timeout. Nothing else is reachable, and the caller's
+// role is checked before any of the body is read.
 //
 // Invariants:
-//   - The caller is who its connection's certificate says; no body names it.
-//   - No body is decoded before its length was compared with the table and its
-//     structure was checked (node/lib/wire).
-//   - An answer is an error only if the peer said so, or if it is Unavailable
-//     (the call was not sent) or Unknown (sent, no answer). Text of a peer's
-//     error is cut and escaped, its detail never travels.
-//   - Every method may be called again with the same request and then has the
-//     same effect as once (nonces, content addresses, journal keys see to
-//     that), so the client repeats a call whose kept connection turned out dead.
+//   - The caller's identity comes from its certificate, never from the body.
+//   - A body is decoded only after its length and structure have been checked
+//     (node/lib/wire).
+//   - An error is either the peer's own, Unavailable (the call was not sent) or
+//     Unknown (sent, but no response). A peer's error text is truncated and
+//     escaped, and its underlying error is never sent.
+//   - Every method is idempotent, through nonces, content addresses or journal
+//     keys, so the client retries a call if its pooled connection was dead.
 //
-// Why not gRPC or a multiplexer of our own: the standard library's HTTP/2 has
-// flow control, cancellation and one place to authenticate, and adds nothing
-// to the binary that is not in it already. The exception is a host's calls to
-// voters, whose frames travel in segments to save memory: see duplex.go.
+// The standard library's HTTP/2 is used instead of gRPC or a custom multiplexer because it
+// provides flow control, cancellation and a single point of authentication, and is already in
+// the binary. The exception is a host's calls to voters, which are sent as segments to save
+// memory; see duplex.go.
 package rpc
 
 import (
@@ -39,7 +37,7 @@ const Version = 1
 // frameHeader is the version byte and the length.
 const frameHeader = 5
 
-// pathPrefix stands before the method's name in the URL.
+// pathPrefix precedes the method name in the URL.
 const pathPrefix = "/fleet/"
 
 // encodeFrame makes the frame of one value.
@@ -63,15 +61,15 @@ func withHeader(frame []byte) []byte {
 	return frame
 }
 
-// readFrame reads one frame of at most max bytes of body and checks the body's
-// structure. It allocates what arrives, not what is declared.
+// readFrame reads one frame with a body of at most max bytes, and checks the body's structure.
+// It allocates memory as data arrives, rather than trusting the declared length.
 func readFrame(r io.Reader, max int) ([]byte, error) {
 	var head [frameHeader]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "frame header: %w", err)
 	}
 	if head[0] != Version {
-		return nil, fleet.Errorf(fleet.Invalid, "frame of version %d: this release speaks version %d", head[0], Version)
+		return nil, fleet.Errorf(fleet.Invalid, "unsupported frame version %d: this release supports version %d", head[0], Version)
 	}
 	n := binary.BigEndian.Uint32(head[1:])
 	if int64(n) > int64(max) {
@@ -98,8 +96,8 @@ func readBody(r io.Reader, n int) ([]byte, error) {
 	return buf.Bytes(), err
 }
 
-// decodeBody decodes a checked body into v (zero, a pointer) and applies the
-// limits that v states about its own fields.
+// decodeBody decodes a checked body into v, a pointer to a zero value, and calls its Validate
+// method if it has one.
 func decodeBody(body []byte, v any) error {
 	if err := wire.Unmarshal(body, v); err != nil {
 		return fleet.Errorf(fleet.Invalid, "%w", err)

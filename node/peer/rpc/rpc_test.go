@@ -128,8 +128,8 @@ func TestCall(t *testing.T) {
 	}
 }
 
-// TestRoles walks the table with every role a peer could have: the outcome is
-// the table's, and no handler is reached that the table does not allow.
+// TestRoles calls every method with every role, and checks that a handler is reached only if
+// the table allows it.
 func TestRoles(t *testing.T) {
 	n := &lan{}
 	s := NewServer(quiet(), Methods, peerOf)
@@ -246,13 +246,13 @@ func TestErrorsCross(t *testing.T) {
 			_, err := MethodForward.Call(t.Context(), c, atB, &ForwardRequest{Operation: "X"})
 			var got *fleet.Error
 			if !errors.As(err, &got) {
-				t.Fatalf("got %v, which is no fleet.Error", err)
+				t.Fatalf("got %v, want a *fleet.Error", err)
 			}
 			if *got != test.want {
 				t.Errorf("got  %+v\nwant %+v", *got, test.want)
 			}
 			if strings.Contains(fmt.Sprint(err), "secret") {
-				t.Errorf("the detail crossed: %v", err)
+				t.Errorf("the underlying error leaked to the peer: %v", err)
 			}
 		})
 	}
@@ -267,7 +267,7 @@ func TestLimits(t *testing.T) {
 		{Name: "Sink", Roles: fromQuorum, MaxRequest: 1000, MaxResponse: 10, InFlightPerPeer: 1, Timeout: time.Minute, Stream: true},
 		{Name: "Source", Roles: fromQuorum, MaxRequest: 0, MaxResponse: 1000, InFlightPerPeer: 1, Timeout: time.Minute, Stream: true},
 	}
-	loose := make([]Method, len(table)) // what a client believes that does not keep the limits
+	loose := make([]Method, len(table)) // the table of a client that ignores the limits
 	for i, m := range table {
 		m.MaxRequest, m.MaxResponse = 1<<20, 1<<20
 		loose[i] = m
@@ -389,8 +389,7 @@ func TestInFlightPerPeer(t *testing.T) {
 	}
 }
 
-// A host that ends waits for the calls that run there; others go to the one that
-// takes its place.
+// A stopping server finishes its running calls, while new calls go to its replacement.
 func TestCallWhileThePeerEnds(t *testing.T) {
 	table := []Method{{Name: "Wait", Roles: fromQuorum, MaxRequest: 32, MaxResponse: 32, InFlightPerPeer: 3, Timeout: time.Minute}}
 	n := &lan{}
@@ -418,7 +417,7 @@ func TestCallWhileThePeerEnds(t *testing.T) {
 	c.mu.Lock()
 	old := c.conns[atB]
 	c.mu.Unlock()
-	for old.takesCalls() { // until the host has said that it ends
+	for old.takesCalls() { // wait for the server to announce its shutdown
 		time.Sleep(time.Millisecond)
 	}
 	serve(t, server(func() {}), n.listen(atB))
@@ -429,7 +428,7 @@ func TestCallWhileThePeerEnds(t *testing.T) {
 
 func TestAfter(t *testing.T) {
 	if stop := after(time.Hour, func() { t.Error("called") }); !stop() {
-		t.Error("stopped in time, and it says otherwise")
+		t.Error("stop returned false although it was called in time")
 	}
 	begun, ended := make(chan struct{}), false
 	stop := after(0, func() {
@@ -439,7 +438,7 @@ func TestAfter(t *testing.T) {
 	})
 	<-begun
 	if stop() || !ended {
-		t.Error("stop did not wait for what had begun")
+		t.Error("stop did not wait for the running function")
 	}
 }
 

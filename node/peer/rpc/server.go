@@ -20,76 +20,74 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// Limits of a server that are not in the table.
+// Server limits that apply to all methods.
 const (
-	maxConcurrentStreams = 100              // of one connection
+	maxConcurrentStreams = 100              // per connection
 	idleTimeout          = 3 * time.Minute  // longer than the client's, which then closes first
-	headTimeout          = 5 * time.Second  // to the end of the HTTP/2 preface
-	errorGrace           = 5 * time.Second  // past a call's deadline, to say that it passed
-	stopGrace            = 3 * time.Second  // for calls that run when Serve is told to end
-	pingAfter            = 15 * time.Second // of silence
+	headTimeout          = 5 * time.Second  // for reading the HTTP/2 preface
+	errorGrace           = 5 * time.Second  // extra time after a call's deadline to send the timeout error
+	stopGrace            = 3 * time.Second  // for running calls to finish at shutdown
+	pingAfter            = 15 * time.Second // idle time before a ping
 	pingTimeout          = 10 * time.Second
-	writeTimeout         = 15 * time.Second // without a byte accepted by the peer
+	writeTimeout         = 15 * time.Second // for a write that makes no progress
 )
 
 // statusError is the HTTP status of every answer whose frame is an error; the
 // kind is in the frame.
 const statusError = http.StatusInternalServerError
 
-// Server answers the methods of a table.
+// Server serves the methods of a table.
 type Server struct {
 	log      *slog.Logger
 	table    map[string]Method
 	peer     func(net.Conn) (identity.Peer, bool)
 	handlers map[string]streamHandler             // complete before Serve is called
-	other    func(identity.Peer) (*Server, error) // has the handlers of the other methods; nil: nobody has
+	other    func(identity.Peer) (*Server, error) // fallback server for methods without a handler; may be nil
 
 	quotas quotas
 
-	refusals logging.Sometimes // of calls that a peer may make as often as it likes
+	refusals logging.Sometimes // rate-limits the logging of rejected calls, which a peer can trigger at will
 
 	mu       sync.Mutex        // guards inFlight
-	inFlight map[callerKey]int // calls by peer and method, however they came; only entries above zero
+	inFlight map[callerKey]int // running calls by peer and method, across all listeners; no zero entries
 }
 
-// service is one Serve at work: the calls that run on the connections of its
-// listener.
+// service tracks the running calls of one Serve invocation.
 type service struct {
 	*Server
 
 	mu      sync.Mutex    // guards what follows
-	running int           // calls
-	ending  bool          // no call begins any more
+	running int           // number of running calls
+	ending  bool          // no new calls are accepted
 	ended   chan struct{} // closed by the last call after ending
 }
 
-// callerKey counts what one peer has running.
+// callerKey is the key for counting a peer's running calls of one method.
 type callerKey struct {
 	role   fleet.Role
 	node   fleet.NodeID
 	method string
 }
 
-// streamHandler answers one call: head is the request's checked frame, body
-// what follows it, w takes the answer.
+// streamHandler serves one call. head is the checked request frame, body is the data after it,
+// and w receives the response.
 type streamHandler func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error
 
-// NewServer makes a server for a table (Methods, outside tests). peer tells
-// whose connection the listener yielded; one it does not know is closed.
-// A table that contradicts itself panics.
+// NewServer returns a server for a method table (Methods, except in tests). peer identifies
+// the peer of a connection; unidentified connections are closed. It panics if the table is
+// invalid.
 func NewServer(log *slog.Logger, methods []Method, peer func(net.Conn) (identity.Peer, bool)) *Server {
 	return &Server{log: log, table: byName(methods), peer: peer, handlers: map[string]streamHandler{},
 		quotas: newQuotas(), inFlight: map[callerKey]int{}}
 }
 
-// Whoever is for methods that answer every caller alike.
+// IgnorePeer adapts a handler that does not need the caller's identity.
 func Whoever[Req, Resp any](f func(context.Context, *Req) (*Resp, error)) func(context.Context, identity.Peer, *Req) (*Resp, error) {
 	return func(ctx context.Context, _ identity.Peer, req *Req) (*Resp, error) { return f(ctx, req) }
 }
 
-// Handle sets the handler of one method. It panics if the table has no such
-// method or the method has a handler: both are mistakes of ours. A method of
-// the table without a handler answers NotFound.
+// Handle sets the handler of one method. It panics if the method is not in the table or
+// already has a handler. A method without a handler returns NotFound.
 func (op Op[Req, Resp]) Handle(s *Server, f func(ctx context.Context, peer identity.Peer, req *Req) (*Resp, error)) {
 	s.handle(op.Name, func(ctx context.Context, peer identity.Peer, head []byte) (any, error) {
 		req := new(Req)
@@ -103,7 +101,7 @@ func (op Op[Req, Resp]) Handle(s *Server, f func(ctx context.Context, peer ident
 func (s *Server) handle(name string, f func(ctx context.Context, peer identity.Peer, head []byte) (any, error)) {
 	m := s.register(name, false)
 	s.handlers[name] = func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error {
-		if _, err := io.Copy(io.Discard, body); err != nil { // the row allows nothing after the frame
+		if _, err := io.Copy(io.Discard, body); err != nil { // fails if any data follows the frame
 			return err
 		}
 		resp, err := f(ctx, peer, head)
@@ -115,27 +113,26 @@ func (s *Server) handle(name string, f func(ctx context.Context, peer identity.P
 			return err
 		}
 		if len(frame)-frameHeader > m.MaxResponse {
-			return fmt.Errorf("answer of %s: %d bytes are over the limit of %d", name, len(frame)-frameHeader, m.MaxResponse)
+			return fmt.Errorf("%s response: %d bytes exceed the limit of %d", name, len(frame)-frameHeader, m.MaxResponse)
 		}
 		_, err = w.Write(frame)
 		return err
 	}
 }
 
-// Handle sets the handler of a stream. head is msgpack whose structure
-// was checked; body ends where the caller's bytes end and fails past the
-// method's limit; what is written to w is the answer. Once a byte was written
-// an error can only break the stream off, and the caller sees that.
+// Handle sets the handler of a stream. head is msgpack with a checked structure, body is the
+// request data and fails beyond the method's limit, and w receives the response. After the
+// first write, an error can only abort the stream, which the caller detects.
 func (op StreamOp[Head]) Handle(s *Server, f func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error) {
 	s.register(op.Name, true)
 	s.handlers[op.Name] = f
 }
 
-// Otherwise has methods without a handler answered by that of another server, which
-// may be another one for each call, or none.
+// SetFallback sets a function that picks, for each call, the server for methods that have no
+// handler here.
 func (s *Server) Otherwise(other func(peer identity.Peer) (*Server, error)) { s.other = other }
 
-// handler is what answers a method; nil is nothing.
+// handler returns the handler of a method, or nil.
 func (s *Server) handler(name string) streamHandler {
 	if h := s.handlers[name]; h != nil || s.other == nil {
 		return h
@@ -162,23 +159,22 @@ func (s *Server) register(name string, stream bool) Method {
 	case !ok:
 		panic("rpc: a handler for " + name + ", which is not in the table")
 	case m.Stream != stream:
-		panic("rpc: the handler of " + name + " does not fit the table (stream or not)")
+		panic("rpc: the handler of " + name + " does not match the method's type (unary or stream)")
 	case s.handlers[name] != nil:
 		panic("rpc: two handlers for " + name)
 	}
 	return m
 }
 
-// Serve answers calls on the connections that l yields until ctx is done, then
-// lets running calls end for a short while, and returns when all have. It
-// closes l. It returns early, with the reason, only if l fails. It may run for
-// several listeners at once: what one peer may have running counts for all.
+// Serve serves calls on l until ctx is done. It then closes l, gives running calls a short
+// grace period, and waits for them. It returns early only if l fails. Serve may run on several
+// listeners at once; per-peer limits apply across all of them.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
-	return s.serve(ctx, l, idleTimeout, pingAfter+time.Second) // later, so that both ends do not ping at once
+	return s.serve(ctx, l, idleTimeout, pingAfter+time.Second) // later than the client, so that both ends do not ping at once
 }
 
-// ServeReverse is Serve for connections that this host opened for its peers to
-// call over: they are meant to be idle, and end when a ping is not answered.
+// ServeReverse is like Serve for connections that this host opened for its peers to call it.
+// They have no idle timeout, and are closed when a ping fails.
 func (s *Server) ServeReverse(ctx context.Context, l net.Listener) error {
 	return s.serve(ctx, l, -1, pingAfter)
 }
@@ -203,7 +199,7 @@ func (s *Server) serve(ctx context.Context, l net.Listener, idle, ping time.Dura
 		Handler:           http.HandlerFunc(work.serveHTTP),
 		Protocols:         &protocols,
 		ReadHeaderTimeout: headTimeout,
-		ReadTimeout:       longest, // both are set shorter for each call
+		ReadTimeout:       longest, // each call sets shorter read and write deadlines
 		WriteTimeout:      longest,
 		IdleTimeout:       idle,
 		MaxHeaderBytes:    4 << 10,
@@ -231,7 +227,7 @@ func (s *Server) serve(ctx context.Context, l net.Listener, idle, ping time.Dura
 		err = fmt.Errorf("accept peer connections: %w", err)
 	case <-ctx.Done():
 		grace, stop := context.WithTimeout(base, stopGrace)
-		_ = server.Shutdown(grace) // what is left after the grace is closed next
+		_ = server.Shutdown(grace) // connections that outlast the grace period are closed below
 		stop()
 		<-stopped
 	}
@@ -241,7 +237,7 @@ func (s *Server) serve(ctx context.Context, l net.Listener, idle, ping time.Dura
 	return err
 }
 
-// begin counts a call in; false when the server is ending.
+// begin registers a call. It returns false if the server is shutting down.
 func (s *service) begin() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -260,7 +256,7 @@ func (s *service) end() {
 	}
 }
 
-// wait lets no further call begin and returns when none runs.
+// wait rejects new calls and waits for the running ones.
 func (s *service) wait() {
 	s.mu.Lock()
 	s.ending = true
@@ -273,9 +269,9 @@ func (s *service) wait() {
 
 type peerKey struct{}
 
-// plainConn is an authenticated connection as net/http may see it: without
-// ConnectionState, because for connections with TLS it wants *tls.Conn itself
-// and answers others with HTTP/1; without, it speaks HTTP/2 from the first byte.
+// plainConn hides a connection's ConnectionState method from net/http. For a TLS connection
+// that is not a *tls.Conn, net/http would fall back to HTTP/1; without the method, it speaks
+// HTTP/2 from the first byte.
 type plainConn struct {
 	net.Conn
 	peer identity.Peer
@@ -300,8 +296,8 @@ func (l *peerListener) Accept() (net.Conn, error) {
 		if peer, ok := l.server.peer(authenticated); ok {
 			return plainConn{Conn: c, peer: peer}, nil
 		}
-		l.server.log.Warn("connection without an authenticated peer closed", "addr", c.RemoteAddr())
-		_ = c.Close() // nobody is told: we did not speak with it
+		l.server.log.Warn("closed an unauthenticated connection", "addr", c.RemoteAddr())
+		_ = c.Close() // nothing was sent on it
 	}
 }
 
@@ -311,7 +307,7 @@ func (s *service) serveHTTP(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	}
 	defer s.end()
-	peer, _ := r.Context().Value(peerKey{}).(identity.Peer) // zero: RoleNone, which no row names
+	peer, _ := r.Context().Value(peerKey{}).(identity.Peer) // the zero value has RoleNone, which no method allows
 	name := strings.TrimPrefix(r.URL.Path, pathPrefix)
 	answer := &answerWriter{w: w}
 	var err error
@@ -326,11 +322,11 @@ func (s *service) serveHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		return
 	}
-	if r.Context().Err() == nil { // else the caller has gone, and was told nothing
+	if r.Context().Err() == nil { // do not log if the caller has disconnected
 		s.logError(name, peer, err)
 	}
 	if answer.begun {
-		panic(http.ErrAbortHandler) // resets the stream: the caller must not take what it got for all
+		panic(http.ErrAbortHandler) // reset the stream, so that a partial response does not look complete
 	}
 	w.WriteHeader(statusError)
 	_, _ = w.Write(errorFrame(err)) // fails only if the caller has gone
@@ -342,15 +338,15 @@ func noMethod(name string) error {
 	return fleet.Errorf(fleet.NotFound, "no method %.64q", name).Because(fleet.UnknownMethod)
 }
 
-// call is the only way to a handler: it finds the method, compares the role and applies the
-// limits. open returns the writer of the answer.
+// call is the only path to a handler: it looks up the method, checks the role and applies the
+// limits. open returns the response writer.
 func (s *Server) call(ctx context.Context, peer identity.Peer, name string, body io.Reader, open func(Method) (io.Writer, error)) (err error) {
 	m, ok := s.table[name]
 	if !ok {
 		return noMethod(name)
 	}
 	if !allowed(m, peer.Role) {
-		return fleet.Errorf(fleet.Denied, "%s is not for a peer with the role %s", name, peer.Role)
+		return fleet.Errorf(fleet.Denied, "%s cannot be called by a peer with the role %s", name, peer.Role)
 	}
 	handler := s.handler(name)
 	if handler == nil {
@@ -387,8 +383,8 @@ func (s *Server) call(ctx context.Context, peer identity.Peer, name string, body
 	return handler(ctx, peer, head, &bodyReader{r: body, left: maxBody}, w)
 }
 
-// logError logs what a caller got as an answer. What it can provoke at will is
-// Debug; what only we can be to blame for is an error.
+// logError logs an error returned to a caller. Errors that a caller can trigger at will are
+// logged at debug level or rate limited; internal errors are logged as errors.
 func (s *Server) logError(name string, peer identity.Peer, err error) {
 	attrs := []any{"method", clean(name, maxErrorCode), "peer", peer.Node, "role", peer.Role.String(), "err", err}
 	level := slog.LevelDebug
@@ -401,20 +397,20 @@ func (s *Server) logError(name string, peer identity.Peer, err error) {
 	case fleet.Other:
 		level = slog.LevelError
 	}
-	s.log.Log(context.Background(), level, "call not answered", attrs...)
+	s.log.Log(context.Background(), level, "RPC call failed", attrs...)
 }
 
 func allowed(m Method, role fleet.Role) bool {
 	return slices.Contains(m.Roles, role)
 }
 
-// enter counts one more call of a peer, or refuses it.
+// enter counts a call against the peer's in-flight limit, or rejects it.
 func (s *Server) enter(m Method, peer identity.Peer) (leave func(), err error) {
 	key := callerKey{peer.Role, peer.Node, m.Name}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.inFlight[key] >= m.InFlightPerPeer {
-		return nil, fleet.Errorf(fleet.Throttled, "%d calls of %s are running for this peer", m.InFlightPerPeer, m.Name).
+		return nil, fleet.Errorf(fleet.Throttled, "this peer has reached the limit of %d concurrent %s calls", m.InFlightPerPeer, m.Name).
 			WithHint("wait for one of them to finish").RetryIn(time.Second)
 	}
 	s.inFlight[key]++
@@ -427,8 +423,8 @@ func (s *Server) enter(m Method, peer identity.Peer) (leave func(), err error) {
 	}, nil
 }
 
-// answerWriter notes that the answer has begun, after which no error frame can
-// be sent, and holds the method's limit.
+// answerWriter enforces the method's response limit, and records whether the response has
+// started, after which no error frame can be sent.
 type answerWriter struct {
 	w     http.ResponseWriter
 	begun bool
@@ -449,7 +445,7 @@ func (a *answerWriter) open(m Method) (io.Writer, error) {
 
 func (a *answerWriter) Write(p []byte) (int, error) {
 	if len(p) > a.left {
-		return 0, fleet.Errorf(fleet.TooLarge, "the answer is over the method's limit")
+		return 0, fleet.Errorf(fleet.TooLarge, "the response exceeds the method's size limit")
 	}
 	a.begun = true
 	n, err := a.w.Write(p)
@@ -477,7 +473,7 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 	n, err := b.r.Read(p)
 	if n > b.left {
 		n, b.left = b.left, 0
-		return n, fleet.Errorf(fleet.TooLarge, "the body is over the method's limit")
+		return n, fleet.Errorf(fleet.TooLarge, "the body exceeds the method's size limit")
 	}
 	b.left -= n
 	return n, err

@@ -167,8 +167,8 @@ func samples() []any {
 	}
 }
 
-// TestEveryFieldHasASample: what hosts say to each other is what the structs of
-// this package with msgpack's tags have; the golden bytes hold all of it.
+// TestEveryFieldHasASample checks that the samples, and so the golden file, cover every
+// msgpack field in this package.
 func TestEveryFieldHasASample(t *testing.T) {
 	seen := map[string]bool{}
 	var walk func(v reflect.Value)
@@ -227,8 +227,8 @@ func TestEveryFieldHasASample(t *testing.T) {
 	}
 }
 
-// TestGolden holds the bytes of a frame of every body: hosts of different
-// releases speak with each other.
+// TestGolden pins the encoding of every message, because hosts of different releases must
+// interoperate.
 func TestGolden(t *testing.T) {
 	var got strings.Builder
 	for _, v := range samples() {
@@ -255,7 +255,7 @@ func TestGolden(t *testing.T) {
 	want, err := os.ReadFile(file)
 	testcheck.NoError(t, err)
 	if got.String() != string(want) {
-		t.Errorf("frames changed; a new field is added with a new name, nothing else. Got:\n%s\nwant:\n%s", got.String(), want)
+		t.Errorf("frames changed; the only compatible change is a new field with a new name. Got:\n%s\nwant:\n%s", got.String(), want)
 	}
 }
 
@@ -346,7 +346,7 @@ func TestReadFrame(t *testing.T) {
 	}
 }
 
-// TestRawRequests sends what our client never would.
+// TestRawRequests sends malformed requests that Client never produces.
 func TestRawRequests(t *testing.T) {
 	n := &lan{}
 	s := NewServer(quiet(), Methods, peerOf)
@@ -389,8 +389,8 @@ func TestRawRequests(t *testing.T) {
 	}
 }
 
-// TestOtherProtocols: what is not HTTP/2 from its first byte, or has no peer,
-// is closed without an answer.
+// TestOtherProtocols checks that unauthenticated and non-HTTP/2 connections are closed without
+// a response.
 func TestOtherProtocols(t *testing.T) {
 	n := &lan{}
 	l := n.listen(atB)
@@ -398,7 +398,7 @@ func TestOtherProtocols(t *testing.T) {
 	ours, theirs := net.Pipe()
 	l.Offer(context.Background(), theirs) // not a knownConn
 	if got, err := io.ReadAll(ours); err != nil || len(got) != 0 {
-		t.Errorf("without a peer: got %q, %v; want the end", got, err)
+		t.Errorf("without a peer: got %q, %v; want EOF", got, err)
 	}
 	conn, err := n.dialAs(voter)(t.Context(), nodeB, fleet.RoleQuorum)
 	testcheck.NoError(t, err)
@@ -406,7 +406,7 @@ func TestOtherProtocols(t *testing.T) {
 		_, _ = conn.Write([]byte("POST /fleet/Applied HTTP/1.1\r\nHost: b\r\nContent-Length: 6\r\n\r\n\x01\x00\x00\x00\x01\x80"))
 	}()
 	if got, err := io.ReadAll(conn); err != nil || len(got) != 0 {
-		t.Errorf("HTTP/1.1: got %q, %v; want the end", got, err)
+		t.Errorf("HTTP/1.1: got %q, %v; want EOF", got, err)
 	}
 }
 
@@ -456,8 +456,8 @@ func TestOverTLS(t *testing.T) {
 	}
 }
 
-// FuzzFrame: no frame, as request or answer of any method, panics or passes a
-// limit; what is accepted encodes and decodes to the same value.
+// FuzzFrame checks that no request or response frame causes a panic or exceeds a limit, and
+// that accepted frames round-trip.
 func FuzzFrame(f *testing.F) {
 	for i, v := range samples() {
 		frame, err := encodeFrame(v)

@@ -1,5 +1,5 @@
-// Package splice opens connections to the port of a quorum host for operators who do
-// not reach one themselves: on this host (node/api: ServeLocal), or at its port
+// Package splice proxies connections to a quorum member for operators who cannot reach one
+// directly. They connect to this host's local socket (ServeLocal in node/api) or to its port
 // (node/transport).
 package splice
 
@@ -20,17 +20,16 @@ import (
 )
 
 const (
-	// patience is how long one quorum host is waited for before the next is tried
-	// beside it.
+	// dialStagger is how long to wait for one voter before dialing the next in parallel.
 	patience = time.Second
 
-	// provedFor is how long an address counts as proved. Strangers can ask for
-	// splices (node/transport: Config.Splice): a proof for each would let them
-	// make the hosts of a fleet do two handshakes with the leader for each hello.
+	// verifiedTTL is how long a verified address is cached. Unauthenticated clients can request
+	// splices (Config.Splice in node/transport), and without the cache each request would cost the
+	// leader two handshakes.
 	provedFor = 10 * time.Second
 )
 
-// Host is the host that passes operators on.
+// Host is the host that proxies the connections.
 type Host interface {
 	ID() fleet.NodeID
 	Votes() bool
@@ -40,7 +39,7 @@ type Host interface {
 	DialPlain(ctx context.Context, addr string) (net.Conn, error) // without TLS
 }
 
-// Splicer knows the addresses at which quorum hosts proved their identity lately.
+// Splicer opens connections to voters, and caches the addresses at which they recently authenticated.
 type Splicer struct {
 	host Host
 	mu   sync.Mutex // guards at
@@ -52,7 +51,7 @@ type proof struct {
 	when time.Time
 }
 
-// New makes one.
+// New returns a Splicer for host.
 func New(host Host) *Splicer { return &Splicer{host: host, at: map[fleet.NodeID]proof{}} }
 
 func (s *Splicer) proved(voter fleet.NodeID) (addr string, ok bool) {
@@ -62,17 +61,16 @@ func (s *Splicer) proved(voter fleet.NodeID) (addr string, ok bool) {
 	return last.addr, time.Since(last.when) < provedFor
 }
 
-// Proved notes where a quorum host has just proved its identity.
+// MarkVerified records the address at which a voter has just authenticated.
 func (s *Splicer) Proved(voter fleet.NodeID, addr string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.at[voter] = proof{addr, time.Now()} // voters only: a handful
+	s.at[voter] = proof{addr, time.Now()} // holds only voters, so it stays small
 }
 
-// Open opens a connection to this host if it votes, else to the leader, else to
-// whoever answers. An address is only taken when the quorum host that is meant has
-// just proved its identity there: what gossip or a voter says of an address must not
-// turn the socket into a way to other places.
+// Open connects to this host if it is a voter, otherwise to the leader, and falls back to any
+// other voter. It uses an address only if the intended voter recently authenticated there, so
+// that a false address from gossip or a voter cannot turn this host into an open proxy.
 func (s *Splicer) Open(ctx context.Context) (net.Conn, error) {
 	order := s.host.Voters()
 	first := s.host.Leader()
@@ -80,11 +78,11 @@ func (s *Splicer) Open(ctx context.Context) (net.Conn, error) {
 		first = s.host.ID()
 	}
 	rpc.AskFirst(order, first)
-	var taken atomic.Bool // one may answer while another has
+	var taken atomic.Bool // several attempts may succeed; only the first is used
 	conn, failures := stagger.First(ctx, len(order), patience, func(ctx context.Context, i int, _ func()) (net.Conn, error) {
 		conn, err := s.to(ctx, order[i])
 		if err == nil && taken.Swap(true) {
-			return nil, errors.Join(errors.New("another was faster"), conn.Close())
+			return nil, errors.Join(errors.New("already connected to another voter"), conn.Close())
 		}
 		return conn, err
 	})
@@ -100,7 +98,7 @@ func (s *Splicer) to(ctx context.Context, voter fleet.NodeID) (net.Conn, error) 
 		if conn, err := s.host.DialPlain(ctx, addr); err == nil {
 			return conn, nil
 		}
-		// It may answer at another by now.
+		// The voter's address may have changed, so verify it again.
 	}
 	proved, err := s.host.Dial(ctx, transport.RPC, fleet.RoleAgent, voter, fleet.RoleQuorum)
 	if err != nil {
@@ -108,7 +106,7 @@ func (s *Splicer) to(ctx context.Context, voter fleet.NodeID) (net.Conn, error) 
 	}
 	addr := proved.RemoteAddr().String()
 	if err := proved.Close(); err != nil {
-		return nil, fmt.Errorf("end the connection that proved %s: %w", voter, err)
+		return nil, fmt.Errorf("close the connection used to verify %s: %w", voter, err)
 	}
 	s.Proved(voter, addr)
 	return s.host.DialPlain(ctx, addr)

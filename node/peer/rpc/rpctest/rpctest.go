@@ -1,5 +1,5 @@
-// Package rpctest joins the hosts of a test by node/peer/rpc over net.Pipe: real calls
-// by the real table, without ports, keys and TLS, also in virtual time.
+// Package rpctest connects the hosts of a test with node/peer/rpc over net.Pipe. It uses the
+// real method table, needs no ports, keys or TLS, and works in virtual time.
 package rpctest
 
 import (
@@ -17,13 +17,13 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// Net is what the hosts are joined by. The zero value joins nobody.
+// Net is an in-memory network of hosts. The zero value is an empty network.
 type Net struct {
 	mu    sync.Mutex // guards hosts
 	hosts map[fleet.NodeID]*listeners.Queue
 }
 
-// Serve has a host answer until the test ends or stop is called.
+// Serve runs a host's RPC server until the test ends or stop is called.
 func (n *Net) Serve(t *testing.T, node fleet.NodeID, answer func(*rpc.Server)) (stop func()) {
 	t.Helper()
 	s := rpc.NewServer(slog.New(slog.DiscardHandler), rpc.Methods, func(c net.Conn) (identity.Peer, bool) {
@@ -51,7 +51,7 @@ func (n *Net) Serve(t *testing.T, node fleet.NodeID, answer func(*rpc.Server)) (
 	return stop
 }
 
-// Client calls the hosts as one of them, until the test ends.
+// Client returns a client with the given identity. It is closed when the test ends.
 func (n *Net) Client(t *testing.T, as identity.Peer) *rpc.Client {
 	c := rpc.NewClient(func(ctx context.Context, node fleet.NodeID, _ fleet.Role) (net.Conn, error) {
 		n.mu.Lock()
@@ -76,7 +76,7 @@ func (n *Net) Client(t *testing.T, as identity.Peer) *rpc.Client {
 
 var errRefused = errors.New("connection refused")
 
-// conn is a connection with who opened it.
+// conn is a connection with the identity of the dialer.
 type conn struct {
 	net.Conn
 	peer identity.Peer
