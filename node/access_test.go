@@ -51,7 +51,7 @@ func (b *bubble) labelWeb(c *client.Client, names ...string) {
 	}
 }
 
-// newPrincipal has register add a new key under a name, and connects with that key.
+// newPrincipal generates a key, passes it to register, and connects with it under the given name.
 func (b *bubble) newPrincipal(name string, register func(public []byte)) *client.Client {
 	b.t.Helper()
 	key, err := identity.GenerateKey()

@@ -20,28 +20,28 @@ import (
 	"fleet/node/transport"
 )
 
-// This file answers where another host may be, for everything that calls one:
-// methods, Raft, gossip, the door for joiners. An address needs no decision to be
-// tried, for who answers proves who it is. So whatever leads to a host is kept: at
-// which address it answered, where it said that it is, what the registry and the
-// ring say. The quorum's decision is for the list that people read.
+// This file resolves the addresses of other hosts for RPC, Raft, gossip and the join endpoint.
+// An address can be tried before it is committed, because the peer authenticates itself. Every
+// candidate is therefore kept: addresses at which a host responded, addresses that it
+// announced, and those in the registry and in gossip. The committed address is the one shown
+// to users.
 
-// addressBook knows where this host and the others are.
+// addressBook tracks the addresses of this host and its peers.
 type addressBook struct {
 	*system
 
 	places *roster.Places
 	drawn  atomic.Pointer[drawnNeighbours]
-	own    atomic.Pointer[string] // where others reach this host, unless that is configured
-	moves  chan struct{}          // has a value when that has changed
+	own    atomic.Pointer[string] // this host's detected address, used unless one is configured
+	moves  chan struct{}          // signaled when this host's address changes
 }
 
 const (
-	dialTimeout  = 5 * time.Second        // for one address
-	dialPatience = 250 * time.Millisecond // with one address, before the next is tried as well
+	dialTimeout  = 5 * time.Second        // per address
+	dialPatience = 250 * time.Millisecond // delay before the next address is dialed in parallel
 )
 
-// addresses lists where a host may answer, the last word first.
+// addresses lists a host's candidate addresses, most recent first.
 func (b *addressBook) addresses(node fleet.NodeID) []string {
 	var addrs []string
 	add := func(addr string) {
@@ -64,23 +64,22 @@ func (b *addressBook) addresses(node fleet.NodeID) []string {
 	return addrs
 }
 
-// dialRPC gives the way of calls that this host makes with one of its
-// identities: as an agent for what it says of itself, as a quorum host for what
-// the quorum asks.
+// dialRPC returns an RPC dialer that uses one of this host's identities: the agent identity
+// for its own reports, or the quorum identity for calls on behalf of the quorum.
 func (b *addressBook) dialRPC(as fleet.Role) func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 	return func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 		return b.Dial(ctx, transport.RPC, as, node, role)
 	}
 }
 
-// Dial tries the addresses that are known for a host, the next one while those
-// before are silent.
+// Dial connects to a host. It tries each known address in turn, without waiting for earlier
+// attempts to time out.
 func (b *addressBook) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 	addrs := b.addresses(node)
 	if len(addrs) == 0 {
-		return nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", node)
+		return nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", b.nameOf(node))
 	}
-	var taken atomic.Bool // one may answer while another has
+	var taken atomic.Bool // several attempts may succeed; only the first is used
 	conn, failures := stagger.First(ctx, len(addrs), dialPatience, func(ctx context.Context, i int, _ func()) (*transport.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
@@ -95,16 +94,16 @@ func (b *addressBook) Dial(ctx context.Context, p transport.Proto, as fleet.Role
 		return conn, nil
 	})
 	if conn == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s is unreachable: %w", node, cmp.Or(errors.Join(failures...), context.Cause(ctx)))
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is unreachable: %w", b.nameOf(node), cmp.Or(errors.Join(failures...), context.Cause(ctx)))
 	}
 	return conn, nil
 }
 
-// errTaken ends a connection when another address answered first.
-var errTaken = errors.New("the host answered at another address")
+// errAlreadyConnected is returned by a dial attempt that lost the race to another address.
+var errTaken = errors.New("already connected to the host at another address")
 
-// quorumPeers lists the hosts of the quorum with where they may answer: first one
-// address of each, for whoever reads no more.
+// quorumPeers lists the voters' candidate addresses. The best address of every voter comes
+// first, for callers that use only the start of the list.
 func (b *addressBook) quorumPeers() []enrol.Peer {
 	var peers []enrol.Peer
 	voters := b.Voters()
@@ -118,12 +117,12 @@ func (b *addressBook) quorumPeers() []enrol.Peer {
 	return peers
 }
 
-// maxNeighbours is how many ordinary hosts each host writes down. Voters that all
-// moved find each other through any host that stayed.
+// maxNeighbours is the number of non-voters whose addresses each host saves. If all voters
+// change address, they find each other through any host that did not.
 const maxNeighbours = 8
 
-// savePeers writes down, when it has changed, where the quorum and some other
-// hosts are, for a start with the quorum away.
+// savePeers saves the addresses of the voters and a few other hosts if they have changed, so
+// that the agent can start while the quorum is unreachable.
 func (b *addressBook) savePeers() error {
 	if !b.places.Changed(b.toSave()) {
 		return nil
@@ -150,7 +149,7 @@ func (b *addressBook) toSave() []enrol.Peer {
 	return peers
 }
 
-// readPeers takes what somebody else wrote down, as "fleet join --rejoin" does.
+// readPeers loads addresses saved by another process, such as "fleet join --rejoin".
 func (b *addressBook) readPeers() {
 	if peers, err := b.dir.Peers(); err == nil && b.places.Changed(peers) {
 		b.places.Take(peers)
@@ -158,8 +157,8 @@ func (b *addressBook) readPeers() {
 	}
 }
 
-// neighbours are the same few hosts for as long as they are of the fleet, and
-// others for each host.
+// neighbours returns a small sample of non-voters. The sample differs per host, and is stable
+// while its members remain in the fleet.
 func (b *addressBook) neighbours() []fleet.NodeID {
 	if last := b.drawn.Load(); last != nil && time.Now().Before(last.until) {
 		return last.ids
@@ -184,13 +183,14 @@ func (b *addressBook) neighbours() []fleet.NodeID {
 	return ids
 }
 
-// drawnNeighbours are kept for longer in a larger fleet, because a draw hashes every host.
+// neighbourSample caches the result of neighbours. It is cached longer in a larger fleet,
+// because sampling hashes every host.
 type drawnNeighbours struct {
 	ids   []fleet.NodeID
 	until time.Time
 }
 
-// others are the hosts of the fleet besides this one, as far as they are known.
+// others returns all known hosts except this one.
 func (b *addressBook) others() []fleet.NodeID {
 	ids := append(b.view.IDs(), b.places.IDs()...)
 	if m := b.member.Load(); m != nil {
@@ -202,7 +202,7 @@ func (b *addressBook) others() []fleet.NodeID {
 	return slices.DeleteFunc(slices.Compact(ids), func(id fleet.NodeID) bool { return id == b.info.Node || b.isRemoved(id) })
 }
 
-// seekNow has runSeek look at once, unless it is about to.
+// seekNow wakes runSeek, unless a wakeup is already pending.
 func (b *addressBook) seekNow() {
 	select {
 	case b.moves <- struct{}{}:
@@ -210,8 +210,8 @@ func (b *addressBook) seekNow() {
 	}
 }
 
-// callsFrom has a voter tried at the address that it calls from, if that is none that
-// is known: it answers there, unless addresses are translated between the two.
+// noteSourceAddress adds the source address of a calling voter to its candidate addresses. The
+// voter is reachable there unless it is behind NAT.
 func (b *addressBook) callsFrom(peer identity.Peer) {
 	from, err := netip.ParseAddr(peer.Source)
 	if err != nil || peer.Node == b.info.Node || !slices.Contains(b.Voters(), peer.Node) {
@@ -230,17 +230,17 @@ func (b *addressBook) callsFrom(peer identity.Peer) {
 	}
 }
 
-// Addresses of documentation (RFC 5737, RFC 3849): a route to them is the default
-// route. Nothing is sent to them.
+// defaultRouteProbes are documentation addresses (RFC 5737, RFC 3849), used to look up the
+// default route. Nothing is sent to them.
 var anywhere = []string{"192.0.2.1:9", "[2001:db8::1]:9"}
 
-// Address is where others reach this host: as configured, else as found.
+// Address returns this host's advertised address: the configured one, or else the detected one.
 func (b *addressBook) Address() string { return cmp.Or(b.cfg.Advertise, *b.own.Load()) }
 
-// findAddress is where others reach this host: where it listens, if that is one
-// address, else by its routes; "" where there is none. It stays with the address
-// that it has for as long as the machine has it, and is of the family by which the
-// voters are reached.
+// findAddress detects the address to advertise: the listen address if it is specific,
+// otherwise the source address of a route, or "" if there is none. It keeps the current
+// address as long as the machine has it and it is in the address family used to reach the
+// voters.
 func (b *addressBook) findAddress(ctx context.Context) string {
 	at, err := netip.ParseAddrPort(b.transport.Addr().String())
 	if err != nil {
@@ -267,8 +267,8 @@ func (b *addressBook) findAddress(ctx context.Context) string {
 	return netip.AddrPortFrom(found, at.Port()).String()
 }
 
-// otherFamily is where this host answers too, for hosts that do not have the
-// family of its address.
+// otherFamily returns this host's addresses in the other IP family, for peers that cannot use
+// the advertised one.
 func (b *addressBook) otherFamily() []string {
 	listens, err := netip.ParseAddrPort(b.transport.Addr().String())
 	own, err2 := netip.ParseAddrPort(b.Address())
@@ -284,7 +284,7 @@ func (b *addressBook) otherFamily() []string {
 	return all
 }
 
-// routesTo are the addresses whose routes tell the one of this host.
+// routesTo returns the destinations whose routes are used to detect this host's address.
 func (b *addressBook) routesTo() []string {
 	var to []string
 	for _, id := range b.Voters() {
@@ -301,7 +301,7 @@ func (b *addressBook) routesTo() []string {
 	return append(to, anywhere...)
 }
 
-// family is 4 or 6, and 0 for a name.
+// family returns the IP version of addr, 4 or 6, or 0 for a hostname.
 func family(addr string) int {
 	ap, err := netip.ParseAddrPort(addr)
 	switch {

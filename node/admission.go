@@ -12,9 +12,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// This file is how a quorum host checks its peers against the log.
+// This file checks a quorum member's peers against the replicated state.
 
-// Knows is an error if this host is of the quorum and does not know who calls it.
+// CheckPeer returns an error if this host is a quorum member and does not recognize the peer.
 func (sys *system) Knows(peer identity.Peer) error {
 	if sys.member.Load() == nil {
 		return nil
@@ -23,7 +23,7 @@ func (sys *system) Knows(peer identity.Peer) error {
 	return err
 }
 
-// refuseRemoved is an error if a host was removed from the fleet.
+// refuseRemoved returns an error if the host was removed from the fleet.
 func (m *member) refuseRemoved(id fleet.NodeID) error {
 	if r := m.fsm.Store().Removal(id); r != nil {
 		return state.Removed(r)
@@ -31,7 +31,7 @@ func (m *member) refuseRemoved(id fleet.NodeID) error {
 	return nil
 }
 
-// peerOf is who speaks on a connection of the transport.
+// peerOf returns the authenticated peer of a transport connection.
 func peerOf(c net.Conn) (identity.Peer, bool) {
 	conn, ok := c.(*transport.Conn)
 	if !ok {
@@ -44,12 +44,12 @@ func peerOf(c net.Conn) (identity.Peer, bool) {
 	return peer, true
 }
 
-// memberFor is the quorum half that answers a peer. Agents must be enrolled: a
-// certificate alone, from a stolen issuing key, is no row.
+// memberFor authorizes a peer and returns the member that serves it. Agents must be enrolled:
+// a certificate alone is not enough, because it could come from a stolen issuing key.
 func (sys *system) memberFor(peer identity.Peer) (*member, error) {
 	m := sys.member.Load()
 	if m == nil {
-		return nil, fleet.CodeErrorf(fleet.Unavailable, fleet.CodeNotOfQuorum, "%s is not a voter", sys.info.Node)
+		return nil, fleet.CodeErrorf(fleet.Unavailable, fleet.CodeNotOfQuorum, "%s is not a voter", sys.Name())
 	}
 	if peer.Role == fleet.RoleQuorum && !m.admitRaft(peer, sys.trust.Load()) {
 		return nil, fleet.CodeErrorf(fleet.Denied, fleet.CodeNotOfQuorum, "%s is not in this fleet's quorum", peer.Node)
@@ -63,7 +63,7 @@ func (sys *system) memberFor(peer identity.Peer) (*member, error) {
 			return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this host's copy of the registry", peer.Node)
 		}
 		if row.Key != peer.Key {
-			return nil, fleet.Errorf(fleet.Denied, "the certificate of %s is not for its enrolled key", peer.Node)
+			return nil, fleet.Errorf(fleet.Denied, "the certificate of %s does not match its enrolled key", peer.Node)
 		}
 	}
 	return m, nil
@@ -72,7 +72,7 @@ func (sys *system) memberFor(peer identity.Peer) (*member, error) {
 // admitAgent compares an agent's certificate with the registry.
 func (m *member) admitAgent(p transport.Proto, peer identity.Peer, trust *identity.Trust, now time.Time) error {
 	if !trust.Issuer(peer.Issuer, now) {
-		return fleet.Errorf(fleet.Denied, "the certificate of %s was issued by a key that trust.json version %d does not name", peer.Node, trust.Version)
+		return fleet.Errorf(fleet.Denied, "the certificate of %s was issued by a key that is not in trust.json version %d", peer.Node, trust.Version)
 	}
 	store := m.fsm.Store()
 	if err := m.refuseRemoved(peer.Node); err != nil {
@@ -80,36 +80,36 @@ func (m *member) admitAgent(p transport.Proto, peer identity.Peer, trust *identi
 	}
 	row := store.Node(peer.Node)
 	if row == nil {
-		// A host that follows the log may hear of a new node from the node. A
-		// reverse connection is for calls to a node that is in the registry.
+		// A new node may connect to a follower before the follower has applied its enrollment. Reverse
+		// connections are accepted only from nodes that are already in the registry.
 		if p == transport.Reverse || p == transport.Duplex || m.quorum.Ready() {
 			return m.noRow(peer.Node)
 		}
 		return nil
 	}
 	if row.Key != peer.Key {
-		return fleet.Errorf(fleet.Denied, "the certificate of %s is not for its enrolled key", peer.Node)
+		return fleet.Errorf(fleet.Denied, "the certificate of %s does not match its enrolled key", peer.Node)
 	}
 	return nil
 }
 
-// noRow says that a host is not in the registry. Only a leader that has read its
-// log knows; a voter that has just started holds an older copy, or none.
+// errNotEnrolled returns the error for a host that is not in the registry. Only a leader that
+// has applied its log can be sure; a voter that has just started has a stale or empty copy.
 func (m *member) noRow(id fleet.NodeID) error {
 	if m.quorum.Ready() {
 		return fleet.Errorf(fleet.Denied, "%s is not enrolled", id)
 	}
-	return fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry, which may not be read yet", id)
+	return fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry, which may not be up to date yet", id)
 }
 
-// admitRaft lets in who votes or follows, by trust.json or by Raft's own
-// configuration (candidates are in it before trust.json names them).
+// admitRaft reports whether the peer is a quorum member according to trust.json or the Raft
+// configuration. Candidates are added to the configuration before trust.json lists them.
 func (m *member) admitRaft(peer identity.Peer, trust *identity.Trust) bool {
 	return trust.IsVoter(peer.Node, peer.Key) || m.inConfiguration(peer.Node) && trust.Certifies(peer)
 }
 
-// inConfiguration reports whether Raft's configuration names a host that is of
-// the fleet.
+// inConfiguration reports whether a host is in the Raft configuration and has not been removed
+// from the fleet.
 func (m *member) inConfiguration(id fleet.NodeID) bool {
 	if m.refuseRemoved(id) != nil {
 		return false

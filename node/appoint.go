@@ -12,9 +12,9 @@ import (
 	"fleet/raftfsm"
 )
 
-// Appoint brings an operator whom the root key appoints to the quorum. It is how
-// a fleet gets an operator that has none left: any host will do, and the
-// signature alone decides.
+// Appoint forwards an operator appointment, signed by the root key, to the quorum. It recovers
+// a fleet that has no operators left. It works on any host, because the signature alone
+// authorizes it.
 func (h *hostServices) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (*fleet.CreateOperatorResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, askingTime)
 	defer cancel()
@@ -38,11 +38,11 @@ func (h *hostServices) appoint(ctx context.Context, req *rpc.AppointRequest) ([]
 		resp, err := rpc.MethodAppoint.Call(ctx, h.rpc, rpc.QuorumHost(voter), req)
 		switch fleet.KindOf(err) {
 		case fleet.Unavailable, fleet.Unknown, fleet.NoQuorum, fleet.NotLeader:
-			failures = append(failures, fmt.Errorf("%s: %w", voter, err))
+			failures = append(failures, fmt.Errorf("%s: %w", h.nameOf(voter), err))
 			continue
 		}
 		if err != nil {
-			return nil, err // every voter would say so
+			return nil, err // the other voters would return the same error
 		}
 		return resp.Result, nil
 	}
@@ -50,7 +50,7 @@ func (h *hostServices) appoint(ctx context.Context, req *rpc.AppointRequest) ([]
 		WithHint("check whether this host can reach the quorum: fleet status")
 }
 
-// ConfirmRootKey starts or withdraws this voter's part in replacing a lost root key.
+// ConfirmRootKey gives or withdraws this voter's confirmation for replacing a lost root key.
 func (h *hostServices) ConfirmRootKey(req fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error) {
 	m := h.member.Load()
 	if m == nil || !h.Votes() {

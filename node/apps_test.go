@@ -16,9 +16,9 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// TestSecretsWithoutQuorum: a host that a grant names reads a secret also while two of
-// three voters are off, and after a start without them; for three days, and not after
-// the grant has ended. On no disk is the secret in clear.
+// TestSecretsWithoutQuorum checks that a host can read a granted secret while two of three
+// voters are down, even after a restart. Access ends after three days, or when the grant is
+// removed. The plaintext is never written to disk.
 func TestSecretsWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -49,7 +49,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 		}
 		define(definition.Parameter, "/app/password", 0, sealed,
 			map[string]string{definition.ParameterType: definition.TypeSecureString, definition.ParameterKey: fmt.Sprint(key.N)})
-		// The same bytes under another name: they open nothing there, and keep nothing back.
+		// The same ciphertext under another name must not decrypt, and must not block other parameters.
 		define(definition.Parameter, "/app/taken", 0, sealed,
 			map[string]string{definition.ParameterType: definition.TypeSecureString, definition.ParameterKey: fmt.Sprint(key.N)})
 		read := func() (string, error) { return b.nodes["n4"].apps.Secret(t.Context(), "/app/password", 1) }
@@ -57,7 +57,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 			t.Errorf("without a grant: %v", err)
 		}
 		define(fleet.GrantType, "/app", 0, (&fleet.ReadGrant{Readers: []fleet.Reader{{}}}).Encode(), nil)
-		time.Sleep(time.Millisecond) // a command finds what was decided just before it
+		time.Sleep(time.Millisecond) // a command must see changes committed just before it
 		want := func(when string) {
 			t.Helper()
 			if value, err := read(); err != nil || value != canary {
@@ -75,7 +75,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 		b.start("n4")
 		time.Sleep(time.Second)
 		want("after a start")
-		b.skew("n4", 71*time.Hour) // the host's clock decides, and this is quicker than to wait
+		b.skew("n4", 71*time.Hour) // expiry uses the host's clock, and skewing it is faster than waiting
 		want("for three days")
 		b.skew("n4", 73*time.Hour)
 		if _, err := read(); fleet.KindOf(err) != fleet.Unavailable {
@@ -87,7 +87,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 			}
 			text, err := os.ReadFile(path)
 			if strings.Contains(string(text), canary) {
-				t.Errorf("%s has the secret in clear", path)
+				t.Errorf("%s contains the secret in plaintext", path)
 			}
 			return err
 		})
@@ -96,7 +96,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 		}
 		b.skew("n4", 0)
 
-		// Who knows nothing waits for the voters, so that its applications start.
+		// A host with no cache waits for the voters, so that its applications can start.
 		b.crash("n4")
 		if err := os.Remove(filepath.Join(b.data("n4"), "parameters.sealed")); err != nil {
 			t.Fatal(err)
@@ -111,7 +111,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 		b.start("n2")
 		b.start("n3")
 		if err := <-first; err != nil {
-			t.Errorf("a host that knows nothing, while voters start: %v", err)
+			t.Errorf("read with no cache while the voters start: %v", err)
 		}
 		time.Sleep(time.Minute)
 		want("with the voters back")
@@ -121,7 +121,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 			t.Errorf("after the grant has ended: %v", err)
 		}
 		if _, err := os.Stat(filepath.Join(b.data("n4"), "parameters.sealed")); !os.IsNotExist(err) {
-			t.Errorf("what it gave is still on the disk: %v", err)
+			t.Errorf("the cache is still on disk after the grant was removed: %v", err)
 		}
 	})
 }

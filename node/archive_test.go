@@ -18,7 +18,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// invocations is what an operator is told of a command.
+// invocations lists a command's invocations through the API.
 func (b *bubble) invocations(c *client.Client, id fleet.CommandID) []ssm.CommandInvocation {
 	b.t.Helper()
 	var list ssm.ListCommandInvocationsResult
@@ -26,16 +26,15 @@ func (b *bubble) invocations(c *client.Client, id fleet.CommandID) []ssm.Command
 	return list.CommandInvocations
 }
 
-// sealedOn reports whether a host of the quorum has no rows of a command, and
-// their blob.
+// archivedOn reports whether a quorum member has replaced a command's rows with the archive blob.
 func (b *bubble) sealedOn(name string, id fleet.CommandID) bool {
 	m := b.nodes[name].member.Load()
 	c := m.fsm.Store().Command(id)
 	return c != nil && c.History != nil && m.histories.Has(c.History.Digest) && len(m.fsm.Store().Shards()) == 0
 }
 
-// TestEndedCommandsAreSealed: an hour after its end a command's rows are a blob
-// that every voter has, also one that was down, and operators notice nothing.
+// TestEndedCommandsAreArchived checks that an hour after a command ends, its rows are archived
+// on every voter, including one that was down, and that API results do not change.
 func TestEndedCommandsAreSealed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -49,7 +48,7 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		before := b.invocations(c, id)
 		if b.sealedOn("n1", id) || len(before) != 4 || !strings.Contains(before[0].CommandPlugins[0].Output, "hello") {
-			t.Fatalf("sealed within the hour, or not there: %+v", before)
+			t.Fatalf("invocations are missing or were archived too early: %+v", before)
 		}
 		leader, down := b.awaitLeader(""), "n1"
 		if leader == down {
@@ -58,7 +57,7 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 		b.crash(down)
 		time.Sleep(3 * archive.Every)
 		if !b.sealedOn(leader, id) {
-			t.Fatalf("not sealed on %s", leader)
+			t.Fatalf("not archived on %s", leader)
 		}
 		b.start(down)
 		b.ready(down)
@@ -66,10 +65,10 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 		again := b.client()
 		defer again.Close()
 		if after := b.invocations(again, id); !reflect.DeepEqual(after, before) {
-			t.Errorf("operators are told %+v, and were told %+v", after, before)
+			t.Errorf("invocations after archiving = %+v, want %+v", after, before)
 		}
 
-		// A backup stands for itself.
+		// A backup must be self-contained.
 		m := b.nodes[leader].member.Load()
 		var backup bytes.Buffer
 		if err := m.control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
@@ -83,7 +82,7 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 			t.Errorf("the backup has the rows %+v", rows)
 		}
 
-		// One voter loses it, then all.
+		// Delete the blob on one voter, then on all.
 		d := m.fsm.Store().Command(id).History.Digest
 		if err := m.histories.Remove(d); err != nil {
 			t.Fatal(err)
@@ -97,18 +96,18 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 		}
 		err := again.Call(t.Context(), "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id)}, nil)
 		if fleet.KindOf(err) != fleet.Unavailable || !strings.Contains(err.Error(), string(id)) || fleet.HintOf(err) == "" {
-			t.Errorf("of a command whose history is lost: %v", err)
+			t.Errorf("listing a command whose history is lost: %v", err)
 		}
 		t.Log(err)
 		backup.Reset()
 		if err := m.control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
-			t.Errorf("a backup without it: %v", err)
+			t.Errorf("backup with a lost history: %v", err)
 		}
 	})
 }
 
-// TestSealWithoutABlob: a stolen leader seals a command and lets nobody make the
-// blob. Each voter makes it of the rows that it had.
+// TestArchiveWithoutABlob has a compromised leader archive a command without creating the
+// blob. Each voter must build it from its own rows.
 func TestSealWithoutABlob(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -136,7 +135,7 @@ func TestSealWithoutABlob(t *testing.T) {
 		time.Sleep(2 * archive.Every)
 		for name := range b.nodes {
 			if !b.sealedOn(name, id) {
-				t.Errorf("%s does not have the rows of a sealed command", name)
+				t.Errorf("%s does not have the rows of an archived command", name)
 			}
 		}
 	})

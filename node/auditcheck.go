@@ -7,7 +7,7 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// checkAudit has a voter check its audit trail.
+// checkAudit asks a voter to check its audit trail.
 func (m *member) checkAudit(ctx context.Context, voter fleet.NodeID, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
 	return m.audit.CheckOn(ctx, voter, m.QuorumKey(), req)
 }

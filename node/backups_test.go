@@ -19,15 +19,15 @@ import (
 	"fleet/node/spec/warning"
 )
 
-// vault is where the voters of a bubble keep their backups: each has a directory of
-// its own under one path, as hosts have.
+// vault holds the backups of a simulation's voters. As on real hosts, each voter has its own
+// directory for the configured path.
 type vault struct {
 	*bubble
 	c   *client.Client
 	key *age.X25519Identity
 }
 
-// describe is what an operator sees of the only schedule.
+// describe returns the API view of the only schedule.
 func (v *vault) describe() fleet.BackupScheduleView {
 	v.t.Helper()
 	var all fleet.DescribeBackupSchedulesResult
@@ -40,7 +40,7 @@ func (v *vault) describe() fleet.BackupScheduleView {
 	return all.Schedules[0]
 }
 
-// good reads every backup in a directory, by the names of their voters.
+// good reads every backup in a directory, grouped by voter name.
 func (v *vault) good(dir string) map[string][]*backup.Backup {
 	v.t.Helper()
 	paths, err := filepath.Glob(filepath.Join(dir, "*"))
@@ -66,9 +66,9 @@ func (v *vault) good(dir string) map[string][]*backup.Backup {
 	return all
 }
 
-// TestScheduledBackups are those of a fleet whose leaders come and go: each voter
-// that runs has the newest, and it holds what was decided before. (A week of nights
-// and a full disk: node/cluster/backup.)
+// TestScheduledBackups checks that, across leader changes, each running voter has the latest
+// backup and that it includes earlier commits. Longer schedules and full disks are tested in
+// node/cluster/backup.
 func TestScheduledBackups(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
@@ -97,7 +97,7 @@ func TestScheduledBackups(t *testing.T) {
 			t.Errorf("no voter has the directory: %+v", status.Warnings)
 		}
 		for _, voter := range v.describe().Voters {
-			if !strings.Contains(voter.Problem, "there is no directory "+dir) || voter.Remedy == "" || voter.Last != 0 {
+			if !strings.Contains(voter.Problem, "backup directory "+dir+" does not exist") || voter.Remedy == "" || voter.Last != 0 {
 				t.Errorf("no voter has the directory: %+v", voter)
 			}
 		}
@@ -110,7 +110,7 @@ func TestScheduledBackups(t *testing.T) {
 			}
 			leader := b.awaitLeader("")
 			b.crash(leader)
-			time.Sleep(3 * time.Minute) // it misses one, sometimes
+			time.Sleep(3 * time.Minute) // sometimes long enough to miss a backup
 			b.start(leader)
 			b.ready(leader)
 			time.Sleep(4 * time.Minute)

@@ -39,7 +39,7 @@ func startFleet(b *testing.B, nodes, quorum int, starter process.Starter) *devfl
 	return f
 }
 
-// report gives the median and the 99th percentile of what was measured.
+// report reports the median and 99th percentile of the durations.
 func report(b *testing.B, took []time.Duration) {
 	slices.Sort(took)
 	at := func(p int) float64 { return float64(took[min(len(took)-1, len(took)*p/100)].Microseconds()) / 1000 }
@@ -78,9 +78,8 @@ func BenchmarkRun(b *testing.B) {
 					b.Fatal(err)
 				}
 				defer c.Close()
-				// While a hundred hosts that joined within a second get to know
-				// each other, two cores have no time for a leader's lease of 200 ms:
-				// what is measured begins when that is over.
+				// Warm up first. While 100 newly joined hosts discover each other, two cores cannot sustain a
+				// 200 ms leader lease.
 				for range 10 {
 					run(b, c, agents)
 				}
@@ -97,10 +96,9 @@ func BenchmarkRun(b *testing.B) {
 	}
 }
 
-// BenchmarkTree is BenchmarkRun for more hosts, directly and through relays, in
-// turn in one fleet, so that the ratio is of one run. Each agent has its own
-// connections: in one process the handshakes of all are its work. 500 that start a
-// program at once open more files than many a machine lets one process have.
+// BenchmarkTree is BenchmarkRun for more hosts. It alternates direct and relayed delivery in
+// one fleet, so that the two are comparable. One process does the handshakes of all agents.
+// Starting 500 child processes at once exceeds the open file limit on many machines.
 func BenchmarkTree(b *testing.B) {
 	for _, what := range []struct {
 		name    string
@@ -183,9 +181,8 @@ func run(b *testing.B, c *client.Client, agents int) time.Duration {
 	return time.Since(start)
 }
 
-// BenchmarkProposals is what the log bears: the smallest entry, proposed on the
-// leader by many callers at once, committed and applied. It includes two fsyncs
-// on every voter.
+// BenchmarkProposals measures Raft log throughput: many callers propose the smallest entry on
+// the leader, and wait until it is applied. It includes two fsyncs on every voter.
 func BenchmarkProposals(b *testing.B) {
 	for _, voters := range []int{1, 3} {
 		b.Run(fmt.Sprintf("voters=%d", voters), func(b *testing.B) {
@@ -213,7 +210,7 @@ func BenchmarkProposals(b *testing.B) {
 	}
 }
 
-// nothing is an entry that changes nothing.
+// noopEntry returns an entry that changes nothing.
 func nothing() *entry.Expire {
 	return &entry.Expire{Stamp: time.Now().UnixNano(), Command: "00000000-0000-4000-8000-000000000000", Attempt: 1}
 }
@@ -251,8 +248,8 @@ func propose(b *testing.B, leader *node.Node, callers, count int) proposed {
 	return proposed{each: slices.Concat(each...), all: all}
 }
 
-// BenchmarkJoin is a storm: 200 new hosts ask three voters for their certificates
-// at once. What they do then, to find each other, is not in it.
+// BenchmarkJoin measures 200 new hosts requesting certificates from three voters at once. It
+// excludes the peer discovery that follows.
 func BenchmarkJoin(b *testing.B) {
 	const hosts = 200
 	f := startFleet(b, 3, 3, noop)

@@ -12,19 +12,19 @@ import (
 	"fleet/node/lib/life"
 )
 
-// blows is how a bubble ends hosts at exact points: as kill -9 does, or as a
-// power cut, which takes with it what was not synced.
+// crashState lets a simulation kill hosts at exact failpoints, either like kill -9 or like a
+// power cut, which loses unsynced data.
 //
-// An ended host's goroutines go on for a moment, as those of a real one do not.
-// They reach nobody: the network is down, children are not counted, and the
-// journal is put back to what it was at the blow before the host starts again.
-// (What a voter's own store gets meanwhile it might have got before the blow.)
+// Unlike a real host's, a killed host's goroutines keep running briefly. They have no effect:
+// the network is down, child processes are not counted, and the journal is restored to its
+// state at the kill before the host restarts. Any writes to a voter's Raft store in that time
+// could also have happened before the kill.
 type blows struct {
-	strike func(name string, p failpoint.Point, id fleet.CommandID) // nil: nothing is waited for
+	strike func(name string, p failpoint.Point, id fleet.CommandID) // called at each failpoint; may be nil
 	dead   map[string]bool
 	synced map[string]int64             // size of each host's journal at its last sync
 	image  map[string][]byte            // journals of dead hosts
-	met    map[string][]failpoint.Point // by command and host, in order
+	met    map[string][]failpoint.Point // failpoints reached, in order, by command and host
 }
 
 func newBlows() blows {
@@ -33,7 +33,7 @@ func newBlows() blows {
 	}
 }
 
-// atPoint is the hook of every host of the bubble.
+// atPoint is the failpoint hook of every simulated host.
 func (b *bubble) atPoint(name string, p failpoint.Point, id fleet.CommandID) {
 	b.mu.Lock()
 	if p == "" || b.blows.dead[name] {
@@ -49,7 +49,7 @@ func (b *bubble) atPoint(name string, p failpoint.Point, id fleet.CommandID) {
 	}
 }
 
-// met are the points that a command met on a host, while that lived.
+// reached returns the failpoints that a command reached on a host before it was killed.
 func (b *bubble) met(id fleet.CommandID, name string) []failpoint.Point {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -61,7 +61,7 @@ func (b *bubble) sync(name string, f *os.File) error {
 		return err
 	}
 	info, err := f.Stat()
-	if err != nil || info.IsDir() { // names are never lost here
+	if err != nil || info.IsDir() { // loss of directory entries is not simulated
 		return err
 	}
 	b.mu.Lock()
@@ -72,14 +72,14 @@ func (b *bubble) sync(name string, f *os.File) error {
 
 func (b *bubble) journalPath(name string) string { return filepath.Join(b.data(name), "journal") }
 
-// onStrike sets what happens at every point from now on.
+// onFailpoint sets the function to call at every failpoint.
 func (b *bubble) onStrike(f func(name string, p failpoint.Point, id fleet.CommandID)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.blows.strike = f
 }
 
-// end ends a host here and now: it may be called in the middle of its work.
+// killNow kills a host immediately. It may be called from the host's own goroutines.
 //
 // Closing its ports starts an orderly shutdown, which would journal results that a killed host
 // never writes. Holding the lock stops those writes in atPoint until the journal is copied.
@@ -100,14 +100,14 @@ func (b *bubble) end(n *Node, name string, powerCut bool) error {
 	return nil
 }
 
-// bury waits for the end of a host that was ended, and leaves its disk as it was then.
+// reap waits for a killed host to stop, and restores its disk to the state at the kill.
 func (b *bubble) bury(name string) {
 	b.t.Helper()
 	n := b.nodes[name]
 	select {
 	case <-n.Done():
 	case <-time.After(5 * time.Minute):
-		b.t.Fatalf("%s has not ended", name)
+		b.t.Fatalf("%s has not stopped", name)
 	}
 	b.gone(name)
 	b.mu.Lock()
@@ -123,7 +123,7 @@ func (b *bubble) bury(name string) {
 
 func (b *bubble) imagePath(name string) string { return filepath.Join(b.dir, name+".image") }
 
-// atEnd is what the journal of a host said of a command when it was ended last.
+// journalAtKill returns a command's journal entry as of the host's last kill.
 func (b *bubble) atEnd(id fleet.CommandID, name string) journal.Entry {
 	b.t.Helper()
 	j, err := journal.Open(b.imagePath(name))
@@ -137,7 +137,7 @@ func (b *bubble) atEnd(id fleet.CommandID, name string) journal.Entry {
 	return e
 }
 
-// revive lets a host count again.
+// revive marks a killed host as alive again.
 func (b *bubble) revive(name string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

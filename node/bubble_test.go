@@ -33,10 +33,9 @@ import (
 	"fleet/node/system/process"
 )
 
-// bubble is a fleet of whole nodes in virtual time: real TLS, real Raft, real
-// gossip, the real sequence of enrolment, over an in-memory network and with
-// children that only sleep. Tests that take long are parallel: one has the processor
-// while the disk of another syncs.
+// simulation is a fleet of complete nodes in virtual time. It uses real TLS, Raft, gossip and
+// enrollment over an in-memory network, with fake child processes that only sleep. Long tests
+// run in parallel, so that one can use the CPU while another waits for fsync.
 type bubble struct {
 	t    *testing.T
 	net  *memnet.Network
@@ -45,32 +44,32 @@ type bubble struct {
 	host *memnet.Host // the operator's machine
 
 	hosts map[string]*memnet.Host // by node name
-	nodes map[string]*Node        // those that run
+	nodes map[string]*Node        // running nodes
 
 	mu     sync.Mutex    // guards what follows
-	takes  time.Duration // what a child takes; 0: runTime
+	takes  time.Duration // duration of a fake process; 0 means runTime
 	runs   map[string]int
-	atWork map[fleet.CommandID]int  // children that run, over all hosts
-	peak   map[fleet.CommandID]int  // the most at once
-	fails  map[string]bool          // hosts whose children fail
-	last   map[string]time.Time     // of the runs
+	atWork map[fleet.CommandID]int  // running processes across all hosts
+	peak   map[fleet.CommandID]int  // maximum concurrent processes
+	fails  map[string]bool          // hosts whose processes fail
+	last   map[string]time.Time     // start time of the latest run
 	skewed map[string]time.Duration // how far a host's clock is off
 	blows  blows
 	bubbleOptions
 }
 
-// bubbleOptions change the hosts of a bubble.
+// simulationOptions configures the hosts of a simulation.
 type bubbleOptions struct {
-	levels map[string]uint32 // feature level that a host says it knows; none: its release's
+	levels map[string]uint32 // feature level that each host reports; defaults to the release's
 	direct int               // Config.Direct
-	follow bool              // hosts follow their own addresses: none is configured
+	follow bool              // hosts detect their own addresses instead of having them configured
 	parts  func(*Node) []namedPart
-	config func(name string, c *Config) // changes what a host is told; nil changes nothing
+	config func(name string, c *Config) // modifies each host's Config; may be nil
 }
 
 const (
 	bubblePort = 7790
-	runTime    = 2 * time.Second // of a child
+	runTime    = 2 * time.Second // default duration of a fake process
 )
 
 func newBubble(t *testing.T, voters, agents int) *bubble {
@@ -78,7 +77,7 @@ func newBubble(t *testing.T, voters, agents int) *bubble {
 	return newBubbleOf(t, voters, agents, bubbleOptions{})
 }
 
-// newBubbleOf is newBubble with other hosts.
+// newSimulationWith is like newSimulation, with options.
 func newBubbleOf(t *testing.T, voters, agents int, o bubbleOptions) *bubble {
 	t.Helper()
 	b := &bubble{
@@ -206,14 +205,14 @@ func (b *bubble) tryStart(name string) error {
 	return nil
 }
 
-// running is the hosts that run, for who is not the test's goroutine.
+// running returns the running hosts. It is safe to call from any goroutine.
 func (b *bubble) running() map[string]*Node {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return maps.Clone(b.nodes)
 }
 
-// child is what runs in place of a shell: it takes runTime and counts.
+// child is the fake shell process: it counts the run and sleeps for runTime.
 func (b *bubble) child(ctx context.Context, name string, spec process.Spec) (process.Exit, error) {
 	if spec.Spawned != nil {
 		if err := spec.Spawned(process.Identity{PID: 1, Start: 1, Boot: "bubble"}); err != nil {
@@ -229,7 +228,7 @@ func (b *bubble) child(ctx context.Context, name string, spec process.Spec) (pro
 		b.last[string(orders.CommandOf(spec.Env))+" "+name] = time.Now()
 	}
 	b.mu.Unlock()
-	if dead { // what goes on in its goroutines is no more of this world
+	if dead { // ignore the leftover goroutines of a killed host
 		return process.Exit{}, life.ErrStopped
 	}
 	if takes == 0 {
@@ -258,7 +257,7 @@ func (b *bubble) ready(name string) {
 	}
 }
 
-// crash takes a host off the network and ends it, without a farewell.
+// crash disconnects a host and stops it without notifying its peers.
 func (b *bubble) crash(name string) {
 	b.hosts[name].Down()
 	n := b.nodes[name]
@@ -281,7 +280,7 @@ func (b *bubble) stopAll() {
 		delete(b.nodes, name)
 	}
 	b.net.Close()
-	// memberlist and net/http leave timers behind; a bubble must see them end.
+	// memberlist and net/http leave timers behind, which must fire before synctest returns.
 	time.Sleep(5 * time.Minute)
 }
 
@@ -294,7 +293,7 @@ func (b *bubble) client() *client.Client {
 	return c
 }
 
-// operators names the machine of the operator among those whose clock is off.
+// operators is the key of the operator's machine in the clock skew map.
 const operators = ""
 
 // clock is the clock of a host.
@@ -312,7 +311,7 @@ func (b *bubble) skew(name string, by time.Duration) {
 	b.skewed[name] = by
 }
 
-// setOn sets all clocks on: nobody has to live through the time between.
+// advanceClocks moves all clocks forward without simulating the time in between.
 func (b *bubble) setOn(by time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -396,8 +395,7 @@ func (b *bubble) mustCall(c *client.Client, operation string, req, resp any) {
 	}
 }
 
-// await waits until a command has ended and gives its row and the states of
-// its targets by node name.
+// await waits for a command to end, and returns it with its targets' states by node name.
 func (b *bubble) await(id fleet.CommandID) (*fleet.Command, map[string]fleet.InvocationState) {
 	b.t.Helper()
 	deadline := time.Now().Add(20 * time.Minute)
@@ -413,7 +411,7 @@ func (b *bubble) await(id fleet.CommandID) (*fleet.Command, map[string]fleet.Inv
 				continue
 			}
 			rows := store.Invocations(id)
-			if cmd.History != nil { // they were sealed since
+			if cmd.History != nil { // the invocations have been archived
 				var err error
 				if rows, err = m.control.History(b.t.Context(), cmd); err != nil {
 					b.t.Fatal(err)
@@ -436,8 +434,8 @@ func (b *bubble) await(id fleet.CommandID) (*fleet.Command, map[string]fleet.Inv
 	}
 }
 
-// judge holds what is promised of every command: each target has one final
-// state, none ran twice, and what is called a success ran.
+// checkInvariants verifies the guarantees of every command: each target has one final state,
+// none ran it twice, and each that reports Success ran it.
 func (b *bubble) judge(id fleet.CommandID) map[fleet.InvocationState]int {
 	b.t.Helper()
 	_, states := b.await(id)
@@ -454,7 +452,7 @@ func (b *bubble) judge(id fleet.CommandID) map[fleet.InvocationState]int {
 			b.t.Errorf("%s ran %d times on %s", id, runs, name)
 		}
 		if s == fleet.Success && runs != 1 {
-			b.t.Errorf("%s: %s says Success and ran %d times", id, name, runs)
+			b.t.Errorf("%s: %s reports Success but ran %d times", id, name, runs)
 		}
 	}
 	if len(states) != len(b.hosts) {
@@ -518,7 +516,7 @@ func TestCommandOnEveryHost(t *testing.T) {
 	})
 }
 
-// leaderFault is a way to take the leader away.
+// leaderFault is a fault that makes the leader unavailable.
 type leaderFault struct {
 	name    string
 	disturb func(b *bubble, leader string) (mend func())
@@ -567,8 +565,8 @@ func TestLeadersComeAndGo(t *testing.T) {
 				b := newBubble(t, 3, 2)
 				defer b.stopAll()
 				for round := range 3 {
-					// A point of time somewhere in the life of the command: before
-					// delivery, while it runs, while the answers come in.
+					// Pick a random point in the command's lifecycle: before delivery, while it runs, or while
+					// results arrive.
 					c := b.client()
 					id := b.mustSend(c)
 					time.Sleep(time.Duration(rand.N(2500)) * time.Millisecond)
@@ -586,8 +584,8 @@ func TestLeadersComeAndGo(t *testing.T) {
 	}
 }
 
-// TestAgentCrashes crashes ordinary hosts in the middle of commands: what had
-// started is Interrupted, and nothing starts twice.
+// TestAgentCrashes crashes non-voters during commands. Started invocations must become
+// Interrupted, and none may start twice.
 func TestAgentCrashes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -608,14 +606,14 @@ func TestAgentCrashes(t *testing.T) {
 		}
 		t.Log(seen)
 		if seen[fleet.Interrupted] == 0 {
-			t.Error("no run was interrupted in 12 crashes: the test does not reach what it is for")
+			t.Error("no run was interrupted in 12 crashes, so the test did not exercise recovery")
 		}
 	})
 }
 
-// TestQuorumAddIsFinishedByTheNextLeader crashes the leader right after the new
-// trust.json was committed: hosts that it names would else never vote, and the
-// command could not be repeated, because they are voters already by its word.
+// TestQuorumAddIsFinishedByTheNextLeader crashes the leader right after the new trust.json is
+// committed. The next leader must promote the new voters: the operator cannot retry, because
+// trust.json already lists them.
 func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -635,7 +633,7 @@ func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
 			}
 		}
 		b.crash("n1")
-		<-answered // however it ended
+		<-answered // the result does not matter
 		b.start("n1")
 		deadline := time.Now().Add(5 * time.Minute)
 		for {
@@ -664,9 +662,9 @@ func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
 	})
 }
 
-// TestQuorumAddIsRepeatedWhileItRuns sends the same request again while the
-// first one is still at work, as a client does whose connection broke: the
-// repetition gets the same answer, and is not told of "another change".
+// TestQuorumAddIsRepeatedWhileItRuns retries a request while the original is still running, as
+// a client does after a broken connection. The retry must get the same result rather than a
+// conflict.
 func TestQuorumAddIsRepeatedWhileItRuns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -695,9 +693,9 @@ func TestQuorumAddIsRepeatedWhileItRuns(t *testing.T) {
 	})
 }
 
-// TestLeaderWithAWrongClockDecidesNothing sets the leader's clock days ahead in
-// the middle of a command. Stamps never fall: had it decided anything, every
-// signed request of those days would be late.
+// TestLeaderWithAWrongClockCommitsNothing sets the leader's clock days ahead during a command.
+// Log timestamps never decrease, so a single commit would make all signed requests appear
+// expired for days.
 func TestLeaderWithAWrongClockDecidesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -728,9 +726,9 @@ func TestLeaderWithAWrongClockDecidesNothing(t *testing.T) {
 	})
 }
 
-// TestClonedIdentity is a copy that cannot tell that it is one: within a minute
-// both are named, to operators and on the hosts, and nothing is delivered to
-// either until the copy is gone.
+// TestClonedIdentity runs a clone that cannot detect that it is a copy. Within a minute both
+// hosts must be reported, to operators and locally, and neither may get commands until the
+// clone is gone.
 func TestClonedIdentity(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -771,7 +769,7 @@ func TestClonedIdentity(t *testing.T) {
 		early := b.runs[string(id)+" n2"] + b.runs[string(id)+" copy"]
 		b.mu.Unlock()
 		if early != 0 {
-			t.Errorf("the command ran %d times on hosts of which nobody knows which is meant", early)
+			t.Errorf("the command ran %d times on hosts that share an identity", early)
 		}
 		b.crash("copy")
 		delete(b.hosts, "copy")
@@ -790,9 +788,9 @@ func TestClonedIdentity(t *testing.T) {
 	})
 }
 
-// TestRejoinAfterTwoMonths is hosts that were off until their certificates had
-// ended: a running agent gets another by itself, a command line for one that
-// does not run, and both are the nodes that they were.
+// TestRejoinAfterTwoMonths keeps hosts offline until their certificates expire. A running
+// agent renews automatically, a stopped one is renewed with the CLI, and both keep their node
+// IDs.
 func TestRejoinAfterTwoMonths(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -824,7 +822,7 @@ func TestRejoinAfterTwoMonths(t *testing.T) {
 				t.Errorf("%s has a certificate for another %s", name, left)
 			}
 		}
-		// One that never enrolled here, and one that speaks with another's key.
+		// Try a host that never enrolled, and one that uses another host's key.
 		b.crash("n3")
 		stranger, err := identity.GenerateKey()
 		if err != nil {
@@ -836,7 +834,7 @@ func TestRejoinAfterTwoMonths(t *testing.T) {
 		}
 		_, _, err = (&enrol.Rejoiner{Dir: dir, Info: info, Key: stranger, Now: later, Dial: b.hosts["n3"].DialContext}).Ask(t.Context(), []string{b.addr("n1")})
 		if fleet.KindOf(err) != fleet.NotFound || !strings.Contains(err.Error(), "is not enrolled in this fleet") {
-			t.Errorf("a stranger rejoins: %v", err)
+			t.Errorf("rejoin of an unknown host: %v", err)
 		}
 	})
 }
@@ -874,13 +872,13 @@ func TestMinorityDecidesNothing(t *testing.T) {
 		var hashes []string
 		for name, n := range b.nodes {
 			if _, err := n.member.Load().control.Read(t.Context(), false); err != nil {
-				t.Errorf("a read on %s after the cut healed: %v", name, err)
+				t.Errorf("read on %s after the partition healed: %v", name, err)
 			}
 			hashes = append(hashes, n.member.Load().fsm.Hash().String())
 		}
 		for _, h := range hashes[1:] {
 			if h != hashes[0] {
-				t.Errorf("states differ after the cut healed: %v", hashes)
+				t.Errorf("states differ after the partition healed: %v", hashes)
 			}
 		}
 	})

@@ -14,7 +14,7 @@ import (
 	"fleet/node/ssm"
 )
 
-// long makes every child take so long.
+// setRunTime sets the duration of every fake process.
 func (b *bubble) long(d time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -35,14 +35,14 @@ func (b *bubble) ran(id fleet.CommandID, name string) int {
 	return b.runs[string(id)+" "+name]
 }
 
-// ranAt is when a command began on a host last, and how often it did.
+// ranAt returns when a command last started on a host, and how often it started.
 func (b *bubble) ranAt(id fleet.CommandID, name string) (time.Time, int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.last[string(id)+" "+name], b.runs[string(id)+" "+name]
 }
 
-// row is the newest that any voter knows of a command on a host.
+// row returns the latest state of an invocation that any voter has.
 func (b *bubble) row(id fleet.CommandID, name string) (row fleet.Invocation) {
 	for _, n := range b.nodes {
 		m := n.member.Load()
@@ -72,7 +72,7 @@ func (b *bubble) until(what string, holds func() bool) {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	b.t.Fatalf("not after ten minutes: %s", what)
+	b.t.Fatalf("timed out after ten minutes waiting for: %s", what)
 }
 
 // started sends a command that takes a while, and waits until hosts run it.
@@ -132,7 +132,7 @@ func TestCancelARunningCommand(t *testing.T) {
 		}
 		b.until("it has ended on one host", func() bool { return b.row(id, "n4").State == fleet.Cancelled })
 		if s := b.row(id, "n5").State; s != fleet.InProgress {
-			t.Errorf("where it was not cancelled it is %s", s)
+			t.Errorf("state on the host that was not canceled: %s", s)
 		}
 		for range 2 {
 			if err := b.cancel(c, id); err != nil {
@@ -149,18 +149,18 @@ func TestCancelARunningCommand(t *testing.T) {
 		seen := <-watched
 		for _, want := range []string{"Cancelling", "Cancelled", "of a host: Cancelling", "of a host: Cancelled"} {
 			if !seen[want] {
-				t.Errorf("who watched saw %v, and not %s", seen, want)
+				t.Errorf("the watcher saw %v, missing %s", seen, want)
 			}
 		}
 		if err := b.cancel(c, "00000000-0000-4000-8000-000000000000"); fleet.KindOf(err) != fleet.NotFound {
-			t.Errorf("a command that is not there: %v", err)
+			t.Errorf("canceling an unknown command: %v", err)
 		}
 	})
 }
 
-// A host that was down when the command was sent and cancelled never starts it,
-// and says so itself. (One that is only cut off may find the delivery in its
-// connection when that heals, and begins before it hears of the cancel.)
+// A host that was down while the command was sent and canceled never starts it, and reports
+// that itself. A host that is only partitioned may receive the buffered delivery first, and
+// start before it sees the cancel.
 func TestCancelBeforeDelivery(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, 2, func(t *testing.T, b *bubble, c *client.Client) {
@@ -175,13 +175,13 @@ func TestCancelBeforeDelivery(t *testing.T) {
 		counts := b.judge(id)
 		row := b.row(id, "n3")
 		if counts[fleet.Cancelled] != 3 || b.ran(id, "n3") != 0 || len(row.Signature) == 0 {
-			t.Errorf("%v; the host that was away ran it %d times, row %+v", counts, b.ran(id, "n3"), row)
+			t.Errorf("%v; the offline host ran it %d times, row %+v", counts, b.ran(id, "n3"), row)
 		}
 	})
 }
 
-// A host that is away for good: Cancelling until it may not begin any more, or,
-// if it had the command, until its time is over.
+// A host that stays offline remains Cancelling until its start deadline or, if it had accepted
+// the command, until the command expires.
 func TestCancelOfALostHost(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, 2, func(t *testing.T, b *bubble, c *client.Client) {
@@ -202,7 +202,7 @@ func TestCancelOfALostHost(t *testing.T) {
 				}
 			}
 			if time.Since(time.Unix(0, cmd.Expires)) > 10*time.Minute {
-				t.Fatal("it does not end")
+				t.Fatal("the command did not end")
 			}
 			time.Sleep(time.Second)
 		}
@@ -219,15 +219,14 @@ func TestCancelOfALostHost(t *testing.T) {
 	})
 }
 
-// The leader commits the cancel and is lost before a host that it cannot reach
-// hears of it: the next leader tells it.
+// The leader commits a cancel and fails before it reaches one host. The next leader must deliver it.
 func TestCancelAndTheLeaderIsLost(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, 2, func(t *testing.T, b *bubble, c *client.Client) {
 		id := b.started(c, "n4", "n5")
 		leader := b.awaitLeader("")
-		// Neither itself nor through another voter's connection: the host is cut
-		// off until the leader is gone.
+		// Isolate the host until the leader is gone, so that the cancel arrives neither directly nor
+		// through another voter.
 		b.net.Isolate(b.hosts["n5"])
 		if err := b.cancel(c, id); err != nil {
 			t.Fatal(err)
@@ -246,8 +245,8 @@ func TestCancelAndTheLeaderIsLost(t *testing.T) {
 	})
 }
 
-// A host that crashed while it ran the command comes back after the cancel: its
-// journal says started and not cancelled, so it was Interrupted.
+// A host crashes while running the command and returns after the cancel. Its journal shows a
+// start and no cancel, so the result is Interrupted.
 func TestCancelWhileAHostIsDown(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, 2, func(t *testing.T, b *bubble, c *client.Client) {
@@ -269,8 +268,8 @@ func TestCancelWhileAHostIsDown(t *testing.T) {
 	})
 }
 
-// TestCancelInDisorder cancels at random times while leaders, hosts and
-// messages are lost. What is promised of each row holds.
+// TestCancelUnderFaults cancels at random times while leaders, hosts and messages are lost,
+// and checks the invariants of each invocation.
 func TestCancelInDisorder(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, 3, func(t *testing.T, b *bubble, _ *client.Client) {
@@ -318,7 +317,7 @@ func TestCancelInDisorder(t *testing.T) {
 		}
 		t.Log(seen)
 		if seen[fleet.Cancelled] == 0 || seen[fleet.Success] == 0 {
-			t.Errorf("the disorder shows too little: %v", seen)
+			t.Errorf("the faults produced too few distinct outcomes: %v", seen)
 		}
 	})
 }

@@ -22,7 +22,7 @@ func TestQuorumAddWithAClosedPort(t *testing.T) {
 			began := time.Now()
 			_, err := b.change(c, req)
 			testcheck.Error(t, err, fleet.Conflict, "cannot connect to "+closed)
-			if took := time.Since(began); took > 15*time.Second { // of virtual time
+			if took := time.Since(began); took > 15*time.Second { // virtual time
 				t.Errorf("it failed after %s", took)
 			}
 			b.hosts[closed].Firewall(false)

@@ -24,10 +24,10 @@ type credentials struct {
 	trustStore  *trustStore
 
 	record  atomic.Pointer[[]byte]
-	records identity.SignedRecords // knows those that it has verified
+	records identity.SignedRecords // caches verified records
 }
 
-// renewCheck is how often a host looks whether its certificate is due.
+// renewCheck is how often a host checks whether its certificate is due for renewal.
 const renewCheck = time.Hour
 
 // runRenewal renews the certificate and the node record when two thirds of the
@@ -42,8 +42,8 @@ func (c *credentials) runRenewal(ctx context.Context) error {
 	for {
 		changed := c.trustStore.TrustChanged()
 		if wait > time.Minute && !c.trust.Load().Issuer(c.issuedBy(), c.cfg.Now()) {
-			// Its certificate counts no more. For a moment the voters still hear
-			// it; after that it asks as a host does that was off (removed.go).
+			// The certificate's issuer is no longer trusted. Voters accept it for a short grace period;
+			// after that the host must renew through the join endpoint (removed.go).
 			wait = time.Duration(fleet.Sum([]byte(c.info.Node))[2]) * (trustGrace / 2) / 256
 		}
 		select {
@@ -55,15 +55,15 @@ func (c *credentials) runRenewal(ctx context.Context) error {
 		}
 		wait = renewCheck
 		if err := c.renewCertificate(ctx); err != nil {
-			c.log.Warn("certificate not renewed", "err", err)
+			c.log.Warn("cannot renew the certificate", "err", err)
 			wait = time.Minute
 		}
 	}
 }
 
-// RenewalDue reports whether a certificate valid from notBefore to notAfter is
-// to be renewed: after two thirds of its life, spread by up to a sixth that
-// depends on the host, so that hosts enrolled together do not renew together.
+// RenewalDue reports whether a certificate valid from notBefore to notAfter should be renewed.
+// That is after two thirds of its lifetime, plus a per-host jitter of up to a sixth, so that
+// hosts enrolled together do not renew together.
 func RenewalDue(node fleet.NodeID, notBefore, notAfter, now time.Time) bool {
 	life := notAfter.Sub(notBefore)
 	spread := time.Duration(fleet.Sum([]byte(node))[0]) * (life / 6) / 256
@@ -78,7 +78,7 @@ func (c *credentials) renewCertificate(ctx context.Context) error {
 	return c.renewRecord(ctx)
 }
 
-// issuedBy is the key that issued this host's certificate.
+// issuedBy returns the key that issued this host's certificate.
 func (c *credentials) issuedBy() fleet.PublicKey {
 	chain := c.agentTLS.Load().Certificate
 	if len(chain) < 2 {
@@ -95,8 +95,8 @@ func (c *credentials) issuedBy() fleet.PublicKey {
 	return key
 }
 
-// renewRecord fetches a certificate and a node record of now. A record's epoch is
-// the second in which it was made, so that it outranks all before it.
+// renewRecord fetches a new certificate and node record. A record's epoch is its creation time
+// in seconds, so it supersedes all earlier records.
 func (c *credentials) renewRecord(ctx context.Context) error {
 	var failures []error
 	for _, voter := range c.Voters() {
@@ -108,12 +108,12 @@ func (c *credentials) renewRecord(ctx context.Context) error {
 			c.log.Info("certificate renewed", "peer", voter)
 			return nil
 		}
-		failures = append(failures, fmt.Errorf("%s: %w", voter, err))
+		failures = append(failures, fmt.Errorf("%s: %w", c.nameOf(voter), err))
 	}
 	return errors.Join(failures...)
 }
 
-// install takes a renewed certificate into use.
+// install switches to a renewed certificate.
 func (c *credentials) install(resp *rpc.RenewResponse) error {
 	root := resp.Root
 	if root == nil {
@@ -139,20 +139,20 @@ func (c *credentials) install(resp *rpc.RenewResponse) error {
 	return nil
 }
 
-// setRecord takes a new node record of this host into use.
+// setRecord installs a new node record for this host.
 func (c *credentials) setRecord(b []byte) {
 	r, err := c.verified(b)
 	if err != nil || r.Node != c.info.Node {
-		c.log.Warn("node record not taken", "err", err)
+		c.log.Warn("rejected the new node record", "err", err)
 		return
 	}
 	if err := c.dir.SaveNodeRecord(b); err != nil {
-		c.log.Warn("node record not written down", "err", err)
+		c.log.Warn("cannot save the node record", "err", err)
 	}
 	c.record.Store(&b)
 	if ring := c.ringRef.Load(); ring != nil {
-		if err := ring.UpdateRecord(); err != nil && fleet.KindOf(err) != fleet.Conflict { // a new address: a new ring is being made
-			c.log.Warn("node record not gossiped", "err", err)
+		if err := ring.UpdateRecord(); err != nil && fleet.KindOf(err) != fleet.Conflict { // Conflict means the address changed and gossip is restarting
+			c.log.Warn("cannot gossip the node record", "err", err)
 		}
 	}
 }
@@ -174,12 +174,12 @@ func parseChain(ders ...[]byte) ([]*x509.Certificate, error) {
 func (c *credentials) signOwnRecord(m *member) error {
 	at, key := c.cfg.Now(), m.issuer.Load().Key
 	if offset, ok := c.walls.Offset(); ok {
-		at = at.Add(offset) // others judge it by their clocks
+		at = at.Add(offset) // peers validate the record against their own clocks
 	}
 	if !c.trust.Load().Issuer(key.Public(), at) {
 		return fleet.Errorf(fleet.Unavailable, "the issuing key of this host is not in trust.json")
 	}
-	// Others keep the one with the higher epoch, and take none that is far ahead.
+	// Peers keep the record with the higher epoch, and reject epochs far in the future.
 	if held := c.record.Load(); held != nil {
 		if r, err := c.records.Verify(*held, c.trust.Load(), at); err == nil && int64(r.Epoch) >= at.Unix() {
 			at = time.Unix(int64(r.Epoch)+1, 0)
@@ -193,7 +193,7 @@ func (c *credentials) signOwnRecord(m *member) error {
 	return nil
 }
 
-// enrolledAt is the address of this host when it ran last.
+// enrolledAt returns the address that this host had when it last ran.
 func (c *credentials) enrolledAt() string {
 	if record := c.record.Load(); record != nil {
 		if r, err := identity.ParseNodeRecord(*record); err == nil {
@@ -206,8 +206,7 @@ func (c *credentials) enrolledAt() string {
 	return ""
 }
 
-// recordInOrder reports whether this host's node record counts and names the
-// address that it answers at.
+// recordCurrent reports whether this host's node record is valid and has its current address.
 func (c *credentials) recordInOrder() bool {
 	record := c.record.Load()
 	if record == nil {
@@ -217,20 +216,20 @@ func (c *credentials) recordInOrder() bool {
 	return err == nil && r.Addr.String() == c.addressBook.Address()
 }
 
-// verified reads a node record that counts now.
+// verified parses a node record and checks that it is currently valid.
 func (c *credentials) verified(record []byte) (identity.NodeRecord, error) {
 	return c.records.Verify(record, c.trust.Load(), c.cfg.Now())
 }
 
-// signedRecord reports whether this voter's node record is of its own issuing key.
-// Only then others take it from whoever brings it; the one that comes with a new
-// certificate or a decided address is of the leader's.
+// signedRecord reports whether this voter's node record is signed by its own issuing key.
+// Peers accept only such a record from an unauthenticated sender. The record that comes with a
+// new certificate or a committed address is signed by the leader's key.
 func (c *credentials) signedRecord() bool {
 	r, err := c.verified(*c.record.Load())
 	return err == nil && signedItself(c.trust.Load(), &r)
 }
 
-// signedItself reports whether a voter's node record may be of its own issuing key.
+// signedItself reports whether a voter's node record could have been signed by its own issuing key.
 func signedItself(trust *identity.Trust, r *identity.NodeRecord) bool {
 	return slices.ContainsFunc(trust.Issuers, func(i identity.TrustIssuer) bool {
 		id := i.Key.ID()

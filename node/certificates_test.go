@@ -21,8 +21,7 @@ import (
 	"fleet/node/transport"
 )
 
-// later restarts the whole fleet after a time in which all of it was off, and
-// gives an operator whose clock agrees.
+// later restarts the whole fleet after the given downtime, and returns a client with a matching clock.
 func (b *bubble) later(off time.Duration) (*client.Client, func() time.Time) {
 	b.t.Helper()
 	for name := range b.hosts {
@@ -46,9 +45,9 @@ func (b *bubble) later(off time.Duration) (*client.Client, func() time.Time) {
 	return c, now
 }
 
-// TestQuorumRenew is a fleet that was off until 50 days before the end of its
-// quorum certificates: every host gets an agent certificate by itself, status
-// names the voters whose certificates end, and one command renews them.
+// TestQuorumRenew keeps a fleet offline until 50 days before its quorum certificates expire.
+// Agent certificates must renew automatically, status must name the affected voters, and one
+// command must renew them.
 func TestQuorumRenew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -95,7 +94,7 @@ func TestQuorumRenew(t *testing.T) {
 				t.Errorf("the certificate of %s lasts another %s", name, left)
 			}
 			b.crash(name)
-			b.start(name) // with what is on disk
+			b.start(name) // reload the certificates from disk
 		}
 		b.awaitLeader("")
 		var q fleet.DescribeQuorumResult
@@ -108,9 +107,8 @@ func TestQuorumRenew(t *testing.T) {
 	})
 }
 
-// TestCARotate gives the voters new issuing keys: what the old ones signed goes
-// on counting, every host gets a certificate by a new one in time, and then the
-// old ones count no more.
+// TestCARotate rotates the voters' issuing keys. Existing certificates stay valid, every host
+// renews in time, and then the old keys expire.
 func TestCARotate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -141,7 +139,7 @@ func TestCARotate(t *testing.T) {
 			t.Errorf("right after the rotation: %v", counts)
 		}
 		if b.nodes["n4"].issuedBy() != old {
-			t.Error("n4 renewed at once: whole fleets would")
+			t.Error("n4 renewed immediately; renewals must be spread over time")
 		}
 		c.Close()
 
@@ -156,7 +154,7 @@ func TestCARotate(t *testing.T) {
 			return true
 		})
 		if b.trust(c).Issuer(old, now().Add(3*24*time.Hour)) {
-			t.Error("the old key counts after its week")
+			t.Error("the old key is still trusted after a week")
 		}
 	})
 }
@@ -173,7 +171,7 @@ func TestIssuerDue(t *testing.T) {
 		t.Error("due under a key that is in use")
 	}
 	if !issuerDue("mi-1", &identity.Trust{}, issuer, now) {
-		t.Error("not due under a key that counts no more")
+		t.Error("renewal is not due although the issuing key is no longer trusted")
 	}
 	var first, last time.Duration
 	for n := range 200 {
@@ -192,11 +190,10 @@ func TestIssuerDue(t *testing.T) {
 	}
 }
 
-// TestRevocation is T-95: a voter was stolen, and the thief holds its keys and,
-// with them, every kind of connection that they open; an operator was dismissed
-// who watches a command. All of it ends within 30 seconds of the word of those
-// who may, and opens nowhere again. The hosts whose certificates the stolen
-// voter had signed get others by themselves.
+// TestRevocation revokes a compromised voter, whose keys an attacker uses to hold every kind
+// of connection open, and an operator who is watching a command. All their connections must
+// close within 30 seconds and new ones must fail. Hosts with certificates from that voter must
+// renew automatically.
 func TestRevocation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -219,7 +216,7 @@ func TestRevocation(t *testing.T) {
 		}
 		defer eve.Close()
 
-		// n1 certified every host: the worst of the three to lose.
+		// n1 issued every host's certificate, so it is the worst case.
 		b.net.Host("10.0.6.6")
 		th := b.thief("n1")
 		b.crash("n1")
@@ -255,12 +252,12 @@ func TestRevocation(t *testing.T) {
 		for what, conn := range th.held {
 			select {
 			case <-conn.Done():
-				t.Errorf("%s ended before it was revoked: the test does not reach what it is for", what)
+				t.Errorf("test setup: %s closed before the revocation", what)
 			default:
 			}
 		}
 		if connected() == 0 {
-			t.Error("the operator watches over no connection: the test does not reach what it is for")
+			t.Error("test setup: the operator's watch has no connection")
 		}
 
 		b.mustChange(c, b.replaceVoter(c, "n1", "n5", true))
@@ -280,10 +277,10 @@ func TestRevocation(t *testing.T) {
 		worst = max(worst, time.Since(revoked))
 		stop()
 		if err := <-watched; err == nil {
-			t.Error("the watch of a dismissed operator ended as if all were said")
+			t.Error("the watch of a revoked operator ended without an error")
 		}
-		t.Logf("all had ended %s after the last word", worst)
-		// Nothing opens again.
+		t.Logf("all connections closed %s after the last revocation", worst)
+		// New connections must fail.
 		for _, try := range []struct {
 			as   fleet.Role
 			name string
@@ -293,11 +290,11 @@ func TestRevocation(t *testing.T) {
 			{fleet.RoleAgent, "n3", fleet.RoleQuorum}, {fleet.RoleAgent, "n4", fleet.RoleAgent},
 		} {
 			if err := th.ask(try.as, b.addr(try.name), rpc.Target{Node: to[try.name], Role: try.role}); err == nil {
-				t.Errorf("as %s at the %s identity of %s: it is answered", try.as, try.role, try.name)
+				t.Errorf("a call as %s to the %s identity of %s was not rejected", try.as, try.role, try.name)
 			}
 		}
 		if _, err := client.Open(t.Context(), cred, client.Options{Dial: b.host.DialContext, Timeout: 10 * time.Second}); err == nil {
-			t.Error("the dismissed operator connects")
+			t.Error("the revoked operator can still connect")
 		}
 		delete(b.hosts, "n1")
 		b.wait(2*time.Minute, "every host has a certificate that counts", func() bool {
@@ -320,7 +317,7 @@ func TestRevocation(t *testing.T) {
 	})
 }
 
-// burglar has the keys of a host and speaks with them from elsewhere.
+// impersonator uses a host's stolen keys from another machine.
 type burglar struct {
 	transport *transport.Transport
 	held      map[string]*transport.Conn
@@ -357,7 +354,7 @@ func (b *bubble) thief(name string) *burglar {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	b.t.Cleanup(func() { _ = tr.Close() }) // nobody listens
+	b.t.Cleanup(func() { _ = tr.Close() }) // the error is irrelevant during cleanup
 	return &burglar{transport: tr, held: map[string]*transport.Conn{}}
 }
 
@@ -375,7 +372,7 @@ func (th *burglar) hold(t *testing.T, what string, p transport.Proto, as fleet.R
 	th.held[what] = conn
 }
 
-// call opens a connection for calls, has one answered and keeps it.
+// call opens an RPC connection, completes one call and keeps the connection open.
 func (th *burglar) call(t *testing.T, what string, as fleet.Role, addr string, to rpc.Target) {
 	t.Helper()
 	var conn *transport.Conn
@@ -392,12 +389,12 @@ func (th *burglar) call(t *testing.T, what string, as fleet.Role, addr string, t
 	th.held[what] = conn
 }
 
-// ask makes one call and reports whether anybody answered, whatever he said.
+// ask makes one call, and returns an error only if there was no response.
 func (th *burglar) ask(as fleet.Role, addr string, to rpc.Target) error {
 	c := rpc.NewClient(func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 		return th.transport.DialPeer(ctx, transport.RPC, as, addr, role, node)
 	})
-	defer c.Close() //nolint:errcheck // it has no error
+	defer c.Close() //nolint:errcheck // never fails
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	_, err := rpc.MethodTrust.Call(ctx, c, to, &rpc.TrustRequest{Trust: []byte("{}")})

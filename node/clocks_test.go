@@ -20,18 +20,18 @@ import (
 	"fleet/node/spec/warning"
 )
 
-// skews are how far clocks are off, ahead and behind: what a clock drifts, time
-// zones, a month (an agent's certificate), a dead battery.
+// skews are the clock offsets to test, in both directions: normal drift, time zone mistakes, a
+// month (an agent certificate's lifetime) and a dead RTC battery.
 var skews = []time.Duration{
 	time.Second, 61 * time.Second, 10 * time.Minute, time.Hour, 25 * time.Hour, 31 * 24 * time.Hour, 366 * 24 * time.Hour, 3650 * 24 * time.Hour,
 }
 
-// TestClocks sets the clock of a host, a voter, the leader or the operator's
-// machine while a command is under way, before a host starts, or while a host is
-// away until it is too late: nothing runs before the command was or after it may
-// begin, by the true time. FLEET_SKEWS clocks, twelve by default.
+// TestClocks skews the clock of a host, a voter, the leader or the operator's machine: during
+// a command, before a host starts, or while a host is offline past the deadline. In true time,
+// no command may start before it was created or after its start deadline. FLEET_SKEWS sets the
+// number of rounds (default 12).
 //
-// The limit is dispatch.Skew beyond both: by so much a voter's clock may be off
+// Both bounds have a tolerance of dispatch.Skew, which is how far a voter's clock may be off
 // before the others disagree with it.
 func TestClocks(t *testing.T) {
 	testcheck.Long(t)
@@ -42,7 +42,7 @@ func TestClocks(t *testing.T) {
 	}
 	seed := seedOf(t)
 	early, late, ran, refused, elections := 0, 0, 0, 0, 0
-	const batch = 24 // in one fleet
+	const batch = 24 // rounds per fleet
 	for done := 0; done < rounds && !t.Failed(); done += batch {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBubble(t, 3, 2)
@@ -93,7 +93,7 @@ func TestClocks(t *testing.T) {
 				case "while it runs":
 					b.skew(wrong, by)
 				case "while it is away":
-					time.Sleep(90 * time.Second) // it may begin for 60
+					time.Sleep(90 * time.Second) // past the 60-second start deadline
 					b.skew(wrong, by)
 					b.net.HealAll()
 				}
@@ -129,7 +129,7 @@ func TestClocks(t *testing.T) {
 				b.skew(wrong, 0)
 				time.Sleep(2 * time.Minute)
 			}
-			// Whoever was wrong is as good as before.
+			// Every host must work again once its clock is corrected.
 			c := b.client()
 			defer c.Close()
 			id := b.mustSend(c)
@@ -142,9 +142,9 @@ func TestClocks(t *testing.T) {
 		rounds, ran, early, late, refused, elections)
 }
 
-// TestClocksThatWereAhead lets a fleet decide while all its clocks are ahead and
-// sets them right: what is typed then is done, at once and after a restart, and
-// the status says how far the fleet's time is ahead.
+// TestClocksThatWereAhead commits entries while all clocks are ahead, and then corrects the
+// clocks. Commands must work immediately and after a restart, and status must report how far
+// fleet time is ahead.
 func TestClocksThatWereAhead(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -210,9 +210,8 @@ func TestClocksThatWereAhead(t *testing.T) {
 	}
 }
 
-// TestCertificatesOfClocksThatWereAhead has the hosts renew their certificates
-// while all clocks are weeks ahead: when they are right again, each gets one that
-// counts by itself.
+// TestCertificatesOfClocksThatWereAhead renews certificates while all clocks are weeks ahead.
+// Once the clocks are corrected, each host must get a valid certificate automatically.
 func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -247,8 +246,8 @@ func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 	})
 }
 
-// TestFoundedYearsAhead sets the clocks right of a fleet that was founded two years
-// ahead: whoever asks it is told the one command that helps.
+// TestFoundedYearsAhead corrects the clocks of a fleet that was created two years in the
+// future. Clients must get an error with the command that fixes it.
 func TestFoundedYearsAhead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -280,8 +279,8 @@ func TestFoundedYearsAhead(t *testing.T) {
 	})
 }
 
-// A voter that still replays its log after a restart has another fleet time than the others.
-// That says nothing about the clock of a host that hears from it.
+// A voter that is still replaying its log has a different fleet time from the others. That
+// must not cause a clock warning on hosts.
 func TestVotersDifferInFleetTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

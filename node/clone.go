@@ -19,14 +19,14 @@ import (
 	"fleet/node/spec/warning"
 )
 
-// cloneGuard makes a copy of a host yield to the original.
+// cloneGuard stops a cloned host when it detects the original.
 type cloneGuard struct {
 	*system
 	addressBook   *addressBook
 	credentials   *credentials
 	trustExchange *trustExchange
 
-	provisional atomic.Pointer[provisional] // clone.go; usually nil
+	provisional atomic.Pointer[provisional] // nil unless the host changed machines recently
 }
 
 const searchEvery = time.Second
@@ -97,7 +97,7 @@ func (g *cloneGuard) awaitSearch(peer identity.Peer) error {
 // runProvisional stops the host if the original appears.
 func (g *cloneGuard) runProvisional(ctx context.Context) error {
 	for p := g.provisional.Load(); p != nil && sleep.For(ctx, searchEvery); {
-		if !enrol.Moved(g.dir.Path(), g.cfg.Now()) { // it expired, or was confirmed
+		if !enrol.Moved(g.dir.Path(), g.cfg.Now()) { // the provisional period expired, or the move was confirmed
 			g.provisional.Store(nil)
 			break
 		}

@@ -16,45 +16,43 @@ import (
 	"fleet/node/system/service"
 )
 
-// Timing is how fast a host does what it does again and again. The zero value
-// is for production.
+// Timing sets a host's intervals and timeouts. The zero value is for production.
 type Timing struct {
 	Heartbeat time.Duration // presence.DefaultInterval when zero
-	Fast      bool          // gossip and Raft for one machine: short timeouts
-	Crowded   bool          // the same for a machine that runs hundreds of hosts: long timeouts
+	Fast      bool          // short gossip and Raft timeouts, for a fleet on one machine
+	Crowded   bool          // long gossip and Raft timeouts, for hundreds of hosts on one machine
 }
 
-// Config is what a host is told.
+// Config configures a host.
 type Config struct {
 	DataDir    string
-	Listen     string // "host:port" of the one port, TCP and UDP
-	Advertise  string // "ip:port" where others reach it; "" follows the addresses of the machine
+	Listen     string // "host:port" to listen on, for both TCP and UDP
+	Advertise  string // "ip:port" advertised to peers; "" detects it automatically
 	Socket     string // path of the local socket; "" opens none
 	Parameters string // "ip:port" on loopback where applications read parameters; "" serves none
 	Metrics    string // "ip:port" that serves metrics and health over HTTP; "" serves none
-	// AskFrom is from how many hosts on operators are asked before they run a
-	// command, as this host tells them when it votes; 0 leaves that to them.
+	// AskFrom is the number of targets at which operators must confirm a command. A voter reports
+	// it to clients; 0 leaves the choice to the client.
 	AskFrom int
 
-	// DiskBudget is how many bytes outputs and journal may take in all;
-	// DefaultDiskBudget when zero.
+	// DiskBudget limits the total bytes used by outputs and the journal; DefaultDiskBudget when zero.
 	DiskBudget int64
 
 	// AuditRetention is how long a voter keeps audit lines; a year when zero.
 	AuditRetention time.Duration
-	Version        string // of the program
+	Version        string // version of the binary
 	Logger         *slog.Logger
-	Levels         *logging.Levels // of Logger, to be changed at run time; nil: they are not ours
+	Levels         *logging.Levels // changes Logger's levels at run time; nil if the caller manages them
 	Timing         Timing
 
-	// Keeper finds the manager of the service that this agent is, under which
-	// its program can be exchanged; nil: it is none. Signers are builders who
-	// must all have signed a program that a command brings.
+	// Keeper finds the service manager that runs this agent, which upgrades need; nil if the agent
+	// is not a service. Signers are the release keys that must all have signed a binary delivered
+	// by a command.
 	Keeper  func() (service.Keeper, error)
 	Signers []fleet.PublicKey
 
-	// Inventory is the folder with patterns of files and types of inventory of this
-	// host's own, which may be absent; "" is for a host that says nothing of itself.
+	// Inventory is the directory with this host's file patterns and custom inventory types. It
+	// need not exist; "" disables inventory reporting.
 	Inventory string
 
 	// Sessions is the recording and forwarding policy of this host.
@@ -63,45 +61,43 @@ type Config struct {
 	// Settings are the configuration values by key, as LocalStatus reports them.
 	Settings map[string]string
 
-	// Program is the path of the file of the running program; "" finds it.
+	// Program is the path of the running binary; "" detects it.
 	Program string
 
-	// Cgroups is where commands have control groups; nil makes none. Limits
-	// bind each of them.
+	// Cgroups creates the control groups for commands; nil disables them. Limits apply to each command.
 	Cgroups *process.Cgroups
 	Limits  process.Limits
 
-	// Outlive lets commands go on when this agent ends; see runcmd.Config.
+	// Outlive lets commands keep running after the agent exits; see runcmd.Config.
 	Outlive bool
 
-	// Restart lets a command restart this host; see runcmd.Config.
+	// Restart lets a command reboot this host; see runcmd.Config.
 	Restart bool
-	// InhibitorWait is how long a shutdown inhibitor delays such a restart.
+	// InhibitorWait is how long a shutdown inhibitor can delay such a reboot.
 	InhibitorWait time.Duration
 
-	// For tests: an in-memory network, in-memory Raft stores, other clocks and
-	// children. Nil and false are the real ones.
+	// Test overrides for the network, the Raft stores, the clock and child processes. Zero values
+	// select the real implementations.
 	Listener net.Listener
 	Packet   net.PacketConn
 	Dial     func(ctx context.Context, network, addr string) (net.Conn, error)
 	Memory   bool
-	Level    uint32 // the newest feature level that this host says it knows; 0: its release's
+	Level    uint32 // highest feature level that this host reports; 0 means the release's own
 	Now      func() time.Time
 	Starter  process.Starter
-	// At is told of every step in the life of a command, Sync replaces the sync
-	// of the journal.
+	// At is called at every failpoint in a command's lifecycle. Sync replaces the journal's fsync.
 	At failpoint.Hook
-	// Direct is up to how many targets this host, as the leader, delivers itself.
+	// Direct is the maximum number of targets that the leader delivers to without relays.
 	Direct int
 	Sync   func(*os.File) error
-	parts  func(node any) []namedPart // besides its own
-	index  inventory.Index            // of what hosts say
+	parts  func(node any) []namedPart // extra components, for tests
+	index  inventory.Index            // overrides the inventory index
 }
 
-// DefaultDiskBudget is how many bytes outputs and journal of one host may take.
+// DefaultDiskBudget is the default limit, in bytes, for a host's outputs and journal.
 const DefaultDiskBudget = 1 << 30
 
-// stopTimeout bounds an orderly stop.
+// stopTimeout bounds a graceful shutdown.
 const stopTimeout = 15 * time.Second
 
 // Cell is the name of the one cell that a fleet has; gossip's label and every

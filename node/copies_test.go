@@ -16,8 +16,8 @@ import (
 	"fleet/node/system/process"
 )
 
-// talker is a bubble of three voters and a host, n4, whose children print more
-// than fits into details.
+// newVerboseFleet returns a simulation with three voters and a host, n4, whose output is too
+// large to fit in the result details.
 func talker(t *testing.T) *bubble {
 	b := newBubble(t, 3, 1)
 	b.config = func(name string, c *Config) {
@@ -34,7 +34,7 @@ func talker(t *testing.T) *bubble {
 	b.crash("n4")
 	b.start("n4")
 	b.ready("n4")
-	time.Sleep(time.Minute) // elections after the change of the quorum are over
+	time.Sleep(time.Minute) // wait for elections to settle after the quorum change
 	return b
 }
 
@@ -49,7 +49,7 @@ func (b *bubble) holders(d fleet.Digest) (names []string) {
 	return names
 }
 
-// outputs are the details and the outputs of n4's row of a command.
+// outputs returns the digests of the details and outputs of a command on n4.
 func (b *bubble) outputs(id fleet.CommandID) []fleet.Digest {
 	b.t.Helper()
 	row := b.row(id, "n4")
@@ -68,9 +68,9 @@ func (b *bubble) outputs(id fleet.CommandID) []fleet.Digest {
 	return all
 }
 
-// TestOutputIsOnTwoVoters: when a host hears that its result is in the log, its
-// output and details are on two voters, also when one voter is down, and when the
-// leader died between the log and the answer.
+// TestOutputIsOnTwoVoters checks that output and details are on two voters by the time a
+// result is acknowledged, even if one voter is down or the leader dies between commit and
+// acknowledgment.
 func TestOutputIsOnTwoVoters(t *testing.T) {
 	t.Parallel()
 	for name, disturb := range map[string]func(b *bubble, leader string) (leaderDies bool){
@@ -134,8 +134,8 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 	}
 }
 
-// TestOutputOnOneVoter: when no other voter takes a copy, results are decided and
-// acknowledged all the same, the status says so, and the copies are made later.
+// TestOutputOnOneVoter checks that results are still committed and acknowledged if no other
+// voter accepts a copy. Status must warn, and the copies must be made later.
 func TestOutputOnOneVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -157,7 +157,7 @@ func TestOutputOnOneVoter(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Minute)
-		for now := b.awaitLeader(""); now != leader; now = b.awaitLeader("") { // who starts may stand for election
+		for now := b.awaitLeader(""); now != leader; now = b.awaitLeader("") { // a restarted voter may trigger an election
 			b.nodes[now].member.Load().HandOver(t.Context())
 			time.Sleep(time.Second)
 		}
@@ -167,13 +167,13 @@ func TestOutputOnOneVoter(t *testing.T) {
 		began := time.Now()
 		b.until("n4 has heard that its result is decided", func() bool { return slices.Contains(b.met(id, "n4"), failpoint.Acknowledge) })
 		if took := time.Since(began); took > time.Minute {
-			t.Errorf("n4 heard it after %s", took)
+			t.Errorf("n4 got the acknowledgment after %s", took)
 		}
 		warned := func() bool {
 			return slices.ContainsFunc(b.nodes[leader].hostWarnings(), func(w fleet.Warning) bool { return w.Code == warning.OutputOnOneVoter.Code })
 		}
 		if !warned() {
-			t.Errorf("%s does not say that it alone has the output", leader)
+			t.Errorf("%s does not warn that it has the only copy of the output", leader)
 		}
 		b.config = talk
 		b.crash(others[0])

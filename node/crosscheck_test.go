@@ -11,9 +11,8 @@ import (
 	"fleet/node/spec/warning"
 )
 
-// TestStatesAreCompared: a voter whose state was changed beside the log is named
-// within a minute or so, by whichever voter is asked, and not after it has read
-// its log again.
+// TestStatesAreCompared modifies a voter's state outside the log. Every voter must report it
+// within about a minute, and the warning must clear once that voter replays its log.
 func TestStatesAreCompared(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()

@@ -21,9 +21,9 @@ import (
 	"fleet/node/transport"
 )
 
-// TestVoterWithADamagedStore: a voter whose store is not what it wrote does not
-// vote, says so here and to whoever asks the fleet, and goes on as an agent; the
-// others decide, and what is ordered runs on it too.
+// TestVoterWithADamagedStore checks that a voter with a corrupt store stops voting, reports it
+// in local and fleet status, and keeps running commands as an agent while the others maintain
+// the quorum.
 func TestVoterWithADamagedStore(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -48,17 +48,17 @@ func TestVoterWithADamagedStore(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			at := bytes.Index(b, []byte("AWS-RunShellScript")) // of the request that the log holds
+			at := bytes.Index(b, []byte("AWS-RunShellScript")) // part of a request stored in the log
 			if at < 0 {
 				t.Fatal("the log has no command")
 			}
-			for ; at >= 0; at = bytes.Index(b, []byte("AWS-RunShellScript")) { // also in pages that are not used any more
+			for ; at >= 0; at = bytes.Index(b, []byte("AWS-RunShellScript")) { // include free pages
 				b[at] ^= 1
 			}
 			if err := os.WriteFile(path, b, 0o600); err != nil {
 				t.Fatal(err)
 			}
-		}, "it is not what was written"},
+		}, "failed its integrity check"},
 	} {
 		t.Run(damage.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -68,7 +68,7 @@ func TestVoterWithADamagedStore(t *testing.T) {
 				defer c.Close()
 				first := b.mustSend(c)
 				b.judge(first)
-				time.Sleep(time.Minute) // every host has heard who votes
+				time.Sleep(time.Minute) // wait until every host knows the voters
 				victim := "n2"
 				if b.awaitLeader("") == victim {
 					victim = "n3"
@@ -92,7 +92,7 @@ func TestVoterWithADamagedStore(t *testing.T) {
 				if got := b.judge(id)[fleet.Success]; got != len(b.hosts) {
 					t.Errorf("%d of %d hosts ran it", got, len(b.hosts))
 				}
-				time.Sleep(time.Minute) // its heartbeats have told
+				time.Sleep(time.Minute) // wait for its heartbeats to carry the warning
 				var got fleet.GetStatusResult
 				b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &got)
 				if !slices.ContainsFunc(got.Warnings, func(w fleet.Warning) bool {
@@ -105,9 +105,9 @@ func TestVoterWithADamagedStore(t *testing.T) {
 	}
 }
 
-// TestDamagedVoterIsReplaced does what a voter with a refused store says is to be
-// done, with another host and without: nothing has to be moved or restarted by hand,
-// and the host votes again with a new store.
+// TestDamagedVoterIsReplaced follows the remedy printed by a voter with a corrupt store, with
+// and without a spare host. The host must vote again with a new store, without manual file
+// moves or restarts.
 func TestDamagedVoterIsReplaced(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -131,7 +131,7 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 					return ""
 				}
 				if !strings.Contains(warned(), "fleet quorum replace n2 OTHER --root-key FILE") {
-					t.Errorf("n2 says to do %q", warned())
+					t.Errorf("n2 suggests the remedy %q", warned())
 				}
 				c := b.client()
 				defer c.Close()
@@ -156,8 +156,8 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 	}
 }
 
-// TestOnlyALeaderKnowsWhoIsNotEnrolled: a voter that may not have read its log
-// does not tell a host that it is not of the fleet.
+// TestOnlyALeaderKnowsWhoIsNotEnrolled checks that a voter whose state may be stale does not
+// deny a host as not enrolled.
 func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -168,22 +168,22 @@ func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 		stranger := identity.Peer{Node: "mi-0123456789abcdef0", Role: fleet.RoleAgent, Issuer: trust.Issuers[0].Key}
 		ask := func() error { return m.admitAgent(transport.Reverse, stranger, trust, time.Now()) }
 		if err := ask(); fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "is not enrolled") {
-			t.Errorf("the leader says %v, want that it is not enrolled", err)
+			t.Errorf("the leader returned %v, want a not-enrolled error", err)
 		}
 		for name := range b.nodes {
 			if b.nodes[name].system != m.n {
 				b.crash(name)
 			}
 		}
-		time.Sleep(10 * time.Second) // it leads no more
-		if err := ask(); fleet.KindOf(err) != fleet.Unavailable || !strings.Contains(err.Error(), "may not be read yet") {
-			t.Errorf("a voter without a leader says %v, want that its copy may be old", err)
+		time.Sleep(10 * time.Second) // wait for it to step down
+		if err := ask(); fleet.KindOf(err) != fleet.Unavailable || !strings.Contains(err.Error(), "may not be up to date yet") {
+			t.Errorf("a voter without a leader returned %v, want a stale-registry error", err)
 		}
 	})
 }
 
-// TestPartThatHangs: a host with a part that does not end has ended all the same
-// after a while, so that its process can.
+// TestPartThatHangs checks that a host stops after a timeout even if one of its parts hangs,
+// so that the process can exit.
 func TestPartThatHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// This file is how the leader brings commands to hosts, directly or as the first parent
-// of the relay tree, and takes their results.
+// This file sets up how the leader delivers commands, directly or as the root of the relay
+// tree, and collects their results.
 
 func (m *member) dispatcher() *dispatch.Dispatcher {
 	n := m.n
@@ -50,7 +50,7 @@ func (m *member) dispatcher() *dispatch.Dispatcher {
 	})
 }
 
-// tree is how commands of this leader travel through relays.
+// tree returns this leader's relay tree configuration.
 func (m *member) tree() *dispatch.TreeConfig {
 	return &dispatch.TreeConfig{
 		Open: orders.Open(m.rpc), Fit: m.fitForTree, Direct: m.n.cfg.Direct,
@@ -61,10 +61,10 @@ func (m *member) tree() *dispatch.TreeConfig {
 	}
 }
 
-// fitForTree gives what decides whether a host may carry and be carried to: it
-// can be dialled, by the leader and so by others; gossip does not suspect it; and
-// it was heard of with this release and the newest trust.json, or is connected to a
-// leader that is new.
+// fitForTree returns a function that reports whether a host can be part of the relay tree. The
+// leader must be able to dial the host (so others presumably can), and gossip must not suspect
+// it. It must also have sent a recent heartbeat with this release and the latest trust.json,
+// or be connected to a new leader that has no heartbeat from it yet.
 func (m *member) fitForTree() func(fleet.NodeID) bool {
 	suspected := map[fleet.NodeID]bool{}
 	if ring := m.n.ringRef.Load(); ring != nil {
@@ -84,8 +84,8 @@ func (m *member) fitForTree() func(fleet.NodeID) bool {
 	}
 }
 
-// relayWarnings names the relays that do not do their part, again and again: one that
-// did not once cost a moment, and the log has it.
+// relayWarnings warns about relays that fail repeatedly. A single failure causes only a short
+// delay, and is only logged.
 func (m *member) relayWarnings() []fleet.Warning {
 	var names []string
 	refused := 0
@@ -104,7 +104,7 @@ func (m *member) relayWarnings() []fleet.Warning {
 	return []fleet.Warning{warning.RelayFailed.With(fleet.FewOf(names))}
 }
 
-// report decides a host's result here, or brings it to the leader.
+// report commits a host's result if this host is the leader, and otherwise forwards it.
 func (m *member) report(ctx context.Context, peer identity.Peer, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
 	leader := m.quorum.Leader()
 	switch leader {
@@ -118,7 +118,7 @@ func (m *member) report(ctx context.Context, peer identity.Peer, req *rpc.Report
 
 func (m *member) decideReport(ctx context.Context, node fleet.NodeID, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
 	if !m.quorum.Ready() {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s is not the leader", m.n.info.Node)
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is not the leader", m.n.Name())
 	}
 	m.n.orders.AtResult(failpoint.Received, req.Result)
 	index, err := m.dispatch.Report(ctx, node, req.Result, req.Detail)

@@ -10,8 +10,8 @@ import (
 	"fleet/node/system/disk"
 )
 
-// trimEvery is how often it is looked whether the outputs have less room than
-// they take: the journal may have grown, the disk have been filled by others.
+// trimEvery is how often outputs are checked against their disk budget, which shrinks when the
+// journal grows or other programs fill the disk.
 const trimEvery = time.Minute
 
 // blobRoom is the outputs' share of the disk.
@@ -21,13 +21,12 @@ const blobPart = "outputs"
 
 func (b blobRoom) Room(used int64) int64 { return b.Budget.Room(blobPart, used) }
 
-// openBlobs opens the account of the disk and the store that lives within it.
+// openBlobs opens the disk budget and the blob store that it limits.
 func (sys *system) openBlobs() (err error) {
 	sys.disk = disk.New(sys.dir.Path(), sys.cfg.DiskBudget, sys.cfg.Now)
 	journal := sys.dir.File("journal")
 	sys.disk.Part("journal", func() int64 {
-		// Of the file, not of the Journal: that is locked while it syncs, and
-		// outputs must not wait for it.
+		// Stat the file instead of asking the Journal, which is locked during fsync and would block outputs.
 		info, err := os.Stat(journal)
 		if err != nil {
 			return 0
@@ -41,11 +40,11 @@ func (sys *system) openBlobs() (err error) {
 	return nil
 }
 
-// runDisk keeps the outputs within their room.
+// runDisk keeps stored outputs within their disk budget.
 func (sys *system) runDisk(ctx context.Context) error {
 	for {
 		if err := sys.blobs.Trim(); err != nil {
-			sys.log.Warn("outputs not given up for room", "err", err)
+			sys.log.Warn("cannot evict outputs to free disk space", "err", err)
 		}
 		sys.keepReserve()
 		if !sleep.For(ctx, trimEvery) {

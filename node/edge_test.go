@@ -15,8 +15,8 @@ import (
 	"fleet/node/ssm"
 )
 
-// TestHugeTextIsRefusedAtTheEdge: what an operator or a host says of itself is
-// bounded before it is decided. After all of it the voters' state is what it was.
+// TestHugeTextIsRefusedAtTheEdge checks that oversized input from operators and hosts is
+// rejected before it is committed, and leaves the voters' state unchanged.
 func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -69,7 +69,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 			}
 		}
 
-		// A host names itself when it joins, and says more with its heartbeats.
+		// Hosts supply text too: a name when they join, and fields in heartbeats.
 		token := identity.JoinToken{
 			Root: fleet.Sum(agent.info.RootKey), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{b.addr("n1")},
 		}
@@ -95,7 +95,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 		testcheck.NoError(t, m.Trail().Read(t.Context(), before+1, m.fsm.Store().Audit().Seq, func(_ uint64, line []byte) error {
 			var r fleet.AuditRecord
 			if refusals++; json.Unmarshal(line, &r) != nil || r.Voter == "" || r.Outcome == fleet.OutcomeSuccess || len(line) > 1000 {
-				t.Errorf("the log took %.2000s", line)
+				t.Errorf("unexpected audit line: %.2000s", line)
 			}
 			return nil
 		}))

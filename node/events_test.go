@@ -56,7 +56,7 @@ func TestLostHostsAndWarnings(t *testing.T) {
 		}
 		applied := b.nodes[b.leader()].member.Load().fsm.Store().Audit().Seq
 
-		// Neither a new leader nor a restart of all voters loses a host.
+		// Neither a new leader nor a restart of all voters may report a host as lost.
 		old := b.leader()
 		b.crash(old)
 		b.awaitLeader(old)

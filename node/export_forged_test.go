@@ -6,11 +6,11 @@ import (
 	"fleet/raftfsm"
 )
 
-// ProposeBytes puts what a stolen leader would into the log, past every check
-// but Apply's.
+// ProposeBytes appends raw bytes to the log as a compromised leader could, bypassing every
+// check except Apply's.
 func (n *Node) ProposeBytes(ctx context.Context, entry []byte) (raftfsm.Answer, error) {
 	return n.member.Load().quorum.Propose(ctx, entry)
 }
 
-// OwnFSM is the state machine of a quorum host.
+// OwnFSM returns a quorum member's state machine.
 func (n *Node) OwnFSM() *raftfsm.FSM { return n.member.Load().fsm }

@@ -9,8 +9,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// ProposeHere puts an entry into the log of a node that leads, for benchmarks: it
-// costs what any decision costs, without the work of an operation.
+// ProposeHere proposes an entry on the leader. Benchmarks use it to measure a commit without
+// API overhead.
 func (n *Node) ProposeHere(ctx context.Context, body entry.Body) error {
 	_, err := n.member.Load().control.Propose(ctx, body)
 	return err

@@ -6,9 +6,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// level is the newest feature level that this host can be counted on to know.
-// While its program has yet to prove itself that is what is decided: the one
-// before it, which may come back, could not read a log with more.
+// level returns the highest feature level that this host is sure to support. While an upgrade
+// can still be rolled back, that is the committed level, because the previous binary could not
+// read newer log entries.
 func (sys *system) level() uint32 {
 	level := cmp.Or(sys.cfg.Level, entry.MaxLevel)
 	if !sys.program.Proving.Load() {

@@ -15,9 +15,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// TestFeatureLevel: while one host of the quorum is of an older release, nothing
-// is put into the log that it could not read, and who asks for it hears who is
-// behind; when all know it the level rises, and never falls again.
+// TestFeatureLevel checks that no entry is proposed that an older quorum member could not
+// read, and that the error names that member. Once all members are upgraded the level rises,
+// and it never falls.
 func TestFeatureLevel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -62,7 +62,7 @@ func TestFeatureLevel(t *testing.T) {
 		}
 		c.Close()
 		update("n2")
-		time.Sleep(2 * time.Second) // an answer counts for so long
+		time.Sleep(2 * time.Second) // wait for the cached levels to expire
 		if err := propose(); err != nil {
 			t.Errorf("with all updated: %v", err)
 		}
@@ -70,8 +70,7 @@ func TestFeatureLevel(t *testing.T) {
 			t.Errorf("feature level %d, want %d", got, entry.MaxLevel)
 		}
 
-		// It does not fall with a voter that goes back, and a host of an older
-		// release is not let in.
+		// Downgrading a voter does not lower the level, and a candidate with an older release is rejected.
 		b.levels["n4"] = 1
 		b.crash("n4")
 		b.start("n4")
@@ -85,9 +84,8 @@ func TestFeatureLevel(t *testing.T) {
 	})
 }
 
-// TestVoterWithAnOlderStore: a voter whose store is put back to what it was some
-// commands ago, as a machine's snapshot is, ends before it votes, and comes back
-// as an agent that says so.
+// TestVoterWithAnOlderStore rolls back a voter's store, as restoring a VM snapshot would. The
+// voter must exit before it votes, and restart as an agent with a warning.
 func TestVoterWithAnOlderStore(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -112,9 +110,9 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 				id := b.mustSend(c)
 				b.judge(id)
 			}
-			time.Sleep(2 * crosscheck.MarkEvery) // the log says how far they have come
+			time.Sleep(2 * crosscheck.MarkEvery) // wait until the voters' progress is recorded in the log
 			b.crash(victim)
-			if all { // nobody remembers: what the log says counts
+			if all { // after a full restart, only the marks in the log can reveal the rollback
 				for name := range b.nodes {
 					b.crash(name)
 				}
@@ -135,13 +133,13 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 			select {
 			case <-n.Done():
 			case <-time.After(time.Minute):
-				t.Fatal("a voter with an older store goes on")
+				t.Fatal("a voter with a rolled-back store kept running")
 			}
 			if err := n.Err(); fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(err.Error(), "older copy") {
 				t.Errorf("it ended with %v", err)
 			}
 			b.hosts[victim].Kill()
-			b.start(victim) // as its service does
+			b.start(victim) // as the service manager would
 			b.ready(victim)
 			if ws := b.nodes[victim].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool {
 				return w.Code == fleet.WarnQuorumStore && strings.Contains(w.Message, "older copy")

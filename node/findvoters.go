@@ -13,11 +13,11 @@ import (
 	"fleet/node/transport"
 )
 
-// This file finds the voters again when they have moved, or this host has. A host
-// that does not get through to the quorum asks others where it is, whoever they
-// are, at the door for joiners. A voter tells there where it is itself, in its own
-// node record: so voters that all moved meet at any host that stayed. An ordinary
-// host tells nothing: it calls the voters, and they call back.
+// This file rediscovers the voters after their addresses, or this host's, have changed. A host
+// that cannot reach the quorum asks any other host for the voters' addresses at the join
+// endpoint. A voter also announces its own node record there, so voters that have all moved
+// find each other through any host that has not. Non-voters announce nothing: they connect to
+// the voters, which call back.
 
 // voterSearch finds voters that have moved.
 type voterSearch struct {
@@ -29,22 +29,22 @@ type voterSearch struct {
 }
 
 const (
-	seekEvery = 2 * time.Second  // at first; doubles up to
-	seekMost  = 30 * time.Second // after that
-	seekTime  = 10 * time.Second // for one round
+	seekEvery = 2 * time.Second // initial backoff; doubles up to seekMaxBackoff
+	seekMost  = 30 * time.Second
+	seekTime  = 10 * time.Second // per round
 
 	seekAtOnce = 16
-	tellHosts  = 64 // that a voter tells which has just moved
-	seekWaves  = 3  // those known, those that they name, and once more
+	tellHosts  = 64 // number of hosts that a voter notifies after its address changes
+	seekWaves  = 3  // the known addresses, then two levels of referrals
 
-	// voters tell each other where they are, also when they know: only so does each
-	// know all addresses of the others, for hosts that have one family alone. They tell
-	// hosts that are astray, too.
+	// announceInterval is how often voters exchange addresses even when connected. This is the
+	// only way for each to learn all addresses of the others, which IPv4-only and IPv6-only hosts
+	// need. Stranded hosts are notified too.
 	tellVoters = time.Minute
 )
 
-// runSeek looks for the quorum while it is out of touch, and at once when this
-// host has moved.
+// runSeek searches for the voters while the quorum is unreachable, and immediately after this
+// host's address changes.
 func (vs *voterSearch) runSeek(ctx context.Context) error {
 	pause := seekEvery
 	var told time.Time
@@ -61,7 +61,7 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 		case <-vs.addressBook.moves:
 			timer.Stop()
 			hosts, pause = tellHosts, seekEvery
-		case <-changed: // others may vote
+		case <-changed: // the set of voters may have changed
 			timer.Stop()
 			told = time.Time{}
 			continue
@@ -81,8 +81,8 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 	}
 }
 
-// inTouch reports whether this host needs no help to find the quorum: a host of the
-// quorum has a leader, any other hears enough voters to know the fleet's time.
+// reachesQuorum reports whether no search is needed: a quorum member has a leader, and any
+// other host reaches enough voters to establish fleet time.
 func (vs *voterSearch) inTouch() bool {
 	if m := vs.member.Load(); m != nil {
 		return m.quorum.Leader() != ""
@@ -90,8 +90,8 @@ func (vs *voterSearch) inTouch() bool {
 	return vs.heard.Answering(vs.Voters()) >= vs.trust.Load().K
 }
 
-// seek asks at all addresses that are known of the voters, at those that a person
-// named, and at some of other hosts, and then where those send it.
+// seek queries all known voter addresses, the addresses supplied by a user, and a sample of
+// other hosts, and then follows their referrals.
 func (vs *voterSearch) seek(ctx context.Context, hosts int, astrayOnly bool) {
 	ctx, cancel := context.WithTimeout(ctx, seekTime)
 	defer cancel()
@@ -119,18 +119,18 @@ func (vs *voterSearch) seek(ctx context.Context, hosts int, astrayOnly bool) {
 		next = vs.visitAll(ctx, next)
 	}
 	if err := vs.addressBook.savePeers(); err != nil {
-		vs.log.Warn("addresses of the quorum not written down", "err", err)
+		vs.log.Warn("cannot save the voters' addresses", "err", err)
 	}
 }
 
-// astray reports whether a host answered at an address that the registry does not have,
-// and is not heard: it has moved, and does not find the voters.
+// stranded reports whether a host has moved and cannot find the voters: it responded at an
+// address that is not in the registry, and it sends no heartbeats.
 func (vs *voterSearch) astray(id fleet.NodeID) bool {
 	at := vs.addressBook.places.Of(id)
 	return len(at) > 0 && at[0] != vs.decided(id) && !vs.Live(vs.Heard(id))
 }
 
-// visitAll gives the addresses that the hosts at some others named.
+// visitAll queries addrs concurrently and returns the addresses that they refer to.
 func (vs *voterSearch) visitAll(ctx context.Context, addrs []string) []string {
 	var mu sync.Mutex // guards named
 	var named []string
@@ -152,12 +152,12 @@ func (vs *voterSearch) visitAll(ctx context.Context, addrs []string) []string {
 	return named
 }
 
-// visit asks at one address where the quorum is. Who answers there is remembered,
-// and what it says of itself; what it says of others is to be tried.
+// visit asks the host at addr for the voters' addresses. It records the responder's own
+// addresses, and returns those of other hosts as candidates to try.
 func (vs *voterSearch) visit(ctx context.Context, addr string) []enrol.Peer {
 	who, peers, err := enrol.Visit(ctx, vs.trustExchange.visitOptions(addr))
 	if err != nil {
-		vs.log.Debug("nobody of the fleet answers", "addr", addr, "err", err)
+		vs.log.Debug("no fleet host responds at this address", "addr", addr, "err", err)
 		vs.addressBook.places.Missed(addr)
 		return nil
 	}
@@ -170,19 +170,19 @@ func (vs *voterSearch) visit(ctx context.Context, addr string) []enrol.Peer {
 		}
 	}
 	if vs.addressBook.places.Put(who.Node, addr) && slices.Contains(vs.Voters(), who.Node) {
-		vs.log.Info("a voter answers at another address", "peer", who.Node, "addr", addr)
+		vs.log.Info("found a voter at a new address", "peer", who.Node, "addr", addr)
 		vs.beats.Kick()
 	}
 	return slices.DeleteFunc(peers, func(p enrol.Peer) bool { return p.Node == who.Node || p.Node == vs.info.Node })
 }
 
-// told takes a voter's word about where it is, which anybody may bring: it counts
-// if the voter's own issuing key signed it and it is newer than all before. At
-// worst it costs a try.
+// handleAnnouncement processes a voter's node record from an unauthenticated sender. The
+// record is accepted if the voter's own issuing key signed it and it is the newest so far. A
+// wrong address costs at most one dial attempt.
 func (vs *voterSearch) told(record []byte) {
 	r, err := vs.credentials.verified(record)
 	if err != nil {
-		vs.log.Debug("node record of a voter not taken", "err", err)
+		vs.log.Debug("rejected a voter's node record", "err", err)
 		return
 	}
 	if r.Node == vs.info.Node || !slices.Contains(vs.Voters(), r.Node) || !signedItself(vs.trust.Load(), &r) || !vs.addressBook.places.Newer(r.Node, r.Epoch) {
@@ -194,18 +194,18 @@ func (vs *voterSearch) told(record []byte) {
 	if len(before) > 0 && before[0] == addr {
 		return
 	}
-	vs.log.Info("a voter moved", "peer", r.Node, "addr", addr)
+	vs.log.Info("voter address changed", "peer", r.Node, "addr", addr)
 	if vs.cfg.Now().Sub(time.Unix(int64(r.Epoch), 0)) < moveFresh {
 		vs.transport.Abandon(func(c *transport.Conn) bool {
 			return c.Peer.Node == r.Node && transport.AddrOf(c.RemoteAddr()) != r.Addr.Addr()
 		})
 	}
 	vs.beats.Kick()
-	if !vs.inTouch() { // it may know where the others are
+	if !vs.inTouch() { // the voter may know the other voters' addresses
 		vs.addressBook.seekNow()
 	}
 }
 
-// moveFresh is for how long after a voter has moved connections with it are those
-// of before: nothing comes over them, and TCP takes minutes to say so.
+// moveFresh is how long after a voter's address change its existing connections are assumed to
+// be dead. TCP would take minutes to detect that.
 const moveFresh = 30 * time.Second

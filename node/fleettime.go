@@ -4,12 +4,12 @@ import (
 	"time"
 )
 
-// The fleet's time is the later of a clock and the last stamp, which runs on. So
-// what was stamped while a clock was ahead locks nobody out when it is right
-// again: hosts and operators take the time from k voters. Certificates, the times
-// of backups and who was heard of lately go by clocks alone.
+// Fleet time is the later of the local clock and the last log timestamp plus the time elapsed
+// since. Hosts and operators get it from k voters, so entries written while a clock was ahead
+// do not lock anyone out once the clock is corrected. Certificates, backup times and host
+// liveness use only the local clock.
 
-// Stamp is the fleet's time as this host of the quorum has it.
+// Stamp returns the current fleet time according to this quorum member.
 func (m *member) Stamp() time.Time {
 	own, last, elapsed := m.n.cfg.Now(), time.Unix(0, m.fsm.Store().LastStamp()), time.Now()
 	c := &m.time
@@ -25,7 +25,7 @@ func (m *member) Stamp() time.Time {
 	return own
 }
 
-// Ahead is how far the fleet's time is ahead of this host's clock.
+// Ahead returns how far fleet time is ahead of this host's clock.
 func (m *member) Ahead() time.Duration { return m.aheadOfClock(m.Stamp()) }
 
 func (m *member) aheadOfClock(stamp time.Time) time.Duration {

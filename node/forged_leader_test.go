@@ -26,24 +26,23 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// TestForgedLeader is a leader that was stolen and proposes what nobody with
-// the right asked for: operators' requests, enrolments, trust. It may write
-// what it likes into the log; every replica refuses it in Apply, alike, and is
-// what it was before.
+// TestForgedLeader has a compromised leader propose unauthorized operator requests,
+// enrollments and trust changes. Every replica must reject them identically in Apply and keep
+// its state unchanged.
 func TestForgedLeader(t *testing.T) {
 	t.Run("three replicas", func(t *testing.T) { newReplicas(t).tryAll(t) })
 	t.Run("leader of a fleet", func(t *testing.T) { newStolenLeader(t).tryAll(t) })
 }
 
-// court is a fleet's replicas, and what a stolen leader has and knows of them:
-// its own keys, and what operators signed.
+// forgeryFixture holds a fleet's replicas and what a compromised leader has: its own keys, and
+// requests that operators signed.
 type court struct {
 	fleet    fleet.ID
 	operator fleet.OperatorName
-	key      identity.PrivateKey // the operator's, to make what he signed
-	thief    identity.PrivateKey // some key of the leader's host
+	key      identity.PrivateKey // the operator's key, for creating genuine requests
+	thief    identity.PrivateKey // a key held by the compromised leader
 	trust    *identity.Trust
-	node     fleet.NodeID // enrolled
+	node     fleet.NodeID // an enrolled node
 
 	now      int64 // stamp of the next entry
 	replicas []*raftfsm.FSM
@@ -95,7 +94,7 @@ func newReplicas(t *testing.T) *court {
 	return c
 }
 
-// newStolenLeader starts a fleet of three voters and takes its leader's place.
+// newStolenLeader starts a fleet of three voters and proposes through its leader.
 func newStolenLeader(t *testing.T) *court {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "fleet")
@@ -134,9 +133,8 @@ func newStolenLeader(t *testing.T) *court {
 	return c
 }
 
-// proposeOn proposes on whoever leads until the entry is decided, and waits
-// until all voters have applied it. (An entry that was decided twice is answered
-// as it was the first time.)
+// proposeOn retries on the current leader until the entry is committed, and waits until all
+// voters have applied it. An entry committed twice returns its first result.
 func proposeOn(t *testing.T, f *devfleet.Fleet, b []byte) raftfsm.Answer {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -159,7 +157,7 @@ func proposeOn(t *testing.T, f *devfleet.Fleet, b []byte) raftfsm.Answer {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatalf("nothing is decided: %v", err)
+			t.Fatalf("the entry was not committed: %v", err)
 		}
 	}
 }
@@ -188,7 +186,7 @@ func nonce(t *testing.T) []byte {
 	return b
 }
 
-// hash is that of all replicas.
+// hash returns the state hash, which must be equal on all replicas.
 func (c *court) hash(t *testing.T) fleet.Digest {
 	t.Helper()
 	for began := time.Now(); ; time.Sleep(time.Millisecond) { // one may be an entry behind
@@ -260,7 +258,7 @@ func (c *court) addTags(t *testing.T) *entry.AddTags {
 	})}
 }
 
-// activation is the operator's request for an activation, and its code.
+// appointment returns the operator's signed request to create another operator.
 func (c *court) appointment(t *testing.T, key fleet.PublicKey, may ...string) *entry.CreateOperator {
 	t.Helper()
 	return &entry.CreateOperator{Authority: c.authority(t, "CreateOperator", "", entry.CreateOperatorV1{
@@ -274,7 +272,7 @@ func (c *court) removal(t *testing.T, node fleet.NodeID) *entry.RemoveNode {
 		entry.DeregisterManagedInstanceV1{InstanceId: string(node)})}
 }
 
-// backups is a schedule of backups that a recipient can open.
+// backups returns a signed request to schedule backups encrypted to recipient.
 func (c *court) backups(t *testing.T, recipient string) *entry.ScheduleBackup {
 	t.Helper()
 	return &entry.ScheduleBackup{Authority: c.authority(t, "ScheduleBackup", "",
@@ -315,14 +313,13 @@ func (c *court) join(t *testing.T, activation fleet.ActivationID, agent, agentSi
 	return &entry.Enrol{Stamp: c.now, Request: wire.MustMarshal(req)}
 }
 
-// falseTrust is the next trust.json of a fleet, in its right form, signed with
-// a key that is not the root's.
+// falseTrust returns a well-formed next trust.json signed with a key other than the root key.
 func (c *court) falseTrust(t *testing.T, of fleet.ID, by identity.PrivateKey) []byte {
 	t.Helper()
 	root := newKey(t)
 	next := *c.trust
 	next.Version, next.FirstOperator, next.Fleet = c.trust.Version+1, nil, fleet.IDOf(root.Public())
-	raw, err := identity.SignTrust(root, next) // it signs for the fleet of its key only
+	raw, err := identity.SignTrust(root, next) // SignTrust signs only for the key's own fleet
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -431,7 +428,7 @@ var forgeries = []struct {
 	{"expired proof under a stamp of its time", fleet.Expired, func(t *testing.T, c *court) entry.Body {
 		e := c.send(t)
 		c.now += 2 * int64(time.Minute)
-		c.accept(t, c.addTags(t)) // the time of the fleet has passed the proof's
+		c.accept(t, c.addTags(t)) // moves fleet time past the proof's expiry
 		return e
 	}},
 	{"proof that lasts too long", fleet.Expired, func(t *testing.T, c *court) entry.Body {
@@ -654,7 +651,7 @@ func jsonOf(t *testing.T, v any) string {
 }
 
 func (c *court) tryAll(t *testing.T) {
-	// That the true ones are accepted shows what the forged ones are refused for.
+	// Control: genuine entries are accepted, so the rejections below are due to forgery.
 	c.accept(t, c.send(t))
 	c.accept(t, c.addTags(t))
 	for _, f := range forgeries {
@@ -667,10 +664,10 @@ func (c *court) tryAll(t *testing.T) {
 					t.Errorf("answered %v, %v; want an error of kind %s", a.Value, a.Err, f.kind)
 				}
 				after := c.hash(t)
-				// Else the true leader decided something of its own meanwhile.
+				// Otherwise the real leader committed an unrelated entry in the meantime.
 				alone = after == before || c.replicas[0].Applied() == from+1
 				if after != before && alone {
-					t.Errorf("refused, and the state went from %s to %s", before, after)
+					t.Errorf("the entry was rejected, but the state changed from %s to %s", before, after)
 				}
 			}
 		})

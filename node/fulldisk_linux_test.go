@@ -13,9 +13,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestVoterWithAFullDisk: a voter that cannot write its log stops by itself, what
-// is ordered goes on on the others, and when there is room it comes back and has
-// its share.
+// TestVoterWithAFullDisk checks that a voter that cannot write its log stops, that commands
+// continue on the other hosts, and that it rejoins and catches up once space is freed.
 func TestVoterWithAFullDisk(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -29,7 +28,7 @@ func TestVoterWithAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()
-		time.Sleep(time.Minute) // every host has heard who votes
+		time.Sleep(time.Minute) // wait until every host knows the voters
 		full := "n2"
 		if b.awaitLeader("") == full {
 			full = "n3"
@@ -45,7 +44,7 @@ func TestVoterWithAFullDisk(t *testing.T) {
 		b.start(full)
 		b.ready(full)
 		filler := filepath.Join(data, "filler")
-		_ = os.WriteFile(filler, make([]byte, 64<<20), 0o600) // as much as there is room for
+		_ = os.WriteFile(filler, make([]byte, 64<<20), 0o600) // fills the disk; the write is expected to fail
 
 		c := b.client()
 		defer c.Close()
@@ -78,7 +77,7 @@ func TestVoterWithAFullDisk(t *testing.T) {
 		if err := os.Remove(filler); err != nil {
 			t.Fatal(err)
 		}
-		b.start(full) // as the service does
+		b.start(full) // as the service manager would
 		began := time.Now()
 		_, states := b.await(id)
 		if took := time.Since(began); states[full] != fleet.Success || took > 30*time.Second {

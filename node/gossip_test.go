@@ -29,7 +29,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// forger is who took a host's gossip key: it seals packets as members do.
+// forger is an attacker with a stolen gossip key, who can encrypt packets as members do.
 type forger struct {
 	b      *bubble
 	socket net.PacketConn
@@ -51,7 +51,7 @@ func (b *bubble) forger(host *memnet.Host, stolenFrom string) *forger {
 	return &forger{b: b, socket: p, key: keys[0], label: []byte("fleet gossip v1/" + string(n.info.Fleet) + "/")}
 }
 
-// memberlist's messages, by their numbers and fields.
+// memberlist's message types and fields.
 const (
 	sayDead    = 5
 	saySuspect = 3
@@ -95,7 +95,7 @@ func (f *forger) say(kind byte, message any, to *memnet.Host) {
 	}
 }
 
-// ringOf is how many hosts a node's ring sees alive, and how many it knows.
+// ringOf returns how many gossip members a node considers alive, and how many it knows.
 func ringOf(n *Node) (alive, known int) {
 	ring := n.ringRef.Load()
 	if ring == nil {
@@ -110,8 +110,8 @@ func ringOf(n *Node) (alive, known int) {
 	return alive, known
 }
 
-// whole waits until every ring sees every host that runs, and says how long that
-// took.
+// awaitGossip waits until every member list includes every running host, and returns how long
+// that took.
 func (b *bubble) whole(within time.Duration) time.Duration {
 	b.t.Helper()
 	start := time.Now()
@@ -129,17 +129,16 @@ func (b *bubble) whole(within time.Duration) time.Duration {
 				alive, known := ringOf(n)
 				b.t.Logf("%s sees %d alive of %d", name, alive, known)
 			}
-			b.t.Fatalf("the rings are not whole after %s", within)
+			b.t.Fatalf("gossip has not converged after %s", within)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
 }
 
-// TestForgedGossip floods every host with all that a holder of the gossip key can
-// say: dead for all with the highest incarnation and with each other, their names
-// at other addresses, records of before, 100,000 members that do not exist.
-// Commands reach every host meanwhile, the rings are whole a minute later, and
-// what the hosts remember of it is bounded.
+// TestForgedGossip floods every host with messages forged with the gossip key: dead messages
+// for all members with the highest and other incarnations, false addresses, old records, and
+// 100,000 fake members. Commands must still reach every host, gossip must converge within a
+// minute, and the hosts' state must stay bounded.
 func TestForgedGossip(t *testing.T) {
 	t.Parallel()
 	testcheck.Long(t)
@@ -160,12 +159,11 @@ func TestForgedGossip(t *testing.T) {
 			ids = append(ids, b.nodes[name].ID())
 			records[string(b.nodes[name].ID())] = *b.nodes[name].record.Load()
 		}
-		// A record under the name of the true issuing key, so that each costs a
-		// verification.
+		// Use the real issuing key's ID, so that each record costs a signature verification.
 		template := bytes.Clone(records[string(ids[0])])
 		template[len(template)-1] ^= 1
 		const ghosts = 100_000
-		const each = 1000 // a second, to every host
+		const each = 1000 // messages per second to every host
 		var commands []fleet.CommandID
 		began, sent := time.Now(), 0
 		for i := 0; sent < ghosts; i++ {
@@ -215,9 +213,9 @@ func TestForgedGossip(t *testing.T) {
 			}
 		}
 		st := b.nodes["n1"].ringRef.Load().Stats()
-		t.Logf("%s of flood, %d ghosts, %d commands on all of %d hosts; whole again %s after it; n1: %+v", flood, sent, len(commands), len(b.hosts), took, st)
+		t.Logf("flooded for %s with %d fake members; ran %d commands on all %d hosts; converged after %s; n1: %+v", flood, sent, len(commands), len(b.hosts), took, st)
 		if len(commands) < 4 || st.PacketsOver == 0 || st.ClaimsRefused == 0 || st.RecordsRefused == 0 {
-			t.Errorf("the flood was none: %d commands, %+v", len(commands), st)
+			t.Errorf("the flood had no effect: %d commands, %+v", len(commands), st)
 		}
 	})
 }
@@ -232,9 +230,9 @@ func (b *bubble) keysOf(name string) [][]byte {
 	return keys
 }
 
-// TestGossipKeyAfterARemoval: a removed host keeps the key that it knew. Within a
-// few minutes nobody opens what it sends; nobody is doubted meanwhile, and a host
-// that was away all the time is back in the ring when it comes.
+// TestGossipKeyAfterARemoval checks that removing a host rotates the gossip key within
+// minutes, so that its packets are rejected. No member may become suspect meanwhile, and a
+// host that was offline throughout must rejoin gossip.
 func TestGossipKeyAfterARemoval(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -246,7 +244,7 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 		defer c.Close()
 		f := b.forger(b.net.Host("10.0.6.6"), "n5")
 		gone, was := b.nodes["n5"].ID(), b.keysOf("n1")
-		b.crash("n6") // away
+		b.crash("n6") // offline during the rotation
 		time.Sleep(2 * time.Minute)
 
 		b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(gone)}, nil)
@@ -274,9 +272,9 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		t.Logf("rotated on every host that runs %s after the removal; somebody was doubted %d times", time.Since(began), doubted)
+		t.Logf("all running hosts rotated the key %s after the removal; members were suspected %d times", time.Since(began), doubted)
 		if doubted > 0 {
-			t.Errorf("somebody was doubted %d times during the rotation", doubted)
+			t.Errorf("members were suspected %d times during the rotation", doubted)
 		}
 		if keys, err := out.ringKeys.Load(); err != nil || len(keys) != 1 || !bytes.Equal(keys[0], was[0]) {
 			t.Error("the removed host has the new key")
@@ -287,7 +285,7 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 				f.say(saySuspect, accuse{1, string(n.ID()), string(gone)}, b.hosts[name])
 			}
 			time.Sleep(time.Second)
-			// The removed host itself, which still runs, may be refused besides.
+			// The count may be higher, because the removed host is still sending.
 			if got := n.ringRef.Load().Stats().PacketsRefused - before; got < 10 {
 				t.Errorf("%s refused %d of 10 packets under the old key", name, got)
 			}
@@ -297,16 +295,16 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 		b.ready("n6")
 		took := b.whole(time.Minute)
 		if !bytes.Equal(b.keysOf("n6")[0], b.keysOf("n1")[0]) {
-			t.Error("the host that was away has another key")
+			t.Error("the host that was offline has a different key")
 		}
-		t.Logf("the host that was away is in the ring %s after it was ready", took)
+		t.Logf("the host that was offline rejoined gossip %s after it was ready", took)
 		out.life.End(life.ErrStopped)
 		<-out.Done()
 	})
 }
 
-// A host that a voter told false gossip keys opens nothing any more. It notices,
-// asks anew and takes what is true.
+// A host that got wrong gossip keys from a voter cannot decrypt any packet. It must detect
+// that and fetch the correct keys.
 func TestFalseGossipKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -316,7 +314,7 @@ func TestFalseGossipKeys(t *testing.T) {
 		n := b.nodes["n4"]
 		n.ringKeys.Take(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
 		if bytes.Equal(b.keysOf("n4")[0], b.keysOf("n1")[0]) {
-			t.Fatal("the false key was not taken")
+			t.Fatal("the wrong key was not installed")
 		}
 		began := time.Now()
 		for !bytes.Equal(b.keysOf("n4")[0], b.keysOf("n1")[0]) {
@@ -328,8 +326,8 @@ func TestFalseGossipKeys(t *testing.T) {
 		t.Logf("the true key is back after %s", time.Since(began))
 		b.whole(time.Minute)
 
-		// All of them were told: nobody finds anything wrong with what he hears.
-		// Whoever told it keeps reading unless the keys of the log come back.
+		// If all hosts get the same wrong key, none sees a decryption failure. The attacker could keep
+		// reading gossip unless the committed keys are restored.
 		decided := b.nodes["n1"].member.Load().fsm.Store().GossipKeys().Raw()[0]
 		for _, n := range b.nodes {
 			n.ringKeys.Take(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
@@ -346,10 +344,9 @@ func TestFalseGossipKeys(t *testing.T) {
 	})
 }
 
-// TestFlappingHost: a host's agent ends and begins again every three seconds for
-// long (half an hour with FLEET_SCALE). It is named as unstable, the log of the quorum does not hear of
-// it, the others are not doubted for it and send no more gossip than without it,
-// and a command that is sent to all meanwhile waits for it.
+// TestFlappingHost restarts an agent every three seconds (for half an hour with FLEET_SCALE).
+// The host must be reported as unstable without causing Raft entries, suspicion of other
+// members or extra gossip. A command sent to all hosts must wait for it.
 func TestFlappingHost(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -404,8 +401,8 @@ func TestFlappingHost(t *testing.T) {
 				}
 			}
 			if sent == "" && time.Since(began) > minutes/3 {
-				// What a leader writes anyway: each minute how far the voters are, and
-				// once what they all know. The host has come back twenty times by now.
+				// Allow for the leader's routine entries: the voters' marks each minute, and the feature level
+				// once. The host has restarted twenty times by now.
 				own := uint64(time.Since(began)/crosscheck.MarkEvery) + 2
 				if grown := leader.member.Load().fsm.Applied() - entries; grown > own {
 					t.Errorf("the log grew by %d entries, %d are the leader's own", grown, own)
@@ -413,7 +410,7 @@ func TestFlappingHost(t *testing.T) {
 				var status fleet.GetStatusResult
 				b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &status)
 				if !slices.ContainsFunc(status.Warnings, func(w fleet.Warning) bool { return w.Code == fleet.WarnUnstable && strings.Contains(w.Message, "n4") }) {
-					t.Errorf("nobody says that the host is unstable: %+v", status.Warnings)
+					t.Errorf("no warning that the host is unstable: %+v", status.Warnings)
 				}
 				var err error
 				if sent, err = b.send(c); err != nil {
@@ -421,7 +418,7 @@ func TestFlappingHost(t *testing.T) {
 				}
 			}
 		}
-		t.Logf("%d changes of its state as n1 sees it in %s; the others were missed in %d looks", flips, minutes, lost)
+		t.Logf("n1 saw %d state changes in %s; other members were missing in %d samples", flips, minutes, lost)
 		busy := b.net.Stats()
 		more := func(before, calm, busy int) float64 { return 100 * (float64(busy-calm)/float64(calm-before) - 1) }
 		packets, size := more(before.Packets, calm.Packets, busy.Packets), more(before.PacketBytes, calm.PacketBytes, busy.PacketBytes)
@@ -433,9 +430,9 @@ func TestFlappingHost(t *testing.T) {
 			t.Errorf("%d changes of its state in %s, more than one a minute", flips, minutes)
 		}
 		if lost > 0 {
-			t.Errorf("the others were doubted %d times", lost)
+			t.Errorf("other members were suspected %d times", lost)
 		}
-		// It ran once at most on each; where the agent crashed while it ran, that is said.
+		// The command ran at most once on each host, and is Interrupted where the agent crashed.
 		counts := b.judge(sent)
 		if counts[fleet.Success]+counts[fleet.Interrupted] != len(b.hosts) || counts[fleet.Success] < 3 {
 			t.Errorf("the command: %v", counts)
@@ -444,8 +441,8 @@ func TestFlappingHost(t *testing.T) {
 	})
 }
 
-// Gossip is a hint: a host whose gossip keys cannot be read, or not be written
-// down, is no worse off than one that was away.
+// Gossip is only advisory: a host that cannot read or save its gossip keys recovers like one
+// that was offline.
 func TestGossipKeyFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -478,8 +475,8 @@ func TestGossipKeyFile(t *testing.T) {
 	})
 }
 
-// A fleet that was recovered from a voter that had missed a rotation, or restored
-// from a backup, has older keys than its hosts. They take what is decided now.
+// After a restore, or a recovery from a voter that missed a rotation, the fleet has older keys
+// than its hosts. The hosts must adopt the committed keys.
 func TestGossipKeyAfterARecovery(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()

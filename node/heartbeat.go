@@ -26,7 +26,7 @@ type heartbeats struct {
 	statusReport  *statusReport
 }
 
-// Heartbeat tells one voter that this host is there and takes what is new.
+// Heartbeat sends a heartbeat to one voter and applies the updates in its response.
 func (hb *heartbeats) Heartbeat(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
 	if gone := hb.gone.Load(); gone != nil {
 		return time.Time{}, errGone(gone)
@@ -47,13 +47,13 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 		Inventory: hb.inventory.Digest(), Assignments: hb.assignments.Digest(), Unpacks: true, Level: entry.MaxLevel,
 	}
 	if trust.Succession == nil && hb.program.Proving.Load() {
-		req.Level = 0 // it cannot follow a new root key yet (see setTrust), and the voters must keep saying so
+		req.Level = 0 // this host cannot accept a new root key yet (see setTrust), and the voters must keep reporting that
 	}
 	rand.Read(req.Nonce[:])
 	sent := hb.cfg.Now()
 	resp, err := rpc.MethodHeartbeat.Call(ctx, hb.rpc, rpc.QuorumHost(voter), req)
 	if told, ok := errors.AsType[*fleet.Error](err); ok && told.Code == fleet.CodeNotOfQuorum {
-		// It voted once, and knows who does now.
+		// The peer is a former voter, and its trust.json lists the current ones.
 		return time.Time{}, errors.Join(err, hb.trustExchange.exchangeTrust(ctx, hb.rpc, rpc.Agent(voter)))
 	}
 	if err == nil {
@@ -63,11 +63,11 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 		return time.Time{}, err
 	}
 	if resp.Nonce != req.Nonce {
-		return time.Time{}, fleet.Errorf(fleet.Invalid, "%s answered another heartbeat", voter)
+		return time.Time{}, fleet.Errorf(fleet.Invalid, "heartbeat response from %s has the wrong nonce", hb.nameOf(voter))
 	}
 	if len(resp.Trust) > 0 {
 		if err := hb.trustStore.setTrust(resp.Trust); err != nil {
-			hb.log.Warn("trust.json from a voter not taken", "peer", voter, "err", err)
+			hb.log.Warn("rejected trust.json from a voter", "peer", voter, "err", err)
 		}
 	}
 	hb.nextRoot.Heard(voter, resp.NextRoot)
@@ -83,34 +83,34 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 	hb.takeName()
 	hb.assignments.Heard(voter, resp.Assignments)
 	if hb.view.Leads(voter, hb.trust.Load().K) && hb.gossipRing.inbound.set(presence.Dial(resp.Dial)) {
-		hb.log.Info("the leader has dialled this host", "answered", presence.Dial(resp.Dial) == presence.Answers)
+		hb.log.Info("the leader tested inbound connectivity to this host", "answered", presence.Dial(resp.Dial) == presence.Answers)
 	}
 	hb.heard.Runs(voter, resp.Version, hb.cfg.Now())
 	if len(resp.NodeRecord) > 0 {
 		hb.credentials.setRecord(resp.NodeRecord)
 	}
 	if err := hb.addressBook.savePeers(); err != nil {
-		hb.log.Warn("addresses of the quorum not written down", "err", err)
+		hb.log.Warn("cannot save the voters' addresses", "err", err)
 	}
 	hb.life.Begin()
 	return time.Unix(0, resp.Time), nil
 }
 
-// takeName follows the registry's name for this host, and writes it down for a
-// start without the quorum.
+// syncName adopts this host's name from the registry, and saves it in case the agent starts
+// without a quorum.
 func (hb *heartbeats) takeName() {
 	name, was := hb.view.Name(hb.info.Node), hb.Name()
 	if name == "" || name == was {
 		return
 	}
 	hb.nodeName.Store(&name)
-	hb.log.Info("this host has another name now", "name", name, "was", was)
+	hb.log.Info("this host was renamed", "name", name, "was", was)
 	if err := hb.dir.SaveName(hb.info, name); err != nil {
-		hb.log.Warn("name not written down", "err", err)
+		hb.log.Warn("cannot save the new host name", "err", err)
 	}
 }
 
-// warnings says what is wrong with this host, as codes.
+// warnings returns the codes of this host's current warnings.
 func (hb *heartbeats) warnings() []string {
 	var codes []string
 	for _, w := range hb.statusReport.hostWarnings() {
@@ -121,10 +121,10 @@ func (hb *heartbeats) warnings() []string {
 	return codes
 }
 
-// healthTime is how long a voter has to answer who asks whether the fleet is well.
+// healthTimeout is how long Health waits for a voter.
 const healthTime = 3 * time.Second
 
-// Health asks every voter now.
+// Health probes every voter and returns the health of the quorum.
 func (hb *heartbeats) Health(ctx context.Context) fleet.Health {
 	if gone := hb.gone.Load(); gone != nil {
 		return fleet.Health{Status: fleet.HealthCritical, Message: gone.Message}

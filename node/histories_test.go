@@ -19,7 +19,7 @@ import (
 	"fleet/scripts/history"
 )
 
-// fault is one way to break the quorum; mend undoes it.
+// fault is one way to disrupt the quorum; heal undoes it.
 type fault struct {
 	name string
 	do   func(h *havoc) (mend func())
@@ -115,7 +115,7 @@ var faults = []fault{
 	}},
 }
 
-// havoc breaks the quorum of a bubble of voters.
+// faultInjector disrupts the quorum of a simulation.
 type havoc struct {
 	*bubble
 	rand *rand.Rand
@@ -149,11 +149,10 @@ func (h *havoc) kill(name string) {
 	h.bury(name)
 }
 
-// TestHistories breaks a quorum while ten clients change and read what it
-// decides, and holds that there is one order of all that explains every answer;
-// that no two lead in one term; that the voters are equal in the end; and that
-// it decides again soon after a fault. FLEET_FAULTS faults (one of each kind by
-// default), on FLEET_VOTERS voters; FLEET_SEED repeats a schedule.
+// TestHistories injects faults while ten clients read and write. It checks that the history is
+// linearizable, that each term has one leader, that the voters converge, and that commits
+// resume soon after each fault. FLEET_FAULTS sets the number of faults (default: one of each
+// kind), FLEET_VOTERS the number of voters, and FLEET_SEED the schedule.
 func TestHistories(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -179,24 +178,25 @@ func TestHistories(t *testing.T) {
 			virtual = time.Since(start)
 		})
 		v := rec.Check(30 * time.Second)
-		t.Logf("faults %d to %d of %d, in %s of their time: %s", done+1, min(done+batch, total), total, virtual.Round(time.Second), v)
+		t.Logf("faults %d to %d of %d, in %s of virtual time: %s", done+1, min(done+batch, total), total, virtual.Round(time.Second), v)
 		for _, key := range v.Illegal {
-			t.Errorf("FLEET_SEED=%d: what was said of %q cannot have been:\n%s", seed, key, rec.Of(key))
+			t.Errorf("FLEET_SEED=%d: the history of %q is not linearizable:\n%s", seed, key, rec.Of(key))
 		}
 		if len(v.Undecided) > 0 {
-			t.Errorf("there was no time to decide %v", v.Undecided)
+			t.Errorf("the linearizability check timed out for %v", v.Undecided)
 		}
 		sum.Operations, sum.Unknown, sum.Keys = sum.Operations+v.Operations, sum.Unknown+v.Unknown, sum.Keys+v.Keys
 		if t.Failed() {
 			break
 		}
 	}
-	t.Logf("%d faults on %d voters, %d operations (%d of unknown outcome) by %d clients on %d keys: 0 illegal; decides again within %s of a fault's end; %s of ours",
+	t.Logf("%d faults on %d voters, %d operations (%d of unknown outcome) by %d clients on %d keys: 0 illegal; "+
+		"commits resumed within %s of each fault; %s of real time",
 		total, voters, sum.Operations, sum.Unknown, clients, sum.Keys, slowest.Round(10*time.Millisecond), time.Since(began).Round(time.Second))
 }
 
-// wreak breaks the quorum a number of times, and gives the longest time that it
-// took to decide something after a fault was mended.
+// injectFaults runs a number of faults, and returns the longest time from healing a fault to
+// the next commit.
 func (h *havoc) wreak(rec *history.Recorder, clients, from, number int) (slowest time.Duration) {
 	t := h.t
 	var voters []string
@@ -262,11 +262,11 @@ func (h *havoc) wreak(rec *history.Recorder, clients, from, number int) (slowest
 				break
 			}
 			if time.Since(mended) > time.Minute {
-				t.Fatalf("fault %d, %s: nothing is decided a minute after it was mended: %v", from+i+1, f.name, err)
+				t.Fatalf("fault %d, %s: no commit within a minute after healing: %v", from+i+1, f.name, err)
 			}
 		}
 		slowest = max(slowest, time.Since(mended))
-		rec.Settle(t.Context(), probe, keys) // before others write again what was lost
+		rec.Settle(t.Context(), probe, keys) // read now, before new writes can mask a lost one
 	}
 	time.Sleep(time.Second)
 	stop()
@@ -276,21 +276,21 @@ func (h *havoc) wreak(rec *history.Recorder, clients, from, number int) (slowest
 	hashes := map[string]string{}
 	for name, n := range h.nodes {
 		if _, err := n.member.Load().control.Read(t.Context(), false); err != nil {
-			t.Errorf("a read on %s when all is over: %v", name, err)
+			t.Errorf("final read on %s: %v", name, err)
 		}
 		hashes[n.member.Load().fsm.Hash().String()] = name
 	}
 	if len(hashes) != 1 {
-		t.Errorf("the voters differ when all is over: %v", hashes)
+		t.Errorf("the voters' final states differ: %v", hashes)
 	}
 	if answered.Load() == 0 {
-		t.Error("nothing was answered: the test shows nothing")
+		t.Error("no operation completed, so the test checked nothing")
 	}
 	return slowest
 }
 
-// paced is a client that takes a breath between two operations: in virtual time
-// an operation takes none, and a history would have no end.
+// paced is a client that sleeps between operations. Operations take no virtual time, so the
+// history would otherwise be infinite.
 type paced struct{ *client.Client }
 
 func (p paced) Call(ctx context.Context, operation string, req, resp any) error {

@@ -30,8 +30,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// This file is what parts may ask of their host. Each declares an interface with
-// those methods that it uses.
+// This file has the methods that a host offers to its components. Each component declares an
+// interface with the methods that it uses.
 
 // ID is the host's node ID.
 func (sys *system) ID() fleet.NodeID { return sys.info.Node }
@@ -47,7 +47,7 @@ func (sys *system) NameOf(id fleet.NodeID) string {
 	return string(id)
 }
 
-// Fleet is the fleet that the host is of.
+// Fleet returns the ID of the host's fleet.
 func (sys *system) Fleet() fleet.ID { return sys.info.Fleet }
 
 // RootKey returns the key of a root certificate, unless it has been replaced. An empty
@@ -79,19 +79,19 @@ func (sys *system) RunProcess(ctx context.Context, spec process.Spec) (process.E
 // Runner runs this host's commands.
 func (sys *system) Runner() assignments.Runner { return sys.orders.Runner }
 
-// Version is that of the program.
+// Version returns the version of the binary.
 func (sys *system) Version() string { return sys.cfg.Version }
 
-// Beat sends a heartbeat now: something in it is new.
+// Beat sends a heartbeat immediately, because its contents have changed.
 func (sys *system) Beat() { sys.beats.Kick() }
 
-// Key is the host's agent key, with which it signs what it says of itself.
+// Key returns the agent key, which signs the host's own reports.
 func (sys *system) Key() identity.PrivateKey { return sys.key }
 
 // Trust is the newest trust.json that the host has.
 func (sys *system) Trust() *identity.Trust { return sys.trust.Load() }
 
-// AnyHost is another host, at random; "" where none is known.
+// AnyHost returns a random other host, or "" if none is known.
 func (sys *system) AnyHost() fleet.NodeID {
 	ids := sys.view.IDs()
 	if len(ids) == 0 {
@@ -100,16 +100,16 @@ func (sys *system) AnyHost() fleet.NodeID {
 	return ids[rand.N(len(ids))]
 }
 
-// Ring is that of gossip; nil while the host is in none.
+// Ring returns the gossip membership, or nil while the host is not gossiping.
 func (sys *system) Ring() *gossip.Ring { return sys.ringRef.Load() }
 
-// Heard is what this host, as one of the quorum, heard of another.
+// Heard returns the last heartbeat state that this quorum member recorded for a host.
 func (sys *system) Heard(node fleet.NodeID) presence.Seen {
 	seen, _ := sys.seen.Get(node)
 	return seen
 }
 
-// Live reports whether a host was heard of lately.
+// Live reports whether a host has sent a heartbeat recently.
 func (sys *system) Live(seen presence.Seen) bool {
 	return sys.cfg.Now().Sub(seen.LastSeen) < sys.LostAfter()
 }
@@ -117,7 +117,7 @@ func (sys *system) Live(seen presence.Seen) bool {
 // LostAfter is how long after its last heartbeat a host counts as offline.
 func (sys *system) LostAfter() time.Duration { return 3 * sys.heartbeatInterval() }
 
-// Backups are how this host of the quorum stands with its schedules.
+// Backups returns the status of the backup schedules on this quorum member.
 func (sys *system) Backups() []backup.Kept {
 	if m := sys.member.Load(); m != nil {
 		return m.backups.Kept()
@@ -125,10 +125,10 @@ func (sys *system) Backups() []backup.Kept {
 	return nil
 }
 
-// RPC calls other hosts as this one; rpc.Target says whom.
+// RPC returns the client that calls other hosts with this host's agent identity.
 func (sys *system) RPC() *rpc.Client { return sys.rpc }
 
-// Listener yields the connections of a protocol of the port.
+// Listener returns the listener for one protocol on the shared port.
 func (sys *system) Listener(p transport.Proto) net.Listener { return sys.transport.Listener(p) }
 
 // DialPlain opens a connection without TLS.
@@ -136,55 +136,56 @@ func (sys *system) DialPlain(ctx context.Context, addr string) (net.Conn, error)
 	return sys.transport.DialPlain(ctx, addr)
 }
 
-// Splice opens a connection to the port of a quorum host for an operator on this host.
+// Splice opens a connection to a quorum member's port for an operator on this host.
 func (sys *system) Splice(ctx context.Context) (net.Conn, error) { return sys.splices.Open(ctx) }
 
-// RPCServer answers what other hosts call.
+// RPCServer returns the server for incoming RPCs.
 func (sys *system) RPCServer() *rpc.Server { return sys.rpcServer }
 
-// Take serves a connection that this host opened as one that came to its port.
+// Take serves an outbound connection as if it had been accepted on this host's port.
 func (sys *system) Take(conn net.Conn) error { return sys.transport.Take(sys.life.Context(), conn) }
 
-// File is the path of a file or directory of the data directory.
+// File returns the path of name in the data directory.
 func (sys *system) File(name string) string { return sys.dir.File(name) }
 
-// Blobs is where outputs are, within the disk's budget: they may be given up for room.
+// Blobs returns the output store. Outputs may be evicted to stay within the disk budget.
 func (sys *system) Blobs() *blob.Store { return sys.blobs }
 
-// Life ends when the host stops.
+// Life returns a context that is canceled when the host stops.
 func (sys *system) Life() context.Context { return sys.life.Context() }
 
-// InFleet ends with that, or when the host is of the fleet no more.
+// InFleet returns a context that is canceled when the host stops, leaves the fleet or is removed.
 func (sys *system) InFleet() context.Context { return sys.inFleet }
 
-// Levels are those of the log; nil where it is another's.
+// Levels returns the adjustable log levels, or nil if the caller manages the logger.
 func (sys *system) Levels() *logging.Levels { return sys.cfg.Levels }
 
-// Started is when the host was made.
+// Started returns when the agent started.
 func (sys *system) Started() time.Time { return sys.started }
 
-// Disk is the account of what this host takes of its disk.
+// Disk returns this host's disk budget.
 func (sys *system) Disk() *disk.Budget { return sys.disk }
 
-// Log is the logger of a part.
+// Log returns the logger for a component.
 func (sys *system) Log(component string) *slog.Logger {
 	return sys.log.With(logging.ComponentKey, component)
 }
 
-// Left reports whether the host is of the fleet no more.
+// Left reports whether the host has left the fleet or was removed.
 func (sys *system) Left() bool { return sys.gone.Load() != nil }
 
-// Halted reports whether this host must start nothing: it is leaving, or its upgrade may be undone.
+// Halted reports whether this host must not start work: it is leaving, or its upgrade may be
+// rolled back.
 func (sys *system) Halted() bool {
 	return sys.Left() || sys.leaving.Load() || sys.program.Proving.Load()
 }
 
-// Now is the host's own clock, which may be off.
+// Now returns the local time, which may be skewed.
 func (sys *system) Now() time.Time { return sys.cfg.Now() }
 
-// FleetTime is the time on which k voters agree. There is none while the host may
-// start nothing: it has not heard it, is of the fleet no more, or about to go, or its
-// program has yet to prove itself, since going back would cut the command off.
+// FleetTime returns the time that k voters agree on. It returns false while the host must not
+// start work: the time is not known yet, the host has left or is leaving the fleet, or its
+// upgrade is unconfirmed (a rollback would interrupt the command).
 func (sys *system) FleetTime() (time.Time, bool) {
 	if sys.Halted() {
 		return time.Time{}, false
@@ -192,7 +193,8 @@ func (sys *system) FleetTime() (time.Time, bool) {
 	return sys.clock.FleetTime()
 }
 
-// Decided is what was decided, as this host has it; nil where it is not of the quorum.
+// CommittedState returns this host's copy of the replicated state, or nil if it is not a
+// quorum member.
 func (sys *system) Decided() *state.Store {
 	if m := sys.member.Load(); m != nil {
 		return m.fsm.Store()
@@ -205,7 +207,7 @@ func (sys *system) Pending(command fleet.CommandID) (waiting string, pending boo
 	return sys.orders.Runner.Pending(command)
 }
 
-// decided is a host's address in the registry as this host knows it.
+// registeredAddress returns a host's address from the local copy of the registry.
 func (sys *system) decided(node fleet.NodeID) string {
 	if m := sys.member.Load(); m != nil {
 		if row := m.fsm.Store().Node(node); row != nil {
@@ -215,10 +217,10 @@ func (sys *system) decided(node fleet.NodeID) string {
 	return sys.view.Address(node)
 }
 
-// Voters are the hosts that trust.json names.
+// Voters returns the voters listed in trust.json.
 func (sys *system) Voters() []fleet.NodeID { return sys.trust.Load().VoterIDs() }
 
-// Leader is who leads the quorum; "" when nobody is known to.
+// Leader returns the current leader, or "" if none is known.
 func (sys *system) Leader() fleet.NodeID {
 	if m := sys.member.Load(); m != nil {
 		if leader := m.quorum.Leader(); leader != "" {
@@ -227,19 +229,18 @@ func (sys *system) Leader() fleet.NodeID {
 		if sys.trust.Load().IsVoter(sys.info.Node, m.key.Public()) {
 			return ""
 		}
-		// Nobody speaks Raft with a host that was taken out of the quorum.
+		// A host that was removed from the quorum gets no Raft traffic, so use the heartbeat view.
 	}
 	return sys.view.Leader()
 }
 
-// Leads reports whether this host leads the quorum now.
+// Leads reports whether this host is currently the leader.
 func (sys *system) Leads() bool {
 	m := sys.member.Load()
 	return m != nil && m.quorum.Ready()
 }
 
-// Votes reports whether trust.json names this host with the quorum key that it
-// holds.
+// Votes reports whether trust.json lists this host as a voter with its current quorum key.
 func (sys *system) Votes() bool {
 	cert := sys.quorumTLS.Load()
 	if cert == nil {
@@ -260,16 +261,15 @@ func (sys *system) role() string {
 	}
 }
 
-// fleetNow is the time by the fleet's clock, as far as this host knows it: what it
-// says of itself must not count for days because its own clock was ahead.
+// fleetNow returns this host's best estimate of fleet time. Statements that the host signs use
+// it, so that a fast local clock cannot keep them valid for days.
 func (sys *system) fleetNow() time.Time {
 	offset, _ := sys.clock.Offset()
 	return sys.cfg.Now().Add(offset)
 }
 
-// prepareStore makes Raft's stores where they may be made: for a fleet that
-// has not been founded yet. Anywhere else a missing store is a loss, and
-// quorum.Open refuses it.
+// prepareStore creates the Raft stores, but only for a fleet that is being initialized. In any
+// other case a missing store means data loss, and quorum.Open fails.
 func (sys *system) prepareStore() (genesis []byte, err error) {
 	genesis, err = os.ReadFile(sys.dir.File(enrol.GenesisFile))
 	if errors.Is(err, fs.ErrNotExist) || sys.cfg.Memory {
@@ -284,7 +284,7 @@ func (sys *system) prepareStore() (genesis []byte, err error) {
 	return genesis, quorum.Create(sys.dir.File("quorum"), true, sys.info.Node)
 }
 
-// keyGrace is for how long the rotation of the gossip key waits for who has not got it.
+// keyGrace returns how long a gossip key rotation waits for hosts that lack the new key.
 func (sys *system) keyGrace() time.Duration {
 	if sys.cfg.Timing.Fast {
 		return time.Minute
@@ -302,9 +302,9 @@ func (sys *system) raftTiming() quorum.Timing {
 	return quorum.DefaultTiming
 }
 
-// isRemoved reports whether a host is known here to be of the fleet no more. An
-// ordinary host has it from a voter, which may lie: nothing but gossip and the
-// connections of agents rests on it, and what trust.json names stands above it.
+// isRemoved reports whether a host is known to have been removed from the fleet. A non-voter
+// learns this from a single voter, which may be compromised. The result therefore affects only
+// gossip and agent connections, and never applies to a voter listed in trust.json.
 func (sys *system) isRemoved(id fleet.NodeID) bool {
 	if m := sys.member.Load(); m != nil {
 		return m.fsm.Store().Removal(id) != nil
@@ -316,7 +316,7 @@ func (sys *system) heartbeatInterval() time.Duration {
 	return cmp.Or(sys.cfg.Timing.Heartbeat, presence.DefaultInterval)
 }
 
-// nameOf is a host's name as this host knows it, else its ID.
+// nameOf returns a host's name if it is known, and otherwise its ID.
 func (sys *system) nameOf(id fleet.NodeID) string {
 	if name := sys.NameOf(id); name != string(id) {
 		return name

@@ -14,7 +14,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// shelf keeps what hosts say, for as long as a test lasts.
+// memoryIndex is an in-memory inventory index.
 type shelf struct {
 	mu       sync.Mutex
 	lists    map[fleet.NodeID]*inventory.Signed
@@ -46,7 +46,7 @@ func (s *shelf) Take(_ context.Context, list *inventory.Signed, contents map[fle
 	return nil
 }
 
-// rows are those of a type, as the voter has them of a host.
+// rows returns the stored rows of one inventory type for a host.
 func (s *shelf) rows(node fleet.NodeID, typ string) [][]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,8 +60,8 @@ func (s *shelf) rows(node fleet.NodeID, typ string) [][]string {
 	return nil
 }
 
-// A host tells what it has; a voter fetches it when a heartbeat says that it is
-// new, and again after a change.
+// A voter fetches a host's inventory when a heartbeat announces a new digest, initially and
+// after each change.
 func TestInventoryComesToVoters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -97,7 +97,7 @@ func TestInventoryComesToVoters(t *testing.T) {
 		}
 		wants("C3", 0)
 		rack("D14")
-		wants("D14", 10*time.Second) // nobody asked: it was seen
+		wants("D14", 10*time.Second) // the host detects the change without a collection request
 		b.stopAll()
 	})
 }

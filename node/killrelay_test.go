@@ -14,8 +14,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// relaySteps are the rows of the kill table's relay column: a host that carries
-// a command to others is ended when it, or whoever it serves, is there.
+// relaySteps are the kill table's rows for relays: a relay is killed when it, or a host below
+// it, reaches the failpoint.
 var relaySteps = []step{
 	{name: "S3", points: [2]failpoint.Point{failpoint.Relay, failpoint.Relayed}},
 	{name: "S4", points: [2]failpoint.Point{failpoint.Arrived, failpoint.Arrived}},
@@ -30,9 +30,8 @@ var relaySteps = []step{
 	{name: "S14", points: [2]failpoint.Point{failpoint.Acknowledge, failpoint.Known}},
 }
 
-// TestKillTableRelay ends a relay at each step of a command that travels through
-// it, FLEET_KILLS times, once by default: every other host runs it once, and the
-// relay itself does what its journal says.
+// TestKillTableRelay kills a relay at each step of a command, FLEET_KILLS times (default 1).
+// Every other host must run the command once, and the relay's outcome must match its journal.
 func TestKillTableRelay(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -47,7 +46,7 @@ func TestKillTableRelay(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				k := &killer{bubble: newBubbleOf(t, 3, 8, bubbleOptions{direct: 3}), step: s, leader: true, rand: rand.New(rand.NewPCG(seed, uint64(i)))}
 				defer k.stopAll()
-				time.Sleep(time.Minute) // every host was dialled
+				time.Sleep(time.Minute) // wait until the leader has probed every host
 				for round := range kills {
 					k.relayRound(round)
 					if t.Failed() {
@@ -62,7 +61,7 @@ func TestKillTableRelay(t *testing.T) {
 	t.Logf("in all: %s", &total)
 }
 
-// relayRound is one kill of a relay that is no voter.
+// relayRound kills one non-voter relay.
 func (k *killer) relayRound(i int) {
 	k.t.Helper()
 	point, powerCut := k.step.points[i%2], k.rand.IntN(2) == 0
@@ -80,7 +79,7 @@ func (k *killer) relayRound(i int) {
 	nodes := k.running()
 	voter := []string{"n1", "n2", "n3"}
 	struck := make(chan string, 1)
-	relay := "" // the first that accepted an order and is no voter
+	relay := "" // the first non-voter that accepted an order
 	k.onStrike(func(name string, p failpoint.Point, _ fleet.CommandID) {
 		k.mu.Lock()
 		if (p == failpoint.Relay || p == failpoint.Relayed || p == failpoint.Forward) && relay == "" && !slices.Contains(voter, name) {
@@ -89,7 +88,7 @@ func (k *killer) relayRound(i int) {
 		victim := relay
 		hit := p == point && victim != "" && (k.step.name != "S3" && k.step.name != "S12" || name == victim)
 		if hit {
-			relay, point = "-", "" // once
+			relay, point = "-", "" // kill only once
 		}
 		k.mu.Unlock()
 		if !hit {
@@ -112,11 +111,10 @@ func (k *killer) relayRound(i int) {
 		select {
 		case victim = <-struck:
 		case <-time.After(3 * time.Minute):
-			// A leader that has blamed a relay lets it be for a while, and all that
-			// are drawn then may be voters.
+			// The leader avoids a failed relay for a while, so all the relays it picks may be voters.
 			k.judge(id)
 			if try == 20 {
-				k.t.Fatalf("%s was not reached with a relay that is no voter", k.step.points[i%2])
+				k.t.Fatalf("no non-voter relay reached %s", k.step.points[i%2])
 			}
 		}
 	}

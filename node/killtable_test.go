@@ -24,20 +24,19 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// The kill table: for every step in the life of a command, and each of the
-// leader and a host that runs it, that one is ended at exactly that step; and
-// what must come of it. The witness is what children count (bubble.runs), not
-// what fleet says of itself.
+// The kill table lists the required outcome when the leader or a target is killed at each step
+// of a command's lifecycle. Runs are counted by the fake processes (simulation.runs),
+// independently of what fleet reports.
 
-// fate is what must come of the command on the host that was ended.
+// fate is the required outcome of the command on the killed host.
 type fate uint8
 
 const (
 	runsOnce    fate = iota // Success and one run; DeliveryTimedOut and none if it comes back too late
-	interrupted             // and never run again
+	interrupted             // Interrupted, and never run again
 	kept                    // Success, with the result that it had
 	cancelled               // Cancelled, whatever it was doing
-	byJournal               // any of the first three, by what its journal said
+	byJournal               // one of the first three, depending on the journal
 )
 
 // step is a row of the table. A kill in an even round is at the first point, in
@@ -45,13 +44,13 @@ const (
 type step struct {
 	name     string
 	points   [2]failpoint.Point
-	onLeader [2]bool // the point is one of the leader, else of the host
-	agent    [2]fate // of the host, if it is the one that is ended
+	onLeader [2]bool // whether the failpoint is on the leader or on the target
+	agent    [2]fate // outcome on the target, if the target is killed
 }
 
 var steps = []step{
 	{"S1", [2]failpoint.Point{failpoint.Propose, failpoint.Committed}, [2]bool{true, true}, [2]fate{runsOnce, runsOnce}},
-	{"S2", [2]failpoint.Point{failpoint.Dispatch, failpoint.Dispatch}, [2]bool{true, true}, [2]fate{byJournal, byJournal}}, // of any of the targets
+	{"S2", [2]failpoint.Point{failpoint.Dispatch, failpoint.Dispatch}, [2]bool{true, true}, [2]fate{byJournal, byJournal}}, // fires for any target
 	{"S4", [2]failpoint.Point{failpoint.Arrived, failpoint.Arrived}, [2]bool{}, [2]fate{runsOnce, runsOnce}},
 	{"S5", [2]failpoint.Point{failpoint.Accept, failpoint.Accepted}, [2]bool{}, [2]fate{runsOnce, runsOnce}},
 	{"S6", [2]failpoint.Point{failpoint.Answer, failpoint.Heard}, [2]bool{false, true}, [2]fate{byJournal, byJournal}}, // it may have started meanwhile
@@ -67,11 +66,11 @@ var steps = []step{
 }
 
 const (
-	theHost   = "n4" // the host that is watched, and ended
+	theHost   = "n4" // the target that is observed and killed
 	otherHost = "n5"
 )
 
-// TestKillTable ends FLEET_KILLS hosts in each cell, two by default. FLEET_SEED
+// TestKillTable kills FLEET_KILLS hosts (default 2) for each cell of the table. FLEET_SEED
 // repeats the schedule of an earlier run.
 func TestKillTable(t *testing.T) {
 	testcheck.Long(t)
@@ -80,14 +79,14 @@ func TestKillTable(t *testing.T) {
 	if v := os.Getenv("FLEET_KILLS"); v != "" {
 		var err error
 		if kills, err = strconv.Atoi(v); err != nil || kills < 1 {
-			t.Fatalf("FLEET_KILLS=%q is no number of kills", v)
+			t.Fatalf("FLEET_KILLS=%q is not a valid count", v)
 		}
 	}
 	seed := seedOf(t)
 	var total tally
 	for _, p := range failpoint.All {
 		if !slices.ContainsFunc(slices.Concat(steps, relaySteps), func(s step) bool { return slices.Contains(s.points[:], p) }) {
-			t.Errorf("no cell of the table ends a host at %s", p)
+			t.Errorf("no cell of the table kills a host at %s", p)
 		}
 	}
 	for i, s := range steps {
@@ -118,17 +117,17 @@ func seedOf(t *testing.T) uint64 {
 	if v := os.Getenv("FLEET_SEED"); v != "" {
 		var err error
 		if seed, err = strconv.ParseUint(v, 10, 64); err != nil {
-			t.Fatalf("FLEET_SEED=%q is no number", v)
+			t.Fatalf("FLEET_SEED=%q is not a number", v)
 		}
 	}
 	t.Logf("FLEET_SEED=%d", seed)
 	return seed
 }
 
-// tally is what came of the kills of a cell.
+// tally counts the outcomes of one cell's kills.
 type tally struct {
 	kills, powerCuts, commands, doubles, open int
-	states                                    map[fleet.InvocationState]int // of the victim's row
+	states                                    map[fleet.InvocationState]int // final states on the killed host
 }
 
 func (a *tally) add(b *tally) {
@@ -159,11 +158,11 @@ func (a *tally) String() string {
 		a.kills, a.powerCuts, a.commands, a.doubles, a.open, strings.Join(states, ", "))
 }
 
-// killer works on one cell.
+// killer runs one cell of the kill table.
 type killer struct {
 	*bubble
 	step   step
-	leader bool // the leader is ended, not the host
+	leader bool // kill the leader instead of the target
 	rand   *rand.Rand
 	tally  tally
 }
@@ -173,7 +172,7 @@ func (k *killer) round(i int) {
 	k.t.Helper()
 	point, onLeader := k.step.points[i%2], k.step.onLeader[i%2]
 	powerCut := k.rand.IntN(2) == 0
-	late := !k.leader && k.step.agent[i%2] == runsOnce && i%4 >= 2 // it comes back when the command is over
+	late := !k.leader && k.step.agent[i%2] == runsOnce && i%4 >= 2 // restart the host only after the command has ended
 	leader := k.awaitLeader("")
 	k.awaitTime()
 	watched, victim := theHost, theHost
@@ -190,7 +189,7 @@ func (k *killer) round(i int) {
 	before := k.commands(leader)
 
 	struck := make(chan fleet.CommandID, 1)
-	skip := 0 // of the deliveries of S2 any may be the host's
+	skip := 0 // in S2, any of the deliveries may be the one to the target
 	if point == failpoint.Dispatch {
 		skip = k.rand.IntN(5)
 	}
@@ -225,7 +224,7 @@ func (k *killer) round(i int) {
 	case "S15":
 		k.judge(id)
 		k.setOn(journal.Retention + time.Hour)
-		k.crash(theHost) // a host that starts looks at once what it may forget
+		k.crash(theHost) // a restart prunes the journal immediately
 		k.onStrike(strike)
 		k.start(theHost)
 		dying = k.nodes[victim]
@@ -249,13 +248,13 @@ func (k *killer) round(i int) {
 	k.start(victim)
 	k.ready(victim)
 	now := k.awaitLeader("")
-	if id == "" { // the client was told nothing certain
+	if id == "" { // the client got no definite response
 		id = k.only(before, now)
 	}
 	k.verdict(id, victim, i, late)
 	k.replay(id)
 	if got := k.only(before, now); got != id {
-		k.t.Errorf("%s came of the request, and %s was told", got, id)
+		k.t.Errorf("the request created %s, but the client got %s", got, id)
 	}
 }
 
@@ -271,9 +270,9 @@ func (k *killer) awaitTime() {
 	})
 }
 
-// order sends the command. In the cells of S1, where the leader may be ended
-// before it answers, the request goes to the leader itself, and then, with the
-// same proof, to whoever leads next: the ID is what that one says.
+// order sends the command. In S1 the leader may be killed before it responds, so the request
+// goes directly to the leader, and is retried with the same proof on the next leader, which
+// supplies the ID.
 func (k *killer) order(i int, leader string) fleet.CommandID {
 	k.t.Helper()
 	if k.step.name != "S1" {
@@ -317,10 +316,10 @@ func (k *killer) order(i int, leader string) fleet.CommandID {
 		return first
 	}
 	switch kind := fleet.KindOf(err); {
-	case err == nil: // it was told to a caller that no network could have reached
+	case err == nil: // a real network would not have delivered this response
 	case kind == fleet.Unknown, kind == fleet.Unavailable, kind == fleet.NoQuorum, kind == fleet.NotLeader:
 	default:
-		k.t.Errorf("the caller of a leader that ends is told %v, want that it is not known", err)
+		k.t.Errorf("call to a killed leader returned %v, want an unknown outcome", err)
 	}
 	second, err := ask(k.awaitLeader(leader))
 	if err != nil {
@@ -332,7 +331,7 @@ func (k *killer) order(i int, leader string) fleet.CommandID {
 	return second
 }
 
-// commands are those that a voter knows.
+// commands returns the IDs of the commands in a voter's state.
 func (k *killer) commands(name string) map[fleet.CommandID]bool {
 	known := map[fleet.CommandID]bool{}
 	for _, c := range k.nodes[name].member.Load().fsm.Store().Commands(1<<20, "") {
@@ -341,8 +340,8 @@ func (k *killer) commands(name string) map[fleet.CommandID]bool {
 	return known
 }
 
-// only is the one command that a voter knows and that was not there before. (Those of
-// a month ago are gone.)
+// only returns the single command on a voter that is not in before. Month-old commands may
+// have been pruned.
 func (k *killer) only(before map[fleet.CommandID]bool, name string) (id fleet.CommandID) {
 	k.t.Helper()
 	came := 0
@@ -353,12 +352,12 @@ func (k *killer) only(before map[fleet.CommandID]bool, name string) (id fleet.Co
 		}
 	}
 	if came != 1 {
-		k.t.Fatalf("%d commands came of one request", came)
+		k.t.Fatalf("one request created %d commands", came)
 	}
 	return id
 }
 
-// verdict is what the table demands.
+// verdict checks the outcome against the table.
 func (k *killer) verdict(id fleet.CommandID, victim string, round int, late bool) {
 	k.t.Helper()
 	_, states := k.await(id)
@@ -374,18 +373,18 @@ func (k *killer) verdict(id fleet.CommandID, victim string, round int, late bool
 		}
 		if !s.Final() {
 			k.tally.open++
-			k.t.Errorf("%s on %s is %s for ever", id, name, s)
+			k.t.Errorf("%s on %s is stuck in %s", id, name, s)
 		}
 		want := k.wanted(name, victim, id, round, late)
 		if !slices.Contains(want, outcome{s, runs}) {
-			k.t.Errorf("%s on %s, which was%s ended: %s and %d runs, want one of %v (it met %v)",
+			k.t.Errorf("%s on %s, which was%s killed: %s and %d runs, want one of %v (failpoints reached: %v)",
 				id, name, map[bool]string{false: " not"}[name == victim], s, runs, want, k.met(id, name))
 		}
 	}
 	k.tally.count(states[victim], 1)
 }
 
-// outcome is the final state of a row and what the witness counted.
+// outcome is an invocation's final state and its actual number of runs.
 type outcome struct {
 	state fleet.InvocationState
 	runs  int
@@ -429,8 +428,8 @@ func (k *killer) wanted(name, victim string, id fleet.CommandID, round int, late
 	return []outcome{{fleet.Success, 1}}
 }
 
-// replay brings the host its own ticket once more, as a thief or a leader that
-// has forgotten might: nothing runs.
+// replay delivers the same ticket again, as an attacker or a new leader might, and checks that
+// nothing runs.
 func (k *killer) replay(id fleet.CommandID) {
 	k.t.Helper()
 	n, key := k.nodes[theHost], journal.Key{Command: id, Attempt: 1}
@@ -442,7 +441,7 @@ func (k *killer) replay(id fleet.CommandID) {
 	store := k.nodes[k.awaitLeader("")].member.Load().fsm.Store()
 	cmd := store.Command(id)
 	if !ok || e.Ticket == nil {
-		return // it never came here, or is forgotten: its time is over
+		return // the command never arrived, or expired and was pruned
 	}
 	runs := k.ran(id, theHost)
 	a, err := n.orders.Deliver(k.t.Context(), runcmd.Delivery{
@@ -454,6 +453,6 @@ func (k *killer) replay(id fleet.CommandID) {
 	}
 	time.Sleep(runTime + time.Second)
 	if now := k.ran(id, theHost); now != runs {
-		k.t.Errorf("the same ticket again made %d runs of %d", now, runs)
+		k.t.Errorf("after replaying the ticket: %d runs, want %d", now, runs)
 	}
 }

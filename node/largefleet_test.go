@@ -39,7 +39,7 @@ var (
 
 // A simulatedHost is enrolled and has a key, but no agent.
 type simulatedHost struct {
-	n      int // in the fleet, from 0
+	n      int // index in the fleet, from 0
 	name   string
 	labels map[string]string
 	key    identity.PrivateKey
@@ -148,7 +148,7 @@ func enrolSimulated(ctx context.Context, t *testing.T, f *devfleet.Fleet, count 
 	return hosts
 }
 
-// recordHeartbeats has the leader and one other voter hear each host, as real hosts do.
+// recordHeartbeats records each host's heartbeat on the leader and one other voter, as for real hosts.
 func recordHeartbeats(f *devfleet.Fleet, hosts []*simulatedHost) {
 	leader, followers := leaderAndFollowers(f)
 	seen := leader.Heard(leader.ID()) // a real host's versions
@@ -215,7 +215,7 @@ func (p *reportPacker) pack(id fleet.ID, h *simulatedHost) (*inventory.Report, m
 	return report, contents, nil
 }
 
-// leaderAndFollowers takes any voter for the leader during an election.
+// leaderAndFollowers splits the voters. During an election, it treats an arbitrary one as the leader.
 func leaderAndFollowers(f *devfleet.Fleet) (*node.Node, []*node.Node) {
 	leader := cmp.Or(f.Leader(), f.Nodes()[0])
 	return leader, slices.DeleteFunc(f.Nodes(), func(n *node.Node) bool { return n == leader })

@@ -15,17 +15,17 @@ import (
 	"fleet/raftfsm"
 )
 
-// This file is how a host goes out of its fleet by itself: root asks for it on
-// the local socket, the host signs it with its agent key, the quorum decides.
+// This file implements "fleet leave": root requests it on the local socket, the host signs the
+// request with its agent key, and the quorum commits it.
 
-// Limits of a departure.
+// Timeouts for leaving the fleet.
 const (
-	departTime = 30 * time.Second // for the ends of its commands and their way to the quorum
-	askingTime = 60 * time.Second // for the quorum's answer
+	departTime = 30 * time.Second // for stopping commands and reporting their results
+	askingTime = 60 * time.Second // for the quorum's response
 )
 
-// Leave takes this host out of the fleet for good. When it succeeded, what is
-// left is to call done, which stops the host: who asked should hear of it first.
+// Leave permanently removes this host from the fleet. On success, the caller should send its
+// response and then call done, which stops the host.
 func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet.LeaveResult, done func(), err error) {
 	if !d.leaveMu.TryLock() {
 		return nil, nil, fleet.Errorf(fleet.Conflict, "this host is already leaving the fleet")
@@ -44,7 +44,7 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 	if status := d.statusReport.LocalStatus(); !status.QuorumReachable {
 		return nil, nil, noFarewell(d.info.Name, 0, fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader"))
 	}
-	d.leaving.Store(true) // nothing is started from here on
+	d.leaving.Store(true) // no new commands start after this
 	defer func() {
 		if err != nil {
 			d.leaving.Store(false)
@@ -58,13 +58,13 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 	ended, left := d.orders.Depart(departing)
 	cancel()
 	if left > 0 {
-		d.log.Warn("the quorum has not taken all results", "results", left)
+		d.log.Warn("some command results were not reported before leaving", "results", left)
 	}
 	at, err := d.sayFarewell(ctx)
 	if err != nil {
 		return nil, nil, noFarewell(d.info.Name, ended, err)
 	}
-	d.gone.Store(nil) // what the host heard at the door was its own farewell
+	d.gone.Store(nil) // a removal detected in the meantime was caused by this request
 	d.end(enrol.Gone{
 		How:     enrol.GoneLeft,
 		Message: fmt.Sprintf("this host left fleet %s on %s", d.info.Name, time.Unix(0, at).UTC().Format(time.RFC3339)),
@@ -79,7 +79,7 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 	}, nil
 }
 
-// noFarewell says that the host is still of its fleet.
+// errStillInFleet wraps err to explain that the host has not left the fleet.
 func noFarewell(name string, cancelled int, err error) error {
 	changed := "nothing changed"
 	if cancelled > 0 {
@@ -95,8 +95,7 @@ func noFarewell(name string, cancelled int, err error) error {
 	return e
 }
 
-// sayFarewell asks the quorum to let this host go, and gives the time of the
-// decision.
+// requestLeave asks the quorum to remove this host, and returns the commit time.
 func (d *departure) sayFarewell(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, askingTime)
 	defer cancel()
@@ -110,13 +109,13 @@ func (d *departure) sayFarewell(ctx context.Context) (int64, error) {
 		if err == nil {
 			return resp.At, nil
 		}
-		failures = append(failures, fmt.Errorf("%s: %w", voter, err))
+		failures = append(failures, fmt.Errorf("%s: %w", d.nameOf(voter), err))
 		switch fleet.KindOf(err) {
 		case fleet.Conflict, fleet.Invalid, fleet.NotFound, fleet.Expired:
-			return 0, err // every voter would say so
+			return 0, err // the other voters would return the same error
 		}
 	}
-	// The answer may be lost and the farewell decided: then k voters say so.
+	// The request may have been committed and the response lost. If so, k voters confirm the removal.
 	if d.askIfRemoved(ctx); d.gone.Load() != nil {
 		return d.cfg.Now().UnixNano(), nil
 	}

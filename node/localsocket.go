@@ -33,7 +33,7 @@ func (h *hostServices) listenLocal() error {
 	}
 	l, err := api.ListenLocal(h.cfg.Socket)
 	if runtime.GOOS == "windows" && errors.Is(err, noUnixSockets) {
-		h.log.Info("this Windows has no Unix sockets: only administrators can query the agent locally")
+		h.log.Info("this version of Windows has no Unix sockets: only administrators can query the agent locally")
 		return nil
 	}
 	if err != nil && hasPipe { // after a crash, Windows may refuse to open or remove the socket's file

@@ -5,7 +5,7 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// AsVoter returns the client with which a voter calls the others, and who they are.
+// AsVoter returns a voter's quorum RPC client and the IDs of the other voters.
 func (n *Node) AsVoter() (*rpc.Client, []fleet.NodeID) {
 	m := n.member.Load()
 	return m.rpc, m.OtherVoters()

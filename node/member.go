@@ -21,9 +21,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// issuerDue reports whether a certificate is to be renewed because the key that
-// issued it is being taken out of use: from a day after that on, spread over
-// three days by the host. The key counts for seven (enrol.IssuerOverlap).
+// issuerDue reports whether a certificate should be renewed because its issuing key is being
+// retired. Renewals start one day after the rotation and are spread over three days. The old
+// key stays valid for seven days (enrol.IssuerOverlap).
 func issuerDue(node fleet.NodeID, trust *identity.Trust, issuer fleet.PublicKey, now time.Time) bool {
 	for _, i := range trust.Issuers {
 		if i.Key == issuer {
@@ -34,7 +34,7 @@ func issuerDue(node fleet.NodeID, trust *identity.Trust, issuer fleet.PublicKey,
 	return true
 }
 
-// issuing is what this host signs the certificates of agents with.
+// issuing returns the key and certificates with which this host issues agent certificates.
 func (m *member) issuing() (*enrol.Issuing, error) {
 	store := m.fsm.Store()
 	trust, issuer := store.Trust(), m.issuer.Load()
@@ -48,7 +48,7 @@ func (m *member) issuing() (*enrol.Issuing, error) {
 	}, nil
 }
 
-// presence is what this voter heard of the hosts, and how it gets to them.
+// presence returns the heartbeat state and reachability of each host, as seen by this voter.
 func (m *member) presence() *rpc.PresenceResponse {
 	seen, now := m.n.seen.All(), m.n.cfg.Now()
 	resp := &rpc.PresenceResponse{Rows: make([]rpc.PresenceRow, 0, len(seen))}
@@ -60,7 +60,7 @@ func (m *member) presence() *rpc.PresenceResponse {
 	for id, s := range seen {
 		add(rpc.PresenceRow{ID: id, Associations: s.Associations, LastSeen: s.LastSeen.UnixNano(), Version: s.Version, Program: s.Program, Warnings: s.Warnings, Keys: s.Keys, Starts: uint32(m.n.seen.Starts(id, now)), Clones: m.n.seen.Clones(id, now)})
 	}
-	for _, id := range m.rpc.Reversed() { // it may have told others that it is there
+	for _, id := range m.rpc.Reversed() { // a connected host may have sent heartbeats only to other voters
 		if _, heard := seen[id]; !heard {
 			add(rpc.PresenceRow{ID: id})
 		}
@@ -68,11 +68,11 @@ func (m *member) presence() *rpc.PresenceResponse {
 	return resp
 }
 
-// Store is this host's copy of what was decided. It may be replaced: it is asked for
-// each time.
+// Store returns this host's copy of the replicated state. The store can be replaced, so do not
+// cache it.
 func (m *member) Store() *state.Store { return m.fsm.Store() }
 
-// Read is Store once it has all that was decided when Read was called.
+// Read returns the store once it includes every entry committed before the call.
 func (m *member) Read(ctx context.Context) (*state.Store, error) {
 	if !m.checks.Confirmed() {
 		return nil, crosscheck.ErrUnconfirmed
@@ -80,12 +80,12 @@ func (m *member) Read(ctx context.Context) (*state.Store, error) {
 	return m.control.Read(ctx, false)
 }
 
-// Propose writes an entry into the log, on the leader, and gives what Apply said.
+// Propose appends an entry to the log on the leader, and returns the result of Apply.
 func (m *member) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error) {
 	return m.control.Propose(ctx, body)
 }
 
-// Presence is what the voters heard of the hosts.
+// Presence returns the voters' combined heartbeat state for all hosts.
 func (m *member) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 	return m.control.Presence(ctx)
 }
@@ -100,7 +100,7 @@ func (m *member) Detail(ctx context.Context, c *fleet.Command, row *fleet.Invoca
 	return m.control.Detail(ctx, c, row)
 }
 
-// Blob returns an output that a host made.
+// Blob returns an output produced by a host.
 func (m *member) Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
 	return m.control.Blob(ctx, host, d)
 }
@@ -108,24 +108,24 @@ func (m *member) Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (i
 // Trail returns this voter's copy of the audit trail.
 func (m *member) Trail() *audit.Store { return m.audit.Store }
 
-// Notes takes what this voter observes into the audit trail.
+// Notes returns the recorder that adds this voter's observations to the audit trail.
 func (m *member) Notes() *audit.Notes { return m.audit.Notes }
 
-// FSM is what applies the log here.
+// FSM returns the local Raft state machine.
 func (m *member) FSM() *raftfsm.FSM { return m.fsm }
 
-// Quorum is this host's part in Raft.
+// Quorum returns this host's Raft instance.
 func (m *member) Quorum() *quorum.Quorum { return m.quorum }
 
-// Histories are the sealed rows of ended commands.
+// Histories returns the store of archived invocations of finished commands.
 func (m *member) Histories() *blob.Store { return m.histories }
 
-// FetchHistory gets those of a command from another host of the quorum.
+// FetchHistory fetches a command's archived invocations from another quorum member.
 func (m *member) FetchHistory(ctx context.Context, c *fleet.Command) error {
 	return m.control.FetchHistory(ctx, c)
 }
 
-// ForgetHistory forgets what was read of them.
+// ForgetHistory clears the cache of archived invocations.
 func (m *member) ForgetHistory() { m.control.ForgetHistory() }
 
 // QuorumKey returns the key that this voter signs with. It is zero, and signs nothing, while the
@@ -137,16 +137,16 @@ func (m *member) QuorumKey() identity.PrivateKey {
 	return m.key
 }
 
-// QuorumRPC calls other hosts as one of the quorum.
+// QuorumRPC returns the client that calls other hosts with this host's quorum identity.
 func (m *member) QuorumRPC() *rpc.Client { return m.rpc }
 
-// HandOver gives leadership away, if this host has it.
+// HandOver transfers leadership if this host is the leader.
 func (m *member) HandOver(ctx context.Context) {
 	if m.quorum.Leader() != m.n.info.Node {
 		return
 	}
 	if err := m.quorum.TransferLeadership(ctx); err != nil {
-		m.n.log.Debug("leadership not handed over", "err", err)
+		m.n.log.Debug("cannot transfer leadership", "err", err)
 	}
 }
 
@@ -160,12 +160,12 @@ func (m *member) AbsentVoter(ctx context.Context) fleet.NodeID {
 	return ""
 }
 
-// PatchState asks a host what patching has done to it.
+// PatchState asks a host for its patching state.
 func (m *member) PatchState(ctx context.Context, id fleet.NodeID, req *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error) {
 	return rpc.MethodPatchState.Call(ctx, m.rpc, rpc.Agent(id), req)
 }
 
-// PatchHarm reads from a host's inventory what patching has done to it.
+// PatchHarm reads from a host's inventory whether patching left it drained or left services stopped.
 func (m *member) PatchHarm(ctx context.Context, id fleet.NodeID) (drained, stopped string, err error) {
 	return m.facts.PatchHarm(ctx, id)
 }
@@ -175,15 +175,15 @@ func (m *member) SetConditions(ctx context.Context, notes []entry.Note) error {
 	return m.Notes().SetConditions(ctx, notes)
 }
 
-// run is life.Run for a part that ends with the member. It ends before, with an
-// error, only as a part of the host does.
+// run is like life.Run for a component that stops with the member. If the component fails
+// before then, the host stops, as for any other component.
 func (m *member) run(component string, part func(ctx context.Context) error) {
 	m.running.Add(1)
 	started := m.n.life.Run(component, func(context.Context) error {
 		defer m.running.Done()
 		err := part(m.ctx)
 		if err != nil && m.ctx.Err() != nil {
-			m.n.log.Debug("part ended with the quorum half", "component", component, "err", err)
+			m.n.log.Debug("quorum component returned an error while stopping", "component", component, "err", err)
 			return nil
 		}
 		return err
@@ -193,12 +193,12 @@ func (m *member) run(component string, part func(ctx context.Context) error) {
 	}
 }
 
-// OtherVoters are the voters besides this host.
+// OtherVoters returns all voters except this host.
 func (m *member) OtherVoters() []fleet.NodeID {
 	return slices.DeleteFunc(m.n.Voters(), func(id fleet.NodeID) bool { return id == m.n.info.Node })
 }
 
-// applied asks another host of the quorum how far it has applied the log.
+// applied asks another quorum member for its applied index.
 func (m *member) applied(ctx context.Context, node fleet.NodeID) (uint64, error) {
 	resp, err := rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(node), &rpc.Empty{})
 	if err != nil {
@@ -207,7 +207,7 @@ func (m *member) applied(ctx context.Context, node fleet.NodeID) (uint64, error)
 	return resp.Index, nil
 }
 
-// askVouch asks another host of the quorum what this one's store lacks.
+// askVouch asks another quorum member whether this host's Raft store has lost data.
 func (m *member) askVouch(ctx context.Context, node fleet.NodeID, s quorum.Standing) (string, error) {
 	resp, err := rpc.MethodVouch.Call(ctx, m.rpc, rpc.QuorumHost(node), &rpc.VouchRequest{Term: s.Term, Index: s.Index, Vote: s.Vote})
 	if err != nil {
@@ -216,13 +216,13 @@ func (m *member) askVouch(ctx context.Context, node fleet.NodeID, s quorum.Stand
 	return resp.Missing, nil
 }
 
-// followIssuer takes a waiting issuing key into use once trust.json names it.
+// followIssuer switches to the pending issuing key once trust.json lists it.
 func (m *member) followIssuer(trust *identity.Trust) error {
 	m.issuerMu.Lock()
 	defer m.issuerMu.Unlock()
 	next, err := m.n.dir.LoadIdentity(enrol.NextIssuer)
 	if err != nil {
-		return nil //nolint:nilerr // none waits, or it has no certificate yet
+		return nil //nolint:nilerr // there is no pending key, or it has no certificate yet
 	}
 	if !slices.Contains(trust.Issuers, identity.TrustIssuer{Node: m.n.info.Node, Key: next.Key.Public()}) {
 		return nil
@@ -243,7 +243,7 @@ func (m *member) staysUp(ctx context.Context, id fleet.NodeID) bool {
 	return err == nil && !resp.Rebooting
 }
 
-// expires is when the quorum certificate ends; zero once this host has none.
+// expires returns when the quorum certificate expires, or zero if this host has none.
 func (m *member) expires() time.Time {
 	cert := m.n.quorumTLS.Load()
 	if cert == nil {

@@ -1,9 +1,9 @@
-// Package node is one running host: New builds it from its data directory,
-// Start starts it, Stop stops it. It decides nothing itself; it gives each
-// part what it needs (the port, the stores, the way to the other hosts) and
-// runs what belongs to every host: gossip, heartbeats, the agent, renewal.
-// What only a host of the quorum runs is in quorumhalf.go and may start while the
-// host runs, when it is made eligible.
+// Package node runs one host: New builds it from its data directory, Start starts it and Stop
+// stops it. The package is mostly wiring. It gives each component its dependencies (the port,
+// the stores, connections to other hosts) and runs the services common to all hosts: gossip,
+// heartbeats, the agent and certificate renewal. The services of a quorum member, the host's
+// "quorum half", are in quorumhalf.go. They can also start later, when the host is made
+// eligible.
 package node
 
 import (
@@ -36,15 +36,14 @@ import (
 	"fleet/node/transport"
 )
 
-// endTimeout is how long the parts have to end, each of which has a bound of
-// its own.
+// endTimeout is how long to wait for all components to stop. Each also has its own timeout.
 const endTimeout = stopTimeout + 5*time.Second
 
 // Node is one host. It only builds, starts and stops the services in services.go.
 type Node struct{ *membership }
 
-// New opens the data directory and builds the host. It takes the port, the
-// journal and the blobs, and starts nothing. On error it gives back what it took.
+// New opens the data directory and builds the host. It opens the port, the journal and the
+// blob store, but starts nothing. On error it releases them.
 func New(cfg Config) (_ *Node, err error) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -71,7 +70,7 @@ func New(cfg Config) (_ *Node, err error) {
 	n.program, n.ringKeys = own.Of(n), gossipkeys.New(n, dir)
 	n.splices = splice.New(n)
 	n.view = roster.NewView(n.cfg.Now)
-	n.ringLog = logging.Calm(n.Log("gossip"), n.life.Stopping) // made now, so that its level can be set before there is a ring
+	n.ringLog = logging.Calm(n.Log("gossip"), n.life.Stopping) // created early, so that its level can be set before gossip starts
 	n.inFleet, n.leaveFleet = context.WithCancel(n.life.Context())
 	var undo []func() error
 	defer func() {
@@ -134,12 +133,11 @@ func New(cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-// cloneBeats is for how many heartbeats two hosts of one identity are
-// remembered as such.
+// cloneBeats is the number of heartbeat intervals for which a duplicate identity is remembered.
 const cloneBeats = 4
 
-// newInstance names a run of the agent: the boot of the system, and a number
-// that is drawn, since two hosts may share a kernel.
+// newInstance returns an ID for this run of the agent. It combines the boot ID with a random
+// number, since two hosts may share a kernel.
 func newInstance() (string, error) {
 	boot, err := process.BootID()
 	if err != nil {
@@ -196,7 +194,7 @@ func (n *Node) loadIdentities() error {
 	return nil
 }
 
-// Start starts every part and returns; Ready tells when a voter has answered.
+// Start starts every component and returns. Use Ready to wait until a voter has responded.
 func (n *Node) Start(context.Context) error {
 	go n.finish(n.carry())
 	if err := n.listenLocal(); err != nil {
@@ -226,7 +224,7 @@ func (n *Node) Start(context.Context) error {
 	n.life.Run("recheck", n.runRecheck)
 	n.life.Run("parts", func(ctx context.Context) error { return runParts(ctx, n.parts) })
 	if gone := n.gone.Load(); gone != nil {
-		n.log.Error("this host is of the fleet no more and runs nothing", "reason", gone.Message)
+		n.log.Error("this host is no longer in the fleet and will not run commands", "reason", gone.Message)
 	}
 	return nil
 }
@@ -240,8 +238,8 @@ func (n *Node) connectToVoters() {
 	})
 }
 
-// carry runs the transport, which outlives every part that says farewell over
-// it. It answers how to end it.
+// startTransport runs the transport and returns a function that stops it. The transport
+// outlives the components, which use it while they shut down.
 func (n *Node) carry() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
@@ -257,18 +255,18 @@ func (n *Node) carry() (end func()) {
 	}
 }
 
-// finish waits for the end and closes what is open.
+// finish waits for the host to stop and then closes its resources.
 func (n *Node) finish(endTransport func()) {
 	n.life.Finish(endTimeout, func() {
 		endTransport()
 		if err := errors.Join(n.rpc.Close(), n.transport.Close(), n.orders.Journal.Close()); err != nil {
-			n.log.Warn("not closed in order", "err", err)
+			n.log.Warn("cannot close all resources during shutdown", "err", err)
 		}
 	})
 }
 
-// Stop hands leadership over if this host leads, stops every part and waits.
-// It may be called more than once.
+// Stop transfers leadership if this host is the leader, stops every component and waits. It
+// may be called more than once.
 func (n *Node) Stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
@@ -288,12 +286,12 @@ func (n *Node) Stop(ctx context.Context) error {
 // Ready is closed when a voter has answered this host for the first time.
 func (n *Node) Ready() <-chan struct{} { return n.life.Ready() }
 
-// Restart is closed when this host has another program in its place, and the
-// agent is to end so that it is started.
+// Restart is closed when the binary has been replaced and the agent should exit so that the
+// new one starts.
 func (n *Node) Restart() <-chan struct{} { return n.program.Restart() }
 
 // Done is closed when the host has stopped.
 func (n *Node) Done() <-chan struct{} { return n.life.Done() }
 
-// Err is why the host stopped: nil while it runs and after Stop.
+// Err returns why the host stopped. It is nil while the host runs and after Stop.
 func (n *Node) Err() error { return n.life.Err() }

@@ -11,8 +11,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// TestNoQuorumIsSaidSoon: with two of three voters gone without a word, a
-// request names them within ten seconds, or within its own, shorter time.
+// TestNoQuorumIsReportedQuickly checks that, with two of three voters unreachable, a request
+// fails with their names within ten seconds, or within its own shorter timeout.
 func TestNoQuorumIsSaidSoon(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

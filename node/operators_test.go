@@ -30,7 +30,7 @@ func (m *machine) open(name string) (*client.Client, error) {
 	})
 }
 
-// reads connects to one host and reads through it; it gives who answered.
+// reads makes a read through one host, and returns the ID of the host that served it.
 func (m *machine) reads(name string) fleet.NodeID {
 	m.b.t.Helper()
 	c, err := m.open(name)
@@ -44,23 +44,23 @@ func (m *machine) reads(name string) fleet.NodeID {
 	return c.Node()
 }
 
-// refused wants a host that was a voter to be refused, and that it would be
-// believed by a machine that has seen nothing.
+// refused checks that this machine rejects a former voter, which a machine with no cached
+// trust.json would accept.
 func (m *machine) refused(name string) {
 	m.b.t.Helper()
 	if got := (&machine{b: m.b}).reads(name); got != m.b.id(name) {
-		m.b.t.Errorf("%s does not pose as a voter: the test does not reach what it is for", name)
+		m.b.t.Errorf("test setup: %s does not impersonate a voter", name)
 	}
 	_, err := m.open(name)
 	if want := "claims to be a voter, but is not one in trust.json version"; err == nil || fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), want) {
-		m.b.t.Errorf("%s, which votes no more: %v; want %q", name, err, want)
+		m.b.t.Errorf("connecting to former voter %s: %v; want %q", name, err, want)
 	}
 	if hint := fleet.HintOf(err); !strings.Contains(hint, "--connect IP:PORT") {
 		m.b.t.Errorf("the hint is %q", hint)
 	}
 }
 
-// alone has hosts see nobody but the operator.
+// alone partitions the named hosts from all others; the operator can still reach them.
 func (b *bubble) alone(names ...string) {
 	var some, rest []*memnet.Host
 	for name, h := range b.hosts {
@@ -74,9 +74,9 @@ func (b *bubble) alone(names ...string) {
 	b.net.Partition(some, rest)
 }
 
-// TestFormerVoterPosesToOperators has the only voter be copied by a thief, and then
-// replaced. Its certificate still shows a host of the quorum; a machine that has
-// spoken with the fleet since does not believe it.
+// TestFormerVoterPosesToOperators has an attacker copy the only voter, which is then replaced.
+// The copy's quorum certificate is still valid, but a client that has contacted the fleet
+// since must reject it.
 func TestFormerVoterPosesToOperators(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -103,7 +103,7 @@ func TestFormerVoterPosesToOperators(t *testing.T) {
 		defer c.Close()
 		b.mustChange(c, b.replaceVoter(c, "n1", "n2", true))
 		b.wait(time.Minute, "n2 votes alone", b.votes("n2"))
-		// A new voter is in no trust.json that was seen before it became one.
+		// A new voter must be accepted although the client's cached trust.json does not list it.
 		if got := m.reads("n2"); got != b.id("n2") {
 			t.Errorf("through n2: %s answered", got)
 		}
@@ -118,8 +118,8 @@ func TestFormerVoterPosesToOperators(t *testing.T) {
 	})
 }
 
-// TestOperatorAfterARecovery holds that who has the trust.json of the old epoch goes
-// on in the new one, and then believes none of the lost voters.
+// TestOperatorAfterARecovery checks that a client with the old epoch's trust.json keeps
+// working in the new epoch, and then rejects the lost voters.
 func TestOperatorAfterARecovery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -144,8 +144,8 @@ func TestOperatorAfterARecovery(t *testing.T) {
 	})
 }
 
-// TestEligibleHostPassesOperatorsOn is a host that has a certificate of the quorum
-// and is in no trust.json.
+// TestEligibleHostProxiesOperators connects through a host that has a quorum certificate but
+// is not in trust.json.
 func TestEligibleHostPassesOperatorsOn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 type failedReports struct{ atomic.Int64 }
 
 func (c *failedReports) Write(line []byte) (int, error) {
-	c.Add(int64(bytes.Count(line, []byte("result not reported"))))
+	c.Add(int64(bytes.Count(line, []byte("failed to report result"))))
 	return len(line), nil
 }
 

@@ -9,9 +9,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// TestOutputBehindACut: the voters that keep a host's output are cut off, and
-// asked in vain; the host itself has it still, and is asked before the reader
-// has given up.
+// TestOutputDuringPartition checks that, when the voters that store an output are unreachable,
+// it is fetched from the host itself before the reader times out.
 func TestOutputBehindACut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

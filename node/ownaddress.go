@@ -13,10 +13,10 @@ import (
 	"fleet/node/transport"
 )
 
-// This file is about where this host is itself: it notices a new address, says so
-// where that is its business, and has the quorum write it into the registry.
+// This file detects changes of this host's address, announces them if the host is a voter, and
+// asks the quorum to update the registry.
 
-// addressWatch follows this host's own address.
+// addressWatch monitors this host's own address.
 type addressWatch struct {
 	*system
 	addressBook *addressBook
@@ -27,33 +27,33 @@ type addressWatch struct {
 
 const (
 	lookEvery   = 2 * time.Second
-	decideAgain = 10 * time.Second // after the quorum did not take an address
+	decideAgain = 10 * time.Second // retry delay after the quorum failed to commit an address
 )
 
-// runAddress follows this host's address.
+// runAddress polls this host's address and publishes changes.
 func (w *addressWatch) runAddress(ctx context.Context) error {
 	var last string
-	var decide time.Time // when the quorum is asked again
+	var decide time.Time // earliest time of the next commit attempt
 	for {
 		if w.cfg.Advertise == "" {
 			at := w.addressBook.findAddress(ctx)
-			if at != "" && at != w.addressBook.Address() && at == last { // not for the moment between two leases
+			if at != "" && at != w.addressBook.Address() && at == last { // require two equal readings, to ignore the gap between DHCP leases
 				w.move(at)
 			}
 			last = at
 		}
 		if m := w.member.Load(); m != nil && w.Votes() && !(w.credentials.recordInOrder() && w.credentials.signedRecord()) {
 			if err := w.credentials.signOwnRecord(m); err != nil {
-				w.log.Debug("own node record not signed", "err", err)
+				w.log.Debug("cannot sign this host's node record", "err", err)
 			}
 		}
 		row := w.decided(w.info.Node)
 		if time.Now().After(decide) && (row != "" && row != w.addressBook.Address() || !w.credentials.recordInOrder()) {
 			if err := w.decideAddress(ctx); err != nil {
-				w.log.Debug("address not decided", "err", err)
+				w.log.Debug("cannot commit this host's address", "err", err)
 				decide = time.Now().Add(decideAgain)
 			}
-			w.beats.Kick() // the answer says what the registry has: else it is asked again until the next one
+			w.beats.Kick() // refresh the registry view, or the request would repeat until the next heartbeat
 		}
 		if !sleep.For(ctx, lookEvery) {
 			return nil
@@ -61,15 +61,15 @@ func (w *addressWatch) runAddress(ctx context.Context) error {
 	}
 }
 
-// move takes a new address into use.
+// move switches to a new address.
 func (w *addressWatch) move(to string) {
 	was := w.addressBook.Address()
 	w.addressBook.own.Store(&to)
 	w.cloneGuard.noteMachine(to)
-	w.log.Info("this host has another address now", "addr", to, "was", was)
+	w.log.Info("this host's address changed", "addr", to, "was", was)
 	if m := w.member.Load(); m != nil && w.Votes() {
 		if err := w.credentials.signOwnRecord(m); err != nil {
-			w.log.Debug("own node record not signed", "err", err)
+			w.log.Debug("cannot sign this host's node record", "err", err)
 		}
 	}
 	if before, err := netip.ParseAddrPort(was); err == nil {
@@ -80,7 +80,7 @@ func (w *addressWatch) move(to string) {
 	w.beats.Kick()
 }
 
-// decideAddress has the quorum write this host's address into the registry.
+// commitAddress asks the quorum to store this host's address in the registry.
 func (w *addressWatch) decideAddress(ctx context.Context) error {
 	change, err := identity.NewAddressChange(identity.AddressChange{
 		Fleet: w.info.Fleet, Node: w.info.Node, Address: w.addressBook.Address(), Epoch: uint32(w.fleetNow().Unix()),
@@ -92,13 +92,13 @@ func (w *addressWatch) decideAddress(ctx context.Context) error {
 	for _, voter := range w.Voters() {
 		resp, err := rpc.MethodChangeAddress.Call(ctx, w.rpc, rpc.QuorumHost(voter), &rpc.ChangeAddressRequest{Change: change})
 		if err == nil {
-			if !w.Votes() || !w.credentials.recordInOrder() { // of a voter others take only the one that it signed
+			if !w.Votes() || !w.credentials.recordInOrder() { // peers accept only a self-signed record from a voter
 				w.credentials.setRecord(resp.NodeRecord)
 			}
-			w.log.Info("address decided", "addr", w.addressBook.Address())
+			w.log.Info("address change committed", "addr", w.addressBook.Address())
 			return nil
 		}
-		failures = append(failures, fmt.Errorf("%s: %w", voter, err))
+		failures = append(failures, fmt.Errorf("%s: %w", w.nameOf(voter), err))
 	}
 	return errors.Join(failures...)
 }

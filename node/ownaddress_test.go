@@ -15,16 +15,16 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestHostsMove gives hosts other addresses while they run, and others that are off
-// meanwhile. Nobody types anything unless all have moved: then the new addresses,
-// once, on one voter.
+// TestHostsMove changes the addresses of running hosts, sometimes while others are offline. No
+// operator action may be needed unless all hosts move, in which case the new addresses are
+// entered once on one voter.
 func TestHostsMove(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	for _, tc := range []struct {
 		name string
-		move string // of three voters, n1 to n3, and four more hosts
-		off  string // while those move
+		move string // hosts that move, out of voters n1 to n3 and four agents
+		off  string // hosts that are offline during the move
 	}{
 		{"an ordinary host", "n7", ""},
 		{"one voter", "n1", ""},
@@ -57,7 +57,7 @@ func TestHostsMove(t *testing.T) {
 							t.Errorf("rejoin: %+v, %v", r, err)
 						}
 					})
-					// One answers before the voter has noticed its own move, and then no more.
+					// One host responds before the voter has noticed its own move, and then crashes.
 					time.Sleep(time.Second)
 					b.crash("n5")
 					tc.off += " n5"
@@ -79,8 +79,7 @@ func TestHostsMove(t *testing.T) {
 	}
 }
 
-// TestFalseAddresses: what is false of a host's address costs others a try, nothing
-// else.
+// TestFalseAddresses checks that a false address costs peers only a failed dial.
 func TestFalseAddresses(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -89,7 +88,7 @@ func TestFalseAddresses(t *testing.T) {
 		defer b.stopAll()
 		within := func() time.Time { return time.Now().Add(time.Minute) }
 
-		// An ordinary host and a voter say that they are where another host is.
+		// An agent and a voter advertise another host's address.
 		b.config = func(name string, c *Config) {
 			if name == "n5" || name == "n3" {
 				c.Advertise = b.addr("n4")
@@ -103,7 +102,7 @@ func TestFalseAddresses(t *testing.T) {
 		b.allTogether(within())
 		b.config = nil
 
-		// Somebody brings a voter's word of before it moved.
+		// Replay a voter's node record from before it moved.
 		old := *b.nodes["n2"].record.Load()
 		b.hosts["n2"].Move("10.0.1.2")
 		b.allTogether(within())
@@ -118,7 +117,7 @@ func TestFalseAddresses(t *testing.T) {
 			})
 		}
 
-		// A voter's clock is a day ahead while it moves, and right when it does again.
+		// A voter moves while its clock is a day ahead, and again after the clock is corrected.
 		b.skew("n2", 24*time.Hour)
 		b.crash("n2")
 		b.hosts["n2"].Move("10.0.1.3")
@@ -151,7 +150,7 @@ func TestRecoveredElsewhere(t *testing.T) {
 	})
 }
 
-// allTogether waits until a command runs on every host.
+// awaitAllReachable waits until a command runs on every host.
 func (b *bubble) allTogether(until time.Time) {
 	b.t.Helper()
 	for {
@@ -180,7 +179,7 @@ func (b *bubble) allTogether(until time.Time) {
 	}
 }
 
-// rightRows waits until the registry of every voter has every host's address.
+// awaitAddresses waits until every voter's registry has every host's current address.
 func (b *bubble) rightRows(until time.Time) {
 	b.t.Helper()
 	for {

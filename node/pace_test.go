@@ -19,9 +19,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// witness counts a child of a command that begins, and what it returns counts
-// its end: one for all hosts, so that what is promised of all of them together
-// is seen. b.mu is held.
+// trackConcurrency counts the start of a command's process, and returns a function that counts
+// its exit. The count covers all hosts, to check fleet-wide limits. b.mu must be held.
 func (b *bubble) witness(id fleet.CommandID) (end func()) {
 	b.atWork[id]++
 	b.peak[id] = max(b.peak[id], b.atWork[id])
@@ -32,7 +31,7 @@ func (b *bubble) witness(id fleet.CommandID) (end func()) {
 	}
 }
 
-// sendPaced sends a command with limits to hosts, to every one if none is named.
+// sendPaced sends a rate-controlled command to the named hosts, or to all hosts by default.
 func (b *bubble) sendPaced(c *client.Client, concurrency, errors string, names ...string) fleet.CommandID {
 	b.t.Helper()
 	ids := []string{"*"}
@@ -54,7 +53,7 @@ func (b *bubble) sendPaced(c *client.Client, concurrency, errors string, names .
 	return fleet.CommandID(sent.Command.CommandId)
 }
 
-// begun is how many hosts began a command.
+// begun returns how many hosts started a command.
 func (b *bubble) begun(id fleet.CommandID) (n int) {
 	for name := range b.hosts {
 		n += b.ran(id, name)
@@ -68,7 +67,7 @@ func (b *bubble) most(id fleet.CommandID) int {
 	return b.peak[id]
 }
 
-// judgePaced is judge, and that no more than limit ran at once.
+// checkRateControl runs checkInvariants, and checks that at most limit hosts ran at once.
 func (b *bubble) judgePaced(id fleet.CommandID, limit int) map[fleet.InvocationState]int {
 	b.t.Helper()
 	counts := b.judge(id)
@@ -89,15 +88,15 @@ func TestPacedCommand(t *testing.T) {
 		if took := time.Since(began); took < 4*runTime || took > 6*runTime {
 			t.Errorf("7 hosts, 2 at a time, %s each: it took %s", runTime, took)
 		}
-		id = b.sendPaced(c, "50", "0") // the limits of SSM's API
+		id = b.sendPaced(c, "50", "0") // SSM's default limits
 		if counts := b.judgePaced(id, 7); counts[fleet.Success] != 7 {
 			t.Errorf("%v", counts)
 		}
 	})
 }
 
-// TestPacedStops: after one error too many nothing begins, what runs goes on,
-// and the hosts that waited know that it is over.
+// TestPacedStops checks that once MaxErrors is exceeded, no more hosts start, running hosts
+// continue, and waiting hosts are notified.
 func TestPacedStops(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -127,8 +126,7 @@ func TestPacedStops(t *testing.T) {
 	})
 }
 
-// seeded is a source of chance of another seed each time, which the test prints:
-// FLEET_SEED repeats one.
+// seeded returns a random source with a new seed, which it logs. Set FLEET_SEED to reuse one.
 func seeded(t *testing.T) *rand.Rand {
 	t.Helper()
 	seed := rand.Uint64()
@@ -142,8 +140,8 @@ func seeded(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 1))
 }
 
-// TestPacedThroughLeaderChanges disturbs the leader when so many hosts have
-// begun: no more than two ever run, none twice, and all of them end.
+// TestPacedThroughLeaderChanges disrupts the leader after varying numbers of hosts have
+// started. At most two may run at once, none may run twice, and all must finish.
 func TestPacedThroughLeaderChanges(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -175,8 +173,8 @@ func TestPacedThroughLeaderChanges(t *testing.T) {
 	}
 }
 
-// TestPacedErrorsThroughLeaderChanges: the leader goes when the first host has
-// failed. Whoever leads next begins nothing more than was released by then.
+// TestPacedErrorsThroughLeaderChanges removes the leader after the first host fails. The next
+// leader must not release any more hosts.
 func TestPacedErrorsThroughLeaderChanges(t *testing.T) {
 	t.Parallel()
 	r := seeded(t)
@@ -206,9 +204,9 @@ func TestPacedErrorsThroughLeaderChanges(t *testing.T) {
 	})
 }
 
-// TestPacedAgentDies ends an agent at each step of its turn, as kill -9 does:
-// what had not begun begins once when the host is back, what had begun does not
-// again, and nobody takes its place meanwhile.
+// TestPacedAgentDies kills an agent at each step after its release. After the restart, an
+// unstarted command runs once and a started one does not run again. The host keeps its
+// concurrency slot meanwhile.
 func TestPacedAgentDies(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, 3, func(t *testing.T, b *bubble, c *client.Client) {
@@ -222,7 +220,7 @@ func TestPacedAgentDies(t *testing.T) {
 			{failpoint.Accept, fleet.Success, 1},
 			{failpoint.Accepted, fleet.Success, 1},
 			{failpoint.Answer, fleet.Success, 1},
-			{failpoint.Start, fleet.Success, 1}, // released, and not in the journal
+			{failpoint.Start, fleet.Success, 1}, // released, but the start is not journaled yet
 			{failpoint.Started, fleet.Interrupted, 0},
 			{failpoint.Exec, fleet.Interrupted, 0},
 			{failpoint.Runs, fleet.Interrupted, 1},
@@ -254,7 +252,7 @@ func TestPacedAgentDies(t *testing.T) {
 			before := b.begun(id)
 			time.Sleep(20 * time.Second)
 			if row := b.row(id, victim); released && !row.State.Final() && b.begun(id) != before {
-				t.Errorf("%s: %d began while the place of the dead was held", tc.at, b.begun(id)-before)
+				t.Errorf("%s: %d hosts started while the killed host held the concurrency slot", tc.at, b.begun(id)-before)
 			}
 			b.revive(victim)
 			b.start(victim)
@@ -267,8 +265,8 @@ func TestPacedAgentDies(t *testing.T) {
 	})
 }
 
-// TestPacedHostIsCutOff: nothing takes the place of a host that cannot be heard
-// until it must have ended.
+// TestPacedHostIsCutOff checks that an unreachable host keeps its concurrency slot until its
+// command must have ended.
 func TestPacedHostIsCutOff(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -284,7 +282,7 @@ func TestPacedHostIsCutOff(t *testing.T) {
 		b.net.Isolate(b.hosts[victim])
 		time.Sleep(2 * time.Minute)
 		if n := b.begun(id); n != 1 {
-			t.Errorf("%d began while the place was held", n-1)
+			t.Errorf("%d hosts started while the concurrency slot was held", n-1)
 		}
 		var cmd *fleet.Command
 		for name, n := range b.nodes {
@@ -293,7 +291,7 @@ func TestPacedHostIsCutOff(t *testing.T) {
 			}
 		}
 		if index, ok := state.TargetIndex(cmd, b.nodes[victim].ID()); !ok || cmd.Held() != 1 {
-			t.Fatalf("%s is target %d, %v; %d places are held", victim, index, ok, cmd.Held())
+			t.Fatalf("%s is target %d, %v; %d concurrency slots are held", victim, index, ok, cmd.Held())
 		}
 		b.until("the next ones begin", func() bool { return b.begun(id) > 1 })
 		b.net.HealAll()
@@ -304,8 +302,8 @@ func TestPacedHostIsCutOff(t *testing.T) {
 	})
 }
 
-// TestPacedReleasedWhenItStops: an agent dies when its turn has come and before it
-// began, and is back when one too many has failed. It does not begin any more.
+// TestPacedReleasedWhenItStops kills an agent after its release but before it starts, and
+// restarts it after MaxErrors is exceeded. It must not start the command.
 func TestPacedReleasedWhenItStops(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, 4, func(t *testing.T, b *bubble, c *client.Client) {
@@ -319,7 +317,7 @@ func TestPacedReleasedWhenItStops(t *testing.T) {
 		struck := make(chan string, 1)
 		b.onStrike(func(name string, p failpoint.Point, id fleet.CommandID) {
 			if p != failpoint.Start || name == "n1" || b.begun(id) == 0 {
-				return // the first of all is to fail
+				return // the first host must run and fail
 			}
 			b.onStrike(nil)
 			if err := b.end(nodes[name], name, false); err != nil {
@@ -349,7 +347,7 @@ func TestPacedReleasedWhenItStops(t *testing.T) {
 	})
 }
 
-// TestPacedCancel: what waits for its turn is over at once, by its host's word.
+// TestPacedCancel checks that hosts waiting for a concurrency slot confirm a cancel immediately.
 func TestPacedCancel(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, 3, func(t *testing.T, b *bubble, c *client.Client) {
@@ -366,8 +364,8 @@ func TestPacedCancel(t *testing.T) {
 	})
 }
 
-// TestPacedOutboundOnly: a host that cannot be dialled has its turn as the others
-// have, also while the leader reaches it only through another voter.
+// TestPacedOutboundOnly checks that an outbound-only host is released like any other, even
+// when the leader reaches it only through another voter.
 func TestPacedOutboundOnly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -388,8 +386,7 @@ func TestPacedOutboundOnly(t *testing.T) {
 	})
 }
 
-// TestPacedRestarts restarts agents in an orderly way while they wait and while
-// it is their turn, as an upgrade does.
+// TestPacedRestarts gracefully restarts agents before and after their release, as an upgrade does.
 func TestPacedRestarts(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, 4, func(t *testing.T, b *bubble, c *client.Client) {

@@ -10,31 +10,29 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// part is what every part has; those below are for who needs them. A part is made
-// before the host runs: it may ask its host for anything only once Run was called.
+// part is a long-running component of a host. The interfaces below are optional extensions. A
+// part is created before the host starts, and must not call the host until Run is called.
 type part interface {
-	// Run runs until ctx is done. An error stops the host: a part that can go on
-	// without what failed logs it, and warns.
+	// Run runs until ctx is done. An error stops the host, so a part should log and warn about
+	// failures that it can survive.
 	Run(ctx context.Context) error
 }
 
 type (
-	// leadingPart does something while this host leads the quorum, until ctx is done.
+	// leadingPart runs leader-only work until ctx is done.
 	leadingPart interface{ Lead(ctx context.Context) }
 
-	// warningPart says what is wrong on this host, and what to do about it, in
-	// fleet status.
+	// warningPart reports problems on this host, with their remedies, for fleet status.
 	warningPart interface{ Warnings() []fleet.Warning }
 
-	// fleetWarningPart says what this host of the quorum knows to be wrong with the
-	// fleet, to whoever asks for its status.
+	// fleetWarningPart reports fleet-wide problems known to this quorum member, for status requests.
 	fleetWarningPart interface{ FleetWarnings() []fleet.Warning }
 
-	// answeringPart answers rows of rpc.Methods. A part of the
-	// quorum is asked only by hosts that are enrolled, and while it runs.
+	// answeringPart registers handlers for methods in rpc.Methods. The handlers of a quorum part
+	// are called only by enrolled hosts, and only while the part runs.
 	answeringPart interface{ Answer(s *rpc.Server) }
 
-	// pluginPart runs steps of documents. Only a part of every host can.
+	// pluginPart provides plugins for document steps. Only parts that run on every host can do so.
 	pluginPart interface{ Plugins() runcmd.Plugins }
 )
 
@@ -43,12 +41,11 @@ type namedPart struct {
 	part part
 }
 
-// partsTime is how long the parts have to end one after the other; then those that
-// still run are all told to.
+// partsStopTimeout is how long parts have to stop one at a time before the rest are canceled together.
 const partsTime = 5 * time.Second
 
-// runParts starts parts in order and ends them backwards: one may need those
-// before it until its end.
+// runParts starts parts in order and stops them in reverse, because a part may depend on
+// earlier ones until it has stopped.
 func runParts(ctx context.Context, parts []namedPart) error {
 	all, endAll := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer endAll(nil)
@@ -81,7 +78,7 @@ func runParts(ctx context.Context, parts []namedPart) error {
 	return err
 }
 
-// warningsOf are those of all parts.
+// warningsOf collects the warnings of all parts.
 func warningsOf(parts []namedPart) []fleet.Warning {
 	var ws []fleet.Warning
 	for _, p := range parts {
@@ -92,7 +89,7 @@ func warningsOf(parts []namedPart) []fleet.Warning {
 	return ws
 }
 
-// answer has each part answer its methods.
+// registerHandlers registers the RPC handlers of each part.
 func answer(s *rpc.Server, parts []namedPart) {
 	for _, p := range parts {
 		if p, ok := p.part.(answeringPart); ok {

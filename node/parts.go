@@ -25,13 +25,13 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// This file is the list of parts: what runs on a host for as long as it runs, each
-// a package of its own. A package declares, as a narrow interface, what it needs of
-// the host (see services.go), and has one line here.
+// This file lists the parts: the long-running components of a host, each in its own package. A
+// package declares what it needs from the host as a narrow interface (see services.go), and
+// has one line here.
 
 var _ resource.Member = (*hostServices)(nil)
 
-// hostParts run on every host.
+// hostParts returns the parts that run on every host.
 func (h *hostServices) hostParts() []namedPart {
 	h.inventory = inventory.New(h, h.cfg.Inventory)
 	h.apps = apps.New(h, h.cfg.Socket, h.cfg.Parameters)
@@ -54,7 +54,7 @@ func (h *hostServices) hostParts() []namedPart {
 	return parts
 }
 
-// quorumParts run while this host is of the quorum.
+// quorumParts returns the parts that run while this host is a quorum member.
 func (h quorumHalf) quorumParts() []namedPart {
 	var index inventory.Index = h.facts
 	if h.cfg.index != nil {
@@ -75,17 +75,17 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"keyring", h.keyring},
 		{"gossip keys", h.gossipKeys},
 		{"reach", h.reach},
-		{"ways to hosts", h.ways},
-		{"recordings of sessions", h.recordings},
+		{"session routes", h.ways},
+		{"session recordings", h.recordings},
 		{"facts", h.facts},
-		{"inventories of hosts", h.puller},
+		{"host inventories", h.puller},
 		{"patch gate", h.patchGate},
 		{"notifier", h.notifier},
 		{"triggers", triggers},
 	}, h.auditCheckParts(), h.eventParts(), h.findingParts())
 }
 
-// plugins are those that every release has, and those of parts.
+// plugins returns the built-in plugins and those provided by parts.
 func (h *hostServices) plugins() runcmd.Plugins {
 	all := runcmd.StandardPlugins()
 	maps.Copy(all, webhook.Plugins())

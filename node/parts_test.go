@@ -14,9 +14,9 @@ import (
 	"fleet/node/fleet"
 )
 
-// greeter is an example of a part: all that a package needs to run on every host.
+// greeter is a minimal example of a part that runs on every host.
 type greeter struct {
-	host interface { // what it needs of its host
+	host interface { // the host methods that the part uses
 		Name() string
 	}
 	events *partEvents
@@ -63,7 +63,7 @@ func TestPart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		heard := &partEvents{}
 		b := newBubbleOf(t, 1, 1, bubbleOptions{parts: func(n *Node) []namedPart {
-			return []namedPart{{"greeter", greeter{n, heard}}} // the line that stands in hostParts
+			return []namedPart{{"greeter", greeter{n, heard}}} // a real part has this line in hostParts
 		}})
 		for _, want := range []string{"n1 runs", "n2 runs", "n1 leads"} {
 			if !heard.has(want) {
@@ -71,7 +71,7 @@ func TestPart(t *testing.T) {
 			}
 		}
 		if heard.has("n2 leads") {
-			t.Error("a host leads that does not vote")
+			t.Error("Lead was called on a non-voter")
 		}
 		if !slices.ContainsFunc(b.nodes["n2"].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == "Greeted" }) {
 			t.Error("fleet status on n2 does not show the warning")
@@ -92,8 +92,8 @@ type partFunc func(ctx context.Context) error
 
 func (f partFunc) Run(ctx context.Context) error { return f(ctx) }
 
-// What was started last ends first; a part that does not end keeps the others for
-// partsTime only; the error of one ends all.
+// Parts stop in reverse order. A hung part delays the others by at most partsStopTimeout, and
+// an error in one stops all.
 func TestPartsEndBackwards(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"fleet/node/operator/patchreport"
 )
 
-// What the voters' parts need for patching.
+// This file provides patch data to the components that run on voters.
 
 func (h quorumHalf) referenceVersions(ctx context.Context, hosts []*fleet.Node) ([]string, error) {
 	views := operator.Map(hosts, func(n *fleet.Node) fleet.NodeView {

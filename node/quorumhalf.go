@@ -27,8 +27,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// startMember starts the quorum half of this host; fresh is for one that has just been
-// made a quorum host.
+// startMember starts this host's quorum services. fresh is true if the host has only just
+// become a quorum member.
 func (h *hostServices) startMember(fresh bool) error {
 	quorumID, err := h.dir.LoadIdentity(enrol.Quorum)
 	if err != nil {
@@ -96,7 +96,7 @@ func (m quorumHalf) start(genesis []byte) {
 		return m.dispatch.BringCancels(ctx, func() bool { return m.quorum.Leader() == m.info.Node })
 	})
 	m.run("trust", m.followTrust)
-	duplex := m.transport.Listener(transport.Duplex) // first, so that no host settles for a reverse connection
+	duplex := m.transport.Listener(transport.Duplex) // listen first, so that no host falls back to a reverse connection
 	m.run("duplex", func(ctx context.Context) error { return m.rpc.ServeDuplex(ctx, duplex, m.rpcServer) })
 	m.run("reverse", func(ctx context.Context) error {
 		return m.rpc.ServeReverse(ctx, m.transport.Listener(transport.Reverse), peerOf)
@@ -107,12 +107,12 @@ func (m quorumHalf) start(genesis []byte) {
 	m.run("api", func(ctx context.Context) error { return m.api.Serve(ctx, m.transport.Listener(transport.API)) })
 }
 
-// refusedStore is that this host's store must not be believed.
+// refusedStore is the error for a local Raft store that cannot be trusted.
 type refusedStore struct{ error }
 
 func (r *refusedStore) Unwrap() error { return r.error }
 
-// lead is what only the leader does, until ctx is done.
+// lead runs the leader-only work until ctx is done.
 func (m quorumHalf) lead(ctx context.Context, genesis []byte) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -120,15 +120,15 @@ func (m quorumHalf) lead(ctx context.Context, genesis []byte) error {
 	defer cancel()
 	if !m.fsm.Store().Fleet().Genesis {
 		if genesis == nil {
-			return fleet.Errorf(fleet.Corrupt, "this host is the leader, but its log contains no fleet and it has no genesis to create one")
+			return fleet.Errorf(fleet.Corrupt, "this host is the leader, but its Raft log contains no fleet and there is no genesis file to create one")
 		}
 		a, err := m.control.Propose(ctx, &entry.Genesis{Payload: genesis})
 		if err = errors.Join(err, a.Err); err != nil {
 			return fmt.Errorf("create the fleet: %w", err)
 		}
-		m.n.log.Info("fleet founded", "fleet", m.n.info.Name)
+		m.n.log.Info("fleet created", "fleet", m.n.info.Name)
 	}
-	// From here on a missing store is a loss: without the file it cannot be
+	// From now on a missing store means data loss. Remove the genesis file so that it cannot be
 	// mistaken for a new fleet.
 	if err := os.Remove(m.n.dir.File(enrol.GenesisFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove genesis: %w", err)

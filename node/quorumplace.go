@@ -18,31 +18,30 @@ import (
 	"fleet/raftfsm/quorum"
 )
 
-// This file is a host's place in the quorum: how it is made a quorum host, takes
-// renewed certificates and keys into use, and how it stops being one.
+// This file manages a host's quorum membership: joining the quorum, installing renewed
+// certificates and keys, and leaving.
 //
-// A host is out of the quorum when the root key says so (trust.json does not
-// name it) and the change is complete (Raft's configuration does not name it
-// either). The second it is told by the leader, in the answer to a heartbeat,
-// because the others do not speak Raft with it any more. Until then it goes on
-// voting: its vote may be needed to complete the change.
+// A host is out of the quorum once both trust.json, which the root key signs, and the Raft
+// configuration omit it. It learns of the latter from the leader's heartbeat response, because
+// it no longer gets Raft traffic. Until then it keeps voting, since its vote may be needed to
+// complete the change.
 //
-// A fleet that was recovered by force is another matter: in the new epoch no
-// change has to be completed, and two voters who come back would, by their own
-// log, be a majority. So a host that learns of a newer epoch which does not name
-// it ends its part at once, and a host that starts asks the others first.
+// Forced recovery is different. The new epoch has no change to complete, and two former voters
+// that come back would form a majority according to their own logs. So a host leaves the
+// quorum as soon as it learns of a newer epoch that omits it, and checks with other hosts at
+// startup.
 
-// membership starts and stops the quorum half.
+// membership starts and stops this host's quorum services.
 type membership struct {
 	*hostServices
 
-	installMu sync.Mutex // held while this host becomes a quorum host
+	installMu sync.Mutex // held while this host becomes a quorum member
 }
 
-// fenceTime bounds the question to other voters before this one takes part.
+// fenceTime bounds the startup check for a forced recovery.
 const fenceTime = 3 * time.Second
 
-// runQuorumEnd ends the quorum half of this host when that is asked for.
+// runQuorumEnd stops this host's quorum services on request.
 func (ms *membership) runQuorumEnd(ctx context.Context) error {
 	for {
 		select {
@@ -56,9 +55,9 @@ func (ms *membership) runQuorumEnd(ctx context.Context) error {
 	}
 }
 
-// leaveQuorum ends the quorum half: from the first line on no new connection
-// finds it, then its parts end, then its keys and its log are put away. The host
-// goes on as an ordinary one.
+// leaveQuorum takes this host out of the quorum. It first hides the member from new
+// connections, then stops its components, and then retires its keys and log. The host keeps
+// running as a plain agent.
 func (ms *membership) leaveQuorum(why string) error {
 	ms.installMu.Lock()
 	defer ms.installMu.Unlock()
@@ -87,10 +86,10 @@ func (ms *membership) leaveQuorum(why string) error {
 	return ms.retire(why)
 }
 
-// recoveredWithout asks the other voters and some hosts, before this host takes part in the quorum,
-// whether the fleet was recovered without it; an only voter, who would decide at
-// once, asks the former ones. Without an answer it takes part: voters who are all
-// down and start again one by one must find together.
+// recoveredWithout reports whether the fleet was recovered by force without this host. It asks
+// the other voters and a few hosts before Raft starts. A sole voter, which could commit
+// immediately, asks the former voters. If no host responds it returns false, so that voters
+// restarting one by one after a full outage can form a quorum.
 func (ms *membership) recoveredWithout() bool {
 	before := ms.trust.Load()
 	others := ms.Voters()
@@ -114,9 +113,9 @@ func (ms *membership) recoveredWithout() bool {
 			continue
 		}
 		wg.Go(func() {
-			// After weeks away this host's certificates count nowhere but at the door.
+			// After weeks offline, this host's certificates may be invalid, leaving only the join endpoint.
 			if ms.exchangeTrust(ctx, ms.rpc, rpc.QuorumHost(id)) != nil && !ms.swapTrust(ctx, id) {
-				_, _, _ = ms.askDoor(ctx, id) // one that does not answer says nothing
+				_, _, _ = ms.askDoor(ctx, id) // unreachable hosts are ignored
 			}
 		})
 	}
@@ -135,7 +134,7 @@ func (ms *membership) recoveredWithout() bool {
 	return true
 }
 
-// checkRoomForLog fails if an ordinary host could not create a Raft log.
+// checkRoomForLog fails if this host could not create a Raft log.
 func (ms *membership) checkRoomForLog() error {
 	if ms.member.Load() != nil {
 		return nil
@@ -154,12 +153,12 @@ func (ms *membership) checkRoomForLog() error {
 	return nil
 }
 
-// installQuorum makes this host eligible, or gives a quorum host other
-// certificates. They prove themselves: the root key signed them for keys that
-// lie here.
+// installQuorum makes this host eligible, or replaces a quorum member's certificates. The
+// certificates need no further authorization: the root key signed them for keys stored on this
+// host.
 func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumRequest) error {
-	// First the trust.json of the quorum that it is to be of: a host that learned
-	// afterwards that the fleet was recovered would take itself for fenced.
+	// Install the quorum's trust.json first. A host that learned of a forced recovery only
+	// afterwards would consider itself fenced.
 	if err := ms.setTrust(req.Trust); err != nil {
 		return err
 	}
@@ -225,7 +224,7 @@ func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumReq
 		m.issuer.Store(renewed)
 		return nil
 	}
-	return m.followIssuer(ms.trust.Load()) // a repeated request: trust.json may name it already
+	return m.followIssuer(ms.trust.Load()) // on a retry, trust.json may already list the new key
 }
 
 // rootCertificate returns the certificate of the current root key.
@@ -233,7 +232,7 @@ func (ms *membership) rootCertificate() []byte {
 	return ms.Trust().Succession.CertificateOr(ms.info.RootCertificate)
 }
 
-// issuerOf is the name of the issuing key here that a certificate is for.
+// issuerOf returns the name of the local issuing key that matches a certificate.
 func (ms *membership) issuerOf(der []byte, now time.Time) (name string, err error) {
 	for _, name = range []string{enrol.Issuer, enrol.NextIssuer} {
 		var key identity.PrivateKey
@@ -274,8 +273,8 @@ func (ms *membership) voteWhenThereIsSpace() {
 	})
 }
 
-// resumeMember starts the quorum half from its store, or fences the host if the store
-// is refused.
+// resumeMember starts the quorum services from the Raft store, or fences the host if the store
+// cannot be trusted.
 func (ms *membership) resumeMember() error {
 	err := ms.startMember(false)
 	if refused, ok := errors.AsType[*refusedStore](err); ok {

@@ -38,7 +38,7 @@ func (b *bubble) rootKey() (*identity.RootKeyFile, identity.PrivateKey) {
 	return file, root
 }
 
-// trust is the trust.json that the fleet shows.
+// trust fetches the fleet's current trust.json.
 func (b *bubble) trust(c *client.Client) *identity.Trust {
 	b.t.Helper()
 	_, root := b.rootKey()
@@ -60,7 +60,7 @@ func (b *bubble) candidate(c *client.Client, name string, newIssuer bool) []byte
 	return got.Candidate
 }
 
-// id is a host's ID, also while it does not run.
+// id returns a host's ID, even if the host is not running.
 func (b *bubble) id(name string) fleet.NodeID {
 	b.t.Helper()
 	_, info, err := enrol.OpenDir(b.data(name))
@@ -81,7 +81,7 @@ func (b *bubble) keyOf(id fleet.NodeID) (fleet.PublicKey, error) {
 	return fleet.PublicKey{}, fmt.Errorf("no host %s", id)
 }
 
-// sign has the root key sign what plan decides.
+// sign signs a quorum change plan with the root key.
 func (b *bubble) sign(plan *enrol.VoterPlan, err error) *fleet.ChangeQuorumRequest {
 	b.t.Helper()
 	if err != nil {
@@ -131,7 +131,7 @@ func (b *bubble) wait(limit time.Duration, what string, cond func() bool) {
 	}
 }
 
-// voting is the names of Raft's voters, as a host's configuration has them.
+// voting returns the names of the voters in a host's Raft configuration.
 func (b *bubble) voting(name string) []string {
 	m := b.nodes[name].member.Load()
 	if m == nil {
@@ -162,7 +162,7 @@ func (b *bubble) votes(want ...string) func() bool {
 	}
 }
 
-// speaksWith reports whether a host has a connection with another in a role.
+// connectedTo reports whether a host has a connection to a peer with the given role.
 func (b *bubble) speaksWith(name string, peer fleet.NodeID, role fleet.Role) bool {
 	for _, c := range b.nodes[name].transport.Open() {
 		if c.Peer.Node == peer && c.Peer.Role == role {
@@ -172,9 +172,8 @@ func (b *bubble) speaksWith(name string, peer fleet.NodeID, role fleet.Role) boo
 	return false
 }
 
-// TestQuorumRemove takes two of five voters out, the leader among them, and then
-// two of three: the fleet decides before and after, and the hosts go on as
-// ordinary ones.
+// TestQuorumRemove removes two of five voters, including the leader, and then two of three.
+// The fleet must keep its quorum, and the removed voters must keep running as agents.
 func TestQuorumRemove(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -199,7 +198,7 @@ func TestQuorumRemove(t *testing.T) {
 		if !b.votes(stay...)() {
 			t.Errorf("%v vote, want %v", b.voting(b.leader()), stay)
 		}
-		b.mustChange(c, req) // the same again
+		b.mustChange(c, req) // the request is idempotent
 		for _, gone := range []string{leader, other} {
 			b.wait(30*time.Second-time.Since(began), gone+" is an ordinary host that no host speaks with as of the quorum", func() bool {
 				if b.nodes[gone].member.Load() != nil || b.nodes[gone].role() != fleet.RoleNameAgent {
@@ -220,7 +219,7 @@ func TestQuorumRemove(t *testing.T) {
 		if counts := b.judge(id); counts[fleet.Success] != 6 {
 			t.Errorf("after 5 became 3: %v", counts)
 		}
-		// What a removed voter certified counts for a week.
+		// Certificates issued by a removed voter stay valid for a week.
 		trust := b.trust(c)
 		for _, i := range trust.Issuers {
 			wantUntil := !slices.ContainsFunc(trust.Voters, func(v identity.TrustVoter) bool { return v.Node == i.Node })
@@ -228,7 +227,7 @@ func TestQuorumRemove(t *testing.T) {
 				t.Errorf("issuing key of %s until %d", i.Node, i.Until)
 			}
 		}
-		// They may come back, with new keys, in a log made anew.
+		// Removed voters can be added again, with new keys and a new log.
 		b.mustChange(c, b.sign(enrol.PlanVoters(b.trust(c), [][]byte{b.candidate(c, leader, false), b.candidate(c, other, false)}, b.keyOf)))
 		if len(b.voting(b.leader())) != 5 {
 			t.Errorf("%v vote after the two came back", b.voting(b.leader()))
@@ -247,8 +246,7 @@ func TestQuorumRemove(t *testing.T) {
 	})
 }
 
-// TestQuorumReplace has a host take the place of a voter: of a live one, of the
-// leader, of a dead one, of the only one; under load.
+// TestQuorumReplace replaces a voter under load: a live one, the leader, a dead one, and the only one.
 func TestQuorumReplace(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -295,7 +293,7 @@ func TestQuorumReplace(t *testing.T) {
 					t.Errorf("trust.json went from version %d to %d", before, v)
 				}
 				if b.nodes[old] == nil {
-					b.start(old) // it comes back and has to learn it
+					b.start(old) // the old voter must discover that it was replaced
 				}
 				b.wait(time.Minute, old+" is an ordinary host", func() bool { return b.nodes[old].member.Load() == nil })
 				b.judge(id)
@@ -308,7 +306,7 @@ func TestQuorumReplace(t *testing.T) {
 	}
 }
 
-// TestQuorumChangeIsRefused is what would leave no majority that answers.
+// TestQuorumChangeIsRefused checks that a change is rejected if it would leave no reachable majority.
 func TestQuorumChangeIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -324,23 +322,23 @@ func TestQuorumChangeIsRefused(t *testing.T) {
 		before := b.trust(c).Version
 		_, err := b.change(c, req)
 		if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "voters would be reachable") || !strings.Contains(fleet.HintOf(err), "--force") {
-			t.Errorf("removing two of the three that answer: %v", err)
+			t.Errorf("removing two of the three reachable voters: %v", err)
 		}
 		if v := b.trust(c).Version; v != before {
-			t.Errorf("trust.json of version %d was committed all the same", v)
+			t.Errorf("trust.json version %d was committed despite the error", v)
 		}
-		// The two that are away may go.
+		// The two offline voters can be removed.
 		b.mustChange(c, b.removeVoters(c, others[0], others[1]))
 		if len(b.voting(b.leader())) != 3 {
-			t.Errorf("%v vote", b.voting(b.leader()))
+			t.Errorf("voters = %v, want 3", b.voting(b.leader()))
 		}
 		b.start(others[0])
 		b.start(others[1])
 	})
 }
 
-// TestQuorumRemoveIsFinishedByTheNextLeader crashes the leader right after the
-// trust.json was committed that takes two voters their votes.
+// TestQuorumRemoveIsFinishedByTheNextLeader crashes the leader right after it commits a
+// trust.json that removes two voters.
 func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -364,7 +362,7 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 			}
 		}
 		b.crash(leader)
-		<-answered // however it ended
+		<-answered // the result does not matter
 		want := append([]string{leader}, others[2:]...)
 		slices.Sort(want)
 		b.wait(time.Minute, "those of trust.json vote", b.votes(want...))
@@ -375,8 +373,8 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 	})
 }
 
-// TestTwoChangesAtOnce is two operators who read the same trust.json and change it:
-// the second must not undo what the first decided.
+// TestTwoChangesAtOnce has two operators change the same version of trust.json. The second
+// change must not undo the first.
 func TestTwoChangesAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -390,13 +388,13 @@ func TestTwoChangesAtOnce(t *testing.T) {
 			t.Errorf("the second change: %v", err)
 		}
 		b.wait(time.Minute, "what the first decided stands", b.votes("n1", "n3", "n4"))
-		b.mustChange(c, first) // a repeated request is no second change
+		b.mustChange(c, first) // a retry does not count as a second change
 		b.mustChange(c, b.replaceVoter(c, "n3", "n5", false))
 		b.wait(time.Minute, "both are decided", b.votes("n1", "n4", "n5"))
 	})
 }
 
-// recover recovers the fleet from a host that does not run.
+// recover recovers the fleet from a stopped host.
 func (b *bubble) recover(name string, force bool) (*enrol.Recovered, error) {
 	b.t.Helper()
 	file, root := b.rootKey()
@@ -410,14 +408,13 @@ func (b *bubble) recover(name string, force bool) (*enrol.Recovered, error) {
 	return r, file.NoteTrust(r.TrustVersion)
 }
 
-// ask has one host of the quorum decide, or bring to its leader, an operator's
-// request. It reports the activation that was made.
+// ask sends a CreateActivation request through one quorum member, and returns the activation's ID.
 func (b *bubble) ask(name string) (fleet.ActivationID, error) { return b.askNode(b.nodes[name]) }
 
 func (b *bubble) askNode(n *Node) (fleet.ActivationID, error) {
 	m := n.member.Load()
 	if m == nil {
-		return "", fmt.Errorf("%s is not of the quorum", n.Name())
+		return "", fmt.Errorf("%s is not a quorum member", n.Name())
 	}
 	code, err := identity.NewCode()
 	if err != nil {
@@ -443,11 +440,10 @@ func (b *bubble) askNode(n *Node) (fleet.ActivationID, error) {
 	return fleet.ActivationID(made.ActivationId), err
 }
 
-// TestQuorumRecover loses two of three voters again and again, recovers the
-// fleet from the third, and has the lost ones come back, together, with logs of
-// their own: whatever anybody acknowledged from then on is in the one fleet
-// there is. In every third round they come back where they do not see the
-// survivor at first, and find together: they are fenced when the cut is healed.
+// TestQuorumRecover repeatedly loses two of three voters, recovers from the third, and
+// restarts the lost pair with their old logs. Every write acknowledged from then on must be in
+// the recovered fleet. In every third round the pair starts partitioned from the survivor and
+// forms its own quorum; it must be fenced when the partition heals.
 func TestQuorumRecover(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -468,8 +464,7 @@ func TestQuorumRecover(t *testing.T) {
 					lost = append(lost, name)
 				}
 			}
-			// The first dies a while before the others: what they decide meanwhile
-			// is only with them, or not with the survivor.
+			// Crash one voter early, so that the voters' logs differ.
 			if round%2 == 0 {
 				b.crash(lost[0])
 				b.awaitLeader("")
@@ -540,7 +535,7 @@ func TestQuorumRecover(t *testing.T) {
 			for _, id := range acknowledged {
 				if store.Activation(id) == nil {
 					splits++
-					t.Errorf("round %d: what was acknowledged is not in the fleet", round)
+					t.Errorf("round %d: an acknowledged write is missing from the fleet", round)
 				}
 			}
 			if len(acknowledged) < 15 {
@@ -550,7 +545,7 @@ func TestQuorumRecover(t *testing.T) {
 			b.mustChange(c, b.sign(enrol.PlanVoters(b.trust(c), [][]byte{b.candidate(c, lost[0], false), b.candidate(c, lost[1], false)}, b.keyOf)))
 			b.wait(time.Minute, "three vote again", b.votes(all...))
 			if ws := b.nodes[survivor].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Recovered.Code }) {
-				t.Errorf("three vote, and it still warns: %+v", ws)
+				t.Errorf("the warning remains with three voters: %+v", ws)
 			}
 			id := b.mustSend(c)
 			if counts := b.judge(id); counts[fleet.Success] != 4 {
@@ -566,8 +561,8 @@ func TestQuorumRecover(t *testing.T) {
 	})
 }
 
-// TestQuorumRecoverRefuses is where a recovery would make two fleets of one, or
-// has nothing to begin with.
+// TestQuorumRecoverRefuses checks that recovery is rejected if it would cause a split brain or
+// there is no state to recover.
 func TestQuorumRecoverRefuses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -594,9 +589,9 @@ func TestQuorumRecoverRefuses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// The same again, from another one that does not know of the first.
+		// Try a second recovery from a voter that is unaware of the first.
 		refused("n2", "this host is out of date")
-		again, err := b.recover("n1", false) // cut short after it was done, as far as its caller knows
+		again, err := b.recover("n1", false) // a retry, as if the caller had been interrupted after the recovery finished
 		if err != nil || again.Epoch != before.Epoch+1 {
 			t.Errorf("the same host again: %+v, %v", again, err)
 		}
@@ -614,10 +609,9 @@ func TestQuorumRecoverRefuses(t *testing.T) {
 	})
 }
 
-// TestQuorumChanges changes who votes again and again under load: hosts come,
-// go and take each other's place, the leader too, dead ones and ones that are
-// cut off. There is never more than one leader of a term, and nothing that was
-// acknowledged is lost.
+// TestQuorumChanges repeatedly adds, removes and replaces voters under load, including the
+// leader and dead or partitioned voters. Each term must have at most one leader, and no
+// acknowledged write may be lost.
 func TestQuorumChanges(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
@@ -634,8 +628,8 @@ func TestQuorumChanges(t *testing.T) {
 				b.cred.Addresses = append(b.cred.Addresses, b.addr(name))
 			}
 		}
-		// The load sees a copy of the hosts that run. (Nothing may be waited for
-		// under a lock that it takes: time would stand still.)
+		// The load generator uses a copy of the running hosts. Waiting under a lock that it needs
+		// would stop virtual time.
 		var running atomic.Pointer[map[string]*Node]
 		publish := func(but string) {
 			nodes := maps.Clone(b.nodes)
@@ -698,14 +692,14 @@ func TestQuorumChanges(t *testing.T) {
 			}
 			mend := func() {}
 			switch sick := rand.N(3); {
-			case sick == 0: // the one that goes is dead
+			case sick == 0: // the outgoing voter is dead
 				publish(voting[0])
 				b.crash(voting[0])
 				mend = func() {
 					b.start(voting[0])
 					publish("")
 				}
-			case sick == 1 && b.leader() != voting[0]: // or cut off
+			case sick == 1 && b.leader() != voting[0]: // the outgoing voter is partitioned
 				var rest []*memnet.Host
 				for _, name := range all {
 					if name != voting[0] {
@@ -732,7 +726,7 @@ func TestQuorumChanges(t *testing.T) {
 			_, err := b.change(c, req)
 			mend()
 			if err != nil {
-				t.Logf("round %d: %s: %v", round, what, err) // refused, or not known whether
+				t.Logf("round %d: %s: %v", round, what, err) // rejected, or the outcome is unknown
 			} else {
 				done++
 			}
@@ -772,19 +766,18 @@ func TestQuorumChanges(t *testing.T) {
 	})
 }
 
-// TestLostVotersReturnLate has the lost voters of a recovered fleet come back when
-// nothing is as they knew it: their certificates have ended, the survivor votes no
-// more, or they were removed from the fleet. They are a majority by their own
-// log, and must not become a second fleet.
+// TestLostVotersReturnLate restarts a recovered fleet's lost voters after their certificates
+// have expired, the survivor has stopped voting, or they were removed. They are a majority
+// according to their own logs, and must not form a second fleet.
 func TestLostVotersReturnLate(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	const month = 31 * 24 * time.Hour
 	for _, tc := range []struct {
 		name      string
-		off       time.Duration // how long they were away
+		off       time.Duration // how long the lost voters were offline
 		meanwhile func(b *bubble, c *client.Client)
-		apart     bool // they do not see the others at first
+		apart     bool // the lost voters start partitioned from the others
 	}{
 		{name: "after a month", off: month},
 		{name: "after a month, apart", off: month, apart: true},
@@ -855,8 +848,8 @@ func TestLostVotersReturnLate(t *testing.T) {
 	}
 }
 
-// TestRecoveredTwice recovers a fleet from a second host, because the first died
-// before it was of use. When it comes back all the same, the second is the fleet.
+// TestRecoveredTwice recovers a fleet from a second host because the first died right after
+// its own recovery. If the first returns, it must be fenced.
 func TestRecoveredTwice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -898,14 +891,13 @@ func TestRecoveredTwice(t *testing.T) {
 			t.Fatal(err)
 		}
 		if warned() {
-			t.Error("n1 warns on when nothing is left of its log")
+			t.Error("n1 still warns after its old log was deleted")
 		}
 	})
 }
 
-// TestAddRightAfterRecovery makes a host eligible that has not heard yet that the
-// fleet was recovered: when it does, it must not take itself for one of those that
-// the fleet was recovered without.
+// TestAddRightAfterRecovery makes a host eligible before it has learned of a recovery. It must
+// not consider itself fenced when it does.
 func TestAddRightAfterRecovery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -936,7 +928,7 @@ func TestAddRightAfterRecovery(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if err := n.setTrust(trust.Raw()); err != nil { // as with the next heartbeat
+		if err := n.setTrust(trust.Raw()); err != nil { // as the next heartbeat would
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
@@ -946,10 +938,9 @@ func TestAddRightAfterRecovery(t *testing.T) {
 	})
 }
 
-// TestNotOutsideYet has a host hold the certificates of the quorum before Raft's
-// configuration names it. It does not ask whether it was taken out of there: an
-// answer that comes late, when it has its place, would cost it its keys, and the
-// change that puts it there would never end.
+// TestNotOutsideYet gives a host quorum certificates before it is in the Raft configuration.
+// It must not ask whether it was removed: a delayed response would make it retire its keys
+// after being added, and the quorum change would never finish.
 func TestNotOutsideYet(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -970,7 +961,7 @@ func TestNotOutsideYet(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		if n.member.Load() == nil || n.seated(n.member.Load()) {
-			t.Fatalf("n2 is %s before it is of the quorum: %+v", n.role(), n.retired.Load())
+			t.Fatalf("n2 is %s before being added to Raft: %+v", n.role(), n.retired.Load())
 		}
 		b.mustChange(c, req)
 		b.wait(time.Minute, "n2 has its place", func() bool { return n.seated(n.member.Load()) })

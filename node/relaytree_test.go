@@ -11,9 +11,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestTreeOfWholeNodes: commands for more hosts than the leader delivers to
-// itself travel through relays, over real TLS and HTTP/2; hosts that are off
-// are not missed, and one that is cut off from the relays only is reached.
+// TestTreeOfWholeNodes sends a command through relays over real TLS and HTTP/2. Offline hosts
+// must not be lost, and a host that only the relays cannot reach must still get it.
 func TestTreeOfWholeNodes(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
@@ -59,9 +58,9 @@ func TestTreeOfWholeNodes(t *testing.T) {
 	})
 }
 
-// TestPacedThroughRelays: hosts that wait for their turn are cut off from the
-// leader, and not from the relays that brought them the command: their turns, their
-// results and the acknowledgements go that way, and one runs at a time.
+// TestPacedThroughRelays partitions waiting hosts from the leader, but not from their relays.
+// Releases, results and acknowledgments must go through the relays, and only one host may run
+// at a time.
 func TestPacedThroughRelays(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

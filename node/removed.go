@@ -13,13 +13,12 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// This file is how a host learns that it is of the fleet no more. Whoever
-// removes a host closes every door to it, so nobody tells it: a host whose
-// heartbeats nobody answers asks, at the door for joiners, which needs no
-// certificate. It believes k voters, as it does for a ticket: one stolen voter
-// must not be able to send hosts away.
+// This file lets a host find out that it was removed from the fleet. A removed host's
+// connections are rejected, so it cannot be notified. Instead, a host whose heartbeats go
+// unanswered asks at the join endpoint, which needs no certificate. As for a ticket, k voters
+// must agree, so that one compromised voter cannot evict hosts.
 
-// departure ends this host's membership of the fleet.
+// departure handles this host leaving or being removed from the fleet.
 type departure struct {
 	*system
 	credentials   *credentials
@@ -27,18 +26,18 @@ type departure struct {
 	cloneGuard    *cloneGuard
 	statusReport  *statusReport
 
-	leaveMu sync.Mutex // held while it does
+	leaveMu sync.Mutex // held during Leave
 }
 
-// maxGoneText bounds what a voter says about the end of this host.
+// maxGoneText limits the length of a voter's removal message.
 const maxGoneText = 512
 
-// errGone is what a host says of itself that is of the fleet no more.
+// errGone returns the error reported by a host that is no longer in the fleet.
 func errGone(g *enrol.Gone) error {
 	return fleet.CodeErrorf(fleet.Denied, fleet.CodeNodeRemoved, "%s", g.Message)
 }
 
-// runRemovalCheck asks while no voter answers heartbeats.
+// runRemovalCheck checks periodically for removal while no voter responds to heartbeats.
 func (d *departure) runRemovalCheck(ctx context.Context) error {
 	every := d.heartbeatInterval()
 	for {
@@ -57,14 +56,14 @@ func (d *departure) runRemovalCheck(ctx context.Context) error {
 	}
 }
 
-// askIfRemoved asks every voter whether this host is still of the fleet. One
-// whose certificate ended while it was off, begins later since a voter's clock was
-// ahead, or was issued by a key that counts no more, gets another.
+// askIfRemoved asks every voter whether this host is still in the fleet. It also replaces a
+// certificate that expired while the host was off, is not yet valid because a voter's clock
+// was ahead, or was issued by a key that is no longer trusted.
 func (d *departure) askIfRemoved(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	trust := d.trust.Load()
-	var mu sync.Mutex // guards said and renewals
+	var mu sync.Mutex // guards removals and renewals
 	said := map[fleet.NodeID]string{}
 	var renewals []*enrol.Renewal
 	var wg sync.WaitGroup
@@ -72,7 +71,7 @@ func (d *departure) askIfRemoved(ctx context.Context) {
 		wg.Go(func() {
 			who, got, err := d.trustExchange.askDoor(ctx, v.Node)
 			if who.Node != v.Node || who.Key != v.Key {
-				return // another host answers there, or nobody
+				return // no response, or a different host has that address
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -86,18 +85,18 @@ func (d *departure) askIfRemoved(ctx context.Context) {
 		})
 	}
 	wg.Wait()
-	if len(said) >= trust.K && d.member.Load() == nil { // hosts of the quorum cannot be removed
-		for _, v := range trust.Voters { // the same text, whoever answered first
+	if len(said) >= trust.K && d.member.Load() == nil { // quorum members cannot be removed
+		for _, v := range trust.Voters { // use a fixed order, so that the message is deterministic
 			if text, ok := said[v.Node]; ok {
 				d.end(enrol.Gone{How: enrol.GoneRemoved, Message: text[:min(len(text), maxGoneText)]})
 				return
 			}
 		}
 	}
-	trust = d.trust.Load() // the answers may have brought a newer one
+	trust = d.trust.Load() // the responses may have updated trust.json
 	now := d.cfg.Now()
 	if leaf := d.agentTLS.Load().Leaf; !now.Before(leaf.NotBefore) && !now.After(leaf.NotAfter) && trust.Issuer(d.credentials.issuedBy(), now) {
-		return // it is in order: the voters do not answer for another reason
+		return // the certificate is valid, so heartbeats fail for another reason
 	}
 	i := slices.IndexFunc(renewals, func(r *enrol.Renewal) bool { return trust.Issuer(r.IssuedBy, now) })
 	if i < 0 {
@@ -106,15 +105,15 @@ func (d *departure) askIfRemoved(ctx context.Context) {
 	if err := d.credentials.install(&rpc.RenewResponse{
 		Certificate: renewals[i].Certificate, Issuer: renewals[i].Issuer, Root: renewals[i].Root, NodeRecord: renewals[i].NodeRecord,
 	}); err != nil {
-		d.log.Warn("certificate counted no more and was not renewed", "err", err)
+		d.log.Warn("cannot replace this host's invalid certificate", "err", err)
 		return
 	}
-	d.log.Info("certificate counted no more and was renewed")
+	d.log.Info("replaced this host's invalid certificate")
 	d.beats.Kick()
 }
 
-// end makes this host run nothing any more. It stays, to say why: a service
-// that ended would be started again.
+// end stops this host from running commands. The agent stays up to report the reason, since
+// the service manager would restart it anyway.
 func (d *departure) end(g enrol.Gone) {
 	g.At = fleet.InstantOf(d.cfg.Now().UnixNano())
 	if !d.gone.CompareAndSwap(nil, &g) {
@@ -122,16 +121,16 @@ func (d *departure) end(g enrol.Gone) {
 	}
 	d.leaveFleet()
 	if err := d.dir.SaveGone(g); err != nil {
-		d.log.Warn("the end of this host in the fleet is not written down", "err", err)
+		d.log.Warn("cannot record that this host is no longer in the fleet", "err", err)
 	}
 	if g.How == enrol.GoneLeft {
 		d.log.Info("this host left the fleet")
 		return
 	}
-	d.log.Error("this host is of the fleet no more and runs nothing", "reason", g.Message)
+	d.log.Error("this host is no longer in the fleet and will not run commands", "reason", g.Message)
 }
 
-// rejoin answers a host that asks whether it is still of the fleet.
+// rejoin handles a host's request to check that it is still in the fleet.
 func (m *member) rejoin(ctx context.Context, request []byte) (*fleet.Node, error) {
 	p, err := identity.ParseRejoin(request)
 	if err != nil {
@@ -142,7 +141,7 @@ func (m *member) rejoin(ctx context.Context, request []byte) (*fleet.Node, error
 	}
 	id := fleet.NodeIDOf(p.Key)
 	if err := m.refuseRemoved(id); err != nil {
-		return nil, err // for good: no need to ask the quorum
+		return nil, err // removal is permanent, so no consistent read is needed
 	}
 	if _, err := m.issuing(); err != nil {
 		return nil, err

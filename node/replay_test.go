@@ -12,11 +12,10 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// TestReplayedTickets keeps the genuine ticket of a command that has run, and
-// brings it again: at once, a second, 23 and 25 hours later, after the host was
-// started again, after its journal has forgotten the command, with another
-// host's place, to a host that it does not name, and to a host of another fleet.
-// Nothing runs.
+// TestReplayedTickets replays the genuine ticket of a finished command: immediately; after a
+// second, 23 hours and 25 hours; after a restart; after the journal entry was pruned; with
+// another host's target index; to a non-target; and to a host of another fleet. None of them
+// may run.
 func TestReplayedTickets(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -60,7 +59,7 @@ func TestReplayedTickets(t *testing.T) {
 			if name == theHost {
 				continue
 			}
-			// It ran there by an order of its own. As another's it is no order.
+			// This host already ran the command. Another target's delivery must not run it again.
 			bring("with another's place", name, caught, done, refused)
 		}
 		later := func(d time.Duration) {
@@ -74,7 +73,7 @@ func TestReplayedTickets(t *testing.T) {
 		later(25 * time.Hour)
 		bring("after 25 hours", theHost, caught, done)
 		later(50 * time.Hour)
-		b.crash(theHost) // a host that starts forgets what it may
+		b.crash(theHost) // a restart prunes the journal
 		b.start(theHost)
 		b.ready(theHost)
 		b.until("the journal has forgotten the command", func() bool { _, ok := b.nodes[theHost].orders.Journal.Lookup(key); return !ok })

@@ -8,20 +8,20 @@ import (
 	"fleet/node/fleet"
 )
 
-// TestResultsPassASilentLeader: a host that believes in a leader which fell
-// silent brings its result by another voter soon.
+// TestResultsBypassAnUnreachableLeader checks that a host soon reports its result through
+// another voter when its leader stops responding.
 func TestResultsPassASilentLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()
 		b.takes = 10 * time.Second
-		time.Sleep(time.Minute) // every host has heard who votes
+		time.Sleep(time.Minute) // wait until every host knows the voters
 		c := b.client()
 		defer c.Close()
 		leader := b.awaitLeader("")
 		id := b.mustSend(c)
-		time.Sleep(9800 * time.Millisecond) // all run, for a moment more
+		time.Sleep(9800 * time.Millisecond) // until just before the commands finish
 		b.net.Isolate(b.hosts[leader])
 		b.awaitLeader(leader)
 		began := time.Now()

@@ -13,8 +13,7 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// quick sends a command to every host and holds that it succeeds on all of
-// them within so long.
+// quick sends a command to every host and requires that it succeeds on all within the given time.
 func (b *bubble) quick(what string, within time.Duration) {
 	b.t.Helper()
 	c := b.client()
@@ -33,9 +32,9 @@ func (b *bubble) quick(what string, within time.Duration) {
 	}
 }
 
-// firewalled is a fleet of three voters and two hosts, the last of which drops
-// what others begin. It was started anew behind its firewall, so that nothing
-// is open from before.
+// firewalled returns a fleet of three voters and two agents, the last of which drops inbound
+// connections. That agent is restarted behind its firewall, so that no earlier connection
+// remains.
 func firewalled(t *testing.T) *bubble {
 	t.Helper()
 	b := newBubble(t, 3, 2)
@@ -47,7 +46,7 @@ func firewalled(t *testing.T) *bubble {
 	return b
 }
 
-// awaitReverse waits until a host has its connections at the voters named.
+// awaitReverse waits until a host has reverse connections to the named voters.
 func (b *bubble) awaitReverse(host string, voters ...string) {
 	b.t.Helper()
 	for _, v := range voters {
@@ -59,12 +58,12 @@ func (b *bubble) awaitReverse(host string, voters ...string) {
 	}
 }
 
-// TestOutboundOnlyHost runs commands on a host that cannot be dialled, through
-// everything that may happen to the hosts that it keeps connections to.
+// TestOutboundOnlyHost runs commands on a host that cannot be dialed, while its voters and
+// connections fail in various ways.
 func TestOutboundOnlyHost(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	// A run takes 2 s; no delivery may wait for a dial that nobody answers.
+	// A run takes 2 s, so this leaves no time for a dial timeout.
 	const soon = 2*runTime + time.Second
 	t.Run("leaders come and go", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -76,7 +75,7 @@ func TestOutboundOnlyHost(t *testing.T) {
 				b.crash(leader)
 				next := b.awaitLeader(leader)
 				if !b.nodes[next].member.Load().rpc.Reach(b.nodes["n5"].ID()).Reverse {
-					t.Errorf("%s leads and has no connection of n5", next)
+					t.Errorf("leader %s has no connection from n5", next)
 				}
 				c := b.client()
 				id := b.mustSend(c)
@@ -102,14 +101,13 @@ func TestOutboundOnlyHost(t *testing.T) {
 			b := firewalled(t)
 			defer b.stopAll()
 			leader := b.awaitLeader("")
-			// The leader thinks that it has a connection; nothing comes through
-			// it. The other voters reach the host.
+			// The leader's connection is half open. The other voters can still reach the host.
 			b.net.Cut(b.hosts[leader], b.hosts["n5"])
 			reach := b.nodes[leader].member.Load().rpc.Reach(b.nodes["n5"].ID())
 			if !reach.Reverse {
-				t.Error("the leader has noticed the cut at once: the test does not reach what it is for")
+				t.Error("test setup: the leader detected the partition immediately")
 			}
-			b.quick("through another voter", 45*time.Second) // half of it n5 spends on telling the leader
+			b.quick("through another voter", 45*time.Second) // n5 spends half of this trying to report to the leader
 
 			reach = b.nodes[leader].member.Load().rpc.Reach(b.nodes["n5"].ID())
 			if reach.Via == "" {
@@ -117,7 +115,7 @@ func TestOutboundOnlyHost(t *testing.T) {
 			}
 			time.Sleep(30 * time.Second)
 			if b.nodes[leader].member.Load().rpc.Reach(b.nodes["n5"].ID()).Reverse {
-				t.Error("the half-open connection is still believed in after a minute")
+				t.Error("the half-open connection is still in use after a minute")
 			}
 			b.quick("through another voter, known", 15*time.Second)
 			b.net.HealAll()
@@ -138,7 +136,7 @@ func TestOutboundOnlyHost(t *testing.T) {
 			}
 		})
 	})
-	t.Run("all voters start anew", func(t *testing.T) {
+	t.Run("all voters restart", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := firewalled(t)
 			defer b.stopAll()
@@ -155,7 +153,7 @@ func TestOutboundOnlyHost(t *testing.T) {
 	})
 }
 
-// TestRelayRefuses asks a voter to pass on what it must not.
+// TestRelayRefuses asks a voter to relay methods that must not be relayed.
 func TestRelayRefuses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -184,7 +182,7 @@ func TestRelayRefuses(t *testing.T) {
 	})
 }
 
-// reach is what the fleet says of the way to a host.
+// reach returns a host's reachability as DescribeNodes reports it.
 func (b *bubble) reach(c *client.Client, host string) (how string, via fleet.NodeID) {
 	b.t.Helper()
 	var got fleet.DescribeNodesResult
@@ -207,7 +205,7 @@ func (b *bubble) awaitReach(host, want string, within time.Duration) (via fleet.
 	}
 }
 
-// gossiped is what another host's ring says of a host: a hint.
+// gossiped returns a host's gossip state as seen by another host.
 func (b *bubble) gossiped(by, of string) string {
 	ring := b.nodes[by].ringRef.Load()
 	if ring == nil {
@@ -221,8 +219,8 @@ func (b *bubble) gossiped(by, of string) string {
 	return ""
 }
 
-// TestReach follows what operators and the host itself are told of the way to
-// it, and that a host that cannot be dialled keeps out of the ring.
+// TestReach checks the reachability reported to operators and to the host itself, and that an
+// outbound-only host stays out of gossip.
 func TestReach(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -233,7 +231,7 @@ func TestReach(t *testing.T) {
 		b.awaitReach("n4", fleet.ReachDirect, time.Minute)
 		b.awaitReach(leader, fleet.ReachDirect, time.Minute)
 		b.awaitReach("n5", fleet.ReachReverse, 2*time.Minute)
-		// A host learns how it is reached with a heartbeat of its own.
+		// A host learns its reachability from a heartbeat response.
 		for host, want := range map[string]string{"n5": fleet.ReachReverse, "n4": fleet.ReachDirect} {
 			own := func() string { return b.nodes[host].LocalStatus().Reach }
 			for began := time.Now(); own() != want; time.Sleep(time.Second) {
@@ -243,7 +241,7 @@ func TestReach(t *testing.T) {
 			}
 		}
 
-		// It is out of the ring, and stays out: nobody sees it come and go.
+		// n5 must stay out of gossip without flapping.
 		time.Sleep(2 * time.Minute)
 		for range 240 {
 			if got := b.gossiped("n4", "n5"); got == "alive" {
@@ -256,7 +254,7 @@ func TestReach(t *testing.T) {
 		}
 		b.quick("out of the ring", 2*runTime+time.Second)
 
-		// The leader is cut off from it: another voter has a connection.
+		// Partition n5 from the leader; another voter still has a connection.
 		b.net.Cut(b.hosts[leader], b.hosts["n5"])
 		if via := b.awaitReach("n5", fleet.ReachRelayed, time.Minute); via == "" || via == b.nodes[leader].ID() {
 			t.Errorf("reached via %q", via)
@@ -264,7 +262,7 @@ func TestReach(t *testing.T) {
 		b.net.HealAll()
 		b.awaitReach("n5", fleet.ReachReverse, time.Minute)
 
-		// It is off.
+		// Shut n5 down.
 		b.hosts["n5"].Down()
 		n5 := b.nodes["n5"]
 		delete(b.nodes, "n5")
@@ -272,7 +270,7 @@ func TestReach(t *testing.T) {
 		<-n5.Done()
 		b.awaitReach("n5", fleet.ReachUnreachable, 2*time.Minute)
 
-		// It comes back without its firewall.
+		// Restart n5 without its firewall.
 		b.hosts["n5"].Up()
 		b.hosts["n5"].Firewall(false)
 		b.start("n5")

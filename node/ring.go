@@ -20,7 +20,7 @@ import (
 	"fleet/node/transport"
 )
 
-// gossipRing keeps this host in the ring while others can reach it.
+// gossipRing keeps this host in the gossip membership while peers can reach it.
 type gossipRing struct {
 	*system
 	addressBook *addressBook
@@ -32,21 +32,21 @@ type gossipRing struct {
 	ringLog  *slog.Logger
 }
 
-// recordWait is how long a host waits before it looks again for its node record.
+// recordWait is the polling interval while a host waits for its node record.
 const recordWait = time.Second
 
-// ringWait is how long a host stays out of the ring after an error.
+// ringWait is the delay before gossip restarts after an error.
 const ringWait = 10 * time.Second
 
-// inbound is whether the leader can dial this host, as it says.
+// inbound tracks whether the leader reports that it can dial this host.
 type inbound struct {
 	mu      sync.Mutex // guards the rest
 	dial    presence.Dial
 	changed chan struct{} // closed and replaced when dial changes
 }
 
-// set reports whether dial is news. That nothing is known is none: a new leader
-// begins with that.
+// set stores dial and reports whether it changed. It ignores the unknown state, which every
+// new leader starts with.
 func (i *inbound) set(dial presence.Dial) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -59,7 +59,7 @@ func (i *inbound) set(dial presence.Dial) bool {
 	return true
 }
 
-// wake has those look again who wait for a change.
+// wake wakes all goroutines that are waiting for a change.
 func (i *inbound) wake() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -73,17 +73,16 @@ func (i *inbound) get() (presence.Dial, <-chan struct{}) {
 	return i.dial, i.changed
 }
 
-// runRing takes part in gossip while others can reach this host. One that
-// cannot be dialled could not answer the probes of the ring: it would be
-// suspected and come back for ever, and everybody would hear of it each time.
-// It misses nothing: what it must know comes with heartbeats.
+// runRing runs gossip while peers can reach this host. A host that cannot be dialed would fail
+// probes and flap between suspect and alive, with a broadcast each time. Such a host loses
+// nothing, because heartbeats carry all the state that it needs.
 func (g *gossipRing) runRing(context.Context) error {
-	ctx := g.inFleet // it ends sooner for a host that is of the fleet no more
+	ctx := g.inFleet // also canceled when the host leaves the fleet
 	g.settle(ctx)
 	for ctx.Err() == nil {
 		dial, changed := g.inbound.get()
 		if why := g.apart(dial); why != "" {
-			g.log.Info("not in the ring", "reason", why)
+			g.log.Info("not joining gossip", "reason", why)
 			select {
 			case <-ctx.Done():
 			case <-changed:
@@ -91,20 +90,20 @@ func (g *gossipRing) runRing(context.Context) error {
 			continue
 		}
 		if err := g.inRing(ctx); err != nil && ctx.Err() == nil {
-			// Gossip is a hint: a host does without it rather than end.
-			g.log.Warn("not in the ring", "err", err, "again", ringWait)
+			// Gossip is only advisory, so a failure does not stop the host.
+			g.log.Warn("gossip failed, will retry", "err", err, "again", ringWait)
 			sleep.For(ctx, ringWait)
 		}
 	}
 	return nil
 }
 
-// apart says why this host has no part in the ring; "" while it may have one. A host
-// that has IPv6 alone, where the others are known by IPv4, or the other way round,
-// reaches the voters that have both, and not most members.
+// exclusionReason returns why this host must stay out of gossip, or "" if it can join. An
+// IPv6-only host in an IPv4 fleet, or the reverse, can reach dual-stack voters but not most
+// members.
 func (g *gossipRing) apart(dial presence.Dial) string {
 	if dial == presence.Silent {
-		return "this host cannot be dialled"
+		return "this host is not reachable for inbound connections"
 	}
 	own, others := family(g.addressBook.Address()), false
 	for _, id := range g.Voters() {
@@ -117,18 +116,17 @@ func (g *gossipRing) apart(dial presence.Dial) string {
 		}
 	}
 	if others {
-		return "the voters' addresses are of another family (IPv4, IPv6) than this host's"
+		return "this host and the voters use different address families (IPv4, IPv6)"
 	}
 	return ""
 }
 
-// settleTime is how long a host that starts waits for a voter before it enters
-// the ring.
+// settleTime is how long a starting host waits for a voter before it joins gossip.
 const settleTime = 5 * time.Second
 
-// settle keeps a host out of the ring that is started again and again: each time
-// that it came back everybody would tell everybody. It returns when fewer starts
-// than that lie in the last ten minutes, and when no voter says how many do.
+// settle keeps a crash-looping host out of gossip, where each restart would cause a broadcast.
+// It returns once the host has had fewer than fleet.UnstableStarts starts in the last ten
+// minutes, or if no voter reports a count.
 func (g *gossipRing) settle(ctx context.Context) {
 	timer := time.NewTimer(settleTime)
 	defer timer.Stop()
@@ -140,17 +138,16 @@ func (g *gossipRing) settle(ctx context.Context) {
 	if g.said.Load().starts < fleet.UnstableStarts {
 		return
 	}
-	g.log.Info("not in the ring yet: this host was started again and again", "starts", g.said.Load().starts)
+	g.log.Info("delaying gossip: the agent has restarted repeatedly", "starts", g.said.Load().starts)
 	for g.said.Load().starts >= fleet.UnstableStarts && sleep.For(ctx, time.Second) {
 	}
 }
 
-// inRing takes part in gossip until ctx is done or the leader cannot dial this
-// host. A host needs its signed node record for that; until the quorum has
-// given one it waits.
+// inRing runs gossip until ctx is done or the leader cannot dial this host. It first waits for
+// the host's signed node record.
 func (g *gossipRing) inRing(ctx context.Context) error {
 	if err := g.ownRecord(ctx); err != nil {
-		return nil // stopped first
+		return nil // stopped before a record arrived
 	}
 	keys, err := g.ringKeys.Load()
 	if err != nil {
@@ -186,19 +183,18 @@ func (g *gossipRing) inRing(ctx context.Context) error {
 	}
 	g.ringRef.Store(ring)
 	defer g.ringRef.Store(nil)
-	g.ringKeys.Use() // which may have changed meanwhile
+	g.ringKeys.Use() // the keys may have changed during startup
 	g.whileInRing(ctx, ring, advertise.String())
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if err := ring.Leave(leaving); err != nil {
-		g.log.Debug("ring not told of the stop", "err", err)
+		g.log.Debug("cannot broadcast the gossip leave message", "err", err)
 	}
 	return ring.Close()
 }
 
-// whileInRing returns when ctx is done, when this host is to be apart, when it has
-// another address, or when the ring did not get this host back into those of
-// the others.
+// whileInRing blocks until ctx is done, this host must stay out of gossip, its address
+// changes, or it has failed to get back into its peers' member lists.
 func (g *gossipRing) whileInRing(ctx context.Context, ring *gossip.Ring, addr string) {
 	for {
 		dial, changed := g.inbound.get()
@@ -209,35 +205,35 @@ func (g *gossipRing) whileInRing(ctx context.Context, ring *gossip.Ring, addr st
 		case <-ctx.Done():
 			return
 		case <-ring.Unlisted():
-			g.log.Warn("beginning a new ring: the others do not list this host")
+			g.log.Warn("restarting gossip: other members do not list this host")
 			return
 		case <-changed:
 		}
 	}
 }
 
-// isListedBy asks another host whether its ring lists this one, and takes a newer
+// isListedBy asks another host whether this host is in its member list, and accepts a newer
 // trust.json from it.
 func (g *gossipRing) isListedBy(ctx context.Context, node fleet.NodeID) (bool, error) {
 	held, to := g.trust.Load(), rpc.Agent(node)
-	defer g.rpc.Forget(to) // the next time it is mostly others that are drawn
+	defer g.rpc.Forget(to) // the next check will probably pick other hosts
 	resp, err := rpc.MethodListed.Call(ctx, g.rpc, to, &rpc.ListedRequest{Epoch: held.Epoch, Version: held.Version})
 	if err != nil {
 		return false, err
 	}
 	if len(resp.Trust) > 0 {
 		if err := g.trustStore.setTrust(resp.Trust); err != nil {
-			g.log.Warn("trust.json from another host not taken", "peer", node, "err", err)
+			g.log.Warn("rejected trust.json from another host", "peer", node, "err", err)
 		}
 	}
 	return resp.Listed, nil
 }
 
-// listed answers another host's self-check.
+// listed handles another host's isListedBy request.
 func (g *gossipRing) listed(_ context.Context, peer identity.Peer, req *rpc.ListedRequest) (*rpc.ListedResponse, error) {
 	ring := g.ringRef.Load()
 	if ring == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in the ring itself", g.info.Node)
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is not a gossip member", g.Name())
 	}
 	resp := &rpc.ListedResponse{Listed: ring.Lists(peer.Node)}
 	if held := g.trust.Load(); held.NewerThan(req.Epoch, req.Version) {
@@ -246,7 +242,7 @@ func (g *gossipRing) listed(_ context.Context, peer identity.Peer, req *rpc.List
 	return resp, nil
 }
 
-// gossipWarnings names the members that lie.
+// gossipWarnings warns about members that send forged gossip.
 func (g *gossipRing) gossipWarnings() []fleet.Warning {
 	ring := g.ringRef.Load()
 	if ring == nil {
@@ -260,11 +256,11 @@ func (g *gossipRing) gossipWarnings() []fleet.Warning {
 	return ws
 }
 
-// leaveTimeout bounds the farewell of a host that stops.
+// leaveTimeout bounds the gossip leave broadcast at shutdown.
 const leaveTimeout = 2 * time.Second
 
-// seeds lists the hosts that ought to be in the ring: the quorum first, then
-// the registry as this host knows it. Gossip forgets, the registry does not.
+// seeds lists the expected gossip members: the voters first, then the local copy of the
+// registry, which, unlike gossip, does not forget offline hosts.
 func (g *gossipRing) seeds() []gossip.Seed {
 	ids := g.view.IDs()
 	seeds := make([]gossip.Seed, 0, len(ids))
@@ -284,8 +280,7 @@ func (g *gossipRing) seeds() []gossip.Seed {
 	return seeds
 }
 
-// ownRecord waits until this host has a node record for the address that it
-// answers at.
+// ownRecord waits until this host has a node record for its current address.
 func (g *gossipRing) ownRecord(ctx context.Context) error {
 	for !g.credentials.recordInOrder() {
 		if !sleep.For(ctx, recordWait) {

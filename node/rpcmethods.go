@@ -11,12 +11,12 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// buildRPC gives every row of rpc.Methods its handler.
+// buildRPC registers a handler for every method in rpc.Methods.
 func (ms *membership) buildRPC() {
 	s := rpc.NewServer(ms.Log("rpc"), rpc.Methods, peerOf)
 	ms.rpcServer = s
 
-	// Of every host.
+	// Methods served by every host.
 	ms.orders.Answer(s)
 	rpc.MethodListed.Handle(s, ms.listed)
 	rpc.MethodDialBack.Handle(s, ms.dialBack)
@@ -49,7 +49,7 @@ func (ms *membership) buildRPC() {
 	})
 }
 
-// getBlob sends a blob that is here.
+// getBlob streams a locally stored blob.
 func (ms *membership) getBlob(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) (err error) {
 	h, err := rpc.ParseBlobHead(head)
 	if err != nil {
@@ -67,8 +67,8 @@ func (ms *membership) getBlob(_ context.Context, _ identity.Peer, head []byte, _
 	return err
 }
 
-// joinServer answers joiners: a quorum host enrols them, any other host says
-// where the quorum is.
+// joinServer returns the server for the join endpoint. A quorum member enrolls joining hosts;
+// any other host refers them to the voters.
 func (ms *membership) joinServer() *enrol.Server {
 	outside := fleet.Errorf(fleet.Unavailable, "this host is not a voter")
 	ifMember := func(decide func(*member, context.Context, []byte) (*fleet.Node, error)) func(context.Context, []byte) (*fleet.Node, error) {
@@ -122,13 +122,13 @@ func (ms *membership) joinServer() *enrol.Server {
 	})
 }
 
-// enrol decides a join request.
+// enrol commits a join request.
 func (m *member) enrol(ctx context.Context, request []byte) (*fleet.Node, error) {
 	node, err := m.control.Enrol(ctx, request)
 	if err != nil {
 		return nil, err
 	}
-	// The certificate that follows is signed from this host's own state.
+	// Wait for the local state to catch up, because the certificate is issued from it.
 	_, err = m.control.Read(ctx, false)
 	return node, err
 }

@@ -44,7 +44,7 @@ func (f *windowFleet) addOperator(name string, roles ...string) *client.Client {
 	})
 }
 
-// approveAs waits until the run asks.
+// approveAs waits until the run requests approval, and approves it.
 func (f *windowFleet) approveAs(c *client.Client, id string) {
 	run := f.awaitRecord(id, func(e *fleet.Execution) bool { return e.Status == fleet.ExecutionWaiting || e.Role != "" })
 	f.mustCall(c, "SignalExecution", fleet.SignalExecutionRequest{
@@ -145,7 +145,7 @@ func TestSnapshotsProveLabelsAndLeasesOfRuns(t *testing.T) {
 				row.Attestation = &entry.Attestation{Statement: row.Attestation.Statement, Signatures: slices.Repeat(row.Attestation.Signatures[:1], 2)}
 				txn.PutRequest(&row)
 			},
-			"nobody signed for the label": func(txn *state.Txn) { txn.DeleteRequest(new(label(txn))) },
+			"no signed request for the label": func(txn *state.Txn) { txn.DeleteRequest(new(label(txn))) },
 		} {
 			fsm, err := restored(honest.Bytes())
 			testcheck.NoError(t, err)

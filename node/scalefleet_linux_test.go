@@ -167,7 +167,7 @@ func (f *scaleFleet) addHosts(count int) {
 	}
 }
 
-// collectGarbage has the processes of the lightweight hosts do so, one at a time.
+// collectGarbage triggers a GC in each process of lightweight hosts, one at a time.
 func (f *scaleFleet) collectGarbage() {
 	for _, collect := range f.collectors {
 		collect()
@@ -191,7 +191,7 @@ func (f *scaleFleet) elections() (n int) {
 	for _, v := range f.voters {
 		log, err := os.ReadFile(filepath.Join(f.dir, v.name+".log"))
 		testcheck.NoError(f.b, err)
-		n += strings.Count(string(log), "leads the fleet")
+		n += strings.Count(string(log), "leadership acquired") + strings.Count(string(log), "leads the fleet") // older releases log the latter
 	}
 	return n
 }

@@ -62,7 +62,7 @@ func TestServeHostGroup(t *testing.T) {
 		})
 	}
 	testcheck.NoError(t, joins.Wait())
-	// A collection stalls a thousand hosts at once, so the benchmark asks for each with a line.
+	// A GC stalls a thousand hosts at once, so the benchmark triggers each one with a line on stdin.
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(1600 << 20)
 	for requests := bufio.NewScanner(os.Stdin); requests.Scan(); {

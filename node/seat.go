@@ -13,35 +13,34 @@ import (
 	"fleet/node/spec/warning"
 )
 
-// settling is how long after its certificates came a host may be missing in
-// Raft's configuration without having been in it: it is just being put there.
+// raftJoinGrace is how long after receiving its certificates a new member may still be waiting
+// to be added to the Raft configuration.
 const settling = 2 * time.Minute
 
-// seat decides whether this host still belongs to the quorum.
+// quorumRole tracks whether this host still belongs to the quorum.
 type seat struct {
 	*system
 
-	quorumEnd chan string // why the quorum half is to end
+	quorumEnd chan string // receives the reason to leave the quorum
 	retired   atomic.Pointer[enrol.Retired]
-	fenced    atomic.Pointer[fleet.Warning] // nil unless the quorum store of this host was refused
+	fenced    atomic.Pointer[fleet.Warning] // nil unless this host's Raft store was rejected
 }
 
-// fence lets this host run on as an agent whose store was refused: it has no
-// part in the quorum and shows no quorum certificate, but whoever mends it still
-// reaches it.
+// fence keeps this host running as a plain agent after its Raft store was rejected. The host
+// does not vote or present a quorum certificate, but operators can still reach it to repair
+// it.
 func (st *seat) fence(err error) {
 	st.quorumTLS.Store(nil)
 	next := crosscheck.ReplaceText(st.Name())
 	st.fenced.Store(new(warning.QuorumStoreRefused.With(err, next)))
-	st.log.Error("this host does not vote: its quorum store is refused", "err", err, "next", next)
+	st.log.Error("this host does not vote: its Raft store is unusable", "err", err, "next", next)
 	st.endFenced(st.trust.Load())
 }
 
-// followTrust is what a host with a quorum half does about another trust.json;
-// held is nil at its start. It must not wait for parts of the member: one of
-// them calls it.
+// followTrust updates the quorum membership after trust.json changes; held is nil at startup.
+// It must not wait for the member's components, because one of them calls it.
 func (st *seat) followTrust(held, next *identity.Trust) {
-	st.beats.Kick() // other voters may have to be heard; who is out of the quorum hears of it
+	st.beats.Kick() // contact any new voters, and find out if this host was removed from the quorum
 	m := st.member.Load()
 	if m == nil {
 		st.endFenced(next)
@@ -55,7 +54,7 @@ func (st *seat) followTrust(held, next *identity.Trust) {
 		m.settled.Store(true)
 	}
 	if err := m.followIssuer(next); err != nil {
-		st.log.Error("new issuing key not taken into use", "err", err)
+		st.log.Error("cannot switch to the new issuing key", "err", err)
 	}
 }
 
@@ -63,10 +62,9 @@ func fencedText(trust *identity.Trust) string {
 	return fmt.Sprintf(fleet.ReasonRecovered+" by force without this host, as epoch %d; changes that only the former voters had are lost", trust.Epoch)
 }
 
-// seated reports whether this host's quorum half was given its place in Raft's
-// configuration. A leader that does not find it there afterwards means that it was
-// taken out; before, only that it is just being put there, which is over after
-// settling, and was for a host that was started anew.
+// addedToRaft reports whether this host should have been added to the Raft configuration by
+// now. If so, being absent from the leader's configuration means that it was removed. The
+// addition is assumed complete after raftJoinGrace or an agent restart.
 func (st *seat) seated(m *member) bool {
 	if m == nil {
 		return false
@@ -77,32 +75,32 @@ func (st *seat) seated(m *member) bool {
 	return !m.fresh || m.settled.Load() || st.cfg.Now().Sub(m.made) >= settling
 }
 
-// heardOutside takes the word of a leader, which was asked when m had its place,
-// that Raft's configuration does not name this host any more. The root key must
-// have said it first.
+// handleRaftRemoval leaves the quorum if the leader reports that this host is no longer in the
+// Raft configuration, and trust.json already omits it. The heartbeat must have been sent after
+// m was added to Raft.
 func (st *seat) heardOutside(m *member, voter fleet.NodeID, resp *rpc.HeartbeatResponse) {
 	if !resp.Outside || resp.Leader != voter || m != st.member.Load() || st.trust.Load().IsVoter(st.info.Node, m.key.Public()) {
 		return
 	}
-	st.endMember(m, "an operator took this host out of the quorum")
+	st.endMember(m, "an operator removed this host from the quorum")
 }
 
-// endFenced puts a store away that was refused, once trust.json does not name this
-// host: it may then get another one.
+// endFenced retires a rejected Raft store once trust.json omits this host, so that the host
+// can be given a new one.
 func (st *seat) endFenced(trust *identity.Trust) {
 	if st.fenced.Load() != nil && !st.isVoterBy(trust) {
-		st.askEnd("its quorum store was refused, and trust.json does not name it")
+		st.askEnd("its Raft store was unusable, and trust.json no longer lists it as a voter")
 	}
 }
 
-// isVoterBy reports whether a trust.json names this host with the quorum key that
-// lies here, whether or not it is in use.
+// isVoterBy reports whether trust lists this host with the quorum key on its disk, whether or
+// not that key is in use.
 func (st *seat) isVoterBy(trust *identity.Trust) bool {
 	id, err := st.dir.LoadIdentity(enrol.Quorum)
 	return err == nil && trust.IsVoter(st.info.Node, id.Key.Public())
 }
 
-// endMember asks runQuorumEnd to end the quorum half.
+// endMember asks runQuorumEnd to stop the quorum services.
 func (st *seat) endMember(m *member, why string) {
 	m.ending.Store(true)
 	st.askEnd(why)
@@ -111,7 +109,7 @@ func (st *seat) endMember(m *member, why string) {
 func (st *seat) askEnd(why string) {
 	select {
 	case st.quorumEnd <- why:
-	default: // asked for already
+	default: // already requested
 	}
 }
 
@@ -121,12 +119,12 @@ func (st *seat) retire(why string) error {
 		return fmt.Errorf("leave the quorum: %w", err)
 	}
 	st.retired.Store(&r)
-	st.log.Warn("this host is of the quorum no more", "reason", why)
+	st.log.Warn("this host is no longer a quorum member", "reason", why)
 	return nil
 }
 
-// candidate makes this host's request to become a voter, or as a voter to issue
-// with a new key.
+// candidate builds this host's request to become a voter or, with newIssuer, to rotate its
+// issuing key.
 func (st *seat) candidate(newIssuer bool) ([]byte, error) {
 	quorumKey, err := st.dir.LoadOrCreateKey(enrol.Quorum)
 	if err != nil {
@@ -148,7 +146,8 @@ func (st *seat) candidate(newIssuer bool) ([]byte, error) {
 	}, st.key, quorumKey, issuerKey)
 }
 
-// fingerprint is what a person compares before the root key signs for this host.
+// fingerprint returns the value that an operator verifies before signing this host's keys with
+// the root key.
 func (st *seat) fingerprint() (string, error) {
 	b, err := st.candidate(false)
 	if err != nil {

@@ -7,7 +7,8 @@ import (
 	"fleet/node/transport"
 )
 
-// hostServices is the host as parts see it. Each service has its own state, and uses only those above it.
+// hostServices is the host interface given to parts. Each service has its own state, and
+// depends only on those listed above it.
 type hostServices struct {
 	*system
 	*addressBook
@@ -45,16 +46,17 @@ func newServices(sys *system) *hostServices {
 	return h
 }
 
-// quorumHalf is a quorum host as its parts see it. Its key, rpc and parts are the member's.
+// quorumHalf is the host interface given to the parts that run on a quorum member. Its key,
+// rpc and parts fields resolve to those of member.
 type quorumHalf struct {
 	*hostServices
 	*member
 }
 
-// admit is this host's check of a peer whose certificate is in order: an agent
-// certificate counts only if its issuing key stands in trust.json and, where
-// the registry is, if it is for the key in the node's row; Raft speaks only
-// with hosts that trust.json or the configuration names.
+// admit authorizes a peer whose certificate has been verified. An agent certificate must come
+// from an issuing key in trust.json and, on hosts that have the registry, match the node's
+// enrolled key. A quorum certificate is accepted only from hosts in trust.json or the Raft
+// configuration.
 func (h *hostServices) admit(p transport.Proto, peer identity.Peer) error {
 	if err := h.awaitSearch(peer); err != nil {
 		return err
@@ -70,19 +72,19 @@ func (h *hostServices) admit(p transport.Proto, peer identity.Peer) error {
 			return fleet.Errorf(fleet.Denied, "%s was removed from the fleet", peer.Node)
 		}
 		if !trust.Issuer(peer.Issuer, h.cfg.Now()) {
-			return fleet.Errorf(fleet.Denied, "the certificate of %s was issued by a key that trust.json version %d does not name", peer.Node, trust.Version)
+			return fleet.Errorf(fleet.Denied, "the certificate of %s was issued by a key that is not in trust.json version %d", peer.Node, trust.Version)
 		}
 	case fleet.RoleQuorum:
 		for _, v := range trust.Voters {
 			if v.Node == peer.Node && v.Key != peer.Key {
-				return fleet.Errorf(fleet.Denied, "the quorum certificate of %s is not for the key that trust.json version %d names", peer.Node, trust.Version)
+				return fleet.Errorf(fleet.Denied, "the quorum certificate of %s does not match its key in trust.json version %d", peer.Node, trust.Version)
 			}
 		}
-		// A certificate of the quorum lasts 400 days: who counts says trust.json,
-		// and on hosts of the quorum Raft's configuration, which knows those that
-		// are on their way in or out.
+		// A quorum certificate is valid for 400 days, so it does not prove current membership. Check
+		// trust.json and, on quorum members, the Raft configuration, which includes hosts that are
+		// joining or leaving.
 		if !trust.IsVoter(peer.Node, peer.Key) && (m == nil || !m.admitRaft(peer, trust)) {
-			return fleet.Errorf(fleet.Denied, "%s is not in this fleet's quorum by trust.json version %d", peer.Node, trust.Version)
+			return fleet.Errorf(fleet.Denied, "%s is not in this fleet's quorum according to trust.json version %d", peer.Node, trust.Version)
 		}
 	}
 	return nil

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestStrangersCostTheQuorumNoProofs opens splices as anybody may: they must
-// not make this host prove the leader's address for each.
+// TestSplicesReuseVerifiedAddress checks that unauthenticated splice requests do not each cost
+// a handshake to verify the leader's address.
 func TestStrangersCostTheQuorumNoProofs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -38,11 +38,11 @@ func TestStrangersCostTheQuorumNoProofs(t *testing.T) {
 		if got := handshakes(20); got > 2 { // a heartbeat may dial meanwhile
 			t.Errorf("20 splices cost %d handshakes with the leader, want none", got)
 		}
-		time.Sleep(11 * time.Second) // longer than one counts
+		time.Sleep(11 * time.Second) // until the verified address expires
 		if got := handshakes(1); got < 1 {
 			t.Error("a proof of long ago still counts")
 		}
-		n.splices.Proved(voter.ID(), "10.0.0.99:7790") // where it no longer is
+		n.splices.Proved(voter.ID(), "10.0.0.99:7790") // a stale address
 		splice()
 	})
 }

@@ -26,8 +26,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// stateFleet is a bubble with associations. Its hosts do not run a script: they note and print
-// its text, and fail if that contains "bad".
+// stateFleet is a simulation with associations. Instead of running a script, its hosts record
+// and print its text, and fail if it contains "bad".
 type stateFleet struct {
 	*windowFleet
 	applied []application // guarded by mu
@@ -51,7 +51,7 @@ func withState(t *testing.T, voters, agents int, o bubbleOptions, test func(f *s
 		}
 		f.windowFleet = &windowFleet{newBubbleOf(t, voters, agents, o), time.Now().Truncate(24 * time.Hour)}
 		defer f.stopAll()
-		f.setOn(10 * time.Minute) // past the times to which hosts spread a cron() of midnight
+		f.setOn(10 * time.Minute) // skip past the jitter window of a midnight cron() schedule
 		time.Sleep(35 * time.Second)
 		test(f)
 		f.checkNoOverlap()

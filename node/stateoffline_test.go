@@ -33,7 +33,7 @@ func (f *stateFleet) grantSecret(name string) {
 }
 
 // TestThirtyDaysOffline isolates a host until its cached secret and its certificate have
-// expired. The clocks skip most of each day; the Keeper's own test lives through all of it.
+// expired. The clocks skip most of each day; package assignments tests the full duration.
 func TestThirtyDaysOffline(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()

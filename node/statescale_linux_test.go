@@ -29,10 +29,11 @@ import (
 
 var lightHosts = flag.Int("light-hosts", 10, "hosts in TestUnchangedAssociationsWriteNoLogEntries")
 
-// crowd is many enrolled hosts that have only a Keeper. Their heartbeats call the voters' handler
-// directly, their other calls use RPC without TLS, and their runs start no process.
+// crowd is many enrolled hosts that run only the associations component. Their heartbeats call
+// the voters' handler directly, their other calls use RPC without TLS, and their runs start no
+// process.
 type crowd struct {
-	*Node // a voter, for what all hosts know
+	*Node // a voter that supplies the state common to all hosts
 
 	voters             []quorumHalf
 	beats, runs, sends atomic.Int64
@@ -98,7 +99,7 @@ func (f *stateFleet) enrolWeb(n int) (ids []fleet.NodeID) {
 	return ids
 }
 
-// startCrowd runs the Keepers of enrolled hosts until stop is called.
+// startCrowd runs the associations component of each enrolled host until stop is called.
 func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHost, stop func()) {
 	c = &crowd{Node: f.nodes["n1"]}
 	ctx, cancel := context.WithCancel(f.t.Context())

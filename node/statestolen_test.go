@@ -18,7 +18,8 @@ import (
 	"fleet/node/spec/warning"
 )
 
-// mouth answers hosts in place of a voter's assigner: truthfully, or with what a test sets.
+// fakeAssigner replaces a voter's assigner. It returns the real responses unless a test
+// overrides them.
 type mouth struct {
 	*Node
 
@@ -95,8 +96,8 @@ func (m *mouth) Answer(s *rpc.Server) {
 	})
 }
 
-// theft is a fleet whose leader is stolen. A voter that the leader keeps behind is played by
-// one that repeats its own earlier answers.
+// compromisedFleet is a fleet with a compromised leader. A voter that the leader keeps out of
+// date is simulated by replaying its earlier responses.
 type theft struct {
 	*stateFleet
 	stolen, behind *mouth
@@ -116,7 +117,7 @@ func withTheft(t *testing.T, test func(f *theft)) {
 		}
 		f.activate("a", everyHost("a 1", nightly))
 		time.Sleep(20 * time.Second)
-		for _, name := range []string{"n1", "n2", "n3"} { // n4 hears from the one that is up to date
+		for _, name := range []string{"n1", "n2", "n3"} { // n4 contacts the voter that is up to date
 			if _, _, heard := mouths[name].script(f.id("n4")); !heard {
 				f.behind = mouths[name]
 			}
@@ -125,7 +126,8 @@ func withTheft(t *testing.T, test func(f *theft)) {
 	})
 }
 
-// answers returns what an honest voter tells each host now, after a change that may be nil.
+// answers returns an honest voter's current response for each host, modified by change if that
+// is not nil.
 func (f *theft) answers(change func(*association.List)) map[fleet.NodeID]*rpc.AssignmentsResponse {
 	f.t.Helper()
 	all := map[fleet.NodeID]*rpc.AssignmentsResponse{}
@@ -201,7 +203,7 @@ func TestStolenVoterCannotRollBack(t *testing.T) {
 					f.t.Errorf("undoing %s: %s has %+v", step.undone, name, n.assignments.Status())
 				}
 			}
-			if got := f.staleWarning(); !strings.Contains(got, "older list") {
+			if got := f.staleWarning(); !strings.Contains(got, "list older than the current one") {
 				f.t.Errorf("undoing %s: warning %q", step.undone, got)
 			}
 			f.replay(nil)

@@ -18,7 +18,7 @@ import (
 	"fleet/raftfsm/quorum"
 )
 
-// statusReport describes this host and what is wrong with it.
+// statusReport builds this host's status and warnings.
 type statusReport struct {
 	*system
 	addressBook *addressBook
@@ -27,7 +27,7 @@ type statusReport struct {
 	gossipRing  *gossipRing
 }
 
-// LocalStatus is what this host says of itself on its local socket.
+// LocalStatus returns the status that this host serves on its local socket.
 func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 	now := sr.cfg.Now()
 	s := fleet.LocalStatus{
@@ -66,7 +66,7 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 	return s
 }
 
-// LocalNodes is this host's own copy of the fleet's list.
+// LocalNodes returns this host's cached list of the fleet's nodes.
 func (sr *statusReport) LocalNodes() fleet.LocalNodes {
 	rows, asOf := sr.view.List()
 	out := fleet.LocalNodes{}
@@ -92,7 +92,7 @@ func (sr *statusReport) LocalNodes() fleet.LocalNodes {
 	return out
 }
 
-// hostWarnings says what is wrong with this host and what to do about it.
+// hostWarnings returns this host's problems and their remedies.
 func (sr *statusReport) hostWarnings() []fleet.Warning {
 	var ws []fleet.Warning
 	if gone := sr.gone.Load(); gone != nil {
@@ -127,7 +127,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	ws = append(ws, sr.disk.Warnings()...)
 	ws = append(ws, sr.gossipRing.gossipWarnings()...)
 	if sr.gone.Load() != nil {
-		return ws // the voters refuse a removed host, which is no network fault
+		return ws // voters reject a removed host, so connectivity warnings would mislead
 	}
 	where := func(id fleet.NodeID) string {
 		return strings.Join(sr.addressBook.addresses(id)[:min(1, len(sr.addressBook.addresses(id)))], "")
@@ -135,14 +135,14 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	return append(ws, sr.heard.Warnings(sr.Voters(), sr.nameOf, where, sr.cfg.Version, sr.cfg.Now(), sr.heartbeatInterval())...)
 }
 
-// isThere reports whether a path exists, as far as can be seen.
+// pathExists reports false only if path is known not to exist.
 func isThere(path string) bool {
 	_, err := os.Lstat(path)
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// outlook says how the quorum stands, as this member sees it. (An operator who
-// asks the fleet hears the same from node/api, which asks the other voters.)
+// quorumWarnings returns warnings about the quorum from this member's local state. Remote
+// operators get the same warnings from node/api, which also queries the other voters.
 func (m *member) outlook() []fleet.Warning {
 	var ws []fleet.Warning
 	trust := m.n.trust.Load()
@@ -156,9 +156,9 @@ func (m *member) outlook() []fleet.Warning {
 	return ws
 }
 
-// warnings says what only this member knows to be wrong with the quorum: which
-// voters refused to sign while it led, and when its own certificate ends. A
-// voter that does not answer is warned of as such, not as one that refuses.
+// warnings returns the fleet-wide warnings that this member contributes, such as voters that
+// refused to sign for it as leader. An unreachable voter has its own warning and does not
+// count as a refusal.
 func (m *member) warnings() []fleet.Warning {
 	ws := append(m.control.SizeWarnings(), m.n.nextRoot.Warnings()...)
 	if m.Store().PausedSince() != 0 {
@@ -186,29 +186,29 @@ func (m *member) warnings() []fleet.Warning {
 	return ws
 }
 
-// firstEpoch is that of a fleet that was never recovered.
+// firstEpoch is the epoch of a fleet that was never recovered.
 const firstEpoch = 1
 
-// wellTime is how long the quorum has to answer a host that asks whether it is well.
+// readyTimeout bounds the consistent read in CheckHealthy.
 const wellTime = 10 * time.Second
 
-// Well is an error that says what this host still lacks to do all that it did before,
-// when it voted or did not: voters agree with it on the time, and on a voter the log
-// has reached the quorum's.
+// CheckHealthy returns an error until this host is fully operational again after an upgrade:
+// it knows fleet time and, if it is a quorum member, its log has caught up. voted is whether
+// it was a voter before.
 func (sr *statusReport) Well(ctx context.Context, voted bool) error {
 	if _, ok := sr.clock.FleetTime(); !ok {
 		sr.beats.Kick()
-		return errors.New("not enough voters have told the time")
+		return errors.New("not enough voters have responded to establish fleet time")
 	}
 	m := sr.member.Load()
 	switch {
 	case m == nil && voted:
-		// A host goes on without a vote when its store is refused: a program
-		// that cannot read what the one before wrote must not get the next voter.
+		// A host whose Raft store is rejected keeps running without voting. Report that, so that a
+		// binary that cannot read its predecessor's data is not rolled out to the next voter.
 		if fenced := sr.seat.fenced.Load(); fenced != nil {
 			return errors.New(fenced.Message)
 		}
-		return errors.New("its part of the quorum has not begun")
+		return errors.New("the host has not rejoined the quorum")
 	case m == nil:
 		return nil
 	}

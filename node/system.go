@@ -46,45 +46,46 @@ import (
 	"fleet/raftfsm/quorum"
 )
 
-// system is what all services of a host share: its identity, and its subsystems from other packages.
+// system is the state shared by all services of a host: its identity and its subsystems from
+// other packages.
 type system struct {
 	cfg     Config
 	log     *slog.Logger
 	dir     *enrol.Dir
 	life    *life.Life
-	boot    string    // names this run of the agent
+	boot    string    // identifies this run of the agent
 	started time.Time // when New was called
 
 	info     *enrol.Fleet
-	nodeName atomic.Pointer[string] // as the registry has it
+	nodeName atomic.Pointer[string] // the name in the registry
 	key      identity.PrivateKey    // agent key
 	agentTLS atomic.Pointer[tls.Certificate]
 
 	trust    atomic.Pointer[identity.Trust]
 	nextRoot *nextroot.Replacement
 
-	quorumTLS atomic.Pointer[tls.Certificate] // nil until certified
-	member    atomic.Pointer[member]          // nil on an ordinary host
-	direct    atomic.Bool                     // for comparison: as a leader it uses no relays
+	quorumTLS atomic.Pointer[tls.Certificate] // nil without a quorum certificate
+	member    atomic.Pointer[member]          // nil unless this host is a quorum member
+	direct    atomic.Bool                     // disables relays while this host leads, for comparisons in tests
 
 	transport *transport.Transport
 	rpcServer *rpc.Server
-	rpc       *rpc.Client // speaks as an agent; a member has another
+	rpc       *rpc.Client // uses the agent identity; member.rpc uses the quorum identity
 	splices   *splice.Splicer
 	ringRef   atomic.Pointer[gossip.Ring] // nil until this host has its node record
 
 	beats *presence.Beats
 	clock *presence.Clock
-	walls *presence.Clock // what the voters' own clocks say; fleet time can be ahead of it
+	walls *presence.Clock // the voters' wall clocks; fleet time can be ahead of them
 	heard roster.Voters
 	said  atomic.Pointer[voterSaid]
 	view  *roster.View
 	seen  *presence.Table
 
-	gone       atomic.Pointer[enrol.Gone] // nil while this host is of the fleet
-	inFleet    context.Context            // ends with that, or when the host stops
+	gone       atomic.Pointer[enrol.Gone] // nil until this host leaves the fleet or is removed
+	inFleet    context.Context            // canceled when gone is set or the host stops
 	leaveFleet context.CancelFunc
-	leaving    atomic.Bool // it is about to: nothing is started
+	leaving    atomic.Bool // set while leaving the fleet; blocks new commands
 
 	parts       []namedPart
 	orders      *orders.Orders
@@ -98,21 +99,21 @@ type system struct {
 	blobs       *blob.Store
 }
 
-// fleetClock remembers the last stamp and when it was seen.
+// fleetClock holds the last log timestamp and when it was observed.
 type fleetClock struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	stamp time.Time
-	seen  time.Time // elapsed time, no clock: that may be set
+	seen  time.Time // used only for monotonic durations, since the wall clock can jump
 }
 
-// voterSaid is what is kept of the last answer to a heartbeat.
+// heartbeatReply holds the fields kept from the last heartbeat response.
 type voterSaid struct {
-	starts uint32   // of this host in the last ten minutes
-	clones []string // where other hosts with this identity are heard from
+	starts uint32   // agent starts on this host in the last ten minutes
+	clones []string // addresses of other hosts that use this identity
 }
 
-// member is what only a host of the quorum has: an eligible host follows the
-// log and answers for the fleet, a voter decides and signs too.
+// member is the state of a quorum member. An eligible host replicates the log and serves the
+// API; a voter also votes and signs.
 type member struct {
 	n          *system
 	key        identity.PrivateKey            // quorum key
@@ -120,7 +121,7 @@ type member struct {
 	issuerMu   sync.Mutex                     // held while issuer is replaced
 	fsm        *raftfsm.FSM
 	quorum     *quorum.Quorum
-	rpc        *rpc.Client // speaks as a quorum host
+	rpc        *rpc.Client // uses the quorum identity
 	control    *control.Control
 	signer     *cosign.Signer
 	dispatch   *dispatch.Dispatcher
@@ -132,9 +133,9 @@ type member struct {
 	facts      *facts.Facts
 	puller     *inventory.Puller
 	assigner   *assignments.Assigner
-	histories  *blob.Store // the sealed rows of ended commands
+	histories  *blob.Store // archived invocations of finished commands
 	parts      []namedPart
-	answers    *rpc.Server // what it and its parts answer
+	answers    *rpc.Server // RPC handlers of the member and its parts
 	keyring    *keyring.Keyring
 	api        *api.Server
 	ways       *rendezvous.Ways
@@ -144,13 +145,13 @@ type member struct {
 	backups    *backup.Keeper
 	changes    roster.Changes
 	time       fleetClock
-	made       time.Time   // when it was started, by this host's clock
-	settled    atomic.Bool // trust.json or Raft's configuration has named it
-	fresh      bool        // its certificates came while this host ran
-	ending     atomic.Bool // it is about to end: see endMember
+	made       time.Time   // start time, by the local clock
+	settled    atomic.Bool // set once trust.json or the Raft configuration has listed this host
+	fresh      bool        // became a quorum member during this run of the agent
+	ending     atomic.Bool // about to leave the quorum; see endMember
 
-	ctx     context.Context // ends when this host stops or is of the quorum no more
+	ctx     context.Context // canceled when this host stops or leaves the quorum
 	cancel  context.CancelFunc
 	running sync.WaitGroup
-	abandon atomic.Bool // it ends because it is of the quorum no more: nothing is handed over
+	abandon atomic.Bool // stopping because it left the quorum, so there is no handover
 }

@@ -15,12 +15,12 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// This file spreads trust.json among the hosts, also to those that were away.
+// This file propagates trust.json between hosts, including those that were offline.
 
 const (
 	tellTime  = 3 * time.Second
-	seekHosts = 3 // hosts of the ring that are asked at a time
-	askHosts  = 8 // hosts, besides the voters, that are asked in a round
+	seekHosts = 3 // gossip members queried at a time
+	askHosts  = 8 // non-voters queried per round
 )
 
 // trustExchange compares trust.json with other hosts.
@@ -31,8 +31,7 @@ type trustExchange struct {
 	credentials *credentials
 }
 
-// exchangeTrust tells a host which trust.json this one holds, and takes its if
-// that is newer.
+// exchangeTrust sends this host's trust.json to a peer, and adopts the peer's if it is newer.
 func (x *trustExchange) exchangeTrust(ctx context.Context, by *rpc.Client, to rpc.Target) error {
 	resp, err := rpc.MethodTrust.Call(ctx, by, to, &rpc.TrustRequest{Trust: x.trust.Load().Raw()})
 	if err != nil {
@@ -41,8 +40,9 @@ func (x *trustExchange) exchangeTrust(ctx context.Context, by *rpc.Client, to rp
 	return x.trustStore.setTrust(resp.Trust)
 }
 
-// swapTrust is exchangeTrust with a host that may reject this one's certificates, as a lost voter
-// does after a restore. It reports whether the host now has this one's trust.json.
+// swapTrust is like exchangeTrust for a peer that may reject this host's certificates, as a
+// former voter does after a restore. It reports whether the peer now has this host's
+// trust.json.
 func (x *trustExchange) swapTrust(ctx context.Context, id fleet.NodeID) bool {
 	var swapped atomic.Bool
 	var wg sync.WaitGroup
@@ -54,7 +54,7 @@ func (x *trustExchange) swapTrust(ctx context.Context, id fleet.NodeID) bool {
 			if who, _, err := enrol.Visit(ctx, o); err != nil || who.Node != id {
 				return
 			}
-			// A release before 0.4.0 returns none, but accepts the agent's certificate.
+			// Releases before 0.4.0 return no trust.json here, but accept the agent's certificate.
 			if bytes.Equal(theirs, x.Trust().Raw()) || theirs == nil && x.exchangeTrust(ctx, x.rpc, rpc.Agent(id)) == nil {
 				swapped.Store(true)
 			}
@@ -73,9 +73,9 @@ func (x *trustExchange) swapTrustWithSome(ctx context.Context, ids []fleet.NodeI
 	wg.Wait()
 }
 
-// seekTrust asks some other hosts which trust.json they hold. A host does so
-// that no voter answers: all that it knows may have been replaced. It may ask
-// anybody, since the root key signed the answer.
+// seekTrust asks a few other hosts for their trust.json. It is called when no voter responds,
+// because all known voters may have been replaced. Any host is a safe source, since the root
+// key signs the file.
 func (x *trustExchange) seekTrust(ctx context.Context) {
 	var ids []fleet.NodeID
 	if ring := x.ringRef.Load(); ring != nil {
@@ -86,7 +86,7 @@ func (x *trustExchange) seekTrust(ctx context.Context) {
 		}
 	}
 	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
-	ids = append(x.Voters(), ids[:min(len(ids), seekHosts)]...) // a former voter is a host as any other
+	ids = append(x.Voters(), ids[:min(len(ids), seekHosts)]...) // former voters still respond as agents
 	ctx, cancel := context.WithTimeout(ctx, tellTime)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -97,7 +97,7 @@ func (x *trustExchange) seekTrust(ctx context.Context) {
 		}
 		wg.Go(func() {
 			if err := x.exchangeTrust(ctx, x.rpc, rpc.Agent(id)); err != nil {
-				x.log.Debug("another host does not tell its trust.json", "peer", id, "err", err)
+				x.log.Debug("cannot fetch trust.json from another host", "peer", id, "err", err)
 			}
 		})
 	}
@@ -111,16 +111,16 @@ func (x *trustExchange) visitOptions(addr string) enrol.VisitOptions {
 	return o
 }
 
-// askTimeout bounds one question to all voters.
+// askTimeout bounds one round of requests to all voters.
 const askTimeout = 20 * time.Second
 
-// askDoor asks a voter, at its door for joiners, whether this host is still of the
-// fleet, and gives who answered. It takes the trust.json that comes with the
-// answer, from whomever: the root key signed it.
+// checkEnrollment asks a voter's join endpoint whether this host is still in the fleet, and
+// returns the responder's identity. It adopts the trust.json in the response regardless of the
+// responder, since the root key signs it.
 func (x *trustExchange) askDoor(ctx context.Context, voter fleet.NodeID) (identity.Peer, *enrol.Renewal, error) {
 	addrs := x.addressBook.addresses(voter)
 	if len(addrs) == 0 {
-		return identity.Peer{}, nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", voter)
+		return identity.Peer{}, nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", x.nameOf(voter))
 	}
 	r := &enrol.Rejoiner{Dir: x.dir, Info: x.info, Key: x.key, Now: x.cfg.Now, Dial: x.cfg.Dial}
 	who, got, err := r.Ask(ctx, addrs[:1])

@@ -103,7 +103,7 @@ func TestTrailAfterCatchingUpBySnapshot(t *testing.T) {
 		}
 		f.crash(late)
 		f.growTrail(11_000)
-		time.Sleep(5 * time.Minute) // the others take snapshots and cut their logs
+		time.Sleep(5 * time.Minute) // the others take snapshots and compact their logs
 		f.start(late)
 		f.wait(2*time.Minute, "the voter reports that it copied lines", func() bool {
 			time.Sleep(time.Second)
@@ -139,7 +139,7 @@ func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 			t.Errorf("the note or the command's end is not in the trail once:\n%s", f.trailFiles("n2"))
 		}
 
-		// A recovery cuts the log, so the voters that are added later get a snapshot.
+		// A recovery truncates the log, so voters that are added later get a snapshot.
 		for _, name := range []string{"n1", "n2", "n3"} {
 			f.crash(name)
 		}
@@ -164,7 +164,7 @@ func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 			t.Errorf("the restored trail starts with %+v", r)
 		}
 
-		// The lines before the restore are no damage, also for a voter that is added later.
+		// Missing lines from before the restore do not count as damage, even on a voter added later.
 		wantIntact := func(voter string) {
 			f.cred.Addresses = []string{f.addr(voter)}
 			c := f.client()

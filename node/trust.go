@@ -9,7 +9,7 @@ import (
 	"fleet/node/identity"
 )
 
-// This file follows trust.json, and says by it who may connect and stay connected.
+// This file applies updates of trust.json and closes the connections that it no longer permits.
 
 // trustStore replaces trust.json, and applies the change.
 type trustStore struct {
@@ -20,8 +20,8 @@ type trustStore struct {
 	retrust chan struct{} // closed and replaced, under trustMu, when trust has changed
 }
 
-// setTrust follows trust.json by version. The bytes come from anyone: the root
-// key's signature makes them true.
+// setTrust adopts raw if it is a newer trust.json. The input is untrusted; the root key's
+// signature authenticates it.
 func (t *trustStore) setTrust(raw []byte) error {
 	t.trustMu.Lock()
 	defer t.trustMu.Unlock()
@@ -34,7 +34,7 @@ func (t *trustStore) setTrust(raw []byte) error {
 		return nil
 	}
 	if held.Succession == nil && next.Succession != nil && t.program.Proving.Load() {
-		return nil // the previous binary may come back, and could not read it; a later heartbeat brings it again
+		return nil // after a rollback the previous binary could not read it; a later heartbeat delivers it again
 	}
 	if err := t.dir.SaveTrust(next); err != nil {
 		return err
@@ -44,13 +44,13 @@ func (t *trustStore) setTrust(raw []byte) error {
 	t.retrust = make(chan struct{})
 	t.log.Info("trust changed", "trust", next.Version, "epoch", next.Epoch, "voters", len(next.Voters), "k", next.K)
 	if t.member.Load() == nil {
-		t.recheck() // on a host of the quorum a moment later: see runRecheck
+		t.recheck() // quorum members do this after a delay; see runRecheck
 	}
 	t.seat.followTrust(held, next)
 	return nil
 }
 
-// offerTrust is setTrust for a source that need not hear of a failure.
+// offerTrust is like setTrust, but only logs a failure.
 func (t *trustStore) offerTrust(raw []byte) {
 	if bytes.Equal(raw, t.Trust().Raw()) {
 		return
@@ -60,15 +60,15 @@ func (t *trustStore) offerTrust(raw []byte) {
 	}
 }
 
-// TrustChanged is closed when a newer trust.json than now is held.
+// TrustChanged returns a channel that is closed at the next update of trust.json.
 func (t *trustStore) TrustChanged() <-chan struct{} {
 	t.trustMu.Lock()
 	defer t.trustMu.Unlock()
 	return t.retrust
 }
 
-// recheck closes the connections of whoever does not count any more, and
-// forgets them in the ring.
+// recheck closes the connections of peers that are no longer trusted, and drops those peers
+// from gossip.
 func (t *trustStore) recheck() {
 	t.transport.Recheck()
 	if ring := t.ringRef.Load(); ring != nil {
@@ -77,21 +77,21 @@ func (t *trustStore) recheck() {
 }
 
 const (
-	// recheckEvery is how often every open connection is judged anew.
+	// recheckEvery is how often all open connections are reauthorized.
 	recheckEvery = 10 * time.Second
 
-	// trustGrace is how long a host of the quorum keeps connections that a new
-	// trust.json ends: over them the hosts hear of it, and those whose
-	// certificate counts no more get another. No new one is let in meanwhile.
+	// trustGrace is how long a quorum member keeps connections that a new trust.json invalidates,
+	// so that hosts can receive the file and renew their certificates. New connections get no
+	// grace period.
 	trustGrace = 5 * time.Second
 )
 
-// runRecheck judges open connections again and again: certificates end, and
-// issuing keys, and Raft's configuration changes, without anybody saying so.
+// runRecheck periodically reauthorizes open connections, because there is no notification when
+// certificates or issuing keys expire or the Raft configuration changes.
 func (t *trustStore) runRecheck(ctx context.Context) error {
 	ticker := time.NewTicker(recheckEvery)
 	defer ticker.Stop()
-	var soon <-chan time.Time // nil while trust.json has not just changed
+	var soon <-chan time.Time // non-nil during trustGrace
 	for {
 		changed := t.TrustChanged()
 		select {
@@ -109,8 +109,8 @@ func (t *trustStore) runRecheck(ctx context.Context) error {
 	}
 }
 
-// Hear takes the trust.json that came with an order, and asks for the fleet's time if
-// that is not known.
+// SyncTrust adopts the trust.json that came with an order, and triggers a heartbeat if fleet
+// time is unknown.
 func (t *trustStore) Hear(trust []byte) error {
 	if len(trust) > 0 {
 		if err := t.setTrust(trust); err != nil {

@@ -27,18 +27,18 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// keeper is the service manager of one host of a bubble: the programs that it
-// starts are a version in a file, and whatever is sick never becomes a node.
+// fakeServiceManager is the service manager of one simulated host. A binary is a file that
+// contains a version, and a "sick" version never starts a node.
 type keeper struct {
-	service.Keeper // what is not below is not called
+	service.Keeper // nil; only the methods defined below are called
 	b              *bubble
 	name           string
 
 	mu    sync.Mutex // guards what follows
 	ends  int
-	guard chan error // nil: none; gets how it ended
-	again time.Time  // when the service is started; zero: it runs
-	told  bool       // it is to be started anew, whatever it does
+	guard chan error // receives the guard's result; nil if there is no guard
+	again time.Time  // when to restart the service; zero while it runs
+	told  bool       // a restart was requested
 }
 
 func (k *keeper) dir() string                                 { return filepath.Join(k.b.dir, k.name+".bin") }
@@ -84,7 +84,7 @@ func (k *keeper) Guard(_ context.Context, args []string) error {
 // restartDelay is RestartSec of the service file.
 const restartDelay = 5 * time.Second
 
-// manage does what a service manager does at this moment.
+// manage runs one step of the service manager.
 func (k *keeper) manage() {
 	n := k.b.nodes[k.name]
 	k.mu.Lock()
@@ -123,7 +123,7 @@ func (k *keeper) manage() {
 	k.b.start(k.name)
 }
 
-// end is that the service's process ended: it will be started again.
+// end records that the service exited, and schedules its restart.
 func (k *keeper) end() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -131,8 +131,7 @@ func (k *keeper) end() {
 	k.again = time.Now().Add(restartDelay)
 }
 
-// installed gives every host of a bubble a service manager, and starts it anew
-// with the old program.
+// installed gives every simulated host a service manager, and restarts it with the old binary.
 func (b *bubble) installed() map[string]*keeper {
 	keepers := map[string]*keeper{}
 	for name := range b.hosts {
@@ -155,7 +154,7 @@ func (b *bubble) installed() map[string]*keeper {
 			b.t.Fatal(err)
 		}
 		c.Program, c.Version = k.running(), strings.TrimSpace(string(program))
-		// A release that reads stores otherwise: to it this one is another's.
+		// Simulate a release that cannot read the existing Raft store.
 		store, hidden := filepath.Join(b.data(name), "quorum"), filepath.Join(b.data(name), "quorum.hidden")
 		if strings.Contains(c.Version, "refuses") {
 			err = os.Rename(store, hidden)
@@ -177,8 +176,8 @@ func (b *bubble) installed() map[string]*keeper {
 	return keepers
 }
 
-// TestUpgradeInABubble brings hosts and voters to another program, host to host
-// when the voters have lost it, and back where it is sick.
+// TestSimulatedUpgrade upgrades agents and voters, fetches the binary from a peer when the
+// voters have lost it, and rolls back an unhealthy binary.
 func TestUpgradeInABubble(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -186,7 +185,7 @@ func TestUpgradeInABubble(t *testing.T) {
 		b := newBubble(t, 3, 2)
 		defer b.stopAll()
 		keepers := b.installed()
-		time.Sleep(time.Minute) // every host knows the others, and takes copies of them
+		time.Sleep(time.Minute) // wait until every host knows its peers, and can fetch from them
 		c := b.client()
 		defer c.Close()
 		ids := map[string]fleet.NodeID{}
@@ -210,7 +209,7 @@ func TestUpgradeInABubble(t *testing.T) {
 			}
 			return n
 		}
-		// send upgrades one host and gives the end of it.
+		// send upgrades one host and returns the final state and reason.
 		send := func(name string, p upgrade.Program, sources ...fleet.NodeID) (state, reason string) {
 			t.Helper()
 			content, _, _ := document.Builtin(upgrade.Document)
@@ -236,7 +235,7 @@ func TestUpgradeInABubble(t *testing.T) {
 					})
 					switch fleet.KindOf(err) {
 					case fleet.NoQuorum, fleet.Unavailable, fleet.Unknown:
-						continue // the voter that was asked is being started
+						continue // the queried voter is restarting
 					}
 					ended <- err
 					return
@@ -276,15 +275,15 @@ func TestUpgradeInABubble(t *testing.T) {
 
 		sick := put("2.0.0-sick\n")
 		if n := copies(sick); n != 2 {
-			t.Errorf("the program is on %d voters, want 2", n)
+			t.Errorf("the binary is on %d voters, want 2", n)
 		}
 		state, reason := send("n4", sick)
-		if state != "Failed" || !strings.Contains(reason, "went back to 1.0.0: it ended 3 times") || version("n4") != "1.0.0" {
-			t.Errorf("sick on n4: %s, %q, and it runs %s", state, reason, version("n4"))
+		if state != "Failed" || !strings.Contains(reason, "rolled back to 1.0.0: the new binary exited 3 times") || version("n4") != "1.0.0" {
+			t.Errorf("unhealthy binary on n4: %s, %q, and it runs %s", state, reason, version("n4"))
 		}
 		guardEnded("n4")
 		if ws := b.nodes["n4"].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool {
-			return w.Code == warning.UpgradeWentBack.Code && strings.Contains(w.Message, "2.0.0-sick: it ended 3 times")
+			return w.Code == warning.UpgradeWentBack.Code && strings.Contains(w.Message, "2.0.0-sick: the new binary exited 3 times")
 		}) {
 			t.Errorf("its status: %+v", ws)
 		}
@@ -297,35 +296,35 @@ func TestUpgradeInABubble(t *testing.T) {
 		if r, err := upgrade.Load(b.data("n4")); err != nil || r.Stage != upgrade.Done || r.From.Version != "1.0.0" {
 			t.Errorf("n4: %+v, %v", r, err)
 		}
-		// Nobody but n4 has it: host to host.
+		// Only n4 has the binary now, so n5 must fetch it from n4.
 		for _, n := range b.nodes {
 			if err := n.blobs.Remove(good.Digest); err != nil {
 				t.Error(err)
 			}
 		}
 		if state, reason := send("n5", good, ids["n4"]); state != "Success" || version("n5") != "2.0.0" {
-			t.Errorf("n5, of n4: %s, %q, and it runs %s", state, reason, version("n5"))
+			t.Errorf("n5, fetching from n4: %s, %q, and it runs %s", state, reason, version("n5"))
 		}
-		// Voters; the one that leads hands over.
+		// Upgrade the voters. The leader transfers leadership first.
 		for _, name := range []string{"n1", "n2", "n3"} {
 			if state, reason := send(name, good, ids["n4"], ids["n5"]); state != "Success" || version(name) != "2.0.0" {
 				t.Errorf("%s: %s, %q, and it runs %s", name, state, reason, version(name))
 			}
 		}
-		// A program that refuses a voter's store runs on, without a vote: it is
-		// not well, or the next voter's would be what loses the quorum.
+		// A binary that rejects a voter's store keeps running without voting. That must count as
+		// unhealthy, or upgrading the next voter would lose the quorum.
 		state, reason = send("n3", put("3.0.0-refuses\n"))
-		if state != "Failed" || !strings.Contains(reason, "had not answered it within 1m0s") || version("n3") != "2.0.0" {
+		if state != "Failed" || !strings.Contains(reason, "did not reach the quorum within 1m0s") || version("n3") != "2.0.0" {
 			t.Errorf("refused on n3: %s, %q, and it runs %s", state, reason, version("n3"))
 		}
 		guardEnded("n3")
 		if b.nodes["n3"].member.Load() == nil {
-			t.Fatal("n3 has no part in the quorum any more")
+			t.Fatal("n3 is no longer a quorum member")
 		}
 		if _, err := b.nodes["n3"].member.Load().control.Read(t.Context(), false); err != nil {
 			t.Fatalf("n3 does not follow the log: %v", err)
 		}
-		// The quorum is told, by the heartbeats of the new programs.
+		// Heartbeats report the new versions to the voters.
 		var nodes fleet.DescribeNodesResult
 		b.mustCall(c, "DescribeNodes", fleet.DescribeNodesRequest{}, &nodes)
 		for _, n := range nodes.Nodes {
@@ -333,20 +332,20 @@ func TestUpgradeInABubble(t *testing.T) {
 				t.Errorf("%s runs %s, %s", n.Name, n.AgentVersion, n.AgentDigest)
 			}
 		}
-		// A host asks for what no open command names to it, and for what nobody has.
+		// A host must not get a binary that no open command assigns to it, or one that does not exist.
 		other := b.nodes["n5"]
 		for _, d := range []fleet.Digest{sick.Digest, fleet.Sum([]byte("x"))} {
 			for _, voter := range []string{"n1", "n2", "n3"} {
 				_, err := rpc.MethodFetchProgram.Call(t.Context(), other.rpc, rpc.QuorumHost(ids[voter]), rpc.BlobHead{Digest: d, Size: 1}, nil)
 				if fleet.KindOf(err) != fleet.NotFound {
-					t.Errorf("%s gives n5 what it was not told to fetch: %v", voter, err)
+					t.Errorf("%s served n5 a binary that no command assigned to it: %v", voter, err)
 				}
 			}
 		}
 	})
 }
 
-// upgraded leaves a host as one that was given another program, and ended.
+// upgraded leaves a host in the state after its binary was replaced and the agent exited.
 func (b *bubble) upgraded(name string) {
 	b.t.Helper()
 	program := filepath.Join(b.dir, name+".program")
@@ -371,8 +370,8 @@ func (b *bubble) upgraded(name string) {
 	}
 }
 
-// A new program on a host whose disk is full runs, and is confirmed when there
-// is room to write that down.
+// A new binary runs on a host with a full disk, and the upgrade is confirmed once there is
+// space to record it.
 func TestUpgradedOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -402,9 +401,8 @@ func TestUpgradedOnAFullDisk(t *testing.T) {
 	})
 }
 
-// TestUnprovenProgram: what a new program of a voter knows and the one before it
-// does not is not decided while it may still go back: the one before could not
-// read the log any more.
+// TestUnconfirmedUpgrade checks that the feature level does not rise while a voter's upgrade
+// can be rolled back, because the previous binary could not read the log.
 func TestUnprovenProgram(t *testing.T) {
 	t.Parallel()
 	level := func(b *bubble, name string) uint32 {
@@ -446,12 +444,12 @@ func TestUnprovenProgram(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 			if got := level(b, "n1"); got != entry.BaseLevel {
-				t.Errorf("level %d while the program of n3 may go back", got)
+				t.Errorf("level %d while the upgrade of n3 can still be rolled back", got)
 			}
 			b.nodes["n3"].program.Proving.Store(false)
 			time.Sleep(time.Minute)
 			if got := level(b, "n1"); got != entry.MaxLevel {
-				t.Errorf("level %d when it is proved, want %d", got, entry.MaxLevel)
+				t.Errorf("level %d after the upgrade was confirmed, want %d", got, entry.MaxLevel)
 			}
 		})
 	})

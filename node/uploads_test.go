@@ -121,7 +121,7 @@ func TestCompleteRecording(t *testing.T) {
 			}
 		}
 		check(whole, 2, 0)
-		check(gap, 1, 0) // nobody has more
+		check(gap, 1, 0) // no voter has more of the recording
 		check(none, 0, fleet.NotFound)
 		b.crash("n2")
 		check(whole, 2, 0)

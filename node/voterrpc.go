@@ -12,9 +12,9 @@ import (
 	"fleet/raftfsm/quorum"
 )
 
-// This file answers the methods that only a quorum host serves.
+// This file has the RPC handlers that only a quorum member serves.
 
-// renew signs a new certificate for a host whose row stands.
+// renew issues a new certificate to an enrolled host.
 func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.RenewResponse, error) {
 	row := m.fsm.Store().Node(peer.Node)
 	if row == nil {
@@ -69,7 +69,7 @@ func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req
 	return resp, nil
 }
 
-// farewell is a voter's side: a host speaks for itself alone.
+// handleLeave handles a request to leave the fleet. A host can remove only itself.
 func (m *member) farewell(ctx context.Context, peer identity.Peer, req *rpc.LeaveRequest) (*rpc.LeaveResponse, error) {
 	l, err := identity.ParseLeave(req.Farewell)
 	if err != nil {
@@ -101,9 +101,9 @@ func (m *member) changeAddress(ctx context.Context, req *rpc.ChangeAddressReques
 	return &rpc.ChangeAddressResponse{NodeRecord: record}, nil
 }
 
-// answer has this half answer what is asked of hosts of the quorum.
+// registerRPC registers the handlers of a quorum member.
 func (m quorumHalf) answer(s *rpc.Server) {
-	// By agents.
+	// Called by agents.
 	rpc.MethodHeartbeat.Handle(s, m.answerHeartbeat)
 	rpc.MethodReport.Handle(s, m.report)
 	rpc.MethodRenew.Handle(s, m.renew)
@@ -111,7 +111,7 @@ func (m quorumHalf) answer(s *rpc.Server) {
 	rpc.MethodLeave.Handle(s, m.farewell)
 	rpc.MethodAppoint.Handle(s, m.member.appoint)
 
-	// By others of the quorum.
+	// Called by other quorum members.
 	rpc.MethodForward.Handle(s, m.control.Forwarded)
 	rpc.MethodForwardReport.Handle(s, rpc.Whoever(func(ctx context.Context, req *rpc.ForwardReportRequest) (*rpc.ReportResponse, error) {
 		return m.decideReport(ctx, req.Node, &req.Report)

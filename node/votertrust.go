@@ -12,28 +12,28 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// This file is what voters do to spread trust.json, and to follow it and removals in the log.
+// This file is the voters' side of propagating trust.json. It also applies committed trust
+// changes and host removals.
 
 const (
-	// tellEvery is how often a leader tells former voters of the trust.json that
-	// does not name them, until they have it.
+	// trustPushInterval is how often the leader retries sending trust.json to former voters.
 	tellEvery = 5 * time.Second
 
-	// silentEvery is how often a leader asks after voters that do not answer it.
+	// unreachablePollInterval is how often the leader tries to contact unresponsive hosts.
 	silentEvery = 10 * time.Second
 
-	tellAtOnce = 64 // hosts that are told at a time
+	tellAtOnce = 64
 )
 
-// partingTime is how long the connections of a host that left by itself stay
-// open: it still has to hear that it did.
+// leaveGrace is how long the connections of a host that left voluntarily stay open, so that it
+// can receive the response.
 const partingTime = time.Second
 
-// followRemovals closes every connection of a host at once when its removal is
-// applied here, and forgets what it said. No new one is let in from then on.
+// followRemovals closes a host's connections and discards its heartbeat state as soon as its
+// removal is applied locally. New connections from it are rejected.
 func (m quorumHalf) followRemovals(ctx context.Context) error {
 	known := map[fleet.NodeID]bool{}
-	var parted <-chan time.Time // nil while nobody is on his way out
+	var parted <-chan time.Time // nil unless a host is leaving
 	for {
 		store := m.fsm.Store()
 		changed, abandoned := store.WatchRemovals(), store.Abandoned()
@@ -64,17 +64,17 @@ func (m quorumHalf) followRemovals(ctx context.Context) error {
 	}
 }
 
-// askUnheard has a leader contact hosts that send it no heartbeats. Either they or this leader
-// may have missed a restore.
+// probeOfflineHosts makes the leader contact hosts that send it no heartbeats. Either they or
+// this leader may have missed a restore.
 func (m quorumHalf) askUnheard(ctx context.Context) {
 	for ok := true; ok; ok = sleep.For(ctx, silentEvery) {
 		m.trustExchange.swapTrustWithSome(ctx, slices.DeleteFunc(m.addressBook.others(), func(id fleet.NodeID) bool { return m.n.Live(m.n.Heard(id)) }))
 	}
 }
 
-// tellFormer has the leader tell every host of a new trust.json at once, and
-// hosts that were voters, as the issuing keys in trust.json show, until they have
-// it: they do not listen to its Raft any more.
+// pushTrust makes the leader send each new trust.json to all hosts immediately. It retries for
+// former voters, identified by their retired issuing keys, because they no longer follow its
+// Raft log.
 func (m quorumHalf) tellFormer(ctx context.Context) {
 	told := map[fleet.NodeID]*identity.Trust{}
 	var last *identity.Trust
@@ -86,7 +86,7 @@ func (m quorumHalf) tellFormer(ctx context.Context) {
 		}
 		last = trust
 		var wg sync.WaitGroup
-		var mu sync.Mutex // guards told
+		var mu sync.Mutex // guards delivered
 		asking, cancel := context.WithTimeout(ctx, tellTime)
 		for _, i := range trust.Issuers {
 			id := i.Node
@@ -98,7 +98,7 @@ func (m quorumHalf) tellFormer(ctx context.Context) {
 			}
 			wg.Go(func() {
 				if m.trustExchange.exchangeTrust(asking, m.rpc, rpc.Agent(id)) != nil && !m.trustExchange.swapTrust(asking, id) {
-					return // again in a moment
+					return // retry in the next round
 				}
 				mu.Lock()
 				defer mu.Unlock()
@@ -116,10 +116,9 @@ func (m quorumHalf) tellFormer(ctx context.Context) {
 	}
 }
 
-// askSilent has a leader ask the voters that do not answer it, at their doors for
-// joiners, whether the fleet was recovered without it. After weeks apart
-// neither side takes the other's certificates, so nothing else would end the older
-// of two quorums.
+// probeOfflineVoters makes the leader ask unresponsive voters, at their join endpoints,
+// whether the fleet was recovered without it. After a partition of weeks, neither side accepts
+// the other's certificates, so nothing else would stop the older of the two quorums.
 func (m quorumHalf) askSilent(ctx context.Context) {
 	for sleep.For(ctx, silentEvery) {
 		var wg sync.WaitGroup
@@ -133,7 +132,7 @@ func (m quorumHalf) askSilent(ctx context.Context) {
 					}
 				}
 				if _, _, err := m.trustExchange.askDoor(asking, id); err != nil {
-					m.n.log.Debug("a silent voter does not answer at its door either", "peer", id, "err", err)
+					m.n.log.Debug("unreachable voter does not respond at its join endpoint either", "peer", id, "err", err)
 				}
 			})
 		}
@@ -141,11 +140,10 @@ func (m quorumHalf) askSilent(ctx context.Context) {
 	}
 }
 
-// tellAll tells the hosts that keep a connection open to this voter which
-// trust.json the fleet has now: they believe its new voters, and its former ones
-// no more, without waiting for their next heartbeat. A leader that is about to
-// leave the quorum does so too: hosts may know no other voter. What does not get
-// through is repaired by the hosts themselves (heartbeats, and Node.seekTrust).
+// broadcastTrust sends the current trust.json to all hosts connected to this voter, so that
+// they switch to the new voters before their next heartbeat. A leader also calls it before
+// leaving the quorum, because hosts may know no other voter. Hosts that miss it catch up
+// through heartbeats and seekTrust.
 func (m quorumHalf) tellAll(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, tellTime)
 	defer cancel()
@@ -164,12 +162,12 @@ func (m quorumHalf) tellAll(ctx context.Context) {
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			_ = m.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id)) // see above
+			_ = m.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id)) // best effort; hosts catch up on their own
 		})
 	}
 }
 
-// followTrust takes each committed trust.json into use on this host.
+// followTrust adopts each committed trust.json on this host.
 func (m quorumHalf) followTrust(ctx context.Context) error {
 	for {
 		store := m.fsm.Store()
@@ -178,7 +176,7 @@ func (m quorumHalf) followTrust(ctx context.Context) error {
 			if err := m.trustStore.setTrust(t.Raw()); err != nil {
 				return err
 			}
-			// The host may have learned of a new epoch while its quorum half was not running.
+			// The host may have learned of a new epoch while its quorum services were not running.
 			if held := m.n.Trust(); (held.Epoch > t.Epoch || held.Rivals(t)) && !m.n.Votes() {
 				m.seat.endMember(m.member, fencedText(held))
 			}

@@ -46,7 +46,7 @@ func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
 	})
 }
 
-// buildControl builds what decides, signs and delivers.
+// buildControl builds the components that commit, sign and deliver commands.
 func (m quorumHalf) buildControl() {
 	m.control = control.New(control.Config{
 		Self: m.info.Node, Quorum: m.quorum, FSM: m.fsm, RPC: m.rpc, Presence: m.presence, Blobs: m.blobs,
@@ -71,8 +71,7 @@ func (m quorumHalf) buildControl() {
 func (m quorumHalf) buildFeatures() {
 	m.backups = backup.NewKeeper(backup.KeeperConfig{
 		Self: m.info.Node, Fleet: m.info.Fleet, DataDir: m.dir.Path(), Store: m.fsm.Store, Trail: m.audit.Store,
-		// Not what this host alone has: cut off from the others, it would call an old
-		// state tonight's.
+		// Use a consistent read, or a partitioned voter would back up stale state as current.
 		State: func(ctx context.Context, to io.Writer) error {
 			return m.control.WriteState(ctx, false, entry.MaxLevel, to)
 		},
@@ -91,7 +90,7 @@ func (m quorumHalf) buildFeatures() {
 	m.disk.Part("inventories", m.facts.Used)
 }
 
-// buildServers builds what answers operators and other hosts.
+// buildServers builds the API server and the RPC handlers.
 func (m quorumHalf) buildServers() {
 	signOn := &signon.Service{Host: m, OpenSecret: m.keyring.Open, Commit: m.control.Login}
 	m.api = api.NewServer(api.Config{

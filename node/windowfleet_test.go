@@ -14,8 +14,8 @@ import (
 	"fleet/raftfsm"
 )
 
-// windowFleet is a bubble with maintenance windows. Simulating an idle hour is expensive, so
-// tests set all clocks forward to shortly before each run.
+// windowFleet is a simulation with maintenance windows. Simulating an idle hour is expensive,
+// so tests set all clocks forward to shortly before each run.
 type windowFleet struct {
 	*bubble
 	midnight time.Time
@@ -160,7 +160,7 @@ func (f *windowFleet) ended(id string) fleet.ExecutionView {
 	return run
 }
 
-// expect is ended for a run with a known status and a reason that contains a text.
+// expect calls ended, and requires the given status and a reason that contains the given text.
 func (f *windowFleet) expect(id string, status fleet.ExecutionStatus, reason string) fleet.ExecutionView {
 	f.t.Helper()
 	run := f.ended(id)

@@ -203,7 +203,7 @@ func TestVotersChangeDuringARun(t *testing.T) {
 // The command stays open until it expires, and gets no ticket.
 func TestRefusedTicketIsLoggedOnce(t *testing.T) {
 	t.Parallel()
-	waits := &lineCounter{text: "command waits"}
+	waits := &lineCounter{text: "command delivery delayed"}
 	o := bubbleOptions{config: func(_ string, c *Config) { c.Logger = slog.New(slog.NewTextHandler(waits, nil)) }}
 	withWindows(t, 1, 1, o, func(f *windowFleet) {
 		w := hourlyWindow(fleet.WindowTask{Name: "only", DeliverWithin: "1m", MaxConcurrency: fleet.Unlimited, MaxErrors: fleet.Unlimited})

@@ -13,8 +13,8 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// TestLeaderWithholdsCancel: the leader commits what the operator cancelled, and
-// tells no host. The other voters do.
+// TestLeaderWithholdsCancel has the leader commit a cancel without delivering it. The other
+// voters must deliver it.
 func TestLeaderWithholdsCancel(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, 3, func(t *testing.T, b *bubble, c *client.Client) {
@@ -24,7 +24,7 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 			evil = "n2"
 		}
 		m := b.nodes[evil].member.Load()
-		m.dispatch = dispatch.New(dispatch.Config{ // it does not lead yet
+		m.dispatch = dispatch.New(dispatch.Config{ // this voter is not the leader yet
 			Store: m.fsm.Store, Propose: m.control.Propose, Collect: m.signer.Collect, StaleMint: cosign.ErrStaleMint,
 			Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 				return rpc.MethodDeliver.Call(ctx, m.rpc, rpc.Agent(node), req)

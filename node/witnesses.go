@@ -30,7 +30,8 @@ const (
 	udpProbeSize    = 64
 )
 
-// Witnesses are the other voters. For the only voter, they are some ordinary hosts.
+// Witnesses returns the hosts to test connectivity against: the other voters or, for a sole
+// voter, a few non-voters.
 func (p *linkProbe) Witnesses() links.Witnesses {
 	voters := p.Voters()
 	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == p.info.Node })
@@ -62,7 +63,7 @@ func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found
 	defer client.Close()
 	to := rpc.Agent(witness)
 	resp, err := rpc.MethodDialBack.Call(ctx, client, to, &rpc.Empty{})
-	found[links.OutboundTCP] = connected.Load() // also with a release that lacks the method
+	found[links.OutboundTCP] = connected.Load() // also works if the peer's release lacks the method
 	if m := p.member.Load(); m != nil && !connected.Load() && !slices.Contains(p.Voters(), witness) {
 		// An outbound-only host is reached over the connection that it opened.
 		resp, err = rpc.MethodDialBack.Call(ctx, m.rpc, to, &rpc.Empty{})
@@ -89,15 +90,17 @@ func (p *linkProbe) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Emp
 	ctx, cancel := context.WithTimeout(ctx, dialBackTimeout)
 	defer cancel()
 	var resp rpc.DialBackResponse
-	// Without the caller's certificate at that address, the answer reveals nothing about it.
+	// Require the caller's certificate at that address, so that the response reveals nothing about
+	// other services.
 	if conn, err := p.transport.DialPeer(ctx, transport.RPC, fleet.RoleAgent, addr, fleet.RoleAgent, peer.Node); err == nil {
-		_ = conn.Close() // the handshake is the answer
+		_ = conn.Close() // only the handshake matters
 		resp.TCP, resp.UDP = true, p.answersUDP(ctx, addr)
 	}
 	return &resp, nil
 }
 
-// probeHost connects to a host's port, and returns how far its clock is ahead, or 0 if it does not say.
+// probeHost connects to a host's port, and returns how far its clock is ahead, or 0 if it
+// reports no time.
 func (p *linkProbe) probeHost(ctx context.Context, id fleet.NodeID) (offset time.Duration, _ error) {
 	conn, err := p.addressBook.Dial(ctx, transport.RPC, fleet.RoleQuorum, id, fleet.RoleAgent)
 	if err != nil {
