@@ -32,40 +32,41 @@ const (
 	stateLeft  = 3
 )
 
-// protocolVersion is the only one of memberlist's that we speak.
+// protocolVersion is the only memberlist protocol version that is supported.
 const protocolVersion = 5
 
-// An incarnation outranks all lower ones of the same member, and a member
-// answers an accusation with the next. Nothing signs it. A claim at the end of
-// the range would therefore silence its subject for ever: no answer is higher.
-// So claims keep a distance, and an accusation can always be answered by an
-// "alive" that all accept. Between the two limits a member can be claimed alive
-// but not be accused by others; then each host finds out by itself.
+// Limits on incoming messages.
+//
+// An incarnation overrides all lower ones of the same member, and a member refutes a suspect
+// or dead message with the next incarnation. Incarnations are not authenticated, and a forged
+// claim at the top of the range could never be refuted. The limits leave headroom for an alive
+// message that every member accepts. Between maxAccused and maxAlive, a member can be reported
+// alive but not suspect or dead; each host then relies on its own probes.
 const (
-	maxAccused = 1 << 31       // suspect or dead, said of others
-	maxAlive   = 1<<31 + 1<<30 // alive
-	maxBlamed  = maxAlive - 1  // suspect or dead, said of this host: its answer is one more
-	maxNodes   = 1 << 20       // announced members of a push/pull, before they are counted
-	maxText    = 256           // an error that a peer tells
-	nameSize   = 20            // of a node ID
+	maxAccused = 1 << 31       // highest incarnation of a suspect or dead message about another host
+	maxAlive   = 1<<31 + 1<<30 // highest incarnation of an alive message
+	maxBlamed  = maxAlive - 1  // like maxAccused, but about this host, whose refutation adds one
+	maxNodes   = 1 << 20       // highest member count that a push/pull header may declare
+	maxText    = 256           // maximum length of a peer's error message
+	nameSize   = 20            // length of a node ID
 )
 
 var (
 	errMalformed = errors.New("gossip message: malformed")
-	errUnknown   = errors.New("gossip message: of a kind that is not accepted")
+	errUnknown   = errors.New("gossip message: unsupported type")
 )
 
-// belief decides what memberlist is told of what others say.
+// messageFilter validates and rewrites incoming messages before memberlist sees them.
 type belief struct {
 	self   fleet.NodeID
 	refuse func() // called for each claim that is dropped
 }
 
-// packet reads the message of a packet and returns what memberlist may see of
-// it; nil if nothing. It may change b.
+// packet filters a decrypted packet and returns the messages to pass to memberlist, or nil if
+// none remain. It may modify b.
 func (f *belief) packet(b []byte) ([]byte, error) {
 	if len(b) > 5 && b[0] == msgCRC {
-		b = b[5:] // the seal says more than the checksum
+		b = b[5:] // the packet is already authenticated, so skip the checksum
 	}
 	if len(b) < 2 {
 		return nil, errMalformed
@@ -92,8 +93,8 @@ func (f *belief) packet(b []byte) ([]byte, error) {
 	return joinCompound(kept), nil
 }
 
-// splitCompound takes a compound message apart: kind 1, count 1, lengths 2
-// each, messages.
+// splitCompound splits a compound message: type (1 byte), count (1 byte), lengths (2 bytes
+// each), then the messages.
 func splitCompound(b []byte) ([][]byte, error) {
 	n, lengths := int(b[1]), b[2:]
 	if len(lengths) < 2*n {
@@ -145,9 +146,9 @@ func (f *belief) message(b []byte) ([]byte, error) {
 	switch b[0] {
 	case msgSuspect, msgDead:
 		if c.incarnation > f.accusable(c.node) {
-			return nil, fmt.Errorf("gossip message: %s accused with incarnation %d", c.node, c.incarnation)
+			return nil, fmt.Errorf("gossip message: %s reported suspect or dead with out-of-range incarnation %d", c.node, c.incarnation)
 		}
-		b[0] = msgSuspect // the same fields: its subject may answer first
+		b[0] = msgSuspect // downgrade dead to suspect (same fields), so that the member can refute it
 	case msgAlive:
 		if err := c.alive(); err != nil {
 			return nil, err
@@ -163,7 +164,7 @@ func (f *belief) accusable(node []byte) uint64 {
 	return maxAccused
 }
 
-// stream reads the message of a stream and returns what memberlist may see.
+// stream filters a stream message and returns the bytes to pass to memberlist.
 func (f *belief) stream(b []byte) ([]byte, error) {
 	if len(b) < 2 {
 		return nil, errMalformed
@@ -192,15 +193,15 @@ type pushPullHeader struct {
 	Join         bool
 }
 
-// pushPull keeps the members that can be believed. What a later release may
-// send after them is cut off: this one would not know what it is.
+// pushPull filters a state exchange, keeping only valid members. It drops the trailing user
+// state, which a later release may send but this one cannot interpret.
 func (f *belief) pushPull(b []byte) ([]byte, error) {
 	head, rest, err := headerShape.read(b)
 	if err != nil {
 		return nil, err
 	}
 	if head.nodes > maxNodes {
-		return nil, fmt.Errorf("gossip message: %d members are announced", head.nodes)
+		return nil, fmt.Errorf("gossip message: header declares too many members (%d)", head.nodes)
 	}
 	kept := make([]byte, 0, len(rest))
 	n := 0
@@ -229,8 +230,8 @@ func (f *belief) pushPull(b []byte) ([]byte, error) {
 	return append(out, kept...), nil
 }
 
-// state checks one member of a push/pull. memberlist takes a foreign "dead" as
-// "suspect" here, but a foreign "left" at its word: that is made a "dead".
+// state validates one member of a push/pull. memberlist treats a remote "dead" as "suspect"
+// but trusts a remote "left", so "left" is rewritten to "dead".
 func (f *belief) state(c *claims) error {
 	switch {
 	case c.state > stateLeft:
@@ -251,7 +252,7 @@ func (f *belief) state(c *claims) error {
 	return nil
 }
 
-// claims are the fields of a message that decide anything.
+// claims holds the message fields that the filter inspects.
 type claims struct {
 	node        []byte
 	addr        []byte
@@ -259,18 +260,18 @@ type claims struct {
 	vsn         []byte
 	incarnation uint64
 	state       uint64
-	stateAt     []byte // where the state stands in the message
+	stateAt     []byte // the bytes of the message that encode state, for rewriting in place
 	nodes       uint64
 	userState   uint64
 	join        bool
 }
 
-// alive checks what an "alive" says. Its node record is checked when memberlist
-// asks about the member: here only what memberlist would stumble over.
+// alive rejects alive messages that memberlist would mishandle. The node record is verified
+// later, when memberlist calls the alive delegate.
 func (c *claims) alive() error {
 	switch {
 	case c.incarnation > maxAlive:
-		return fmt.Errorf("gossip message: %s alive with incarnation %d", c.node, c.incarnation)
+		return fmt.Errorf("gossip message: %s reported alive with out-of-range incarnation %d", c.node, c.incarnation)
 	case len(c.node) != nameSize, len(c.addr) != 4 && len(c.addr) != 16, len(c.meta) > identity.MaxNodeRecord:
 		return errMalformed
 	case !c.versions():
@@ -279,9 +280,9 @@ func (c *claims) alive() error {
 	return nil
 }
 
-// versions accepts what every member of this release, and any later one that
-// still speaks to it, sends. memberlist refuses a whole state exchange, even a
-// join, for the sake of one member with versions that do not overlap.
+// versions reports whether the member's protocol versions are those of this release or of a
+// compatible later one. memberlist rejects a whole state exchange, even a join, if a single
+// member has incompatible versions.
 func (c *claims) versions() bool {
 	v := c.vsn
 	return len(v) == 6 &&

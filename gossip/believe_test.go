@@ -37,8 +37,8 @@ func TestBelievePacket(t *testing.T) {
 	cases := []struct {
 		name    string
 		in      []byte
-		want    []byte // nil: nothing is passed on
-		refused int    // parts of a compound
+		want    []byte // nil if the whole packet is dropped
+		refused int    // rejected parts of a compound message
 		err     bool
 	}{
 		{"ping", ping, same(ping), 0, false},
@@ -105,7 +105,7 @@ func TestBelievePacket(t *testing.T) {
 	}
 }
 
-// rawText is a short text as memberlist's msgpack writes it, and what follows.
+// rawText encodes a short string as memberlist's msgpack does, and appends value.
 func rawText(s string, value ...byte) []byte {
 	return append(append([]byte{0xa0 | byte(len(s))}, s...), value...)
 }
@@ -164,8 +164,8 @@ func TestBelieveStream(t *testing.T) {
 	}
 }
 
-// sameExchange compares messages; of push/pulls, what memberlist reads of them:
-// headers are written anew.
+// sameExchange compares two messages. It decodes push/pulls first, because the filter
+// re-encodes their headers.
 func sameExchange(t *testing.T, a, b []byte) bool {
 	if len(a) == 0 || len(b) == 0 || a[0] != msgPushPull || b[0] != msgPushPull {
 		return bytes.Equal(a, b)
@@ -195,8 +195,8 @@ func decodeExchange(t *testing.T, b []byte) (pushPullHeader, []nodeState) {
 	return h, states
 }
 
-// What passes is read by memberlist's decoder as it was read here: it decodes,
-// and holds no claim that ought to have been dropped.
+// Every message that passes the filter must decode in memberlist and contain no claim that
+// should have been dropped.
 func FuzzBelievePacket(f *testing.F) {
 	meta := bytes.Repeat([]byte{1}, 106)
 	dead := encode(f, msgDead, accusation{7, string(nodeID(2)), "x"})
@@ -304,7 +304,7 @@ func FuzzReadMessage(f *testing.F) {
 	})
 }
 
-// wireConn keeps what is written.
+// wireConn records the bytes written to it.
 type wireConn struct {
 	net.Conn
 	bytes.Buffer
@@ -335,7 +335,7 @@ func TestGoldenStream(t *testing.T) {
 	}
 }
 
-// The bytes that leave a host, for good.
+// The packet wire format must never change.
 func TestGoldenPacket(t *testing.T) {
 	k, err := newKeyring([][]byte{bytes.Repeat([]byte{1}, 32)}, label(testFleet, "east"))
 	testcheck.NoError(t, err)

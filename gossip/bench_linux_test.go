@@ -52,7 +52,7 @@ func measureRing(b *testing.B, n int, report func(name, format string, value flo
 	before := heapMiB()
 	drained, socket := startQuiet(s, 2, n, time.Millisecond)
 	join(drained)
-	close(socket.open) // not earlier: the number of retransmissions depends on the members
+	close(socket.open) // unblock only now, because the retransmit count depends on the number of members
 	for last := int64(-1); last != socket.sent.Load(); time.Sleep(300 * time.Millisecond) {
 		last = socket.sent.Load()
 	}

@@ -2,7 +2,7 @@ package gossip
 
 import "sync/atomic"
 
-// counters are what Stats shows, apart from the health.
+// counters backs every field of Stats except Health.
 type counters struct {
 	packetsOpened, packetsRefused, packetsDropped, packetsOver, claimsRefused, recordsRefused, streamsRefused, conflicts, unlisted atomic.Uint64
 }

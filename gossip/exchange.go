@@ -15,7 +15,7 @@ import (
 // It takes effect above 1,000 members.
 const exchangePerMember = 180 * time.Millisecond
 
-// exchangeInterval is the time between a host's state exchanges in a ring of n members.
+// exchangeInterval returns the time between a host's state exchanges in a ring of n members.
 // memberlist's own interval grows only with the logarithm of n, while the state grows with n.
 func exchangeInterval(base time.Duration, n int) time.Duration {
 	doublings := math.Ceil(math.Log2(max(1, float64(n)/32)))

@@ -34,17 +34,17 @@ type sim struct {
 	net    *memnet.Network
 	issuer identity.PrivateKey
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	trust   *identity.Trust
 	records map[int][]byte
 	seeds   []Seed
 }
 
-// newSim is for tests in a bubble.
+// newSim must be called inside synctest.
 func newSim(t testing.TB) *sim {
 	t.Helper()
-	// memberlist does not wait for its goroutines and timers, and a bubble's
-	// clock stops with its test: let them run out.
+	// memberlist does not wait for its goroutines and timers, and the simulated clock stops with
+	// the test, so sleep until they finish.
 	t.Cleanup(func() { time.Sleep(10 * time.Minute) }) // runs last
 	return newRealTimeSim(t)
 }
@@ -148,8 +148,7 @@ func alive(r *Ring) int {
 
 func find(r *Ring, i int) (Member, bool) { return r.Member(nodeID(i)) }
 
-// eventually waits, in the bubble's time, until ok holds and says how long that
-// took.
+// eventually waits in simulated time until ok returns true, and returns how long that took.
 func eventually(t testing.TB, within time.Duration, what string, ok func() bool) time.Duration {
 	t.Helper()
 	start := time.Now()

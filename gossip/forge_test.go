@@ -87,8 +87,8 @@ func pushPull(t testing.TB, states ...nodeState) []byte {
 	return encode(t, msgPushPull, values...)
 }
 
-// attacker is a member gone bad: it holds the gossip key and a way to the
-// stream port, but no issuing key.
+// attacker is a compromised member. It has the gossip key and can open streams, but has no
+// issuing key.
 type attacker struct {
 	t      *testing.T
 	s      *sim
@@ -107,7 +107,7 @@ func (s *sim) attacker(t *testing.T) *attacker {
 	return &attacker{t: t, s: s, socket: p, keys: k}
 }
 
-// say sends a sealed packet to hosts.
+// send sends an encrypted packet to the given hosts.
 func (a *attacker) say(message []byte, to ...int) {
 	a.t.Helper()
 	for _, i := range to {
@@ -117,7 +117,7 @@ func (a *attacker) say(message []byte, to ...int) {
 	}
 }
 
-// exchange sends a message over a stream and returns whether an answer came.
+// exchange sends a message over a stream and reports whether it got a response.
 func (a *attacker) exchange(to int, message []byte) bool {
 	a.t.Helper()
 	conn, err := a.s.host(evil).DialContext(a.t.Context(), "tcp", hostAddr(to).String())
@@ -153,16 +153,15 @@ func converged(t *testing.T, rings []*Ring) {
 	})
 }
 
-// What a member gone bad says about a victim changes nothing that lasts. Each
-// case says something once or for a while; afterwards every ring must show the
-// victim alive at its own address, and a ring that starts later must join.
+// Forged claims about a victim must have no lasting effect. After each attack, every member
+// must list the victim as alive at its real address, and a new member must be able to join.
 func TestForgedClaims(t *testing.T) {
 	const n, victim = 6, 2
 	elsewhere := netip.MustParseAddrPort("10.6.6.6:7790")
 	cases := []struct {
 		name   string
 		attack func(a *attacker, s *sim, rings []*Ring)
-		always bool // the victim may not even be doubted meanwhile
+		always bool // the victim must stay alive throughout the attack
 	}{
 		{"dead at the end of the range", func(a *attacker, s *sim, _ []*Ring) {
 			a.say(encode(t, msgDead, accusation{endOfRange, string(nodeID(victim)), string(nodeID(evil))}), everybody(n)...)
@@ -205,7 +204,7 @@ func TestForgedClaims(t *testing.T) {
 				}
 				a.exchange(i+1, pushPull(t, stateAt(victim, stateLeft, 1000, s.records[victim])))
 			}
-		}, false}, // six suspect at once: the answer may miss one of them until the next state exchange
+		}, false}, // with six simultaneous suspicions, the refutation may miss a member until the next state exchange
 		{"takeover of the name", func(a *attacker, s *sim, _ []*Ring) {
 			mine := s.record(evil, func(r *identity.NodeRecord) { r.Addr = elsewhere })
 			for range 50 {
@@ -232,7 +231,7 @@ func TestForgedClaims(t *testing.T) {
 				time.Sleep(time.Millisecond)
 				for _, r := range rings {
 					if m, _ := find(r, victim); m.Epoch != mustParse(t, s.records[victim]).Epoch {
-						t.Fatalf("%s holds the record of %d", r.cfg.Self, m.Epoch)
+						t.Fatalf("%s holds the record with epoch %d", r.cfg.Self, m.Epoch)
 					}
 				}
 			}
@@ -295,7 +294,7 @@ func TestForgedClaims(t *testing.T) {
 				close(stop)
 				synctest.Wait()
 				if c.always && doubts > 0 {
-					t.Errorf("the victim was doubted in %d looks", doubts)
+					t.Errorf("the victim was suspect in %d samples", doubts)
 				}
 				converged(t, rings)
 				late := s.start(n+1, func(c *Config) { c.Seeds = func() []Seed { return s.seeds } })
@@ -305,9 +304,8 @@ func TestForgedClaims(t *testing.T) {
 	}
 }
 
-// memberlist refuses every join for the sake of one member with versions that
-// do not overlap with the others'. A member that claims such for itself must
-// not get that far.
+// memberlist rejects every join if a single member has incompatible protocol versions, so such
+// a claim must be filtered out.
 func TestVersionsDoNotStopJoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
@@ -331,12 +329,12 @@ func TestVersionsDoNotStopJoins(t *testing.T) {
 			}
 			_ = late.Close()
 			s.host(9).Kill()
-			time.Sleep(10 * time.Minute) // until it is forgotten
+			time.Sleep(10 * time.Minute) // wait until the joiner is dropped
 		}
 	})
 }
 
-// After all attacks a member that is really gone is still noticed.
+// A real failure must still be detected after an attack.
 func TestDeathAfterAttack(t *testing.T) {
 	for name, inc := range map[string]uint32{"accused": maxAccused, "claimed alive": maxAlive} {
 		t.Run(name, func(t *testing.T) {
@@ -407,7 +405,7 @@ func TestGhosts(t *testing.T) {
 			time.Sleep(time.Second)
 			for _, r := range rings {
 				if _, ok := find(r, 50); ok {
-					t.Errorf("%s: %s took the ghost in", name, r.cfg.Self)
+					t.Errorf("%s: %s accepted the fake member", name, r.cfg.Self)
 				}
 			}
 		}
@@ -423,11 +421,11 @@ func TestGhosts(t *testing.T) {
 		if st := rings[0].Stats(); st.RecordsRefused == 0 || st.ClaimsRefused == 0 {
 			t.Errorf("nothing was counted: %+v", st)
 		}
-		// With a true record it is let in: the test above tests something.
+		// Control case: the same message with a valid record is accepted.
 		a.say(encode(t, msgAlive, aliveAt(50, hostAddr(50), 1, s.record(50, nil))), 1)
 		time.Sleep(time.Second)
 		if _, ok := find(rings[0], 50); !ok {
-			t.Error("a true record was refused")
+			t.Error("a valid record was rejected")
 		}
 	})
 }
@@ -437,7 +435,7 @@ func TestMembersAreBounded(t *testing.T) {
 		s := newSim(t)
 		r := s.start(1, func(c *Config) { c.MaxMembers = 10 })
 		a := s.attacker(t)
-		for i := 100; i < 130; i++ { // true records of hosts that do not answer
+		for i := 100; i < 130; i++ { // valid records of offline hosts
 			a.say(encode(t, msgAlive, aliveAt(i, hostAddr(i), 1, s.record(i, nil))), 1)
 			time.Sleep(time.Millisecond)
 		}
@@ -445,14 +443,14 @@ func TestMembersAreBounded(t *testing.T) {
 		if got := len(r.Members()); got != 10 {
 			t.Errorf("%d members, want 10", got)
 		}
-		time.Sleep(5 * time.Minute) // they turn out not to answer and make room
+		time.Sleep(5 * time.Minute) // they fail their probes and become evictable
 		if got := alive(r); got != 1 {
 			t.Errorf("%d alive, want 1", got)
 		}
 		a.say(encode(t, msgAlive, aliveAt(200, hostAddr(200), 1, s.record(200, nil))), 1)
 		time.Sleep(time.Millisecond)
 		if _, ok := find(r, 200); !ok || len(r.Members()) > 10 {
-			t.Errorf("no room was made: %v", r.Members())
+			t.Errorf("no member was evicted: %v", r.Members())
 		}
 	})
 }
@@ -523,12 +521,12 @@ func TestHostileStreamsAndPackets(t *testing.T) {
 			}
 			_ = c.Close()
 		}
-		for _, b := range [][]byte{nil, {streamVersion}, header(ring, 1<<20)} { // and silence
+		for _, b := range [][]byte{nil, {streamVersion}, header(ring, 1<<20)} { // each followed by a stall
 			c := open()
 			_, _ = c.Write(b)
 			start := time.Now()
 			if _, err := io.ReadAll(c); err != nil || time.Since(start) > 11*time.Second {
-				t.Errorf("silence after %d bytes: %v after %s", len(b), err, time.Since(start))
+				t.Errorf("stall after %d bytes: %v after %s", len(b), err, time.Since(start))
 			}
 			_ = c.Close()
 		}

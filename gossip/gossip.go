@@ -1,38 +1,34 @@
-// Package gossip is the ring: who is here, as the hosts tell each other. It
-// runs HashiCorp's memberlist over the fleet's one port.
+// Package gossip tracks which hosts are online. It runs HashiCorp's memberlist over the
+// fleet's single port. The set of members is called the ring.
 //
-// Everything the ring says is a hint. memberlist trusts every holder of the
-// gossip key, so any member can claim that another is gone; nothing may be
-// decided from the ring that a connection with certificates has not confirmed.
-// What this package adds makes forged hints short-lived and cheap to bear:
+// Membership is only a hint. memberlist trusts every holder of the gossip key, so any member
+// can claim that another has failed; confirm over mutual TLS before acting on it. This package
+// limits the duration and cost of forged claims:
 //
-//   - A member's identity and address come from its node record, signed by an
-//     issuing key and checked before memberlist sees the member: no ghosts, no
-//     stolen names, no return of an older record.
-//   - Packets are sealed and opened here and not by memberlist, and their
-//     content is read before memberlist reads it (believe.go). Sizes are bounded
-//     before anything is decrypted, nothing is ever decompressed, and a claim
-//     that would run a member's incarnation to the end of its range, after which
-//     it could never answer, is dropped.
-//   - A "dead" or "left" that somebody else says counts as "suspect": its
-//     subject has time to answer, and each host finds out by itself.
-//   - The state exchange goes over mutual TLS to the node that was meant, one
-//     message of bounded size each way.
+//   - A member's identity and address come from its node record, which is signed
+//     by an issuing key and verified before memberlist sees the member. This
+//     prevents fake members, impersonation and replay of older records.
+//   - This package, not memberlist, encrypts and decrypts packets, and validates
+//     them first (filter.go). Sizes are checked before decryption, nothing is
+//     decompressed, and claims with an incarnation too high to refute are dropped.
+//   - A "dead" or "left" message from another host is downgraded to "suspect", so
+//     the member has time to refute it and each host confirms the failure itself.
+//   - State exchanges use mutual TLS, verify the peer's node ID, and carry one
+//     message of bounded size in each direction.
 //
-// Sealing is XChaCha20-Poly1305: its random 24-byte nonces never run out, while
-// AES-GCM's would force a new key every day or so in a large ring.
+// The cipher is XChaCha20-Poly1305. Its random 24-byte nonces never run out, whereas AES-GCM
+// would require a new key about once a day in a large ring.
 //
-// memberlist forgets the dead and never calls them again, so a healed partition
-// would stay split: the ring therefore calls, now and then, a few of the hosts
-// that the registry names and the ring does not have (rejoin.go). And it asks
-// others whether they list it, which no member can find out by gossip
-// (selfcheck.go).
+// memberlist never contacts dead members again, so the ring would stay split after a partition
+// heals. Each host therefore periodically contacts a few registered hosts that are missing
+// from the ring (rejoin.go). It also asks other members whether they list it, which gossip
+// alone cannot reveal (selfcheck.go).
 //
-// What one source may send is bounded (sources.go), so that a flood of forged
-// packets costs the flooded host little and hides nobody else's.
+// Packets are rate limited per source (sources.go), so a flood of forged packets is cheap to
+// drop and does not crowd out other sources.
 //
-// memberlist calls the delegates with its lock held. They copy, hand over and
-// return; they call neither memberlist nor the network.
+// memberlist calls the delegates with its lock held, so they only copy data and return. They
+// must not call memberlist or use the network.
 package gossip
 
 import (
@@ -56,36 +52,35 @@ import (
 	"fleet/node/identity"
 )
 
-// DefaultMaxMembers is how many members a ring holds unless told otherwise: a full
-// fleet, and removed hosts that it has not forgotten yet. It also bounds the state
-// exchange: 256 bytes per member, 3 MiB in all.
+// DefaultMaxMembers is the default member limit: a full fleet, plus removed hosts that are
+// still listed. It also bounds the state exchange, at 256 bytes per member and 3 MiB in total.
 const DefaultMaxMembers = fleet.MaxHosts + 2000
 
 const (
-	leaveTimeout  = 5 * time.Second // for the word to reach somebody
+	leaveTimeout  = 5 * time.Second // maximum wait for the leave message to be broadcast
 	updateTimeout = 5 * time.Second
 	seedsPerJoin  = 3
 )
 
-// Config is what New needs. It is read-only afterwards.
+// Config configures a Ring. It must not be modified after New.
 type Config struct {
 	Fleet fleet.ID
 	Cell  string // part of a ring's label; may be empty
 	Self  fleet.NodeID
 
-	// Keys are the gossip keys, 32 bytes each. The first seals, all open.
+	// Keys are the gossip keys, 32 bytes each. The first encrypts; all can decrypt.
 	Keys [][]byte
 
-	// Record gives this host's own signed node record as it is now.
+	// Record returns this host's current signed node record.
 	Record func() []byte
 
 	// Verify checks a node record: signature, issuer, expiry. It may be called
 	// with memberlist's lock held, and must not block or call the ring.
 	Verify func([]byte) (identity.NodeRecord, error)
 
-	// Shun names the nodes to which nothing is sent: those that were removed
-	// from the fleet. Unanswered probes then make the ring drop them. Nil shuns
-	// nobody. It must not block or call the ring.
+	// Blocked reports whether a node was removed from the fleet. Nothing is sent to a blocked
+	// node, so probes fail and the ring drops it. Blocked may be nil. It must not block or call
+	// the ring.
 	Shun func(fleet.NodeID) bool
 
 	// Packet is the shared UDP socket; the ring reads it and does not close it.
@@ -95,29 +90,29 @@ type Config struct {
 	// checked. Once started, the ring closes it.
 	Listener net.Listener
 
-	// Dial opens a stream to a node and checks that it is that node.
+	// Dial opens a stream to a node and verifies the node's identity.
 	Dial func(ctx context.Context, node fleet.NodeID, addr string) (net.Conn, error)
 
-	// Advertise is where others reach this host; the node record names it too.
+	// Advertise is the address at which other members reach this host. It must match the node record.
 	Advertise netip.AddrPort
 
-	// Seeds names the hosts that ought to be in the ring, for the rejoin loop.
-	// Nil: there is no loop and the owner calls Join.
+	// Seeds returns the hosts that should be members, for the rejoin loop. If it is nil, the loop
+	// does not run and the caller must call Join.
 	Seeds func() []Seed
 
-	// Listed asks a member, over a connection with certificates, whether its
-	// ring lists this host as alive. Nil: there is no self-check.
+	// Listed asks a member over mutual TLS whether it lists this host as alive. Nil disables the
+	// self-check.
 	Listed func(ctx context.Context, node fleet.NodeID) (bool, error)
 
-	// Renew fetches a newer node record of this host, which Record then gives.
-	// Nil: there is none to be had.
+	// Renew fetches a newer node record for this host, which Record then returns. It is nil if
+	// renewal is unavailable.
 	Renew func(ctx context.Context) error
 
-	// MaxMembers is how many members are believed; 0 is DefaultMaxMembers.
+	// MaxMembers limits the number of members; 0 means DefaultMaxMembers.
 	MaxMembers int
 
-	// Fast is for development and tests on one machine: shorter intervals.
-	// Crowded is for hundreds of members on one machine: longer ones.
+	// Fast shortens the intervals, for development and tests on one machine. Crowded lengthens
+	// them, for running hundreds of members on one machine.
 	Fast, Crowded bool
 
 	// Logger is required.
@@ -130,18 +125,18 @@ type Seed struct {
 	Address string // host:port
 }
 
-// Stats counts since New, except for Health, which is now.
+// Stats holds counters that accumulate from New, and the current health score.
 type Stats struct {
-	Health         int    // 0 is well; higher: this host itself seems slow or cut off
-	PacketsOpened  uint64 // of a member, under one of the keys
+	Health         int    // memberlist's health score: 0 is healthy; higher means this host is slow or partitioned
+	PacketsOpened  uint64 // decrypted successfully
 	PacketsRefused uint64 // wrong size, version or key
-	PacketsDropped uint64 // memberlist did not keep up
-	PacketsOver    uint64 // more from one source than any member sends
-	ClaimsRefused  uint64 // messages that were malformed, unknown or not believable
+	PacketsDropped uint64 // dropped because memberlist's queue was full
+	PacketsOver    uint64 // dropped by the per-source rate limit
+	ClaimsRefused  uint64 // malformed, unknown or implausible messages
 	RecordsRefused uint64 // members whose node record was not accepted
 	StreamsRefused uint64 // over the limit, or malformed
-	Conflicts      uint64 // a member's new address against its old one
-	Unlisted       uint64 // self-checks that found this host missing in the rings of others
+	Conflicts      uint64 // times that a member was announced with a different address
+	Unlisted       uint64 // self-checks that found other members not listing this host
 }
 
 // Ring is this host's membership. Its methods may be called from any goroutine.
@@ -152,25 +147,25 @@ type Ring struct {
 	port    *port
 	counts  *counters
 	changed chan struct{}
-	joining chan struct{} // a semaphore of one: memberlist dials for one Join at a time
+	joining chan struct{} // serializes Join calls, because the transport tracks one seed at a time
 
 	unlisted chan struct{} // closed by the self-check; see Unlisted
 
-	cancel context.CancelFunc // ends the rejoin loop and the self-check
+	cancel context.CancelFunc // stops the rejoin loop and the self-check
 	ctx    context.Context
 	loop   sync.WaitGroup
 
 	exchanging sync.WaitGroup // exchangeStates; wait only after the port has stopped
 
 	ending sync.Mutex             // one Leave or Close at a time: memberlist panics on Leave after Shutdown
-	left   *memberlist.Memberlist // between Leave and Close; guarded by ending
+	left   *memberlist.Memberlist // set between Leave and Close; guarded by ending
 
 	mu    sync.Mutex // guards the rest; taken after ending
 	list  *memberlist.Memberlist
-	ended bool // left or closed: memberlist may not be asked for anything that needs its own row
+	ended bool // set by Leave or Close; memberlist calls that need the local node are then unsafe
 }
 
-// New validates cfg. It starts nothing and takes nothing over before Start.
+// New validates cfg and returns a Ring, which does not use the socket or listener until Start.
 func New(cfg Config) (*Ring, error) {
 	var problems []error
 	need := func(ok bool, what string) {
@@ -180,7 +175,7 @@ func New(cfg Config) (*Ring, error) {
 	}
 	need(cfg.Fleet != "", "no fleet ID")
 	need(cfg.Self != "", "no node ID")
-	need(len(cfg.Cell) <= 16, "a cell name has at most 16 characters")
+	need(len(cfg.Cell) <= 16, "the cell name must be at most 16 characters")
 	need(cfg.Record != nil && cfg.Verify != nil && cfg.Dial != nil, "Record, Verify and Dial are required")
 	need(cfg.Packet != nil && cfg.Listener != nil, "Packet and Listener are required")
 	need(cfg.Advertise.IsValid() && cfg.Advertise.Port() != 0 && !cfg.Advertise.Addr().IsUnspecified(),
@@ -206,13 +201,13 @@ func New(cfg Config) (*Ring, error) {
 	return r, nil
 }
 
-// Start enters the ring as its only member; Join or the rejoin loop finds the
-// others. It may be called once.
+// Start starts gossip with this host as the only member; Join or the rejoin loop finds the
+// others. It may be called only once.
 func (r *Ring) Start() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.ended || r.list != nil {
-		return errors.New("gossip: the ring was started before")
+		return errors.New("gossip: already started")
 	}
 	if err := r.loadRecordLocked(); err != nil {
 		return err
@@ -222,17 +217,18 @@ func (r *Ring) Start() error {
 	settings.PushPullInterval = 0 // see exchangeStates
 	list, err := memberlist.Create(settings)
 	if err == nil && !slices.ContainsFunc(list.Members(), func(n *memberlist.Node) bool { return n.Name == string(r.cfg.Self) }) {
-		// Refused by our own delegate since the check above. memberlist goes on
-		// without itself, and dereferences the missing row when it updates or leaves.
-		err = errors.Join(errors.New("own node record: it does not count any more"), list.Shutdown())
+		// Our delegate rejected the local record, which became invalid after the check above.
+		// memberlist would run without a local node and panic in UpdateNode or Leave.
+		err = errors.Join(errors.New("own node record: no longer valid"), list.Shutdown())
 	}
 	if err != nil {
 		r.port.stop()
 		r.ended = true
-		return fmt.Errorf("start the ring: %w", err)
+		return fmt.Errorf("start gossip: %w", err)
 	}
-	// Not earlier: if memberlist refutes a message about a previous run of this host while
-	// it is adding itself, it discards its own, older claim and never becomes a member.
+	// Start receiving only after Create. If memberlist refutes a message about a previous run of
+	// this host while it is adding itself, it discards its own, older claim and never becomes a
+	// member.
 	r.port.start()
 	r.list = list
 	r.exchanging.Go(func() { r.exchangeStates(r.ctx, list, exchangeBase) })
@@ -245,8 +241,8 @@ func (r *Ring) Start() error {
 	return nil
 }
 
-// loadRecordLocked takes the host's own record over, after the check that
-// every other member will make: memberlist has no way to fail on it later.
+// loadRecordLocked verifies this host's node record as other members will, and stores it.
+// memberlist has no way to report a bad record later.
 func (r *Ring) loadRecordLocked() error {
 	raw := r.cfg.Record()
 	rec, err := r.cfg.Verify(raw)
@@ -254,19 +250,18 @@ func (r *Ring) loadRecordLocked() error {
 		return fmt.Errorf("own node record: %w", err)
 	}
 	if rec.Node != r.cfg.Self || rec.Cell != r.cfg.Cell {
-		return fleet.Errorf(fleet.Invalid, "own node record: it is for %s in cell %q, not for %s in cell %q",
+		return fleet.Errorf(fleet.Invalid, "own node record: issued for %s in cell %q, expected %s in cell %q",
 			rec.Node, rec.Cell, r.cfg.Self, r.cfg.Cell)
 	}
 	if rec.Addr != r.cfg.Advertise {
-		return fleet.Errorf(fleet.Conflict, "own node record: it names the address %s, but the ring advertises %s",
+		return fleet.Errorf(fleet.Conflict, "own node record: has address %s, but gossip advertises %s",
 			rec.Addr, r.cfg.Advertise)
 	}
 	r.members.setOwn(raw)
 	return nil
 }
 
-// settings are memberlist's, with the reason where they are not its LAN
-// defaults.
+// settings returns the memberlist configuration, based on its LAN defaults.
 func (r *Ring) settings() *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	if r.cfg.Crowded {
@@ -277,8 +272,8 @@ func (r *Ring) settings() *memberlist.Config {
 	c.ProtocolVersion = protocolVersion
 	c.DelegateProtocolMin, c.DelegateProtocolVersion, c.DelegateProtocolMax = 1, 1, 1
 	c.UDPBufferSize = PacketSize - sealOverhead
-	c.EnableCompression = false         // records are signatures: LZW makes them larger
-	c.DeadNodeReclaimTime = time.Second // nobody takes a name that is not his: see members.admit
+	c.EnableCompression = false         // records are mostly signatures, which LZW makes larger
+	c.DeadNodeReclaimTime = time.Second // safe because members.admit prevents impersonation
 	c.HandoffQueueDepth = 4096
 	c.Delegate, c.Alive, c.Events, c.Conflict = r.members, r.members, r.members, r.members
 	c.Logger = log.New(newLogBridge(r.cfg.Logger), "", 0)
@@ -293,10 +288,8 @@ func (r *Ring) settings() *memberlist.Config {
 	return c
 }
 
-// Join asks up to three of the seeds, in random order, for the ring's state
-// and stops at the first that answers. It returns how many answered: 1 or,
-// with an error, 0. A full state exchange with one member is enough; with each
-// it would be a storm.
+// Join tries up to three seeds in random order and stops after the first successful state
+// exchange, since more would only add load. It returns 1 on success, or 0 and an error.
 func (r *Ring) Join(ctx context.Context, seeds []Seed) (int, error) {
 	select {
 	case r.joining <- struct{}{}:
@@ -329,13 +322,13 @@ func (r *Ring) Join(ctx context.Context, seeds []Seed) (int, error) {
 		failures = append(failures, fmt.Errorf("join through %s at %s: %w", s.Node, s.Address, err))
 	}
 	if len(failures) == 0 {
-		return 0, errors.New("join the ring: there is nobody to ask")
+		return 0, errors.New("join gossip: no other hosts to contact")
 	}
 	return 0, errors.Join(failures...)
 }
 
-// joinOne asks one seed. One that is off says nothing: unless it is the last, it
-// must not take the time of those that come after it.
+// joinOne joins through one seed. Every seed but the last gets a short timeout, so that an
+// offline host does not use up the deadline.
 func (r *Ring) joinOne(ctx context.Context, list *memberlist.Memberlist, s Seed, last bool) error {
 	if !last {
 		var cancel context.CancelFunc
@@ -348,9 +341,9 @@ func (r *Ring) joinOne(ctx context.Context, list *memberlist.Memberlist, s Seed,
 	})
 }
 
-var errNotRunning = errors.New("the ring is not running")
+var errNotRunning = errors.New("gossip is not running")
 
-// running is the memberlist between Start and Leave or Close, else nil.
+// running returns the memberlist, or nil before Start and after Leave or Close.
 func (r *Ring) running() *memberlist.Memberlist {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -360,17 +353,17 @@ func (r *Ring) running() *memberlist.Memberlist {
 	return r.list
 }
 
-// Members is what this host believes now, itself included, in order of ID.
+// Members returns this host's current view of the members, including itself, sorted by ID.
 func (r *Ring) Members() []Member { return r.members.listed() }
 
 // Alive counts the members that are alive, this host included.
 func (r *Ring) Alive() int { return r.members.countAlive() }
 
-// Member is what this host believes of one; false if it knows none of that ID.
+// Member returns the member with the given ID, or false if it is unknown.
 func (r *Ring) Member(id fleet.NodeID) (Member, bool) { return r.members.one(id) }
 
-// Changed yields a value after Members has changed; several changes may yield
-// one. It is for one reader.
+// Changed returns a channel that is signaled when Members changes. Signals are coalesced, and
+// only one reader is supported.
 func (r *Ring) Changed() <-chan struct{} { return r.changed }
 
 func (r *Ring) notify() {
@@ -380,9 +373,9 @@ func (r *Ring) notify() {
 	}
 }
 
-// UpdateRecord announces the host's node record after it was renewed. It
-// returns a Conflict if the record names another address than the ring
-// advertises: then leave, close, and make a new ring.
+// UpdateRecord broadcasts this host's renewed node record. It returns a Conflict error if the
+// record's address differs from the advertised one; the caller must then leave, close and
+// create a new Ring.
 func (r *Ring) UpdateRecord() error {
 	r.mu.Lock()
 	list := r.list
@@ -395,21 +388,20 @@ func (r *Ring) UpdateRecord() error {
 	if err != nil {
 		return err
 	}
-	// The error is a timeout: memberlist loses the notice of a broadcast that
-	// another one replaces. The next state exchange carries the record anyway.
+	// The error is a timeout: memberlist loses the completion notice when one broadcast replaces
+	// another. The next state exchange carries the record anyway.
 	if err := list.UpdateNode(updateTimeout); err != nil {
-		r.cfg.Logger.Debug("node record announced without an answer", "err", err)
+		r.cfg.Logger.Debug("timed out broadcasting the node record", "err", err)
 	}
 	return nil
 }
 
-// Recheck verifies every member's record again and forgets those that no
-// longer count. Whoever learns of new trust or of a revocation calls it.
+// Recheck verifies every member's record again and drops members whose record is no longer
+// valid. Call it after a trust change or a revocation.
 func (r *Ring) Recheck() { r.members.recheck() }
 
-// SetKeys replaces the gossip keys: the first seals, all open. To change the
-// key of a fleet, every member gets the new one as second before any gets it
-// as first.
+// SetKeys replaces the gossip keys. The first encrypts; all can decrypt. To rotate, install
+// the new key as a secondary on every member before making it the primary on any.
 func (r *Ring) SetKeys(keys [][]byte) error {
 	k, err := newKeyring(keys, label(r.cfg.Fleet, r.cfg.Cell))
 	if err != nil {
@@ -419,7 +411,7 @@ func (r *Ring) SetKeys(keys [][]byte) error {
 	return nil
 }
 
-// Stats is the state of the counters.
+// Stats returns the current counters.
 func (r *Ring) Stats() Stats {
 	s := r.counts.stats()
 	if list := r.running(); list != nil {
@@ -428,9 +420,9 @@ func (r *Ring) Stats() Stats {
 	return s
 }
 
-// Leave tells the ring that this host goes, and returns when that is on its
-// way to somebody, or when ctx is done, but after five seconds at most. Others
-// see a suspect that does not answer: see the package comment.
+// Leave broadcasts that this host is leaving. It returns when the message has been sent, when
+// ctx expires, or after five seconds. Other members treat the host as suspect until it times
+// out; see the package comment.
 func (r *Ring) Leave(ctx context.Context) error {
 	timeout := leaveTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -439,7 +431,7 @@ func (r *Ring) Leave(ctx context.Context) error {
 	if timeout <= 0 || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	r.cancel() // a leaver does not rejoin
+	r.cancel() // stop the rejoin loop first
 	r.loop.Wait()
 	r.ending.Lock()
 	defer r.ending.Unlock()
@@ -449,7 +441,7 @@ func (r *Ring) Leave(ctx context.Context) error {
 	}
 	r.left = list
 	if err := list.Leave(timeout); err != nil {
-		return fmt.Errorf("leave the ring: %w", err)
+		return fmt.Errorf("leave gossip: %w", err)
 	}
 	return nil
 }
@@ -465,8 +457,8 @@ func (r *Ring) end() *memberlist.Memberlist {
 	return r.list
 }
 
-// Close ends the ring, without a word to the others unless it was left, and
-// frees the packet socket for the next ring. It may be called more than once.
+// Close stops gossip and releases the packet socket for reuse. It does not notify other
+// members; call Leave first for that. It may be called more than once.
 func (r *Ring) Close() error {
 	r.cancel()
 	r.loop.Wait()

@@ -12,14 +12,14 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// The fleet is cut in two for long, and one side removes a host that the other
-// still runs with. Healed, it is one ring within a minute, without that host, as
-// soon as the other side hears of the removal too, as it does with a heartbeat.
+// During a long partition, one side removes a host that is still running on the other. Once
+// the partition heals and the other side learns of the removal, as it would from a heartbeat,
+// membership must converge within a minute without that host.
 func TestLongPartition(t *testing.T) {
 	for _, cut := range []time.Duration{10 * time.Minute, 24 * time.Hour} {
 		t.Run(cut.String(), func(t *testing.T) {
 			if cut > time.Hour && os.Getenv("FLEET_SCALE") == "" {
-				t.Skip("a day of a ring takes 15 s: make test-scale")
+				t.Skip("simulating a day takes 15 s; run make test-scale")
 			}
 			synctest.Test(t, func(t *testing.T) {
 				s := newSim(t)
@@ -27,7 +27,7 @@ func TestLongPartition(t *testing.T) {
 				for i := 1; i <= n; i++ {
 					s.seeds = append(s.seeds, seedOf(i))
 				}
-				removed := make([]bool, n) // by the host that knows of it
+				removed := make([]bool, n) // whether each host knows of the removal
 				rings := make([]*Ring, n)
 				for i := range rings {
 					rings[i] = s.start(i+1, func(c *Config) {
@@ -44,7 +44,7 @@ func TestLongPartition(t *testing.T) {
 							}
 							return r, err
 						}
-						c.Seeds = func() []Seed { return s.seeds } // of a host that has not heard yet
+						c.Seeds = func() []Seed { return s.seeds } // a stale seed list that includes the removed host
 					})
 				}
 				converged(t, rings)
@@ -67,7 +67,7 @@ func TestLongPartition(t *testing.T) {
 				know(1, 2)
 				time.Sleep(cut / 2)
 				if alive(rings[0]) != 2 || alive(rings[2]) != 3 {
-					t.Errorf("while cut %d and %d are alive, want 2 and 3", alive(rings[0]), alive(rings[2]))
+					t.Errorf("during the partition, %d and %d are alive, want 2 and 3", alive(rings[0]), alive(rings[2]))
 				}
 				s.net.HealAll()
 				one := func() bool {
@@ -83,12 +83,12 @@ func TestLongPartition(t *testing.T) {
 				back := func() {
 					for _, r := range rings[:2] {
 						if _, ok := find(r, gone); ok {
-							t.Errorf("%s took the removed host in again", r.cfg.Self)
+							t.Errorf("%s readmitted the removed host", r.cfg.Self)
 						}
 					}
 				}
 				took := eventually(t, time.Minute, "one ring", one)
-				t.Logf("after %s one ring within %s", cut, took)
+				t.Logf("after a %s partition, converged within %s", cut, took)
 				back()
 				know(3, 4)
 				for range 60 {
@@ -96,7 +96,7 @@ func TestLongPartition(t *testing.T) {
 					back()
 				}
 				if !one() {
-					t.Error("the ring did not stay one")
+					t.Error("membership did not stay converged")
 				}
 				for _, r := range rings[:4] {
 					if _, ok := find(r, gone); ok {
@@ -108,11 +108,9 @@ func TestLongPartition(t *testing.T) {
 	}
 }
 
-// The loudest that one host can be: everybody is said to be dead, suspect, gone
-// and elsewhere, at the incarnations that hurt most, a thousand times a second to
-// each host, among records of before and members that do not exist. Nobody who is
-// attacked by words only may be lost for longer than a minute, and what the
-// others keep of it stays small.
+// One attacker sends each host a thousand packets per second: dead, suspect, left and moved
+// claims about every member at the worst-case incarnations, plus old records and fake members.
+// No healthy member may be lost for more than a minute, and the member tables must stay small.
 func TestFlood(t *testing.T) {
 	testcheck.Long(t)
 	for name, member := range map[string]bool{"by a member": true, "from elsewhere with the key": false} {
@@ -188,7 +186,7 @@ func flood(t *testing.T, member bool) {
 		}
 	}
 	if most > known {
-		t.Errorf("%d members were kept of a ring of %d", most, known)
+		t.Errorf("%d members were stored, but only %d exist", most, known)
 	}
 	took := eventually(t, time.Minute, "all are back", func() bool {
 		for _, r := range rings {
@@ -201,12 +199,12 @@ func flood(t *testing.T, member bool) {
 		return true
 	})
 	st := rings[0].Stats()
-	t.Logf("somebody was lost in %d of %d looks; all back %s after the end; the first host: %+v", lost, seconds*2*n*n, took, st)
+	t.Logf("a member was missing in %d of %d samples; recovered %s after the flood; first host's stats: %+v", lost, seconds*2*n*n, took, st)
 	if st.ClaimsRefused == 0 || st.RecordsRefused == 0 || st.PacketsOver < seconds*500 {
-		t.Errorf("not all was noticed: %+v", st)
+		t.Errorf("some rejections were not counted: %+v", st)
 	}
 	if liars := rings[0].Liars(); member != (len(liars) == 1 && liars[0].Node == nodeID(evil)) {
-		t.Errorf("who lies: %v", liars)
+		t.Errorf("unexpected offenders: %v", liars)
 	}
 	for i, r := range rings {
 		for j := 1; j <= n; j++ {

@@ -21,8 +21,7 @@ import (
 	"fleet/node/transport"
 )
 
-// A ring that was cut in two for long becomes one again; memberlist alone
-// stays split for ever.
+// Membership converges after a long partition, which memberlist alone would never heal.
 func TestPartitionHeals(t *testing.T) {
 	for _, cut := range []time.Duration{20 * time.Second, 30 * time.Minute} {
 		t.Run(cut.String(), func(t *testing.T) {
@@ -39,7 +38,7 @@ func TestPartitionHeals(t *testing.T) {
 				if cut > time.Minute {
 					for _, r := range rings {
 						if got := alive(r); got != 3 {
-							t.Errorf("%s sees %d alive while cut, want 3", r.cfg.Self, got)
+							t.Errorf("%s sees %d alive during the partition, want 3", r.cfg.Self, got)
 						}
 					}
 				}
@@ -52,13 +51,13 @@ func TestPartitionHeals(t *testing.T) {
 					}
 					return true
 				})
-				t.Logf("one ring again after %s", took)
+				t.Logf("converged after %s", took)
 			})
 		})
 	}
 }
 
-// One host that nobody hears, then one that hears nobody.
+// One host first loses its outgoing traffic, then its incoming traffic.
 func TestOneWayCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
@@ -98,7 +97,7 @@ func TestLossyNetwork(t *testing.T) {
 			}
 		}
 		if doubted > 0 {
-			t.Errorf("with a tenth of the packets lost somebody was doubted in %d of 6000 looks", doubted)
+			t.Errorf("with 10%% packet loss, a member was suspect in %d of 6000 samples", doubted)
 		}
 	})
 }
@@ -123,7 +122,7 @@ func TestJoin(t *testing.T) {
 		start := time.Now()
 		n, err = two.Join(ctx, []Seed{{Node: nodeID(7), Address: "10.0.0.7:7790"}})
 		if n != 0 || !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != 3*time.Second {
-			t.Errorf("join through nobody: %d, %v after %s", n, err, time.Since(start))
+			t.Errorf("join through a nonexistent host: %d, %v after %s", n, err, time.Since(start))
 		}
 		// The exchange is bound to the context too, not only the dial.
 		if _, err := s.host(5).Listen("tcp", 7790); err != nil {
@@ -134,7 +133,7 @@ func TestJoin(t *testing.T) {
 		start = time.Now()
 		n, err = two.Join(ctx, []Seed{seedOf(5)})
 		if n != 0 || err == nil || time.Since(start) != 3*time.Second {
-			t.Errorf("join through a silent host: %d, %v after %s", n, err, time.Since(start))
+			t.Errorf("join through an unresponsive host: %d, %v after %s", n, err, time.Since(start))
 		}
 		<-drained(two.Changed())
 		if n, err := two.Join(t.Context(), []Seed{seedOf(1), seedOf(2)}); n != 1 || err != nil {
@@ -159,8 +158,8 @@ func TestJoin(t *testing.T) {
 	})
 }
 
-// A record that ceases to count while the ring starts: memberlist would go on
-// without the host itself, and panic when it leaves.
+// If the local record becomes invalid during Start, memberlist would run without a local node
+// and panic in Leave.
 func TestStartWithoutItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
@@ -341,7 +340,7 @@ func TestUpdateRecord(t *testing.T) {
 		if err := rings[0].UpdateRecord(); fleet.KindOf(err) != fleet.Conflict {
 			t.Errorf("a record with another address: %v", err)
 		}
-		// The way to move: leave, close, and a new ring at the new address.
+		// To change address: leave, close, and create a new Ring at the new address.
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		testcheck.NoError(t, rings[0].Leave(ctx))
@@ -363,7 +362,7 @@ func TestUpdateRecord(t *testing.T) {
 		}
 		took := eventually(t, 3*time.Minute, "all see it at its new address", there)
 		t.Logf("known to have moved after %s", took)
-		// memberlist holds on to the old address until nobody answers there.
+		// memberlist keeps the old address until probes to it fail.
 		var last time.Duration
 		for start := time.Now(); time.Since(start) < 10*time.Minute; time.Sleep(100 * time.Millisecond) {
 			if !there() {
@@ -412,10 +411,10 @@ func TestRecheck(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		for _, r := range rings {
 			if _, ok := find(r, 4); ok {
-				t.Errorf("%s took it in again", r.cfg.Self)
+				t.Errorf("%s readmitted the revoked host", r.cfg.Self)
 			}
 		}
-		// It comes back with a record that counts.
+		// The host rejoins with a valid record.
 		s.mu.Lock()
 		s.records[4] = s.record(4, nil)
 		s.mu.Unlock()
@@ -431,7 +430,7 @@ func TestRecheck(t *testing.T) {
 	})
 }
 
-// The key of a running ring is changed in two rounds, and nobody is doubted.
+// Rotating the key in two rounds must not make any member suspect.
 func TestKeyRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
@@ -451,13 +450,13 @@ func TestKeyRotation(t *testing.T) {
 			}
 		}
 		if err := rings[0].SetKeys(nil); err == nil {
-			t.Error("no keys were accepted")
+			t.Error("SetKeys accepted an empty key list")
 		}
 		// A host that keeps the old key is cut off.
 		testcheck.NoError(t, rings[0].SetKeys([][]byte{old}))
 		time.Sleep(time.Minute)
 		if rings[1].Stats().PacketsRefused == 0 {
-			t.Error("packets under the old key were opened")
+			t.Error("packets encrypted with the old key were accepted")
 		}
 	})
 }
@@ -485,7 +484,7 @@ func TestCells(t *testing.T) {
 	})
 }
 
-// The ring as a node runs it: over the one port, with certificates.
+// TestOverTransport runs gossip as in production, over the shared port with mutual TLS.
 func TestOverTransport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
@@ -534,7 +533,7 @@ func TestOverTransport(t *testing.T) {
 		}
 		converged(t, rings)
 		if _, err := rings[0].Join(t.Context(), []Seed{{Node: nodes[1], Address: hostAddr(3).String()}}); err == nil {
-			t.Error("a join through another node than was meant succeeded")
+			t.Error("the join succeeded although the peer had the wrong node ID")
 		}
 		time.Sleep(5 * time.Minute) // state exchanges
 		for _, r := range rings {
@@ -589,7 +588,7 @@ func TestLogBridge(t *testing.T) {
 			{"[WARN] memberlist: odd\n", `level=WARN msg=memberlist text=odd`},
 			{"[ERR] memberlist: bad\n", `level=ERROR msg=memberlist text=bad`},
 			{"[ERROR] memberlist: worse\n", `level=ERROR msg=memberlist text=worse`},
-			{"[ERROR] memberlist: worse\n", ""}, // said just now
+			{"[ERROR] memberlist: worse\n", ""}, // suppressed as a repeat
 			{"Err: no level\n", `level=WARN msg=memberlist text="Err: no level"`},
 			{"[odd] brackets", `level=WARN msg=memberlist text="[odd] brackets"`},
 			{"[WARN] memberlist: two\nlines", `text="two\nlines"`},

@@ -8,21 +8,21 @@ import (
 	"time"
 )
 
-// Members decide much of what memberlist logs; they must not be able to fill a
-// disk. More lines than these per interval are logged at Debug only.
+// Remote members can trigger memberlist log lines and must not be able to fill the disk. Lines
+// beyond logBurst per logInterval are logged at Debug.
 const (
 	logInterval = 10 * time.Second
 	logBurst    = 20
 	logLine     = 512 // bytes of a line that are kept
 
-	// sayAgain is how long a complaint of one kind is not repeated: where UDP is
-	// blocked there is one for each probe, every second, for as long as it is.
+	// repeatInterval is how long repeats of a warning are suppressed. With UDP blocked, memberlist
+	// would otherwise warn on every probe, once a second.
 	sayAgain = 10 * time.Minute
 	maxSaid  = 64
 )
 
-// untrue is a warning of memberlist that does not hold here: it looks for its
-// own encryption, and port.go does that work.
+// unencryptedWarning matches a memberlist warning that does not apply, because port.go
+// encrypts in place of memberlist.
 var untrue = []byte("without encryption!")
 
 // logBridge turns memberlist's lines, "[WARN] memberlist: text", into records
@@ -30,18 +30,18 @@ var untrue = []byte("without encryption!")
 type logBridge struct {
 	log *slog.Logger
 
-	mu         sync.Mutex // guards the rest
+	mu         sync.Mutex // guards the fields below
 	since      time.Time
 	lines      int
 	suppressed int
-	said       map[string]time.Time // when a kind of complaint was last logged
+	said       map[string]time.Time // when each kind of warning was last logged
 }
 
 func newLogBridge(log *slog.Logger) *logBridge {
 	return &logBridge{log: log, said: map[string]time.Time{}}
 }
 
-// Write takes one line.
+// Write logs one memberlist line.
 func (b *logBridge) Write(line []byte) (int, error) {
 	level, text := parseLine(line)
 	if bytes.HasSuffix(text, untrue) || bytes.HasPrefix(text, conflicting) {
@@ -68,8 +68,8 @@ func (b *logBridge) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// repeats reports whether a complaint of this kind was logged lately. What makes a
-// kind is its first words: names and numbers follow them.
+// repeats reports whether a similar warning was logged recently. Warnings are compared by
+// their first five words, since names and numbers come later.
 func (b *logBridge) repeats(text []byte, now time.Time) bool {
 	words := bytes.Fields(text)
 	kind := string(bytes.Join(words[:min(len(words), 5)], []byte(" ")))
@@ -85,8 +85,8 @@ func (b *logBridge) repeats(text []byte, now time.Time) bool {
 	return false
 }
 
-// count says whether a line is one too many, and with the first line of an
-// interval how many were so in the last.
+// count reports whether a line exceeds the rate limit. For the first line of an interval, it
+// also returns how many lines the previous interval suppressed.
 func (b *logBridge) count(now time.Time) (suppressed int, quiet bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -102,8 +102,8 @@ func (b *logBridge) count(now time.Time) (suppressed int, quiet bool) {
 	return suppressed, false
 }
 
-// conflicting is how memberlist says again and again what members.NotifyConflict says
-// once.
+// conflicting matches memberlist's repeated address conflict error, which
+// members.NotifyConflict logs only once.
 var conflicting = []byte("Conflicting address for ")
 
 var levels = map[string]slog.Level{

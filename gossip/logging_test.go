@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// TestComplaintsAreNotRepeated: where UDP is blocked, memberlist complains at each
-// probe, about whichever host it was.
+// With UDP blocked, memberlist warns on every probe, each time about a different host.
 func TestComplaintsAreNotRepeated(t *testing.T) {
 	var out bytes.Buffer
 	b := newLogBridge(slog.New(slog.NewTextHandler(&out, nil)))

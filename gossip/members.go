@@ -19,13 +19,13 @@ import (
 	"fleet/node/lib/logging"
 )
 
-// State is what the ring says about a member.
+// State is a member's liveness according to gossip.
 type State uint8
 
-// States of a member. There is no "dead": the ring cannot know that.
+// Member states. There is no "dead" state, because gossip cannot prove that a host is down.
 const (
-	Alive   State = 1 // it answers, or nobody doubts that it would
-	Suspect State = 2 // it stopped answering, is cut off, left, or somebody claims so
+	Alive   State = 1 // not known to have failed
+	Suspect State = 2 // unresponsive, partitioned or left, possibly only according to another member
 )
 
 func (s State) String() string {
@@ -44,14 +44,14 @@ type Member struct {
 	Role  fleet.Role
 	Cell  string
 	Addr  netip.AddrPort // from the newest node record that was seen
-	Epoch uint32         // of that record, Unix seconds
+	Epoch uint32         // when that node record was issued, in Unix seconds
 	State State
-	Since time.Time // when it took this state here
+	Since time.Time // when this host last saw State change
 }
 
-// members keeps what is known of each member: its newest verified record, which
-// is also the memory against the return of older ones, and its state. It is
-// memberlist's delegate, called with memberlist's lock held.
+// members tracks each member's state and newest verified record, which also prevents replay of
+// older records. It implements memberlist's delegates, which are called with memberlist's lock
+// held.
 type members struct {
 	cfg    Config
 	counts *counters
@@ -60,11 +60,11 @@ type members struct {
 
 	conflicts logging.Sometimes
 
-	mu    sync.Mutex // guards the rest
+	mu    sync.Mutex // guards the fields below
 	rows  map[fleet.NodeID]*row
-	moves int                             // changes of state since they were last counted
-	stir  chan struct{}                   // has a value when those became an upheaval
-	hosts map[netip.AddrPort]fleet.NodeID // by the address in the record; of two with one, the last
+	moves int                             // state changes since the last call to changes
+	stir  chan struct{}                   // signaled when stateChanges reaches churnThreshold
+	hosts map[netip.AddrPort]fleet.NodeID // node ID by record address; the latest wins if two share an address
 }
 
 // row holds only the parts of a record that its key and the ring's cell do not imply.
@@ -74,7 +74,7 @@ type row struct {
 	since         time.Time
 	epoch, expiry uint32
 	role          fleet.Role
-	state         State // 0: its record was seen, but memberlist has not taken it in
+	state         State // 0 if the record was verified but memberlist has not added the member
 }
 
 func newMembers(cfg Config, counts *counters, notify func()) *members {
@@ -82,7 +82,7 @@ func newMembers(cfg Config, counts *counters, notify func()) *members {
 		stir: make(chan struct{}, 1), rows: make(map[fleet.NodeID]*row), hosts: make(map[netip.AddrPort]fleet.NodeID)}
 }
 
-// dropLocked forgets a member.
+// dropLocked removes a member.
 func (m *members) dropLocked(id fleet.NodeID) {
 	if r := m.rows[id]; r != nil && m.hosts[r.addr] == id {
 		delete(m.hosts, r.addr)
@@ -90,7 +90,7 @@ func (m *members) dropLocked(id fleet.NodeID) {
 	delete(m.rows, id)
 }
 
-// at is the member whose record names this address.
+// byAddr returns the member whose record has this address.
 func (m *members) at(addr netip.AddrPort) (fleet.NodeID, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -98,7 +98,7 @@ func (m *members) at(addr netip.AddrPort) (fleet.NodeID, bool) {
 	return id, ok
 }
 
-// changes counts the changes of state since it was last asked.
+// changes returns the number of state changes since the previous call.
 func (m *members) changes() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -126,7 +126,7 @@ func (m *members) countAlive() int {
 	return n
 }
 
-// sample draws up to k other members that are alive, in random order.
+// sample returns up to k random live members other than this host, in random order.
 func (m *members) sample(k int) []Seed {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -148,7 +148,7 @@ func (m *members) sample(k int) []Seed {
 
 func (m *members) setOwn(raw []byte) { m.own.Store(&raw) }
 
-// listed copies the rows that memberlist has taken in.
+// listed returns the members that memberlist has added, sorted by ID.
 func (m *members) listed() []Member {
 	m.mu.Lock()
 	out := make([]Member, 0, len(m.rows))
@@ -170,7 +170,7 @@ func (r *row) member(id fleet.NodeID, cell string) Member {
 	}
 }
 
-// one is the member of an ID that memberlist has taken in.
+// get returns the member with the given ID, if memberlist has added it.
 func (m *members) one(id fleet.NodeID) (Member, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -180,8 +180,7 @@ func (m *members) one(id fleet.NodeID) (Member, bool) {
 	return Member{}, false
 }
 
-// recheck verifies all records again and forgets the members whose record does
-// not count any more.
+// recheck verifies all records again and drops the members whose record is no longer valid.
 func (m *members) recheck() {
 	type held struct {
 		id  fleet.NodeID
@@ -209,8 +208,8 @@ func (m *members) recheck() {
 	}
 }
 
-// NotifyAlive decides whether memberlist may believe that a member is alive at
-// an address.
+// NotifyAlive implements memberlist.AliveDelegate. It rejects a member without a valid node
+// record for its name and address.
 func (m *members) NotifyAlive(n *memberlist.Node) error {
 	if err := m.admit(n); err != nil {
 		m.counts.recordsRefused.Add(1)
@@ -239,9 +238,9 @@ func (m *members) admit(n *memberlist.Node) error {
 	return m.keep(id, n.Meta, record)
 }
 
-// verified gives the record in meta. One that was verified before is not
-// verified again before it expires or Recheck forgets it: memberlist asks for
-// each member at each state exchange, with its lock held.
+// verified returns the verified record in meta. Results are cached until the record expires or
+// Recheck drops it, because memberlist checks every member on every state exchange, with its
+// lock held.
 func (m *members) verified(id fleet.NodeID, meta []byte) (identity.NodeRecord, error) {
 	m.mu.Lock()
 	r := m.rows[id]
@@ -257,22 +256,22 @@ func (m *members) verified(id fleet.NodeID, meta []byte) (identity.NodeRecord, e
 	return m.cfg.Verify(meta)
 }
 
-// keep remembers a record unless a newer one is known or there is no place.
+// store saves a record, unless a newer one is known or the member limit is reached.
 func (m *members) keep(id fleet.NodeID, raw []byte, record identity.NodeRecord) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.rows[id]
-	stands := func() bool { // not so when it was issued by a clock that was ahead
+	stands := func() bool { // false if, for example, the issuer's clock was ahead
 		_, err := m.cfg.Verify(r.raw)
 		return err == nil
 	}
 	switch {
 	case r != nil && record.Epoch < r.epoch && stands():
-		return fleet.Errorf(fleet.Conflict, "the node record is older than the one that is known")
+		return fleet.Errorf(fleet.Conflict, "the node record is stale: a newer one is known")
 	case r != nil && bytes.Equal(r.raw, raw):
 		return nil
 	case r == nil && len(m.rows) >= m.cfg.MaxMembers && !m.makePlaceLocked():
-		return fleet.Errorf(fleet.Throttled, "the ring is full with %d members", len(m.rows))
+		return fleet.Errorf(fleet.Throttled, "gossip has reached its limit of %d members", len(m.rows))
 	case r == nil:
 		r = &row{since: time.Now()}
 		m.rows[id] = r
@@ -287,7 +286,7 @@ func (m *members) keep(id fleet.NodeID, raw []byte, record identity.NodeRecord) 
 	return nil
 }
 
-// makePlaceLocked forgets the member that has been gone the longest.
+// evictLocked drops the member that has been offline the longest, and reports whether there was one.
 func (m *members) makePlaceLocked() bool {
 	var oldest fleet.NodeID
 	for id, r := range m.rows {
@@ -312,7 +311,7 @@ func (m *members) setState(n *memberlist.Node, s State) {
 		if m.moves == upheaval(len(m.rows)) {
 			select {
 			case m.stir <- struct{}{}:
-			default: // it is known
+			default: // already signaled
 			}
 		}
 	}
@@ -322,28 +321,28 @@ func (m *members) setState(n *memberlist.Node, s State) {
 	}
 }
 
-// NotifyJoin takes a member in; its record was kept by NotifyAlive just before.
+// NotifyJoin marks a member alive. NotifyAlive has already stored its record.
 func (m *members) NotifyJoin(n *memberlist.Node) { m.setState(n, Alive) }
 
-// NotifyLeave is called for the dead and for those that left.
+// NotifyLeave marks a member that failed or left as Suspect.
 func (m *members) NotifyLeave(n *memberlist.Node) { m.setState(n, Suspect) }
 
-// NotifyUpdate is called for a member that is there and has a new record, which
-// NotifyAlive has kept. Its row may be new if Recheck had forgotten it.
+// NotifyUpdate is called when a live member has a new record, which NotifyAlive has already
+// stored. The row may be new if Recheck had dropped it.
 func (m *members) NotifyUpdate(n *memberlist.Node) { m.setState(n, Alive) }
 
-// NotifyConflict is called for a member that moved while its old address still
-// counts. Its record for the new one is in order, so it moved, or its directory
-// was copied to another host: then both will say so again and again.
+// NotifyConflict is called when a member appears at a new address while still listed at the
+// old one. The new record is valid, so either the host moved or its data directory was cloned.
+// A clone causes repeated conflicts, so the warning is rate limited.
 func (m *members) NotifyConflict(old, moved *memberlist.Node) {
 	m.counts.conflicts.Add(1)
 	m.conflicts.Log(time.Now(), func(suppressed int) {
-		m.cfg.Logger.Warn("a member is at two addresses: it moved, or was copied",
+		m.cfg.Logger.Warn("gossip member has two addresses; its address changed or the host was cloned",
 			"node", moved.Name, "addr", addrOf(old.Addr, old.Port), "other", addrOf(moved.Addr, moved.Port), "suppressed", suppressed)
 	})
 }
 
-// NodeMeta is the own node record.
+// NodeMeta returns this host's node record.
 func (m *members) NodeMeta(int) []byte {
 	if raw := m.own.Load(); raw != nil {
 		return *raw
@@ -351,17 +350,16 @@ func (m *members) NodeMeta(int) []byte {
 	return nil
 }
 
-// NotifyMsg, GetBroadcasts, LocalState and MergeRemoteState carry nothing: the
-// ring says who is here. What must arrive does not travel by gossip.
+// NotifyMsg ignores user messages. Gossip is unreliable, so it carries only membership.
 func (m *members) NotifyMsg([]byte) {}
 
-// GetBroadcasts has nothing to say.
+// GetBroadcasts returns nil, because there are no user broadcasts.
 func (m *members) GetBroadcasts(int, int) [][]byte { return nil }
 
-// LocalState has nothing to add to a state exchange.
+// LocalState returns nil, because there is no user state.
 func (m *members) LocalState(bool) []byte { return nil }
 
-// MergeRemoteState is not called: believe.go cuts such state off.
+// MergeRemoteState is never called, because messageFilter strips user state.
 func (m *members) MergeRemoteState([]byte, bool) {}
 
 func addrOf(ip net.IP, port uint16) netip.AddrPort {

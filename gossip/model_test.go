@@ -54,8 +54,8 @@ func (m model) spread() float64 {
 	return (math.Log(m.n)/math.Log(1+fanout) + math.Log(m.n)/fanout) * m.GossipInterval.Seconds()
 }
 
-// detection is the time until every host has given up a failed one: one interval until
-// it is probed, one for the probe, the spread, and the timeout of a confirmed suspicion.
+// detection returns the time until every host has declared a failed host dead: one interval
+// until it is probed, one for the probe, the spread, and the timeout of a confirmed suspicion.
 func (m model) detection() float64 {
 	return (2+float64(m.SuspicionMult)*max(1, math.Log10(m.n)))*m.ProbeInterval.Seconds() + m.spread()
 }

@@ -19,61 +19,59 @@ import (
 )
 
 const (
-	packetBacklog = 512 // packets that wait for memberlist; more are dropped
-	maxInbound    = 32  // streams that others opened, at once; more are closed
-	maxOutbound   = 8   // streams of our own, at once; more wait for their deadline
+	packetBacklog = 512 // packets queued for memberlist; more are dropped
+	maxInbound    = 32  // concurrent inbound streams; more are closed
+	maxOutbound   = 8   // concurrent outbound streams; further dials wait until their deadline
 
-	// readPause keeps a socket or listener that fails again and again from
-	// taking a whole processor.
+	// readPause is the delay after a read or accept error, so that persistent errors do not spin the CPU.
 	readPause = 20 * time.Millisecond
 
-	// placeholder is the address that Join gives to memberlist instead of the
-	// seed's: memberlist would resolve a host name its own way, and its dial
-	// knows nothing of the caller's context.
+	// placeholder is the address that Join passes to memberlist in place of the seed's. Otherwise
+	// memberlist would resolve host names itself and dial without the caller's context.
 	placeholder = "0.0.0.0:1"
 )
 
-// port is memberlist's transport: packets are sealed and opened, streams
-// framed, and both read before memberlist reads them.
+// port is memberlist's transport. It encrypts and decrypts packets, frames streams, and
+// filters incoming messages before memberlist reads them.
 type port struct {
 	cfg    Config
 	keys   atomic.Pointer[keyring]
 	belief belief
 	counts *counters
-	at     func(netip.AddrPort) (fleet.NodeID, bool) // which member has this address
+	at     func(netip.AddrPort) (fleet.NodeID, bool) // looks up a member by address
 	liars  liars
 
 	packets chan *memberlist.Packet
 	inbound chan net.Conn
-	slots   chan struct{} // a semaphore of maxOutbound
+	slots   chan struct{} // semaphore that enforces maxOutbound
 
-	ctx     context.Context // ends at stop
+	ctx     context.Context // canceled by stop
 	cancel  context.CancelFunc
 	readers sync.WaitGroup
 	join    atomic.Pointer[joinTarget]
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	streams map[*stream]struct{}
-	theirs  int // streams that others opened
+	theirs  int // number of open inbound streams
 }
 
-// joinTarget is whom a Join in progress means by the placeholder.
+// joinTarget is the seed that placeholder refers to during a Join.
 type joinTarget struct {
-	ctx  context.Context // ends the dial and the exchange that follows
+	ctx  context.Context // cancels the dial and the state exchange
 	seed Seed
 
-	mu   sync.Mutex // guards the rest
+	mu   sync.Mutex // guards the fields below
 	conn net.Conn
-	err  error // of the dial
+	err  error // the dial error
 }
 
-// opened binds the dialled connection to the join's context.
+// opened binds the dialed connection to the join's context.
 func (t *joinTarget) opened(conn net.Conn, err error) (net.Conn, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if cause := t.ctx.Err(); cause != nil {
 		if err == nil {
-			_ = conn.Close() // the caller has gone
+			_ = conn.Close() // the join was canceled
 		}
 		err = cause
 	}
@@ -88,7 +86,7 @@ func (t *joinTarget) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conn != nil && t.err == nil {
-		_ = t.conn.Close() // its user sees the error
+		_ = t.conn.Close() // the pending read or write reports the error
 	}
 }
 
@@ -117,25 +115,25 @@ func (p *port) start() {
 	p.readers.Go(p.acceptStreams)
 }
 
-// stop ends the readers and all streams. The packet socket stays open.
+// stop stops the readers and closes all streams. The packet socket stays open.
 func (p *port) stop() {
 	p.cancel()
-	_ = p.cfg.Packet.SetReadDeadline(time.Unix(1, 0)) // wakes the reader; a closed socket has ended it
-	_ = p.cfg.Listener.Close()                        // likewise
+	_ = p.cfg.Packet.SetReadDeadline(time.Unix(1, 0)) // unblocks readPackets; fails only if the socket is closed
+	_ = p.cfg.Listener.Close()                        // unblocks acceptStreams
 	p.mu.Lock()
 	open := slices.Collect(maps.Keys(p.streams))
 	p.mu.Unlock()
 	for _, s := range open {
-		_ = s.Close() // it is being thrown away
+		_ = s.Close() // shutting down
 	}
 	p.readers.Wait()
-	_ = p.cfg.Packet.SetReadDeadline(time.Time{}) // for the next ring
+	_ = p.cfg.Packet.SetReadDeadline(time.Time{}) // clear the deadline so that the socket can be reused
 }
 
 func (p *port) readPackets() {
 	buf := make([]byte, maxPacketSize+1)
 	var sources budget
-	refused := 0 // claims of this packet
+	refused := 0 // claims rejected in the current packet
 	believe := belief{self: p.belief.self, refuse: func() { p.belief.refuse(); refused++ }}
 	for {
 		n, from, err := p.cfg.Packet.ReadFrom(buf)
@@ -189,7 +187,7 @@ func (p *port) acceptStreams() {
 		conn, err := p.cfg.Listener.Accept()
 		if p.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 			if err == nil {
-				_ = conn.Close() // it came too late
+				_ = conn.Close() // accepted after stop
 			}
 			return
 		}
@@ -201,13 +199,13 @@ func (p *port) acceptStreams() {
 		s := p.track(conn, true)
 		if s == nil {
 			p.counts.streamsRefused.Add(1)
-			_ = conn.Close() // it is over the limit
+			_ = conn.Close() // over the limit
 			continue
 		}
 		select {
 		case p.inbound <- s:
 		case <-p.ctx.Done():
-			_ = s.Close() // nobody takes it any more
+			_ = s.Close() // memberlist is no longer receiving
 		}
 	}
 }
@@ -216,7 +214,8 @@ func (p *port) pause() {
 	sleep.For(p.ctx, readPause)
 }
 
-// track wraps a connection; nil if there is no place or the port has stopped.
+// track wraps and registers a connection. It returns nil if the stream limit is reached or the
+// port has stopped.
 func (p *port) track(conn net.Conn, theirs bool) *stream {
 	s := &stream{
 		Conn: conn, label: label(p.cfg.Fleet, p.cfg.Cell), limit: bytesPerMember * p.cfg.MaxMembers,
@@ -250,8 +249,8 @@ func (p *port) track(conn net.Conn, theirs bool) *stream {
 	return s
 }
 
-// joinThrough runs a join of memberlist that dials the seed, bound to ctx. Only
-// one may run at a time.
+// joinThrough calls join with the placeholder address and redirects its dial to seed, bound to
+// ctx. Only one call may run at a time.
 func (p *port) joinThrough(ctx context.Context, seed Seed, join func(addr string) error) error {
 	t := &joinTarget{ctx: ctx, seed: seed}
 	p.join.Store(t)
@@ -268,12 +267,12 @@ func (p *port) joinThrough(ctx context.Context, seed Seed, join func(addr string
 	return err
 }
 
-// FinalAdvertiseAddr is the address that the node record names.
+// FinalAdvertiseAddr returns the address in this host's node record.
 func (p *port) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return p.cfg.Advertise.Addr().AsSlice(), int(p.cfg.Advertise.Port()), nil
 }
 
-// WriteTo seals and sends a packet.
+// WriteTo encrypts and sends a packet.
 func (p *port) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -283,26 +282,26 @@ func (p *port) WriteTo(b []byte, addr string) (time.Time, error) {
 	return time.Now(), err
 }
 
-// WriteToAddress is WriteTo, but for a shunned node: the seal, not the name,
-// says who can read it, and a removed node may still have the key.
+// WriteToAddress is like WriteTo, but drops packets for blocked nodes, because a removed node
+// may still have the gossip key.
 func (p *port) WriteToAddress(b []byte, addr memberlist.Address) (time.Time, error) {
 	if p.shuns(fleet.NodeID(addr.Name)) {
-		return time.Now(), nil // lost, as any packet may be
+		return time.Now(), nil // looks like ordinary packet loss to memberlist
 	}
 	return p.WriteTo(b, addr.Addr)
 }
 
 func (p *port) shuns(node fleet.NodeID) bool { return p.cfg.Shun != nil && p.cfg.Shun(node) }
 
-// PacketCh yields the packets that were opened and read.
+// PacketCh returns the channel of decrypted, filtered packets.
 func (p *port) PacketCh() <-chan *memberlist.Packet { return p.packets }
 
-// StreamCh yields the streams that others opened.
+// StreamCh returns the channel of inbound streams.
 func (p *port) StreamCh() <-chan net.Conn { return p.inbound }
 
-// DialTimeout refuses: a stream goes to a node, not to an address.
+// DialTimeout always fails, because a node ID is required to authenticate the peer.
 func (p *port) DialTimeout(addr string, _ time.Duration) (net.Conn, error) {
-	return nil, fmt.Errorf("dial %s: it is not known which node is meant", addr)
+	return nil, fmt.Errorf("dial %s: missing node ID", addr)
 }
 
 // DialAddressTimeout opens a stream to a member or to the seed of a join.
@@ -319,10 +318,10 @@ func (p *port) DialAddressTimeout(addr memberlist.Address, timeout time.Duration
 	return joining.opened(p.dial(ctx, joining.seed))
 }
 
-// dial opens a stream to a node and takes a slot for as long as it is open.
+// dial opens a stream to a node and holds an outbound slot until the stream is closed.
 func (p *port) dial(ctx context.Context, to Seed) (net.Conn, error) {
 	if to.Node == "" {
-		return nil, fmt.Errorf("dial %s: it is not known which node is meant", to.Address)
+		return nil, fmt.Errorf("dial %s: missing node ID", to.Address)
 	}
 	select {
 	case p.slots <- struct{}{}:
@@ -343,7 +342,7 @@ func (p *port) dial(ctx context.Context, to Seed) (net.Conn, error) {
 	return s, nil
 }
 
-// Shutdown is called by memberlist before it ends its own goroutines.
+// Shutdown is called by memberlist before it stops its own goroutines.
 func (p *port) Shutdown() error {
 	p.stop()
 	return nil

@@ -6,38 +6,37 @@ import (
 	"time"
 )
 
-// How often the ring looks for hosts that it ought to have.
+// Timing of the rejoin loop, which contacts registered hosts that are missing from gossip.
 const (
 	rejoinSteady  = 30 * time.Second
-	rejoinFirst   = time.Second // while somebody is missing; doubles up to rejoinSteady
+	rejoinFirst   = time.Second // initial backoff while hosts are missing; doubles up to rejoinSteady
 	joinTimeout   = 15 * time.Second
-	seedTimeout   = 5 * time.Second // for one of several, the last excepted
-	startsPerSec  = 50              // of a whole fleet that starts at once
+	seedTimeout   = 5 * time.Second // per seed, except the last
+	startsPerSec  = 50              // join rate when a whole fleet starts at once
 	fastSteady    = 2 * time.Second
 	fastFirst     = 100 * time.Millisecond
 	longestJitter = 30 * time.Second
 
-	// settling is how long after its start, or after much of the ring changed, a
-	// host calls whenever it misses somebody: gossip alone is slow to gather hosts
-	// that start together, or two halves of a ring.
+	// settling is the period after startup or heavy churn in which a host contacts missing hosts
+	// on every round. Gossip alone is slow to merge hosts that start together, or the two sides of
+	// a partition.
 	settling = time.Minute
 
-	// callers is how many of a ring's members, on average, call a missing host
-	// in a round. All of them would be a storm when it comes back.
+	// callers is the average number of members that contact a missing host per round. If all did,
+	// they would overload it when it returns.
 	callers = 3
 )
 
-// pace decides when to look for missing hosts and whether to call one. Chance
-// is given to it: roll is 0 to 1.
+// rejoinBackoff computes the delay between rejoin rounds. The caller supplies the randomness
+// as roll, between 0 and 1.
 type pace struct {
 	first, steady time.Duration
 	next          time.Duration
 }
 
-// after is the pause before the next look: steady while the ring is complete,
-// and short at first, then growing, while it is not, so that a host that is cut
-// off does not press. It is stretched or shrunk by up to a quarter, so that
-// hosts that failed together do not return together.
+// after returns the delay before the next round: the steady interval if no host is missing,
+// and otherwise an exponential backoff. Jitter of ±25% keeps hosts that failed together from
+// retrying together.
 func (p *pace) after(complete bool, roll float64) time.Duration {
 	pause := p.steady
 	if complete {
@@ -49,15 +48,14 @@ func (p *pace) after(complete bool, roll float64) time.Duration {
 	return time.Duration(float64(pause) * (0.75 + roll/2))
 }
 
-// calls decides whether this host calls one of those that are missing. It does
-// so for sure when it misses a good part of the ring: then it is the one that
-// was cut off, or half of the ring was.
+// shouldContact reports whether this host should contact a missing host in this round. It is
+// always true if a large share of the members is missing, which indicates a partition.
 func calls(missing, alive int, roll float64) bool {
 	return missing > 0 && roll*float64(alive) < callers*float64(missing)
 }
 
-// upheaval is how many changes between two looks at a ring of n members are more
-// than some hosts that come and go.
+// churnThreshold returns how many state changes between two rounds count as heavy churn among
+// n members.
 func upheaval(n int) int { return max(3, n/20) }
 
 // startDelay spreads the first attempts of n hosts that start together.
@@ -66,8 +64,8 @@ func startDelay(n int, roll float64) time.Duration {
 	return time.Duration(float64(spread) * roll)
 }
 
-// rejoin runs until ctx is done. It is what heals a partition: memberlist by
-// itself never calls a member again that it has given up.
+// rejoin contacts missing hosts until ctx is done. It heals partitions, since memberlist never
+// contacts a member again after declaring it dead.
 func (r *Ring) rejoin(ctx context.Context) {
 	p := pace{first: rejoinFirst, steady: rejoinSteady}
 	if r.cfg.Fast {
@@ -87,8 +85,8 @@ func (r *Ring) rejoin(ctx context.Context) {
 			timer.Stop()
 			return
 		case <-r.members.stir:
-			// Much changed: who waited for his turn would miss for long what the
-			// others are told now. A little later, for not all of it has come.
+			// Heavy churn: reschedule the next round instead of waiting out the steady interval. Keep a
+			// short delay, because more changes are likely to follow.
 			timer.Stop()
 			if time.Since(unsettled) >= settling {
 				unsettled, p.next = time.Now(), p.first
@@ -105,16 +103,16 @@ func (r *Ring) rejoin(ctx context.Context) {
 		if len(missing) > 0 && (!settled || calls(len(missing), alive, rand.Float64())) {
 			err := r.call(ctx, missing)
 			if err != nil && ctx.Err() == nil {
-				r.cfg.Logger.Debug("no answer from hosts that the ring is missing", "missing", len(missing), "err", err)
+				r.cfg.Logger.Debug("cannot reach hosts that are missing from gossip", "missing", len(missing), "err", err)
 			}
 			if err != nil && !settled {
-				// Those are off, it seems. A member that is there may know of
-				// one that is back and that gossip did not tell this host.
-				_ = r.call(ctx, r.members.sample(seedsPerJoin)) // the next look is soon
+				// Those hosts seem to be offline. Sync with a live member, in case this host missed the gossip
+				// about one that came back.
+				_ = r.call(ctx, r.members.sample(seedsPerJoin)) // the next round retries soon
 			}
 		}
-		// Alone with nobody to call is not complete either: the registry may
-		// not have reached this host yet.
+		// A host that is alone keeps retrying even if no seed is missing, because it may not have
+		// received the registry yet.
 		due = time.Now().Add(p.after(len(missing) == 0 && alive > 1, rand.Float64()))
 	}
 }
@@ -127,8 +125,8 @@ func (r *Ring) call(ctx context.Context, seeds []Seed) error {
 	return err
 }
 
-// missing are the seeds that the ring does not see alive, and how many members
-// it does see alive, this host included.
+// missing returns the seeds that are not alive in gossip, and the number of live members,
+// including this host.
 func (r *Ring) missing(seeds []Seed) (missing []Seed, alive int) {
 	for _, s := range seeds {
 		if !r.Lists(s.Node) {

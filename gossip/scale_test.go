@@ -11,14 +11,14 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestRingOf100 has a hundred hosts start in one second, kills thirty, cuts the
-// rest in two and heals it.
+// TestRingOf100 starts 100 hosts within a second, kills 30, partitions the rest and heals the
+// partition.
 func TestRingOf100(t *testing.T) {
 	testcheck.Longest(t)
 	large(t, 100, 3*time.Minute)
 }
 
-// TestScaleRings is the same with more hosts, and a day of partition.
+// TestScaleRings is like TestRingOf100, with more hosts and a day-long partition.
 func TestScaleRings(t *testing.T) {
 	if os.Getenv("FLEET_SCALE") == "" {
 		t.Skip("rings of hundreds take minutes: make test-scale")
@@ -78,7 +78,7 @@ func large(t *testing.T, n int, cut time.Duration) {
 		took = eventually(t, time.Minute, "one ring again", func() bool { return allSee(live, n-dead) })
 		t.Logf("cut in two for %s: one ring again after %s", cut, took)
 
-		// The dead come back, all at once, as after a power cut.
+		// The killed hosts all restart at once, as after a power failure.
 		for i := n - dead + 1; i <= n; i++ {
 			_ = rings[i-1].Close()
 			s.host(i).Up()
@@ -91,7 +91,7 @@ func large(t *testing.T, n int, cut time.Duration) {
 	})
 }
 
-// allSee reports whether every ring sees so many alive.
+// allSee reports whether every host sees n live members.
 func allSee(rings []*Ring, n int) bool {
 	for _, r := range rings {
 		if r.Alive() != n {
@@ -101,8 +101,8 @@ func allSee(rings []*Ring, n int) bool {
 	return true
 }
 
-// A member that ends and begins again every three seconds costs the others some
-// packets, bounded, and none of their members.
+// A member that restarts every three seconds must cause only bounded extra traffic, and no
+// loss of other members.
 func TestFlappingMember(t *testing.T) {
 	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -139,7 +139,7 @@ func TestFlappingMember(t *testing.T) {
 		if flips > int(span/time.Minute) {
 			t.Errorf("its state changed %d times", flips)
 		}
-		// A ring at rest only probes; each return of a member is told to all.
+		// Idle members only send probes, while each restart is broadcast to all.
 		if busy > 4*quiet {
 			t.Errorf("%d packets instead of %d", busy, quiet)
 		}

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 )
 
-// A packet is: version 1, nonce 24, ciphertext and tag of memberlist's message
-// under XChaCha20-Poly1305, with the ring's label as additional data.
+// A packet consists of a version (1 byte), a nonce (24 bytes), and memberlist's message
+// encrypted with XChaCha20-Poly1305, with the ring's label as additional data.
 const (
 	sealVersion  = 1
 	sealOverhead = 1 + chacha20poly1305.NonceSizeX + chacha20poly1305.Overhead
@@ -19,15 +19,13 @@ const (
 	// with room for tunnels.
 	PacketSize = 1400
 
-	// maxPacketSize is the largest that is looked at: others may be configured
-	// for jumbo frames.
+	// maxPacketSize is the largest packet accepted. Peers may be configured for jumbo frames.
 	maxPacketSize = 9216
 )
 
-var errSealed = errors.New("packet refused: size, version or key")
+var errSealed = errors.New("packet rejected: wrong size, version or key")
 
-// keyring seals with its first key and opens with any. It is never changed:
-// SetKeys makes another.
+// keyring encrypts with its first key and decrypts with any. It is immutable; SetKeys replaces it.
 type keyring struct {
 	aeads []cipher.AEAD
 	label []byte
@@ -50,7 +48,7 @@ func newKeyring(keys [][]byte, label string) (*keyring, error) {
 
 func (k *keyring) seal(plain []byte) []byte {
 	var nonce [chacha20poly1305.NonceSizeX]byte
-	_, _ = rand.Read(nonce[:]) // it never fails: it ends the program instead
+	_, _ = rand.Read(nonce[:]) // crypto/rand crashes instead of returning an error
 	return k.sealWith(nonce, plain)
 }
 
@@ -61,7 +59,7 @@ func (k *keyring) sealWith(nonce [chacha20poly1305.NonceSizeX]byte, plain []byte
 	return k.aeads[0].Seal(out, nonce[:], plain, k.label)
 }
 
-// open returns the message in a slice of its own.
+// open decrypts a packet into a new slice.
 func (k *keyring) open(b []byte) ([]byte, error) {
 	if len(b) <= sealOverhead || len(b) > maxPacketSize || b[0] != sealVersion {
 		return nil, errSealed

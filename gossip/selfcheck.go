@@ -10,29 +10,28 @@ import (
 	"fleet/node/lib/sleep"
 )
 
-// A host can be missing in the rings of the others and not know it: they sent
-// its end around while it did not listen, they hold a newer record of it than
-// its own (a machine that went back to an older image), or its packets get
-// nowhere. memberlist finds that out for others only. So each host asks some
-// members, over connections with certificates, whether they list it, and what it
-// does about a "no" grows with the number of times that it hears it in a row.
+// Other members can drop a host without its knowledge: it missed the message that declared it
+// dead, they hold a newer record than its own (it was restored from an older image), or its
+// outgoing packets are lost. memberlist cannot detect this for the local node. Each host
+// therefore asks a few members over mutual TLS whether they list it, and escalates with each
+// consecutive failed check.
 const (
-	checkEvery        = 15 * time.Second // stretched or shrunk by up to a quarter; twice that while all is well
+	checkEvery        = 15 * time.Second // with ±25% jitter; doubled while checks pass
 	fastCheckEvery    = 2 * time.Second
 	crowdedCheckEvery = time.Minute
 	checkTimeout      = 5 * time.Second
 	checkAsks         = 3
-	announceAt        = 1 // say again that it is there, to those who do not list it first
-	renewAt           = 2 // ask the quorum for a node record of now, which outranks all others
-	remakeAt          = 4 // begin a new ring: whatever is wrong with this one ends with it
+	announceAt        = 1 // failed checks before the host announces itself again
+	renewAt           = 2 // failed checks before it requests a new node record, which supersedes older ones
+	remakeAt          = 4 // failed checks before it recreates the Ring
 
-	// drastic is how long after a record was renewed or a ring remade it is not
-	// done again: what did not help then will not help now, and peers that lie
-	// must not keep a host busy.
+	// remedyCooldown is the minimum time between two renewals, or two recreations of the Ring.
+	// Repeating them sooner is unlikely to help, and malicious peers must not be able to keep a
+	// host busy.
 	drastic = 10 * time.Minute
 )
 
-// remedy is what a host does that is not listed.
+// remedy is the action to take after a failed self-check.
 type remedy uint8
 
 const (
@@ -42,19 +41,19 @@ const (
 	remake
 )
 
-// standing is what the self-checks so far have shown.
+// checkState is the state carried from one self-check to the next.
 type standing struct {
 	misses  int
 	renewed time.Time
 	remade  time.Time
 }
 
-// step takes the answers of one check: how many list this host and how many do
-// not. One voice against it is enough only where there is no other to ask.
+// step returns the next state and remedy, given how many peers list this host (yes) and how
+// many do not (no). A single no fails the check only if there is no other peer to ask.
 func (s standing) step(yes, no, others int, now time.Time) (standing, remedy) {
 	switch {
 	case yes+no == 0:
-		return s, nothing // nobody answered: that says nothing of what they list
+		return s, nothing // no replies, so the check is inconclusive
 	case no <= yes || no == 1 && others > 1:
 		s.misses = 0
 		return s, nothing
@@ -73,7 +72,7 @@ func (s standing) step(yes, no, others int, now time.Time) (standing, remedy) {
 	return s, nothing
 }
 
-// selfCheck runs until ctx is done or the ring is to be remade.
+// selfCheck runs until ctx is done or the Ring must be recreated.
 func (r *Ring) selfCheck(ctx context.Context) {
 	every := checkEvery
 	switch {
@@ -101,7 +100,7 @@ func (r *Ring) selfCheck(ctx context.Context) {
 			continue
 		}
 		r.counts.unlisted.Add(1)
-		r.cfg.Logger.Warn("this host is missing in the rings of others", "asked", yes+len(unlisted), "missing", len(unlisted), "times", s.misses)
+		r.cfg.Logger.Warn("other hosts do not list this host as a gossip member", "asked", yes+len(unlisted), "missing", len(unlisted), "times", s.misses)
 		if do == remake {
 			close(r.unlisted)
 			return
@@ -110,8 +109,8 @@ func (r *Ring) selfCheck(ctx context.Context) {
 	}
 }
 
-// ask asks the first peer whether it lists this host, and if not, or if it does not answer,
-// the others: how many do, and who does not. Each question costs a handshake.
+// ask returns how many peers list this host, and the peers that do not. Each query costs a TLS
+// handshake, so it stops after the first peer if that one lists this host.
 func (r *Ring) ask(ctx context.Context, peers []Seed) (yes int, unlisted []Seed) {
 	if len(peers) == 0 {
 		return 0, nil
@@ -147,29 +146,29 @@ func (r *Ring) askAll(ctx context.Context, peers []Seed) (yes int, unlisted []Se
 	return yes, unlisted
 }
 
-// speakUp says again that this host is there: by gossip with a higher
-// incarnation, and to one of those who do not list it by an exchange of states.
+// reannounce broadcasts this host with a higher incarnation, and exchanges state with one of
+// the peers that do not list it.
 func (r *Ring) speakUp(ctx context.Context, do remedy, unlisted []Seed) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	if do == renew && r.cfg.Renew != nil {
 		if err := r.cfg.Renew(ctx); err != nil {
-			r.cfg.Logger.Debug("no newer node record", "err", err)
+			r.cfg.Logger.Debug("failed to renew the node record", "err", err)
 		}
 	}
 	if err := r.UpdateRecord(); err != nil {
-		if fleet.KindOf(err) == fleet.Conflict { // its owner makes a new ring
+		if fleet.KindOf(err) == fleet.Conflict { // the address changed, so the Ring's owner recreates it
 			return
 		}
-		r.cfg.Logger.Debug("not announced", "err", err)
+		r.cfg.Logger.Debug("failed to broadcast the node record", "err", err)
 	}
 	if _, err := r.Join(ctx, unlisted); err != nil && ctx.Err() == nil {
-		r.cfg.Logger.Debug("not joined through those who do not list this host", "err", err)
+		r.cfg.Logger.Debug("failed to rejoin through the peers that do not list this host", "err", err)
 	}
 }
 
-// Unlisted is closed when the others still do not list this host after it did
-// what a running ring can do about it: leave, close, and make a new ring.
+// Unlisted returns a channel that is closed when other members still do not list this host
+// after repeated announcements. The caller must then leave, close and create a new Ring.
 func (r *Ring) Unlisted() <-chan struct{} { return r.unlisted }
 
 // Lists reports whether a node is alive as this host sees it.

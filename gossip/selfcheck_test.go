@@ -103,9 +103,9 @@ func (c *checked) start(n int, change func(i int, cfg *Config)) []*Ring {
 	return rings
 }
 
-// A host that went back to an older image has an older node record than the
-// others know. They refuse it, and nothing but the self-check tells it: with a
-// record of today it is back within a minute.
+// A host restored from an older image has a stale node record, which the other members reject.
+// Only the self-check detects this. After renewing its record, the host must rejoin within a
+// minute.
 func TestOlderRecordIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
@@ -138,7 +138,7 @@ func TestOlderRecordIsNoticed(t *testing.T) {
 		s.records[1] = old
 		s.mu.Unlock()
 		if renewed.Load() != 0 {
-			t.Errorf("%d records were renewed while all was well", renewed.Load())
+			t.Errorf("%d records were renewed while all hosts were healthy", renewed.Load())
 		}
 		rings[0] = s.start(1, func(cfg *Config) {
 			cfg.Seeds = func() []Seed { return s.seeds }
@@ -168,8 +168,8 @@ func TestOlderRecordIsNoticed(t *testing.T) {
 	})
 }
 
-// A ring that stays missing is given up, once, so that its owner makes another;
-// while all is well nothing happens, and a liar alone moves nobody.
+// A host that stays unlisted closes Unlisted once, so that its Ring is recreated. Healthy
+// hosts do nothing, even if one peer lies.
 func TestUnlisted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
@@ -191,20 +191,20 @@ func TestUnlisted(t *testing.T) {
 		time.Sleep(20 * time.Minute)
 		for _, r := range rings {
 			if n := r.Stats().Unlisted; n != 0 {
-				t.Errorf("%s was missing %d times, though one of three says so at most", r.cfg.Self, n)
+				t.Errorf("%s failed %d self-checks, although at most one of three peers denies listing it", r.cfg.Self, n)
 			}
 		}
 		deaf.Store(true)
 		start := time.Now()
 		select {
 		case <-rings[0].Unlisted():
-			t.Logf("given up after %s", time.Since(start))
+			t.Logf("Unlisted was closed after %s", time.Since(start))
 		case <-time.After(2 * time.Minute):
-			t.Error("the ring was not given up")
+			t.Error("Unlisted was not closed")
 		}
 		select {
 		case <-rings[1].Unlisted():
-			t.Error("another ring was given up")
+			t.Error("Unlisted was closed on a healthy host")
 		default:
 		}
 		converged(t, rings)

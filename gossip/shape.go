@@ -5,18 +5,17 @@ import (
 	"slices"
 )
 
-// memberlist encodes each message as one flat msgpack map of named fields. This
-// reader knows those fields and nothing else: a message with another field, a
-// field twice, a nested value or a wrong kind is refused, so that memberlist's own
-// decoder sees only what it writes itself.
+// memberlist encodes each message as a flat msgpack map. This strict parser rejects unknown or
+// duplicate fields, nested values and wrong types, so that memberlist's decoder only sees
+// input that memberlist could have written.
 
-// kind is what a field may hold; nil always may.
+// kind is a field's type. Any field may also be nil.
 type kind uint8
 
 const (
 	number kind = iota // 0 to 2^64-1
 	raw                // text or bytes, which memberlist's msgpack does not tell apart
-	ipAddr             // raw: nothing, or an address of 4 or 16 bytes
+	ipAddr             // like raw, but 0, 4 or 16 bytes long
 	boolean
 )
 
@@ -24,14 +23,14 @@ const (
 type field struct {
 	kind kind
 	max  uint64                   // largest number, or longest text
-	set  func(c *claims, v value) // nil: it decides nothing
+	set  func(c *claims, v value) // stores the value in claims; nil if the filter ignores the field
 }
 
 type value struct {
 	num   uint64
 	raw   []byte
 	truth bool
-	at    []byte // the value as it stands in the message
+	at    []byte // the encoded value, aliasing the message
 }
 
 const (
@@ -39,7 +38,7 @@ const (
 	max32 = 1<<32 - 1
 )
 
-// fields are all fields that are known; a name means the same in each message.
+// fields lists all known fields. A name has the same meaning in every message type.
 var fields = map[string]field{
 	"SeqNo":        {kind: number, max: max32},
 	"Node":         {kind: raw, max: nameSize, set: func(c *claims, v value) { c.node = v.raw }},
@@ -81,14 +80,14 @@ var (
 		msgDead:         accuseShape,
 		msgAlive:        {"Incarnation", "Node", "Addr", "Port", "Meta", "Vsn"},
 	}
-	streamShapes = map[byte]shape{ // besides a push/pull
+	streamShapes = map[byte]shape{ // push/pull is handled separately
 		msgPing:  pingShape,
 		msgAck:   ackShape,
 		msgError: {"Error"},
 	}
 )
 
-// read reads one map and returns what follows it.
+// read parses one map and returns its claims and the remaining bytes.
 func (s shape) read(b []byte) (claims, []byte, error) {
 	var c claims
 	n, b, ok := mapHeader(b)
@@ -170,7 +169,7 @@ func readRaw(b []byte) (data, rest []byte, ok bool) {
 		size, head = int(b[1]), 2
 	case (c == 0xda || c == 0xc5) && len(b) >= 3:
 		size, head = int(binary.BigEndian.Uint16(b[1:])), 3
-	default: // nothing of ours needs a longer one
+	default: // no valid field needs a 32-bit length
 		return nil, nil, false
 	}
 	if size > len(b)-head {

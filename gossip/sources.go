@@ -11,26 +11,25 @@ import (
 	"fleet/node/fleet"
 )
 
-// What is read of one source in a second; more is dropped before it is opened.
-// An honest member sends three packets in each gossip interval to somebody, and
-// a few probes, so that a hundred to one member are far more than it ever sends.
-// Members are told from strangers by their signed addresses: a member that
-// floods, or whoever pretends to be it, uses up its own share, and all others,
-// among them members behind a translator of addresses, have one share together.
+// Per-second packet limits, enforced before decryption. A normal member sends three packets
+// per gossip interval plus a few probes, far below the limit. Members are recognized by the
+// address in their signed record, so a flood from a member's address, even a spoofed one,
+// exhausts only that member's budget. All unknown addresses, including members behind NAT,
+// share one budget.
 const (
 	packetsPerMember    = 128
 	packetsPerStrangers = 256
 )
 
-// budget counts the packets of this second. It is for one goroutine. It holds
-// no more sources than there are members.
+// budget counts packets per source in the current second. Its size is bounded by the number of
+// members. It is not safe for concurrent use.
 type budget struct {
 	second    int64
 	members   map[netip.AddrPort]int
 	strangers int
 }
 
-// take reports whether one more packet of a source is to be read.
+// take counts a packet and reports whether its source is within the limit.
 func (b *budget) take(from netip.AddrPort, member bool, now time.Time) bool {
 	if second := now.Unix(); second != b.second || b.members == nil {
 		b.second, b.members, b.strangers = second, make(map[netip.AddrPort]int), 0
@@ -43,7 +42,7 @@ func (b *budget) take(from netip.AddrPort, member bool, now time.Time) bool {
 	return b.members[from] <= packetsPerMember
 }
 
-// sourceOf is the sender of a packet as a node record would name it.
+// sourceOf returns a packet's source address, normalized as in node records.
 func sourceOf(from net.Addr) netip.AddrPort {
 	var at netip.AddrPort
 	if udp, ok := from.(*net.UDPAddr); ok {
@@ -54,23 +53,23 @@ func sourceOf(from net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap().WithZone(""), at.Port())
 }
 
-// Liar is a member whose gossip could not be believed, or was too much.
+// Offender is a member that sent many invalid packets or exceeded the rate limit.
 type Liar struct {
 	Node    fleet.NodeID
-	Refused int // of its packets, in this span of ten minutes or the last
+	Refused int // packets rejected in the current or previous ten-minute window
 }
 
-// A member of this release sends nothing that is refused. A few packets may be
-// another's doing, for an address is easily forged; many are worth a word.
+// A healthy member of this release sends no packets that are rejected. Source addresses are
+// easy to spoof, so a member is reported only after many rejections.
 const (
 	liarSpan  = 10 * time.Minute
 	liarFrom  = 100
 	liarsTold = 8
 )
 
-// liars counts by member what was refused; nothing of strangers is kept.
+// offenders counts rejected packets per member. Unknown sources are not tracked.
 type liars struct {
-	mu         sync.Mutex // guards the rest
+	mu         sync.Mutex // guards the fields below
 	since      time.Time
 	last, this map[fleet.NodeID]int
 }
@@ -94,7 +93,7 @@ func (l *liars) turnLocked(now time.Time) {
 	}
 }
 
-// told lists those of whom much was refused, the worst first.
+// worst returns the members that reached offenderThreshold, with the most rejections first.
 func (l *liars) told(now time.Time) []Liar {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -113,5 +112,5 @@ func (l *liars) told(now time.Time) []Liar {
 	return out[:min(liarsTold, len(out))]
 }
 
-// Liars lists the members, if any, whose packets were refused in numbers.
+// Offenders returns the members that recently had many packets rejected.
 func (r *Ring) Liars() []Liar { return r.port.liars.told(time.Now()) }

@@ -10,18 +10,17 @@ import (
 	"sync"
 )
 
-// A stream carries one message each way: version 1, length of the label 1,
-// label, length of the message 4 (big-endian), message. It runs inside TLS and
-// is not sealed again.
+// A stream carries one message in each direction, framed as: version (1 byte), label length (1
+// byte), label, message length (4 bytes, big-endian), message. Streams run inside TLS and are
+// not encrypted again.
 const streamVersion = 1
 
 // bytesPerMember bounds the state exchange: a member takes about 190.
 const bytesPerMember = 256
 
-// stream makes memberlist's connection out of that format. memberlist writes a
-// message with one Write and reads what it likes; the first Read takes the
-// whole message, of bounded size, and only what is believable is read on.
-// One goroutine reads and one writes, as memberlist does.
+// stream adapts the framed format to the net.Conn that memberlist expects. memberlist sends a
+// message in a single Write but reads in arbitrary pieces, so the first Read buffers and
+// filters the whole message, up to the size limit. It supports one reader and one writer.
 type stream struct {
 	net.Conn
 	label   string
@@ -39,7 +38,7 @@ type stream struct {
 // Write sends the message.
 func (s *stream) Write(message []byte) (int, error) {
 	if s.wrote {
-		return 0, errors.New("gossip stream: a second message")
+		return 0, errors.New("gossip stream: only one message may be sent")
 	}
 	s.wrote = true
 	if len(message) > s.limit {
@@ -56,7 +55,7 @@ func (s *stream) Write(message []byte) (int, error) {
 	return len(message), nil
 }
 
-// Read gives out the peer's message, then io.EOF.
+// Read returns the peer's message, then io.EOF.
 func (s *stream) Read(b []byte) (int, error) {
 	if !s.read {
 		s.read = true
@@ -72,22 +71,22 @@ func (s *stream) Read(b []byte) (int, error) {
 	return s.rest.Read(b)
 }
 
-// readMessage reads one message of at most limit bytes. It takes memory as the
-// bytes come, not as their announced number asks.
+// readMessage reads one message of at most limit bytes. It allocates as data arrives instead
+// of trusting the declared length.
 func readMessage(r io.Reader, label string, limit int) ([]byte, error) {
 	var head [2]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
 	}
 	if head[0] != streamVersion {
-		return nil, fmt.Errorf("gossip stream: version %d is not known", head[0])
+		return nil, fmt.Errorf("gossip stream: unsupported version %d", head[0])
 	}
 	theirs := make([]byte, head[1])
 	if _, err := io.ReadFull(r, theirs); err != nil {
 		return nil, err
 	}
 	if string(theirs) != label {
-		return nil, fmt.Errorf("gossip stream: it belongs to the ring %q, not to %q", theirs, label)
+		return nil, fmt.Errorf("gossip stream: wrong fleet or cell: label is %q, expected %q", theirs, label)
 	}
 	var size [4]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {
@@ -104,7 +103,7 @@ func readMessage(r io.Reader, label string, limit int) ([]byte, error) {
 	return message.Bytes(), nil
 }
 
-// Close closes the connection and frees its place.
+// Close closes the connection and releases its slot.
 func (s *stream) Close() error {
 	err := s.Conn.Close()
 	s.once.Do(s.onClose)
