@@ -10,30 +10,30 @@ import (
 	"fleet/node/fleet"
 )
 
-// CreateActivation lets hosts enrol. Its request is a CreateActivationV1, its
-// ID the activation's.
+// CreateActivation allows hosts to enroll. Its request is a CreateActivationV1, and its ID
+// becomes the activation's ID.
 type CreateActivation struct{ Authority }
 
-// Kind is KindCreateActivation.
+// Kind returns KindCreateActivation.
 func (*CreateActivation) Kind() Kind { return KindCreateActivation }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *CreateActivation) Check() error { return e.check(true) }
 
-// DeleteActivation ends an activation. Its request is a DeleteActivationV1.
+// DeleteActivation revokes an activation. Its request is a DeleteActivationV1.
 type DeleteActivation struct{ Authority }
 
-// Kind is KindDeleteActivation.
+// Kind returns KindDeleteActivation.
 func (*DeleteActivation) Kind() Kind { return KindDeleteActivation }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *DeleteActivation) Check() error { return e.check(false) }
 
 // Limits of an activation.
 const (
 	MaxRegistrations   = 1000
-	MaxActivationLife  = 30 * 24 * time.Hour // from the stamp of its creation
-	DefaultActivation  = 24 * time.Hour      // how long it lives if the request does not say
+	MaxActivationLife  = 30 * 24 * time.Hour // measured from creation
+	DefaultActivation  = 24 * time.Hour      // lifetime if the request sets no expiry
 	maxDescription     = 256
 	maxIamRole         = 64
 	maxSecondsOfExpiry = float64(MaxStamp / int64(time.Second))
@@ -42,17 +42,17 @@ const (
 // The ASCII part of SSM's pattern for DefaultInstanceName.
 var defaultNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9 _.:/=+@-]{0,256}$`) })
 
-// CreateActivationV1 is the signed request to let hosts enrol.
+// CreateActivationV1 is the signed request to create an activation.
 type CreateActivationV1 struct {
 	Description         string  `json:"Description,omitempty"`         // at most 256 characters
 	DefaultInstanceName string  `json:"DefaultInstanceName,omitempty"` // for hosts that give no name
 	RegistrationLimit   int64   `json:"RegistrationLimit,omitempty"`   // 1 to 1000 hosts; absent or 0 is 1
-	ExpirationDate      float64 `json:"ExpirationDate,omitempty"`      // Unix seconds, as SSM's; absent or 0 is a day
+	ExpirationDate      float64 `json:"ExpirationDate,omitempty"`      // Unix seconds, as in SSM; defaults to one day after creation
 	Tags                []Tag   `json:"Tags,omitempty"`                // become the labels of each host
-	PublicKey           string  `json:"PublicKey"`                     // Ed25519, standard base64; its seed is the code
+	PublicKey           string  `json:"PublicKey"`                     // Ed25519, standard base64; the activation code is its seed
 
-	// Replaces is the ID of a node whose place the host takes that enrols: its
-	// name and its labels. The node is removed in the same entry.
+	// Replaces is the ID of a node to replace. The enrolling host inherits its name and labels,
+	// and the same entry removes it.
 	Replaces string `json:"Replaces,omitempty"`
 
 	// These are only returned to SSM clients, from the stored request. They need RoleLevel.
@@ -60,8 +60,8 @@ type CreateActivationV1 struct {
 	LiteralTags bool   `json:"LiteralTags,omitempty"` // the client wrote PatchGroup, not "Patch Group"
 }
 
-// ParseCreateActivation reads the request of a CreateActivation. Its defaults
-// are filled in, but ExpirationDate's, which depends on the stamp (Expires).
+// ParseCreateActivation parses the request of a CreateActivation and fills in defaults. The
+// default ExpirationDate depends on the stamp; see Expires.
 func ParseCreateActivation(b []byte) (*CreateActivationV1, error) {
 	return parse[CreateActivationV1](b)
 }
@@ -107,17 +107,17 @@ func (r *CreateActivationV1) check() error {
 	return nil
 }
 
-// Key is the activation's public key. It is zero unless the request was parsed.
+// Key returns the activation's public key. It is zero unless the request was parsed.
 func (r *CreateActivationV1) Key() fleet.PublicKey { return keyOf(r.PublicKey) }
 
-// Expires is when the activation ends if it is created at stamp. It refuses
-// times that have passed or lie more than MaxActivationLife ahead.
+// Expires returns the expiry of an activation created at stamp. It rejects times in the past
+// or more than MaxActivationLife ahead.
 func (r *CreateActivationV1) Expires(stamp int64) (int64, error) {
 	if r.ExpirationDate == 0 {
 		return stamp + int64(DefaultActivation), nil
 	}
-	// Milliseconds are as exact as SSM's clients are; one rounding, no sum of
-	// products, so that every processor gets the same number.
+	// SSM clients have millisecond precision. Round once and avoid fused multiply-add, so that
+	// every CPU gets the same result.
 	expires := int64(math.Round(r.ExpirationDate*1000)) * int64(time.Millisecond)
 	if expires <= stamp {
 		return 0, invalidf("InvalidParameters", "ExpirationDate %s is in the past", formatTime(expires))
@@ -128,8 +128,8 @@ func (r *CreateActivationV1) Expires(stamp int64) (int64, error) {
 	return expires, nil
 }
 
-// DeleteActivationV1 is the signed request to end an activation. Hosts that
-// enrolled with it stay.
+// DeleteActivationV1 is the signed request to revoke an activation. Hosts that used it remain
+// enrolled.
 type DeleteActivationV1 struct {
 	ActivationId string `json:"ActivationId"`
 }
@@ -146,7 +146,7 @@ func (r *DeleteActivationV1) check() error {
 	return nil
 }
 
-// decodeKey reads a public key in standard base64, in its one canonical form.
+// decodeKey decodes a public key from canonical standard base64.
 func decodeKey(s string) (fleet.PublicKey, error) {
 	var key fleet.PublicKey
 	b, err := base64.StdEncoding.Strict().DecodeString(s)
@@ -157,5 +157,5 @@ func decodeKey(s string) (fleet.PublicKey, error) {
 	return key, nil
 }
 
-// formatTime writes a time for a message.
+// formatTime formats Unix nanoseconds for an error message.
 func formatTime(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }

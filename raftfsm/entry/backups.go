@@ -8,29 +8,28 @@ import (
 	"fleet/node/fleet"
 )
 
-// ScheduleBackup makes, replaces or ends a schedule by which the voters write
-// backups. Its request is a ScheduleBackupV1.
+// ScheduleBackup creates, replaces or deletes a backup schedule. Its request is a ScheduleBackupV1.
 type ScheduleBackup struct{ Authority }
 
-// Kind is KindScheduleBackup.
+// Kind returns KindScheduleBackup.
 func (*ScheduleBackup) Kind() Kind { return KindScheduleBackup }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *ScheduleBackup) Check() error { return e.check(false) }
 
-// Limits of schedules of backups.
+// Backup schedule limits.
 const (
-	MaxBackupSchedules = 16 // in one fleet
+	MaxBackupSchedules = 16 // per fleet
 	MaxBackupsKept     = 1000
 	MaxRecipients      = 16
 	maxRecipient       = 4 << 10
-	maxExpression      = 256 // SSM's
+	maxExpression      = 256 // SSM's limit
 	maxDirectory       = 1024
 )
 
-// The words of a schedule, a time zone and a recipient grow with releases, and
-// voters of two releases must decide alike. What they mean is looked at before
-// the entry is proposed, and again by each voter that makes a backup.
+// These patterns are deliberately loose: the valid schedules, time zones and recipients grow
+// between releases, and all voters must reach the same result. Full validation happens before
+// the entry is proposed, and again on each voter that runs a backup.
 var (
 	expressionPattern = regexp.MustCompile(`^[a-z]+\([A-Za-z0-9 ,*?/#:-]+\)$`)
 	zonePattern       = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_+/-]{0,64}$`) })
@@ -38,14 +37,14 @@ var (
 	absolutePattern   = regexp.MustCompile(`^(/|[A-Za-z]:\\)`)
 )
 
-// ScheduleBackupV1 is the signed request to have every voter make backups by a
-// schedule, or with Remove to end that. Recipients can open them, nobody else: a
-// passphrase would stand in the log.
+// ScheduleBackupV1 is the signed request to schedule backups on every voter or, with Remove,
+// to delete the schedule. Backups are encrypted to Recipients. Passphrases are not supported,
+// because they would be stored in the log.
 type ScheduleBackupV1 struct {
 	Name       string   `json:"Name"`
-	Remove     bool     `json:"Remove,omitempty"`     // then there is nothing more
-	Schedule   string   `json:"Schedule,omitempty"`   // as node/spec/schedule reads it
-	Timezone   string   `json:"Timezone,omitempty"`   // IANA's name
+	Remove     bool     `json:"Remove,omitempty"`     // if set, only Name is allowed
+	Schedule   string   `json:"Schedule,omitempty"`   // in the syntax of node/spec/schedule
+	Timezone   string   `json:"Timezone,omitempty"`   // IANA time zone name
 	Directory  string   `json:"Directory,omitempty"`  // on each voter
 	Keep       int      `json:"Keep,omitempty"`       // 1 to MaxBackupsKept, on each voter
 	Recipients []string `json:"Recipients,omitempty"` // age public keys

@@ -10,22 +10,21 @@ type CancelCommand struct {
 	Authority
 }
 
-// Kind is KindCancelCommand.
+// Kind returns KindCancelCommand.
 func (*CancelCommand) Kind() Kind { return KindCancelCommand }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *CancelCommand) Check() error { return e.check(false) }
 
 // CancelCommandV1 is the signed request to cancel a command.
 type CancelCommandV1 struct {
 	CommandId string `json:"CommandId"`
-	// InstanceIds are the targets on which it is cancelled, at most 50; without
-	// any, it is cancelled on all.
+	// InstanceIds lists up to 50 targets to cancel. If it is empty, all targets are canceled.
 	InstanceIds []string `json:"InstanceIds,omitempty"`
 }
 
-// ParseCancelCommand reads the request of a CancelCommand. That the command
-// exists and has these targets is not checked.
+// ParseCancelCommand parses the request of a CancelCommand. It does not check that the command
+// or its targets exist.
 func ParseCancelCommand(b []byte) (*CancelCommandV1, error) { return parse[CancelCommandV1](b) }
 
 func (r *CancelCommandV1) check() error {
@@ -35,7 +34,7 @@ func (r *CancelCommandV1) check() error {
 	return checkInstanceIDs(r.InstanceIds)
 }
 
-// checkInstanceIDs accepts nodes that are named, each once.
+// checkInstanceIDs validates a list of node IDs and rejects duplicates.
 func checkInstanceIDs(ids []string) error {
 	if len(ids) > MaxInstanceIDs {
 		return invalidf(validation, "%d InstanceIds exceed the limit of %d", len(ids), MaxInstanceIDs)

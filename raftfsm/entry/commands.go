@@ -12,8 +12,7 @@ import (
 	"fleet/node/spec/policy"
 )
 
-// SendCommand creates a command. Its request is a SendCommandV1, its ID the
-// command's.
+// SendCommand creates a command. Its request is a SendCommandV1, and its ID becomes the command's ID.
 type SendCommand struct {
 	Authority
 
@@ -23,13 +22,13 @@ type SendCommand struct {
 	// Version is the version of the document that has this content.
 	Version string `msgpack:"v"`
 
-	// ExecutionSeconds is the longest that the steps of the document may take
-	// together with the request's parameters. The proposer computes it: what
-	// reads documents may differ between releases, and Apply must not.
+	// ExecutionSeconds is the total timeout of the document's steps, given the request's
+	// parameters. The proposer computes it, because document parsing may differ between releases
+	// and Apply must not.
 	ExecutionSeconds uint32 `msgpack:"x"`
 }
 
-// Kind is KindSendCommand.
+// Kind returns KindSendCommand.
 func (*SendCommand) Kind() Kind { return KindSendCommand }
 
 // MaxExecutionSeconds is the longest that a command may run on one host: 30
@@ -38,7 +37,7 @@ const MaxExecutionSeconds = 30 * 24 * 3600
 
 var documentVersionPattern = lazyregexp.New(`^[1-9][0-9]{0,9}$`)
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *SendCommand) Check() error {
 	if err := e.check(true); err != nil {
 		return err
@@ -59,19 +58,19 @@ func (e *SendCommand) checkDocument() error {
 	return nil
 }
 
-// Mint adds the next mint to a command: the right to sign a new ticket for it.
+// Mint authorizes voters to sign a new ticket for a command.
 type Mint struct {
 	Stamp     int64           `msgpack:"s"`
 	Command   fleet.CommandID `msgpack:"c"`
 	Attempt   uint32          `msgpack:"a"`
-	N         uint32          `msgpack:"n"` // one more than the command's
+	N         uint32          `msgpack:"n"` // the command's current mint number plus one
 	NotBefore int64           `msgpack:"b"`
 }
 
-// Kind is KindMint.
+// Kind returns KindMint.
 func (*Mint) Kind() Kind { return KindMint }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Mint) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err
@@ -83,10 +82,10 @@ func (e *Mint) Check() error {
 	return err
 }
 
-// MaxReason is the longest reason of an invocation, in bytes.
+// MaxReason is the maximum length of an invocation's Reason, in bytes.
 const MaxReason = 256
 
-// Results brings what hosts said of one command: rows of one shard.
+// Results carries the results that hosts reported for one shard of a command.
 type Results struct {
 	Stamp   int64              `msgpack:"s"`
 	Command fleet.CommandID    `msgpack:"c"`
@@ -94,10 +93,10 @@ type Results struct {
 	Rows    []fleet.Invocation `msgpack:"r"` // 1 to ShardSize, ascending by Index, of one shard; Decided and Released are zero
 }
 
-// Kind is KindResults.
+// Kind returns KindResults.
 func (*Results) Kind() Kind { return KindResults }
 
-// Shard is the number of the shard that the rows belong to.
+// Shard returns the number of the shard that the rows belong to.
 func (e *Results) Shard() uint32 {
 	if len(e.Rows) == 0 {
 		return 0
@@ -105,7 +104,7 @@ func (e *Results) Shard() uint32 {
 	return e.Rows[0].Index / fleet.ShardSize
 }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Results) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err
@@ -114,7 +113,7 @@ func (e *Results) Check() error {
 		return err
 	}
 	if len(e.Rows) == 0 || len(e.Rows) > fleet.ShardSize {
-		return fleet.Errorf(fleet.Invalid, "%d result rows are not between 1 and %d", len(e.Rows), fleet.ShardSize)
+		return fleet.Errorf(fleet.Invalid, "got %d result rows, expected 1 to %d", len(e.Rows), fleet.ShardSize)
 	}
 	for i := range e.Rows {
 		r := &e.Rows[i]
@@ -122,9 +121,9 @@ func (e *Results) Check() error {
 		case i > 0 && r.Index <= e.Rows[i-1].Index:
 			return fleet.Errorf(fleet.Invalid, "result rows are not in ascending order at index %d", r.Index)
 		case r.Index/fleet.ShardSize != e.Shard():
-			return fleet.Errorf(fleet.Invalid, "result rows of two shards, %d and %d", e.Shard(), r.Index/fleet.ShardSize)
+			return fleet.Errorf(fleet.Invalid, "result rows span two shards, %d and %d", e.Shard(), r.Index/fleet.ShardSize)
 		case !r.State.Valid() || r.State == fleet.Pending || r.State == fleet.Released || r.State.Cancelling():
-			return fleet.Errorf(fleet.Invalid, "result row %d has the state %d", r.Index, uint8(r.State))
+			return fleet.Errorf(fleet.Invalid, "result row %d has invalid state %d", r.Index, uint8(r.State))
 		case len(r.Reason) > MaxReason || !utf8.ValidString(r.Reason):
 			return fleet.Errorf(fleet.Invalid, "result row %d has a reason that is over %d bytes or not UTF-8", r.Index, MaxReason)
 		case len(r.Signature) != 0 && len(r.Signature) != 64:
@@ -132,68 +131,68 @@ func (e *Results) Check() error {
 		case r.Started < 0 || r.Started > MaxStamp || r.Ended < 0 || r.Ended > MaxStamp:
 			return fleet.Errorf(fleet.Invalid, "result row %d has a time outside 1970 to 2200", r.Index)
 		case r.Decided != 0 || r.Released != 0:
-			return fleet.Errorf(fleet.Invalid, "result row %d says where it was decided, or released", r.Index)
+			return fleet.Errorf(fleet.Invalid, "result row %d must not set Decided or Released", r.Index)
 		}
 	}
 	return nil
 }
 
-// Expire ends the rows of a command whose time has passed.
+// Expire times out a command's invocations whose deadline has passed.
 type Expire struct {
 	Stamp   int64           `msgpack:"s"`
 	Command fleet.CommandID `msgpack:"c"`
 	Attempt uint32          `msgpack:"a"`
 
-	// Said is why hosts that were reached did not take the command, as far as
-	// the leader remembers. It is told to people, and decides nothing.
+	// Said lists why reachable hosts refused the command, as far as the leader knows. It is
+	// informational only.
 	Said []Said `msgpack:"w,omitempty"` // at most MaxSaid, ascending by Index
 }
 
-// Said is the last answer of a host that did not take a command.
+// Said is a host's most recent reason for refusing a command.
 type Said struct {
 	Index uint32 `msgpack:"i"`
 	Text  string `msgpack:"t"`
 }
 
-// Limits of Expire.Said: with what Apply puts before a text it is a reason.
+// Limits of Expire.Said. A text plus the prefix that Apply adds must fit in MaxReason.
 const (
 	MaxSaid     = fleet.ShardSize
 	MaxSaidText = 150 // bytes
 )
 
-// Kind is KindExpire.
+// Kind returns KindExpire.
 func (*Expire) Kind() Kind { return KindExpire }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Expire) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err
 	}
 	if len(e.Said) > MaxSaid {
-		return fleet.Errorf(fleet.Invalid, "%d answers of hosts are more than %d", len(e.Said), MaxSaid)
+		return fleet.Errorf(fleet.Invalid, "%d refusal reasons exceed the limit of %d", len(e.Said), MaxSaid)
 	}
 	for i, s := range e.Said {
 		switch {
 		case i > 0 && s.Index <= e.Said[i-1].Index:
-			return fleet.Errorf(fleet.Invalid, "answers of hosts are not in ascending order at index %d", s.Index)
+			return fleet.Errorf(fleet.Invalid, "refusal reasons are not in ascending order at index %d", s.Index)
 		case s.Text == "" || len(s.Text) > MaxSaidText || !utf8.ValidString(s.Text):
-			return fleet.Errorf(fleet.Invalid, "the answer of the host at index %d is empty, over %d bytes or not UTF-8", s.Index, MaxSaidText)
+			return fleet.Errorf(fleet.Invalid, "the refusal reason at index %d is empty, over %d bytes or not UTF-8", s.Index, MaxSaidText)
 		}
 	}
 	_, err := fleet.ParseCommandID(string(e.Command))
 	return err
 }
 
-// Limits of a SendCommandV1. Where SSM has the limit it is SSM's.
+// Limits of a SendCommandV1. They match SSM's where SSM has one.
 const (
 	MinTimeoutSeconds      = 30
-	MinDeliverySeconds     = 5 // the voters' clocks may lie so far apart, and no host is refused what it got at once
+	MinDeliverySeconds     = 5 // covers clock skew between voters, so that an immediate delivery is never too late
 	MaxDeliverySeconds     = 2592000
 	DefaultDeliverySeconds = 3600
 	MaxInstanceIDs         = 50
 	MaxTargets             = 5
 	MaxTargetValues        = 50
-	MaxTargetNodes         = 5000 // values of the target InstanceIds; ours, so that a node set need not be a label
+	MaxTargetNodes         = 5000 // values in an InstanceIds target; higher than SSM's, so that large node sets need no label
 	MaxParameters          = 200
 	DefaultMaxConcurrency  = "50"
 	DefaultMaxErrors       = "0"
@@ -214,22 +213,21 @@ type SendCommandV1 struct {
 	Targets     []fleet.Target `json:"Targets,omitempty"`
 
 	Parameters     map[string][]string `json:"Parameters,omitempty"`
-	TimeoutSeconds int64               `json:"TimeoutSeconds,omitempty"` // to reach a host; 30 to 2592000, absent or 0 is 3600
+	TimeoutSeconds int64               `json:"TimeoutSeconds,omitempty"` // delivery timeout, 30 to 2592000; defaults to 3600
 	Comment        string              `json:"Comment,omitempty"`        // at most 100 characters
 	MaxConcurrency string              `json:"MaxConcurrency,omitempty"` // a number or N%; absent is 50, as in SSM
 	MaxErrors      string              `json:"MaxErrors,omitempty"`      // a number or N%; absent is 0, as in SSM
-	RunAs          string              `json:"RunAs,omitempty"`          // a user name of the hosts; empty is root
+	RunAs          string              `json:"RunAs,omitempty"`          // the account to run as; empty means root
 
-	// Uses is the definitions that the command is made of: its document, unless
-	// that is a built-in one, and what that refers to.
+	// Uses lists the definitions that the command depends on: its document, unless built in, and
+	// any that the document references.
 	Uses []UseV1 `json:"Uses,omitempty"`
 
-	// DeliverSeconds stands in the place of TimeoutSeconds, and may be less: 5 to
-	// 2592000.
+	// DeliverSeconds replaces TimeoutSeconds and has a lower minimum: 5 to 2592000.
 	DeliverSeconds int64 `json:"DeliverSeconds,omitempty"`
 
-	// InstanceName is what the one host in InstanceIds is called. A session has it,
-	// so that no single voter can say which host is behind a name.
+	// InstanceName is the expected name of the single host in InstanceIds. Sessions set it, so
+	// that one compromised voter cannot resolve the name to a different host.
 	InstanceName string `json:"InstanceName,omitempty"`
 
 	// Notify names the notifications that report the command's end. It needs AuditLevel.
@@ -238,14 +236,13 @@ type SendCommandV1 struct {
 	// ServiceRoleArn is only returned to SSM clients. It needs RoleLevel.
 	ServiceRoleArn string `json:"ServiceRoleArn,omitempty"`
 
-	// PackedInstanceIds is a target InstanceIds with up to fleet.MaxHosts values (PackIDs).
-	// Parsing moves it to the front of Targets. It needs RoleLevel.
+	// PackedInstanceIds is a compact InstanceIds target with up to fleet.MaxHosts values (see
+	// PackIDs). Parsing moves it to the front of Targets. It needs RoleLevel.
 	PackedInstanceIds []byte `json:"PackedInstanceIds,omitempty"`
 }
 
-// Level is the feature level below which voters refuse the request, whichever release
-// they run: the first releases know neither Uses nor DeliverSeconds, and take few
-// names of users.
+// Level returns the minimum feature level at which voters of any release accept the request.
+// Early releases support neither Uses nor DeliverSeconds, and allow fewer user names.
 func (r *SendCommandV1) Level() uint32 {
 	if len(r.Uses) > 0 || r.DeliverSeconds != 0 || r.InstanceName != "" || !runAsPattern.MatchString(r.RunAs) {
 		return KindDefine.Level()
@@ -253,11 +250,11 @@ func (r *SendCommandV1) Level() uint32 {
 	return BaseLevel
 }
 
-// SessionDocument is the built-in document by which an operator is let onto a host.
+// SessionDocument is the built-in document that opens a session on a host.
 const SessionDocument = "Fleet-Session"
 
-// ParseSendCommand reads the request of a SendCommand and fills in its
-// defaults. What it selects is not checked against any node.
+// ParseSendCommand parses the request of a SendCommand and fills in defaults. It does not
+// resolve the targets.
 func ParseSendCommand(b []byte) (*SendCommandV1, error) { return parse[SendCommandV1](b) }
 
 var (
@@ -321,7 +318,7 @@ func (r *SendCommandV1) check() error {
 	return CheckRunAs(r.RunAs)
 }
 
-// checkDelivery leaves in TimeoutSeconds how long a host may take to be reached.
+// checkDelivery validates the delivery timeout and stores the effective value in TimeoutSeconds.
 func (r *SendCommandV1) checkDelivery() error {
 	field, least := "TimeoutSeconds", int64(MinTimeoutSeconds)
 	switch {
@@ -338,8 +335,8 @@ func (r *SendCommandV1) checkDelivery() error {
 	return nil
 }
 
-// CheckRunAs accepts what may be somebody's name on some host, a@b and A\b too; each
-// host looks it up. Spaces and what separates fields and folders are in no name.
+// CheckRunAs accepts any plausible user name, including a@b and A\b; each host does its own
+// lookup. It rejects spaces, control characters, colons, slashes and a leading dash.
 func CheckRunAs(name string) error {
 	if len(name) <= MaxRunAs && utf8.ValidString(name) && !strings.HasPrefix(name, "-") &&
 		!strings.ContainsFunc(name, func(r rune) bool { return unicode.IsControl(r) || r == ' ' || r == ':' || r == '/' }) {
@@ -348,11 +345,11 @@ func CheckRunAs(name string) error {
 	return invalidf(validation, "invalid RunAs %.140q: expected a user name of at most %d bytes", name, MaxRunAs)
 }
 
-// checkSession accepts a session with one host, by its ID and its name.
+// checkSession checks that a request with InstanceName is a session with exactly one host ID.
 func (r *SendCommandV1) checkSession() error {
 	switch {
 	case r.InstanceName == "":
-		return nil // whether a session may lack it depends on the feature level
+		return nil // Apply checks whether the feature level requires InstanceName
 	case r.DocumentName != SessionDocument:
 		return invalidf(validation, "InstanceName is only valid for %s", SessionDocument)
 	case len(r.InstanceIds) != 1:
@@ -389,8 +386,8 @@ func (r *SendCommandV1) checkTargets() error {
 	return nil
 }
 
-// checkTarget accepts one selector. A selector without values would select
-// nothing in silence, so it is refused.
+// checkTarget validates one selector. A selector without values is rejected, because it would
+// silently match nothing.
 func checkTarget(t fleet.Target) error {
 	most := MaxTargetValues
 	if t.Key == "InstanceIds" {
@@ -433,8 +430,7 @@ func (r *SendCommandV1) checkParameters() error {
 	return nil
 }
 
-// Digest is the digest of the document's content. It is zero unless the
-// request was parsed.
+// Digest returns the document's digest, or zero if DocumentHash is invalid.
 func (r *SendCommandV1) Digest() fleet.Digest { return digestOf(r.DocumentHash) }
 
 // Permission returns the permission that the request needs on each target.

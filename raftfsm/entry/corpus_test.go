@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestCorpus reads every entry that a release wrote: the logs of running fleets
-// have them. scripts/upgrade/corpus.sh keeps them.
+// TestCorpus decodes the entries written by each release, which running fleets still have in
+// their logs. scripts/upgrade/corpus.sh records them.
 func TestCorpus(t *testing.T) {
 	files, err := filepath.Glob("testdata/corpus/*/entries.txt")
 	if err != nil || len(files) == 0 {

@@ -16,24 +16,24 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-// Define changes definitions of one type: text that operators sign, under names
-// and with versions. What a type means is not known here. Its request is a
-// DefineV1, and the operation of its proof is "Define" and the type.
+// Define changes definitions (named, versioned, operator-signed text) of one type. This
+// package does not interpret the type. The request is a DefineV1, and the proof's operation is
+// "Define" followed by the type.
 type Define struct {
 	Authority
 
 	Type string `msgpack:"t"`
 
-	// Contents are what the request names by digest, each once, in the order of
-	// the items. Digests are signed and not contents, so that a request can be
-	// kept for one item that lives without all that it ever carried.
+	// Contents holds the contents that the request names by digest, deduplicated and in item
+	// order. Only the digests are signed, so a request can be kept for one remaining item without
+	// keeping all of its contents.
 	Contents [][]byte `msgpack:"c"`
 }
 
-// Kind is KindDefine.
+// Kind returns KindDefine.
 func (*Define) Kind() Kind { return KindDefine }
 
-// DefineOperation begins the operation that an operator signs for a type.
+// DefineOperation is the prefix of the operation name for each definition type.
 const DefineOperation = "Define"
 
 // Types that Apply knows by name, besides fleet.RoleType and fleet.GrantType.
@@ -42,12 +42,12 @@ const (
 	ParameterType = "Parameter"
 )
 
-// Operation is what the proof must name.
+// Operation returns the operation name that the proof must carry.
 func (e *Define) Operation() string { return DefineOperation + e.Type }
 
 var definitionTypePattern = lazyregexp.New(`^[A-Z][a-zA-Z0-9]{1,31}$`)
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Define) Check() error {
 	if !definitionTypePattern.MatchString(e.Type) {
 		return fleet.Errorf(fleet.Invalid, "unknown definition type %.40q", e.Type)
@@ -63,30 +63,29 @@ func (e *Define) Check() error {
 // Limits of definitions.
 const (
 	MaxDefineItems      = 100
-	MaxDefinitionName   = 1011 // bytes, as SSM's parameters
+	MaxDefinitionName   = 1011 // bytes, as for SSM parameters
 	MaxAttributes       = 32 << 10
-	MaxDefinitionLabels = 100 // of one name
-	KeptVersions        = 100 // of one name, besides those with a label
+	MaxDefinitionLabels = 100 // per definition
+	KeptVersions        = 100 // per definition, in addition to labeled versions
 	MaxDefined          = 256 << 20
-	MaxAnnotations      = 500 // of one name
+	MaxAnnotations      = 500 // per definition
 	MaxAnnotationBytes  = 96 << 10
 	maxAnnotationKey    = 1024
 	maxVersion          = 1_000_000_000
 
-	// KeptRemoval is how long it stays known that a name was removed.
+	// KeptRemoval is how long the tombstone of a removed definition is kept.
 	KeptRemoval = 30 * 24 * time.Hour
 )
 
-// DefineV1 is the signed request to change definitions, all or nothing.
+// DefineV1 is the signed request to change definitions atomically.
 type DefineV1 struct {
 	Items []DefineItemV1 `json:"Items"`
 }
 
-// DefineItemV1 is one change: a version with this content, a removal, or with
-// neither only labels.
+// DefineItemV1 is one change: a new version, a removal, or only a change of labels or annotations.
 type DefineItemV1 struct {
 	Name       string            `json:"Name"`
-	Expect     uint32            `json:"Expect,omitempty"` // the newest version that the writer saw; the next one is one more
+	Expect     uint32            `json:"Expect,omitempty"` // the latest version that the client read, for compare-and-swap
 	SHA256     string            `json:"SHA256,omitempty"` // lower-case hex
 	Remove     bool              `json:"Remove,omitempty"`
 	Attributes map[string]string `json:"Attributes,omitempty"`
@@ -151,7 +150,7 @@ func (r *DefineV1) check() error {
 	return nil
 }
 
-// CheckDefinitionName accepts a name: segments joined by "/".
+// CheckDefinitionName validates a name, which consists of segments joined by "/".
 func CheckDefinitionName(name string) error {
 	if len(name) > MaxDefinitionName {
 		return invalidf(validation, "a name of %d bytes exceeds the limit of %d", len(name), MaxDefinitionName)
@@ -206,8 +205,8 @@ func (i *DefineItemV1) checkAnnotations() error {
 	return nil
 }
 
-// checkAttributes leaves keys that begin with "fleet:" to later levels, which
-// may give them a meaning for Apply. fleet.OwnerAttribute requires RoleLevel.
+// checkAttributes validates attributes. Keys that start with "fleet:" are reserved for future
+// feature levels, except fleet.OwnerAttribute, which requires RoleLevel.
 func (i *DefineItemV1) checkAttributes() error {
 	size := 0
 	for k, v := range i.Attributes {
@@ -239,15 +238,15 @@ func (i *DefineItemV1) checkLabels() error {
 	return nil
 }
 
-// CheckDefinitionLabel accepts the label of a version. It is never a number.
+// CheckDefinitionLabel validates a version label, which cannot start with a digit.
 func CheckDefinitionLabel(label string) error {
 	return checkPattern("label", label, labelPattern(), "1 to 100 letters, digits and _.-, not starting with a digit")
 }
 
-// Digest is the digest of the content; zero without one.
+// Digest returns the content's digest, or zero if the item has no content.
 func (i *DefineItemV1) Digest() fleet.Digest { return digestOf(i.SHA256) }
 
-// Next is the version that is the newest after the change.
+// Next returns the latest version number after the change.
 func (i *DefineItemV1) Next() uint32 {
 	if i.SHA256 != "" || i.Remove {
 		return i.Expect + 1
@@ -260,7 +259,7 @@ func isDigest(s string) bool {
 	return err == nil && len(b) == 32 && s == strings.ToLower(s)
 }
 
-// digestOf reads a digest; zero if it is none.
+// digestOf parses a hex digest. It returns zero if s is invalid.
 func digestOf(s string) (d fleet.Digest) {
 	if isDigest(s) {
 		b, _ := hex.DecodeString(s) //nolint:errcheck // isDigest has read it
@@ -269,14 +268,14 @@ func digestOf(s string) (d fleet.Digest) {
 	return d
 }
 
-// DefinedRemedy is what to do when definitions take MaxDefined, or nearly so.
-const DefinedRemedy = "remove what is not needed, with all its versions: fleet document rm NAME, fleet param rm NAME"
+// DefinedRemedy is the hint shown when definitions approach or reach MaxDefined bytes.
+const DefinedRemedy = "remove unused documents and parameters, with all their versions: fleet document rm NAME, fleet param rm NAME"
 
 // MaxUses is how many definitions a command may use.
 const MaxUses = 32
 
-// UseV1 is a version of a definition that a command uses: what its operator
-// asked for, and what he saw under it.
+// UseV1 identifies a definition that a command uses: the selector that the operator gave, and
+// the version and digest that it resolved to.
 type UseV1 struct {
 	Type     string `json:"Type"`
 	Name     string `json:"Name"`
@@ -285,7 +284,7 @@ type UseV1 struct {
 	SHA256   string `json:"SHA256"`
 }
 
-// Digest is the digest of the content.
+// Digest returns the digest of the content.
 func (u *UseV1) Digest() fleet.Digest { return digestOf(u.SHA256) }
 
 var selectorPattern = sync.OnceValue(func() *regexp.Regexp {

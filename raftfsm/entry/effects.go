@@ -1,7 +1,7 @@
 package entry
 
-// An effect is a change other than a command that an execution makes: a label or a lease. Voters
-// sign it apart from the record, because it can outlive its execution and must stay provable.
+// An effect is a label or lease change that an execution makes. Voters sign it separately from
+// the execution record, because it can outlive the execution and must stay verifiable.
 
 import (
 	"cmp"
@@ -15,7 +15,7 @@ import (
 const (
 	effectFormat = 1
 	maxStatement = 1 << 10
-	maxEffect    = 32 << 10 // bytes of its request
+	maxEffect    = 32 << 10 // maximum size of an effect's request, in bytes
 )
 
 // Effect is what k voters sign in place of an operator's proof.
@@ -25,7 +25,7 @@ type Effect struct {
 
 	Execution string       `msgpack:"e"` // empty for a Login
 	Kind      Kind         `msgpack:"k"` // KindAddTags, KindRemoveTags or KindCreateLease
-	Body      fleet.Digest `msgpack:"b"` // of the request
+	Body      fleet.Digest `msgpack:"b"` // digest of the request
 
 	// The parent of an execution's lease.
 	Operator fleet.OperatorName `msgpack:"o,omitempty"`
@@ -52,7 +52,8 @@ type Attestation struct {
 	Signatures []identity.KeySignature `msgpack:"g"`
 }
 
-// Parse reads the statement about a request. It verifies no signature.
+// Parse decodes the signed Effect and checks that it matches request. It does not verify the
+// signatures.
 func (a *Attestation) Parse(request []byte) (*Effect, error) {
 	if err := cmp.Or(checkBytes("statement", a.Statement, maxStatement), checkBytes("request", request, maxEffect), checkSignatures(a.Signatures)); err != nil {
 		return nil, err
@@ -70,7 +71,7 @@ func (a *Attestation) Parse(request []byte) (*Effect, error) {
 	return e, CheckStamp(e.Stamp)
 }
 
-// SignedBy reports whether all signatures are valid, and of k different voters.
+// SignedBy reports whether all signatures are valid and come from k distinct voters.
 func (a *Attestation) SignedBy(t *identity.Trust) bool {
 	for _, s := range a.Signatures {
 		i := slices.IndexFunc(t.Voters, func(v identity.TrustVoter) bool { return v.Key.ID() == s.Key })

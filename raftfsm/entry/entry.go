@@ -1,23 +1,19 @@
-// Package entry is the format of the replicated log: what a voter may write
-// down, byte for byte, and the frozen decoders of the requests that operators
-// sign.
+// Package entry defines the wire format of the replicated log, and the frozen decoders for the
+// requests that operators sign.
 //
-// An entry is one version byte, one kind byte and a msgpack body. Kinds are
-// numbered by hand and never reused; a body is decoded strictly, so that a
-// voter stops at an entry of a newer release instead of applying half of it.
-// Everything undetermined (time, IDs) was decided by the proposer and stands
-// in the entry.
+// An entry is a version byte, a kind byte and a msgpack body. Kinds are numbered explicitly
+// and never reused. Bodies are decoded strictly, so that a voter stops at an entry from a
+// newer release instead of partially applying it. The proposer puts all nondeterministic
+// values, such as times and IDs, in the entry.
 //
-// A request that an operator signed travels as the exact bytes of its JSON,
-// and control, co-signers and Apply read it with the same decoder, here: two
-// readers of one signed request must not see two requests. A request decoder
-// never changes once released; a new field is a new version of the request.
-// Checks use only ASCII patterns and fixed ranges, because Unicode's tables
-// change from one Go release to the next and voters of two releases must
-// decide alike.
+// A signed request is carried as its exact JSON bytes. The control package, co-signers and
+// Apply all use the decoder in this package, so they cannot interpret it differently. A
+// decoder never changes once released; a new field means a new request version. Validation
+// uses only ASCII patterns and fixed ranges, because Unicode tables change between Go releases
+// and all voters must reach the same result.
 //
-// The package reads and checks form. It verifies no signature (raftfsm does,
-// with node/identity) and knows no state.
+// This package only parses and validates. It has no access to state, and leaves signature
+// verification to raftfsm and node/identity.
 package entry
 
 import (
@@ -42,28 +38,27 @@ const (
 	MaxSource   = 64 // a client's address
 )
 
-// Skew is how far the clocks of two hosts of one fleet may lie apart: a host
-// whose answer is not in when Skew has passed after a deadline missed it.
+// Skew is the maximum clock skew between two hosts. A host misses a deadline only if it has
+// not responded by the deadline plus Skew.
 const Skew = 60 * time.Second
 
-// ExpiryGrace is added to a command's delivery and execution time: a host that
-// started at the last moment and ran to its limit still has to kill what is
-// left and to report.
+// ExpiryGrace is added to a command's delivery and execution timeouts, so that a host that
+// uses up both still has time to kill the processes and report.
 const ExpiryGrace = 2 * time.Minute
 
 // MaxStamp is the largest stamp, the start of the year 2200: sums of a stamp
 // and the longest durations stay far from overflow.
 const MaxStamp int64 = 7258118400 * int64(time.Second)
 
-// ErrUnknown is in the chain of every error of Decode: the entry was written
-// by a release with other kinds or fields, or is damaged. A replica that meets
-// one must stop, because it cannot know what the others make of it.
+// ErrUnknown is wrapped by every Decode error. The entry is corrupt, or comes from a release
+// with different kinds or fields. A replica must then stop, because it cannot know how the
+// others apply the entry.
 var ErrUnknown = errors.New("log entry of an unknown version, kind or form")
 
-// Kind says what an entry decides.
+// Kind identifies the type of an entry.
 type Kind uint8
 
-// Kinds of entries. The numbers are in every log: append only.
+// Entry kinds. The numbers are persisted in logs, so never change or reuse one.
 const (
 	KindGenesis          Kind = 1
 	KindTrust            Kind = 2
@@ -107,18 +102,18 @@ const (
 
 // Body is the decoded body of an entry: a pointer to one of the types below.
 type Body interface {
-	// Kind is the kind byte of the body's entries.
+	// Kind returns the entry's kind byte.
 	Kind() Kind
 
-	// Check reports what is wrong with the body's form. It is a pure function
-	// of the body; an entry that fails it is refused, and refused everywhere.
+	// Check validates the body's fields. It depends only on the body, so every replica rejects the
+	// same entries.
 	Check() error
 }
 
-// kindInfo is what the package knows of one kind.
+// kindInfo describes one entry kind.
 type kindInfo struct {
 	name      string
-	operation string // the operation that an operator's proof must name; "" if none signs it
+	operation string // the operation that an operator's proof must name, if any
 	decode    func([]byte) (Body, error)
 }
 
@@ -170,12 +165,11 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind(%d)", uint8(k))
 }
 
-// Operation is the name that the proof of such an entry must carry and that
-// Operator.May lists; it is empty for kinds that nobody signs so.
+// Operation returns the name used for this kind in proofs and in Operator.May. It is empty for
+// kinds without a fixed operator-signed operation.
 func (k Kind) Operation() string { return kinds[k].operation }
 
-// Encode makes the bytes of an entry. It fails with fleet.TooLarge above
-// MaxSize; it does not call Check.
+// Encode serializes an entry. It fails with fleet.TooLarge above MaxSize, and does not call Check.
 func Encode(body Body) ([]byte, error) {
 	b, err := wire.Marshal(body)
 	if err != nil {
@@ -221,15 +215,15 @@ func decode[T any, P interface {
 	return body, nil
 }
 
-// CheckStamp accepts the stamp of an entry.
+// CheckStamp checks that an entry's timestamp is in range.
 func CheckStamp(stamp int64) error {
 	if stamp <= 0 || stamp > MaxStamp {
-		return fleet.Errorf(fleet.Invalid, "stamp %d is not a time between 1970 and 2200", stamp)
+		return fleet.Errorf(fleet.Invalid, "timestamp %d is not between 1970 and 2200", stamp)
 	}
 	return nil
 }
 
-// checkBytes accepts bytes that must be there and fit.
+// checkBytes checks that b is not empty and has at most max bytes.
 func checkBytes(what string, b []byte, max int) error {
 	if len(b) == 0 {
 		return fleet.Errorf(fleet.Invalid, "the entry has no %s", what)

@@ -117,7 +117,7 @@ func TestEveryKindIsDecoded(t *testing.T) {
 	}
 }
 
-// TestGolden holds the bytes of each kind: the logs of running fleets have them.
+// TestGolden pins the encoding of each kind, because running fleets have it in their logs.
 func TestGolden(t *testing.T) {
 	path := filepath.Join("testdata", "entries.txt")
 	if *testcheck.Update {
@@ -316,7 +316,7 @@ func FuzzDecode(f *testing.F) {
 		_ = body.Check()
 		again, err := Encode(body)
 		if err != nil {
-			// Foreign bytes may be in a shorter form than ours.
+			// The input may use a more compact encoding than ours.
 			return
 		}
 		if _, err := Decode(again); err != nil {
@@ -325,8 +325,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// TestLevels: every kind after the first twenty says which feature level it
-// needs, and none needs more than this release has.
+// Every kind after the first twenty must declare a feature level, no higher than MaxLevel.
 func TestLevels(t *testing.T) {
 	for kind := range kinds {
 		level, said := levels[kind]
@@ -344,10 +343,9 @@ func TestLevels(t *testing.T) {
 	}
 }
 
-// KindOf is the kind of the entry that decides an operation; false if there is
-// none.
+// KindOf returns the entry kind for an operation, or false if there is none.
 func KindOf(operation string) (Kind, bool) {
-	for k, info := range kinds { // at most one has it, so the order does not matter
+	for k, info := range kinds { // at most one kind matches, so map order does not matter
 		if operation != "" && info.operation == operation {
 			return k, true
 		}

@@ -16,23 +16,25 @@ import (
 const (
 	MaxRecord         = 176 << 10 // bytes of a Derived
 	MaxDerivedCommand = 200 << 10 // bytes of a derived request and its document together
-	MaxOpenRollouts   = 20        // of one operator or lease
-	MaxOpenRuns       = 100       // runs of runbooks and requests for access, of one operator or lease
-	MaxOpen           = 2000      // executions in a fleet, from which on no such run starts
+	MaxOpenRollouts   = 20        // per operator or lease
+	MaxOpenRuns       = 100       // runbook runs and access requests, per operator or lease
+	MaxOpen           = 2000      // open executions per fleet at which new runs and access requests are rejected
 	MaxComment        = 1024      // bytes, in a signal
 
 	// PromptDelivery is the delivery time, in seconds, of a step that does not wait for offline hosts.
 	PromptDelivery = 60
 
-	// DerivedLife is how far the stamp of a Derive may be from that of its record.
+	// DerivedLife is the maximum difference between the timestamps of a Derive entry and its
+	// signed record.
 	DerivedLife = 2 * time.Minute
 
-	// Of each window, the newest KeptRuns that started and KeptNonRuns that did not are
-	// kept. Those of rollouts and removed windows are kept for at most KeptFor.
+	// For each window, the newest KeptRuns executions that started and KeptNonRuns that did not
+	// are retained. Executions of rollouts and removed windows are retained for at most KeptFor.
 	KeptRuns    = 50
 	KeptNonRuns = 20
 
-	// Child runs are kept with their parent, but only this many of all steps that have ended.
+	// KeptChildren limits the total child runs of finished steps, which are otherwise retained as
+	// long as their parent.
 	KeptChildren = 5000
 
 	recordFormat  = 1
@@ -54,10 +56,11 @@ type Derived struct {
 
 	Execution fleet.Execution `msgpack:"e"`
 
-	// Offline are the targets of the new command that end at once, ascending.
+	// Offline lists, in ascending order, the indexes of the new command's offline targets, which
+	// finish immediately.
 	Offline []uint32 `msgpack:"o,omitempty"`
 
-	Effect *fleet.Digest `msgpack:"x,omitempty"` // of the statement of the entry's Effect
+	Effect *fleet.Digest `msgpack:"x,omitempty"` // digest of the signed statement in Derive.Effect
 }
 
 // Encode returns the bytes that voters sign.
@@ -104,7 +107,7 @@ type DerivedCommand struct {
 // Digest returns the digest by which a step names its command.
 func (c *DerivedCommand) Digest() fleet.Digest { return fleet.Sum(wire.MustMarshal(c)) }
 
-// Check accepts the form.
+// Check validates the fields.
 func (c *DerivedCommand) Check() error { return c.Send("").checkDocument() }
 
 // Send returns the command in the form that an operator would have sent, without a proof.
@@ -112,10 +115,10 @@ func (c *DerivedCommand) Send(id fleet.CommandID) *SendCommand {
 	return &SendCommand{Authority: Authority{ID: string(id), Request: c.Request}, Document: c.Document, Version: c.Version, ExecutionSeconds: c.ExecutionSeconds}
 }
 
-// Kind is KindDerive.
+// Kind returns KindDerive.
 func (*Derive) Kind() Kind { return KindDerive }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Derive) Check() error {
 	if err := checkSignatures(e.Signatures); err != nil {
 		return err
@@ -143,10 +146,10 @@ func checkSignatures(signatures []identity.KeySignature) error {
 // Signal starts, stops or answers an execution. Its request is a SignalV1.
 type Signal struct{ Authority }
 
-// Kind is KindSignal.
+// Kind returns KindSignal.
 func (*Signal) Kind() Kind { return KindSignal }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Signal) Check() error { return e.check(false) }
 
 // SignalV1 is the signed form of a fleet.SignalExecutionRequest.

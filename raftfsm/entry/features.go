@@ -8,22 +8,20 @@ import (
 	"fleet/node/fleet"
 )
 
-// A voter stops at an entry of a kind that it does not know. So that voters of
-// two releases can work together, the log says which kinds may be proposed: a
-// feature level, which the leader raises when every host of the quorum has said
-// that it knows it, and which never falls.
+// A voter stops at an entry of an unknown kind. To let voters on different releases work
+// together, the log holds a feature level that determines which kinds may be proposed. The
+// leader raises it once every quorum member reports support, and it never decreases.
 
-// Feature levels. A release that adds kinds of entries, or changes what one
-// means, has the next.
+// Feature levels. A release that adds an entry kind or changes its meaning must add a level.
 const (
 	BaseLevel uint32 = 1 // before any Features entry
-	MaxLevel  uint32 = 6 // what this release knows
-	PackLevel uint32 = 4 // voters pack small outputs (node/system/blob): no program that comes back is older
+	MaxLevel  uint32 = 6 // the highest level that this release supports
+	PackLevel uint32 = 4 // voters pack small outputs (node/system/blob), since no older binary can rejoin
 	RoleLevel uint32 = 5 // roles, leases, service accounts and signed labels
 
 	WindowLevel uint32 = 5 // maintenance windows, freezes and executions
 	AuditLevel  uint32 = 5 // the audit trail and notifications
-	SizeLevel   uint32 = 5 // enrolment stops at fleet.MaxHosts
+	SizeLevel   uint32 = 5 // enrollment stops at fleet.MaxHosts
 
 	PatchLevel    uint32 = 6 // steps that take turns until the cutoff; Like and Via in windows; patch notifications
 	RecoveryLevel uint32 = 6 // changes of the root key; paused automation; the epoch in audit lines; audit trails in scheduled backups
@@ -32,8 +30,7 @@ const (
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.
 var ErrPatchLevel = fleet.Errorf(fleet.Conflict, "it requires release 0.4.0 on all voters").WithHint("upgrade them: fleet upgrade --help")
 
-// levels is the level that a kind needs; kinds that are not here are of
-// BaseLevel.
+// levels maps each kind to its minimum feature level. Unlisted kinds need only BaseLevel.
 var levels = map[Kind]uint32{
 	KindRelease:        2,
 	KindRetire:         2,
@@ -57,8 +54,8 @@ var levels = map[Kind]uint32{
 	KindDelivered:   AuditLevel,
 }
 
-// Level is the feature level that must be decided before an entry of this kind
-// may be proposed. Features itself may be proposed before.
+// Level returns the feature level that must be committed before an entry of this kind is
+// proposed. Features entries are exempt.
 func (k Kind) Level() uint32 {
 	if level, ok := levels[k]; ok {
 		return level
@@ -66,26 +63,25 @@ func (k Kind) Level() uint32 {
 	return BaseLevel
 }
 
-// Features raises the feature level. It is proposed when every host of the
-// quorum knows it.
+// Features raises the feature level. It is proposed once every quorum member supports the new level.
 type Features struct {
 	Stamp int64  `msgpack:"s"`
 	Level uint32 `msgpack:"l"`
 }
 
-// Kind is KindFeatures.
+// Kind returns KindFeatures.
 func (*Features) Kind() Kind { return KindFeatures }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Features) Check() error {
 	if e.Level <= BaseLevel {
-		return fleet.Errorf(fleet.Invalid, "feature level %d is not above the first", e.Level)
+		return fleet.Errorf(fleet.Invalid, "feature level %d is not above the base level", e.Level)
 	}
 	return CheckStamp(e.Stamp)
 }
 
-// decodeFeatures stops at a level that this release does not know: what is
-// decided from there on it could not follow.
+// decodeFeatures fails on a level that this release does not support, because it could not
+// apply the entries that follow.
 func decodeFeatures(b []byte) (Body, error) {
 	body, err := decode[Features](b)
 	if err != nil {

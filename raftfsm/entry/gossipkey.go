@@ -7,40 +7,40 @@ import (
 // GossipKeySize is the size of a gossip key, in bytes.
 const GossipKeySize = 32
 
-// GossipStep is a step of a rotation of the gossip key. The numbers are in logs:
-// append only.
+// GossipStep is a step of a gossip key rotation. The numbers are persisted in logs, so never
+// change or reuse one.
 type GossipStep uint8
 
-// Steps of a rotation. Each has to reach the hosts before the next is taken.
+// Rotation steps. Each must reach the hosts before the next starts.
 const (
-	GossipKeyMade    GossipStep = 1 // hosts open packets with the new key too
-	GossipKeyUsed    GossipStep = 2 // they seal with it, and still open with the old one
-	GossipKeyDropped GossipStep = 3 // the old one counts no more
+	GossipKeyMade    GossipStep = 1 // hosts also decrypt with the new key
+	GossipKeyUsed    GossipStep = 2 // hosts encrypt with the new key, and still decrypt with the old one
+	GossipKeyDropped GossipStep = 3 // the old key is removed
 )
 
-// GossipKey is a step of a rotation of the gossip key. It is the leader's own
-// word: the key grants nothing, and a leader that rotates without need, or makes
-// a bad key, harms gossip only, which it can do anyway. When an operator asked for
-// the rotation, the entry carries what he signed, and Apply verifies that.
+// GossipKey is one step of a gossip key rotation. It needs no operator signature: the key
+// grants no permissions, and a bad rotation only disrupts gossip, which the leader can do
+// anyway. If an operator requested the rotation, the entry carries the signed request, and
+// Apply verifies it.
 type GossipKey struct {
 	Stamp   int64      `msgpack:"s"`
 	Step    GossipStep `msgpack:"t"`
-	Version uint32     `msgpack:"v"`           // of the keys that it changes: a step counts once
-	Key     []byte     `msgpack:"k,omitempty"` // the new one; with GossipKeyMade only
+	Version uint32     `msgpack:"v"`           // expected current version of the keys, so that a step applies only once
+	Key     []byte     `msgpack:"k,omitempty"` // the new key; only with GossipKeyMade
 	Request []byte     `msgpack:"q,omitempty"` // RotateGossipKeyV1, with GossipKeyMade only
 	Proof   []byte     `msgpack:"p,omitempty"`
 }
 
-// Kind is KindGossipKey.
+// Kind returns KindGossipKey.
 func (*GossipKey) Kind() Kind { return KindGossipKey }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *GossipKey) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err
 	}
 	if e.Step < GossipKeyMade || e.Step > GossipKeyDropped {
-		return fleet.Errorf(fleet.Invalid, "step %d of a rotation of the gossip key is not known", e.Step)
+		return fleet.Errorf(fleet.Invalid, "unknown gossip key rotation step %d", e.Step)
 	}
 	if e.Step != GossipKeyMade {
 		if len(e.Key)+len(e.Request)+len(e.Proof) > 0 {
@@ -49,7 +49,7 @@ func (e *GossipKey) Check() error {
 		return nil
 	}
 	if len(e.Key) != GossipKeySize {
-		return fleet.Errorf(fleet.Invalid, "a gossip key of %d bytes: %d are needed", len(e.Key), GossipKeySize)
+		return fleet.Errorf(fleet.Invalid, "the gossip key has %d bytes, expected %d", len(e.Key), GossipKeySize)
 	}
 	if len(e.Request) == 0 && len(e.Proof) == 0 {
 		return nil
@@ -60,7 +60,7 @@ func (e *GossipKey) Check() error {
 	return checkBytes("proof", e.Proof, MaxProof)
 }
 
-// RotateGossipKeyV1 is the signed request for a rotation. It has no members.
+// RotateGossipKeyV1 is the signed request for a rotation. It has no fields.
 type RotateGossipKeyV1 struct{}
 
 // ParseRotateGossipKey reads the request of a rotation.

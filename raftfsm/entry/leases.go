@@ -11,28 +11,28 @@ import (
 // CreateLease gives a key permissions until a time. Its request is a CreateLeaseV1.
 type CreateLease struct{ Authority }
 
-// Kind is KindCreateLease.
+// Kind returns KindCreateLease.
 func (*CreateLease) Kind() Kind { return KindCreateLease }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *CreateLease) Check() error { return e.check(false) }
 
-// RevokeLease ends a lease. Its request is a RevokeLeaseV1.
+// RevokeLease revokes a lease. Its request is a RevokeLeaseV1.
 type RevokeLease struct{ Authority }
 
-// Kind is KindRevokeLease.
+// Kind returns KindRevokeLease.
 func (*RevokeLease) Kind() Kind { return KindRevokeLease }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *RevokeLease) Check() error { return e.check(false) }
 
 // Limits of leases.
 const (
-	MaxLeases    = 20000 // stored for one operator, including ended ones
+	MaxLeases    = 20000 // per operator, including expired and revoked leases
 	MaxLeaseLife = 90 * 24 * time.Hour
 
-	// KeptLease is how long an ended lease is stored at least. It exceeds the lifetime
-	// of a proof, so the request that created the lease cannot be applied again.
+	// KeptLease is the minimum retention of an expired or revoked lease. It exceeds the lifetime
+	// of a proof, so the request that created the lease cannot be replayed.
 	KeptLease = time.Hour
 )
 
@@ -68,16 +68,16 @@ func (r *CreateLeaseV1) check() error {
 	return checkPermissions(r.May, r.Roles)
 }
 
-// Key is the lease's key. It is zero unless the request was parsed.
+// Key returns the lease's key. It is zero unless the request was parsed.
 func (r *CreateLeaseV1) Key() fleet.PublicKey { return keyOf(r.PublicKey) }
 
-// RevokeLeaseV1 is the signed request to end a lease. It has the key, because names
+// RevokeLeaseV1 is the signed request to revoke a lease. It includes the key, because names
 // are reused.
 type RevokeLeaseV1 struct {
 	Name      string `json:"Name"`
 	PublicKey string `json:"PublicKey"`
 
-	Person bool `json:"Person,omitempty"` // if the lease is a login, end all logins of that person
+	Person bool `json:"Person,omitempty"` // if the lease is a login, revoke all of that person's logins
 }
 
 // ParseRevokeLease reads the request of a RevokeLease.
@@ -85,7 +85,7 @@ func ParseRevokeLease(b []byte) (*RevokeLeaseV1, error) { return parse[RevokeLea
 
 func (r *RevokeLeaseV1) check() error { return checkHolder(r.Name, r.PublicKey) }
 
-// Key is the lease's key. It is zero unless the request was parsed.
+// Key returns the lease's key. It is zero unless the request was parsed.
 func (r *RevokeLeaseV1) Key() fleet.PublicKey { return keyOf(r.PublicKey) }
 
 // checkPermissions accepts either operations or roles. They cannot be combined, because

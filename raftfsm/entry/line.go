@@ -15,16 +15,16 @@ import (
 const (
 	MaxLine      = 28 << 10
 	MaxLineHosts = 64
-	MaxLineText  = 4096 // of Target, and of one value of Detail or Parameters
+	MaxLineText  = 4096 // limit for Target, and for each value in Detail or Parameters
 
-	maxLineWord = 128 // of other fields and of keys
-	maxLineName = 64  // of a host's name
+	maxLineWord = 128 // limit for keys and other fields
+	maxLineName = 64  // limit for a host name
 	maxLineKeys = 24
-	maxLineMap  = 5 << 10 // later keys and values of a map become short
+	maxLineMap  = 5 << 10 // beyond this size, a map's remaining keys and values are shortened
 	shortText   = 40
 )
 
-// Truncated ends text that was too long for a line.
+// Truncated is appended to text that was cut to fit an audit line.
 const Truncated = "…"
 
 // EncodeLine returns a record as one line of JSON, without a line feed. It truncates what

@@ -21,10 +21,10 @@ type Login struct {
 	Attestation Attestation `msgpack:"a"`
 }
 
-// Kind is KindLogin.
+// Kind returns KindLogin.
 func (*Login) Kind() Kind { return KindLogin }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Login) Check() error {
 	if len(e.Source) > MaxSource {
 		return fleet.Errorf(fleet.Invalid, "the source address exceeds %d bytes", MaxSource)
@@ -33,7 +33,7 @@ func (e *Login) Check() error {
 	return cmp.Or(err, CheckStamp(e.Stamp))
 }
 
-// CheckLogin accepts the form of a login.
+// CheckLogin validates a login's fields.
 func CheckLogin(l *fleet.Login) error {
 	invalid := func(text string) bool { return text == "" || len(text) > sso.MaxField }
 	if len(l.Groups) > policy.MaxHeld {

@@ -4,33 +4,33 @@ import (
 	"fleet/node/fleet"
 )
 
-// MaxMarks is how many voters one entry is about.
+// MaxMarks is the maximum number of voters in a Marks entry.
 const MaxMarks = 16
 
-// Marks says how far each voter's log has come, as far as the leader knows: a
-// voter whose store is behind its mark later has lost what it acknowledged.
+// Marks records each voter's log progress as known to the leader. A voter whose store is later
+// behind its mark has lost acknowledged entries.
 type Marks struct {
 	Stamp int64             `msgpack:"s"`
-	Marks []fleet.VoterMark `msgpack:"m"` // of every voter, ascending by node; zeros where the leader knows nothing
+	Marks []fleet.VoterMark `msgpack:"m"` // one per voter, sorted by node ID; zero if its progress is unknown
 }
 
-// Kind is KindMarks.
+// Kind returns KindMarks.
 func (*Marks) Kind() Kind { return KindMarks }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Marks) Check() error {
 	if len(e.Marks) == 0 || len(e.Marks) > MaxMarks {
-		return fleet.Errorf(fleet.Invalid, "marks of %d voters are not between 1 and %d", len(e.Marks), MaxMarks)
+		return fleet.Errorf(fleet.Invalid, "got log positions for %d voters, expected 1 to %d", len(e.Marks), MaxMarks)
 	}
 	for i, m := range e.Marks {
 		if _, err := fleet.ParseNodeID(string(m.Node)); err != nil {
 			return err
 		}
 		if i > 0 && m.Node <= e.Marks[i-1].Node {
-			return fleet.Errorf(fleet.Invalid, "marks are not in ascending order at %s", m.Node)
+			return fleet.Errorf(fleet.Invalid, "log positions are not sorted by node ID at %s", m.Node)
 		}
 		if (m.Term == 0) != (m.Index == 0) {
-			return fleet.Errorf(fleet.Invalid, "the mark of %s has a term or an index without the other", m.Node)
+			return fleet.Errorf(fleet.Invalid, "the log position of %s must have both a term and an index, or neither", m.Node)
 		}
 	}
 	return CheckStamp(e.Stamp)

@@ -7,16 +7,16 @@ import (
 // RenameNode gives a node another name. Its request is a RenameNodeV1.
 type RenameNode struct{ Authority }
 
-// Kind is KindRenameNode.
+// Kind returns KindRenameNode.
 func (*RenameNode) Kind() Kind { return KindRenameNode }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *RenameNode) Check() error { return e.check(false) }
 
 // RenameNodeV1 is the signed request to rename a node.
 type RenameNodeV1 struct {
 	InstanceId string `json:"InstanceId"` // a node ID
-	Name       string `json:"Name"`       // fleet.CheckNodeName's; others may have it too
+	Name       string `json:"Name"`       // must pass fleet.CheckNodeName; need not be unique
 }
 
 // ParseRenameNode reads the request of a RenameNode.

@@ -7,16 +7,16 @@ import (
 // maxNodeRequest is the largest request that a host signs, in bytes.
 const maxNodeRequest = 4 << 10
 
-// Enrol makes a row of a host that proved its own key and an activation's code.
+// Enrol adds a host that proved possession of its agent key and an activation code.
 type Enrol struct {
 	Stamp   int64  `msgpack:"s"`
-	Request []byte `msgpack:"q"` // identity.ParseJoinRequest reads it
+	Request []byte `msgpack:"q"` // parsed by identity.ParseJoinRequest
 }
 
-// Kind is KindEnrol.
+// Kind returns KindEnrol.
 func (*Enrol) Kind() Kind { return KindEnrol }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Enrol) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err
@@ -27,13 +27,13 @@ func (e *Enrol) Check() error {
 // Address records a host's change of address.
 type Address struct {
 	Stamp   int64  `msgpack:"s"`
-	Request []byte `msgpack:"q"` // identity.ParseAddressChange reads it
+	Request []byte `msgpack:"q"` // parsed by identity.ParseAddressChange
 }
 
-// Kind is KindAddress.
+// Kind returns KindAddress.
 func (*Address) Kind() Kind { return KindAddress }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Address) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err
@@ -44,20 +44,19 @@ func (e *Address) Check() error {
 // AddTags sets labels of a node. Its request is an AddTagsToResourceV1.
 type AddTags struct{ Authority }
 
-// Kind is KindAddTags.
+// Kind returns KindAddTags.
 func (*AddTags) Kind() Kind { return KindAddTags }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *AddTags) Check() error { return e.check(false) }
 
-// RemoveTags takes labels from a node. Its request is a
-// RemoveTagsFromResourceV1.
+// RemoveTags removes labels from a node. Its request is a RemoveTagsFromResourceV1.
 type RemoveTags struct{ Authority }
 
-// Kind is KindRemoveTags.
+// Kind returns KindRemoveTags.
 func (*RemoveTags) Kind() Kind { return KindRemoveTags }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *RemoveTags) Check() error { return e.check(false) }
 
 // AddTagsToResourceV1 is the signed request to set labels of a node.
@@ -80,11 +79,11 @@ func (r *AddTagsToResourceV1) check() error {
 	return checkTags(r.Tags)
 }
 
-// RemoveTagsFromResourceV1 is the signed request to take labels from a node.
+// RemoveTagsFromResourceV1 is the signed request to remove labels from a node.
 type RemoveTagsFromResourceV1 struct {
 	ResourceType string   `json:"ResourceType"` // "ManagedInstance"
 	ResourceId   string   `json:"ResourceId"`   // a node ID
-	TagKeys      []string `json:"TagKeys"`      // 1 to MaxLabels; a key that the node does not have is no error
+	TagKeys      []string `json:"TagKeys"`      // 1 to MaxLabels; keys that the node does not have are ignored
 }
 
 // ParseRemoveTags reads the request of a RemoveTags.
@@ -107,7 +106,7 @@ func (r *RemoveTagsFromResourceV1) check() error {
 	return nil
 }
 
-// checkResource accepts the name of a node as a resource that has labels.
+// checkResource checks that the resource to label is a ManagedInstance with a valid node ID.
 func checkResource(kind, id string) error {
 	if kind != "ManagedInstance" {
 		return invalidf("InvalidResourceType", "ResourceType %.64q does not support labels: use ManagedInstance", kind)

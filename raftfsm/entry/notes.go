@@ -6,18 +6,18 @@ import (
 
 // Limits of notes and deliveries.
 const (
-	MaxNotes          = 500 // in one entry
+	MaxNotes          = 500 // per entry
 	MaxConditions     = 200_000
 	MaxConditionKey   = 256
 	MaxConditionValue = 128
 
-	MaxNotify        = 5  // notifications that one command names
-	KeptFailures     = 20 // of one notification
+	MaxNotify        = 5  // notifications per command
+	KeptFailures     = 20 // failures retained per notification
 	MaxDeliveryError = 300
 )
 
-// Notes adds what one voter observed to the audit trail. No operator signed it, so it
-// changes nothing that decides what runs.
+// Notes adds one voter's observations to the audit trail. It is not signed by an operator, so
+// it cannot affect what runs.
 type Notes struct {
 	Stamp int64        `msgpack:"s"`
 	Voter fleet.NodeID `msgpack:"v"`
@@ -26,23 +26,24 @@ type Notes struct {
 
 // Note is one observation.
 type Note struct {
-	fleet.Activity `msgpack:"a,noinline"` // without an Action it writes no line
+	fleet.Activity `msgpack:"a,noinline"` // produces no audit line if Action is empty
 
-	// At is when it happened, and identifies the note among those of its voter. A voter
-	// repeats its notes from the oldest unconfirmed one, so those up to the last accepted one
-	// are skipped. A condition does not need it.
+	// At is the time of the observation, and is unique per voter. A voter resends its notes from
+	// the oldest unconfirmed one, so Apply skips those up to the last that it accepted. Conditions
+	// do not need At.
 	At int64 `msgpack:"t,omitempty"`
 
-	// Condition names something that lasts, such as an offline host. The note counts only if
-	// Value differs from the stored one, so leaders can repeat it. An empty Value ends it.
+	// Condition names an ongoing state, such as a host being offline. The note takes effect only
+	// if Value differs from the stored value, so leaders can safely repeat it. An empty Value
+	// clears the condition.
 	Condition string `msgpack:"c,omitempty"`
 	Value     string `msgpack:"v,omitempty"`
 }
 
-// Kind is KindNotes.
+// Kind returns KindNotes.
 func (*Notes) Kind() Kind { return KindNotes }
 
-// Check accepts the form. Long text is no error: lines truncate it.
+// Check validates the fields. Long text is allowed, because audit lines truncate it.
 func (e *Notes) Check() error {
 	if len(e.Notes) == 0 || len(e.Notes) > MaxNotes {
 		return fleet.Errorf(fleet.Invalid, "expected 1 to %d notes, got %d", MaxNotes, len(e.Notes))
@@ -64,10 +65,10 @@ type Delivered struct {
 	Delivery fleet.Delivery `msgpack:"d"`
 }
 
-// Kind is KindDelivered.
+// Kind returns KindDelivered.
 func (*Delivered) Kind() Kind { return KindDelivered }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Delivered) Check() error {
 	if err := CheckDelivery(&e.Delivery); err != nil {
 		return err

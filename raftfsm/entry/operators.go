@@ -13,66 +13,64 @@ import (
 // CreateOperatorV1.
 type CreateOperator struct{ Authority }
 
-// Kind is KindCreateOperator.
+// Kind returns KindCreateOperator.
 func (*CreateOperator) Kind() Kind { return KindCreateOperator }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *CreateOperator) Check() error { return e.check(false) }
 
-// AppointOperator is CreateOperator by the root key: the way back for who has lost
-// the last operator. Its proof is the root key's, under the new operator's name.
+// AppointOperator is like CreateOperator, but is signed by the root key under the new
+// operator's name. It restores access when all operator keys are lost.
 type AppointOperator struct{ Authority }
 
-// Kind is KindAppointOperator.
+// Kind returns KindAppointOperator.
 func (*AppointOperator) Kind() Kind { return KindAppointOperator }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *AppointOperator) Check() error { return e.check(false) }
 
-// PutOperator changes what an operator may and until when, or makes one whose
-// rights end by themselves. Its request is a PutOperatorV1.
+// PutOperator changes an operator's permissions and expiry, or creates an operator that
+// CreateOperator cannot express. Its request is a PutOperatorV1.
 type PutOperator struct{ Authority }
 
-// Kind is KindPutOperator.
+// Kind returns KindPutOperator.
 func (*PutOperator) Kind() Kind { return KindPutOperator }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *PutOperator) Check() error { return e.check(false) }
 
-// DeleteOperator ends an operator's rights. Its request is a
-// DeleteOperatorV1.
+// DeleteOperator revokes an operator. Its request is a DeleteOperatorV1.
 type DeleteOperator struct{ Authority }
 
-// Kind is KindDeleteOperator.
+// Kind returns KindDeleteOperator.
 func (*DeleteOperator) Kind() Kind { return KindDeleteOperator }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *DeleteOperator) Check() error { return e.check(false) }
 
 // Limits of operators.
 const (
-	MaxMay       = 100  // operations that a row names
-	MaxOperators = 1000 // who may sign, in one fleet
+	MaxMay       = 100  // operations per operator
+	MaxOperators = 1000 // per fleet
 )
 
-// AllOperations is the word in an operator's row that stands for every
-// operation, those of later releases included.
+// AllOperations is the wildcard permission. It also covers operations added by later releases.
 const AllOperations = "*"
 
-// The form of an operation's name. Which names there are changes with releases
-// and is not for Apply to know.
+// operationPattern matches the syntax of an operation name. The set of operations varies by
+// release, so Apply must not depend on it.
 var operationPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Z][A-Za-z0-9]{2,63}$`) })
 
-// StartSession is the right to open sessions as any user of a host; with a colon and
-// a user's name behind it, as that one. Only a PutOperator grants the latter.
+// StartSession is the permission to open sessions as any user. "StartSession:USER" limits it
+// to one user, and can be granted only by PutOperator.
 const StartSession = "StartSession"
 
-// OfSession reports whether a word of an operator's row is about sessions.
+// IsSessionPermission reports whether permission is StartSession or StartSession:USER.
 func OfSession(word string) bool {
 	return word == StartSession || strings.HasPrefix(word, StartSession+":")
 }
 
-// CreateOperatorV1 is the signed request for an operator.
+// CreateOperatorV1 is the signed request to create an operator.
 type CreateOperatorV1 struct {
 	Name      string   `json:"Name"`
 	PublicKey string   `json:"PublicKey"` // Ed25519, standard base64
@@ -89,10 +87,10 @@ func (r *CreateOperatorV1) check() error {
 	return checkMay(r.May, false)
 }
 
-// Key is the operator's key. It is zero unless the request was parsed.
+// Key returns the operator's key. It is zero unless the request was parsed.
 func (r *CreateOperatorV1) Key() fleet.PublicKey { return keyOf(r.PublicKey) }
 
-// checkHolder accepts the name and key of an operator or lease.
+// checkHolder validates the name and key of an operator or lease.
 func checkHolder(name, publicKey string) error {
 	if _, err := fleet.ParseOperatorName(name); err != nil {
 		return invalidf(validation, "%v", err)
@@ -104,14 +102,14 @@ func checkHolder(name, publicKey string) error {
 	return err
 }
 
-// keyOf decodes a public key. It is zero if the text is not one.
+// keyOf decodes a public key. It returns zero if text is invalid.
 func keyOf(text string) fleet.PublicKey {
 	key, _ := decodeKey(text) //nolint:errcheck // the key is zero on error
 	return key
 }
 
-// checkMay accepts names of operations and, from the level of PutOperator on, of the
-// users that may be taken in sessions.
+// checkMay validates a list of operation names. If users is set, as for PutOperator and later
+// kinds, StartSession:USER is also allowed.
 func checkMay(may []string, users bool) error {
 	if len(may) == 0 || len(may) > MaxMay {
 		return invalidf(validation, "May lists %d operations: expected 1 to %d", len(may), MaxMay)
@@ -133,19 +131,19 @@ func checkMay(may []string, users bool) error {
 	return nil
 }
 
-// PutOperatorV1 is the signed request for what an operator may.
+// PutOperatorV1 is the signed request to set an operator's permissions.
 type PutOperatorV1 struct {
 	Name      string   `json:"Name"`
-	PublicKey string   `json:"PublicKey,omitempty"` // of an operator who is to be made; absent, there is one
-	May       []string `json:"May"`                 // all that he may from now on
-	Until     int64    `json:"Until,omitempty"`     // Unix seconds; absent or 0, the permissions do not expire
+	PublicKey string   `json:"PublicKey,omitempty"` // set to create an operator; omit to update one
+	May       []string `json:"May"`                 // replaces all previous permissions
+	Until     int64    `json:"Until,omitempty"`     // Unix seconds; 0 means no expiry
 
 	// These require RoleLevel.
 	Roles   []string `json:"Roles,omitempty"`   // instead of May
 	Service bool     `json:"Service,omitempty"` // create a service account, which has no key
 }
 
-// Key is the new operator's key. It is zero if the request has none.
+// Key returns the new operator's key. It is zero if the request has none.
 func (r *PutOperatorV1) Key() fleet.PublicKey { return keyOf(r.PublicKey) }
 
 // ParsePutOperator reads the request of a PutOperator.
@@ -169,7 +167,7 @@ func (r *PutOperatorV1) check() error {
 	return checkPermissions(r.May, r.Roles)
 }
 
-// DeleteOperatorV1 is the signed request to end an operator's rights.
+// DeleteOperatorV1 is the signed request to revoke an operator.
 type DeleteOperatorV1 struct {
 	Name string `json:"Name"`
 }

@@ -7,26 +7,25 @@ import (
 // MaxReleased is how many targets one entry releases.
 const MaxReleased = 4096
 
-// Release says that the turn of some targets of a staged command has come. It
-// is decided before any host hears of it, so that whoever leads next knows whom
-// to count as running.
+// Release allows some targets of a staged command to start. It is committed before any host is
+// notified, so that the next leader knows which targets may be running.
 type Release struct {
 	Stamp   int64           `msgpack:"s"`
 	Command fleet.CommandID `msgpack:"c"`
 	Attempt uint32          `msgpack:"a"`
-	Indexes []uint32        `msgpack:"i"` // of the targets, 1 to MaxReleased, ascending
+	Indexes []uint32        `msgpack:"i"` // 1 to MaxReleased target indexes, in ascending order
 }
 
-// Kind is KindRelease.
+// Kind returns KindRelease.
 func (*Release) Kind() Kind { return KindRelease }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Release) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err
 	}
 	if len(e.Indexes) == 0 || len(e.Indexes) > MaxReleased {
-		return fleet.Errorf(fleet.Invalid, "%d targets to release are not between 1 and %d", len(e.Indexes), MaxReleased)
+		return fleet.Errorf(fleet.Invalid, "got %d targets to release, expected 1 to %d", len(e.Indexes), MaxReleased)
 	}
 	for i, index := range e.Indexes {
 		if i > 0 && index <= e.Indexes[i-1] {

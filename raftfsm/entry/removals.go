@@ -4,14 +4,13 @@ import (
 	"fleet/node/fleet"
 )
 
-// RemoveNode takes a host out of the fleet for good. Its request is a
-// DeregisterManagedInstanceV1.
+// RemoveNode permanently removes a host. Its request is a DeregisterManagedInstanceV1.
 type RemoveNode struct{ Authority }
 
-// Kind is KindRemoveNode.
+// Kind returns KindRemoveNode.
 func (*RemoveNode) Kind() Kind { return KindRemoveNode }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *RemoveNode) Check() error { return e.check(false) }
 
 // DeregisterManagedInstanceV1 is the signed request to remove a node.
@@ -26,7 +25,7 @@ func ParseRemoveNode(b []byte) (*DeregisterManagedInstanceV1, error) {
 
 func (r *DeregisterManagedInstanceV1) check() error { return checkInstance(r.InstanceId) }
 
-// checkInstance accepts the ID of a node.
+// checkInstance validates a node ID.
 func checkInstance(id string) error {
 	if _, err := fleet.ParseNodeID(id); err != nil {
 		return invalidf("InvalidInstanceId", "%v", err)
@@ -34,16 +33,16 @@ func checkInstance(id string) error {
 	return nil
 }
 
-// Leave takes a host out of the fleet by its own word.
+// Leave removes a host at its own signed request.
 type Leave struct {
 	Stamp   int64  `msgpack:"s"`
-	Request []byte `msgpack:"q"` // identity.ParseLeave reads it
+	Request []byte `msgpack:"q"` // parsed by identity.ParseLeave
 }
 
-// Kind is KindLeave.
+// Kind returns KindLeave.
 func (*Leave) Kind() Kind { return KindLeave }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Leave) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err

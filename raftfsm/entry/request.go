@@ -8,11 +8,10 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// validation is SSM's error code for a request that breaks a limit or pattern
-// of its shape.
+// validation is SSM's error code for a request that violates a limit or pattern.
 const validation = "ValidationException"
 
-// invalidf is an error of the form of a request.
+// invalidf returns a request validation error.
 func invalidf(code, format string, args ...any) error {
 	return fleet.CodeErrorf(fleet.Invalid, code, format, args...)
 }
@@ -45,7 +44,7 @@ type Tag struct {
 // for tags of one resource).
 const MaxLabels = 50
 
-// checkTags accepts tags that may become labels.
+// checkTags checks that tags are valid as labels.
 func checkTags(tags []Tag) error {
 	if len(tags) > MaxLabels {
 		return invalidf("TooManyTagsError", "%d tags exceed the limit of %d", len(tags), MaxLabels)
@@ -63,7 +62,7 @@ func checkTags(tags []Tag) error {
 	return nil
 }
 
-// Labels makes labels of tags; nil when there are none.
+// Labels converts tags to labels. It returns nil if there are none.
 func Labels(tags []Tag) map[string]string {
 	if len(tags) == 0 {
 		return nil

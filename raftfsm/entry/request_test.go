@@ -15,10 +15,10 @@ import (
 
 const (
 	testKey  = "11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo="
-	testHash = "44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a" // of {}
+	testHash = "44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a" // SHA-256 of "{}"
 )
 
-// parsers reads any request of an operation.
+// parsers maps each operation to its request parser.
 var parsers = map[string]func([]byte) (any, error){
 	"CreateActivation":       func(b []byte) (any, error) { return ParseCreateActivation(b) },
 	"DeleteActivation":       func(b []byte) (any, error) { return ParseDeleteActivation(b) },
@@ -40,7 +40,7 @@ var parsers = map[string]func([]byte) (any, error){
 	"RevokeLease":               func(b []byte) (any, error) { return ParseRevokeLease(b) },
 }
 
-// object writes JSON with keys in order and values as they are.
+// object builds a JSON object from pairs of keys and raw values, in order.
 func object(pairs ...string) string {
 	var parts []string
 	for i := 0; i < len(pairs); i += 2 {
@@ -49,7 +49,8 @@ func object(pairs ...string) string {
 	return "{" + strings.Join(parts, ",") + "}"
 }
 
-// command is a valid SendCommand with pairs added or, for "", left out.
+// command returns a valid SendCommand request, modified by key-value pairs. An empty value
+// removes the key.
 func command(edit ...string) string {
 	base := []string{
 		"DocumentName", `"AWS-RunShellScript"`, "DocumentHash", `"` + testHash + `"`, "DocumentHashType", `"Sha256"`,
@@ -93,7 +94,7 @@ func TestRequests(t *testing.T) {
 	const node = `"mi-0123456789abcdef0"`
 	for _, c := range []struct {
 		name, operation, request string
-		code                     string // "" is accepted
+		code                     string // expected error code; empty for success
 	}{
 		{"activation", "CreateActivation", object("PublicKey", `"`+testKey+`"`), ""},
 		{"activation with all", "CreateActivation", object("Description", `"för allt"`, "DefaultInstanceName", `"web box"`, "RegistrationLimit", "1000",
@@ -324,7 +325,7 @@ func TestExpires(t *testing.T) {
 	second := float64(testStamp / int64(time.Second))
 	for name, c := range map[string]struct {
 		date  float64
-		after time.Duration // 0 is refused
+		after time.Duration // expected lifetime; 0 if the request is rejected
 	}{
 		"in an hour":       {second + 3600, time.Hour},
 		"with a fraction":  {second + 0.25, 250 * time.Millisecond},
@@ -345,8 +346,7 @@ func TestExpires(t *testing.T) {
 	}
 }
 
-// FuzzRequests holds that each request decoder refuses or returns a request
-// that means the same when it is written and read again.
+// FuzzRequests checks that every accepted request survives an encode and decode round trip.
 func FuzzRequests(f *testing.F) {
 	f.Add("CreateActivation", []byte(object("PublicKey", `"`+testKey+`"`, "Tags", manyTags(2))))
 	f.Add("PutTarget", []byte(object("Name", `"a"`, "NodeSet", `"web[1-3]"`, "Targets", `[{"Key":"tag:env","Values":["prod"]}]`)))
@@ -380,7 +380,7 @@ func FuzzRequests(f *testing.F) {
 		again, err := json.Marshal(req)
 		testcheck.NoError(t, err)
 		if len(again) > MaxRequest {
-			return // escapes made it longer
+			return // escaping pushed the request over the size limit
 		}
 		req2, err := parse(again)
 		if err != nil {
@@ -392,7 +392,7 @@ func FuzzRequests(f *testing.F) {
 	})
 }
 
-// backups is a request to schedule backups, with other fields than usual.
+// backups returns a ScheduleBackup request, with the fields in edit overridden.
 func backups(edit ...string) string {
 	fields := []string{"Name", `"nightly"`, "Schedule", `"cron(0 2 * * ? *)"`, "Directory", `"/srv/backup"`, "Keep", "14", "Recipients", `["age1abc"]`}
 	for i := 0; i < len(edit); i += 2 {

@@ -2,25 +2,24 @@ package entry
 
 import "time"
 
-// What ended commands may stay in the state. Above, the oldest go.
+// Retention limits for finished commands. The oldest are deleted first.
 const (
-	KeptFor      = 30 * 24 * time.Hour // after their end
+	KeptFor      = 30 * 24 * time.Hour // measured from when a command finished
 	KeptCommands = 10_000
-	KeptTargets  = 1_000_000 // of all commands together: a target's row has up to half a kilobyte until it is sealed
-	KeptHistory  = 256 << 20 // bytes of the sealed rows of all commands together
-	KeptAtLeast  = time.Hour // whatever there is: who sent a command can read what came of it
+	KeptTargets  = 1_000_000 // total across commands; each target uses up to 500 bytes or so until archived
+	KeptHistory  = 256 << 20 // total bytes of archived invocations
+	KeptAtLeast  = time.Hour // overrides the other limits, so that the sender can read the results
 	MaxRetired   = 256       // commands that one entry removes
 )
 
-// Retire removes ended commands that have been kept long enough, oldest first,
-// with their rows, documents and what was signed for them. Which ones, Apply
-// decides by the stamp.
+// Retire deletes finished commands that are past retention, oldest first, with their
+// invocations, documents and signed requests. Apply selects them based on Stamp.
 type Retire struct {
 	Stamp int64 `msgpack:"s"`
 }
 
-// Kind is KindRetire.
+// Kind returns KindRetire.
 func (*Retire) Kind() Kind { return KindRetire }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Retire) Check() error { return CheckStamp(e.Stamp) }

@@ -21,8 +21,8 @@ func sealedCommand() (*fleet.Command, []fleet.Invocation) {
 	}
 }
 
-// TestHistoryGolden holds the bytes of a history: its digest is in the state, and
-// voters of two releases must make the same.
+// TestHistoryGolden pins the history encoding. Its digest is in the state, so all releases
+// must produce the same bytes.
 func TestHistoryGolden(t *testing.T) {
 	c, rows := sealedCommand()
 	b := EncodeHistory(c, rows)

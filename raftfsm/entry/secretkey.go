@@ -3,20 +3,20 @@ package entry
 // MaxSecretKey is the largest secret key with its signatures, in bytes.
 const MaxSecretKey = 128 << 10
 
-// SecretKey is the next key that secrets are sealed to. The leader proposes it; k
-// voters signed it, and Apply verifies that.
+// SecretKey installs the next key for encrypting secrets. The leader proposes it, and Apply
+// verifies that k voters signed it.
 type SecretKey struct {
 	Stamp int64  `msgpack:"s"`
-	Key   []byte `msgpack:"k"` // identity.ParseSecretKey reads it
+	Key   []byte `msgpack:"k"` // parsed by identity.ParseSecretKey
 
-	// Root is the number of changes of the root key that Key is encrypted to.
+	// Root identifies the root key that Key is encrypted to, by the number of root key changes before it.
 	Root int `msgpack:"r,omitempty"`
 }
 
-// Kind is KindSecretKey.
+// Kind returns KindSecretKey.
 func (*SecretKey) Kind() Kind { return KindSecretKey }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *SecretKey) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err

@@ -7,43 +7,41 @@ import (
 	"fleet/node/fleet"
 )
 
-// PutTarget saves a choice of nodes under a name, or replaces it. Its request
-// is a PutTargetV1.
+// PutTarget creates or replaces a saved target. Its request is a PutTargetV1.
 type PutTarget struct{ Authority }
 
-// Kind is KindPutTarget.
+// Kind returns KindPutTarget.
 func (*PutTarget) Kind() Kind { return KindPutTarget }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *PutTarget) Check() error { return e.check(false) }
 
-// DeleteTarget forgets a saved target. Its request is a DeleteTargetV1.
+// DeleteTarget deletes a saved target. Its request is a DeleteTargetV1.
 type DeleteTarget struct{ Authority }
 
-// Kind is KindDeleteTarget.
+// Kind returns KindDeleteTarget.
 func (*DeleteTarget) Kind() Kind { return KindDeleteTarget }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *DeleteTarget) Check() error { return e.check(false) }
 
 // Limits of a saved target.
 const (
 	MaxNodeSet      = 8 << 10
-	MaxTargetLabels = MaxTargets - 1 // a command has one target more, for the nodes
-	MaxSavedTargets = 1000           // in one fleet
+	MaxTargetLabels = MaxTargets - 1 // leaves one of a command's selectors for the node set
+	MaxSavedTargets = 1000           // per fleet
 )
 
-// What can be in a node set. How it is read is not decided here: notations grow
-// with releases, and voters of two releases must decide alike.
+// nodeSetPattern checks only the characters of a node set. The syntax grows between releases,
+// and all voters must reach the same result.
 var nodeSetPattern = regexp.MustCompile(`^[a-zA-Z0-9 .,!&^@*?/\[\]-]*$`)
 
-// PutTargetV1 is the signed request to save a choice of nodes: those of the
-// node set, those that the labels select, or, with both, those that are in
-// both.
+// PutTargetV1 is the signed request to save a target: a node set, label selectors, or the
+// intersection of both.
 type PutTargetV1 struct {
 	Name        string         `json:"Name"`
 	Description string         `json:"Description,omitempty"` // at most 256 characters
-	NodeSet     string         `json:"NodeSet,omitempty"`     // as node/spec/nodeset reads it; at most 8 KiB
+	NodeSet     string         `json:"NodeSet,omitempty"`     // in the syntax of node/spec/nodeset; at most 8 KiB
 	Targets     []fleet.Target `json:"Targets,omitempty"`     // tag:KEY or tag-key, at most 4, joined by AND
 }
 
@@ -80,7 +78,7 @@ func (r *PutTargetV1) check() error {
 	return nil
 }
 
-// DeleteTargetV1 is the signed request to forget a saved target.
+// DeleteTargetV1 is the signed request to delete a saved target.
 type DeleteTargetV1 struct {
 	Name string `json:"Name"`
 }

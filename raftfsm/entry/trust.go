@@ -5,13 +5,13 @@ const MaxTrust = 64 << 10
 
 // Genesis is the first entry of a fleet's log, signed by the root key.
 type Genesis struct {
-	Payload []byte `msgpack:"p"` // identity.ParseGenesis reads it
+	Payload []byte `msgpack:"p"` // parsed by identity.ParseGenesis
 }
 
-// Kind is KindGenesis.
+// Kind returns KindGenesis.
 func (*Genesis) Kind() Kind { return KindGenesis }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Genesis) Check() error { return checkBytes("genesis", e.Payload, MaxSize) }
 
 // Trust carries the next version of trust.json, signed by the root key.
@@ -19,8 +19,8 @@ type Trust struct {
 	Stamp int64  `msgpack:"s"`
 	Trust []byte `msgpack:"t"` // the exact bytes of trust.json
 
-	// Secrets is the secret key for these voters. Only who has the root key gives
-	// it along, when none of them may have the one before: in a restored fleet.
+	// Secrets is the secret key for the new voters. The root key holder supplies it only when
+	// restoring a fleet, where no voter may have the previous key.
 	Secrets []byte `msgpack:"k,omitempty"`
 
 	Recovery *Recovery `msgpack:"r,omitempty"`
@@ -36,10 +36,10 @@ type Recovery struct {
 	LostTrail bool `msgpack:"l,omitempty"` // the earlier audit lines are gone
 }
 
-// Kind is KindTrust.
+// Kind returns KindTrust.
 func (*Trust) Kind() Kind { return KindTrust }
 
-// Check accepts the form.
+// Check validates the fields.
 func (e *Trust) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err

@@ -4,12 +4,12 @@ import (
 	"fleet/node/fleet"
 )
 
-// Activation is the activation of this ID; nil if there is none.
+// Activation returns the activation with this ID, or nil.
 func (v View) Activation(id fleet.ActivationID) *fleet.Activation {
 	return first[fleet.Activation](v, "activations", "id", string(id))
 }
 
-// Activations is all activations by ID.
+// Activations returns all activations, sorted by ID.
 func (v View) Activations() []*fleet.Activation {
 	return all[fleet.Activation](v, "activations", "id")
 }
@@ -17,6 +17,6 @@ func (v View) Activations() []*fleet.Activation {
 // PutActivation adds or replaces an activation.
 func (t *Txn) PutActivation(a *fleet.Activation) { t.put("activations", a) }
 
-// DeleteActivation removes an activation, but not what was signed for it: the
-// rows of its hosts rest on that.
+// DeleteActivation removes an activation but keeps its signed request, which is needed to
+// verify its hosts.
 func (t *Txn) DeleteActivation(a *fleet.Activation) { t.remove("activations", a) }

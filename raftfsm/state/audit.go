@@ -8,13 +8,13 @@ import (
 	"fleet/node/fleet"
 )
 
-// Audit is the end of the audit trail. The lines are in files beside the log; because their
-// hash is in the state, voters that agree on the state agree on the trail.
+// Audit is the head of the audit trail. The lines are stored in separate files, but their hash
+// is in the state, so voters that agree on the state agree on the trail.
 type Audit struct {
-	Seq  uint64       `msgpack:"q"` // of the last line; 0 before the first
-	Hash fleet.Digest `msgpack:"h"` // of the last line
+	Seq  uint64       `msgpack:"q"` // sequence number of the last line, or 0
+	Hash fleet.Digest `msgpack:"h"` // hash of the last line
 
-	Conditions int        `msgpack:"-"`           // how many there are
+	Conditions int        `msgpack:"-"`           // number of stored conditions
 	Noted      []LastNote `msgpack:"n,omitempty"` // ascending by voter
 }
 
@@ -24,14 +24,14 @@ type LastNote struct {
 	At    int64        `msgpack:"t"`
 }
 
-// Condition is a lasting observation that the trail has reported.
+// Condition is an ongoing state, such as an offline host, that the audit trail has reported.
 type Condition struct {
 	Key   string `msgpack:"k"`
 	Value string `msgpack:"v"`
-	Since int64  `msgpack:"s"` // stamp
+	Since int64  `msgpack:"s"` // when Value was set, in Unix nanoseconds
 }
 
-// Audit returns the end of the trail.
+// Audit returns the head of the audit trail.
 func (v View) Audit() Audit {
 	if a := first[Audit](v, "audit", "id", ""); a != nil {
 		return *a
@@ -39,16 +39,16 @@ func (v View) Audit() Audit {
 	return Audit{}
 }
 
-// WatchAudit is closed when the trail grows.
+// WatchAudit returns a channel that is closed when the trail grows.
 func (v View) WatchAudit() <-chan struct{} { return v.watch("audit") }
 
-// PutAudit sets the end of the trail.
+// PutAudit sets the head of the audit trail.
 func (t *Txn) PutAudit(a Audit) { t.put("audit", &a) }
 
 // Condition returns a condition, or nil.
 func (v View) Condition(key string) *Condition { return first[Condition](v, "conditions", "id", key) }
 
-// Conditions returns those whose keys have a prefix, by key.
+// Conditions returns the conditions whose keys start with prefix, sorted by key.
 func (v View) Conditions(prefix string) []*Condition {
 	it, err := v.begin().LowerBound("conditions", "id", prefix)
 	if err != nil {
@@ -78,7 +78,7 @@ func (v View) Deliveries() []*fleet.Delivery { return all[fleet.Delivery](v, "de
 // PutDelivery adds or replaces the progress of a notification.
 func (t *Txn) PutDelivery(d *fleet.Delivery) { t.put("deliveries", d) }
 
-// DeleteDelivery removes it.
+// DeleteDelivery removes a notification's progress.
 func (t *Txn) DeleteDelivery(d *fleet.Delivery) { t.remove("deliveries", d) }
 
 // Change is a row before and after a transaction. Before is nil for a new row.
@@ -93,7 +93,7 @@ type Changes struct {
 	Nodes      []Change[fleet.Node]
 }
 
-// Track makes the transaction remember its changes.
+// Track enables change tracking for Changes.
 func (t *Txn) Track() { t.txn.TrackChanges() }
 
 // Changes returns the rows that were added or replaced since Track.

@@ -7,33 +7,33 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// Nonce remembers that a proof was used, until the proof has expired by stamp.
+// Nonce records that a proof was used, to prevent replay until it expires.
 type Nonce struct {
 	Key      fleet.KeyID  `msgpack:"k"`
 	Nonce    [16]byte     `msgpack:"n"`
 	NotAfter int64        `msgpack:"a"`
 	Kind     entry.Kind   `msgpack:"t"`
-	Body     fleet.Digest `msgpack:"b"` // of the request
-	Object   string       `msgpack:"o"` // ID of what the entry created or changed: the answer is read again from it
+	Body     fleet.Digest `msgpack:"b"` // digest of the request
+	Object   string       `msgpack:"o"` // ID of the object that the entry created or changed, used to answer retries
 }
 
 func nonceKey(key fleet.KeyID, nonce [16]byte) string { return string(key[:]) + string(nonce[:]) }
 
-// Nonce is the record of a used proof; nil if it was not used or has expired.
+// Nonce returns the record of a used proof, or nil if it was not used or has expired.
 func (v View) Nonce(key fleet.KeyID, nonce [16]byte) *Nonce {
 	return first[Nonce](v, "nonces", "id", nonceKey(key, nonce))
 }
 
-// Nonces is all records of used proofs.
+// Nonces returns all records of used proofs.
 func (v View) Nonces() []*Nonce { return all[Nonce](v, "nonces", "id") }
 
-// nonceCount bounds what one key can make the state remember.
+// nonceCount counts a key's stored nonces, so that they can be limited.
 type nonceCount struct {
 	key fleet.KeyID
 	n   int
 }
 
-// NonceCount is how many unexpired records a key has.
+// NonceCount returns how many unexpired records a key has.
 func (v View) NonceCount(key fleet.KeyID) int {
 	if row := first[nonceCount](v, "noncecounts", "id", string(key[:])); row != nil {
 		return row.n
@@ -47,13 +47,13 @@ func (t *Txn) PutNonce(n *Nonce) {
 	t.put("noncecounts", &nonceCount{n.Key, t.NonceCount(n.Key) + 1})
 }
 
-// PruneNonces removes records whose proofs expired before stamp, at most limit.
+// PruneNonces removes up to limit nonces whose proofs expired before stamp.
 func (t *Txn) PruneNonces(stamp int64, limit int) {
 	it, err := t.txn.Get("nonces", "expiry")
 	if err != nil {
-		panic(err) // the schema is a constant of ours
+		panic(err) // the schema is a constant
 	}
-	var expired []*Nonce // an iterator does not survive a change of what it walks
+	var expired []*Nonce // collect first, because deleting invalidates the iterator
 	for row := it.Next(); row != nil && row.(*Nonce).NotAfter < stamp && len(expired) < limit; row = it.Next() {
 		expired = append(expired, row.(*Nonce))
 	}
@@ -67,28 +67,27 @@ func (t *Txn) PruneNonces(stamp int64, limit int) {
 	}
 }
 
-// Request is what somebody signed for an object: an operator for a command or
-// an activation, a host for its own row. It is kept as long as the object, so
-// that a restored snapshot can be checked against it.
+// Request is the signed request behind an object, such as an operator's for a command or a
+// host's for its enrollment. It is kept as long as the object, so that Restore can verify
+// snapshots against it.
 type Request struct {
 	Kind    entry.Kind `msgpack:"k"`
 	Object  string     `msgpack:"o"`
-	Stamp   int64      `msgpack:"s"` // of the entry, as applied
+	Stamp   int64      `msgpack:"s"` // fleet time at which the entry was applied
 	Request []byte     `msgpack:"q"`
-	Proof   []byte     `msgpack:"p"` // nil for what a host signed
+	Proof   []byte     `msgpack:"p"` // nil for a request signed by a host
 
 	Attestation *entry.Attestation `msgpack:"a,omitempty"` // replaces Proof for a label that an execution set
 }
 
 func requestKey(kind entry.Kind, object string) string { return string([]byte{byte(kind)}) + object }
 
-// Request is what was signed for an object by an entry of this kind; nil if
-// nothing was.
+// Request returns an object's signed request of the given kind, or nil.
 func (v View) Request(kind entry.Kind, object string) *Request {
 	return first[Request](v, "requests", "id", requestKey(kind, object))
 }
 
-// Requests is all of them, by kind and object.
+// Requests returns all signed requests, sorted by kind and object.
 func (v View) Requests() []*Request { return all[Request](v, "requests", "id") }
 
 // RequestsBelow returns the requests of a kind whose object starts with prefix, by object.
@@ -103,8 +102,8 @@ func (v View) RequestsBelow(kind entry.Kind, prefix string) (rows []*Request) {
 	return rows
 }
 
-// PutRequest adds what was signed for an object.
+// PutRequest stores a signed request.
 func (t *Txn) PutRequest(r *Request) { t.put("requests", r) }
 
-// DeleteRequest removes what was signed for an object.
+// DeleteRequest removes a signed request.
 func (t *Txn) DeleteRequest(r *Request) { t.remove("requests", r) }

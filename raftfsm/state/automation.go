@@ -9,10 +9,11 @@ const (
 	AutomationResumed   = "resumed"
 )
 
-// PausedSince returns the stamp of the restore while it pauses automation, and otherwise 0.
+// PausedSince returns the time of the restore that paused automation, or 0 if automation is
+// not paused.
 func (v View) PausedSince() int64 { return v.automationSince(AutomationPaused) }
 
-// ResumedAt returns the stamp at which such a pause ended, or 0.
+// ResumedAt returns when automation was resumed after a restore, or 0.
 func (v View) ResumedAt() int64 { return v.automationSince(AutomationResumed) }
 
 func (v View) automationSince(value string) int64 {
@@ -22,8 +23,8 @@ func (v View) automationSince(value string) int64 {
 	return 0
 }
 
-// HoldsCommand reports whether an open command is from before the restore, and waits for the end
-// of the pause. The lost fleet may have cancelled it.
+// HoldsCommand reports whether an open command predates the restore and must wait until
+// automation resumes. It may have been canceled in the state that was lost.
 func (v View) HoldsCommand(c *fleet.Command) bool {
 	since := v.PausedSince()
 	return since != 0 && c.Created <= since && !c.Cancelled()

@@ -4,17 +4,17 @@ import (
 	"fleet/node/fleet"
 )
 
-// BackupSchedule is the schedule of this name; nil if there is none.
+// BackupSchedule returns the schedule with this name, or nil.
 func (v View) BackupSchedule(name fleet.ScheduleName) *fleet.BackupSchedule {
 	return first[fleet.BackupSchedule](v, "schedules", "id", string(name))
 }
 
-// BackupSchedules is all schedules of backups by name.
+// BackupSchedules returns all backup schedules, sorted by name.
 func (v View) BackupSchedules() []*fleet.BackupSchedule {
 	return all[fleet.BackupSchedule](v, "schedules", "id")
 }
 
-// WatchBackupSchedules is closed at the next change of one.
+// WatchBackupSchedules returns a channel that is closed when any schedule changes.
 func (v View) WatchBackupSchedules() <-chan struct{} { return v.watch("schedules") }
 
 // PutBackupSchedule adds or replaces a schedule.

@@ -9,8 +9,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// Shard is the rows of 256 targets of a command, in the order of the targets;
-// the last shard has what is left. A shard without any answer is not stored.
+// Shard holds the invocations of 256 consecutive targets of a command; the last shard may be
+// shorter. A shard is not stored until one of its rows changes.
 type Shard struct {
 	Command fleet.CommandID    `msgpack:"c"`
 	N       uint32             `msgpack:"n"` // the first row's Index / fleet.ShardSize
@@ -23,12 +23,12 @@ func shardKey(id fleet.CommandID, n uint32) string {
 
 func createdKey(c *fleet.Command) string { return ordered(c.Created) + string(c.ID) }
 
-// Command is the command of this ID; nil if there is none.
+// Command returns the command with this ID, or nil.
 func (v View) Command(id fleet.CommandID) *fleet.Command {
 	return first[fleet.Command](v, "commands", "id", string(id))
 }
 
-// FindCommand is Command with an error of kind NotFound for who asked for it.
+// FindCommand is like Command, but returns a NotFound error instead of nil.
 func (v View) FindCommand(id fleet.CommandID) (*fleet.Command, error) {
 	if c := v.Command(id); c != nil {
 		return c, nil
@@ -36,15 +36,14 @@ func (v View) FindCommand(id fleet.CommandID) (*fleet.Command, error) {
 	return nil, CommandNotFound(id)
 }
 
-// CommandNotFound is the error for a command that does not exist, or is hidden.
+// CommandNotFound returns the error for a command that does not exist, or is hidden.
 func CommandNotFound(id fleet.CommandID) error {
 	return fleet.CodeErrorf(fleet.NotFound, "InvalidCommandId", "command %.40q not found", string(id)).
 		WithHint("list them with: fleet command ls; commands are deleted 30 days after they finish")
 }
 
-// Commands is at most limit commands, newest first, beginning after the command
-// before; empty begins at the newest. A limit of 0 is none. It is empty if
-// before does not exist.
+// Commands returns up to limit commands, newest first; 0 means no limit. If before is set, it
+// returns only older commands, or none if before does not exist.
 func (v View) Commands(limit int, before fleet.CommandID) []*fleet.Command {
 	from := ordered(1<<63 - 1)
 	if before != "" {
@@ -67,11 +66,11 @@ func (v View) Commands(limit int, before fleet.CommandID) []*fleet.Command {
 	return out
 }
 
-// OpenCommands is the commands with targets that have not ended, oldest first.
+// OpenCommands returns the commands with unfinished targets, oldest first.
 func (v View) OpenCommands() []*fleet.Command { return all[fleet.Command](v, "commands", "open") }
 
-// Shard is the rows of one shard of a command; nil if the command has no such
-// shard, or its rows are sealed. Targets that were not heard of are Pending.
+// Shard returns the rows of one shard, or nil if there is no such shard or the command is
+// archived. Targets that have not reported are Pending.
 func (v View) Shard(id fleet.CommandID, n uint32) []fleet.Invocation {
 	if s := first[Shard](v, "shards", "id", shardKey(id, n)); s != nil {
 		return s.Rows
@@ -91,10 +90,10 @@ func (v View) Shard(id fleet.CommandID, n uint32) []fleet.Invocation {
 	return rows
 }
 
-// Shards is the stored shards of all commands.
+// Shards returns the stored shards of all commands.
 func (v View) Shards() []*Shard { return all[Shard](v, "shards", "id") }
 
-// Invocation is the row of one target of a command; nil if there is none.
+// Invocation returns the row of one target of a command, or nil.
 func (v View) Invocation(id fleet.CommandID, index uint32) *fleet.Invocation {
 	rows := v.Shard(id, index/fleet.ShardSize)
 	if i := index % fleet.ShardSize; int(i) < len(rows) {
@@ -103,8 +102,7 @@ func (v View) Invocation(id fleet.CommandID, index uint32) *fleet.Invocation {
 	return nil
 }
 
-// Invocations is the rows of all targets of a command, in their order; none if
-// they are sealed.
+// Invocations returns a command's rows in target order, or none if it is archived.
 func (v View) Invocations(id fleet.CommandID) []fleet.Invocation {
 	c := v.Command(id)
 	if c == nil || c.History != nil {
@@ -117,18 +115,18 @@ func (v View) Invocations(id fleet.CommandID) []fleet.Invocation {
 	return rows
 }
 
-// TargetIndex is the place of a node among a command's targets.
+// TargetIndex returns a node's index in a command's targets.
 func TargetIndex(c *fleet.Command, node fleet.NodeID) (uint32, bool) {
 	i, ok := slices.BinarySearch(c.Targets, node)
 	return uint32(i), ok
 }
 
-// WatchCommands is closed when any command changes, or any row of one.
+// WatchCommands returns a channel that is closed when any command or invocation changes.
 func (v View) WatchCommands() <-chan struct{} { return v.watch("commands") }
 
-// WatchCommand is closed when this command changes, or any row of it (each
-// change of a row changes the command's counts). Before the command exists,
-// other changes may close it too.
+// WatchCommand returns a channel that is closed when the command or any of its invocations
+// changes, since those update the command's counts. Until the command exists, unrelated
+// changes may also close it.
 func (v View) WatchCommand(id fleet.CommandID) <-chan struct{} {
 	ch, _, err := v.begin().FirstWatch("commands", "id", string(id))
 	if err != nil {
@@ -163,8 +161,7 @@ type content struct {
 	bytes  []byte
 }
 
-// Content is the content of a document, by its digest; nil if no command used
-// it.
+// Content returns the content of a document, by its digest, or nil if no command used it.
 func (v View) Content(digest fleet.Digest) []byte {
 	if c := first[content](v, "contents", "id", string(digest[:])); c != nil {
 		return c.bytes
@@ -172,7 +169,7 @@ func (v View) Content(digest fleet.Digest) []byte {
 	return nil
 }
 
-// Contents is the contents of all documents that commands used.
+// Contents returns the contents of all documents that commands used.
 func (v View) Contents() [][]byte {
 	var out [][]byte
 	for _, c := range all[content](v, "contents", "id") {
@@ -181,7 +178,7 @@ func (v View) Contents() [][]byte {
 	return out
 }
 
-// PutContent keeps the content of a document.
+// PutContent stores the content of a document.
 func (t *Txn) PutContent(b []byte) { t.put("contents", &content{fleet.Sum(b), b}) }
 
 // DeleteContent removes the content of a document.
@@ -191,9 +188,9 @@ func (t *Txn) DeleteContent(digest fleet.Digest) {
 	}
 }
 
-// Resolve is the nodes that a request names or selects, by ID. Named nodes
-// must exist and be named once; selectors are joined by AND, the values of one
-// by OR. Only labels and IDs select, never what a host says of itself.
+// Resolve returns the sorted IDs of the nodes that a request names or selects. Named nodes
+// must exist and be unique. Selectors are combined with AND, and the values within one with
+// OR. Only labels and IDs are matched, never facts that hosts report.
 func (v View) Resolve(ids []string, selectors []fleet.Target) ([]fleet.NodeID, error) {
 	if len(ids) > 0 {
 		return v.named(ids)
@@ -201,13 +198,13 @@ func (v View) Resolve(ids []string, selectors []fleet.Target) ([]fleet.NodeID, e
 	if len(selectors) == 0 {
 		return nil, nil
 	}
-	chosen := make([]map[string]bool, len(selectors)) // of the selectors that name nodes
+	chosen := make([]map[string]bool, len(selectors)) // the ID set of each selector that names nodes
 	for i, s := range selectors {
 		if s.Key != "InstanceIds" || slices.Contains(s.Values, "*") {
 			continue
 		}
 		chosen[i] = make(map[string]bool, len(s.Values))
-		// A node that is named and unknown is a mistake, not an empty set.
+		// An unknown node ID is an error, not an empty match.
 		for _, id := range s.Values {
 			if _, err := v.FindNode(fleet.NodeID(id)); err != nil {
 				return nil, err
@@ -243,11 +240,11 @@ func (v View) named(ids []string) ([]fleet.NodeID, error) {
 	return out, nil
 }
 
-// matches reports whether one selector that names no nodes selects a node.
+// matches reports whether a label or wildcard selector matches a node.
 func matches(n *fleet.Node, s fleet.Target) bool {
 	switch key, isTag := strings.CutPrefix(s.Key, "tag:"); {
 	case s.Key == "InstanceIds":
-		return true // "*": Resolve looks up those that are named
+		return true // the wildcard "*"; Resolve handles explicit IDs
 	case s.Key == "tag-key":
 		return slices.ContainsFunc(s.Values, func(k string) bool { _, ok := n.Labels[k]; return ok })
 	case isTag:

@@ -8,8 +8,8 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// DefineRequest is what an operator signed for definitions, by the index of its
-// log entry. It is kept while a version or a label of it lives.
+// DefineRequest is a signed Define request, keyed by log index. It is kept while any version,
+// label or annotation refers to it.
 type DefineRequest struct {
 	Index   uint64 `msgpack:"i"`
 	Stamp   int64  `msgpack:"s"`
@@ -17,16 +17,15 @@ type DefineRequest struct {
 	Proof   []byte `msgpack:"p"`
 }
 
-// definition is a row with what is reckoned once, when it is written: reading
-// all of them every minute to compare states must cost little.
+// definition caches a row's digest and size on write, to keep the once-a-minute state
+// comparison cheap.
 type definition struct {
 	*fleet.Definition
-	digest fleet.Digest // of the row
+	digest fleet.Digest // digest of the encoded row
 	size   int
 }
 
-// defined is a content or a signed request, with how many versions and labels
-// refer to it.
+// defined is a reference-counted content or signed request.
 type defined[T any] struct {
 	key   string
 	value T
@@ -36,15 +35,15 @@ type defined[T any] struct {
 
 type definedBytes struct{ n int }
 
-// contentMemory is what a voter's memory needs for a version besides its bytes
-// (BenchmarkDefinitions): most contents are shorter than that.
+// contentMemory is the memory overhead per version in bytes, measured by BenchmarkDefinitions.
+// It exceeds the size of most contents.
 const contentMemory = 700
 
 func definitionKey(typ, name string) string { return typ + "\x00" + name }
 
 func definedIndex(index uint64) string { return string(binary.BigEndian.AppendUint64(nil, index)) }
 
-// Definition is the row of a name; nil if there is none.
+// Definition returns the definition with the given type and name, or nil.
 func (v View) Definition(typ, name string) *fleet.Definition {
 	if row := first[definition](v, "definitions", "id", definitionKey(typ, name)); row != nil {
 		return row.Definition
@@ -52,8 +51,7 @@ func (v View) Definition(typ, name string) *fleet.Definition {
 	return nil
 }
 
-// FindVersion is the version that a selector means, with an error of kind
-// NotFound for who asked for it.
+// FindVersion returns the version that selector resolves to, or a NotFound error.
 func (v View) FindVersion(typ, name, selector string) (*fleet.DefinitionVersion, error) {
 	notFound := func(format string, args ...any) (*fleet.DefinitionVersion, error) {
 		return nil, fleet.Errorf(fleet.NotFound, format, args...)
@@ -71,7 +69,7 @@ func (v View) FindVersion(typ, name, selector string) (*fleet.DefinitionVersion,
 	return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %.100q", DefinitionNoun(typ), name, selector).Because(fleet.NoSuchVersion)
 }
 
-// DefinitionNoun is a type in a sentence.
+// DefinitionNoun returns a definition type's name for use in messages.
 func DefinitionNoun(typ string) string {
 	if typ == fleet.ProviderType {
 		return "identity provider"
@@ -81,12 +79,12 @@ func DefinitionNoun(typ string) string {
 	return string(b)
 }
 
-// Definitions is at most limit rows of a type, by name, of names that begin with
-// prefix and come after after. A limit of 0 is none.
+// Definitions returns up to limit definitions of a type in name order; 0 means no limit. It
+// includes only names that start with prefix and sort later than after.
 func (v View) Definitions(typ, prefix, after string, limit int) []*fleet.Definition {
 	it, err := v.begin().LowerBound("definitions", "id", definitionKey(typ, max(prefix, after)))
 	if err != nil {
-		panic(err) // the schema is a constant of ours
+		panic(err) // the schema is a constant
 	}
 	var out []*fleet.Definition
 	for row := it.Next(); row != nil && (limit <= 0 || len(out) < limit); row = it.Next() {
@@ -106,7 +104,7 @@ func (v View) Definitions(typ, prefix, after string, limit int) []*fleet.Definit
 func (v View) EachDefinition(typ, prefix string, f func(d *fleet.Definition, digest fleet.Digest)) {
 	it, err := v.begin().LowerBound("definitions", "id", definitionKey(typ, prefix))
 	if err != nil {
-		panic(err) // the schema is a constant of ours
+		panic(err) // the schema is a constant
 	}
 	for row := it.Next(); row != nil; row = it.Next() {
 		d := row.(*definition)
@@ -127,7 +125,7 @@ func (v View) AllDefinitions(f func(d *fleet.Definition, digest fleet.Digest) er
 	return nil
 }
 
-// DefinedContent is the content of a version; nil if no version has it.
+// DefinedContent returns the content of a version, or nil if no version has it.
 func (v View) DefinedContent(digest fleet.Digest) []byte {
 	if c := first[defined[[]byte]](v, "definedcontents", "id", string(digest[:])); c != nil {
 		return c.value
@@ -135,7 +133,7 @@ func (v View) DefinedContent(digest fleet.Digest) []byte {
 	return nil
 }
 
-// AllDefinedContents is the contents of all versions.
+// AllDefinedContents returns the contents of all versions.
 func (v View) AllDefinedContents() [][]byte {
 	var out [][]byte
 	for _, c := range all[defined[[]byte]](v, "definedcontents", "id") {
@@ -144,7 +142,7 @@ func (v View) AllDefinedContents() [][]byte {
 	return out
 }
 
-// DefineRequest is what was signed in a log entry; nil if nothing of it lives.
+// DefineRequest returns the signed request at a log index, or nil if it is no longer stored.
 func (v View) DefineRequest(index uint64) *DefineRequest {
 	if r := first[defined[*DefineRequest]](v, "definedrequests", "id", definedIndex(index)); r != nil {
 		return r.value
@@ -152,7 +150,7 @@ func (v View) DefineRequest(index uint64) *DefineRequest {
 	return nil
 }
 
-// DefineRequests is all of them, oldest first.
+// DefineRequests returns all stored Define requests, oldest first.
 func (v View) DefineRequests() []*DefineRequest {
 	var out []*DefineRequest
 	for _, r := range all[defined[*DefineRequest]](v, "definedrequests", "id") {
@@ -161,8 +159,7 @@ func (v View) DefineRequests() []*DefineRequest {
 	return out
 }
 
-// DefinedBytes is what definitions take of a voter's memory, contents and signed
-// requests included.
+// DefinedBytes returns the memory used by definitions, including contents and signed requests.
 func (v View) DefinedBytes() int {
 	if b := first[definedBytes](v, "definedbytes", "id", ""); b != nil {
 		return b.n
@@ -191,8 +188,8 @@ func (t *Txn) PutDefineRequest(r *DefineRequest) {
 	t.addBytes(row.size)
 }
 
-// DropUnreferred removes a request that nothing came to refer to, as one that
-// took labels away.
+// DropUnreferenced removes the request at index if nothing refers to it, as when it only
+// removed labels.
 func (t *Txn) DropUnreferred(index uint64) {
 	if row := first[defined[*DefineRequest]](t.View, "definedrequests", "id", definedIndex(index)); row != nil && row.refs == 0 {
 		t.remove("definedrequests", row)
@@ -200,8 +197,8 @@ func (t *Txn) DropUnreferred(index uint64) {
 	}
 }
 
-// PutDefinition adds or replaces a row. Contents and requests that nothing
-// refers to any more go with the old one.
+// PutDefinition adds or replaces a definition, and deletes the contents and requests that are
+// no longer referenced.
 func (t *Txn) PutDefinition(d *fleet.Definition) {
 	old := first[definition](t.View, "definitions", "id", definitionKey(d.Type, d.Name))
 	b := wire.MustMarshal(d)
@@ -218,8 +215,7 @@ func (t *Txn) DeleteDefinition(d *fleet.Definition) {
 	}
 }
 
-// refer counts anew what an old row referred to and a new one does; each may be
-// nil.
+// updateRefs updates reference counts when row replaces old. Either may be nil.
 func (t *Txn) refer(old, row *definition) {
 	contents, requests := map[fleet.Digest]int{}, map[uint64]int{}
 	count := func(d *definition, by int) {
@@ -242,7 +238,7 @@ func (t *Txn) refer(old, row *definition) {
 	}
 	count(old, -1)
 	count(row, 1)
-	for digest, by := range contents { // the order does not matter: each row by itself
+	for digest, by := range contents { // map order is safe here, because the updates are independent
 		change(t, "definedcontents", string(digest[:]), by, first[defined[[]byte]])
 	}
 	for index, by := range requests {
@@ -250,7 +246,7 @@ func (t *Txn) refer(old, row *definition) {
 	}
 }
 
-// change counts references to one row, which goes with the last.
+// addRefs adjusts a row's reference count, and deletes the row at zero.
 func change[T any](t *Txn, table, key string, by int, find func(View, string, string, string) *defined[T]) {
 	row := find(t.View, table, "id", key)
 	if row == nil || by == 0 {
@@ -265,8 +261,7 @@ func change[T any](t *Txn, table, key string, by int, find func(View, string, st
 	t.addBytes(-row.size)
 }
 
-// Unreferred reports whether a content or a request is there that no definition
-// refers to.
+// HasUnreferenced reports whether any content or request is not referenced by a definition.
 func (v View) Unreferred() bool {
 	for _, c := range all[defined[[]byte]](v, "definedcontents", "id") {
 		if c.refs == 0 {
@@ -281,13 +276,13 @@ func (v View) Unreferred() bool {
 	return false
 }
 
-// PruneRemovals forgets names that were removed before stamp, at most limit.
+// PruneRemovals deletes up to limit tombstones older than stamp.
 func (t *Txn) PruneRemovals(stamp int64, limit int) {
 	it, err := t.txn.Get("definitions", "removed")
 	if err != nil {
-		panic(err) // the schema is a constant of ours
+		panic(err) // the schema is a constant
 	}
-	var gone []*fleet.Definition // an iterator does not survive a change of what it walks
+	var gone []*fleet.Definition // collect first, because deleting invalidates the iterator
 	for row := it.Next(); row != nil && row.(*definition).Newest().Stamp < stamp && len(gone) < limit; row = it.Next() {
 		gone = append(gone, row.(*definition).Definition)
 	}

@@ -15,9 +15,9 @@ import (
 type Execution struct {
 	fleet.Execution `msgpack:"-"`
 
-	Key        string                  `msgpack:"k"` // its ID
+	Key        string                  `msgpack:"k"` // the execution ID
 	Created    uint64                  `msgpack:"c"` // log index
-	Stamp      int64                   `msgpack:"s"` // of its last change
+	Stamp      int64                   `msgpack:"s"` // time of the last change
 	Record     []byte                  `msgpack:"r,omitempty"`
 	Signatures []identity.KeySignature `msgpack:"g,omitempty"`
 }
@@ -35,9 +35,9 @@ func (e *Execution) SignedBy(t *identity.Trust) bool {
 	return signers >= t.K
 }
 
-// Endorsed reports whether k of the present voters signed the record, in this epoch. A
-// snapshot can also hold records under any earlier trust.json, which may have required
-// only one signature. Those are history: nothing is derived from them or delivered for them.
+// Endorsed reports whether k current voters signed the record in the current epoch. A snapshot
+// can also hold records signed under an earlier trust.json, which may have required only one
+// signature. Those are kept only as history, and never cause work to be derived or delivered.
 func (v View) Endorsed(e *Execution) bool {
 	d, err := entry.ParseDerived(e.Record)
 	return err == nil && d.Epoch == v.Trust().Epoch && e.SignedBy(v.Trust())
@@ -48,7 +48,7 @@ func sourceKey(typ, name string) string { return typ + "/" + name }
 // Execution returns an execution, or nil.
 func (v View) Execution(id string) *Execution { return first[Execution](v, "executions", "id", id) }
 
-// ExecutionNotFound is the error for an execution that does not exist, or is hidden.
+// ExecutionNotFound returns the error for an execution that does not exist, or is hidden.
 func ExecutionNotFound(id string) error {
 	return fleet.Errorf(fleet.NotFound, "run %.40q not found", id).WithHint("list them with: fleet window history, fleet runbook history or fleet approve")
 }
@@ -70,10 +70,10 @@ func (v View) Running(id string) bool {
 	return e != nil && e.Open()
 }
 
-// WatchExecutions is closed when any execution changes.
+// WatchExecutions returns a channel that is closed when any execution changes.
 func (v View) WatchExecutions() <-chan struct{} { return v.watch("executions") }
 
-// WatchDefinitions is closed when any definition changes.
+// WatchDefinitions returns a channel that is closed when any definition changes.
 func (v View) WatchDefinitions() <-chan struct{} { return v.watch("definitions") }
 
 // PutExecution adds or replaces an execution.
@@ -125,11 +125,11 @@ func (v View) SourceOf(e *fleet.Execution) *fleet.DefinitionVersion {
 	return nil
 }
 
-// Rollouts are the executions of an association that matter. Each can be nil.
+// Rollouts holds the executions that determine an association's state. Each can be nil.
 type Rollouts struct {
 	Open   *Execution
-	Last   *Execution // the newest that started and has ended, also of a removed version
-	Active *Execution // the newest that passed: hosts keep its revision
+	Last   *Execution // the newest that started and finished, even if its version was removed
+	Active *Execution // the newest that succeeded; hosts apply its revision
 }
 
 // Follows reports whether a rollout started after another one of its association, which can
@@ -138,7 +138,7 @@ func (e *Execution) Follows(other *Execution) bool {
 	return other == nil || cmp.Or(cmp.Compare(e.Source, other.Source), cmp.Compare(e.Due, other.Due)) > 0
 }
 
-// Rollouts returns those of an association.
+// Rollouts returns the open, last and active rollouts of an association.
 func (v View) Rollouts(name string) (r Rollouts) {
 	for _, e := range v.ExecutionsOf(fleet.AssociationType, name) {
 		switch {
@@ -189,7 +189,7 @@ func (v View) ExecutionOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, 
 			return nil, fleet.Errorf(fleet.Conflict, "run %s, which started it, has ended", e.Parent())
 		}
 		parent := &v.Execution(e.Parent()).Execution
-		// A run that has started finishes although its window is removed.
+		// A run that has started may finish even if its window is removed.
 		if o := v.Owner(parent.Owner, parent.Started); parent.Type == fleet.WindowType && v.SourceOf(parent) == nil && o != nil && !o.Over(stamp) {
 			return o, nil
 		}
@@ -212,8 +212,8 @@ func (v View) ExecutionOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, 
 	return v.ActiveOwner(version, stamp)
 }
 
-// SigningTrust is a trust.json under which a record was signed. These are kept for ever;
-// only the root key can add one.
+// SigningTrust is a trust.json version under which a record was signed. These are never
+// deleted; only the root key can create one.
 type SigningTrust struct{ *identity.Trust }
 
 func trustKey(epoch, version uint32) string { return indexKey(uint64(epoch)<<32 | uint64(version)) }
@@ -223,8 +223,8 @@ func (v View) SigningTrust(d *entry.Derived) *SigningTrust {
 	return first[SigningTrust](v, "signingtrusts", "id", trustKey(d.Epoch, d.TrustVersion))
 }
 
-// SigningTrusts returns all of them, oldest first.
+// SigningTrusts returns all stored trust.json versions, oldest first.
 func (v View) SigningTrusts() []*SigningTrust { return all[SigningTrust](v, "signingtrusts", "id") }
 
-// PutSigningTrust keeps a trust.json.
+// PutSigningTrust stores a trust.json version.
 func (t *Txn) PutSigningTrust(trust *identity.Trust) { t.put("signingtrusts", &SigningTrust{trust}) }

@@ -8,14 +8,15 @@ import (
 
 // Lease gives a key permissions until a time.
 type Lease struct {
-	Stamp   int64  `msgpack:"s"` // of the entry that created or last renewed it
+	Stamp   int64  `msgpack:"s"` // when the lease was created or last renewed
 	Request []byte `msgpack:"q"`
 	Proof   []byte `msgpack:"p"`
 	Created int64  `msgpack:"c"`
-	Revoked int64  `msgpack:"r,omitempty"` // stamp; 0 unless it was revoked
+	Revoked int64  `msgpack:"r,omitempty"` // when the lease was revoked, or 0
 	Review  int64  `msgpack:"v"`           // when to check next whether it can be deleted
 
-	// Withdrawn is when a login was revoked other than by logging out. It may have ended before.
+	// Withdrawn is when a login was revoked other than by logging out. It can be later than the
+	// login's end.
 	Withdrawn int64 `msgpack:"w,omitempty"`
 
 	// Attestation replaces Proof in an OIDC login, and in the lease of an approved request, which has one role.
@@ -31,11 +32,11 @@ type Lease struct {
 	Parent    fleet.OperatorName `msgpack:"-"`
 	ParentKey fleet.KeyID        `msgpack:"-"`
 	Login     *fleet.Login       `msgpack:"-"` // with Attestation, ParentKey is the person's ID
-	Execution string             `msgpack:"-"` // of the attestation
-	Epoch     uint32             `msgpack:"-"` // of the attestation
+	Execution string             `msgpack:"-"` // copied from the attestation
+	Epoch     uint32             `msgpack:"-"` // copied from the attestation
 }
 
-// End is when a lease expires or was revoked.
+// End returns when a lease expires or was revoked.
 func (l *Lease) End() int64 {
 	if l.Revoked != 0 {
 		return l.Revoked
@@ -113,7 +114,7 @@ func (v View) LeaseStatus(l *Lease, now int64) string {
 	return fleet.LeaseActive
 }
 
-// WatchLeases is closed when a lease changes.
+// WatchLeases returns a channel that is closed when a lease changes.
 func (v View) WatchLeases() <-chan struct{} { return v.watch("leases") }
 
 type leaseCount struct {
@@ -121,7 +122,7 @@ type leaseCount struct {
 	n      int
 }
 
-// LeaseCount is how many leases of an operator key are stored.
+// LeaseCount returns how many leases of an operator key are stored.
 func (v View) LeaseCount(parent fleet.KeyID) int {
 	if row := first[leaseCount](v, "leasecounts", "id", string(parent[:])); row != nil {
 		return row.n
@@ -161,7 +162,8 @@ func (v View) HasSigned(key fleet.KeyID) bool {
 		first[defined[*DefineRequest]](v, "definedrequests", "signer", string(key[:])) != nil
 }
 
-// signerKey is the index key of a request. It has none if a host signed it.
+// signerKey returns the signer index key for a proof, or false for a host-signed request,
+// which has no proof.
 func signerKey(proof []byte) (string, bool) {
 	if proof == nil {
 		return "", false

@@ -17,7 +17,7 @@ import (
 // Provider returns an identity provider and its version.
 func (v View) Provider(name string) (*fleet.IdentityProvider, *fleet.DefinitionVersion, error) {
 	version := v.Newest(fleet.ProviderType, name)
-	if since := v.RolesSince(); version == nil || since == 0 || version.Stamp <= since { // before that, nobody checked its signer
+	if since := v.RolesSince(); version == nil || since == 0 || version.Stamp <= since { // the signers of earlier definitions were not checked
 		return nil, nil, fleet.Errorf(fleet.NotFound, "identity provider %.80q not found", name)
 	}
 	p, err := sso.Decode(v.DefinedContent(version.Content))
@@ -41,7 +41,7 @@ func (v View) hasProvider(l *Lease) bool {
 	return d != nil && !d.Newest().Removed && d.Versions[0].Stamp <= l.Stamp
 }
 
-// LoginProblem returns why the provider does not allow a login as it is now, or "".
+// LoginProblem returns why the provider's current configuration disallows a login, or "".
 func (v View) LoginProblem(l *Lease) string {
 	name := l.Login.Provider
 	p, _, err := v.Provider(name)
@@ -62,7 +62,7 @@ func (v View) LoginProblem(l *Lease) string {
 	return ""
 }
 
-// LeasesNamed returns the stored leases that have a name, also ended ones.
+// LeasesNamed returns the stored leases with the given name, including expired and revoked ones.
 func (v View) LeasesNamed(name fleet.OperatorName) (rows []*Lease) {
 	it, err := v.begin().LowerBound("leases", "name", leaseNameKey(name, 0))
 	if err != nil {
@@ -74,7 +74,7 @@ func (v View) LeasesNamed(name fleet.OperatorName) (rows []*Lease) {
 	return rows
 }
 
-// IsPerson reports whether a stored login has a name.
+// IsPerson reports whether name belongs to a stored login.
 func (v View) IsPerson(name fleet.OperatorName) bool {
 	return first[Lease](v, "leases", "login", string(name)) != nil
 }
@@ -127,15 +127,15 @@ func (v View) NamedSince(o *fleet.Operator) int64 {
 	return since
 }
 
-// SignedByPerson reports whether a login of the same person, or a lease that one asked for, signed
-// for an object. It does not matter whether that one still works.
+// SignedByPerson reports whether an object was signed by any login of the same person, or by a
+// lease that such a login requested, even if it is no longer valid.
 func (v View) SignedByPerson(kind entry.Kind, object string, login *fleet.Operator) bool {
 	p, err := v.proofOf(kind, object)
 	return err == nil && v.holdsOrIssued(login, p.Key)
 }
 
-// Stands reports whether the approvals of a login count at stamp. Expiry and logging out do not
-// withdraw them: the person's groups are not known to have changed.
+// ApprovalsValid reports whether a login's approvals are valid at stamp. Expiry and logout do
+// not withdraw them, because neither implies that the person's groups changed.
 func (v View) Stands(l *Lease, stamp int64) bool {
 	standing := *l
 	standing.Revoked = l.Withdrawn
@@ -143,7 +143,8 @@ func (v View) Stands(l *Lease, stamp int64) bool {
 	return err == nil
 }
 
-// MayLogInAs reports whether people who log in could be among some approvers. Their number is unknown.
+// MayLogInAs reports whether approvers could include people who log in through an identity
+// provider, whose number is unknown.
 func (v View) MayLogInAs(approvers *fleet.Approvers) bool {
 	return slices.ContainsFunc(approvers.From, func(from string) bool {
 		if role, isRole := strings.CutPrefix(from, fleet.RolePrefix); isRole {

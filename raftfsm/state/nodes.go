@@ -4,12 +4,12 @@ import (
 	"fleet/node/fleet"
 )
 
-// Node is the node of this ID; nil if there is none.
+// Node returns the node with this ID, or nil.
 func (v View) Node(id fleet.NodeID) *fleet.Node {
 	return first[fleet.Node](v, "nodes", "id", string(id))
 }
 
-// FindNode is Node with an error of kind NotFound for who asked for it.
+// FindNode is like Node, but returns a NotFound error instead of nil.
 func (v View) FindNode(id fleet.NodeID) (*fleet.Node, error) {
 	if n := v.Node(id); n != nil {
 		return n, nil
@@ -21,25 +21,25 @@ func (v View) FindNode(id fleet.NodeID) (*fleet.Node, error) {
 		WithHint("list them with: fleet node ls")
 }
 
-// NodeByKey is the node with this agent key; nil if there is none.
+// NodeByKey returns the node with this agent key, or nil.
 func (v View) NodeByKey(key fleet.PublicKey) *fleet.Node {
 	return first[fleet.Node](v, "nodes", "key", string(key[:]))
 }
 
-// Nodes is all nodes by ID.
+// Nodes returns all nodes, sorted by ID.
 func (v View) Nodes() []*fleet.Node { return all[fleet.Node](v, "nodes", "id") }
 
-// NodesByName is the nodes of this name by ID: names are not unique.
+// NodesByName returns the nodes with the given name, sorted by ID. Names are not unique.
 func (v View) NodesByName(name string) []*fleet.Node {
 	return all[fleet.Node](v, "nodes", "name", name)
 }
 
-// NodesByActivation is the nodes that enrolled with an activation, by ID.
+// NodesByActivation returns the nodes that enrolled with an activation, by ID.
 func (v View) NodesByActivation(id fleet.ActivationID) []*fleet.Node {
 	return all[fleet.Node](v, "nodes", "activation", string(id))
 }
 
-// WatchNodes is closed when any node changes.
+// WatchNodes returns a channel that is closed when any node changes.
 func (v View) WatchNodes() <-chan struct{} { return v.watch("nodes") }
 
 // PutNode adds or replaces a node.
@@ -53,7 +53,7 @@ func (t *Txn) PutNode(n *fleet.Node) {
 // nodeCount is derived from the nodes, and is not in snapshots.
 type nodeCount struct{ n int }
 
-// NodeCount is the number of nodes, in constant time.
+// NodeCount returns the number of nodes, in constant time.
 func (v View) NodeCount() int {
 	if row := first[nodeCount](v, "nodecount", "id", ""); row != nil {
 		return row.n

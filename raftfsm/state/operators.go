@@ -7,55 +7,51 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// Appointment is one change of who may sign requests, as it was signed: the
-// making or the end of an operator, or a change of roles. All are kept, in the order of the log: who
-// the operators are is their sum, and what somebody signed is judged by who he
-// was then.
+// Appointment is a signed request that created, changed or revoked an operator or role.
+// Replaying the appointments in log order yields the operators at any time, so a stored
+// request can be checked against its signer's permissions when it was applied.
 //
-// None is ever dropped, also not of operators who are long gone: hosts that they
-// let in or removed and targets that they saved are kept as they signed it and
-// verified again by every replica that restores a snapshot, and a key that was
-// revoked is known as such for ever. They grow by about a kilobyte for each
-// operator that comes and goes, and only operators who may make others add any.
+// Appointments are never deleted. Restore needs them to verify the enrollments, removals and
+// saved targets of former operators, and revoked keys must stay revoked. They take about a
+// kilobyte per operator, and only operators who can manage others can add them.
 type Appointment struct {
-	Index   uint64     `msgpack:"ix"` // in the log
+	Index   uint64     `msgpack:"ix"` // log index
 	Kind    entry.Kind `msgpack:"k"`
-	Stamp   int64      `msgpack:"s"` // of the entry, as applied
+	Stamp   int64      `msgpack:"s"` // fleet time at which the entry was applied
 	Request []byte     `msgpack:"q"`
 	Proof   []byte     `msgpack:"p"`
 
-	Contents [][]byte `msgpack:"c,omitempty"` // of a Define of roles
+	Contents [][]byte `msgpack:"c,omitempty"` // the role definitions, if Kind is Define
 }
 
-// Appointments is all of them, in the order of the log.
+// Appointments returns all appointments in log order.
 func (v View) Appointments() []*Appointment { return all[Appointment](v, "appointments", "id") }
 
-// Appointment is the appointment of a log entry, or nil.
+// Appointment returns the appointment of a log entry, or nil.
 func (v View) Appointment(index uint64) *Appointment {
 	return first[Appointment](v, "appointments", "id", indexKey(index))
 }
 
-// PutAppointment adds a change of who may sign.
+// PutAppointment stores an appointment.
 func (t *Txn) PutAppointment(a *Appointment) { t.put("appointments", a) }
 
-// FormerOperator is an operator whose rights have ended. It is not in a
-// snapshot: the appointments tell it again.
+// FormerOperator is a revoked operator. It is not stored in snapshots; Restore rebuilds it
+// from the appointments.
 type FormerOperator struct {
 	fleet.Operator
-	Ended int64 // stamp
+	Ended int64 // revocation time, in Unix nanoseconds
 	Index uint64
 }
 
-// FormerOperators is all operators whose rights have ended, in the order in
-// which they did.
+// FormerOperators returns all revoked operators, in order of revocation.
 func (v View) FormerOperators() []*FormerOperator {
 	return all[FormerOperator](v, "formeroperators", "id")
 }
 
-// WatchOperators is closed when an operator is made or ends.
+// WatchOperators returns a channel that is closed when an operator is created, changed or revoked.
 func (v View) WatchOperators() <-chan struct{} { return v.watch("operators") }
 
-// EndOperator takes an operator's rights and remembers that he had them.
+// RevokeOperator moves an operator to the table of former operators.
 func (t *Txn) EndOperator(f *FormerOperator) {
 	t.remove("operators", &f.Operator)
 	t.put("formeroperators", f)

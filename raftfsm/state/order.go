@@ -4,6 +4,6 @@ package state
 
 import "fleet/node/fleet"
 
-// inOrder is the targets of a command in the order that every replica gives
-// them: that of the rows, which is by ID.
+// inOrder returns ids unchanged, since they are already sorted on every replica. Mutation
+// tests replace it.
 func inOrder(ids []fleet.NodeID) []fleet.NodeID { return ids }

@@ -4,7 +4,7 @@ package state
 
 import "fleet/node/fleet"
 
-// A planted bug: the targets pass through a map.
+// inOrder deliberately returns the targets in map order, for mutation testing.
 func inOrder(ids []fleet.NodeID) []fleet.NodeID {
 	set := map[fleet.NodeID]bool{}
 	for _, id := range ids {

@@ -8,14 +8,14 @@ import (
 	"fleet/node/fleet"
 )
 
-// The conditions that the leader keeps about patching. They can hold hosts back and explain
-// results, but start nothing.
+// This file defines the patching conditions that the leader maintains. They can delay hosts
+// and explain results, but never start work.
 
-// Prefixes of their keys.
+// Key prefixes of patching conditions. Each comment gives the rest of the key, then the value.
 const (
 	PatchHostPrefix      = "patch-host/"      // HOST: a PatchHost
 	PatchUnreachedPrefix = "patch-unreached/" // HOST: the start and ID of the last run that did not succeed there
-	PatchDelayPrefix     = "patch-delay/"     // COMMAND/HOST: why the host has no result, or got none
+	PatchDelayPrefix     = "patch-delay/"     // COMMAND/HOST: why the host's result is delayed or missing
 	PatchRiskPrefix      = "patch-risk/"      // COMMAND/HOST: it was patched while its cluster was incomplete
 )
 
@@ -42,7 +42,7 @@ func (h PatchHost) Value() string {
 	return fmt.Sprintf("%s %t %s", h.Kind, h.Drained, h.Text)
 }
 
-// Problem describes a host that needs attention, or is "".
+// Problem describes why a host needs attention, or returns "".
 func (h PatchHost) Problem() string {
 	if h.Drained && h.Text != "" {
 		return "still drained: " + h.Text
@@ -58,7 +58,7 @@ func (v View) ConditionValue(key string) string {
 	return ""
 }
 
-// PatchHost returns what patching has done to a host.
+// PatchHost returns a host's patching state.
 func (v View) PatchHost(id fleet.NodeID) PatchHost {
 	parts := append(strings.SplitN(v.ConditionValue(PatchHostPrefix+string(id)), " ", 3), "", "")
 	return PatchHost{parts[0], parts[1] == "true", parts[2]}

@@ -68,9 +68,9 @@ func (v View) operatorAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) 
 	return v.WithRules(asOf(o, stamp), stamp), nil
 }
 
-// asOf returns an operator with the permissions of a time. Below feature level 5 a
-// change can share its stamp with earlier entries, so at that stamp both the old and
-// the new permissions count. Roles and service accounts exist only from level 5.
+// asOf returns an operator with the permissions that they had at stamp. Below feature level 5,
+// a change can share its stamp with earlier entries, so both the old and the new permissions
+// apply at that stamp. Roles and service accounts exist only from level 5.
 func asOf(o *fleet.Operator, stamp int64) *fleet.Operator {
 	was := *o
 	for _, g := range slices.Backward(o.Past) {
@@ -127,7 +127,8 @@ func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 	return policy.Unlock(o, l.Roles[0]), nil
 }
 
-// limitToParent shortens a lease's holder to its parent's expiry, or says why it does not work.
+// limitToParent caps o's expiry at that of the lease's parent, or returns an error if the
+// parent no longer authorizes the lease.
 func (v View) limitToParent(l *Lease, o *fleet.Operator, stamp int64) error {
 	parent, err := v.operatorAt(l.Parent, l.ParentKey, stamp)
 	if login := v.loginOf(l); login != nil {
@@ -187,10 +188,11 @@ func (v View) proofOf(kind entry.Kind, object string) (*identity.SignedProof, er
 // SentBy reports whether a command was sent by a principal, or by a lease that it issued.
 // The command of an execution belongs only to its owner.
 func (v View) SentBy(c *fleet.Command, o *fleet.Operator) bool {
-	if c.Execution != "" { // a later namesake of its owner inherits nothing
+	if c.Execution != "" { // a later operator with the owner's name inherits nothing
 		return c.Operator == o.Name && o.Created <= c.Created
 	}
-	// A person's count is left out: it falls when leases are pruned, and Restore must agree with Apply.
+	// Skip the LeaseCount shortcut for logins: the count drops when leases are pruned, and Restore
+	// must agree with Apply.
 	if c.Operator != o.Name && o.Login == nil && (len(o.Keys) == 0 || v.LeaseCount(o.Keys[0].ID()) == 0) {
 		return false
 	}

@@ -12,8 +12,8 @@ type featuresRow struct {
 	rolesSince int64
 }
 
-// Features is the decided feature level: entries of kinds that need a higher one
-// are not proposed.
+// Features returns the committed feature level. Entry kinds that need a higher level must not
+// be proposed.
 func (v View) Features() uint32 {
 	if row := first[featuresRow](v, "features", "id", ""); row != nil {
 		return row.level
@@ -21,7 +21,7 @@ func (v View) Features() uint32 {
 	return entry.BaseLevel
 }
 
-// RolesSince is the stamp at which the feature level reached entry.RoleLevel, or 0.
+// RolesSince returns the stamp at which the feature level reached entry.RoleLevel, or 0.
 func (v View) RolesSince() int64 {
 	if row := first[featuresRow](v, "features", "id", ""); row != nil {
 		return row.rolesSince
@@ -38,13 +38,12 @@ func (t *Txn) SetFeatures(level uint32, stamp int64) {
 	t.put("features", row)
 }
 
-// Mark is how far a voter's log had come when a leader last said so; nil if none
-// did.
+// Mark returns a voter's log progress as last recorded by a leader, or nil.
 func (v View) Mark(node fleet.NodeID) *fleet.VoterMark {
 	return first[fleet.VoterMark](v, "marks", "id", string(node))
 }
 
-// Marks is all marks by node.
+// Marks returns all marks, sorted by node.
 func (v View) Marks() []*fleet.VoterMark { return all[fleet.VoterMark](v, "marks", "id") }
 
 // PutMark adds or replaces a mark.

@@ -6,24 +6,23 @@ import (
 	"fleet/node/fleet"
 )
 
-// Removal is the removal of the node of this ID; nil if it was not removed.
+// Removal returns a node's removal record, or nil if it was not removed.
 func (v View) Removal(id fleet.NodeID) *fleet.Removal {
 	return first[fleet.Removal](v, "removals", "id", string(id))
 }
 
-// Removals is all removals by node ID.
+// Removals returns all removals, sorted by node ID.
 func (v View) Removals() []*fleet.Removal { return all[fleet.Removal](v, "removals", "id") }
 
-// RemovalsByActivation is the removed nodes that had enrolled with an
-// activation, by ID.
+// RemovalsByActivation returns the removed nodes that had enrolled with an activation, by ID.
 func (v View) RemovalsByActivation(id fleet.ActivationID) []*fleet.Removal {
 	return all[fleet.Removal](v, "removals", "activation", string(id))
 }
 
-// WatchRemovals is closed when a node is removed.
+// WatchRemovals returns a channel that is closed when a node is removed.
 func (v View) WatchRemovals() <-chan struct{} { return v.watch("removals") }
 
-// RemoveNode takes a node's row away and remembers why.
+// RemoveNode deletes a node's row and stores its removal record.
 func (t *Txn) RemoveNode(r *fleet.Removal) {
 	if t.Node(r.Node.ID) != nil {
 		t.put("nodecount", &nodeCount{t.NodeCount() - 1})
@@ -35,15 +34,15 @@ func (t *Txn) RemoveNode(r *fleet.Removal) {
 // PutRemoval adds a removal whose node has no row.
 func (t *Txn) PutRemoval(r *fleet.Removal) { t.put("removals", r) }
 
-// Removed is the error that the host of a removal meets: of kind Denied, so
-// that it is taken for an answer.
+// Removed returns the error that a removed host receives. Its kind is Denied, so that the host
+// treats it as final.
 func Removed(r *fleet.Removal) error {
 	return fleet.CodeErrorf(fleet.Denied, fleet.CodeNodeRemoved, "%s", RemovedText(r)).
 		WithHint("its key is permanently revoked: to enrol it as a new host, " +
 			"remove its data directory and join with a new activation")
 }
 
-// RemovedText says what became of a node.
+// RemovedText describes how and when a node was removed.
 func RemovedText(r *fleet.Removal) string {
 	at := time.Unix(0, r.At).UTC().Format(time.RFC3339)
 	if r.ReplacedBy != "" {
@@ -55,7 +54,7 @@ func RemovedText(r *fleet.Removal) string {
 	return "node " + string(r.Node.ID) + " (" + r.Node.Name + ") was removed from the fleet by " + string(r.Operator) + " at " + at
 }
 
-// Successor returns the host that an ID stands for now: itself, or the last of its replacements.
+// Successor returns the latest replacement of a host, or id if it was not replaced.
 func (v View) Successor(id fleet.NodeID) fleet.NodeID {
 	// A snapshot could contain a cycle.
 	for hops, r := 0, v.Removal(id); r != nil && r.ReplacedBy != "" && hops < 1000; hops, r = hops+1, v.Removal(id) {

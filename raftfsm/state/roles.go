@@ -48,7 +48,7 @@ func (v View) Role(name string) *Role { return first[Role](v, "roles", "id", nam
 // Roles returns all custom roles by name, including removed ones.
 func (v View) Roles() []*Role { return all[Role](v, "roles", "id") }
 
-// WatchRoles is closed when a role changes.
+// WatchRoles returns a channel that is closed when a role changes.
 func (v View) WatchRoles() <-chan struct{} { return v.watch("roles") }
 
 // RulesAt returns the rules of a built-in or custom role at a time, or nil if there was

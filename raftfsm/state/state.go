@@ -1,20 +1,16 @@
-// Package state is what the fleet decided, in memory: the rows that the
-// replicated log makes, held in go-memdb so that a reader gets a consistent
-// view without stopping the writer.
+// Package state holds the fleet's committed state in go-memdb, so that readers get a
+// consistent view without blocking the writer.
 //
-// Rows are constants: what a read returns is shared with every other reader,
-// so copy before you change (Txn does not). The only writer is package
-// raftfsm, one transaction for each log entry; everybody else reads, and
-// watches.
+// Rows are immutable and shared between readers, so copy a row before changing it; Txn does
+// not. The only writer is package raftfsm, with one transaction per log entry.
 //
-// The watch idiom is: take the channel, then read, then wait. A channel is
-// closed at the first change after it was taken, so no change is missed. When
-// a snapshot replaces the state, Abandoned is closed: drop the Store and ask
-// the FSM for the new one. Nothing here knows a clock; Stamp is the time of the
-// last entry that changed something.
+// To watch, get the channel, then read, then wait. The channel is closed on the first change
+// after it was obtained, so no change is missed. When a snapshot replaces the state, Abandoned
+// is closed; get the new Store from the FSM. The package never reads a clock: LastStamp is the
+// time of the last entry that changed the state.
 //
-// go-memdb wants plain strings as index arguments and finds out at run time;
-// the conversion is made here and nowhere else.
+// go-memdb requires plain strings as index arguments and checks that only at run time, so all
+// such conversions are confined to this package.
 package state
 
 import (
@@ -27,19 +23,19 @@ import (
 	"fleet/node/fleet"
 )
 
-// Store is one state of the fleet. Reads of a live Store each see the newest
-// state; those of a Snapshot all see the same one.
+// Store holds the fleet's state. Each read of a live Store sees the latest state, while all
+// reads of a Snapshot see the same state.
 type Store struct {
 	View
 	db        *memdb.MemDB
 	abandoned chan struct{}
 }
 
-// New makes an empty store: a fleet before its genesis.
+// New returns an empty store.
 func New() *Store {
 	db, err := memdb.NewMemDB(schema)
 	if err != nil {
-		panic(fmt.Sprintf("schema of the state: %v", err)) // the schema is a constant of ours
+		panic(fmt.Sprintf("schema of the state: %v", err)) // the schema is a constant
 	}
 	return newStore(db, make(chan struct{}))
 }
@@ -52,28 +48,27 @@ func newStore(db *memdb.MemDB, abandoned chan struct{}) *Store {
 	}
 }
 
-// Snapshot is the state as it is now and will stay. It costs nothing. Watches
-// taken from it fire for changes after this moment.
+// Snapshot returns a point-in-time view without copying. Its watches fire on later changes.
 func (s *Store) Snapshot() *Store { return newStore(s.db.Snapshot(), s.abandoned) }
 
-// Abandoned is closed when another Store has taken this one's place.
+// Abandoned returns a channel that is closed when a restore replaces this Store.
 func (s *Store) Abandoned() <-chan struct{} { return s.abandoned }
 
 // Abandon closes Abandoned. Only the FSM calls it, once, after a restore.
 func (s *Store) Abandon() { close(s.abandoned) }
 
-// Write begins the one write transaction. Only package raftfsm calls it: a
-// change that is not made by a log entry exists on one replica.
+// Write starts an exclusive write transaction. Only package raftfsm may call it, because a
+// change made outside a log entry would not be replicated.
 func (s *Store) Write() *Txn {
 	txn := s.db.Txn(true)
 	return &Txn{View: View{begin: func() *memdb.Txn { return txn }}, txn: txn}
 }
 
-// View reads a state. The pointers it returns must not be written through.
+// View provides read access to the state. Callers must not modify the rows that it returns.
 type View struct{ begin func() *memdb.Txn }
 
-// Txn is a write transaction. It also reads, and sees its own writes. The rows
-// it is given belong to the state afterwards. It must end in Commit or Abort.
+// Txn is a write transaction that can read its own writes. It takes ownership of the rows
+// passed to it, and must end with Commit or Abort.
 type Txn struct {
 	View
 	txn *memdb.Txn
@@ -82,12 +77,12 @@ type Txn struct {
 // Commit makes the changes visible and wakes the watchers.
 func (t *Txn) Commit() { t.txn.Commit() }
 
-// Abort forgets the changes. After Commit it does nothing.
+// Abort discards the changes. It is a no-op after Commit.
 func (t *Txn) Abort() { t.txn.Abort() }
 
 func (t *Txn) put(table string, row any) {
 	if err := t.txn.Insert(table, row); err != nil {
-		panic(fmt.Sprintf("insert into %s: %v", table, err)) // schema and row types are constants of ours
+		panic(fmt.Sprintf("insert into %s: %v", table, err)) // the schema and row types are fixed
 	}
 }
 
@@ -97,7 +92,7 @@ func (t *Txn) remove(table string, row any) {
 	}
 }
 
-// first is the row that an index has under a key; nil if there is none.
+// first returns the first row that matches key in an index, or nil.
 func first[T any](v View, table, index, key string) *T {
 	row, err := v.begin().First(table, index, key)
 	if err != nil {
@@ -109,8 +104,7 @@ func first[T any](v View, table, index, key string) *T {
 	return row.(*T)
 }
 
-// all is the rows that an index has under a key, or all of the index in its
-// order if no key is given.
+// all returns the rows that match key in an index, or every row in index order if no key is given.
 func all[T any](v View, table, index string, key ...any) []*T {
 	it, err := v.begin().Get(table, index, key...)
 	if err != nil {
@@ -123,7 +117,7 @@ func all[T any](v View, table, index string, key ...any) []*T {
 	return rows
 }
 
-// watch is closed when any row of the table changes.
+// watch returns a channel that is closed when any row of the table changes.
 func (v View) watch(table string) <-chan struct{} {
 	it, err := v.begin().Get(table, "id")
 	if err != nil {
@@ -132,8 +126,8 @@ func (v View) watch(table string) <-chan struct{} {
 	return it.WatchCh()
 }
 
-// keyed is an index whose key a function makes of the row. Text keys end in a
-// zero byte, so that no key is the beginning of another.
+// keyed is an indexer that computes a row's key with a function. Keys end in a zero byte, so
+// that none is a prefix of another.
 type keyed[T any] struct {
 	key func(*T) (string, bool)
 }
@@ -179,7 +173,7 @@ func always[T any](key func(*T) string) keyed[T] {
 	return keyed[T]{key: func(row *T) (string, bool) { return key(row), true }}
 }
 
-// ordered writes a number so that text order is the order of numbers.
+// ordered encodes a number so that strings sort in numeric order.
 func ordered(n int64) string {
 	var b [8]byte
 	binary.BigEndian.PutUint64(b[:], uint64(n)^1<<63)

@@ -105,7 +105,7 @@ func TestOperators(t *testing.T) {
 
 func TestCommandsPage(t *testing.T) {
 	s := New()
-	// Three of one stamp: the ID decides. Negative stamps must not wrap.
+	// Equal timestamps are ordered by ID. Negative timestamps must not wrap.
 	created := []int64{-5, 10, 10, 10, 20, 1 << 62}
 	write(s, func(txn *Txn) {
 		for i, at := range created {

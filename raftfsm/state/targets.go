@@ -4,12 +4,12 @@ import (
 	"fleet/node/fleet"
 )
 
-// SavedTarget is the saved target of this name; nil if there is none.
+// SavedTarget returns the saved target with this name, or nil.
 func (v View) SavedTarget(name fleet.TargetName) *fleet.SavedTarget {
 	return first[fleet.SavedTarget](v, "targets", "id", string(name))
 }
 
-// SavedTargets is all saved targets by name.
+// SavedTargets returns all saved targets, sorted by name.
 func (v View) SavedTargets() []*fleet.SavedTarget { return all[fleet.SavedTarget](v, "targets", "id") }
 
 // PutSavedTarget adds or replaces a saved target.

@@ -5,8 +5,7 @@ import (
 	"fleet/node/identity"
 )
 
-// Fleet is what genesis fixed for ever. The zero value is a fleet without
-// genesis.
+// Fleet holds the immutable settings from the Genesis entry. It is zero before genesis.
 type Fleet struct {
 	ID              fleet.ID
 	Name            string
@@ -16,7 +15,7 @@ type Fleet struct {
 	Signed          []byte // the genesis entry's payload, as the root key signed it
 }
 
-// Fleet is the fleet's fixed row.
+// Fleet returns the fleet's fixed row.
 func (v View) Fleet() Fleet {
 	if f := first[Fleet](v, "fleet", "id", ""); f != nil {
 		return *f
@@ -29,8 +28,7 @@ func (t *Txn) PutFleet(f Fleet) { t.put("fleet", &f) }
 
 type trustRow struct{ trust *identity.Trust }
 
-// Trust is the newest trust.json; nil before genesis. Trust.Raw gives its
-// bytes.
+// Trust returns the current trust.json, or nil before genesis.
 func (v View) Trust() *identity.Trust {
 	if row := first[trustRow](v, "trust", "id", ""); row != nil {
 		return row.trust
@@ -41,7 +39,7 @@ func (v View) Trust() *identity.Trust {
 // RootKey returns the current root key. Fleet has the first one.
 func (v View) RootKey() fleet.PublicKey { return v.Trust().Succession.Key(v.Fleet().Root) }
 
-// WatchTrust is closed when there is a newer trust.json.
+// WatchTrust returns a channel that is closed when there is a newer trust.json.
 func (v View) WatchTrust() <-chan struct{} { return v.watch("trust") }
 
 // PutTrust sets the newest trust.json.
@@ -49,8 +47,8 @@ func (t *Txn) PutTrust(trust *identity.Trust) { t.put("trust", &trustRow{trust})
 
 type clockRow struct{ stamp int64 }
 
-// LastStamp is the stamp of the last entry that changed something, Unix
-// nanoseconds; zero before genesis. Stamps never fall.
+// LastStamp returns the time of the last entry that changed the state, in Unix nanoseconds, or
+// zero before genesis. It never decreases.
 func (v View) LastStamp() int64 {
 	if row := first[clockRow](v, "clock", "id", ""); row != nil {
 		return row.stamp
@@ -70,13 +68,12 @@ func operatorKeys(o *fleet.Operator) []string {
 	return keys
 }
 
-// Operator is the operator of this name; nil if there is none.
+// Operator returns the operator with this name, or nil.
 func (v View) Operator(name fleet.OperatorName) *fleet.Operator {
 	return first[fleet.Operator](v, "operators", "id", string(name))
 }
 
-// FindOperator is Operator with an error of kind Unauthenticated for who claims
-// to be it.
+// FindOperator is like Operator, but returns an Unauthenticated error instead of nil.
 func (v View) FindOperator(name fleet.OperatorName) (*fleet.Operator, error) {
 	if o := v.Operator(name); o != nil {
 		return o, nil
@@ -84,13 +81,13 @@ func (v View) FindOperator(name fleet.OperatorName) (*fleet.Operator, error) {
 	return nil, fleet.Errorf(fleet.Unauthenticated, "operator %.80q not found", string(name))
 }
 
-// OperatorByKey is an operator that has a key of this ID; nil if there is
-// none. Compare the whole key before you trust it.
+// OperatorByKey returns an operator that has a key with this ID, or nil. Compare the full key
+// before trusting the match.
 func (v View) OperatorByKey(key fleet.KeyID) *fleet.Operator {
 	return first[fleet.Operator](v, "operators", "key", string(key[:]))
 }
 
-// Operators is all operators by name.
+// Operators returns all operators, sorted by name.
 func (v View) Operators() []*fleet.Operator { return all[fleet.Operator](v, "operators", "id") }
 
 // PutOperator adds or replaces an operator.
