@@ -2,5 +2,5 @@
 
 package quorum
 
-// believed is what is made of a store's answer: an error is an error.
+// storeResult returns a store's error unchanged. Mutation tests replace it.
 func believed(err error) error { return err }

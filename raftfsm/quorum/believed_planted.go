@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// A planted bug: a disk that fails now may work the next time.
+// storeResult deliberately ignores disk errors, for mutation testing.
 func believed(err error) error {
 	if err != nil && strings.HasSuffix(err.Error(), syscall.EIO.Error()) {
 		return nil

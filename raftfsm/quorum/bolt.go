@@ -11,11 +11,10 @@ import (
 	"slices"
 )
 
-// bbolt maps its file into memory and believes what stands there: an empty
-// file is a new store, a damaged page is an assertion or a crash of the
-// process, a cut file is a bus error, and of two meta pages the one that looks
-// right wins, even if it is the older. checkBolt reads the file before bbolt
-// does and refuses everything that bbolt did not write.
+// bbolt memory-maps its file and trusts the contents. It treats an empty file as a new store,
+// crashes on a corrupt page or a truncated file, and silently falls back to the older meta
+// page if the newer one is invalid. checkBolt therefore validates the file before bbolt opens
+// it.
 
 // Layout of a bbolt file, version 2. Numbers are in the host's byte order.
 const (
@@ -23,16 +22,16 @@ const (
 	boltVersion = 2
 
 	pageHeader  = 16 // id u64, flags u16, count u16, overflow u32
-	elementSize = 16 // of a leaf: flags, position, key size, value size, u32 each; of a branch: position, key size u32, page u64
+	elementSize = 16 // leaf: flags, position, key size, value size, u32 each; branch: position, key size u32, page u64
 	metaSize    = 64 // magic, version, page size, flags u32; root page, sequence, free list, pages, commit, checksum u64
 
 	branchPage = 0x01
 	leafPage   = 0x02
 	metaPage   = 0x04
 
-	bucketElement = 0x01 // flag of a leaf's element whose value is a bucket
+	bucketElement = 0x01 // flags a leaf element whose value is a bucket
 
-	bucketHeader = 16 // root page (0: the page follows here), sequence, u64 each
+	bucketHeader = 16 // root page (0 for an inline bucket), sequence, u64 each
 	noFreelist   = 1<<64 - 1
 	minPageSize  = 512
 	maxPageSize  = 64 << 10
@@ -42,7 +41,7 @@ const (
 
 var order = binary.NativeEndian
 
-// boltBuckets are the ones that raft-boltdb keeps.
+// boltBuckets lists the buckets that raft-boltdb creates.
 var boltBuckets = []string{"conf", "logs"}
 
 type boltMeta struct {
@@ -57,7 +56,7 @@ type boltFileReader struct {
 	seen []bool // pages that are part of the tree
 }
 
-// checkBolt reports what is wrong with a raft.db that nobody has open.
+// checkBolt validates the structure of a raft.db, which must not be in use.
 func checkBolt(path string) (err error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -79,7 +78,7 @@ func checkBoltData(f io.ReaderAt, size int64) error {
 		return errors.New("the file is empty")
 	}
 	if size > maxBoltBytes {
-		return fmt.Errorf("the file has %d bytes", size)
+		return fmt.Errorf("the file is too large (%d bytes)", size)
 	}
 	first, err := readMeta(f, 0, 0)
 	if err != nil {
@@ -90,27 +89,27 @@ func checkBoltData(f io.ReaderAt, size int64) error {
 		return err
 	}
 	if first.pageSize != second.pageSize {
-		return errors.New("the two meta pages do not agree about the size of pages")
+		return errors.New("the two meta pages have different page sizes")
 	}
-	// Each commit writes the meta page that is its turn.
+	// Commits alternate between the two meta pages.
 	r := &boltFileReader{file: f, meta: first}
 	if second.commit > first.commit {
 		r.meta = second
 	}
 	if first.commit%2 != 0 || second.commit%2 != 1 || max(first.commit, second.commit)-min(first.commit, second.commit) != 1 {
-		return fmt.Errorf("the meta pages are of commits %d and %d: a commit between or after them is lost", first.commit, second.commit)
+		return fmt.Errorf("the meta pages have inconsistent transaction IDs %d and %d: a commit was lost", first.commit, second.commit)
 	}
 	if r.meta.freelist != noFreelist {
-		return errors.New("it has a free list, which this release does not write")
+		return errors.New("the file has a free list, which this release does not write")
 	}
 	if r.meta.pages > uint64(size)/uint64(r.meta.pageSize) {
-		return fmt.Errorf("the file is cut off: %d bytes where %d pages of %d belong", size, r.meta.pages, r.meta.pageSize)
+		return fmt.Errorf("the file is truncated: %d bytes, expected %d pages of %d bytes", size, r.meta.pages, r.meta.pageSize)
 	}
 	r.seen = make([]bool, r.meta.pages)
 	buckets := map[string][]byte{}
 	if err := r.walk(r.meta.root, nil, nil, 0, func(flags uint32, key, value []byte) error {
 		if flags != bucketElement {
-			return fmt.Errorf("the root has a key %.20q that is no bucket", key)
+			return fmt.Errorf("root key %.20q is not a bucket", key)
 		}
 		buckets[string(key)] = bytes.Clone(value)
 		return nil
@@ -118,7 +117,7 @@ func checkBoltData(f io.ReaderAt, size int64) error {
 		return err
 	}
 	if len(buckets) != len(boltBuckets) {
-		return fmt.Errorf("it has %d buckets where %d belong", len(buckets), len(boltBuckets))
+		return fmt.Errorf("found %d buckets, expected %d", len(buckets), len(boltBuckets))
 	}
 	for _, name := range boltBuckets {
 		value, ok := buckets[name]
@@ -144,13 +143,13 @@ func readMeta(f io.ReaderAt, at int64, id uint64) (boltMeta, error) {
 	}
 	switch {
 	case order.Uint32(m) != boltMagic || order.Uint32(m[4:]) != boltVersion:
-		return meta, fmt.Errorf("meta page %d is not one of a bbolt file of version %d", id, boltVersion)
+		return meta, fmt.Errorf("meta page %d is not in bbolt format version %d", id, boltVersion)
 	case order.Uint64(m[metaSize-8:]) != metaSum(m[:metaSize-8]):
-		return meta, fmt.Errorf("meta page %d is damaged", id)
+		return meta, fmt.Errorf("meta page %d is corrupt", id)
 	case order.Uint64(b) != id || order.Uint16(b[8:]) != metaPage:
-		return meta, fmt.Errorf("the header of meta page %d is damaged", id)
+		return meta, fmt.Errorf("the header of meta page %d is corrupt", id)
 	case meta.pageSize < minPageSize || meta.pageSize > maxPageSize || meta.pageSize&(meta.pageSize-1) != 0:
-		return meta, fmt.Errorf("meta page %d: pages of %d bytes", id, meta.pageSize)
+		return meta, fmt.Errorf("meta page %d: invalid page size %d", id, meta.pageSize)
 	}
 	return meta, nil
 }
@@ -161,49 +160,49 @@ func metaSum(b []byte) uint64 {
 	return sum.Sum64()
 }
 
-// bucket checks a bucket by the value of its element in the root.
+// bucket validates a bucket, given its value in the root bucket.
 func (r *boltFileReader) bucket(value []byte) error {
 	if len(value) < bucketHeader {
-		return errors.New("its header is cut off")
+		return errors.New("the header is truncated")
 	}
 	plain := func(flags uint32, _, _ []byte) error {
 		if flags != 0 {
-			return errors.New("it has an element that is no key")
+			return errors.New("an element has unexpected flags")
 		}
 		return nil
 	}
 	root := order.Uint64(value)
 	if root != 0 {
 		if len(value) != bucketHeader {
-			return errors.New("its header is too long")
+			return errors.New("the header is too long")
 		}
 		return r.walk(root, nil, nil, 0, plain)
 	}
-	return r.page(value[bucketHeader:], 0, nil, nil, 0, len(value)-bucketHeader, plain) // small ones stand in the root's page
+	return r.page(value[bucketHeader:], 0, nil, nil, 0, len(value)-bucketHeader, plain) // small buckets are stored inline
 }
 
-// onElement takes one element of a leaf. What it is given is only lent.
+// onElement is called for each leaf element. It must not retain key or value.
 type onElement func(flags uint32, key, value []byte) error
 
-// walk checks the tree below a page, whose keys must be at least low and below
-// high (nil: no bound), and gives each element of its leaves to leaf.
+// walk validates the subtree at page id and calls leaf for each leaf element. Keys must be in
+// [low, high); a nil bound is unlimited.
 func (r *boltFileReader) walk(id uint64, low, high []byte, depth int, leaf onElement) error {
 	if depth > maxBoltDepth {
 		return fmt.Errorf("page %d: the tree is deeper than %d", id, maxBoltDepth)
 	}
 	if id < 2 || id >= r.meta.pages {
-		return fmt.Errorf("page %d is none of the %d pages", id, r.meta.pages)
+		return fmt.Errorf("page %d is out of range (the file has %d pages)", id, r.meta.pages)
 	}
 	head := make([]byte, pageHeader)
 	if _, err := r.file.ReadAt(head, int64(id)*int64(r.meta.pageSize)); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
 	}
 	if got := order.Uint64(head); got != id {
-		return fmt.Errorf("page %d says that it is page %d", id, got)
+		return fmt.Errorf("page %d is corrupt: its header has page ID %d", id, got)
 	}
 	more := uint64(order.Uint32(head[12:]))
 	if more >= r.meta.pages-id {
-		return fmt.Errorf("page %d: it and %d more are over the %d pages", id, more, r.meta.pages)
+		return fmt.Errorf("page %d: %d overflow pages extend past the file's %d pages", id, more, r.meta.pages)
 	}
 	for i := id; i <= id+more; i++ {
 		if r.seen[i] {
@@ -221,27 +220,26 @@ func (r *boltFileReader) walk(id uint64, low, high []byte, depth int, leaf onEle
 	return nil
 }
 
-// page checks one page with everything below it. bbolt packs keys and values
-// behind the elements without a gap, so a wrong count or position shows. size
-// is the exact number of bytes of an inline page; 0 for one of the file, which
-// has as many pages as it needs and no more.
+// page validates a page and its children. bbolt packs keys and values after the elements
+// without gaps, which exposes a wrong count or position. size is the exact length of an inline
+// page, or 0 for a regular page, which must have no unused overflow pages.
 func (r *boltFileReader) page(b []byte, id uint64, low, high []byte, depth, size int, leaf onElement) error {
 	if len(b) < pageHeader {
-		return errors.New("the header is cut off")
+		return errors.New("the header is truncated")
 	}
 	flags, count := order.Uint16(b[8:]), int(order.Uint16(b[10:]))
 	if flags != leafPage && (flags != branchPage || size != 0) {
-		return fmt.Errorf("type %#x", flags)
+		return fmt.Errorf("invalid page type %#x", flags)
 	}
 	if size != 0 && (order.Uint64(b) != id || order.Uint32(b[12:]) != 0) {
-		return errors.New("the header of an inline page is damaged")
+		return errors.New("the header of an inline page is corrupt")
 	}
 	if flags == branchPage && count == 0 {
-		return errors.New("an empty branch")
+		return errors.New("empty branch page")
 	}
-	end := pageHeader + count*elementSize // of what is accounted for
+	end := pageHeader + count*elementSize // offset of the first byte not yet accounted for
 	if end > len(b) {
-		return fmt.Errorf("%d elements do not fit", count)
+		return fmt.Errorf("%d elements do not fit in the page", count)
 	}
 	type child struct {
 		key  []byte
@@ -285,9 +283,9 @@ func (r *boltFileReader) page(b []byte, id uint64, low, high []byte, depth, size
 	}
 	switch {
 	case size != 0 && end != size:
-		return fmt.Errorf("an inline page of %d bytes uses %d", size, end)
+		return fmt.Errorf("an inline page is %d bytes long but holds %d bytes", size, end)
 	case size == 0 && (end+int(r.meta.pageSize)-1)/int(r.meta.pageSize) != len(b)/int(r.meta.pageSize):
-		return fmt.Errorf("%d bytes in %d pages of %d", end, len(b)/int(r.meta.pageSize), r.meta.pageSize)
+		return fmt.Errorf("%d bytes of data should not occupy %d pages of %d bytes", end, len(b)/int(r.meta.pageSize), r.meta.pageSize)
 	}
 	for i, c := range children {
 		above := high

@@ -26,10 +26,10 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// registers is a small state machine: keys with values. An entry is an Address
-// whose request is "key=value"; the answer's value is what the key had before.
+// registers is a key-value state machine. An entry is an Address whose request is "key=value",
+// and the response is the previous value.
 type registers struct {
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	values  map[string]string
 	applied uint64
 }
@@ -114,15 +114,14 @@ func (r *registers) Restore(in io.ReadCloser) error {
 	return nil
 }
 
-// cluster is some hosts with a quorum over an in-memory network. What they
-// store survives their restarts.
+// cluster is a Raft cluster on an in-memory network. Its stores survive restarts.
 type cluster struct {
 	t    *testing.T
 	net  *memnet.Network
 	log  *slog.Logger
 	tune func(*member, *raft.Config)
 
-	mu    sync.RWMutex // guards the rest: the test's goroutine writes, and reads without it
+	mu    sync.RWMutex // guards the fields below; only the test goroutine writes, so it reads without locking
 	nodes []*member
 	trust []fleet.NodeID // voters of trust.json
 }
@@ -133,14 +132,14 @@ type member struct {
 	host   *memnet.Host
 	mem    *raft.InmemStore
 	snaps  *raft.InmemSnapshotStore
-	logs   raft.LogStore // mem, or what a test puts before it
+	logs   raft.LogStore // mem, or a test's wrapper around it
 	stable raft.StableStore
-	probe  func() error // nil: none
+	probe  func() error // the disk probe, or nil
 	fsm    *registers
 	q      *Quorum
-	up     atomic.Pointer[Quorum] // q while others may ask it
+	up     atomic.Pointer[Quorum] // q, while it responds to rollback checks
 	mark   func(fleet.NodeID) fleet.VoterMark
-	failed chan error // what Fatal was told
+	failed chan error // receives the errors passed to Fatal
 }
 
 const raftPort = 7790
@@ -244,7 +243,7 @@ func (m *member) start() {
 	m.up.Store(m.q)
 }
 
-// ask is a host's question to another, if it gets there.
+// ask implements Config.Ask, and fails if the peer is unreachable.
 func (m *member) ask(ctx context.Context, node fleet.NodeID, s Standing) (string, error) {
 	to := m.c.byID(node)
 	if to == nil {
@@ -262,8 +261,8 @@ func (m *member) ask(ctx context.Context, node fleet.NodeID, s Standing) (string
 	return q.Vouch(m.id, s)
 }
 
-// crash ends a host as a power cut does: nobody hears of it. (What its
-// goroutines do until they notice stays on the host.)
+// crash simulates a power failure. It disconnects the host first, so peers see nothing of the
+// shutdown.
 func (m *member) crash() {
 	m.host.Down()
 	m.close(10 * time.Second)
@@ -290,7 +289,7 @@ func (c *cluster) stop() {
 		m.close(time.Minute)
 	}
 	c.net.Close()
-	time.Sleep(time.Minute) // timers of Raft's that nobody stops
+	time.Sleep(time.Minute) // let the timers that Raft never stops expire
 }
 
 // leader waits until some host is ready to lead.
@@ -314,8 +313,7 @@ func (c *cluster) leader(except ...*member) *member {
 	return nil
 }
 
-// propose decides one entry through whoever leads, and fails the test if that
-// takes long.
+// propose commits one entry through the current leader, and fails the test on timeout.
 func (c *cluster) propose(key string, value any) {
 	c.t.Helper()
 	for range 100 {
@@ -328,7 +326,7 @@ func (c *cluster) propose(key string, value any) {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	c.t.Fatalf("%s=%v was not decided", key, value)
+	c.t.Fatalf("%s=%v was not committed", key, value)
 }
 
 // converge waits until all running hosts have the same values.
@@ -367,5 +365,5 @@ func eventually(t *testing.T, what string, cond func() bool) {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	t.Fatalf("not within a minute: %s", what)
+	t.Fatalf("timed out after a minute: %s", what)
 }

@@ -8,28 +8,27 @@ import (
 	"fleet/node/fleet"
 )
 
-// Raft's leader tells its followers what is committed with the next entry, and when
-// none follows after Timing.Commit. Until then a follower does not sign a ticket
-// for the command that the entry holds, and does not answer a read that must see
-// it. So the leader says it at once where nothing else is on its way.
+// Raft sends the commit index to followers with the next entry, or after Timing.Commit if
+// there is none. Until then, a follower can neither sign a ticket for the committed command
+// nor serve a read that must see it. To cut this latency, an idle leader sends the commit
+// index immediately.
 //
-// What it says is what Raft itself would: an AppendEntries without entries. Raft
-// does not see the answer, and needs none: a message that is lost is made up for
-// after Timing.Commit.
+// It sends an empty AppendEntries, as Raft would. Raft does not need the response, and if the
+// message is lost, Raft sends its own after Timing.Commit.
 
-// lull is how long nothing must be proposed before the followers are told: who
-// proposes one entry after another tells them with the next.
+// commitNotifyDelay is how long the leader waits for another proposal, which would carry the
+// commit index anyway, before notifying followers.
 const lull = time.Millisecond
 
-// stored has the followers told soon of what is committed.
+// signalCommit wakes notifyCommits.
 func (q *Quorum) stored() {
 	select {
 	case q.news <- struct{}{}:
-	default: // it is going to look anyway
+	default: // already signaled
 	}
 }
 
-// tellCommits tells the followers until Raft has ended.
+// notifyCommits sends new commit indexes to followers until Raft shuts down.
 func (q *Quorum) tellCommits() {
 	told := map[fleet.NodeID]uint64{}
 	for {
@@ -42,17 +41,16 @@ func (q *Quorum) tellCommits() {
 		}
 		<-time.After(lull)
 		if q.proposals.Load() > 0 {
-			continue // there will be news
+			continue // the pending proposal will signal again
 		}
-		// Of its own term, a leader that is ready has committed an entry. So the
-		// newest that is committed is of that term too.
+		// A ready leader has committed an entry in its own term, so the last committed entry has that term.
 		term, committed := q.readyTerm(), q.raft.CommitIndex()
 		if term == 0 || q.raft.CurrentTerm() != term {
 			continue
 		}
 		servers, err := q.Servers()
 		if err != nil {
-			return // Raft has ended
+			return // Raft has shut down
 		}
 		for _, s := range servers {
 			if m := q.marks.of(s.ID); m.ackTerm != term || m.ack < committed || told[s.ID] >= committed {
@@ -64,8 +62,7 @@ func (q *Quorum) tellCommits() {
 	}
 }
 
-// tellCommit tells a host that has the entry of that index and term that it is
-// committed.
+// notifyCommit sends the commit index to a follower that already has the entry at that index and term.
 func (q *Quorum) tellCommit(to fleet.NodeID, term, index uint64) {
 	var resp raft.AppendEntriesResponse
 	err := q.trans.AppendEntries(raft.ServerID(to), raft.ServerAddress(to), &raft.AppendEntriesRequest{
@@ -76,6 +73,6 @@ func (q *Quorum) tellCommit(to fleet.NodeID, term, index uint64) {
 		Term: term, PrevLogEntry: index, PrevLogTerm: term, LeaderCommitIndex: index,
 	}, &resp)
 	if err != nil {
-		q.log.Debug("follower not told of a commit", "peer", to, "err", err)
+		q.log.Debug("failed to send the commit index to a follower", "peer", to, "err", err)
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestCommitsAreTold: a follower learns at once what is committed, also when nothing
-// follows, and also one whose disk stores it later than those of the others.
+// A follower learns the commit index immediately, even if no entry follows or its disk is
+// slower than the others.
 func TestCommitsAreTold(t *testing.T) {
 	bubble(t, "", func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -24,7 +24,7 @@ func TestCommitsAreTold(t *testing.T) {
 			m.start()
 		}
 		c.leader()
-		time.Sleep(time.Second) // until the slow one has what the term began with
+		time.Sleep(time.Second) // wait until the slow follower has the term's first entries
 		for i := range 20 {
 			key := fmt.Sprint("k", i)
 			c.propose(key, i)

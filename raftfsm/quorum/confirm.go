@@ -2,5 +2,5 @@
 
 package quorum
 
-// confirm asks the followers whether this host still leads.
+// confirm verifies with a majority of voters that this host is still the leader.
 func (q *Quorum) confirm() error { return q.wait(q.raft.VerifyLeader) }

@@ -2,5 +2,5 @@
 
 package quorum
 
-// A planted bug: who led a moment ago leads.
+// confirm deliberately skips leadership verification, for mutation testing.
 func (q *Quorum) confirm() error { return nil }

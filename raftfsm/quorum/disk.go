@@ -10,34 +10,32 @@ import (
 	"time"
 )
 
-// Raft notices a disk that hangs only by its own reads and writes, and a leader
-// of an idle fleet makes none: it would go on to lead, since heartbeats need no
-// disk, and the first entry would find out. So a few bytes are written, as a
-// log entry is, and the guard times that like everything else.
+// Raft notices a hung disk only through its own I/O. An idle leader does none, since
+// heartbeats need no disk, so it would stay leader until the next entry. A periodic probe
+// therefore writes and fsyncs a few bytes, under the guard's timeout.
 
 const (
 	probeFile = "probe"
 
-	leaderProbe = time.Second      // between two writes of a leader, or while there is none
-	otherProbe  = 10 * time.Second // of any other host of the quorum
+	leaderProbe = time.Second      // probe interval on the leader, or while there is no leader
+	otherProbe  = 10 * time.Second // probe interval on other quorum members
 
-	// SlowDisk is how long writes take of a disk that is called slow.
+	// SlowDisk is the write latency above which a disk is considered slow.
 	SlowDisk = 300 * time.Millisecond
 
-	// electionSyncs is how many syncs a candidate waits for at least. An election
-	// needs six, one after the other: the candidate's term, the voter's term and
-	// its vote, each a write that bbolt syncs twice.
+	// electionSyncs is the minimum election timeout, in fsyncs. An election needs six in sequence:
+	// bbolt syncs twice each for the candidate's term, the voter's term and its vote.
 	electionSyncs = 8
 )
 
-// electionTimeout is how long a candidate waits for votes, at least; at most
-// twice that. With less than the disks need, no election ever ends.
+// electionTimeout returns Raft's election timeout; a candidate waits one to two times as long.
+// It scales with disk latency, or slow disks would make every election time out.
 func electionTimeout(t Timing, disk time.Duration) time.Duration {
 	return max(2*t.Heartbeat, (electionSyncs * disk).Round(time.Second))
 }
 
-// diskProbe writes to the disk of a directory and waits until it is there. The
-// file keeps its size, so that a full disk is told by what must grow.
+// diskProbe returns a function that writes and fsyncs the probe file in dir. The file's size
+// is constant, so a full disk is reported by the writes that need space, not by the probe.
 func diskProbe(dir string, applied *atomic.Pointer[position]) func() error {
 	path := filepath.Join(dir, probeFile)
 	return func() (err error) {
@@ -54,7 +52,7 @@ func diskProbe(dir string, applied *atomic.Pointer[position]) func() error {
 	}
 }
 
-// watchDisk writes now and then, and ends with the first write that fails.
+// watchDisk probes the disk periodically, and returns after the first failure.
 func (q *Quorum) watchDisk(g *guard, probe func() error) {
 	for {
 		every := otherProbe
@@ -64,7 +62,7 @@ func (q *Quorum) watchDisk(g *guard, probe func() error) {
 		select {
 		case <-time.After(every):
 		case <-q.ctx.Done():
-			_ = g.do("write to the disk", probe) // for replay; the guard reports a failure
+			_ = g.do("write to the disk", probe) // record the applied position for replay; the guard reports any failure
 			return
 		case <-q.dead:
 			return
@@ -80,14 +78,14 @@ func (q *Quorum) watchDisk(g *guard, probe func() error) {
 		if wait := electionTimeout(q.cfg.Timing, q.DiskDelay()); wait != c.ElectionTimeout {
 			c.ElectionTimeout = wait
 			if err := q.raft.ReloadConfig(c); err != nil {
-				q.log.Error("time for elections not changed", "dur", wait, "err", err)
+				q.log.Error("failed to update the election timeout", "dur", wait, "err", err)
 			}
 		}
 	}
 }
 
-// DiskDelay is the least that the last three writes to the disk took; 0 before
-// there were three. Above SlowDisk the quorum is slow, elections too.
+// DiskDelay returns the lowest latency of the last three disk probes, or 0 until there are
+// three. Above SlowDisk, commits and elections are slow.
 func (q *Quorum) DiskDelay() time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()

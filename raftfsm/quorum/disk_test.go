@@ -16,12 +16,11 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// sickDisk delays every write of a host, which bbolt syncs twice: what it means,
-// and that it counts.
+// delayedDisk delays each write by two fsyncs, since bbolt syncs the data and then the meta page.
 type sickDisk struct {
 	raft.LogStore
 	raft.StableStore
-	delay time.Duration // of a sync
+	delay time.Duration // latency of one fsync
 }
 
 func (d *sickDisk) StoreLogs(l []*raft.Log) error {
@@ -39,12 +38,11 @@ func (d *sickDisk) Set(key, value []byte) error {
 	return d.StableStore.Set(key, value)
 }
 
-// TestHungDisk: a leader whose disk hangs while nobody asks for anything is
-// followed by another within 15 s, and a follower does not vote for ever.
+// An idle leader with a hung disk is replaced within 15 s, and a follower with one stops voting.
 func TestHungDisk(t *testing.T) {
 	bubble(t, "of an idle leader", func(t *testing.T) {
 		c := newCluster(t, 3)
-		var hung sync.Map // of *member, to the channel that its disk waits for
+		var hung sync.Map // maps a *member to the channel that its disk blocks on
 		for _, m := range c.nodes {
 			m.crash()
 			m.probe = func() error {
@@ -76,7 +74,7 @@ func TestHungDisk(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := l.q.Close(ctx); err == nil {
-			t.Error("Close of a host whose disk hangs says that all has ended")
+			t.Error("Close succeeded despite a hung disk")
 		}
 		l.q = nil
 		close(mended)
@@ -95,7 +93,7 @@ func TestHungDisk(t *testing.T) {
 		select {
 		case <-victim.failed:
 		case <-time.After(25 * time.Second):
-			t.Error("a follower with a hung disk goes on")
+			t.Error("a follower with a hung disk kept running")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -106,13 +104,12 @@ func TestHungDisk(t *testing.T) {
 	})
 }
 
-// TestSlowDisks: with every sync of every voter taking 700 ms the fleet is
-// slow, and its leaders do not come and go.
+// With 700 ms fsyncs on every voter, the fleet is slow but leadership stays stable.
 func TestSlowDisks(t *testing.T) {
 	bubble(t, "700 ms", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.leader()
-		for _, m := range c.nodes { // one after the other, as disks do not fall sick at once
+		for _, m := range c.nodes { // one at a time, since real disks do not degrade simultaneously
 			m.crash()
 			d := &sickDisk{LogStore: m.mem, StableStore: m.mem, delay: 700 * time.Millisecond}
 			m.logs, m.stable = d, d
@@ -132,14 +129,14 @@ func TestSlowDisks(t *testing.T) {
 			time.Sleep(3 * time.Second)
 		}
 		l = c.leader()
-		t.Logf("%d elections in 10 minutes; %d entries decided, the slowest in %v", l.q.Stats().Term-before, decided, slowest)
+		t.Logf("%d elections in 10 minutes; %d entries committed, the slowest in %v", l.q.Stats().Term-before, decided, slowest)
 		if elections := l.q.Stats().Term - before; elections > 3 {
 			t.Errorf("%d elections in 10 minutes, want at most 3", elections)
 		}
 		if delay := l.q.DiskDelay(); delay < SlowDisk {
-			t.Errorf("the disk is said to take %v, want %v or more", delay, SlowDisk)
+			t.Errorf("DiskDelay = %v, want at least %v", delay, SlowDisk)
 		}
-		// Elections take longer, and end.
+		// Elections take longer, but still complete.
 		l.crash()
 		start := time.Now()
 		c.leader()
@@ -152,7 +149,7 @@ func TestSlowDisks(t *testing.T) {
 	})
 }
 
-// TestDiskProbe: what is written to the real disk stays one small file.
+// The probe writes a single file of constant size.
 func TestDiskProbe(t *testing.T) {
 	dir := t.TempDir()
 	var applied atomic.Pointer[position]
@@ -166,12 +163,12 @@ func TestDiskProbe(t *testing.T) {
 		t.Errorf("the file: %v, %v; want 63 bytes", info, err)
 	}
 	if err := diskProbe(filepath.Join(dir, "none"), &applied)(); err == nil {
-		t.Error("a directory that is not there is written to")
+		t.Error("the probe succeeded in a nonexistent directory")
 	}
 }
 
-// TestFullDiskHandsOver: a leader that can write no more gives leadership to a
-// follower that has everything, at once, and votes again when there is room.
+// A leader with a full disk immediately hands leadership to an up-to-date follower, and
+// rejoins once space is freed.
 func TestFullDiskHandsOver(t *testing.T) {
 	bubble(t, "the leader's", func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -191,16 +188,16 @@ func TestFullDiskHandsOver(t *testing.T) {
 		next := c.leader(l)
 		took := time.Since(start)
 		t.Logf("another leader after %v", took)
-		if took > 500*time.Millisecond { // without a word it takes one to two seconds
+		if took > 500*time.Millisecond { // without TimeoutNow, an election takes one to two seconds
 			t.Errorf("another leader after %v, want within 500ms", took)
 		}
 		if err := <-l.failed; fleet.HintOf(err) == "" {
-			t.Errorf("it ended with %v and does not say what to do", err)
+			t.Errorf("error %v lacks the expected hint", err)
 		}
 		if _, err := next.q.Propose(t.Context(), set("k", 2)); err != nil {
 			t.Errorf("Propose on the new leader: %v", err)
 		}
-		// Its service starts it again and again until there is room.
+		// The service manager keeps restarting the host until space is freed.
 		l.close(10 * time.Second)
 		terms := next.q.Stats().Term
 		for range 5 {
@@ -210,7 +207,7 @@ func TestFullDiskHandsOver(t *testing.T) {
 			l.close(10 * time.Second)
 		}
 		if got := c.leader(l).q.Stats().Term; got != terms {
-			t.Errorf("the term went from %d to %d while a full voter came and went", terms, got)
+			t.Errorf("the term went from %d to %d while a voter with a full disk kept restarting", terms, got)
 		}
 		l.logs.(*faultyLogs).set(nil, nil)
 		l.start()

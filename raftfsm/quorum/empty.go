@@ -2,6 +2,6 @@
 
 package quorum
 
-// emptyIsNew says whether an empty raft.db may be taken for a new one: never.
-// bbolt would, and what this host has acknowledged would be gone.
+// emptyIsNew reports whether to treat an empty raft.db as a new store, as bbolt does. It is
+// always false, because acknowledged entries would be silently lost.
 func emptyIsNew(string) bool { return false }

@@ -4,7 +4,7 @@ package quorum
 
 import "os"
 
-// A planted bug: an empty raft.db is a new one, as bbolt thinks.
+// emptyIsNew deliberately treats an empty raft.db as a new store, for mutation testing.
 func emptyIsNew(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Size() == 0

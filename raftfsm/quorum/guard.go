@@ -18,26 +18,24 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// guard watches the stores of one Quorum: the first failure, or the first
-// operation that lasts too long, ends it.
+// guard monitors a Quorum's stores, and stops the Quorum on the first failure or timeout.
 type guard struct {
-	limit time.Duration // of one operation; 0: none
+	limit time.Duration // timeout per operation; 0 means none
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	die    func(error)
 	failed error
 }
 
-// errFailed is what a store answers after it failed once: what the disk says
-// after a failed write cannot be believed.
-var errFailed = errors.New("the store failed before")
+// errFailed is returned for every operation after a failure, because the disk cannot be
+// trusted after a failed write.
+var errFailed = errors.New("the store is disabled after an earlier failure")
 
-// errDamaged is in the chain of every error about bytes that are not those that
-// were written.
-var errDamaged = errors.New("it is not what was written")
+// errCorrupt is wrapped by every error about corrupt stored data.
+var errDamaged = errors.New("the data failed its integrity check")
 
-// arm sets what is called at the first failure, and calls it if that has been.
-// Until then errors are only returned: whoever opens the stores reports them.
+// arm sets the callback for the first failure, and calls it now if one has already occurred.
+// Before arm, errors are only returned, for the code that opens the stores to report.
 func (g *guard) arm(die func(error)) {
 	g.mu.Lock()
 	g.die = die
@@ -86,14 +84,14 @@ func (g *guard) do(what string, op func() error) error {
 	return err
 }
 
-// limitSteps is in how many steps the limit of an operation is counted.
+// limitSteps is the number of timer ticks into which an operation's timeout is divided.
 const limitSteps = 10
 
-// watch fails the guard when an operation lasts longer than the limit and what
-// it returns was not called. When the whole machine stood still, or this
-// process, that was one step, however long: it says nothing about the disk.
+// watch fails the guard unless the returned function is called within the timeout. A pause of
+// the process or machine counts as a single tick, however long, so it is not mistaken for a
+// hung disk.
 func (g *guard) watch(what string) (ended func()) {
-	var mu sync.Mutex // guards what follows
+	var mu sync.Mutex // guards the variables below
 	var timer *time.Timer
 	done, left := false, limitSteps
 	step := func() (over bool) {
@@ -108,7 +106,7 @@ func (g *guard) watch(what string) (ended func()) {
 	defer mu.Unlock()
 	timer = time.AfterFunc(g.limit/limitSteps, func() {
 		if step() {
-			g.fail(fmt.Errorf("%s: the disk has not answered for %s", what, g.limit))
+			g.fail(fmt.Errorf("%s: the disk has not responded for %s", what, g.limit))
 		}
 	})
 	return func() {
@@ -119,8 +117,8 @@ func (g *guard) watch(what string) (ended func()) {
 	}
 }
 
-// mustDo is do for operations after whose failure Raft would panic and take
-// with it whatever else stops in order. Its goroutine ends here instead.
+// mustDo is like do, for operations whose failure would make Raft panic. It exits the calling
+// goroutine instead, so that the process can shut down cleanly.
 func (g *guard) mustDo(what string, op func() error) error {
 	err := g.do(what, op)
 	if err != nil && !isNotFound(err) && g.armed() {
@@ -129,16 +127,16 @@ func (g *guard) mustDo(what string, op func() error) error {
 	return err
 }
 
-// isNotFound tells the two answers that are no failure. For the second Raft
-// itself compares the text.
+// isNotFound reports whether err means a missing log entry or key, which is not a store
+// failure. Raft also detects the latter by its text.
 func isNotFound(err error) bool {
 	return errors.Is(err, raft.ErrLogNotFound) || err.Error() == "not found"
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// logStore adds a checksum to each entry: bbolt has none for its data pages.
-// It is the last four bytes of Extensions, made anew on each host.
+// logStore adds a checksum to each entry, because bbolt has none for data pages. Each host
+// computes it locally and stores it as the last four bytes of Extensions.
 type logStore struct {
 	raft.LogStore
 	guard *guard
@@ -162,7 +160,7 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 		}
 		n := len(got.Extensions) - crc32.Size
 		if n < 0 {
-			return fmt.Errorf("it has no checksum: %w", errDamaged)
+			return fmt.Errorf("missing checksum: %w", errDamaged)
 		}
 		sum := binary.BigEndian.Uint32(got.Extensions[n:])
 		if got.Extensions = got.Extensions[:n:n]; n == 0 {
@@ -182,7 +180,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	return s.guard.do("write log entries", func() error {
 		summed := make([]*raft.Log, len(logs))
 		for i, l := range logs {
-			c := *l // Raft goes on to use its own
+			c := *l // copy, because Raft keeps using the original
 			c.Extensions = binary.BigEndian.AppendUint32(append([]byte(nil), l.Extensions...), logSum(l))
 			summed[i] = &c
 		}
@@ -194,7 +192,7 @@ func (s *logStore) DeleteRange(min, max uint64) error {
 	return s.guard.do("delete log entries", func() error { return s.LogStore.DeleteRange(min, max) })
 }
 
-// logSum covers everything that is stored of an entry.
+// logSum returns the checksum of all stored fields of an entry.
 func logSum(l *raft.Log) uint32 {
 	head := make([]byte, 0, 64)
 	head = binary.BigEndian.AppendUint64(head, l.Index)
@@ -208,18 +206,18 @@ func logSum(l *raft.Log) uint32 {
 	return crc32.Update(sum, castagnoli, l.Extensions)
 }
 
-// stableStore adds a checksum to what Raft keeps beside the log: its term and
-// its vote. A vote is two keys to Raft, the term first; here it is one record,
-// since each write waits for the disk and an election waits for them all.
+// stableStore adds checksums to Raft's current term and vote. Raft writes a vote as two keys,
+// the term first. stableStore combines them into one record, to save a disk write during
+// elections.
 type stableStore struct {
 	raft.StableStore
 	guard *guard
 
-	mu       sync.Mutex // guards what follows
-	voteTerm []byte     // given and not written yet: Raft gives the candidate next
+	mu       sync.Mutex // guards the fields below
+	voteTerm []byte     // buffered until Raft sets the candidate
 }
 
-// Raft's names, and that of the record: the term in 8 bytes, then the candidate.
+// Raft's two vote keys, and the key of the combined record: an 8-byte term followed by the candidate.
 var (
 	keyVoteTerm      = []byte("LastVoteTerm")
 	keyVoteCandidate = []byte("LastVoteCand")
@@ -238,7 +236,7 @@ func (s *stableStore) Set(key, value []byte) error {
 		term := s.voteTerm
 		s.mu.Unlock()
 		if len(term) != 8 {
-			return fmt.Errorf("write %s: its term was not given before", key)
+			return fmt.Errorf("write %s: the vote's term was not set first", key)
 		}
 		return s.set(keyVote, append(bytes.Clone(term), value...))
 	}
@@ -294,7 +292,7 @@ func (s *stableStore) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(b) != 8 {
-		return 0, fmt.Errorf("read %s: %d bytes where 8 belong: %w", key, len(b), errDamaged)
+		return 0, fmt.Errorf("read %s: got %d bytes, expected 8: %w", key, len(b), errDamaged)
 	}
 	return binary.BigEndian.Uint64(b), nil
 }
@@ -304,24 +302,23 @@ func stableSum(key, value []byte) uint32 {
 	return crc32.Update(sum, castagnoli, append([]byte{0}, value...))
 }
 
-// snapshotStore tells the guard about failures. Snapshots have checksums of
-// their own.
+// snapshotStore reports failures to the guard. Snapshots have their own checksums.
 type snapshotStore struct {
 	raft.SnapshotStore
 	guard *guard
-	dir   string // in which they are; empty: in memory
+	dir   string // the snapshot directory; empty for an in-memory store
 }
 
 func (s *snapshotStore) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64,
 	t raft.Transport) (raft.SnapshotSink, error) {
 	var sink raft.SnapshotSink
-	err := s.guard.do("begin snapshot", func() (err error) {
+	err := s.guard.do("create snapshot", func() (err error) {
 		sink, err = s.SnapshotStore.Create(v, index, term, c, configIndex, t)
 		if err != nil || s.dir == "" {
 			return err
 		}
-		// Raft syncs the files and the place of their directory, not their names in
-		// it: a power cut could leave an empty snapshot behind a log that was cut.
+		// Raft fsyncs the files and the parent directory, but not the snapshot's own directory. A
+		// power failure could otherwise leave an empty snapshot and an already compacted log.
 		return private.SyncDir(filepath.Join(s.dir, sink.ID()+unfinished))
 	})
 	if err != nil {
@@ -336,10 +333,10 @@ func (s *snapshotStore) List() (metas []*raft.SnapshotMeta, err error) {
 }
 
 func (s *snapshotStore) Open(id string) (meta *raft.SnapshotMeta, r io.ReadCloser, err error) {
-	// No limit of time: opening reads all of it.
+	// No timeout, because Open reads the whole snapshot.
 	meta, r, err = s.SnapshotStore.Open(id)
 	_, inMemory := s.SnapshotStore.(*raft.InmemSnapshotStore)
-	replaced := inMemory || errors.Is(err, fs.ErrNotExist) // since it was listed: no failure
+	replaced := inMemory || errors.Is(err, fs.ErrNotExist) // a snapshot replaced since List is not a store failure
 	if err != nil && !replaced && s.guard.armed() {
 		s.guard.fail(fmt.Errorf("open snapshot %s: %w", id, err))
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// bridge gives Raft a logger that writes to ours with the level kept.
+// bridge returns an hclog.Logger for Raft that forwards to log, preserving levels.
 func bridge(log *slog.Logger) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Debug, Output: io.Discard})
 	l.RegisterSink(&sink{log: log, said: map[string]time.Time{}})
@@ -20,8 +20,8 @@ func bridge(log *slog.Logger) hclog.Logger {
 }
 
 const (
-	// sayAgain is how long a complaint is not repeated. Raft makes those about a voter
-	// that is down twice a second, for as long as it is.
+	// repeatInterval is how long repeats of a warning are suppressed. Raft warns about an offline
+	// voter twice a second.
 	sayAgain = time.Minute
 
 	maxSaid = 256
@@ -30,11 +30,11 @@ const (
 type sink struct {
 	log *slog.Logger
 
-	mu   sync.Mutex           // guards said
-	said map[string]time.Time // when a complaint was last logged, by its text and whom it is about
+	mu   sync.Mutex           // guards lastLogged
+	said map[string]time.Time // when each warning was last logged, by message and peer
 }
 
-// repeats reports whether a complaint was logged just now.
+// repeats reports whether a warning was logged within repeatInterval.
 func (s *sink) repeats(complaint string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -54,7 +54,7 @@ var levels = map[hclog.Level]slog.Level{
 	hclog.Warn: slog.LevelWarn, hclog.Error: slog.LevelError,
 }
 
-// Accept takes one record of Raft's. A complaint that is repeated is for Debug.
+// Accept forwards one Raft log record. Repeated warnings are downgraded to Debug.
 func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	at := levels[level]
 	if !s.log.Enabled(context.Background(), at) {
@@ -67,10 +67,10 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 			a = fmt.Sprintf(v[0].(string), v[1:]...)
 		case error: // printed by the handler
 			if strings.Contains(v.Error(), errWaits.Error()) {
-				at = slog.LevelDebug // every start begins so; a warning of its own says when it lasts
+				at = slog.LevelDebug // normal at startup; a separate warning is logged if it persists
 			}
 		case fmt.Stringer:
-			a = v.String() // now: Raft passes itself, and changes
+			a = v.String() // format eagerly: Raft passes itself, and its state changes
 		}
 		if a == "error" && i%2 == 0 {
 			a = "err"

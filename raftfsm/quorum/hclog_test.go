@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// TestComplaintsAreNotRepeated: a voter that is down does not fill the logs of others.
+// An offline voter must not flood the other voters' logs.
 func TestComplaintsAreNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var logged bytes.Buffer
@@ -20,7 +20,7 @@ func TestComplaintsAreNotRepeated(t *testing.T) {
 			l.Error("failed to heartbeat to", "peer", "mi-2", "error", errors.New("refused"))
 			time.Sleep(500 * time.Millisecond)
 		}
-		l.Error("failed to heartbeat to", "peer", "mi-3", "error", errWaits) // as at each start
+		l.Error("failed to heartbeat to", "peer", "mi-3", "error", errWaits) // normal at startup
 		if strings.Contains(logged.String(), "mi-3") {
 			t.Errorf("a peer that has just started is complained of: %s", logged.String())
 		}

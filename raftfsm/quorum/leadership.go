@@ -10,31 +10,29 @@ import (
 	"fleet/node/fleet"
 )
 
-// retryDelay is how long a step that a leader must take waits before it is
-// tried again.
+// retryDelay is the delay between retries of a leader's internal operations.
 const retryDelay = 100 * time.Millisecond
 
-// leadRetry is how long leader-only work that failed waits before it is
-// started again.
+// leadRetry is the delay before failed leader-only work is restarted.
 const leadRetry = time.Second
 
-// errLost is the cause of the contexts of leader-only work.
+// errLost is the cancellation cause for leader-only work.
 var errLost = errors.New("leadership lost")
 
-// Leader is the host that leads as far as this one knows; "" if none is known.
+// Leader returns the current leader as known to this host, or "" if there is none.
 func (q *Quorum) Leader() fleet.NodeID {
 	_, id := q.raft.LeaderWithID()
 	return fleet.NodeID(id)
 }
 
-// IsLeader reports whether Raft leads here. Its state machine may lag: see Ready.
+// IsLeader reports whether this host is the Raft leader. Its state machine may lag; see Ready.
 func (q *Quorum) IsLeader() bool { return q.raft.State() == raft.Leader }
 
-// Ready reports whether this host leads and its state machine holds all that
-// earlier leaders acknowledged.
+// Ready reports whether this host is the leader and has applied every entry that earlier
+// leaders acknowledged.
 func (q *Quorum) Ready() bool { return q.readyTerm() != 0 }
 
-// readyTerm is the term in which this host is ready, checked now; 0 if none.
+// readyTerm returns the current term if this host is Ready, and otherwise 0.
 func (q *Quorum) readyTerm() uint64 {
 	term, _ := q.leadership()
 	if term == 0 || !q.IsLeader() || q.raft.CurrentTerm() != term {
@@ -43,8 +41,7 @@ func (q *Quorum) readyTerm() uint64 {
 	return term
 }
 
-// leadership is the term in which this host was last seen ready, and a channel
-// that is closed when that changes.
+// leadership returns the cached ready term, and a channel that is closed when it changes.
 func (q *Quorum) leadership() (term uint64, changed <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -62,9 +59,8 @@ func (q *Quorum) setReady(term uint64) {
 	q.changed = make(chan struct{})
 }
 
-// followLeadership turns Raft's signals into readiness. Raft's channel keeps
-// only the newest signal, so that "gained" may mean lost and gained: each one
-// ends what was.
+// followLeadership updates readiness from Raft's leadership signals. Raft's channel keeps only
+// the latest signal, so "gained" may hide a loss, and every signal resets readiness.
 func (q *Quorum) followLeadership() {
 	for {
 		select {
@@ -83,11 +79,11 @@ func (q *Quorum) followLeadership() {
 	}
 }
 
-// gain waits for the barrier of the term: only behind it does the state
-// machine hold what earlier leaders acknowledged.
+// establishLeadership commits a barrier and then marks this host ready. Only after the barrier
+// does the state machine hold everything that earlier leaders acknowledged.
 func (q *Quorum) gain() {
 	select {
-	case <-q.admission.open: // a fleet's only voter leads without a word of others
+	case <-q.admission.open: // a sole voter can be elected before it has passed the rollback check
 	case <-q.ctx.Done():
 		return
 	case <-q.dead:
@@ -100,13 +96,13 @@ func (q *Quorum) gain() {
 			if q.IsLeader() && q.raft.CurrentTerm() == term {
 				q.setReady(term)
 				q.stored() // followers may not know what earlier leaders committed
-				q.log.Info("leads the fleet", "term", term, "index", q.cfg.FSM.Applied())
+				q.log.Info("leadership acquired", "term", term, "index", q.cfg.FSM.Applied())
 			}
 			return
 		}
 		q.log.Debug("barrier", "term", term, "err", err)
 		select {
-		case <-time.After(retryDelay): // a transfer of leadership is under way
+		case <-time.After(retryDelay): // a leadership transfer is in progress
 		case <-q.ctx.Done():
 			return
 		case <-q.dead:
@@ -121,9 +117,9 @@ func (q *Quorum) barrier() error {
 	return q.wait(func() raft.Future { return q.raft.Barrier(enqueueTimeout) })
 }
 
-// wait makes a call of Raft and waits for its answer. Raft answers every call
-// unless it is shut down, which Close does only when none waits, or its store
-// hangs: then q.dead is closed and the goroutine ends with the process.
+// wait runs a Raft call and waits for its result. Raft completes every call unless it is shut
+// down, which Close does only when no call is pending, or its store hangs. In that case q.dead
+// is closed, and the goroutine leaks until the process exits.
 func (q *Quorum) wait(call func() raft.Future) error {
 	if !q.calls.enter() {
 		return raft.ErrRaftShutdown
@@ -141,14 +137,12 @@ func (q *Quorum) wait(call func() raft.Future) error {
 	}
 }
 
-// giveUpTime is how long a host that must not lead on waits for its last word to
-// arrive.
+// stepDownTimeout is how long a failed leader waits for its TimeoutNow request to be delivered.
 const giveUpTime = 500 * time.Millisecond
 
-// giveUp tells the voter that has most of this leader's log to stand for
-// election at once. Raft's own transfer needs the log that has failed; without a
-// word the others would wait until they miss this leader. It decides nothing any
-// more: its store takes no entry, and q.dead is closed.
+// stepDown asks the most up-to-date voter to start an election immediately, instead of after
+// the heartbeat timeout. Raft's own leadership transfer would need the failed log store. This
+// host can no longer commit: its store rejects writes, and q.dead is closed.
 func (q *Quorum) giveUp() {
 	if !q.IsLeader() {
 		return
@@ -168,10 +162,10 @@ func (q *Quorum) giveUp() {
 		return
 	}
 	said := make(chan struct{})
-	go func() { // ends with its answer, or with the transport, which is closed next
+	go func() { // exits on a response, or when the caller closes the transport
 		defer close(said)
 		req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(q.cfg.Self), Addr: []byte(q.cfg.Self)}}
-		_ = q.trans.TimeoutNow(raft.ServerID(next), raft.ServerAddress(next), req, &raft.TimeoutNowResponse{}) // then they will miss it
+		_ = q.trans.TimeoutNow(raft.ServerID(next), raft.ServerAddress(next), req, &raft.TimeoutNowResponse{}) // on failure, the heartbeat timeout triggers the election
 	}()
 	select {
 	case <-said:
@@ -179,17 +173,17 @@ func (q *Quorum) giveUp() {
 	}
 }
 
-// Lead runs f while this host leads and is ready, until ctx is done. f's
-// context is cancelled when leadership is lost, and Lead waits for f before it
-// runs it again; f must return soon then. If f returns an error while it
-// leads, it is run again after a moment.
+// Lead runs f whenever this host is the ready leader, until ctx is done. f's context is
+// canceled when leadership is lost; f must then return promptly, and Lead waits for it before
+// running it again. If f fails while this host is still the leader, it is restarted after a
+// short delay.
 func (q *Quorum) Lead(ctx context.Context, f func(ctx context.Context) error) error {
 	for {
 		term, changed := q.leadership()
 		var again <-chan time.Time
 		if term != 0 {
 			if err := lead(ctx, changed, f); err != nil {
-				q.log.Error("leader's work ended", "term", term, "err", err)
+				q.log.Error("leader task failed", "term", term, "err", err)
 				again = time.After(leadRetry)
 			}
 		}
@@ -204,7 +198,7 @@ func (q *Quorum) Lead(ctx context.Context, f func(ctx context.Context) error) er
 	}
 }
 
-// lead runs f once; its error counts only if f ended by itself.
+// lead runs f once. It discards f's error if f was canceled.
 func lead(ctx context.Context, lost <-chan struct{}, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -2,6 +2,5 @@
 
 package quorum
 
-// checkClosed leaves it to bbolt to find that another process has the store
-// open.
+// checkClosed is a no-op on this platform; bbolt detects that another process has the store open.
 func checkClosed(string) error { return nil }

@@ -11,12 +11,12 @@ import (
 	"syscall"
 )
 
-// checkClosed refuses a raft.db that another process has open, with the lock
-// that bbolt takes: what that process is writing would look like damage.
+// checkClosed fails if another process holds bbolt's lock on raft.db, since its writes in
+// progress would look like corruption.
 func checkClosed(path string) (err error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // checkBolt says so
+		return nil // checkBolt reports the missing file
 	}
 	if err != nil {
 		return fmt.Errorf("open quorum store: %w", err)

@@ -15,11 +15,10 @@ import (
 // Server is one host of Raft's configuration.
 type Server struct {
 	ID    fleet.NodeID
-	Voter bool // false: follows the log without a vote
+	Voter bool // false for a non-voter, which only replicates the log
 }
 
-// Servers lists the newest configuration that this host knows, by ID. It may
-// not be committed yet.
+// Servers returns this host's latest Raft configuration, sorted by ID. It may not be committed yet.
 func (q *Quorum) Servers() ([]Server, error) {
 	f := q.raft.GetConfiguration()
 	if err := f.Error(); err != nil {
@@ -33,22 +32,20 @@ func (q *Quorum) Servers() ([]Server, error) {
 	return servers, nil
 }
 
-// AddNonvoter lets a host follow the log. It is no error if it does already,
-// with or without a vote. The errors are those of Propose.
+// AddNonvoter adds a host as a non-voter. It is a no-op if the host is already a voter or
+// non-voter. It returns the same errors as Propose.
 func (q *Quorum) AddNonvoter(ctx context.Context, id fleet.NodeID) error {
 	return q.change(ctx, id, false)
 }
 
-// AddVoter gives a host a vote. See CaughtUp: a voter that lags by much can
-// leave the others without a majority. It is no error if it has one already.
-// The errors are those of Propose.
+// AddVoter makes a host a voter, unless it already is one. Call CaughtUp first, because adding
+// a lagging voter can cause a loss of quorum. It returns the same errors as Propose.
 func (q *Quorum) AddVoter(ctx context.Context, id fleet.NodeID) error {
 	return q.change(ctx, id, true)
 }
 
-// RemoveServer takes a host out of the configuration: it neither votes nor
-// follows the log any more, and is not told. It is no error if it is not in it.
-// The errors are those of Propose.
+// RemoveServer removes a host from the Raft configuration, if present, without notifying it.
+// It returns the same errors as Propose.
 func (q *Quorum) RemoveServer(ctx context.Context, id fleet.NodeID) error {
 	servers, err := q.Servers()
 	if err != nil {
@@ -65,16 +62,15 @@ func (q *Quorum) RemoveServer(ctx context.Context, id fleet.NodeID) error {
 	return nil
 }
 
-// Outside reports whether a host is surely not in Raft's configuration: this
-// one leads, and the newest configuration that it knows is committed and does
-// not name the host.
+// Outside reports whether a host is definitely not in the Raft configuration: this host is the
+// leader, and its latest configuration is committed and omits the host.
 func (q *Quorum) Outside(id fleet.NodeID) bool {
 	term := q.readyTerm()
 	servers, err := q.Servers()
 	if term == 0 || err != nil || slices.ContainsFunc(servers, func(s Server) bool { return s.ID == id }) {
 		return false
 	}
-	// Raft does not say where in the log its configuration stands: somewhere up to here.
+	// Raft does not expose the configuration's index, so wait for the whole current log to commit.
 	last := q.raft.LastIndex()
 	for range outsideTries {
 		if q.raft.CommitIndex() >= last {
@@ -85,7 +81,7 @@ func (q *Quorum) Outside(id fleet.NodeID) bool {
 	return false
 }
 
-// How long Outside waits for what is under way, before it is not sure.
+// How long Outside waits for pending entries to commit before it returns false.
 const (
 	outsideTries = 20
 	outsidePoll  = 10 * time.Millisecond
@@ -115,12 +111,12 @@ func (q *Quorum) change(ctx context.Context, id fleet.NodeID, voter bool) error 
 	return nil
 }
 
-// await is wait with a context; errors are explained.
+// await is like wait, but takes a context and translates errors with explain.
 func (q *Quorum) await(ctx context.Context, call func() raft.Future) error {
 	if err := ctx.Err(); err != nil {
 		return fleet.Errorf(fleet.Unavailable, "not started: %w", err)
 	}
-	done := make(chan error, 1) // explained
+	done := make(chan error, 1) // receives the translated error
 	if !q.calls.enter() {
 		return errStopping()
 	}
@@ -144,8 +140,8 @@ func (q *Quorum) await(ctx context.Context, call func() raft.Future) error {
 	}
 }
 
-// CaughtUp waits until a host has applied what this one had applied when it
-// was called. It asks the host itself.
+// CaughtUp polls a host until it has applied every entry that this host had applied at the
+// time of the call.
 func (q *Quorum) CaughtUp(ctx context.Context, id fleet.NodeID) error {
 	want := q.cfg.FSM.Applied()
 	if id == q.cfg.Self {
@@ -167,13 +163,13 @@ func (q *Quorum) CaughtUp(ctx context.Context, id fleet.NodeID) error {
 			if err != nil {
 				return fleet.Errorf(fleet.Unavailable, "%s did not report its replication progress: %w", id, err)
 			}
-			return fleet.Errorf(fleet.Unavailable, "%s has applied the log up to %d of %d", id, got, want)
+			return fleet.Errorf(fleet.Unavailable, "%s has not caught up: it has applied log entry %d of %d", id, got, want)
 		}
 	}
 }
 
-// TransferLeadership makes another voter the leader, for a planned stop. It is
-// no error if this host does not lead; it is one if no other took over.
+// TransferLeadership hands leadership to another voter before a planned stop. It is a no-op on
+// a follower, and fails if no other voter takes over.
 func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	if !q.IsLeader() {
 		return nil
@@ -188,7 +184,7 @@ func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	return q.transfer(ctx, q.raft.LeadershipTransfer)
 }
 
-// TransferTo is TransferLeadership to one voter.
+// TransferTo is like TransferLeadership, but to a specific voter.
 func (q *Quorum) TransferTo(ctx context.Context, id fleet.NodeID) error {
 	if !q.IsLeader() {
 		return nil
@@ -199,7 +195,7 @@ func (q *Quorum) TransferTo(ctx context.Context, id fleet.NodeID) error {
 }
 
 func (q *Quorum) transfer(ctx context.Context, call func() raft.Future) error {
-	// The others may elect now while their answers to us say that we lead.
+	// During a transfer, followers may elect a new leader while still acknowledging our heartbeats.
 	q.doubt.raise(time.Now(), q.doubt.hold)
 	defer func() { q.doubt.raise(time.Now(), q.doubt.hold) }()
 	return q.await(ctx, call)

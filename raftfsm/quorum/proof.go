@@ -11,39 +11,36 @@ import (
 	"fleet/node/fleet"
 )
 
-// A leader proves that it still leads by a majority of answers to its
-// heartbeats (Raft's VerifyLeader). A follower that answered gives its vote to
-// nobody else for a heartbeat timeout, so an answer proves what it says only
-// if it is about a heartbeat of the last moments. Raft does not look: it counts
-// any answer that comes in after the question, also one that the network or a
-// pause of this process held back while others elected a leader and
-// acknowledged entries. Therefore:
+// A leader confirms its leadership with heartbeat responses from a majority (Raft's
+// VerifyLeader). A follower that responded will not vote for another candidate for one
+// heartbeat timeout, so only recent responses are proof. Raft does not check their age. It
+// counts any response that arrives after the call, even one delayed by the network or a
+// process pause while a new leader was elected and committed entries. Therefore:
 //
-//   - the answer to a heartbeat that took longer than the lease is dropped;
-//   - while an answer that took longer and cannot be dropped (it acknowledges
-//     entries) may be counted, after a pause of the process, and while
-//     leadership is being handed over (then followers do vote for another),
-//     reads go through the log instead: there is doubt.
+//   - A heartbeat response that took longer than the lease is dropped.
+//   - Reads go through the log while leadership is in doubt: after a late response
+//     that cannot be dropped because it acknowledges entries, after a process
+//     pause, and during a leadership transfer, when followers do vote for another.
 //
-// The lease is shorter than the heartbeat timeout, on every voter.
+// The lease must be shorter than the heartbeat timeout on every voter.
 
-// errLate is a heartbeat's answer that proves nothing any more.
-var errLate = errors.New("the answer came too late to prove anything")
+// errLate marks a heartbeat response that is too old to confirm leadership.
+var errLate = errors.New("the heartbeat response arrived too late to confirm leadership")
 
-// provingTransport measures how old answers are.
+// provingTransport measures response times, so that stale responses cannot confirm leadership.
 type provingTransport struct {
 	*raft.NetworkTransport
 	doubt *doubt
 }
 
-// AppendEntries is how Raft sends entries and heartbeats.
+// AppendEntries sends entries or a heartbeat, and checks the age of the response.
 func (t provingTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	sent := time.Now()
 	if err := again(func() error { return t.NetworkTransport.AppendEntries(id, target, req, resp) }); err != nil {
 		return err
 	}
-	if elapsed(sent, time.Now()) <= t.doubt.limit || resp.Term > req.Term { // a newer term is always news
+	if elapsed(sent, time.Now()) <= t.doubt.limit || resp.Term > req.Term { // always pass on a newer term, however late
 		return nil
 	}
 	if isHeartbeat(req) {
@@ -53,12 +50,13 @@ func (t provingTransport) AppendEntries(id raft.ServerID, target raft.ServerAddr
 	return nil
 }
 
-// isHeartbeat tells what Raft sends beside the entries.
+// isHeartbeat reports whether req is a heartbeat rather than log replication.
 func isHeartbeat(req *raft.AppendEntriesRequest) bool {
 	return req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0 && len(req.Entries) == 0
 }
 
-// InstallSnapshot takes as long as it takes, and its answer counts too.
+// InstallSnapshot always puts leadership in doubt, because it can take arbitrarily long and
+// VerifyLeader counts its response.
 func (t provingTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	err := t.NetworkTransport.InstallSnapshot(id, target, req, resp, data)
@@ -66,10 +64,10 @@ func (t provingTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAd
 	return err
 }
 
-// Raft keeps up to keptConns connections with a peer, and learns that one is dead
-// when it uses it: after a peer was restarted, one election after another would be
-// lost for want of its vote, and entries would wait for Timing.Commit. All but a
-// snapshot may be said twice, so it is said again.
+// Raft pools up to keptConns connections per peer and detects a dead one only on use. After a
+// peer restarts, several elections in a row would miss its vote, and entries would be delayed
+// by Timing.Commit. Every RPC except InstallSnapshot is safe to repeat, so these methods
+// retry.
 
 // RequestVote asks a peer for its vote.
 func (t provingTransport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
@@ -81,15 +79,15 @@ func (t provingTransport) RequestPreVote(id raft.ServerID, target raft.ServerAdd
 	return again(func() error { return t.NetworkTransport.RequestPreVote(id, target, req, resp) })
 }
 
-// TimeoutNow has a peer stand for election at once.
+// TimeoutNow asks a peer to start an election immediately.
 func (t provingTransport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	return again(func() error { return t.NetworkTransport.TimeoutNow(id, target, req, resp) })
 }
 
-// keptConns is how many connections with a peer Raft keeps when they are idle.
+// keptConns is the number of idle connections that Raft pools per peer.
 const keptConns = 3
 
-// again calls until the connection was not one that the peer had closed before.
+// retryStaleConn retries call while it fails on pooled connections that the peer has closed.
 func again(call func() error) (err error) {
 	for range keptConns + 1 {
 		if err = call(); !fleet.HungUp(err) {
@@ -99,23 +97,23 @@ func again(call func() error) (err error) {
 	return err
 }
 
-// elapsed goes by the clock that counts more: the monotonic one stands still
-// while the machine is suspended, the other can be set.
+// elapsed returns the larger of the monotonic and wall-clock durations. The monotonic clock
+// stops while the machine is suspended, and the wall clock can be set back.
 func elapsed(from, to time.Time) time.Duration {
 	return max(to.Sub(from), to.Round(0).Sub(from.Round(0)))
 }
 
-// doubt says whether old answers may be about.
+// doubt tracks the periods in which VerifyLeader may count stale responses.
 type doubt struct {
-	limit time.Duration // an answer older than this proves nothing; a gap longer than this is a pause
-	hold  time.Duration // how long after a pause an answer from before it may still come
+	limit time.Duration // maximum age of a valid response; a longer gap between ticks is a process pause
+	hold  time.Duration // how long after a pause stale responses may still arrive
 
-	mu    sync.Mutex // guards what follows
-	last  time.Time  // the last tick
-	until time.Time  // end of the doubt
+	mu    sync.Mutex // guards the fields below
+	last  time.Time  // time of the last tick
+	until time.Time  // when VerifyLeader can be trusted again
 }
 
-// raise begins doubt that lasts for d.
+// raise puts leadership in doubt for at least the given duration.
 func (d *doubt) raise(now time.Time, lasts time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -128,7 +126,7 @@ func (d *doubt) raiseLocked(now time.Time, lasts time.Duration) {
 	}
 }
 
-// tick notes that the process runs. It must be called several times in limit.
+// tick records that the process is running. It must be called several times per d.limit.
 func (d *doubt) tick(now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -136,7 +134,8 @@ func (d *doubt) tick(now time.Time) {
 	d.last = now
 }
 
-// exists reports doubt. It notices a pause that ended just now, before any tick.
+// exists reports whether leadership is in doubt. It also detects a pause that ended since the
+// last tick.
 func (d *doubt) exists(now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -150,7 +149,7 @@ func (d *doubt) pausedLocked(now time.Time) {
 	}
 }
 
-// watchPauses ticks.
+// watchPauses calls doubt.tick periodically to detect process pauses.
 func (q *Quorum) watchPauses() {
 	ticker := time.NewTicker(q.doubt.limit / 4)
 	defer ticker.Stop()

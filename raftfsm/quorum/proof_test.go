@@ -17,8 +17,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestAgain: a vote is asked for again on another connection when the peer had hung
-// up the one that was kept, and only then.
+// An RPC is retried on a new connection only if the peer had closed the pooled one.
 func TestAgain(t *testing.T) {
 	reset := &net.OpError{Op: "write", Err: os.NewSyscallError("write", syscall.ECONNRESET)}
 	for name, c := range map[string]struct {
@@ -38,8 +37,7 @@ func TestAgain(t *testing.T) {
 	}
 }
 
-// resetConn takes a request, and then there is no such connection any more at a
-// peer that was started anew.
+// resetConn accepts writes and fails reads with a reset, like a connection to a restarted peer.
 type resetConn struct{ net.Conn }
 
 func (resetConn) Write(b []byte) (int, error) { return len(b), nil }
@@ -48,7 +46,7 @@ func (resetConn) Read([]byte) (int, error) {
 	return 0, &net.OpError{Op: "read", Err: os.NewSyscallError("read", syscall.ECONNRESET)}
 }
 
-// TestAgainAfterAReset: Raft's own transport says so of a reset in a way that counts.
+// A connection reset must still trigger a retry after it has passed through Raft's transport.
 func TestAgainAfterAReset(t *testing.T) {
 	ours, theirs := net.Pipe()
 	defer ours.Close()

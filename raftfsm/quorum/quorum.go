@@ -1,32 +1,30 @@
-// Package quorum owns Raft: it makes and opens the stores, proposes entries,
-// answers linearizable reads, and says who leads.
+// Package quorum wraps Raft. It creates and opens the stores, proposes entries, serves
+// linearizable reads and tracks leadership.
 //
 // Invariants:
-//   - A store that is missing, emptied, cut off, damaged or another host's is
-//     refused, never believed: a voter with an empty log would let a minority
-//     elect a leader that lacks acknowledged entries. What cannot be told from
-//     a crash is refused too.
-//   - After any error of a store, or silence of the disk, this host votes and
-//     leads no more: its Raft is cut off from the network at once and Fatal
-//     asks for the end of the process. (After a failed fsync bbolt's next
-//     commit claims success, and a leader with a hung disk would lead for ever,
-//     since heartbeats need no disk.)
-//   - A store that is an older copy of itself is found out by the others before
+//   - A store that is missing, empty, truncated, corrupt or from another host is
+//     rejected, because a voter with an empty log would let a minority elect a
+//     leader that lacks acknowledged entries. So is damage that could also have
+//     come from a crash.
+//   - After any store error or disk timeout, this host stops voting and leading:
+//     Raft is disconnected immediately, and Fatal asks the process to exit. (After
+//     a failed fsync, bbolt's next commit reports success, and a leader with a hung
+//     disk would lead forever, since heartbeats need no disk.)
+//   - Other voters detect a store that was rolled back to an older copy before
 //     this host votes or acknowledges anything (rollback.go).
 //   - A snapshot from another voter is stored only if Restore accepted it
 //     (received.go).
-//   - Propose tells apart what was not proposed (safe to try elsewhere) from
-//     what has an unknown outcome (safe to try again only with the same nonce).
-//   - ReadIndex gives an index that covers every entry acknowledged anywhere
+//   - Propose distinguishes entries that were not proposed (safe to retry
+//     elsewhere) from an unknown outcome (safe to retry only with the same nonce).
+//   - ReadIndex returns an index that covers every entry acknowledged anywhere
 //     before it was called, or an error.
-//   - Leader-only work runs only between the barrier of a term and its end, one
-//     run at a time.
+//   - Leader-only work runs only between a term's barrier and the end of the term,
+//     one run at a time.
 //
-// Why not Raft's own notion of things: VerifyLeader accepts answers however old
-// they are (see proof.go); AppliedIndex runs ahead of the state machine;
-// entries of Raft itself never reach the state machine, so waiting for the
-// commit index can last for ever. Pipelining is off: with it, a follower's
-// stalled disk can wedge replication until the leader restarts.
+// Raft's own primitives are not enough: VerifyLeader accepts stale responses (see proof.go),
+// AppliedIndex runs ahead of the state machine, and Raft's internal entries never reach the
+// state machine, so waiting for the commit index can block forever. Pipelining is off, because
+// a follower's stalled disk could then block replication until the leader restarts.
 package quorum
 
 import (
@@ -52,25 +50,23 @@ import (
 type FSM interface {
 	raft.FSM
 
-	// Applied is the index of the last entry that Apply has completed, or that
-	// Restore has brought.
+	// Applied returns the index of the last entry that was applied or restored.
 	Applied() uint64
 }
 
-// Timing is how fast Raft notices that a peer is gone, and how patient it is.
-// All must hold on every voter of a fleet; a slow network needs all larger
-// together.
+// Timing holds Raft's timeouts. All voters must use the same values. On a slow network,
+// increase them together.
 type Timing struct {
-	Heartbeat time.Duration // a follower without a leader for 1 to 2 times this stands for election
-	Lease     time.Duration // a leader without a majority for this steps down; at most Heartbeat
-	Commit    time.Duration // within 1 to 2 times this a follower hears what did not get to it, and what is committed
-	RPC       time.Duration // one request to a peer, its disk included; a snapshot may take longer with its size
-	Disk      time.Duration // a disk that has not answered for this is given up
+	Heartbeat time.Duration // a follower starts an election after 1 to 2 times this without leader contact
+	Lease     time.Duration // a leader steps down after this long without a majority; at most Heartbeat
+	Commit    time.Duration // followers get missed entries and the commit index within 1 to 2 times this
+	RPC       time.Duration // timeout of one RPC, including the peer's disk I/O; scaled up for large snapshots
+	Disk      time.Duration // timeout of one disk operation, after which the store has failed
 }
 
-// Timings for hosts, for a few nodes on one machine, and for hundreds, whose turn
-// on its processors may take a second to come. With the last, an election takes
-// longer than a request waits for one.
+// Timings for production, for a few nodes on one machine, and for hundreds of nodes on one
+// machine, where scheduling delays can reach a second. With CrowdedTiming, requests time out
+// before an election completes.
 var (
 	DefaultTiming = Timing{
 		Heartbeat: time.Second, Lease: 500 * time.Millisecond, Commit: 100 * time.Millisecond,
@@ -86,8 +82,8 @@ var (
 	}
 )
 
-// Raft's log is cut when a snapshot holds it. With entries of at most 256 KiB
-// and usually far less than 1 KiB, the log stays within tens of megabytes.
+// Log compaction settings. Entries are at most 256 KiB and usually far below 1 KiB, so the log
+// stays within tens of megabytes.
 const (
 	snapshotThreshold = 8192 // entries since the last snapshot before the next is taken
 	snapshotInterval  = 2 * time.Minute
@@ -95,15 +91,14 @@ const (
 	maxAppendEntries  = 64
 )
 
-// Limits of what is proposed and not decided yet. Above, Propose answers
-// Throttled instead of queueing.
+// Limits on uncommitted proposals. Beyond them, Propose returns Throttled instead of queueing.
 const (
 	maxProposals     = 1024
 	maxProposalBytes = 64 << 20
-	enqueueTimeout   = 5 * time.Second // for Raft's main loop to take a proposal
+	enqueueTimeout   = 5 * time.Second // maximum wait for Raft's main loop to accept a proposal
 )
 
-// Config is what a Quorum needs. All fields without a default are required.
+// Config configures a Quorum. All fields without a default are required.
 type Config struct {
 	// Dir is the quorum directory (store.uuid, raft.db, snapshots/), made by
 	// Create. Unused with Memory.
@@ -111,43 +106,42 @@ type Config struct {
 	Self fleet.NodeID // also this host's address in Raft
 	FSM  FSM
 
-	// Listener yields authenticated connections of other quorum hosts; Dial
-	// opens one to a host by its ID. Both must be restricted to identities with
-	// the role quorum: who speaks here can stop or rewrite the fleet.
+	// Listener accepts authenticated connections from other quorum members, and Dial connects to
+	// one by ID. Both must allow only identities with the quorum role, because a Raft peer can
+	// halt the fleet or rewrite its state.
 	Listener net.Listener
 	Dial     func(ctx context.Context, node fleet.NodeID) (net.Conn, error)
 
-	// Ask asks another quorum host what this one's store lacks (Vouch there); ""
-	// is nothing. Voters are those of trust.json. Mark is what the state machine
-	// has of a voter. Without Ask this host takes part at once, which is for
-	// tests.
+	// These support rollback detection. Ask calls Vouch on another quorum member and returns what
+	// this host's store is missing, or "". Voters returns the voters in trust.json. Mark returns a
+	// voter's log progress from the state machine. If Ask is nil, as in tests, the check is
+	// skipped.
 	Ask    func(ctx context.Context, node fleet.NodeID, s Standing) (missing string, err error)
 	Voters func() []fleet.NodeID
 	Mark   func(node fleet.NodeID) fleet.VoterMark
 
-	// Applied asks another quorum host for its FSM's Applied. CaughtUp needs it.
+	// Applied returns another quorum member's applied index, for CaughtUp.
 	Applied func(ctx context.Context, node fleet.NodeID) (uint64, error)
 
-	Timing Timing // zero: DefaultTiming
+	Timing Timing // defaults to DefaultTiming
 
-	// Memory keeps the stores in memory, for tests. Bootstrap, with Memory,
-	// makes this host the only voter; on disk Create does.
+	// Memory keeps the stores in memory, for tests. With Memory, Bootstrap makes this host the
+	// only voter, as Create does for a store on disk.
 	Memory    bool
 	Bootstrap bool
 
-	// Probe writes a few bytes to the disk of the store and returns when they are
-	// there. Nil: to a file in Dir; with Memory none is written.
+	// Probe writes and fsyncs a few bytes on the store's disk. If it is nil, a file in Dir is
+	// used, or no probe with Memory.
 	Probe func() error
 
-	// Fatal is called once when a store failed. The process must exit; until
-	// then this Quorum decides nothing. It must not block and may be called
-	// from any goroutine.
+	// Fatal is called once if a store fails. The Quorum commits nothing afterward, and the process
+	// must exit. Fatal must not block, and may be called from any goroutine.
 	Fatal func(error)
 
 	Logger *slog.Logger
 }
 
-// Quorum is this host's part of the quorum. It is safe for concurrent use.
+// Quorum is this host's Raft node. It is safe for concurrent use.
 type Quorum struct {
 	cfg     Config
 	log     *slog.Logger
@@ -157,33 +151,32 @@ type Quorum struct {
 	stores  *stores
 	doubt   doubt
 	reads   readBatches
-	ctx     context.Context // done when Close has begun to end Raft
+	ctx     context.Context // canceled when Close starts to shut Raft down
 	cancel  context.CancelFunc
-	workers sync.WaitGroup // own loops
-	calls   gate           // calls of Raft that it must answer before it may be shut down
+	workers sync.WaitGroup // background goroutines
+	calls   gate           // pending Raft calls, which must finish before shutdown
 	dead    chan struct{}  // closed when a store failed
-	ending  sync.Once      // of the end by a store
+	ending  sync.Once      // handles only the first store failure
 
 	admission admission
 	marks     marks
 
-	news          chan struct{} // something was stored: see tellCommits
+	news          chan struct{} // wakes notifyCommits
 	proposals     atomic.Int64
 	proposalBytes atomic.Int64
 
-	mu      sync.Mutex      // guards what follows
-	term    uint64          // this host leads in and has passed the barrier of; 0: does not
+	mu      sync.Mutex      // guards the fields below
+	term    uint64          // the term in which this host is leader and has passed the barrier, or 0
 	changed chan struct{}   // closed and replaced when term changes
-	ended   raft.Future     // set when Raft was told to end
-	writes  []time.Duration // what the last three writes of watchDisk took
+	ended   raft.Future     // set when Raft's Shutdown is first called
+	writes  []time.Duration // latencies of the last three disk probes
 
 	closeOnce sync.Once
 	closeErr  error
 }
 
-// Open starts this host's part of the quorum from its stores. It returns an
-// error with Kind Corrupt for a store that must not be believed, NotFound if
-// there is none, and Conflict if another process has it open.
+// Open starts this host's Raft node from its stores. The error kind is Corrupt if the store
+// fails validation, NotFound if there is none, and Conflict if another process has it open.
 func Open(cfg Config) (*Quorum, error) {
 	if cfg.Timing == (Timing{}) {
 		cfg.Timing = DefaultTiming
@@ -201,7 +194,7 @@ func Open(cfg Config) (*Quorum, error) {
 	return open(cfg, s, raftConfig(cfg))
 }
 
-// raftConfig is what all voters of a fleet have in common.
+// raftConfig returns the Raft settings that all voters use.
 func raftConfig(cfg Config) *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(cfg.Self)
@@ -214,7 +207,7 @@ func raftConfig(cfg Config) *raft.Config {
 	c.SnapshotInterval = snapshotInterval
 	c.TrailingLogs = trailingLogs
 	c.NoLegacyTelemetry = true
-	c.ShutdownOnRemove = false // a removed host is told by its operator, and must be able to answer until then
+	c.ShutdownOnRemove = false // a removed host must keep responding until an operator notifies it
 	return c
 }
 
@@ -231,8 +224,8 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 		Stream: q.stream, MaxPool: keptConns, MaxRPCsInFlight: 1, Timeout: cfg.Timing.RPC, Logger: logger, MsgpackUseNewTimeFormat: true,
 	})
 	defer func() {
-		if p := recover(); p != nil { // how Raft says that its log has a hole
-			err = damaged(cfg.Dir, "raft cannot start from it: %v", p)
+		if p := recover(); p != nil { // Raft panics if its log has a gap
+			err = damaged(cfg.Dir, "raft failed to start: %v", p)
 		}
 		if err != nil {
 			q.cancel()
@@ -244,10 +237,10 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 	logs, stable, snaps := s.guarded(guard)
 	came, err := standing(logs, stable, snaps)
 	if err != nil {
-		return nil, fmt.Errorf("read how far the store has come: %w", err)
+		return nil, fmt.Errorf("read the store's term and last log index: %w", err)
 	}
 	if q.marks.rows, err = logMarks(logs); err != nil {
-		return nil, fmt.Errorf("read the marks in the log: %w", err)
+		return nil, fmt.Errorf("read the voters' log positions: %w", err)
 	}
 	gate := gatedTransport{provingTransport{q.trans, &q.doubt}, q, make(chan raft.RPC)}
 	staged := &staging{snapshotStore: snaps, fsm: cfg.FSM, replayed: make(chan struct{})}
@@ -288,8 +281,7 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 	return q, nil
 }
 
-// storeError says what ended the store in dir and, where a person can do
-// something, what.
+// storeError wraps a failure of the store in dir, adding a hint if the user can act on it.
 func storeError(dir string, err error) error {
 	if errors.Is(err, errDamaged) {
 		return damaged(dir, "%w", err)
@@ -301,22 +293,22 @@ func storeError(dir string, err error) error {
 	return fmt.Errorf("quorum store: %w", err)
 }
 
-// die ends this host's part in the quorum after a store failed.
+// die stops this Raft node after a store failure.
 func (q *Quorum) die(err error) { q.end(storeError(q.cfg.Dir, err)) }
 
-// end ends this host's part in the quorum because of its store.
+// end stops this Raft node because its store is unusable, and calls Fatal.
 func (q *Quorum) end(err error) {
 	q.ending.Do(func() {
 		close(q.dead)
 		q.giveUp()
-		q.shutdown()        // no more votes
-		_ = q.trans.Close() // no more heartbeats, so that the others elect; it never fails
+		q.shutdown()        // stop voting
+		_ = q.trans.Close() // stop heartbeats, so that the others elect a leader; never fails
 		q.cfg.Fatal(err)
 	})
 }
 
-// shutdown tells Raft to end and gives the one future that waits for it: of a
-// second Shutdown, Raft returns one that does not.
+// shutdown calls Raft's Shutdown once and caches the future, because the future from a second
+// call would not wait.
 func (q *Quorum) shutdown() raft.Future {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -326,17 +318,16 @@ func (q *Quorum) shutdown() raft.Future {
 	return q.ended
 }
 
-// Close hands leadership over, lets calls end and stops Raft. It returns when
-// all has ended, or with an error when ctx is done first; then the process
-// must exit without opening the store again.
+// Close transfers leadership, drains pending calls and stops Raft. If ctx is done first, it
+// returns an error, and the process must exit without reopening the store.
 func (q *Quorum) Close(ctx context.Context) error {
 	q.closeOnce.Do(func() { q.closeErr = q.close(ctx) })
 	return q.closeErr
 }
 
-// Abandon is Close without a farewell: for a host that is of the quorum no more.
-// Its connections end first, so that nobody hears or counts it meanwhile, and if
-// it leads it soon does no more, which answers the calls that are under way.
+// Abandon is like Close without the leadership transfer, for a host that is no longer a quorum
+// member. It closes the connections first, so that peers stop counting this host. A leader
+// then steps down, which completes its pending calls.
 func (q *Quorum) Abandon(ctx context.Context) error {
 	q.closeOnce.Do(func() {
 		err := q.trans.Close()
@@ -349,25 +340,24 @@ func (q *Quorum) Abandon(ctx context.Context) error {
 func (q *Quorum) close(ctx context.Context) error {
 	if q.IsLeader() {
 		if err := q.TransferLeadership(ctx); err != nil {
-			q.log.Debug("leadership not handed over", "err", err)
+			q.log.Debug("leadership transfer failed", "err", err)
 		}
 	}
 	return q.finish(ctx)
 }
 
-// finish lets calls end and stops Raft.
+// finish drains pending calls and stops Raft.
 func (q *Quorum) finish(ctx context.Context) error {
-	// Raft drops what is queued when it is shut down, and whoever waits for an
-	// answer then waits for ever: no call may be under way.
+	// Drain first: Raft drops queued calls on shutdown, and their callers would block forever.
 	if err := q.calls.close(ctx, q.dead); err != nil {
-		return fmt.Errorf("close quorum: calls under way: %w", err)
+		return fmt.Errorf("close quorum: wait for pending calls: %w", err)
 	}
 	q.cancel()
 	ended := q.shutdown()
 	err := q.trans.Close()
 	q.trans.CloseStreams()
 	done := make(chan struct{})
-	go func() { // ends with Raft, or with the process
+	go func() { // leaks until the process exits if Raft hangs
 		defer close(done)
 		_ = ended.Error() // waits; always nil
 		q.workers.Wait()
@@ -381,16 +371,16 @@ func (q *Quorum) finish(ctx context.Context) error {
 	}
 }
 
-// Propose puts an entry into the log and returns what the state machine
-// answered; the answer's Err is its refusal, with which every replica agrees.
-// The error says that there is no answer:
+// Propose appends an entry to the log and returns the state machine's Answer. If the state
+// machine rejects the entry, as every replica then does, Answer.Err is set. A non-nil error
+// means that there is no Answer:
 //
-//	NotLeader    another host leads (LeaderOf); nothing was proposed
-//	NoQuorum     nobody is known to lead; nothing was proposed
+//	NotLeader    another host is the leader (see NotLeaderError); nothing was proposed
+//	NoQuorum     there is no known leader; nothing was proposed
 //	Unavailable  Raft is stopping or busy; nothing was proposed
-//	Throttled    too much is under way; nothing was proposed
-//	TooLarge, Invalid  not an entry of this release; nothing was proposed
-//	Unknown      it may be decided now, later or never
+//	Throttled    too many proposals are pending; nothing was proposed
+//	TooLarge, Invalid  not a valid entry for this release; nothing was proposed
+//	Unknown      the entry may be committed now, later or never
 func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) {
 	if len(b) > entry.MaxSize {
 		return raftfsm.Answer{}, fleet.Errorf(fleet.TooLarge, "log entry of %d bytes exceeds the limit of %d", len(b), entry.MaxSize)
@@ -439,7 +429,7 @@ func (q *Quorum) apply(b []byte) (raftfsm.Answer, error) {
 	}
 	answer, ok := f.Response().(raftfsm.Answer)
 	if !ok {
-		return raftfsm.Answer{}, fmt.Errorf("state machine answered entry %d with a %T", f.Index(), f.Response())
+		return raftfsm.Answer{}, fmt.Errorf("the state machine's response to entry %d has unexpected type %T", f.Index(), f.Response())
 	}
 	return answer, nil
 }
@@ -458,8 +448,8 @@ func (q *Quorum) unreserve(size int) {
 	q.proposalBytes.Add(-int64(size))
 }
 
-// explain turns an error of Raft into one of ours. inLog says that an entry of
-// the call may be in the log.
+// explain translates a Raft error to a fleet error. inLog is true if the call's entry may
+// already be in the log.
 func (q *Quorum) explain(err error, inLog bool) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
@@ -478,7 +468,7 @@ func errStopping() error { return fleet.Errorf(fleet.Unavailable, "this host is 
 
 // NotLeaderError is in the chain of every error of Kind NotLeader.
 type NotLeaderError struct {
-	Leader fleet.NodeID // who leads, as far as this host knows
+	Leader fleet.NodeID // the leader, as known to this host
 }
 
 func (e *NotLeaderError) Error() string { return "the leader is " + string(e.Leader) }
@@ -492,20 +482,20 @@ func (q *Quorum) notLeader() error {
 	return &fleet.Error{Kind: fleet.NotLeader, Message: fmt.Sprintf("%s is not the leader", q.cfg.Self), Err: &NotLeaderError{Leader: leader}}
 }
 
-// Stats is for people; nothing is decided by it.
+// Stats is Raft's status, for display only.
 type Stats struct {
 	State     string // "Leader", "Follower", "Candidate" or "Shutdown"
 	Term      uint64
-	LastIndex uint64 // of the log
+	LastIndex uint64 // index of the last log entry
 }
 
-// Stats tells how this host's part stands.
+// Stats returns this host's Raft status.
 func (q *Quorum) Stats() Stats {
 	return Stats{State: q.raft.State().String(), Term: q.raft.CurrentTerm(), LastIndex: q.raft.LastIndex()}
 }
 
-// LastContact is when a leader was last heard of; now if this host leads, zero
-// if none ever was.
+// LastContact returns when this host last heard from a leader: the current time on the leader,
+// and zero if never.
 func (q *Quorum) LastContact() time.Time {
 	if q.IsLeader() {
 		return time.Now()
@@ -513,13 +503,12 @@ func (q *Quorum) LastContact() time.Time {
 	return q.raft.LastContact()
 }
 
-// gate counts calls and can be closed: then it lets none in and waits for
-// those inside.
+// gate tracks calls in progress. Closing it rejects new calls and waits for the existing ones.
 type gate struct {
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	inside int
 	closed bool
-	empty  chan struct{} // closed by the last to leave a closed gate
+	empty  chan struct{} // closed when the gate is closed and no calls remain
 }
 
 func (g *gate) enter() bool {
@@ -540,8 +529,8 @@ func (g *gate) leave() {
 	}
 }
 
-// close waits until all have left, or dead is closed and nobody will answer
-// them.
+// close waits for all calls to finish. It returns early if dead is closed, since they may then
+// never finish.
 func (g *gate) close(ctx context.Context, dead <-chan struct{}) error {
 	g.mu.Lock()
 	g.closed, g.empty = true, make(chan struct{})

@@ -67,7 +67,7 @@ func TestElectAndReplicate(t *testing.T) {
 	})
 }
 
-// TestWhatIsProposed: an entry that voters could not read would stop them.
+// Propose rejects undecodable entries, which would stop every voter.
 func TestWhatIsProposed(t *testing.T) {
 	bubble(t, "", func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -163,16 +163,14 @@ func TestLosses(t *testing.T) {
 	})
 }
 
-// TestLinearizable writes a rising number through whoever leads, reads it
-// everywhere, and moves partitions over the hosts meanwhile. No read may give
-// less than what was acknowledged before it began, and what is acknowledged is
-// there at the end.
+// TestLinearizable writes an increasing number through the leader and reads it on every host,
+// under changing partitions. No read may return less than the value acknowledged before it
+// started, and no acknowledged write may be lost.
 func TestLinearizable(t *testing.T) {
 	for _, voters := range []int{3, 5} {
 		bubble(t, fmt.Sprintf("%d voters", voters), func(t *testing.T) {
 			c := newCluster(t, voters)
-			// One host is slow to see that it leads no more: it still thinks so
-			// for seconds after the others have elected another leader.
+			// One host is slow to step down, and acts as leader for seconds after a new one is elected.
 			slow := c.nodes[0]
 			slow.close(time.Minute)
 			c.tune = func(m *member, rc *raft.Config) {
@@ -184,7 +182,7 @@ func TestLinearizable(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			var acknowledged, reads, refused atomic.Int64
 			var group sync.WaitGroup
-			group.Go(func() { // the writer: one number at a time, each until it is acknowledged
+			group.Go(func() { // the writer retries each number until it is acknowledged
 				for n := int64(1); ctx.Err() == nil; {
 					for _, m := range c.nodes {
 						attempt, stop := context.WithTimeout(ctx, 2*time.Second)
@@ -200,7 +198,7 @@ func TestLinearizable(t *testing.T) {
 			})
 			for _, m := range c.nodes {
 				for range 3 {
-					group.Go(func() { // reads on the host itself, also when it only thinks that it leads
+					group.Go(func() { // read locally, even on a deposed leader
 						for ctx.Err() == nil {
 							atLeast := acknowledged.Load()
 							attempt, stop := context.WithTimeout(ctx, 2*time.Second)
@@ -257,7 +255,7 @@ func TestLinearizable(t *testing.T) {
 						c.net.HealAll()
 						time.Sleep(300 * time.Millisecond)
 					}
-				case 4: // a bridge: two hosts that do not hear each other
+				case 4: // a partial partition between two hosts
 					if victim != other {
 						c.net.Cut(victim.host, other.host)
 					}
@@ -279,20 +277,20 @@ func TestLinearizable(t *testing.T) {
 			}
 			t.Logf("%d writes, %d reads, %d reads refused", last, reads.Load(), refused.Load())
 			if reads.Load() < 1000 || last < 500 {
-				t.Errorf("only %d reads and %d writes: the test shows little", reads.Load(), last)
+				t.Errorf("only %d reads and %d writes: too few for a meaningful test", reads.Load(), last)
 			}
 		})
 	}
 }
 
-// A leader that only hosts without a vote hear answers no reads.
+// A leader that can reach only non-voters must not serve reads.
 func TestReadIndexCountsVotersOnly(t *testing.T) {
 	bubble(t, "", func(t *testing.T) {
 		c := newCluster(t, 3)
 		slow := c.nodes[0]
 		slow.close(time.Minute)
 		c.tune = func(m *member, rc *raft.Config) {
-			if m == slow { // it takes long to see that it leads no more
+			if m == slow { // make this host slow to step down
 				rc.HeartbeatTimeout, rc.ElectionTimeout, rc.LeaderLeaseTimeout = 20*time.Second, 20*time.Second, 20*time.Second
 			}
 		}
@@ -306,7 +304,7 @@ func TestReadIndexCountsVotersOnly(t *testing.T) {
 			testcheck.NoError(t, slow.q.AddNonvoter(t.Context(), m.id))
 		}
 		if _, err := slow.q.ReadIndex(t.Context()); err != nil {
-			t.Fatalf("a leader that all hear: %v", err)
+			t.Fatalf("ReadIndex on a fully connected leader: %v", err)
 		}
 		for _, m := range append([]*member{slow}, c.nodes[3:]...) {
 			c.net.Cut(m.host, c.nodes[1].host)
@@ -316,7 +314,7 @@ func TestReadIndexCountsVotersOnly(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if index, err := slow.q.ReadIndex(ctx); err == nil {
-			t.Errorf("index %d from a host that leads no more", index)
+			t.Errorf("a deposed leader returned index %d", index)
 		}
 	})
 }
@@ -340,7 +338,7 @@ func TestReadBatches(t *testing.T) {
 			return b
 		}
 		first := get()
-		synctest.Wait() // its round has begun
+		synctest.Wait() // the first batch's check has started
 		second, third := get(), get()
 		if second != third || second == first {
 			t.Error("callers that came during a round must share the next one")
@@ -372,23 +370,23 @@ func TestDoubt(t *testing.T) {
 	}
 	tick(0, time.Second)
 	if p.exists(at(time.Second)) {
-		t.Error("doubts without a pause")
+		t.Error("doubt was raised without a pause")
 	}
 	if !p.exists(at(3 * time.Second)) {
-		t.Error("does not notice the pause that just ended")
+		t.Error("a pause that just ended was not detected")
 	}
 	tick(3*time.Second, 12*time.Second)
 	if !p.exists(at(12 * time.Second)) {
-		t.Error("forgets the pause while answers from before it may come")
+		t.Error("doubt expired while stale responses could still arrive")
 	}
 	tick(12*time.Second, 14*time.Second)
 	if p.exists(at(14 * time.Second)) {
-		t.Error("doubts for ever")
+		t.Error("doubt never expired")
 	}
 	p.raise(at(14*time.Second), time.Second)
 	p.raise(at(14*time.Second), time.Millisecond)
 	if !p.exists(at(14500 * time.Millisecond)) {
-		t.Error("a short doubt ends a longer one")
+		t.Error("a shorter doubt period overrode a longer one")
 	}
 
 	bubble(t, "in doubt reads go through the log", func(t *testing.T) {
@@ -488,7 +486,7 @@ func TestMembers(t *testing.T) {
 			}
 		}
 		for _, m := range c.nodes[1:] {
-			for range 2 { // again is no error
+			for range 2 { // AddVoter is idempotent
 				if err := l.q.AddVoter(t.Context(), m.id); err != nil {
 					t.Fatalf("AddVoter: %v", err)
 				}
@@ -563,7 +561,7 @@ func TestSnapshots(t *testing.T) {
 		}
 		l := c.leader()
 		if first, err := l.mem.FirstIndex(); err != nil || first < 50 {
-			t.Fatalf("the log begins at %d, %v: it was not cut", first, err)
+			t.Fatalf("the log starts at %d, %v: it was not compacted", first, err)
 		}
 		m := c.add()
 		m.start()
@@ -579,10 +577,10 @@ func TestSnapshots(t *testing.T) {
 	})
 }
 
-// faultyLogs fails or hangs when a test says so.
+// faultyLogs is a log store that can be made to fail or hang.
 type faultyLogs struct {
 	raft.LogStore
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	write func() error
 	read  func() error
 }
@@ -622,8 +620,7 @@ func (f *faultyLogs) set(write, read func() error) {
 
 func TestStoreFails(t *testing.T) {
 	setup := func(t *testing.T) (*cluster, *member, *faultyLogs) {
-		// Every host gets a store that can fail, so that whoever leads has one:
-		// Raft chooses itself to whom leadership is transferred.
+		// Give every host a faulty store, because the test cannot choose which becomes the leader.
 		c := newCluster(t, 3)
 		c.leader()
 		for _, m := range c.nodes {
@@ -648,7 +645,7 @@ func TestStoreFails(t *testing.T) {
 			t.Errorf("Fatal was called %d times, want once", got)
 		}
 		if _, err := l.q.Propose(t.Context(), set("k", "old")); err == nil {
-			t.Error("the host with the failed store still decides")
+			t.Error("the host with the failed store still commits entries")
 		}
 		if _, err := l.q.ReadIndex(t.Context()); err == nil {
 			t.Error("the host with the failed store still answers reads")
@@ -660,7 +657,7 @@ func TestStoreFails(t *testing.T) {
 		if _, err := l.q.Propose(t.Context(), set("k", 1)); fleet.KindOf(err) != fleet.Unknown {
 			t.Errorf("Propose: %v, want unknown outcome", err)
 		}
-		faults.set(nil, nil) // what the disk says now is not believed
+		faults.set(nil, nil) // the store must stay failed even if the disk recovers
 		check(t, c, l, 10*time.Second)
 	})
 	bubble(t, "the disk hangs", func(t *testing.T) {
@@ -678,7 +675,7 @@ func TestStoreFails(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := l.q.Close(ctx); err == nil {
-			t.Error("Close of a host whose disk hangs says that all has ended")
+			t.Error("Close succeeded despite a hung disk")
 		}
 		l.q = nil
 		close(goOn)
@@ -708,10 +705,10 @@ func TestStoreFails(t *testing.T) {
 		select {
 		case err := <-victim.failed:
 			if !strings.Contains(err.Error(), fmt.Sprintf("entry %d", last)) {
-				t.Errorf("Fatal was told %q, which does not name entry %d", err, last)
+				t.Errorf("Fatal got %q, which does not name entry %d", err, last)
 			}
 			if fleet.KindOf(err) != fleet.Corrupt || fleet.HintOf(err) == "" {
-				t.Errorf("Fatal was told %v of kind %v with hint %q, want corrupt and what to do", err, fleet.KindOf(err), fleet.HintOf(err))
+				t.Errorf("Fatal got %v of kind %v with hint %q, want corrupt and a hint", err, fleet.KindOf(err), fleet.HintOf(err))
 			}
 		default:
 		}
@@ -749,7 +746,7 @@ func TestThrottled(t *testing.T) {
 	})
 }
 
-// TestClosed: nothing hangs after Close, and Close twice is one.
+// Close is idempotent, and no call blocks after it.
 func TestClosed(t *testing.T) {
 	bubble(t, "", func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -776,8 +773,7 @@ func TestClosed(t *testing.T) {
 	})
 }
 
-// TestOutside: a host is outside when its removal is committed, not when a leader that
-// may be lost has just written it down.
+// Outside is true only once a removal is committed, not when the leader has merely appended it.
 func TestOutside(t *testing.T) {
 	bubble(t, "", func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -798,7 +794,7 @@ func TestOutside(t *testing.T) {
 			t.Fatalf("the leader knows of %v, %v; want its newest configuration", servers, err)
 		}
 		if l.q.Outside(other.id) {
-			t.Error("outside before it is decided")
+			t.Error("Outside is true before the removal is committed")
 		}
 		if err := <-removed; err == nil {
 			t.Error("removed by a leader without a majority")
@@ -807,12 +803,12 @@ func TestOutside(t *testing.T) {
 		l = c.leader()
 		testcheck.NoError(t, l.q.RemoveServer(t.Context(), other.id))
 		if !l.q.Outside(other.id) || l.q.Outside(l.id) {
-			t.Error("the one that was removed is not outside, or the leader is")
+			t.Error("Outside must be true for the removed host and false for the leader")
 		}
 	})
 }
 
-// LeaderOf is the leader that a NotLeader error names; "" if err is none.
+// LeaderOf returns the leader named by a NotLeader error, or "" for other errors.
 func LeaderOf(err error) fleet.NodeID {
 	var e *NotLeaderError
 	if errors.As(err, &e) {

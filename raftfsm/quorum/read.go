@@ -11,11 +11,10 @@ import (
 	"fleet/node/fleet"
 )
 
-// ReadIndex gives a log index for a linearizable read: a state machine whose
-// Applied has reached it holds every entry that was acknowledged before the
-// call, by whichever leader. Only the leader can say; elsewhere the error is
-// NotLeader or NoQuorum. Callers that come together share one round of
-// questions to the followers, always one that began after they came.
+// ReadIndex returns a log index for a linearizable read. A state machine that has applied it
+// holds every entry that any leader acknowledged before the call. On a follower, it fails with
+// NotLeader or NoQuorum. Concurrent callers share one leadership check, which always starts
+// after their calls.
 func (q *Quorum) ReadIndex(ctx context.Context) (uint64, error) {
 	if q.readyTerm() == 0 {
 		return 0, q.notLeader()
@@ -34,10 +33,9 @@ func (q *Quorum) ReadIndex(ctx context.Context) (uint64, error) {
 	}
 }
 
-// verify is one round: ready in this term, still leader in it, and then what
-// the state machine has applied. No further wait is needed: what this leader
-// acknowledged it has applied, and what earlier ones acknowledged is before
-// the barrier of the term.
+// verify confirms that this host is still the ready leader in the same term, and returns the
+// applied index. No further wait is needed: this leader has applied everything that it
+// acknowledged, and earlier leaders' entries precede the term's barrier.
 func (q *Quorum) verify() (uint64, error) {
 	term := q.readyTerm()
 	if term == 0 {
@@ -48,7 +46,7 @@ func (q *Quorum) verify() (uint64, error) {
 		if err := q.confirm(); err != nil {
 			return 0, q.notLeader()
 		}
-		strict = q.doubt.exists(time.Now()) // it may have come with the answers
+		strict = q.doubt.exists(time.Now()) // a late response may have raised doubt during the check
 	}
 	if strict {
 		if err := q.barrier(); err != nil {
@@ -61,30 +59,30 @@ func (q *Quorum) verify() (uint64, error) {
 	return q.cfg.FSM.Applied(), nil
 }
 
-// followed reports whether hosts follow that do not vote. Raft counts their
-// answers too when it asks whether this host still leads, so a leader that only
-// they hear would go on answering: then reads go through the log.
+// hasNonvoters reports whether the configuration has non-voters, in which case reads go
+// through the log. VerifyLeader counts their responses too, so a leader that reaches only
+// non-voters would keep serving reads.
 func (q *Quorum) followed() bool {
 	return slices.ContainsFunc(q.raft.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.Suffrage != raft.Voter })
 }
 
-// readBatches lets many callers wait for one round.
+// readBatches coalesces concurrent reads into one leadership check.
 type readBatches struct {
 	verify func() (uint64, error)
 
-	mu      sync.Mutex // guards what follows
-	next    *readBatch // the callers since the last round began; nil: none
-	running bool       // a goroutine works the batches off
+	mu      sync.Mutex // guards the fields below
+	next    *readBatch // callers waiting for the next check, or nil
+	running bool       // whether a goroutine is processing batches
 }
 
-// readBatch is the callers of one round.
+// readBatch holds the result that the callers of one leadership check share.
 type readBatch struct {
-	done  chan struct{} // closed when the rest is set
+	done  chan struct{} // closed once index and err are set
 	index uint64
 	err   error
 }
 
-// join gives the batch whose round has not begun yet.
+// join returns the next batch, whose check has not started yet.
 func (r *readBatches) join(workers *sync.WaitGroup, calls *gate) (*readBatch, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -104,7 +102,7 @@ func (r *readBatches) join(workers *sync.WaitGroup, calls *gate) (*readBatch, bo
 	return r.next, true
 }
 
-// run works batches off, one round at a time, until none waits.
+// run processes batches one at a time until none is waiting.
 func (r *readBatches) run() {
 	for {
 		r.mu.Lock()

@@ -25,15 +25,15 @@ type staging struct {
 	*snapshotStore
 	fsm raft.FSM
 
-	startErr error // why stored snapshots were rejected at the start; Raft only logs it
+	startErr error // why stored snapshots were rejected at startup; Raft only logs it
 
 	started  atomic.Bool              // Raft has restored a stored snapshot, if there is one
-	restored uint64                   // the index of that
-	applied  atomic.Pointer[position] // the last entry
+	restored uint64                   // index of the snapshot restored at startup
+	applied  atomic.Pointer[position] // the last applied entry
 	replayed chan struct{}            // closed after replay
 	ahead    uint64                   // the last replayed entry, until Raft reaches it
 
-	// Raft orders the accesses: its main loop waits for the state machine's goroutine.
+	// These need no lock, because Raft's main loop waits for the state machine's goroutine.
 	received  *stagedSink // complete, and not opened yet
 	restoring *stagedSink // opened for the next Restore
 }
@@ -76,7 +76,7 @@ func (s *staging) Restore(from io.ReadCloser) error {
 	sink := s.restoring
 	s.restoring = nil
 	err := s.fsm.Restore(from)
-	if sink == nil { // at the start, from the store
+	if sink == nil { // a stored snapshot, restored at startup
 		s.startErr = errors.Join(s.startErr, err)
 		return err
 	}
@@ -98,7 +98,7 @@ func (o ownSnapshot) Persist(to raft.SnapshotSink) (err error) {
 	return o.FSMSnapshot.Persist(sink.own)
 }
 
-// stagedSink holds a received snapshot in a file, or in memory if the store is.
+// stagedSink holds a received snapshot in a file, or in memory for an in-memory store.
 type stagedSink struct {
 	staging   *staging
 	meta      raft.SnapshotMeta

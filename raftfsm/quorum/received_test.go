@@ -80,7 +80,7 @@ func TestReceivedSnapshot(t *testing.T) {
 		testcheck.NoError(t, Create(dir, false, self))
 		q, fsm := start(dir)
 		testcheck.NoError(t, send(10, `{"Values":{"version":"2"}}`))
-		fsm.restoring = func() { // what a crash before the verdict leaves on disk
+		fsm.restoring = func() { // what a crash during Restore would leave on disk
 			if err := errors.Join(os.RemoveAll(crashed), os.CopyFS(crashed, os.DirFS(dir))); err != nil {
 				t.Error(err)
 			}
@@ -109,7 +109,7 @@ func TestReceivedSnapshot(t *testing.T) {
 }
 
 func TestStartFromUnreadableSnapshot(t *testing.T) {
-	for snapshot, want := range map[string]string{"FLEETFSM\x7f": "written by a newer release", "not a snapshot": "does not begin as a snapshot"} {
+	for snapshot, want := range map[string]string{"FLEETFSM\x7f": "written by a newer release", "not a snapshot": "not a snapshot: invalid header"} {
 		dir, self := filepath.Join(t.TempDir(), "quorum"), nodeID(1)
 		testcheck.NoError(t, Create(dir, false, self))
 		testcheck.NoError(t, addSnapshot(dir, self, 1, func(w io.Writer) error { _, err := io.WriteString(w, snapshot); return err }))

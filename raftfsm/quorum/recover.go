@@ -12,12 +12,11 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// This file makes a quorum of one host out of a store whose quorum is lost. It
-// is the one place where something becomes decided without a majority, and a
-// person has to have asked for it.
+// This file recovers from a loss of quorum by turning a store into a single-voter cluster. It
+// is the only place where entries are committed without a majority, and runs only at an
+// operator's request.
 
-// Recovery is a store that is open to be recovered; nobody else can open it
-// meanwhile.
+// Recovery is a store that is opened exclusively for recovery.
 type Recovery struct {
 	dir    string
 	self   fleet.NodeID
@@ -26,14 +25,14 @@ type Recovery struct {
 	stable raft.StableStore
 	snaps  raft.SnapshotStore
 
-	// The newest entry: its index and term, and when a leader made it; the time
-	// is zero if all that there is is a snapshot.
+	// The index, term and append time of the last entry. The time is zero if the store has only a
+	// snapshot.
 	Index, Term uint64
 	Written     time.Time
 }
 
-// OpenRecovery opens the store of a host whose agent does not run. The errors
-// are those of Open: a damaged store is not recovered from.
+// OpenRecovery opens the store of a host whose agent is stopped. It returns the same errors as
+// Open, so a corrupt store cannot be recovered.
 func OpenRecovery(dir string, self fleet.NodeID) (*Recovery, error) {
 	s, err := openStores(dir, self, slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -74,8 +73,8 @@ func (r *Recovery) findLast() error {
 	return nil
 }
 
-// Load brings an empty state machine to where the store ends: everything in the
-// log counts, whether or not a majority ever had it.
+// Load applies the whole store to an empty state machine, including entries that may never
+// have been committed.
 func (r *Recovery) Load(fsm raft.FSM) error {
 	metas, err := r.snaps.List()
 	if err != nil {
@@ -111,10 +110,9 @@ func (r *Recovery) Load(fsm raft.FSM) error {
 	return nil
 }
 
-// Run adds one entry and makes this host the only one in Raft's configuration.
-// The state machine must be empty; it holds what was decided afterwards. Both are
-// in one snapshot, which is there or not: cut short, the store is that of a voter
-// of the lost quorum, and Run may be called again.
+// Run appends one entry and makes this host the only Raft server. fsm must be empty, and holds
+// the recovered state afterward. Both changes are written atomically as one snapshot, so an
+// interrupted Run leaves the old configuration and can be retried.
 func (r *Recovery) Run(fsm raft.FSM, body entry.Body, now time.Time) error {
 	data, err := entry.Encode(body)
 	if err != nil {
@@ -132,7 +130,7 @@ func (r *Recovery) Run(fsm raft.FSM, body entry.Body, now time.Time) error {
 	return nil
 }
 
-// oneMore is a log with an entry at its end that is never written.
+// extendedLog is a log store with one extra final entry that exists only in memory.
 type oneMore struct {
 	raft.LogStore
 	last raft.Log
@@ -148,5 +146,5 @@ func (s oneMore) GetLog(index uint64, l *raft.Log) error {
 	return s.LogStore.GetLog(index, l)
 }
 
-// Close lets others open the store.
+// Close releases the store.
 func (r *Recovery) Close() error { return r.stores.close() }

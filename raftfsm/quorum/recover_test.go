@@ -13,17 +13,16 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// fullDisk takes no snapshot.
+// fullDisk is a snapshot store that cannot create snapshots.
 type fullDisk struct{ raft.SnapshotStore }
 
 func (fullDisk) Create(raft.SnapshotVersion, uint64, uint64, raft.Configuration, uint64, raft.Transport) (raft.SnapshotSink, error) {
 	return nil, syscall.ENOSPC
 }
 
-// TestRecoveryIsAllOrNothing has a recovery fail: the store is what it was, so that
-// the host may still be a voter of its old quorum if the others come back. An
-// entry that nobody else has, under a term and an index that another may have
-// used, would make its state differ for ever.
+// A failed recovery must leave the store unchanged, so that the host can rejoin its old
+// quorum. A leftover entry could share its term and index with a different entry on other
+// voters, and the states would diverge permanently.
 func TestRecoveryIsAllOrNothing(t *testing.T) {
 	dir, want := madeStore(t, 20)
 	recovery := func() *Recovery {

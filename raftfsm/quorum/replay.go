@@ -9,10 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft does not store which entries are committed, so a restarted voter would have only the
-// state of its last snapshot until a leader tells it. A compromised leader could use that moment
-// to replace what the voter has seen since. The disk probe therefore records the last applied
-// entry, and the voter replays its log up to there before it listens to a leader.
+// Raft does not persist the commit index, so a restarted voter has only the state of its last
+// snapshot until a leader contacts it. A compromised leader could use that window to replace
+// entries that the voter had already applied. The disk probe therefore records the last
+// applied entry, and the voter replays its log up to it before accepting Raft RPCs.
 
 // position identifies a log entry, and with it all entries before it.
 type position struct{ index, term uint64 }
@@ -33,7 +33,8 @@ func recordedPosition(dir string) (p position) {
 	return p
 }
 
-// replay applies the entries from index first to the recorded position, if the log has that.
+// replay applies the entries from index first through the recorded position, if the log
+// contains that position.
 func (s *staging) replay(logs raft.LogStore, first uint64) {
 	defer close(s.replayed)
 	to := s.applied.Load()
@@ -44,7 +45,7 @@ func (s *staging) replay(logs raft.LogStore, first uint64) {
 	for i := first; i <= to.index; i++ {
 		l := new(raft.Log)
 		if logs.GetLog(i, l) != nil {
-			return // Raft reports it when it gets there
+			return // Raft reports the error when it reads this entry
 		}
 		if l.Type == raft.LogCommand {
 			s.fsm.Apply(l)

@@ -16,11 +16,10 @@ import (
 // Staged is appended to the name of a quorum directory while it is being created.
 const Staged = ".new"
 
-// CreateFrom makes the quorum directory of a host that alone votes from then
-// on, with a state that was kept outside of the fleet: write writes it, as a
-// snapshot of index. body is the first entry behind it, and the empty state
-// machine fsm holds what was decided afterwards. As Create, it makes all or
-// nothing and refuses what is there.
+// CreateFrom creates a single-voter quorum directory from a backup. write writes the backup's
+// state as a snapshot at index, and body is the first entry after it. fsm must be empty, and
+// holds the resulting state afterward. Like Create, it is atomic and fails if the store
+// exists.
 func CreateFrom(dir string, self fleet.NodeID, index uint64, write func(io.Writer) error, fsm raft.FSM, body entry.Body, now time.Time) error {
 	return create(dir, func(made string) error {
 		if err := fill(made, false, self); err != nil {
@@ -50,7 +49,7 @@ func addSnapshot(dir string, self fleet.NodeID, index uint64, write func(io.Writ
 		Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(self), Address: raft.ServerAddress(self)}},
 	}, index, transport)
 	if err != nil {
-		return fmt.Errorf("begin a snapshot: %w", err)
+		return fmt.Errorf("create a snapshot: %w", err)
 	}
 	if err := write(sink); err != nil {
 		return errors.Join(fmt.Errorf("write a snapshot: %w", err), sink.Cancel())

@@ -19,49 +19,46 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// A store that is an older copy of itself reads as whole. A voter that believed
-// it would acknowledge and vote again for what it has forgotten: a minority that
-// lacks acknowledged entries could elect a leader. So before a host of the
-// quorum takes part it asks the others what they know of it, and takes no word
-// of Raft's until it has heard:
+// This file detects a store that was rolled back to an older copy, which passes all integrity
+// checks. Its voter would forget votes and acknowledgments, so a minority that lacks committed
+// entries could elect a leader. At startup, a quorum member therefore blocks all Raft RPCs and
+// asks its peers to check its progress:
 //
-//   - every other one answers, or enough for a majority with it have answered
-//     and patience is over: it takes part;
-//   - one says that its store lacks what it acknowledged: it never takes part
-//     again with this store.
+//   - It is admitted once every peer has responded, or once askPatience has
+//     passed and enough have responded to form a majority with it.
+//   - If any peer reports that acknowledged data is missing, the store is
+//     permanently fenced.
 //
-// What the others know is exact where they have it. A host acknowledges an entry
-// or gives a vote in the term that its store is in, so a store in an older term
-// is older, and one in that very term without the entry or the vote too; in a
-// later term all is later. (Entries that a newer leader takes back are taken
-// back in its term.) They have it in memory, from the answers and requests of
-// the host, and from the log, into which leaders write it now and then (Marks).
+// The check has no false positives. A host acknowledges entries and votes in its store's
+// current term, so a store is stale if it has an older term, or the same term without the
+// entry or vote. A store with a later term is newer. (A new leader truncates entries only in
+// its own term.) Peers learn a host's progress from its Raft RPCs, and from the Marks entries
+// that leaders periodically log.
 //
-// It comes up when it must: to answer needs no permission, so that a fleet that
-// starts all at once asks itself and goes on, after patience also with a bare
-// majority. The price is that what only a host knows that is gone too, and has
-// not written into the log, is not found out: then two stores of three are lost
-// at once, which no quorum survives.
+// A host responds to checks before it is admitted itself, so a whole fleet, or a bare
+// majority, can start at once. The trade-off is that a rollback goes undetected if the only
+// peer that knew has also failed, and did not log it. That means losing two of three stores at
+// once, which no quorum survives.
 const (
 	askEvery    = 250 * time.Millisecond
 	askTime     = 2 * time.Second
-	askPatience = 3 * time.Second // from the first question
+	askPatience = 3 * time.Second // how long to wait for all peers before a majority is enough
 )
 
-// Standing is how far a store had come when it was opened.
+// Standing is a store's Raft progress at the time that it was opened.
 type Standing struct {
-	Term  uint64 // the newest it was in
-	Index uint64 // of its last entry, or what its snapshot covers
-	Vote  uint64 // the last term in which it voted
+	Term  uint64 // current term
+	Index uint64 // last index in the log or snapshot
+	Vote  uint64 // last term in which the host voted
 }
 
-// mark is what this host knows of another: what that one's store must hold.
+// mark is a peer's known progress, which is the minimum that its store must hold.
 type mark struct {
-	term     uint64 // it was in
-	ackTerm  uint64 // in which it stored the entry ack
+	term     uint64 // highest term that the peer was seen in
+	ackTerm  uint64 // term in which the peer stored the entry at index ack
 	ack      uint64
-	voteTerm uint64 // in which it voted for this host
-	older    bool   // it answered this leader with a store that lacks what it acknowledged
+	voteTerm uint64 // last term in which the peer voted for this host
+	older    bool   // the peer's response to this leader showed that it lost acknowledged entries
 }
 
 func (m *mark) inTerm(term uint64) { m.term = max(m.term, term) }
@@ -78,20 +75,20 @@ func (m *mark) voted(term uint64) {
 	m.voteTerm = max(m.voteTerm, term)
 }
 
-// missing says what a store lacks; "" if nothing.
+// missing describes how s falls short of the mark, or returns "".
 func (m *mark) missing(s Standing) string {
 	switch {
 	case s.Term < m.term:
-		return fmt.Sprintf("it was in term %d, and its store is in term %d", m.term, s.Term)
+		return fmt.Sprintf("it had reached Raft term %d, but its store is at term %d", m.term, s.Term)
 	case s.Term == m.ackTerm && s.Index < m.ack:
-		return fmt.Sprintf("it had stored entry %d in term %d, and its store ends at entry %d", m.ack, m.ackTerm, s.Index)
+		return fmt.Sprintf("it had acknowledged log entry %d in term %d, but its store ends at entry %d", m.ack, m.ackTerm, s.Index)
 	case s.Term == m.voteTerm && s.Vote < m.voteTerm:
-		return fmt.Sprintf("it had voted in term %d, and its store does not know", m.voteTerm)
+		return fmt.Sprintf("it had voted in term %d, but its store has no record of the vote", m.voteTerm)
 	}
 	return ""
 }
 
-// marks is what this host knows of the others.
+// marks tracks the known progress of each peer.
 type marks struct {
 	mu   sync.Mutex // guards rows
 	rows map[fleet.NodeID]*mark
@@ -118,14 +115,14 @@ func (m *marks) of(id fleet.NodeID) mark {
 	return mark{}
 }
 
-// keep forgets everyone else.
+// keep deletes the marks of all hosts except ids.
 func (m *marks) keep(ids []fleet.NodeID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	maps.DeleteFunc(m.rows, func(id fleet.NodeID, _ *mark) bool { return !slices.Contains(ids, id) })
 }
 
-// standing reads how far stores have come, before Raft has them.
+// readStanding reads the stores' progress. Call it before Raft starts using them.
 func standing(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) (s Standing, err error) {
 	if s.Term, err = stable.GetUint64([]byte("CurrentTerm")); err != nil && !isNotFound(err) {
 		return s, err
@@ -145,7 +142,7 @@ func standing(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotSt
 	return s, nil
 }
 
-// logMarks are those that stand in the entries of a log.
+// logMarks returns the marks from the newest Marks entry in the log.
 func logMarks(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
 	first, err := logs.FirstIndex()
 	if err != nil {
@@ -160,7 +157,7 @@ func logMarks(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
 		var l raft.Log
 		if err := logs.GetLog(i, &l); err != nil {
 			if isNotFound(err) {
-				break // a snapshot from the leader took its place
+				break // superseded by a snapshot from the leader
 			}
 			return nil, err
 		}
@@ -181,9 +178,9 @@ func logMarks(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
 	return rows, nil
 }
 
-// Vouch answers a host of the quorum that has just started: what its store
-// lacks, as far as this one knows; "" if nothing. Of who does not vote there is
-// nothing to know: nobody counts on it.
+// Vouch checks the progress of a quorum member that has just started, and describes what its
+// store is missing, or returns "". Non-voters always pass, because commits do not depend on
+// them.
 func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (missing string, err error) {
 	voters, _, err := q.voters()
 	if err != nil {
@@ -201,13 +198,13 @@ func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (missing string, err error) 
 		}
 	}
 	if missing = m.missing(s); missing != "" {
-		q.log.Warn("a voter came back with an older store", "peer", id, "missing", missing)
+		q.log.Warn("a voter restarted with data older than it had acknowledged", "peer", id, "missing", missing)
 	}
 	return missing, nil
 }
 
-// Older is the voters that answered this leader with a store that lacks what
-// they acknowledged: they do not count.
+// RolledBack returns the voters whose responses to this leader showed that they lost
+// acknowledged entries. They do not count toward the quorum.
 func (q *Quorum) Older() []fleet.NodeID {
 	q.marks.mu.Lock()
 	defer q.marks.mu.Unlock()
@@ -221,7 +218,7 @@ func (q *Quorum) Older() []fleet.NodeID {
 	return ids
 }
 
-// Marks is what this host, which leads, knows of the voters, itself included.
+// Marks returns the log progress of all voters, including this host, which must be the leader.
 func (q *Quorum) Marks() ([]fleet.VoterMark, error) {
 	voters, _, err := q.voters()
 	if err != nil {
@@ -242,14 +239,13 @@ func (q *Quorum) Marks() ([]fleet.VoterMark, error) {
 	return all, nil
 }
 
-// Voters is who votes by the newest configuration that this host knows.
+// Voters returns the voters in this host's latest Raft configuration.
 func (q *Quorum) Voters() ([]fleet.NodeID, error) {
 	voters, _, err := q.voters()
 	return voters, err
 }
 
-// voters is who votes by the newest configuration that this host knows, and who
-// else is in it.
+// voters returns the voters and non-voters in this host's latest Raft configuration.
 func (q *Quorum) voters() (voters, others []fleet.NodeID, err error) {
 	servers, err := q.Servers()
 	if err != nil {
@@ -265,17 +261,16 @@ func (q *Quorum) voters() (voters, others []fleet.NodeID, err error) {
 	return voters, others, nil
 }
 
-// errWaits is what Raft hears of its peers, and they of it, until this host may
-// take part.
-var errWaits = errors.New("this host has not heard yet whether its store is an older copy")
+// errNotAdmitted fails all incoming and outgoing Raft RPCs until this host passes the rollback check.
+var errWaits = errors.New("this host is waiting for the other voters to confirm that its data was not rolled back")
 
-// admission is whether this host may take part.
+// admission tracks whether this host has passed the rollback check and may participate in Raft.
 type admission struct {
-	open chan struct{} // closed when it may
+	open chan struct{} // closed once the check passes
 
-	mu    sync.Mutex // guards what follows
-	since time.Time  // of the first question
-	why   string     // it still waits
+	mu    sync.Mutex // guards the fields below
+	since time.Time  // when the check started
+	why   string     // why the check has not passed yet
 }
 
 func (a *admission) opened() bool {
@@ -287,8 +282,8 @@ func (a *admission) opened() bool {
 	}
 }
 
-// Waits says why this host does not take part yet, and since when; "" if it
-// does.
+// PendingAdmission returns why this host has not passed the rollback check yet, and when the
+// check started. It returns "" once the check has passed.
 func (q *Quorum) Waits() (string, time.Time) {
 	if q.admission.opened() {
 		return "", time.Time{}
@@ -298,7 +293,7 @@ func (q *Quorum) Waits() (string, time.Time) {
 	return q.admission.why, q.admission.since
 }
 
-// seekAdmission asks the others until this host may take part, or never may.
+// seekAdmission repeats the rollback check until this host is admitted or fenced.
 func (q *Quorum) seekAdmission(s Standing) {
 	began := time.Now()
 	q.admission.mu.Lock()
@@ -307,9 +302,9 @@ func (q *Quorum) seekAdmission(s Standing) {
 	for {
 		voters, members, err := q.voters()
 		if err != nil {
-			return // Raft has ended
+			return // Raft has shut down
 		}
-		// Its own configuration may be as old as its store.
+		// Also ask the voters in trust.json, because the Raft configuration may have been rolled back too.
 		others := append(members, voters...)
 		if q.cfg.Voters != nil {
 			others = append(others, q.cfg.Voters()...)
@@ -317,9 +312,9 @@ func (q *Quorum) seekAdmission(s Standing) {
 		slices.Sort(others)
 		others = slices.DeleteFunc(slices.Compact(others), func(id fleet.NodeID) bool { return id == q.cfg.Self })
 		fresh := s.Index == 0
-		need := len(voters) / 2 // with it, a majority
+		need := len(voters) / 2 // a majority, counting this host
 		if fresh && len(others) > 0 {
-			need = max(need, 1) // whoever adds a host to a quorum is there
+			need = max(need, 1) // at least the leader that is adding this host must be reachable
 		}
 		answered, behind, failure := q.askOthers(others, s)
 		q.admission.mu.Lock()
@@ -327,7 +322,7 @@ func (q *Quorum) seekAdmission(s Standing) {
 		case behind != "":
 			q.admission.why = behind
 		case failure != nil:
-			q.admission.why = fmt.Sprintf("%d of %d others answered: %v", answered, len(others), failure)
+			q.admission.why = fmt.Sprintf("%d of %d other quorum members responded: %v", answered, len(others), failure)
 		}
 		q.admission.mu.Unlock()
 		switch {
@@ -335,8 +330,8 @@ func (q *Quorum) seekAdmission(s Standing) {
 			q.fence(behind)
 			return
 		case behind != "":
-			// An emptied store of a voter; or this host votes no more, is to be added
-			// anew, and the one that answered has not heard: it will.
+			// Keep waiting. Either a voter's store was wiped, or this host was removed and is being added
+			// again, and the peer has not seen the removal yet.
 		case answered == len(others), answered >= need && time.Since(began) >= askPatience:
 			close(q.admission.open)
 			return
@@ -351,8 +346,8 @@ func (q *Quorum) seekAdmission(s Standing) {
 	}
 }
 
-// askOthers is one round of questions: how many answered, and the first of them
-// by ID that knows of something that the store lacks.
+// askOthers queries all peers once. It returns how many responded, and the first report of
+// missing data, in ID order.
 func (q *Quorum) askOthers(others []fleet.NodeID, s Standing) (answered int, behind string, failure error) {
 	ctx, cancel := context.WithTimeout(q.ctx, askTime)
 	defer cancel()
@@ -369,21 +364,20 @@ func (q *Quorum) askOthers(others []fleet.NodeID, s Standing) (answered int, beh
 			failure = fmt.Errorf("%s: %w", id, errs[i])
 			continue
 		case said[i] != "" && behind == "":
-			behind = fmt.Sprintf("%s says of this host: %s", id, said[i])
+			behind = fmt.Sprintf("according to %s, %s", id, said[i])
 		}
 		answered++
 	}
 	return answered, behind, failure
 }
 
-// fencedFile in the quorum directory says that its store is an older copy, and
-// how that was found out.
+// fencedFile marks a quorum directory as rolled back, and contains the evidence.
 const fencedFile = "older-copy"
 
-// fence ends this host's part for good: the store is marked, so that it is
-// refused also when nobody is there to say so.
+// fence stops this Raft node and permanently marks its store, so that Open rejects it even if
+// no peer is reachable.
 func (q *Quorum) fence(behind string) {
-	err := damaged(q.cfg.Dir, "it is an older copy of itself: %s", behind)
+	err := damaged(q.cfg.Dir, "this voter's data was rolled back to an older copy: %s", behind)
 	if !q.cfg.Memory && q.cfg.Dir != "" {
 		path := filepath.Join(q.cfg.Dir, fencedFile)
 		if werr := errors.Join(writeSynced(path, []byte(behind+"\n")), private.SyncDir(q.cfg.Dir)); werr != nil && !errors.Is(werr, os.ErrExist) {
@@ -393,18 +387,18 @@ func (q *Quorum) fence(behind string) {
 	q.end(err)
 }
 
-// gatedTransport keeps Raft's words from and to the others back until this host
-// may take part, and notes what they show of the others' stores.
+// gatedTransport blocks Raft RPCs in both directions until this host is admitted, and records
+// the peers' progress from the RPCs.
 type gatedTransport struct {
 	provingTransport
 	q   *Quorum
 	rpc chan raft.RPC
 }
 
-// Consumer is where Raft takes requests of the others from.
+// Consumer returns the channel of incoming RPCs.
 func (t gatedTransport) Consumer() <-chan raft.RPC { return t.rpc }
 
-// forward passes requests on.
+// forward passes incoming RPCs to Raft, or rejects them if this host is not admitted yet.
 func (t gatedTransport) forward() {
 	for {
 		select {
@@ -429,7 +423,7 @@ func (t gatedTransport) forward() {
 	}
 }
 
-// SetHeartbeatHandler sets who answers heartbeats beside Raft's loop.
+// SetHeartbeatHandler sets the fast-path heartbeat handler, which bypasses Raft's main loop.
 func (t gatedTransport) SetHeartbeatHandler(answer func(raft.RPC)) {
 	t.provingTransport.SetHeartbeatHandler(func(r raft.RPC) {
 		if !t.q.admission.opened() {
@@ -440,9 +434,9 @@ func (t gatedTransport) SetHeartbeatHandler(answer func(raft.RPC)) {
 	})
 }
 
-// note takes what a request shows of the store of who sent it. A leader stores
-// what it sends first, and a candidate its term. (A pre-vote shows nothing: its
-// term is one that might be.)
+// note records the sender's progress from a request. A leader persists entries before sending
+// them, and a candidate persists its term. A pre-vote proves nothing, because its term is
+// tentative.
 func (t gatedTransport) note(request any) {
 	switch r := request.(type) {
 	case *raft.AppendEntriesRequest:
@@ -450,7 +444,7 @@ func (t gatedTransport) note(request any) {
 	case *raft.InstallSnapshotRequest:
 		t.q.marks.note(fleet.NodeID(r.ID), func(m *mark) { m.stored(r.Term, r.LastLogIndex) })
 	case *raft.RequestVoteRequest:
-		t.q.marks.note(fleet.NodeID(r.ID), func(m *mark) { m.inTerm(r.Term) }) // its own vote may not be stored yet
+		t.q.marks.note(fleet.NodeID(r.ID), func(m *mark) { m.inTerm(r.Term) }) // the candidate's own vote may not be persisted yet
 	}
 }
 
@@ -479,14 +473,14 @@ func (t gatedTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddre
 	return t.provingTransport.RequestPreVote(id, target, req, resp)
 }
 
-// errOlder is what a leader makes of the answer of a voter that has lost what it
-// acknowledged: its word counts no more.
+// errRolledBack replaces the response of a voter that lost acknowledged entries, so that Raft
+// does not count it.
 var errOlder = errors.New("the store of this voter is older than what it acknowledged")
 
 // AppendEntries sends entries and heartbeats.
 func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if !t.q.admission.opened() { // a fleet's only voter elects itself, and what it says now would be held against what it asks
+	if !t.q.admission.opened() { // a sole voter elects itself, and its RPCs would make the progress that it reports look stale
 		return errWaits
 	}
 	if err := t.provingTransport.AppendEntries(id, target, req, resp); err != nil {
@@ -494,7 +488,7 @@ func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 	}
 	last := req.PrevLogEntry + uint64(len(req.Entries))
 	if isHeartbeat(req) {
-		return nil // its answer may be older than those to entries
+		return nil // heartbeat responses can arrive out of order with replication responses
 	}
 	lost := false
 	t.q.marks.note(fleet.NodeID(id), func(m *mark) {
@@ -512,10 +506,10 @@ func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 	}
 	if lost {
 		if voters, _, err := t.q.voters(); err == nil && !slices.Contains(voters, fleet.NodeID(id)) {
-			t.q.marks.keep(voters) // it was taken out, and comes with a new store
+			t.q.marks.keep(voters) // the host is no longer a voter, and is rejoining with a new store
 			return nil
 		}
-		t.q.log.Warn("a voter answers with an older store", "peer", string(id))
+		t.q.log.Warn("a voter has lost log entries that it had acknowledged", "peer", string(id))
 		return errOlder
 	}
 	return nil

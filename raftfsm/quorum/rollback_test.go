@@ -15,8 +15,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestMissing: what of a store shows that it is an older copy, and what does
-// not.
+// TestMissing checks which differences in progress indicate a rolled-back store.
 func TestMissing(t *testing.T) {
 	for _, test := range []struct {
 		name  string
@@ -27,13 +26,13 @@ func TestMissing(t *testing.T) {
 		{"nothing is known", mark{}, Standing{}, ""},
 		{"all is there", mark{term: 5, ackTerm: 5, ack: 100, voteTerm: 5}, Standing{5, 100, 5}, ""},
 		{"more is there", mark{term: 5, ackTerm: 5, ack: 100, voteTerm: 5}, Standing{6, 300, 6}, ""},
-		{"an older term", mark{term: 5}, Standing{4, 900, 4}, "it was in term 5, and its store is in term 4"},
-		{"an older term, after nothing was acknowledged", mark{term: 5, ackTerm: 3, ack: 7}, Standing{4, 7, 4}, "it was in term 5"},
-		{"the term of the entry without it", mark{term: 5, ackTerm: 5, ack: 100}, Standing{5, 99, 5}, "it had stored entry 100 in term 5, and its store ends at entry 99"},
+		{"an older term", mark{term: 5}, Standing{4, 900, 4}, "it had reached Raft term 5, but its store is at term 4"},
+		{"an older term, after nothing was acknowledged", mark{term: 5, ackTerm: 3, ack: 7}, Standing{4, 7, 4}, "it had reached Raft term 5"},
+		{"the term of the entry without it", mark{term: 5, ackTerm: 5, ack: 100}, Standing{5, 99, 5}, "it had acknowledged log entry 100 in term 5, but its store ends at entry 99"},
 		{"the term of the vote without it", mark{term: 5, voteTerm: 5}, Standing{5, 10, 4}, "it had voted in term 5"},
 		{"a newer leader took entries back", mark{term: 5, ackTerm: 5, ack: 100}, Standing{6, 50, 5}, ""},
 		{"it voted for another since", mark{term: 5, voteTerm: 5}, Standing{7, 10, 7}, ""},
-		{"an empty store", mark{term: 1, ackTerm: 1, ack: 1}, Standing{}, "it was in term 1"},
+		{"an empty store", mark{term: 1, ackTerm: 1, ack: 1}, Standing{}, "it had reached Raft term 1"},
 	} {
 		got := test.mark.missing(test.store)
 		if (got == "") != (test.lacks == "") || !strings.HasPrefix(got, test.lacks) {
@@ -42,7 +41,7 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-// copyStore is a copy of what a host has stored, as it is now.
+// copyStore returns a copy of a host's current store.
 func (m *member) copyStore() *raft.InmemStore {
 	m.c.t.Helper()
 	to := raft.NewInmemStore()
@@ -72,26 +71,25 @@ func (m *member) copyStore() *raft.InmemStore {
 
 func (m *member) restore(s *raft.InmemStore) { m.mem, m.logs, m.stable = s, s, s }
 
-// fenced waits until a host has found out that its store is an older copy.
+// fenced waits until a host detects that its store was rolled back.
 func (m *member) fenced(within time.Duration) error {
 	m.c.t.Helper()
 	select {
 	case err := <-m.failed:
 		return err
 	case <-time.After(within):
-		m.c.t.Errorf("%s takes part with an older store", m.id)
+		m.c.t.Errorf("%s was admitted with a rolled-back store", m.id)
 		return nil
 	}
 }
 
-// TestRollback: a voter that comes back with an older copy of its store takes
-// part no more, and nothing that was acknowledged is lost.
+// A voter that restarts with an older copy of its store is fenced, and no acknowledged entry is lost.
 func TestRollback(t *testing.T) {
 	check := func(t *testing.T, victim *member, says string) {
 		t.Helper()
 		err := victim.fenced(10 * time.Second)
 		if fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(err.Error(), says) || fleet.HintOf(err) == "" {
-			t.Errorf("it ended with %v (hint %q), want corrupt with %q and what to do", err, fleet.HintOf(err), says)
+			t.Errorf("got %v (hint %q), want corrupt with %q and a hint", err, fleet.HintOf(err), says)
 		}
 		victim.close(10 * time.Second)
 	}
@@ -105,8 +103,8 @@ func TestRollback(t *testing.T) {
 		return nil
 	}
 	bubble(t, "a follower, and the leader dies", func(t *testing.T) {
-		// The scenario of a store that was emptied, with one that is older: W is cut
-		// off, L and V acknowledge, V forgets and L dies. W and V must not elect.
+		// W is partitioned while L and V acknowledge entries. Then V is rolled back and L crashes. W
+		// and V must not elect a leader.
 		c := newCluster(t, 3)
 		c.propose("k", "before")
 		c.converge()
@@ -129,12 +127,12 @@ func TestRollback(t *testing.T) {
 		v.crash()
 		v.restore(old)
 		v.start()
-		check(t, v, "had stored entry")
+		check(t, v, "had acknowledged log entry")
 		l.crash()
 		c.net.HealAll()
 		time.Sleep(time.Minute)
 		if w.q.IsLeader() {
-			t.Error("a host that lacks what was acknowledged leads")
+			t.Error("a host that lacks acknowledged entries became the leader")
 		}
 		l.start()
 		c.propose("last", "1")
@@ -157,7 +155,7 @@ func TestRollback(t *testing.T) {
 		l.restore(old)
 		c.leader()
 		l.start()
-		check(t, l, "says of this host: it")
+		check(t, l, "older copy: according to")
 		if got := c.converge()["k"]; got != "99" {
 			t.Errorf("k is %q, want 99", got)
 		}
@@ -189,7 +187,7 @@ func TestRollback(t *testing.T) {
 			}
 			m.start()
 		}
-		check(t, v, "had stored entry")
+		check(t, v, "had acknowledged log entry")
 		c.propose("k", "again")
 	})
 	bubble(t, "an emptied store of a voter waits for ever", func(t *testing.T) {
@@ -205,10 +203,10 @@ func TestRollback(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		if why, since := v.q.Waits(); why == "" || since.IsZero() {
-			t.Error("a voter with an emptied store takes part")
+			t.Error("a voter with a wiped store was admitted")
 		}
 		if last := v.q.Stats().LastIndex; last != 0 {
-			t.Errorf("it took entries up to %d", last)
+			t.Errorf("the voter accepted entries up to %d", last)
 		}
 	})
 	bubble(t, "a fleet's only voter, with others that follow", func(t *testing.T) {
@@ -222,13 +220,13 @@ func TestRollback(t *testing.T) {
 		}
 		c.propose("k", "1")
 		c.converge()
-		c.net.Cut(l.host, c.nodes[2].host) // it has to be patient, and leads meanwhile
+		c.net.Cut(l.host, c.nodes[2].host) // the host must wait out askPatience, and is elected in the meantime
 		l.crash()
 		l.start()
 		c.propose("k", "2")
 		select {
 		case err := <-l.failed:
-			t.Errorf("it is taken for an older copy: %v", err)
+			t.Errorf("wrongly fenced as rolled back: %v", err)
 		default:
 		}
 	})
@@ -255,7 +253,7 @@ func TestRollback(t *testing.T) {
 			t.Errorf("k is %q, want last", got)
 		}
 		if why, _ := v.q.Waits(); why != "" {
-			t.Errorf("it waits: %s", why)
+			t.Errorf("still not admitted: %s", why)
 		}
 	})
 	bubble(t, "nobody said so at the start: its leader does not count it", func(t *testing.T) {
@@ -268,15 +266,14 @@ func TestRollback(t *testing.T) {
 		c.converge()
 		v.crash()
 		v.restore(old)
-		l.up.Store(nil) // it does not answer questions, and leads
+		l.up.Store(nil) // the leader keeps running but ignores rollback checks
 		v.start()
 		eventually(t, "the leader says who is behind", func() bool { return len(l.q.Older()) == 1 && l.q.Older()[0] == v.id })
 		c.propose("k", "on")
 	})
 }
 
-// TestFleetComesUp: a fleet that starts all at once, or with a voter less, needs
-// no word of anybody who is not there.
+// The rollback check must not block a fleet that starts all at once, even with a voter missing.
 func TestFleetComesUp(t *testing.T) {
 	for _, test := range []struct {
 		voters, missing int
@@ -307,8 +304,7 @@ func TestFleetComesUp(t *testing.T) {
 	}
 }
 
-// TestNobodyIsTakenForOlder: hosts that crash and are cut off at any moment are
-// never taken for ones with an older store.
+// Random crashes and partitions must never be mistaken for a rollback.
 func TestNobodyIsTakenForOlder(t *testing.T) {
 	rounds := testcheck.Size(60, 300)
 	bubble(t, "crashes and cuts", func(t *testing.T) {
@@ -328,7 +324,7 @@ func TestNobodyIsTakenForOlder(t *testing.T) {
 				c.net.Isolate(victim.host)
 				_, _ = victim.q.Propose(ctx, set("lost", i))
 				time.Sleep(time.Duration(random.IntN(4000)) * time.Millisecond)
-				victim.crash() // with entries that others will take back
+				victim.crash() // with uncommitted entries that the next leader will truncate
 				c.net.HealAll()
 			default:
 				victim.crash()
@@ -359,6 +355,6 @@ func TestNobodyIsTakenForOlder(t *testing.T) {
 		if got := c.converge()["k"]; got != "last" {
 			t.Errorf("k is %q, want last", got)
 		}
-		t.Logf("%d starts, none taken for an older store", starts)
+		t.Logf("%d starts, none mistaken for a rollback", starts)
 	})
 }

@@ -23,8 +23,8 @@ import (
 	"fleet/node/lib/rmtree"
 )
 
-// Names in the quorum directory. Raft makes the snapshots, each a directory that
-// has another ending until it is whole.
+// File names in the quorum directory. Each Raft snapshot is a directory, with the suffix
+// ".tmp" until it is complete.
 const (
 	uuidFile     = "store.uuid"
 	boltFile     = "raft.db"
@@ -32,19 +32,19 @@ const (
 	unfinished   = ".tmp"
 )
 
-// keptSnapshots is how many are kept: if the newest is damaged, the one before
-// it and the log can stand in.
+// keptSnapshots is the number of snapshots retained. If the newest is corrupt, Raft can use
+// the previous one and the log.
 const keptSnapshots = 2
 
-// storeKey is where raft.db holds what store.uuid holds beside it.
+// storeKey is the key under which raft.db holds a copy of store.uuid.
 var storeKey = []byte("FleetStore")
 
-// stores is what Raft keeps.
+// stores holds Raft's log, stable and snapshot stores.
 type stores struct {
 	logs   raft.LogStore
 	stable raft.StableStore
 	snaps  raft.SnapshotStore
-	dir    string // of the snapshots; empty: in memory
+	dir    string // the snapshot directory; empty for in-memory stores
 	closer func() error
 }
 
@@ -55,15 +55,13 @@ func (s *stores) close() error {
 	return s.closer()
 }
 
-// guarded is the stores as Raft uses them: with checksums, and with every
-// failure told to g.
+// guarded wraps the stores to add checksums and report every failure to g.
 func (s *stores) guarded(g *guard) (raft.LogStore, raft.StableStore, *snapshotStore) {
 	return &logStore{s.logs, g}, &stableStore{StableStore: s.stable, guard: g}, &snapshotStore{s.snaps, g, s.dir}
 }
 
-// Create makes the quorum directory of a host; with bootstrap, as the only
-// voter of a new fleet. It refuses with Kind Conflict if dir exists: a store
-// is never made anew where one was.
+// Create creates a host's quorum directory. With bootstrap, the host becomes the only voter of
+// a new fleet. It returns a Conflict error instead of overwriting an existing store.
 func Create(dir string, bootstrap bool, self fleet.NodeID) error {
 	return create(dir, func(made string) error { return fill(made, bootstrap, self) })
 }
@@ -74,7 +72,7 @@ func create(dir string, fill func(made string) error) error {
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("create quorum store: %w", err)
 	}
-	// Made aside and moved into place, so that a crash leaves none or all.
+	// Build the store in a temporary directory and rename it, so that creation is atomic.
 	made := dir + Staged
 	if err := rmtree.All(made); err != nil {
 		return fmt.Errorf("create quorum store: remove an incomplete one: %w", err)
@@ -127,12 +125,12 @@ func bootstrapOne(self fleet.NodeID, logs raft.LogStore, stable raft.StableStore
 	})
 }
 
-// storeMark is the content of store.uuid: which store this is and whose.
+// storeMark returns the content of store.uuid, which identifies the store and its host.
 func storeMark(id [16]byte, self fleet.NodeID) []byte {
 	return fmt.Appendf(nil, "fleet quorum store v2\n%s\n%s\n", hex.EncodeToString(id[:]), self)
 }
 
-// memoryStores are stores that end with the process.
+// memoryStores returns in-memory stores.
 func memoryStores(self fleet.NodeID, bootstrap bool) (*stores, error) {
 	mem := raft.NewInmemStore()
 	s := &stores{logs: mem, stable: mem, snaps: raft.NewInmemSnapshotStore()}
@@ -144,16 +142,16 @@ func memoryStores(self fleet.NodeID, bootstrap bool) (*stores, error) {
 	return s, nil
 }
 
-// openStores opens the quorum directory after it has been found whole: by
-// plain reads first, because bbolt takes an empty file for a new store and
-// dies of a cut one, then entry by entry.
+// openStores validates and opens the quorum directory. It checks the raw file first, because
+// bbolt treats an empty file as a new store and crashes on a truncated one, and then checks
+// every entry.
 func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error) {
 	mark, err := checkMark(dir, self)
 	if err != nil {
 		return nil, err
 	}
 	if how, err := os.ReadFile(filepath.Join(dir, fencedFile)); err == nil {
-		return nil, damaged(dir, "it is an older copy of itself: %.300s", strings.TrimSpace(string(how)))
+		return nil, damaged(dir, "this voter's data was rolled back to an older copy: %.300s", strings.TrimSpace(string(how)))
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open quorum store: %w", err)
 	}
@@ -177,12 +175,12 @@ func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error
 	return s, nil
 }
 
-// openFiles opens (or, in an empty directory, makes) the stores.
+// openFiles opens the stores, creating them if the directory is empty.
 func openFiles(dir string, log *slog.Logger) (*stores, error) {
 	bolt, err := raftboltdb.New(raftboltdb.Options{
 		Path: filepath.Join(dir, boltFile), MsgpackUseNewTimeFormat: true,
-		// The file never shrinks; a free list that is written at each commit
-		// would grow with every burst of entries. It is rebuilt at the start.
+		// The file never shrinks, so a free list written on each commit would grow with every burst of
+		// entries. It is rebuilt at startup instead.
 		BoltOptions: &bbolt.Options{Timeout: time.Second, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType},
 	})
 	if errors.Is(err, bolterrors.ErrTimeout) {
@@ -202,8 +200,8 @@ func openFiles(dir string, log *slog.Logger) (*stores, error) {
 	return &stores{logs: bolt, stable: bolt, snaps: snaps, dir: snapshots, closer: bolt.Close}, nil
 }
 
-// removeUnfinished gives back the space of snapshots that a crash or a full disk
-// has cut short. Raft never does: a disk that is full would be filled for good.
+// removeUnfinished deletes incomplete snapshots left by a crash or a full disk. Raft never
+// does, so a full disk would stay full.
 func removeUnfinished(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -225,18 +223,18 @@ func errInUse(dir string) error {
 		WithHint("stop the other process, or start this one with its own --data-dir")
 }
 
-// damaged says that a store is not to be believed, and what to do.
+// corruptStore returns the Corrupt error for an unusable store, with a recovery hint.
 func damaged(dir, format string, args ...any) error {
 	e := fleet.Errorf(fleet.Corrupt, format, args...)
 	e.Message = fmt.Sprintf("quorum store %s must not be used: %s", dir, e.Message)
 	return e.WithHint(anew)
 }
 
-// anew is what to do about a store that is not to be used.
-const anew = "the other voters have the data; have another host vote in the place of this one, where the root key is: " +
-	"fleet quorum replace THIS-HOST OTHER-HOST --root-key FILE. Never put an older copy in its place"
+// replaceVoterHint is the hint for a missing or unusable store.
+const anew = "the other voters have the data, so replace this voter from the machine that has the root key: fleet quorum replace " +
+	"THIS-HOST OTHER-HOST --root-key FILE. Never restore an older copy of the store"
 
-// checkMark checks that there is a store, and that it is this host's.
+// checkMark checks that the store exists and belongs to this host.
 func checkMark(dir string, self fleet.NodeID) ([]byte, error) {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil, fleet.Errorf(fleet.NotFound, "there is no quorum store %s", dir).WithHint(anew)
@@ -250,23 +248,22 @@ func checkMark(dir string, self fleet.NodeID) ([]byte, error) {
 	}
 	lines := strings.Split(string(mark), "\n")
 	if len(lines) != 4 || len(lines[1]) != 32 || lines[3] != "" || lines[0] != "fleet quorum store v2" {
-		return nil, damaged(dir, "%s does not hold what this release writes there", uuidFile)
+		return nil, damaged(dir, "%s is corrupt or has an unsupported format", uuidFile)
 	}
 	if owner := lines[2]; owner != string(self) {
-		return nil, damaged(dir, "it is the store of %.40q and this host is %s", owner, self)
+		return nil, damaged(dir, "it belongs to host %.40q, but this host is %s", owner, self)
 	}
 	return mark, nil
 }
 
-// checkContent checks what is in a store that reads as one: that it is the one
-// that store.uuid means, and that every entry after a good snapshot is there
-// and as it was written.
+// checkContent verifies that an opened store matches store.uuid, and that every entry after
+// the last valid snapshot is present and intact.
 func checkContent(dir string, s *stores, mark []byte) error {
 	logs, stable, _ := s.guarded(&guard{})
 	inside, err := stable.Get(storeKey)
 	if err != nil || !bytes.Equal(inside, mark) {
 		if err == nil || isNotFound(err) {
-			return damaged(dir, "%s and %s are not of the same store", boltFile, uuidFile)
+			return damaged(dir, "%s and %s belong to different stores", boltFile, uuidFile)
 		}
 		return damaged(dir, "%w", err)
 	}
@@ -294,30 +291,30 @@ func checkContent(dir string, s *stores, mark []byte) error {
 	if err != nil {
 		return damaged(dir, "%w", err)
 	}
-	if named > max(covered, last) { // it came from the leader, ahead of this log
+	if named > max(covered, last) { // the unreadable snapshot came from the leader, and is ahead of the local log
 		return damaged(dir, "the snapshot up to entry %d cannot be read, and the log ends at entry %d", named, last)
 	}
 	if first == 0 {
-		return nil // nothing, or nothing behind the snapshot: raft-boltdb gives 0 for an empty log
+		return nil // raft-boltdb returns 0 for an empty log
 	}
 	for i := first; i <= last; i++ {
 		var l raft.Log
 		err := logs.GetLog(i, &l)
 		if errors.Is(err, raft.ErrLogNotFound) && i <= covered {
-			continue // a snapshot from the leader took its place
+			continue // superseded by a snapshot from the leader
 		}
 		if err != nil {
-			return damaged(dir, "log entry %d of %d to %d: %w", i, first, last, err)
+			return damaged(dir, "log entry %d (the log spans %d to %d): %w", i, first, last, err)
 		}
 	}
 	if first > covered+1 {
-		return damaged(dir, "the log begins at entry %d and no whole snapshot holds those before it", first)
+		return damaged(dir, "the log starts at entry %d, and no valid snapshot covers the earlier entries", first)
 	}
 	return nil
 }
 
-// newestSnapshot is the index that the newest whole snapshot holds; 0 if there
-// is none at all. Raft falls back on an older one if the newest is damaged.
+// newestSnapshot returns the index of the newest valid snapshot, or 0 if there are no
+// snapshots. Like Raft, it falls back to an older one if the newest is corrupt.
 func newestSnapshot(snaps raft.SnapshotStore) (uint64, error) {
 	metas, err := snaps.List()
 	if err != nil {
@@ -326,7 +323,7 @@ func newestSnapshot(snaps raft.SnapshotStore) (uint64, error) {
 	var failures error
 	for _, meta := range metas {
 		if !strings.HasPrefix(meta.ID, fmt.Sprintf("%d-%d-", meta.Term, meta.Index)) {
-			return 0, fmt.Errorf("snapshot %s says that it is of term %d up to entry %d", meta.ID, meta.Term, meta.Index)
+			return 0, fmt.Errorf("the name of snapshot %s does not match its metadata (term %d, index %d)", meta.ID, meta.Term, meta.Index)
 		}
 		_, r, err := snaps.Open(meta.ID)
 		if err == nil {
@@ -337,8 +334,8 @@ func newestSnapshot(snaps raft.SnapshotStore) (uint64, error) {
 	return 0, failures
 }
 
-// namedSnapshot is the index that the newest snapshot has in its name, whole or
-// not: Raft passes over one that it cannot read.
+// namedSnapshot returns the highest index in any snapshot's directory name, including the
+// unreadable snapshots that Raft skips.
 func namedSnapshot(dir string) (newest uint64, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

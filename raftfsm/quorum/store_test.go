@@ -28,7 +28,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// nobody is a listener on which no peer ever calls.
+// idleListener is a listener that never accepts a connection.
 type nobody struct{ closed chan struct{} }
 
 func (l nobody) Accept() (net.Conn, error) { <-l.closed; return nil, net.ErrClosed }
@@ -50,7 +50,7 @@ func openDir(t *testing.T, dir string, self fleet.NodeID) (*Quorum, *registers, 
 	return q, fsm, err
 }
 
-// waitReady waits in real time.
+// waitReady waits in real time until q is the ready leader.
 func waitReady(t *testing.T, q *Quorum) {
 	t.Helper()
 	deadline := time.After(20 * time.Second)
@@ -76,7 +76,7 @@ func closeQuorum(t *testing.T, q *Quorum) {
 	}
 }
 
-// madeStore is a store with some entries, closed in order; want is the state.
+// madeStore returns a cleanly closed store with some entries, and its expected state.
 func madeStore(t *testing.T, entries int) (dir string, want string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "quorum")
@@ -85,7 +85,7 @@ func madeStore(t *testing.T, entries int) (dir string, want string) {
 	testcheck.NoError(t, err)
 	waitReady(t, q)
 	var group sync.WaitGroup
-	for i := range entries { // together, so that they share writes to the disk
+	for i := range entries { // propose concurrently to batch the disk writes
 		group.Go(func() {
 			if _, err := q.Propose(t.Context(), set(fmt.Sprint("k", i%10), strings.Repeat(fmt.Sprint(i, " "), 10+i%500))); err != nil {
 				t.Error(err)
@@ -129,7 +129,7 @@ func TestReopen(t *testing.T) {
 
 func TestCreate(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "quorum")
-	if err := os.MkdirAll(filepath.Join(dir+".new", "left"), 0o700); err != nil { // by a crash
+	if err := os.MkdirAll(filepath.Join(dir+".new", "left"), 0o700); err != nil { // left over from a crash
 		t.Fatal(err)
 	}
 	testcheck.NoError(t, Create(dir, false, nodeID(1)))
@@ -153,13 +153,12 @@ func TestCreate(t *testing.T) {
 	}
 }
 
-// TestMark holds the content of store.uuid.
+// TestMark pins the format of store.uuid.
 func TestMark(t *testing.T) {
 	testcheck.Golden(t, "store.uuid.golden", storeMark([16]byte{1, 2, 3}, nodeID(1)))
 }
 
-// TestDamage: a store that is not whole is refused with words, and before
-// bbolt could crash on it.
+// A corrupt store is rejected with a clear error before bbolt can crash on it.
 func TestDamage(t *testing.T) {
 	whole, _ := madeStore(t, 300)
 	other := filepath.Join(t.TempDir(), "other")
@@ -195,33 +194,33 @@ func TestDamage(t *testing.T) {
 		{"raft.db missing", func(t *testing.T, dir string) { remove(t, dir, boltFile) }, "no such file"},
 		{"raft.db of zeros", file(func(b []byte) []byte { clear(b); return b }), "meta page 0"},
 		{"raft.db of one page", cut(func(int) int { return page }), "meta page 1"},
-		{"cut to half", cut(func(n int) int { return n / 2 }), "cut off"},
-		{"cut at an odd place", cut(func(n int) int { return n - 777 }), "cut off"},
-		{"cut by a page", cut(func(n int) int { return n - page }), "cut off"},
+		{"cut to half", cut(func(n int) int { return n / 2 }), "truncated"},
+		{"cut at an odd place", cut(func(n int) int { return n - 777 }), "truncated"},
+		{"cut by a page", cut(func(n int) int { return n - page }), "truncated"},
 		{"meta 0 of zeros", zero(0, page), "meta page 0"},
 		{"meta 1 of zeros", zero(page, 2*page), "meta page 1"},
 		{"both metas of zeros", zero(0, 2*page), "meta page 0"},
 		{"meta 1 is a copy of meta 0", file(func(b []byte) []byte { copy(b[page:2*page], b[:page]); return b }), "meta page 1"},
-		{"bit of the commit number", file(func(b []byte) []byte { b[16+48] ^= 2; return b }), "damaged"},
+		{"bit of the commit number", file(func(b []byte) []byte { b[16+48] ^= 2; return b }), "is corrupt"},
 		{"store.uuid missing", func(t *testing.T, dir string) { remove(t, dir, uuidFile) }, "store.uuid is missing"},
 		{"store.uuid empty", func(t *testing.T, dir string) {
 			testcheck.NoError(t, os.WriteFile(filepath.Join(dir, uuidFile), nil, 0o600))
-		}, "store.uuid does not hold"},
+		}, "store.uuid is corrupt"},
 		{"all of another host", func(t *testing.T, dir string) {
 			take(t, dir, other, boltFile)
 			take(t, dir, other, uuidFile)
-		}, "is the store of"},
-		{"raft.db of another host", func(t *testing.T, dir string) { take(t, dir, other, boltFile) }, "not of the same store"},
-		{"raft.db made anew for this host", func(t *testing.T, dir string) { take(t, dir, twin, boltFile) }, "not of the same store"},
+		}, "belongs to host"},
+		{"raft.db of another host", func(t *testing.T, dir string) { take(t, dir, other, boltFile) }, "belong to different stores"},
+		{"raft.db made anew for this host", func(t *testing.T, dir string) { take(t, dir, twin, boltFile) }, "belong to different stores"},
 		{"raft.db made by bbolt", func(t *testing.T, dir string) {
 			remove(t, dir, boltFile)
 			s, err := raftboltdb.New(raftboltdb.Options{Path: filepath.Join(dir, boltFile), BoltOptions: &bbolt.Options{NoFreelistSync: true}})
 			testcheck.NoError(t, err)
 			testcheck.NoError(t, errors.Join(s.Set([]byte("x"), []byte("y")), s.Close()))
-		}, "not of the same store"},
+		}, "belong to different stores"},
 		{"the log's beginning is gone and no snapshot has it", func(t *testing.T, dir string) {
 			change(t, dir, func(s *stores) error { return s.logs.DeleteRange(1, 10) })
-		}, "begins at entry 11"},
+		}, "starts at entry 11"},
 		{"a hole in the log", func(t *testing.T, dir string) {
 			change(t, dir, func(s *stores) error { return s.logs.DeleteRange(20, 20) })
 		}, "log entry 20"},
@@ -277,7 +276,7 @@ func used(b []byte) int {
 	return int(m0.pages) * int(m0.pageSize)
 }
 
-// change works on the stores as they are, without checksums.
+// change calls f with the raw stores, bypassing checksums.
 func change(t *testing.T, dir string, f func(*stores) error) {
 	t.Helper()
 	s, err := openFiles(dir, slog.New(slog.DiscardHandler))
@@ -285,8 +284,8 @@ func change(t *testing.T, dir string, f func(*stores) error) {
 	testcheck.NoError(t, errors.Join(f(s), s.close()))
 }
 
-// TestRandomDamage flips bits and cuts anywhere. Either the store is refused,
-// or what was damaged is not used: everything in it is as before.
+// TestRandomDamage flips bits and truncates at random. The store must either be rejected or,
+// if only unused bytes were hit, have unchanged contents.
 func TestRandomDamage(t *testing.T) {
 	testcheck.Long(t)
 	whole, _ := madeStore(t, 300)
@@ -321,7 +320,7 @@ func TestRandomDamage(t *testing.T) {
 	dir := copyDir(t, whole)
 	want := content(dir)
 	if want == "" {
-		t.Fatal("the whole store is refused")
+		t.Fatal("the intact store was rejected")
 	}
 	inUse := bytesInUse(t, b)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -334,7 +333,7 @@ func TestRandomDamage(t *testing.T) {
 			at, bit := random.IntN(len(b)), random.IntN(8)
 			damagedBytes[at] ^= 1 << bit
 			what = fmt.Sprintf("bit %d of byte %d (page %d, offset %d)", bit, at, at/os.Getpagesize(), at%os.Getpagesize())
-		case 3: // in the beginning of a page, where headers and elements are
+		case 3: // the start of a page, which holds the header and elements
 			at := random.IntN(len(b)/os.Getpagesize())*os.Getpagesize() + random.IntN(64)
 			damagedBytes[at] ^= 1 << random.IntN(8)
 			what = fmt.Sprintf("byte %d (page %d, offset %d)", at, at/os.Getpagesize(), at%os.Getpagesize())
@@ -346,12 +345,12 @@ func TestRandomDamage(t *testing.T) {
 			n := random.IntN(len(b))
 			damagedBytes = damagedBytes[:n]
 			what = fmt.Sprintf("cut to %d bytes", n)
-		case 6: // a bit of what is in use: elements, keys and values of one page
+		case 6: // a bit in a page's live elements, keys or values
 			at := inUse[random.IntN(len(inUse))]
 			damagedBytes[at] ^= 1 << random.IntN(8)
 			what = fmt.Sprintf("byte %d in use (page %d, offset %d)", at, at/os.Getpagesize(), at%os.Getpagesize())
 			inUseBit = true
-		case 7: // one page in the place of another
+		case 7: // overwrite one page with another
 			from, to := random.IntN(len(b)/os.Getpagesize()), random.IntN(len(b)/os.Getpagesize())
 			copy(damagedBytes[to*os.Getpagesize():(to+1)*os.Getpagesize()], b[from*os.Getpagesize():])
 			what = fmt.Sprintf("page %d in the place of page %d", from, to)
@@ -364,7 +363,7 @@ func TestRandomDamage(t *testing.T) {
 			harmless++
 			if inUseBit {
 				harmlessInUse++
-				t.Logf("%s: all reads as before", what)
+				t.Logf("%s: contents unchanged", what)
 			}
 		default:
 			t.Errorf("%s: accepted with other content", what)
@@ -372,13 +371,13 @@ func TestRandomDamage(t *testing.T) {
 	}
 	t.Logf("%d refused, %d in pages that are not in use, 0 of 500 accepted with other content", refused, harmless)
 	if refused < 250 || harmlessInUse > 5 {
-		t.Errorf("%d of 500 were refused, and %d bits in use made no difference: the test shows little", refused, harmlessInUse)
+		t.Errorf("%d of 500 were rejected, and %d live bits had no effect: the test is too weak", refused, harmlessInUse)
 	}
 }
 
-// bytesInUse are the places of a bbolt file at which nearly every bit counts: of
-// each page of the tree the header, the elements, the keys and the values. (The
-// key of a branch may be any that parts its children.)
+// bytesInUse returns the offsets in a bbolt file where almost any bit flip matters: each tree
+// page's header, elements, keys and values. (A branch key can be any value that separates its
+// children.)
 func bytesInUse(t *testing.T, b []byte) (places []int) {
 	t.Helper()
 	page := os.Getpagesize()
@@ -407,7 +406,7 @@ func bytesInUse(t *testing.T, b []byte) (places []int) {
 			end += int(order.Uint32(b[e+4:]))
 			walk(order.Uint64(b[e+8:]))
 		}
-		if count > 2 { // of the root's page some numbers, such as a bucket's sequence, are never read
+		if count > 2 { // skip the root page, where some fields, such as a bucket's sequence, are never read
 			add(at, end)
 		}
 	}
@@ -421,8 +420,8 @@ func bytesInUse(t *testing.T, b []byte) (places []int) {
 	return places
 }
 
-// TestSnapshotDamage: a newest snapshot that is damaged is made good by the one
-// before and the log, or the store is refused.
+// If the newest snapshot is corrupt, the store either recovers from the previous snapshot and
+// the log, or is rejected.
 func TestSnapshotDamage(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "quorum")
 	testcheck.NoError(t, Create(dir, true, nodeID(1)))
@@ -462,7 +461,7 @@ func TestSnapshotDamage(t *testing.T) {
 		{"none, log cut to the newest", func(t *testing.T, dir string) { cutLog(t, dir, 40) }, true},
 		{"the newest, log cut to the older", func(t *testing.T, dir string) { spoil(t, dir, metas[1]); cutLog(t, dir, 20) }, true},
 		{"the newest, log cut to the newest", func(t *testing.T, dir string) { spoil(t, dir, metas[1]); cutLog(t, dir, 40) }, false},
-		{"the newest, log ends before it", func(t *testing.T, dir string) { // a follower that a leader sent it to
+		{"the newest, log ends before it", func(t *testing.T, dir string) { // as on a follower that received the snapshot from the leader
 			spoil(t, dir, metas[1])
 			change(t, dir, func(s *stores) error { return s.logs.DeleteRange(30, 1000) })
 		}, false},
@@ -499,8 +498,7 @@ func TestSnapshotDamage(t *testing.T) {
 	}
 }
 
-// TestUnfinishedSnapshots: what a crash leaves of a snapshot takes no space for
-// good.
+// Incomplete snapshots left by a crash are deleted.
 func TestUnfinishedSnapshots(t *testing.T) {
 	dir, want := madeStore(t, 5)
 	left := filepath.Join(dir, "snapshots", "2-7-1700000000000.tmp")
@@ -518,8 +516,8 @@ func TestUnfinishedSnapshots(t *testing.T) {
 	closeQuorum(t, q)
 }
 
-// TestCheckBolt: what bbolt really writes is accepted, also after deletions,
-// with large values and deep trees.
+// checkBolt accepts files that bbolt wrote, including those with deletions, large values and
+// deep trees.
 func TestCheckBolt(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s, err := raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true,
@@ -544,7 +542,7 @@ func TestCheckBolt(t *testing.T) {
 			to := first + uint64(random.IntN(int(next-first)+1))
 			testcheck.NoError(t, s.DeleteRange(first, to))
 			first = min(to+1, next)
-		case 1: // another leader's entries take their place
+		case 1: // truncation by a new leader
 			from := max(first, next-min(next-first, uint64(random.IntN(50))))
 			testcheck.NoError(t, s.DeleteRange(from, next))
 			next = from
@@ -558,8 +556,7 @@ func TestCheckBolt(t *testing.T) {
 	testcheck.NoError(t, errors.Join(s.Close(), checkBolt(path)))
 }
 
-// FuzzBolt: no file makes the check panic, run for ever or take more memory
-// than the file's size warrants.
+// No file may make checkBolt panic, hang or use memory out of proportion to its size.
 func FuzzBolt(f *testing.F) {
 	dir := f.TempDir()
 	path := filepath.Join(dir, "raft.db")
@@ -578,12 +575,12 @@ func FuzzBolt(f *testing.F) {
 	f.Add(uint32(1024+16+16), []byte{9}, uint32(0), true) // the root of meta page 1
 	f.Add(uint32(3*1024), []byte{0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 255, 255, 255}, uint32(0), false)
 	f.Add(uint32(0), []byte{}, uint32(777), false)
-	// Patches, because the fuzzer is slow on inputs of the size of a file.
+	// Fuzz patches to a file, because the fuzzer is slow with file-sized inputs.
 	f.Fuzz(func(t *testing.T, at uint32, patch []byte, cut uint32, repair bool) {
 		b := bytes.Clone(b)
 		copy(b[int(at)%len(b):], patch)
 		b = b[:len(b)-int(cut)%len(b)]
-		if repair { // the checksums, to get behind them
+		if repair { // fix the checksums to reach the later checks
 			for id := range 2 {
 				if len(b) >= (id+1)*1024 {
 					repairMeta(b[id*1024:])
@@ -599,8 +596,7 @@ func repairMeta(page []byte) {
 	order.PutUint64(page[pageHeader+metaSize-8:], sum)
 }
 
-// TestRequestLimit: however a peer cuts up its bytes, no more than the limit
-// of one request gets past the connection.
+// The request size limit holds regardless of how a peer splits its writes.
 func TestRequestLimit(t *testing.T) {
 	for _, test := range []struct {
 		name  string
@@ -629,7 +625,7 @@ func TestRequestLimit(t *testing.T) {
 	}
 }
 
-// TestStoreError: who runs the host is told what a full disk needs.
+// The error for a full disk includes a hint.
 func TestStoreError(t *testing.T) {
 	full := storeError("", fmt.Errorf("write log entries: %w", &fs.PathError{Op: "write", Path: "raft.db", Err: syscall.ENOSPC}))
 	if want := "quorum store: write log entries: write raft.db: "; !strings.HasPrefix(full.Error(), want) || !strings.Contains(fleet.HintOf(full), "free some space") {

@@ -14,32 +14,32 @@ import (
 	"fleet/node/fleet"
 )
 
-// nodeAddr is a host's address in Raft: its ID. Where that is, Dial knows.
+// nodeAddr is a host's Raft address, which is its node ID. Config.Dial resolves it.
 type nodeAddr fleet.NodeID
 
 func (nodeAddr) Network() string  { return "fleet-raft" }
 func (a nodeAddr) String() string { return string(a) }
 
-// Limits of what one request of a peer may bring. Raft decodes it with a
-// library that allocates as it reads, so that bytes bound memory.
+// Size limits for one request from a peer. Raft's decoder allocates as it reads, so they also
+// bound memory.
 const (
 	maxRequest  = maxAppendEntries*(256<<10) + 1<<20
-	maxSnapshot = 4 << 30 // goes to disk
+	maxSnapshot = 4 << 30 // streamed to disk
 
-	rpcInstallSnapshot = 2 // first byte of that request on the wire
+	rpcInstallSnapshot = 2 // the first byte of an InstallSnapshot request
 )
 
-// streamLayer carries Raft's connections over those that are given to it, and
-// can end them all: Raft itself leaves those it accepted open.
+// streamLayer implements raft.StreamLayer. It tracks connections so that Close can close them
+// all, since Raft leaves accepted connections open.
 type streamLayer struct {
 	net.Listener
-	ctx  context.Context // done when dials must end
+	ctx  context.Context // cancels dials in progress
 	self fleet.NodeID
 	dial func(ctx context.Context, node fleet.NodeID) (net.Conn, error)
 
-	users sync.WaitGroup // one for each accepted connection until its handler closes it, and for closes of ours
+	users sync.WaitGroup // counts accepted connections until their handlers close them, and Close's goroutines
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	conns  map[*streamConn]struct{}
 	closed bool
 }
@@ -51,7 +51,7 @@ func newStreamLayer(ctx context.Context, cfg Config) *streamLayer {
 // Addr is this host's address in Raft.
 func (s *streamLayer) Addr() net.Addr { return nodeAddr(s.self) }
 
-// Accept gives Raft the next connection of a peer.
+// Accept returns the next connection from a peer.
 func (s *streamLayer) Accept() (net.Conn, error) {
 	c, err := s.Listener.Accept()
 	if err != nil {
@@ -66,7 +66,7 @@ func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	defer cancel()
 	c, err := s.dial(ctx, fleet.NodeID(address))
 	if fleet.HungUp(err) {
-		return nil, errors.New(err.Error()) // by a peer that is there and does not want us: again must not insist
+		return nil, errors.New(err.Error()) // the peer rejected us; hide the error type so that retryStaleConn does not retry
 	}
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (s *streamLayer) add(inner net.Conn, accepted bool) (net.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		_ = inner.Close() // nothing was said on it
+		_ = inner.Close() // never used
 		return nil, raft.ErrTransportShutdown
 	}
 	c := &streamConn{Conn: inner, layer: s, accepted: accepted}
@@ -89,7 +89,7 @@ func (s *streamLayer) add(inner net.Conn, accepted bool) (net.Conn, error) {
 	return c, nil
 }
 
-// Close ends all connections, and Accept and Dial with them.
+// Close closes all connections, and makes Accept and Dial fail.
 func (s *streamLayer) Close() error {
 	s.mu.Lock()
 	s.closed = true
@@ -98,12 +98,12 @@ func (s *streamLayer) Close() error {
 	s.mu.Unlock()
 	err := s.Listener.Close()
 	for c := range conns {
-		s.users.Go(func() { _ = c.Conn.Close() }) // TLS may wait for a peer here; whoever uses it finds out
+		s.users.Go(func() { _ = c.Conn.Close() }) // a TLS close can block on the peer; the connection's user gets the error
 	}
 	return err
 }
 
-// wait returns when nobody uses a connection any more, after Close.
+// wait blocks until no connection is in use. Call it after Close.
 func (s *streamLayer) wait() { s.users.Wait() }
 
 // streamConn is one connection of Raft.
@@ -113,13 +113,13 @@ type streamConn struct {
 	accepted bool
 	once     sync.Once
 
-	// Of an accepted connection, used only by its handler: what the request
-	// that is being read may still bring. A request ends with our answer.
+	// For an accepted connection, these track how many more bytes the current request may have.
+	// Writing the response ends the request. Only the handler goroutine uses them.
 	inRequest bool
 	left      int64
 }
 
-// Read holds a peer to the size of one request.
+// Read enforces the request size limit on accepted connections.
 func (c *streamConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if !c.accepted || n == 0 {
@@ -132,21 +132,20 @@ func (c *streamConn) Read(b []byte) (int, error) {
 		}
 	}
 	if c.left -= int64(n); c.left < 0 {
-		return 0, fmt.Errorf("request of a peer is over the limit of %d bytes", maxRequest)
+		return 0, fmt.Errorf("a peer's request exceeds the limit of %d bytes", maxRequest)
 	}
 	return n, err
 }
 
-// Write sends an answer, or on a connection that was dialled a request.
+// Write sends a response on an accepted connection, or a request on a dialed one.
 func (c *streamConn) Write(b []byte) (int, error) {
 	c.inRequest = false
 	n, err := c.Conn.Write(b)
 	return n, c.plain(err)
 }
 
-// plain is the error of a connection that was dialled: every way in which a peer
-// hangs up is io.EOF, for the others do not come through Raft's encoding as what
-// they are, and again asks for them.
+// normalize maps every kind of peer disconnect on a dialed connection to io.EOF. Raft's codec
+// does not preserve other error types, and retryStaleConn must recognize a disconnect.
 func (c *streamConn) plain(err error) error {
 	if !c.accepted && fleet.HungUp(err) {
 		return io.EOF
@@ -154,7 +153,7 @@ func (c *streamConn) plain(err error) error {
 	return err
 }
 
-// Close is called by whoever uses the connection.
+// Close closes the connection and unregisters it.
 func (c *streamConn) Close() error {
 	err := c.Conn.Close()
 	c.once.Do(func() {
