@@ -12,7 +12,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// The hosts of teams. Host 0 is the voter, and is labelled role=web.
+// Host numbers in the teams fixture. Host 0 is the voter, and is labeled role=web.
 const (
 	voterHost = iota
 	webHost
@@ -64,7 +64,7 @@ func (w *world) allow(who string, body authority) any {
 	return w.must(w.as(who, body))
 }
 
-// deny requires that an entry by who is rejected, with want in the error.
+// deny signs an entry as the principal who, and requires an error that contains want.
 func (w *world) deny(who string, body authority, want string) {
 	w.tb.Helper()
 	w.reject(w.as(who, body), want)

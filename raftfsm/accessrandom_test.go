@@ -313,7 +313,7 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 	}
 	t.Log("stored requests of role holders:", accepted, "of logins:", ofLogins, "executions:", runs)
 	if testing.Short() {
-		return // one log does not have every case
+		return // a single log does not cover every case
 	}
 	if len(ofLogins) < 2 {
 		t.Error("the snapshots lack requests of OIDC or LDAP logins")

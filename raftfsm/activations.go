@@ -31,7 +31,8 @@ func createActivation(s *step, e *entry.CreateActivation, op *fleet.Operator) (s
 	return e.ID, nil
 }
 
-// checkSSMFields rejects the fields that are stored for SSM clients while older voters would.
+// checkSSMFields rejects the fields that are stored for SSM clients until the feature level
+// allows them, as older voters do.
 func (s *step) checkSSMFields(request []byte) error {
 	if s.Features() < entry.RoleLevel && entry.NeedsRoleLevel(request) {
 		return s.requireRoles()
@@ -39,7 +40,7 @@ func (s *step) checkSSMFields(request []byte) error {
 	return nil
 }
 
-// newActivation is the row that a request makes at stamp.
+// newActivation builds the row for a request applied at stamp.
 func newActivation(id fleet.ActivationID, op fleet.OperatorName, stamp int64,
 	req *entry.CreateActivationV1) (*fleet.Activation, error) {
 	expires, err := req.Expires(stamp)
@@ -53,7 +54,7 @@ func newActivation(id fleet.ActivationID, op fleet.OperatorName, stamp int64,
 	}, nil
 }
 
-// answerActivation is the activation; only its ID is known once it was deleted.
+// answerActivation returns the activation, or a stub with only its ID if it was deleted.
 func answerActivation(s *step, id string) any {
 	if a := s.Activation(fleet.ActivationID(id)); a != nil {
 		return a
@@ -61,8 +62,8 @@ func answerActivation(s *step, id string) any {
 	return &fleet.Activation{ID: fleet.ActivationID(id)}
 }
 
-// deleteActivation ends an activation. Its nodes stay, and with them what the
-// operator signed for it.
+// deleteActivation revokes an activation. Its nodes remain enrolled, and its signed request is
+// kept for them.
 func deleteActivation(s *step, e *entry.DeleteActivation, _ *fleet.Operator) (string, error) {
 	req, err := entry.ParseDeleteActivation(e.Request)
 	if err != nil {

@@ -1,7 +1,8 @@
 package raftfsm
 
-// Who may ask for an approval, and who may answer. Apply only stores the answers. Each voter
-// counts them in node/command/derive, against what would run by its own state.
+// This file checks permissions to request and answer approvals. Apply only stores the answers.
+// Each voter counts them in node/command/derive, against the work that it derives from its own
+// state.
 
 import (
 	"fmt"
@@ -13,7 +14,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// mayRequest checks that a principal may ask the approvers of a role.
+// mayRequest checks that a principal may request approval from a role's approvers.
 func mayRequest(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 	holder := v.WithRules(&fleet.Operator{Roles: []string{req.Role}, Parent: by.Name}, state.Present)
 	_, lacks := policy.Of(by).Lacks(policy.Of(holder))
@@ -43,7 +44,7 @@ func Awaited(v state.View, e *fleet.Execution) (step int, _ *fleet.Approvers) {
 	return 0, nil
 }
 
-// Requester returns the person who cannot approve an execution.
+// Requester returns the person who requested an execution, and who therefore cannot approve it.
 func Requester(v state.View, e *fleet.Execution) fleet.OperatorName {
 	if e.Run != nil {
 		return e.Run.Requester
@@ -57,7 +58,7 @@ func Requester(v state.View, e *fleet.Execution) fleet.OperatorName {
 	return ""
 }
 
-// MayAnswer checks that a principal, as it was at stamp, counts as one of some approvers.
+// MayAnswer checks that a principal, as of stamp, is one of the given approvers.
 func MayAnswer(v state.View, by *fleet.Operator, e *fleet.Execution, approvers *fleet.Approvers, stamp int64) error {
 	denied := func(format string, args ...any) error {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", format, args...)
@@ -72,7 +73,7 @@ func MayAnswer(v state.View, by *fleet.Operator, e *fleet.Execution, approvers *
 		if person, err = v.PrincipalAt(l.Parent, l.ParentKey, stamp); err != nil {
 			return err
 		}
-		// A narrower lease was made to be handed on, and its holder is not the approver.
+		// A narrower lease is meant for delegation, so its holder may not be the approver.
 		if _, lacks := policy.Of(by).Lacks(policy.Of(person)); lacks || l.Attestation != nil {
 			return denied("lease %s cannot answer for %s: that requires their own key, or a lease with all of their permissions", by.Name, by.Parent)
 		}
@@ -90,17 +91,17 @@ func wasAsked(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 		slices.ContainsFunc(e.Steps, func(step fleet.ExecutionStep) bool { return asked(step.Approvers) })
 }
 
-// AnswerPrefix begins the objects of the stored answers of one kind to one step.
+// AnswerPrefix returns the object name prefix of a step's stored answers with the given action.
 func AnswerPrefix(id, action string, step int) string {
 	return fmt.Sprintf("%s/%d/", state.SignalObject(id, action), step)
 }
 
-// answerObject names the one stored answer of a person.
+// answerObject returns the object name for an answer, which is unique per person, step and action.
 func answerObject(v state.View, req *entry.SignalV1, proof []byte) string {
 	return AnswerPrefix(req.ExecutionId, req.Action, req.Step) + string(v.PersonOf(proof))
 }
 
-// answerExecution stores an approval, a denial or the end of a pause. It is idempotent.
+// answerExecution stores an approve, deny or resume signal. It is idempotent.
 func (s *step) answerExecution(req *entry.SignalV1, e *entry.Signal, by *fleet.Operator) error {
 	row, object := s.Execution(req.ExecutionId), answerObject(s.View, req, e.Proof)
 	if row == nil || !ReadsExecution(s.View, by, &row.Execution) {
@@ -132,7 +133,8 @@ func (s *step) answerExecution(req *entry.SignalV1, e *entry.Signal, by *fleet.O
 	return nil
 }
 
-// ApprovalMessage returns what the approvers of a step are told: its message, or the requester's reason.
+// ApprovalMessage returns the text shown to a step's approvers: the step's message, or the
+// requester's reason.
 func ApprovalMessage(v state.View, e *fleet.Execution, step int) string {
 	if step > 0 {
 		return e.Steps[step-1].Message

@@ -84,7 +84,7 @@ func (w *world) pass(id string) string {
 	return id
 }
 
-// wantActive checks the version that host 3 keeps; 0 is none.
+// wantActive checks the association version assigned to host 3; 0 means none.
 func (w *world) wantActive(want uint32) {
 	w.tb.Helper()
 	var got association.Assignment
@@ -259,7 +259,7 @@ func TestAlteredRolloutsAreRejected(t *testing.T) {
 				}
 				s.DeleteRequest(s.Signal(e.ID, fleet.SignalStart))
 				s.DeleteExecution(e)
-			}), fleet.Corrupt, "would be forgotten")
+			}), fleet.Corrupt, "would be lost")
 		})
 	}
 	with := func(name string, change func(*state.Execution)) error {
@@ -269,10 +269,10 @@ func TestAlteredRolloutsAreRejected(t *testing.T) {
 			s.PutExecution(&e)
 		})
 	}
-	testcheck.Error(t, with("failed", func(e *state.Execution) { e.Stamp += int64(time.Hour) }), fleet.Corrupt, "did not end when")
+	testcheck.Error(t, with("failed", func(e *state.Execution) { e.Stamp += int64(time.Hour) }), fleet.Corrupt, "does not match its signed record")
 	testcheck.Error(t, with("failed", func(e *state.Execution) {
 		e.Record = altered(t, &entry.Derive{Record: e.Record}, func(d *entry.Derived) { d.Execution.Activated = true }).Record
-	}), fleet.Corrupt, "not what the voters signed")
+	}), fleet.Corrupt, "does not match the voters' signatures")
 
 	// A row's log index is not signed, and a new replica cannot check it.
 	w.tamper(func(s *step) {

@@ -19,14 +19,14 @@ import (
 
 // Trail stores audit lines. Its failures must not stop the log, so it reports them itself.
 type Trail interface {
-	// Append takes a line without blocking. After a restart, it gets some lines again.
+	// Append adds a line without blocking. After a restart, log replay repeats some lines.
 	Append(seq uint64, line []byte)
 
 	// Sync makes the lines durable.
 	Sync()
 }
 
-// KeepTrail sets where audit lines go. It must be called before the first entry is applied.
+// SetTrail sets the destination of audit lines. It must be called before the first entry is applied.
 func (f *FSM) KeepTrail(t Trail) { f.trail = t }
 
 // audit chains the lines of an accepted entry to the trail.

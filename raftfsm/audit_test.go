@@ -40,7 +40,7 @@ func (w *world) keepTrail() *memoryTrail {
 	return trail
 }
 
-// auditedWorld has three hosts, and returns the trail that follows.
+// auditedWorld returns a fleet of three hosts, and a trail that records its later entries.
 func auditedWorld(tb testing.TB) (*world, *memoryTrail) {
 	w := newWorld(tb)
 	w.level()
@@ -82,7 +82,7 @@ func TestAuditGolden(t *testing.T) {
 	for _, b := range full.log[1:] {
 		kind, before := entry.Kind(b[1]), len(trail.lines)
 		if kind == entry.KindFeatures || kind == entry.KindDerive || kind == entry.KindSeal || kind == entry.KindDelivered {
-			continue // the level is set, and the others name log indexes
+			continue // the feature level is already set, and the other kinds depend on log indexes
 		}
 		if a := w.applyBytes(b); a.Err != nil {
 			t.Fatalf("%s: %v", kind, a.Err)

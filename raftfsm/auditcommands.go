@@ -54,7 +54,8 @@ func (s *step) isSession(c *fleet.Command) bool {
 	return err == nil && req.Permission().Operation == entry.StartSession
 }
 
-// aboutCommand returns what all lines about a command have, so that each can be read alone.
+// commandActivity returns the fields common to all audit lines about a command, so that each
+// line is self-contained.
 func aboutCommand(c *fleet.Command, action string) fleet.Activity {
 	d := make(detail, 14) // callers add more
 	d["Document"], d["Requested"], d["Execution"], d["RunAs"] = c.DocumentName, auditTime(c.Created), c.Execution, c.RunAs
@@ -114,7 +115,7 @@ func HidePassword(name, value string) string {
 // referencePattern matches a value that only names a stored parameter.
 var referencePattern = lazyregexp.New(`^\s*\{\{\s*ssm(-secure)?:[^{}]*\}\}\s*$`)
 
-// describeResults groups the rows that this entry ended by their result.
+// describeResults records the invocations that this entry finished, grouped by result.
 func (s *step) describeResults(shard *state.Shard) {
 	type result struct {
 		state  fleet.InvocationState
@@ -131,7 +132,7 @@ func (s *step) describeResults(shard *state.Shard) {
 		}
 		if c == nil {
 			if c = s.Command(shard.Command); s.isSession(c) {
-				return // describeEnd says it all
+				return // describeEnd records the result of a session
 			}
 		}
 		r := result{row.State, row.Code, row.Reason}
@@ -150,7 +151,7 @@ func (s *step) describeResults(shard *state.Shard) {
 	}
 }
 
-// describeEnd names the hosts on which the command did not succeed.
+// describeEnd records that a command finished, listing the hosts on which it did not succeed.
 func (s *step) describeEnd(c *fleet.Command) {
 	a := aboutCommand(c, fleet.ActionEndCommand)
 	a.Outcome, a.Detail["StatusDetails"] = c.Status()
@@ -202,7 +203,7 @@ func (s *step) describeExecution(change state.Change[state.Execution]) {
 		}
 		a := about(fleet.ActionExecution, status, e.Reason, e.Hosts.Counts)
 		a.Detail["Due"], a.Detail["Started"] = auditTime(e.Due), auditTime(e.Started)
-		unwell := slices.Concat(e.Hosts.Failed, e.Hosts.Offline) // the counts say where one list ends
+		unwell := slices.Concat(e.Hosts.Failed, e.Hosts.Offline) // readers can split the two lists by their counts
 		a.Hosts = AuditHosts(s.View, unwell[:min(len(unwell), entry.MaxLineHosts)]...)
 		s.record(a)
 	}

@@ -40,8 +40,8 @@ func (s *step) describeRequest(d detail) {
 	d["Labels"] = strings.Join(labels, " ")
 }
 
-// notificationFields lists what a line says about a notification. Destinations come first,
-// because a long text is truncated. A reference to a secret is always shown.
+// notificationFields lists the notification fields that are audited. Destinations come first,
+// because long text is truncated. References to secrets are always shown.
 var notificationFields = []struct {
 	path string
 	show func(string) string
@@ -99,7 +99,7 @@ var originPattern = lazyregexp.New(`^([a-zA-Z0-9+]+://)(?:[^/?#]*@)?([^/?#]*)`)
 // origin returns the scheme, host and port of a URL. Its other parts can hold a token.
 func origin(text string) string {
 	switch m := originPattern.FindStringSubmatch(text); {
-	case text == "none": // as a proxy
+	case text == "none": // valid as a proxy setting
 		return text
 	case m == nil:
 		return hidden(text)

@@ -11,23 +11,23 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// MaxNonces is how many proofs of one operator key may be unexpired at a time:
-// two hundred each second, for as long as a proof can last.
+// MaxNonces limits the unexpired proofs per operator key. It allows about 200 requests per
+// second over a proof's maximum lifetime.
 const MaxNonces = 1 << 17
 
-// Authorize checks that an operator asked for an operation with exactly this
-// request, and may: the proof's form, fleet, operation and request digest, the
-// operator's row and key, the signature, the times, and the operator's rights.
-// Stamp is the time of the decision. It does not look whether the proof was
-// used before. Apply calls it for every signed entry, and a proposer may.
+// Authorize checks that an operator signed exactly this request and is permitted to perform
+// the operation at stamp. It verifies the proof's format, fleet, operation, request digest,
+// key, signature and expiry, but does not check for replay. Apply calls it for every signed
+// entry; a proposer may call it in advance.
 //
-// Rights are compared here and not in a table of operations that could change
-// with a release: voters of two releases must decide alike.
+// Permissions are checked here, not against a table of operations that could change between
+// releases, because voters on different releases must reach the same result.
 func Authorize(v state.View, operation string, stamp int64, request, proof []byte) (*identity.SignedProof, *fleet.Operator, error) {
 	return authorizeSince(v, v.Trust(), operation, stamp, request, proof)
 }
 
-// authorizeSince is Authorize, but accepts all root keys from that of oldest on. Nil means the first.
+// authorizeSince is like Authorize, but accepts the root key of oldest and all later root
+// keys. If oldest is nil, it accepts every root key that the fleet has had.
 func authorizeSince(v state.View, oldest *identity.Trust, operation string, stamp int64, request, proof []byte) (*identity.SignedProof, *fleet.Operator, error) {
 	find := v.Principal
 	if operation == entry.KindAppointOperator.Operation() {
@@ -45,15 +45,14 @@ func authorizeSince(v state.View, oldest *identity.Trust, operation string, stam
 	return authorize(v, find, v.Features(), operation, stamp, request, proof)
 }
 
-// Feature levels from which on entries that there were before mean more.
+// Feature levels at which existing entry kinds gained new behavior.
 const (
-	ownCancels = 4 // who may send commands may cancel his own
-	visits     = 4 // who may open sessions may send the commands that are some
-	repeatable = 4 // an operator who is as he shall be, or gone already, is no error
+	ownCancels = 4 // SendCommand also permits canceling one's own commands
+	visits     = 4 // session permissions allow the commands that open sessions
+	repeatable = 4 // repeating an operator change or removal is not an error
 )
 
-// authorize is Authorize with the way to find an operator's row, and the feature
-// level at the time.
+// authorize implements Authorize, given an operator lookup function and the feature level to apply.
 func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.Operator, error), level uint32, operation string, stamp int64,
 	request, proof []byte) (*identity.SignedProof, *fleet.Operator, error) {
 	refuse := func(format string, args ...any) (*identity.SignedProof, *fleet.Operator, error) {
@@ -101,12 +100,12 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 	return p, op, nil
 }
 
-// may reports whether an operator's row allows an operation. Who may send commands
-// may cancel: mayCancel sees to it that it is his own. So may who may open sessions.
+// may reports whether an operator's permissions allow an operation. Operators who can send
+// commands or open sessions can also cancel; mayCancel restricts that to their own commands.
 func may(op *fleet.Operator, operation string, level uint32, request []byte) bool {
 	_, without := lacks(op, []string{operation})
 	switch {
-	case !without, operation == entry.KindRevokeLease.Operation(), operation == policy.SignalExecution: // their handlers decide whose
+	case !without, operation == entry.KindRevokeLease.Operation(), operation == policy.SignalExecution: // their handlers check ownership
 		return true
 	case op.Limited(): // the limits are checked in confine.go
 		p := policy.Of(op)
@@ -126,15 +125,14 @@ func changesAccess(operation string) bool {
 	return slices.Contains([]string{"CreateOperator", "PutOperator", "DeleteOperator", "AppointOperator", entry.DefineOperation + fleet.RoleType}, operation)
 }
 
-// checkLifetime accepts a proof that has not ended at stamp and does not last
-// longer than proofs may.
+// checkLifetime rejects a proof that has expired at stamp or exceeds the maximum lifetime.
 func checkLifetime(notAfter, stamp int64) error {
 	const clock = "compare the signing machine's clock with fleet time"
 	if notAfter < stamp {
 		return fleet.Errorf(fleet.Expired, "the signed request expired at %s; fleet time is %s",
 			formatTime(notAfter), formatTime(stamp)).WithHint(clock)
 	}
-	// notAfter is foreign and may be any number; stamp is not.
+	// notAfter is untrusted and could overflow, so add to stamp instead.
 	if notAfter > stamp+int64(identity.ProofLifetime) {
 		return fleet.Errorf(fleet.Expired, "the signed request is valid until %s, more than %s after fleet time %s",
 			formatTime(notAfter), identity.ProofLifetime, formatTime(stamp)).WithHint(clock)
@@ -148,9 +146,9 @@ type authority interface {
 	Signed() *entry.Authority
 }
 
-// signed makes a handler for a kind that operators sign: do makes the change
-// and names the object, answer reads the object for the answer. A proof is
-// used once; who sends it again gets the answer again.
+// signed returns a handler for an operator-signed entry kind. do applies the change and
+// returns the object's name, and answer builds the response from that name. Each proof is
+// applied once; a retry only gets the response.
 func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err error),
 	answer func(*step, string) any) handler {
 	return func(s *step, body entry.Body) (any, error) {
@@ -161,7 +159,7 @@ func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err 
 		}
 		stamp := a.Stamp
 		if s.Features() >= entry.RoleLevel && changesAccess(operation) {
-			// With a stamp of its own, the change is ordered against every stored request.
+			// A unique stamp orders the change relative to every stored request.
 			stamp = max(stamp, s.LastStamp()+1)
 		}
 		s.at(stamp)
@@ -192,7 +190,7 @@ func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err 
 	}
 }
 
-// keep remembers what was signed for an object.
+// storeRequest stores the signed request for an object.
 func (s *step) keep(kind entry.Kind, object string, a *entry.Authority) {
 	s.PutRequest(&state.Request{Kind: kind, Object: object, Stamp: s.stamp, Request: a.Request, Proof: a.Proof})
 }

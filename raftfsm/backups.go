@@ -8,11 +8,11 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// opCreateBackup is the right to read all that was decided.
+// opCreateBackup is the permission to read all committed state.
 const opCreateBackup = "CreateBackup"
 
-// mayBackUp accepts an operator who may also read all that was decided: a
-// schedule gives that to whom it is encrypted to, every night.
+// mayBackUp requires CreateBackup as well as the permission to schedule, because a schedule
+// discloses all committed state to its recipients.
 func mayBackUp(op *fleet.Operator) error {
 	if word, ok := lacks(op, []string{entry.KindScheduleBackup.Operation(), opCreateBackup}); ok {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s, which scheduled backups require", op.Name, word)
@@ -56,7 +56,7 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 	return req.Name, nil
 }
 
-// newSchedule is the row that a request makes at stamp.
+// newSchedule builds the row for a request applied at stamp.
 func newSchedule(req *entry.ScheduleBackupV1, op fleet.OperatorName, stamp int64) *fleet.BackupSchedule {
 	return &fleet.BackupSchedule{
 		Name: fleet.ScheduleName(req.Name), Schedule: req.Schedule, Timezone: req.Timezone, Directory: req.Directory, Keep: req.Keep,
@@ -64,7 +64,7 @@ func newSchedule(req *entry.ScheduleBackupV1, op fleet.OperatorName, stamp int64
 	}
 }
 
-// answerSchedule is the schedule; only its name is known once it was ended.
+// answerSchedule returns the schedule, or a stub with only its name if it was deleted.
 func answerSchedule(s *step, name string) any {
 	if row := s.BackupSchedule(fleet.ScheduleName(name)); row != nil {
 		return row
@@ -72,9 +72,9 @@ func answerSchedule(s *step, name string) any {
 	return &fleet.BackupSchedule{Name: fleet.ScheduleName(name)}
 }
 
-// StillMayBackUp accepts a schedule whose operator could make it now, with the
-// key that signed it: who may not read everything any more does not go on
-// getting it by what he left behind, and neither does who stole his key.
+// StillMayBackUp checks that a schedule's owner, or else its signing key, still has the
+// required permissions. Otherwise a demoted operator, or the thief of a revoked key, would
+// keep receiving backups.
 func StillMayBackUp(v state.View, row *fleet.BackupSchedule) error {
 	if row.Owner != "" {
 		owner := v.Owner(row.Owner, row.Modified)
@@ -86,13 +86,13 @@ func StillMayBackUp(v state.View, row *fleet.BackupSchedule) error {
 	}
 	op, err := v.Signer(entry.KindScheduleBackup, string(row.Name))
 	if err != nil || op.Over(v.LastStamp()) {
-		return fleet.Errorf(fleet.Denied, "the schedule was signed by %s, whose key has no rights any more", row.Operator).
+		return fleet.Errorf(fleet.Denied, "the schedule was signed by %s, whose key was revoked or has expired", row.Operator).
 			WithHint("give it another owner: fleet backup schedule put %s --owner NAME", row.Name)
 	}
 	return mayBackUp(op)
 }
 
-// loadSchedule makes the row again from what was signed, as loadTarget does.
+// loadSchedule verifies a snapshot's backup schedule by rebuilding it from its signed request.
 func (r *restorer) loadSchedule(row *fleet.BackupSchedule) error {
 	if r.step.BackupSchedule(row.Name) != nil {
 		return errTwice
@@ -109,7 +109,7 @@ func (r *restorer) loadSchedule(row *fleet.BackupSchedule) error {
 		return err
 	}
 	if known := r.old.BackupSchedule(row.Name); known != nil && row.Modified < known.Modified {
-		return fmt.Errorf("schedule %s would become what it was before", row.Name)
+		return fmt.Errorf("schedule %s would be rolled back to an older version", row.Name)
 	}
 	r.step.PutBackupSchedule(row)
 	return nil

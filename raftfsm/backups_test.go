@@ -31,10 +31,10 @@ func TestScheduleBackup(t *testing.T) {
 		w.must(w.backups(fmt.Sprint("b", i), nil))
 	}
 	w.refused(w.backups("one-more", nil), fleet.TooLarge)
-	w.must(w.backups("b3", nil)) // replacing needs no room
+	w.must(w.backups("b3", nil)) // replacing a schedule is allowed at the limit
 }
 
-// TestForgedSchedules is a stolen leader that would like to read everything.
+// A compromised leader must not be able to forge a backup schedule, which would expose all state.
 func TestForgedSchedules(t *testing.T) {
 	for name, forge := range map[string]func(w *world) entry.Body{
 		"its own key": func(w *world) entry.Body {
@@ -69,8 +69,7 @@ func TestForgedSchedules(t *testing.T) {
 	}
 }
 
-// TestScheduleNeedsBothRights: who may schedule and not read everything would get
-// it that way.
+// Scheduling also requires CreateBackup, because backups disclose all state.
 func TestScheduleNeedsBothRights(t *testing.T) {
 	w := newWorld(t)
 	w.must(w.appoint("bob", 2, "ScheduleBackup"))
@@ -85,6 +84,6 @@ func TestScheduleNeedsBothRights(t *testing.T) {
 	if err := StillMayBackUp(w.fsm.Store().View, row); fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "signed by eve") {
 		t.Errorf("after eve's rights ended: %v", err)
 	}
-	// Who may only end it, may end it.
+	// Deleting a schedule requires only ScheduleBackup.
 	w.must(&entry.ScheduleBackup{Authority: w.signs("bob", key('O', 2), "ScheduleBackup", "", entry.ScheduleBackupV1{Name: "b", Remove: true})})
 }

@@ -13,9 +13,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// cancelCommand marks targets of a command as cancelled. What has ended stays
-// as it ended, so cancelling twice, or too late, changes nothing and is no
-// error.
+// cancelCommand marks a command's targets as canceled. Final invocations never change, so a
+// repeated or late cancel is a no-op.
 func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string, error) {
 	req, err := entry.ParseCancelCommand(e.Request)
 	if err != nil {
@@ -46,16 +45,15 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 		}
 		return row
 	}) {
-		// One that changed nothing is not kept: so there are at most as many as
-		// the command has targets.
+		// Store only cancels that had an effect, so that there is at most one per target.
 		s.keep(entry.KindCancelCommand, cancelObject(c.ID, e.Proof), &e.Authority)
 	}
 	return string(c.ID), nil
 }
 
-// mayCancel accepts an operator who may cancel commands, or sent this one.
+// mayCancel checks that the operator sent the command or has the CancelCommand permission.
 func mayCancel(v state.View, by *fleet.Operator, c *fleet.Command) error {
-	sameName := c.Operator == by.Name && !by.Limited() && by.Parent == "" // as below entry.RoleLevel
+	sameName := c.Operator == by.Name && !by.Limited() && by.Parent == "" // the rule that predates entry.RoleLevel
 	if !sameName && !v.SentBy(c, by) && !policy.Of(by).Has(policy.CancelCommand) {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may only cancel their own commands, and %s was sent by %q", by.Name, c.ID, c.Operator).
 			WithHint("ask an authorized operator to grant you the CancelCommand permission")
@@ -63,7 +61,7 @@ func mayCancel(v state.View, by *fleet.Operator, c *fleet.Command) error {
 	return nil
 }
 
-// cancelScope is which targets of a command a request cancels.
+// cancelScope returns a predicate for the target indexes that a request cancels.
 func cancelScope(c *fleet.Command, req *entry.CancelCommandV1) (func(index uint32) bool, error) {
 	if len(req.InstanceIds) == 0 {
 		return func(uint32) bool { return true }, nil
@@ -80,26 +78,26 @@ func cancelScope(c *fleet.Command, req *entry.CancelCommandV1) (func(index uint3
 	return func(index uint32) bool { return named[index] }, nil
 }
 
-// cancelObject names what was signed to cancel a command: there can be several
-// for one command, and each proof is one.
+// cancelObject returns the object name of a stored cancel request. It includes the proof's
+// digest, because a command can have several.
 func cancelObject(id fleet.CommandID, proof []byte) string {
 	return string(id) + "/" + fleet.Sum(proof).String()
 }
 
-// readCancel reads what is kept of a cancel; its proof is verified already.
+// readCancel parses a stored cancel request whose proof is already verified.
 func readCancel(row *state.Request) (*entry.CancelCommandV1, error) {
 	req, err := entry.ParseCancelCommand(row.Request)
 	if err != nil {
 		return nil, err
 	}
 	if row.Object != cancelObject(fleet.CommandID(req.CommandId), row.Proof) {
-		return nil, fmt.Errorf("what was signed to cancel command %s is kept as %s", req.CommandId, row.Object)
+		return nil, fmt.Errorf("the cancel request for command %s is stored under the wrong name %s", req.CommandId, row.Object)
 	}
 	return req, nil
 }
 
-// checkCancels accepts rows that are cancelled exactly where an operator signed
-// that they be. How cancelled rows ended is believed, as all outcomes are.
+// checkCancels verifies that a snapshot's unfinished invocations are marked canceled exactly
+// where a signed request covers them. Final results cannot be verified and are trusted.
 func (r *restorer) checkCancels() error {
 	covered := map[fleet.CommandID][]func(uint32) bool{}
 	for _, ev := range r.step.Requests() {
@@ -112,10 +110,10 @@ func (r *restorer) checkCancels() error {
 		}
 		c := r.step.Command(fleet.CommandID(req.CommandId))
 		if c == nil {
-			return fmt.Errorf("command %s was cancelled and is not there", req.CommandId)
+			return fmt.Errorf("a cancel request refers to unknown command %s", req.CommandId)
 		}
 		if ev.Stamp < c.Created {
-			return fmt.Errorf("command %s was cancelled before it was made", c.ID)
+			return fmt.Errorf("the cancel request for command %s predates the command", c.ID)
 		}
 		p, err := identity.ParseProof(ev.Proof)
 		if err != nil {
@@ -144,15 +142,15 @@ func (r *restorer) checkCancels() error {
 		for _, row := range r.step.Invocations(c.ID) {
 			cancelled := slices.ContainsFunc(scopes, func(covers func(uint32) bool) bool { return covers(row.Index) })
 			if !row.State.Final() && cancelled != row.State.Cancelling() && (cancelled || !halted) {
-				return fmt.Errorf("target %d of command %s is %s, which is not what was signed", row.Index, c.ID, row.State)
+				return fmt.Errorf("target %d of command %s is %s, which does not match the signed cancel requests", row.Index, c.ID, row.State)
 			}
 		}
 	}
 	return r.checkCancelsKept()
 }
 
-// checkCancelsKept refuses a snapshot that has a command and not the cancel of
-// it that this replica knows.
+// checkCancelsKept rejects a snapshot that contains a command but omits a cancel request that
+// this replica has applied to it.
 func (r *restorer) checkCancelsKept() error {
 	for _, ev := range r.old.Requests() {
 		if ev.Kind != entry.KindCancelCommand || r.step.Request(ev.Kind, ev.Object) != nil {
@@ -160,7 +158,7 @@ func (r *restorer) checkCancelsKept() error {
 		}
 		id, _, _ := strings.Cut(ev.Object, "/")
 		if r.step.Command(fleet.CommandID(id)) != nil {
-			return errors.New("command " + id + " was cancelled, and it says otherwise")
+			return errors.New("command " + id + " was canceled, but the snapshot omits the cancel request")
 		}
 	}
 	return nil

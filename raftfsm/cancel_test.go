@@ -57,7 +57,7 @@ func TestCancelCommand(t *testing.T) {
 		name  string
 		entry entry.Body
 		want  []fleet.InvocationState
-		kept  int // requests of which something came
+		kept  int // number of stored cancel requests
 	}{
 		{"one runs", row(1, running), []fleet.InvocationState{pending, running, pending, pending}, 0},
 		{"one ends", row(2, success), []fleet.InvocationState{pending, running, success, pending}, 0},
@@ -82,7 +82,7 @@ func TestCancelCommand(t *testing.T) {
 			t.Errorf("%s: open %v, want %v", step.name, now.Open(), open)
 		}
 		if h, err := restore(snapshotOf(t, w.fsm)); err != nil || h.Hash() != w.fsm.Hash() {
-			t.Errorf("%s: it does not come back from a snapshot: %v", step.name, err)
+			t.Errorf("%s: snapshot round trip failed: %v", step.name, err)
 		}
 	}
 	if first := w.fsm.Store().Invocation(c.ID, 0); first.Started != 7 {
@@ -91,14 +91,14 @@ func TestCancelCommand(t *testing.T) {
 	w.refused(w.cancel(9), fleet.NotFound)
 	w.refused(w.cancel(1, nodeID(9)), fleet.Invalid)
 	if err, ok := w.refused(w.cancel(9), fleet.NotFound).(*fleet.Error); !ok || err.Code != "InvalidCommandId" {
-		t.Errorf("a command that is not there: %v", err)
+		t.Errorf("unknown command: %v", err)
 	}
 	if err, ok := w.refused(w.cancel(1, nodeID(9)), fleet.Invalid).(*fleet.Error); !ok || err.Code != "InvalidInstanceId" {
-		t.Errorf("a node that is no target: %v", err)
+		t.Errorf("node that is not a target: %v", err)
 	}
 }
 
-// Only an operator's word makes a row Cancelling.
+// Only an operator's signed request can put a row in the Cancelling state.
 func TestCancellingIsNotReported(t *testing.T) {
 	w := newWorld(t)
 	c := w.must(w.send(1, nil)).(*fleet.Command)
@@ -136,8 +136,8 @@ func TestForgedCancel(t *testing.T) {
 	}
 }
 
-// A cancelled command gets no new mint, hence no new ticket, as long as
-// somebody else does not still need one.
+// A canceled command gets no new mint, and so no new ticket, unless an uncanceled target still
+// needs one.
 func TestCancelledIsNotMinted(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(2)
@@ -181,8 +181,8 @@ func TestCancelledExpires(t *testing.T) {
 	}
 }
 
-// TestCancelAgainstModel compares with the rule written down once more, over
-// two shards, with cancels, marks, results and the end of time in any order.
+// TestCancelAgainstModel compares Apply with a reference model, using two shards and a random
+// order of cancels, progress reports, results and expiry.
 func TestCancelAgainstModel(t *testing.T) {
 	const hosts = 300
 	type model struct {
@@ -262,7 +262,7 @@ func TestCancelAgainstModel(t *testing.T) {
 				}
 				for _, row := range w.must(e).([]fleet.Invocation) {
 					if want := state(rows[row.Index]); row.State != want {
-						t.Fatalf("seed %d, round %d: row %d is answered %s; want %s", seed, round, row.Index, row.State, want)
+						t.Fatalf("seed %d, round %d: returned row %d is %s; want %s", seed, round, row.Index, row.State, want)
 					}
 				}
 			}
@@ -275,19 +275,18 @@ func TestCancelAgainstModel(t *testing.T) {
 				}
 			}
 			if round%100 > 0 && w.command(1).Open() {
-				continue // each host is verified again, which takes its time
+				continue // restoring is slow, because it verifies every host
 			}
 			if h, err := restore(snapshotOf(t, w.fsm)); err != nil || h.Hash() != w.fsm.Hash() {
-				t.Fatalf("seed %d, round %d: it does not come back from a snapshot: %v", seed, round, err)
+				t.Fatalf("seed %d, round %d: snapshot round trip failed: %v", seed, round, err)
 			}
 		}
 	}
 }
 
-// TestForgedCancelSnapshots is a stolen voter whose snapshot cancels what
-// nobody cancelled, or forgets that somebody did.
+// A compromised voter's snapshot must not add or omit a cancellation.
 func TestForgedCancelSnapshots(t *testing.T) {
-	w := fullWorld(t) // command 2: its first target is cancelled, its second not
+	w := fullWorld(t) // in command 2, only the first target is canceled
 	b := snapshotOf(t, w.fsm)
 	var signed *state.Request
 	for _, r := range w.fsm.Store().Requests() {
@@ -338,13 +337,13 @@ func TestForgedCancelSnapshots(t *testing.T) {
 		change func(string, []byte) [][]byte
 		want   string
 	}{
-		"a cancel that nobody signed":        {without, "not what was signed"},
-		"one that was not cancelled":         {row(1, fleet.CancelPending), "not what was signed"},
-		"one that is not cancelled any more": {row(0, fleet.Pending), "not what was signed"},
-		"one that runs on":                   {row(0, fleet.InProgress), "not what was signed"},
-		"a cancel of another command":        {other, "is kept as"},
+		"a cancel that nobody signed":        {without, "does not match the signed cancel requests"},
+		"one that was not cancelled":         {row(1, fleet.CancelPending), "does not match the signed cancel requests"},
+		"one that is not cancelled any more": {row(0, fleet.Pending), "does not match the signed cancel requests"},
+		"one that runs on":                   {row(0, fleet.InProgress), "does not match the signed cancel requests"},
+		"a cancel of another command":        {other, "is stored under the wrong name"},
 		"a cancel of more":                   {forged, "does not match its signature"},
-		"a cancel twice":                     {add(tableRequests, signed), "twice"},
+		"a cancel twice":                     {add(tableRequests, signed), "duplicate row"},
 		"a cancel before the command": {edit(t, tableRequests, func(r *state.Request) bool {
 			if r.Kind == entry.KindCancelCommand {
 				r.Stamp = start - second
@@ -357,12 +356,12 @@ func TestForgedCancelSnapshots(t *testing.T) {
 			testcheck.Error(t, err, fleet.Corrupt, c.want)
 		})
 	}
-	// A replica that knows of the cancel is not talked out of it.
+	// A replica that applied the cancel rejects a snapshot without it.
 	before := newWorld(t)
 	before.must(before.send(1, nil))
 	old := snapshotOf(t, before.fsm)
 	before.must(before.cancel(1))
-	if err := before.fsm.Restore(io.NopCloser(bytes.NewReader(old))); !strings.Contains(fmt.Sprint(err), "was cancelled, and it says otherwise") {
+	if err := before.fsm.Restore(io.NopCloser(bytes.NewReader(old))); !strings.Contains(fmt.Sprint(err), "was canceled, but the snapshot omits the cancel") {
 		t.Errorf("a snapshot without the cancel: %v", err)
 	}
 }

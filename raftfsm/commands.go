@@ -10,9 +10,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// countedStates is the length of Command.Counts. It stays what it is when a
-// state is added, so that voters of two releases have equal rows; count grows
-// it for a command that has such a state.
+// countedStates is the initial length of Command.Counts. It must not change when a state is
+// added, so that voters on different releases produce equal rows. count grows the slice when a
+// command reaches a newer state.
 const countedStates = 11
 
 func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, error) {
@@ -65,8 +65,7 @@ func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator) (*fleet.Comma
 	return c, nil
 }
 
-// newCommand is the row that an entry, whose request is req, makes at stamp on
-// resolved targets.
+// newCommand builds the command row from an entry, its parsed request and the resolved targets.
 func newCommand(e *entry.SendCommand, req *entry.SendCommandV1, op fleet.OperatorName, stamp int64,
 	targets []fleet.NodeID) (*fleet.Command, error) {
 	digest := fleet.Sum(e.Document)
@@ -98,14 +97,14 @@ func newCommand(e *entry.SendCommand, req *entry.SendCommandV1, op fleet.Operato
 	c.Expires = c.NotAfter + int64(c.ExecutionSeconds)*int64(time.Second) + int64(entry.ExpiryGrace)
 	c.Counts[fleet.Pending] = uint32(len(targets))
 	if len(targets) == 0 {
-		c.Ended = stamp // NoInstancesInTag: there is nobody to wait for
+		c.Ended = stamp // NoInstancesInTag: with no targets, the command finishes immediately
 	}
 	return c, nil
 }
 
 func answerCommand(s *step, id string) any { return s.Command(fleet.CommandID(id)) }
 
-// command is the command that an entry is about.
+// command returns the command that an entry refers to, and checks its attempt number.
 func (s *step) command(id fleet.CommandID, attempt uint32) (*fleet.Command, error) {
 	c, err := s.FindCommand(id)
 	if err != nil {
@@ -117,7 +116,7 @@ func (s *step) command(id fleet.CommandID, attempt uint32) (*fleet.Command, erro
 	return c, nil
 }
 
-// mint adds the next mint: the right to sign new tickets for the targets that
+// mint advances a command's mint, which authorizes voters to sign new tickets for targets that
 // have not been reached.
 func mint(s *step, e *entry.Mint) (any, error) {
 	s.at(e.Stamp)
@@ -145,8 +144,8 @@ func mint(s *step, e *entry.Mint) (any, error) {
 	return &changed, nil
 }
 
-// results takes what hosts said. A final row never changes: what comes late is
-// ignored and answered with the row that stands, so that its sender stops.
+// results applies the results that hosts reported. Final rows never change: a late result is
+// ignored, and the current row is returned so that the sender stops retrying.
 func results(s *step, e *entry.Results) (any, error) {
 	s.at(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
@@ -157,7 +156,7 @@ func results(s *step, e *entry.Results) (any, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "command %s has %d targets, there is none at %d", c.ID, len(c.Targets), last)
 	}
 	if c.History != nil {
-		return []fleet.Invocation(nil), nil // all are final
+		return []fleet.Invocation(nil), nil // archived, so every row is final
 	}
 	rows := slices.Clone(s.Shard(c.ID, e.Shard()))
 	changed := s.changing(c)
@@ -167,12 +166,12 @@ func results(s *step, e *entry.Results) (any, error) {
 		switch {
 		case row.State.Final():
 		case r.State == fleet.Cancelled && row.State == fleet.Released && r.Started == 0 && c.Stopped():
-			// No operator cancelled it: its host was told that it is not to begin.
+			// Not an operator's cancel: the command exceeded MaxErrors, and the host was told not to start.
 			changed.move(row, notReleased(c, row.Index))
 		case r.State.Final():
 			changed.move(row, r)
 		case c.Hear(row.State, r.State) != row.State:
-			r.State = c.Hear(row.State, r.State) // a row that is cancelled stays so
+			r.State = c.Hear(row.State, r.State) // preserves a pending cancel
 			changed.move(row, r)
 		}
 		standing = append(standing, *row)
@@ -182,7 +181,7 @@ func results(s *step, e *entry.Results) (any, error) {
 	return standing, nil
 }
 
-// Reasons of rows that the quorum ended itself.
+// Reasons for invocations that the state machine finishes without a result from the host.
 const (
 	reasonCancelled    = "cancelled; the host was not reached, or did not answer, before the time to deliver was over"
 	reasonNotDelivered = fleet.ReasonNotDelivered
@@ -196,17 +195,17 @@ const (
 	reasonSilentBegun    = fleet.ReasonSilentBegun
 )
 
-// silent reports whether a target had its turn and ended without a word of its
-// host, which may be dead of it.
+// unresponsive reports whether a released target timed out without reporting a result. The
+// command itself may have taken the host down.
 func silent(row *fleet.Invocation) bool {
 	return row.Released != 0 && row.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(row.Reason)
 }
 
-// expire ends the rows whose time has passed, and Skew: those that were never
-// heard of when they may not begin any more, those that wait for their turn when
-// it cannot come any more, all others when they must be over. A cancelled row
-// ends as Cancelled only where the host can no longer begin: one that took the
-// command and fell silent may have run it to its end.
+// expire times out invocations whose deadline, plus entry.Skew, has passed: the delivery
+// deadline for pending targets, the start deadline for staged ones, and the execution deadline
+// for the rest. A canceled invocation becomes Cancelled only if it was never delivered,
+// because a host that accepted the command and then went offline may have run it to
+// completion.
 func expire(s *step, e *entry.Expire) (any, error) {
 	s.at(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
@@ -235,12 +234,12 @@ func expire(s *step, e *entry.Expire) (any, error) {
 					end.Reason = reasonNotTaken + text
 				}
 			case row.State == fleet.CancelPending && undelivered:
-				// It may not start there any more, which is what was asked for.
+				// The command can no longer start on the host, so the cancel succeeded.
 				end.State, end.Reason = fleet.Cancelled, reasonCancelled
 			case row.State == fleet.Staged && passed(c.NotAfter):
 				end.Reason = reasonNoTurn
 			case row.State.Holds() && passed(overBy(c, row)):
-				// Whether a cancel came in time is not known: nobody claims it did.
+				// A cancel may not have arrived in time, so report a timeout, not Cancelled.
 				switch {
 				case row.Released == 0:
 					end.Reason = reasonNotReported
@@ -260,11 +259,11 @@ func expire(s *step, e *entry.Expire) (any, error) {
 	return changed.finish(), nil
 }
 
-// change is a command some of whose rows change.
+// change accumulates updates to a command and its invocation rows.
 type change struct {
 	s       *step
 	command fleet.Command
-	moved   int // rows since the last put
+	moved   int // rows changed since the last put
 	any     bool
 }
 
@@ -291,7 +290,7 @@ func (s *step) moveRows(c *fleet.Command, next func(fleet.Invocation) fleet.Invo
 	return changed.any
 }
 
-// move gives a row its next state. When it was released stays known.
+// move replaces a row with next and updates the counts. It preserves the release time.
 func (ch *change) move(row *fleet.Invocation, next fleet.Invocation) {
 	next.Released = max(next.Released, row.Released)
 	count(&ch.command, row.State, -1)
@@ -306,7 +305,7 @@ func (ch *change) move(row *fleet.Invocation, next fleet.Invocation) {
 	ch.moved++
 }
 
-// put stores a shard if one of its rows moved.
+// put stores a shard if any of its rows changed.
 func (ch *change) put(n uint32, rows []fleet.Invocation) {
 	if ch.moved > 0 {
 		ch.s.PutShard(&state.Shard{Command: ch.command.ID, N: n, Rows: rows})
@@ -315,7 +314,7 @@ func (ch *change) put(n uint32, rows []fleet.Invocation) {
 	}
 }
 
-// finish stores the command if a row moved, and ends it if that was the last.
+// finish stores the command if any row changed, and marks it ended once all rows are final.
 func (ch *change) finish() *fleet.Command {
 	c := &ch.command
 	if !ch.any {

@@ -116,7 +116,7 @@ func TestResults(t *testing.T) {
 	for _, step := range []struct {
 		name string
 		in   []fleet.Invocation
-		want []fleet.InvocationState // as answered
+		want []fleet.InvocationState // the states that Apply returns
 		open bool
 	}{
 		{"two accept", []fleet.Invocation{row(0, fleet.InProgress), row(2, fleet.InProgress)}, []fleet.InvocationState{fleet.InProgress, fleet.InProgress}, true},
@@ -180,8 +180,7 @@ func TestMint(t *testing.T) {
 	w.refused(next(4), fleet.Conflict)
 }
 
-// TestExpireSaid: what a host answered last is its row's reason, unless it had
-// taken the command.
+// A host's last refusal becomes its row's reason, unless it accepted the command.
 func TestExpireSaid(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
@@ -234,8 +233,8 @@ func TestExpire(t *testing.T) {
 	w.refused(&entry.Expire{Stamp: w.now, Command: fleet.CommandID(uuid(9)), Attempt: 1}, fleet.NotFound)
 }
 
-// TestResultsAgainstModel compares with the rule written down once more: a row
-// goes Pending, InProgress, final, and never back.
+// TestResultsAgainstModel compares Apply with a reference model, in which a row moves only
+// forward from Pending to InProgress to a final state.
 func TestResultsAgainstModel(t *testing.T) {
 	const hosts = 600 // three shards
 	w := newWorld(t)

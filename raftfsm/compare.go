@@ -7,8 +7,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// marked is the state behind a Marks entry: all replicas have one there, and
-// compare it.
+// marked is the state as of a Marks entry, where replicas compare their state hashes.
 type marked struct {
 	index uint64
 	store *state.Store
@@ -25,8 +24,8 @@ func (f *FSM) mark(m *marked) {
 	f.remarked = make(chan struct{})
 }
 
-// Marked is the index of the last Marks entry that was applied; 0 if none was
-// since the start or the last restore. The channel is closed when it is another.
+// Marked returns the index of the last applied Marks entry, or 0 if there was none since
+// startup or the last restore. The channel is closed when the index changes.
 func (f *FSM) Marked() (index uint64, changed <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -36,8 +35,8 @@ func (f *FSM) Marked() (index uint64, changed <-chan struct{}) {
 	return index, f.remarked
 }
 
-// HashAt is the Hash that this replica had at a Marks entry; false if that is
-// not the last one.
+// HashAt returns this replica's Hash as of the Marks entry at index, or false if that is not
+// the latest Marks entry.
 func (f *FSM) HashAt(index uint64) (fleet.Digest, bool) {
 	f.mu.Lock()
 	m := f.marked

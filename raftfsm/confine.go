@@ -1,8 +1,8 @@
 package raftfsm
 
-// Authorize checks that a principal has an operation at all. A confinement checks the limits
-// of roles, leases and owners against the content of a request. Apply and Restore run
-// the same checks.
+// Authorize only checks that a principal is permitted an operation in general. A confinement
+// checks the content of a request against the limits of roles, leases and owners. Apply and
+// Restore run the same checks.
 
 import (
 	"maps"
@@ -22,7 +22,7 @@ type confinement struct {
 	may   *policy.Permissions
 	stamp int64
 
-	// past is nil in Apply. In Restore it returns what a host may have been at stamp.
+	// past is nil in Apply. In Restore, it returns a host with the labels that it may have had at stamp.
 	past func(fleet.NodeID) *policy.Host
 }
 
@@ -89,8 +89,8 @@ func checked[Req any](parse func([]byte) (*Req, error), request []byte, check fu
 	return check(req)
 }
 
-// host returns a host for a decision. One that the principal cannot read is named by its
-// ID, and one that does not exist has no labels, so that a denial reveals neither.
+// host returns a host for a permission check. An unreadable host is named by its ID, and a
+// nonexistent one has no labels, so that a denial reveals neither its name nor its existence.
 func (c *confinement) host(id fleet.NodeID) *policy.Host {
 	find := c.Host
 	if c.past != nil {
@@ -138,7 +138,8 @@ func (c *confinement) scheduleBackup(req *entry.ScheduleBackupV1) error {
 	return mayBackUp(owner)
 }
 
-// owner returns the owner of a standing object: the named service account, or the signer.
+// owner returns the owner of a long-lived object, such as a schedule: the named service
+// account, or else the signer.
 func (c *confinement) owner(name string) (*fleet.Operator, error) {
 	switch {
 	case name != "":

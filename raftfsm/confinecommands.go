@@ -1,6 +1,6 @@
 package raftfsm
 
-// The limits of roles on commands and sessions.
+// This file enforces role limits on commands and sessions.
 
 import (
 	"fmt"
@@ -12,7 +12,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// command returns what a command asks for, after checking the parameters that it carries.
+// command returns the permission that a command requires, after checking the stored parameters
+// that it carries.
 func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) {
 	r := req.Permission()
 	anywhere := r
@@ -40,7 +41,8 @@ func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) 
 	return r, nil
 }
 
-// ReadOf returns the read that a use requires, because checkUses reveals what is stored.
+// ReadOf returns the read permission required to use a definition, because checkUses' errors
+// reveal stored data.
 func ReadOf(u *entry.UseV1) policy.Request {
 	switch u.Type {
 	case entry.ParameterType:
@@ -51,9 +53,9 @@ func ReadOf(u *entry.UseV1) policy.Request {
 	return policy.Request{Operation: policy.ReadFleet}
 }
 
-// refersTo reports whether a reference in a document means a use, which checkUses compares
-// with the stored parameter. A name without a path can be written with a leading slash,
-// unless a parameter has exactly that name. Restore cannot know whether one had.
+// refersTo reports whether a reference in a document matches u, which checkUses compares with
+// the stored parameter. A name without a path may be written with a leading slash, unless a
+// parameter has exactly that name. Restore cannot tell whether such a parameter existed.
 func (c *confinement) refersTo(reference string, u *entry.UseV1) bool {
 	name, selector := fleet.CutSelector(reference)
 	if name != u.Name && c.past == nil {
@@ -120,7 +122,7 @@ func (c *confinement) cancel(cmd *fleet.Command, covered func(index uint32) bool
 	for i, id := range cmd.Targets {
 		if r.Host = c.host(id); covered(uint32(i)) && !permitted(*r.Host) {
 			if r.Host.Name == string(id) {
-				r.Host.Name = "all targets of " + string(cmd.ID) // not even the ID of a hidden host
+				r.Host.Name = "all targets of " + string(cmd.ID) // do not reveal even the ID of a hidden host
 			}
 			return c.may.Check(r)
 		}

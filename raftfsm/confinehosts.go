@@ -1,6 +1,6 @@
 package raftfsm
 
-// The limits of roles on labelling, renaming and enrolling hosts.
+// This file enforces role limits on labeling, renaming and enrolling hosts.
 
 import (
 	"slices"
@@ -31,8 +31,8 @@ func (c *confinement) rename(req *entry.RenameNodeV1) error {
 	return c.takeName(operation, id, req.Name)
 }
 
-// takeName rejects a name of a host outside the principal's scope. Two hosts can share
-// a name, so the host would receive the commands meant for the other.
+// checkName rejects a name already used by a host outside the principal's scope. Names need
+// not be unique, so the renamed host would receive commands meant for the other.
 func (c *confinement) takeName(operation string, id fleet.NodeID, name string) error {
 	for _, n := range c.Nodes() {
 		if n.ID != id && (strings.EqualFold(n.Name, name) || string(n.ID) == name) && c.onHost(policy.Request{Operation: operation}, n.ID) != nil {

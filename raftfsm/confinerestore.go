@@ -1,6 +1,6 @@
 package raftfsm
 
-// The limits of roles, applied to the requests in a snapshot.
+// This file enforces role limits on the requests in a snapshot.
 
 import (
 	"bytes"

@@ -37,7 +37,7 @@ func (w *world) tamper(change func(*step)) {
 	s.Commit()
 }
 
-// force stores the result of a request that Apply denies, by skipping the limits of who's roles.
+// force stores the result of a request that Apply would deny, by skipping the signer's role limits.
 func force[B authority](w *world, who string, body B, do func(*step, B, *fleet.Operator) (string, error)) {
 	w.tb.Helper()
 	w.refused(w.as(who, body), fleet.Denied)
@@ -69,7 +69,7 @@ func TestForgedAccess(t *testing.T) {
 	const (
 		undetected = ""
 		outside    = "only on hosts with role=web"
-		unsigned   = "nobody signed for the label"
+		unsigned   = "no signed request for the label"
 	)
 	moveToDB := func(w *world) { w.must(w.label(webHost, "role=db")) }
 	leased := func(w *world) { w.allow("wes", w.lease("ci", 600, "web")) }
@@ -133,7 +133,7 @@ func TestForgedAccess(t *testing.T) {
 		}, "do not match the signed request", "do not match the signed request"},
 		{"role beyond its signer", func(w *world) { w.grant("lea", rule("", "DefineRole")) },
 			func(w *world) { force(w, "lea", w.role("lea", rule("", "SendCommand")), define) }, "without having", "without having"},
-		{"feature level", nil, func(w *world) { w.tamper(func(s *step) { s.SetFeatures(4, 0) }) }, "level 6 was decided", "roles or leases at feature level 4"},
+		{"feature level", nil, func(w *world) { w.tamper(func(s *step) { s.SetFeatures(4, 0) }) }, "below the committed level 6", "roles or leases, which feature level 4 does not support"},
 
 		{"lease content", leased, func(w *world) {
 			w.forgeLease(func(l *state.Lease) { l.Request = w.lease("ci", 600, "admin").Request })

@@ -14,9 +14,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// TestCorpus applies the log that a release wrote and restores its snapshot:
-// both make the same state, whatever has been added to states since.
-// scripts/upgrade/corpus.sh keeps them.
+// TestCorpus checks that each release's log and snapshot still produce the same state.
+// scripts/upgrade/corpus.sh records them.
 func TestCorpus(t *testing.T) {
 	dirs, err := filepath.Glob("testdata/corpus/*")
 	if err != nil || len(dirs) == 0 {

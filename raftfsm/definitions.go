@@ -14,9 +14,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// define changes definitions of one type, all or nothing. It knows no type: what
-// a content means is checked by who signs and by the leader. That a version is
-// the next one, and has the content that was signed, is decided here.
+// define atomically changes definitions of one type. It checks that versions are consecutive
+// and that contents match the signed request. The signing client and the leader validate the
+// contents themselves.
 func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 	req, err := entry.ParseDefine(e.Request)
 	if err != nil {
@@ -52,7 +52,7 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 		removes = removes && item.Remove
 	}
 	s.DropUnreferred(s.index)
-	s.PruneRemovals(s.stamp-int64(entry.KeptRemoval), pruned) // after the items, which expect what their writer read
+	s.PruneRemovals(s.stamp-int64(entry.KeptRemoval), pruned) // prune last, because an item's expected version may be a tombstone
 	if n := s.DefinedBytes(); n > entry.MaxDefined && n > before && !removes {
 		return "", fleet.Errorf(fleet.TooLarge, "documents and parameters use %d MiB of the fleet's %d MiB limit", before>>20, entry.MaxDefined>>20).
 			WithHint(entry.DefinedRemedy)
@@ -60,11 +60,10 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 	return e.Type, nil
 }
 
-// answerDefined is nothing: which versions there are now follows from the
-// request.
+// answerDefined returns nil, because the client can derive the new versions from its request.
 func answerDefined(*step, string) any { return nil }
 
-// checkContents accepts exactly the contents that the request names.
+// checkContents verifies that the contents match the digests in the request exactly.
 func checkContents(req *entry.DefineV1, contents [][]byte) error {
 	var want, got []fleet.Digest
 	for i := range req.Items {
@@ -81,7 +80,7 @@ func checkContents(req *entry.DefineV1, contents [][]byte) error {
 	return nil
 }
 
-// defined is the row of a name after one change.
+// defined returns the definition's row after applying item.
 func (s *step) defined(typ string, item *entry.DefineItemV1, op fleet.OperatorName) (*fleet.Definition, error) {
 	noun := state.DefinitionNoun(typ)
 	old, d := s.Definition(typ, item.Name), &fleet.Definition{Type: typ, Name: item.Name}
@@ -137,10 +136,10 @@ func (s *step) defined(typ string, item *entry.DefineItemV1, op fleet.OperatorNa
 	return d, nil
 }
 
-// checkUses holds a command to what is defined: a client read it from one host
-// of the quorum, which may have shown it something else or something old.
-// Below the level of Define all voters take any document that was signed, as
-// those of earlier releases do, and no request with what those do not know.
+// checkUses verifies that the definitions a command uses are current, because the client read
+// them from a single quorum member that may be stale or compromised. Below Define's feature
+// level it behaves like earlier releases: it accepts any signed document, and rejects request
+// fields that they do not support.
 func (s *step) checkUses(req *entry.SendCommandV1) error {
 	if s.Features() < entry.KindDefine.Level() {
 		switch {
@@ -177,14 +176,13 @@ func (s *step) checkUses(req *entry.SendCommandV1) error {
 	return nil
 }
 
-// builtIn reports whether a name is of the documents that each release brings.
-// Voters of several releases have several contents for one: the operator's
-// signature decides.
+// builtIn reports whether a document is built in. Its content can differ between releases, so
+// voters rely on the digest that the operator signed.
 func builtIn(document string) bool {
 	return strings.HasPrefix(document, "AWS-") || strings.HasPrefix(document, "Fleet-")
 }
 
-// signedDefine is a request of definitions in a snapshot, verified and read.
+// signedDefine is a verified and parsed Define request from a snapshot.
 type signedDefine struct {
 	typ      string
 	operator fleet.OperatorName
@@ -192,7 +190,7 @@ type signedDefine struct {
 	items    map[string]*entry.DefineItemV1
 }
 
-// loadDefineRequest verifies what an operator signed, as loadRequest does.
+// loadDefineRequest verifies a snapshot's signed Define request, like loadRequest.
 func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 	if r.genesis == nil {
 		return errNoGenesis
@@ -204,7 +202,7 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 		return err
 	}
 	if row.Stamp > r.step.LastStamp() {
-		return errors.New("it was applied after the state's last entry")
+		return errors.New("the request is newer than the snapshot's last entry")
 	}
 	p, err := identity.ParseProof(row.Proof)
 	if err != nil {
@@ -212,9 +210,9 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 	}
 	typ, ok := strings.CutPrefix(p.Operation, entry.DefineOperation)
 	if !ok {
-		return fmt.Errorf("%s defines nothing", p.Operation)
+		return fmt.Errorf("%s is not a Define operation", p.Operation)
 	}
-	// A change of roles was verified as an appointment, by the rules before it.
+	// A role change was already verified as an appointment, against the roles in effect before it.
 	if a := r.step.Appointment(row.Index); a == nil || a.Stamp != row.Stamp || !bytes.Equal(a.Request, row.Request) || !bytes.Equal(a.Proof, row.Proof) {
 		_, by, err := authorize(r.step.View, r.operatorAt(row.Stamp), entry.MaxLevel, p.Operation, row.Stamp, row.Request, row.Proof)
 		if err != nil {
@@ -226,7 +224,7 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 		return err
 	}
 	if r.old.DefineRequest(row.Index) == nil && row.Stamp < r.old.LastStamp() {
-		return fmt.Errorf("it is of %s, and this replica has not seen it, or has forgotten it", formatTime(row.Stamp))
+		return fmt.Errorf("the request is dated %s, but this replica never applied it or has already pruned it", formatTime(row.Stamp))
 	}
 	req, err := entry.ParseDefine(row.Request)
 	if err != nil {
@@ -249,13 +247,13 @@ func (r *restorer) loadDefinedContent(row *bytesRow) error {
 	return nil
 }
 
-// loadDefinition verifies that each version, and where each label is, was
-// signed. What is missing cannot be verified here: see checkDefinitions.
+// loadDefinition verifies each version and label against its signed request. checkDefinitions
+// detects omissions.
 func (r *restorer) loadDefinition(row *fleet.Definition) error {
 	if r.step.Definition(row.Type, row.Name) != nil {
 		return errTwice
 	}
-	forged := fmt.Errorf("%s %s is not what was signed for it", row.Type, row.Name)
+	forged := fmt.Errorf("%s %s does not match its signed request", row.Type, row.Name)
 	if len(row.Versions) == 0 || !r.annotationsSigned(row) {
 		return forged
 	}
@@ -286,27 +284,27 @@ func (r *restorer) loadDefinition(row *fleet.Definition) error {
 	return nil
 }
 
-// checkDefinitions holds that no definition goes back to what it was.
+// checkDefinitions rejects a snapshot that rolls back a definition.
 func (r *restorer) checkDefinitions() error {
 	if r.step.Unreferred() {
-		return errors.New("it has a content or a request that no definition has")
+		return errors.New("the snapshot has content or a request that no definition references")
 	}
 	return r.old.AllDefinitions(func(known *fleet.Definition, _ fleet.Digest) error {
 		newest := known.Newest()
 		if newest.Removed && newest.Stamp < r.step.LastStamp()-int64(entry.KeptRemoval) {
-			return nil // forgotten by now, perhaps made anew
+			return nil // the tombstone may have been pruned, and the name reused
 		}
 		d := r.step.Definition(known.Type, known.Name)
 		if since := r.old.LastStamp(); since < r.step.LastStamp()-int64(entry.KeptRemoval) && (d == nil || d.Versions[0].Stamp > since) {
-			return nil // this replica is so far behind that a removal it missed may be forgotten
+			return nil // this replica is so far behind that it may have missed a removal whose tombstone was pruned
 		}
 		if d == nil || d.Newest().N < newest.N {
-			return fmt.Errorf("version %d of %s %s would be gone", newest.N, known.Type, known.Name)
+			return fmt.Errorf("version %d of %s %s would be lost", newest.N, known.Type, known.Name)
 		}
 		for _, l := range d.Labels {
 			i := slices.IndexFunc(known.Labels, func(k fleet.DefinitionLabel) bool { return k.Label == l.Label })
 			if i >= 0 && l.Index < known.Labels[i].Index {
-				return fmt.Errorf("the label %s of %s %s would go back to version %d", l.Label, known.Type, known.Name, l.Version)
+				return fmt.Errorf("the label %s of %s %s would be rolled back to version %d", l.Label, known.Type, known.Name, l.Version)
 			}
 		}
 		return nil

@@ -14,8 +14,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// item is a change of a document: a version with this content, which follows
-// the version expect.
+// item returns a change that adds a version with this content after version expect.
 func item(name string, expect uint32, content string) entry.DefineItemV1 {
 	i := entry.DefineItemV1{Name: name, Expect: expect}
 	if content != "" {
@@ -24,7 +23,7 @@ func item(name string, expect uint32, content string) entry.DefineItemV1 {
 	return i
 }
 
-// define is a request of the first operator to change documents.
+// define returns a document change signed by the first operator.
 func (w *world) define(contents string, items ...entry.DefineItemV1) *entry.Define {
 	w.tb.Helper()
 	e := &entry.Define{Authority: w.authority("DefineDocument", "", entry.DefineV1{Items: items}), Type: "Document"}
@@ -34,10 +33,10 @@ func (w *world) define(contents string, items ...entry.DefineItemV1) *entry.Defi
 	return e
 }
 
-// level is the decision that all of the quorum know definitions.
+// level raises the feature level to the maximum.
 func (w *world) level() { w.must(&entry.Features{Stamp: w.now, Level: entry.MaxLevel}) }
 
-// run is a command of a document whose content is document.
+// run returns a command that uses the given version and content of a stored document.
 func (w *world) run(n int, name, selector string, version uint32, content string) *entry.SendCommand {
 	e := w.send(n, func(r *entry.SendCommandV1) {
 		r.DocumentName, r.DocumentVersion, r.DocumentHash = name, fmt.Sprint(version), fleet.Sum([]byte(content)).String()
@@ -52,7 +51,7 @@ func TestDefine(t *testing.T) {
 	w.level()
 	w.must(w.define("one two", item("a", 0, "one"), item("/x/b", 0, "two"), item("c", 0, "one")))
 	w.refused(w.define("three", item("a", 0, "three")), fleet.Conflict)
-	w.refused(w.define("three three3", item("a", 1, "three"), item("c", 7, "three3")), fleet.Conflict) // nothing of it is done
+	w.refused(w.define("three three3", item("a", 1, "three"), item("c", 7, "three3")), fleet.Conflict) // neither item is applied
 	w.must(w.define("three", item("a", 1, "three")))
 	labelled := func(expect uint32, moves ...entry.LabelMoveV1) *entry.Define {
 		i := item("a", expect, "")
@@ -60,7 +59,7 @@ func TestDefine(t *testing.T) {
 		return w.define("", i)
 	}
 	w.must(labelled(2, entry.LabelMoveV1{Label: "default", To: 1}, entry.LabelMoveV1{Label: "prod", To: 2}))
-	w.refused(labelled(2, entry.LabelMoveV1{Label: "prod", To: 1}), fleet.Conflict) // it is on 2
+	w.refused(labelled(2, entry.LabelMoveV1{Label: "prod", To: 1}), fleet.Conflict) // the label is on version 2
 	w.refused(labelled(2, entry.LabelMoveV1{Label: "prod", From: 2, To: 9}), fleet.NotFound)
 	for selector, want := range map[string]uint32{"": 1, "$DEFAULT": 1, "$LATEST": 2, "prod": 2, "1": 1, "2": 2} {
 		if v, err := w.fsm.Store().FindVersion("Document", "a", selector); err != nil || v.N != want {
@@ -73,7 +72,7 @@ func TestDefine(t *testing.T) {
 		}
 	}
 
-	// The newest hundred stay, and what has a label.
+	// The newest 100 versions and all labeled versions are retained.
 	for n := uint32(2); n < 2+entry.KeptVersions; n++ {
 		w.must(w.define(fmt.Sprint("v", n), item("a", n, fmt.Sprint("v", n))))
 	}
@@ -84,13 +83,13 @@ func TestDefine(t *testing.T) {
 	w.must(labelled(a.Newest().N, entry.LabelMoveV1{Label: "prod", From: 2}))
 	w.must(w.define("last", item("a", a.Newest().N, "last")))
 	if a = w.fsm.Store().Definition("Document", "a"); a.Version(2) != nil || a.Version(3) != nil || a.Version(1) == nil {
-		t.Error("versions without a label stay, or one with a label goes")
+		t.Error("an unlabeled version was retained, or a labeled one was pruned")
 	}
 	if w.fsm.Store().DefinedContent(fleet.Sum([]byte("three"))) != nil || w.fsm.Store().DefinedContent(fleet.Sum([]byte("one"))) == nil {
-		t.Error("contents go, or stay, without regard to who refers to them")
+		t.Error("stored contents do not match their references")
 	}
 
-	// A removal is a version, and is forgotten in the end. Nothing is left over.
+	// A removal leaves a tombstone version, which is eventually pruned with everything that it references.
 	for name, expect := range map[string]uint32{"a": a.Newest().N, "/x/b": 1, "c": 1} {
 		gone := item(name, expect, "")
 		gone.Remove = true
@@ -100,7 +99,7 @@ func TestDefine(t *testing.T) {
 	w.refused(w.define("new", item("c", 0, "new")), fleet.Conflict)
 	w.must(w.define("new", item("c", 2, "new")))
 	w.now += int64(entry.KeptRemoval) + second
-	w.must(w.define("new", item("/x/b", 2, "new"))) // as its writer read it: nothing was changed since
+	w.must(w.define("new", item("/x/b", 2, "new"))) // the tombstone's version is still the expected one
 	w.must(w.define("new", item("a", 0, "new")))
 	store := w.fsm.Store()
 	if n := len(store.AllDefinedContents()); n != 1 || len(store.DefineRequests()) != 3 || store.Unreferred() {
@@ -131,7 +130,7 @@ func TestDefinitionsAreFull(t *testing.T) {
 	w.must(w.define("", gone))
 }
 
-// TestForgedDefinitions is a leader that proposes what nobody signed.
+// A leader must not be able to commit unsigned definitions.
 func TestForgedDefinitions(t *testing.T) {
 	w := newWorld(t)
 	w.level()
@@ -165,20 +164,20 @@ func TestForgedDefinitions(t *testing.T) {
 	}
 	w.must(first)
 	hash := w.fsm.Hash()
-	w.must(first) // again: the first answer, and no third version
+	w.must(first) // a retry creates no further version
 	if w.fsm.Hash() != hash {
 		t.Error("the same request made two versions")
 	}
 }
 
-// TestUses is a client that one host of the quorum showed another document, or
-// an old one, and a leader that puts another in its place.
+// A command is rejected if a quorum member gave the client a wrong or stale document, or if
+// the leader substituted one.
 func TestUses(t *testing.T) {
 	w := newWorld(t)
 	if a := w.apply(w.run(1, "hello", "", 1, "one")); a.Err == nil {
-		t.Error("a document of one's own ran before all voters know such documents")
+		t.Error("a custom document ran before all voters supported custom documents")
 	}
-	w.must(w.send(2, func(r *entry.SendCommandV1) { r.DocumentName = "any-name" })) // as the release before does
+	w.must(w.send(2, func(r *entry.SendCommandV1) { r.DocumentName = "any-name" })) // accepted, as in the previous release
 	soon := func(r *entry.SendCommandV1) { r.TimeoutSeconds, r.DeliverSeconds = 0, 5 }
 	as := func(user string) func(r *entry.SendCommandV1) {
 		return func(r *entry.SendCommandV1) { r.RunAs = user }
@@ -227,11 +226,11 @@ func TestUses(t *testing.T) {
 			t.Errorf("%s: accepted", name)
 		}
 	}
-	w.must(w.send(4, nil)) // a built-in one needs no version
+	w.must(w.send(4, nil)) // a built-in document needs no version
 	w.must(w.run(5, "hello", "", 2, "two"))
 	w.must(w.run(6, "hello", "1", 1, "one"))
 
-	// What runs keeps its copy.
+	// A command keeps its own copy of a removed document.
 	gone := item("hello", 2, "")
 	gone.Remove = true
 	w.must(w.define("", gone))
@@ -246,8 +245,7 @@ func TestUses(t *testing.T) {
 	}
 }
 
-// TestForgedDefinitionSnapshots is a stolen voter that sends a snapshot with
-// definitions that nobody signed.
+// A compromised voter's snapshot must not contain unsigned definitions.
 func TestForgedDefinitionSnapshots(t *testing.T) {
 	w := fullWorld(t)
 	b := snapshotOf(t, w.fsm)
@@ -285,10 +283,10 @@ func TestForgedDefinitionSnapshots(t *testing.T) {
 		}
 	}
 
-	// Who knows more is not taken back.
+	// A snapshot cannot roll back a replica that has newer definitions.
 	for want, change := range map[string]func(w *world){
-		"version 3 of Document hello would be gone": func(w *world) { w.must(w.define("three", item("hello", 2, "three"))) },
-		"label default of Document hello would go back to version 1": func(w *world) {
+		"version 3 of Document hello would be lost": func(w *world) { w.must(w.define("three", item("hello", 2, "three"))) },
+		"label default of Document hello would be rolled back to version 1": func(w *world) {
 			i := item("hello", 2, "")
 			i.Labels = []entry.LabelMoveV1{{Label: "default", From: 1, To: 2}}
 			w.must(w.define("", i))
@@ -300,7 +298,7 @@ func TestForgedDefinitionSnapshots(t *testing.T) {
 			t.Errorf("%v; want %q", err, want)
 		}
 	}
-	// A version that was signed and never decided does not come in later.
+	// A snapshot cannot introduce a version that was signed but never committed.
 	late := fullWorld(t)
 	e := late.define("evil", item("evil", 0, "evil"))
 	late.now += second
@@ -308,13 +306,13 @@ func TestForgedDefinitionSnapshots(t *testing.T) {
 	forged := rewrite(t, snapshotOf(t, late.fsm), add(tableDefines, &state.DefineRequest{
 		Index: late.index, Stamp: e.Stamp, Request: e.Request, Proof: e.Proof,
 	}))
-	if err := late.fsm.Restore(io.NopCloser(bytes.NewReader(forged))); !strings.Contains(fmt.Sprint(err), "has not seen it") {
-		t.Errorf("what nobody decided: %v", err)
+	if err := late.fsm.Restore(io.NopCloser(bytes.NewReader(forged))); !strings.Contains(fmt.Sprint(err), "never applied it") {
+		t.Errorf("uncommitted version: %v", err)
 	}
 }
 
-// BenchmarkDefinitions says what 10,000 parameters with 10 versions of 42 bytes
-// cost a voter. The log knows no type, so they are documents here.
+// BenchmarkDefinitions measures a voter's cost for 10,000 parameters with 10 versions of 42
+// bytes. Apply stores all types alike, so it uses documents.
 func BenchmarkDefinitions(b *testing.B) {
 	const names, versions = 10_000, 10
 	w := newWorld(b)

@@ -63,7 +63,8 @@ func (s *step) requireWindows() error {
 	return nil
 }
 
-// checkOrder accepts a record as the successor of before, which is empty for a new execution.
+// checkOrder checks that a record is the valid successor of before, which is empty for a new
+// execution.
 func (s *step) checkOrder(before *fleet.Execution, d *entry.Derived) error {
 	e := &d.Execution
 	sameCommand := func(a, b fleet.ExecutionStep) bool {
@@ -144,7 +145,7 @@ func OtherOpen(v state.View, e *fleet.Execution) *state.Execution {
 	return nil
 }
 
-// ChangedSince reports whether a definition of a type was put, labelled or removed after a log index.
+// ChangedSince reports whether any definition of a type was put, labeled or removed after a log index.
 func ChangedSince(v state.View, typ string, index uint64) bool {
 	return slices.ContainsFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool {
 		return d.Newest().Index > index || slices.ContainsFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Index > index })
@@ -219,14 +220,14 @@ func cancelledStates(v state.View, e *state.Execution, c *fleet.Command) []fleet
 	case !e.Halted && (v.StoppedBy(e.ID) == "" || step.Cleanup):
 		return nil
 	case !c.Staged() && (step.Installs || e.Open() && c.DeliverySeconds <= entry.PromptDelivery):
-		// Without turns, a pending host may have started already. Only an interrupted run or a
-		// wait for offline hosts is worth that risk, and never an installation.
+		// Without rate control, a pending host may already have started. Canceling is worth that risk
+		// only for an interrupted run or a wait for offline hosts, and never for an installation.
 		return nil
 	}
 	return []fleet.InvocationState{fleet.Pending, fleet.Staged}
 }
 
-// cancelSteps cancels what an execution no longer wants of its open commands.
+// cancelSteps cancels the invocations of an execution's open commands that should no longer run.
 func (s *step) cancelSteps(e *state.Execution) {
 	for i := range e.Steps {
 		c := s.Command(e.Steps[i].Command)

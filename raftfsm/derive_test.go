@@ -121,7 +121,7 @@ func TestOneLeaderCannotRepeatOrReorderSteps(t *testing.T) {
 func TestRecordSignedBeforeAChangeIsRejected(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(w *world, id string) entry.Body
-		later  bool // it also holds back a later step
+		later  bool // whether the change also blocks a later step
 	}{
 		"pause":         {func(w *world, _ string) entry.Body { return w.togglePause("w") }, false},
 		"freeze":        {func(w *world, _ string) entry.Body { return w.freeze(time.Hour) }, false},
@@ -160,8 +160,8 @@ func TestRecordSignedBeforeAChangeIsRejected(t *testing.T) {
 	}
 }
 
-// The leader chooses the ID of an operator's command. With that of a future canary, it would
-// get a signed success to present later.
+// The leader chooses the ID of an operator's command. By using a future canary's ID, it could
+// obtain a signed success to present later.
 func TestCommandCannotTakeADerivedID(t *testing.T) {
 	w := dueWindow(t)
 	e := w.sendTo(1, 5)
@@ -317,7 +317,7 @@ func TestAlteredExecutionsAreRejected(t *testing.T) {
 		}
 	}
 	_, err := restore(rewrite(t, stopped, edit(t, tableRequests, func(r *state.Request) bool { return r.Kind != entry.KindSignal })))
-	testcheck.Error(t, err, fleet.Corrupt, "not what was signed")
+	testcheck.Error(t, err, fleet.Corrupt, "does not match the signed cancel requests")
 	testcheck.Error(t, restoreInto(w.fsm, running), fleet.Corrupt, "earlier state")
 
 	// Without its newest run, the window would be due again.
@@ -331,7 +331,7 @@ func TestAlteredExecutionsAreRejected(t *testing.T) {
 		s.DeleteRequest(s.Signal(id, fleet.SignalStop))
 		s.DeleteExecution(s.Execution(id))
 	})
-	testcheck.Error(t, restoreInto(replica, snapshotOf(t, w.fsm)), fleet.Corrupt, "would be forgotten")
+	testcheck.Error(t, restoreInto(replica, snapshotOf(t, w.fsm)), fleet.Corrupt, "would be lost")
 }
 
 // The first voter's key alone satisfies the first trust.json for ever.
@@ -343,7 +343,7 @@ func TestRecordUnderFormerTrustIsOnlyHistory(t *testing.T) {
 	id := w.must(forged).(*state.Execution).ID
 	w.must(trust)
 	snapshot := snapshotOf(t, w.fsm)
-	testcheck.Error(t, restoreInto(honest, snapshot), fleet.Corrupt, "has not seen it")
+	testcheck.Error(t, restoreInto(honest, snapshot), fleet.Corrupt, "never applied it")
 
 	empty, err := restore(snapshot)
 	testcheck.NoError(t, err)

@@ -14,14 +14,13 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// forbiddenImports are packages that replicated code must not see: two
-// replicas would read different things there.
+// forbiddenImports lists the nondeterministic packages that replicated code must not import.
 var forbiddenImports = []string{
 	"crypto/rand", "log", "log/slog", "math/rand", "math/rand/v2", "maphash", "hash/maphash", "net/http", "os", "os/exec", "os/signal",
 	"plugin", "reflect", "runtime", "runtime/debug", "syscall", "testing", "unsafe",
 }
 
-// forbiddenNames are functions of packages that may otherwise be used.
+// forbiddenNames lists the nondeterministic functions of otherwise allowed packages.
 var forbiddenNames = map[string][]string{
 	"time": {
 		"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTicker", "NewTimer", "Local", "LoadLocation",
@@ -38,7 +37,7 @@ func TestReplicatedCodeIsPure(t *testing.T) {
 		testcheck.NoError(t, err)
 		for _, name := range names {
 			if strings.HasSuffix(name, "_test.go") || strings.HasSuffix(name, "_planted.go") {
-				continue // planted bugs are in no normal build: layers_test.go
+				continue // normal builds exclude mutation test files; see layers_test.go
 			}
 			files++
 			src, err := os.ReadFile(name)
@@ -53,7 +52,7 @@ func TestReplicatedCodeIsPure(t *testing.T) {
 	}
 }
 
-// impurities is what makes a file unfit for replicated code.
+// impurities returns the sources of nondeterminism in a file.
 func impurities(t *testing.T, name string, src []byte) []string {
 	t.Helper()
 	set := token.NewFileSet()
@@ -91,7 +90,7 @@ func impurities(t *testing.T, name string, src []byte) []string {
 	return faults
 }
 
-// TestImpuritiesAreFound holds that the test above can fail.
+// TestImpuritiesAreFound checks that TestReplicatedCodeIsPure can fail.
 func TestImpuritiesAreFound(t *testing.T) {
 	for name, body := range map[string]string{
 		"a clock":         `import "time"; var x = time.Now()`,

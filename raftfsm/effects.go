@@ -1,6 +1,6 @@
 package raftfsm
 
-// The labels and leases that executions create.
+// This file applies effects: the labels and leases that executions create.
 
 import (
 	"cmp"
@@ -13,7 +13,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// CheckEffect reports why an owner cannot make a change now.
+// CheckEffect returns an error if owner cannot make the requested change at stamp.
 func CheckEffect(v state.View, owner *fleet.Operator, kind entry.Kind, request []byte, stamp int64) error {
 	s := &step{Txn: &state.Txn{View: v}, stamp: stamp}
 	var invalid error
@@ -35,7 +35,7 @@ func CheckEffect(v state.View, owner *fleet.Operator, kind entry.Kind, request [
 	return confine(v, owner, stamp).check(kind.Operation(), request)
 }
 
-// applyEffect makes the change that a record names.
+// applyEffect applies the label or lease change in a signed execution record.
 func (s *step) applyEffect(d *entry.Derived, sent *entry.DerivedEffect) error {
 	e := &d.Execution
 	if sent == nil && d.Effect == nil {
@@ -98,8 +98,8 @@ func HeldByRun(v state.View, l fleet.HeldLabel) bool {
 	return slices.ContainsFunc(v.OpenExecutions(), func(e *state.Execution) bool { return e.Run != nil && slices.Contains(e.Run.Labels, l) })
 }
 
-// releaseLabels removes the temporary labels of a run that has ended. That needs no permission:
-// they must also go if the owner has lost theirs.
+// releaseLabels removes the temporary labels of a finished run. It checks no permissions,
+// because the labels must be removed even if the owner has lost access.
 func (s *step) releaseLabels(e *fleet.Execution) error {
 	if e.Open() || e.Run == nil {
 		return nil
@@ -127,7 +127,7 @@ func (r *restorer) checkEffects() error {
 		t, known := r.step.SigningTrust(&entry.Derived{Epoch: e.Epoch, TrustVersion: e.TrustVersion}), r.old.Trust()
 		if t == nil || e.Fleet != r.step.fleet || e.Kind != kind || !a.SignedBy(t.Trust) || max(stamp-e.Stamp, e.Stamp-stamp) > int64(entry.DerivedLife) ||
 			!seen && known != nil && known.NewerThan(e.Epoch, e.TrustVersion) {
-			return fmt.Errorf("%s of execution %.40s is not what the voters signed", kind.Operation(), e.Execution)
+			return fmt.Errorf("%s of execution %.40s does not match the voters' signatures", kind.Operation(), e.Execution)
 		}
 		return nil
 	}

@@ -40,15 +40,16 @@ const (
 	envelopeRing = "age-encryption.org/v1\nThis backup is intact, but this release cannot restore it. Upgrade fleet on this machine, then try again.\n"
 )
 
-// viewTables gives the lowest level of a view that has each table. Other tables are in no view.
+// viewTables lists tables by the lowest feature level whose view includes them. Unlisted
+// tables are never included.
 var viewTables = map[uint32][]string{
 	entry.BaseLevel: {tableApplied, tableFleet, tableTrust, tableClock, tableOperators},
 	EnvelopeLevel:   {tableAppoint, tableRequests, tableActivations, tableNodes, tableRemovals, tableContents, tableCommands, tableShards, tableTargets},
 	entry.RoleLevel: {tableLeases, tableSigning, tableExecutions, tableAudit, tableDeliveries, tableDefines, tableDefined, tableDefinitions},
 }
 
-// rowLevel returns the lowest level of a view that can have a row. Releases reject
-// fields that they do not know: TestViewFields fails when a row gains one.
+// rowLevel returns the lowest feature level whose view can include row. Older releases reject
+// unknown fields, so TestViewFields fails when a row type gains one.
 func rowLevel(row any) uint32 {
 	level, needsRoles := entry.BaseLevel, false
 	switch row := row.(type) {
@@ -65,7 +66,7 @@ func rowLevel(row any) uint32 {
 			level = entry.PatchLevel
 		}
 	case *fleet.Command:
-		needsRoles = row.Open() // it may need a cancellation
+		needsRoles = row.Open() // an open command may depend on a cancel request
 		if row.Turns {
 			level = entry.PatchLevel
 		}
@@ -119,7 +120,7 @@ func envelopeKey(f state.Fleet) []byte {
 // writeEnvelope writes an envelope with a view of s and all of complete.
 func (s *snapshot) writeEnvelope(to io.Writer, level uint32, complete *snapshot) error {
 	view, err := s.view(level)
-	for err != nil && level > entry.BaseLevel { // the remaining rows are inconsistent, so take fewer
+	for err != nil && level > entry.BaseLevel { // the remaining rows are inconsistent, so retry at a lower level
 		level--
 		view, err = s.view(level)
 	}

@@ -8,8 +8,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// ReadsFreeze reports whether a change freeze is visible to a principal. Whoever can start or stop
-// work sees all freezes, because they explain why it does not run.
+// ReadsFreeze reports whether a change freeze is visible to a principal. Principals that can
+// start or stop work see all freezes, because a freeze explains why work does not run.
 func ReadsFreeze(by *fleet.Operator, name string) bool {
 	may := policy.Of(by)
 	return slices.ContainsFunc([]string{

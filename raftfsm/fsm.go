@@ -1,23 +1,20 @@
-// Package raftfsm turns the replicated log into the state of the fleet: for
-// each kind of entry one function decides whether it is accepted and what it
-// changes.
+// Package raftfsm is the Raft state machine that builds the fleet's state from the replicated
+// log. Each entry kind has a handler that validates and applies it.
 //
-// An entry has one of three outcomes. It is accepted, and the answer has a
-// value. It is refused, and the answer has an error; then the state is the
-// same as before, bit for bit, and every replica refuses it. Or it cannot be
-// read, because a newer release wrote it or it is damaged; then Apply panics,
-// since a replica that went on would diverge from the others.
+// An entry has one of three outcomes. If it is accepted, the Answer has a value. If it is
+// rejected, the Answer has an error, the state is unchanged, and every replica rejects it too.
+// If it cannot be decoded, because it is corrupt or from a newer release, Apply panics, since
+// continuing would diverge from the other replicas.
 //
-// What an operator asked for is verified here and not only by the leader that
-// proposed it: the entry carries the exact signed request, and Apply checks it
-// against the operator's row, so that a stolen leader can add no host, no
-// activation and no command. What was signed is kept beside its object, and
-// Restore verifies it again: a snapshot also comes from another host, and one
-// that was believed would make Apply's checks worthless.
+// Operator requests are verified here, not only by the leader. The entry carries the exact
+// signed request, and Apply checks it against the operator's row, so a compromised leader
+// cannot add hosts, activations or commands. The signed request is stored with its object, and
+// Restore verifies it again. Otherwise a snapshot from another host could bypass Apply's
+// checks.
 //
-// Nothing here or in entry and state names a clock, randomness, the
-// environment or a logger, or starts a goroutine. Apply changes the state and
-// gives audit lines to the Trail; who wants to react watches the state.
+// This package, entry and state must be deterministic: they use no clock, randomness,
+// environment, logger or goroutines. Apply only changes the state and passes audit lines to
+// the Trail. To react to changes, watch the state.
 package raftfsm
 
 import (
@@ -49,33 +46,33 @@ type Answer struct {
 	//	DeleteOperator                 fleet.OperatorName
 	//	SendCommand, Mint, Expire      *fleet.Command
 	//	CancelCommand, Release, Seal   *fleet.Command
-	//	Results                        []fleet.Invocation, the rows as they now stand; none of a sealed command
+	//	Results                        []fleet.Invocation, the current rows; empty for an archived command
 	//	PutTarget                      *fleet.SavedTarget
 	//	DeleteTarget                   fleet.TargetName
 	//	GossipKey                      *state.GossipKeys
 	//	SecretKey                      *state.SecretKey
-	//	Retire                         int, how many commands and executions are gone
+	//	Retire                         int, the number of commands and executions deleted
 	//	Features                       uint32, the level
 	//	Marks, Define, Notes           nil
 	//	Delivered                      nil
 	//	CreateLease, RevokeLease       *state.Lease
 	//	Signal                         string, the ID of the execution
 	//	Derive                         *state.Execution
-	//	ScheduleBackup                 *fleet.BackupSchedule; only its name when it was ended
+	//	ScheduleBackup                 *fleet.BackupSchedule; only its name if it was deleted
 	Value any
 
-	Err   error  // why the entry was refused; the same on every replica
-	Index uint64 // of the entry in the log
+	Err   error  // why the entry was rejected; the same on every replica
+	Index uint64 // the entry's log index
 }
 
-// FSM is the state machine of one replica. Raft calls Apply, Snapshot and
-// Restore one at a time; all else may be called at any time.
+// FSM is the state machine of one replica. Raft serializes Apply, Snapshot and Restore; the
+// other methods are safe for concurrent use.
 type FSM struct {
 	fleet fleet.ID
 	store atomic.Pointer[state.Store]
-	trail Trail // nil if nobody keeps the lines
+	trail Trail // nil if audit lines are not stored
 
-	mu       sync.Mutex    // guards what follows
+	mu       sync.Mutex    // guards the fields below
 	applied  uint64        // index of the last entry that was applied
 	advanced chan struct{} // closed and replaced when applied changes
 	marked   *marked       // nil before the first Marks entry, and after a restore
@@ -84,28 +81,27 @@ type FSM struct {
 
 var _ raft.FSM = (*FSM)(nil)
 
-// New makes the state machine of a fleet, before its genesis.
+// New returns an empty state machine for a fleet. Its first entry must be Genesis.
 func New(fleetID fleet.ID) *FSM {
 	f := &FSM{fleet: fleetID, advanced: make(chan struct{}), remarked: make(chan struct{})}
 	f.store.Store(state.New())
 	return f
 }
 
-// Store is the current state. It is another one after a restore; see
-// state.Store.Abandoned.
+// Store returns the current state store. Restore replaces the store; see state.Store.Abandoned.
 func (f *FSM) Store() *state.Store { return f.store.Load() }
 
-// Applied is the index of the last entry that was applied, refused ones
-// included. Raft's own AppliedIndex runs ahead of it.
+// Applied returns the index of the last applied entry, including rejected ones. Raft's
+// AppliedIndex can be ahead of it.
 func (f *FSM) Applied() uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.applied
 }
 
-// WaitApplied waits until Applied has reached index. Wait only for an index
-// that some replica's Applied has had: entries of Raft itself are never
-// applied here, so that the log's last index may never come.
+// WaitApplied blocks until Applied reaches index. Pass only an index that Applied returned on
+// some replica: Raft's internal entries are never applied here, so the log's last index may
+// never be reached.
 func (f *FSM) WaitApplied(ctx context.Context, index uint64) error {
 	for {
 		f.mu.Lock()
@@ -117,7 +113,7 @@ func (f *FSM) WaitApplied(ctx context.Context, index uint64) error {
 		select {
 		case <-advanced:
 		case <-ctx.Done():
-			return fmt.Errorf("wait until entry %d is applied, %d is: %w", index, applied, context.Cause(ctx))
+			return fmt.Errorf("wait for log entry %d to be applied (currently at %d): %w", index, applied, context.Cause(ctx))
 		}
 	}
 }
@@ -148,8 +144,8 @@ func (f *FSM) Apply(log *raft.Log) any {
 	return answer
 }
 
-// Try answers as Apply would if this entry were the next one, and changes
-// nothing. A proposer calls it to refuse early; only Apply decides.
+// Try is a dry run: it returns what Apply would if body were the next entry. Proposers use it
+// to fail early, but only Apply's result is authoritative.
 func (f *FSM) Try(body entry.Body) Answer {
 	return f.decide(f.Store().Snapshot(), f.Applied()+1, body, false)
 }
@@ -174,18 +170,18 @@ func (f *FSM) decide(store *state.Store, index uint64, body entry.Body, commit b
 	return Answer{Value: value, Index: index}
 }
 
-// step is the application of one entry.
+// step holds the context for applying one entry.
 type step struct {
 	*state.Txn
 	fleet fleet.ID
 	index uint64
-	stamp int64 // the entry's, raised to the last one if it was below
+	stamp int64 // the entry's timestamp, never earlier than the previous entry's
 
-	replay bool // Restore is repeating an appointment, before it has the feature level
+	replay bool // Restore is replaying an appointment and has not loaded the feature level yet
 
-	by      *fleet.Operator     // who signed the entry; nil if it is unsigned or a retry
-	object  string              // what their request created or changed
-	request any                 // parsed, where the audit trail needs more than its text
+	by      *fleet.Operator     // the entry's signer; nil if the entry is unsigned or a retry
+	object  string              // name of the object that the request created or changed
+	request any                 // the parsed request, if the audit trail needs it
 	records []fleet.AuditRecord // for the audit trail
 }
 
@@ -233,7 +229,7 @@ var handlers = map[entry.Kind]handler{
 	entry.KindLogin:            on(login),
 }
 
-// on makes a handler of a typed function.
+// on adapts a typed function to a handler.
 func on[B entry.Body](apply func(*step, B) (any, error)) handler {
 	return func(s *step, body entry.Body) (any, error) { return apply(s, body.(B)) }
 }
@@ -244,9 +240,9 @@ func (s *step) run(body entry.Body) (any, error) {
 	}
 	if s.Fleet().Genesis == (body.Kind() == entry.KindGenesis) {
 		if body.Kind() == entry.KindGenesis {
-			return nil, fleet.Errorf(fleet.Conflict, "fleet %s has its genesis already", s.fleet)
+			return nil, fleet.Errorf(fleet.Conflict, "fleet %s is already initialized", s.fleet)
 		}
-		return nil, fleet.Errorf(fleet.Invalid, "fleet %s has no genesis yet", s.fleet)
+		return nil, fleet.Errorf(fleet.Invalid, "fleet %s is not initialized yet", s.fleet)
 	}
 	value, err := handlers[body.Kind()](s, body)
 	if err != nil {
@@ -256,12 +252,12 @@ func (s *step) run(body entry.Body) (any, error) {
 	return value, nil
 }
 
-// pruned is how many expired nonces one entry removes at most: more than one
-// can add, and few enough to cost no time that anybody notices.
+// pruneLimit is the most expired rows that one entry prunes from a table. It exceeds what an
+// entry can add, yet keeps Apply fast.
 const pruned = 1024
 
-// at sets the time of the step. Time never runs backwards: a stamp below the
-// last one is raised to it.
+// setTime sets the step's time, and prunes expired nonces and leases. Time never runs
+// backward: an earlier stamp is raised to the last one.
 func (s *step) at(stamp int64) {
 	s.stamp = max(stampOf(stamp), s.LastStamp())
 	s.PruneNonces(s.stamp, pruned)

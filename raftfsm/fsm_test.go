@@ -129,24 +129,23 @@ func TestTrust(t *testing.T) {
 	select {
 	case <-watch:
 	default:
-		t.Error("nobody was woken")
+		t.Error("the watch did not fire")
 	}
 	w.refused(next(2, 5, 3), fleet.Conflict)
 	w.refused(next(3, 4, 3), fleet.Conflict)
 	w.must(next(3, 5, 5))
-	// A version that was signed and got lost is left out, and comes no more.
+	// A version can be skipped, and is then rejected if it arrives later.
 	w.must(next(5, 5, 3))
 	w.refused(next(4, 5, 5), fleet.Conflict)
-	// A later epoch is newer whatever its version: who recovers a fleet may not
-	// know the last one.
+	// A later epoch wins regardless of version, because a recovery may not know the latest version.
 	w.must(next(3, 6, 1))
 	w.refused(next(9, 5, 5), fleet.Conflict)
 	if o := w.fsm.Store().Operators(); len(o) != 1 {
-		t.Errorf("%d operators; a later trust.json makes none", len(o))
+		t.Errorf("%d operators; a trust.json update must not create any", len(o))
 	}
 }
 
-// TestForgedAuthority is a leader that proposes what no operator asked for.
+// A leader must not be able to commit a request that no operator signed.
 func TestForgedAuthority(t *testing.T) {
 	mallory := key('O', 1)
 	for name, c := range map[string]struct {
@@ -229,7 +228,7 @@ func TestMay(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
-			// No entry makes such operators: put the row there by hand.
+			// No entry can create such an operator, so insert the row directly.
 			txn := w.fsm.Store().Write()
 			txn.PutOperator(&fleet.Operator{Name: "ada", Keys: []fleet.PublicKey{key('O', 7).Public(), operatorKey.Public()}, May: c.may})
 			txn.Commit()
@@ -247,7 +246,7 @@ func TestRetriedRequestIsAnsweredOnce(t *testing.T) {
 	first := w.send(1, nil)
 	made := w.must(first).(*fleet.Command)
 	again := *first
-	again.ID = uuid(2) // another leader draws another ID
+	again.ID = uuid(2) // a new leader generates a different ID
 	again.Stamp += second
 	if c := w.must(&again).(*fleet.Command); c.ID != made.ID {
 		t.Errorf("the retry made command %s; want %s", c.ID, made.ID)
@@ -256,7 +255,7 @@ func TestRetriedRequestIsAnsweredOnce(t *testing.T) {
 		t.Errorf("%d commands; want 1", n)
 	}
 
-	// The nonce for another body, and for another kind of entry.
+	// Reuse the nonce with a different body, and with a different entry kind.
 	other := w.send(3, func(r *entry.SendCommandV1) { r.Comment = "x" })
 	p := w.proof("SendCommand", other.Request)
 	p.Nonce = proofOf(t, first.Proof).Nonce
@@ -266,15 +265,15 @@ func TestRetriedRequestIsAnsweredOnce(t *testing.T) {
 	del := &entry.DeleteActivation{Authority: entry.Authority{Stamp: w.now, Request: first.Request, Proof: identity.SignProof(operatorKey, p)}}
 	w.refused(del, fleet.Conflict)
 
-	// After the proof has ended it is refused for that, and forgotten.
+	// An expired proof is rejected, and its nonce is pruned.
 	w.now += int64(identity.ProofLifetime) + second
 	w.createActivation(7, 1)
 	again.Stamp = w.now
 	w.refused(&again, fleet.Expired)
-	again.Stamp = start // a lying stamp is raised
+	again.Stamp = start // a backdated stamp is raised
 	w.refused(&again, fleet.Expired)
 	if n := w.fsm.Store().NonceCount(operatorKey.Public().ID()); n != 1 {
-		t.Errorf("%d nonces are remembered; want that of the activation", n)
+		t.Errorf("%d nonces are stored; want only the activation's", n)
 	}
 }
 
@@ -307,13 +306,13 @@ func TestRetriesOfEveryKind(t *testing.T) {
 			t.Errorf("%s: answered %v, then %v", body.Kind(), first, second)
 		}
 	}
-	// The activation is gone; who made it still gets its ID.
+	// A retry still returns the ID after the activation was deleted.
 	if a := w.must(&entry.CreateActivation{Authority: w.replay(4)}).(*fleet.Activation); a.ID != fleet.ActivationID(uuid(1)) {
 		t.Errorf("activation %+v", a)
 	}
 }
 
-// replay is the authority of the entry at an index after genesis.
+// replay returns the Authority of entry n in the log.
 func (w *world) replay(n int) entry.Authority {
 	body, err := entry.Decode(w.log[n])
 	testcheck.NoError(w.tb, err)
@@ -407,8 +406,8 @@ func randomLog(w *world, seed uint64, n int) {
 		case 1:
 			w.apply(&entry.DeleteActivation{Authority: w.authority("DeleteActivation", "", entry.DeleteActivationV1{ActivationId: uuid(pick(activations))})})
 		case 2, 3:
-			// Through a young activation: time leaps, and the others are over. A host
-			// that was removed never comes back: the next one takes its turn.
+			// Use a recent activation, because time jumps and older ones have expired. A removed host
+			// cannot rejoin, so skip to the next.
 			a := w.apply(w.join(max(1, activations-r.IntN(2)), hosts))
 			if a.Err == nil || w.fsm.Store().Removal(nodeID(hosts)) != nil {
 				hosts++
@@ -502,8 +501,8 @@ func randomLog(w *world, seed uint64, n int) {
 	}
 }
 
-// TestDeterminism applies one log on several replicas: equal at every step.
-// Each map of the process has another seed, so an order taken from a map shows.
+// TestDeterminism applies one log to several replicas and compares them after every entry.
+// Each map has its own hash seed, which exposes any dependence on iteration order.
 func TestDeterminism(t *testing.T) {
 	n := testcheck.Size(200, 1500)
 	w := newWorld(t)
@@ -522,7 +521,7 @@ func TestDeterminism(t *testing.T) {
 			}
 		}
 		if texts[0] != texts[1] || texts[0] != texts[2] {
-			t.Fatalf("entry %d is answered %q", i+1, texts)
+			t.Fatalf("entry %d got different responses: %q", i+1, texts)
 		}
 		if i%100 == 0 || i == len(w.log)-1 {
 			if h := replicas[0].Hash(); h != replicas[1].Hash() || h != replicas[2].Hash() {
@@ -542,7 +541,7 @@ func TestDeterminism(t *testing.T) {
 	if replicas[0].Hash() != w.fsm.Hash() {
 		t.Error("the replicas differ from the first")
 	}
-	if accepted < len(w.log) { // of 3 each
+	if accepted < len(w.log) { // each entry is applied to 3 replicas
 		t.Errorf("only %d of %d answers were accepted: the log tests nothing", accepted, 3*len(w.log))
 	}
 }

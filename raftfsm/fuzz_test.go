@@ -14,9 +14,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// FuzzApply applies foreign bytes to a full state: what can be read is answered
-// without a panic, what is refused changes nothing, and what was accepted
-// leaves a state whose snapshot is believed.
+// FuzzApply applies untrusted input to a populated state. A decodable entry must not panic, a
+// rejected one must change nothing, and an accepted one must leave a restorable state.
 func FuzzApply(f *testing.F) {
 	w := fullWorld(f)
 	for _, b := range w.log {
@@ -37,27 +36,26 @@ func FuzzApply(f *testing.F) {
 	hash := w.fsm.Hash()
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if _, err := entry.Decode(b); err != nil {
-			return // Apply stops the process
+			return // Apply panics on undecodable entries by design
 		}
 		replica := New(fleetID)
-		replica.store.Store(w.fsm.Store().Snapshot()) // a copy that costs nothing
+		replica.store.Store(w.fsm.Store().Snapshot()) // a cheap copy-on-write clone
 		answer := replica.Apply(&raft.Log{Index: w.index + 1, Type: raft.LogCommand, Data: b}).(Answer)
 		if answer.Err != nil {
 			if replica.Hash() != hash {
-				t.Fatalf("it was refused (%v) and changed the state", answer.Err)
+				t.Fatalf("a rejected entry (%v) changed the state", answer.Err)
 			}
 			return
 		}
 		again, err := restore(snapshotOf(t, replica))
 		if err != nil || again.Hash() != replica.Hash() {
-			t.Fatalf("the state after it does not come back from a snapshot: %v", err)
+			t.Fatalf("snapshot round trip failed: %v", err)
 		}
 	})
 }
 
-// FuzzRestore reads foreign snapshots. The second input is put, with sound
-// checksums, in place of the row that the number names, so that what lies
-// behind the checksums is reached.
+// FuzzRestore restores untrusted snapshots. To get past the checksums, it also substitutes the
+// second input for the row that the third selects, and recomputes them.
 func FuzzRestore(f *testing.F) {
 	b := snapshotOf(f, fullWorld(f).fsm)
 	f.Add(b, []byte{0x80}, 0)
@@ -95,11 +93,11 @@ func FuzzRestore(f *testing.F) {
 	})
 }
 
-// mustRoundTrip holds that a state that was believed is written as it is.
+// mustRoundTrip checks that a replica's snapshot restores to the same state.
 func mustRoundTrip(t *testing.T, replica *FSM) {
 	t.Helper()
 	again := New(fleetID)
 	if err := again.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, replica)))); err != nil || again.Hash() != replica.Hash() {
-		t.Fatalf("what was restored cannot be restored again: %v", err)
+		t.Fatalf("snapshot round trip failed: %v", err)
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// rotateOperation is what an operator's proof of a rotation names.
+// rotateOperation is the operation name in the proof of a gossip key rotation.
 const rotateOperation = "RotateGossipKey"
 
-// gossipKey takes a step of a rotation of the gossip key.
+// gossipKey applies one step of a gossip key rotation.
 func gossipKey(s *step, e *entry.GossipKey) (any, error) {
 	s.at(e.Stamp)
 	remember := func() {}
@@ -27,7 +27,7 @@ func gossipKey(s *step, e *entry.GossipKey) (any, error) {
 			if used.Kind != entry.KindGossipKey || used.Body != p.Body {
 				return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused, "the nonce of this request was used for another request")
 			}
-			return s.GossipKeys(), nil // asked again
+			return s.GossipKeys(), nil // a retry
 		}
 		if s.NonceCount(p.Key) >= MaxNonces {
 			return nil, fleet.Errorf(fleet.Throttled, "operator %q made more than %d requests", p.Operator, MaxNonces).WithHint("wait a few minutes")
@@ -39,7 +39,7 @@ func gossipKey(s *step, e *entry.GossipKey) (any, error) {
 	}
 	have := s.GossipKeys()
 	if e.Version != have.Version {
-		return nil, fleet.Errorf(fleet.Conflict, "the step is for version %d of the gossip keys, they have version %d", e.Version, have.Version)
+		return nil, fleet.Errorf(fleet.Conflict, "the rotation step is for gossip key version %d, but the current version is %d", e.Version, have.Version)
 	}
 	next := &state.GossipKeys{Version: have.Version + 1, Stepped: s.stamp, Index: have.Index}
 	switch {
@@ -54,16 +54,15 @@ func gossipKey(s *step, e *entry.GossipKey) (any, error) {
 	case e.Step == entry.GossipKeyDropped && have.Retiring():
 		next.Keys = have.Keys[:1:1]
 	default:
-		return nil, fleet.Errorf(fleet.Conflict, "step %d does not follow from version %d of the gossip keys", e.Step, have.Version)
+		return nil, fleet.Errorf(fleet.Conflict, "rotation step %d is not valid at gossip key version %d", e.Step, have.Version)
 	}
 	remember()
 	s.PutGossipKeys(next)
 	return next, nil
 }
 
-// loadGossipKeys takes the keys as they are said to be. They are the leader's
-// word, in the log too, and grant nothing; checkWhole holds that they do not go
-// back.
+// loadGossipKeys checks only the format of the keys. They are unsigned, as in the log, and
+// grant no permissions. checkWhole prevents rollback.
 func (r *restorer) loadGossipKeys(row *state.GossipKeys) error {
 	if r.genesis == nil {
 		return errNoGenesis
@@ -72,11 +71,11 @@ func (r *restorer) loadGossipKeys(row *state.GossipKeys) error {
 		return errTwice
 	}
 	if row.Version < 2 || len(row.Keys) < 1 || len(row.Keys) > 2 || row.Stepped > r.step.LastStamp() {
-		return fmt.Errorf("the gossip keys have no valid form")
+		return fmt.Errorf("the gossip keys are malformed")
 	}
 	for _, k := range row.Keys {
 		if len(k.Key) != entry.GossipKeySize || k.N == 0 {
-			return fmt.Errorf("gossip key %d has no valid form", k.N)
+			return fmt.Errorf("gossip key %d is malformed", k.N)
 		}
 	}
 	if len(row.Keys) == 2 && !row.Spreading() && !row.Retiring() {

@@ -26,8 +26,7 @@ func TestGossipKeyRotation(t *testing.T) {
 		t.Errorf("after the first step %+v", g)
 	}
 	index := w.index
-	// The operator's request again is answered; another one has to wait; a step
-	// of another time counts for nothing.
+	// A retry succeeds, but a second rotation and a step for the wrong version are rejected.
 	if g := w.must(first).(*state.GossipKeys); g.Version != 2 {
 		t.Errorf("asked again: %+v", g)
 	}
@@ -42,7 +41,7 @@ func TestGossipKeyRotation(t *testing.T) {
 	if g := keys(); g.Version != 4 || len(g.Keys) != 1 || !bytes.Equal(g.Raw()[0], bytes.Repeat([]byte{77}, 32)) {
 		t.Errorf("after the last step %+v", g)
 	}
-	// The leader rotates by itself too.
+	// The leader can also rotate without an operator's request.
 	w.must(&entry.GossipKey{Stamp: w.now, Step: entry.GossipKeyMade, Version: 4, Key: bytes.Repeat([]byte{5}, 32)})
 	if g := keys(); g.Newest().N != 3 {
 		t.Errorf("after the leader's step %+v", g)
@@ -99,7 +98,7 @@ func TestForgedGossipKeyRequests(t *testing.T) {
 	}
 }
 
-// A snapshot brings the keys along and cannot take them back.
+// A snapshot includes the keys and cannot roll them back.
 func TestGossipKeySnapshots(t *testing.T) {
 	for steps := range 4 {
 		w := newWorld(t)

@@ -17,10 +17,10 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// keepLabels stores a request that set labels, if there is one, and deletes those that
-// prove nothing any more. Labels that a role has used stay provable after their removal,
-// because requests that the role allowed are verified by them. For those labels the oldest
-// request is kept too, because it may be what permitted the newer ones.
+// keepLabels stores the request that set labels, if a is not nil, and deletes requests that no
+// longer prove any label. Labels that a role has used stay provable after removal, because
+// they are needed to verify the requests that the role allowed. For those labels the oldest
+// request is kept too, since it may have authorized the newer ones.
 func (s *step) keepLabels(id fleet.NodeID, a *entry.Authority) error {
 	if s.Features() < entry.RoleLevel {
 		return nil
@@ -94,7 +94,7 @@ func newLabelProofs(v state.View, known *state.Store) *labelProofs {
 	return &labelProofs{View: v, known: known, hosts: map[fleet.NodeID]labelSet{}, activations: map[fleet.ActivationID]map[string]string{}}
 }
 
-// of returns the provable labels of an enrolled or removed host. What cannot be read proves nothing.
+// of returns the provable labels of an enrolled or removed host. It skips requests that fail to parse.
 func (p *labelProofs) of(id fleet.NodeID) labelSet {
 	if set, ok := p.hosts[id]; ok {
 		return set
@@ -172,12 +172,12 @@ func (s *step) requireSignedLabels(rules []fleet.AccessRule) error {
 	return nil
 }
 
-// checkLabels requires a proof for each label that differs from what this replica knows.
-// A replica that knows nothing from entry.RoleLevel requires one for each label that a role uses.
+// checkLabels requires a proof for each label that differs from this replica's state. If the
+// replica has not reached entry.RoleLevel, it requires one for each label that a role uses.
 func (r *restorer) checkLabels(proofs *labelProofs) error {
 	nodes := r.step.Nodes()
 	if proofs.known != nil {
-		// A later snapshot could add a forgotten host again, with the labels of its activation.
+		// If a host could be omitted, a later snapshot could add it again with its activation's labels.
 		for _, n := range proofs.known.Nodes() {
 			if r.step.Host(n.ID) == nil {
 				return fmt.Errorf("node %s is neither enrolled nor removed", n.ID)
@@ -191,7 +191,7 @@ func (r *restorer) checkLabels(proofs *labelProofs) error {
 		for _, key := range slices.Sorted(maps.Keys(n.Labels)) {
 			label := state.Label{Key: key, Value: n.Labels[key]}
 			if (proofs.known != nil || r.step.IsAccessLabel(label)) && !proofs.of(n.ID).has(label) {
-				return fmt.Errorf("nobody signed for the label %s=%s of node %s", key, label.Value, n.ID)
+				return fmt.Errorf("no signed request for the label %s=%s of node %s", key, label.Value, n.ID)
 			}
 		}
 	}

@@ -14,7 +14,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// leaseReview is how often an ended lease that signed a stored request is checked again.
+// leaseReview is how often pruning rechecks an ended lease that is kept because it signed a
+// stored request.
 const leaseReview = 24 * time.Hour
 
 // readLease fills in the fields of a lease that follow from its request, and its proof or attestation.
@@ -190,8 +191,8 @@ func (s *step) pruneLeases() {
 	}
 }
 
-// loadLease verifies that an operator signed for a lease. That the parent has the
-// lease's permissions is checked whenever the lease is used.
+// loadLease verifies a lease's signature. The parent's permissions are checked later, whenever
+// the lease is used.
 func (r *restorer) loadLease(l *state.Lease) error {
 	if r.genesis == nil {
 		return errNoGenesis
@@ -222,12 +223,12 @@ func (r *restorer) loadLease(l *state.Lease) error {
 	}
 	if l.Login != nil && !r.step.IsPerson(l.Name) && (r.step.PersonName(l.Login) != "" || len(r.step.LeasesNamed(l.Name)) > 0) ||
 		r.step.IsPerson(l.Name) && (l.Login == nil || r.step.PersonName(l.Login) != l.Name) {
-		return fmt.Errorf("the name %s does not belong to one person", l.Name)
+		return fmt.Errorf("the login name %s is not unique to one person", l.Name)
 	}
 	known := r.old.Lease(l.Key.ID())
 	seen := known != nil && known.Stamp == l.Stamp && bytes.Equal(known.Proof, l.Proof) && bytes.Equal(known.Request, l.Request)
 	if !seen && l.Stamp < r.old.LastStamp() {
-		return fmt.Errorf("lease %s is of %s, and this replica has not seen it", l.Name, formatTime(l.Stamp))
+		return fmt.Errorf("lease %s is dated %s, but this replica never applied it", l.Name, formatTime(l.Stamp))
 	}
 	r.step.PutLease(l)
 	return nil
@@ -241,7 +242,7 @@ func (r *restorer) checkLeases() error {
 		same := l != nil && l.Stamp <= deletable
 		if known.Revoked != 0 && (l == nil && r.step.LastStamp() <= deletable || same && l.Revoked != known.Revoked) ||
 			known.Withdrawn != 0 && same && l.Withdrawn != known.Withdrawn {
-			return fmt.Errorf("lease %s was revoked, and it says otherwise", known.Name)
+			return fmt.Errorf("lease %s was revoked, but the snapshot omits the revocation", known.Name)
 		}
 	}
 	return nil

@@ -163,7 +163,7 @@ func BenchmarkLeases(b *testing.B) {
 			d = 0
 		}
 	}
-	drain(time.Hour) // of nonces
+	drain(time.Hour) // prune the nonces
 	measure("active")
 	drain(time.Hour + entry.KeptLease + time.Second)
 	measure("expired")

@@ -12,8 +12,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// TestLeave is the end of a host by its own word: as a removal, without an
-// operator.
+// TestLeave checks that a host can remove itself without an operator.
 func TestLeave(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(4)
@@ -38,8 +37,7 @@ func TestLeave(t *testing.T) {
 			t.Errorf("host %d: %+v; want %s", n, row, want)
 		}
 	}
-	// Who missed the answer gets it again, however late; an operator has nothing
-	// left to remove.
+	// Even a late retry succeeds, but an operator cannot remove the host again.
 	w.now += 3600 * second
 	for _, again := range []*entry.Leave{first, w.leave(1)} {
 		again.Stamp = w.now
@@ -56,7 +54,7 @@ func TestLeave(t *testing.T) {
 	}
 }
 
-// TestLeaveRefused is every farewell that does not count.
+// TestLeaveRefused covers invalid leave requests.
 func TestLeaveRefused(t *testing.T) {
 	resigned := func(w *world, n int, by identity.PrivateKey, use identity.Use, edit func(payload []byte) []byte) *entry.Leave {
 		l, err := identity.ParseLeave(w.leave(n).Request)

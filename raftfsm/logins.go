@@ -1,6 +1,6 @@
 package raftfsm
 
-// Logins: k voters attest those of an OIDC provider, and a console signs those of a directory.
+// This file applies logins. k voters attest an OIDC login, and a console signs a directory login.
 
 import (
 	"bytes"
@@ -16,7 +16,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// PlanLogin returns the lease that a person would get at stamp. seconds is 0 for the longest one.
+// PlanLogin returns the lease that a person would get at stamp. If seconds is 0, the lease has
+// the maximum lifetime.
 func PlanLogin(v state.View, login *fleet.Login, seconds, stamp int64) (*fleet.PlanLoginResult, error) {
 	p, _, err := v.Provider(login.Provider)
 	if err = cmp.Or(err, entry.CheckLogin(login)); err != nil {
@@ -114,8 +115,9 @@ func (s *step) recordLogin(l *state.Lease, address string) {
 	})
 }
 
-// mayDefineProvider requires an operator who could grant every role for good. Released voters
-// accept definitions of any type, so View.Provider ignores those from below entry.RoleLevel.
+// mayDefineProvider requires an operator who could grant every role permanently. Older voters
+// accept definitions of any type, so View.Provider ignores providers defined below
+// entry.RoleLevel.
 func (c *confinement) mayDefineProvider() error {
 	if since := c.RolesSince(); since == 0 || c.stamp <= since || mayAll(c.by) && c.by.Parent == "" {
 		return nil

@@ -26,11 +26,11 @@ func (w *world) provider(name string, groups ...string) *entry.Define {
 	for _, g := range groups {
 		p.Groups = append(p.Groups, fleet.GroupRoles{Group: g, Roles: []string{g}})
 	}
-	w.now++ // after the feature level
+	w.now++ // a provider must be newer than the feature level change
 	return w.defineAs(fleet.ProviderType, name, encodeJSON(w.tb, p), nil)
 }
 
-// loginRequest is an hour's login of USER@PROVIDER, whose subject is their user name.
+// loginRequest returns a one-hour login for USER@PROVIDER, with the user name as its subject.
 func (w *world) loginRequest(who string, edit func(*entry.CreateLeaseV1), groups ...string) entry.CreateLeaseV1 {
 	r := entry.CreateLeaseV1{Roles: groups, Until: w.now/second + 3600}
 	r.Name, r.PublicKey = nameAndKey(who)
@@ -243,8 +243,8 @@ func TestSnapshotsProveLogins(t *testing.T) {
 		return l
 	}
 	for want, forge := range map[string]func(*world) *entry.Login{
-		"is not what the voters signed": func(w *world) *entry.Login { return w.attested(w.loginRequest("eve@corp", nil, "admin"), 0) },
-		"does not belong to one person": func(w *world) *entry.Login {
+		"does not match the voters' signatures": func(w *world) *entry.Login { return w.attested(w.loginRequest("eve@corp", nil, "admin"), 0) },
+		"is not unique to one person": func(w *world) *entry.Login {
 			return w.attested(w.loginRequest("alice2@corp", func(r *entry.CreateLeaseV1) { r.Login.Subject = "alice" }, "web"), 0, 6)
 		},
 	} {
@@ -340,5 +340,5 @@ func TestSnapshotCannotRestoreWithdrawnApprovals(t *testing.T) {
 	w.must(w.revokePerson("alice@corp"))
 	replica := w.replicaAt(len(w.log))
 	w.forgeLease(func(l *state.Lease) { l.Withdrawn = 0 })
-	testcheck.Error(t, restoreInto(replica, snapshotOf(t, w.fsm)), fleet.Corrupt, "was revoked, and it says otherwise")
+	testcheck.Error(t, restoreInto(replica, snapshotOf(t, w.fsm)), fleet.Corrupt, "was revoked, but the snapshot omits the revocation")
 }

@@ -18,9 +18,8 @@ func features(s *step, e *entry.Features) (any, error) {
 	return e.Level, nil
 }
 
-// marks keeps how far each voter has come. A mark never goes back: a leader that
-// has just begun knows less than the one before it. One that is not among the
-// voters any more has none.
+// marks records each voter's log progress. Marks never decrease, although a new leader may
+// report less than its predecessor. The marks of former voters are deleted.
 func marks(s *step, e *entry.Marks) (any, error) {
 	s.at(e.Stamp)
 	voter := map[fleet.NodeID]bool{}
@@ -48,10 +47,10 @@ func (r *restorer) loadFeatures(row *featuresRow) error {
 		return errTwice
 	}
 	if row.Level <= entry.BaseLevel || row.Level > entry.MaxLevel {
-		return fmt.Errorf("it has feature level %d, this release supports %d", row.Level, entry.MaxLevel)
+		return fmt.Errorf("the snapshot has feature level %d, this release supports %d", row.Level, entry.MaxLevel)
 	}
 	if known := r.old.RolesSince(); (row.Level >= entry.RoleLevel) != (row.RolesSince > 0) || known != 0 && row.Level >= entry.RoleLevel && known != row.RolesSince {
-		return fmt.Errorf("it has the wrong time for feature level %d", entry.RoleLevel)
+		return fmt.Errorf("the snapshot has the wrong start time for feature level %d", entry.RoleLevel)
 	}
 	r.step.SetFeatures(row.Level, row.RolesSince)
 	return nil
@@ -65,7 +64,7 @@ func (r *restorer) loadMark(row *fleet.VoterMark) error {
 		return errTwice
 	}
 	if len(r.step.Marks()) == entry.MaxMarks {
-		return errors.New("it has more marks than there can be voters")
+		return errors.New("the snapshot records the log progress of too many voters")
 	}
 	if _, err := fleet.ParseNodeID(string(row.Node)); err != nil {
 		return err

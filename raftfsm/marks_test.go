@@ -15,14 +15,13 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// marks is an entry about some voters.
+// marks returns a Marks entry with the given log positions.
 func (w *world) marks(all ...fleet.VoterMark) *entry.Marks {
 	slices.SortFunc(all, func(a, b fleet.VoterMark) int { return cmp.Compare(a.Node, b.Node) })
 	return &entry.Marks{Stamp: w.now, Marks: all}
 }
 
-// TestMarks: a mark only rises, by term and then by index, and ends with the
-// vote.
+// A mark only increases, by term and then index, and is deleted when its host stops being a voter.
 func TestMarks(t *testing.T) {
 	w := newWorld(t)
 	a, b := nodeID(1), nodeID(2)
@@ -76,8 +75,7 @@ func TestMarks(t *testing.T) {
 	want("3 8", "")
 }
 
-// TestFeatures: the level only rises, and a voter stops at one that it does not
-// know.
+// The feature level only increases, and a voter stops at a level that it does not support.
 func TestFeatures(t *testing.T) {
 	w := newWorld(t)
 	if got := w.fsm.Store().Features(); got != entry.BaseLevel {
@@ -95,15 +93,15 @@ func TestFeatures(t *testing.T) {
 		t.Error("a feature level of a later release is read")
 	}
 
-	// A snapshot from before cannot lower it.
+	// An older snapshot cannot lower the level.
 	old := newWorld(t)
 	if err := w.fsm.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, old.fsm)))); err == nil {
 		t.Error("a snapshot with a lower feature level was taken")
 	}
 }
 
-// TestHashAt: replicas agree about the state at a Marks entry, whatever came
-// after, and one that was changed beside the log does not.
+// Replicas have the same hash at a Marks entry regardless of later entries, unless one was
+// modified outside the log.
 func TestHashAt(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)

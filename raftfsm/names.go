@@ -5,8 +5,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// renameNode gives a node another name. Names are for people: several nodes may
-// have one.
+// renameNode renames a node. Names need not be unique.
 func renameNode(s *step, e *entry.RenameNode, _ *fleet.Operator) (string, error) {
 	req, err := entry.ParseRenameNode(e.Request)
 	if err != nil {
@@ -24,7 +23,7 @@ func renameNode(s *step, e *entry.RenameNode, _ *fleet.Operator) (string, error)
 	return req.InstanceId, nil
 }
 
-// renamed is the name that an operator gave a node last; false if none did.
+// renamed returns the name from a node's latest rename request, or false if it was never renamed.
 func (r *restorer) renamed(id fleet.NodeID) (string, bool, error) {
 	ev := r.step.Request(entry.KindRenameNode, string(id))
 	if ev == nil {

@@ -13,16 +13,16 @@ func TestRenameNode(t *testing.T) {
 	if n.Name != "web7" || n.Index != w.index || n.ID != nodeID(1) {
 		t.Errorf("node %+v", n)
 	}
-	w.must(w.rename(2, "web7")) // two hosts of one name are two hosts
+	w.must(w.rename(2, "web7")) // names need not be unique
 	if all := w.fsm.Store().NodesByName("web7"); len(all) != 2 {
 		t.Errorf("%d nodes are called web7; want 2", len(all))
 	}
 	w.must(w.rename(1, "web8"))
-	w.must(w.rename(1, "host2")) // as it was called first
+	w.must(w.rename(1, "host2")) // reuse a name from enrollment
 	w.refused(w.rename(9, "web9"), fleet.NotFound)
 	w.must(w.remove(2))
 	w.refused(w.rename(2, "web9"), fleet.NotFound)
-	// A host that asks again for what it got keeps the name that it was given.
+	// A repeated join request does not undo a rename.
 	w.must(w.rename(1, "web1"))
 	if n := w.must(w.join(1000, 1)).(*fleet.Node); n.Name != "web1" {
 		t.Errorf("node %+v", n)

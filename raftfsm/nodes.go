@@ -11,12 +11,12 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// maxEpochAhead is how far the epoch of an address may lie ahead of the stamp:
-// a host whose clock runs ahead could else shut itself out of later changes.
+// maxEpochAhead is how far an address's epoch may be ahead of the stamp. Without a limit, a
+// host with a fast clock could block its own later address changes.
 const maxEpochAhead = 10 * time.Minute
 
-// enrol makes the row of a host. The same agent key gets the same row again,
-// whatever became of the activation: the host may have missed the answer.
+// enrol adds a host. A retry with the same agent key returns the existing row, even if the
+// activation is no longer valid, because the host may have missed the response.
 func enrol(s *step, e *entry.Enrol) (any, error) {
 	s.at(e.Stamp)
 	p, req, err := identity.ParseJoinRequest(e.Request)
@@ -56,7 +56,7 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 			a.ID, a.Used, a.Limit).WithHint("create another with: fleet activation create --limit N")
 	}
 	if hosts := s.NodeCount(); hosts >= fleet.MaxHosts && a.Replaces == "" && s.Features() >= entry.SizeLevel {
-		// Not Throttled, which joiners retry.
+		// Do not return Throttled, because joining hosts would retry.
 		return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeFleetFull, "the fleet is full: it has %d hosts, and the limit is %d", hosts, fleet.MaxHosts).
 			WithHint("remove unused hosts with fleet node rm and join again, or create a second fleet")
 	}
@@ -79,20 +79,19 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 	return n, nil
 }
 
-// newNode is the row that a join request makes at stamp, without labels.
+// newNode builds the row, without labels, for a join request applied at stamp.
 func newNode(p *identity.JoinPayload, defaultName string, stamp int64) *fleet.Node {
 	n := &fleet.Node{
 		ID: fleet.NodeIDOf(p.Key), Name: p.Name, Key: p.Key, Address: p.Address, AddressEpoch: p.Epoch,
 		Activation: p.Activation, Enrolled: stamp,
 	}
 	n.Name = cmp.Or(n.Name, defaultName, string(n.ID))
-	// A host may enrol with any clock, but its next change of address must be
-	// able to follow.
+	// Cap the epoch, so that clock skew at enrollment cannot block the next address change.
 	n.AddressEpoch = uint32(min(int64(p.Epoch), stamp/int64(time.Second)))
 	return n
 }
 
-// address records where a host says it answers.
+// address applies a host's signed address change.
 func address(s *step, e *entry.Address) (any, error) {
 	s.at(e.Stamp)
 	c, err := identity.ParseAddressChange(e.Request)
@@ -100,7 +99,7 @@ func address(s *step, e *entry.Address) (any, error) {
 		return nil, err
 	}
 	if c.Fleet != s.fleet {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "the change of address is for fleet %s, this is fleet %s", c.Fleet, s.fleet)
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the address change is for fleet %s, but this is fleet %s", c.Fleet, s.fleet)
 	}
 	n, err := s.FindNode(c.Node)
 	if err != nil {
@@ -113,11 +112,11 @@ func address(s *step, e *entry.Address) (any, error) {
 		return n, nil
 	}
 	if c.Epoch <= n.AddressEpoch {
-		return nil, fleet.Errorf(fleet.Conflict, "the change of address of %s is older than the address that is known", n.ID)
+		return nil, fleet.Errorf(fleet.Conflict, "the address change of %s is older than its current address", n.Name)
 	}
 	if int64(c.Epoch) > (s.stamp+int64(maxEpochAhead))/int64(time.Second) {
-		return nil, fleet.Errorf(fleet.Invalid, "the change of address of %s was made at %s, and the fleet's time is %s",
-			n.ID, formatTime(int64(c.Epoch)*int64(time.Second)), formatTime(s.stamp)).WithHint("set the clock of %s", n.ID)
+		return nil, fleet.Errorf(fleet.Invalid, "the address change of %s was signed at %s, but fleet time is %s",
+			n.Name, formatTime(int64(c.Epoch)*int64(time.Second)), formatTime(s.stamp)).WithHint("set the clock on %s", n.Name)
 	}
 	changed := *n
 	changed.Address, changed.AddressEpoch, changed.Index = c.Address, c.Epoch, s.index

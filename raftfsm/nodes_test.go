@@ -46,7 +46,7 @@ func TestActivation(t *testing.T) {
 	}
 	gone := &entry.DeleteActivation{Authority: w.authority("DeleteActivation", "", entry.DeleteActivationV1{ActivationId: uuid(1)})}
 	w.refused(gone, fleet.NotFound)
-	// Its ID cannot be taken by another while its nodes are there.
+	// The activation's ID cannot be reused while its nodes are enrolled.
 	w.refused(&entry.CreateActivation{Authority: w.authority("CreateActivation", uuid(1), activation(1, 1))}, fleet.Conflict)
 }
 
@@ -95,7 +95,7 @@ func TestEnrolRefuses(t *testing.T) {
 		"an enrolled host's key, forged": {func(w *world) *entry.Enrol {
 			w.must(sign(valid(1), key('A', 1), code(1)))
 			e := sign(valid(1), key('A', 1), code(1))
-			for i := range e.Request { // both signatures, wherever they stand
+			for i := range e.Request { // covers both signatures, wherever they are encoded
 				if i > len(e.Request)-140 && i%7 == 0 {
 					e.Request[i] ^= 1
 				}
@@ -119,8 +119,8 @@ func TestEnrolRefuses(t *testing.T) {
 	}
 }
 
-// TestRaceForOneUse is 100 hosts that want the one place of an activation, and
-// ask again until they are refused.
+// In TestRaceForOneUse, 100 hosts compete for a single-use activation, and retry until they
+// are rejected.
 func TestRaceForOneUse(t *testing.T) {
 	for seed := range testcheck.Size[uint64](1, 5) {
 		w := newWorld(t)
@@ -193,14 +193,14 @@ func TestAddress(t *testing.T) {
 		t.Errorf("node %+v", n)
 	}
 	hash := w.fsm.Hash()
-	w.must(change(1, 1, "10.9.9.9:7790", now+5)) // again
+	w.must(change(1, 1, "10.9.9.9:7790", now+5)) // a retry
 	if w.fsm.Hash() != hash {
 		t.Error("a repeated change changed something")
 	}
 	w.refused(change(1, 1, "10.9.9.8:7790", now+5), fleet.Conflict)
 	w.refused(change(1, 1, "10.9.9.8:7790", now+4), fleet.Conflict)
 	w.refused(change(1, 1, "10.9.9.8:7790", now+601), fleet.Invalid)
-	w.refused(change(7, 0, "10.9.9.8:7790", now+6), fleet.NotFound) // of a host that is not enrolled
+	w.refused(change(7, 0, "10.9.9.8:7790", now+6), fleet.NotFound) // the host is not enrolled
 	forged := change(1, 1, "10.9.9.8:7790", now+6)
 	forged.Request[len(forged.Request)-1] ^= 1
 	w.refused(forged, fleet.Unauthenticated)

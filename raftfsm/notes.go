@@ -12,12 +12,12 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// lateNote is the delay from which a line also says when its activity happened.
+// lateNote is the delay beyond which an audit line also records when its activity was observed.
 const lateNote = int64(2 * time.Second)
 
 var errNoAudit = fleet.Errorf(fleet.Unavailable, "not all voters support the audit trail and notifications yet").WithHint("upgrade them: fleet upgrade --help")
 
-// notes records what a voter observed, each note once.
+// notes records a voter's observations in the audit trail, skipping duplicates.
 func notes(s *step, e *entry.Notes) (any, error) {
 	s.at(e.Stamp)
 	if s.Features() < entry.AuditLevel {
@@ -122,7 +122,7 @@ func (r *restorer) loadCondition(row *state.Condition) error {
 	case r.step.Condition(row.Key) != nil:
 		return errTwice
 	case head.Seq == 0 || head.Conditions == entry.MaxConditions || len(row.Key) > entry.MaxConditionKey || len(row.Value) > entry.MaxConditionValue:
-		return errors.New("it exceeds the limits of conditions")
+		return errors.New("the snapshot's conditions exceed the count or size limits")
 	}
 	head.Conditions++
 	r.step.PutAudit(head)
@@ -135,7 +135,7 @@ func (r *restorer) loadDelivery(row *fleet.Delivery) error {
 	case r.step.Delivery(row.Name) != nil:
 		return errTwice
 	case head.Seq == 0 || row.Seq > head.Seq:
-		return errors.New("it is ahead of the audit trail")
+		return errors.New("the delivery position is past the end of the audit trail")
 	}
 	r.step.PutDelivery(row)
 	return entry.CheckDelivery(row)

@@ -21,7 +21,8 @@ func createOperator(s *step, e *entry.CreateOperator, by *fleet.Operator) (strin
 	return s.newOperator(operatorOf(req), by, e.Kind(), &e.Authority)
 }
 
-// appointOperator is createOperator by the root key, which may grant everything.
+// appointOperator is like createOperator, but is signed by the root key, which can grant any
+// permission.
 func appointOperator(s *step, e *entry.AppointOperator, root *fleet.Operator) (string, error) {
 	req, err := entry.ParseCreateOperator(e.Request)
 	if err != nil {
@@ -87,7 +88,7 @@ func (s *step) checkNewKey(key fleet.PublicKey) error {
 	return nil
 }
 
-// mayGrant accepts the permissions of o if by has all of them for at least as long.
+// mayGrant checks that the signer, by, holds all of o's permissions for at least as long as o would.
 func (s *step) mayGrant(by, o *fleet.Operator) error {
 	for _, role := range o.Roles {
 		if s.RulesAt(role, state.Present) == nil {
@@ -153,7 +154,7 @@ func samePermissions(a, b *fleet.Operator) bool {
 	return sameWords(a.May, b.May) && sameWords(a.Roles, b.Roles) && a.Until == b.Until
 }
 
-// mayChange accepts a change or removal of o if by has all of o's permissions.
+// mayChange checks that the signer, by, holds all of o's permissions and so may change or remove o.
 func (s *step) mayChange(by, o *fleet.Operator) error {
 	if what, exceeds := s.exceeds(by, o); exceeds && o.Name != by.Name {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
@@ -162,7 +163,7 @@ func (s *step) mayChange(by, o *fleet.Operator) error {
 	return nil
 }
 
-// answerOperator is the operator; only the name is known once his rights ended.
+// answerOperator returns the operator, or a stub with only the name if they were revoked.
 func answerOperator(s *step, name string) any {
 	if o := s.Operator(fleet.OperatorName(name)); o != nil {
 		return o
@@ -170,12 +171,12 @@ func answerOperator(s *step, name string) any {
 	return &fleet.Operator{Name: fleet.OperatorName(name)}
 }
 
-// mayAll reports whether an operator may do everything, for good.
+// isPermanentAdmin reports whether an operator has a key, all permissions and no expiry.
 func mayAll(o *fleet.Operator) bool {
 	return slices.Contains(o.May, entry.AllOperations) && o.Until == 0 && !o.Service()
 }
 
-// keepLast refuses to take the rights of the last who may everything.
+// checkNotLastAdmin returns an error if o is the last permanent administrator.
 func (s *step) keepLast(o *fleet.Operator) error {
 	if mayAll(o) && !slices.ContainsFunc(s.Operators(), func(other *fleet.Operator) bool { return other.Name != o.Name && mayAll(other) }) {
 		return fleet.Errorf(fleet.Conflict, "%q is the last operator with all permissions", o.Name).
@@ -184,7 +185,7 @@ func (s *step) keepLast(o *fleet.Operator) error {
 	return nil
 }
 
-// deleteOperator ends an operator's rights.
+// deleteOperator revokes an operator.
 func deleteOperator(s *step, e *entry.DeleteOperator, by *fleet.Operator) (string, error) {
 	req, err := entry.ParseDeleteOperator(e.Request)
 	if err != nil {
@@ -220,12 +221,12 @@ func noOperator(v state.View, name fleet.OperatorName) error {
 	return fleet.Errorf(fleet.NotFound, "operator %q not found", name).WithHint("list them with: fleet operator ls")
 }
 
-// sameWords reports whether two rows allow the same; in neither is a word twice.
+// sameSet reports whether two lists without duplicates have the same elements.
 func sameWords(a, b []string) bool {
 	return len(a) == len(b) && !slices.ContainsFunc(a, func(word string) bool { return !slices.Contains(b, word) })
 }
 
-// lacks is a word of may that an operator's own row does not cover.
+// lacks returns the first permission in may that the operator does not have, if any.
 func lacks(o *fleet.Operator, may []string) (word string, any bool) {
 	if slices.Contains(o.May, entry.AllOperations) {
 		return "", false
@@ -234,7 +235,7 @@ func lacks(o *fleet.Operator, may []string) (word string, any bool) {
 		if o.Limited() && policy.Of(o).Unlimited(word) {
 			continue
 		}
-		// Who may take any account of a host may take each.
+		// Unrestricted StartSession covers every per-account session permission.
 		if !slices.Contains(o.May, word) && !(entry.OfSession(word) && slices.Contains(o.May, entry.StartSession)) {
 			return word, true
 		}
@@ -242,31 +243,31 @@ func lacks(o *fleet.Operator, may []string) (word string, any bool) {
 	return "", false
 }
 
-// appoint keeps what was signed about an operator.
+// appoint stores a signed operator or role change as an appointment.
 func (s *step) appoint(kind entry.Kind, a *entry.Authority) {
 	s.PutAppointment(&state.Appointment{Index: s.index, Kind: kind, Stamp: s.stamp, Request: a.Request, Proof: a.Proof})
 }
 
-// loadAppointment makes a change of who may sign again, with the code that made
-// it the first time and in the same order: each is judged by who the operators
-// were just before it.
+// loadAppointment replays an operator or role change through its Apply handler. Changes are
+// replayed in log order, so each is authorized against the operators that existed just before
+// it.
 func (r *restorer) loadAppointment(row *state.Appointment) error {
 	if r.genesis == nil {
 		return errNoGenesis
 	}
 	if r.step.Trust() == nil {
-		return errors.New("it comes before trust.json")
+		return errors.New("the row precedes trust.json")
 	}
 	if err := entry.CheckStamp(row.Stamp); err != nil {
 		return err
 	}
 	if all := r.step.Appointments(); len(all) > 0 {
 		if last := all[len(all)-1]; row.Index <= last.Index || row.Stamp < last.Stamp {
-			return fmt.Errorf("it stands after entry %d, which came later", last.Index)
+			return fmt.Errorf("the row is out of order: it follows the later entry %d", last.Index)
 		}
 	}
 	if row.Stamp > r.step.LastStamp() {
-		return fmt.Errorf("it was applied after the state's last entry")
+		return fmt.Errorf("the request is newer than the snapshot's last entry")
 	}
 	a := entry.Authority{Stamp: row.Stamp, Request: row.Request, Proof: row.Proof}
 	var body authority
@@ -284,7 +285,7 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 		e := &entry.Define{Authority: a, Type: fleet.RoleType, Contents: row.Contents}
 		body, operation = e, e.Operation()
 	default:
-		return fmt.Errorf("%s makes no operator", row.Kind)
+		return fmt.Errorf("%s is not an operator or role change", row.Kind)
 	}
 	if err := body.Check(); err != nil {
 		return err
@@ -318,19 +319,19 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 	return err
 }
 
-// checkAppointments holds that nothing was taken back that this replica knows,
-// and that nothing was added to a time of which it knows all: a request that an
-// operator signed and that was never decided would else count after its end.
+// checkAppointments rejects a snapshot that omits an appointment this replica has applied, or
+// backdates a new one. Otherwise a signed request that was never committed could take effect
+// after it expired.
 func (r *restorer) checkAppointments() error {
 	now := r.step.Appointments()
 	for i, known := range r.old.Appointments() {
 		if i >= len(now) || same("appointment", fmt.Sprint(known.Index), now[i], known) != nil {
-			return fmt.Errorf("it knows nothing of entry %d, which made or ended an operator", known.Index)
+			return fmt.Errorf("the snapshot omits or alters the operator or role change in entry %d", known.Index)
 		}
 	}
 	for _, row := range now[len(r.old.Appointments()):] {
 		if row.Stamp < r.old.LastStamp() { // as for other requests, see loadRequest
-			return fmt.Errorf("%s in entry %d is of %s, and this replica has not seen it", row.Kind, row.Index, formatTime(row.Stamp))
+			return fmt.Errorf("%s in entry %d is dated %s, but this replica never applied it", row.Kind, row.Index, formatTime(row.Stamp))
 		}
 	}
 	return nil

@@ -14,8 +14,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// TestOperators is the life of an operator: he may what he was granted, grants
-// no more than that, and nothing once his rights ended.
+// TestOperators checks that an operator can use and grant only their own permissions, and can
+// do nothing once revoked.
 func TestOperators(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(2)
@@ -34,7 +34,7 @@ func TestOperators(t *testing.T) {
 	select {
 	case <-watch:
 	default:
-		t.Error("nobody was woken")
+		t.Error("the watch did not fire")
 	}
 	w.must(command(1))
 	w.refused(&entry.AddTags{Authority: w.signs("bob", bobs, "AddTagsToResource", "", entry.AddTagsToResourceV1{
@@ -63,11 +63,11 @@ func TestOperators(t *testing.T) {
 	w.refused(command(2), fleet.Unauthenticated)
 	w.refused(w.dismiss("bob"), fleet.NotFound)
 	w.refused(w.dismiss("nobody"), fleet.NotFound)
-	w.refused(w.appoint("bob", 2, "SendCommand"), fleet.Conflict) // a revoked key stays so
-	w.must(w.appoint("bob", 7, "SendCommand"))                    // the name does not
+	w.refused(w.appoint("bob", 2, "SendCommand"), fleet.Conflict) // a revoked key cannot be reused
+	w.must(w.appoint("bob", 7, "SendCommand"))                    // but the name can
 	w.refused(command(2), fleet.Unauthenticated)
 	if w.command(1) == nil {
-		t.Error("what he had sent went with him")
+		t.Error("revoking the operator deleted their command")
 	}
 	if f, err := restore(snapshotOf(t, w.fsm)); err != nil || f.Hash() != w.fsm.Hash() ||
 		len(f.Store().Operators()) != 3 || len(f.Store().FormerOperators()) != 1 {
@@ -75,7 +75,7 @@ func TestOperators(t *testing.T) {
 	}
 }
 
-// TestTheLastWhoMayEverythingStays whoever asks for it.
+// The last administrator cannot be revoked.
 func TestTheLastWhoMayEverythingStays(t *testing.T) {
 	w := newWorld(t)
 	if err := w.refused(w.dismiss("ada"), fleet.Conflict); !strings.Contains(fmt.Sprint(err), "the last operator with all permissions") {
@@ -85,14 +85,14 @@ func TestTheLastWhoMayEverythingStays(t *testing.T) {
 	w.refused(w.dismiss("ada"), fleet.Conflict)
 	w.must(w.appoint("eve", 3, "*"))
 
-	// bob may end operators, but none that may more than he.
+	// bob can revoke operators, but not those with permissions that he lacks.
 	bobs := func(name string) *entry.DeleteOperator {
 		return &entry.DeleteOperator{Authority: w.signs("bob", key('O', 2), "DeleteOperator", "", entry.DeleteOperatorV1{Name: name})}
 	}
 	w.refused(bobs("eve"), fleet.Denied)
 	w.must(w.appoint("dan", 4, "SendCommand"))
 	w.must(bobs("dan"))
-	w.must(bobs("bob")) // himself
+	w.must(bobs("bob")) // operators can revoke themselves
 
 	w.must(w.dismiss("ada"))
 	w.refused(w.appoint("gus", 8, "*"), fleet.Unauthenticated)
@@ -108,12 +108,12 @@ func TestTheLastWhoMayEverythingStays(t *testing.T) {
 	}
 }
 
-// TestOperatorsAreBounded: each stays in the state, and is looked through when
-// the next one comes.
+// The number of operators is limited, because each is stored permanently and scanned when
+// another is added.
 func TestOperatorsAreBounded(t *testing.T) {
 	w := newWorld(t)
 	w.quick = true
-	for n := 1; n < entry.MaxOperators; n++ { // ada is one
+	for n := 1; n < entry.MaxOperators; n++ { // ada already exists
 		w.must(w.appoint(fmt.Sprint("op", n), n, "SendCommand"))
 	}
 	w.refused(w.appoint("more", entry.MaxOperators, "SendCommand"), fleet.TooLarge)
@@ -121,7 +121,7 @@ func TestOperatorsAreBounded(t *testing.T) {
 	w.must(w.appoint("more", entry.MaxOperators, "SendCommand"))
 }
 
-// TestForgedAppointments is a leader that makes or ends operators by itself.
+// A leader must not be able to create or revoke operators on its own.
 func TestForgedAppointments(t *testing.T) {
 	mallory := key('O', 1)
 	for name, c := range map[string]struct {
@@ -162,8 +162,7 @@ func TestForgedAppointments(t *testing.T) {
 	}
 }
 
-// TestRootKeyAppoints is the way back for who has lost the last operator: the root
-// key makes one, and nobody else does in its name.
+// Only the root key can appoint an operator, to restore access after all operator keys are lost.
 func TestRootKeyAppoints(t *testing.T) {
 	w := newWorld(t)
 	request := w.rescue("eve", 3, rootKey)
@@ -171,11 +170,11 @@ func TestRootKeyAppoints(t *testing.T) {
 	if o.Name != "eve" || !slices.Equal(o.May, []string{"*"}) || o.Keys[0] != key('O', 3).Public() {
 		t.Errorf("operator %+v", o)
 	}
-	w.must(request) // the answer was lost
+	w.must(request) // a retry
 	w.must(&entry.DeleteOperator{Authority: w.signs("eve", key('O', 3), "DeleteOperator", "", entry.DeleteOperatorV1{Name: "ada"})})
 
-	w.refused(w.rescue("mallory", 1, key('O', 1)), fleet.Unauthenticated) // his own key
-	w.refused(w.rescue("eve", 1, key('O', 3)), fleet.Unauthenticated)     // an operator's
+	w.refused(w.rescue("mallory", 1, key('O', 1)), fleet.Unauthenticated) // signed with mallory's key
+	w.refused(w.rescue("eve", 1, key('O', 3)), fleet.Unauthenticated)     // signed with an operator's key
 	altered := w.rescue("gus", 4, rootKey)
 	altered.Request = encodeJSON(t, newOperator("gus", 1, "*"))
 	w.refused(altered, fleet.Unauthenticated)
@@ -183,7 +182,7 @@ func TestRootKeyAppoints(t *testing.T) {
 	w.now += 3600 * second
 	late.Stamp = w.now
 	w.refused(late, fleet.Expired)
-	// The root key signs this and nothing else.
+	// The root key cannot sign other requests.
 	w.refused(&entry.DeleteOperator{Authority: w.signs("eve", rootKey, "DeleteOperator", "", entry.DeleteOperatorV1{Name: "eve"})}, fleet.Unauthenticated)
 
 	b := snapshotOf(t, w.fsm)
@@ -201,7 +200,7 @@ func TestRootKeyAppoints(t *testing.T) {
 	}
 }
 
-// TestRightsChange: what an operator may changes, and what he did before stands.
+// Changing an operator's permissions does not invalidate their earlier requests.
 func TestRightsChange(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(2)
@@ -218,22 +217,22 @@ func TestRightsChange(t *testing.T) {
 	w.must(w.appoint("bob", 2, "SendCommand"))
 	w.now += second
 	w.must(send(1))
-	w.must(put(0, "AddTagsToResource", "PutOperator")) // at the stamp of the command
+	w.must(put(0, "AddTagsToResource", "PutOperator")) // same timestamp as the command
 	w.refused(send(2), fleet.Denied)
 	n := len(w.fsm.Store().Appointments())
 	w.must(put(0, "AddTagsToResource", "PutOperator"))
 	if got := len(w.fsm.Store().Appointments()); got != n {
-		t.Errorf("what was so already was written down: %d appointments, were %d", got, n)
+		t.Errorf("a no-op change was stored: %d appointments, want %d", got, n)
 	}
 	w.now += second
 
-	// Nobody grants what he lacks, himself included, and not for longer.
+	// Operators cannot exceed their own permissions or expiry in a grant, even to themselves.
 	own := func(name string, until int64, may ...string) *entry.PutOperator {
 		return &entry.PutOperator{Authority: w.signs("bob", bobs, "PutOperator", "", entry.PutOperatorV1{Name: name, May: may, Until: until / second})}
 	}
 	w.refused(own("bob", 0, "AddTagsToResource", "PutOperator", "SendCommand"), fleet.Denied)
 	w.refused(own("ada", 0, "AddTagsToResource"), fleet.Denied)
-	w.refused(w.putOperator("ada", entry.PutOperatorV1{May: []string{"SendCommand"}}), fleet.Conflict) // the last
+	w.refused(w.putOperator("ada", entry.PutOperatorV1{May: []string{"SendCommand"}}), fleet.Conflict) // ada is the last administrator
 	w.refused(w.putOperator("ada", entry.PutOperatorV1{May: []string{"*"}, Until: w.now/second + 9}), fleet.Conflict)
 	w.refused(w.putOperator("gus", entry.PutOperatorV1{May: []string{"*"}}), fleet.NotFound)
 	w.refused(put(w.now-second, "SendCommand"), fleet.Invalid)
@@ -245,13 +244,13 @@ func TestRightsChange(t *testing.T) {
 	w.refused(own("bob", end+second, "SendCommand", "PutOperator"), fleet.Denied)
 	w.now = end
 	if err := w.refused(send(4), fleet.Unauthenticated); !strings.Contains(fmt.Sprint(err), "expired at 2026-01-01T00:01:02Z") {
-		t.Errorf("after his end: %v", err)
+		t.Errorf("after expiry: %v", err)
 	}
 	w.must(put(0, "AddTagsToResource"))
 	if f, err := restore(snapshotOf(t, w.fsm)); err != nil || f.Hash() != w.fsm.Hash() || f.Store().Operator("bob").Until != 0 {
 		t.Errorf("restore: %v", err)
 	}
-	// A command of the time when he might not is none.
+	// Restore rejects a command dated when its sender lacked the permission.
 	forged := rewrite(t, snapshotOf(t, w.fsm), edit(t, tableRequests, func(r *state.Request) bool {
 		if r.Object == uuid(3) {
 			r.Stamp -= second / 2
@@ -259,12 +258,11 @@ func TestRightsChange(t *testing.T) {
 		return true
 	}))
 	if _, err := restore(forged); !strings.Contains(fmt.Sprint(err), "may not SendCommand") {
-		t.Errorf("a command from between: %v", err)
+		t.Errorf("command dated while the permission was missing: %v", err)
 	}
 }
 
-// TestOwnCommandsCanBeCancelled by who may send them, and no others, from the
-// feature level on at which all voters decide so.
+// From feature level 4, SendCommand permits canceling one's own commands, but no others.
 func TestOwnCommandsCanBeCancelled(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(2)
@@ -289,8 +287,7 @@ func TestOwnCommandsCanBeCancelled(t *testing.T) {
 	}
 }
 
-// TestOperatorsTwice: what is so already is no error, from the feature level on at
-// which all voters decide so; another key or other rights are.
+// From feature level 4, repeating an operator change succeeds, unless the key or permissions differ.
 func TestOperatorsTwice(t *testing.T) {
 	w := newWorld(t)
 	w.must(w.appoint("bob", 2, "SendCommand", "PutTarget"))
@@ -304,6 +301,6 @@ func TestOperatorsTwice(t *testing.T) {
 	w.must(w.dismiss("bob"))
 	w.refused(w.dismiss("nobody"), fleet.NotFound)
 	if got := len(w.fsm.Store().Appointments()); got != before+1 {
-		t.Errorf("%d appointments, want %d: what changes nothing is not written down", got, before+1)
+		t.Errorf("%d appointments, want %d: no-op changes must not be stored", got, before+1)
 	}
 }

@@ -4,7 +4,7 @@ package raftfsm
 
 import "fleet/node/fleet"
 
-// places is how many targets of a command may be at work at once.
+// concurrencySlots returns how many targets may run a command at once.
 func places(c *fleet.Command) int {
 	concurrency, _ := c.Limits()
 	return concurrency

@@ -4,7 +4,7 @@ package raftfsm
 
 import "fleet/node/fleet"
 
-// A planted bug: off by one.
+// concurrencySlots is deliberately off by one, for mutation testing.
 func places(c *fleet.Command) int {
 	concurrency, _ := c.Limits()
 	return concurrency + 1

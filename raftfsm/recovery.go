@@ -9,9 +9,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// recover starts a new epoch, and drops what described the lost voters.
+// recover starts a new epoch and clears the state that refers to the lost voters.
 func (s *step) recover(r *entry.Recovery) error {
-	// The only voter would raise the level as soon as it starts, which is too late for a pause.
+	// Raise the level now. The remaining voter would do so on startup, too late to pause automation.
 	s.SetFeatures(max(s.Features(), entry.RecoveryLevel), s.stamp)
 	for _, m := range s.Marks() {
 		s.DeleteMark(m)
@@ -24,7 +24,7 @@ func (s *step) recover(r *entry.Recovery) error {
 		}
 	}
 	if r.Pause {
-		s.setCondition(&head, &entry.Note{Condition: state.AutomationCondition}) // an earlier pause has an earlier time
+		s.setCondition(&head, &entry.Note{Condition: state.AutomationCondition}) // clear any earlier pause, so that the new one gets the current time
 		if !s.setCondition(&head, &entry.Note{Condition: state.AutomationCondition, Value: state.AutomationPaused}) {
 			return fleet.Errorf(fleet.TooLarge, "cannot pause automation: the state has %d conditions", head.Conditions)
 		}

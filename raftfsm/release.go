@@ -10,13 +10,13 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// lastTurn is by when the last target of a staged command has to begin: late
-// enough for each turn before it to take as long as a silent host can hold its
-// place, and no later than any command may begin.
+// lastTurn returns the start deadline for the last target of a staged command. It allows every
+// earlier batch the longest time that an unresponsive host can hold a concurrency slot, up to
+// entry.MaxDeliverySeconds in total.
 func lastTurn(c *fleet.Command) int64 {
 	n := len(c.Targets)
 	concurrency, _ := c.Limits()
-	turns := int64((n+concurrency-1)/concurrency + bits.Len(uint(concurrency))) // the first ones are smaller
+	turns := int64((n+concurrency-1)/concurrency + bits.Len(uint(concurrency))) // extra batches for the ramp-up
 	turn := int64(c.DeliverySeconds+c.ExecutionSeconds)*int64(time.Second) + int64(entry.ExpiryGrace) + int64(entry.Skew)
 	most := int64(entry.MaxDeliverySeconds) * int64(time.Second)
 	if turns > most/turn {
@@ -25,9 +25,9 @@ func lastTurn(c *fleet.Command) int64 {
 	return c.Created + min(most, int64(c.DeliverySeconds)*int64(time.Second)+turns*turn)
 }
 
-// release lets targets of a staged command begin. It holds what MaxConcurrency
-// and MaxErrors promise whatever a leader proposes: a place is free only when
-// the end of who had it is decided, and after too many errors there is none.
+// release allows targets of a staged command to start. It enforces MaxConcurrency and
+// MaxErrors regardless of what the leader proposes: a slot is freed only when its holder's
+// result is committed, and nothing is released after too many errors.
 func release(s *step, e *entry.Release) (any, error) {
 	s.at(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
@@ -71,7 +71,8 @@ func release(s *step, e *entry.Release) (any, error) {
 	return changed.finish(), nil
 }
 
-// overBy is the stamp by which a row that has a place has ended on its host.
+// finishDeadline returns the time by which an invocation that holds a concurrency slot must
+// have finished.
 func overBy(c *fleet.Command, row *fleet.Invocation) int64 {
 	if row.Released == 0 {
 		return c.Expires
@@ -79,10 +80,9 @@ func overBy(c *fleet.Command, row *fleet.Invocation) int64 {
 	return c.OverBy(row.Released)
 }
 
-// stop ends what was not released when too many targets have failed. No host
-// has been told to begin it, and none will be. One that was released may have
-// begun: it keeps its place until its host says what became of it, and is not
-// told to begin any more.
+// stop terminates the unreleased targets once MaxErrors is exceeded; none of them has been
+// told to start. A released target may have started, so it keeps its slot until its host
+// reports, but is no longer sent the order to start.
 func (ch *change) stop() {
 	c := &ch.command
 	if !c.Stopped() || c.Count(fleet.Pending, fleet.Staged) == 0 {
@@ -99,7 +99,7 @@ func (ch *change) stop() {
 	}
 }
 
-// notReleased is the end of a target that did not begin because too many failed.
+// notReleased returns the final row for a target that was skipped because MaxErrors was exceeded.
 func notReleased(c *fleet.Command, index uint32) fleet.Invocation {
 	reason := reasonNotReleased
 	if c.Silent > 0 {
@@ -108,8 +108,8 @@ func notReleased(c *fleet.Command, index uint32) fleet.Invocation {
 	return fleet.Invocation{Index: index, State: fleet.Terminated, Code: -1, Reason: fmt.Sprintf(reason, c.Failures(), c.MaxErrors)}
 }
 
-// checkPace accepts the rows of a command that is staged, or is not: those that
-// have a place were released, and they are not more than there may be.
+// checkRateControl verifies that a snapshot's invocations obey the command's rate control:
+// every slot holder was released, and the concurrency limit is respected.
 func (r *restorer) checkPace(c *fleet.Command) error {
 	staged := c.Staged()
 	for _, row := range r.step.Invocations(c.ID) {

@@ -13,19 +13,19 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// paced is command n on all hosts with limits.
+// rateControlled returns command n for all hosts, with the given MaxConcurrency and MaxErrors.
 func (w *world) paced(n int, concurrency, errors string) *entry.SendCommand {
 	w.tb.Helper()
 	return w.send(n, func(r *entry.SendCommandV1) { r.MaxConcurrency, r.MaxErrors = concurrency, errors })
 }
 
-// stage is that hosts have command n.
+// stage returns an entry in which the given targets report that they have staged command n.
 func (w *world) stage(n int, indexes ...uint32) *entry.Results {
 	w.tb.Helper()
 	return w.said(n, fleet.Staged, indexes...)
 }
 
-// said is that hosts say the same of command n.
+// reportState returns an entry in which the given targets report state s for command n.
 func (w *world) said(n int, s fleet.InvocationState, indexes ...uint32) *entry.Results {
 	w.tb.Helper()
 	e := w.results(w.command(n))
@@ -52,7 +52,7 @@ func (w *world) wantStates(when string, n int, want ...fleet.InvocationState) {
 		w.tb.Errorf("%s: rows %v, want %v", when, got, want)
 	}
 	if h, err := restore(snapshotOf(w.tb, w.fsm)); err != nil || h.Hash() != w.fsm.Hash() {
-		w.tb.Errorf("%s: it does not come back from a snapshot: %v", when, err)
+		w.tb.Errorf("%s: snapshot round trip failed: %v", when, err)
 	}
 }
 
@@ -63,13 +63,13 @@ func TestRelease(t *testing.T) {
 	if c.MaxConcurrency != "2" || c.MaxErrors != "1" || !c.Staged() {
 		t.Errorf("command %+v", c)
 	}
-	w.refused(w.release(1, 0), fleet.Conflict) // nobody has it
-	w.must(w.said(1, ip, 5))                   // says that it began: it was not let
+	w.refused(w.release(1, 0), fleet.Conflict) // no target has staged the command
+	w.must(w.said(1, ip, 5))                   // claims to have started without being released
 	w.must(w.stage(1, 0, 1, 2, 3))
 	w.wantStates("staged", 1, st, st, st, st, pd, pd)
 	w.refused(w.release(1, 4), fleet.Conflict)
 	w.refused(w.release(1, 6), fleet.Invalid)
-	w.refused(w.release(1, 0, 1, 2), fleet.Conflict) // all or none of them
+	w.refused(w.release(1, 0, 1, 2), fleet.Conflict) // a release is atomic
 	w.refused(w.release(2, 0), fleet.NotFound)
 	e := w.release(1, 0)
 	e.Attempt = 2
@@ -83,13 +83,13 @@ func TestRelease(t *testing.T) {
 	}
 	w.refused(w.release(1, 0), fleet.Conflict)
 	w.refused(w.release(1, 1), fleet.Conflict)
-	w.must(w.stage(1, 1, 4)) // one has it still, in another leader's words
+	w.must(w.stage(1, 1, 4)) // a new leader reports a released target as staged again
 	w.must(w.said(1, ip, 0, 1))
 	w.wantStates("one began", 1, st, ip, st, rl, st, pd)
-	w.refused(w.release(1, 0), fleet.Conflict) // it has its place still
+	w.refused(w.release(1, 0), fleet.Conflict) // the slot is still held
 	w.must(w.said(1, ok, 3))
 	if row := w.fsm.Store().Invocation(c.ID, 3); row.Released == 0 {
-		t.Errorf("row %+v forgot that it was released", row)
+		t.Errorf("row %+v lost its release time", row)
 	}
 	w.must(w.release(1, 0))
 	w.must(w.said(1, no, 0))
@@ -104,7 +104,7 @@ func TestRelease(t *testing.T) {
 		t.Errorf("row %+v", row)
 	}
 	if w.command(1).Open() {
-		t.Error("it is open still")
+		t.Error("the command is still open")
 	}
 	w.refused(w.release(1, 4), fleet.Conflict)
 
@@ -114,8 +114,8 @@ func TestRelease(t *testing.T) {
 	w.refused(w.release(2, 0), fleet.Conflict)
 }
 
-// What counts as an error ends the rest in the entry that brings it, whichever
-// shard that is in; what does not count, does not.
+// The entry that exceeds MaxErrors terminates the remaining targets in all shards. Results
+// that are not errors do not count.
 func TestErrorsStop(t *testing.T) {
 	w := newWorld(t)
 	w.quick = true
@@ -128,7 +128,7 @@ func TestErrorsStop(t *testing.T) {
 	w.must(w.said(1, fleet.InvalidPlatform, 3))
 	w.must(w.said(1, dt, 0))
 	if c := w.command(1); c.Count(tm) != 0 || c.Count(pd, st) != 295 {
-		t.Errorf("counts %v: what is no error stopped it", c.Counts)
+		t.Errorf("counts %v: a result that is not an error stopped the command", c.Counts)
 	}
 	w.must(w.cancel(1, w.command(1).Targets[4]))
 	w.must(w.said(1, fleet.Interrupted, 299))
@@ -159,15 +159,15 @@ func TestCancelStaged(t *testing.T) {
 	w.wantStates("and what was", 1, over, dt, over, over, over)
 }
 
-// TestPacedTimes: a host is to be reached as soon as for any command, its turn
-// may come much later, and whoever is silent then gives up its place.
+// A rate-controlled command has the normal delivery deadline but a much later start deadline.
+// A released host that stops responding loses its slot.
 func TestPacedTimes(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(5)
 	c := w.must(w.paced(1, "1", "100%")).(*fleet.Command)
 	const turn = (60 + 100 + 120 + 60) * second
 	if got := c.NotAfter - c.Created; got != 60*second+6*turn || c.ReachBy() != c.Created+60*second || c.Expires != c.NotAfter+220*second {
-		t.Errorf("one after another: by %d s, to be reached by %d s, over by %d s", got/second, (c.ReachBy()-c.Created)/second, (c.Expires-c.Created)/second)
+		t.Errorf("concurrency 1: start deadline %d s, delivery deadline %d s, expiry %d s", got/second, (c.ReachBy()-c.Created)/second, (c.Expires-c.Created)/second)
 	}
 	expire := func(at int64) { w.now = at; w.must(&entry.Expire{Stamp: at, Command: c.ID, Attempt: 1}) }
 	skew := int64(entry.Skew)
@@ -197,7 +197,7 @@ func TestPacedTimes(t *testing.T) {
 
 	far := w.must(w.send(2, func(r *entry.SendCommandV1) { r.MaxConcurrency, r.TimeoutSeconds = "1", 30*24*3600 })).(*fleet.Command)
 	if far.NotAfter != far.Created+30*24*3600*second {
-		t.Errorf("a command of 30 days may begin until %d", far.NotAfter-far.Created)
+		t.Errorf("a 30-day command has start deadline %d", far.NotAfter-far.Created)
 	}
 }
 
@@ -210,7 +210,7 @@ func TestRemovedWhileStaged(t *testing.T) {
 	slices.Sort(indexes)
 	w.must(w.stage(1, indexes...))
 	w.must(w.release(1, at(2)))
-	// That a released one goes is no error: with MaxErrors 0 the rest goes on.
+	// Removing a released host is not an error, so the command continues with MaxErrors 0.
 	for _, gone := range []struct {
 		n    int
 		want fleet.InvocationState
@@ -224,12 +224,12 @@ func TestRemovedWhileStaged(t *testing.T) {
 	w.must(w.said(1, ip, at(3)))
 	w.must(w.remove(3))
 	if got := w.states(1)[at(3)]; got != fleet.Interrupted || !w.command(1).Stopped() {
-		t.Errorf("one that had begun was removed and is %s", got)
+		t.Errorf("a running host was removed and is %s", got)
 	}
 }
 
-// TestReleasedWhenItStops: whoever was released when one too many failed, and is
-// told not to begin, was not begun. No operator cancelled it.
+// A released target that has not started when MaxErrors is exceeded is reported as never
+// started, not as canceled by an operator.
 func TestReleasedWhenItStops(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(6)
@@ -239,29 +239,28 @@ func TestReleasedWhenItStops(t *testing.T) {
 	w.must(w.said(1, ip, 0))
 	w.must(w.said(1, no, 0))
 	w.wantStates("one failed", 1, no, rl, rl, rl, tm, tm)
-	w.must(w.said(1, ip, 1)) // it had begun
+	w.must(w.said(1, ip, 1)) // already started
 	w.must(w.said(1, over, 2))
 	e := w.said(1, over, 3)
-	e.Rows[0].Started = w.now // it began, and was told in that moment
+	e.Rows[0].Started = w.now // started just as it was told not to
 	w.must(e)
 	w.wantStates("they were told", 1, no, ip, tm, over, tm, tm)
 	w.must(w.said(1, ok, 1))
 	w.wantStates("what ran goes on", 1, no, ok, tm, over, tm, tm)
 	if w.command(1).Open() {
-		t.Error("it is open still")
+		t.Error("the command is still open")
 	}
 }
 
-// TestSilenceStops: a mistake that kills each host that begins it brings no error
-// of any of them. That they fell silent counts, and what hosts say of themselves
-// does not.
+// A command that takes down its hosts produces no failure reports, so unresponsive released
+// targets count toward MaxErrors. A delivery timeout that a host reports itself does not.
 func TestSilenceStops(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(6)
 	c := w.must(w.paced(1, "2", "1")).(*fleet.Command)
 	w.must(w.stage(1, 0, 1, 2, 3, 4, 5))
 	w.must(w.release(1, 0))
-	w.must(w.said(1, dt, 0)) // it came too late there, by its own word
+	w.must(w.said(1, dt, 0)) // the host itself reports a late delivery
 	w.must(w.release(1, 1, 2))
 	w.must(w.said(1, ip, 1))
 	if got := w.command(1); got.Failures() != 0 || got.Stopped() {
@@ -278,12 +277,12 @@ func TestSilenceStops(t *testing.T) {
 	b := snapshotOf(t, w.fsm)
 	forged := rewrite(t, b, edit(t, tableCommands, func(c *fleet.Command) bool { c.Silent--; return true }))
 	if _, err := restore(forged); err == nil || !strings.Contains(err.Error(), "counts of command") {
-		t.Errorf("%v; want a silence that was forgotten refused", err)
+		t.Errorf("%v; want a snapshot with the wrong Silent count to be rejected", err)
 	}
 }
 
-// TestReleaseAgainstModel compares with the rules written down once more: a
-// leader that proposes anything at all breaks neither limit.
+// TestReleaseAgainstModel compares Apply with a reference model: no sequence of proposals may
+// violate MaxConcurrency or MaxErrors.
 func TestReleaseAgainstModel(t *testing.T) {
 	seeds := testcheck.Size[uint64](10, 60)
 	for seed := range seeds {
@@ -359,19 +358,19 @@ func TestReleaseAgainstModel(t *testing.T) {
 				t.Fatalf("seed %d, round %d: rows %v; want %v", seed, round, got, rows)
 			}
 			if held := w.command(1).Held(); held != len(running) || held > atOnce {
-				t.Fatalf("seed %d, round %d: %d have a place; want %d of %d", seed, round, held, len(running), atOnce)
+				t.Fatalf("seed %d, round %d: %d slots are held; want %d of %d", seed, round, held, len(running), atOnce)
 			}
 		}
 		if h, err := restore(snapshotOf(t, w.fsm)); err != nil || h.Hash() != w.fsm.Hash() {
-			t.Fatalf("seed %d: it does not come back from a snapshot: %v", seed, err)
+			t.Fatalf("seed %d: snapshot round trip failed: %v", seed, err)
 		}
 	}
 }
 
-// TestForgedPaceSnapshots is a stolen voter whose snapshot has more at work than
-// there may be, or somebody who never was let.
+// A compromised voter's snapshot must not exceed MaxConcurrency or have a running target that
+// was never released.
 func TestForgedPaceSnapshots(t *testing.T) {
-	w := fullWorld(t) // command 7: in progress, staged, released, pending; two at once
+	w := fullWorld(t) // command 7 has MaxConcurrency 2, and its targets are in progress, staged, released and pending
 	b := snapshotOf(t, w.fsm)
 	row := func(index int, s fleet.InvocationState, released int64) func(string, []byte) [][]byte {
 		shards := edit(t, tableShards, func(sh *state.Shard) bool {

@@ -24,13 +24,12 @@ func removeNode(s *step, e *entry.RemoveNode, op *fleet.Operator) (string, error
 	return req.InstanceId, nil
 }
 
-// maxFarewellAge is how far the time of a farewell may lie from the stamp. Who
-// was told that nothing was decided must not be gone a year later, because
-// somebody kept his word and brought it then.
+// maxLeaveAge is how far a leave request's time may differ from the stamp. It prevents a
+// request that failed to commit from being replayed much later.
 const maxFarewellAge = 10 * time.Minute
 
-// leave takes out a host that said so itself. The same host gets the same
-// answer again: it may have missed the first.
+// leave removes a host at its own request. It is idempotent, because the host may have missed
+// the first response.
 func leave(s *step, e *entry.Leave) (any, error) {
 	s.at(e.Stamp)
 	l, err := identity.ParseLeave(e.Request)
@@ -59,7 +58,7 @@ func leave(s *step, e *entry.Leave) (any, error) {
 	if s.Trust().HasVoter(n.ID) {
 		return nil, OfTheQuorum(n)
 	}
-	if err := checkFarewellAge(l, s.stamp); err != nil {
+	if err := checkFarewellAge(l, n.Name, s.stamp); err != nil {
 		return nil, err
 	}
 	r := &fleet.Removal{Node: *n, At: s.stamp, Index: s.index}
@@ -68,20 +67,20 @@ func leave(s *step, e *entry.Leave) (any, error) {
 	return r, nil
 }
 
-// checkFarewellAge accepts a farewell that was signed near stamp.
-func checkFarewellAge(l *identity.SignedLeave, stamp int64) error {
+// checkLeaveAge checks that a leave request was signed within maxLeaveAge of stamp.
+func checkFarewellAge(l *identity.SignedLeave, name string, stamp int64) error {
 	at := int64(l.Epoch) * int64(time.Second)
 	if at > stamp+int64(maxFarewellAge) || at < stamp-int64(maxFarewellAge) {
-		return fleet.Errorf(fleet.Expired, "the leave request of %s was signed at %s, but fleet time is %s", l.Node, formatTime(at), formatTime(stamp)).
-			WithHint("set the clock on %s", l.Node)
+		return fleet.Errorf(fleet.Expired, "the leave request of %s was signed at %s, but fleet time is %s", name, formatTime(at), formatTime(stamp)).
+			WithHint("set the clock on %s", name)
 	}
 	return nil
 }
 
 func answerRemoval(s *step, id string) any { return s.Removal(fleet.NodeID(id)) }
 
-// removable is the row of a node that may be removed. A voter may not: trust.json
-// names it, and only the root key changes that.
+// removable returns a node's row, or an error if the node is a voter. Voters are listed in
+// trust.json, which only the root key can change.
 func (s *step) removable(id fleet.NodeID) (*fleet.Node, error) {
 	n, err := s.FindNode(id)
 	if err != nil {
@@ -93,14 +92,13 @@ func (s *step) removable(id fleet.NodeID) (*fleet.Node, error) {
 	return n, nil
 }
 
-// OfTheQuorum is the refusal to remove or replace a host that decides.
+// VoterRemovalError returns the error for an attempt to remove or replace a voter.
 func OfTheQuorum(n *fleet.Node) error {
 	return fleet.Errorf(fleet.Conflict, "%s (%s) is a voter: it cannot leave the fleet, be removed or be replaced", n.Name, n.ID).
 		WithHint("remove it from the quorum first with fleet quorum remove or fleet quorum replace (requires the root key)")
 }
 
-// remove takes a node out of the fleet. Whatever was still open on it ends: no
-// word of it counts any more, so no other end could come.
+// remove removes a node and finishes its open invocations, since its results are no longer accepted.
 func (s *step) remove(r *fleet.Removal) {
 	s.RemoveNode(r)
 	before, within := fleet.ReasonRemovedBefore, fleet.ReasonRemoved
@@ -121,8 +119,8 @@ func (s *step) remove(r *fleet.Removal) {
 		end := fleet.Invocation{Index: row.Index, Code: -1, Started: row.Started}
 		switch row.State {
 		case fleet.Pending, fleet.CancelPending, fleet.Staged, fleet.Released:
-			// Also where its turn had come: that it goes is somebody's wish and no
-			// failure of the command, which is not to end everywhere by it.
+			// This includes released targets. A removal is deliberate, so it must not count toward
+			// MaxErrors and stop the command on other hosts.
 			end.State, end.Reason = fleet.Undeliverable, before
 		case fleet.InProgress, fleet.CancelInProgress:
 			end.State, end.Reason = fleet.Interrupted, within
@@ -136,8 +134,8 @@ func (s *step) remove(r *fleet.Removal) {
 	}
 }
 
-// refuseRemoved is an error if the agent key or the ID of a joining host was
-// that of a removed one.
+// refuseRemoved returns an error if a joining host's ID, which derives from its agent key,
+// belongs to a removed host.
 func (s *step) refuseRemoved(id fleet.NodeID) error {
 	if r := s.Removal(id); r != nil {
 		return state.Removed(r)

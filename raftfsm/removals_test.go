@@ -13,7 +13,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// addressOf is host n's word that it moved.
+// addressOf returns a signed address change for host n.
 func addressOf(tb testing.TB, n int, now int64) []byte {
 	tb.Helper()
 	b, err := identity.NewAddressChange(identity.AddressChange{
@@ -30,12 +30,11 @@ func signProof(w *world, by identity.PrivateKey, request []byte) []byte {
 	return identity.SignProof(by, p)
 }
 
-// TestRemoveNode is the end of a host: its row is gone, its key never counts
-// again, and what was open on it has ended.
+// Removing a host deletes its row, permanently revokes its key, and finishes its open invocations.
 func TestRemoveNode(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(4)
-	w.must(w.send(1, nil)) // of hosts 0 to 3
+	w.must(w.send(1, nil)) // targets hosts 0 to 3
 	w.must(w.results(w.command(1), fleet.Invocation{Index: w.targetIndex(1, 2), State: fleet.InProgress, Code: -1, Started: w.now}))
 	w.must(w.results(w.command(1), fleet.Invocation{Index: w.targetIndex(1, 3), State: fleet.Success, Started: w.now, Ended: w.now}))
 	w.now += second
@@ -47,7 +46,7 @@ func TestRemoveNode(t *testing.T) {
 	select {
 	case <-watch:
 	default:
-		t.Error("nobody was woken")
+		t.Error("the watch did not fire")
 	}
 	w.must(w.remove(2))
 	w.must(w.remove(3))
@@ -64,7 +63,7 @@ func TestRemoveNode(t *testing.T) {
 		t.Error("the command ended, and host 0 has not answered")
 	}
 
-	// It does not come back, by whatever door.
+	// No request can bring the host back.
 	if err := w.refused(w.join(1000, 1), fleet.Denied); !strings.Contains(fmt.Sprint(err), "was removed from the fleet by ada at 2026-01-01T00:00:01Z") {
 		t.Errorf("join: %v", err)
 	}
@@ -88,7 +87,7 @@ func TestRemoveNode(t *testing.T) {
 	}
 }
 
-// TestARemovalEndsACommand is the removal of the one host that was awaited.
+// Removing the last unfinished target finishes the command.
 func TestARemovalEndsACommand(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(2)
@@ -99,8 +98,7 @@ func TestARemovalEndsACommand(t *testing.T) {
 	}
 }
 
-// TestVotersAreNotRemoved holds whoever proposes it: a fleet whose trust.json
-// names a host that has no row could not be led.
+// A voter cannot be removed, because every host in trust.json must have a node row.
 func TestVotersAreNotRemoved(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(4)
@@ -116,8 +114,7 @@ func TestVotersAreNotRemoved(t *testing.T) {
 	}
 }
 
-// TestForgedRemoval is a leader, or a host, that removes what no operator
-// asked it to.
+// A leader or host must not be able to remove a node without an operator's request.
 func TestForgedRemoval(t *testing.T) {
 	for name, c := range map[string]struct {
 		forge func(w *world, e *entry.RemoveNode)
@@ -151,7 +148,7 @@ func (w *world) targetIndex(command, host int) uint32 {
 	w.tb.Helper()
 	i := slices.Index(w.command(command).Targets, nodeID(host))
 	if i < 0 {
-		w.tb.Fatalf("host %d is no target", host)
+		w.tb.Fatalf("host %d is not a target", host)
 	}
 	return uint32(i)
 }

@@ -12,12 +12,11 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// This file is the replacement of a host by another, which enrols with an
-// activation that says so: one entry lets in the new one and takes out the old
-// one, so that at no index both are of the fleet, or neither.
+// This file implements host replacement. The new host enrolls with an activation that names
+// the old one, and a single entry atomically adds the new host and removes the old.
 
-// mayReplace accepts an operator who may also remove hosts: else the right to
-// let hosts in would be enough to take others out.
+// mayReplace requires the permission to remove hosts. Otherwise the permission to enroll hosts
+// would be enough to remove others.
 func mayReplace(op *fleet.Operator) error {
 	if word := entry.KindRemoveNode.Operation(); !policy.Of(op).Has(word) {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
@@ -26,7 +25,7 @@ func mayReplace(op *fleet.Operator) error {
 	return nil
 }
 
-// replaceable accepts the node that an activation is to replace.
+// replaceable checks that op may replace the given node.
 func (s *step) replaceable(op *fleet.Operator, id fleet.NodeID) error {
 	if err := mayReplace(op); err != nil {
 		return err
@@ -35,9 +34,9 @@ func (s *step) replaceable(op *fleet.Operator, id fleet.NodeID) error {
 	return err
 }
 
-// replace puts a host that enrols in the place of the one that its activation
-// names. All is looked at again: days may lie between the activation and its
-// use, and in them the host can have gone, or its operator.
+// replace substitutes an enrolling host for the one that its activation names. It repeats all
+// checks, because the old host or the operator may have been removed since the activation was
+// created.
 func (s *step) replace(a *fleet.Activation, n *fleet.Node) error {
 	if r := s.Removal(a.Replaces); r != nil {
 		return fleet.CodeErrorf(fleet.Conflict, "InvalidActivation", "activation %s replaces a host that is no longer in the fleet: %s", a.ID, state.RemovedText(r)).
@@ -55,8 +54,7 @@ func (s *step) replace(a *fleet.Activation, n *fleet.Node) error {
 	return nil
 }
 
-// stillMayReplace accepts an activation whose operator could make it now: who
-// may remove no hosts any more does not do it by what he left behind.
+// stillMayReplace checks that the activation's creator still has the permission to remove hosts.
 func (s *step) stillMayReplace(a *fleet.Activation) error {
 	op, err := s.Signer(entry.KindCreateActivation, string(a.ID))
 	if err != nil || op.Over(s.stamp) {
@@ -66,8 +64,8 @@ func (s *step) stillMayReplace(a *fleet.Activation) error {
 	return mayReplace(op)
 }
 
-// inherited is the name of a host that takes the place of another. A host that
-// nobody named is called by its ID, which no other host may be called.
+// inherited returns the name of a replacement host: the old host's name, unless that is a node
+// ID, the default for an unnamed host, which no other host may use.
 func inherited(old, own string) string {
 	if _, err := fleet.ParseNodeID(old); err == nil {
 		return own
@@ -75,8 +73,8 @@ func inherited(old, own string) string {
 	return old
 }
 
-// checkMayReplace verifies that who signed for an activation could have it
-// replace a host.
+// checkMayReplace verifies that the signer of a replacing activation had the permission to
+// remove hosts.
 func checkMayReplace(row *state.Request, op *fleet.Operator) error {
 	if row.Kind != entry.KindCreateActivation {
 		return nil
@@ -88,8 +86,8 @@ func checkMayReplace(row *state.Request, op *fleet.Operator) error {
 	return mayReplace(op)
 }
 
-// checkReplaced verifies that the host that took the place of a removed one had
-// an activation for that, of somebody who might then.
+// checkReplaced verifies that a removed host's replacement used a matching activation, whose
+// creator was still authorized at the time.
 func (r *restorer) checkReplaced(row *fleet.Removal) error {
 	n, err := r.enrolled(row.ReplacedBy)
 	if err != nil {
@@ -100,7 +98,7 @@ func (r *restorer) checkReplaced(row *fleet.Removal) error {
 		return err
 	}
 	if n.Replaces != row.Node.ID || n.Enrolled != row.At || name != row.Operator {
-		return fmt.Errorf("node %s did not replace node %s as it is said", row.ReplacedBy, row.Node.ID)
+		return fmt.Errorf("the enrollment of node %s does not match its recorded replacement of node %s", row.ReplacedBy, row.Node.ID)
 	}
 	p, err := identity.ParseProof(activation.Proof)
 	if err != nil {
@@ -116,8 +114,8 @@ func (r *restorer) checkReplaced(row *fleet.Removal) error {
 	return r.refuseUnseen(r.step.Request(entry.KindEnrol, string(row.ReplacedBy)))
 }
 
-// checkReplacements holds that who took a place and whose place was taken say
-// the same.
+// checkReplacements verifies that replacement hosts and the hosts that they replaced refer to
+// each other.
 func (r *restorer) checkReplacements() error {
 	s := r.step
 	took := func(n *fleet.Node) error {
@@ -125,7 +123,7 @@ func (r *restorer) checkReplacements() error {
 			return nil
 		}
 		if old := s.Removal(n.Replaces); old == nil || old.ReplacedBy != n.ID {
-			return fmt.Errorf("node %s took the place of node %s, of which that is not known", n.ID, n.Replaces)
+			return fmt.Errorf("node %s replaces node %s, which has no matching removal", n.ID, n.Replaces)
 		}
 		return nil
 	}
@@ -139,19 +137,19 @@ func (r *restorer) checkReplacements() error {
 			return err
 		}
 		if by := gone.ReplacedBy; by != "" && s.Node(by) == nil && s.Removal(by) == nil {
-			return fmt.Errorf("node %s was replaced by node %s, which there is not", gone.Node.ID, by)
+			return fmt.Errorf("node %s was replaced by unknown node %s", gone.Node.ID, by)
 		}
 	}
 	return nil
 }
 
-// named is the name that a host has, or had at its end, of its row as it
-// enrolled: the one that an operator gave it, that of the host that it replaced,
-// or its own.
+// expectedName returns a host's latest name, given its row at enrollment. In order of
+// precedence, that is the name from a rename request, from the host that it replaced, or from
+// enrollment.
 func (r *restorer) named(n *fleet.Node) (string, error) {
 	if name, ok := r.names[n.ID]; ok {
 		if name == nil {
-			return "", errors.New("hosts replaced each other in a circle")
+			return "", errors.New("host replacements form a cycle")
 		}
 		return *name, nil
 	}

@@ -18,8 +18,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// TestReplace is a host whose disk died: another takes its name and its labels,
-// and in the same entry its key counts no more.
+// A replacement host inherits the old host's name and labels, and the same entry revokes the old key.
 func TestReplace(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
@@ -30,7 +29,7 @@ func TestReplace(t *testing.T) {
 	if a.Replaces != nodeID(1) || a.Limit != 1 || w.fsm.Store().Node(nodeID(1)) == nil {
 		t.Errorf("activation %+v", a)
 	}
-	w.must(w.rename(1, "web7")) // what counts is how it is called, and labelled, at its end
+	w.must(w.rename(1, "web7")) // the name and labels at the time of replacement are inherited
 	w.must(w.send(1, nil))
 	at, _ := state.TargetIndex(w.command(1), nodeID(1))
 	w.now += second
@@ -47,14 +46,13 @@ func TestReplace(t *testing.T) {
 		t.Errorf("its invocation: %+v", row)
 	}
 	if slices.Contains(w.command(1).Targets, nodeID(10)) {
-		t.Error("the new host is to run what the old one was sent")
+		t.Error("the new host inherited the old host's command")
 	}
 	if got := w.fsm.Store().Activation(a.ID).Used; got != 1 {
 		t.Errorf("the activation was used %d times", got)
 	}
 
-	// Who asks again is answered as before, who comes second is not let in, and
-	// the old host does not come back.
+	// A retry gets the same response, a second host is rejected, and the old host cannot rejoin.
 	if again := w.must(w.join(1, 10)).(*fleet.Node); again.ID != n.ID || again.Replaces != nodeID(1) {
 		t.Errorf("asked again: %+v", again)
 	}
@@ -64,7 +62,7 @@ func TestReplace(t *testing.T) {
 	}
 	w.refused(w.remove(1), fleet.NotFound)
 
-	// A third takes the place of the second, one without a name keeps its own.
+	// A replacement can itself be replaced.
 	w.must(w.createReplacing(2, 10))
 	if n := w.must(w.join(2, 11)).(*fleet.Node); n.Name != "web7" || n.Labels["role"] != "web" || n.Replaces != nodeID(10) {
 		t.Errorf("node %+v", n)
@@ -75,8 +73,8 @@ func TestReplace(t *testing.T) {
 	}
 }
 
-// TestReplaceTheFirst replaces the host with which the fleet began, once it
-// votes no more, and one that nobody named.
+// TestReplaceGenesisHost replaces the fleet's first host once it is no longer a voter, and
+// then an unnamed host.
 func TestReplaceTheFirst(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(4)
@@ -137,8 +135,7 @@ func TestReplacingActivationIsRefused(t *testing.T) {
 	}
 }
 
-// TestReplaceNeedsBothRights is an operator who may let hosts in, and would
-// take others out by it.
+// The permission to enroll hosts must not be enough to remove one through replacement.
 func TestReplaceNeedsBothRights(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
@@ -151,24 +148,24 @@ func TestReplaceNeedsBothRights(t *testing.T) {
 		t.Errorf("bob: %v", err)
 	}
 	w.must(make("eve", 2, 2))
-	// A leader that would have her replace another host.
+	// The leader alters the request to replace a different host.
 	forged := make("eve", 2, 3)
 	forged.Request = bytes.ReplaceAll(forged.Request, []byte(nodeID(1)), []byte(nodeID(2)))
 	w.refused(forged, fleet.Unauthenticated)
-	// The right ends with who had it.
+	// Revoking the creator invalidates the activation.
 	w.must(w.dismiss("eve"))
 	if err := w.refused(w.join(2, 10), fleet.Denied); !strings.Contains(fmt.Sprint(err), "no longer has any permissions") {
 		t.Errorf("after eve: %v", err)
 	}
-	w.must(w.appoint("eve", 3, "*")) // another of that name
+	w.must(w.appoint("eve", 3, "*")) // a new operator with the same name
 	w.refused(w.join(2, 10), fleet.Denied)
 	if w.fsm.Store().Node(nodeID(1)) == nil || len(w.fsm.Store().Removals()) != 0 {
 		t.Error("a host was replaced")
 	}
 }
 
-// TestReplaceTooLate is what can become of the host, or of the activation,
-// before somebody joins: each has one outcome, and nobody is let in.
+// TestReplaceTooLate changes the old host or the activation before the new host joins. Each
+// case must fail with its own error and enroll no host.
 func TestReplaceTooLate(t *testing.T) {
 	for name, c := range map[string]struct {
 		before func(w *world)
@@ -203,7 +200,8 @@ func TestReplaceTooLate(t *testing.T) {
 			}
 		})
 	}
-	// The host itself, which lost its FORMAT and asks with that token, is what it was.
+	// If the old host loses its FORMAT file and joins with the replacement token, it keeps its
+	// existing row.
 	w := newWorld(t)
 	w.hosts(2)
 	w.must(w.createReplacing(1, 1))
@@ -212,10 +210,9 @@ func TestReplaceTooLate(t *testing.T) {
 	}
 }
 
-// TestForgedReplacementSnapshots is a voter that says of hosts that they
-// replaced one another, or that they did not.
+// A compromised voter's snapshot must not invent or hide a replacement.
 func TestForgedReplacementSnapshots(t *testing.T) {
-	w := fullWorld(t) // 7 took the place of 6, 8 that of 7; an activation waits for who takes that of 8
+	w := fullWorld(t) // 7 replaced 6, 8 replaced 7, and an unused activation replaces 8
 	b := snapshotOf(t, w.fsm)
 	gone := func(n int, change func(*fleet.Removal) bool) func(string, []byte) [][]byte {
 		return edit(t, tableRemovals, func(r *fleet.Removal) bool { return r.Node.ID != nodeID(n) || change(r) })
@@ -228,23 +225,23 @@ func TestForgedReplacementSnapshots(t *testing.T) {
 		change func(string, []byte) [][]byte
 		want   string
 	}{
-		"by another host":          {gone(6, func(r *fleet.Removal) bool { r.ReplacedBy = nodeID(1); return true }), "did not replace node"},
-		"by a host there is not":   {gone(6, func(r *fleet.Removal) bool { r.ReplacedBy = nodeID(77); return true }), "never asked to enrol"},
-		"at another time":          {gone(6, func(r *fleet.Removal) bool { r.At -= second; return true }), "did not replace node"},
-		"by another operator":      {gone(6, func(r *fleet.Removal) bool { r.Operator = "eve"; return true }), "did not replace node"},
-		"removed and not replaced": {gone(6, func(r *fleet.Removal) bool { r.ReplacedBy = ""; return true }), "nobody signed for RemoveNode"},
-		"forgotten":                {gone(7, func(*fleet.Removal) bool { return false }), "of which that is not known"},
-		"a host that stayed":       {add2(t, tableNodes, tableRemovals, nodeID(3), took), "did not replace node"},
-		"who took it is gone":      {here(8, func(*fleet.Node) bool { return false }), "which there is not"},
-		"of its own name":          {here(8, func(n *fleet.Node) bool { n.Name = "host9"; return true }), "not what was signed"},
-		"of nobody's place":        {here(8, func(n *fleet.Node) bool { n.Replaces = ""; return true }), "not what was signed"},
-		"of another's place":       {here(8, func(n *fleet.Node) bool { n.Replaces = nodeID(4); return true }), "not what was signed"},
+		"by another host":          {gone(6, func(r *fleet.Removal) bool { r.ReplacedBy = nodeID(1); return true }), "does not match its recorded replacement"},
+		"by a host there is not":   {gone(6, func(r *fleet.Removal) bool { r.ReplacedBy = nodeID(77); return true }), "has no signed join request"},
+		"at another time":          {gone(6, func(r *fleet.Removal) bool { r.At -= second; return true }), "does not match its recorded replacement"},
+		"by another operator":      {gone(6, func(r *fleet.Removal) bool { r.Operator = "eve"; return true }), "does not match its recorded replacement"},
+		"removed and not replaced": {gone(6, func(r *fleet.Removal) bool { r.ReplacedBy = ""; return true }), "no signed request for RemoveNode"},
+		"forgotten":                {gone(7, func(*fleet.Removal) bool { return false }), "has no matching removal"},
+		"a host that stayed":       {add2(t, tableNodes, tableRemovals, nodeID(3), took), "does not match its recorded replacement"},
+		"who took it is gone":      {here(8, func(*fleet.Node) bool { return false }), "replaced by unknown node"},
+		"of its own name":          {here(8, func(n *fleet.Node) bool { n.Name = "host9"; return true }), "does not match its signed request"},
+		"of nobody's place":        {here(8, func(n *fleet.Node) bool { n.Replaces = ""; return true }), "does not match its signed request"},
+		"of another's place":       {here(8, func(n *fleet.Node) bool { n.Replaces = nodeID(4); return true }), "does not match its signed request"},
 		"an activation for another": {edit(t, tableActivations, func(a *fleet.Activation) bool {
 			if a.Replaces != "" {
 				a.Replaces = nodeID(1)
 			}
 			return true
-		}), "not what was signed"},
+		}), "does not match its signed request"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if _, err := restore(rewrite(t, b, c.change)); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -254,9 +251,8 @@ func TestForgedReplacementSnapshots(t *testing.T) {
 	}
 }
 
-// TestReplacedByAnotherOfThatName: an operator's rights end, and another has his
-// name when a host joins with what he left behind. Apply refuses that, so no
-// snapshot has it either.
+// The activation's creator is revoked, and a new operator has the same name when the host
+// joins. Apply rejects the join, so Restore must too.
 func TestReplacedByAnotherOfThatName(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
@@ -273,7 +269,7 @@ func TestReplacedByAnotherOfThatName(t *testing.T) {
 	if _, err := restore(b); err != nil {
 		t.Fatal(err)
 	}
-	// A stolen voter says that it was now.
+	// A compromised voter changes the replacement's time to now.
 	at := func(stamp int64) func(string, []byte) [][]byte {
 		removals := edit(t, tableRemovals, func(r *fleet.Removal) bool { r.At = stamp; return true })
 		nodes := edit(t, tableNodes, func(n *fleet.Node) bool {
@@ -299,11 +295,11 @@ func TestReplacedByAnotherOfThatName(t *testing.T) {
 		}
 	}
 	if _, err := restore(rewrite(t, b, at(w.now))); err == nil || !strings.Contains(err.Error(), "does not belong to operator") {
-		t.Errorf("%v; want it refused: the key is not that of who has the name", err)
+		t.Errorf("%v; want it rejected, because the key does not belong to the current operator of that name", err)
 	}
 }
 
-// add2 drops the row of a node from one table and puts a row into another.
+// moveRow deletes a node's row from one table and adds a row to another.
 func add2(tb testing.TB, from, to string, id fleet.NodeID, row any) func(string, []byte) [][]byte {
 	drop := edit(tb, from, func(n *fleet.Node) bool { return n.ID != id })
 	put := add(to, row)
@@ -315,8 +311,7 @@ func add2(tb testing.TB, from, to string, id fleet.NodeID, row any) func(string,
 	}
 }
 
-// TestReplacementThatNobodySaw is a voter that brings a replica a replacement of
-// a time of which that one knows all.
+// A snapshot cannot add a replacement dated before the replica's last entry.
 func TestReplacementThatNobodySaw(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
@@ -325,20 +320,19 @@ func TestReplacementThatNobodySaw(t *testing.T) {
 	for i, b := range w.log {
 		honest.Apply(&raft.Log{Index: uint64(i + 1), Type: raft.LogCommand, Data: b})
 	}
-	w.must(w.join(1, 10)) // on the stolen voter only
+	w.must(w.join(1, 10)) // applied only on the compromised voter
 	later := *w
 	later.fsm = honest
 	later.now += 10 * second
 	later.must(later.rename(2, "other"))
 	w.now += 20 * second
 	w.must(w.rename(2, "other"))
-	if err := honest.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, w.fsm)))); err == nil || !strings.Contains(err.Error(), "has not seen it") {
+	if err := honest.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, w.fsm)))); err == nil || !strings.Contains(err.Error(), "never applied it") {
 		t.Errorf("%v; want it refused", err)
 	}
 }
 
-// TestHostsThatReplaceInACircle is a snapshot of a voter and an operator who
-// sign what no log can have decided.
+// A voter and an operator collude to sign a replacement cycle, which no log could produce.
 func TestHostsThatReplaceInACircle(t *testing.T) {
 	w := newWorld(t)
 	r := &restorer{store: state.New(), old: w.fsm.Store().Snapshot(), objects: map[proofID]objectID{}, names: map[fleet.NodeID]*string{}}
@@ -353,7 +347,7 @@ func TestHostsThatReplaceInACircle(t *testing.T) {
 	}
 	n, err := r.enrolled(nodeID(10))
 	testcheck.NoError(t, err)
-	if name, err := r.named(n); err == nil || !strings.Contains(err.Error(), "in a circle") {
+	if name, err := r.named(n); err == nil || !strings.Contains(err.Error(), "form a cycle") {
 		t.Errorf("named = %q, %v", name, err)
 	}
 }

@@ -17,9 +17,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Restore replaces the state by a snapshot's. It verifies the bytes and, since
-// they may come from another voter, what was signed; if anything is wrong the
-// state stays what it was. The error is of kind fleet.Corrupt.
+// Restore replaces the state with a snapshot. It verifies the checksums and, because the
+// snapshot may come from another voter, all signed requests. On failure, it leaves the state
+// unchanged and returns a fleet.Corrupt error.
 func (f *FSM) Restore(from io.ReadCloser) error {
 	defer from.Close()
 	old := f.Store()
@@ -39,18 +39,18 @@ func (f *FSM) Restore(from io.ReadCloser) error {
 // restorer builds a state from a snapshot.
 type restorer struct {
 	store   *state.Store
-	old     *state.Store // what the snapshot replaces
+	old     *state.Store // the state that the snapshot replaces
 	step    *step
 	applied uint64
 
 	hasApplied  bool
-	hasOperator bool // the first one was read
+	hasOperator bool // whether the genesis operator was loaded
 	genesis     *identity.GenesisPayload
-	objects     map[proofID]objectID // what each proof made, here and in old
+	objects     map[proofID]objectID // the object that each proof created, in the snapshot or in old
 
-	names map[fleet.NodeID]*string // what named found; nil while it looks
+	names map[fleet.NodeID]*string // cache for expectedName; nil marks a lookup in progress
 
-	defines map[uint64]*signedDefine // by index
+	defines map[uint64]*signedDefine // by log index
 
 	confined []confinedRequest
 }
@@ -71,8 +71,8 @@ func tableIndex(name string) int {
 	return slices.IndexFunc(tables, func(t tableLoader) bool { return t.name == name })
 }
 
-// tables says how the rows of each table come back, in the order in which they
-// stand in a snapshot: each check relies on the tables before it.
+// tables lists the loader for each table, in snapshot order. Each loader relies on the tables
+// before it.
 var tables = []tableLoader{
 	{tableApplied, loader((*restorer).loadApplied)},
 	{tableFleet, loader((*restorer).loadFleet)},
@@ -120,15 +120,15 @@ func (r *restorer) run(from io.Reader) error {
 	in := &frameReader{r: bufio.NewReaderSize(from, 1<<16), sum: sha256.New()}
 	head, err := in.read(len(magic) + 1)
 	if err != nil {
-		return fmt.Errorf("read its header: %w", err)
+		return fmt.Errorf("read header: %w", err)
 	}
 	if string(head[:len(magic)]) != magic {
-		return errors.New("it does not begin as a snapshot does")
+		return errors.New("not a snapshot: invalid header")
 	}
 	if v := head[len(magic)]; v > snapshotVersion {
 		return &NewerError{fmt.Sprintf("it has version %d, this release supports version %d", v, snapshotVersion)}
 	} else if v != snapshotVersion {
-		return fmt.Errorf("it has version %d, this release supports version %d", v, snapshotVersion)
+		return fmt.Errorf("the snapshot has version %d, this release supports version %d", v, snapshotVersion)
 	}
 	in.sum.Write(head)
 	table := 0
@@ -147,7 +147,7 @@ func (r *restorer) run(from io.Reader) error {
 			return newerOr(in, fr, fmt.Errorf("frame %d: the table %.32q is unknown or out of order", in.frames, fr.Table))
 		}
 		if err := tables[table].load(r, fr.Row); err != nil {
-			return newerOr(in, fr, fmt.Errorf("frame %d, a row of %s: %w", in.frames, fr.Table, err))
+			return newerOr(in, fr, fmt.Errorf("frame %d, table %s: %w", in.frames, fr.Table, err))
 		}
 		in.frames++
 	}
@@ -175,37 +175,37 @@ func newerOr(in *frameReader, fr frame, cause error) error {
 	return &NewerError{fmt.Sprintf("it has feature level %d, this release supports %d", row.Level, entry.MaxLevel)}
 }
 
-// end checks the trailer, and what only the whole state can show.
+// end verifies the trailer, then the invariants that span tables.
 func (r *restorer) end(in *frameReader, row []byte, digest fleet.Digest) error {
 	var t trailer
 	if err := wire.UnmarshalStrict(row, &t); err != nil {
-		return fmt.Errorf("read its trailer: %w", err)
+		return fmt.Errorf("read trailer: %w", err)
 	}
 	if t.Frames != in.frames || t.Digest != digest {
-		return errors.New("its trailer does not fit what comes before")
+		return errors.New("the trailer's frame count or checksum does not match the contents")
 	}
 	if n, err := io.CopyN(io.Discard, in.r, 1); n != 0 || !errors.Is(err, io.EOF) {
-		return errors.New("bytes follow its end")
+		return errors.New("unexpected data after the trailer")
 	}
 	return r.checkWhole()
 }
 
 func (r *restorer) checkWhole() error {
 	if !r.hasApplied {
-		return errors.New("it does not say which entries it covers")
+		return errors.New("the applied index is missing")
 	}
 	if r.genesis == nil {
 		if r.old.Fleet().Genesis {
-			return errors.New("it is empty, and this replica's state is not")
+			return errors.New("an empty snapshot cannot replace this replica's state")
 		}
 		return nil
 	}
 	s := r.step
 	if s.Trust() == nil || s.LastStamp() == 0 || !r.hasOperator {
-		return errors.New("trust, time or operator is missing")
+		return errors.New("trust.json, the last timestamp or the first operator is missing")
 	}
 	if level, known := s.Features(), r.old.Features(); level < known {
-		return fmt.Errorf("it has feature level %d, and level %d was decided", level, known)
+		return fmt.Errorf("the snapshot has feature level %d, below the committed level %d", level, known)
 	}
 	if err := r.checkAppointments(); err != nil {
 		return err
@@ -235,7 +235,7 @@ func (r *restorer) checkWhole() error {
 	}
 	for _, known := range r.old.Removals() {
 		if s.Removal(known.Node.ID) == nil {
-			return fmt.Errorf("%s, and it knows nothing of that", state.RemovedText(known))
+			return fmt.Errorf("%s, but the snapshot omits the removal", state.RemovedText(known))
 		}
 	}
 	if err := r.checkReplacements(); err != nil {
@@ -262,13 +262,13 @@ func (r *restorer) checkWhole() error {
 
 func (r *restorer) checkCounts(c *fleet.Command) error {
 	if c.History != nil {
-		return nil // believed, as all outcomes are
+		return nil // archived, so there are no rows to compare the counts with
 	}
 	counts, silence := make([]uint32, len(c.Counts)), uint32(0)
 	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
 		for _, row := range r.step.Shard(c.ID, n) {
 			if int(row.State) >= len(counts) {
-				return fmt.Errorf("command %s does not count the state %s", c.ID, row.State)
+				return fmt.Errorf("command %s has no counter for state %s", c.ID, row.State)
 			}
 			counts[row.State]++
 			if silent(&row) {
@@ -277,7 +277,7 @@ func (r *restorer) checkCounts(c *fleet.Command) error {
 		}
 	}
 	if !slices.Equal(counts, c.Counts) || silence != c.Silent || (c.Unfinished() > 0) != c.Open() {
-		return fmt.Errorf("the counts of command %s are not those of its rows", c.ID)
+		return fmt.Errorf("the counts of command %s do not match its invocations", c.ID)
 	}
 	return nil
 }
@@ -355,7 +355,7 @@ func (r *restorer) loadClock(row *clockRow) error {
 	return nil
 }
 
-// loadOperator takes the first operator; loadAppointment makes the others.
+// loadOperator loads the genesis operator; loadAppointment creates the others.
 func (r *restorer) loadOperator(row *fleet.Operator) error {
 	if r.genesis == nil {
 		return errNoGenesis
@@ -387,9 +387,8 @@ func entryID(kind entry.Kind, index uint64) objectID {
 	return objectID{kind, fmt.Sprint("entry ", index)}
 }
 
-// loadRequest verifies what an operator signed, at the time when it was
-// applied. One proof makes one object, so an old command cannot come back
-// under a new ID.
+// loadRequest verifies a stored signed request as of the time that it was applied. Each proof
+// can create only one object, so an old command cannot be replayed under a new ID.
 func (r *restorer) loadRequest(row *state.Request) error {
 	if r.genesis == nil {
 		return errNoGenesis
@@ -401,7 +400,7 @@ func (r *restorer) loadRequest(row *state.Request) error {
 		return err
 	}
 	if row.Stamp > r.step.LastStamp() {
-		return errors.New("it was applied after the state's last entry")
+		return errors.New("the request is newer than the snapshot's last entry")
 	}
 	if row.Attestation != nil { // checkEffects verifies it
 		if row.Kind != entry.KindAddTags || row.Proof != nil {
@@ -444,36 +443,36 @@ func (r *restorer) loadRequest(row *state.Request) error {
 		}
 	case entry.KindEnrol: // loadNode verifies it
 	default:
-		return fmt.Errorf("nothing is kept for entries of %s", row.Kind)
+		return fmt.Errorf("unexpected stored request of kind %s", row.Kind)
 	}
 	r.step.PutRequest(row)
 	return nil
 }
 
-// refuseUnseen refuses what this replica would have seen. Stamps never fall:
-// what it has not seen by now was not decided then. Somebody who had rights
-// once would else sign for that time.
+// rejectBackdated rejects a request that predates this replica's last entry but is not in its
+// state. Stamps never decrease, so such a request was never committed. Without this check, a
+// revoked operator could forge requests dated before the revocation.
 func (r *restorer) refuseUnseen(row *state.Request) error {
 	if known := r.old.Request(row.Kind, row.Object); known == nil && row.Stamp < r.old.LastStamp() {
-		return fmt.Errorf("%s %s is of %s, and this replica has not seen it", row.Kind, row.Object, formatTime(row.Stamp))
+		return fmt.Errorf("%s %s is dated %s, but this replica never applied it", row.Kind, row.Object, formatTime(row.Stamp))
 	}
 	return nil
 }
 
-// once holds that a proof made one object.
+// useProof records the object that a proof created, and rejects its reuse for another.
 func (r *restorer) once(proof proofID, object objectID) error {
 	if made, ok := r.objects[proof]; ok && made != object {
-		return fmt.Errorf("what was signed for %s %s is also said to have made %s %s", made.kind, made.id, object.kind, object.id)
+		return fmt.Errorf("the signature of %s %s is reused for %s %s", made.kind, made.id, object.kind, object.id)
 	}
 	r.objects[proof] = object
 	return nil
 }
 
-// signedBy is what an operator signed for an object, and who it was.
+// signedBy returns an object's signed request and the signer's name.
 func (r *restorer) signedBy(kind entry.Kind, object string) (*state.Request, fleet.OperatorName, error) {
 	ev := r.step.Request(kind, object)
 	if ev == nil {
-		return nil, "", fmt.Errorf("nobody signed for %s %s", kind, object)
+		return nil, "", fmt.Errorf("no signed request for %s %s", kind, object)
 	}
 	p, err := identity.ParseProof(ev.Proof)
 	if err != nil {
@@ -503,14 +502,14 @@ func (r *restorer) loadActivation(row *fleet.Activation) error {
 		return err
 	}
 	if row.Used > row.Limit {
-		return fmt.Errorf("activation %s was used %d times of %d", row.ID, row.Used, row.Limit)
+		return fmt.Errorf("activation %s was used %d times, exceeding its limit of %d", row.ID, row.Used, row.Limit)
 	}
 	r.step.PutActivation(row)
 	return nil
 }
 
-// loadNode verifies that the host was let in. checkLabels verifies its labels; its
-// address cannot be verified.
+// loadNode verifies a host's enrollment. checkLabels verifies its labels; its address cannot
+// be verified.
 func (r *restorer) loadNode(row *fleet.Node) error {
 	if r.genesis == nil {
 		return errNoGenesis
@@ -525,7 +524,7 @@ func (r *restorer) loadNode(row *fleet.Node) error {
 	return nil
 }
 
-// checkNode verifies the row of a host that is, or was, of the fleet.
+// checkNode verifies the row of an enrolled or removed host.
 func (r *restorer) checkNode(row *fleet.Node) error {
 	want := &fleet.Node{}
 	var err error
@@ -552,8 +551,8 @@ func (r *restorer) checkNode(row *fleet.Node) error {
 	return nil
 }
 
-// loadRemoval verifies that an operator asked for the removal, or the host
-// itself. A host is let in or gone, not both.
+// loadRemoval verifies that an operator or the host itself requested the removal. A host
+// cannot be both enrolled and removed.
 func (r *restorer) loadRemoval(row *fleet.Removal) error {
 	if r.genesis == nil {
 		return errNoGenesis
@@ -566,7 +565,7 @@ func (r *restorer) loadRemoval(row *fleet.Removal) error {
 		return err
 	}
 	if r.step.Trust().HasVoter(id) {
-		return fmt.Errorf("node %s is removed, and trust.json says that it votes", id)
+		return fmt.Errorf("node %s is removed, but trust.json lists it as a voter", id)
 	}
 	check := r.checkRemoved
 	switch {
@@ -594,17 +593,17 @@ func (r *restorer) checkRemoved(row *fleet.Removal) error {
 		return err
 	}
 	if req.InstanceId != string(id) || op != row.Operator || ev.Stamp != row.At {
-		return fmt.Errorf("the removal of node %s is not what was signed for it", id)
+		return fmt.Errorf("the removal of node %s does not match its signed request", id)
 	}
 	return nil
 }
 
-// checkLeave verifies that a host said itself that it goes.
+// checkLeave verifies a host's signed leave request.
 func (r *restorer) checkLeave(row *fleet.Removal) error {
 	id := row.Node.ID
 	ev := r.step.Request(entry.KindLeave, string(id))
 	if ev == nil {
-		return fmt.Errorf("node %s never said that it leaves", id)
+		return fmt.Errorf("node %s has no signed leave request", id)
 	}
 	l, err := identity.ParseLeave(ev.Request)
 	if err != nil {
@@ -613,20 +612,20 @@ func (r *restorer) checkLeave(row *fleet.Removal) error {
 	if err := l.Verify(row.Node.Key); err != nil {
 		return err
 	}
-	if err := checkFarewellAge(l, ev.Stamp); err != nil {
+	if err := checkFarewellAge(l, row.Node.Name, ev.Stamp); err != nil {
 		return err
 	}
 	if l.Fleet != r.step.fleet || l.Node != id || ev.Stamp != row.At {
-		return fmt.Errorf("the removal of node %s is not what was signed for it", id)
+		return fmt.Errorf("the removal of node %s does not match its signed request", id)
 	}
 	return nil
 }
 
-// enrolled is the row of a host as it was when it enrolled.
+// enrolled verifies a host's join request and returns its row as of enrollment.
 func (r *restorer) enrolled(id fleet.NodeID) (*fleet.Node, error) {
 	ev := r.step.Request(entry.KindEnrol, string(id))
 	if ev == nil {
-		return nil, fmt.Errorf("node %s never asked to enrol", id)
+		return nil, fmt.Errorf("node %s has no signed join request", id)
 	}
 	p, req, err := identity.ParseJoinRequest(ev.Request)
 	if err != nil {
@@ -666,8 +665,8 @@ func (r *restorer) loadContent(row *bytesRow) error {
 	return nil
 }
 
-// loadCommand makes the row again from what was signed. Which nodes the
-// selectors selected then cannot be verified; nodes that were named can.
+// loadCommand verifies a command by rebuilding it from its signed request. Targets named by ID
+// can be verified, but past selector matches cannot.
 func (r *restorer) loadCommand(row *fleet.Command) error {
 	if r.step.Command(row.ID) != nil {
 		return errTwice
@@ -693,14 +692,14 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 	}
 	// The voters signed a derived command with its targets.
 	if known := r.old.Command(row.ID); known != nil && row.Execution == "" && (known.Request != row.Request || !slices.Equal(known.Targets, row.Targets)) {
-		return fmt.Errorf("command %s has another request or other targets than this replica knows", row.ID)
+		return fmt.Errorf("the request or targets of command %s differ from this replica's", row.ID)
 	}
 	m := row.Mint
 	if m.N == 0 || m.NotBefore < row.Created || m.NotBefore > row.Expires+int64(entry.Skew) {
-		return fmt.Errorf("command %s has no valid mint", row.ID)
+		return fmt.Errorf("command %s has an invalid ticket authorization (mint)", row.ID)
 	}
 	if len(row.Counts) < countedStates {
-		return fmt.Errorf("command %s has no valid counts", row.ID)
+		return fmt.Errorf("command %s has invalid counts", row.ID)
 	}
 	r.step.PutCommand(row)
 	return nil
@@ -730,29 +729,27 @@ func (r *restorer) sentCommand(row *fleet.Command) (*fleet.Command, *entry.SendC
 	return c, req, err
 }
 
-// checkTargets accepts targets that are in order, and those that were named if
-// any were.
+// checkTargets verifies that targets is sorted and matches the IDs in the request, if it names any.
 func checkTargets(targets []fleet.NodeID, named []string) error {
 	for i, id := range targets {
 		if _, err := fleet.ParseNodeID(string(id)); err != nil {
 			return err
 		}
 		if i > 0 && targets[i-1] >= id {
-			return errors.New("its targets are not in order")
+			return errors.New("the targets are not sorted")
 		}
 		if len(named) > 0 && !slices.Contains(named, string(id)) {
-			return fmt.Errorf("nobody named its target %s", id)
+			return fmt.Errorf("target %s is not in the signed request", id)
 		}
 	}
 	if len(named) > 0 && len(named) != len(targets) {
-		return errors.New("its targets are not those that were named")
+		return errors.New("the targets do not match the signed request")
 	}
 	return nil
 }
 
-// checkSelected accepts targets that selectors can have selected: those that
-// were named by a selector, if one named any; all of them, if nothing else
-// selected.
+// checkSelected verifies that targets is a subset of every InstanceIds selector, and equal to
+// it if that is the only selector.
 func checkSelected(targets []fleet.NodeID, selectors []fleet.Target) error {
 	for _, s := range selectors {
 		if s.Key != "InstanceIds" || slices.Contains(s.Values, "*") {
@@ -764,11 +761,11 @@ func checkSelected(targets []fleet.NodeID, selectors []fleet.Target) error {
 		}
 		for _, id := range targets {
 			if !named[string(id)] {
-				return fmt.Errorf("nobody named its target %s", id)
+				return fmt.Errorf("target %s is not in the signed request", id)
 			}
 		}
 		if len(selectors) == 1 && len(named) != len(targets) {
-			return errors.New("its targets are not those that were named")
+			return errors.New("the targets do not match the signed request")
 		}
 	}
 	return nil
@@ -777,19 +774,19 @@ func checkSelected(targets []fleet.NodeID, selectors []fleet.Target) error {
 func (r *restorer) loadShard(row *state.Shard) error {
 	c := r.step.Command(row.Command)
 	if c == nil {
-		return fmt.Errorf("there is no command %s", row.Command)
+		return fmt.Errorf("unknown command %s", row.Command)
 	}
 	if c.History != nil {
-		return fmt.Errorf("command %s is sealed and has rows", c.ID)
+		return fmt.Errorf("command %s is archived but still has invocation rows", c.ID)
 	}
 	begin := uint64(row.N) * fleet.ShardSize
 	if begin >= uint64(len(c.Targets)) || uint64(len(row.Rows)) != min(uint64(len(c.Targets))-begin, fleet.ShardSize) {
-		return fmt.Errorf("shard %d of command %s does not have the rows of its targets", row.N, c.ID)
+		return fmt.Errorf("shard %d of command %s does not match the number of targets", row.N, c.ID)
 	}
 	for i := range row.Rows {
 		inv := &row.Rows[i]
 		if uint64(inv.Index) != begin+uint64(i) || !inv.State.Valid() || inv.State.Final() != (inv.Decided > 0) {
-			return fmt.Errorf("row %d of command %s is not a row", inv.Index, c.ID)
+			return fmt.Errorf("invocation %d of command %s is invalid", inv.Index, c.ID)
 		}
 	}
 	r.step.PutShard(row)
@@ -804,8 +801,9 @@ func (r *restorer) loadNonce(row *state.Nonce) error {
 	return nil
 }
 
-// loadTarget makes the row again from what was signed. That it was not removed
-// since cannot be verified; that it was replaced, by who knows the newer one.
+// loadTarget verifies a saved target by rebuilding it from its signed request. It cannot
+// detect that a deleted target was restored, and detects a rollback only if this replica has
+// the newer version.
 func (r *restorer) loadTarget(row *fleet.SavedTarget) error {
 	if r.step.SavedTarget(row.Name) != nil {
 		return errTwice
@@ -822,21 +820,21 @@ func (r *restorer) loadTarget(row *fleet.SavedTarget) error {
 		return err
 	}
 	if known := r.old.SavedTarget(row.Name); known != nil && row.Modified < known.Modified {
-		return fmt.Errorf("target %s would become what it was before", row.Name)
+		return fmt.Errorf("target %s would be rolled back to an older version", row.Name)
 	}
 	r.step.PutSavedTarget(row)
 	return nil
 }
 
 var (
-	errTwice     = errors.New("it stands there twice")
-	errNoGenesis = errors.New("it comes before the genesis")
+	errTwice     = errors.New("duplicate row")
+	errNoGenesis = errors.New("the row precedes the genesis record")
 )
 
-// same compares a row with what was signed for it.
+// same compares a snapshot row with the row rebuilt from its signed request.
 func same(what, id string, got, want any) error {
 	if !bytes.Equal(wire.MustMarshal(got), wire.MustMarshal(want)) {
-		return fmt.Errorf("%s %s is not what was signed for it", what, id)
+		return fmt.Errorf("%s %s does not match its signed request", what, id)
 	}
 	return nil
 }

@@ -1,7 +1,8 @@
 package raftfsm
 
-// The verification of executions and their commands in a snapshot. A record is verified
-// under the trust.json that it names, whatever became of its window and its signers.
+// This file verifies the executions in a snapshot, and their commands. A record is verified
+// against the trust.json version that it names, even if its window or signers have since been
+// removed.
 
 import (
 	"errors"
@@ -22,8 +23,8 @@ func (r *restorer) loadSigningTrust(row *bytesRow) error {
 	if err != nil {
 		return err
 	}
-	// Records that this replica has not seen must name its trust.json or a later one. A former
-	// root key, or former voters, must not be able to invent that.
+	// Records that are new to this replica must name its trust.json version or a later one, so a
+	// former root key or former voters must not be able to forge such a version.
 	if known := r.old.Trust(); known != nil && !known.NewerThan(t.Epoch, t.Version) {
 		if err := known.CheckRoot(t.Succession); err != nil {
 			return err
@@ -75,28 +76,29 @@ func (r *restorer) loadExecution(row *state.Execution) error {
 			return err
 		}
 		if t := r.step.SigningTrust(d); t == nil || d.Fleet != r.step.fleet || !row.SignedBy(t.Trust) || d.Execution.StartedBy != row.StartedBy {
-			return fmt.Errorf("execution %s is not what the voters signed", row.Key)
+			return fmt.Errorf("execution %s does not match the voters' signatures", row.Key)
 		}
-		// This replica would have seen a record that was signed before its own trust.json or time.
+		// Reject backdating: this replica would already have a record that predates its trust.json or
+		// last entry.
 		if unseen := known == nil || known.Sequence != d.Execution.Sequence || string(known.Record) != string(row.Record); unseen && r.old.Trust() != nil &&
 			(r.old.Trust().NewerThan(d.Epoch, d.TrustVersion) || d.Stamp+int64(entry.DerivedLife) < r.old.LastStamp()) {
-			return fmt.Errorf("execution %s was signed at %s, and this replica has not seen it", row.Key, formatTime(d.Stamp))
+			return fmt.Errorf("execution %s was signed at %s, but this replica never applied it", row.Key, formatTime(d.Stamp))
 		}
-		// Hosts order their lists by the stamp at which a rollout ended.
+		// The end time matters, because hosts use it to order versions of their association lists.
 		if e, off := &d.Execution, int64(entry.DerivedLife); e.Type == fleet.AssociationType && !e.Open() && (row.Stamp < d.Stamp-off || row.Stamp > d.Stamp+off) {
-			return fmt.Errorf("execution %s did not end when it was signed", row.Key)
+			return fmt.Errorf("the end time of execution %s does not match its signed record", row.Key)
 		}
 		row.Execution = d.Execution
 	}
 	switch {
 	case row.ID == "" || row.ID != row.Key:
-		return fmt.Errorf("nobody signed for execution %s", row.Key)
+		return fmt.Errorf("no signed request for execution %s", row.Key)
 	case known != nil && (row.Sequence < known.Sequence || r.old.StoppedBy(row.ID) != "" && r.step.StoppedBy(row.ID) == ""):
-		return fmt.Errorf("execution %s would go back to an earlier state", row.ID)
+		return fmt.Errorf("execution %s would be rolled back to an earlier state", row.ID)
 	}
 	for _, denial := range r.old.RequestsBelow(entry.KindSignal, state.SignalObject(row.ID, fleet.SignalDeny)) {
 		if known != nil && r.step.Request(denial.Kind, denial.Object) == nil {
-			return fmt.Errorf("execution %s was denied, and it says otherwise", row.ID)
+			return fmt.Errorf("execution %s was denied, but the snapshot omits the denial", row.ID)
 		}
 	}
 	r.step.PutExecution(row)
@@ -117,12 +119,12 @@ func (r *restorer) knownExecution(row *state.Execution) *state.Execution {
 func (r *restorer) derivedCommand(row *fleet.Command) (*fleet.Command, *entry.SendCommandV1, error) {
 	e, stored := r.step.Execution(row.Execution), r.step.Request(entry.KindDerive, string(row.ID))
 	if e == nil || stored == nil || e.Step(row.ID) == nil {
-		return nil, nil, fmt.Errorf("nobody signed for command %s", row.ID)
+		return nil, nil, fmt.Errorf("no signed request for command %s", row.ID)
 	}
 	sent := &entry.DerivedCommand{Request: stored.Request, Document: r.step.Content(row.Document), Version: row.DocumentVersion, ExecutionSeconds: row.ExecutionSeconds}
 	step := e.Step(row.ID)
 	if sent.Digest() != step.Digest || stored.Stamp >= step.NotAfter {
-		return nil, nil, fmt.Errorf("command %s is not what the voters signed", row.ID)
+		return nil, nil, fmt.Errorf("command %s does not match the voters' signatures", row.ID)
 	}
 	req, err := entry.ParseSendCommand(sent.Request)
 	if err != nil {
@@ -136,21 +138,21 @@ func (r *restorer) derivedCommand(row *fleet.Command) (*fleet.Command, *entry.Se
 	return c, req, nil
 }
 
-// checkExecutions checks what only the whole state can show.
+// checkExecutions checks the execution invariants that span tables.
 func (r *restorer) checkExecutions() error {
 	s := r.step
 	if level := s.Features(); level < entry.WindowLevel && len(s.Executions())+len(s.SigningTrusts()) > 0 {
-		return fmt.Errorf("it has executions at feature level %d", level)
+		return fmt.Errorf("the snapshot has executions, which feature level %d does not support", level)
 	}
 	for _, stored := range s.Requests() {
 		id, _, _ := strings.Cut(stored.Object, "/")
 		if c := s.Command(fleet.CommandID(id)); stored.Kind == entry.KindSignal && s.Execution(id) == nil || stored.Kind == entry.KindDerive && (c == nil || c.Execution == "") {
-			return errors.New("it has a request of " + id + ", which is not there")
+			return errors.New("a stored request refers to " + id + ", which is not in the snapshot")
 		}
 	}
 	for _, c := range s.OpenCommands() {
 		if e := s.Execution(c.Execution); e != nil && c.Count(cancelledStates(s.View, e, c)...) > 0 {
-			return fmt.Errorf("command %s was cancelled, and it says otherwise", c.ID)
+			return fmt.Errorf("command %s was canceled, but the snapshot omits the cancellation", c.ID)
 		}
 	}
 	// Without its newest scheduled run, a window would run again.
@@ -160,7 +162,7 @@ func (r *restorer) checkExecutions() error {
 			continue
 		}
 		if newest := newestScheduled(s.ExecutionsOf(known.Type, known.Name)); newest == nil || newest.Created < known.Created || r.wasOlder(newest, known) {
-			return fmt.Errorf("run %s of window %s would be forgotten", known.ID, known.Name)
+			return fmt.Errorf("run %s of window %s would be lost", known.ID, known.Name)
 		}
 	}
 	return r.checkRollouts()
@@ -174,13 +176,14 @@ func (r *restorer) checkRollouts() error {
 	for _, d := range r.old.Definitions(fleet.AssociationType, "", "", 0) {
 		known, now := r.old.Rollouts(d.Name), r.step.Rollouts(d.Name)
 		if lost(known.Last, now.Last) || lost(known.Active, now.Active) || lost(known.Open, now.Open) && lost(known.Open, now.Last) {
-			return fmt.Errorf("a rollout of association %s would be forgotten", d.Name)
+			return fmt.Errorf("a rollout of association %s would be lost", d.Name)
 		}
 	}
 	return nil
 }
 
-// wasOlder reports whether this replica knows e as older than other. A row's index is not signed.
+// wasOlder reports whether e precedes other in this replica's own state. The snapshot's row
+// indexes are not signed, so they cannot be trusted.
 func (r *restorer) wasOlder(e, other *state.Execution) bool {
 	known := r.knownExecution(e)
 	return known != nil && known.Created < other.Created

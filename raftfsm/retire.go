@@ -9,13 +9,14 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// retire removes ended commands that have been kept long enough, and answers how
-// many. Nothing that is open goes, and nothing that ended within the last hour.
-// The nonces of proofs live ten minutes, so what is gone is not sent again.
+// retire deletes finished commands that are past retention and returns their number. It keeps
+// open commands and those that finished within the last hour. Proofs expire after ten minutes,
+// so a deleted command cannot be replayed.
 func retire(s *step, e *entry.Retire) (any, error) {
 	s.at(e.Stamp)
 	executions, gone := s.retireExecutions()
-	// Commands of executions have limits of their own, so that they displace no operator's.
+	// Commands of executions have separate retention limits, so that they do not evict operators'
+	// commands.
 	var sent, derived []*fleet.Command
 	for _, c := range s.Commands(0, "") {
 		if c.Execution == "" {
@@ -49,7 +50,7 @@ func retire(s *step, e *entry.Retire) (any, error) {
 	return executions + len(gone), nil
 }
 
-// retired is which of all commands, newest first, go at stamp.
+// retired returns the commands to delete at stamp. all must be sorted newest first.
 func retired(all []*fleet.Command, stamp int64) (gone []*fleet.Command) {
 	commands, targets, bytes := len(all), 0, 0
 	for _, c := range all {

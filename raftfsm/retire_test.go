@@ -11,8 +11,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// TestRetire: ended commands go thirty days after their end, with all that was
-// kept for them; open ones never do, and no snapshot brings one back.
+// Commands and their data are deleted 30 days after they finish. Open commands are never
+// deleted, and a snapshot cannot bring a deleted one back.
 func TestRetire(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(2)
@@ -52,7 +52,7 @@ func TestRetire(t *testing.T) {
 		t.Error("the document is gone, and an open command has it")
 	}
 	w.now = w.command(2).Expires + int64(entry.KeptFor)
-	retire(0) // it is open, however old
+	retire(0) // an open command is kept regardless of age
 	w.must(&entry.Expire{Stamp: w.now, Command: w.command(2).ID, Attempt: 1})
 	w.now += int64(entry.KeptFor)
 	retire(1)
@@ -67,8 +67,8 @@ func TestRetire(t *testing.T) {
 	}
 }
 
-// TestRetiredBounds: above the bounds the oldest go first, but nothing that ended
-// within the hour.
+// Above the retention limits, the oldest commands are deleted first, but none that finished
+// within the last hour.
 func TestRetiredBounds(t *testing.T) {
 	hour := int64(time.Hour)
 	var all []*fleet.Command // newest first

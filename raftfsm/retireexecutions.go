@@ -33,7 +33,7 @@ func (s *step) retiredExecutions() (gone []*state.Execution) {
 		c, limit := class{e.Type, e.Name, e.Started != 0}, entry.KeptNonRuns
 		exists := e.Type != fleet.RolloutType && s.Newest(e.Type, e.Name) != nil
 		switch parent := s.Execution(e.Parent()); {
-		case parent != nil && e.Run.Step < len(parent.Steps) && !parent.Steps[e.Run.Step].Status.Final(): // it would start this child again
+		case parent != nil && e.Run.Step < len(parent.Steps) && !parent.Steps[e.Run.Step].Status.Final(): // keep it, or the parent would start this child again
 			continue
 		case parent != nil:
 			c, limit = class{}, entry.KeptChildren

@@ -51,8 +51,8 @@ func (s *step) defineRoles(e *entry.Define, by *fleet.Operator) error {
 	return nil
 }
 
-// checkRoleChange accepts new rules for a role, or nil for its removal. The signer must
-// have everything that the role allows, before and after.
+// checkRoleChange authorizes new rules for a role, or its removal if rules is nil. The signer
+// must hold every permission that the role grants, before and after the change.
 func (s *step) checkRoleChange(by *fleet.Operator, name string, rules []fleet.AccessRule, approvers *fleet.Approvers) error {
 	if policy.BuiltIn(name) != nil {
 		return fleet.Errorf(fleet.Invalid, "%s is a built-in role and cannot be changed", name)
@@ -75,7 +75,7 @@ func (s *step) checkRoleChange(by *fleet.Operator, name string, rules []fleet.Ac
 				by.Name, name, holder.Name, formatTime(by.Until))
 		}
 	}
-	if widens && by.Until != 0 && s.MapsRole(name) { // Restore has no providers yet, and so accepts more
+	if widens && by.Until != 0 && s.MapsRole(name) { // Restore has not loaded providers yet, so it skips this check
 		return policy.Denied("operator %q may not add permissions to role %s: an identity provider would give them after %s, when their own expire",
 			by.Name, name, formatTime(by.Until))
 	}
@@ -96,7 +96,8 @@ func (s *step) holders(role string) []*fleet.Operator {
 	return holders
 }
 
-// mayOf returns the May of a row. It is "*" for the role admin, and empty for other roles.
+// mayOf returns the value of an operator's May field. It is "*" for the admin role, and empty
+// for other roles.
 func mayOf(may, roles []string) []string {
 	if slices.Contains(roles, policy.Admin) {
 		return []string{entry.AllOperations}
@@ -104,17 +105,17 @@ func mayOf(may, roles []string) []string {
 	return may
 }
 
-// exceeds describes a permission of o that by does not have.
+// exceeds describes a permission that o has and the signer, by, lacks.
 func (s *step) exceeds(by, o *fleet.Operator) (what string, exceeds bool) {
 	if !by.Limited() && !o.Limited() && o.Parent == "" {
-		word, exceeds := lacks(by, o.May) // as below entry.RoleLevel
+		word, exceeds := lacks(by, o.May) // the rule that predates entry.RoleLevel
 		return fmt.Sprintf("%q", word), exceeds
 	}
 	return policy.Of(by).Lacks(policy.Of(s.WithRules(o, state.Present)))
 }
 
-// CheckOwner accepts a service account as the owner of an object that by signs at stamp.
-// The account may outlive the signer, but must not be able to do more.
+// CheckOwner checks that the signer, by, may make the named service account an object's owner
+// at stamp. The account may outlive the signer, but must not have more permissions.
 func CheckOwner(v state.View, by *fleet.Operator, name string, stamp int64) (*fleet.Operator, error) {
 	mine := policy.Of(by)
 	if err := mine.Check(policy.Request{Operation: policy.ActAs, Name: name}); err != nil {
@@ -131,10 +132,10 @@ func CheckOwner(v state.View, by *fleet.Operator, name string, stamp int64) (*fl
 	return owner, nil
 }
 
-// checkRoles requires that the definition of each role shows the rules that apply.
+// checkRoles verifies that each role's stored definition matches the rules in effect.
 func (r *restorer) checkRoles() error {
 	if level := r.step.Features(); level < entry.RoleLevel && len(r.step.Roles())+len(r.step.Leases()) > 0 {
-		return fmt.Errorf("it has roles or leases at feature level %d", level)
+		return fmt.Errorf("the snapshot has roles or leases, which feature level %d does not support", level)
 	}
 	for _, role := range r.step.Roles() {
 		last, d := role.Versions[len(role.Versions)-1], r.step.Definition(fleet.RoleType, role.Name)

@@ -23,7 +23,7 @@ func TestRoleDelegation(t *testing.T) {
 	w.allow("lea", w.holder("joe", "canary"))
 	w.deny("lea", w.setRoles("joe", "db"), "may not grant")
 	w.deny("lea", w.setRoles("lea", "admin"), "may not grant all permissions")
-	w.deny("lea", w.appoint("kim", 5, "CreateOperator"), "may not grant") // it would read everything
+	w.deny("lea", w.appoint("kim", 5, "CreateOperator"), "may not grant") // an operator with a May list could read everything
 	w.deny("lea", w.setRoles("dee", "canary"), "may not change or revoke")
 	w.deny("lea", w.dismiss("dee"), "may not change or revoke")
 	w.reject(w.setRoles("joe", "absent"), `role "absent" not found`)

@@ -1,6 +1,6 @@
 package raftfsm
 
-// Who may read and start a runbook. Apply never reads its content.
+// This file checks permissions to read and start runbooks. Apply never parses a runbook's content.
 
 import (
 	"slices"
@@ -32,7 +32,8 @@ func Delegates(v state.View, name string, version uint32) bool {
 	return d != nil && d.N == version && d.Attributes[fleet.OwnerAttribute] != ""
 }
 
-// mayStartRunbook leaves the permissions for each step to that step.
+// mayStartRunbook checks the permission to start a run. Each step's permissions are checked
+// when the step runs.
 func mayStartRunbook(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 	if !ReadsRunbook(v, by, req.Name) {
 		return policy.Denied("operator %q may not read or start runbook %s", by.Name, req.Name)
@@ -62,8 +63,8 @@ func mayStartRunbook(v state.View, by *fleet.Operator, req *entry.SignalV1) erro
 	return may.Check(policy.Request{Operation: policy.SendCommand, Partial: true})
 }
 
-// checkRun accepts the first record of a run that no operator started. The voters derived it from
-// a state that covers a log index.
+// checkRun validates the first record of a run that no operator started. index is the log
+// index of the state from which the voters derived it.
 func (s *step) checkRun(e *fleet.Execution, index uint64) error {
 	// Otherwise a leader could have many runs signed before any of them counts for the rate limit.
 	uncounted := func(other *state.Execution) bool {
@@ -80,5 +81,5 @@ func (s *step) checkRun(e *fleet.Execution, index uint64) error {
 	} else if version := DefaultRunbook(s.View, e.Name); e.Parent() == "" && version != nil && version.Index == e.Source && !s.Paused(e.Type, e.Name) {
 		return nil
 	}
-	return fleet.Errorf(fleet.Conflict, "what started run %s changed after it was signed", e.ID)
+	return fleet.Errorf(fleet.Conflict, "the trigger of run %s changed after the run was signed", e.ID)
 }

@@ -8,9 +8,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// seal takes the rows of an ended command out of the state, if the proposer has
-// a history of exactly these. Nothing of them changes any more, so that a second
-// seal, or a result that comes late, finds what it would have found.
+// seal archives a finished command: it removes the invocation rows from the state if the
+// proposer's history digest matches them. The rows are final, so a repeated Seal or a late
+// result changes nothing.
 func seal(s *step, e *entry.Seal) (any, error) {
 	s.at(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
@@ -21,7 +21,7 @@ func seal(s *step, e *entry.Seal) (any, error) {
 	case c.History != nil && c.History.Digest == e.Digest:
 		return c, nil
 	case c.History != nil:
-		return nil, fleet.Errorf(fleet.Conflict, "command %s is sealed as %s", c.ID, c.History.Digest)
+		return nil, fleet.Errorf(fleet.Conflict, "command %s is already archived with digest %s", c.ID, c.History.Digest)
 	case c.Open() || s.Running(c.Execution): // its execution still needs the rows
 		return nil, fleet.Errorf(fleet.Conflict, "command %s has not ended", c.ID)
 	case s.stamp < c.Ended+int64(entry.SealedAfter):
@@ -32,7 +32,7 @@ func seal(s *step, e *entry.Seal) (any, error) {
 		return nil, err
 	}
 	if history.Digest != e.Digest {
-		return nil, fleet.Errorf(fleet.Conflict, "the history of command %s is %s, not %s", c.ID, history.Digest, e.Digest)
+		return nil, fleet.Errorf(fleet.Conflict, "the history of command %s has digest %s, not %s", c.ID, history.Digest, e.Digest)
 	}
 	changed := *c
 	changed.History, changed.Index = history, s.index
@@ -41,21 +41,21 @@ func seal(s *step, e *entry.Seal) (any, error) {
 	return &changed, nil
 }
 
-// sealed names the history of an ended command whose rows are in a state.
+// historyOf returns the history reference for a finished command whose rows are still in v.
 func sealed(v state.View, c *fleet.Command) (*fleet.History, error) {
 	b := entry.EncodeHistory(c, v.Invocations(c.ID))
 	if len(b) > entry.MaxHistory {
-		return nil, fleet.Errorf(fleet.TooLarge, "the history of command %s has %d bytes, at most %d are sealed", c.ID, len(b), entry.MaxHistory)
+		return nil, fleet.Errorf(fleet.TooLarge, "the history of command %s is %d bytes, exceeding the archive limit of %d", c.ID, len(b), entry.MaxHistory)
 	}
 	return &fleet.History{Digest: fleet.Sum(b), Size: uint32(len(b))}, nil
 }
 
-// checkHistory accepts a command whose rows are sealed: it has ended, and this
-// replica, where it has the rows or their digest, knows no other.
+// checkHistory verifies that an archived command has finished, and that its history matches
+// this replica's rows or digest, if it has either.
 func (r *restorer) checkHistory(c *fleet.Command) error {
 	known := r.old.Command(c.ID)
 	if known != nil && known.History != nil && (c.History == nil || *c.History != *known.History) {
-		return fmt.Errorf("command %s is sealed, and it says otherwise", c.ID)
+		return fmt.Errorf("command %s is archived, but the snapshot omits or alters its history", c.ID)
 	}
 	if c.History == nil {
 		return nil
@@ -65,7 +65,7 @@ func (r *restorer) checkHistory(c *fleet.Command) error {
 		targets += int(n)
 	}
 	if c.Open() || c.Unfinished() > 0 || targets != len(c.Targets) {
-		return fmt.Errorf("command %s is sealed and has not ended", c.ID)
+		return fmt.Errorf("command %s is archived but has not finished", c.ID)
 	}
 	if known == nil || known.Open() || known.History != nil {
 		return nil
@@ -75,7 +75,7 @@ func (r *restorer) checkHistory(c *fleet.Command) error {
 		return err
 	}
 	if *own != *c.History {
-		return fmt.Errorf("the history of command %s is not that of its rows", c.ID)
+		return fmt.Errorf("the archived history of command %s does not match this replica's", c.ID)
 	}
 	return nil
 }

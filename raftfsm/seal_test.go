@@ -15,14 +15,14 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// seal is the entry that seals the command number n as this replica would.
+// seal returns the entry that archives command n, with this replica's digest.
 func (w *world) seal(n int) *entry.Seal {
 	w.tb.Helper()
 	c := w.command(n)
 	return &entry.Seal{Stamp: w.now, Command: c.ID, Attempt: c.Attempt, Digest: fleet.Sum(entry.EncodeHistory(c, w.fsm.Store().Invocations(c.ID)))}
 }
 
-// end brings a result of every target of the command number n.
+// end applies a final result for every target of command n.
 func (w *world) end(n int) {
 	w.tb.Helper()
 	c := w.command(n)
@@ -45,12 +45,12 @@ func TestSeal(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
 	w.must(w.send(1, nil))
-	w.refused(w.seal(1), fleet.Conflict) // it is open
+	w.refused(w.seal(1), fleet.Conflict) // the command is still open
 	w.end(1)
 	ended := w.command(1)
 	rows := w.fsm.Store().Invocations(ended.ID)
 	w.now = ended.Ended + int64(entry.SealedAfter) - 1
-	w.refused(w.seal(1), fleet.Conflict) // not yet
+	w.refused(w.seal(1), fleet.Conflict) // SealedAfter has not passed
 	w.now++
 	forged := w.seal(1)
 	forged.Digest = fleet.Sum([]byte("what a stolen leader says"))
@@ -71,7 +71,7 @@ func TestSeal(t *testing.T) {
 		t.Errorf("its history has %+v, %v; want %+v", back, err, rows)
 	}
 
-	// It comes twice, and another; results come late; somebody cancels.
+	// A repeated or forged Seal, a late result and a cancel all change nothing.
 	hash := store.Command(c.ID)
 	w.must(e)
 	w.refused(forged, fleet.Conflict)
@@ -81,21 +81,21 @@ func TestSeal(t *testing.T) {
 		t.Errorf("a sealed command changed to %+v", store.Command(c.ID))
 	}
 
-	// A replica that starts from a snapshot has the same, and none goes back.
+	// The archived command survives a restore, and an older snapshot cannot unarchive it.
 	after := snapshotOf(t, w.fsm)
 	other, err := restore(after)
 	if err != nil || other.Hash() != w.fsm.Hash() {
 		t.Errorf("restored: %v", err)
 	}
 	if err := w.fsm.Restore(io.NopCloser(bytes.NewReader(before))); err == nil {
-		t.Error("a snapshot opened a sealed command")
+		t.Error("a snapshot unarchived a command")
 	}
 
-	// One that has the rows takes their seal, and no other.
+	// A replica that still has the rows accepts only the matching digest.
 	old, err := restore(before)
 	testcheck.NoError(t, err)
 	if err := old.Restore(io.NopCloser(bytes.NewReader(after))); err != nil {
-		t.Errorf("a replica that has the rows refuses their seal: %v", err)
+		t.Errorf("a replica that has the rows rejected their digest: %v", err)
 	}
 	if old, err = restore(before); err != nil {
 		t.Fatal(err)
@@ -106,7 +106,7 @@ func TestSeal(t *testing.T) {
 	txn.PutCommand(&changed)
 	txn.Commit()
 	if err := old.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, w.fsm)))); err == nil {
-		t.Error("a replica that has the rows takes another history for theirs")
+		t.Error("a replica that has the rows accepted a different history")
 	}
 
 	w.now = ended.Ended + int64(entry.KeptFor)
@@ -115,8 +115,8 @@ func TestSeal(t *testing.T) {
 	}
 }
 
-// BenchmarkSeal says what a target of an ended command takes, before it is
-// sealed and after: on the heap, in a snapshot, and in the blob.
+// BenchmarkSeal measures the bytes per target before and after archiving: on the heap, in a
+// snapshot and in the blob.
 func BenchmarkSeal(b *testing.B) {
 	const targets = 10_000
 	w := newWorld(b)

@@ -12,7 +12,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// secretKey takes the next key that secrets are sealed to.
+// secretKey installs the next key for encrypting secrets.
 func secretKey(s *step, e *entry.SecretKey) (any, error) {
 	s.at(e.Stamp)
 	if e.Root != s.Trust().Succession.Changes() {
@@ -21,9 +21,9 @@ func secretKey(s *step, e *entry.SecretKey) (any, error) {
 	return s.takeSecretKey(e.Key)
 }
 
-// takeSecretKey holds that the key is the next one, is for the voters as they are
-// now, and that k of them, or the root key, vouch for it: what is in it only they
-// can see.
+// installSecretKey stores a key after checking that it is next in sequence, is encrypted to
+// the current voters, and is signed by k of them or the root key. Only they can verify its
+// contents.
 func (s *step) takeSecretKey(signed []byte) (*state.SecretKey, error) {
 	k, err := identity.ParseSecretKey(signed)
 	if err != nil {
@@ -54,9 +54,9 @@ func (s *step) takeSecretKey(signed []byte) (*state.SecretKey, error) {
 	return next, nil
 }
 
-// loadSecretKey takes the key as it is said to be: those who signed it may vote no
-// more. Who seals to it asks for signatures that count, and checkSecretKey holds
-// that it does not go back.
+// loadSecretKey does not verify the key's signatures, because the signers may no longer be
+// voters. Clients request current signatures before encrypting to it, and checkSecretKey
+// prevents rollback.
 func (r *restorer) loadSecretKey(row *state.SecretKey) error {
 	if r.genesis == nil {
 		return errNoGenesis
@@ -69,7 +69,7 @@ func (r *restorer) loadSecretKey(row *state.SecretKey) error {
 		return err
 	}
 	if k.N != row.N || k.Fleet != r.step.fleet || row.Exposed >= row.N || row.Made > r.step.LastStamp() {
-		return errors.New("the secret key has no valid form")
+		return errors.New("the secret key is malformed")
 	}
 	r.step.PutSecretKey(row)
 	return nil
@@ -78,7 +78,7 @@ func (r *restorer) loadSecretKey(row *state.SecretKey) error {
 func (r *restorer) checkSecretKey() error {
 	known, k := r.old.SecretKey(), r.step.SecretKey()
 	if known != nil && (k == nil || k.N < known.N || k.N == known.N && !bytes.Equal(k.Signed, known.Signed)) {
-		return fmt.Errorf("another secret key would replace number %d", known.N)
+		return fmt.Errorf("secret key %d would be lost or replaced by an older or different key", known.N)
 	}
 	return nil
 }

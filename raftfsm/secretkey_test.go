@@ -11,7 +11,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// secretKey is the key n for the first voters, signed by those of a number.
+// secretKey returns key n, encrypted to the given number of voters and signed by those listed
+// in signed.
 func (w *world) secretKey(n uint32, voters int, signed ...int) *entry.SecretKey {
 	return &entry.SecretKey{Stamp: w.now, Key: secretKeyOf(n, voters, signed...).Encode()}
 }
@@ -30,15 +31,15 @@ func secretKeyOf(n uint32, voters int, signed ...int) *identity.SignedSecretKey 
 
 func TestSecretKey(t *testing.T) {
 	w := newWorld(t)
-	w.refused(w.secretKey(2, 1, 0), fleet.Conflict) // 1 is the next
+	w.refused(w.secretKey(2, 1, 0), fleet.Conflict) // the next key is 1
 	w.must(w.secretKey(1, 1, 0))
 	w.refused(w.secretKey(1, 1, 0), fleet.Conflict)
 	w.must(&entry.Trust{Stamp: w.now, Trust: trustJSON(t, rootKey, 2, 0, 3)})
 	w.refused(w.secretKey(2, 1, 0), fleet.Unauthenticated)
-	w.refused(w.secretKey(2, 3, 0), fleet.Unauthenticated)    // one voter of three may lie
-	w.refused(w.secretKey(2, 3, 1, 1), fleet.Unauthenticated) // twice is once
-	w.refused(w.secretKey(2, 3, 1, 4), fleet.Unauthenticated) // who does not vote
-	w.refused(w.secretKey(2, 2, 0, 1), fleet.Conflict)        // the third could open nothing
+	w.refused(w.secretKey(2, 3, 0), fleet.Unauthenticated)    // one signature of three is not enough
+	w.refused(w.secretKey(2, 3, 1, 1), fleet.Unauthenticated) // a duplicate signature counts once
+	w.refused(w.secretKey(2, 3, 1, 4), fleet.Unauthenticated) // host 4 is not a voter
+	w.refused(w.secretKey(2, 2, 0, 1), fleet.Conflict)        // not encrypted to the third voter
 	if k := w.must(w.secretKey(2, 3, 0, 1)).(*state.SecretKey); k.Exposed != 0 {
 		t.Errorf("more voters: %d keys are exposed", k.Exposed)
 	}
@@ -49,7 +50,7 @@ func TestSecretKey(t *testing.T) {
 	if k := w.fsm.Store().SecretKey(); k.N != 5 || k.Exposed != 3 {
 		t.Errorf("after two voters were taken out: key %d, up to %d exposed; want 5 and 3", k.N, k.Exposed)
 	}
-	// A fleet that is restored gets its key with the voters, from the root key.
+	// In a restored fleet, the Trust entry carries a secret key signed by the root key.
 	restored := secretKeyOf(6, 3, 9)
 	restored.Signatures = nil
 	restored.Sign(rootKey)

@@ -7,9 +7,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// checkSession holds a session to the host that was meant: the client has the ID
-// behind a name from one host of the quorum, which may have shown it another's. The
-// client believes only a ticket, which voters sign for what passed here.
+// checkSession verifies that a session's host ID has the name that the client asked for. The
+// client resolved the name through a single quorum member, which may be compromised. It trusts
+// only the ticket, which voters sign after this check.
 func (s *step) checkSession(req *entry.SendCommandV1) error {
 	if req.DocumentName != entry.SessionDocument {
 		return nil
@@ -28,17 +28,17 @@ func (s *step) checkSession(req *entry.SendCommandV1) error {
 	return nil
 }
 
-// mayVisit reports whether an operator may open the session that a request is for.
+// mayOpenSession reports whether request is a session that the operator may open.
 func mayVisit(op *fleet.Operator, request []byte) bool {
 	if !slices.ContainsFunc(op.May, entry.OfSession) {
-		return false // most commands: nothing is parsed
+		return false // fast path: most commands need no parsing
 	}
 	req, err := entry.ParseSendCommand(request)
 	if err != nil || req.DocumentName != entry.SessionDocument {
 		return false
 	}
 	if op.Parent != "" && req.Permission().Operation != entry.StartSession {
-		return false // other content under that name, which the lease's parent may not be allowed to run
+		return false // different content under the session document's name, which the lease's parent may not be allowed to run
 	}
 	account := req.RunAs
 	if account == "" {

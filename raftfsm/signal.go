@@ -118,7 +118,7 @@ func MayStart(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 		if owner == nil {
 			return denied
 		}
-		// Whoever could put the same window under their own name may also start it.
+		// A principal that could define the same window as its own may also start it.
 		if _, lacks := may.Lacks(policy.Of(owner)); owner.Name != by.Name && (lacks || !defines) {
 			return denied
 		}
@@ -187,8 +187,9 @@ func ReadsExecution(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 	return policy.Of(by).Has(policy.ReadFleet) || Controls(v, by, e) || wasAsked(v, by, e)
 }
 
-// ReadsValues reports whether a principal may read the parameters and outputs of a run. One with its
-// starter's permissions can hold anything that they may read, so managing its runbook is not enough.
+// ReadsValues reports whether a principal may read a run's parameters and outputs. A run that
+// uses its starter's permissions can contain anything that the starter can read, so managing
+// the runbook is not enough.
 func ReadsValues(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 	if parent := v.Execution(e.Parent()); parent != nil {
 		return ReadsValues(v, by, &parent.Execution)

@@ -18,7 +18,7 @@ func TestFullFleet(t *testing.T) {
 	}
 	txn.Commit()
 
-	w.must(w.join(1000, 10)) // older voters know no limit
+	w.must(w.join(1000, 10)) // older voters do not enforce the limit
 	w.must(&entry.Features{Stamp: w.now, Level: entry.SizeLevel})
 	w.refused(w.join(1000, 11), fleet.Conflict)
 	w.must(w.remove(10))
@@ -28,7 +28,7 @@ func TestFullFleet(t *testing.T) {
 	w.must(w.createReplacing(1, 2))
 	w.must(w.join(1, 12))
 
-	// Both pass the leader's check, but only the first gets the last place.
+	// Both joins pass the leader's check, but there is room only for the first.
 	w.must(w.remove(3))
 	first, second := w.join(1000, 11), w.join(1000, 13)
 	testcheck.NoError(t, w.fsm.Try(first).Err)

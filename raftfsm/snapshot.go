@@ -21,17 +21,16 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// A snapshot is a header of 8 bytes magic and 1 byte version, then frames
-// {u32 length, u32 CRC-32C of the body, body}. A body is msgpack {table, row};
-// tables come in the order of tables below and rows in that of their IDs. The
-// last frame is the trailer {number of frames before it, SHA-256 of all bytes
-// before it}; nothing follows it. Damage at any byte is found.
+// A snapshot is a header (8 magic bytes and a version byte) followed by frames of {u32 length,
+// u32 CRC-32C of the body, body}. A body is msgpack {table, row}. Tables are ordered as in the
+// tables variable, and rows by ID. The last frame is the trailer, {number of preceding frames,
+// SHA-256 of all preceding bytes}, so corruption of any byte is detected.
 const (
 	magic           = "FLEETFSM"
 	snapshotVersion = 1
 
-	// maxFrame bounds what a reader allocates for one row. A command's row has
-	// its target's IDs, 21 bytes each.
+	// maxFrame bounds a reader's allocation for one row. A command row holds its target IDs, at 21
+	// bytes each.
 	maxFrame = 16 << 20
 )
 
@@ -93,8 +92,8 @@ type trailer struct {
 	Digest fleet.Digest `msgpack:"d"`
 }
 
-// rows emits the whole state but its definitions, in canonical order: equal
-// states give equal rows.
+// rows emits the whole state except definitions, in canonical order, so that equal states
+// produce equal output.
 func rows(v state.View, emit func(table string, row any) error) error {
 	f := v.Fleet()
 	if !f.Genesis {
@@ -138,7 +137,7 @@ func rows(v state.View, emit func(table string, row any) error) error {
 		func() error { return emitAll(emit, tableNonces, v.Nonces()) },
 		func() error { return emitAll(emit, tableTargets, v.SavedTargets()) },
 		func() error {
-			if g := v.GossipKeys(); g.Version > 1 { // else they are those of genesis
+			if g := v.GossipKeys(); g.Version > 1 { // version 1 comes from genesis
 				return emit(tableGossipKeys, g)
 			}
 			return nil
@@ -166,8 +165,7 @@ func rows(v state.View, emit func(table string, row any) error) error {
 	return nil
 }
 
-// definitionRows emits what rows leaves out: definitions with what belongs to
-// them.
+// definitionRows emits the definitions with their signed requests and contents.
 func definitionRows(v state.View, emit func(table string, row any) error) error {
 	if err := emitAll(emit, tableDefines, v.DefineRequests()); err != nil {
 		return err
@@ -180,12 +178,12 @@ func definitionRows(v state.View, emit func(table string, row any) error) error 
 	return v.AllDefinitions(func(d *fleet.Definition, _ fleet.Digest) error { return emit(tableDefinitions, d) })
 }
 
-// firstOperator is the one that genesis made, whether or not he still may: the
-// others follow from the appointments.
+// firstOperator returns the genesis operator, even if revoked. Restore rebuilds the others
+// from the appointments.
 func firstOperator(v state.View) *fleet.Operator {
 	p, _, err := identity.ParseGenesis(v.Fleet().Signed, v.Fleet().ID)
 	if err != nil {
-		panic(fmt.Sprintf("genesis in the state: %v", err)) // it was verified when it came
+		panic(fmt.Sprintf("parse stored genesis: %v", err)) // verified before it was stored
 	}
 	return &p.Operator
 }
@@ -199,8 +197,8 @@ func emitAll[T any](emit func(string, any) error, table string, rows []*T) error
 	return nil
 }
 
-// Hash is a digest of the whole state. Two replicas with equal Applied have
-// equal hashes, or one of them is wrong.
+// Hash returns a digest of the whole state. Replicas with the same Applied index must have the
+// same hash.
 func (f *FSM) Hash() fleet.Digest { return hashOf(f.Store().Snapshot().View) }
 
 func hashOf(v state.View) fleet.Digest {
@@ -212,8 +210,8 @@ func hashOf(v state.View) fleet.Digest {
 		return nil
 	})
 	if err == nil {
-		// There may be very many: their digests were made when they were written,
-		// and name contents and requests.
+		// Definitions can be numerous, so use the digests computed on write, which also cover their
+		// contents and requests.
 		err = v.AllDefinitions(func(_ *fleet.Definition, digest fleet.Digest) error {
 			sum.Write(digest[:])
 			return nil
@@ -229,31 +227,32 @@ func frameBody(table string, row any) []byte {
 	return wire.MustMarshal(&frame{Table: table, Row: wire.MustMarshal(row)})
 }
 
-// snapshot is the state at one index, to be written while Apply goes on.
+// snapshot is the state at one index. It can be written concurrently with Apply.
 type snapshot struct {
 	store   *state.Store
 	applied uint64
 	trail   Trail
 }
 
-// Snapshot takes the state as it is now; it costs nothing.
+// Snapshot captures the current state without copying it.
 func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	return &snapshot{store: f.Store().Snapshot(), applied: f.Applied(), trail: f.trail}, nil
 }
 
-// WriteState writes the present state as a snapshot, which Restore takes. The
-// index in it may lie one entry below what the state holds.
+// WriteState writes the current state in the format that Restore reads. The recorded index may
+// be one entry behind the state.
 func (f *FSM) WriteState(to io.Writer) error {
 	s := &snapshot{applied: f.Applied(), store: f.Store().Snapshot()}
 	return s.write(to)
 }
 
-// WriteBackup is WriteState with the rows of archived commands put back, as far as rows
-// finds them. If the reader's feature level is below the state's, it writes an envelope.
+// WriteBackup is like WriteState, but includes the invocations of archived commands that the
+// rows function can load. If the reader's feature level is below the state's, it writes an
+// envelope.
 func (f *FSM) WriteBackup(to io.Writer, level uint32, rows func(*fleet.Command) []fleet.Invocation) error {
 	current := &snapshot{applied: f.Applied(), store: f.Store().Snapshot()}
 	s := &snapshot{applied: current.applied, store: current.store.Snapshot()}
-	txn := s.store.Write() // of a snapshot: nobody else sees it
+	txn := s.store.Write() // writes to a private snapshot, not the live state
 	for _, c := range s.store.Commands(0, "") {
 		if c.History == nil {
 			continue
@@ -357,7 +356,7 @@ type frameReader struct {
 }
 
 func (r *frameReader) read(n int) ([]byte, error) {
-	// The buffer grows with what is there, not with what is declared.
+	// Grow the buffer as data arrives instead of trusting the declared length.
 	var b bytes.Buffer
 	if _, err := io.CopyN(&b, r.r, int64(n)); err != nil {
 		if errors.Is(err, io.EOF) {
@@ -368,7 +367,7 @@ func (r *frameReader) read(n int) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// next reads one frame. digest is that of all bytes before it.
+// next reads one frame, and also returns the digest of all bytes before it.
 func (r *frameReader) next() (f frame, digest fleet.Digest, err error) {
 	digest = fleet.Digest(r.sum.Sum(nil))
 	head, err := r.read(8)
@@ -384,7 +383,7 @@ func (r *frameReader) next() (f frame, digest fleet.Digest, err error) {
 		return f, digest, err
 	}
 	if crc32.Checksum(body, castagnoli) != binary.BigEndian.Uint32(head[4:]) {
-		return f, digest, errors.New("a frame's checksum is wrong")
+		return f, digest, errors.New("frame checksum mismatch")
 	}
 	if err := wire.UnmarshalStrict(body, &f); err != nil {
 		return f, digest, err

@@ -145,9 +145,8 @@ func bobsCommand() entry.SendCommandV1 {
 	}
 }
 
-// TestGolden holds a log and the snapshot of the state it makes. Both formats
-// live on the disks of running fleets: what is in testdata must be read, and
-// mean the same, for ever.
+// TestGolden pins a log and the snapshot of its state. Running fleets store both formats, so
+// the files in testdata must always decode to the same state.
 func TestGolden(t *testing.T) {
 	w := fullWorld(t)
 	var log bytes.Buffer
@@ -177,11 +176,11 @@ func TestGolden(t *testing.T) {
 		b = b[4+n:]
 	}
 	if old.Hash() != hash {
-		t.Error("the stored log makes another state")
+		t.Error("the stored log produces a different state")
 	}
 	restored, err := restore(golden(t, "snapshot.hex", snapshot))
 	if err != nil || restored.Hash() != hash || restored.Applied() != w.index {
-		t.Errorf("the stored snapshot makes another state (%v)", err)
+		t.Errorf("the stored snapshot produces a different state (%v)", err)
 	}
 }
 
@@ -197,8 +196,8 @@ func TestGoldenHasEveryKind(t *testing.T) {
 	}
 }
 
-// TestSnapshotRoundTrip restores 100 random states: equal, and equal in what
-// comes after.
+// TestSnapshotRoundTrip restores up to 100 random states, and checks that each equals the
+// original before and after further entries.
 func TestSnapshotRoundTrip(t *testing.T) {
 	states := testcheck.Size[uint64](20, 100)
 	for seed := range states {
@@ -222,7 +221,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 			f.Apply(&raft.Log{Index: uint64(n + i + 1), Type: raft.LogCommand, Data: b})
 		}
 		if f.Hash() != w.fsm.Hash() {
-			t.Fatalf("seed %d: the restored state goes another way", seed)
+			t.Fatalf("seed %d: the restored state diverged after further entries", seed)
 		}
 	}
 }
@@ -267,8 +266,8 @@ func TestRestoreWakesWatchers(t *testing.T) {
 	}
 }
 
-// TestDamagedSnapshots flips bits, cuts and appends: every kind of field is hit
-// many times. With a step of 1 instead of 5 it also passes, in a minute.
+// TestDamagedSnapshots flips bits, truncates and appends at regular offsets, which hits every
+// kind of field. A step of 1 also passes, but is slow.
 func TestDamagedSnapshots(t *testing.T) {
 	b := snapshotOf(t, fullWorld(t).fsm)
 	step := testcheck.Size(331, 37)
@@ -294,9 +293,9 @@ func TestDamagedSnapshots(t *testing.T) {
 	}
 	check("a byte more", len(b), append(bytes.Clone(b), 0))
 	check("a snapshot more", len(b), append(bytes.Clone(b), b...))
-	t.Logf("%d damages refused", damages)
+	t.Logf("%d corrupt snapshots rejected", damages)
 	if f.Applied() != 0 || f.Store().Fleet().Genesis {
-		t.Error("a refused snapshot left something")
+		t.Error("a rejected snapshot changed the state")
 	}
 	if err := f.Restore(io.NopCloser(io.MultiReader(bytes.NewReader(b[:100]), failing{}))); !errors.Is(err, errDisk) {
 		t.Errorf("a failing disk: %v", err)
@@ -335,8 +334,8 @@ func TestSnapshotIsOfItsMoment(t *testing.T) {
 	}
 }
 
-// rewrite makes a snapshot whose bytes are sound of one whose rows change
-// returns: nil drops a row.
+// rewrite replaces each row of a snapshot with the rows that change returns, and recomputes
+// the checksums. Returning nil drops the row.
 func rewrite(tb testing.TB, b []byte, change func(table string, row []byte) [][]byte) []byte {
 	tb.Helper()
 	var out bytes.Buffer
@@ -357,7 +356,7 @@ func rewrite(tb testing.TB, b []byte, change func(table string, row []byte) [][]
 	return out.Bytes()
 }
 
-// edit changes the rows of one table that are a T.
+// edit returns a rewrite function that applies change to each row of a table, decoded as a T.
 func edit[T any](tb testing.TB, table string, change func(*T) bool) func(string, []byte) [][]byte {
 	return func(in string, b []byte) [][]byte {
 		if in != table {
@@ -372,7 +371,7 @@ func edit[T any](tb testing.TB, table string, change func(*T) bool) func(string,
 	}
 }
 
-// add puts rows before the first of a table.
+// add returns a rewrite function that inserts rows at the start of a table.
 func add(table string, rows ...any) func(string, []byte) [][]byte {
 	done := false
 	return func(in string, b []byte) [][]byte {
@@ -388,7 +387,7 @@ func add(table string, rows ...any) func(string, []byte) [][]byte {
 	}
 }
 
-// after puts a row after the first n of a table.
+// after returns a rewrite function that inserts a row after the first n rows of a table.
 func after(table string, n int, row any) func(string, []byte) [][]byte {
 	return func(in string, b []byte) [][]byte {
 		if in != table {
@@ -401,8 +400,7 @@ func after(table string, n int, row any) func(string, []byte) [][]byte {
 	}
 }
 
-// TestForgedSnapshots is a stolen voter that sends a snapshot whose bytes are
-// sound and whose rows nobody signed for.
+// A compromised voter's snapshot, with valid checksums but unsigned rows, must be rejected.
 func TestForgedSnapshots(t *testing.T) {
 	w := fullWorld(t)
 	b := snapshotOf(t, w.fsm)
@@ -417,7 +415,7 @@ func TestForgedSnapshots(t *testing.T) {
 	signed := w.fsm.Store().Request(entry.KindSendCommand, uuid(2))
 	moved := *signed
 	moved.Object = uuid(50)
-	old := *w.command(1) // signed, and long over
+	old := *w.command(1) // validly signed, but long finished
 	own := w.signs("mallory", key('O', 1), "CreateOperator", "", newOperator("mallory", 1, "*"))
 	mallorys := &state.Appointment{Index: 2, Kind: entry.KindCreateOperator, Stamp: w.now, Request: own.Request, Proof: own.Proof}
 	gone := &fleet.Removal{Node: *w.fsm.Store().Node(nodeID(3)), At: w.now, Operator: "ada"}
@@ -427,31 +425,31 @@ func TestForgedSnapshots(t *testing.T) {
 	}{
 		"an appointment nobody signed":   {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Request[len(a.Request)-3] ^= 1; return true }), "does not match its signature"},
 		"an operator who made himself":   {add(tableAppoint, mallorys), `operator "mallory" not found`},
-		"appointments out of order":      {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Index = 7; return true }), "came later"},
-		"another appointment":            {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Kind = entry.KindAddTags; return true }), "makes no operator"},
-		"an appointment at another time": {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Stamp += 3000 * second; return true }), "after the state's last entry"},
+		"appointments out of order":      {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Index = 7; return true }), "follows the later entry"},
+		"another appointment":            {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Kind = entry.KindAddTags; return true }), "not an operator or role change"},
+		"an appointment at another time": {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Stamp += 3000 * second; return true }), "newer than the snapshot's last entry"},
 		"a command of who was not there yet": {edit(t, tableRequests, func(r *state.Request) bool {
 			if r.Object == uuid(3) {
 				r.Stamp -= second
 			}
 			return true
 		}), `operator "bob" not found`},
-		"another operator":        {add(tableOperators, &fleet.Operator{Name: "mallory", Keys: []fleet.PublicKey{mallory}, May: []string{"*"}}), "not what was signed"},
-		"another operator's key":  {edit(t, tableOperators, func(o *fleet.Operator) bool { o.Keys = append(o.Keys, mallory); return true }), "not what was signed"},
+		"another operator":        {add(tableOperators, &fleet.Operator{Name: "mallory", Keys: []fleet.PublicKey{mallory}, May: []string{"*"}}), "does not match its signed request"},
+		"another operator's key":  {edit(t, tableOperators, func(o *fleet.Operator) bool { o.Keys = append(o.Keys, mallory); return true }), "does not match its signed request"},
 		"no operator":             {edit(t, tableOperators, func(*fleet.Operator) bool { return false }), `operator "ada" not found`},
 		"a genesis of another":    {edit(t, tableFleet, func(r *bytesRow) bool { r.Bytes[len(r.Bytes)-1] ^= 1; return true }), "not signed by the root key"},
 		"a trust.json of another": {edit(t, tableTrust, func(r *bytesRow) bool { r.Bytes = trustJSON(t, key('R', 1), 2, 0, 3); return true }), "not signed by the root key"},
-		"a command nobody signed": {add(tableCommands, &evil), "nobody signed"},
+		"a command nobody signed": {add(tableCommands, &evil), "no signed request"},
 		"an old command in a new life": {edit(t, tableCommands, func(c *fleet.Command) bool {
 			if c.ID == old.ID {
 				c.Created, c.NotAfter, c.Expires, c.Ended = w.now, w.now+60*second, w.now+280*second, 0
 			}
 			return true
-		}), "not what was signed"},
-		"a command for longer": {edit(t, tableCommands, func(c *fleet.Command) bool { c.Expires += second; return true }), "not what was signed"},
-		"another script":       {edit(t, tableCommands, func(c *fleet.Command) bool { c.Parameters = []byte{0x80}; return true }), "not what was signed"},
-		"another user":         {edit(t, tableCommands, func(c *fleet.Command) bool { c.RunAs = "bob"; return true }), "not what was signed"},
-		"another document":     {edit(t, tableContents, func(r *bytesRow) bool { r.Bytes = append([]byte("evil"), r.Bytes...); return true }), "what the voters signed"},
+		}), "does not match its signed request"},
+		"a command for longer": {edit(t, tableCommands, func(c *fleet.Command) bool { c.Expires += second; return true }), "does not match its signed request"},
+		"another script":       {edit(t, tableCommands, func(c *fleet.Command) bool { c.Parameters = []byte{0x80}; return true }), "does not match its signed request"},
+		"another user":         {edit(t, tableCommands, func(c *fleet.Command) bool { c.RunAs = "bob"; return true }), "does not match its signed request"},
+		"another document":     {edit(t, tableContents, func(r *bytesRow) bool { r.Bytes = append([]byte("evil"), r.Bytes...); return true }), "does not match the voters' signatures"},
 		"another document of an operator": {edit(t, tableCommands, func(c *fleet.Command) bool {
 			if c.Execution == "" {
 				c.Document[0]++
@@ -465,62 +463,62 @@ func TestForgedSnapshots(t *testing.T) {
 				slices.Sort(c.Targets)
 			}
 			return true
-		}), "nobody named"},
+		}), "is not in the signed request"},
 		"one named target less": {edit(t, tableCommands, func(c *fleet.Command) bool {
 			if len(c.Selectors) == 0 {
 				c.Targets = c.Targets[:1]
 			}
 			return true
-		}), "not those that were named"},
-		"targets out of order": {edit(t, tableCommands, func(c *fleet.Command) bool { slices.Reverse(c.Targets); return true }), "not in order"},
-		"no mint":              {edit(t, tableCommands, func(c *fleet.Command) bool { c.Mint.N = 0; return true }), "no valid mint"},
+		}), "targets do not match the signed request"},
+		"targets out of order": {edit(t, tableCommands, func(c *fleet.Command) bool { slices.Reverse(c.Targets); return true }), "not sorted"},
+		"no mint":              {edit(t, tableCommands, func(c *fleet.Command) bool { c.Mint.N = 0; return true }), "invalid ticket authorization"},
 		"a command that ended": {edit(t, tableCommands, func(c *fleet.Command) bool { c.Ended = w.now; return true }), "counts"},
 		"a row that is not counted": {edit(t, tableShards, func(s *state.Shard) bool {
 			s.Rows[0].State, s.Rows[0].Decided = fleet.Success, 9
 			return true
 		}), "counts"},
-		"a shard of nothing": {edit(t, tableShards, func(s *state.Shard) bool { s.N = 9; return true }), "does not have the rows"},
+		"a shard of nothing": {edit(t, tableShards, func(s *state.Shard) bool { s.N = 9; return true }), "does not match the number of targets"},
 		"a seal of what is open": {edit(t, tableCommands, func(c *fleet.Command) bool {
 			if c.Open() {
 				c.History = &fleet.History{Digest: fleet.Sum(nil), Size: 1}
 			}
 			return c.Open() && len(w.fsm.Store().Shard(c.ID, 0)) > 0
-		}), "sealed"},
-		"rows of a sealed command":  {edit(t, tableShards, func(s *state.Shard) bool { s.Command = fleet.CommandID(uuid(9)); return true }), "sealed and has rows"},
-		"a shard of no command":     {edit(t, tableShards, func(s *state.Shard) bool { s.Command = "x"; return true }), "no command"},
-		"a proof for another ID":    {add(tableRequests, &moved), "also said to have made"},
+		}), "archived"},
+		"rows of a sealed command":  {edit(t, tableShards, func(s *state.Shard) bool { s.Command = fleet.CommandID(uuid(9)); return true }), "archived but still has invocation rows"},
+		"a shard of no command":     {edit(t, tableShards, func(s *state.Shard) bool { s.Command = "x"; return true }), "unknown command"},
+		"a proof for another ID":    {add(tableRequests, &moved), "is reused for"},
 		"a request nobody signed":   {add(tableRequests, &state.Request{Kind: entry.KindSendCommand, Object: uuid(50), Stamp: w.now, Request: send.Request, Proof: signed.Proof}), "does not match its signature"},
-		"a request at another time": {edit(t, tableRequests, func(r *state.Request) bool { r.Stamp = w.now + 3000*second; return true }), "after the state's last entry"},
+		"a request at another time": {edit(t, tableRequests, func(r *state.Request) bool { r.Stamp = w.now + 3000*second; return true }), "newer than the snapshot's last entry"},
 		"a request long ago":        {edit(t, tableRequests, func(r *state.Request) bool { r.Stamp -= 3000 * second; return true }), "no permissions yet"},
-		"what is not kept":          {add(tableRequests, &state.Request{Kind: entry.KindRemoveTags, Object: "x", Stamp: w.now}), "nothing is kept"},
+		"what is not kept":          {add(tableRequests, &state.Request{Kind: entry.KindRemoveTags, Object: "x", Stamp: w.now}), "unexpected stored request"},
 		"a host nobody let in": {add(tableNodes, &fleet.Node{
 			ID: fleet.NodeIDOf(mallory), Key: mallory, Activation: fleet.ActivationID(uuid(1)), Address: "10.0.0.9:7790", Enrolled: w.now,
-		}), "never asked"},
+		}), "has no signed join request"},
 		"a host as old as the fleet": {add(tableNodes, &fleet.Node{
 			ID: fleet.NodeIDOf(mallory), Name: "host1", Key: mallory, Address: "10.0.0.9:7790", Enrolled: start,
-		}), "not what was signed"},
+		}), "does not match its signed request"},
 		"a host's key": {edit(t, tableNodes, func(n *fleet.Node) bool {
 			if n.ID == nodeID(1) {
 				n.Key = mallory
 			}
 			return true
-		}), "not what was signed"},
-		"a host both in and gone": {add(tableRemovals, gone), "twice"},
+		}), "does not match its signed request"},
+		"a host both in and gone": {add(tableRemovals, gone), "duplicate row"},
 		"a removal that nobody signed": {func(table string, b []byte) [][]byte {
 			if table == tableNodes {
 				return edit(t, tableNodes, func(n *fleet.Node) bool { return n.ID != nodeID(3) })(table, b)
 			}
 			return add(tableRemovals, gone)(table, b)
-		}, "nobody signed"},
-		"another name":                   {edit(t, tableNodes, func(n *fleet.Node) bool { n.Name = "web6"; return true }), "not what was signed"},
-		"a name that is no more":         {edit(t, tableRemovals, func(r *fleet.Removal) bool { r.Node.Name = "web8"; return true }), "not what was signed"},
-		"a farewell that was never said": {edit(t, tableRemovals, func(r *fleet.Removal) bool { r.Operator = ""; return true }), "never said that it leaves"},
+		}, "no signed request"},
+		"another name":                   {edit(t, tableNodes, func(n *fleet.Node) bool { n.Name = "web6"; return true }), "does not match its signed request"},
+		"a name that is no more":         {edit(t, tableRemovals, func(r *fleet.Removal) bool { r.Node.Name = "web8"; return true }), "does not match its signed request"},
+		"a farewell that was never said": {edit(t, tableRemovals, func(r *fleet.Removal) bool { r.Operator = ""; return true }), "has no signed leave request"},
 		"a farewell at another time": {edit(t, tableRemovals, func(r *fleet.Removal) bool {
 			if r.Operator == "" {
 				r.At--
 			}
 			return true
-		}), "not what was signed"},
+		}), "does not match its signed request"},
 		"a farewell that another signed": {edit(t, tableRequests, func(r *state.Request) bool {
 			if r.Kind == entry.KindLeave {
 				l, err := identity.ParseLeave(r.Request)
@@ -547,44 +545,44 @@ func TestForgedSnapshots(t *testing.T) {
 				r.Operator = "eve"
 			}
 			return true
-		}), "not what was signed"},
-		"a removal at another time":   {edit(t, tableRemovals, func(r *fleet.Removal) bool { r.At--; return true }), "not what was signed"},
-		"a removed host's key":        {edit(t, tableRemovals, func(r *fleet.Removal) bool { r.Node.Key = mallory; return true }), "not what was signed"},
-		"a removed host let in again": {add(tableNodes, &w.fsm.Store().Removal(nodeID(4)).Node), "twice"},
+		}), "does not match its signed request"},
+		"a removal at another time":   {edit(t, tableRemovals, func(r *fleet.Removal) bool { r.At--; return true }), "does not match its signed request"},
+		"a removed host's key":        {edit(t, tableRemovals, func(r *fleet.Removal) bool { r.Node.Key = mallory; return true }), "does not match its signed request"},
+		"a removed host let in again": {add(tableNodes, &w.fsm.Store().Removal(nodeID(4)).Node), "duplicate row"},
 		"a label that is none":        {edit(t, tableNodes, func(n *fleet.Node) bool { n.Labels = map[string]string{"aws:x": ""}; return true }), "label"},
 		"an address that is none":     {edit(t, tableNodes, func(n *fleet.Node) bool { n.Address = "x"; return true }), "address"},
 		"more hosts than were let in": {edit(t, tableActivations, func(a *fleet.Activation) bool { a.Used = 1; return true }), "which was used 1 times"},
 		"an activation for more": {edit(t, tableActivations, func(a *fleet.Activation) bool {
 			a.Limit = 1000
 			return true
-		}), "not what was signed"},
-		"an activation's key": {edit(t, tableActivations, func(a *fleet.Activation) bool { a.Key = mallory; return true }), "not what was signed"},
-		"used too often":      {edit(t, tableActivations, func(a *fleet.Activation) bool { a.Used = 5; return true }), "was used 5 times of 4"},
-		"a target of more":    {edit(t, tableTargets, func(s *fleet.SavedTarget) bool { s.NodeSet = "@*"; return true }), "not what was signed"},
+		}), "does not match its signed request"},
+		"an activation's key": {edit(t, tableActivations, func(a *fleet.Activation) bool { a.Key = mallory; return true }), "does not match its signed request"},
+		"used too often":      {edit(t, tableActivations, func(a *fleet.Activation) bool { a.Used = 5; return true }), "was used 5 times, exceeding its limit of 4"},
+		"a target of more":    {edit(t, tableTargets, func(s *fleet.SavedTarget) bool { s.NodeSet = "@*"; return true }), "does not match its signed request"},
 		"a target's labels": {edit(t, tableTargets, func(s *fleet.SavedTarget) bool {
 			s.Selectors = nil
 			return true
-		}), "not what was signed"},
-		"another's target":            {edit(t, tableTargets, func(s *fleet.SavedTarget) bool { s.Operator = "mallory"; return true }), "not what was signed"},
-		"a target that nobody signed": {edit(t, tableTargets, func(s *fleet.SavedTarget) bool { s.Name = "db"; return true }), "nobody signed for"},
-		"a mark twice":                {add(tableMarks, w.fsm.Store().Mark(firstNode)), "twice"},
-		"a feature level twice":       {add(tableFeatures, &featuresRow{Level: entry.MaxLevel, RolesSince: w.now}), "twice"},
+		}), "does not match its signed request"},
+		"another's target":            {edit(t, tableTargets, func(s *fleet.SavedTarget) bool { s.Operator = "mallory"; return true }), "does not match its signed request"},
+		"a target that nobody signed": {edit(t, tableTargets, func(s *fleet.SavedTarget) bool { s.Name = "db"; return true }), "no signed request for"},
+		"a mark twice":                {add(tableMarks, w.fsm.Store().Mark(firstNode)), "duplicate row"},
+		"a feature level twice":       {add(tableFeatures, &featuresRow{Level: entry.MaxLevel, RolesSince: w.now}), "duplicate row"},
 		"a feature level too high":    {edit(t, tableFeatures, func(f *featuresRow) bool { f.Level = entry.MaxLevel + 1; return true }), "this release supports"},
 		"no feature level":            {edit(t, tableFeatures, func(f *featuresRow) bool { f.Level = 1; return true }), "this release supports"},
-		"backups for another":         {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Recipients[0] = "age1mallory"; return true }), "not what was signed"},
-		"backups elsewhere":           {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Directory = "/srv/www"; return true }), "not what was signed"},
-		"backups that nobody wants":   {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Name = "evil"; return true }), "nobody signed for"},
-		"a schedule twice":            {add(tableSchedules, w.fsm.Store().BackupSchedule("nightly")), "twice"},
-		"a target twice":              {add(tableTargets, w.fsm.Store().SavedTarget("all")), "twice"},
-		"no clock":                    {edit(t, tableClock, func(*clockRow) bool { return false }), "after the state's last entry"},
-		"no index":                    {edit(t, tableApplied, func(*appliedRow) bool { return false }), "which entries"},
-		"no genesis":                  {edit(t, tableFleet, func(*bytesRow) bool { return false }), "before the genesis"},
+		"backups for another":         {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Recipients[0] = "age1mallory"; return true }), "does not match its signed request"},
+		"backups elsewhere":           {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Directory = "/srv/www"; return true }), "does not match its signed request"},
+		"backups that nobody wants":   {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Name = "evil"; return true }), "no signed request for"},
+		"a schedule twice":            {add(tableSchedules, w.fsm.Store().BackupSchedule("nightly")), "duplicate row"},
+		"a target twice":              {add(tableTargets, w.fsm.Store().SavedTarget("all")), "duplicate row"},
+		"no clock":                    {edit(t, tableClock, func(*clockRow) bool { return false }), "newer than the snapshot's last entry"},
+		"no index":                    {edit(t, tableApplied, func(*appliedRow) bool { return false }), "applied index is missing"},
+		"no genesis":                  {edit(t, tableFleet, func(*bytesRow) bool { return false }), "precedes the genesis"},
 		"no trust":                    {edit(t, tableTrust, func(*bytesRow) bool { return false }), "trust"},
-		"two clocks":                  {add(tableClock, &clockRow{w.now}), "twice"},
-		"two geneses":                 {add(tableFleet, &bytesRow{storedGenesis(t)}), "twice"},
-		"a node twice":                {add(tableNodes, w.fsm.Store().Node(nodeID(1))), "twice"},
-		"a command twice":             {add(tableCommands, newest), "twice"},
-		"a request twice":             {add(tableRequests, signed), "twice"},
+		"two clocks":                  {add(tableClock, &clockRow{w.now}), "duplicate row"},
+		"two geneses":                 {add(tableFleet, &bytesRow{storedGenesis(t)}), "duplicate row"},
+		"a node twice":                {add(tableNodes, w.fsm.Store().Node(nodeID(1))), "duplicate row"},
+		"a command twice":             {add(tableCommands, newest), "duplicate row"},
+		"a request twice":             {add(tableRequests, signed), "duplicate row"},
 		"a row that is none":          {func(string, []byte) [][]byte { return [][]byte{{0xc1}} }, "extension types"},
 		"a row with new words":        {add(tableClock, map[string]any{"s": w.now, "new": 1}), "unknown field"},
 	} {
@@ -595,8 +593,7 @@ func TestForgedSnapshots(t *testing.T) {
 	}
 }
 
-// TestSnapshotCannotTakeBack is a replica that knows more than the snapshot
-// admits.
+// A snapshot cannot undo changes that the replica has already applied.
 func TestSnapshotCannotTakeBack(t *testing.T) {
 	w := fullWorld(t)
 	later := fullWorld(t)
@@ -606,16 +603,16 @@ func TestSnapshotCannotTakeBack(t *testing.T) {
 	}
 	gone := fullWorld(t)
 	gone.must(gone.remove(3))
-	if err := gone.fsm.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, w.fsm)))); !strings.Contains(fmt.Sprint(err), "knows nothing of that") {
-		t.Errorf("a removed host let in again: %v", err)
+	if err := gone.fsm.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, w.fsm)))); !strings.Contains(fmt.Sprint(err), "omits the removal") {
+		t.Errorf("a removed host is enrolled again: %v", err)
 	}
 	dismissed := fullWorld(t)
 	dismissed.must(dismissed.dismiss("eve"))
-	if err := dismissed.fsm.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, w.fsm)))); !strings.Contains(fmt.Sprint(err), "made or ended an operator") {
-		t.Errorf("an operator's rights come back: %v", err)
+	if err := dismissed.fsm.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, w.fsm)))); !strings.Contains(fmt.Sprint(err), "omits or alters the operator or role change") {
+		t.Errorf("a revoked operator is restored: %v", err)
 	}
-	// What bob signs after his end, for a time before it: a fresh replica cannot
-	// know better, one that was there does.
+	// After his revocation, bob signs a backdated request. An empty replica cannot detect that,
+	// but an up-to-date one can.
 	late := fullWorld(t)
 	late.now += second
 	late.createActivation(9, 1)
@@ -624,10 +621,10 @@ func TestSnapshotCannotTakeBack(t *testing.T) {
 	forged := rewrite(t, snapshotOf(t, late.fsm), add(tableRequests, &state.Request{
 		Kind: entry.KindSendCommand, Object: uuid(4), Stamp: ended, Request: back.Request, Proof: back.Proof,
 	}))
-	if err := late.fsm.Restore(io.NopCloser(bytes.NewReader(forged))); !strings.Contains(fmt.Sprint(err), "has not seen it") {
-		t.Errorf("a command of one who may no more, for the time when he did: %v", err)
+	if err := late.fsm.Restore(io.NopCloser(bytes.NewReader(forged))); !strings.Contains(fmt.Sprint(err), "never applied it") {
+		t.Errorf("backdated command from a revoked operator: %v", err)
 	}
-	// What ada signed and nobody decided, an hour after it ended.
+	// A request that ada signed but that was never committed appears an hour after it expired.
 	kept := fullWorld(t)
 	e := kept.appoint("gus", 20, "*")
 	last := kept.fsm.Store().Appointments()
@@ -636,20 +633,20 @@ func TestSnapshotCannotTakeBack(t *testing.T) {
 	forged = rewrite(t, snapshotOf(t, kept.fsm), after(tableAppoint, len(last), &state.Appointment{
 		Index: last[len(last)-1].Index + 1, Kind: entry.KindCreateOperator, Stamp: last[len(last)-1].Stamp, Request: e.Request, Proof: e.Proof,
 	}))
-	if err := kept.fsm.Restore(io.NopCloser(bytes.NewReader(forged))); !strings.Contains(fmt.Sprint(err), "has not seen it") {
-		t.Errorf("an operator by a request that has ended: %v", err)
+	if err := kept.fsm.Restore(io.NopCloser(bytes.NewReader(forged))); !strings.Contains(fmt.Sprint(err), "never applied it") {
+		t.Errorf("operator created by an expired request: %v", err)
 	}
 	older := fullWorld(t)
 	later.now += second
 	later.must(later.target("web", func(r *entry.PutTargetV1) { r.NodeSet = "web1" }))
 	older.must(&entry.Trust{Stamp: older.now, Trust: trustJSON(t, rootKey, 3, 0, 1)})
-	if err := later.fsm.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, older.fsm)))); !strings.Contains(fmt.Sprint(err), "target web would become what it was before") {
+	if err := later.fsm.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, older.fsm)))); !strings.Contains(fmt.Sprint(err), "target web would be rolled back") {
 		t.Errorf("an older target: %v", err)
 	}
-	// A schedule that was replaced, and one that was ended, do not come back.
+	// A replaced or deleted schedule cannot be brought back.
 	for what, change := range map[string]func(w *world) *entry.ScheduleBackup{
-		"would become what it was before": func(w *world) *entry.ScheduleBackup { return w.backups("nightly", nil) },
-		"has not seen it":                 func(w *world) *entry.ScheduleBackup { return w.noBackups("nightly") },
+		"would be rolled back": func(w *world) *entry.ScheduleBackup { return w.backups("nightly", nil) },
+		"never applied it":     func(w *world) *entry.ScheduleBackup { return w.noBackups("nightly") },
 	} {
 		changed := fullWorld(t)
 		changed.now += second
@@ -658,7 +655,7 @@ func TestSnapshotCannotTakeBack(t *testing.T) {
 			t.Errorf("older schedules of backups: %v; want %q", err, what)
 		}
 	}
-	// The one command, under another ID: this replica saw the first.
+	// The same signed command appears under a new ID, on a replica that applied the original.
 	other := newWorld(t)
 	known := newWorld(t)
 	first := known.send(1, nil)
@@ -666,7 +663,7 @@ func TestSnapshotCannotTakeBack(t *testing.T) {
 	again := *first
 	again.ID = uuid(2)
 	other.must(&again)
-	if err := known.fsm.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, other.fsm)))); !strings.Contains(fmt.Sprint(err), "also said to have made") {
+	if err := known.fsm.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, other.fsm)))); !strings.Contains(fmt.Sprint(err), "is reused for") {
 		t.Errorf("a command under another ID: %v", err)
 	}
 }

@@ -2,5 +2,6 @@
 
 package raftfsm
 
-// stampOf is the time of an entry: the proposer's word, the same everywhere.
+// stampOf returns the proposer's timestamp unchanged, so all replicas use the same time.
+// Mutation tests replace it.
 func stampOf(stamp int64) int64 { return stamp }

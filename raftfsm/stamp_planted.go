@@ -4,5 +4,5 @@ package raftfsm
 
 import "time"
 
-// A planted bug: each replica has a time of its own.
+// stampOf deliberately uses the local clock, so that replicas diverge in mutation tests.
 func stampOf(stamp int64) int64 { return max(stamp, time.Now().UnixNano()) }

@@ -5,8 +5,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// putTarget saves a choice of nodes. It is a definition and selects nothing by
-// itself: who uses it resolves it, and signs what came of that.
+// putTarget stores a saved target. The state machine never resolves it; the client does, and
+// signs the result.
 func putTarget(s *step, e *entry.PutTarget, op *fleet.Operator) (string, error) {
 	req, err := entry.ParsePutTarget(e.Request)
 	if err != nil {
@@ -23,7 +23,7 @@ func putTarget(s *step, e *entry.PutTarget, op *fleet.Operator) (string, error) 
 	return req.Name, nil
 }
 
-// newTarget is the row that a request makes at stamp.
+// newTarget builds the row for a request applied at stamp.
 func newTarget(req *entry.PutTargetV1, op fleet.OperatorName, stamp int64) *fleet.SavedTarget {
 	return &fleet.SavedTarget{
 		Name: fleet.TargetName(req.Name), Description: req.Description, NodeSet: req.NodeSet, Selectors: req.Targets,
@@ -31,7 +31,7 @@ func newTarget(req *entry.PutTargetV1, op fleet.OperatorName, stamp int64) *flee
 	}
 }
 
-// answerTarget is the target; only its name is known once it was deleted.
+// answerTarget returns the saved target, or a stub with only its name if it was deleted.
 func answerTarget(s *step, name string) any {
 	if t := s.SavedTarget(fleet.TargetName(name)); t != nil {
 		return t

@@ -82,7 +82,7 @@ func TestTargetsAreBounded(t *testing.T) {
 		w.must(w.target(fmt.Sprintf("t%d", i), nil))
 	}
 	w.refused(w.target("one-more", nil), fleet.TooLarge)
-	w.must(w.target("t7", nil)) // replacing needs no room
+	w.must(w.target("t7", nil)) // replacing a target is allowed at the limit
 	w.must(w.removeTarget("t8"))
 	w.must(w.target("one-more", nil))
 }

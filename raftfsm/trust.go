@@ -9,7 +9,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// genesis makes the fleet: trust version 1, the first operator, the first host.
+// genesis initializes the fleet with trust.json version 1, the first operator and the first host.
 func genesis(s *step, e *entry.Genesis) (any, error) {
 	p, t, err := s.readGenesis(e.Payload)
 	if err != nil {
@@ -47,9 +47,9 @@ func (s *step) readGenesis(signed []byte) (*identity.GenesisPayload, *identity.T
 	return p, t, nil
 }
 
-// trust takes a newer trust.json. Versions may be left out: one that the root
-// key signed and that did not get here is never signed again for something else
-// (see identity.RootKeyFile.SignTrust), and can come no more once a newer one did.
+// trust installs a newer trust.json. Skipping versions is safe: the root key never reuses a
+// version number for different content (see identity.RootKeyFile.SignTrust), and a skipped
+// version is rejected once a newer one is applied.
 func trust(s *step, e *entry.Trust) (any, error) {
 	s.at(e.Stamp)
 	t, err := identity.ParseTrust(e.Trust, s.Fleet().Root)

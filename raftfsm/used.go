@@ -7,5 +7,5 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// usedBy is what a proof was used for before; nil if it is new.
+// usedBy returns the record of a proof's earlier use, or nil if it is unused.
 func (s *step) usedBy(p *identity.SignedProof) *state.Nonce { return s.Nonce(p.Key, p.Nonce) }

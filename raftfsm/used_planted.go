@@ -7,5 +7,5 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// A planted bug: a request that is sent again counts again.
+// usedBy deliberately disables replay detection, for mutation testing.
 func (s *step) usedBy(*identity.SignedProof) *state.Nonce { return nil }

@@ -26,7 +26,7 @@ const (
 	document = `{"schemaVersion":"2.2","mainSteps":[]}`
 )
 
-// key is the key number n of a kind; the same in every run.
+// key returns the deterministic test key number n of a kind.
 func key(kind byte, n int) identity.PrivateKey {
 	return identity.KeyFromSeed([32]byte{kind, byte(n), byte(n >> 8), byte(n >> 16)})
 }
@@ -61,8 +61,8 @@ func trustJSON(tb testing.TB, root identity.PrivateKey, version, epoch uint32, v
 	return b
 }
 
-// genesisPayload is a genesis of the fleet of root. Only its certificate
-// differs from run to run.
+// genesisPayload returns a genesis payload for the given root key. Only its certificate
+// differs between runs.
 func genesisPayload(tb testing.TB, root identity.PrivateKey) identity.GenesisPayload {
 	tb.Helper()
 	cert, err := identity.NewRootCertificate(root, "test", time.Unix(0, start))
@@ -78,8 +78,8 @@ func genesisPayload(tb testing.TB, root identity.PrivateKey) identity.GenesisPay
 	}
 }
 
-// golden is the content of a file under testdata, in hex; b is what -update
-// writes.
+// golden returns the decoded content of a hex file in testdata. With -update, it writes b to
+// the file first.
 func golden(tb testing.TB, name string, b []byte) []byte {
 	tb.Helper()
 	path := filepath.Join("testdata", name)
@@ -105,15 +105,15 @@ func readHex(tb testing.TB, path string) []byte {
 	return b
 }
 
-// world is a replica and the people around it.
+// world is a test fixture with one replica and helpers to build and apply entries.
 type world struct {
 	tb    testing.TB
 	fsm   *FSM
 	index uint64
-	now   int64  // what a proposer would stamp
-	nonce uint32 // of the last request
+	now   int64  // the timestamp for new entries
+	nonce uint32 // the last request's nonce
 	log   [][]byte
-	next  uint32 // target whose result end brings
+	next  uint32 // the next target index for end to report
 	quick bool   // do not check that refused entries change nothing
 }
 
@@ -125,8 +125,8 @@ func newWorld(tb testing.TB) *world {
 	return w
 }
 
-// storedGenesis is the genesis in testdata: certificates have random serial
-// numbers, and goldens must not.
+// storedGenesis returns the genesis in testdata. A new one would have a random certificate
+// serial number and change the golden files.
 func storedGenesis(tb testing.TB) []byte {
 	tb.Helper()
 	path := filepath.Join("testdata", "genesis.hex")
@@ -259,7 +259,7 @@ func (w *world) remove(n int) *entry.RemoveNode {
 		entry.DeregisterManagedInstanceV1{InstanceId: string(nodeID(n))})}
 }
 
-// leave is host n's word that it goes.
+// leave returns host n's signed leave request.
 func (w *world) leave(n int) *entry.Leave {
 	w.tb.Helper()
 	b, err := identity.NewLeave(identity.Leave{Fleet: fleetID, Node: nodeID(n), Epoch: uint32(w.now / second)}, key('A', n))
@@ -267,7 +267,7 @@ func (w *world) leave(n int) *entry.Leave {
 	return &entry.Leave{Stamp: w.now, Request: b}
 }
 
-// signs makes an operator sign, with his key, what ada would.
+// signs is like authority, but signs as the given operator and key.
 func (w *world) signs(name fleet.OperatorName, by identity.PrivateKey, operation, id string, request any) entry.Authority {
 	w.tb.Helper()
 	b := encodeJSON(w.tb, request)
@@ -276,14 +276,13 @@ func (w *world) signs(name fleet.OperatorName, by identity.PrivateKey, operation
 	return entry.Authority{Stamp: w.now, ID: id, Request: b, Proof: identity.SignProof(by, p)}
 }
 
-// newOperator is a request for an operator with the key O n.
+// newOperator returns a request to create an operator with key('O', n).
 func newOperator(name string, n int, may ...string) entry.CreateOperatorV1 {
 	public := key('O', n).Public()
 	return entry.CreateOperatorV1{Name: name, PublicKey: base64.StdEncoding.EncodeToString(public[:]), May: may}
 }
 
-// appoint is the first operator's request for another, dismiss his for the end
-// of one.
+// appoint returns the first operator's request to create another operator.
 func (w *world) appoint(name string, n int, may ...string) *entry.CreateOperator {
 	w.tb.Helper()
 	return &entry.CreateOperator{Authority: w.authority("CreateOperator", "", newOperator(name, n, may...))}
@@ -294,13 +293,13 @@ func (w *world) dismiss(name string) *entry.DeleteOperator {
 	return &entry.DeleteOperator{Authority: w.authority("DeleteOperator", "", entry.DeleteOperatorV1{Name: name})}
 }
 
-// rescue is the root key's request for an operator who may everything.
+// rescue returns the root key's request to create an administrator.
 func (w *world) rescue(name string, n int, root identity.PrivateKey) *entry.AppointOperator {
 	w.tb.Helper()
 	return &entry.AppointOperator{Authority: w.signs(fleet.OperatorName(name), root, "AppointOperator", "", newOperator(name, n, "*"))}
 }
 
-// putOperator is the first operator's request for what another may.
+// putOperator returns the first operator's request to set an operator's permissions.
 func (w *world) putOperator(name string, r entry.PutOperatorV1) *entry.PutOperator {
 	w.tb.Helper()
 	r.Name = name
@@ -313,8 +312,7 @@ func (w *world) rename(n int, name string) *entry.RenameNode {
 	return &entry.RenameNode{Authority: w.authority("RenameNode", "", entry.RenameNodeV1{InstanceId: string(nodeID(n)), Name: name})}
 }
 
-// rotate is the leader's first step of a rotation that ada asked for; rotation a
-// later step.
+// rotate returns the first step of a gossip key rotation requested by ada.
 func (w *world) rotate(version uint32, key byte) *entry.GossipKey {
 	w.tb.Helper()
 	a := w.authority("RotateGossipKey", "", entry.RotateGossipKeyV1{})
@@ -396,7 +394,7 @@ func snapshotOf(tb testing.TB, f *FSM) []byte {
 // memorySink is a raft.SnapshotSink.
 type memorySink struct {
 	bytes.Buffer
-	limit             int // of bytes, then writes fail; 0 is none
+	limit             int // writes fail beyond this many bytes; 0 means no limit
 	closed, cancelled bool
 }
 
@@ -410,7 +408,7 @@ func (s *memorySink) ID() string    { return "memory" }
 func (s *memorySink) Cancel() error { s.cancelled = true; return nil }
 func (s *memorySink) Close() error  { s.closed = true; return nil }
 
-// restore makes a replica of a snapshot.
+// restore returns a new replica restored from a snapshot.
 func restore(b []byte) (*FSM, error) {
 	f := New(fleetID)
 	return f, f.Restore(io.NopCloser(bytes.NewReader(b)))
