@@ -29,7 +29,7 @@ func TestAFullDiskIsSurvived(t *testing.T) {
 		t.Fatal(err)
 	}
 	filler := filepath.Join(dir, "filler")
-	_ = os.WriteFile(filler, make([]byte, 1<<20), 0o600) // as much as there is room for
+	_ = os.WriteFile(filler, make([]byte, 1<<20), 0o600) // fill the disk
 	full := 0
 	for n := range 100 {
 		err := j.Accept(key(n), acceptedOf(n))
@@ -44,7 +44,7 @@ func TestAFullDiskIsSurvived(t *testing.T) {
 	if full == 0 {
 		t.Fatal("the disk did not fill")
 	}
-	// A host that starts with a full disk can say that it is full.
+	// The journal must open on a full disk, so that the host can report the problem.
 	_ = j.Close()
 	if j, err = Open(path); err != nil {
 		t.Fatalf("with a full disk: %v", err)

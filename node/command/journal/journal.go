@@ -1,28 +1,25 @@
-// Package journal remembers which commands this host has accepted, started
-// and finished, so that none runs twice: neither when it is delivered again,
-// nor after a crash, nor when the leader changes.
+// Package journal records which commands this host has accepted, started and finished, so that
+// none runs twice after a redelivery, a crash or a leader change.
 //
-// The file is the line "fleet journal v1" and then frames {u32 length, CRC32C,
-// msgpack} of records, appended and, for those on which a promise rests,
-// synced before the call returns: accepted (the quorum hears of it), started
-// (the command runs next), cancelled (nothing of it starts any more) and
-// finished (the result leaves next). Spawned and
-// acknowledged are not synced: after a loss of power no child is left to be
-// killed, and a result that is reported twice counts once.
+// The file is the line "fleet journal v1" followed by appended records, each framed as {u32
+// length, CRC32C, msgpack}. Records that back a guarantee are fsynced before the call returns:
+// accepted (before the voters are told), started (before the command runs), cancelled (nothing
+// more may start) and finished (before the result is sent). Spawned and acknowledged records
+// are not fsynced: no child process survives a power loss, and reporting a result is
+// idempotent.
 //
-//   - A frame that a crash has cut is at the end and is cut off. A bad frame
-//     before one that was written when the bad one was on disk already is
-//     damage, and the journal refuses to open: to skip it could run a command
-//     twice. (Each record holds how much of the file was on disk by then. Damage
-//     of the very last records cannot be told from a crash.)
-//   - After an error of write or sync nothing is believed any more: the journal
-//     fails every change, and its owner must exit. A full disk alone is
-//     survived: what was half-written is taken back.
-//   - A journal knows since when it is. Commands that were created before may
-//     have run here under an older journal, which was lost: they are refused.
-//   - Entries are kept until Retention after their command expires, then
-//     dropped by Compact, which notes how far it went: a command that would
-//     have been dropped is refused like a known one.
+//   - A frame torn by a crash is at the end of the file and is truncated. Each
+//     record stores how much of the file was durable when it was written. A bad
+//     frame that a later record shows to have been durable is corruption, and
+//     Open fails, because skipping it could run a command twice. Corruption of
+//     the last records is indistinguishable from a crash.
+//   - After a write or fsync error, every change fails and the process must exit.
+//     The exception is a full disk, where the partial write is rolled back.
+//   - A journal records its start time. Older commands are refused, because they
+//     may have run under an earlier journal that was lost.
+//   - Entries are kept until Retention after their command expires. Compact then
+//     drops them and records the latest expiry dropped. Commands that expire no
+//     later than that are refused.
 package journal
 
 import (
@@ -50,16 +47,16 @@ const (
 	// when the quorum has not acknowledged its result.
 	AnswerRetention = 30 * 24 * time.Hour
 
-	// compactAbove is the size of file from which Compact rewrites it when half
-	// of it is of no use any more, in bytes.
+	// compactAbove is the file size in bytes above which Compact rewrites a journal that is at
+	// least half obsolete.
 	compactAbove = 1 << 20
 
-	// syncAbove bounds the bytes that are not yet on disk.
+	// syncAbove is the maximum number of bytes written without an fsync.
 	syncAbove = 64 << 10
 )
 
-// ErrFailed is wrapped by every change after the journal could not be written
-// or synced: what is on disk is not known, and the process must exit.
+// ErrFailed is wrapped by the error of every change after a write or fsync failure. The state
+// on disk is unknown, and the process must exit.
 var ErrFailed = errors.New("the journal failed and can no longer be trusted")
 
 // Key names one run of one command: the unit that happens at most once.
@@ -70,23 +67,22 @@ type Key struct {
 
 func (k Key) String() string { return fmt.Sprintf("%s attempt %d", k.Command, k.Attempt) }
 
-// Accepted is all that is needed to run a command after a restart. The journal
-// reads nothing in Ticket, Document and Parameters, and gives the latter two up
-// when the command has finished.
+// Accepted holds everything needed to run a command after a restart. Ticket, Document and
+// Parameters are opaque to the journal, which discards the last two when the command finishes.
 type Accepted struct {
-	Ticket       []byte // signed; nil for what was cancelled before it came
-	Index        uint32 // of this host among the targets
+	Ticket       []byte // signed; nil if the command was canceled before delivery
+	Index        uint32 // this host's index among the targets
 	DocumentName string
 	Document     []byte
 	Parameters   []byte
-	Created      int64 // stamp of the command
-	Expires      int64 // stamp after which nothing of it happens
-	At           int64 // by this host's clock
+	Created      int64 // fleet time at which the command was created
+	Expires      int64 // fleet time at which the command expires
+	At           int64 // local time of acceptance
 
-	By fleet.NodeID // the voter that cancelled what never came; else empty
+	By fleet.NodeID // the voter that canceled the command before delivery, or empty
 }
 
-// Spawned is a child of a started command (process.Identity).
+// Spawned identifies a child process of a started command (see process.Identity).
 type Spawned struct {
 	PID   int    `msgpack:"p"`
 	Start uint64 `msgpack:"s"`
@@ -94,29 +90,29 @@ type Spawned struct {
 	Mark  string `msgpack:"m"`
 }
 
-// Finished is what the host answers.
+// Finished is the result of a command.
 type Finished struct {
 	Result []byte         // signed
-	Detail []byte         // of the steps; given up when acknowledged
-	Blobs  []fleet.Digest // that Detail names
-	At     int64          // by this host's clock
+	Detail []byte         // per-step details; discarded once acknowledged
+	Blobs  []fleet.Digest // blobs referenced by Detail
+	At     int64          // local time of completion
 }
 
-// Entry is what the journal knows of one key. Its slices must not be changed.
+// Entry is the journal's state for one key. Its slices must not be modified.
 type Entry struct {
 	Key
 	Accepted
-	Starts       int       // how often it was started: 0, 1, or more for what may be repeated
-	Started      int64     // the last time, by this host's clock
-	StartBy      int64     // of a started command that waited for its turn: by when it may begin again
+	Starts       int       // number of starts; above 1 only for repeatable commands
+	Started      int64     // local time of the latest start
+	StartBy      int64     // deadline for restarting a staged command
 	Spawned      []Spawned // children since the last start
-	Cancel       []byte    // signed, when it was cancelled; nil again once it has finished
-	Finished     *Finished // nil while it may still happen
-	Acknowledged uint64    // log index of the result; 0 while the quorum does not have it
+	Cancel       []byte    // signed cancellation, if any; cleared when the command finishes
+	Finished     *Finished // nil until the command finishes
+	Acknowledged uint64    // log index of the result; 0 until it is acknowledged
 }
 
-// Hooks let a test see what the journal does to its disk, and end the host
-// there. The zero value is for production.
+// Hooks let tests observe the journal's disk operations and inject crashes. Production code
+// uses the zero value.
 type Hooks struct {
 	At   failpoint.Hook
 	Sync func(*os.File) error // default: (*os.File).Sync
@@ -127,22 +123,22 @@ type Journal struct {
 	path  string
 	hooks Hooks
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	f       *os.File
-	size    int64 // of the file
-	synced  int64 // how much of it is on disk
+	size    int64 // file size in bytes
+	synced  int64 // bytes known to be durable
 	failed  error
-	origin  int64 // stamp of the journal itself; 0 while not known
-	expired int64 // Expires of the last command to expire that Compact dropped
+	origin  int64 // fleet time at which the journal starts; 0 if unknown
+	expired int64 // latest Expires among the entries that Compact dropped
 	entries map[Key]*Entry
 	order   []Key // in order of acceptance
 }
 
-// Create makes the journal of a host that was just enrolled. origin is the
-// stamp of its enrolment: no command for it is older.
+// Create creates the journal of a newly enrolled host. origin is the fleet time of enrollment;
+// no command for the host can be older.
 func Create(path string, origin int64) error {
 	if origin <= 0 {
-		return fmt.Errorf("journal: an origin of %d", origin)
+		return fmt.Errorf("journal: invalid start time %d", origin)
 	}
 	f, err := createFile(path, encode(record{Kind: kindMarks, Origin: origin}), false)
 	if err != nil {
@@ -151,12 +147,12 @@ func Create(path string, origin int64) error {
 	return errors.Join(private.SyncDir(filepath.Dir(path)), unlock(f), f.Close())
 }
 
-// Open opens a journal and reads it. If there is no file, the journal was lost:
-// a new one is made, which refuses every command until Begin says what time it
-// is. Damage is an error of kind Corrupt.
+// Open opens and replays a journal. A missing file means that the journal was lost: Open
+// creates a new one, which refuses all commands until Begin sets its start time. Corruption is
+// an error of kind Corrupt.
 func Open(path string) (*Journal, error) { return OpenHooked(path, Hooks{}) }
 
-// OpenHooked is Open for tests that watch.
+// OpenHooked is like Open, with test hooks.
 func OpenHooked(path string, hooks Hooks) (*Journal, error) {
 	if hooks.Sync == nil {
 		hooks.Sync = (*os.File).Sync
@@ -179,7 +175,7 @@ func open(path string, hooks Hooks) (*Journal, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := private.SyncDirWith(filepath.Dir(path), hooks.Sync); err != nil { // a crash may have come before it
+	if err := private.SyncDirWith(filepath.Dir(path), hooks.Sync); err != nil { // an earlier process may have crashed before this fsync
 		return nil, errors.Join(err, f.Close())
 	}
 	j := &Journal{path: path, hooks: hooks, f: f, entries: map[Key]*Entry{}}
@@ -189,7 +185,7 @@ func open(path string, hooks Hooks) (*Journal, error) {
 	return j, nil
 }
 
-// load locks, reads and mends the open file. Nobody else knows j yet.
+// load locks and replays the open file, and truncates a torn tail. j is not shared yet.
 func (j *Journal) load() error {
 	if err := lock(j.f); err != nil {
 		return fleet.Errorf(fleet.Conflict, "in use by another agent on this data directory (%w)", err)
@@ -207,15 +203,15 @@ func (j *Journal) load() error {
 			return fmt.Errorf("truncate an incomplete record: %w", err)
 		}
 	}
-	// What was read may be in the page cache only; acting on it needs more.
+	// The replayed data may be only in the page cache. Make it durable before acting on it.
 	if err := j.hooks.Sync(j.f); err != nil {
 		return err
 	}
 	j.size, j.synced = int64(good), int64(good)
-	// Says that all of it was on disk, so that damage to it is known as such.
+	// Record that the whole file is durable, so that later corruption is not mistaken for a torn write.
 	err = j.appendLocked(record{Kind: kindMarks, Origin: j.origin, Expired: j.expired})
 	if fleet.KindOf(err) == fleet.Unavailable {
-		return nil // a full disk: the host must come up, to say so
+		return nil // the disk is full; start anyway so that the host can report it
 	}
 	return err
 }
@@ -235,8 +231,8 @@ func (j *Journal) Close() error {
 	return err
 }
 
-// Begin gives a journal that was lost its origin: the time of the fleet. On
-// one that has an origin it does nothing.
+// Begin sets the start time of a re-created journal to the fleet time now. It does nothing if
+// the journal already has one.
 func (j *Journal) Begin(now int64) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -244,21 +240,21 @@ func (j *Journal) Begin(now int64) error {
 		return nil
 	}
 	if now <= 0 {
-		return fmt.Errorf("journal: an origin of %d", now)
+		return fmt.Errorf("journal: invalid start time %d", now)
 	}
 	return j.appendLocked(record{Kind: kindMarks, Origin: now, Expired: j.expired})
 }
 
-// Origin is the stamp since when this journal is; 0 while it is not known.
+// Origin returns the fleet time at which the journal starts, or 0 if it is not set yet.
 func (j *Journal) Origin() int64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.origin
 }
 
-// Admits says whether a command that the journal does not hold may be accepted:
-// nil, an error of kind Unavailable (ask again later), or of kind Denied when
-// it may have run here before.
+// Admits returns nil if a command that is not in the journal may be accepted. Otherwise the
+// error is of kind Unavailable (retry later) or Denied (the command may already have run
+// here).
 func (j *Journal) Admits(created, expires int64) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -266,14 +262,14 @@ func (j *Journal) Admits(created, expires int64) error {
 	case j.failed != nil:
 		return fleet.Errorf(fleet.Unavailable, "%w", j.failed)
 	case j.origin == 0:
-		return fleet.Errorf(fleet.Unavailable, "this host lost its journal and waits for the time of the fleet to begin a new one")
+		return fleet.Errorf(fleet.Unavailable, "this host lost its command journal and needs the current time from the voters to start a new one")
 	case created < j.origin:
 		return fleet.Errorf(fleet.Denied,
-			"the command was created %s, before this host's journal began (%s): it may have run here already",
+			"the command was created at %s, before this host's journal started (%s), so it may have run here already",
 			stampText(created), stampText(j.origin))
 	case expires <= j.expired:
 		return fleet.Errorf(fleet.Denied,
-			"the command expired %s, and this host's journal of that time was given up: it may have run here already",
+			"the command expired at %s and this host no longer has journal entries that old, so it may have run here already",
 			stampText(expires))
 	}
 	return nil
@@ -286,20 +282,20 @@ func (j *Journal) Accept(k Key, a Accepted) error {
 	return j.append(record{Kind: kindAccepted, Accepted: acceptedRecord(a), At: a.At}.of(k))
 }
 
-// Refuse records the answer to a command that will not be run, and syncs.
+// Refuse records the result of a command that will not run, and syncs.
 func (j *Journal) Refuse(k Key, a Accepted, f Finished) error {
 	a.Document, a.Parameters = nil, nil
 	return j.append(record{Kind: kindRefused, Accepted: acceptedRecord(a), Finished: finishedRecord(f), At: f.At}.of(k))
 }
 
-// Cancel records that an accepted command without an answer is cancelled, and
-// syncs: from then on Start and Spawn are refused, across crashes too.
+// Cancel records the cancellation of an accepted, unfinished command, and syncs. Start and
+// Spawn then fail for that command, even after a crash.
 func (j *Journal) Cancel(k Key, signed []byte) error {
 	return j.append(record{Kind: kindCancelled, Cancel: signed}.of(k))
 }
 
-// Unmet is how many entries are of commands that never came here: this voter
-// cancelled them first.
+// Tombstones returns the number of entries for commands that the given voter canceled before
+// they were delivered.
 func (j *Journal) Unmet(by fleet.NodeID) int {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -312,25 +308,24 @@ func (j *Journal) Unmet(by fleet.NodeID) int {
 	return n
 }
 
-// Start records that the command runs now, and syncs. It must return before
-// anything of it does. startBy is when it may begin at the latest, for who would
-// begin it again after a crash; 0 is that the ticket says so.
+// Start records that the command is starting, and syncs. It must return before any part of the
+// command runs. startBy is the deadline for restarting after a crash; 0 means the ticket's
+// deadline.
 func (j *Journal) Start(k Key, at, startBy int64) error {
 	return j.append(record{Kind: kindStarted, At: at, StartBy: startBy}.of(k))
 }
 
-// Spawn records a child of a started command.
+// Spawn records a child process of a started command.
 func (j *Journal) Spawn(k Key, s Spawned) error {
 	return j.append(record{Kind: kindSpawned, Spawned: &s}.of(k))
 }
 
-// Finish records the answer, and syncs. It must return before the answer
-// leaves this host.
+// Finish records the result, and syncs. It must return before the result is sent.
 func (j *Journal) Finish(k Key, f Finished) error {
 	return j.append(record{Kind: kindFinished, Finished: finishedRecord(f), At: f.At}.of(k))
 }
 
-// Acknowledge records that the quorum has the answer at a log index above 0.
+// Acknowledge records that the result was committed at index, which must be positive.
 func (j *Journal) Acknowledge(k Key, index uint64) error {
 	return j.append(record{Kind: kindAcknowledged, Index: index}.of(k))
 }
@@ -346,7 +341,7 @@ func (j *Journal) Lookup(k Key) (Entry, bool) {
 	return *e, true
 }
 
-// Entries are all entries, in the order of acceptance.
+// Entries returns all entries in the order of acceptance.
 func (j *Journal) Entries() []Entry {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -370,8 +365,8 @@ func (j *Journal) append(r record) error {
 	return j.appendLocked(r)
 }
 
-// appendLocked writes a record, syncs if its kind demands it, and only then
-// changes what the journal says it knows.
+// appendLocked writes a record, syncs if its kind requires it, and only then updates the
+// in-memory state.
 func (j *Journal) appendLocked(r record) error {
 	if j.failed != nil {
 		return fmt.Errorf("journal: %w", j.failed)
@@ -384,7 +379,7 @@ func (j *Journal) appendLocked(r record) error {
 	r.Durable = j.synced
 	frame := encode(r)
 	if len(frame) > maxFrame {
-		return fleet.Errorf(fleet.TooLarge, "journal: a record of %d bytes, at most %d are possible", len(frame), maxFrame)
+		return fleet.Errorf(fleet.TooLarge, "journal: record of %d bytes exceeds the limit of %d", len(frame), maxFrame)
 	}
 	if _, err := j.f.WriteAt(frame, j.size); err != nil {
 		return j.takeBackLocked(err)
@@ -401,8 +396,8 @@ func (j *Journal) appendLocked(r record) error {
 	return nil
 }
 
-// points are where a record stands in the life of a command. Those without a
-// place in it are reached under the empty name, which nobody waits for.
+// points maps a record kind to the failpoints before and after its write. Other kinds use the
+// empty failpoint, which no test hooks.
 var points = map[kind]struct{ before, after failpoint.Point }{
 	kindAccepted:     {failpoint.Accept, failpoint.Accepted},
 	kindStarted:      {failpoint.Start, failpoint.Started},
@@ -411,8 +406,8 @@ var points = map[kind]struct{ before, after failpoint.Point }{
 	kindCancelled:    {failpoint.Cancel, failpoint.Cancelled},
 }
 
-// takeBackLocked undoes a write that failed. If it was for want of space and
-// nothing of it stays, the journal is as good as before.
+// rollBackLocked handles a failed write. If the disk was full and the partial write can be
+// truncated, the journal stays usable.
 func (j *Journal) takeBackLocked(cause error) error {
 	if !disk.IsFull(cause) {
 		return j.failLocked(cause)
@@ -420,7 +415,7 @@ func (j *Journal) takeBackLocked(cause error) error {
 	if err := j.f.Truncate(j.size); err != nil {
 		return j.failLocked(errors.Join(cause, err))
 	}
-	return fleet.Errorf(fleet.Unavailable, "the disk of %s is full", filepath.Dir(j.path)).WithHint("free some space there")
+	return fleet.Errorf(fleet.Unavailable, "the disk of %s is full", filepath.Dir(j.path)).WithHint("free some space on that disk")
 }
 
 func (j *Journal) failLocked(cause error) error {
@@ -428,8 +423,8 @@ func (j *Journal) failLocked(cause error) error {
 	return fmt.Errorf("journal: %w", j.failed)
 }
 
-// Compact drops what is no longer needed at fleet time now, and rewrites the
-// file if much of it is of no use. When it fails, the old file stays.
+// Compact drops entries whose retention has passed at fleet time now. It rewrites the file if
+// it dropped any or much of the file is obsolete. On failure, the old file is kept.
 func (j *Journal) Compact(now int64) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -453,25 +448,25 @@ func (j *Journal) Compact(now int64) error {
 	if err != nil {
 		return fmt.Errorf("compact journal: %w", err)
 	}
-	_ = j.f.Close() // an old file, replaced whole
+	_ = j.f.Close() // the old file has been replaced
 	j.f, j.expired = f, expired
 	j.size = int64(len(header) + len(b))
 	j.synced = j.size
 	maps.DeleteFunc(j.entries, func(k Key, _ *Entry) bool { return drop[k] })
 	j.order = slices.DeleteFunc(j.order, func(k Key) bool { return drop[k] })
 	if err := private.SyncDirWith(filepath.Dir(j.path), j.hooks.Sync); err != nil {
-		return j.failLocked(err) // which of the two files is there after a loss of power is not known
+		return j.failLocked(err) // either file could survive a power loss
 	}
 	j.hooks.At.Reach(failpoint.Forgotten, "")
 	return nil
 }
 
-// droppable decides whether an entry may be forgotten at time now.
+// droppable reports whether an entry's retention has passed at time now.
 func droppable(e *Entry, now int64) bool {
 	switch {
 	case e.Finished == nil:
 		return false
-	case e.Acknowledged != 0 || e.Ticket == nil: // who cancels what never came takes the answer with him
+	case e.Acknowledged != 0 || e.Ticket == nil: // a tombstone's result is returned to the canceling voter, not reported
 		return now-e.Expires > int64(Retention)
 	default:
 		return now-e.Expires > int64(AnswerRetention)
@@ -480,10 +475,9 @@ func droppable(e *Entry, now int64) bool {
 
 func newName(path string) string { return path + ".new" }
 
-// createFile writes a journal's header and frames so that the file is either
-// there whole or not at all, locks it and gives it open. An existing one is
-// replaced only if replace is set. Its name is on disk when its directory is
-// synced.
+// createFile atomically writes a journal's header and frames, and returns the file open and
+// locked. It replaces an existing file only if replace is set. The caller must sync the
+// directory to make the name durable.
 func createFile(path string, frames []byte, replace bool) (_ *os.File, err error) {
 	tmp := newName(path)
 	f, err := openFile(tmp, true)
@@ -493,7 +487,7 @@ func createFile(path string, frames []byte, replace bool) (_ *os.File, err error
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, f.Close())
-			_ = os.Remove(tmp) // the first error says more
+			_ = os.Remove(tmp) // best effort; return the original error
 		}
 	}()
 	if err := lock(f); err != nil {

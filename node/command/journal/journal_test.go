@@ -34,7 +34,7 @@ func acceptedOf(n int) Accepted {
 	}
 }
 
-// unmetOf is what is known of a command that was cancelled before it came.
+// tombstoneOf returns the record of a command that was canceled before delivery.
 func unmetOf(n int) Accepted {
 	return Accepted{Index: uint32(n), Created: testOrigin + int64(n), Expires: testOrigin + int64(n)*int64(time.Hour), At: testOrigin + int64(n) + 9,
 		By: "mi-0123456789abcdef0"}
@@ -74,9 +74,9 @@ type step struct {
 	do   func(j *Journal) error
 }
 
-// life is the whole life of five commands: one that runs, one that is refused,
-// one that is started twice, cancelled and not finished, one that is cancelled
-// before it starts, and one that was cancelled before it came.
+// life returns the lifecycles of five commands: one that runs, one that is refused, one that
+// is started twice and canceled but not finished, one canceled before it starts, and one
+// canceled before delivery.
 func life() []step {
 	return []step{
 		{"accept 1", func(j *Journal) error { return j.Accept(key(1), acceptedOf(1)) }},
@@ -99,8 +99,7 @@ func life() []step {
 	}
 }
 
-// states is what a journal knows after each step of its life; states[0] is at
-// its beginning.
+// states returns the journal's entries after each step of life. states[0] is the initial state.
 func states(t testing.TB) [][]Entry {
 	t.Helper()
 	j, _ := create(t)
@@ -217,8 +216,7 @@ func TestWrongStepsAreRefusedAndChangeNothing(t *testing.T) {
 	}
 }
 
-// written is the bytes of a journal that lived its life, and where each of its
-// frames begins.
+// written returns the journal file after all steps of life, and the offset of each frame.
 func written(t testing.TB) (b []byte, frames []int) {
 	t.Helper()
 	j, path := create(t)
@@ -251,12 +249,12 @@ func openBytes(t testing.TB, b []byte) (*Journal, error) {
 	return j, err
 }
 
-// A crash leaves a prefix of what was written: the state is that of the last
-// whole record, and the journal can be written on.
+// A crash leaves a prefix of the file. The journal recovers to the last complete record and
+// stays writable.
 func TestTornAtEveryByte(t *testing.T) {
 	b, frames := written(t)
 	want := states(t)
-	first := frames[2] // two frames of marks: one of Create, one of Open
+	first := frames[2] // skip the kindMarks records from Create and Open
 	for cut := first; cut <= len(b); cut++ {
 		whole := 0
 		for i, at := range frames[2:] {
@@ -280,7 +278,7 @@ func TestTornAtEveryByte(t *testing.T) {
 			t.Fatalf("cut at %d: %d bytes are good", cut, good)
 		}
 	}
-	// Opened for real at a few places, and written on.
+	// At a few offsets, open a real file and append to it.
 	for _, cut := range []int{first + 1, first + 9, frames[5] + 3, len(b) - 1} {
 		for _, tail := range []string{"", "\x00\x00\x00\x00\x00\x00\x00\x00\x00", strings.Repeat("\x00", 5000), "\xff\xff\xff\xff garbage"} {
 			j, err := openBytes(t, append(bytes.Clone(b[:cut]), tail...))
@@ -297,8 +295,8 @@ func TestTornAtEveryByte(t *testing.T) {
 	}
 }
 
-// Whatever byte is damaged, the journal refuses, or it has lost no more than
-// what was not followed by a record that was written when it was on disk.
+// If any byte is corrupt, Open either fails or loses only records that no later record marks
+// as durable.
 func TestDamageAtEveryByte(t *testing.T) {
 	b, frames := written(t)
 	want := states(t)
@@ -334,14 +332,13 @@ func TestDamageAtEveryByte(t *testing.T) {
 				found = found || reflect.DeepEqual(got, state)
 			}
 			if !found {
-				t.Fatalf("byte %d ^ %#x: a state that never was: %+v", at, flip, got)
+				t.Fatalf("byte %d ^ %#x: recovered an impossible state: %+v", at, flip, got)
 			}
 		}
 	}
 }
 
-// Pages reach the disk in any order before a sync: a good record may follow a
-// bad one that never was whole.
+// Before an fsync, pages reach the disk in any order, so a valid record may follow a torn one.
 func TestABadRecordBeforeAGoodOneThatWasNotSyncedIsTorn(t *testing.T) {
 	b, frames := written(t)
 	// "acknowledge 1" follows "spawn 3", and neither is synced.
@@ -359,7 +356,7 @@ func TestABadRecordBeforeAGoodOneThatWasNotSyncedIsTorn(t *testing.T) {
 	if e, ok := j.Lookup(key(1)); !ok || e.Finished == nil || e.Acknowledged != 0 {
 		t.Errorf("entry %+v", e)
 	}
-	// Once a synced record follows, the same is damage.
+	// If a later record marks it as durable, the same bad record is corruption.
 	later := bytes.Clone(b[:frames[i+3]])
 	clear(later[frames[i]:frames[i+1]])
 	later = append(later, encode(record{Kind: kindMarks, Origin: testOrigin, Durable: int64(frames[i+1])})...)
@@ -475,7 +472,7 @@ func TestCompact(t *testing.T) {
 	expect := func(now time.Duration, want ...int) {
 		t.Helper()
 		testcheck.NoError(t, j.Compact(testOrigin+int64(now)))
-		for range 2 { // as it is, and as it is read again
+		for range 2 { // before and after reopening
 			var got []int
 			for _, e := range j.Entries() {
 				for n := range all {
@@ -517,7 +514,7 @@ func TestCompactShrinksAFileOfFinishedCommands(t *testing.T) {
 	}
 	_ = j.Close()
 	if got := reopen(t, path).Entries(); !reflect.DeepEqual(got, before) {
-		t.Error("other entries")
+		t.Error("entries changed")
 	}
 }
 
@@ -548,12 +545,12 @@ func TestACrashInACompactionLeavesTheOldFile(t *testing.T) {
 		t.Error("the entry is lost")
 	}
 	if _, err := os.Stat(newName(path)); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the half file is still there: %v", err)
+		t.Errorf("the partial file still exists: %v", err)
 	}
 }
 
-// A journal that goes on in a file whose name may be gone after a loss of power
-// would forget what it promised.
+// If the rename is not durable, a power loss could drop records appended to the new file, so
+// the journal must fail.
 func TestACompactionWhoseNameIsNotOnDiskIsFinal(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("directories cannot be synced there")
@@ -651,19 +648,19 @@ func FuzzReplay(f *testing.F) {
 		if good < len(header) || good > len(b) {
 			t.Fatalf("%d of %d bytes are good", good, len(b))
 		}
-		// What was read says the same when it is written anew.
+		// A snapshot of the replayed state must replay to the same state.
 		again := &Journal{entries: map[Key]*Entry{}}
 		rewritten := append([]byte(header), j.snapshot(j.expired, nil)...)
 		if n, err := again.replay(rewritten); err != nil || n != len(rewritten) {
 			t.Fatalf("rewritten: %d of %d bytes, %v", n, len(rewritten), err)
 		}
 		if again.origin != j.origin || again.expired != j.expired || len(again.entries) != len(j.entries) {
-			t.Fatal("rewritten: other content")
+			t.Fatal("content changed after rewriting")
 		}
 	})
 }
 
-// FuzzRecord has checksums that are right, so that what is behind them is reached.
+// FuzzRecord uses valid checksums, so that the fuzzer reaches the record parser.
 func FuzzRecord(f *testing.F) {
 	for _, r := range []record{
 		{Kind: kindMarks, Origin: 1}, {Kind: kindStarted, At: 1}, {Kind: kindAcknowledged, Index: 1},

@@ -9,10 +9,9 @@ import (
 	"time"
 )
 
-// lock takes the file for this process, or fails after lockPatience. The lock
-// goes with the open file: neither a program that was started nor a crash keeps
-// it. But a child has the file from its fork to its exec, also of an agent that
-// was killed meanwhile: hence the patience.
+// lock takes an exclusive lock on f, or fails after lockTimeout. The lock belongs to the open
+// file, so it survives neither exec nor a crash. It retries because a child of a killed agent
+// still holds the file between fork and exec.
 func lock(f *os.File) error {
 	for deadline := time.Now().Add(lockPatience); ; {
 		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
@@ -23,13 +22,13 @@ func lock(f *os.File) error {
 	}
 }
 
-// lockPatience is longer than a fork takes to become an exec.
+// lockTimeout exceeds the time between a fork and its exec.
 const lockPatience = 500 * time.Millisecond
 
-// unlock gives the file up although a child may have it still.
+// unlock releases the lock even if a forked child still has the file open.
 func unlock(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }
 
-// openFile opens a file for reading and writing; with create a new, empty one.
+// openFile opens a file for reading and writing. If create is set, it creates an empty file.
 func openFile(path string, create bool) (*os.File, error) {
 	if create {
 		return os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)

@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// lock takes the file for this process. The lock is of one byte far behind its
-// end, because what is locked here nobody else can read. Taken again by the same
-// open file it would be refused, so it is given up first.
+// lock takes an exclusive lock on f. It locks one byte far past the end of the file, because
+// Windows blocks reads of locked ranges. Locking twice through the same handle fails, so it
+// unlocks first.
 func lock(f *os.File) error {
-	_ = unlock(f) // fails when it was not ours
+	_ = unlock(f) // fails if we did not hold the lock
 	return windows.LockFileEx(windows.Handle(f.Fd()), windows.LOCKFILE_EXCLUSIVE_LOCK|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, lockedByte())
 }
 
@@ -22,8 +22,7 @@ func unlock(f *os.File) error {
 
 func lockedByte() *windows.Overlapped { return &windows.Overlapped{OffsetHigh: 1 << 30} }
 
-// openFile is os.OpenFile for reading and writing with the leave to rename the
-// file, and to put another in its place, while it is open.
+// openFile opens a file for reading and writing, and allows it to be renamed or replaced while open.
 func openFile(path string, create bool) (*os.File, error) {
 	name, err := windows.UTF16PtrFromString(path)
 	if err != nil {
@@ -41,8 +40,8 @@ func openFile(path string, create bool) (*os.File, error) {
 	return os.NewFile(uintptr(h), path), nil
 }
 
-// rename is os.Rename that may replace an open file, as Unix does: os.Root asks
-// for that, os.Rename does not.
+// rename is like os.Rename but can replace an open file, as on Unix. os.Root requests those
+// semantics; os.Rename does not.
 func rename(from, to string) error {
 	dir, err := os.OpenRoot(filepath.Dir(from))
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// header begins the file and carries the version of all that follows.
+// header is the first line of the file and identifies the format version.
 const header = "fleet journal v1\n"
 
 // Sizes of frames, in bytes. An accepted record holds a document (64 KiB) and
@@ -22,18 +22,18 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// kind is what a record says. The numbers are stored: append only.
+// kind is the record type. The values are stored on disk, so only append new ones.
 type kind uint8
 
 const (
-	kindMarks        kind = 1 // since when and how far back the journal knows
+	kindMarks        kind = 1 // the journal's start time and compaction watermark
 	kindAccepted     kind = 2
 	kindStarted      kind = 3
 	kindSpawned      kind = 4
 	kindFinished     kind = 5
 	kindAcknowledged kind = 6
 	kindRefused      kind = 7 // accepted and finished in one: nothing runs
-	kindCancelled    kind = 8 // nothing of it starts any more
+	kindCancelled    kind = 8 // no further step may start
 )
 
 // durableKinds are synced before the call that writes them returns.
@@ -45,7 +45,7 @@ var durableKinds = map[kind]bool{
 // record is one frame's body. Which parts are set depends on the kind.
 type record struct {
 	Kind    kind            `msgpack:"k"`
-	Durable int64           `msgpack:"d"` // how much of the file was on disk when this was written
+	Durable int64           `msgpack:"d"` // durable file size when this record was written
 	Command fleet.CommandID `msgpack:"c,omitempty"`
 	Attempt uint32          `msgpack:"a,omitempty"`
 	At      int64           `msgpack:"t,omitempty"`
@@ -58,7 +58,7 @@ type record struct {
 	Finished *finished `msgpack:"f,omitempty"`
 	Index    uint64    `msgpack:"i,omitempty"` // log index of an acknowledgement
 	Cancel   []byte    `msgpack:"x,omitempty"` // signed
-	StartBy  int64     `msgpack:"b,omitempty"` // of a start
+	StartBy  int64     `msgpack:"b,omitempty"` // restart deadline, for kindStarted
 }
 
 type accepted struct {
@@ -69,7 +69,7 @@ type accepted struct {
 	Parameters   []byte `msgpack:"p,omitempty"`
 	Created      int64  `msgpack:"c"`
 	Expires      int64  `msgpack:"e"`
-	By           string `msgpack:"v,omitempty"` // the voter that cancelled what never came
+	By           string `msgpack:"v,omitempty"` // the voter that canceled the command before delivery
 }
 
 type finished struct {
@@ -84,7 +84,7 @@ func acceptedRecord(a Accepted) *accepted {
 
 func finishedRecord(f Finished) *finished { return &finished{f.Result, f.Detail, f.Blobs} }
 
-// of is the record about key k.
+// of returns a copy of r with its key set to k.
 func (r record) of(k Key) record {
 	r.Command, r.Attempt = k.Command, k.Attempt
 	return r
@@ -92,7 +92,7 @@ func (r record) of(k Key) record {
 
 func (r record) key() Key { return Key{r.Command, r.Attempt} }
 
-// encode makes a record's frame.
+// encode returns the framed encoding of r.
 func encode(r record) []byte { return frameOf(wire.MustMarshal(&r)) }
 
 func frameOf(body []byte) []byte {
@@ -105,15 +105,15 @@ func frameOf(body []byte) []byte {
 // decode reads the frame at the front of b; n is its length.
 func decode(b []byte) (r record, n int, err error) {
 	if len(b) < frameHead {
-		return r, 0, fmt.Errorf("%d bytes are no frame", len(b))
+		return r, 0, fmt.Errorf("truncated frame header (%d bytes)", len(b))
 	}
 	size := binary.BigEndian.Uint32(b)
 	if size == 0 || size > maxFrame-frameHead || int(size) > len(b)-frameHead {
-		return r, 0, fmt.Errorf("a frame of %d bytes where %d are left", size, len(b)-frameHead)
+		return r, 0, fmt.Errorf("invalid frame length %d with %d bytes remaining", size, len(b)-frameHead)
 	}
 	body := b[frameHead : frameHead+int(size)]
 	if crc32.Checksum(body, castagnoli) != binary.BigEndian.Uint32(b[4:]) {
-		return r, 0, fmt.Errorf("the checksum of a frame of %d bytes is wrong", size)
+		return r, 0, fmt.Errorf("checksum mismatch in a frame of %d bytes", size)
 	}
 	if err := wire.UnmarshalStrict(body, &r); err != nil {
 		return r, 0, err
@@ -121,7 +121,7 @@ func decode(b []byte) (r record, n int, err error) {
 	return r, frameHead + int(size), nil
 }
 
-// looksLikeFrame is a cheap look before decode: a plausible length, and a map
+// looksLikeFrame is a cheap check before decode. It looks for a plausible length and a map
 // whose first key is "k".
 func looksLikeFrame(b []byte) bool {
 	if len(b) < frameHead+4 {
@@ -132,8 +132,8 @@ func looksLikeFrame(b []byte) bool {
 		b[frameHead]&0xf0 == 0x80 && b[frameHead+1] == 0xa1 && b[frameHead+2] == 'k'
 }
 
-// replay reads a whole file and says how much of it is good. What follows is a
-// torn tail, or else the error is of kind Corrupt.
+// replay applies a whole file and returns the length of its valid prefix. Unless the remainder
+// is a torn write, it returns an error of kind Corrupt.
 func (j *Journal) replay(b []byte) (good int, err error) {
 	if len(b) < len(header) || string(b[:len(header)]) != header {
 		return 0, damaged("missing header %q: the file is damaged or from another version", header[:len(header)-1])
@@ -146,7 +146,7 @@ func (j *Journal) replay(b []byte) (good int, err error) {
 		}
 		err = j.check(r)
 		if err == nil && r.Durable > int64(good) {
-			err = fmt.Errorf("it was written when %d bytes were on disk", r.Durable)
+			err = fmt.Errorf("its durable size %d exceeds its offset", r.Durable)
 		}
 		if err != nil {
 			return good, damaged("the record at byte %d contradicts earlier records: %w", good, err)
@@ -165,11 +165,11 @@ func damaged(format string, args ...any) error {
 		WithHint("move the file away: the host then starts a new journal and refuses older commands")
 }
 
-// tornAt decides whether the bad bytes from offset on were never whole. They
-// were if a later frame says that they were on disk.
+// tornAt returns nil if the invalid bytes at offset are a torn write. They are corruption if a
+// later frame shows that they were durable.
 func (j *Journal) tornAt(b []byte, offset int, cause error) error {
 	if offset == len(header) {
-		// The first frame is on disk before the file has its name.
+		// The first frame is synced before the file is renamed into place, so it cannot be torn.
 		return damaged("the first record is damaged: %w", cause)
 	}
 	for at := offset + 1; at < len(b); at++ {
@@ -183,11 +183,11 @@ func (j *Journal) tornAt(b []byte, offset int, cause error) error {
 	return nil
 }
 
-// check says whether a record may follow what the journal knows.
+// check returns an error if r is not valid in the journal's current state.
 func (j *Journal) check(r record) error {
 	if r.Kind == kindMarks {
 		if r.Origin < 0 || r.Expired < j.expired || j.origin != 0 && r.Origin != j.origin {
-			return fmt.Errorf("marks that go back: origin %d, expired %d", r.Origin, r.Expired)
+			return fmt.Errorf("inconsistent journal start time %d or compaction watermark %d", r.Origin, r.Expired)
 		}
 		return nil
 	}
@@ -198,7 +198,7 @@ func (j *Journal) check(r record) error {
 	switch r.Kind {
 	case kindAccepted, kindRefused:
 		if r.Accepted == nil || (r.Kind == kindRefused) != (r.Finished != nil) {
-			return fmt.Errorf("a record of kind %d without its parts", r.Kind)
+			return fmt.Errorf("record of kind %d has missing or unexpected fields", r.Kind)
 		}
 		if e != nil {
 			return fmt.Errorf("%s is accepted twice", r.key())
@@ -206,7 +206,7 @@ func (j *Journal) check(r record) error {
 		return nil
 	case kindStarted, kindSpawned, kindFinished, kindAcknowledged, kindCancelled:
 	default:
-		return fmt.Errorf("a record of kind %d is not known", r.Kind)
+		return fmt.Errorf("unknown record kind %d", r.Kind)
 	}
 	if e == nil {
 		return fmt.Errorf("%s was never accepted", r.key())
@@ -225,13 +225,13 @@ func (j *Journal) check(r record) error {
 		ok = r.Index > 0 && e.Finished != nil && e.Acknowledged == 0
 	}
 	if !ok {
-		return fmt.Errorf("%s: a record of kind %d at the wrong time", r.key(), r.Kind)
+		return fmt.Errorf("%s: record of kind %d is out of order", r.key(), r.Kind)
 	}
 	return nil
 }
 
-// apply adds a checked record to what the journal knows. Entries that were
-// handed out are not changed: their slices and pointers are replaced.
+// apply updates the in-memory state with a checked record. It replaces slices and pointers
+// instead of modifying them, so entries already returned do not change.
 func (j *Journal) apply(r record) {
 	if r.Kind == kindMarks {
 		j.origin, j.expired = r.Origin, r.Expired
@@ -265,10 +265,9 @@ func (j *Journal) apply(r record) {
 	}
 }
 
-// snapshot is the shortest file, without its header, that says what the
-// journal knows except for some entries. It is on disk before it has its name,
-// and each record says so of those before it; the marks are repeated at the
-// end, so that the last entry has one after it.
+// snapshot encodes the journal's state, minus the entries in without, as a minimal file with
+// no header. The file is synced before it is renamed into place, so each record marks all
+// earlier ones as durable. A trailing kindMarks record does this for the last entry.
 func (j *Journal) snapshot(expired int64, without map[Key]bool) []byte {
 	var b []byte
 	add := func(r record) {

@@ -2,5 +2,5 @@
 
 package journal
 
-// syncLocked brings all that was written to the disk.
+// syncLocked fsyncs the journal file.
 func (j *Journal) syncLocked() error { return j.hooks.Sync(j.f) }

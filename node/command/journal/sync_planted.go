@@ -2,5 +2,5 @@
 
 package journal
 
-// A planted bug: what a promise rests on is in the page cache only.
+// Mutation test: records that must be durable are not fsynced.
 func (j *Journal) syncLocked() error { return nil }

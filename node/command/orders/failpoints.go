@@ -10,10 +10,10 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// This file says where a host stands in the life of a command, for tests that
-// end it there (package failpoint). What it reads is read only if one listens.
+// This file triggers failpoints along a command's lifecycle, for crash tests (package
+// failpoint). Tickets and results are parsed only if a hook is set.
 
-// AtTicket says that this host is at a point with the command of a ticket.
+// AtTicket triggers failpoint p for the command in a signed ticket.
 func (o *Orders) AtTicket(p failpoint.Point, signed []byte) {
 	if o.at == nil {
 		return
@@ -23,7 +23,7 @@ func (o *Orders) AtTicket(p failpoint.Point, signed []byte) {
 	}
 }
 
-// AtResult says that this host is at a point with the command of a result.
+// AtResult triggers failpoint p for the command in a result.
 func (o *Orders) AtResult(p failpoint.Point, result []byte) {
 	if o.at == nil {
 		return
@@ -33,7 +33,7 @@ func (o *Orders) AtResult(p failpoint.Point, result []byte) {
 	}
 }
 
-// starter starts children, and says so if a test listens.
+// starter wraps start to trigger the process failpoints if a hook is set.
 func (o *Orders) starter(start process.Starter) process.Starter {
 	if o.at == nil {
 		return start
@@ -57,7 +57,7 @@ func (o *Orders) starter(start process.Starter) process.Starter {
 	}
 }
 
-// CommandOf is the command that a child's environment names.
+// CommandOf returns the command ID in a child process's environment.
 func CommandOf(env []string) fleet.CommandID {
 	for _, v := range env {
 		if id, ok := strings.CutPrefix(v, "FLEET_COMMAND_ID="); ok {

@@ -1,6 +1,6 @@
-// Package orders is what every host does for the fleet: it takes orders, which a voter
-// or a relay brings, has them carried out (node/command/runcmd) and carried on (node/command/relay),
-// and brings the answers to the quorum.
+// Package orders is the agent's entry point for commands. It receives orders from voters and
+// relays, runs them (node/command/runcmd), forwards them (node/command/relay), and reports the
+// results to the voters.
 package orders
 
 import (
@@ -19,27 +19,26 @@ import (
 	"fleet/node/system/disk"
 )
 
-// Host is the host that takes orders.
+// Host is the host that receives the orders.
 type Host interface {
 	ID() fleet.NodeID
 	Fleet() fleet.ID
 	Key() identity.PrivateKey
 	Trust() *identity.Trust
-	// Hear takes the trust.json that came with an order, and asks for the fleet's time
-	// if that is not known.
+	// Hear adopts the trust.json sent with an order, and requests fleet time if it is unknown.
 	Hear(trust []byte) error
-	FleetTime() (time.Time, bool) // none while the host may start nothing
+	FleetTime() (time.Time, bool) // false while the host must not start commands
 	Voters() []fleet.NodeID
 	Leader() fleet.NodeID
 	Left() bool
 	Heartbeat(ctx context.Context, voter fleet.NodeID) (time.Time, error)
 	RPC() *rpc.Client
 	File(name string) string
-	Life() context.Context // ends when the host stops
+	Life() context.Context // canceled when the host stops
 	Log(component string) *slog.Logger
 }
 
-// Orders is the part of a host.
+// Orders combines a host's command runner, relay and journal.
 type Orders struct {
 	*runcmd.Runner
 	*relay.Relay
@@ -50,8 +49,8 @@ type Orders struct {
 	at   failpoint.Hook
 }
 
-// New opens the journal and makes the part. Cfg is what a Runner is told besides what
-// its host and this package know; hooks are for tests.
+// New opens the journal and returns the Orders for host. It fills in the fields of cfg that
+// come from the host or this package. hooks are for tests.
 func New(host Host, cfg runcmd.Config, hooks journal.Hooks) (*Orders, error) {
 	j, err := journal.OpenHooked(host.File("journal"), hooks)
 	if err != nil {
@@ -74,7 +73,7 @@ func New(host Host, cfg runcmd.Config, hooks journal.Hooks) (*Orders, error) {
 	return o, nil
 }
 
-// Answer answers what hosts are told of commands, and asked.
+// Answer registers the RPC handlers for command orders and queries.
 func (o *Orders) Answer(s *rpc.Server) {
 	rpc.HandleCarry(s, o.Serve)
 	rpc.MethodDeliver.Handle(s, rpc.Whoever(o.deliver))
@@ -84,18 +83,18 @@ func (o *Orders) Answer(s *rpc.Server) {
 	rpc.MethodReadOutput.Handle(s, rpc.Whoever(o.readOutput))
 }
 
-// Open opens the streams to hosts that a tree begins with or goes on to.
+// Open returns a function that opens a stream to a child in a relay tree.
 func Open(c *rpc.Client) func(context.Context, fleet.NodeID, *rpc.CarryOrder) (relay.Stream, error) {
 	return func(ctx context.Context, node fleet.NodeID, order *rpc.CarryOrder) (relay.Stream, error) {
 		s, err := rpc.OpenCarry(ctx, c, rpc.Agent(node), order)
 		if err != nil {
-			return nil, err // not a nil stream in an interface
+			return nil, err // avoid returning a typed nil
 		}
 		return s, nil
 	}
 }
 
-// job is one command on this host, for the relay.
+// job implements relay.Job for one command on this host.
 type job struct {
 	o *Orders
 	*runcmd.Climber
@@ -105,8 +104,7 @@ func (j job) Deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.Deliver
 	return j.o.deliver(ctx, req)
 }
 
-// deliver takes a command from the quorum. What counts is the ticket, not who
-// brought it.
+// deliver handles a command delivery. The ticket authorizes it, regardless of the sender.
 func (o *Orders) deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 	return o.take(req.Trust, func() (runcmd.Answer, error) {
 		o.AtTicket(failpoint.Arrived, req.Ticket)
@@ -121,21 +119,20 @@ func (o *Orders) deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.Del
 	})
 }
 
-// cancel takes a voter's word that a command is cancelled. What counts is the
-// signature, not who brought it.
+// cancel handles a cancellation. A voter's signature authorizes it, regardless of the sender.
 func (o *Orders) cancel(ctx context.Context, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 	return o.take(req.Trust, func() (runcmd.Answer, error) {
 		return o.Cancel(ctx, runcmd.Cancellation{Cancel: req.Cancel, Index: req.Index, Path: req.Path})
 	})
 }
 
-// release takes a voter's word that the turn of a staged command has come. What
-// counts is the signature, not who brought it.
+// release handles the order to start a staged command. A voter's signature authorizes it,
+// regardless of the sender.
 func (o *Orders) release(ctx context.Context, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
 	return o.take(req.Trust, func() (runcmd.Answer, error) { return o.Release(ctx, req.Release) })
 }
 
-// take carries out an order, after the trust.json that came with it.
+// handle adopts the trust.json sent with an order and then executes the order.
 func (o *Orders) take(trust []byte, order func() (runcmd.Answer, error)) (*rpc.DeliverResponse, error) {
 	if err := o.host.Hear(trust); err != nil {
 		return notNow(err)
@@ -147,9 +144,8 @@ func (o *Orders) take(trust []byte, order func() (runcmd.Answer, error)) (*rpc.D
 	return response(a), nil
 }
 
-// notNow is the answer of a host that cannot take an order because something is
-// wrong with itself, such as a full disk: whoever waits for it is told what. What
-// is wrong with the order is an error.
+// notReady converts a local failure, such as a full disk, into a not-ready response that gives
+// the reason. Errors in the order itself are returned unchanged.
 func notNow(err error) (*rpc.DeliverResponse, error) {
 	switch fleet.KindOf(err) {
 	case fleet.Other, fleet.Unavailable, fleet.Unknown:
@@ -166,12 +162,12 @@ func notNow(err error) (*rpc.DeliverResponse, error) {
 func (o *Orders) query(_ context.Context, req *rpc.QueryCommandRequest) (*rpc.DeliverResponse, error) {
 	a, ok := o.Query(req.Command, req.Attempt)
 	if !ok {
-		return nil, fleet.Errorf(fleet.NotFound, "command %s attempt %d is not known here", req.Command, req.Attempt)
+		return nil, fleet.Errorf(fleet.NotFound, "command %s attempt %d not found on this host", req.Command, req.Attempt)
 	}
 	return response(a), nil
 }
 
-// readOutput gives what a running command has written.
+// readOutput returns the output of a running command so far.
 func (o *Orders) readOutput(ctx context.Context, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.ReadWait)
 	defer cancel()

@@ -12,8 +12,7 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// What is wrong with the host is an answer, which the operator reads; what is
-// wrong with the order is an error.
+// A local failure becomes a response that the operator can see. An invalid order is an error.
 func TestNotNow(t *testing.T) {
 	full := &os.PathError{Op: "write", Path: "/d/trust.json", Err: syscall.ENOSPC}
 	for _, tt := range []struct {

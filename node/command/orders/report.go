@@ -13,9 +13,8 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// report brings a result to the quorum: first the blobs that it names, if they
-// can be brought, then the result, both to the same voter, the leader if it
-// answers. It gives the log index that holds the result.
+// report sends a result to a voter, trying the leader first. It uploads the referenced blobs
+// beforehand, on a best-effort basis. It returns the log index of the committed result.
 func (o *Orders) report(ctx context.Context, result, detail []byte, blobs []fleet.Digest) (uint64, error) {
 	if o.host.Left() {
 		return 0, runcmd.ErrLeftFleet
@@ -31,20 +30,20 @@ func (o *Orders) report(ctx context.Context, result, detail []byte, blobs []flee
 		}
 		switch fleet.KindOf(err) {
 		case fleet.Denied, fleet.Invalid, fleet.NotFound, fleet.TooLarge:
-			return 0, err // every voter would say so
+			return 0, err // every voter would return the same error
 		}
 		failures = append(failures, fmt.Errorf("%s: %w", voter, err))
 	}
-	return 0, fleet.Errorf(fleet.Unavailable, "no voter took the result: %w", errors.Join(failures...))
+	return 0, fleet.Errorf(fleet.Unavailable, "no voter accepted the result: %w", errors.Join(failures...))
 }
 
-// voterTime bounds the wait for one voter's answer, so that one that fell silent
-// does not keep a result from the others. A result that comes twice counts once.
+// voterTime is the timeout for one voter, so that an unresponsive voter does not prevent
+// trying the others. Reporting a result is idempotent.
 const voterTime = 5 * time.Second
 
 func (o *Orders) reportTo(ctx context.Context, voter fleet.NodeID, result, detail []byte, blobs []fleet.Digest) (uint64, error) {
 	if len(blobs) > 0 {
-		// They may take long: first whether anybody is there to take them.
+		// Uploads have a long timeout, so first check that the voter is reachable.
 		asking, cancel := context.WithTimeout(ctx, voterTime)
 		defer cancel()
 		_, err := o.host.Heartbeat(asking, voter)
@@ -54,10 +53,9 @@ func (o *Orders) reportTo(ctx context.Context, voter fleet.NodeID, result, detai
 	}
 	for _, d := range blobs {
 		if err := o.bringBlob(ctx, voter, d); err != nil {
-			// Output that cannot be read here, or not be taken there, must not
-			// keep the result back: this host keeps its copy, which is asked for
-			// when somebody wants to read it.
-			o.host.Log("orders").Warn("output stays on this host", "peer", voter, "err", err)
+			// A failed upload must not block the result. This host keeps its copy of the output, which is
+			// fetched on demand.
+			o.host.Log("orders").Warn("failed to upload output, keeping it on this host", "peer", voter, "err", err)
 			break
 		}
 	}
@@ -70,10 +68,10 @@ func (o *Orders) reportTo(ctx context.Context, voter fleet.NodeID, result, detai
 	return resp.Index, nil
 }
 
-// blobTime bounds the way of one blob to a voter.
+// blobTime is the timeout for uploading one blob to a voter.
 const blobTime = 45 * time.Second
 
-// bringBlob brings a blob to a voter, or to another when that has no room.
+// uploadBlob uploads a blob to voter, or to another voter if that one is full or unavailable.
 func (o *Orders) bringBlob(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 	order := o.host.Voters()
 	rpc.AskFirst(order, voter)
@@ -91,7 +89,7 @@ func (o *Orders) bringBlob(ctx context.Context, voter fleet.NodeID, d fleet.Dige
 	return errors.Join(failures...)
 }
 
-// PutBlob brings a blob of this host to a voter.
+// PutBlob uploads a local blob to a voter.
 func (o *Orders) PutBlob(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 	ctx, cancel := context.WithTimeout(ctx, blobTime)
 	defer cancel()

@@ -13,79 +13,78 @@ import (
 )
 
 const (
-	// direct is how many targets of a child that failed are carried to one by
-	// one; for more the next in the order takes its place.
+	// direct is the largest number of a failed child's targets that the parent contacts
+	// individually. With more, the next target becomes the relay.
 	direct = 16
 
-	// maxOpening bounds the children that a parent waits to accept at once.
+	// maxOpening limits how many children a parent waits on at once to accept an order.
 	maxOpening = 128
 )
 
-// Stream is a parent's way to one child: rpc.CarryStream. Send and Recv may run
-// at the same time; Close ends both.
+// Stream is a parent's connection to one child, implemented by rpc.CarryStream. Send and Recv
+// may run concurrently; Close ends both.
 type Stream interface {
 	Send(*rpc.CarryDown) error
 	Recv() (*rpc.CarryUp, error)
 	Close() error
 }
 
-// ParentConfig is what a Parent works with. Functions are safe for concurrent
-// use and are called by many children at once.
+// ParentConfig holds a Parent's dependencies. Its functions are called concurrently for
+// different children.
 type ParentConfig struct {
-	// Open gives an order to a child and returns when it begins to answer.
+	// Open sends an order to a child and returns when the response starts.
 	Open func(ctx context.Context, node fleet.NodeID, order *rpc.CarryOrder) (Stream, error)
 
-	// Said hears what came up from a child: of targets that were given to it,
-	// and of each not again what it has heard before. It sets the State of what
-	// it does not believe to 0. Nothing else of the child is read meanwhile.
+	// OnReports receives a child's reports, without duplicates and only for the child's own
+	// targets. It rejects a report by setting its State to 0. The child's stream is not processed
+	// until it returns.
 	Said func(child fleet.NodeID, said []rpc.CarrySaid)
 
-	// Lost hears of a target that could not be got to say anything.
+	// Lost is called for a target from which no response could be obtained.
 	Lost func(item rpc.CarryItem, why string)
 
-	// Parted hears of targets that hold the order when the child that brought
-	// their word brings nothing more: their results come another way.
+	// OnDetached is called for targets that accepted the order but whose child stream has ended.
+	// Their results arrive by another route.
 	Parted func(items []rpc.CarryItem)
 
-	// Failed hears that a child did not do for targets what it was asked; nil
-	// does not hear.
+	// Failed, if not nil, is called when a child fails as a relay.
 	Failed func(f Failure)
 
 	Pace *Pace
 
-	Targets int // of the whole command
+	Targets int // total number of targets of the command
 }
 
-// Failure is what a child did wrong.
+// Failure describes how a child failed as a relay.
 type Failure struct {
 	Child fleet.NodeID
 	Why   string
-	About fleet.NodeID // a target whose words were refused
-	Taken int          // targets that were taken over from it
-	False int          // words that were refused: of no target of its, or not signed by the host they are about
-	Again int          // words that it said before
-	Busy  bool         // it said that it has too much to carry, which is no fault
+	About fleet.NodeID // the last target for which a report was rejected
+	Taken int          // targets reassigned from the child
+	False int          // rejected reports: not for one of the child's targets, or not signed by the target
+	Again int          // duplicate reports
+	Busy  bool         // the child was overloaded, which does not count against it
 }
 
-// Parent carries one order to the children below it, watches them, and takes
-// over what a child does not do.
+// Parent forwards one order to its children, monitors them, and reassigns the targets of those
+// that fail.
 type Parent struct {
 	cfg   ParentConfig
-	order rpc.CarryOrder // without items
+	order rpc.CarryOrder // with Items cleared
 	slots chan struct{}
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards children
 	children map[*child]struct{}
 }
 
-// NewParent makes the parent of an order, whose items are not looked at.
+// NewParent returns a Parent for order. It ignores order.Items.
 func NewParent(cfg ParentConfig, order *rpc.CarryOrder) *Parent {
 	p := &Parent{cfg: cfg, order: *order, slots: make(chan struct{}, maxOpening), children: map[*child]struct{}{}}
 	p.order.Items = nil
 	return p
 }
 
-// child is one child at work.
+// child is an open stream to one child.
 type child struct {
 	node   fleet.NodeID
 	items  []rpc.CarryItem
@@ -93,16 +92,16 @@ type child struct {
 	down   chan *rpc.CarryDown
 
 	mu      sync.Mutex
-	results map[ticket.ResultID]bool // that came from it and are not acknowledged
+	results map[ticket.ResultID]bool // unacknowledged results from this child
 }
 
-// maxDown is how many messages wait for a child that does not take them; what
-// is over is dropped. A host that does not hear of an acknowledgement reports
-// again, and who hears no cancel or release is sent one.
+// maxDown limits the messages queued for a slow child; any more are dropped. This is safe: a
+// host that misses an acknowledgement reports again, and a missed cancel or release is resent
+// directly.
 const maxDown = 64
 
-// Carry carries to branches: lists of items, each a subtree in the form of an
-// order. It returns when every child has ended, at the latest with ctx.
+// Carry forwards the order to branches, each a subtree laid out like rpc.CarryOrder.Items. It
+// returns when all children have finished or ctx is done.
 func (p *Parent) Carry(ctx context.Context, branches [][]rpc.CarryItem) {
 	var wg sync.WaitGroup
 	for _, items := range branches {
@@ -111,15 +110,15 @@ func (p *Parent) Carry(ctx context.Context, branches [][]rpc.CarryItem) {
 	wg.Wait()
 }
 
-// branch carries to one subtree, by one child after another if it must.
+// branch forwards the order to one subtree, failing over to other children as needed.
 func (p *Parent) branch(ctx context.Context, items []rpc.CarryItem) {
 	for {
 		left, failure := p.child(ctx, items)
 		if failure.False+failure.Again > 0 {
-			failure.Why = "said what is not so, or the same more than once"
+			failure.Why = "sent invalid or duplicate reports"
 		}
 		if failure.About != "" && failure.About != failure.Child {
-			failure.Why += fmt.Sprintf(", last about %s, whose doing it may be", failure.About)
+			failure.Why += fmt.Sprintf(", most recently for host %s, which may itself be the cause", failure.About)
 		}
 		if ctx.Err() != nil || len(left) == 0 {
 			p.failed(failure)
@@ -154,7 +153,7 @@ func (p *Parent) failed(f Failure) {
 	}
 }
 
-// Flat is a subtree in which the first item carries to each other itself.
+// Flat returns items as a subtree in which all others are direct children of the first.
 func Flat(items []rpc.CarryItem) []rpc.CarryItem {
 	flat := slices.Clone(items)
 	for i := range flat {
@@ -164,8 +163,8 @@ func Flat(items []rpc.CarryItem) []rpc.CarryItem {
 	return flat
 }
 
-// child gives a subtree to its first item and answers which items nothing was
-// heard of when that ended, and how.
+// child sends a subtree to its first item and monitors the stream until it ends. It returns
+// the items that never responded, and the failure.
 func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.CarryItem, failure Failure) {
 	node := items[0].Node
 	failure = Failure{Child: node}
@@ -202,7 +201,7 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 	select {
 	case o := <-opened:
 		if o.err != nil {
-			failure.Why = "could not be given the order: " + cut(o.err.Error())
+			failure.Why = "did not receive the command: " + cut(o.err.Error())
 			failure.Busy = fleet.KindOf(o.err) == fleet.Throttled
 			return items, failure
 		}
@@ -211,25 +210,25 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 		p.cfg.Pace.Missed(w.opened, time.Now())
 		cancel()
 		if o := <-opened; o.err == nil {
-			_ = o.s.Close() // it came too late: another carries now
+			_ = o.s.Close() // opened after the timeout; another child takes over
 		}
 		_, failure.Why = w.due()
 		return items, failure
 	case <-ctx.Done():
 		if o := <-opened; o.err == nil {
-			_ = o.s.Close() // nobody carries any more
+			_ = o.s.Close() // the parent is shutting down
 		}
 		return items, failure
 	}
 	c := &child{node: node, items: items, stream: stream, down: make(chan *rpc.CarryDown, maxDown), results: map[ticket.ResultID]bool{}}
 	defer p.forget(c)
-	defer stream.Close() //nolint:errcheck // ends both directions; what was lost is heard of otherwise
-	wg.Go(func() {       // sends, until the stream or ctx ends
+	defer stream.Close() //nolint:errcheck // closes both directions; lost messages are resent directly
+	wg.Go(func() {       // sends until the stream or ctx ends
 		for {
 			select {
 			case m := <-c.down:
 				if stream.Send(m) != nil {
-					return // Recv says so too
+					return // Recv reports the error too
 				}
 			case <-ctx.Done():
 				return
@@ -254,7 +253,7 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 			}
 		}
 	})
-	known := map[uint32]rpc.DeliverState{} // of items: what was heard last; absent for nothing
+	known := map[uint32]rpc.DeliverState{} // last reported state of each item; 0 if none
 	for i := range items {
 		known[items[i].Index] = 0
 	}
@@ -287,7 +286,7 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 				return rest(), failure
 			}
 		case err := <-ended:
-			failure.Why = "broke off: " + cut(err.Error())
+			failure.Why = "connection lost: " + cut(err.Error())
 			return rest(), failure
 		case <-timer.C:
 			if time.Now().Before(due) {
@@ -304,8 +303,8 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 	}
 }
 
-// take gives on what is new in a report and answers of how many targets it is
-// the first word.
+// handleReports passes on a child's new reports and returns how many targets reported for the
+// first time.
 func (p *Parent) take(c *child, said []rpc.CarrySaid, known map[uint32]rpc.DeliverState, failure *Failure) (fresh int) {
 	news := said[:0:0]
 	for _, s := range said {
@@ -323,7 +322,7 @@ func (p *Parent) take(c *child, said []rpc.CarrySaid, known map[uint32]rpc.Deliv
 	if len(news) == 0 {
 		return 0
 	}
-	for _, s := range news { // before it is said: an answer may come at once
+	for _, s := range news { // register first, because the acknowledgement may arrive immediately
 		if len(s.Result) > 0 {
 			c.expect(ticket.ResultIDOf(s.Result))
 		}
@@ -344,7 +343,7 @@ func (p *Parent) take(c *child, said []rpc.CarrySaid, known map[uint32]rpc.Deliv
 	return fresh
 }
 
-// What may be said of a target, one after another.
+// Ranks order a target's states. Each report must have a higher rank than the last.
 const (
 	rankNothing = iota
 	rankStaged
@@ -364,9 +363,9 @@ func rank(s rpc.DeliverState) int {
 	return rankLast
 }
 
-// mostFalse is how many false words a child may say for each target before it is
-// given up: each of them has a signature to check. One that passes on what the
-// targets themselves make up says fewer.
+// maxInvalid is how many invalid reports per target a child may send before it is dropped,
+// since each costs a signature check. An honest relay that forwards its targets' invalid
+// reports stays within the limit.
 const mostFalse = rankLast
 
 func (c *child) expect(id ticket.ResultID) {
@@ -375,9 +374,8 @@ func (c *child) expect(id ticket.ResultID) {
 	c.results[id] = true
 }
 
-// wants reports whether a message is for a target below this child, or for
-// itself. An acknowledgement is for a result that came from it, which is then
-// forgotten.
+// wants reports whether a message is for this child or a target below it. An acknowledgement
+// matches the results that came from the child, and removes them from the pending set.
 func (c *child) wants(w *word) bool {
 	if w.ack == nil {
 		return slices.ContainsFunc(c.items, func(item rpc.CarryItem) bool { return w.covers(item.Index) })
@@ -406,8 +404,8 @@ func (p *Parent) forget(c *child) {
 	delete(p.children, c)
 }
 
-// Tell passes a voter's message down, to the children below which somebody wants
-// it. What cannot be read goes nowhere.
+// Forward sends a voter's message to the children whose subtrees it applies to. Malformed
+// messages are dropped.
 func (p *Parent) Tell(m *rpc.CarryDown) {
 	if w, err := read(m); err == nil {
 		p.tell(w)

@@ -1,30 +1,27 @@
-// Package relay carries commands from hosts to hosts, so that the leader need
-// not speak with each: it gives an order to a few, they give it to the others.
-// The same code is the leader's end (Parent, used by node/command/dispatch) and the
-// host's (Relay: a child to one parent, and the parent of its own children).
+// Package relay fans commands out from host to host, so that the leader contacts only a few
+// hosts, which forward to the rest. It implements both the leader's end (Parent, used by
+// node/command/dispatch) and the host's (Relay, which is a child of one parent and the parent
+// of its own children).
 //
-//   - A relay can drop and delay, and nothing else. What it carries is signed:
-//     the ticket by k voters, results and receipts by the hosts that they are
-//     about, acknowledgements and cancels by a voter.
-//   - It serves whoever brings a genuine ticket that names it, and only hosts
-//     that the ticket names: every path of the order is verified before a byte
-//     goes further. A stranger, or a stolen host's key, makes it send nothing.
-//   - A parent watches its children: one that does not accept, falls silent,
-//     breaks off, or carries nothing to its targets in time loses those of which
-//     nothing was heard. The next in the order takes them, or they are carried
-//     to one by one; whom nobody reaches is the leader's again, which asks
-//     directly as it does without a tree. Twice is harmless: the hosts' journals
-//     see to that.
-//   - What a voter says to hosts of the command goes down the same streams:
-//     acknowledgements, cancels, releases. Each relay checks the signature before
-//     it passes one on, to those below whom it is for.
-//   - A host gives a result to its parent and, when no acknowledgement came
-//     within seconds, to a voter itself (node/command/runcmd).
-//   - Everything is bounded: targets of an order, orders at work, how often one
-//     host may have another carry for it, children that are waited for, what waits to go up or down.
+//   - A relay can only drop or delay messages. Everything it forwards is signed:
+//     tickets by k voters, results and receipts by their hosts, and
+//     acknowledgements and cancels by a voter.
+//   - A relay serves any peer with a valid ticket that targets it, and forwards
+//     only to the ticket's targets. It verifies every Merkle path in the order
+//     first, so neither an outsider nor a stolen host key can make it send
+//     anything.
+//   - A parent monitors its children. If one does not accept, stops responding,
+//     disconnects or makes no progress, its unanswered targets go to the next
+//     host in the order or are contacted individually. The leader delivers
+//     directly to any that remain. The hosts' journals discard duplicates.
+//   - Acknowledgements, cancels and releases travel down the same streams. Each
+//     relay verifies the signature before forwarding to the affected children.
+//   - A host sends its result to its parent, and directly to a voter if it is not
+//     acknowledged within seconds (node/command/runcmd).
+//   - Everything is bounded: targets per order, concurrent orders, the order rate
+//     per peer, children being opened, and the queues in both directions.
 //
-// What is not here: which host carries to which (node/command/dispatch plans it) and
-// whether a host may run something (node/command/runcmd).
+// Package dispatch plans the tree, and package runcmd decides whether a host may run a command.
 package relay
 
 import (
@@ -47,19 +44,19 @@ import (
 )
 
 const (
-	// MaxOrders is how many orders one host works on at once; one more is
-	// refused, and the parent gives it to another.
+	// MaxOrders limits the concurrent orders on one host. Further orders are refused, and the
+	// parent picks another relay.
 	MaxOrders = 64
 
-	flushAfter = 25 * time.Millisecond // what a relay heard waits so long for more
+	flushAfter = 25 * time.Millisecond // how long a relay batches reports
 
 	// crowdedFlush replaces flushAfter above Crowd targets: each message costs the leader
 	// about as much as two results.
 	crowdedFlush = 500 * time.Millisecond
 
-	// maxRefused is how many messages that no voter signed a parent may pass on
-	// before it is listened to no more. An honest one passes on none, unless this
-	// host has not heard yet who votes now.
+	// maxRefused is how many messages without a valid voter signature a parent may send before its
+	// stream is closed. This happens with an honest parent only if this host's list of voters is
+	// stale.
 	maxRefused = 16
 
 	// receiptDelay is how long a host waits for a result before it sends a
@@ -67,66 +64,65 @@ const (
 	receiptDelay = 100 * time.Millisecond
 )
 
-// orderRate is how often another host may have this one carry to others. Only the
-// deeper trees of earlier releases need that. Voters are not limited.
+// orderRate limits how often a non-quorum peer may ask this host to relay, which only the
+// deeper trees of earlier releases do. Voters are not limited.
 var orderRate = quota.Rate{PerSecond: 1, Burst: 64}
 
-// maxParents is how many hosts are told apart for that.
+// maxParents is the number of peers that the orderRate limiter tracks.
 const maxParents = 4096
 
 // Job is one command on this host, as a relay sees it.
 type Job interface {
-	// Deliver gives the command to the host itself.
+	// Deliver delivers the command to the local host.
 	Deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error)
-	// Result gives the host's result with its details once, if it is of those
-	// that climb.
+	// Result yields the local result and its details once, if they can be relayed.
 	Result() <-chan runcmd.Answer
-	// Acknowledged says that the result with this ID is in the log.
+	// Acknowledged records that the result with this ID was committed at index.
 	Acknowledged(id ticket.ResultID, index uint64)
-	// Close ends the interest in the result.
+	// Close unsubscribes from the result.
 	Close()
 }
 
-// Config is what a Relay works with.
+// Config holds a Relay's dependencies.
 type Config struct {
 	Self    fleet.NodeID
 	Fleet   fleet.ID
 	Key     identity.PrivateKey // agent key: signs receipts
 	Trust   func() *identity.Trust
 	Tickets *ticket.Verifier
-	// Time is the time of the fleet, or false.
+	// Time returns fleet time, or false if it is unknown.
 	Time func() (time.Time, bool)
 
 	Job     func(command fleet.CommandID, attempt uint32) Job
 	Cancel  func(ctx context.Context, req *rpc.CancelRequest) (*rpc.DeliverResponse, error)
 	Release func(ctx context.Context, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error)
 	Open    func(ctx context.Context, node fleet.NodeID, order *rpc.CarryOrder) (Stream, error)
-	// Life ends when the host stops: streams do not keep it waiting.
+	// Life is canceled when the host stops, which closes all streams.
 	Life   context.Context
 	Logger *slog.Logger
-	At     failpoint.Hook // nil but in tests
+	At     failpoint.Hook // nil except in tests
 }
 
-// Relay is a host's part in the trees of commands.
+// Relay is a host's node in the relay trees of commands.
 type Relay struct {
 	cfg   Config
 	slots chan struct{}
 	pace  Pace
-	asked *quota.Limiter[fleet.NodeID] // orders with others below, by who brought them
+	asked *quota.Limiter[fleet.NodeID] // limits relay requests per sending peer
 
 	carried  atomic.Int64
-	refusals logging.Sometimes // of what parents pass on
+	refusals logging.Sometimes // rate-limits logging of rejected messages
 }
 
-// Carried is how many orders this host has accepted since it started.
+// Carried returns the number of orders that this host has accepted since it started.
 func (r *Relay) Carried() int64 { return r.carried.Load() }
 
-// New makes a relay; it starts nothing.
+// New returns a Relay. It starts no goroutines.
 func New(cfg Config) *Relay {
 	return &Relay{cfg: cfg, slots: make(chan struct{}, MaxOrders), asked: quota.New[fleet.NodeID](orderRate, maxParents)}
 }
 
-// check verifies all that an order says before anything is done for it.
+// check fully verifies an order before the relay acts on it.
 func (r *Relay) check(o *rpc.CarryOrder) (*ticket.Ticket, error) {
 	signed, err := ticket.ParseSigned(o.Ticket)
 	if err != nil {
@@ -138,43 +134,43 @@ func (r *Relay) check(o *rpc.CarryOrder) (*ticket.Ticket, error) {
 	}
 	switch {
 	case t.Fleet != r.cfg.Fleet:
-		return nil, fleet.Errorf(fleet.Denied, "the ticket is of another fleet")
+		return nil, fleet.Errorf(fleet.Denied, "the ticket belongs to another fleet")
 	case o.Items[0].Node != r.cfg.Self:
-		return nil, fleet.Errorf(fleet.Denied, "the order is for %s", o.Items[0].Node)
+		return nil, fleet.Errorf(fleet.Denied, "the relayed command is addressed to another host, %s", o.Items[0].Node)
 	case fleet.Sum(o.Document) != t.Document || fleet.Sum(o.Parameters) != t.Parameters:
-		return nil, fleet.Errorf(fleet.Denied, "the document or the parameters are not those that the ticket names")
+		return nil, fleet.Errorf(fleet.Denied, "the document or parameters do not match the ticket")
 	}
 	now, known := r.cfg.Time()
 	switch {
 	case !known:
-		return nil, fleet.Errorf(fleet.Unavailable, "this host has not heard the time from enough voters in the last minutes")
+		return nil, fleet.Errorf(fleet.Unavailable, "this host has not recently received the time from enough voters")
 	case now.UnixNano() > t.NotAfter:
-		return nil, fleet.Errorf(fleet.Denied, "the time in which the command may start is over")
+		return nil, fleet.Errorf(fleet.Denied, "the command's start deadline has passed")
 	}
 	seen := make(map[uint32]bool, len(o.Items))
 	for i := range o.Items {
 		item := &o.Items[i]
 		if seen[item.Index] || !ticket.VerifyPath(t.Root, t.Targets, item.Index, item.Node, item.Path) {
-			return nil, fleet.Errorf(fleet.Denied, "the ticket does not name %s as target %d, or the order does twice", item.Node, item.Index)
+			return nil, fleet.Errorf(fleet.Denied, "%s is not target %d of the ticket, or is listed twice", item.Node, item.Index)
 		}
 		seen[item.Index] = true
 	}
 	return t, nil
 }
 
-// left is how long anything can be heard of a command.
+// left returns the time until the command expires, allowing for clock skew.
 func (r *Relay) left(t *ticket.Ticket) time.Duration {
 	now, _ := r.cfg.Time()
 	return time.Unix(0, t.Expires).Add(runcmd.Skew).Sub(now)
 }
 
-// Serve is this host's side of one Carry stream: rpc.CarryHandler.
+// Serve handles one Carry stream. It implements rpc.CarryHandler.
 func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryOrder, recv func() (*rpc.CarryDown, error), send func(*rpc.CarryUp) error) error {
 	select {
 	case r.slots <- struct{}{}:
 		defer func() { <-r.slots }()
 	default:
-		return fleet.Errorf(fleet.Throttled, "%d orders are being carried by this host", MaxOrders)
+		return fleet.Errorf(fleet.Throttled, "this host is already relaying %d commands", MaxOrders)
 	}
 	t, err := r.check(order)
 	if err != nil {
@@ -182,7 +178,7 @@ func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryO
 	}
 	carries := len(order.Items) > 1
 	if carries && peer.Role != fleet.RoleQuorum && r.asked.Take(peer.Node, time.Now()) > 0 {
-		return fleet.Errorf(fleet.Throttled, "%s has this host carry commands too often", peer.Node)
+		return fleet.Errorf(fleet.Throttled, "%s exceeded the rate limit for relay requests", peer.Node)
 	}
 	if carries {
 		r.cfg.At.Reach(failpoint.Relay, t.Command)
@@ -222,7 +218,7 @@ func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryO
 			},
 			Parted: func(items []rpc.CarryItem) {
 				for _, item := range items {
-					own.up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: "the connection to it has ended"})
+					own.up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: "the relay lost its connection to the host"})
 				}
 			},
 			Pace: &r.pace, Targets: int(t.Targets),
@@ -232,14 +228,14 @@ func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryO
 	wg.Go(func() { own.run(ctx, job, order) })
 	wg.Go(func() {
 		if own.listen(ctx, job); !carries {
-			cancel(nil) // otherwise it would send beats until the slowest target has finished
+			cancel(nil) // a leaf would otherwise send heartbeats until the slowest target finishes
 		}
 	})
-	go func() { // ends with the stream, which ends when Serve has returned
+	go func() { // exits when the stream closes, after Serve returns
 		for refused := 0; ; {
 			m, err := recv()
 			if err != nil {
-				cancel(err) // the parent has done
+				cancel(err) // the parent closed the stream
 				return
 			}
 			w, err := read(m)
@@ -248,7 +244,7 @@ func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryO
 			}
 			if err != nil {
 				r.refusals.Log(time.Now(), func(suppressed int) {
-					r.cfg.Logger.Warn("message not passed on", "peer", peer.Node, "command", t.Command, "err", err, "suppressed", suppressed)
+					r.cfg.Logger.Warn("dropped invalid message from parent relay", "peer", peer.Node, "command", t.Command, "err", err, "suppressed", suppressed)
 				})
 				if refused++; refused == maxRefused {
 					cancel(err)
@@ -267,7 +263,7 @@ func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryO
 	return err
 }
 
-// Children are the subtrees below the first item of one.
+// Children returns the subtrees directly below items[0].
 func Children(items []rpc.CarryItem) (branches [][]rpc.CarryItem) {
 	for i := 1; i < len(items); {
 		end := i + 1 + int(items[i].Below)
@@ -277,24 +273,24 @@ func Children(items []rpc.CarryItem) (branches [][]rpc.CarryItem) {
 	return branches
 }
 
-// own is what a relay does for its own target, as a leaf does.
+// localTarget handles the order for this host itself, on relays and leaves alike.
 type own struct {
 	r    *Relay
 	t    *ticket.Ticket
 	item rpc.CarryItem
 	up   *upward
-	down chan *word // for this host
+	down chan *word // voter messages for this host
 
-	sent atomic.Pointer[ticket.ResultID] // of the result that was said; nil: none. Changed with mu held
+	sent atomic.Pointer[ticket.ResultID] // ID of the result sent, or nil; written with mu held
 
-	mu   sync.Mutex       // guards what follows; held while something is said, so that the order is kept
-	held rpc.DeliverState // that was said last, before a result
+	mu   sync.Mutex       // guards held, and is locked while queueing a report to preserve ordering
+	held rpc.DeliverState // last state reported before the result
 }
 
-// run delivers to this host, and says its result, or first that there will be
-// one.
+// run delivers the command locally and reports its result, preceded by a receipt if the result
+// is not ready quickly.
 func (o *own) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
-	defer job.Close() // at once: a result that nobody waits for here goes straight to a voter
+	defer job.Close() // unsubscribe promptly, so that a later result goes straight to a voter
 	resp, err := job.Deliver(ctx, &rpc.DeliverRequest{
 		Ticket: order.Ticket, Index: o.item.Index, Path: o.item.Path,
 		Document: order.Document, DocumentName: order.DocumentName, Parameters: order.Parameters, Operator: order.Operator,
@@ -308,7 +304,7 @@ func (o *own) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 	}
 	delay := receiptDelay
 	if resp.State == rpc.DeliverStaged {
-		delay = 0 // no result comes before it is released
+		delay = 0 // a staged command has no result until it is released
 	}
 	timer := time.NewTimer(delay)
 	defer timer.Stop()
@@ -325,7 +321,7 @@ func (o *own) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 	}
 }
 
-// receipt says, signed, that this host holds the command.
+// receipt sends a signed receipt for the command to the parent.
 func (o *own) receipt(ctx context.Context, state rpc.DeliverState) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -338,7 +334,7 @@ func (o *own) receipt(ctx context.Context, state rpc.DeliverState) {
 	})})
 }
 
-// answer says what the host answered, unless that is that a result follows.
+// answer sends resp to the parent and returns true, unless resp only means that a result will follow.
 func (o *own) answer(ctx context.Context, resp *rpc.DeliverResponse) (said bool) {
 	switch {
 	case resp.State == rpc.DeliverAccepted || resp.State == rpc.DeliverStaged:
@@ -346,7 +342,7 @@ func (o *own) answer(ctx context.Context, resp *rpc.DeliverResponse) (said bool)
 	case len(resp.Result) > 0:
 		detail := resp.Detail
 		if len(detail) > rpc.MaxCarriedDetail {
-			detail = nil // it has brought them to a voter, or will
+			detail = nil // the host sends large details directly to a voter
 		}
 		o.result(ctx, resp.Result, detail)
 	default:
@@ -355,8 +351,8 @@ func (o *own) answer(ctx context.Context, resp *rpc.DeliverResponse) (said bool)
 	return true
 }
 
-// pass says that the host did not take the command now. That is the last word of
-// it that goes this way: it will be asked directly.
+// decline reports that this host did not accept the command. This is its last report through
+// the tree; the leader retries directly.
 func (o *own) pass(ctx context.Context, state rpc.DeliverState, reason string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -377,7 +373,8 @@ func (o *own) result(ctx context.Context, result, detail []byte) {
 	o.up.add(ctx, rpc.CarrySaid{Index: o.item.Index, State: rpc.DeliverDone, Result: result, Detail: detail})
 }
 
-// tell takes what is for this host, unless too much waits: it comes another way.
+// enqueue queues a message if it is for this host. If the queue is full, it drops the message,
+// and the direct retry takes over.
 func (o *own) tell(w *word) {
 	if sent := o.sent.Load(); !w.covers(o.item.Index) && (w.ack == nil || sent == nil || !w.ack.Names(*sent)) {
 		return
@@ -388,8 +385,8 @@ func (o *own) tell(w *word) {
 	}
 }
 
-// listen acts on what is for this host, aside: the journal and a command that is
-// to begin take their time, which what others are told must not wait for.
+// listen handles this host's messages in a separate goroutine, so that journal writes and
+// command starts do not delay forwarding.
 func (o *own) listen(ctx context.Context, job Job) {
 	for {
 		select {
@@ -417,7 +414,7 @@ func (o *own) hear(ctx context.Context, job Job, w *word) {
 	}
 	switch {
 	case err != nil:
-		o.r.cfg.Logger.Warn("voter's word not taken", "command", o.t.Command, "err", err)
+		o.r.cfg.Logger.Warn("failed to apply relayed cancel or start order", "command", o.t.Command, "err", err)
 	case len(resp.Result) > 0:
 		o.answer(ctx, resp)
 	case w.release != nil && resp.State == rpc.DeliverAccepted:
@@ -425,7 +422,7 @@ func (o *own) hear(ctx context.Context, job Job, w *word) {
 	}
 }
 
-// upward is what waits to be said to the parent.
+// upward queues and batches reports for the parent.
 type upward struct {
 	in    chan rpc.CarrySaid
 	total int
@@ -485,7 +482,7 @@ func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 			if s.State != rpc.DeliverAccepted && s.State != rpc.DeliverStaged {
 				results[s.Index] = true
 			}
-			// The last word, a single target's and a failure do not wait for more.
+			// Flush immediately for a full batch, the last result, a single target or a failure.
 			now = len(batch) == rpc.MaxCarrySaid || size >= rpc.MaxCarryBytes || len(results) == u.total || u.total == 1 || failed(&s)
 		}
 		if now {
@@ -496,8 +493,8 @@ func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 	}
 }
 
-// failed reports whether something is to be known as soon as can be: a command
-// may end after so many failures.
+// failed reports whether s is a failure. Failures are sent without delay, because they can
+// stop the command.
 func failed(s *rpc.CarrySaid) bool {
 	switch s.State {
 	case rpc.DeliverAccepted, rpc.DeliverStaged:
@@ -510,7 +507,7 @@ func failed(s *rpc.CarrySaid) bool {
 	return err == nil && r.State.IsError()
 }
 
-// maxReason is how much of an error climbs.
+// maxReason is the maximum length in bytes of a relayed error.
 const maxReason = 200
 
 func cut(s string) string { return strings.ToValidUTF8(s[:min(len(s), maxReason)], "") }

@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// Beat is how often a child says that it is there.
+	// Beat is the interval between a child's heartbeats.
 	Beat = time.Second
 
-	missedBeats = 3 // then the child is given up
+	missedBeats = 3 // missed heartbeats before a child is dropped
 
 	minAccept = 300 * time.Millisecond
 	maxAccept = 5 * time.Second
@@ -20,39 +20,38 @@ const (
 	Crowd      = 512
 	crowdSlack = 4 * time.Second
 
-	// news is added to the time for the next word about a target: the journal of
-	// a host, and its wait for a result before it sends a receipt.
+	// reportSlack is added to the timeout for a target's first report. It covers the host's
+	// journal write and receiptDelay.
 	news = 500 * time.Millisecond
 )
 
-// Pace estimates how long children take to accept, and so how long to wait for
-// one: three times that and a little. A host that has too much to do is slow
-// with all its children at once; those that were given up double the estimate,
-// once for all that were waited for at the same time.
-// It is safe for concurrent use; the zero value begins with 300 ms.
+// Pace estimates how long children take to accept an order. The timeout is three times the
+// estimate plus a margin. A timeout doubles the estimate, but only once for concurrent waits,
+// because an overloaded host is slow with all of its children. Pace is safe for concurrent
+// use; the zero value starts at 300 ms.
 type Pace struct {
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	estimate time.Duration
-	doubled  time.Time // when it was last
+	doubled  time.Time // when the estimate was last doubled
 }
 
 const firstEstimate = 300 * time.Millisecond
 
-// Accept is how long to wait for a child to accept.
+// Accept returns how long to wait for a child to accept.
 func (p *Pace) Accept() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return min(max(3*p.getLocked()+100*time.Millisecond, minAccept), maxAccept)
 }
 
-// Saw notes how long one took.
+// Observe records how long a child took to accept.
 func (p *Pace) Saw(took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.estimate = max((7*p.getLocked()+took)/8, time.Millisecond)
 }
 
-// Missed notes that one was given up that was waited for since a time.
+// Missed records a timeout of a wait that started at since.
 func (p *Pace) Missed(since, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,29 +63,27 @@ func (p *Pace) Missed(since, now time.Time) {
 
 func (p *Pace) getLocked() time.Duration { return cmp.Or(p.estimate, firstEstimate) }
 
-// Quiet is how long a child that accepted may take for the next word about a
-// target that nothing was heard of: its own children may have to be given up
-// first.
+// Quiet returns how long a child that accepted may go without reporting a new target. It
+// allows time for the child's own children to time out.
 func Quiet(accept time.Duration) time.Duration { return 2*accept + news }
 
-// patience is how many times Quiet a child may take for the first words about all
-// its targets, however steadily they come: else one that brings the command to
-// its targets one after another would keep it from the last until it is late.
+// maxQuietPeriods limits the total time for a child to report all of its targets, as a
+// multiple of Quiet. Otherwise a child could trickle deliveries until the last targets miss
+// their deadline.
 const patience = 3
 
-// watch is what a parent knows of a child at work; what it decides is pure.
+// watch tracks the deadlines of one child. It does no I/O and reads no clock.
 type watch struct {
-	accept   time.Duration // to wait for
-	slack    time.Duration // added to the time for a beat
+	accept   time.Duration // timeout for accepting the order
+	slack    time.Duration // added to the heartbeat timeout
 	opened   time.Time
-	accepted time.Time // zero: not yet
-	message  time.Time // of the last message
-	heard    time.Time // when something was last heard of a target for the first time
-	missing  int       // targets that nothing was heard of
+	accepted time.Time // zero until the child accepts
+	message  time.Time // time of the last message
+	heard    time.Time // when a new target was last reported
+	missing  int       // targets not yet reported
 }
 
-// got is a message in which something was heard of so many targets for the
-// first time.
+// got records a message from the child, in which fresh targets were reported for the first time.
 func (w *watch) got(now time.Time, fresh int) {
 	if w.accepted.IsZero() {
 		w.accepted, w.heard = now, now
@@ -97,10 +94,10 @@ func (w *watch) got(now time.Time, fresh int) {
 	}
 }
 
-// due is when the child is given up if no more is heard, and why.
+// due returns the child's next deadline and the failure reason if it is missed.
 func (w *watch) due() (time.Time, string) {
 	if w.accepted.IsZero() {
-		return w.opened.Add(w.accept), "did not accept in time"
+		return w.opened.Add(w.accept), "did not accept the command in time"
 	}
 	silent := w.message.Add(missedBeats*Beat + Beat/2 + w.slack)
 	quiet := w.heard.Add(Quiet(w.accept))
@@ -108,7 +105,7 @@ func (w *watch) due() (time.Time, string) {
 		quiet = last
 	}
 	if w.missing > 0 && quiet.Before(silent) {
-		return quiet, "carried nothing to the rest in time"
+		return quiet, "did not reach its remaining targets in time"
 	}
-	return silent, "fell silent"
+	return silent, "stopped responding"
 }

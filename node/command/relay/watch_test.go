@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// TestWatch: when a child is given up, whatever it did last.
+// TestWatch checks a child's deadline after each kind of activity.
 func TestWatch(t *testing.T) {
 	start := time.Unix(1_790_000_000, 0)
 	at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
-	const accept = time.Second // so quiet is 2.5 s, and silence 3.5 s
+	const accept = time.Second // so Quiet is 2.5 s, and the heartbeat timeout is 3.5 s
 	type message struct{ at, fresh int }
 	for _, tc := range []struct {
 		name    string
@@ -18,13 +18,13 @@ func TestWatch(t *testing.T) {
 		due     int
 		why     string
 	}{
-		{"nothing came", 3, nil, 1000, "did not accept in time"},
-		{"accepted", 3, []message{{100, 0}}, 2600, "carried nothing to the rest in time"},
-		{"beats alone do not help", 3, []message{{100, 0}, {1100, 0}, {2100, 0}}, 2600, "carried nothing to the rest in time"},
-		{"news do", 3, []message{{100, 0}, {1100, 1}, {2100, 1}}, 4600, "carried nothing to the rest in time"},
-		{"not for ever", 9, []message{{100, 0}, {2100, 1}, {4100, 1}, {6100, 1}, {7500, 1}}, 7600, "carried nothing to the rest in time"},
-		{"nothing is missing", 3, []message{{100, 0}, {1100, 3}}, 4600, "fell silent"},
-		{"and beats keep it", 3, []message{{100, 0}, {1100, 3}, {9100, 0}}, 12600, "fell silent"},
+		{"nothing came", 3, nil, 1000, "did not accept the command in time"},
+		{"accepted", 3, []message{{100, 0}}, 2600, "did not reach its remaining targets in time"},
+		{"beats alone do not help", 3, []message{{100, 0}, {1100, 0}, {2100, 0}}, 2600, "did not reach its remaining targets in time"},
+		{"news do", 3, []message{{100, 0}, {1100, 1}, {2100, 1}}, 4600, "did not reach its remaining targets in time"},
+		{"not for ever", 9, []message{{100, 0}, {2100, 1}, {4100, 1}, {6100, 1}, {7500, 1}}, 7600, "did not reach its remaining targets in time"},
+		{"nothing is missing", 3, []message{{100, 0}, {1100, 3}}, 4600, "stopped responding"},
+		{"and beats keep it", 3, []message{{100, 0}, {1100, 3}, {9100, 0}}, 12600, "stopped responding"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			w := &watch{accept: accept, opened: start, missing: tc.missing}
@@ -39,8 +39,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// TestPace: the wait for a child follows what children took, and grows when
-// they are given up, between its limits.
+// The accept timeout tracks observed latency, grows after timeouts, and stays within its limits.
 func TestPace(t *testing.T) {
 	p := &Pace{}
 	if got := p.Accept(); got != time.Second {
@@ -63,7 +62,7 @@ func TestPace(t *testing.T) {
 	began := now
 	once := func() time.Duration {
 		p := &Pace{}
-		for range 20 { // waited for at the same time
+		for range 20 { // concurrent timeouts
 			p.Missed(began, now.Add(time.Second))
 		}
 		return p.Accept()
@@ -71,7 +70,7 @@ func TestPace(t *testing.T) {
 	if want := 3*2*firstEstimate + 100*time.Millisecond; once != want {
 		t.Errorf("with 20 children given up at once %s, want %s", once, want)
 	}
-	for i := range 20 { // one after another
+	for i := range 20 { // consecutive timeouts
 		p.Missed(now.Add(time.Duration(i)*time.Minute), now.Add(time.Duration(i)*time.Minute+time.Second))
 	}
 	if got := p.Accept(); got != maxAccept {

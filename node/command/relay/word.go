@@ -7,8 +7,8 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// word is what a voter says to hosts of a command through relays, read once. One
-// of ack, cancel and release is set.
+// voterMessage is a parsed message from a voter to a command's hosts, sent through relays.
+// Exactly one of ack, cancel and release is set.
 type word struct {
 	message *rpc.CarryDown
 	ack     *ticket.SignedAck
@@ -26,13 +26,13 @@ func read(m *rpc.CarryDown) (w *word, err error) {
 	case len(m.Release) > 0:
 		w.release, err = ticket.ParseSignedRelease(m.Release)
 	default:
-		err = fleet.Errorf(fleet.Invalid, "an empty message")
+		err = fleet.Errorf(fleet.Invalid, "empty relay message")
 	}
 	return w, err
 }
 
-// verify checks that a voter said it, and of the command of a ticket. What it
-// means for a host the host itself judges (node/command/runcmd).
+// verify checks that a voter signed the message and that it is for the ticket's command. The
+// target host does the remaining checks (node/command/runcmd).
 func (w *word) verify(trust *identity.Trust, t *ticket.Ticket) error {
 	command, attempt := t.Command, t.Attempt
 	var err error
@@ -45,7 +45,7 @@ func (w *word) verify(trust *identity.Trust, t *ticket.Ticket) error {
 		command, attempt, err = w.release.Command, w.release.Attempt, w.release.Verify(trust)
 	}
 	if err == nil && (command != t.Command || attempt != t.Attempt) {
-		err = fleet.Errorf(fleet.Denied, "a message about command %s attempt %d, on the way of %s attempt %d", command, attempt, t.Command, t.Attempt)
+		err = fleet.Errorf(fleet.Denied, "received a message for command %s attempt %d on the stream of command %s attempt %d", command, attempt, t.Command, t.Attempt)
 	}
 	return err
 }

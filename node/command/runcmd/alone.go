@@ -7,26 +7,26 @@ import (
 	"fleet/node/fleet"
 )
 
-// attended reports whether a step serves somebody who is connected.
+// attended reports whether a step serves a connected client.
 func (r *Runner) attended(s *document.Step) bool {
 	_, attended := r.cfg.Plugins[s.Action].(Attended)
 	return attended
 }
 
-// dismissal is Task.Dismissed for a step that begins.
+// dismissal returns the Task.Dismissed channel for a new step.
 func (r *Runner) dismissal() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.dismissed
 }
 
-// alone is Task.Alone: the command of the step that calls it is the one that
-// may run. When it waits only for those who are served, they are asked to leave.
+// exclusive implements Task.Exclusive. It waits until the calling command is the only one
+// running. Once only attended steps remain, it dismisses them.
 func (r *Runner) alone(ctx context.Context) (release func(), err error) {
 	r.mu.Lock()
 	if r.sole != nil {
 		r.mu.Unlock()
-		return nil, fleet.Errorf(fleet.Conflict, "another command of this host waits to be alone, or is")
+		return nil, fleet.Errorf(fleet.Conflict, "another exclusive command is running or waiting on this host")
 	}
 	left := make(chan struct{}, 1)
 	r.sole = left
@@ -38,7 +38,7 @@ func (r *Runner) alone(ctx context.Context) (release func(), err error) {
 			r.shut, r.dismissed = false, make(chan struct{})
 		}
 		r.mu.Unlock()
-		// Each worker that found the queue shut waits for a word.
+		// Wake the workers that found the queue blocked.
 		signal(r.wake)
 	}
 	for {

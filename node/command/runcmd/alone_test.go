@@ -9,13 +9,13 @@ import (
 	"fleet/node/fleet"
 )
 
-// pluginFunc is a plugin.
+// pluginFunc adapts a function to Plugin.
 type pluginFunc func(ctx context.Context, t *Task) Outcome
 
 func (f pluginFunc) Run(ctx context.Context, t *Task) Outcome { return f(ctx, t) }
 
-// A step that is alone waits for what runs, lets nothing begin meanwhile, and
-// two of them do not wait for each other.
+// An exclusive step waits for running commands and blocks new ones. Two exclusive steps do not
+// deadlock.
 func TestAlone(t *testing.T) {
 	w := newWorld(time.Now())
 	var busy, inside atomic.Int32
@@ -57,7 +57,7 @@ func TestAlone(t *testing.T) {
 	<-began
 	h.deliver(t, w.delivery(w.order(3, doc("alone"), nil)))
 	<-alone
-	h.deliver(t, w.delivery(w.order(4, doc("alone"), nil))) // taken before or after the queue is shut
+	h.deliver(t, w.delivery(w.order(4, doc("alone"), nil))) // may be dequeued before or after the queue is blocked
 	h.deliver(t, w.delivery(w.order(5, doc("busy"), nil)))
 	close(end)
 	results, details := h.reports(t, 5)
@@ -67,19 +67,19 @@ func TestAlone(t *testing.T) {
 			continue
 		}
 		// If both have started, the one that asks later is refused. That can be either.
-		if refused++; refused > 1 || details[i].Steps[0].Reason != "another command of this host waits to be alone, or is" {
+		if refused++; refused > 1 || details[i].Steps[0].Reason != "another exclusive command is running or waiting on this host" {
 			t.Errorf("%s: %s, %+v", r.Command, r.State.Details(), details[i])
 		}
 	}
 }
 
-// servedFunc is a plugin that serves somebody who is connected.
+// servedFunc is an Attended plugin.
 type servedFunc struct{ pluginFunc }
 
 func (servedFunc) Attended() {}
 
-// Who is served takes no place of a command, and is asked to leave when nobody else is
-// waited for: not before, and not by what was alone earlier.
+// Attended steps use no concurrency slot. They are dismissed only when an exclusive step is
+// waiting for nothing else, and not by an earlier exclusive step.
 func TestAttended(t *testing.T) {
 	w := newWorld(time.Now())
 	const shells = 2 * DefaultMaxParallel
@@ -127,11 +127,11 @@ func TestAttended(t *testing.T) {
 	<-alone
 	deliver("alone")
 	<-alone
-	deliver("serve") // who looks what it waits for
+	deliver("serve") // a session can still start, to investigate the wait
 	<-served
 	select {
 	case <-leaves:
-		t.Error("somebody was dismissed while a command ran")
+		t.Error("an attended step was dismissed while a command was running")
 	case <-time.After(100 * time.Millisecond):
 	}
 	close(end)
@@ -142,7 +142,7 @@ func TestAttended(t *testing.T) {
 	<-served
 	select {
 	case <-leaves:
-		t.Error("dismissed by what was alone before")
+		t.Error("dismissed by an earlier exclusive step")
 	case <-time.After(100 * time.Millisecond):
 	}
 	deliver("alone")
@@ -154,7 +154,7 @@ func TestAttended(t *testing.T) {
 	}
 }
 
-// The patience of a step that waits to be alone ends, and others begin again.
+// When a step stops waiting for exclusive access, other commands start again.
 func TestAloneGivesUp(t *testing.T) {
 	w := newWorld(time.Now())
 	began, end := make(chan struct{}, 1), make(chan struct{})

@@ -11,14 +11,12 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// maxUnmet bounds what a host remembers of commands that were cancelled before
-// they came, by the voter that signed the Cancel: whoever stole one voter's key
-// could make up as many as he likes, and shall not take the places of the others.
-// There are at most five voters.
+// maxTombstones limits the journal entries for commands canceled before delivery. The limit is
+// per signing voter, so that cancels forged with one stolen key cannot crowd out the other
+// voters'. There are at most five voters.
 const maxUnmet = 2000
 
-// errCancelled is the cause when the context of a command ends because the
-// command was cancelled.
+// errCancelled is the context cause of a canceled command.
 var errCancelled = errors.New("the command was cancelled")
 
 func cancelledOutcome(leftover string) Outcome {
@@ -32,15 +30,14 @@ func cancelledOutcome(leftover string) Outcome {
 // Cancellation is a Cancel as it reaches the host.
 type Cancellation struct {
 	Cancel []byte     // ticket.SignedCancel
-	Index  uint32     // of this host among the targets
-	Path   [][32]byte // shows that the command's targets hold this host there
+	Index  uint32     // this host's index among the targets
+	Path   [][32]byte // Merkle proof that this host is the target at Index
 }
 
-// Cancel ends a command, or keeps it from ever beginning here. It returns when
-// that is on disk: Accepted says that the command is being ended and that its
-// result follows, Done gives the result that it has. A Cancel without a voter's
-// signature, or that does not name this host, is Refused and changes nothing.
-// The error says that the journal failed.
+// Cancel stops a command or prevents it from ever starting on this host, and returns once that
+// is durable. Accepted means that the command is stopping and its result will follow; Done
+// includes the result. A Cancel that lacks a voter's signature or does not target this host is
+// Refused and has no effect. An error means that the journal failed.
 func (r *Runner) Cancel(ctx context.Context, c Cancellation) (Answer, error) {
 	signed, err := ticket.ParseSignedCancel(c.Cancel)
 	if err == nil {
@@ -64,7 +61,7 @@ func (r *Runner) Cancel(ctx context.Context, c Cancellation) (Answer, error) {
 			if e, ok := r.cfg.Journal.Lookup(k); !ok || e.Finished == nil {
 				return r.notWritten(err)
 			}
-			break // it ended in this moment, and that counts
+			break // the command just finished, so its result stands
 		}
 		r.cfg.Logger.Info("command cancelled", "command", k.Command)
 	}
@@ -75,21 +72,21 @@ func (r *Runner) Cancel(ctx context.Context, c Cancellation) (Answer, error) {
 	return a, nil
 }
 
-// genuineCancel checks that a voter ordered this of this host.
+// verifyCancel checks that a voter signed the cancellation and that it targets this host.
 func (r *Runner) genuineCancel(s *ticket.SignedCancel, c Cancellation) error {
 	if err := s.Verify(r.cfg.Trust()); err != nil {
 		return err
 	}
 	switch {
 	case s.Fleet != r.cfg.Fleet:
-		return fleet.Errorf(fleet.Denied, "the cancel is of another fleet")
+		return fleet.Errorf(fleet.Denied, "the cancellation belongs to another fleet")
 	case !ticket.VerifyPath(s.Root, s.Targets, c.Index, r.cfg.Self, c.Path) || !s.Covers(c.Index):
-		return fleet.Errorf(fleet.Denied, "the cancel does not name this host")
+		return fleet.Errorf(fleet.Denied, "the cancellation does not target this host")
 	}
 	return nil
 }
 
-// stop ends what runs of a command; false when no worker has it.
+// stop cancels a running command. It returns false if no worker is running it.
 func (r *Runner) stop(k journal.Key) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -100,17 +97,16 @@ func (r *Runner) stop(k journal.Key) bool {
 	return ok
 }
 
-// cancelOf is the signed Cancel of a command that has not finished; nil if it
-// is not cancelled.
+// cancelOf returns the signed Cancel of an unfinished command, or nil.
 func (r *Runner) cancelOf(k journal.Key) []byte {
 	e, _ := r.cfg.Journal.Lookup(k)
 	return e.Cancel
 }
 
-// cancelUnmet remembers that a command which never came here was cancelled, and
-// signs that it did not run and will not. That is not reported: whoever cancels
-// asks until he has it, and results of commands that do not exist, which one
-// stolen voter's key could ask for, must not take the places of real ones.
+// cancelUndelivered records a tombstone for a command that was canceled before delivery, and
+// signs a result stating that it did not and will not run. The result is returned but not
+// queued for reporting: the canceling voter retries until it has it, and results for commands
+// forged with a stolen voter key must not crowd out real ones.
 func (r *Runner) cancelUnmet(s *ticket.SignedCancel, c Cancellation) (Answer, error) {
 	by := r.signerOf(s)
 	now, known := r.cfg.Clock.FleetTime()
@@ -121,7 +117,7 @@ func (r *Runner) cancelUnmet(s *ticket.SignedCancel, c Cancellation) (Answer, er
 	k := journal.Key{Command: s.Command, Attempt: s.Attempt}
 	at := r.cfg.Now()
 	result := r.sign(k, c.Index, Outcome{State: rule.result, Code: -1, Reason: rule.reason}, nil, 0, at)
-	r.cfg.Logger.Info("command cancelled before it came", "command", k.Command, "state", rule.result.Details())
+	r.cfg.Logger.Info("command cancelled before delivery", "command", k.Command, "state", rule.result.Details())
 	if rule.forget {
 		return Answer{State: Refused, Result: result, Reason: cut(rule.reason, maxReason)}, nil
 	}
@@ -132,13 +128,13 @@ func (r *Runner) cancelUnmet(s *ticket.SignedCancel, c Cancellation) (Answer, er
 	return Answer{State: Done, Result: result}, nil
 }
 
-// signerOf is the voter that signed a Cancel; it was verified before.
+// signerOf returns the voter that signed an already verified Cancel.
 func (r *Runner) signerOf(s *ticket.SignedCancel) fleet.NodeID {
 	voter, _ := r.cfg.Trust().Voter(s.Signature.Key())
 	return voter.Node
 }
 
-// judgeCancel decides what to say of a command that the journal does not hold:
+// judgeCancel decides the answer to a cancellation of a command that is not in the journal:
 // Refused with a result, or NotReady.
 func judgeCancel(s *ticket.SignedCancel, now time.Time, known bool, admits error, unmet int) ruling {
 	if rule, settled := judgeAdmission(known, admits); settled {
@@ -146,13 +142,13 @@ func judgeCancel(s *ticket.SignedCancel, now time.Time, known bool, admits error
 	}
 	switch {
 	case now.Before(time.Unix(0, s.Created).Add(-Skew)):
-		reason := fmt.Sprintf("the command is of %s, it is %s", stamp(s.Created), stamp(now.UnixNano()))
+		reason := fmt.Sprintf("the command's creation time %s is in the future (now %s)", stamp(s.Created), stamp(now.UnixNano()))
 		return ruling{state: NotReady, reason: reason}
 	case now.UnixNano() > s.Expires:
-		// A delivery would be refused for its time: nothing need be remembered.
-		return ruling{state: Refused, result: fleet.Cancelled, reason: "cancelled before it came", forget: true}
+		// The command has expired and would be refused anyway, so no tombstone is needed.
+		return ruling{state: Refused, result: fleet.Cancelled, reason: "cancelled before delivery", forget: true}
 	case unmet >= maxUnmet:
-		return ruling{state: NotReady, reason: fmt.Sprintf("this host remembers %d commands that the voter cancelled before they came", unmet)}
+		return ruling{state: NotReady, reason: fmt.Sprintf("this host has reached its limit of %d undelivered commands cancelled by this voter", unmet)}
 	}
-	return ruling{state: Refused, result: fleet.Cancelled, reason: "cancelled before it came"}
+	return ruling{state: Refused, result: fleet.Cancelled, reason: "cancelled before delivery"}
 }

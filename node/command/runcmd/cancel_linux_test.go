@@ -16,9 +16,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// treeScript writes the numbers of its processes to dir/tree: itself, a child in
-// a session of its own and one that hides in the background, none of which ends
-// when it is asked to.
+// treeScript writes three PIDs to dir/tree: its own, a child in a new session, and a
+// background child. All of them ignore SIGTERM.
 func treeScript(dir string) string {
 	return fmt.Sprintf(`trap '' TERM INT HUP
 echo begun
@@ -28,7 +27,7 @@ echo $$ >> %[1]s/tree
 wait`, dir)
 }
 
-// tree waits until the script has written the numbers of its processes.
+// tree waits for the script to write its PIDs.
 func tree(t *testing.T, dir string) (pids []int) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
@@ -60,8 +59,7 @@ func gone(t *testing.T, pids []int) {
 	}
 }
 
-// A tree that ignores SIGTERM is gone when the result is there, with what it had
-// written.
+// A process tree that ignores SIGTERM is dead by the time of the result, which includes its output.
 func TestCancelEndsTheWholeTree(t *testing.T) {
 	dir := t.TempDir()
 	w := newWorld(time.Now().Round(0))
@@ -82,7 +80,7 @@ func TestCancelEndsTheWholeTree(t *testing.T) {
 	gone(t, pids)
 }
 
-// An orderly stop of the agent leaves nothing of a command.
+// A graceful agent shutdown kills all of a command's processes.
 func TestAnOrderlyStopEndsTheWholeTree(t *testing.T) {
 	dir := t.TempDir()
 	w := newWorld(time.Now().Round(0))
@@ -105,8 +103,8 @@ func TestAnOrderlyStopEndsTheWholeTree(t *testing.T) {
 // cancelFile makes the agent of a test cancel its command.
 const cancelFile = "cancel"
 
-// agentThatCancels is an agent in a process of its own: it takes a command,
-// cancels it, says so, and runs until it is killed.
+// agentThatCancels runs in a subprocess. It accepts a command, cancels it, prints the answer,
+// and runs until it is killed.
 func agentThatCancels(h *host, w *world, dir string) {
 	if a, err := h.Deliver(context.Background(), w.delivery(w.shell(1, treeScript(dir)))); err != nil || a.State != Accepted {
 		fmt.Printf("answer %d, %v\n", a.State, err)
@@ -123,8 +121,8 @@ func agentThatCancels(h *host, w *world, dir string) {
 	select {}
 }
 
-// An agent that is killed while it ends a command: the next one ends what is
-// left, and the result is Cancelled, because the journal says so.
+// If the agent is killed during a cancel, the next agent kills the remaining processes and
+// reports Cancelled, as journaled.
 func TestCancelAndKillTheAgent(t *testing.T) {
 	dir := t.TempDir()
 	for name, content := range map[string]string{"begin": strconv.FormatInt(time.Now().UnixNano(), 10), cancelFile: ""} {
@@ -167,7 +165,7 @@ func TestCancelAndKillTheAgent(t *testing.T) {
 		}
 	}
 	if left == 0 {
-		t.Skip("nothing was left of it: the machine was too slow for this test")
+		t.Skip("no processes were left: the machine is too slow for this test")
 	}
 	start()
 	if got := next("result"); !strings.HasPrefix(got, "result Cancelled cancelled; ") || !strings.Contains(got, "were killed") {

@@ -67,7 +67,7 @@ func TestCancelWhileItRuns(t *testing.T) {
 		if got := string(details[0].Steps[0].Stdout.Inline); got != "cut off" {
 			t.Errorf("what it had written: %q", got)
 		}
-		for range 2 { // again, and delivered again
+		for range 2 { // repeat the cancel and the delivery
 			if a := h.cancel(t, w.cancellation(1)); a.State != Done || stateOf(t, a) != fleet.Cancelled {
 				t.Errorf("cancelled again: %+v", a)
 			}
@@ -82,7 +82,7 @@ func TestCancelWhileItRuns(t *testing.T) {
 	})
 }
 
-// unmet counts what was cancelled before it came, by whatever voter.
+// tombstones counts the commands canceled before delivery, across all voters.
 func (h *host) unmet() int {
 	n := 0
 	for _, v := range h.cfg.Trust().Voters {
@@ -91,8 +91,7 @@ func (h *host) unmet() int {
 	return n
 }
 
-// Whoever stole one voter's key can fill that voter's share of what a host
-// remembers, and no other's.
+// A stolen voter key can exhaust only that voter's tombstone quota.
 func TestUnmetCancelsByVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(time.Now())
@@ -109,27 +108,27 @@ func TestUnmetCancelsByVoter(t *testing.T) {
 		}
 		for n := range maxUnmet {
 			k := journal.Key{Command: commandID(1_000_000 + n), Attempt: 1}
-			// As the journal has it after so many Cancels of the first voter.
+			// Fill the journal as if the first voter had sent these cancels.
 			if err := h.journal.Refuse(k, journal.Accepted{Created: w.begin.UnixNano(), Expires: w.begin.Add(time.Hour).UnixNano(), By: w.trust.Voters[0].Node},
 				journal.Finished{Result: []byte("result")}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if a := h.cancel(t, signed(1, w.voters[0])); a.State != NotReady {
-			t.Errorf("one more of the voter that took its share: %+v", a)
+			t.Errorf("cancel from the voter over its quota: %+v", a)
 		}
 		if a := h.cancel(t, signed(2, w.voters[1])); a.State != Done || stateOf(t, a) != fleet.Cancelled {
-			t.Errorf("one of another voter: %+v", a)
+			t.Errorf("cancel from another voter: %+v", a)
 		}
 		if n := h.journal.Unmet(w.trust.Voters[1].Node); n != 1 {
-			t.Errorf("%d are remembered of the other voter", n)
+			t.Errorf("%d tombstones for the other voter", n)
 		}
 		h.halt(t)
 	})
 }
 
-// What was cancelled before it came never starts, after a restart neither, and
-// is remembered as long as any other command.
+// A command canceled before delivery never starts, even after a restart, and has the same
+// retention as other commands.
 func TestCancelBeforeItCame(t *testing.T) {
 	c := &children{}
 	dir := t.TempDir()
@@ -155,15 +154,15 @@ func TestCancelBeforeItCame(t *testing.T) {
 		}
 		end := w.begin.Add(time.Hour + journal.Retention).UnixNano()
 		if err := h.journal.Compact(end); err != nil || h.unmet() != 1 {
-			t.Errorf("%d are remembered at the end of their time (%v)", h.unmet(), err)
+			t.Errorf("%d tombstones at the end of the retention (%v)", h.unmet(), err)
 		}
 		if err := h.journal.Compact(end + 1); err != nil || h.unmet() != 0 {
-			t.Errorf("%d are remembered for ever (%v)", h.unmet(), err)
+			t.Errorf("%d tombstones after the retention (%v)", h.unmet(), err)
 		}
 		if a := h.deliver(t, d); a.State != Refused {
 			t.Errorf("delivered when it was forgotten: %+v", a)
 		}
-		// Who cancels takes the answer with him: it is not brought to the quorum.
+		// The result goes to the canceling voter and is not reported separately.
 		if c.count() != 0 || h.quorum.tries != 0 || h.Open() != 0 {
 			t.Errorf("ran %d times, reported %d times, %d open", c.count(), h.quorum.tries, h.Open())
 		}
@@ -171,7 +170,7 @@ func TestCancelBeforeItCame(t *testing.T) {
 	})
 }
 
-// A cancelled command does not wait for its turn to end.
+// A queued command ends immediately when it is canceled.
 func TestCancelInTheQueue(t *testing.T) {
 	c := &children{do: sleeping(50 * time.Second)}
 	bubble(t, c, func(t *testing.T, w *world, h *host) {
@@ -204,12 +203,12 @@ func TestCancelWhatHasEnded(t *testing.T) {
 			t.Errorf("cancelled: %+v", a)
 		}
 		if h.journal.Size() != size {
-			t.Error("the journal wrote something down")
+			t.Error("unexpected journal write")
 		}
 	})
 }
 
-// A command that waits for the time of the fleet is cancelled at once.
+// A command that is waiting for fleet time is canceled immediately.
 func TestCancelWhileItWaitsForTheTime(t *testing.T) {
 	c := &children{}
 	bubble(t, c, func(t *testing.T, w *world, h *host) {
@@ -222,7 +221,7 @@ func TestCancelWhileItWaitsForTheTime(t *testing.T) {
 			t.Errorf("delivered without a time: %+v", a)
 		}
 		if a := h.cancel(t, w.cancellation(2)); a.State != NotReady {
-			t.Errorf("cancelled what never came, without a time: %+v", a)
+			t.Errorf("cancel before delivery, without fleet time: %+v", a)
 		}
 	})
 	dir := t.TempDir()
@@ -347,10 +346,9 @@ func TestJudgeCancel(t *testing.T) {
 	}
 }
 
-// TestCancelAndCrash opens the runner from every prefix of the journal of a
-// command that was cancelled while it ran. What the journal says decides: the
-// cancel is in it, and the result is Cancelled; it is not, and a command that
-// was started is Interrupted.
+// TestCancelAndCrash restarts the runner from every prefix of the journal of a command that
+// was canceled while running. If the prefix has the cancel, the result is Cancelled; otherwise
+// a started command is Interrupted.
 func TestCancelAndCrash(t *testing.T) {
 	for _, idempotent := range []bool{false, true} {
 		t.Run(fmt.Sprintf("idempotent %v", idempotent), func(t *testing.T) { cancelAndCrash(t, idempotent) })
@@ -404,7 +402,7 @@ func cancelAndCrash(t *testing.T, idempotent bool) {
 			cfg.Boot = func() (string, error) { return "boot", nil }
 		})
 		h.start()
-		want := fleet.Success // of the second start, by children that end at once
+		want := fleet.Success // from the second start, whose processes exit immediately
 		switch {
 		case at.cancelled || at.finished:
 			want = fleet.Cancelled
@@ -443,12 +441,12 @@ func cancelAndCrash(t *testing.T, idempotent bool) {
 	}
 }
 
-// An orderly stop in the moment of a cancel: the journal has the cancel.
+// If a graceful shutdown coincides with a cancel, the journaled cancel wins.
 func TestCancelAndStop(t *testing.T) {
 	ending := make(chan struct{})
 	c := &children{do: func(ctx context.Context, _ process.Spec) process.Exit {
 		<-ctx.Done()
-		<-ending // it takes its time to die
+		<-ending // the process is slow to exit
 		return process.Exit{Code: 143, Signal: 15, Cancelled: true}
 	}}
 	w := newWorld(time.Now().Round(0))

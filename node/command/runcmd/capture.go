@@ -12,21 +12,20 @@ import (
 	"fleet/node/system/process"
 )
 
-// capture takes one output of a step. A short one stays in memory, a long one
-// goes to a blob as it comes. Writing to it never fails and never waits for
-// more than the disk: a command is not to notice that it is watched. What is
-// kept can be read while it comes (live.go).
+// capture collects one output stream of a step. Short output stays in memory; long output is
+// streamed to a blob. Writes never fail and block only on the disk, so readers cannot affect
+// the command. Stored output can be read while the step runs (live.go).
 type capture struct {
 	blobs *blob.Store
 	limit int64
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	done  *StreamDetail
-	small []byte          // all of it, while w is nil
-	w     *blob.Writer    // from the byte on that does not fit in small
-	err   error           // of the blob; then nothing is kept, but all is counted
-	count *counter        // stands in for w after err
-	whole process.Printed // what was printed, when less of it came here
+	small []byte          // the whole output, while w is nil
+	w     *blob.Writer    // set once the output outgrows small
+	err   error           // blob error; output is then counted but not stored
+	count *counter        // replaces w after an error
+	whole process.Printed // size and digest of the full output, if a keeper truncated it
 }
 
 func newCapture(blobs *blob.Store, limit int64) *capture { return &capture{blobs: blobs, limit: limit} }
@@ -41,7 +40,7 @@ func (c *capture) Write(b []byte) (int, error) {
 func (c *capture) takeLocked(b []byte) {
 	switch {
 	case c.w != nil:
-		_, _ = c.w.Write(b) // reports at Commit
+		_, _ = c.w.Write(b) // Commit returns any error
 	case c.count != nil:
 		c.count.add(b)
 	case len(c.small)+len(b) <= MaxInline:
@@ -52,7 +51,7 @@ func (c *capture) takeLocked(b []byte) {
 	}
 }
 
-// spillLocked moves what came so far out of memory.
+// spillLocked moves the buffered output to a blob.
 func (c *capture) spillLocked() {
 	small := c.small
 	c.small = nil
@@ -61,12 +60,12 @@ func (c *capture) spillLocked() {
 		c.count.add(small)
 		return
 	}
-	c.w.Pin() // until the quorum has it
+	c.w.Pin() // until the result is acknowledged
 	_, _ = c.w.Write(small)
 }
 
-// finish ends the output. inline is how much may stand in the details; note
-// says what was not kept, for a person.
+// finish closes the stream. inline is the maximum number of bytes to embed in the details.
+// note is a message for the user if the output could not be stored.
 func (c *capture) finish(name string, inline int) (s StreamDetail, note string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -90,21 +89,20 @@ func (c *capture) finish(name string, inline int) (s StreamDetail, note string) 
 	}
 	if c.err != nil {
 		s.Stored, s.Blob = 0, fleet.Digest{}
-		note = fmt.Sprintf("%s was not kept: %v", name, c.err)
+		note = fmt.Sprintf("%s could not be stored: %v", name, c.err)
 	}
 	return s, note
 }
 
-// printed tells an output what a keeper saw of it, which kept no more than this
-// host keeps.
+// printed records the size and digest of the full output as seen by a keeper, which stores
+// only up to this host's output limit.
 func printed(w io.Writer, p process.Printed) {
 	if c, ok := w.(*capture); ok {
 		c.whole = p
 	}
 }
 
-// readAt reads what is kept so far, from an offset on; ended is whether that is
-// all that there will be.
+// readAt reads the stored output at off. ended reports whether the stream is complete.
 func (c *capture) readAt(b []byte, off int64) (n int, ended bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -119,7 +117,7 @@ func (c *capture) readAt(b []byte, off int64) (n int, ended bool) {
 	return n, c.done != nil
 }
 
-// kept is how many bytes can be read now.
+// kept returns the number of bytes that can be read now.
 func (c *capture) kept() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -132,7 +130,7 @@ func (c *capture) kept() int64 {
 	return int64(len(c.small))
 }
 
-// counter counts and hashes output that cannot be kept.
+// counter counts and hashes output that cannot be stored.
 type counter struct {
 	hash  hash.Hash
 	total uint64

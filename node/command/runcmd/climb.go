@@ -10,38 +10,36 @@ import (
 )
 
 const (
-	// MaxClimbing is the size of the largest details of a result that climbs
-	// through relays, in bytes. Larger ones, and results that name blobs, go
-	// straight to a voter.
+	// MaxRelayedDetail is the maximum size in bytes of result details sent through relays. Larger
+	// results, and those that reference blobs, go directly to a voter.
 	MaxClimbing = 8 << 10
 
-	// climbTime is how long a result that climbs may be without an
-	// acknowledgement before the host brings it to a voter itself.
+	// relayAckTimeout is how long a host waits for a relayed result to be acknowledged before
+	// sending it directly to a voter.
 	climbTime = 2 * time.Second
 
-	// climbEach is the same for each target of a large command, up to climbMost: thousands of
-	// repeated results would slow a busy leader further.
+	// For a large command the timeout is relayAckPerTarget per target, up to maxRelayAckTimeout,
+	// because thousands of resent results would slow a busy leader further.
 	climbEach = 5 * time.Millisecond
 	climbMost = 10 * time.Second
 )
 
-// Climber waits for the result of one command, to send it up through relays.
+// ResultWatcher waits for the result of one command, to send it up through relays.
 type Climber struct {
 	r      *Runner
 	key    journal.Key
-	result chan Answer // has room for the one that comes
+	result chan Answer // buffered for the single result
 }
 
-// acked is a voter's word, which the caller has verified, that a result is in
-// the log.
+// acked is an acknowledgement, verified by the caller, that a result is committed.
 type acked struct {
 	key    journal.Key
 	result ticket.ResultID
 	index  uint64
 }
 
-// Climb waits for the result of a command that may not have come yet. Close
-// must follow.
+// WatchResult subscribes to the result of a command, which need not have been delivered yet.
+// The caller must call Close.
 func (r *Runner) Climb(command fleet.CommandID, attempt uint32) *Climber {
 	c := &Climber{r: r, key: journal.Key{Command: command, Attempt: attempt}, result: make(chan Answer, 1)}
 	r.mu.Lock()
@@ -53,10 +51,10 @@ func (r *Runner) Climb(command fleet.CommandID, attempt uint32) *Climber {
 	return c
 }
 
-// Result gives the result when the command finishes, if it may climb.
+// Result yields the result when the command finishes, if it can be relayed.
 func (c *Climber) Result() <-chan Answer { return c.result }
 
-// Acknowledged says that the quorum has a result at a log index.
+// Acknowledged records that a result was committed at index.
 func (c *Climber) Acknowledged(result ticket.ResultID, index uint64) {
 	c.r.mu.Lock()
 	c.r.acked = append(c.r.acked, acked{c.key, result, index})
@@ -64,7 +62,7 @@ func (c *Climber) Acknowledged(result ticket.ResultID, index uint64) {
 	signal(c.r.news)
 }
 
-// Close ends the interest.
+// Close ends the subscription.
 func (c *Climber) Close() {
 	c.r.mu.Lock()
 	defer c.r.mu.Unlock()
@@ -74,8 +72,8 @@ func (c *Climber) Close() {
 	}
 }
 
-// climb gives a fresh result to those who wait for it and says how long the
-// reporter leaves it to them.
+// notifyWatchers passes a new result to its watchers and returns how long the reporter should
+// wait before sending it directly.
 func (r *Runner) climb(k journal.Key) time.Duration {
 	r.mu.Lock()
 	waiting := slices.Clone(r.climbers[k])
@@ -90,7 +88,7 @@ func (r *Runner) climb(k journal.Key) time.Duration {
 	for _, c := range waiting {
 		select {
 		case c.result <- Answer{State: Done, Result: e.Finished.Result, Detail: e.Finished.Detail}:
-		default: // it has one
+		default: // already delivered
 		}
 	}
 	if t, err := ticket.ParseUnverified(e.Ticket); err == nil {
@@ -99,8 +97,8 @@ func (r *Runner) climb(k journal.Key) time.Duration {
 	return climbTime
 }
 
-// takeAcked acknowledges what came down through relays, unless the reporter is
-// bringing it to a voter just now or has done so.
+// takeAcked applies the acknowledgements received through relays, except for results that the
+// reporter is sending or has sent directly.
 func (r *Runner) takeAcked(waiting map[journal.Key]*pending) {
 	r.mu.Lock()
 	all := r.acked

@@ -10,15 +10,14 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// TestClimb: a result that climbs is left to the relays for two seconds; one
-// that is acknowledged is not reported, one that is not, or that another's
-// acknowledgement is about, is.
+// A relayed result is reported directly after two seconds, unless it was acknowledged. An
+// acknowledgement of a different result does not count.
 func TestClimb(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
 		climber bool
 		ack     func(result []byte) ticket.ResultID // nil: none
-		again   time.Duration                       // after which it is reported; 0 for never
+		again   time.Duration                       // delay before the direct report; 0 for never
 	}{
 		{"nobody waits for it", false, nil, 1},
 		{"acknowledged", true, func(result []byte) ticket.ResultID { return ticket.ResultIDOf(result) }, 0},
@@ -56,7 +55,7 @@ func TestClimb(t *testing.T) {
 	}
 }
 
-// TestLargeResultsDoNotClimb: what names blobs goes straight to a voter.
+// A result that references blobs goes directly to a voter.
 func TestLargeResultsDoNotClimb(t *testing.T) {
 	c := &children{do: func(_ context.Context, spec process.Spec) process.Exit {
 		_, _ = spec.Stdout.Write(make([]byte, 2*MaxInline))

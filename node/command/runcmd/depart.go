@@ -11,24 +11,24 @@ import (
 	"fleet/node/lib/sleep"
 )
 
-// departPoll is how often Depart looks whether all is over.
+// departPoll is how often Depart checks whether all results are acknowledged.
 const departPoll = 50 * time.Millisecond
 
 // errDeparted ends commands like a cancel, but only hangs up sessions; see Cancelled.
 var errDeparted = fmt.Errorf("%w: the host is leaving its fleet", errCancelled)
 
-// Settled is Open after the deliveries that are being decided now: with a Clock
-// that gives no time any more, nothing is added to it.
+// Settled is like Open, but first waits for deliveries in progress. Once the Clock stops
+// providing fleet time, the count cannot grow.
 func (r *Runner) Settled() int {
 	r.deliveries.Lock()
 	defer r.deliveries.Unlock()
 	return r.Open()
 }
 
-// Depart ends every command of this host that has no result yet, as Cancelled,
-// and waits until the quorum has all results or ctx ends. It is for a host that
-// leaves its fleet: its Clock must give no time any more, so that nothing
-// starts. It answers how many it ended and how many results are still here.
+// Depart cancels every unfinished command and waits until all results are acknowledged or ctx
+// is done. It is used when the host leaves the fleet; the Clock must already have stopped
+// providing fleet time, so that nothing new starts. It returns the number of commands canceled
+// and of results still unacknowledged.
 func (r *Runner) Depart(ctx context.Context) (ended, left int) {
 	ended = r.Settled()
 	r.mu.Lock()
@@ -42,7 +42,7 @@ func (r *Runner) Depart(ctx context.Context) (ended, left int) {
 	}
 	for {
 		r.mu.Lock()
-		// A worker may have taken one from the queue in between.
+		// A worker may have dequeued a command in the meantime.
 		for stop := range maps.Values(r.running) {
 			stop(errDeparted)
 		}
@@ -54,6 +54,6 @@ func (r *Runner) Depart(ctx context.Context) (ended, left int) {
 	}
 }
 
-// departed reports whether the context of a command ended because it was
-// cancelled, by a voter's word or because the host leaves.
+// departed reports whether a command's context was canceled by a voter or because the host is
+// leaving the fleet.
 func departed(running context.Context) bool { return errors.Is(context.Cause(running), errCancelled) }

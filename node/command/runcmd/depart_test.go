@@ -8,9 +8,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// TestDepart is a host that leaves its fleet: what runs, what waits for its turn
-// and what waits for the time of the fleet ends as Cancelled, and the quorum has
-// it before Depart returns.
+// When a host leaves the fleet, its running and waiting commands end as Cancelled, and are
+// reported before Depart returns.
 func TestDepart(t *testing.T) {
 	for name, at := range map[string]struct {
 		after time.Duration
@@ -26,7 +25,7 @@ func TestDepart(t *testing.T) {
 					h.deliver(t, w.delivery(w.shell(n, "sleep")))
 				}
 				time.Sleep(time.Second)
-				h.clock.set(0, true) // the host is about to go: nothing starts
+				h.clock.set(0, true) // the host is leaving, so nothing starts
 				time.Sleep(at.after)
 				if got := h.Settled(); got != at.ended {
 					t.Fatalf("%d are open; want %d", got, at.ended)
@@ -50,7 +49,7 @@ func TestDepart(t *testing.T) {
 	}
 }
 
-// A quorum that takes no results does not keep the host for ever.
+// Depart does not block forever if the voters accept no results.
 func TestDepartUnheard(t *testing.T) {
 	c := &children{do: sleeping(time.Hour)}
 	bubble(t, c, func(t *testing.T, w *world, h *host) {

@@ -198,7 +198,7 @@ func TestCapture(t *testing.T) {
 			t.Errorf("%+v: %v", test, err)
 		}
 		if test.stored < 0 {
-			if got.Stored != 0 || !got.Blob.IsZero() || len(got.Inline) != 0 || !strings.Contains(note, "stdout was not kept") || s.Used() != 0 {
+			if got.Stored != 0 || !got.Blob.IsZero() || len(got.Inline) != 0 || !strings.Contains(note, "stdout could not be stored") || s.Used() != 0 {
 				t.Errorf("%+v: got %+v, %q, %d used", test, got, note, s.Used())
 			}
 			continue

@@ -10,15 +10,15 @@ import (
 	"fleet/node/fleet"
 )
 
-// Documents in the forms that people have, each run for real.
+// TestDocuments runs typical real-world documents with real processes.
 func TestDocuments(t *testing.T) {
 	type given = map[string][]string
 	tests := []struct {
 		file       string
 		parameters given
 		state      fleet.InvocationState
-		printed    string // by all steps, in order
-		words      string // in the reason
+		printed    string // output of all steps, in order
+		words      string // substring of the reason
 	}{
 		{"two-platforms.yml", nil, fleet.Success, "up\n", ""},
 		{"oldest.json", nil, fleet.Success, "/usr\n600\n", ""},
@@ -47,7 +47,7 @@ func TestDocuments(t *testing.T) {
 			}
 		})
 	}
-	// What no shell could read rightly is refused before anybody signs it.
+	// A value that cannot be quoted safely for the shell is rejected before signing.
 	content, err := os.ReadFile(filepath.Join("testdata", "documents", "quotes.yaml"))
 	if err != nil {
 		t.Fatal(err)

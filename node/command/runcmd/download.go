@@ -19,8 +19,8 @@ import (
 	"fleet/node/system/process"
 )
 
-// Download is SSM's plugin that brings files to the host: by HTTP, from Git or S3, or a
-// document that the command carries.
+// Download is SSM's plugin that downloads files to the host from HTTP, Git, S3 or a document
+// included with the command.
 type Download struct{}
 
 // placeScript defines "place FROM TO NAME". It copies a file to TO, or to NAME in it if
@@ -64,7 +64,7 @@ place() {
 }
 `
 
-// Run fetches the content and puts it where the step says.
+// Run fetches the content and copies it to the step's destination.
 func (Download) Run(ctx context.Context, t *Task) Outcome {
 	in, err := t.Step.Download(t.Carried)
 	if err != nil {
@@ -88,7 +88,7 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 	}
 	if !filepath.IsAbs(to) {
 		if to != "" && !filepath.IsLocal(to) {
-			return failed("destinationPath %.200q leaves the directory of the command", to)
+			return failed("destinationPath %.200q is outside the command's directory", to)
 		}
 		slash := ""
 		if to == "" || strings.HasSuffix(to, "/") {
@@ -103,7 +103,7 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 	} else {
 		fetching, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		defer rmtree.In(t.Dir, from) //nolint:errcheck // it goes with the directory of the command
+		defer rmtree.In(t.Dir, from) //nolint:errcheck // removed with the command's directory anyway
 		var err error
 		if in.Type == "S3" {
 			name, err = bringS3(fetching, t, in, from)
@@ -114,7 +114,7 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 		case ctx.Err() != nil:
 			return StoppedOutcome(ctx, -1)
 		case fetching.Err() != nil:
-			return Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("not done after %s, and ended", timeout)}
+			return Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", timeout)}
 		case err != nil:
 			return failed("%s: %v", in.Type, err)
 		}
@@ -127,7 +127,7 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 	return shellOutcome(ctx, exit, timeout, t.Limits)
 }
 
-// bring writes what a step wants to a file of the command's directory.
+// fetchSource downloads a step's source to a file in the command's directory.
 func bring(ctx context.Context, t *Task, in document.Source, name string) (err error) {
 	f, err := t.Dir.OpenFile(name, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -156,11 +156,11 @@ func bring(ctx context.Context, t *Task, in document.Source, name string) (err e
 	return fmt.Errorf("unsupported sourceType %s", in.Type)
 }
 
-// roomy writes as long as there is room on the disk.
+// spaceCheckWriter is a writer that fails when the disk is nearly full.
 type roomy struct {
 	to    io.Writer
 	space func() error
-	since int // bytes since it was asked
+	since int // bytes written since the last check
 }
 
 func (w *roomy) Write(b []byte) (int, error) {

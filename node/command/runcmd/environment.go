@@ -8,16 +8,16 @@ import (
 	"fleet/node/system/process"
 )
 
-// scriptEnvironment is what a script finds on a system besides what its document
-// and its command add. getenv is asked where Windows has its folders; the agent
-// gives nothing else of its own environment away.
+// scriptEnvironment returns the base environment of a script, before the document and command
+// add to it. getenv is used only for standard Windows variables; nothing else is inherited
+// from the agent.
 func scriptEnvironment(goos string, account process.Account, getenv func(string) string) []string {
 	if goos != "windows" {
 		return []string{
 			"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8",
 			"HOME=" + cmp.Or(account.Home, "/"), "USER=" + account.Name, "LOGNAME=" + account.Name,
 			"SHELL=" + cmp.Or(account.Shell, "/bin/sh"),
-			"DEBIAN_FRONTEND=noninteractive", // nobody answers what apt-get would ask
+			"DEBIAN_FRONTEND=noninteractive", // apt-get must not prompt
 		}
 	}
 	root := cmp.Or(getenv("SystemRoot"), `C:\Windows`)
@@ -30,7 +30,7 @@ func scriptEnvironment(goos string, account process.Account, getenv func(string)
 	if account.Home != "" {
 		temp := account.Home + `\AppData\Local\Temp`
 		if strings.EqualFold(filepath.ToSlash(account.Home), filepath.ToSlash(system+`\config\systemprofile`)) {
-			temp = root + `\Temp` // what services of the system have
+			temp = root + `\Temp` // the temp directory of system services
 		}
 		env = append(env, "USERPROFILE="+account.Home, "TEMP="+temp, "TMP="+temp)
 	}

@@ -8,8 +8,7 @@ import (
 	"fleet/node/system/process"
 )
 
-// A program of Windows does not start without SystemRoot, and finds nothing in
-// the places of Unix.
+// Windows programs need SystemRoot to start, and cannot use Unix paths.
 func TestEnvironmentOfAScript(t *testing.T) {
 	vars := map[string]string{"SystemRoot": `D:\Windows`, "ProgramData": `D:\ProgramData`, "SECRET": "x", "PATH": `C:\evil`}
 	getenv := func(name string) string { return vars[name] }
@@ -37,7 +36,7 @@ func TestEnvironmentOfAScript(t *testing.T) {
 	}
 }
 
-// One variable has one name: on Windows whatever its letters' case.
+// Variables are merged by name, case-insensitively on Windows.
 func TestMergeEnv(t *testing.T) {
 	base, own := []string{"Path=C:\\Windows", "HOME=x"}, []string{"PATH=D:\\", "home=y"}
 	for system, want := range map[string][]string{

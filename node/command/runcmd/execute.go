@@ -26,8 +26,8 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// again is how long a worker waits before it asks once more for the time of
-// the fleet or for room in the journal.
+// retryDelay is how long a worker waits before checking again for fleet time or for disk space
+// for the journal.
 const again = 500 * time.Millisecond
 
 // work runs each command from the queue in its own goroutine until ctx ends, and waits
@@ -56,8 +56,8 @@ func (r *Runner) work(ctx context.Context) {
 	}
 }
 
-// next takes a command from the queue, with the context in which it runs: from
-// then on it can be stopped. leave must follow.
+// next dequeues a command and returns the context to run it in, which stop can cancel from now
+// on. The caller must call leave.
 func (r *Runner) next(ctx context.Context) (journal.Key, context.Context, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -83,8 +83,8 @@ func (r *Runner) leave(k journal.Key) {
 	}
 }
 
-// execute brings one accepted command to its result, or leaves it as it is
-// when ctx ends first. running ends with ctx and when the command is cancelled.
+// execute runs one accepted command to completion, or leaves it unfinished if ctx is done
+// first. running is derived from ctx and is also canceled when the command is canceled.
 func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 	e, ok := r.cfg.Journal.Lookup(k)
 	if !ok || e.Finished != nil {
@@ -105,7 +105,7 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 				}
 			}
 			if ok {
-				r.cfg.Logger.Info("command taken back", "command", k.Command, "steps", len(past.Steps))
+				r.cfg.Logger.Info("resuming command started by the previous agent process", "command", k.Command, "steps", len(past.Steps))
 				r.run(ctx, running, &e, j, past)
 				return
 			}
@@ -114,8 +114,7 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 		r.removeDirs(k)
 	}
 	if err != nil {
-		// It was read when it was accepted: another release of fleet reads it
-		// otherwise.
+		// The command parsed when it was accepted, but this release may parse it differently.
 		o := Outcome{State: fleet.Undeliverable, Code: -1, Reason: err.Error()}
 		switch {
 		case e.Cancel != nil:
@@ -157,12 +156,12 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 			if r.fatal(err) {
 				return
 			}
-			r.cfg.Logger.Warn("command not started", "command", k.Command, "err", err)
+			r.cfg.Logger.Warn("failed to start command", "command", k.Command, "err", err)
 		}
-		// It may have been cancelled meanwhile, and that ends the wait too.
+		// A cancellation also ends the wait.
 		paused := sleep.For(running, again)
 		if e.Cancel = r.cancelOf(k); !paused && e.Cancel == nil {
-			if departed(running) { // the host leaves its fleet
+			if departed(running) { // the host is leaving the fleet
 				r.finish(ctx, &e, cancelledOutcome(leftover), nil)
 			}
 			return
@@ -170,7 +169,7 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 	}
 }
 
-// revive reads an accepted command from the journal.
+// loadJob parses an accepted command from its journal entry.
 func (r *Runner) revive(e *journal.Entry) (*ticket.Ticket, *job, error) {
 	t, err := ticket.ParseUnverified(e.Ticket)
 	if err != nil {
@@ -180,13 +179,13 @@ func (r *Runner) revive(e *journal.Entry) (*ticket.Ticket, *job, error) {
 	return t, j, err
 }
 
-// killLeftovers ends what is left of a command that a crash cut off, and says
-// what happened, for a person. Unless the command was cancelled, only the interrupted
-// step is killed, since nothing enforces its timeout any more, and nothing of a session.
+// killLeftovers kills the remaining processes of a command interrupted by a crash, and returns
+// a human-readable reason. Unless the command was canceled, it leaves sessions alone and kills
+// only the interrupted step, whose timeout is no longer enforced.
 func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled bool) string {
-	said := "the agent of this host ended while the command ran"
+	said := "the agent exited while the command was running"
 	if boot, err := r.cfg.Boot(); err == nil && len(e.Spawned) > 0 && e.Spawned[0].Boot != boot {
-		said = "this host was restarted while the command ran"
+		said = "the host rebooted while the command was running"
 	}
 	if !r.awaitTransactions(ctx, e.Command) {
 		return said
@@ -203,18 +202,17 @@ func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled 
 		n, err := kill(ctx, process.Identity{PID: s.PID, Start: s.Start, Boot: s.Boot, Mark: s.Mark})
 		killed += n
 		if err != nil {
-			r.cfg.Logger.Error("leftover of a command not killed", "command", e.Command, "err", err)
+			r.cfg.Logger.Error("failed to kill leftover processes of command", "command", e.Command, "err", err)
 			said += "; " + err.Error()
 		}
 	}
 	if killed > 0 {
-		said += fmt.Sprintf("; %d of its processes were still there and were killed", killed)
+		said += fmt.Sprintf("; %d of its processes were still running and were killed", killed)
 	}
 	return said
 }
 
-// run runs a started command, from where past says that it is, and journals its
-// result.
+// run runs a started command, resuming from past if it is not nil, and journals the result.
 func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, past *progress) {
 	observer := r.observerOf(running, j)
 	if observer != nil && observer.Skip != "" {
@@ -224,21 +222,20 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 	}
 	steps, outcomes, left := r.runSteps(running, e, j, past)
 	if left {
-		r.cfg.Logger.Info("command goes on without this agent", "command", e.Command)
+		r.cfg.Logger.Info("leaving command running for the next agent process", "command", e.Command)
 		return
 	}
 	whole := overall(j.steps, outcomes)
 	r.show(observer, steps, whole)
 	if whole.State == fleet.Cancelled || whole.State == fleet.Interrupted {
 		now, _ := r.cfg.Journal.Lookup(e.Key)
-		// It may have ended before it had taken back what runs, or been cancelled during a hangup.
+		// The command may have ended before its processes were reattached, or been canceled during a hangup.
 		if past != nil || now.Cancel != nil && !Cancelled(running) {
 			r.killLeftovers(context.WithoutCancel(ctx), &now, now.Cancel != nil)
 		}
 	}
 	if whole.State == fleet.Interrupted && r.cancelOf(e.Key) != nil {
-		// The agent was stopped in the same moment. What the journal says counts,
-		// now as after a crash.
+		// The agent was stopped at the same time. The journaled cancellation wins, as it would after a crash.
 		whole.State, whole.Reason = fleet.Cancelled, "cancelled; "+whole.Reason
 	}
 	if whole.State == fleet.Interrupted && j.doc.Idempotent && running.Err() != nil {
@@ -251,14 +248,14 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 	}
 }
 
-// finish journals a command's result and hands it to the reporter. The result
-// is not given up while the process lives: when the disk is full, it waits.
+// finish journals a command's result and hands it to the reporter. If the disk is full, it
+// retries until ctx is done.
 func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Detail) {
 	f := journal.Finished{At: r.cfg.Now().UnixNano()}
 	if d != nil {
 		f.Detail, f.Blobs = d.Encode(), d.Blobs()
 		if _, err := r.cfg.Blobs.Cache(f.Detail); err != nil {
-			r.cfg.Logger.Warn("details not kept among the blobs", "command", e.Command, "err", err)
+			r.cfg.Logger.Warn("failed to cache result details", "command", e.Command, "err", err)
 		}
 	}
 	f.Result = r.sign(e.Key, e.Index, o, f.Detail, e.Started, time.Unix(0, f.At))
@@ -270,7 +267,7 @@ func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Det
 		if r.fatal(err) {
 			return
 		}
-		r.cfg.Logger.Warn("result not journaled", "command", e.Command, "err", err)
+		r.cfg.Logger.Warn("failed to write result to journal", "command", e.Command, "err", err)
 		if !sleep.For(ctx, again) {
 			return
 		}
@@ -284,9 +281,8 @@ func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Det
 	r.finished(e.Key)
 }
 
-// runSteps runs the steps of a document in order; those that were not reached
-// when the agent stopped are not in what it returns. left says that the command goes
-// on, and the next agent with it.
+// runSteps runs a document's steps in order and returns the results of those that it reached.
+// left reports that the command is still running and the next agent will resume it.
 func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *progress) (details []StepDetail, outcomes []Outcome, left bool) {
 	k := e.Key
 	var dir *os.Root
@@ -302,7 +298,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 		o := failed("%v", err)
 		return []StepDetail{r.detail(&j.steps[0], o, r.cfg.Now(), StreamDetail{}, StreamDetail{})}, []Outcome{o}, false
 	}
-	defer dir.Close() //nolint:errcheck // only read from and written to through files
+	defer dir.Close() //nolint:errcheck // a directory handle has nothing to flush
 	inline := inlineBudget(len(j.steps))
 	var again *StepDetail
 	restarts := 0
@@ -362,7 +358,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 					task.NoReboot = o.Reason
 					o, stdout, stderr = r.runStep(ctx, task, &so, inline)
 				}
-				o.exits = true // what follows counts on the restart
+				o.exits = true // later steps depend on the reboot
 			}
 			if left {
 				return nil, nil, true
@@ -376,7 +372,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 			break
 		}
 		if err := r.endStep(k, details, outcomes); err != nil {
-			r.cfg.Logger.Warn("how far a command is was not written down", "command", k.Command, "err", err)
+			r.cfg.Logger.Warn("failed to save command progress", "command", k.Command, "err", err)
 		}
 	}
 	return details, outcomes, false
@@ -393,8 +389,8 @@ func (r *Runner) detail(s *document.Step, o Outcome, began time.Time, stdout, st
 	return d
 }
 
-// runStep runs one step with its plugin and takes its output.
-// again is what it came to before the host was restarted for it.
+// runStep runs one step with its plugin and captures its output. beforeReboot is the step's
+// earlier result if it requested a reboot, or nil.
 func (r *Runner) runStep(ctx context.Context, t *Task, again *StepDetail, inline int) (o Outcome, stdout, stderr StreamDetail) {
 	out, errs := newCapture(r.cfg.Blobs, r.cfg.StreamCap), newCapture(r.cfg.Blobs, r.cfg.StreamCap)
 	if again != nil {
@@ -409,15 +405,15 @@ func (r *Runner) runStep(ctx context.Context, t *Task, again *StepDetail, inline
 	o = after(t.Step, o)
 	for _, n := range []string{note, note2} {
 		if n != "" {
-			r.cfg.Logger.Warn("output not kept", "command", t.Command, "err", n)
+			r.cfg.Logger.Warn("failed to store output", "command", t.Command, "err", n)
 			o.Reason = strings.TrimPrefix(o.Reason+"; "+n, "; ")
 		}
 	}
 	return o, stdout, stderr
 }
 
-// callPlugin calls the plugin. One that panics fails its step and not the
-// host, on which other commands run.
+// callPlugin calls the step's plugin. A panic fails the step instead of crashing the agent,
+// which is running other commands.
 func (r *Runner) callPlugin(ctx context.Context, t *Task) (o Outcome) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -429,9 +425,9 @@ func (r *Runner) callPlugin(ctx context.Context, t *Task) (o Outcome) {
 	return r.cfg.Plugins[t.Step.Action].Run(ctx, t)
 }
 
-// starter starts the processes of a step: journaled before they run, and marked, so
-// that what is left of them after a crash is found. Those that have keepers lie in
-// kept, in the order in which they began; left is set when one goes on without us.
+// starter returns the function that starts a step's processes. Each process is journaled
+// before it runs and marked, so that leftovers can be found after a crash. Keeper directories
+// are created in kept, numbered in start order. *left is set if a process outlives this agent.
 func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left *bool) process.Starter {
 	begun := map[string]int{}
 	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
@@ -463,7 +459,7 @@ func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left
 		spec.Spawned = func(id process.Identity) error {
 			err := r.spawned(k, j, journal.Spawned{PID: id.PID, Start: id.Start, Boot: id.Boot, Mark: id.Mark})
 			if err != nil && r.cancelOf(k) != nil {
-				r.stop(k) // is about to be: the step must not seem to have failed
+				r.stop(k) // cancel now, so that the step is reported as canceled rather than failed
 			}
 			r.fatal(err)
 			if err == nil && plugin != nil {
@@ -474,7 +470,7 @@ func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left
 		exit, err := r.cfg.Starter(ctx, spec)
 		if errors.Is(err, process.ErrLeft) {
 			*left = true
-			_ = os.Remove(kept) // the step has not begun if there is nothing in it
+			_ = os.Remove(kept) // succeeds only if empty, which means that the step never started
 		}
 		printed(spec.Stdout, exit.Stdout)
 		printed(spec.Stderr, exit.Stderr)
@@ -484,13 +480,13 @@ func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left
 
 func (r *Runner) secret(ctx context.Context, name string, version uint32) (string, error) {
 	if r.cfg.Secret == nil {
-		return "", fleet.Errorf(fleet.Unavailable, "this host reads no secrets")
+		return "", fleet.Errorf(fleet.Unavailable, "secrets are not available on this host")
 	}
 	return r.cfg.Secret(ctx, name, version)
 }
 
-// dirName is the name of a command's directory: derived from its key, since no
-// foreign text may become a path.
+// dirName returns the name of a command's directory. It hashes the key so that untrusted input
+// never becomes a path.
 func dirName(k journal.Key) string {
 	sum := sha256.Sum256([]byte(k.String()))
 	if k.Attempt == localAttempt {
@@ -499,12 +495,12 @@ func dirName(k journal.Key) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// makeDir makes a command's directory, or opens the one that it has; removeDirs
+// makeDir creates a command's directory, or opens the existing one when resuming. removeDirs
 // removes it.
 func (r *Runner) makeDir(k journal.Key, owner process.Account, there bool) (dir *os.Root, path string, err error) {
 	name := dirName(k)
 	if !there {
-		r.removeDirs(k) // of a run that a crash cut off
+		r.removeDirs(k) // left over from a run that crashed
 		if kept := r.keepName(k); kept != "" {
 			if err := r.dir.Mkdir(kept, 0o700); err != nil {
 				return nil, "", err
@@ -515,19 +511,19 @@ func (r *Runner) makeDir(k journal.Key, owner process.Account, there bool) (dir 
 		return nil, "", err
 	}
 	if dir, err = r.dir.OpenRoot(name); err != nil {
-		return nil, "", fmt.Errorf("directory of the command: %w", err)
+		return nil, "", fmt.Errorf("open command directory: %w", err)
 	}
 	return dir, filepath.Join(r.cfg.Dir, name), nil
 }
 
-// removeDirs removes what a command has in the directory of commands.
+// removeDirs removes a command's files from the work directory.
 func (r *Runner) removeDirs(k journal.Key) {
 	for _, name := range []string{dirName(k), r.keepName(k), restartName(k)} {
 		if name == "" {
 			continue
 		}
 		if err := rmtree.In(r.dir, name); err != nil {
-			r.cfg.Logger.Warn("directory of a command not removed", "command", k.Command, "err", err)
+			r.cfg.Logger.Warn("failed to remove command directory", "command", k.Command, "err", err)
 		}
 	}
 }
@@ -543,16 +539,16 @@ func isCommandEntry(e fs.DirEntry) bool {
 func (r *Runner) sweep() {
 	entries, err := fs.ReadDir(r.dir.FS(), ".")
 	if err != nil {
-		r.cfg.Logger.Warn("directories of earlier commands not removed", "err", err)
+		r.cfg.Logger.Warn("failed to list old command directories", "err", err)
 		return
 	}
 	kept := r.keptDirs()
 	for _, e := range entries {
 		if !isCommandEntry(e) || strings.HasPrefix(e.Name(), localPrefix) || slices.Contains(kept, e.Name()) {
-			continue // not ours, or of a command that goes on
+			continue // not ours, or its command is still running
 		}
 		if err := rmtree.In(r.dir, e.Name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			r.cfg.Logger.Warn("directory of an earlier command not removed", "err", err)
+			r.cfg.Logger.Warn("failed to remove old command directory", "err", err)
 		}
 	}
 }

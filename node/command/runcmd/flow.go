@@ -8,11 +8,11 @@ import (
 	"fleet/node/fleet"
 )
 
-// Exit codes by which a script says how the document goes on, as in SSM.
+// Exit codes with which a script controls the document's flow, as in SSM.
 const (
 	exitSuccess       = 168 // the step succeeded, nothing after it runs
 	exitFailure       = 169 // the step failed, nothing after it runs
-	exitReboot        = 194 // on Unix: restart the host, then run the step again
+	exitReboot        = 194 // on Unix: reboot the host, then run the step again
 	exitRebootWindows = 3010
 )
 
@@ -20,11 +20,11 @@ const (
 type Outcome struct {
 	// State is Success, Failed, ExecutionTimedOut, Cancelled or Interrupted.
 	State   fleet.InvocationState
-	Skipped bool   // it was not run, and that is well: State is Success
+	Skipped bool   // the step did not run; State is Success
 	Code    int32  // exit code; -1 when nothing ran
-	Reason  string // for a person; "" when there is nothing to say
+	Reason  string // human-readable; may be empty
 	exits   bool   // no step after it is run, except a final one
-	restart bool   // the host is to be restarted, and the step run again then
+	restart bool   // reboot the host, then run the step again
 
 	windowsScript bool // Code is that of a script on Windows, where 194 is an ordinary failure
 }
@@ -37,18 +37,17 @@ func skipped(format string, args ...any) Outcome {
 	return Outcome{State: fleet.Success, Skipped: true, Reason: fmt.Sprintf(format, args...)}
 }
 
-// knowledge is what a host knows of a step's plugin.
+// pluginStatus is the availability of a step's plugin on this host.
 type knowledge uint8
 
 const (
 	pluginUnknown     knowledge = iota // no such plugin in this release
-	pluginUnsupported                  // it exists, on other platforms
+	pluginUnsupported                  // only available on other platforms
 	pluginThere
 )
 
-// before decides whether the step that follows those with the outcomes so far
-// is run: nil, or how it ends without running. The order of the questions is
-// that of SSM's agent for schema 2.2.
+// before returns nil if the next step should run, given the past outcomes, or else its outcome
+// without running. The checks are in the same order as in SSM Agent for schema 2.2.
 func before(steps []document.Step, past []Outcome, plugin knowledge, platform string) *Outcome {
 	i := len(past)
 	s := &steps[i]
@@ -68,9 +67,9 @@ func before(steps []document.Step, past []Outcome, plugin knowledge, platform st
 	case s.Old && s.Precondition != nil:
 		return end(failed("a precondition needs schemaVersion 2.2"))
 	case s.Old && plugin != pluginThere:
-		return end(failed("%s is not for %s", s.Action, platform))
+		return end(failed("%s is not supported on %s", s.Action, platform))
 	case plugin != pluginThere:
-		return end(skipped("skipped: %s is not for %s", s.Action, platform))
+		return end(skipped("skipped: %s is not supported on %s", s.Action, platform))
 	case !met:
 		return end(skipped("skipped: unsatisfied preconditions: %s", strings.Join(problems, ", ")))
 	case len(problems) > 0:
@@ -79,9 +78,9 @@ func before(steps []document.Step, past []Outcome, plugin knowledge, platform st
 	return nil
 }
 
-// after is what the document makes of the outcome of a step that ran. A step
-// that ran out of time has failed for onFailure, though SSM's agent goes on
-// after it: whoever wrote "exit" did not want the next step to run then.
+// after applies special exit codes, onFailure and onSuccess to the outcome of a step that ran.
+// Unlike in SSM Agent, a timeout triggers onFailure, because an author who wrote "exit" would
+// not want the next step to run.
 func after(s *document.Step, o Outcome) Outcome {
 	if o.State == fleet.Failed && o.Code == 0 {
 		o.Code = 1
@@ -101,10 +100,10 @@ func after(s *document.Step, o Outcome) Outcome {
 		o.State, o.exits, o.Reason = fleet.Failed, true, ""
 		say("exit code 169: the step failed, no further step is run")
 	case exited && (o.Code == exitReboot && !o.windowsScript || o.Code == exitRebootWindows):
-		// Only what is written for SSM means it so: a program that somebody runs by
-		// hand may end like this by chance.
+		// Only SSM's plugins treat this as a reboot request. An ad hoc command may return the code by
+		// coincidence.
 		o.State, o.exits, o.restart, o.Reason = fleet.Failed, true, s.Action != ActionScript, ""
-		say(fmt.Sprintf("exit code %d asks for a restart of the host, which is not done here: restart it and run the command again", o.Code))
+		say(fmt.Sprintf("exit code %d requests a reboot, but the host was not rebooted: reboot it and run the command again", o.Code))
 	case o.State == fleet.Failed && s.OnFailure == document.FailureSuccess:
 		say("onFailure: the step counts as a success, no further step is run")
 		o.State, o.Code, o.exits = fleet.Success, exitSuccess, true
@@ -118,14 +117,13 @@ func after(s *document.Step, o Outcome) Outcome {
 	return o
 }
 
-// precedence of states of steps for the whole, the strongest first. Interrupted
-// is ours; the rest is SSM's.
+// precedence orders the step states that determine a document's state, highest first. It
+// follows SSM, with Interrupted added.
 var precedence = []fleet.InvocationState{fleet.Interrupted, fleet.Failed, fleet.ExecutionTimedOut, fleet.Cancelled}
 
-// overall is the outcome of the whole document: that of the first step with
-// the strongest state, or a success with the code of the last step that ran and
-// what there is to say of it. It names the other steps that failed, and those that
-// were skipped.
+// overall returns the outcome of the whole document: that of the first step with the
+// highest-precedence state, or else success with the last executed step's exit code and any
+// remarks. The reason lists other failed and skipped steps.
 func overall(steps []document.Step, outcomes []Outcome) Outcome {
 	for _, state := range precedence {
 		for i, o := range outcomes {
@@ -161,8 +159,8 @@ func overall(steps []document.Step, outcomes []Outcome) Outcome {
 	return noteOutputCut(whole, outcomes)
 }
 
-// noteOutputCut makes sure that the result reports the cut output of any step, even if
-// another step determines the reason or the reason is too long.
+// noteOutputCut ensures that the result mentions truncated output in any step, even if another
+// step determines the reason or the reason is too long.
 func noteOutputCut(whole Outcome, outcomes []Outcome) Outcome {
 	const note = "; " + fleet.ReasonOutputCut
 	for _, o := range outcomes {

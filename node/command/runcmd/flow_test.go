@@ -17,7 +17,7 @@ func on(platform string) document.Precondition {
 }
 
 func TestFlow(t *testing.T) {
-	// Each step is what it says and what its plugin would answer with.
+	// step pairs a document step with the outcome that its plugin returns.
 	type step struct {
 		document.Step
 		plugin knowledge
@@ -31,7 +31,7 @@ func TestFlow(t *testing.T) {
 		}
 		return o
 	}
-	timeout := Outcome{State: fleet.ExecutionTimedOut, Code: 137, Reason: "not done after 5s, and ended"}
+	timeout := Outcome{State: fleet.ExecutionTimedOut, Code: 137, Reason: "timed out after 5s"}
 	plain := func(o Outcome) step { return step{plugin: pluginThere, end: o} }
 	with := func(o Outcome, change func(*step)) step {
 		s := plain(o)
@@ -48,7 +48,7 @@ func TestFlow(t *testing.T) {
 		ran   string // one letter a step: r ran, s skipped, f failed without running, - not reached
 		state fleet.InvocationState
 		code  int32
-		words string // in the reason of the whole
+		words string // substring of the overall reason
 	}{
 		{"one success", []step{plain(ok)}, "r", fleet.Success, 0, ""},
 		{"one failure", []step{plain(fail)}, "r", fleet.Failed, 3, "exit code 3"},
@@ -65,8 +65,8 @@ func TestFlow(t *testing.T) {
 		{"onSuccess exit after a failure", []step{with(fail, onSuccess), plain(ok)}, "rr", fleet.Failed, 3, ""},
 		{"exit code 168", []step{plain(code(168)), plain(fail)}, "rs", fleet.Success, 168, ""},
 		{"exit code 169", []step{plain(code(169)), plain(ok)}, "rs", fleet.Failed, 169, "169"},
-		{"exit code 194", []step{plain(code(194)), plain(ok)}, "rs", fleet.Failed, 194, "restart"},
-		{"exit code 3010", []step{plain(code(3010)), plain(ok)}, "rs", fleet.Failed, 3010, "restart"},
+		{"exit code 194", []step{plain(code(194)), plain(ok)}, "rs", fleet.Failed, 194, "reboot"},
+		{"exit code 3010", []step{plain(code(3010)), plain(ok)}, "rs", fleet.Failed, 3010, "reboot"},
 		{"exit code 168 of a later step", []step{plain(fail), plain(code(168)), plain(ok)}, "rrs", fleet.Failed, 3, "step s0"},
 		{"the last step is final", []step{with(fail, onFailure("exit")), plain(ok), with(ok, final)}, "rsr", fleet.Failed, 3, ""},
 		{"final after exit code 168", []step{plain(code(168)), with(fail, final)}, "rr", fleet.Failed, 3, "step s1"},
@@ -76,7 +76,7 @@ func TestFlow(t *testing.T) {
 		{"precondition not met", []step{with(fail, func(s *step) { s.Precondition = on("Windows") }), plain(ok)}, "sr", fleet.Success, 0, ""},
 		{"precondition not understood", []step{with(ok, func(s *step) { s.Precondition = document.Precondition{"Equals": nil} }), plain(ok)}, "fr", fleet.Failed, -1, "unrecognized"},
 		{"unknown plugin", []step{with(ok, func(s *step) { s.plugin = pluginUnknown }), plain(ok)}, "fr", fleet.Failed, -1, "not supported by this version"},
-		{"unknown plugin for another platform", []step{with(ok, func(s *step) { s.plugin = pluginUnknown; s.Precondition = on("Windows") })}, "s", fleet.Success, 0, "not for Linux"},
+		{"unknown plugin for another platform", []step{with(ok, func(s *step) { s.plugin = pluginUnknown; s.Precondition = on("Windows") })}, "s", fleet.Success, 0, "not supported on Linux"},
 		{"plugin of another platform", []step{with(ok, func(s *step) { s.plugin = pluginUnsupported }), plain(ok)}, "sr", fleet.Success, 0, ""},
 		{"unknown plugin with onFailure", []step{with(ok, func(s *step) { s.plugin = pluginUnknown; s.OnFailure = "exit" }), plain(ok)}, "fs", fleet.Failed, -1, ""},
 		{"all skipped", []step{with(ok, func(s *step) { s.plugin = pluginUnsupported }), with(ok, func(s *step) { s.Precondition = on("MacOS") })}, "ss", fleet.Success, 0, "no step"},
@@ -184,8 +184,7 @@ func TestSteer(t *testing.T) {
 	}
 }
 
-// TestSteerWithinTheTicket: one voter's word when a staged command begins does not
-// reach past what k voters signed, whatever the journal holds.
+// A Release signed by one voter cannot extend the ticket's start deadline, whatever the journal holds.
 func TestSteerWithinTheTicket(t *testing.T) {
 	base := time.Date(2026, 11, 1, 12, 0, 0, 0, time.UTC)
 	tk := &ticket.Ticket{Kind: ticket.KindStaged, NotBefore: base.UnixNano(), NotAfter: base.Add(time.Hour).UnixNano()}

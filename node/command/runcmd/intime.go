@@ -4,5 +4,5 @@ package runcmd
 
 import "time"
 
-// inTime reports whether what was to start by a stamp may still start.
+// inTime reports whether the start deadline startBy has not passed.
 func inTime(now time.Time, startBy int64) bool { return now.UnixNano() <= startBy }

@@ -4,5 +4,5 @@ package runcmd
 
 import "time"
 
-// A planted bug: what waited for its turn starts, however long that took.
+// Mutation test: a queued command starts even after its deadline.
 func inTime(time.Time, int64) bool { return true }

@@ -9,43 +9,41 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// Skew is how far before a ticket's NotBefore it may be accepted by fleet time,
-// which is the latest of the voters' words. There is none after NotAfter: the
-// quorum counts on nothing being started later than that.
+// Skew is how long before its NotBefore a ticket is accepted, by fleet time. There is no such
+// tolerance after NotAfter, because the voters rely on nothing starting later.
 const Skew = 60 * time.Second
 
-// State is what a host has done about a command. The numbers cross the wire
-// (rpc.DeliverState).
+// State is a command's status on a host. The values are sent on the wire (rpc.DeliverState).
 type State uint8
 
 // States.
 const (
-	Accepted State = 1 // it is in the journal, and its result will be reported
-	Done     State = 2 // it has a result
-	Refused  State = 3 // it is not run: by Result if that is set, else by Reason alone
-	NotReady State = 4 // it cannot be decided now: deliver it again
-	Staged   State = 5 // it is in the journal, and begins when its turn comes
-	NotHere  State = 6 // its turn has come, and this host does not have it
+	Accepted State = 1 // journaled; the result will be reported
+	Done     State = 2 // finished, with a result
+	Refused  State = 3 // will not run; see Result if set, otherwise Reason
+	NotReady State = 4 // cannot be accepted now; retry the delivery
+	Staged   State = 5 // journaled, and waiting for a Release
+	NotHere  State = 6 // released, but this host does not have the command
 )
 
-// ruling is what to do with a ticket that is genuine and names this host.
+// ruling is the decision about a valid ticket that targets this host.
 type ruling struct {
 	state  State
-	result fleet.InvocationState // of a signed answer, when state is Refused
+	result fleet.InvocationState // state of the signed result, if state is Refused
 	reason string
-	// forget says that the answer need not be kept: the same comes again.
+	// forget means that the refusal need not be journaled, because a redelivery gets the same answer.
 	forget bool
 }
 
-// judge decides by the journal's word and the time of the fleet whether a
-// command that the journal does not hold may run.
+// judge decides whether a command that is not in the journal may run, given fleet time and the
+// result of Journal.Admits.
 func judge(t *ticket.Ticket, now time.Time, known bool, admits error) ruling {
 	if rule, settled := judgeAdmission(known, admits); settled {
 		return rule
 	}
 	switch {
 	case now.Before(time.Unix(0, t.NotBefore).Add(-Skew)):
-		reason := fmt.Sprintf("the ticket counts from %s on, it is %s", stamp(t.NotBefore), stamp(now.UnixNano()))
+		reason := fmt.Sprintf("the command is not valid until %s (now %s)", stamp(t.NotBefore), stamp(now.UnixNano()))
 		return ruling{state: NotReady, reason: reason}
 	case now.UnixNano() > t.NotAfter:
 		return ruling{state: Refused, result: fleet.DeliveryTimedOut, reason: tooLate(t.NotAfter, now)}
@@ -53,10 +51,9 @@ func judge(t *ticket.Ticket, now time.Time, known bool, admits error) ruling {
 	return ruling{state: Accepted}
 }
 
-// judgeAdmission comes before all else that may be said of a command that the
-// journal does not hold: one that may have run, or run out of time, under a
-// journal that was lost is nothing that this host can sign for, and without the
-// time of the fleet nothing can be decided.
+// judgeAdmission runs the first checks for a command that is not in the journal. The host
+// cannot vouch for a command that may have run or timed out under a lost journal, and cannot
+// decide anything without fleet time.
 func judgeAdmission(known bool, admits error) (_ ruling, settled bool) {
 	switch {
 	case fleet.KindOf(admits) == fleet.Unavailable:
@@ -64,13 +61,13 @@ func judgeAdmission(known bool, admits error) (_ ruling, settled bool) {
 	case admits != nil:
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: admits.Error(), forget: true}, true
 	case !known:
-		return ruling{state: NotReady, reason: "this host has not heard the time from enough voters in the last minutes"}, true
+		return ruling{state: NotReady, reason: "this host has not recently received the time from enough voters"}, true
 	}
 	return ruling{}, false
 }
 
 func tooLate(by int64, now time.Time) string {
-	return fmt.Sprintf("it was to start by %s, it is %s", stamp(by), stamp(now.UnixNano()))
+	return fmt.Sprintf("missed the start deadline of %s (now %s)", stamp(by), stamp(now.UnixNano()))
 }
 
 func stamp(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }
@@ -79,16 +76,15 @@ func stamp(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339)
 type course uint8
 
 const (
-	courseWait      course = iota // for the time of the fleet, or for NotBefore
-	courseRun                     // it may start now
-	courseLate                    // it may not start any more: DeliveryTimedOut
-	courseInterrupt               // a crash cut it off: Interrupted
-	courseCancelled               // it was cancelled: whatever it was doing, it does no more
+	courseWait      course = iota // wait for fleet time or for NotBefore
+	courseRun                     // start now
+	courseLate                    // missed its start deadline: DeliveryTimedOut
+	courseInterrupt               // interrupted by a crash: Interrupted
+	courseCancelled               // canceled; must not continue
 )
 
-// steer decides it: when its turn comes, after a restart too. What was started
-// is never started again, unless its document says that this does no harm; and
-// no command is started when it is too late for it.
+// steer chooses the course of a dequeued command, including after a restart. A started command
+// is restarted only if its document is idempotent, and no command starts after its deadline.
 func steer(e *journal.Entry, t *ticket.Ticket, idempotent bool, now time.Time, known bool) course {
 	started := e.Starts > 0
 	switch {
@@ -106,10 +102,10 @@ func steer(e *journal.Entry, t *ticket.Ticket, idempotent bool, now time.Time, k
 	return courseLate
 }
 
-// latestStart is the stamp by which a command must start on this host.
+// latestStart returns the command's start deadline on this host, in fleet time.
 func latestStart(e *journal.Entry, t *ticket.Ticket) int64 {
 	if t.Staged() {
-		return min(e.StartBy, t.NotAfter) // later its place may be another host's
+		return min(e.StartBy, t.NotAfter) // after that, another host may have its concurrency slot
 	}
 	return t.NotAfter
 }

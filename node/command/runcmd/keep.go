@@ -16,24 +16,23 @@ import (
 	"fleet/node/system/process"
 )
 
-// This file lets a command outlive the agent: what its steps came to is written
-// down as they end, beside what the keepers of its processes write (node/system/process),
-// and the next agent goes on from there. All of it lies in one directory, which is
-// named after the command and this boot of the host: after another one nothing of
-// it runs any more.
+// This file lets a command outlive the agent. Step results are saved as they finish, next to
+// the files of the command's keepers (node/system/process), and the next agent resumes from
+// them. The directory is named after the command and the boot ID, because no process survives
+// a reboot.
 
 const progressVersion = 1
 
-// progress is how far a command is.
+// progress is the saved state of a running command.
 type progress struct {
 	Version uint8        `msgpack:"v"`
-	Steps   []StepDetail `msgpack:"s"` // those that have ended
-	Exits   []bool       `msgpack:"x"` // Outcome.exits of each
+	Steps   []StepDetail `msgpack:"s"` // finished steps
+	Exits   []bool       `msgpack:"x"` // Outcome.exits of each finished step
 
-	// Of a step that had the host restarted, see restart.go.
-	Again    *StepDetail `msgpack:"a,omitempty"` // what it came to so far: it runs again
-	Restarts int         `msgpack:"r,omitempty"` // of the host, for this command
-	Boot     string      `msgpack:"b,omitempty"` // that was to end
+	// Set when a step requests a reboot; see restart.go.
+	Again    *StepDetail `msgpack:"a,omitempty"` // partial result of the step, which will run again
+	Restarts int         `msgpack:"r,omitempty"` // reboots requested by this command
+	Boot     string      `msgpack:"b,omitempty"` // boot ID at the time of the request
 }
 
 func newProgress(details []StepDetail, outcomes []Outcome) *progress {
@@ -52,8 +51,8 @@ func (p *progress) outcomes() []Outcome {
 	return all
 }
 
-// keepName is the name of the directory of a command that can outlive the agent; ""
-// when it ends with the agent.
+// keepName returns the name of a command's progress directory, or "" if commands cannot
+// outlive the agent.
 func (r *Runner) keepName(k journal.Key) string {
 	boot, err := r.cfg.Boot()
 	if !r.cfg.Outlive || err != nil || boot == "" {
@@ -62,9 +61,9 @@ func (r *Runner) keepName(k journal.Key) string {
 	return dirName(k) + "." + boot
 }
 
-// secretPrefix sets apart the directories of processes that use secrets. The first
-// release runs those without a keeper: if it recognized the directory after a rollback,
-// it would take the step back and run it a second time.
+// secretPrefix distinguishes the directories of processes that use secrets. The first release
+// runs those without a keeper: if it recognized the directory after a rollback, it would
+// resume the step and run it a second time.
 const secretPrefix = "s"
 
 // keptPrefix returns the prefix of the directory for a process with this environment.
@@ -75,9 +74,9 @@ func keptPrefix(env []string) string {
 	return ""
 }
 
-// takeBack reads how far a command is that an agent before this one began. It is
-// false when that cannot go on: the host was started anew, or the agent died in a
-// step at a moment when nobody else watched over it.
+// loadProgress reads the progress of a command started by an earlier agent. It returns false
+// if the command cannot be resumed: the host rebooted unexpectedly, or the agent died during a
+// step that had no keeper.
 func (r *Runner) takeBack(k journal.Key) (*progress, bool) {
 	if p, ok := r.restarted(k); ok {
 		return p, true
@@ -96,7 +95,7 @@ func (r *Runner) takeBack(k journal.Key) (*progress, bool) {
 		err = wire.Unmarshal(b, p)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) || p.Version != progressVersion || len(p.Exits) != len(p.Steps) {
-		r.cfg.Logger.Warn("how far a command is cannot be read", "command", k.Command, "err", err)
+		r.cfg.Logger.Warn("failed to read saved command progress", "command", k.Command, "err", err)
 		return nil, false
 	}
 	step := filepath.Join(name, strconv.Itoa(len(p.Steps)))
@@ -113,8 +112,8 @@ func (r *Runner) takeBack(k journal.Key) (*progress, bool) {
 	return p, true
 }
 
-// beginStep notes that a step begins, from when on it does not begin again, and says
-// when that was. The directory is for what its processes leave.
+// beginStep records that a step has started, so that it never starts again. It returns the
+// directory for the step's keepers and the original start time.
 func (r *Runner) beginStep(k journal.Key, i int) (dir string, at time.Time, err error) {
 	at = r.cfg.Now()
 	name := r.keepName(k)
@@ -131,7 +130,7 @@ func (r *Runner) beginStep(k journal.Key, i int) (dir string, at time.Time, err 
 	return filepath.Join(r.cfg.Dir, dir), at, err
 }
 
-// endStep writes down what the steps so far came to.
+// endStep saves the results of the steps so far.
 func (r *Runner) endStep(k journal.Key, details []StepDetail, outcomes []Outcome) error {
 	name := r.keepName(k)
 	if name == "" {
@@ -148,12 +147,12 @@ func (r *Runner) endStep(k journal.Key, details []StepDetail, outcomes []Outcome
 	return err
 }
 
-// leaves reports whether a command goes on without this agent, whose end ended ctx.
+// leaves reports whether ctx was canceled by an agent shutdown that leaves commands running.
 func (r *Runner) leaves(ctx context.Context) bool {
 	return r.cfg.Outlive && errors.Is(context.Cause(ctx), process.ErrLeft)
 }
 
-// keptDirs are the directories of commands that this agent may take back.
+// keptDirs returns the directories of commands that this agent may resume.
 func (r *Runner) keptDirs() (names []string) {
 	for _, e := range r.cfg.Journal.Entries() {
 		if name := r.keepName(e.Key); name != "" && e.Finished == nil && e.Starts > 0 {

@@ -15,8 +15,8 @@ import (
 	"fleet/node/system/process"
 )
 
-// TestCommandOutlivesTheAgent: whichever step runs when the agent ends, the next one
-// gives one result, with all that was printed, and nothing ran twice.
+// Whichever step is running when the agent exits, the next agent reports one result with the
+// full output, and nothing runs twice.
 func TestCommandOutlivesTheAgent(t *testing.T) {
 	groups := process.OpenCgroups()
 	if !groups.Outlive() {
@@ -24,10 +24,10 @@ func TestCommandOutlivesTheAgent(t *testing.T) {
 	}
 	const wait = `; until [ -f $d/go ]; do sleep 0.01; done; echo end of `
 	for name, test := range map[string]struct {
-		between func(t *testing.T, h *host, dir string) // the two agents
-		then    func(t *testing.T, h *host)             // the second one runs
+		between func(t *testing.T, h *host, dir string) // called between the two agents
+		then    func(t *testing.T, h *host)             // called while the second agent runs
 		state   fleet.InvocationState
-		stdout  []string // of the steps
+		stdout  []string // expected output of each step
 		ran     string
 	}{
 		"goes on": {state: fleet.Success, stdout: []string{"end of a\n", "end of b\n"}, ran: "a b "},

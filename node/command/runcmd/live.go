@@ -8,39 +8,37 @@ import (
 	"fleet/node/fleet"
 )
 
-// This file lets others read what a command writes while it runs. They ask by
-// offset, so that who reads slowly, or comes late, costs nobody but himself.
+// This file serves the output of running commands. Readers request it by offset, so a slow or
+// late reader affects no one else.
 
 const (
-	// look is how often a reader looks whether there is more: a step writes as if
-	// nobody read.
+	// readPoll is how often a reader polls for more output. Writers never notify or wait for readers.
 	look = 100 * time.Millisecond
-	// tail is how much of a stream holds its newest line.
+	// tail is how many trailing bytes are read to find a stream's latest line.
 	tail = 512
 )
 
-// Place is how far somebody has read what a command writes: this step, and the
-// bytes of its two streams before it.
+// Cursor is a position in a command's output: a step and byte offsets into its two streams.
 type Place struct {
 	Step           int
 	Stdout, Stderr int64
 }
 
-// Piece is what came after a place.
+// Piece is the output that follows a Cursor.
 type Piece struct {
-	Next           Place // where to go on
+	Next           Place // where to continue reading
 	Stdout, Stderr []byte
-	Started        time.Time // the command; zero while it has not
-	Over           bool      // it writes no more: the rest is in its result
+	Started        time.Time // when the command started; zero if it has not
+	Over           bool      // no more live output; the rest is in the result
 }
 
-// writing is what the steps of a running command have written.
+// writing holds the output of a running command's steps.
 type writing struct {
 	started time.Time
 	steps   []*[2]*capture // stdout and stderr; nil for a step that was skipped
 }
 
-// writes enters the streams of a step that begins.
+// registerOutput makes the streams of a starting step available to readers.
 func (r *Runner) writes(k journal.Key, step int, out, errs *capture) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -53,16 +51,15 @@ func (r *Runner) writes(k journal.Key, step int, out, errs *capture) {
 	w.steps[step] = &[2]*capture{out, errs}
 }
 
-// Read waits until a command has written more than what lies before a place, or
-// ctx ends, and gives at most limit bytes of it. With newest it gives the end of
-// what came instead of the beginning.
+// Read waits until a command has output after from, or ctx is done, and returns at most limit
+// bytes. If newest is set, it skips to the latest output.
 func (r *Runner) Read(ctx context.Context, command fleet.CommandID, attempt uint32, from Place, limit int, newest bool) Piece {
 	k := journal.Key{Command: command, Attempt: attempt}
 	ticker := time.NewTicker(look)
 	defer ticker.Stop()
 	for waited := false; ; waited = true {
 		p := r.piece(k, from, limit, newest)
-		// A little is waited for more, so that a line a millisecond is no call a line.
+		// Wait briefly for more, so that fast output does not cost one call per line.
 		if n := len(p.Stdout) + len(p.Stderr); p.Over || n >= limit/2 || waited && n > 0 || ctx.Err() != nil {
 			return p
 		}
@@ -114,5 +111,5 @@ func readFrom(c *capture, off *int64, limit int, newest bool) ([]byte, bool) {
 	b := make([]byte, max(0, min(kept-*off, int64(limit))))
 	n, ended := c.readAt(b, *off)
 	*off += int64(n)
-	return b[:n], ended && *off >= c.kept() // not what came since
+	return b[:n], ended && *off >= c.kept() // more output may have arrived during the read
 }

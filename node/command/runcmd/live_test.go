@@ -10,8 +10,8 @@ import (
 	"fleet/node/system/process"
 )
 
-// Readers get what a command has written while it runs, each from where he is:
-// one who keeps up, and one who comes late. What is over is said.
+// Both an up-to-date reader and a late one get a running command's output from their own
+// offsets, and learn when it ends.
 func TestReadWhileItRuns(t *testing.T) {
 	const lines = 3000 // more than stays in memory
 	long := strings.Repeat("x", 60)

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	localAttempt = math.MaxUint32 // in the key of a local run
-	localPrefix  = "local-"       // of its directories, which sweep and older releases leave alone
+	localAttempt = math.MaxUint32 // attempt number in the key of a local run
+	localPrefix  = "local-"       // prefix of local run directories, which sweep and older releases ignore
 )
 
 // ErrBusy means that a local run cannot start now: the agent is starting, stopping, being
@@ -42,7 +42,7 @@ type Observer struct {
 	Skip string
 }
 
-// Local is a local run. Its caller stores what the journal would.
+// Local is a local run. It is not journaled, so the caller must persist its state.
 type Local struct {
 	ID         fleet.CommandID
 	Document   []byte
@@ -114,8 +114,8 @@ func (r *Runner) RunLocal(ctx context.Context, l Local) error {
 	return nil
 }
 
-// secretsAtHand returns an error if a job needs a secret while no voter answers and the cache
-// has expired. Otherwise the steps before the one that needs it would change the host.
+// checkSecrets returns an error if a job needs a secret while no voter is reachable and the
+// cache has expired. Checking first keeps earlier steps from changing the host.
 func (r *Runner) secretsAtHand(ctx context.Context, j *job) error {
 	values := slices.Concat(slices.Collect(maps.Values(j.parameters))...)
 	var unavailable error
@@ -192,7 +192,7 @@ func (r *Runner) removeLocalDirs(which func(name string) bool) {
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrClosed) {
-		r.cfg.Logger.Warn("directory of a local run not removed", "err", err)
+		r.cfg.Logger.Warn("failed to remove directory of local run", "err", err)
 	}
 }
 

@@ -61,7 +61,7 @@ func (l *localRun) ran() string {
 	return string(b)
 }
 
-// start calls RunLocal as soon as the agent serves. Its result waits for the return.
+// start calls RunLocal as soon as the agent is serving. The returned function waits for it to return.
 func (l *localRun) start(t *testing.T, h *host, resume bool) (wait func() error) {
 	t.Helper()
 	until(t, "the agent serves", func() bool { h.mu.Lock(); defer h.mu.Unlock(); return h.serving })

@@ -25,7 +25,7 @@ func (p Documents) Run(ctx context.Context, t *Task) Outcome {
 		return failed("%v", err)
 	}
 	if t.depth == document.MaxNesting {
-		return failed("documents run documents deeper than %d", document.MaxNesting)
+		return failed("documents are nested more than %d levels deep", document.MaxNesting)
 	}
 	if in.Local {
 		timeout, err := t.Step.Timeout()
@@ -38,7 +38,7 @@ func (p Documents) Run(ctx context.Context, t *Task) Outcome {
 		defer cancel()
 		o := p.runLocal(ctx, t, in, timeout)
 		if ctx.Err() != nil && outer.Err() == nil {
-			return Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("not done after %s, and ended", timeout)}
+			return Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", timeout)}
 		}
 		return o
 	}
@@ -92,19 +92,18 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 		}
 		outcomes = append(outcomes, *end)
 		if end.restart || end.State == fleet.Interrupted || end.State == fleet.Cancelled {
-			return *end // the whole step runs again after a restart
+			return *end // the whole step runs again after a reboot
 		}
 	}
 	whole := overall(steps, outcomes)
 	if whole.Code == exitSuccess || whole.Code == exitFailure {
-		whole.Code = 0 // they ended this document, not the one that runs it
+		whole.Code = 0 // these exit codes end the nested document, not its parent
 	}
 	whole.Skipped = false
 	return whole
 }
 
-// localDocument reads a document that a step before has brought, or that was on the
-// host.
+// localDocument reads a document that an earlier step downloaded or that was already on the host.
 func localDocument(t *Task, path string) ([]byte, error) {
 	var f io.ReadCloser
 	var err error
@@ -112,7 +111,7 @@ func localDocument(t *Task, path string) ([]byte, error) {
 	case !filepath.IsAbs(path):
 		f, err = t.Dir.Open(filepath.Join("downloads", path))
 	case !t.Account.Own:
-		return nil, fmt.Errorf("documentPath: a command that runs as %s takes documents from its own directory only", t.Account.Name)
+		return nil, fmt.Errorf("documentPath: a command that runs as %s can only read documents from its own directory", t.Account.Name)
 	default:
 		f, err = os.Open(path)
 	}

@@ -15,7 +15,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// Steps that bring files and run other documents, each for real.
+// TestDownloadsAndDocuments runs download and nested-document steps with real processes.
 func TestDownloadsAndDocuments(t *testing.T) {
 	const greet = `{"schemaVersion":"2.2","parameters":{"who":{"type":"String"},"code":{"type":"String","default":"0"}},"mainSteps":[
 		{"action":"aws:runShellScript","name":"hello","inputs":{"runCommand":["echo hello \"{{ who }}\""]}},
@@ -53,9 +53,9 @@ func TestDownloadsAndDocuments(t *testing.T) {
 		name    string
 		steps   []step
 		state   fleet.InvocationState
-		printed string // without the words of downloads
-		words   string // in the reason, or in why it is not sent
-		refused bool   // before it is sent
+		printed string // output, excluding download messages
+		words   string // substring of the reason, or of the validation error
+		refused bool   // rejected before it is sent
 	}{
 		{"another document", []step{run("SSMDocument", "greet", in{"who": "a b;id"})}, fleet.Success, "hello a b;id\n", "", false},
 		{"its parameters as text", []step{run("SSMDocument", "greet", `{"who": {{ p }}}`)}, fleet.Success, "hello d\n", "", false},
@@ -73,7 +73,7 @@ func TestDownloadsAndDocuments(t *testing.T) {
 		{"a document of the fleet as a file", []step{
 			{document.ActionDownload, in{"sourceType": "SSMDocument", "sourceInfo": in{"name": "greet"}}}, run("LocalPath", "greet.json", in{"who": "file"}),
 		}, fleet.Success, "hello file\n", "", false},
-		{"outside", []step{get("/run.sh", "../../x")}, fleet.Failed, "", "leaves", false},
+		{"outside", []step{get("/run.sh", "../../x")}, fleet.Failed, "", "is outside", false},
 		{"another source", []step{{document.ActionDownload, in{"sourceType": "S3", "sourceInfo": in{"path": "x"}}}}, fleet.Failed, "", "invalid S3 location", false},
 		{"a slip of the digest", []step{{document.ActionDownload, in{"sourceType": "HTTP", "sourceInfo": in{"url": server.URL, "sha-256": "x"}}}},
 			0, "", `unknown key "sha-256": expected one of`, true},

@@ -17,12 +17,12 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// outputVariable is how many megabytes each command of TestAnyOutput prints;
-// "make test-process" sets it, and then the rate and the memory count.
+// outputVariable sets how many megabytes each command of TestAnyOutput prints. "make
+// test-process" sets it, which also enables the throughput and memory checks.
 const outputVariable = "FLEET_OUTPUT_MB"
 
-// TestAnyOutput prints much, of several kinds, through a whole runner: all of
-// it is counted and hashed, the first bytes are kept, and memory stays flat.
+// TestAnyOutput sends several kinds of large output through a runner. All of it is counted and
+// hashed, a prefix is stored, and memory use stays flat.
 func TestAnyOutput(t *testing.T) {
 	testcheck.Long(t)
 	total, torture := uint64(200<<20), false
@@ -35,7 +35,7 @@ func TestAnyOutput(t *testing.T) {
 	}
 	tests := []struct {
 		name   string
-		unit   string // that is repeated
+		unit   string // the repeated text
 		script string // prints total bytes
 	}{
 		{"zeros without a line break", strings.Repeat("\x00", 4096), "head -c %d /dev/zero"},
@@ -56,7 +56,7 @@ func TestAnyOutput(t *testing.T) {
 			})
 			debug.FreeOSMemory()
 			before := resident(t, "VmRSS:")
-			// So that VmHWM begins anew.
+			// Reset VmHWM.
 			if err := os.WriteFile("/proc/self/clear_refs", []byte("5"), 0); err != nil {
 				t.Skip(err)
 			}
@@ -121,7 +121,7 @@ func resident(t *testing.T, name string) uint64 {
 	return 0
 }
 
-// reportsWithin is reports with more patience.
+// reportsWithin is like reports, with a custom timeout.
 func (h *host) reportsWithin(t *testing.T, n int, patience time.Duration) ([]*ticket.SignedResult, []*Detail) {
 	t.Helper()
 	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(time.Millisecond) {

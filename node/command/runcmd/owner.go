@@ -18,7 +18,8 @@ import (
 // associations and the commands of windows and runbooks wait for it. Sessions and other
 // commands of operators do not, so that they can repair a host whose installation hangs.
 
-// A claim is how a command relates to the host's owner.
+// A claim specifies whether a command owns the host (a patch installation), waits for the
+// owner, or ignores it.
 type claim uint8
 
 const (
@@ -53,7 +54,8 @@ func (r *Runner) ownerLocked() fleet.CommandID {
 	return ""
 }
 
-// awaitUnattended lets an installation wait for the work that started before it and would have yielded.
+// awaitUnattended makes a patch installation wait for unattended work that was already running
+// when it started.
 func (r *Runner) awaitUnattended(ctx context.Context, k journal.Key) error {
 	defer r.setWaiting(k, "")
 	for deadline := time.Now().Add(othersEnd); ; {

@@ -7,17 +7,15 @@ import (
 	"fleet/node/fleet"
 )
 
-// maxParsed is how many documents are kept parsed, each of 64 KiB of text at
-// most.
+// maxParsed is the number of parsed documents to cache. Each has at most 64 KiB of text.
 const maxParsed = 8
 
-// parsed keeps the documents that were read last. Each is read when it is
-// delivered, to judge it, and again when its turn comes; most commands are of
-// the same few documents. The zero value is ready for use.
+// parsed caches recently parsed documents. Each document is needed on delivery and again when
+// it runs, and most commands use the same few. The zero value is ready for use.
 type parsed struct {
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	docs map[fleet.Digest]*document.Document
-	age  []fleet.Digest // of docs, the oldest first
+	age  []fleet.Digest // keys of docs, oldest first
 }
 
 func (p *parsed) parse(content []byte) (*document.Document, error) {
@@ -38,7 +36,7 @@ func (p *parsed) parse(content []byte) (*document.Document, error) {
 		p.docs = map[fleet.Digest]*document.Document{}
 	}
 	if _, there := p.docs[digest]; there {
-		return doc, nil // read twice at once
+		return doc, nil // parsed concurrently by another caller
 	}
 	if len(p.age) == maxParsed {
 		delete(p.docs, p.age[0])

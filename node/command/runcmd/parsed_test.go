@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// TestParsed: a document is read once however often it comes, at most eight are
-// kept, and what cannot be read is not.
+// Each document is parsed once, at most eight are cached, and invalid ones are not cached.
 func TestParsed(t *testing.T) {
 	var p parsed
 	content := func(i int) []byte {

@@ -13,29 +13,29 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// This file says whose command is next on a busy host. MaxParallel run at once,
-// and beyond them one of each operator who has none running: so nobody's long
-// commands keep another's out. Of those that wait, the next is of whoever has the
-// fewest running. An agent that was started anew does not know who sent what.
+// This file schedules commands on a busy host. MaxParallel commands run at once, plus one for
+// each operator who has none running, so one operator's long commands cannot starve another's.
+// The next command comes from the operator with the fewest running. After a restart, the agent
+// no longer knows who sent each command.
 //
-// What serves somebody who is connected takes no place: shells that are left open
-// must keep no command out, nor another shell.
+// Attended commands, which serve a connected client, use no concurrency slot, so open shells
+// block neither commands nor other shells.
 
-// maxAttended is how many commands serve somebody at once.
+// maxAttended limits the concurrent attended commands.
 const maxAttended = 64
 
-// queued is what is known of a command that may wait for a place.
+// queued is the scheduling state of an unfinished command.
 type queued struct {
-	operator fleet.OperatorName // empty: not known
-	by       int64              // stamp until when it may begin; 0: no more
-	runs     bool               // since before this agent: it needs no place
-	attended bool               // it serves somebody who is connected
+	operator fleet.OperatorName // empty if unknown
+	by       int64              // start deadline in fleet time; 0 if none applies
+	runs     bool               // started by an earlier agent, so it needs no slot
+	attended bool               // serves a connected client
 	claim    claim
 	waiting  string // see Pending
 }
 
-// queuedOf is it for an entry of the journal; one that cannot be read is left to
-// a worker, which says so.
+// queuedOf returns the scheduling state for a journal entry. If the ticket cannot be parsed, a
+// worker reports the error later.
 func queuedOf(e *journal.Entry) queued {
 	if e.Starts > 0 {
 		return queued{runs: true}
@@ -46,7 +46,7 @@ func queuedOf(e *journal.Entry) queued {
 	return queued{}
 }
 
-// nextLocked is the place in the queue of the command that may begin now; -1 for none.
+// nextLocked returns the queue index of the next command that may start, or -1.
 func (r *Runner) nextLocked() int {
 	attended := r.attendedLocked()
 	running := map[fleet.OperatorName]int{}
@@ -75,7 +75,7 @@ func (r *Runner) nextLocked() int {
 	return next
 }
 
-// attendedLocked is how many of the commands that run serve somebody.
+// attendedLocked returns the number of running attended commands.
 func (r *Runner) attendedLocked() (n int) {
 	for k := range r.running {
 		if r.known[k].attended {
@@ -85,7 +85,7 @@ func (r *Runner) attendedLocked() (n int) {
 	return n
 }
 
-// hasLocked reports whether an operator has a command here that is not over.
+// hasLocked reports whether an operator has an unfinished command on this host.
 func (r *Runner) hasLocked(who fleet.OperatorName) bool {
 	for _, q := range r.known {
 		if q.operator == who {
@@ -95,7 +95,7 @@ func (r *Runner) hasLocked(who fleet.OperatorName) bool {
 	return false
 }
 
-// busyLocked says, for a person, who has the places.
+// busyLocked returns a human-readable description of what occupies the concurrency slots.
 func (r *Runner) busyLocked() string {
 	if owner := r.ownerLocked(); owner != "" {
 		return fmt.Sprintf("command %s is installing patches on this host", owner)
@@ -108,13 +108,13 @@ func (r *Runner) busyLocked() string {
 	for _, who := range slices.SortedFunc(maps.Keys(running), func(a, b string) int {
 		return cmp.Or(running[b]-running[a], strings.Compare(a, b))
 	}) {
-		all = append(all, fmt.Sprintf("%d of %s", running[who], who))
+		all = append(all, fmt.Sprintf("%d from %s", running[who], who))
 	}
 	return fleet.ReasonBusy + ": " + strings.Join(all, ", ")
 }
 
-// lateLocked are the commands that wait for a place and may not begin any more
-// at now, and when the first of the others may not.
+// lateLocked returns the queued commands whose start deadline has passed, and the earliest
+// deadline of the rest.
 func (r *Runner) lateLocked(now int64) (late map[journal.Key]int64, next int64) {
 	late = map[journal.Key]int64{}
 	for _, k := range r.queue {
@@ -133,7 +133,7 @@ func (r *Runner) lateLocked(now int64) (late map[journal.Key]int64, next int64) 
 	return late, next
 }
 
-// giveUpPlace ends a command that got no place in time.
+// expireQueued fails a command that did not get a concurrency slot in time.
 func (r *Runner) giveUpPlace(ctx context.Context, k journal.Key, reason string) {
 	r.mu.Lock()
 	why := r.busyLocked()

@@ -10,8 +10,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// TestLongCommandsOfOneOperator fills a host with what one operator sent: another
-// gets through at once, whatever waits, and what waits says for whom and ends in time.
+// TestLongCommandsOfOneOperator fills a host with one operator's commands. Another operator's
+// command still starts immediately. Queued commands report who holds the slots, and time out.
 func TestLongCommandsOfOneOperator(t *testing.T) {
 	c := &children{do: sleeping(10 * time.Minute)}
 	bubble(t, c, func(t *testing.T, w *world, h *host) {
@@ -28,26 +28,26 @@ func TestLongCommandsOfOneOperator(t *testing.T) {
 				t.Errorf("command %d: %+v", n, a)
 			}
 		}
-		const busy = "the host is busy with other commands: 5 of ann"
+		const busy = "the host is busy with other commands: 5 from ann"
 		if a := send(10, "ann"); a.State != Accepted || a.Reason != busy {
-			t.Errorf("one more of hers: %+v", a)
+			t.Errorf("another command from the first operator: %+v", a)
 		}
 		if a := send(11, "bob"); a.Reason != "" || c.count() != DefaultMaxParallel+1 {
-			t.Errorf("one of another's: %+v, %d were begun", a, c.count())
+			t.Errorf("command from the second operator: %+v, %d started", a, c.count())
 		}
-		if a := send(12, "bob"); a.Reason != busy+", 1 of bob" {
-			t.Errorf("his second: %+v", a)
+		if a := send(12, "bob"); a.Reason != busy+", 1 from bob" {
+			t.Errorf("second command from the second operator: %+v", a)
 		}
 		results, _ := h.reports(t, 2)
 		for _, r := range results {
-			if r.State != fleet.DeliveryTimedOut || !strings.Contains(r.Reason, "start by") || !strings.Contains(r.Reason, busy) {
-				t.Errorf("%s waited in vain and is %s: %s", r.Command, r.State, r.Reason)
+			if r.State != fleet.DeliveryTimedOut || !strings.Contains(r.Reason, "missed the start deadline") || !strings.Contains(r.Reason, busy) {
+				t.Errorf("%s never got a slot and is %s: %s", r.Command, r.State, r.Reason)
 			}
 		}
 	})
 }
 
-// TestOperatorsTakeTurns has two operators wait for one place.
+// TestOperatorsTakeTurns has two operators compete for one concurrency slot.
 func TestOperatorsTakeTurns(t *testing.T) {
 	r := &Runner{cfg: Config{MaxParallel: 3}, known: map[journal.Key]queued{}, running: map[journal.Key]context.CancelCauseFunc{}}
 	for n, who := range []fleet.OperatorName{"ann", "ann", "bob", "ann", "ann", "bob", ""} {
@@ -63,10 +63,10 @@ func TestOperatorsTakeTurns(t *testing.T) {
 	}
 	r.running[commandKey(2)] = nil
 	if i := r.nextLocked(); i >= 0 {
-		t.Errorf("next is %d, and there is no place", i)
+		t.Errorf("next is %d, but no slot is free", i)
 	}
 	r.known[commandKey(4)] = queued{runs: true}
 	if i := r.nextLocked(); i != 1 {
-		t.Errorf("next is %d, want the one that runs since before the agent", i)
+		t.Errorf("next is %d, want the command started by an earlier agent", i)
 	}
 }

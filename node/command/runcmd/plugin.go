@@ -11,17 +11,16 @@ import (
 	"fleet/node/system/process"
 )
 
-// Plugin runs the steps of one action. Run is called from several goroutines
-// at once. It returns when everything that the step started and that does not
-// outlive it has ended; when ctx ends, it ends the step and answers with
-// StoppedOutcome(ctx, code). A plugin that panics fails its step.
+// Plugin runs the steps of one action. Run is called concurrently. It returns once everything
+// that the step started has ended, except processes meant to outlive it. If ctx is done, it
+// stops the step and returns StoppedOutcome(ctx, code). A panic fails the step.
 type Plugin interface {
 	Run(ctx context.Context, t *Task) Outcome
 }
 
-// Attended marks a plugin whose steps serve somebody who is connected to this
-// agent: they end with it. They last as long as he likes, so they take no
-// place of a command, and see Task.Dismissed.
+// Attended marks a plugin whose steps serve a client connected to this agent, and so end with
+// the agent. They last as long as the client wants, so they use no concurrency slot and must
+// watch Task.Dismissed.
 type Attended interface{ Attended() }
 
 // Transactional marks a plugin whose steps must not be left half done.
@@ -33,8 +32,8 @@ type Transactional interface {
 	Unfinished(command fleet.CommandID) bool
 }
 
-// Plugins are the plugins of a release by action. A nil one exists, but not on
-// this platform: its steps are skipped. A step of any other action fails.
+// Plugins maps actions to plugins. A nil value means that the plugin is not available on this
+// platform, and its steps are skipped. Steps with an unlisted action fail.
 type Plugins map[string]Plugin
 
 func (p Plugins) know(action string) knowledge {
@@ -52,9 +51,9 @@ func (p Plugins) know(action string) knowledge {
 type Task struct {
 	Command fleet.CommandID
 	Attempt uint32
-	Ticket  []byte // ticket.Signed: the quorum's order
+	Ticket  []byte // encoded ticket.Signed that authorizes the command
 	Step    *document.Step
-	Number  int // of the step in its document, from 0
+	Number  int // zero-based index of the step in its document
 
 	// NoReboot is set when a Transactional step runs again without the reboot that it asked for, and says why.
 	NoReboot string
@@ -62,31 +61,30 @@ type Task struct {
 	// Operator sent the command. It may be empty and no signature covers it: use it only in logs.
 	Operator fleet.OperatorName
 
-	Account process.Account // that the step is to run as
-	Env     []string        // the whole environment of its processes
-	Limits  process.Limits  // of the control group of its command, to name them
+	Account process.Account // the account to run as
+	Env     []string        // complete environment of the step's processes
+	Limits  process.Limits  // the command's cgroup limits, for messages
 
-	// Dir is a directory of this invocation alone, empty at its first step and
-	// removed after its last one; DirPath is where it is. It is the account's.
+	// Dir is the invocation's private directory, owned by Account. It is empty before the first
+	// step and removed after the last. DirPath is its path.
 	Dir     *os.Root
 	DirPath string
 
-	// Carried finds what the command carries of the fleet's definitions.
+	// Carried looks up the definitions included with the command.
 	Carried document.Find
 
-	// Space is nil, or an error when the disk is too full to write more; nil does
-	// not ask.
+	// Space returns an error if the disk is too full to write more. It may be nil.
 	Space func() error
 
 	Stdout, Stderr io.Writer // never fail, and are safe for concurrent use
 
-	// Alone waits until no other command runs on this host, and lets none begin
-	// until release is called: for a step that ends the agent, which would cut
-	// them off. It fails when another step waits or is alone already.
+	// Exclusive waits until no other command is running on this host, and blocks new ones until
+	// release is called. It is for steps that stop the agent, which would interrupt them. It fails
+	// if another step holds or is waiting for exclusive access.
 	Alone func(ctx context.Context) (release func(), err error)
 
-	// Dismissed is closed when another step waits to be alone, for steps of Attended
-	// plugins only: these are to end soon.
+	// Dismissed is closed when another step is waiting for exclusive access. Steps of Attended
+	// plugins should then end soon; others ignore it.
 	Dismissed <-chan struct{}
 
 	// Start starts a process of this step, under its account, and waits for
@@ -94,7 +92,7 @@ type Task struct {
 	Start process.Starter
 
 	secret func(ctx context.Context, name string, version uint32) (string, error)
-	depth  int // of documents that run documents
+	depth  int // nesting depth of documents
 }
 
 // OpenSecrets returns an input with its secrets filled in, and whether it has any. The result
@@ -125,11 +123,11 @@ func Cancelled(ctx context.Context) bool {
 	return errors.Is(cause, errCancelled) && !errors.Is(cause, errDeparted)
 }
 
-// StoppedOutcome is that of a step whose ctx ended: it was cancelled, or this
-// host's agent stops.
+// StoppedOutcome returns the outcome of a step whose ctx is done, because the command was
+// canceled or the agent is stopping.
 func StoppedOutcome(ctx context.Context, code int32) Outcome {
 	if errors.Is(context.Cause(ctx), errCancelled) {
 		return Outcome{State: fleet.Cancelled, Code: code, Reason: "cancelled while it ran"}
 	}
-	return Outcome{State: fleet.Interrupted, Code: code, Reason: "the agent of this host was stopped while the command ran"}
+	return Outcome{State: fleet.Interrupted, Code: code, Reason: "the agent was stopped while the command was running"}
 }

@@ -20,7 +20,7 @@ func TestPowerShellAsOnWindows(t *testing.T) {
 		name, script   string
 		session        bool // the script is the command line of a session
 		code           int
-		stdout, stderr string // parts
+		stdout, stderr string // expected substrings
 	}{
 		{name: "text", script: `#Requires -Version 5
 using namespace System.Text

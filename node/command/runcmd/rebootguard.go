@@ -20,10 +20,10 @@ type RebootGuard interface {
 	Abandon()
 }
 
-const guardPause = 3 * time.Second // on average; voters that ask together must not stay in step
+const guardPause = 3 * time.Second // average; jittered so that voters waiting to reboot do not retry in lockstep
 
-// awaitReboot waits until the guard permits a reboot and other commands have ended. It gives
-// up at the stamp until, if that is not 0. Without an error, release must follow.
+// awaitReboot waits until the guard permits a reboot and other commands have ended. until is
+// the deadline in fleet time, or 0 for none. On success, the caller must call release.
 func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (release func(), err error) {
 	defer r.setWaiting(k, "")
 	for began, logged := time.Now(), ""; ; {
@@ -35,7 +35,7 @@ func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (r
 			if stop(); failure != nil {
 				release = func() {}
 			}
-			if why, err = r.rebootObstacle(ctx, k, began); why == "" && err == nil { // that wait can be long
+			if why, err = r.rebootObstacle(ctx, k, began); why == "" && err == nil { // check again, since waiting for other commands can take long
 				return release, nil
 			}
 			release()
@@ -44,7 +44,7 @@ func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (r
 			return nil, err
 		}
 		if now, known := r.cfg.Clock.FleetTime(); known && until != 0 && now.UnixNano() > until {
-			return nil, fmt.Errorf("its time ran out while waiting for %s", why)
+			return nil, fmt.Errorf("timed out waiting for %s", why)
 		}
 		if r.setWaiting(k, "the reboot is waiting for "+why); why != logged {
 			logged = why

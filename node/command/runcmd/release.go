@@ -12,24 +12,24 @@ import (
 )
 
 const (
-	// beginWait is how long the answer to a Release waits for the command to
-	// begin: then one question is enough, unless the host is busy.
+	// beginWait is how long Release waits for the command to start before answering, so that one
+	// round trip is enough unless the host is busy.
 	beginWait = time.Second
 
-	// turnCheck is how often it is looked at least whether staged commands can
-	// still begin: the time of the fleet may make a leap.
+	// turnCheck is the maximum interval between deadline checks of staged commands, since fleet
+	// time can jump.
 	turnCheck = time.Minute
 )
 
-// turn is that a staged command may begin.
+// turn is the state of a staged command that has been released.
 type turn struct {
-	by    int64         // and until when
-	begun chan struct{} // closed when it has, or has ended
+	by    int64         // start deadline
+	begun chan struct{} // closed when the command starts or ends
 	over  bool          // begun is closed
 }
 
-// waits reports whether an entry of the journal waits for a Release, and until
-// when. One that cannot be read goes the way of all others, which says so.
+// waits reports whether a journal entry is waiting for a Release, and until when. An entry
+// with an unparsable ticket is queued normally, and a worker reports the error.
 func waits(e *journal.Entry) (until int64, ok bool) {
 	if e.Starts > 0 || e.Cancel != nil || !ticket.IsStaged(e.Ticket) {
 		return 0, false
@@ -41,20 +41,20 @@ func waits(e *journal.Entry) (until int64, ok bool) {
 	return t.NotAfter, true
 }
 
-// Release lets a staged command begin. It waits a moment for that: Accepted says
-// that the journal has the start, Staged that the command is before nothing but
-// this host's other commands, and that the Release has to come again, because
-// only memory holds it. The error says that the journal failed.
+// Release allows a staged command to start, and waits briefly for it to do so. Accepted means
+// that the start is journaled. Staged means that the command is queued behind others; the
+// Release must then be resent, because it is held only in memory. An error means that the
+// journal failed.
 func (r *Runner) Release(ctx context.Context, release []byte) (Answer, error) {
 	order, err := ticket.ParseSignedRelease(release)
 	if err == nil {
 		err = order.Verify(r.cfg.Trust())
 	}
 	if err == nil && order.Fleet != r.cfg.Fleet {
-		err = fleet.Errorf(fleet.Denied, "the release is of another fleet")
+		err = fleet.Errorf(fleet.Denied, "the start order belongs to another fleet")
 	}
 	if err != nil {
-		r.cfg.Logger.Warn("release refused", "err", err)
+		r.cfg.Logger.Warn("start order refused", "err", err)
 		return refusal(err.Error()), nil
 	}
 	answer, begun := r.takeTurn(ctx, order)
@@ -84,16 +84,16 @@ func (r *Runner) takeTurn(ctx context.Context, order *ticket.SignedRelease) (_ A
 		return answer, nil
 	}
 	if err := genuineRelease(order, &e); err != nil {
-		r.cfg.Logger.Warn("release refused", "command", k.Command, "err", err)
+		r.cfg.Logger.Warn("start order refused", "command", k.Command, "err", err)
 		return refusal(err.Error()), nil
 	}
 	switch now, known := r.cfg.Clock.FleetTime(); {
 	case !known:
-		return NotReadyAnswer("this host has not heard the time from enough voters in the last minutes"), nil
+		return NotReadyAnswer("this host has not recently received the time from enough voters"), nil
 	case now.Before(time.Unix(0, order.Released).Add(-Skew)):
-		return NotReadyAnswer(fmt.Sprintf("its turn is at %s, it is %s", stamp(order.Released), stamp(now.UnixNano()))), nil
+		return NotReadyAnswer(fmt.Sprintf("the start order is not valid until %s (now %s)", stamp(order.Released), stamp(now.UnixNano()))), nil
 	case now.UnixNano() > order.StartBy:
-		// A target is released once: no other turn comes.
+		// A target is released only once, so the command can never start.
 		r.giveUpTurnLocked(ctx, k, tooLate(order.StartBy, now))
 		answer, _ := r.Query(k.Command, k.Attempt)
 		return answer, nil
@@ -110,29 +110,29 @@ func (r *Runner) takeTurn(ctx context.Context, order *ticket.SignedRelease) (_ A
 	if t := r.turns[k]; t != nil {
 		return Answer{State: Staged}, t.begun
 	}
-	return Answer{State: Staged}, nil // it is being given up
+	return Answer{State: Staged}, nil // the command is being expired
 }
 
-// genuineRelease checks that a Release, which a voter signed, is for what this
-// host holds. It is one voter's word, and the ticket that of k: it can move the
-// begin within the ticket's time, and not out of it.
+// checkRelease checks that a voter-signed Release matches the journaled command. A Release has
+// one signature and the ticket has k, so it may only choose a start time within the ticket's
+// validity period.
 func genuineRelease(order *ticket.SignedRelease, e *journal.Entry) error {
 	t, err := ticket.ParseUnverified(e.Ticket)
 	if err != nil {
 		return err
 	}
 	if order.Root != t.Root || order.Targets != t.Targets || !order.Covers(e.Index) {
-		return fleet.Errorf(fleet.Denied, "the release does not name this host")
+		return fleet.Errorf(fleet.Denied, "the start order does not target this host")
 	}
 	if order.Released < t.Created || order.StartBy > t.NotAfter {
-		return fleet.Errorf(fleet.Denied, "the release, from %s until %s, is not within the command's time, from %s until %s",
+		return fleet.Errorf(fleet.Denied, "the start order's period (%s to %s) is not within the command's (%s to %s)",
 			stamp(order.Released), stamp(order.StartBy), stamp(t.Created), stamp(t.NotAfter))
 	}
 	return nil
 }
 
-// startBy is until when a released command may begin; 0 if it was not released
-// since this host started.
+// startBy returns the start deadline of a released command, or 0 if it has not been released
+// since the agent started.
 func (r *Runner) startBy(k journal.Key) int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -142,7 +142,7 @@ func (r *Runner) startBy(k journal.Key) int64 {
 	return 0
 }
 
-// begun tells who waits for it that a released command began.
+// begun notifies waiters that a released command has started.
 func (r *Runner) begun(k journal.Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -156,11 +156,11 @@ func (r *Runner) begunLocked(k journal.Key) {
 	}
 }
 
-// finishWaiting gives a command that waits, for its turn or for a worker, its
-// result at once: the workers may be busy for hours. What was started before a
-// crash has leftovers, which a worker kills first. Who cancels or gives up a turn
-// holds r.deliveries (Depart does not: it takes in nothing any more), so this does
-// not wait long for room on the disk: there is another time.
+// finishWaiting immediately finishes a staged or queued command, since the workers may be busy
+// for hours. It skips a command that started before a crash, whose leftover processes a worker
+// must kill first. Callers hold r.deliveries (except Depart, when nothing is accepted any
+// more), so it waits only briefly for disk space and otherwise leaves the command for a later
+// retry.
 func (r *Runner) finishWaiting(ctx context.Context, k journal.Key, o Outcome) {
 	ctx, cancel := context.WithTimeout(ctx, again)
 	defer cancel()
@@ -180,14 +180,14 @@ func (r *Runner) finishWaiting(ctx context.Context, k journal.Key, o Outcome) {
 		return
 	}
 	r.finish(ctx, &e, o, nil)
-	if e, ok := r.cfg.Journal.Lookup(k); ok && e.Finished == nil { // there was no room on the disk
+	if e, ok := r.cfg.Journal.Lookup(k); ok && e.Finished == nil { // the disk is full
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if staged && e.Cancel == nil {
 			r.staged[k] = until
 			return
 		}
-		r.queue = append(r.queue, k) // a worker tries it again
+		r.queue = append(r.queue, k) // a worker will retry
 		signal(r.wake)
 	}
 }
@@ -198,13 +198,12 @@ func (r *Runner) giveUpTurn(ctx context.Context, k journal.Key, reason string) {
 	r.giveUpTurnLocked(ctx, k, reason)
 }
 
-// giveUpTurnLocked ends a staged command; r.deliveries is held.
+// expireLocked fails a waiting command with DeliveryTimedOut. r.deliveries must be held.
 func (r *Runner) giveUpTurnLocked(ctx context.Context, k journal.Key, reason string) {
 	r.finishWaiting(ctx, k, Outcome{State: fleet.DeliveryTimedOut, Code: -1, Reason: reason})
 }
 
-// giveUpTurns ends staged commands whose turn did not come in time, until ctx
-// ends.
+// expireWaiting fails staged and queued commands that miss their start deadline, until ctx is done.
 func (r *Runner) giveUpTurns(ctx context.Context) {
 	for {
 		now, known := r.cfg.Clock.FleetTime()
@@ -232,7 +231,7 @@ func (r *Runner) giveUpTurns(ctx context.Context) {
 			r.giveUpPlace(ctx, k, tooLate(by, now))
 		}
 		for k, until := range late {
-			r.giveUpTurn(ctx, k, "its turn did not come: "+tooLate(until, now))
+			r.giveUpTurn(ctx, k, "still waiting under rate control: "+tooLate(until, now))
 		}
 		select {
 		case <-ctx.Done():

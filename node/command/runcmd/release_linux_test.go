@@ -12,8 +12,8 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// TestGivingUpATurnOnAFullDisk: what cannot be written down now waits on, and
-// holds up nobody else, who would be told what is wrong.
+// A staged command whose expiry cannot be journaled keeps waiting, without blocking other
+// requests, which report the full disk.
 func TestGivingUpATurnOnAFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	if err := syscall.Mount("fleet-test", dir, "tmpfs", 0, "size=256k"); err != nil {
@@ -34,12 +34,12 @@ func TestGivingUpATurnOnAFullDisk(t *testing.T) {
 		c.NotAfter, c.Expires = o.NotAfter, o.Expires
 	})
 	late := w.turn(1, func(r *ticket.Release) { r.Released, r.StartBy = w.begin.UnixNano(), w.begin.UnixNano() })
-	if err := h.journal.Cancel(commandKey(3), cancel.Cancel); err != nil { // there was room for that
+	if err := h.journal.Cancel(commandKey(3), cancel.Cancel); err != nil { // the disk is not full yet
 		t.Fatal(err)
 	}
 	filler := filepath.Join(dir, "filler")
-	_ = os.WriteFile(filler, make([]byte, 1<<20), 0o600) // as much as there is room for
-	for n := 1000; ; n++ {                               // and the rest of the journal's last page
+	_ = os.WriteFile(filler, make([]byte, 1<<20), 0o600) // fill the disk
+	for n := 1000; ; n++ {                               // fill the rest of the journal's last page
 		if h.journal.Refuse(commandKey(n), journal.Accepted{Created: 1, Expires: 2, At: 1}, journal.Finished{Result: []byte{1}, At: 1}) != nil {
 			break
 		}

@@ -19,7 +19,7 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// staged is the n-th command as one that waits for its turn, for an hour.
+// staged returns the n-th command as a staged command that is valid for an hour.
 func (w *world) staged(n int, doc string) *order {
 	o := w.shell(n, "true")
 	if doc != "" {
@@ -30,7 +30,7 @@ func (w *world) staged(n int, doc string) *order {
 	return o
 }
 
-// order of a turn, from now on for a minute.
+// turn returns a Release for the n-th command, valid for a minute from now.
 func (w *world) turn(n int, change ...func(*ticket.Release)) *ticket.Release {
 	o := w.staged(n, "").ticket
 	r := &ticket.Release{
@@ -58,7 +58,7 @@ func TestStagedWaitsForItsTurn(t *testing.T) {
 	bubble(t, c, func(t *testing.T, w *world, h *host) {
 		d := w.delivery(w.staged(1, ""))
 		if a := h.release(t, w.turn(1)); a.State != NotHere {
-			t.Errorf("released before it came: %+v", a)
+			t.Errorf("released before delivery: %+v", a)
 		}
 		for range 2 {
 			if a := h.deliver(t, d); a.State != Staged {
@@ -85,7 +85,7 @@ func TestStagedWaitsForItsTurn(t *testing.T) {
 			t.Errorf("released after its end: %+v; %d ran", a, c.count())
 		}
 		if a := h.release(t, w.turn(2)); a.State != Done {
-			t.Errorf("the release of one that never waited: %+v", a)
+			t.Errorf("release of an unstaged command: %+v", a)
 		}
 	})
 }
@@ -128,7 +128,7 @@ func TestForgedReleasesStartNothing(t *testing.T) {
 			}
 		}
 		if a := h.release(t, w.turn(1, func(r *ticket.Release) { r.Released += int64(Skew + time.Second); r.StartBy += int64(10 * time.Minute) })); a.State != NotReady {
-			t.Errorf("of the future: %+v", a)
+			t.Errorf("future-dated release: %+v", a)
 		}
 		h.clock.set(0, true)
 		if a := h.release(t, w.turn(1)); a.State != NotReady {
@@ -146,8 +146,7 @@ func TestForgedReleasesStartNothing(t *testing.T) {
 	})
 }
 
-// TestStagedIsTooLate: a host gives its word that it does not begin when its
-// turn comes too late, or does not come.
+// A host signs a timeout result if its release arrives too late or never.
 func TestStagedIsTooLate(t *testing.T) {
 	c := &children{}
 	bubble(t, c, func(t *testing.T, w *world, h *host) {
@@ -156,7 +155,7 @@ func TestStagedIsTooLate(t *testing.T) {
 		late := w.turn(1)
 		time.Sleep(time.Minute + 1)
 		a := h.release(t, late)
-		if r, err := ticket.ParseResult(a.Result); a.State != Done || err != nil || r.State != fleet.DeliveryTimedOut || !strings.Contains(r.Reason, "was to start by") {
+		if r, err := ticket.ParseResult(a.Result); a.State != Done || err != nil || r.State != fleet.DeliveryTimedOut || !strings.Contains(r.Reason, "missed the start deadline") {
 			t.Errorf("its turn was over: %+v, %+v", a, r)
 		}
 		if a := h.release(t, w.turn(1)); a.State != Done || stateOf(t, a) != fleet.DeliveryTimedOut {
@@ -165,7 +164,7 @@ func TestStagedIsTooLate(t *testing.T) {
 		h.reports(t, 1)
 		time.Sleep(59 * time.Minute)
 		results, _ := h.reports(t, 2)
-		if r := results[1]; r.State != fleet.DeliveryTimedOut || !strings.Contains(r.Reason, "its turn did not come") || r.Command != commandID(2) {
+		if r := results[1]; r.State != fleet.DeliveryTimedOut || !strings.Contains(r.Reason, "still waiting under rate control") || r.Command != commandID(2) {
 			t.Errorf("no turn: %+v", r.Result)
 		}
 		if c.count() != 0 || h.Open() != 0 {
@@ -192,8 +191,8 @@ func TestCancelWhileStaged(t *testing.T) {
 	})
 }
 
-// TestReleasedOnABusyHost: memory alone holds that its turn has come, so the
-// answer says that it has not begun, until it has or its time is over.
+// A release is held only in memory, so a busy host answers Staged until the command starts or
+// its deadline passes.
 func TestReleasedOnABusyHost(t *testing.T) {
 	c := &children{do: sleeping(30 * time.Second)}
 	bubble(t, c, func(t *testing.T, w *world, h *host) {
@@ -231,18 +230,17 @@ func TestStagedBound(t *testing.T) {
 			h.deliver(t, w.delivery(w.staged(n, "")))
 		}
 		if a := h.deliver(t, w.delivery(w.staged(500, ""))); a.State != NotReady {
-			t.Errorf("one more that waits: %+v", a)
+			t.Errorf("another staged command: %+v", a)
 		}
 		if a := h.deliver(t, w.delivery(w.shell(501, "x"))); a.State != Accepted {
-			t.Errorf("one that does not wait: %+v", a)
+			t.Errorf("an unstaged command: %+v", a)
 		}
 		h.reports(t, 1)
 	})
 }
 
-// TestStagedAndCrash cuts the journal of a staged life at each of its bytes.
-// Whatever a crash took, a Release that is repeated starts it once, and no
-// journal makes it begin without.
+// TestStagedAndCrash restarts from truncated journals of a staged command. In every case a
+// resent Release starts the command once, and it never starts without one.
 func TestStagedAndCrash(t *testing.T) {
 	for _, idempotent := range []bool{false, true} {
 		t.Run(fmt.Sprintf("idempotent %v", idempotent), func(t *testing.T) { stagedAndCrash(t, idempotent) })
@@ -323,8 +321,8 @@ func stagedAndCrash(t *testing.T, idempotent bool) {
 	}
 }
 
-// TestIdempotentBeginsAgainInItsTurnOnly: what a crash cut off goes on by itself
-// as long as its turn lasts. Later its place may be another host's.
+// An interrupted idempotent command restarts only before its release's deadline. After that,
+// another host may have its concurrency slot.
 func TestIdempotentBeginsAgainInItsTurnOnly(t *testing.T) {
 	w := newWorld(time.Now().Round(0))
 	dir := t.TempDir()
@@ -343,8 +341,8 @@ func TestIdempotentBeginsAgainInItsTurnOnly(t *testing.T) {
 	}
 }
 
-// TestStagedRaces: deliveries, releases, cancels and the end of time come in any
-// order and at once; each command runs once at most, and only if it was released.
+// Deliveries, releases, cancels and deadlines race. Each command runs at most once, and only
+// if it was released.
 func TestStagedRaces(t *testing.T) {
 	for seed := range uint64(30) {
 		c := &children{do: sleeping(time.Second)}
@@ -378,7 +376,7 @@ func TestStagedRaces(t *testing.T) {
 			for range calls {
 				<-done
 			}
-			for i := 1; i <= n; i++ { // what lost its release or came after it
+			for i := 1; i <= n; i++ { // commands whose release was lost or arrived before the delivery
 				if released[commandKey(i)] {
 					h.release(t, w.turn(i))
 				}

@@ -14,18 +14,18 @@ import (
 )
 
 const (
-	maxReports    = 4               // results that are on their way at once
-	reportTimeout = 2 * time.Minute // of one try, blobs included
+	maxReports    = 4               // concurrent reports
+	reportTimeout = 2 * time.Minute // per attempt, including blobs
 
 	firstBackoff = time.Second
 	maxBackoff   = time.Minute
 
-	// denialBackoff follows an answer that every voter would give: it may
-	// change (a voter that was behind), but not soon.
+	// denialBackoff is the delay after an error that every voter would return. It may clear up,
+	// for example if the voter was behind, but not soon.
 	denialBackoff = 10 * time.Minute
 
-	// keepHouseEvery is how often the journal is compacted, keepHouseCheck how
-	// often it is looked whether it has grown so much that it cannot wait.
+	// compactEvery is how often the journal is compacted. compactCheck is how often its size is
+	// checked for an early compaction.
 	keepHouseEvery = time.Hour
 	keepHouseCheck = time.Minute
 	compactAbove   = 4 << 20 // bytes
@@ -34,9 +34,8 @@ const (
 // ErrLeftFleet is the error of a Report on a host that has left its fleet or was removed.
 var ErrLeftFleet = errors.New("this host is no longer in the fleet")
 
-// backoff is how long to wait before try number tries+1 of a report, between
-// half of it and all of it by chance (0 to 1), so that hosts that lost the
-// quorum together do not come back together.
+// backoff returns the delay before attempt tries+1 of a report. chance (0 to 1) scales it from
+// half to the full delay, so that hosts that lost contact together do not retry together.
 func backoff(tries int, kind fleet.Kind, chance float64) time.Duration {
 	d := maxBackoff
 	if tries < 8 {
@@ -51,7 +50,7 @@ func backoff(tries int, kind fleet.Kind, chance float64) time.Duration {
 	return d/2 + time.Duration(chance*float64(d/2))
 }
 
-// pending is a result that the quorum does not have.
+// pending is an unacknowledged result.
 type pending struct {
 	due   time.Time
 	tries int
@@ -65,16 +64,16 @@ type reported struct {
 	gone  bool // the journal has dropped it, or no voter will ever accept it
 }
 
-// report brings results to the quorum until ctx ends.
+// report sends results to the voters until ctx is done.
 func (r *Runner) report(ctx context.Context) {
 	waiting := map[journal.Key]*pending{}
 	answers := make(chan reported, maxReports)
 	busy := 0
 	for {
 		done := ctx.Done()
-		stopping := ctx.Err() != nil // asked once: it may become true at any line
+		stopping := ctx.Err() != nil // read once, because it can change at any time
 		if stopping {
-			done = nil // only those that are on their way are awaited
+			done = nil // wait only for reports in flight
 		}
 		for _, k := range r.takeFresh() {
 			waiting[k] = &pending{due: time.Now().Add(r.climb(k))}
@@ -124,9 +123,9 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reported {
 		return reported{key: k, gone: true}
 	}
 	if e.Finished == nil {
-		return reported{key: k, err: fleet.Errorf(fleet.Corrupt, "the journal has no result of %s", k)}
+		return reported{key: k, err: fleet.Errorf(fleet.Corrupt, "the journal has no result for %s", k)}
 	}
-	// One that the disk lost must not keep the result from the quorum.
+	// A missing blob must not block the result.
 	blobs := slices.DeleteFunc(slices.Clone(e.Finished.Blobs), func(d fleet.Digest) bool { return !r.cfg.Blobs.Has(d) })
 	index, err := r.cfg.Report(ctx, e.Finished.Result, e.Finished.Detail, blobs)
 	if r.orphaned(&e, err) {
@@ -134,7 +133,7 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reported {
 		return reported{key: k, gone: true}
 	}
 	if err == nil && index == 0 {
-		err = fleet.Errorf(fleet.Unknown, "the quorum took the result without saying at which index")
+		err = fleet.Errorf(fleet.Unknown, "the voter accepted the result but returned no log index")
 	}
 	if err == nil {
 		err = r.killIfRevoked(ctx, &e)
@@ -148,7 +147,8 @@ func (r *Runner) orphaned(e *journal.Entry, failure error) bool {
 	if fleet.KindOf(failure) != fleet.NotFound {
 		return errors.Is(failure, ErrLeftFleet)
 	}
-	// Without a recovery since the command, one voter must not be able to discard its result.
+	// Unless the fleet was restored after the command was sent, a single voter must not be able to
+	// discard its result.
 	t, err := ticket.ParseUnverified(e.Ticket)
 	return err == nil && t.Epoch < r.cfg.Trust().Epoch
 }
@@ -166,7 +166,7 @@ func (r *Runner) acknowledge(waiting map[journal.Key]*pending, a reported) {
 	if a.err != nil {
 		p.tries++
 		p.due = time.Now().Add(backoff(p.tries, fleet.KindOf(a.err), rand.Float64()))
-		r.cfg.Logger.Warn("result not reported", "command", a.key.Command, "tries", p.tries, "err", a.err)
+		r.cfg.Logger.Warn("failed to report result", "command", a.key.Command, "tries", p.tries, "err", a.err)
 		return
 	}
 	delete(waiting, a.key)
@@ -181,26 +181,26 @@ func (r *Runner) acknowledge(waiting map[journal.Key]*pending, a reported) {
 	r.cfg.Logger.Debug("result acknowledged", "command", a.key.Command, "index", a.index)
 }
 
-// keepHouse begins a journal that was lost as soon as the time of the fleet is
-// known, and compacts it from time to time.
+// maintainJournal sets the start time of a re-created journal once fleet time is known, and
+// compacts the journal periodically.
 func (r *Runner) keepHouse(ctx context.Context) {
-	var last time.Time // of the last compaction
-	var after int64    // size of the journal then
+	var last time.Time // time of the last compaction
+	var after int64    // journal size after the last compaction
 	for {
 		wait := keepHouseCheck
 		now, known := r.cfg.Clock.FleetTime()
 		if r.cfg.Journal.Origin() == 0 {
-			wait = again // the host takes no command until then
+			wait = again // retry soon: the host accepts no commands until this succeeds
 			if known {
 				if err := r.cfg.Journal.Begin(now.UnixNano()); err != nil && !r.fatal(err) {
-					r.cfg.Logger.Warn("new journal not begun", "err", err)
+					r.cfg.Logger.Warn("failed to start new journal", "err", err)
 				}
 			}
 		}
 		size := r.cfg.Journal.Size()
 		if known && (time.Since(last) >= keepHouseEvery || size > compactAbove && size > 2*after) {
 			if err := r.cfg.Journal.Compact(now.UnixNano()); err != nil && !r.fatal(err) {
-				r.cfg.Logger.Warn("journal not compacted", "err", err)
+				r.cfg.Logger.Warn("failed to compact journal", "err", err)
 			}
 			last, after = time.Now(), r.cfg.Journal.Size()
 		}

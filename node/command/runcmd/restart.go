@@ -17,50 +17,48 @@ import (
 	"fleet/node/system/process"
 )
 
-// This file restarts the host when a step asks for it by its exit code, and runs
-// that step again afterwards, as SSM does. How far the command is lies in a file
-// beside its directory; the script has to know by itself what is done already.
+// This file reboots the host when a step's exit code requests it, and then runs the step
+// again, as SSM does. Progress is saved in a file next to the command's directory. The script
+// itself must detect which work is already done.
 
 const (
-	// maxRestarts is how often one command may restart its host: a script that
-	// always asks for it must not do so for ever.
+	// maxRestarts limits the reboots per command, to prevent a reboot loop.
 	maxRestarts = 10
 
-	// othersEnd is how long other commands of this host may take to end before it
-	// is restarted all the same.
+	// drainTimeout is how long to wait for other commands to finish before rebooting anyway.
 	othersEnd = 10 * time.Minute
 
 	// restartWithin is how long a host may take to go down.
 	restartWithin = 10 * time.Minute
 
-	// Exit codes of shutdown.exe if something else, such as an installer, was first.
+	// Exit codes of shutdown.exe if something else, such as an installer, already requested a shutdown.
 	shutdownInProgress = 1115 // ERROR_SHUTDOWN_IN_PROGRESS
 	shutdownScheduled  = 1190 // ERROR_SHUTDOWN_IS_SCHEDULED
 )
 
 func restartName(k journal.Key) string { return dirName(k) + ".restart" }
 
-// restart restarts the host, from where p says that the command is. left says that
-// this agent ends with it; else the outcome says why it does not.
+// restart saves the progress p and reboots the host. left reports that the agent is shutting
+// down; otherwise the outcome explains why the host did not reboot.
 func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progress, code int32) (o Outcome, left bool) {
 	k := e.Key
 	if p.Restarts++; p.Restarts > maxRestarts {
-		return failed("exit code %d: the host was restarted %d times for this command, and is not once more", code, maxRestarts), false
+		return failed("exit code %d: not rebooting, because this command has reached the limit of %d reboots", code, maxRestarts), false
 	}
 	p.Boot, _ = r.cfg.Boot()
 	err := r.writeSafely(restartName(k), wire.MustMarshal(p))
 	if err != nil {
-		return failed("exit code %d: the host is not restarted, since how far the command is could not be written down: %v", code, err), false
+		return failed("exit code %d: not rebooting, because the command's progress could not be saved: %v", code, err), false
 	}
 	defer func() {
-		if !left { // else the next agent would begin there
+		if !left { // otherwise the next agent would resume from this file
 			_ = r.dir.Remove(restartName(k))
 			if r.cfg.Guard != nil {
 				r.cfg.Guard.Abandon()
 			}
 		}
 	}()
-	r.cfg.Logger.Warn("this host is restarted, as a command asks", "command", k.Command, "step", j.steps[len(p.Steps)].Name)
+	r.cfg.Logger.Warn("rebooting host as requested by command", "command", k.Command, "step", j.steps[len(p.Steps)].Name)
 	if release, err := r.awaitReboot(ctx, k, rebootBy(e, j)); err == nil {
 		defer release()
 	} else if ctx.Err() == nil {
@@ -73,13 +71,13 @@ func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progr
 			Timeout: time.Minute, Grace: grace,
 		})
 		switch {
-		case ctx.Err() != nil: // it was fast
+		case ctx.Err() != nil: // the shutdown has already begun
 		case err != nil:
-			return failed("exit code %d: the host could not be restarted: %v", code, err), false
+			return failed("exit code %d: failed to reboot the host: %v", code, err), false
 		case exit.Code != 0 && exit.Code != shutdownInProgress && exit.Code != shutdownScheduled:
-			return failed("exit code %d: the host could not be restarted: %s gave exit code %d", code, restartCommand()[0], exit.Code), false
+			return failed("exit code %d: failed to reboot the host: %s exited with code %d", code, restartCommand()[0], exit.Code), false
 		case sleep.For(ctx, restartWithin):
-			return failed("exit code %d: the host was told to restart and did not within %s", code, restartWithin), false
+			return failed("exit code %d: the host did not reboot within %s of the request", code, restartWithin), false
 		}
 	}
 	if errors.Is(context.Cause(ctx), errCancelled) {
@@ -88,7 +86,7 @@ func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progr
 	return Outcome{}, true
 }
 
-// restartCommand is what restarts the host.
+// restartCommand returns the command line that reboots the host.
 func restartCommand() []string {
 	if runtime.GOOS == "windows" {
 		// Without /f, an open application can block the reboot. The delay lets shutdown.exe
@@ -98,7 +96,7 @@ func restartCommand() []string {
 	return []string{"/sbin/shutdown", "-r", "now"}
 }
 
-// writeSafely writes a file that is there whole after a loss of power.
+// writeSafely writes a file atomically and durably.
 func (r *Runner) writeSafely(name string, b []byte) error {
 	f, err := r.dir.OpenFile(name+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -111,8 +109,8 @@ func (r *Runner) writeSafely(name string, b []byte) error {
 	return errors.Join(r.dir.Rename(name+".new", name), private.SyncRoot(r.dir))
 }
 
-// restarted reads how far a command is whose step asked for a restart. It is false
-// when none did.
+// restarted reads the progress saved when a step requested a reboot. It returns false if there
+// is none.
 func (r *Runner) restarted(k journal.Key) (*progress, bool) {
 	b, err := r.dir.ReadFile(restartName(k))
 	if err != nil {
@@ -120,7 +118,7 @@ func (r *Runner) restarted(k journal.Key) (*progress, bool) {
 	}
 	p := new(progress)
 	if err := wire.Unmarshal(b, p); err != nil || p.Version != progressVersion || len(p.Exits) != len(p.Steps) || p.Again == nil {
-		r.cfg.Logger.Warn("how far a command is cannot be read", "command", k.Command, "err", err)
+		r.cfg.Logger.Warn("failed to read saved command progress", "command", k.Command, "err", err)
 		return nil, false
 	}
 	for _, d := range (&Detail{Steps: append([]StepDetail{*p.Again}, p.Steps...)}).Blobs() {
@@ -129,11 +127,11 @@ func (r *Runner) restarted(k journal.Key) (*progress, bool) {
 	return p, true
 }
 
-// resume lets a command go on after the restart that it asked for: once, and not
-// after it has expired. ended says that ctx ended first.
+// resume continues a command after the reboot that it requested, at most once and only if it
+// has not expired. ended reports that ctx was done first.
 func (r *Runner) resume(ctx context.Context, k journal.Key, p *progress, expires int64) (ok, ended bool) {
 	if _, err := r.dir.Lstat(restartName(k)); err != nil {
-		return true, false // it did already
+		return true, false // already resumed
 	}
 	for {
 		now, known := r.cfg.Clock.FleetTime()
@@ -155,8 +153,7 @@ func (r *Runner) continueAfterRestart(k journal.Key, p *progress) bool {
 	if _, err := r.dir.Lstat(restartName(k)); err != nil || p.pending(r.cfg.Boot) {
 		return true
 	}
-	// From now on it is like any other command: this agent can be replaced, and a
-	// crash ends it.
+	// From here on it is a normal command: it survives an agent restart, but not a host crash.
 	var err error
 	if name := r.keepName(k); name != "" {
 		if err = r.dir.Mkdir(name, 0o700); err == nil || errors.Is(err, fs.ErrExist) {
@@ -164,19 +161,18 @@ func (r *Runner) continueAfterRestart(k journal.Key, p *progress) bool {
 		}
 	}
 	if err = errors.Join(err, r.dir.Remove(restartName(k)), private.SyncRoot(r.dir)); err != nil {
-		r.cfg.Logger.Warn("command does not go on after the restart", "command", k.Command, "err", err)
+		r.cfg.Logger.Warn("failed to resume command after reboot", "command", k.Command, "err", err)
 	}
 	return err == nil
 }
 
-// pending reports whether the restart has not happened yet: only this agent was
-// started anew.
+// pending reports whether only the agent has restarted and the reboot is still to come.
 func (p *progress) pending(boot func() (string, error)) bool {
 	now, err := boot()
 	return err == nil && now != "" && now == p.Boot
 }
 
-// replay puts before the output of a step what it printed before the restart.
+// replay writes the output that a step printed before the reboot.
 func (r *Runner) replay(to io.Writer, s StreamDetail) {
 	if r.copyStream(to, s); !s.Blob.IsZero() {
 		r.cfg.Blobs.Unpin(s.Blob)
@@ -198,6 +194,6 @@ func (r *Runner) copyStream(to io.Writer, s StreamDetail) {
 		err = errors.Join(err, b.Close())
 	}
 	if err != nil {
-		r.cfg.Logger.Warn("stored output not read", "err", err)
+		r.cfg.Logger.Warn("failed to read stored output", "err", err)
 	}
 }

@@ -15,9 +15,8 @@ import (
 	"fleet/node/system/process"
 )
 
-// A step that asks for a restart of its host runs again after it, and what follows
-// only then. No machine is restarted here: the command for it is caught, and the
-// host is stopped and begins again under another boot ID.
+// A step that requests a reboot runs again afterwards, before any later step. The test
+// intercepts the reboot command and restarts the host with a new boot ID.
 func TestRestart(t *testing.T) {
 	const counted = "echo %[1]s >>'%[2]s'; n=$(grep -c %[1]s '%[2]s'); echo %[1]s$n"
 	if o := after(&document.Step{Action: ActionScript}, Outcome{State: fleet.Failed, Code: exitReboot}); o.restart || !o.exits {
@@ -26,20 +25,20 @@ func TestRestart(t *testing.T) {
 	tests := []struct {
 		name    string
 		second  string // what the second of three steps does, when it has printed its number
-		agents  int    // how often only the agent is started anew, before the host is
-		cancel  bool   // while the host goes down
-		refuse  bool   // the system does not restart
+		agents  int    // agent restarts before the reboot
+		cancel  bool   // cancel during the shutdown
+		refuse  bool   // the reboot command fails
 		state   fleet.InvocationState
 		words   string
 		printed string
-		asked   int // for a restart
+		asked   int // expected reboot requests
 	}{
 		{name: "once", second: "[ $n = 2 ] || exit 194", state: fleet.Success, printed: "a1 b1 b2 c1", asked: 1},
 		{name: "the agent comes first", second: "[ $n = 2 ] || exit 194", agents: 1, state: fleet.Success, printed: "a1 b1 b2 c1", asked: 2},
-		{name: "again and again", second: "exit 194", state: fleet.Failed, words: "restarted 10 times",
+		{name: "again and again", second: "exit 194", state: fleet.Failed, words: "limit of 10 reboots",
 			printed: "a1 b1 b2 b3 b4 b5 b6 b7 b8 b9 b10 b11", asked: maxRestarts},
 		{name: "cancelled", second: "exit 194", cancel: true, state: fleet.Cancelled, printed: "a1 b1", asked: 1},
-		{name: "refused", second: "exit 194", refuse: true, state: fleet.Failed, words: "could not be restarted", printed: "a1 b1", asked: 1},
+		{name: "refused", second: "exit 194", refuse: true, state: fleet.Failed, words: "failed to reboot", printed: "a1 b1", asked: 1},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

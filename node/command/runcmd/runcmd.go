@@ -1,31 +1,28 @@
-// Package runcmd runs the commands that the quorum orders on this host: it
-// takes deliveries, keeps each in the journal, runs the document's steps, and
-// reports the signed result until the quorum has it.
+// Package runcmd runs commands on this host. It accepts deliveries, journals them, runs the
+// document's steps, and reports the signed result until it is acknowledged.
 //
-//   - Nothing runs without a ticket that enough voters signed, that names this
-//     host, and that is for now by the time of the fleet. Who brought it does
-//     not count.
-//   - Nothing runs twice. A command is in the journal before it is accepted,
-//     marked started there, on disk, before its first process exists, and its
-//     result is there before it leaves. A second delivery gets the state of
-//     the first. What a crash cut off is Interrupted and is not run again,
-//     unless its document says that it may be.
-//   - Every accepted command gets exactly one result, and this host says it:
-//     also that it came too late, that it was refused, or that it was cut off.
-//   - What a voter's signed word cancelled does not start, and what it finds
-//     running is ended: the journal has it first, so that no crash brings it
-//     back. What had ended by itself keeps its result.
-//   - A staged command waits in the journal until a voter's signed word says that
-//     its turn has come, and begins by the time that stands there or never. The
-//     journal holds nothing of that word: what a crash took comes again, and
-//     whoever sends it asks until this host says that it began.
-//   - Everything is bounded: deliveries that wait, commands that run, output
-//     that is kept, results that wait for the quorum. What is over a bound is
-//     answered NotReady and comes again.
+//   - Nothing runs without a ticket that enough voters signed, that targets this
+//     host, and that is valid at the current fleet time. The sender is irrelevant.
+//   - Nothing runs twice. A command is journaled before it is accepted, durably
+//     marked as started before its first process exists, and its result is
+//     journaled before it is sent. A redelivery returns the current state. A
+//     command cut short by a crash is Interrupted, and is rerun only if its
+//     document allows it.
+//   - This host produces exactly one result for every accepted command, even one
+//     that was late, refused or interrupted.
+//   - A voter-signed Cancel stops a command or prevents it from starting. It is
+//     journaled first, so a crash cannot undo it. A command that already finished
+//     keeps its result.
+//   - A staged command waits in the journal for a voter-signed Release, and starts
+//     by that Release's deadline or never. Releases are not journaled: the sender
+//     retries until this host confirms the start.
+//   - Everything is bounded: queued deliveries, running commands, stored output
+//     and unacknowledged results. A delivery over a limit is answered NotReady and
+//     retried.
 //
-// What decides is pure and stands apart: judge.go (may it run), flow.go (which
-// step is next, what does its end mean). An error of the journal's disk ends
-// Run, and the process with it: what is on disk is not known then.
+// The decisions are pure functions in judge.go (whether a command may run) and flow.go (step
+// order and outcomes). A journal I/O error ends Run, and with it the process, because the
+// state on disk is unknown.
 package runcmd
 
 import (
@@ -55,30 +52,30 @@ import (
 
 // Defaults of a Config.
 const (
-	DefaultMaxParallel = 5 // as SSM's agent
+	DefaultMaxParallel = 5 // same as SSM Agent
 	DefaultMaxQueue    = 200
 	DefaultStreamCap   = 10 << 20 // bytes
 )
 
-// Limits that are not configured.
+// Fixed limits.
 const (
-	maxUnreported = 1000      // results that wait for the quorum
-	maxParallelIn = 64        // Config.MaxParallel
+	maxUnreported = 1000      // unacknowledged results
+	maxParallelIn = 64        // upper bound of Config.MaxParallel
 	maxDelivery   = 512 << 10 // bytes of document, parameters and ticket
 )
 
-// Clock is the time of the fleet: what enough voters said within the last
-// minutes, or false.
+// Clock provides fleet time. FleetTime returns false unless enough voters have reported the
+// time recently.
 type Clock interface {
 	FleetTime() (time.Time, bool)
 }
 
-// Report brings a result to the quorum: first the blobs, then the result with
-// its details. It answers the log index that holds the result. It is called
-// again until it succeeds or fails permanently, for the same result too.
+// Report sends a result to the voters: first the blobs, then the result with its details. It
+// returns the log index of the result. It is retried until it succeeds or fails permanently,
+// so it must be idempotent.
 type Report func(ctx context.Context, result, detail []byte, blobs []fleet.Digest) (index uint64, err error)
 
-// Config is what a Runner is made of. What has no default must be set.
+// Config configures a Runner. Fields without a default are required.
 type Config struct {
 	Self    fleet.NodeID
 	Fleet   fleet.ID
@@ -86,42 +83,40 @@ type Config struct {
 	Journal *journal.Journal
 	Blobs   *blob.Store
 
-	// Dir is where commands have their directories, each 0700 and gone after
-	// the command; it is made if it does not exist. For commands that run as
-	// another user, that user must be able to pass through its parents.
+	// Dir holds the per-command directories, which have mode 0700 and are removed afterwards. It
+	// is created if missing. Users that commands run as must be able to traverse its parents.
 	Dir string
 
-	// Cgroups is where each command has a control group of its own, which has
-	// Limits as far as they bind a control group; nil makes none.
+	// Cgroups creates a control group for each command, with the applicable Limits. If nil, none
+	// are created.
 	Cgroups *process.Cgroups
 	Limits  process.Limits
 
-	// Outlive lets commands go on when this agent ends, until the next one takes them
-	// back. This program must know process.KeeperCommand.
+	// Outlive keeps commands running when the agent exits, for the next agent to resume. The
+	// binary must implement process.KeeperCommand.
 	Outlive bool
 
-	// Restart lets a step restart this host: not where it is not the agent's own, as
-	// in tests and on a host of many agents.
+	// Restart allows a step to reboot the host. It is off when the agent does not own the machine,
+	// as in tests or with several agents on one machine.
 	Restart bool
-	// Guard can delay or forbid each restart. It may be nil.
+	// Guard can delay or forbid each reboot. It may be nil.
 	Guard RebootGuard
 
-	// Space is nil unless the disk is so full that no command may be begun; nil
-	// does not ask.
+	// Space returns an error if the disk is too full to start a command. It may be nil.
 	Space func() error
 
 	// UseReserve frees the space that is set aside for sessions, which are accepted
 	// on a full disk so that an operator can clean up. It may be nil.
 	UseReserve func()
 
-	// Secret is a secret parameter that a grant lets this host read; nil has none.
+	// Secret returns a secret parameter that a grant lets this host read. If nil, secrets are unavailable.
 	Secret func(ctx context.Context, name string, version uint32) (string, error)
 
 	// Rollout is called before the command of an association's rollout runs, and may wait
 	// for a local run. mark is the parameter document.Association. It may be, or return, nil.
 	Rollout func(ctx context.Context, t *ticket.Ticket, mark []string, parameters map[string][]string) *Observer
 
-	Trust  func() *identity.Trust // newest held
+	Trust  func() *identity.Trust // returns the newest trust.json
 	Clock  Clock
 	Report Report
 
@@ -134,12 +129,12 @@ type Config struct {
 	Now      func() time.Time                                            // this host's clock; default: time.Now
 	Logger   *slog.Logger                                                // default: none
 
-	MaxParallel int   // commands that run at once, at most 64; each operator with none running has one more
-	MaxQueue    int   // commands that wait for their turn
-	StreamCap   int64 // bytes kept of each output of a step
+	MaxParallel int   // concurrent commands, at most 64, plus one for each operator with none running
+	MaxQueue    int   // maximum queued commands
+	StreamCap   int64 // bytes stored per output stream of a step
 }
 
-// StandardPlugins are the plugins of this release on this platform.
+// StandardPlugins returns the built-in plugins for this platform.
 func StandardPlugins() Plugins {
 	p := Plugins{
 		ActionShell: Shell{}, ActionPowerShell: PowerShell{}, ActionScript: Script{}, document.ActionDownload: Download{},
@@ -167,73 +162,72 @@ func platform() string {
 // Delivery is a command as it reaches the host.
 type Delivery struct {
 	Ticket       []byte     // ticket.Signed
-	Index        uint32     // of this host among the targets
-	Path         [][32]byte // shows that the ticket's targets hold this host there
+	Index        uint32     // this host's index among the targets
+	Path         [][32]byte // Merkle proof that this host is the target at Index
 	Document     []byte
 	DocumentName string
 	Parameters   []byte // canonical msgpack of map[string][]string
 
-	Operator fleet.OperatorName // who sent it, by the word of who brings it; may be empty
+	Operator fleet.OperatorName // who sent the command; unauthenticated, and may be empty
 }
 
-// Answer is what the host has to say about a command.
+// Answer is a host's response about a command.
 type Answer struct {
 	State  State
-	Result []byte // signed; with Done, and with Refused when the ticket was genuine
-	Detail []byte // with Result; nil once the quorum has it and the blob is gone
-	Reason string // for a person, at most 256 bytes
+	Result []byte // signed; set for Done, and for Refused if the ticket was valid
+	Detail []byte // accompanies Result; nil once acknowledged and evicted from the blob store
+	Reason string // human-readable, at most 256 bytes
 }
 
-// Runner runs commands. Deliver and Query may be used from New on.
+// Runner runs commands. Deliver and Query may be called before Run.
 type Runner struct {
 	Tickets ticket.Verifier // shared with this host's relay
 
 	cfg  Config
 	dir  *os.Root
-	wake chan struct{} // a worker may find something in queue
-	more chan struct{} // there may be something new in staged, or that waits for a place
-	news chan struct{} // the reporter may find something in fresh
-	dead chan error    // the journal failed
+	wake chan struct{} // signals that a queued command may be able to start
+	more chan struct{} // signals a new staged or queued command whose deadline must be watched
+	news chan struct{} // wakes the reporter
+	dead chan error    // receives a fatal journal error
 
-	deliveries sync.Mutex // one decision about a delivery at a time
+	deliveries sync.Mutex // serializes deliveries, cancels and releases
 	documents  parsed
 	locals     sync.WaitGroup // calls of RunLocal
 
-	mu         sync.Mutex // guards what follows
+	mu         sync.Mutex // guards the fields below
 	serving    bool       // Run has started and not ended
 	queue      []journal.Key
-	known      map[journal.Key]queued                  // of what has no result yet
+	known      map[journal.Key]queued                  // scheduling state of unfinished commands
 	staged     map[journal.Key]int64                   // accepted, waiting for a Release until this time
-	turns      map[journal.Key]*turn                   // of what was released since this host started
-	running    map[journal.Key]context.CancelCauseFunc // out of the queue, with a worker
-	writing    map[journal.Key]*writing                // of those that run
+	turns      map[journal.Key]*turn                   // commands released since the agent started
+	running    map[journal.Key]context.CancelCauseFunc // commands that a worker has dequeued
+	writing    map[journal.Key]*writing                // live output of running commands
 	open       int                                     // accepted, without a result
 	fresh      []journal.Key                           // finished, the reporter has not seen them yet
 	unreported int                                     // finished and not acknowledged
-	sole       chan struct{}                           // nil unless a step is alone or waits to be; told when a command has left
-	shut       bool                                    // that waits for no command any more: nobody is served either
+	sole       chan struct{}                           // set while a step holds or awaits exclusive access; signaled when a command ends
+	shut       bool                                    // the exclusive step now also blocks attended commands
 	dismissed  chan struct{}                           // Task.Dismissed
-	climbers   map[journal.Key][]*Climber              // who sends results up through relays
-	acked      []acked                                 // the reporter has not seen them yet
+	climbers   map[journal.Key][]*Climber              // subscribers that send results up through relays
+	acked      []acked                                 // acknowledgements that the reporter has not seen yet
 }
 
-// New opens the runner's directory and takes up what the journal holds. It
-// starts nothing.
+// New opens the runner's directory and loads pending work from the journal. It starts no goroutines.
 func New(cfg Config) (*Runner, error) {
 	if cfg.Journal == nil || cfg.Blobs == nil || cfg.Trust == nil || cfg.Clock == nil || cfg.Report == nil ||
 		cfg.Key.IsZero() || cfg.Dir == "" {
-		return nil, errors.New("runcmd: an incomplete configuration")
+		return nil, errors.New("runcmd: incomplete configuration")
 	}
 	cfg = cfg.withDefaults()
 	if cfg.MaxParallel < 1 || cfg.MaxParallel > maxParallelIn || cfg.MaxQueue < 1 || cfg.StreamCap < MaxInline {
-		return nil, fmt.Errorf("runcmd: limits of %d, %d and %d", cfg.MaxParallel, cfg.MaxQueue, cfg.StreamCap)
+		return nil, fmt.Errorf("runcmd: invalid limits: MaxParallel %d, MaxQueue %d, StreamCap %d", cfg.MaxParallel, cfg.MaxQueue, cfg.StreamCap)
 	}
 	var err error
 	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("runcmd: %w", err)
 	}
-	// Others may pass through, to directories of their own, and see nothing. The data
-	// directory above may have been made by a release that followed the umask.
+	// Other users must be able to traverse these directories, but not list them. The parent data
+	// directory may have been created by a release that applied the umask.
 	for _, dir := range []string{filepath.Dir(cfg.Dir), cfg.Dir} {
 		if err := private.MakePassable(dir); err != nil {
 			return nil, fmt.Errorf("runcmd: %w", err)
@@ -264,7 +258,7 @@ func New(cfg Config) (*Runner, error) {
 				r.queue = append(r.queue, e.Key)
 			}
 			r.open++
-		case e.Acknowledged == 0 && e.Ticket != nil: // else: see cancelUnmet
+		case e.Acknowledged == 0 && e.Ticket != nil: // entries without a ticket are not reported; see cancelUndelivered
 			r.fresh = append(r.fresh, e.Key)
 			r.unreported++
 			for _, d := range e.Finished.Blobs {
@@ -309,10 +303,10 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Run runs what is delivered, first what an earlier agent left, until ctx ends; then
-// it leaves what is running to the next one, or without Config.Outlive ends and
-// journals it, and returns nil. An error says that the journal failed: the process
-// must exit.
+// Run runs delivered commands, starting with those left by an earlier agent, until stop is
+// done. It then leaves running commands to the next agent, or, without Config.Outlive, stops
+// them and journals their results. An error means that the journal failed and the process must
+// exit.
 func (r *Runner) Run(stop context.Context) error {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(stop))
 	defer cancel(nil)
@@ -332,20 +326,19 @@ func (r *Runner) Run(stop context.Context) error {
 	r.leaveLocal()
 	wg.Wait()
 	if err == nil {
-		select { // while the last commands were being ended
+		select { // the journal may have failed during shutdown
 		case err = <-r.dead:
 		default:
 		}
 	}
 	if cerr := r.dir.Close(); err == nil && cerr != nil {
-		r.cfg.Logger.Warn("directory of commands not closed", "err", cerr)
+		r.cfg.Logger.Warn("failed to close work directory", "err", cerr)
 	}
 	return err
 }
 
-// Deliver takes a command from the quorum. It returns when the command is on
-// disk or was refused, not when it has run. The error says that the journal
-// failed.
+// Deliver accepts a command. It returns once the command is journaled or refused, without
+// waiting for it to run. An error means that the journal failed.
 func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 	signed, err := ticket.ParseSigned(d.Ticket)
 	if err != nil {
@@ -362,12 +355,12 @@ func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 		r.cfg.Logger.Warn("delivery refused", "command", t.Command, "err", err)
 		return refusal(err.Error()), nil
 	}
-	// Before the lock: a directory service that is asked for the user may take
-	// seconds, in which other deliveries, and cancels, must go on.
+	// Prepare before locking: a user lookup in a directory service can take seconds and must not
+	// block other deliveries or cancels.
 	j, unfit := r.prepare(d.Document, d.Parameters, t)
 	r.deliveries.Lock()
 	defer r.deliveries.Unlock()
-	if a, ok := r.Query(t.Command, t.Attempt); ok { // it came twice at once, or was cancelled meanwhile
+	if a, ok := r.Query(t.Command, t.Attempt); ok { // delivered concurrently, or canceled in the meantime
 		return a, nil
 	}
 	now, known := r.cfg.Clock.FleetTime()
@@ -385,10 +378,10 @@ func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 	}
 }
 
-// refusal is the answer to what this host does not put its name to.
+// refusal returns an unsigned refusal.
 func refusal(reason string) Answer { return Answer{State: Refused, Reason: cut(reason, maxReason)} }
 
-// genuine checks that the quorum ordered exactly this of this host.
+// verifyDelivery checks that the voters signed exactly this command for this host.
 func (r *Runner) genuine(signed *ticket.Signed, d Delivery) error {
 	t, err := r.Tickets.Verify(signed, r.cfg.Trust())
 	if err != nil {
@@ -396,27 +389,26 @@ func (r *Runner) genuine(signed *ticket.Signed, d Delivery) error {
 	}
 	switch {
 	case t.Fleet != r.cfg.Fleet:
-		return fleet.Errorf(fleet.Denied, "the ticket is of another fleet")
+		return fleet.Errorf(fleet.Denied, "the ticket belongs to another fleet")
 	case !ticket.VerifyPath(t.Root, t.Targets, d.Index, r.cfg.Self, d.Path):
-		return fleet.Errorf(fleet.Denied, "the ticket does not name this host")
+		return fleet.Errorf(fleet.Denied, "the ticket does not target this host")
 	case fleet.Sum(d.Document) != t.Document:
-		return fleet.Errorf(fleet.Denied, "the document is not the one that the ticket names")
+		return fleet.Errorf(fleet.Denied, "the document does not match the ticket")
 	case fleet.Sum(d.Parameters) != t.Parameters:
-		return fleet.Errorf(fleet.Denied, "the parameters are not those that the ticket names")
+		return fleet.Errorf(fleet.Denied, "the parameters do not match the ticket")
 	case len(d.Document)+len(d.Parameters)+len(d.Ticket) > maxDelivery:
 		return fleet.Errorf(fleet.TooLarge, "the command has more than %d bytes", maxDelivery)
 	}
 	return nil
 }
 
-// capable decides whether this host can run what the quorum ordered; unfit is
-// what is wrong with that itself.
+// capable decides whether this host can run a verified command. prepareErr is the error from prepare.
 func (r *Runner) capable(t *ticket.Ticket, j *job, who fleet.OperatorName, unfit error) ruling {
 	if slices.ContainsFunc(t.Nested, func(d fleet.Digest) bool { return d != t.Document }) {
-		const reason = "this version of fleet does not know what the command says: upgrade this host"
+		const reason = "the command requires a newer version of fleet: upgrade this host"
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: reason}
 	}
-	if fleet.KindOf(unfit) == fleet.Unavailable { // a directory of users that does not answer
+	if fleet.KindOf(unfit) == fleet.Unavailable { // the user directory service is unreachable
 		return ruling{state: NotReady, reason: unfit.Error()}
 	}
 	if unfit != nil {
@@ -426,8 +418,7 @@ func (r *Runner) capable(t *ticket.Ticket, j *job, who fleet.OperatorName, unfit
 		if err := r.cfg.Space(); err != nil && r.cfg.UseReserve != nil && len(j.steps) == 1 && r.attended(&j.steps[0]) {
 			r.cfg.UseReserve()
 		} else if err != nil {
-			// Said at once, not after the time of the command has passed. To keep
-			// the answer would need the space that there is not.
+			// Refuse now instead of letting the command time out. There is no space to journal the refusal.
 			return ruling{state: Refused, result: fleet.Undeliverable, reason: err.Error(), forget: true}
 		}
 	}
@@ -439,9 +430,9 @@ func (r *Runner) capable(t *ticket.Ticket, j *job, who fleet.OperatorName, unfit
 	}
 	switch {
 	case waiting >= r.cfg.MaxQueue && (who == "" || r.hasLocked(who)):
-		return ruling{state: NotReady, reason: fmt.Sprintf("%d commands wait for their turn on this host", waiting)}
+		return ruling{state: NotReady, reason: fmt.Sprintf("the queue on this host is full (%d commands)", waiting)}
 	case r.unreported >= maxUnreported:
-		return ruling{state: NotReady, reason: fmt.Sprintf("%d results of this host wait for the quorum", r.unreported)}
+		return ruling{state: NotReady, reason: fmt.Sprintf("this host has %d results that the voters have not acknowledged", r.unreported)}
 	}
 	return ruling{state: Accepted}
 }
@@ -480,9 +471,8 @@ func (r *Runner) accept(t *ticket.Ticket, d Delivery, attended bool) (Answer, er
 	return answer, nil
 }
 
-// refuse signs that the command does not run here. Unless the same follows
-// again from what is known anyway, the journal keeps it: a host that refused
-// must not run the command when it is delivered once more.
+// refuse signs a result stating that the command will not run here. Unless rule.forget is set,
+// it journals the refusal, so that a redelivery cannot run the command.
 func (r *Runner) refuse(t *ticket.Ticket, d Delivery, rule ruling) (Answer, error) {
 	now := r.cfg.Now()
 	result := r.sign(keyOf(t), d.Index, Outcome{State: rule.result, Code: -1, Reason: rule.reason}, nil, 0, now)
@@ -496,13 +486,13 @@ func (r *Runner) refuse(t *ticket.Ticket, d Delivery, rule ruling) (Answer, erro
 		return r.notWritten(err)
 	}
 	r.mu.Lock()
-	r.open++ // finished takes it back
+	r.open++ // finished decrements it
 	r.mu.Unlock()
 	r.finished(keyOf(t))
 	return a, nil
 }
 
-// notWritten is the answer when the journal did not take a record.
+// notWritten returns the answer for a failed journal write.
 func (r *Runner) notWritten(err error) (Answer, error) {
 	if r.fatal(err) {
 		return Answer{}, err
@@ -510,12 +500,12 @@ func (r *Runner) notWritten(err error) (Answer, error) {
 	return NotReadyAnswer(err.Error()), nil
 }
 
-// NotReadyAnswer is that this host cannot take a command now.
+// NotReadyAnswer returns the answer of a host that cannot accept a command now.
 func NotReadyAnswer(reason string) Answer {
 	return Answer{State: NotReady, Reason: cut(reason, maxReason)}
 }
 
-// Query says what became of a command; false if this host never took it.
+// Query returns the status of a command, or false if this host never accepted it.
 func (r *Runner) Query(command fleet.CommandID, attempt uint32) (Answer, bool) {
 	e, ok := r.cfg.Journal.Lookup(journal.Key{Command: command, Attempt: attempt})
 	switch {
@@ -529,15 +519,15 @@ func (r *Runner) Query(command fleet.CommandID, attempt uint32) (Answer, bool) {
 	return Answer{State: Done, Result: e.Finished.Result, Detail: r.detailOf(&e)}, true
 }
 
-// Open is how many commands were accepted and have no result yet.
+// Open returns the number of accepted commands that have no result yet.
 func (r *Runner) Open() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.open
 }
 
-// detailOf finds the details of a finished command: in the journal until they
-// are acknowledged, then among the blobs as long as there is room.
+// detailOf returns the details of a finished command. They are in the journal until
+// acknowledged, and then in the blob store until evicted.
 func (r *Runner) detailOf(e *journal.Entry) []byte {
 	if e.Finished.Detail != nil {
 		return e.Finished.Detail
@@ -548,12 +538,12 @@ func (r *Runner) detailOf(e *journal.Entry) []byte {
 	}
 	b, err := r.cfg.Blobs.Bytes(signed.Detail, MaxDetail)
 	if err != nil {
-		return nil // given up for room: the quorum has it
+		return nil // evicted; the voters have a copy
 	}
 	return b
 }
 
-// sign makes the signed result of a command.
+// sign returns the signed result of a command.
 func (r *Runner) sign(k journal.Key, index uint32, o Outcome, detail []byte, started int64, ended time.Time) []byte {
 	result := ticket.Result{
 		Fleet: r.cfg.Fleet, Command: k.Command, Attempt: k.Attempt, Index: index, Node: r.cfg.Self,
@@ -572,15 +562,14 @@ type job struct {
 	env     []string
 	account process.Account
 
-	carried document.Find // what the command brings with it
+	carried document.Find // definitions included with the command
 
 	ticket     *ticket.Ticket
 	parameters map[string][]string
 	local      *Local // nil for a command
 }
 
-// prepare reads a document and its parameters. Whatever is wrong with them is
-// wrong on every try.
+// prepare parses a document and its parameters. Errors in either are permanent.
 func (r *Runner) prepare(content, parameters []byte, t *ticket.Ticket) (*job, error) {
 	doc, err := r.documents.parse(content)
 	if err != nil {
@@ -615,7 +604,7 @@ func (r *Runner) fatal(err error) bool {
 	}
 	select {
 	case r.dead <- err:
-	default: // one is enough
+	default: // an error is already pending
 	}
 	return true
 }
@@ -633,7 +622,7 @@ func (r *Runner) finished(k journal.Key) {
 	signal(r.news)
 }
 
-// signal wakes whoever waits on c; one signal is enough for all that is there.
+// signal wakes a receiver of c without blocking. Multiple signals coalesce.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -22,8 +22,7 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// bubble runs a test in a bubble, in a world that begins when the bubble does,
-// on a host with fake children.
+// simulate runs a test in simulated time, on a host with fake child processes.
 func bubble(t *testing.T, c *children, test func(t *testing.T, w *world, h *host)) {
 	t.Helper()
 	dir := t.TempDir()
@@ -69,7 +68,7 @@ func TestDeliverRunReport(t *testing.T) {
 		if e.Acknowledged != 101 || h.Open() != 0 {
 			t.Errorf("acknowledged at %d, %d open", e.Acknowledged, h.Open())
 		}
-		for range 2 { // also after it was reported, delivered again or asked for
+		for range 2 { // the result is still returned for redeliveries and queries after it is reported
 			a := h.deliver(t, d)
 			if a.State != Done || string(a.Result) == "" || fleet.Sum(a.Detail) != r.Detail {
 				t.Errorf("delivered again: %d, %d bytes of details", a.State, len(a.Detail))
@@ -125,17 +124,17 @@ func TestRefusals(t *testing.T) {
 		{name: "altered after signing", mangle: func(_ *world, d *Delivery) { d.Ticket[60] ^= 1 }, state: Refused, words: "ticket"},
 		{name: "another fleet", change: func(_ *world, _ *host, o *order) { o.ticket.Fleet = fleet.IDOf(stranger.Public()) }, state: Refused, words: "fleet"},
 		{name: "another epoch", change: func(_ *world, _ *host, o *order) { o.ticket.Epoch = 2 }, state: Refused, words: "epoch"},
-		{name: "another target's place", mangle: func(w *world, d *Delivery) { d.Index = 2; d.Path = ticket.Path(w.targets, 2) }, state: Refused, words: "name this host"},
-		{name: "another path", mangle: func(w *world, d *Delivery) { d.Path = ticket.Path(w.targets, 2) }, state: Refused, words: "name this host"},
-		{name: "no path", mangle: func(_ *world, d *Delivery) { d.Path = nil }, state: Refused, words: "name this host"},
+		{name: "another target's place", mangle: func(w *world, d *Delivery) { d.Index = 2; d.Path = ticket.Path(w.targets, 2) }, state: Refused, words: "target this host"},
+		{name: "another path", mangle: func(w *world, d *Delivery) { d.Path = ticket.Path(w.targets, 2) }, state: Refused, words: "target this host"},
+		{name: "no path", mangle: func(_ *world, d *Delivery) { d.Path = nil }, state: Refused, words: "target this host"},
 		{name: "targets without this host", change: func(w *world, _ *host, o *order) {
 			o.ticket.Root, o.ticket.Targets = ticket.Root(w.targets[:3]), 3
-		}, state: Refused, words: "name this host"},
+		}, state: Refused, words: "target this host"},
 		{name: "another document", mangle: func(_ *world, d *Delivery) { d.Document = append([]byte(" "), d.Document...) }, state: Refused, words: "document"},
 		{name: "other parameters", mangle: func(_ *world, d *Delivery) { d.Parameters = nil }, state: Refused, words: "parameters"},
 		{name: "no fleet time", change: func(_ *world, h *host, _ *order) { h.clock.set(0, true) }, state: NotReady, words: "time"},
-		{name: "too early", change: func(_ *world, h *host, _ *order) { h.clock.set(-2*time.Minute, false) }, state: NotReady, words: "counts from"},
-		{name: "too late", change: func(_ *world, h *host, _ *order) { h.clock.set(time.Minute+time.Second, false) }, state: Refused, result: fleet.DeliveryTimedOut, words: "to start by"},
+		{name: "too early", change: func(_ *world, h *host, _ *order) { h.clock.set(-2*time.Minute, false) }, state: NotReady, words: "not valid until"},
+		{name: "too late", change: func(_ *world, h *host, _ *order) { h.clock.set(time.Minute+time.Second, false) }, state: Refused, result: fleet.DeliveryTimedOut, words: "missed the start deadline"},
 		{name: "older than the journal", change: func(w *world, _ *host, o *order) { o.ticket.Created = w.begin.UnixNano() - 1 }, state: Refused, result: fleet.Undeliverable, words: "journal"},
 		{name: "document that is none", change: func(_ *world, _ *host, o *order) {
 			o.document = []byte("{}")
@@ -191,7 +190,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// A host that has refused does not run the command when it could later.
+// A refusal is final, even if the host could run the command later.
 func TestARefusalIsFinal(t *testing.T) {
 	c := &children{}
 	dir := t.TempDir()
@@ -223,8 +222,7 @@ func TestARefusalIsFinal(t *testing.T) {
 	})
 }
 
-// A directory of users that does not answer has refused nothing: the command
-// comes again.
+// An unreachable user directory causes a retry, not a refusal.
 func TestADirectoryThatDoesNotAnswerRefusesNothing(t *testing.T) {
 	c := &children{}
 	dir := t.TempDir()
@@ -269,7 +267,7 @@ func TestBounds(t *testing.T) {
 			case Accepted:
 				ready++
 			case NotReady:
-				if _, ok := h.Query(commandID(n), 1); ok || !strings.Contains(a.Reason, "wait") {
+				if _, ok := h.Query(commandID(n), 1); ok || !strings.Contains(a.Reason, "queue on this host is full") {
 					t.Errorf("command %d: %+v", n, a)
 				}
 			default:
@@ -314,7 +312,7 @@ func TestLateInTheQueueIsDeliveryTimedOut(t *testing.T) {
 					t.Errorf("result %+v", r.Result)
 				}
 			default:
-				if r.State != fleet.DeliveryTimedOut || details[i] != nil || !strings.Contains(r.Reason, "start by") || r.Started != 0 {
+				if r.State != fleet.DeliveryTimedOut || details[i] != nil || !strings.Contains(r.Reason, "missed the start deadline") || r.Started != 0 {
 					t.Errorf("result %+v", r.Result)
 				}
 			}
@@ -416,9 +414,9 @@ func TestStopWhileACommandRuns(t *testing.T) {
 	}
 }
 
-// TestCrashBetweenAnyTwoRecords opens the runner from every prefix of the
-// journal of a whole life, and delivers the command again. Before "started" is
-// in the journal, nothing has run; from then on, nothing may run again.
+// TestCrashBetweenAnyTwoRecords restarts the runner from every prefix of a command's journal
+// and redelivers the command. Nothing has run before the "started" record, and nothing may run
+// again after it.
 func TestCrashBetweenAnyTwoRecords(t *testing.T) {
 	for _, idempotent := range []bool{false, true} {
 		t.Run(fmt.Sprintf("idempotent %v", idempotent), func(t *testing.T) { crashEverywhere(t, idempotent) })
@@ -437,7 +435,7 @@ func crashEverywhere(t *testing.T, idempotent bool) {
 		{"action":"aws:runShellScript","name":"b","inputs":{"runCommand":["y"]}}]}`, idempotent)
 	d := w.delivery(w.order(1, doc, nil))
 
-	// The life, and the size of the journal after each record.
+	// Run the command once to produce a complete journal.
 	dir := t.TempDir()
 	h := w.newHost(t, dir, func(cfg *Config) { cfg.Starter = c.start })
 	beginning := h.journal.Size()
@@ -494,7 +492,7 @@ func crashEverywhere(t *testing.T, idempotent bool) {
 			if len(results) != 1 || results[0].State != want {
 				t.Errorf("cut at %d, %+v: %d results, %+v, want %v", cut, at, len(results), results[0].Result, want)
 			}
-			if want == fleet.Interrupted && !strings.Contains(results[0].Reason, "ended while the command ran") {
+			if want == fleet.Interrupted && !strings.Contains(results[0].Reason, "exited while the command was running") {
 				t.Errorf("cut at %d: reason %q", cut, results[0].Reason)
 			}
 		}
@@ -522,8 +520,7 @@ func crashEverywhere(t *testing.T, idempotent bool) {
 	}
 }
 
-// cuts are the ends of the records of a journal from an offset on, and places
-// inside of them.
+// cuts returns offsets at the end of and inside each journal record, starting at from.
 func cuts(journal []byte, from int) (all []int) {
 	for at := from; at < len(journal); {
 		n := 8 + int(binary.BigEndian.Uint32(journal[at:]))
@@ -545,7 +542,7 @@ func TestARestartOfTheHostIsTold(t *testing.T) {
 	h = w.newHost(t, dir, nil)
 	h.start()
 	results, _ := h.reports(t, 1)
-	if r := results[0]; r.State != fleet.Interrupted || !strings.Contains(r.Reason, "restarted") || r.Started != 1 || r.Code != -1 {
+	if r := results[0]; r.State != fleet.Interrupted || !strings.Contains(r.Reason, "rebooted") || r.Started != 1 || r.Code != -1 {
 		t.Errorf("result %+v", r.Result)
 	}
 }
@@ -659,8 +656,7 @@ func TestTheJournalIsCompacted(t *testing.T) {
 		if _, ok := h.journal.Lookup(commandKey(1)); ok {
 			t.Error("not dropped")
 		}
-		// The same order once more, should anybody have kept it, with a clock
-		// that the voters turned back.
+		// Replay the same order after fleet time was set back.
 		h.clock.set(time.Until(w.begin), false)
 		if a := h.deliver(t, w.delivery(w.shell(1, "true"))); a.State != Refused || c.count() != 1 {
 			t.Errorf("delivered again: %+v, ran %d times", a, c.count())
@@ -681,8 +677,7 @@ func TestStandardPlugins(t *testing.T) {
 	}
 }
 
-// TestASlowDirectoryOfUsersHoldsUpNobodyElse: who asks for a user of it waits,
-// and no other delivery.
+// A slow user lookup delays only its own delivery.
 func TestASlowDirectoryOfUsersHoldsUpNobodyElse(t *testing.T) {
 	w := newWorld(time.Now())
 	asked, release := make(chan struct{}), make(chan struct{})

@@ -14,8 +14,8 @@ import (
 	"fleet/node/system/outbound"
 )
 
-// bringS3 stores an object as the file to in the command's directory, or a folder as the
-// directory to. It returns the object's own name.
+// fetchS3 downloads an object or folder to the path to, within the command's directory. It
+// returns the object's own name.
 func bringS3(ctx context.Context, t *Task, in document.Source, to string) (name string, err error) {
 	keys, _, err := document.OpenSecrets([]string{in.Info["accessKey"], in.Info["secretKey"]}, func(name string, version uint32) (string, error) {
 		return t.secret(ctx, name, version)

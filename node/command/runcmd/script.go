@@ -23,13 +23,13 @@ const (
 	// ActionPowerShell is SSM's plugin that runs PowerShell scripts.
 	ActionPowerShell = "aws:runPowerShellScript"
 
-	// ActionScript is ours: the inputs of SSM's plugins, and besides the
-	// variables of the environment and the shell.
+	// ActionScript is fleet's own plugin. It accepts the inputs of SSM's script plugins, plus
+	// environment and shell.
 	ActionScript = "fleet:runScript"
 )
 
-// PowerShell is the plugin of ActionPowerShell. It runs wherever PowerShell is
-// installed; documents say by their preconditions where they mean to.
+// PowerShell implements ActionPowerShell. It runs on any platform with PowerShell installed;
+// documents restrict platforms with preconditions.
 type PowerShell struct{}
 
 // Run runs the step's script.
@@ -54,7 +54,7 @@ func (Script) Run(ctx context.Context, t *Task) Outcome {
 	return runScript(ctx, t, in)
 }
 
-// Values of the input shell.
+// Values of the "shell" input.
 const (
 	shellAuto       = "auto"
 	shellSh         = "sh"
@@ -68,7 +68,7 @@ type scriptInputs struct {
 	dir     string
 	timeout time.Duration
 	env     []string
-	shell   string // shellAuto when the step does not say
+	shell   string // defaults to shellAuto
 }
 
 func parseScriptInputs(s *document.Step) (scriptInputs, error) {
@@ -80,7 +80,7 @@ func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 	}
 	lines, ok := document.Strings(s.Inputs["runCommand"])
 	if !ok {
-		return in, errors.New("runCommand must be a list of texts")
+		return in, errors.New("runCommand must be a list of strings")
 	}
 	in.script = strings.Join(lines, "\n") + "\n"
 	if strings.TrimSpace(in.script) == "" {
@@ -91,18 +91,18 @@ func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 	case string:
 		in.dir = v
 	default:
-		return in, errors.New("workingDirectory must be text")
+		return in, errors.New("workingDirectory must be a string")
 	}
 	if v, there := s.Inputs["environment"]; there {
 		if in.env, ok = document.Strings(v); !ok {
-			return in, errors.New("environment must be a list of texts")
+			return in, errors.New("environment must be a list of strings")
 		}
 		if err := CheckEnvironment(in.env); err != nil {
 			return in, err
 		}
 	}
 	if v, there := s.Inputs["shell"]; there {
-		in.shell, _ = v.(string) // anything else is "", which is none of them
+		in.shell, _ = v.(string) // a non-string becomes "", which is rejected below
 		if !slices.Contains([]string{shellAuto, shellSh, shellBash, shellPowerShell}, in.shell) {
 			return in, fmt.Errorf("shell must be %s, %s, %s or %s", shellAuto, shellSh, shellBash, shellPowerShell)
 		}
@@ -112,13 +112,12 @@ func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 	return in, err
 }
 
-// reserved begin the names of the variables that say what runs where: a script
-// may rely on them, so nobody else sets them.
+// reserved lists the prefixes of variables that identify the command and host. Scripts rely on
+// them, so commands cannot set them.
 var reserved = []string{"FLEET_", "SSM_", "AWS_SSM_"}
 
-// CheckEnvironment refuses variables that a command may not bring: what
-// process.CheckEnv refuses, and names that are fleet's own. The error never
-// holds a value.
+// CheckEnvironment rejects variables that fail process.CheckEnv or have a reserved name. The
+// error never includes a value.
 func CheckEnvironment(env []string) error {
 	if err := process.CheckEnv(env); err != nil {
 		return err
@@ -127,18 +126,17 @@ func CheckEnvironment(env []string) error {
 		name, _, _ := strings.Cut(s, "=")
 		for _, r := range reserved {
 			if strings.HasPrefix(strings.ToUpper(name), r) {
-				return fleet.Errorf(fleet.Invalid, "environment: %.64s may not be set: names that begin with %s are fleet's own", name, r)
+				return fleet.Errorf(fleet.Invalid, "environment: %.64s may not be set: names that begin with %s are reserved", name, r)
 			}
 		}
 	}
 	return nil
 }
 
-// mergeEnv is the environment of the host's making with variables of the
-// command's, which count first.
+// mergeEnv merges a command's own variables into the base environment. The command's take precedence.
 func mergeEnv(base, own []string, system string) []string {
 	same := func(name string) string { return name }
-	if system == "windows" { // where Path and PATH are one variable
+	if system == "windows" { // variable names are case-insensitive
 		same = strings.ToUpper
 	}
 	names := make(map[string]bool, len(own))
@@ -155,8 +153,7 @@ func mergeEnv(base, own []string, system string) []string {
 	return append(all, own...)
 }
 
-// runScript writes a script to a file of the command's directory and gives it
-// to its interpreter.
+// runScript writes a script to the command's directory and runs it with its interpreter.
 func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 	dir, err := workingDirectory(in.dir, t)
 	if err != nil {
@@ -164,8 +161,8 @@ func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 	}
 	name, text := fmt.Sprintf("script-%d", t.Number), in.script
 	if in.powerShell(runtime.GOOS) {
-		// It runs only what is called .ps1, and the one of Windows reads a file
-		// without a byte order mark in the code page of the host.
+		// PowerShell runs only .ps1 files, and Windows PowerShell uses the host's code page unless
+		// there is a byte order mark.
 		name, text = name+".ps1", "\ufeff"+text
 	}
 	path := filepath.Join(t.DirPath, name)
@@ -173,7 +170,7 @@ func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 	if err != nil {
 		return failed("%v", err)
 	}
-	_ = t.Dir.Remove(name) // it is there when the step was taken back
+	_ = t.Dir.Remove(name) // exists if the step is being resumed
 	if err := process.WriteScript(t.Dir, name, []byte(text), t.Account); err != nil {
 		return failed("%v", err)
 	}
@@ -193,7 +190,7 @@ func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 	return o
 }
 
-// notStarted is the outcome of a step whose process did not run, or was lost.
+// notStarted returns the outcome of a step whose process did not start or was lost.
 func notStarted(ctx context.Context, err error) Outcome {
 	switch {
 	case ctx.Err() != nil:
@@ -204,18 +201,18 @@ func notStarted(ctx context.Context, err error) Outcome {
 	return failed("%v", err)
 }
 
-// powerShell reports whether a script is for PowerShell on a system.
+// powerShell reports whether the script runs with PowerShell on goos.
 func (in *scriptInputs) powerShell(goos string) bool {
 	return in.shell == shellPowerShell || in.shell == shellAuto && goos == "windows"
 }
 
-// Where the shells are that not every host has.
+// Search paths for optional shells.
 var (
 	bashPaths       = []string{"/bin/bash", "/usr/bin/bash", "/usr/local/bin/bash"}
 	powerShellPaths = []string{"/usr/bin/pwsh", "/usr/local/bin/pwsh", "/opt/microsoft/powershell/7/pwsh", "/snap/bin/pwsh"}
 )
 
-// interpreter is what runs the script at path.
+// interpreter returns the command line that runs the script at path.
 func (in *scriptInputs) interpreter(goos, path string) ([]string, error) {
 	switch {
 	case in.powerShell(goos) && goos == "windows":
@@ -229,12 +226,12 @@ func (in *scriptInputs) interpreter(goos, path string) ([]string, error) {
 		shell, err := firstFile("bash", bashPaths)
 		return []string{shell, path}, err
 	case goos == "windows":
-		return nil, fmt.Errorf("the shell %s is not on Windows: use PowerShell, without --args exact, --stdin or script arguments", in.shell)
+		return nil, fmt.Errorf("the shell %s is not available on Windows: use PowerShell, without --args exact, --stdin or script arguments", in.shell)
 	case in.shell == shellAuto && strings.HasPrefix(in.script, "#!"):
 		line, _, _ := strings.Cut(in.script[2:], "\n")
 		if named := strings.Fields(line); len(named) > 0 && filepath.IsAbs(named[0]) {
 			if _, err := os.Stat(named[0]); errors.Is(err, os.ErrNotExist) {
-				return nil, fmt.Errorf("the first line names %.200s, which is not on this host", named[0])
+				return nil, fmt.Errorf("the interpreter %.200s in the script's #! line does not exist on this host", named[0])
 			}
 		}
 		return []string{path}, nil
@@ -242,12 +239,12 @@ func (in *scriptInputs) interpreter(goos, path string) ([]string, error) {
 	return []string{"/bin/sh", path}, nil
 }
 
-// firstFile is the first of some places that is there.
+// firstFile returns the first of paths that is an existing regular file.
 func firstFile(what string, places []string) (string, error) {
 	for _, p := range places {
 		if info, err := os.Stat(p); err == nil && info.Mode().IsRegular() && filepath.IsAbs(p) {
 			return p, nil
 		}
 	}
-	return "", fmt.Errorf("%s is not installed on this host: none of %s is there", what, strings.Join(places, ", "))
+	return "", fmt.Errorf("%s is not installed on this host (looked for %s)", what, strings.Join(places, ", "))
 }

@@ -11,7 +11,7 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// runBuiltin runs one of the documents that every release brings.
+// runBuiltin runs a built-in document.
 func runBuiltin(t *testing.T, name string, parameters map[string][]string) (*ticket.SignedResult, *Detail) {
 	t.Helper()
 	content, _, ok := document.Builtin(name)
@@ -44,7 +44,7 @@ func TestScriptsOfOurDocument(t *testing.T) {
 		{"a variable in the place of the host's", map[string][]string{"commands": {`echo "$LANG $HOME"`},
 			"environment": {"LANG=de_DE.UTF-8", "HOME=/nowhere"}}, fleet.Success, "", "de_DE.UTF-8 /nowhere\n"},
 		{"a variable that makes code run", map[string][]string{"commands": {"true"}, "environment": {"LD_PRELOAD=/x.so"}}, fleet.Failed, "LD_PRELOAD may not be set", ""},
-		{"a variable of ours", map[string][]string{"commands": {"true"}, "environment": {"FLEET_NODE_ID=mi-1"}}, fleet.Failed, "fleet's own", ""},
+		{"a variable of ours", map[string][]string{"commands": {"true"}, "environment": {"FLEET_NODE_ID=mi-1"}}, fleet.Failed, "are reserved", ""},
 		{"a variable twice", map[string][]string{"commands": {"true"}, "environment": {"A=1", "A=2"}}, fleet.Failed, "set twice", ""},
 	}
 	for _, test := range tests {
@@ -94,15 +94,15 @@ func TestInterpreter(t *testing.T) {
 	for _, test := range []struct {
 		name, goos string
 		in         scriptInputs
-		want       string // the words, or part of the error
+		want       string // the command line, or part of the error
 	}{
 		{"auto", "linux", script(shellAuto, "x"), "/bin/sh /s"},
 		{"auto on a Mac", "darwin", script(shellAuto, "x"), "/bin/sh /s"},
 		{"first line", "linux", script(shellAuto, "#!/usr/bin/env perl\n"), "/s"},
-		{"first line that names nothing", "linux", script(shellAuto, "#! /opt/x/python9 -u\nx"), "the first line names /opt/x/python9, which is not on this host"},
+		{"first line that names nothing", "linux", script(shellAuto, "#! /opt/x/python9 -u\nx"), "the interpreter /opt/x/python9 in the script's #! line does not exist on this host"},
 		{"first line and a shell", "linux", script(shellSh, "#!/usr/bin/perl\n"), "/bin/sh /s"},
 		{"auto on Windows", "windows", script(shellAuto, "#!/x"), "PowerShell is not installed on this host"},
-		{"sh on Windows", "windows", script(shellSh, "x"), "the shell sh is not on Windows"},
+		{"sh on Windows", "windows", script(shellSh, "x"), "the shell sh is not available on Windows"},
 	} {
 		args, err := test.in.interpreter(test.goos, "/s")
 		got := strings.Join(args, " ")

@@ -42,14 +42,14 @@ func (Shell) Run(ctx context.Context, t *Task) Outcome {
 	return runScript(ctx, t, in)
 }
 
-// shellOutcome puts the end of a script into words.
+// shellOutcome converts a script's exit status to an Outcome.
 func shellOutcome(ctx context.Context, exit process.Exit, timeout time.Duration, limits process.Limits) Outcome {
 	o := Outcome{State: fleet.Success, Code: int32(exit.Code)}
 	switch {
 	case exit.Cancelled:
 		o = StoppedOutcome(ctx, int32(exit.Code))
 	case exit.TimedOut:
-		o.State, o.Reason = fleet.ExecutionTimedOut, fmt.Sprintf("not done after %s, and ended", timeout)
+		o.State, o.Reason = fleet.ExecutionTimedOut, fmt.Sprintf("timed out after %s", timeout)
 	case exit.Signal != 0:
 		o.State, o.Reason = fleet.Failed, fmt.Sprintf("ended by signal %d", exit.Signal)
 	case o.Code < -1: // Windows documents its error codes in hexadecimal
@@ -74,7 +74,7 @@ func shellOutcome(ctx context.Context, exit process.Exit, timeout time.Duration,
 		if o.State == fleet.Success {
 			o.State = fleet.Failed
 		}
-		notes = append(notes, "the processes that it left were killed")
+		notes = append(notes, "its remaining processes were killed")
 	}
 	if exit.Uncontained != "" {
 		notes = append(notes, "it ran without a control group: "+exit.Uncontained)
@@ -83,16 +83,16 @@ func shellOutcome(ctx context.Context, exit process.Exit, timeout time.Duration,
 		notes = append(notes, "it ran without these limits: "+exit.Unbound)
 	}
 	if exit.Survivors > 0 {
-		notes = append(notes, fmt.Sprintf("%d of its processes could not be killed: the kernel holds them", exit.Survivors))
+		notes = append(notes, fmt.Sprintf("%d of its processes could not be killed: they are blocked in the kernel", exit.Survivors))
 	}
 	if exit.Output != nil {
-		notes = append(notes, fmt.Sprintf("its output was not kept whole: %v", exit.Output))
+		notes = append(notes, fmt.Sprintf("its output was not fully stored: %v", exit.Output))
 	}
 	o.Reason = strings.Join(notes, "; ")
 	return o
 }
 
-// size is an amount of memory for a person.
+// size formats an amount of memory for display.
 func size(n uint64) string {
 	if n < 1<<30 {
 		return fmt.Sprintf("%d MiB", n>>20)
@@ -100,13 +100,13 @@ func size(n uint64) string {
 	return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
 }
 
-// workingDirectory is where a script begins: an absolute path, or ~ or one below it,
-// which is the home of the account; else below what a step before has downloaded, or
-// the home where nothing was.
+// workingDirectory resolves a script's working directory. An absolute path is used as is, and
+// ~ is the account's home. Other paths are relative to the download directory if an earlier
+// step downloaded something, or else to the home.
 func workingDirectory(given string, t *Task) (string, error) {
 	if info, err := t.Dir.Stat("downloads"); err == nil && info.IsDir() && !strings.HasPrefix(given, "~") && !filepath.IsAbs(given) {
 		if given != "" && !filepath.IsLocal(given) {
-			return "", fmt.Errorf("workingDirectory %.200q leaves what was downloaded", given)
+			return "", fmt.Errorf("workingDirectory %.200q is outside the download directory", given)
 		}
 		return filepath.Join(t.DirPath, "downloads", given), nil
 	}
@@ -123,11 +123,11 @@ func workingDirectory(given string, t *Task) (string, error) {
 	case given == "":
 		return filepath.VolumeName(t.DirPath) + string(filepath.Separator), nil
 	case tilde && below != "" && below[0] != '/':
-		return "", fmt.Errorf("workingDirectory %.200q: only ~ and ~/DIRECTORY are known, the home of the command's own user", given)
+		return "", fmt.Errorf("workingDirectory %.200q: only ~ and ~/DIRECTORY are supported, for the home of the user that runs the command", given)
 	case !there:
-		return "", fmt.Errorf("workingDirectory %.200q is below the home of %s, and %.200q is no directory", given, t.Account.Name, home)
+		return "", fmt.Errorf("workingDirectory %.200q is relative to the home of %s, but %.200q is not a directory", given, t.Account.Name, home)
 	case !filepath.IsLocal("./" + below):
-		return "", fmt.Errorf("workingDirectory %.200q leaves the home of %s", given, t.Account.Name)
+		return "", fmt.Errorf("workingDirectory %.200q is outside the home of %s", given, t.Account.Name)
 	}
 	return filepath.Join(home, below), nil
 }

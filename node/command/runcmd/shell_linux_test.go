@@ -84,17 +84,17 @@ func TestShellRunsForReal(t *testing.T) {
 		state   fleet.InvocationState
 		code    int32
 		words   string
-		stdouts []string // of each step
+		stdouts []string // expected output of each step
 	}{
 		{"hello", []in{{"runCommand": []string{"echo hello", "echo world"}}}, fleet.Success, 0, "", []string{"hello\nworld\n"}},
 		{"exit code", []in{{"runCommand": []string{"echo x; exit 7"}}}, fleet.Failed, 7, "exit code 7", []string{"x\n"}},
 		{"signal", []in{{"runCommand": []string{"kill -9 $$"}}}, fleet.Failed, 137, "signal 9", []string{""}},
 		{"interpreter", []in{{"runCommand": "#!/usr/bin/env -S sed -n 2p\nsecond line\n"}}, fleet.Success, 0, "", []string{"second line\n"}},
-		{"unknown interpreter", []in{{"runCommand": "#!/nonexistent/x\n"}}, fleet.Failed, -1, "/nonexistent/x, which is not on this host", []string{""}},
-		{"timeout", []in{{"runCommand": "echo before; sleep 600", "timeoutSeconds": 5}}, fleet.ExecutionTimedOut, 143, "not done after 5s", []string{"before\n"}},
+		{"unknown interpreter", []in{{"runCommand": "#!/nonexistent/x\n"}}, fleet.Failed, -1, "/nonexistent/x in the script's #! line does not exist", []string{""}},
+		{"timeout", []in{{"runCommand": "echo before; sleep 600", "timeoutSeconds": 5}}, fleet.ExecutionTimedOut, 143, "timed out after 5s", []string{"before\n"}},
 		{"absolute directory", []in{{"runCommand": "pwd", "workingDirectory": "/usr/bin/../bin"}}, fleet.Success, 0, "", []string{"/usr/bin\n"}},
 		{"missing directory", []in{{"runCommand": "pwd", "workingDirectory": "/nonexistent"}}, fleet.Failed, -1, "does not exist", []string{""}},
-		{"directory outside", []in{{"runCommand": "pwd", "workingDirectory": "../../x"}}, fleet.Failed, -1, "leaves", []string{""}},
+		{"directory outside", []in{{"runCommand": "pwd", "workingDirectory": "../../x"}}, fleet.Failed, -1, "is outside", []string{""}},
 		{"home", []in{{"runCommand": "pwd", "workingDirectory": "~"}}, fleet.Success, 0, "", []string{own.HomeDir + "\n"}},
 		{"missing below home", []in{{"runCommand": "pwd", "workingDirectory": "no/such"}}, fleet.Failed, -1, filepath.Join(own.HomeDir, "no/such") + " does not exist", []string{""}},
 		{"home of another", []in{{"runCommand": "pwd", "workingDirectory": "~ada/x"}}, fleet.Failed, -1, "only ~ and ~/DIRECTORY", []string{""}},
@@ -156,7 +156,7 @@ func TestTheEnvironmentOfAScript(t *testing.T) {
 	}
 }
 
-// nasty are values that a shell could take for more than text.
+// nasty are values that a shell could interpret as code.
 var nasty = []string{
 	`"; touch PWNED; #`, `'; touch PWNED; '`, "$(touch PWNED)", "`touch PWNED`", "${IFS}", "$$", "a\nb\n\nc", "*", "{{ p }}", "{{ssm:/x}}",
 	"\\", "\\n", "\t ", "é𝄞\u202e\x01\x1b[31m", "-n", "--help", strings.Repeat("long ", 10_000),
@@ -194,11 +194,11 @@ func TestTheLimitsOfACommandAreSaidInItsResult(t *testing.T) {
 		want   string
 	}{
 		{"memory", `exec awk 'BEGIN { s = "0123456789abcdef"; while (1) s = s s }'`, "signal 9; killed: memory limit of 32 MiB reached by 1 of its processes"},
-		{"processes", `i=0; while [ $i -lt 40 ]; do sleep 600 & i=$((i+1)); done`, "limit of 20 processes reached; the processes that it left were killed"},
+		{"processes", `i=0; while [ $i -lt 40 ]; do sleep 600 & i=$((i+1)); done`, "limit of 20 processes reached; its remaining processes were killed"},
 		{"neither", `exit 3`, "exit code 3"},
 	}
 	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) { // one after the other: these worlds have one mark, and so one group
+		t.Run(test.name, func(t *testing.T) { // not parallel: these worlds share a process mark, and so a cgroup
 			w := newWorld(time.Now().Round(0))
 			h := w.newHost(t, t.TempDir(), func(cfg *Config) {
 				cfg.Cgroups, cfg.Limits = groups, process.Limits{Tasks: 20, Memory: 32 << 20}
@@ -256,7 +256,7 @@ func TestRunsAsAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root to become another user")
 	}
-	dir, err := os.MkdirTemp("/tmp", "runcmd") // which another user can pass through
+	dir, err := os.MkdirTemp("/tmp", "runcmd") // traversable by other users
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -285,8 +285,8 @@ func TestRunsAsAnotherUser(t *testing.T) {
 	}
 }
 
-// agent is an agent in a process of its own: it takes one order, says so, and
-// runs until it is killed. Its results go to standard output.
+// agent runs in a subprocess. It accepts one order, prints the answer and its results to
+// stdout, and runs until it is killed.
 func agent(dir string) {
 	b, err := os.ReadFile(filepath.Join(dir, "begin"))
 	if err != nil {
@@ -313,8 +313,7 @@ func agent(dir string) {
 	if _, err := os.Stat(filepath.Join(dir, cancelFile)); err == nil {
 		agentThatCancels(h, w, dir)
 	}
-	// With control groups, what sheds its session, parents and environment is
-	// found too.
+	// With cgroups, a process is found even after it drops its session, parent and environment.
 	shed := ""
 	if strings.HasPrefix(process.OpenCgroups().String(), "cgroup") {
 		shed = "env -i"
@@ -328,7 +327,7 @@ func agent(dir string) {
 	select {}
 }
 
-// agentTest stands in for a test where there is none.
+// agentTest is a testing.TB for the agent subprocess.
 type agentTest struct{ testing.TB }
 
 func (*agentTest) Helper()           {}
@@ -395,7 +394,7 @@ func TestAnAgentThatIsKilledNeverRunsACommandTwice(t *testing.T) {
 	got := []string{line(out), line(out)}
 	slices.Sort(got) // the answer to the second delivery may come first
 	if !strings.HasPrefix(got[0], "answer ") || !strings.HasPrefix(got[1], "result Interrupted ") || !strings.Contains(got[1], "were killed") {
-		t.Errorf("second life: %q", got)
+		t.Errorf("second agent: %q", got)
 	}
 	if n := len(numbers("witness")); n != 1 {
 		t.Errorf("the command ran %d times", n)
@@ -413,8 +412,7 @@ func alive(pid int) bool {
 	return err == nil && !strings.Contains(string(b), ") Z ")
 }
 
-// TestWhatDidNotBindIsSaid: a limit that a host is configured with and that did
-// not hold must not look as if it had.
+// A configured limit that could not be applied must be reported.
 func TestWhatDidNotBindIsSaid(t *testing.T) {
 	for _, test := range []struct {
 		exit process.Exit

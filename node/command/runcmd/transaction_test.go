@@ -29,7 +29,7 @@ func (p *transaction) Run(context.Context, *Task) Outcome {
 func TestTransactionAfterCrash(t *testing.T) {
 	const step = `{"action":"aws:runShellScript","name":"a","inputs":{"runCommand":["x"]}}`
 	for name, test := range map[string]struct {
-		more       string // steps
+		more       string // additional steps
 		late       time.Duration
 		unfinished bool
 		cancelled  bool

@@ -23,8 +23,8 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// world is a fleet of three voters as one of its hosts sees it. All of its keys
-// and times follow from nothing else, so that a second process can be in it.
+// world is a three-voter fleet as one of its hosts sees it. Its keys and times are
+// deterministic, so a subprocess can rebuild it.
 type world struct {
 	fleet   fleet.ID
 	trust   *identity.Trust
@@ -38,8 +38,8 @@ type world struct {
 func keyOfSeed(n byte) identity.PrivateKey { return identity.KeyFromSeed([32]byte{n}) }
 
 func newWorld(begin time.Time) *world {
-	// The host is another one each time: processes of commands are found by its
-	// ID, and tests of two checkouts may run on one machine.
+	// Use a different host key each time: command processes are found by node ID, and tests from
+	// two checkouts may run on one machine.
 	host := identity.KeyFromSeed(sha256.Sum256([]byte(strconv.FormatInt(begin.UnixNano(), 10))))
 	w := &world{fleet: fleet.IDOf(keyOfSeed(1).Public()), host: host, begin: begin}
 	w.trust = &identity.Trust{Fleet: w.fleet, Epoch: 1, Version: 3, K: 2}
@@ -71,8 +71,7 @@ type order struct {
 	parameters []byte
 }
 
-// order makes the n-th command: a document with parameters, for a minute from
-// the beginning of the world on.
+// order returns the n-th command, valid for one minute from the world's start.
 func (w *world) order(n int, doc string, parameters map[string][]string) *order {
 	o := &order{document: []byte(doc), parameters: wire.MustMarshal(wire.StringMap(parameters))}
 	o.ticket = ticket.Ticket{
@@ -105,7 +104,7 @@ func (w *world) delivery(o *order, voters ...identity.PrivateKey) Delivery {
 	}
 }
 
-// clock is a fleet time that a test sets; now nil is the real one.
+// clock is a settable fleet time. If now is nil, it uses the real time.
 type clock struct {
 	mu     sync.Mutex // guards what follows
 	now    func() time.Time
@@ -128,7 +127,7 @@ func (c *clock) set(offset time.Duration, lost bool) {
 	c.offset, c.lost = offset, lost
 }
 
-// quorum takes reports.
+// quorum is a fake that receives reports.
 type quorum struct {
 	mu      sync.Mutex // guards what follows
 	err     error      // answer to reports
@@ -176,7 +175,7 @@ func (q *quorum) got() ([]*ticket.SignedResult, []*Detail) {
 	return append([]*ticket.SignedResult(nil), q.results...), append([]*Detail(nil), q.details...)
 }
 
-// host is one runner of a world, with what it stands on.
+// host is a Runner with its dependencies.
 type host struct {
 	*Runner
 	w       *world
@@ -197,7 +196,7 @@ func (h *host) Write(b []byte) (int, error) {
 	return h.log.Write(b)
 }
 
-// newHost opens a host in dir, which keeps what was there; it does not run yet.
+// newHost opens a host in dir, keeping any existing state. It does not start the host.
 func (w *world) newHost(t testing.TB, dir string, change func(*Config)) *host {
 	t.Helper()
 	path := filepath.Join(dir, "journal")
@@ -242,7 +241,7 @@ func (h *host) start() {
 	go func() { h.ended <- h.Run(ctx) }()
 }
 
-// halt stops the host as an orderly stop does, and closes what it has.
+// halt stops the host gracefully and closes its resources.
 func (h *host) halt(t testing.TB) {
 	t.Helper()
 	h.stop()
@@ -286,7 +285,7 @@ func (h *host) reports(t testing.TB, n int) ([]*ticket.SignedResult, []*Detail) 
 	return nil, nil
 }
 
-// children are the processes of a test, which are not started.
+// children fakes the child processes of a test.
 type children struct {
 	mu   sync.Mutex // guards what follows
 	runs int
