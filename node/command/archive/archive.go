@@ -1,8 +1,8 @@
-// Package archive moves the rows of ended commands out of the state, into blobs that
-// every host of the quorum has, and removes commands that ended long ago. The leader
-// has as many voters as is due make the blob, each from its own rows, before it
-// proposes the seal. They have a store of their own, where no output takes their
-// room: how much there is bounds the state.
+// Package archive moves the invocation rows of finished commands out of the replicated state
+// into history blobs, which every quorum member stores, and removes commands that finished
+// long ago. Before the leader proposes a Seal entry, it and at least one other voter (if there
+// is one) each build the blob from their own rows. Histories have a separate blob store, so
+// command output never evicts them; the replicated state limits their total size.
 package archive
 
 import (
@@ -22,13 +22,13 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Host is the host of the quorum whose archive it is.
+// Host is the quorum member that the Archivist runs on.
 type Host interface {
 	OtherVoters() []fleet.NodeID
 	QuorumRPC() *rpc.Client
 	Histories() *blob.Store
-	FetchHistory(ctx context.Context, c *fleet.Command) error // from another voter
-	ForgetHistory()                                           // what is kept in memory of histories
+	FetchHistory(ctx context.Context, c *fleet.Command) error // fetches from another voter
+	ForgetHistory()                                           // drops histories cached in memory
 	FSM() *raftfsm.FSM
 	Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error)
 	Stamp() time.Time
@@ -37,28 +37,29 @@ type Host interface {
 }
 
 const (
-	// Every is how often a voter looks after its archive.
+	// Every is the interval between archive maintenance passes.
 	Every = time.Minute
 
-	sealTime = 30 * time.Second // for one command
+	sealTime = 30 * time.Second // timeout for archiving one command
 
-	// Room is that of the store of histories. It is no bound: entry.KeptHistory is.
+	// Room is the capacity of the history store. It is effectively unlimited; entry.KeptHistory is
+	// the real limit.
 	Room = 1 << 50
 
-	// unnamedFor is how long a history stays that no command has: its seal may be
-	// on the way into the log.
+	// orphanGrace is how long to keep a history that no command references, because its Seal entry
+	// may not be committed yet.
 	unnamedFor = time.Hour
-	// fetchAgain is when a history that nobody had is asked for again.
+	// fetchRetry is the delay before retrying a failed history fetch.
 	fetchAgain = 10 * time.Minute
 )
 
-// Archivist is the part of a host that keeps its archive.
+// Archivist maintains a quorum member's archive of finished commands.
 type Archivist struct{ host Host }
 
-// New makes the part.
+// New returns an Archivist for host.
 func New(host Host) *Archivist { return &Archivist{host} }
 
-// Lead has rows sealed and commands removed while this host leads.
+// Lead archives finished commands and removes old ones while this host is the leader.
 func (a *Archivist) Lead(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { a.seal(ctx) })
@@ -66,9 +67,9 @@ func (a *Archivist) Lead(ctx context.Context) {
 	wg.Wait()
 }
 
-// seal takes the rows of ended commands out of the state while this host leads.
+// seal periodically moves the rows of finished commands from the state to the archive.
 func (a *Archivist) seal(ctx context.Context) {
-	kept := map[fleet.CommandID]bool{} // those that are too large
+	kept := map[fleet.CommandID]bool{} // commands too large to archive
 	for sleep.For(ctx, Every) {
 		store := a.host.FSM().Store().Snapshot()
 		if store.Features() < entry.KindSeal.Level() {
@@ -85,7 +86,7 @@ func (a *Archivist) seal(ctx context.Context) {
 				continue
 			}
 			if err != nil {
-				a.host.Log("archive").Debug("rows of an ended command not sealed", "command", c.ID, "err", err)
+				a.host.Log("archive").Debug("failed to archive finished command", "command", c.ID, "err", err)
 				break
 			}
 		}
@@ -110,7 +111,7 @@ func (a *Archivist) sealCommand(ctx context.Context, store *state.Store, c *flee
 	asked.Wait()
 	failures = slices.DeleteFunc(failures, func(err error) bool { return err == nil })
 	if len(others) > 0 && len(failures) == len(others) {
-		return fleet.Errorf(fleet.Unavailable, "no other voter made it: %w", failures[0])
+		return fleet.Errorf(fleet.Unavailable, "no other voter stored the command history: %w", failures[0])
 	}
 	answer, err := a.host.Propose(ctx, &entry.Seal{Stamp: a.host.Stamp().UnixNano(), Command: c.ID, Attempt: c.Attempt, Digest: digest})
 	if err != nil {
@@ -119,20 +120,20 @@ func (a *Archivist) sealCommand(ctx context.Context, store *state.Store, c *flee
 	return answer.Err
 }
 
-// makeHistory stores the history of a command whose rows are in a state.
+// makeHistory encodes a command's rows from store and saves them as a history blob.
 func (a *Archivist) makeHistory(store *state.Store, c *fleet.Command) (fleet.Digest, error) {
 	b := entry.EncodeHistory(c, store.Invocations(c.ID))
 	if len(b) > entry.MaxHistory {
-		return fleet.Digest{}, fleet.Errorf(fleet.TooLarge, "a history of %d bytes", len(b))
+		return fleet.Digest{}, fleet.Errorf(fleet.TooLarge, "command history is too large (%d bytes)", len(b))
 	}
 	ref, err := a.host.Histories().Put(b)
 	return ref.Digest, err
 }
 
-// Answer serves leaders.
+// Answer registers the archive's RPC handler.
 func (a *Archivist) Answer(s *rpc.Server) { rpc.MethodMakeHistory.Handle(s, a.makeHistoryHere) }
 
-// makeHistoryHere answers a leader that wants to seal a command.
+// makeHistoryHere builds a history blob for a leader that is about to archive the command.
 func (a *Archivist) makeHistoryHere(_ context.Context, _ identity.Peer, req *rpc.MakeHistoryRequest) (*rpc.Empty, error) {
 	if a.host.Histories().Has(req.Digest) {
 		return &rpc.Empty{}, nil
@@ -143,16 +144,17 @@ func (a *Archivist) makeHistoryHere(_ context.Context, _ identity.Peer, req *rpc
 		return nil, err
 	}
 	if c.Open() || c.History != nil {
-		return nil, fleet.Errorf(fleet.Conflict, "the rows of command %s are not those of an ended command here", c.ID)
+		return nil, fleet.Errorf(fleet.Conflict, "command %s is still running or already archived on this voter", c.ID)
 	}
 	digest, err := a.makeHistory(store, c)
 	if err == nil && digest != req.Digest {
-		err = fleet.Errorf(fleet.Conflict, "the history of command %s is %s here, not %s", c.ID, digest, req.Digest)
+		err = fleet.Errorf(fleet.Conflict, "history of command %s has digest %s on this voter, expected %s", c.ID, digest, req.Digest)
 	}
 	return &rpc.Empty{}, err
 }
 
-// Run has every history here that the state names, and no other.
+// Run keeps the history store in sync with the state: it fetches missing histories and removes
+// unreferenced ones.
 func (a *Archivist) Run(ctx context.Context) error {
 	k := &historian{a: a, before: a.host.FSM().Store().Snapshot(), unnamed: map[fleet.Digest]time.Time{}, missing: map[fleet.Digest]time.Time{}}
 	for {
@@ -166,9 +168,9 @@ func (a *Archivist) Run(ctx context.Context) error {
 
 type historian struct {
 	a       *Archivist
-	before  *state.Store               // of the round before: it may have the rows of what was sealed since
-	unnamed map[fleet.Digest]time.Time // since when
-	missing map[fleet.Digest]time.Time // when nobody had it
+	before  *state.Store               // snapshot from the previous pass; may still have the rows of commands archived since
+	unnamed map[fleet.Digest]time.Time // when each history was first seen unreferenced
+	missing map[fleet.Digest]time.Time // time of the last failed fetch
 }
 
 func (k *historian) round(ctx context.Context) {
@@ -188,7 +190,7 @@ func (k *historian) round(ctx context.Context) {
 				return
 			}
 			k.missing[d] = now
-			k.a.host.Log("archive").Warn("sealed rows of a command are not on this host", "command", c.ID, "err", err)
+			k.a.host.Log("archive").Warn("failed to fetch archived command results", "command", c.ID, "err", err)
 			continue
 		}
 		delete(k.missing, d)
@@ -203,7 +205,7 @@ func (k *historian) round(ctx context.Context) {
 			k.unnamed[ref.Digest] = now
 		case now.Sub(since) >= unnamedFor:
 			if err := k.a.host.Histories().Remove(ref.Digest); err != nil {
-				k.a.host.Log("archive").Warn("rows of a command that is gone not removed", "err", err)
+				k.a.host.Log("archive").Warn("failed to remove archived results of a deleted command", "err", err)
 				continue
 			}
 			delete(k.unnamed, ref.Digest)
@@ -211,7 +213,7 @@ func (k *historian) round(ctx context.Context) {
 	}
 }
 
-// recover makes a history that is not here of the rows that were, or fetches it.
+// recover rebuilds a missing history from the previous snapshot, or fetches it from another voter.
 func (k *historian) recover(ctx context.Context, c *fleet.Command) error {
 	if known := k.before.Command(c.ID); known != nil && !known.Open() && known.History == nil {
 		if d, err := k.a.makeHistory(k.before, known); err == nil && d == c.History.Digest {

@@ -18,14 +18,14 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// voter is the only one of a fleet, and leads it.
+// voter is the leader of a single-voter fleet.
 type voter struct {
 	fsm       *raftfsm.FSM
 	histories *blob.Store
 
 	mu    sync.Mutex    // guards what follows
-	index uint64        // of the last entry
-	ahead time.Duration // of its clock
+	index uint64        // index of the last entry
+	ahead time.Duration // clock offset
 }
 
 func (v *voter) OtherVoters() []fleet.NodeID                        { return nil }
@@ -54,8 +54,7 @@ func (v *voter) Propose(_ context.Context, body entry.Body) (raftfsm.Answer, err
 	return v.fsm.Apply(&raft.Log{Index: v.index, Data: b}).(raftfsm.Answer), nil
 }
 
-// TestEndedCommandsGo: a leader removes what ended thirty days ago, and nothing
-// else.
+// The leader removes only the commands that ended thirty days ago.
 func TestEndedCommandsGo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		histories, err := blob.Open(t.TempDir(), Room)

@@ -8,15 +8,15 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// retireEvery is how often a leader looks for ended commands that have been kept
-// long enough; the first time after retireFirst.
+// retireEvery is how often the leader looks for finished commands past their retention. The
+// first check runs after retireFirst.
 const (
 	retireEvery = time.Hour
 	retireFirst = time.Minute
 )
 
-// retire removes them while this host leads: the log's state, and with it every
-// snapshot, is bounded. The hosts keep their outputs by a budget of their own.
+// retire removes commands past their retention while this host is the leader, which bounds the
+// size of the state and its snapshots. Hosts keep command output under a separate size budget.
 func (a *Archivist) retire(ctx context.Context) {
 	for wait := retireFirst; sleep.For(ctx, wait); wait = retireEvery {
 		if a.host.FSM().Store().Features() < entry.KindRetire.Level() {
@@ -29,10 +29,10 @@ func (a *Archivist) retire(ctx context.Context) {
 			}
 			answer, err := a.host.Propose(ctx, e)
 			if err != nil || answer.Err != nil {
-				a.host.Log("archive").Debug("ended commands not removed", "err", err)
+				a.host.Log("archive").Debug("failed to remove old commands", "err", err)
 				break
 			}
-			a.host.Log("archive").Info("ended commands removed", "count", answer.Value)
+			a.host.Log("archive").Info("removed old commands", "count", answer.Value)
 		}
 	}
 }

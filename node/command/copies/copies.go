@@ -1,7 +1,7 @@
-// Package copies keeps what hosts bring to one voter on a second one too, before the
-// result is acknowledged: the loss of one voter loses no output. When no other
-// voter takes a copy, results do not wait for it: the copy is owed, which is a
-// warning, and made when one does.
+// Package copies replicates output that a host uploads to one voter to a second voter before
+// the result is acknowledged, so losing one voter loses no output. If no other voter accepts
+// the copy, the result does not wait: the copy stays pending, raises a warning, and is
+// retried.
 package copies
 
 import (
@@ -26,7 +26,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Host is the host of the quorum that has the outputs.
+// Host is the quorum member that stores the output.
 type Host interface {
 	ID() fleet.NodeID
 	Name() string
@@ -42,42 +42,42 @@ type Host interface {
 }
 
 const (
-	// Patience with one voter. A host waits twice as long at most, whatever keeps
-	// its copy: two voters may be silent.
-	detailsPatience = 1500 * time.Millisecond // the host waits for voterTime
-	blobPatience    = 10 * time.Second        // the host waits for blobTime
-	owedPatience    = 5 * time.Minute         // no host waits
+	// Timeouts for copying to one voter. The uploading host waits at most twice as long, which
+	// allows for two unreachable voters.
+	detailsPatience = 1500 * time.Millisecond // the uploading host times out after voterTime
+	blobPatience    = 10 * time.Second        // the uploading host times out after blobTime
+	owedPatience    = 5 * time.Minute         // for background retries, when no host is waiting
 
-	copiesAtOnce = 16 // of details, and of blobs: half of what a voter takes (rpc.Methods)
+	copiesAtOnce = 16 // for details and for blobs separately; half of a voter's limit (rpc.Methods)
 	copiesRest   = 10 * time.Second
 	maxOwed      = 16 << 10
 
-	// sweepEvery is how often a voter asks the others whether they have what it
-	// has: one of them may have been replaced. sweepFirst is after its start, or
-	// after trust.json changed.
+	// sweepEvery is how often a voter checks that another voter has each of its blobs, since a
+	// voter may have been replaced. sweepFirst is the delay before the first check after startup
+	// or a change to trust.json.
 	sweepEvery = time.Hour
 	sweepFirst = time.Minute
 )
 
-// Keeper is the part of a host that has outputs copied, and takes them.
+// Replicator copies command output to other voters and accepts their copies.
 type Keeper struct {
 	host           Host
 	details, blobs lane
 
-	mu    sync.Mutex   // guards what follows
-	first fleet.NodeID // took the last copy, and is asked first
+	mu    sync.Mutex   // guards the fields below
+	first fleet.NodeID // voter that accepted the last copy; tried first
 	owed  map[fleet.Digest]bool
-	why   error // why the other voters refused one that is owed; nil: they did not
+	why   error // why the other voters rejected a pending copy, or nil
 }
 
-// lane is what hosts wait in for copies of a kind.
+// lane limits the concurrent copies of one kind (details or blobs).
 type lane struct {
 	patience time.Duration
-	slots    chan struct{} // a token for each copy under way
-	rest     atomic.Int64  // a voter was silent: until then no host waits for one
+	slots    chan struct{} // semaphore for copies in progress
+	rest     atomic.Int64  // Unix nanoseconds; after a voter times out, copies are deferred until then
 }
 
-// New makes the part.
+// New returns a Replicator for host.
 func New(host Host) *Keeper {
 	return &Keeper{
 		host: host, owed: map[fleet.Digest]bool{},
@@ -86,11 +86,11 @@ func New(host Host) *Keeper {
 	}
 }
 
-// Answer takes what hosts bring with their results, and other voters' copies.
+// Answer registers the RPC handlers for output uploaded by hosts and for copies from other voters.
 func (k *Keeper) Answer(s *rpc.Server) {
 	rpc.MethodPutBlob.Handle(s, func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
 		d, err := k.take(head, body, rpc.MaxBlob)
-		if err == nil && (peer.Node == k.host.ID() || !slices.Contains(k.host.Voters(), peer.Node)) { // another voter that brings it has it too
+		if err == nil && (peer.Node == k.host.ID() || !slices.Contains(k.host.Voters(), peer.Node)) { // a blob uploaded by another voter already has two copies
 			k.CopyBlob(ctx, d)
 		}
 		return err
@@ -105,7 +105,7 @@ func (k *Keeper) Answer(s *rpc.Server) {
 	})
 }
 
-// take stores what a host brings, if it is what the host says.
+// receive stores an uploaded blob after verifying its size and digest.
 func (k *Keeper) take(head []byte, body io.Reader, limit int64) (fleet.Digest, error) {
 	h, err := rpc.ParseBlobHead(head)
 	if err == nil && h.Size > limit {
@@ -114,8 +114,8 @@ func (k *Keeper) take(head []byte, body io.Reader, limit int64) (fleet.Digest, e
 	if err != nil || k.host.Blobs().Has(h.Digest) {
 		return h.Digest, err
 	}
-	if !k.host.Blobs().Fits(h.Size, h.Spare) { // known before others are given up for it
-		return h.Digest, fleet.Errorf(fleet.TooLarge, "%s has no room for %d bytes", k.host.Name(), h.Size)
+	if !k.host.Blobs().Fits(h.Size, h.Spare) { // check before evicting other blobs to make room
+		return h.Digest, fleet.Errorf(fleet.TooLarge, "%s does not have space to store %d bytes", k.host.Name(), h.Size)
 	}
 	w, err := k.host.Blobs().Create(h.Size)
 	if err != nil {
@@ -125,13 +125,13 @@ func (k *Keeper) take(head []byte, body io.Reader, limit int64) (fleet.Digest, e
 		return h.Digest, errors.Join(err, w.Abort())
 	}
 	if got := w.Digest(); got != h.Digest {
-		return h.Digest, errors.Join(fleet.Errorf(fleet.Invalid, "the blob is %s, not %s", got, h.Digest), w.Abort())
+		return h.Digest, errors.Join(fleet.Errorf(fleet.Invalid, "blob has digest %s, expected %s", got, h.Digest), w.Abort())
 	}
 	_, err = w.Commit()
 	return h.Digest, err
 }
 
-// CopyBlob copies a blob that is here.
+// CopyBlob copies a locally stored blob to a second voter.
 func (k *Keeper) CopyBlob(ctx context.Context, d fleet.Digest) {
 	ctx, cancel := context.WithTimeout(ctx, 2*blobPatience)
 	defer cancel()
@@ -144,7 +144,7 @@ func (k *Keeper) sender(head rpc.BlobHead) func(context.Context, fleet.NodeID) e
 	}
 }
 
-// Send brings a blob that is in a store to a voter.
+// Send uploads a blob from a store to a voter.
 func Send(ctx context.Context, as *rpc.Client, from *blob.Store, voter fleet.NodeID, method rpc.StreamOp[rpc.BlobHead], head rpc.BlobHead) (err error) {
 	r, err := from.Get(head.Digest)
 	if err != nil {
@@ -160,9 +160,9 @@ func Send(ctx context.Context, as *rpc.Client, from *blob.Store, voter fleet.Nod
 	return errors.Join(err, answer.Close())
 }
 
-// copy brings something to one other voter, or owes it. Only silence makes the
-// next ones rest: a refusal takes no time, and a host that went away, or brought
-// what has no room, must not cost others their copies.
+// copy sends data to one other voter, or marks the copy as pending. Only a timeout makes later
+// copies back off: a rejection is fast, and a host that disconnects or uploads an oversized
+// blob must not delay other hosts' copies.
 func (k *Keeper) copy(ctx context.Context, l *lane, what []fleet.Digest, send func(ctx context.Context, voter fleet.NodeID) error) {
 	select {
 	case l.slots <- struct{}{}:
@@ -182,13 +182,13 @@ func (k *Keeper) copy(ctx context.Context, l *lane, what []fleet.Digest, send fu
 	case silent:
 		l.rest.Store(k.host.Now().Add(copiesRest).UnixNano())
 	case ctx.Err() != nil:
-		err = nil // the time was over, which says nothing about the voters
+		err = nil // the caller's context ended, which is not the voters' fault
 	}
 	k.owe(what, err)
 }
 
-// second has one of the other voters take something; with none there is nothing
-// to do. silent is that one used up the patience.
+// sendToAny tries the other voters until one accepts the copy. It succeeds if there are no
+// other voters. timedOut reports whether an attempt hit the timeout.
 func (k *Keeper) second(ctx context.Context, patience time.Duration, send func(ctx context.Context, voter fleet.NodeID) error) (silent bool, err error) {
 	order := k.host.OtherVoters()
 	k.mu.Lock()
@@ -211,25 +211,24 @@ func (k *Keeper) second(ctx context.Context, patience time.Duration, send func(c
 	return silent, errors.Join(failures...)
 }
 
-// owe notes what is on this voter alone, and why if the others refused it.
+// addPending records blobs that only this voter has, and the error if the other voters rejected them.
 func (k *Keeper) owe(what []fleet.Digest, why error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if why != nil {
 		if k.why == nil {
-			k.host.Log("copies").Warn("output is on this voter alone: no other takes a copy", "err", why)
+			k.host.Log("copies").Warn("output is stored only on this voter: no other voter accepted a copy", "err", why)
 		}
 		k.why = why
 	}
 	for _, d := range what {
-		if len(k.owed) < maxOwed { // sweep finds the others
+		if len(k.owed) < maxOwed { // sweep finds any beyond the limit
 			k.owed[d] = true
 		}
 	}
 }
 
-// Run makes the copies that are owed, and those that a voter had that votes no
-// more.
+// Run retries pending copies and replaces copies that were held by former voters.
 func (k *Keeper) Run(ctx context.Context) error {
 	ticker := time.NewTicker(copiesRest)
 	defer ticker.Stop()
@@ -246,12 +245,12 @@ func (k *Keeper) Run(ctx context.Context) error {
 			k.pay(ctx)
 			if k.host.Store().Features() >= entry.PackLevel {
 				if err := k.host.Blobs().Pack(); err != nil {
-					k.host.Log("copies").Warn("small outputs not packed", "err", err)
+					k.host.Log("copies").Warn("failed to pack small outputs", "err", err)
 				}
 			}
 			if now := k.host.Now(); !now.Before(sweep) {
 				if err := k.sweep(ctx); err != nil {
-					k.host.Log("copies").Debug("outputs not compared with the other voters", "err", err)
+					k.host.Log("copies").Debug("failed to compare stored output with other voters", "err", err)
 				}
 				sweep = now.Add(sweepEvery)
 			}
@@ -259,7 +258,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// pay makes the copies that are owed, until one is not taken.
+// retryPending sends the pending copies, stopping at the first failure.
 func (k *Keeper) pay(ctx context.Context) {
 	k.mu.Lock()
 	owed := slices.Collect(maps.Keys(k.owed))
@@ -281,15 +280,15 @@ func (k *Keeper) pay(ctx context.Context) {
 	k.why = nil
 }
 
-// sweep copies what no other voter has. It takes nobody's room: voters that are
-// full give up their oldest outputs, and must not bring them back to each other.
-// A voter that does not answer may have everything, so it ends the sweep.
+// sweep copies blobs that no other voter has. It uses only spare capacity: full voters evict
+// their oldest output and must not keep copying it back to each other. An unreachable voter
+// aborts the sweep, because it may have every blob.
 func (k *Keeper) sweep(ctx context.Context) error {
 	others := k.host.OtherVoters()
 	if len(others) == 0 || !slices.Contains(k.host.Voters(), k.host.ID()) {
 		return nil
 	}
-	room := int64(math.MaxInt64) // nobody has it for a blob of this size
+	room := int64(math.MaxInt64) // smallest blob size that no voter had space for
 	for some := range slices.Chunk(k.host.Blobs().List(), rpc.MaxAskedBlobs) {
 		ask := &rpc.MissingBlobs{}
 		for _, ref := range some {
@@ -298,7 +297,7 @@ func (k *Keeper) sweep(ctx context.Context) error {
 		for _, voter := range others {
 			answer, err := rpc.MethodMissingBlobs.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), ask)
 			if err != nil {
-				return fmt.Errorf("%s: %w", voter, err)
+				return fmt.Errorf("%s: %w", k.host.NameOf(voter), err)
 			}
 			ask = answer
 		}
@@ -308,7 +307,7 @@ func (k *Keeper) sweep(ctx context.Context) error {
 			}
 			_, err := k.second(ctx, owedPatience+fleet.BinaryTime(ref.Size), k.sender(rpc.BlobHead{Digest: ref.Digest, Spare: true}))
 			switch {
-			case err == nil, !k.host.Blobs().Has(ref.Digest): // it was given up meanwhile, or found damaged
+			case err == nil, !k.host.Blobs().Has(ref.Digest): // copied, or evicted or found corrupt in the meantime
 			case fleet.KindOf(err) == fleet.TooLarge:
 				room = ref.Size
 			default:
@@ -319,7 +318,7 @@ func (k *Keeper) sweep(ctx context.Context) error {
 	return nil
 }
 
-// Warnings says that outputs would be lost with this voter.
+// Warnings reports output that is stored only on this voter.
 func (k *Keeper) Warnings() []fleet.Warning {
 	k.mu.Lock()
 	defer k.mu.Unlock()

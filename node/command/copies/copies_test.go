@@ -20,7 +20,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// voter is one of three voters with their parts, and without what else a host has.
+// voter is a minimal fake host with a Replicator.
 type voter struct {
 	t     *testing.T
 	id    fleet.NodeID
@@ -52,7 +52,7 @@ func (v *voter) OtherVoters() []fleet.NodeID {
 	return slices.DeleteFunc(v.Voters(), func(id fleet.NodeID) bool { return id == v.id })
 }
 
-// voters are three. The second and third have so much room for outputs.
+// voters returns three voters. room is the output capacity of the second and third.
 func voters(t *testing.T, room int64) *[3]*voter {
 	net, all := &rpctest.Net{}, &[3]*voter{}
 	for i := range all {
@@ -90,7 +90,7 @@ func (v *voter) output(n int, seed byte) fleet.Digest {
 	return ref.Digest
 }
 
-// holders are the voters that have a blob.
+// holders returns the voters that have a blob.
 func (v *voter) holders(d fleet.Digest) (ids []fleet.NodeID) {
 	for _, other := range v.all {
 		if other.blobs.Has(d) {
@@ -100,7 +100,7 @@ func (v *voter) holders(d fleet.Digest) (ids []fleet.NodeID) {
 	return ids
 }
 
-// runs has the part run until the test ends.
+// runs runs the Replicator until the test ends.
 func (v *voter) runs() {
 	ctx, cancel := context.WithCancel(v.t.Context())
 	done := make(chan error, 1)
@@ -113,8 +113,7 @@ func (v *voter) runs() {
 	})
 }
 
-// TestManyOutputsAtOnce: hosts that end together do not keep each other's output
-// from the one voter that is left to take it.
+// Concurrent uploads are all copied, even when only one other voter is reachable.
 func TestManyOutputsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := voters(t, 1<<30)
@@ -133,8 +132,7 @@ func TestManyOutputsAtOnce(t *testing.T) {
 	})
 }
 
-// TestOneOutputCostsNoOther: neither a host that goes away while its output is
-// copied, nor an output for which the others have no room, costs another its copy.
+// Neither a host that disconnects during a copy nor an oversized output prevents other copies.
 func TestOneOutputCostsNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := voters(t, 400_000)[0]
@@ -160,8 +158,7 @@ func TestOneOutputCostsNoOther(t *testing.T) {
 	})
 }
 
-// TestSweepGoesOn: an output for which no other voter has room does not keep those
-// after it from being copied.
+// The sweep continues past an output that no other voter has space for.
 func TestSweepGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := voters(t, 400_000)[0]
@@ -181,8 +178,7 @@ func TestSweepGoesOn(t *testing.T) {
 	})
 }
 
-// TestOutputsOfAReplacedVoter: what one voter alone has is copied to another
-// within sweepEvery.
+// Output held by only one voter is copied to another within sweepEvery.
 func TestOutputsOfAReplacedVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := voters(t, 1<<30)[0]
@@ -198,8 +194,8 @@ func TestOutputsOfAReplacedVoter(t *testing.T) {
 	})
 }
 
-// TestCopiesAreNotWaitedForLong: when copies are slow, a result waits for its turn no
-// longer than for voters that are silent, and its copy is made later.
+// When copies are slow, a result waits no longer for a slot than it would for unreachable
+// voters, and its copy is made later.
 func TestCopiesAreNotWaitedForLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := voters(t, 1<<30)[0]

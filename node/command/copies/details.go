@@ -44,8 +44,8 @@ func (k *Keeper) CopyDetails(ctx context.Context, details [][]byte) {
 	}
 }
 
-// Prefetch asks the leader for up to rpc.MaxAskedBlobs details that are about to be read.
-// Readers fetch what it does not get, one at a time.
+// Prefetch asks the leader for up to rpc.MaxAskedBlobs result details that are about to be
+// read. Readers fetch any that are still missing one at a time.
 func (k *Keeper) Prefetch(ctx context.Context, leader fleet.NodeID, digests []fleet.Digest) {
 	req := &rpc.MissingBlobs{Digests: slices.DeleteFunc(slices.Clone(digests), k.host.Blobs().Has)}
 	if len(req.Digests) < 2 || leader == "" || leader == k.host.ID() {
@@ -56,7 +56,7 @@ func (k *Keeper) Prefetch(ctx context.Context, leader fleet.NodeID, digests []fl
 		err = k.Keep(resp.Details)
 	}
 	if err != nil {
-		k.host.Log("copies").Debug("details not prefetched", "err", err)
+		k.host.Log("copies").Debug("failed to prefetch result details", "err", err)
 	}
 }
 

@@ -5,25 +5,24 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// Cancel signs that a command is cancelled at indexes, ascending, or on all of
-// its targets when there are none. This voter's word is enough: a Cancel makes
-// hosts stop and nothing else, and must not wait for k voters. It signs only
-// what its own state says an operator cancelled, or was released and is not to
-// begin any more because too many targets failed; targets that have ended do not
-// count.
+// Cancel signs a cancellation for the targets at indexes (ascending), or for all targets if
+// indexes is empty. One signature is enough: a Cancel can only stop hosts, and must not wait
+// for k voters. It signs only for targets that, in the local state, an operator canceled, or
+// that were released but must not start because too many targets failed. Finished targets are
+// ignored.
 func (s *Signer) Cancel(c *fleet.Command, indexes []uint32) ([]byte, error) {
 	trust := s.cfg.Store().Trust()
 	if trust == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "no fleet has been founded yet")
+		return nil, fleet.Errorf(fleet.Unavailable, "the fleet is not initialized yet")
 	}
 	key := s.cfg.Key()
 	if !trust.IsVoter(s.cfg.Self, key.Public()) {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host does not vote: hosts would not believe its cancel")
+		return nil, fleet.Errorf(fleet.Unavailable, "cannot sign a cancellation: this host is not a voter")
 	}
 	store := s.cfg.Store()
 	now := store.Command(c.ID)
 	if len(indexes) == 0 && (now == nil || now.Unfinished() > now.Count(fleet.CancelPending, fleet.CancelInProgress)) {
-		return nil, fleet.Errorf(fleet.Conflict, "command %s is not cancelled as a whole", c.ID)
+		return nil, fleet.Errorf(fleet.Conflict, "command %s is not cancelled on all of its targets", c.ID)
 	}
 	for _, index := range indexes {
 		row := store.Invocation(c.ID, index)
@@ -33,7 +32,7 @@ func (s *Signer) Cancel(c *fleet.Command, indexes []uint32) ([]byte, error) {
 	}
 	b := ticket.SignCancel(key, ticket.CancelOf(c, trust.Fleet, trust.Epoch, indexes))
 	if b == nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the cancel of command %s cannot be written", c.ID)
+		return nil, fleet.Errorf(fleet.Invalid, "cannot encode the cancellation of command %s", c.ID)
 	}
 	return b, nil
 }

@@ -1,12 +1,10 @@
-// Package cosign makes tickets: the orders, signed by k voters, without which
-// no host starts anything.
+// Package cosign creates tickets: the orders, signed by k voters, that a host requires before
+// it runs anything.
 //
-// A ticket is a pure function of a committed command row and its newest mint,
-// so every voter builds the bytes from its own state and signs those, never
-// bytes that it was given. What a voter adds of its own is its clock: it signs
-// only if the mint is fresh and the command has not expired by it. A leader
-// that was stolen can therefore neither make up an order nor bring an old one
-// back to life, as long as k is 2.
+// A ticket is a pure function of a committed command row and its newest mint, so each voter
+// builds the bytes from its own state and never signs bytes that it received. Each voter also
+// checks against its own clock that the mint is fresh and the command has not expired. When k
+// is 2, a compromised leader can therefore neither forge an order nor replay an old one.
 package cosign
 
 import (
@@ -25,8 +23,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Freshness is how far a mint's not-before may lie from a signing voter's
-// clock, either way.
+// Freshness is the maximum difference, in either direction, between a mint's not-before time
+// and a signing voter's clock.
 const Freshness = 60 * time.Second
 
 // askTimeout bounds the wait for the other voters' signatures.
@@ -34,9 +32,9 @@ const askTimeout = 10 * time.Second
 
 // ErrStaleMint is returned by Sign and Collect when the newest mint is too old
 // to be signed: the caller proposes another.
-var ErrStaleMint = errors.New("the newest mint is too old to sign")
+var ErrStaleMint = errors.New("the signing request is stale")
 
-// Config is what a voter signs with and whom it asks.
+// Config holds a Signer's key and dependencies.
 type Config struct {
 	Self  fleet.NodeID
 	Key   func() identity.PrivateKey // quorum key
@@ -60,12 +58,12 @@ type Signer struct {
 	refusals map[fleet.NodeID]error
 }
 
-// New makes a signer.
+// New returns a Signer.
 func New(cfg Config) *Signer {
 	return &Signer{cfg: cfg, refusals: map[fleet.NodeID]error{}}
 }
 
-// Answer is the RPC method by which another voter asks for a signature.
+// Answer handles another voter's RPC request for a signature.
 func (s *Signer) Answer(ctx context.Context, req *rpc.CoSignRequest) (*rpc.CoSignResponse, error) {
 	if err := s.cfg.WaitApplied(ctx, req.Index); err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this voter has not caught up to log index %d: %w", req.Index, err)
@@ -75,7 +73,7 @@ func (s *Signer) Answer(ctx context.Context, req *rpc.CoSignRequest) (*rpc.CoSig
 		return nil, fleet.Errorf(fleet.NotFound, "no command %s at log index %d", req.Command, req.Index)
 	}
 	if c.Attempt != req.Attempt || c.Mint.N != req.Mint {
-		return nil, fleet.Errorf(fleet.Conflict, "command %s is at attempt %d, mint %d here, not %d, %d", c.ID, c.Attempt, c.Mint.N, req.Attempt, req.Mint)
+		return nil, fleet.Errorf(fleet.Conflict, "command %s is at attempt %d, signing round %d on this voter, but the request is for attempt %d, round %d", c.ID, c.Attempt, c.Mint.N, req.Attempt, req.Mint)
 	}
 	_, sig, _, err := s.sign(c)
 	if err != nil {
@@ -84,13 +82,13 @@ func (s *Signer) Answer(ctx context.Context, req *rpc.CoSignRequest) (*rpc.CoSig
 	return &rpc.CoSignResponse{Signature: sig[:]}, nil
 }
 
-// sign signs what this voter's own state says, if its own clock agrees. It
-// also answers the trust.json that the ticket's epoch is from.
+// sign builds and signs the ticket for c if it is valid by the local clock. It also returns
+// the trust.json that supplied the ticket's epoch.
 func (s *Signer) sign(c *fleet.Command) ([]byte, ticket.Signature, *identity.Trust, error) {
 	var none ticket.Signature
 	trust := s.cfg.Store().Trust()
 	if trust == nil {
-		return nil, none, nil, fleet.Errorf(fleet.Unavailable, "no fleet has been founded yet")
+		return nil, none, nil, fleet.Errorf(fleet.Unavailable, "the fleet is not initialized yet")
 	}
 	if err := Signable(c, s.cfg.Now()); err != nil {
 		return nil, none, nil, err
@@ -102,8 +100,7 @@ func (s *Signer) sign(c *fleet.Command) ([]byte, ticket.Signature, *identity.Tru
 	return b, ticket.Sign(s.cfg.Key(), b), trust, nil
 }
 
-// Signable decides whether a voter whose clock says now signs for the newest
-// mint of c.
+// Signable returns an error if a voter must not sign the newest mint of c at time now.
 func Signable(c *fleet.Command, now time.Time) error {
 	if !c.Open() {
 		return fleet.Errorf(fleet.Conflict, "command %s has ended", c.ID)
@@ -112,17 +109,16 @@ func Signable(c *fleet.Command, now time.Time) error {
 		return fleet.Errorf(fleet.Conflict, "command %s is cancelled", c.ID)
 	}
 	if now.UnixNano() >= c.Expires {
-		return fleet.Errorf(fleet.Expired, "command %s expired by this voter's clock", c.ID)
+		return fleet.Errorf(fleet.Expired, "command %s has expired according to this voter's clock", c.ID)
 	}
 	if off := now.Sub(time.Unix(0, c.Mint.NotBefore)); off.Abs() > Freshness {
-		return fleet.Errorf(fleet.Expired, "mint %d of command %s is %s away from this voter's clock: %w", c.Mint.N, c.ID, off.Round(time.Second), ErrStaleMint)
+		return fleet.Errorf(fleet.Expired, "the time of signing round %d of command %s differs from this voter's clock by %s: %w", c.Mint.N, c.ID, off.Round(time.Second), ErrStaleMint)
 	}
 	return nil
 }
 
-// Collect gives the ticket of c's newest mint with the signatures of k voters:
-// this voter's and as many others' as are needed. It returns ErrStaleMint when
-// another mint is needed first.
+// Collect returns the ticket for c's newest mint, signed by k voters including this one. It
+// returns ErrStaleMint if a new mint must be committed first.
 func (s *Signer) Collect(ctx context.Context, c *fleet.Command) (*ticket.Signed, error) {
 	b, own, trust, err := s.sign(c)
 	if err != nil {
@@ -131,7 +127,7 @@ func (s *Signer) Collect(ctx context.Context, c *fleet.Command) (*ticket.Signed,
 	if trust.K <= 1 {
 		alone := &ticket.Signed{Ticket: b, Signatures: []ticket.Signature{own}}
 		if _, err := alone.Verify(trust); err != nil {
-			return nil, fleet.Errorf(fleet.Unavailable, "this host's own signature does not count: %w", err)
+			return nil, fleet.Errorf(fleet.Unavailable, "this host's signature is not a valid voter signature: %w", err)
 		}
 		return alone, nil
 	}
@@ -156,7 +152,7 @@ func (s *Signer) Collect(ctx context.Context, c *fleet.Command) (*ticket.Signed,
 			out := vote{voter: v.Node, err: err}
 			if err == nil {
 				if len(resp.Signature) != len(out.sig) {
-					out.err = fmt.Errorf("a signature of %d bytes", len(resp.Signature))
+					out.err = fmt.Errorf("invalid signature length of %d bytes", len(resp.Signature))
 				}
 				copy(out.sig[:], resp.Signature)
 			}
@@ -167,17 +163,16 @@ func (s *Signer) Collect(ctx context.Context, c *fleet.Command) (*ticket.Signed,
 	for range asked {
 		v := <-votes
 		if v.err == nil {
-			// The other signed its own bytes: that they are the same shows only
-			// in the signature.
+			// The other voter built the ticket itself, so only verification shows that both signed the same bytes.
 			try := &ticket.Signed{Ticket: b, Signatures: []ticket.Signature{own, v.sig}}
 			if _, err := try.Verify(trust); err == nil {
 				s.note(v.voter, nil)
 				return try, nil
 			}
-			v.err = errors.New("its signature does not fit this voter's ticket: their states differ")
+			v.err = errors.New("signature does not match this voter's ticket: the voters' states differ")
 		}
 		s.note(v.voter, v.err)
-		failures = append(failures, fmt.Errorf("%s: %w", v.voter, v.err))
+		failures = append(failures, fmt.Errorf("%s: %w", s.cfg.Store().NodeName(v.voter), v.err))
 	}
 	return nil, fleet.Errorf(fleet.Unavailable, "too few voters signed the ticket of command %s (%d are needed): %w", c.ID, trust.K, errors.Join(failures...))
 }
@@ -190,12 +185,12 @@ func (s *Signer) note(voter fleet.NodeID, err error) {
 		return
 	}
 	if s.refusals[voter] == nil {
-		s.cfg.Logger.Warn("voter did not sign", "peer", voter, "err", err)
+		s.cfg.Logger.Warn("voter did not sign ticket", "peer", voter, "err", err)
 	}
 	s.refusals[voter] = err
 }
 
-// Refusals names the voters that refused or failed to sign when last asked.
+// Refusals returns the voters that refused or failed to sign when last asked, with their errors.
 func (s *Signer) Refusals() map[fleet.NodeID]error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -67,9 +67,9 @@ func row(now time.Time) *fleet.Command {
 type voter struct {
 	signer *Signer
 	store  *state.Store
-	off    time.Duration // of its clock
+	off    time.Duration // clock offset
 	waited uint64        // index of the last WaitApplied
-	behind error         // answered by WaitApplied
+	behind error         // returned by WaitApplied
 }
 
 func (v *voter) put(c *fleet.Command) {
@@ -86,7 +86,7 @@ func (v *voter) putTrust(tr *identity.Trust) {
 	txn.Commit()
 }
 
-// quorum is n voters that hold the same command; number 0 leads.
+// quorum returns n voters that have the same command. Voter 0 is the leader.
 func quorum(t *testing.T, n int, c *fleet.Command) []*voter {
 	t.Helper()
 	voters := make([]*voter, n)
@@ -118,7 +118,7 @@ func TestSignable(t *testing.T) {
 		name   string
 		now    time.Duration // since the command was created
 		change func(*fleet.Command)
-		kind   fleet.Kind // Other: it is signed
+		kind   fleet.Kind // Other means success
 		stale  bool
 	}{
 		{"at once", 0, nil, fleet.Other, false},
@@ -185,7 +185,7 @@ func TestAnswer(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		change func(v *voter, req *rpc.CoSignRequest)
-		kind   fleet.Kind // Other: it is signed
+		kind   fleet.Kind // Other means success
 		part   string
 	}{
 		{"as asked", nil, fleet.Other, ""},
@@ -195,17 +195,17 @@ func TestAnswer(t *testing.T) {
 			v.put(&c)
 		}, fleet.Other, ""},
 		{"unknown command", func(_ *voter, r *rpc.CoSignRequest) { r.Command = "00000000-0000-4000-8000-000000000002" }, fleet.NotFound, "no command"},
-		{"another attempt", func(_ *voter, r *rpc.CoSignRequest) { r.Attempt = 2 }, fleet.Conflict, "at attempt 1, mint 1 here, not 2, 1"},
-		{"an attempt before the first", func(_ *voter, r *rpc.CoSignRequest) { r.Attempt = 0 }, fleet.Conflict, "not 0, 1"},
-		{"a mint that is not there", func(_ *voter, r *rpc.CoSignRequest) { r.Mint = 2 }, fleet.Conflict, "not 1, 2"},
+		{"another attempt", func(_ *voter, r *rpc.CoSignRequest) { r.Attempt = 2 }, fleet.Conflict, "at attempt 1, signing round 1 on this voter, but the request is for attempt 2, round 1"},
+		{"an attempt before the first", func(_ *voter, r *rpc.CoSignRequest) { r.Attempt = 0 }, fleet.Conflict, "for attempt 0, round 1"},
+		{"a mint that is not there", func(_ *voter, r *rpc.CoSignRequest) { r.Mint = 2 }, fleet.Conflict, "for attempt 1, round 2"},
 		{"a mint of before", func(v *voter, _ *rpc.CoSignRequest) {
 			c := *v.store.Command(command)
 			c.Mint.N = 2
 			v.put(&c)
-		}, fleet.Conflict, "mint 2 here, not 1, 1"},
+		}, fleet.Conflict, "round 2 on this voter, but the request is for attempt 1, round 1"},
 		{"this voter is behind", func(v *voter, _ *rpc.CoSignRequest) { v.behind = context.DeadlineExceeded }, fleet.Unavailable, "not caught up to log index 7"},
-		{"by its clock too old", func(v *voter, _ *rpc.CoSignRequest) { v.off = 2 * time.Minute }, fleet.Expired, "2m0s away from this voter's clock"},
-		{"by its clock of the future", func(v *voter, _ *rpc.CoSignRequest) { v.off = -2 * time.Minute }, fleet.Expired, "-2m0s away"},
+		{"by its clock too old", func(v *voter, _ *rpc.CoSignRequest) { v.off = 2 * time.Minute }, fleet.Expired, "differs from this voter's clock by 2m0s"},
+		{"by its clock of the future", func(v *voter, _ *rpc.CoSignRequest) { v.off = -2 * time.Minute }, fleet.Expired, "clock by -2m0s"},
 		{"ended", func(v *voter, _ *rpc.CoSignRequest) {
 			c := *v.store.Command(command)
 			c.Ended = 1
@@ -215,7 +215,7 @@ func TestAnswer(t *testing.T) {
 			c := v.store.Command(command)
 			v.store = state.New()
 			v.put(c)
-		}, fleet.Unavailable, "founded"},
+		}, fleet.Unavailable, "not initialized"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -246,7 +246,7 @@ func TestAnswer(t *testing.T) {
 }
 
 func TestCollect(t *testing.T) {
-	otherMint := func(v *voter) { // same number, another time: states that must not differ
+	otherMint := func(v *voter) { // same mint number with a different time, so the states diverge
 		c := *v.store.Command(command)
 		c.Mint.NotBefore++
 		v.put(&c)
@@ -255,7 +255,7 @@ func TestCollect(t *testing.T) {
 		name     string
 		voters   int
 		change   func(t *testing.T, voters []*voter)
-		signers  [][]int // one of these sets signed; none: refused
+		signers  [][]int // acceptable sets of signers; empty if Collect must fail
 		refusals []int
 		kind     fleet.Kind
 		part     string
@@ -276,7 +276,7 @@ func TestCollect(t *testing.T) {
 			v[1].off = time.Hour
 			v[2].behind = io.EOF
 		}, nil, []int{1, 2}, fleet.Unavailable, "too few voters signed the ticket of command " + string(command) + " (2 are needed)"},
-		{"all others differ", 3, func(_ *testing.T, v []*voter) { otherMint(v[1]); otherMint(v[2]) }, nil, []int{1, 2}, fleet.Unavailable, "their states differ"},
+		{"all others differ", 3, func(_ *testing.T, v []*voter) { otherMint(v[1]); otherMint(v[2]) }, nil, []int{1, 2}, fleet.Unavailable, "the voters' states differ"},
 		{"four of five refuse", 5, func(_ *testing.T, v []*voter) {
 			for _, v := range v[1:] {
 				v.behind = io.EOF
@@ -301,10 +301,10 @@ func TestCollect(t *testing.T) {
 		}, [][]int{{0, 2}}, nil, 0, ""},
 		{"all signatures are forged", 3, func(_ *testing.T, v []*voter) {
 			v[0].asks(func(_ fleet.NodeID, sig []byte) []byte { sig[40] ^= 1; return sig })
-		}, nil, []int{1, 2}, fleet.Unavailable, "their states differ"},
+		}, nil, []int{1, 2}, fleet.Unavailable, "the voters' states differ"},
 		{"this host does not vote", 1, func(_ *testing.T, v []*voter) {
 			v[0].signer.cfg.Key = func() identity.PrivateKey { return key('Q', 9) }
-		}, nil, nil, fleet.Unavailable, "own signature does not count"},
+		}, nil, nil, fleet.Unavailable, "signature is not a valid voter signature"},
 		{"ended", 3, func(_ *testing.T, v []*voter) {
 			c := *v[0].store.Command(command)
 			c.Ended = 1
@@ -314,8 +314,8 @@ func TestCollect(t *testing.T) {
 			c := v[0].store.Command(command)
 			v[0].store = state.New()
 			v[0].put(c)
-		}, nil, nil, fleet.Unavailable, "founded"},
-		{"by the leader's clock too old", 3, func(_ *testing.T, v []*voter) { v[0].off = time.Hour - 1 }, nil, nil, fleet.Expired, "mint 1"},
+		}, nil, nil, fleet.Unavailable, "not initialized"},
+		{"by the leader's clock too old", 3, func(_ *testing.T, v []*voter) { v[0].off = time.Hour - 1 }, nil, nil, fleet.Expired, "signing round 1"},
 		{"by the leader's clock expired", 3, func(_ *testing.T, v []*voter) { v[0].off = time.Hour }, nil, nil, fleet.Expired, "expired"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -360,7 +360,7 @@ func TestCollect(t *testing.T) {
 	}
 }
 
-// asks changes the signatures that others answer.
+// tamper modifies the signatures that other voters return.
 func (v *voter) asks(change func(to fleet.NodeID, sig []byte) []byte) {
 	ask := v.signer.cfg.Ask
 	v.signer.cfg.Ask = func(ctx context.Context, to fleet.NodeID, req *rpc.CoSignRequest) (*rpc.CoSignResponse, error) {
@@ -402,7 +402,7 @@ func TestStaleMint(t *testing.T) {
 	})
 }
 
-// TestRefusalsAreForgotten: a voter that signs again is no longer named.
+// A voter that signs again is removed from Refusals.
 func TestRefusalsAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		voters := quorum(t, 3, row(time.Now()))
@@ -424,8 +424,7 @@ func TestRefusalsAreForgotten(t *testing.T) {
 	})
 }
 
-// TestSlowVoters: one signature is enough to go on; whoever is still asked is
-// no longer waited for.
+// Collect returns after one other signature, without waiting for slow voters.
 func TestSlowVoters(t *testing.T) {
 	hang := func(v *voter, slow ...fleet.NodeID) {
 		ask := v.signer.cfg.Ask
@@ -440,7 +439,7 @@ func TestSlowVoters(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		slow   []fleet.NodeID
-		cancel time.Duration // of the caller; 0: never
+		cancel time.Duration // when the caller cancels; 0 for never
 		takes  time.Duration
 		ok     bool
 	}{

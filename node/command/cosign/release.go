@@ -5,33 +5,32 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// Release signs that the turn of a staged command's targets at indexes,
-// ascending, has come: all of them by the one decision of this stamp. This
-// voter's word is enough, since the right to run is in the ticket; it signs only
-// what its own state says was decided, and nothing that was cancelled since or
-// that is not to begin any more, because too many targets failed.
+// Release signs the order to start a staged command on the targets at indexes (ascending), all
+// of which must have been released at the given stamp. One signature is enough, because the
+// ticket already authorizes the command. It signs only releases committed in the local state,
+// and not if a target has since been canceled or too many targets have failed.
 func (s *Signer) Release(c *fleet.Command, released int64, indexes []uint32) ([]byte, error) {
 	store := s.cfg.Store()
 	trust := store.Trust()
 	if trust == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "no fleet has been founded yet")
+		return nil, fleet.Errorf(fleet.Unavailable, "the fleet is not initialized yet")
 	}
 	key := s.cfg.Key()
 	if !trust.IsVoter(s.cfg.Self, key.Public()) {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host does not vote: hosts would not believe its release")
+		return nil, fleet.Errorf(fleet.Unavailable, "cannot sign a start order: this host is not a voter")
 	}
 	if now := store.Command(c.ID); now == nil || now.Stopped() {
-		return nil, fleet.Errorf(fleet.Conflict, "command %s begins nowhere any more", c.ID)
+		return nil, fleet.Errorf(fleet.Conflict, "command %s was stopped and will not start on any more hosts", c.ID)
 	}
 	for _, index := range indexes {
 		row := store.Invocation(c.ID, index)
 		if row == nil || row.Released != released || row.State != fleet.Released && row.State != fleet.InProgress {
-			return nil, fleet.Errorf(fleet.Conflict, "target %d of command %s was not released then, or may not begin any more", index, c.ID)
+			return nil, fleet.Errorf(fleet.Conflict, "target %d of command %s was not released at that time, or can no longer start", index, c.ID)
 		}
 	}
 	b := ticket.SignRelease(key, ticket.ReleaseOf(c, trust.Fleet, trust.Epoch, released, indexes))
 	if b == nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the release of command %s cannot be written", c.ID)
+		return nil, fleet.Errorf(fleet.Invalid, "cannot encode the start order for command %s", c.ID)
 	}
 	return b, nil
 }

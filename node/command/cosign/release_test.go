@@ -12,8 +12,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// TestRelease: a voter signs a Release of what its own state released, and of
-// nothing else.
+// A voter signs a Release only for targets that are released in its own state.
 func TestRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		now := time.Now()
@@ -47,22 +46,22 @@ func TestRelease(t *testing.T) {
 				t.Errorf("%s: signed %x", name, b)
 			}
 		}
-		// Too many failed: nothing begins, and who was released is told so.
+		// After too many failures nothing starts, and released targets can be canceled.
 		stopped := *c
 		stopped.MaxErrors, stopped.Counts = "0", make([]uint32, 15)
 		stopped.Counts[fleet.Failed], stopped.Counts[fleet.Released] = 1, 2
 		if _, err := v.signer.Cancel(c, []uint32{0}); err == nil {
-			t.Error("signed a cancel of one that is to begin")
+			t.Error("signed a cancel for a target that should still start")
 		}
 		txn = v.store.Write()
 		txn.PutCommand(&stopped)
 		txn.Commit()
 		for _, c := range []*fleet.Command{c, &stopped} {
 			_, err = v.signer.Release(c, at, []uint32{0})
-			testcheck.Error(t, err, fleet.Conflict, "begins nowhere any more")
+			testcheck.Error(t, err, fleet.Conflict, "will not start on any more hosts")
 		}
 		if _, err := v.signer.Cancel(c, []uint32{0, 2}); err != nil {
-			t.Errorf("cancel of those that are not to begin any more: %v", err)
+			t.Errorf("cancel of released targets after the command stopped: %v", err)
 		}
 		for name, index := range map[string]uint32{"at work": 1, "staged": 3} {
 			if _, err := v.signer.Cancel(c, []uint32{index}); err == nil {
@@ -71,9 +70,9 @@ func TestRelease(t *testing.T) {
 		}
 		v.signer.cfg.Key = func() identity.PrivateKey { return key('Q', 9) }
 		_, err = v.signer.Release(c, at, []uint32{0})
-		testcheck.Error(t, err, fleet.Unavailable, "does not vote")
+		testcheck.Error(t, err, fleet.Unavailable, "is not a voter")
 		v.store = state.New()
 		_, err = v.signer.Release(c, at, []uint32{0})
-		testcheck.Error(t, err, fleet.Unavailable, "founded")
+		testcheck.Error(t, err, fleet.Unavailable, "not initialized")
 	})
 }

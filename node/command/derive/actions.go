@@ -1,6 +1,6 @@
 package derive
 
-// What each action of a runbook does when it starts, and while it waits.
+// This file starts and polls runbook actions.
 
 import (
 	"cmp"
@@ -112,7 +112,7 @@ func (r *run) poll(i int) {
 			r.endStep(i, fleet.ExecutionSuccess, fmt.Errorf("resumed by %s", r.PersonOf(resumed[0].Proof)))
 		}
 	case runbook.ActionWait:
-		// What it waits for may not exist yet.
+		// The awaited resource may not exist yet.
 		if waiting = r.call(i, s); waiting != nil && !errors.Is(waiting, errDiffers) && fleet.KindOf(waiting) != fleet.NotFound {
 			r.endStep(i, fleet.ExecutionFailed, waiting)
 		}
@@ -148,7 +148,7 @@ func (r *run) call(i int, s *runbook.Step) error {
 			return fmt.Errorf("%w: %w", errDiffers, err)
 		}
 	}
-	// Whoever chose the request also chose among the possible responses.
+	// The response inherits the request's origin, since controlling the request influences the response.
 	outputs, err := s.Results(valueOf(response.Data, max(response.Origin, request.Origin)))
 	if api == describeHosts {
 		trustCommitted(outputs, s, response.Data, request.Origin)

@@ -24,7 +24,7 @@ import (
 // RequestLife is how long a request for a role waits for its approvers.
 const RequestLife = 24 * time.Hour
 
-// checkQuorum rejects approvers who could never agree.
+// checkQuorum returns an error if too few approvers are eligible to reach the required count.
 func (r *run) checkQuorum(approvers *fleet.Approvers) error {
 	requester := raftfsm.Requester(r.View, &r.e)
 	if r.starter != nil {
@@ -40,7 +40,7 @@ func (r *run) checkQuorum(approvers *fleet.Approvers) error {
 	return nil
 }
 
-// signer returns who signed a stored signal, as they were then.
+// signer returns the principal that signed a stored signal, as of the signal's time.
 func (r *run) signer(signal *state.Request) (*fleet.Operator, error) {
 	p, err := identity.ParseProof(signal.Proof)
 	if err != nil {
@@ -49,7 +49,8 @@ func (r *run) signer(signal *state.Request) (*fleet.Operator, error) {
 	return r.PrincipalAt(p.Operator, p.Key, signal.Stamp)
 }
 
-// resumes checks a stored signal again, because a snapshot does not show whose run it was.
+// resumes reports whether the signer of a stored resume signal controls the run. The check is
+// repeated here because snapshot verification cannot establish who owned the run.
 func (r *run) resumes(signal *state.Request) bool {
 	by, err := r.signer(signal)
 	return err == nil && raftfsm.Controls(r.View, by, &r.e)
@@ -61,8 +62,8 @@ const (
 	lapsedSubject  = "what would run has changed since"
 )
 
-// answers returns the answers to a step, oldest first. digest is called for an approval of a
-// step that waits; it is nil for one that has ended.
+// answers returns the approvals and denials of a step, oldest first. digest returns the
+// current subject digest of a waiting step; it is nil if the step has ended.
 func (r *run) answers(step int, approvers *fleet.Approvers, digest func() string) (all []fleet.AnswerView) {
 	for _, action := range []string{fleet.SignalApprove, fleet.SignalDeny} {
 		for _, signal := range r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, action, step)) {
@@ -104,14 +105,15 @@ func (r *run) waitedUntil(step int) int64 {
 	} else if r.e.Approved != nil {
 		at = r.e.Due
 	}
-	if at == 0 { // it was stopped, and has not ended yet
+	if at == 0 { // the run was stopped but has not ended yet
 		return r.in.Stamp
 	}
 	return at + r.in.Stamp - r.in.Time
 }
 
-// lapsedAtEnd returns why an approval did not count when its step ended, or "". It is only for
-// views: the subject cannot be derived any more, so that of the newest approval stands for it.
+// lapsedAtEnd returns why an approval did not count when its step ended, or "". It is for
+// display only: the subject can no longer be derived, so the newest approval's digest is used
+// instead.
 func (r *run) lapsedAtEnd(step int, approvers *fleet.Approvers, signal *state.Request, by *fleet.Operator) string {
 	name, key := by.Name, by.Keys[0].ID()
 	l, end := r.Lease(key), max(r.waitedUntil(step), signal.Stamp)
@@ -152,7 +154,8 @@ func (r *run) decide(step int, approvers *fleet.Approvers) (approved *plan, coun
 	return p, counted, p.err
 }
 
-// approvedWith returns what an approval fixes. A later one adds to it, but cannot undo an earlier one.
+// approvedWith returns the versions and hosts that an approval pins. A later approval adds to
+// them but cannot override an earlier one.
 func (r *run) approvedWith(p *plan, index uint64) *fleet.Approved {
 	approved := fleet.Approved{Index: index, Uses: p.uses}
 	if r.e.Approved != nil {
@@ -209,8 +212,8 @@ func (r *run) awaitRole() bool {
 	return false
 }
 
-// Approval returns the request for approval that an execution waits for, or its last one, or nil.
-// Only with detailed does it have the subject.
+// Approval returns an execution's pending approval request, or else its most recent one, or
+// nil. The subject is included only if detailed is set.
 func Approval(v state.View, row *state.Execution, in Input, detailed bool) *fleet.ApprovalView {
 	step, approvers := raftfsm.Awaited(v, &row.Execution)
 	view := &fleet.ApprovalView{Waiting: approvers != nil}
@@ -275,7 +278,7 @@ func CheckStart(v state.View, req *entry.SignalV1, by *fleet.Operator, in Input)
 		return fleet.Errorf(fleet.Invalid, "a rollout starts at once and cannot have a Schedule")
 	case req.Type == fleet.RolloutType:
 		return r.check()
-	case req.Role != "" && r.book.Steps[0].SendsCommand(): // nobody should be asked for a run that cannot begin
+	case req.Role != "" && r.book.Steps[0].SendsCommand(): // do not request approval for a run that cannot start
 		_, err := r.targetOf(r.book.Steps[0], r.scope)
 		return err
 	case r.e.Run.Spreads:
@@ -286,7 +289,8 @@ func CheckStart(v state.View, req *entry.SignalV1, by *fleet.Operator, in Input)
 	return nil
 }
 
-// checkFirstHosts spares the approvers a run whose first step names hosts that it cannot use.
+// checkFirstHosts rejects a run before approval is requested if its first step names hosts
+// that it cannot use.
 func (r *run) checkFirstHosts() error {
 	s, known := r.book.Steps[0], true
 	if !s.SendsCommand() || s.OnFailure != nil {

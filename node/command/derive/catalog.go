@@ -20,7 +20,7 @@ type Catalog struct {
 	Active  []*Active // by name
 	Expires int64     // the stamp at which the first owner expires
 
-	PausedSince int64 // it is valid only while the state has the same
+	PausedSince int64 // the catalog is stale once the state's value differs
 
 	changed    int64
 	baselines  []fleet.DefinitionView
@@ -32,13 +32,13 @@ type recordingPolicy struct {
 	content  *fleet.RecordingPolicy
 }
 
-// Active is the revision of an association that hosts keep.
+// Active is the revision of an association that hosts currently apply.
 type Active struct {
 	association.Assignment
 
 	Association *fleet.Association
 	Owner       fleet.OperatorName
-	Err         error // its text is the Problem
+	Err         error // reported to hosts as Problem
 
 	bound     *bound
 	permitted func(*fleet.Node) bool // nil if the owner has no permission on any host
@@ -50,7 +50,7 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 	c := &Catalog{Expires: math.MaxInt64, PausedSince: v.PausedSince()}
 	for _, d := range v.Definitions(fleet.AssociationType, "", "", 0) {
 		rollouts := v.Rollouts(d.Name)
-		c.changed = max(c.changed, d.Versions[0].Stamp)  // its removal, or its creation after one
+		c.changed = max(c.changed, d.Versions[0].Stamp)  // when it was removed, or re-created after a removal
 		if rollouts.Last != nil && !d.Newest().Removed { // a later stamp would not be kept as long as List.Older requires
 			c.changed = max(c.changed, rollouts.Last.Stamp)
 		}
@@ -62,7 +62,7 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 		if a == nil {
 			continue
 		}
-		// What was changed during the pause rolls out first, or hosts would go back for a moment.
+		// Changes made during the pause roll out first, or hosts would briefly revert to the old revision.
 		superseded := max(rollouts.Last.Due, d.Newest().Stamp) <= v.ResumedAt() && (rollouts.Open != nil || Outdated(v, d.Name))
 		a.Paused = a.Paused || c.PausedSince != 0 || superseded
 		if i := slices.IndexFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Label == fleet.PausedLabel }); i >= 0 {
@@ -122,9 +122,9 @@ func (r *run) active(settled int64) *Active {
 	return a
 }
 
-// Selector returns a test for the hosts of an association. One that has a Problem stays with its
-// hosts, so that they report it as unknown and keep their records. If the owner has lost all
-// permissions, those are all hosts that it matches.
+// Selector returns a predicate that matches an association's hosts. An association with a
+// Problem stays assigned, so that its hosts report it as unknown and keep their records. If
+// the owner has lost all permissions, every targeted host matches.
 func (a *Active) Selector(v state.View) func(*fleet.Node) bool {
 	targets := make([]func(*fleet.Node) bool, len(a.Association.Targets))
 	for i := range targets {

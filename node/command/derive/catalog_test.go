@@ -77,7 +77,8 @@ func TestActiveRolloutIsNeverRetired(t *testing.T) {
 	}
 }
 
-// A host would refuse such a list, and keep running what was changed or removed.
+// A host rejects a list that looks older than its own, and would keep running changed or
+// removed associations.
 func TestHonestListsAreNeverOlder(t *testing.T) {
 	watch := func(w *world) func() {
 		held := map[string][]*association.List{}

@@ -121,7 +121,8 @@ func (r *run) checkRunbookTask(task *fleet.WindowTask) error {
 	return err
 }
 
-// child returns the derivation of run n of step i, with its inputs. Their problem is in broken.
+// child returns the derivation of run n of step i, with its inputs. If the inputs are invalid,
+// the error is in the broken field.
 func (r *run) child(i int, all *fleet.Children, n int) *run {
 	c := &run{View: r.View, in: r.in, owner: r.owner, e: fleet.Execution{
 		ID: fleet.ChildID(r.e.ID, i, n), Type: fleet.RunbookType, Name: all.Runbook, Version: all.Version, Source: all.Source, Owner: r.e.Owner, Due: r.in.Time,
@@ -208,7 +209,7 @@ func (r *run) nextChild(row *state.Execution) *run {
 		if all == nil || r.e.Steps[i].Status.Final() {
 			continue
 		}
-		// In a full fleet each step still gets one run, or parents would wait for each other.
+		// Even at the fleet's limit on open runs, each step gets one child; otherwise parents would deadlock.
 		n, _ := CountChildren(r.View, &r.e, i)
 		if r.wantsChildren(i, n) && n.Running < all.Parallel && (n.Running == 0 || len(r.OpenExecutions()) < entry.MaxOpen/2) {
 			c := r.child(i, all, all.Count-n.NotStarted)
@@ -219,7 +220,8 @@ func (r *run) nextChild(row *state.Execution) *run {
 	return nil
 }
 
-// settleChildren reports whether the runs of step i are over, and why not all of them succeeded.
+// settleChildren reports whether the child runs of step i have finished. It returns an error
+// unless all succeeded.
 func (r *run) settleChildren(i int, all bool) (over bool, _ error) {
 	n, failed := CountChildren(r.View, &r.e, i)
 	if !all && (n.Running > 0 || r.wantsChildren(i, n)) {
@@ -253,7 +255,8 @@ func (r *run) pollChildren(i int, stopped, late bool) {
 	}
 	step, status := &r.e.Steps[i], fleet.ExecutionFailed
 	switch n := step.Counts; {
-	// As in "fleet run", MaxErrors keeps the whole of a rate-controlled run going, but does not excuse it.
+	// As in "fleet run", a rate-controlled run continues up to MaxErrors, but any failure still
+	// fails the run.
 	case err == nil, !r.e.Run.Spreads && n.Succeeded > 0 && n.NotStarted == 0 && n.Failed <= step.Children.MaxErrors && !step.Cancelled:
 		status = fleet.ExecutionSuccess
 	case stopped:
@@ -271,7 +274,7 @@ func (r *run) pollChildren(i int, stopped, late bool) {
 	r.endStep(i, status, err)
 }
 
-// childResult has the outputs of an only child, as SSM names them.
+// childResult returns the outputs of a step with a single child run, under SSM's names.
 func (r *run) childResult(i int, status fleet.ExecutionStatus) runbook.Value {
 	result, origin := map[string]any{"Status": status}, fleet.FromFleet
 	if child := r.Execution(fleet.ChildID(r.e.ID, i, 0)); child != nil && r.e.Steps[i].Children.Count == 1 {
@@ -320,7 +323,7 @@ func (o outcomes) addRun(v state.View, e *fleet.Execution) {
 func (o outcomes) addChildren(v state.View, e *fleet.Execution, i int) {
 	for child := range childrenOf(v, e, i) {
 		o.addRun(v, &child.Execution)
-		// A target shares the result of its run, also if none of the commands failed or ran there.
+		// A target host gets the result of its child run, even if no command failed or ran on it.
 		if id := fleet.NodeID(child.Run.Target); v.Node(id) != nil && !slices.Contains(child.Hosts.Offline, id) {
 			o.set(id, map[bool]outcome{true: succeeded, false: failed}[child.Status == fleet.ExecutionSuccess])
 		}

@@ -1,6 +1,6 @@
 package derive
 
-// The command of a step.
+// This file builds the command that a step sends.
 
 import (
 	"cmp"
@@ -26,7 +26,7 @@ import (
 // Defaults, as in "fleet run" and "fleet patch".
 const (
 	delivery        = entry.PromptDelivery * time.Second
-	installDelivery = 10 * time.Minute // a host that crashes continues by itself until then
+	installDelivery = 10 * time.Minute // a host that crashes resumes the installation within this time
 	canaryWatch     = "60"             // seconds
 	maxComment      = 100
 )
@@ -97,12 +97,12 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	if canaries != nil {
 		step.Canaries, hosts = len(canaries) < len(hosts), canaries
 	}
-	if step.Canaries { // the next step decides about the voters again
+	if step.Canaries { // the next step re-evaluates which voters to include
 		step.Withheld, step.Reason = 0, ""
 	}
 	b.req.Comment = r.comment(step)
 	limits := *task
-	if canaries != nil && r.e.Type == fleet.RolloutType { // as in its printed plan, they start together
+	if canaries != nil && r.e.Type == fleet.RolloutType { // the canaries start together, as the printed plan shows
 		limits.MaxConcurrency = fleet.Unlimited
 	}
 	limit(&limits, b, canaries != nil, len(hosts))
@@ -194,7 +194,8 @@ func Baselines(v state.View) (stored []fleet.DefinitionView) {
 	return stored
 }
 
-// bind binds a task to the present documents and parameters, and checks what needs no hosts.
+// bind binds a task to the current documents and parameters, and runs the checks that do not
+// depend on hosts.
 func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, error) {
 	if r.uses = nil; r.association != nil {
 		pseudo = nil
@@ -314,7 +315,7 @@ func (r *run) check() error {
 	return nil
 }
 
-// Problem is Check for a stored window. It also reports an owner who is gone.
+// Problem is Check for a stored window. It also reports an owner who no longer exists.
 func Problem(v state.View, version *fleet.DefinitionVersion, stamp int64) error {
 	w, err := window.Parse(v.DefinedContent(version.Content))
 	if err != nil {

@@ -25,12 +25,13 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Input is what a derivation needs besides the state.
+// Input holds the inputs of a derivation besides the state. One of Execution, Window,
+// Association, Parent and Trigger selects what to derive.
 type Input struct {
-	Execution   string // the open execution to advance, or else
-	Window      string // the window whose next scheduled run to record, or else
-	Association string // the association whose change to roll out, or else
-	Parent      string // the execution whose next child run to start, or else
+	Execution   string // the open execution to advance
+	Window      string // the window whose next scheduled run to record
+	Association string // the association whose change to roll out
+	Parent      string // the execution whose next child run to start
 	Trigger     *Triggered
 
 	Time  int64  // the wall clock, which drives schedules
@@ -48,7 +49,8 @@ type Input struct {
 	// Output returns the standard output that a host signed for. An error other than ErrOutputLost,
 	// or of kind TooLarge, postpones the derivation.
 	Output func(key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error)
-	// Like returns the parameter Like of a task: the package versions that its reference hosts signed.
+	// Like returns the value of a task's Like parameter: the package versions that its reference
+	// hosts signed.
 	Like func(task string, hosts []*fleet.Node) ([]string, error)
 }
 
@@ -75,7 +77,7 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 	default:
 		due, err = r.scheduled()
 	}
-	if err != nil || !due || r.e.Status == fleet.ExecutionPending { // it is pending until its role is approved
+	if err != nil || !due || r.e.Status == fleet.ExecutionPending { // a run stays pending until its role is approved
 		return nil, err
 	}
 	if r.e.Open() && r.e.Run != nil {
@@ -128,25 +130,25 @@ type run struct {
 	in Input
 	e  fleet.Execution
 
-	window *fleet.Window   // nil if it is gone
-	owner  *fleet.Operator // nil if they are gone
+	window *fleet.Window   // nil if the window was deleted
+	owner  *fleet.Operator // nil if the owner was removed
 	broken error           // why no further task can start
 
 	association *fleet.Association   // the source of window, in the rollout of an association
-	uses        []fleet.ExecutionUse // what the last bind read
+	uses        []fleet.ExecutionUse // definitions read by the last call to bind
 	pins        []fleet.ExecutionUse // if not nil, bind reads only these
 
-	book   *runbook.Runbook         // nil unless it is the run of a runbook that still exists
-	source *fleet.DefinitionVersion // of book
-	sample bool                     // it stands for the future child runs of a step
+	book   *runbook.Runbook         // nil unless this is a run of a runbook that still exists
+	source *fleet.DefinitionVersion // the stored version of book
+	sample bool                     // this run is a placeholder for a step's future child runs
 
-	// These replace the stored signal and its signer in the check of a request.
+	// When validating a request, these replace the stored signal and its signer.
 	signal  *entry.SignalV1
 	starter *fleet.Operator
 
 	unapproved *fleet.Operator // the starter without the role that they asked for
 
-	command *entry.DerivedCommand // of the last step, if that is new
+	command *entry.DerivedCommand // command sent by a newly added step
 	offline []uint32
 	effect  *entry.DerivedEffect
 	retry   error // why nothing can be derived yet
@@ -185,7 +187,7 @@ func (r *run) load() {
 		content = []byte(req.Content)
 	}
 	switch {
-	case r.owner != nil: // that of its parent
+	case r.owner != nil: // inherited from the parent run
 	case r.starter != nil && r.e.Personal():
 		r.owner = policy.Unlock(r.starter, r.e.Role)
 	default:
@@ -258,7 +260,7 @@ func (r *run) requested() {
 	case req.Role != "" && r.awaitRole():
 		r.e.Due = r.in.Stamp
 	}
-	r.e.Due += r.in.Time - r.in.Stamp // it was a stamp
+	r.e.Due += r.in.Time - r.in.Stamp // convert from fleet time to wall clock time
 	if !r.e.Open() || req.Role != "" && r.e.Approved == nil {
 		return
 	}
@@ -281,7 +283,7 @@ func (r *run) requested() {
 	}
 }
 
-// maxMissed is how many missed runs one record stands for.
+// maxMissed is the maximum number of missed runs that one record covers.
 const maxMissed = 1000
 
 // scheduled starts or declines the next run of a window, and reports whether one is due.
@@ -300,7 +302,7 @@ func (r *run) scheduled() (bool, error) {
 	if due.IsZero() || due.After(now) {
 		return false, nil
 	}
-	// Of several that are due, only the last can start.
+	// If several runs are due, only the last can start.
 	late := func(t time.Time) bool {
 		next := calendar.Next(t)
 		return !t.IsZero() && !t.After(now) && (!now.Before(t.Add(window.StartWithin(w))) || !next.IsZero() && !next.After(now))
@@ -363,7 +365,7 @@ func (r *run) decline(status fleet.ExecutionStatus, reason string) {
 	r.e.Status, r.e.Reason, r.e.Ended = status, short(reason), r.in.Time
 }
 
-// frozen describes the freeze that covers the due time or the present, if there is one.
+// frozen describes the change freeze, if any, that covers the due time or the current time.
 func (r *run) frozen() string {
 	if name := cmp.Or(Frozen(r.View, r.e.Name, time.Unix(0, r.e.Due)), Frozen(r.View, r.e.Name, time.Unix(0, r.in.Time))); name != "" {
 		return fleet.ReasonFreeze + name

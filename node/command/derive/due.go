@@ -1,6 +1,6 @@
 package derive
 
-// When windows are due, and what keeps them from starting.
+// This file computes when windows are due and whether a freeze blocks them.
 
 import (
 	"time"
@@ -20,9 +20,9 @@ func Calendar(v state.View, version *fleet.DefinitionVersion) (*fleet.Window, *w
 	return w, calendar, err
 }
 
-// NextDue returns the first scheduled time of a window that has no record yet, or zero. It
-// is in the past if a run is due. Records of the future, left by clocks that were wrong,
-// cover only their own time.
+// NextDue returns the first scheduled time of a window that has no record yet, or zero. It is
+// in the past if a run is due. Future-dated records, left by wrong clocks, cover only their
+// own time.
 func NextDue(v state.View, name string, calendar *window.Calendar, now time.Time) time.Time {
 	var last int64
 	for _, e := range v.ExecutionsOf(fleet.WindowType, name) {

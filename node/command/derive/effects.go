@@ -18,7 +18,7 @@ import (
 // maxHeld limits the temporary labels of one run.
 const maxHeld = 100
 
-// change makes a request the effect of this record, if the owner may make it.
+// change sets request as this record's effect, if the owner has permission for it.
 func (r *run) change(kind entry.Kind, request any) error {
 	b, err := json.Marshal(request)
 	if err == nil {
@@ -81,7 +81,7 @@ func (r *run) relabel(api string, request any) error {
 	return err
 }
 
-// hold adds the temporary labels to held. One that the host has anyway stays after the run.
+// hold adds the temporary labels to held. A label that the host already had is kept after the run.
 func (r *run) hold(held []fleet.HeldLabel, n *fleet.Node, tags []entry.Tag, temporary bool) ([]fleet.HeldLabel, error) {
 	count := len(n.Labels)
 	for _, t := range tags {
@@ -104,7 +104,7 @@ func (r *run) hold(held []fleet.HeldLabel, n *fleet.Node, tags []entry.Tag, temp
 	return held, nil
 }
 
-// AccessOf returns what a request for access asks for.
+// AccessOf parses and validates the access request in a signal.
 func AccessOf(req *entry.SignalV1) (*fleet.AccessRequest, error) {
 	access := new(fleet.AccessRequest)
 	if err := wire.StrictJSON([]byte(req.Content), access); err != nil {
@@ -116,7 +116,7 @@ func AccessOf(req *entry.SignalV1) (*fleet.AccessRequest, error) {
 	return access, nil
 }
 
-// issueLease makes the lease of a request for access, counted from now.
+// issueLease creates the lease for an access request, starting now.
 func (r *run) issueLease(req *entry.SignalV1) error {
 	access, err := AccessOf(req)
 	if err != nil {

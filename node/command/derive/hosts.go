@@ -1,6 +1,6 @@
 package derive
 
-// The hosts of a task, and its canaries.
+// This file selects a task's hosts and canaries.
 
 import (
 	"cmp"
@@ -15,7 +15,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// partialPermission is what a task needs on its hosts, as far as that is known without binding it.
+// partialPermission returns the permission that a task needs on its hosts, as far as it is
+// known before binding.
 func partialPermission(task *fleet.WindowTask) policy.Request {
 	if task.Runbook != "" {
 		return anyCommand
@@ -23,7 +24,7 @@ func partialPermission(task *fleet.WindowTask) policy.Request {
 	return policy.Request{Operation: policy.SendCommand, Account: policy.Account(task.RunAs), Partial: true}
 }
 
-// present returns the hosts that some IDs stand for: a replaced host's is its replacement.
+// currentIDs returns ids as a set, with each replaced host mapped to its replacement.
 func present(v state.View, ids []fleet.NodeID) map[fleet.NodeID]bool {
 	set := make(map[fleet.NodeID]bool, len(ids))
 	for _, id := range ids {
@@ -32,7 +33,7 @@ func present(v state.View, ids []fleet.NodeID) map[fleet.NodeID]bool {
 	return set
 }
 
-// matcher returns a test for the hosts that a target selects.
+// matcher returns a predicate for the hosts that a target selects.
 func matcher(v state.View, t *fleet.WindowTarget) func(*fleet.Node) bool {
 	named, excluded := present(v, t.InstanceIds), present(v, t.ExcludeIds)
 	return func(n *fleet.Node) bool {
@@ -41,7 +42,7 @@ func matcher(v state.View, t *fleet.WindowTarget) func(*fleet.Node) bool {
 	}
 }
 
-// errNoCanary is why a task cannot start.
+// errNoCanary means that a task cannot start because no canary is online.
 var errNoCanary = fleet.Errorf(fleet.Unavailable, fleet.ReasonNoCanary)
 
 // storesLog reports whether a host is a voter, or eligible to become one.
@@ -49,17 +50,18 @@ func (r *run) storesLog(n *fleet.Node) bool {
 	return r.Trust().HasVoter(n.ID) || slices.Contains(r.in.Eligible, n.ID)
 }
 
-// permitted returns a test for the hosts on which the owner has a permission.
+// permitted returns a predicate for the hosts on which the owner has a permission.
 func (r *run) permitted(need policy.Request) func(*fleet.Node) bool {
 	test := policy.Of(r.owner).Hosts(need)
 	return func(n *fleet.Node) bool { return test(policy.Host{Labels: n.Labels, Voter: r.storesLog(n)}) }
 }
 
-// anyCommand is what a step needs on its hosts at least.
+// anyCommand is the minimum permission that a step needs on its hosts.
 var anyCommand = policy.Request{Operation: policy.SendCommand, Partial: true}
 
-// selected returns the hosts of some targets, by ID. As in a command, labels select only among
-// the permitted hosts; a named host stays, and is denied later.
+// selected returns the hosts that targets select, sorted by ID. As in a command, labels select
+// only among the permitted hosts; an explicitly named host is always included and may be
+// denied later.
 func (r *run) selected(targets []fleet.WindowTarget, need policy.Request) []*fleet.Node {
 	if r.owner == nil {
 		return nil
@@ -111,8 +113,8 @@ func checkCount(hosts []*fleet.Node) error {
 	return nil
 }
 
-// withholdVoters removes the online voters from an installation while another voter is
-// offline. Their turn would not come, and the later tasks would wait until the cutoff.
+// withholdVoters removes the online voters from a patch installation while another voter is
+// offline. They would never be allowed to start, and later tasks would wait until the cutoff.
 func (r *run) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, hosts []*fleet.Node, installs bool) []*fleet.Node {
 	trust := r.Trust()
 	isOnlineVoter := func(n *fleet.Node) bool { return trust.HasVoter(n.ID) && !r.in.Offline(n.ID) }
@@ -129,9 +131,9 @@ func (r *run) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, 
 	return hosts
 }
 
-// canaries returns the hosts that go first, by ID; nil if the task has none. The leader
-// says who is offline, so it must not be able to make itself the canary: a voter is one only
-// if it is named, or if the task has no other hosts.
+// canaries returns the hosts that run first, sorted by ID, or nil if the task has none. The
+// leader reports which hosts are offline and must not be able to make itself the canary, so a
+// voter is a canary only if it is named or the task has no other hosts.
 func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs bool) ([]*fleet.Node, error) {
 	candidates, want := slices.DeleteFunc(slices.Clone(hosts), r.storesLog), task.Canary
 	isOffline := func(n *fleet.Node) bool { return r.in.Offline(n.ID) }

@@ -1,6 +1,6 @@
 package derive
 
-// What became of each host.
+// This file computes the outcome of an execution on each host.
 
 import (
 	"maps"
@@ -13,7 +13,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// An outcome is worse than those before it.
+// outcome is a host's result. Values are ordered from best to worst.
 type outcome uint8
 
 const (

@@ -17,7 +17,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// What is special about patch tasks. Everything that changes a derivation requires entry.PatchLevel.
+// This file holds the logic specific to patch tasks. Anything here that changes a derivation
+// requires entry.PatchLevel.
 
 // maxPeers is the limit of the patch document's parameter Via.
 const maxPeers = 8
@@ -25,13 +26,14 @@ const maxPeers = 8
 // ErrPostponed wraps the errors of Input.Like that delay a task instead of failing it.
 var ErrPostponed = errors.New("waiting for the reference hosts")
 
-// takesTurns reports whether the hosts of a step wait for the leader until the cutoff: it
-// installs patches, or one of its hosts is due for an installation.
+// takesTurns reports whether a step's hosts wait, at most until the cutoff, for the leader to
+// release them. They do if the step installs patches or one of its hosts has an installation
+// pending.
 func (r *run) takesTurns(b *bound, hosts []*fleet.Node) bool {
 	return r.Features() >= entry.PatchLevel && (b.installs || BeingPatched(r.View, hosts))
 }
 
-// BeingPatched reports whether one of some hosts has yet to finish an installation.
+// BeingPatched reports whether any of hosts has an unfinished patch installation.
 func BeingPatched(v state.View, hosts []*fleet.Node) bool {
 	return slices.ContainsFunc(v.OpenCommands(), func(c *fleet.Command) bool {
 		return Installs(v, c) && slices.ContainsFunc(hosts, func(n *fleet.Node) bool {
@@ -65,7 +67,7 @@ func (r *run) sources(field string, t *fleet.WindowTarget) ([]*fleet.Node, error
 	switch hosts := r.selected([]fleet.WindowTarget{*t}, read); {
 	case r.Features() < entry.PatchLevel:
 		return nil, window.In(field, entry.ErrPatchLevel)
-	case r.e.Type == fleet.RolloutType: // its approvers would not see them
+	case r.e.Type == fleet.RolloutType: // a rollout's approvers would not see these hosts
 		return nil, window.In(field, fleet.Errorf(fleet.Invalid, "it requires a maintenance window"))
 	case len(hosts) == 0:
 		return nil, window.In(field, errNoHosts)
@@ -101,9 +103,9 @@ func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
 	switch canaries := r.lastStep(task.Name); {
 	case err != nil:
 		return nil, err
-	case r.in.Like == nil: // only a check
+	case r.in.Like == nil: // validating only
 		resolved.Parameters["Like"] = []string{"sample"}
-	case canaries != nil && r.Command(canaries.Command) != nil: // the others get what the canaries have tested
+	case canaries != nil && r.Command(canaries.Command) != nil: // the remaining hosts get the versions that the canaries tested
 		resolved.Parameters["Like"] = Parameter(r.Command(canaries.Command), "Like")
 	default:
 		if resolved.Parameters["Like"], err = r.in.Like(task.Name, references); errors.Is(err, ErrPostponed) {
@@ -113,7 +115,7 @@ func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
 	return &resolved, window.In("Like", err)
 }
 
-// checkNight rejects a task of a window that is certain to fail when it runs.
+// checkRunnable rejects a window task that is certain to fail when it runs.
 func (r *run) checkNight(task *fleet.WindowTask, b *bound) error {
 	invalid := func(field, format string, args ...any) error {
 		return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
@@ -145,13 +147,14 @@ func (r *run) checkNight(task *fleet.WindowTask, b *bound) error {
 	return nil
 }
 
-// qualify adds to the last step of an installation what its successful hosts have left undone.
+// qualify updates the last step of a patch installation with any work that its successful
+// hosts left incomplete.
 func (r *run) qualify(last *fleet.ExecutionStep) {
 	if r.Features() < entry.PatchLevel || !last.Installs || last.Canaries {
 		return
 	}
 	succeeded, incomplete, risks := 0, 0, 0
-	var unmatched []string // on every host
+	var unmatched []string // patterns that matched nothing on any host
 	for _, step := range r.e.Steps {
 		if step.Task != last.Task {
 			continue
@@ -184,8 +187,9 @@ func (r *run) qualify(last *fleet.ExecutionStep) {
 	last.Reason = short(strings.TrimPrefix(strings.Join(reasons, "; "), "; "))
 }
 
-// InstallTasks returns the tasks of a window's or rollout's run that install patches, and a
-// function that lists the hosts of one to which no command has been sent. That uses today's labels.
+// InstallTasks returns the tasks of a window or rollout run that install patches, and a
+// function that lists a task's hosts that were not sent a command. The function uses the
+// current labels.
 func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, unsent func(*fleet.WindowTask) []*fleet.Node) {
 	if e.Type != fleet.WindowType && e.Type != fleet.RolloutType {
 		return nil, nil

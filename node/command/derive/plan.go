@@ -23,7 +23,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Limits of a subject. Beyond them nobody could review it, so it cannot be approved.
+// Size limits of an approval subject. A larger one is impractical to review and cannot be approved.
 const (
 	maxSubject = 512 << 10 // bytes
 	maxPlanned = 300       // commands, and definitions
@@ -88,7 +88,7 @@ func decoded(content []byte) []byte {
 	return content
 }
 
-// take adds the definitions that r has read since the last call.
+// addUses adds the definitions that r has read since the last call.
 func (p *plan) take(r *run) {
 	for _, u := range r.uses {
 		if !slices.Contains(p.uses, u) {
@@ -99,7 +99,8 @@ func (p *plan) take(r *run) {
 	r.uses = nil
 }
 
-// planCommand adds a command. The task and its targets are nil if unknown says why.
+// planCommand adds a command to the plan. task and targets may be nil if they cannot be
+// determined yet; unknown then gives the reason.
 func (r *run) planCommand(p *plan, step string, task *fleet.WindowTask, targets []fleet.WindowTarget, unknown error) {
 	p.take(r)
 	c := fleet.PlannedCommand{Step: step}
@@ -170,7 +171,8 @@ func (r *run) checkApprovedHosts(step string, targets []fleet.WindowTarget) erro
 
 var errLater = fleet.Errorf(fleet.NotFound, "it is known only when the step starts")
 
-// fixedScope has only the values that cannot change any more, given the steps that can still start.
+// fixedScope returns a scope with only the values that can no longer change, given the steps
+// that can still start.
 func (r *run) fixedScope(reachable []*runbook.Step) runbook.Scope {
 	return func(name string) (runbook.Value, error) {
 		step, _, isOutput := strings.Cut(name, ".")
@@ -255,7 +257,8 @@ func (r *run) planRunbook(p *plan, prefix string) {
 	}
 }
 
-// planReference adds a document or runbook, and what a runbook uses by default.
+// planReference adds a document or runbook to the plan, including the definitions that a
+// runbook references by default.
 func (r *run) planReference(p *plan, ref runbook.Reference) {
 	if ref.Name == "" || len(p.uses) > maxPlanned {
 		return
@@ -342,7 +345,7 @@ func (r *run) planChild(p *plan, prefix string, s *runbook.Step, scope runbook.S
 	}
 	child := r.child(len(r.e.Steps), all, 0)
 	child.sample, child.e.Approved = true, r.e.Approved
-	// Only what all of its runs have in common is known.
+	// Keep only the values that are the same in all child runs.
 	child.e.Run.Values = slices.DeleteFunc(child.e.Run.Values, func(v fleet.RunValue) bool {
 		_, given := c.Parameters[v.Name]
 		varies := v.Name == c.TargetParameter || slices.ContainsFunc(c.Each, func(each map[string]runbook.Value) bool { _, has := each[v.Name]; return has })

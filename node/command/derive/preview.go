@@ -14,8 +14,8 @@ func StartProblem(v state.View, in Input) error {
 	return err
 }
 
-// Intended returns a test for the hosts that would keep an association if it were active.
-// Without an owner, these are all hosts that it matches.
+// Intended returns a predicate for the hosts that would apply an association if it were
+// active. Without an owner, it matches all targeted hosts.
 func Intended(v state.View, a *fleet.Association, owner *fleet.Operator, eligible []fleet.NodeID) func(*fleet.Node) bool {
 	active := &Active{Association: a, permitted: func(*fleet.Node) bool { return true }}
 	if owner != nil {

@@ -25,7 +25,8 @@ type readOperation struct {
 	origin runbook.Origin
 }
 
-// Hosts choose their names, addresses and results.
+// readOperations maps operation names to handlers. Responses that include host names,
+// addresses or results are host-controlled.
 var readOperations = map[string]readOperation{
 	describeHosts:            {serving((*run).describeInstances), fleet.FromHost},
 	"GetAutomationExecution": {serving((*run).getAutomation), fleet.FromFleet},
@@ -145,8 +146,8 @@ func formatTimes(v any) {
 // readsAll reports whether the owner may read everything.
 func (r *run) readsAll() bool { return policy.Of(r.owner).Has(policy.ReadFleet) }
 
-// reading returns a test for the hosts on which the owner has a read permission. Unlike in
-// permitted, eligible hosts do not count as voters.
+// reading returns a predicate for the hosts on which the owner has a read permission. Unlike
+// in permitted, eligible hosts do not count as voters.
 func (r *run) reading(need policy.Request) func(*fleet.Node) bool {
 	if r.readsAll() {
 		return func(*fleet.Node) bool { return true }

@@ -19,7 +19,7 @@ import (
 // A readCommand is a command with the invocations that a read asks for and may see.
 type readCommand struct {
 	*fleet.Command
-	whole bool // nothing is hidden
+	whole bool // no invocation is hidden from the owner
 	rows  []fleet.Invocation
 }
 
@@ -58,7 +58,7 @@ func (r *run) readableCommand(command, host string) (*readCommand, error) {
 		c.rows = slices.DeleteFunc(r.Invocations(id), func(row fleet.Invocation) bool { return !sees(c.Targets[row.Index]) })
 		return c, nil
 	}
-	target, err := fleet.ParseNodeID(strings.TrimSpace(host)) // also that of a removed host
+	target, err := fleet.ParseNodeID(strings.TrimSpace(host)) // a removed host's ID is accepted too
 	if err != nil {
 		n, err := r.readableHost("InstanceId", host)
 		if err != nil {

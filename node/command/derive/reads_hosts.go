@@ -22,7 +22,7 @@ const describeHosts = "DescribeInstanceInformation"
 // patchGroupTag is SSM's name for the label definition.PatchGroup.
 const patchGroupTag = "Patch Group"
 
-// readableHosts returns the hosts with some IDs or names that the owner may read, by ID.
+// readableHosts returns the hosts with the given IDs or names that the owner may read, sorted by ID.
 func (r *run) readableHosts(names ...string) []*fleet.Node {
 	readable := r.reading(policy.Request{Operation: policy.ReadHosts})
 	var found []*fleet.Node
@@ -63,7 +63,7 @@ func (r *run) readableHost(field, name string) (*fleet.Node, error) {
 type hostQuery struct {
 	names   [][]string // looked up by index
 	filters []ssm.InstanceInformationStringFilter
-	pings   [][]string // asked last, because the leader must list each offline host for the voters
+	pings   [][]string // checked last, because the leader must list each offline host for the voters
 }
 
 func (q *hostQuery) add(key string, values []string, activations *ssmview.Activations) error {
@@ -147,8 +147,8 @@ func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (an
 	return ssm.DescribeInstanceInformationResult{InstanceInformationList: list}, nil
 }
 
-// trustCommitted lowers the origin of those outputs of describeHosts that are the same without the
-// names and addresses that hosts chose. The IDs that a step finds can then select hosts.
+// trustCommitted marks outputs of describeHosts as not host-controlled if they do not depend
+// on host-chosen names or addresses. Later steps can then use the returned IDs as targets.
 func trustCommitted(outputs map[string]runbook.Value, s *runbook.Step, response any, request runbook.Origin) {
 	fields, _ := response.(map[string]any)
 	hosts, _ := fields["InstanceInformationList"].([]any)

@@ -26,7 +26,7 @@ type parameterSource struct {
 	view    state.View
 	owner   *fleet.Operator
 	may     *policy.Permissions
-	listing bool // Allow is asked about a path
+	listing bool // Allow receives a path rather than a parameter name
 }
 
 func (r *run) parameterStore(listing bool) paramstore.Store {
@@ -51,7 +51,7 @@ func (s parameterSource) Allow(name string) error {
 	return s.may.Check(policy.Request{Operation: policy.ReadParameters, Name: name})
 }
 
-// version returns nil for what is missing or hidden.
+// version returns the selected version, or nil if it is missing or hidden from the owner.
 func (s parameterSource) version(d *fleet.Definition, selector string, value bool) *paramstore.Version {
 	if d == nil || !s.sees(d.Name) {
 		return nil

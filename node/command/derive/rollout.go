@@ -18,8 +18,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// ErrWaiting delays a rollout. It does not start without its canaries, or the leader could
-// skip them by calling them offline.
+// ErrWaiting delays a rollout until its canaries are available. Otherwise the leader could
+// skip them by reporting them offline.
 var ErrWaiting error = fleet.Errorf(fleet.Unavailable, fleet.ReasonNoCanary+" or needs an upgrade")
 
 // ErrPaused delays all automation.
@@ -57,7 +57,7 @@ func lostCanaries(v state.View, last *state.Execution) bool {
 	return len(attempts) < maxAttempts
 }
 
-// changedUse returns a reference that now means another version, or nil.
+// changedUse returns a reference that now resolves to a different version, or nil.
 func changedUse(v state.View, uses []fleet.ExecutionUse) *fleet.ExecutionUse {
 	for i, u := range uses {
 		if now, err := v.FindVersion(u.Type, u.Name, u.Selector); err != nil || now.N != u.Version || now.Stamp != u.Stamp {
@@ -117,7 +117,8 @@ func (r *run) changed() (bool, error) {
 	return true, err
 }
 
-// beginRollout fixes the revision of a rollout. If there is nothing to try, it passes at once.
+// beginRollout pins the revision of a rollout. If there is nothing to run, the rollout passes
+// immediately.
 func (r *run) beginRollout() error {
 	if r.broken != nil {
 		return r.broken
@@ -139,13 +140,13 @@ func (r *run) beginRollout() error {
 		skipped = "no hosts match yet"
 	case r.association.ApplyOnlyAtCronInterval && r.e.Scheduled():
 		skipped = "hosts apply it at the next scheduled time"
-	case errors.Is(err, errNoCanary), slices.ContainsFunc(canaries, func(n *fleet.Node) bool { return r.in.Offline(n.ID) }): // a voter has no substitute
+	case errors.Is(err, errNoCanary), slices.ContainsFunc(canaries, func(n *fleet.Node) bool { return r.in.Offline(n.ID) }): // an offline voter is not replaced by another canary
 		return ErrWaiting
 	case err != nil:
 		return window.In("CanaryHosts", err)
 	}
 	if last := r.Rollouts(r.e.Name).Last; last != nil && last.Source == r.e.Source {
-		r.e.Due = max(r.e.Due, last.Due+1) // it orders the rollouts of a version, also if clocks are set back
+		r.e.Due = max(r.e.Due, last.Due+1) // Due orders a version's rollouts, even if clocks are set back
 	}
 	version := r.SourceOf(&r.e)
 	r.e.Uses, r.e.Revision = r.uses, fleet.Sum(fmt.Appendf(uses, "%d %s", version.Stamp, version.Content)).String()[:32]

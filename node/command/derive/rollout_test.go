@@ -376,7 +376,7 @@ func TestAssociationsNeverInstallPatches(t *testing.T) {
 	w.wantKept(allKeep1)
 }
 
-// Hosts trust the mark in a derived command.
+// Hosts trust the association parameter in a derived command, so only rollouts may set it.
 func TestOnlyRolloutsCarryTheMark(t *testing.T) {
 	w := newWorld(t)
 	mark := map[string][]string{document.Association: {"other", "7", "forged"}}
@@ -392,7 +392,7 @@ func TestOnlyRolloutsCarryTheMark(t *testing.T) {
 	}
 }
 
-// One command cannot name them all, and an entry over its limit would block the rollout for ever.
+// One command cannot list every host, and an oversized entry would block the rollout forever.
 func TestRolloutInALargeFleet(t *testing.T) {
 	for name, a := range map[string]desired{"script": {Script: strings.Repeat("x", 60<<10)}, "scan": {Patch: fleet.PatchScan}} {
 		t.Run(name, func(t *testing.T) {

@@ -50,9 +50,9 @@ func (r *run) advanceRunbook() {
 
 func isLoop(step *fleet.ExecutionStep) bool { return "aws:"+step.Action == runbook.ActionLoop }
 
-// stopReason says who or what stopped an execution; it is empty if nothing did. A child run does
-// not wait for its parent's record of a stop, which a leader could withhold. Like a host, it
-// finishes what it has started when a window is stopped.
+// stopReason describes why an execution was stopped, or returns "" if it was not. A child run
+// does not wait for its parent's record of a stop, which a leader could withhold. Like a host,
+// a child run that has started finishes even if its window is stopped.
 func stopReason(v state.View, e *fleet.Execution) string {
 	if by := v.StoppedBy(e.ID); by != "" {
 		return "stopped by " + string(by)
@@ -120,7 +120,7 @@ func (r *run) startStep(s *runbook.Step) {
 		step.Deadline = min(r.in.Time+int64(cmp.Or(s.Timeout, cleanupTime)), r.limit())
 	}
 	r.e.Steps = append(r.e.Steps, step)
-	r.dropOutputs(s) // if it fails, none is left from an earlier attempt or iteration
+	r.dropOutputs(s) // a failed step must not keep outputs from an earlier attempt or iteration
 	before := *progress
 	if err := r.act(i, s); err != nil {
 		if (s.SendsCommand() || s.Action == runbook.ActionRunbook) && slices.Contains(s.Used, "Status") {
@@ -172,7 +172,7 @@ func (r *run) endStep(i int, status fleet.ExecutionStatus, err error) {
 	r.goTo(s.OnFailure)
 }
 
-// explain returns an error with its hint, because nobody is present to ask for it.
+// explain returns an error's text with its hint appended, for storing as a step's reason.
 func explain(err error) string {
 	if e, ok := errors.AsType[*fleet.Error](err); ok && e.Hint != "" {
 		return err.Error() + "; " + e.Hint
@@ -194,7 +194,7 @@ func (r *run) proceed(s *runbook.Step) {
 		return
 	}
 	i := slices.IndexFunc(r.e.Steps, func(step fleet.ExecutionStep) bool { return step.Task == s.Loop.Name && !step.Status.Final() })
-	if i < 0 { // a stop has ended it
+	if i < 0 { // the loop was closed when the run was stopped
 		r.goTo(nil)
 	} else if err := r.iterate(i, s.Loop); err != nil {
 		r.endStep(i, fleet.ExecutionFailed, err)

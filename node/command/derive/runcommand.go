@@ -28,10 +28,10 @@ const outputKey = 1 << 31
 // ErrOutputLost is what Input.Output returns once the leader has given up.
 var ErrOutputLost = errors.New(fleet.ReasonOutputLost)
 
-// hostNamed resolves an ID or a name. A host that the owner may not read does not exist.
+// hostNamed resolves a host ID or name. A host that the owner may not read is reported as not found.
 func (r *run) hostNamed(name string) (*fleet.Node, error) {
 	found := r.NodesByName(name)
-	if _, err := fleet.ParseNodeID(name); err == nil { // a host cannot take over an ID by its name
+	if _, err := fleet.ParseNodeID(name); err == nil { // a host must not impersonate another by using its ID as a name
 		found = []*fleet.Node{r.Node(r.Successor(fleet.NodeID(name)))}
 	}
 	visible := r.permitted(policy.Request{Operation: policy.ReadHosts})
@@ -76,13 +76,13 @@ func (r *run) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.WindowTarge
 			}
 		}
 	}
-	if len(target.InstanceIds) == 0 && (len(hosts.Nodes) > 0 || !target.All && len(target.Labels) == 0) { // it would select all
+	if len(target.InstanceIds) == 0 && (len(hosts.Nodes) > 0 || !target.All && len(target.Labels) == 0) { // an empty target would select all hosts
 		return nil, errNoHosts
 	}
 	return target, nil
 }
 
-// checkSelected is checkCount with the labels that matched nothing.
+// checkSelected is like checkCount, but its error lists the labels that matched nothing.
 func checkSelected(target *fleet.WindowTarget, hosts []*fleet.Node) error {
 	if len(hosts) > 0 || len(target.Labels) == 0 {
 		return checkCount(hosts)
@@ -133,7 +133,8 @@ func (r *run) sendStep(i int, s *runbook.Step) error {
 	if err != nil {
 		return err
 	}
-	// The ID follows from the place in the run, so that no leader or restored fleet can repeat it.
+	// The ID is derived from the step's position in the run, so neither a leader nor a restored
+	// fleet can run the command twice.
 	step := &r.e.Steps[i]
 	step.Command, step.Digest, step.Installs = fleet.CommandID(fleet.DerivedID(r.e.ID, strconv.Itoa(i), s.Name)), command.Digest(), b.installs
 	r.command, step.NotAfter = command, r.in.Stamp+r.limit()-r.in.Time
@@ -165,7 +166,7 @@ func (r *run) pollCommand(i int, stopped, late bool) {
 		r.e.Halted, r.broken, err = true, errForged, errForged
 	case doubtful > 0:
 		err = errDoubtful
-	case c.Open(): // another attempt could run beside it
+	case c.Open(): // a retry could run concurrently with the open command
 		n.Failed, n.Running, err = n.Failed+n.Running, 0, fmt.Errorf("%s did not confirm the cancellation, so the result is unknown", r.unfinished(c))
 		if status = fleet.ExecutionCancelled; !stopped {
 			status, err = fleet.ExecutionCutOff, fmt.Errorf("%w; %w", timedOut(step), err)
@@ -204,7 +205,7 @@ const cancelTime = 30 * time.Second
 // would otherwise hold up onFailure, onCancel and the end of the run until the command expires.
 func (r *run) abandons(step *fleet.ExecutionStep, stopped, late bool) bool {
 	over := func(since int64) bool { return r.in.Time >= since+int64(cancelTime) }
-	recorded := r.Execution(r.e.ID).Steps[len(r.e.Steps)-1].Cancelled // so the hosts had time to hear of it
+	recorded := r.Execution(r.e.ID).Steps[len(r.e.Steps)-1].Cancelled // committed, so the hosts had time to receive the cancellation
 	return recorded && (stopped && over(r.e.Run.Stopping) || late && over(step.Deadline))
 }
 
@@ -258,7 +259,7 @@ func (r *run) keepOutput(i int, c *fleet.Command, status fleet.ExecutionStatus) 
 		r.retry = fmt.Errorf("read the output of step %s: %w", s.Name, unread)
 		return nil
 	}
-	if unread != nil { // it must not pass for empty output, because the leader alone can call it lost
+	if unread != nil { // do not treat lost output as empty, because the leader alone can declare it lost
 		ran.Code = nil
 	}
 	outputs, err := s.CommandResults(ran)

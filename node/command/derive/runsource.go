@@ -1,6 +1,6 @@
 package derive
 
-// The runbook of a run, and how a run begins.
+// This file loads a run's runbook and starts the run.
 
 import (
 	"cmp"
@@ -44,7 +44,7 @@ func Runbook(v state.View, version *fleet.DefinitionVersion) (*runbook.Runbook, 
 	return book, nil
 }
 
-// InputOf returns what the starter of a run asked for.
+// InputOf parses the runbook input in a start signal.
 func InputOf(req *entry.SignalV1) (*fleet.RunbookInput, error) {
 	in := new(fleet.RunbookInput)
 	if err := wire.StrictJSON([]byte(req.Content), in); err != nil {
@@ -102,7 +102,7 @@ func (r *run) setInputs(given map[string]runbook.Value) error {
 	return r.set(values)
 }
 
-// beginRun starts a run that has its inputs, or ends it with their problem.
+// beginRun starts a run whose inputs are set, or fails it if problem is not nil.
 func (r *run) beginRun(problem error) {
 	if problem != nil {
 		r.decline(fleet.ExecutionFailed, explain(problem))
@@ -114,7 +114,7 @@ func (r *run) beginRun(problem error) {
 
 // allowedVersion resolves a reference of a run, or of an execution that was approved.
 func (r *run) allowedVersion(typ, name, selector string) (*fleet.DefinitionVersion, error) {
-	// Whoever edits a document must not gain the permissions of a runbook's owner.
+	// A document's editor must not gain the permissions of a runbook's owner.
 	pinned := r.book != nil && r.e.Run.Delegated && !r.book.FollowDocuments && (typ == entry.DocumentType || typ == fleet.RunbookType)
 	var pins runbook.Pins
 	if pinned {
@@ -147,13 +147,14 @@ func (r *run) allowedVersion(typ, name, selector string) (*fleet.DefinitionVersi
 	return v, nil
 }
 
-// isPinned reports whether a version is the one that a definition pinned; by is nil before that is stored.
-// The digest does not cover a runbook's own pins and host, so its number must not have been used again.
+// isPinned reports whether v is the version pinned by the definition by, which is nil if not
+// yet stored. The digest does not cover a runbook's own pins and host, so its version number
+// must not have been reused.
 func isPinned(typ string, v *fleet.DefinitionVersion, pin fleet.DocumentPin, by *fleet.DefinitionVersion) bool {
 	return v.Content.String() == pin.SHA256 && (typ != fleet.RunbookType || by == nil || v.Stamp < by.Stamp+int64(entry.KeptRemoval))
 }
 
-// changedAfter reports whether a reference came to mean a version after a log index.
+// changedAfter reports whether a reference started resolving to v after the given log index.
 func (r *run) changedAfter(typ, name, selector string, v *fleet.DefinitionVersion, index uint64) bool {
 	if selector == "" || selector == fleet.SelectDefault {
 		selector = fleet.DefaultLabel

@@ -20,7 +20,7 @@ import (
 	"fleet/node/ssm"
 )
 
-// valueOf returns anything that JSON can encode as a value.
+// valueOf converts any JSON-encodable value to a runbook.Value.
 func valueOf(v any, origin fleet.Origin) runbook.Value {
 	value := runbook.Value{Origin: origin}
 	if b, err := json.Marshal(v); err == nil {
@@ -127,7 +127,7 @@ func (r *run) storedValue(reference string) (runbook.Value, error) {
 	return valueOf(string(v.Bytes()), fleet.FromFleet), nil
 }
 
-// Texts returns the values of a run whose names pass a test, as the API shows them.
+// Texts returns the values of a run whose names keep accepts, formatted for the API.
 func Texts(progress *fleet.Run, keep func(name string) (as string, ok bool)) map[string][]string {
 	texts := map[string][]string{}
 	for _, v := range progress.Values {

@@ -78,7 +78,8 @@ func (r *run) waits(task string) bool {
 	return last == nil || last.Canaries && last.Status == fleet.ExecutionSuccess
 }
 
-// blockedBy returns the earlier task that is running, or whose lack of success stops a task, or nil.
+// blockedBy returns the earlier task that blocks task because it is running or did not
+// succeed, or nil.
 func (r *run) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
 	for _, t := range r.tasks() {
 		last := r.lastStep(t.Name)
@@ -182,10 +183,10 @@ func (r *run) settle(all bool) {
 	}
 }
 
-// severity orders the statuses of steps; the worst is that of the execution.
+// severity orders step statuses from best to worst. An execution gets the worst status of its steps.
 var severity = []fleet.ExecutionStatus{fleet.ExecutionSuccess, fleet.ExecutionIncomplete, fleet.ExecutionCutOff, fleet.ExecutionCancelled, fleet.ExecutionFailed}
 
-// finish ends an execution. Without a status, it has that of its worst step.
+// finish ends an execution. If status is empty, the worst step status is used.
 func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 	hosts := outcomes{}
 	for i := range r.e.Steps {

@@ -18,21 +18,21 @@ import (
 // Triggered is an event that this voter has observed, and that matches a trigger.
 type Triggered struct {
 	Runbook, Event string
-	Number         int   // of the trigger, from 1
-	Stamp          int64 // of the event
+	Number         int   // 1-based position of the trigger in the runbook
+	Stamp          int64 // time of the event
 	Parameters     map[string]runbook.Value
-	Problem        error // why the event gives no parameters
+	Problem        error // error extracting parameters from the event
 
-	// Queues is set if a run that began before the event cannot have seen what it changed. The
-	// event then waits for that run, instead of being dropped.
+	// Queues is set if a run that started before the event cannot have seen the change. The event
+	// then waits for that run instead of being dropped.
 	Queues bool
 }
 
 // ErrQueued is the error of an event that waits for another run.
 var ErrQueued = errors.New("a run with the same parameters has not ended")
 
-// TriggerDue reports whether Next would record a run for in.Trigger, and whether that has to
-// wait. It reads only that and the times.
+// TriggerDue reports whether Next would record a run for in.Trigger, and whether that run is
+// queued. It uses only the trigger and the times from in.
 func TriggerDue(v state.View, in Input) (due, queued bool) {
 	due, err := (&run{View: v, in: in}).triggered()
 	return due || err != nil, errors.Is(err, ErrQueued)
@@ -97,7 +97,8 @@ func (r *run) covers(other *state.Execution) bool {
 	return true
 }
 
-// RateLimited returns the newest record of the last hour that says that a trigger reached its limit, or nil.
+// RateLimited returns the newest run in the last hour that was skipped because its trigger hit
+// the rate limit, or nil.
 func RateLimited(v state.View, name string, now int64) (newest *state.Execution) {
 	for _, e := range v.ExecutionsOf(fleet.RunbookType, name) {
 		limited := e.Status == fleet.ExecutionSkipped && e.Run != nil && e.Run.Trigger != 0
@@ -111,7 +112,7 @@ func RateLimited(v state.View, name string, now int64) (newest *state.Execution)
 // Evidence is what supports the final state of an invocation.
 type Evidence uint8
 
-// Except for Signed, these are the word of the leader that wrote the row.
+// All values except Signed rely on the leader that wrote the row.
 const (
 	Unproven Evidence = iota
 	Signed

@@ -34,15 +34,15 @@ type world struct {
 	t        *testing.T
 	fsm      *raftfsm.FSM
 	now      time.Time     // the wall clock
-	ahead    time.Duration // of fleet time
+	ahead    time.Duration // offset of fleet time from the wall clock
 	offline  string        // names of hosts
 	doubtful string        // the host whose patch output lacks evidence
 	eligible []fleet.NodeID
-	output   string // of every command
+	output   string // output of every command
 	entries  []*entry.Derive
 	run      string // the ID of the newest execution
 	obstacle error  // why the rollout of association "s" does not start
-	reason   string // of the next results
+	reason   string // reason in the next results
 }
 
 func newWorld(t *testing.T) *world {
@@ -352,7 +352,7 @@ func (w *world) wantParameters(parts ...string) {
 	}
 }
 
-// scenarios runs each in a new world.
+// scenarios runs each scenario in a new world.
 func scenarios(t *testing.T, all map[string]func(*world)) {
 	for name, run := range all {
 		t.Run(name, func(t *testing.T) { run(newWorld(t)) })

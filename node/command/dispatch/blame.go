@@ -11,34 +11,32 @@ import (
 )
 
 const (
-	// unfitTime is how long a host that did not carry what it was asked is not
-	// given anything to carry.
+	// unfitTime is how long a failed relay is excluded from relaying.
 	unfitTime = 5 * time.Minute
 
-	blamedTime = time.Hour // how long it is shown
+	blamedTime = time.Hour // how long a relay failure is reported
 	maxBlamed  = 256
 
 	// missedHosts is the one failure for which a relay gets a second command. Its new connections
 	// may only have been slow, and each replacement would fail in the same way.
-	missedHosts = "did not get hosts to answer that do"
+	missedHosts = "failed to reach hosts that are reachable directly"
 )
 
-// Blame is what a relay did wrong lately. It was survived: another way was
-// taken each time.
+// Blame records a relay's recent failures. In each case, delivery fell back to another route.
 type Blame struct {
 	Relay   fleet.NodeID
-	Command fleet.CommandID // the last for which it did
-	Why     string          // of that
-	Times   int             // commands for which it did
-	Taken   int             // targets that were taken over from it
-	False   int             // words of its that were refused
-	Again   int             // words that it said more than once
-	At      time.Time       // of the last
+	Command fleet.CommandID // most recent affected command
+	Why     string          // reason for the most recent failure
+	Times   int             // number of affected commands
+	Taken   int             // targets reassigned from the relay
+	False   int             // invalid reports from the relay
+	Again   int             // duplicate reports from the relay
+	At      time.Time       // time of the most recent failure
 
 	unfitUntil time.Time
 }
 
-// blame notes what a relay did wrong.
+// blame records a relay failure.
 func (d *Dispatcher) blame(f relay.Failure, command fleet.CommandID) {
 	now := d.cfg.Now()
 	d.blameMu.Lock()
@@ -56,7 +54,7 @@ func (d *Dispatcher) blame(f relay.Failure, command fleet.CommandID) {
 		b.unfitUntil = now.Add(unfitTime)
 	}
 	if b.Command != command {
-		d.cfg.Logger.Warn("relay did not do its part", "relay", f.Child, "command", command, "reason", f.Why,
+		d.cfg.Logger.Warn("relay failed, using another route", "relay", f.Child, "command", command, "reason", f.Why,
 			"taken", f.Taken, "false", f.False, "again", f.Again)
 		b.Times++
 	}
@@ -64,14 +62,15 @@ func (d *Dispatcher) blame(f relay.Failure, command fleet.CommandID) {
 	b.Taken, b.False, b.Again = b.Taken+f.Taken, b.False+f.False, b.Again+f.Again
 }
 
-// lastingTimes is from how many commands on it is no hiccup: a relay that failed rests
-// for unfitTime.
+// persistentFailures is the number of affected commands at which a relay's failure is no
+// longer considered transient. A failed relay is not used for unfitTime, so the failures are
+// spread over time.
 const lastingTimes = 3
 
-// Lasts reports whether a person should look at the relay.
+// NeedsAttention reports whether an operator should investigate the relay.
 func (b *Blame) Lasts() bool { return b.False > 0 || b.Times >= lastingTimes }
 
-// unfit reports whether a host failed as a relay just now.
+// unfit reports whether a host recently failed as a relay.
 func (d *Dispatcher) unfit(node fleet.NodeID) bool {
 	d.blameMu.Lock()
 	defer d.blameMu.Unlock()
@@ -79,7 +78,7 @@ func (d *Dispatcher) unfit(node fleet.NodeID) bool {
 	return b != nil && d.cfg.Now().Before(b.unfitUntil)
 }
 
-// Blamed are the relays that did something wrong within the last hour.
+// Blamed returns the relays that failed within the last hour.
 func (d *Dispatcher) Blamed() []Blame {
 	now := d.cfg.Now()
 	d.blameMu.Lock()

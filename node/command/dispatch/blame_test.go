@@ -9,12 +9,11 @@ import (
 	"fleet/node/fleet"
 )
 
-// A relay that failed once is no matter for a person; one that goes on, or brings words
-// that are refused, is.
+// A single relay failure needs no attention. Repeated failures or invalid reports do.
 func TestBlameLasts(t *testing.T) {
 	d := &Dispatcher{cfg: Config{Now: time.Now, Logger: slog.New(slog.DiscardHandler)}, blamed: map[fleet.NodeID]*Blame{}}
 	for i, want := range []bool{false, false, true} {
-		for range 2 { // two parts of one command are one time
+		for range 2 { // two failures for one command count once
 			d.blame(relay.Failure{Child: "slow", Taken: 1}, fleet.CommandID(rune('a'+i)))
 		}
 		if b := d.Blamed(); len(b) != 1 || b[0].Lasts() != want {

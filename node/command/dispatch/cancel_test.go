@@ -40,17 +40,17 @@ func (w *world) cancel(c *fleet.Command, hosts ...int) {
 	})}})
 }
 
-// stops is a host that has the command and begins to end it.
+// stops answers like a host that has the command and is stopping it.
 func stops(int, *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 	return &rpc.DeliverResponse{State: rpc.DeliverAccepted}, nil
 }
 
-// done is a host's answer with a result in a state.
+// done returns a host's response with a result in state s.
 func (w *world) done(c *fleet.Command, n int, s fleet.InvocationState) *rpc.DeliverResponse {
 	return &rpc.DeliverResponse{State: rpc.DeliverDone, Result: w.result(c, n, func(r *ticket.Result) { r.State = s })}
 }
 
-// cancelledAt is when cancels were sent to a host.
+// cancelledAt returns the times at which cancels were sent to a host.
 func (w *world) cancelledAt(n int) (at []time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -62,7 +62,7 @@ func (w *world) cancelledAt(n int) (at []time.Duration) {
 	return at
 }
 
-// checkCancel is what a host checks before it ends a command.
+// checkCancel verifies a cancel request as a host would.
 func checkCancel(t *testing.T, w *world, c *fleet.Command, n int, req *rpc.CancelRequest) *ticket.SignedCancel {
 	t.Helper()
 	s, err := ticket.ParseSignedCancel(req.Cancel)
@@ -78,7 +78,7 @@ func checkCancel(t *testing.T, w *world, c *fleet.Command, n int, req *rpc.Cance
 	}
 	if s.Command != c.ID || s.Attempt != c.Attempt || s.Created != c.Created || s.NotAfter != c.NotAfter || s.Expires != c.Expires ||
 		!ticket.VerifyPath(s.Root, s.Targets, req.Index, node(n), req.Path) || !s.Covers(req.Index) {
-		t.Errorf("host %d is not meant by %+v as target %d", n, s.Cancel, req.Index)
+		t.Errorf("host %d is not covered by %+v as target %d", n, s.Cancel, req.Index)
 	}
 	return s
 }
@@ -100,9 +100,9 @@ func TestCancel(t *testing.T) {
 				t.Errorf("a cancel of all names %v", s.Indexes)
 			}
 			switch n {
-			case 0: // it never came
+			case 0: // never delivered
 				return w.done(c, 0, fleet.Cancelled), nil
-			case 3: // it ended by itself in this moment
+			case 3: // finished just before the cancel
 				return w.done(c, 3, fleet.Failed), nil
 			}
 			return stops(n, req)
@@ -130,7 +130,7 @@ func TestCancel(t *testing.T) {
 		before := len(w.delivered(0))
 		time.Sleep(time.Hour)
 		if len(w.delivered(0)) != before || len(w.proposals(entry.KindExpire)) != 0 || len(w.proposals(entry.KindMint)) != 0 {
-			t.Error("it goes on after its end")
+			t.Error("dispatching continued after the command ended")
 		}
 	})
 	bubble(t, "some", 3, func(t *testing.T, w *world) {
@@ -172,8 +172,8 @@ func TestCancel(t *testing.T) {
 	})
 }
 
-// TestCancelUnreachable: as long as the host may be at it, its row is
-// Cancelling, and the cancel is tried again.
+// While an unreachable host may still be running the command, its row stays Cancelling and the
+// cancel is retried.
 func TestCancelUnreachable(t *testing.T) {
 	bubble(t, "", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
@@ -230,7 +230,7 @@ func TestCancelNotReady(t *testing.T) {
 	}
 }
 
-// A host that takes its time to kill is asked again without filling the log.
+// A host that is slow to stop is asked again without filling the log.
 func TestCancelTakesItsTime(t *testing.T) {
 	bubble(t, "", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
@@ -278,7 +278,7 @@ func TestCancelOvertakesADelivery(t *testing.T) {
 	})
 }
 
-// The next leader goes on: also where the last one never came to send anything.
+// A new leader delivers the cancel, even if the previous one never sent it.
 func TestCancelNewLeader(t *testing.T) {
 	bubble(t, "", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
@@ -295,7 +295,7 @@ func TestCancelNewLeader(t *testing.T) {
 		if w.store().Command(c.ID).Open() || w.states(c)[fleet.Cancelled] != 2 {
 			t.Errorf("states %v", w.states(c))
 		}
-		if n := len(w.delivered(0)); n != 3 { // of the first leader
+		if n := len(w.delivered(0)); n != 3 { // all by the first leader
 			t.Errorf("%d deliveries", n)
 		}
 	})
@@ -328,22 +328,21 @@ func TestCancelIsSignedLater(t *testing.T) {
 	})
 }
 
-// agent is what a host promises, written down once more without a disk: at most
-// one start, none after a cancel that it answered, one result that stays.
+// agent is an in-memory model of a host's guarantees: at most one start, none after an
+// acknowledged cancel, and one immutable result.
 type agent struct {
 	runs    int
 	told    bool                  // a cancel was answered
-	has     bool                  // the command
-	ends    time.Time             // of its run
+	has     bool                  // has the command
+	ends    time.Time             // when its run ends
 	result  fleet.InvocationState // 0: none yet
-	unmet   bool                  // it was cancelled before it came
-	crashed bool                  // while it ran
+	unmet   bool                  // canceled before delivery
+	crashed bool                  // crashed while running
 }
 
-// TestDispatchAgainstModel lets leaders come and go, messages and answers get
-// lost, and operators cancel, all in random order. What is promised of every
-// row holds: one final state; Success and Failed only of what ran; Cancelled on
-// the host's word, or once it may not begin any more.
+// TestDispatchAgainstModel randomly changes leaders, drops messages and cancels commands.
+// Every row must reach one final state: Success or Failed only if the command ran, and
+// Cancelled only if the host reported it or can no longer start.
 func TestDispatchAgainstModel(t *testing.T) {
 	rounds := testcheck.Size[uint64](10, 63)
 	met := map[fleet.InvocationState]int{}
@@ -367,13 +366,13 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 		agents[n] = &agent{}
 		away[n] = r.IntN(5) == 0
 	}
-	// By chance alone hardly any host is both away and not cancelled until its time is over.
-	forgotten := seed%21 == 20 // host 0 is
+	// Random choice rarely leaves a host both offline and uncanceled until its deadline.
+	forgotten := seed%21 == 20 // force that case for host 0
 	away[0] = away[0] || forgotten
-	loss := r.IntN(60) // of 100
+	loss := r.IntN(60) // percent
 	c := w.send(1)
 	chance := func(percent int) bool { return r.IntN(100) < percent }
-	// settle brings an agent to this moment.
+	// settle advances an agent to the current time.
 	settle := func(a *agent) {
 		if a.has && a.result == 0 && !time.Now().Before(a.ends) {
 			a.result = fleet.Success
@@ -405,7 +404,7 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 					a.ends = time.Now().Add(time.Duration(r.IntN(60)) * time.Second)
 					a.runs++
 					if a.told {
-						t.Errorf("host %d starts what it was told not to", n)
+						t.Errorf("host %d started a cancelled command", n)
 					}
 				}
 			}
@@ -453,7 +452,7 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 		if what < 3 {
 			away[host] = !away[host] && chance(50)
 		}
-		var ready []int // hosts with a result that the quorum does not have
+		var ready []int // hosts with an unreported result
 		for n, a := range agents {
 			settle(a)
 			if a.result != 0 && !a.unmet && a.has && !reported[n] && !away[n] && !chance(loss) {
@@ -508,9 +507,9 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 		case row.State == fleet.Cancelled && !cancelled[n]:
 			t.Errorf("row %d is Cancelled, which nobody asked for", n)
 		case row.State == fleet.Cancelled && !byHost && time.Now().UnixNano() <= c.NotAfter+int64(Skew):
-			t.Errorf("row %d is Cancelled on nobody's word, %s after the command was made", n, w.now())
+			t.Errorf("row %d is Cancelled without a host result, %s after the command was created", n, w.now())
 		case !byHost && row.State != fleet.Cancelled && row.State != fleet.DeliveryTimedOut:
-			t.Errorf("row %d is %s on nobody's word", n, row.State)
+			t.Errorf("row %d is %s without a host result", n, row.State)
 		}
 	}
 }

@@ -12,31 +12,31 @@ import (
 )
 
 const (
-	// markDelay is how long "the host accepted it" waits for the result to
-	// come first: a short command then costs one row in the log, not two.
+	// markDelay delays logging that a host accepted a command, in case its result arrives first. A
+	// short command then needs one row in the log instead of two.
 	markDelay = 100 * time.Millisecond
 
-	// A result of a large command waits for others to share its entry: this long for each
-	// unfinished target, and at most gatherMost.
+	// Results of a large command are batched into one entry. A result waits gatherEach per
+	// unfinished target, up to gatherMost.
 	gatherEach = 200 * time.Microsecond
 	gatherMost = 200 * time.Millisecond
 
-	maxWaitingBytes = 32 << 20 // of details held before the hosts have to wait
+	maxWaitingBytes = 32 << 20 // buffered detail bytes before backpressure applies
 
-	maxWaiting = 64 * fleet.ShardSize // rows held before the hosts have to wait
-	maxGroups  = 16                   // proposals made at once
+	maxWaiting = 64 * fleet.ShardSize // buffered rows before backpressure applies
+	maxGroups  = 16                   // concurrent proposals
 )
 
-// item is one row on its way into the log.
+// item is an invocation row queued for the log.
 type item struct {
 	command  fleet.CommandID
 	attempt  uint32
 	row      fleet.Invocation
-	due      time.Time      // zero: now
-	urgent   bool           // does not wait for proposals under way
+	due      time.Time      // when to flush; zero means immediately
+	urgent   bool           // bypasses proposals in flight
 	detail   []byte         // stored before the row is proposed
-	expected int            // with this many rows waiting, it is due at once; 0 for never
-	reply    chan<- decided // has room for one; may be nil
+	expected int            // flush as soon as this many rows are queued; 0 disables this
+	reply    chan<- decided // must have a buffer of one; may be nil
 }
 
 type decided struct {
@@ -44,9 +44,9 @@ type decided struct {
 	err   error
 }
 
-// collector makes shards of rows. Rows gather while proposals are under way or until
-// one is due, and the next proposals take them all. What is urgent has a second
-// way, and takes along what waits beside it.
+// collector batches rows into one log entry per shard. Rows accumulate while proposals are in
+// flight or until one is due, and are then flushed together. Urgent rows are flushed
+// separately, along with the other queued rows of their shard.
 type collector struct {
 	cfg Config
 	in  chan item
@@ -56,23 +56,23 @@ func newCollector(cfg Config) *collector {
 	return &collector{cfg: cfg, in: make(chan item, fleet.ShardSize)}
 }
 
-// add waits for room and hands over a row. Outside leadership nobody takes it:
-// the caller's context ends the wait.
+// add queues a row, blocking while the queue is full. Only a leader drains the queue; on other
+// hosts, ctx ends the wait.
 func (c *collector) add(ctx context.Context, it item) error {
 	select {
 	case c.in <- it:
 		return nil
 	case <-ctx.Done():
-		return fleet.Errorf(fleet.Unavailable, "too many results wait to be decided: %w", context.Cause(ctx))
+		return fleet.Errorf(fleet.Unavailable, "too many results are waiting to be committed: %w", context.Cause(ctx))
 	}
 }
 
-// mark notes what a host said of the command that it holds. It may be lost: the
-// host is then asked again and says the same.
+// mark queues a non-final state that a host reported. The update may be dropped; the host is
+// then asked again and gives the same answer.
 func (c *collector) mark(cmd *fleet.Command, index uint32, said fleet.InvocationState, why string) {
 	delay := markDelay
 	if cmd.Staged() {
-		delay = turnBatch // others wait for it
+		delay = turnBatch // releasing other targets depends on this update
 	}
 	select {
 	case c.in <- item{command: cmd.ID, attempt: cmd.Attempt, due: c.cfg.Now().Add(delay), row: fleet.Invocation{Index: index, State: said, Code: -1, Reason: why}}:
@@ -86,7 +86,7 @@ type shard struct {
 	number  uint32
 }
 
-// group is the rows of one shard that wait, by index.
+// group holds the queued rows of one shard, by target index.
 type group map[uint32]*waiting
 
 type waiting struct {
@@ -114,11 +114,11 @@ func (g group) put(it item) {
 	}
 }
 
-// backlog is the rows that wait, with a summary that each new row updates.
+// backlog holds the queued rows and running totals.
 type backlog struct {
 	groups      map[shard]group
 	rows, bytes int
-	due         time.Time // of the first; zero: now
+	due         time.Time // earliest flush time; zero means immediately
 	urgent      bool
 }
 
@@ -165,18 +165,18 @@ func (b *backlog) take(which func(group) bool) map[shard]group {
 
 func (c *collector) run(ctx context.Context) {
 	b := backlog{groups: map[shard]group{}}
-	var flushed, rushed chan struct{} // open while proposals are under way, and while urgent ones are
+	var flushed, rushed chan struct{} // open while normal and urgent proposals, respectively, are in flight
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer func() {
 		for _, g := range b.groups {
-			g.answer(decided{err: fleet.Errorf(fleet.NotLeader, "this host no longer leads")})
+			g.answer(decided{err: fleet.Errorf(fleet.NotLeader, "this host is no longer the leader")})
 		}
 	}()
 	for {
 		in := c.in
 		if b.rows >= maxWaiting || b.bytes >= maxWaitingBytes {
-			in = nil // the hosts wait
+			in = nil // apply backpressure
 		}
 		if rushed == nil && b.urgent {
 			rushed = c.flush(ctx, &wg, b.take(group.urgent))
@@ -219,8 +219,8 @@ func (g group) urgent() bool {
 	return false
 }
 
-// propose puts each shard into an entry of its own and answers who waits, when a
-// second voter has the details; the next proposals do not wait for that.
+// propose commits one entry per shard, and replies to the waiters once a second voter has the
+// details. Later proposals do not wait for that copy.
 func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch map[shard]group) {
 	var copied, wg sync.WaitGroup
 	if details := c.keepBatch(batch); len(details) > 0 {
@@ -236,7 +236,7 @@ func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch 
 			slices.SortFunc(e.Rows, func(a, b fleet.Invocation) int { return cmp.Compare(a.Index, b.Index) })
 			a, err := c.cfg.Propose(ctx, e)
 			if err = cmp.Or(err, a.Err); err != nil {
-				c.cfg.Logger.Warn("results not decided", "command", key.command, "err", err)
+				c.cfg.Logger.Warn("failed to commit results", "command", key.command, "err", err)
 				g.answer(decided{err: err})
 				return
 			}
@@ -251,7 +251,7 @@ func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch 
 
 func (c *collector) keep(details [][]byte) error {
 	if err := c.cfg.Keep(details); err != nil {
-		return fleet.Errorf(fleet.Unavailable, "the details of a result could not be kept: %w", err)
+		return fleet.Errorf(fleet.Unavailable, "failed to store result details: %w", err)
 	}
 	return nil
 }
@@ -273,7 +273,7 @@ func (c *collector) keepBatch(batch map[shard]group) (details [][]byte) {
 	if err == nil {
 		return details
 	}
-	c.cfg.Logger.Warn("results not decided", "err", err)
+	c.cfg.Logger.Warn("failed to commit results", "err", err)
 	for key, g := range batch {
 		for index, w := range g {
 			if len(w.detail) > 0 {

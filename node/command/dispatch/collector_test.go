@@ -16,12 +16,12 @@ import (
 
 const commandA, commandB = fleet.CommandID("00000000-0000-4000-8000-00000000000a"), fleet.CommandID("00000000-0000-4000-8000-00000000000b")
 
-// log stands for the log: it notes each entry, holds it as long as the test
-// says and answers with its number.
+// log is a fake Raft log. It records each entry, waits for the configured latency and returns
+// the entry's index.
 type log struct {
 	t       *testing.T
 	begin   time.Time
-	takes   time.Duration // of one proposal
+	takes   time.Duration // latency of one proposal
 	fails   error
 	refuses error
 
@@ -49,7 +49,7 @@ func (l *log) propose(ctx context.Context, body entry.Body) (raftfsm.Answer, err
 	return raftfsm.Answer{Index: index, Err: l.refuses}, l.fails
 }
 
-// collecting runs a collector over a log in a bubble.
+// collecting runs a collector against a fake log, in simulated time.
 func collecting(t *testing.T, name string, f func(t *testing.T, c *collector, l *log)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -75,7 +75,7 @@ func (c *collector) mustAdd(t *testing.T, it item) {
 	}
 }
 
-// all is what was logged so far: command, states by index and time.
+// all returns the entries so far: command, states by index, and time.
 func (l *log) all() (lines []string) {
 	for {
 		select {
@@ -241,15 +241,15 @@ func TestCollectorEnds(t *testing.T) {
 		cancel()
 		<-done
 		if d := <-proposed; !errors.Is(d.err, context.Canceled) {
-			t.Errorf("what was proposed: %+v", d)
+			t.Errorf("proposed row: %+v", d)
 		}
 		if d := <-waiting; fleet.KindOf(d.err) != fleet.NotLeader {
-			t.Errorf("what waited: %+v", d)
+			t.Errorf("queued row: %+v", d)
 		}
 	})
 }
 
-// TestCollectorIsBounded: when the log does not keep up the hosts wait.
+// The collector applies backpressure when the log does not keep up.
 func TestCollectorIsBounded(t *testing.T) {
 	collecting(t, "", func(t *testing.T, c *collector, l *log) {
 		l.takes = time.Hour
@@ -270,7 +270,7 @@ func TestCollectorIsBounded(t *testing.T) {
 		if want := maxWaiting + cap(c.in); taken != want {
 			t.Errorf("%d rows were taken, want %d", taken, want)
 		}
-		for range 10 { // a mark is dropped instead
+		for range 10 { // mark drops its update instead of blocking
 			c.mark(&fleet.Command{ID: commandA, Attempt: 1}, 1, fleet.InProgress, "")
 		}
 		time.Sleep(2 * time.Hour)

@@ -1,25 +1,22 @@
-// Package dispatch brings committed commands to their hosts and the hosts'
-// answers into the log. It works on the leader only, from committed state
-// only, so that a new leader goes on where the old one stopped: it delivers
-// again to every host that no row says has accepted, and the hosts' journals
-// drop what they already have.
+// Package dispatch delivers committed commands to their hosts and commits the hosts' results.
+// It runs only on the leader and uses only committed state, so a new leader resumes where the
+// old one stopped: it redelivers to every host whose acceptance is not committed, and the
+// hosts' journals discard duplicates.
 //
-// A cancelled target gets a voter's signed Cancel instead, again and again, until
-// its row is final: also one that nobody is known to have delivered to, because
-// an earlier leader may have, or a delivery may still be on its way. A voter that
-// does not lead does this too where the leader seems not to, and nothing else
-// (BringCancels).
+// A canceled target is instead sent a voter-signed Cancel, with retries until its row is
+// final. This includes targets with no known delivery, because an earlier leader may have
+// delivered the command or a delivery may be in flight. Other voters also send cancellations,
+// and nothing else, if the leader appears not to (DeliverCancels).
 //
-// A staged command is delivered to all its hosts, which wait. Who begins next is
-// decided in the log, by what is in the log (nextTurns), before the host hears of
-// it; then it is told so by a voter's signed Release, again and again, until its
-// row says that it began or ended. Cancels and releases take the way of the
-// command, through relays, and go directly to who did not act on them.
+// A staged command is delivered to all of its hosts, which then wait. The next hosts to start
+// are chosen from committed state (nextTurns), and the choice is committed before they are
+// notified. Each is then sent a voter-signed Release, with retries until its row shows that it
+// started or finished. Cancels and releases follow the command's route through relays, and are
+// sent directly to hosts that did not act on them.
 //
-// What it does not do: it never decides that a host may run something (that is
-// the ticket, package cosign) and never invents an answer. A row becomes final
-// on the host's signed word, or by the log entry Expire once the host may no
-// longer start.
+// The package never authorizes a host to run anything (the ticket does; see package cosign)
+// and never fabricates a result. A row becomes final through the host's signed result, or
+// through an Expire entry once the host can no longer start.
 package dispatch
 
 import (
@@ -38,85 +35,84 @@ import (
 )
 
 const (
-	// Skew is how long after a deadline a row is given up by the quorum: the
-	// fleet time of a host may lie that far behind.
+	// Skew is how long after a deadline the voters expire a row, since a host's fleet time may lag
+	// by that much.
 	Skew = entry.Skew
 
 	deliverTimeout = 10 * time.Second
 	firstRetry     = 250 * time.Millisecond
 	lastRetry      = 10 * time.Second
-	lastCollect    = 2 * time.Second // as lastRetry, for a ticket: no host hears of the command until there is one
+	lastCollect    = 2 * time.Second // maximum backoff for collecting ticket signatures; short because delivery waits for the ticket
 	// releaseGrace lets a release take effect before a stopped command's host is asked whether it
 	// has started. Otherwise it could say no, start, and be cancelled in the middle of its script.
 	releaseGrace = 2 * time.Second
-	// redeliver is when a host that took the command is asked again if still no
-	// row says so: what it answered was lost on its way into the log.
+	// redeliver is the delay before asking a host again if it accepted the command but the
+	// acceptance was not committed.
 	redeliver     = 5 * time.Second
-	maxDeliveries = 256 // under way at once, over all commands
-	maxOfCommand  = 192 // and of one command: hosts that do not answer must not hold up the others
+	maxDeliveries = 256 // concurrent deliveries across all commands
+	maxOfCommand  = 192 // concurrent deliveries per command, so that unreachable hosts cannot block other commands
 
-	// takeover is how long a new leader gives up nothing. While there was no
-	// leader the hosts could not report; they try again at least every minute.
+	// takeover is how long a new leader waits before expiring rows. Hosts could not report while
+	// there was no leader, and they retry at least once a minute.
 	takeover = Skew + 30*time.Second
 )
 
-// Config is what a dispatcher works with. All functions are safe for
-// concurrent use.
+// Config holds a Dispatcher's dependencies. All functions are safe for concurrent use.
 type Config struct {
 	Store   func() *state.Store
 	Propose func(ctx context.Context, body entry.Body) (raftfsm.Answer, error)
 
-	// Collect gives the signed ticket of the newest mint, or cosign.ErrStaleMint.
+	// Collect returns the signed ticket for the newest mint, or cosign.ErrStaleMint.
 	Collect   func(ctx context.Context, c *fleet.Command) (*ticket.Signed, error)
 	StaleMint error // cosign.ErrStaleMint; a field because siblings do not import each other
 
 	Deliver func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error)
 
-	// SignCancel signs that a command is cancelled at indexes, or everywhere.
+	// SignCancel signs a cancellation for the targets at indexes, or for all targets.
 	SignCancel func(c *fleet.Command, indexes []uint32) ([]byte, error)
 	Cancel     func(ctx context.Context, node fleet.NodeID, req *rpc.CancelRequest) (*rpc.DeliverResponse, error)
-	// SignRelease signs that targets at indexes were released at a stamp.
+	// SignRelease signs the order to start the targets at indexes, which were released at the given stamp.
 	SignRelease func(c *fleet.Command, released int64, indexes []uint32) ([]byte, error)
 	Release     func(ctx context.Context, node fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error)
-	// Hold reports that nothing is to be delivered to a node now; nil holds
-	// nobody. The rows stay open.
+	// Hold reports whether deliveries to a node are suspended. Its rows stay open. Hold may be nil.
 	Hold func(node fleet.NodeID) bool
-	// Apart gives, for one decision about a command, who of its targets must not begin
-	// while others are at it; nil holds nobody. Whom it does not hold begins.
+	// Apart returns a predicate, valid for one scheduling pass, that reports whether a target must
+	// wait for other hosts to finish. A target for which it returns false counts as started. Apart
+	// may be nil.
 	Apart func(c *fleet.Command) func(node fleet.NodeID) bool
 
-	// Tree is how commands for many hosts travel through relays; nil delivers
-	// to each host directly.
+	// Tree configures delivery through relays for commands with many targets. If nil, all
+	// deliveries are direct.
 	Tree *TreeConfig
 
 	// Keep stores the details of results on this host.
 	Keep func(details [][]byte) error
-	// Copy brings details that Keep stored to a second voter, before their hosts
-	// hear that their results are decided. What it cannot do now it does later.
+	// Copy replicates details stored by Keep to a second voter before the results are
+	// acknowledged. Failed copies are retried later.
 	Copy func(ctx context.Context, details [][]byte)
 
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// Dispatcher follows the open commands while this host leads.
+// Dispatcher drives the open commands while this host is the leader.
 type Dispatcher struct {
 	cfg   Config
-	slots chan struct{} // one token for each delivery under way
+	slots chan struct{} // semaphore for deliveries in flight
 	coll  *collector
-	since time.Time // when this host began to lead
+	since time.Time // when this host became the leader
 
-	pace  relay.Pace     // of the leader's children in trees
-	trees sync.WaitGroup // trees at work
+	pace  relay.Pace     // response times of the leader's children in relay trees
+	trees sync.WaitGroup // running relay trees
 
 	blameMu sync.Mutex // guards blamed
 	blamed  map[fleet.NodeID]*Blame
 
-	carriagesMu sync.Mutex // guards carriages
+	carriagesMu sync.Mutex // guards fanouts
 	carriages   map[fleet.CommandID]*carriage
 }
 
-// New makes a dispatcher; Lead makes it work.
+// New returns a Dispatcher. Call Lead to start it.
 func New(cfg Config) *Dispatcher {
 	return &Dispatcher{cfg: cfg, slots: make(chan struct{}, maxDeliveries), coll: newCollector(cfg),
 		blamed: map[fleet.NodeID]*Blame{}, carriages: map[fleet.CommandID]*carriage{}}
@@ -149,7 +145,7 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 			following[c.ID] = true
 			wg.Go(func() {
 				if err := d.follow(ctx, c.ID); err != nil && ctx.Err() == nil {
-					d.cfg.Logger.Error("command not followed to its end", "command", c.ID, "err", err)
+					d.cfg.Logger.Error("failed to dispatch command", "command", c.ID, "err", err)
 				}
 				select {
 				case ended <- c.ID:
@@ -169,13 +165,13 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 	}
 }
 
-// Report takes a host's signed result and answers the log index under which
-// it, or an earlier one for the same target, is final. The caller has verified
-// that the channel is node's.
+// Report commits a host's signed result and returns the log index at which it, or an earlier
+// result for the same target, became final. The caller must have authenticated the connection
+// as node.
 func (d *Dispatcher) Report(ctx context.Context, node fleet.NodeID, result, detail []byte) (uint64, error) {
 	r, err := ticket.ParseResult(result)
 	if err != nil {
-		return 0, fleet.Errorf(fleet.Invalid, "the result cannot be read: %w", err)
+		return 0, fleet.Errorf(fleet.Invalid, "cannot parse result: %w", err)
 	}
 	c := d.cfg.Store().Command(r.Command)
 	if c == nil {
@@ -195,24 +191,24 @@ func (d *Dispatcher) Report(ctx context.Context, node fleet.NodeID, result, deta
 	case a := <-reply:
 		return a.index, a.err
 	case <-ctx.Done():
-		return 0, fleet.Errorf(fleet.Unknown, "the result was not decided in time: %w", context.Cause(ctx))
+		return 0, fleet.Errorf(fleet.Unknown, "timed out waiting for the result to be committed: %w", context.Cause(ctx))
 	}
 }
 
-// submit checks a result against the command's row and hands it to the
-// collector; reply, if not nil, hears of the decision.
+// submit validates a result against the command and passes it to the collector. If reply is
+// not nil, it receives the outcome of the commit.
 func (d *Dispatcher) submit(ctx context.Context, c *fleet.Command, node fleet.NodeID, result, detail []byte, reply chan<- decided) error {
 	store := d.cfg.Store()
 	row, err := Accept(store, c, node, result, detail)
 	if err != nil {
 		return err
 	}
-	// What is final already is acknowledged again. Its host did not hear that it was
-	// decided: the leader of then may have died with the only copy of the details.
+	// Acknowledge an already final result again. The host missed the first acknowledgement, and
+	// the previous leader may have died with the only copy of the details.
 	var decidedAt uint64
 	wanted := len(detail) > 0
 	if c.History != nil {
-		decidedAt = c.Index // of the seal: what the row says is not at hand
+		decidedAt = c.Index // the row is archived, so use the index of the Seal entry
 	} else if old := store.Invocation(c.ID, row.Index); old != nil && old.State.Final() {
 		decidedAt = old.Decided
 		wanted = wanted && old.Detail == row.Detail
@@ -231,7 +227,7 @@ func (d *Dispatcher) submit(ctx context.Context, c *fleet.Command, node fleet.No
 	}
 	it := item{
 		command: c.ID, attempt: c.Attempt, row: row, reply: reply, detail: detail,
-		urgent: c.Staged() && row.State.IsError(), // others must not begin meanwhile
+		urgent: c.Staged() && row.State.IsError(), // commit failures before more targets start
 	}
 	if now := store.Command(c.ID); now != nil && !c.Staged() && now.Unfinished() > MaxDirect {
 		it.expected = now.Unfinished()
@@ -240,13 +236,13 @@ func (d *Dispatcher) submit(ctx context.Context, c *fleet.Command, node fleet.No
 	return d.coll.add(ctx, it)
 }
 
-// Accept checks that result is node's own, signed word about its own target of
-// c, and makes a row of it.
+// Accept verifies that result is signed by node and is for node's own invocation of c, and
+// converts it to a row.
 func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, detail []byte) (fleet.Invocation, error) {
 	var none fleet.Invocation
 	r, err := ticket.ParseResult(result)
 	if err != nil {
-		return none, fleet.Errorf(fleet.Invalid, "the result cannot be read: %w", err)
+		return none, fleet.Errorf(fleet.Invalid, "cannot parse result: %w", err)
 	}
 	n := store.Node(node)
 	if n == nil {
@@ -260,7 +256,7 @@ func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, det
 	case r.Fleet != info.ID:
 		return none, fleet.Errorf(fleet.Denied, "the result is for another fleet")
 	case r.Node != node:
-		return none, fleet.Errorf(fleet.Denied, "node %s reports for node %s", node, r.Node)
+		return none, fleet.Errorf(fleet.Denied, "node %s sent a result that belongs to node %s", node, r.Node)
 	case r.Command != c.ID || r.Attempt != c.Attempt:
 		return none, fleet.Errorf(fleet.Denied, "the result is for command %s attempt %d, not %s attempt %d", r.Command, r.Attempt, c.ID, c.Attempt)
 	case int64(r.Index) >= int64(len(c.Targets)) || c.Targets[r.Index] != node:
@@ -268,14 +264,14 @@ func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, det
 	case !r.State.Final() || !r.State.Valid() || r.State == fleet.Terminated:
 		return none, fleet.Errorf(fleet.Invalid, "a host cannot report state %s", r.State)
 	case len(detail) > 0 && fleet.Sum(detail) != r.Detail:
-		return none, fleet.Errorf(fleet.Denied, "the details are not those that the result names")
+		return none, fleet.Errorf(fleet.Denied, "result details do not match the signed digest")
 	}
 	row := fleet.Invocation{
 		Index: r.Index, State: r.State, Code: r.Code, Started: r.Started, Ended: r.Ended,
 		Detail: r.Detail, DetailSize: r.DetailSize, Reason: r.Reason, Signature: r.Signature,
 	}
-	// Rows of many hosts share an entry: one that Apply would refuse must not
-	// take the others with it.
+	// Rows from many hosts share an entry, so check this one now: if Apply rejected it, the others
+	// would be lost too.
 	alone := &entry.Results{Stamp: c.Created, Command: c.ID, Attempt: c.Attempt, Rows: []fleet.Invocation{row}}
 	if err := alone.Check(); err != nil {
 		return none, err

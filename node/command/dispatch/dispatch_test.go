@@ -20,14 +20,14 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// TestCommand is the life of a command: delivered to all, run, reported.
+// TestCommand covers a command's lifecycle: delivery, execution and reporting.
 func TestCommand(t *testing.T) {
 	bubble(t, "", 3, func(t *testing.T, w *world) {
 		c := w.send(1)
 		detail := []byte("what the steps printed")
 		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			checkDelivery(t, w, c, n, req)
-			if n == 2 { // has done it before and lost the acknowledgement
+			if n == 2 { // already ran the command and missed the acknowledgement
 				return &rpc.DeliverResponse{State: rpc.DeliverDone, Result: w.result(c, 2)}, nil
 			}
 			return accepts(n, req)
@@ -74,7 +74,7 @@ func TestCommand(t *testing.T) {
 	})
 }
 
-// checkDelivery is what a host checks before it takes a command.
+// checkDelivery verifies a delivery as a host would.
 func checkDelivery(t *testing.T, w *world, c *fleet.Command, n int, req *rpc.DeliverRequest) {
 	t.Helper()
 	signed, err := ticket.ParseSigned(req.Ticket)
@@ -98,8 +98,8 @@ func checkDelivery(t *testing.T, w *world, c *fleet.Command, n int, req *rpc.Del
 	}
 }
 
-// TestUnreachable: a host that never answers is tried less and less often until
-// it may no longer start, and given up when its clock cannot say otherwise.
+// An unreachable host is retried with backoff until its start deadline, and its row expires
+// once the allowed clock skew has also passed.
 func TestUnreachable(t *testing.T) {
 	tries := seconds(0, 0.25, 0.75, 1.75, 3.75, 7.75, 15.75, 25.75, 35.75, 45.75, 55.75)
 	bubble(t, "one of one", 1, func(t *testing.T, w *world) {
@@ -122,8 +122,8 @@ func TestUnreachable(t *testing.T) {
 		w.until("ended", w.ended(c))
 		wantTimes(t, "deliveries", w.delivered(0), tries)
 		wantTimes(t, "deliveries", w.delivered(1), seconds(0))
-		// Not reached: after not-after. Reached, and never heard of again:
-		// after the command expired.
+		// An unreached host expires after NotAfter. One that accepted but never reported expires with
+		// the command.
 		var at []time.Duration
 		for _, p := range w.proposals(entry.KindExpire) {
 			at = append(at, p.at)
@@ -182,7 +182,7 @@ func TestNotReady(t *testing.T) {
 			asks := tc.resp.State != 9 && tc.resp.Result == nil
 			want := seconds(0, 0.25, 0.75, 1.75, 3.75, 7.75)
 			if asks {
-				want = seconds(0, 0, 0.5, 1.5, 3.5, 7.5) // with the trust.json at once, but once
+				want = seconds(0, 0, 0.5, 1.5, 3.5, 7.5) // one immediate retry, with trust.json
 			}
 			wantTimes(t, "deliveries", w.delivered(0), want)
 			if s := w.state(c, 0); s != fleet.InProgress {
@@ -197,8 +197,8 @@ func TestNotReady(t *testing.T) {
 	}
 }
 
-// TestNewerTrust: a host that does not accept the ticket is asked again as soon
-// as there is a newer trust.json, however long it has waited by then.
+// A host that rejects the ticket is retried as soon as there is a newer trust.json, regardless
+// of backoff.
 func TestNewerTrust(t *testing.T) {
 	bubble(t, "", 3, func(t *testing.T, w *world) {
 		c := w.send(1)
@@ -215,7 +215,7 @@ func TestNewerTrust(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		txn := w.store().Write() // not a change of voters is tested here
+		txn := w.store().Write() // write directly; changing voters is not under test
 		txn.PutTrust(next)
 		txn.Commit()
 		time.Sleep(200 * time.Millisecond)
@@ -225,8 +225,8 @@ func TestNewerTrust(t *testing.T) {
 	})
 }
 
-// TestSaid: the row of a host that answered, and did not take the command, says
-// what it answered; that of one that was not reached does not.
+// The row of a host that refused the command includes its reason. The row of an unreached host
+// does not.
 func TestSaid(t *testing.T) {
 	bubble(t, "", 3, func(t *testing.T, w *world) {
 		c := w.send(1)
@@ -252,7 +252,7 @@ func TestSaid(t *testing.T) {
 	})
 }
 
-// TestRefusedByWord: a host that may not start it says so, signed.
+// A host that must not start the command returns a signed refusal.
 func TestRefusedByWord(t *testing.T) {
 	bubble(t, "", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
@@ -269,7 +269,7 @@ func TestRefusedByWord(t *testing.T) {
 	})
 }
 
-// TestOnlyPending: a new leader goes on from the rows.
+// A new leader resumes from the committed rows.
 func TestOnlyPending(t *testing.T) {
 	bubble(t, "", 4, func(t *testing.T, w *world) {
 		c := w.send(1)
@@ -315,7 +315,7 @@ func TestNewLeader(t *testing.T) {
 	})
 	bubble(t, "after not-after", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
-		time.Sleep(61 * time.Second) // nobody led
+		time.Sleep(61 * time.Second) // no leader
 		w.host = accepts
 		w.lead()
 		time.Sleep(time.Second)
@@ -324,7 +324,7 @@ func TestNewLeader(t *testing.T) {
 		}
 		c = w.store().Command(c.ID)
 		if c.Mint.N != 1 {
-			t.Errorf("mint %d for nobody", c.Mint.N)
+			t.Errorf("created mint %d with no host left to deliver to", c.Mint.N)
 		}
 	})
 	bubble(t, "is stopped while it waits", 1, func(t *testing.T, w *world) {
@@ -349,8 +349,7 @@ func TestNewLeader(t *testing.T) {
 	})
 }
 
-// TestRemint: a mint that is too old to be signed is followed by another, and
-// the tickets carry it.
+// A mint that is too old to sign is replaced, and tickets use the new one.
 func TestRemint(t *testing.T) {
 	long := func(w *world) *fleet.Command { // an hour to deliver it
 		c := *w.send(1)
@@ -438,8 +437,8 @@ func TestRemint(t *testing.T) {
 	})
 }
 
-// TestLostMark: a host took the command and no row says so: it is asked again,
-// so that it is not given up as never reached.
+// If a host's acceptance is not committed, the host is asked again, so that it does not expire
+// as unreached.
 func TestLostMark(t *testing.T) {
 	bubble(t, "", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
@@ -478,8 +477,7 @@ func TestLostMark(t *testing.T) {
 	})
 }
 
-// TestSilentHostHoldsNobodyUp: one host takes the call and says nothing, another
-// is not ready at first; each has its own pace.
+// One host hangs and another is not ready at first. Each is retried independently.
 func TestSilentHostHoldsNobodyUp(t *testing.T) {
 	bubble(t, "", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
@@ -537,14 +535,14 @@ func TestDeliveriesAreBounded(t *testing.T) {
 	})
 }
 
-// TestAccept is what host 1 could send about a command, and others in its name.
+// TestAccept covers valid and forged results for host 1.
 func TestAccept(t *testing.T) {
 	detail := []byte("detail")
 	for _, tc := range []struct {
 		name   string
 		change func(r *ticket.Result)
 		sign   int // number of the key that signs
-		from   int // number of the host that the channel is of
+		from   int // number of the host on the connection
 		detail []byte
 		damage func([]byte) []byte
 		kind   fleet.Kind // Other: accepted
@@ -563,7 +561,7 @@ func TestAccept(t *testing.T) {
 		{name: "over another host's channel", sign: 1, from: 2, kind: fleet.Unauthenticated, part: "not signed by"},
 		{name: "signed with another key", sign: 2, from: 1, kind: fleet.Unauthenticated, part: "not signed by"},
 		{name: "altered", sign: 1, from: 1, damage: func(b []byte) []byte { b[len(b)-1] ^= 1; return b }, kind: fleet.Unauthenticated, part: "not signed by"},
-		{name: "cut off", sign: 1, from: 1, damage: func(b []byte) []byte { return b[:len(b)-1] }, kind: fleet.Invalid, part: "cannot be read"},
+		{name: "cut off", sign: 1, from: 1, damage: func(b []byte) []byte { return b[:len(b)-1] }, kind: fleet.Invalid, part: "cannot parse result"},
 		{name: "from a stranger", sign: 9, from: 9, change: func(r *ticket.Result) { r.Node = node(9) }, kind: fleet.Denied, part: "not enrolled"},
 		{name: "another fleet", sign: 1, from: 1, change: func(r *ticket.Result) { r.Fleet = fleet.IDOf(key('R', 1).Public()) }, kind: fleet.Denied, part: "another fleet"},
 		{name: "another command", sign: 1, from: 1, change: func(r *ticket.Result) { r.Command = "00000000-0000-4000-8000-000000000002" },
@@ -577,8 +575,8 @@ func TestAccept(t *testing.T) {
 		{name: "a state of the next release", sign: 1, from: 1, change: func(r *ticket.Result) { r.State = 99 }, kind: fleet.Invalid, part: "not final"},
 		{name: "what only the quorum says", sign: 1, from: 1, change: func(r *ticket.Result) { r.State = fleet.Terminated }, kind: fleet.Invalid, part: "cannot report"},
 		{name: "other details", sign: 1, from: 1, detail: []byte("others"), change: func(r *ticket.Result) { r.Detail, r.DetailSize = fleet.Sum(detail), 6 },
-			kind: fleet.Denied, part: "not those that the result names"},
-		{name: "details that it does not name", sign: 1, from: 1, detail: detail, kind: fleet.Denied, part: "not those that the result names"},
+			kind: fleet.Denied, part: "do not match the signed digest"},
+		{name: "details that it does not name", sign: 1, from: 1, detail: detail, kind: fleet.Denied, part: "do not match the signed digest"},
 		{name: "a time after all times", sign: 1, from: 1, change: func(r *ticket.Result) { r.Ended = 1<<63 - 1 }, kind: fleet.Invalid, part: "time"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -620,13 +618,13 @@ func TestAccept(t *testing.T) {
 
 func node(n int) fleet.NodeID { return fleet.NodeIDOf(key('A', n).Public()) }
 
-// sign signs a result, also one that ticket.SignResult would not.
+// sign signs a result, even one that ticket.SignResult would reject.
 func sign(t *testing.T, k identity.PrivateKey, r ticket.Result) []byte {
 	t.Helper()
 	payload := r.Encode()
 	b := identity.EncodeSigned(payload, k.Sign(identity.UseResult, payload))
 	if good := ticket.SignResult(k, r); good != nil && !bytes.Equal(b, good) {
-		t.Fatal("signed otherwise than ticket.SignResult")
+		t.Fatal("signature differs from ticket.SignResult")
 	}
 	return b
 }
@@ -713,11 +711,11 @@ func TestReport(t *testing.T) {
 	})
 }
 
-// FuzzAccept: no bytes but those that the host signed become a row.
+// FuzzAccept checks that only bytes signed by the host become a row.
 func FuzzAccept(f *testing.F) {
 	w := newWorld(f, 3)
 	c := w.send(1)
-	fixed := func(r *ticket.Result) { r.Started, r.Ended = 1, 2 } // the same in each process that fuzzes
+	fixed := func(r *ticket.Result) { r.Started, r.Ended = 1, 2 } // deterministic across fuzzing processes
 	own := [][]byte{w.result(c, 1, fixed), w.result(c, 1, fixed, func(r *ticket.Result) { r.Detail = fleet.Sum([]byte("detail")) })}
 	f.Add(own[0], []byte(nil))
 	f.Add(own[1], []byte("detail"))

@@ -18,48 +18,47 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// follower is what the leader remembers of one command. All of it may be lost.
+// follower is the leader's in-memory delivery state for one command. It is safe to lose.
 type follower struct {
 	d      *Dispatcher
-	ticket []byte       // signed ticket of mint, encoded
-	mint   uint32       // of the ticket
+	ticket []byte       // encoded signed ticket
+	mint   uint32       // mint number of the ticket
 	trust  uint32       // version of the trust.json that the ticket was signed under
-	tree   *ticket.Tree // of the targets
+	tree   *ticket.Tree // Merkle tree of the targets
 
-	backoff time.Duration // before the next try to get a ticket
-	next    time.Time     // that try
-	turnAt  time.Time     // when the next turns are decided; zero while there are none
+	backoff time.Duration // delay between attempts to get a ticket
+	next    time.Time     // time of the next attempt
+	turnAt  time.Time     // when to release the next targets; zero if none are ready
 
-	carriage *carriage // nil: all is delivered directly
-	again    bool      // those that wait for their turn were to be given the command again
+	carriage *carriage // nil if all deliveries are direct
+	again    bool      // redelivery to the staged hosts has been attempted
 	hosts    map[uint32]*host
-	busy     int // deliveries under way
+	busy     int // deliveries in flight
 	outcomes chan outcome
-	wg       sync.WaitGroup // the deliveries
+	wg       sync.WaitGroup // delivery goroutines
 }
 
-// host is what the leader remembers of one target.
+// host is the leader's in-memory delivery state for one target.
 type host struct {
-	busy    bool         // a delivery or a cancel is under way
-	stop    func()       // ends the waiting for it
-	what    order        // what it is told now
-	turned  time.Time    // since when
-	missing bool         // its turn has come, and it does not hold the command: deliver it first
-	waits   bool         // too many targets failed, and since then it said that it has not begun
-	tidy    bool         // it knows that its turn will not come
-	took    bool         // it said that it holds the command
-	stale   bool         // it may want a newer trust.json first
-	asked   uint32       // version of the newest trust.json that was sent to it
-	told    bool         // that was sent to it through the tree
-	queued  bool         // its turn has come, and others of its commands are before it
-	by      fleet.NodeID // the relay that did not get it to answer
-	said    string       // its last answer that it does not take the command
-	next    time.Time    // when to send next, if no row says that this is done
+	busy    bool         // an order is in flight
+	stop    func()       // cancels the order in flight
+	what    order        // the order currently being sent
+	turned  time.Time    // when the current order took effect
+	missing bool         // released, but the host lacks the command, so deliver it first
+	waits   bool         // the host confirmed, after too many targets failed, that it has not started
+	tidy    bool         // the host acknowledged a cancel, so it no longer waits for a release
+	took    bool         // the host confirmed that it has the command
+	stale   bool         // the host may need a newer trust.json
+	asked   uint32       // newest trust.json version sent to the host
+	told    bool         // the current order was sent through the relay tree
+	queued  bool         // released, but queued behind other commands on the host
+	by      fleet.NodeID // the relay that failed to reach the host
+	said    string       // the host's latest reason for not accepting the command
+	next    time.Time    // when to resend if the row has not advanced
 	backoff time.Duration
 }
 
-// order is what a host is told: to take the command, that its turn has come, that
-// it is over.
+// order is the kind of request sent to a host: deliver, release or cancel.
 type order uint8
 
 const (
@@ -70,19 +69,19 @@ const (
 
 func (o order) String() string { return [...]string{"deliver", "release", "cancel"}[o] }
 
-// outcome is how one order ended.
+// outcome is the result of sending one order.
 type outcome struct {
 	index   uint32
 	what    order
-	carried bool         // it came through the tree
-	taken   bool         // the host's result was taken already
-	by      fleet.NodeID // the relay that says that the host did not take it
-	stopped bool         // too many targets had failed when it was given
+	carried bool         // received through the relay tree
+	taken   bool         // the host's result was already submitted
+	by      fleet.NodeID // the relay that reported the failed delivery
+	stopped bool         // too many targets had failed when the order was sent
 	resp    *rpc.DeliverResponse
 	err     error
 }
 
-// follow works on one command until it has ended.
+// follow drives one command until it finishes.
 func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 	lead := ctx
 	ctx, cancel := context.WithCancel(ctx)
@@ -91,14 +90,14 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 	defer f.endCarriage(id)
 	defer cancel()
 	var ended time.Time
-	var warned string // a refusal can last until the command expires
+	var warned string // last logged error; the same error can repeat until the command expires
 	for {
 		store := d.cfg.Store()
-		changed, abandoned := store.WatchCommand(id), store.Abandoned() // before the read: no change is missed
+		changed, abandoned := store.WatchCommand(id), store.Abandoned() // watch before reading, so no change is missed
 		retrust := store.WatchTrust()
 		c := store.Command(id)
 		if c == nil {
-			return fmt.Errorf("command %s is gone", id)
+			return fmt.Errorf("command %s no longer exists", id)
 		}
 		if !c.Open() {
 			if ended.IsZero() {
@@ -112,7 +111,7 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 		wait, err := f.step(lead, ctx, store, c)
 		if err != nil && err.Error() != warned {
 			warned = err.Error()
-			d.cfg.Logger.Warn("command waits", "command", id, "err", err)
+			d.cfg.Logger.Warn("command delivery delayed", "command", id, "err", err)
 		}
 		due := time.After(wait)
 		if f.rest(ctx, c) {
@@ -136,16 +135,16 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 	}
 }
 
-// rest pauses between the steps of a large command, because each reads all rows. It takes
-// outcomes meanwhile, and reports whether there were any. It ends early when direct deliveries
-// have made room for many more.
+// throttle pauses between the steps of a large command, because each step reads all rows. It
+// handles outcomes meanwhile and reports whether there were any. It returns early once half of
+// the direct delivery slots have been freed.
 func (f *follower) rest(ctx context.Context, c *fleet.Command) (took bool) {
 	if len(c.Targets) <= relay.Crowd {
 		return false
 	}
 	pause := time.Duration(len(c.Targets)) * restEach
 	if c.Staged() {
-		pause /= 10 // the next turns wait for it
+		pause /= 10 // the pause delays the next releases
 	}
 	for over, busy := time.After(pause), f.busy; busy-f.busy < maxOfCommand/2; took = true {
 		select {
@@ -160,20 +159,20 @@ func (f *follower) rest(ctx context.Context, c *fleet.Command) (took bool) {
 	return took
 }
 
-const restEach = 25 * time.Microsecond // for each target
+const restEach = 25 * time.Microsecond // pause per target
 
-// step does what is due and says how long to wait for the next thing.
+// step sends the orders that are due and returns how long to wait before the next step.
 func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.Command) (time.Duration, error) {
 	now := f.d.cfg.Now()
 	trust := store.Trust().Version
 	rows := store.Invocations(c.ID)
-	var due [3][]uint32 // hosts to tell something now, by order
+	var due [3][]uint32 // targets that are due, by kind of order
 	var again time.Time // when the next host is due
 	apart := func(fleet.NodeID) bool { return false }
-	if !c.Staged() { // else it is asked when a turn is decided
+	if !c.Staged() { // staged commands check this when targets are released
 		apart = f.apart(c)
 	}
-	giveUp := c.Created // stamp at which rows are given up, the first of them
+	giveUp := c.Created // earliest stamp at which a row expires
 	for first, i := true, 0; i < len(rows); i++ {
 		row := &rows[i]
 		what, wanted := f.order(c, row)
@@ -197,7 +196,7 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 			continue
 		}
 		if h.stale && h.asked < trust {
-			h.next = time.Time{} // with ours it may say something else: at once, for each version once
+			h.next = time.Time{} // a newer trust.json may change the answer, so retry immediately, once per version
 		}
 		late := what == orderDeliver && row.State == fleet.Pending && now.UnixNano() >= c.ReachBy() && !h.took
 		switch {
@@ -214,7 +213,7 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	}
 	wait := tidyTime
 	if c.Open() {
-		at := time.Unix(0, giveUp).Add(Skew + 1) // Apply wants it to have passed
+		at := time.Unix(0, giveUp).Add(Skew + 1) // Apply requires the deadline to have passed
 		if patient := f.d.since.Add(takeover); c.Created < f.d.since.UnixNano() && at.Before(patient) {
 			at = patient
 		}
@@ -229,7 +228,7 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	}
 	soon, err := f.turns(ctx, c, rows, now)
 	if err != nil {
-		f.d.cfg.Logger.Debug("turn not decided", "command", c.ID, "err", err)
+		f.d.cfg.Logger.Debug("failed to release the next targets", "command", c.ID, "err", err)
 	}
 	wait = min(wait, soon)
 	if due[orderCancel], err = f.carryCancel(c, due[orderCancel]); err != nil {
@@ -268,7 +267,7 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	return wait, nil
 }
 
-// order is what a host is to be told now; false if it is told nothing.
+// order returns the order to send to a row's host, or false if there is none.
 func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (what order, wanted bool) {
 	h := f.hosts[row.Index]
 	switch row.State {
@@ -279,8 +278,8 @@ func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (what order, w
 		case c.Stopped() && h != nil && h.waits:
 			return orderCancel, true
 		case c.Stopped():
-			// It may have begun and nobody heard: what runs goes on. Its answer
-			// to the command says which it is.
+			// The host may have started without the leader knowing, and a running command must continue.
+			// Redeliver to find out.
 			return orderDeliver, true
 		case h != nil && h.missing:
 			return orderDeliver, true
@@ -294,20 +293,20 @@ func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (what order, w
 	return 0, false
 }
 
-// waitsInVain reports whether the host of a row that has ended may hold the
-// command and wait for a turn that does not come any more: it was stopped, or
-// nobody heard in time that it has it.
+// mayBeStranded reports whether the host of a final row may still hold the staged command,
+// waiting for a release that will never come. This happens if the command was stopped or the
+// host's acceptance arrived too late.
 func waitsInVain(c *fleet.Command, row *fleet.Invocation) bool {
 	return c.Staged() && row.Released == 0 && (row.State == fleet.Terminated || row.State == fleet.DeliveryTimedOut)
 }
 
-// knows reports whether a host knows that its turn does not come.
+// notified reports whether a host knows that it will not be released.
 func (f *follower) knows(index uint32) bool {
 	h := f.hosts[index]
 	return h != nil && h.tidy || f.carriage != nil && f.carriage.has(index)
 }
 
-// tidied reports whether all hosts know that wait for a turn that does not come.
+// allNotified reports whether every stranded host knows that it will not be released.
 func (f *follower) tidied(store *state.Store, c *fleet.Command) bool {
 	if c.Count(fleet.Terminated, fleet.DeliveryTimedOut) == 0 {
 		return true
@@ -320,7 +319,7 @@ func (f *follower) tidied(store *state.Store, c *fleet.Command) bool {
 	return true
 }
 
-// said is what hosts answered that did not take the command.
+// refusals returns the reasons given by hosts that did not accept the command.
 func (f *follower) said() []entry.Said {
 	var all []entry.Said
 	for index, h := range f.hosts {
@@ -341,8 +340,7 @@ func (f *follower) host(index uint32) *host {
 	return h
 }
 
-// turn goes over to telling a host something else. What it was told before does
-// not matter any more, whether it arrived or not.
+// setOrder switches a host to a new order and abandons the previous one, whether or not it arrived.
 func (h *host) turn(what order, now time.Time) {
 	h.what, h.turned, h.told, h.next, h.backoff = what, now, false, time.Time{}, firstRetry
 	if h.busy {
@@ -350,7 +348,7 @@ func (h *host) turn(what order, now time.Time) {
 	}
 }
 
-// since is when the host began to be told what it is told now.
+// since returns when the host's current order took effect.
 func (h *host) since() time.Time {
 	if h == nil {
 		return time.Time{}
@@ -358,9 +356,9 @@ func (h *host) since() time.Time {
 	return h.turned
 }
 
-// authorise makes sure that there is a ticket, with a new mint if the newest
-// can no longer be signed. A ticket that was signed under an older trust.json
-// may lack signatures that hosts now ask for.
+// ensureTicket obtains a ticket, proposing a new mint if the newest is too old to sign. It
+// replaces a ticket signed under an older trust.json, which may lack signatures that hosts now
+// require.
 func (f *follower) authorise(ctx context.Context, c *fleet.Command, now time.Time) error {
 	trust := f.d.cfg.Store().Trust().Version
 	if f.ticket != nil && f.mint == c.Mint.N && f.trust == trust {
@@ -372,10 +370,10 @@ func (f *follower) authorise(ctx context.Context, c *fleet.Command, now time.Tim
 			Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, N: c.Mint.N + 1, NotBefore: now.UnixNano(),
 		})
 		if err = cmp.Or(err, a.Err); err != nil {
-			return fmt.Errorf("mint: %w", err)
+			return fmt.Errorf("start a new signing round: %w", err)
 		}
 		if c = f.d.cfg.Store().Command(c.ID); c == nil {
-			return errors.New("the command is gone")
+			return errors.New("the command no longer exists")
 		}
 		if signed, err = f.d.cfg.Collect(ctx, c); err != nil {
 			return err
@@ -387,7 +385,7 @@ func (f *follower) authorise(ctx context.Context, c *fleet.Command, now time.Tim
 	return nil
 }
 
-// paths is the tree over the targets, made once.
+// paths returns the Merkle tree of the targets, building it on first use.
 func (f *follower) paths(c *fleet.Command) *ticket.Tree {
 	if f.tree == nil {
 		f.tree = ticket.NewTree(c.Targets)
@@ -395,7 +393,7 @@ func (f *follower) paths(c *fleet.Command) *ticket.Tree {
 	return f.tree
 }
 
-// deliver sends the command to one host; take hears how it went.
+// deliver sends the command to one host. The outcome goes to handleOutcome.
 func (f *follower) deliver(ctx context.Context, store *state.Store, c *fleet.Command, index uint32) {
 	req := &rpc.DeliverRequest{
 		Ticket: f.ticket, Index: index, Path: f.paths(c).Path(int(index)),
@@ -409,12 +407,11 @@ func (f *follower) deliver(ctx context.Context, store *state.Store, c *fleet.Com
 	})
 }
 
-// cancel sends hosts a voter's word that the command is cancelled there; take
-// hears how it went.
+// cancel sends a signed cancellation to the targets at indexes. The outcomes go to handleOutcome.
 func (f *follower) cancel(ctx context.Context, store *state.Store, c *fleet.Command, indexes []uint32) error {
 	named := indexes
 	if c.Cancelled() {
-		named = nil // it is one and the same for every host
+		named = nil // one cancellation covers every target
 	}
 	signed, err := f.d.cfg.SignCancel(c, named)
 	if err != nil {
@@ -432,7 +429,7 @@ func (f *follower) cancel(ctx context.Context, store *state.Store, c *fleet.Comm
 	return nil
 }
 
-// send asks one host in the background, as soon as there is a slot.
+// send calls one host in the background as soon as a delivery slot is free.
 func (f *follower) send(ctx context.Context, o outcome, call func(context.Context) (*rpc.DeliverResponse, error)) {
 	h := f.host(o.index)
 	following := ctx
@@ -452,12 +449,12 @@ func (f *follower) send(ctx context.Context, o outcome, call func(context.Contex
 		}
 		select {
 		case f.outcomes <- o:
-		case <-following.Done(): // nobody listens any more, and what came through the tree may fill the queue
+		case <-following.Done(): // the follower has exited, and relayed outcomes may have filled the channel
 		}
 	})
 }
 
-// take acts on how one order ended.
+// handleOutcome updates a host's state after an order completes.
 func (f *follower) take(ctx context.Context, c *fleet.Command, o outcome) {
 	h := f.host(o.index)
 	h.busy = false
@@ -470,16 +467,16 @@ func (f *follower) take(ctx context.Context, c *fleet.Command, o outcome) {
 	switch {
 	case o.by != "":
 		h.by = o.by
-	case answered && h.by != "": // the relay said that it could not be done
+	case answered && h.by != "": // the relay reported this host as unreachable
 		f.d.blame(relay.Failure{Child: h.by, Why: missedHosts, Taken: 1}, c.ID)
 		h.by = ""
 	}
 	if o.what != h.what {
-		return // it was overtaken: turn said when to go on
+		return // superseded; setOrder has scheduled the next send
 	}
 	switch {
 	case h.missing && o.what == orderRelease, answered && h.missing && o.what == orderDeliver:
-		h.missing, h.next = o.what == orderRelease, time.Time{} // deliver it, and then release it, at once
+		h.missing, h.next = o.what == orderRelease, time.Time{} // deliver and then release without delay
 	case answered:
 		h.tidy = o.what == orderCancel
 		if h.told && !h.queued && o.what == orderRelease {
@@ -487,14 +484,14 @@ func (f *follower) take(ctx context.Context, c *fleet.Command, o outcome) {
 		}
 		h.next, h.backoff = now.Add(redeliver), firstRetry
 	case o.carried:
-		h.next = time.Time{} // at once, and directly
+		h.next = time.Time{} // retry directly without delay
 	default:
 		h.next = now.Add(h.backoff)
 		h.backoff = min(2*h.backoff, lastRetry)
 	}
 }
 
-// answered reports whether the host took the command or brought its result.
+// answered reports whether the host accepted the command or returned its result.
 func (f *follower) answered(ctx context.Context, c *fleet.Command, h *host, o outcome) bool {
 	if o.taken {
 		return true
@@ -511,20 +508,20 @@ func (f *follower) answered(ctx context.Context, c *fleet.Command, h *host, o ou
 	case rpc.DeliverStaged:
 		f.d.heard(c, o.index, fleet.Staged, "")
 		h.waits, h.queued = o.what == orderDeliver && o.stopped, o.what == orderRelease
-		return o.what == orderDeliver // a release has to come again until it began
+		return o.what == orderDeliver // a release is resent until the command starts
 	case rpc.DeliverNotHere:
 		h.missing = true
-		log.Info("host does not hold what it is to begin", "reason", o.resp.Reason)
+		log.Info("host cannot start a command that it has not received", "reason", o.resp.Reason)
 	case rpc.DeliverDone, rpc.DeliverRefused:
 		if len(o.resp.Result) == 0 {
-			// It refused without putting its name to it: its trust.json or its
-			// clock may be behind. That is no answer; try again with ours.
+			// An unsigned refusal is not final: the host's trust.json or clock may be behind. Retry with
+			// our trust.json.
 			h.stale, h.said = true, saying("refused: ", o.resp.Reason)
-			log.Warn("host refused without a signed answer", "order", o.what, "reason", o.resp.Reason)
+			log.Warn("host refused command without a signed result, retrying", "order", o.what, "reason", o.resp.Reason)
 			return false
 		}
 		if err := f.d.submit(ctx, c, c.Targets[o.index], o.resp.Result, o.resp.Detail, nil); err != nil {
-			log.Warn("host's answer not taken", "order", o.what, "err", err)
+			log.Warn("failed to accept result from host", "order", o.what, "err", err)
 			return false
 		}
 		return true
@@ -535,15 +532,15 @@ func (f *follower) answered(ctx context.Context, c *fleet.Command, h *host, o ou
 	return false
 }
 
-// heard marks that a host holds the command, if no row says so, and why it does
-// not begin at once.
+// recordAccepted records that a host has the command, and any reason for a delayed start,
+// unless its row already shows this.
 func (d *Dispatcher) heard(c *fleet.Command, index uint32, said fleet.InvocationState, why string) {
 	if row := d.cfg.Store().Invocation(c.ID, index); row != nil && c.Hear(row.State, said) != row.State {
 		d.coll.mark(c, index, said, why)
 	}
 }
 
-// saying is a host's answer as it is told to people.
+// refusalText formats a host's refusal for display, as valid UTF-8 of limited length.
 func saying(state, reason string) string {
 	text := state + strings.ToValidUTF8(reason, "?")
 	return strings.ToValidUTF8(text[:min(len(text), entry.MaxSaidText)], "") // drops a character that the cut splits

@@ -15,28 +15,28 @@ import (
 )
 
 const (
-	// turnBatch is how long a turn waits for others to be decided with it: ends
-	// of a wave come within milliseconds of each other, and one entry can let
-	// all of the next begin.
+	// turnBatch is how long a release waits to be batched with others. The hosts of a wave finish
+	// within milliseconds of each other, so one entry can release the whole next wave.
 	turnBatch = 10 * time.Millisecond
 
-	// tidyTime is how long after its end a leader follows a command that was
-	// stopped, to tell hosts that wait for their turn that there is none. Those
-	// that do not hear of it give up by themselves.
+	// cleanupTime is how long the leader keeps following a stopped command after it ends, to
+	// notify hosts that still wait for a release. Hosts that are not reached time out on their
+	// own.
 	tidyTime = 30 * time.Second
 )
 
-// nextTurns is which targets of a staged command begin next, ascending, by what
-// is decided and nothing else: so whoever leads goes on where the last leader
-// stopped. At most MaxConcurrency may be at it. At first one begins, and for each
-// that is heard to have begun or ended two more, so that the waves are 1, 2, 4,
-// ... as in SSM: a mistake that no host survives long enough to say that it began
-// meets one host, not all that may run at once. One that says nothing until it may
-// not begin any more keeps its place, but does not hold up the waves. When it must
-// be over it counts as an error, and after too many errors none begins.
+// nextTurns returns the indexes, ascending, of the targets of a staged command to release
+// next. It uses committed state, so a new leader resumes where the last one stopped.
 //
-// held reports that a target is not to begin now. It and now are all that is not
-// decided, and neither can make more run than may.
+// At most MaxConcurrency targets run at once. One starts first, and two more for each that
+// reports starting or finishing, giving waves of 1, 2, 4, ... as in SSM. A command that kills
+// its host before the start is reported therefore affects only one host. A target that has not
+// reported by its start deadline keeps its concurrency slot but no longer delays the waves.
+// After its completion deadline it counts as an error, and after too many errors no more
+// targets start.
+//
+// held reports whether a target must not start yet. held and now are the only uncommitted
+// inputs, and neither can raise concurrency above the limit.
 func nextTurns(c *fleet.Command, rows []fleet.Invocation, now int64, held func(index uint32) bool) []uint32 {
 	if !c.Staged() || c.Stopped() {
 		return nil
@@ -64,9 +64,9 @@ func nextTurns(c *fleet.Command, rows []fleet.Invocation, now int64, held func(i
 	return next
 }
 
-// giveUpAt is the stamp at which nothing more is expected of a row that is open.
-// took is that its host said that it holds the command, which no row says yet;
-// cancelled is when this leader first saw that it is.
+// giveUpAt returns the stamp at which an open row expires. accepted means that the host
+// confirmed the command but this is not committed yet; cancelled is when this leader first saw
+// the cancellation.
 func giveUpAt(c *fleet.Command, row *fleet.Invocation, took bool, cancelled time.Time) int64 {
 	switch unheard := row.State == fleet.Pending || row.State == fleet.CancelPending; {
 	case row.State.Holds() && row.Released != 0:
@@ -74,7 +74,7 @@ func giveUpAt(c *fleet.Command, row *fleet.Invocation, took bool, cancelled time
 	case row.State == fleet.Staged, row.State == fleet.Pending && took && c.Staged():
 		return c.NotAfter
 	case row.State == fleet.CancelPending && c.Staged():
-		// It cannot begin any more; but the host's own word is better than ours.
+		// The command can no longer start, but allow time for the host's signed result.
 		return max(c.ReachBy(), cancelled.UnixNano())
 	case unheard && !took:
 		return c.ReachBy()
@@ -82,10 +82,11 @@ func giveUpAt(c *fleet.Command, row *fleet.Invocation, took bool, cancelled time
 	return c.Expires
 }
 
-// turns decides whose turn has come, and says how long to wait for that.
+// releaseNext proposes the next release if one is due, and returns how long to wait before
+// checking again.
 func (f *follower) turns(ctx context.Context, c *fleet.Command, rows []fleet.Invocation, now time.Time) (time.Duration, error) {
 	if c.Count(fleet.Staged) == 0 {
-		return time.Hour, nil // what is decided wakes us
+		return time.Hour, nil // a state change wakes the follower
 	}
 	apart := f.apart(c)
 	next := nextTurns(c, rows, now.UnixNano(), func(index uint32) bool { return f.holds(c, index) || apart(c.Targets[index]) })
@@ -93,7 +94,7 @@ func (f *follower) turns(ctx context.Context, c *fleet.Command, rows []fleet.Inv
 	switch {
 	case len(next) == 0 || now.UnixNano() >= c.NotAfter:
 		f.turnAt = time.Time{}
-		return lastRetry, nil // that a host is held no more, or too late to begin, does not wake us
+		return lastRetry, nil // poll, because a lifted hold or a missed start deadline does not wake the follower
 	case f.turnAt.IsZero() && len(next) < limit:
 		f.turnAt = now.Add(turnBatch)
 	}
@@ -114,7 +115,7 @@ func (f *follower) holds(c *fleet.Command, index uint32) bool {
 	return f.d.cfg.Hold != nil && f.d.cfg.Hold(c.Targets[index])
 }
 
-// apart is Config.Apart for one decision.
+// apart returns the Config.Apart predicate for one scheduling pass. It never returns nil.
 func (f *follower) apart(c *fleet.Command) func(fleet.NodeID) bool {
 	if f.d.cfg.Apart != nil {
 		if apart := f.d.cfg.Apart(c); apart != nil {
@@ -124,7 +125,7 @@ func (f *follower) apart(c *fleet.Command) func(fleet.NodeID) bool {
 	return func(fleet.NodeID) bool { return false }
 }
 
-// carryRelease is through for releases.
+// carryRelease sends releases through the relay tree and returns the targets to contact directly.
 func (f *follower) carryRelease(store *state.Store, c *fleet.Command, indexes []uint32) (direct []uint32, err error) {
 	for released, all := range byTurn(store, c, indexes) {
 		rest, err := f.through(all, ticket.MaxReleased, func(some []uint32) (*rpc.CarryDown, error) {
@@ -139,7 +140,7 @@ func (f *follower) carryRelease(store *state.Store, c *fleet.Command, indexes []
 	return direct, nil
 }
 
-// byTurn is targets by the stamp at which they were released.
+// byTurn groups targets by the stamp at which they were released.
 func byTurn(store *state.Store, c *fleet.Command, indexes []uint32) map[int64][]uint32 {
 	turns := map[int64][]uint32{}
 	for _, index := range indexes {
@@ -149,8 +150,7 @@ func byTurn(store *state.Store, c *fleet.Command, indexes []uint32) map[int64][]
 	return turns
 }
 
-// release tells hosts that their turn has come, each with a voter's signature
-// over the decision that says so; take hears how it went.
+// release sends a signed release directly to the targets at indexes. The outcomes go to handleOutcome.
 func (f *follower) release(ctx context.Context, store *state.Store, c *fleet.Command, indexes []uint32) error {
 	for released, all := range byTurn(store, c, indexes) {
 		for some := range slices.Chunk(all, ticket.MaxReleased) {

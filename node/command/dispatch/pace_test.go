@@ -21,12 +21,12 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// paced makes a command for all hosts with limits.
+// paced creates a rate-controlled command for all hosts.
 func (w *world) paced(n int, concurrency, errors string) *fleet.Command {
 	w.t.Helper()
 	c := w.sendWith(n, func(r *entry.SendCommandV1) { r.MaxConcurrency, r.MaxErrors = concurrency, errors })
 	if !c.Staged() {
-		w.t.Fatalf("%s and %s of %d hosts are no limits", concurrency, errors, len(c.Targets))
+		w.t.Fatalf("limits %s and %s do not enable rate control for %d hosts", concurrency, errors, len(c.Targets))
 	}
 	return c
 }
@@ -72,7 +72,7 @@ func TestNextTurns(t *testing.T) {
 		if got := nextTurns(c, rows, 0, func(uint32) bool { return false }); !slices.Equal(got, tc.want) {
 			t.Errorf("%s: %v, want %v", tc.name, got, tc.want)
 		}
-		// Who is held is passed over, and nobody else loses by it.
+		// Held targets are skipped without delaying the others.
 		for _, index := range nextTurns(c, rows, 0, func(i uint32) bool { return i%2 == 1 }) {
 			if index%2 == 1 {
 				t.Errorf("%s: %d is held and released", tc.name, index)
@@ -81,8 +81,7 @@ func TestNextTurns(t *testing.T) {
 	}
 }
 
-// TestSilentFirst: the first of all is never heard of. The others wait until it
-// may not begin any more, and then go on around it.
+// The first target never responds. The others wait for its start deadline and then proceed without it.
 func TestSilentFirst(t *testing.T) {
 	c := &fleet.Command{
 		MaxConcurrency: "3", MaxErrors: "100%", DeliverySeconds: 60, NotAfter: 1 << 62, Targets: make([]fleet.NodeID, 5), Counts: make([]uint32, 15),
@@ -134,27 +133,27 @@ func TestGiveUpAt(t *testing.T) {
 	}
 }
 
-// model is the hosts of one command, and what must never be.
+// model simulates the hosts of one command and checks invariants.
 type model struct {
 	t       testing.TB
 	w       *world
 	c       *fleet.Command
 	limit   int
 	mayFail int
-	takes   func() time.Duration         // how long it runs, ExecutionSeconds at most
-	ending  func() fleet.InvocationState // how it ends
+	takes   func() time.Duration         // run time, at most ExecutionSeconds
+	ending  func() fleet.InvocationState // final state of a run
 
 	mu      sync.Mutex // guards what follows
 	seed    uint64
 	rand    *rand.Rand
 	hosts   []*modelHost
-	stopped int64 // stamp when too many errors were first seen; 0: they are not
+	stopped int64 // when the error limit was first seen exceeded, or 0
 	running int
 	peak    int
 	begun   int
 }
 
-// modelHost is one host: what its journal and its memory hold.
+// modelHost is one host's journal and in-memory state.
 type modelHost struct {
 	node     int
 	has      bool // the command is in its journal
@@ -164,11 +163,11 @@ type modelHost struct {
 	ends     time.Time
 	result   fleet.InvocationState // 0: none
 	reported bool
-	silent   bool // hears and says nothing
+	silent   bool // unreachable
 	turn     int64
 
-	// toldBefore is that the word that its turn has come was said before too many
-	// targets had failed, or by a leader that could not know: it may be late.
+	// releasedBeforeStop is set if the release was sent before too many targets failed, or by a
+	// leader that could not know. The host may then start late.
 	toldBefore bool
 }
 
@@ -187,8 +186,7 @@ func newModel(t testing.TB, w *world, c *fleet.Command, seed uint64) *model {
 
 func (m *model) row(i int) *fleet.Invocation { return m.w.store().Invocation(m.c.ID, uint32(i)) }
 
-// begin runs the command on a host: what is promised is checked here, where it
-// counts.
+// begin starts the command on a host and checks the invariants at that moment.
 func (m *model) begin(i int) {
 	h := m.hosts[i]
 	h.begun, h.running = true, true
@@ -210,11 +208,11 @@ func (m *model) begin(i int) {
 		m.t.Errorf("seed %d: host %d was released %s after too many errors", m.seed, i, time.Duration(row.Released-m.stopped))
 	}
 	if h.runs > 1 {
-		m.t.Errorf("seed %d: host %d runs for the %d. time", m.seed, i, h.runs)
+		m.t.Errorf("seed %d: host %d ran %d times", m.seed, i, h.runs)
 	}
 }
 
-// live lets time pass on the hosts: what ends by now has ended.
+// advance finishes the runs whose time is up.
 func (m *model) live() {
 	if m.stopped == 0 && m.w.store().Command(m.c.ID).Stopped() {
 		m.stopped = time.Now().UnixNano()
@@ -229,14 +227,14 @@ func (m *model) live() {
 	}
 }
 
-// began is how many hosts began it.
+// began returns how many hosts started the command.
 func (m *model) began() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.begun
 }
 
-// crash takes a host's memory, and what runs there.
+// crash clears a host's in-memory state and interrupts its run.
 func (m *model) crash(i int) {
 	h := m.hosts[i]
 	h.turn = 0
@@ -247,7 +245,7 @@ func (m *model) crash(i int) {
 	}
 }
 
-// check compares how it ended with what the hosts did.
+// check compares the final rows with what the hosts did.
 func (m *model) check() {
 	m.t.Helper()
 	c := m.w.store().Command(m.c.ID)
@@ -273,11 +271,10 @@ func (m *model) check() {
 	}
 }
 
-// TestPaceAgainstModel: leaders decide by nextTurns from what they see of the
-// log, which may be old; their words to the hosts are lost, late, twice and in
-// any order; hosts fall silent, crash and come back. There is a leader at any
-// time, or two, or none. Whatever happens, not more than MaxConcurrency run, none
-// runs twice, none begins that was not released, and every row ends.
+// TestPaceAgainstModel runs nextTurns on possibly stale state, with zero, one or two leaders.
+// Messages are lost, delayed, duplicated and reordered, and hosts go offline, crash and
+// return. At most MaxConcurrency hosts may run at once, none twice or without a release, and
+// every row must end.
 func TestPaceAgainstModel(t *testing.T) {
 	runs := testcheck.Size[uint64](50, 300)
 	if os.Getenv("FLEET_SCALE") != "" {
@@ -303,7 +300,7 @@ func TestPaceAgainstModel(t *testing.T) {
 		})
 	}
 	if stopped < int(runs)/10 || full < int(runs)/4 || began < int(runs) {
-		t.Errorf("of %d runs %d stopped and %d used all places, %d hosts began: they show little", runs, stopped, full, began)
+		t.Errorf("insufficient coverage: of %d runs, %d stopped and %d used all slots; %d hosts started", runs, stopped, full, began)
 	}
 }
 
@@ -323,18 +320,18 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 	}
 	type message struct {
 		to    int
-		order *ticket.Release // nil: the command itself
-		stop  bool            // it is not to begin any more
+		order *ticket.Release // nil for the delivery itself
+		stop  bool            // cancels a released target
 	}
 	speaker := &follower{hosts: map[uint32]*host{}}
-	var air []message // words of leaders to hosts
+	var air []message // messages in flight from leaders to hosts
 	old := w.store().Snapshot()
 	for w.store().Command(c.ID).Open() {
 		time.Sleep(time.Duration(r.IntN(400)) * time.Millisecond)
 		m.live()
 		store := w.store()
 		if r.IntN(8) == 0 {
-			old = w.store().Snapshot() // what a leader that is cut off sees from now on
+			old = w.store().Snapshot() // the stale state of a partitioned leader
 		}
 		if r.IntN(4) == 0 {
 			store = old
@@ -343,11 +340,11 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 		i := r.IntN(n)
 		h := m.hosts[i]
 		switch r.IntN(12) {
-		case 0, 1, 2: // a leader decides
+		case 0, 1, 2: // a leader releases targets
 			if next := nextTurns(row, store.Invocations(c.ID), time.Now().UnixNano(), func(uint32) bool { return r.IntN(10) == 0 }); len(next) > 0 {
 				decide(&entry.Release{Stamp: time.Now().UnixNano(), Command: c.ID, Attempt: 1, Indexes: next})
 			}
-		case 3, 4, 5: // and speaks
+		case 3, 4, 5: // a leader sends orders
 			for _, inv := range store.Invocations(c.ID) {
 				what, wanted := speaker.order(row, &inv)
 				switch {
@@ -362,11 +359,11 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 					air = append(air, message{to: int(inv.Index), stop: true})
 				}
 			}
-		case 6, 7, 8: // which a host may hear, or nobody
+		case 6, 7, 8: // a message is delivered or lost
 			for range min(len(air), 3) {
 				k := r.IntN(len(air))
 				word := air[k]
-				if r.IntN(3) > 0 { // else it comes again
+				if r.IntN(3) > 0 { // otherwise it is duplicated
 					air = slices.Delete(air, k, k+1)
 				}
 				h := m.hosts[word.to]
@@ -389,7 +386,7 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 				case h.has && !h.begun && h.result == 0 && now > word.order.StartBy:
 					h.result = fleet.DeliveryTimedOut
 				case h.has && !h.begun && h.result == 0:
-					h.turn, h.toldBefore = word.order.StartBy, true // what is said is checked where it is said
+					h.turn, h.toldBefore = word.order.StartBy, true // the release was checked when it was sent
 				}
 			}
 		case 9: // a worker is free
@@ -422,22 +419,22 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 			}
 		}
 		if held := w.store().Command(c.ID).Held(); held > limit {
-			t.Fatalf("seed %d: %d places of %d are taken", seed, held, limit)
+			t.Fatalf("seed %d: %d of %d slots are in use", seed, held, limit)
 		}
-		// A host whose row was given up must have ended by then.
+		// A host whose row expired must have stopped by then.
 		for k, h := range m.hosts {
 			if h.running && m.row(k).State.Final() {
 				t.Fatalf("seed %d: host %d runs, and its row is %s", seed, k, m.row(k).State)
 			}
 		}
 	}
-	time.Sleep(time.Hour) // what still runs ends
+	time.Sleep(time.Hour) // let the remaining runs finish
 	m.live()
 	m.check()
 	return m
 }
 
-// paceHosts lets the hosts of a model answer a real dispatcher.
+// serve makes the model's hosts answer a real dispatcher.
 func (m *model) serve(lose func() bool) {
 	w := m.w
 	lost := errors.New("lost on the way")
@@ -517,7 +514,7 @@ func (m *model) serve(lose func() bool) {
 				m.running--
 			}
 			if m.w.store().Command(m.c.ID).Stopped() && h.begun && m.heard(n) {
-				m.t.Errorf("seed %d: host %d was told to end what ran", m.seed, n)
+				m.t.Errorf("seed %d: host %d was cancelled while running", m.seed, n)
 			}
 			h.result = fleet.Cancelled
 		}
@@ -525,7 +522,7 @@ func (m *model) serve(lose func() bool) {
 	}
 }
 
-// word is a host's signed result. What never began has no start.
+// signedResult returns a host's signed result, with no start time if it never ran.
 func (m *model) word(h *modelHost) []byte {
 	return m.w.result(m.c, h.node, func(r *ticket.Result) {
 		if r.State = h.result; h.runs == 0 {
@@ -534,14 +531,13 @@ func (m *model) word(h *modelHost) []byte {
 	})
 }
 
-// heard reports whether a host's begin is known, and that no operator cancelled
-// it.
+// inProgress reports whether a host's start is committed and it has not been canceled.
 func (m *model) heard(n int) bool {
 	index, _ := state.TargetIndex(m.c, node(n))
 	return m.row(int(index)).State == fleet.InProgress
 }
 
-// reports brings results to whoever leads, until all rows have ended.
+// reports sends results to the current leader until all rows are final.
 func (m *model) reports(ctx context.Context, leader func() *Dispatcher, lose func() bool) {
 	for m.w.store().Command(m.c.ID).Open() && ctx.Err() == nil {
 		time.Sleep(200 * time.Millisecond)
@@ -569,8 +565,7 @@ func (m *model) reports(ctx context.Context, leader func() *Dispatcher, lose fun
 	}
 }
 
-// TestRollout is a rollout as a user wants it: two at a time, in waves, to its
-// end.
+// TestRollout checks that a rate-controlled command runs to completion in waves.
 func TestRollout(t *testing.T) {
 	bubble(t, "", 8, func(t *testing.T, w *world) {
 		c := w.paced(1, "4", "100%")
@@ -594,14 +589,13 @@ func TestRollout(t *testing.T) {
 	})
 }
 
-// steady lets all hosts take a second and end alike.
+// steady makes every host take one second and end in state s.
 func (m *model) steady(s fleet.InvocationState) {
 	m.takes = func() time.Duration { return time.Second }
 	m.ending = func() fleet.InvocationState { return s }
 }
 
-// TestRolloutStops: after one error too many nothing begins, and those that
-// wait are told not to.
+// Once the error limit is exceeded nothing starts, and waiting hosts are canceled.
 func TestRolloutStops(t *testing.T) {
 	bubble(t, "", 6, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "1")
@@ -629,9 +623,8 @@ func TestRolloutStops(t *testing.T) {
 	})
 }
 
-// TestReleasedWhenItStops: two hosts were released and cannot be heard when one
-// too many fails. When they are back the one that had begun goes on, and the other
-// does not begin: whoever leads, and in whatever order they come.
+// Two released hosts are unreachable when the error limit is exceeded. When they return, the
+// one that had started continues and the other does not start, regardless of leader or order.
 func TestReleasedWhenItStops(t *testing.T) {
 	for _, another := range []bool{false, true} {
 		bubble(t, fmt.Sprintf("another leader %v", another), 6, func(t *testing.T, w *world) {
@@ -647,7 +640,7 @@ func TestReleasedWhenItStops(t *testing.T) {
 					m.mu.Lock()
 					m.hosts[1].silent = true
 					m.mu.Unlock()
-				case m.hosts[2].node: // it begins, and cannot say so
+				case m.hosts[2].node: // it starts, but its response is lost
 					a, err := turn(n, req)
 					m.mu.Lock()
 					m.hosts[2].silent = true
@@ -682,15 +675,15 @@ func TestReleasedWhenItStops(t *testing.T) {
 				t.Errorf("rows %s and %s, %d began", m.row(1).State, m.row(2).State, m.began())
 			}
 			if told := w.cancelledAt(m.hosts[2].node); len(told) != 0 {
-				t.Errorf("what runs was cancelled at %v", told)
+				t.Errorf("a running host was cancelled at %v", told)
 			}
 			m.check()
 		})
 	}
 }
 
-// TestNotHeardInTimeAndHoldsIt: a host took the command and nobody heard it in
-// time. It is told that no turn of its comes, and holds nothing for weeks.
+// A host whose acceptance did not arrive in time is sent a cancel, so that it does not hold
+// the command for weeks.
 func TestNotHeardInTimeAndHoldsIt(t *testing.T) {
 	bubble(t, "", 3, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "100%")
@@ -716,8 +709,8 @@ func TestNotHeardInTimeAndHoldsIt(t *testing.T) {
 	})
 }
 
-// TestHeldAndNotWrittenInTime: a host said that it holds the command, and that
-// could not be written down before the time to deliver was over. It is asked again.
+// A host accepted the command, but that was not committed before the delivery deadline. It is
+// asked again.
 func TestHeldAndNotWrittenInTime(t *testing.T) {
 	bubble(t, "", 2, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "100%")
@@ -740,8 +733,8 @@ func TestHeldAndNotWrittenInTime(t *testing.T) {
 	})
 }
 
-// TestSilentAfterItsRelease: a host that was released and says nothing keeps its
-// place until it must have ended. Then the next one has its turn.
+// A released host that stops responding keeps its concurrency slot until its completion
+// deadline. Then the next host starts.
 func TestSilentAfterItsRelease(t *testing.T) {
 	bubble(t, "", 3, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "100%")
@@ -761,7 +754,7 @@ func TestSilentAfterItsRelease(t *testing.T) {
 		over := time.Unix(0, c.OverBy(m.row(0).Released)).Add(Skew)
 		time.Sleep(time.Until(over) - time.Second)
 		if m.began() != 0 || m.row(0).State != fleet.Released {
-			t.Errorf("%d began beside the silent one, which is %s", m.began(), m.row(0).State)
+			t.Errorf("%d started while the unresponsive host is %s", m.began(), m.row(0).State)
 		}
 		w.until("it ends", w.ended(c))
 		if m.row(0).State != fleet.DeliveryTimedOut || m.began() != 2 {
@@ -770,8 +763,7 @@ func TestSilentAfterItsRelease(t *testing.T) {
 	})
 }
 
-// TestReleasedAndForgotten: a host that lost what it took gets it again, and
-// begins once.
+// A released host that lost the command gets it again, and starts once.
 func TestReleasedAndForgotten(t *testing.T) {
 	bubble(t, "", 2, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "100%")
@@ -796,7 +788,7 @@ func TestReleasedAndForgotten(t *testing.T) {
 	})
 }
 
-// TestHeldHostHasNoTurn: a host that nothing is to be sent to is passed over.
+// A host for which Config.Hold is true is not released.
 func TestHeldHostHasNoTurn(t *testing.T) {
 	bubble(t, "", 3, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "100%")
@@ -818,7 +810,7 @@ func TestHeldHostHasNoTurn(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- d.Lead(ctx) }()
 		defer func() { cancel(); <-done }()
-		time.Sleep(5 * time.Millisecond) // all have it
+		time.Sleep(5 * time.Millisecond) // all hosts have the command
 		mu.Lock()
 		held = true
 		mu.Unlock()
@@ -837,8 +829,8 @@ func TestHeldHostHasNoTurn(t *testing.T) {
 	})
 }
 
-// TestDispatcherPacesAgainstModel drives real dispatchers: leaders come and go,
-// words are lost both ways, hosts fall silent for a while and crash.
+// TestDispatcherPacesAgainstModel drives real dispatchers through leader changes, message loss
+// in both directions, host outages and crashes.
 func TestDispatcherPacesAgainstModel(t *testing.T) {
 	seeds := testcheck.Size[uint64](25, 150)
 	for seed := range seeds {

@@ -12,18 +12,16 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// MaxDirect is up to how many targets the leader delivers itself.
+// MaxDirect is the largest number of targets that the leader delivers to without relays.
 const MaxDirect = 64
 
-// Plan makes the tree by which a command reaches items: the subtrees of the
-// leader's children, each in the form of an order. Nil for at most direct items,
-// which the leader delivers itself.
+// Plan builds the relay tree for items and returns one subtree per child of the leader, laid
+// out like rpc.CarryOrder.Items. It returns nil if there are at most direct items, which the
+// leader delivers itself.
 //
-// Who carries is drawn anew for the commands of each hour, by the hash of hour and
-// node: the work goes round, and the next in the order, who takes over from one
-// that fails, is known to all. Not for each command: the second one for the same
-// hosts finds their connections open, and to make those costs more than all else
-// that a relay does.
+// Relays are chosen by a hash of the hour and node ID. This rotates the load and gives a
+// deterministic successor for a relay that fails. They rotate hourly, not per command, so that
+// later commands reuse open connections; connecting is a relay's largest cost.
 func Plan(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryItem {
 	n := len(items)
 	if n <= direct {
@@ -39,7 +37,7 @@ func Plan(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryIte
 	return branches
 }
 
-// drawn is the items in the order of the hash of hour and node.
+// hashOrder returns items sorted by the hash of the hour and node ID.
 func drawn(created time.Time, items []rpc.CarryItem) []rpc.CarryItem {
 	hour := strconv.FormatInt(created.Unix()/3600, 10)
 	type lot struct {

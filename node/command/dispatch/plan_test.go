@@ -71,9 +71,8 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// TestPlanIsDrawn: the commands of an hour go through the same tree, whatever the
-// order in which their targets come, and over many hours the work of carrying is
-// everybody's.
+// Commands in the same hour use the same tree regardless of target order, and over many hours
+// all hosts share the relaying.
 func TestPlanIsDrawn(t *testing.T) {
 	const hosts, hours = 100, 1000
 	items := planItems(hosts)
@@ -89,7 +88,7 @@ func TestPlanIsDrawn(t *testing.T) {
 			carries[b[0].Node]++
 		}
 	}
-	// Each carries 100 times in the mean, with a deviation of 9.5.
+	// Each host is a relay 100 times on average, with a standard deviation of 9.5.
 	for node, n := range carries {
 		if n < 50 || n > 150 {
 			t.Errorf("%s carries in %d of %d hours, 100 are its part", node, n, hours)

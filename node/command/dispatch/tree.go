@@ -17,70 +17,66 @@ import (
 )
 
 const (
-	// carriedRepeat is how long what was sent down the tree, a cancel or a
-	// release, has before it is sent to a host directly.
+	// relayedRetry is how long to wait after relaying a cancel or release before resending it directly.
 	carriedRepeat = 2 * time.Second
 
-	// maxLate is how many releases a relay may fail to bring before the others of
-	// its targets are sent theirs directly. A host that was busy when its release
-	// came looks the same.
+	// maxLate is how many releases a relay may fail to deliver before its remaining targets get
+	// theirs directly. A host that was busy when its release arrived is indistinguishable from
+	// such a failure.
 	maxLate = 3
 
-	// lastAcks is how long a tree lives on when its command has ended: the last
-	// acknowledgements are still on their way, and without them every host would
-	// report once more.
+	// lastAcks is how long a tree stays up after its command ends, to deliver the final
+	// acknowledgements. Without them every host would report again.
 	lastAcks = 500 * time.Millisecond
 )
 
-// TreeConfig is what delivery through relays needs.
+// TreeConfig configures delivery through relays.
 type TreeConfig struct {
 	Open func(ctx context.Context, node fleet.NodeID, order *rpc.CarryOrder) (relay.Stream, error)
 
-	// Fit gives what reports whether a host may stand in a tree, as of now: it is
-	// there, can be dialled, and speaks as this host does. Others are delivered to
-	// directly.
+	// Fit returns a predicate for the hosts that can currently be part of a tree: online, dialable
+	// and protocol-compatible. Other hosts get direct delivery.
 	Fit func() func(node fleet.NodeID) bool
 
-	// Direct is up to how many targets the leader delivers itself; MaxDirect
-	// when zero.
+	// Direct is the largest number of targets that the leader delivers to without relays. Zero
+	// means MaxDirect.
 	Direct int
 
-	// SignAck signs that results are in the log at an index or before.
+	// SignAck signs an acknowledgement that results were committed at or before index.
 	SignAck func(index uint64, results []ticket.ResultID) []byte
 }
 
-// carriage is the leader's end of one command's tree. It lives as long as the
-// command, and a moment longer.
+// fanout is the leader's end of one command's relay tree. It outlives the command by lastAcks.
 type carriage struct {
 	d        *Dispatcher
 	cmd      *fleet.Command
 	parent   *relay.Parent
 	deliver  func(outcome)
 	ended    chan struct{} // closed when the command has ended
-	answered chan struct{} // has a value after unanswered fell
+	answered chan struct{} // signaled when unanswered decreases
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	items map[uint32]*carried
-	late  map[fleet.NodeID]int // releases that a child did not bring
+	late  map[fleet.NodeID]int // releases that each relay failed to deliver
 	acks  sync.WaitGroup
 
-	unanswered int         // targets that are started and not told
-	answers    []time.Time // of recent first answers
+	unanswered int         // targets in started branches with no first answer yet
+	answers    []time.Time // times of recent first answers
 }
 
-// carried is one target in the tree.
+// relayedTarget is the state of one target in the tree.
 type carried struct {
-	by      fleet.NodeID // the child of the leader that brought its receipt and leads to it; "" for none
-	began   bool         // its receipt said so
-	result  bool         // it has one, which came this way or another
-	owed    bool         // another, and by did not bring it
-	told    bool         // the follower has heard the first word
-	started bool         // its branch was given to a relay
+	by      fleet.NodeID // the relay that forwarded the target's receipt and routes to it, or ""
+	began   bool         // the receipt shows that the command started
+	result  bool         // a result arrived, by any route
+	owed    bool         // the result arrived directly, and the relay has not forwarded it
+	told    bool         // the follower needs no first answer from the tree any more
+	started bool         // the target's branch was handed to a relay
 }
 
-// waiting is the targets that hold a staged command since before this host led,
-// if they are so many that their releases should go through a tree: it is given to
-// them once more, which changes nothing for them. That is tried once.
+// waiting returns the targets that were staged under a previous leader, if there are enough to
+// justify sending their releases through a tree. Building the tree redelivers the command,
+// which is harmless. This is tried only once.
 func (f *follower) waiting(c *fleet.Command, rows []fleet.Invocation) (indexes []uint32) {
 	cfg := f.d.cfg.Tree
 	if cfg == nil || f.carriage != nil || f.again || !c.Staged() || c.Stopped() || c.Count(fleet.Staged) <= cmp.Or(cfg.Direct, MaxDirect) {
@@ -94,9 +90,9 @@ func (f *follower) waiting(c *fleet.Command, rows []fleet.Invocation) (indexes [
 	return indexes
 }
 
-// carry gives targets to a tree, if there are enough of them, together with those
-// that wait for their turn, and answers those that are to be delivered to
-// directly. A follower does so once: who was not reached then is asked directly.
+// carry builds a relay tree for the ready and waiting targets, if there are enough, and
+// returns the targets that need direct delivery. A follower builds at most one tree; targets
+// that it misses are contacted directly.
 func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready, waiting []uint32) (direct []uint32) {
 	cfg := f.d.cfg.Tree
 	f.again = f.again || len(waiting) > 0
@@ -122,7 +118,7 @@ func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet
 	for _, item := range items {
 		k.items[item.Index] = &carried{}
 		h := f.host(item.Index)
-		h.busy, h.stop = true, func() { // called by the follower itself
+		h.busy, h.stop = true, func() { // runs on the follower's goroutine
 			k.silence(item.Index, false)
 			h.busy = false
 		}
@@ -135,7 +131,7 @@ func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet
 	}
 	k.parent = relay.NewParent(relay.ParentConfig{
 		Open: cfg.Open, Said: k.said(lead), Lost: func(item rpc.CarryItem, why string) {
-			k.first(item.Index, outcome{err: fleet.Errorf(fleet.Unavailable, "through the tree: %s", why)})
+			k.first(item.Index, outcome{err: fleet.Errorf(fleet.Unavailable, "delivery through relays failed: %s", why)})
 		},
 		Parted: k.parted, Failed: func(failure relay.Failure) { k.d.blame(failure, c.ID) }, Pace: &f.d.pace, Targets: len(c.Targets),
 	}, &rpc.CarryOrder{
@@ -145,13 +141,12 @@ func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet
 	f.d.carriagesMu.Lock()
 	f.d.carriages[c.ID] = k
 	f.d.carriagesMu.Unlock()
-	f.d.cfg.Logger.Debug("command goes through relays", "command", c.ID, "targets", len(items), "relays", len(plan))
+	f.d.cfg.Logger.Debug("sending command through relays", "command", c.ID, "targets", len(items), "relays", len(plan))
 	f.d.trees.Go(func() { k.run(lead, plan) })
 	return direct
 }
 
-// run carries until the command has ended and its last acknowledgements had
-// their time, or leadership is lost.
+// run operates the tree until lastAcks after the command ends, or until leadership is lost.
 func (k *carriage) run(lead context.Context, plan [][]rpc.CarryItem) {
 	ctx, cancel := context.WithCancel(lead)
 	defer cancel()
@@ -170,7 +165,7 @@ func (k *carriage) run(lead context.Context, plan [][]rpc.CarryItem) {
 	}
 }
 
-// endCarriage lets the tree of a command end, if it has one.
+// endFanout shuts down a command's relay tree, if it has one.
 func (f *follower) endCarriage(id fleet.CommandID) {
 	if f.carriage == nil {
 		return
@@ -181,8 +176,8 @@ func (f *follower) endCarriage(id fleet.CommandID) {
 	close(f.carriage.ended)
 }
 
-// first tells the follower the first word about a target, whoever says it, and
-// answers whether it was that.
+// first passes o to the follower if it is the first outcome for the target, and reports
+// whether it was.
 func (k *carriage) first(index uint32, o outcome) bool {
 	if !k.silence(index, o.err == nil) {
 		return false
@@ -192,9 +187,9 @@ func (k *carriage) first(index uint32, o outcome) bool {
 	return true
 }
 
-// said takes what a child of the leader brings: each word is believed if the
-// host that it is about signed it. What nobody signed is only a reason to ask
-// the host.
+// reportHandler returns the handler for reports from the leader's children. A report is
+// trusted only if its target signed it. An unsigned report only causes the target to be
+// contacted directly.
 func (k *carriage) said(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid) {
 	return func(child fleet.NodeID, said []rpc.CarrySaid) {
 		var batch []*pendingAck
@@ -206,13 +201,13 @@ func (k *carriage) said(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid
 			case len(s.Result) > 0:
 				if k.has(s.Index) {
 					k.note(s, child)
-					continue // another way was faster, and its acknowledgement is under way
+					continue // the result already arrived by another route and is being acknowledged
 				}
 				reply := make(chan decided, 1)
 				if err := k.d.submit(lead, k.cmd, node, s.Result, s.Detail, reply); err != nil {
-					k.d.cfg.Logger.Warn("host's answer not taken", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
+					k.d.cfg.Logger.Warn("failed to accept result from host", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
 					if fleet.KindOf(err) == fleet.Unavailable {
-						k.first(s.Index, outcome{err: err}) // ours to blame: the host will be asked
+						k.first(s.Index, outcome{err: err}) // a local failure, not the relay's; retry directly
 					} else {
 						s.State = 0
 					}
@@ -222,13 +217,13 @@ func (k *carriage) said(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid
 				o.taken = true
 			case s.State == rpc.DeliverAccepted || s.State == rpc.DeliverStaged:
 				if err := k.receipt(node, s); err != nil {
-					k.d.cfg.Logger.Warn("receipt not taken", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
+					k.d.cfg.Logger.Warn("rejected invalid delivery receipt", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
 					s.State = 0
 					continue
 				}
 				o.resp = &rpc.DeliverResponse{State: s.State}
 			case s.State == rpc.CarryUnreached:
-				o.err = fleet.Errorf(fleet.Unavailable, "%s did not reach it: %s", child, s.Reason)
+				o.err = fleet.Errorf(fleet.Unavailable, "relay %s could not reach the host: %s", child, s.Reason)
 				o.by = child
 			default:
 				o.resp = &rpc.DeliverResponse{State: s.State, Reason: s.Reason}
@@ -236,7 +231,7 @@ func (k *carriage) said(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid
 			}
 			k.note(s, child)
 			if !k.first(s.Index, o) && s.State == rpc.DeliverAccepted {
-				k.d.heard(k.cmd, s.Index, fleet.InProgress, "") // its turn came
+				k.d.heard(k.cmd, s.Index, fleet.InProgress, "") // a staged target has started
 			}
 		}
 		if len(batch) > 0 {
@@ -252,7 +247,7 @@ func (k *carriage) has(index uint32) bool {
 	return it != nil && it.result
 }
 
-// note remembers who owes what of a target.
+// note updates a target's state from a report forwarded by child.
 func (k *carriage) note(s *rpc.CarrySaid, child fleet.NodeID) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -267,10 +262,10 @@ func (k *carriage) note(s *rpc.CarrySaid, child fleet.NodeID) {
 	}
 }
 
-// part notes that the tree brings nothing more of a target.
+// detach records that the tree no longer reaches the target.
 func (it *carried) part() { it.by, it.owed = "", false }
 
-// parted hears that a child of the leader brings no more of targets.
+// detachAll handles targets that lost their route through a child of the leader.
 func (k *carriage) parted(items []rpc.CarryItem) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -279,7 +274,7 @@ func (k *carriage) parted(items []rpc.CarryItem) {
 	}
 }
 
-// receipt checks a host's word that it holds the command.
+// receipt verifies a host's signed receipt for the command.
 func (k *carriage) receipt(node fleet.NodeID, s *rpc.CarrySaid) error {
 	store := k.d.cfg.Store()
 	row := store.Node(node)
@@ -296,8 +291,8 @@ type pendingAck struct {
 	reply  <-chan decided
 }
 
-// acknowledge tells the hosts of one report that their results are in the log.
-// Those whose results were not decided hear nothing, and report again.
+// acknowledge sends acknowledgements for a batch of results once they are committed. Hosts
+// whose results failed to commit get none, and report again.
 func (k *carriage) acknowledge(lead context.Context, batch []*pendingAck) {
 	var results []ticket.ResultID
 	var index uint64
@@ -318,9 +313,9 @@ func (k *carriage) acknowledge(lead context.Context, batch []*pendingAck) {
 	}
 }
 
-// through sends orders for targets down the tree, as many in one as most, and
-// answers who is to be told directly: who is in no tree, and who was told so and
-// did nothing.
+// sendViaTree sends signed orders down the tree, each covering at most limit targets. It
+// returns the targets to contact directly: those not in the tree, and those that did not act
+// on a relayed order.
 func (f *follower) through(indexes []uint32, most int, sign func(some []uint32) (*rpc.CarryDown, error)) (direct []uint32, err error) {
 	if f.carriage == nil {
 		return indexes, nil
@@ -348,11 +343,11 @@ func (f *follower) through(indexes []uint32, most int, sign func(some []uint32) 
 	return direct, nil
 }
 
-// carryCancel is through for cancels.
+// carryCancel sends cancellations through the relay tree and returns the targets to contact directly.
 func (f *follower) carryCancel(c *fleet.Command, indexes []uint32) (direct []uint32, err error) {
 	most := ticket.MaxCancelled
 	if c.Cancelled() {
-		most = len(c.Targets) // it is one and the same for every host
+		most = len(c.Targets) // one cancellation covers every target
 	}
 	return f.through(indexes, most, func(some []uint32) (*rpc.CarryDown, error) {
 		if c.Cancelled() {
@@ -363,8 +358,8 @@ func (f *follower) carryCancel(c *fleet.Command, indexes []uint32) (direct []uin
 	})
 }
 
-// leads reports whether the tree leads to a target: its receipt came that way, and
-// no connection has ended since.
+// reaches reports whether the tree has a route to a target: its receipt came through the tree,
+// and no connection has closed since.
 func (k *carriage) leads(index uint32) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -372,8 +367,8 @@ func (k *carriage) leads(index uint32) bool {
 	return it != nil && it.by != ""
 }
 
-// brought hears that a host brought a result itself that its relay should have.
-// A host does so for details that do not climb, too, and when its
+// reportedDirectly records that a host bypassed its relay to report a result. This is not
+// always the relay's fault: hosts also do so if the details cannot be relayed or the
 // acknowledgement is late.
 func (k *carriage) brought(index uint32, detail []byte) {
 	k.mu.Lock()
@@ -389,10 +384,10 @@ func (k *carriage) brought(index uint32, detail []byte) {
 	if d, err := runcmd.ParseDetail(detail); err == nil && len(d.Blobs()) > 0 {
 		return
 	}
-	it.owed = it.by != "" // unless it still comes, or it turns out that the way was gone
+	it.owed = it.by != "" // cleared if the relay forwards the result later or loses the route
 }
 
-// settle names the relays that kept results to themselves.
+// blameWithholders records a failure for each relay that withheld results.
 func (k *carriage) settle() {
 	owed := map[fleet.NodeID]int{}
 	k.mu.Lock()
@@ -403,12 +398,12 @@ func (k *carriage) settle() {
 	}
 	k.mu.Unlock()
 	for by, n := range owed {
-		k.d.blame(relay.Failure{Child: by, Why: "did not bring results", Taken: n}, k.cmd.ID)
+		k.d.blame(relay.Failure{Child: by, Why: "did not forward results", Taken: n}, k.cmd.ID)
 	}
 }
 
-// released hears that a target began when it was told directly that its turn had
-// come, after the tree had been to tell it. That it has may have been lost here.
+// released records that a target started after a direct release that followed a relayed one.
+// The relay is not blamed if it had already reported the start.
 func (k *carriage) released(index uint32) {
 	k.mu.Lock()
 	it := k.items[index]
@@ -428,6 +423,6 @@ func (k *carriage) released(index uint32) {
 	}
 	k.mu.Unlock()
 	if n == maxLate {
-		k.d.blame(relay.Failure{Child: by, Why: "did not bring releases", Taken: n}, k.cmd.ID)
+		k.d.blame(relay.Failure{Child: by, Why: "did not forward start orders", Taken: n}, k.cmd.ID)
 	}
 }

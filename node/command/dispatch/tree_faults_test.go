@@ -25,9 +25,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// TestLeadershipIsLostWhileHostsAnswer: the log takes nothing any more, so that
-// what hosts say through the tree piles up, and some hosts that are asked directly
-// do not answer. Who loses leadership then stops leading all the same.
+// Lead must return when leadership is lost, even if the log is stalled, relayed reports are
+// piling up and direct deliveries hang.
 func TestLeadershipIsLostWhileHostsAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newForest(t, 400)
@@ -64,9 +63,9 @@ func TestLeadershipIsLostWhileHostsAnswer(t *testing.T) {
 	})
 }
 
-// TestInnocentRelays are not named, nor kept from carrying, for what others did.
+// Relays are neither blamed nor excluded for faults that are not theirs.
 func TestInnocentRelays(t *testing.T) {
-	// A program that is replaced, a connection that ends after its time.
+	// This happens when the binary is upgraded or a connection reaches its maximum age.
 	grove(t, "every stream breaks while hosts work", 100, func(t *testing.T, f *forest) {
 		f.takes = 5 * time.Second
 		c := f.send(1)
@@ -167,8 +166,8 @@ func TestSlowConnections(t *testing.T) {
 	})
 }
 
-// TestNotReadyAtFirst: a host that could not take the command from its relay gets it
-// directly, and does not wait for the relay with its result.
+// A host that was not ready for its relay gets the command directly, and reports its result
+// without waiting for the relay.
 func TestNotReadyAtFirst(t *testing.T) {
 	grove(t, "", 100, func(t *testing.T, f *forest) {
 		for _, h := range f.hosts {
@@ -180,8 +179,7 @@ func TestNotReadyAtFirst(t *testing.T) {
 	})
 }
 
-// TestEvilLeaf: what a relay brings as it got it may be false; whose word it is
-// said to be is named too.
+// A relay may honestly forward a leaf's invalid report, so the blame also names the leaf.
 func TestEvilLeaf(t *testing.T) {
 	grove(t, "", 100, func(t *testing.T, f *forest) {
 		c := f.send(1)
@@ -203,18 +201,18 @@ func TestEvilLeaf(t *testing.T) {
 		f.finish(c, fleet.Success)
 		time.Sleep(5 * time.Second)
 		if len(f.blamed()) == 0 {
-			t.Error("nobody is named")
+			t.Error("no relay was blamed")
 		}
 		for _, b := range f.d.Blamed() {
 			if !strings.Contains(b.Why, string(leaf.id)) {
-				t.Errorf("%s is blamed without a word of %s: %s", b.Relay, leaf.id, b.Why)
+				t.Errorf("%s is blamed without mentioning %s: %s", b.Relay, leaf.id, b.Why)
 			}
 		}
 	})
 }
 
-// TestEvilParent: a host listens to no parent that passes on what no voter said,
-// and passes nothing of it on.
+// A host disconnects from a parent that sends messages without a voter's signature, and
+// forwards none of them.
 func TestEvilParent(t *testing.T) {
 	grove(t, "", 80, func(t *testing.T, f *forest) {
 		f.takes = time.Hour
@@ -245,7 +243,7 @@ func TestEvilParent(t *testing.T) {
 				return nil
 			})
 			if n := heard.Load(); n > 20 {
-				t.Errorf("%s was listened to %d times: %v", name, n, err)
+				t.Errorf("%s: the host read %d messages: %v", name, n, err)
 			}
 		}
 		if got := f.states(c); got[fleet.InProgress] != 80 {
@@ -254,8 +252,7 @@ func TestEvilParent(t *testing.T) {
 	})
 }
 
-// TestRepeatedOrders: a host that once had an order to pass on does not make others
-// carry it again and again.
+// A host cannot replay an order to make others relay it without limit.
 func TestRepeatedOrders(t *testing.T) {
 	grove(t, "", 80, func(t *testing.T, f *forest) {
 		c := f.send(1)
@@ -279,7 +276,7 @@ func TestRepeatedOrders(t *testing.T) {
 	})
 }
 
-// other is a command that never was, for the same targets.
+// other returns an uncommitted command with the same targets.
 func (f *forest) other(c *fleet.Command) *fleet.Command {
 	other := *c
 	other.ID = planCommand(99)
@@ -291,8 +288,7 @@ func (f *forest) item(c *fleet.Command, n int) rpc.CarryItem {
 	return rpc.CarryItem{Node: f.hosts[n].id, Index: index, Path: ticket.Path(c.Targets, int(index))}
 }
 
-// TestTreeReleases: the releases of a staged command travel as it did itself, and
-// not more run than may.
+// Releases follow the same tree as their staged command, and respect the concurrency limit.
 func TestTreeReleases(t *testing.T) {
 	testcheck.Long(t)
 	const hosts, limit = 200, 20
@@ -336,7 +332,7 @@ func TestTreeReleases(t *testing.T) {
 			c := f.paced(1, fmt.Sprint(limit), "100%")
 			f.until("all wait", func() bool { return f.states(c)[fleet.Pending] == 0 })
 			f.heads(c)[0].down()
-			check(t, f, c, 30*time.Second, 30) // its targets', and its own again and again
+			check(t, f, c, 30*time.Second, 30) // for its targets, plus retries for the relay itself
 		})
 	}
 	grove(t, "too many fail", hosts, func(t *testing.T, f *forest) {
@@ -372,7 +368,7 @@ func TestTreeReleases(t *testing.T) {
 			stop()
 			time.Sleep(time.Second)
 			stop = f.lead()
-			check(t, f, c, 25*time.Second, limit) // before the new tree stands
+			check(t, f, c, 25*time.Second, limit) // sent directly before the new tree is built
 			stop()
 			for _, h := range f.hosts {
 				h.down()
@@ -382,9 +378,8 @@ func TestTreeReleases(t *testing.T) {
 	})
 }
 
-// TestPacedTreeInTrouble: relays keep what they like, hosts die and leaders change
-// while a rollout is under way: not more run than may, none runs twice, and all
-// that live get their turn.
+// Relays drop messages, hosts die and leaders change during a rollout. The concurrency limit
+// holds, nothing runs twice, and all live hosts run.
 func TestPacedTreeInTrouble(t *testing.T) {
 	testcheck.Long(t)
 	seeds := uint64(40)

@@ -21,10 +21,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// This file runs real relays (node/command/relay) on many hosts under a real leader, in
-// fake time. Hosts and the streams between them are simulated: a host verifies
-// what it gets, journals and reports as node/command/runcmd does, and nothing else of it
-// is here.
+// This file runs real relays (node/command/relay) and a real leader in simulated time. The
+// hosts and streams are simulated: a host only verifies, journals and reports as
+// node/command/runcmd does.
 
 const simLatency = 10 * time.Millisecond
 
@@ -33,21 +32,20 @@ type forest struct {
 	*world
 	d      *Dispatcher
 	hosts  []*simHost
-	takes  time.Duration // of a command on a host
-	detail []byte        // of each result
+	takes  time.Duration // run time of a command on a host
+	detail []byte        // details of each result
 
-	// silent: what is sent to a host that has died is lost, and its streams do
-	// not break.
+	// blackhole drops messages to dead hosts instead of breaking their streams.
 	silent bool
 
 	mu        sync.Mutex            // guards what follows
-	messages  int                   // between hosts, without heartbeats and without asking the dead again
+	messages  int                   // messages between hosts, excluding heartbeats and retries to dead hosts
 	direct    int                   // deliveries that the leader made itself
-	released  int                   // and releases
-	cancelled int                   // and cancels
-	running   int                   // commands on all hosts
-	peak      int                   // of running
-	tried     map[fleet.NodeID]bool // by the leader itself
+	released  int                   // direct releases
+	cancelled int                   // direct cancels
+	running   int                   // commands running across all hosts
+	peak      int                   // maximum of running
+	tried     map[fleet.NodeID]bool // hosts that the leader contacted directly
 }
 
 // simHost is one host of a forest.
@@ -65,33 +63,33 @@ type simHost struct {
 	results  map[fleet.CommandID][]byte
 	accepted map[fleet.CommandID]bool
 	stop     map[fleet.CommandID]context.CancelFunc
-	staged   map[fleet.CommandID]*ticket.Ticket // what waits for its turn
+	staged   map[fleet.CommandID]*ticket.Ticket // commands waiting for a release
 	acked    map[fleet.CommandID]bool
 	climbers map[*simJob]bool
-	streams  []context.CancelFunc // that parents opened
+	streams  []context.CancelFunc // streams opened by parents
 	dialled  sync.Map             // hosts that it has a connection to
-	unready  bool                 // it cannot take a command, once
+	unready  bool                 // rejects the next delivery as not ready
 }
 
-// manner is what is wrong with a host: nothing when zero.
+// faults configures a host's misbehavior. The zero value is a healthy host.
 type manner struct {
 	evil    *evil
-	refuses error                 // to carry
-	ends    fleet.InvocationState // how commands end there; 0: with success
-	slow    time.Duration         // to take a command, beside its disk
+	refuses error                 // returned when asked to relay
+	ends    fleet.InvocationState // final state of its commands; 0 means Success
+	slow    time.Duration         // extra delay to accept a command, on top of disk latency
 	busy    time.Time             // until then no released command begins
-	dials   time.Duration         // for its first connection to each other host
+	dials   time.Duration         // delay of its first connection to each other host
 	strikes string                // the step at which it dies
 }
 
-// becomes changes a host's manner, while it works.
+// setFaults changes the faults of a running host.
 func (h *simHost) becomes(m manner) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.manner = m
 }
 
-// is gives a host's manner; its evil is never nil.
+// currentFaults returns a host's faults, with a non-nil evil.
 func (h *simHost) is() manner {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -102,13 +100,13 @@ func (h *simHost) is() manner {
 	return m
 }
 
-// evil is what a stolen relay does instead. Nil functions are honest.
+// evil is the behavior of a compromised relay. Nil functions behave honestly.
 type evil struct {
-	leaf  bool                                                                                  // it is one also with nobody below
-	serve func(order *rpc.CarryOrder, send func(*rpc.CarryUp) error, done <-chan struct{}) bool // true: that was all
+	leaf  bool                                                                                  // misbehaves even without children
+	serve func(order *rpc.CarryOrder, send func(*rpc.CarryUp) error, done <-chan struct{}) bool // returns true to skip normal serving
 	up    func(up *rpc.CarryUp) []*rpc.CarryUp
-	order func(order *rpc.CarryOrder) // changes what it gives its children
-	drops func(m *rpc.CarryDown) bool // of what it is told
+	order func(order *rpc.CarryOrder) // modifies the order sent to its children
+	drops func(m *rpc.CarryDown) bool // selects the voter messages to drop
 }
 
 func newForest(t *testing.T, n int) *forest {
@@ -152,7 +150,7 @@ func newForest(t *testing.T, n int) *forest {
 	return f
 }
 
-// lead makes a leader whose commands travel through the hosts.
+// lead starts a leader that delivers through relays.
 func (f *forest) lead(change ...func(*Config)) (stop func()) {
 	cfg := f.config()
 	cfg.Tree = &TreeConfig{
@@ -169,7 +167,7 @@ func (f *forest) lead(change ...func(*Config)) (stop func()) {
 		f.mu.Lock()
 		f.direct++
 		if h.ctx.Err() == nil || !f.tried[to] {
-			f.messages++ // who is dead is asked again and again, tree or no tree
+			f.messages++ // not counting retries to dead hosts, which happen with or without a tree
 		}
 		f.tried[to] = true
 		f.mu.Unlock()
@@ -246,7 +244,7 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 	}
 	h := f.hosts[n]
 	if !pauseFor(ctx, 2*simLatency) || h.ctx.Err() != nil { // the handshake
-		<-ctx.Done() // nobody answers there
+		<-ctx.Done() // a dead host never answers
 		return nil, ctx.Err()
 	}
 	if refuses := h.is().refuses; len(order.Items) > 1 && refuses != nil {
@@ -255,7 +253,7 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 	h.step("opened", len(order.Items) > 1)
 	s := &simStream{f: f, up: make(chan *rpc.CarryUp, 1024), down: make(chan *rpc.CarryDown, 1024), served: make(chan error, 1)}
 	s.ctx, s.cancel = context.WithCancel(ctx)
-	work, lost := context.WithCancel(s.ctx) // of the host
+	work, lost := context.WithCancel(s.ctx) // the serving host's context
 	h.mu.Lock()
 	h.streams = append(h.streams, s.cancel)
 	h.mu.Unlock()
@@ -274,7 +272,7 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 			ups = evil.up(up)
 		}
 		for _, up := range ups {
-			up = &rpc.CarryUp{Accepted: up.Accepted, Heard: up.Heard, Said: slices.Clone(up.Said)} // as the wire does
+			up = &rpc.CarryUp{Accepted: up.Accepted, Heard: up.Heard, Said: slices.Clone(up.Said)} // copy, as serialization would
 			if err := up.Validate(); err != nil {
 				return err
 			}
@@ -359,7 +357,7 @@ func (s *simStream) Close() error {
 	return nil
 }
 
-// step ends a host that is to die at this step of its work as a relay.
+// step kills a relay that is configured to die at the named step.
 func (h *simHost) step(name string, relays bool) {
 	h.mu.Lock()
 	dies := relays && h.strikes == name
@@ -373,7 +371,7 @@ func (h *simHost) deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.De
 	if h.ctx.Err() != nil {
 		return nil, errors.New("nobody there")
 	}
-	if !pauseFor(ctx, simLatency+h.is().slow) { // its disk
+	if !pauseFor(ctx, simLatency+h.is().slow) { // disk latency
 		return nil, ctx.Err()
 	}
 	signed, err := ticket.ParseSigned(req.Ticket)
@@ -489,9 +487,9 @@ func (h *simHost) run(running context.Context, t *ticket.Ticket) {
 		}
 		h.f.count(2)
 		h.f.mu.Lock()
-		d := h.f.d // the leader may be another by now
+		d := h.f.d // the leader may have changed
 		h.f.mu.Unlock()
-		ctx, cancel := context.WithTimeout(h.ctx, time.Second) // nobody may lead
+		ctx, cancel := context.WithTimeout(h.ctx, time.Second) // there may be no leader
 		_, err := d.Report(ctx, h.id, result, h.f.detail)
 		cancel()
 		if err == nil {
@@ -546,7 +544,7 @@ func (j *simJob) Close() {
 	delete(j.h.climbers, j)
 }
 
-// heads are the leader's children for a command.
+// heads returns the leader's children for a command.
 func (f *forest) heads(c *fleet.Command) (heads []*simHost) {
 	var items []rpc.CarryItem
 	for i, node := range c.Targets {
@@ -558,8 +556,8 @@ func (f *forest) heads(c *fleet.Command) (heads []*simHost) {
 	return heads
 }
 
-// finish waits until every host that lives has its row, and checks that none ran
-// twice. It answers how long it took.
+// finish waits until every live host has a final row, checks that none ran twice, and returns
+// the elapsed time.
 func (f *forest) finish(c *fleet.Command, want fleet.InvocationState) time.Duration {
 	f.t.Helper()
 	var took time.Duration
@@ -587,7 +585,7 @@ func (f *forest) finish(c *fleet.Command, want fleet.InvocationState) time.Durat
 	return took
 }
 
-// sent is how many messages there were, and deliveries by the leader itself.
+// sent returns the number of messages and of direct deliveries.
 func (f *forest) sent() (messages, direct int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -596,13 +594,13 @@ func (f *forest) sent() (messages, direct int) {
 
 func (f *forest) blamed() (relays []fleet.NodeID) {
 	for _, b := range f.d.Blamed() {
-		f.t.Logf("%s: %s; taken %d, false %d, again %d", b.Relay, b.Why, b.Taken, b.False, b.Again)
+		f.t.Logf("%s: %s; reassigned %d, invalid %d, duplicates %d", b.Relay, b.Why, b.Taken, b.False, b.Again)
 		relays = append(relays, b.Relay)
 	}
 	return relays
 }
 
-// grove runs a test over a forest in fake time and ends it.
+// simulateForest runs a test on a forest in simulated time, and shuts it down.
 func grove(t *testing.T, name string, n int, test func(t *testing.T, f *forest)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -631,8 +629,8 @@ func TestTree(t *testing.T) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			t.Logf("%d hosts: %s, %d messages", n, took, f.messages)
-			// Order, report and acknowledgement for each; a relay reports twice or
-			// three times: first itself.
+			// Each host costs an order, a report and an acknowledgement. A relay reports two or three
+			// times, starting with itself.
 			if most := 3*n + 4*len(f.heads(c)); f.messages > most {
 				t.Errorf("%d messages for %d hosts, want %d at most", f.messages, n, most)
 			}
@@ -656,8 +654,7 @@ func TestTree(t *testing.T) {
 	}
 }
 
-// TestTreeOfLongCommands: hosts say, signed, that they hold a command that takes
-// its time, and the leader marks it.
+// For a slow command, hosts send signed receipts and the leader commits them.
 func TestTreeOfLongCommands(t *testing.T) {
 	grove(t, "", 100, func(t *testing.T, f *forest) {
 		f.takes = 30 * time.Second
@@ -673,8 +670,7 @@ func TestTreeOfLongCommands(t *testing.T) {
 	})
 }
 
-// TestSmallCommandsGoDirectly: up to 64 targets there is no tree, and whoever is
-// not fit for one is delivered to beside it.
+// Up to 64 targets get direct delivery, as do hosts that cannot be part of a tree.
 func TestSmallCommandsGoDirectly(t *testing.T) {
 	grove(t, "64", MaxDirect, func(t *testing.T, f *forest) {
 		f.finish(f.send(1), fleet.Success)
@@ -693,8 +689,7 @@ func TestSmallCommandsGoDirectly(t *testing.T) {
 	})
 }
 
-// TestRelayDies: a relay that ends at any step of its work costs no host its
-// command, and none runs twice.
+// If a relay dies at any step, every other host still runs the command exactly once.
 func TestRelayDies(t *testing.T) {
 	for _, step := range []string{"before", "opened", "report", "told"} {
 		grove(t, step, 100, func(t *testing.T, f *forest) {
@@ -722,8 +717,8 @@ func TestRelayDies(t *testing.T) {
 	}
 }
 
-// TestThirdOfTheHostsDies while the command is on its way: every host that lives
-// runs it once within 30 s, for about three messages a host.
+// A third of the hosts die during delivery. Every live host runs the command once within 30 s,
+// at about three messages per host.
 func TestThirdOfTheHostsDies(t *testing.T) {
 	t.Run("streams break", func(t *testing.T) { thirdDies(t, false) })
 	t.Run("silence", func(t *testing.T) { thirdDies(t, true) })
@@ -746,22 +741,21 @@ func thirdDies(t *testing.T, silent bool) {
 		messages := f.messages
 		f.mu.Unlock()
 		if took > 30*time.Second {
-			t.Errorf("the hosts that live had it after %s", took)
+			t.Errorf("the live hosts finished after %s", took)
 		}
-		// Three a host; relays report twice, first themselves.
+		// Three messages per host. Relays report twice, starting with themselves.
 		if most := 3*n + 2*len(f.heads(c)); messages > most {
 			t.Errorf("%d messages for %d hosts, want %d at most", messages, n, most)
 		}
 	})
 }
 
-// TestBusyRelay: a host that has too much to carry says so; others do it, and it
-// is not blamed.
+// An overloaded relay declines the order. Others take over, and it is not blamed.
 func TestBusyRelay(t *testing.T) {
 	grove(t, "", 100, func(t *testing.T, f *forest) {
 		c := f.send(1)
 		busy := f.heads(c)[0]
-		busy.becomes(manner{refuses: fleet.Errorf(fleet.Throttled, "64 orders are being carried by this host")})
+		busy.becomes(manner{refuses: fleet.Errorf(fleet.Throttled, "this host is already relaying 64 commands")})
 		if took := f.finish(c, fleet.Success); took > 2*time.Second {
 			t.Errorf("it took %s", took)
 		}
@@ -792,8 +786,7 @@ func TestTreeCancel(t *testing.T) {
 	})
 }
 
-// TestEvilRelays: a stolen relay costs nobody his command, makes nobody run what
-// was not ordered, and is named.
+// A compromised relay cannot block delivery or run unauthorized commands, and is blamed.
 func TestEvilRelays(t *testing.T) {
 	flip := func(b []byte) []byte {
 		b = slices.Clone(b)
@@ -904,7 +897,7 @@ func TestEvilRelays(t *testing.T) {
 					}
 				}
 				if words > 20*rpc.MaxCarrySaid {
-					f.t.Errorf("%d false words were listened to", words)
+					f.t.Errorf("%d invalid reports were processed", words)
 				}
 				return true
 			}}
@@ -984,16 +977,15 @@ func TestEvilOrders(t *testing.T) {
 	})
 }
 
-// TestClimbingDetail: what a host lets climb fits into a report.
+// The largest details that a host relays must fit in a report.
 func TestClimbingDetail(t *testing.T) {
 	if runcmd.MaxClimbing > rpc.MaxCarriedDetail {
-		t.Errorf("details of %d bytes climb, a report takes %d", runcmd.MaxClimbing, rpc.MaxCarriedDetail)
+		t.Errorf("hosts relay details of %d bytes, but a report holds only %d", runcmd.MaxClimbing, rpc.MaxCarriedDetail)
 	}
 }
 
-// TestTreeLeaderChanges: a leader that is lost while a command is on its way, or
-// while hosts work on it, is followed by another, who makes a tree anew of those
-// that no row speaks of; nobody runs twice.
+// If the leader is lost during delivery or execution, the next one builds a new tree for the
+// hosts that are still pending. No host runs the command twice.
 func TestTreeLeaderChanges(t *testing.T) {
 	for _, after := range []time.Duration{15 * time.Millisecond, 45 * time.Millisecond, 75 * time.Millisecond, 150 * time.Millisecond, time.Second} {
 		t.Run(after.String(), func(t *testing.T) {

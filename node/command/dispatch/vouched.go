@@ -7,6 +7,5 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// vouched is an error unless the host itself signed a result: who carried it
-// here may have changed it.
+// vouched verifies the host's own signature on a result, since a relay may have modified it.
 func vouched(r *ticket.SignedResult, agent fleet.PublicKey) error { return r.Verify(agent) }

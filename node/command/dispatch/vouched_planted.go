@@ -7,5 +7,5 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// A planted bug: the connection is believed, and whoever is in between.
+// Mutation test: results are accepted without verifying the host's signature.
 func vouched(*ticket.SignedResult, fleet.PublicKey) error { return nil }

@@ -1,7 +1,7 @@
 package dispatch
 
-// A large command starts its relays in turn, so that answers arrive no faster than the
-// leader takes them. Otherwise they wait, time out and are sent again.
+// A large command starts its relays gradually, so that answers arrive no faster than the
+// leader can process them. Otherwise they would queue up, time out and be resent.
 
 import (
 	"context"
@@ -68,8 +68,8 @@ func (k *carriage) start(branch []rpc.CarryItem) []rpc.CarryItem {
 	return items
 }
 
-// silence notes that the follower needs no first answer about a target from the tree, and
-// reports whether it still did.
+// markReported records that the follower no longer needs a first answer for a target from the
+// tree. It returns false if that was already recorded.
 func (k *carriage) silence(index uint32, answered bool) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -13,37 +13,36 @@ import (
 )
 
 const (
-	// withheldAfter is how long the leader has to bring a cancel before the other
-	// voters do so too, each at a time of its own up to twice that.
+	// withheldAfter is how long the other voters wait for the leader to deliver a cancel before
+	// sending it themselves. Each adds random jitter of up to the same duration.
 	withheldAfter = 10 * time.Second
 
 	withheldCheck = time.Second
-	maxWithheld   = 100 // cancels that one voter has under way, and begins in a second
+	maxWithheld   = 100 // per-voter limit on cancels in flight, and on cancels started per second
 
-	// A host that does not answer is asked again after these times.
+	// Initial and maximum retry backoff for a host that does not answer.
 	firstWithheld = 30 * time.Second
 	lastWithheld  = 10 * time.Minute
 )
 
-// doubtful is a target that was cancelled and has not ended.
+// cancelTarget identifies a canceled target that has not finished.
 type doubtful struct {
 	command fleet.CommandID
 	index   uint32
 }
 
-// doubt is what a voter that does not lead knows of one.
+// cancelRetry is a non-leader's retry state for one cancelTarget.
 type doubt struct {
 	due     time.Time
 	backoff time.Duration
 	busy    bool
-	told    bool // it has answered: it knows
+	told    bool // the host acknowledged the cancel
 }
 
-// BringCancels brings hosts what an operator cancelled and the leader does not seem
-// to: it may be sick, or stolen. Every voter does so from its own state, while it
-// does not lead, until ctx ends. Beside a leader that does its part this costs one
-// message to each host that takes longer than some seconds to end a command, and
-// now and then one to those that are off.
+// DeliverCancels sends cancellations that the leader appears not to have delivered, because it
+// may be faulty or compromised. Every voter runs it from its own state while it is not the
+// leader, until ctx is done. With a healthy leader, it costs one message per host that takes
+// more than a few seconds to stop, and occasional retries to offline hosts.
 func (d *Dispatcher) BringCancels(ctx context.Context, leads func() bool) error {
 	doubts := map[doubtful]*doubt{}
 	type answer struct {
@@ -92,7 +91,7 @@ func (d *Dispatcher) BringCancels(ctx context.Context, leads func() bool) error 
 	}
 }
 
-// withheld brings doubts up to date and gives some that are due, at most so many,
+// withheld syncs retries with the state and returns up to limit targets that are due, grouped
 // by command.
 func (d *Dispatcher) withheld(doubts map[doubtful]*doubt, most int) map[fleet.CommandID][]uint32 {
 	store, now := d.cfg.Store(), d.cfg.Now()
@@ -119,7 +118,7 @@ func (d *Dispatcher) withheld(doubts map[doubtful]*doubt, most int) map[fleet.Co
 		}
 	}
 	maps.DeleteFunc(doubts, func(of doubtful, _ *doubt) bool { return !open[of] })
-	// Each voter in an order of its own: together they are done sooner.
+	// Shuffle so that the voters cover different targets first and finish sooner.
 	rand.Shuffle(len(due), func(i, j int) { due[i], due[j] = due[j], due[i] })
 	some := map[fleet.CommandID][]uint32{}
 	for _, of := range due[:min(len(due), most)] {
@@ -128,8 +127,7 @@ func (d *Dispatcher) withheld(doubts map[doubtful]*doubt, most int) map[fleet.Co
 	return some
 }
 
-// cancels are the requests that tell targets of a command that it is cancelled
-// there.
+// cancels builds the signed cancel requests for the targets at indexes.
 func (d *Dispatcher) cancels(id fleet.CommandID, indexes []uint32) map[fleet.NodeID]*rpc.CancelRequest {
 	slices.Sort(indexes)
 	c := d.cfg.Store().Command(id)
@@ -138,7 +136,7 @@ func (d *Dispatcher) cancels(id fleet.CommandID, indexes []uint32) map[fleet.Nod
 	}
 	signed, err := d.cfg.SignCancel(c, indexes)
 	if err != nil {
-		d.cfg.Logger.Debug("cancel not brought", "command", id, "err", err) // it has ended, or this host does not vote
+		d.cfg.Logger.Debug("failed to sign cancellation", "command", id, "err", err) // the command has ended, or this host is not a voter
 		return nil
 	}
 	tree := ticket.NewTree(c.Targets)
@@ -146,6 +144,6 @@ func (d *Dispatcher) cancels(id fleet.CommandID, indexes []uint32) map[fleet.Nod
 	for _, index := range indexes {
 		reqs[c.Targets[index]] = &rpc.CancelRequest{Cancel: signed, Index: index, Path: tree.Path(int(index))}
 	}
-	d.cfg.Logger.Info("cancel brought, which the leader did not see to its end", "command", id, "targets", len(indexes))
+	d.cfg.Logger.Info("sending cancellation that the leader has not completed", "command", id, "targets", len(indexes))
 	return reqs
 }

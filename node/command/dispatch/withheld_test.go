@@ -12,7 +12,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// beside runs the voters that do not lead, until the test ends.
+// runFollowers runs the non-leader voters until the test ends.
 func (w *world) beside(voters int, leads func() bool) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error)
@@ -37,8 +37,7 @@ func (w *world) cancelsSent() (n int) {
 	return n
 }
 
-// TestWithheldCancel: what an operator cancelled ends on every host though the
-// leader, who decided it, tells nobody.
+// A canceled command stops on every host even if the leader commits the cancel but never sends it.
 func TestWithheldCancel(t *testing.T) {
 	testcheck.Long(t)
 	const hosts = 300
@@ -61,7 +60,7 @@ func TestWithheldCancel(t *testing.T) {
 		w.cancel(c)
 		time.Sleep(withheldAfter - time.Second)
 		if n := w.cancelsSent(); n != 0 {
-			t.Errorf("%d cancels before the leader had its time", n)
+			t.Errorf("%d cancels were sent before withheldAfter", n)
 		}
 		time.Sleep(withheldAfter + 6*time.Second)
 		w.set(func() {
@@ -75,14 +74,13 @@ func TestWithheldCancel(t *testing.T) {
 				t.Errorf("%d hosts of %d ended it", len(ended), hosts)
 			}
 			if most := 2*hosts + 2*hosts/10; len(w.cancels) > most {
-				t.Errorf("%d cancels of two voters, want %d at most: one of each that is answered", len(w.cancels), most)
+				t.Errorf("two voters sent %d cancels, want at most %d", len(w.cancels), most)
 			}
 		})
 	})
 }
 
-// TestNoWithheldCancel: beside a leader that does its part the others are silent,
-// but for hosts that do not answer, and those they ask less and less.
+// With a healthy leader, other voters send cancels only to unresponsive hosts, with backoff.
 func TestNoWithheldCancel(t *testing.T) {
 	bubble(t, "hosts end in time", 20, func(t *testing.T, w *world) {
 		c := w.send(1)
@@ -103,7 +101,7 @@ func TestNoWithheldCancel(t *testing.T) {
 		w.cancel(c)
 		time.Sleep(time.Hour)
 		if n := w.cancelsSent(); n != 0 {
-			t.Errorf("%d cancels beside its own as the leader", n)
+			t.Errorf("the leader sent %d fallback cancels", n)
 		}
 	})
 	bubble(t, "a host is off", 2, func(t *testing.T, w *world) {
@@ -121,10 +119,10 @@ func TestNoWithheldCancel(t *testing.T) {
 	})
 }
 
-// runs decides that all hosts of a command have begun it.
+// runs commits InProgress for all targets of a command.
 func (w *world) runs(c *fleet.Command) { w.t.Helper(); w.rows(c, fleet.InProgress) }
 
-// rows decides one state of all targets.
+// rows commits state s for all targets.
 func (w *world) rows(c *fleet.Command, s fleet.InvocationState) {
 	w.t.Helper()
 	for first := 0; first < len(c.Targets); first += fleet.ShardSize {

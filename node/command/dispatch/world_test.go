@@ -34,7 +34,7 @@ var (
 	errStale    = errors.New("the newest mint is too old to sign")
 )
 
-// key is the key number n of a kind; the same in every run.
+// key returns the deterministic key number n of a kind.
 func key(kind byte, n int) identity.PrivateKey {
 	return identity.KeyFromSeed([32]byte{kind, byte(n), byte(n >> 8)})
 }
@@ -44,15 +44,15 @@ func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)
 // world is the leader's log and state, and the hosts as it sees them.
 type world struct {
 	t     testing.TB
-	hosts map[fleet.NodeID]int // number of each host, which is that of its key
+	hosts map[fleet.NodeID]int // each host's number, which is also its key number
 
-	mu sync.Mutex // guards what follows; set changes the functions
+	mu sync.Mutex // guards the fields below; use set to change the functions
 
 	host    func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) // a host's answer to a delivery
-	stop    func(n int, req *rpc.CancelRequest) (*rpc.DeliverResponse, error)  // and to a cancel
-	turn    func(n int, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) // and to a release
-	propose func(entry.Body) error                                             // fails a proposal; nil: none fails
-	keep    func([]byte) error                                                 // fails to keep details; nil: none fails
+	stop    func(n int, req *rpc.CancelRequest) (*rpc.DeliverResponse, error)  // a host's answer to a cancel
+	turn    func(n int, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) // a host's answer to a release
+	propose func(entry.Body) error                                             // injects proposal errors; may be nil
+	keep    func([]byte) error                                                 // injects errors storing details; may be nil
 
 	fsm        *raftfsm.FSM
 	index      uint64
@@ -81,7 +81,7 @@ type cancelled struct {
 	req  *rpc.CancelRequest
 }
 
-// bubble runs a test in fake time with a fleet of n hosts; number 0 leads.
+// simulate runs a test in simulated time with n hosts. Host 0 is the leader.
 func bubble(t *testing.T, name string, n int, f func(t *testing.T, w *world)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) { f(t, newWorld(t, n)) })
@@ -163,7 +163,7 @@ func (w *world) set(f func()) {
 
 func (w *world) now() time.Duration { return time.Since(w.begin) }
 
-// decide applies an entry, as the log would.
+// commit applies an entry, as the log would.
 func (w *world) decide(_ context.Context, body entry.Body) (raftfsm.Answer, error) {
 	b, err := entry.Encode(body)
 	if err != nil {
@@ -239,7 +239,7 @@ func (w *world) collect(_ context.Context, c *fleet.Command) (*ticket.Signed, er
 	return s, nil
 }
 
-// config is what a new leader dispatches with.
+// config returns the Config for a new leader.
 func (w *world) config() Config {
 	return Config{
 		Store: w.store, Propose: w.decide, Collect: w.collect, StaleMint: errStale,
@@ -312,7 +312,7 @@ func (w *world) lead() (d *Dispatcher, stop func()) {
 	return d, stop
 }
 
-// result is host n's word about its own invocation of c.
+// result returns host n's signed result for c.
 func (w *world) result(c *fleet.Command, n int, change ...func(*ticket.Result)) []byte {
 	id := fleet.NodeIDOf(key('A', n).Public())
 	index, _ := state.TargetIndex(c, id)
@@ -326,12 +326,12 @@ func (w *world) result(c *fleet.Command, n int, change ...func(*ticket.Result)) 
 	return ticket.SignResult(key('A', n), r)
 }
 
-// accepts is a host that takes the command.
+// accepts answers like a host that accepts the command.
 func accepts(int, *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 	return &rpc.DeliverResponse{State: rpc.DeliverAccepted}, nil
 }
 
-// states is how many rows of a command are in each state.
+// states counts a command's rows by state.
 func (w *world) states(c *fleet.Command) map[fleet.InvocationState]int {
 	m := map[fleet.InvocationState]int{}
 	for _, inv := range w.store().Invocations(c.ID) {
@@ -344,12 +344,12 @@ func (w *world) state(c *fleet.Command, n int) fleet.InvocationState {
 	w.t.Helper()
 	index, ok := state.TargetIndex(c, fleet.NodeIDOf(key('A', n).Public()))
 	if !ok {
-		w.t.Fatalf("host %d is no target", n)
+		w.t.Fatalf("host %d is not a target", n)
 	}
 	return w.store().Invocation(c.ID, index).State
 }
 
-// delivered is when deliveries to a host were made.
+// delivered returns the times of the deliveries to a host.
 func (w *world) delivered(n int) (at []time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -361,7 +361,7 @@ func (w *world) delivered(n int) (at []time.Duration) {
 	return at
 }
 
-// proposals is when entries of a kind were proposed.
+// proposals returns the proposed entries of a kind, with their times.
 func (w *world) proposals(kind entry.Kind) (all []proposed) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -373,8 +373,7 @@ func (w *world) proposals(kind entry.Kind) (all []proposed) {
 	return all
 }
 
-// until waits, at most a day, until a condition holds that only the dispatcher
-// brings about.
+// until waits up to a simulated day for the dispatcher to make cond true.
 func (w *world) until(what string, cond func() bool) {
 	w.t.Helper()
 	for range 24 * 3600 * 10 {
@@ -384,7 +383,7 @@ func (w *world) until(what string, cond func() bool) {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	w.t.Fatalf("%s: still not so after a day", what)
+	w.t.Fatalf("%s: timed out after a day", what)
 }
 
 func (w *world) ended(c *fleet.Command) func() bool {

@@ -75,7 +75,7 @@ func Recounted(c *fleet.Command, targets []fleet.NodeID, rows []fleet.Invocation
 	return &cmd
 }
 
-// Invocation returns an invocation without its plugins. name is that of its host.
+// Invocation returns an invocation without its plugins. name is the host's name.
 func Invocation(c *fleet.Command, row *fleet.Invocation, name string) ssm.CommandInvocation {
 	return ssm.CommandInvocation{
 		CommandId: string(c.ID), InstanceId: string(c.Targets[row.Index]), InstanceName: name, Comment: c.Comment,
@@ -104,8 +104,8 @@ func Elapsed(from, to int64) string {
 	return fmt.Sprintf("PT%.3fS", time.Duration(to-from).Seconds())
 }
 
-// CommandFilter returns a test for a command and a status: its own, or that of an invocation.
-// ExecutionStage is accepted only if stages is set.
+// CommandFilter returns a predicate over a command and a status, either the command's or an
+// invocation's. ExecutionStage is accepted only if stages is set.
 func CommandFilter(filters []ssm.CommandFilter, stages bool) (func(cmd *fleet.Command, status string) bool, error) {
 	if len(filters) > 5 {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "%d filters exceed the limit of 5", len(filters))
@@ -128,7 +128,7 @@ func CommandFilter(filters []ssm.CommandFilter, stages bool) (func(cmd *fleet.Co
 			all = append(all, func(_ *fleet.Command, status string) bool { return status == value })
 		case f.Key == "DocumentName":
 			all = append(all, func(cmd *fleet.Command, _ string) bool { return cmd.DocumentName == value })
-		case f.Key == "Operator": // ours
+		case f.Key == "Operator": // a fleet extension
 			all = append(all, func(cmd *fleet.Command, _ string) bool { return string(cmd.Operator) == value })
 		case f.Key == "ExecutionStage" && stages:
 			if value != stageExecuting && value != stageComplete {

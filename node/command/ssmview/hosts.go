@@ -34,7 +34,7 @@ func (r *Activations) Request(id fleet.ActivationID) entry.CreateActivationV1 {
 	return r.parsed[id]
 }
 
-// Instance returns a host without what only its heartbeats report.
+// Instance returns a host's SSM description, without the fields that come from heartbeats.
 func Instance(n *fleet.Node, activations *Activations) ssm.InstanceInformation {
 	info := ssm.InstanceInformation{
 		InstanceId: string(n.ID), ActivationId: string(n.Activation), IamRole: activations.Request(n.Activation).IamRole,
