@@ -14,7 +14,7 @@ import (
 	"fleet/node/lib/sleep"
 )
 
-// Pauses after an accept that failed for want of file descriptors or memory.
+// Backoff after Accept fails, for example when out of file descriptors or memory.
 const (
 	firstPause = 5 * time.Millisecond
 	longPause  = time.Second
@@ -39,15 +39,15 @@ func (t *Transport) acceptLoop(ctx context.Context, handshakes *sync.WaitGroup) 
 		slot := t.limits.enter(raw.RemoteAddr())
 		if slot == nil {
 			t.refused.Add(1)
-			_ = raw.Close() // nothing was said yet
+			_ = raw.Close() // nothing has been sent yet
 			continue
 		}
 		handshakes.Go(func() { t.serve(ctx, raw, slot) })
 	}
 }
 
-// Take serves a connection that this host opened as one that came to the port: over
-// it another host passes somebody on. It returns after the handshake.
+// Take serves an outbound connection as if it had been accepted on the port. The other host
+// uses it to proxy a client to this one. Take returns after the handshake.
 func (t *Transport) Take(ctx context.Context, raw net.Conn) error {
 	slot := t.limits.enter(raw.RemoteAddr())
 	if slot == nil {
@@ -58,7 +58,7 @@ func (t *Transport) Take(ctx context.Context, raw net.Conn) error {
 	return nil
 }
 
-// serve takes one connection through its handshake to its listener.
+// serve performs the handshake and passes the connection to its protocol's listener.
 func (t *Transport) serve(ctx context.Context, raw net.Conn, slot *slot) {
 	running := ctx
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.Limits.Handshake)
@@ -80,10 +80,11 @@ func (t *Transport) serve(ctx context.Context, raw net.Conn, slot *slot) {
 		t.failed.Add(1)
 		t.refuse.Connection(t.cfg.Now(), raw.RemoteAddr(), h.proto, err)
 		slot.leave()
-		_ = raw.Close() // the handshake's error is the one that counts
+		_ = raw.Close() // the handshake error is already logged
 		return
 	}
-	// Peer has all that is needed of the chain, which would be a quarter of an idle connection's memory.
+	// Free the chain, which is a quarter of an idle connection's memory. Peer has everything
+	// needed from it.
 	clear(conn.ConnectionState().PeerCertificates)
 	c := newConn(conn, h.peer, h.proto)
 	c.release = func() { t.untrack(c); slot.leave() }
@@ -98,11 +99,11 @@ func (t *Transport) serve(ctx context.Context, raw net.Conn, slot *slot) {
 }
 
 var (
-	errOverLimit = errors.New("over a limit of connections")
+	errOverLimit = errors.New("connection limit exceeded")
 	errProtocols = fleet.Errorf(fleet.Invalid, "a client must offer exactly one protocol")
 )
 
-// handshake is what is learnt about a connection while it is set up.
+// handshake is the state of one inbound TLS handshake.
 type handshake struct {
 	t     *Transport
 	hello *helloConn
@@ -110,9 +111,9 @@ type handshake struct {
 	peer  identity.Peer
 }
 
-// configure answers a ClientHello: it chooses the identity to present and what
-// is demanded of the client. Refusals that a stranger may know of are told by
-// the alert "no application protocol".
+// configure handles a ClientHello by choosing the certificate to present and the client
+// authentication to require. Refusals that are safe to reveal to an unauthenticated client use
+// the "no application protocol" alert.
 func (h *handshake) configure(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if len(hello.SupportedProtos) == 1 && h.t.passes(Proto(hello.SupportedProtos[0]), hello.ServerName) {
 		h.hello.mute = true
@@ -146,9 +147,9 @@ func (h *handshake) configure(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	return cfg, nil
 }
 
-// refuseProtocol is a configuration that agrees with no client: crypto/tls
-// answers it with the fitting alert and an error, which an error of ours from
-// GetConfigForClient would turn into "internal error".
+// refuseProtocol returns a configuration that matches no client's protocol, so crypto/tls
+// sends the "no application protocol" alert. Returning an error from GetConfigForClient would
+// send "internal error" instead.
 func refuseProtocol(now func() time.Time) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -167,7 +168,7 @@ func (h *handshake) verify(r rule, cs tls.ConnectionState) error {
 	}
 	if len(r.clients) == 0 {
 		if len(cs.PeerCertificates) != 0 {
-			return fleet.Errorf(fleet.Denied, "a certificate on %s, which has none", h.proto)
+			return fleet.Errorf(fleet.Denied, "unexpected client certificate on protocol %s", h.proto)
 		}
 		return nil
 	}

@@ -13,26 +13,25 @@ import (
 	"fleet/node/identity"
 )
 
-// dialTimeout bounds connecting and handshake together; a shorter deadline of
-// the context holds.
+// dialTimeout bounds the connect and handshake together. An earlier context deadline still applies.
 const dialTimeout = 10 * time.Second
 
 // DialFunc opens a plain connection.
 type DialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// DialPeer opens a connection of protocol p to the identity want of a node,
-// presenting this host's own identity as. The peer's role and node ID are
-// checked before it returns. A peer that refuses this host's certificate shows
-// only at the first read: TLS 1.3 lets the client finish first.
+// DialPeer connects over protocol p to node in role want, presenting this host's certificate
+// for role as. It verifies the peer's role and node ID. If the peer rejects this host's
+// certificate, the error appears only on the first read, because a TLS 1.3 client finishes
+// first.
 //
-// Errors: Invalid when the protocol does not allow the roles, Unavailable when
-// this host does not hold the identity or the other cannot be reached, Expired
-// and Unauthenticated for the certificate presented, or what Admit says.
+// Errors are of kind Invalid if the protocol does not allow the roles, Unavailable if this
+// host lacks the certificate or the peer is unreachable, and Expired or Unauthenticated for a
+// bad peer certificate. Errors from Admit keep their kind.
 func (t *Transport) DialPeer(ctx context.Context, p Proto, as fleet.Role, addr string, want fleet.Role,
 	node fleet.NodeID) (*Conn, error) {
 	r, known := table[p]
 	if !known || !r.byID || !slices.Contains(r.servers, want) || !slices.Contains(r.clients, as) {
-		return nil, fleet.Errorf(fleet.Invalid, "%s does not join the %s identity to the %s identity", p, as, want)
+		return nil, fleet.Errorf(fleet.Invalid, "protocol %s does not allow connections from role %s to role %s", p, as, want)
 	}
 	cert := t.certificate(as)
 	if cert == nil {
@@ -59,8 +58,7 @@ func (t *Transport) DialPeer(ctx context.Context, p Proto, as fleet.Role, addr s
 	return c, nil
 }
 
-// DialPlain opens a connection without TLS of this host's own, for bytes that
-// are passed on as they are.
+// DialPlain opens a plain TCP connection, for proxying bytes unchanged.
 func (t *Transport) DialPlain(ctx context.Context, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -71,9 +69,9 @@ func (t *Transport) DialPlain(ctx context.Context, addr string) (net.Conn, error
 	return raw, nil
 }
 
-// DialAPI opens an operator's connection to a quorum host without a running
-// transport. An empty node accepts any quorum host of the fleet; dial nil is
-// the system's dialer. The caller still has to prove who it is.
+// DialAPI opens an operator's connection to a quorum member without a running transport. An
+// empty node accepts any quorum member of the fleet, and a nil dialer uses the system's. The
+// caller must still authenticate.
 func DialAPI(ctx context.Context, dialer DialFunc, addr string, id fleet.ID, node fleet.NodeID,
 	now func() time.Time) (*Conn, error) {
 	name := nameQuorum
@@ -88,9 +86,9 @@ func DialAPI(ctx context.Context, dialer DialFunc, addr string, id fleet.ID, nod
 	})
 }
 
-// DialSession opens a connection for a session to one host, which has to show the
-// agent's key that its node ID is made of. Whoever passes the connection on has no
-// part in it. The caller still has to prove which session it is for.
+// DialSession opens a session connection to a host, which must present the agent key that its
+// node ID is derived from. TLS is end to end, even through a proxying host. The caller must
+// still prove which session the connection is for.
 func DialSession(ctx context.Context, dialer DialFunc, addr string, id fleet.ID, node fleet.NodeID,
 	now func() time.Time) (*Conn, error) {
 	return dial(ctx, dialer, addr, target{
@@ -116,17 +114,16 @@ func DialEmergency(ctx context.Context, dialer DialFunc, addr string, id fleet.I
 	})
 }
 
-// Seen is the fleet of a host, as its certificates prove it.
+// Seen identifies a host and its fleet, as proven by its certificates.
 type Seen struct {
 	Root fleet.PublicKey
-	Name string // of the fleet, as the root key's owner wrote it; for people
+	Name string // display name of the fleet, chosen by the root key's owner
 	Node fleet.NodeID
 }
 
-// Peek asks which fleet the quorum host at addr belongs to, and sends it
-// nothing. The answer proves that the host has a quorum certificate under that
-// root key; whether that is the root key of the fleet that is meant, only who
-// asks can know.
+// Peek returns the fleet of the quorum member at addr, without sending application data. The
+// result proves only that the host has a quorum certificate under that root key. The caller
+// must check that it is the expected key.
 func Peek(ctx context.Context, dialer DialFunc, addr string, now func() time.Time) (Seen, error) {
 	var seen Seen
 	conn, err := dial(ctx, dialer, addr, target{
@@ -145,7 +142,7 @@ func Peek(ctx context.Context, dialer DialFunc, addr string, now func() time.Tim
 	if err != nil {
 		return Seen{}, err
 	}
-	_ = conn.Close() // what was asked has been answered; the host may have hung up first
+	_ = conn.Close() // the handshake is all that was needed; the host may have closed first
 	return seen, nil
 }
 
@@ -163,9 +160,8 @@ func DialJoin(ctx context.Context, dialer DialFunc, addr string, root fleet.Dige
 	return c, err
 }
 
-// DialAny opens a joiner's connection to whatever fleet answers at addr, to find
-// out which: Peer says it, and nobody vouches for that. Nothing that matters may
-// be sent on it.
+// DialAny opens a join connection to discover which fleet is at addr. The peer is not checked
+// against a known root key, so nothing sensitive may be sent on the connection.
 func DialAny(ctx context.Context, dialer DialFunc, addr string, now func() time.Time) (*Conn, fleet.PublicKey, error) {
 	return dialJoin(ctx, dialer, addr, now, func(fleet.PublicKey) error { return nil })
 }
@@ -188,11 +184,11 @@ func dialJoin(ctx context.Context, dialer DialFunc, addr string, now func() time
 	return c, root, err
 }
 
-// target is whom a dial means.
+// target describes the peer that a dial expects.
 type target struct {
 	proto  Proto
 	name   string           // SNI
-	own    *tls.Certificate // nil: none is presented
+	own    *tls.Certificate // client certificate, or nil
 	now    func() time.Time // nil: time.Now
 	verify func(chain []*x509.Certificate, now time.Time) (identity.Peer, error)
 }
@@ -216,8 +212,8 @@ func dial(ctx context.Context, dialer DialFunc, addr string, to target) (*Conn, 
 		Time:       to.now,
 		ServerName: to.name,
 		NextProtos: []string{string(to.proto)},
-		// Host names mean nothing here: VerifyConnection checks the chain, the
-		// role and the node instead, and is called on every handshake.
+		// Host names are not used. VerifyConnection checks the chain, role and node instead, on every
+		// handshake.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if Proto(cs.NegotiatedProtocol) != to.proto {
@@ -233,16 +229,16 @@ func dial(ctx context.Context, dialer DialFunc, addr string, to target) (*Conn, 
 	}
 	conn := tls.Client(raw, cfg)
 	if err := conn.HandshakeContext(ctx); err != nil {
-		_ = raw.Close() // the handshake's error is the one that counts
+		_ = raw.Close() // return the handshake error instead
 		return nil, dialError(addr, err)
 	}
 	return newConn(conn, peer, to.proto), nil
 }
 
-// connectError names the address once.
+// connectError wraps a dial error without repeating the address.
 func connectError(addr string, err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
-		err = op.Err // the rest of it says the address again
+		err = op.Err // OpError's text repeats the address
 	}
 	return fleet.Errorf(fleet.Unavailable, "connect to %s: %w", addr, err)
 }
@@ -250,16 +246,16 @@ func connectError(addr string, err error) error {
 // noProtocol is TLS's alert no_application_protocol (RFC 7301).
 const noProtocol tls.AlertError = 120
 
-// ErrOtherProtocol is in the chain of a dial's error if the host answers but
-// does not speak the protocol that was asked for: it does not hold the role.
+// ErrOtherProtocol is wrapped by a dial error if the host responds but does not serve the
+// requested protocol, because it lacks the role.
 var ErrOtherProtocol = errors.New("it does not support this protocol")
 
-// dialError says which host an error is about and keeps its kind and hint.
+// dialError adds the host's address to err, preserving its kind and hint.
 func dialError(addr string, err error) error {
 	if kind := fleet.KindOf(err); kind != fleet.Other {
 		return fleet.Errorf(kind, "host at %s: %w", addr, err)
 	}
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // a TLS alert of the other side
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // a TLS alert from the peer
 		if op.Err.Error() == noProtocol.Error() { // its type is not exported
 			return fleet.Errorf(fleet.Unavailable, "host at %s refused the connection: %w", addr, ErrOtherProtocol).
 				WithHint("it may not have the requested role, or may not be the intended host")
@@ -285,7 +281,7 @@ func verifyServer(chain []*x509.Certificate, id fleet.ID, want fleet.Role, node 
 		return identity.Peer{}, err
 	}
 	if peer.Role != want || (node != "" && peer.Node != node) {
-		return identity.Peer{}, fleet.Errorf(fleet.Unauthenticated, "it is the %s identity of %s, not the %s identity of %s",
+		return identity.Peer{}, fleet.Errorf(fleet.Unauthenticated, "it presented the %s identity of %s, not the %s identity of %s",
 			peer.Role, peer.Node, want, orAny(node))
 	}
 	return peer, nil

@@ -11,8 +11,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// TestConnectErrorNamesTheAddressOnce: what the system says of a dial has the
-// address in it too.
+// The system's dial error already includes the address, which must not be repeated.
 func TestConnectErrorNamesTheAddressOnce(t *testing.T) {
 	const addr = "10.0.0.9:7790"
 	to := &net.TCPAddr{IP: net.IPv4(10, 0, 0, 9), Port: 7790}

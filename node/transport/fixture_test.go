@@ -80,8 +80,8 @@ func (w *world) agentCert(h *host, now time.Time) *tls.Certificate {
 	return &cert
 }
 
-// forged is a certificate that the issuing key signs for a key of its own, as
-// a stolen one could: any URI, any common name.
+// forged returns a certificate with any URI and common name, as an attacker with a stolen
+// issuing key could create.
 func (w *world) forged(uri, commonName string) *tls.Certificate {
 	t := w.t
 	pub, priv, err := ed25519.GenerateKey(rand.Reader)

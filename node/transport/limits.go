@@ -11,47 +11,45 @@ import (
 	"fleet/node/identity"
 )
 
-// Limits bound what others can hold open on the port. Zero fields take the
-// defaults, which stand in DefaultLimits.
+// Limits bounds inbound connections. Zero fields use the values from DefaultLimits.
 type Limits struct {
-	// Total is the most accepted connections at once.
+	// Total is the maximum number of open inbound connections.
 	Total int
 
-	// Handshakes is the most connections in their handshake at once.
+	// Handshakes is the maximum number of concurrent handshakes.
 	Handshakes int
 
-	// PerSource is the most connections of one address (a /64 for IPv6) that
-	// have shown no certificate: those in their handshake, operators, joiners.
+	// PerSource limits the connections from one address (a /64 for IPv6) that have not presented a
+	// certificate: handshakes in progress, operators and joining hosts.
 	PerSource int
 
-	// PerPeer is the most connections of one identity, all protocols together.
+	// PerPeer limits the connections of one identity across all protocols.
 	PerPeer int
 
-	// PerPeerProto is the most connections of one identity by a protocol; a
-	// protocol that is missing is limited by PerPeer alone.
+	// PerPeerProto limits the connections of one identity per protocol. Unlisted protocols are
+	// limited only by PerPeer.
 	PerPeerProto map[Proto]int
 
-	// PerProto is the most connections of a protocol; a protocol that is
-	// missing has no limit of its own.
+	// PerProto limits the total connections per protocol. Unlisted protocols have no separate limit.
 	PerProto map[Proto]int
 
 	// Handshake is how long a handshake may take.
 	Handshake time.Duration
 }
 
-// DefaultLimits are for a voter of a large fleet, to which every host keeps a
+// DefaultLimits returns limits sized for a voter in a large fleet, to which every host keeps a
 // connection.
 func DefaultLimits() Limits {
 	return Limits{
-		// Hosts of older releases keep two. An eighth of the open files is left for other uses.
+		// Hosts on older releases keep two connections each. An eighth of the file descriptors is
+		// reserved for other uses.
 		Total:      min(32768, fileLimit()/8*7),
 		Handshakes: 512,
 		PerSource:  256,
 		PerPeer:    64,
 
-		// A host keeps one reverse connection and opens the next when it thinks
-		// the last one dead; the places beyond are for those that only this side
-		// still believes in.
+		// A host keeps one reverse connection and reconnects when it considers that one dead. The
+		// extra slots allow for dead connections that this side has not detected yet.
 		PerPeerProto: map[Proto]int{Gossip: 4, Reverse: 3, Duplex: 3, Copy: 16},
 		PerProto:     map[Proto]int{Raft: 64, Gossip: 256, API: 256, Join: 64, Copy: 64},
 		Handshake:    5 * time.Second,
@@ -105,8 +103,8 @@ func (l *limiter) counts() (open, handshaking int) {
 	return l.total, l.handshaking
 }
 
-// slot is the place that one connection takes. Its fields are guarded by the
-// limiter's lock and say which counters it is in.
+// slot is one connection's share of the limits. Its fields, guarded by the limiter's lock,
+// record which counters include it.
 type slot struct {
 	l           *limiter
 	source      netip.Addr
@@ -117,8 +115,7 @@ type slot struct {
 	left        bool
 }
 
-// enter takes a place for a connection that was just accepted; nil if there is
-// none.
+// enter reserves a slot for a newly accepted connection, or returns nil if a limit is reached.
 func (l *limiter) enter(from net.Addr) *slot {
 	source := SourceOf(from)
 	l.mu.Lock()
@@ -132,9 +129,9 @@ func (l *limiter) enter(from net.Addr) *slot {
 	return &slot{l: l, source: source, anonymous: true, handshaking: true}
 }
 
-// identify moves a connection from its source's count to its peer's and its
-// protocol's after the handshake; false if those are full. The place is kept
-// either way, until leave.
+// identify moves a connection from the per-source count to the per-peer and per-protocol
+// counts after the handshake. It returns false if those are full. Either way, the slot is held
+// until leave.
 func (s *slot) identify(p Proto, peer identity.Peer) bool {
 	s.l.mu.Lock()
 	defer s.l.mu.Unlock()
@@ -144,7 +141,7 @@ func (s *slot) identify(p Proto, peer identity.Peer) bool {
 		return false
 	}
 	if total := s.l.limits.Total; peer.Role == fleet.RoleAgent && s.l.total-s.l.handshaking > total-total/16 {
-		return false // the last places are for voters and operators
+		return false // the last slots are reserved for voters and operators
 	}
 	if peer.Role != fleet.RoleNone {
 		all, here := peerKeys(p, peer)
@@ -163,7 +160,7 @@ func (s *slot) identify(p Proto, peer identity.Peer) bool {
 	return true
 }
 
-// peerKeys are the two counts that a peer's connection is in.
+// peerKeys returns the keys of a peer's total and per-protocol counts.
 func peerKeys(p Proto, peer identity.Peer) (all, here peerKey) {
 	all = peerKey{role: peer.Role, node: peer.Node}
 	here = all
@@ -171,7 +168,7 @@ func peerKeys(p Proto, peer identity.Peer) (all, here peerKey) {
 	return all, here
 }
 
-// leave gives the place back. It may be called more than once.
+// leave releases the slot. It is idempotent.
 func (s *slot) leave() {
 	s.l.mu.Lock()
 	defer s.l.mu.Unlock()
@@ -196,16 +193,15 @@ func (s *slot) leave() {
 	}
 }
 
-// drop lowers a count and forgets it at zero, so that the maps stay as small
-// as what is open.
+// drop decrements a count and deletes it at zero, so that the maps hold only open connections.
 func drop[K comparable](counts map[K]int, key K) {
 	if counts[key]--; counts[key] <= 0 {
 		delete(counts, key)
 	}
 }
 
-// SourceOf is the address that a stranger is counted by. IPv6 hands out whole
-// /64s, so a single address there bounds nothing.
+// SourceOf returns the address under which an unauthenticated client is counted. IPv6
+// addresses are grouped by /64, since one client can use a whole prefix.
 func SourceOf(from net.Addr) netip.Addr {
 	addr := AddrOf(from)
 	if !addr.Is6() {
@@ -218,8 +214,8 @@ func SourceOf(from net.Addr) netip.Addr {
 	return p.Addr()
 }
 
-// AddrOf is the IP address of one end of a connection, without a zone; not valid if
-// it has none.
+// AddrOf returns the IP address of a connection endpoint without its zone, or an invalid
+// address if it has none.
 func AddrOf(end net.Addr) netip.Addr {
 	ap, err := netip.ParseAddrPort(end.String())
 	if err != nil {

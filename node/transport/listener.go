@@ -9,10 +9,10 @@ import (
 // more are closed.
 const listenBacklog = 64
 
-// Listener yields the connections of one protocol, each a *Conn. While a
-// protocol has no listener the port refuses it. Closing the listener detaches
-// it; after that Listener gives a new one. Its Accept fails with net.ErrClosed
-// once it or the transport is closed.
+// Listener returns the listener for protocol p, whose connections are of type *Conn. The port
+// refuses protocols that have no listener. Closing the listener detaches it, and the next call
+// returns a new one. Accept fails with net.ErrClosed once the listener or the transport is
+// closed.
 func (t *Transport) Listener(p Proto) net.Listener {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -30,8 +30,8 @@ func (t *Transport) attached(p Proto) bool {
 	return t.listeners[p] != nil
 }
 
-// yield hands a connection to its listener; false if that is full or gone.
-// It sends under the lock, so that nothing slips into a listener after drain.
+// yield passes a connection to its listener, and returns false if that is full or closed. It
+// sends under the lock so that no connection is queued after drain.
 func (t *Transport) yield(c *Conn) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,7 +63,7 @@ type listener struct {
 
 // Accept waits for the next *Conn.
 func (l *listener) Accept() (net.Conn, error) {
-	select { // a closed listener yields nothing, even if something waits
+	select { // a closed listener must not return queued connections
 	case <-l.closed:
 		return nil, l.errClosed()
 	case <-l.t.done:
@@ -83,7 +83,7 @@ func (l *listener) errClosed() error {
 	return &net.OpError{Op: "accept", Net: string(l.proto), Addr: l.Addr(), Err: net.ErrClosed}
 }
 
-// Close detaches the listener and closes what it has not yielded.
+// Close detaches the listener and closes its queued connections.
 func (l *listener) Close() error {
 	l.once.Do(func() {
 		close(l.closed)
@@ -97,9 +97,8 @@ func (l *listener) Close() error {
 	return nil
 }
 
-// drain throws away what waits. Nothing can be added any more: the listener is
-// detached or the transport is closed. The lock must not be held, because
-// aborting a connection takes it.
+// drain closes the queued connections. No more can arrive, because the listener is detached or
+// the transport is closed. The lock must not be held, because aborting a connection takes it.
 func (l *listener) drain() {
 	for {
 		select {
@@ -111,5 +110,5 @@ func (l *listener) drain() {
 	}
 }
 
-// Addr is the address of the port.
+// Addr returns the transport's listen address.
 func (l *listener) Addr() net.Addr { return l.t.Addr() }

@@ -15,40 +15,38 @@ import (
 	"fleet/node/fleet"
 )
 
-// A UDP probe tells a host that is being set up whether packets of a size come
-// through, and whether they come in when it has not asked for them first: a
-// firewall that lets answers pass makes the first look like the second.
+// A UDP probe lets a joining host check whether packets of a given size get through, and
+// whether unsolicited packets reach it. These differ behind a stateful firewall, which admits
+// only replies.
 //
-// Anybody may ask, because who asks is not enrolled yet. So an answer is never
-// longer than its question and goes where that came from, and a host answers
-// no more than probesPerSecond in all: it is of no use to whoever wants to send
-// somebody traffic.
+// Probes are unauthenticated, because the sender is not enrolled yet. To prevent
+// amplification, a reply is no larger than its request, goes only to the request's source, and
+// is limited to probesPerSecond in total.
 //
-// A probe is: "FLP", version 1, kind, nonce 16, then zeroes up to the size that
-// is tried. Its first byte is not that of a gossip packet.
+// The format is "FLP", version 1, kind, a 16-byte nonce, and zero padding to the size under
+// test. The first byte differs from that of any gossip packet.
 const (
 	probeHead       = 3 + 1 + 1 + probeNonce
 	probeNonce      = 16
 	probeVersion    = 1
 	probesPerSecond = 50
 
-	probeAsk      = 1 // answer from the port that was asked
-	probeAskFresh = 2 // answer from a port that the asker has not written to
+	probeAsk      = 1 // reply from the probed port
+	probeAskFresh = 2 // reply from a new port that the sender has not contacted
 	probeAnswer   = 3
 
-	// MaxProbe is the largest probe: what an Ethernet frame carries over IPv4.
+	// MaxProbe is the largest probe: the UDP payload of one Ethernet frame over IPv4.
 	MaxProbe = 1472
 )
 
 var probeMagic = []byte("FLP")
 
-// ProbeUDP asks the host at to for an answer of size bytes and gives the time
-// it took. With fresh the answer comes from another port of that host. It asks
-// up to three times; an error of kind Unavailable says that nothing came.
-// Whatever else arrives at conn meanwhile is dropped.
+// ProbeUDP sends a probe of size bytes and returns the round-trip time. If fresh is set, the
+// host replies from a different port. It tries up to three times and returns an error of kind
+// Unavailable if there is no reply. Other packets that arrive on conn meanwhile are dropped.
 func ProbeUDP(ctx context.Context, conn net.PacketConn, to net.Addr, size int, fresh bool) (time.Duration, error) {
 	if size < probeHead || size > MaxProbe {
-		return 0, fleet.Errorf(fleet.Invalid, "a probe has %d to %d bytes, not %d", probeHead, MaxProbe, size)
+		return 0, fleet.Errorf(fleet.Invalid, "probe size must be %d to %d bytes, not %d", probeHead, MaxProbe, size)
 	}
 	ask := make([]byte, size)
 	copy(ask, probeMagic)
@@ -56,8 +54,8 @@ func ProbeUDP(ctx context.Context, conn net.PacketConn, to net.Addr, size int, f
 	if fresh {
 		ask[4] = probeAskFresh
 	}
-	_, _ = rand.Read(ask[5:probeHead])                                                   // it never fails: it ends the program instead
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) }) // ends the read below
+	_, _ = rand.Read(ask[5:probeHead])                                                   // never returns an error
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) }) // interrupts the read below
 	defer stop()
 	const tries, patience = 3, 700 * time.Millisecond
 	buf := make([]byte, maxDatagram)
@@ -75,8 +73,8 @@ func ProbeUDP(ctx context.Context, conn net.PacketConn, to net.Addr, size int, f
 				break
 			}
 			if err != nil {
-				// The kernel reports an ICMP answer (nobody listens there) here.
-				return 0, fleet.Errorf(fleet.Unavailable, "%s did not answer a packet: %w", to, err)
+				// An ICMP port unreachable message surfaces as a read error.
+				return 0, fleet.Errorf(fleet.Unavailable, "%s did not answer a UDP probe: %w", to, err)
 			}
 			if n == size && buf[4] == probeAnswer && bytes.Equal(buf[5:probeHead], ask[5:probeHead]) && bytes.HasPrefix(buf[:n], probeMagic) {
 				return time.Since(sent), nil
@@ -89,16 +87,16 @@ func ProbeUDP(ctx context.Context, conn net.PacketConn, to net.Addr, size int, f
 	return 0, fleet.Errorf(fleet.Unavailable, "no answer from %s to %d packets of %d bytes", to, tries, size)
 }
 
-// maxDatagram is more than any datagram that is read whole here.
+// maxDatagram is larger than any valid datagram.
 const maxDatagram = 9217
 
-// isProbe reports whether a datagram is a question of this kind of ours.
+// isProbe reports whether a datagram is a probe request.
 func isProbe(b []byte) bool {
 	return len(b) >= probeHead && len(b) <= MaxProbe && bytes.HasPrefix(b, probeMagic) &&
 		b[3] == probeVersion && (b[4] == probeAsk || b[4] == probeAskFresh)
 }
 
-// probedPacket is the UDP socket without the probes, which it answers.
+// probedPacket wraps the UDP socket, answering probes and hiding them from the reader.
 type probedPacket struct {
 	net.PacketConn
 	fresh  func() (net.PacketConn, error) // opens a socket on another port
@@ -108,7 +106,7 @@ type probedPacket struct {
 // wsaMessageSize is WSAEMSGSIZE: Windows fails a read that other systems truncate.
 const wsaMessageSize = syscall.Errno(10040)
 
-// ReadFrom yields what is no probe.
+// ReadFrom returns the next packet that is not a probe.
 func (p *probedPacket) ReadFrom(b []byte) (int, net.Addr, error) {
 	for {
 		n, from, err := p.PacketConn.ReadFrom(b)
@@ -130,16 +128,16 @@ func (p *probedPacket) answer(probe []byte, from net.Addr) {
 	if probe[4] == probeAskFresh {
 		fresh, err := p.fresh()
 		if err != nil {
-			return // the asker will say that nothing came, and from where
+			return // the sender will report a timeout
 		}
-		defer fresh.Close() //nolint:errcheck // it has sent what it was for
+		defer fresh.Close() //nolint:errcheck // the reply has been sent
 		conn = fresh
 	}
 	probe[4] = probeAnswer
-	_, _ = conn.WriteTo(probe, from) // a packet that is not sent is a packet that is lost
+	_, _ = conn.WriteTo(probe, from) // a send error is equivalent to packet loss
 }
 
-// openFresh opens a socket beside one, on a port of its own.
+// openFresh opens a UDP socket on the same IP address as beside, with a new port.
 func openFresh(beside net.Addr) (net.PacketConn, error) {
 	host, _, err := net.SplitHostPort(beside.String())
 	if err != nil {
@@ -148,7 +146,7 @@ func openFresh(beside net.Addr) (net.PacketConn, error) {
 	return net.ListenPacket("udp", net.JoinHostPort(host, "0"))
 }
 
-// budget allows so many answers in each second.
+// budget limits replies to probesPerSecond.
 type budget struct {
 	mu     sync.Mutex // guards the rest
 	second int64
@@ -165,13 +163,13 @@ func (b *budget) take(now time.Time) bool {
 	return b.taken <= probesPerSecond
 }
 
-// Reaches reports whether a TCP connection to addr can be made; nothing is said
-// on it. A joiner asks it of an enrolled host, about itself.
+// Reaches returns nil if a TCP connection to addr succeeds. It sends no data. An enrolled host
+// uses it to check, on request, that a joining host is reachable.
 func (t *Transport) Reaches(ctx context.Context, addr string) error {
 	conn, err := t.cfg.Dial(ctx, "tcp", addr)
 	if err != nil {
 		return err
 	}
-	_ = conn.Close() // that it was opened is the answer
+	_ = conn.Close() // only the connect matters
 	return nil
 }

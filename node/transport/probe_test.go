@@ -20,7 +20,7 @@ func loopback(t testing.TB) net.PacketConn {
 	return p
 }
 
-// probed reads from a socket that answers probes and gives what else came.
+// probed returns a socket that answers probes, and a channel of its other packets.
 func probed(t testing.TB) (net.PacketConn, <-chan []byte) {
 	t.Helper()
 	inner := loopback(t)
@@ -65,8 +65,8 @@ func TestProbeUDP(t *testing.T) {
 	}
 }
 
-// TestFreshProbeComesFromAnotherPort: a firewall that lets answers pass must
-// not make unasked packets look welcome.
+// The reply must come from another port, or a stateful firewall would appear to allow
+// unsolicited packets.
 func TestFreshProbeComesFromAnotherPort(t *testing.T) {
 	server, _ := probed(t)
 	conn := loopback(t)
@@ -84,8 +84,8 @@ func TestFreshProbeComesFromAnotherPort(t *testing.T) {
 	}
 }
 
-// TestProbesAreNoUseToOthers: answers are no longer than questions, few in each
-// second, and an answer is not answered; what is no probe passes untouched.
+// Replies are no larger than requests and are rate-limited. Replies are never answered, and
+// other packets pass through unchanged.
 func TestProbesAreNoUseToOthers(t *testing.T) {
 	var b budget
 	now := time.Unix(1000, 0)

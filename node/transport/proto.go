@@ -14,14 +14,14 @@ type Proto string
 
 // Protocols of the port.
 const (
-	RPC     Proto = "h2"            // methods between hosts
-	Raft    Proto = "fleet-raft"    // the quorum's log
-	Gossip  Proto = "fleet-gossip"  // the stream side of the ring
-	Reverse Proto = "fleet-reverse" // opened by a host, so that the quorum can call methods of it
+	RPC     Proto = "h2"            // RPC between hosts
+	Raft    Proto = "fleet-raft"    // Raft log replication
+	Gossip  Proto = "fleet-gossip"  // gossip's TCP streams
+	Reverse Proto = "fleet-reverse" // opened by a host so that quorum members can make RPCs to it
 	API     Proto = "fleet-api"     // operators
 	Join    Proto = "fleet-join"    // hosts that are not enrolled yet
 	Session Proto = "fleet-session" // an operator's session on this host, end to end (node/feature/rendezvous)
-	Return  Proto = "fleet-return"  // opened by a host when a quorum host has somebody for it to meet
+	Return  Proto = "fleet-return"  // opened by a host when a quorum member has a client waiting for it
 
 	Emergency Proto = "fleet-emergency" // a session that the root key authorizes
 	Duplex    Proto = "fleet-duplex"    // Reverse, and also the host's own calls (node/peer/rpc)
@@ -30,21 +30,20 @@ const (
 
 // Server names that name no particular host.
 const (
-	nameJoin   = "join"   // whatever identity the host holds, the quorum one if it can
+	nameJoin   = "join"   // any identity of the host, preferring the quorum one
 	nameQuorum = "quorum" // any quorum host; for API only
 	nameAgent  = "agent"  // any host; for Emergency only
 )
 
-// rule says who may meet on a protocol.
+// rule specifies the identities that may connect over a protocol.
 type rule struct {
 	servers []fleet.Role // identities that a server may present, the preferred one first
-	clients []fleet.Role // identities that a client may present; none: it presents none
+	clients []fleet.Role // identities that a client may present; empty if clients present no certificate
 	names   []string     // server names accepted besides "<role>.<node ID>"
 	byID    bool         // "<role>.<node ID>" is accepted
 }
 
-// table is the whole policy of the port. Its matrix test tries every identity
-// on every line.
+// table is the port's complete access policy. A matrix test tries every identity against every rule.
 var table = map[Proto]rule{
 	RPC: {
 		servers: []fleet.Role{fleet.RoleAgent, fleet.RoleQuorum},
@@ -100,13 +99,12 @@ var table = map[Proto]rule{
 	},
 }
 
-// serverName is the SNI that asks for a role of a node.
+// serverName returns the SNI name that selects a node's role.
 func serverName(role fleet.Role, node fleet.NodeID) string {
 	return role.String() + "." + string(node)
 }
 
-// choose finds the identity that a server name asks for among those held: the
-// certificate, or nil.
+// choose returns the local certificate that a server name selects, or nil.
 func (r rule) choose(name string, id fleet.ID, held func(fleet.Role) *tls.Certificate) *tls.Certificate {
 	for _, role := range r.servers {
 		cert := held(role)
@@ -123,8 +121,8 @@ func (r rule) choose(name string, id fleet.ID, held func(fleet.Role) *tls.Certif
 	return nil
 }
 
-// nodeOf is the node that a certificate of our own names; empty if it does not
-// name one in that role, which matches no server name.
+// nodeOf returns the node ID in a local certificate. If there is none for that role, it
+// returns "", which matches no server name.
 func nodeOf(cert *tls.Certificate, id fleet.ID, role fleet.Role) fleet.NodeID {
 	leaf := cert.Leaf
 	if leaf == nil {

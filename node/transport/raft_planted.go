@@ -4,5 +4,5 @@ package transport
 
 import "fleet/node/fleet"
 
-// A planted bug: every certificate of the fleet opens the log.
+// Mutation test: any certificate of the fleet may open a Raft connection.
 var raftClients = []fleet.Role{fleet.RoleQuorum, fleet.RoleAgent}

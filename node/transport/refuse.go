@@ -10,12 +10,12 @@ import (
 	"fleet/node/fleet"
 )
 
-// refusalInterval is how often a refused connection is logged at Warn; a
-// stranger must not be able to fill a disk.
+// refusalInterval is the minimum interval between warnings about refused connections, so that
+// an attacker cannot fill the disk with logs.
 const refusalInterval = 10 * time.Second
 
-// RefusalLog logs refused connections: all at Debug, one per interval at Warn with
-// the number of those that were passed over. It may be used from any goroutine.
+// RefusalLog logs refused connections: one per interval at Warn, with the number suppressed,
+// and the rest at Debug. It is safe for concurrent use.
 type RefusalLog struct {
 	log *slog.Logger
 
@@ -24,11 +24,11 @@ type RefusalLog struct {
 	skipped int
 }
 
-// NewRefusalLog makes a log of refusals that writes to another.
+// NewRefusalLog returns a RefusalLog that writes to log.
 func NewRefusalLog(log *slog.Logger) *RefusalLog { return &RefusalLog{log: log} }
 
-// Connection logs that a connection was refused, and why. An error of no kind is that
-// of a scanner or a broken network, for which nobody must do anything.
+// Connection logs a refused connection. Errors without a kind come from port scanners or
+// network faults and need no action, so they are logged at Debug.
 func (l *RefusalLog) Connection(now time.Time, from net.Addr, p Proto, err error) {
 	if fleet.KindOf(err) == fleet.Other && !errors.Is(err, errOverLimit) {
 		l.log.Debug("handshake failed", "addr", from.String(), "proto", string(p), "err", err)

@@ -11,37 +11,35 @@ import (
 	"fleet/node/identity"
 )
 
-// A host that holds no quorum identity does not answer operators. Where it was
-// given Config.Splice it passes them on: a client that asks for the protocol
-// fleet-api and the server name "quorum" is joined to a quorum host's port, and
-// speaks TLS with that. This host presents no certificate, reads the
-// ClientHello and nothing else (crypto/tls reads it, as of every client, before
-// the protocol is known), and writes nothing of its own: neither an answer, nor
-// an alert.
+// A host without a quorum identity does not serve operators. If Config.Splice is set, it
+// proxies them instead: a client that requests the protocol fleet-api and the server name
+// "quorum" is spliced to a quorum member, which terminates TLS. This host parses only the
+// ClientHello (with crypto/tls, as for every client), and sends no certificate, response or
+// alert of its own.
 
-// errPassOn ends the handshake of a client that is passed on.
-var errPassOn = errors.New("passed on to a quorum host")
+// errPassOn aborts the local handshake of a client that will be proxied.
+var errPassOn = errors.New("connection proxied to a quorum member")
 
-// maxHello bounds what is kept of a client until it is known what it wants:
-// crypto/tls refuses a ClientHello of more than 64 KiB.
+// maxHello limits the bytes buffered before the client's protocol is known. crypto/tls rejects
+// a ClientHello larger than 64 KiB.
 const maxHello = 80 << 10
 
-// helloConn keeps what is read of a client until the handshake has chosen who
-// answers, so that another may.
+// helloConn buffers a client's first bytes until the handshake decides whether to proxy it, so
+// that they can be replayed.
 type helloConn struct {
 	net.Conn
 
 	// Only the handshake's goroutine uses these.
 	kept   []byte
-	chosen bool // nothing more is kept
-	mute   bool // what this host would say, an alert, is not said
+	chosen bool // buffering has stopped
+	mute   bool // discard writes, to suppress the TLS alert
 }
 
 func (c *helloConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if !c.chosen {
 		if len(c.kept)+n > maxHello {
-			return 0, errPassOn // only what is no ClientHello is so long
+			return 0, errPassOn // too long to be a ClientHello
 		}
 		c.kept = append(c.kept, b[:n]...)
 	}
@@ -55,20 +53,20 @@ func (c *helloConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// answer is called in the handshake: this host answers the client.
+// answer stops buffering once the handshake decides to serve the client locally.
 func (c *helloConn) answer() { c.chosen, c.kept = true, nil }
 
-// passes reports whether a client is for a voter that this host is not.
+// shouldProxy reports whether a client wants a voter and this host, not being one, should proxy it.
 func (t *Transport) passes(p Proto, name string) bool {
 	votes := t.certificate(fleet.RoleQuorum) != nil && (t.cfg.Votes == nil || t.cfg.Votes())
 	return p == API && name == nameQuorum && t.cfg.Splice != nil && !votes
 }
 
-// pass joins a client to a quorum host until one of them ends, nothing passes
-// for a while or ctx is done. Where there is no way on it is closed, unanswered.
+// proxy splices a client to a quorum member until either side closes, the connection goes idle
+// or ctx is done. If none is reachable, it closes the connection without a response.
 func (t *Transport) pass(ctx context.Context, hello *helloConn, slot *slot) {
 	defer slot.leave()
-	defer hello.Close() //nolint:errcheck // the client sees it
+	defer hello.Close() //nolint:errcheck // nothing to flush
 	refused := func(err error) {
 		t.refused.Add(1)
 		t.refuse.Connection(t.cfg.Now(), hello.RemoteAddr(), API, err)
@@ -89,9 +87,9 @@ func (t *Transport) pass(ctx context.Context, hello *helloConn, slot *slot) {
 		refused(err)
 		return
 	}
-	defer quorum.Close() //nolint:errcheck // both ends see it
+	defer quorum.Close() //nolint:errcheck // nothing to flush
 	if err := quorum.SetWriteDeadline(time.Now().Add(t.cfg.Limits.Handshake)); err != nil {
-		return // it ended at once
+		return // the connection is already closed
 	}
 	if _, err := quorum.Write(hello.kept); err != nil {
 		return
@@ -103,24 +101,23 @@ func (t *Transport) pass(ctx context.Context, hello *helloConn, slot *slot) {
 	Splice(ctx, hello.Conn, quorum, SpliceIdle)
 }
 
-// Bounds of the operators that are passed on at once, who hold two connections
-// each and have shown nothing here: in all, and from one address, so that a
-// single stranger does not keep everybody else out.
+// Limits on concurrently proxied operators, who are unauthenticated here and use two
+// connections each. The per-address limit keeps one client from locking out the rest.
 const (
 	maxPassed   = 32
 	maxPassedOf = maxPassed / 2
 )
 
-// SpliceIdle ends a splice over which nothing passes: longer than the quorum
-// keeps an idle operator, so that it is the one to end it.
+// SpliceIdle is the idle timeout of a splice. It exceeds the voters' idle timeout for
+// operators, so that the voter closes first.
 const SpliceIdle = 3 * time.Minute
 
-// Splice passes bytes both ways until one side ends, nothing passes for so long
-// or ctx is done, and closes both. (TLS has its own farewell: a side that has
-// ended will not read either.)
+// Splice copies bytes in both directions until either side closes, the idle timeout passes or
+// ctx is done, and then closes both. Half-close is not needed, because TLS has its own close
+// notification.
 func Splice(ctx context.Context, a, b net.Conn, idle time.Duration) {
 	end := sync.OnceFunc(func() {
-		// Whoever is left sees it; who has gone is the reason.
+		// Ignore errors: one side is usually closed already.
 		_ = a.Close()
 		_ = b.Close()
 	})

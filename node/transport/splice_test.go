@@ -27,7 +27,7 @@ func (s spied) Write(b []byte) (int, error) {
 	return s.Conn.Write(b)
 }
 
-// TestPassOn asks an ordinary host for what only a quorum host answers.
+// TestProxy connects an operator to a voter through an ordinary host.
 func TestPassOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -36,7 +36,7 @@ func TestPassOn(t *testing.T) {
 		ordinary.quorum = nil
 		vt := w.serve(n, "10.0.0.1", voter, nil)
 		greet(t, vt.Listener(API))
-		var sent bytes.Buffer // to the voter
+		var sent bytes.Buffer // bytes forwarded to the voter
 		dials := 0
 		pass := func(ctx context.Context) (net.Conn, error) {
 			dials++
@@ -53,29 +53,29 @@ func TestPassOn(t *testing.T) {
 			}
 		}
 		dial := n.Host("10.0.0.9").DialContext
-		var said bytes.Buffer // by the operator
+		var said bytes.Buffer // bytes written by the operator
 		c, err := DialAPI(t.Context(), func(ctx context.Context, network, addr string) (net.Conn, error) {
 			c, err := dial(ctx, network, addr)
 			return spied{c, &said}, err
 		}, "10.0.0.2:7790", w.id, "", nil)
 		testcheck.NoError(t, err)
 		if c.Peer.Node != voter.node || c.Peer.Role != fleet.RoleQuorum {
-			t.Errorf("met %+v, want the voter", c.Peer)
+			t.Errorf("peer is %+v, want the voter", c.Peer)
 		}
 		if !admitted(c) {
 			t.Error("the voter did not let the operator in")
 		}
 		_ = c.Close()
 		synctest.Wait()
-		// All but the farewell to a voter that has left.
+		// Everything is forwarded except the final close notification, since the voter has already closed.
 		if !bytes.HasPrefix(said.Bytes(), sent.Bytes()) || sent.Len() < 1000 {
-			t.Errorf("the operator said %d bytes, the voter was sent %d", said.Len(), sent.Len())
+			t.Errorf("the operator wrote %d bytes, the voter was sent %d", said.Len(), sent.Len())
 		}
 		if open := ot.Stats().Open; open != 0 || ot.passing.Taken() != 0 {
 			t.Errorf("%d connections are open after the operator left", open)
 		}
 
-		// Nothing else is passed on.
+		// No other client is proxied.
 		before := dials
 		for _, c := range []struct {
 			name  string
@@ -109,8 +109,8 @@ func TestPassOn(t *testing.T) {
 	})
 }
 
-// TestPassOnNowhere: without a quorum host behind it the ordinary host says
-// nothing at all, and holds nothing.
+// If no quorum member is reachable, the host closes the connection without writing anything or
+// leaking a slot.
 func TestPassOnNowhere(t *testing.T) {
 	for name, pass := range map[string]func(context.Context) (net.Conn, error){
 		"refused": func(context.Context) (net.Conn, error) { return nil, errors.New("nobody answers") },
@@ -144,7 +144,7 @@ func TestPassOnNowhere(t *testing.T) {
 	}
 }
 
-// heard counts what is read.
+// countingConn counts the bytes read.
 type heard struct {
 	net.Conn
 	n int
@@ -156,8 +156,7 @@ func (h *heard) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// TestPassOnIsBounded has strangers ask for more than is passed on at once, and
-// send what is no ClientHello.
+// TestProxyIsBounded exceeds the proxy limits and sends invalid ClientHellos.
 func TestPassOnIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -175,7 +174,7 @@ func TestPassOnIsBounded(t *testing.T) {
 		for _, stranger := range []struct {
 			addr          string
 			asks          int
-			open, refused int // in all, then
+			open, refused int // expected running totals
 		}{
 			{"10.0.0.9", maxPassedOf + 10, maxPassedOf, 10},
 			{"10.0.0.8", maxPassedOf, maxPassed, 10},
@@ -197,7 +196,7 @@ func TestPassOnIsBounded(t *testing.T) {
 		time.Sleep(SpliceIdle)
 		synctest.Wait()
 		if s := tr.Stats(); s.Open != 0 {
-			t.Errorf("%d are open though nothing passes", s.Open)
+			t.Errorf("%d idle connections are still open", s.Open)
 		}
 		for _, c := range strangers {
 			_ = c.Close()
@@ -219,7 +218,7 @@ func TestPassOnIsBounded(t *testing.T) {
 	})
 }
 
-// Nothing passes for a while: the splice ends, and not before.
+// A splice ends after the idle timeout, and not before.
 func TestSpliceEndsWhenIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		operator, a := net.Pipe()

@@ -1,23 +1,22 @@
-// Package transport opens the one port of a host (UDP for gossip, TCP with TLS
-// for everything else) and hands each connection, with the identity of its
-// peer, to whoever serves its protocol.
+// Package transport opens a host's single port (UDP for gossip, TCP with TLS for everything
+// else) and passes each connection, with its peer's identity, to the listener for its
+// protocol.
 //
 // Invariants:
 //
-//   - A connection offers exactly one protocol by ALPN and names by SNI the
-//     identity it wants to meet; the host presents that identity or closes.
-//   - One table (proto.go) says which roles may meet on which protocol. It is
-//     checked on accept and on dial, in VerifyConnection, so that nothing of
-//     the peer is parsed before. An agent's certificate never speaks raft.
-//   - TLS 1.3 only and no session tickets: a resumed session would carry an old
-//     answer to "may this peer still speak?".
-//   - What a stranger can hold is bounded before a certificate is seen: by
-//     source, in number and in time. What a known peer can hold is bounded by
-//     its identity, not its address, because whole sites share one address.
+//   - A client offers exactly one protocol by ALPN and selects the server identity
+//     by SNI. The host presents that identity or closes the connection.
+//   - One table (proto.go) specifies which roles may connect over which protocol.
+//     It is checked on accept and on dial, in VerifyConnection, before any
+//     application data is parsed. An agent certificate can never be used for Raft.
+//   - Only TLS 1.3 is used, without session tickets, because a resumed session
+//     would reuse a stale authorization decision.
+//   - Unauthenticated connections are limited by source, count and duration.
+//     Authenticated ones are limited by identity rather than address, because
+//     whole sites can share one address.
 //
-// One port with ALPN, not one port per protocol, because every further port is
-// a firewall rule on every site; no multiplexer of a library, because ALPN
-// already is one.
+// All protocols share one port because each extra port needs a firewall rule at every site.
+// ALPN makes a multiplexer library unnecessary.
 package transport
 
 import (
@@ -41,40 +40,39 @@ import (
 	"fleet/node/lib/quota"
 )
 
-// Config is what New needs. It is read-only afterwards.
+// Config configures a Transport. It must not be modified after New.
 type Config struct {
-	// Fleet is the fleet whose certificates count.
+	// Fleet is the fleet whose certificates are trusted.
 	Fleet fleet.ID
 
 	// Listen is the host:port to open, TCP and UDP, when Listener and Packet
 	// are nil. Port 0 takes a free one, the same for both.
 	Listen string
 
-	// Listener and Packet replace sockets of our own. Both or none are given;
-	// the transport owns them and closes them.
+	// Listener and Packet, if set, are used instead of opening sockets. Set both or neither. The
+	// transport takes ownership and closes them.
 	Listener net.Listener
 	Packet   net.PacketConn
 
-	// Dial opens outgoing connections; nil is the system's.
+	// Dial opens outgoing connections. If nil, a net.Dialer is used.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
-	// Agent and Quorum give the identity that the host holds now, or nil; they
-	// are asked for each handshake, so that a renewed certificate is used at
-	// once. A nil function is an identity never held. They must not block.
+	// Agent and Quorum return the host's current certificate for that role, or nil. They are
+	// called for each handshake, so a renewed certificate takes effect immediately. They may be
+	// nil and must not block.
 	Agent, Quorum func() *tls.Certificate
 
-	// Admit is the node's own check of a peer whose certificate is in order:
-	// not revoked, in trust.json, in raft's configuration. It is called on
-	// accept, on dial and by Recheck, not for clients without a certificate,
-	// and must not block. Nil admits all.
+	// Admit authorizes a peer that has a valid certificate, for example against revocations,
+	// trust.json and the Raft configuration. It is called on accept, on dial and by Recheck, but
+	// not for clients without a certificate. It must not block. If nil, all peers are admitted.
 	Admit func(p Proto, peer identity.Peer) error
 
-	// Splice opens a connection to a quorum host's port, to which operators are
-	// passed on while this host does not vote. Nil: they are refused.
+	// Splice connects to a quorum member, to proxy operators while this host is not a voter. If
+	// nil, they are refused.
 	Splice func(ctx context.Context) (net.Conn, error)
 
-	// Votes reports whether this host votes; it must not block. Nil: when it holds
-	// a quorum identity.
+	// Votes reports whether this host is a voter. It must not block. If nil, a host with a quorum
+	// identity counts as one.
 	Votes func() bool
 
 	// Now is the clock for certificates; nil is time.Now.
@@ -83,7 +81,7 @@ type Config struct {
 	// Logger is required.
 	Logger *slog.Logger
 
-	// Limits bound what peers can hold; zero fields take the defaults.
+	// Limits bounds inbound connections. Zero fields use the defaults.
 	Limits Limits
 }
 
@@ -94,7 +92,7 @@ type Transport struct {
 	limits *limiter
 	refuse *RefusalLog
 
-	passing *quota.Places[netip.Addr] // operators that are passed on, by source
+	passing *quota.Places[netip.Addr] // proxied operators, by source address
 
 	done      chan struct{} // closed by Close
 	closeOnce sync.Once
@@ -102,12 +100,13 @@ type Transport struct {
 
 	mu        sync.Mutex // guards the maps
 	listeners map[Proto]*listener
-	open      map[*Conn]struct{} // every connection that was yielded or dialled and is not closed
+	open      map[*Conn]struct{} // all open connections, accepted or dialed
 
 	accepted, failed, refused atomic.Uint64
 }
 
-// Stats counts connections since New, except for the first two, which are now.
+// Stats holds connection counts. Open and Handshaking are current values; the rest are totals
+// since New.
 type Stats struct {
 	Open        int    // accepted and not closed
 	Handshaking int    // not yet past their handshake
@@ -116,8 +115,8 @@ type Stats struct {
 	Refused     uint64 // closed because of a limit or a full backlog
 }
 
-// New validates cfg and opens the port unless it was given one. It starts
-// nothing; Close undoes it.
+// New validates cfg and opens the port, unless cfg supplies sockets. It starts no goroutines.
+// Call Close to release the port.
 func New(cfg Config) (*Transport, error) {
 	switch {
 	case cfg.Fleet == "":
@@ -169,7 +168,7 @@ func Listen(addr string) (net.Listener, net.PacketConn, error) {
 		if err == nil {
 			return l, p, nil
 		}
-		_ = l.Close() // the other error is the one that matters
+		_ = l.Close() // return the UDP error instead
 		if port != "0" || attempt == attempts || !errors.Is(err, syscall.EADDRINUSE) {
 			return nil, nil, listenError(addr, err)
 		}
@@ -184,9 +183,9 @@ func listenError(addr string, err error) error {
 	return fmt.Errorf("listen on %s: %w", addr, err)
 }
 
-// Run accepts connections until ctx is done or Close is called, then closes
-// the port, what is still in a handshake and what no listener has taken, and
-// returns when its goroutines have ended. It may be called once.
+// Run accepts connections until ctx is done or Close is called. It then closes the port and
+// any connections that are still handshaking or queued, and waits for its goroutines. It may
+// be called only once.
 func (t *Transport) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var handshakes sync.WaitGroup
@@ -198,12 +197,12 @@ func (t *Transport) Run(ctx context.Context) error {
 	return errors.Join(err, t.Close())
 }
 
-// Close closes the port and ends Run. Connections that were yielded or dialled
-// belong to their users and stay open.
+// Close closes the port and ends Run. Connections already accepted or dialed belong to their
+// callers and stay open.
 func (t *Transport) Close() error {
 	t.closeOnce.Do(func() {
 		t.mu.Lock()
-		close(t.done) // under the lock: nothing is yielded from here on
+		close(t.done) // under the lock, so that no more connections are queued
 		attached := slices.Collect(maps.Values(t.listeners))
 		t.mu.Unlock()
 		t.closeErr = errors.Join(t.cfg.Listener.Close(), t.cfg.Packet.Close())
@@ -214,16 +213,15 @@ func (t *Transport) Close() error {
 	return t.closeErr
 }
 
-// Addr is the TCP address that is listened on.
+// Addr returns the TCP listen address.
 func (t *Transport) Addr() net.Addr { return t.cfg.Listener.Addr() }
 
-// Packet is the UDP socket, for gossip: what is read from it is no probe, those
-// are answered (see ProbeUDP). The transport closes it.
+// Packet returns the UDP socket for gossip. Reads answer and skip probes (see ProbeUDP). The
+// transport closes it.
 func (t *Transport) Packet() net.PacketConn { return t.packet }
 
-// Recheck closes every open connection whose peer would no longer be admitted:
-// its certificate ran out or Admit refuses it. Whoever learns of a revocation
-// or of new trust calls it.
+// Recheck closes every open connection whose peer's certificate has expired or that Admit now
+// refuses. Call it after a revocation or a change to trust.json.
 func (t *Transport) Recheck() {
 	t.mu.Lock()
 	open := slices.Collect(maps.Keys(t.open))
@@ -234,7 +232,7 @@ func (t *Transport) Recheck() {
 		}
 		err := t.admit(c.Proto, c.Peer)
 		if now := t.cfg.Now(); err == nil && now.After(c.Peer.NotAfter) {
-			err = fleet.Errorf(fleet.Expired, "the certificate ended at %s", c.Peer.NotAfter.UTC().Format(time.RFC3339))
+			err = fleet.Errorf(fleet.Expired, "the certificate expired at %s", c.Peer.NotAfter.UTC().Format(time.RFC3339))
 		}
 		if err != nil {
 			t.cfg.Logger.Info("connection closed: peer no longer admitted",
@@ -244,8 +242,8 @@ func (t *Transport) Recheck() {
 	}
 }
 
-// Abandon closes every open connection that is dead without having been told so,
-// as those of an address that its host has no more.
+// Abandon aborts every open connection for which dead returns true, such as those using an
+// address that their host no longer has.
 func (t *Transport) Abandon(dead func(*Conn) bool) {
 	for _, c := range t.Open() {
 		if dead(c) {
@@ -254,14 +252,14 @@ func (t *Transport) Abandon(dead func(*Conn) bool) {
 	}
 }
 
-// Open lists the connections that were yielded or dialled and are not closed.
+// Open returns all open connections, accepted or dialed.
 func (t *Transport) Open() []*Conn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Collect(maps.Keys(t.open))
 }
 
-// Stats is the state of the counters.
+// Stats returns the connection counters.
 func (t *Transport) Stats() Stats {
 	open, handshaking := t.limits.counts()
 	return Stats{
@@ -277,7 +275,7 @@ func (t *Transport) admit(p Proto, peer identity.Peer) error {
 	return t.cfg.Admit(p, peer)
 }
 
-// certificate is the identity of a role that the host holds now; nil if none.
+// certificate returns the host's current certificate for a role, or nil.
 func (t *Transport) certificate(role fleet.Role) *tls.Certificate {
 	var held func() *tls.Certificate
 	switch role {
@@ -309,8 +307,8 @@ func (t *Transport) untrack(c *Conn) {
 type Conn struct {
 	*tls.Conn
 
-	// Peer is who the other side is. Its role is RoleNone for a client of a
-	// protocol without client certificates.
+	// Peer is the identity of the other side. Its role is RoleNone for a client of a protocol
+	// without client certificates.
 	Peer identity.Peer
 
 	// Proto is the protocol that both sides agreed on.
@@ -328,18 +326,18 @@ func newConn(conn *tls.Conn, peer identity.Peer, p Proto) *Conn {
 // Done is closed when this side has closed the connection, for whatever reason.
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
-// Close closes the connection and frees its place in the limits. It may wait
-// up to five seconds to tell the peer.
+// Close closes the connection and releases its slot. It may block for up to five seconds to
+// notify the peer.
 func (c *Conn) Close() error {
 	err := c.Conn.Close()
 	c.free()
 	return err
 }
 
-// abort closes the connection without a word to the peer, so that it cannot
-// wait for one that does not read.
+// abort closes the connection without a TLS close notification, so it cannot block on a peer
+// that is not reading.
 func (c *Conn) abort() {
-	_ = c.NetConn().Close() // it is being thrown away
+	_ = c.NetConn().Close() // the connection is being discarded
 	c.free()
 }
 

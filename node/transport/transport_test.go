@@ -23,10 +23,9 @@ import (
 
 var protos = []Proto{RPC, Raft, Gossip, Reverse, Duplex, API, Join}
 
-// The matrix tries every identity with every server name on every protocol
-// against a host that holds both of its own identities, through plain crypto/tls
-// so that no check of our own dialler helps. What may pass is written down here
-// a second time, by hand.
+// TestMatrix tries every identity, server name and protocol against a host that holds both of
+// its identities. It uses plain crypto/tls to bypass our dialer's checks, and lists the
+// allowed combinations independently of the policy table.
 func TestMatrix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, other := newWorld(t), newWorld(t)
@@ -103,8 +102,7 @@ func TestMatrix(t *testing.T) {
 	})
 }
 
-// tryTLS opens a connection with bare crypto/tls and says whether the server's
-// listener yielded it.
+// tryTLS connects with plain crypto/tls and reports whether the server accepted the connection.
 func tryTLS(t *testing.T, n *memnet.Network, cert *tls.Certificate, name string, offer ...string) bool {
 	t.Helper()
 	raw, err := n.Host("10.0.0.99").DialContext(t.Context(), "tcp", "10.0.0.1:7790")
@@ -250,8 +248,7 @@ func TestDialPeer(t *testing.T) {
 	})
 }
 
-// A host that presents another identity than it was asked for is caught by the
-// dialler, whatever it would have let in.
+// The dialer rejects a server that presents an identity other than the one requested.
 func TestDialChecksTheServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, other := newWorld(t), newWorld(t)
@@ -327,7 +324,7 @@ func TestStandAloneDials(t *testing.T) {
 		root, otherRoot := fleet.Sum(rootPub[:]), fleet.Sum(otherPub[:])
 		dayBehind := func() time.Time { return time.Now().Add(-25 * time.Hour) }
 
-		// Who asks a host which fleet it is of learns what its certificates prove.
+		// Peek returns the fleet that the host's certificates prove.
 		for addr, want := range map[string]Seen{
 			"10.0.0.1:7790": {Root: rootPub, Name: "test", Node: voter.node},
 			"10.0.0.3:7790": {Root: otherPub, Name: "test", Node: foreign.node},
@@ -398,8 +395,8 @@ func TestStandAloneDials(t *testing.T) {
 	})
 }
 
-// Who stands in the middle may show a root certificate that is not his, but
-// cannot prove to be of its quorum.
+// A man in the middle can present another fleet's root certificate, but cannot prove
+// membership in its quorum.
 func TestPeekIsNotFooled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, other := newWorld(t), newWorld(t)
@@ -499,7 +496,7 @@ func TestAdmitAndRecheck(t *testing.T) {
 		}
 		s, err = l.Accept()
 		testcheck.NoError(t, err)
-		time.Sleep(identity.AgentValidity + time.Hour) // the certificate runs out under an open connection
+		time.Sleep(identity.AgentValidity + time.Hour) // the certificate expires while the connection is open
 		st.Recheck()
 		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("server side after the certificate ran out: %v", err)
@@ -583,7 +580,7 @@ func TestLimits(t *testing.T) {
 			testcheck.NoError(t, err)
 			_ = c.Close()
 			if !open("10.0.0.7") {
-				t.Error("a closed connection keeps its place")
+				t.Error("a closed connection still holds its slot")
 			}
 		})
 	})
@@ -737,7 +734,7 @@ func TestListen(t *testing.T) {
 		t.Fatalf("the port after Close: %v", err)
 	}
 	defer again.Close()
-	// A UDP port that is taken gives the TCP port back.
+	// If the UDP port is in use, the TCP port is released.
 	udp, err := net.ListenPacket("udp", testcheck.FreeAddress(t))
 	testcheck.NoError(t, err)
 	defer udp.Close()
@@ -775,7 +772,7 @@ func TestSourceOf(t *testing.T) {
 	}
 }
 
-// Whatever a ClientHello names, choose never panics and gives only what was asked.
+// For any server name, choose does not panic and returns only the requested identity.
 func FuzzServerName(f *testing.F) {
 	w := newWorld(f)
 	h := w.host()

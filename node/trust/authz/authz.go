@@ -1,14 +1,12 @@
-// Package authz decides whether an operator may do an operation. It is one
-// function over the table in node/trust/ops, used by every front door (node/api) and by the only
-// writer (node/cluster/control), so that no second path to the same power can lack the
-// check; raftfsm repeats the part that a log entry needs, on its own, because
-// it must not trust whoever proposed.
+// Package authz decides whether an operator may perform an operation, based on the table in
+// node/trust/ops. Every API endpoint (node/api) and the only writer (node/cluster/control) use
+// the same function, so no path can skip the check. raftfsm independently repeats the checks
+// for log entries, because it must not trust the proposer.
 //
-// Invariants: an operation that is not in the table is allowed to nobody; a
-// signed or guarded operation needs its own name (or "*") in the operator's
-// row, content the name of the signed operation that it is for; a read needs a
-// row; what the local socket serves is never served to operators, nor
-// the other way round.
+// Invariants: an operation that is not in the table is always denied. A signed or guarded
+// operation requires its own name, or "*", in the operator's permissions. A content operation
+// requires the permission for the signed operation that it supports. A read requires only that
+// the operator exists. Local-socket operations are never served to operators, and vice versa.
 package authz
 
 import (
@@ -20,34 +18,33 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// All is the word in an operator's row that allows every signed operation.
+// All is the permission that allows every signed operation.
 const All = ops.Everything
 
-// ReadOnly is the word in the row of an operator who may read and nothing else: a row is
-// never empty, and every operator may read.
+// ReadOnly is the permission of an operator who may only read. It is a placeholder: every
+// operator may read, but a permission list cannot be empty.
 const ReadOnly = "Read"
 
-// Grantable reports whether a word may stand in an operator's row.
+// Grantable reports whether a permission can be granted to an operator.
 func Grantable(word string) bool {
 	op, ok := ops.Lookup(word)
 	return word == All || word == ReadOnly || word == policy.ActAs || word == policy.ChangeAccessLabels || IsUser(word) || ok && op.Class.Granted() && op.Permission != All
 }
 
-// startSession is the right to open sessions as any user of a host. With a colon and
-// a user's name it is the right to open them as that one.
+// startSession is the permission to open sessions as any user. "StartSession:USER" permits
+// only that user.
 const startSession = "StartSession"
 
-// IsUser reports whether a word of an operator's row names a user of hosts whom he
-// may take in sessions.
+// IsUser reports whether a permission has the form "StartSession:USER".
 func IsUser(word string) bool {
 	user, ok := strings.CutPrefix(word, startSession+":")
 	return ok && user != ""
 }
 
-// Allowed reports whether the operator of this row may do the operation: nil,
-// or an error of kind Denied (NotFound for an operation that there is not).
-// The caller has verified that the operator made the request. The limits of roles
-// are not checked here: the log checks them for changes, and node/api for reads.
+// Allowed returns nil if operator may perform the operation. Otherwise the error is of kind
+// Denied, or NotFound for an unknown operation. The caller must have authenticated the
+// operator. Role scopes are not checked here: Apply checks them for changes, and node/api for
+// reads.
 func Allowed(operator fleet.Operator, operation string) error {
 	op, ok := ops.Lookup(operation)
 	if !ok {
@@ -79,12 +76,12 @@ func Allowed(operator fleet.Operator, operation string) error {
 	}
 }
 
-// mayAttempt reports whether permissions allow an operation on anything.
+// mayAttempt reports whether the permissions allow an operation on at least one resource.
 func mayAttempt(may *policy.Permissions, op ops.Operation) bool {
 	switch op.Name {
 	case policy.SendCommand: // a session is a command
 		return may.Has(op.Name) || may.Has(startSession)
-	case policy.CancelCommand: // everyone can cancel their own
+	case policy.CancelCommand: // operators can always cancel their own commands
 		return may.Has(op.Name) || may.Has(policy.SendCommand) || may.Has(startSession)
 	case policy.SignalExecution, ops.RevokeLease.Name: // everyone can be an approver, and revoke their own lease
 		return true

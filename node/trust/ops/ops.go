@@ -9,22 +9,21 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// Class is what a caller must bring for an operation.
+// Class is the kind of authorization that an operation requires.
 type Class uint8
 
-// Classes. The zero value is none of them, so that a forgotten one allows nothing.
+// The zero value is not a valid class, so an operation without one is always denied.
 const (
-	Signed  Class = iota + 1 // a proof of its own, over the exact body
-	Read                     // a connection that an operator proved
-	Guarded                  // a read that is granted by name: it gives more than who runs commands needs
-	Local                    // only the local socket, by its file permissions
-	Content                  // a connection that an operator proved, and the permission: it decides nothing
+	Signed  Class = iota + 1 // requires a signature over the exact request body
+	Read                     // requires an authenticated operator connection
+	Guarded                  // a sensitive read that must be granted by name
+	Local                    // local socket only, protected by its file permissions
+	Content                  // requires an authenticated connection and the permission; commits nothing
 )
 
 var classNames = map[Class]string{Signed: "signed", Read: "read", Guarded: "guarded", Local: "local", Content: "content"}
 
-// Granted reports whether an operator may do operations of the class only if
-// their row says so.
+// Granted reports whether operations of this class must be granted explicitly.
 func (c Class) Granted() bool { return c == Signed || c == Guarded }
 
 func (c Class) String() string { return classNames[c] }
@@ -37,8 +36,8 @@ type Operation struct {
 	Name  string
 	Class Class
 
-	// Permission is the word that an operator's row must hold for a signed or
-	// guarded operation. For a read it is the word that policies will narrow by.
+	// Permission is the permission required for a signed or guarded operation. For a read, it is
+	// the name by which policies restrict it.
 	Permission string
 }
 
@@ -92,7 +91,7 @@ func (op Op[Req, Result]) Call(ctx context.Context, c Client, req Req, result *R
 	return c.Call(ctx, op.Name, req, orNil(result, result == nil))
 }
 
-// CallStale is Call for a read that need not ask the quorum.
+// CallStale is like Call, for a read that may return stale data.
 func (op Op[Req, Result]) CallStale(ctx context.Context, c Client, req Req, result *Result) error {
 	return c.CallStale(ctx, op.Name, req, orNil(result, result == nil))
 }

@@ -73,19 +73,19 @@ var (
 	CreateBackup = Stream[fleet.CreateBackupRequest]{add("CreateBackup", Guarded, "CreateBackup")}
 	GetSecrets   = Op[fleet.GetSecretsRequest, fleet.GetSecretsResult]{add("GetSecrets", Guarded, "GetSecrets")}
 
-	// The way to a host for a session, which is a command: see authz.Allowed.
+	// Connects to a host for a session. The session itself is a command; see authz.Allowed.
 	StartSession  = Stream[fleet.StartSessionRequest]{add("StartSession", Guarded, "StartSession")}
 	ReplaySession = Stream[fleet.ReplaySessionRequest]{add("ReplaySession", Guarded, "ReplaySession")}
 
-	// A program that a command may name later. Who may not send the command has
-	// no use for it, and shall not fill the disks of the quorum.
+	// Binaries are uploaded for a later command. Uploading requires permission to send that
+	// command, so that other operators cannot fill the voters' disks.
 	DescribeProgram = Op[fleet.DescribeProgramRequest, fleet.DescribeProgramResult]{add("DescribeProgram", Read, "DescribeNodes")}
 	PutProgram      = add("PutProgram", Content, "SendCommand")
 
-	// It makes hosts work, as a command does.
+	// Restricted because it puts load on hosts, as a command does.
 	CollectInventory = Op[fleet.CollectInventoryRequest, fleet.CollectInventoryResult]{add("CollectInventory", Content, "SendCommand")}
 
-	// It makes the leader connect to the sink.
+	// Restricted because it makes the leader connect to the sink.
 	TestNotification = Op[fleet.TestNotificationRequest, fleet.TestNotificationResult]{add("TestNotification", Content, "DefineNotification")}
 
 	LocalStatus = add("LocalStatus", Local, "LocalStatus")

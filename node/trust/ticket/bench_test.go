@@ -6,9 +6,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// BenchmarkSignatures is what tickets and signatures cost, by who pays: a voter
-// once for a command, the leader once for a result or a receipt, a host once
-// for a command, a relay once for a target below it.
+// BenchmarkSignatures measures signing and verification by role: per command for a voter or
+// host, per result or receipt for the leader, and per target for a relay.
 func BenchmarkSignatures(b *testing.B) {
 	trust, voter := testTrust(3), testKey(10)
 	c := testCommand()

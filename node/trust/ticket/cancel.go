@@ -12,7 +12,7 @@ import (
 const CancelVersion byte = 1
 
 const (
-	// MaxCancelled is how many targets one Cancel names.
+	// MaxCancelled is the maximum number of targets listed in one Cancel.
 	MaxCancelled = fleet.ShardSize
 
 	cancelFixed = 1 + 16 + 4 + 16 + 4 + 4 + 32 + 8 + 8 + 8 + 2
@@ -21,40 +21,37 @@ const (
 	// bytes.
 	MaxSignedCancel = cancelFixed + MaxCancelled*4 + signatureSize
 
-	// maxCancelSpan bounds how long a host must remember a Cancel of a command
-	// that it never saw: 30 days to deliver, 30 to run, and the grace.
+	// maxCancelSpan bounds how long a host must remember a Cancel for a command that it never
+	// received: 30 days to deliver, 30 to run, and a grace period.
 	maxCancelSpan = int64(61 * 24 * 3600 * 1e9)
 )
 
-// Cancel is the order to end a command, or never to begin it, on some of its
-// targets. It is final, and one voter signs it: a ticket needs k because it
-// makes a host act, a Cancel only makes it stop, and must not wait until k
-// voters can be reached.
+// Cancel is the order to stop a command, or never start it, on some of its targets. It is
+// final and needs one voter's signature. A ticket needs k because it makes a host act; a
+// Cancel only stops it, and must not wait until k voters are reachable.
 //
-// It names the targets as the ticket does, by the root of the tree over them,
-// so that a host that never saw the ticket knows by its path which target it
-// is, and nobody who carries a Cancel can turn it on another host. The layout,
-// big-endian, is the order of the fields; Indexes are preceded by a count of
-// two bytes.
+// Like the ticket, it identifies the targets by their Merkle root. A host that never saw the
+// ticket can therefore verify its index, and a relay cannot redirect a Cancel to another host.
+// The fields are encoded in order, big-endian, with a two-byte count before Indexes.
 type Cancel struct {
 	Version byte
 	Fleet   fleet.ID
-	Epoch   uint32 // of trust.json
+	Epoch   uint32 // trust.json epoch
 	Command fleet.CommandID
 	Attempt uint32
 
-	Targets uint32   // of the command
-	Root    [32]byte // of the tree over them
+	Targets uint32   // number of targets of the command
+	Root    [32]byte // Merkle root of the targets
 
-	Created  int64 // as in the ticket: how long a host must remember it
+	Created  int64 // the ticket's times, which determine how long a host keeps the Cancel
 	NotAfter int64
 	Expires  int64
 
-	Indexes []uint32 // targets on which it is cancelled, ascending; empty is all
+	Indexes []uint32 // canceled targets, ascending; empty means all
 }
 
-// CancelOf is the Cancel of a command's targets at indexes, ascending; of all
-// targets when there are none.
+// CancelOf returns the Cancel for the targets at indexes (ascending), or for all targets if
+// indexes is empty.
 func CancelOf(c *fleet.Command, fleetID fleet.ID, epoch uint32, indexes []uint32) *Cancel {
 	return &Cancel{
 		Version: CancelVersion, Fleet: fleetID, Epoch: epoch, Command: c.ID, Attempt: c.Attempt,
@@ -72,8 +69,7 @@ func (c *Cancel) Covers(index uint32) bool {
 	return ok
 }
 
-// Bytes is the Cancel's one encoding; nil if a field does not fit the layout,
-// which ParseCancel refuses.
+// Bytes returns the canonical encoding, or nil if a field does not fit the layout.
 func (c *Cancel) Bytes() []byte {
 	if c.check() != nil {
 		return nil
@@ -87,19 +83,18 @@ func (c *Cancel) check() error {
 		return err
 	}
 	if c.Created < 0 || c.NotAfter < c.Created || c.Expires < c.NotAfter || c.Expires-c.Created > maxCancelSpan {
-		return cancelWord.bad("its times are negative, out of order or too far apart")
+		return cancelWord.bad("timestamps are negative, out of order or too far apart")
 	}
 	if len(c.Indexes) > MaxCancelled {
-		return cancelWord.bad("it names more than %d targets", MaxCancelled)
+		return cancelWord.bad("more than %d targets", MaxCancelled)
 	}
 	if !named(c.Indexes, c.Targets) {
-		return cancelWord.bad("its targets are out of order, or there are not so many")
+		return cancelWord.bad("target indexes are out of order or out of range")
 	}
 	return nil
 }
 
-// SignedCancel is a Cancel as it travels: its exact bytes and the signature of
-// one voter.
+// SignedCancel is the wire form of a Cancel: its exact bytes and one voter's signature.
 type SignedCancel struct {
 	Cancel
 	Payload   []byte
@@ -108,14 +103,13 @@ type SignedCancel struct {
 
 var cancelWord = word{"cancel", identity.UseCancel, CancelVersion, MaxSignedCancel}
 
-// SignCancel signs a Cancel with a quorum key; nil if it has no encoding.
+// SignCancel signs a Cancel with a quorum key. It returns nil if c cannot be encoded.
 func SignCancel(quorum identity.PrivateKey, c *Cancel) []byte {
 	return cancelWord.sign(quorum, c.Bytes())
 }
 
-// ParseSignedCancel reads what SignCancel wrote, and nothing after it, and
-// checks its form; it does not verify the signature. Errors are of kind
-// Invalid.
+// ParseSignedCancel parses and validates the output of SignCancel, rejecting trailing bytes.
+// It does not verify the signature. Errors are of kind Invalid.
 func ParseSignedCancel(b []byte) (*SignedCancel, error) {
 	c := Cancel{Version: CancelVersion}
 	payload, signature, err := cancelWord.parse(b, func(r *reader) {
@@ -129,8 +123,8 @@ func ParseSignedCancel(b []byte) (*SignedCancel, error) {
 	return &SignedCancel{Cancel: c, Payload: payload, Signature: signature}, nil
 }
 
-// Verify accepts a Cancel of the fleet and epoch of t that a voter of t signed;
-// else the error is of kind Denied.
+// Verify checks that the Cancel matches the fleet and epoch of t and is signed by one of its
+// voters. Errors are of kind Denied.
 func (s *SignedCancel) Verify(t *identity.Trust) error {
 	return cancelWord.verify(t, s.Fleet, s.Epoch, s.Payload, s.Signature)
 }

@@ -109,7 +109,7 @@ func TestSignedCancel(t *testing.T) {
 	epoch, otherFleet := testTrust(3), testTrust(3)
 	epoch.Epoch, otherFleet.Fleet = 4, fleet.IDOf(testKey(2).Public())
 	testcheck.Error(t, s.Verify(epoch), fleet.Denied, "epoch 4")
-	testcheck.Error(t, s.Verify(otherFleet), fleet.Denied, "of fleet")
+	testcheck.Error(t, s.Verify(otherFleet), fleet.Denied, "for fleet")
 }
 
 func TestSignedCancelRefuses(t *testing.T) {
@@ -125,17 +125,17 @@ func TestSignedCancelRefuses(t *testing.T) {
 		b    []byte
 		part string
 	}{
-		{"empty", nil, "cut off"},
+		{"empty", nil, "truncated"},
 		{"version 0", at(0, 0), "version 0"},
 		{"version 2", at(0, 2), "version 2"},
-		{"one byte less", good[:len(good)-1], "cut off"},
-		{"one byte more", append(bytes.Clone(good), 0), "1 bytes follow"},
-		{"no signature", good[:len(good)-signatureSize], "cut off"},
+		{"one byte less", good[:len(good)-1], "truncated"},
+		{"one byte more", append(bytes.Clone(good), 0), "1 trailing bytes"},
+		{"no signature", good[:len(good)-signatureSize], "truncated"},
 		{"created after it may start", at(times, 0x7f), "times"},
 		{"a negative time", at(times, 0x80), "times"},
 		{"remembered for ever", at(times+16, 0x7f), "times"},
-		{"more targets than fit", at(count, 1, 1), "cut off"},
-		{"many more", at(count, 0xff, 0xff), "cut off"},
+		{"more targets than fit", at(count, 1, 1), "truncated"},
+		{"many more", at(count, 0xff, 0xff), "truncated"},
 		{"out of order", at(count+2, 0, 0, 0, 4, 0, 0, 0, 1), "order"},
 		{"one twice", at(count+2, 0, 0, 0, 4), "order"},
 		{"one beyond", at(count+6, 0, 0, 0, 5), "order"},
@@ -151,7 +151,8 @@ func TestSignedCancelRefuses(t *testing.T) {
 	}
 }
 
-// FuzzParseSignedCancel: no panic, one encoding, and nothing that nobody signed.
+// FuzzParseSignedCancel checks that parsing never panics, the encoding is canonical, and
+// forgeries are rejected.
 func FuzzParseSignedCancel(f *testing.F) {
 	two, all := readGolden(f, "cancel.hex"), readGolden(f, "cancel-all.hex")
 	f.Add(two)

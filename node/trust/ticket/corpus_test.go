@@ -6,9 +6,8 @@ import (
 	"testing"
 )
 
-// TestCorpus reads every order and result that a release signed: they lie in
-// journals and are on their way while hosts are upgraded. scripts/upgrade/corpus.sh
-// keeps them.
+// TestCorpus parses the orders and results signed by each past release, since they remain in
+// journals and in flight during an upgrade. scripts/upgrade/corpus.sh saves them.
 func TestCorpus(t *testing.T) {
 	parsers := map[string]func([]byte) error{
 		"cancel":        func(b []byte) error { _, err := ParseSignedCancel(b); return err },

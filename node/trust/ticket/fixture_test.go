@@ -47,7 +47,7 @@ func testNodes(n int) []fleet.NodeID {
 
 var testFleet = fleet.IDOf(testKey(1).Public())
 
-// testTrust has as many voters as keys, with key numbers from 10.
+// testTrust returns a Trust with the given number of voters, whose key numbers start at 10.
 func testTrust(voters int) *identity.Trust {
 	t := &identity.Trust{Fleet: testFleet, Epoch: 3, Version: 5, K: identity.ThresholdFor(voters)}
 	for n := range voters {

@@ -8,8 +8,8 @@ import (
 	"fleet/node/identity"
 )
 
-// The property of every target: no panic, and what is accepted encodes to the
-// bytes that came.
+// Each fuzz target checks that parsing never panics and that accepted input re-encodes to the
+// same bytes.
 
 func FuzzParse(f *testing.F) {
 	f.Add(readGolden(f, "ticket.hex"))

@@ -7,11 +7,10 @@ import (
 	"fleet/node/fleet"
 )
 
-// Tree is the Merkle tree over the targets of a command, in their order. Its
-// hashes are those of RFC 6962: SHA-256 of 0x00 and the leaf (the target's
-// index as 4 bytes, then its node ID), SHA-256 of 0x01 and both children above.
-// The two first bytes keep a leaf from passing for a node. Use it when many
-// paths of one command are needed; Root and Path build it each time.
+// Tree is the Merkle tree over a command's ordered targets, hashed as in RFC 6962. A leaf is
+// the SHA-256 of 0x00, the target's 4-byte index and its node ID; an inner node is the SHA-256
+// of 0x01 and both children. The prefixes keep a leaf from passing as an inner node. Use a
+// Tree when many paths are needed; the functions Root and Path rebuild it on each call.
 type Tree struct {
 	levels [][][32]byte // levels[0] are the leaves, the last one is the root alone
 }
@@ -28,7 +27,7 @@ func NewTree(targets []fleet.NodeID) *Tree {
 		for i := 0; i+1 < len(level); i += 2 {
 			next = append(next, nodeHash(level[i], level[i+1]))
 		}
-		if len(level)%2 == 1 { // the odd one rises as it is
+		if len(level)%2 == 1 { // an unpaired node is promoted unchanged
 			next = append(next, level[len(level)-1])
 		}
 		t.levels = append(t.levels, next)
@@ -37,7 +36,8 @@ func NewTree(targets []fleet.NodeID) *Tree {
 	return t
 }
 
-// Root is the hash that a ticket carries; without targets the SHA-256 of nothing.
+// Root returns the root hash that a ticket carries. For an empty tree it is the SHA-256 of the
+// empty string.
 func (t *Tree) Root() [32]byte {
 	top := t.levels[len(t.levels)-1]
 	if len(top) == 0 {
@@ -46,8 +46,8 @@ func (t *Tree) Root() [32]byte {
 	return top[0]
 }
 
-// Path is what shows one target to be in the tree: the hashes beside its way
-// up, lowest first. Nil if there is no such target.
+// Path returns a target's inclusion proof: the sibling hashes from the leaf upward. It returns
+// nil if index is out of range.
 func (t *Tree) Path(index int) [][32]byte {
 	if index < 0 || index >= len(t.levels[0]) {
 		return nil
@@ -62,20 +62,21 @@ func (t *Tree) Path(index int) [][32]byte {
 	return path
 }
 
-// Root is the hash over all targets in their order.
+// Root returns the Merkle root of targets.
 func Root(targets []fleet.NodeID) [32]byte { return NewTree(targets).Root() }
 
-// Path is what shows the target at index to be among targets; nil if it is not.
+// Path returns the inclusion proof for the target at index, or nil if index is out of range.
 func Path(targets []fleet.NodeID, index int) [][32]byte { return NewTree(targets).Path(index) }
 
-// VerifyPath reports whether node is the target at index of the n below root.
+// VerifyPath reports whether path proves that node is the target at index in a tree with n
+// targets and the given root.
 func VerifyPath(root [32]byte, n uint32, index uint32, node fleet.NodeID, path [][32]byte) bool {
 	if index >= n {
 		return false
 	}
 	hash := leafHash(index, node)
 	for last := n - 1; last > 0; last /= 2 {
-		if index < last || index%2 == 1 { // otherwise it is the odd one and rises as it is
+		if index < last || index%2 == 1 { // an unpaired node is promoted unchanged
 			if len(path) == 0 {
 				return false
 			}

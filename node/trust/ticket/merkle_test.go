@@ -69,7 +69,7 @@ func TestTreeEqualsDefinition(t *testing.T) {
 	}
 }
 
-// A path shows one node at one index of one tree, and nothing else.
+// A path is valid only for one node at one index of one tree.
 func TestVerifyPathRefuses(t *testing.T) {
 	all := testNodes(20)
 	for n := 1; n <= 17; n++ {
@@ -90,8 +90,8 @@ func TestVerifyPathRefuses(t *testing.T) {
 				if j != index {
 					refuse("another index", VerifyPath(root, size, j, targets[i], path))
 				}
-				// Whether another size gives another shape depends on the place; the
-				// ticket's signature covers the size, and the node stays the same.
+				// Whether a different tree size changes the path depends on the index. This is harmless: the
+				// ticket's signature covers the size, and the node is the same.
 				if j <= index {
 					refuse("an index beyond the size", VerifyPath(root, j, index, targets[i], path))
 				}
@@ -110,7 +110,7 @@ func TestVerifyPathRefuses(t *testing.T) {
 	if VerifyPath(Root(nil), 0, 0, all[0], nil) {
 		t.Error("somebody is in the empty tree")
 	}
-	// An inner node must not pass for a leaf, nor the largest size for ever.
+	// An inner node must not pass as a leaf, and the maximum size must not loop forever.
 	if VerifyPath(Root(all), 1<<32-1, 1<<32-2, all[0], make([][32]byte, 64)) {
 		t.Error("accepted a path in the largest tree")
 	}

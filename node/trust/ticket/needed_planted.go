@@ -4,5 +4,5 @@ package ticket
 
 import "fleet/node/identity"
 
-// A planted bug: one stolen voter is root everywhere.
+// Mutation test: one signature is enough, so a single compromised voter has root on every host.
 func needed(*identity.Trust) int { return 1 }

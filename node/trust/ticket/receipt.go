@@ -8,10 +8,9 @@ import (
 	"fleet/node/identity"
 )
 
-// This file is what hosts and quorum say to each other through relays about
-// results, beside the results themselves. Both are signed, so that nothing rests
-// on a relay's word: one that invented receipts would keep the leader from
-// asking, one that invented acknowledgements would make hosts forget results.
+// This file defines the receipts and acknowledgements that hosts and voters exchange through
+// relays. Both are signed because relays are untrusted: a forged receipt would stop the leader
+// from redelivering, and a forged acknowledgement would make a host drop its result.
 
 // Versions of the layouts.
 const (
@@ -23,7 +22,7 @@ const (
 	receiptFixed = 1 + 16 + 16 + 4 + 4 + 1
 	receiptSize  = receiptFixed + 64
 
-	// MaxAcked is how many results one acknowledgement names.
+	// MaxAcked is the maximum number of results in one acknowledgement.
 	MaxAcked = fleet.ShardSize
 
 	ackFixed = 1 + 16 + 4 + 8 + 2
@@ -33,24 +32,22 @@ const (
 	MaxSignedAck = ackFixed + MaxAcked*len(ResultID{}) + signatureSize
 )
 
-// Receipt is a host's word that its journal holds a command: it will report a
-// result. The layout, big-endian, is the order of the fields; Staged is a byte of
-// 0 or 1.
+// Receipt is a host's confirmation that it has journaled a command and will report a result.
+// The fields are encoded in order, big-endian; Staged is one byte, 0 or 1.
 type Receipt struct {
 	Fleet   fleet.ID
 	Command fleet.CommandID
 	Attempt uint32
-	Index   uint32 // of the host among the targets
-	Staged  bool   // it begins when it is released
+	Index   uint32 // the host's index among the targets
+	Staged  bool   // the command waits for a Release
 }
 
-// Bytes is what the host signs; nil if a field does not fit the layout.
+// Bytes returns the payload that the host signs, or nil if a field does not fit the layout.
 func (r Receipt) Bytes() []byte {
 	return encode(ReceiptVersion, r.Fleet, r.Command, r.Attempt, r.Index, r.Staged)
 }
 
-// SignReceipt signs a receipt with the host's agent key; nil if it has no
-// encoding.
+// SignReceipt signs a receipt with the host's agent key. It returns nil if r cannot be encoded.
 func SignReceipt(agent identity.PrivateKey, r Receipt) []byte {
 	payload := r.Bytes()
 	if payload == nil {
@@ -65,7 +62,7 @@ func VerifyReceipt(b []byte, want Receipt, agent fleet.PublicKey) error {
 	payload := want.Bytes()
 	if payload == nil || len(b) != receiptSize || !slices.Equal(b[:receiptFixed], payload) ||
 		!identity.Verify(agent, identity.UseReceipt, payload, b[receiptFixed:]) {
-		return fleet.Errorf(fleet.Denied, "receipt: not that of target %d for command %s", want.Index, want.Command)
+		return fleet.Errorf(fleet.Denied, "receipt: not valid for target %d of command %s", want.Index, want.Command)
 	}
 	return nil
 }
@@ -73,27 +70,25 @@ func VerifyReceipt(b []byte, want Receipt, agent fleet.PublicKey) error {
 // ResultID names one signed result: the first half of the SHA-256 of its bytes.
 type ResultID [16]byte
 
-// ResultIDOf names a signed result.
+// ResultIDOf returns the ID of a signed result.
 func ResultIDOf(signed []byte) ResultID {
 	sum := fleet.Sum(signed)
 	return ResultID(sum[:16])
 }
 
-// Ack is a voter's word that results are in the log, at Index or before. The
-// layout, big-endian, is the order of the fields; Results are preceded by a
-// count of two bytes.
+// Ack is a voter's confirmation that results were committed at or before Index. The fields are
+// encoded in order, big-endian, with a two-byte count before Results.
 type Ack struct {
 	Fleet   fleet.ID
-	Epoch   uint32 // of trust.json
-	Index   uint64 // of the log, never 0
+	Epoch   uint32 // trust.json epoch
+	Index   uint64 // log index; never 0
 	Results []ResultID
 }
 
 // Names reports whether a result is among those acknowledged.
 func (a *Ack) Names(id ResultID) bool { return slices.Contains(a.Results, id) }
 
-// Bytes is the acknowledgement's one encoding; nil if a field does not fit the
-// layout, which ParseSignedAck refuses.
+// Bytes returns the canonical encoding, or nil if a field does not fit the layout.
 func (a *Ack) Bytes() []byte {
 	if a.check() != nil {
 		return nil
@@ -106,12 +101,12 @@ func (a *Ack) check() error {
 		return ackWord.bad("%w", err)
 	}
 	if a.Index == 0 || len(a.Results) == 0 || len(a.Results) > MaxAcked {
-		return ackWord.bad("without an index of the log, or not of 1 to %d results", MaxAcked)
+		return ackWord.bad("must have a log index and 1 to %d results", MaxAcked)
 	}
 	return nil
 }
 
-// SignedAck is an acknowledgement as it travels.
+// SignedAck is the wire form of an Ack.
 type SignedAck struct {
 	Ack
 	Payload   []byte
@@ -120,11 +115,11 @@ type SignedAck struct {
 
 var ackWord = word{"acknowledgement", identity.UseAck, AckVersion, MaxSignedAck}
 
-// SignAck signs an acknowledgement with a quorum key; nil if it has no encoding.
+// SignAck signs an acknowledgement with a quorum key. It returns nil if a cannot be encoded.
 func SignAck(quorum identity.PrivateKey, a *Ack) []byte { return ackWord.sign(quorum, a.Bytes()) }
 
-// ParseSignedAck reads what SignAck wrote, and nothing after it, and checks its
-// form; it does not verify the signature. Errors are of kind Invalid.
+// ParseSignedAck parses and validates the output of SignAck, rejecting trailing bytes. It does
+// not verify the signature. Errors are of kind Invalid.
 func ParseSignedAck(b []byte) (*SignedAck, error) {
 	var a Ack
 	payload, signature, err := ackWord.parse(b, func(r *reader) {
@@ -139,8 +134,8 @@ func ParseSignedAck(b []byte) (*SignedAck, error) {
 	return &SignedAck{Ack: a, Payload: payload, Signature: signature}, nil
 }
 
-// Verify accepts an acknowledgement of the fleet and epoch of t that a voter of
-// t signed; else the error is of kind Denied.
+// Verify checks that the acknowledgement matches the fleet and epoch of t and is signed by one
+// of its voters. Errors are of kind Denied.
 func (s *SignedAck) Verify(t *identity.Trust) error {
 	return ackWord.verify(t, s.Fleet, s.Epoch, s.Payload, s.Signature)
 }

@@ -12,7 +12,7 @@ import (
 const ReleaseVersion byte = 1
 
 const (
-	// MaxReleased is how many targets one Release names.
+	// MaxReleased is the maximum number of targets in one Release.
 	MaxReleased = fleet.ShardSize
 
 	releaseFixed = 1 + 16 + 4 + 16 + 4 + 4 + 32 + 8 + 8 + 2
@@ -22,34 +22,32 @@ const (
 	MaxSignedRelease = releaseFixed + MaxReleased*4 + signatureSize
 )
 
-// Release is the order to begin a staged command on some of its targets: their
-// turn has come. One voter signs it, from what its own state says was decided.
-// It gives no right that the ticket, which k voters signed, did not give before:
-// it says when, not what or where. So a stolen voter can break the pace of
-// commands, and start none.
+// Release is the order to start a staged command on some of its targets. One voter signs it,
+// based on its own committed state. It grants nothing beyond the ticket that k voters signed:
+// it controls when a command runs, not what or where. A compromised voter can therefore bypass
+// rate control, but cannot run an unauthorized command.
 //
-// It may come any number of times and means the same each time. It names the
-// targets as the ticket does; a host needs no path, because it compares with the
-// ticket that it holds. The layout, big-endian, is the order of the fields;
-// Indexes are preceded by a count of two bytes.
+// A Release is idempotent. It identifies the targets as the ticket does; a host needs no
+// Merkle proof, because it compares against its own ticket. The fields are encoded in order,
+// big-endian, with a two-byte count before Indexes.
 type Release struct {
 	Version byte
 	Fleet   fleet.ID
-	Epoch   uint32 // of trust.json
+	Epoch   uint32 // trust.json epoch
 	Command fleet.CommandID
 	Attempt uint32
 
-	Targets uint32   // of the command
-	Root    [32]byte // of the tree over them
+	Targets uint32   // number of targets of the command
+	Root    [32]byte // Merkle root of the targets
 
-	Released int64 // stamp of the decision
-	StartBy  int64 // later than this the host does not begin: its place may be another's
+	Released int64 // stamp of the log entry that released the targets
+	StartBy  int64 // start deadline; after it, another host may have the concurrency slot
 
-	Indexes []uint32 // targets that were released by this decision, ascending, at least one
+	Indexes []uint32 // released targets, ascending; at least one
 }
 
-// ReleaseOf is the Release of a command's targets at indexes, ascending, that
-// were released at a stamp.
+// ReleaseOf returns the Release for the targets at indexes (ascending), which were released at
+// the given stamp.
 func ReleaseOf(c *fleet.Command, fleetID fleet.ID, epoch uint32, released int64, indexes []uint32) *Release {
 	return &Release{
 		Version: ReleaseVersion, Fleet: fleetID, Epoch: epoch, Command: c.ID, Attempt: c.Attempt,
@@ -64,8 +62,7 @@ func (r *Release) Covers(index uint32) bool {
 	return ok
 }
 
-// Bytes is the Release's one encoding; nil if a field does not fit the layout,
-// which ParseSignedRelease refuses.
+// Bytes returns the canonical encoding, or nil if a field does not fit the layout.
 func (r *Release) Bytes() []byte {
 	if r.check() != nil {
 		return nil
@@ -79,19 +76,18 @@ func (r *Release) check() error {
 		return err
 	}
 	if r.Released < 0 || r.StartBy < r.Released {
-		return releaseWord.bad("its times are negative or out of order")
+		return releaseWord.bad("timestamps are negative or out of order")
 	}
 	if len(r.Indexes) < 1 || len(r.Indexes) > MaxReleased {
-		return releaseWord.bad("it does not name 1 to %d targets", MaxReleased)
+		return releaseWord.bad("must list 1 to %d targets", MaxReleased)
 	}
 	if !named(r.Indexes, r.Targets) {
-		return releaseWord.bad("its targets are out of order, or there are not so many")
+		return releaseWord.bad("target indexes are out of order or out of range")
 	}
 	return nil
 }
 
-// SignedRelease is a Release as it travels: its exact bytes and the signature
-// of one voter.
+// SignedRelease is the wire form of a Release: its exact bytes and one voter's signature.
 type SignedRelease struct {
 	Release
 	Payload   []byte
@@ -100,14 +96,13 @@ type SignedRelease struct {
 
 var releaseWord = word{"release", identity.UseRelease, ReleaseVersion, MaxSignedRelease}
 
-// SignRelease signs a Release with a quorum key; nil if it has no encoding.
+// SignRelease signs a Release with a quorum key. It returns nil if r cannot be encoded.
 func SignRelease(quorum identity.PrivateKey, r *Release) []byte {
 	return releaseWord.sign(quorum, r.Bytes())
 }
 
-// ParseSignedRelease reads what SignRelease wrote, and nothing after it, and
-// checks its form; it does not verify the signature. Errors are of kind
-// Invalid.
+// ParseSignedRelease parses and validates the output of SignRelease, rejecting trailing bytes.
+// It does not verify the signature. Errors are of kind Invalid.
 func ParseSignedRelease(b []byte) (*SignedRelease, error) {
 	r := Release{Version: ReleaseVersion}
 	payload, signature, err := releaseWord.parse(b, func(in *reader) {
@@ -121,8 +116,8 @@ func ParseSignedRelease(b []byte) (*SignedRelease, error) {
 	return &SignedRelease{Release: r, Payload: payload, Signature: signature}, nil
 }
 
-// Verify accepts a Release of the fleet and epoch of t that a voter of t signed;
-// else the error is of kind Denied.
+// Verify checks that the Release matches the fleet and epoch of t and is signed by one of its
+// voters. Errors are of kind Denied.
 func (s *SignedRelease) Verify(t *identity.Trust) error {
 	return releaseWord.verify(t, s.Fleet, s.Epoch, s.Payload, s.Signature)
 }

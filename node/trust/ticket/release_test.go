@@ -12,7 +12,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// stagedCommand waits for its turn on each of its targets.
+// stagedCommand returns a rate-controlled command.
 func stagedCommand() *fleet.Command {
 	c := testCommand()
 	c.MaxConcurrency, c.DeliverySeconds = "2", 60
@@ -63,7 +63,7 @@ func TestReleaseOf(t *testing.T) {
 	}
 }
 
-// TestStagedTicket: that a command waits for its turn is signed.
+// The signature covers whether a command is staged.
 func TestStagedTicket(t *testing.T) {
 	for limits, want := range map[[2]string]byte{
 		{"100%", "100%"}: KindCommand, {"5", "100%"}: KindCommand, {"100%", "4"}: KindCommand, {"50", "90%"}: KindCommand,
@@ -145,7 +145,7 @@ func TestSignedRelease(t *testing.T) {
 	epoch, otherFleet := testTrust(3), testTrust(3)
 	epoch.Epoch, otherFleet.Fleet = 4, fleet.IDOf(testKey(2).Public())
 	testcheck.Error(t, s.Verify(epoch), fleet.Denied, "epoch 4")
-	testcheck.Error(t, s.Verify(otherFleet), fleet.Denied, "of fleet")
+	testcheck.Error(t, s.Verify(otherFleet), fleet.Denied, "for fleet")
 }
 
 func TestSignedReleaseRefuses(t *testing.T) {
@@ -161,17 +161,17 @@ func TestSignedReleaseRefuses(t *testing.T) {
 		b    []byte
 		part string
 	}{
-		{"empty", nil, "cut off"},
+		{"empty", nil, "truncated"},
 		{"version 0", at(0, 0), "version 0"},
 		{"version 2", at(0, 2), "version 2"},
-		{"one byte less", good[:len(good)-1], "cut off"},
-		{"one byte more", append(bytes.Clone(good), 0), "1 bytes follow"},
-		{"no signature", good[:len(good)-signatureSize], "cut off"},
+		{"one byte less", good[:len(good)-1], "truncated"},
+		{"one byte more", append(bytes.Clone(good), 0), "1 trailing bytes"},
+		{"no signature", good[:len(good)-signatureSize], "truncated"},
 		{"released after it may start", at(times, 0x7f), "times"},
 		{"a negative time", at(times, 0x80), "times"},
 		{"no targets", append(at(count, 0, 0)[:count+2], good[len(good)-signatureSize:]...), "1 to 256"},
-		{"more targets than fit", at(count, 1, 1), "cut off"},
-		{"many more", at(count, 0xff, 0xff), "cut off"},
+		{"more targets than fit", at(count, 1, 1), "truncated"},
+		{"many more", at(count, 0xff, 0xff), "truncated"},
 		{"out of order", at(count+2, 0, 0, 0, 4, 0, 0, 0, 1), "order"},
 		{"one twice", at(count+2, 0, 0, 0, 4), "order"},
 		{"one beyond", at(count+6, 0, 0, 0, 5), "order"},
@@ -189,7 +189,8 @@ func TestSignedReleaseRefuses(t *testing.T) {
 	}
 }
 
-// FuzzParseSignedRelease: no panic, one encoding, and nothing that nobody signed.
+// FuzzParseSignedRelease checks that parsing never panics, the encoding is canonical, and
+// forgeries are rejected.
 func FuzzParseSignedRelease(f *testing.F) {
 	known := readGolden(f, "release.hex")
 	f.Add(known)

@@ -18,22 +18,22 @@ const (
 	MaxReason = 256
 )
 
-// Result is what a host says about one command that it was given. The quorum
-// stores its fields, not its bytes: Encode makes them again.
+// Result is a host's final report for one command. Voters store its fields rather than its
+// bytes, which Encode reproduces.
 type Result struct {
 	Fleet   fleet.ID              `msgpack:"f"`
 	Command fleet.CommandID       `msgpack:"m"`
 	Attempt uint32                `msgpack:"a"`
-	Index   uint32                `msgpack:"i"` // of the host among the targets
+	Index   uint32                `msgpack:"i"` // the host's index among the targets
 	Node    fleet.NodeID          `msgpack:"n"`
-	State   fleet.InvocationState `msgpack:"s"` // final: progress is never signed
+	State   fleet.InvocationState `msgpack:"s"` // always final; intermediate states are never signed
 	Code    int32                 `msgpack:"c"` // exit code; -1 before a step ran
 	Started int64                 `msgpack:"b"` // Unix nanoseconds by the host's clock; 0 if it did not start
 	Ended   int64                 `msgpack:"e"`
 
-	Detail     fleet.Digest `msgpack:"d"` // of the detail blob; zero when there is none
+	Detail     fleet.Digest `msgpack:"d"` // digest of the detail blob; zero if there is none
 	DetailSize uint32       `msgpack:"z"`
-	Reason     string       `msgpack:"r"` // for a person; at most 256 bytes
+	Reason     string       `msgpack:"r"` // human-readable; at most 256 bytes
 }
 
 type result struct {
@@ -41,22 +41,22 @@ type result struct {
 	Result  `msgpack:",inline"`
 }
 
-// A host signs a result, in identity's envelope, so only the checks of a word apply.
+// Hosts sign results in package identity's envelope, so only the codec's validation helpers are used.
 var resultWord = word{name: "result", version: 1}
 
-// SignedResult is a Result as it travels.
+// SignedResult is the wire form of a Result.
 type SignedResult struct {
 	Result
 	Payload, Signature []byte
 }
 
-// Encode is the payload that the host signs. Equal results give equal bytes, so
-// that a stored row and its signature can be verified.
+// Encode returns the payload that the host signs. The encoding is deterministic, so a stored
+// row can be verified against its signature.
 func (r Result) Encode() []byte { return wire.MustMarshal(&result{1, r}) }
 
-// SignResult signs r with the host's agent key. A reason that is too long is
-// cut and one that is not UTF-8 mended. Nil if the state is not final: such a
-// statement could be replayed after the host changed its mind.
+// SignResult signs r with the host's agent key. It truncates a long reason and replaces
+// invalid UTF-8. It returns nil if the state is not final, since such a result could be
+// replayed after the state changed.
 func SignResult(agent identity.PrivateKey, r Result) []byte {
 	if !r.State.Valid() || !r.State.Final() {
 		return nil
@@ -85,7 +85,7 @@ func ParseResult(b []byte) (*SignedResult, error) {
 		return nil, resultWord.bad("state %d is not final", r.State)
 	}
 	if len(r.Reason) > MaxReason || !utf8.ValidString(r.Reason) {
-		return nil, resultWord.bad("the reason is not at most %d bytes of UTF-8", MaxReason)
+		return nil, resultWord.bad("the reason must be valid UTF-8 of at most %d bytes", MaxReason)
 	}
 	if r.Started < 0 || r.Ended < 0 {
 		return nil, resultWord.bad("a time is negative")
@@ -93,8 +93,8 @@ func ParseResult(b []byte) (*SignedResult, error) {
 	return &SignedResult{r.Result, payload, signature}, nil
 }
 
-// Verify checks that the host itself, whose agent key is given, said so. The
-// error is of kind Unauthenticated.
+// Verify checks that the result is signed by the host with the given agent key. The error is
+// of kind Unauthenticated.
 func (s *SignedResult) Verify(agent fleet.PublicKey) error {
 	if s.Node != fleet.NodeIDOf(agent) || !identity.Verify(agent, identity.UseResult, s.Payload, s.Signature) {
 		return fleet.Errorf(fleet.Unauthenticated, "result: not signed by %s", s.Node)

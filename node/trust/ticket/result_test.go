@@ -28,7 +28,7 @@ func TestResult(t *testing.T) {
 		t.Error("the fields do not give the signed bytes again")
 	}
 	testcheck.Error(t, s.Verify(testKey(41).Public()), fleet.Unauthenticated, "not signed by")
-	forged, err := ParseResult(SignResult(testKey(41), want)) // in the name of 40
+	forged, err := ParseResult(SignResult(testKey(41), want)) // claims to be from key 40
 	if err != nil {
 		t.Fatal(err)
 	}

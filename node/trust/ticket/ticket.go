@@ -1,19 +1,17 @@
-// Package ticket is the order that a host acts on, and the host's answer.
+// Package ticket defines the signed orders that hosts act on, and their signed results.
 //
-// A ticket is a pure function of a command's decided row and its newest mint:
-// every voter makes the same bytes from its own state and signs them, and no
-// voter signs bytes that another one sent. It names its targets by the root of
-// a Merkle tree, so that one ticket serves a whole command and each host needs
-// only its own path; a relay can drop or delay a ticket but not widen, alter or
-// redirect it.
+// A ticket is a pure function of a command's committed row and its newest mint. Each voter
+// builds and signs the same bytes from its own state, and never signs bytes sent by another. A
+// ticket identifies its targets by a Merkle root, so one ticket serves a whole command and
+// each host needs only its own path. A relay can drop or delay a ticket but cannot widen,
+// alter or redirect it.
 //
-// The layout is fixed binary instead of msgpack because signatures of several
-// voters must meet on the same bytes: there is nothing to choose when encoding.
-// A result is msgpack, since its one signer is its one encoder.
+// Tickets use a fixed binary layout instead of msgpack because several voters must sign
+// identical bytes. Results use msgpack, since each has a single signer that also encodes it.
 //
-// Verifying a ticket says that the quorum ordered the command. Whether it is
-// for this host (VerifyPath), for now (NotBefore, NotAfter by fleet time) and
-// for the first time (the journal) is for the host to check.
+// Verifying a ticket proves only that the voters authorized the command. The host must also
+// check that it is a target (VerifyPath), that fleet time is between NotBefore and NotAfter,
+// and that the command is not a duplicate (the journal).
 package ticket
 
 import (
@@ -30,11 +28,10 @@ import (
 // Version is the version of the layout that this release writes and reads.
 const Version byte = 1
 
-// Kinds of tickets. A staged one is signed as such, so that nobody who carries
-// it can make a host begin before its turn.
+// Kinds of tickets. The kind is signed, so a relay cannot make a host start a staged command early.
 const (
 	KindCommand byte = 1 // lets a host run a command
-	KindStaged  byte = 2 // lets a host take a command, and run it when a Release names it
+	KindStaged  byte = 2 // lets a host accept a command, and run it after a Release
 )
 
 const (
@@ -52,42 +49,41 @@ const (
 	fixedSize = 1 + 1 + 16 + 4 + 16 + 4 + 32 + 1 + 32 + 1 + 4 + 32 + 8 + 4 + 8 + 8 + 8
 )
 
-// Ticket is an order to run one command on the hosts below Root. The layout,
-// big-endian, is the order of the fields; Nested and RunAs are preceded by a
-// count byte, IDs are their hex digits in binary.
+// Ticket is an order to run one command on the hosts in the Merkle tree Root. The fields are
+// encoded in order, big-endian. Nested and RunAs are preceded by a count byte, and IDs are
+// hex-decoded.
 type Ticket struct {
 	Version byte
 	Kind    byte
 	Fleet   fleet.ID
-	Epoch   uint32 // of trust.json
+	Epoch   uint32 // trust.json epoch
 	Command fleet.CommandID
 	Attempt uint32
 
-	Document   fleet.Digest   // of the document's content
-	Nested     []fleet.Digest // the document's own, see ForCommand; at most 32
+	Document   fleet.Digest   // digest of the document's content
+	Nested     []fleet.Digest // the document's own digest, see ForCommand; at most 32
 	Parameters fleet.Digest
 	RunAs      string // at most 128 bytes, 32 on hosts of the first releases; empty is root
 
-	Targets uint32   // how many hosts
-	Root    [32]byte // of the tree over them, see Root
+	Targets uint32   // number of targets
+	Root    [32]byte // Merkle root of the targets
 
 	Created   int64  // stamp of the command
 	Mint      uint32 // number of the mint
 	NotBefore int64  // stamp of the mint
-	NotAfter  int64  // start by
-	Expires   int64  // nothing of this command happens after
+	NotAfter  int64  // start deadline
+	Expires   int64  // when the command expires
 }
 
-// first are the documents that every host can run, with the one version that the
-// first releases had.
+// legacyDocuments are the built-in documents that every host can run, in the single version
+// that the first releases had.
 var first = []string{"AWS-RunShellScript", "AWS-RunPowerShellScript", "Fleet-RunShellScript", "Fleet-Upgrade"}
 
-// ForCommand is the ticket of a command's row and its newest mint.
+// ForCommand returns the ticket for a command's row and its newest mint.
 //
-// The first releases read few documents, and some of them wrongly, but refuse a
-// ticket with nested ones. So the ticket of any document that they did not bring
-// themselves lists that document's own digest there: an order that only a host
-// takes that knows what it says.
+// The first releases support few documents and misinterpret some others, but they refuse any
+// ticket with nested documents. For a document that was not built into them, the ticket
+// therefore lists the document's own digest in Nested, so that only newer hosts accept it.
 func ForCommand(c *fleet.Command, fleetID fleet.ID, epoch uint32) *Ticket {
 	kind := KindCommand
 	if c.Staged() {
@@ -109,12 +105,10 @@ func ForCommand(c *fleet.Command, fleetID fleet.ID, epoch uint32) *Ticket {
 // Staged reports whether the host waits for a Release before it begins.
 func (t *Ticket) Staged() bool { return t.Kind == KindStaged }
 
-// IsStaged reports whether a ticket, signed or not, that was read before is of a
-// staged command.
+// IsStaged reports whether an already validated ticket, signed or not, is for a staged command.
 func IsStaged(b []byte) bool { return len(b) > 1 && b[1] == KindStaged }
 
-// Bytes is the ticket's one encoding; nil if a field does not fit the layout,
-// which Parse refuses.
+// Bytes returns the canonical encoding, or nil if a field does not fit the layout.
 func (t *Ticket) Bytes() []byte {
 	if t.check() != nil {
 		return nil
@@ -126,15 +120,14 @@ func (t *Ticket) Bytes() []byte {
 
 var ticketWord = word{"ticket", identity.UseTicket, Version, MaxSigned}
 
-// Parse reads a ticket: exactly its bytes, nothing after them. Errors are of
-// kind Invalid.
+// Parse parses a ticket, rejecting trailing bytes. Errors are of kind Invalid.
 func Parse(b []byte) (*Ticket, error) {
 	t, rest, err := parse(b)
 	if err != nil {
 		return nil, err
 	}
 	if len(rest) != 0 {
-		return nil, ticketWord.bad("%d bytes follow it", len(rest))
+		return nil, ticketWord.bad("%d trailing bytes", len(rest))
 	}
 	return t, nil
 }
@@ -171,10 +164,10 @@ func (t *Ticket) check() error {
 		return ticketWord.bad("more than %d nested documents", maxNested)
 	}
 	if len(t.RunAs) > maxRunAs || !utf8.ValidString(t.RunAs) || strings.ContainsFunc(t.RunAs, isControl) {
-		return ticketWord.bad("the user to run as is not at most %d bytes of plain text", maxRunAs)
+		return ticketWord.bad("the user to run as must be plain text of at most %d bytes", maxRunAs)
 	}
 	if t.Created < 0 || t.NotBefore < 0 || t.NotAfter < 0 || t.Expires < t.NotAfter {
-		return ticketWord.bad("its times are negative or out of order")
+		return ticketWord.bad("timestamps are negative or out of order")
 	}
 	return nil
 }
@@ -186,8 +179,7 @@ func commandID(b []byte) fleet.CommandID {
 	return fleet.CommandID(s[:8] + "-" + s[8:12] + "-" + s[12:16] + "-" + s[16:20] + "-" + s[20:])
 }
 
-// reader takes fields off the front of b; after the end it gives zeros and
-// remembers that it did.
+// reader consumes fields from b. Past the end, it returns zeros and sets short.
 type reader struct {
 	b     []byte
 	short bool
@@ -209,8 +201,8 @@ func (r *reader) i64() int64           { return int64(binary.BigEndian.Uint64(r.
 func (r *reader) fleetID() fleet.ID    { return fleet.ID(hex.EncodeToString(r.take(16))) }
 func (r *reader) digest() fleet.Digest { return fleet.Digest(r.take(32)) }
 
-// Signature is one voter's word on a ticket: the short ID of its quorum key and
-// the Ed25519 signature.
+// Signature is one voter's signature: the short ID of its quorum key, followed by the Ed25519
+// signature.
 type Signature [signatureSize]byte
 
 // Sign signs a ticket's bytes with a quorum key.
@@ -218,16 +210,16 @@ func Sign(quorum identity.PrivateKey, ticketBytes []byte) Signature {
 	return ticketWord.signature(quorum, ticketBytes)
 }
 
-// Key is the short ID of the key that signed.
+// Key returns the short ID of the signing key.
 func (s Signature) Key() fleet.KeyID { return fleet.KeyID(s[:8]) }
 
-// Signed is a ticket as it travels: its exact bytes and 1 to 5 signatures.
+// Signed is the wire form of a ticket: its exact bytes and 1 to 5 signatures.
 type Signed struct {
 	Ticket     []byte
 	Signatures []Signature
 }
 
-// Encode is the ticket's bytes and then the signatures.
+// Encode returns the ticket's bytes followed by the signatures.
 func (s *Signed) Encode() []byte {
 	b := make([]byte, 0, len(s.Ticket)+len(s.Signatures)*signatureSize)
 	b = append(b, s.Ticket...)
@@ -245,7 +237,7 @@ func ParseSigned(b []byte) (*Signed, error) {
 		return nil, err
 	}
 	if n := len(rest) / signatureSize; len(rest)%signatureSize != 0 || n < 1 || n > maxSignatures {
-		return nil, ticketWord.bad("%d bytes are not 1 to %d signatures", len(rest), maxSignatures)
+		return nil, ticketWord.bad("invalid signature block of %d bytes: expected 1 to %d signatures", len(rest), maxSignatures)
 	}
 	s := &Signed{Ticket: append([]byte(nil), b[:len(b)-len(rest)]...)}
 	for ; len(rest) > 0; rest = rest[signatureSize:] {
@@ -263,9 +255,9 @@ func ParseUnverified(b []byte) (*Ticket, error) {
 	return Parse(s.Ticket)
 }
 
-// Verify reads the ticket and accepts it if it is of the fleet and epoch of t
-// and at least t.K different voters of t signed it; else the error is of kind
-// Denied. Signatures of others neither help nor harm.
+// Verify parses the ticket and checks that it matches the fleet and epoch of t and is signed
+// by at least t.K distinct voters. Otherwise the error is of kind Denied. Signatures from
+// other keys are ignored.
 func (s *Signed) Verify(t *identity.Trust) (*Ticket, error) {
 	ticket, err := Parse(s.Ticket)
 	if err != nil {

@@ -26,8 +26,8 @@ func TestForCommand(t *testing.T) {
 	if again := ForCommand(testCommand(), testFleet, 3); !bytes.Equal(again.Bytes(), got.Bytes()) {
 		t.Error("equal rows give different bytes")
 	}
-	// The first releases refuse what lists nested documents: so they run none that
-	// they would read otherwise.
+	// The first releases refuse tickets with nested documents, so they never run a document that
+	// they would misinterpret.
 	for name, change := range map[string]func(*fleet.Command){
 		"one's own document": func(c *fleet.Command) { c.DocumentName = "tidy" }, "a later version": func(c *fleet.Command) { c.DocumentVersion = "2" },
 	} {
@@ -37,7 +37,7 @@ func TestForCommand(t *testing.T) {
 			t.Errorf("%s: nested %v", name, got)
 		}
 	}
-	// Everything that a host obeys stands in the bytes.
+	// Every field that a host acts on is covered by the signed bytes.
 	for name, change := range map[string]func(*fleet.Command){
 		"ID":         func(c *fleet.Command) { c.ID = "11234567-89ab-cdef-0123-456789abcdef" },
 		"attempt":    func(c *fleet.Command) { c.Attempt++ },
@@ -109,18 +109,18 @@ func TestTicketRefuses(t *testing.T) {
 		b    []byte
 		part string
 	}{
-		{"empty", nil, "cut off"},
-		{"version alone", []byte{1}, "cut off"},
+		{"empty", nil, "truncated"},
+		{"version alone", []byte{1}, "truncated"},
 		{"version 0", at(0, 0), "version 0"},
 		{"version 2", at(0, 2), "version 2"},
 		{"kind 0", at(1, 0), "not known"},
 		{"kind 3", at(1, 3), "not known"},
-		{"one byte more", append(bytes.Clone(good), 0), "1 bytes follow"},
-		{"a signature more", append(bytes.Clone(good), make([]byte, signatureSize)...), "72 bytes follow"},
-		{"one byte less", good[:len(good)-1], "cut off"},
-		{"nested beyond the end", at(nestedCount, 32), "cut off"},
+		{"one byte more", append(bytes.Clone(good), 0), "1 trailing bytes"},
+		{"a signature more", append(bytes.Clone(good), make([]byte, signatureSize)...), "72 trailing bytes"},
+		{"one byte less", good[:len(good)-1], "truncated"},
+		{"nested beyond the end", at(nestedCount, 32), "truncated"},
 		{"too many nested", append(at(nestedCount, 33), make([]byte, 33*32)...), "nested"},
-		{"run as beyond the end", at(runAsLength, 255), "cut off"},
+		{"run as beyond the end", at(runAsLength, 255), "truncated"},
 		{"line break in run as", at(runAsLength+1, '\n'), "plain text"},
 		{"run as not UTF-8", at(runAsLength+1, 0xff), "plain text"},
 		{"negative expiry", at(len(good)-8, 0x80), "times"},
@@ -226,8 +226,8 @@ func TestSignedVerify(t *testing.T) {
 		{"zero signature", testTrust(1), []Signature{{}}, "0 of 1 needed"},
 		{"trust that needs none", zeroK, []Signature{stranger}, "0 of 2 needed"},
 		{"trust without voters", empty, []Signature{stranger}, "0 of 1 needed"},
-		{"other fleet", otherFleet, []Signature{voter(0), voter(1)}, "this host of"},
-		{"other epoch", otherEpoch, []Signature{voter(0), voter(1)}, "epoch 3, this host"},
+		{"other fleet", otherFleet, []Signature{voter(0), voter(1)}, "this host is in fleet"},
+		{"other epoch", otherEpoch, []Signature{voter(0), voter(1)}, "epoch 3, but this host"},
 		{"no trust", nil, []Signature{voter(0)}, "no voters"},
 	}
 	for _, c := range cases {
@@ -243,7 +243,7 @@ func TestSignedVerify(t *testing.T) {
 		})
 	}
 	_, err := (&Signed{Ticket: append(bytes.Clone(b), 0), Signatures: []Signature{voter(0)}}).Verify(testTrust(1))
-	testcheck.Error(t, err, fleet.Invalid, "follow")
+	testcheck.Error(t, err, fleet.Invalid, "trailing bytes")
 	_, err = (&Signed{Ticket: b, Signatures: make([]Signature, 6)}).Verify(testTrust(1))
 	testcheck.Error(t, err, fleet.Invalid, "limit")
 }

@@ -10,22 +10,22 @@ import (
 	"fleet/node/identity"
 )
 
-// word is one kind of statement that voters sign. It travels as its exact bytes, of
-// which the first is the version of their layout, and then the signatures: several for
-// a Ticket, one for a Cancel, a Release or an acknowledgement.
+// codec signs, parses and verifies one kind of voter-signed message. The wire form is the
+// payload, whose first byte is the layout version, followed by the signatures: several for a
+// Ticket, and one for a Cancel, Release or Ack.
 type word struct {
-	name    string // in errors
+	name    string // used in errors
 	use     identity.Use
 	version byte
-	most    int // size of the largest with its signature, in bytes
+	most    int // maximum size in bytes, including the signature
 }
 
-// bad is the error for a word whose form is wrong.
+// bad returns the error for a malformed message.
 func (w word) bad(format string, args ...any) error {
 	return fleet.Errorf(fleet.Invalid, w.name+": "+format, args...)
 }
 
-// checkIDs checks the form of the IDs that a statement about a command has.
+// checkIDs validates the format of a fleet ID and a command ID.
 func (w word) checkIDs(id fleet.ID, command fleet.CommandID) error {
 	_, err := fleet.ParseID(string(id))
 	if err == nil {
@@ -39,7 +39,7 @@ func (w word) checkIDs(id fleet.ID, command fleet.CommandID) error {
 
 func (w word) checkVersion(version byte) error {
 	if version != w.version {
-		return w.bad("version %d: this release knows version %d", version, w.version)
+		return w.bad("unsupported version %d: this release supports version %d", version, w.version)
 	}
 	return nil
 }
@@ -49,7 +49,7 @@ func (w word) signature(quorum identity.PrivateKey, payload []byte) Signature {
 	return Signature(slices.Concat(id[:], quorum.Sign(w.use, payload)))
 }
 
-// sign returns a word's bytes with one signature; nil if there are no bytes.
+// sign returns payload followed by one signature, or nil if payload is nil.
 func (w word) sign(quorum identity.PrivateKey, payload []byte) []byte {
 	if payload == nil {
 		return nil
@@ -66,12 +66,12 @@ func (w word) read(b []byte, fields func(r *reader)) (rest []byte, err error) {
 		return nil, err
 	}
 	if fields(r); r.short {
-		return nil, w.bad("it is cut off")
+		return nil, w.bad("message is truncated")
 	}
 	return r.b, nil
 }
 
-// parse reads what sign wrote, and nothing after it, and then calls check. It does not
+// parse parses the output of sign, rejecting trailing bytes, and then calls check. It does not
 // verify the signature. Errors are of kind Invalid.
 func (w word) parse(b []byte, fields func(r *reader), check func() error) (payload []byte, s Signature, err error) {
 	if len(b) > w.most {
@@ -85,19 +85,19 @@ func (w word) parse(b []byte, fields func(r *reader), check func() error) (paylo
 		return nil, s, err
 	}
 	if len(rest) != 0 {
-		return nil, s, w.bad("%d bytes follow it", len(rest))
+		return nil, s, w.bad("%d trailing bytes", len(rest))
 	}
 	return slices.Clone(b[:len(b)-signatureSize]), s, check()
 }
 
-// signers counts the different voters of t that signed a word. A word of another fleet
-// or epoch is refused with an error of kind Denied.
+// signers counts the distinct voters of t that signed payload. A message for another fleet or
+// epoch is an error of kind Denied.
 func (w word) signers(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, signatures ...Signature) (int, error) {
 	if t == nil {
 		return 0, fleet.Errorf(fleet.Denied, "%s refused: this host knows no voters", w.name)
 	}
 	if id != t.Fleet || epoch != t.Epoch {
-		return 0, fleet.Errorf(fleet.Denied, "%s refused: it is of fleet %s epoch %d, this host of %s epoch %d", w.name, id, epoch, t.Fleet, t.Epoch)
+		return 0, fleet.Errorf(fleet.Denied, "%s refused: it is for fleet %s epoch %d, but this host is in fleet %s epoch %d", w.name, id, epoch, t.Fleet, t.Epoch)
 	}
 	if len(signatures) > maxSignatures {
 		return 0, w.bad("%d signatures are over the limit of %d", len(signatures), maxSignatures)
@@ -112,8 +112,8 @@ func (w word) signers(t *identity.Trust, id fleet.ID, epoch uint32, payload []by
 	return len(valid), nil
 }
 
-// verify accepts a word of the fleet and epoch of t that a voter of t signed; else the
-// error is of kind Denied.
+// verify checks that a message matches the fleet and epoch of t and is signed by one of its
+// voters. Errors are of kind Denied.
 func (w word) verify(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, s Signature) error {
 	n, err := w.signers(t, id, epoch, payload, s)
 	if err == nil && n == 0 {
@@ -149,16 +149,16 @@ func appendID(b []byte, digits string) ([]byte, error) {
 	return hex.AppendDecode(b, []byte(digits))
 }
 
-// aim reads which command a Cancel or a Release is about, as both begin behind their
-// version.
+// commandHeader reads the fields that identify the command, which follow the version in a
+// Cancel or Release.
 func (r *reader) aim() (id fleet.ID, epoch uint32, command fleet.CommandID, attempt, targets uint32, root [32]byte) {
 	id, epoch = r.fleetID(), r.u32()
 	command, attempt = commandID(r.take(16)), r.u32()
 	return id, epoch, command, attempt, r.u32(), r.digest()
 }
 
-// indexes reads which of its targets are meant: one more than most at the most, which
-// is refused then.
+// indexes reads a list of target indexes. It stops at limit+1, so that validation rejects a
+// list that is too long.
 func (r *reader) indexes(most int) (all []uint32) {
 	for range min(int(binary.BigEndian.Uint16(r.take(2))), most+1) {
 		all = append(all, r.u32())
@@ -166,8 +166,7 @@ func (r *reader) indexes(most int) (all []uint32) {
 	return all
 }
 
-// named reports whether indexes can be those of some of so many targets: ascending,
-// none twice.
+// validIndexes reports whether indexes are strictly ascending and less than targets.
 func named(indexes []uint32, targets uint32) bool {
 	for i, index := range indexes {
 		if index >= targets || i > 0 && index <= indexes[i-1] {
