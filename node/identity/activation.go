@@ -14,7 +14,7 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// Limits of what a joining host carries and sends, in bytes.
+// Size limits of join tokens and join requests, in bytes.
 const (
 	MaxJoinToken   = 1 << 10
 	MaxJoinRequest = 2 << 10
@@ -24,24 +24,24 @@ const (
 
 const redacted = "[redacted]"
 
-// Code is the secret of an activation: the seed of the key whose public half
-// the fleet knows. Whoever has it may enrol a host. It is shown once, to the
-// person who creates the activation, and never travels on the network.
+// Code is an activation's secret: the seed of a key pair whose public key the fleet stores.
+// Anyone who has it can enroll a host. It is shown once, when the activation is created, and
+// is never sent over the network.
 type Code [32]byte
 
-// NewCode draws a code.
+// NewCode generates a random code.
 func NewCode() (Code, error) {
 	var c Code
 	rand.Read(c[:])
 	return c, nil
 }
 
-// ParseCode reads what Text wrote. Case, spaces and hyphens do not matter.
+// ParseCode parses the output of Text, ignoring case, spaces and hyphens.
 func ParseCode(s string) (Code, error) {
 	s = strings.ToUpper(strings.NewReplacer(" ", "", "-", "").Replace(strings.TrimSpace(s)))
 	b, err := codeText.DecodeString(s)
 	if err != nil || len(b) != len(Code{}) || codeText.EncodeToString(b) != s {
-		// The text is not quoted: it may be a code with one letter wrong.
+		// Do not quote the input: it may be a real code with one typo.
 		return Code{}, fleet.Errorf(fleet.Invalid, "invalid activation code: expected %d characters from A-Z and 2-7",
 			codeText.EncodedLen(len(Code{})))
 	}
@@ -71,8 +71,8 @@ func (Code) LogValue() slog.Value { return slog.StringValue(redacted) }
 // MarshalText hides the code from encoders.
 func (Code) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 
-// JoinToken is all that a host needs to join: what to trust, what to show,
-// where to ask. It holds the activation's code and is as secret as that.
+// JoinToken has everything a host needs to join: the root key's hash, an activation and
+// addresses to contact. It contains the activation code and must be kept secret.
 type JoinToken struct {
 	Root       fleet.Digest // SHA-256 of the fleet's first root key
 	Activation fleet.ActivationID
@@ -91,11 +91,11 @@ type joinToken struct {
 	RootPin    string             `msgpack:"p,omitempty"`
 }
 
-// Fleet is the ID of the fleet that the token leads to.
+// Fleet returns the ID of the token's fleet.
 func (t JoinToken) Fleet() fleet.ID { return fleet.ID(hex.EncodeToString(t.Root[:16])) }
 
-// Encode writes the token as one word. It keeps the first addresses, at most 5,
-// with which the word stays within 1 KiB.
+// Encode returns the token as a string without spaces. It keeps up to 5 leading addresses, as
+// many as fit in 1 KiB.
 func (t JoinToken) Encode() string {
 	w := joinToken{Root: t.Root, Activation: t.Activation, Code: t.Code, Addresses: t.Addresses, RootPin: t.RootPin}
 	w.Addresses = append([]string{}, w.Addresses[:min(len(w.Addresses), maxTokenAddresses)]...)
@@ -108,8 +108,7 @@ func (t JoinToken) Encode() string {
 	}
 }
 
-// ParseJoinToken reads a token; space around it is ignored, as files and
-// prompts add it. Errors never quote the token.
+// ParseJoinToken parses a token, ignoring surrounding whitespace. Errors never quote the token.
 func ParseJoinToken(s string) (JoinToken, error) {
 	bad := func(format string, args ...any) (JoinToken, error) {
 		return JoinToken{}, fleet.Errorf(fleet.Invalid, "join token: "+format, args...).
@@ -155,7 +154,7 @@ func (t JoinToken) GoString() string { return redacted }
 // Format hides the token from every verb.
 func (t JoinToken) Format(f fmt.State, _ rune) { fmt.Fprint(f, redacted) }
 
-// LogValue hides the token but says which activation it is.
+// LogValue hides the token but includes its activation ID.
 func (t JoinToken) LogValue() slog.Value {
 	return slog.StringValue(fmt.Sprintf("[redacted token of activation %s]", t.Activation))
 }
@@ -163,13 +162,13 @@ func (t JoinToken) LogValue() slog.Value {
 // MarshalText hides the token from encoders.
 func (t JoinToken) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 
-// JoinPayload is what a joining host asks for.
+// JoinPayload is the content of a join request.
 type JoinPayload struct {
 	Fleet      fleet.ID           `msgpack:"f"`
 	Activation fleet.ActivationID `msgpack:"x"`
-	Key        fleet.PublicKey    `msgpack:"k"` // agent key; the node ID follows from it
+	Key        fleet.PublicKey    `msgpack:"k"` // agent key; the node ID is derived from it
 	Name       string             `msgpack:"n"` // empty: the activation's default name
-	Address    string             `msgpack:"a"` // "host:port" where the host answers
+	Address    string             `msgpack:"a"` // advertised "host:port"
 	Epoch      uint32             `msgpack:"e"` // Unix seconds; orders changes of the address
 }
 
@@ -178,8 +177,8 @@ type joinPayload struct {
 	JoinPayload `msgpack:",inline"`
 }
 
-// JoinRequest is a signed JoinPayload: by the agent key, which shows that the
-// host has it, and by the activation's key, which shows that it has the code.
+// JoinRequest is a JoinPayload signed by both the agent key and the activation key, which
+// proves that the host has the agent key and the activation code.
 type JoinRequest struct {
 	Payload  []byte `msgpack:"p"`
 	AgentSig []byte `msgpack:"a"`
@@ -202,8 +201,8 @@ func NewJoinRequest(p JoinPayload, agent PrivateKey, code Code) ([]byte, error) 
 	}), nil
 }
 
-// ParseJoinRequest reads a join request and checks its form. It verifies no
-// signature: that is Verify's, once the activation is known.
+// ParseJoinRequest parses and validates a join request without verifying its signatures. Call
+// Verify after looking up the activation.
 func ParseJoinRequest(b []byte) (JoinPayload, *JoinRequest, error) {
 	var r JoinRequest
 	if err := decodeExact(b, MaxJoinRequest, "join request", &r); err != nil {
@@ -235,7 +234,7 @@ func (r *JoinRequest) Verify(activation fleet.PublicKey) error {
 		return err
 	}
 	if p.Key == activation {
-		return fleet.Errorf(fleet.Unauthenticated, "join request: the agent key is the activation's: everybody with the code has it")
+		return fleet.Errorf(fleet.Unauthenticated, "join request: the agent key must differ from the activation key")
 	}
 	if !Verify(p.Key, UseJoin, r.Payload, r.AgentSig) {
 		return fleet.Errorf(fleet.Unauthenticated, "join request: not signed by its agent key")

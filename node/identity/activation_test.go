@@ -60,7 +60,7 @@ func TestJoinToken(t *testing.T) {
 			t.Error("another token came back")
 		}
 	}
-	// More and longer addresses than fit are left out, the last first.
+	// Addresses that do not fit are dropped from the end.
 	long := strings.Repeat("a", 200) + ".example:7790"
 	token.Addresses = []string{"10.0.0.1:7790", long, long, long, long, long}
 	got, err := ParseJoinToken(token.Encode())
@@ -145,7 +145,7 @@ func TestJoinRequest(t *testing.T) {
 		{"agent signature left out", &JoinRequest{r.Payload, nil, r.CodeSig}, activation, "agent key"},
 		{"code signature left out", &JoinRequest{r.Payload, r.AgentSig, nil}, activation, "code is wrong"},
 		{"altered name", &JoinRequest{renamed.Payload, r.AgentSig, r.CodeSig}, activation, "agent key"},
-		{"the code's key as agent key", shared, activation, "activation's"},
+		{"the code's key as agent key", shared, activation, "must differ from the activation key"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -185,7 +185,7 @@ func TestParseJoinRequestRefuses(t *testing.T) {
 		{"empty", nil, fleet.Invalid},
 		{"nil", []byte{0xc0}, fleet.Invalid},
 		{"unknown field", append([]byte{good[0] + 1, 0xa1, 'z', 1}, good[1:]...), fleet.Invalid},
-		// The map of three as a map with a 16-bit count: same value, other bytes.
+		// The same three-entry map, encoded with a 16-bit count.
 		{"second encoding", append([]byte{0xde, 0, 3}, good[1:]...), fleet.Invalid},
 	}
 	for _, c := range cases {

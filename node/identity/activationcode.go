@@ -23,8 +23,9 @@ type activationCode struct {
 	RootPin   string       `msgpack:"p,omitempty"`
 }
 
-// ActivationCode returns the token as SSM's ActivationCode, which is as secret as the token.
-// It keeps the first addresses that fit: at least two of IPv6, or four of IPv4; with a RootPin, half as many.
+// ActivationCode returns the token as SSM's ActivationCode, which must be kept secret. It
+// keeps the leading addresses that fit: at least two IPv6 or four IPv4 addresses, or half as
+// many with a RootPin.
 func (t JoinToken) ActivationCode() string {
 	w := activationCode{t.Root, t.Code, append([]string{}, t.Addresses[:min(len(t.Addresses), maxTokenAddresses)]...), t.RootPin}
 	for {

@@ -40,12 +40,12 @@ func badAddress(s string) error {
 // MaxAddressChange is the size of the largest signed address change, in bytes.
 const MaxAddressChange = 1 << 10
 
-// AddressChange is what a host says about where it answers.
+// AddressChange announces a host's new address.
 type AddressChange struct {
 	Fleet   fleet.ID     `msgpack:"f"`
 	Node    fleet.NodeID `msgpack:"n"`
 	Address string       `msgpack:"a"` // "host:port"
-	Epoch   uint32       `msgpack:"e"` // Unix seconds; a lower or equal one than the row's is refused
+	Epoch   uint32       `msgpack:"e"` // Unix seconds; must be greater than the node's stored epoch
 }
 
 type addressChange struct {
@@ -53,7 +53,7 @@ type addressChange struct {
 	AddressChange `msgpack:",inline"`
 }
 
-// SignedAddressChange is an AddressChange as it travels.
+// SignedAddressChange is an AddressChange with its encoding and signature.
 type SignedAddressChange struct {
 	AddressChange
 	Payload, Signature []byte
@@ -83,8 +83,8 @@ func ParseAddressChange(b []byte) (*SignedAddressChange, error) {
 	return &SignedAddressChange{p.AddressChange, payload, signature}, nil
 }
 
-// Verify checks that the host itself, whose agent key is given, said so. The
-// error is of kind Unauthenticated.
+// Verify checks that the change was signed with the host's own agent key. The error is of kind
+// Unauthenticated.
 func (s *SignedAddressChange) Verify(agent fleet.PublicKey) error {
 	if s.Node != fleet.NodeIDOf(agent) || !Verify(agent, UseAddress, s.Payload, s.Signature) {
 		return fleet.Errorf(fleet.Unauthenticated, "address change: not signed by %s", s.Node)

@@ -8,8 +8,8 @@ import (
 // MaxCandidate is the size of the largest candidate request, in bytes.
 const MaxCandidate = 1 << 10
 
-// Candidate is a host's request to become a voter: the keys that it made for
-// that. No private key travels.
+// Candidate is a host's request to become a voter. It contains only the public halves of the
+// keys that the host generated for that role.
 type Candidate struct {
 	Fleet  fleet.ID        `msgpack:"f"`
 	Node   fleet.NodeID    `msgpack:"n"`
@@ -22,8 +22,8 @@ type candidate struct {
 	Candidate `msgpack:",inline"`
 }
 
-// SignedCandidate is a Candidate as it travels: signed by the host's agent key
-// and, to show that it has them, by both keys that it names.
+// SignedCandidate is a Candidate signed by the host's agent key and, as proof of possession,
+// by its quorum and issuing keys.
 type SignedCandidate struct {
 	Candidate
 	Payload                        []byte
@@ -40,7 +40,7 @@ type candidateEnvelope struct {
 // NewCandidate signs p, whose node and keys must be those of the three keys.
 func NewCandidate(p Candidate, agent, quorum, issuer PrivateKey) ([]byte, error) {
 	if p.Node != fleet.NodeIDOf(agent.Public()) || p.Quorum != quorum.Public() || p.Issuer != issuer.Public() {
-		return nil, fleet.Errorf(fleet.Invalid, "candidate: node or keys are not those of the signing keys")
+		return nil, fleet.Errorf(fleet.Invalid, "candidate: the node ID or public keys do not match the signing keys")
 	}
 	if err := p.check(); err != nil {
 		return nil, err
@@ -75,23 +75,23 @@ func ParseCandidate(b []byte) (*SignedCandidate, error) {
 	return &SignedCandidate{p.Candidate, e.Payload, e.AgentSig, e.QuorumSig, e.IssuerSig}, nil
 }
 
-// Verify checks all three signatures; agent is the key of the host's row. The
-// error is of kind Unauthenticated.
+// Verify checks all three signatures; agent is the host's registered agent key. The error is
+// of kind Unauthenticated.
 func (s *SignedCandidate) Verify(agent fleet.PublicKey) error {
 	if s.Node != fleet.NodeIDOf(agent) || !Verify(agent, UseCandidate, s.Payload, s.AgentSig) {
 		return fleet.Errorf(fleet.Unauthenticated, "candidate: not signed by %s", s.Node)
 	}
 	if agent == s.Quorum || agent == s.Issuer {
-		return fleet.Errorf(fleet.Unauthenticated, "candidate: the agent key of %s has a second purpose", s.Node)
+		return fleet.Errorf(fleet.Unauthenticated, "candidate: %s reuses its agent key as a quorum or issuing key", s.Node)
 	}
 	if !Verify(s.Quorum, UseCandidate, s.Payload, s.QuorumSig) || !Verify(s.Issuer, UseCandidate, s.Payload, s.IssuerSig) {
-		return fleet.Errorf(fleet.Unauthenticated, "candidate: %s does not show that it has the keys it names", s.Node)
+		return fleet.Errorf(fleet.Unauthenticated, "candidate: %s did not prove possession of its quorum and issuing keys", s.Node)
 	}
 	return nil
 }
 
-// Fingerprint is for people to compare before they make the host a voter: it
-// covers both keys, the node and the fleet. It has the form of a key's.
+// Fingerprint returns a digest for operators to compare before promoting the host. It covers
+// both keys, the node and the fleet, and is formatted like a key fingerprint.
 func (c Candidate) Fingerprint() string {
 	sum := fleet.Sum(wire.MustMarshal(&candidate{1, c}))
 	return fleet.PublicKey(sum).Fingerprint()
@@ -105,7 +105,7 @@ func (c *Candidate) check() error {
 		return err
 	}
 	if c.Quorum.IsZero() || c.Issuer.IsZero() || c.Quorum == c.Issuer {
-		return fleet.Errorf(fleet.Invalid, "candidate: two different keys are needed")
+		return fleet.Errorf(fleet.Invalid, "candidate: the quorum and issuing keys must be set and distinct")
 	}
 	return nil
 }

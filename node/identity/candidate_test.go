@@ -39,10 +39,10 @@ func TestCandidate(t *testing.T) {
 		{"agent's signature by another", w.agent.Public(), func(s *SignedCandidate) {
 			s.AgentSig = testKey(99).Sign(UseCandidate, s.Payload)
 		}, "not signed by"},
-		{"quorum key not held", w.agent.Public(), func(s *SignedCandidate) { s.QuorumSig = s.AgentSig }, "does not show"},
-		{"issuing key not held", w.agent.Public(), func(s *SignedCandidate) { s.IssuerSig = s.QuorumSig }, "does not show"},
-		{"no signatures", w.agent.Public(), func(s *SignedCandidate) { s.QuorumSig, s.IssuerSig = nil, nil }, "does not show"},
-		{"agent key as quorum key", w.agent.Public(), func(s *SignedCandidate) { s.Quorum = w.agent.Public() }, "second purpose"},
+		{"quorum key not held", w.agent.Public(), func(s *SignedCandidate) { s.QuorumSig = s.AgentSig }, "did not prove possession"},
+		{"issuing key not held", w.agent.Public(), func(s *SignedCandidate) { s.IssuerSig = s.QuorumSig }, "did not prove possession"},
+		{"no signatures", w.agent.Public(), func(s *SignedCandidate) { s.QuorumSig, s.IssuerSig = nil, nil }, "did not prove possession"},
+		{"agent key as quorum key", w.agent.Public(), func(s *SignedCandidate) { s.Quorum = w.agent.Public() }, "reuses its agent key"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// How long certificates are valid. The root's outlives the fleet: its key is
-// pinned by every host, so a date on it would only be a way to lose them all.
+// Certificate lifetimes. The root certificate effectively never expires: every host pins its
+// key, so expiry could only lock all hosts out.
 const (
 	RootValidity   = 100 * 365 * 24 * time.Hour
 	QuorumValidity = 400 * 24 * time.Hour // quorum and issuer certificates
@@ -29,27 +29,26 @@ const (
 	NotBeforeSlack = 24 * time.Hour
 )
 
-// Peer is what a verified chain says about its holder.
+// Peer is the identity established by a verified certificate chain.
 type Peer struct {
 	Fleet  fleet.ID
 	Role   fleet.Role // agent or quorum
 	Node   fleet.NodeID
-	Key    fleet.PublicKey // of the leaf
-	Issuer fleet.PublicKey // that certified an agent; zero for quorum
+	Key    fleet.PublicKey // leaf certificate's key
+	Issuer fleet.PublicKey // issuing key of an agent certificate; zero for quorum
 
-	NotBefore, NotAfter time.Time // of the leaf
+	NotBefore, NotAfter time.Time // leaf certificate's validity
 
 	RootPin string // Succession.Pin of the chain's root
 
-	// Source is the IP address that the peer's connection comes from; no part of
-	// the identity, empty where nobody needs it.
+	// Source is the connection's remote IP address. It is optional and not part of the identity.
 	Source string
 }
 
 const rootNamePrefix = "fleet root of "
 
-// RootName is the fleet's name in a root certificate, for people; "" if there
-// is none that could be one. It is what the owner of the root key says.
+// RootName returns the fleet's display name from a root certificate, or "" if it has no valid
+// name. The name is self-asserted by the root key's holder.
 func RootName(c *x509.Certificate) string {
 	name, ok := strings.CutPrefix(c.Subject.CommonName, rootNamePrefix)
 	if !ok || fleet.CheckName(name) != nil {
@@ -58,19 +57,19 @@ func RootName(c *x509.Certificate) string {
 	return name
 }
 
-// NewRootCertificate makes the self-signed certificate of a fleet's root key,
-// in DER. The name is for people who look at the certificate.
+// NewRootCertificate creates the DER-encoded, self-signed certificate of a fleet's root key.
+// The name is for display only.
 func NewRootCertificate(root PrivateKey, name string, now time.Time) ([]byte, error) {
 	return newRootCertificate(root, name, now)
 }
 
 func newRootCertificate(root PrivateKey, name string, now time.Time, extensions ...pkix.Extension) ([]byte, error) {
 	if root.IsZero() {
-		return nil, errors.New("make root certificate: there is no key")
+		return nil, errors.New("create root certificate: missing key")
 	}
 	template := &x509.Certificate{
 		Subject:               pkix.Name{CommonName: rootNamePrefix + name},
-		NotBefore:             time.Unix(0, 0), // a fleet that is founded while a clock is ahead has one root key all the same
+		NotBefore:             time.Unix(0, 0), // stays valid even if the clock was ahead during init
 		NotAfter:              now.Add(RootValidity),
 		KeyUsage:              x509.KeyUsageCertSign,
 		BasicConstraintsValid: true,
@@ -81,19 +80,19 @@ func newRootCertificate(root PrivateKey, name string, now time.Time, extensions 
 	return sign(template, template, root.Public(), root)
 }
 
-// IssueQuorum certifies a host's quorum key, in DER: 400 days.
+// IssueQuorum returns a DER certificate for a host's quorum key, valid for 400 days.
 func IssueQuorum(root PrivateKey, rootDER []byte, node fleet.NodeID, key fleet.PublicKey, now time.Time) ([]byte, error) {
 	return issue(root, rootDER, fleet.RoleQuorum, node, key, now)
 }
 
-// IssueIssuer certifies a voter's issuing key, in DER: 400 days, and it may
-// certify agents, not other issuers.
+// IssueIssuer returns a DER certificate for a voter's issuing key, valid for 400 days. It can
+// sign agent certificates but not other issuers.
 func IssueIssuer(root PrivateKey, rootDER []byte, node fleet.NodeID, key fleet.PublicKey, now time.Time) ([]byte, error) {
 	return issue(root, rootDER, fleet.RoleIssuer, node, key, now)
 }
 
-// IssueAgent certifies a host's agent key, in DER: 30 days, and never longer
-// than the issuer's own certificate. The node ID must be that of the key.
+// IssueAgent returns a DER certificate for a host's agent key, valid for 30 days or until the
+// issuer's certificate expires, if sooner. The node ID must match the key.
 func IssueAgent(issuer PrivateKey, issuerDER []byte, node fleet.NodeID, key fleet.PublicKey, now time.Time) ([]byte, error) {
 	if node != fleet.NodeIDOf(key) {
 		return nil, fleet.Errorf(fleet.Invalid, "certify %s: its agent key belongs to %s", node, fleet.NodeIDOf(key))
@@ -101,13 +100,12 @@ func IssueAgent(issuer PrivateKey, issuerDER []byte, node fleet.NodeID, key flee
 	return issue(issuer, issuerDER, fleet.RoleAgent, node, key, now)
 }
 
-// issue is the one place where certificates are made. What goes into one
-// depends on the row of the node and the key alone, never on a wish of the
-// asking side.
+// issue creates every non-root certificate. The content depends only on the registered node
+// and its key; the requester cannot influence it.
 func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key fleet.PublicKey, now time.Time) ([]byte, error) {
 	what := func(err error) error { return fmt.Errorf("certify %s as %s: %w", node, role, err) }
 	if by.IsZero() || key.IsZero() {
-		return nil, what(errors.New("there is no key"))
+		return nil, what(errors.New("missing key"))
 	}
 	if _, err := fleet.ParseNodeID(string(node)); err != nil {
 		return nil, what(err)
@@ -117,7 +115,7 @@ func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key 
 		return nil, what(err)
 	}
 	if have, err := keyOf(parent); err != nil || have != by.Public() || by.Public() == key {
-		return nil, what(errors.New("the signing key and certificate do not belong together"))
+		return nil, what(errors.New("the signing key does not match the signing certificate"))
 	}
 	first, err := FirstRootKey(parent)
 	if err != nil {
@@ -129,7 +127,7 @@ func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key 
 		validity = AgentValidity
 		name, err := nameOf(parent)
 		if err != nil || name.role != fleet.RoleIssuer {
-			return nil, what(errors.New("the signing certificate is not an issuer's"))
+			return nil, what(errors.New("the signing certificate does not have the issuer role"))
 		}
 		id = name.fleet
 	} else if _, err := verifyRoot(parent, id); err != nil {
@@ -156,23 +154,22 @@ func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key 
 }
 
 func sign(template, parent *x509.Certificate, key fleet.PublicKey, by PrivateKey) ([]byte, error) {
-	// Without a serial number of ours the library draws a random one.
+	// The template has no serial number, so crypto/x509 generates a random one.
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, ed25519.PublicKey(key[:]), by.Signer())
 	if err != nil {
-		return nil, fmt.Errorf("make certificate: %w", err)
+		return nil, fmt.Errorf("create certificate: %w", err)
 	}
 	return der, nil
 }
 
-// VerifyChain checks a chain exactly as a peer presents it, leaf first: either
-// {quorum, root} or {agent, issuer, root}. The root may be a former one.
-// Errors are of kind Expired when only the time is wrong, else Unauthenticated.
+// VerifyChain checks a chain exactly as a peer presents it, leaf first: either {quorum, root}
+// or {agent, issuer, root}. The root may be a former one. Errors are of kind Expired when only
+// the time is wrong, otherwise Unauthenticated.
 //
-// Whether the peer still counts (revoked, in trust.json, in the Raft
-// configuration) is for the caller to decide.
+// The caller must check revocation, and membership in trust.json or the Raft configuration.
 func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Peer, error) {
 	if len(chain) != 2 && len(chain) != 3 {
-		return Peer{}, refuse("%d certificates instead of 2 or 3", len(chain))
+		return Peer{}, refuse("the chain has %d certificates, expected 2 or 3", len(chain))
 	}
 	for _, c := range chain {
 		if c == nil {
@@ -208,8 +205,7 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 	if peer.Role == fleet.RoleAgent && peer.Node != fleet.NodeIDOf(peer.Key) {
 		return Peer{}, refuse("%s is not the node ID of the agent's key", peer.Node)
 	}
-	// Time comes last: the hint to look at the clock is only for those whose
-	// certificates are otherwise ours.
+	// Check validity periods last, so that the clock hint appears only for otherwise valid chains.
 	for i, role := range chainRoles[len(chain)] {
 		if err := checkTime(chain[i], role, now); err != nil {
 			return Peer{}, err
@@ -233,8 +229,7 @@ func VerifyRoot(der []byte, fleetID fleet.ID) (fleet.PublicKey, error) {
 	return FirstRootKey(c)
 }
 
-// CertificateKey is the Ed25519 key of a certificate. It proves nothing about
-// the certificate.
+// CertificateKey returns a certificate's Ed25519 key without verifying the certificate.
 func CertificateKey(c *x509.Certificate) (fleet.PublicKey, error) { return keyOf(c) }
 
 // TLSCertificate joins a key and its chain, leaf first and root last, for
@@ -242,8 +237,7 @@ func CertificateKey(c *x509.Certificate) (fleet.PublicKey, error) { return keyOf
 func TLSCertificate(key PrivateKey, chainDER ...[]byte) tls.Certificate {
 	c := tls.Certificate{Certificate: chainDER, PrivateKey: key.Signer()}
 	if len(chainDER) > 0 {
-		// Only saves crypto/tls the work of parsing it per handshake; a leaf
-		// that does not parse fails there.
+		// Setting Leaf only avoids parsing on every handshake. An invalid leaf fails the handshake.
 		c.Leaf, _ = x509.ParseCertificate(chainDER[0])
 	}
 	return c
@@ -284,20 +278,20 @@ func verifyLink(c, parent *x509.Certificate, parentKey fleet.PublicKey, fleetID 
 		return key, "", err
 	}
 	if name.fleet != fleetID {
-		return key, "", refuse("a certificate of fleet %s, not %s", name.fleet, fleetID)
+		return key, "", refuse("the certificate belongs to fleet %s, not %s", name.fleet, fleetID)
 	}
 	if name.role != role {
-		return key, "", refuse("a certificate of role %s where %s belongs", name.role, role)
+		return key, "", refuse("the certificate has role %s, expected %s", name.role, role)
 	}
 	if role == fleet.RoleIssuer {
 		if !mayCertify(c) || c.MaxPathLen != 0 || !c.MaxPathLenZero {
-			return key, "", refuse("the issuer's certificate is not an authority for leaves alone")
+			return key, "", refuse("the issuer certificate must be a CA with path length 0")
 		}
 	} else if !c.BasicConstraintsValid || c.IsCA || c.KeyUsage != x509.KeyUsageDigitalSignature {
-		return key, "", refuse("the %s certificate is not a plain leaf", role)
+		return key, "", refuse("the %s certificate has invalid constraints or key usage for a leaf", role)
 	}
 	if !bytes.Equal(c.RawIssuer, parent.RawSubject) {
-		return key, "", refuse("the %s certificate names another issuer than the next one", role)
+		return key, "", refuse("the issuer of the %s certificate does not match the next certificate in the chain", role)
 	}
 	return key, name.node, checkSignature(c, parentKey)
 }
@@ -306,22 +300,22 @@ func mayCertify(c *x509.Certificate) bool {
 	return c.BasicConstraintsValid && c.IsCA && c.KeyUsage == x509.KeyUsageCertSign
 }
 
-// keyOf accepts Ed25519 alone, and no extension that the parser did not
-// understand but had to.
+// keyOf returns a certificate's key. It rejects algorithms other than Ed25519, and unknown
+// critical extensions.
 func keyOf(c *x509.Certificate) (fleet.PublicKey, error) {
 	key, ok := c.PublicKey.(ed25519.PublicKey)
 	if !ok || len(key) != ed25519.PublicKeySize || c.SignatureAlgorithm != x509.PureEd25519 {
-		return fleet.PublicKey{}, refuse("a certificate is not Ed25519 throughout")
+		return fleet.PublicKey{}, refuse("a certificate's key or signature is not Ed25519")
 	}
 	if len(c.UnhandledCriticalExtensions) != 0 {
-		return fleet.PublicKey{}, refuse("a certificate has a critical extension that is not known here")
+		return fleet.PublicKey{}, refuse("a certificate has an unknown critical extension")
 	}
 	return fleet.PublicKey(key), nil
 }
 
 func checkSignature(c *x509.Certificate, by fleet.PublicKey) error {
 	if !signedBy(c, by) {
-		return refuse("a certificate is not signed by the key of the next one")
+		return refuse("a certificate is not signed by the next certificate in the chain")
 	}
 	return nil
 }
@@ -343,7 +337,7 @@ func checkTime(c *x509.Certificate, role string, now time.Time) error {
 	return nil
 }
 
-// name is what the one URI of a certificate says.
+// name is the parsed form of a certificate's URI SAN.
 type name struct {
 	fleet fleet.ID
 	role  fleet.Role
@@ -352,9 +346,9 @@ type name struct {
 
 var subjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 
-// nameOf reads the single URI name. It looks at the bytes of the extension
-// rather than at the parsed lists: the parser drops kinds of names that it does
-// not know and normalises URLs, and both would let a second spelling through.
+// nameOf parses the single URI SAN from the raw extension. crypto/x509 drops unknown name
+// types and normalizes URLs, so its parsed fields would allow several encodings of one
+// identity.
 func nameOf(c *x509.Certificate) (name, error) {
 	var ext []byte
 	found := 0
@@ -367,7 +361,7 @@ func nameOf(c *x509.Certificate) (name, error) {
 	const sequence, uriTag = 0x30, 0x86
 	if found != 1 || len(ext) < 4 || len(ext) > 127 ||
 		ext[0] != sequence || int(ext[1]) != len(ext)-2 || ext[2] != uriTag || int(ext[3]) != len(ext)-4 {
-		return name{}, refuse("a certificate does not have exactly one name, a URI")
+		return name{}, refuse("a certificate must have exactly one subject alternative name, of type URI")
 	}
 	return parseName(string(ext[4:]))
 }
@@ -399,7 +393,7 @@ func refuse(format string, args ...any) *fleet.Error {
 	return fleet.Errorf(fleet.Unauthenticated, "certificate refused: "+format, args...)
 }
 
-// clock writes a time for people.
+// formatTime formats a time for messages.
 func clock(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 func latest(a, b time.Time) time.Time {

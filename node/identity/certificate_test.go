@@ -60,7 +60,7 @@ func uriName(s string) asn1.RawValue {
 func TestVerifyChainRefuses(t *testing.T) {
 	w, other := newWorld(t, 1), newWorld(t, 101)
 	type chain = []*x509.Certificate
-	// quorum and agent change one thing of a good leaf; issuer one of a good issuer.
+	// quorum, agent and issuer each modify one field of a valid certificate.
 	quorum := func(change func(*x509.Certificate)) chain {
 		return chain{forge(t, w.quorumCert, w.rootCert, w.quorum.Public(), w.root, change), w.rootCert}
 	}
@@ -97,7 +97,7 @@ func TestVerifyChainRefuses(t *testing.T) {
 		testcheck.NoError(t, err)
 		return parseCert(t, der)
 	}
-	// A stranger's root that calls itself by our root's name.
+	// An attacker's root certificate with the same subject as the real one.
 	mallory := testKey(99)
 	fakeRoot := forge(t, w.rootCert, w.rootCert, mallory.Public(), mallory, nil)
 	sameSubject := forge(t, w.issuerCert, w.rootCert, w.issuer.Public(), w.issuer, func(c *x509.Certificate) {
@@ -115,70 +115,70 @@ func TestVerifyChainRefuses(t *testing.T) {
 		{"four certificates", "4 certificates", chain{w.agentCert, w.issuerCert, w.issuerCert, w.rootCert}},
 		{"missing certificate", "missing", chain{nil, w.rootCert}},
 		{"root first", "belongs to fleet", chain{w.rootCert, w.quorumCert}},
-		{"root as leaf", "exactly one name", chain{w.rootCert, w.rootCert}},
-		{"agent without its issuer", "role agent where quorum", chain{w.agentCert, w.rootCert}},
+		{"root as leaf", "exactly one subject alternative name", chain{w.rootCert, w.rootCert}},
+		{"agent without its issuer", "role agent, expected quorum", chain{w.agentCert, w.rootCert}},
 
-		{"leaf as CA", "plain leaf",
+		{"leaf as CA", "key usage for a leaf",
 			quorum(func(c *x509.Certificate) { c.IsCA, c.KeyUsage = true, x509.KeyUsageCertSign })},
-		{"leaf as CA that may also sign", "plain leaf",
+		{"leaf as CA that may also sign", "key usage for a leaf",
 			agent(func(c *x509.Certificate) { c.IsCA, c.KeyUsage = true, c.KeyUsage|x509.KeyUsageCertSign })},
-		{"leaf without constraints", "plain leaf",
+		{"leaf without constraints", "key usage for a leaf",
 			agent(func(c *x509.Certificate) { c.BasicConstraintsValid = false })},
-		{"leaf that may certify", "plain leaf",
+		{"leaf that may certify", "key usage for a leaf",
 			quorum(func(c *x509.Certificate) { c.KeyUsage |= x509.KeyUsageCertSign })},
-		{"agent used as issuer", "role agent where issuer",
+		{"agent used as issuer", "role agent, expected issuer",
 			chain{forge(t, w.agentCert, w.agentCert, mallory.Public(), w.agent, nil), w.agentCert, w.rootCert}},
-		{"quorum used as issuer", "role quorum where issuer",
+		{"quorum used as issuer", "role quorum, expected issuer",
 			chain{forge(t, w.agentCert, w.quorumCert, w.agent.Public(), w.quorum, nil), w.quorumCert, w.rootCert}},
-		{"issuer as leaf of two", "role issuer where quorum", chain{w.issuerCert, w.rootCert}},
-		{"issuer as leaf of three", "role issuer where agent", chain{w.issuerCert, w.issuerCert, w.rootCert}},
-		{"issuer made by an issuer", "another issuer than the next",
+		{"issuer as leaf of two", "role issuer, expected quorum", chain{w.issuerCert, w.rootCert}},
+		{"issuer as leaf of three", "role issuer, expected agent", chain{w.issuerCert, w.issuerCert, w.rootCert}},
+		{"issuer made by an issuer", "does not match the next certificate",
 			chain{forge(t, w.agentCert, secondIssuer, w.agent.Public(), mallory, nil), secondIssuer, w.rootCert}},
-		{"issuer without path length", "authority for leaves alone",
+		{"issuer without path length", "CA with path length 0",
 			issuer(func(c *x509.Certificate) { c.MaxPathLen, c.MaxPathLenZero = -1, false })},
-		{"issuer with a longer path", "authority for leaves alone",
+		{"issuer with a longer path", "CA with path length 0",
 			issuer(func(c *x509.Certificate) { c.MaxPathLen, c.MaxPathLenZero = 1, false })},
-		{"issuer that is no CA", "authority for leaves alone",
+		{"issuer that is no CA", "CA with path length 0",
 			issuer(func(c *x509.Certificate) {
 				c.IsCA, c.MaxPathLen, c.MaxPathLenZero = false, 0, false
 				c.KeyUsage = x509.KeyUsageDigitalSignature
 			})},
-		{"issuer that may also serve", "authority for leaves alone",
+		{"issuer that may also serve", "CA with path length 0",
 			issuer(func(c *x509.Certificate) { c.KeyUsage |= x509.KeyUsageDigitalSignature })},
-		{"quorum signed by an issuer", "role quorum where agent",
+		{"quorum signed by an issuer", "role quorum, expected agent",
 			chain{forge(t, w.quorumCert, w.issuerCert, w.quorum.Public(), w.issuer, nil), w.issuerCert, w.rootCert}},
-		{"quorum signed by an issuer, issuer left out", "another issuer than the next",
+		{"quorum signed by an issuer, issuer left out", "does not match the next certificate",
 			chain{forge(t, w.quorumCert, w.issuerCert, w.quorum.Public(), w.issuer, nil), w.rootCert}},
 		{"quorum signed by an issuer in the root's name", "not signed",
 			chain{forge(t, w.quorumCert, w.rootCert, w.quorum.Public(), w.issuer, nil), w.rootCert}},
 		{"agent signed by another key in the issuer's name", "not signed",
 			chain{forge(t, w.agentCert, w.issuerCert, w.agent.Public(), mallory, nil), w.issuerCert, w.rootCert}},
 
-		{"CN only", "exactly one name",
+		{"CN only", "exactly one subject alternative name",
 			quorum(func(c *x509.Certificate) {
 				c.URIs, c.Subject = nil, pkix.Name{CommonName: uri(w.fleet, "quorum", w.node)}
 			})},
-		{"CN says quorum, name says agent", "role agent where quorum",
+		{"CN says quorum, name says agent", "role agent, expected quorum",
 			chain{forge(t, w.agentCert, w.rootCert, w.agent.Public(), w.root, func(c *x509.Certificate) {
 				c.Subject.CommonName = "quorum"
 			}), w.rootCert}},
-		{"two URIs", "exactly one name",
+		{"two URIs", "exactly one subject alternative name",
 			quorum(func(c *x509.Certificate) { c.URIs = append([]*url.URL{}, c.URIs[0], w.agentCert.URIs[0]) })},
-		{"the URI twice", "exactly one name",
+		{"the URI twice", "exactly one subject alternative name",
 			quorum(func(c *x509.Certificate) { c.URIs = append([]*url.URL{}, c.URIs[0], c.URIs[0]) })},
-		{"extra DNS name", "exactly one name", quorum(func(c *x509.Certificate) { c.DNSNames = []string{"host1"} })},
-		{"extra IP address", "exactly one name",
+		{"extra DNS name", "exactly one subject alternative name", quorum(func(c *x509.Certificate) { c.DNSNames = []string{"host1"} })},
+		{"extra IP address", "exactly one subject alternative name",
 			agent(func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.IPv4(10, 0, 0, 1).To4()} })},
-		{"extra email", "exactly one name",
+		{"extra email", "exactly one subject alternative name",
 			agent(func(c *x509.Certificate) { c.EmailAddresses = []string{"a@b.example"} })},
-		{"extra name of a kind that the parser drops", "exactly one name",
+		{"extra name of a kind that the parser drops", "exactly one subject alternative name",
 			quorum(func(c *x509.Certificate) {
 				registered := asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 8, Bytes: []byte{42, 3, 4}}
 				c.URIs, c.ExtraExtensions = nil, []pkix.Extension{sanExtension(t, uriName(uri(w.fleet, "quorum", w.node)), registered)}
 			})},
-		{"DNS name instead of a URI", "exactly one name",
+		{"DNS name instead of a URI", "exactly one subject alternative name",
 			quorum(func(c *x509.Certificate) { c.URIs, c.DNSNames = nil, []string{"quorum." + string(w.node)} })},
-		{"very long URI", "exactly one name", named("fleet://" + strings.Repeat("a", 300))},
+		{"very long URI", "exactly one subject alternative name", named("fleet://" + strings.Repeat("a", 300))},
 		{"upper-case scheme", "is not fleet://", named("FLEET" + uri(w.fleet, "quorum", w.node)[5:])},
 		{"upper-case fleet", "fleet ID", named(uri(fleet.ID(strings.ToUpper(string(w.fleet))), "quorum", w.node))},
 		{"upper-case role", "no known role", named(uri(w.fleet, "QUORUM", w.node))},
@@ -198,10 +198,10 @@ func TestVerifyChainRefuses(t *testing.T) {
 		{"other scheme", "is not fleet://", named("spiffe" + uri(w.fleet, "quorum", w.node)[5:])},
 
 		{"other fleet", "belongs to fleet", chain{other.quorumCert, other.rootCert}},
-		{"other fleet under our root", "a certificate of fleet", chain{other.quorumCert, w.rootCert}},
-		{"other fleet's agent with our issuer", "a certificate of fleet",
+		{"other fleet under our root", "certificate belongs to fleet", chain{other.quorumCert, w.rootCert}},
+		{"other fleet's agent with our issuer", "certificate belongs to fleet",
 			chain{other.agentCert, w.issuerCert, w.rootCert}},
-		{"our leaf names another fleet", "a certificate of fleet", named(uri(other.fleet, "quorum", w.node))},
+		{"our leaf names another fleet", "certificate belongs to fleet", named(uri(other.fleet, "quorum", w.node))},
 		{"agent ID of another key", "not the node ID of the agent's key",
 			chain{forge(t, w.agentCert, w.issuerCert, mallory.Public(), w.issuer, nil), w.issuerCert, w.rootCert}},
 
@@ -223,7 +223,7 @@ func TestVerifyChainRefuses(t *testing.T) {
 			chain{forge(t, w.quorumCert, fakeRoot, w.quorum.Public(), mallory, nil), fakeRoot}},
 		{"leaf of that root under ours", "not signed",
 			chain{forge(t, w.quorumCert, fakeRoot, w.quorum.Public(), mallory, nil), w.rootCert}},
-		{"that root as issuer", "exactly one name", chain{w.agentCert, fakeRoot, w.rootCert}},
+		{"that root as issuer", "exactly one subject alternative name", chain{w.agentCert, fakeRoot, w.rootCert}},
 		{"self-issued issuer of the root's subject", "not signed",
 			chain{forge(t, w.agentCert, sameSubject, w.agent.Public(), w.issuer, nil), sameSubject, w.rootCert}},
 		{"root that is no CA", "self-signed authority",
@@ -295,8 +295,7 @@ func TestVerifyChainRefuses(t *testing.T) {
 	}
 }
 
-// Every byte of a certificate counts: none can change without the chain being
-// refused.
+// Changing any byte of a certificate must invalidate the chain.
 func TestVerifyChainFlippedBytes(t *testing.T) {
 	w := newWorld(t, 1)
 	for i := range w.agentDER {

@@ -12,16 +12,16 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// Credential is what an operator needs to speak to a fleet.
+// Credential holds what an operator needs to connect and authenticate to a fleet.
 type Credential struct {
 	Fleet     fleet.ID
-	Name      string // of the fleet
+	Name      string // fleet name
 	Operator  fleet.OperatorName
 	Key       PrivateKey
 	Addresses []string // "host:port" of quorum hosts, at least one
 }
 
-// maxCredentialAddresses bounds what a credential remembers.
+// maxCredentialAddresses limits the addresses stored in a credential.
 const maxCredentialAddresses = 32
 
 type credentialFile struct {
@@ -69,7 +69,7 @@ func EncodeCredential(c Credential) ([]byte, error) {
 
 func (c Credential) file() (*credentialFile, error) {
 	if c.Key.IsZero() {
-		return nil, errors.New("there is no key")
+		return nil, errors.New("missing key")
 	}
 	file := &credentialFile{
 		Version: 1, Fleet: string(c.Fleet), Name: c.Name, Operator: string(c.Operator),
@@ -79,9 +79,9 @@ func (c Credential) file() (*credentialFile, error) {
 	return file, err
 }
 
-// LoadCredential reads what SaveCredential wrote. A file that others may read
-// is refused with kind Invalid, a damaged one with Corrupt; os.ErrNotExist
-// stays visible.
+// LoadCredential reads a file written by SaveCredential. The error is of kind Invalid if other
+// users can read the file, and Corrupt if it is malformed. For a missing file it wraps
+// os.ErrNotExist.
 func LoadCredential(path string) (Credential, error) {
 	b, err := readPrivate(path, false)
 	if err != nil {
@@ -90,8 +90,7 @@ func LoadCredential(path string) (Credential, error) {
 	return ParseCredential(b, path)
 }
 
-// ParseCredential reads the content of such a file; from says in errors where it
-// was.
+// ParseCredential parses the content of a credential file. from names the source in errors.
 func ParseCredential(b []byte, from string) (Credential, error) {
 	var file credentialFile
 	if err := wire.StrictJSON(b, &file); err != nil {
@@ -108,8 +107,8 @@ func ParseCredential(b []byte, from string) (Credential, error) {
 	return c, nil
 }
 
-// SaveSeenTrust keeps a trust.json beside a credential, unless a newer one of the
-// same root key is there already.
+// SaveSeenTrust caches a trust.json next to a credential, unless a newer one of the same root
+// key is already cached.
 func SaveSeenTrust(path string, root fleet.PublicKey, t *Trust) error {
 	old, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -23,7 +23,7 @@ func TestCredential(t *testing.T) {
 	w := newWorld(t, 1)
 	path := filepath.Join(t.TempDir(), "acme")
 	want := testCredential(w)
-	for range 2 { // the second replaces, with other addresses
+	for range 2 { // the second save updates the addresses
 		testcheck.NoError(t, SaveCredential(path, want))
 		wantMode(t, path)
 		got, err := LoadCredential(path)
@@ -96,8 +96,8 @@ func TestLoadCredentialRefuses(t *testing.T) {
 	}
 }
 
-// TestSaveSeenTrust: the newest trust.json stays, whatever is shown after it, and one
-// of another fleet, which had the name before, or a damaged one, is replaced.
+// TestSaveSeenTrust checks that the newest trust.json is kept, but a corrupt file or one from
+// an earlier fleet of the same name is replaced.
 func TestSaveSeenTrust(t *testing.T) {
 	w, other := newWorld(t, 1), newWorld(t, 2)
 	path := filepath.Join(t.TempDir(), ".name.trust")

@@ -16,17 +16,16 @@ import (
 	"fleet/node/lib/private"
 )
 
-// maxPrivateFile is the largest file with a key in it that is read, in bytes.
+// maxPrivateFile is the size limit of a key file, in bytes.
 const maxPrivateFile = 256 << 10
 
 const pemType = "PRIVATE KEY" // PKCS#8
 
-// SaveKey writes k to a new file that only its owner may read: PKCS#8 in PEM,
-// mode 0600, on disk when SaveKey returns. It never overwrites: a key that is
-// replaced by accident is an identity lost. The error is then of kind Conflict.
+// SaveKey writes k to a new file with mode 0600 as PKCS#8 PEM, and syncs it. If the file
+// exists, it returns a Conflict error, because overwriting a key would destroy an identity.
 func SaveKey(path string, k PrivateKey) error {
 	if k.IsZero() {
-		return fmt.Errorf("save key %s: there is no key", path)
+		return fmt.Errorf("save key %s: missing key", path)
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(k.key())
 	if err != nil {
@@ -38,8 +37,8 @@ func SaveKey(path string, k PrivateKey) error {
 	return nil
 }
 
-// LoadKey reads what SaveKey wrote. A file that others may read is refused
-// with kind Invalid, a damaged one with Corrupt; os.ErrNotExist stays visible.
+// LoadKey reads a file written by SaveKey. The error is of kind Invalid if other users can
+// read the file, and Corrupt if it is malformed. For a missing file it wraps os.ErrNotExist.
 func LoadKey(path string) (PrivateKey, error) {
 	b, err := readPrivate(path, false)
 	if err != nil {
@@ -51,7 +50,7 @@ func LoadKey(path string) (PrivateKey, error) {
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		// The parser's text may quote what it read: it is not passed on.
+		// Omit the parser's error, which may quote key material.
 		return PrivateKey{}, fleet.Errorf(fleet.Corrupt, "key file %s is corrupt", path)
 	}
 	key, ok := parsed.(ed25519.PrivateKey)
@@ -61,9 +60,8 @@ func LoadKey(path string) (PrivateKey, error) {
 	return privateKey(key), nil
 }
 
-// readPrivate reads a file that holds a secret. Unless loose is set, it
-// refuses a file that its group or others may read: whoever could read it has
-// the key already.
+// readPrivate reads a file that holds a secret. Unless loose is set, it rejects a group- or
+// world-readable file, whose key may already be compromised.
 func readPrivate(path string, loose bool) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -94,8 +92,7 @@ func readPrivate(path string, loose bool) ([]byte, error) {
 	return b, nil
 }
 
-// writeNew writes a file of mode 0600 that did not exist. After a crash there
-// is either the whole file or none.
+// writeNew atomically creates a file with mode 0600. It fails if the file exists.
 func writeNew(path string, data []byte) error {
 	tmp, err := private.Beside(path, data, 0o600)
 	if err != nil {
@@ -105,8 +102,8 @@ func writeNew(path string, data []byte) error {
 	// A hard link, unlike a rename, fails when the name is taken.
 	err = os.Link(tmp, path)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
-		// A file system without links (vfat on a stick): the name is reserved
-		// by O_EXCL and the content follows in place.
+		// The file system has no hard links (such as vfat on a USB drive). Create the file with O_EXCL
+		// and write it in place.
 		err = writeInPlace(path, data)
 	}
 	if err != nil {
@@ -129,7 +126,7 @@ func writeInPlace(path string, data []byte) error {
 	return nil
 }
 
-// saveError says what was not saved; an existing file gets its own words.
+// saveError wraps a write error, with specific advice for the common causes.
 func saveError(what, path string, err error) error {
 	if errors.Is(err, fs.ErrExist) {
 		return fleet.Errorf(fleet.Conflict, "%s file %s already exists and will not be overwritten", what, path).
@@ -139,7 +136,7 @@ func saveError(what, path string, err error) error {
 		return fleet.Errorf(fleet.Conflict, "cannot write %s file %s: the disk is full", what, path).
 			WithHint("free some space and run the command again; a repeated join counts only once")
 	}
-	// The error names a temporary file beside it, which says nothing to anybody.
+	// Replace the error, which names a temporary file that the user would not recognize.
 	if dir := filepath.Dir(path); errors.Is(err, fs.ErrNotExist) {
 		return fleet.Errorf(fleet.NotFound, "cannot write %s file %s: directory %s does not exist", what, path, dir).
 			WithHint("create the directory, or mount its file system")

@@ -50,8 +50,7 @@ func wantMode(t *testing.T, path string) {
 	}
 }
 
-// needsModes skips a test of a mode that Windows has not; node/lib/private tests
-// what it has instead.
+// needsModes skips tests of mode bits on Windows. node/lib/private tests the ACL equivalent.
 func needsModes(t *testing.T, mode os.FileMode) {
 	t.Helper()
 	if runtime.GOOS == "windows" && mode != 0o600 {
@@ -95,8 +94,7 @@ func TestLoadKeyRefuses(t *testing.T) {
 	testcheck.Error(t, err, fleet.Invalid, "regular file")
 }
 
-// A file system without hard links takes the other way to a new file, which
-// must not overwrite either.
+// The fallback for file systems without hard links must not overwrite either.
 func TestWriteInPlace(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "key")
 	testcheck.NoError(t, writeInPlace(path, []byte("one")))
@@ -109,7 +107,7 @@ func TestWriteInPlace(t *testing.T) {
 	}
 }
 
-// TestSaveError: a path that cannot be written says why, and what to do.
+// TestSaveError checks that write errors give the cause and a hint.
 func TestSaveError(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "usb", "acme.key")
 	key, err := GenerateKey()

@@ -12,13 +12,12 @@ import (
 // MaxFileSignature is the size of the largest file signature that is read.
 const MaxFileSignature = 4 << 10
 
-// FileSignature says that an operator vouches for a file: the list of a
-// release's checksums, a new version of the program. It lies beside the file
-// and names it by content, so that renaming the file changes nothing.
+// FileSignature is an operator's detached signature of a file, such as a release's checksum
+// list or a new binary. It identifies the file by content, so the file can be renamed.
 type FileSignature struct {
 	Fleet    fleet.ID
 	Operator fleet.OperatorName
-	Key      fleet.PublicKey // of the operator; whether it counts is for the reader to know
+	Key      fleet.PublicKey // operator's key; the caller must check that it is trusted
 	Digest   fleet.Digest    // SHA-256 of the file
 	Size     int64           // bytes of the file
 	Made     int64           // Unix seconds, by the signer's clock
@@ -34,10 +33,10 @@ type fileSignaturePayload struct {
 	Made     int64  `json:"made"`
 }
 
-// SignFile signs for a file with an operator's key; s.Key is taken from key.
+// SignFile creates a detached signature with an operator's key. s.Key is set from key.
 func SignFile(key PrivateKey, s FileSignature) ([]byte, error) { return signFile(key, UseFile, s) }
 
-// SignBackup is SignFile for what a backup holds: it counts for nothing else.
+// SignBackup is like SignFile, but the signature is valid only for a backup.
 func SignBackup(key PrivateKey, s FileSignature) ([]byte, error) { return signFile(key, UseBackup, s) }
 
 func signFile(key PrivateKey, use Use, s FileSignature) ([]byte, error) {
@@ -58,11 +57,11 @@ func signFile(key PrivateKey, use Use, s FileSignature) ([]byte, error) {
 	return append(b, '\n'), nil
 }
 
-// ParseFileSignature reads a file signature and verifies that the key in it
-// made it. Whose key that is, and whether he may, is for the caller to know.
+// ParseFileSignature parses a file signature and verifies it against its embedded key. The
+// caller must check that the key belongs to an authorized operator.
 func ParseFileSignature(b []byte) (FileSignature, error) { return parseFileSignature(b, UseFile) }
 
-// ParseBackupSignature is ParseFileSignature for the end of a backup.
+// ParseBackupSignature is ParseFileSignature for the signature at the end of a backup.
 func ParseBackupSignature(b []byte) (FileSignature, error) { return parseFileSignature(b, UseBackup) }
 
 func parseFileSignature(b []byte, use Use) (FileSignature, error) {
@@ -105,7 +104,7 @@ func parseFileSignature(b []byte, use Use) (FileSignature, error) {
 
 func (s *FileSignature) check() error {
 	if s.Key.IsZero() {
-		return fleet.Errorf(fleet.Invalid, "a file signature without a key")
+		return fleet.Errorf(fleet.Invalid, "the file signature has no key")
 	}
 	if _, err := fleet.ParseID(string(s.Fleet)); err != nil {
 		return err
@@ -114,7 +113,7 @@ func (s *FileSignature) check() error {
 		return err
 	}
 	if s.Size < 0 || s.Made < 0 {
-		return fleet.Errorf(fleet.Invalid, "a file signature with a negative size or time")
+		return fleet.Errorf(fleet.Invalid, "the file signature has a negative size or time")
 	}
 	return nil
 }

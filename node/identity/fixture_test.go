@@ -36,7 +36,7 @@ type world struct {
 	now                                         time.Time
 	root, quorum, issuer, agent, operator       PrivateKey
 	fleet                                       fleet.ID
-	node                                        fleet.NodeID // of agent; also the voter
+	node                                        fleet.NodeID // ID derived from the agent key; also the voter
 	rootDER, quorumDER, issuerDER, agentDER     []byte
 	rootCert, quorumCert, issuerCert, agentCert *x509.Certificate
 }
@@ -123,13 +123,12 @@ func parseCert(t testing.TB, der []byte) *x509.Certificate {
 	return c
 }
 
-// forge makes a certificate like the model, changed, for key and signed by by
-// in the name of parent.
+// forge returns a modified copy of model for key, with parent as its issuer but signed with by.
 func forge(t testing.TB, model, parent *x509.Certificate, key any, by PrivateKey,
 	change func(*x509.Certificate)) *x509.Certificate {
 	t.Helper()
 	c := *model
-	// What the parser read would be written beside what the change sets.
+	// Clear the parsed fields, which would be encoded along with the changes.
 	c.Extensions, c.ExtraExtensions, c.RawSubject = nil, nil, nil
 	c.SubjectKeyId, c.AuthorityKeyId = nil, nil
 	c.SignatureAlgorithm = 0

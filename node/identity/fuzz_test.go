@@ -12,10 +12,9 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// The property of every target below: no panic, and what is accepted encodes
-// to the bytes that came.
+// Every target checks that parsing never panics and that accepted input re-encodes to the same bytes.
 
-// seedGolden adds what lies in testdata, read as hex.
+// seedGolden seeds the corpus with hex files from testdata.
 func seedGolden(f *testing.F, names ...string) {
 	for _, name := range names {
 		b, err := os.ReadFile(filepath.Join("testdata", name))
@@ -36,7 +35,7 @@ func FuzzParseTrust(f *testing.F) {
 		f.Add(file.Payload, false)
 	}
 	f.Fuzz(func(t *testing.T, b []byte, whole bool) {
-		if !whole { // the fuzzer cannot sign: a payload behind a good signature
+		if !whole { // sign the fuzzed payload, since the fuzzer cannot
 			b, _ = encodeFile(&trustFile{Payload: b, Signature: w.root.Sign(UseTrust, b)})
 		}
 		trust, err := ParseTrust(b, w.root.Public())
@@ -111,7 +110,7 @@ func FuzzParseLeave(f *testing.F) {
 			return
 		}
 		if !bytes.Equal(EncodeSigned(wire.MustMarshal(&leave{1, s.Leave}), s.Signature), b) {
-			t.Fatal("a second encoding of one farewell")
+			t.Fatal("a second encoding of one leave request")
 		}
 	})
 }
@@ -128,7 +127,7 @@ func FuzzParseNodeRecord(f *testing.F) {
 		if err != nil {
 			t.Fatalf("accepted but cannot be signed: %v", err)
 		}
-		// The issuer's four bytes and the signature are the signer's.
+		// Skip the issuer prefix and the signature, which depend on the signing key.
 		if !bytes.Equal(again[5:len(again)-64], b[5:len(b)-64]) {
 			t.Fatal("a second encoding of one record")
 		}
@@ -207,8 +206,8 @@ func FuzzVerifyChain(f *testing.F) {
 	f.Add(bytes.Join([][]byte{w.quorumDER, w.rootDER}, nil))
 	f.Add(bytes.Join([][]byte{w.agentDER, w.issuerDER, w.rootDER}, nil))
 	f.Add(bytes.Join([][]byte{w.issuerDER, w.rootDER}, nil))
-	// Serial numbers are random and each fuzzing process makes its own
-	// certificates: what is accepted is judged by what it says.
+	// Each fuzzing process creates certificates with random serial numbers, so compare identities
+	// rather than bytes.
 	keys := map[fleet.Role]fleet.PublicKey{fleet.RoleQuorum: w.quorum.Public(), fleet.RoleAgent: w.agent.Public()}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		chain, err := x509.ParseCertificates(b)
@@ -233,12 +232,12 @@ func FuzzParseCode(f *testing.F) {
 			return
 		}
 		if again, err := ParseCode(code.Text()); err != nil || again != code {
-			t.Fatal("the code's own text is not read")
+			t.Fatal("the code does not round-trip through Text")
 		}
 	})
 }
 
-// Key files lie on the host's own disk, but a disk may return anything.
+// Key files are local, but can still be corrupt.
 func FuzzPrivateFiles(f *testing.F) {
 	for _, name := range []string{"credential.json", "agent-key.pem", "root-key.json"} {
 		b, err := os.ReadFile(filepath.Join("testdata", name))

@@ -10,14 +10,14 @@ import (
 // MaxGenesis is the size of the largest genesis, in bytes.
 const MaxGenesis = 128 << 10
 
-// GenesisPayload is what a fleet begins with: the first entry of its log.
+// GenesisPayload is a fleet's initial state, stored as its first log entry.
 type GenesisPayload struct {
 	Trust           []byte         `msgpack:"t"` // trust.json, version 1
 	RootCertificate []byte         `msgpack:"c"` // DER
 	FleetName       string         `msgpack:"f"`
-	Operator        fleet.Operator `msgpack:"o"` // the first; also named in trust.json
+	Operator        fleet.Operator `msgpack:"o"` // first operator; also named in trust.json
 	Node            fleet.Node     `msgpack:"n"` // the first host, the only voter
-	GossipKey       []byte         `msgpack:"g"` // 32 bytes, in clear: it grants nothing
+	GossipKey       []byte         `msgpack:"g"` // 32 bytes; unencrypted, because it grants no permissions
 }
 
 type genesis struct {
@@ -25,8 +25,7 @@ type genesis struct {
 	GenesisPayload `msgpack:",inline"`
 }
 
-// SignGenesis signs p with the root key. It checks nothing: ParseGenesis does,
-// for everybody.
+// SignGenesis signs p with the root key. Validation is left to ParseGenesis.
 func SignGenesis(root PrivateKey, p GenesisPayload) []byte {
 	payload := wire.MustMarshal(&genesis{1, p})
 	return EncodeSigned(payload, root.Sign(UseGenesis, payload))
@@ -74,15 +73,15 @@ func (p *GenesisPayload) check(t *Trust) error {
 	}
 	first := t.FirstOperator
 	if t.Version != 1 || first == nil {
-		return bad("trust.json is not the version 1 that names the first operator")
+		return bad("trust.json must be version 1 and name the first operator")
 	}
 	o := &p.Operator
 	if o.Name != first.Name || len(o.Keys) != 1 || o.Keys[0] != first.Key || len(o.May) == 0 {
-		return bad("operator %q is not the one of trust.json, or may do nothing", o.Name)
+		return bad("operator %q does not match trust.json or has no permissions", o.Name)
 	}
 	n := &p.Node
 	if n.ID != fleet.NodeIDOf(n.Key) || n.Activation != "" || n.Index != 0 {
-		return bad("the first host %s is not what its key and a genesis make it", n.ID)
+		return bad("the first host %s does not match its key or has invalid initial fields", n.ID)
 	}
 	if len(t.Voters) != 1 || t.Voters[0].Node != n.ID {
 		return bad("the first host %s is not the only voter", n.ID)

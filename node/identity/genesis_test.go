@@ -75,7 +75,7 @@ func TestParseGenesisRefuses(t *testing.T) {
 			p.Operator.Keys = append(p.Operator.Keys, other.operator.Public())
 		}), w.fleet, fleet.Invalid, "operator"},
 		{"operator that may nothing",
-			build(func(p *GenesisPayload) { p.Operator.May = nil }), w.fleet, fleet.Invalid, "may do nothing"},
+			build(func(p *GenesisPayload) { p.Operator.May = nil }), w.fleet, fleet.Invalid, "has no permissions"},
 		{"bad fleet name", build(func(p *GenesisPayload) { p.FleetName = "A b" }), w.fleet, fleet.Invalid, "fleet name"},
 		{"short gossip key",
 			build(func(p *GenesisPayload) { p.GossipKey = p.GossipKey[:16] }), w.fleet, fleet.Invalid, "gossip key"},

@@ -11,8 +11,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// goldenOnce is a file that was made once and is never made again by -update
-// while it exists: there is chance in it.
+// goldenOnce returns a golden file with random content. -update creates it only if it is missing.
 func goldenOnce(t *testing.T, name string, make func() []byte) []byte {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -25,8 +24,7 @@ func goldenOnce(t *testing.T, name string, make func() []byte) []byte {
 	return b
 }
 
-// The formats that outlive a process. A difference here is a new version of the
-// format, or a mistake.
+// These formats are persistent. Any change requires a new format version.
 func TestGoldenFormats(t *testing.T) {
 	w := newWorld(t, 1)
 	rootDER := fromHex(t, goldenOnce(t, "root-certificate.hex", func() []byte { return testcheck.HexLines(w.rootDER) }))
@@ -66,7 +64,7 @@ func TestGoldenFormats(t *testing.T) {
 	})
 }
 
-// What an earlier release wrote is still read.
+// Data written by earlier releases must stay readable.
 func TestGoldenFormatsAreRead(t *testing.T) {
 	w := newWorld(t, 1)
 	read := func(name string) []byte {
@@ -96,8 +94,8 @@ func TestGoldenFormatsAreRead(t *testing.T) {
 	_, err = ParseRejoin(fromHex(t, read("rejoin.hex")))
 	check("rejoin request", err)
 	farewell, err := ParseLeave(fromHex(t, read("leave.hex")))
-	check("farewell", err)
-	check("farewell", farewell.Verify(w.agent.Public()))
+	check("leave request", err)
+	check("leave request", farewell.Verify(w.agent.Public()))
 	_, err = VerifyNodeRecord(fromHex(t, read("node-record.hex")), trust, w.now)
 	check("node record", err)
 	proof, err := ParseProof(fromHex(t, read("proof.hex")))
@@ -112,7 +110,7 @@ func TestGoldenFormatsAreRead(t *testing.T) {
 	_, _, err = ParseGenesis(fromHex(t, read("genesis.hex")), w.fleet)
 	check("genesis", err)
 
-	// Private files are refused as they lie in a work tree: with their mode.
+	// Copy private files, because their mode in a checkout would be rejected.
 	private := func(name string) string {
 		path := filepath.Join(t.TempDir(), name)
 		testcheck.NoError(t, os.WriteFile(path, read(name), 0o600))

@@ -7,9 +7,9 @@ import (
 	"fleet/node/fleet"
 )
 
-// CheckIssued checks a certificate that the root key is said to have signed for
-// a host: that it is of this role (quorum or issuer), for this node and this
-// key, and valid at now. The host calls it before it puts the certificate to use.
+// CheckIssued verifies that the root key signed a certificate for this role (quorum or
+// issuer), node and key, and that it is valid at now. A host calls it before installing the
+// certificate.
 func CheckIssued(der, rootDER []byte, role fleet.Role, node fleet.NodeID, key fleet.PublicKey, now time.Time) error {
 	root, err := x509.ParseCertificate(rootDER)
 	if err != nil {

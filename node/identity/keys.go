@@ -10,8 +10,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// Use is what a signature is for. The signed bytes begin with it, so that a
-// signature made for one use never counts for another.
+// Use is a domain separator. It prefixes the signed bytes, so a signature made for one purpose
+// is invalid for any other.
 type Use string
 
 // Uses of signatures; each carries the version of the format it signs.
@@ -28,29 +28,29 @@ const (
 	UseEffect     Use = "fleet effect v1"     // quorum key: a label or lease that an execution creates
 	UseProviders  Use = "fleet providers v1"  // quorum key: the identity providers, for one challenge
 	UseResult     Use = "fleet result v1"     // agent key
-	UseInventory  Use = "fleet inventory v1"  // agent key: what a host says of itself
+	UseInventory  Use = "fleet inventory v1"  // agent key: a host's inventory report
 	UseOnceRun    Use = "fleet oncerun v1"    // agent key: this host has run a "once" association
 	UseReceipt    Use = "fleet receipt v1"    // agent key: this host holds a command
 	UseAck        Use = "fleet ack v1"        // quorum key: results are in the log
 	UseAddress    Use = "fleet address v1"    // agent key: a host's change of address
 	UseCandidate  Use = "fleet candidate v1"  // request to become a voter
-	UseRejoin     Use = "fleet rejoin v1"     // agent key: is this host still of the fleet?
-	UseLeave      Use = "fleet leave v1"      // agent key: this host goes out of the fleet
-	UseFile       Use = "fleet file v1"       // operator key: vouches for a file
-	UseBackup     Use = "fleet backup v1"     // operator or quorum key: ends a backup
-	UseSecretKey  Use = "fleet secretkey v1"  // quorum keys, or the root key: this is what secrets are sealed to
-	UseSession    Use = "fleet session v1"    // key of one session: this connection is for it
+	UseRejoin     Use = "fleet rejoin v1"     // agent key: membership check and certificate request
+	UseLeave      Use = "fleet leave v1"      // agent key: this host leaves the fleet
+	UseFile       Use = "fleet file v1"       // operator key: detached file signature
+	UseBackup     Use = "fleet backup v1"     // operator or quorum key: a backup's trailing signature
+	UseSecretKey  Use = "fleet secretkey v1"  // quorum keys or root key: the key that secrets are encrypted to
+	UseSession    Use = "fleet session v1"    // session key: binds a connection to its session
 	UseEmergency  Use = "fleet emergency v1"  // root key: opens one session without a quorum
 	UseAudit      Use = "fleet audit v1"      // quorum key: the checkpoint of an audit export
 	UseRootChange Use = "fleet rootchange v1" // root key, or every quorum key: approves the next root key
 )
 
-// PrivateKey is an Ed25519 key that can be neither printed, logged nor
-// compared. The zero value signs nothing.
+// PrivateKey is an Ed25519 key that cannot be printed, logged or compared. The zero value
+// signs nothing.
 //
-// The key is inside a function because fmt calls no method on an unexported
-// field and follows pointers: whatever prints a struct that holds a PrivateKey
-// must find an address and no bytes.
+// The key is held in a closure because fmt ignores the methods of unexported fields and
+// follows pointers. Printing a struct that contains a PrivateKey therefore shows only an
+// address.
 type PrivateKey struct {
 	key func() ed25519.PrivateKey // nil when there is no key
 }
@@ -100,8 +100,8 @@ func (k PrivateKey) Sign(use Use, msg []byte) []byte {
 	return ed25519.Sign(k.key(), signedBytes(use, msg))
 }
 
-// seed is what KeyFromSeed makes the key from. Only the files of this package
-// may hold it. The key must not be zero.
+// seed is the inverse of KeyFromSeed. The seed may be stored only in this package's key files.
+// k must not be zero.
 func (k PrivateKey) seed() []byte { return k.key().Seed() }
 
 // Verify reports whether sig is pub's signature over msg for this use. The zero

@@ -47,7 +47,7 @@ func TestZeroKey(t *testing.T) {
 	}
 }
 
-// Secrets must not leave by any of the ways in which values are printed.
+// Secrets must not leak through any formatter, logger or encoder.
 func TestSecretsAreNotPrinted(t *testing.T) {
 	w := newWorld(t, 1)
 	code := Code(bytes.Repeat([]byte{0xab}, 32))

@@ -5,14 +5,14 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// MaxLeave is the size of the largest signed farewell, in bytes.
+// MaxLeave is the size limit of a signed leave request, in bytes.
 const MaxLeave = 1 << 10
 
-// Leave is a host's word that it goes out of its fleet for good.
+// Leave is a host's request to leave its fleet permanently.
 type Leave struct {
 	Fleet fleet.ID     `msgpack:"f"`
 	Node  fleet.NodeID `msgpack:"n"`
-	Epoch uint32       `msgpack:"e"` // Unix seconds, when it was signed: it counts for a short time only
+	Epoch uint32       `msgpack:"e"` // signing time in Unix seconds; the request expires soon after
 }
 
 type leave struct {
@@ -20,7 +20,7 @@ type leave struct {
 	Leave   `msgpack:",inline"`
 }
 
-// SignedLeave is a Leave as it travels.
+// SignedLeave is a Leave with its encoding and signature.
 type SignedLeave struct {
 	Leave
 	Payload, Signature []byte
@@ -29,7 +29,7 @@ type SignedLeave struct {
 // NewLeave signs p; its Node must be that of the agent key.
 func NewLeave(p Leave, agent PrivateKey) ([]byte, error) {
 	if p.Node != fleet.NodeIDOf(agent.Public()) {
-		return nil, fleet.Errorf(fleet.Invalid, "farewell: %s is not the node of the signing key", p.Node)
+		return nil, fleet.Errorf(fleet.Invalid, "leave request: %s does not match the signing key", p.Node)
 	}
 	if err := p.check(); err != nil {
 		return nil, err
@@ -38,10 +38,9 @@ func NewLeave(p Leave, agent PrivateKey) ([]byte, error) {
 	return EncodeSigned(payload, agent.Sign(UseLeave, payload)), nil
 }
 
-// ParseLeave reads a signed farewell and checks its form; it does not verify
-// the signature.
+// ParseLeave parses and validates a leave request without verifying its signature.
 func ParseLeave(b []byte) (*SignedLeave, error) {
-	const what = "farewell"
+	const what = "leave request"
 	var p leave
 	payload, signature, err := decodeFirst(b, MaxLeave, what, &p, &p.Version, p.check)
 	if err != nil {
@@ -50,11 +49,11 @@ func ParseLeave(b []byte) (*SignedLeave, error) {
 	return &SignedLeave{p.Leave, payload, signature}, nil
 }
 
-// Verify checks that the host itself, whose agent key is given, said so. The
-// error is of kind Unauthenticated.
+// Verify checks that the request was signed with the host's own agent key. The error is of
+// kind Unauthenticated.
 func (s *SignedLeave) Verify(agent fleet.PublicKey) error {
 	if s.Node != fleet.NodeIDOf(agent) || !Verify(agent, UseLeave, s.Payload, s.Signature) {
-		return fleet.Errorf(fleet.Unauthenticated, "farewell: not signed by %s", s.Node)
+		return fleet.Errorf(fleet.Unauthenticated, "leave request: not signed by %s", s.Node)
 	}
 	return nil
 }

@@ -16,8 +16,8 @@ import (
 // into memberlist's metadata with room to spare.
 const MaxNodeRecord = recordHead + maxCell + 64
 
-// recordAhead is how far a record may be ahead of the reader's clock. One from
-// the far future would else outrank all that follow.
+// recordAhead is the maximum clock skew of a record. Without it, a record dated far in the
+// future would supersede all later ones.
 const recordAhead = 10 * time.Minute
 
 // Layout, big-endian: version 1, issuer 4, role 1, node ID 9 (17 hex digits and
@@ -28,15 +28,14 @@ const (
 	maxCell    = 16
 )
 
-// NodeRecord is what gossip carries about a host: who and where it is, in the
-// words of an issuing key, so that members can check it without holding each
-// other's keys.
+// NodeRecord is a host's identity and address as carried by gossip. An issuing key signs it,
+// so members can verify it without knowing each other's keys.
 type NodeRecord struct {
 	Issuer [4]byte    // first bytes of the issuing key's ID; set by SignNodeRecord
 	Role   fleet.Role // agent or quorum
 	Node   fleet.NodeID
 	Addr   netip.AddrPort
-	Epoch  uint32 // Unix second of issue; the higher one of two counts
+	Epoch  uint32 // issue time in Unix seconds; the highest wins
 	Expiry uint32 // Unix second
 	Cell   string // at most 16 of a-z, 0-9 and "-"; may be empty
 }
@@ -76,18 +75,18 @@ func SignNodeRecord(issuer PrivateKey, r NodeRecord) ([]byte, error) {
 // signature nor time.
 func ParseNodeRecord(b []byte) (NodeRecord, error) {
 	if len(b) < recordHead+64 || len(b) > MaxNodeRecord {
-		return NodeRecord{}, badRecord("%d bytes", len(b))
+		return NodeRecord{}, badRecord("invalid length of %d bytes", len(b))
 	}
 	if b[0] != 1 {
-		return NodeRecord{}, badRecord("version %d is not known", b[0])
+		return NodeRecord{}, badRecord("unsupported version %d", b[0])
 	}
 	cell := int(b[recordHead-1])
 	if len(b) != recordHead+cell+64 {
-		return NodeRecord{}, badRecord("%d bytes do not fit a cell name of %d", len(b), cell)
+		return NodeRecord{}, badRecord("length of %d bytes does not match cell name length %d", len(b), cell)
 	}
 	node := hex.EncodeToString(b[6:15])
 	if node[17] != '0' {
-		return NodeRecord{}, badRecord("the node ID is followed by more than a zero")
+		return NodeRecord{}, badRecord("nonzero padding after the node ID")
 	}
 	r := NodeRecord{
 		Issuer: [4]byte(b[1:5]),
@@ -101,23 +100,22 @@ func ParseNodeRecord(b []byte) (NodeRecord, error) {
 	return r, r.check()
 }
 
-// VerifyNodeRecord reads a node record and accepts it if an issuing key that
-// counts at now signed it, it has not expired, and it was issued at most ten
-// minutes ahead of now. Errors: Invalid, Unauthenticated or Expired.
+// VerifyNodeRecord parses a node record and accepts it if it is signed by an issuing key
+// trusted at now, has not expired, and was issued at most ten minutes after now. Errors:
+// Invalid, Unauthenticated or Expired.
 func VerifyNodeRecord(b []byte, t *Trust, now time.Time) (NodeRecord, error) {
 	return new(SignedRecords).Verify(b, t, now)
 }
 
-// SignedRecords verifies node records again and again, as a host does with
-// those of its whole ring: that a key signed some bytes stays true, so the
-// newest record of each node is remembered with the issuing key that signed it,
-// and only whether that key still counts is asked anew. The zero value is ready.
+// SignedRecords caches signature checks, since a host repeatedly verifies the records of all
+// gossip members. It remembers each node's newest record and issuing key, and rechecks only
+// whether that key is still trusted. The zero value is ready to use.
 type SignedRecords struct {
 	mu     sync.Mutex               // guards signed
 	signed map[[9]byte]fleet.Digest // by binary node ID: the digest of issuing key and record
 }
 
-// Verify answers as VerifyNodeRecord does.
+// Verify is VerifyNodeRecord with caching.
 func (s *SignedRecords) Verify(b []byte, t *Trust, now time.Time) (NodeRecord, error) {
 	r, err := ParseNodeRecord(b)
 	if err != nil {
@@ -127,18 +125,18 @@ func (s *SignedRecords) Verify(b []byte, t *Trust, now time.Time) (NodeRecord, e
 		return NodeRecord{}, fleet.Errorf(fleet.Unauthenticated, "node record of %s: not signed by an issuing key of the fleet", r.Node)
 	}
 	if issued := time.Unix(int64(r.Epoch), 0); issued.After(now.Add(recordAhead)) {
-		return NodeRecord{}, fleet.Errorf(fleet.Expired, "node record of %s: issued at %s, but here it is %s",
+		return NodeRecord{}, fleet.Errorf(fleet.Expired, "node record of %s: issued at %s, but the local time is %s",
 			r.Node, clock(issued), clock(now)).WithHint("compare the clocks of this host and of the quorum")
 	}
 	if expiry := time.Unix(int64(r.Expiry), 0); now.After(expiry) {
-		return NodeRecord{}, fleet.Errorf(fleet.Expired, "node record of %s: valid until %s, but here it is %s",
+		return NodeRecord{}, fleet.Errorf(fleet.Expired, "node record of %s: valid until %s, but the local time is %s",
 			r.Node, clock(expiry), clock(now))
 	}
 	return r, nil
 }
 
-// signedUnder tries each issuing key whose ID begins with the record's four
-// bytes: two may.
+// signedUnder tries every issuing key whose ID starts with the record's four-byte prefix,
+// since prefixes can collide.
 func (s *SignedRecords) signedUnder(r *NodeRecord, b []byte, t *Trust, now time.Time) bool {
 	if t == nil {
 		return false
@@ -173,7 +171,7 @@ func (s *SignedRecords) signedUnder(r *NodeRecord, b []byte, t *Trust, now time.
 
 func (r *NodeRecord) check() error {
 	if r.Role != fleet.RoleAgent && r.Role != fleet.RoleQuorum {
-		return badRecord("role %s", r.Role)
+		return badRecord("invalid role %s", r.Role)
 	}
 	ip := r.Addr.Addr()
 	if !ip.IsValid() || ip.Zone() != "" || ip.IsUnspecified() || ip.IsMulticast() || r.Addr.Port() == 0 {

@@ -100,10 +100,10 @@ func TestVerifyNodeRecordRefuses(t *testing.T) {
 		{"expired", good, &trust, w.now.Add(AgentValidity + time.Second), fleet.Expired, "valid until"},
 		{"from the future", good, &trust, w.now.Add(-10*time.Minute - time.Second), fleet.Expired, "issued at"},
 		{"empty", nil, &trust, w.now, fleet.Invalid, "0 bytes"},
-		{"cut off", good[:len(good)-1], &trust, w.now, fleet.Invalid, "do not fit"},
-		{"longer", append(bytes.Clone(good), 0), &trust, w.now, fleet.Invalid, "do not fit"},
+		{"cut off", good[:len(good)-1], &trust, w.now, fleet.Invalid, "does not match cell name length"},
+		{"longer", append(bytes.Clone(good), 0), &trust, w.now, fleet.Invalid, "does not match cell name length"},
 	}
-	var seen SignedRecords // a host that verified the good one before refuses the same
+	var seen SignedRecords // a cached valid record must not change the result
 	if _, err := seen.Verify(good, &trust, w.now); err != nil {
 		t.Fatal(err)
 	}

@@ -10,27 +10,27 @@ import (
 )
 
 const (
-	// ProofLifetime is how far ahead of its making a proof may end.
+	// ProofLifetime is the maximum validity period of a proof.
 	ProofLifetime = 10 * time.Minute
 
 	// MaxProof is the size of the largest proof, in bytes.
 	MaxProof = 1 << 10
 
-	// OperationConnect is the operation of a proof for a connection: its Body is
-	// the SHA-256 of the TLS exporter (label "EXPORTER-fleet-api", 32 bytes), so
-	// that it is worth nothing on another connection.
+	// OperationConnect is the operation of a proof that authenticates a connection. Its Body is
+	// the SHA-256 of the TLS exporter value (label "EXPORTER-fleet-api", 32 bytes), so it cannot
+	// be replayed on another connection.
 	OperationConnect = "Connect"
 )
 
-// Proof says that an operator wants one operation with one body. It is signed
-// with the operator's key and checked against the operator's row.
+// Proof is an operator's signed authorization of one operation and request body. It is
+// verified against the operator's registered key.
 type Proof struct {
 	Fleet     fleet.ID           `msgpack:"f"`
 	Operator  fleet.OperatorName `msgpack:"o"`
 	Key       fleet.KeyID        `msgpack:"k"` // which of the operator's keys
 	Operation string             `msgpack:"op"`
 	Body      fleet.Digest       `msgpack:"b"`
-	Nonce     [16]byte           `msgpack:"n"` // the same nonce is the same request, and answered once
+	Nonce     [16]byte           `msgpack:"n"` // deduplicates retries of a request
 	NotAfter  int64              `msgpack:"e"` // Unix nanoseconds
 }
 
@@ -39,7 +39,7 @@ type proof struct {
 	Proof   `msgpack:",inline"`
 }
 
-// SignedProof is a Proof as it travels.
+// SignedProof is a Proof with its encoding and signature.
 type SignedProof struct {
 	Proof
 	Payload, Signature []byte
@@ -75,10 +75,10 @@ func ParseProof(b []byte) (*SignedProof, error) {
 		return nil, err
 	}
 	if !operationPattern().MatchString(p.Operation) {
-		return nil, fleet.Errorf(fleet.Invalid, "proof: operation %.80q is not a name", p.Operation)
+		return nil, fleet.Errorf(fleet.Invalid, "proof: invalid operation name %.80q", p.Operation)
 	}
 	if p.NotAfter <= 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "proof: it never ends or never began")
+		return nil, fleet.Errorf(fleet.Invalid, "proof: missing or invalid expiry time")
 	}
 	return &SignedProof{p.Proof, payload, signature}, nil
 }

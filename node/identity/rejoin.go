@@ -8,10 +8,10 @@ import (
 // MaxRejoin is the size of the largest rejoin request, in bytes.
 const MaxRejoin = 1 << 10
 
-// Rejoin is a host's question whether it is still of the fleet, and its wish
-// for a certificate if it is. It needs no certificate, which may have ended
-// while the host was off, and no activation: the key is in the host's row. Who
-// sends it again gets a certificate for a key that he does not have.
+// Rejoin asks whether a host is still a member of the fleet and, if so, requests a new
+// certificate. The registered agent key authenticates it, so it needs neither an activation
+// nor a certificate, which may have expired while the host was off. A replay only yields a
+// certificate for a key that the attacker lacks.
 type Rejoin struct {
 	Fleet fleet.ID        `msgpack:"f"`
 	Key   fleet.PublicKey `msgpack:"k"` // agent key
@@ -35,8 +35,8 @@ func NewRejoin(p Rejoin, agent PrivateKey) ([]byte, error) {
 	return EncodeSigned(payload, agent.Sign(UseRejoin, payload)), nil
 }
 
-// ParseRejoin reads a rejoin request and verifies that the key in it signed it.
-// Whether that is a host's key is the registry's to say.
+// ParseRejoin parses a rejoin request and verifies it against its embedded key. The caller
+// must check that the key belongs to a registered host.
 func ParseRejoin(b []byte) (*Rejoin, error) {
 	const what = "rejoin request"
 	var p rejoin

@@ -18,55 +18,54 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// RootKeyFile is the file with a fleet's root key, without the key. It is made
-// once, kept offline, and taken out to change the quorum.
+// RootKeyFile is the content of a root key file, except for the key. The file is kept offline
+// and used to change the quorum.
 type RootKeyFile struct {
 	Path        string
 	Fleet       fleet.ID
-	Name        string // of the fleet
-	Certificate []byte // of the root, DER
+	Name        string // fleet name
+	Certificate []byte // root certificate, DER
 	Created     time.Time
 	LastTrust   uint32 // highest version of trust.json that was signed; 0 before the first
-	TrustShown  uint32 // highest version that the fleet has shown
+	TrustShown  uint32 // highest trust.json version reported by the fleet
 	Epoch       uint32 // highest epoch that was signed; 0 before the first recovery
 	Sealed      bool   // a passphrase is needed for the key
 
 	First      fleet.PublicKey // the fleet's first root key
-	Succession *Succession     // nil if this is that key
-	Inherited  []byte          // encrypted to this key; it decrypts the secrets in backups from before it
+	Succession *Succession     // nil for the first root key
+	Inherited  []byte          // encrypted to this key; decrypts secrets in backups that predate this key
 }
 
-// The file's shape: of key and sealed one is set.
+// rootKeyFile is the on-disk format. Exactly one of Key and Sealed is set.
 type rootKeyFile struct {
 	Version     int    `json:"version"`
 	Fleet       string `json:"fleet"`
 	Name        string `json:"name"`
 	Certificate []byte `json:"certificate"`
 	Created     string `json:"created"`                // RFC 3339: people read this file
-	Trust       uint32 `json:"trust"`                  // last version that was signed
-	TrustDigest string `json:"trust-digest,omitempty"` // SHA-256 of that file
-	TrustShown  uint32 `json:"trust-shown,omitempty"`  // highest version that the fleet showed
-	Epoch       uint32 `json:"epoch,omitempty"`        // highest that was signed, from 2 on
+	Trust       uint32 `json:"trust"`                  // last signed trust.json version
+	TrustDigest string `json:"trust-digest,omitempty"` // SHA-256 of the last signed trust.json
+	TrustShown  uint32 `json:"trust-shown,omitempty"`  // highest version reported by the fleet
+	Epoch       uint32 `json:"epoch,omitempty"`        // highest signed epoch; omitted below 2
 	Key         []byte `json:"key,omitempty"`          // seed
 	Sealed      string `json:"sealed,omitempty"`       // the seed, age-encrypted to a passphrase, armored
 
-	Inherited []byte `json:"inherited,omitempty"` // in version 2, that of successors
+	Inherited []byte `json:"inherited,omitempty"` // only in version 2 (successor keys)
 }
 
-// scryptWork is the cost of guessing a passphrase once, as a power of two:
-// about a second. Files that ask for much more are refused, since they would
-// only stall the reader.
+// scryptWork is the base-2 logarithm of the scrypt work factor: about one second per guess.
+// Files with a much higher factor are rejected, since they would stall the reader.
 const (
 	scryptWork    = 18
 	scryptMaxWork = 20
 )
 
-// CreateRootKeyFile writes a new root-key file of mode 0600; it never
-// overwrites. An empty passphrase leaves the key in the clear, which only a
-// file system that keeps the mode may hold: elsewhere the file is not made.
+// CreateRootKeyFile writes a new root key file with mode 0600; it never overwrites. With an
+// empty passphrase the key is stored unencrypted, which is an error on a file system that does
+// not support permissions.
 func CreateRootKeyFile(path, name string, root PrivateKey, certDER, passphrase []byte, now time.Time) error {
 	if root.IsZero() {
-		return fmt.Errorf("save root key %s: there is no key", path)
+		return fmt.Errorf("save root key %s: missing key", path)
 	}
 	id := fleet.IDOf(root.Public())
 	if _, err := VerifyRoot(certDER, id); err != nil {
@@ -111,9 +110,9 @@ func createRootKeyFile(path string, file *rootKeyFile, root PrivateKey, passphra
 	return nil
 }
 
-// OpenRootKeyFile reads a root-key file with its key. passphrase is asked only
-// when the file is sealed; nil means that nobody can be asked. A wrong
-// passphrase is of kind Denied, a damaged file Corrupt.
+// OpenRootKeyFile reads a root key file and its key. passphrase is called only if the key is
+// encrypted, and is nil if prompting is impossible. The error is of kind Denied for a wrong
+// passphrase, and Corrupt for a malformed file.
 func OpenRootKeyFile(path string, passphrase func() ([]byte, error)) (*RootKeyFile, PrivateKey, error) {
 	f, root, err := OpenSuccessorFile(path, passphrase)
 	if err == nil && f.Certificate == nil {
@@ -160,7 +159,7 @@ func ReadRootKeyFile(path string) (*RootKeyFile, error) {
 }
 
 func readRootKeyFile(path string) (*RootKeyFile, *rootKeyFile, error) {
-	// The mode is judged below: a sealed key may lie on a stick without modes.
+	// The mode is checked below, because an encrypted key may be on a USB drive without permissions.
 	b, err := readPrivate(path, true)
 	if err != nil {
 		return nil, nil, err
@@ -245,7 +244,7 @@ func unseal(sealed string, passphrase []byte) ([]byte, error) {
 	return bounded.Read(r, 64)
 }
 
-// encodeFile writes JSON for a file that people may open.
+// encodeFile encodes v as human-readable JSON.
 func encodeFile(v any) ([]byte, error) {
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)

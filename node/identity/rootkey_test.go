@@ -34,7 +34,7 @@ func TestRootKeyFile(t *testing.T) {
 			content, err := os.ReadFile(path)
 			testcheck.NoError(t, err)
 			if f.Sealed && bytes.Contains(content, []byte(`"key"`)) {
-				t.Error("a sealed file holds the key in the clear")
+				t.Error("the encrypted file contains the plaintext key")
 			}
 			if !f.Sealed {
 				return
@@ -47,7 +47,7 @@ func TestRootKeyFile(t *testing.T) {
 			if _, _, err = OpenRootKeyFile(path, func() ([]byte, error) { return nil, stop }); !errors.Is(err, stop) {
 				t.Errorf("the prompt's error is lost: %v", err)
 			}
-			// A sealed key may lie where everybody can read it.
+			// An encrypted key file may be world-readable.
 			testcheck.NoError(t, os.Chmod(path, 0o644))
 			if _, err := ReadRootKeyFile(path); err != nil {
 				t.Error(err)
@@ -56,8 +56,8 @@ func TestRootKeyFile(t *testing.T) {
 	}
 }
 
-// TestRootKeyFileSignsOneOfAVersion is what keeps two trust.json of one version
-// from being signed, and a stolen leader from having one signed after an old one.
+// TestRootKeyFileSignsOneOfAVersion checks that a trust.json version is never signed twice,
+// and that a compromised leader cannot get one signed on top of an outdated version.
 func TestRootKeyFileSignsOneOfAVersion(t *testing.T) {
 	w := newWorld(t, 1)
 	path := filepath.Join(t.TempDir(), "acme.key")
@@ -84,14 +84,14 @@ func TestRootKeyFileSignsOneOfAVersion(t *testing.T) {
 	}
 	first := sign(open(), one, 5)
 	if again := sign(open(), one, 5); !bytes.Equal(first, again) {
-		t.Error("the same content again is another file")
+		t.Error("signing the same content again produced a different file")
 	}
 	sign(open(), other, 6) // version 5 is taken, whether or not the fleet has it
 	sign(open(), one, 7)
-	one.Version = 7 // the fleet has taken it
+	one.Version = 7 // the fleet has committed version 7
 	sign(open(), one, 8)
 
-	// From here on the fleet has shown version 7.
+	// Versions older than 7 are now rejected.
 	one.Version = 6
 	_, err := open().SignTrust(w.root, one)
 	testcheck.Error(t, err, fleet.Conflict, "the fleet reports trust.json version 6, but version 7 was already recorded")
@@ -102,7 +102,7 @@ func TestRootKeyFileSignsOneOfAVersion(t *testing.T) {
 	}
 	testcheck.Error(t, open().CheckShown(8), fleet.Conflict, "version 9 was already recorded")
 
-	// Two who opened it at the same time.
+	// Two processes have the file open at once.
 	one.Version = 9
 	a, b := open(), open()
 	sign(a, one, 10)
@@ -121,11 +121,11 @@ func TestRootKeyFileSignsOneOfAVersion(t *testing.T) {
 	}
 }
 
-// TestRootKeyFileThatCannotBeWritten has the medium of the file be full, or mounted
-// to read only: nothing is signed that would not be remembered.
+// TestRootKeyFileThatCannotBeWritten checks that nothing is signed if it cannot be recorded,
+// as on full or read-only media.
 func TestRootKeyFileThatCannotBeWritten(t *testing.T) {
 	w := newWorld(t, 1)
-	// Beside a name this long there is no room for that of a temporary file.
+	// With a name this long, creating the temporary file fails.
 	path := filepath.Join(t.TempDir(), strings.Repeat("a", 250))
 	made := filepath.Join(filepath.Dir(path), "made")
 	testcheck.NoError(t, errors.Join(CreateRootKeyFile(made, "acme", w.root, w.rootDER, nil, w.now), os.Rename(made, path)))

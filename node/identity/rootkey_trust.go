@@ -9,21 +9,20 @@ import (
 	"fleet/node/lib/private"
 )
 
-// This file is what the root-key file remembers of the trust.json that were
-// signed with it. The root key is the one thing that a stolen quorum cannot
-// forge, so whoever holds it must not be led to sign two different files of one
-// version (hosts would disagree for ever), nor to sign after an old one that a
-// stolen leader shows (a voter that was removed would come back), nor to begin an
-// epoch a second time (two recoveries from two hosts would not fence each other).
-
-// SignTrust signs t as the version after t.Version, or after the last one that
-// this root key signed if that is higher: a version that was signed and did not
-// reach the fleet is not signed again for something else. The very same content
-// again is the same file again. What was signed is on disk before it is
-// returned.
+// The root key file records the trust.json versions that it has signed, so that a compromised
+// quorum cannot trick its holder into:
 //
-// t.Version is the version that the fleet shows. Kind Conflict: it is older than
-// one that it showed before.
+//   - signing two different files with one version (hosts would disagree forever),
+//   - building on an outdated version (a removed voter would return), or
+//   - reusing an epoch (two recoveries would not fence each other).
+
+// SignTrust signs t with the version after t.Version, or after the last version that this key
+// signed if that is higher. A version that never reached the fleet is not reused for different
+// content, but identical content yields the same file. The signature is recorded on disk
+// before it is returned.
+//
+// t.Version is the version that the fleet reports. If the fleet has reported a newer one
+// before, the error is of kind Conflict.
 func (f *RootKeyFile) SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 	_, raw, err := readRootKeyFile(f.Path)
 	if err != nil {
@@ -52,8 +51,7 @@ func (f *RootKeyFile) SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 	return signed, f.record(t.Version, shown, t.Epoch, signed)
 }
 
-// CheckShown refuses, with kind Conflict, a version of trust.json that a fleet
-// shows and that is older than one that it showed before.
+// CheckShown returns a Conflict error if the fleet has previously reported a newer trust.json version.
 func (f *RootKeyFile) CheckShown(version uint32) error {
 	_, raw, err := readRootKeyFile(f.Path)
 	if err != nil {
@@ -71,8 +69,8 @@ func checkShown(path string, raw *rootKeyFile, version uint32) error {
 	return nil
 }
 
-// NoteTrust remembers that the fleet has decided a version: nothing is signed
-// after an older one from then on.
+// NoteTrust records that the fleet has committed a version. SignTrust then refuses to build on
+// an older one.
 func (f *RootKeyFile) NoteTrust(version uint32) error {
 	_, raw, err := readRootKeyFile(f.Path)
 	if err != nil {
@@ -85,7 +83,7 @@ func (f *RootKeyFile) NoteTrust(version uint32) error {
 	return f.write(raw)
 }
 
-// record notes on disk what is about to be sent.
+// record persists the version, digest and epoch of a trust.json before it is sent.
 func (f *RootKeyFile) record(version, shown, epoch uint32, signed []byte) error {
 	now, raw, err := readRootKeyFile(f.Path)
 	if err != nil {
@@ -100,7 +98,7 @@ func (f *RootKeyFile) record(version, shown, epoch uint32, signed []byte) error 
 			WithHint("run the command again")
 	}
 	raw.Trust, raw.TrustDigest, raw.TrustShown = version, digest, max(raw.TrustShown, shown)
-	if epoch > 1 { // a file of a fleet that was never recovered says nothing of it
+	if epoch > 1 { // omit the epoch until the first recovery
 		raw.Epoch = max(raw.Epoch, epoch)
 	}
 	if err := f.write(raw); err != nil {
@@ -117,7 +115,7 @@ func (f *RootKeyFile) write(raw *rootKeyFile) error {
 		return fmt.Errorf("write %s: %w", f.Path, err)
 	}
 	err = private.Replace(f.Path, b, 0o600)
-	if path, ok := errors.AsType[*fs.PathError](err); ok { // it names a temporary file
+	if path, ok := errors.AsType[*fs.PathError](err); ok { // drop the temporary file's name
 		err = path.Err
 	}
 	if err != nil {

@@ -8,20 +8,18 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// MaxSecretKey is the size of the largest SecretKey with its signatures, in bytes:
-// some 1,500 keys one after the other.
+// MaxSecretKey is the size limit of a signed SecretKey, in bytes. It allows about 1,500 key rotations.
 const MaxSecretKey = 128 << 10
 
-// SecretKey is the key that the secrets of a fleet are sealed to. Its private half
-// is here too, sealed for each voter and the root key, with those of all keys
-// before it. The voters that have opened their copy sign it, so that a key that one
-// of them made up counts nowhere.
+// SecretKey is the key that a fleet's secrets are encrypted to. It includes the current and
+// all earlier private keys, encrypted to each voter and the root key. Voters sign it after
+// decrypting their copy, so a single voter cannot substitute its own key.
 type SecretKey struct {
 	Fleet  fleet.ID          `msgpack:"f"`
-	N      uint32            `msgpack:"n"` // 1, 2, 3
+	N      uint32            `msgpack:"n"` // generation, starting at 1
 	Public string            `msgpack:"p"` // an age recipient
-	Voters []fleet.PublicKey `msgpack:"q"` // quorum keys that open Ring, as the root key does
-	Ring   []byte            `msgpack:"r"` // sealed by age: identities, one a line, the newest last
+	Voters []fleet.PublicKey `msgpack:"q"` // quorum keys that can decrypt Ring; the root key also can
+	Ring   []byte            `msgpack:"r"` // age-encrypted keyring: one identity per line, newest last
 }
 
 type secretKey struct {
@@ -29,14 +27,14 @@ type secretKey struct {
 	SecretKey `msgpack:",inline"`
 }
 
-// SignedSecretKey is a SecretKey as it is kept and sent.
+// SignedSecretKey is a SecretKey with its encoding and signatures.
 type SignedSecretKey struct {
 	SecretKey
 	Payload    []byte
 	Signatures []KeySignature
 }
 
-// KeySignature is a signature that says whose it is.
+// KeySignature is a signature together with the key that made it.
 type KeySignature struct {
 	Key       fleet.KeyID `msgpack:"k"`
 	Signature []byte      `msgpack:"s"`
@@ -52,8 +50,8 @@ func NewSecretKey(k SecretKey) *SignedSecretKey {
 	return &SignedSecretKey{SecretKey: k, Payload: wire.MustMarshal(&secretKey{1, k})}
 }
 
-// SignSecretKey begins a SecretKey with the signature of one who has its private
-// half: a voter, or the root key.
+// SignSecretKey encodes k with its first signature. The signer is a voter or the root key, and
+// holds k's private key.
 func SignSecretKey(k SecretKey, by PrivateKey) *SignedSecretKey {
 	s := NewSecretKey(k)
 	s.Sign(by)
@@ -65,7 +63,7 @@ func (s *SignedSecretKey) Sign(by PrivateKey) {
 	s.Signatures = append(s.Signatures, KeySignature{by.Public().ID(), by.Sign(UseSecretKey, s.Payload)})
 }
 
-// Encode is what ParseSecretKey reads.
+// Encode is the inverse of ParseSecretKey.
 func (s *SignedSecretKey) Encode() []byte {
 	return wire.MustMarshal(&secretKeyEnvelope{s.Payload, s.Signatures})
 }
@@ -86,7 +84,7 @@ func ParseSecretKey(b []byte) (*SignedSecretKey, error) {
 	}
 	if p.N == 0 || !strings.HasPrefix(p.Public, "age1") || len(p.Public) > 100 || len(p.Ring) == 0 ||
 		len(p.Voters) == 0 || len(p.Voters) > maxVoters || len(e.Signatures) > maxVoters {
-		return nil, fleet.Errorf(fleet.Invalid, "%s: a number, a key or a voter is missing, or there are too many", what)
+		return nil, fleet.Errorf(fleet.Invalid, "%s: missing generation, key or voters, or too many entries", what)
 	}
 	return &SignedSecretKey{p.SecretKey, e.Payload, e.Signatures}, nil
 }
@@ -113,7 +111,7 @@ func (s *SignedSecretKey) SignedBy(key fleet.PublicKey) bool {
 	})
 }
 
-// For reports whether exactly the voters of t open the ring.
+// For reports whether Ring is encrypted to exactly the voters of t.
 func (k *SecretKey) For(t *Trust) bool {
 	return len(k.Voters) == len(t.Voters) &&
 		!slices.ContainsFunc(t.Voters, func(v TrustVoter) bool { return !slices.Contains(k.Voters, v.Key) })

@@ -8,7 +8,7 @@ import (
 	"fleet/node/lib/wire"
 )
 
-var errNotCanonical = errors.New("not the canonical encoding of its value")
+var errNotCanonical = errors.New("non-canonical encoding")
 
 // envelope carries one signed payload as the exact bytes that were signed.
 type envelope struct {
@@ -36,8 +36,8 @@ func DecodeSigned(b []byte, max int, what string, v any) (payload, signature []b
 	return e.Payload, e.Signature, nil
 }
 
-// decodeFirst reads a signed document of version 1 into v and checks its form:
-// version and check are v's own. It verifies no signature.
+// decodeV1 decodes and validates a signed version 1 document without verifying its signature.
+// version points to v's version field, and check validates v.
 func decodeFirst(b []byte, max int, what string, v any, version *uint8, check func() error) (payload, signature []byte, err error) {
 	if payload, signature, err = DecodeSigned(b, max, what, v); err != nil {
 		return nil, nil, err
@@ -51,9 +51,8 @@ func decodeFirst(b []byte, max int, what string, v any, version *uint8, check fu
 	return payload, signature, nil
 }
 
-// decodeExact decodes b into v and refuses bytes other than those that v
-// encodes to: a field that is missing, too short or written in another width
-// would else be a second encoding of one signed document.
+// decodeExact decodes b into v and rejects non-canonical input. Otherwise a missing, short or
+// differently sized field would give one signed document several encodings.
 func decodeExact(b []byte, max int, what string, v any) error {
 	if len(b) > max {
 		return fleet.Errorf(fleet.TooLarge, "%s: %d bytes are over the limit of %d", what, len(b), max)
@@ -74,7 +73,7 @@ func decodeExact(b []byte, max int, what string, v any) error {
 // checkVersion refuses a version of a format that this release does not know.
 func checkVersion(what string, got uint8) error {
 	if got != 1 {
-		return fleet.Errorf(fleet.Invalid, "%s of version %d: this release knows version 1", what, got)
+		return fleet.Errorf(fleet.Invalid, "%s has version %d; this release supports version 1", what, got)
 	}
 	return nil
 }

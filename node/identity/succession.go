@@ -29,7 +29,7 @@ var successionOID = asn1.ObjectIdentifier{1, 3, 6, 1, 3, 7790, 1}
 //
 // A nil Succession stands for the first root key. Values are constant.
 type Succession struct {
-	Certificate []byte // of the newest key, DER
+	Certificate []byte // newest key's certificate, DER
 
 	history rootHistory
 	bases   []*Trust // the last trust.json before each change
@@ -44,7 +44,7 @@ type rootHistory struct {
 type rootChange struct {
 	Key       fleet.PublicKey `msgpack:"k"`
 	Base      []byte          `msgpack:"b"` // the payload of the previous key's last trust.json
-	Signature []byte          `msgpack:"s"` // of Base
+	Signature []byte          `msgpack:"s"` // signature over Base
 
 	// One of these approves the change.
 	ByRoot   []byte   `msgpack:"r,omitempty"`
@@ -55,7 +55,8 @@ func approval(base []byte, next fleet.PublicKey) []byte {
 	return fmt.Appendf(nil, "%s %s", fleet.Sum(base), next.Text())
 }
 
-// ApproveRoot signs that next may replace the root key, as long as t is the newest trust.json.
+// ApproveRoot signs an approval for next to replace the root key. It is valid only while t is
+// the newest trust.json.
 func (t *Trust) ApproveRoot(by PrivateKey, next fleet.PublicKey) []byte {
 	return by.Sign(UseRootChange, approval(t.file().Payload, next))
 }
@@ -118,8 +119,8 @@ func historyOf(c *x509.Certificate) (*rootHistory, error) {
 	return history, checkVersion(what, history.Version)
 }
 
-// successions holds verified ones by the first byte of their key, because every handshake
-// presents the same few.
+// successions caches verified histories, indexed by the key's first byte, because every
+// handshake presents the same few.
 var successions [256]atomic.Pointer[Succession]
 
 // successionOf verifies that the history in a certificate leads to the certificate's key.
@@ -215,7 +216,7 @@ func (s *Succession) ByVoters() bool {
 // CheckRoot accepts t's root key and its successors. Voters can appoint a successor only on the
 // basis of the newest trust.json, so former voters cannot, and any later version is a veto.
 func (t *Trust) CheckRoot(s *Succession) error {
-	var first fleet.PublicKey // the same for both
+	var first fleet.PublicKey // placeholder: both histories start with the same key
 	known := t.Succession.Changes()
 	if s.Changes() < known || !slices.Equal(s.Keys(first)[:known+1], t.Succession.Keys(first)) {
 		return fleet.Errorf(fleet.Denied, "this root key has been replaced: the fleet's root key is now %s", t.Succession.Key(first).Fingerprint()).
@@ -227,7 +228,7 @@ func (t *Trust) CheckRoot(s *Succession) error {
 	return nil
 }
 
-// Replaces reports whether a holder of held must adopt t.
+// Replaces reports whether t supersedes held.
 func (t *Trust) Replaces(held *Trust) bool {
 	wins := t.Rivals(held) && bytes.Compare(t.Voters[0].Key[:], held.Voters[0].Key[:]) > 0
 	return (wins || t.NewerThan(held.Epoch, held.Version)) && held.CheckRoot(t.Succession) == nil
@@ -240,8 +241,9 @@ func (t *Trust) Rivals(other *Trust) bool {
 		!slices.ContainsFunc(t.Voters, func(v TrustVoter) bool { return other.IsVoter(v.Node, v.Key) })
 }
 
-// Certifies reports whether a quorum certificate is from t's root key, or for a key that voted
-// when the root key changed. A former root key can sign any other.
+// Certifies reports whether a quorum certificate was signed by t's root key, or is for a key
+// that was a voter when the root key changed. Any other certificate could have been forged
+// with a former root key.
 func (t *Trust) Certifies(peer Peer) bool {
 	s := t.Succession
 	return peer.RootPin == s.Pin() || s != nil && s.bases[len(s.bases)-1].IsVoter(peer.Node, peer.Key)

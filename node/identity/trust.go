@@ -18,19 +18,18 @@ const MaxTrust = 64 << 10
 const (
 	maxVoters = 5
 
-	// MaxIssuers is how many issuing keys a trust.json names at most, those that
-	// are being taken out of use included.
+	// MaxIssuers limits the issuing keys in a trust.json, including those being retired.
 	MaxIssuers = 32
 )
 
-// TrustIssuer is one issuing key that counts: its agent certificates and node
-// records are accepted.
+// TrustIssuer is a trusted issuing key. Agent certificates and node records that it signs are
+// accepted.
 type TrustIssuer struct {
 	Node fleet.NodeID
 	Key  fleet.PublicKey
 
-	// Until is 0 for a current key; that of a removed one counts until then
-	// (Unix nanoseconds), so that hosts have time to renew.
+	// Until is 0 for a current key. A removed key stays trusted until this time (Unix
+	// nanoseconds), so that hosts can renew their certificates.
 	Until int64
 }
 
@@ -40,21 +39,20 @@ type TrustVoter struct {
 	Key  fleet.PublicKey
 }
 
-// TrustOperator is the operator that a fleet begins with.
+// TrustOperator is a fleet's initial operator.
 type TrustOperator struct {
 	Name fleet.OperatorName
 	Key  fleet.PublicKey
 }
 
-// Trust is a trust.json: whom the hosts of a fleet believe. Only the root key
-// makes one; hosts take a higher version and never a lower one. Values are
-// constants once parsed.
+// Trust is a parsed trust.json: the voters and issuing keys that hosts trust. Only the root
+// key can sign one, and hosts never go back to a lower version. It is immutable once parsed.
 type Trust struct {
 	Fleet   fleet.ID
 	Epoch   uint32 // rises when the fleet is recovered by force; tickets of another epoch are refused
 	Version uint32 // 1, 2, ...
 	Issuers []TrustIssuer
-	Voters  []TrustVoter // 1, 3 or 5, by node ID
+	Voters  []TrustVoter // 1, 3 or 5, sorted by node ID
 	K       int          // how many voters must sign a ticket
 
 	// FirstOperator is set in version 1 only: later versions create no operator.
@@ -66,8 +64,7 @@ type Trust struct {
 	raw []byte
 }
 
-// The file's shape. Keys are []byte because encoding/json writes those, and
-// not arrays, in base64.
+// The on-disk format. Keys are []byte because encoding/json uses base64 for slices but not for arrays.
 type (
 	trustFile struct {
 		Payload   []byte `json:"payload"`
@@ -95,8 +92,8 @@ type (
 	}
 )
 
-// ThresholdFor is how many voters must sign a ticket: one stolen voter of
-// three or five must not be enough, and a lone voter must be.
+// ThresholdFor returns how many voters must sign a ticket. One compromised voter out of three
+// or five must not suffice, but a single-voter fleet must work.
 func ThresholdFor(voters int) int {
 	if voters < 3 {
 		return 1
@@ -104,7 +101,7 @@ func ThresholdFor(voters int) int {
 	return 2
 }
 
-// Validate reports the first thing that keeps t from being a trust.json.
+// Validate returns the first problem in t, or nil.
 func (t *Trust) Validate() error {
 	bad := func(format string, args ...any) error {
 		return fleet.Errorf(fleet.Invalid, "trust.json: "+format, args...)
@@ -113,22 +110,22 @@ func (t *Trust) Validate() error {
 		return bad("%w", err)
 	}
 	if t.Version == 0 {
-		return bad("versions begin with 1")
+		return bad("the version must be at least 1")
 	}
 	if n := len(t.Voters); n != 1 && n != 3 && n != maxVoters {
-		return bad("%d voters; a fleet has 1, 3 or 5", n)
+		return bad("%d voters, expected 1, 3 or 5", n)
 	}
 	if t.K != ThresholdFor(len(t.Voters)) {
-		return bad("%d voters need k = %d, not %d", len(t.Voters), ThresholdFor(len(t.Voters)), t.K)
+		return bad("%d voters require a signature threshold of %d, not %d", len(t.Voters), ThresholdFor(len(t.Voters)), t.K)
 	}
 	if len(t.Issuers) > MaxIssuers {
 		return bad("%d issuing keys are over the limit of %d", len(t.Issuers), MaxIssuers)
 	}
 	if !slices.IsSortedFunc(t.Voters, compareVoters) || !slices.IsSortedFunc(t.Issuers, compareIssuers) {
-		return bad("voters or issuing keys are not in order")
+		return bad("voters or issuing keys are not sorted")
 	}
-	// A key has one purpose: none may be listed twice, in whatever place. The
-	// short ID must tell keys apart too, since signatures are found by it.
+	// No key may be listed twice, even in different roles. Short IDs must be unique too, because
+	// signatures are looked up by them.
 	keys := map[fleet.KeyID]bool{}
 	member := func(node fleet.NodeID, key fleet.PublicKey) error {
 		if _, err := fleet.ParseNodeID(string(node)); err != nil {
@@ -167,7 +164,7 @@ func (t *Trust) Validate() error {
 			return bad("%w", err)
 		}
 		if t.FirstOperator.Key.IsZero() || keys[t.FirstOperator.Key.ID()] {
-			return bad("the first operator's key is missing or also a host's")
+			return bad("the first operator's key is missing or is also a host's key")
 		}
 	}
 	return nil
@@ -214,7 +211,7 @@ func SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 func (f trustFile) encode() []byte {
 	b, err := json.Marshal(f)
 	if err != nil {
-		panic(err) // it has only bytes
+		panic(err) // marshaling byte slices cannot fail
 	}
 	return append(b, '\n')
 }
@@ -284,7 +281,7 @@ func (p *trustPayload) trust() (*Trust, error) {
 	}
 	for _, m := range p.Voters {
 		if m.Until != 0 {
-			return nil, fleet.Errorf(fleet.Invalid, "trust.json: a voter has no until")
+			return nil, fleet.Errorf(fleet.Invalid, "trust.json: a voter must not have an \"until\" field")
 		}
 		t.Voters = append(t.Voters, TrustVoter{Node: fleet.NodeID(m.Node), Key: key(m.Key)})
 	}
@@ -297,18 +294,18 @@ func (p *trustPayload) trust() (*Trust, error) {
 	return t, err
 }
 
-// check is Validate and what concerns the root key.
+// check runs Validate and the checks that involve the root key.
 func (t *Trust) check(first, root fleet.PublicKey) error {
 	if err := t.Validate(); err != nil {
 		return err
 	}
 	if t.Fleet != fleet.IDOf(first) {
-		return fleet.Errorf(fleet.Invalid, "trust.json of fleet %s under the root key of fleet %s", t.Fleet, fleet.IDOf(first))
+		return fleet.Errorf(fleet.Invalid, "trust.json is for fleet %s, but the root key belongs to fleet %s", t.Fleet, fleet.IDOf(first))
 	}
 	_, voter := t.Voter(root.ID())
 	issuer := slices.ContainsFunc(t.Issuers, func(i TrustIssuer) bool { return i.Key == root })
 	if voter || issuer || t.FirstOperator != nil && t.FirstOperator.Key == root {
-		return fleet.Errorf(fleet.Invalid, "trust.json: the root key has a second purpose")
+		return fleet.Errorf(fleet.Invalid, "trust.json: the root key is reused in another role")
 	}
 	return nil
 }
@@ -317,9 +314,9 @@ func (t *Trust) check(first, root fleet.PublicKey) error {
 // It must not be changed.
 func (t *Trust) Raw() []byte { return t.raw }
 
-// NewerThan reports whether t is to be followed by who holds a trust.json of this
-// epoch and version. A later epoch is newer whatever its version: it may have
-// been signed without knowledge of the last version before it.
+// NewerThan reports whether t is newer than the given epoch and version. A later epoch wins
+// regardless of version, because it may have been signed without knowledge of the previous
+// epoch's last version.
 func (t *Trust) NewerThan(epoch, version uint32) bool {
 	return t.Epoch > epoch || t.Epoch == epoch && t.Version > version
 }
@@ -354,7 +351,7 @@ func (t *Trust) VoterIDs() []fleet.NodeID {
 	return ids
 }
 
-// Issuer reports whether what this issuing key signs counts at now.
+// Issuer reports whether the issuing key is trusted at now.
 func (t *Trust) Issuer(key fleet.PublicKey, now time.Time) bool {
 	return slices.ContainsFunc(t.Issuers, func(i TrustIssuer) bool { return i.Key == key && i.counts(now) })
 }

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// ContentType is that of requests and responses.
+	// ContentType is the media type of requests and responses.
 	ContentType = "application/x-amz-json-1.1"
 	// TargetPrefix precedes the operation in the header X-Amz-Target.
 	TargetPrefix = "AmazonSSM."
@@ -53,7 +53,7 @@ func Write(w http.ResponseWriter, status int, body []byte) {
 	w.Header().Set("Content-Type", ContentType)
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = w.Write(body) // it fails only if the client has left
+	_, _ = w.Write(body) // fails only if the client has disconnected
 }
 
 // WriteError sends an error.

@@ -16,7 +16,7 @@ import (
 
 // Error reports input that exceeds its limit. Its kind is fleet.TooLarge.
 type Error struct {
-	Name  string // of the file, if any
+	Name  string // file name, if any
 	Size  int64  // 0 if the end of a stream was not reached
 	Limit int64
 }

@@ -58,9 +58,9 @@ type Position struct{ Line, Column int32 }
 type Node struct {
 	Position
 	Kind  Kind
-	Text  string  // of a scalar
-	Items []*Node // of a List
-	Pairs []Pair  // of a Map, in the order of the file
+	Text  string  // set for a scalar
+	Items []*Node // set for a List
+	Pairs []Pair  // set for a Map, in file order
 }
 
 // Pair is an entry of a Map.

@@ -13,8 +13,8 @@ type jsonParser struct {
 	budget
 	dec    *json.Decoder
 	text   []byte
-	offset int      // of at
-	at     Position // of the last token
+	offset int      // byte offset of the last token
+	at     Position // position of the last token
 }
 
 func parseJSON(text []byte, o Options) (*Node, error) {

@@ -6,7 +6,7 @@ import "slices"
 type resolver struct {
 	budget
 	Options
-	bytes   int              // left for the expanded text
+	bytes   int              // remaining budget for expanded text
 	aliased int              // values reached through aliases
 	keep    int              // anchors around the value, which aliases will read again
 	via     *Node            // the outermost alias being expanded

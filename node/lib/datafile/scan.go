@@ -15,7 +15,7 @@ import (
 // The library's scanner returns all tokens of its input at once, at about 200 bytes each.
 // A large file is therefore scanned in windows, each of which starts at a key or a list item.
 const (
-	window    = 128 << 10 // holds any stored document
+	window    = 128 << 10 // large enough for any stored document
 	maxWindow = 1 << 20
 
 	// sentinel is a key that is put at the end of a window. If the scanner reads it as a
@@ -158,9 +158,9 @@ func positionOf(t *token.Token) Position {
 // Budgets for the places where the scanner takes quadratic time. Both admit every
 // document that release 0.2.0 accepted.
 const (
-	maxCopied  = 32 << 20 // it copies a block of text for each blank line at its end
+	maxCopied  = 32 << 20 // the scanner copies a text block once per trailing blank line
 	freeBlanks = 16       // consecutive blank lines that are not counted
-	maxReread  = 1 << 31  // it reads ahead at each tab in quotes and at each <
+	maxReread  = 1 << 31  // the scanner reads ahead at each quoted tab and each <
 )
 
 // checkScanCost rejects text that would keep the scanner busy for more than a few seconds.

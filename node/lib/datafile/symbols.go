@@ -13,7 +13,7 @@ import (
 type symbol struct {
 	Position
 	text  string
-	kind  Kind // of what is not punctuation
+	kind  Kind // unset for punctuation
 	mark  byte // one of []{},- or a document marker; otherwise 0
 	flags uint8
 }

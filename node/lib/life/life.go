@@ -1,5 +1,4 @@
-// Package life is that of a host: what runs for as long as it does, when it is
-// ready, why it ended, and who waits for that.
+// Package life manages a host's lifecycle: its long-running components, readiness and shutdown.
 package life
 
 import (
@@ -14,11 +13,11 @@ import (
 	"fleet/node/fleet"
 )
 
-// ErrStopped is the reason of an ordered stop. Whoever is still served hears it, and
-// asks another host.
+// ErrStopped is the cause of a graceful shutdown. Clients with requests in flight receive it
+// and retry on another host.
 var ErrStopped = fleet.Errorf(fleet.Unavailable, "this host is stopping")
 
-// Life begins with New.
+// Life tracks one host's lifecycle. Create it with New.
 type Life struct {
 	log      *slog.Logger
 	ctx      context.Context
@@ -26,26 +25,25 @@ type Life struct {
 	stopping atomic.Bool
 	begun    sync.Once     // closes ready
 	ready    chan struct{} // closed when a voter has answered for the first time
-	done     chan struct{} // closed when everything has ended, or has had its time to
+	done     chan struct{} // closed when shutdown has completed or timed out
 
 	mu     sync.Mutex // guards closed
-	closed bool       // no part is started any more
+	closed bool       // set at shutdown; Run starts no more components
 	parts  sync.WaitGroup
 }
 
-// New begins one.
+// New returns a running Life.
 func New(log *slog.Logger) *Life {
 	l := &Life{log: log, ready: make(chan struct{}), done: make(chan struct{})}
 	l.ctx, l.end = context.WithCancelCause(context.Background())
 	return l
 }
 
-// Context ends when the host stops.
+// Context returns a context that is canceled when the host stops.
 func (l *Life) Context() context.Context { return l.ctx }
 
-// Run runs a part until the host stops. A part that ends with an error stops
-// the host: a host that lives on without one of its parts would lie about it.
-// It reports false when the host has stopped and the part was not started.
+// Run runs a component until the host stops. If the component fails, the host stops too,
+// rather than appear healthy without it. Run returns false if the host has already stopped.
 func (l *Life) Run(component string, part func(ctx context.Context) error) (started bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -54,44 +52,44 @@ func (l *Life) Run(component string, part func(ctx context.Context) error) (star
 	}
 	l.parts.Go(func() {
 		if err := part(l.ctx); err != nil && l.ctx.Err() == nil {
-			l.log.Error("part ended", "component", component, "err", err)
+			l.log.Error("component failed", "component", component, "err", err)
 			l.end(fmt.Errorf("%s: %w", component, err))
 		}
 	})
 	return true
 }
 
-// Begin says that a voter has answered.
+// MarkReady records that a voter has responded.
 func (l *Life) Begin() { l.begun.Do(func() { close(l.ready) }) }
 
 // Ready is closed when a voter has answered this host for the first time.
 func (l *Life) Ready() <-chan struct{} { return l.ready }
 
-// Announce says that End follows: what parts lose from now on is no error.
+// MarkStopping signals that End is about to be called, so component errors are now expected.
 func (l *Life) Announce() { l.stopping.Store(true) }
 
-// Stopping reports whether that was said.
+// Stopping reports whether MarkStopping was called.
 func (l *Life) Stopping() bool { return l.stopping.Load() }
 
-// End has every part end.
+// End stops all components with the given cause.
 func (l *Life) End(why error) { l.end(why) }
 
-// Fatal ends the host after an error that it must not survive.
+// Fatal logs an unrecoverable error and stops the host.
 func (l *Life) Fatal(err error) {
 	l.log.Error("stopping", "err", err)
 	l.end(err)
 }
 
-// Finish waits for the end, and then for the parts and for closing what is open. A
-// part that a disk holds fast cannot end: then the host has ended without it, so that
-// its process does and is started again.
+// Finish waits until the host stops, then waits for its components and calls closing. It gives
+// up after timeout, so that a component blocked on disk I/O cannot keep the process from
+// exiting and being restarted.
 func (l *Life) Finish(within time.Duration, closing func()) {
 	<-l.ctx.Done()
 	l.mu.Lock()
 	l.closed = true
 	l.mu.Unlock()
 	ended := make(chan struct{})
-	go func() { // ends with the last part, or with the process
+	go func() { // leaks until process exit if a component hangs
 		defer close(ended)
 		l.parts.Wait()
 		closing()
@@ -99,7 +97,7 @@ func (l *Life) Finish(within time.Duration, closing func()) {
 	select {
 	case <-ended:
 	case <-time.After(within):
-		l.log.Error("some parts did not end", "after", within.String())
+		l.log.Error("timed out waiting for components to stop", "after", within.String())
 	}
 	close(l.done)
 }
@@ -107,7 +105,8 @@ func (l *Life) Finish(within time.Duration, closing func()) {
 // Done is closed when the host has stopped.
 func (l *Life) Done() <-chan struct{} { return l.done }
 
-// Err is why the host stopped: nil while it runs and after an ordered stop.
+// Err returns the error that stopped the host. It is nil while the host runs and after a
+// graceful shutdown.
 func (l *Life) Err() error {
 	if err := context.Cause(l.ctx); err != nil && !errors.Is(err, ErrStopped) {
 		return err

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestPartsAndTheirHost: a part that fails ends the host and all others, is the
-// reason, and one that cannot end does not hold the host for ever.
+// TestComponentFailureStopsHost checks that a failed component stops the others and becomes
+// the host's error, and that a hung component cannot block shutdown.
 func TestPartsAndTheirHost(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
@@ -41,13 +41,13 @@ func TestPartsAndTheirHost(t *testing.T) {
 				if l.Run("late", func(context.Context) error { return nil }) {
 					t.Error("a part was started after the end")
 				}
-				time.Sleep(tc.hangs) // a bubble waits for its last part
+				time.Sleep(tc.hangs) // synctest requires the hung goroutine to exit
 			})
 		})
 	}
 }
 
-// TestOrderedStop is no error.
+// TestGracefulStop checks that a graceful shutdown is not an error.
 func TestOrderedStop(t *testing.T) {
 	l := New(slog.New(slog.DiscardHandler))
 	l.End(ErrStopped)

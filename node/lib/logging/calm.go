@@ -5,9 +5,9 @@ import (
 	"log/slog"
 )
 
-// Calm gives a logger for a part that complains about its own end: once
-// stopping says so, its warnings and errors are logged at Debug. What is wrong
-// with the end itself, whoever ends it reports.
+// QuietOnShutdown returns a logger that demotes warnings and errors to Debug once stopping
+// returns true. It is for components that log errors during a normal shutdown. The caller
+// reports real shutdown failures.
 func Calm(log *slog.Logger, stopping func() bool) *slog.Logger {
 	return slog.New(&calm{Handler: log.Handler(), stopping: stopping})
 }
@@ -31,7 +31,7 @@ func (c *calm) Enabled(ctx context.Context, l slog.Level) bool {
 func (c *calm) Handle(ctx context.Context, r slog.Record) error {
 	level := c.level(r.Level)
 	if level != r.Level && !c.Handler.Enabled(ctx, level) {
-		return nil // it began to stop since Enabled was asked
+		return nil // shutdown started after Enabled was called
 	}
 	r.Level = level
 	return c.Handler.Handle(ctx, r)

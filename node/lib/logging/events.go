@@ -12,8 +12,7 @@ type Events interface {
 	Error(id uint32, text string) error
 }
 
-// Numbers of events, by which a reader filters: the log itself has no level
-// below information.
+// Event IDs allow filtering by level, since the event log has no level below Information.
 const (
 	EventInfo    = 1
 	EventWarning = 2
@@ -21,8 +20,7 @@ const (
 	EventDebug   = 4
 )
 
-// maxEvent is how many bytes of a record go into one event: Windows takes
-// 31839 characters.
+// maxEvent limits an event's size in bytes. Windows accepts up to 31839 characters.
 const maxEvent = 31000
 
 // NewEvents makes a logger that writes to the event log: the message as it is
@@ -34,12 +32,12 @@ func NewEvents(events Events, levels *Levels) *slog.Logger {
 	return slog.New(&handler{Handler: inner, levels: levels})
 }
 
-// WriteEvent writes one event with the type and the number of a level.
+// WriteEvent writes one event with the type and ID that correspond to level.
 func WriteEvent(events Events, level slog.Level, text string) error {
 	if len(text) > maxEvent {
 		text = strings.ToValidUTF8(text[:maxEvent], "") + " ..."
 	}
-	text = strings.ReplaceAll(text, "\x00", " ") // it would end the text for Windows
+	text = strings.ReplaceAll(text, "\x00", " ") // Windows would truncate the text at a NUL
 	switch {
 	case level >= slog.LevelError:
 		return events.Error(EventError, text)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// shelf is an event log that keeps what it gets.
+// fakeEventLog records events in memory.
 type shelf []string
 
 func (s *shelf) put(kind string, id uint32, text string) error {

@@ -7,9 +7,9 @@ import (
 	"syscall"
 )
 
-// ToJournal reports whether w leads to systemd's journal: the variable
-// JOURNAL_STREAM names the file that it does. A child whose output was taken
-// elsewhere inherits the variable, but not the file.
+// ToJournal reports whether w is connected to the systemd journal. It compares w with the file
+// identified by JOURNAL_STREAM, because a child with redirected output still inherits the
+// variable.
 func ToJournal(w io.Writer, getenv func(string) string) bool {
 	f, ok := w.(*os.File)
 	if !ok || getenv("JOURNAL_STREAM") == "" {

@@ -4,5 +4,5 @@ package logging
 
 import "io"
 
-// ToJournal reports whether w leads to systemd's journal, which is Linux's.
+// ToJournal returns false, because the systemd journal exists only on Linux.
 func ToJournal(io.Writer, func(string) string) bool { return false }

@@ -1,15 +1,13 @@
-// Package logging is how an agent logs: one handler whose form fits the reader
-// and whose levels change while the agent runs.
+// Package logging provides the agent's slog handler, whose levels can change at run time. The
+// output format depends on the destination:
 //
-//   - On a terminal, in a file and in a container: slog's text or JSON.
-//   - Into systemd's journal: a line without time (the journal has its own),
-//     with the priority as "<N>" in front, the message as it is, and the
-//     attributes as key=value.
-//   - Into Windows' event log: an event with the type of the level, and such a
-//     line as its text.
-//   - Each part of the agent is a component. A level is set for all of them or
-//     for one, for good or for a time; after the time the level of the
-//     configuration counts again.
+//   - Terminal, file or container: slog's text or JSON.
+//   - systemd journal: a "<N>" priority prefix, the message, and key=value
+//     attributes. The journal adds the timestamp.
+//   - Windows event log: the same message and attributes, in an event whose
+//     type matches the level.
+//
+// The level can be overridden for one component or for all, until restart or for a limited time.
 package logging
 
 import (
@@ -26,29 +24,29 @@ import (
 	"fleet/node/fleet"
 )
 
-// ComponentKey is the attribute that names the part of the agent that logs.
+// ComponentKey is the attribute that names the logging component.
 const ComponentKey = "component"
 
-// Form is how a record is written.
+// Form is an output format.
 type Form string
 
-// Forms.
+// Output formats.
 const (
 	Text    Form = "text"
 	JSON    Form = "json"
 	Journal Form = "journal"
 )
 
-// Levels say what is logged. They may be changed and asked concurrently.
+// Levels holds the current log levels. It is safe for concurrent use.
 type Levels struct {
 	configured slog.Level
 
-	mu    sync.RWMutex // guards what follows
+	mu    sync.RWMutex // guards the fields below
 	all   slog.Level
 	one   map[string]slog.Level // by component
-	until map[string]*override  // running times; "" is all components
+	until map[string]*override  // timed overrides by component; "" means all components
 	after func(time.Duration, func()) (stop func() bool)
-	known map[string]bool // components of the loggers that were made
+	known map[string]bool // components that have a logger
 }
 
 type override struct {
@@ -59,7 +57,7 @@ type override struct {
 // maxComponents bounds the overrides and the names that are remembered.
 const maxComponents = 64
 
-// NewLevels begins with the level of the configuration.
+// NewLevels returns Levels set to the configured level.
 func NewLevels(configured slog.Level) *Levels {
 	return &Levels{
 		configured: configured, all: configured, one: map[string]slog.Level{}, until: map[string]*override{}, known: map[string]bool{},
@@ -67,7 +65,7 @@ func NewLevels(configured slog.Level) *Levels {
 	}
 }
 
-// of is the level of a component.
+// levelOf returns a component's level.
 func (l *Levels) of(component string) slog.Level {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -85,8 +83,8 @@ func (l *Levels) note(component string) {
 	}
 }
 
-// Set changes the level of one component, or of all with "", for a time or,
-// with 0, until the agent ends. A level for all ends those of single components.
+// Set overrides a component's level for d, or until the agent exits if d is 0. An empty
+// component means all components, and clears their individual overrides.
 func (l *Levels) Set(component string, level slog.Level, d time.Duration) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -119,7 +117,7 @@ func (l *Levels) Set(component string, level slog.Level, d time.Duration) error 
 	return nil
 }
 
-// Reset gives every component the level of the configuration.
+// Reset restores the configured level for every component.
 func (l *Levels) Reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -141,7 +139,7 @@ func (l *Levels) resetLocked(component string) {
 	}
 }
 
-// State says which level counts where; "" is all components without their own.
+// State returns the current levels. The entry with an empty component is the default.
 func (l *Levels) State() []fleet.LogLevel {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -159,7 +157,7 @@ func (l *Levels) State() []fleet.LogLevel {
 	return state
 }
 
-// handler asks the levels and leaves the writing to another handler.
+// handler filters records by Levels and passes them to the wrapped handler.
 type handler struct {
 	slog.Handler
 	levels    *Levels
@@ -168,7 +166,7 @@ type handler struct {
 
 // New makes a logger that writes to w.
 func New(w io.Writer, form Form, levels *Levels) *slog.Logger {
-	everything := &slog.HandlerOptions{Level: slog.Level(-128)} // the levels have been asked by then
+	everything := &slog.HandlerOptions{Level: slog.Level(-128)} // the outer handler filters
 	var inner slog.Handler
 	switch form {
 	case JSON:
@@ -206,21 +204,21 @@ func (h *handler) WithGroup(name string) slog.Handler {
 	return &handler{Handler: h.Handler.WithGroup(name), levels: h.levels, component: h.component}
 }
 
-// lines writes each record as one line, without its time and level: for a
-// system that keeps both by itself.
+// lineHandler writes each record as one line without time and level, for destinations that
+// record both themselves.
 type lines struct {
-	attrs slog.Handler // writes to line what is key=value
+	attrs slog.Handler // formats attributes as key=value into out.line
 	out   *output
 }
 
-// output is shared by all handlers that come of one.
+// output is shared by a lineHandler and all handlers derived from it.
 type output struct {
-	mu   sync.Mutex // guards line, and that one is written at a time
+	mu   sync.Mutex // guards line and serializes emit
 	line bytes.Buffer
 	emit func(level slog.Level, line []byte) error
 }
 
-// messageMark stands for the message where that is written otherwise.
+// messageMark is a placeholder for the message, which Handle writes itself.
 const messageMark = "\x00message"
 
 func newLines(emit func(level slog.Level, line []byte) error) *lines {
@@ -228,7 +226,7 @@ func newLines(emit func(level slog.Level, line []byte) error) *lines {
 	return &lines{out: out, attrs: slog.NewTextHandler(&out.line, &slog.HandlerOptions{
 		Level: slog.Level(-128),
 		ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
-			// Those of the record itself: an attribute may have the same name.
+			// Drop the built-in level and message, but keep attributes with the same keys.
 			_, level := a.Value.Any().(slog.Level)
 			if len(groups) == 0 && (a.Key == slog.LevelKey && level || a.Key == slog.MessageKey && a.Value.String() == messageMark) {
 				return slog.Attr{}
@@ -240,7 +238,7 @@ func newLines(emit func(level slog.Level, line []byte) error) *lines {
 
 func (l *lines) Enabled(context.Context, slog.Level) bool { return true }
 
-// priority is the level as syslog numbers it.
+// priority returns the syslog priority prefix for a level.
 func priority(level slog.Level) string {
 	switch {
 	case level >= slog.LevelError:
@@ -258,10 +256,10 @@ func (l *lines) Handle(ctx context.Context, r slog.Record) error {
 	l.out.mu.Lock()
 	defer l.out.mu.Unlock()
 	l.out.line.Reset()
-	// Messages are constants of ours, but raft's and memberlist's come too.
+	// Messages from Raft and memberlist can contain line breaks.
 	l.out.line.WriteString(strings.NewReplacer("\n", " ", "\r", " ").Replace(r.Message))
 	l.out.line.WriteByte(' ')
-	r.Message, r.Time = messageMark, time.Time{} // a time that is zero is not written
+	r.Message, r.Time = messageMark, time.Time{} // slog omits a zero time
 	if err := l.attrs.Handle(ctx, r); err != nil {
 		return err
 	}

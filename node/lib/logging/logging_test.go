@@ -86,7 +86,7 @@ func TestLevelFallsBackAfterItsTime(t *testing.T) {
 		if l := levels.of("api"); l != slog.LevelDebug {
 			t.Errorf("after the component's time: %s", l)
 		}
-		// A new time replaces the old one, which must not end it.
+		// A new override replaces the old one, whose timer must not reset it.
 		must(levels.Set("", slog.LevelInfo, time.Hour))
 		time.Sleep(30 * time.Minute)
 		if l := levels.of(""); l != slog.LevelInfo {

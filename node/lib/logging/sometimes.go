@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// sometimesInterval is how often Sometimes lets a line through.
+// sometimesInterval is the minimum time between logged lines.
 const sometimesInterval = 10 * time.Second
 
-// Sometimes lets a line through once in ten seconds: what others can cause at
-// will shall not fill a disk. The zero value is ready.
+// Sometimes limits a log line to once every ten seconds, so that remotely triggered events
+// cannot fill the disk. The zero value is ready to use.
 type Sometimes struct {
 	mu         sync.Mutex // guards the rest
 	last       time.Time
 	suppressed int
 }
 
-// Log calls line with how many were suppressed before it, or suppresses it.
+// Log calls line, unless rate-limited, with the number of calls suppressed since the last one.
 func (s *Sometimes) Log(now time.Time, line func(suppressed int)) {
 	s.mu.Lock()
 	if !s.last.IsZero() && now.Sub(s.last) < sometimesInterval {

@@ -20,17 +20,17 @@ type Host struct {
 	nextPort  uint16
 	listeners map[uint16]*listener
 	sockets   map[uint16]*socket
-	silenced  []*conn                      // ends whose peers were not told that this host went down
+	silenced  []*conn                      // connections whose peers have not yet seen this host go down
 	firewall  bool                         // see Firewall
-	asked     map[netip.AddrPort]time.Time // behind a firewall: whom it sent packets to, and when last
+	asked     map[netip.AddrPort]time.Time // firewall state: time of the last packet to each destination
 }
 
-// answerTime is how long a firewall lets packets in from where one was sent to.
+// replyWindow is how long the firewall accepts replies to an outgoing packet.
 const answerTime = 30 * time.Second
 
-// Firewall puts the host behind a firewall that drops what others begin, or
-// takes it away: they may not dial it, and a packet gets in only as an answer,
-// from where the host sent one less than 30 s ago. What is open stays open.
+// Firewall enables or disables a stateful firewall. It drops incoming dials, and accepts
+// packets only from addresses that the host sent to in the last 30 s. Established connections
+// are unaffected.
 func (h *Host) Firewall(on bool) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -45,17 +45,17 @@ func (h *Host) Addr() netip.Addr {
 	return h.addr
 }
 
-// Move gives the host another address, which nobody may have. Its ports are open
-// there; over the streams that it had nothing comes any more, and nobody is told.
+// Move gives the host a new, unused address. Its ports stay open at that address, and existing
+// streams stall without an error.
 func (h *Host) Move(ip string) {
 	to := netip.MustParseAddr(ip).Unmap()
 	n := h.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.hosts[to] != nil {
-		panic("memnet: " + ip + " is taken")
+		panic("memnet: " + ip + " is already in use")
 	}
-	maps.DeleteFunc(n.cuts, func(p path, _ time.Time) bool { return p.from == to || p.to == to }) // of who had it before
+	maps.DeleteFunc(n.cuts, func(p path, _ time.Time) bool { return p.from == to || p.to == to }) // left over from the address's previous host
 	for c := range n.conns {
 		if c.host == h {
 			n.cutLocked(c.local.Addr(), c.remote.Addr())
@@ -130,9 +130,9 @@ func (h *Host) portLocked() uint16 {
 	return p
 }
 
-// DialContext opens a stream to "ip:port". A closed port answers "connection
-// refused"; an address that is cut off, down or nobody's answers nothing, and
-// the dial waits for ctx, for two minutes or for the way to open.
+// DialContext opens a stream to "ip:port". A closed port returns "connection refused". If the
+// address is partitioned, down or unassigned, the dial blocks until it becomes reachable, ctx
+// is done or two minutes pass.
 func (h *Host) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	to, err := parseAddr(addr)
 	if err == nil {
@@ -149,7 +149,7 @@ func (h *Host) dial(ctx context.Context, to netip.AddrPort) (*conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	giveUp := time.Now().Add(synTimeout)
-	ready := time.Now().Add(2 * n.latency) // SYN and its answer
+	ready := time.Now().Add(2 * n.latency) // SYN and SYN-ACK
 	for {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -192,8 +192,8 @@ func (n *Network) connectLocked(from *Host, l *listener) *conn {
 	return client
 }
 
-// Down cuts the power: everything the host had open fails at once on its own
-// side, and the others hear nothing until it is up again.
+// Down simulates a power failure. The host's sockets fail immediately, but peers get no reset
+// until it is up again.
 func (h *Host) Down() {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -205,7 +205,7 @@ func (h *Host) Down() {
 	h.net.wakeAllLocked()
 }
 
-// Up turns the power on. The streams of before are reset at their other ends.
+// Up powers the host on. Peers of its earlier streams get a connection reset.
 func (h *Host) Up() {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -220,8 +220,8 @@ func (h *Host) Up() {
 	h.net.wakeAllLocked()
 }
 
-// Kill ends the process on the host and leaves the host up: its ports close
-// and its streams are reset at both ends.
+// Kill simulates a process crash. The host stays up, its ports close, and its streams are
+// reset at both ends.
 func (h *Host) Kill() {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -229,8 +229,8 @@ func (h *Host) Kill() {
 	h.net.wakeAllLocked()
 }
 
-// killLocked closes all that the host has open. Silent: the other ends of its
-// streams are told only when it comes up.
+// killLocked closes all of the host's sockets. If silent is set, peers are reset only when the
+// host comes up.
 func (h *Host) killLocked(silent bool) {
 	for _, l := range h.listeners {
 		l.closeLocked()
@@ -248,7 +248,7 @@ func (h *Host) killLocked(silent bool) {
 		case silent:
 			c.silent = true
 			h.silenced = append(h.silenced, c)
-		case reach: // else the peer learns of it when it writes after the heal
+		case reach: // otherwise the peer is reset on its first write after the partition heals
 			c.peer.failLocked(syscall.ECONNRESET)
 		}
 	}
@@ -277,14 +277,14 @@ func (l *listener) Accept() (net.Conn, error) {
 		if len(l.queue) > 0 {
 			c := l.queue[0]
 			l.queue = l.queue[1:]
-			wakeLocked(&n.changed) // a dial may wait for a place in the queue
+			wakeLocked(&n.changed) // a dial may be waiting for backlog space
 			return c, nil
 		}
 		n.waitLocked(l.changed, nil)
 	}
 }
 
-// Close closes the port and resets what was not accepted.
+// Close closes the port and resets connections that were not yet accepted.
 func (l *listener) Close() error {
 	n := l.host.net
 	n.mu.Lock()

@@ -1,21 +1,20 @@
-// Package memnet is an in-memory IP network for tests: hosts with addresses,
-// packets that get lost, streams that stall, and cuts in one direction or both.
+// Package memnet is an in-memory IP network for tests, with packet loss, stalled streams, and
+// one-way or two-way partitions ("cuts").
 //
-// It exists because a test under testing/synctest must not touch real sockets
-// (they hold fake time still), and because the in-memory transports that come
-// with the libraries block where a network drops. Invariants:
+// Tests under testing/synctest cannot use real sockets, which stop the fake clock, and the
+// libraries' in-memory transports block where a network would drop. Invariants:
 //
-//   - Nothing here starts a goroutine. Whoever reads, writes, dials or accepts
-//     waits on a channel or a timer, so a bubble's clock can move on.
-//   - A packet is never waited for: it is dropped when it is lost, cut or when
-//     the receiver's queue is full.
-//   - A stream never loses bytes. A cut holds them back (as retransmission
-//     does) until it heals, and a dial across a cut waits; nobody is told.
+//   - The package starts no goroutines. Reads, writes, dials and accepts block
+//     on a channel or timer, so the synctest clock can advance.
+//   - Sending a packet never blocks. The packet is dropped on simulated loss,
+//     across a cut, or when the receiver's queue is full.
+//   - A stream never loses bytes. A cut delays them until it heals, as TCP
+//     retransmission does, and blocks dials. Neither side gets an error.
 //   - Every queue is bounded: 256 KiB in flight per direction of a stream, 128
 //     connections per listener, 4096 packets per socket.
 //
-// One lock guards the whole network. Finer locks would buy speed that tests do
-// not need and cost the certainty that a cut takes effect at one instant.
+// One lock guards the whole network, so that a cut takes effect atomically. Tests do not need
+// the speed of finer locks.
 package memnet
 
 import (
@@ -33,7 +32,7 @@ const (
 	packetQueue = 4096            // packets that wait to be read
 	maxPacket   = 65507           // largest UDP payload over IPv4
 	synTimeout  = 2 * time.Minute // how long an unanswered dial without deadline waits
-	ephemeral   = 32768           // first port that is given to a socket that names none
+	ephemeral   = 32768           // first ephemeral port
 )
 
 // Network is a set of hosts that can reach each other. All methods may be
@@ -43,7 +42,7 @@ type Network struct {
 	rng     *rand.Rand
 	hosts   map[netip.Addr]*Host
 	conns   map[*conn]struct{}
-	cuts    map[path]time.Time // cut directions and since when
+	cuts    map[path]time.Time // start time of each cut, per direction
 	latency time.Duration
 	loss    float64
 	stats   Stats
@@ -55,8 +54,8 @@ type path struct{ from, to netip.Addr }
 // Stats counts traffic since the network was made.
 type Stats struct {
 	Packets     int // packets sent, dropped ones included
-	PacketBytes int // their payload
-	Dropped     int // packets that were lost, cut, unaddressed or met a full queue
+	PacketBytes int // payload bytes sent
+	Dropped     int // packets dropped by loss, a cut, a missing receiver or a full queue
 	StreamBytes int // bytes written to streams
 	Dials       int // streams opened
 }
@@ -73,8 +72,7 @@ func New(seed uint64) *Network {
 	}
 }
 
-// Host is the host at an IP address, made when it is first asked for. It
-// panics on anything but an IP address: that is a mistake in the test.
+// Host returns the host at an IP address, creating it on first use. It panics if ip is invalid.
 func (n *Network) Host(ip string) *Host {
 	addr := netip.MustParseAddr(ip).Unmap()
 	n.mu.Lock()
@@ -90,22 +88,21 @@ func (n *Network) Host(ip string) *Host {
 	return h
 }
 
-// SetLatency sets how long every packet and every byte travels one way. It
-// applies to what is sent from now on.
+// SetLatency sets the one-way delay of data sent from now on.
 func (n *Network) SetLatency(d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.latency = d
 }
 
-// SetLoss sets the share of packets that are lost, 0 to 1. Streams lose nothing.
+// SetLoss sets the packet loss rate, from 0 to 1. Streams are unaffected.
 func (n *Network) SetLoss(p float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.loss = p
 }
 
-// Cut stops everything between two hosts, both ways.
+// Cut blocks traffic between two hosts in both directions.
 func (n *Network) Cut(a, b *Host) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -114,7 +111,7 @@ func (n *Network) Cut(a, b *Host) {
 	n.wakeAllLocked()
 }
 
-// CutOneWay stops what one host sends to another; the way back stays open.
+// CutOneWay blocks traffic from one host to another, but not the reverse.
 func (n *Network) CutOneWay(from, to *Host) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -148,7 +145,7 @@ func (n *Network) Partition(left, right []*Host) {
 	n.wakeAllLocked()
 }
 
-// Heal opens both ways between two hosts. What a stream held back flows on.
+// Heal restores traffic between two hosts in both directions. Stalled streams resume.
 func (n *Network) Heal(a, b *Host) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -180,8 +177,8 @@ func (n *Network) Stats() Stats {
 	return n.stats
 }
 
-// Close closes every listener, socket and stream, so that whoever waits on one
-// returns. The network can be used again afterwards.
+// Close closes every listener, socket and stream, which unblocks pending calls. The network
+// remains usable.
 func (n *Network) Close() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -198,7 +195,7 @@ func (n *Network) cutLocked(from, to netip.Addr) {
 	}
 }
 
-// openLocked reports whether what is sent now from one address reaches another.
+// openLocked reports whether one address can currently reach another.
 func (n *Network) openLocked(from, to netip.Addr) bool {
 	if _, cut := n.cuts[path{from, to}]; cut {
 		return false
@@ -214,14 +211,14 @@ func (n *Network) wakeAllLocked() {
 	}
 }
 
-// wakeLocked wakes everybody who waits on a channel and puts a new one there.
+// wakeLocked wakes all waiters by closing the channel, and replaces it.
 func wakeLocked(ch *chan struct{}) {
 	close(*ch)
 	*ch = make(chan struct{})
 }
 
-// waitLocked lets the lock go until changed is closed, done is closed or the
-// earlier of two moments comes (zero: never), and takes it again.
+// waitLocked releases the lock until changed or done is closed or the earliest nonzero
+// deadline passes, and then reacquires it.
 func (n *Network) waitLocked(changed, done <-chan struct{}, moments ...time.Time) {
 	var first time.Time
 	for _, m := range moments {
@@ -246,7 +243,7 @@ func passed(deadline time.Time) bool {
 	return !deadline.IsZero() && !time.Now().Before(deadline)
 }
 
-// parseAddr reads "ip:port"; the network has no names.
+// parseAddr parses "ip:port"; the network has no DNS.
 func parseAddr(s string) (netip.AddrPort, error) {
 	ap, err := netip.ParseAddrPort(s)
 	if err != nil {

@@ -37,7 +37,7 @@ func pair(t *testing.T, from, to *Host) (client, server net.Conn) {
 	return client, server
 }
 
-// The contract of net.Conn as the standard library tests it, outside a bubble.
+// TestConn runs the standard net.Conn conformance tests, in real time.
 func TestConn(t *testing.T) {
 	nettest.TestConn(t, func() (c1, c2 net.Conn, stop func(), err error) {
 		n := New(1)
@@ -62,7 +62,7 @@ func TestLatency(t *testing.T) {
 		if got := time.Since(start); got != 100*time.Millisecond {
 			t.Errorf("bytes took %s, want 100ms", got)
 		}
-		n.SetLatency(time.Millisecond) // what is sent later must not overtake
+		n.SetLatency(time.Millisecond) // later data must not overtake earlier data
 		write(t, c, "a")
 		n.SetLatency(0)
 		write(t, c, "b")
@@ -74,7 +74,7 @@ func TestCutStallsAndHeals(t *testing.T) {
 	cases := []struct {
 		name      string
 		cut       func(n *Network, a, b *Host)
-		aToB, bTo bool // what still gets through
+		aToB, bTo bool // directions that stay open
 	}{
 		{"both ways", func(n *Network, a, b *Host) { n.Cut(a, b) }, false, false},
 		{"one way", func(n *Network, a, b *Host) { n.CutOneWay(a, b) }, false, true},
@@ -97,8 +97,8 @@ func TestCutStallsAndHeals(t *testing.T) {
 					ca, cb := pair(t, a, b)
 					write(t, ca, "before")
 					c.cut(n, a, b)
-					read(t, cb, "before") // had arrived
-					write(t, ca, "to b")  // nobody is told
+					read(t, cb, "before") // arrived before the cut
+					write(t, ca, "to b")  // writes succeed during a cut
 					write(t, cb, "to a")
 					expect(t, cb, c.aToB, "to b")
 					expect(t, ca, c.bTo, "to a")
@@ -452,8 +452,7 @@ func expect(t *testing.T, c net.Conn, arrives bool, text string) {
 	}
 }
 
-// A firewall drops what others begin and lets in the answers to what the host
-// began.
+// A firewall drops inbound connections and packets, but allows replies.
 func TestFirewall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(1)

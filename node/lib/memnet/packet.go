@@ -28,7 +28,7 @@ type packet struct {
 	due  time.Time
 }
 
-// ReadFrom waits for the next packet. What does not fit into b is cut off.
+// ReadFrom waits for the next packet and truncates it to len(b).
 func (s *socket) ReadFrom(b []byte) (int, net.Addr, error) {
 	n := s.host.net
 	n.mu.Lock()
@@ -135,7 +135,7 @@ func (s *socket) LocalAddr() net.Addr {
 // SetDeadline sets both deadlines; zero removes them.
 func (s *socket) SetDeadline(t time.Time) error { return s.setDeadlines(t, true, true) }
 
-// SetReadDeadline ends a ReadFrom that waits when t comes.
+// SetReadDeadline sets the deadline for pending and future reads.
 func (s *socket) SetReadDeadline(t time.Time) error { return s.setDeadlines(t, true, false) }
 
 // SetWriteDeadline makes every WriteTo fail after t.

@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// conn is one end of a stream. What it reads was put into its queue by the
-// other end.
+// conn is one end of a stream. It reads from a queue that its peer writes to.
 type conn struct {
 	net           *Network
 	host          *Host
@@ -21,27 +20,27 @@ type conn struct {
 	in            []segment
 	inSize        int   // bytes in the queue
 	err           error // why the end is unusable; nil while it is open
-	silent        bool  // it failed without telling the peer: its host went down
+	silent        bool  // the host went down without notifying the peer
 	readDeadline  time.Time
 	writeDeadline time.Time
 	changed       chan struct{}
 }
 
-// segment is a piece of a stream on its way.
+// segment is a piece of stream data in flight.
 type segment struct {
 	data []byte
 	fin  bool // the sender closed; nothing follows
 	due  time.Time
-	held bool // the way was cut when it was sent
+	held bool // sent during a cut
 }
 
-// arrivedLocked reports whether the first segment can be read, and if not,
-// when that will be (zero: when something changes).
+// arrivedLocked reports whether the first segment is readable and, if not, when it will be. A
+// zero time means not until the network changes.
 func (c *conn) arrivedLocked() (bool, time.Time) {
 	due := c.in[0].due
 	since, cut := c.net.cuts[path{c.remote.Addr(), c.local.Addr()}]
 	switch {
-	case cut && (c.in[0].held || due.After(since)): // it had not arrived when the cut came
+	case cut && (c.in[0].held || due.After(since)): // still in flight when the cut started
 		return false, time.Time{}
 	case time.Now().Before(due):
 		return false, due
@@ -156,7 +155,7 @@ func (c *conn) sendLocked(s segment) {
 	wakeLocked(&c.peer.changed)
 }
 
-// Close ends this end; the other reads what is on its way and then io.EOF.
+// Close closes this end. The peer reads the data in flight and then io.EOF.
 func (c *conn) Close() error {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
@@ -164,7 +163,7 @@ func (c *conn) Close() error {
 		if c.err == net.ErrClosed {
 			return c.opError("close", net.ErrClosed)
 		}
-		c.err = net.ErrClosed // it was reset: closing it is in order
+		c.err = net.ErrClosed // closing a reset connection is not an error
 		return nil
 	}
 	c.sendLocked(segment{fin: true})
@@ -196,10 +195,10 @@ func (c *conn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.remote) 
 // SetDeadline sets both deadlines; zero removes them.
 func (c *conn) SetDeadline(t time.Time) error { return c.setDeadlines(t, true, true) }
 
-// SetReadDeadline ends a Read that waits when t comes.
+// SetReadDeadline sets the deadline for pending and future reads.
 func (c *conn) SetReadDeadline(t time.Time) error { return c.setDeadlines(t, true, false) }
 
-// SetWriteDeadline ends a Write that waits when t comes.
+// SetWriteDeadline sets the deadline for pending and future writes.
 func (c *conn) SetWriteDeadline(t time.Time) error { return c.setDeadlines(t, false, true) }
 
 func (c *conn) setDeadlines(t time.Time, read, write bool) error {

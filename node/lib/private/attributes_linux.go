@@ -10,7 +10,7 @@ import (
 )
 
 // CopyAttributes copies extended attributes, including the ACL and the SELinux label, except
-// those that vouch for the old content.
+// those that are valid only for the old content.
 func CopyAttributes(from, to *os.File) error {
 	const maxAttribute = 64 << 10 // the kernel's limit
 	buffer := make([]byte, maxAttribute)

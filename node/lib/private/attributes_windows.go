@@ -28,12 +28,12 @@ func CopyAttributes(from, to *os.File) error {
 	if control&windows.SE_DACL_PROTECTED != 0 {
 		inheritance = windows.PROTECTED_DACL_SECURITY_INFORMATION
 	}
-	// The file is not open with the right to change the list, and its path may lead elsewhere by now.
+	// The handle lacks WRITE_DAC. Reopen it by handle, because the path may refer to another file by now.
 	reopened, _, errno := syscall.SyscallN(reOpenFile.Addr(), to.Fd(), windows.READ_CONTROL|windows.WRITE_DAC,
 		windows.FILE_SHARE_READ|windows.FILE_SHARE_WRITE|windows.FILE_SHARE_DELETE, 0)
 	h := windows.Handle(reopened)
 	if h == windows.InvalidHandle {
-		return fmt.Errorf("keep the access control list: %w", errno)
+		return fmt.Errorf("preserve the access control list: %w", errno)
 	}
 	defer windows.CloseHandle(h) //nolint:errcheck // no data is written
 	return windows.SetSecurityInfo(h, windows.SE_FILE_OBJECT, windows.DACL_SECURITY_INFORMATION|inheritance, nil, nil, list, nil)

@@ -11,8 +11,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestMakePassable: whoever enrols a host under umask 077 must not lock out the
-// accounts that its commands run as.
+// TestMakeTraversable checks that enrolling under umask 077 does not lock out the accounts
+// that commands run as.
 func TestMakePassable(t *testing.T) {
 	top := t.TempDir()
 	old := syscall.Umask(0o077)

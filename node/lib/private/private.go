@@ -1,10 +1,8 @@
-// Package private keeps files to the one who owns them: by mode bits, on Windows
-// by access lists.
+// Package private restricts files to their owner, using mode bits on Unix and ACLs on Windows.
 //
-// On Windows private means that only SYSTEM, the administrators and the user of
-// this process may read a file or change a directory, and that the list of the
-// directory above is not inherited. A file system without access lists (FAT)
-// keeps nothing private, and Loose says so.
+// On Windows, only SYSTEM, Administrators and the current user may read a private file or
+// change a private directory, and the parent's ACL is not inherited. Nothing is private on a
+// file system without ACLs (FAT), and Exposed reports that.
 package private
 
 import (
@@ -15,10 +13,9 @@ import (
 	"path/filepath"
 )
 
-// MakePassable makes a directory, and those above it that there are not, through
-// which every account may pass and in which nobody but its owner sees anything. The
-// umask of who typed it does not count: commands that run as others work below. One
-// that is there already is opened as far.
+// MakeTraversable creates a directory and any missing parents so that every account can
+// traverse them but only the owner can list them. It overrides the umask, because commands
+// that run as other users work inside. An existing path gets the execute bits too.
 func MakePassable(path string) error {
 	passable := []string{path}
 	for dir := filepath.Dir(path); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {

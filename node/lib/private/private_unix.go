@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// Loose says why others may read the file; "" when they may not.
+// Exposed returns the reason that other users can read the file, or "" if they cannot.
 func Loose(f *os.File) (why string, err error) {
 	info, err := f.Stat()
 	if err != nil || info.Mode().Perm()&0o077 == 0 {
@@ -16,13 +16,13 @@ func Loose(f *os.File) (why string, err error) {
 	return fmt.Sprintf("its mode %#o lets others read it", info.Mode().Perm()), nil
 }
 
-// Repair is what a person types to make a file private.
+// RepairCommand returns the shell command that makes a file private.
 func Repair(path string) string { return "chmod 600 " + path }
 
-// Restrict has nothing to do: a file has its mode from its making.
+// Restrict does nothing on Unix, where the mode is set at creation.
 func Restrict(string) error { return nil }
 
-// Usurped reports nothing here: callers look at owner and mode.
+// InsecureDir always returns "" on Unix, where callers check the owner and mode.
 func Usurped(string) (why string, err error) { return "", nil }
 
 func rename(from, to string) error { return os.Rename(from, to) }

@@ -15,8 +15,8 @@ import (
 	"fleet/node/lib/sleep"
 )
 
-// Rights that read a file, and those that put something into a directory or
-// hand it on.
+// Access masks for reading a file and for modifying a directory. Both include changing the ACL
+// or owner.
 const (
 	reading = windows.FILE_READ_DATA | windows.GENERIC_READ | windows.GENERIC_ALL | windows.MAXIMUM_ALLOWED |
 		windows.WRITE_DAC | windows.WRITE_OWNER
@@ -26,7 +26,7 @@ const (
 	fileDeleteChild = 0x40
 )
 
-// Loose says why others may read the file; "" when they may not.
+// Exposed returns the reason that other users can read the file, or "" if they cannot.
 func Loose(f *os.File) (why string, err error) {
 	sd, err := windows.GetSecurityInfo(windows.Handle(f.Fd()), windows.SE_FILE_OBJECT,
 		windows.OWNER_SECURITY_INFORMATION|windows.DACL_SECURITY_INFORMATION)
@@ -36,7 +36,7 @@ func Loose(f *os.File) (why string, err error) {
 	return others(sd, reading)
 }
 
-// Repair is what a person types to make a file or directory private.
+// RepairCommand returns the command that makes a file or directory private.
 func Repair(path string) string {
 	rights := "F"
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
@@ -45,8 +45,8 @@ func Repair(path string) string {
 	return fmt.Sprintf(`icacls "%[1]s" /inheritance:r /grant:r "*S-1-5-18:%[2]s" "*S-1-5-32-544:%[2]s"`, path, rights)
 }
 
-// Restrict makes a file or directory private, with all that will be made in it.
-// A file system without access lists is no error.
+// Restrict makes a file or directory private, including files created in it later. It is not
+// an error if the file system has no ACLs.
 func Restrict(path string) error {
 	user, err := ownSID()
 	if err != nil {
@@ -77,15 +77,15 @@ func Restrict(path string) error {
 	}
 	switch {
 	case errors.Is(err, windows.ERROR_NOT_SUPPORTED), errors.Is(err, windows.ERROR_INVALID_FUNCTION):
-		return nil // Loose says it of each file
+		return nil // Exposed reports each such file
 	case err != nil:
 		return fmt.Errorf("access list of %s: %w", path, err)
 	}
 	return nil
 }
 
-// giveToAdministrators changes the owner of a directory that user owns, which the service
-// would reject. Any other owner stays, for Usurped to report.
+// giveToAdministrators transfers a directory from user to Administrators, because the service
+// rejects user-owned directories. Any other owner is left for InsecureDir to report.
 func giveToAdministrators(path string, user *windows.SID) error {
 	sd, err := windows.GetNamedSecurityInfo(path, windows.SE_FILE_OBJECT, windows.OWNER_SECURITY_INFORMATION)
 	if err != nil {
@@ -101,9 +101,9 @@ func giveToAdministrators(path string, user *windows.SID) error {
 	return windows.SetNamedSecurityInfo(path, windows.SE_FILE_OBJECT, windows.OWNER_SECURITY_INFORMATION, group, nil, nil, nil)
 }
 
-// personal reports whether the current user needs an entry of their own for a path. An
-// administrator gets none outside their profile: the service runs as SYSTEM, and would
-// reject keys that the account of whoever installed it can read.
+// needsUserEntry reports whether the current user needs their own ACL entry for a path. An
+// administrator gets none outside their profile: the service runs as SYSTEM, and would reject
+// keys that the installing account can read.
 func personal(path string) bool {
 	if !windows.GetCurrentProcessToken().IsElevated() {
 		return true
@@ -118,9 +118,8 @@ func personal(path string) bool {
 	})
 }
 
-// Usurped says why somebody else could change what is in a directory; "" when
-// nobody can. Any user may make a directory in %ProgramData% before we do, and
-// would own it.
+// InsecureDir returns the reason that another user could modify a directory, or "" if none
+// can. Any user can create a directory in %ProgramData% before fleet does, and would own it.
 func Usurped(path string) (why string, err error) {
 	sd, err := windows.GetNamedSecurityInfo(path, windows.SE_FILE_OBJECT,
 		windows.OWNER_SECURITY_INFORMATION|windows.DACL_SECURITY_INFORMATION)
@@ -137,7 +136,8 @@ func Usurped(path string) (why string, err error) {
 	return others(sd, changing)
 }
 
-// others says to whom a list gives one of the rights that is not trusted.
+// untrustedAccess describes the first ACL entry that grants any of rights to an untrusted
+// account, or returns "".
 func others(sd *windows.SECURITY_DESCRIPTOR, rights windows.ACCESS_MASK) (why string, err error) {
 	dacl, _, err := sd.DACL()
 	if errors.Is(err, windows.ERROR_OBJECT_NOT_FOUND) || err == nil && dacl == nil {
@@ -165,13 +165,13 @@ func others(sd *windows.SECURITY_DESCRIPTOR, rights windows.ACCESS_MASK) (why st
 	return "", nil
 }
 
-// trusted are those who could take any file anyway, and we.
+// trusted reports whether sid is the current user or an account that could take over any file anyway.
 func trusted(sid *windows.SID) (bool, error) {
 	user, err := ownSID()
 	if err != nil {
 		return false, err
 	}
-	// Owner rights are the owner's, who can change the list anyway.
+	// OWNER RIGHTS applies only to the owner, who can change the ACL anyway.
 	return sid.Equals(user) || sid.IsWellKnown(windows.WinLocalSystemSid) ||
 		sid.IsWellKnown(windows.WinBuiltinAdministratorsSid) || sid.IsWellKnown(windows.WinCreatorOwnerRightsSid), nil
 }
@@ -184,7 +184,7 @@ func ownSID() (*windows.SID, error) {
 	return user.User.Sid, nil
 }
 
-// name is an account for a person: its name, or its number where it has none.
+// accountName returns an account's display name, or its SID if the lookup fails.
 func name(sid *windows.SID) string {
 	account, domain, _, err := sid.LookupAccount("")
 	if err != nil {

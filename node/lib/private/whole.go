@@ -8,8 +8,8 @@ import (
 	"runtime"
 )
 
-// Replace writes a file, in the place of the one that is there, if any: a crash or
-// a loss of power leaves one of the two whole.
+// Replace atomically creates or replaces a file. A crash or power loss leaves either the old
+// or the new content.
 func Replace(path string, b []byte, mode fs.FileMode) error {
 	tmp, err := Beside(path, b, mode)
 	if err != nil {
@@ -22,15 +22,15 @@ func Replace(path string, b []byte, mode fs.FileMode) error {
 	return SyncDir(filepath.Dir(path))
 }
 
-// Beside writes and syncs a new file in the directory of path, which the caller
-// gives its name or removes.
+// WriteTemp writes and syncs a temporary file in path's directory. The caller must rename or
+// remove it.
 func Beside(path string, b []byte, mode fs.FileMode) (string, error) {
 	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
 	if err != nil {
 		return "", err
 	}
 	if mode.Perm()&0o077 == 0 {
-		err = Restrict(f.Name()) // before there is anything to read
+		err = Restrict(f.Name()) // before writing any secret
 	} else {
 		err = f.Chmod(mode)
 	}
@@ -43,7 +43,7 @@ func Beside(path string, b []byte, mode fs.FileMode) (string, error) {
 	return f.Name(), nil
 }
 
-// SyncDir makes new names in a directory survive a loss of power.
+// SyncDir fsyncs a directory, so that new entries survive a power loss.
 func SyncDir(dir string) error { return SyncDirWith(dir, (*os.File).Sync) }
 
 // SyncDirWith is SyncDir with the caller's fsync, which a test can observe or fail.
@@ -54,7 +54,7 @@ func SyncRoot(dir *os.Root) error { return syncDir(dir.Open, ".", (*os.File).Syn
 
 func syncDir(open func(string) (*os.File, error), dir string, sync func(*os.File) error) error {
 	if runtime.GOOS == "windows" {
-		return nil // a directory cannot be synced there, and NTFS has names in its own journal
+		return nil // Windows cannot sync a directory, and NTFS journals its entries
 	}
 	d, err := open(dir)
 	if err != nil {

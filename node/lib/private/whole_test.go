@@ -8,8 +8,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestReplace: the new file has its own mode, whatever the old one's was, and
-// nothing else is left in the directory, also where it cannot be put into place.
+// TestReplace checks that the new file gets the requested mode, and that no temporary file
+// remains, even after a failure.
 func TestReplace(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "state")

@@ -2,9 +2,8 @@ package quota
 
 import "sync"
 
-// Places are what identities hold at once: so many all together, and each of them its
-// share at most, so that one does not keep all others out. They may be used from any
-// goroutine.
+// Slots limits concurrency in total and per identity, so that one identity cannot starve the
+// others. It is safe for concurrent use.
 type Places[K comparable] struct {
 	all, share int
 
@@ -13,13 +12,12 @@ type Places[K comparable] struct {
 	by    map[K]int // only entries above zero
 }
 
-// NewPlaces makes so many places, with the share of each identity.
+// NewSlots returns Slots with a total and a per-identity limit.
 func NewPlaces[K comparable](all, share int) *Places[K] {
 	return &Places[K]{all: all, share: share, by: map[K]int{}}
 }
 
-// Enter takes a place, or reports that there is none for this identity. Leave gives it
-// back.
+// Acquire takes a slot without blocking, and reports whether one was available to this identity.
 func (p *Places[K]) Enter(who K) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -31,7 +29,7 @@ func (p *Places[K]) Enter(who K) bool {
 	return true
 }
 
-// Leave gives back a place that Enter took.
+// Release frees a slot taken by Acquire.
 func (p *Places[K]) Leave(who K) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -41,7 +39,7 @@ func (p *Places[K]) Leave(who K) {
 	}
 }
 
-// Taken is how many places are taken.
+// Taken returns the number of slots in use.
 func (p *Places[K]) Taken() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

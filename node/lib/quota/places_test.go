@@ -13,10 +13,10 @@ func TestPlaces(t *testing.T) {
 	for range 3 {
 		enter("a", true)
 	}
-	enter("a", false) // has its share
+	enter("a", false) // per-identity limit reached
 	enter("b", true)
 	enter("b", true)
-	enter("c", false) // all are taken
+	enter("c", false) // total limit reached
 	p.Leave("a")
 	enter("c", true)
 	enter("a", false)

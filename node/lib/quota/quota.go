@@ -1,9 +1,9 @@
-// Package quota bounds how much one identity may ask for in a time, so that one
-// that was stolen, or runs wild, takes its own share and not that of others.
+// Package quota rate-limits each identity, so that a compromised or misbehaving one cannot
+// starve the others.
 //
-// It is a token bucket for each identity, and knows no clock. The number of
-// buckets is bounded: one that is full says nothing and is forgotten, and when
-// there is no place for another, all newcomers share one.
+// Each identity has a token bucket, and callers pass in the time. The number of buckets is
+// bounded: full buckets are evicted, and if there is still no room, new identities share one
+// overflow bucket.
 package quota
 
 import (
@@ -11,34 +11,34 @@ import (
 	"time"
 )
 
-// Rate is what one identity may do.
+// Rate is the limit for one identity.
 type Rate struct {
-	PerSecond float64 // in the long run
-	Burst     int     // at once, after a rest
+	PerSecond float64 // sustained rate
+	Burst     int     // bucket capacity
 }
 
-// Limiter counts what identities of a kind do. It may be used from any goroutine.
+// Limiter is a per-identity rate limiter. It is safe for concurrent use.
 type Limiter[K comparable] struct {
 	rate Rate
 	most int
 
 	mu      sync.Mutex // guards the rest
 	buckets map[K]bucket
-	rest    bucket // of all that found no place
+	rest    bucket // shared by identities beyond maxBuckets
 }
 
 type bucket struct {
-	spent float64 // tokens that are missing in a full bucket
+	spent float64 // tokens used; 0 means the bucket is full
 	at    time.Time
 }
 
-// New makes a limiter that tells at most so many identities apart.
+// New returns a limiter that tracks at most maxBuckets identities.
 func New[K comparable](rate Rate, most int) *Limiter[K] {
 	return &Limiter[K]{rate: rate, most: most, buckets: make(map[K]bucket)}
 }
 
-// Take takes one token of an identity. Zero means that there was one; else it is
-// how long until there is, and nothing was taken.
+// Take consumes one of the identity's tokens and returns 0. If none is available, it consumes
+// nothing and returns the time to wait.
 func (l *Limiter[K]) Take(who K, now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,7 +51,7 @@ func (l *Limiter[K]) Take(who K, now time.Time) time.Duration {
 	return wait
 }
 
-// Known is how many identities are told apart now.
+// Known returns the number of tracked identities.
 func (l *Limiter[K]) Known() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,7 +67,7 @@ func (l *Limiter[K]) take(b *bucket, now time.Time) time.Duration {
 	return 0
 }
 
-// refill gives back what time has earned. A clock that went back earns nothing.
+// refill adds tokens for the elapsed time, or none if the clock went backward.
 func (b *bucket) refill(rate Rate, now time.Time) {
 	if passed := now.Sub(b.at); passed > 0 {
 		b.spent = max(0, b.spent-passed.Seconds()*rate.PerSecond)
@@ -75,7 +75,7 @@ func (b *bucket) refill(rate Rate, now time.Time) {
 	b.at = now
 }
 
-// makePlaceLocked forgets the buckets that are full again.
+// evictFullLocked deletes full buckets and reports whether there is room for another.
 func (l *Limiter[K]) makePlaceLocked(now time.Time) bool {
 	for who, b := range l.buckets {
 		if b.refill(l.rate, now); b.spent == 0 {

@@ -19,7 +19,7 @@ func TestTake(t *testing.T) {
 		t.Errorf("the fourth has to wait for %s, want 500ms", wait)
 	}
 	if wait := l.Take("a", now); wait != 500*time.Millisecond {
-		t.Errorf("a refusal cost something: %s", wait)
+		t.Errorf("a rejected request consumed a token: %s", wait)
 	}
 	if wait := l.Take("b", now); wait != 0 {
 		t.Errorf("another has to wait for %s", wait)
@@ -31,7 +31,7 @@ func TestTake(t *testing.T) {
 		t.Errorf("in time: %s", wait)
 	}
 	if wait := l.Take("a", now.Add(-time.Hour)); wait <= 0 {
-		t.Error("a clock that went back earned something")
+		t.Error("a backward clock step added tokens")
 	}
 	now = now.Add(time.Hour)
 	taken := 0
@@ -43,7 +43,7 @@ func TestTake(t *testing.T) {
 	}
 }
 
-// In any run nobody does more than its rate allows, and the memory is bounded.
+// No identity exceeds its rate, and memory stays bounded.
 func TestNobodyExceeds(t *testing.T) {
 	rate := Rate{PerSecond: 20, Burst: 40}
 	for seed := range uint64(20) {
@@ -62,8 +62,7 @@ func TestNobodyExceeds(t *testing.T) {
 			}
 		}
 		for who, n := range done {
-			// Who was forgotten was full, and may begin with a burst again when
-			// it had shared the last bucket before: two bursts at most.
+			// An identity can use one burst from the overflow bucket and another from its own.
 			if most := 2*rate.Burst + int(now.Sub(start).Seconds()*rate.PerSecond) + 1; n > most {
 				t.Errorf("seed %d: %s did %d things in %s, at most %d", seed, who, n, now.Sub(start), most)
 			}
@@ -71,7 +70,7 @@ func TestNobodyExceeds(t *testing.T) {
 	}
 }
 
-// Made-up identities take places, never those of who is busy.
+// A flood of new identities must not evict an active one.
 func TestStrangersShare(t *testing.T) {
 	l := New[int](Rate{PerSecond: 1, Burst: 5}, 100)
 	now := time.Unix(1000, 0)
@@ -89,6 +88,6 @@ func TestStrangersShare(t *testing.T) {
 		taken++
 	}
 	if taken != 2 {
-		t.Errorf("who was there before the strangers had %d left, want 2", taken)
+		t.Errorf("the active identity had %d tokens left, want 2", taken)
 	}
 }

@@ -16,7 +16,7 @@ import (
 // with its contents and the directories above it, and the error is then syscall.EBUSY.
 func All(path string) error {
 	if runtime.GOOS == "windows" {
-		return os.RemoveAll(path) // a mount is a reparse point, which it does not follow
+		return os.RemoveAll(path) // a mount is a reparse point, which RemoveAll does not follow
 	}
 	if err := os.Remove(path); !errors.Is(err, fs.ErrExist) {
 		return ignoreMissing(err)

@@ -1,5 +1,5 @@
-// Package savedtext reads text files as people and their editors save them:
-// with a byte-order mark, in UTF-16, with the line ends of Windows.
+// Package savedtext decodes text files as editors save them: with a byte order mark, in
+// UTF-16, or with CRLF line endings.
 package savedtext
 
 import (
@@ -18,9 +18,9 @@ var (
 	markBE   = []byte{0xFE, 0xFF}
 )
 
-// Decode gives the text of a file as UTF-8, without a byte-order mark, with \n
-// at the end of its lines. Text in a code page of its own (Windows-1252, Latin
-// 1) is refused: which one it is can only be guessed. The result can share memory with b.
+// Decode returns text as UTF-8 with LF line endings and no byte order mark. It rejects legacy
+// code pages (Windows-1252, Latin-1), which cannot be detected reliably. The result can share
+// memory with b.
 func Decode(b []byte) ([]byte, error) {
 	text, err := UTF8(b)
 	if err != nil {
@@ -35,7 +35,7 @@ func Decode(b []byte) ([]byte, error) {
 	return bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), nil
 }
 
-// UTF8 removes the byte-order mark and turns UTF-16 into UTF-8. All else stays.
+// UTF8 removes the byte order mark and converts UTF-16 to UTF-8. It changes nothing else.
 func UTF8(b []byte) ([]byte, error) {
 	var order binary.ByteOrder
 	switch {
@@ -45,7 +45,7 @@ func UTF8(b []byte) ([]byte, error) {
 		b, order = b[2:], binary.LittleEndian
 	case bytes.HasPrefix(b, markBE):
 		b, order = b[2:], binary.BigEndian
-	case len(b) >= 2 && b[0] != 0 && b[1] == 0: // UTF-16 without its mark; no text has a zero byte
+	case len(b) >= 2 && b[0] != 0 && b[1] == 0: // UTF-16 without a BOM; other text has no zero bytes
 		order = binary.LittleEndian
 	case len(b) >= 2 && b[0] == 0 && b[1] != 0:
 		order = binary.BigEndian
@@ -62,7 +62,7 @@ func UTF8(b []byte) ([]byte, error) {
 	return []byte(string(utf16.Decode(units))), nil
 }
 
-// badByte is the place of the first byte that is no UTF-8; -1 if all is.
+// badByte returns the offset of the first invalid UTF-8 byte, or -1.
 func badByte(b []byte) int {
 	for i := 0; i < len(b); {
 		r, size := utf8.DecodeRune(b[i:])

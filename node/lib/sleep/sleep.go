@@ -1,4 +1,4 @@
-// Package sleep waits for a time that a context may cut short.
+// Package sleep provides a sleep that a context can interrupt.
 package sleep
 
 import (
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// For reports whether the time passed before ctx was done.
+// For sleeps for d. It returns false if ctx is done first.
 func For(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

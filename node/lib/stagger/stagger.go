@@ -1,7 +1,6 @@
-// Package stagger asks several hosts for one thing that any of them may have,
-// and does not wait for the silent: the next is asked when the one before has
-// failed or has had a while. Who was asked first may still be the one that
-// answers. (As browsers try the addresses of a site: RFC 8305.)
+// Package stagger sends hedged requests to equivalent hosts. The next attempt starts when the
+// previous one fails or a delay passes, and earlier attempts keep running, as in Happy
+// Eyeballs (RFC 8305).
 package stagger
 
 import (
@@ -9,13 +8,12 @@ import (
 	"time"
 )
 
-// First asks 0, 1, ... n-1 until one of them answers without an error, and gives
-// its answer. The others are told by their context, and First returns when all
-// have ended. When none answers, the errors are those of all that were asked, by
-// their number; nil stands for who was not asked, because ctx ended.
+// First calls ask for 0 to n-1 and returns the first successful result. It cancels the other
+// attempts and waits for them. If all fail, it returns their errors by index, with nil for
+// attempts that never started because ctx was done.
 //
-// Ask may call answering when an answer begins to come: nobody else is asked
-// then, however long the rest takes, unless it fails.
+// ask may call answering when a response starts to arrive. No further attempt then starts
+// unless that one fails.
 func First[T any](ctx context.Context, n int, while time.Duration,
 	ask func(ctx context.Context, i int, answering func()) (T, error)) (T, []error) {
 	type outcome struct {

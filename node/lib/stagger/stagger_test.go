@@ -15,9 +15,9 @@ var errAway = errors.New("away")
 
 const while = 250 * time.Millisecond
 
-// host is how one of those who are asked behaves.
+// host describes one simulated host's behavior.
 type host struct {
-	begins  time.Duration // answering is called; 0 never
+	begins  time.Duration // delay before answering is called; 0 means never
 	answers time.Duration
 	err     error
 }
@@ -27,7 +27,7 @@ var silent = host{answers: time.Hour}
 func TestFirst(t *testing.T) {
 	for name, c := range map[string]struct {
 		hosts []host
-		want  int // who answers; -1 nobody
+		want  int // index of the winning host; -1 if none
 		after time.Duration
 		asked int32
 	}{

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// These ports, and as many above them, are below the range that systems assign by
-// themselves. A port from ":0" can go to another connection as soon as it is closed.
+// This port range, and an equal one above it, is below the ephemeral range. A port from ":0"
+// can be reassigned as soon as it is closed.
 const lowestPort, ports = 10000, 11000
 
 // FreeAddress reserves a loopback address, for TCP and UDP, until the test ends. It is for

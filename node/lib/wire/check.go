@@ -10,9 +10,9 @@ import (
 var (
 	ErrTruncated = errors.New("msgpack: a declared length or count is larger than the rest of the input")
 	ErrTooDeep   = fmt.Errorf("msgpack: nested deeper than %d", MaxDepth)
-	ErrTrailing  = errors.New("msgpack: bytes after the value")
+	ErrTrailing  = errors.New("msgpack: trailing bytes after the value")
 	ErrType      = errors.New("msgpack: extension types and unassigned codes are not accepted")
-	ErrKey       = errors.New("msgpack: a map has a key twice or one that is neither text nor an integer")
+	ErrKey       = errors.New("msgpack: a map key is duplicated, or is not a string or integer")
 )
 
 // Check walks one msgpack value without allocating what it declares: every
@@ -29,8 +29,8 @@ func Check(b []byte) error {
 	return nil
 }
 
-// header splits the first code of b: what kind of value it opens, how long its
-// payload (text, bytes, numbers) or its number of elements is.
+// header parses the type code at the start of b. It returns the value's kind and its payload
+// length or element count.
 func header(b []byte) (kind byte, n uint64, rest []byte, err error) {
 	if len(b) == 0 {
 		return 0, 0, nil, ErrTruncated
@@ -157,8 +157,7 @@ func checkMap(b []byte, n uint64, depth int) ([]byte, error) {
 		if kind != kindText && kind != kindInt {
 			return nil, ErrKey
 		}
-		// A text key may be written with a short or a long length, an integer
-		// in several widths: compare what they mean.
+		// Strings and integers have several encodings, so compare decoded keys.
 		var key string
 		if kind == kindText {
 			key = "t" + string(body[:length])

@@ -94,8 +94,8 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// decodeAll decodes b into every target, both ways, and checks that this costs
-// no panic and no more memory than the size of b justifies.
+// decodeAll decodes b into every target, in strict and lenient mode. It checks that nothing
+// panics and that allocation is proportional to len(b).
 func decodeAll(t *testing.T, b []byte, all []any) (accepted int) {
 	t.Helper()
 	var v any
@@ -115,15 +115,15 @@ func decodeAll(t *testing.T, b []byte, all []any) (accepted int) {
 			}
 		}
 	})
-	// The largest element of the targets is an outer, which one byte (nil)
-	// makes; appending copies it, and both ways of decoding count.
+	// In the worst case one byte (nil) decodes to an outer struct. The factor covers slice growth
+	// and both modes.
 	if most := uint64(len(all)) * (64<<10 + uint64(len(b))*16*uint64(reflect.TypeFor[outer]().Size())); got > most {
 		t.Errorf("%d bytes %.20x... into %d targets allocated %d bytes; want at most %d", len(b), b, len(all), got, most)
 	}
 	return accepted
 }
 
-// bombs are short inputs that declare much, as they are and nested.
+// bombs returns short inputs that declare huge sizes, both plain and nested.
 func bombs() [][]byte {
 	var out [][]byte
 	for _, b := range []string{
@@ -152,8 +152,7 @@ func TestBombs(t *testing.T) {
 	}
 }
 
-// TestMemoryIsProportional decodes inputs that are as large as they say, made
-// of the smallest elements.
+// TestMemoryIsProportional decodes valid inputs that consist of many minimal elements.
 func TestMemoryIsProportional(t *testing.T) {
 	const n = 1 << 12
 	for name, b := range map[string][]byte{
@@ -169,15 +168,15 @@ func TestMemoryIsProportional(t *testing.T) {
 			if err := Check(b); err != nil {
 				t.Fatal(err)
 			}
-			for _, v := range targets() { // one by one: each has the bound for itself
+			for _, v := range targets() { // check the bound for each target separately
 				decodeAll(t, b, []any{v})
 			}
 		})
 	}
 }
 
-// FuzzCheck: what Check accepts is decoded without a panic and within memory
-// proportional to its size; what it refuses reaches no decoder.
+// FuzzCheck checks that accepted input decodes without a panic in proportional memory, and
+// that rejected input never reaches a decoder.
 func FuzzCheck(f *testing.F) {
 	for _, b := range bombs() {
 		f.Add(b)
@@ -200,7 +199,7 @@ func FuzzCheck(f *testing.F) {
 	})
 }
 
-// checkAgain: what was decoded is encoded to bytes that Check accepts.
+// checkAgain checks that a decoded value re-encodes to bytes that Check accepts.
 func checkAgain(t *testing.T, b []byte) {
 	var v any
 	if Unmarshal(b, &v) != nil {

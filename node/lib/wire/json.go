@@ -11,14 +11,12 @@ import (
 	"unicode/utf8"
 )
 
-// StrictJSON decodes one JSON value into v, which must point to a zero value.
-// encoding/json alone takes "rOLE" for Role, the last of two equal keys, and
-// unknown keys: two readers of one signed request could then see two requests.
-// Here a key must be written exactly as the field's json tag, occur once and
-// be known; text must be valid UTF-8, nesting at most MaxDepth, and nothing
-// may follow the value. Types with their own UnmarshalJSON are not supported
-// inside v. A field without a json tag is not part of the format, nor is one
-// that an embedded struct would lend.
+// StrictJSON decodes one JSON value into v, which must point to a zero value. encoding/json
+// ignores case and accepts duplicate and unknown keys, so two readers could interpret one
+// signed request differently. StrictJSON requires each key to match a json tag exactly and to
+// occur once. It also rejects invalid UTF-8, nesting beyond MaxDepth and trailing data. Custom
+// UnmarshalJSON methods, untagged fields and fields promoted from embedded structs are not
+// supported.
 func StrictJSON(b []byte, v any) error {
 	if !utf8.Valid(b) {
 		return fmt.Errorf("JSON: not valid UTF-8")
@@ -37,12 +35,11 @@ func StrictJSON(b []byte, v any) error {
 	return nil
 }
 
-// place is where in the document a value stands. Its text is made for errors
-// only: made for every value, a long key above many values would cost the
-// square of the input.
+// jsonPath is a value's location in the document. It is formatted only for errors, because
+// formatting it for every value would take quadratic time with a long key.
 type place struct {
 	above *place
-	key   *string // of an object; nil in an array
+	key   *string // object key; nil for an array element
 	index int
 }
 
@@ -61,8 +58,7 @@ func (p *place) String() string {
 	return path[max(0, len(path)-200):]
 }
 
-// strictValue reads one value from dec that is to become a t. t may be nil
-// below an any.
+// strictValue validates the next value in dec against type t. t is nil inside an any.
 func strictValue(dec *json.Decoder, t reflect.Type, at *place, depth int) error {
 	tok, err := dec.Token()
 	if err != nil {
@@ -122,8 +118,8 @@ func strictValue(dec *json.Decoder, t reflect.Type, at *place, depth int) error 
 	return nil
 }
 
-// keyType is the type that the value of a key of a t becomes, nil for any;
-// false if t has no such key.
+// keyType returns the type of the given key's value in t, or nil for any. It returns false if
+// t has no such key.
 func keyType(t reflect.Type, key string) (reflect.Type, bool) {
 	if t == nil {
 		return nil, true

@@ -37,7 +37,7 @@ func TestStrictJSON(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		in   string
-		err  string // part of it; empty: accepted
+		err  string // substring of the error; empty if accepted
 	}{
 		{"empty object", `{}`, ""},
 		{"all keys", `{"Role":"a","Limit":1,"Date":1.5,"On":true,"Key":"AQI=","IDs":["x"],"Targets":[{"Key":"k","Values":["v"]}],` +
@@ -123,8 +123,8 @@ func TestStrictJSONDepth(t *testing.T) {
 	}
 }
 
-// TestStrictJSONErrorsAreShort: a key of the sender's choice must not make the
-// message as long as the request, nor the work more than its length.
+// TestStrictJSONErrorsAreShort checks that a long key causes neither a long error nor
+// superlinear work.
 func TestStrictJSONErrorsAreShort(t *testing.T) {
 	long := strings.Repeat("k", 20<<10)
 	for name, in := range map[string]string{
@@ -149,7 +149,7 @@ func TestStrictJSONErrorsAreShort(t *testing.T) {
 	}
 }
 
-// oracle compares what StrictJSON made of b with two other readings of it.
+// oracle compares StrictJSON's result with two independent decodings of b.
 func oracle(t *testing.T, b []byte, got *request) {
 	t.Helper()
 	var want request
@@ -164,7 +164,7 @@ func oracle(t *testing.T, b []byte, got *request) {
 	if !reflect.DeepEqual(*got, want) {
 		t.Fatalf("%q:\n got %+v\nwant %+v", b, *got, want)
 	}
-	// A reading that merges equal keys must have merged none.
+	// Decoding into a map merges duplicate keys, so the key count must not drop.
 	var tree any
 	if err := json.Unmarshal(b, &tree); err != nil {
 		t.Fatal(err)
@@ -185,8 +185,8 @@ func oracle(t *testing.T, b []byte, got *request) {
 	}
 }
 
-// keysWritten counts the keys as they stand in b, and its brackets' depth. It
-// looks at bytes: a text is a key if a colon follows.
+// keysWritten counts the keys in the raw bytes, and the maximum nesting depth. A key is a
+// string followed by a colon.
 func keysWritten(t *testing.T, b []byte) (keys, deepest int) {
 	t.Helper()
 	depth := 0
@@ -226,7 +226,7 @@ func keysOf(v any) (n int) {
 	return n
 }
 
-// FuzzStrictJSON: what StrictJSON accepts means the same to every reader.
+// FuzzStrictJSON checks that other decoders agree on any input that StrictJSON accepts.
 func FuzzStrictJSON(f *testing.F) {
 	for _, s := range []string{
 		`{}`, `null`, `{"Role":"a","\u0052ole":"b"}`, `{"role":"a"}`, `{"Params":{"a":["1"],"A":[]}}`, `{"Any":{"x":[1,{"y":null}]}}`,

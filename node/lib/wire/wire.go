@@ -1,11 +1,10 @@
-// Package wire turns structs into bytes and foreign bytes into structs, and
-// nothing reaches a decoder before its length and its structure were checked.
+// Package wire encodes structs and decodes untrusted input. It checks length and structure
+// before any input reaches a decoder.
 //
-// Bodies are msgpack maps with short field names. msgpack libraries allocate
-// what a count in the input declares, so five foreign bytes can ask for
-// gigabytes; Check walks the bytes first and refuses a count that the rest of
-// the input cannot hold. Encoding is canonical (sorted map keys, struct fields
-// in order of declaration): equal values give equal bytes.
+// Bodies are msgpack maps with short field names. msgpack libraries allocate according to
+// declared counts, so five malicious bytes can request gigabytes. Check therefore rejects any
+// count that the remaining input cannot hold. Encoding is canonical (sorted map keys, struct
+// fields in declaration order), so equal values produce equal bytes.
 package wire
 
 import (
@@ -22,11 +21,10 @@ import (
 // MaxDepth is the deepest nesting that Check accepts.
 const MaxDepth = 32
 
-// Marshal encodes v. It fails only for types that msgpack cannot encode, which
-// is a mistake of ours.
+// Marshal encodes v. It fails only for unsupported types, which is a programming error.
 func Marshal(v any) ([]byte, error) { return Append(nil, v) }
 
-// Append is Marshal at the end of b.
+// Append appends the encoding of v to b.
 func Append(b []byte, v any) ([]byte, error) {
 	buf := bytes.NewBuffer(b)
 	enc := msgpack.NewEncoder(buf)
@@ -38,7 +36,7 @@ func Append(b []byte, v any) ([]byte, error) {
 	return buf.Bytes(), nil
 }
 
-// MustMarshal is Marshal for our own types, whose failure is a broken invariant.
+// MustMarshal is like Marshal but panics on error. Use it only for fleet's own types.
 func MustMarshal(v any) []byte {
 	b, err := Marshal(v)
 	if err != nil {
@@ -51,8 +49,8 @@ func MustMarshal(v any) []byte {
 // fields are ignored: peers of the next release may send them.
 func Unmarshal(b []byte, v any) error { return unmarshal(b, v, false) }
 
-// UnmarshalStrict is Unmarshal for bytes that are signed or decide something:
-// unknown fields are refused. (Check already refuses duplicate keys.)
+// UnmarshalStrict is like Unmarshal but rejects unknown fields. Use it for signed or
+// authoritative data. Check already rejects duplicate keys.
 func UnmarshalStrict(b []byte, v any) error { return unmarshal(b, v, true) }
 
 func unmarshal(b []byte, v any, strict bool) error {

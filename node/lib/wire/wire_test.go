@@ -156,7 +156,7 @@ func TestReadFrame(t *testing.T) {
 		in   string
 		max  int
 		want string
-		err  string // part of it; empty: none
+		err  string // substring of the error; empty on success
 	}{
 		{"empty body", "\x00\x00\x00\x00", 0, "", ""},
 		{"body", "\x00\x00\x00\x02hi", 2, "hi", ""},

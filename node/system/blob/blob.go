@@ -1,20 +1,18 @@
-// Package blob keeps content under its SHA-256: what commands printed, the
-// details of their steps, and other bulk that only its digest and size of go
-// through the log.
+// Package blob is a content-addressed store (SHA-256) for command output, step details and
+// other bulk data. Only a blob's digest and size go into the Raft log.
 //
-//   - A blob is immutable and either whole or absent. It is written to a
-//     temporary file, synced, renamed to its digest, and the directory is
-//     synced; leftovers of a crash are removed by Open. Reading verifies it.
-//   - A Writer never fails while it is written to: whoever produces the bytes
-//     is not disturbed by our disk. It counts and hashes all of them, keeps at
-//     most its cap, and says at Commit what went wrong.
-//   - The store stays within its room, which may change: other parts share the
-//     budget, and the disk. When room is needed, the blobs that
-//     were written longest ago go first; a pinned one never goes. When all
-//     that is left is pinned, the store refuses.
+//   - Blobs are immutable and written atomically: to a temporary file, which
+//     is synced and renamed, followed by a directory sync. Open removes
+//     temporary files left by a crash. Reads verify the digest.
+//   - Writer.Write never fails, so disk errors do not affect the producer. It
+//     counts and hashes all bytes, stores up to its cap, and defers errors to
+//     Commit.
+//   - The store stays within a quota, which can change because other components
+//     share the disk budget. It evicts the oldest unpinned blobs first, and
+//     rejects writes when only pinned blobs remain.
 //
-// There are no subdirectories: Pack keeps the files few, and a flat directory
-// needs one sync less for each.
+// The directory is flat: Pack keeps the file count low, and subdirectories would cost an extra
+// sync per blob.
 package blob
 
 import (
@@ -41,17 +39,17 @@ import (
 const (
 	tempPrefix = "tmp-"
 
-	// minimum is what the smallest blob counts for: a file takes a block.
+	// minimum is the smallest size charged for a blob: one file system block.
 	minimum = 4 << 10
 )
 
-// Ref is what a Writer made of what was written to it.
+// Ref describes a written blob.
 type Ref struct {
-	Digest fleet.Digest // of the stored bytes: the blob's name
+	Digest fleet.Digest // digest of the stored bytes; the blob's name
 	Size   int64        // bytes stored
 	Total  int64        // bytes written
 
-	TotalDigest fleet.Digest // of all bytes written
+	TotalDigest fleet.Digest // digest of all bytes written
 	Truncated   bool         // Total is more than Size
 }
 
@@ -63,46 +61,45 @@ type Store struct {
 
 	packing sync.Mutex // held by CacheAll: two equal packs would share one file
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	blobs map[fleet.Digest]*blob
-	small map[fleet.Digest]struct{} // those that may be packed
-	used  int64                     // by blobs and by what writers reserved
-	temps int                       // makes names of temporary files
+	small map[fleet.Digest]struct{} // blobs eligible for packing
+	used  int64                     // bytes used by blobs or reserved by writers
+	temps int                       // counter for temporary file names
 }
 
 type blob struct {
 	size    int64
 	written time.Time
 	pins    int
-	pack    *pack // nil: it is a file of its own
-	at      int64 // where it begins in its pack
+	pack    *pack // nil for a standalone file
+	at      int64 // offset in the pack
 }
 
-// Room is what a store asks for its room.
+// Room provides a store's disk quota.
 type Room interface {
-	// Room is how many bytes a store that takes used bytes may take.
+	// Room returns the quota in bytes, given the store's current usage.
 	Room(used int64) int64
-	// Drop is told of each blob that was given up for room.
+	// Drop is called for each evicted blob.
 	Drop(bytes int64)
 }
 
-// fixed is a room that does not change.
+// fixed is a constant quota.
 type fixed int64
 
 func (f fixed) Room(int64) int64 { return int64(f) }
 func (fixed) Drop(int64)         {}
 
-// Open opens a store that has a budget to itself, in bytes.
+// Open opens a store with a fixed budget in bytes.
 func Open(dir string, budget int64) (*Store, error) {
 	if budget <= 0 {
-		return nil, fmt.Errorf("blob store %s: a budget of %d bytes", dir, budget)
+		return nil, fmt.Errorf("blob store %s: invalid budget of %d bytes", dir, budget)
 	}
 	return OpenIn(dir, fixed(budget))
 }
 
-// OpenIn opens the store in dir, which is made if it does not exist, and
-// removes what a crash left half-written. The methods of room are called while
-// the store is locked.
+// OpenIn opens or creates the store in dir, and removes partial files left by a crash. The
+// methods of room are called with the store locked.
 func OpenIn(dir string, room Room) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("blob store: %w", err)
@@ -145,7 +142,7 @@ func (s *Store) scan() error {
 		}
 		s.addLocked(d, &blob{size: info.Size(), written: info.ModTime()})
 	}
-	for _, p := range packs { // after the files: what is in both was packed when a crash came
+	for _, p := range packs { // packs come last, to supersede files left by a crash during packing
 		if err := s.openPack(p.Name(), p.Size(), p.ModTime()); err != nil {
 			return err
 		}
@@ -153,7 +150,7 @@ func (s *Store) scan() error {
 	return nil
 }
 
-// addLocked takes a blob that is a file of its own into the books.
+// addLocked indexes a standalone blob and charges it to the quota.
 func (s *Store) addLocked(d fleet.Digest, b *blob) {
 	s.blobs[d] = b
 	s.used += cost(b.size)
@@ -173,13 +170,13 @@ func parseName(name string) (fleet.Digest, bool) {
 
 func cost(size int64) int64 { return max(size, minimum) }
 
-// Close closes the directory. Readers and writers that are open go on.
+// Close closes the directory. Open readers and writers are not closed.
 func (s *Store) Close() error { return s.root.Close() }
 
 // Put stores b. When it returns, the blob survives a crash.
 func (s *Store) Put(b []byte) (Ref, error) { return s.put(b, s.Create) }
 
-// Cache stores b without waiting for the disk: for what can be had again.
+// Cache stores b without fsync. Use it for data that can be fetched again.
 func (s *Store) Cache(b []byte) (Ref, error) { return s.put(b, s.CreateCached) }
 
 func (s *Store) put(b []byte, create func(cap int64) (*Writer, error)) (Ref, error) {
@@ -197,7 +194,7 @@ func (s *Store) put(b []byte, create func(cap int64) (*Writer, error)) (Ref, err
 	return w.Commit()
 }
 
-// touch makes a blob that is there the last to go.
+// touch moves a blob to the end of the eviction order, and reports whether it exists.
 func (s *Store) touch(d fleet.Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -208,7 +205,7 @@ func (s *Store) touch(d fleet.Digest) bool {
 	return ok
 }
 
-// Has reports whether a blob is there.
+// Has reports whether a blob exists.
 func (s *Store) Has(d fleet.Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -216,8 +213,8 @@ func (s *Store) Has(d fleet.Digest) bool {
 	return ok
 }
 
-// Fits reports whether there is room for a blob of n bytes: if all go that may, or,
-// with spare, if none has to.
+// Fits reports whether n more bytes fit after evicting unpinned blobs or, if noEvict is set,
+// without evicting any.
 func (s *Store) Fits(n int64, spare bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -230,8 +227,8 @@ func (s *Store) Fits(n int64, spare bool) bool {
 	return stays+cost(n) <= s.room.Room(s.used)
 }
 
-// Pin keeps a blob from being given up for room until Unpin was called as
-// often. It reports whether the blob is there. Pins do not survive the process.
+// Pin protects a blob from eviction until a matching Unpin, and reports whether the blob
+// exists. Pins are not persisted.
 func (s *Store) Pin(d fleet.Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -242,7 +239,7 @@ func (s *Store) Pin(d fleet.Digest) bool {
 	return ok
 }
 
-// Unpin takes back one Pin.
+// Unpin undoes one Pin.
 func (s *Store) Unpin(d fleet.Digest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -251,7 +248,7 @@ func (s *Store) Unpin(d fleet.Digest) {
 	}
 }
 
-// List names all blobs, in ascending order, with their sizes.
+// List returns all blobs, sorted by digest.
 func (s *Store) List() []Ref {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -263,14 +260,14 @@ func (s *Store) List() []Ref {
 	return all
 }
 
-// Used is how many bytes of the budget are taken.
+// Used returns the bytes charged to the budget.
 func (s *Store) Used() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.used
 }
 
-// Remove removes a blob, pinned or not. That it is not there is no error.
+// Remove deletes a blob, even if it is pinned. A missing blob is not an error.
 func (s *Store) Remove(d fleet.Digest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -285,7 +282,7 @@ func (s *Store) removeLocked(d fleet.Digest) error {
 	if b.pack != nil {
 		delete(s.blobs, d)
 		if b.pack.blobs--; b.pack.blobs > 0 {
-			return nil // its bytes go with the others
+			return nil // the space is freed with the pack's last blob
 		}
 		return s.dropPackLocked(b.pack)
 	}
@@ -300,7 +297,7 @@ func (s *Store) removeLocked(d fleet.Digest) error {
 
 // Get opens a blob. The error is of kind NotFound when it is not there.
 func (s *Store) Get(d fleet.Digest) (*Reader, error) {
-	s.mu.Lock() // so that it is not packed meanwhile
+	s.mu.Lock() // prevents concurrent packing
 	defer s.mu.Unlock()
 	b, ok := s.blobs[d]
 	if !ok {
@@ -340,8 +337,8 @@ func (s *Store) Bytes(d fleet.Digest, max int64) (b []byte, err error) {
 	return io.ReadAll(r)
 }
 
-// ReadAt reads a part of a blob, whose digest it cannot check; 0 when it is not
-// there.
+// ReadAt reads part of a blob without verifying its digest. It returns 0 if the blob's file
+// does not exist.
 func (s *Store) ReadAt(d fleet.Digest, b []byte, off int64) int {
 	f, err := s.root.Open(d.String())
 	if err != nil {
@@ -352,9 +349,8 @@ func (s *Store) ReadAt(d fleet.Digest, b []byte, off int64) int {
 	return n
 }
 
-// Reader reads one blob. Where the end is due it reports an error of kind
-// Corrupt instead if the bytes were not those of the digest; the blob is gone
-// then, so that who has it is asked the next time.
+// Reader reads one blob. On a digest mismatch it returns a Corrupt error instead of io.EOF and
+// deletes the blob, so that the next read fetches it from another host.
 type Reader struct {
 	store *Store
 	f     *os.File
@@ -371,16 +367,16 @@ func (r *Reader) Read(b []byte) (int, error) {
 	n, err := r.from.Read(b)
 	_, _ = r.hash.Write(b[:n]) // a hash never fails
 	if errors.Is(err, io.EOF) && fleet.Digest(r.hash.Sum(nil)) != r.want {
-		damaged := fleet.Errorf(fleet.Corrupt, "blob %s is damaged on this host's disk", r.want)
+		damaged := fleet.Errorf(fleet.Corrupt, "blob %s is corrupt on this host's disk", r.want)
 		return n, errors.Join(damaged, r.store.Remove(r.want))
 	}
 	return n, err
 }
 
-// Close ends the reading.
+// Close closes the blob's file.
 func (r *Reader) Close() error { return r.f.Close() }
 
-// reserve takes n bytes of the room, giving up old blobs if need be.
+// reserve charges n bytes to the quota, evicting old blobs if necessary.
 func (s *Store) reserve(n int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -389,18 +385,17 @@ func (s *Store) reserve(n int64) error {
 		if err := s.evictLocked(s.used+n-room, room); err != nil {
 			return err
 		}
-		room = s.room.Room(s.used) // the disk may have got more than we gave up, or less
+		room = s.room.Room(s.used) // free disk space may have changed by more or less than was evicted
 	}
 	if s.used+n > room {
-		return fleet.Errorf(fleet.TooLarge, "the store of outputs %s is full (%d of %d bytes are in use and none can be given up)",
-			s.dir, s.used, room).WithHint("results wait here until the quorum has them; see whether this host reaches it, and the space of its disk")
+		return fleet.Errorf(fleet.TooLarge, "the output store %s is full (%d of %d bytes in use, and nothing can be evicted)",
+			s.dir, s.used, room).WithHint("results are kept until the quorum receives them; check this host's connection to the voters and its free disk space")
 	}
 	s.used += n
 	return nil
 }
 
-// Trim gives up old blobs until the store is within its room, which may have
-// shrunk since it was filled.
+// Trim evicts old blobs until the store is within its quota, which may have shrunk.
 func (s *Store) Trim() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -411,10 +406,10 @@ func (s *Store) Trim() error {
 	return s.evictLocked(s.used-room, room)
 }
 
-// evictable is what is given up at once: a blob, or a pack with all that is in it.
+// evictable is a unit of eviction: a standalone blob or a whole pack.
 type evictable struct {
 	blobs   []fleet.Digest
-	written time.Time // the last one
+	written time.Time // write time of the newest blob
 	cost    int64
 }
 
@@ -447,8 +442,8 @@ func (s *Store) evictableLocked() []evictable {
 	return all
 }
 
-// evictLocked gives up the unpinned blobs that were written longest ago until
-// n bytes are free, and some more so that the next need not search again.
+// evictLocked evicts the oldest unpinned blobs to free n bytes, plus a margin so that the next
+// write need not scan again.
 func (s *Store) evictLocked(n, room int64) error {
 	old := s.evictableLocked()
 	sort.Slice(old, func(i, j int) bool { return old[i].written.Before(old[j].written) })
@@ -482,26 +477,25 @@ func (s *Store) tempName() string {
 	return fmt.Sprintf("%s%d-%d", tempPrefix, os.Getpid(), s.temps)
 }
 
-// Writer makes one blob. It is not safe for concurrent use.
+// Writer writes one blob. It is not safe for concurrent use.
 type Writer struct {
 	store *Store
 	cap   int64
 
-	name     string   // of the temporary file
+	name     string   // temporary file name
 	f        *os.File // nil when closed
 	reserved int64
 	durable  bool
 	pin      bool
 
-	hash   hash.Hash // of all bytes
-	size   int64     // stored
-	total  int64     // written
+	hash   hash.Hash // covers all bytes written
+	size   int64     // bytes stored
+	total  int64     // bytes written
 	digest *fleet.Digest
-	err    error // the first one of storing
+	err    error // first storage error
 }
 
-// Create begins a blob of which at most cap bytes are stored. It must be ended
-// with Commit or Abort.
+// Create starts a blob that stores at most cap bytes. The caller must call Commit or Abort.
 func (s *Store) Create(cap int64) (*Writer, error) {
 	w := &Writer{store: s, cap: max(cap, 0), name: s.tempName(), hash: sha256.New(), durable: true}
 	if err := w.reserve(minimum); err != nil {
@@ -510,14 +504,13 @@ func (s *Store) Create(cap int64) (*Writer, error) {
 	f, err := s.root.OpenFile(w.name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		s.release(w.reserved)
-		return nil, s.plain("make a blob", err)
+		return nil, s.plain("create a blob", err)
 	}
 	w.f = f
 	return w, nil
 }
 
-// CreateCached is Create for what can be had again: Commit does not wait for the
-// disk.
+// CreateCached is like Create, but Commit skips fsync. Use it for data that can be fetched again.
 func (s *Store) CreateCached(cap int64) (*Writer, error) {
 	w, err := s.Create(cap)
 	if err == nil {
@@ -529,13 +522,13 @@ func (s *Store) CreateCached(cap int64) (*Writer, error) {
 // Pin makes Commit pin the blob.
 func (w *Writer) Pin() { w.pin = true }
 
-// Write takes bytes and never fails: Commit reports what went wrong.
+// Write never fails; Commit reports any error.
 func (w *Writer) Write(b []byte) (int, error) {
 	if keep := min(int64(len(b)), w.cap-w.size); keep > 0 && w.err == nil {
 		w.err = w.keep(b[:keep])
 	}
 	if w.total <= w.cap && w.total+int64(len(b)) > w.cap {
-		// The stored part ends within b: note its digest, hash on for the total.
+		// The cap falls within b. Record the stored part's digest, then keep hashing for the total.
 		_, _ = w.hash.Write(b[:w.cap-w.total])
 		d := fleet.Digest(w.hash.Sum(nil))
 		w.digest = &d
@@ -559,8 +552,8 @@ func (w *Writer) keep(b []byte) error {
 	return nil
 }
 
-// reserve makes sure that n bytes are taken of the budget, in steps: not each
-// small write should lock the store.
+// reserve grows the reservation to at least n bytes. It reserves ahead, so that small writes
+// do not each lock the store.
 func (w *Writer) reserve(n int64) error {
 	if n <= w.reserved {
 		return nil
@@ -575,19 +568,19 @@ func (w *Writer) reserve(n int64) error {
 	return nil
 }
 
-// ReadAt reads what is stored so far, between two calls of Write.
+// ReadAt reads the bytes stored so far. It must not run concurrently with Write.
 func (w *Writer) ReadAt(b []byte, off int64) int {
 	if w.f == nil {
 		return 0
 	}
-	n, _ := w.f.ReadAt(b[:max(0, min(int64(len(b)), w.size-off))], off) // what cannot be read now may be later
+	n, _ := w.f.ReadAt(b[:max(0, min(int64(len(b)), w.size-off))], off) // the caller can retry a short read
 	return n
 }
 
 // Stored is how many bytes ReadAt can read.
 func (w *Writer) Stored() int64 { return w.size }
 
-// Total is how many bytes were written, TotalDigest their SHA-256.
+// Total returns the number of bytes written.
 func (w *Writer) Total() int64 { return w.total }
 
 // TotalDigest is the SHA-256 of all bytes written so far.
@@ -601,7 +594,7 @@ func (w *Writer) Digest() fleet.Digest {
 	return w.TotalDigest()
 }
 
-// Abort gives up the blob. After Commit it does nothing.
+// Abort discards the blob. After Commit it does nothing.
 func (w *Writer) Abort() error {
 	if w.f == nil {
 		return nil
@@ -610,26 +603,25 @@ func (w *Writer) Abort() error {
 	w.f = nil
 	w.store.release(w.reserved)
 	if err = errors.Join(err, w.store.root.Remove(w.name)); err != nil {
-		return fmt.Errorf("give up a blob: %w", err)
+		return fmt.Errorf("discard a blob: %w", err)
 	}
 	return nil
 }
 
-// Commit stores the blob; when it returns without an error, the blob survives
-// a crash. With an error nothing may be relied on to be stored, but the totals
-// of Ref are right.
+// Commit stores the blob durably. After an error the blob may not be stored, but the totals in
+// Ref are still valid.
 func (w *Writer) Commit() (Ref, error) {
 	ref := Ref{
 		Digest: w.Digest(), Size: min(w.total, w.cap), Total: w.total, TotalDigest: w.TotalDigest(), Truncated: w.total > w.cap,
 	}
 	lost := func(err error) (Ref, error) {
-		_ = w.Abort() // the first error says more
+		_ = w.Abort() // report the original error
 		ref.Digest, ref.Size, ref.Truncated = fleet.Digest{}, 0, ref.Total > 0
 		return ref, err
 	}
 	switch {
 	case w.f == nil:
-		return lost(errors.New("commit of a blob that was ended before"))
+		return lost(errors.New("the blob was already committed or aborted"))
 	case w.err != nil:
 		return lost(w.err)
 	}
@@ -655,7 +647,7 @@ func (w *Writer) Commit() (Ref, error) {
 	return ref, nil
 }
 
-// adopt renames a written file to its digest and takes it into the books.
+// adopt renames a written file to its digest and indexes it.
 func (s *Store) adopt(w *Writer, ref Ref) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -664,7 +656,7 @@ func (s *Store) adopt(w *Writer, ref Ref) error {
 	if there && b.pack != nil {
 		err = s.root.Remove(w.name)
 	} else if err = s.root.Rename(w.name, ref.Digest.String()); there && errors.Is(err, fs.ErrPermission) {
-		// Windows does not replace a file that somebody reads. It has these bytes.
+		// Windows cannot replace an open file. The existing file has the same content.
 		err = s.root.Remove(w.name)
 	}
 	if err != nil {
@@ -682,12 +674,12 @@ func (s *Store) adopt(w *Writer, ref Ref) error {
 	return nil
 }
 
-// plain says what a person can do about an error of the disk.
+// diskError wraps an I/O error, with a specific message for a full or read-only disk.
 func (s *Store) plain(what string, err error) error {
 	switch {
 	case disk.IsFull(err):
 		return fleet.Errorf(fleet.Unavailable, "%s: the disk of %s is full", what, filepath.Clean(s.dir)).
-			WithHint("free some space there")
+			WithHint("free some space on that disk")
 	case errors.Is(err, syscall.EROFS):
 		return fleet.Errorf(fleet.Unavailable, "%s: the disk of %s is read-only", what, filepath.Clean(s.dir))
 	}

@@ -178,7 +178,7 @@ func TestOpenAfterACrash(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, _ = w.Write(content(2, 5000)) // and then the crash
+	_, _ = w.Write(content(2, 5000)) // never committed, as in a crash
 	testcheck.NoError(t, os.WriteFile(filepath.Join(dir, "README"), []byte("not a blob"), 0o600))
 	s = open(t, dir, 1<<20)
 	if names := files(t, dir); strings.Join(names, " ") != ref.Digest.String()+" README" && strings.Join(names, " ") != "README "+ref.Digest.String() {
@@ -255,7 +255,7 @@ func TestBudgetGivesUpTheOldestAndNeverThePinned(t *testing.T) {
 	if !s.Pin(refs[0].Digest) {
 		t.Fatal("pin of a blob that is there")
 	}
-	if _, err := s.Put(content(1, 10_000)); err != nil { // again: now it is young
+	if _, err := s.Put(content(1, 10_000)); err != nil { // storing it again makes it the newest
 		t.Fatal(err)
 	}
 	if _, err := s.Put(content(100, 30_000)); err != nil {
@@ -382,7 +382,7 @@ func FuzzParseName(f *testing.F) {
 	})
 }
 
-// shared is a room that others take from.
+// shared is a quota that shrinks as other components use the budget.
 type shared struct {
 	room    int64
 	dropped []int64
@@ -391,8 +391,7 @@ type shared struct {
 func (s *shared) Room(int64) int64 { return s.room }
 func (s *shared) Drop(n int64)     { s.dropped = append(s.dropped, n) }
 
-// A store gives up its oldest blobs when others need the room, and never one
-// that is pinned.
+// A store evicts its oldest unpinned blobs when its quota shrinks.
 func TestRoomThatShrinks(t *testing.T) {
 	room := &shared{room: 1 << 20}
 	s, err := OpenIn(t.TempDir(), room)

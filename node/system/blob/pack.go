@@ -16,33 +16,32 @@ import (
 	"fleet/node/lib/private"
 )
 
-// This file packs small blobs: what a host says of one command has a few hundred
-// bytes, and as a file of its own it takes a block and an inode. A pack is a file
-// of many: magic with version, u32 count, for each blob its digest and u32 size,
-// then the blobs, in the same order. It is given up as a whole.
+// Small blobs are combined into packs, because a result of a few hundred bytes would otherwise
+// use a block and an inode. A pack has a versioned magic, a u32 count, each blob's digest and
+// u32 size, and then the blobs in the same order. It is evicted as a whole.
 const (
 	packMagic  = "fleetpk\x01"
 	packPrefix = "pack-"
 	packEntry  = len(fleet.Digest{}) + 4
 
-	packBelow = 16 << 10    // bytes: what has more stays a file
-	packLeast = 1024        // blobs: fewer wait for more
-	packMost  = 4096        // blobs
-	packSize  = 4 << 20     // bytes, about
-	packAfter = time.Minute // what was just written is about to be read
+	packBelow = 16 << 10    // bytes; larger blobs are not packed
+	packLeast = 1024        // packing waits for this many blobs
+	packMost  = 4096        // blobs per pack
+	packSize  = 4 << 20     // approximate bytes per pack
+	packAfter = time.Minute // minimum age, since new blobs are likely to be read
 
-	// batchLeast is the number of blobs whose files cost more than the syncs of a pack.
+	// minBatch is the batch size from which syncing one pack is cheaper than creating separate files.
 	batchLeast = 16
 
-	// packedCost is what a packed blob counts for at least: its place in the books
-	// takes memory, which the budget bounds too.
+	// packedCost is the minimum charge for a packed blob, so that the budget also bounds the
+	// index's memory.
 	packedCost = 2 << 10
 )
 
 type pack struct {
 	name  string
-	cost  int64 // of the budget
-	blobs int   // that are still wanted
+	cost  int64 // bytes charged to the budget
+	blobs int   // blobs not yet removed
 }
 
 // packed is a blob in a pack.
@@ -51,8 +50,8 @@ type packed struct {
 	size   uint32
 }
 
-// Pack puts small blobs together, as long as there are enough of them. A release
-// that knows no packs takes what is in them for absent.
+// Pack combines small blobs into packs while there are enough of them. Releases without pack
+// support treat packed blobs as missing.
 func (s *Store) Pack() error {
 	for {
 		some := s.packable(time.Now())
@@ -65,7 +64,7 @@ func (s *Store) Pack() error {
 	}
 }
 
-// packable are the blobs of the next pack, oldest first; none while they are few.
+// packable returns the blobs for the next pack, oldest first, or nil if there are too few.
 func (s *Store) packable(now time.Time) []fleet.Digest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,7 +97,7 @@ func (s *Store) pack(some []fleet.Digest) error {
 		b, err := s.Bytes(d, packBelow)
 		if err != nil {
 			if kind := fleet.KindOf(err); kind == fleet.NotFound || kind == fleet.Corrupt {
-				continue // it is gone
+				continue // the blob was removed
 			}
 			return err
 		}
@@ -159,8 +158,7 @@ func (s *Store) writePack(entries []packed, content []byte) error {
 	return s.adoptPackLocked(name, w.size, entries, time.Now())
 }
 
-// adoptPackLocked takes the blobs of a pack into the books, and removes the files
-// that had them.
+// adoptPackLocked indexes a pack's blobs and removes their standalone files.
 func (s *Store) adoptPackLocked(name string, size int64, entries []packed, written time.Time) error {
 	p := &pack{name: name, cost: max(size, int64(len(entries))*packedCost)}
 	s.used += p.cost
@@ -172,7 +170,7 @@ func (s *Store) adoptPackLocked(name string, size int64, entries []packed, writt
 		case b == nil:
 			b = &blob{size: int64(e.size), written: written}
 			s.blobs[e.digest] = b
-		case b.pack != nil: // a crash came between two packs
+		case b.pack != nil: // a crash left the blob in two packs
 			at += int64(e.size)
 			continue
 		default:
@@ -198,8 +196,7 @@ func (s *Store) dropPackLocked(p *pack) error {
 	return nil
 }
 
-// openPack takes up a pack that was there before. One that is not whole, or of
-// another version, is none of ours.
+// openPack indexes an existing pack. It ignores a truncated pack or an unknown version.
 func (s *Store) openPack(name string, size int64, written time.Time) error {
 	f, err := s.root.Open(name)
 	if err != nil {
@@ -234,9 +231,9 @@ func encodePackHead(entries []packed) []byte {
 	return b
 }
 
-// parsePackHead reads what is in a pack of so many bytes.
+// parsePackHead reads a pack's index and checks it against the file size.
 func parsePackHead(r io.Reader, size int64) ([]packed, error) {
-	damaged := fleet.Errorf(fleet.Corrupt, "not a whole pack of blobs")
+	damaged := fleet.Errorf(fleet.Corrupt, "the blob pack is truncated or corrupt")
 	head := make([]byte, len(packMagic)+4)
 	if _, err := io.ReadFull(r, head); err != nil || string(head[:len(packMagic)]) != packMagic {
 		return nil, damaged

@@ -33,11 +33,11 @@ func filesOf(t *testing.T, dir string) (files int, bytes int64) {
 	return files, bytes
 }
 
-// small is what the n-th host says of a command, about as long as the real thing.
+// small returns a distinct blob of about the size of a command result.
 func small(n int) []byte { return fmt.Appendf(nil, "%0350d", n) }
 
-// TestPack keeps what 1,000 hosts said of 30 commands: few files have it all, now
-// and after a restart.
+// TestPack checks that the results of 30 commands on 1,000 hosts fit in a few files and
+// survive a restart.
 func TestPack(t *testing.T) {
 	testcheck.Long(t)
 	const all = 30_000
@@ -55,7 +55,7 @@ func TestPack(t *testing.T) {
 		testcheck.NoError(t, s.Pack())
 		before, blocks := filesOf(t, dir)
 		if before != all {
-			t.Errorf("%d files at once, want each blob in one until nobody reads it", before)
+			t.Errorf("%d files right after writing, want one per blob until they are old enough to pack", before)
 		}
 		time.Sleep(packAfter)
 		testcheck.NoError(t, s.Pack())
@@ -106,7 +106,7 @@ func packedStore(t *testing.T, dir string, budget int64) *Store {
 	return s
 }
 
-// TestPackIsGivenUp has a pack go for room as a whole, unless a blob in it is pinned.
+// TestPackEviction checks that a pack is evicted as a whole, unless one of its blobs is pinned.
 func TestPackIsGivenUp(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -114,11 +114,11 @@ func TestPackIsGivenUp(t *testing.T) {
 		defer s.Close() //nolint:errcheck // a test
 		pinned := fleet.Sum(small(7))
 		if !s.Pin(pinned) {
-			t.Fatal("it is not there")
+			t.Fatal("the blob is missing")
 		}
 		large := make([]byte, 5<<20-minimum)
 		if s.Fits(int64(len(large)), false) {
-			t.Error("it fits beside what is pinned")
+			t.Error("Fits ignored the pinned pack")
 		}
 		if _, err := s.Put(large); fleet.KindOf(err) != fleet.TooLarge || !s.Has(pinned) {
 			t.Errorf("with a pinned blob in the pack: %v", err)
@@ -133,8 +133,7 @@ func TestPackIsGivenUp(t *testing.T) {
 	})
 }
 
-// TestPackAndCrash has a crash come when a pack is there and the files too, and a
-// pack that is damaged.
+// TestPackAndCrash covers a crash that leaves both a pack and its source files, and a corrupt pack.
 func TestPackAndCrash(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -168,7 +167,7 @@ func TestPackAndCrash(t *testing.T) {
 			if _, err := s.Bytes(fleet.Sum(small(n)), packBelow); fleet.KindOf(err) == fleet.Corrupt {
 				damaged++
 				if s.Has(fleet.Sum(small(n))) {
-					t.Error("what is damaged is still there")
+					t.Error("the corrupt blob was not removed")
 				}
 			}
 		}
@@ -184,7 +183,7 @@ func TestPackAndCrash(t *testing.T) {
 	})
 }
 
-// TestPackGolden holds the format.
+// TestPackGolden pins the on-disk format.
 func TestPackGolden(t *testing.T) {
 	head := encodePackHead([]packed{{fleet.Sum([]byte("a")), 1}, {fleet.Sum([]byte("bc")), 2}})
 	const want = "666c656574706b0100000002" +
@@ -194,7 +193,7 @@ func TestPackGolden(t *testing.T) {
 	}
 }
 
-// FuzzParsePackHead holds that what is read is what would be written.
+// FuzzParsePackHead checks that an accepted header re-encodes to the same bytes.
 func FuzzParsePackHead(f *testing.F) {
 	head := encodePackHead([]packed{{fleet.Sum([]byte("a")), 1}})
 	f.Add(head, int64(len(head)+1))

@@ -16,7 +16,7 @@ import (
 
 // A Callback waits on loopback for the redirect that ends a login.
 type Callback struct {
-	Query <-chan url.Values // receives the first redirect that has the state
+	Query <-chan url.Values // receives the first redirect with the expected state parameter
 
 	server  *http.Server
 	done    chan struct{}

@@ -74,7 +74,7 @@ func (d dispatch) Invoke(kind Kind, name string, args ...any) (any, error) {
 	return d.owner.take(v), nil
 }
 
-// take converts a result, and frees or owns what it refers to.
+// take converts a VARIANT to a Go value, and frees or takes ownership of its content.
 func (a *apartment) take(v *ole.VARIANT) any {
 	switch {
 	case v.VT&ole.VT_ARRAY != 0:
@@ -99,7 +99,7 @@ func (c *Calls) Items(collection Object) (items []Object) {
 		items = append(items, as[Object](c, "item", d.owner.take(v)))
 		return c.Err
 	})
-	if err == nil && len(items) < int(count) { // ForEach takes an error for the end
+	if err == nil && len(items) < int(count) { // ForEach treats an error as the end of the collection
 		err = fmt.Errorf("got %d of %d items", len(items), count)
 	}
 	if err != nil {

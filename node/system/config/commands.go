@@ -7,34 +7,34 @@ import (
 	"strings"
 )
 
-// None is the value of a limit that does not limit.
+// None disables a limit.
 const None = "none"
 
-// Commands is what each command of this host may use, with all that it starts.
-// The limits bind its control group; where the host has none, they do not bind,
-// and "fleet status" says so.
+// Commands holds the resource limits for each command and its child processes. They are
+// enforced through cgroups. On a host without cgroups they have no effect, and "fleet status"
+// reports that.
 type Commands struct {
-	// MaxProcesses is how many processes and threads; a number or "none".
+	// MaxProcesses limits processes and threads; a number or "none".
 	MaxProcesses string `yaml:"max-processes"`
 
-	// MaxMemory is bytes, with K, M, G or T for powers of 1024, or a share of
-	// the host's memory as "80%", or "none". The pages of files that a command
-	// reads and writes count, and are given up before anything is killed.
+	// MaxMemory is a size in bytes (K, M, G or T for powers of 1024), a percentage of host memory
+	// such as "80%", or "none". It includes the page cache, which is reclaimed before any process
+	// is killed.
 	MaxMemory string `yaml:"max-memory"`
 
-	// MaxCPU is processors, as "1.5", or "none".
+	// MaxCPU is a number of CPUs, such as "1.5", or "none".
 	MaxCPU string `yaml:"max-cpu"`
 }
 
-// Limits are the limits of Commands as numbers; 0 is none.
+// Limits is the parsed form of Commands; 0 means unlimited.
 type Limits struct {
 	Processes uint64
 	Memory    uint64 // bytes
 	CPU       float64
 }
 
-// Limits gives the limits of commands on a host with so many bytes of memory.
-// A share of an unknown amount (0) is no limit.
+// Limits parses the command limits for a host with the given bytes of memory. If memory is 0
+// (unknown), a percentage means unlimited.
 func (c *Config) Limits(memory uint64) (l Limits, err error) {
 	if l.Processes, err = parseProcesses(c.Commands.MaxProcesses); err != nil {
 		return l, fmt.Errorf("commands.max-processes: %w", err)
@@ -55,7 +55,7 @@ func checked[T any](parse func(string) (T, error)) func(string) error {
 	}
 }
 
-// What is less than this leaves a shell no room to say what is wrong.
+// Below these minimums, a shell could not even report an error.
 const (
 	minProcesses = 16
 	minMemory    = 16 << 20
@@ -73,7 +73,7 @@ func parseProcesses(v string) (uint64, error) {
 	return n, nil
 }
 
-// DefaultAskFrom is from how many hosts on "fleet run" asks.
+// DefaultAskFrom is the number of targets at which "fleet run" prompts for confirmation.
 const DefaultAskFrom = 51
 
 func parseAskFrom(v string) (uint64, error) {

@@ -1,11 +1,10 @@
-// Package config reads what one host is told about itself: its port, its data
-// directory, its log. Nothing here reaches the replicated state.
+// Package config loads a host's local settings, such as its port, data directory and logging.
+// None of them is replicated.
 //
-// A value comes from the first of: a flag, an environment variable, the file,
-// the default. One table (settings) names each value once with its key, flag,
-// variable and check, so that a new one cannot be forgotten in a source. After
-// Load the configuration is read-only. All problems are reported at once, each
-// with the name under which the reader set the value.
+// The order of precedence is flag, environment variable, file, default. The settings table
+// defines each value's key, flag, variable and validation in one place. The configuration is
+// read-only after Load. All problems are reported together, each under the name that the user
+// set it by.
 package config
 
 import (
@@ -29,25 +28,23 @@ import (
 // Version is the version of the file's format.
 const Version = 1
 
-// DefaultListen is the address that is used unless another is said.
+// DefaultListen is the default listen address.
 const DefaultListen = ":7790"
 
 const maxFile = 64 << 10
 
 // Config is the configuration of one host.
 type Config struct {
-	// Version is that of the file's format: 1.
+	// Version is the file format version: 1.
 	Version int `yaml:"version"`
 
 	// Name is the host's name at enrolment; "" is the host name of the system.
 	Name string `yaml:"name,omitempty"`
 
-	// Listen is the address of the one port, TCP and UDP, as "host:port"; no
-	// host is all addresses.
+	// Listen is the "host:port" for TCP and UDP. An empty host means all addresses.
 	Listen string `yaml:"listen"`
 
-	// Advertise is the "ip:port" that others reach the port at; "" is found
-	// from the route.
+	// Advertise is the "ip:port" that other hosts connect to. If empty, it is detected from the route.
 	Advertise string `yaml:"advertise,omitempty"`
 
 	// DataDir holds keys, journal and replicated state.
@@ -57,14 +54,14 @@ type Config struct {
 	// the default data directory and fleet.sock inside any other.
 	Socket string `yaml:"socket,omitempty"`
 
-	// Log is what is logged and how.
+	// Log configures logging.
 	Log Log `yaml:"log"`
 
-	// Commands is what each command of this host may use.
+	// Commands limits each command's resources.
 	Commands Commands `yaml:"commands"`
 
-	// DiskBudget is how much of the disk blobs, journal and recordings may take
-	// in all, such as "1GiB"; blobs are given up for it, the oldest first.
+	// DiskBudget limits the total size of blobs, journal and recordings, such as "1GiB". The
+	// oldest blobs are evicted to stay within it.
 	DiskBudget string `yaml:"disk-budget"`
 
 	// AuditRetention is for how many days a voter keeps audit lines, such as "730d"; "" is 365.
@@ -73,45 +70,45 @@ type Config struct {
 	// InhibitorWait is how long a shutdown inhibitor delays a reboot, such as "30m"; "" is 10m.
 	InhibitorWait string `yaml:"inhibitor-wait,omitempty"`
 
-	// Metrics is the "ip:port" at which metrics for Prometheus and a health answer
-	// are served, over HTTP and to whoever gets there; "" serves none.
+	// Metrics is the "ip:port" that serves Prometheus metrics and a health check over
+	// unauthenticated HTTP. Empty disables it.
 	Metrics string `yaml:"metrics,omitempty"`
 
-	// Parameters is the "ip:port" on loopback at which applications of this host read
-	// parameters as from SSM, or none. No other account can take a port below 1024.
+	// Parameters is the loopback "ip:port" of the SSM-compatible parameter endpoint, or "none".
+	// The port is below 1024 so that unprivileged accounts cannot bind it.
 	Parameters string `yaml:"parameters"`
 
-	// Upgrade is what this host demands of a new program for its agent.
+	// Upgrade holds this host's requirements for a new agent binary.
 	Upgrade Upgrade `yaml:"upgrade,omitempty"`
 
-	// Sessions is what this host demands of who opens a session on it.
+	// Sessions holds this host's session policy.
 	Sessions Sessions `yaml:"sessions,omitempty"`
 
-	// AskFrom is from how many hosts on "fleet run" asks whoever sits at a terminal,
-	// or none; "" is DefaultAskFrom. That of the voter counts who answers.
+	// AskFrom is the number of targets at which an interactive "fleet run" prompts for
+	// confirmation, or "none"; "" is DefaultAskFrom. The setting of the responding voter applies.
 	AskFrom string `yaml:"ask-from,omitempty"`
 
-	sources  map[string]string // by key
-	lines    map[string]int    // of the file, by key
+	sources  map[string]string // source of each value, by key
+	lines    map[string]int    // line number in the file, by key
 	file     string            // path of the file that was read; "" for none
-	problems []problem         // of the file's form
+	problems []problem         // structural errors in the file
 }
 
-// Log is what is logged and how.
+// Log configures logging.
 type Log struct {
 	Level  string `yaml:"level"`  // debug, info, warn or error
 	Format string `yaml:"format"` // text or json
 }
 
-// Default is the configuration without any source.
+// Default returns the default configuration.
 func Default() *Config {
 	return &Config{
 		Version: Version,
 		Listen:  DefaultListen,
 		DataDir: DefaultDataDir,
 		Log:     Log{Level: "info", Format: "text"},
-		// A fork bomb and a leak are stopped before the host is; the build of a
-		// package, which needs hundreds of processes, is not.
+		// Low enough to contain a fork bomb or memory leak, and high enough for a package build with
+		// hundreds of processes.
 		Commands:   Commands{MaxProcesses: "4096", MaxMemory: "80%", MaxCPU: None},
 		DiskBudget: "1GiB",
 		Parameters: defaultParameters(),
@@ -119,14 +116,14 @@ func Default() *Config {
 	}
 }
 
-// setting is one value: where it can come from and when it is right.
+// setting defines one value's sources and validation.
 type setting struct {
-	key     string // in the file, dotted
-	flag    string // "" has none
+	key     string // dotted key in the file
+	flag    string // "" if there is no flag
 	env     string
 	field   func(*Config) *string
 	check   func(value string) error
-	allowed string // for people: what check lets pass
+	allowed string // describes the valid values in error messages
 }
 
 var settings = []setting{
@@ -174,7 +171,7 @@ var settings = []setting{
 		"a number of hosts (1 or more), or none"},
 }
 
-// fromDataDir is the source of a socket that nobody named.
+// fromDataDir is the source reported for a socket path derived from the data directory.
 const fromDataDir = "from data-dir"
 
 // Sources is where Load looks.
@@ -203,8 +200,7 @@ func Load(s Sources) (*Config, error) {
 	return c, nil
 }
 
-// Read reads all sources, for who wants to see the values that Validate would
-// refuse. Its error is of a source that cannot be read at all.
+// Read is Load without validation. It fails only if a source cannot be read.
 func Read(s Sources) (*Config, error) {
 	c := Default()
 	if s.File != "" {
@@ -260,8 +256,7 @@ func readFile(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// Source says where a value came from, by its key: a file, "FLEET_…", "--flag"
-// or "default".
+// Source returns where a key's value came from: a file, "FLEET_…", "--flag" or "default".
 func (c *Config) Source(key string) string {
 	if s, ok := c.sources[key]; ok {
 		return s
@@ -269,8 +264,7 @@ func (c *Config) Source(key string) string {
 	return "default"
 }
 
-// Validate reports everything that is wrong, in one error of kind Invalid: what
-// stands in the file by line, then what came from elsewhere.
+// Validate reports all problems in one error of kind Invalid, sorted by line number.
 func (c *Config) Validate() error {
 	problems := c.found()
 	if len(problems) == 0 {
@@ -292,7 +286,7 @@ func (c *Config) Validate() error {
 	return fleet.Errorf(fleet.Invalid, "%s: %d problems:\n  %s", where, len(texts), strings.Join(texts, "\n  "))
 }
 
-// found is everything that is wrong, in the order of the file.
+// allProblems returns all problems, sorted by line number.
 func (c *Config) found() []problem {
 	problems := slices.Clone(c.problems)
 	for _, set := range settings {
@@ -311,8 +305,7 @@ func (c *Config) found() []problem {
 	return problems
 }
 
-// Problems is everything that is wrong, a line each; Validate says it as an
-// error.
+// Problems returns the problems that Validate reports, one string each.
 func (c *Config) Problems() []string {
 	texts := []string{}
 	for _, p := range c.found() {
@@ -362,7 +355,7 @@ func checkListen(v string) error {
 }
 
 func checkAdvertise(v string) error {
-	// Node records carry numbers: a name that moved would be a record that lies.
+	// Node records hold IP addresses, which would go stale if a DNS name changed.
 	addr, err := netip.ParseAddrPort(v)
 	if err != nil || addr.Port() == 0 || addr.Addr().Zone() != "" {
 		return fmt.Errorf("%.80q is not IP:PORT", v)
@@ -384,8 +377,7 @@ func checkDoor(v string) error {
 	return nil
 }
 
-// defaultParameters is the address on Linux alone: only there the host can tell whose
-// program asks.
+// defaultParameters enables the endpoint only on Linux, where the agent can identify the calling user.
 func defaultParameters() string {
 	if runtime.GOOS != "linux" {
 		return None
@@ -393,7 +385,7 @@ func defaultParameters() string {
 	return "127.0.0.1:779"
 }
 
-// ParametersAddress is Parameters; "" for none.
+// ParametersAddress returns Parameters, or "" if the endpoint is disabled.
 func (c *Config) ParametersAddress() string {
 	if c.Parameters == None {
 		return ""
@@ -418,7 +410,7 @@ func checkSocket(v string) error {
 	return nil
 }
 
-// Bounds of the disk budget: below, the journal and a few outputs find no room.
+// Bounds of the disk budget. The minimum fits the journal and a few outputs.
 const (
 	minBudget = 64 << 20
 	maxBudget = 16 << 40
@@ -435,9 +427,8 @@ func checkBudget(v string) error {
 	return nil
 }
 
-// InventoryDir is the folder in which users of this host tell what their inventory
-// is to have besides: beside the configuration file for the default data directory,
-// and in any other.
+// InventoryDir returns the directory for custom inventory. It is next to the configuration
+// file if the data directory is the default, and inside the data directory otherwise.
 func (c *Config) InventoryDir() string {
 	if filepath.Clean(c.DataDir) == filepath.Clean(DefaultDataDir) {
 		return filepath.Join(filepath.Dir(DefaultFile), "inventory")
@@ -449,12 +440,12 @@ func (c *Config) InventoryDir() string {
 func (c *Config) Budget() int64 {
 	n, err := parseSize(c.DiskBudget)
 	if err != nil {
-		n, _ = parseSize(Default().DiskBudget) // not after Validate
+		n, _ = parseSize(Default().DiskBudget) // unreachable after Validate
 	}
 	return n
 }
 
-// parseSize reads a number of bytes with one of the units below, or none.
+// parseSize parses a byte count with an optional unit.
 func parseSize(v string) (int64, error) {
 	units := []struct {
 		name string

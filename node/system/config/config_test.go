@@ -15,11 +15,11 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// linuxPlaces skips a test whose files have the places of Linux in them.
+// requireLinuxPaths skips a test whose fixtures contain Linux paths on other platforms.
 func linuxPlaces(t *testing.T) {
 	t.Helper()
 	if runtime.GOOS != "linux" {
-		t.Skip("its files have the places of Linux in them")
+		t.Skip("the fixtures contain Linux paths")
 	}
 }
 
@@ -119,7 +119,7 @@ func TestRefusedFiles(t *testing.T) {
 	}
 }
 
-// Whoever mends a file wants all that is wrong with it, with its place.
+// All problems in a file are reported together, with line numbers.
 func TestFileNamesAllProblems(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "fleet.yaml")
 	text := `version: 3
@@ -195,7 +195,7 @@ func TestValues(t *testing.T) {
 	if v := got["log.level"]; v.Source != file || v.Line != 4 || v.Value != "warn" {
 		t.Errorf("log.level: %+v", v)
 	}
-	// What the file says counts as said, also when it is the default.
+	// The file is the source even if its value equals the default.
 	if v := got["listen"]; v.Source != file || v.Line != 5 {
 		t.Errorf("listen: %+v", v)
 	}
@@ -269,7 +269,7 @@ func TestAskFrom(t *testing.T) {
 	}
 }
 
-// What a page shows of fleet.yaml can be copied there.
+// The fleet.yaml examples in the documentation must be valid.
 func TestExamplesOfThePages(t *testing.T) {
 	pages, err := filepath.Glob("../../../docs/*.md")
 	if err != nil {
@@ -298,11 +298,11 @@ func TestExamplesOfThePages(t *testing.T) {
 		}
 	}
 	if tried == 0 {
-		t.Error("no page shows anything of fleet.yaml")
+		t.Error("found no fleet.yaml examples in the documentation")
 	}
 }
 
-// A file that says nothing yet, as people keep one to fill in later, is none.
+// A file that is empty or has only comments is valid and sets nothing.
 func TestEmptyFile(t *testing.T) {
 	for _, text := range []string{"", "\n", "# commands:\n#   max-memory: none\n"} {
 		if entries, err := parseFile([]byte(text)); err != nil || len(entries) != 0 {

@@ -11,20 +11,19 @@ import (
 	"fleet/node/lib/savedtext"
 )
 
-// The file is read from its syntax tree and not into the struct: a decoder
-// stops at the first mistake and forgets the lines, and whoever mends a file
-// wants all mistakes, each with its place and with what is allowed there.
+// The file is read from its syntax tree, because a struct decoder stops at the first error and
+// loses line numbers. Users need all errors, each with its line and the valid values.
 
 // entry is one value of the file.
 type entry struct {
-	key   string // dotted
+	key   string // dotted path, such as log.level
 	value string
 	line  int
-	kind  string // "" for a plain value, else what stands there instead
+	kind  string // "" for a scalar; otherwise "a map", "a list" or "empty"
 }
 
-// merge reads a file over the defaults. name is for messages. What is wrong
-// with the form is in the error; what is wrong with the values is for Validate.
+// merge applies a file over the defaults; name is used in messages. It returns syntax errors,
+// and leaves invalid keys and values for Validate to report.
 func (c *Config) merge(b []byte, name string) error {
 	if len(b) > maxFile {
 		return fleet.Errorf(fleet.TooLarge, "configuration file %s: larger than %d bytes", name, maxFile)
@@ -34,7 +33,7 @@ func (c *Config) merge(b []byte, name string) error {
 		return fleet.Errorf(fleet.Invalid, "configuration file %s: %w", name, err)
 	}
 	c.file = name
-	c.Version = Version       // what does not say so: a block copied from a page is a whole file
+	c.Version = Version       // version is optional, so a snippet from the docs is a valid file
 	first := map[string]int{} // key -> line
 	for _, e := range entries {
 		if line, twice := first[e.key]; twice {
@@ -50,7 +49,7 @@ func (c *Config) merge(b []byte, name string) error {
 	return nil
 }
 
-// take sets one value or notes what is wrong with it.
+// applyEntry sets one value or records a problem.
 func (c *Config) take(e entry) {
 	if e.key == "version" {
 		n, err := strconv.Atoi(e.value)
@@ -79,22 +78,22 @@ func (c *Config) take(e entry) {
 	}
 }
 
-// bad notes a problem of the file.
+// addProblem records a problem at a line of the file.
 func (c *Config) bad(line int, format string, args ...any) {
 	c.problems = append(c.problems, problem{line, fmt.Sprintf("line %d: ", line) + fmt.Sprintf(format, args...)})
 }
 
-// problem is one thing that is wrong, with its line in the file or 0.
+// problem is one validation error. line is 0 if the value is not from the file.
 type problem struct {
 	line int
 	text string
 }
 
-// maxEntries bounds what is looked at of a file; there are a dozen keys.
+// maxEntries limits the entries in a file, far above the number of valid keys.
 const maxEntries = 1000
 
-// parseFile flattens the file; one that says nothing yet has no entries. The error
-// is of YAML's grammar, or says that there is no mapping.
+// parseFile flattens the file into entries; an empty file has none. It fails on invalid YAML,
+// or if the top level is not a mapping.
 func parseFile(b []byte) ([]entry, error) {
 	// Frozen: an upgraded agent must start with the file that it had. Comments may be in any code page.
 	text, err := savedtext.UTF8(b)
@@ -149,7 +148,7 @@ func settingOf(key string) *setting {
 	return nil
 }
 
-// keys are all that may stand in a file.
+// keys returns all valid keys.
 func keys() []string {
 	all := []string{"version"}
 	for _, set := range settings {
@@ -170,7 +169,7 @@ func keysBelow(group string) []string {
 
 func isGroup(key string) bool { return len(keysBelow(key)) > 0 }
 
-// similar is the key that was probably meant.
+// similar returns the closest valid key, or "".
 func similar(typed string) string {
 	best, distance := "", 3
 	for _, k := range keys() {
@@ -188,14 +187,14 @@ func similar(typed string) string {
 	return best
 }
 
-// normal takes out how words are joined: data_dir and dataDir are data-dir.
+// normalize removes case and separators, so that data_dir and dataDir match data-dir.
 func normal(s string) string {
 	return strings.ToLower(strings.NewReplacer("-", "", "_", "", " ", "").Replace(s))
 }
 
-// EncodeChanges writes a file with what is not the default, for a service that
-// is to run with the configuration that this process has. The host's name is
-// not in it: it counts at enrolment only. Nil means that there is nothing to say.
+// EncodeChanges returns a file with the non-default values, or nil if there are none, so that
+// a service can run with this process's configuration. It omits the host name, which applies
+// only at enrollment.
 func (c *Config) EncodeChanges() []byte {
 	plain := Default()
 	var b strings.Builder
@@ -222,16 +221,15 @@ func (c *Config) EncodeChanges() []byte {
 	return []byte(fmt.Sprintf("# Written by fleet. \"fleet agent --help\" names what may stand here.\nversion: %d\n", Version) + b.String())
 }
 
-// Difference is a value that two configurations do not share.
+// Difference is a setting that differs between two configurations.
 type Difference struct {
 	Key           string
 	Mine, Other   string
-	Source        string // of Mine
-	OtherDeclares bool   // the other one does not have its default
+	Source        string // source of Mine
+	OtherDeclares bool   // the other configuration sets the key explicitly
 }
 
-// Differences are the values of c, the host's name at enrolment excepted, that
-// other has otherwise.
+// Differences returns the settings in which c and other differ, except for the host name.
 func (c *Config) Differences(other *Config) []Difference {
 	var all []Difference
 	for _, set := range settings {

@@ -7,4 +7,4 @@ var (
 	DefaultSocket  = "/run/fleet/fleet.sock"
 )
 
-const maxSocketPath = 107 // sun_path, less its zero byte
+const maxSocketPath = 107 // size of sun_path without the NUL

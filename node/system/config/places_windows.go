@@ -6,16 +6,15 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Places that are used unless another is said: below the folder for the data of
-// services, which the system is asked for. The variable ProgramData names it
-// too, but whoever starts the program could set that.
+// Default locations, under ProgramData. The path comes from the system, because the caller
+// controls the environment variable of that name.
 var (
 	DefaultFile    = filepath.Join(programData(), "fleet", "fleet.yaml")
-	DefaultDataDir = filepath.Join(programData(), "fleet")       // a directory more would be in one that any user may have made
-	DefaultSocket  = filepath.Join(DefaultDataDir, "fleet.sock") // private as the directory is
+	DefaultDataDir = filepath.Join(programData(), "fleet")       // not nested, since any user could have created an intermediate directory
+	DefaultSocket  = filepath.Join(DefaultDataDir, "fleet.sock") // protected by the directory's ACL
 )
 
-const maxSocketPath = 107 // sun_path, less its zero byte
+const maxSocketPath = 107 // size of sun_path without the NUL
 
 func programData() string {
 	dir, err := windows.KnownFolderPath(windows.FOLDERID_ProgramData, windows.KF_FLAG_DEFAULT)

@@ -8,14 +8,14 @@ import (
 	"filippo.io/age"
 )
 
-// Sessions is what this host demands of who opens a session on it.
+// Sessions is this host's session policy.
 type Sessions struct {
-	// Auditors are public keys of age, "age1...", separated by commas. With any,
-	// every session is recorded for whoever holds one of their private keys, and ends
-	// when no voter takes the recording.
+	// Auditors is a comma-separated list of age public keys ("age1..."). If it is set, every
+	// session is recorded and encrypted to these keys, and is terminated if no voter accepts the
+	// recording.
 	Auditors string `yaml:"auditors,omitempty"`
 
-	// Recording is "required" when no session is to begin without auditors.
+	// Recording is "required" to reject sessions that have no auditors.
 	Recording string `yaml:"recording,omitempty"`
 
 	// Syslog sends a transcript of every session to the local syslog. It is off by default,
@@ -29,13 +29,13 @@ type Sessions struct {
 	AgentForwarding string `yaml:"agent-forwarding,omitempty"`
 }
 
-// recordingRequired is the one word of Sessions.Recording.
+// recordingRequired is the only non-empty value of Sessions.Recording.
 const recordingRequired = "required"
 
-// maxAuditors bounds the list: each makes every piece of a recording longer.
+// maxAuditors limits the list, because each key enlarges every chunk of a recording.
 const maxAuditors = 8
 
-// Auditors gives the keys of Sessions.Auditors, and whether there must be one.
+// Auditors returns the parsed Sessions.Auditors, and whether recording is required.
 func (c *Config) Auditors() (keys []age.Recipient, required bool, err error) {
 	if keys, err = parseAuditors(c.Sessions.Auditors); err != nil {
 		return nil, false, fmt.Errorf("sessions.auditors: %w", err)

@@ -7,18 +7,17 @@ import (
 	"fleet/node/fleet"
 )
 
-// Upgrade is what this host demands of a new program for its agent.
+// Upgrade holds this host's requirements for a new agent binary.
 type Upgrade struct {
-	// Signers are public keys of builders, "ed25519:...", separated by commas:
-	// every one of them must have signed a program ("fleet debug sign"), besides
-	// the operator who sends it. "" demands nobody.
+	// Signers is an optional comma-separated list of public keys ("ed25519:..."). Each must have
+	// signed the binary ("fleet debug sign"), in addition to the operator who sends it.
 	Signers string `yaml:"signers,omitempty"`
 }
 
-// maxSigners bounds the list.
+// maxSigners limits Upgrade.Signers.
 const maxSigners = 8
 
-// UpgradeSigners gives the keys of Upgrade.Signers.
+// UpgradeSigners returns the parsed Upgrade.Signers.
 func (c *Config) UpgradeSigners() ([]fleet.PublicKey, error) {
 	keys, err := parseSigners(c.Upgrade.Signers)
 	if err != nil {
@@ -31,7 +30,7 @@ func parseSigners(v string) ([]fleet.PublicKey, error) {
 	return parseKeys(v, maxSigners, fleet.ParsePublicKey)
 }
 
-// parseKeys reads keys with commas between them.
+// parseKeys parses a comma-separated list of keys.
 func parseKeys[K any](v string, most int, parse func(string) (K, error)) ([]K, error) {
 	if v == "" {
 		return nil, nil

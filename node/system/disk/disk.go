@@ -1,16 +1,13 @@
-// Package disk is the one account of what this program may take of a host's
-// disk.
+// Package disk tracks and limits fleet's disk usage on a host.
 //
-//   - One budget for all that grows with use: outputs (blobs), the journal,
-//     recordings of sessions, and inventories. A part that gives up what it holds, as blobs do,
-//     asks for its room, which is the budget less what the others have; so the
-//     journal, which may give up nothing, takes from the outputs, and recordings
-//     do up to half of the budget, and what hosts say of themselves up to a
-//     quarter. What was given up for room is counted.
-//   - The file system is others' too. When little of it is free, that is a
-//     warning; below a floor nothing new is begun, because what was begun must
-//     still be written down to its end. Both are asked of the file system each
-//     time, so they end when space is freed.
+//   - One budget covers all data that grows with use: output blobs, the
+//     journal, session recordings and inventory. Blobs can be evicted, so they
+//     get whatever the other parts leave. The journal is never evicted,
+//     recordings may use half of the budget, and inventory a quarter.
+//     Evictions are counted.
+//   - Low free space on the file system causes a warning. Below Floor, new work
+//     is rejected so that running commands can still record their results.
+//     Free space is read on every check, so both conditions clear by themselves.
 package disk
 
 import (
@@ -25,54 +22,52 @@ import (
 )
 
 const (
-	// Low is how much should be free: this share of the file system and these
-	// bytes. With less there is a warning.
-	lowShare = 5 // per cent
+	// Free space below either threshold causes a warning.
+	lowShare = 5 // percent
 	lowBytes = 256 << 20
 
-	// Floor is how much must be free for a command to be accepted: the room
-	// that its journal records and the outputs of those that run already need.
+	// Floor is the free space required to accept a command. It covers the command's journal
+	// records and the output of running commands.
 	Floor = 10 << 20
 
-	// floorFiles is the same for files, on a file system that counts them.
+	// floorFiles is the number of free inodes required, if the file system limits them.
 	floorFiles = 64
 )
 
-// Space is what a file system has.
+// Space is a file system's capacity and free space.
 type Space struct {
-	Free, Total int64  // bytes, as other users than root may use them
-	FreeFiles   uint64 // 0 of 0 where files are not counted
+	Free, Total int64  // bytes, as available to unprivileged users
+	FreeFiles   uint64 // free inodes; both counts are 0 if inodes are not limited
 	Files       uint64
 }
 
-// Budget is the account of one host. It may be used concurrently.
+// Budget tracks one host's disk usage. It is safe for concurrent use.
 type Budget struct {
 	dir   string
 	limit int64
 	space func(dir string) (Space, error)
 	now   func() time.Time
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	parts   map[string]func() int64
 	dropped fleet.DiskDropped
 }
 
-// New makes the account of the host whose data is in dir. limit is the budget
-// in bytes.
+// New returns a budget of limit bytes for the data directory dir.
 func New(dir string, limit int64, now func() time.Time) *Budget {
 	return &Budget{dir: dir, limit: limit, space: Free, now: now, parts: map[string]func() int64{}}
 }
 
-// Part adds a part. used says how many bytes it takes; it must not call the
-// Budget.
+// Part registers a consumer of the budget. used returns its size in bytes, and must not call
+// the Budget.
 func (b *Budget) Part(name string, used func() int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.parts[name] = used
 }
 
-// Room is how many bytes a part that takes used bytes may take: its share of
-// the budget, and never so much that the file system falls to the floor.
+// Room returns the quota of a part whose current size is used: the budget minus the other
+// parts, capped to keep Floor bytes free.
 func (b *Budget) Room(name string, used int64) int64 {
 	room := b.limit
 	for _, bytes := range b.others(name) {
@@ -81,11 +76,11 @@ func (b *Budget) Room(name string, used int64) int64 {
 	return b.aboveFloor(room, used)
 }
 
-// Half is how many bytes a part that takes used bytes may take when it gives nothing
-// up and commands must go on beside it.
+// Half returns the quota of a part that cannot evict but must leave space for commands: half
+// of the budget, capped to keep Floor bytes free.
 func (b *Budget) Half(used int64) int64 { return b.aboveFloor(b.limit/2, used) }
 
-// Quarter is how many bytes a part may take that grows slowly beside all others.
+// Quarter returns the quota of a slowly growing part: a quarter of the budget.
 func (b *Budget) Quarter() int64 { return b.limit / 4 }
 
 func (b *Budget) aboveFloor(room, used int64) int64 {
@@ -101,14 +96,14 @@ func (b *Budget) others(except string) map[string]int64 {
 	b.mu.Unlock()
 	all := map[string]int64{}
 	for name, used := range parts {
-		if name != except { // it may hold its own lock
+		if name != except { // the calling part may hold its own lock
 			all[name] = used()
 		}
 	}
 	return all
 }
 
-// Drop counts what a part gave up for room.
+// Drop records an eviction.
 func (b *Budget) Drop(bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -117,24 +112,23 @@ func (b *Budget) Drop(bytes int64) {
 	b.dropped.Last = fleet.InstantOf(b.now().UnixNano())
 }
 
-// Check is nil unless so little is free that nothing new may be begun; then it
-// is an error of kind Unavailable.
+// Check returns an Unavailable error if there is too little free space to start new work.
 func (b *Budget) Check() error {
 	s, err := b.space(b.dir)
 	switch {
 	case err != nil:
-		return nil // writing will say what is wrong
+		return nil // the next write will report the problem
 	case s.Free < Floor:
 		return fleet.Errorf(fleet.Unavailable, "DiskFull: %s are free on the file system of %s, at least %s are needed", size(s.Free), b.dir, size(Floor)).
-			WithHint("free some space there")
+			WithHint("free some space on that file system")
 	case s.Files > 0 && s.FreeFiles < floorFiles:
 		return fleet.Errorf(fleet.Unavailable, "DiskFull: %d inodes are free on the file system of %s, at least %d are needed", s.FreeFiles, b.dir, floorFiles).
-			WithHint("remove files there")
+			WithHint("remove files from that file system")
 	}
 	return nil
 }
 
-// Warnings says what is wrong.
+// Warnings returns warnings about low disk space and evictions.
 func (b *Budget) Warnings() []fleet.Warning {
 	var all []fleet.Warning
 	if s, err := b.space(b.dir); err == nil {
@@ -154,7 +148,7 @@ func (b *Budget) Warnings() []fleet.Warning {
 	return all
 }
 
-// State is the whole account.
+// State returns the budget, usage and eviction counters.
 func (b *Budget) State() fleet.DiskState {
 	st := fleet.DiskState{Budget: b.limit}
 	parts := b.others("")
@@ -171,7 +165,7 @@ func (b *Budget) State() fleet.DiskState {
 	return st
 }
 
-// size is a number of bytes for people.
+// size formats a byte count for messages.
 func size(n int64) string {
 	for _, u := range []struct {
 		name string

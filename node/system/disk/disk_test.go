@@ -12,7 +12,7 @@ import (
 
 var testNow = time.Date(2026, 7, 7, 12, 0, 0, 0, time.UTC)
 
-// account is a budget over a file system that the test sets.
+// fakeBudget returns a budget whose free space the test controls.
 func account(limit int64, s *Space) *Budget {
 	b := New("/data", limit, func() time.Time { return testNow })
 	b.space = func(string) (Space, error) { return *s, nil }
@@ -81,7 +81,7 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-// It recovers by itself: nothing of the file system is remembered.
+// The error clears once space is freed, because nothing is cached.
 func TestSpaceComesBack(t *testing.T) {
 	s := Space{Free: 1, Total: 1 << 40}
 	b := account(1<<30, &s)

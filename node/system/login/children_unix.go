@@ -129,7 +129,7 @@ func environment(cmd *Command) []string {
 		name, _, _ := strings.Cut(entry, "=")
 		entries[name] = entry
 	}
-	for _, name := range []string{"PWD", "OLDPWD", "SHLVL", "_"} { // of the shell that started this process
+	for _, name := range []string{"PWD", "OLDPWD", "SHLVL", "_"} { // set by the shell that started this process
 		delete(entries, name)
 	}
 	return slices.Sorted(maps.Values(entries))

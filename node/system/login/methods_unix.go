@@ -24,10 +24,10 @@ const exitUnavailable, exitDenied = 69, 77
 // errUnavailable means that this host lacks what a method needs.
 var errUnavailable = errors.New("login method not available")
 
-// A method wraps the spec of the login process in what applies the host's policy.
+// A method wraps the login process's spec in a program that applies the host's login policy.
 type method func(c Config, spec *process.Spec) error
 
-// methods returns the ways to log in, the most faithful first.
+// methods returns the login methods, starting with the one closest to sshd's behavior.
 func methods() []method {
 	if runtime.GOOS != "linux" || os.Geteuid() != 0 || hostPolicy.service() == "" {
 		return []method{withoutPAM}

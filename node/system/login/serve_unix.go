@@ -137,7 +137,7 @@ func listen(ctx context.Context, call *net.UnixConn, network, address string) er
 		}
 		defer func() {
 			if now, err := os.Lstat(address); err == nil && os.SameFile(created, now) {
-				_ = os.Remove(address) // nobody is left to report to
+				_ = os.Remove(address) // best effort: the agent has closed the call
 			}
 		}()
 	}

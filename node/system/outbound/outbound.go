@@ -1,11 +1,10 @@
-// Package outbound fetches what an operator's document names by URL: the one way
-// on which a host opens a connection to what is not of its fleet.
+// Package outbound connects to servers outside the fleet: it downloads the files that
+// documents name, and reaches servers that operators configure.
 //
-// A host stands in places that the author of a document cannot reach: its own
-// loopback, and the link-local addresses behind which clouds keep credentials. A
-// server that was asked for a file must not send a host there, by a redirect or
-// by a name: such an address is dialled only for the host that the URL names
-// itself, and for the proxy in the agent's environment.
+// A host can reach addresses that a document's author cannot: its own loopback, and the
+// link-local addresses of cloud metadata services. To prevent server-side request forgery
+// through redirects or DNS, a download dials such an address only for the host in the original
+// URL, and for the proxy in the agent's environment.
 package outbound
 
 import (
@@ -36,7 +35,7 @@ const (
 	MaxSize = 1 << 30
 
 	maxRedirects = 5
-	headerTime   = 30 * time.Second // until the server answers
+	headerTime   = 30 * time.Second // timeout for response headers
 
 	maxAttempts   = 4
 	maxRetryDelay = 30 * time.Second
@@ -45,19 +44,19 @@ const (
 // Request is a file to fetch.
 type Request struct {
 	URL            string
-	User, Password string // for HTTP's basic authentication, at the host of URL only; "" is none
-	SHA256         string // of the file, in hex; "" is not known
-	Insecure       bool   // take it over plain HTTP, though no digest is known
+	User, Password string // optional HTTP basic authentication, sent only to URL's host
+	SHA256         string // optional expected digest, in hex
+	Insecure       bool   // allow plain HTTP without a digest
 }
 
-// Fetch writes a file to w. What was written counts only without an error.
+// Fetch downloads a file to w. On error, the caller must discard what was written.
 func Fetch(ctx context.Context, r Request, w io.Writer) error {
 	u, err := url.Parse(r.URL)
 	switch {
 	case err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http":
 		return errors.New("the URL does not look like https://HOST/PATH")
 	case u.User != nil:
-		return errors.New("the URL holds a password, which logs would show: use username and password")
+		return errors.New("the URL contains a password, which would appear in logs: use the username and password fields instead")
 	}
 	if want := r.SHA256; want != "" {
 		if b, err := hex.DecodeString(want); err != nil || len(b) != sha256.Size {
@@ -66,7 +65,7 @@ func Fetch(ctx context.Context, r Request, w io.Writer) error {
 	}
 	plain := r.SHA256 != "" || r.Insecure
 	if u.Scheme == "http" && !plain {
-		return errors.New("what comes over plain HTTP could be anything: use https, give its sha256, or set allowInsecureDownload")
+		return errors.New("plain HTTP does not protect the content: use https, specify sha256, or set allowInsecureDownload")
 	}
 	client := http.Client{
 		Transport: &hops{request: r, origin: u},
@@ -75,7 +74,7 @@ func Fetch(ctx context.Context, r Request, w io.Writer) error {
 			case len(via) > maxRedirects:
 				return fmt.Errorf("more than %d redirects", maxRedirects)
 			case next.URL.Scheme != "https" && !plain:
-				return errors.New("it leads to plain HTTP")
+				return errors.New("refusing a redirect to plain HTTP")
 			}
 			return nil
 		},
@@ -89,7 +88,7 @@ func Fetch(ctx context.Context, r Request, w io.Writer) error {
 		return fmt.Errorf("%s answered %s", u.Host, response.Status)
 	}
 	if response.ContentLength > MaxSize {
-		return fmt.Errorf("it has %d bytes, at most %d are taken", response.ContentLength, MaxSize)
+		return fmt.Errorf("the file has %d bytes, which exceeds the limit of %d", response.ContentLength, MaxSize)
 	}
 	sum := sha256.New()
 	n, err := io.Copy(io.MultiWriter(w, sum), io.LimitReader(response.Body, MaxSize+1))
@@ -97,9 +96,9 @@ func Fetch(ctx context.Context, r Request, w io.Writer) error {
 	case err != nil:
 		return err
 	case n > MaxSize:
-		return fmt.Errorf("it has more than %d bytes", MaxSize)
+		return fmt.Errorf("the file exceeds the limit of %d bytes", MaxSize)
 	case r.SHA256 != "" && !strings.EqualFold(got, r.SHA256):
-		return fmt.Errorf("its SHA-256 is %s, not the one that the document gives", got)
+		return fmt.Errorf("the file's SHA-256 is %s, which does not match the document's sha256", got)
 	}
 	return nil
 }
@@ -208,16 +207,16 @@ func sharesCredentials(origin, target *url.URL) bool {
 
 func refuseInner(addresses ...netip.Addr) error {
 	if i := slices.IndexFunc(addresses, inner); i >= 0 {
-		return fmt.Errorf("it leads to %s, an address of this host or its link that the document does not name", addresses[i].Unmap())
+		return fmt.Errorf("refusing to connect to %s, a local or link-local address that the document does not name", addresses[i].Unmap())
 	}
 	return nil
 }
 
-// nat64 is where IPv6 hosts reach IPv4 addresses.
+// nat64 is the well-known NAT64 prefix, which embeds IPv4 addresses.
 var nat64 = netip.MustParsePrefix("64:ff9b::/96")
 
-// inner reports whether an address is one of this host or its link, however it is
-// written.
+// isLocal reports whether an address is loopback, link-local, unspecified or multicast,
+// including IPv4-mapped and NAT64 forms.
 func inner(a netip.Addr) bool {
 	if a = a.Unmap(); nat64.Contains(a) {
 		b := a.As16()

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-const fileSum = "3a6eb0790f39ac87c94f3856b2dd2c5d110e6811602261a9a923d3bb23adc8b7" // of "data"
+const fileSum = "3a6eb0790f39ac87c94f3856b2dd2c5d110e6811602261a9a923d3bb23adc8b7" // SHA-256 of "data"
 
 func TestFetch(t *testing.T) {
 	mux := http.NewServeMux()
@@ -25,14 +25,14 @@ func TestFetch(t *testing.T) {
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	_, port, _ := net.SplitHostPort(server.Listener.Addr().String())
-	// The same server by another name of this host, as a redirect would lead there.
+	// Redirects lead to the same server, also under another local name.
 	mux.Handle("/self", http.RedirectHandler("/file", http.StatusFound))
 	mux.Handle("/inner", http.RedirectHandler("http://localhost:"+port+"/file", http.StatusFound))
 
 	tests := []struct {
 		name    string
 		request Request // its URL is a path
-		want    string  // in the error; "" is that the file came
+		want    string  // substring of the error; "" on success
 	}{
 		{"with a digest", Request{URL: "/file", SHA256: fileSum}, ""},
 		{"digest in capitals", Request{URL: "/file", SHA256: strings.ToUpper(fileSum)}, ""},
@@ -40,11 +40,11 @@ func TestFetch(t *testing.T) {
 		{"password", Request{URL: "/file", User: "u", Password: "p", Insecure: true}, ""},
 		{"redirect to the named host", Request{URL: "/self", Insecure: true}, ""},
 		{"plain HTTP", Request{URL: "/file"}, "sha256"},
-		{"another file", Request{URL: "/file", SHA256: strings.Repeat("0", 64)}, "its SHA-256 is " + fileSum},
+		{"another file", Request{URL: "/file", SHA256: strings.Repeat("0", 64)}, "the file's SHA-256 is " + fileSum},
 		{"half a digest", Request{URL: "/file", SHA256: "3a6e"}, "64 hex digits"},
 		{"wrong password", Request{URL: "/file", User: "u", Password: "x", Insecure: true}, "401"},
 		{"missing", Request{URL: "/nothing", Insecure: true}, "404"},
-		{"too large", Request{URL: "/large", Insecure: true}, "at most"},
+		{"too large", Request{URL: "/large", Insecure: true}, "exceeds the limit"},
 		{"endless redirects", Request{URL: "/again", Insecure: true}, "redirects"},
 		{"redirect to another address of this host", Request{URL: "/inner", Insecure: true}, "does not name"},
 	}

@@ -33,8 +33,8 @@ type Route struct {
 	// agent's environment and other connections are direct.
 	Proxy string
 
-	// Confined forbids the addresses of this host and its link, for the server and for Proxy.
-	// Without it, a link-local address is allowed only if it is written literally.
+	// Confined forbids this host's own and link-local addresses, for both the server and Proxy.
+	// Without it, a link-local address is allowed only as an IP literal.
 	Confined bool
 }
 
@@ -148,7 +148,7 @@ func checkTunnel(_ context.Context, proxy *url.URL, _ *http.Request, response *h
 	return nil
 }
 
-// dialDirect checks each address after name resolution, so that a changing name gains nothing.
+// dialDirect checks each address after name resolution, to prevent DNS rebinding.
 func (r Route) dialDirect(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -193,7 +193,7 @@ var (
 	ownAddresses = net.InterfaceAddrs
 )
 
-// check decides whether host, as the operator wrote it, may lead to an address.
+// check returns an error if the configured host must not resolve to address a.
 func (r Route) check(host string, a netip.Addr) error {
 	if a = a.WithZone("").Unmap(); nat64.Contains(a) {
 		b := a.As16()
@@ -216,7 +216,7 @@ func (r Route) check(host string, a netip.Addr) error {
 		}
 	}
 	if local {
-		return fmt.Errorf("%s is an address of the voter or its link, which the owner's roles do not permit", a)
+		return fmt.Errorf("%s is a link-local address or one of the voter's own, which the owner's roles do not permit", a)
 	}
 	return nil
 }

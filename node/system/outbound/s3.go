@@ -30,7 +30,7 @@ const maxS3Listing = 16 << 20 // bytes of one page
 // never come from the environment or from instance metadata.
 type S3Config struct {
 	Location             string // s3://BUCKET/KEY, or the URL of an object or folder
-	Endpoint             string // by default that of AWS for Region
+	Endpoint             string // defaults to the AWS endpoint for Region
 	Region               string
 	AccessKey, SecretKey string
 }
@@ -122,8 +122,8 @@ func (c *byteCounter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Get writes an object of at most limit bytes to w, and returns its size. What was written
-// counts only without an error.
+// Get writes an object of at most limit bytes to w, and returns its size. On error, the caller
+// must discard what was written.
 func (s *S3) Get(ctx context.Context, key string, limit int64, w io.Writer) (int64, error) {
 	response, err := s.get(ctx, key, nil)
 	if err != nil {

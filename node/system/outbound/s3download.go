@@ -19,8 +19,8 @@ const MaxS3Objects = 10000
 // S3Request is an object or a folder to fetch.
 type S3Request struct {
 	S3Config
-	SHA256   string // of the object, in hex; "" is not known
-	Insecure bool   // take it over plain HTTP, though no digest is known
+	SHA256   string // optional expected digest, in hex
+	Insecure bool   // allow plain HTTP without a digest
 }
 
 // S3File is one object of a download.
@@ -28,7 +28,7 @@ type S3File struct {
 	Key  string
 	Path string // a clean, local path below the folder; empty if the download is this object alone
 
-	// Fetch writes the content. What was written counts only without an error.
+	// Fetch writes the content. On error, the caller must discard what was written.
 	Fetch func(io.Writer) error
 }
 

@@ -18,7 +18,7 @@ type S3Error struct {
 	Code   string // such as NoSuchKey; empty if the server sent none
 
 	text       string
-	region     string // of the bucket, if the request was for another
+	region     string // the bucket's region, if the request used a different one
 	retryAfter string
 }
 

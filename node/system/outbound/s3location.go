@@ -24,8 +24,8 @@ var (
 // bucket is where requests go.
 type bucket struct {
 	name, region string
-	base         url.URL // its path ends with the name, unless the host contains that
-	anyRegion    bool    // it is at AWS, in a region that was not specified
+	base         url.URL // includes the bucket name, in the host or at the end of the path
+	anyRegion    bool    // an AWS bucket whose region was not specified
 }
 
 func awsBucket(name, region string) bucket {

@@ -154,7 +154,7 @@ func TestProxyOnLoopback(t *testing.T) {
 func TestRetries(t *testing.T) {
 	for _, test := range []struct {
 		status, failures, requests int
-		want                       string // in the error
+		want                       string // substring of the error
 	}{
 		{503, 3, 4, ""}, {429, 1, 2, ""}, {503, 99, 4, "503 Service Unavailable, after 4 attempts"}, {404, 99, 1, "404"},
 	} {

@@ -9,8 +9,8 @@ import (
 	"fleet/node/lib/sleep"
 )
 
-// awaitExit returns when the child has ended, and leaves it to be reaped
-// (waitid with WEXITED and WNOWAIT, for which there is no wrapper here).
+// awaitExit waits for the child to exit without reaping it. It calls waitid directly, with
+// WEXITED and WNOWAIT, because there is no wrapper for macOS.
 func awaitExit(pid int) {
 	const (
 		byPID  = 1

@@ -6,7 +6,7 @@ import "golang.org/x/sys/windows"
 func awaitExit(pid int) {
 	h, err := windows.OpenProcess(windows.SYNCHRONIZE, false, uint32(pid))
 	if err != nil {
-		return // it has ended: cmd.Wait says how
+		return // already exited; cmd.Wait reports the status
 	}
 	defer func() { _ = windows.CloseHandle(h) }()
 	_, _ = windows.WaitForSingleObject(h, windows.INFINITE)

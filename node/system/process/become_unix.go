@@ -8,8 +8,7 @@ import (
 	"syscall"
 )
 
-// Become puts a program into the place of this one. It returns only when that
-// fails.
+// Exec replaces the current process with a program. It returns only on failure.
 func Become(argv, env []string) error {
 	path, err := exec.LookPath(argv[0])
 	if err != nil {

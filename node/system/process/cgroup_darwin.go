@@ -2,16 +2,16 @@ package process
 
 import "context"
 
-// Cgroups is where control groups can be made on this host: nowhere.
+// Cgroups is a stub, because macOS has no cgroups.
 type Cgroups struct{}
 
-// OpenCgroups finds where control groups can be made.
+// OpenCgroups returns a stub.
 func OpenCgroups() *Cgroups { return &Cgroups{} }
 
-// String says how children are contained, for a person.
+// String describes how child processes are contained.
 func (c *Cgroups) String() string { return "process group only: this system has no control groups" }
 
-// group is the control group of a mark: always nil.
+// group is always nil on macOS.
 type group struct{}
 
 type pressure struct{ kills, refusals uint64 }
@@ -24,9 +24,9 @@ func (g *group) leave()                                {}
 
 func (p *Process) killLeft() (any bool, survivors int) { return false, 0 }
 
-// KillLeftover does nothing here: without the start time of a process, the
-// leftover of an earlier run cannot be told from a stranger with its number.
+// KillLeftover does nothing on macOS. Without process start times, a leftover process cannot
+// be distinguished from one that reuses its PID.
 func (c *Cgroups) KillLeftover(context.Context, Identity) (killed int, err error) { return 0, nil }
 
-// TotalMemory is how many bytes of memory this host has: not known here.
+// TotalMemory returns 0 (unknown) on macOS.
 func TotalMemory() uint64 { return 0 }

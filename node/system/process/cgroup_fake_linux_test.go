@@ -12,13 +12,13 @@ import (
 	"testing"
 )
 
-// fakeTree is a hierarchy of version 2 with the rules of the kernel that
-// matter here: no processes beside groups with controllers, a controller is
-// there only if the parent hands it out, a group in use is not removed.
+// fakeTree simulates a cgroup v2 hierarchy. As in the kernel, a group with processes cannot
+// enable controllers for its children, a controller exists only if the parent enables it, and
+// a group in use cannot be removed.
 type fakeTree struct {
 	mu       sync.Mutex // guards what follows
 	groups   map[string]*fakeGroup
-	marked   string // delegated
+	marked   string // path of the delegated group
 	readOnly bool
 	systemd  bool
 	noKill   bool // a kernel before 5.14
@@ -27,8 +27,8 @@ type fakeTree struct {
 
 type fakeGroup struct {
 	procs  []int
-	has    []string // controllers
-	out    []string // handed out to children
+	has    []string // available controllers
+	out    []string // controllers enabled for children
 	values map[string]string
 }
 
@@ -45,7 +45,7 @@ func newFakeTree(controllers []string, procs map[string][]int) *fakeTree {
 				continue
 			}
 			if dir = path.Join(dir, part); f.groups[dir] == nil {
-				// As the service manager does for what it delegates.
+				// Enable the controllers, as systemd does for a delegated group.
 				f.groups[dir] = &fakeGroup{has: controllers, values: map[string]string{}}
 			}
 		}
@@ -145,7 +145,7 @@ func (f *fakeTree) mkdir(name string) error {
 	switch {
 	case f.readOnly:
 		return &fs.PathError{Op: "mkdir", Path: name, Err: syscall.EROFS}
-	case f.marked != "" && name == fakeRoot+"/"+groupRoot: // else what is delegated is of no use
+	case f.marked != "" && name == fakeRoot+"/"+groupRoot: // forces the fallback to the delegated subtree
 		return &fs.PathError{Op: "mkdir", Path: name, Err: syscall.EACCES}
 	case parent == nil:
 		return fs.ErrNotExist
@@ -207,7 +207,7 @@ func (f *fakeTree) lock(name string, _ bool) (func(), error) {
 	return func() {}, nil
 }
 
-// take gives what was done since the last call.
+// take returns the operations logged since the last call.
 func (f *fakeTree) take() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -259,7 +259,7 @@ func TestVersion2InADelegatedSubtree(t *testing.T) {
 				t.Errorf("join did\n%s\nwant\n%s", got, want)
 			}
 			if err := g.place(5001, true, Limits{}); err != nil || f.take() != "" {
-				t.Errorf("a child that was born in the group was moved there: %v", err)
+				t.Errorf("a child created in the group was moved again: %v", err)
 			}
 			if err := g.place(5001, false, Limits{}); err != nil {
 				t.Fatal(err)
@@ -290,7 +290,7 @@ func TestVersion2OfItsOwn(t *testing.T) {
 	}
 	for line := range strings.Lines(f.take()) {
 		if strings.Contains(line, "cgroup.procs") {
-			t.Errorf("moved a process of what was not delegated: %s", line)
+			t.Errorf("moved a process outside a delegated subtree: %s", line)
 		}
 	}
 	g, err := c.join("m", Limits{})
@@ -317,7 +317,7 @@ func TestVersion2OfItsOwn(t *testing.T) {
 	g.leave()
 }
 
-// withoutFile is a kernel that refuses what is written to one file.
+// withoutFile simulates a kernel that rejects writes to one file.
 type withoutFile struct {
 	*fakeTree
 	file string
@@ -331,8 +331,8 @@ func (f withoutFile) write(name, text string) error {
 	return f.fakeTree.write(name, text)
 }
 
-// TestALimitThatCannotBeSetCostsNothingElse: a kernel without that kind of
-// limit, or a container that may have less.
+// TestFailedLimitKeepsOtherLimits covers a limit that the kernel does not support, or that
+// exceeds the container's.
 func TestALimitThatCannotBeSetCostsNothingElse(t *testing.T) {
 	for _, test := range []struct {
 		err     error
@@ -361,8 +361,7 @@ func TestALimitThatCannotBeSetCostsNothingElse(t *testing.T) {
 }
 
 func TestVersion2WithoutControllers(t *testing.T) {
-	// A container: what it takes for the root is a group with processes, and
-	// hands nothing out.
+	// In a container, the root group has processes and enables no controllers.
 	f := newFakeTree(nil, map[string][]int{"/": {4001}})
 	c := openCgroups(f, []byte("0::/\n"), []byte(fakeMounts))
 	if got := c.String(); !strings.HasPrefix(got, "cgroup v2 (no limits), no limit of processes and memory and CPU") {
@@ -426,7 +425,7 @@ func TestGroupsOfThePastAreRemovedAtTheStart(t *testing.T) {
 		t.Errorf("left %v, want %v", left, want)
 	}
 	if g := c.find("busy"); !g.processes()[5001] {
-		t.Error("the processes of a group of the past are not found by its mark")
+		t.Error("the processes of a stale group were not found by its mark")
 	}
 }
 
@@ -481,8 +480,8 @@ func FuzzParseMounts(f *testing.F) {
 	})
 }
 
-// TestSwapIsMemory: a limit of memory holds what lies in swap too, and setting
-// it never asks for less of both than of one.
+// TestSwapIsMemory checks that the memory limit includes swap, and that memory+swap is never
+// set below memory.
 func TestSwapIsMemory(t *testing.T) {
 	for name, test := range map[string]struct {
 		h    hierarchy
@@ -508,8 +507,8 @@ func TestSwapIsMemory(t *testing.T) {
 	}
 }
 
-// TestTheRootIsLeftToSystemd: who runs the agent by hand has the limits that systemd
-// hands out.
+// TestTheRootIsLeftToSystemd checks that a manually started agent uses only the controllers
+// that systemd has enabled.
 func TestTheRootIsLeftToSystemd(t *testing.T) {
 	f := newFakeTree(allControllers, map[string][]int{"/": {1}, "/user.slice/user-0.slice/session-1.scope": {4001}})
 	f.systemd, f.groups[fakeRoot].out = true, []string{"memory", "pids"}

@@ -19,55 +19,54 @@ import (
 	"fleet/node/system/sysfile"
 )
 
-// This file finds where this process may make control groups; group_linux.go
-// has one child's group.
+// This file discovers where this process can create cgroups. group_linux.go manages each
+// child's cgroup.
 
 const (
-	// groupRoot is where groups are made, if that is possible.
+	// groupRoot is the preferred parent of all cgroups, directly below the hierarchy's root.
 	groupRoot = "fleet"
 
-	// agentLeaf is where this process itself goes inside a delegated subtree:
-	// version 2 wants no processes in a group that hands out controllers.
+	// agentLeaf is this process's cgroup inside a delegated subtree. cgroup v2 allows no processes
+	// in a group that enables controllers for its children.
 	agentLeaf = "agent"
 
 	groupPrefix = "run-"
 
-	maxSweep    = 64      // groups of the past that are tried again with each new one
-	maxLeft     = 10_000  // groups of the past that are remembered
-	maxFile     = 1 << 20 // of one file of a control group
-	maxSubtree  = 4096    // groups below one of ours that are walked
-	makeRetries = 10      // when a sweep of another agent took what was just made
+	maxSweep    = 64      // stale groups to retry removing per new group
+	maxLeft     = 10_000  // stale groups to track
+	maxFile     = 1 << 20 // bytes read from one cgroup file
+	maxSubtree  = 4096    // descendant groups to walk
+	makeRetries = 10      // another agent's sweep can remove a new group
 )
 
-// controllers are those that a group uses, with what they are called for a
-// person. The freezer is part of version 2 itself.
+// controllers lists the controllers in use, with their display names. The freezer is built
+// into cgroup v2.
 var controllers = []struct{ name, says string }{{"pids", "processes"}, {"memory", "memory"}, {"cpu", "CPU"}}
 
-// files is the file system of control groups, or what a test puts in its place.
+// files abstracts the cgroup file system for tests.
 type files interface {
 	read(name string) ([]byte, error)
 	write(name, text string) error
 	mkdir(name string) error
 	rmdir(name string) error
-	list(name string) ([]string, error) // directories in one
-	delegated(name string) bool         // the service manager has left it to us
-	managed() bool                      // systemd keeps all that it has not left to others
+	list(name string) ([]string, error) // returns the subdirectories
+	delegated(name string) bool         // the service manager delegated this group
+	managed() bool                      // systemd manages all groups that are not delegated
 
-	// lock holds a directory, shared or alone, without waiting. It is let go
-	// when this process ends, however that is.
+	// lock takes a shared or exclusive lock on a directory without blocking. The lock is released
+	// when this process exits.
 	lock(name string, alone bool) (release func(), err error)
 }
 
-// osFiles are the real ones.
+// osFiles is the real cgroup file system.
 type osFiles struct{}
 
 func (osFiles) read(name string) ([]byte, error) { return readKernelFile(name) }
 
 func (osFiles) write(name, text string) error { return writeKernelFile(name, text) }
 
-// mkdir makes a group whose files others may read (a program sizes itself by
-// its limits) and whose directory they may not open: whoever can open it can
-// lock it, and so keep us from using and from removing it.
+// mkdir creates a group with mode 0711. Programs must be able to read their limits, but a user
+// who could open the directory could lock it and block its use and removal.
 func (osFiles) mkdir(name string) error { return os.Mkdir(name, 0o711) }
 
 func (osFiles) rmdir(name string) error { return unix.Rmdir(name) }
@@ -83,7 +82,7 @@ func (osFiles) list(name string) ([]string, error) {
 	return dirs, err
 }
 
-// delegated asks for the mark that systemd leaves for Delegate=yes.
+// delegated checks for the extended attribute that systemd sets for Delegate=yes.
 func (osFiles) delegated(name string) bool {
 	for _, attr := range []string{"trusted.delegate", "user.delegate"} {
 		var b [8]byte
@@ -112,42 +111,41 @@ func (osFiles) lock(name string, alone bool) (func(), error) {
 		return nil, errors.Join(err, unix.Close(fd))
 	}
 	return func() {
-		// A child between its fork and its exec has the descriptor too, and
-		// would keep the lock. If this fails, closing still gives the lock up as
-		// soon as no child is there.
+		// Unlock explicitly, because a child between fork and exec shares the descriptor and would
+		// keep the lock. If this fails, the lock is released once all copies are closed.
 		_ = unix.Flock(fd, unix.LOCK_UN)
-		_ = unix.Close(fd) // opened to be locked
+		_ = unix.Close(fd) // opened only for locking
 	}, nil
 }
 
-// hierarchy is one tree of control groups in which we make ours.
+// hierarchy is a cgroup hierarchy in which fleet creates groups.
 type hierarchy struct {
 	v2          bool
-	base        string   // the directory that ours are in
-	controllers []string // that groups in base have
+	base        string   // parent directory of fleet's groups
+	controllers []string // controllers available to groups in base
 	slice       string   // the directory in which systemd creates scopes; "" if none
 }
 
 func (h *hierarchy) has(controller string) bool { return slices.Contains(h.controllers, controller) }
 
-// Cgroups is where control groups can be made on this host. A nil one, and one
-// that found nothing, make none.
+// Cgroups creates cgroups in this host's usable hierarchies. If it is nil or has no
+// hierarchies, it creates none.
 type Cgroups struct {
 	files       files
 	hierarchies []*hierarchy
 	scope       *scope   // nil unless this process is the systemd service
-	why         []string // what could not be had, and why
-	within      bool     // the service manager counts the groups as its service's, and ends what is in them with it
+	why         []string // reasons that hierarchies or controllers are unavailable
+	within      bool     // children stay in the service's cgroup and are killed with it
 
-	mu    sync.Mutex     // guards what follows
-	users map[string]int // children that run in a group, by its name
+	mu    sync.Mutex     // guards the fields below
+	users map[string]int // running children, by group name
 	left  []string       // groups that were not empty when their last child ended
 }
 
-// OpenCgroups finds where control groups can be made: in a directory of our own
-// at the root, so that they outlive this process, else in the subtree that the
-// service manager has delegated to it. It moves this process into a leaf of such a
-// subtree of version 2, and removes groups of the past that are empty.
+// OpenCgroups finds where cgroups can be created. It prefers a directory at the root, where
+// they outlive this process, and falls back to the subtree delegated by the service manager.
+// In a delegated v2 subtree it moves this process into a leaf. It also removes empty stale
+// groups.
 func OpenCgroups() *Cgroups {
 	own, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
@@ -164,7 +162,7 @@ func openCgroups(f files, own, mounts []byte) *Cgroups {
 	c := &Cgroups{files: f, users: map[string]int{}}
 	ours := parseOwnGroups(own)
 	all := parseMounts(mounts)
-	// The mark of delegation is on the tree that the service manager uses.
+	// The delegation attribute is set only in the hierarchy that systemd uses for tracking.
 	delegated := ""
 	for _, m := range all {
 		if !m.tracks() {
@@ -172,7 +170,7 @@ func openCgroups(f files, own, mounts []byte) *Cgroups {
 		}
 		dir := m.within(ours[m.key()])
 		if path.Base(dir) == agentLeaf && f.delegated(path.Dir(dir)) {
-			dir = path.Dir(dir) // moved there by the service manager, or by an earlier life of this process
+			dir = path.Dir(dir) // moved there by the service manager or an earlier run of the agent
 		}
 		if dir != m.point && f.delegated(dir) {
 			delegated = strings.TrimPrefix(dir, m.point)
@@ -215,7 +213,7 @@ func (c *Cgroups) prepare(h *hierarchy, m mount) error {
 	if h.v2 {
 		h.controllers = c.handOut(h, m)
 	}
-	// Only a try shows that the kernel lets us.
+	// Create a probe group to test that the kernel permits it.
 	probe := path.Join(h.base, "probe-"+strconv.Itoa(os.Getpid()))
 	if err := c.files.mkdir(probe); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -226,12 +224,11 @@ func (c *Cgroups) prepare(h *hierarchy, m mount) error {
 	return nil
 }
 
-// handOut makes the groups below a base of version 2 have controllers, and
-// says which they have.
+// enableControllers enables controllers for the groups below a v2 base, and returns the enabled ones.
 func (c *Cgroups) handOut(h *hierarchy, m mount) (have []string) {
 	own := h.base != path.Join(m.point, groupRoot)
 	if !own {
-		// For a service with Delegate=yes systemd has done it.
+		// systemd has already enabled them for a service with Delegate=yes.
 		if !c.files.managed() {
 			if err := c.enable(m.point); err != nil {
 				c.why = append(c.why, err.Error())
@@ -251,8 +248,7 @@ func (c *Cgroups) handOut(h *hierarchy, m mount) (have []string) {
 	return strings.Fields(string(on))
 }
 
-// moveAside brings the processes of a delegated group, which are this one and
-// what started it, into a leaf.
+// moveToLeaf moves the processes of a delegated group (this one and its parents) into a leaf.
 func (c *Cgroups) moveAside(base string) error {
 	leaf := path.Join(base, agentLeaf)
 	if err := c.files.mkdir(leaf); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -273,8 +269,8 @@ func (c *Cgroups) moveAside(base string) error {
 	return nil
 }
 
-// enable hands out the controllers that a group has to its children, each by
-// itself: one that cannot be had must not cost the others.
+// enable enables a group's controllers for its children, one at a time so that one failure
+// does not block the others.
 func (c *Cgroups) enable(dir string) error {
 	has, err := c.files.read(path.Join(dir, "cgroup.controllers"))
 	if err != nil {
@@ -292,22 +288,22 @@ func (c *Cgroups) enable(dir string) error {
 	return err
 }
 
-// procs are the processes in one group, not in those below it.
+// procs returns the PIDs in a group, excluding subgroups.
 func (c *Cgroups) procs(dir string) (pids []int) {
 	b, err := c.files.read(path.Join(dir, "cgroup.procs"))
 	if err != nil {
 		return nil // removed
 	}
 	for _, f := range strings.Fields(string(b)) {
-		if pid, err := strconv.Atoi(f); err == nil && pid > 1 { // 0 is one outside our PID namespace
+		if pid, err := strconv.Atoi(f); err == nil && pid > 1 { // 0 is a process outside this PID namespace
 			pids = append(pids, pid)
 		}
 	}
 	return pids
 }
 
-// String says how children are contained, for a person: "cgroup v2 (limits:
-// processes, memory, CPU)" or "process group only: " and the reason.
+// String describes how child processes are contained: "cgroup v2 (limits: processes, memory,
+// CPU)", or "process group only: " and the reason.
 func (c *Cgroups) String() string {
 	if !c.any() {
 		why := "not asked for"
@@ -344,24 +340,23 @@ func (c *Cgroups) String() string {
 	return s + c.scope.problem()
 }
 
-// Outlive reports whether what runs in the groups can outlive this process.
+// Outlive reports whether processes in the groups can outlive this process.
 func (c *Cgroups) Outlive() bool { return c.any() && !c.within && os.Getpid() != 1 }
 
 func (c *Cgroups) any() bool { return c != nil && len(c.hierarchies) > 0 }
 
-// limits reports whether groups have a controller.
+// hasController reports whether any hierarchy provides the controller.
 func (c *Cgroups) limits(controller string) bool {
 	return slices.ContainsFunc(c.hierarchies, func(h *hierarchy) bool { return h.has(controller) })
 }
 
-// sweepAll removes what earlier runs of this program left and is empty, and
-// remembers the rest.
+// sweepAll removes empty groups left by earlier runs, and tracks the others for later sweeps.
 func (c *Cgroups) sweepAll() {
 	found := map[string]bool{}
 	for _, h := range c.hierarchies {
 		names, err := c.files.list(h.base)
 		if err != nil {
-			continue // the next look will tell
+			continue // best effort
 		}
 		for _, name := range names {
 			if len(found) < maxLeft && ourName(name) {
@@ -387,9 +382,9 @@ func (c *Cgroups) sweepLocked() {
 	}
 }
 
-// remove removes the group of a name from every hierarchy, with what was made
-// below it; false if something still runs in it, or an agent of this host holds
-// it, whose child is about to begin or has just ended.
+// remove removes the named group and its subgroups from every hierarchy. It returns false if
+// the group still has processes, or is locked by an agent whose child is starting or has just
+// exited.
 func (c *Cgroups) remove(name string) bool {
 	gone := true
 	for _, h := range c.hierarchies {
@@ -430,8 +425,8 @@ func (c *Cgroups) subtree(dir string) []string {
 	return all
 }
 
-// groupName is that of a mark's group: derived, since no foreign text may
-// become a path.
+// groupName returns the cgroup name for a mark. It is a hash, so that untrusted text never
+// becomes a path.
 func groupName(mark string) string {
 	sum := sha256.Sum256([]byte(mark))
 	return groupPrefix + hex.EncodeToString(sum[:16])
@@ -447,11 +442,11 @@ func ourName(name string) bool {
 type mount struct {
 	v2          bool
 	root        string   // the group that is mounted
-	point       string   // where
-	controllers []string // of version 1, with "name=…" for one without any
+	point       string   // mount point
+	controllers []string // v1 only; "name=…" for a named hierarchy
 }
 
-// key is what /proc/self/cgroup calls the hierarchy.
+// key returns the hierarchy's name in /proc/self/cgroup.
 func (m mount) key() string {
 	if m.v2 {
 		return ""
@@ -459,7 +454,7 @@ func (m mount) key() string {
 	return m.controllers[0]
 }
 
-// within is the directory of a group; the mounted one if it is not below it.
+// dirOf returns a group's directory, or the mount point if the group is outside the mount.
 func (m mount) within(group string) string {
 	rest, ok := strings.CutPrefix(group, strings.TrimSuffix(m.root, "/"))
 	if !ok || rest != "" && rest[0] != '/' {
@@ -471,18 +466,18 @@ func (m mount) within(group string) string {
 	return path.Join(m.point, rest)
 }
 
-// tracks reports whether systemd sees by this hierarchy what is of a service.
+// tracks reports whether systemd uses this hierarchy to track a service's processes.
 func (m mount) tracks() bool { return m.v2 || slices.Contains(m.controllers, "name=systemd") }
 
-// wanted reports whether a group in this hierarchy is of use.
+// wanted reports whether fleet needs a group in this hierarchy.
 func (m mount) wanted() bool {
 	return m.tracks() || slices.ContainsFunc(m.controllers, func(s string) bool {
 		return s == "pids" || s == "memory" || s == "cpu" || s == "freezer"
 	})
 }
 
-// parseOwnGroups reads /proc/self/cgroup: the group by each controller; "" is
-// version 2.
+// parseOwnGroups parses /proc/self/cgroup into a map from controller to group. The key "" is
+// cgroup v2.
 func parseOwnGroups(b []byte) map[string]string {
 	own := map[string]string{}
 	for s := bufio.NewScanner(bytes.NewReader(b)); s.Scan(); {
@@ -497,11 +492,10 @@ func parseOwnGroups(b []byte) map[string]string {
 	return own
 }
 
-// flags of a mount of version 1 that are no controllers.
+// mountFlags are the v1 mount options that are not controllers.
 var mountFlags = []string{"rw", "ro", "none", "noprefix", "clone_children", "xattr", "cpuset_v2_mode", "favordynmods", "seclabel"}
 
-// parseMounts finds the hierarchies of control groups in /proc/self/mountinfo.
-// Of one that is mounted twice, the first counts.
+// parseMounts returns the cgroup hierarchies in /proc/self/mountinfo, using the first mount of each.
 func parseMounts(b []byte) (all []mount) {
 	seen := map[string]bool{}
 	for line := range strings.Lines(string(b)) {
@@ -531,8 +525,7 @@ func parseMounts(b []byte) (all []mount) {
 	return all
 }
 
-// TotalMemory is how many bytes of memory this host has; 0 where that is not
-// known.
+// TotalMemory returns the host's memory in bytes, or 0 if it is unknown.
 func TotalMemory() uint64 {
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err != nil {

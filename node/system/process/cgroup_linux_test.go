@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// realGroups are the control groups of this machine, once for each kind that
-// it has: all hierarchies, those of version 1, that of version 2.
+// realGroups returns this machine's available cgroup configurations: all hierarchies, v1 only
+// and v2 only.
 func realGroups(t testing.TB) map[string]*Cgroups {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -46,8 +46,8 @@ func realGroups(t testing.TB) map[string]*Cgroups {
 	return all
 }
 
-// escapes are scripts whose processes shed all that ties them to their parents
-// but the control group; each writes the numbers of its processes to $F.
+// escapes are scripts whose processes can be found only through their cgroup. Each writes its
+// PIDs to $F.
 var escapes = []struct {
 	name   string
 	script string
@@ -77,7 +77,7 @@ func TestControlGroupHoldsWhatShedsAllElse(t *testing.T) {
 					t.Fatal(err)
 				}
 				all := pids(t, file, test.count)
-				// That nothing but the group finds it is what makes this a test.
+				// Verify that only the cgroup identifies these processes.
 				for _, pid := range all[1:] {
 					waitFor(t, "the environment is cleared", func() bool { return !marked(pid, spec.Mark) })
 					for _, s := range (tree{id: p.Identity(), ours: true}).members() {
@@ -122,12 +122,12 @@ func TestKillLeftoverFindsItsGroupByTheMark(t *testing.T) {
 				t.Fatal("a daemon that the script left was killed at its end")
 			}
 			waitFor(t, "the environment is cleared", func() bool { return !marked(daemon, spec.Mark) })
-			// The shell that made it, for which nobody waits, may still be there.
+			// The intermediate shell may not have exited yet.
 			waitFor(t, "the daemon is alone in its group", func() bool { return alone(c, groupName(spec.Mark), daemon) })
 			if n, err := noGroups.KillLeftover(t.Context(), p.Identity()); n != 0 || err != nil || dead(daemon) {
 				t.Fatalf("without groups: killed %d, %v", n, err)
 			}
-			later := &Cgroups{files: c.files, hierarchies: c.hierarchies, users: map[string]int{}} // of the next life of the agent
+			later := &Cgroups{files: c.files, hierarchies: c.hierarchies, users: map[string]int{}} // simulates a restarted agent
 			if n, err := later.KillLeftover(t.Context(), p.Identity()); n != 1 || err != nil {
 				t.Errorf("killed %d, %v, want 1", n, err)
 			}
@@ -185,7 +185,7 @@ func TestTheLimitOfProcesses(t *testing.T) {
 		for _, user := range []string{"", "nobody"} {
 			t.Run(kind+"/"+user, func(t *testing.T) {
 				file := filepath.Join(t.TempDir(), "pids")
-				// A shell that cannot fork ends; the outer one says that it did.
+				// The subshell exits when fork fails, and the outer shell reports that.
 				spec := script(t, `(i=0; while [ $i -lt 100 ]; do sleep 600 & i=$((i+1)); done); echo $$; exec sleep 600`)
 				out, err := os.Create(file)
 				if err != nil {
@@ -280,8 +280,7 @@ func TestTheLimitOfCPU(t *testing.T) {
 	}
 }
 
-// A process that sleeps in the kernel does not see SIGKILL before it wakes; one
-// that another freezer has stopped behaves the same.
+// A frozen process simulates uninterruptible sleep: neither reacts to SIGKILL until it resumes.
 func TestWhatTheKernelHoldsIsReported(t *testing.T) {
 	t.Parallel()
 	c := realGroups(t)["v1"]
@@ -368,8 +367,8 @@ func TestAGroupInUseIsNotSweptByAnotherAgent(t *testing.T) {
 	}
 }
 
-// TestAnotherUserCannotHoldItsGroup: with a lock on its group a command of
-// another user could make the next one run without limits, and the group stay.
+// TestAnotherUserCannotHoldItsGroup checks that an unprivileged command cannot lock its
+// cgroup, which would leak the group and run the next command without limits.
 func TestAnotherUserCannotHoldItsGroup(t *testing.T) {
 	for kind, c := range realGroups(t) {
 		t.Run(kind, func(t *testing.T) {

@@ -10,9 +10,8 @@ import (
 	"syscall"
 )
 
-// closedTo is the first directory on the way to dir that somebody may not enter by its
-// mode, as a person says it; "" when there is none. It finds words for a refusal of the
-// kernel, which knows more: access lists are not read.
+// blockingDir describes the first directory in dir's path whose mode denies c access, or
+// returns "". It only explains a permission error, and ignores ACLs.
 func closedTo(c *syscall.Credential, dir string) string {
 	if c == nil || c.Uid == 0 {
 		return ""

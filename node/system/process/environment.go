@@ -7,22 +7,20 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-// MaxEnvValue is the longest "NAME=value" that Linux lets one string of an
-// environment be, less its final zero (MAX_ARG_STRLEN).
+// MaxEnvValue is Linux's limit for one "NAME=value" string: MAX_ARG_STRLEN without the NUL.
 const MaxEnvValue = 128<<10 - 1
 
-// refused are variables that make the dynamic loader, libc or a shell run or
-// load what they name: an environment must not turn into code. A name that
-// ends in "*" stands for all that begin so.
+// refused lists variables that make the dynamic loader, libc or a shell load or run code. A
+// trailing "*" matches any suffix.
 var refused = []string{
 	"LD_*", "DYLD_*", "GLIBC_TUNABLES", "GCONV_PATH", "LOCPATH", "NLSPATH", "MALLOC_*", "RESOLV_HOST_CONF",
 	"BASH_ENV", "BASH_FUNC_*", "BASHOPTS", "SHELLOPTS", "ENV", "PS4", "IFS", "PROMPT_COMMAND",
 	MarkVariable,
 }
 
-// refusedAnyCase are those of .NET, which PowerShell is made of, and of
-// PowerShell itself. They count in any case, as Windows reads names, and on
-// every system, because both run on every system. In upper case.
+// refusedAnyCase lists, in upper case, the variables that inject code into .NET and
+// PowerShell. They match case-insensitively, as on Windows, and on every platform, because
+// both are cross-platform.
 var refusedAnyCase = []string{
 	"COR_*", "CORECLR_*", "DOTNET_STARTUP_HOOKS", "DOTNET_ADDITIONAL_DEPS", "DOTNET_SHARED_STORE", "PSMODULEPATH",
 }
@@ -32,26 +30,25 @@ var (
 	markPattern    = lazyregexp.New(`^[A-Za-z0-9._/-]*$`)
 )
 
-// CheckEnv refuses an environment with a string that is not NAME=value, that
-// is longer than MaxEnvValue, that holds a NUL byte, that names a variable
-// twice, or that names one which makes the loader, a shell or a
-// runtime run code. The error never holds a value: it may be a secret.
+// CheckEnv rejects entries that are not NAME=value, exceed MaxEnvValue, contain a NUL byte,
+// repeat a name, or make the loader, a shell or a runtime run code. Errors omit values, which
+// may be secrets.
 func CheckEnv(env []string) error {
 	seen := make(map[string]bool, len(env))
 	for _, s := range env {
 		name, _, ok := strings.Cut(s, "=")
 		switch {
 		case !ok || !envNamePattern.MatchString(name):
-			return fleet.Errorf(fleet.Invalid, "environment: %.64q is not the name of a variable", name)
+			return fleet.Errorf(fleet.Invalid, "environment: invalid variable name %.64q", name)
 		case hasNUL(s):
-			return fleet.Errorf(fleet.Invalid, "environment: the value of %.64s holds a NUL byte", name)
+			return fleet.Errorf(fleet.Invalid, "environment: the value of %.64s contains a NUL byte", name)
 		case len(s) > MaxEnvValue:
-			return fleet.Errorf(fleet.TooLarge, "environment: the value of %.64s has %d bytes, at most %d are possible",
+			return fleet.Errorf(fleet.TooLarge, "environment: the value of %.64s has %d bytes, the limit is %d",
 				name, len(s)-len(name)-1, MaxEnvValue-len(name)-1)
 		case seen[name]:
 			return fleet.Errorf(fleet.Invalid, "environment: %.64s is set twice", name)
 		case isRefused(name):
-			return fleet.Errorf(fleet.Invalid, "environment: %.64s may not be set: it would make other code run", name)
+			return fleet.Errorf(fleet.Invalid, "environment: %.64s may not be set, because it allows code injection", name)
 		}
 		seen[name] = true
 	}

@@ -15,31 +15,30 @@ import (
 	"time"
 )
 
-// freezePatience is how long the kernel may take to stop the processes of a
-// group that are to be killed while none can fork.
+// freezeTimeout bounds the wait for a group to freeze. Freezing prevents forks during a kill.
 const freezePatience = 100 * time.Millisecond
 
-// emptied is how long the kernel may take to let go of an empty group.
+// removeTimeout bounds the wait for the kernel to release an empty group.
 const emptied = 100 * time.Millisecond
 
-// cpuPeriod is over what CPU time is counted, in microseconds.
+// cpuPeriod is the CPU quota period, in microseconds.
 const cpuPeriod = 100_000
 
-// group is the control group of a mark. A nil one is none.
+// group is the cgroup for one Spec.Mark. A nil group means no cgroup.
 type group struct {
 	c       *Cgroups
 	name    string
-	held    []func() // let go of its directories
-	refused []error  // of the limits that it could not be given
+	held    []func() // release the directory locks
+	refused []error  // errors from limits that could not be set
 	before  pressure
 	reused  bool // one of its directories existed already
 }
 
-// pressure is how often the limits of a group took effect.
+// pressure counts a group's OOM kills and rejected forks.
 type pressure struct{ kills, refusals uint64 }
 
-// join makes the group of a mark, or takes part in it, and gives it its
-// limits. The caller must call leave. A nil group means that there are none.
+// join creates or reuses the group for a mark, and sets its limits. The caller must call
+// leave. It returns nil if cgroups are unavailable.
 func (c *Cgroups) join(mark string, l Limits) (*group, error) {
 	if !c.any() {
 		return nil, nil
@@ -66,7 +65,7 @@ func (c *Cgroups) join(mark string, l Limits) (*group, error) {
 	return g, nil
 }
 
-// find is the group of a mark if it exists. The caller must call leave.
+// find returns a handle to a mark's group without creating it. The caller must call leave.
 func (c *Cgroups) find(mark string) *group {
 	if !c.any() || mark == "" {
 		return nil
@@ -79,8 +78,8 @@ func (c *Cgroups) find(mark string) *group {
 	return g
 }
 
-// make makes the directories, holds them and sets the limits. Until they are
-// held, another agent of this host may sweep them away.
+// make creates and locks the directories and sets the limits. It retries, because another
+// agent on this host may sweep them before they are locked.
 func (g *group) make(l Limits) (err error) {
 	for range makeRetries {
 		if err = g.makeOnce(l); !swept(err) {
@@ -91,13 +90,12 @@ func (g *group) make(l Limits) (err error) {
 	return err
 }
 
-// swept reports whether an error may come from another agent that removes what
-// it takes for a group of the past.
+// swept reports whether err may be caused by another agent removing the group as stale.
 func swept(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENODEV) || errors.Is(err, syscall.EWOULDBLOCK)
 }
 
-// letGo ends the hold on the directories.
+// unlock releases the directory locks.
 func (g *group) letGo() {
 	for _, release := range g.held {
 		release()
@@ -128,13 +126,11 @@ func (g *group) makeOnce(l Limits) error {
 			switch {
 			case err == nil:
 			case errors.Is(err, syscall.EBUSY):
-				// What an earlier step of the command left there uses more than
-				// the limit already; the limit that it has stays.
+				// Processes left by an earlier step already exceed the new limit. Keep the old one.
 			case swept(err) && g.gone(dir):
 				return err
 			case s.wanted:
-				// One that the kernel does not have, or that is more than those
-				// above allow, must not cost the others, nor the group.
+				// The limit is unsupported or exceeds the parent's. Keep the group and apply the other limits.
 				g.refused = append(g.refused, fmt.Errorf("%s: %w", s.file, err))
 			}
 		}
@@ -148,7 +144,7 @@ func (g *group) gone(dir string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// unbound names the limits that the group could not be given; "" for none.
+// failedLimits describes the limits that could not be set, or returns "".
 func (g *group) unbound() string {
 	if g == nil || len(g.refused) == 0 {
 		return ""
@@ -158,7 +154,7 @@ func (g *group) unbound() string {
 
 type setting struct {
 	file, value string
-	wanted      bool // it is a limit; false where it says that there is none
+	wanted      bool // a requested limit, whose failure is reported
 }
 
 // isDefault reports whether a new group has this value already.
@@ -183,7 +179,7 @@ func settings(h *hierarchy, l Limits) (all []setting) {
 		tasks = strconv.FormatUint(l.Tasks, 10)
 	}
 	if l.Memory > 0 {
-		memory, swap = strconv.FormatUint(l.Memory, 10), "0" // what it holds in swap is memory too
+		memory, swap = strconv.FormatUint(l.Memory, 10), "0" // disable swap, which would bypass the limit
 	}
 	if l.CPU > 0 {
 		quota = strconv.FormatUint(uint64(max(1000, l.CPU*cpuPeriod)), 10)
@@ -196,9 +192,8 @@ func settings(h *hierarchy, l Limits) (all []setting) {
 		if quota == "max" {
 			quota = "-1"
 		}
-		// Memory and swap together are at least memory, at every moment: the limit
-		// of both is lifted, then set. A kernel that does not count swap has no
-		// such file, which is no reason to complain.
+		// The memory+swap limit must never be below the memory limit, so lift it first and set it
+		// last. Its file is missing without swap accounting, which is not an error.
 		add("memory", "memory.memsw.limit_in_bytes", "", "-1", false)
 		add("memory", "memory.limit_in_bytes", "", memory, l.Memory > 0)
 		if l.Memory > 0 {
@@ -209,13 +204,13 @@ func settings(h *hierarchy, l Limits) (all []setting) {
 		return all
 	}
 	add("memory", "", "memory.max", memory, l.Memory > 0)
-	add("memory", "", "memory.swap.max", swap, false) // as above
+	add("memory", "", "memory.swap.max", swap, false) // missing without swap accounting
 	add("cpu", "", "cpu.max", quota+" "+strconv.Itoa(cpuPeriod), l.CPU > 0)
 	return all
 }
 
-// directory opens the group in the hierarchy of version 2, for a child that
-// the kernel is to create inside it; nil if there is none.
+// directory opens the group's v2 directory, so that the kernel can create a child inside it.
+// It returns nil if there is none.
 func (g *group) directory() *os.File {
 	if g == nil {
 		return nil
@@ -230,9 +225,8 @@ func (g *group) directory() *os.File {
 	return nil
 }
 
-// place moves a process into the group, in every hierarchy. One that was born in
-// that of version 2 is there already, and to say so again would cost some
-// milliseconds: the kernel holds all forks of the machine for each move.
+// place moves a process into the group in every hierarchy. It skips v2 if the process was
+// created there, because each move blocks all forks on the machine for some milliseconds.
 func (g *group) place(pid int, born bool, l Limits) (err error) {
 	for range makeRetries {
 		if err = g.placeOnce(pid, born); !swept(err) {
@@ -258,8 +252,7 @@ func (g *group) placeOnce(pid int, born bool) error {
 	return nil
 }
 
-// processes are the numbers of all in the group and in the groups that they
-// made below it. Some may have ended since.
+// processes returns the PIDs in the group and its subgroups. Some may have exited already.
 func (g *group) processes() map[int]bool {
 	if g == nil {
 		return nil
@@ -275,9 +268,9 @@ func (g *group) processes() map[int]bool {
 	return all
 }
 
-// kill sends SIGKILL to all in the group, so that none can get away by forking:
-// by cgroup.kill where the kernel has it (5.14), else with the group stopped.
-// It is called again until the group is empty.
+// kill sends SIGKILL to the whole group without letting a process escape by forking. It uses
+// cgroup.kill (Linux 5.14) or freezes the group first. Callers repeat it until the group is
+// empty.
 func (g *group) kill() {
 	if g == nil {
 		return
@@ -297,17 +290,16 @@ func (g *group) killEach(h *hierarchy, dir string) {
 	freeze := freezer(h)
 	if freeze != nil {
 		freeze(g.c.files, dir, true)
-		defer freeze(g.c.files, dir, false) // version 1 lets no signal through before
+		defer freeze(g.c.files, dir, false) // cgroup v1 delivers signals only after the thaw
 	}
 	for _, d := range g.c.subtree(dir) {
 		for _, pid := range g.c.procs(d) {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // that it ended meanwhile is what we want
+			_ = syscall.Kill(pid, syscall.SIGKILL) // the process may have exited already
 		}
 	}
 }
 
-// freezer is what stops and continues the processes of a group; nil if the
-// hierarchy cannot.
+// freezer returns a function that freezes or thaws a group, or nil if the hierarchy has no freezer.
 func freezer(h *hierarchy) func(f files, dir string, stop bool) {
 	var file, stopped, going, status, done string
 	switch {
@@ -320,11 +312,11 @@ func freezer(h *hierarchy) func(f files, dir string, stop bool) {
 	}
 	return func(f files, dir string, stop bool) {
 		if !stop {
-			_ = f.write(path.Join(dir, file), going) // called again if it is not so
+			_ = f.write(path.Join(dir, file), going) // retried by the next kill
 			return
 		}
 		if f.write(path.Join(dir, file), stopped) != nil {
-			return // then they are killed while they run
+			return // kill without freezing
 		}
 		for deadline := time.Now().Add(freezePatience); time.Now().Before(deadline); <-time.After(time.Millisecond) {
 			b, err := f.read(path.Join(dir, status))
@@ -335,7 +327,7 @@ func freezer(h *hierarchy) func(f files, dir string, stop bool) {
 	}
 }
 
-// pressure reads how often the limits took effect.
+// pressure reads the group's counters of OOM kills and rejected forks.
 func (g *group) pressure() (p pressure) {
 	for _, h := range g.c.hierarchies {
 		dir := path.Join(h.base, g.name)
@@ -353,7 +345,7 @@ func (g *group) pressure() (p pressure) {
 	return p
 }
 
-// counter is the number behind a name in a file of "name number" lines.
+// counter returns the named value from a file of "name number" lines.
 func (g *group) counter(file, name string) uint64 {
 	b, err := g.c.files.read(file)
 	if err != nil {
@@ -368,21 +360,20 @@ func (g *group) counter(file, name string) uint64 {
 	return 0
 }
 
-// since is what the limits did since join.
+// since returns the OOM kills and rejected forks since join.
 func (g *group) since() pressure {
 	if g == nil {
 		return pressure{}
 	}
 	now := g.pressure()
-	if now.kills < g.before.kills || now.refusals < g.before.refusals { // made anew meanwhile
+	if now.kills < g.before.kills || now.refusals < g.before.refusals { // the group was recreated
 		return now
 	}
 	return pressure{now.kills - g.before.kills, now.refusals - g.before.refusals}
 }
 
-// leave ends the caller's part in the group. The last one removes it; if
-// something still runs in it, a later sweep does. (If another joins meanwhile,
-// it makes the group anew.)
+// leave releases the caller's reference. The last user removes the group, or leaves it to a
+// later sweep if it still has processes. A concurrent join recreates it.
 func (g *group) leave() {
 	if g == nil {
 		return
@@ -405,8 +396,8 @@ func (g *group) leave() {
 	}
 }
 
-// removeSoon removes the group unless something runs in it. The kernel lets go
-// of a group a moment after its last process has ended.
+// removeSoon removes the group unless it has live processes. It retries, because the kernel
+// releases a group shortly after its last process exits.
 func (g *group) removeSoon() bool {
 	for deadline := time.Now().Add(emptied); ; <-time.After(time.Millisecond) {
 		if g.c.remove(g.name) {
@@ -418,7 +409,7 @@ func (g *group) removeSoon() bool {
 	}
 }
 
-// alive reports whether a process in the group has not ended.
+// alive reports whether the group has a live process.
 func (g *group) alive() bool {
 	for pid := range g.processes() {
 		if s, err := readStat(pid); err == nil && !s.dead() {
@@ -428,7 +419,7 @@ func (g *group) alive() bool {
 	return false
 }
 
-// createIn makes a new process begin inside a group of version 2.
+// createIn makes a new process start inside a v2 cgroup.
 func createIn(attr *syscall.SysProcAttr, dir *os.File) {
 	if dir != nil {
 		attr.UseCgroupFD, attr.CgroupFD = true, int(dir.Fd())

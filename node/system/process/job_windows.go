@@ -11,26 +11,24 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Cgroups is where control groups can be made: Windows has job objects, which
-// need no place and are made for each child, also without a Cgroups.
+// Cgroups has no state on Windows. Each child gets a job object, even if Cgroups is nil.
 type Cgroups struct{}
 
-// OpenCgroups is there for the systems that have control groups.
+// OpenCgroups exists for compatibility with Linux.
 func OpenCgroups() *Cgroups { return &Cgroups{} }
 
-// String says how children are contained, for a person.
+// String describes how child processes are contained.
 func (c *Cgroups) String() string { return "job objects" }
 
-// group is the job object of one child: whatever the child starts is in it and
-// cannot leave. The system kills what is in it when the last handle is closed,
-// and only this process has one: so nothing outlives this process but what
-// leave has let go.
+// group is the job object that contains a child and all its descendants. Windows kills them
+// when the last handle closes, and only this process has one, so they outlive this process
+// only after leave releases them.
 type group struct {
 	job    windows.Handle
 	limits Limits
 	killed bool // its processes were ended by terminate
 
-	refused error // the limit of processors could not be set; nil if it could
+	refused error // error from setting the CPU limit
 }
 
 type pressure struct{ kills, refusals uint64 }
@@ -54,16 +52,16 @@ type accounting struct {
 	pageFaults                               uint32
 	totalProcesses                           uint32
 	activeProcesses                          uint32
-	terminatedProcesses                      uint32 // for a limit
+	terminatedProcesses                      uint32 // terminated for exceeding a limit
 }
 
-// join makes a job with limits. With both a group and an error, the job is
-// there, without what holds its processes together. A limit of processors that
-// cannot be set costs nothing else: see unbound.
+// join creates a job with limits. If it returns both a group and an error, the job exists but
+// lacks its limits and kill-on-close. Failing to set the CPU limit is not an error; see
+// failedLimits.
 func (c *Cgroups) join(_ string, limits Limits) (*group, error) {
 	job, err := windows.CreateJobObject(nil, nil)
 	if err != nil {
-		return nil, fmt.Errorf("make a job object: %w", err)
+		return nil, fmt.Errorf("create a job object: %w", err)
 	}
 	g := &group{job: job, limits: limits}
 	if err := g.limit(windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE); err != nil {
@@ -71,17 +69,17 @@ func (c *Cgroups) join(_ string, limits Limits) (*group, error) {
 	}
 	if limits.CPU > 0 {
 		share := limits.CPU / float64(runtime.NumCPU()) * cpuRateAll
-		if share < cpuRateAll { // else it is no limit
+		if share < cpuRateAll { // otherwise unlimited
 			rate := cpuRate{flags: cpuRateEnable | cpuRateHardCap, rate: max(1, uint32(share))}
 			if err := g.set(windows.JobObjectCpuRateControlInformation, unsafe.Pointer(&rate), unsafe.Sizeof(rate)); err != nil {
-				g.refused = fmt.Errorf("limit of processors: %w", err)
+				g.refused = fmt.Errorf("CPU limit: %w", err)
 			}
 		}
 	}
 	return g, nil
 }
 
-// limit sets the limits that are numbers, and more flags.
+// limit sets the process and memory limits, plus the given flags.
 func (g *group) limit(flags uint32) error {
 	var info windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
 	basic := &info.BasicLimitInformation
@@ -94,11 +92,11 @@ func (g *group) limit(flags uint32) error {
 		basic.LimitFlags |= windows.JOB_OBJECT_LIMIT_JOB_MEMORY
 		info.JobMemoryLimit = uintptr(g.limits.Memory)
 	}
-	if g.limits.NoCore { // nor a window that asks what to do
+	if g.limits.NoCore { // also suppresses the crash dialog
 		basic.LimitFlags |= windows.JOB_OBJECT_LIMIT_DIE_ON_UNHANDLED_EXCEPTION
 	}
 	if err := g.set(windows.JobObjectExtendedLimitInformation, unsafe.Pointer(&info), unsafe.Sizeof(info)); err != nil {
-		return fmt.Errorf("limits of a job object: %w", err)
+		return fmt.Errorf("set job object limits: %w", err)
 	}
 	return nil
 }
@@ -111,7 +109,7 @@ func (g *group) set(class uint32, info unsafe.Pointer, size uintptr) error {
 	return err
 }
 
-// unbound names the limits that the job could not be given; "" for none.
+// failedLimits describes the limits that could not be set, or returns "".
 func (g *group) unbound() string {
 	if g == nil || g.refused == nil {
 		return ""
@@ -127,7 +125,7 @@ func (g *group) place(pid int) error {
 		err = windows.AssignProcessToJobObject(g.job, child)
 	}
 	if err != nil {
-		return fmt.Errorf("put a process into its job object: %w", err)
+		return fmt.Errorf("assign a process to its job object: %w", err)
 	}
 	return nil
 }
@@ -141,8 +139,8 @@ func (g *group) account() (a accounting, err error) {
 	return a, err
 }
 
-// since is what the limits did. Memory that a job may not have is refused to
-// the program, which is not killed for it and not counted.
+// since returns how often the process limit was hit. The memory limit only fails allocations,
+// which Windows does not count.
 func (g *group) since() pressure {
 	if g == nil || g.killed { // terminate would be counted too
 		return pressure{}
@@ -154,14 +152,13 @@ func (g *group) since() pressure {
 	return pressure{refusals: uint64(a.terminatedProcesses)}
 }
 
-// terminate ends all that is in the job and says what is still there after
-// killPatience.
+// terminate kills all processes in the job and returns how many remain after killTimeout.
 func (g *group) terminate() (survivors int) {
 	g.killed = true
-	look := time.NewTicker(pollEnd) // nothing can be waited for: a job is not signalled when it is empty
+	look := time.NewTicker(pollEnd) // poll, because an empty job is not signaled
 	defer look.Stop()
 	for deadline := time.Now().Add(killPatience); ; <-look.C {
-		// Again each time: what a process was starting may have come in since.
+		// Terminate on every iteration, to catch processes that were still starting.
 		terminateErr := windows.TerminateJobObject(g.job, killedCode)
 		a, err := g.account()
 		switch {
@@ -177,23 +174,23 @@ func (g *group) terminate() (survivors int) {
 }
 
 const (
-	killedCode = 1 // exit code of what is killed, as that of taskkill
+	killedCode = 1 // exit code of killed processes, as with taskkill
 	pollEnd    = 2 * time.Millisecond
 )
 
-// leave closes the job. What a child that ended by itself has left stays, under
-// its limits: the system keeps the job as long as a process is in it.
+// leave closes the job. After a normal exit, background processes keep running under the job's
+// limits, since Windows keeps a job while it has processes.
 func (g *group) leave() {
 	if g == nil {
 		return
 	}
 	if !g.killed {
-		_ = g.limit(0) // else it is killed with the handle
+		_ = g.limit(0) // clear kill-on-close
 	}
 	_ = windows.CloseHandle(g.job) // fails only for a handle that is not ours
 }
 
-// killLeft kills what a child left that had reached its limit.
+// killLeft kills the remaining processes of a child that hit its limit.
 func (p *Process) killLeft() (any bool, survivors int) {
 	a, err := p.group.account()
 	if err != nil || a.activeProcesses == 0 {
@@ -202,8 +199,7 @@ func (p *Process) killLeft() (any bool, survivors int) {
 	return true, p.group.terminate()
 }
 
-// KillLeftover has nothing to do: what ran when an earlier agent died was
-// killed with that agent's handle of its job.
+// KillLeftover does nothing on Windows, where a job's processes are killed when the agent dies.
 func (c *Cgroups) KillLeftover(context.Context, Identity) (killed int, err error) { return 0, nil }
 
 // memoryStatus is MEMORYSTATUSEX.
@@ -215,7 +211,7 @@ type memoryStatus struct {
 
 var globalMemoryStatus = windows.NewLazySystemDLL("kernel32.dll").NewProc("GlobalMemoryStatusEx")
 
-// TotalMemory is how many bytes of memory this host has; 0 when it does not say.
+// TotalMemory returns the host's memory in bytes, or 0 if it is unknown.
 func TotalMemory() uint64 {
 	var m memoryStatus
 	m.length = uint32(unsafe.Sizeof(m))

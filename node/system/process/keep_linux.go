@@ -19,31 +19,29 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// This file lets a child outlive the process that wants it run. A keeper stands
-// between the two: this program as a process of its own, in a control group of its
-// own. It runs the child as Run does, keeps the first bytes of its outputs in files,
-// and writes down how it ended. Who runs a Spec whose directory Kept is there
-// already takes the child back that was begun in it.
+// A keeper lets a child outlive the agent. It is a separate fleet process in its own cgroup,
+// which runs the child as Run does and saves the start of its output and its exit status to
+// files. Running a Spec whose Kept directory already exists reattaches to that child.
 
 const (
 	keptVersion = 1
 
-	keptLook = 50 * time.Millisecond // how often the files are looked at
-	keptRest = 20 * time.Second      // how long a keeper may take to end what it was told to, beyond the child's grace
+	keptLook = 50 * time.Millisecond // interval for polling the keeper's files
+	keptRest = 20 * time.Second      // time for a keeper to stop its child, in addition to Spec.Grace
 )
 
-// keptRecord is what is known of a child: by the first word of whoever began it,
-// and by the last one of its keeper.
+// keptRecord is a child's persisted state. The agent writes it at the start, and the keeper
+// completes it when the child exits.
 type keptRecord struct {
 	Version uint8    `msgpack:"v"`
 	Keeper  Identity `msgpack:"k"`
 	Over    bool     `msgpack:"o"`
 	Exit    Exit     `msgpack:"e"`
-	Failed  string   `msgpack:"f"` // why nothing ran
-	Lost    string   `msgpack:"l"` // Exit.Output in words
+	Failed  string   `msgpack:"f"` // error that prevented the start
+	Lost    string   `msgpack:"l"` // text of the Exit.Output error
 }
 
-// keeperOrder is what a keeper is told, by the same program.
+// keeperOrder is the request sent to a keeper, which runs the same binary as the sender.
 type keeperOrder struct {
 	Spec   keptSpec
 	Groups []keptGroups
@@ -76,7 +74,7 @@ func (k kept) record() (r keptRecord, err error) {
 		err = wire.Unmarshal(b, &r)
 	}
 	if err == nil && r.Version != keptVersion {
-		err = fmt.Errorf("the record of a child has version %d, which this program does not know", r.Version)
+		err = fmt.Errorf("the keeper's record has version %d, which this release does not support", r.Version)
 	}
 	return r, err
 }
@@ -96,7 +94,7 @@ func runKept(ctx context.Context, spec Spec) (Exit, error) {
 	}
 	k, over := kept(spec.Kept), make(bell, 1)
 	switch err := os.Mkdir(spec.Kept, 0o700); {
-	case errors.Is(err, fs.ErrExist): // begun by an earlier process
+	case errors.Is(err, fs.ErrExist): // started by an earlier agent process
 	case err != nil:
 		return Exit{}, fmt.Errorf("start: %w", err)
 	default:
@@ -107,19 +105,20 @@ func runKept(ctx context.Context, spec Spec) (Exit, error) {
 	return k.follow(ctx, spec, over)
 }
 
-// bell is the output of a keeper, which writes a byte when the child is over.
+// exitNotifier is a keeper's stdout. The keeper writes one byte when the child has exited.
 type bell chan struct{}
 
 func (b bell) Write(p []byte) (int, error) {
 	select {
 	case b <- struct{}{}:
-	default: // it has rung
+	default: // already notified
 	}
 	return len(p), nil
 }
 
-// begin starts the keeper. It gets its order once Spawned has returned. Nobody waits
-// for the keeper: it is to outlive this process, and is reaped when it does not.
+// start starts the keeper, and sends its order after Spawned returns. It does not wait,
+// because the keeper must be able to outlive this process. A keeper that exits first is
+// reaped.
 func (k kept) begin(spec Spec, over bell) error {
 	spec, err := spec.checked()
 	if err != nil {
@@ -144,7 +143,7 @@ func (k kept) begin(spec Spec, over bell) error {
 		Args: []string{ownProgram(), KeeperCommand, string(k)},
 		Mark: spec.Mark + "/keeper", Cgroups: spec.Cgroups, Stdin: stdin, Stdout: over, awaitsOrder: true,
 		Spawned: func(id Identity) error {
-			id.Mark = spec.Mark // by which what it starts is found
+			id.Mark = spec.Mark // the child's mark, which identifies its descendants
 			if err := k.write(keptRecord{Keeper: id}); err != nil || spec.Spawned == nil {
 				return err
 			}
@@ -160,7 +159,7 @@ func (k kept) begin(spec Spec, over bell) error {
 	return nil
 }
 
-// ownProgram leads to the program that runs, also when another lies in its place.
+// ownBinary returns a path to the running binary, even if the file has been replaced.
 func ownProgram() string {
 	own := fmt.Sprintf("/proc/%d/exe", os.Getpid())
 	path, err := os.Executable()
@@ -174,7 +173,7 @@ func ownProgram() string {
 	return path
 }
 
-// follow passes on what the child writes until it has ended.
+// follow forwards the child's output until it exits.
 func (k kept) follow(ctx context.Context, spec Spec, over bell) (Exit, error) {
 	stdout, stderr := k.reader("stdout", spec.Stdout), k.reader("stderr", spec.Stderr)
 	defer stdout.close()
@@ -186,7 +185,7 @@ func (k kept) follow(ctx context.Context, spec Spec, over bell) (Exit, error) {
 	for {
 		r, err := k.record()
 		if err == nil && !r.Over && !alive(r.Keeper) {
-			if r, err = k.record(); !r.Over { // its last word may have come in between
+			if r, err = k.record(); !r.Over { // the keeper may have written the final record just before exiting
 				err = ErrLost
 			}
 		}
@@ -224,13 +223,13 @@ func (k kept) follow(ctx context.Context, spec Spec, over bell) (Exit, error) {
 	}
 }
 
-// alive reports whether a process is there, and not another that has its number.
+// alive reports whether the process is running. The start time guards against PID reuse.
 func alive(id Identity) bool {
 	s, err := readStat(id.PID)
 	return err == nil && s.start == id.Start && !s.dead()
 }
 
-// tail passes on what is new in a file.
+// tail forwards data appended to a file.
 type tail struct {
 	path string
 	f    *os.File // nil until the keeper has made it
@@ -252,18 +251,18 @@ func (t *tail) pass() {
 		}
 		t.f = f
 	}
-	_, _ = io.Copy(t.to, t.f) // what cannot be read is missing in the count
+	_, _ = io.Copy(t.to, t.f) // a read error shows up as a mismatch with the keeper's byte count
 }
 
 func (t *tail) close() {
 	if t.f != nil {
-		_ = t.f.Close() // only read
+		_ = t.f.Close() // opened read-only
 	}
 }
 
-// Keep is the work of a keeper. It ends the child when ctx ends.
+// Keep is the keeper's main function. It stops the child when ctx is done.
 func Keep(ctx context.Context, dir string) error {
-	_ = os.WriteFile("/proc/self/comm", []byte("fleet-keeper"), 0) // for people who look at processes
+	_ = os.WriteFile("/proc/self/comm", []byte("fleet-keeper"), 0) // name shown by ps
 	if dir == anchorArgument {
 		anchor(ctx)
 		return nil
@@ -301,22 +300,22 @@ func Keep(ctx context.Context, dir string) error {
 	if err := errors.Join(stdout.err, stderr.err); err != nil {
 		r.Lost = strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
-	for { // a full disk has room again some time
+	for { // retry while the disk is full
 		if err = k.write(r); !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
-			_, _ = os.Stdout.WriteString("\n") // nobody may listen
+			_, _ = os.Stdout.WriteString("\n") // the agent may have exited
 			return err
 		}
 		<-time.After(time.Second)
 	}
 }
 
-// keeping counts and hashes an output, and keeps its first bytes in a file.
+// outputFile counts and hashes an output stream, and saves its first bytes to a file.
 type keeping struct {
 	f     *os.File
 	left  int64
 	total uint64
 	hash  hash.Hash
-	err   error // of the file; then no more is kept
+	err   error // first file error; nothing is saved after it
 }
 
 func (k kept) keep(name string, most int64) *keeping {

@@ -14,7 +14,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// keptScript is a script with a keeper, whose numbers go to the file in $F.
+// keptScript returns a spec that runs under a keeper. The script writes its PIDs to $F.
 func keptScript(t *testing.T, text string) (spec Spec, stdout *bytes.Buffer) {
 	spec = script(t, text)
 	stdout = new(bytes.Buffer)
@@ -24,7 +24,7 @@ func keptScript(t *testing.T, text string) (spec Spec, stdout *bytes.Buffer) {
 	return spec, stdout
 }
 
-// until runs a spec that is left behind as soon as its script has written its file.
+// runAndDetach runs a spec and detaches once the script has written its file.
 func until(t *testing.T, spec Spec) {
 	t.Helper()
 	ctx, leave := context.WithCancelCause(t.Context())
@@ -44,7 +44,7 @@ func TestKeptChildIsTakenBack(t *testing.T) {
 	testcheck.NoError(t, os.WriteFile(file+".go", nil, 0o600))
 	second := new(bytes.Buffer)
 	spec.Stdout = second
-	for range 2 { // also what has ended by then
+	for range 2 { // reattaching also works after the child has exited
 		second.Reset()
 		if exit := run(t, spec); exit.Code != 7 || exit.Stdout.Total != 8 || exit.Uncontained != "" {
 			t.Errorf("exit %+v", exit)

@@ -15,7 +15,7 @@ func TestOOMReset(t *testing.T) {
 			t.Errorf("%q: got %q", own, s)
 		}
 	}
-	// The line itself, in a shell that has an advantage if this one may give it.
+	// Run the command in a shell with a negative score, if this process may set one.
 	err := os.WriteFile("/proc/self/oom_score_adj", []byte("-5"), 0)
 	if errors.Is(err, os.ErrPermission) {
 		t.Log("without the right to lower the score the line is tried at 0")

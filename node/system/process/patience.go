@@ -4,5 +4,5 @@ package process
 
 import "time"
 
-// patienceOf is how long others than the child may hold its output open.
+// patienceOf returns how long descendants may keep a child's output open after it exits.
 func patienceOf(spec Spec) time.Duration { return spec.Drain }

@@ -4,5 +4,5 @@ package process
 
 import "time"
 
-// A planted bug: a grandchild that keeps the pipe keeps the command.
+// Mutation test: a grandchild that keeps the pipe open delays the command's completion.
 func patienceOf(Spec) time.Duration { return 65 * time.Second }

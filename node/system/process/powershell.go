@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// WindowsPowerShells returns where Windows has PowerShell 7, if it is installed, and
-// Windows PowerShell 5.1.
+// WindowsPowerShells returns the standard paths of PowerShell 7, which may not be installed,
+// and Windows PowerShell 5.1.
 func WindowsPowerShells() []string {
 	return []string{
 		filepath.Join(os.Getenv("ProgramFiles"), "PowerShell", "7", "pwsh.exe"),
@@ -31,8 +31,8 @@ const (
 		`try { $Host.SetShouldExit($LASTEXITCODE) } catch { exit $LASTEXITCODE } }`
 )
 
-// PowerShellArgs returns the arguments with which shell runs a command and exits with the
-// code of its last statement. -EncodedCommand is no option: it writes errors as CLIXML.
+// PowerShellArgs returns the arguments that make shell run a command and exit with the code of
+// its last statement. It avoids -EncodedCommand, which writes errors as CLIXML.
 func PowerShellArgs(shell, command string, terminal bool) []string {
 	args := []string{shell, "-NoLogo", "-NoProfile", "-ExecutionPolicy", "Bypass"}
 	if !terminal {

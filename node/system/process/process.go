@@ -1,39 +1,35 @@
-// Package process is the only starter of child processes.
+// Package process starts and supervises the agent's child processes.
 //
-// A child runs in a session and process group of its own, with an environment
-// that was built for it (nothing is inherited), limits, a deadline, and pipes
-// that are drained whatever it writes. These hold:
+// A child runs in its own session and process group, with an explicit environment (nothing is
+// inherited), resource limits, a deadline, and pipes that are always drained. Guarantees:
 //
-//   - Nothing runs before it is known. A child is held at a gate until
-//     Spec.Spawned has returned (the journal writes who it is there), and ends
-//     without having run anything when the gate is never opened, for example
-//     because this process died. So a leftover can always be named.
-//   - Wait returns. Neither a grandchild that keeps stdout open, nor one that
-//     left the process group, nor one that ignores SIGTERM, nor a process that
-//     the kernel will not let go can hold it. Spec.StopsItself is the
-//     exception to this and to the next point.
-//   - At a timeout and at a cancel the whole tree gets SIGTERM and, after a
-//     grace, SIGKILL. The tree is all of these: the child's control group, its
-//     process group, its session, its descendants, and every process that
-//     carries its mark in its environment. A control group alone is not
-//     enough: "su -" can move what it starts into a group of the service
-//     manager. The others alone are not either: a process that changes its
-//     session, loses its parents and clears its environment escapes them.
-//     Only root inside the child can leave all five, and only on purpose.
-//   - A child that ends by itself may leave daemons behind, as a shell does.
-//     They stay in its control group and under its limits; the group is
-//     removed when they have ended. One that ran into Limits.Tasks may not: a
-//     fork bomb is one of which the first process ends at once.
+//   - A child is recorded before it runs. It blocks at a gate until
+//     Spec.Spawned, which journals its identity, has returned. If the gate never
+//     opens, for example because the agent died, the child exits without running
+//     anything. Leftover processes can therefore always be identified.
+//   - Wait returns even if a descendant keeps stdout open, leaves the process
+//     group, ignores SIGTERM or is in uninterruptible sleep. Spec.StopsItself is
+//     the exception to this and to the next point.
+//   - On timeout or cancellation the process tree gets SIGTERM and, after a
+//     grace period, SIGKILL. The tree is the union of the child's cgroup, process
+//     group, session, descendants, and all processes with its mark in their
+//     environment. The cgroup is not enough, because "su -" can move processes
+//     out of it. Neither are the others, which an orphan escapes by changing its
+//     session and clearing its environment. Only root can escape all five, and
+//     only deliberately.
+//   - A child that exits normally may leave daemons running. They stay in its
+//     cgroup, under its limits, and the cgroup is removed after they exit. They
+//     are killed if the child hit Limits.Tasks, because a fork bomb's first
+//     process exits immediately.
 //
-// Linux has all of it, as far as the host lets control groups be made; see
-// Cgroups. macOS knows the process group only and cannot recognise leftovers of
-// an earlier run.
+// Linux supports all of this if cgroups can be created; see Cgroups. macOS tracks only the
+// process group and cannot identify leftovers of an earlier run.
 //
-// Windows has a job object for each child, which nothing that the child starts
-// can leave, and the gate is that the child is made suspended. There is no
-// SIGTERM: the tree is ended at once. It also ends when this process dies, so
-// there are no leftovers. A job counts processes, not threads; it refuses memory
-// beyond Limits.Memory instead of killing; another user is not possible.
+// On Windows each child is created suspended (the gate) in a job object that its descendants
+// cannot leave. There is no SIGTERM, so the tree is killed at once. It is also killed when the
+// agent dies, so there are no leftovers. A job counts processes rather than threads, and fails
+// allocations beyond Limits.Memory instead of killing. Running as another user is not
+// supported.
 package process
 
 import (
@@ -53,13 +49,13 @@ import (
 	"fleet/node/fleet"
 )
 
-// Defaults of a Spec, and what Wait allows for.
+// Spec defaults, and timeouts and buffer sizes for supervision.
 const (
 	DefaultGrace = 10 * time.Second
 	DefaultDrain = 2 * time.Second
 
-	// killPatience is how long a process may still be there after SIGKILL
-	// before it is reported as a survivor: it sleeps in the kernel.
+	// killTimeout is the wait after SIGKILL before a process is reported as a survivor (in
+	// uninterruptible sleep).
 	killPatience = 5 * time.Second
 
 	// pumpSize is the buffer of each output, the capacity of a pipe.
@@ -71,28 +67,27 @@ const (
 	// lastOutput is how long late output is still read after a cancel or the timeout.
 	lastOutput = 200 * time.Millisecond
 
-	// lastLook is how long a pipe that others hold open is waited for once more.
+	// finalReadTimeout bounds the last reads from a pipe that descendants hold open.
 	lastLook = 10 * time.Millisecond
 )
 
-// MarkVariable is the environment variable that carries Spec.Mark. It reaches
-// whatever the child starts, also what leaves its process group and session.
+// MarkVariable is the environment variable that carries Spec.Mark. Descendants inherit it even
+// if they leave the process group and session.
 const MarkVariable = "FLEET_PROCESS"
 
-// Spec says what to run.
+// Spec describes a child process.
 type Spec struct {
 	Args []string // Args[0] is the absolute path of the program
 	Dir  string   // absolute; "" is the root directory
 	Env  []string // "NAME=value", the whole environment; see CheckEnv
-	User string   // "" or our own: as this process; another needs root
+	User string   // "" is the current user; any other user requires root
 
-	// Stdout and Stderr get what the child writes, in pieces, each from one
-	// goroutine; nil discards. The child waits while Write does. An error ends
-	// the writing but never the draining.
+	// Stdout and Stderr receive the child's output, each from one goroutine; nil discards it. A
+	// slow Write blocks the child. After a write error, output is drained and discarded.
 	Stdout, Stderr io.Writer
 
-	// Stdin is what the child reads; nil is nothing. Start closes it. A child with a
-	// keeper has none.
+	// Stdin is the child's input; nil means none. Start closes it. It is not passed to a child
+	// with a keeper.
 	Stdin *os.File
 
 	// Files become the child's descriptors 4, 5 and so on. Start closes them. They
@@ -110,7 +105,7 @@ type Spec struct {
 	// switches to User itself.
 	SwitchesUser bool
 
-	Timeout time.Duration // from the opening of the gate; 0 is none
+	Timeout time.Duration // measured from when the gate opens; 0 means no timeout
 	Grace   time.Duration // between SIGTERM and SIGKILL; 0 is DefaultGrace
 
 	// StopsItself is for a child that knows when it is safe to stop. At a timeout or cancel
@@ -118,55 +113,53 @@ type Spec struct {
 	// It is not supported on Windows.
 	StopsItself bool
 
-	// Drain is how long after the child's end its output may stay open in the
-	// hands of others before it is closed; 0 is DefaultDrain.
-	// If DrainLimit is longer, each write restarts Drain, up to DrainLimit in total.
+	// Drain is how long descendants may keep the output open after the child exits; 0 is
+	// DefaultDrain. If DrainLimit is longer, each write restarts Drain, up to DrainLimit in total.
 	Drain, DrainLimit time.Duration
 
 	Limits Limits
 
-	// SpareDaemons keeps what the child leaves behind even if it reached Limits.Tasks.
+	// SpareDaemons lets background processes keep running even if the child reached Limits.Tasks.
 	SpareDaemons bool
 
-	// Cgroups is where the control group of the mark is made; nil makes none.
+	// Cgroups creates the child's cgroup; nil means no cgroup.
 	Cgroups *Cgroups
 
-	// Mark names the child's tree; see MarkVariable. Letters, digits and
-	// "-_./", at most 128; "" marks nothing.
+	// Mark is an optional tag for the child's process tree; see MarkVariable. It has at most 128
+	// letters, digits and "-_./".
 	Mark string
 
-	// Spawned is told who the child is while it is held at the gate. When it
-	// returns an error, nothing is run and Start returns that error.
+	// Spawned is called with the child's identity before the child runs anything. If it returns an
+	// error, the child is killed and Start returns that error.
 	Spawned func(Identity) error
 
-	// Kept is a directory in which only this process can write; "" for none. With
-	// it, Run gives the child to a keeper, so that it can outlive this process; see
-	// keep_linux.go. KeptOutput is how much is kept of each output, in bytes.
+	// Kept is an optional state directory, writable only by this process. If it is set, Run starts
+	// the child under a keeper so that it can outlive this process; see keep_linux.go. KeptOutput
+	// limits the bytes saved per output stream.
 	Kept       string
 	KeptOutput int64
 
-	// awaitsOrder opens the gate at once, for a keeper: it runs nothing before it has its order.
-	// Its start then overlaps the move into groups of version 1, which takes about 10 ms.
+	// awaitsOrder opens the gate early for a keeper, which runs nothing until it receives its
+	// order. Its startup then overlaps the move into v1 cgroups, which takes about 10 ms.
 	awaitsOrder bool
 }
 
-// Limits bound the child and what it starts; zero leaves what this process
-// has. A child that cannot be given one of the first three (root of a container
-// cannot raise one) ends with code 126 and says so on stderr. Windows has neither
-// of the first two.
+// Limits apply to the child and its descendants; zero values inherit this process's limits.
+// The first three are rlimits. If one cannot be set (root in a container cannot raise them),
+// the child prints an error and exits with code 126. Windows ignores OpenFiles and Processes.
 type Limits struct {
-	OpenFiles uint64 // of each process
-	Processes uint64 // of the user in all; root is not bound by it
-	NoCore    bool   // a crash writes no memory to disk
+	OpenFiles uint64 // per process
+	Processes uint64 // per user; does not apply to root
+	NoCore    bool   // disables core dumps
 
-	// These bind the control group (on Windows the job object, which is always
-	// there): the child with all that it starts, whoever runs it. Where there is none, they do not bind, and Exit says so.
+	// The following limits apply to the whole cgroup (the job object on Windows), regardless of
+	// user. Without a cgroup they are not enforced, which Exit reports.
 	Tasks  uint64  // processes and threads
-	Memory uint64  // bytes, with the pages of files that it touches
-	CPU    float64 // processors
+	Memory uint64  // bytes, including page cache
+	CPU    float64 // number of CPUs
 }
 
-// Identity tells a process from every other that this machine ran or will run.
+// Identity identifies a process uniquely, despite PID reuse and reboots.
 type Identity struct {
 	PID   int    // also its process group and session
 	Start uint64 // clock ticks since boot; 0 where it is not known
@@ -174,7 +167,7 @@ type Identity struct {
 	Mark  string // Spec.Mark
 }
 
-// Exit says how a child ended.
+// Exit describes how a child exited.
 type Exit struct {
 	Code   int // exit code; 128 + signal when a signal ended it; -1 when it did not end
 	Signal int // the signal that ended it, else 0
@@ -182,38 +175,35 @@ type Exit struct {
 	TimedOut  bool // Spec.Timeout passed and the tree was killed
 	Cancelled bool // the context ended first and the tree was killed
 
-	// Survivors is how many processes of a killed tree were still there
-	// killPatience after SIGKILL (they sleep in the kernel).
+	// Survivors is the number of processes still alive killTimeout after SIGKILL (in
+	// uninterruptible sleep).
 	Survivors int
 
-	// What the limits of the control group did meanwhile: processes that were
-	// killed for Limits.Memory, and new processes and threads that were refused
-	// for Limits.Tasks.
+	// The number of processes killed for exceeding Limits.Memory, and of new processes and threads
+	// rejected by Limits.Tasks.
 	MemoryKills  uint64
 	TasksRefused uint64
 
-	// Overrun says that the child ended by itself, had reached Limits.Tasks and
-	// left processes behind, which were killed.
+	// Overrun is set if the child exited after reaching Limits.Tasks, and its remaining processes
+	// were killed.
 	Overrun bool
 
-	// Uncontained says why the child had no control group although
-	// Spec.Cgroups could have made one; "" otherwise.
+	// Uncontained is the error, if any, that prevented placing the child in a cgroup.
 	Uncontained string
 
-	// Unbound names the limits that the control group could not be given, and
-	// why; "" when it has all of them.
+	// Unbound describes the cgroup limits that could not be set, if any.
 	Unbound string
 
-	// Held says that others still had the output open at the child's end, and
-	// what they write later is lost.
+	// Held is set if descendants still had the output open after the drain period. Their later
+	// output is lost.
 	Held bool
 
 	Output error `msgpack:"-"` // the first error of Spec.Stdout or Spec.Stderr
 
-	Stdout, Stderr Printed // of a child that had a keeper
+	Stdout, Stderr Printed // set only for a child with a keeper
 }
 
-// Printed is all that a child wrote, also what was not kept.
+// Printed is the size and digest of a whole output stream, including any truncated part.
 type Printed struct {
 	Total  uint64
 	Digest fleet.Digest
@@ -224,33 +214,33 @@ type Process struct {
 	spec  Spec
 	id    Identity
 	cmd   *exec.Cmd
-	group *group // nil: none
+	group *group // nil without a cgroup
 	pumps []*pump
 	over  chan struct{} // closed when exit is set
 	exit  Exit
 
 	wrote       chan struct{} // signalled by the pumps after each write
-	interrupted bool          // it is killed only because this process is exiting
+	interrupted bool          // the child is killed only because this process is exiting
 }
 
-// Starter is Run, or what a test puts in its place.
+// Starter is the type of Run, so that tests can replace it.
 type Starter func(ctx context.Context, spec Spec) (Exit, error)
 
-// KeeperCommand is the word on the command line by which this program is a keeper.
+// KeeperCommand is the hidden subcommand that runs a keeper.
 const KeeperCommand = "__keep"
 
 var (
-	// ErrLeft is the cause with which a context ends when the child is to go on
-	// without this process, and what Run then returns.
-	ErrLeft = errors.New("it goes on without this process")
+	// ErrDetached is the cancellation cause that leaves a child running under its keeper. Run then
+	// returns it.
+	ErrLeft = errors.New("detached from the process, which keeps running")
 
-	// ErrLost is returned by Run when a child had begun and nobody knows how it
-	// ended. What was left of it was killed.
-	ErrLost = errors.New("what watched over it was killed")
+	// ErrLost is returned by Run if a child started but its exit status is unknown. Its remaining
+	// processes were killed.
+	ErrLost = errors.New("the supervising process (fleet-keeper) was killed")
 )
 
-// Run starts a child and waits for its end. An error means that nothing ran, unless
-// it is ErrLeft or ErrLost.
+// Run starts a child and waits for it to exit. An error means that nothing ran, unless it is
+// ErrDetached or ErrLost.
 func Run(ctx context.Context, spec Spec) (Exit, error) {
 	if spec.Kept != "" {
 		return runKept(ctx, spec)
@@ -262,10 +252,9 @@ func Run(ctx context.Context, spec Spec) (Exit, error) {
 	return p.Wait(), nil
 }
 
-// Start starts a child, which is killed when ctx ends. The caller must call
-// Wait. Errors that a person can act on have a fleet.Kind: Invalid for the
-// spec, NotFound for a program or user that does not exist, Denied for a user
-// that this process may not become.
+// Start starts a child, which is killed when ctx is done. The caller must call Wait. Errors
+// are of kind Invalid for a bad spec, NotFound for a missing program or user, and Denied if
+// this process cannot switch to the user.
 func Start(ctx context.Context, spec Spec) (*Process, error) {
 	defer spec.handOver()
 	if err := ctx.Err(); err != nil {
@@ -277,7 +266,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 	}
 	p := &Process{spec: spec, over: make(chan struct{}), wrote: make(chan struct{}, 1)}
 	if p.group, err = spec.Cgroups.join(spec.Mark, spec.Limits); err != nil {
-		// A host whose control groups are broken must still be reached.
+		// Commands must still run on a host with broken cgroups.
 		p.exit.Uncontained = err.Error()
 	}
 	g, err := p.spawn()
@@ -308,7 +297,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 	return p, nil
 }
 
-// handOver closes what only the child is to hold.
+// closeChildFiles closes this process's copies of the files passed to the child.
 func (s Spec) handOver() {
 	for _, f := range append([]*os.File{s.Stdin}, s.Files...) {
 		if f != nil {
@@ -317,7 +306,7 @@ func (s Spec) handOver() {
 	}
 }
 
-// Identity is who the child is.
+// Identity returns the child's identity.
 func (p *Process) Identity() Identity { return p.id }
 
 // Wait returns when the child has ended, its output is drained and, if it was
@@ -327,13 +316,13 @@ func (p *Process) Wait() Exit {
 	return p.exit
 }
 
-// checked is the spec with its defaults, or the first thing wrong with it.
+// checked validates the spec and returns it with defaults applied.
 func (s Spec) checked() (Spec, error) {
 	if len(s.Args) == 0 || !filepath.IsAbs(s.Args[0]) {
 		return s, fleet.Errorf(fleet.Invalid, "start: the program must be an absolute path")
 	}
 	if slices.ContainsFunc(s.Args, hasNUL) {
-		return s, fleet.Errorf(fleet.Invalid, "start %s: an argument holds a NUL byte", s.Args[0])
+		return s, fleet.Errorf(fleet.Invalid, "start %s: an argument contains a NUL byte", s.Args[0])
 	}
 	s.Dir = cmp.Or(s.Dir, rootDir)
 	if !filepath.IsAbs(s.Dir) || hasNUL(s.Dir) {
@@ -343,10 +332,10 @@ func (s Spec) checked() (Spec, error) {
 		return s, err
 	}
 	if !validMark(s.Mark) {
-		return s, fleet.Errorf(fleet.Invalid, "start %s: mark %.130q is not of letters, digits and -_./, at most 128", s.Args[0], s.Mark)
+		return s, fleet.Errorf(fleet.Invalid, "start %s: invalid process tag %.130q: use at most 128 letters, digits and -_./", s.Args[0], s.Mark)
 	}
 	if s.Timeout < 0 || s.Grace < 0 || s.Drain < 0 {
-		return s, fleet.Errorf(fleet.Invalid, "start %s: a negative duration", s.Args[0])
+		return s, fleet.Errorf(fleet.Invalid, "start %s: timeouts must not be negative", s.Args[0])
 	}
 	s.Grace = cmp.Or(s.Grace, DefaultGrace)
 	s.Drain = cmp.Or(s.Drain, DefaultDrain)
@@ -356,7 +345,7 @@ func (s Spec) checked() (Spec, error) {
 	case err != nil:
 		return s, fleet.Errorf(fleet.Denied, "working directory: %w", err)
 	case !info.IsDir():
-		return s, fleet.Errorf(fleet.Invalid, "working directory %s is no directory", s.Dir)
+		return s, fleet.Errorf(fleet.Invalid, "working directory %s is not a directory", s.Dir)
 	}
 	if info, err := os.Stat(s.Args[0]); err != nil || info.IsDir() {
 		return s, fleet.Errorf(fleet.NotFound, "program %s does not exist", s.Args[0])
@@ -364,7 +353,7 @@ func (s Spec) checked() (Spec, error) {
 	return s, nil
 }
 
-// environment is the child's: what the spec says, and the mark.
+// environment returns Env plus MarkVariable.
 func (s Spec) environment() []string {
 	env := append(make([]string, 0, len(s.Env)+1), s.Env...) // never nil: a nil Env would inherit ours
 	if s.Mark != "" {
@@ -373,7 +362,7 @@ func (s Spec) environment() []string {
 	return env
 }
 
-// supervise owns the child from the gate to its last byte.
+// supervise manages the child from the opening of the gate until its output is drained.
 func (p *Process) supervise(ctx context.Context) {
 	defer close(p.over)
 	w := p.watch()
@@ -391,15 +380,15 @@ func (p *Process) supervise(ctx context.Context) {
 	var before pressure
 	select {
 	case <-w.ended:
-		// It ended by itself in the same moment: its own word counts.
+		// The child has already exited, so its own status takes precedence.
 		p.exit.TimedOut, p.exit.Cancelled = false, false
 	default:
-		before = p.group.since() // a group that was emptied could be swept away by an older agent of this host
+		before = p.group.since() // read now: an older agent on this host could sweep the group once it is empty
 		if p.spec.StopsItself && p.cmd.Process.Signal(syscall.SIGTERM) == nil {
 			<-w.ended
 			break
 		}
-		// Not reaped before the tree is gone: so its number stays its own.
+		// Reap the child only after its tree is gone, so that its PID cannot be reused.
 		p.exit.Survivors = p.killTree(w.ended)
 	}
 	p.exit.Code = -1
@@ -408,7 +397,7 @@ func (p *Process) supervise(ctx context.Context) {
 	case <-w.ended:
 		<-w.reaped
 		p.exit.Code, p.exit.Signal = exitCode(p.cmd.ProcessState)
-	default: // in the kernel; whoever watches it reaps it when it comes out
+	default: // in uninterruptible sleep; the watcher reaps it later
 	}
 	p.drain(ctx, deadline)
 	did := p.group.since()
@@ -446,7 +435,7 @@ func (p *Process) awaitOutput(ctx context.Context, deadline <-chan time.Time) {
 	}
 }
 
-// drain waits for the pumps; what others hold open is cut off.
+// drain waits for the pumps, and interrupts any whose pipe descendants still hold open.
 func (p *Process) drain(ctx context.Context, deadline <-chan time.Time) {
 	p.awaitOutput(ctx, deadline)
 	for _, pump := range p.pumps {
@@ -462,7 +451,7 @@ func (p *Process) drain(ctx context.Context, deadline <-chan time.Time) {
 	p.closePipes()
 }
 
-// abandon ends a child that was never let through the gate.
+// abandon kills a child whose gate was never opened.
 func (p *Process) abandon() {
 	_ = p.cmd.Process.Kill() // it may have ended already
 	_ = p.cmd.Wait()
@@ -470,23 +459,23 @@ func (p *Process) abandon() {
 	p.group.leave()
 }
 
-// watcher reports the child's end before it is reaped: until then its number,
-// which is also that of its group, cannot be given to another process.
+// watcher reports the child's exit before reaping it. Until then its PID, which is also its
+// process group ID, cannot be reused.
 type watcher struct {
 	ended  chan struct{} // closed by the watcher when the child has ended
 	reap   chan struct{} // closed by supervise when it may be reaped
-	reaped chan struct{} // closed by the watcher when it was
+	reaped chan struct{} // closed by the watcher after reaping
 }
 
-// watch starts the goroutine that reaps the child. It ends with the child,
-// which is later than Wait only for one that the kernel does not let go.
+// watch starts the goroutine that reaps the child. The goroutine outlives Wait only if the
+// child is in uninterruptible sleep.
 func (p *Process) watch() *watcher {
 	w := &watcher{ended: make(chan struct{}), reap: make(chan struct{}), reaped: make(chan struct{})}
 	go func() {
 		awaitExit(p.cmd.Process.Pid)
 		close(w.ended)
 		<-w.reap
-		_ = p.cmd.Wait() // says only that the exit code is not 0
+		_ = p.cmd.Wait() // the error only reports a nonzero exit code
 		close(w.reaped)
 	}()
 	return w
@@ -497,7 +486,7 @@ type pump struct {
 	r    *os.File
 	w    io.Writer
 	done chan struct{} // closed by run
-	err  error         // of w; read after done
+	err  error         // first error from w; read it after done
 	once sync.Once
 }
 
@@ -507,8 +496,8 @@ func (p *pump) run(wrote chan<- struct{}) {
 	grow := sync.OnceFunc(func() { buf = make([]byte, pumpSize) })
 	for last := false; ; {
 		if last {
-			// What lies in the pipe counts, however long its reader has kept us.
-			_ = p.r.SetReadDeadline(time.Now().Add(lastLook)) // it could be set before
+			// Read the data still buffered in the pipe, even if a slow writer used up the drain period.
+			_ = p.r.SetReadDeadline(time.Now().Add(lastLook)) // deadlines already worked on this pipe
 		}
 		n, err := p.r.Read(buf)
 		if n > 0 && p.w != nil && p.err == nil {
@@ -527,7 +516,7 @@ func (p *pump) run(wrote chan<- struct{}) {
 		case err != nil:
 			return
 		case last:
-			if buf = buf[n:]; len(buf) == 0 { // as much as a pipe holds
+			if buf = buf[n:]; len(buf) == 0 { // stop after one pipe buffer
 				return
 			}
 		case n == len(buf):
@@ -536,8 +525,7 @@ func (p *pump) run(wrote chan<- struct{}) {
 	}
 }
 
-// interrupt makes run return although the pipe is still open, when it has read
-// what lies in it.
+// interrupt makes run return after reading the buffered data, even though the pipe is still open.
 func (p *pump) interrupt() {
 	if err := p.r.SetReadDeadline(time.Unix(1, 0)); err != nil {
 		p.close()
@@ -552,7 +540,7 @@ func (p *Process) closePipes() {
 	}
 }
 
-// pipe makes the pipe of one output and its pump; the child gets the file.
+// pipe creates an output pipe and its pump, and returns the child's end.
 func (p *Process) pipe(w io.Writer) (*os.File, error) {
 	r, f, err := outputPipe()
 	if err != nil {
@@ -562,7 +550,7 @@ func (p *Process) pipe(w io.Writer) (*os.File, error) {
 	return f, nil
 }
 
-// startError puts the reasons that a person can act on into words.
+// startError wraps a start failure with the matching error kind.
 func startError(spec Spec, err error) error {
 	switch {
 	case errors.Is(err, os.ErrNotExist):

@@ -25,7 +25,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// sigNone asks whether a process is there.
+// sigNone tests whether a process exists.
 const sigNone = syscall.Signal(0)
 
 const testPath = "PATH=/usr/local/bin:/usr/bin:/bin"
@@ -57,7 +57,7 @@ func TestMain(m *testing.M) {
 		os.Exit(3)
 	}
 	if text := os.Getenv(leakyVariable); text != "" {
-		_ = syscall.Setgroups([]int{4, 27}) // what a child must not get
+		_ = syscall.Setgroups([]int{4, 27}) // the child must not inherit these groups
 		syscall.Umask(0o077)
 		_, err := Run(context.Background(), Spec{
 			Args: []string{"/bin/sh", "-c", text}, Env: []string{testPath}, User: "nobody", Stdout: os.Stdout, Stderr: os.Stderr,
@@ -150,7 +150,7 @@ func TestOnlyTheBuiltEnvironmentArrives(t *testing.T) {
 	}
 	run(t, spec)
 	got := strings.Split(strings.TrimSuffix(out.String(), "\x00"), "\x00")
-	// The shell of the gate adds where it was started.
+	// Ignore the variables that the gate's shell adds.
 	got = slices.DeleteFunc(got, func(s string) bool {
 		return strings.HasPrefix(s, "PWD=") || strings.HasPrefix(s, "OLDPWD=") || strings.HasPrefix(s, "SHLVL=") || strings.HasPrefix(s, "_=")
 	})
@@ -417,14 +417,14 @@ func BenchmarkTrue(b *testing.B) {
 	}
 }
 
-// contextOf is a context that a test ends.
+// contextOf returns a cancelable context for a test.
 func contextOf(t *testing.T) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
 	return ctx, cancel
 }
 
-// waitFor waits until something is so.
+// waitFor polls until cond returns true.
 func waitFor(t *testing.T, what string, so func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); !so(); time.Sleep(time.Millisecond) {

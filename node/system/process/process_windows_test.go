@@ -19,8 +19,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// roleVariable makes the test binary one of the programs that the tests run:
-// no host of Windows has a shell that can do what they need.
+// roleVariable turns the test binary into a helper program, since no standard Windows shell
+// can do what the tests need.
 const roleVariable = "PROCESS_TEST_ROLE"
 
 func TestMain(m *testing.M) {
@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	case "sleep":
 		time.Sleep(10 * time.Minute)
-	case "family": // starts one that sleeps, which starts another, and all write who they are
+	case "family": // starts a chain of sleeping processes that each write their PID
 		depth, dir, _ := strings.Cut(argument, " ")
 		n, _ := strconv.Atoi(depth)
 		if n > 1 {
@@ -57,7 +57,7 @@ func TestMain(m *testing.M) {
 		_, _ = os.Stderr.Write(make([]byte, 1000))
 	case "touch":
 		_ = os.WriteFile(argument, []byte("ran\n"), 0o600)
-	case "agent": // dies while its child, held or running, is there
+	case "agent": // dies while its child is suspended or running
 		how, dir, _ := strings.Cut(argument, " ")
 		spec := roleSpec("family 1 " + dir)
 		spec.Spawned = func(id Identity) error {
@@ -76,7 +76,7 @@ func TestMain(m *testing.M) {
 			}
 			time.Sleep(time.Millisecond)
 		}
-	case "many": // starts what it is let start
+	case "many": // starts as many processes as the limit allows
 		var started []*exec.Cmd
 		for range 20 {
 			if c := roleCommand("sleep"); c.Start() == nil {
@@ -84,7 +84,7 @@ func TestMain(m *testing.M) {
 			}
 		}
 		fmt.Println(len(started))
-		for _, c := range started[min(4, len(started)):] { // what no limit stopped
+		for _, c := range started[min(4, len(started)):] { // processes beyond the limit
 			_ = c.Process.Kill()
 		}
 	}
@@ -120,7 +120,7 @@ func alive(pid int) bool {
 	return err == nil && event == uint32(windows.WAIT_TIMEOUT)
 }
 
-// waitPID reads what a member of a family wrote.
+// waitPID waits for a helper's PID file and reads it.
 func waitPID(t *testing.T, path string) int {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
@@ -231,7 +231,7 @@ func TestNothingRunsBeforeSpawnedReturns(t *testing.T) {
 	}
 }
 
-// A child of cmd.exe, as a command of a fleet would be, and what that starts.
+// Children of cmd.exe and their descendants are killed too.
 func TestTheTreeOfCmdIsKilled(t *testing.T) {
 	dir := t.TempDir()
 	spec := cmdSpec(os.Args[0])
@@ -310,7 +310,7 @@ func TestADaemonStaysAndDoesNotHoldWait(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !alive(pid) {
-		t.Error("what the program left was killed")
+		t.Error("the background process was killed")
 	}
 	if daemon, err := os.FindProcess(pid); err == nil {
 		_ = daemon.Kill()
@@ -333,7 +333,7 @@ func TestOutputIsCompleteAndExact(t *testing.T) {
 
 func TestLimitOfProcesses(t *testing.T) {
 	if wine() {
-		t.Skip("Wine takes the limit of a job object and does not keep it")
+		t.Skip("Wine accepts job object limits but does not enforce them")
 	}
 	var out bytes.Buffer
 	spec := roleSpec("many")
@@ -347,7 +347,7 @@ func TestLimitOfProcesses(t *testing.T) {
 func TestLimitsAreTaken(t *testing.T) {
 	spec := cmdSpec("exit 0")
 	spec.Limits = Limits{Tasks: 100, Memory: 1 << 30, NoCore: true}
-	if !wine() { // which has no limit of processors
+	if !wine() { // Wine has no CPU limit
 		spec.Limits.CPU = 0.5
 	}
 	if exit, err := Run(t.Context(), spec); err != nil || exit != (Exit{}) {

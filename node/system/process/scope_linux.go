@@ -44,7 +44,7 @@ type scope struct {
 	mu     sync.Mutex // guards what follows
 	groups *Cgroups   // inside the scope; nil if there is none
 	ended  <-chan struct{}
-	err    error // of the last attempt
+	err    error // error from the last attempt
 	retry  time.Time
 }
 
@@ -214,7 +214,7 @@ func anchor(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()
-		_, _ = io.Copy(io.Discard, os.Stdin) // only its end matters
+		_, _ = io.Copy(io.Discard, os.Stdin) // wait for EOF
 	}()
 	<-ctx.Done()
 }

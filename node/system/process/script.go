@@ -12,9 +12,9 @@ import (
 	"fleet/node/lib/private"
 )
 
-// WriteScript writes a new file, of mode 0700 and the owner's, that is to be
-// run. No child is forked meanwhile: one that is would hold the file open for
-// writing until its exec, and the kernel refuses to run such a file (ETXTBSY).
+// WriteScript creates an executable file with mode 0700 for owner. It blocks forks meanwhile,
+// because a forked child would hold the file open for writing until its exec, and running the
+// file would fail with ETXTBSY.
 func WriteScript(dir *os.Root, name string, text []byte, owner Account) error {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
@@ -24,8 +24,7 @@ func WriteScript(dir *os.Root, name string, text []byte, owner Account) error {
 	}
 	_, err = f.Write(text)
 	if err == nil && !owner.Own {
-		// By the open file: by its name, an owner of the directory could have
-		// put another one in its place.
+		// Chown by descriptor, because the directory's owner could replace the path.
 		err = owner.take(f.Chown)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
@@ -34,7 +33,7 @@ func WriteScript(dir *os.Root, name string, text []byte, owner Account) error {
 	return nil
 }
 
-// MakeDir makes a new directory, of mode 0700 and the owner's.
+// MakeDir creates a directory with mode 0700 for owner.
 func MakeDir(parent *os.Root, name string, owner Account) error {
 	err := parent.Mkdir(name, 0o700)
 	if err == nil && !owner.Own {
@@ -46,7 +45,7 @@ func MakeDir(parent *os.Root, name string, owner Account) error {
 	return nil
 }
 
-// take makes the account the owner of what chown changes.
+// setOwner calls chown with the account's UID and GID.
 func (a Account) take(chown func(uid, gid int) error) error {
 	uid, err := strconv.Atoi(a.UID)
 	if err != nil {
@@ -59,12 +58,12 @@ func (a Account) take(chown func(uid, gid int) error) error {
 	return chown(uid, gid)
 }
 
-// CheckOwnDir refuses a directory in which somebody else could put what this
-// process then runs: one that is a link, another's, or writable by others.
+// CheckOwnDir rejects a directory in which another user could plant scripts: a symlink, or a
+// directory owned or writable by others.
 func CheckOwnDir(path string) error {
 	info, err := os.Lstat(path)
 	if err != nil {
-		return fmt.Errorf("directory of commands: %w", err)
+		return fmt.Errorf("command directory: %w", err)
 	}
 	var wrong string
 	switch {
@@ -76,7 +75,7 @@ func CheckOwnDir(path string) error {
 		wrong = fmt.Sprintf("is writable by other users (mode %o)", info.Mode().Perm())
 	default:
 		if wrong, err = private.Usurped(path); err != nil {
-			return fmt.Errorf("directory of commands: %w", err)
+			return fmt.Errorf("command directory: %w", err)
 		}
 	}
 	if wrong == "" {

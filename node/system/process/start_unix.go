@@ -20,19 +20,19 @@ import (
 
 const rootDir = "/"
 
-// shell runs the gate. Every Unix has it there.
+// shell runs the gate script. This path exists on every Unix.
 const shell = "/bin/sh"
 
-// gateScript waits for a line on descriptor 3, takes its limits and becomes the
-// program that its arguments name. It ends when the other side is closed
-// instead. The limits are set by the shell, before the program can fork: to set
-// them from outside needs a capability when the child is another user's.
+// gateScript returns a script that waits for a line on descriptor 3, sets rlimits and execs
+// its arguments. It exits if the pipe is closed instead. The shell sets the limits before the
+// program can fork; setting them from outside would require a capability for another user's
+// process.
 func gateScript(l Limits) string {
 	s := "read -r _ <&3 || exit 125; exec 3<&-; umask 022; " + ownOOM()
 	if l.OpenFiles > 0 {
 		s += fmt.Sprintf("ulimit -n %d || exit 126; ", l.OpenFiles)
 	}
-	if l.Processes > 0 { // dash says -p where bash says -u
+	if l.Processes > 0 { // dash uses -p, bash uses -u
 		s += fmt.Sprintf("ulimit -u %d 2>/dev/null || ulimit -p %d || exit 126; ", l.Processes, l.Processes)
 	}
 	if l.NoCore {
@@ -50,10 +50,8 @@ var ownOOM = sync.OnceValue(func() string {
 	return oomReset(strings.TrimSpace(string(b)))
 })
 
-// oomReset makes a child as good a victim as any when this process, as a
-// service, is one of the last: the kernel hands the score down, and a command
-// that takes all memory must go before the agent does. To give up an advantage
-// needs no right.
+// oomReset returns a command that resets an inherited negative oom_score_adj, so that the OOM
+// killer chooses the command before the agent. Raising the score requires no privileges.
 func oomReset(own string) string {
 	if n, err := strconv.Atoi(own); err != nil || n >= 0 {
 		return ""
@@ -124,10 +122,8 @@ func (p *Process) spawn() (*gate, error) {
 			Stdout:     stdout,
 			Stderr:     stderr,
 			ExtraFiles: append([]*os.File{held}, p.spec.Files...),
-			// A session of its own also is a process group of its own, and has no
-			// terminal that a child could read from or be
-			// stopped by. There is no parent-death signal: it would follow the thread,
-			// not the process.
+			// Setsid also creates a process group and detaches from the terminal. Pdeathsig is not used,
+			// because it fires when the parent thread exits, not the process.
 			SysProcAttr: &syscall.SysProcAttr{Setsid: true, Credential: credential},
 		}
 	}
@@ -152,7 +148,7 @@ func (p *Process) spawn() (*gate, error) {
 	return g, nil
 }
 
-// fork starts p.cmd, and reports whether it was created inside its group of version 2.
+// fork starts p.cmd, and reports whether it was created inside its v2 cgroup.
 func (p *Process) fork(command func() *exec.Cmd, stdout, stderr *os.File) (born bool, err error) {
 	p.cmd = command()
 	if done, err := forkElsewhere(p.cmd, stdout, stderr); done || err != nil {
@@ -169,17 +165,17 @@ func (p *Process) fork(command func() *exec.Cmd, stdout, stderr *os.File) (born 
 	return false, p.cmd.Start()
 }
 
-// heedSignals makes children heed what whoever started this process made it ignore, as
-// nohup and a shell's "&" do: what is ignored is handed down, what is caught is not.
+// resetIgnoredSignals keeps children from inheriting ignored signals, as set up by nohup or a
+// shell's "&". An ignored signal stays ignored across exec, but a caught one is reset.
 var heedSignals = sync.OnceFunc(func() {
 	for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT} { // Go catches the others by itself
 		if signal.Ignored(s) {
-			signal.Notify(make(chan os.Signal, 1), s) // this process goes on as before
+			signal.Notify(make(chan os.Signal, 1), s) // never read, so this process still ignores the signal
 		}
 	}
 })
 
-// reader is a file as exec.Cmd wants it: a nil one would not be nil.
+// reader converts f to an io.Reader, avoiding a typed nil.
 func reader(f *os.File) io.Reader {
 	if f == nil {
 		return nil
@@ -187,10 +183,10 @@ func reader(f *os.File) io.Reader {
 	return f
 }
 
-// outputPipe is the pipe of one output.
+// outputPipe creates the pipe for one output stream.
 func outputPipe() (r, w *os.File, err error) { return os.Pipe() }
 
-// credentialOf is what makes the child run as a user; nil for our own.
+// credentialOf returns the credential to run a child as a user, or nil for the current user.
 func credentialOf(name string) (*syscall.Credential, error) {
 	account, err := LookupUser(name)
 	if err != nil || account.Own {
@@ -218,9 +214,8 @@ func exitCode(state *os.ProcessState) (code, signal int) {
 	return state.ExitCode(), 0
 }
 
-// signalGroup signals a process group. That it is gone is no error.
+// signalGroup signals a process group, which may no longer exist.
 func signalGroup(pgid int, s syscall.Signal) {
-	// EPERM: members that changed their user; the walk over all
-	// processes meets them again.
+	// EPERM means that members changed their user. The walk of the process tree signals them again.
 	_ = syscall.Kill(-pgid, s)
 }

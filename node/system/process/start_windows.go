@@ -25,12 +25,11 @@ func (g gate) open() error {
 	return err
 }
 
-// shut gives the thread back; that fails only for a handle that is not ours.
+// shut closes the thread handle, which fails only if the handle is invalid.
 func (g gate) shut() { _ = windows.CloseHandle(g.thread) }
 
-// spawn makes the child, suspended and in its job. If this process dies before
-// the child is in the job, which are a few instructions, a process stays that
-// has run nothing and never will.
+// spawn creates the child suspended, and assigns it to its job. If this process dies between
+// the two steps, the child stays suspended forever.
 func (p *Process) spawn() (gate, error) {
 	if _, err := LookupUser(p.spec.User); err != nil {
 		return gate{}, err
@@ -48,7 +47,7 @@ func (p *Process) spawn() (gate, error) {
 	p.cmd = &exec.Cmd{
 		Path: p.spec.Args[0], Args: p.spec.Args, Dir: p.spec.Dir, Env: p.spec.environment(), Stdout: stdout, Stderr: stderr,
 		SysProcAttr: &syscall.SysProcAttr{
-			// Without a console of ours: Ctrl-C in it would reach the child.
+			// Do not share the console, whose Ctrl-C would reach the child.
 			CreationFlags: windows.CREATE_SUSPENDED | windows.CREATE_NO_WINDOW,
 		},
 	}
@@ -72,7 +71,7 @@ func (p *Process) spawn() (gate, error) {
 		err = errors.New(p.exit.Uncontained)
 	}
 	if err != nil {
-		_ = p.cmd.Process.Kill() // it has run nothing; the first error says more
+		_ = p.cmd.Process.Kill() // still suspended; report the original error
 		_ = p.cmd.Wait()
 		return gate{}, fmt.Errorf("start %s: %w", p.spec.Args[0], err)
 	}
@@ -135,7 +134,7 @@ func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 	if p.group != nil {
 		survivors = p.group.terminate()
 	} else {
-		_ = p.cmd.Process.Kill() // it may have ended; who is still there is counted below
+		_ = p.cmd.Process.Kill() // it may have exited; survivors are counted below
 	}
 	select {
 	case <-ended:
@@ -147,10 +146,9 @@ func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 
 func exitCode(state *os.ProcessState) (code, signal int) { return state.ExitCode(), 0 }
 
-// outputPipe is os.Pipe with an end for reading that has deadlines: a read of an
-// anonymous pipe cannot be interrupted, and a grandchild that keeps the other
-// end would hold it for ever. Nobody but the system, the administrators and we
-// may open it.
+// outputPipe is like os.Pipe, but its read end supports deadlines. A read from an anonymous
+// pipe cannot be interrupted, so a grandchild could block it forever. Only SYSTEM,
+// Administrators and the owner can open the pipe.
 func outputPipe() (r, w *os.File, err error) {
 	name, err := windows.UTF16PtrFromString(`\\.\pipe\fleet-output-` + rand.Text())
 	if err != nil {
@@ -170,7 +168,7 @@ func outputPipe() (r, w *os.File, err error) {
 	// A child needs FILE_READ_ATTRIBUTES to query the pipe.
 	writing, err := windows.CreateFile(name, windows.GENERIC_WRITE|windows.FILE_READ_ATTRIBUTES, 0, nil, windows.OPEN_EXISTING, windows.FILE_ATTRIBUTE_NORMAL, 0)
 	if err != nil {
-		_ = windows.CloseHandle(reading) // the first error says more
+		_ = windows.CloseHandle(reading) // report the original error
 		return nil, nil, err
 	}
 	return os.NewFile(uintptr(reading), "output"), os.NewFile(uintptr(writing), "output"), nil

@@ -19,9 +19,9 @@ import (
 // sets it.
 const roundsVariable = "FLEET_ROUNDS"
 
-// tortures are scripts that do what they can to outlive their command. $D is a
-// directory whose name is the witness's marker: each process has it in its
-// command line. Each writes to $D/ready when all of it runs.
+// tortures are scripts that try to outlive their command. Every process has the directory $D
+// in its command line, so survivors can be found. Each script writes $D/ready once all its
+// processes run.
 var tortures = []struct {
 	name   string
 	script string
@@ -37,9 +37,8 @@ var tortures = []struct {
 	{"all at once", `trap "" TERM HUP; (setsid env -i D=$D $D/run 'trap "" TERM HUP; (exec env -i D=$D nohup setsid $D/run "while :; do env -i $D/sleep 600 & $D/sleep 0.01; done" &) ' >/dev/null 2>&1 0<&- &); echo >> $D/ready; while :; do $D/sleep 600; done`, 100},
 }
 
-// TestTorture ends each kind of tree at its timeout and by a cancel, as root
-// and as another user, with all control groups that there are and with those of
-// version 1 alone, and counts what is left.
+// TestTorture kills each kind of process tree and counts survivors: by timeout and
+// cancellation, as root and another user, with all cgroups and with v1 only.
 func TestTorture(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -91,9 +90,8 @@ func TestTorture(t *testing.T) {
 
 const tortureGrace = 100 * time.Millisecond
 
-// torture runs one tree and ends it. It gives how many of its processes a
-// witness still finds, and how long the end took from the moment on in which
-// it was due.
+// torture runs and kills one tree. It returns the number of survivors and the time from the
+// timeout or cancellation to completion.
 func torture(t *testing.T, groups *Cgroups, text string, tasks uint64, user string, byCancel bool) (left int, took time.Duration) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "torture-"+strconv.FormatUint(rand.Uint64(), 36)+"-")
@@ -145,8 +143,7 @@ func torture(t *testing.T, groups *Cgroups, text string, tasks uint64, user stri
 	return len(found), took
 }
 
-// witness finds processes by their command lines, which is none of the ways in
-// which this package finds them.
+// witness finds processes by command line, independently of the code under test.
 func witness(t *testing.T, marker string) (found []string) {
 	t.Helper()
 	entries, err := os.ReadDir("/proc")
@@ -172,9 +169,8 @@ func TestTheWitnessSees(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// In the middle of the exec by which the gate becomes the program, a process has
-	// no command line. There are two with one if the shell has just made the child
-	// that becomes sleep.
+	// Poll, because a process has no command line during exec. Two can match if the shell has just
+	// forked for sleep.
 	for deadline := time.Now().Add(time.Minute); len(witness(t, marker)) == 0; <-time.After(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("it does not see the process")

@@ -27,7 +27,7 @@ func (g *group) directory() *os.File { return nil }
 
 func createIn(*syscall.SysProcAttr, *os.File) {}
 
-// closeOnExec does nothing here: what this process inherited, a child may too.
+// closeOnExec does nothing on macOS, so children can inherit descriptors that this process inherited.
 func closeOnExec() {}
 
 func forkElsewhere(*exec.Cmd, *os.File, *os.File) (bool, error) { return false, nil }

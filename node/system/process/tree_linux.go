@@ -19,15 +19,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// settle is how long walks must find nothing before a tree is taken for gone:
-// a process in the middle of an exec has no environment for a moment, and so
-// no mark.
+// settle is how long a tree must stay empty before it is considered gone. During exec, a
+// process briefly has no environment and therefore no mark.
 const settle = 20 * time.Millisecond
 
 // maxEnviron is how much of a process's environment is searched for a mark.
 const maxEnviron = 4 << 20
 
-// stat is what /proc/PID/stat says of a process.
+// stat holds fields of /proc/PID/stat.
 type stat struct {
 	pid     int
 	state   byte // 'Z' and 'X' are dead already
@@ -37,12 +36,12 @@ type stat struct {
 	start   uint64
 }
 
-// parseStat reads one /proc/PID/stat. The name of the program, in brackets,
-// may itself hold spaces and brackets.
+// parseStat parses /proc/PID/stat. The parenthesized command name can itself contain spaces
+// and parentheses.
 func parseStat(line string) (stat, error) {
 	open, end := strings.IndexByte(line, '('), strings.LastIndexByte(line, ')')
 	if open < 1 || end < open {
-		return stat{}, fmt.Errorf("stat %.100q: no name in brackets", line)
+		return stat{}, fmt.Errorf("stat %.100q: missing command name in parentheses", line)
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(line[:open]))
 	if err != nil {
@@ -74,8 +73,7 @@ func readStat(pid int) (stat, error) {
 	return parseStat(string(b))
 }
 
-// BootID names this boot of the machine. It is an error where the kernel has
-// none to give; "" on systems without one.
+// BootID returns the kernel's ID for the current boot.
 func BootID() (string, error) { return bootID() }
 
 var bootID = sync.OnceValues(func() (string, error) {
@@ -97,25 +95,25 @@ func identify(pid int, mark string) Identity {
 	return id
 }
 
-// tree is what a child has started.
+// tree is a child and all processes that it started.
 type tree struct {
 	id    Identity
-	group *group // nil: none
+	group *group // nil without a cgroup
 
-	// ours is false when the number of the child may have been given to
-	// another process since; then only its control group and its mark count.
+	// ours is false if the child's PID may have been reused. Only the cgroup and the mark then
+	// identify members.
 	ours bool
 
-	// reaped says that nothing keeps the number of the child for it, so ours
-	// has to be asked again whenever it matters: see numbered.
+	// reaped is set if nothing reserves the child's PID, so it must be rechecked before each use;
+	// see ownsPID.
 	reaped bool
 
 	// spareOlder excludes processes that predate the child, and their descendants:
 	// daemons of earlier children with the same mark.
 	spareOlder bool
 
-	// met are the processes that were found, by number, with their start: in
-	// the middle of an exec one has no mark, and is a member all the same.
+	// seen maps the PID of each member found so far to its start time. It keeps track of members
+	// during exec, when they have no mark.
 	met map[int]uint64
 }
 
@@ -130,8 +128,8 @@ func (t tree) members() []stat {
 func (t tree) walk() (members []stat, spared bool) {
 	pids := map[int]bool{}
 	if dir, err := os.Open("/proc"); err == nil {
-		names, _ := dir.Readdirnames(-1) // what was read before an error counts
-		_ = dir.Close()                  // only read
+		names, _ := dir.Readdirnames(-1) // use partial results after an error
+		_ = dir.Close()                  // opened read-only
 		for _, name := range names {
 			if pid, err := strconv.Atoi(name); err == nil {
 				pids[pid] = true
@@ -139,7 +137,7 @@ func (t tree) walk() (members []stat, spared bool) {
 		}
 	}
 	inside := t.group.processes()
-	maps.Copy(pids, inside) // may be younger than the list
+	maps.Copy(pids, inside) // may include processes started after /proc was listed
 	self := os.Getpid()
 	ours := t.numbered()
 	var all []stat
@@ -187,9 +185,8 @@ func addDescendants(set map[int]bool, all []stat) {
 	}
 }
 
-// numbered reports whether the number of the child still is that of the child,
-// its group or its session, and of no later process: it is not given away while
-// the child, or one of its group or session, has it.
+// ownsPID reports whether the child's PID still refers to the child, its process group or its
+// session. The kernel does not reuse a PID while any of them exists.
 func (t tree) numbered() bool {
 	if !t.ours || !t.reaped {
 		return t.ours
@@ -226,9 +223,9 @@ func marked(pid int, mark string) bool {
 	return false
 }
 
-// signalOne signals a process, not one that took its number since.
+// signalOne signals a process unless its PID has been reused.
 func signalOne(s stat, sig syscall.Signal) {
-	p, err := os.FindProcess(s.pid) // holds on to the process by descriptor
+	p, err := os.FindProcess(s.pid) // opens a pidfd
 	if err != nil {
 		return
 	}
@@ -236,11 +233,11 @@ func signalOne(s stat, sig syscall.Signal) {
 	if now, err := readStat(s.pid); err != nil || now.start != s.start {
 		return
 	}
-	_ = p.Signal(sig) // that it ended meanwhile is what we want
+	_ = p.Signal(sig) // the process may have exited already
 }
 
-// killTree ends the child's tree and says how many survived. ended is closed
-// when the child itself has ended (and is not reaped yet).
+// killTree kills the child's tree and returns the number of survivors. ended is closed when
+// the child has exited but is not yet reaped.
 func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 	t := tree{id: p.id, group: p.group, ours: true, spareOlder: p.interrupted, met: map[int]uint64{}}
 	signalGroup(p.id.PID, syscall.SIGTERM)
@@ -254,8 +251,8 @@ func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 	return survivors
 }
 
-// killLeft ends what a child that was reaped has left in its control group, and
-// says whether there was any, and how many survived.
+// killLeft kills the processes that a reaped child left in its cgroup. It returns whether
+// there were any, and how many survived.
 func (p *Process) killLeft() (any bool, survivors int) {
 	if p.group == nil || !p.group.alive() {
 		return false, 0
@@ -264,12 +261,12 @@ func (p *Process) killLeft() (any bool, survivors int) {
 	return true, survivors
 }
 
-// kill sends SIGKILL to a tree until nothing of it is left, at most for
-// killPatience. It repeats, because a tree can grow while it is walked.
+// kill sends SIGKILL until the tree is empty or killTimeout passes. It repeats because the
+// tree can grow during the walk.
 func (t tree) kill(ended <-chan struct{}) (killed, survivors int) {
 	deadline := time.Now().Add(killPatience)
 	for {
-		members, spared := t.walk() // before: descendants are found by their parents
+		members, spared := t.walk() // walk before killing, since descendants are found through their parents
 		if !spared {
 			t.group.kill()
 		}
@@ -289,12 +286,12 @@ func (t tree) kill(ended <-chan struct{}) (killed, survivors int) {
 	}
 }
 
-// waitGone waits until nothing of a tree is left and ended is closed, at most
-// for patience, and reports whether that is so. The child itself is in ended
-// too, so that a machine without /proc cannot make it be taken for gone.
+// waitGone waits up to timeout until the tree is empty and ended is closed, and reports
+// whether both happened. Checking ended keeps a live child from being considered gone when
+// /proc is missing.
 func (t tree) waitGone(ended <-chan struct{}, patience time.Duration) bool {
 	deadline := time.Now().Add(patience)
-	var empty time.Time // since when walks found nothing
+	var empty time.Time // when the tree was first found empty
 	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
 		gone := len(t.members()) == 0
 		select {
@@ -316,17 +313,16 @@ func (t tree) waitGone(ended <-chan struct{}, patience time.Duration) bool {
 	}
 }
 
-// closed is the end of a child that is not ours to wait for.
+// closed is an already closed channel, for a child that this process does not wait for.
 var closed = func() <-chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
 }()
 
-// KillLeftover ends what an earlier run of this program left of a child's
-// tree, and says how many processes that were. It touches nothing when the
-// machine was started anew since, and no process that merely has the child's
-// number. An error says that some are still there.
+// KillLeftover kills the remaining processes of a child that an earlier agent started, and
+// returns their number. It does nothing after a reboot, and spares processes that only reuse
+// the child's PID. It returns an error if any survive.
 func (c *Cgroups) KillLeftover(ctx context.Context, id Identity) (killed int, err error) {
 	return c.killLeftover(ctx, id, false)
 }
@@ -345,9 +341,8 @@ func (c *Cgroups) killLeftover(ctx context.Context, id Identity, spareOlder bool
 	if id.PID <= 1 || id.Boot == "" || id.Boot != boot {
 		return 0, nil
 	}
-	// A number is not given away while a group or session has it. So when its
-	// process is gone, the group may be that of a later one: only the control
-	// group and the mark tell.
+	// If the child is gone, a process group or session with its ID may belong to a later process.
+	// Only the cgroup and the mark are reliable then.
 	s, err := readStat(id.PID)
 	ours := err == nil && s.start == id.Start
 	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.ESRCH) {
@@ -360,13 +355,13 @@ func (c *Cgroups) killLeftover(ctx context.Context, id Identity, spareOlder bool
 	defer t.group.leave()
 	killed, survivors := t.kill(closed)
 	if survivors > 0 {
-		return killed, fmt.Errorf("leftover process %d: %d of its tree could not be killed", id.PID, survivors)
+		return killed, fmt.Errorf("leftover process %d: %d processes in its tree could not be killed", id.PID, survivors)
 	}
 	return killed, nil
 }
 
-// closeOnExec makes sure that no child gets a descriptor that this process
-// inherited from whoever started it. Those that it opened itself are so already.
+// closeOnExec sets FD_CLOEXEC on descriptors that this process inherited, so that children do
+// not get them. Go already sets it on those that it opens.
 var closeOnExec = sync.OnceFunc(func() {
 	if unix.CloseRange(3, 1<<31-1, unix.CLOSE_RANGE_CLOEXEC) == nil {
 		return

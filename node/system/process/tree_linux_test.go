@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// noGroups makes no control groups: what is left then has to hold too.
+// noGroups disables cgroups, to test the other ways of tracking processes.
 var noGroups *Cgroups
 
 // dead reports whether a process is gone or a zombie.
@@ -23,7 +23,7 @@ func dead(pid int) bool {
 	return err != nil || s.dead()
 }
 
-// pids reads numbers that scripts have written to a file, one a line.
+// pids reads the PIDs that scripts wrote to a file, one per line.
 func pids(t *testing.T, path string, want int) []int {
 	t.Helper()
 	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
@@ -44,8 +44,7 @@ func pids(t *testing.T, path string, want int) []int {
 	return nil
 }
 
-// trees are scripts whose processes try to outlive them; each writes the
-// numbers of its processes to $F and then lives for long.
+// trees are scripts whose processes try to outlive them. Each writes its PIDs to $F and then sleeps.
 var trees = []struct {
 	name   string
 	script string
@@ -148,11 +147,11 @@ func TestKillLeftover(t *testing.T) {
 			stranger.Start--
 			stranger.Mark = ""
 			if n, err := noGroups.KillLeftover(t.Context(), stranger); n != 0 || err != nil {
-				t.Errorf("of another process with the number: killed %d, %v", n, err)
+				t.Errorf("reused PID: killed %d, %v", n, err)
 			}
 			for _, pid := range all {
 				if dead(pid) {
-					t.Fatalf("process %d was killed as a stranger's", pid)
+					t.Fatalf("process %d was killed although its identity did not match", pid)
 				}
 			}
 			n, err := noGroups.KillLeftover(t.Context(), id)
@@ -191,8 +190,8 @@ func TestKillLeftoverFindsTheTreeOfADeadChildByItsMark(t *testing.T) {
 	}
 }
 
-// TestANumberThatWasGivenAwayWhileATreeIsKilled: the leftover was there when it
-// was looked for, and has been reaped since, by whoever its parent is now.
+// TestPIDReuseDuringKill covers a leftover process that is reaped, and its PID reused, between
+// the lookup and the kill.
 func TestANumberThatWasGivenAwayWhileATreeIsKilled(t *testing.T) {
 	ctx, cancel := contextOf(t)
 	later, err := Start(ctx, script(t, "exec sleep 600"))
@@ -205,7 +204,7 @@ func TestANumberThatWasGivenAwayWhileATreeIsKilled(t *testing.T) {
 		t.Errorf("killed %d, %d survived, want none", killed, survivors)
 	}
 	if dead(later.Identity().PID) {
-		t.Error("a later process with the number was killed")
+		t.Error("a later process with the same PID was killed")
 	}
 	cancel()
 	later.Wait()

@@ -18,13 +18,13 @@ type Account struct {
 	Own   bool   // the user that this process runs as
 }
 
-// LookupUser finds a user by name, also one of a directory service; "" is the
-// user that this process runs as. The error is of kind NotFound when there is
-// no such user, Unavailable when the directory that would know does not answer,
-// and Denied when this process may not start children as it.
+// LookupUser finds a local or directory service user by name; "" is the current user. The
+// error is of kind NotFound if there is no such user, Unavailable if the directory service
+// does not respond, and Denied if this process cannot switch to the user.
 func LookupUser(name string) (Account, error) {
 	if runtime.GOOS == "windows" {
-		// Roles know the agent's account as root. Its other names would bypass a rule that denies it.
+		// Roles refer to the agent's account as root. Accepting its other names would bypass a rule
+		// that denies root.
 		if name != "" && name != "root" {
 			return Account{}, fleet.Errorf(fleet.Denied, "run as user %.64q: not possible on Windows, where everything runs as the agent's account", name)
 		}

@@ -13,8 +13,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// leaky runs a script as another user below a parent that has much to leak,
-// with a changed /etc/group.
+// leaky runs a script as another user with a modified /etc/group, from a parent whose groups,
+// descriptors and umask must not leak.
 func leaky(t *testing.T, groups, text string) string {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -101,7 +101,7 @@ func TestParsePasswd(t *testing.T) {
 	}
 }
 
-// TestADirectoryThatDoesNotAnswer has not said that there is no such user.
+// TestUnresponsiveDirectoryService checks that a timeout is not reported as a missing user.
 func TestADirectoryThatDoesNotAnswer(t *testing.T) {
 	shell := func(script string) error { return exec.Command("/bin/sh", "-c", script).Run() }
 	for name, test := range map[string]struct {
@@ -113,7 +113,7 @@ func TestADirectoryThatDoesNotAnswer(t *testing.T) {
 		"unknown":        {err: shell("exit 2")},
 		"no getent":      {err: os.ErrNotExist},
 		"nonsense":       {out: "hello"},
-		"no answer":      {err: errors.New("getent gave no answer in 5s"), bad: true},
+		"no answer":      {err: errors.New("getent timed out after 5s"), bad: true},
 		"getent failed":  {err: shell("exit 1"), bad: true},
 		"getent crashed": {err: shell("kill -9 $$"), bad: true},
 	} {
@@ -124,8 +124,8 @@ func TestADirectoryThatDoesNotAnswer(t *testing.T) {
 	}
 }
 
-// TestGroupsOfADirectoryThatDoesNotAnswer: a script does not run with fewer
-// groups than its user has.
+// TestGroupsWithUnresponsiveDirectoryService checks that a script never runs with an
+// incomplete group list.
 func TestGroupsOfADirectoryThatDoesNotAnswer(t *testing.T) {
 	for name, test := range map[string]struct {
 		out  string
@@ -134,7 +134,7 @@ func TestGroupsOfADirectoryThatDoesNotAnswer(t *testing.T) {
 	}{
 		"known":     {out: "0 27 1001\n", want: []uint32{0, 27, 1001, 0}},
 		"no id":     {err: os.ErrNotExist, want: []uint32{0, 0}},
-		"no answer": {err: errors.New("id gave no answer in 5s")},
+		"no answer": {err: errors.New("id timed out after 5s")},
 	} {
 		got, err := groupsOf(func(string, ...string) (string, error) { return test.out, test.err }, "root", "0")
 		if !slices.Equal(got, test.want) || (err != nil) != (test.want == nil) {

@@ -21,34 +21,32 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-// directoryPatience bounds questions to a directory service (LDAP, SSSD), which
-// the programs of the system ask for us.
+// directoryTimeout bounds getent and id, which may query a directory service (LDAP, SSSD).
 const directoryPatience = 5 * time.Second
 
 var namePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[\pL\pN_][\pL\pM\pN_.@\\$+-]*$`) })
 
-// askable is what is given to those programs: nothing that is an option.
+// safeName reports whether a name can be passed to getent or id without being parsed as an option.
 func askable(name string) bool { return len(name) <= 256 && namePattern().MatchString(name) }
 
 var numberPattern = lazyregexp.New(`^[0-9]+$`)
 
-// passwdFields are those of one line of passwd(5).
+// passwdFields is the number of fields in a passwd(5) line.
 const passwdFields = 7
 
-// noSuchKey is getent's exit code for a name that nobody knows.
+// noSuchKey is getent's exit code for an unknown name.
 const noSuchKey = 2
 
-// directoryUser finds a user that /etc/passwd does not have, by getent. A
-// directory that gives no answer has not said that there is no such user: that
-// is an error. A number is whose number it is.
+// directoryUser uses getent to find a user, by name or UID, that is not in /etc/passwd. An
+// unresponsive directory service is an error, not a missing user.
 func directoryUser(ask func(program string, args ...string) (string, error), name string) (_ Account, ok bool, _ error) {
 	if !askable(name) {
 		return Account{}, false, nil
 	}
 	number := ""
 	if numberPattern.MatchString(name) {
-		// It may be a name too, which getent does not ask for. 0 would be root by
-		// another name, which who compares names does not know.
+		// Digits can also be a user name, but getent always treats them as a UID. Reject UID 0, which
+		// would bypass rules that match root by name.
 		if out, err := ask("id", "-u", name); err == nil {
 			name = strings.TrimSpace(out)
 		}
@@ -78,14 +76,14 @@ func parsePasswd(line string) (Account, bool) {
 		return Account{}, false
 	}
 	for _, id := range f[2:4] {
-		if n, err := strconv.ParseUint(id, 10, 32); err != nil || n == 1<<32-1 { // which setuid takes for "as it is"
+		if n, err := strconv.ParseUint(id, 10, 32); err != nil || n == 1<<32-1 { // -1 would leave the ID unchanged
 			return Account{}, false
 		}
 	}
 	return Account{Name: f[0], UID: f[2], GID: f[3], Home: f[5], Shell: f[6]}, true
 }
 
-// loginShell is a user's, from /etc/passwd.
+// loginShell returns a user's shell from /etc/passwd.
 func loginShell(name string) string {
 	f, err := os.Open("/etc/passwd")
 	if err != nil {
@@ -100,10 +98,9 @@ func loginShell(name string) string {
 	return ""
 }
 
-// groupsOf are all groups of a user, as at a login: also those of a directory
-// service, which only the system's own programs know, and with the primary one.
-// A directory that gives no answer is an error: the groups that are missing may be
-// those that the script needs.
+// groupsOf returns a user's primary and supplementary groups, including those from a directory
+// service. An unresponsive directory service is an error, because the script may need the
+// missing groups.
 func groupsOf(ask func(program string, args ...string) (string, error), name, primary string) ([]uint32, error) {
 	var ids []string
 	if askable(name) {
@@ -115,7 +112,7 @@ func groupsOf(ask func(program string, args ...string) (string, error), name, pr
 			ids = strings.Fields(out)
 		}
 	}
-	if len(ids) == 0 { // a system without id, or a user that it does not know: /etc/group only
+	if len(ids) == 0 { // id is missing or does not know the user; fall back to /etc/group
 		u, err := user.Lookup(name)
 		if err == nil {
 			ids, err = u.GroupIds()
@@ -135,7 +132,7 @@ func groupsOf(ask func(program string, args ...string) (string, error), name, pr
 	return groups, nil
 }
 
-// ask runs a program of the system and gives what it prints.
+// runTool runs a system utility and returns its stdout.
 func ask(program string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), directoryPatience)
 	defer cancel()
@@ -154,7 +151,7 @@ func ask(program string, args ...string) (string, error) {
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
 	if err != nil && ctx.Err() != nil {
-		err = fmt.Errorf("%s gave no answer in %s", program, directoryPatience)
+		err = fmt.Errorf("%s timed out after %s", program, directoryPatience)
 	}
 	return string(out), err
 }

@@ -11,7 +11,7 @@ func directoryUser(func(string, ...string) (string, error), string) (Account, bo
 	return Account{}, false, nil
 }
 
-// ask has nobody to ask here: the system's own lookup knows its directory.
+// runTool is not needed on Windows, where the native lookup covers directory services.
 func ask(string, ...string) (string, error) { return "", errors.ErrUnsupported }
 
 func loginShell(string) string { return "" }

@@ -119,11 +119,11 @@ type UnitFile struct{ Path, State string }
 func ListUnits(ctx context.Context, socket string) ([]LoadedUnit, []UnitFile, error) {
 	bus, err := dbus.Dial("unix:path="+dbus.EscapeBusAddressValue(socket), dbus.WithContext(ctx))
 	if err != nil {
-		return nil, nil, fmt.Errorf("ask systemd: %w", err)
+		return nil, nil, fmt.Errorf("query systemd: %w", err)
 	}
 	defer bus.Close() //nolint:errcheck // everything was read
 	if err := bus.Auth([]dbus.Auth{dbus.AuthExternal("0")}); err != nil {
-		return nil, nil, fmt.Errorf("ask systemd: %w", err)
+		return nil, nil, fmt.Errorf("query systemd: %w", err)
 	}
 	manager := bus.Object("org.freedesktop.systemd1", "/org/freedesktop/systemd1")
 	return ListUnitsWith(func(method string, result any, args ...any) error {
@@ -141,10 +141,10 @@ func ListUnitsWith(call func(method string, result any, args ...any) error) (uni
 		return err
 	}
 	if err := list("ListUnits", &units); err != nil {
-		return nil, nil, fmt.Errorf("ask systemd for its units: %w", err)
+		return nil, nil, fmt.Errorf("list systemd units: %w", err)
 	}
 	if err := list("ListUnitFiles", &files); err != nil {
-		return nil, nil, fmt.Errorf("ask systemd for the files of its units: %w", err)
+		return nil, nil, fmt.Errorf("list systemd unit files: %w", err)
 	}
 	return units, files, nil
 }

@@ -21,7 +21,7 @@ const (
 	consoleUnitName = "fleet-console.service"
 	consoleUnitPath = "/etc/systemd/system/" + consoleUnitName
 
-	credentialsVersion = 247 // of systemd, for LoadCredential
+	credentialsVersion = 247 // first systemd version with LoadCredential
 	agentGroup         = "fleet"
 )
 
@@ -31,7 +31,7 @@ var consoleTemplate string
 // Console describes the service of a shared console. Unlike the agent, it is confined and does not run as root.
 type Console struct {
 	Binary, Version string            // as in Spec
-	Args            []string          // that follow "fleet console"
+	Args            []string          // arguments after "fleet console"
 	Files           map[string]string // by flag; the service gets private copies
 	LowPort         bool              // it listens on a port below 1024
 }

@@ -13,14 +13,13 @@ import (
 	"fleet/node/lib/private"
 )
 
-// The guard of an upgrade is a service of its own, in a file and not transient:
-// it must be there after a power cut, when all that is left of the upgrade is
-// what was written.
+// The upgrade guard is a separate service. It has a unit file rather than a transient unit, so
+// that it survives a power failure during the upgrade.
 const (
 	guardName = "fleet-upgrade.service"
 	guardUnit = "/etc/systemd/system/" + guardName
 
-	guardWants = "/etc/systemd/system/multi-user.target.wants" // where it stands that the guard starts at boot
+	guardWants = "/etc/systemd/system/multi-user.target.wants" // holds the symlink that starts the guard at boot
 
 	guardTemplate = `# Written by fleet for one upgrade, which removes this file.
 [Unit]
@@ -39,7 +38,7 @@ WantedBy=multi-user.target
 `
 )
 
-// Runs asks systemd whose main process a process is.
+// CheckMainPID returns an error unless pid is the service's main process.
 func (s *systemd) Runs(ctx context.Context, pid int) error {
 	out, err := s.ctl(ctx, "show", unitName, "--property=MainPID")
 	if err != nil {
@@ -47,33 +46,32 @@ func (s *systemd) Runs(ctx context.Context, pid int) error {
 	}
 	main, err := strconv.Atoi(strings.TrimPrefix(strings.TrimSpace(string(out)), "MainPID="))
 	if err != nil || main != pid {
-		return fleet.Errorf(fleet.Unavailable, "this agent was not started by systemd: nobody would start its new program").
-			WithHint("replace the program where the agent is started (image, --foreground), or make it a service: fleet agent --service")
+		return fleet.Errorf(fleet.Unavailable, "this agent was not started by systemd, so it cannot be restarted with the new binary").
+			WithHint("replace the binary yourself (container image, --foreground), or install the service: fleet agent --service")
 	}
 	return nil
 }
 
-// Program is where the service's program lies.
+// Program returns the path of the service's binary.
 func (s *systemd) Program() string { return s.path(ProgramPath) }
 
-// Ask runs a program.
+// Output runs a program and returns its stdout.
 func (s *systemd) Ask(ctx context.Context, args ...string) ([]byte, error) {
 	return s.run(ctx, args...)
 }
 
-// Relabel restores the context of a file, where there is SELinux.
+// Relabel restores a file's SELinux context, if SELinux is present.
 func (s *systemd) Relabel(ctx context.Context, path string) error {
 	if !s.exists(restorecon) || !s.exists(selinux) {
 		return nil
 	}
 	if _, err := s.run(ctx, s.path(restorecon), path); err != nil {
-		return fmt.Errorf("restore the context of SELinux: %w", err)
+		return fmt.Errorf("restore the SELinux context: %w", err)
 	}
 	return nil
 }
 
-// Guard writes, enables and starts the guard's service. One of an upgrade
-// before is replaced.
+// Guard writes, enables and starts the guard's service, replacing any from an earlier upgrade.
 func (s *systemd) Guard(ctx context.Context, args []string) error {
 	words := make([]string, len(args))
 	for i, a := range args {
@@ -91,7 +89,7 @@ func (s *systemd) Guard(ctx context.Context, args []string) error {
 		_, err = s.ctl(ctx, "enable", guardName)
 	}
 	if err == nil && s.exists(guardWants) {
-		err = private.SyncDir(s.path(guardWants)) // systemd does not; a power cut may follow
+		err = private.SyncDir(s.path(guardWants)) // systemd does not fsync the symlink
 	}
 	if err == nil {
 		_, err = s.ctl(ctx, "restart", guardName)
@@ -115,8 +113,8 @@ func (s *systemd) Unguard(ctx context.Context) error {
 	return errors.Join(err, reload)
 }
 
-// plainWord is unitWord, without quotes where none are needed: old releases of
-// systemd take none around the path of a program.
+// plainWord is like unitWord but omits unneeded quotes, because old systemd versions reject a
+// quoted executable path.
 func plainWord(s string) (string, error) {
 	if s != "" && !strings.ContainsFunc(s, func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("/._-", r)

@@ -19,9 +19,8 @@ import (
 	"fleet/node/system/config"
 )
 
-// Places and names of launchd. The program does not lie in /usr/local/bin,
-// which Homebrew gives to a user on many hosts: what root runs at each boot
-// would be that user's.
+// launchd paths and names. The binary is not in /usr/local/bin, which Homebrew often makes
+// user-writable: that user could replace a binary that root runs at boot.
 const (
 	launchdLabel   = "local.fleet"
 	launchdTarget  = "system/" + launchdLabel
@@ -31,19 +30,19 @@ const (
 	launchctl      = "/bin/launchctl"
 )
 
-// Limits of what is read, and of a wait for launchd.
+// Read limits and timeouts.
 const (
 	maxPlist    = 64 << 10
 	maxLogTail  = 256 << 10
-	launchdEnd  = 40 * time.Second // ExitTimeOut of the service file, and some
+	launchdEnd  = 40 * time.Second // the plist's ExitTimeOut plus a margin
 	launchdPoll = 200 * time.Millisecond
 )
 
-// launchd is the manager of macOS.
+// launchd is the Manager for macOS.
 type launchd struct {
 	machine
-	// base is how often launchd had started the agent before this process told
-	// it to: it counts those starts too, and Status.Restarts does not.
+	// base is launchd's run count before this process last started the service. Status.Restarts
+	// excludes those runs.
 	base int
 }
 
@@ -59,7 +58,7 @@ func (l *launchd) ctl(ctx context.Context, args ...string) ([]byte, error) {
 	return out, nil
 }
 
-// own reads the service file; content is nil when there is none.
+// readPlist reads the service file; content is nil if there is none.
 func (l *launchd) own() (facts unitFacts, content []byte, err error) {
 	f, err := os.Open(l.path(launchdPlist))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -75,7 +74,7 @@ func (l *launchd) own() (facts unitFacts, content []byte, err error) {
 	return parsePlist(content), content, nil
 }
 
-// Check says what keeps Install from succeeding.
+// Check returns an error if Install would fail.
 func (l *launchd) Check(ctx context.Context, spec Spec) error {
 	if os.Geteuid() != 0 && l.root == "" {
 		return fleet.Errorf(fleet.Denied, "installing the service requires root").
@@ -96,9 +95,8 @@ func (l *launchd) Check(ctx context.Context, spec Spec) error {
 	return err
 }
 
-// Install puts program and service file in their places. launchd reads the
-// file when it loads the service: one that it had loaded before is unloaded,
-// which ends its agent, and Start or Restart loads it anew.
+// Install writes the binary and the service file. launchd reads the file only on load, so a
+// change unloads the service and stops the agent. Start or Restart loads it again.
 func (l *launchd) Install(ctx context.Context, spec Spec) error {
 	if err := l.Check(ctx, spec); err != nil {
 		return err
@@ -120,17 +118,17 @@ func (l *launchd) Install(ctx context.Context, spec Spec) error {
 		if err := l.unload(ctx); err != nil {
 			return err
 		}
-		// launchd refuses a file that others than root may write.
+		// launchd rejects a file that is writable by anyone but root.
 		if err := replaceFile(l.path(launchdPlist), strings.NewReader(text), 0o644, nil); err != nil {
 			return fmt.Errorf("write service file: %w", err)
 		}
 	}
-	// Whoever disabled it once did so for good, across boots.
+	// An earlier "disable" persists across reboots.
 	_, err = l.ctl(ctx, "enable", launchdTarget)
 	return err
 }
 
-// job is what launchd says of the service, and whether it has loaded it.
+// job returns launchd's status for the service, and whether it is loaded.
 func (l *launchd) job(ctx context.Context) (job, bool) {
 	out, err := l.ctl(ctx, "print", launchdTarget)
 	if err != nil {
@@ -154,7 +152,7 @@ func (l *launchd) Start(ctx context.Context) error {
 	return err
 }
 
-// Restart ends the agent and starts it again.
+// Restart restarts the agent.
 func (l *launchd) Restart(ctx context.Context) error {
 	j, loaded := l.job(ctx)
 	if !loaded {
@@ -165,8 +163,8 @@ func (l *launchd) Restart(ctx context.Context) error {
 	return err
 }
 
-// Stop unloads the service until the next boot: launchd starts again at once
-// what merely ended.
+// Stop unloads the service until the next boot, because launchd would restart an agent that
+// only exited.
 func (l *launchd) Stop(ctx context.Context) error { return l.unload(ctx) }
 
 // Disable unloads the service and keeps it from being loaded at boot.
@@ -175,8 +173,8 @@ func (l *launchd) Disable(ctx context.Context) error {
 	return errors.Join(err, l.unload(ctx))
 }
 
-// unload returns when launchd has ended the agent and forgotten the service.
-// bootout itself may return before, and what is loaded meanwhile is refused.
+// unload waits until launchd has stopped and removed the service. bootout can return earlier,
+// and loading fails until it has finished.
 func (l *launchd) unload(ctx context.Context) error {
 	if _, loaded := l.job(ctx); !loaded {
 		return nil
@@ -194,7 +192,7 @@ func (l *launchd) unload(ctx context.Context) error {
 	}
 }
 
-// Status is what launchd and the service file say.
+// Status combines launchd's status with the service file.
 func (l *launchd) Status(ctx context.Context) (Status, error) {
 	facts, content, err := l.own()
 	if err != nil || content == nil {
@@ -252,12 +250,12 @@ func (l *launchd) Uninstall(ctx context.Context) error {
 	return nil
 }
 
-// Commands are what a person types.
+// Commands returns the shell commands that restart the service and show its log.
 func (l *launchd) Commands() (restart, logs string) {
 	return "sudo launchctl kickstart -k " + launchdTarget, "less " + launchdLog
 }
 
-// Logs are the last lines of the file that the agent logs to.
+// Logs returns the last lines of the agent's log file.
 func (l *launchd) Logs(_ context.Context, lines int) ([]string, error) {
 	b, err := tail(l.path(launchdLog), maxLogTail)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -274,7 +272,7 @@ func (l *launchd) Logs(_ context.Context, lines int) ([]string, error) {
 	return all[max(0, len(all)-lines):], nil
 }
 
-// tail is the end of a file, from the beginning of a line.
+// tail returns up to size bytes from the end of a file, starting at a line boundary.
 func tail(path string, size int64) (b []byte, err error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -293,20 +291,19 @@ func tail(path string, size int64) (b []byte, err error) {
 	return b, err
 }
 
-// job is what "launchctl print" says of a service. What it prints is for
-// people, as its manual says; of a line that is not there nothing is known.
+// job is the parsed output of "launchctl print". That format is not stable, so any field may
+// be missing.
 type job struct {
 	state   string
-	running bool // or about to be: its program is being started
+	running bool // running or starting
 	runs    int
-	result  string // of the last end; "" when it is well
+	result  string // reason for the last exit; "" on success
 }
 
 func parseJob(text string) job {
 	var j job
 	for line := range strings.Lines(text) {
-		// Lines of the service itself have one tab before them; those of its
-		// parts more.
+		// Skip nested properties, which are indented by more than one tab.
 		if strings.HasPrefix(line, "\t\t") {
 			continue
 		}
@@ -316,7 +313,7 @@ func parseJob(text string) job {
 			j.state = value
 			j.running = value == "running" || value == "spawning" || value == "xpcproxy"
 		case "runs":
-			j.runs, _ = strconv.Atoi(value) // 0 where launchd says it in another way
+			j.runs, _ = strconv.Atoi(value) // 0 if the format is unrecognized
 		case "last exit code":
 			if value != "0" && !strings.HasPrefix(value, "(") { // "(never exited)"
 				j.result = "exit code " + value

@@ -16,7 +16,7 @@ import (
 	"fleet/node/system/config"
 )
 
-// mac is a root of a file system with a launchd that keeps one service.
+// mac is a temporary root file system with a fake launchd that manages one service.
 type mac struct {
 	*launchd
 	calls  []string
@@ -37,7 +37,7 @@ func (m *mac) answer(_ context.Context, args ...string) ([]byte, error) {
 	line := strings.ReplaceAll(strings.Join(args, " "), m.root, "")
 	verb, known := strings.CutPrefix(line, launchctl+" ")
 	if !known {
-		return nil, errors.New("exec format error") // the program that is there, asked for its version
+		return nil, errors.New("exec format error") // version query to the installed binary
 	}
 	verb, _, _ = strings.Cut(verb, " ")
 	if verb != "print" {
@@ -73,7 +73,7 @@ func (m *mac) answer(_ context.Context, args ...string) ([]byte, error) {
 	return nil, nil
 }
 
-// printed is in the form of launchctl's print.
+// printed is sample output of "launchctl print".
 const printed = `system/local.fleet = {
 	active count = 1
 	path = /Library/LaunchDaemons/local.fleet.plist
@@ -163,8 +163,7 @@ func TestLaunchd(t *testing.T) {
 		t.Errorf("an end of its own: %+v, want 1 restart", st)
 	}
 
-	// Again, the same: what runs is left alone. Otherwise it is unloaded, and
-	// the file is not written before launchd has let go of it.
+	// An identical install leaves the service running. A changed one unloads it before writing the file.
 	expect("install again", m.Install(ctx, spec), "/bin/launchctl enable system/local.fleet")
 	m.linger = 3
 	spec.Config = "/srv/fleet.yaml"

@@ -13,19 +13,19 @@ import (
 	"fleet/node/lib/logging"
 )
 
-// Notifier tells the manager that started this process how it is, as
-// sd_notify(3) does. Without such a manager every call does nothing.
+// Notifier reports this process's state to its service manager, as sd_notify(3) does. Without
+// a service manager, all calls do nothing.
 type Notifier struct {
 	socket string
 	every  time.Duration
 
-	// Of Windows' manager: nil elsewhere. That the agent stops it was told by
-	// the manager, or tells it by its end.
+	// These are set only in a Windows service. There is no hook for stopping: the manager either
+	// requested the stop or sees the exit.
 	ready  func()
 	events logging.Events
 }
 
-// NewNotifier reads what the manager left in the environment.
+// NewNotifier returns a Notifier configured from the service manager's environment variables.
 func NewNotifier(getenv func(string) string) *Notifier {
 	n := &Notifier{socket: getenv("NOTIFY_SOCKET")}
 	usec, err := strconv.ParseInt(getenv("WATCHDOG_USEC"), 10, 64)
@@ -36,11 +36,11 @@ func NewNotifier(getenv func(string) string) *Notifier {
 	return n
 }
 
-// patience is for how long the manager is asked to wait each time.
+// startExtension is how much time each startup timeout extension requests.
 const patience = 3 * time.Minute
 
-// Starting asks the manager to wait until the function that it gives is called: an
-// agent that is ended because its start takes long would begin anew for ever.
+// Starting keeps extending the startup timeout until the returned function is called.
+// Otherwise a slow start would cause a restart loop.
 func (n *Notifier) Starting(tell func(error)) (started func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var asking sync.WaitGroup
@@ -62,7 +62,7 @@ func (n *Notifier) Starting(tell func(error)) (started func()) {
 	}
 }
 
-// Ready says that the agent serves; state is for people.
+// Ready reports that the agent is serving, with a human-readable status.
 func (n *Notifier) Ready(state string) error {
 	if n.ready != nil {
 		n.ready()
@@ -70,27 +70,26 @@ func (n *Notifier) Ready(state string) error {
 	return n.send("READY=1\nSTATUS=" + state)
 }
 
-// Events is the event log of the system, if that is where the agent is to log;
-// nil otherwise.
+// Events returns the Windows event log if the agent should log there, or nil.
 func (n *Notifier) Events() logging.Events { return n.events }
 
-// State says how the agent is, for people.
+// State sets the human-readable service status.
 func (n *Notifier) State(state string) error { return n.send("STATUS=" + state) }
 
-// Stopping says that the agent ends by itself.
+// Stopping reports that the agent is shutting down.
 func (n *Notifier) Stopping() error { return n.send("STOPPING=1\nSTATUS=stopping") }
 
-// Alive is to be called every Interval: without it the manager ends the agent.
+// Alive pings the watchdog. The manager kills the agent unless it is called every Interval.
 func (n *Notifier) Alive() error { return n.send("WATCHDOG=1") }
 
-// Interval is how often Alive is to be called; 0 for never.
+// Interval returns how often to call Alive, or 0 if there is no watchdog.
 func (n *Notifier) Interval() time.Duration { return n.every }
 
 func (n *Notifier) send(message string) error {
 	if n.socket == "" {
 		return nil
 	}
-	// A name that begins with @ is an abstract one, for net as for systemd.
+	// Both package net and systemd treat a leading @ as an abstract socket.
 	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: n.socket, Net: "unixgram"})
 	if err != nil {
 		return fmt.Errorf("notify the service manager: %w", err)

@@ -1,12 +1,12 @@
 package service
 
-// Place is where the service's program lies.
+// InstallPath is the path of the service's binary.
 const Place = launchdProgram
 
 // Open finds the service manager of this host.
 func Open() (Manager, error) { return &launchd{machine: machine{run: runCommand}}, nil }
 
-// commandEnv is the environment of a program of the system.
+// commandEnv returns the environment for system utilities.
 func commandEnv() []string {
 	return []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8"}
 }

@@ -1,6 +1,6 @@
 package service
 
-// Place is where the service's program lies.
+// InstallPath is the path of the service's binary.
 const Place = ProgramPath
 
 // Open finds the service manager of this host.
@@ -12,7 +12,7 @@ func Open() (Manager, error) {
 	return s, nil
 }
 
-// commandEnv is the environment of a program of the system.
+// commandEnv returns the environment for system utilities.
 func commandEnv() []string {
 	return []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "SYSTEMD_COLORS=0", "SYSTEMD_PAGER="}
 }

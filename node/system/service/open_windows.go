@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Place is where the service's program lies: where only administrators write.
+// InstallPath is the path of the service's binary. Only administrators can write there.
 var Place = filepath.Join(programFiles(), "fleet", "fleet.exe")
 
 // Open finds the service manager of this host.
@@ -21,8 +21,8 @@ func Open() (Manager, error) {
 	return scm{}, nil
 }
 
-// programFiles asks the system: the variable ProgramFiles names it too, but
-// whoever starts the program could set that.
+// programFiles gets the path from the system, because the caller controls the ProgramFiles
+// environment variable.
 func programFiles() string {
 	dir, err := windows.KnownFolderPath(windows.FOLDERID_ProgramFiles, windows.KF_FLAG_DEFAULT)
 	if err != nil {
@@ -31,7 +31,7 @@ func programFiles() string {
 	return dir
 }
 
-// commandEnv is the environment of a program of the system.
+// commandEnv returns the environment for system utilities.
 func commandEnv() []string {
 	dir, err := windows.GetSystemWindowsDirectory()
 	if err != nil {

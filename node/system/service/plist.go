@@ -10,11 +10,10 @@ import (
 	"fleet/node/fleet"
 )
 
-// plistTemplate is the service file of launchd: the arguments, and what was
-// installed, go into it. ThrottleInterval is the seconds between two starts,
-// ExitTimeOut those between SIGTERM and SIGKILL: more than the agent takes for
-// an orderly end. NumberOfFiles would also set kern.maxfiles for the whole host,
-// and Go raises its own limit.
+// plistTemplate is launchd's service file, with placeholders for the arguments and
+// installation metadata. ThrottleInterval is the seconds between restarts. ExitTimeOut, the
+// seconds between SIGTERM and SIGKILL, allows for a graceful shutdown. NumberOfFiles is
+// omitted: it would set kern.maxfiles for the whole host, and Go raises its own limit.
 const plistTemplate = `<?xml version="1.0" encoding="UTF-8"?>
 <!DOCTYPE plist PUBLIC "-//Apple//DTD PLIST 1.0//EN" "http://www.apple.com/DTDs/PropertyList-1.0.dtd">
 <plist version="1.0">
@@ -44,7 +43,7 @@ const plistTemplate = `<?xml version="1.0" encoding="UTF-8"?>
 </plist>
 `
 
-// Keys that are ours: launchd does not read them.
+// Keys for fleet's own metadata, which launchd ignores.
 const (
 	plistConfig = "FleetConfig"
 	plistCopied = "FleetCopied"
@@ -67,7 +66,7 @@ func plist(spec Spec, defaultConfig string, copied bool) (string, error) {
 	return fmt.Sprintf(plistTemplate, launchdLabel, args.String(), launchdLog, plistConfig, file, plistCopied, copied), nil
 }
 
-// plistText writes a path as text of XML.
+// plistText escapes a path for XML.
 func plistText(path string) (string, error) {
 	if !utf8.ValidString(path) || strings.ContainsFunc(path, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return "", fleet.Errorf(fleet.Invalid, "the path %.200q cannot be used in a service file: it contains a control character or invalid UTF-8", path)
@@ -83,7 +82,7 @@ func plistText(path string) (string, error) {
 func parsePlist(content []byte) unitFacts {
 	var f unitFacts
 	d := xml.NewDecoder(bytes.NewReader(content))
-	key := "" // of the value that comes next
+	key := "" // key of the next value
 	for {
 		token, err := d.Token()
 		if err != nil {

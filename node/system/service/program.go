@@ -20,14 +20,14 @@ import (
 	"fleet/node/lib/private"
 )
 
-// program is the place of the program that a service starts.
+// program is the service's installed binary.
 type program struct {
-	path string // of the file
-	name string // that people are told; it is the path outside tests
+	path string // actual file path
+	name string // path shown in messages; differs only in tests
 	run  Run
 }
 
-// mustCopy decides whether the running program is to be copied to its place.
+// mustCopy reports whether the running binary must be copied to the install path.
 func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
 	there, err := os.Stat(p.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -63,7 +63,7 @@ func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
 	return true, nil
 }
 
-// installedVersion asks the installed program; "" when it does not answer.
+// installedVersion returns the version that the installed binary reports, or "" on failure.
 func (p program) installedVersion(ctx context.Context) string {
 	out, err := p.run(ctx, p.path, "version", "-o", "json")
 	if err != nil {
@@ -76,8 +76,8 @@ func (p program) installedVersion(ctx context.Context) string {
 	return v.Version
 }
 
-// NewerVersion compares release numbers, "1.2.3" or "v1.2.3-rc.1"; known is
-// false unless both are such.
+// NewerVersion reports whether version a ("1.2.3" or "v1.2.3-rc.1") is newer than b. known is
+// false if either cannot be parsed.
 func NewerVersion(a, b string) (newer, known bool) {
 	x, okA := release(a)
 	y, okB := release(b)
@@ -92,21 +92,20 @@ func NewerVersion(a, b string) (newer, known bool) {
 	return false, true
 }
 
-// described is what "git describe" adds to the last release: how many commits came
-// after it, and which is the last.
+// described matches the suffix that "git describe" adds to a tag: the commit count and hash.
 var described = lazyregexp.New(`-([0-9]{1,9})-g[0-9a-f]+$`)
 
 // earlyReleases report their commit instead of their number.
 var earlyReleases = map[string]string{"98d06d4": "0.1.0", "143d6b2": "0.2.0", "4abf8fc": "0.3.0"}
 
-// release reads a release number; its fourth part is 0 for what comes before the
-// release itself, the last one counts the commits after it.
+// release parses a version into major, minor, patch, a flag that is 0 for a prerelease, and
+// the number of commits since the tag.
 func release(v string) (r [5]int, ok bool) {
 	v = cmp.Or(earlyReleases[v[:min(7, len(v))]], v)
 	v, _, _ = strings.Cut(strings.TrimPrefix(v, "v"), "+")
 	v = strings.TrimSuffix(v, "-dirty")
 	if after := described.FindStringSubmatch(v); after != nil {
-		r[4], _ = strconv.Atoi(after[1]) // digits
+		r[4], _ = strconv.Atoi(after[1]) // the pattern matches only digits
 		v = strings.TrimSuffix(v, after[0])
 	}
 	v, _, early := strings.Cut(v, "-")
@@ -146,7 +145,7 @@ func digest(path string) ([]byte, error) {
 	return h.Sum(nil), errors.Join(err, f.Close())
 }
 
-// copyProgram puts the program in its place, with the age of the original.
+// copyProgram copies a binary and preserves its modification time.
 func copyProgram(from, to string) (err error) {
 	f, err := os.Open(from)
 	if err != nil {
@@ -160,8 +159,7 @@ func copyProgram(from, to string) (err error) {
 	return replaceFile(to, f, 0o755, info)
 }
 
-// replaceFile writes a file so that at every moment the old one is there or the
-// new. With like the new one has its age.
+// replaceFile writes a file atomically. If like is not nil, the file gets its modification time.
 func replaceFile(path string, content io.Reader, mode fs.FileMode, like fs.FileInfo) (err error) {
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -173,7 +171,7 @@ func replaceFile(path string, content io.Reader, mode fs.FileMode, like fs.FileI
 	}
 	defer func() {
 		if err != nil {
-			// The first error says more.
+			// Report the original error.
 			_ = tmp.Close()
 			_ = os.Remove(tmp.Name())
 		}

@@ -4,7 +4,7 @@ package service
 
 import "context"
 
-// Supervised runs the agent, and tells the manager that started this process how it is.
+// Supervised runs the agent with a Notifier for its service manager.
 func Supervised(ctx context.Context, getenv func(string) string, agent func(context.Context, *Notifier) error) error {
 	return agent(ctx, NewNotifier(getenv))
 }

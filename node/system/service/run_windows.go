@@ -15,17 +15,15 @@ import (
 	"fleet/node/lib/logging"
 )
 
-// How the manager is kept patient while the agent starts or stops: each
-// checkpoint asks for patience anew.
+// While the agent starts or stops, periodic checkpoints extend the service control manager's timeout.
 const (
 	scmCheckpoint = 2 * time.Second
-	scmPatience   = 10 * time.Second // from a checkpoint to the next
+	scmPatience   = 10 * time.Second // maximum time between checkpoints
 	scmAccepts    = svc.AcceptStop | svc.AcceptShutdown | svc.AcceptPreShutdown
 )
 
-// Supervised runs the agent, and tells the manager that started this process how it
-// is. Under the service control manager it logs to the event log, also the
-// error that it ends with, since nobody sees what a service prints.
+// Supervised runs the agent with a Notifier for its service manager. As a Windows service it
+// logs to the event log, including the final error, because a service's output is discarded.
 func Supervised(ctx context.Context, getenv func(string) string, agent func(context.Context, *Notifier) error) error {
 	service, err := startedAsService()
 	if err != nil {
@@ -47,16 +45,16 @@ func Supervised(ctx context.Context, getenv func(string) string, agent func(cont
 	return h.err
 }
 
-// scmHandler runs the agent as the manager of Windows asks.
+// scmHandler runs the agent and handles service control requests.
 type scmHandler struct {
-	ctx    context.Context // that of the process
+	ctx    context.Context // the process's context
 	agent  func(context.Context, *Notifier) error
 	events logging.Events
-	err    error // how the agent ended; read when the manager has let go
+	err    error // the agent's result; read it after svc.Run returns
 }
 
-// Execute returns when the agent has ended. What it returns is the last word
-// to the manager, which starts the agent again unless it was asked to stop.
+// Execute runs until the agent exits. Its exit code makes the manager restart the agent,
+// unless a stop was requested.
 func (h *scmHandler) Execute(_ []string, requests <-chan svc.ChangeRequest, tell chan<- svc.Status) (specific bool, code uint32) {
 	ctx, stop := context.WithCancel(h.ctx)
 	defer stop()

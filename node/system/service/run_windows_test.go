@@ -17,7 +17,7 @@ func (s eventShelf) Info(_ uint32, text string) error    { s <- "info " + text; 
 func (s eventShelf) Warning(_ uint32, text string) error { s <- "warning " + text; return nil }
 func (s eventShelf) Error(_ uint32, text string) error   { s <- "error " + text; return nil }
 
-// managed runs an agent as the manager would, with what it is told.
+// managed runs an agent under a fake service control manager and collects its status updates.
 type managed struct {
 	requests chan svc.ChangeRequest
 	told     chan svc.Status
@@ -47,7 +47,7 @@ func (m *managed) until(t *testing.T, want svc.State) svc.Status {
 				return s
 			}
 		case <-deadline:
-			t.Fatalf("the manager was never told %d", want)
+			t.Fatalf("state %d was never reported", want)
 		}
 	}
 }
@@ -77,7 +77,7 @@ func TestHandler(t *testing.T) {
 		m.requests <- svc.ChangeRequest{Cmd: command}
 		first := m.until(t, svc.StopPending)
 		if later := m.until(t, svc.StopPending); later.CheckPoint <= first.CheckPoint || later.WaitHint == 0 {
-			t.Errorf("the manager hears nothing more of an agent that takes its time: %+v, %+v", first, later)
+			t.Errorf("no new checkpoint from a slow agent: %+v, %+v", first, later)
 		}
 		goOn <- struct{}{}
 		if code := <-m.end; code != 0 {
@@ -94,14 +94,14 @@ func TestHandlerOfAnAgentThatFails(t *testing.T) {
 	if text := <-m.events; !strings.Contains(text, "error agent failed: no disk") {
 		t.Errorf("event %q", text)
 	}
-	// Who ends well, but unasked, is to be started again.
+	// A clean exit without a stop request must trigger a restart.
 	m = manage(t, func(context.Context, *Notifier) error { return nil })
 	if code := <-m.end; code != 1 {
 		t.Errorf("an end that nobody asked for: exit code %d", code)
 	}
 }
 
-// What the manager of a real Windows, or of Wine, keeps of the service.
+// This test uses the real service control manager of Windows or Wine.
 func TestServiceControlManager(t *testing.T) {
 	m, err := Open()
 	if err != nil {

@@ -5,24 +5,24 @@ import (
 	"strconv"
 )
 
-// Numbers of Windows' service control manager, from winsvc.h and winerror.h.
+// Service control manager constants, from winsvc.h and winerror.h.
 const (
-	errorServiceSpecific = 1066 // the service has a number of its own
+	errorServiceSpecific = 1066 // see the service-specific exit code
 	errorNeverStarted    = 1077
 )
 
-// scmFacts are what the manager says of the service.
+// scmFacts is the status reported by the service control manager.
 type scmFacts struct {
 	state    uint32
 	pid      uint32
-	exit     uint32 // of the last end, a number of Windows
-	specific uint32 // the agent's own number
+	exit     uint32 // Win32 code of the last exit
+	specific uint32 // service-specific exit code
 }
 
-// scmStates are SERVICE_STOPPED and those that follow.
+// scmStates describes the SERVICE_* states, starting with SERVICE_STOPPED.
 var scmStates = map[uint32]struct {
 	text    string
-	running bool // or about to be
+	running bool // running or starting
 }{
 	1: {"stopped", false},
 	2: {"start pending", true},
@@ -33,7 +33,7 @@ var scmStates = map[uint32]struct {
 	7: {"paused", false},
 }
 
-// describe puts into a status what the manager says.
+// describe fills in the state and result of st.
 func (f scmFacts) describe(st *Status) {
 	s, known := scmStates[f.state]
 	if !known {

@@ -22,14 +22,14 @@ import (
 	"fleet/node/system/config"
 )
 
-// Places in the registry. What fleet keeps of the installation lies where
-// services have such things, and goes with the service.
+// Service settings and registry paths. Installation metadata is in the service's Parameters
+// key, which is deleted with the service.
 const (
-	// What the manager has of fleet.
+	// The service's registration.
 	scmName        = "fleet"
 	scmDisplayName = "fleet"
 	scmDescription = "Runs this host's part of its fleet: carries out the commands that its operators send."
-	scmRestart     = 5 * time.Second // from the agent's end to its next start, however it ended
+	scmRestart     = 5 * time.Second // restart delay after the agent exits
 	scmEventLog    = `Get-WinEvent -FilterHashtable @{LogName='Application'; ProviderName='` + scmName + `'} -MaxEvents 50`
 
 	scmKey        = `SYSTEM\CurrentControlSet\Services\` + scmName
@@ -41,11 +41,11 @@ const (
 )
 
 const (
-	scmEnd  = 40 * time.Second // an orderly end of the agent, and some
+	scmEnd  = 40 * time.Second // a graceful shutdown plus a margin
 	scmPoll = 200 * time.Millisecond
 	// scmPreShutdown is the time that the system gives before it shuts down.
 	scmPreShutdown = 30 * time.Second
-	// scmCalm is how long the agent must run until a failure counts as the first.
+	// scmResetPeriod is how long the agent must run before its failure count is reset.
 	scmCalm = 24 * time.Hour
 )
 
@@ -60,7 +60,7 @@ func connect(access uint32) (*mgr.Mgr, error) {
 	return &mgr.Mgr{Handle: h}, nil
 }
 
-// scmError says what was done, and what an error of the manager asks for.
+// scmError wraps an error with the operation and, for common errors, a hint.
 func scmError(doing string, err error) error {
 	switch {
 	case errors.Is(err, windows.ERROR_ACCESS_DENIED):
@@ -72,7 +72,7 @@ func scmError(doing string, err error) error {
 	return fmt.Errorf("%s: %w", doing, err)
 }
 
-// with does something with the service; there is false when there is none.
+// with opens the service and calls do. exists is false if the service is not installed.
 func (scm) with(access uint32, do func(*mgr.Service) error) (there bool, err error) {
 	m, err := connect(windows.SC_MANAGER_CONNECT)
 	if err != nil {
@@ -106,7 +106,7 @@ func (s scm) withInstalled(access uint32, do func(*mgr.Service) error) error {
 
 func (scm) program() program { return program{path: Place, name: Place, run: runCommand} }
 
-// facts are what Install wrote; ours is false when there is nothing of it.
+// facts reads the metadata that Install wrote. Its ours field is false if there is none.
 func (scm) facts() (unitFacts, error) {
 	k, err := registry.OpenKey(registry.LOCAL_MACHINE, scmParameters, registry.QUERY_VALUE)
 	if errors.Is(err, registry.ErrNotExist) {
@@ -118,7 +118,7 @@ func (scm) facts() (unitFacts, error) {
 	defer k.Close()
 	file, _, err := k.GetStringValue(configValue)
 	if err != nil {
-		return unitFacts{}, nil // of another
+		return unitFacts{}, nil // not installed by fleet
 	}
 	copied, _, _ := k.GetIntegerValue(copiedValue) // absent is 0
 	return unitFacts{ours: true, config: file, copied: copied != 0}, nil
@@ -137,7 +137,7 @@ func writeFacts(f unitFacts) (err error) {
 	return errors.Join(k.SetStringValue(configValue, f.config), k.SetDWordValue(copiedValue, copied))
 }
 
-// Check says what keeps Install from succeeding.
+// Check returns an error if Install would fail.
 func (s scm) Check(ctx context.Context, spec Spec) error {
 	if !windows.GetCurrentProcessToken().IsElevated() {
 		return fleet.Errorf(fleet.Denied, "installing the service requires administrator privileges").
@@ -158,7 +158,7 @@ func (s scm) Check(ctx context.Context, spec Spec) error {
 	return err
 }
 
-// state is whether the service is there, and what Install wrote of it.
+// state returns whether the service exists, and its installation metadata.
 func (s scm) state() (there bool, facts unitFacts, err error) {
 	there, err = s.with(windows.SERVICE_QUERY_STATUS, func(*mgr.Service) error { return nil })
 	if err != nil || !there {
@@ -168,7 +168,7 @@ func (s scm) state() (there bool, facts unitFacts, err error) {
 	return true, facts, err
 }
 
-// Install puts the program in its place and tells the manager of it.
+// Install copies the binary and registers the service.
 func (s scm) Install(ctx context.Context, spec Spec) error {
 	if err := s.Check(ctx, spec); err != nil {
 		return err
@@ -181,8 +181,7 @@ func (s scm) Install(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return err
 	}
-	// Before the service exists: one without its source would log what nobody
-	// can read.
+	// Register the event source first, or the service's events would be unreadable.
 	if err := addEventSource(); err != nil {
 		return fmt.Errorf("register the event log source: %w", err)
 	}
@@ -192,7 +191,7 @@ func (s scm) Install(ctx context.Context, spec Spec) error {
 		}
 	}
 	if _, err := s.with(windows.SERVICE_ALL_ACCESS, func(service *mgr.Service) error {
-		if there { // one that was made just now has it
+		if there { // a new service already has these settings
 			if err := update(service, spec); err != nil {
 				return err
 			}
@@ -201,7 +200,7 @@ func (s scm) Install(ctx context.Context, spec Spec) error {
 	}); err != nil {
 		return scmError("configure the service", err)
 	}
-	// What an earlier installation put there is still ours.
+	// A binary copied by an earlier installation still counts as copied.
 	if err := writeFacts(unitFacts{config: spec.Config, copied: copied || before.ours && before.copied}); err != nil {
 		return fmt.Errorf("write the service's parameters: %w", err)
 	}
@@ -229,21 +228,21 @@ func create(spec Spec) (err error) {
 	return s.Close()
 }
 
-// update gives a service that was there what create gives a new one.
+// update applies create's settings to an existing service.
 func update(s *mgr.Service, spec Spec) error {
 	c := scmConfig()
 	c.BinaryPathName = windows.ComposeCommandLine(append([]string{Place}, scmArgs(spec, config.DefaultFile)...))
 	return known(s.UpdateConfig(c))
 }
 
-// configure gives a service what is told of it apart.
+// configure sets the recovery actions and the preshutdown timeout.
 func configure(s *mgr.Service) error {
-	// The last action counts for all failures that follow.
+	// The last action repeats for all later failures.
 	again := []mgr.RecoveryAction{{Type: mgr.ServiceRestart, Delay: scmRestart}}
 	if err := known(s.SetRecoveryActions(again, uint32(scmCalm.Seconds()))); err != nil {
 		return fmt.Errorf("set recovery actions: %w", err)
 	}
-	// Also when the agent says itself that it failed.
+	// Also restart after a nonzero exit code.
 	if err := known(s.SetRecoveryActionsOnNonCrashFailures(true)); err != nil {
 		return fmt.Errorf("set recovery actions: %w", err)
 	}
@@ -254,8 +253,8 @@ func configure(s *mgr.Service) error {
 	return nil
 }
 
-// known passes over what the manager of services does not know (Wine's does not
-// know all): the service runs without it, and not at all if that were an error.
+// ignoreUnsupported drops the error for an optional setting that the service control manager
+// does not support, as under Wine.
 func known(err error) error {
 	if errors.Is(err, windows.ERROR_INVALID_LEVEL) {
 		return nil
@@ -263,8 +262,7 @@ func known(err error) error {
 	return err
 }
 
-// addEventSource makes fleet a source of the event log, with the messages that
-// Windows has for those who bring none.
+// addEventSource registers fleet as an event log source, with EventCreate's generic message file.
 func addEventSource() error {
 	if err := eventlog.Remove(scmName); err != nil && !errors.Is(err, registry.ErrNotExist) {
 		return err
@@ -318,7 +316,7 @@ func stopService(ctx context.Context, s *mgr.Service) error {
 			return nil
 		case svc.StopPending:
 		default:
-			// One that is still starting cannot be told yet: the next time.
+			// A starting service rejects the request, which is retried on the next poll.
 			_, err := s.Control(svc.Stop)
 			if err != nil && !errors.Is(err, windows.ERROR_SERVICE_CANNOT_ACCEPT_CTRL) && !errors.Is(err, windows.ERROR_SERVICE_NOT_ACTIVE) &&
 				!errors.Is(err, windows.ERROR_INVALID_SERVICE_CONTROL) {
@@ -342,7 +340,7 @@ func (s scm) Restart(ctx context.Context) error {
 	return s.Start(ctx)
 }
 
-// Status is what the manager and the registry say.
+// Status combines the manager's status with the metadata in the registry.
 func (s scm) Status(context.Context) (Status, error) {
 	var st Status
 	there, err := s.with(windows.SERVICE_QUERY_STATUS, func(service *mgr.Service) error {
@@ -402,7 +400,7 @@ func (s scm) Uninstall(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// They go with the service, unless somebody still looks at it.
+	// The key is deleted with the service, but an open handle can delay that.
 	if err := registry.DeleteKey(registry.LOCAL_MACHINE, scmParameters); err != nil && !errors.Is(err, registry.ErrNotExist) {
 		return fmt.Errorf("remove the service's parameters: %w", err)
 	}
@@ -418,8 +416,8 @@ func (s scm) Uninstall(ctx context.Context) error {
 	return nil
 }
 
-// removeProgram removes a program and its directory. If it is the one that
-// runs, it is put aside and goes at the next start of the system.
+// removeProgram removes a binary and its directory. A running binary is renamed, and deleted
+// at the next boot.
 func removeProgram(path string) error {
 	dir, aside := filepath.Dir(path), path+asideSuffix
 	err := os.Remove(path)
@@ -438,7 +436,7 @@ func removeProgram(path string) error {
 	if err := os.Remove(aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(removeAtBoot(aside), removeAtBoot(dir))
 	}
-	_ = os.Remove(dir) // somebody else may have put something there
+	_ = os.Remove(dir) // fails if the directory has other files
 	return nil
 }
 
@@ -453,10 +451,10 @@ func removeAtBoot(path string) error {
 	return nil
 }
 
-// Commands are what a person types.
+// Commands returns the commands that restart the service and show its log.
 func (scm) Commands() (restart, logs string) { return "Restart-Service " + scmName, scmEventLog }
 
-// Logs says where the log is: the event log is read by its own programs.
+// Logs returns instructions for reading the event log instead of log lines.
 func (scm) Logs(context.Context, int) ([]string, error) {
-	return []string{"they are in the event log, Application, source " + scmName + ": eventvwr, or " + scmEventLog}, nil
+	return []string{"the agent logs to the Application event log, source " + scmName + ": eventvwr, or " + scmEventLog}, nil
 }

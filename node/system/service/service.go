@@ -1,21 +1,17 @@
-// Package service is fleet as a service of the operating system: it installs
-// the program and what starts it at boot, starts and stops it, and speaks to
-// the manager that runs it.
+// Package service installs, starts and stops fleet as an operating system service, and
+// communicates with the service manager.
 //
-//   - One fleet service a host. What another hand installed under its name is
-//     named and left alone unless the caller forces.
-//   - The program is copied to its place whole or not at all; one that is
-//     there already and newer stays.
-//   - Nothing is guessed: on a system whose service manager is not known here,
-//     Open says so and what to do instead.
-//   - The agent is not confined: it runs commands as root, and a sandbox around
-//     it would be one around each of them. What each command may use is limited
-//     by node/system/process, in control groups that the service delegates.
+//   - A host has one fleet service. A service of that name that fleet did not
+//     install is reported and left alone, unless Spec.Force is set.
+//   - The binary is copied atomically, and a newer installed one is kept.
+//   - With an unsupported service manager, Open fails and suggests alternatives.
+//   - The agent is not sandboxed, because that would also confine the commands
+//     it runs as root. node/system/process limits each command through cgroups
+//     delegated to the service.
 //
-// Linux has systemd, macOS launchd, Windows its service control manager; OpenRC
-// and sysvinit are absent. The commands of the first two are run by
-// node/system/process, which alone starts children; Windows' manager is spoken to by
-// calls, and Supervised answers it for an agent that it started.
+// It supports systemd, launchd and the Windows service control manager, but not OpenRC or
+// sysvinit. systemctl and launchctl run through node/system/process. On Windows it calls the
+// API, and Supervised handles control requests.
 package service
 
 import (
@@ -30,66 +26,64 @@ import (
 	"fleet/node/system/process"
 )
 
-// Spec is what a service is made of.
+// Spec describes the service to install.
 type Spec struct {
-	Binary  string // path of the running program: it is copied to where the service starts it
-	Version string // of the running program
+	Binary  string // path of the running binary, which is copied to the install path
+	Version string // version of the running binary
 	Config  string // path of the configuration file that the service reads
-	DataDir string // of the host, for contexts of SELinux
-	Force   bool   // replace a newer program, and a service file of another hand
+	DataDir string // data directory, for SELinux relabeling
+	Force   bool   // replace a newer binary, or a service file that fleet did not write
 }
 
-// Status is what the manager says of the service.
+// Status is the service's state as reported by its manager.
 type Status struct {
 	Installed bool   `json:"Installed"`
 	Running   bool   `json:"Running"`
-	State     string `json:"State,omitempty"`    // the manager's words, such as "active (running)"
-	Restarts  int    `json:"Restarts"`           // since it was started; 0 on Windows, which does not tell
-	Result    string `json:"Result,omitempty"`   // of the last end, such as "exit-code"; "" or "success" when it is well
+	State     string `json:"State,omitempty"`    // manager-specific text, such as "active (running)"
+	Restarts  int    `json:"Restarts"`           // since the service was started; always 0 on Windows
+	Result    string `json:"Result,omitempty"`   // reason for the last exit, such as "exit-code"; "" or "success" if healthy
 	File      string `json:"File,omitempty"`     // path of the service file
-	Packaged  bool   `json:"Packaged,omitempty"` // the file belongs to a package: it is not ours to change
+	Packaged  bool   `json:"Packaged,omitempty"` // the file belongs to a package, so fleet must not change it
 	Foreign   bool   `json:"Foreign,omitempty"`  // the file is neither a package's nor written by fleet
 	Config    string `json:"Config,omitempty"`   // path of the configuration file that it reads
-	Program   string `json:"Program,omitempty"`  // what it starts
-	Copied    bool   `json:"Copied,omitempty"`   // fleet put the program there, so that Uninstall takes it away
+	Program   string `json:"Program,omitempty"`  // path of the service's binary
+	Copied    bool   `json:"Copied,omitempty"`   // fleet copied the binary, so Uninstall removes it
 }
 
-// Manager is the service manager of one platform. Methods return when the
-// manager has done what was asked, Start and Restart when it has begun.
+// Manager is a platform's service manager. Its methods are synchronous, except that Start and
+// Restart do not wait for the agent to become ready.
 type Manager interface {
-	// Check says what keeps Install from succeeding, and changes nothing.
+	// Check returns an error if Install would fail. It changes nothing.
 	Check(ctx context.Context, spec Spec) error
-	// Install puts program and service file in their places, to start at boot.
-	// Done again it replaces what it wrote before.
+	// Install writes the binary and service file, and enables the service at boot. It replaces an
+	// earlier installation.
 	Install(ctx context.Context, spec Spec) error
 	Start(ctx context.Context) error
 	Restart(ctx context.Context) error
 	Status(ctx context.Context) (Status, error)
-	// Disable stops the service for good: it does not start at boot. What
-	// Install wrote stays.
+	// Disable stops the service and keeps it from starting at boot. It removes no files.
 	Disable(ctx context.Context) error
 	// Removes lists the paths that Uninstall removes.
 	Removes(ctx context.Context) ([]string, error)
 	// Uninstall stops the service and removes what Install wrote.
 	Uninstall(ctx context.Context) error
-	// Commands are what a person types to restart the service and to read its log.
+	// Commands returns the shell commands that restart the service and show its log.
 	Commands() (restart, logs string)
-	// Logs are the last lines that the service logged, the oldest first.
+	// Logs returns the service's last log lines, oldest first.
 	Logs(ctx context.Context, lines int) ([]string, error)
 }
 
-// Run runs a program of the system and gives what it wrote to its standard
-// output. An error holds what it wrote to its standard error.
+// Run runs a system utility and returns its stdout. An error includes its stderr.
 type Run func(ctx context.Context, args ...string) ([]byte, error)
 
-// Limits of a program of the system.
+// Limits for system utilities.
 const (
 	commandTimeout = time.Minute
-	maxOutput      = 8 << 20 // bytes that are kept
-	maxComplaint   = 1 << 10 // bytes of an error
+	maxOutput      = 8 << 20 // bytes of stdout
+	maxComplaint   = 1 << 10 // bytes of stderr
 )
 
-// runCommand is Run with real children.
+// runCommand is the production implementation of Run.
 func runCommand(ctx context.Context, args ...string) ([]byte, error) {
 	spec := process.Spec{Args: args, Timeout: commandTimeout, Env: commandEnv()}
 	stdout, stderr, exit, err := process.Output(ctx, spec, process.Capture{Stdout: maxOutput, Stderr: maxComplaint})
@@ -108,7 +102,7 @@ func runCommand(ctx context.Context, args ...string) ([]byte, error) {
 
 // machine gives systemd and launchd access to the host's files and programs.
 type machine struct {
-	root string // before every path; "" outside tests
+	root string // prefix for every path; "" outside tests
 	run  Run
 }
 

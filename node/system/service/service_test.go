@@ -19,12 +19,12 @@ import (
 	"fleet/node/system/config"
 )
 
-// host is a root of a file system with a systemd that answers as told.
+// host is a temporary root file system with a fake systemd.
 type host struct {
 	*systemd
 	root    string
 	calls   []string
-	answers map[string]string // by the end of the command line
+	answers map[string]string // canned output, by command line suffix
 	fails   map[string]string
 }
 
@@ -73,7 +73,7 @@ func (h *host) read(t *testing.T, path string) string {
 	return string(b)
 }
 
-// spec is of a program that lies somewhere else.
+// spec returns a Spec for a binary outside the install path.
 func (h *host) spec(t *testing.T, version, content string) Spec {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "fleet")
@@ -114,7 +114,7 @@ func TestInstall(t *testing.T) {
 		t.Errorf("status %+v", st)
 	}
 
-	// Again, from its place and with another configuration: still ours to remove.
+	// Reinstall from the install path with another configuration. The binary still counts as copied.
 	spec.Binary, spec.Config = h.path(ProgramPath), "/srv/a b/$x%.yaml"
 	testcheck.NoError(t, h.Install(t.Context(), spec))
 	if text := h.read(t, ownUnit); !strings.Contains(text, `ExecStart=/usr/bin/fleet agent --config "/srv/a b/$$x%%.yaml"`+"\n") {
@@ -125,7 +125,7 @@ func TestInstall(t *testing.T) {
 	if !st.Copied || st.Config != "/srv/a b/$x%.yaml" {
 		t.Errorf("status %+v", st)
 	}
-	h.write(t, ProgramPath+PreviousSuffix, "program", 0o755) // of an upgrade
+	h.write(t, ProgramPath+PreviousSuffix, "program", 0o755) // left by an upgrade
 	removes, err := h.Removes(t.Context())
 	testcheck.NoError(t, err)
 	if want := []string{ownUnit, ProgramPath, ProgramPath + PreviousSuffix}; !slices.Equal(removes, want) {
@@ -146,7 +146,7 @@ func TestInstall(t *testing.T) {
 	if !slices.ContainsFunc(h.calls, func(c string) bool { return strings.HasSuffix(c, "disable --now fleet.service") }) {
 		t.Errorf("calls %q: it was not stopped", h.calls)
 	}
-	testcheck.NoError(t, h.Uninstall(t.Context())) // again: there is nothing
+	testcheck.NoError(t, h.Uninstall(t.Context())) // uninstalling twice is not an error
 }
 
 func TestUninstallAfterUpgrade(t *testing.T) {
@@ -189,8 +189,8 @@ func TestPackageIsLeftAlone(t *testing.T) {
 func TestAnotherProgram(t *testing.T) {
 	tests := []struct {
 		name           string
-		mine, there    string // versions
-		newer          bool   // the file that is there
+		mine, there    string // running and installed versions
+		newer          bool   // the installed file has a later modification time
 		force, refused bool
 	}{
 		{"older release", "1.3.0", "1.2.9", true, false, false},
@@ -306,7 +306,7 @@ func TestWithoutSystemd(t *testing.T) {
 	}
 }
 
-// The manager's own words reach whoever reads the error.
+// The error includes the command's stderr.
 func TestRunCommand(t *testing.T) {
 	if _, err := os.Stat("/bin/sh"); err != nil {
 		t.Skip("no shell")

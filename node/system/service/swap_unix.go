@@ -4,5 +4,5 @@ package service
 
 import "os"
 
-// swap puts a file in the place of another, which may be running.
+// swap replaces a file, which may be a running binary.
 func swap(from, to string) error { return os.Rename(from, to) }

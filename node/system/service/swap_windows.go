@@ -7,12 +7,12 @@ import (
 	"os"
 )
 
-// asideSuffix names the program that was replaced.
+// asideSuffix is appended to the name of a replaced binary.
 const asideSuffix = ".old"
 
-// swap puts a file in the place of another. A program that runs can be neither
-// replaced nor removed on Windows, but renamed: it is put aside, and the next
-// swap or removal takes it away. Between the two renames there is no file.
+// swap replaces a file. Windows can rename a running binary but not overwrite or delete it, so
+// it is moved aside and deleted by the next swap or removal. The path is briefly missing
+// between the two renames.
 func swap(from, to string) error {
 	err := os.Rename(from, to)
 	if err == nil || !errors.Is(err, fs.ErrPermission) {

@@ -19,7 +19,7 @@ import (
 
 const unitName = "fleet.service"
 
-// Places of systemd. What the administrator has is before what packages have.
+// systemd paths. A unit in /etc overrides a package's unit.
 const (
 	ownUnit      = "/etc/systemd/system/" + unitName
 	systemctl    = "/usr/bin/systemctl"
@@ -45,7 +45,7 @@ func openSystemd(root string, run Run) (*systemd, error) {
 	return s, nil
 }
 
-// noSystemd says what runs this host instead.
+// noSystemd returns an error that names the host's init system.
 func (s *systemd) noSystemd() error {
 	what := "systemd is not running on this host, which looks like a container"
 	switch {
@@ -85,7 +85,7 @@ func (s *systemd) packaged() string {
 	return ""
 }
 
-// own reads the service file that is not a package's.
+// readUnit reads the service file in /etc.
 func (s *systemd) own() (facts unitFacts, there bool, err error) {
 	b, err := os.ReadFile(s.path(ownUnit))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -97,7 +97,7 @@ func (s *systemd) own() (facts unitFacts, there bool, err error) {
 	return parseUnit(string(b)), true, nil
 }
 
-// Check says what keeps Install from succeeding.
+// Check returns an error if Install would fail.
 func (s *systemd) Check(ctx context.Context, spec Spec) error {
 	if os.Geteuid() != 0 && s.root == "" {
 		return fleet.Errorf(fleet.Denied, "installing the service requires root").
@@ -118,7 +118,7 @@ func (s *systemd) Check(ctx context.Context, spec Spec) error {
 	return err
 }
 
-// Install puts program and service file in their places.
+// Install writes the binary and the service file, and enables the service.
 func (s *systemd) Install(ctx context.Context, spec Spec) error {
 	if err := s.Check(ctx, spec); err != nil {
 		return err
@@ -131,7 +131,7 @@ func (s *systemd) Install(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return err
 	}
-	// What an earlier installation put there is still ours.
+	// A binary copied by an earlier installation still counts as copied.
 	copied = copied || there && before.ours && before.copied
 	written := s.packaged() == "" || spec.Config != config.DefaultFile || there
 	if written {
@@ -153,7 +153,7 @@ func (s *systemd) Install(ctx context.Context, spec Spec) error {
 	return err
 }
 
-// relabel gives what was installed the contexts that SELinux expects there.
+// relabel restores the SELinux contexts of the installed files.
 func (s *systemd) relabel(ctx context.Context, spec Spec) error {
 	if !s.exists(restorecon) || !s.exists(selinux) {
 		return nil
@@ -172,7 +172,7 @@ func (s *systemd) relabel(ctx context.Context, spec Spec) error {
 
 // Start starts the service and does not wait until it is ready.
 func (s *systemd) Start(ctx context.Context) error {
-	_, _ = s.ctl(ctx, "reset-failed", unitName) // there may be nothing to forget
+	_, _ = s.ctl(ctx, "reset-failed", unitName) // the unit may not be loaded
 	_, err := s.ctl(ctx, "start", "--no-block", unitName)
 	return err
 }
@@ -189,7 +189,7 @@ func (s *systemd) Restart(ctx context.Context) error {
 	return err
 }
 
-// Status is what systemd and the service file say.
+// Status combines systemd's status with the service file.
 func (s *systemd) Status(ctx context.Context) (Status, error) {
 	facts, there, err := s.own()
 	if err != nil {
@@ -291,12 +291,12 @@ func (s *systemd) replaceLinks() error {
 	return nil
 }
 
-// Commands are what a person types.
+// Commands returns the shell commands that restart the service and show its log.
 func (s *systemd) Commands() (restart, logs string) {
 	return "systemctl restart fleet", "journalctl -u fleet"
 }
 
-// Logs are the last lines of the service in the journal.
+// Logs returns the service's last journal lines.
 func (s *systemd) Logs(ctx context.Context, lines int) ([]string, error) {
 	out, err := s.run(ctx, s.path(journalctl), "--unit="+unitName, "--lines="+strconv.Itoa(lines), "--no-pager", "--output=short-iso", "--quiet")
 	if err != nil {

@@ -8,11 +8,10 @@ import (
 	"fleet/node/fleet"
 )
 
-// ProgramPath is where the program of systemd's service lies.
+// ProgramPath is the path of the systemd service's binary.
 const ProgramPath = "/usr/bin/fleet"
 
-// PreviousSuffix follows the name of the program in that of the one before,
-// which an upgrade keeps.
+// PreviousSuffix is appended to the name of the old binary that an upgrade keeps.
 const PreviousSuffix = ".previous"
 
 // unitTemplate is the service file of systemd. Packages install it as it is.
@@ -20,11 +19,11 @@ const PreviousSuffix = ".previous"
 //go:embed fleet.service
 var unitTemplate string
 
-// Sections and keys that begin with "X-" are ours: systemd does not read them.
+// unitSection holds fleet's metadata. systemd ignores sections that start with "X-".
 const unitSection = "[X-Fleet]"
 
-// unit is the service file for a spec: the template, the configuration file if
-// it is not the default, and a section that says what was installed.
+// unit returns the service file for a spec: the template, --config if it is not the default,
+// and the installation metadata.
 func unit(spec Spec, defaultConfig string, copied bool) (string, error) {
 	text := unitTemplate
 	if spec.Config != defaultConfig {
@@ -38,7 +37,7 @@ func unit(spec Spec, defaultConfig string, copied bool) (string, error) {
 	return text + fmt.Sprintf("\n%s\nConfig=%s\nCopied=%t\n", unitSection, spec.Config, copied), nil
 }
 
-// unitWord writes a path as one word of a command line of systemd.
+// unitWord quotes a path as one argument of a systemd command line.
 func unitWord(path string) (string, error) {
 	if strings.ContainsFunc(path, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return "", fleet.Errorf(fleet.Invalid, "the path %.200q cannot be used in a service file: it contains a control character", path)
@@ -46,7 +45,7 @@ func unitWord(path string) (string, error) {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, `%`, `%%`, `$`, `$$`).Replace(path) + `"`, nil
 }
 
-// unitFacts are what a service file says in our section.
+// unitFacts is the installation metadata that fleet stores with a service.
 type unitFacts struct {
 	ours   bool
 	config string

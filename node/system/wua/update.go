@@ -20,15 +20,15 @@ type Update struct {
 	Products       []string
 	Families       []string
 	Application    bool      // it has a product family, and none of its families is Windows
-	Published      time.Time // on the server that deploys it
-	Supersedes     []string  // IDs
+	Published      time.Time // publication time on the update server
+	Supersedes     []string  // update IDs
 
 	Installed     bool
-	PendingReboot bool // Installed may be false until then
+	PendingReboot bool // Installed may be false until the reboot
 	Hidden        bool
 	NeedsEULA     bool
 	MayReboot     bool
-	Exclusive     bool // as servicing stack updates are
+	Exclusive     bool // must be installed alone, like a servicing stack update
 
 	interactive bool
 	object      com.Object

@@ -24,7 +24,7 @@ const (
 // Server stores objects as files.
 type Server struct {
 	Endpoint string // http://127.0.0.1:PORT
-	Dir      string // of Bucket
+	Dir      string // directory that backs Bucket
 }
 
 var listening = regexp.MustCompile(`(http://127\.0\.0\.1:\d+)/`)

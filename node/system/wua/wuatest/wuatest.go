@@ -31,8 +31,8 @@ type Update struct {
 
 	DownloadError wua.HRESULT
 	InstallErrors []wua.HRESULT // one for each attempt
-	RollsBack     bool          // at the reboot
-	Vanishes      bool          // from searches, once it is installed
+	RollsBack     bool          // rolled back at the reboot
+	Vanishes      bool          // omitted from searches once installed
 
 	downloaded, pending bool
 }
@@ -70,7 +70,7 @@ type (
 type object struct {
 	host    *Host
 	members members
-	updates []*Update // that it is, holds or works on
+	updates []*Update // the updates that this object represents or operates on
 }
 
 func (h *Host) object(m members, updates ...*Update) *object { return &object{h, m, updates} }
