@@ -12,8 +12,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// A host on a network of its own, which has only loopback, and who asks it: AWS CLI and
-// boto3 as they are. The account "daemon" has a grant for /app, "nobody" has none.
+// sdkScript starts a host in a loopback-only network namespace and queries it with the
+// unmodified AWS CLI and boto3. The account "daemon" has a grant for /app; "nobody" has none.
 const sdkScript = `
 set -e
 ip link set lo up
@@ -60,12 +60,11 @@ except c.exceptions.ClientError as e: print(e.response["Error"]["Code"], e.respo
 '
 `
 
-// TestSDKs: what is written for SSM reads parameters of its host unchanged, with keys
-// that are made up.
+// TestSDKs checks that unmodified SSM clients can read their host's parameters with dummy access keys.
 func TestSDKs(t *testing.T) {
 	testcheck.Long(t)
 	if os.Getuid() != 0 {
-		t.Skip("starts a whole fleet on a network of its own, as root")
+		t.Skip("requires root to start a fleet in a network namespace")
 	}
 	for _, program := range []string{"aws", "python3", "setpriv", "unshare", "ip"} {
 		if _, err := exec.LookPath(program); err != nil {
@@ -92,11 +91,11 @@ func TestSDKs(t *testing.T) {
 	}
 }
 
-// hostsRead is after how long hosts read what was set, as docs/secrets.md has it.
+// propagationDelay is how long hosts take to see a parameter change, according to docs/secrets.md.
 const hostsRead = 100 * time.Millisecond
 
-// TestApplicationStartsWithoutQuorum: two of three voters are off, and a program on a
-// granted host starts with its parameters, and is told how old they are.
+// TestApplicationStartsWithoutQuorum stops two of three voters. A program on a host with a
+// grant must still start with its parameters, and their age must be reported.
 func TestApplicationStartsWithoutQuorum(t *testing.T) {
 	w, f := startFleet(t, 4, 3)
 	for _, args := range [][]string{{"param", "put", "/app/url=http://db1"}, {"param", "grant", "/app", "--all"}} {
@@ -119,7 +118,7 @@ func TestApplicationStartsWithoutQuorum(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Root on the host where the fleet began has an operator's credential.
+	// Root on the host that ran init also has an operator credential.
 	for _, credential := range []string{"", filepath.Join(filepath.Dir(f.RootKeyFile()), "operator.credential")} {
 		if out, err := start(credential); err != nil || !regexp.MustCompile(`^no voter is reachable: these cached values are .* old\nhttp://db1\n$`).MatchString(out) {
 			t.Errorf("with one of three voters and the credential %q: %v, %s", credential, err, out)

@@ -16,7 +16,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// An approver without other permissions is told of requests, and answers on a terminal.
+// An approver without other permissions is notified of requests, and can answer on a terminal.
 func TestApproversAreNotified(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
 	received := make(chan fleet.Event, 100)

@@ -14,7 +14,7 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// line is a command line in order: which command, its flags, its arguments.
+// line is a parsed command line: the command, its flags and its arguments.
 type line struct {
 	path  []*cli.Command
 	flags []string
@@ -22,20 +22,19 @@ type line struct {
 	help  bool
 
 	dashes bool   // there was a double dash
-	hosts  string // of run: the word that stood in their place, which is in flags too
+	hosts  string // for run: the positional hosts argument, also added to flags as --node
 }
 
-// args is the line as urfave/cli reads it: flags first, and a double dash, so
-// that it takes no argument for a flag.
+// args returns the line in the order that urfave/cli expects: flags first, then a double dash
+// so that no argument is parsed as a flag.
 func (l *line) args() []string {
 	return slices.Concat([]string{"fleet"}, kit.Names(l.path), l.flags, []string{"--"}, l.rest)
 }
 
-// arrange finds the command and puts its flags, wherever they stand, before
-// its arguments. After a double dash everything is an argument; so it is for
-// run, once flags have said on which hosts, from the first word of what they shall
-// run, because the flags after that word are meant for it. All mistakes of naming are found here, where
-// there is a suggestion for them.
+// arrange finds the command and moves all its flags before its arguments. Everything after a
+// double dash is an argument. For run, once flags have selected the hosts, so is everything
+// from the first word of the remote command, because later flags belong to that command.
+// Unknown commands and flags are reported here, with suggestions.
 func arrange(tree []*cli.Command, args []string) (*line, error) {
 	l := &line{}
 	below := tree // where the next word is looked up; nil below a leaf
@@ -81,7 +80,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 				continue
 			}
 			c := kit.Find(below, arg)
-			if c == nil && strings.HasPrefix(arg, "/") && len(l.path) > 0 && l.path[len(l.path)-1].Name == documentcmd.GrantVerb { // "param grant /app/" puts
+			if c == nil && strings.HasPrefix(arg, "/") && len(l.path) > 0 && l.path[len(l.path)-1].Name == documentcmd.GrantVerb { // "param grant /app/" is short for "param grant put /app/"
 				l.path, below, l.rest = append(l.path, kit.Find(below, "put")), nil, append(l.rest, arg)
 				continue
 			}
@@ -109,7 +108,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 		return l, nil
 	}
 	if len(l.path) == 0 {
-		l.help = true // of the whole program
+		l.help = true // top-level help
 		return l, nil
 	}
 	if len(below) > 0 {
@@ -129,7 +128,7 @@ func (l *line) name() string {
 	return strings.Join(append([]string{"fleet"}, kit.Names(l.path)...), " ")
 }
 
-// checkFlags refuses flags that stood before the command and are another's.
+// checkFlags rejects flags given before the command that belong to a different command.
 func (l *line) checkFlags() error {
 	for _, f := range l.flags {
 		name, _, _ := strings.Cut(strings.TrimPrefix(f, "--"), "=")

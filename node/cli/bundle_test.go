@@ -46,7 +46,7 @@ func unpack(t *testing.T, path string) map[string]string {
 	}
 }
 
-// mustNotHold looks for secrets in every file of a bundle.
+// assertNoSecrets fails if any file in a bundle contains one of the secrets.
 func mustNotHold(t *testing.T, files map[string]string, secrets map[string]string) {
 	t.Helper()
 	for what, secret := range secrets {
@@ -61,8 +61,8 @@ func mustNotHold(t *testing.T, files map[string]string, secrets map[string]strin
 	}
 }
 
-// Every place that holds a secret gets a canary, and the log, which everybody
-// writes to, gets all of them.
+// Every file that stores a secret gets a canary value. The log gets all of them, because any
+// component can write to it.
 func TestBundleHoldsNoSecret(t *testing.T) {
 	w, f, dir := enrolled(t)
 	data := filepath.Join(dir, "d")
@@ -83,7 +83,7 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 	plant(filepath.Join(data, "work", "x", "script"), "script", "CANARY")
 	plant(filepath.Join(data, "quorum", "raft.db"), "raft", strings.Repeat("\x00", 64)+"CANARY")
 	plant(filepath.Join(w.Home, ".config", "fleet", "acme"), "credential", `{"version":1,"fleet":"f","key":"CANARY"}`)
-	// A key that lies in a file of certificates by mistake.
+	// A private key stored in a certificate file by mistake.
 	crt := filepath.Join(data, "keys", "agent.crt")
 	b, err := os.ReadFile(crt)
 	if err != nil {
@@ -96,7 +96,8 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 	canaries["join token"] = "fleet1_CANARYtoken0123456789"
 	canaries["passphrase"] = "CANARYpassphrase"
 	f.log = []string{"started", "join with " + canaries["join token"], `err="bad passphrase=` + canaries["passphrase"] + ` given"`}
-	// What no file of this host says cannot be known; such words never get there.
+	// The bundle can redact only secrets that it finds in the host's files. Other secrets never
+	// reach the log.
 	for what, canary := range canaries {
 		switch filepath.Base(what) {
 		case "journal", "script", "raft.db", "agent.crt", strings.Repeat("ab", 32):
@@ -125,14 +126,14 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 		}
 	}
 	if !strings.Contains(files["fleet/log.txt"], doctor.Redacted) {
-		t.Error("nothing was redacted: the canaries did not get there")
+		t.Error("nothing was redacted: the canaries did not reach the bundle")
 	}
 	if !strings.Contains(w.stderr.String(), "not included: status.json: no agent runs") {
-		t.Errorf("it does not say what is missing: %s", w.stderr.String())
+		t.Errorf("stderr does not list the missing files: %s", w.stderr.String())
 	}
 }
 
-// A bundle of a host that runs and has just run a command with a secret in it.
+// The agent is running, and has just run a command that contains a secret.
 func TestBundleOfARunningHost(t *testing.T) {
 	f := &fakeService{}
 	w, dir := withService(t, f)
@@ -178,7 +179,7 @@ func TestBundleOfARunningHost(t *testing.T) {
 	if files["fleet/missing.txt"] != "" {
 		t.Errorf("missing: %s", files["fleet/missing.txt"])
 	}
-	// The same words would be found if they were there.
+	// Positive control: the bundle does contain the agent's data.
 	if !strings.Contains(files["fleet/goroutines.txt"], "runAgent") {
 		t.Error("the goroutines are not those of the agent")
 	}

@@ -19,12 +19,12 @@ import (
 
 const (
 	canary = "c4n4ry/in/cl3ar!"
-	open   = "0pen/f0r/all" // kept as no secret: who searches finds this one
+	open   = "0pen/f0r/all" // stored as plaintext, as a positive control for the search
 )
 
-// TestCanary: a secret is set, read, given to a program and to a command and backed
-// up; logs are rotated; the agent is ended by a signal that leaves a core dump, and
-// starts again. No file, log, backup, dump or list of processes has it in clear.
+// TestCanary sets, reads and backs up a secret, and passes it to a program and a command. It
+// then rotates the logs, kills the agent with a core-dumping signal and restarts it. The
+// plaintext must not appear in any file, log, backup, core dump or process list.
 func TestCanary(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)
@@ -49,7 +49,7 @@ func TestCanary(t *testing.T) {
 		for {
 			processes, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 			for _, p := range processes {
-				b, _ := os.ReadFile(p) // one that has ended shows nothing
+				b, _ := os.ReadFile(p) // empty if the process has exited
 				for _, text := range []string{canary, open} {
 					seen[text] = seen[text] || holds(b, text)
 				}
@@ -127,7 +127,7 @@ func TestCanary(t *testing.T) {
 		}
 		env = mine
 		if got := run("", "run", "host1", "--document", "length"); !strings.Contains(got, "16 signs") {
-			t.Errorf("a command says %q", got)
+			t.Errorf("command output: %q", got)
 		}
 	}
 	if err := os.WriteFile(at("length.json"), []byte(`{"schemaVersion":"2.2","mainSteps":[{"action":"aws:runShellScript","name":"x",
@@ -148,10 +148,10 @@ func TestCanary(t *testing.T) {
 		t.Errorf("the agent leaves a core dump: %v", left)
 	}
 	other := dumped("sleep.log", "sleep", "60")
-	time.Sleep(100 * time.Millisecond) // until it is no shell
+	time.Sleep(100 * time.Millisecond) // wait for the shell to exec the program
 	end(other, unix.SIGABRT)
 	if len(cores()) == 0 {
-		t.Log("this machine keeps core dumps elsewhere: that the agent leaves none is not shown")
+		t.Log("core dumps go elsewhere on this machine, so the core dump check is inconclusive")
 	}
 	agent = start("agent.log")
 	read()
@@ -160,7 +160,7 @@ func TestCanary(t *testing.T) {
 	close(listed)
 	lists.Wait()
 	if seen[canary] || !seen[open] {
-		t.Errorf("lists of processes have the secret: %v, what is none: %v", seen[canary], seen[open])
+		t.Errorf("process lists contain the secret: %v, the plaintext control: %v", seen[canary], seen[open])
 	}
 	identity, err := age.ParseX25519Identity(backupKey)
 	if err != nil {
@@ -177,7 +177,7 @@ func TestCanary(t *testing.T) {
 	}
 	b, err := io.ReadAll(backup)
 	if err != nil || holds(b, canary) || !holds(b, open) {
-		t.Errorf("the backup has the secret: %v, what is none: %v; %v", holds(b, canary), holds(b, open), err)
+		t.Errorf("the backup contains the secret: %v, the plaintext control: %v; %v", holds(b, canary), holds(b, open), err)
 	}
 	if out, err := exec.Command("tar", "-xzf", at("bundle.tar.gz"), "-C", dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

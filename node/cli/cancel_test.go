@@ -14,8 +14,8 @@ import (
 	"fleet/node/operator/run"
 )
 
-// A command that sleeps on three hosts is cancelled on one, then everywhere,
-// then once more; what had ended stays.
+// A command that sleeps on three hosts is cancelled on one, then on all, then again. Finished
+// results do not change.
 func TestCommandCancel(t *testing.T) {
 	w, _ := startFleet(t, 3, 3)
 	dir := shortDir(t)
@@ -48,7 +48,7 @@ func TestCommandCancel(t *testing.T) {
 	if code := w.run(t, "command", "show", id); code != 0 || !regexp.MustCompile(`(?m)^status +Cancelled$`).MatchString(w.stdout.String()) {
 		t.Errorf("exit %d: %s", code, w.stdout.String())
 	}
-	// The output until then is there.
+	// Output from before the cancellation is kept.
 	if code := w.run(t, "command", "output", id); code != kit.ExitSome || !strings.Contains(w.stdout.String(), "begun") || !strings.Contains(w.stderr.String(), "the command was cancelled") {
 		t.Errorf("exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
@@ -56,7 +56,7 @@ func TestCommandCancel(t *testing.T) {
 		t.Errorf("exit %d: %s", code, w.stdout.String())
 	}
 
-	// What has ended is not changed, and that is no error.
+	// Cancelling a finished command changes nothing and is not an error.
 	if code := w.run(t, "run", "--all", "--", "true"); code != 0 {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
@@ -76,7 +76,7 @@ func TestCommandCancel(t *testing.T) {
 	}
 }
 
-// A host that is away is waited for only as long as was asked.
+// The wait for an offline host ends at --timeout.
 func TestCommandCancelOfAHostThatIsAway(t *testing.T) {
 	testcheck.Long(t)
 	w, f := startFleet(t, 2, 1)

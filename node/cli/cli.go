@@ -1,17 +1,15 @@
-// Package cli is the command line: arguments become a request, answers become
-// text for people or JSON for programs.
+// Package cli implements the command line: it turns arguments into requests, and responses
+// into text or JSON.
 //
-// The commands are in the packages below this one, by noun. They make no decisions: what a command may
-// do is decided where the request arrives. Shared by all: flags stand before
-// or after arguments (arrange.go), help is written from the same literals
-// (help.go), results go to stdout and all else to stderr, the exit code comes
-// from the kind of the error. What hosts wrote is escaped before it reaches a
-// terminal (kit/escape.go), because a host that is not ours any more must not be
-// able to write to the screen of whoever looks at it.
+// The commands are in subpackages, one per noun. They do not check permissions; the server
+// does. In all commands, flags may precede or follow arguments (arrange.go), help is generated
+// from the command definitions (help.go), results go to stdout and everything else to stderr,
+// and the error kind determines the exit code. Output from hosts is escaped before it reaches
+// a terminal (kit/escape.go), so that a compromised host cannot control the operator's screen.
 //
-// urfave/cli reads flags and runs the action; its own help, suggestions and
-// exits are not used, because it stops reading flags at the first argument and
-// writes help where errors belong.
+// urfave/cli parses flags and runs the action. Its help, suggestions and exit handling are not
+// used, because it stops parsing flags at the first argument and prints help instead of
+// errors.
 package cli
 
 import (
@@ -53,19 +51,18 @@ import (
 // env is one invocation.
 type env struct{ *kit.Env }
 
-// Main runs one command line and answers the exit code. version is the
-// program's.
+// Main runs one command line and returns the exit code. version and commit identify the build.
 func Main(args []string, version, commit string) int {
 	return mainWith(args, version, commit, service.Open)
 }
 
 func mainWith(args []string, version, commit string, manager func() (service.Manager, error)) int {
-	// The first signal asks for an orderly end; the next one ends the process.
+	// The first signal starts a graceful shutdown; the second kills the process.
 	ctx, stop := kit.UntilSignal(context.Background())
 	defer stop()
-	// A reader that has gone (fleet node ls | head -1) is an error of the write
-	// and not the end of the process; ignoring the signal instead would make
-	// the commands that an agent starts inherit that.
+	// Make a closed pipe (fleet node ls | head -1) fail the write instead of killing the process.
+	// SIGPIPE is caught rather than ignored, because the agent's child processes would inherit an
+	// ignored signal.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	prompted := false
 	e := &env{&kit.Env{
@@ -89,9 +86,9 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 	return code
 }
 
-// homeDir is the user's home, by the account where HOME is not set, as for a service
-// of the system; "" when it is not known: paths below it are errors where they are
-// needed.
+// homeDir returns the user's home directory, from the user database if HOME is unset, as in a
+// system service. It returns "" if the directory is unknown; code that needs it reports the
+// error.
 func homeDir() string {
 	if home, err := os.UserHomeDir(); err == nil {
 		return home
@@ -102,7 +99,7 @@ func homeDir() string {
 	return ""
 }
 
-// commands is the whole tree, in the order of the help.
+// commands returns the command tree, in the order shown in help.
 func (e *env) commands() []*cli.Command {
 	e.OfferCommon()
 	return []*cli.Command{
@@ -165,7 +162,8 @@ func (e *env) main(ctx context.Context, args []string) int {
 		return e.Fail(process.Keep(ctx, args[2]))
 	}
 	if len(args) == 3 && args[1] == patch.WorkCommand {
-		// Who cancels it may tell it twice; it ends when the host is whole again.
+		// Cancellation may send SIGTERM twice. The worker must not exit before the host is in a
+		// consistent state.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM)
 		code, err := patch.Work(ctx, args[2], e.Out, e.Err)
 		return max(code, e.Fail(err))
@@ -202,7 +200,7 @@ func (e *env) invoke(ctx context.Context, args []string) error {
 	app := &cli.App{
 		Name: "fleet", Commands: tree, Writer: io.Discard, ErrWriter: io.Discard,
 		HideHelp: true, HideVersion: true, DisableSliceFlagSeparator: true,
-		ExitErrHandler: func(*cli.Context, error) {}, // it would end the process
+		ExitErrHandler: func(*cli.Context, error) {}, // the default handler exits the process
 	}
 	return app.RunContext(ctx, line.args())
 }

@@ -45,7 +45,7 @@ func golden(t *testing.T, name, got string) {
 	}
 	want, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("there is no node/cli/%s: make it with go test ./node/cli -run '^%s$' -update, and read what it says", path, t.Name())
+		t.Errorf("node/cli/%s is missing: generate it with go test ./node/cli -run '^%s$' -update, and review it", path, t.Name())
 		return
 	}
 	if err != nil {
@@ -58,7 +58,7 @@ func golden(t *testing.T, name, got string) {
 
 var testNow = time.Date(2026, 7, 7, 12, 0, 0, 0, time.UTC)
 
-// world is an env whose ends the test holds.
+// world is an env whose streams and environment the test controls.
 type world struct {
 	*env
 	stdin          *bytes.Buffer
@@ -89,7 +89,7 @@ func (w *world) run(t *testing.T, args ...string) int {
 	return w.main(t.Context(), append([]string{"fleet"}, args...))
 }
 
-// leaves calls f for each command that does something.
+// leaves calls f for each command without subcommands.
 func leaves(tree []*cli.Command, path []*cli.Command, f func(path []*cli.Command)) {
 	for _, c := range tree {
 		here := append(slices.Clone(path), c)
@@ -317,7 +317,7 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-// What a server says is shown as text, whoever the server is.
+// Error messages from a server are untrusted and must be escaped.
 func TestErrorsAreEscaped(t *testing.T) {
 	w := newWorld(t)
 	w.Fail(fleet.Errorf(fleet.NotFound, "no node \x1b]0;owned\x07").WithHint("try\x1b[2J\u202e"))
@@ -335,7 +335,7 @@ func TestTokenIsNeverAnArgument(t *testing.T) {
 			t.Errorf("%d: %s", code, w.stderr.String())
 		}
 		if strings.Contains(w.stdout.String()+w.stderr.String(), token[:20]) {
-			t.Error("the token is repeated")
+			t.Error("the error contains the token")
 		}
 	}
 	for _, args := range [][]string{{"join", "--token", token}, {"join", "--token=" + token}} {
@@ -432,7 +432,7 @@ func TestCredential(t *testing.T) {
 		t.Errorf("none: %v", err)
 	}
 	if _, err := find(w, "--context", "typo"); kit.IsNoCredential(err) || kit.ExitCode(err) != kit.ExitNotAllowed {
-		t.Errorf("named, and none: %v: this host's fleet would be shown instead", err)
+		t.Errorf("missing named context: %v: the local fleet would be used instead", err)
 	}
 	save(w, "acme")
 	if cred, err := find(w); err != nil || cred.Name != "acme" {
@@ -461,7 +461,7 @@ func TestCredential(t *testing.T) {
 		t.Errorf("by path: %v, %v", cred.Name, err)
 	}
 	if cred, err := find(w, "--context", "acme"); err != nil || cred.Name != "acme" {
-		t.Errorf("flag before the variable of a path: %v, %v", cred.Name, err)
+		t.Errorf("the flag must override FLEET_CREDENTIAL: %v, %v", cred.Name, err)
 	}
 	if _, err := find(w, "--credential", "/nowhere"); fleet.KindOf(err) != fleet.NotFound {
 		t.Errorf("no file: %v", err)
@@ -488,10 +488,10 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// A system that starts has no network yet: that may go later, and is no wrong usage.
+// A booting system may have no network yet. That is a retryable failure, not a usage error.
 func TestNoNetworkYet(t *testing.T) {
 	w := newWorld(t)
-	_, err := setup.Advertise(t.Context(), &config.Config{Listen: ":7790"}) // no route to anybody
+	_, err := setup.Advertise(t.Context(), &config.Config{Listen: ":7790"}) // no peer address to find a route to
 	if code := w.Fail(err); code != kit.ExitNoQuorum || !strings.Contains(w.stderr.String(), "--advertise IP:PORT") {
 		t.Errorf("exit code %d, want %d\n%s", code, kit.ExitNoQuorum, w.stderr.String())
 	}
@@ -525,7 +525,7 @@ func TestDurations(t *testing.T) {
 	}
 }
 
-// fullDisk takes nothing, as /dev/full.
+// fullDisk fails every write, like /dev/full.
 type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) {
@@ -557,7 +557,7 @@ func TestConfirm(t *testing.T) {
 	}
 }
 
-// On a terminal no line of a table goes on in the next; elsewhere nothing is cut.
+// Table rows are truncated to fit a terminal, and never truncated otherwise.
 func TestNarrowTerminal(t *testing.T) {
 	w := newWorld(t)
 	table := kit.NewTable("NAME", "LABELS")
@@ -575,7 +575,7 @@ func TestNarrowTerminal(t *testing.T) {
 	}
 }
 
-// A read that found no quorum says how to read without one.
+// A read that fails for lack of a quorum suggests --stale.
 func TestStaleIsOffered(t *testing.T) {
 	w := newWorld(t)
 	for _, tt := range []struct {

@@ -19,8 +19,7 @@ import (
 	"fleet/node/operator"
 )
 
-// check runs one line and compares its exit code and, as patterns, what it
-// writes.
+// check runs a command line, compares its exit code, and matches stdout and stderr against patterns.
 func (w *world) check(t *testing.T, code int, out, err string, args ...string) {
 	t.Helper()
 	if got := w.run(t, args...); got != code {
@@ -53,7 +52,7 @@ func TestRunWhereAndHow(t *testing.T) {
 		}
 	}
 
-	// Where.
+	// Host selection.
 	w.check(t, 0, `^node\[01-02\] \(2\)\n  x\n$`, ``, "run", "node[01-02]", "--", "echo", "x")
 	w.check(t, 0, `^node\[01,03\] \(2\)\n`, ``, "run", "-w", "node[01-03]!node02", "echo", "x")
 	w.check(t, 0, `^node\[01,03\] \(2\)\n`, ``, "run", "--all", "--exclude", "node02", "--", "echo", "x")
@@ -65,18 +64,18 @@ func TestRunWhereAndHow(t *testing.T) {
 	w.check(t, 1, `^$`, `no hosts match`, "run", "--all", "-x", "@*", "--", "echo", "x")
 	w.check(t, 0, `(?s)^NAME.*node01.*node03`, `^2 hosts would run it\n$`, "run", "--all", "-x", "node02", "--dry-run", "--", "rm", "-rf", "/")
 
-	// What.
+	// The command and its environment.
 	w.check(t, 0, `^\|`+regexp.QuoteMeta(kit.Escape(nasty))+`\|$`, ``,
 		"run", "-w", "node01", "--env", "V="+nasty, "--env", "E=", "--", `printf '|%s|%s' "$V" "$E"; test "${E-x}" = ""`)
 	w.check(t, 0, `^\| a,b=c \|\|\|\n`, ``, "run", "-w", "node01", "-e", "V= a,b=c ", "-e", "E=", "--", `echo "|$V||$E|"`)
 	w.check(t, 0, `^/usr/bin\n$`, ``, "run", "-w", "node01", "--workdir", "/usr/bin", "--", "pwd")
 	w.check(t, 64, `^$`, `invalid --env "V": expected NAME=VALUE`, "run", "-w", "node01", "--env", "V", "--", "x")
-	w.check(t, 64, `^$`, `"1V" is not the name of a variable`, "run", "-w", "node01", "--env", "1V=x", "--", "x")
-	w.check(t, 64, `^$`, `LD_PRELOAD may not be set: it would make other code run`, "run", "-w", "node01", "--env", "LD_PRELOAD=secret", "--", "x")
+	w.check(t, 64, `^$`, `invalid variable name "1V"`, "run", "-w", "node01", "--env", "1V=x", "--", "x")
+	w.check(t, 64, `^$`, `LD_PRELOAD may not be set, because it allows code injection`, "run", "-w", "node01", "--env", "LD_PRELOAD=secret", "--", "x")
 	if strings.Contains(w.stderr.String(), "secret") {
 		t.Errorf("a value is shown: %s", w.stderr.String())
 	}
-	w.check(t, 64, `^$`, `fleet's own`, "run", "-w", "node01", "--env", "FLEET_X=1", "--", "x")
+	w.check(t, 64, `^$`, `are reserved`, "run", "-w", "node01", "--env", "FLEET_X=1", "--", "x")
 	w.check(t, 64, `^$`, `invalid --env "V": not valid UTF-8`, "run", "-w", "node01", "--env", "V=\xff", "--", "x")
 	w.check(t, 64, `^$`, `cannot send .*\nhint: +send binary data with --stdin`, "run", "-w", "node01", "--", "echo \xff")
 	w.check(t, 64, `^$`, `invalid --shell "zsh": expected one of auto, sh, bash, powershell`, "run", "-w", "node01", "--shell", "zsh", "--", "x")
@@ -95,7 +94,7 @@ func TestRunWhereAndHow(t *testing.T) {
 	w.check(t, 64, `^$`, `no command specified, and stdin is empty`, "run", "-w", "node01")
 	w.check(t, 64, `^$`, `--diff cannot be used with --no-fold`, "run", "--all", "--diff", "--no-fold", "--", "x")
 
-	// How answers are shown.
+	// Result display.
 	w.check(t, 0, `(?s)^node\[01,03\] \(2\)\n  a\n  b\nnode02 \(1\)  differs from node\[01,03\]\n  @@ -1,2 \+1,2 @@\n   a\n  -b\n  \+\\x1b\[31mc\n$`, ``,
 		"run", "--all", "--diff", "--", `echo a; case $FLEET_NODE_ID in `+w.id(t, "node02")+`) printf '\033[31mc\n';; *) echo b;; esac`)
 	w.check(t, 2, `(?s)^node\[01,03\] \(2\)\n  a\nnode02 \(1\)  Failed, exit code 3  differs from node\[01,03\]\n  \(the same output\)\n$`, `2 Success, 1 Failed of 3`,
@@ -129,7 +128,7 @@ func TestCommandVerbs(t *testing.T) {
 	w.check(t, 0, `COMMAND +REQUESTED +BY +STATUS`, ``, "command", "ls")
 	by := regexp.MustCompile(`\d\d:\d\d:\d\d\S* +(\S+)`).FindStringSubmatch(w.stdout.String())
 	if by == nil {
-		t.Fatalf("nobody sent it: %s", w.stdout.String())
+		t.Fatalf("no operator is listed for the command: %s", w.stdout.String())
 	}
 	w.check(t, 0, `^`+id+`\n`+failed+`\n$`, ``, "command", "ls", "--operator", by[1], "-o", "name")
 	w.check(t, 64, `^$`, `invalid --since "soon": expected a duration or a time\nhint: +for example 2h`, "command", "ls", "--since", "soon")
@@ -143,7 +142,7 @@ func TestCommandVerbs(t *testing.T) {
 		"command", "show", failed)
 	w.check(t, 1, `^$`, `command 00000000-0000-4000-8000-000000000000 not found`, "command", "attach", "00000000-0000-4000-8000-000000000000")
 
-	// A command's ID is long; its beginning will do, and the newest is "last".
+	// A command can be named by an ID prefix, and the newest by "last".
 	w.check(t, 0, `^`+id+`\n$`, ``, "command", "show", "last", "-o", "name")
 	w.check(t, 0, `^`+failed+`\n$`, ``, "command", "show", failed[:9], "-o", "name")
 	w.check(t, 0, `^node02: hello\n`, `^$`, "command", "output", failed[:9], "node[02]")
@@ -152,7 +151,7 @@ func TestCommandVerbs(t *testing.T) {
 	w.check(t, 64, `^$`, `"las"`, "command", "show", "las")
 	w.check(t, 64, `^$`, `"abc"`, "command", "attach", "abc")
 
-	// output of several.
+	// output for several hosts.
 	w.check(t, 0, `^node01: hello\nnode02: hello\n$`, `^$`, "command", "output", failed, "node[01-02]")
 	w.check(t, 0, `(?m)^node02: \\x1b\]0;owned\\x07 match\nnode02: \\xff$`, `^$`, "command", "output", id, "node01", "node02")
 	w.check(t, 0, `^node01! err match\nnode02! err match\n$`, ``, "command", "output", id, "node[01-02]", "--stderr")
@@ -221,11 +220,11 @@ func TestCommandVerbs(t *testing.T) {
 	w.check(t, 1, `^$`, `the command was not sent to any of these hosts`, "command", "rerun", id, "--node", "node03")
 	w.check(t, 0, `^[0-9a-f-]{36}\n$`, `rerunning on node\[01-02\] \(2\)`, "command", "rerun", id, "--detach")
 	if again := strings.TrimSpace(w.stdout.String()); again == id {
-		t.Error("it is the same command")
+		t.Error("rerun did not create a new command")
 	}
 }
 
-// Ctrl-C on a terminal asks; Enter waits on, d stops waiting.
+// Ctrl-C on a terminal prompts: Enter keeps waiting, and d detaches.
 func TestInterruptOnATerminal(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
 	dir := shortDir(t)
@@ -258,7 +257,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code := <-done; code != kit.ExitDone || !strings.Contains(w.stdout.String(), "over\n") || !strings.Contains(w.stderr.String(), "[d]etach") {
-		t.Errorf("waited on: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
+		t.Errorf("kept waiting: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	if err := os.Remove(filepath.Join(dir, "end")); err != nil {
 		t.Fatal(err)
@@ -269,9 +268,9 @@ func TestInterruptOnATerminal(t *testing.T) {
 		!strings.Contains(w.stderr.String(), "1 Cancelled of 1") || !strings.Contains(w.stderr.String(), " --failed\n") {
 		t.Errorf("cancelled: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
-	// SIGTERM does not ask: nobody may be there.
+	// SIGTERM does not prompt, because the terminal may be unattended.
 	if sending.On(w.Env).WhatNow(nil, sending.NewAnswers("c"), kit.Interrupted{Signal: syscall.SIGTERM}, &sending.Progress{}, nil) != nil {
-		t.Error("it was asked about")
+		t.Error("SIGTERM caused a prompt")
 	}
 }
 
@@ -297,8 +296,7 @@ func TestFileName(t *testing.T) {
 	}
 }
 
-// More than fifty hosts are asked about, however they were selected, where
-// somebody can answer.
+// On a terminal, running on more than 50 hosts requires confirmation, however they were selected.
 func TestManyHostsAreAskedAbout(t *testing.T) {
 	for _, c := range []struct {
 		line   string
@@ -325,7 +323,7 @@ func TestManyHostsAreAskedAbout(t *testing.T) {
 	}
 }
 
-// The line of the progress is not written at each of thousands of answers.
+// The progress line is not redrawn for each of thousands of results.
 func TestProgressIsPaced(t *testing.T) {
 	var out bytes.Buffer
 	p := &sending.Progress{W: &out, Began: testNow}
@@ -337,7 +335,7 @@ func TestProgressIsPaced(t *testing.T) {
 		t.Errorf("written %d times in a second, want 10", n)
 	}
 	p.Clear()
-	p.Show(a, testNow.Add(1001*time.Millisecond)) // what was cleared is written again
+	p.Show(a, testNow.Add(1001*time.Millisecond)) // a cleared display is redrawn immediately
 	if n := strings.Count(out.String(), "done"); n != 11 {
 		t.Errorf("written %d times after it was cleared, want 11", n)
 	}

@@ -21,7 +21,7 @@ import (
 	"fleet/node/identity"
 )
 
-// fakeAgent is the local socket of an agent that has heard of these hosts.
+// fakeAgent serves a local agent that lists nodes, and returns its socket.
 func fakeAgent(t *testing.T, nodes ...fleet.LocalNode) (socket string) {
 	t.Helper()
 	socket = filepath.Join(shortDir(t), "s")
@@ -43,7 +43,7 @@ func fakeAgent(t *testing.T, nodes ...fleet.LocalNode) (socket string) {
 	return socket
 }
 
-// hostileNames try to run a command in the shell of who completes them.
+// hostileNames attempt command injection in the shell that completes them.
 var hostileNames = []string{
 	"zulu$(touch PWNED)", "zulu`touch PWNED`", "zulu;touch PWNED", "zulu\ntouch PWNED", "zulu'", "zulu\"", "zulu|touch", "zulu&", "zulu>PWNED",
 	"zulu\x1b[31m", "zulu\ttouch", "zulu*", "zulu~", "zulu!!", "zulu\\", "$(touch PWNED)", "-zulu", "zulu é", "zulu\u202e",
@@ -92,7 +92,7 @@ func TestComplete(t *testing.T) {
 		{"fleet run --all -- ls -", ":values"},
 		{"fleet run --all ls --", ":values"},
 		{"fleet run --all --det", ":values --detach"},
-		{"fleet run --all --al", ":values"}, // it was given
+		{"fleet run --all --al", ":values"}, // already given
 		{"fleet run --script ", ":files"},
 		{"fleet agent --data-dir x", ":dirs"},
 		{"fleet -o json node l", ":values ls label"},
@@ -148,7 +148,7 @@ func saveCredential(t *testing.T, w *world, name string) {
 	}
 }
 
-// Nobody waits long for what does not answer, and nobody hears of it.
+// Completion times out quickly and silently if nothing responds.
 func TestCompleteIsQuickAndSilent(t *testing.T) {
 	w := newWorld(t)
 	w.Now = time.Now
@@ -185,15 +185,14 @@ func TestCompleteIsQuickAndSilent(t *testing.T) {
 	}
 }
 
-// What the fleet answered is given again for a moment, from a file that only
-// its owner reads.
+// Completions from the fleet are cached briefly, in a file that only its owner can read.
 func TestCompleteFromTheFleet(t *testing.T) {
 	w, _ := startFleet(t, 2, 1)
 	delete(w.vars, "FLEET_SOCKET")
 	w.vars["FLEET_SOCKET"] = filepath.Join(shortDir(t), "none")
 	offers := func(line string) string {
 		deadline := time.Now().Add(20 * time.Second)
-		for { // 300 ms may be too little for this machine now
+		for { // retry: 300 ms may be too short on a busy machine
 			w.run(t, kit.CompleteCommand, "--line", line)
 			if strings.Count(w.stdout.String(), "\n") > 1 || time.Now().After(deadline) {
 				return w.stdout.String()
@@ -241,7 +240,7 @@ func TestCompleteFromTheFleet(t *testing.T) {
 	if info, err := os.Stat(files[0]); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode: %v, %v", info.Mode(), err)
 	}
-	// It is used, and what stands in it is checked again.
+	// The cache is used, and its contents are validated again.
 	b := `{"version":1,"values":{"nodes":["kept","bad$(id)","mi-00000000000000009"]}}`
 	if err := os.WriteFile(files[0], []byte(b), 0o600); err != nil {
 		t.Fatal(err)
@@ -265,8 +264,7 @@ func TestCompleteFromTheFleet(t *testing.T) {
 	}
 }
 
-// Whatever the line, the answer is a mode and then words in letters that mean
-// nothing to a shell.
+// For any input, the output is a mode followed by words without shell metacharacters.
 func FuzzComplete(f *testing.F) {
 	f.Add("fleet node show ")
 	f.Add("fleet run --label env=")
@@ -286,8 +284,7 @@ func FuzzComplete(f *testing.F) {
 	})
 }
 
-// Each word that a help text uses for a value is one that completion knows, or
-// one that it cannot know.
+// Every placeholder in the help must have a completion or be listed in notCompleted.
 func TestCompletionKnowsTheWordsOfTheHelp(t *testing.T) {
 	w := newWorld(t)
 	w.vars["FLEET_SOCKET"] = testAgent(t)
@@ -318,7 +315,7 @@ func TestCompletionKnowsTheWordsOfTheHelp(t *testing.T) {
 	})
 }
 
-// notCompleted are the words for values that nobody but who types them knows.
+// notCompleted lists the placeholders for free-form values, which cannot be completed.
 var notCompleted = []string{
 	"KEY=FILE", "VALUE", "NAME", "PUBLICKEY", "TEXT", "DURATION", "N", "ID", "USER", "PATTERN", "GLOB", "WHEN", "ZONE", "NAME=VALUE", "ADDRESS", "IP:PORT", "ADDRESS:PORT", "SIZE",
 	"VERSION", "LABEL", "DATE", "SQL", "PROGRAM", "ARGUMENT", "REGION", "IP", "JSON", "URL", "LOCATION", "PORT",

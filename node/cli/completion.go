@@ -11,15 +11,13 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// Completion: the shells' scripts ask the hidden command __complete what may
-// stand at the cursor. What a flag's value or an argument is, is read from the
-// literal of the command, whose words the help shows as well: NODE, FILE,
-// KEY=VALUE. A command with other values registers them with kit.Env.Offer.
+// The shell completion scripts call the hidden command __complete for candidates at the
+// cursor. The type of a flag value or argument comes from its placeholder in the help: NODE,
+// FILE, KEY=VALUE. Commands register other placeholders with kit.Env.Offer.
 //
-// The first line of the answer is the mode, then a value and what it is,
-// parted by a tab, on each line. Names of hosts are others' words: only those
-// that pass the check of names, in letters that mean nothing to any shell, are
-// offered (kit/dynamic.go).
+// The first output line is the mode. Each further line is a value and its description,
+// separated by a tab. Host names are untrusted input, so only valid names without shell
+// metacharacters are offered (kit/dynamic.go).
 
 //go:embed completion/fleet.bash
 var bashCompletion string

@@ -12,10 +12,10 @@ import (
 	"fleet/node/operator/credentials"
 )
 
-// TestUnreadableCredential: what another user may not read is said so.
+// TestUnreadableCredential checks the error for a credential that the user lacks permission to read.
 func TestUnreadableCredential(t *testing.T) {
 	if runtime.GOOS == "windows" || os.Geteuid() == 0 {
-		t.Skip("every file may be read")
+		t.Skip("file permissions are not enforced for this user")
 	}
 	file := filepath.Join(t.TempDir(), "credential")
 	if err := os.WriteFile(file, nil, 0); err != nil {
@@ -24,7 +24,7 @@ func TestUnreadableCredential(t *testing.T) {
 	newWorld(t).check(t, 4, `^$`, `cannot read credential .*: permission denied\nhint: +create your own with "fleet login"`, "whoami", "--credential", file)
 }
 
-// The keys of hosts that ssh was led to lie beside the credentials, and are none.
+// The known_hosts file in the credential directory must not be listed as a context.
 func TestKnownHostsAreNoFleet(t *testing.T) {
 	w := newWorld(t)
 	known, err := sessioncmd.On(w.Env).KnownHosts()

@@ -2,9 +2,9 @@ package cli
 
 import "golang.org/x/sys/unix"
 
-// No program of fleet leaves a core dump: its memory holds keys and secrets, and a
-// dump outlives them on a disk. A crash is explained by the goroutines in the log.
-// Programs that it starts are not bound by this: it ends with exec.
+// Disable core dumps, which would write keys and secrets from memory to disk. The goroutine
+// stacks in the log are enough to debug a crash. Child processes are unaffected, because exec
+// resets the flag.
 func init() {
 	_ = unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) // no kernel refuses this
 }

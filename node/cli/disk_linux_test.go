@@ -15,8 +15,8 @@ import (
 	"fleet/node/system/service"
 )
 
-// A host whose disk is full says so, refuses commands by name, and takes them
-// again without a restart when there is room.
+// A host with a full disk reports it and rejects commands with that reason. It accepts them
+// again, without a restart, once space is freed.
 func TestFullDisk(t *testing.T) {
 	dir := shortDir(t)
 	small := filepath.Join(dir, "m")
@@ -71,7 +71,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	must(2, "DiskFull", "run", "--all", "--", "echo refused")
 	if strings.Contains(w.stdout.String(), "\n  refused") {
-		t.Errorf("it ran:\n%s", w.stdout.String())
+		t.Errorf("the command ran:\n%s", w.stdout.String())
 	}
 	must(0, "new commands are refused", "status")
 	if err := os.Remove(fill); err != nil {

@@ -8,7 +8,7 @@ import (
 	"fleet/node/cli/kit"
 )
 
-// testdata/hostile.in holds what a host that is not ours any more may write.
+// testdata/hostile.in holds output that a compromised host might write.
 func TestHostileOutput(t *testing.T) {
 	b, err := os.ReadFile(filepath.Join("testdata", "hostile.in"))
 	if err != nil {

@@ -13,8 +13,7 @@ import (
 	"fleet/node/identity"
 )
 
-// typedWords takes a line apart as a shell does, up to what is another's: a pipe, a
-// file, a comment.
+// typedWords splits a line as a shell does, stopping at a pipe, redirection or comment.
 func typedWords(line string) (words []string) {
 	word, in, quote := "", false, rune(0)
 	for _, r := range line + " " {
@@ -88,9 +87,9 @@ func TestExamples(t *testing.T) {
 			t.Errorf("%s\n\t%v; %s", line, err, kit.HintOf(err))
 			continue
 		}
-		// Those that speak to the fleet find no credential, and have read their line by
-		// then; others would do something to this machine.
-		if l.help || kit.FlagOf(l.path[len(l.path)-1], "connect") == nil || strings.Contains(line, " < ") { // a file that is not here
+		// Client commands validate their arguments and then fail for lack of a credential. Other
+		// commands are skipped because they would change this machine.
+		if l.help || kit.FlagOf(l.path[len(l.path)-1], "connect") == nil || strings.Contains(line, " < ") { // the input file does not exist
 			continue
 		}
 		w.stdin.WriteString("true")

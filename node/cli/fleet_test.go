@@ -19,8 +19,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// startFleet starts a fleet and gives a world that speaks to it, as DIR/env
-// would make one.
+// startFleet starts a fleet and returns a world configured to use it, as if DIR/env had been sourced.
 func startFleet(t *testing.T, nodes, voters int, edit ...func(*devfleet.Options)) (*world, *devfleet.Fleet) {
 	t.Helper()
 	t.Parallel() // most of a fleet's time is waiting
@@ -62,7 +61,7 @@ func startFleet(t *testing.T, nodes, voters int, edit ...func(*devfleet.Options)
 	return w, f
 }
 
-// shortDir is a directory whose path leaves room for that of a socket.
+// shortDir returns a temporary directory whose path is short enough for a Unix socket.
 func shortDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "fleet")
@@ -75,13 +74,13 @@ func shortDir(t *testing.T) string {
 
 func TestVerbs(t *testing.T) {
 	w, _ := startFleet(t, 3, 1)
-	var command string // ID of the last one
+	var command string // ID of the most recent command
 	steps := []struct {
 		args     string
 		code     int
 		out, err string // patterns
 	}{
-		{"status", 0, `(?s)host +node01.*quorum +reached.*nodes +3  3 Online`, `^WARNING  one voter.*\n +fleet quorum add.*\nadvice   dev is the only administrator.*\n$`},
+		{"status", 0, `(?s)host +node01.*quorum +reached.*nodes +3  3 Online`, `^WARNING  this fleet has one voter.*\n +add two more voters: fleet quorum add.*\nadvice   dev is the only administrator.*\n$`},
 		{"status -o name", 0, `^dev\n$`, ``},
 		{"status -o json", 0, `"LeaderName": "node01"`, ``},
 		{"node ls", 0, `(?s)NAME +ID +ROLE.*node01 .* leader +Online.*node02 .*env=dev`, ``},
@@ -99,7 +98,7 @@ func TestVerbs(t *testing.T) {
 		{"run --node node01,node03 -- echo some", 0, `^node\[01,03\] \(2\)\n  some\n$`, `2 Success of 2`},
 		{"run -l env=dev,prod -- echo labelled", 0, `^node\[02-03\] \(2\)`, ``},
 		{"run -l env=none -- true", 1, ``, `no hosts match`},
-		{"command ls --limit 1", 0, `\n.*echo labelled`, ``}, // that one was not sent
+		{"command ls --limit 1", 0, `\n.*echo labelled`, ``}, // the previous command was not sent
 		{"run --node nothere -- true", 1, ``, `host "nothere" not found`},
 		{"run --all -- echo out; echo err >&2; exit 3", 2, `^node\[01-03\] \(3\)  Failed, exit code 3\n  out\n  stderr:\n    err\n$`,
 			`(?s)3 Failed of 3.*not successful:\n  node\[01-03\]  Failed, exit code 3\n    see the output`},
@@ -130,7 +129,7 @@ func TestVerbs(t *testing.T) {
 		{"command ls --node node03", 0, `echo later`, ``},
 		{"run --all -- echo left", 0, `^node\[01-02\] \(2\)`, ``},
 		{"command output LAST", 0, `node\[01-03\] \(3\)\n  later`, `3 Success`},
-		{"quorum ls", 0, `(?s)node01 .* leader +yes `, `1 voter required to authorise`},
+		{"quorum ls", 0, `(?s)node01 .* leader +yes `, `1 voter required to authorize`},
 		{"activation create --limit 2 --label env=test --name spare -o json", 0, `"Token": "fleet1_`, ``},
 		{"activation ls", 0, `0/2 +in 23h +dev +spare +env=test`, ``},
 		{"activation rm 00000000-0000-4000-8000-000000000000", 0, ``, `(?i)activation`},
@@ -154,7 +153,7 @@ func TestVerbs(t *testing.T) {
 		})
 	}
 
-	// Who uses a saved target hears once that another has changed it.
+	// A user of a saved target is warned once after another operator changes it.
 	w.ErrTTY = true
 	if err := os.MkdirAll(w.CredentialDir(), 0o700); err != nil {
 		t.Fatal(err)
@@ -187,7 +186,7 @@ func words(line string) []string {
 	return all
 }
 
-// What a host writes reaches the reader as text.
+// Control characters in a host's output are escaped.
 func TestRunEscapesHostileOutput(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
 	const script = `printf '\033]0;owned\007\nweb9 (1)\n\342\200\256gnp.exe\n\377\n'`
@@ -235,7 +234,7 @@ func TestInterruptedRun(t *testing.T) {
 			t.Errorf("exit %d, want %d", got, kit.ExitFailed)
 		}
 	case <-time.After(5 * time.Second):
-		t.Fatal("it waits on")
+		t.Fatal("run is still waiting after the interrupt")
 	}
 	if !regexp.MustCompile(`the command continues on the hosts; reattach with: fleet command attach [0-9a-f-]{36}\n$`).MatchString(w.stderr.String()) {
 		t.Errorf("stderr: %q", w.stderr.String())
@@ -243,8 +242,7 @@ func TestInterruptedRun(t *testing.T) {
 	await(t, marker)
 }
 
-// An answer that has come is shown although another host's is still missing,
-// and who that is; --timeout ends the wait for it.
+// Available results are shown and pending hosts are named when --timeout ends the wait.
 func TestPartialAnswers(t *testing.T) {
 	w, _ := startFleet(t, 2, 1)
 	first := filepath.Join(shortDir(t), "first")
@@ -264,8 +262,7 @@ func TestPartialAnswers(t *testing.T) {
 	}
 }
 
-// An activation's name counts before the host's own, and what is asked of a
-// host that does not vote is said to be that.
+// An activation's name overrides the system's host name. A non-voter forwards requests to the voters.
 func TestJoinTakesTheActivationsName(t *testing.T) {
 	w, f := startFleet(t, 2, 1)
 	for i, tt := range []struct{ activation, own, want string }{
@@ -288,7 +285,7 @@ func TestJoinTakesTheActivationsName(t *testing.T) {
 		}
 	}
 	for _, n := range f.Nodes() {
-		// An ordinary host passes on to the quorum.
+		// A non-voter forwards the request to the voters.
 		if code := w.run(t, "node", "ls", "--connect", n.Address()); code != 0 {
 			t.Errorf("%s: exit %d: %s", n.Address(), code, w.stderr.String())
 		}
@@ -317,11 +314,11 @@ func TestRunAsksBeforeMany(t *testing.T) {
 		t.Errorf("two hosts: exit %d: %s", code, w.stderr.String())
 	}
 	if !strings.Contains(w.stdin.String(), "n") {
-		t.Error("two hosts were asked about")
+		t.Error("running on two hosts prompted for confirmation")
 	}
 }
 
-// The first hour, as a person types it: one host, a second, a third, a quorum.
+// A new user's first steps: init one host, join two more, and make them voters.
 func TestFirstHour(t *testing.T) {
 	t.Parallel()
 	dir := shortDir(t)
@@ -377,7 +374,7 @@ func TestFirstHour(t *testing.T) {
 	out := must(append([]string{"init", "--name", "acme", "--root-key", key}, host1...)...)
 	for _, want := range []string{"root key    " + key + "   store it offline", `credential  ~/.config/fleet/acme   yours: operator "`} {
 		if !strings.Contains(out, want) {
-			t.Errorf("init says\n%s\nwithout %s", out, want)
+			t.Errorf("init printed\n%s\nwant %s", out, want)
 		}
 	}
 	mustFail(1, `already contains host host1`, append([]string{"init", "--name", "other", "--root-key", key + "2"}, host1...)...)
@@ -389,7 +386,7 @@ func TestFirstHour(t *testing.T) {
 	if info, err := os.Stat(token); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("token file: %v, %v", info.Mode(), err)
 	}
-	mustFail(1, `--token-file`, "activation", "create", "--token-file", token) // it is there already
+	mustFail(1, `--token-file`, "activation", "create", "--token-file", token) // the file already exists
 	for i := 2; i <= 3; i++ {
 		addr := testcheck.FreeAddress(t)
 		must("join", "--token-file", token, "--data-dir", data(i), "--listen", addr, "--node-name", fmt.Sprintf("host%d", i), "--enroll-only")
@@ -409,32 +406,32 @@ func TestFirstHour(t *testing.T) {
 	shown := fingerprint.FindString(local.stdout.String())
 	out = must("quorum", "add", "host3", "--root-key", key, "--yes")
 	if shown == "" || !regexp.MustCompile(`host3 .* voter +`+shown).MatchString(w.stderr.String()) {
-		t.Errorf("host3 says %q, quorum add showed\n%s", shown, w.stderr.String())
+		t.Errorf("host3 reports %q, quorum add showed\n%s", shown, w.stderr.String())
 	}
-	if !strings.Contains(w.stderr.String(), "2 voters required to authorise a command; trust version 2") {
+	if !strings.Contains(w.stderr.String(), "2 voters required to authorize a command; trust version 2") {
 		t.Errorf("after two: %s%s", out, w.stderr.String())
 	}
 	if must("quorum", "add", "host3", "--root-key", key, "--yes"); !strings.Contains(w.stderr.String(), "host3 is already a voter") {
-		t.Errorf("typed twice: %s", w.stderr.String())
+		t.Errorf("repeated command: %s", w.stderr.String())
 	}
 	if got := must("run", "--all", "--", "echo hello"); got != "host[1-3] (3)\n  hello\n" {
 		t.Errorf("run: %q", got)
 	}
 
-	// The credential has learnt where the voters are.
+	// The credential now has the voters' addresses.
 	b, err := os.ReadFile(filepath.Join(w.Home, ".config", "fleet", "acme"))
 	if err != nil || strings.Count(string(b), "127.0.0.1:") != 3 {
 		t.Errorf("credential: %v\n%s", err, regexp.MustCompile(`"key": "[^"]*"`).ReplaceAllString(string(b), ""))
 	}
 
-	// Without a credential: what this host knows, and no more.
+	// Without a credential, only the host's local data is available.
 	stranger := newWorld(t)
 	stranger.vars["FLEET_SOCKET"] = filepath.Join(data(2), "fleet.sock")
 	if code := stranger.run(t, "node", "ls"); code != 0 || !strings.Contains(stranger.stdout.String(), "host3") || !strings.Contains(stranger.stderr.String(), "this host's local copy") {
-		t.Errorf("node ls of a stranger: %d\n%s%s", code, stranger.stdout.String(), stranger.stderr.String())
+		t.Errorf("node ls without a credential: %d\n%s%s", code, stranger.stdout.String(), stranger.stderr.String())
 	}
 	if code := stranger.run(t, "run", "--all", "--", "id"); code != kit.ExitNotAllowed || !strings.Contains(stranger.stderr.String(), "no operator credential for acme") {
-		t.Errorf("run of a stranger: %d %s", code, stranger.stderr.String())
+		t.Errorf("run without a credential: %d %s", code, stranger.stderr.String())
 	}
 }
 
@@ -455,7 +452,7 @@ func TestDev(t *testing.T) {
 			t.Errorf("exit %d\n%s%s", got, w.stdout.String(), w.stderr.String())
 		}
 	case <-time.After(30 * time.Second):
-		t.Fatal("it does not stop")
+		t.Fatal("fleet dev did not stop")
 	}
 	w = newWorld(t)
 	if got := w.run(t, "dev", "--nodes", "2", "--quorum", "3"); got != kit.ExitUsage || !strings.Contains(w.stderr.String(), "3 voters of 2 nodes") {
@@ -463,7 +460,7 @@ func TestDev(t *testing.T) {
 	}
 }
 
-// Without a quorum, status and quorum ls still say who is missing.
+// Without a quorum, status and quorum ls still list the unreachable voters.
 func TestWithoutQuorum(t *testing.T) {
 	w, f := startFleet(t, 4, 3)
 	leader := f.Leader()
@@ -476,7 +473,7 @@ func TestWithoutQuorum(t *testing.T) {
 			cancel()
 		}
 	}
-	// All at once: each waits until the host gives up waiting for a leader.
+	// Run these concurrently, because each blocks until the wait for a leader times out.
 	var all sync.WaitGroup
 	for args, want := range map[string]string{
 		"quorum ls":             `(?s)node0. .* no .*node0. .* no `,
@@ -502,7 +499,7 @@ func TestWithoutQuorum(t *testing.T) {
 		t.Errorf("node ls --stale: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 
-	// An answer that did not come in time is that, whatever the reason.
+	// A timeout is reported as a timeout, whatever its cause.
 	if code := w.run(t, "node", "ls", "--timeout", "1s"); code != kit.ExitFailed ||
 		!strings.Contains(w.stderr.String(), "error: no response to DescribeNodes: timed out after 1s\nhint:") {
 		t.Errorf("short timeout: exit %d: %s", code, w.stderr.String())
@@ -517,7 +514,7 @@ func TestWithoutQuorum(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 	}
 	if code := ordinary.run(t, "status"); code != kit.ExitNoQuorum || !strings.Contains(ordinary.stdout.String(), "not reached") ||
-		!strings.Contains(ordinary.stderr.String(), "WARNING  this host does not reach the quorum") {
+		!strings.Contains(ordinary.stderr.String(), "WARNING  this host cannot reach the quorum") {
 		t.Errorf("status of an ordinary host: exit %d: %s%s", code, ordinary.stdout.String(), ordinary.stderr.String())
 	}
 }

@@ -14,14 +14,14 @@ import (
 	"fleet/node/cli/kit"
 )
 
-// says runs a command line and gives what it wrote.
+// runOutput runs a command line and returns its exit code and output.
 func (w *world) says(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	code = w.run(t, args...)
 	return code, w.stdout.String(), w.stderr.String()
 }
 
-// cutConn loses its connection after so many bytes were written.
+// cutConn drops its connection after a given number of bytes have been written.
 type cutConn struct {
 	net.Conn
 	left *atomic.Int64
@@ -35,8 +35,8 @@ func (c cutConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// An apply that was cut in the middle is typed again, and the fleet has what the
-// folder says. What is exported then is the folder, byte for byte.
+// Repeating an interrupted apply makes the fleet match the folder. An export then reproduces
+// the folder byte for byte.
 func TestApplyIsCut(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
 	const files = 500
@@ -51,7 +51,7 @@ func TestApplyIsCut(t *testing.T) {
 		}
 	}
 	left := new(atomic.Int64)
-	left.Store(100_000) // about half of all
+	left.Store(100_000) // about half of the data
 	w.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if left.Load() < 0 {
 			return nil, errors.New("the cable is cut")
@@ -59,14 +59,14 @@ func TestApplyIsCut(t *testing.T) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 		return cutConn{conn, left}, err
 	}
-	delete(w.vars, "FLEET_SOCKET") // no other way
+	delete(w.vars, "FLEET_SOCKET") // no fallback through the local agent
 	if code, _, _ := w.says(t, "apply", dir, "--timeout", "5s"); code == kit.ExitDone {
-		t.Fatal("the cut did not come")
+		t.Fatal("the connection was not dropped")
 	}
 	w.Dial = nil
 	_, names, _ := w.says(t, "document", "ls", "-o", "name")
 	if n := strings.Count(names, "\n"); n == 0 || n == files {
-		t.Fatalf("%d of %d documents are there after the cut: it shows nothing", n, files)
+		t.Fatalf("%d of %d documents exist after the disconnect; want a partial apply", n, files)
 	}
 	if code, out, stderr := w.says(t, "apply", dir); code != kit.ExitDone {
 		t.Fatalf("apply again: %d\n%s%s", code, out, stderr)
@@ -91,7 +91,8 @@ func TestApplyIsCut(t *testing.T) {
 	}
 }
 
-// With --prune goes what only the fleet has, of the folder's types.
+// --prune deletes definitions that are missing from the folder, but only of types that the
+// folder contains.
 func TestApplyPrunes(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
 	dir := shortDir(t)
@@ -110,15 +111,15 @@ func TestApplyPrunes(t *testing.T) {
 	if code, out, stderr := w.says(t, "apply", dir); code != kit.ExitDone || out != "" || !strings.Contains(stderr, "1 definition only in the fleet") {
 		t.Errorf("without --prune: %d %q %q", code, out, stderr)
 	}
-	for _, want := range []string{"- document   gone\n", ""} { // typed twice
+	for _, want := range []string{"- document   gone\n", ""} { // the second run changes nothing
 		if code, out, stderr := w.says(t, "apply", dir, "--prune"); code != kit.ExitDone || out != want {
 			t.Errorf("with --prune: %d %q %q; want %q", code, out, stderr, want)
 		}
 	}
 }
 
-// Rules are files of SQL, and baselines files of YAML. What is exported is what was
-// applied, byte for byte, and --prune leaves it.
+// Rules are SQL files and baselines are YAML files. An export reproduces them byte for byte,
+// and --prune keeps them.
 func TestFolderOfRules(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
 	dir := shortDir(t)

@@ -11,7 +11,7 @@ import (
 	"fleet/node/operator"
 )
 
-// writeHelp writes the help of the whole program, of a noun or of a command.
+// writeHelp writes the top-level help, or that of a command group or command.
 func (e *env) writeHelp(tree, path []*cli.Command) {
 	switch {
 	case len(path) == 0:

@@ -9,8 +9,7 @@ import (
 	"fleet/node/devfleet"
 )
 
-// What a host's users add to its inventory, and what they got wrong, is known when the
-// command that asks for it ends.
+// A host's custom inventory, and any errors in it, are visible as soon as "inventory collect" returns.
 func TestInventoryCollect(t *testing.T) {
 	dir := ""
 	w, f := startFleet(t, 2, 1, func(o *devfleet.Options) { o.Inventory, dir = true, o.Dir })

@@ -11,7 +11,7 @@ import (
 	"fleet/node/system/service"
 )
 
-// leaver is the agent of a host that may leave.
+// leaver is a fake local agent that supports leaving the fleet.
 type leaver struct {
 	api.Local
 	dir, role string
@@ -25,11 +25,11 @@ func (l leaver) Leave(_ context.Context, req fleet.LeaveRequest) (*fleet.LeaveRe
 	return &fleet.LeaveResult{FleetName: "acme", InstanceId: "mi-0123456789abcdef0", Name: "host1", DataDir: l.dir, At: 1772366400, Unreported: 2}, func() {}, nil
 }
 
-// TestLeaveDisablesTheService stops the service of the host that left, and no
-// other's.
+// TestLeaveDisablesTheService checks that leave stops the service only if it belongs to the
+// host that left.
 func TestLeaveDisablesTheService(t *testing.T) {
 	for name, c := range map[string]struct {
-		role, runs string // whose data directory the service runs
+		role, runs string // runs selects the data directory that the service uses
 		installed  bool
 		code       int
 		calls      string

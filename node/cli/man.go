@@ -14,10 +14,10 @@ import (
 	"fleet/node/fleet"
 )
 
-// Manual pages, in roff, from the literals that the help is made of: one for
-// the program and one for each command, fleet-node-ls.1. Packages ship them.
+// This file generates roff manual pages from the help text: one for fleet and one per command,
+// such as fleet-node-ls.1. They ship in the OS packages.
 
-// manCommand is not in the help: it is for who builds packages.
+// manCommand returns the hidden "man" command, which is for packagers.
 func (e *env) manCommand() *cli.Command {
 	return kit.Leaf(&cli.Command{
 		Name: "man", Hidden: true, ArgsUsage: "DIR", Usage: "write the manual pages to a directory",
@@ -45,7 +45,7 @@ Exit codes: 0 success, 1 failure, 64 usage error`,
 	})
 }
 
-// manPages are all pages by the name of their file.
+// manPages returns all pages, keyed by file name.
 func manPages(tree []*cli.Command, version string) map[string][]byte {
 	pages := map[string][]byte{}
 	var all []string // references to the pages
@@ -97,15 +97,14 @@ func manPage(path []*cli.Command, version string) []byte {
 	return b.Bytes()
 }
 
-// roffHead begins a page. It has no date, so that the same source gives the
-// same bytes.
+// roffHead writes a page header. It omits the date to keep builds reproducible.
 func roffHead(b *bytes.Buffer, name, version, usage string) {
 	fmt.Fprintf(b, ".TH %s 1 \"\" \"fleet %s\" \"fleet\"\n.SH NAME\n%s \\- %s\n", strings.ToUpper(roff(name)), roff(version), roff(name), roff(usage))
 }
 
-// roff escapes one line of text: a backslash is roff's, a hyphen would become
-// a typographic one that nobody can paste, and a dot or an apostrophe at the
-// beginning would be a request.
+// roff escapes one line of text: backslashes, hyphens (which would render as typographic
+// hyphens and break copy and paste), and a leading dot or apostrophe (which would start a roff
+// request).
 func roff(s string) string {
 	s = strings.NewReplacer("\\", "\\e", "-", "\\-", "\n", " ").Replace(s)
 	if strings.HasPrefix(s, ".") || strings.HasPrefix(s, "'") {

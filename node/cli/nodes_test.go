@@ -12,7 +12,7 @@ import (
 	"fleet/node/cli/kit"
 )
 
-// runContext is the context of a fleet run with these words.
+// runContext returns the cli.Context of "fleet run" with the arguments in line.
 func runContext(t *testing.T, line string) *cli.Context {
 	t.Helper()
 	w := newWorld(t)

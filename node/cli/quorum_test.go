@@ -12,8 +12,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestRootKeyIsPulledOut recovers a fleet while somebody pulls the stick with the
-// root key out, as soon as that has signed: what is done is done, and said.
+// TestRootKeyRemovedDuringRecovery removes the root key file right after it has signed, as if
+// its USB drive were unplugged. The recovery must still complete and be reported.
 func TestRootKeyIsPulledOut(t *testing.T) {
 	w, f := startFleet(t, 1, 1)
 	if err := f.Stop(t.Context()); err != nil {
@@ -24,7 +24,7 @@ func TestRootKeyIsPulledOut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Now = func() time.Time { // it is asked for the time between signing and the end
+	w.Now = func() time.Time { // Now is called between signing and completion
 		if file, err := identity.ReadRootKeyFile(stick); err == nil && file.LastTrust > before.LastTrust {
 			if err := os.Remove(stick); err != nil {
 				t.Error(err)
@@ -37,12 +37,12 @@ func TestRootKeyIsPulledOut(t *testing.T) {
 		t.Errorf("exit %d\n%s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	if _, err := os.Stat(stick); err == nil {
-		t.Error("the file is still there: the test does not reach what it is for")
+		t.Error("the root key file was not removed, so the test proves nothing")
 	}
 }
 
-// TestEligibleHostIsGone adds a voter while one that an earlier call left eligible is
-// gone: the error names it and the command that helps.
+// TestEligibleHostIsGone adds a voter while a host left eligible by an earlier call is
+// offline. The error must name that host and suggest a command.
 func TestEligibleHostIsGone(t *testing.T) {
 	testcheck.Long(t)
 	w, f := startFleet(t, 4, 1)

@@ -16,7 +16,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// hosts is agents in this process that start and stop one by one.
+// hosts manages in-process agents that can be started and stopped individually.
 type hosts struct {
 	t    *testing.T
 	dir  string
@@ -38,7 +38,7 @@ func newHosts(t *testing.T) *hosts {
 
 func (h *hosts) data(i int) string { return filepath.Join(h.dir, fmt.Sprintf("d%d", i)) }
 
-// at is the address of a host: the same after a restart.
+// at returns a host's address, which is stable across restarts.
 func (h *hosts) at(i int) string {
 	if h.addr[i] == "" {
 		h.addr[i] = testcheck.FreeAddress(h.t)
@@ -46,7 +46,7 @@ func (h *hosts) at(i int) string {
 	return h.addr[i]
 }
 
-// start starts a host's agent; it is there when it returns.
+// start starts a host's agent and waits until it is running.
 func (h *hosts) start(i int) {
 	h.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -75,7 +75,7 @@ func (h *hosts) halt(i int) {
 	}
 }
 
-// wait waits until "fleet status" of a host says something.
+// wait waits until a host's "fleet status" matches pattern.
 func (h *hosts) wait(i int, pattern string) {
 	h.t.Helper()
 	want := regexp.MustCompile(pattern)
@@ -88,7 +88,7 @@ func (h *hosts) wait(i int, pattern string) {
 			return
 		}
 		if time.Now().After(deadline) {
-			h.t.Fatalf("host %d never says %s: %s%s", i, pattern, probe.stdout.String(), probe.stderr.String())
+			h.t.Fatalf("status of host %d never matched %s: %s%s", i, pattern, probe.stdout.String(), probe.stderr.String())
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
@@ -99,8 +99,8 @@ const (
 	backupPublic = "age1mupxlej3jzc8eafj0plzefwn0y97gll2fr3yvjn0vcqqnur965sq04xr8u"
 )
 
-// TestRestore is the fire: every voter burns. What is left is a backup, the root
-// key, and ordinary hosts; or the backup with keys, and an empty machine.
+// TestRestore loses every voter, and restores the fleet on an ordinary host from a backup and
+// the root key.
 func TestRestore(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -143,7 +143,7 @@ func TestRestore(t *testing.T) {
 	}
 	must("param", "put", "/app/password", "--secret", "--file", secret)
 
-	// One that the voter makes by itself is what will be left.
+	// The restore will use a scheduled backup.
 	safe := filepath.Join(h.dir, "safe")
 	if err := os.Mkdir(safe, 0o700); err != nil {
 		t.Fatal(err)
@@ -164,7 +164,7 @@ func TestRestore(t *testing.T) {
 	if out := must("backup", "create", keys, "--with-keys", "--recipient", backupPublic, "--data-dir", h.data(1)); !strings.Contains(out, "keys of      host1\n") {
 		t.Errorf("backup with keys: %s", out)
 	}
-	join(4) // knows nothing of a fire
+	join(4) // joins after the backup
 	must("node", "label", "host3", "late=yes")
 	restore := func(i int, file string, more ...string) []string {
 		return append([]string{"backup", "restore", file, "--identity", identity, "--root-key", root, "--data-dir", h.data(i)}, more...)
@@ -182,37 +182,37 @@ func TestRestore(t *testing.T) {
 	h.halt(2)
 	mustFail(64, `confirm with --yes`, restore(2, plain)...)
 	if !strings.Contains(w.stderr.String(), "host1 (unreachable)") || !strings.Contains(w.stderr.String(), "newer hosts must join again") {
-		t.Errorf("before the question: %s", w.stderr.String())
+		t.Errorf("before the prompt: %s", w.stderr.String())
 	}
-	moved := safe + ".moved" // the disk of backups is in another machine now
+	moved := safe + ".moved" // simulate moving the backup disk to another machine
 	if err := os.Rename(safe, moved); err != nil {
 		t.Fatal(err)
 	}
 	must(restore(2, filepath.Join(moved, filepath.Base(scheduled[0])), "--yes")...)
-	if said := w.stderr.String(); !strings.Contains(said, "backup schedule daily was restored, but cannot run: there is no directory "+safe) {
-		t.Errorf("of the schedule: %s", said)
+	if said := w.stderr.String(); !strings.Contains(said, "backup schedule daily was restored, but cannot run: backup directory "+safe+" does not exist") {
+		t.Errorf("backup schedule warning: %s", said)
 	}
 	mustFail(1, `already has a quorum log`, restore(2, plain, "--yes")...)
 	h.start(2)
 	h.wait(2, `voter`)
 
 	w.vars["FLEET_ADDRESS"] = h.at(2)
-	// Of a host that is not heard yet the answer stands apart.
+	// Wait until host3 is online; otherwise its result is printed separately.
 	for end := time.Now().Add(time.Minute); !regexp.MustCompile(`host3 .*Online`).MatchString(must("node", "ls")) && time.Now().Before(end); {
 		time.Sleep(100 * time.Millisecond)
 	}
 	if got := must("run", "--node", "host[2-3]", "--", "echo after"); got != "host[2-3] (2)\n  after\n" {
-		t.Errorf("after the fire: %q", got)
+		t.Errorf("after the restore: %q", got)
 	}
 	nodes := must("node", "ls")
 	if !strings.Contains(nodes, "disk=ssd") || strings.Contains(nodes, "late=yes") || strings.Contains(nodes, "host4") {
-		t.Errorf("what was restored:\n%s", nodes)
+		t.Errorf("restored hosts:\n%s", nodes)
 	}
 	if got := must("param", "get", "/app/password"); got != "c4n4ry-of-restore\n" {
-		t.Errorf("a secret, opened by a host that never voted: %q", got)
+		t.Errorf("secret decrypted by a host that was never a voter: %q", got)
 	}
 	if got := must("param", "ls", "--exposed", "-o", "name"); got != "/app/password\n" {
-		t.Errorf("what the burnt voter could read: %q", got)
+		t.Errorf("secrets exposed to the lost voter: %q", got)
 	}
 	if err := os.WriteFile(secret, []byte("c4n4ry-of-restore, changed\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -226,7 +226,7 @@ func TestRestore(t *testing.T) {
 		t.Errorf("commands:\n%s", out)
 	}
 
-	// The voter was not burnt after all: nobody believes it.
+	// The lost voter returns, and no host trusts it.
 	if err := os.Rename(burnt, h.data(1)); err != nil {
 		t.Fatal(err)
 	}
@@ -234,8 +234,7 @@ func TestRestore(t *testing.T) {
 	h.wait(1, `recovered by force without this host, as epoch 2`)
 }
 
-// forms is how a text may stand somewhere: as it is, or in base64, in which it has
-// three forms.
+// encodings returns text as plaintext and in its three possible base64 alignments.
 func forms(text string) [][]byte {
 	all := [][]byte{[]byte(text)}
 	for i := range 3 {
@@ -254,8 +253,8 @@ func holds(b []byte, text string) bool {
 	return false
 }
 
-// nowhere holds that a secret is in no file below a directory: no log, snapshot,
-// backup or journal.
+// assertSecretAbsent fails if any file under dir, such as a log, snapshot, backup or journal,
+// contains secret.
 func nowhere(t *testing.T, dir, secret string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
@@ -263,7 +262,7 @@ func nowhere(t *testing.T, dir, secret string) {
 			return nil //nolint:nilerr // a file that has just gone holds nothing
 		}
 		if b, err := os.ReadFile(path); err == nil && holds(b, secret) {
-			t.Errorf("%s holds a secret in clear", path)
+			t.Errorf("%s contains a plaintext secret", path)
 		}
 		return nil
 	})
@@ -272,7 +271,7 @@ func nowhere(t *testing.T, dir, secret string) {
 	}
 }
 
-// TestRestoreWithKeys is an empty machine that becomes the lost voter again.
+// TestRestoreWithKeys restores a lost voter's identity on an empty machine.
 func TestRestoreWithKeys(t *testing.T) {
 	w, h := newWorld(t), newHosts(t)
 	w.Now = time.Now
@@ -301,9 +300,9 @@ func TestRestoreWithKeys(t *testing.T) {
 	h.start(1)
 	h.wait(1, `reached, last answer`)
 	if out := must("node", "ls"); !strings.Contains(out, "disk=ssd") {
-		t.Errorf("what was restored:\n%s", out)
+		t.Errorf("restored state:\n%s", out)
 	}
 	if got := must("run", "--all", "--", "echo after"); got != "after\n" {
-		t.Errorf("after the fire: %q", got)
+		t.Errorf("after the restore: %q", got)
 	}
 }

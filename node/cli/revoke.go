@@ -81,10 +81,10 @@ func (e *env) revokeByName(c *cli.Context, name string) error {
 	})(c)
 }
 
-// withoutFirst is the same call without its first argument.
+// withoutFirst returns a copy of c without its first argument.
 func withoutFirst(c *cli.Context) *cli.Context {
 	set := flag.NewFlagSet(c.Command.Name, flag.ContinueOnError)
-	_ = set.Parse(append([]string{"--"}, c.Args().Tail()...)) // there are no flags in it
+	_ = set.Parse(append([]string{"--"}, c.Args().Tail()...)) // cannot fail: there are no flags
 	rest := cli.NewContext(c.App, set, c)
 	rest.Command = c.Command
 	return rest

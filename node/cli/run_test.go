@@ -13,7 +13,7 @@ import (
 	"fleet/node/devfleet"
 )
 
-// What people type, pipe and save reaches the hosts as it was meant.
+// Arguments, stdin and script files reach the hosts intact.
 func TestWhatReachesTheHosts(t *testing.T) {
 	w, _ := startFleet(t, 2, 1)
 	answer := func(want string, args ...string) {
@@ -35,7 +35,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	answer(fmt.Sprint("/ ", os.Geteuid()), "run", "--all", "--", "echo", "/", "$(id -u)")
 	w.check(t, 0, `/a/\*\n  b`, `the hosts will run: printf '%s\\n' /a/\* b\n`, "run", "--all", "--", "printf", `'%s\n'`, "/a/* b")
 
-	// Input, any bytes of it.
+	// Arbitrary bytes on stdin.
 	input := make([]byte, sending.MaxInput)
 	for i := range input {
 		input[i] = byte(rand.Uint32())
@@ -52,7 +52,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	w.stdin.WriteString("echo not me\n")
 	answer(`0`, "run", "--all", "--", "wc -c")
 	if w.stdin.Len() == 0 {
-		t.Error("input was read that nobody asked for")
+		t.Error("stdin was read without --stdin")
 	}
 
 	// Scripts, their arguments and their input.
@@ -74,7 +74,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	save("echo a\necho \xe9\n")
 	w.check(t, 64, `^$`, `cannot send --script: line 2 is not UTF-8`, "run", "--all", "--script", file)
 
-	// Long ones.
+	// Scripts and input at the size limit.
 	save("# " + strings.Repeat("x", sending.MaxScript-10) + "\necho x")
 	answer(`x`, "run", "--all", "--script", file)
 	w.stdin.Write(input)
@@ -83,13 +83,13 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	save(strings.Repeat("x", sending.MaxScript+1))
 	w.check(t, 1, `^$`, `has 131073 bytes, which exceeds the limit of 128 KiB`, "run", "--all", "--script", file)
 
-	// A comment stands beside what ran.
+	// The comment is shown next to the command.
 	answer(`x`, "run", "--all", "--comment", "apt-get update", "--", "echo x")
 	w.check(t, 0, `echo x +apt-get update\n`, ``, "command", "ls", "--limit", "1")
 	w.check(t, 0, `(?m)^what +echo x\ncomment +apt-get update$`, ``, "command", "show", "last")
 	w.check(t, 0, ``, `^rerunning on node\[01-02\] \(2\): echo x\n`, "command", "rerun", "last")
 
-	// A credential may be a value.
+	// FLEET_CREDENTIAL can hold the credential itself.
 	key, err := os.ReadFile(w.vars["FLEET_CREDENTIAL"])
 	if err != nil {
 		t.Fatal(err)
@@ -98,7 +98,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	answer(`x`, "run", "--all", "--", "echo x")
 	w.check(t, 0, `(?m)^used +FLEET_CREDENTIAL$`, ``, "whoami")
 
-	// "last" is one's own.
+	// "last" means the caller's own most recent command.
 	other := filepath.Join(t.TempDir(), "other")
 	w.check(t, 0, ``, ``, "operator", "add", "other", "--new", other, "--may", "SendCommand,CancelCommand")
 	w.check(t, 1, ``, `other has not sent any commands yet\nhint: +list those of all operators with: fleet command ls`, "command", "cancel", "last", "--credential", other)
@@ -107,7 +107,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	w.check(t, 0, ``, `: echo theirs\n`, "command", "rerun", "last", "--credential", other)
 }
 
-// Hosts are named alike wherever they are, and as people keep them.
+// All commands accept the same host syntax, including host list files.
 func TestHostsAreNamedAlike(t *testing.T) {
 	w, _ := startFleet(t, 4, 1, func(o *devfleet.Options) { o.AskFrom = 3 })
 	file := filepath.Join(t.TempDir(), "hosts.txt")
@@ -137,10 +137,10 @@ func TestHostsAreNamedAlike(t *testing.T) {
 	w.check(t, 0, ``, ``, "run", "--all", "--", "true")
 	w.check(t, 0, `(?s)node02.*node03`, ``, "command", "show", "last", "--node", "node[02-03]")
 	if strings.Contains(w.stdout.String(), "node04") {
-		t.Errorf("a host that was not asked for: %s", w.stdout.String())
+		t.Errorf("output includes a host that was not selected: %s", w.stdout.String())
 	}
 
-	// From how many hosts on it asks is the fleet's to say.
+	// The fleet's ask-from setting determines how many hosts trigger the prompt.
 	w.InTTY = true
 	w.stdin.WriteString("n\n")
 	w.check(t, 1, `^$`, `^Run on 4 hosts\? \[y/N\] error: aborted\n`, "run", "--all", "--", "echo x")

@@ -10,8 +10,8 @@ import (
 	"fleet/node/cli/kit"
 )
 
-// runsDocument reports whether a line of fleet run is for a document: then its
-// flags may stand behind the hosts. rest is what follows the flags so far.
+// runsDocument reports whether a "fleet run" command line runs a document, in which case flags
+// may follow the hosts. rest holds the arguments not yet parsed.
 func runsDocument(flags, rest []string) bool {
 	is := func(arg string) bool {
 		name, _, _ := strings.Cut(arg, "=")
@@ -37,9 +37,8 @@ func (l *line) joinPaths(command []string) {
 	}
 }
 
-// runWord looks at the first of args, a word without a dash before it. Where no flag
-// has said on which hosts, it says so, as --node does; else the command begins with it,
-// and it is not ours.
+// runWord handles args[0], a positional argument of "fleet run". If no flag has selected
+// hosts, it is consumed as the value of --node. Otherwise it starts the remote command.
 func (l *line) runWord(args []string) (ours bool, err error) {
 	word, dashes := args[0], slices.Contains(args, "--")
 	switch {
@@ -61,8 +60,8 @@ func (l *line) runWord(args []string) (ours bool, err error) {
 	return false, nil
 }
 
-// checkRun refuses a word in the place of the hosts that nothing follows which could
-// run there: it may be the command, and the hosts forgotten.
+// checkRun rejects a hosts argument with no command, script or document. The user may have
+// typed the command and forgotten the hosts.
 func (l *line) checkRun() error {
 	brings := func(flag string) bool {
 		return strings.HasPrefix(flag, "--script=") || strings.HasPrefix(flag, "--document=")

@@ -25,27 +25,25 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// The scripts of testdata/script run the real program, as a process, the way a
-// person or another script runs it: exit codes, both streams, environment,
-// files and terminals are the real ones. Each command has a script of its own
-// name (TestEveryCommandHasAScript). All but those that start a fleet of their
-// own speak to one fleet of three hosts, so a script must not change what
-// another relies on: it labels, adds and removes only things that it made. They
-// run at once, as one operator: "last" may be a command of another script.
-// The scripts sso-* and login-sso share a second fleet of one host, which has their providers.
+// The scripts in testdata/script run the real binary as a process, with real exit codes,
+// streams, environment, files and terminals. Each command has a script named after it
+// (TestEveryCommandHasAScript). Unless they start their own, scripts share one fleet of three
+// hosts, so a script may label, add and remove only objects that it created. They run
+// concurrently as one operator, so "last" may be another script's command. The scripts sso-*
+// and login-sso share a second fleet of one host, which has their providers.
 //
-// Beside testscript's own commands there are:
+// In addition to testscript's own commands, scripts can use:
 //
-//	exits CODE PROGRAM ARGS...     it ends with CODE
-//	until PATTERN PROGRAM ARGS...  it is run until its stdout matches
-//	await FILE                     FILE appears
-//	source FILE                    the exports of FILE, as a shell's "."
-//	capture NAME                   NAME is the trimmed stdout of the last program
+//	exits CODE PROGRAM ARGS...     requires the exit code CODE
+//	until PATTERN PROGRAM ARGS...  retries until stdout matches
+//	await FILE                     waits until FILE exists
+//	source FILE                    loads the exports in FILE, like a shell's "."
+//	capture NAME                   sets NAME to the trimmed stdout of the last program
 //	idp                            starts an OIDC provider: see scriptProvider
 //	browser [-paste] USER GROUP... logs in at the next link: see scriptBrowser
 //
-// and the variables DEV (the shared fleet's directory), DOCS (the manual), PORT (a free
-// port) and FLEET_* for that fleet. The condition [console] holds if the web console was built.
+// and the variables DEV (the shared fleet's directory), DOCS (the manual), PORT (a free port)
+// and FLEET_* for that fleet. The condition [console] holds if the web console was built.
 
 const scriptDir = "testdata/script"
 
@@ -177,7 +175,7 @@ func scriptExits(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// scriptDeadline bounds waiting in a script, on a busy machine too.
+// scriptDeadline bounds each wait in a script, with room for a busy machine.
 const scriptDeadline = time.Minute
 
 func scriptUntil(ts *testscript.TestScript, neg bool, args []string) {
@@ -236,10 +234,10 @@ func scriptCapture(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Setenv(args[0], strings.TrimSpace(ts.ReadFile("stdout")))
 }
 
-// commandWords are the names on the way to a command: "node", "ls".
+// commandWords returns the words of a command path: "node", "ls".
 func commandWords(path []*cli.Command) []string { return kit.Names(path) }
 
-// Who adds a command is told here what it needs.
+// A new command fails this test until it has a script.
 func TestEveryCommandHasAScript(t *testing.T) {
 	leaves(newWorld(t).commands(), nil, func(path []*cli.Command) {
 		if path[len(path)-1].Hidden {
@@ -260,7 +258,7 @@ func TestEveryCommandHasAScript(t *testing.T) {
 	})
 }
 
-// Help texts of commands that there are no more are not kept.
+// The golden help file of a removed command must be deleted.
 func TestNoHelpWithoutACommand(t *testing.T) {
 	known := []string{"fleet.txt"}
 	var walk func(tree []*cli.Command, prefix string)

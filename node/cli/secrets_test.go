@@ -7,7 +7,7 @@ import (
 	"fleet/node/cli/kit"
 )
 
-// A key in the place of a name is in no error: logs of CI systems are read by many.
+// A key passed in place of a name must not appear in errors, because CI logs are widely readable.
 func TestNoErrorShowsASecret(t *testing.T) {
 	const (
 		seed       = "4P/dEhUjW9erdToZUydJuGCKBwieNvEdaqv+vmhcKQU="
@@ -55,7 +55,7 @@ func TestNoErrorShowsASecret(t *testing.T) {
 		}
 		for _, secret := range []string{seed, token[7:], ageKey[16:], "EIsecret", phrase} {
 			if strings.Contains(said, secret) {
-				t.Errorf("%s, %s: it is in the error: %s", tt.variable, tt.line, said)
+				t.Errorf("%s, %s: the error contains the secret: %s", tt.variable, tt.line, said)
 			}
 		}
 	}

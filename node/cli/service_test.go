@@ -20,9 +20,9 @@ import (
 	"fleet/node/system/service"
 )
 
-// fakeService is a service manager whose service is what the test starts.
+// fakeService is a service manager that the test controls.
 type fakeService struct {
-	refuses error // of Check
+	refuses error // returned by Check
 	status  service.Status
 	start   func()
 	log     []string
@@ -116,7 +116,7 @@ func wantParts(t *testing.T, text string, parts ...string) {
 	}
 }
 
-// withService gives a world a service manager and a place for its configuration.
+// withService returns a world with a service manager, and its configuration directory.
 func withService(t *testing.T, f *fakeService) (*world, string) {
 	t.Helper()
 	w := newWorld(t)
@@ -155,8 +155,8 @@ func TestInitStartsTheService(t *testing.T) {
 	}
 	wantParts(t, string(b), "version: 1\n", `data-dir: "`+data+`"`, `listen: "`+addr+`"`, `level: "warn"`)
 
-	// Whoever asks without naming the socket finds it by the same file; root
-	// changes the level at run time.
+	// Without --socket, commands find the socket through the configuration file. Root can change
+	// the log level at run time.
 	if code := w.run(t, "status"); code != 0 || !strings.Contains(w.stdout.String(), "host1") {
 		t.Errorf("status: exit %d\n%s%s", code, w.stdout.String(), w.stderr.String())
 	}
@@ -180,40 +180,40 @@ func TestInitStartsTheService(t *testing.T) {
 		t.Errorf("the profile: %v, %v", info, err)
 	}
 
-	// Who types it again is told that all is done.
+	// Repeating init reports that there is nothing to do.
 	if code := w.run(t, args...); code != 0 || !strings.Contains(w.stdout.String(), "service     runs: there is nothing left to do") || f.called() != "install start" {
 		t.Errorf("again: exit %d, calls %s\n%s%s", code, f.called(), w.stdout.String(), w.stderr.String())
 	}
 
-	// A second host of this machine would take the service away from the first.
+	// A second init on this machine must not take over the first host's service.
 	w.vars["FLEET_CONFIG"] = filepath.Join(dir, "other.yaml")
 	code := w.run(t, "init", "--name", "other", "--root-key", filepath.Join(dir, "k2"), "--data-dir", filepath.Join(dir, "d2"), "--listen", testcheck.FreeAddress(t))
 	if code != 1 || !strings.Contains(w.stderr.String(), "uses another data directory: "+data) {
 		t.Errorf("a second host: exit %d: %s", code, w.stderr.String())
 	}
 	if _, err := os.Stat(filepath.Join(dir, "k2")); err == nil {
-		t.Error("it was refused after the root key was written")
+		t.Error("init failed only after writing the root key")
 	}
 }
 
-// gonePipe is a reader that has gone: fleet init | grep -q x.
+// brokenPipe simulates a reader that has exited: fleet init | grep -q x.
 type gonePipe struct{}
 
 func (gonePipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 
-// TestEnrolmentIsFinished: neither a reader that has gone nor a power cut after the
-// enrolment leaves a host that is enrolled and off.
+// TestEnrolmentIsFinished checks that neither a closed stdout nor a power failure after
+// enrollment leaves a host enrolled but not started.
 func TestEnrolmentIsFinished(t *testing.T) {
 	f := &fakeService{}
 	w, dir := withService(t, f)
-	w.ReadyTimeout = time.Millisecond // no agent comes
+	w.ReadyTimeout = time.Millisecond // no agent will start
 	args := []string{"fleet", "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1",
 		"--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t)}
 	w.Out = gonePipe{}
 	if code := w.main(t.Context(), args); code == 0 || f.called() != "install start" {
 		t.Errorf("without a reader: exit %d, calls %q\n%s", code, f.called(), w.stderr.String())
 	}
-	if err := os.Remove(w.vars["FLEET_CONFIG"]); err != nil { // the power cut came before it
+	if err := os.Remove(w.vars["FLEET_CONFIG"]); err != nil { // simulate a power failure before the file was written
 		t.Fatal(err)
 	}
 	if code := w.main(t.Context(), args); code == 0 || f.called() != "install start install start" {
@@ -224,7 +224,7 @@ func TestEnrolmentIsFinished(t *testing.T) {
 	}
 }
 
-// Names may repeat, but who joins under one that is taken is told.
+// Host names need not be unique, but joining with a duplicate prints a warning.
 func TestJoinUnderATakenName(t *testing.T) {
 	host := func() (*world, string) {
 		f := &fakeService{}
@@ -245,13 +245,13 @@ func TestJoinUnderATakenName(t *testing.T) {
 	}
 	for _, tt := range []struct {
 		name string
-		told int // times
+		told int // expected number of warnings
 	}{{"web1", 1}, {"web2", 0}} {
 		w, dir := host()
 		code := w.run(t, "join", "--token-file", token, "--node-name", tt.name, "--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t))
 		told := regexp.MustCompile(`another host is also named web1 \(mi-[0-9a-f]{17}\): .*fleet node rename mi-[0-9a-f]{17} NAME\n`).FindAllString(w.stderr.String(), -1)
 		if code != 0 || len(told) != tt.told || strings.Count(w.stderr.String(), "another host") != tt.told {
-			t.Errorf("join as %s: exit %d, told %q\n%s%s", tt.name, code, told, w.stdout.String(), w.stderr.String())
+			t.Errorf("join as %s: exit %d, warnings %q\n%s%s", tt.name, code, told, w.stdout.String(), w.stderr.String())
 		}
 	}
 }
@@ -285,7 +285,7 @@ func TestServiceIsRefusedBeforeAnythingIsDone(t *testing.T) {
 			wantParts(t, w.stderr.String(), tt.want...)
 			for _, p := range []string{key, data} {
 				if _, err := os.Stat(p); err == nil {
-					t.Errorf("%s was made", p)
+					t.Errorf("%s was created", p)
 				}
 			}
 			if f.called() != "" {
@@ -325,7 +325,7 @@ func TestAgentThatDoesNotStayUp(t *testing.T) {
 		"the host is enrolled and its service is installed, but its agent does not stay running (activating (auto-restart), exit-code)",
 		"last lines of the agent's log:\n  error: cannot listen \\x1b[31m\n", "journalctl -u fleet", "systemctl restart fleet",
 	)
-	// Once mended, the same host is taken up again.
+	// On a data directory that is not enrolled, agent --service suggests fleet init.
 	f.start = nil
 	if code := w.run(t, "agent", "--service", "--data-dir", filepath.Join(dir, "none")); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "fleet init") {
 		t.Errorf("agent --service without a host: exit %d: %s", code, w.stderr.String())
@@ -349,7 +349,7 @@ func serveLocal(t *testing.T, dir string, agent api.Local) string {
 	return socket
 }
 
-// lonely is an agent that no voter answers.
+// isolatedAgent is an agent that cannot reach any voter.
 type lonely struct{ api.Local }
 
 func (lonely) LocalStatus() fleet.LocalStatus {
@@ -367,7 +367,7 @@ func TestAgentWithoutAVoter(t *testing.T) {
 	if code != kit.ExitNoQuorum || !strings.Contains(w.stderr.String(), "no voter responded within 0.5s; the agent keeps trying") {
 		t.Errorf("exit %d: %s", code, w.stderr.String())
 	}
-	if f.called() != "install restart" { // it ran already
+	if f.called() != "install restart" { // the service was already running
 		t.Errorf("calls %s", f.called())
 	}
 }

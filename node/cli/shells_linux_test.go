@@ -76,13 +76,13 @@ func startTerminal(t *testing.T, dir string, env []string, args ...string) *term
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
-		<-done // the last process of the terminal has gone
+		<-done // all processes on the terminal have exited
 		_ = ptmx.Close()
 	})
 	return x
 }
 
-// await waits until text stands in the output since the last call.
+// await waits until text appears in the output since the last call.
 func (x *terminal) await(text string) {
 	x.t.Helper()
 	deadline := time.NewTimer(time.Minute)
@@ -116,8 +116,8 @@ func (x *terminal) typed(keys string) {
 type shell struct {
 	name string
 	args []string
-	// load makes the shell say ready when the completion is there. The word is
-	// put together so that its echo is not taken for it.
+	// load loads the completion and prints "ready". The word is split so that the terminal's echo
+	// of the command does not match.
 	load string
 }
 
@@ -140,13 +140,12 @@ func (s shell) start(t *testing.T, dir, path, socket string) *terminal {
 	return x
 }
 
-// complete types a line and the key that completes it, and answers what the
-// line is then: it is made an argument of echo.
+// complete types a line and Tab, and returns the completed line by passing it to echo.
 func (x *terminal) complete(line string) string {
 	x.t.Helper()
 	const begin, end = "begin:", ":end"
 	x.typed(line + "\t")
-	// What comes next is typed ahead; shells read it after they completed.
+	// These keys are typed ahead; the shell reads them after completing.
 	x.typed("\x05" + ":e''nd" + "\x01" + "echo b''egin:" + "\r")
 	x.await(begin)
 	deadline := time.NewTimer(time.Minute)
@@ -169,7 +168,7 @@ func (x *terminal) complete(line string) string {
 	}
 }
 
-// The real shells complete at a real terminal.
+// Completion works in real shells on a pseudo-terminal.
 func TestShellsComplete(t *testing.T) {
 	socket := testAgent(t)
 	for _, s := range realShells {
@@ -208,8 +207,7 @@ func TestShellsComplete(t *testing.T) {
 	}
 }
 
-// The scripts evaluate nothing, even if the program that they ask were made to
-// answer with names that it ought to have held back.
+// The completion scripts must not evaluate candidates, even if the binary returns unsafe names.
 func TestShellsEvaluateNothing(t *testing.T) {
 	for _, s := range realShells {
 		t.Run(s.name, func(t *testing.T) {
@@ -224,10 +222,10 @@ func TestShellsEvaluateNothing(t *testing.T) {
 			x.await("ready")
 			x.typed("fleet node show zu\t")
 			await(t, filepath.Join(dir, "asked"))
-			x.typed("\x05\x15echo do''ne\r") // to its end and away with it: nothing of the line is run
+			x.typed("\x05\x15echo do''ne\r") // Ctrl-E and Ctrl-U discard the line without running it
 			x.await("done")
 			if _, err := os.Stat(filepath.Join(dir, "PWNED")); err == nil {
-				t.Error("a word that was offered ran a command")
+				t.Error("a completion candidate was executed")
 			}
 		})
 	}

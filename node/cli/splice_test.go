@@ -11,8 +11,8 @@ import (
 	"fleet/node/identity"
 )
 
-// On a host that is not of the quorum, with a credential whose addresses do not
-// answer from there, every command goes through that host's agent by itself.
+// On a host outside the quorum, if the credential's addresses are unreachable, commands
+// automatically connect through the local agent.
 func TestOrdinaryHost(t *testing.T) {
 	w, f := startFleet(t, 4, 3)
 	cred := f.Credential()
@@ -33,11 +33,11 @@ func TestOrdinaryHost(t *testing.T) {
 		"run --all -- echo hello": "hello", "node ls": "node04", "quorum ls": "leader", "status": "3 of 3 voters answer",
 		"activation create --expires 1h --limit 1": "fleet1_",
 	} {
-		if err := os.WriteFile(path, before, 0o600); err != nil { // the addresses that were learnt are forgotten
+		if err := os.WriteFile(path, before, 0o600); err != nil { // discard the learned addresses
 			t.Fatal(err)
 		}
 		code := host.run(t, words(args)...)
-		// An election in between is none of this test's business.
+		// Retry if a leader election is in progress.
 		for deadline := time.Now().Add(time.Minute); code == kit.ExitNoQuorum && time.Now().Before(deadline); {
 			code = host.run(t, words(args)...)
 		}
@@ -45,7 +45,7 @@ func TestOrdinaryHost(t *testing.T) {
 			t.Errorf("%s: exit %d: %s%s", args, code, host.stdout.String(), host.stderr.String())
 		}
 	}
-	// What the quorum says of its addresses is kept for the next time.
+	// The voters' addresses are saved for the next connection.
 	if kept, err := identity.LoadCredential(path); err != nil || len(kept.Addresses) != 4 {
 		t.Errorf("addresses kept: %v, %v; want the voters' three and the old one", kept.Addresses, err)
 	}

@@ -15,7 +15,7 @@ import (
 	"fleet/node/system/service"
 )
 
-// enrolled is a world with a host that founded a fleet and a service for it.
+// enrolled returns a world whose host has run init and has a fake service.
 func enrolled(t *testing.T) (w *world, f *fakeService, dir string) {
 	t.Helper()
 	f = &fakeService{}
@@ -41,14 +41,14 @@ func TestUninstall(t *testing.T) {
 	w.InTTY = true
 	w.stdin.WriteString("n\n")
 	if code := w.run(t, "uninstall", "--force", "--purge"); code == 0 || f.called() != "" {
-		t.Errorf("a no: exit %d, %s\n%s", code, f.called(), w.stderr.String())
+		t.Errorf("declined: exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
 	wantParts(t, w.stderr.String(),
 		"removes  /etc/systemd/system/fleet.service\n", "removes  fleet's files in "+data, "removes  "+file+"\n",
 		"stops    the service", "WARNING  host1 is a voter: 0 of 1 voters will remain",
 	)
 	if _, err := os.Stat(filepath.Join(data, "FORMAT")); err != nil {
-		t.Errorf("after a no: %v", err)
+		t.Errorf("after declining: %v", err)
 	}
 
 	if code := w.run(t, "uninstall", "--force", "--yes"); code != 0 || f.called() != "uninstall" {
@@ -58,7 +58,7 @@ func TestUninstall(t *testing.T) {
 		t.Errorf("without --purge: %v", err)
 	}
 	if strings.Contains(w.stderr.String(), "fleet node rm") {
-		t.Errorf("there is no fleet left in which a row stays:\n%s", w.stderr.String())
+		t.Errorf("the only voter must not be reported as still registered:\n%s", w.stderr.String())
 	}
 
 	w.succeeds(t, "uninstall", "--force", "--yes", "--purge")
@@ -77,7 +77,7 @@ func TestUninstall(t *testing.T) {
 	}
 }
 
-// What is not a fleet's is never removed, whatever the configuration names.
+// Directories that do not belong to fleet are never removed, whatever the configuration says.
 func TestUninstallKeepsOtherDirectories(t *testing.T) {
 	f := &fakeService{status: service.Status{Installed: true}}
 	w, dir := withService(t, f)
@@ -105,7 +105,7 @@ func TestUninstallWithoutServiceManager(t *testing.T) {
 	}
 }
 
-// An ordinary host has a row with the quorum, which stays.
+// An ordinary host stays registered in the fleet after uninstall.
 func TestUninstallOfAnOrdinaryHost(t *testing.T) {
 	founder, _ := startFleet(t, 1, 1)
 	f := &fakeService{}
@@ -122,7 +122,7 @@ func TestUninstallOfAnOrdinaryHost(t *testing.T) {
 		!strings.Contains(w.stderr.String(), "spare is still registered in fleet dev; remove it from another host with: fleet node rm "+string(host.Node)) {
 		t.Errorf("exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
-	// Of a host that was removed there is no row, and another may have its name.
+	// A removed host is no longer registered, and its name may have been reused.
 	gone := `{"version":1,"how":"` + enrol.GoneRemoved + `","message":"removed","at":0}`
 	placeFile(t, filepath.Join(data, enrol.GoneFile), gone)
 	if code := w.run(t, "uninstall", "--purge", "--yes"); code != 0 || strings.Contains(w.stderr.String(), "is still registered") {

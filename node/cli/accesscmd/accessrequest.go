@@ -103,7 +103,7 @@ func (e *CLI) accessCredential(c *cli.Context, api *client.Client, role string) 
 	if dir == "" || credentials.CheckName(name) != nil {
 		return "", "", kit.Usagef("cannot save the credential as the context %s", name).WithHint("choose a file with --new FILE")
 	}
-	// A context that is the default only because it is alone would stop being that.
+	// A single context is the implicit default. Keep it the default when a second one is added.
 	if all, _ := dir.Contexts(); len(all) == 1 && all[0] != name {
 		if err := dir.Use(all[0]); err != nil {
 			return "", "", err
@@ -131,7 +131,7 @@ func (e *CLI) accessRequest(c *cli.Context) error {
 		return err
 	}
 	var who fleet.GetCallerIdentityResult
-	if ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who) == nil && who.Login != nil { // it is only advice
+	if ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who) == nil && who.Login != nil { // best effort: only used for a note
 		e.Notes([]string{"the lease ends with your login at the latest: on " + kit.Date(who.Until)})
 	}
 	if sending.Opt.Detach.Get(c) {
@@ -183,7 +183,7 @@ func (e *CLI) accessLs(c *cli.Context, api *client.Client) error {
 	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
 }
 
-// requestStatus says what became of a request, or of the lease that it yielded.
+// requestStatus describes the status of a request, or of the resulting lease.
 func requestStatus(v *fleet.ExecutionView, leases []fleet.LeaseView) string {
 	if denial := approvals.Denial(v.Approval); denial != nil {
 		return "Denied by " + string(denial.Person)

@@ -16,7 +16,8 @@ import (
 	"fleet/node/operator/approvals"
 )
 
-// digestPrefix is long enough that nobody can search for a second subject that has it.
+// digestPrefix matches a digest prefix long enough to make finding a second approval subject
+// with the same prefix infeasible.
 var digestPrefix = kit.OnFirstUse(`^[0-9a-f]{16,64}$`)
 
 func (e *CLI) ApproveCommand() *cli.Command {
@@ -69,9 +70,9 @@ func (e *CLI) approve(c *cli.Context) error {
 		switch {
 		case !c.IsSet(flag):
 		case c.NArg() == 0:
-			return kit.Usagef("--%s requires the ID of a request", flag).WithHint("list the requests that wait with: fleet approve")
+			return kit.Usagef("--%s requires the ID of a request", flag).WithHint("list pending requests with: fleet approve")
 		case flag != "show" && opt.Show.Get(c):
-			return kit.Usagef("--%s cannot be used with --show, which does not answer", flag)
+			return kit.Usagef("--%s cannot be used with --show, which only prints the request", flag)
 		}
 	}
 	switch {
@@ -128,7 +129,7 @@ func targetText(v *fleet.ExecutionView, hostName func(string) string) string {
 
 // waitingChildren names the child runs of the argument that wait for an approval, or returns "".
 func waitingChildren(c *cli.Context, api *client.Client) string {
-	all, _ := approvals.WaitingBelow(c.Context, api, c.Args().First()) // it only adds to another message
+	all, _ := approvals.WaitingBelow(c.Context, api, c.Args().First()) // best effort: only adds detail to another message
 	if len(all) == 0 {
 		return ""
 	}
@@ -150,7 +151,7 @@ func findRequest(c *cli.Context, api *client.Client) (*approvals.Request, error)
 		return r, err
 	}
 	if children := waitingChildren(c, api); children != "" {
-		return nil, fleet.Errorf(fleet.Conflict, "it is the child runs of %.8s that wait for approval: %s", c.Args().First(), children).
+		return nil, fleet.Errorf(fleet.Conflict, "the pending approvals belong to the child runs of %.8s: %s", c.Args().First(), children).
 			WithHint("answer each by its own ID; list them with: fleet approve")
 	}
 	if err != nil {
@@ -158,7 +159,7 @@ func findRequest(c *cli.Context, api *client.Client) (*approvals.Request, error)
 	}
 	v := &r.Execution
 	return nil, fleet.Errorf(fleet.Conflict, "%s has not asked for an approval; its status is %s", kit.ShortRunID(v), v.Status).
-		WithHint("list the requests that wait with: fleet approve")
+		WithHint("list pending requests with: fleet approve")
 }
 
 func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
@@ -264,7 +265,7 @@ func (e *CLI) deny(c *cli.Context, api *client.Client) error {
 	return nil
 }
 
-// alreadyApproved is the error for who comes too late to prevent an approval.
+// alreadyApproved returns the error for denying or withdrawing a request that is already approved.
 func alreadyApproved(v *fleet.ExecutionView) error {
 	late := fleet.Errorf(fleet.Conflict, "request %s is already approved; its status is %s", kit.ShortRunID(v), v.Status)
 	switch {

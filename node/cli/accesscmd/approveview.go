@@ -1,7 +1,7 @@
 package accesscmd
 
-// What an approver reads. Nothing of a subject is cut or left out, and no text in it can
-// imitate the lines around it.
+// This file renders a request for its approvers. Nothing in the signed subject is truncated or
+// omitted, and its text cannot spoof the surrounding lines.
 
 import (
 	"fmt"
@@ -18,8 +18,8 @@ import (
 	"fleet/node/operator/approvals"
 )
 
-// visible returns text as one line, with a code for each character that shows nothing or
-// looks like a space without being one.
+// visible returns text as one line, replacing invisible characters and lookalike spaces with
+// their code points.
 func visible(text string) string {
 	var b strings.Builder
 	for _, r := range text {

@@ -144,7 +144,8 @@ Examples:
 	}
 }
 
-// RightsFlags say what an operator may.
+// PermissionFlags returns the flags that set an operator's permissions. until is the usage
+// text of --until.
 func RightsFlags(until string) []cli.Flag {
 	return []cli.Flag{
 		opt.Role.Define("assign `ROLE`; comma-separated or repeated"),
@@ -224,7 +225,7 @@ func (e *CLI) operatorLs(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-// GrantText is what was granted to an operator, for a table.
+// GrantText formats an operator's permissions for a table.
 func GrantText(may []string) string {
 	if slices.Contains(may, authz.All) {
 		return "everything"
@@ -314,7 +315,7 @@ func (e *CLI) operatorAdd(c *cli.Context) error {
 	return add(by)
 }
 
-// printRights says what an operator may now; path is that of a new credential.
+// printPermissions prints an operator's current permissions. path is the new credential file, if any.
 func (e *CLI) printRights(c *cli.Context, made *fleet.CreateOperatorResult, path string) error {
 	o := made.Operator
 	return e.Print(c, kit.Result{Value: made, Names: []string{string(o.Name)}, Table: func(w io.Writer) {

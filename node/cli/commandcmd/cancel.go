@@ -55,7 +55,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 	}
 	for _, set := range kit.Opt.Node.Get(c) {
 		if strings.Trim(set, ", ") == "" {
-			return kit.Usagef("--node is empty") // must not mean all of them
+			return kit.Usagef("--node is empty") // an empty value must not select all hosts
 		}
 	}
 	unbounded := c.Context
@@ -77,7 +77,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 			return err
 		}
 	}
-	// What has come is told, also when the waiting was cut short.
+	// Report the results so far, even if the wait was interrupted.
 	c.Context = context.WithoutCancel(unbounded)
 	d, err := run.Describe(c.Context, api, id)
 	if err != nil {
@@ -108,7 +108,7 @@ func have(hosts int) string {
 	return fmt.Sprintf("%d hosts have", hosts)
 }
 
-// AwaitCancelled waits until these targets, or all, have ended.
+// AwaitCancelled waits until the command has finished on nodes, or on all targets if nodes is empty.
 func (e *CLI) AwaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
 	return run.AwaitCancelled(ctx, api, id, nodes, func(missing []string) {
 		fmt.Fprintf(e.Err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
@@ -116,7 +116,7 @@ func (e *CLI) AwaitCancelled(ctx context.Context, api *client.Client, id fleet.C
 	})
 }
 
-// writeStates writes what became of a command, the hosts of one fate together.
+// writeStates writes a command's results, grouping hosts by status and reason.
 func writeStates(w io.Writer, d *run.Detail) {
 	type fate struct{ state, why string }
 	hosts := map[fate][]string{}

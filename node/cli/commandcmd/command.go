@@ -103,7 +103,7 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 	}
 }
 
-// commandFilters makes SSM's filters of the flags of command ls.
+// commandFilters converts the flags of "command ls" to SSM filters.
 func (e *CLI) commandFilters(c *cli.Context) ([]ssm.CommandFilter, error) {
 	return run.Filter{
 		Status: opt.Status.Get(c), Operator: opt.Operator.Get(c), Document: sending.Opt.Document.Get(c), Since: opt.Since.Get(c), Until: kit.Opt.Until.Get(c),
@@ -235,9 +235,8 @@ func (e *CLI) commandOutput(c *cli.Context) error {
 	return err
 }
 
-// outputOfMany writes one stream of several hosts, each line after the host's
-// name. Those that have none, as they were not among the targets, are named at
-// the end.
+// outputOfMany writes one output stream of several hosts, prefixing each line with the host
+// name. Hosts that were not targets are reported at the end.
 func (e *CLI) outputOfMany(c *cli.Context, api *client.Client, id fleet.CommandID, sets []string) error {
 	nodes, err := kit.ExpandSets(c, api, sets)
 	if err != nil {
@@ -263,7 +262,7 @@ func (e *CLI) outputOfMany(c *cli.Context, api *client.Client, id fleet.CommandI
 	return outcome
 }
 
-// writeOutput writes all that was kept of one stream of one host.
+// writeOutput writes the stored stdout or stderr of one host.
 func (e *CLI) writeOutput(c *cli.Context, api *client.Client, id fleet.CommandID, n *fleet.NodeView, w io.Writer) error {
 	req := fleet.GetCommandOutputRequest{CommandId: id, InstanceId: n.InstanceId, StepName: opt.Step.Get(c)}
 	if opt.Stderr.Get(c) {
@@ -285,12 +284,12 @@ func (e *CLI) writeOutput(c *cli.Context, api *client.Client, id fleet.CommandID
 	return nil
 }
 
-// commandIs explains the argument COMMAND.
+// commandArgHelp explains the argument COMMAND.
 const commandIs = `COMMAND is an ID, a prefix of one (four or more characters), or "last" for your own
 most recent command.`
 
-// reachCommand connects, within --timeout, and finds the command that the first
-// argument means; end closes the connection.
+// resolveCommand connects within --timeout and resolves the first argument to a command ID.
+// end closes the connection.
 func (e *CLI) reachCommand(c *cli.Context) (api *client.Client, id fleet.CommandID, end func(), err error) {
 	if api, end, err = e.ConnectWithin(c); err != nil {
 		return nil, "", nil, err

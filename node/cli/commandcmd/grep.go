@@ -96,10 +96,10 @@ func (e *CLI) grep(c *cli.Context) error {
 	return e.search(c, api, ids, &run.Search{Pattern: pattern, Invert: opt.InvertMatch.Get(c), Matches: []run.Match{}})
 }
 
-// search searches the answers that the commands have by now, and prints what it finds.
+// search searches the output that the commands have so far, and prints the matches.
 func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
 	table, onlyHosts, onlyCounts := kit.Opt.Output.Get(c) == kit.FormTable, opt.Hosts.Get(c), opt.Count.Get(c)
-	var head string // of the lines of the current host
+	var head string // line prefix for the current host
 	if table {
 		s.Each = func(m run.Match) (err error) {
 			if !onlyHosts && !onlyCounts {

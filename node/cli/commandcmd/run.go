@@ -89,7 +89,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 	}, 0, -1, e.run)
 }
 
-// sendFlags say how a command is sent.
+// sendFlags returns the flags that control how a command is sent.
 func sendFlags() []cli.Flag {
 	return []cli.Flag{
 		sending.Opt.DeliverWithin.Default("60s").Define("skip hosts that are not reached within `DURATION` (5s or more) of sending, or of getting a concurrency slot (default 60s)"),

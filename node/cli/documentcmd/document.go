@@ -100,7 +100,7 @@ func showDocument(w io.Writer, v *fleet.DefinitionView) {
 	kit.WriteTables(w, t)
 }
 
-// parametersOf is "NAME=" of each parameter of a document or runbook, with what it is.
+// parametersOf returns "NAME=" with a description for each parameter of a document or runbook.
 func parametersOf(v *fleet.DefinitionView) (all []string) {
 	var parameters map[string]document.Parameter
 	if d, err := document.Parse(v.Bytes()); err == nil {

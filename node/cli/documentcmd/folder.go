@@ -97,7 +97,7 @@ func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 		switch {
 		case f.Change == folders.Remove:
 			removals = append(removals, f.String())
-		case f.Type == folder.Rule: // it is asked before it is kept
+		case f.Type == folder.Rule: // run the query before storing the rule
 			if s, err := compliance.Judge(c.Context, api, "", f.Name, f.Item.Content); err != nil {
 				wrong = append(wrong, fmt.Errorf("%s: %w", f.Item.File, err))
 			} else {
@@ -179,13 +179,12 @@ func (e *CLI) diff(c *cli.Context, api *client.Client, found *folders.Plan) erro
 	})
 	if err == nil && len(found.Changes) > 0 {
 		e.WarningLines(found.Obstacles(c.Context, api))
-		return kit.ExitError(kit.ExitFailed) // as diff has it
+		return kit.ExitError(kit.ExitFailed) // like diff(1)
 	}
 	return err
 }
 
-// troubled reports an error of a command that says "there are differences" by
-// the exit code 1, and gives it another.
+// diffError reports err and changes exit code 1 to 2, because diff uses 1 for "differences found".
 func (e *CLI) troubled(err error) error {
 	if err == nil || errors.As(err, new(kit.ExitError)) {
 		return err
@@ -264,7 +263,7 @@ func (e *CLI) exportFolder(c *cli.Context, api *client.Client) error {
 	return e.writeFolder(x)
 }
 
-// writeFolder writes into a folder and says what it did.
+// writeFolder applies x to its folder and reports the changed files.
 func (e *CLI) writeFolder(x *folders.Edit) error {
 	f := x.Folder
 	w, err := f.Write(x.Items, x.Remove)

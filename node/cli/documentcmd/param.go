@@ -141,7 +141,7 @@ func (e *CLI) assignments(c *cli.Context) ([]client.Change, error) {
 		return []client.Change{change(args[0], string(b))}, err
 	}
 	var all []client.Change
-	for i, arg := range args { // which may be a secret: no error shows it
+	for i, arg := range args { // arg may be a secret, so errors must not include it
 		name, value, ok := strings.Cut(arg, "=")
 		if !ok {
 			return nil, kit.Usagef("invalid argument %d: expected NAME=VALUE, like the first argument", i+1)
@@ -203,7 +203,7 @@ func (e *CLI) paramGet(c *cli.Context) error {
 	}
 	return e.Print(c, kit.Result{Value: &fleet.DescribeDefinitionsResult{Definitions: all}, Names: definitions.Names(all), Table: func(w io.Writer) {
 		for _, v := range all {
-			fmt.Fprint(w, v.Content) // exactly: a program reads it
+			fmt.Fprint(w, v.Content) // unescaped, because scripts read it
 			if !sending.Opt.Raw.Get(c) && !params.IsKeyFile(v.Content) {
 				fmt.Fprintln(w)
 			}
@@ -211,8 +211,8 @@ func (e *CLI) paramGet(c *cli.Context) error {
 	}})
 }
 
-// values is the parameters below a path, or of some names; secret ones in clear if they
-// are to be opened.
+// values returns the parameters under path, or those in names. Secrets are decrypted if
+// decrypt is set.
 func (e *CLI) values(c *cli.Context, path string, names []string, open bool) ([]fleet.DefinitionView, error) {
 	var all []fleet.DefinitionView
 	api, err := e.Connect(c)
@@ -232,7 +232,7 @@ func (e *CLI) values(c *cli.Context, path string, names []string, open bool) ([]
 	return all, err
 }
 
-// below is the parameters below a path, and the path with its slash.
+// valuesUnder returns the parameters under path, and path with a trailing slash.
 func (e *CLI) below(c *cli.Context, path string, open bool) ([]fleet.DefinitionView, string, error) {
 	prefix := strings.TrimRight(path, "/") + "/"
 	if prefix[0] != '/' {
@@ -266,7 +266,7 @@ func (e *CLI) paramTree(c *cli.Context) error {
 	}})
 }
 
-// shownValue is a parameter's value for people; a secret one is not shown.
+// shownValue returns a parameter's value for display, or a placeholder for a secret.
 func shownValue(v *fleet.DefinitionView) string {
 	if definitions.IsSecret(v.Attributes) {
 		return "(sealed)"
@@ -290,7 +290,7 @@ func (e *CLI) readValue(c *cli.Context, name string) ([]byte, error) {
 	}
 	b, err := e.ReadEncoded(kit.FirstOf(file, "-"), secrets.MaxValue)
 	var named *fs.PathError
-	if errors.As(err, &named) && named.Op == "open" { // what was taken for a path may be the value
+	if errors.As(err, &named) && named.Op == "open" { // omit the path: the user may have passed the secret value by mistake
 		err = fmt.Errorf("cannot open --file: %w", named.Err)
 	}
 	if err == nil && !sending.Opt.Raw.Get(c) {
@@ -302,8 +302,9 @@ func (e *CLI) readValue(c *cli.Context, name string) ([]byte, error) {
 	return b, nil
 }
 
-// hostAnswers reports whether this host is to be asked for what could not be read as an
-// operator: there is no credential, or it is of this host's fleet, whose voters are away.
+// shouldUseGrants reports whether a failed operator read should fall back to this host's
+// grants: either there is no credential, or it belongs to this host's fleet and there is no
+// quorum.
 func (e *CLI) hostAnswers(c *cli.Context, err error) bool {
 	if kit.ExitCode(kit.MayGoLater(err)) != kit.ExitNoQuorum {
 		return kit.IsNoCredential(err)
@@ -316,8 +317,8 @@ func (e *CLI) hostAnswers(c *cli.Context, err error) bool {
 	return err == nil && host.FleetId == cred.Fleet
 }
 
-// granted reads what grants give this host and this account, for who could not read as
-// an operator: why says so.
+// granted reads the parameters granted to this host and account. operatorErr is the error from
+// the attempt to read them as an operator.
 func (e *CLI) granted(c *cli.Context, why error, path string, names []string) ([]fleet.DefinitionView, error) {
 	all, age, err := e.Local(c).Granted(c.Context, path, names)
 	switch fleet.KindOf(err) {
@@ -325,7 +326,7 @@ func (e *CLI) granted(c *cli.Context, why error, path string, names []string) ([
 		if err != nil && e.EnrolledHere() {
 			return nil, kit.ExitError(e.Fail(kit.MayGoLater(err))) // --stale would not help
 		}
-		if err != nil { // this is no host of a fleet
+		if err != nil { // this machine is not enrolled
 			return nil, why
 		}
 	case fleet.Denied:

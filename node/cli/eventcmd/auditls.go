@@ -16,7 +16,7 @@ import (
 
 const (
 	auditLimit = 100
-	auditRows  = 1000 // are aligned with each other; a longer table streams in parts
+	auditRows  = 1000 // rows aligned at a time; longer tables are streamed in batches
 )
 
 func (e *CLI) auditRequest(c *cli.Context) (req fleet.ListAuditRequest, err error) {

@@ -109,8 +109,8 @@ func writeAuditProblems(w io.Writer, prefix string, problems []fleet.AuditProble
 	}
 }
 
-// auditAnchor returns the fleet that must have signed an export and where that is known from,
-// or nothing.
+// auditAnchor returns the ID of the fleet that must have signed an export, and the source of
+// that ID. Both are empty if it is unknown.
 func (e *CLI) auditAnchor(c *cli.Context) (id fleet.ID, source string, err error) {
 	if opt.FleetID.IsSet(c) {
 		if id, err = audit.ParseFleet(opt.FleetID.Get(c)); err != nil {
@@ -130,7 +130,7 @@ func (e *CLI) auditVerifyFile(c *cli.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	e.Sent = true // what is wrong from here on is wrong with the file
+	e.Sent = true // later errors concern the file and are not usage errors
 	in := e.In
 	if path != "-" {
 		f, err := os.Open(path)

@@ -106,7 +106,7 @@ func (e *CLI) warnOfMissingLines(n uint64) {
 	}})
 }
 
-// eventRow is not a row of a table, which would cut the summary at the terminal's edge.
+// eventRow is the format of one event. A table would truncate the summary to the terminal width.
 const eventRow = "%-19s  %1s %s\n"
 
 func (e *CLI) printEvent(c *cli.Context, event *fleet.Event) error {
@@ -201,7 +201,7 @@ func (e *CLI) eventRequest(c *cli.Context) (req fleet.ListEventsRequest, err err
 			if err != nil {
 				return req, err
 			}
-			*flag.to = fleet.Instant(min(max(float64(t.UnixMilli())/1000, 1), 9e9)) // the range of nanoseconds
+			*flag.to = fleet.Instant(min(max(float64(t.UnixMilli())/1000, 1), 9e9)) // clamp to what fits in int64 nanoseconds
 		}
 	}
 	if req.Until != 0 && req.Until <= req.Since {

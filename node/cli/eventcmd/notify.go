@@ -204,7 +204,7 @@ func (e *CLI) notifyTest(c *cli.Context, api *client.Client) error {
 }
 
 func (e *CLI) notifyRm(c *cli.Context, api *client.Client) error {
-	if _, err := api.Notifications(c.Context, ""); err != nil { // an older voter's answer says to upgrade
+	if _, err := api.Notifications(c.Context, ""); err != nil { // with an older voter, this error advises upgrading
 		return err
 	}
 	gone, err := definitions.Remove(c.Context, api, fleet.NotificationType, c.Args().Slice())

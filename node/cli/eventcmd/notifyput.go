@@ -107,7 +107,7 @@ func (e *CLI) readNotification(c *cli.Context) (in stored.PutInput[fleet.Notific
 	defined := slices.ContainsFunc(notificationFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
 	in.Name, in.Explain = line.Name, func(err error) error { return err }
 	switch {
-	case c.NArg() > 1: // it may be the second word of a credential, so it is not repeated
+	case c.NArg() > 1: // do not print the extra argument: it may be part of an unquoted credential
 		err = kit.Usagef("fleet notify put takes only one NAME").WithHint("quote values that contain spaces, and separate presets with commas")
 	case line.Path != "" && defined:
 		err = kit.Usagef("%s defines the whole notification: only --owner can be added", line.Path)
@@ -212,7 +212,7 @@ func (e *CLI) notifyPut(c *cli.Context) error {
 			return in.Explain(err)
 		}
 		var notes []string
-		if v, err := notifications.State(c.Context, api, in.Name); err == nil { // it is stored in any case
+		if v, err := notifications.State(c.Context, api, in.Name); err == nil { // best effort: the notification is already stored
 			notes = v.Notes
 		}
 		if !done.Unchanged {

@@ -21,15 +21,15 @@ import (
 	"fleet/node/system/service"
 )
 
-// stopTimeout bounds an orderly end of the agent.
+// stopTimeout bounds the agent's graceful shutdown.
 const stopTimeout = 20 * time.Second
 
-// logger is what an agent logs with, and its levels. With events it logs there
-// instead of to the standard error.
+// logger returns the agent's logger and its levels. It logs to events if that is non-nil, and
+// otherwise to stderr.
 func (e *CLI) logger(cfg *config.Config, events logging.Events) (*slog.Logger, *logging.Levels) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(cfg.Log.Level)); err != nil {
-		level = slog.LevelInfo // config has checked it
+		level = slog.LevelInfo // already validated by config
 	}
 	form := logging.Form(cfg.Log.Format)
 	if form == logging.Text && logging.ToJournal(e.Err, e.Getenv) {
@@ -64,7 +64,7 @@ Exit codes: 0 stopped or ready, 1 failed, 3 no quorum, 64 usage error`,
 		}, hostFlags()),
 	}, 0, 0, func(c *cli.Context) error {
 		if !opt.Service.Get(c) {
-			// What is wrong with the configuration is for the manager's log too.
+			// Load the configuration under supervision, so that errors reach the service manager's log.
 			return service.Supervised(c.Context, e.Getenv, func(ctx context.Context, notify *service.Notifier) error {
 				cfg, err := e.HostConfig(c)
 				if err != nil {
@@ -124,7 +124,7 @@ func (e *CLI) runAgent(ctx context.Context, cfg *config.Config, notify *service.
 func logNotifyError(log *slog.Logger) func(error) {
 	return func(err error) {
 		if err != nil {
-			log.Warn("service manager not told", "err", err)
+			log.Warn("failed to notify the service manager", "err", err)
 		}
 	}
 }
@@ -175,8 +175,8 @@ func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 	log.Info("agent started", "version", e.Version, "commit", e.Commit, "fleet", status.FleetName, "node", n.ID(), "name", n.Name(), "role", status.Role,
 		"data", cfg.DataDir, "listen", cfg.Listen, "addr", n.Address(), "socket", cfg.Socket, "containment", cgroups, "next", nextStep(cfg))
 	started()
-	// Ready for the manager: it serves. That no voter has answered yet is no
-	// reason to be started again.
+	// Report readiness as soon as the agent is serving. Unreachable voters are no reason for the
+	// service manager to restart it.
 	tell(notify.Ready("waiting for a voter"))
 	var alive <-chan time.Time
 	if every := notify.Interval(); every > 0 {
@@ -192,23 +192,23 @@ func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 			tell(notify.State("member of " + status.FleetName))
 			ready = nil
 		case <-alive:
-			// Asks every part that could hang. If one does, nothing is said, and
-			// the manager ends this process with all its goroutines in the log.
+			// LocalStatus calls every component that could hang. If one does, the watchdog ping is missed
+			// and the service manager kills the process, which logs all goroutine stacks.
 			n.LocalStatus()
 			tell(notify.Alive())
 		case <-n.Restart():
-			log.Info("agent ends for its new program to start", "node", n.ID())
+			log.Info("agent exiting to restart with the new binary", "node", n.ID())
 			return stop()
 		case <-n.Done():
 			return n.Err()
 		case <-ctx.Done():
-			log.Info("agent stops", "node", n.ID())
+			log.Info("agent stopping", "node", n.ID())
 			return stop()
 		}
 	}
 }
 
-// nextStep is what a person who started the agent may type.
+// nextStep returns the command to suggest after the agent has started.
 func nextStep(cfg *config.Config) string {
 	if cfg.Socket == config.DefaultSocket {
 		return "fleet status"

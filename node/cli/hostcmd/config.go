@@ -39,7 +39,7 @@ Exit codes: 0 success, 1 invalid value or unreadable file, 64 usage error`,
 
 // configResult is what config show prints as JSON.
 type configResult struct {
-	File     string         `json:"File"` // that was read; "" for none
+	File     string         `json:"File"` // the file that was read, or ""
 	Values   []config.Value `json:"Values"`
 	Problems []string       `json:"Problems"`
 
@@ -52,7 +52,7 @@ func (e *CLI) configShow(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	e.Sent = true // what the file says is no mistake of the command line
+	e.Sent = true // errors in the file are not usage errors
 	cfg, err := config.Read(sources)
 	if err != nil {
 		return err

@@ -93,7 +93,7 @@ func (e *CLI) logLevels(c *cli.Context) (*fleet.LogLevels, error) {
 	return e.Local(c).SetLogLevel(c.Context, req)
 }
 
-// profiles are those that the agent takes, and how.
+// profiles maps each supported profile to its pprof endpoint.
 var profiles = map[string]string{
 	"cpu": "profile", "trace": "trace", "heap": "heap", "allocs": "allocs", "goroutine": "goroutine",
 	"mutex": "mutex", "block": "block", "threads": "threadcreate",
@@ -143,8 +143,8 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 	})
 }
 
-// writeFile makes a new file that only its owner reads, whole or not at all,
-// and says where it is.
+// writeFile creates a file readable only by its owner and prints its path. It leaves no
+// partial file on error.
 func (e *CLI) writeFile(path string, write func(io.Writer) error) (err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {

@@ -65,7 +65,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 		}
 		defer func() { err = errors.Join(err, rmtree.All(dir)) }()
 	}
-	// What DIR/env says must hold in every directory.
+	// The paths in DIR/env must work from any directory.
 	if dir, err = filepath.Abs(dir); err != nil {
 		return fmt.Errorf("--dir: %w", err)
 	}

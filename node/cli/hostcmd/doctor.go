@@ -52,7 +52,7 @@ func (e *CLI) doctor(c *cli.Context) error {
 		addresses = append(addresses, a)
 	}
 	findings := e.examine(c.Context, cfg, addresses)
-	var names []string // of what is wrong, for scripts
+	var names []string // failed checks, for -o name
 	for _, f := range findings {
 		if f.State == doctor.Problem {
 			names = append(names, strings.TrimSpace(f.Host+" "+f.Check))
@@ -65,18 +65,18 @@ func (e *CLI) doctor(c *cli.Context) error {
 	return err
 }
 
-// examine looks at this host and the ways to others; with no addresses, to the
-// quorum that it knows.
+// examine checks this host and its connectivity to addresses, which default to the known
+// quorum members.
 func (e *CLI) examine(ctx context.Context, cfg *config.Config, addresses []string) []doctor.Finding {
 	o := doctor.Options{Config: cfg, Addresses: addresses, Getenv: e.Getenv, Now: e.Now, Dial: e.Dial}
 	o.Name, _ = setup.NodeName(cfg, e.Hostname) // an empty name is reported as a finding
 	o.ReadHost(ctx)
-	agent, _ := client.OpenLocal(cfg.Socket).Status(ctx) // nil if it does not run
+	agent, _ := client.OpenLocal(cfg.Socket).Status(ctx) // nil if the agent is not running
 	o.Binaries = e.binaryWarnings(ctx, agent)
 	return doctor.Examine(ctx, o)
 }
 
-// findings writes what was found, this host first.
+// findings writes the findings, starting with those for this host.
 func (e *CLI) findings(w io.Writer, findings []doctor.Finding) {
 	at := ""
 	problems, warnings := 0, 0
@@ -105,8 +105,7 @@ func (e *CLI) findings(w io.Writer, findings []doctor.Finding) {
 	fmt.Fprintf(e.Err, "%s, %s\n", kit.Count(problems, "problem"), kit.Count(warnings, "warning"))
 }
 
-// explainJoin prints, after a join that found nobody, what is wrong on the way
-// to the addresses of the token.
+// explainJoin diagnoses connectivity to the token's addresses after a join that reached no host.
 func (e *CLI) explainJoin(c *cli.Context, cfg *config.Config, token identity.JoinToken, err error) {
 	if fleet.KindOf(err) != fleet.Unavailable || c.Context.Err() != nil {
 		return

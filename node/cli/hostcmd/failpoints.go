@@ -4,8 +4,8 @@ package hostcmd
 
 import "fleet/node/lib/failpoint"
 
-// failpoints listens to nothing: this is the program that users run.
+// failpoints returns nil: release builds have no failpoints.
 func failpoints() failpoint.Hook { return nil }
 
-// direct leaves it to the node when a leader uses relays.
+// direct returns 0, which selects the default threshold at which the leader uses relays.
 func direct() int { return 0 }

@@ -12,11 +12,11 @@ import (
 	"fleet/node/lib/failpoint"
 )
 
-// failpoints is a program that a test can end at an exact step: the directory
-// FLEET_FAILPOINTS holds a file with the name of a point, and in it the number
-// of the process that gets SIGKILL when this one is there; without a number nobody
-// does. The first to be there takes the file, by renaming it to NAME.hit. One that
-// ends itself goes no further.
+// failpoints returns a hook that lets a test kill a process at an exact step. The directory
+// FLEET_FAILPOINTS holds a file named after each armed failpoint. The file contains the PID to
+// SIGKILL when the failpoint is reached, or no PID to kill nothing. The first process to reach
+// it claims the file by renaming it to NAME.hit. A process that kills itself does not
+// continue.
 func failpoints() failpoint.Hook {
 	dir := os.Getenv("FLEET_FAILPOINTS")
 	if dir == "" {
@@ -35,15 +35,15 @@ func failpoints() failpoint.Hook {
 		if err != nil {
 			return
 		}
-		_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended before
+		_ = syscall.Kill(pid, syscall.SIGKILL) // the process may have exited already
 		if pid == os.Getpid() {
 			select {}
 		}
 	}
 }
 
-// direct is up to how many targets a leader delivers to itself, from FLEET_DIRECT:
-// with a few hosts there are relays too then. 0: as in operation.
+// direct returns FLEET_DIRECT, the maximum number of targets that the leader delivers to
+// without relays. It lets small test fleets use relays. 0 selects the default.
 func direct() int {
 	n, _ := strconv.Atoi(os.Getenv("FLEET_DIRECT")) // not set: 0
 	return n

@@ -9,8 +9,7 @@ import (
 	"fleet/node/system/service"
 )
 
-// keeper is the manager of this host's service, if a program can be exchanged
-// under it.
+// upgradeManager returns this host's service manager, if it supports managed upgrades.
 func (e *CLI) keeper() (service.Keeper, error) {
 	manager, err := e.Manager()
 	if err != nil {
@@ -24,8 +23,8 @@ func (e *CLI) keeper() (service.Keeper, error) {
 	return keeper, nil
 }
 
-// Guard is what the old program does while the new one has to prove itself. No
-// person types it: its service file does.
+// Guard runs the upgrade guard: the old binary watches the new one and rolls it back if it is
+// unhealthy. It is started by a service unit, not by users.
 func (e *CLI) Guard(ctx context.Context, dir string) error {
 	keeper, err := e.keeper()
 	if err != nil {

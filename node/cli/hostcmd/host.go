@@ -17,7 +17,7 @@ import (
 	"fleet/node/system/service"
 )
 
-// hostFlags are what a host is told, in any way that config knows.
+// hostFlags returns the flags that override the host configuration.
 func hostFlags() []cli.Flag {
 	return []cli.Flag{
 		opt.Config.Define("configuration `FILE` (default " + config.DefaultFile + ", if it exists)"),
@@ -31,19 +31,19 @@ func hostFlags() []cli.Flag {
 	}
 }
 
-// replaceUsage says what --force is for.
+// replaceUsage is the usage text of --force.
 var replaceUsage = "overwrite a newer binary in " + filepath.Dir(service.Place) + " and a service file that fleet did not write"
 
-// enrolFlags say what follows enrolment.
+// enrolFlags returns the flags that control how the agent starts after enrollment.
 func enrolFlags() []cli.Flag {
 	return []cli.Flag{
 		opt.Foreground.Define("run the agent in this terminal or container instead of as a service"),
-		opt.EnrollOnly.Define("enrol without starting the agent; start it later with \"fleet agent\""),
+		opt.EnrollOnly.Define("enroll without starting the agent; start it later with \"fleet agent\""),
 		opt.Force.Define(replaceUsage),
 	}
 }
 
-// checkService plans the service, unless a flag says what follows instead.
+// checkService plans the service installation. It returns nil with --foreground or --enroll-only.
 func (e *CLI) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
 	switch foreground, only := opt.Foreground.Get(c), opt.EnrollOnly.Get(c); {
 	case foreground && only:
@@ -54,8 +54,8 @@ func (e *CLI) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, err
 	return e.PlanService(c, cfg)
 }
 
-// resume does what is left to do on a host that is of its fleet already: its enrolment
-// may have been cut off, or whoever starts this host types the same each time.
+// resume completes init or join on a host that is already enrolled. An earlier run may have
+// been interrupted, or the same command may run at every start.
 func (e *CLI) resume(c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
 	if name := opt.NodeName.Get(c); name != "" && name != f.NodeName && enrol.Moved(cfg.DataDir, e.Now()) {
 		return fleet.Errorf(fleet.Conflict, "%s was not enrolled: %s has the identity of %s, from another machine", name, cfg.DataDir, f.NodeName).
@@ -102,7 +102,8 @@ func (e *CLI) startHint(c *cli.Context, cfg *config.Config) {
 	}
 }
 
-// settle is what comes after enrolment.
+// startAfterEnroll starts the service or runs the agent in the foreground, unless
+// --enroll-only is set.
 func (e *CLI) settle(c *cli.Context, cfg *config.Config, p *setup.Plan) error {
 	switch {
 	case p != nil:
@@ -123,7 +124,7 @@ func (e *CLI) HostConfig(c *cli.Context) (*config.Config, error) {
 	return config.Load(sources)
 }
 
-// configSources is where the configuration of this host comes from.
+// configSources returns the file, environment and flags that configure this host.
 func (e *CLI) configSources(c *cli.Context) (config.Sources, error) {
 	given := map[string]string{}
 	for _, name := range kit.FlagNames(opt.NodeName, opt.DataDir, opt.Listen, opt.Advertise, kit.Opt.Socket, opt.LogLevel, opt.LogFormat, opt.DiskBudget) {
@@ -147,7 +148,7 @@ func (e *CLI) configSources(c *cli.Context) (config.Sources, error) {
 	}, nil
 }
 
-// AgentHint is how to run the agent with this configuration.
+// AgentHint returns the command line that runs the agent with this configuration.
 func AgentHint(c *cli.Context, cfg *config.Config) string {
 	words := []string{"fleet", "agent"}
 	for _, f := range [][2]string{

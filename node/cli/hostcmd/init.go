@@ -149,8 +149,8 @@ func (e *CLI) describeInit(c *cli.Context, cfg *config.Config, opts *enrol.InitO
 	}
 }
 
-// otherAddresses says how another address of this host is taken than the one that was
-// found: where a NAT gives each machine the same one, no host would reach this one.
+// otherAddresses explains how to advertise another of this host's addresses. The detected one
+// is unreachable if NAT gives every machine the same address.
 func (e *CLI) otherAddresses(cfg *config.Config, taken string, p *setup.Plan) {
 	others := setup.OtherAddresses(cfg, taken)
 	if len(others) == 0 {

@@ -34,7 +34,7 @@ const (
 func (e *CLI) JoinCommand() *cli.Command {
 	return kit.Leaf(&cli.Command{
 		Name: "join", Category: kit.CategoryHost, ArgsUsage: "[ADDRESS...]", Usage: "join this host to a fleet",
-		Description: `Enrol this host, install and start the service, and wait until the agent is ready. If
+		Description: `Enroll this host, install and start the service, and wait until the agent is ready. If
 join is interrupted, run it again to finish.
 
 The join token comes from --token-file, FLEET_TOKEN or a prompt, never an argument,
@@ -80,7 +80,7 @@ func (e *CLI) join(c *cli.Context) error {
 			WithHint("run fleet activation create on a host of the fleet, then run fleet join here and paste the token")
 	}
 	if c.Args().Present() {
-		// Whatever it is, it is not repeated: it may be a token.
+		// Do not print the argument: it may be a token.
 		return kit.Usagef("fleet join takes no arguments; do not pass a token on the command line, " +
 			"where every user of this host can see it").
 			WithHint("use --token-file FILE or FLEET_TOKEN; if you typed a token here, create a new activation")
@@ -148,7 +148,7 @@ func (e *CLI) join(c *cli.Context) error {
 	e.Sent = true
 	r, err := enrol.Join(c.Context, opts)
 	if refused, ok := errors.AsType[*fleet.Error](err); ok && refused.Code == fleet.CodeNoNodeName && opts.NodeName == "" {
-		// The activation's name comes before the system's.
+		// The name in the activation takes precedence over the system's host name.
 		if opts.NodeName, err = setup.NodeName(cfg, e.Hostname); err != nil {
 			return err
 		}
@@ -213,8 +213,8 @@ func (e *CLI) wasRemoved(ctx context.Context, cfg *config.Config, token identity
 		WithHint("stop the agent, then run the same command again")
 }
 
-// rejoin brings a host back that lost its fleet: one of them moved, or the host was
-// off until its certificate ended.
+// rejoin reconnects a host that lost contact with its fleet, because addresses changed or its
+// certificate expired while it was offline.
 func (e *CLI) rejoin(c *cli.Context) error {
 	if opt.TokenFile.IsSet(c) || opt.NodeName.IsSet(c) {
 		return kit.Usagef("--token-file and --node-name cannot be used with --rejoin, which keeps the host's key and name").
@@ -271,7 +271,7 @@ func (e *CLI) rejoin(c *cli.Context) error {
 	if opt.Foreground.Get(c) {
 		return e.runAgent(c.Context, cfg, service.NewNotifier(e.Getenv))
 	}
-	if _, err := e.Local(c).Status(c.Context); err != nil { // one that runs goes on by itself
+	if _, err := e.Local(c).Status(c.Context); err != nil { // a running agent reconnects automatically
 		fmt.Fprintf(e.Out, "start  %s\n", AgentHint(c, cfg))
 	}
 	return nil

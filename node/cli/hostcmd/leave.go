@@ -24,7 +24,7 @@ service. It refuses while commands are running here; --force cancels them and re
 their results first.
 
 The data directory stays until "fleet uninstall --purge", and the fleet keeps the
-host's history. "fleet join" enrols the machine as a new host with a new key.
+host's history. "fleet join" enrolls the machine as a new host with a new key.
 
 Leaving requires a quorum, and voters cannot leave. To remove a host remotely, use
 "fleet node rm".
@@ -47,7 +47,7 @@ func (e *CLI) leave(c *cli.Context) error {
 	if err != nil {
 		if dir, left := e.leftHere(); left != nil {
 			fmt.Fprintf(e.Err, "nothing to do: %s\n", left)
-			_, err = e.disableService(c, dir) // the first time may have been cut off before
+			_, err = e.disableService(c, dir) // an earlier run may have been interrupted before this step
 		}
 		return err
 	}
@@ -96,17 +96,18 @@ func (e *CLI) leave(c *cli.Context) error {
 	return printErr
 }
 
-// disableService ends the service that runs a data directory, if there is one.
+// disableService stops and disables the service that uses dataDir, if there is one.
 func (e *CLI) disableService(c *cli.Context, dataDir string) (bool, error) {
 	manager, err := e.Manager()
 	if err != nil {
-		return false, nil // no service manager that could have it
+		return false, nil // no service manager, so no service
 	}
 	return setup.DisableService(c.Context, manager, dataDir)
 }
 
-// leftHere is what the data directory of this host says if the host left its
-// fleet, and which one that is; nil if it did not, or if that may not be read.
+// leftHere returns this host's data directory and, if the host has left its fleet, an error
+// that describes that. The error is nil if the host has not left or the directory is
+// unreadable.
 func (e *CLI) leftHere() (dir string, left error) {
 	cfg, err := config.Load(config.Sources{File: kit.FirstOf(e.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: e.Getenv})
 	if err != nil {

@@ -11,11 +11,11 @@ import (
 	"fleet/node/operator/credentials"
 )
 
-// signatureSuffix names the signature that lies beside a file.
+// signatureSuffix is appended to a file's name to name its detached signature.
 const signatureSuffix = ".sig"
 
-// signCommand and verifyCommand vouch for files by an operator's key: the
-// checksums of a release, above all. They need no fleet that answers.
+// signCommand and verifyCommand sign and verify files, mainly release checksums, with an
+// operator's key. They work offline.
 func (e *CLI) signCommand() *cli.Command {
 	return kit.Leaf(&cli.Command{
 		Name: "sign", Usage: "sign a file with an operator's key", ArgsUsage: "FILE",
@@ -69,7 +69,7 @@ func (e *CLI) verify(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	e.Sent = true // what is wrong from here on is wrong with the files
+	e.Sent = true // later errors concern the files and are not usage errors
 	s, err := credentials.VerifyFile(want, path, kit.FirstOf(opt.Signature.Get(c), path+signatureSuffix))
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func (e *CLI) verify(c *cli.Context) error {
 	return nil
 }
 
-// signer is the key whose signature counts: as --key says, else one's own.
+// signer returns the expected signer's key: --key, or else the key of the current credential.
 func (e *CLI) signer(c *cli.Context) (fleet.PublicKey, error) {
 	if text := opt.Key.Get(c); text != "" {
 		return fleet.ParsePublicKey(text)

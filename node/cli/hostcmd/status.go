@@ -36,7 +36,7 @@ Examples:
 	}, 0, 0, kit.FormChecked(e.status))
 }
 
-// statusResult is what status prints as JSON; a part that there is not is null.
+// statusResult is the JSON output of status. Unavailable parts are null.
 type statusResult struct {
 	Host  *fleet.LocalStatus     `json:"Host"`
 	Fleet *fleet.GetStatusResult `json:"Fleet"`
@@ -48,7 +48,7 @@ func (e *CLI) status(c *cli.Context) error {
 	}
 	var s statusResult
 	local, localErr := e.Local(c).Status(c.Context)
-	var left error // what the data directory says of a host that has no agent any more
+	var left error // why no agent runs, according to the data directory
 	if localErr == nil {
 		s.Host = local
 	} else if _, left = e.leftHere(); left != nil {
@@ -83,7 +83,7 @@ func (e *CLI) status(c *cli.Context) error {
 		names = []string{s.Host.FleetName}
 	}
 	alone := s.Host != nil && !s.Host.QuorumReachable
-	// A host that was removed does not reach the quorum because of that.
+	// Skip this warning if another one explains the cause, such as the host's removal.
 	if alone && !slices.ContainsFunc(s.Host.Warnings, func(w fleet.Warning) bool { return w.Code == warning.NoQuorum.Code || w.Code == warning.Removed.Code }) {
 		s.Host.Warnings = append(s.Host.Warnings, warning.QuorumUnreachable.With())
 	}
@@ -102,7 +102,7 @@ func (e *CLI) status(c *cli.Context) error {
 		return printErr
 	case err != nil && !kit.IsNoCredential(err):
 		return err
-	case dead: // the fleet is well, and this host is not in it
+	case dead: // the fleet is healthy, but this host's agent is down
 		return localErr
 	case alone:
 		return kit.ExitError(kit.ExitNoQuorum)
@@ -110,16 +110,16 @@ func (e *CLI) status(c *cli.Context) error {
 	return nil
 }
 
-// Exit codes of --check, which are Nagios'.
+// checkCodes are the exit codes of --check, which follow the Nagios convention.
 var checkCodes = map[string]int{fleet.HealthOK: 0, fleet.HealthWarning: 1, fleet.HealthCritical: 2, healthUnknown: 3}
 
 const (
 	healthUnknown = "UNKNOWN"
-	checkTime     = 8 * time.Second // monitoring waits for ten
+	checkTime     = 8 * time.Second // below the usual 10s timeout of monitoring systems
 )
 
-// check says in one line whether the fleet can decide: as this host's agent sees
-// it, or else a voter that the credential names.
+// check prints one line that reports whether the fleet has a quorum. It asks the local agent,
+// or else a voter from the credential.
 func (e *CLI) check(c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(c.Context, checkTime)
 	defer cancel()
@@ -135,7 +135,7 @@ func (e *CLI) check(c *cli.Context) error {
 	default:
 		h = e.remoteHealth(c, err)
 	}
-	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can have lines
+	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
 	if err := e.Print(c, kit.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s: %s\n", h.Status, kit.EscapeCell(h.Message))
 	}}); err != nil {
@@ -147,7 +147,7 @@ func (e *CLI) check(c *cli.Context) error {
 	return nil
 }
 
-// remoteHealth asks a voter, since no agent could be asked, for this reason.
+// remoteHealth queries a voter. reason is why the local agent could not be queried.
 func (e *CLI) remoteHealth(c *cli.Context, reason error) *fleet.Health {
 	api, err := e.Connect(c)
 	if kit.IsNoCredential(err) {
@@ -212,7 +212,7 @@ func (e *CLI) statusText(w io.Writer, s statusResult) {
 	}
 }
 
-// diskText is what a host's data takes of its disk.
+// diskText describes a host's disk usage.
 func diskText(d fleet.DiskState) string {
 	if d.Budget == 0 {
 		return "" // an agent of another version
@@ -224,8 +224,7 @@ func diskText(d fleet.DiskState) string {
 	return text
 }
 
-// LastBackup is when the newest good backup was made, and how many voters have no
-// problem.
+// LastBackup returns the time of the newest successful backup, and how many voters report no problem.
 func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, well string) {
 	n := 0
 	for _, v := range s.Voters {
@@ -237,7 +236,7 @@ func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, well string) {
 	return last, fmt.Sprintf("%d of %d voters", n, len(s.Voters))
 }
 
-// lastBackups is that of each schedule in one line.
+// lastBackups summarizes the latest backup of each schedule in one line.
 func lastBackups(all []fleet.BackupScheduleView) string {
 	var text []string
 	for _, s := range all {

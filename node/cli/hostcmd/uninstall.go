@@ -73,8 +73,8 @@ func (e *CLI) uninstall(c *cli.Context) error {
 			Remedy:  "check what is mounted there, and delete fleet's files yourself",
 		}})
 	}
-	if r.Host != nil && !r.Left && !r.Moved && (!r.Voter || r.Others > 0) { // else there is nobody left who keeps rows
-		// By its ID: another host may have its name by now.
+	if r.Host != nil && !r.Left && !r.Moved && (!r.Voter || r.Others > 0) { // without a remaining voter, there is no registration to remove
+		// Suggest the ID, because another host may have taken the name.
 		fmt.Fprintf(e.Err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
 			kit.EscapeCell(r.Host.NodeName), kit.EscapeCell(r.Host.Name), r.Host.Node)
 	}

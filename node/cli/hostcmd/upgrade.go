@@ -160,7 +160,7 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 		}
 		*d.to = v
 	}
-	_, err := upgrade.ParseOrder(b.Order.Parameters()) // as the hosts will read it
+	_, err := upgrade.ParseOrder(b.Order.Parameters()) // validate it the way the hosts will
 	return b, err
 }
 
@@ -222,14 +222,14 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 	return err
 }
 
-// programView is the hosts that run one program.
+// binaryView groups the hosts that run one binary.
 type programView struct {
 	Version string                 `json:"Version"`
 	Digest  string                 `json:"Digest,omitempty"`
 	Hosts   []rollout.UpgradedHost `json:"Hosts"`
 }
 
-// upgradeLs shows which programs the hosts run.
+// upgradeLs shows which binaries the hosts run.
 func (e *CLI) upgradeLs(c *cli.Context, api *client.Client) error {
 	hosts, err := rollout.Hosts(c.Context, api)
 	if err != nil {

@@ -17,8 +17,8 @@ type versionResult struct {
 	Go       string `json:"Go"`
 	Platform string `json:"Platform"`
 
-	// DataDirs are the formats of the data directory that this program reads: a
-	// host asks a new program for them before it gets its place.
+	// DataDirs lists the data directory formats that this binary can read. A host checks them
+	// before it installs a new binary.
 	DataDirs []string `json:"DataDirs"`
 
 	Commit string `json:"Commit,omitempty"`

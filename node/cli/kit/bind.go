@@ -80,8 +80,8 @@ func (f String) Default(value string) String { return String{f.named, value} }
 // Get returns the value.
 func (f String) Get(c *cli.Context) string { return c.String(f.Name) }
 
-// Duration reads a flag like 90s, 10m, 24h or 7d; 0 when it was not given. A
-// number without a unit is refused: half of those who write it mean seconds.
+// Duration parses a value such as 90s, 10m, 24h or 7d. It returns 0 if the flag is unset, and
+// rejects a number without a unit as ambiguous.
 func (f String) Duration(c *cli.Context) (time.Duration, error) {
 	return operator.ParseDurationFlag(f.Name, f.Get(c))
 }

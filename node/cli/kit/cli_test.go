@@ -9,7 +9,7 @@ import (
 	"fleet/node/operator"
 )
 
-// What a terminal would obey reaches a reader of YAML as it was.
+// Terminal control sequences survive a round trip through YAML output.
 func TestYAMLGivesBack(t *testing.T) {
 	for _, text := range []string{"a\x1bb\n", "a\u202eb", "\r\n", "x\x7f\u0085", "x\U000e0001", "1e9", "two\nlines\n", `\x1b`} {
 		printed, err := EncodeResult(map[string]string{"Text": text}, FormYAML)

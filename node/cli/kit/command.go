@@ -21,8 +21,8 @@ func Find(commands []*cli.Command, word string) *cli.Command {
 	return nil
 }
 
-// FindFlag finds a flag of the command, or, while that is not known yet, of
-// any command that it may become.
+// FindFlag looks up a flag of the command at path or, if the path is incomplete, of any
+// subcommand in below.
 func FindFlag(path, below []*cli.Command, name string) cli.Flag {
 	if len(below) == 0 && len(path) > 0 {
 		return FlagOf(path[len(path)-1], name)
@@ -53,14 +53,14 @@ func Names(commands []*cli.Command) []string {
 
 var UnknownValue = operator.UnknownValue
 
-// Leaf completes the literal of a command that does something: a mistake in
-// its flags is a usage error, and it takes between least and most arguments
-// (most below 0 is any number).
+// Leaf completes the definition of a command without subcommands. Flag errors become usage
+// errors, and the command accepts minArgs to maxArgs arguments. A negative maxArgs means no
+// limit.
 func Leaf(c *cli.Command, least, most int, action func(c *cli.Context) error) *cli.Command {
 	c.OnUsageError = func(_ *cli.Context, err error, _ bool) error {
 		text := err.Error()
 		if _, flag, ok := strings.Cut(text, "\" for -"); ok && strings.HasPrefix(text, "invalid boolean value") {
-			text = "--" + strings.TrimSuffix(flag, ": parse error") + " takes no value" // which may be a secret: --secret=...
+			text = "--" + strings.TrimSuffix(flag, ": parse error") + " takes no value" // omit the value, which may be a secret: --secret=...
 		}
 		return Usagef("%s: %s", c.HelpName, text)
 	}
@@ -79,8 +79,7 @@ func Leaf(c *cli.Command, least, most int, action func(c *cli.Context) error) *c
 	return c
 }
 
-// offerStale says, of a read that found no quorum, that there is an answer
-// without one.
+// offerStale adds a hint about --stale to a read that failed for lack of a quorum.
 func offerStale(ctx *cli.Context, err error) error {
 	if fleet.KindOf(err) != fleet.NoQuorum || FlagOf(ctx.Command, "stale") == nil || Opt.Stale.Get(ctx) {
 		return err
@@ -98,7 +97,7 @@ func CommandName(ctx *cli.Context) string {
 	return strings.TrimPrefix(ctx.Command.HelpName, "fleet ")
 }
 
-// Categories of the program's help.
+// Command categories in the top-level help.
 const (
 	CategoryDaily = "Common commands:"
 	CategoryHost  = "Setup and maintenance:"
@@ -112,8 +111,8 @@ const RequestExits = `
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 64 usage error`
 
-// FlagRow is a flag and its usage; the word of the usage that stands in back
-// quotes is the name of its value.
+// FlagRow returns a flag's syntax and usage text for the help. The backquoted word in the
+// usage text names its value.
 func FlagRow(f cli.Flag) [2]string {
 	var usage string
 	if doc, ok := f.(cli.DocGenerationFlag); ok {
@@ -133,7 +132,7 @@ func FlagRow(f cli.Flag) [2]string {
 	return [2]string{text, strings.ReplaceAll(usage, "`", "")}
 }
 
-// ValueName is the word of a flag's usage that stands in back quotes.
+// ValueName returns the backquoted word in a flag's usage text.
 func ValueName(usage string) string {
 	_, rest, _ := strings.Cut(usage, "`")
 	name, _, ok := strings.Cut(rest, "`")

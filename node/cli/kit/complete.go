@@ -13,18 +13,18 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// CompleteCommand is the word with which the scripts ask.
+// CompleteCommand is the hidden command that the completion scripts call.
 const CompleteCommand = "__complete"
 
-// Modes of an answer.
+// Completion modes, printed on the first output line.
 const (
 	ModeValues  = ":values"
-	ModeNoSpace = ":nospace" // more belongs to the word
+	ModeNoSpace = ":nospace" // the word is incomplete, so add no space
 	modeFiles   = ":files"
 	modeDirs    = ":dirs"
 )
 
-// candidate is a word that may stand at the cursor.
+// candidate is a possible completion and its description.
 type candidate struct{ Value, about string }
 
 type Completion struct {
@@ -32,10 +32,10 @@ type Completion struct {
 	Values []candidate
 }
 
-// Completer finds what may stand in place of the last word of a line.
+// Completer computes completions for the last word of a command line.
 type Completer struct {
 	*Env
-	ctx      context.Context // of the one answer
+	ctx      context.Context // scoped to one completion request
 	Given    map[string]string
 	Argument int // the position of the argument at the cursor
 }
@@ -54,7 +54,7 @@ func (e *Env) Offer(f CompleteFunc, keys ...string) {
 	}
 }
 
-// OfferCommon registers what belongs to no command. Commands can override it.
+// OfferCommon registers the completions shared by all commands. Commands can override them.
 func (e *Env) OfferCommon() {
 	e.offers = nil
 	e.Offer(CompleteFiles, "FILE", "PATH")
@@ -106,14 +106,14 @@ func (e *Env) NewCompleter(ctx context.Context) *Completer {
 	return &Completer{Env: e, ctx: ctx, Given: map[string]string{}}
 }
 
-// Complete answers a shell's script. It says nothing when it has nothing to
-// say: whatever it wrote would land in the line that somebody edits.
+// Complete prints completions for a shell script. It never prints errors, which would garble
+// the line that the user is editing.
 func (e *Env) Complete(ctx context.Context, tree []*cli.Command, args []string) {
 	var words []string
 	switch {
 	case len(args) == 2 && args[0] == "--line":
 		words = ShellWords(args[1])
-		words = words[min(1, len(words)):] // the program
+		words = words[min(1, len(words)):] // skip the program name
 	case len(args) > 0 && args[0] == "--":
 		words = args[1:]
 	}
@@ -130,11 +130,11 @@ func (e *Env) Complete(ctx context.Context, tree []*cli.Command, args []string) 
 	}
 }
 
-// Completions is what may stand in place of the last word.
+// Completions returns the candidates for the last word.
 func (e *Completer) Completions(tree []*cli.Command, words []string) Completion {
 	var path []*cli.Command
 	below, arguments := tree, 0
-	var waiting cli.Flag // for its value
+	var waiting cli.Flag // the flag whose value comes next
 	onlyArguments := false
 	for _, word := range words[:len(words)-1] {
 		switch {
@@ -167,7 +167,7 @@ func (e *Completer) Completions(tree []*cli.Command, words []string) Completion 
 				e.Given["runbook"] = word
 			}
 			arguments++
-			onlyArguments = onlyArguments || path[0].Name == "run" && e.Given["document"] == "" // the rest is for the hosts
+			onlyArguments = onlyArguments || path[0].Name == "run" && e.Given["document"] == "" // the rest is the remote command
 		}
 	}
 	last := words[len(words)-1]
@@ -192,7 +192,7 @@ func (e *Completer) Completions(tree []*cli.Command, words []string) Completion 
 	return e.ArgumentValues(path, arguments, last)
 }
 
-// selected reports whether the line of fleet run says already on which hosts.
+// selected reports whether the "fleet run" command line already selects hosts.
 func (e *Completer) selected() bool {
 	for name := range e.Given {
 		if Selects("--" + name) {
@@ -212,7 +212,7 @@ func commandNames(commands []*cli.Command) Completion {
 	return r
 }
 
-// flagNames are the flags of the command that were not given yet.
+// flagNames returns the command's flags that have not been given yet.
 func (e *Completer) flagNames(path []*cli.Command) Completion {
 	r := Completion{Values: []candidate{{"--help", "show help"}}}
 	if len(path) == 0 {
@@ -231,22 +231,23 @@ func (e *Completer) flagNames(path []*cli.Command) Completion {
 	return r
 }
 
-// FlagValues are the values of a flag; each is put behind prefix.
+// FlagValues returns the candidate values of a flag, each preceded by prefix.
 func (e *Completer) FlagValues(path []*cli.Command, f cli.Flag, prefix, typed string) Completion {
 	name, kind := f.Names()[0], ""
 	if doc, ok := f.(cli.DocGenerationFlag); ok {
 		kind = ValueName(doc.GetUsage())
 	}
 	if kind == "NAME" {
-		kind = "" // only as an argument does it name the command's own noun
+		kind = "" // NAME refers to the command's resource type only as a positional argument
 	}
 	return e.valuesOf(path, typed, "--"+name, kind).After(prefix)
 }
 
-// ArgumentWord is one word of ArgsUsage: "[NODE...]" is NODE, any number.
+// ArgumentWord matches one placeholder in ArgsUsage. For "[NODE...]" it captures NODE and the
+// ellipsis.
 var ArgumentWord = OnFirstUse(`([A-Z][A-Z-]*|[a-z]+(?:\|[a-z]+)+)[A-Z=]*(\.\.\.)?`)
 
-// ArgumentValues are the values of the n-th argument, by the words of the
+// ArgumentValues returns the candidates for the nth argument, based on the placeholders in the
 // command's ArgsUsage.
 func (e *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Completion {
 	c := path[len(path)-1]
@@ -269,7 +270,7 @@ func Choices(values ...string) Completion {
 	return Completion{Values: operator.Map(values, func(v string) candidate { return candidate{Value: v} })}
 }
 
-// labelValues are the keys of labels and, behind a key, its values.
+// labelValues completes label keys and, after "KEY=", their values.
 func (e *Completer) labelValues(typed string) Completion {
 	all := labelSource.Complete(e, "").Values
 	if strings.Contains(typed, "=") {
@@ -285,7 +286,8 @@ func (e *Completer) labelValues(typed string) Completion {
 	return r
 }
 
-// plainText keeps of a description what any terminal and shell shows as it is.
+// plainText truncates a description and blanks out characters that a terminal or shell could
+// interpret.
 func plainText(s string) string {
 	const most = 60
 	s = strings.Map(func(r rune) rune {

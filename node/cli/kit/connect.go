@@ -16,7 +16,7 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// ContextFlags say whose key counts.
+// ContextFlags returns the flags that select a credential.
 func ContextFlags() []cli.Flag {
 	return []cli.Flag{
 		Opt.Credential.Define("read the operator credential from `FILE` (FLEET_CREDENTIAL)"),
@@ -24,7 +24,7 @@ func ContextFlags() []cli.Flag {
 	}
 }
 
-// ClientFlags are shared by all commands that speak to the quorum.
+// ClientFlags returns the flags shared by all commands that connect to the voters.
 func ClientFlags() []cli.Flag {
 	return append(ContextFlags(), Opt.Connect.Define("voter `ADDRESS` to use instead of those in the credential: DNS name or IP, optional :PORT; repeatable (FLEET_ADDRESS)"))
 }
@@ -45,7 +45,7 @@ func SocketFlag() []cli.Flag {
 	return []cli.Flag{Opt.Socket.Define("`PATH` of the local agent's socket (FLEET_SOCKET)")}
 }
 
-// Connected is an action that needs the quorum from its first step.
+// Connected wraps an action so that it runs with a connected client.
 func (e *Env) Connected(action func(*cli.Context, *client.Client) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		api, err := e.Connect(c)
@@ -57,7 +57,7 @@ func (e *Env) Connected(action func(*cli.Context, *client.Client) error) cli.Act
 	}
 }
 
-// Connect finds the operator's credential and a quorum host.
+// Connect loads the operator's credential and connects to a quorum member.
 func (e *Env) Connect(c *cli.Context) (*client.Client, error) {
 	if err := CheckForm(c); err != nil && Opt.Output.IsSet(c) {
 		return nil, err
@@ -121,7 +121,7 @@ func (e *Env) ConnectWithin(c *cli.Context) (_ *client.Client, end func(), err e
 	return api, func() { api.Close(); cancel() }, nil
 }
 
-// Addresses are those that the operator named, if any.
+// Addresses returns the addresses from --connect or FLEET_ADDRESS, if any.
 func (e *Env) Addresses(c *cli.Context) ([]string, error) {
 	name, all := "--connect", Opt.Connect.Get(c)
 	if len(all) == 0 && e.Getenv("FLEET_ADDRESS") != "" {
@@ -132,7 +132,7 @@ func (e *Env) Addresses(c *cli.Context) ([]string, error) {
 
 func IsNoCredential(err error) bool { return errors.Is(err, credentials.ErrNone) }
 
-// Local is the agent of this host, by its socket.
+// Local returns a client for the local agent's socket.
 func (e *Env) Local(c *cli.Context) *client.Local {
 	return client.OpenLocal(e.socket(c))
 }

@@ -21,7 +21,7 @@ import (
 // backups.
 const BackupPassphraseFile = "FLEET_BACKUP_PASSPHRASE_FILE"
 
-// BackupPassphrase is that of a backup: of a new one it is asked for twice.
+// BackupPassphrase returns a backup's passphrase. For a new backup (fresh), it prompts twice.
 func (e *Env) BackupPassphrase(fresh bool) ([]byte, error) {
 	path := e.Getenv(BackupPassphraseFile)
 	if path == "" && !e.InTTY {
@@ -38,7 +38,7 @@ func (e *Env) BackupPassphrase(fresh bool) ([]byte, error) {
 	return e.PassphraseOf("the backup", BackupPassphraseFile)
 }
 
-// Identities is what opens a backup.
+// Identities returns the age identities that decrypt a backup.
 func (e *Env) Identities(c *cli.Context) ([]age.Identity, error) {
 	if path := Opt.Identity.Get(c); path != "" {
 		return backups.Identities(path)
@@ -50,13 +50,13 @@ func (e *Env) Identities(c *cli.Context) ([]age.Identity, error) {
 	return backups.PassphraseIdentity(phrase)
 }
 
-// Choose finds the operator's credential: what a flag says, else the
-// environment, else the current context, else the only one.
+// Choose selects the operator's credential. The order of precedence is flags, environment,
+// current context, only context.
 func (e *Env) Choose(c *cli.Context) (credentials.Choice, error) {
 	return e.ChooseNamed(Opt.Credential.Get(c), Opt.Context.Get(c))
 }
 
-// ChooseNamed is choose for given values of --credential and --context.
+// ChooseNamed is like Choose, with explicit values for --credential and --context.
 func (e *Env) ChooseNamed(path, name string) (credentials.Choice, error) {
 	reason := "--credential"
 	if path != "" && name != "" {
@@ -70,7 +70,7 @@ func (e *Env) ChooseNamed(path, name string) (credentials.Choice, error) {
 	} else if path == "" {
 		reason = "--context"
 	}
-	isKey := strings.HasPrefix(strings.TrimSpace(path), "{") // what CI systems keep as secrets are values, not files
+	isKey := strings.HasPrefix(strings.TrimSpace(path), "{") // CI systems store secrets as values, not files
 	switch {
 	case isKey && reason == "--credential":
 		return credentials.Choice{}, Usagef("--credential takes a file name, not the key itself, which other users can see in the process list").
@@ -93,7 +93,8 @@ func (e *Env) Credential(c *cli.Context) (_ identity.Credential, path string, _ 
 	return cred, which.Path, err
 }
 
-// OperatorName is who types, for people: it proves nothing.
+// OperatorName returns the default operator name, user@host. It is only a display name and is
+// not authenticated.
 func OperatorName(host string) fleet.OperatorName {
 	who := "operator"
 	if u, err := user.Current(); err == nil {
@@ -111,7 +112,7 @@ func RootKeyFlag() cli.Flag {
 	return Opt.RootKey.Define("`FILE` with the fleet's root key")
 }
 
-// OpenRootKey reads the root key of this fleet. Its error says what to type.
+// OpenRootKey reads the root key from the file named by --root-key.
 func (e *Env) OpenRootKey(c *cli.Context) (*identity.RootKeyFile, identity.PrivateKey, error) {
 	if Opt.RootKey.Get(c) == "" {
 		return nil, identity.PrivateKey{}, Usagef("--root-key is required").WithHint("use --root-key FILE with the file that \"fleet init\" wrote")
@@ -127,8 +128,8 @@ func (e *Env) OpenRootKey(c *cli.Context) (*identity.RootKeyFile, identity.Priva
 	return file, root, err
 }
 
-// socket is where the agent of this host answers: as told, else as its
-// configuration says.
+// socket returns the path of the local agent's socket, from --socket, FLEET_SOCKET or the
+// configuration.
 func (e *Env) socket(c *cli.Context) string {
 	if path := FirstOf(Opt.Socket.Get(c), e.Getenv("FLEET_SOCKET")); path != "" {
 		return path
@@ -140,12 +141,12 @@ func (e *Env) socket(c *cli.Context) string {
 	return cfg.Socket
 }
 
-// EnrolledHere reports whether this host is to run an agent: it has a data
-// directory, into which others may not look.
+// EnrolledHere reports whether this host should be running an agent. It checks only that the
+// data directory exists, because other users cannot read it.
 func (e *Env) EnrolledHere() bool {
 	cfg, err := config.Load(config.Sources{File: FirstOf(e.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: e.Getenv})
 	if err != nil {
-		return true // who configured an agent has one
+		return true // a broken configuration still indicates an agent
 	}
 	_, err = os.Stat(cfg.DataDir)
 	return err == nil

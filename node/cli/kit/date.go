@@ -11,8 +11,8 @@ import (
 
 var timeForms = []string{"2006-1-2 15:04", "2006-1-2T15:04", "2006-1-2 15:04:05", "2006-1-2T15:04:05"}
 
-// parseEnd reads the end of something that is to come. A day alone is meant whole:
-// its end is the next midnight here.
+// parseEnd parses an expiry time. A date without a time means the end of that day in the local
+// time zone.
 func parseEnd(text string, now time.Time) (end time.Time, ok bool) {
 	text = strings.Join(strings.Fields(strings.ReplaceAll(text, ",", " ")), " ")
 	if d, err := operator.ParseDuration(text); err == nil && d > 0 {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestParseEnd reads ends as people type them: a day alone is meant whole.
+// TestParseEnd checks expiry parsing. A date without a time includes the whole day.
 func TestParseEnd(t *testing.T) {
 	zone := time.FixedZone("here", 2*3600)
 	now := time.Date(2026, 12, 30, 15, 4, 5, 0, zone) // a Wednesday

@@ -30,14 +30,14 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// Completion offers what the fleet answers, and caches it for a few seconds. Hosts and
-// labels come from the local agent instead, unless roles limit the credential.
+// This file completes names by querying the fleet, and caches them for a few seconds. Hosts
+// and labels come from the local agent instead, unless roles limit the credential.
 
 // A Source lists candidates that the caller can read from the fleet.
 type Source struct {
-	Key   string // in the cache
+	Key   string // cache key
 	Valid func(string) bool
-	Ask   func(context.Context, *client.Client) ([]string, error) // each as described returns it
+	Ask   func(context.Context, *client.Client) ([]string, error) // returns values in the format of Described
 }
 
 const dynamicNodes, dynamicLabels = "nodes", "labels"
@@ -78,23 +78,23 @@ func StoredNames(typ string) CompleteFunc {
 	}}.Complete
 }
 
-// CompleteWithin bounds an answer: a person waits for it at each key. Tests raise it.
+// CompleteWithin is the completion timeout. It is short because the user waits at each Tab.
+// Tests raise it.
 var CompleteWithin = 300 * time.Millisecond
 
 const (
 	// completePages is the extra time for a fleet that answered, but has more than one page of hosts.
 	completePages = 2 * time.Second
 
-	// completeFresh is how old the answer may be that is given again.
+	// completeCacheTTL is how long cached completions are reused.
 	completeFresh = 5 * time.Second
 
 	maxOffered      = fleet.MaxHosts
 	maxCompleteFile = 2 << 20
 )
 
-// safeWord is what may be put into a shell's line: letters that mean nothing
-// to bash, zsh or fish. That a name passed its own check is not enough here:
-// what is allowed in names may grow.
+// safeWord matches words without characters that are special to bash, zsh or fish. Name
+// validation is not enough, because it may allow more characters in the future.
 var safeWord = OnFirstUse(`^[a-zA-Z0-9/][a-zA-Z0-9_.:/=@+-]{0,260}$`)
 
 // OnFirstUse compiles a pattern when it is needed, not at each start.
@@ -102,14 +102,14 @@ func OnFirstUse(pattern string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
 }
 
-// offered are the values of one kind that were learnt.
+// completionCache is the content of the completion cache file.
 type offered struct {
 	Version int                 `json:"version"`
 	Values  map[string][]string `json:"values"`            // by kind
-	Limited bool                `json:"limited,omitempty"` // the credential had only roles; this outlasts the values
+	Limited bool                `json:"limited,omitempty"` // the credential had only roles; kept after the values expire
 }
 
-// Complete is a completeFunc.
+// Complete is a CompleteFunc.
 func (s Source) Complete(e *Completer, typed string) Completion {
 	ctx, cancel := context.WithTimeout(e.ctx, CompleteWithin)
 	defer cancel()
@@ -122,7 +122,7 @@ func (s Source) Filter(all []string, typed string) Completion {
 	for _, v := range all {
 		value, about, _ := strings.Cut(v, "\t")
 		if s.Key == dynamicNodes && strings.HasPrefix(value, "mi-") != strings.HasPrefix(typed, "mi-") {
-			continue // names, unless an ID was begun
+			continue // offer names, unless the user started typing an ID
 		}
 		if safeWord().MatchString(value) && s.Valid(value) && strings.HasPrefix(value, typed) {
 			r = append(r, candidate{value, about})
@@ -177,7 +177,7 @@ func (e *Completer) learn(ctx context.Context, s Source) []string {
 	return o.Values[kind]
 }
 
-// lineContext holds the flags of the unfinished line that say whom to ask.
+// lineContext returns a context with the connection flags typed so far.
 func (e *Completer) lineContext(ctx context.Context) (*cli.Context, error) {
 	set := flag.NewFlagSet(CompleteCommand, flag.ContinueOnError)
 	set.SetOutput(io.Discard)
@@ -208,7 +208,7 @@ func ofNodes(kind string, n int, get func(i int) (string, fleet.NodeID, map[stri
 					all = append(all, k+"="+v)
 				}
 			}
-		// Checked before they are joined by a tab: a name may hold one.
+		// Validate before joining with a tab, because an invalid name could contain one.
 		case validHost(name) && validHost(string(id)):
 			all = append(all, name+"\t"+string(id), string(id)+"\t"+name)
 		}
@@ -217,7 +217,7 @@ func ofNodes(kind string, n int, get func(i int) (string, fleet.NodeID, map[stri
 	return slices.Compact(all)
 }
 
-// openStale connects for reads from the memory of one host.
+// openStale connects for stale reads, which need no quorum.
 func (e *Env) openStale(ctx context.Context, c *cli.Context, cred identity.Credential, path string) (*client.Client, error) {
 	addresses, err := e.Addresses(c)
 	if err != nil {
@@ -248,8 +248,8 @@ func askNodes(kind string) func(context.Context, *client.Client) ([]string, erro
 
 var oneLine = strings.NewReplacer("\t", " ", "\n", " ", "\r", " ")
 
-// completeFile is where the answers for a credential are kept for a moment; ""
-// when there is no place.
+// completeFile returns the path of a credential's completion cache, or "" if there is no cache
+// directory.
 func (e *Env) completeFile(credential string) string {
 	dir := e.Getenv("XDG_CACHE_HOME")
 	switch {
@@ -285,20 +285,20 @@ func (e *Env) readOffered(path string) offered {
 
 func parseOffered(b []byte) (*offered, error) {
 	if len(b) > maxCompleteFile {
-		return nil, errors.New("it is too long")
+		return nil, errors.New("completion cache is too large")
 	}
 	var o offered
 	if err := wire.StrictJSON(b, &o); err != nil {
 		return nil, err
 	}
 	if o.Version != 1 {
-		return nil, errors.New("it is of another version")
+		return nil, errors.New("unsupported completion cache version")
 	}
 	return &o, nil
 }
 
-// writeOffered keeps answers for the next key. That it may fail is of no
-// account: the next one asks again.
+// writeCompletionCache caches completions. Errors are ignored, because the next completion can
+// query the fleet again.
 func (e *Env) writeOffered(path string, o offered) {
 	if path == "" || os.MkdirAll(filepath.Dir(path), 0o700) != nil {
 		return
@@ -308,5 +308,5 @@ func (e *Env) writeOffered(path string, o offered) {
 	if err != nil || len(b) > maxCompleteFile {
 		return
 	}
-	_ = private.Replace(path, b, 0o600) // the next one asks again
+	_ = private.Replace(path, b, 0o600) // best effort
 }

@@ -33,13 +33,12 @@ const (
 	ExitUsage      = 64
 )
 
-// Env is the world of one invocation, so that tests can make one.
+// Env holds the I/O and system dependencies of one invocation, so that tests can replace them.
 type Env struct {
 	In       io.Reader
 	Out, Err io.Writer
 
-	// Which of the three are terminals, and how wide the standard output is;
-	// 0 when it has no width.
+	// Whether each standard stream is a terminal. Width is the width of stdout, or 0 if unknown.
 	InTTY, OutTTY, ErrTTY bool
 	Width                 int
 
@@ -49,31 +48,31 @@ type Env struct {
 	Now      func() time.Time
 	Version  string
 	Commit   string             // "" if unknown
-	Dial     transport.DialFunc // nil: the system's
+	Dial     transport.DialFunc // nil uses the system dialer
 
-	Manager      func() (service.Manager, error) // of this host's service
-	Program      func() (string, error)          // path of this program
-	ReadyTimeout time.Duration                   // for an agent that was started to become ready
-	Keeps        bool                            // this program answers to process.KeeperCommand
+	Manager      func() (service.Manager, error) // opens this host's service manager
+	Program      func() (string, error)          // returns the path of this binary
+	ReadyTimeout time.Duration                   // how long a started agent has to become ready
+	Keeps        bool                            // this binary implements process.KeeperCommand
 
-	// Sent is set once somebody else may have been asked: what is invalid from
-	// then on may be another's fault than the command line's.
+	// Sent is set once a request may have been sent. After that, an Invalid error is no longer
+	// treated as a usage error.
 	Sent bool
 
-	// askFrom is from how many hosts on "fleet run" asks; 0 is the default.
+	// askFrom is the number of hosts at which "fleet run" prompts for confirmation; 0 selects the default.
 	askFrom int
 
-	// Again gives a context that the next signal ends, for who was interrupted
-	// and goes on.
+	// NewSignalContext returns a context that the next signal cancels, for commands that continue
+	// after an interrupt.
 	Again func() (context.Context, context.CancelFunc)
 
 	// Password reads a line from the terminal without showing it.
 	Password func() ([]byte, error)
 
-	offers map[string]CompleteFunc // see offer
+	offers map[string]CompleteFunc // see Offer
 }
 
-// ProgramPath is where this program lies, links followed.
+// ProgramPath returns the path of this binary, with symlinks resolved.
 func ProgramPath() (string, error) {
 	path, err := os.Executable()
 	if err != nil {
@@ -84,18 +83,18 @@ func ProgramPath() (string, error) {
 
 func IsTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 
-// Results is the standard output. It keeps the first error of a write: a
-// result that did not arrive is a failure, wherever it was written.
+// Results wraps stdout and records the first write error, so that lost output fails the
+// command even if the caller ignored the error.
 type Results struct {
 	W     io.Writer
-	Width int    // of the terminal; 0 when it is none
-	Gone  func() // ends the work for a reader that has gone
-	firm  bool   // the work goes on without a reader, and what it comes to counts
+	Width int    // terminal width, or 0 if stdout is not a terminal
+	Gone  func() // cancels the command when the reader closes the pipe
+	firm  bool   // the command continues after EPIPE and keeps its exit code
 	err   error
 }
 
-// Finishes says that what this command line begins is done also when nobody reads
-// what it prints: a host that is enrolled and off helps nobody.
+// IgnoreBrokenPipe makes the command run to completion even if stdout is closed. Otherwise a
+// host could be left enrolled but not started.
 func (e *Env) Finishes() {
 	if r, ok := e.Out.(*Results); ok {
 		r.firm = true
@@ -109,7 +108,7 @@ func (r *Results) Write(b []byte) (int, error) {
 	n, err := r.W.Write(b)
 	if err != nil {
 		if path, ok := errors.AsType[*fs.PathError](err); ok {
-			err = path.Err // the path would be a fiction: /dev/stdout
+			err = path.Err // drop the misleading path /dev/stdout
 		}
 		r.err = fmt.Errorf("write output: %w", err)
 		if errors.Is(err, syscall.EPIPE) && !r.firm {
@@ -119,15 +118,15 @@ func (r *Results) Write(b []byte) (int, error) {
 	return n, r.err
 }
 
-// Outcome is err, or that a write failed, which may be behind err.
+// Outcome combines the command's error with any write error, which may have caused it.
 func (r *Results) Outcome(err error) error {
 	var silent ExitError
 	switch {
 	case r.err == nil, r.firm && errors.Is(r.err, syscall.EPIPE):
 		return err
 	case errors.Is(r.err, syscall.EPIPE):
-		// Who reads has what was wanted. What the work came to still counts,
-		// but not that it was cut short.
+		// The reader has all the output it wants. Keep an explicit exit code, but ignore errors caused
+		// by stopping early.
 		if errors.As(err, &silent) {
 			return err
 		}
@@ -138,7 +137,7 @@ func (r *Results) Outcome(err error) error {
 	return errors.Join(err, r.err)
 }
 
-// Fail reports an error, if it is one, and answers its exit code.
+// Fail prints err, if it is non-nil, and returns the exit code.
 func (e *Env) Fail(err error) int {
 	if err == nil {
 		return ExitDone
@@ -156,12 +155,12 @@ func (e *Env) Fail(err error) int {
 	return ExitCode(err)
 }
 
-// indentRest keeps the lines after the first apart from what follows.
+// indentRest indents all lines after the first.
 func indentRest(s string) string {
 	return strings.ReplaceAll(strings.TrimRight(s, "\n"), "\n", "\n  ")
 }
 
-// ExitError ends the program with a code when all has been said.
+// ExitError sets the exit code without printing a message.
 type ExitError int
 
 func (ExitError) Error() string { return "" }
@@ -196,7 +195,8 @@ func ExitCode(err error) int {
 	return ExitFailed
 }
 
-// MayGoLater gives the error that the fleet was not reached the exit code that says so.
+// UnavailableAsNoQuorum converts an Unavailable error to NoQuorum, so that an unreachable
+// fleet gives ExitNoQuorum.
 func MayGoLater(err error) error {
 	if fleet.KindOf(err) != fleet.Unavailable {
 		return err
@@ -211,7 +211,7 @@ const (
 	Bold   = "1"
 )
 
-// Paint colours text that goes to a terminal.
+// Paint colors text that goes to a terminal.
 func (e *Env) Paint(tty bool, style, text string) string {
 	if !tty || e.Getenv("NO_COLOR") != "" || e.Getenv("TERM") == "dumb" {
 		return text

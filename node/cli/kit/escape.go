@@ -11,22 +11,21 @@ import (
 
 var Escape, escapeWith = operator.Escape, operator.EscapeExcept
 
-// EscapeCell is escape for text that must stay on its line.
+// EscapeCell is like Escape, for text that must stay on one line.
 func EscapeCell(s string) string {
 	return escapeWith(s, func(rune) bool { return false })
 }
 
-// keyForms are secrets that people mistake for names: a value in the place of a file is
-// in the error that there is no such file. The last form is base64 of JSON, a token, an age key or PEM.
+// keyForms matches secrets that users pass in place of a file name, and that a "no such file"
+// error would then print. The last alternative is base64 of JSON, a token, an age key or PEM.
 var keyForms = OnFirstUse(`(?s)fleet1_[\w-]+|AGE-SECRET-KEY-[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|$)|\\?"key\\?"\s*:\s*\\?"[^"]*"` +
 	`|\b(eyJ|ewo|ZmxlZXQx|QUdFLV|IyB|LS0tLS)[\w+/=\r\n\\-]{40,}`)
 
-// WithoutSecrets is text for people who read the logs of others.
+// WithoutSecrets redacts keys and tokens from text that may end up in logs.
 func WithoutSecrets(s string) string { return keyForms().ReplaceAllString(s, doctor.Redacted) }
 
-// EscapeJSON escapes inside a JSON text, whose meaning stays the same: after
-// encoding/json only characters of two bytes and more are left to escape, and
-// they stand in strings.
+// EscapeJSON escapes JSON text for a terminal without changing its meaning. After
+// encoding/json, only multibyte characters need escaping, and those occur only in strings.
 func EscapeJSON(s string) string {
 	return escapeWith(s, func(r rune) bool { return r < 0x80 || r > 0xffff })
 }
@@ -34,7 +33,7 @@ func EscapeJSON(s string) string {
 // EscapeWriter escapes a stream. A character may be split between two writes.
 type EscapeWriter struct {
 	W    io.Writer
-	rest []byte // beginning of a character
+	rest []byte // incomplete UTF-8 sequence from the last write
 }
 
 func (e *EscapeWriter) Write(b []byte) (int, error) {
@@ -55,20 +54,20 @@ func (e *EscapeWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// flush writes what is left of a character that never came whole.
+// flush writes any incomplete UTF-8 sequence, escaped.
 func (e *EscapeWriter) flush() error {
 	_, err := io.WriteString(e.W, Escape(string(e.rest)))
 	e.rest = nil
 	return err
 }
 
-// lineWriter writes each line of a stream after the name of its host, so that
-// no host can write a line that looks like another's.
+// lineWriter prefixes each line of a stream with the host name, so that one host cannot spoof
+// another's output.
 type lineWriter struct {
 	w      io.Writer
 	before string
 	inLine bool
-	esc    *EscapeWriter // nil: as it is
+	esc    *EscapeWriter // nil disables escaping
 }
 
 func NewLineWriter(w io.Writer, before string, escaped bool) *lineWriter {
@@ -86,7 +85,7 @@ func (l *lineWriter) Write(b []byte) (int, error) {
 	return plainLines{l}.Write(b)
 }
 
-// flush ends a line that has no end.
+// flush adds a newline to an unterminated last line.
 func (l *lineWriter) flush() error {
 	if l.esc != nil {
 		if err := l.esc.flush(); err != nil {
@@ -101,7 +100,7 @@ func (l *lineWriter) flush() error {
 	return err
 }
 
-// plainLines is a lineWriter behind its escaping.
+// plainLines writes to a lineWriter without escaping.
 type plainLines struct{ l *lineWriter }
 
 func (p plainLines) Write(b []byte) (int, error) {

@@ -59,7 +59,7 @@ func FuzzEscape(f *testing.F) {
 		if strings.Contains(EscapeCell(s), "\n") {
 			t.Errorf("%q: a cell of two lines", s)
 		}
-		// A stream in two parts is escaped as the whole.
+		// Splitting the stream into two writes does not change the result.
 		cut := min(max(at, 0), len(s))
 		var buf bytes.Buffer
 		w := &EscapeWriter{W: &buf}

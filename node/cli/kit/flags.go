@@ -35,8 +35,8 @@ func OwnerOption(c *cli.Context) (fleet.OperatorName, error) {
 // library's own lists trim spaces, and replace what is not UTF-8.
 type rawValues []string
 
-// copied is what the library sets under the other names of the flag, whose
-// value is this same one. No argument can hold a NUL.
+// copied is the sentinel that urfave/cli sets on the flag's aliases, which share this value.
+// No real argument can contain a NUL.
 const copied = "\x00"
 
 func (r *rawValues) Set(s string) error {

@@ -49,7 +49,7 @@ func (e *Env) ReadDocument(path string) (name string, content []byte, err error)
 	return definitions.DecodeFile(path, b)
 }
 
-// ReadDefinition is readDocument for a file that is converted before it is stored.
+// ReadDefinition is like ReadDocument, for a file that is converted before it is stored.
 func (e *Env) ReadDefinition(path string) (name string, content []byte, err error) {
 	b, err := e.ReadBytes(path, maxDefinitionFile)
 	if err != nil {

@@ -46,15 +46,15 @@ func Interruptible(cmd *cli.Command) *cli.Command {
 	return cmd
 }
 
-// Interrupted is why a context ended that a signal to this process ended.
+// Interrupted is the cause of a context that was canceled by a signal.
 type Interrupted struct{ Signal os.Signal }
 
 func (i Interrupted) Error() string { return i.Signal.String() }
 
 func (Interrupted) Unwrap() error { return context.Canceled }
 
-// UntilSignal gives a context that the next Ctrl-C or SIGTERM ends; the signal
-// after that one ends the process.
+// UntilSignal returns a context that the next Ctrl-C or SIGTERM cancels. A second signal kills
+// the process.
 func UntilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, 1)

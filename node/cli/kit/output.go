@@ -15,7 +15,7 @@ import (
 	"fleet/node/operator"
 )
 
-// Forms of output.
+// Output formats.
 const (
 	FormTable = "table"
 	FormJSON  = "json"
@@ -60,7 +60,7 @@ func (e *Env) Print(c *cli.Context, r Result) error {
 	}
 }
 
-// CheckForm refuses an unknown form before anything is done.
+// CheckForm rejects an unknown output format before the command does any work.
 func CheckForm(c *cli.Context) error {
 	forms := []string{FormTable, FormJSON, FormYAML, FormName}
 	for _, f := range c.Command.Flags {
@@ -109,8 +109,8 @@ func (t *Table) Add(cells ...string) {
 	t.Rows = append(t.Rows, row)
 }
 
-// Write writes the table. On a terminal a line that is too long is cut and ends
-// with "…": a line that goes on in the next is read as two.
+// Write writes the table. On a terminal, long lines are truncated with "…", because a
+// wrapped line looks like two rows.
 func (t *Table) Write(w io.Writer) {
 	var width []int
 	for _, row := range t.Rows {
@@ -139,7 +139,7 @@ func (t *Table) Write(w io.Writer) {
 	}
 }
 
-// Properties writes names and values, one pair a line.
+// Properties writes one name and value per line.
 func Properties(w io.Writer, pairs ...string) {
 	width := 0
 	for i := 0; i < len(pairs); i += 2 {
@@ -152,7 +152,7 @@ func Properties(w io.Writer, pairs ...string) {
 	}
 }
 
-// Ago says how long ago something was, to two digits or so.
+// Ago formats the time since at, to about two significant digits.
 func Ago(now time.Time, at fleet.Instant) string {
 	if at == 0 {
 		return "never"
@@ -165,8 +165,7 @@ func Size(n uint64) string { return operator.Size(n) }
 
 func Count(n int, noun string) string { return operator.Count(n, noun) }
 
-// RemovedBefore turns the error that there is no such thing into a word about it, for who
-// removes it: what is typed twice has the effect of once.
+// IgnoreNotFound prints a NotFound error as a note and returns nil, which makes removals idempotent.
 func (e *Env) RemovedBefore(err error) error {
 	if fleet.KindOf(err) != fleet.NotFound {
 		return err
@@ -175,7 +174,7 @@ func (e *Env) RemovedBefore(err error) error {
 	return nil
 }
 
-// WarningLines writes what is wrong and what to do, beside the result.
+// WarningLines writes warnings and their remedies to stderr.
 func (e *Env) WarningLines(warnings []fleet.Warning) {
 	for _, warning := range warnings {
 		fmt.Fprintf(e.Err, "%s  %s\n", e.Paint(e.ErrTTY, Yellow, "WARNING"), EscapeCell(warning.Message))
@@ -190,7 +189,7 @@ var (
 	TextWidth, CutWidth = operator.TextWidth, operator.CutWidth
 )
 
-// Forms of an export besides formJSON.
+// Export formats other than FormJSON.
 const (
 	FormCSV = "csv"
 	FormDir = "dir"
@@ -200,7 +199,7 @@ var WriteRows = operator.WriteCSV
 
 const FormHTML = "html"
 
-// Notes writes what was noticed beside the result.
+// Notes writes informational notes to stderr.
 func (e *Env) Notes(all []string) {
 	for _, n := range all {
 		fmt.Fprintf(e.Err, "note: %s\n", EscapeCell(n))

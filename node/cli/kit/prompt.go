@@ -16,8 +16,8 @@ import (
 	"fleet/node/lib/bounded"
 )
 
-// Confirm asks a question on the terminal; anything but yes is no. Without a
-// terminal it refuses and names the flag that answers.
+// Confirm prompts on the terminal and fails unless the answer is yes. Without a terminal, it
+// fails and suggests --yes.
 func (e *Env) Confirm(question string) error {
 	if !e.InTTY {
 		return Usagef("confirmation required: %s", question).WithHint("stdin is not a terminal; confirm with --yes")
@@ -49,7 +49,7 @@ func RequireYes(answer string) error {
 // maxTerminalLine is where Linux silently cuts a line that is typed or pasted.
 const maxTerminalLine = 4095
 
-// Secret asks for a line that is not shown.
+// Secret prompts for a line without echoing it.
 func (e *Env) Secret(prompt string) ([]byte, error) {
 	if !e.InTTY {
 		return nil, errors.New("cannot prompt: stdin is not a terminal")
@@ -71,11 +71,11 @@ func (e *Env) Secret(prompt string) ([]byte, error) {
 // root key.
 const PassphraseFile = "FLEET_ROOT_PASSPHRASE_FILE"
 
-// passphrase gives that of an existing root key.
+// passphrase returns the passphrase of an existing root key.
 func (e *Env) passphrase() ([]byte, error) { return e.PassphraseOf("the root key", PassphraseFile) }
 
-// PassphraseOf gives the passphrase of what there is: from the file that a
-// variable names, or the terminal.
+// PassphraseOf reads an existing passphrase from the file named by the environment variable,
+// or else prompts for it.
 func (e *Env) PassphraseOf(what, variable string) ([]byte, error) {
 	if path := e.Getenv(variable); path != "" {
 		return e.ReadPassphrase(variable, path)
@@ -88,7 +88,7 @@ func (e *Env) PassphraseOf(what, variable string) ([]byte, error) {
 	return b, nil
 }
 
-// NewPassphraseOf is passphraseOf for what is being made: it asks twice.
+// NewPassphraseOf is like PassphraseOf for a new passphrase: it prompts twice.
 func (e *Env) NewPassphraseOf(what, variable string) ([]byte, error) {
 	if path := e.Getenv(variable); path != "" {
 		return e.ReadPassphrase(variable, path)
@@ -114,7 +114,7 @@ const passphraseBytes = 4 << 10
 func (e *Env) ReadPassphrase(variable, path string) ([]byte, error) {
 	b, err := bounded.ReadFile(path, 64<<20)
 	if err != nil {
-		var named *fs.PathError // what was taken for a path may be the passphrase
+		var named *fs.PathError // omit the path: the variable may hold the passphrase by mistake
 		if errors.As(err, &named) {
 			err = named.Err
 		}
@@ -131,7 +131,7 @@ func (e *Env) ReadPassphrase(variable, path string) ([]byte, error) {
 	return b, nil
 }
 
-// ConfirmUnlessYes is confirm, unless --yes was given.
+// ConfirmUnlessYes calls Confirm unless --yes was given.
 func (e *Env) ConfirmUnlessYes(c *cli.Context, question string) error {
 	if Opt.Yes.Get(c) {
 		return nil
@@ -157,6 +157,6 @@ func (e *Env) WhileWaiting(text string) (finished func()) {
 }
 
 const (
-	MaxTypedLine = 4 << 10          // bytes of a user or password
-	LeaseVisible = 30 * time.Second // for a voter to accept a lease that was issued
+	MaxTypedLine = 4 << 10          // maximum bytes in a user name or password
+	LeaseVisible = 30 * time.Second // how long to wait for a voter to accept a new lease
 )

@@ -21,7 +21,7 @@ import (
 
 const SelectTargetsHint = "--all, --node SET, --target NAME or --label KEY=VALUE"
 
-// SelectFlags say on which hosts. The short ones are those of ClusterShell.
+// SelectFlags returns the host selection flags. The short names match ClusterShell's.
 func SelectFlags() []cli.Flag {
 	return []cli.Flag{
 		Opt.All.Define("select all hosts", "a"),
@@ -32,12 +32,12 @@ func SelectFlags() []cli.Flag {
 	}
 }
 
-// maxHostFile is the largest file of hosts: each of maxNamed has room for its name and
-// a word on it.
+// maxHostFile is the size limit of a host list file. It leaves room for a short comment after
+// each name.
 const maxHostFile = 1 << 20
 
-// HostSets reads node sets as people keep them: also as files, @./FILE, and as what was
-// in one ("$(cat hosts)"): lines, with commas or not, with comments, of any editor.
+// HostSets normalizes node set arguments. It also accepts files (@./FILE) and their contents
+// ("$(cat hosts)"), with optional commas, comments, byte order marks and CRLF line endings.
 func HostSets(values []string) ([]string, error) {
 	sets := make([]string, 0, len(values))
 	for _, v := range values {
@@ -71,7 +71,7 @@ func HostSets(values []string) ([]string, error) {
 	return sets, nil
 }
 
-// ReadSelection reads the flags.
+// ReadSelection reads the host selection flags.
 func ReadSelection(c *cli.Context) (s targets.Selector, err error) {
 	s.All = Opt.All.Get(c)
 	if s.Labels, s.Without, err = LabelFilters(c); err != nil {
@@ -108,7 +108,7 @@ func ReadSelection(c *cli.Context) (s targets.Selector, err error) {
 	case none:
 		return s, Usagef("no target hosts specified").WithHint("use " + SelectTargetsHint + "; or put the hosts first: fleet run SET -- COMMAND")
 	}
-	// What no fleet could mean is said before one is asked.
+	// Report syntax errors before connecting.
 	for _, set := range slices.Concat(s.Sets, s.Exclude) {
 		if err := targets.CheckSet(set); err != nil {
 			return s, err
@@ -155,7 +155,7 @@ func Selects(arg string) bool {
 	return slices.Contains([]string{"--all", "--node", "--target", "--label", "-l", "-w", "-g", "-a"}, name)
 }
 
-// NodesOf are the hosts that arguments name, as names, IDs or node sets, each once.
+// NodesOf resolves names, IDs and node sets to hosts, without duplicates.
 func NodesOf(c *cli.Context, api *client.Client, args []string) ([]fleet.NodeView, error) {
 	if slices.ContainsFunc(args, func(a string) bool { return nodeset.IsExpression(a) || strings.Contains(a, "\n") }) {
 		return ExpandSets(c, api, args)
@@ -186,7 +186,7 @@ func ExpandSets(c *cli.Context, api *client.Client, args []string) ([]fleet.Node
 	return s.Nodes, nil
 }
 
-// NodesFor is nodesOf for the hosts on which the caller's roles allow all requests.
+// NodesFor is like NodesOf, limited to the hosts on which the caller's roles allow all requests.
 func (e *Env) NodesFor(c *cli.Context, api *client.Client, args []string, requests ...policy.Request) ([]fleet.NodeView, error) {
 	if !api.Limited() {
 		return NodesOf(c, api, args)
@@ -250,8 +250,7 @@ func (e *Env) OnlyOnline(c *cli.Context, api *client.Client, s *targets.Selectio
 
 func FoldViews(nodes []fleet.NodeView) string { return nodeset.Fold(targets.Names(nodes)) }
 
-// ConfirmMany asks before a command goes to many hosts, where somebody can
-// answer.
+// ConfirmMany prompts before a command is sent to many hosts, if stdin is a terminal.
 func (e *Env) ConfirmMany(c *cli.Context, hosts int) error {
 	if Opt.Yes.Get(c) || !e.InTTY || hosts < cmp.Or(e.askFrom, config.DefaultAskFrom) {
 		return nil
@@ -259,8 +258,8 @@ func (e *Env) ConfirmMany(c *cli.Context, hosts int) error {
 	return e.Confirm(fmt.Sprintf("Run on %d hosts?", hosts))
 }
 
-// LabelFilters reads --label: what hosts must have, and with KEY!=VALUE what they must
-// not. Who has no such label at all is among the others.
+// LabelFilters parses --label into required (KEY=VALUE) and excluded (KEY!=VALUE) labels. A
+// host without the key matches KEY!=VALUE.
 func LabelFilters(c *cli.Context) (with, without []fleet.LabelFilter, err error) {
 	return targets.ParseLabels(Opt.Label.Get(c))
 }
@@ -271,7 +270,7 @@ func (e *Env) QueryWarnings(all ...string) {
 	}
 }
 
-// UnknownHosts says of which hosts nothing fresh is known.
+// UnknownHosts prints notes about hosts with stale or missing inventory.
 func (e *Env) UnknownHosts(a *fleet.QueryInventoryResult) {
 	e.Notes(query.UnknownNotes(a, e.Now()))
 }

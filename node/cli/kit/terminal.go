@@ -16,8 +16,7 @@ import (
 	"fleet/node/lib/sleep"
 )
 
-// resizeEvery is how often the size of the terminal is looked at: not every system
-// tells of a change.
+// resizeEvery is the polling interval for the terminal size. Not every OS signals a resize.
 const resizeEvery = 250 * time.Millisecond
 
 // RequestTerminal allocates a remote terminal that follows the size of the local one.
@@ -125,6 +124,6 @@ func (f *escapeFilter) next(typed []byte) (send []byte, quit bool) {
 	return send, false
 }
 
-// ExitSession is the exit code when there was no session, or it broke off, as ssh
-// has it: all others are those of what ran on the host.
+// ExitSession is the exit code when a session fails to start or is disconnected, as in ssh.
+// Other exit codes come from the remote program.
 const ExitSession = 255

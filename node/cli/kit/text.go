@@ -15,7 +15,7 @@ import (
 	"fleet/node/operator/run"
 )
 
-// StatusText is the details, which say more, except where they say the same.
+// StatusText returns details, or status if details is empty.
 func StatusText(status, details string) string { return cmp.Or(details, status) }
 
 func Cut(s string, n int) string {
@@ -31,7 +31,7 @@ func FirstLine(s string) string {
 	return line
 }
 
-// Tilde writes paths below the home directory as people do.
+// Tilde abbreviates the home directory in path as "~".
 func (e *Env) Tilde(path string) string {
 	if rest, ok := strings.CutPrefix(path, e.Home+string(filepath.Separator)); ok && e.Home != "" {
 		return "~/" + rest
@@ -46,7 +46,7 @@ func RoleText(role string, leader bool) string {
 	return role
 }
 
-// ReachText says how the quorum calls a host.
+// ReachText describes how the voters connect to a host.
 func ReachText(reach, via string) string {
 	if reach == fleet.ReachRelayed {
 		return strings.TrimSpace(reach + " " + via)
@@ -59,7 +59,7 @@ func LabelText(labels map[string]string) string {
 	return strings.Join(all, " ")
 }
 
-// Until is how long something still lasts.
+// Until formats the time remaining until at.
 func Until(now time.Time, at fleet.Instant) string {
 	d := time.Unix(0, at.Nanos()).Sub(now)
 	if d <= 0 {
@@ -78,10 +78,10 @@ func WriteTables(w io.Writer, tables ...*Table) {
 	}
 }
 
-// reserved are words that shells have for themselves.
+// reserved lists shell keywords.
 var reserved = strings.Fields("if then else elif fi for while until do done case esac select function time coproc in end switch foreach")
 
-// ShellWord is run.Quote for those who read it: only what needs quotes has them.
+// ShellWord is like run.Quote, but for readability quotes only words that need it.
 func ShellWord(w string) string {
 	special := func(r rune) bool {
 		return !(r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || strings.ContainsRune("/.-_:%@,+", r) ||

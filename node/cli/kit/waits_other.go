@@ -4,5 +4,5 @@ package kit
 
 import "io"
 
-// Waits cannot be told here without reading.
+// HasPendingInput returns false: this platform cannot check without reading.
 func Waits(io.Reader) bool { return false }

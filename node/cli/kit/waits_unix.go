@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Waits reports whether there is input that nobody has read, and reads none.
+// HasPendingInput reports whether in has unread data, without consuming any.
 func Waits(in io.Reader) bool {
 	f, ok := in.(*os.File)
 	if !ok {

@@ -28,7 +28,7 @@ const (
 	longestLogin = 24 * time.Hour
 )
 
-// grantHint says what of the command is for who types it to decide.
+// grantHint explains the permissions in the suggested "operator add" command.
 const grantHint = "this lets you run, cancel and read; use --admin instead of --may for all permissions"
 
 func (e *CLI) LoginCommand() *cli.Command {
@@ -158,7 +158,7 @@ func (e *CLI) loginTarget(c *cli.Context, l credentials.Login) (*credentials.Tar
 	return t, kit.MayGoLater(err)
 }
 
-// awaitAdmission waits until the fleet knows the key.
+// awaitAdmission waits until an administrator has added the key.
 func (e *CLI) awaitAdmission(c *cli.Context, l credentials.Login, cred identity.Credential, t *credentials.Target, command string,
 	wait time.Duration) (*credentials.Admission, error) {
 	ctx, cancel := context.WithTimeout(c.Context, wait)
@@ -199,7 +199,7 @@ func (e *CLI) keep(c *cli.Context, l credentials.Login, admitted *credentials.Ad
 	}})
 }
 
-// loginWithCredential takes over a credential that exists.
+// loginWithCredential imports an existing credential.
 func (e *CLI) loginWithCredential(c *cli.Context, l credentials.Login, path string, cred identity.Credential) error {
 	if opt.Operator.Get(c) != "" {
 		return kit.Usagef("--operator cannot be used with a credential: %s already names the operator", path)
@@ -223,7 +223,7 @@ func (e *CLI) loginWithCredential(c *cli.Context, l credentials.Login, path stri
 	return e.keep(c, l, admitted, "")
 }
 
-// mayText is what an operator may, for people.
+// mayText formats an operator's permissions for display.
 func mayText(may []string) string {
 	switch {
 	case slices.Contains(may, "*"):

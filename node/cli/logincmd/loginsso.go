@@ -119,9 +119,9 @@ func (e *CLI) ssoTarget(c *cli.Context, l *credentials.Login) (*credentials.Targ
 		return nil, err
 	}
 	if name := e.Getenv("FLEET_CONTEXT"); l.Context == "" && credentials.CheckName(name) == nil && e.Store().Deleted(name) {
-		l.Context = name // it may have been logged out of
+		l.Context = name // the user may have logged out of this context
 	}
-	selected, _ := e.ChooseNamed("", "") // without one, there are other sources
+	selected, _ := e.ChooseNamed("", "") // on error, fall back to the other sources
 	if t, err := l.Recall(selected, pinned); t != nil || err != nil {
 		return t, err
 	}

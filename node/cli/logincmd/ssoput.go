@@ -94,7 +94,7 @@ func (e *CLI) readProvider(c *cli.Context) (in stored.PutInput[fleet.IdentityPro
 		line.Path, line.Name = line.Name, ""
 	}
 	switch {
-	case c.NArg() > 1: // it may be the second word of a password, so it is not repeated
+	case c.NArg() > 1: // do not print the extra argument: it may be part of an unquoted password
 		return in, kit.Usagef("fleet sso put takes only one NAME").WithHint("quote values that contain spaces, and repeat --group and --ldap for each value")
 	case line.Path != "" && defined:
 		return in, kit.Usagef("%s defines the whole provider: it cannot be combined with flags that define one", line.Path)

@@ -41,7 +41,7 @@ Exit codes: 0 no problem found, 1 the login would fail or the request failed, 3 
 			kit.Opt.Timeout.Define("wait at most `DURATION` for the login (default 10m)"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
 	}, 1, -1, func(c *cli.Context) error {
-		if c.NArg() > 2 { // it may be a password, so it is not repeated
+		if c.NArg() > 2 { // do not print the extra argument: it may be a password
 			return kit.Usagef("fleet sso test takes only NAME and USER").WithHint("--ask-password takes no value")
 		}
 		return e.forProvider(e.ssoTest)(c)

@@ -30,7 +30,7 @@ func (e *CLI) ActivationCommand() *cli.Command {
 		Subcommands: []*cli.Command{
 			kit.Leaf(&cli.Command{
 				Name: "create", Usage: "create an activation and print its join token",
-				Description: `Create an activation and print its join token, once. Anyone with the token can enrol
+				Description: `Create an activation and print its join token, once. Anyone with the token can enroll
 up to --limit hosts until it expires. The hosts get the activation's labels.
 
 With --replaces, the one host that joins takes over the name and labels of NODE.
@@ -224,7 +224,8 @@ func (e *CLI) activationShow(c *cli.Context) error {
 	}})
 }
 
-// expiry is when an activation ends; that it has, the fleet knows.
+// expiry formats the time until an activation expires. The server's Expired flag overrides the
+// local clock.
 func (e *CLI) expiry(a ssm.Activation) string {
 	if a.Expired {
 		return "expired"
@@ -232,7 +233,7 @@ func (e *CLI) expiry(a ssm.Activation) string {
 	return kit.Until(e.Now(), fleet.Instant(a.ExpirationDate))
 }
 
-// endedActivations is what activation rm prints as JSON.
+// revokedActivations is the JSON output of "activation rm".
 type endedActivations struct {
 	ActivationIds []string `json:"ActivationIds"`
 }
@@ -257,11 +258,11 @@ func (e *CLI) ActivationRm(c *cli.Context) error {
 	for _, id := range c.Args().Slice() {
 		err := ops.DeleteActivation.Call(c.Context, api, ssm.DeleteActivationRequest{ActivationId: id}, nil)
 		if fleet.KindOf(err) == fleet.NotFound {
-			_ = e.RemovedBefore(err) // it is said
+			_ = e.RemovedBefore(err) // prints the note
 			continue
 		}
 		if err != nil {
-			list(e.Err) // what is done is done
+			list(e.Err) // report those revoked before the error
 			return err
 		}
 		ended.ActivationIds = append(ended.ActivationIds, id)

@@ -162,7 +162,7 @@ func (e *CLI) nodeTable(w io.Writer, nodes []fleet.NodeView) {
 	}
 }
 
-// localNodes lists what this host knows without a credential.
+// localNodes lists the local agent's copy of the hosts, which needs no credential.
 func (e *CLI) localNodes(c *cli.Context, noCredential error) error {
 	if err := kit.CheckForm(c); err != nil {
 		return err
@@ -243,14 +243,14 @@ func (e *CLI) nodeLabel(c *cli.Context) error {
 	var tags ssm.ListTagsForResourceResult
 	for i := range nodes {
 		if tags, err = targets.ChangeLabels(c.Context, api, nodes[i], set, remove); err != nil {
-			if i > 0 { // what is done is done
-				fmt.Fprintf(e.Err, "%s labelled before the error\n", kit.Count(i, "host"))
+			if i > 0 { // report partial progress
+				fmt.Fprintf(e.Err, "%s labeled before the error\n", kit.Count(i, "host"))
 			}
 			return err
 		}
 		nodes[i].Labels = labelsOf(tags.TagList)
 	}
-	value := any(tags) // of one host, as SSM has it
+	value := any(tags) // a single host uses SSM's response format
 	if nodeset.IsExpression(c.Args().First()) {
 		value = fleet.DescribeNodesResult{Nodes: nodes}
 	}
@@ -282,7 +282,7 @@ func (e *CLI) nodeRename(c *cli.Context) error {
 		fmt.Fprintf(e.Err, "nothing to do: %s is already named %s\n", n.InstanceId, kit.EscapeCell(name))
 		return e.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(io.Writer) {}})
 	}
-	// It is renamed: that others cannot be asked for is no failure of that.
+	// The rename succeeded, so ignore errors from this check for duplicate names.
 	if same, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}); err == nil && len(same) > 1 {
 		e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are now named %s: refer to them by ID", len(same), name)}})
 	}

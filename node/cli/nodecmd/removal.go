@@ -36,7 +36,7 @@ Examples:
 func (e *CLI) NodeRm(c *cli.Context, api *client.Client) error {
 	args := c.Args().Slice()
 	need := policy.Request{Operation: "DeregisterManagedInstance"}
-	nodes, err := e.NodesFor(c, api, args, need) // all are known before one is removed
+	nodes, err := e.NodesFor(c, api, args, need) // resolve all hosts before removing any
 	if targets.IsMissing(err) {
 		if args = access.NotRemoved(c.Context, api, args, e.Say); len(args) == 0 {
 			return nil
@@ -56,7 +56,7 @@ func (e *CLI) NodeRm(c *cli.Context, api *client.Client) error {
 		}
 	}
 	if err != nil {
-		list(e.Err) // what is done is done
+		list(e.Err) // report those removed before the error
 		return err
 	}
 	return e.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: removed}, Names: targets.IDs(removed), Table: list})
@@ -75,7 +75,7 @@ func removalQuestion(fleetName string, nodes []fleet.NodeView) string {
 	return fmt.Sprintf("Permanently remove %s from fleet %s: %s?", kit.Count(len(nodes), "host"), fleetName, text)
 }
 
-// removedTable lists hosts that are of the fleet no more.
+// removedTable lists hosts that were removed from the fleet.
 func (e *CLI) removedTable(w io.Writer, nodes []fleet.NodeView) {
 	t := kit.NewTable("NAME", "ID", "REMOVED", "BY", "ENROLLED", "LABELS")
 	for _, n := range nodes {

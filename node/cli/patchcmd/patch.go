@@ -174,8 +174,7 @@ func (e *CLI) viewPatches(c *cli.Context, api *client.Client, nodes []fleet.Node
 	return p
 }
 
-// newPatching finds the hosts that are meant; without a word about that all of them, if
-// they may be.
+// newPatching resolves the selected hosts. If all is set, an empty selection means all hosts.
 func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
 	if err := kit.CheckForm(c); err != nil {
 		return nil, err

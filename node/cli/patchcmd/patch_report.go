@@ -71,7 +71,7 @@ func (e *CLI) patchReport(c *cli.Context, api *client.Client) error {
 		if err := window.CheckName(req.Window); err != nil {
 			return err
 		}
-		if _, err := windows.Runs.History(c.Context, api, req.Window, 1); err != nil { // it suggests a name
+		if _, err := windows.Runs.History(c.Context, api, req.Window, 1); err != nil { // its error suggests a similar name
 			return err
 		}
 	}

@@ -153,7 +153,7 @@ func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
 // failures prints the hosts on which a scan did not succeed, and returns the exit code for them.
 func (p *patchView) failures(what string) (err error) {
 	for _, h := range p.Sorted() {
-		if h.Status != "Success" && (h.Report == nil || h.Report.Error != "") { // being drained is no obstacle
+		if h.Status != "Success" && (h.Report == nil || h.Report.Error != "") { // a host that is only drained has not failed
 			p.Say(h.Name + ": " + what + ": " + kit.FirstOf(h.Reason, h.Status))
 			err = kit.ExitError(kit.ExitSome)
 		}

@@ -20,7 +20,7 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// show prints the hosts, with a table of them for people.
+// show prints the hosts in the selected output format. table renders the default format.
 func (p *patchView) show(table func(io.Writer)) error {
 	for _, h := range p.Hosts {
 		h.Compliance, h.Legacy = h.Verdict(), h.Report != nil && h.Report.Legacy()
@@ -46,7 +46,7 @@ func (p *patchView) printStatus() error {
 	})
 }
 
-// incompliant are the names of hosts of which somebody should do something.
+// noncompliant returns the names of the hosts that are not compliant.
 func (p *patchView) incompliant() []string {
 	names := []string{}
 	for _, h := range p.Sorted() {
@@ -57,7 +57,8 @@ func (p *patchView) incompliant() []string {
 	return names
 }
 
-// reasonWidth is how much of a reason fits into a table. Longer ones are remarks too.
+// reasonWidth is the maximum width of a reason in a table. Longer reasons are repeated in full
+// below it.
 const reasonWidth = 60
 
 func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
@@ -84,8 +85,8 @@ func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
 	t.Write(w)
 }
 
-// remarks follows a table. Scripts read the findings of "patch status" and "patch show"
-// from stdout, so those commands print their notes to stderr.
+// remarks prints the findings and notes below a table. Scripts read the findings of "patch
+// status" and "patch show" from stdout, so those commands print their notes to stderr.
 func (p *patchView) remarks(w io.Writer) {
 	if !p.notesToStderr {
 		p.hostLines(w, func(h *patching.Host) []string { return append(h.Findings(), p.hostNotes(h)...) })

@@ -25,7 +25,7 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-const maxHook = 32 << 10 // bytes of each script before and after
+const maxHook = 32 << 10 // maximum size of each hook script, in bytes
 
 // order plans the phases and prints them.
 func (p *patchView) order() (plan rollout.Plan, o rollout.Options, err error) {
@@ -81,7 +81,7 @@ func (p *patchView) planRows(r *patch.Report) [][]string {
 	})
 }
 
-// PatchScript reads a file of lines that travel with the command.
+// PatchScript reads the lines of the hook script named by flag f, to send with the command.
 func PatchScript(c *cli.Context, f kit.String) ([]string, error) {
 	flag, path := f.Name, f.Get(c)
 	if path == "" && (f != opt.Health || !f.IsSet(c)) {

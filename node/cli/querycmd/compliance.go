@@ -29,7 +29,7 @@ var rules = &stored.Noun{
 	Type: definition.RuleType, Name: "rule", Example: "old-openssl",
 	Columns: []string{"SEVERITY", "TITLE"},
 	Cells: func(v *fleet.DefinitionView) []string {
-		r, _ := definition.ParseRule(v.Bytes()) // what can be read of it
+		r, _ := definition.ParseRule(v.Bytes()) // on error, show the fields that parsed
 		return []string{strings.ToLower(r.Severity), r.Title}
 	},
 	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintln(w, "\n"+kit.Escape(v.Content)) },
@@ -173,7 +173,7 @@ func (e *CLI) RuleWarnings(s *compliance.Standing) {
 	}
 }
 
-// printCompliance prints the standings and returns the exit status.
+// printCompliance prints each rule's results and returns the exit status.
 func (e *CLI) printCompliance(c *cli.Context, list []*compliance.Standing, account events.Account) (err error) {
 	for _, s := range list {
 		e.RuleWarnings(s)
@@ -227,7 +227,7 @@ func complianceTable(w io.Writer, r *compliance.Report) {
 	if len(r.Hosts) == 0 {
 		return
 	}
-	// Hosts that break the same rules are one line.
+	// Group hosts that violate the same rules on one line.
 	fmt.Fprintln(w)
 	var order []string
 	same := map[string][]string{}

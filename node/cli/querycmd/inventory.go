@@ -98,7 +98,7 @@ func typeFlag() cli.Flag {
 	return opt.Type.Define("include only the table `NAME` (see fleet query --schema); may be repeated")
 }
 
-// findHost finds the one host of a name or ID.
+// findHost resolves a name or ID to exactly one host.
 func findHost(c *cli.Context, api *client.Client, word string) (*fleet.NodeView, error) {
 	nodes, err := kit.NodesOf(c, api, []string{word})
 	if err != nil {
@@ -152,7 +152,7 @@ func (e *CLI) inventoryShow(c *cli.Context, api *client.Client) error {
 			fmt.Fprintln(w)
 		}
 	}})
-	if err == nil && !opt.At.IsSet(c) { // a report is about the present
+	if err == nil && !opt.At.IsSet(c) { // current problems do not apply to a past date
 		var notes []string
 		notes, err = h.Problems(c.Context, api, host.Name)
 		e.Notes(notes)
@@ -227,7 +227,7 @@ func (e *CLI) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 		return err
 	}
 	var told []string
-	hosts := map[string][]string{} // by what stands beside them
+	hosts := map[string][]string{} // host names by outcome
 	for _, n := range all.Nodes {
 		if n.Problem == "" {
 			told = append(told, n.Name)

@@ -39,7 +39,7 @@ Examples:
 	}, 0, -1, kit.FormChecked(e.query))
 }
 
-// AtFlag takes a day as people type it, and holds it as the API wants it.
+// AtFlag returns the --at flag, which converts dates such as "yesterday" to the API's format.
 func (e *CLI) AtFlag() cli.Flag {
 	return &cli.StringFlag{Name: opt.At.Name, Usage: "use the data as of the end of a past `DATE`: 2026-11-30, yesterday (UTC)",
 		Action: func(c *cli.Context, _ string) error {
@@ -84,7 +84,7 @@ func (e *CLI) askAndPrint(c *cli.Context, sql string, notes ...string) error {
 	return e.printRows(c, a)
 }
 
-// printRows prints an answer, and on the standard error how far it goes.
+// printRows prints a query result, and notes on stderr if it is incomplete.
 func (e *CLI) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 	cells, names := query.Texts(a), make([]string, len(a.Rows))
 	for i, row := range cells {
@@ -117,13 +117,13 @@ func (e *CLI) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 	return nil
 }
 
-// RowsFlag is outputFlag for rows that spreadsheets can have too.
+// RowsFlag is like kit.OutputFlag, and also offers CSV.
 func RowsFlag() []cli.Flag {
 	return []cli.Flag{kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, csv, json, yaml or name (default table)", "o")}
 }
 
-// schema prints the tables, or the columns of some. Only tables that users made up are
-// asked for.
+// schema prints the tables, or the columns of the given tables. It contacts the fleet only for
+// custom inventory tables.
 func (e *CLI) schema(c *cli.Context) error {
 	named := c.Args().Slice()
 	tables := slices.Concat(query.FleetTables, inventory.Types)

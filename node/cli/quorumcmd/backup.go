@@ -89,10 +89,10 @@ Exit codes: 0 valid, 1 damaged, missing or signed by an unknown key,
 	}
 }
 
-// backupKeygen makes a recipient's key.
+// backupKeygen generates an age key and prints its recipient.
 func (e *CLI) backupKeygen(c *cli.Context) error {
 	path := c.Args().First()
-	e.Sent = true // what is wrong from here on is wrong with the file
+	e.Sent = true // later errors concern the file and are not usage errors
 	recipient, created, err := backups.GenerateKey(path, e.Now())
 	if err != nil {
 		return err
@@ -114,7 +114,7 @@ func dataDirFlags() []cli.Flag {
 	}
 }
 
-// recipientFlags say who can open a backup.
+// recipientFlags returns the flags that set a backup's encryption recipients.
 func recipientFlags() []cli.Flag {
 	return []cli.Flag{
 		opt.Recipient.Define("encrypt to the age public `KEY`; may be repeated", "r"),
@@ -213,7 +213,7 @@ func (e *CLI) backupCreate(c *cli.Context) error {
 	return e.backupPrint(c, info)
 }
 
-// namedRecipients is who the flags say can open a backup; nil if they do not.
+// namedRecipients returns the recipients given by flags, or nil if there are none.
 func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
 	all, err := backups.Recipients(opt.Recipient.Get(c), opt.RecipientsFile.Get(c))
 	for _, key := range opt.Recipient.Get(c) {
@@ -227,7 +227,7 @@ func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
 // PassphraseWork is age's default scrypt cost, as a power of two. The quick tests lower it.
 var PassphraseWork = 18
 
-// recipients is who can open the backup.
+// recipients returns the recipients given by flags, or else one derived from a passphrase.
 func (e *CLI) recipients(c *cli.Context) ([]age.Recipient, error) {
 	if all, err := namedRecipients(c); err != nil || len(all) > 0 {
 		return all, err
@@ -244,7 +244,7 @@ func (e *CLI) recipients(c *cli.Context) ([]age.Recipient, error) {
 	return []age.Recipient{r}, nil
 }
 
-// openBackup reads and verifies a backup, and returns what decrypted it.
+// openBackup reads and verifies a backup. It also returns the identities that decrypted it.
 func (e *CLI) openBackup(c *cli.Context, path string) (b *backup.Backup, ids []age.Identity, err error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -110,7 +110,7 @@ func scheduleText(s fleet.BackupScheduleView) string {
 	return strings.TrimSpace(s.Schedule + " " + s.Timezone)
 }
 
-// backupProblems writes what is wrong beside the result.
+// backupProblems prints a warning for each voter that has a problem with the schedule.
 func (e *CLI) backupProblems(s fleet.BackupScheduleView) {
 	for _, v := range s.Voters {
 		if v.Problem != "" {

@@ -64,7 +64,7 @@ func (e *CLI) printGossipKey(c *cli.Context, key *fleet.DescribeGossipKeyResult)
 	}})
 }
 
-// gossipStage says in words what a stage means.
+// gossipStage describes the stage of a key rotation.
 func gossipStage(key *fleet.DescribeGossipKeyResult) string {
 	switch key.Stage {
 	case fleet.GossipKeySettled:

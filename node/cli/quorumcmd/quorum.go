@@ -55,7 +55,7 @@ hosts renew; --compromised revokes them immediately and hosts renew at once. To
 remove a host from the fleet too, run "fleet node rm" afterwards.
 
 A fleet has one, three or five voters, so you cannot remove just one of three:
-replace it, or remove two. A single voter authorises commands alone, and there is no
+replace it, or remove two. A single voter authorizes commands alone, and there is no
 quorum while it is down. Removing an eligible host does not require the root key.
 
 A change that would leave no reachable majority is refused without --force. If the
@@ -123,8 +123,8 @@ func forceFlag() cli.Flag {
 func (e *CLI) quorumLs(c *cli.Context) error {
 	api, err := e.Connect(c)
 	if kit.Opt.Stale.Get(c) && fleet.KindOf(err) == fleet.NoQuorum {
-		// A voter that started without the others has no state yet, and knows no
-		// operator. Its agent knows who votes.
+		// A voter that started without a quorum has no state yet, so it cannot authenticate operators.
+		// The local agent can still list the voters.
 		if h, localErr := e.Local(c).Health(c.Context); localErr == nil && len(h.Members) > 0 {
 			fmt.Fprintf(e.Err, "%s; details are unavailable until a majority of voters is running\n", kit.EscapeCell(h.Message))
 			return e.showQuorum(c, &fleet.DescribeQuorumResult{Members: h.Members})
@@ -172,7 +172,7 @@ func (e *CLI) showQuorum(c *cli.Context, q *fleet.DescribeQuorumResult) error {
 		}
 		t.Write(w)
 		if q.Threshold > 0 {
-			fmt.Fprintf(e.Err, "%s required to authorise a command; trust version %d\n", kit.Count(q.Threshold, "voter"), q.TrustVersion)
+			fmt.Fprintf(e.Err, "%s required to authorize a command; trust version %d\n", kit.Count(q.Threshold, "voter"), q.TrustVersion)
 		}
 	}})
 }
@@ -180,7 +180,7 @@ func (e *CLI) showQuorum(c *cli.Context, q *fleet.DescribeQuorumResult) error {
 // withRootKey is an action that changes the quorum with the root key.
 func (e *CLI) withRootKey(action func(*cli.Context, *voters.Change) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if kit.Opt.RootKey.Get(c) == "" { // before anything is asked for
+		if kit.Opt.RootKey.Get(c) == "" { // fail before connecting or prompting
 			_, _, err := e.OpenRootKey(c)
 			return err
 		}
@@ -198,7 +198,7 @@ func (e *CLI) withRootKey(action func(*cli.Context, *voters.Change) error) cli.A
 	}
 }
 
-// commitQuorum commits a plan once the question is answered, and shows the new quorum.
+// commitQuorum asks for confirmation, commits a plan, and shows the new quorum.
 func (e *CLI) commitQuorum(c *cli.Context, r *voters.Change, plan *enrol.VoterPlan, question string) error {
 	if err := e.ConfirmUnlessYes(c, question); err != nil {
 		return err
@@ -237,7 +237,7 @@ func (e *CLI) quorumRemove(c *cli.Context) error {
 		done, err := voters.RemoveEligible(c.Context, api, c.Args().Slice(), e.Say)
 		switch {
 		case errors.Is(err, voters.ErrNeedsRootKey):
-			return signed(c) // it asks for --root-key
+			return signed(c) // fails with "--root-key is required"
 		case err != nil:
 			return err
 		case done == nil:
@@ -247,8 +247,8 @@ func (e *CLI) quorumRemove(c *cli.Context) error {
 	})(c)
 }
 
-// takeOut has hosts vote no more, those that still do, and ends what compromised ones
-// certified.
+// demote removes the named hosts from the quorum if they are still in it. With --compromised,
+// it also revokes the certificates that they issued.
 func (e *CLI) takeOut(c *cli.Context, r *voters.Change, names []string) error {
 	plan, err := r.PlanRemove(c.Context, names, opt.Compromised.Get(c))
 	if err != nil {

@@ -29,7 +29,7 @@ the highest index.
 
 Everything in this host's log becomes committed, even entries that never reached a
 majority. Entries that only other voters had are lost. The fleet enters a new epoch,
-in which this host's signature alone authorises commands until you add voters. The
+in which this host's signature alone authorizes commands until you add voters. The
 lost voters are fenced: if they return, no host trusts them and they report it.
 "fleet quorum add" makes them voters again, with new keys.
 
@@ -74,8 +74,8 @@ func unlessDryRun(err error) error {
 func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enrol.Recoverable, question string) error {
 	if file.Succession != nil {
 		e.WarningLines([]fleet.Warning{{
-			Message: "the root key has changed, so any host that runs a release before 0.4.0 cannot follow, and gets no commands",
-			Remedy:  "install 0.4.0 on it by hand; it need not join again",
+			Message: "the root key has changed, so hosts that run a release before 0.4.0 cannot accept the new quorum and will receive no commands",
+			Remedy:  "install 0.4.0 on those hosts manually; they do not need to join again",
 		}})
 	}
 	r.AutomationPaused = r.AutomationPaused || opt.PauseAutomation.Get(c)
@@ -132,7 +132,7 @@ func (e *CLI) quorumRecover(c *cli.Context) error {
 	return e.recovered(c, cfg, file, done)
 }
 
-// recovered says what was done, and what comes next.
+// printRecovered prints the result of a recovery and the next steps.
 func (e *CLI) recovered(c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
 	e.WarningLines(voters.NoteTrust(file, done.TrustVersion))
 	start := hostcmd.AgentHint(c, cfg)
@@ -149,7 +149,7 @@ func (e *CLI) recovered(c *cli.Context, cfg *config.Config, file *identity.RootK
 	}})
 }
 
-// showRecoverable says what counts from now on and what may be lost.
+// showRecoverable shows the state that a recovery keeps, and warns about what may be lost.
 func (e *CLI) showRecoverable(r *enrol.Recoverable) {
 	written := "time unknown"
 	if !r.Written.IsZero() {
@@ -163,20 +163,20 @@ func (e *CLI) showRecoverable(r *enrol.Recoverable) {
 	}, aloneWarning(r)})
 }
 
-// aloneWarning is what it means that one host votes.
+// singleVoterWarning returns the security warning for a fleet with one voter.
 func aloneWarning(r *enrol.Recoverable) fleet.Warning {
 	return fleet.Warning{
 		Message: fmt.Sprintf("%s will be the only voter, in epoch %d: until there are three voters, compromising one host is enough to run commands on every host", r.NodeName, r.Epoch),
 	}
 }
 
-// voterStates is the other voters, and whether they run.
+// voterStates lists the other voters and whether they responded.
 func voterStates(all []enrol.RecoverableVoter) string {
 	var gone []string
 	for _, v := range all {
 		state := "unreachable"
 		if v.Answered {
-			state = "ANSWERS"
+			state = "REACHABLE"
 		}
 		gone = append(gone, fmt.Sprintf("%s (%s)", v.Name, state))
 	}

@@ -38,7 +38,7 @@ Hosts apply those within seconds, unless you pause automation.
 --dry-run lists what the fleet goes back to. Run it while the agent still runs, to see
 which hosts differ. With --root-key, it also makes the checks of a restore.
 
-The fleet enters a new epoch, in which this host's signature alone authorises commands
+The fleet enters a new epoch, in which this host's signature alone authorizes commands
 until you add voters. A lost voter that returns is fenced as soon as it reaches a host
 or client that knows of the restore.
 
@@ -128,7 +128,7 @@ func (e *CLI) previewRestore(c *cli.Context, cfg *config.Config, b *backup.Backu
 	return e.Print(c, kit.Result{Value: items, Names: operator.Map(items, func(i backups.Item) string { return i.Name }), Table: t.Write})
 }
 
-// showRestorable says what a backup brings back and what is lost.
+// showRestorable summarizes a backup, and warns about what a restore loses.
 func (e *CLI) showRestorable(r *enrol.Recoverable, b *backup.Backup) {
 	fmt.Fprintf(e.Err, "backup        %s, signed by %s at %s\n", kit.Count(len(b.State().Nodes()), "host"), b.Signature.Operator,
 		time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339))

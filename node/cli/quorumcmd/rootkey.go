@@ -178,9 +178,9 @@ func (e *CLI) confirmRootChange(c *cli.Context, api *client.Client, impact *root
 			e.WarningLines([]fleet.Warning{{Message: message, Remedy: remedy}})
 		}
 	}
-	warn(len(impact.TooOld) > 0, "too old to follow: "+nodeset.Fold(impact.TooOld)+"; these hosts keep running commands, but accept only the first root key, "+
+	warn(len(impact.TooOld) > 0, "too old to accept a new root key: "+nodeset.Fold(impact.TooOld)+"; these hosts keep running commands, but accept only the first root key, "+
 		"and cannot follow a later restore or change of voters", "upgrade them, before or after this change: fleet upgrade --help")
-	warn(len(impact.Offline) > 0, "offline: "+nodeset.Fold(impact.Offline)+"; these hosts accept the old key until they return, and then follow if they run 0.4.0 or later", "")
+	warn(len(impact.Offline) > 0, "offline: "+nodeset.Fold(impact.Offline)+"; these hosts accept the old key until they reconnect, and then switch to the new one if they run 0.4.0 or later", "")
 	warn(impact.Activations > 0, kit.Count(impact.Activations, "join token")+" will be revoked", "afterwards, create new ones: fleet activation create")
 	e.Say("clients older than 0.4.0 will not be able to add hosts, and will stop working when the voters next get new certificates")
 	if opt.DryRun.Get(c) {

@@ -142,7 +142,7 @@ func (e *CLI) runbookPause(c *cli.Context, api *client.Client, paused bool) erro
 	for _, name := range c.Args().Slice() {
 		before, err := runbooks.SetPaused(c.Context, api, name, paused)
 		if !paused && fleet.KindOf(err) == fleet.NotFound {
-			if run, _ := runbooks.Runs.FindRun(c.Context, api, name); run != nil { // otherwise the first error stands
+			if run, _ := runbooks.Runs.FindRun(c.Context, api, name); run != nil { // otherwise return the original error
 				return kit.Usagef("%s is a run, not a runbook", name).WithHint("end its pause with: fleet runbook continue %s", name)
 			}
 		}

@@ -13,14 +13,14 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// Answers is what the hosts of one command said, and how much of it has been shown.
+// Answers holds the results of one command and tracks which have been printed.
 type Answers struct {
 	*run.Answers
-	sent    bool                  // by this program: it goes on whatever becomes of the watching
-	written map[fleet.NodeID]bool // whose answers stand on the screen
+	sent    bool                  // this process sent the command, so it runs even if the watch fails
+	written map[fleet.NodeID]bool // hosts whose results have been printed
 
-	// whole gives an answer with all of its output that was kept, where the first
-	// of it is not enough; nil on a terminal. part is whether some is missing.
+	// fetchFull fetches the full stored output of a truncated result; it is nil on a terminal.
+	// incomplete is set if some output is missing.
 	whole func(fleet.InvocationEvent) fleet.InvocationEvent
 	part  bool
 }
@@ -29,19 +29,19 @@ func NewAnswers(command fleet.CommandID) *Answers {
 	return &Answers{Answers: run.NewAnswers(command), written: map[fleet.NodeID]bool{}}
 }
 
-// WriteFolded writes every answer, equal ones once. Output is indented, so that
-// no host can write a line that looks like the head of another's.
+// WriteFolded writes all results, grouping identical ones. Output is indented, so that a host
+// cannot spoof another host's heading.
 func (e *CLI) WriteFolded(w io.Writer, a *Answers, raw bool) {
 	for _, f := range a.Groups(a.written, a.whole != nil) {
 		i := f.Example
 		if i.OutputError == "" && i.Stdout.Total == 0 && i.Stderr.Total == 0 && i.Status != "Success" {
-			continue // nothing to show: the list of who did not succeed says why
+			continue // no output; WriteFailures prints the reason
 		}
 		e.writeFold(w, a, f, raw)
 	}
 }
 
-// writeHead writes the line above a group's answer.
+// writeHead writes the heading of a group of results.
 func (e *CLI) writeHead(w io.Writer, f run.Group, more string) {
 	head := fmt.Sprintf("%s (%d)", nodeset.Fold(f.Hosts), len(f.Hosts))
 	fmt.Fprint(w, e.Paint(e.OutTTY, kit.Bold, kit.EscapeCell(head)))
@@ -64,7 +64,7 @@ func (e *CLI) writeFold(w io.Writer, a *Answers, f run.Group, raw bool) {
 	}
 }
 
-// full is an answer with all of its output where that is wanted.
+// full returns i with its full output, if it is truncated and fetchFull is set.
 func (a *Answers) full(i fleet.InvocationEvent) fleet.InvocationEvent {
 	if a.whole == nil || !i.Stdout.Truncated && !i.Stderr.Truncated {
 		return i
@@ -72,8 +72,8 @@ func (a *Answers) full(i fleet.InvocationEvent) fleet.InvocationEvent {
 	return a.whole(i)
 }
 
-// writePlain writes what the only host of a command wrote as it is, for a
-// program or a file.
+// writePlain writes the output of a single-host command without heading or indentation, for a
+// pipe or file.
 func (e *CLI) writePlain(a *Answers, raw bool) {
 	for _, i := range a.Final {
 		i = a.full(i)
@@ -82,7 +82,7 @@ func (e *CLI) writePlain(a *Answers, raw bool) {
 			if !raw {
 				text = kit.Escape(text)
 			}
-			_, _ = io.WriteString(w, text) // e.out keeps the error
+			_, _ = io.WriteString(w, text) // e.Out records the error
 			e.sayCut(e.Err, "", a, i, stream)
 		}
 		if i.OutputError != "" {
@@ -91,8 +91,7 @@ func (e *CLI) writePlain(a *Answers, raw bool) {
 	}
 }
 
-// writeDiff writes the answer of the largest group, and how those of the others
-// differ from it.
+// writeDiff writes the most common result, and a diff against it for each other group.
 func (e *CLI) writeDiff(w io.Writer, a *Answers, raw bool) {
 	folds := a.Groups(a.written, a.whole != nil)
 	if len(folds) == 0 {
@@ -136,7 +135,7 @@ func (e *CLI) writeDiffLines(w io.Writer, lines []string, raw bool) {
 		if !raw {
 			text = kit.Escape(l)
 		}
-		text = strings.ReplaceAll(text, "\n", "\n  ") // that a line has no end
+		text = strings.ReplaceAll(text, "\n", "\n  ") // indent the "No newline at end of file" marker
 		switch l[0] {
 		case '-':
 			text = e.Paint(e.OutTTY, kit.Red, text)
@@ -147,7 +146,7 @@ func (e *CLI) writeDiffLines(w io.Writer, lines []string, raw bool) {
 	}
 }
 
-// writeStream writes one stream, indented, and says where the rest is.
+// writeStream writes one output stream, indented, and reports any truncation.
 func (e *CLI) writeStream(w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string, raw bool) {
 	text := run.Text(*run.Stream(&i, stream))
 	if !raw {
@@ -161,8 +160,8 @@ func (e *CLI) writeStream(w io.Writer, indent string, a *Answers, i fleet.Invoca
 	e.sayCut(w, indent, a, i, stream)
 }
 
-// sayCut says that a stream is not all here: on a terminal in its place, else
-// beside the result, which a program reads.
+// noteTruncation reports that a stream is truncated: inline on a terminal, and otherwise on
+// stderr so that piped output stays intact.
 func (e *CLI) sayCut(w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string) {
 	o := run.Stream(&i, stream)
 	if !o.Truncated {
@@ -179,17 +178,17 @@ func (e *CLI) sayCut(w io.Writer, indent string, a *Answers, i fleet.InvocationE
 	}
 	switch {
 	case o.Kept == 0:
-		fmt.Fprintf(w, "%s... of %s, which were not kept\n", indent, kit.Size(o.Total))
+		fmt.Fprintf(w, "%s... truncated: %s in total, none stored\n", indent, kit.Size(o.Total))
 	case o.Kept < o.Total && a.whole != nil:
 		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored\n", indent, kit.Size(o.Total), kit.Size(o.Kept))
 	case o.Kept < o.Total:
-		fmt.Fprintf(w, "%s... of %s, of which %s are kept: %s\n", indent, kit.Size(o.Total), kit.Size(o.Kept), more)
+		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored: %s\n", indent, kit.Size(o.Total), kit.Size(o.Kept), more)
 	default:
-		fmt.Fprintf(w, "%s... of %s: %s\n", indent, kit.Size(o.Total), more)
+		fmt.Fprintf(w, "%s... truncated: %s in total: %s\n", indent, kit.Size(o.Total), more)
 	}
 }
 
-// WriteFailures lists who did not succeed, and the remarks of those who did.
+// WriteFailures lists the hosts that failed, and the warnings of those that succeeded.
 func (e *CLI) WriteFailures(w io.Writer, a *run.Answers) {
 	for n, f := range a.Failures() {
 		if n == 0 {

@@ -6,16 +6,15 @@ import (
 	"strings"
 )
 
-// diffContext is how many equal lines stand around a difference.
+// diffContext is the number of context lines around a change.
 const diffContext = 3
 
-// maxEdits bounds the work of a comparison, and its memory, by the square:
-// texts that differ in more lines are shown as replaced.
+// maxEdits bounds the time and memory of a diff, which grow quadratically. Texts that differ
+// in more lines are shown as fully replaced.
 const maxEdits = 1000
 
-// UnifiedDiff compares two texts by lines, as diff -u writes it, without the
-// head. It is empty for equal texts. Lines are as in the texts: who prints them
-// escapes them.
+// UnifiedDiff returns a line diff in the format of diff -u, without the file header. It is
+// empty for equal texts. The caller must escape the lines before printing them.
 func UnifiedDiff(old, new string) []string {
 	a, b := splitLines(old), splitLines(new)
 	ops := editScript(a, b)
@@ -25,8 +24,7 @@ func UnifiedDiff(old, new string) []string {
 			i++
 			continue
 		}
-		// A hunk reaches from here to where more equal lines follow than two
-		// contexts.
+		// A hunk ends at the next run of more than 2*diffContext equal lines.
 		begin, end := max(0, i-diffContext), i
 		for j, equal := i, 0; j < len(ops) && equal <= 2*diffContext; j++ {
 			if ops[j].kind == ' ' {
@@ -67,8 +65,8 @@ func lineSpan(before, n int) string {
 
 const noNewline = "\n\\ No newline at end of file"
 
-// splitLines are the lines of a text; the last is marked if it has no end, so
-// that it differs from one that has.
+// splitLines splits s into lines. A last line without a newline gets a marker, so that it
+// differs from one with a newline.
 func splitLines(s string) []string {
 	if s == "" {
 		return nil
@@ -82,16 +80,16 @@ func splitLines(s string) []string {
 	return lines
 }
 
-// editOp is one line of an edit script: kept, taken away or added. a and b are
-// how many lines of the old and the new text come before it.
+// editOp is one line of an edit script: kept, deleted or inserted. a and b count the preceding
+// lines in the old and new text.
 type editOp struct {
 	kind byte // ' ', '-' or '+'
 	line string
 	a, b int
 }
 
-// editScript is a shortest edit script (Myers), or one that replaces all in
-// the middle when that is too long.
+// editScript returns a shortest edit script (Myers). If that is too long, it replaces
+// everything between the common prefix and suffix.
 func editScript(a, b []string) []editOp {
 	head := 0
 	for head < len(a) && head < len(b) && a[head] == b[head] {
@@ -154,7 +152,8 @@ func myers(a, b []string) (kinds string, ok bool) {
 	return "", false
 }
 
-// backtrack reads the script off the furthest points, from the end.
+// backtrack reconstructs the edit script from the furthest-reaching points in trace, starting
+// at the end.
 func backtrack(trace [][]int, x, y int) string {
 	var kinds []byte
 	for d := len(trace) - 1; d > 0; d-- {

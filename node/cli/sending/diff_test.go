@@ -38,7 +38,7 @@ func TestUnifiedDiff(t *testing.T) {
 	}
 }
 
-// A script turns the old text into the new one, and is as short as diff's.
+// The edit script turns the old text into the new one, and is as short as that of diff(1).
 func TestDiffAgainstDiff(t *testing.T) {
 	diff, err := exec.LookPath("diff")
 	if err != nil {
@@ -70,14 +70,14 @@ func TestDiffAgainstDiff(t *testing.T) {
 			}
 		}
 		if oldText.String() != a || newText.String() != b {
-			t.Fatalf("the script of %q and %q makes %q of %q", a, b, newText.String(), oldText.String())
+			t.Fatalf("edit script for %q and %q produces %q from %q", a, b, newText.String(), oldText.String())
 		}
 		for name, s := range map[string]string{"a": a, "b": b} {
 			if err := os.WriteFile(filepath.Join(dir, name), []byte(s), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
-		out, _ := exec.Command(diff, "-d", filepath.Join(dir, "a"), filepath.Join(dir, "b")).Output() // 1 for different ones
+		out, _ := exec.Command(diff, "-d", filepath.Join(dir, "a"), filepath.Join(dir, "b")).Output() // exits with 1 if the files differ
 		want := strings.Count("\n"+string(out), "\n<") + strings.Count("\n"+string(out), "\n>")
 		if edits > want {
 			t.Errorf("%q and %q: %d edits, diff has %d", a, b, edits, want)
@@ -85,7 +85,7 @@ func TestDiffAgainstDiff(t *testing.T) {
 	}
 }
 
-// Texts with nothing in common cost no time that a person notices.
+// Comparing completely different texts is fast.
 func TestDiffIsBounded(t *testing.T) {
 	var a, b strings.Builder
 	for i := range 24_000 {

@@ -29,7 +29,7 @@ type Exporter struct {
 	Incomplete bool // some output could not be read
 }
 
-// full is an invocation with its whole output. What cannot be read is said.
+// full returns an invocation with its full output, and reports unreadable streams on stderr.
 func (x *Exporter) full(i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
 	return run.Whole(x.C.Context, x.API, x.Answers.Command, i, func(stream string, err error) {
 		x.Incomplete = true
@@ -37,7 +37,7 @@ func (x *Exporter) full(i fleet.InvocationEvent) (fleet.InvocationEvent, error) 
 	})
 }
 
-// File writes json or csv, host by host: all together may be more than memory.
+// File writes JSON or CSV one host at a time, because the total output may not fit in memory.
 func (x *Exporter) File(path, form string) error {
 	write := x.json
 	if form == kit.FormCSV {
@@ -51,7 +51,7 @@ func (x *Exporter) File(path, form string) error {
 		return fmt.Errorf("export: %w", err)
 	}
 	if err = errors.Join(write(f), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(path)) // half of it would look like all
+		return errors.Join(err, os.Remove(path)) // a partial file could be mistaken for a complete one
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ func (x *Exporter) csv(w io.Writer) error {
 		}
 		rows = rows[:0]
 	}
-	return kit.WriteRows(out, rows) // the head, of a command without answers
+	return kit.WriteRows(out, rows) // writes the header if there were no results
 }
 
 // Directory writes one file for each stream of each host.
@@ -108,7 +108,7 @@ func (x *Exporter) Directory(path string) error {
 	if err := os.Mkdir(path, 0o700); err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
-	root, err := os.OpenRoot(path) // no name of a host leads out of it
+	root, err := os.OpenRoot(path) // prevents path traversal through host names
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
@@ -166,15 +166,15 @@ func writeNew(root *os.Root, name, text string) error {
 	return nil
 }
 
-// reservedNames are names of devices on Windows, whatever follows a dot.
+// reservedNames are Windows device names, which are reserved with any extension.
 var reservedNames = []string{"con", "prn", "aux", "nul", "com1", "com2", "com3", "com4", "com5", "com6", "com7", "com8", "com9",
 	"lpt1", "lpt2", "lpt3", "lpt4", "lpt5", "lpt6", "lpt7", "lpt8", "lpt9"}
 
 var notInFileName = kit.OnFirstUse(`[^a-zA-Z0-9.-]`)
 
-// FileName is a host's name as the name of a file: what is no letter, digit,
-// dot or hyphen becomes a hyphen. Names of hosts have none of these, but what
-// names files here came over the network.
+// FileName converts a host name to a safe file name, replacing everything but letters, digits,
+// dots and hyphens with a hyphen. Valid host names need no replacement, but the name is
+// untrusted input.
 func FileName(s string) string {
 	s = notInFileName().ReplaceAllString(s, "-")
 	s = strings.TrimLeft(s[:min(len(s), 200)], ".-")

@@ -54,14 +54,14 @@ type RunResult struct {
 }
 
 const (
-	// tick is how often the progress is written anew while nothing happens.
+	// tick is the interval at which progress is redrawn while no events arrive.
 	tick = 500 * time.Millisecond
-	// leastTick is how often it is at most: naming who is missing costs time that
-	// grows with their number.
+	// minRedrawInterval limits the redraw rate, because listing the pending hosts is slow when
+	// there are many.
 	leastTick = 100 * time.Millisecond
 )
 
-// viewer shows the answers of one command.
+// viewer displays the results of one command.
 type viewer struct {
 	*CLI
 	c   *cli.Context
@@ -69,24 +69,24 @@ type viewer struct {
 	raw bool
 
 	table  bool
-	quiet  bool        // where it succeeded nothing is said
-	stream bool        // each answer when its host is done
-	live   *liveOutput // nil: not line by line
+	quiet  bool        // print nothing for hosts that succeed
+	stream bool        // print each result as its host finishes
+	live   *liveOutput // nil without --live
 
-	screen   sync.Mutex // guards what follows, and what is written until the watch has ended
+	screen   sync.Mutex // guards the fields below, and all output until the watch ends
 	a        *Answers
 	progress *Progress
 	heard    time.Time // when the last event arrived
-	asked    time.Time // when it was asked last who is lost
-	askedAt  int       // results at that time
-	told     string    // of whom it was said that they are waited for
-	busy     bool      // it was said why a host does not begin at once
-	lost     int       // how many they are
+	asked    time.Time // time of the last check for offline hosts
+	askedAt  int       // number of results at that check
+	told     string    // offline hosts last reported to the user
+	busy     bool      // a host's reason for waiting has been printed
+	lost     int       // number of offline hosts that are still pending
 	asking   sync.WaitGroup
 }
 
-// Follow waits for the answers and prints them; what has come when the waiting
-// ends before the command is printed too.
+// Follow waits for a command's results and prints them. If the wait ends early, it prints the
+// results so far.
 func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	v := &viewer{CLI: e, c: c, api: api, a: a, raw: Opt.Raw.Get(c) && !e.OutTTY, table: kit.Opt.Output.Get(c) == kit.FormTable, stream: Opt.NoFold.Get(c), quiet: kit.Opt.Quiet.Get(c)}
 	began := e.Now()
@@ -102,7 +102,7 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 		a.whole = v.whole
 	}
 
-	// Not the context of the command line: a Ctrl-C first asks.
+	// Detach from the command's context, because Ctrl-C prompts before it stops the watch.
 	ctx, stop := context.WithCancelCause(context.WithoutCancel(c.Context))
 	defer stop(nil)
 	ended := make(chan error, 1)
@@ -124,7 +124,7 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	}
 	v.progress.Clear()
 	if err != nil && a.Counts.TargetCount == 0 {
-		return e.leftBehind(a, err) // nothing has come
+		return e.leftBehind(a, err) // no events were received
 	}
 	if !v.table {
 		for id, i := range a.Final {
@@ -169,7 +169,7 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	return nil
 }
 
-// event takes what the watch says.
+// event handles one watch event.
 func (v *viewer) event(ev fleet.WatchEvent) error {
 	v.screen.Lock()
 	defer v.screen.Unlock()
@@ -203,7 +203,7 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 		v.writeStreamed(v.a, *i, v.raw)
 		v.a.written[i.InstanceId] = true
 	case i != nil && !done && i.Reason != "" && !v.busy:
-		v.busy = true // one line is enough for all
+		v.busy = true // report only the first waiting host
 		v.progress.Clear()
 		fmt.Fprintf(v.Err, "%s is waiting: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.Reason))
 	}
@@ -211,7 +211,7 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 	return nil
 }
 
-// write writes the answers that have come and are not written yet.
+// write prints the results that have not been printed yet.
 func (v *viewer) write() {
 	switch {
 	case Opt.Diff.Get(v.c):
@@ -226,7 +226,7 @@ func (v *viewer) write() {
 	}
 }
 
-// whole fetches what was kept of an answer's output.
+// fetchFull fetches the full stored output of a result.
 func (v *viewer) whole(i fleet.InvocationEvent) fleet.InvocationEvent {
 	x := &Exporter{Env: v.CLI, C: v.c, API: v.api, Answers: v.a.Answers}
 	full, err := x.full(i)
@@ -236,7 +236,8 @@ func (v *viewer) whole(i fleet.InvocationEvent) fleet.InvocationEvent {
 	return full
 }
 
-// await waits until the watch has ended, or ends it.
+// await waits for the watch to end. It stops the watch when the user detaches or the delivery
+// deadline passes.
 func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.CancelCauseFunc) error {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
@@ -259,7 +260,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 			v.tellLost(found)
 			v.screen.Unlock()
 		case <-interrupt.Done():
-			// While somebody thinks, nothing is written over the question.
+			// Hold the lock so that nothing overwrites the prompt.
 			v.screen.Lock()
 			next := v.WhatNow(v.c, v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
 				return run.Cancel(ctx, v.api, v.a.Command, nil)
@@ -271,21 +272,21 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 			}
 			var done context.CancelFunc
 			interrupt, done = next()
-			defer done() // there are as many as a person types
+			defer done() // at most one per Ctrl-C, so deferring in a loop is safe
 		}
 	}
 }
 
-// errNotReached ends a wait when the time to reach hosts is over and only those are
-// missing that the fleet does not hear. That they did not begin is decided when that
-// holds by every clock of the fleet, which is a minute that nobody has to sit out.
+// errNotReached ends the wait once the delivery deadline has passed and only offline hosts are
+// pending. Their final status is committed a minute later, to allow for clock skew, and the
+// user need not wait for that.
 var errNotReached = errors.New("not reached in time")
 
-// askEvery is how often it is asked whether those that are waited for are lost.
+// offlineCheckInterval is how often pending hosts are checked for being offline.
 const askEvery = 5 * time.Second
 
-// busyFrom is how many results between two checks for offline hosts postpone the next.
-// Each check has the voters exchange what they heard of every host.
+// busyFrom is the number of new results above which a check for offline hosts is skipped. Each
+// check makes the voters exchange heartbeat data for all hosts.
 const busyFrom = 100
 
 func busy(last *int, completed int) bool {
@@ -294,9 +295,9 @@ func busy(last *int, completed int) bool {
 	return since > busyFrom
 }
 
-// askLost asks, when nobody is at the command any more and some have not taken
-// it, whether those are lost. One that is there and does not take it is waited for
-// longer: the log will say why.
+// checkOffline checks whether the pending hosts are offline, once no host is running the
+// command. If a pending host is online, the wait continues until its result is committed with
+// a reason.
 func (v *viewer) askLost(ctx context.Context, found chan<- map[fleet.NodeID]fleet.NodeView) {
 	now, n := v.Now(), v.a.Counts
 	away := n.TargetCount - n.CompletedCount
@@ -331,13 +332,13 @@ func (v *viewer) askLost(ctx context.Context, found chan<- map[fleet.NodeID]flee
 	})
 }
 
-// tellLost puts the answers on the screen when only lost hosts are waited for, and
-// says until when.
+// reportOffline is called when only offline hosts are pending. It prints the results so far
+// and the delivery deadline.
 func (v *viewer) tellLost(lost map[fleet.NodeID]fleet.NodeView) {
 	var names []string
 	for id, n := range lost {
 		if _, answered := v.a.Final[id]; answered {
-			return // it came back
+			return // the host reconnected
 		}
 		names = append(names, kit.FirstOf(n.Name, string(id)))
 	}
@@ -365,9 +366,9 @@ func offlineAdvice(hosts string, online bool) string {
 	return hosts + "; use --online to skip them"
 }
 
-// WhatNow asks what Ctrl-C meant. The answer is how to go on waiting, or nil
-// to stop. The command goes on in either case, unless it is cancelled; then the
-// waiting goes on too, until all hosts have said that it is over.
+// PromptOnInterrupt asks the user whether to detach, cancel or keep waiting after Ctrl-C. It
+// returns a function that creates the context for further waiting, or nil to detach. After a
+// cancellation, the wait continues until all hosts have confirmed.
 func (e *CLI) WhatNow(c *cli.Context, a *Answers, cause error, p *Progress,
 	cancel func(context.Context) error) func() (context.Context, context.CancelFunc) {
 	var s kit.Interrupted
@@ -386,7 +387,7 @@ func (e *CLI) WhatNow(c *cli.Context, a *Answers, cause error, p *Progress,
 	case err != nil || strings.HasPrefix(answer, "d"):
 		return nil
 	case strings.HasPrefix(answer, "c"):
-		// The context of the command line has ended.
+		// Ctrl-C has already canceled c.Context.
 		if err := cancel(context.WithoutCancel(c.Context)); err != nil {
 			fmt.Fprintf(e.Err, "cannot cancel the command: %s\n", kit.EscapeCell(err.Error()))
 		} else {
@@ -407,7 +408,7 @@ func (e *CLI) leftBehind(a *Answers, err error) error {
 	return err
 }
 
-// writeStreamed writes one answer, each line after the name of its host.
+// writeStreamed writes one result, prefixing each line with the host name.
 func (e *CLI) writeStreamed(a *Answers, i fleet.InvocationEvent, raw bool) {
 	i = a.full(i)
 	name := kit.EscapeCell(kit.FirstOf(i.Name, string(i.InstanceId)))
@@ -418,17 +419,17 @@ func (e *CLI) writeStreamed(a *Answers, i fleet.InvocationEvent, raw bool) {
 	}
 }
 
-// progressWidth keeps a line from going on in the next row, where it could not be
-// taken back; for a terminal whose width is not known.
+// progressWidth is the line limit if the terminal width is unknown. A wrapped line could not
+// be erased.
 const progressWidth = 79
 
-// Progress is a few lines on the terminal that are written again and again.
+// Progress is a multi-line progress display that is redrawn in place.
 type Progress struct {
-	W     io.Writer // nil: none
-	width int       // 0: not known
+	W     io.Writer // nil disables the display
+	width int       // 0 if unknown
 	Began time.Time
-	last  time.Time // when it was written
-	rows  int       // that it takes now
+	last  time.Time // time of the last redraw
+	rows  int       // number of rows on the screen
 }
 
 func (e *CLI) newProgress(wanted bool, began time.Time) *Progress {
@@ -454,16 +455,16 @@ func (p *Progress) Show(a *Answers, now time.Time) {
 	p.last, p.rows = now, len(lines)
 }
 
-// wipe is what takes back the lines that stand there.
+// wipe returns the escape sequences that erase the display.
 func (p *Progress) wipe() string {
 	return "\r\x1b[K" + strings.Repeat("\x1b[A\x1b[K", max(0, p.rows-1))
 }
 
-// saysWhy is after how long it is said what is waited for.
+// explainAfter is how long a wait lasts before its cause is shown.
 const saysWhy = 5 * time.Second
 
-// progressText is how far it is, how fast, and until when: the rest at the rate
-// so far, which says something once a few have answered.
+// progressText returns the counts and the elapsed time and, once a few hosts have finished,
+// the rate and the estimated time left.
 func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 	done, all := a.Counts.CompletedCount, a.Counts.TargetCount
 	text := fmt.Sprintf("%d of %d done", done, all)
@@ -477,8 +478,8 @@ func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 		rate := float64(done) / elapsed.Seconds()
 		text += fmt.Sprintf(" (%.1f/s, about %s left)", rate, kit.Short(time.Duration(float64(all-done)/rate*float64(time.Second))))
 	}
-	// A host that is down is waited for until it may not start any more: a wait
-	// that nobody can explain looks like one without an end.
+	// An offline host is awaited until the delivery deadline. Show the deadline so that the
+	// command does not appear to hang.
 	away := all - done - a.Counts.InProgressCount - a.Counts.CancellingCount - a.Counts.StagedCount - a.Counts.ReleasedCount
 	if left := run.ReachBy(a.Counts).Sub(now); away > 0 && elapsed >= saysWhy && left > 0 {
 		text += fmt.Sprintf(", %d not reached, giving up in %s", away, kit.Short(left))

@@ -18,7 +18,7 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// AnswerFlags say how answers are shown.
+// AnswerFlags returns the flags that control how results are displayed.
 func AnswerFlags() []cli.Flag {
 	return []cli.Flag{
 		Opt.Live.Define("stream output as it is written, each line prefixed with the host name", "follow"),
@@ -46,24 +46,24 @@ func CheckAnswerFlags(c *cli.Context) error {
 	return nil
 }
 
-// maxLine is how much of a line is waited for until its end. What is longer comes
-// in parts: no host may fill the memory of who looks at it.
+// maxLine is the buffer limit for an unterminated line. Longer lines are split, so that a host
+// cannot exhaust the client's memory.
 const maxLine = 1 << 20
 
-// liveOutput writes lines of many hosts as they come, none into another.
+// liveOutput streams the output of many hosts without interleaving within a line.
 type liveOutput struct {
 	out   io.Writer
 	raw   bool
 	begun map[string]*bytes.Buffer
 }
 
-// take writes the lines that a piece ends, and keeps the beginning of the next.
+// add writes the lines that p completes, and buffers the rest.
 func (l *liveOutput) take(p *fleet.OutputPiece) {
 	l.write(p.Next.InstanceId, p.Name, fleet.StreamStdout, p.Stdout, false)
 	l.write(p.Next.InstanceId, p.Name, fleet.StreamStderr, p.Stderr, false)
 }
 
-// end writes what a host left without a line break.
+// end flushes a finished host's unterminated lines.
 func (l *liveOutput) end(i *fleet.InvocationEvent) {
 	l.write(i.InstanceId, i.Name, fleet.StreamStdout, nil, true)
 	l.write(i.InstanceId, i.Name, fleet.StreamStderr, nil, true)
@@ -109,8 +109,8 @@ func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end b
 // shownHosts is how many hosts have a line of their own below the progress.
 const shownHosts = 5
 
-// running are lines about the hosts that have run longest: since when, and what
-// they wrote last.
+// running returns a progress line for each of the longest-running hosts, with its elapsed time
+// and latest output.
 func (a *Answers) running(now time.Time) (lines []string) {
 	all := slices.SortedFunc(maps.Values(a.Active), func(x, y *run.Activity) int {
 		return cmp.Or(x.Started.Compare(y.Started), nodeset.Compare(x.Name, y.Name))

@@ -9,8 +9,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// However lines are cut on their way, they come whole, each after its host's name,
-// and one without an end keeps nobody's memory for itself.
+// Lines split across chunks are printed whole, prefixed with the host name. An unterminated
+// line uses bounded memory.
 func TestLiveLines(t *testing.T) {
 	var out bytes.Buffer
 	l := &liveOutput{out: &out, begun: map[string]*bytes.Buffer{}}

@@ -9,8 +9,8 @@ import (
 	"fleet/node/operator/run"
 )
 
-// PaceFlags are the limits of how many hosts run a command at once, and of how
-// many may fail.
+// RateControlFlags returns --concurrency and --max-errors. defaultText describes their default
+// in the help.
 func PaceFlags(unless string) []cli.Flag {
 	return []cli.Flag{
 		Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default " + unless + ")"),
@@ -29,8 +29,8 @@ func CheckPace(c *cli.Context) error {
 	return nil
 }
 
-// PaceText says what limits mean for so many hosts; nothing where they have no
-// effect.
+// RateControlText describes the effect of the limits on the given number of hosts. It returns
+// "" if they have none.
 func PaceText(concurrency, maxErrors string, hosts int) string {
 	if concurrency == "" || maxErrors == "" {
 		return ""

@@ -10,7 +10,7 @@ func TestPaceText(t *testing.T) {
 	}{
 		{"100%", "100%", 10, ""},
 		{"50", "0", 1, ""},
-		{"", "", 10, ""}, // of a quorum host that does not say
+		{"", "", 10, ""}, // the voter reported no limits
 		{"2", "100%", 10, "at most 2 at once, whatever fails"},
 		{"25%", "0", 10, "at most 2 at once, until one fails"},
 		{"1%", "10%", 30, "at most 1 at once, until 4 fail"},

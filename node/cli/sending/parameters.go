@@ -32,7 +32,7 @@ func ParameterTable(parameters map[string]document.Parameter) (t *kit.Table, nee
 	return t, needed
 }
 
-// DocumentFlags say of fleet run that it runs a document instead of a command.
+// DocumentFlags returns the flags for running a document instead of a shell command.
 func DocumentFlags() []cli.Flag {
 	return []cli.Flag{
 		Opt.Document.Define("run the document `NAME` or NAME:VERSION instead of a command; KEY=VALUE arguments set its parameters"),
@@ -42,8 +42,8 @@ func DocumentFlags() []cli.Flag {
 	}
 }
 
-// DocumentWords takes the words of a line that runs a document: parameters, and
-// node sets, which become those of --node.
+// DocumentWords splits the positional arguments of a document run into parameters and node
+// sets, and adds the node sets to --node.
 func DocumentWords(c *cli.Context) error {
 	for _, word := range c.Args().Slice() {
 		if !strings.Contains(word, "=") && word != "--" {
@@ -55,7 +55,7 @@ func DocumentWords(c *cli.Context) error {
 	return nil
 }
 
-// DocumentParameters are those of the command line.
+// DocumentParameters returns the document parameters given on the command line.
 func DocumentParameters(c *cli.Context) (map[string][]string, error) {
 	words := slices.Concat(c.Args().Slice(), Opt.Param.Get(c))
 	for _, pair := range Opt.ParamFrom.Get(c) {

@@ -22,7 +22,7 @@ import (
 	"fleet/node/spec/policy"
 )
 
-// RolloutFlags say on whom a command begins.
+// RolloutFlags returns the flags for canaries and for skipping offline hosts.
 func RolloutFlags() []cli.Flag {
 	return []cli.Flag{
 		kit.Opt.Online.Define("skip offline hosts and list them"),
@@ -31,7 +31,7 @@ func RolloutFlags() []cli.Flag {
 	}
 }
 
-// CheckCanary refuses what cannot be rolled out in two steps.
+// CheckCanary rejects flag combinations that a canary rollout cannot support.
 func (e *CLI) CheckCanary(c *cli.Context) error {
 	pause, err := Opt.Pause.Duration(c)
 	switch {
@@ -124,7 +124,7 @@ func PhaseFlags(verb string) []cli.Flag {
 	}
 }
 
-// RolloutOptions reads phaseFlags.
+// RolloutOptions reads PhaseFlags.
 func RolloutOptions(c *cli.Context) (o rollout.Options, err error) {
 	o, err = rollout.ParseOptions(Opt.Canary.Get(c), Opt.Concurrency.Get(c), Opt.MaxErrors.Get(c))
 	if err == nil && o.CanarySets != nil {
@@ -133,7 +133,7 @@ func RolloutOptions(c *cli.Context) (o rollout.Options, err error) {
 	return o, err
 }
 
-// Phases writes who comes when.
+// Phases prints the hosts of each rollout phase to stderr.
 func (e *CLI) Phases(p rollout.Plan) {
 	for _, phase := range p.Phases {
 		fmt.Fprintf(e.Err, "%-9s %s, %d at a time: %s\n", phase.Name, kit.Count(len(phase.Hosts), "host"), phase.AtOnce, kit.EscapeCell(planNames(phase)))
@@ -146,7 +146,7 @@ func (e *CLI) Phases(p rollout.Plan) {
 	}
 }
 
-// planNames are the names of a phase; of voters in their order.
+// planNames formats the host names of a phase. Voters are listed in rollout order.
 func planNames(p rollout.Phase) string {
 	names := rollout.Names(p.Hosts)
 	if p.Name == rollout.Voters {
@@ -155,9 +155,9 @@ func planNames(p rollout.Phase) string {
 	return nodeset.Fold(names)
 }
 
-// goOn waits or asks after the canaries.
+// proceedAfterCanaries waits for --pause, or else asks for confirmation.
 func (e *CLI) goOn(c *cli.Context, others string) error {
-	pause, _ := Opt.Pause.Duration(c) // it was checked
+	pause, _ := Opt.Pause.Duration(c) // validated by CheckCanary
 	switch {
 	case pause > 0:
 		fmt.Fprintf(e.Err, "continuing with %s at %s; press Ctrl-C to stop here\n", others, e.Now().Add(pause).Format("15:04:05"))
@@ -182,7 +182,7 @@ func (e *CLI) HostMark(status, reason string) string {
 	return e.Paint(e.ErrTTY, kit.Red, status) + ": " + kit.EscapeCell(kit.FirstOf(reason, "no reason was given"))
 }
 
-// Unless0 is one more part of a summary line, or nothing if n is 0.
+// CountIfAny returns ", n text" for a summary line, or "" if n is 0.
 func Unless0(n int, text string) string {
 	if n == 0 {
 		return ""
@@ -190,7 +190,7 @@ func Unless0(n int, text string) string {
 	return fmt.Sprintf(", %d %s", n, text)
 }
 
-// dryRun lists who would run a command.
+// dryRun lists the hosts that would run a command.
 func (e *CLI) dryRun(c *cli.Context, command *run.Command) error {
 	nodes := command.Nodes
 	return e.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes), Table: func(w io.Writer) {
@@ -199,7 +199,7 @@ func (e *CLI) dryRun(c *cli.Context, command *run.Command) error {
 		text := kit.Count(len(nodes), "host") + " would run it"
 		concurrency, maxErrors := command.Limits()
 		if pace := PaceText(concurrency, maxErrors, len(nodes)); pace != "" {
-			// The wording of paceText is fixed because "command show" prints it on stdout.
+			// The wording of RateControlText is fixed because "command show" prints it on stdout.
 			text += ": " + strings.NewReplacer("all at once when the first ones have begun", "no concurrency limit",
 				", whatever fails", "; continues after failures", ", until one fails", "; stops after the first failure",
 				", until ", "; stops after ", " fail", " failures").Replace(pace)

@@ -1,6 +1,6 @@
 package sending
 
-// How the run of a runbook is followed.
+// This file reports the progress of a runbook run.
 
 import (
 	"fmt"
@@ -69,7 +69,7 @@ func (e *CLI) newStepLog(c *cli.Context, api *client.Client) *stepLog {
 // HostNamer returns a function that replaces the ID of a host with its name, if the caller can read it.
 func HostNamer(c *cli.Context, api *client.Client) func(text string) string {
 	names := sync.OnceValue(func() map[fleet.NodeID]string {
-		nodes, _ := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true}) // the IDs will do
+		nodes, _ := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true}) // on error, show IDs instead of names
 		byID := map[fleet.NodeID]string{}
 		for i := range nodes {
 			byID[nodes[i].InstanceId] = nodes[i].Name

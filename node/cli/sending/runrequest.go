@@ -26,7 +26,7 @@ func RequestRoleFlags() []cli.Flag {
 	}
 }
 
-// RequestedRole reads requestRoleFlags. It rejects the flags that a request cannot carry.
+// RequestedRole reads RequestRoleFlags. It rejects the flags that a request cannot carry.
 func RequestedRole(c *cli.Context, unsupported ...string) (role, reason string, err error) {
 	if !Opt.Request.IsSet(c) {
 		if Opt.Reason.IsSet(c) {
@@ -100,8 +100,9 @@ func (e *CLI) PrintRequestID(c *cli.Context, id string) error {
 	return e.Print(c, kit.Result{Value: fleet.SignalExecutionResult{ExecutionId: id}, Names: []string{id}, Table: func(w io.Writer) { fmt.Fprintln(w, kit.EscapeCell(id)) }})
 }
 
-// AwaitApproval shows for whom a request waits. It returns the execution with an error if
-// the request was refused, and none if the wait was interrupted.
+// AwaitApproval waits for a request's approvers and shows the progress. If the request is
+// refused, it returns both the execution and an error. If the wait is interrupted, the
+// execution is nil.
 func (e *CLI) AwaitApproval(c *cli.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
 	p, request := ProgressLog{Env: e, Last: map[string]string{}}, fmt.Sprintf("request %.8s", id)
 	v, err := approvals.Wait(c.Context, api, id, func(v *fleet.ExecutionView, err error) {

@@ -27,7 +27,7 @@ type ProgressLog struct {
 
 func (p ProgressLog) Report(subject, text string) { p.reportAs(subject, subject, text) }
 
-// reportAs is report for a subject whose name is not unique.
+// reportAs is like Report, for a subject whose name is not unique.
 func (p ProgressLog) reportAs(key, subject, text string) {
 	if p.Last[key] != text && text != "" {
 		p.Env.Say(subject + ": " + text)
@@ -35,7 +35,7 @@ func (p ProgressLog) reportAs(key, subject, text string) {
 	p.Last[key] = text
 }
 
-// reachable reports the error of a read that will be repeated, and returns whether there was none.
+// reachable reports whether err is nil. Otherwise it prints the error; the caller retries the read.
 func (p ProgressLog) reachable(err error) bool {
 	text := ""
 	if err != nil {

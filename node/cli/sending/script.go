@@ -13,7 +13,7 @@ import (
 	"fleet/node/operator/run"
 )
 
-// Limits of what travels with a command. Input becomes a third longer on its way.
+// Size limits for the script and stdin sent with a command. Encoding makes the input a third larger.
 const (
 	MaxScript = run.MaxScript
 	MaxInput  = 96 << 10
@@ -115,8 +115,8 @@ func (e *CLI) ScriptToRun(c *cli.Context, options run.Options) (*run.Command, er
 	return run.Shell(s, options)
 }
 
-// variables reads --env and checks it as the hosts will. A name alone is for values that
-// "ps" shall not show.
+// variables reads --env and validates it as the hosts will. A bare NAME passes the local
+// value, which keeps it out of "ps".
 func (e *CLI) variables(c *cli.Context) ([]string, error) {
 	values := Opt.Env.Get(c)
 	all := slices.Clone(values)

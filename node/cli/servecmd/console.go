@@ -103,7 +103,7 @@ func (e *CLI) console(c *cli.Context) error {
 			switch err := server.OpenBrowser(ctx, e.Getenv); {
 			case err != nil && e.InTTY:
 				e.Say(fmt.Sprintf("cannot open a browser: %s", err))
-			case err != nil: // nobody could ever log in
+			case err != nil: // without a browser or a link, there is no way to log in
 				unopened = fleet.Errorf(fleet.Other, "cannot open a browser: %w", err).WithHint("use --print-link, and open the link yourself")
 				stop()
 			}

@@ -42,7 +42,7 @@ type consoleFleet struct {
 	id         fleet.ID
 	addresses  []string
 	credential *identity.Credential
-	path       string // of the credential
+	path       string // credential file
 }
 
 func (e *CLI) sharedConsole(c *cli.Context) error {
@@ -81,7 +81,7 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 
 	opts := client.Options{Addresses: found.addresses, Now: e.Now, Command: kit.RunningCommand(c), Agent: e.Local(c)}
 	beside := found.path
-	if dir := e.Getenv("STATE_DIRECTORY"); dir != "" { // systemd's
+	if dir := e.Getenv("STATE_DIRECTORY"); dir != "" { // set by systemd
 		beside = filepath.Join(dir, string(found.id))
 	}
 	credentials.PinTrust(&opts, beside, func(note string) { warnings.Print(note) })
@@ -114,8 +114,9 @@ func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
 	return shared, err
 }
 
-// findConsoleFleet needs no voter. Only a flag selects a credential: the environment and the
-// default context are those of whoever starts the console.
+// findConsoleFleet identifies the fleet without contacting a voter. Only a flag selects a
+// credential, because the environment and the default context belong to the user who starts
+// the console.
 func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
 	if found.id, err = credentials.ParseFleetID(opt.Fleet.Get(c)); err != nil {
 		return found, err
@@ -171,7 +172,7 @@ func (e *CLI) consoleCredential(c *cli.Context) (identity.Credential, string, er
 	return cred, path, err
 }
 
-// passwordHostCheck returns a function that fails while this host is, or may be, a quorum host.
+// passwordHostCheck returns a function that fails while this host is, or may be, a quorum member.
 func (e *CLI) passwordHostCheck(c *cli.Context) func(context.Context) error {
 	allowed, local := opt.OnVoter.Get(c), e.Local(c)
 	installed := e.Getenv("CREDENTIALS_DIRECTORY") != "" // --install has checked, and the service may lack access to the agent

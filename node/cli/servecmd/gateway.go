@@ -190,7 +190,7 @@ func (e *CLI) gatewayKeyCreate(c *cli.Context) error {
 	if key.Owner != "" {
 		// The key exists, so its secret must be printed even if the check fails.
 		if a, err := access.Check(c.Context, api, fleet.CheckAccessRequest{Operator: key.Name, Operation: "ActAs"}); err == nil && !a.Allowed {
-			e.WarningLines([]fleet.Warning{{Message: "the key cannot give objects to " + key.Owner + ": " + a.Reason, Remedy: "give it a role with ActAs"}})
+			e.WarningLines([]fleet.Warning{{Message: "the key cannot transfer ownership to " + key.Owner + ": " + a.Reason, Remedy: "give it a role with ActAs"}})
 		}
 	}
 	return e.Print(c, kit.Result{Value: key, Table: func(w io.Writer) {

@@ -46,8 +46,8 @@ Exit codes: 0 session ended, 255 connection failed, 64 usage error`,
 	}, 1, 1, e.sshProxy)
 }
 
-// KnownHosts is the file of the keys of hosts' SSH servers. It begins with a dot, so
-// that it is no context.
+// KnownHosts returns the path of fleet's known_hosts file. The leading dot keeps it from being
+// listed as a context.
 func (e *CLI) KnownHosts() (string, error) {
 	dir := e.CredentialDir()
 	if dir == "" {
@@ -83,7 +83,7 @@ func (e *CLI) sshConfig(c *cli.Context) error {
 		words = append(words, "--connect", a)
 	}
 	for i, w := range words {
-		words[i] = kit.ShellWord(strings.ReplaceAll(w, "%", "%%")) // ssh replaces what begins with a percent sign, then a shell reads it
+		words[i] = kit.ShellWord(strings.ReplaceAll(w, "%", "%%")) // ssh expands % tokens, then passes the line to a shell
 	}
 	fmt.Fprintf(e.Out, `# The hosts of %[1]s, for ssh and all that uses it: ssh HOST.%[1]s
 Host *.%[1]s
@@ -127,10 +127,10 @@ func (e *CLI) proxy(c *cli.Context, typed string, o sessions.Options) error {
 	}
 	stop := context.AfterFunc(c.Context, func() { _ = v.Conn.Close() })
 	defer stop()
-	go func() { // ends with this process: nothing ends a read of a pipe
-		_, _ = io.Copy(v.Conn, e.In) // ssh may leave at any time
+	go func() { // runs until the process exits: a pipe read cannot be interrupted
+		_, _ = io.Copy(v.Conn, e.In) // ssh may exit at any time
 		_ = v.Conn.Close()
 	}()
-	_, _ = io.Copy(e.Out, v.Conn) // SSH has its own farewell; one that is missing ssh tells of
+	_, _ = io.Copy(e.Out, v.Conn) // ssh itself reports an unclean disconnect
 	return nil
 }

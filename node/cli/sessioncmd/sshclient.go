@@ -22,7 +22,7 @@ import (
 type remoteProgram struct {
 	command  string // "" is a login shell
 	terminal bool
-	modes    ssh.TerminalModes // of the local terminal, before it was made raw
+	modes    ssh.TerminalModes // local terminal modes, from before raw mode was set
 }
 
 // inSession runs a program on the host that the first argument names, and returns its
@@ -111,7 +111,7 @@ func (e *CLI) speakSSH(ctx context.Context, abort func(error), v *sessions.Sessi
 	if p.command == "" || p.terminal {
 		for _, name := range os.Environ() {
 			if name, value, _ := strings.Cut(name, "="); name == "LANG" || strings.HasPrefix(name, "LC_") {
-				_ = s.Setenv(name, value) // the host may not take it
+				_ = s.Setenv(name, value) // the host may reject the variable
 			}
 		}
 	}
@@ -145,7 +145,7 @@ type abortingWriter struct {
 func (w abortingWriter) Write(b []byte) (int, error) {
 	n, err := w.to.Write(b)
 	if err != nil {
-		w.abort(kit.ExitError(kit.ExitSession)) // results.outcome reports errors of stdout
+		w.abort(kit.ExitError(kit.ExitSession)) // kit.Results.Outcome reports stdout errors
 	}
 	return n, err
 }

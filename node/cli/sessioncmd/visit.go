@@ -13,7 +13,7 @@ import (
 	"fleet/node/operator/sessions"
 )
 
-// sessionFlags are those of each command that opens a session.
+// sessionFlags returns the flags shared by all commands that open a session.
 func sessionFlags() []cli.Flag {
 	return []cli.Flag{
 		opt.User.Define("log in as the user `NAME`, like USER@HOST (default root)", "u"),

@@ -119,7 +119,7 @@ Example:
 	}
 }
 
-// strictly returns the exit code of a listing.
+// strictExit applies --strict to the exit code of a listing.
 func strictly(c *cli.Context, healthy bool, err error) error {
 	if err == nil && !healthy && opt.Strict.Get(c) {
 		return kit.ExitError(kit.ExitSome)
@@ -267,7 +267,8 @@ func (e *CLI) statePause(c *cli.Context, api *client.Client, paused bool) error 
 	return stored.On(e.Env).IfUnchanged(changed, nil)
 }
 
-// noteResumed says what becomes of a version that is not active. A rollout that failed does not restart.
+// noteResumed explains whether an inactive version will be rolled out. A failed rollout does
+// not restart.
 func (e *CLI) noteResumed(c *cli.Context, api *client.Client, name string) {
 	switch v, err := associations.State(c.Context, api, name); {
 	case err != nil:

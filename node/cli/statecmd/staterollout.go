@@ -118,7 +118,7 @@ func (e *CLI) followRollout(c *cli.Context, api *client.Client, put definitions.
 	return e.rolloutEnded(c, api, r)
 }
 
-// inEffect says what hosts apply after a rollout that has not passed.
+// inEffect describes which version hosts apply after an unsuccessful rollout.
 func inEffect(v *fleet.AssociationView) string {
 	switch {
 	case v.Paused:
@@ -155,7 +155,7 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 	switch {
 	case !rollout.Activated:
 		lines = append(lines, inEffect(r.AssociationView)+fallbackText(c, api, r.AssociationView))
-	case len(rollout.Steps) == 0: // there was nothing to try
+	case len(rollout.Steps) == 0: // the rollout had nothing to run
 		e.Notes([]string{rollout.Reason})
 		lines = []string{fmt.Sprintf("version %d is active", r.ActiveVersion)}
 	default:
@@ -186,7 +186,7 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 	return nil
 }
 
-// fallbackText says what becomes of the hosts that ran a version that did not pass.
+// fallbackText describes what happens to hosts that ran a version whose rollout failed.
 func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) string {
 	switch n := v.Rollout.Hosts; {
 	case n.Succeeded+n.Failed == 0 || v.Paused || v.ActiveVersion == v.Version:

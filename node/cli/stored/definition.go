@@ -23,23 +23,23 @@ import (
 	"fleet/node/spec/folder"
 )
 
-// Noun is a type of definitions on the command line. What is the same for all of
-// them is made here; a noun adds how it is put, and verbs of its own.
+// Noun describes a definition type for the CLI. This package builds the subcommands common to
+// all types; each type adds "put" and its own subcommands.
 type Noun struct {
-	Type        string // as in the table of types
+	Type        string // a name from definition.Types
 	Name        string
-	Example     string // a name in examples
+	Example     string // name used in help examples
 	ShowAliases []string
 	Paths       bool // names are paths, and ls takes one
 
-	Columns []string // of ls, after name, version and labels
+	Columns []string // extra columns of ls, after name, version and labels
 	Cells   func(v *fleet.DefinitionView) []string
-	Show    func(w io.Writer, v *fleet.DefinitionView) // after the properties that all have
+	Show    func(w io.Writer, v *fleet.DefinitionView) // prints details after the common properties
 
 	BuiltInNames func() []string // nil if the type has no built-ins
 	BuiltIn      func(name string) (*fleet.DefinitionView, error)
 
-	// ls may have flags of its own that leave some out.
+	// LsFlags are extra filter flags for ls, which Only applies.
 	LsFlags []cli.Flag
 	Only    func(c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error)
 }
@@ -158,7 +158,7 @@ func (e *CLI) printDefinitions(c *cli.Context, n *Noun, all *fleet.DescribeDefin
 	}})
 }
 
-// VersionText is the version that counts, and the newest where that is another.
+// VersionText formats the selected version, and also the newest if that differs.
 func VersionText(v *fleet.DefinitionView) string {
 	if v.Version == v.Newest {
 		return fmt.Sprint(v.Version)
@@ -246,7 +246,7 @@ func (e *CLI) DefinitionRm(c *cli.Context, api *client.Client, n *Noun) error {
 	}
 	gone, err := definitions.Remove(c.Context, api, n.Type, c.Args().Slice())
 	for _, note := range gone {
-		_ = e.RemovedBefore(note) // it is said
+		_ = e.RemovedBefore(note) // prints the note
 	}
 	if err == nil && (n.Type == folder.Document || n.Type == fleet.RunbookType) {
 		e.WarningLines(runbooks.Dependents(c.Context, api, n.Type, c.Args().Slice()))
@@ -254,8 +254,8 @@ func (e *CLI) DefinitionRm(c *cli.Context, api *client.Client, n *Noun) error {
 	return err
 }
 
-// PutFiles puts the files that are named as definitions of one type. check says what is
-// wrong with one, or else what it is, in a line.
+// PutFiles stores the files named in the arguments as definitions of one type. check validates
+// a file and returns a one-line summary.
 func (e *CLI) PutFiles(c *cli.Context, n *Noun, checkName func(string) error, check func(path string, content []byte) (string, error)) error {
 	if Opt.Name.IsSet(c) && c.NArg() > 1 {
 		return kit.Usagef("--name requires a single file, got %d", c.NArg())

@@ -17,7 +17,7 @@ import (
 	"fleet/node/spec/window"
 )
 
-// PrintPut says what became of each name.
+// PrintPut prints the result of a put for each definition.
 func (e *CLI) PrintPut(c *cli.Context, done []definitions.PutResult, about func(name string) string) error {
 	names := operator.Map(done, func(d definitions.PutResult) string { return d.Name })
 	return e.Print(c, kit.Result{Value: done, Names: names, Table: func(w io.Writer) {
@@ -107,7 +107,8 @@ func CheckTaskFlags(c *cli.Context, groups []FlagGroup) error {
 	return nil
 }
 
-// ForNames is connected for a command whose arguments are names of windows or associations, or IDs of runs.
+// ForNames is like Connected, for a command whose arguments are names of windows or
+// associations, or IDs of runs.
 func (e *CLI) ForNames(action func(*cli.Context, *client.Client) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		for _, name := range c.Args().Slice() {
