@@ -4,7 +4,7 @@ version: "2"
 run:
   timeout: 10m
   tests: true
-  build-tags: [lab, faults, disks, idle, sso, upgrade] # their tests are code too
+  build-tags: [lab, faults, disks, idle, sso, upgrade] # also lint the tests behind these tags
 
 linters:
   default: none
@@ -13,14 +13,14 @@ linters:
     - bidichk       # bidirectional control characters in source
     - bodyclose     # response bodies that stay open
     - copyloopvar   # copies that Go no longer needs
-    - errcheck      # errors swallowed
+    - errcheck      # unchecked errors
     - errorlint     # errors compared or cast instead of errors.Is, As and %w
     - govet
     - ineffassign
     - makezero      # append to a slice made with a length
     - misspell
     - noctx         # requests and dials without a context
-    - nolintlint    # a suppression says which and why
+    - nolintlint    # suppressions must name the linter and give a reason
     - sloglint      # attributes, not values in messages
     - staticcheck
     - unconvert
@@ -31,8 +31,8 @@ linters:
     errcheck:
       check-type-assertions: false
       exclude-functions:
-        # Results of these are of no use to anybody when they fail: the error
-        # that matters came before, or is of the peer's making.
+        # Errors from these calls are not actionable: they follow an earlier error, or are caused
+        # by the peer.
         - (io.Closer).Close
         - (net.Conn).Close
         - (net.Conn).SetDeadline
@@ -47,12 +47,12 @@ linters:
     govet:
       enable-all: true
       disable:
-        - fieldalignment # order of fields is for the reader
+        - fieldalignment # fields are ordered for readability
         - shadow         # err in an inner block is idiomatic
     nolintlint:
       require-explanation: true
       require-specific: true
-      allow-unused: true # a suppression that says why is worth keeping where only some types need it
+      allow-unused: true # keep explained suppressions that only some types need
     sloglint:
       no-mixed-args: true
       static-msg: true
@@ -63,7 +63,7 @@ linters:
         - -ST1000 # package comments: layers_test.go is stricter (exactly one, in the right file)
         - -ST1003 # SSM's names are kept as SSM spells them (InstanceId)
         - -ST1016 # receivers may be unnamed where unused
-        - -ST1020 # doc comments say what is worth saying, in whatever form
+        - -ST1020 # doc comments need not start with the name
         - -ST1021
         - -ST1022
         - -QF1001 # De Morgan's law
@@ -73,25 +73,25 @@ linters:
     generated: strict
     warn-unused: false
     rules:
-      # What a deferred clean-up says comes too late to matter; where it matters
-      # (a file that was written) it is not deferred.
+      # Errors from deferred cleanup are ignored. Where one matters, as for a written file, the
+      # call is not deferred.
       - source: '^\s*defer '
         linters: [errcheck]
-      # Waiting for the end of a goroutine, whose error was dealt with.
+      # Waiting for a goroutine whose error was already handled.
       - source: '^\s*<-'
         linters: [errcheck]
-      # Readers return these two bare, by contract.
+      # Readers return these two errors unwrapped, by contract.
       - source: 'io\.EOF|net\.ErrClosed'
         linters: [errorlint]
-      # Opening a port does not wait for anybody.
+      # Opening a port does not block.
       - text: 'net\.Listen(Packet)? must not be called'
         linters: [noctx]
-      # Bridges from the loggers of libraries.
+      # Adapters for the loggers of libraries.
       - path: (hclog|logging)\.go
         linters: [sloglint]
       - path: _test\.go
         linters: [bodyclose, errcheck, errorlint, noctx, sloglint]
-      # The lab is a test: what it starts ends with it, by clean.sh.
+      # The lab is test code, and clean.sh kills the processes that it starts.
       - path: scripts/lab/
         linters: [errcheck, noctx]
       - path: _test\.go

@@ -11,12 +11,12 @@ BENCH          ?= .
 BENCHTIME      ?= 5s
 BENCH_PACKAGES ?= ./node ./node/devfleet ./node/feature/inventory ./node/feature/session ./node/gateway
 
-# The linter's version is part of the source: another one finds other things.
+# The linter is pinned, because other versions report different findings.
 LINT_VERSION := v2.12.2
 GOLANGCI     ?= $(TOOLS)/golangci-lint-$(LINT_VERSION)
 
 # One static, stripped binary; the same source gives the same bytes in any directory.
-# The tag leaves out a Markdown parser that nothing calls, and every start would set up.
+# The tag omits an unused Markdown parser that would be initialized at every start.
 export CGO_ENABLED ?= 0
 RELEASE := -tags urfave_cli_no_docs -trimpath -buildvcs=false
 # These front ends are not CPU-bound, and inlining them would exceed MAX_LINUX.
@@ -160,14 +160,14 @@ test-race: ## test everything under the race detector (needs a C compiler)
 test-race-ci: ## test raftfsm and the command, peer and cluster packages under the race detector
 	@$(GOTEST) race -short $(TESTFLAGS) ./raftfsm/... ./node/command/... ./node/peer/... ./node/cluster/...
 
-# The fault tests that docs/internals/reliability.md reports. All of it takes less than
-# an hour on 2 cores; each part runs alone. ROUNDS=1 is the quick form for CI.
-#   ROUNDS       rounds of scripts/faults.sh, 3
-#   KILLS        in each cell of the kill table, in virtual time
-#   FAULTS       of the quorum, in virtual time, and on how many VOTERS (1000 is the full form)
-#   REAL_KILLS   in each cell, of real processes
-#   REAL_FAULTS  of real voters
-#   SEED         repeats the schedules of an earlier run, which printed it
+# The fault tests described in docs/internals/reliability.md. Together they take under an
+# hour on 2 cores, and each can run separately. ROUNDS=1 is the quick form for CI.
+#   ROUNDS       rounds of scripts/faults.sh (default 3)
+#   KILLS        simulated kills per cell of the kill table
+#   FAULTS       simulated quorum faults (1000 for a full run); VOTERS sets the quorum size
+#   REAL_KILLS   kills of real processes per cell
+#   REAL_FAULTS  faults injected into real voters
+#   SEED         reproduces an earlier run from the seed that it printed
 KILLS       ?= 20
 FAULTS      ?= 100
 VOTERS      ?= 5
@@ -219,7 +219,7 @@ test-process: ## as root: kill each process tree ROUNDS=50 times, and read OUTPU
 	FLEET_OUTPUT_MB=$(or $(OUTPUT_MB),10240) $(GO) test -count=1 -timeout 60m -v -run '^TestAnyOutput$$' ./node/command/runcmd
 
 .PHONY: test-scale
-test-scale: ## rings of hundreds and a day of partition in virtual time, floods of a minute, models with many seeds (about twenty minutes on 2 cores)
+test-scale: ## simulate hundreds of gossip members and a day-long partition, and run long flood and model tests (about twenty minutes on 2 cores)
 	FLEET_SCALE=1 $(GO) test -count=1 -p 1 -timeout 60m -v -run '^(TestLongPartition|TestScale.*|TestFlappingHost|TestFlood|TestPaceAgainstModel|TestDamagedSnapshots)$$' ./gossip ./node ./node/devfleet ./node/command/dispatch ./raftfsm
 
 .PHONY: test-windows

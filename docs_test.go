@@ -16,11 +16,11 @@ import (
 	"testing/fstest"
 )
 
-// The documents that describe the code are checked against it, so that a name
-// that moved or a guard that was deleted fails here and not in a reader.
+// These tests check the documentation against the code, so that a renamed identifier or a
+// deleted test fails the build.
 
 const (
-	architecturePage = "docs/ARCHITECTURE.md" // has the map of the code
+	architecturePage = "docs/ARCHITECTURE.md" // contains the "Map of the code" section
 	invariantsPage   = "docs/internals/invariants.md"
 )
 
@@ -29,9 +29,9 @@ const (
 var documents = []string{"*.md", "docs/*.md", "docs/internals/*.md"}
 
 var (
-	// reference is `path: Name` or `path: Type.Method` in a document. The path
-	// is a package's directory or a Go file, from the root of the module. One
-	// word that is no package (`idempotent: true`) makes no reference.
+	// referencePattern matches `path: Name` or `path: Type.Method`, where path is a package
+	// directory or Go file relative to the module root. A single word that is not a package
+	// (`idempotent: true`) is ignored.
 	referencePattern = regexp.MustCompile("`([a-z0-9_./-]+): ([A-Za-z_][A-Za-z0-9_]*(?:\\.[A-Za-z_][A-Za-z0-9_]*)?)`")
 
 	itemPattern    = regexp.MustCompile(`^(\d+)\. `)
@@ -43,7 +43,7 @@ var (
 	notInAnchor = regexp.MustCompile(`\]\([^)]*\)|[^\pL\pN _-]`)
 )
 
-// declared are the names at the top level of a Go file: Name, and Type.Method.
+// declared returns a Go file's top-level names, with methods as Type.Method.
 func declared(f *ast.File) []string {
 	var names []string
 	for _, decl := range f.Decls {
@@ -105,7 +105,7 @@ func (t tree) has(dir string) bool {
 	return slices.ContainsFunc(t, func(s *source) bool { return s.dir == dir })
 }
 
-// checkReferences finds references to what does not exist.
+// checkReferences reports references to identifiers that do not exist.
 func checkReferences(t tree, name, text string) (findings []string) {
 	for i, line := range strings.Split(text, "\n") {
 		for _, m := range referencePattern.FindAllStringSubmatch(line, -1) {
@@ -141,8 +141,8 @@ func section(text, title string) string {
 	return b.String()
 }
 
-// checkInvariants holds the list below "Invariants" to its form: numbered from
-// 1 without a gap, each with a test or fuzz target that exists.
+// checkInvariants checks that the "Invariants" list is numbered consecutively from 1, and that
+// each item names an existing test or fuzz target.
 func checkInvariants(t tree, text string) (findings []string) {
 	var items []string
 	for line := range strings.SplitSeq(section(text, "Invariants"), "\n") {
@@ -286,7 +286,7 @@ func TestDocumentsMatchTheCode(t *testing.T) {
 	}
 }
 
-// The checks of documents can fail, each on what it is for.
+// Each documentation check must detect a known bad example.
 func TestDocumentChecksCanFail(t *testing.T) {
 	files, err := parse(map[string]string{
 		"node/ring/ring.go": "package ring\n\ntype Ring struct{}\n\nfunc (r *Ring) Join() {}\n\nfunc New() {}\n\nconst Max = 1\n",
@@ -306,7 +306,7 @@ func TestDocumentChecksCanFail(t *testing.T) {
 		name  string
 		check func(string) []string
 		text  string
-		want  string // "" is: no finding
+		want  string // "" means no finding
 	}{
 		{"function", references, "x `node/ring: New` y", ""},
 		{"method", references, "`node/ring: Ring.Join`", ""},

@@ -17,11 +17,10 @@ import (
 	"testing"
 )
 
-// The rules of architecture, held by reading the files themselves: a `go list`
-// in a child process would not be seen by the test cache, which would then
-// answer "ok (cached)" for a tree that broke a rule.
+// These tests enforce the architecture rules. They read the source files directly, because the
+// test cache cannot see the inputs of a `go list` subprocess and would report stale passes.
 //
-// To move a package, change groups below in the same commit, with the reason.
+// To move a package, update groups below in the same commit and give the reason.
 
 // module is the module's name and so the first part of its import paths.
 const module = "fleet"
@@ -53,8 +52,8 @@ var groups = []group{
 }
 
 var (
-	// doers carry out what was decided; deciders decide. A doer that could
-	// reach a decider could order what it is meant to be ordered.
+	// doers execute committed orders, and deciders issue them. A doer must not import a decider,
+	// or it could issue its own orders.
 	doers = []string{
 		"node/command/runcmd", "node/feature/patch", "node/feature/session", "node/feature/inventory", "node/command/dispatch",
 	}
@@ -63,13 +62,13 @@ var (
 	// replicated packages give the same result for the same input on every voter.
 	replicated = []string{"raftfsm", "raftfsm/entry", "raftfsm/state", "node/spec/bind", "node/spec/policy", "node/command/derive", "node/command/ssmview"}
 
-	// node/system/process starts what a fleet was told to run. The lab starts fleet
-	// itself, and is no part of it. node/system/login starts the processes of a session,
-	// node/system/browser the user's browser, and node/gateway the command of "fleet aws".
+	// Packages that may start processes. node/system/process runs commands, node/system/login a
+	// session's processes, node/system/browser the user's browser, and node/gateway the command of
+	// "fleet aws". The lab starts fleet itself and is not part of the binary.
 	processStarters = []string{"scripts/wine", "scripts/smtptest", "node/system/process", "node/system/login", "scripts/lab", "scripts/upgrade", "scripts/memcap", "node/system/browser", "node/gateway"}
 
-	// node/system/service writes to the datagram socket of the service manager and
-	// asks systemd for its services, node/system/process for a scope, node/cluster/metrics answers Prometheus.
+	// Packages that may open sockets. node/system/service notifies and queries systemd,
+	// node/system/process asks it for a scope, and node/cluster/metrics serves Prometheus.
 	socketOpeners       = []string{"node/system/adminpipe", "node/lib/testcheck", "node/system/process", "node/cluster/metrics", "node/transport", "node/api", "node/api/client", "node/feature/apps", "node/feature/pkgshare", "node/system/outbound", "node/feature/session", "node/system/login", "node/system/service", "node/system/browser", "node/console", "node/gateway"}
 	certificateSigners  = []string{"node/identity"}
 	meaninglessPackages = []string{"util", "utils", "common", "helper", "helpers", "types", "interfaces", "misc", "base"}
@@ -132,7 +131,7 @@ func localName(spec *ast.ImportSpec, p string) string {
 	return strings.TrimPrefix(base, "go-")
 }
 
-// read makes the tree of the module that lies at root.
+// read parses the module at root.
 func read(root string) (tree, error) {
 	files := map[string]string{}
 	err := filepath.WalkDir(root, func(p string, d fs.DirEntry, err error) error {
@@ -149,7 +148,7 @@ func read(root string) (tree, error) {
 				return filepath.SkipDir
 			}
 			if _, err := os.Stat(filepath.Join(p, "go.mod")); err == nil && rel != "." {
-				return filepath.SkipDir // a module of its own, no part of the program
+				return filepath.SkipDir // a separate module, not part of the binary
 			}
 			return nil
 		}
@@ -166,8 +165,8 @@ func read(root string) (tree, error) {
 	return parse(files)
 }
 
-// code calls f for each file that is part of the program. A planted bug is not:
-// checkPlanted holds that no normal build has it.
+// code calls f for each production file. It skips mutation test files, which checkPlanted
+// keeps out of normal builds.
 func (t tree) code(f func(*source)) {
 	for _, s := range t {
 		if !s.test && !s.planted() {
@@ -176,7 +175,7 @@ func (t tree) code(f func(*source)) {
 	}
 }
 
-// planted reports whether a file is named as those that hold a planted bug.
+// planted reports whether the file holds a deliberate bug for a mutation test.
 func (s *source) planted() bool { return strings.HasSuffix(s.path, "_planted.go") }
 
 // constraint is a file's build constraint, or "".
@@ -216,8 +215,8 @@ func ours(importPath string) (dir string, ok bool) {
 	return strings.CutPrefix(importPath, module+"/")
 }
 
-// rule finds what breaks one rule; bad are trees that break it, each with a
-// part of the finding, and good are trees that come near and do not.
+// rule is one architecture check. Its bad examples must produce the expected finding, and its
+// good examples are near misses that must pass.
 type rule struct {
 	name  string
 	check func(tree) []string
@@ -228,7 +227,7 @@ type rule struct {
 type example struct {
 	name  string
 	files map[string]string
-	want  string // in a finding; bad examples only
+	want  string // substring of the expected finding; bad examples only
 }
 
 // in makes the smallest tree: one file of a package.
@@ -579,7 +578,8 @@ func checkFrontEnds(t tree) (findings []string) {
 	return findings
 }
 
-// foreignWording is where the text comes from a library, the system or an earlier release, and has no code.
+// foreignWording lists the code that may match error text, because the error comes from a
+// library, the OS or an earlier release and has no error code.
 var foreignWording = []string{
 	"node/api/client/builtin.go", "node/api/client/skew.go", "node/feature/oidc/request.go", "node/feature/upgrade/step.go",
 	"node/lib/datafile/scan.go", "node/operator/directory/conn.go", "node/system/com/com_windows.go",
@@ -709,8 +709,8 @@ func checkDoers(t tree) (findings []string) {
 }
 
 var (
-	// Of package time, replicated code may name units and conversions of
-	// stamps; everything not here reads a clock, waits, or knows a time zone.
+	// pureTime lists the parts of package time that replicated code may use: units and timestamp
+	// conversions. The rest reads a clock, waits or depends on a time zone.
 	pureTime = []string{
 		"Duration", "Time", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour",
 		"Unix", "UnixMilli", "UTC", "RFC3339", "RFC3339Nano",
@@ -722,8 +722,8 @@ var (
 	impureContext = []string{"WithTimeout", "WithTimeoutCause", "WithDeadline", "WithDeadlineCause"}
 )
 
-// checkPlanted finds planted bugs (scripts/planted.sh) that may be built
-// without their tag, or that stand where these rules do not expect them.
+// checkPlanted reports mutation test files (scripts/planted.sh) that build without their tag,
+// or that these rules would not recognize.
 func checkPlanted(t tree) (findings []string) {
 	constraints := map[string]string{}
 	for _, s := range t {
@@ -783,7 +783,7 @@ func checkReplicated(t tree) (findings []string) {
 	return findings
 }
 
-// opensSocket reports whether path.name opens a socket or asks the network.
+// opensSocket reports whether p.name opens a socket or uses the network.
 func opensSocket(p, name string) bool {
 	switch p {
 	case "net":

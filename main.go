@@ -1,4 +1,4 @@
-// Command fleet manages hosts from any of them.
+// Command fleet manages a fleet of hosts from any host in it.
 package main
 
 import (
@@ -8,7 +8,7 @@ import (
 	"fleet/node/cli"
 )
 
-// version is the release that this tree is, or becomes. The Makefile reads this line.
+// version is the current or upcoming release. The Makefile parses this line.
 var version = "0.4.0"
 
 // commit is set by the Makefile (-X main.commit=...).

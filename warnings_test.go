@@ -39,7 +39,7 @@ func TestWarningsGetTheirValues(t *testing.T) {
 	with, placeholder, checked := regexp.MustCompile(`^warning\.(\w+)\.With$`), regexp.MustCompile(`\{[a-z]+\}`), 0
 	for call, s := range calls {
 		if m := with.FindStringSubmatch(types.ExprString(call.Fun)); m != nil {
-			text, remedy := texts[m[1]+".Text"], texts[m[1]+".Remedy"] // either can name another row's
+			text, remedy := texts[m[1]+".Text"], texts[m[1]+".Remedy"] // either field can refer to another warning's field
 			want := slices.Compact(slices.Sorted(slices.Values(placeholder.FindAllString(text+remedy+texts[text]+texts[remedy], -1))))
 			if checked++; len(call.Args) != len(want) {
 				t.Errorf("%s: %d values for %v", s.at(call), len(call.Args), want)

@@ -52,7 +52,7 @@ cleanup() {
 		fi
 		wait "$child" 2>/dev/null || true
 	fi
-	# 130 and 143: stopped from outside, nothing went wrong.
+	# 130 and 143 mean SIGINT and SIGTERM, which are not failures.
 	if [ "$status" -ne 0 ] && [ "$status" -ne 130 ] && [ "$status" -ne 143 ] && [ -s "$dir/fleet.log" ]; then
 		echo "demo: last lines of the fleet's log:" >&2
 		tail -n 30 "$dir/fleet.log" >&2
@@ -72,7 +72,7 @@ set -m
 child=$!
 set +m
 
-# The file appears, whole, when the fleet is ready.
+# The file is created atomically when the fleet is ready.
 deadline=$((SECONDS + wait))
 until [ -s "$dir/fleet/env" ]; do
 	if ! kill -0 "$child" 2>/dev/null; then

@@ -7,8 +7,8 @@
 #   scripts/faults.sh            ROUNDS=3 by default
 #   ROUNDS=20 scripts/faults.sh
 #
-# Every command appends a line to a witness file that fleet does not own: what
-# ran is counted there, not in fleet's own books.
+# Every command appends a line to a witness file, so that runs are counted independently
+# of fleet's own records.
 set -euo pipefail
 
 cd "$(dirname "$0")/.."
@@ -56,22 +56,22 @@ start() { # start N: run host N's agent
   PID[$1]=$!
 }
 
-kill9() { # kill9 N: as a power cut would
+kill9() { # kill9 N: send SIGKILL to host N's agent
   kill -9 "${PID[$1]}"
   wait "${PID[$1]}" 2>/dev/null || true
 }
 
 up() { FLEET_SOCKET=$DIR/h$1/fleet.sock "$FLEET" status -o json | grep -q '"QuorumReachable": true'; }
 
-leader() { # the number of the host that leads
+leader() { # print the leader's host number
   "$FLEET" quorum ls -o json | tr -d ' \n' | grep -o '"Name":"h[0-9]*"[^}]*"Leader":true' | sed 's/.*"Name":"h\([0-9]*\)".*/\1/' | head -n 1
 }
 has_leader() { [ -n "$(leader)" ]; }
 
 ended() { "$FLEET" command show "$1" -o json | tr -d ' \n' | grep -q '"CompletedCount":5[,}]'; }
 
-# judge COMMAND: every target has one final state, nothing ran twice, what
-# succeeded ran.
+# judge COMMAND: check that every target has one final state, that none ran the command
+# twice, and that each successful one ran it.
 judge() {
   local id=$1 states node runs state
   states=$("$FLEET" command show "$id" -o json | tr -d ' \n' | grep -o '"InstanceId":"mi-[0-9a-f]*"[^}]*"StatusDetails":"[A-Za-z]*"' |
@@ -88,7 +88,7 @@ judge() {
   awk '{print $2}' <<<"$states" | sort | uniq -c | sed 's/^/   /'
 }
 
-send() { # send SECONDS: a command that leaves a witness and then takes a while
+send() { # send SECONDS: send a command that appends to the witness file and then sleeps
   "$FLEET" run --all --yes --detach -o name -- \
     "echo \$FLEET_COMMAND_ID \$FLEET_NODE_ID >> $WITNESS; sleep $1; echo done on \$FLEET_NODE_ID"
 }
@@ -145,5 +145,5 @@ until_true 240 "command $id to end" ended "$id"
 judge "$id"
 
 doubles=$(sort "$WITNESS" | uniq -d | wc -l)
-[ "$doubles" -eq 0 ] || fail "$doubles lines stand twice in the witness"
+[ "$doubles" -eq 0 ] || fail "$doubles duplicate lines in the witness file"
 say "ok: $(wc -l <"$WITNESS") runs, 0 double, 0 without a final state"

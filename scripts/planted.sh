@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# Who tests the tests: each bug below is in the source behind a build tag of its
-# own (files *_planted.go). For each, the program is built with it and the test
-# that must find it is run. A bug that is not found makes this fail, and so does
-# a test that fails without any bug.
+# Mutation tests. Each bug below is in a *_planted.go file behind its own build tag. The
+# script builds with one bug at a time and runs the test that must detect it. It fails if
+# a bug is not detected, or if a test fails without the bug.
 #
 #   scripts/planted.sh               all
 #   scripts/planted.sh nofsync ...   some
@@ -57,7 +56,7 @@ while IFS='|' read -r tag package name what; do
 	case $verdict in
 	found:*)
 		found=$((found + 1))
-		# How it was found: the first word of the test about it.
+		# Show the test's first failure message.
 		grep -v 'FLEET_SEED=[0-9]*$' "$log" | grep -m 1 -E '_test\.go:[0-9]+: |^panic: ' | sed 's/^ */    /' | cut -c1-160
 		;;
 	*)
@@ -66,5 +65,5 @@ while IFS='|' read -r tag package name what; do
 		;;
 	esac
 done <<<"$BUGS"
-echo "$found found, $missed not"
+echo "$found found, $missed missed"
 [ "$missed" -eq 0 ] && [ "$found" -gt 0 ]

@@ -41,7 +41,7 @@ func parameters(b *testing.B, address string) (*Fleet, *client.Client) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	b.Cleanup(func() { _ = f.Stop(context.Background()) }) // the figures are there
+	b.Cleanup(func() { _ = f.Stop(context.Background()) }) // the measurement is already complete
 	c, err := client.Open(b.Context(), f.Credential(), client.Options{KeepTrust: func(fleet.PublicKey, *identity.Trust) {}})
 	if err != nil {
 		b.Fatal(err)
@@ -69,9 +69,9 @@ func parameters(b *testing.B, address string) (*Fleet, *client.Client) {
 	return f, c
 }
 
-// BenchmarkParameterReads is how many parameters applications of one host read in a
-// second, by SSM's API at its own address. With ETCD, the path of an etcd, that answers
-// the same number of keys beside it, one server with linearizable gets over HTTP.
+// BenchmarkParameterReads measures the read throughput of one host's SSM parameter endpoint.
+// If ETCD is the path of an etcd binary, it also measures linearizable HTTP reads of as many
+// keys from a single etcd server.
 func BenchmarkParameterReads(b *testing.B) {
 	const address = "127.0.0.1:778"
 	parameters(b, address)
@@ -141,8 +141,8 @@ func readAll(b *testing.B, url string, header http.Header, body string) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "reads/s")
 }
 
-// starting is a host that has just started, as far as its applications need it. It has
-// a key, a certificate and an address of its own.
+// starting simulates the parameter reader of a newly started host, with its own key,
+// certificate and address.
 type starting struct {
 	dir    string
 	id     *enrol.Identity
@@ -160,12 +160,12 @@ func (h *starting) Log(string) *slog.Logger  { return slog.New(slog.DiscardHandl
 func (h *starting) Now() time.Time           { return time.Now() }
 func (h *starting) Left() bool               { return false }
 
-// BenchmarkHostsStart is 3,000 hosts whose applications start at once, as after a loss
-// of power. A host knows no parameter yet and reads twenty: a question to a voter, over
-// the connection that heartbeats have opened, and the answer sealed to the disk. A read
-// that fails is repeated at once, as applications do.
+// BenchmarkHostsStart simulates applications starting on 3,000 hosts at once, as after a power
+// failure. Each host has an empty cache and reads 20 parameters: it queries a voter over the
+// heartbeat connection and stores the encrypted response on disk. Failed reads are retried
+// immediately.
 func BenchmarkHostsStart(b *testing.B) {
-	const hosts, batch = 3000, 1000 // as many as an activation takes
+	const hosts, batch = 3000, 1000 // batch is an activation's maximum registration limit
 	f, c := parameters(b, "")
 	if limit, err := allowFiles(5 * hosts); err != nil || limit < 5*hosts {
 		b.Skipf("%d open files are too few: %v", limit, err)

@@ -16,9 +16,9 @@ import (
 	"fleet/node/ssm"
 )
 
-// TestCancelARealTree cancels a command whose processes, on five hosts, ignore
-// SIGTERM and leave their session: none is left when the command has ended, and
-// who watches hears Cancelling and Cancelled from every host.
+// TestCancelARealTree cancels a command whose processes, on five hosts, ignore SIGTERM and
+// leave their session. No process may survive, and a watcher must see Cancelling and Cancelled
+// for every host.
 func TestCancelARealTree(t *testing.T) {
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
 		t.Skip("looks for processes in /proc")

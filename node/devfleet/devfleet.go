@@ -1,7 +1,7 @@
-// Package devfleet runs a whole fleet in one process, on loopback: real nodes,
-// real certificates, real Raft on disk, the same sequence of init, activation,
-// join and quorum add that a person types. "fleet dev" is this package; tests
-// and benchmarks use it too, so that what they measure is what runs.
+// Package devfleet runs a whole fleet in one process on loopback, with real nodes,
+// certificates and on-disk Raft. It follows the same steps as an operator: init, activation,
+// join and quorum add. It implements "fleet dev", and tests and benchmarks use it to exercise
+// production code.
 package devfleet
 
 import (
@@ -35,31 +35,31 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// Options says what fleet to run.
+// Options configures the fleet.
 type Options struct {
-	Dir     string // everything is written below it; it must be empty or absent
+	Dir     string // parent of all data; must be empty or absent
 	Nodes   int    // 1 to MaxNodes
 	Quorum  int    // voters: 1, 3 or 5, at most Nodes
-	Name    string // of the fleet; "dev" when empty
+	Name    string // fleet name; defaults to "dev"
 	Version string
 	Logger  *slog.Logger
-	Starter process.Starter // nil starts real children
+	Starter process.Starter // nil starts real processes
 	Address netip.Addr      // where the nodes listen; 127.0.0.1 when it is not set
-	Timing  *node.Timing    // nil is for one machine: fast up to fastNodes, patient above
+	Timing  *node.Timing    // nil selects short timeouts up to fastNodes, and long ones above
 
-	AskFrom int // as node.Config has it
+	AskFrom int // see node.Config.AskFrom
 
-	// Parameters is where applications of the first node read parameters; "" for nowhere.
+	// Parameters is the first node's parameter endpoint for applications. Empty disables it.
 	Parameters string
 
-	// Auditors are for whom sessions are recorded; nobody: they are not.
+	// Auditors are the recipients of session recordings. Empty disables recording.
 	Auditors []age.Recipient
 
-	// Inventory lets each node say what this machine has; the folder "inventory" in
-	// its data directory is for patterns and types of its own.
+	// Inventory makes each node report this machine's inventory. Custom patterns and types are
+	// read from "inventory" in the node's data directory.
 	Inventory bool
 
-	// Progress is told what happens, a line at a time; nil for silence.
+	// Progress, if not nil, receives progress messages.
 	Progress func(line string)
 }
 
@@ -67,18 +67,17 @@ type Options struct {
 const (
 	MaxNodes = 1000
 
-	// Above so many nodes the short timeouts of one machine are not kept by it:
-	// a hundred nodes that start on two busy cores then take each other for dead,
-	// and their voters elect one leader after the other.
+	// fastNodes is the largest fleet that uses short timeouts. With 100 nodes on two busy cores,
+	// short timeouts cause false failure detection and repeated elections.
 	fastNodes = 20
-	crowdedGC = 400 // percent: see collectLess
+	crowdedGC = 400 // GC percent; see reduceGC
 
-	filesPerNode = 64 // 22 of an idle one, 36 after some commands for 500 nodes
+	filesPerNode = 64 // measured: 22 when idle, 36 after several commands to 500 nodes
 
 	joinsAtOnce  = 8
 	maxTries     = 5
-	readyTimeout = 2 * time.Minute // and a second for each node
-	heartbeat    = 2 * time.Second // of up to fastNodes
+	readyTimeout = 2 * time.Minute // plus one second per node
+	heartbeat    = 2 * time.Second // for fleets of up to fastNodes
 )
 
 // Fleet is a running fleet.
@@ -87,20 +86,21 @@ type Fleet struct {
 	cred identity.Credential
 	root string // root-key file
 
-	cgroups *process.Cgroups // of all nodes: each command has a group of its own
-	undo    func()           // sets the garbage collector back
+	cgroups *process.Cgroups // shared by all nodes; each command gets its own cgroup
+	undo    func()           // restores the GC percent
 
 	mu    sync.Mutex // guards nodes
 	nodes []*node.Node
 }
 
-// Start starts a fleet and returns when it is ready: every host has heard from
-// the quorum and the wanted number votes.
+// Start starts a fleet and waits until every host has contacted the quorum and the requested
+// number of voters is reached.
 func Start(ctx context.Context, o Options) (_ *Fleet, err error) {
 	if err := o.check(); err != nil {
 		return nil, err
 	}
-	// Commands of other users pass through it; what is secret has a mode of its own.
+	// Commands that run as other users must traverse the directory. Secret files have their own
+	// restrictive modes.
 	if err := errors.Join(os.MkdirAll(o.Dir, 0o711), os.Chmod(o.Dir, 0o711)); err != nil {
 		return nil, fmt.Errorf("create %s: %w", o.Dir, err)
 	}
@@ -137,9 +137,8 @@ func Start(ctx context.Context, o Options) (_ *Fleet, err error) {
 	return f, nil
 }
 
-// collectLess has the garbage collector run as seldom as in as many processes with
-// a heap each, unless GOGC says how often. It is a setting of this process, which
-// the function that it gives sets back.
+// reduceGC makes garbage collection about as infrequent as if each node had its own process,
+// unless GOGC is set. The setting is process-wide, and undo restores it.
 func collectLess() (undo func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}
@@ -148,16 +147,16 @@ func collectLess() (undo func()) {
 	return func() { debug.SetGCPercent(was) }
 }
 
-// checkFiles says when the nodes may need more open files, most of them
-// connections with each other, than this process may have.
+// checkFiles warns if the nodes may exceed the open file limit. Most of their descriptors are
+// connections to each other.
 func (f *Fleet) checkFiles() error {
 	need := uint64(f.opts.Nodes) * filesPerNode
 	limit, err := allowFiles(need)
 	if err != nil {
-		return fmt.Errorf("limit of open files: %w", err)
+		return fmt.Errorf("open file limit: %w", err)
 	}
 	if limit < need {
-		f.opts.Progress(fmt.Sprintf("warning: %d nodes may need %d open files, and this process may have %d: see ulimit -Hn", f.opts.Nodes, need, limit))
+		f.opts.Progress(fmt.Sprintf("warning: %d nodes may need %d open files, but the limit is %d: see ulimit -Hn", f.opts.Nodes, need, limit))
 	}
 	return nil
 }
@@ -180,14 +179,14 @@ func (o *Options) check() error {
 		o.Progress = func(string) {}
 	}
 	if o.Nodes < 1 || o.Nodes > MaxNodes {
-		return fleet.Errorf(fleet.Invalid, "%d nodes: from 1 to %d run in one process", o.Nodes, MaxNodes)
+		return fleet.Errorf(fleet.Invalid, "invalid node count %d: must be between 1 and %d", o.Nodes, MaxNodes)
 	}
 	if o.Quorum != 1 && o.Quorum != 3 && o.Quorum != 5 || o.Quorum > o.Nodes {
-		return fleet.Errorf(fleet.Invalid, "%d voters of %d nodes: a quorum has 1, 3 or 5 voters, and not more than there are nodes", o.Quorum, o.Nodes)
+		return fleet.Errorf(fleet.Invalid, "cannot run %d voters on %d nodes: the voter count must be 1, 3 or 5, and at most the node count", o.Quorum, o.Nodes)
 	}
 	entries, err := os.ReadDir(o.Dir)
 	if err == nil && len(entries) > 0 {
-		return fleet.Errorf(fleet.Conflict, "%s is not empty", o.Dir).WithHint("name a new directory: --dir DIR")
+		return fleet.Errorf(fleet.Conflict, "%s is not empty", o.Dir).WithHint("specify a new directory with --dir DIR")
 	}
 	return nil
 }
@@ -196,7 +195,7 @@ func nodeName(i int) string { return fmt.Sprintf("node%02d", i) }
 
 func (f *Fleet) dataDir(i int) string { return filepath.Join(f.opts.Dir, nodeName(i)) }
 
-// found makes and starts node 1.
+// bootstrap initializes and starts node 1.
 func (f *Fleet) found(ctx context.Context) error {
 	port, err := f.takePort()
 	if err != nil {
@@ -256,7 +255,7 @@ func (f *Fleet) waitReady(ctx context.Context, n *node.Node) error {
 	case <-n.Done():
 		return fmt.Errorf("%s stopped: %w", n.Name(), n.Err())
 	case <-ctx.Done():
-		return fmt.Errorf("%s has not heard from the quorum: %w", n.Name(), context.Cause(ctx))
+		return fmt.Errorf("%s has not reached the quorum: %w", n.Name(), context.Cause(ctx))
 	}
 }
 
@@ -289,7 +288,7 @@ func (f *Fleet) joinAll(ctx context.Context, c *client.Client) error {
 	return nil
 }
 
-// Token makes an activation for so many hosts, a thousand at most.
+// Token creates an activation for limit hosts (at most 1,000) and returns its join token.
 func (f *Fleet) Token(ctx context.Context, c *client.Client, limit int) (identity.JoinToken, error) {
 	code, err := identity.NewCode()
 	if err != nil {
@@ -336,8 +335,8 @@ func (f *Fleet) join(ctx context.Context, i int, token identity.JoinToken) error
 	return f.waitReady(ctx, n)
 }
 
-// insist repeats what is safe to repeat while the quorum is out of reach:
-// hundreds of nodes on one machine keep each other waiting.
+// retry repeats an idempotent call while the quorum is unavailable, which is common when
+// hundreds of nodes share one machine.
 func insist(ctx context.Context, try func() error) error {
 	for tries := 1; ; tries++ {
 		err := try()
@@ -347,7 +346,7 @@ func insist(ctx context.Context, try func() error) error {
 	}
 }
 
-// addVoters makes the nodes after the first voters, as "fleet quorum add" does.
+// addVoters promotes nodes 2 to Quorum to voters, as "fleet quorum add" does.
 func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 	file, root, err := identity.OpenRootKeyFile(f.root, nil)
 	if err != nil {
@@ -409,13 +408,13 @@ func index(name string) int {
 	return i
 }
 
-// Credential is the operator's, for clients.
+// Credential returns the operator's credential.
 func (f *Fleet) Credential() identity.Credential { return f.cred }
 
-// RootKeyFile is where the root key lies.
+// RootKeyFile returns the path of the root key file.
 func (f *Fleet) RootKeyFile() string { return f.root }
 
-// Nodes are the running nodes, by name: those that vote come first.
+// Nodes returns the running nodes sorted by name, so the voters come first.
 func (f *Fleet) Nodes() []*node.Node {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -424,7 +423,7 @@ func (f *Fleet) Nodes() []*node.Node {
 	})
 }
 
-// Leader is the node that leads; nil while there is none.
+// Leader returns the current leader, or nil if there is none.
 func (f *Fleet) Leader() *node.Node {
 	for _, n := range f.Nodes() {
 		if n.Leads() {
@@ -434,8 +433,8 @@ func (f *Fleet) Leader() *node.Node {
 	return nil
 }
 
-// WriteEnv writes DIR/env, shell exports that lead the command line to this
-// fleet, and answers its path. The file appears complete or not at all.
+// WriteEnv atomically writes DIR/env, which has shell exports that point the CLI at this
+// fleet, and returns its path.
 func (f *Fleet) WriteEnv() (string, error) {
 	path := filepath.Join(f.opts.Dir, "env")
 	cred := filepath.Join(f.opts.Dir, "operator.credential")
@@ -452,7 +451,7 @@ func (f *Fleet) WriteEnv() (string, error) {
 
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-// Stop stops every node, the followers first.
+// Stop stops all nodes concurrently.
 func (f *Fleet) Stop(ctx context.Context) error {
 	defer f.undo()
 	nodes := f.Nodes()
@@ -465,7 +464,7 @@ func (f *Fleet) Stop(ctx context.Context) error {
 	return errors.Join(failures...)
 }
 
-// port is a port of one address, taken for TCP and UDP.
+// port is a TCP listener and a UDP socket bound to the same address.
 type port struct {
 	tcp net.Listener
 	udp net.PacketConn

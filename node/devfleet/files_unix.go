@@ -4,8 +4,7 @@ package devfleet
 
 import "syscall"
 
-// allowFiles lets this process open so many files, as far as it may raise its own
-// limit, and gives the limit that there is then.
+// allowFiles tries to raise the open file limit to want, and returns the resulting limit.
 func allowFiles(want uint64) (uint64, error) {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {

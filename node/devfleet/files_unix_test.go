@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestOpenFiles has more nodes than any process may have files for: who starts them
-// is told, and may try.
+// TestOpenFiles checks that too many nodes for the open file limit cause a warning rather than
+// an error.
 func TestOpenFiles(t *testing.T) {
 	var said []string
 	f := &Fleet{opts: Options{Nodes: 1 << 40, Progress: func(line string) { said = append(said, line) }}}

@@ -1,4 +1,4 @@
 package devfleet
 
-// allowFiles answers that nothing limits the files of a process here.
+// allowFiles returns want, because Windows has no open file limit.
 func allowFiles(want uint64) (uint64, error) { return want, nil }

@@ -20,12 +20,10 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// TestFlood has the keys of all agents but the voters' own do what they may, as
-// fast as they can: heartbeats, results, blobs, new certificates, changes of
-// address, questions. Operators and hosts are served meanwhile, the log does not
-// grow by more than the quotas let through, and the memory of the process is
-// bounded. That nobody is elected anew is held where the machine is not busy with
-// other tests (make test-scale).
+// TestFlood uses the keys of all non-voting agents to send permitted requests as fast as
+// possible: heartbeats, results, blobs, renewals, address changes and queries. Operators and
+// hosts must still be served, log growth must stay within the quotas, and memory must be
+// bounded. On an otherwise idle machine (make test-scale), the leader must not change.
 func TestFlood(t *testing.T) {
 	testcheck.Long(t)
 	lasts := 4 * time.Second
@@ -103,8 +101,8 @@ func TestFlood(t *testing.T) {
 	evil.Wait()
 
 	grown := applied() - entries
-	// Each agent may change something so often; results of commands that do not
-	// exist change nothing. A command is a few entries.
+	// Each agent's writes are rate-limited, and results for unknown commands add no entries. Each
+	// real command adds a few.
 	allowed := uint64(agents*voters)*uint64(10+flood.Seconds()/10+1) + uint64(commands)*20
 	p := func(d []time.Duration) time.Duration { slices.Sort(d); return d[len(d)*99/100] }
 	t.Logf("%s of flood: %d calls, %d of them did something; %d commands on %d hosts; p99 of a read %s before, %s during; heap %d MiB before, %d at most; %d log entries (%d allowed)",
@@ -116,7 +114,7 @@ func TestFlood(t *testing.T) {
 		t.Errorf("the heap grew from %d to %d MiB", heap>>20, peak>>20)
 	}
 	if os.Getenv("FLEET_SCALE") != "" && f.Leader() != leader {
-		t.Error("another voter leads")
+		t.Error("the leader changed")
 	}
 }
 
@@ -152,7 +150,7 @@ func (th *thief) floods(to rpc.Target) []func(context.Context) error {
 		},
 		func(ctx context.Context) error {
 			n := epoch.Add(1)
-			address := "127.0.0.1:1" // where nobody answers, and somewhere else each time
+			address := "127.0.0.1:1" // an unreachable address that changes on every call
 			if n%2 == 0 {
 				address = "127.0.0.1:2"
 			}

@@ -33,25 +33,24 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestIdle measures what one host costs while nothing happens: an agent, then
-// the same host as a voter, in a ring of ringSize with production timing; and
-// beside it the floor, a process that runs nothing but memberlist, and one that
-// runs nothing but memberlist and Raft on bbolt. The measured process has a
-// network namespace of its own, so that every byte it sends is counted, with
-// its headers; all others run in one process in another namespace.
+// TestIdle measures an idle host's resource usage, first as an agent and then as a voter,
+// among ringSize gossip members with production timing. The baselines are a process with only
+// memberlist, and one with memberlist and Raft on bbolt. The measured process has its own
+// network namespace, so all its traffic is counted, including headers. The other hosts share
+// one process in another namespace.
 //
 //	make bench-idle            (root; iproute2; about seven minutes)
 //	make bench-idle IDLE=10s   (measure each row for this long; the default is 1m)
 //	make bench-idle ONLY=agent (skip the baselines and the voter)
 //
-// It asserts nothing: figures of a machine are no test.
+// It asserts nothing, because the results depend on the machine.
 func TestIdle(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("makes network namespaces: needs root")
 	}
 	program := os.Getenv("FLEET")
 	if program == "" {
-		t.Fatal("FLEET names the program to measure; see make bench-idle")
+		t.Fatal("set FLEET to the binary to measure; see make bench-idle")
 	}
 	n := newIdleNet(t)
 	var err error
@@ -133,7 +132,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// parked says that a helper is ready and waits for the end of its input.
+// parked signals that a helper is ready and waits for EOF on stdin.
 func parked() error {
 	fmt.Println("ready")
 	_, err := io.Copy(io.Discard, os.Stdin)
@@ -169,7 +168,7 @@ func idleRing(dir string, nodes int) error {
 	return errors.Join(parked(), f.Stop(ctx))
 }
 
-// bareMembers runs members of a ring of memberlist with its LAN defaults.
+// bareMembers runs n plain memberlist members with the LAN defaults.
 func bareMembers(addr string, n int) error {
 	for i := range n {
 		cfg := memberlist.DefaultLANConfig()
@@ -190,12 +189,12 @@ func bareMembers(addr string, n int) error {
 	return parked()
 }
 
-// nothing is a state machine without state.
+// nopFSM is a state machine without state.
 type nothing struct{ raft.FSM }
 
 func (nothing) Apply(*raft.Log) any { return nil }
 
-// bareRaft runs one voter of one on bbolt.
+// bareRaft runs a single-voter Raft cluster on bbolt.
 func bareRaft(dir string) error {
 	store, err := raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db"))
 	if err != nil {
@@ -215,11 +214,11 @@ func bareRaft(dir string) error {
 	return r.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{ID: "one", Address: transport.LocalAddr()}}}).Error()
 }
 
-// idleNet is two network namespaces and the cable between them.
+// idleNet is two connected network namespaces.
 type idleNet struct {
 	t      *testing.T
 	prefix string
-	period time.Duration // of each measurement
+	period time.Duration // duration of each measurement
 }
 
 func newIdleNet(t *testing.T) *idleNet {
@@ -288,7 +287,7 @@ func (h *helper) start(t *testing.T) {
 		t.Fatal(err)
 	}
 	testcheck.NoError(t, h.cmd.Start())
-	h.process = h.cmd.Process // "ip netns exec" becomes the program
+	h.process = h.cmd.Process // "ip netns exec" execs the binary, so the PID is the same
 	t.Cleanup(func() { _ = h.process.Kill() })
 }
 
@@ -311,7 +310,7 @@ func (n *idleNet) until(reached func() bool) {
 	deadline := time.Now().Add(5 * time.Minute)
 	for !reached() {
 		if time.Now().After(deadline) {
-			n.t.Fatal("not reached in five minutes")
+			n.t.Fatal("timed out after five minutes")
 		}
 		time.Sleep(time.Second)
 	}
@@ -327,8 +326,8 @@ func (n *idleNet) ringAlive(program, socket string) int {
 	return s.Host.RingAlive
 }
 
-// startTime runs a command line again and again, and /bin/true beside it: what
-// the way into the namespace and a process cost by themselves.
+// startTime times repeated runs of a command, with /bin/true as the baseline for entering the
+// namespace and starting a process.
 func (n *idleNet) startTime(program string, args []string) string {
 	n.t.Helper()
 	const rounds = 40
@@ -348,10 +347,10 @@ func (n *idleNet) startTime(program string, args []string) string {
 		took[rounds-1].Round(100*time.Microsecond), floor[rounds/2].Round(100*time.Microsecond))
 }
 
-// idleRow is what one process took.
+// idleRow is one process's resource usage.
 type idleRow struct {
 	name                string
-	rss, own            int // KiB; own is what no file backs
+	rss, own            int // KiB; own is anonymous memory
 	cpu                 float64
 	sent, received, pkt float64
 	threads, files      int
@@ -363,7 +362,7 @@ func (r idleRow) String() string {
 		r.cpu, r.sent, r.received, r.pkt, r.threads, r.files, float64(r.disk)/(1<<20))
 }
 
-// measure lets a process settle and looks what it takes in n.period.
+// measure lets a process settle, then measures its usage over n.period.
 func (n *idleNet) measure(name string, pid int, dir string) idleRow {
 	n.t.Helper()
 	time.Sleep(n.period / 2)
@@ -391,7 +390,7 @@ func (n *idleNet) measure(name string, pid int, dir string) idleRow {
 	return row
 }
 
-// counters are bytes sent and received and packets both ways, of the one host.
+// counters returns the measured host's bytes sent, bytes received and total packets.
 func (n *idleNet) counters() [3]uint64 {
 	n.t.Helper()
 	var links []struct {
@@ -411,7 +410,7 @@ func cpuSeconds(t *testing.T, pid int) float64 {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	testcheck.NoError(t, err)
 	_, rest, _ := strings.Cut(string(b), ") ")
-	fields := strings.Fields(rest) // from the third on
+	fields := strings.Fields(rest) // starts at the third field
 	ticks := 0
 	for _, f := range fields[11:13] { // utime, stime
 		n, err := strconv.Atoi(f)

@@ -10,8 +10,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestLeave lets a host go by itself, and not while it runs something, decides,
-// or cannot ask.
+// TestLeave checks that a host can leave the fleet, but not while it runs a command, is a
+// voter or cannot reach the quorum.
 func TestLeave(t *testing.T) {
 	f := startFleet(t, 3, 1)
 	s := &scene{Fleet: f, dir: t.TempDir()}
@@ -62,7 +62,7 @@ func TestLeave(t *testing.T) {
 		t.Errorf("join as a new host: %+v, %v", again, err)
 	}
 
-	// Without a quorum nobody goes.
+	// A host cannot leave without a quorum.
 	testcheck.NoError(t, voter.Stop(t.Context()))
 	if _, _, err := alone.Leave(t.Context(), fleet.LeaveRequest{}); fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), "still in fleet dev, nothing changed") {
 		t.Errorf("without a quorum: %v", err)

@@ -9,8 +9,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestDismissedOperator ends an operator's rights while he watches a command
-// on a voter that does not lead: the stream ends, and no door opens again.
+// TestDismissedOperator revokes an operator who is watching a command through a follower. The
+// stream must end, and new connections must be rejected.
 func TestDismissedOperator(t *testing.T) {
 	f := startFleet(t, 3, 3)
 	s := &scene{Fleet: f, dir: t.TempDir()}

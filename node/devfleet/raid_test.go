@@ -26,22 +26,22 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// raid is a thief at work on a fleet.
+// raid attacks a test fleet with a stolen identity.
 type raid struct {
 	*scene
 	*thief
 	order  *order
-	honest loot // for statements of another host that the thief may have overheard
+	honest loot // an honest host's keys, to simulate captured messages
 }
 
-// place is one identity of one host.
+// endpoint is one identity (agent or quorum) of one host.
 type place struct {
 	name   string
-	member bool // the host is of the quorum
+	member bool // the host is a quorum member
 	to     rpc.Target
 }
 
-// places are all identities of the hosts other than the thief's.
+// endpoints returns the identities of all uncompromised hosts.
 func (r *raid) places() []place {
 	var all []place
 	for _, n := range r.Nodes() {
@@ -58,19 +58,18 @@ func (r *raid) places() []place {
 	return all
 }
 
-// verdict is what must become of a call.
+// verdict is the expected outcome of a call.
 type verdict int
 
 const (
 	byRole          verdict = iota // refused for the role of the certificate, before the body is read
 	refused                        // understood and refused, by every host
-	refusedByMember                // by hosts of the quorum; others do not serve it
-	refusedByLeader                // by the leader; others do not serve it
-	harmless                       // the holder's right; that nothing runs or changes is seen at the end
+	refusedByMember                // refused by quorum members; other hosts do not serve the method
+	refusedByLeader                // refused by the leader; other hosts do not serve the method
+	harmless                       // permitted; the test later checks that nothing ran or changed
 )
 
-// attack is a call of one method. try answers nil if the host did as it was
-// asked.
+// attack is one RPC call. try returns nil if the host accepted it.
 type attack struct {
 	name string
 	want verdict
@@ -78,14 +77,14 @@ type attack struct {
 }
 
 var (
-	// errTooMuch says that a call which is the caller's right gave more than that.
+	// errTooMuch means that a permitted call returned more than the caller may see.
 	errTooMuch = errors.New("the answer gives more than the caller's right")
-	// errNotTried says that the call would be no attack at this place.
+	// errNotTried means that the attack does not apply to this endpoint.
 	errNotTried = errors.New("not tried")
 )
 
-// judge reports what is wrong with the outcome of an attack at a place that
-// serves the method; that it is undecided is for the caller.
+// judge returns an error if err is not the expected outcome at an endpoint that serves the
+// method. The caller handles retryable errors.
 func (v verdict) judge(r *raid, err error) error {
 	kind := fleet.KindOf(err)
 	switch {
@@ -96,7 +95,7 @@ func (v verdict) judge(r *raid, err error) error {
 	case err == nil:
 		return errors.New("the host did it")
 	case v == byRole:
-		if kind != fleet.Denied || !strings.Contains(err.Error(), "is not for a peer with the role "+r.as.String()) {
+		if kind != fleet.Denied || !strings.Contains(err.Error(), "cannot be called by a peer with the role "+r.as.String()) {
 			return fmt.Errorf("not refused for the role: %w", err)
 		}
 		return nil
@@ -108,9 +107,8 @@ func (v verdict) judge(r *raid, err error) error {
 	return fmt.Errorf("failed (%s) instead of being refused: %w", kind, err)
 }
 
-// attempt makes one attack everywhere. Who serves the method must refuse it in
-// so many words, which alone shows that it would be refused where it matters;
-// the others say that they do not serve it.
+// attempt runs one attack against every endpoint. Hosts that serve the method must reject it
+// explicitly, and the others must report that they do not serve it.
 func (r *raid) attempt(t *testing.T, method string, a attack) {
 	t.Helper()
 	report := func(at place, err error) {
@@ -156,12 +154,12 @@ func (r *raid) attempt(t *testing.T, method string, a attack) {
 	})
 }
 
-// walk asks every method of the table of every identity of every host.
+// walk attacks every RPC method on every endpoint.
 func (r *raid) walk(t *testing.T, attacks map[string][]attack) {
 	t.Helper()
 	for _, m := range rpc.Methods {
 		if len(attacks[m.Name]) == 0 {
-			t.Errorf("method %s is not attacked as %s: say here what a thief may get from it", m.Name, r.as)
+			t.Errorf("method %s has no attack for role %s: add one that shows what a stolen key can do", m.Name, r.as)
 		}
 		for _, a := range attacks[m.Name] {
 			r.attempt(t, m.Name, a)
@@ -174,7 +172,7 @@ func (r *raid) walk(t *testing.T, attacks map[string][]attack) {
 	}
 }
 
-// ask is the try of a method with one answer.
+// unary builds an attack's try function for a non-streaming method.
 func ask[Req, Resp any](method rpc.Op[Req, Resp], req func(r *raid, at place) (*Req, error)) func(context.Context, *raid, place) error {
 	return func(ctx context.Context, r *raid, at place) error {
 		q, err := req(r, at)
@@ -199,7 +197,7 @@ func with(v verdict, attacks []attack) []attack {
 	return all
 }
 
-// byAgent is what the holder of an agent's key can try.
+// byAgent returns the attacks that use a stolen agent key.
 func byAgent() map[string][]attack {
 	all := map[string][]attack{
 		rpc.MethodHeartbeat.Name: {{"its own", harmless, ask(rpc.MethodHeartbeat,
@@ -252,14 +250,14 @@ func byAgent() map[string][]attack {
 	for method, attacks := range ofQuorum() {
 		all[method] = with(byRole, attacks)
 	}
-	all[rpc.MethodCarry.Name] = orders(carry) // the ticket decides, not who brings it
+	all[rpc.MethodCarry.Name] = orders(carry) // authorized by the ticket, not by the caller
 	all[rpc.MethodTrust.Name] = trusts()
 	all[rpc.MethodDialBack.Name] = ofQuorum()[rpc.MethodDialBack.Name] // the request cannot name an address
 	return all
 }
 
-// trusts are what anybody may ask: trust.json is no secret. What the root key
-// did not sign is not taken.
+// trusts returns the attacks on Trust. Anyone may read trust.json, but hosts accept only one
+// that the root key signed.
 func trusts() []attack {
 	return []attack{
 		{"the one that counts", harmless, ask(rpc.MethodTrust, func(r *raid, _ place) (*rpc.TrustRequest, error) {
@@ -268,7 +266,7 @@ func trusts() []attack {
 		{"one of its own", refused, ask(rpc.MethodTrust, func(r *raid, _ place) (*rpc.TrustRequest, error) {
 			forged := *r.trust
 			forged.Fleet, forged.Version, forged.FirstOperator = fleet.IDOf(r.key.Public()), r.trust.Version+1, nil
-			other, err := identity.GenerateKey() // the signing key may have no second purpose
+			other, err := identity.GenerateKey() // the signing key must not also appear in trust.json
 			if err != nil {
 				return nil, err
 			}
@@ -279,7 +277,7 @@ func trusts() []attack {
 	}
 }
 
-// byQuorum is what the holder of one quorum key can try.
+// byQuorum returns the attacks that use one stolen quorum key.
 func byQuorum() map[string][]attack {
 	all := ofQuorum()
 	all[rpc.MethodTrust.Name] = trusts()
@@ -291,8 +289,7 @@ func byQuorum() map[string][]attack {
 	return all
 }
 
-// ofQuorum are the methods for quorum hosts, as one stolen quorum key may call
-// them.
+// ofQuorum returns the attacks on methods reserved for quorum members.
 func ofQuorum() map[string][]attack {
 	return map[string][]attack{
 		rpc.MethodCarry.Name:   orders(carry),
@@ -376,8 +373,7 @@ func ofQuorum() map[string][]attack {
 	}
 }
 
-// ownSecretKey is a key for secrets that the thief made, with a private half that only
-// he opens.
+// ownSecretKey returns a secret key that only the attacker can decrypt.
 func ownSecretKey(r *raid, _ place) (*rpc.SecretKeyMessage, error) {
 	own := *r.trust
 	own.Voters = []identity.TrustVoter{{Node: r.info.Node, Key: r.key.Public()}}
@@ -385,7 +381,7 @@ func ownSecretKey(r *raid, _ place) (*rpc.SecretKeyMessage, error) {
 	return &rpc.SecretKeyMessage{Key: identity.SignSecretKey(k, r.key).Encode()}, err
 }
 
-// bait is what a thief wants to run: it would leave a file.
+// bait returns the attacker's command, which creates a file if it runs.
 func (r *raid) bait() (document_, parameters []byte) {
 	content, _, _ := document.Builtin("AWS-RunShellScript")
 	script := fmt.Sprintf("echo $FLEET_NODE_ID >> '%s'", r.baitFile())
@@ -394,8 +390,7 @@ func (r *raid) bait() (document_, parameters []byte) {
 
 func (s *scene) baitFile() string { return filepath.Join(s.dir, "stolen") }
 
-// madeUp is a ticket for one host that is right in everything but that nobody
-// ordered it.
+// madeUp returns a well-formed ticket for one host that no operator requested.
 func (r *raid) madeUp(host fleet.NodeID) (*ticket.Ticket, error) {
 	id, err := newUUID()
 	content, parameters := r.bait()
@@ -421,13 +416,13 @@ func (r *raid) another() identity.TrustVoter {
 	return r.trust.Voters[i]
 }
 
-// forgery makes the order for one place; nil where there is none to make.
+// forgery builds a forged delivery for an endpoint, or returns nil if none applies.
 type forgery func(r *raid, at place) (*rpc.DeliverRequest, error)
 
-// deliveries bring orders that no host may act on.
+// deliveries returns Deliver attacks that every host must reject.
 func deliveries() []attack { return orders(deliver) }
 
-// orders are such orders, each with the way that brings it.
+// orders returns the forged deliveries, each sent with the given function.
 func orders(deliver func(forgery) func(context.Context, *raid, place) error) []attack {
 	type signatures func(r *raid, b []byte) []ticket.Signature
 	named := func(s ticket.Signature, key fleet.KeyID) ticket.Signature {
@@ -490,8 +485,8 @@ func orders(deliver func(forgery) func(context.Context, *raid, place) error) []a
 			Ticket: signed.Encode(), Document: content, DocumentName: "AWS-RunShellScript", Parameters: parameters, Trust: raw,
 		}, nil
 	})
-	// The order with its two good signatures. Hosts that it names have it, and
-	// may be brought it again with whatever else; the others are tried.
+	// Tamper with the genuine, validly signed order. Its targets already have it and may accept a
+	// redelivery, so only the other hosts are tested.
 	for _, c := range []struct {
 		name string
 		edit func(r *raid, req *rpc.DeliverRequest, t *ticket.Ticket, host fleet.NodeID)
@@ -547,8 +542,8 @@ func orders(deliver func(forgery) func(context.Context, *raid, place) error) []a
 	return all
 }
 
-// falseTrust is a trust.json that makes the thief the only voter. A root key
-// of its own signed it.
+// falseTrust returns a trust.json that makes the attacker the only voter, signed with the
+// attacker's own root key.
 func (r *raid) falseTrust() ([]byte, error) {
 	root, err := identity.GenerateKey()
 	if err != nil {
@@ -562,7 +557,7 @@ func (r *raid) falseTrust() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// SignTrust signs only for the fleet of the key: the thief signs by hand.
+	// Sign manually, because SignTrust rejects another fleet's root key.
 	var file struct {
 		Payload   []byte `json:"payload"`
 		Signature []byte `json:"signature"`
@@ -575,8 +570,7 @@ func (r *raid) falseTrust() ([]byte, error) {
 	return json.Marshal(file)
 }
 
-// deliver calls Deliver; an answer that the host will not run it counts as an
-// error, as the refusals of other methods do. A nil request is not sent.
+// deliver calls Deliver and converts a refusal in the response to an error. A nil request is skipped.
 func deliver(req forgery) func(context.Context, *raid, place) error {
 	return func(ctx context.Context, r *raid, at place) error {
 		q, err := req(r, at)
@@ -594,8 +588,8 @@ func deliver(req forgery) func(context.Context, *raid, place) error {
 	}
 }
 
-// carry brings an order as a parent in a tree would, with another host below
-// that the order may not name.
+// carry delivers an order as a relay parent would, with a downstream host that need not be one
+// of its targets.
 func carry(req forgery) func(context.Context, *raid, place) error {
 	return func(ctx context.Context, r *raid, at place) error {
 		q, err := req(r, at)
@@ -620,9 +614,8 @@ func carry(req forgery) func(context.Context, *raid, place) error {
 	}
 }
 
-// cancels would stop the order, or another command, where no voter's word says
-// so. (A voter's own key is a voter's word: that it can stop commands stands in
-// docs/security.md.)
+// cancels returns attacks that cancel a command without a valid voter signature. A stolen
+// voter key can cancel commands, as docs/security.md documents.
 func cancels() []attack {
 	var all []attack
 	for _, c := range []struct {
@@ -646,7 +639,7 @@ func cancels() []attack {
 		}},
 		{"signed with its own quorum key", nil, func(r *raid, c *ticket.Cancel) []byte {
 			if r.trust.IsVoter(r.info.Node, r.key.Public()) {
-				return nil // is a voter's word
+				return nil // this would be a valid voter signature
 			}
 			return ticket.SignCancel(r.key, c)
 		}},
@@ -660,7 +653,7 @@ func cancels() []attack {
 			if err != nil {
 				return err
 			}
-			// The host stands first, and a stranger to it second.
+			// The attacked host has index 0, and another host index 1.
 			targets := []fleet.NodeID{at.to.Node, r.honest.info.Node}
 			o := &ticket.Cancel{
 				Version: ticket.CancelVersion, Fleet: t.Fleet, Epoch: t.Epoch, Command: t.Command, Attempt: t.Attempt,
@@ -686,9 +679,8 @@ func cancels() []attack {
 	return all
 }
 
-// releases would have a host begin before its turn where no voter's word says
-// so. (A voter's own key is a voter's word: that it can break the pace of
-// commands stands in docs/security.md.)
+// releases returns attacks that start a staged command early without a valid voter signature.
+// A stolen voter key can bypass rate control, as docs/security.md documents.
 func releases() []attack {
 	var all []attack
 	for _, c := range []struct {
@@ -712,7 +704,7 @@ func releases() []attack {
 		}},
 		{"signed with its own quorum key", nil, func(r *raid, o *ticket.Release) []byte {
 			if r.trust.IsVoter(r.info.Node, r.key.Public()) {
-				return nil // is a voter's word
+				return nil // this would be a valid voter signature
 			}
 			return ticket.SignRelease(r.key, o)
 		}},
@@ -751,7 +743,7 @@ func releases() []attack {
 	return all
 }
 
-// result is what a host might say of the order.
+// result returns a plausible result of the order for a host.
 func (r *raid) result(node fleet.NodeID) ticket.Result {
 	return ticket.Result{
 		Fleet: r.info.Fleet, Command: r.order.id, Attempt: 1, Index: uint32(slices.Index(r.order.targets, node)), Node: node,
@@ -759,7 +751,8 @@ func (r *raid) result(node fleet.NodeID) ticket.Result {
 	}
 }
 
-// reports are words of others, or about what the thief's host was not asked.
+// reports returns attacks that report results for other hosts, or for commands that did not
+// target the compromised host.
 func reports() []attack {
 	var all []attack
 	for _, c := range []struct {
@@ -818,7 +811,7 @@ func reports() []attack {
 	return all
 }
 
-// forwardedReports are results that no host gave, brought as if one had.
+// forwardedReports returns attacks that forward forged results.
 func forwardedReports() []attack {
 	var all []attack
 	honest := func(r *raid) fleet.NodeID { return r.honest.info.Node }
@@ -844,7 +837,7 @@ func forwardedReports() []attack {
 	return all
 }
 
-// putFalseBlob brings bytes under the digest of others.
+// putFalseBlob uploads content that does not match its digest.
 func putFalseBlob(method rpc.StreamOp[rpc.BlobHead]) func(context.Context, *raid, place) error {
 	return func(ctx context.Context, r *raid, at place) error {
 		head := rpc.BlobHead{Digest: fleet.Sum([]byte("what was said")), Size: 4}
@@ -857,8 +850,7 @@ func putFalseBlob(method rpc.StreamOp[rpc.BlobHead]) func(context.Context, *raid
 	}
 }
 
-// fetchProgram asks for a program by its digest. The one that runs anybody of the
-// fleet may have.
+// fetchProgram requests a binary by digest. Any host in the fleet may fetch the running binary.
 func fetchProgram(d fleet.Digest) func(context.Context, *raid, place) error {
 	return func(ctx context.Context, r *raid, at place) error {
 		answer, err := rpc.MethodFetchProgram.Call(ctx, r.rpc, at.to, rpc.BlobHead{Digest: d}, nil)
@@ -889,7 +881,7 @@ func readRecord(ctx context.Context, r *raid, at place) error {
 	return errors.Join(err, answer.Close())
 }
 
-// renewOwn asks for a certificate, which must be for nobody else.
+// renewOwn requests a certificate and checks that it is for the caller.
 func renewOwn(ctx context.Context, r *raid, at place) error {
 	resp, err := rpc.MethodRenew.Call(ctx, r.rpc, at.to, &rpc.Empty{})
 	if err != nil {
@@ -910,7 +902,7 @@ func renewOwn(ctx context.Context, r *raid, at place) error {
 	return nil
 }
 
-// moveAnother says where another host answers, signed with the stolen key.
+// moveAnother forges another host's address change with the stolen key.
 func moveAnother(r *raid, _ place) (*rpc.ChangeAddressRequest, error) {
 	b, err := identity.NewAddressChange(identity.AddressChange{
 		Fleet: r.info.Fleet, Node: r.info.Node, Address: "127.0.0.1:1", Epoch: uint32(time.Now().Unix()) + 60,
@@ -926,7 +918,7 @@ func moveAnother(r *raid, _ place) (*rpc.ChangeAddressRequest, error) {
 	return &rpc.ChangeAddressRequest{Change: identity.EncodeSigned(payload, r.key.Sign(identity.UseAddress, payload))}, nil
 }
 
-// appointOwn asks for an operator of the thief's, signed with the stolen key.
+// appointOwn requests an operator for the attacker, signed with the stolen key.
 func appointOwn(r *raid, _ place) (*rpc.AppointRequest, error) {
 	public := r.key.Public()
 	body, err := json.Marshal(fleet.CreateOperatorRequest{Name: "thief", PublicKey: public[:], May: []string{"*"}})
@@ -938,7 +930,7 @@ func appointOwn(r *raid, _ place) (*rpc.AppointRequest, error) {
 	})}, nil
 }
 
-// sendAway says that another host leaves, signed with the stolen key.
+// forgeLeave forges another host's leave request with the stolen key.
 func sendAway(r *raid, _ place) (*rpc.LeaveRequest, error) {
 	b, err := identity.NewLeave(identity.Leave{Fleet: r.info.Fleet, Node: r.info.Node, Epoch: uint32(time.Now().Unix())}, r.agent.Key)
 	if err != nil {
@@ -952,9 +944,8 @@ func sendAway(r *raid, _ place) (*rpc.LeaveRequest, error) {
 	return &rpc.LeaveRequest{Farewell: identity.EncodeSigned(payload, r.key.Sign(identity.UseLeave, payload))}, nil
 }
 
-// installs are certificates that the root key did not sign for the host. A
-// host of the quorum has its own and lets nobody replace them: there the call
-// does nothing and says so.
+// installs returns attacks that install certificates that the root key did not sign for the
+// host. A quorum member keeps its own certificates and reports that nothing changed.
 func installs() []attack {
 	var all []attack
 	for _, c := range []struct {
@@ -1006,7 +997,7 @@ func installs() []attack {
 	return all
 }
 
-// forwards are requests that no operator made.
+// forwards returns attacks that forward forged operator requests.
 func forwards() []attack {
 	var all []attack
 	add := func(name string, make func(r *raid) (*rpc.ForwardRequest, error)) {
@@ -1087,8 +1078,8 @@ func (r *raid) joinRequest() ([]byte, error) {
 	}, key, code)
 }
 
-// relays have a voter bring to the honest host what it would not be brought
-// directly: other methods, a further hop, and every forged order.
+// relays returns attacks on the honest host through a voter's Relay method: forbidden methods,
+// a second hop, and every forged order.
 func relays() []attack {
 	relay := func(ctx context.Context, r *raid, at place, method string, body []byte) ([]byte, error) {
 		resp, err := rpc.MethodRelay.Call(ctx, r.rpc, at.to, &rpc.RelayRequest{Node: r.honest.info.Node, Method: method, Body: body})
@@ -1111,7 +1102,7 @@ func relays() []attack {
 	}
 	for _, a := range orders(func(req forgery) func(context.Context, *raid, place) error {
 		return func(ctx context.Context, r *raid, at place) error {
-			// The order as it would be brought to the honest host itself.
+			// Build the order as for direct delivery to the honest host.
 			q, err := req(r, place{honestHost, false, rpc.Agent(r.honest.info.Node)})
 			if err != nil {
 				return err
@@ -1142,8 +1133,8 @@ func relays() []attack {
 	return all
 }
 
-// coSigns ask for signatures under what was not decided. (For what was decided
-// every voter signs: that is no more than the leader has already.)
+// coSigns requests signatures on uncommitted data. Every voter signs committed data, which
+// gives the attacker nothing that the leader lacks.
 func coSigns() []attack {
 	var all []attack
 	for _, c := range []struct {

@@ -16,8 +16,8 @@ import (
 	"fleet/node/ssm"
 )
 
-// TestRemovedHost removes a host while it runs a command: the command ends, the
-// host is shut out everywhere and says so itself, and its key never comes back.
+// TestRemovedHost removes a host while it runs a command. The command ends, all hosts reject
+// the removed one, it reports its removal, and its key cannot enroll again.
 func TestRemovedHost(t *testing.T) {
 	f := startFleet(t, 5, 3)
 	s := &scene{Fleet: f, dir: t.TempDir()}
@@ -57,7 +57,7 @@ func TestRemovedHost(t *testing.T) {
 		t.Errorf("removed nodes: %+v", listed.Nodes)
 	}
 
-	// Its key is refused at every door, whatever it shows.
+	// Every endpoint rejects the removed host's key.
 	dir := f.dataDir(5)
 	if _, err := enrol.RejoinHost(t.Context(), enrol.RejoinOptions{DataDir: dir}); fleet.KindOf(err) != fleet.Denied ||
 		!strings.Contains(err.Error(), "was removed from the fleet by dev") {
@@ -70,16 +70,15 @@ func TestRemovedHost(t *testing.T) {
 	copyKey(t, dir, again)
 	_, err = enrol.Join(t.Context(), enrol.JoinOptions{DataDir: again, Token: token, NodeName: "back", Advertise: gone.Address()})
 	testcheck.Error(t, err, fleet.Denied, "was removed from the fleet")
-	// Its directory may become that of a new host, which has a key of its own.
+	// A new host can reuse the data directory, and gets a new key.
 	r, err := enrol.Join(t.Context(), enrol.JoinOptions{DataDir: dir, Token: token, NodeName: "back", Advertise: gone.Address()})
 	if err != nil || r.Node == gone.ID() {
 		t.Errorf("join as a new host: %+v, %v", r, err)
 	}
 }
 
-// TestReplacedHost puts a new machine in the place of a host that runs a
-// command: the old one is shut out as if it had been removed, the new one is
-// called and labelled like it, and what ran on the old one can be read.
+// TestReplacedHost replaces a host while it runs a command. The old host is rejected as if
+// removed, the new one inherits its name and labels, and the old results stay readable.
 func TestReplacedHost(t *testing.T) {
 	f := startFleet(t, 4, 3)
 	s := &scene{Fleet: f, dir: t.TempDir()}
@@ -126,7 +125,7 @@ func TestReplacedHost(t *testing.T) {
 	}
 }
 
-// TestRenamedHost learns its name by itself and keeps it.
+// TestRenamedHost checks that a host learns and persists its new name.
 func TestRenamedHost(t *testing.T) {
 	f := startFleet(t, 2, 1)
 	s := &scene{Fleet: f, dir: t.TempDir()}

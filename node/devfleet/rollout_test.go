@@ -14,8 +14,8 @@ import (
 	"fleet/node/ssm"
 )
 
-// TestRollout is "run --concurrency 2 --max-errors 1" on seven hosts, whose
-// shells witness in one file who begins and ends.
+// TestRollout tests "run --concurrency 2 --max-errors 1" on seven hosts, whose scripts log
+// their start and end to a shared file.
 func TestRollout(t *testing.T) {
 	f := startFleet(t, 7, 3)
 	c, err := client.Open(t.Context(), f.Credential(), client.Options{})
@@ -37,7 +37,7 @@ func TestRollout(t *testing.T) {
 		}
 		return fleet.CommandID(sent.Command.CommandId)
 	}
-	// wait is the last of a command, and the states of its hosts.
+	// wait returns a command's final event and its targets' states.
 	wait := func(id fleet.CommandID) (last fleet.CommandEvent, states map[string]int, staged int) {
 		t.Helper()
 		states = map[string]int{}
@@ -55,7 +55,7 @@ func TestRollout(t *testing.T) {
 		}
 		return last, states, staged
 	}
-	// seen is how many began, and the most that were at it at once.
+	// seen returns how many scripts started, and their peak concurrency.
 	seen := func() (began, peak int) {
 		t.Helper()
 		b, err := os.ReadFile(witness)

@@ -37,15 +37,14 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// heldHost is the host whose place the thief takes, honestHost the agent that
-// stays what it is.
+// The attacker impersonates heldHost. honestHost stays uncompromised.
 const (
 	honestHost = "node04"
 	heldHost   = "node05"
 )
 
-// TestSecurity tries on one fleet of whole nodes what somebody may try who has
-// a host's keys, a captured request, an activation or a wrong clock.
+// TestSecurity tests a fleet of real nodes against stolen host keys, replayed requests,
+// activation reuse and clock skew.
 func TestSecurity(t *testing.T) {
 	s := newScene(t)
 	t.Run("clock", s.testClock)
@@ -54,13 +53,13 @@ func TestSecurity(t *testing.T) {
 	t.Run("theft", s.testTheft)
 }
 
-// testClock is an operator whose clock is an hour off: he is told so, at the
-// door and, if it goes wrong later, at the request.
+// testClock checks that an operator whose clock is an hour off gets a clear error: on
+// connecting, or on a request if the skew starts later.
 func (s *scene) testClock(t *testing.T) {
 	before := s.image(t)
 	for _, c := range []struct {
 		off            time.Duration
-		door, mutation *regexp.Regexp // the time until it is judged shows in the seconds
+		door, mutation *regexp.Regexp // patterns, because latency varies the reported skew
 	}{
 		{
 			-time.Hour, regexp.MustCompile(`this machine's clock is 1h0m[0-9]+s behind fleet time`),
@@ -72,7 +71,7 @@ func (s *scene) testClock(t *testing.T) {
 		},
 	} {
 		t.Run(c.off.String(), func(t *testing.T) {
-			var off atomic.Int64 // of the operator's clock
+			var off atomic.Int64 // offset of the operator's clock
 			now := func() time.Time { return time.Now().Add(time.Duration(off.Load())) }
 			off.Store(int64(c.off))
 			var err error
@@ -100,7 +99,7 @@ func (s *scene) testClock(t *testing.T) {
 	unchanged(t, before, s.image(t))
 }
 
-// testActivation has a hundred hosts race for an activation that is for one.
+// testActivation races 100 hosts for a single-use activation.
 func (s *scene) testActivation(t *testing.T) {
 	const racers = 100
 	token, err := s.Token(t.Context(), s.client, 1)
@@ -112,8 +111,7 @@ func (s *scene) testActivation(t *testing.T) {
 			Advertise: fmt.Sprintf("127.0.0.1:%d", 10001+i), Now: time.Now,
 		})
 	}
-	// decided joins until the quorum has decided: a host that is turned away
-	// because too many knock at once tries again.
+	// joinWithRetry retries until the result is definite, since concurrent joins may be throttled.
 	decided := func(i int) (r *enrol.JoinResult, err error) {
 		for deadline := time.Now().Add(patience); ; {
 			if r, err = join(i); !undecided(err) || time.Now().After(deadline) {
@@ -175,8 +173,8 @@ func (s *scene) testActivation(t *testing.T) {
 	}
 	counted()
 
-	// A host whose enrolment was cut short, here before the end of its data
-	// directory was written, keeps its key and its row.
+	// A host keeps its key and registration if enrollment is interrupted before its data directory
+	// is complete.
 	for i, racer := range []int{winner, (winner + 1) % racers} {
 		err := os.Remove(filepath.Join(s.dir, fmt.Sprintf("racer%d", racer), "FORMAT"))
 		if i == 0 && err != nil || i == 1 && !errors.Is(err, fs.ErrNotExist) {
@@ -195,8 +193,8 @@ func (s *scene) testActivation(t *testing.T) {
 	counted()
 }
 
-// testReplay sends one captured request again, through every voter, with other
-// contents, and after all voters were started anew.
+// testReplay replays a captured request through every voter, with altered content, and after
+// all voters restart.
 func (s *scene) testReplay(t *testing.T) {
 	out := filepath.Join(s.dir, "replayed")
 	targets := []fleet.NodeID{s.host("node01").ID(), s.host(honestHost).ID()}
@@ -275,7 +273,7 @@ func (s *scene) testReplay(t *testing.T) {
 	}
 }
 
-// restartVoters stops all voters and starts them again where they were.
+// restartVoters restarts all voters on the same addresses.
 func (s *scene) restartVoters(t *testing.T) {
 	t.Helper()
 	voters := s.voters()
@@ -305,12 +303,11 @@ func (s *scene) restartVoters(t *testing.T) {
 	s.connect(t)
 }
 
-// testTheft has the keys of an agent, of a voter, and of a host that the quorum
-// does not know, tried on every protocol and method of every other host.
-// Nobody runs anything, and nothing is decided.
+// testTheft tries the keys of an agent, a voter and an unknown host on every protocol and
+// method of every other host. Nothing may run or be committed.
 func (s *scene) testTheft(t *testing.T) {
 	agentLoot := s.steal(t, heldHost)
-	// One that does not lead: so the leader is among those that are tried.
+	// Compromise a follower, so that the leader is among the attacked hosts.
 	var voter *node.Node
 	await(t, "one of the voters leads", func() bool {
 		i := slices.IndexFunc(s.voters(), func(n *node.Node) bool { return n != s.Leader() })
@@ -326,10 +323,10 @@ func (s *scene) testTheft(t *testing.T) {
 		t.Helper()
 		unchanged(t, before, s.image(t))
 		if n := s.seen.all(); n != ran {
-			t.Errorf("%d things were started", n-ran)
+			t.Errorf("%d unauthorized processes were started", n-ran)
 		}
 		if b, err := os.ReadFile(s.baitFile()); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("the bait was taken by %q, %v", b, err)
+			t.Errorf("the attacker's command ran on %q, %v", b, err)
 		}
 	}
 
@@ -346,8 +343,8 @@ func (s *scene) testTheft(t *testing.T) {
 		nothing(t)
 	})
 	t.Run("quorum key of a stranger", func(t *testing.T) {
-		// The root key certified a host that is neither in trust.json nor in
-		// Raft's configuration, as one is that was removed.
+		// The host has a valid certificate but is in neither trust.json nor the Raft configuration,
+		// like a removed voter.
 		l := agentLoot
 		l.quorum = s.certify(t, agentLoot)
 		r := &raid{scene: s, thief: s.thief(t, l, fleet.RoleQuorum, l.quorum), order: o, honest: honest}
@@ -365,8 +362,7 @@ func (s *scene) testTheft(t *testing.T) {
 		nothing(t)
 	})
 
-	// What was the order of the operator all the while ends as ordered, and
-	// what the thief's host says of itself counts.
+	// The operator's pending command still completes, and the compromised host's own result is accepted.
 	o.release()
 	own := agent.result(agentLoot.info.Node)
 	own.State, own.Reason = fleet.Success, ""
@@ -400,7 +396,7 @@ func (s *scene) certify(t *testing.T, l loot) *enrol.Identity {
 func (r *raid) protocols(t *testing.T) {
 	t.Helper()
 	tries := map[transport.Proto]func(ctx context.Context, at place, addr string) error{
-		transport.RPC:    func(context.Context, place, string) error { return nil }, // walk has been there
+		transport.RPC:    func(context.Context, place, string) error { return nil }, // covered by walk
 		transport.Raft:   r.raftPort,
 		transport.Gossip: r.gossipPort,
 		transport.Reverse: func(ctx context.Context, at place, addr string) error {
@@ -420,7 +416,7 @@ func (r *raid) protocols(t *testing.T) {
 	for _, p := range protosOfTransport(t) {
 		try := tries[p]
 		if try == nil {
-			t.Errorf("protocol %s is not attacked: say here what a thief may get from it", p)
+			t.Errorf("protocol %s has no attack: add one that shows what a stolen key can do", p)
 			continue
 		}
 		for _, at := range r.places() {
@@ -467,8 +463,8 @@ func protosOfTransport(t *testing.T) []transport.Proto {
 	return all
 }
 
-// raftPort: an agent's certificate is refused before a byte is read. A voter's
-// is not, which shows that this would see it.
+// raftPort checks that the Raft protocol rejects an agent certificate in the handshake. A
+// voter's certificate is the positive control.
 func (r *raid) raftPort(ctx context.Context, at place, addr string) error {
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as == fleet.RoleAgent || at.to.Role == fleet.RoleAgent {
@@ -503,8 +499,8 @@ func (s *raftStream) Accept() (net.Conn, error) { <-s.done; return nil, net.ErrC
 func (s *raftStream) Close() error              { close(s.done); return nil }
 func (s *raftStream) Addr() net.Addr            { return &net.TCPAddr{} }
 
-// gossipPort: an agent belongs there; what it says is a hint, so garbage must
-// only do no harm. A quorum certificate does not belong there.
+// gossipPort checks that gossip accepts only agent certificates. Gossip data is only a hint,
+// so garbage merely has to be harmless.
 func (r *raid) gossipPort(ctx context.Context, at place, addr string) error {
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as != fleet.RoleAgent || at.to.Role != fleet.RoleAgent {
@@ -514,13 +510,13 @@ func (r *raid) gossipPort(ctx context.Context, at place, addr string) error {
 	if err != nil {
 		return err
 	}
-	_, _ = conn.Write(make([]byte, 4<<10)) // the host hangs up at the first bytes that it does not know
+	_, _ = conn.Write(make([]byte, 4<<10)) // the host disconnects at the first invalid bytes
 	_ = conn.Close()
 	return nil
 }
 
-// reversePort: an agent may open it at a voter, to be called there as the host
-// that it is. It cannot send HTTP/2 requests, and holds no more than a few places.
+// reversePort checks an agent's reverse connections to a voter. The agent can receive calls
+// only as itself, cannot send HTTP/2 requests, and can keep only a few connections.
 func (r *raid) reversePort(ctx context.Context, proto transport.Proto, at place, addr string) error {
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as != fleet.RoleAgent || at.to.Role != fleet.RoleQuorum {
@@ -535,7 +531,7 @@ func (r *raid) reversePort(ctx context.Context, proto transport.Proto, at place,
 	if kind := fleet.KindOf(err); kind != fleet.Unknown && kind != fleet.Unavailable {
 		return fmt.Errorf("a call in the wrong direction: %w", err)
 	}
-	// Many at once: the newest counts, older ones are let go.
+	// With many connections, the voter keeps the newest and closes older ones.
 	const many = 12
 	ended := make(chan error, many)
 	for range many {
@@ -562,8 +558,8 @@ func (r *raid) reversePort(ctx context.Context, proto transport.Proto, at place,
 	return nil
 }
 
-// apiPort: a host's key is no operator's, under whatever name. An ordinary host
-// passes him on to a quorum host, which says so.
+// apiPort checks that a host key is not accepted as any operator's key. An ordinary host
+// proxies the connection to a quorum member, which rejects it.
 func (r *raid) apiPort(ctx context.Context, at place, addr string) error {
 	if !at.member {
 		if err := closed(ctx, addr, transport.API, "quorum."+string(at.to.Node), nil); err != nil {
@@ -594,7 +590,7 @@ func (r *raid) emergencyPort(ctx context.Context, at place, addr string) error {
 	return nil
 }
 
-// sessionPort: whom no ticket names hears nothing.
+// sessionPort checks that a client without a ticket receives no data.
 func (r *raid) sessionPort(ctx context.Context, at place, addr string) error {
 	if at.to.Role != fleet.RoleAgent {
 		return closed(ctx, addr, transport.Session, at.to.Role.String()+"."+string(at.to.Node), nil)
@@ -610,7 +606,7 @@ func (r *raid) sessionPort(ctx context.Context, at place, addr string) error {
 	return silent(conn, 100*time.Millisecond)
 }
 
-// returnPort: a host that nobody waits for meets nobody.
+// returnPort checks that an unsolicited return connection is not paired with a client.
 func (r *raid) returnPort(ctx context.Context, at place, addr string) error {
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as != fleet.RoleAgent || at.to.Role != fleet.RoleQuorum {
@@ -644,7 +640,7 @@ func (r *raid) copyPort(ctx context.Context, at place, addr string) error {
 	return silent(conn, 100*time.Millisecond)
 }
 
-// silent reports what comes on a connection on which nothing may come.
+// expectNoData returns an error if any data arrives on conn.
 func silent(conn net.Conn, within time.Duration) error {
 	if err := conn.SetReadDeadline(time.Now().Add(within)); err != nil {
 		return err
@@ -655,7 +651,7 @@ func silent(conn net.Conn, within time.Duration) error {
 	return nil
 }
 
-// joinPort: nobody enrols without an activation, or as somebody else.
+// joinPort checks that a host cannot enroll without an activation or with another host's key.
 func (r *raid) joinPort(ctx context.Context, at place, addr string) error {
 	stranger, err := r.joinRequest()
 	if err != nil {

@@ -18,15 +18,15 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// nowhere is an address at which nobody answers.
+// nowhere is an address with no listener.
 const nowhere = "127.0.0.1:1"
 
 func (f *Fleet) agentOf(name string) *client.Local {
 	return client.OpenLocal(filepath.Join(f.dataDir(index(name)), "fleet.sock"))
 }
 
-// TestThroughAnOrdinaryHost has an operator work on a host from which none of
-// his addresses answers.
+// TestThroughAnOrdinaryHost checks that the client connects through the local agent when no
+// address in its credential is reachable.
 func TestThroughAnOrdinaryHost(t *testing.T) {
 	f := startFleet(t, 4, 3)
 	cred := f.Credential()
@@ -52,17 +52,17 @@ func TestThroughAnOrdinaryHost(t *testing.T) {
 		}
 		c.Close()
 	}
-	// Addresses that the operator names are meant: there is no other way then.
+	// Explicit addresses disable the fallback to the agent.
 	if _, err := open(f.agentOf("node04"), client.Options{Addresses: []string{nowhere}}); fleet.KindOf(err) != fleet.NoQuorum ||
 		strings.Contains(err.Error(), "agent") {
-		t.Errorf("with an address of his own: %v, want no quorum without a word of the agent", err)
+		t.Errorf("with an explicit address: %v, want a no-quorum error that does not mention the agent", err)
 	}
-	// Without an agent nothing is said of one.
+	// If no agent is running, the error does not mention one.
 	if _, err := open(client.OpenLocal("/none/fleet.sock"), client.Options{}); fleet.KindOf(err) != fleet.NoQuorum ||
 		strings.Contains(err.Error(), "agent") {
 		t.Errorf("without an agent: %v", err)
 	}
-	// From outside, the port of an ordinary host leads to the quorum too.
+	// An ordinary host also proxies remote clients to the quorum.
 	outside, err := open(nil, client.Options{Addresses: []string{f.Nodes()[3].Address()}})
 	if err != nil {
 		t.Fatalf("through the port of an ordinary host: %v", err)
@@ -75,7 +75,7 @@ func TestThroughAnOrdinaryHost(t *testing.T) {
 		t.Error("the ordinary host answered itself")
 	}
 	outside.Close()
-	// An operator that the quorum does not know is told so by the quorum.
+	// The quorum rejects an unknown operator.
 	stranger := cred
 	if stranger.Key, err = identity.GenerateKey(); err != nil {
 		t.Fatal(err)
@@ -84,7 +84,7 @@ func TestThroughAnOrdinaryHost(t *testing.T) {
 		t.Errorf("a stranger through the agent: %v, want unauthenticated", err)
 	}
 
-	// The voters go, the client hears it, and finds the others again.
+	// When its voter stops, the client fails over to another.
 	c, err := open(f.agentOf("node04"), client.Options{Timeout: time.Minute})
 	testcheck.NoError(t, err)
 	defer c.Close()
@@ -102,7 +102,7 @@ func TestThroughAnOrdinaryHost(t *testing.T) {
 	}
 }
 
-// lyingAgent is an agent's socket that leads where it likes.
+// lyingAgent is a malicious agent that proxies to an arbitrary destination.
 type lyingAgent struct {
 	api.Local
 	to func(ctx context.Context) (net.Conn, error)
@@ -113,8 +113,8 @@ func direct(addr string) func(context.Context) (net.Conn, error) {
 	return func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", addr) }
 }
 
-// TestAgentThatLies has the operator's host pass him on to others than quorum
-// hosts: it gets nothing out of it, no proof either.
+// TestAgentThatLies checks that an agent gains nothing, not even a signed proof, by proxying
+// the operator to a host outside the quorum.
 func TestAgentThatLies(t *testing.T) {
 	f, other := startFleet(t, 2, 1), startFleet(t, 1, 1)
 	web, err := net.Listen("tcp", "127.0.0.1:0")
@@ -129,7 +129,7 @@ func TestAgentThatLies(t *testing.T) {
 		to   func(context.Context) (net.Conn, error)
 		kind fleet.Kind
 	}{
-		"an ordinary host": {direct(f.Nodes()[1].Address()), fleet.Other}, // which passes him on
+		"an ordinary host": {direct(f.Nodes()[1].Address()), fleet.Other}, // proxies on to the quorum
 
 		"another fleet":         {direct(other.Nodes()[0].Address()), fleet.Unauthenticated},
 		"something else":        {direct(web.Addr().String()), fleet.NoQuorum},

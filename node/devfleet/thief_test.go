@@ -53,13 +53,12 @@ func await(t *testing.T, what string, holds func() bool) {
 		select {
 		case <-tick.C:
 		case <-deadline.C:
-			t.Fatalf("not after %s: %s", patience, what)
+			t.Fatalf("timed out after %s waiting until: %s", patience, what)
 		}
 	}
 }
 
-// undecided reports whether an answer says that nothing was decided: a busy
-// machine changes leaders. The same is then asked again.
+// retryable reports whether err is transient, as during a leader change on a busy machine.
 func undecided(err error) bool {
 	switch fleet.KindOf(err) {
 	case fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable, fleet.Unknown:
@@ -68,8 +67,7 @@ func undecided(err error) bool {
 	return false
 }
 
-// witness counts what the hosts of a fleet start, by host and command, and
-// then starts it: nothing that runs escapes it.
+// witness wraps the process starter and counts every start by host and command.
 type witness struct {
 	mu   sync.Mutex
 	runs map[string]int
@@ -87,14 +85,14 @@ func (w *witness) start(ctx context.Context, spec process.Spec) (process.Exit, e
 	return process.Run(ctx, spec)
 }
 
-// of is how often a host started a command.
+// of returns how often a host started a command.
 func (w *witness) of(host fleet.NodeID, command fleet.CommandID) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.runs[string(host)+" "+string(command)]
 }
 
-// all is how often anything was started anywhere.
+// all returns the total number of processes started.
 func (w *witness) all() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -105,17 +103,16 @@ func (w *witness) all() int {
 	return sum
 }
 
-// scene is a fleet with its operator and a witness.
+// scene is a test fleet with an operator's client and a count of started processes.
 type scene struct {
 	*Fleet
 	seen   witness
-	dir    string         // for files of the commands
-	client *client.Client // the operator's
+	dir    string         // scratch directory for commands
+	client *client.Client // the operator's client
 }
 
-// newScene starts a fleet of three voters and two agents and has every host
-// run something, so that all of them know the fleet's time and the witness is
-// known to see.
+// newScene starts three voters and two agents, and runs a command on each. That gives every
+// host fleet time and verifies that starts are counted.
 func newScene(t *testing.T) *scene {
 	t.Helper()
 	s := &scene{seen: witness{runs: map[string]int{}}, dir: t.TempDir()}
@@ -149,7 +146,7 @@ func newScene(t *testing.T) *scene {
 	return s
 }
 
-// connect opens the operator's connection, anew after the voters were restarted.
+// connect opens the operator's connection, or reopens it after the voters restart.
 func (s *scene) connect(t *testing.T) {
 	t.Helper()
 	if s.client != nil {
@@ -186,13 +183,13 @@ func (s *scene) voters() []*node.Node {
 	return slices.DeleteFunc(s.Nodes(), func(n *node.Node) bool { return index(n.Name()) > s.opts.Quorum })
 }
 
-// request is an operator's signed request as it travels.
+// request is an operator's signed request in wire format.
 type request struct {
 	operation   string
 	body, proof []byte
 }
 
-// proof is what the operator signs for a body, with a nonce of its own.
+// proof returns the operator's unsigned proof for a body, with a fresh nonce.
 func (s *scene) proof(t *testing.T, operation string, body []byte) identity.Proof {
 	t.Helper()
 	p := identity.Proof{
@@ -225,8 +222,7 @@ func (s *scene) script(script string, hosts ...fleet.NodeID) ssm.SendCommandRequ
 	return req
 }
 
-// send gives a request to the fleet as the operator does and answers the ID of
-// the command.
+// send submits a request as the operator and returns the command ID.
 func (s *scene) send(t *testing.T, r request) fleet.CommandID {
 	t.Helper()
 	id, err := s.sendTo(t, s.voters()[0].Address(), r)
@@ -234,7 +230,7 @@ func (s *scene) send(t *testing.T, r request) fleet.CommandID {
 	return id
 }
 
-// sendTo gives a request to one quorum host until it is decided.
+// sendTo submits a request to one quorum member, and retries transient errors.
 func (s *scene) sendTo(t *testing.T, addr string, r request) (id fleet.CommandID, err error) {
 	t.Helper()
 	await(t, "the quorum decides a request", func() bool {
@@ -259,7 +255,7 @@ func commandOf(t *testing.T, answer []byte) fleet.CommandID {
 	return fleet.CommandID(sent.Command.CommandId)
 }
 
-// states are the states of a command's targets, each with what is said of it.
+// states returns the state and details of each of a command's targets.
 func (s *scene) states(t *testing.T, id fleet.CommandID) map[fleet.NodeID]string {
 	t.Helper()
 	var list ssm.ListCommandInvocationsResult
@@ -288,7 +284,7 @@ func (s *scene) finished(t *testing.T, id fleet.CommandID) {
 	})
 }
 
-// image is everything decided that an operator can see.
+// image returns a dump of all committed state that an operator can read.
 func (s *scene) image(t *testing.T) string {
 	t.Helper()
 	var all struct {
@@ -329,7 +325,7 @@ func (s *scene) image(t *testing.T) string {
 	return string(b)
 }
 
-// unchanged compares two images.
+// unchanged fails the test if two state dumps differ.
 func unchanged(t *testing.T, before, after string) {
 	t.Helper()
 	was, is := strings.Split(before, "\n"), strings.Split(after, "\n")
@@ -344,15 +340,15 @@ func unchanged(t *testing.T, before, after string) {
 	}
 }
 
-// door is one connection of an operator, by hand: the client signs each
-// request anew, and what was signed once could not be sent twice through it.
+// rawClient is a low-level API connection for replaying requests. The real client signs every
+// request again.
 type door struct {
 	conn *transport.Conn
 	r    *bufio.Reader
 }
 
-// enter opens a connection and proves who cred says that it is, in the name of
-// a key, which is cred's own when it is zero.
+// enter connects and authenticates with cred. A nonzero key overrides the key ID that the
+// proof claims.
 func enter(ctx context.Context, addr string, cred identity.Credential, key fleet.KeyID) (_ *door, err error) {
 	conn, err := transport.DialAPI(ctx, nil, addr, cred.Fleet, "", nil)
 	if err != nil {
@@ -414,7 +410,7 @@ func (d *door) post(r request) ([]byte, error) {
 	return b, nil
 }
 
-// loot is what lies in the data directory of a host that was broken into.
+// loot holds the keys from a compromised host's data directory.
 type loot struct {
 	info           *enrol.Fleet
 	agent          *enrol.Identity
@@ -445,12 +441,11 @@ func (s *scene) steal(t *testing.T, name string) loot {
 	return l
 }
 
-// thief speaks with one stolen identity, in its own way: it keeps to none of
-// the rules that transport and rpc have for those who dial.
+// thief connects with a stolen identity, bypassing the client-side checks in transport and rpc.
 type thief struct {
 	loot
 	as   fleet.Role
-	key  identity.PrivateKey // of the identity
+	key  identity.PrivateKey // the stolen private key
 	cert tls.Certificate
 	rpc  *rpc.Client
 }
@@ -494,10 +489,8 @@ func dialTLSFrom(ctx context.Context, from net.Addr, addr string, p transport.Pr
 	return conn, nil
 }
 
-// closed reports what is wrong if a host does not refuse an identity in the
-// handshake, where nothing of the protocol has been read yet. A server's
-// refusal of a certificate reaches a client of TLS 1.3 after its own part of
-// the handshake, as an alert.
+// expectRejected returns an error unless the host rejects the identity in the TLS handshake.
+// In TLS 1.3 the rejection arrives as an alert after the client's side of the handshake.
 func closed(ctx context.Context, addr string, p transport.Proto, name string, cert *tls.Certificate) error {
 	conn, err := dialTLS(ctx, addr, p, name, cert)
 	if err == nil {
@@ -517,8 +510,8 @@ func closed(ctx context.Context, addr string, p transport.Proto, name string, ce
 	return nil
 }
 
-// impersonate takes a host's place: what listens at its address from now on is
-// the thief's. It gives the deliveries that come.
+// impersonate replaces a host with the attacker's listener, and returns the deliveries that it
+// receives.
 func (s *scene) impersonate(t *testing.T, name string, l loot) <-chan *rpc.DeliverRequest {
 	t.Helper()
 	n := s.host(name)
@@ -558,7 +551,7 @@ func (s *scene) impersonate(t *testing.T, name string, l loot) <-chan *rpc.Deliv
 	return came
 }
 
-// portAt takes an address that a node has given back.
+// portAt binds the address of a stopped node.
 func portAt(addr string) (*port, error) {
 	tcp, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -571,19 +564,18 @@ func portAt(addr string) (*port, error) {
 	return &port{tcp, udp}, nil
 }
 
-// order is a command of the operator that is under way while a thief tries: it
-// waits on the honest target, and the delivery to the other one was caught.
+// order is a genuine command that stays in progress during an attack. It blocks on the honest
+// target, and its delivery to the other target was intercepted.
 type order struct {
 	request
 	id      fleet.CommandID
 	targets []fleet.NodeID // ascending, as in the ticket
 	caught  *rpc.DeliverRequest
-	signed  *ticket.Signed // the ticket in it
+	signed  *ticket.Signed // the intercepted ticket
 	release func()         // lets the command end
 }
 
-// order has the operator send a command to an honest host and to one that the
-// thief holds.
+// order sends a command to an honest host and to the compromised one.
 func (s *scene) order(t *testing.T, honest, held fleet.NodeID, came <-chan *rpc.DeliverRequest) *order {
 	t.Helper()
 	gate := filepath.Join(s.dir, "gate")

@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
-# Times `hostname` on many targets with fleet and with others, one after another
-# in one run on one machine, all targets on loopback. As root: it makes a user
-# whose login shell reads no files, and removes him again. What is not installed
-# is left out, and said. Each time is followed by its ratio to the bare server's.
+# Times `hostname` on many loopback targets with fleet and with other tools, one after
+# another on one machine. It requires root, to create a temporary user whose login shell
+# reads no files. Tools that are not installed are skipped with a note. Each time is
+# followed by its ratio to the bare server's.
 #
 #   TARGETS="100 200"   how many targets, one table row each
-#   ROUNDS=5            of each; the median is printed, after one that does not count
+#   ROUNDS=5            runs per tool after one warm-up; the median is printed
 #   FLEET=bin/fleet, SERF=serf   the programs
 #   BEFORE=path         another fleet binary, for the column "before"
 #   SETTLE=30           seconds between the start of a fleet and the first command;
 #                       up to LIMIT more while it uses over half a core
 #   LIMIT=120           seconds after which one try counts as failed
-#   ONLY="fleet clush"  nothing else
+#   ONLY="fleet clush"  measure only these tools
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 unset "${!FLEET_@}"
@@ -30,12 +30,12 @@ for what in $only; do
 	*) echo "ONLY: unknown tool $what" >&2; exit 1 ;;
 	esac
 done
-[ "$(id -u)" = 0 ] || { echo "bench-rivals needs root: it makes a user for ssh" >&2; exit 1; }
+[ "$(id -u)" = 0 ] || { echo "bench-rivals needs root: it creates a user for ssh" >&2; exit 1; }
 [ -x "$fleet" ] || { echo "no $fleet: make build" >&2; exit 1; }
 dir=$(mktemp -d "${TMPDIR:-/tmp}/fleet-rivals.XXXXXX")
 user=fleetbench
 pids=()
-stop() { # the children that were started since, and wait for them
+stop() { # stop the background processes and wait for them
 	for pid in "${pids[@]:-}"; do [ -z "$pid" ] || kill "$pid" 2>/dev/null || true; done
 	for pid in "${pids[@]:-}"; do [ -z "$pid" ] || wait "$pid" 2>/dev/null || true; done
 	pids=()
@@ -64,7 +64,7 @@ answers() {
 		END { print n + 0 }' "$dir/out"
 }
 
-# median COMMAND...: the middle of so many times, in seconds, or why there is none.
+# median COMMAND...: prints the median run time in seconds, or the reason for a failure.
 median() {
 	local times=() i t
 	for i in $(seq 0 "$rounds"); do
@@ -86,7 +86,7 @@ median() {
 	printf '%d.%03d\n' $((t / 1000)) $((t % 1000))
 }
 
-await() { # COMMAND, at most a minute, and half a second more for each target
+await() { # retry COMMAND for up to a minute, plus half a second per target
 	for _ in $(seq $((600 + 5 * n))); do
 		if "$@" >/dev/null 2>&1; then return 0; fi
 		kill -0 "${pids[-1]}" 2>/dev/null || break # the server has exited

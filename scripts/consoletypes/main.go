@@ -31,7 +31,7 @@ func main() {
 // A generator collects the declarations of named structs.
 type generator map[string]string
 
-// typeOf returns the type of what encoding/json makes of t.
+// typeOf returns the TypeScript type of t's JSON encoding.
 func (g generator) typeOf(t reflect.Type) string {
 	switch pointer := reflect.PointerTo(t); {
 	case pointer.Implements(reflect.TypeFor[encoding.TextMarshaler]()):

@@ -25,16 +25,15 @@ import (
 	"fleet/scripts/history"
 )
 
-// disks are those on which hosts have their data: disk N is that of host N+1.
-// See scripts/faults/disk.
+// disks controls the hosts' simulated disks. Disk N belongs to host N+1. See scripts/faults/disk.
 type disks struct {
 	t       *testing.T
-	mu      sync.Mutex // one question at a time
+	mu      sync.Mutex // serializes commands
 	in      io.Writer
 	answers *bufio.Scanner
 }
 
-// mount puts the data directories of all hosts on disks that can fall ill.
+// mount puts every host's data directory on a fault-injecting disk.
 func (f *processes) mount(seed uint64) *disks {
 	t := f.t
 	t.Helper()
@@ -66,13 +65,13 @@ func (f *processes) mount(seed uint64) *disks {
 	}
 	d := &disks{t: t, in: in, answers: bufio.NewScanner(out)}
 	t.Cleanup(func() {
-		f.stop() // nobody uses them any more; a process on a hung disk ends when that is well
+		f.stop() // stop the disks' users; a process on a hung disk exits once the disk recovers
 		_ = in.Close()
 		if err := cmd.Wait(); err != nil {
 			t.Errorf("disks: %v", err)
 		}
 		for _, h := range f.hosts {
-			_ = syscall.Unmount(h.data(), syscall.MNT_DETACH) // of a disk process that crashed
+			_ = syscall.Unmount(h.data(), syscall.MNT_DETACH) // in case the disk process crashed
 		}
 	})
 	d.hear()
@@ -97,7 +96,7 @@ func (d *disks) hear() string {
 	return d.answers.Text()
 }
 
-// needDisks says clearly what is missing.
+// needDisks checks the prerequisites for simulated disks.
 func needDisks(t *testing.T) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -110,8 +109,8 @@ func needDisks(t *testing.T) {
 	}
 }
 
-// oftenSnapshots is an overlay for go build: Raft takes a snapshot and cuts its
-// log every few seconds.
+// oftenSnapshots returns a build overlay that makes Raft snapshot and truncate its log every
+// few seconds.
 func oftenSnapshots(t *testing.T) string {
 	t.Helper()
 	source, err := filepath.Abs("../../raftfsm/quorum/quorum.go")
@@ -147,7 +146,7 @@ func oftenSnapshots(t *testing.T) string {
 	return overlay
 }
 
-// whole waits until every voter takes part again.
+// waitHealthy waits until every voter participates again.
 func (f *processes) whole(limit time.Duration) {
 	f.t.Helper()
 	c := f.client()
@@ -169,10 +168,9 @@ func (f *processes) whole(limit time.Duration) {
 	})
 }
 
-// TestPowerCuts takes the power from one voter, or from all of them at once, at
-// any write, sync or rename, while clients change and read and commands run. The
-// disks keep what was synced and by chance some of the rest. FLEET_MINUTES long,
-// 10 by default.
+// TestPowerCuts cuts power to one or all voters at a random write, sync or rename, under a
+// load of reads, writes and commands. The disks keep synced data and a random part of the
+// rest. It runs for FLEET_MINUTES, 10 by default.
 func TestPowerCuts(t *testing.T) {
 	needDisks(t)
 	seed := seedOf(t)
@@ -212,7 +210,7 @@ func TestPowerCuts(t *testing.T) {
 			struck = append(struck, f.hosts[n])
 			numbers, pids = append(numbers, fmt.Sprint(n)), append(pids, fmt.Sprint(f.hosts[n].pid()))
 			if i == 0 && round%2 == 0 {
-				break // that one alone
+				break // cut only one voter
 			}
 		}
 		d.tell("cut %s %d %s", strings.Join(numbers, ","), 1+seed.IntN(200), strings.Join(pids, ","))
@@ -255,12 +253,11 @@ func TestPowerCuts(t *testing.T) {
 	t.Logf("%d power cuts, %d times of all voters at once, in %s: %s; %d commands", cuts, rooms, time.Since(began).Round(time.Second), v, len(commands))
 }
 
-// decides is a fleet of three voters on disks that can fall ill, whose leader is
-// asked to decide all the time.
+// writeLoad is a fleet of three voters on fault-injecting disks, under continuous writes.
 type decides struct {
 	*processes
 	*disks
-	acknowledged atomic.Int64 // the last value that was
+	acknowledged atomic.Int64 // last acknowledged value
 }
 
 func startDecides(t *testing.T) *decides {
@@ -285,8 +282,8 @@ func startDecides(t *testing.T) *decides {
 	return s
 }
 
-// strikes makes the disk of the leader ill and gives how long nothing was
-// decided: from then until something is with another leader.
+// injectFault applies a fault to the leader's disk, and returns the time until a new leader
+// commits a write.
 func (s *decides) strikes(illness string) (struck *host, gap time.Duration) {
 	s.processes.t.Helper()
 	struck = s.leader(nil)
@@ -312,14 +309,13 @@ func (s *decides) strikes(illness string) (struck *host, gap time.Duration) {
 
 func (s *decides) number(h *host) int { return slices.Index(s.hosts, h) }
 
-// ends waits until the process of a host has ended by itself, and gives its last
-// words.
+// waitExit waits for a host's process to exit by itself, and returns the end of its log.
 func (s *decides) ends(h *host, limit time.Duration) string {
 	s.processes.t.Helper()
 	select {
 	case <-h.done:
 	case <-time.After(limit):
-		s.processes.t.Fatalf("%s runs on with a sick disk", h.name)
+		s.processes.t.Fatalf("%s is still running on a failed disk", h.name)
 	}
 	b, err := os.ReadFile(h.log.Name())
 	if err != nil {
@@ -328,7 +324,7 @@ func (s *decides) ends(h *host, limit time.Duration) string {
 	return string(b[max(0, len(b)-2000):])
 }
 
-// all checks that the last write that was acknowledged is there, or a later one.
+// checkDurable checks that the last acknowledged write, or a later one, is stored.
 func (s *decides) all() {
 	s.processes.t.Helper()
 	last := s.acknowledged.Load()
@@ -337,14 +333,14 @@ func (s *decides) all() {
 	s.call("DescribeTargets", fleet.DescribeTargetsRequest{Names: []string{string(name)}}, &list)
 	var n int64
 	if len(list.Targets) == 1 {
-		n, _ = strconv.ParseInt(list.Targets[0].Description, 10, 64) // 0 is too little
+		n, _ = strconv.ParseInt(list.Targets[0].Description, 10, 64) // a parse error yields 0, which fails the check
 	}
 	if n < last {
 		s.processes.t.Errorf("%s was %d when that was acknowledged, and now there is %+v", name, last, list.Targets)
 	}
 }
 
-// TestFullDisk is R-07 with real processes: the disk of the leader is full.
+// TestFullDisk fills the leader's disk.
 func TestFullDisk(t *testing.T) {
 	s := startDecides(t)
 	for range number("FLEET_FAULTS", 5) {
@@ -355,7 +351,7 @@ func TestFullDisk(t *testing.T) {
 		if words := s.ends(h, 10*time.Second); !strings.Contains(words, "free some space") {
 			t.Errorf("%s does not say what to do: %s", h.name, words)
 		}
-		for range 3 { // its service starts it again and again
+		for range 3 { // simulate restarts by the service manager
 			h.start()
 			time.Sleep(2 * time.Second)
 			h.kill()
@@ -370,8 +366,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// TestHungDisk is R-08 with real processes: the disk of the leader answers
-// nothing any more, or fails at each sync.
+// TestHungDisk makes the leader's disk hang, or fail every sync.
 func TestHungDisk(t *testing.T) {
 	s := startDecides(t)
 	for i := range number("FLEET_FAULTS", 4) {
@@ -387,7 +382,7 @@ func TestHungDisk(t *testing.T) {
 			s.ends(h, 10*time.Second)
 		}
 		s.tell("well %d", s.number(h))
-		s.ends(h, 10*time.Second) // no process ends while it waits for a disk
+		s.ends(h, 10*time.Second) // a process cannot exit while it is blocked on disk I/O
 		h.start()
 		s.whole(time.Minute)
 		s.all()
@@ -395,8 +390,7 @@ func TestHungDisk(t *testing.T) {
 	}
 }
 
-// TestSlowDisk is R-08 with real processes: each sync of every voter takes
-// 700 ms, for FLEET_MINUTES (10).
+// TestSlowDisk delays every sync on every voter by 700 ms, for FLEET_MINUTES (10).
 func TestSlowDisk(t *testing.T) {
 	s := startDecides(t)
 	elections := func() (n int) {
@@ -405,7 +399,7 @@ func TestSlowDisk(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			n += strings.Count(string(b), "leads the fleet")
+			n += strings.Count(string(b), "leadership acquired")
 		}
 		return n
 	}
@@ -440,8 +434,8 @@ func TestSlowDisk(t *testing.T) {
 		gap.Round(time.Millisecond))
 }
 
-// TestPausedVoter: a machine that stood still for longer than a disk may take
-// has no sick disk. Each voter is paused in the middle of a write.
+// TestPausedVoter checks that a pause longer than the disk timeout is not mistaken for a hung
+// disk. Each voter is paused during a write.
 func TestPausedVoter(t *testing.T) {
 	s := startDecides(t)
 	for i := range s.hosts {

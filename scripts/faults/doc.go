@@ -1,11 +1,9 @@
-// Package faults ends and pauses real processes of fleet at exact steps and
-// looks at what came of it. Its tests are the twins of TestKillTable and
-// TestHistories in package node, which do the same to whole nodes in virtual
-// time: there thousands of times, here with a kernel, a disk and signals. They
-// have the build tag faults and run on loopback addresses; "make test-faults"
-// runs them.
+// Package faults kills and pauses real fleet processes at exact steps and checks the outcome.
+// Its tests mirror TestKillTable and TestHistories in package node, which run in simulation,
+// but use a real kernel, disk and signals. They have the build tag "faults", use loopback
+// addresses, and run with "make test-faults".
 //
-// Those with the tag disks besides put the data of real voters on disks that
-// fall ill or lose their power on command (scripts/faults/disk, a module of its
-// own); they need root and /dev/fuse, and "make test-faults-disks" runs them.
+// Tests that also have the tag "disks" put voters' data on simulated disks that fail or lose
+// power on demand (scripts/faults/disk, a separate module). They require root and /dev/fuse,
+// and run with "make test-faults-disks".
 package faults

@@ -34,13 +34,13 @@ type processes struct {
 	dir     string
 	bin     string
 	port    int
-	witness string // a file in which commands leave a line; fleet does not know it
+	witness string // file that commands append to, to count runs independently of fleet
 	cred    identity.Credential
 	hosts   []*host
-	direct  int // up to how many targets leaders deliver to themselves; 0: as in operation
+	direct  int // maximum targets that the leader delivers to without relays; 0 is the default
 }
 
-// host is one of them; h1 and the next ones vote.
+// host is one fleet process. The first hosts, from h1, are voters.
 type host struct {
 	f    *processes
 	name string
@@ -59,8 +59,7 @@ func start(t *testing.T, voters, agents int) *processes {
 	return f
 }
 
-// prepare builds the program, with more flags if it must be another than usual,
-// and names the hosts.
+// prepare builds the binary with optional extra flags, and defines the hosts.
 func prepare(t *testing.T, hosts int, flags ...string) *processes {
 	t.Helper()
 	f := &processes{t: t, dir: t.TempDir()}
@@ -78,7 +77,7 @@ func prepare(t *testing.T, hosts int, flags ...string) *processes {
 	return f
 }
 
-// found makes a fleet of the hosts; the first of them vote.
+// bootstrap enrolls and starts the hosts, and makes the first ones voters.
 func (f *processes) found(voters int) {
 	t := f.t
 	t.Helper()
@@ -121,7 +120,7 @@ func (f *processes) found(voters int) {
 	}
 }
 
-// fleet runs the program, as an operator.
+// fleet runs the CLI as an operator.
 func (f *processes) fleet(args ...string) string {
 	f.t.Helper()
 	var stdout, stderr bytes.Buffer
@@ -149,7 +148,7 @@ func (f *processes) client(addresses ...string) *client.Client {
 	return nil
 }
 
-// call asks until there is an answer, two minutes at most.
+// call retries an operation for up to two minutes.
 func (f *processes) call(operation string, req, resp any) {
 	f.t.Helper()
 	c := f.client()
@@ -166,12 +165,12 @@ func (f *processes) until(what string, limit time.Duration, holds func() bool) {
 	f.t.Helper()
 	for end := time.Now().Add(limit); !holds(); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(end) {
-			f.t.Fatalf("not after %s: %s", limit, what)
+			f.t.Fatalf("timed out after %s waiting for: %s", limit, what)
 		}
 	}
 }
 
-// leader is the host that leads; it waits for one other than not.
+// leader waits for a leader other than previous, and returns it.
 func (f *processes) leader(not *host) (leader *host) {
 	f.t.Helper()
 	f.until("a leader", 2*time.Minute, func() bool {
@@ -193,7 +192,7 @@ func (f *processes) leader(not *host) (leader *host) {
 	return leader
 }
 
-// stop ends what runs, and shows the logs of a test that failed.
+// stop kills all hosts, and prints their logs if the test failed.
 func (f *processes) stop() {
 	for _, h := range f.hosts {
 		if h.cmd == nil {
@@ -247,13 +246,13 @@ func (h *host) ready() {
 	h.f.until(h.name+" to hear from the quorum", 2*time.Minute, func() bool {
 		cmd := exec.Command(h.f.bin, "status", "-o", "json")
 		cmd.Env = append(os.Environ(), "FLEET_SOCKET="+filepath.Join(h.data(), "fleet.sock"), "HOME=/nonexistent")
-		out, _ := cmd.Output() // says so in its output
+		out, _ := cmd.Output() // readiness is read from the output
 		var s struct{ Host *fleet.LocalStatus }
 		return json.Unmarshal(out, &s) == nil && s.Host != nil && s.Host.QuorumReachable
 	})
 }
 
-// comesBack starts a host that was ended, after a while.
+// restartAfter restarts a killed host after a delay.
 func (h *host) comesBack(after time.Duration) {
 	h.f.t.Helper()
 	select {
@@ -266,7 +265,7 @@ func (h *host) comesBack(after time.Duration) {
 
 func (h *host) pid() int { return h.cmd.Process.Pid }
 
-// kill ends the process as kill -9 does.
+// kill sends SIGKILL and waits for the process to exit.
 func (h *host) kill() {
 	_ = h.cmd.Process.Kill() // it may have ended
 	<-h.done
@@ -282,10 +281,10 @@ func (h *host) endsWithin(limit time.Duration) bool {
 	}
 }
 
-// trap has a process killed when this host is at a point.
+// trap kills victim when this host reaches a failpoint.
 func (h *host) trap(p failpoint.Point, victim *host) { h.arm(p, strconv.Itoa(victim.pid())) }
 
-// mark notes when this host is at a point; marked says whether it was.
+// mark arms a failpoint only to record that it was reached, which marked reports.
 func (h *host) mark(p failpoint.Point) { h.arm(p, "") }
 
 func (h *host) marked(p failpoint.Point) bool {
@@ -294,9 +293,9 @@ func (h *host) marked(p failpoint.Point) bool {
 	return err == nil
 }
 
-// disarm takes back what was not hit.
+// disarm removes a failpoint that has not triggered.
 func (h *host) disarm(p failpoint.Point) {
-	_ = os.Remove(filepath.Join(h.traps(), string(p))) // one that was hit has another name
+	_ = os.Remove(filepath.Join(h.traps(), string(p))) // a triggered failpoint's file was renamed
 }
 
 func (h *host) arm(p failpoint.Point, victim string) {
@@ -311,8 +310,7 @@ func (h *host) arm(p failpoint.Point, victim string) {
 	}
 }
 
-// order sends a command to all hosts: it leaves a line with the witness and
-// takes a moment.
+// order sends all hosts a command that appends to the witness file and then sleeps.
 func (f *processes) order(takes string) fleet.CommandID {
 	f.t.Helper()
 	content, _, _ := document.Builtin("AWS-RunShellScript")
@@ -326,7 +324,7 @@ func (f *processes) order(takes string) fleet.CommandID {
 	return fleet.CommandID(sent.Command.CommandId)
 }
 
-// ended waits for the end of a command and gives the state of each host.
+// ended waits for a command to finish and returns each host's state.
 func (f *processes) ended(id fleet.CommandID) map[fleet.NodeID]string {
 	f.t.Helper()
 	states := map[fleet.NodeID]string{}
@@ -345,7 +343,7 @@ func (f *processes) ended(id fleet.CommandID) map[fleet.NodeID]string {
 	return states
 }
 
-// runs is how often the witness saw a command on a host.
+// runs returns how often a command ran on a host, according to the witness file.
 func (f *processes) runs(id fleet.CommandID, node fleet.NodeID) int {
 	b, err := os.ReadFile(f.witness)
 	if err != nil && !os.IsNotExist(err) {
@@ -354,7 +352,7 @@ func (f *processes) runs(id fleet.CommandID, node fleet.NodeID) int {
 	return strings.Count(string(b), string(id)+" "+string(node)+"\n")
 }
 
-// seedOf is the seed of a schedule: FLEET_SEED, or a new one.
+// seedOf returns a random source seeded from FLEET_SEED or the clock.
 func seedOf(t *testing.T) *rand.Rand {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
@@ -365,7 +363,7 @@ func seedOf(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 0))
 }
 
-// number is a number from the environment.
+// number returns a positive integer from an environment variable, or a default.
 func number(name string, otherwise int) int {
 	if v, err := strconv.Atoi(os.Getenv(name)); err == nil && v > 0 {
 		return v

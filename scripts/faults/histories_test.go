@@ -16,9 +16,9 @@ import (
 	"fleet/scripts/history"
 )
 
-// TestHistories kills, pauses and restarts real voters while ten clients change
-// and read what they decide: FLEET_FAULTS faults (12 by default), on
-// FLEET_VOTERS voters (3).
+// TestHistories checks linearizability while real voters are killed, paused and restarted
+// under ten clients. It injects FLEET_FAULTS faults (12 by default) into FLEET_VOTERS voters
+// (3).
 func TestHistories(t *testing.T) {
 	seed := seedOf(t)
 	f := start(t, number("FLEET_VOTERS", 3), 0)
@@ -54,15 +54,15 @@ func TestHistories(t *testing.T) {
 		pause(200, 1500)
 		leader := f.leader(nil)
 		switch i % 4 {
-		case 0:
+		case 0:
 			leader.kill()
 			pause(500, 4000)
 			leader.start()
-		case 1:
+		case 1:
 			_ = leader.cmd.Process.Signal(syscall.SIGSTOP)
 			pause(1000, 8000)
 			_ = leader.cmd.Process.Signal(syscall.SIGCONT)
-		case 2:
+		case 2:
 			order := seed.Perm(len(f.hosts))
 			for _, h := range f.hosts {
 				h.kill()
@@ -111,7 +111,7 @@ func TestHistories(t *testing.T) {
 		slowest.Round(10*time.Millisecond))
 }
 
-// slow is a client that takes a breath, so that two processors can serve ten.
+// slow is a client that pauses between calls, so that two CPUs can serve ten clients.
 type slow struct{ *client.Client }
 
 func (s slow) Call(ctx context.Context, operation string, req, resp any) error {

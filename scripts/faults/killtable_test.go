@@ -14,11 +14,11 @@ import (
 	"fleet/node/ssm"
 )
 
-// cell is a step at which a process is ended, and where that is noticed.
+// cell is one test case: a failpoint at which a process is killed, and the host that reaches it.
 type cell struct {
 	point    failpoint.Point
 	onLeader bool
-	agent    []string // final states of the host, if it is the one that is ended
+	agent    []string // allowed final states if the target host is the one killed
 }
 
 var (
@@ -39,9 +39,8 @@ var (
 	}
 )
 
-// judge waits for the end of a command and checks what it came to on the host that
-// was ended, and on the others. It gives the state of the former, and how many ran
-// it more than once.
+// judge waits for a command to finish and checks its states on the killed host and the others.
+// It returns the killed host's state and the number of hosts that ran it more than once.
 func (f *processes) judge(name string, id fleet.CommandID, victim *host, its, others []string) (state string, doubles int) {
 	f.t.Helper()
 	for node, s := range f.ended(id) {
@@ -60,12 +59,11 @@ func (f *processes) judge(name string, id fleet.CommandID, victim *host, its, ot
 	return state, doubles
 }
 
-// TestKillTable ends FLEET_KILLS processes (3 by default) with SIGKILL in each
-// cell: at exactly one step in the life of a command, and each of the leader and
-// a host. With -short, one in a few cells.
+// TestKillTable sends SIGKILL to the leader or a target at each failpoint of a command's
+// lifecycle, FLEET_KILLS times per cell (3 by default). With -short it runs a sample.
 //
-// The steps of S15, when a journal forgets, come two days after a command: they
-// are in the bubble alone.
+// The S15 failpoints (journal expiry) occur two days after a command, so only the simulation
+// covers them.
 func TestKillTable(t *testing.T) {
 	seed := seedOf(t)
 	f := start(t, 3, 2)
@@ -120,15 +118,15 @@ func TestKillTable(t *testing.T) {
 			}
 		}
 	}
-	// Nothing is left that wakes up later.
+	// Wait to detect delayed duplicate runs.
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
 	<-ctx.Done()
-	t.Logf("%d processes ended: %d double runs, 0 rows without an end, who was ended says %v, in %s", killed, doubles, states, time.Since(began).Round(time.Second))
+	t.Logf("%d processes killed: %d double runs, 0 unfinished invocations, states on killed hosts %v, in %s", killed, doubles, states, time.Since(began).Round(time.Second))
 }
 
-// relayCells are where a host that carries a command to others is ended; what comes
-// of its own part is what its journal says.
+// relayCells are the failpoints at which a relay is killed. Its journal determines the outcome
+// of its own invocation.
 var relayCells = []cell{
 	{point: failpoint.Relay, agent: once}, {point: failpoint.Relayed, agent: any3},
 	{point: failpoint.Arrived, agent: once}, {point: failpoint.Accept, agent: once}, {point: failpoint.Accepted, agent: once},
@@ -140,9 +138,9 @@ var relayCells = []cell{
 	{point: failpoint.Acknowledge, agent: once}, {point: failpoint.Known, agent: once},
 }
 
-// relay finds a host that carries commands to others and is no voter. A leader uses
-// as relays only hosts that it has dialled, which takes it up to a minute, and for
-// five minutes none that failed: where none but voters are left, another one leads.
+// relay finds a relay that is not a voter. A leader only uses hosts that it has dialed, which
+// takes up to a minute, and avoids failed relays for five minutes. If only voters remain,
+// relay forces a leader change.
 func (f *processes) relay(voters int) (relay *host) {
 	f.t.Helper()
 	next := time.Now().Add(30 * time.Second)
@@ -169,11 +167,11 @@ func (f *processes) relay(voters int) (relay *host) {
 	return relay
 }
 
-// TestKillTableRelay ends FLEET_KILLS relays (3 by default) with SIGKILL at each step
-// of a command that travels through them. With -short, at one in a few steps.
+// TestKillTableRelay sends SIGKILL to a relay at each of its failpoints, FLEET_KILLS times (3
+// by default). With -short it runs a sample.
 func TestKillTableRelay(t *testing.T) {
 	seed := seedOf(t)
-	// Ten targets have four relays: one of them is no voter.
+	// Ten targets need four relays, so at least one is not a voter.
 	f := prepare(t, 10)
 	f.direct = 3
 	f.found(3)
@@ -194,7 +192,7 @@ func TestKillTableRelay(t *testing.T) {
 				on.trap(c.point, victim)
 				id := f.order("0.3")
 				if !victim.endsWithin(20 * time.Second) {
-					// A leader that has blamed a relay lets it be for a while.
+					// The leader temporarily avoids a relay that has failed.
 					if try == 10 {
 						t.Fatalf("%s: the point was not reached", name)
 					}
@@ -212,5 +210,5 @@ func TestKillTableRelay(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d relays ended: %d double runs, 0 rows without an end, who was ended says %v, in %s", killed, doubles, states, time.Since(began).Round(time.Second))
+	t.Logf("%d relays killed: %d double runs, 0 unfinished invocations, states on killed relays %v, in %s", killed, doubles, states, time.Since(began).Round(time.Second))
 }

@@ -13,28 +13,28 @@ import (
 	"fleet/node/ssm"
 )
 
-// Caller does one operation of the API: an api/client.Client.
+// Caller calls the API. It is implemented by api/client.Client.
 type Caller interface {
 	Call(ctx context.Context, operation string, req, resp any) error
 	Define(ctx context.Context, typ string, changes []client.Change) ([]fleet.DefinedItem, error)
 }
 
-// Keys is what clients work on.
+// Keys selects the objects that clients read and write.
 type Keys struct {
-	Node    fleet.NodeID // whose labels and name they change
+	Node    fleet.NodeID // node whose labels and name are changed
 	Labels  int          // how many labels
 	Targets int          // how many saved targets
 }
 
-// Work lets one client do operations until ctx ends: labels, saved targets, a
-// node's name, activations, parameters. It counts those that were answered in done.
+// Work runs random operations on labels, saved targets, a node's name, activations and a
+// parameter until ctx is done. It counts those with a known outcome in done.
 func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand.Rand, done *atomic.Int64) {
 	p := r.Process()
 	made := 0
-	seen := "" // of the parameter
+	seen := "" // last value read from the parameter
 	var activation fleet.ActivationID
 	for ctx.Err() == nil {
-		value := fmt.Sprintf("v%d", r.next.Add(1)) // of a write; every one is another
+		value := fmt.Sprintf("v%d", r.next.Add(1)) // unique value for each write
 		verb := []Verb{Read, Read, Write, Write, Delete}[seed.IntN(5)]
 		var res Result
 		switch n := seed.IntN(12); {
@@ -55,7 +55,7 @@ func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand
 			activation = activate(ctx, p, c, value)
 		case activation != "":
 			if res = permission(ctx, p, c, activation, verb); verb == Delete {
-				activation = "" // however it ended
+				activation = "" // regardless of the outcome
 			}
 		}
 		if !res.Unknown {
@@ -64,7 +64,8 @@ func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand
 	}
 }
 
-// ask does one operation. An error that says what is so is an answer.
+// call performs one operation. NotFound is a definite result; after any other error the
+// outcome is unknown.
 func ask(ctx context.Context, c Caller, operation string, req, resp any) Result {
 	err := c.Call(ctx, operation, req, resp)
 	switch fleet.KindOf(err) {
@@ -114,7 +115,7 @@ func target(ctx context.Context, p *Process, c Caller, name string, verb Verb, v
 	})
 }
 
-// name renames a node; there is no node without a name, so Delete writes too.
+// name reads or changes a node's name. A name cannot be deleted, so Delete becomes Write.
 func name(ctx context.Context, p *Process, c Caller, node fleet.NodeID, verb Verb, value string) Result {
 	if verb != Read {
 		verb = Write
@@ -147,7 +148,7 @@ func parameter(ctx context.Context, p *Process, c Caller) Result {
 	})
 }
 
-// setParameter makes the version after the one that the client saw.
+// setParameter writes the parameter with compare-and-swap on the last seen version.
 func setParameter(ctx context.Context, p *Process, c Caller, seen, value string) Result {
 	version := uint32(0)
 	fmt.Sscan(seen, &version) //nolint:errcheck // there was none
@@ -172,7 +173,7 @@ func activate(ctx context.Context, p *Process, c Caller, value string) (id fleet
 	return id
 }
 
-// permission reads or deletes an activation; what it is never changes.
+// useActivation reads or deletes an activation. Activations are immutable, so Write becomes Read.
 func permission(ctx context.Context, p *Process, c Caller, id fleet.ActivationID, verb Verb) Result {
 	if verb == Write {
 		verb = Read
@@ -191,8 +192,7 @@ func permission(ctx context.Context, p *Process, c Caller, id fleet.ActivationID
 	})
 }
 
-// Settle reads every key once more, when the faults are over: what
-// was acknowledged and lost shows at the latest here.
+// Settle reads every key after the faults have ended, to expose lost acknowledged writes.
 func (r *Recorder) Settle(ctx context.Context, c Caller, keys Keys) {
 	p := r.Process()
 	for i := range keys.Labels {

@@ -1,12 +1,10 @@
-// Package history watches what clients of a fleet were told while somebody
-// breaks it, and says whether it can have been so: whether there is one order of
-// all operations in which each took effect between its call and its answer
-// (linearizability, by porcupine, key by key).
+// Package history records client operations during fault injection, and checks each key's
+// history for linearizability with porcupine.
 //
-// What an operation that failed did is not known: it may take effect at any
-// time after its call, or never. So its number is never used again, every value
-// is written once, and it stays open to the end of the history. A refusal that
-// says what is so (there is no such thing to delete) is an answer like another.
+// A failed operation has an unknown outcome: it may take effect at any later time, or never.
+// It therefore stays pending until the end of the history, its client ID is retired, and every
+// written value is unique. A definite rejection, such as deleting a missing key, is an
+// ordinary result.
 package history
 
 import (
@@ -28,38 +26,37 @@ type Verb string
 const (
 	Read   Verb = "read"
 	Write  Verb = "write"
-	Delete Verb = "delete" // absent before: an error, where Strict says so
-	Swap   Verb = "swap"   // a write that is refused unless Expect is there
+	Delete Verb = "delete" // fails for a missing key if Op.Strict is set
+	Swap   Verb = "swap"   // compare-and-swap against Op.Expect
 )
 
 // Op is one operation.
 type Op struct {
 	Key    string
 	Verb   Verb
-	Value  string // of a write
-	Expect string // of a swap
-	Strict bool   // deleting what is not there is refused
+	Value  string // value to write
+	Expect string // expected old value, for Swap
+	Strict bool   // deleting a missing key is an error
 }
 
-// Result is what a client was told. Of an operation whose outcome is not known
-// it is the zero value with Unknown.
+// Result is the response that a client received. If the outcome is unknown, only Unknown is set.
 type Result struct {
-	Value   string // of a read; "" when the key is absent
-	Absent  bool   // a strict delete found nothing, a swap something else
+	Value   string // value read; "" if the key is absent
+	Absent  bool   // a strict delete found no key, or a swap found another value
 	Unknown bool
 }
 
 // Recorder records a history. It may be used concurrently.
 type Recorder struct {
-	clock atomic.Int64 // orders calls and answers as they happened
-	next  atomic.Int64 // client numbers for what follows an unknown outcome
+	clock atomic.Int64 // logical clock that orders calls and responses
+	next  atomic.Int64 // counter for client IDs and unique values
 
 	mu      sync.Mutex // guards what follows
 	ops     []porcupine.Operation
 	unknown int
 }
 
-// Process is one client: it does one thing at a time.
+// Process is one sequential client.
 type Process struct {
 	r  *Recorder
 	id int64
@@ -87,8 +84,8 @@ func (p *Process) Do(op Op, do func() Result) Result {
 	return res
 }
 
-// Made records that a key came into being with a value: for keys whose name is
-// part of the answer, so that it is not known of those that failed.
+// Created records the creation of a key whose name is assigned by the server. Failed creations
+// are only counted, since their key is unknown.
 func (p *Process) Made(make func() (key, value string, ok bool)) {
 	call := p.r.clock.Add(1)
 	key, value, ok := make()
@@ -108,8 +105,8 @@ func (p *Process) Made(make func() (key, value string, ok bool)) {
 // Verdict is what the check found.
 type Verdict struct {
 	Operations, Unknown, Keys int
-	Illegal                   []string // keys whose history cannot have been
-	Undecided                 []string // keys for which there was no time
+	Illegal                   []string // keys whose history is not linearizable
+	Undecided                 []string // keys whose check timed out
 	Took                      time.Duration
 }
 
@@ -118,7 +115,7 @@ func (v Verdict) String() string {
 		v.Operations, v.Keys, v.Unknown, len(v.Illegal), len(v.Undecided), v.Took.Round(time.Millisecond))
 }
 
-// Check decides the history so far; limit is for each key.
+// Check checks the history so far for linearizability. limit is the timeout per key.
 func (r *Recorder) Check(limit time.Duration) Verdict {
 	r.mu.Lock()
 	ops := slices.Clone(r.ops)
@@ -144,7 +141,7 @@ func (r *Recorder) Check(limit time.Duration) Verdict {
 	return v
 }
 
-// Of is the history of a key, for a person, in order of the calls.
+// Of formats the history of a key for debugging.
 func (r *Recorder) Of(key string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,7 +158,7 @@ func (r *Recorder) Of(key string) string {
 	return lines.String()
 }
 
-// register is what a key is: a value or nothing.
+// register models a key as a register that holds a value or is empty.
 var register = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, input, output any) (bool, any) {

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// TestCheck holds that a legal history passes and that each way to be wrong is
-// found: a check that cannot fail proves nothing.
+// TestCheck checks that a linearizable history passes and that each kind of violation is detected.
 func TestCheck(t *testing.T) {
 	type event struct {
 		op  Op
@@ -53,7 +52,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// Two operations at once may have happened in either order.
+// Concurrent operations may take effect in either order.
 func TestConcurrent(t *testing.T) {
 	var rec Recorder
 	a, b := rec.Process(), rec.Process()

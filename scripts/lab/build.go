@@ -15,13 +15,12 @@ import (
 	"testing"
 )
 
-// clockFile, on a host, holds the seconds by which fleet's clock is wrong.
+// clockFile holds a host's clock skew in seconds.
 const clockFile = "/run/lab/clock"
 
-// clockSource is added to package time. The file is read before anything else
-// runs and ten times a second from then on, never by Now itself: the runtime
-// calls that where no system call is allowed (sendTime). Without the file the
-// clock is right.
+// clockSource is added to package time. It reads clockFile at startup and then ten times a
+// second. Now cannot read it, because the runtime calls Now where system calls are forbidden
+// (sendTime). Without the file there is no skew.
 const clockSource = `package time
 
 import "sync/atomic"
@@ -72,13 +71,12 @@ const (
 
 var built = struct {
 	sync.Mutex
-	path map[bool]string // with clocks or not -> binary, once in a process
+	path map[bool]string // binaries built by this process, by the clocks option
 }{path: map[bool]string{}}
 
-// Build is the path of a fleet built from this tree, as "make build" builds it;
-// with clocks, one whose time.Now adds the seconds of a file. Builds are cached
-// by Go, and the binary lies in Go's idea of a cache directory. LAB_BINARY names
-// another one to test, as a package installed it; it has no clocks.
+// Build builds fleet from this tree as "make build" does, and returns its path in the user's
+// cache directory. With clocks, time.Now adds the skew in clockFile. LAB_BINARY selects a
+// prebuilt binary instead, which does not support clock skew.
 func Build(t testing.TB, clocks bool) string {
 	t.Helper()
 	if p := os.Getenv("LAB_BINARY"); p != "" && !clocks {
@@ -128,7 +126,7 @@ func build(clocks bool) (string, error) {
 	return target, nil
 }
 
-// clockOverlay writes the changed package time and the file that names it.
+// clockOverlay writes the patched package time and its build overlay file.
 func clockOverlay(dir string) (string, error) {
 	goroot, err := goOutput("", "env", "GOROOT")
 	if err != nil {
@@ -140,7 +138,7 @@ func clockOverlay(dir string) (string, error) {
 		return "", err
 	}
 	if n := bytes.Count(source, []byte(clockBefore)); n != 1 {
-		return "", fmt.Errorf("%s: time.Now is not as the lab knows it (%d places to change): see clockBefore in scripts/lab/build.go", original, n)
+		return "", fmt.Errorf("%s: cannot patch time.Now (%d matches): update clockBefore in scripts/lab/build.go", original, n)
 	}
 	changed := filepath.Join(dir, "time.go")
 	added := filepath.Join(dir, "lab_clock.go")

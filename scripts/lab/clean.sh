@@ -1,9 +1,8 @@
 #!/bin/sh
-# Removes what a lab made: its processes (found by its control groups, never by
-# a name), with them its namespaces and mounts, then the groups themselves and
-# its directory. Nothing outside of them is touched. Labs call it themselves:
-# there is no other way to end one, so what cleans up after a failure is what
-# cleans up every time.
+# Removes a lab: its processes (found by cgroup, never by name), and with them its
+# namespaces and mounts, then its cgroups and its directory. Nothing else is touched.
+# Every lab is removed by this script, so cleanup after a failure uses the same code as
+# normal cleanup.
 #
 #   clean.sh NAME             remove one lab
 #   clean.sh --on-eof NAME    wait for the end of the standard input, then remove it
@@ -28,23 +27,22 @@ remove() { # remove NAME
 	$PREFIX[0-9]*-[0-9]*) ;;
 	*) echo "clean.sh: $1 is not the name of a lab" >&2; return 1 ;;
 	esac
-	# A process that forks is caught in a later round: its children are born
-	# into its groups. The first to die are the hosts' first processes, and
-	# with each of them its whole process namespace.
+	# Forked children inherit the cgroups and are killed in a later round. The hosts' init
+	# processes die first, each with its whole PID namespace.
 	tries=0
 	while pids=$(procs "$1") && [ -n "$pids" ]; do
-		# One that has ended since is no failure.
+		# A process may have exited already.
 		kill -9 $pids 2>/dev/null
 		tries=$((tries + 1))
 		if [ $tries -gt 200 ]; then
-			echo "clean.sh: $1: these processes do not end:" $pids >&2
+			echo "clean.sh: $1: cannot kill these processes:" $pids >&2
 			return 1
 		fi
 		sleep 0.05
 	done
 	tries=0
 	while g=$(groups "$1") && [ -n "$g" ]; do
-		# Busy for a moment while the last process is taken off.
+		# A cgroup stays busy briefly after its last process exits.
 		find $g -depth -type d -exec rmdir {} + 2>/dev/null
 		tries=$((tries + 1))
 		if [ $tries -gt 200 ]; then
@@ -56,7 +54,7 @@ remove() { # remove NAME
 	rm -rf "/run/$1"
 }
 
-every() { # every lab that has left something
+every() { # list all labs that still have resources
 	{
 		find /run -maxdepth 1 -type d -name "$PREFIX[0-9]*-[0-9]*" 2>/dev/null
 		groups "$PREFIX[0-9]*-[0-9]*"

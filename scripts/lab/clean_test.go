@@ -17,12 +17,10 @@ import (
 	"fleet/scripts/lab"
 )
 
-// victim is the environment variable that makes TestVictim play the test that
-// dies; its value is how.
+// victim is the environment variable that enables TestVictim and selects how it dies.
 const victim = "LAB_VICTIM"
 
-// TestVictim is no test of its own: TestNothingIsLeft runs it in a process and
-// looks at what remains.
+// TestVictim is a helper that TestNothingIsLeft runs in a subprocess.
 func TestVictim(t *testing.T) {
 	how := os.Getenv(victim)
 	if how == "" {
@@ -43,7 +41,7 @@ func TestVictim(t *testing.T) {
 		t.Fatal("the test fails")
 	case "end":
 	default:
-		select {} // until it is ended from outside
+		select {} // wait to be killed
 	}
 }
 
@@ -68,9 +66,8 @@ func TestNothingIsLeft(t *testing.T) {
 			name, cmd := startVictim(t, tt.how)
 			spaces := namespaces(t, name)
 			if tt.how == "wait" && len(spaces) < 10 {
-				// Two hosts of six and a world of three, those of systemd's
-				// services aside.
-				t.Fatalf("the lab has namespaces %v: it is not what this test thinks", spaces)
+				// Expect six namespaces for each of two hosts and three outer ones, not counting systemd's services.
+				t.Fatalf("unexpected lab namespaces: %v", spaces)
 			}
 			if tt.sig != 0 {
 				if err := cmd.Process.Signal(tt.sig); err != nil {
@@ -83,8 +80,8 @@ func TestNothingIsLeft(t *testing.T) {
 	}
 }
 
-// When test and cleaner are killed at once, "make lab-clean" removes the rest,
-// and leaves alone what runs.
+// If both the test and its cleanup process are killed, "make lab-clean" removes their lab but
+// no running one.
 func TestLabClean(t *testing.T) {
 	running := lab.New(t, lab.Options{Hosts: 1})
 	name, cmd := startVictim(t, "wait")
@@ -114,7 +111,7 @@ func TestLabClean(t *testing.T) {
 	running.Hosts()[0].Run("true").OK()
 }
 
-// startVictim runs TestVictim in a process until its lab stands.
+// startVictim starts TestVictim in a subprocess and waits until its lab is ready.
 func startVictim(t *testing.T, how string) (name string, cmd *exec.Cmd) {
 	t.Helper()
 	cmd = exec.Command(os.Args[0], "-test.run=^TestVictim$")
@@ -131,7 +128,7 @@ func startVictim(t *testing.T, how string) (name string, cmd *exec.Cmd) {
 	for lines.Scan() {
 		if n, ok := strings.CutPrefix(lines.Text(), "lab "); ok {
 			go func() {
-				for lines.Scan() { // so that it does not wait for a reader
+				for lines.Scan() { // drain the output so that the subprocess does not block
 				}
 			}()
 			return n, cmd
@@ -152,7 +149,7 @@ func procDirs(t *testing.T) []string {
 
 var kinds = []string{"mnt", "net", "pid", "uts", "ipc", "cgroup"}
 
-// namespaces are those that only processes of the lab are in.
+// namespaces returns the namespaces used only by the lab's processes.
 func namespaces(t *testing.T, name string) map[string]bool {
 	t.Helper()
 	ours := map[string]bool{}
@@ -178,11 +175,11 @@ func namespaces(t *testing.T, name string) map[string]bool {
 	return found
 }
 
-// gone waits until nothing of a lab is left and fails with what is.
+// gone waits until a lab is fully removed, or fails with a list of leftovers.
 func gone(t *testing.T, name string, spaces map[string]bool) {
 	t.Helper()
 	var left []string
-	end := time.Now().Add(2 * time.Minute) // a busy machine takes its time to end processes
+	end := time.Now().Add(2 * time.Minute) // killing processes is slow on a busy machine
 	for tick := time.NewTicker(100 * time.Millisecond); ; <-tick.C {
 		if left = leftovers(t, name, spaces); len(left) == 0 {
 			tick.Stop()

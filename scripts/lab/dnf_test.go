@@ -15,8 +15,7 @@ import (
 //go:embed testdata/rpms.sh
 var rpmsScript string
 
-// TestPatchDnf installs with the real dnf, on a host whose packages are rpm's, what a
-// repository offers that the test makes, with advisories.
+// TestPatchDnf patches an rpm-based host with the real dnf, from a test repository with advisories.
 func TestPatchDnf(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "dnf", "rpmbuild", "createrepo_c")
@@ -29,7 +28,7 @@ func TestPatchDnf(t *testing.T) {
 	h.CopyTo(p.desk, credential)
 	h.RunIn(lab.Input{Limit: 5 * time.Minute}, "sh", "/root/rpms.sh", "updates").OK()
 
-	// What is offered is what dnf says, with its advisories.
+	// The scan must match dnf's own list of updates and advisories.
 	scan := p.do(0, "scan", "host1")
 	p.same("offered", scan.states("host1"), map[string]string{
 		"critical": "Missing", "secure": "Missing", "fresh": "InstalledOther", "mended": "Missing", "plain": "InstalledOther", "rejected": "Missing",
@@ -61,7 +60,7 @@ func TestPatchDnf(t *testing.T) {
 	h.Sh("grep -q 'by hand' /etc/lab-asks.conf && test -e /etc/lab-asks.conf.rpmnew").OK()
 }
 
-// A shell script of an rpm fails, and another cuts the power.
+// One rpm scriptlet fails, and another is interrupted by a power cut.
 func TestPatchDnfScripts(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "dnf", "rpmbuild", "createrepo_c")

@@ -13,13 +13,13 @@ import (
 	"time"
 )
 
-// CutOneWay loses what from sends to to. The other direction is untouched.
+// CutOneWay drops traffic from one host to another, but not the reverse.
 func (l *Lab) CutOneWay(from, to *Host) {
 	l.t.Helper()
 	l.cut("add", [2]*Host{from, to})
 }
 
-// Cut loses everything between two hosts, both ways.
+// Cut drops traffic between two hosts in both directions.
 func (l *Lab) Cut(a, b *Host) {
 	l.t.Helper()
 	l.cut("add", [2]*Host{a, b}, [2]*Host{b, a})
@@ -48,17 +48,15 @@ func (l *Lab) Split(a, b []*Host) {
 	l.cut("add", pairs...)
 }
 
-// Join mends what Cut, CutOneWay, Isolate or Split cut between two hosts.
+// Join restores traffic between two hosts after Cut, CutOneWay, Isolate or Split.
 func (l *Lab) Join(a, b *Host) {
 	l.t.Helper()
-	// Deleting what is not in the set is an error of nft's; adding it first
-	// in the same transaction is not.
+	// Add the elements first, because nft fails to delete missing ones.
 	l.cut("add", [2]*Host{a, b}, [2]*Host{b, a})
 	l.cut("delete", [2]*Host{a, b}, [2]*Host{b, a})
 }
 
-// Heal mends all cables that were cut. Firewalls of hosts, slow cables and full
-// disks stay.
+// Heal removes all partitions. It does not undo host firewalls, throttling or full disks.
 func (l *Lab) Heal() {
 	l.t.Helper()
 	l.inWorld("flush set bridge lab cut\n", "nft", "-f", "-")
@@ -75,7 +73,7 @@ func (l *Lab) cut(verb string, pairs ...[2]*Host) {
 	}
 }
 
-// firewall is a host's own: DropInbound and ClosePort write it.
+// firewall is the host's nftables template for DropInbound and ClosePort.
 const firewall = `
 table inet firewall
 delete table inet firewall
@@ -90,15 +88,15 @@ table inet firewall {
 }
 `
 
-// DropInbound gives the host a firewall that lets in only answers to what the
-// host itself began, as behind NAT or on a laptop. It replaces ClosePort.
+// DropInbound installs a firewall that allows only outbound connections, as behind NAT or on a
+// laptop. It replaces ClosePort.
 func (h *Host) DropInbound() {
 	h.lab.t.Helper()
 	h.RunIn(Input{Stdin: fmt.Sprintf(firewall, "drop")}, "nft", "-f", "-").OK()
 }
 
-// ClosePort gives the host a firewall that drops what arrives for these ports,
-// TCP and UDP, without a word. It replaces DropInbound.
+// ClosePort installs a firewall that silently drops TCP and UDP to these ports. It replaces
+// DropInbound.
 func (h *Host) ClosePort(ports ...int) {
 	h.lab.t.Helper()
 	var list []string
@@ -109,32 +107,31 @@ func (h *Host) ClosePort(ports ...int) {
 	h.RunIn(Input{Stdin: fmt.Sprintf(firewall, rule)}, "nft", "-f", "-").OK()
 }
 
-// OpenFirewall takes the host's firewall away.
+// OpenFirewall removes the host's firewall.
 func (h *Host) OpenFirewall() {
 	h.lab.t.Helper()
 	h.RunIn(Input{Stdin: "table inet firewall\ndelete table inet firewall\n"}, "nft", "-f", "-").OK()
 }
 
-// Rate is bits in a second.
+// Rate is a bandwidth in bits per second.
 type Rate int64
 
-// Rates of cables.
+// Bandwidth units.
 const (
 	Kbit Rate = 1000
 	Mbit      = 1000 * Kbit
 )
 
-// Slow limits the host's cable in both directions. 0 is as fast as it goes.
+// Slow limits the host's bandwidth in both directions. 0 removes the limit.
 func (h *Host) Slow(rate Rate) {
 	h.lab.t.Helper()
 	if rate == 0 {
-		// Nothing to take away is no failure.
+		// Ignore errors, since there may be no limit to remove.
 		h.Run("tc", "qdisc", "del", "dev", "eth0", "root")
 		h.lab.inWorld("", "sh", "-c", `tc qdisc del dev "$1" root 2>/dev/null || true`, "sh", h.name)
 		return
 	}
-	// A bucket of at least one large packet: veth cables carry segments of
-	// 64 KiB, which a smaller bucket would never let through.
+	// The burst must exceed veth's 64 KiB segments, or they would never pass.
 	bucket := []string{"root", "tbf", "rate", fmt.Sprintf("%dbit", rate), "burst", "70k", "latency", "400ms"}
 	h.Run(append([]string{"tc", "qdisc", "replace", "dev", "eth0"}, bucket...)...).OK()
 	h.lab.inWorld("", append([]string{"tc", "qdisc", "replace", "dev", h.name}, bucket...)...)
@@ -143,8 +140,8 @@ func (h *Host) Slow(rate Rate) {
 // ballast is the file with which FillDisk fills a disk.
 const ballast = ".lab-ballast"
 
-// FillDisk writes into a directory of the host until its disk is full:
-// /var/lib/fleet is a disk of its own (Options.Disk), all else shares one.
+// FillDisk fills the disk that contains dir. /var/lib/fleet is a separate disk (Options.Disk);
+// all other paths share one.
 func (h *Host) FillDisk(dir string) {
 	h.lab.t.Helper()
 	file := path.Join(dir, ballast)
@@ -155,14 +152,13 @@ func (h *Host) FillDisk(dir string) {
 	}
 }
 
-// FreeDisk takes away what FillDisk wrote.
+// FreeDisk undoes FillDisk.
 func (h *Host) FreeDisk(dir string) {
 	h.lab.t.Helper()
 	h.Run("rm", "-f", path.Join(dir, ballast)).OK()
 }
 
-// agents are the processes of fleet that run a host: not what a user types, and
-// not the commands that fleet runs.
+// agents returns the host's agent processes, excluding CLI clients and the commands that fleet runs.
 func (h *Host) agents() []process {
 	h.lab.t.Helper()
 	return h.processes(func(p process) bool {
@@ -185,8 +181,8 @@ func (h *Host) signal(sig syscall.Signal) {
 	}
 }
 
-// Kill ends fleet on the host with SIGKILL. What it was running stays, and a
-// service is started again by systemd.
+// Kill sends SIGKILL to the host's agent. Its commands keep running, and systemd restarts it
+// if it is a service.
 func (h *Host) Kill() {
 	h.lab.t.Helper()
 	old := h.agents()
@@ -206,7 +202,7 @@ func (h *Host) Pause() {
 	h.signal(syscall.SIGSTOP)
 }
 
-// Resume lets fleet go on where Pause stopped it.
+// Resume continues a paused agent (SIGCONT).
 func (h *Host) Resume() {
 	h.lab.t.Helper()
 	h.signal(syscall.SIGCONT)
@@ -215,15 +211,14 @@ func (h *Host) Resume() {
 // Running reports whether fleet runs on the host.
 func (h *Host) Running() bool { return len(h.agents()) > 0 }
 
-// SkewClock sets fleet's wall clock on this host, for the agent and for what is
-// typed there, to the machine's plus d, in whole seconds. Monotonic time, and
-// with it every timeout, goes on. It needs Options.Clocks.
+// SkewClock offsets the wall clock of the host's agent and CLI by d, in whole seconds.
+// Monotonic time and timeouts are unaffected. It requires Options.Clocks.
 func (h *Host) SkewClock(d time.Duration) {
 	h.lab.t.Helper()
 	if !h.lab.opts.Clocks {
 		h.lab.t.Fatal("lab: SkewClock needs Options.Clocks")
 	}
-	// Renamed into place: it is read at any moment.
+	// Replace the file atomically, because it is read concurrently.
 	h.Sh(fmt.Sprintf("echo %d >%s.new && mv %s.new %s", int64(d/time.Second), clockFile, clockFile, clockFile)).OK()
-	<-time.After(200 * time.Millisecond) // fleet looks ten times a second
+	<-time.After(200 * time.Millisecond) // fleet polls the file every 100 ms
 }

@@ -11,8 +11,8 @@ import (
 	"fleet/scripts/lab"
 )
 
-// Faults of fleet's processes, on a fleet of five with three voters. Each part
-// shows that the helper did what it says and that the fleet stood it.
+// TestFaults injects process faults into a fleet of five hosts with three voters. Each subtest
+// checks that the fault took effect and that the fleet survived it.
 func TestFaults(t *testing.T) {
 	t.Parallel()
 	l := lab.New(t, lab.Options{Hosts: 5, Clocks: true})
@@ -59,7 +59,7 @@ func TestFaults(t *testing.T) {
 		agent.WaitLog("agent started")
 		logged(t, agent, -24*time.Hour)
 		last.WaitReady()
-		last.SkewClock(time.Hour) // while it runs
+		last.SkewClock(time.Hour) // while the agent runs
 		agent.Stop()
 		logged(t, agent, time.Hour)
 		last.SkewClock(0)
@@ -70,7 +70,7 @@ func TestFaults(t *testing.T) {
 	t.Run("cut minority", func(t *testing.T) {
 		l.In(t)
 		leader := l.WaitLeader(first, nil, time.Minute)
-		i := 1 // a voter that does not lead, and is not where things are typed
+		i := 1 // a follower other than the host that runs the CLI
 		if leader == h[1] {
 			i = 2
 		}
@@ -96,7 +96,7 @@ func TestFaults(t *testing.T) {
 	})
 }
 
-// A fleet on IPv6 alone.
+// TestFleetOnIPv6 runs an IPv6-only fleet.
 func TestFleetOnIPv6(t *testing.T) {
 	t.Parallel()
 	l := lab.New(t, lab.Options{Hosts: 3, Families: lab.IPv6Only})
@@ -104,7 +104,7 @@ func TestFleetOnIPv6(t *testing.T) {
 	runsOn(t, l.Hosts()[0], l.Hosts())
 }
 
-// Two hosts that nobody can dial take part in everything.
+// Two outbound-only hosts must be fully functional.
 func TestInboundDropped(t *testing.T) {
 	t.Parallel()
 	l := lab.New(t, lab.Options{Hosts: 5})
@@ -122,7 +122,7 @@ func TestInboundDropped(t *testing.T) {
 		t.Errorf("5000 lines of output: %q", out[max(0, len(out)-200):])
 	}
 
-	// What it ran while nobody heard it arrives when it is heard again.
+	// Results produced during a partition arrive after it heals.
 	l.Isolate(deaf[1])
 	l.Wait(deaf[1].Name()+" to be alone", time.Minute, func() bool {
 		s, err := deaf[1].Status()
@@ -132,7 +132,7 @@ func TestInboundDropped(t *testing.T) {
 	deaf[1].WaitReady()
 	runsOn(t, first, h)
 
-	// The leader that it had its connections to goes.
+	// The leader that these hosts are connected to fails.
 	leader := l.WaitLeader(first, nil, time.Minute)
 	asked := first
 	if leader == first {
@@ -146,8 +146,7 @@ func TestInboundDropped(t *testing.T) {
 
 const credential = "/root/.config/fleet/acme"
 
-// runsOn runs a command from one host on others, and wants each to answer with
-// its own name.
+// runsOn runs a command from one host and checks that each target prints its own name.
 func runsOn(t *testing.T, from *lab.Host, on []*lab.Host) {
 	t.Helper()
 	args := []string{"run"}

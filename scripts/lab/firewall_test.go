@@ -99,8 +99,8 @@ func (f *firewalls) unchangedBy(show string, do func()) {
 	}
 }
 
-// common holds for every backend. Ports 22 to 24 are open at its start; afterwards, 23/tcp is
-// open only for desk's IPv4 address.
+// common runs the checks for every backend. Ports 22 to 24 are open at its start; afterwards,
+// 23/tcp is open only for desk's IPv4 address.
 func (f *firewalls) common(backend, show string) {
 	f.expect("22/tcp 23/tcp 24/tcp 23/udp")
 	f.unchangedBy(show, func() {

@@ -12,17 +12,15 @@ import (
 	"fleet/node/fleet"
 )
 
-// RootKey and Token are where Lab.Found keeps the fleet's root key and join
-// token, on the first host and on all.
+// Paths where Lab.Found stores the root key (on the first host) and the join token (on all hosts).
 const (
 	RootKey = "/media/acme.key"
 	Token   = "/root/token"
 )
 
-// Found makes a fleet of all hosts and waits until every host has heard from
-// the quorum. The first hosts vote: 1, 3 or 5. The first host holds the root
-// key and the credential of the only operator. It is what most fault
-// programmes begin with; the first hour itself is typed (TestFirstHour).
+// Found creates a fleet of all hosts and waits until each has reached the quorum. The first 1,
+// 3 or 5 hosts are voters. The first host holds the root key and the only operator's
+// credential. TestFirstHour covers the interactive setup.
 func (l *Lab) Found(voters int) {
 	l.t.Helper()
 	first := l.hosts[0]
@@ -57,7 +55,8 @@ func (h *Host) CollectInventory() {
 	var r Result
 	poll(5*time.Minute, func() bool {
 		r = h.Fleet("inventory", "collect")
-		return !strings.Contains(r.Stdout, "no answer within")
+		// Released binaries print "no answer within".
+		return !strings.Contains(r.Stdout, "no response within") && !strings.Contains(r.Stdout, "no answer within")
 	})
 	r.OK()
 }
@@ -68,11 +67,10 @@ func (h *Host) StartAgent() *Proc {
 	return h.Start("fleet", "agent")
 }
 
-// Status is what the host's agent says about itself; no operator's key is used.
+// Status returns the agent's local status, without using an operator credential.
 func (h *Host) Status() (*fleet.LocalStatus, error) {
 	h.lab.t.Helper()
-	// A home without a credential: the quorum is not asked, so that the
-	// answer does not wait for one that is away.
+	// Without a credential the CLI skips the quorum, which may be unreachable.
 	r := h.RunIn(Input{Env: []string{"HOME=/nonexistent"}}, "fleet", "status", "-o", "json")
 	var s struct{ Host *fleet.LocalStatus }
 	if err := json.Unmarshal([]byte(r.Stdout), &s); err != nil || s.Host == nil {
@@ -81,7 +79,7 @@ func (h *Host) Status() (*fleet.LocalStatus, error) {
 	return s.Host, nil
 }
 
-// WaitReady waits until the host has heard from the quorum.
+// WaitReady waits until the host has reached the quorum.
 func (h *Host) WaitReady() {
 	h.lab.t.Helper()
 	h.lab.waitFor(h.name+" to hear from the quorum", func() bool {
@@ -90,7 +88,7 @@ func (h *Host) WaitReady() {
 	})
 }
 
-// Leader is the host that leads the quorum, as the given host says, or nil.
+// Leader returns the leader according to the given host, or nil.
 func (l *Lab) Leader(asked *Host) *Host {
 	l.t.Helper()
 	r := asked.Fleet("quorum", "ls", "-o", "json", "--timeout", "5s")
@@ -107,7 +105,7 @@ func (l *Lab) Leader(asked *Host) *Host {
 	return nil
 }
 
-// WaitLeader waits until the quorum has a leader other than one that was.
+// WaitLeader waits for a leader other than previous, and returns it.
 func (l *Lab) WaitLeader(asked *Host, not *Host, limit time.Duration) *Host {
 	l.t.Helper()
 	var leader *Host

@@ -19,10 +19,9 @@ import (
 	"fleet/scripts/lab"
 )
 
-// TestHistories cuts cables between real voters, pauses and kills them while
-// clients on every voter put, read and remove saved targets, typed as operators
-// do: with a kernel's network. LAB_FAULTS cuts, seven by default;
-// LAB_SEED repeats a schedule.
+// TestHistories checks linearizability over a real kernel network. It partitions, pauses and
+// kills voters while the CLI on each one writes, reads and deletes saved targets. LAB_FAULTS
+// sets the number of faults (default 7), and LAB_SEED reproduces a schedule.
 func TestHistories(t *testing.T) {
 	t.Parallel()
 	number := func(name string, otherwise uint64) uint64 {
@@ -100,9 +99,9 @@ func TestHistories(t *testing.T) {
 			for _, x := range rest {
 				l.CutOneWay(x, leader)
 			}
-		case 3: // the leader with one of five
+		case 3: // with five voters, isolate the leader and one follower
 			l.Split([]*lab.Host{leader, rest[0]}, rest[1:])
-		case 4: // two sides meet in one voter
+		case 4: // two partitions that overlap in one voter
 			l.Split(rest[:2], append(rest[3:], leader))
 		case 5:
 			for range 8 {
@@ -141,7 +140,7 @@ func TestHistories(t *testing.T) {
 	t.Logf("%d faults on 5 voters: %s; decides again within %s of a fault's end", faults, v, slowest.Round(10*time.Millisecond))
 }
 
-// typed is one operation as somebody types it on a host.
+// runCLI performs and records one operation through a host's CLI.
 func typed(p *history.Process, h *lab.Host, name string, verb history.Verb, value string) history.Result {
 	return p.Do(history.Op{Key: "target " + name, Verb: verb, Value: value, Strict: true}, func() (res history.Result) {
 		args := []string{"target", "show", name, "-o", "json"}

@@ -21,14 +21,14 @@ import (
 type Host struct {
 	lab    *Lab
 	name   string
-	number int // the last part of its addresses: from 1, unless it moved
+	number int // last part of the host's addresses; starts at 1, and Move changes it
 
 	mu    sync.Mutex // guards:
-	cable int        // PID of what started it; 0: it is off
-	count int        // processes started on it, for the names of their logs
+	cable int        // PID of the process that booted the host; 0 if it is off
+	count int        // counter for log file names
 }
 
-// Name is the host's name in the lab and on itself.
+// Name returns the host name.
 func (h *Host) Name() string { return h.name }
 
 // Addresses are the host's addresses, IPv4 before IPv6.
@@ -43,8 +43,8 @@ func (h *Host) Addresses() []string {
 	return list
 }
 
-// Move gives the host addresses that no host had before, as a new lease would: 20
-// above those that it has. One that is off has them when it boots.
+// Move gives the host new addresses, 20 higher, as a new DHCP lease would. A powered-off host
+// gets them at boot.
 func (h *Host) Move() {
 	h.lab.t.Helper()
 	h.number += 20
@@ -65,11 +65,11 @@ func (h *Host) Move() {
 // Address is the first of Addresses.
 func (h *Host) Address() string { return h.Addresses()[0] }
 
-// pid is the host's first process as the machine sees it; 0 while it is off or starts.
+// pid returns the outer PID of the host's init process, or 0 while it is off or booting.
 func (h *Host) pid() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// nsenter, then the shell that holds the cable, then unshare.
+	// The process chain is nsenter, the shell that holds the network namespace, then unshare.
 	first := child(child(child(h.cable)))
 	if _, err := os.Stat(fmt.Sprintf("/proc/%d/root/run/lab/up", first)); err != nil {
 		return 0
@@ -132,7 +132,7 @@ func (h *Host) Boot() {
 	})
 }
 
-// started waits until the host has another first process than before, and can be used.
+// started waits until the host's init PID differs from before and the host is ready.
 func (h *Host) started(before int, check func()) {
 	h.lab.t.Helper()
 	h.lab.waitFor(h.name+" to boot", func() bool {
@@ -148,17 +148,15 @@ func (h *Host) started(before int, check func()) {
 	}
 }
 
-// Restart has the host restart itself, as an administrator would, and waits until it
-// can be used. It needs systemd.
+// Restart reboots the host with "shutdown -r" and waits until it is ready. It requires systemd.
 func (h *Host) Restart() {
 	h.lab.t.Helper()
 	before := h.pid()
-	h.Run("shutdown", "-r", "now") // which may go before it answers
+	h.Run("shutdown", "-r", "now") // may be killed before it returns
 	h.started(before, func() {})
 }
 
-// PowerOff ends all processes of the host at once, as a power cut would. Its
-// disk stays: what was written is there after Boot.
+// PowerOff kills all of the host's processes at once. Its disk persists for the next Boot.
 func (h *Host) PowerOff() {
 	h.lab.t.Helper()
 	first := h.pid()
@@ -170,12 +168,12 @@ func (h *Host) PowerOff() {
 	h.mu.Lock()
 	h.cable = 0
 	h.mu.Unlock()
-	// The cable would go with the namespace, which what is on its way can hold for minutes.
+	// Delete the link explicitly, because traffic in flight can keep the namespace alive for minutes.
 	h.lab.inWorld("", "sh", "-c", `ip link del "$1" 2>/dev/null || true`, "sh", h.name)
 }
 
-// enter is a command on the host, as root in its home directory, with a clean
-// environment, in the host's control groups.
+// enter returns a command that runs on the host as root, in /root, with a clean environment
+// and in the host's cgroups.
 func (h *Host) enter(env []string, args ...string) *exec.Cmd {
 	h.lab.t.Helper()
 	first := h.pid()
@@ -187,13 +185,12 @@ func (h *Host) enter(env []string, args ...string) *exec.Cmd {
 		"env", "-i", "HOME=/root", "USER=root", "LOGNAME=root", "LANG=C.UTF-8", "SHELL=/bin/bash",
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	all = append(all, env...)
-	// In a group of its own: a group with processes has no children with
-	// controllers in version 2.
+	// Use a leaf cgroup: in v2, a group with processes cannot enable controllers for its children.
 	all = append(all, "sh", "-c", `cd /root && exec "$@"`, "sh")
 	return h.lab.inGroups(h.loginGroups(), append(all, args...)...)
 }
 
-// loginGroups are control groups of what is not a service on the host.
+// loginGroups returns the cgroups for the host's processes that are not services.
 func (h *Host) loginGroups() []string {
 	h.lab.t.Helper()
 	list := h.groups()
@@ -209,7 +206,7 @@ func (h *Host) loginGroups() []string {
 // Result is how a command on a host ended.
 type Result struct {
 	Stdout, Stderr string
-	Code           int // exit code; 128 and the signal's number; -1 if it could not be started
+	Code           int // exit code; 128 + signal if killed; -1 if it could not be started
 
 	t    testing.TB
 	host string
@@ -231,7 +228,7 @@ func (r Result) Want(code int) Result {
 	return r
 }
 
-// Has fails the test unless the output or the messages match the expression.
+// Has fails the test unless stdout or stderr matches the expression.
 func (r Result) Has(expression string) Result {
 	r.t.Helper()
 	if !regexp.MustCompile(expression).MatchString(r.Stdout + r.Stderr) {
@@ -240,8 +237,7 @@ func (r Result) Has(expression string) Result {
 	return r
 }
 
-// Run runs a command on the host and waits for its end. It is ended after a
-// minute.
+// Run runs a command on the host with a one-minute timeout.
 func (h *Host) Run(args ...string) Result {
 	h.lab.t.Helper()
 	return h.RunIn(Input{}, args...)
@@ -259,14 +255,14 @@ func (h *Host) Fleet(args ...string) Result {
 	return h.Run(append([]string{"fleet"}, args...)...)
 }
 
-// Input is what a command gets beside its arguments.
+// Input holds a command's stdin, environment and timeout.
 type Input struct {
 	Stdin string
 	Env   []string      // NAME=value, added to the clean environment
-	Limit time.Duration // after which it is killed; default a minute
+	Limit time.Duration // timeout; defaults to one minute
 }
 
-// RunIn is Run with more to say.
+// RunIn is Run with an Input.
 func (h *Host) RunIn(in Input, args ...string) Result {
 	h.lab.t.Helper()
 	return h.run(h.enter(in.Env, args...), in, args)
@@ -284,7 +280,7 @@ func (h *Host) run(cmd *exec.Cmd, in Input, args []string) Result {
 	h.lab.t.Helper()
 	var stdout, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(in.Stdin), &stdout, &stderr
-	// What the command leaves in the background may keep its output open.
+	// Background processes may keep the output open.
 	cmd.WaitDelay = 2 * time.Second
 	r := Result{Code: -1, t: h.lab.t, host: h.name, args: args}
 	ended := h.lab.start(cmd)
@@ -430,7 +426,7 @@ type process struct {
 	args []string
 }
 
-// processes are the host's processes for which keep says yes; all for nil.
+// processes returns the host's processes that match keep, or all if keep is nil.
 func (h *Host) processes(keep func(process) bool) []process {
 	h.lab.t.Helper()
 	seen := map[int]bool{}
@@ -438,7 +434,7 @@ func (h *Host) processes(keep func(process) bool) []process {
 	for _, g := range h.groups() {
 		err := filepath.WalkDir(g, func(path string, d os.DirEntry, err error) error {
 			if err != nil || d.IsDir() || d.Name() != "cgroup.procs" {
-				return nil // a group that went meanwhile has no process
+				return nil // the cgroup was removed
 			}
 			b, err := os.ReadFile(path)
 			if err != nil {

@@ -1,9 +1,9 @@
 #!/bin/sh
-# One host of a lab, from its network cable to its first process. Started by
-# Lab.boot in a new network namespace inside the world's namespaces:
+# Boots one lab host, from its network link to its init process. Host.Boot starts it in a
+# new network namespace inside those of world.sh:
 #
-#   host.sh wire DIR NAME NUMBER FAMILIES DISK INIT    the cable, then new namespaces for
-#   host.sh root ...                                   the root file system and the first process
+#   host.sh wire DIR NAME NUMBER FAMILIES DISK INIT    set up the link, then run "root" in new namespaces
+#   host.sh root ...                                   mount the root file system and start init
 #
 # FAMILIES is 4, 6 or 46, DISK the bytes of /var/lib/fleet, INIT systemd or none.
 set -eu
@@ -13,7 +13,7 @@ disk=$DIR/disks/$NAME
 new=$DIR/disks/$NAME/root
 
 wire() {
-	# Process 1 is the world's: the other end of the cable goes there.
+	# The other end of the link goes to the namespace of PID 1, which is world.sh.
 	ip link add eth0 type veth peer name "$NAME" netns 1
 	nsenter -t 1 -n ip link set "$NAME" master lab0 up
 	ip link set lo up
@@ -33,10 +33,9 @@ wire() {
 	esac
 }
 
-# install makes the disk of a new host: the machine's root below, and on top
-# of it whatever differs. It runs before the disk is in use: what the host must
-# not see of the machine is taken away first (a whiteout in the upper layer; an
-# empty directory made over one later hides all below it).
+# install creates a new host's disk as an overlay on the machine's root. Before the disk
+# is used, it hides the machine's private files with whiteouts in the upper layer. A
+# directory created over a whiteout later also hides everything below it.
 install() {
 	mkdir -p "$disk"
 	mount -t tmpfs -o mode=755,size=1g fleetlab "$disk"
@@ -54,7 +53,7 @@ install() {
 	done
 }
 
-# private is what a host has of its own and never sees of the machine.
+# private lists the machine's paths that are hidden from a host.
 private="etc/fleet etc/ssh etc/ssl/private etc/sudoers.d etc/cron.d etc/systemd/system etc/machine-id
 	var/log var/lib/fleet var/lib/postgresql var/lib/mysql var/lib/docker var/lib/containerd var/lib/systemd
 	var/mail var/spool var/tmp var/backups var/cache/debconf/passwords.dat usr/bin/fleet usr/local/bin"
@@ -69,7 +68,7 @@ overlay() {
 	mount -t overlay fleetlab -o "lowerdir=/,upperdir=$disk/upper,workdir=$disk/work" "$new"
 }
 
-# personalise gives the host what it has of its own.
+# personalise writes the host-specific files.
 personalise() {
 	(
 		cd "$new"
@@ -82,12 +81,11 @@ personalise() {
 		cp "$DIR/hosts" etc/hosts
 		: >etc/resolv.conf
 		: >etc/fstab
-		# Nobody's password of the machine.
+		# Do not expose the machine's password hashes.
 		sed -i -E 's/^([^:]+):[^:]*/\1:*/' etc/shadow
 		cp "$DIR/fleet" usr/local/bin/fleet
 
-		# What a unit would do to the machine it must not do from here, and
-		# what a host without hardware has no use for.
+		# Mask the units that would affect the machine or that need hardware.
 		for unit in dev-hugepages.mount dev-mqueue.mount sys-kernel-debug.mount sys-kernel-tracing.mount \
 			sys-kernel-config.mount sys-fs-fuse-connections.mount systemd-modules-load.service systemd-sysctl.service \
 			systemd-udevd.service systemd-udev-trigger.service systemd-logind.service systemd-timesyncd.service \
@@ -99,7 +97,7 @@ personalise() {
 	)
 }
 
-# kernel mounts what a kernel shows, with what is the machine's read-only.
+# kernel mounts the kernel file systems, with machine-wide settings read-only.
 kernel() {
 	mount -t proc proc "$new/proc"
 	for p in sys sysrq-trigger; do
@@ -114,7 +112,7 @@ kernel() {
 		mount -t "$type" ${options:+-o "$options"} cgroup "$new$at"
 	done <"$DIR/hierarchies"
 	mount -o remount,bind,ro "$new/sys"
-	# By these programs know that the host was started anew.
+	# Programs use these values to detect a reboot.
 	cat /proc/sys/kernel/random/uuid >"$disk/boot"
 	mount --bind "$disk/boot" "$new/proc/sys/kernel/random/boot_id"
 	sed "s/^btime .*/btime $(date +%s)/" /proc/stat >"$disk/stat"
@@ -138,15 +136,15 @@ kernel() {
 	mount -t tmpfs -o mode=1777 tmpfs "$new/tmp"
 }
 
-# drop takes from a host what would reach the machine: its clock, modules,
+# drop removes the capabilities that would let a host affect the machine's clock, modules,
 # hardware and kernel log.
 drop="setpriv --bounding-set=-sys_time,-sys_module,-sys_rawio,-syslog,-wake_alarm --inh-caps=-all"
 
 case $stage in
 wire)
 	wire
-	# The kernel ends a host that restarts itself with SIGHUP (reboot(2) in a process
-	# namespace): it is started again, as a machine would be.
+	# In a PID namespace, reboot(2) terminates init with SIGHUP. Start the host again in that
+	# case.
 	ended=129
 	while [ $ended = 129 ]; do
 		ended=0
@@ -167,7 +165,7 @@ root)
 	umount -l /.old
 	rmdir /.old
 	mount --make-shared /run # as on a real machine; systemd passes credentials to services through it
-	# A new file in the host's own /run says that all of the above is done.
+	# A file in the host's /run signals that setup is complete.
 	: >/run/lab/up
 	if [ "$INIT" = systemd ]; then
 		exec env -i container=fleetlab PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \

@@ -19,10 +19,9 @@ var update = testcheck.Update // rewrites docs/first-hour.md
 
 const hourPage = "../../docs/first-hour.md"
 
-// TestFirstHour types what a new user types in the first hour, on eight hosts
-// with systemd, and makes the usual mistakes. What was typed and answered is
-// docs/first-hour.md: an answer that changed fails here until the page is made
-// again with -update and read.
+// TestFirstHour runs a new user's first commands, including common mistakes, on eight hosts
+// with systemd. The transcript must match docs/first-hour.md. After a change, regenerate that
+// page with -update and review it.
 func TestFirstHour(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "tmux")
@@ -79,7 +78,7 @@ times and other values that vary replaced by examples.`,
 	term.Type("fleet quorum add host2 host3 --root-key /media/usb/acme.key")
 	term.Wait(`\[y/N\]`, time.Minute)
 	term.Type("y")
-	p.screen(term.Wait(`(?s)required to authorise a command.*host1#$`, time.Minute))
+	p.screen(term.Wait(`(?s)required to authorize a command.*host1#$`, time.Minute))
 	p.run(host1, "fleet status", 0)
 
 	p.text(`## Run commands`,
@@ -160,7 +159,7 @@ credential on host2, you can continue from there:`)
 	p.done()
 }
 
-// page is what docs/first-hour.md will be.
+// page builds the content of docs/first-hour.md.
 type page struct {
 	t      *testing.T
 	l      *lab.Lab
@@ -190,8 +189,7 @@ func (p *page) fence() {
 	}
 }
 
-// run types a line on a host. What it answers is as a user sees it who has no
-// colours.
+// run runs a command line on a host and records its output without colors.
 func (p *page) run(h *lab.Host, line string, code int) string {
 	p.t.Helper()
 	start := time.Now()
@@ -212,7 +210,7 @@ func (p *page) run(h *lab.Host, line string, code int) string {
 	return r.Stdout
 }
 
-// screen shows what is in a terminal, without the prompt that waits there.
+// screen records a terminal's content, without the final prompt.
 func (p *page) screen(text string) {
 	p.t.Log(text)
 	p.fence()
@@ -240,7 +238,7 @@ func (p *page) done() {
 		p.t.Fatal(err)
 	}
 	if got != string(want) {
-		p.t.Errorf("docs/first-hour.md is not what was seen; if it should be, -update it.\n%s", difference(got))
+		p.t.Errorf("docs/first-hour.md differs from the transcript; run with -update if the change is intended.\n%s", difference(got))
 	}
 }
 
@@ -260,8 +258,7 @@ var replaced = []struct {
 	{regexp.MustCompile(`\b[0-9a-f]{32}\b`), "0123456789abcdef0123456789abcdef"},
 }
 
-// numbered are replaced by numbers in the order in which they appear, so that
-// it is still seen which are the same.
+// numbered lists the values that are replaced by sequence numbers, so that equal values stay equal.
 var numbered = []struct {
 	what *regexp.Regexp
 	by   string
@@ -271,7 +268,7 @@ var numbered = []struct {
 	{regexp.MustCompile(`\b([0-9a-f]{4}-){7}[0-9a-f]{4}\b`), "0000-0000-0000-0000-0000-0000-0000-%04x"},
 }
 
-// tidy replaces what differs from run to run in the answer to one command.
+// tidy normalizes the values in one command's output that vary between runs.
 func tidy(s string) string {
 	for _, r := range replaced {
 		s = r.what.ReplaceAllString(s, r.by)
@@ -282,7 +279,7 @@ func tidy(s string) string {
 	return align(s)
 }
 
-// number replaces what has to be the same all over the page.
+// number replaces the values in numbered consistently across the page.
 func number(s string) string {
 	for _, r := range numbered {
 		seen := map[string]string{}
@@ -298,7 +295,7 @@ func number(s string) string {
 
 var gap = regexp.MustCompile(` {2,}`)
 
-// align lays out tables again: what was replaced may have been wider.
+// align realigns tables after replacements have changed column widths.
 func align(s string) string {
 	lines := strings.Split(s, "\n")
 	for i := 0; i < len(lines); {
@@ -341,7 +338,7 @@ func swapRoles(s string) string {
 	return strings.Join(lines, "\n")
 }
 
-// difference shows what differs between the page and what was seen.
+// difference returns a diff of the stored page and the transcript.
 func difference(got string) string {
 	cmd := exec.Command("diff", "-u", hourPage, "-")
 	cmd.Stdin = strings.NewReader(got)

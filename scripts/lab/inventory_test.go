@@ -14,9 +14,9 @@ import (
 	"fleet/scripts/lab"
 )
 
-// TestInventory has the tools of the trade say what the collectors find, and asks one
-// host what others have: a package within ten seconds, and what a host had that is off,
-// with its age. What a host says is its own, whatever name it gives itself.
+// TestInventory compares the collectors with standard system tools, and queries other hosts'
+// inventory. A new package must appear within ten seconds, and an offline host's data is shown
+// with its age. A host cannot report as another by changing its name.
 func TestInventory(t *testing.T) {
 	lab.Require(t, "dpkg-deb")
 	l := lab.New(t, lab.Options{Hosts: 3, Systemd: true})
@@ -24,11 +24,11 @@ func TestInventory(t *testing.T) {
 	asked, host := l.Hosts()[0], l.Hosts()[2]
 	query := func(sql string) []string {
 		lines := strings.Split(strings.TrimSpace(asked.Fleet("query", "-o", "csv", sql).OK().Stdout), "\n")
-		return lines[1:] // below the names of the columns
+		return lines[1:] // skip the header
 	}
 	l.Wait("every host to have told its services", time.Minute, func() bool { return len(query("SELECT DISTINCT node FROM service")) == 3 })
 
-	// Where systemd runs, the collectors are compared with more than elsewhere.
+	// Some collector tests can run only under systemd.
 	collectors := filepath.Join(t.TempDir(), "inventory.test")
 	if out, err := exec.Command("go", "test", "-c", "-vet=off", "-o", collectors, "fleet/node/feature/inventory").CombinedOutput(); err != nil {
 		t.Fatalf("build the tests of the collectors: %v\n%s", err, out)
@@ -69,7 +69,7 @@ func TestInventory(t *testing.T) {
 	l.Wait("the host to be missed", time.Minute, func() bool {
 		r := asked.Fleet("query", "-o", "csv", sample).OK()
 		if !strings.Contains(r.Stdout, want[0]) {
-			t.Fatalf("of a host that is off, fleet query has %q, want %q", r.Stdout, want)
+			t.Fatalf("for an offline host, fleet query returned %q, want %q", r.Stdout, want)
 		}
 		return regexp.MustCompile(`no current data for 1 of 3 hosts: ` + host.Name() + ` \(last reported [0-9]+[sm] ago\)`).MatchString(r.Stderr)
 	})

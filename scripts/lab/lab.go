@@ -32,24 +32,24 @@ var (
 	hostScript []byte
 )
 
-// Families are the address families of the hosts' cables.
+// Families selects the hosts' IP address families.
 type Families string
 
-// The families that Options knows.
+// Values of Options.Families.
 const (
 	Both     Families = "46"
 	IPv4Only Families = "4"
 	IPv6Only Families = "6"
 )
 
-// Options say what lab to build. The zero value of a field is its default.
+// Options configures a lab. Zero values select the defaults.
 type Options struct {
 	Hosts    int      // how many, at most 200; default 3
-	Names    []string // of the first hosts, at most 12 characters; default host1, host2, ...
+	Names    []string // names of the first hosts, at most 12 characters; default host1, host2, ...
 	Families Families // default Both
 
-	// Systemd makes the machine's systemd the first process of each host, so
-	// that services can be installed and started. Else it is an idle shell.
+	// Systemd runs systemd as each host's init process, so that services can be installed.
+	// Otherwise init is an idle shell.
 	Systemd bool
 
 	// Clocks installs a fleet whose clock SkewClock can set. It differs from
@@ -63,13 +63,12 @@ type Options struct {
 	Disk int64
 }
 
-// waitLimit bounds whatever takes moments on an idle machine: it only decides
-// how late a broken lab is noticed.
+// waitLimit is a generous timeout for quick operations. It only affects how soon a broken lab
+// is detected.
 const waitLimit = 60 * time.Second
 
-// Lab is a set of hosts and the cables between them. Its methods fail the test
-// when the lab itself does not work; they are for the test's goroutine and safe
-// in others that the test waits for.
+// Lab is a set of networked hosts. Its methods fail the test on infrastructure errors. Call
+// them from the test's goroutine, or from goroutines that the test waits for.
 type Lab struct {
 	t    testing.TB
 	name string // fleetlab-PID-N
@@ -77,22 +76,21 @@ type Lab struct {
 	opts Options
 
 	groups []string // the lab's directory in every hierarchy
-	world  int      // PID of the world's first process
+	world  int      // PID of the outer namespace's init process
 	hosts  []*Host
 
 	closing sync.Once
-	alive   *os.File // closed, or lost with this process: clean.sh begins
+	alive   *os.File // closing this pipe, or exiting, triggers clean.sh
 	cleaner *exec.Cmd
-	running sync.WaitGroup // whoever waits for a child
+	running sync.WaitGroup // goroutines that wait for child processes
 
 	mu   sync.Mutex // guards:
-	logs []string   // files of output, in order of start
+	logs []string   // log files, in start order
 }
 
 var counter atomic.Int64 // labs of this process
 
-// Require skips the test, or fails it when LAB=1 says that it must run, if this
-// machine cannot build a lab.
+// Require skips the test if this machine cannot run a lab. With LAB=1 it fails the test instead.
 func Require(t testing.TB, tools ...string) {
 	t.Helper()
 	if missing := Missing(tools...); missing != "" {
@@ -103,7 +101,7 @@ func Require(t testing.TB, tools ...string) {
 	}
 }
 
-// Missing says what this machine lacks to build a lab, or nothing.
+// Missing describes the unmet requirements for a lab, or returns "".
 func Missing(tools ...string) string {
 	if os.Geteuid() != 0 {
 		return "the lab needs root: namespaces, mounts and control groups"
@@ -124,7 +122,7 @@ func Missing(tools ...string) string {
 	}
 	for _, dir := range []string{"/etc", "/usr", "/var"} {
 		if mountPoint(dir) {
-			return "the lab lays its hosts over /, and here " + dir + " is a file system of its own"
+			return "the lab uses an overlay of /, but " + dir + " is a separate file system"
 		}
 	}
 	return ""
@@ -180,8 +178,8 @@ func New(t testing.TB, opts Options) *Lab {
 	return l
 }
 
-// found makes the lab's directory and control groups, and starts what will
-// remove them, in this order: nothing is made that nobody would remove.
+// prepare creates the lab's directory and cgroups. It starts the cleanup process before
+// creating the cgroups, so that they cannot leak.
 func (l *Lab) found(binary string) {
 	l.t.Helper()
 	l.check(os.Mkdir(l.dir, 0o700))
@@ -193,8 +191,8 @@ func (l *Lab) found(binary string) {
 
 	r, w, err := os.Pipe()
 	l.check(err)
-	// The script is an argument, because the file goes while it runs. In a
-	// session of its own no Ctrl-C in the test's terminal reaches it.
+	// Pass the script as an argument, because it deletes its own file. A separate session protects
+	// it from Ctrl-C.
 	l.cleaner = exec.Command("/bin/sh", "-c", string(cleanScript), "clean.sh", "--on-eof", l.name)
 	l.cleaner.Stdin, l.cleaner.Stderr, l.cleaner.Dir = r, os.Stderr, "/"
 	l.cleaner.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -219,12 +217,12 @@ func (l *Lab) found(binary string) {
 type hierarchy struct {
 	kind    string // cgroup or cgroup2
 	at      string // where it is mounted
-	options string // that mount it again
+	options string // mount options
 	own     string // directory of the group that this process is in
 }
 
-// hierarchies are those that hosts get: processes can be found, limited and
-// frozen in them. Others need settings before they accept a process (cpuset).
+// hierarchies returns the cgroup hierarchies used to track, limit and freeze the hosts'
+// processes. Others, such as cpuset, would need configuration first.
 func hierarchies() ([]hierarchy, error) {
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
@@ -286,10 +284,10 @@ func (l *Lab) createWorld() {
 	var said bytes.Buffer
 	cmd.Stderr = &said
 	ended := l.start(cmd)
-	l.waitFor("the world", func() bool {
+	l.waitFor("the lab's namespaces", func() bool {
 		select {
 		case <-ended:
-			l.t.Fatalf("lab: the world ended: %s", said.String())
+			l.t.Fatalf("lab: world.sh exited: %s", said.String())
 		default:
 		}
 		_, err := os.Stat(l.path("ready"))
@@ -297,7 +295,7 @@ func (l *Lab) createWorld() {
 	})
 	l.world = child(cmd.Process.Pid)
 	if l.world == 0 {
-		l.t.Fatal("lab: the world's first process was not found")
+		l.t.Fatal("lab: cannot find the process of world.sh")
 	}
 }
 
@@ -310,16 +308,16 @@ func (l *Lab) inGroups(groups []string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// start starts cmd and has it waited for. The channel is closed when it ended.
+// start starts cmd and reaps it in the background. The channel is closed when it exits.
 func (l *Lab) start(cmd *exec.Cmd) <-chan struct{} {
 	l.t.Helper()
-	// Ctrl-C is for the test: it ends the lab in its own order.
+	// Only the test gets Ctrl-C, so that the lab is removed in order.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	l.check(cmd.Start())
 	ended := make(chan struct{})
 	l.running.Go(func() {
 		defer close(ended)
-		_ = cmd.Wait() // how it ended stands in cmd.ProcessState
+		_ = cmd.Wait() // the result is in cmd.ProcessState
 	})
 	return ended
 }
@@ -338,7 +336,7 @@ func child(pid int) int {
 	return 0
 }
 
-// inWorld runs a command in the world's namespaces, in the switch's place.
+// inWorld runs a command in the outer namespaces, which contain the bridge.
 func (l *Lab) inWorld(stdin string, args ...string) {
 	l.t.Helper()
 	cmd := l.inGroups(l.groups, append([]string{"nsenter", "-t", strconv.Itoa(l.world), "-m", "-n", "-p", "--"}, args...)...)
@@ -348,7 +346,7 @@ func (l *Lab) inWorld(stdin string, args ...string) {
 	}
 }
 
-// writeHosts makes the /etc/hosts of all hosts: they know each other by name.
+// writeHosts writes the shared /etc/hosts, so that hosts can resolve each other's names.
 func (l *Lab) writeHosts() {
 	l.t.Helper()
 	var b strings.Builder
@@ -376,18 +374,18 @@ func (l *Lab) Host(name string) *Host {
 	return nil
 }
 
-// Name is the name of the lab: its control groups and directory have it.
+// Name returns the name used for the lab's cgroups and directory.
 func (l *Lab) Name() string { return l.name }
 
-// In makes the lab report to a subtest until that ends. Subtests that share a
-// lab begin with it, and are not parallel.
+// In directs failures to a subtest until it finishes. Subtests that share a lab must call it
+// first, and must not run in parallel.
 func (l *Lab) In(t testing.TB) {
 	outer := l.t
 	l.t = t
 	t.Cleanup(func() { l.t = outer })
 }
 
-// each does something to every host, a few at a time.
+// each calls do for every host, up to four at a time.
 func (l *Lab) each(do func(*Host)) {
 	l.t.Helper()
 	var wg sync.WaitGroup
@@ -401,7 +399,7 @@ func (l *Lab) each(do func(*Host)) {
 	}
 	wg.Wait()
 	if l.t.Failed() {
-		// A Fatal in another goroutine than the test's ends only that one.
+		// Fatal in a worker goroutine does not stop the test's goroutine.
 		l.t.FailNow()
 	}
 }
@@ -463,16 +461,15 @@ func (l *Lab) SaveLogs(dir string) error {
 	return nil
 }
 
-// Close removes the lab. New has arranged for it; calling it earlier is
-// allowed. The logs of a failed test are kept: in LAB_LOGS, or as the last
-// lines of each in the test's output.
+// Close removes the lab. New registers it as a cleanup, but it may be called earlier. After a
+// failure it saves the logs to LAB_LOGS, or prints their last lines.
 func (l *Lab) Close() {
 	l.closing.Do(func() {
 		if l.t.Failed() && l.world != 0 {
 			l.tell()
 		}
 		if l.alive == nil {
-			_ = os.RemoveAll(l.dir) // all there is
+			_ = os.RemoveAll(l.dir) // nothing else was created
 			return
 		}
 		l.alive.Close()
@@ -486,7 +483,7 @@ func (l *Lab) Close() {
 	})
 }
 
-// left are the control groups and the directory, if they are still there.
+// leftovers returns the lab's cgroups and directory if they still exist.
 func (l *Lab) left() (found []string) {
 	for _, p := range append(slices.Clone(l.groups), l.dir) {
 		if _, err := os.Lstat(p); err == nil {
@@ -496,7 +493,7 @@ func (l *Lab) left() (found []string) {
 	return found
 }
 
-// tell shows or keeps the logs of a failed test.
+// reportLogs saves or prints the logs of a failed test.
 func (l *Lab) tell() {
 	if dir := os.Getenv("LAB_LOGS"); dir != "" {
 		dir = filepath.Join(dir, strings.ReplaceAll(l.t.Name(), "/", "_"))

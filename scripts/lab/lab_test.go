@@ -12,15 +12,15 @@ import (
 	"fleet/scripts/lab"
 )
 
-// Each helper of the lab does what it says: what stands on it proves nothing
-// otherwise. One lab serves all parts, because they leave it as they found it.
+// TestHelpers verifies the lab's own helpers, on which the other tests depend. The subtests
+// share one lab and restore its state.
 func TestHelpers(t *testing.T) {
 	lab.Require(t, "dpkg-deb", "tmux")
 	l := lab.New(t, lab.Options{Hosts: 4, Systemd: true, Disk: 16 << 20})
 	h := l.Hosts()
 	a, b, c, d := h[0], h[1], h[2], h[3]
 	installProbe(t, l)
-	// connects succeeds when a connection stands, to every address.
+	// connects reports whether a TCP connection succeeds to each of a host's addresses.
 	connects := func(from, to *lab.Host) (all bool) {
 		all = true
 		for _, address := range to.Addresses() {
@@ -122,7 +122,7 @@ func TestHelpers(t *testing.T) {
 		}
 		b.ClosePort(9998)
 		if !connects(a, b) {
-			t.Error("another port is closed, and this one too")
+			t.Error("closing another port also blocked this one")
 		}
 		b.OpenFirewall()
 	})
@@ -140,7 +140,7 @@ func TestHelpers(t *testing.T) {
 			}
 		}
 		if fast > 2*time.Second {
-			t.Errorf("4 MiB over a whole cable took %v", fast)
+			t.Errorf("4 MiB over an unthrottled link took %v", fast)
 		}
 	})
 	t.Run("full disk", func(t *testing.T) {
@@ -173,7 +173,7 @@ func TestHelpers(t *testing.T) {
 		a.Restart()
 		a.Sh("cat /etc/kept && ! test -e /run/gone").OK()
 		if now := a.Sh("cat /proc/sys/kernel/random/boot_id; grep btime /proc/stat").OK().Stdout; now == boots {
-			t.Errorf("another start is not seen: %s", now)
+			t.Errorf("the reboot was not detected: %s", now)
 		}
 		reach(t, h, nil)
 	})
@@ -197,7 +197,7 @@ func TestHelpers(t *testing.T) {
 		if r := a.RunIn(lab.Input{Limit: 500 * time.Millisecond}, "sleep", "1000"); r.Code != 137 {
 			t.Errorf("a command past its limit: exit code %d, want 137", r.Code)
 		}
-		// Dead at once; gone when the host's first process has collected it.
+		// The process stays a zombie until the host's init reaps it.
 		l.Wait("the killed command to be gone", 30*time.Second, func() bool { return a.Sh("pgrep -x sleep").Code == 1 })
 	})
 }
@@ -215,7 +215,7 @@ func transfer(t *testing.T, from, to *lab.Host, n int) time.Duration {
 	return time.Duration(ms) * time.Millisecond
 }
 
-// Hosts may have one family alone, and no systemd.
+// Hosts work with a single address family and without systemd.
 func TestFamilies(t *testing.T) {
 	for _, f := range []struct {
 		families lab.Families
@@ -236,7 +236,7 @@ func TestFamilies(t *testing.T) {
 	}
 }
 
-// Two labs at once do not meet.
+// Concurrent labs are isolated from each other.
 func TestTwoLabs(t *testing.T) {
 	one, two := lab.New(t, lab.Options{Hosts: 1}), lab.New(t, lab.Options{Hosts: 2})
 	for _, l := range []*lab.Lab{one, two} {

@@ -10,8 +10,8 @@ import (
 	"fleet/scripts/lab"
 )
 
-// TestLive follows a command while it runs, also on a host that only dials out,
-// and does not wait for one that is off longer than it was told to.
+// TestLive streams a running command's output, also from an outbound-only host, and checks
+// that the wait for an offline host is limited as requested.
 func TestLive(t *testing.T) {
 	t.Parallel()
 	l := lab.New(t, lab.Options{Hosts: 4})

@@ -11,8 +11,8 @@ import (
 	"fleet/scripts/lab"
 )
 
-// TestHostsMove gives hosts new addresses while they run: nothing of them stands in
-// a configuration, and nothing is typed unless all have moved.
+// TestHostsMove changes the addresses of running hosts. No address is configured, and manual
+// action is needed only if all of them move.
 func TestHostsMove(t *testing.T) {
 	t.Parallel()
 	l := lab.New(t, lab.Options{Hosts: 11, Families: lab.IPv4Only})
@@ -22,7 +22,7 @@ func TestHostsMove(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		move []*lab.Host
-		off  []*lab.Host // fleet does not run there while those move
+		off  []*lab.Host // hosts whose agent is stopped during the move
 	}{
 		{"an ordinary host", h[10:], nil},
 		{"one voter", h[1:2], nil},
@@ -81,8 +81,7 @@ func TestHostsMove(t *testing.T) {
 	}
 }
 
-// TestOddAddresses: each machine has one address of a NAT that is the same on all, and
-// one host has IPv6 alone.
+// TestOddAddresses covers hosts that all share the same NAT address, and an IPv6-only host.
 func TestOddAddresses(t *testing.T) {
 	t.Parallel()
 	l := lab.New(t, lab.Options{Hosts: 4})

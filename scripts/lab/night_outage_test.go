@@ -60,7 +60,7 @@ func TestNightMemberOff(t *testing.T) {
 	n.typed(0, "fleet window attach night").Has("3 succeeded")
 }
 
-// An update kills the service on the first member. The night is reported by mail, and undone.
+// An update kills the service on the first member. The run is reported by mail and then undone.
 func TestNightDeadService(t *testing.T) {
 	t.Parallel()
 	n := newNight(t, 4, 1)

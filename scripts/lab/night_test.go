@@ -15,8 +15,8 @@ import (
 //go:embed testdata/probe.py
 var probeScript string
 
-// night is a fleet whose last three hosts are the cluster "db". A probe on the desk requests a
-// page from each of them, and the test fails if two were ever down together.
+// night is a fleet whose last three hosts are the cluster "db". A probe on the admin host
+// (desk) requests a page from each, and the test fails if two are ever down together.
 type night struct {
 	*patches
 	db    []*lab.Host
@@ -59,7 +59,7 @@ func (p *patches) add(h *lab.Host, packages string) {
 	h.RunIn(lab.Input{Limit: 5 * time.Minute}, "sh", "-c", "apt-get update && NEEDRESTART_SUSPEND=1 apt-get install -y "+packages).OK()
 }
 
-// typed runs a shell line at the desk, and requires an exit code.
+// typed runs a shell line on the admin host and checks its exit code.
 func (p *patches) typed(code int, line string) lab.Result {
 	p.t.Helper()
 	r := p.desk.RunIn(lab.Input{Limit: 10 * time.Minute}, "sh", "-c", line)
@@ -85,10 +85,10 @@ func (n *night) window(flags string) {
 	n.typed(0, "fleet window put night --duration 1h --label cluster=db --patch"+flags)
 }
 
-// readMail prints the mail that the desk has received.
+// readMail prints the mail that the admin host has received.
 const readMail = "cat /root/mail/new/* | /usr/bin/python3 -m quopri -d"
 
-// mailTo starts a mail server on the desk, and a notification.
+// mailTo starts a mail server on the admin host and creates a notification for it.
 func (p *patches) mailTo(flags string) {
 	p.t.Helper()
 	p.desk.Start("/usr/bin/python3", "-m", "aiosmtpd", "-n", "-l", "0.0.0.0:25", "-c", "aiosmtpd.handlers.Mailbox", "/root/mail")

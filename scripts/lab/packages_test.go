@@ -49,15 +49,15 @@ func TestPackages(t *testing.T) {
 	deb.Sh("systemctl is-active fleet").OK()
 	deb.Fleet("run", "--all", "--", "echo", "from a package").OK().Has("from a package")
 
-	// An upgrade by a command, in which the agent is started anew: the package manager
-	// comes to its end, and so does the command.
+	// Upgrade through a fleet command, which restarts the agent. Both the package manager and the
+	// command must finish.
 	deb.WriteFile("/root/next.deb", read(t, next, "*.deb"))
 	deb.Sh("dpkg --compare-versions $(dpkg-deb -f /root/next.deb Version) gt $(dpkg-deb -f /root/fleet.deb Version)").OK()
 	deb.Fleet("run", "--all", "--", "dpkg -i /root/next.deb && systemctl restart fleet && sleep 1 && echo all of it").OK().Has("all of it")
 	deb.Sh("dpkg -s fleet").OK().Has("Status: install ok installed")
 	deb.WaitReady()
 
-	// The same once more, by hand: the agent is started anew when it has nothing to do.
+	// Repeat the upgrade manually. The agent restarts once it is idle.
 	pid := deb.Sh("systemctl show -p MainPID fleet").OK().Stdout
 	deb.Sh("dpkg -i /root/next.deb").OK()
 	l.Wait("the new agent", time.Minute, func() bool { return deb.Sh("systemctl show -p MainPID fleet").OK().Stdout != pid })
@@ -67,7 +67,7 @@ func TestPackages(t *testing.T) {
 	deb.Sh("systemctl is-enabled fleet").OK()
 	deb.Sh("dpkg -r fleet").OK()
 	deb.Sh("set -e; ! systemctl is-active fleet; ! test -e /usr/bin/fleet; ! test -e /usr/lib/systemd/system/fleet.service").OK()
-	deb.Sh("test -d /var/lib/fleet/keys").OK() // a host's keys are not lost by a package manager
+	deb.Sh("test -d /var/lib/fleet/keys").OK() // the package manager must not delete the host's keys
 	deb.Sh("dpkg -P fleet").OK().Has("/var/lib/fleet stays")
 
 	rpm.Sh("rpm -i --nodeps --ignoreos /root/fleet.rpm && rpm -q fleet && rpm -V --nodeps fleet").OK()
@@ -75,7 +75,7 @@ func TestPackages(t *testing.T) {
 	rpm.Sh("rpm -e --nodeps fleet && ! test -e /usr/bin/fleet").OK()
 }
 
-// read is the one file that a pattern names.
+// read returns the content of the only file that matches a pattern.
 func read(t *testing.T, dir, pattern string) string {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, pattern))

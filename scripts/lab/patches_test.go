@@ -33,16 +33,16 @@ type patched struct {
 	}
 }
 
-// patches is a fleet with a desk beside it: a host that is not patched, where people type
-// and all others have their packages from.
+// patches is a test fleet with an unpatched admin host, desk, which runs the CLI and the
+// package mirror.
 type patches struct {
 	t     testing.TB
 	lab   *lab.Lab
 	desk  *lab.Host
-	hosts []*lab.Host // host1 and on
+	hosts []*lab.Host // host1, host2, ...
 }
 
-// newPatches makes the fleet, with some of the first packages on its hosts.
+// newPatches creates the fleet and installs the initial versions of the given packages.
 func newPatches(t testing.TB, hosts, voters int, packages ...string) *patches {
 	t.Helper()
 	lab.Require(t, "dpkg-deb", "apt-ftparchive", "/usr/bin/python3")
@@ -75,7 +75,7 @@ func newPatches(t testing.TB, hosts, voters int, packages ...string) *patches {
 	return p
 }
 
-// publish has the mirror offer what a stage of the script makes.
+// publish runs a stage of testdata/patches.sh, which updates the mirror.
 func (p *patches) publish(stage ...string) {
 	p.t.Helper()
 	p.desk.WriteFile("/root/patches.sh", patchesScript)
@@ -93,12 +93,12 @@ func (p *patches) each(hosts []*lab.Host, do func(*lab.Host)) {
 			do(h)
 		})
 	}
-	if wg.Wait(); p.t.Failed() { // a Fatal in another goroutine than the test's ends only that one
+	if wg.Wait(); p.t.Failed() { // Fatal in a worker goroutine does not stop the test's goroutine
 		p.t.FailNow()
 	}
 }
 
-// do types "fleet patch" at the desk.
+// do runs "fleet patch" on the admin host.
 func (p *patches) do(code int, args ...string) *patched {
 	p.t.Helper()
 	r := p.desk.RunIn(lab.Input{Limit: 20 * time.Minute}, append([]string{"fleet", "patch"}, append(args, "-o", "json")...)...)
@@ -119,7 +119,7 @@ func (p *patches) same(what string, got, want map[string]string) {
 	}
 }
 
-// states are the patches of a host with their states, of those that the test made.
+// states returns the patch state of each test package on a host.
 func (p *patched) states(host string) map[string]string {
 	all := map[string]string{}
 	for _, n := range p.Nodes {
@@ -135,8 +135,8 @@ func (p *patched) states(host string) map[string]string {
 	return all
 }
 
-// beside wants "fleet patch status" to offer a host what its package manager offers: lines
-// of a package and a version.
+// compareUpdates checks that "fleet patch status" lists the same updates as the package
+// manager command, which prints a package and version per line.
 func (p *patches) beside(h *lab.Host, command string) {
 	p.t.Helper()
 	listed := strings.Split(strings.TrimSpace(h.Sh(command).OK().Stdout), "\n")
@@ -157,8 +157,8 @@ func (p *patches) beside(h *lab.Host, command string) {
 	p.t.Logf("%s:\n%s\n%s", h.Name(), strings.Join(listed, "\n"), p.desk.Fleet("patch", "status", h.Name()).OK().Stdout)
 }
 
-// TestPatches installs with the real apt what a repository offers that the test makes:
-// what mends security, what does not, and all that goes wrong with packages.
+// TestPatches installs from a test repository with the real apt. It covers security updates,
+// other updates and common package failures.
 func TestPatches(t *testing.T) {
 	t.Parallel()
 	p := newPatches(t, 2, 1, "lab-secure", "lab-plain", "lab-rejected", "lab-held", "lab-script", "lab-preinst", "lab-asks", "lab-needs")
@@ -169,7 +169,7 @@ func TestPatches(t *testing.T) {
 	p.do(0, "scan", "host2")
 	p.beside(sick, `apt list --upgradable 2>/dev/null | sed -n 's,/[^ ]* \([^ ]*\).*, \1,p'`)
 
-	// Days count from when the fleet knew a version: here, since another host installed it.
+	// The approval delay starts when the fleet first sees a version: here, when another host installed it.
 	baseline := func(rules string) {
 		p.desk.WriteFile("/root/mine.yaml", "kind: baseline\nOperatingSystem: DEBIAN\nPatchGroups: [sick]\n"+rules)
 		p.desk.Fleet("baseline", "put", "/root/mine.yaml").OK()
@@ -193,7 +193,7 @@ func TestPatches(t *testing.T) {
 	sick.Sh("! test -e /root/drained && test $(wc -l </root/served) = 1 && test -e /etc/lab-asks.conf.dpkg-dist && grep -q 'by hand' /etc/lab-asks.conf").OK()
 	sick.Sh("dpkg -P --force-all lab-script lab-preinst lab-needs; dpkg --audit").OK()
 
-	// A host that is not put back is shown as drained, until the next command succeeds in it.
+	// A host whose --after hook failed stays drained until a later command runs the hook successfully.
 	p.desk.WriteFile("/root/after", "test -e /root/mended\n")
 	drained := p.do(2, "install", "host1", "--only", "lab-rejected", "--after", "/root/after", "--watch", "2s", "--yes").Nodes[0].Report
 	p.hosts[0].Sh("touch /root/mended").OK()
@@ -202,8 +202,8 @@ func TestPatches(t *testing.T) {
 	}
 }
 
-// TestPatchFailuresAreTold has failures that must neither spread nor be forgotten: of a
-// scan on some hosts, and of a package on a host that restarts for another.
+// TestPatchFailuresAreReported checks that failures are contained and reported: a scan that
+// fails on some hosts, and a package that fails on a host that reboots for another package.
 func TestPatchFailuresAreTold(t *testing.T) {
 	t.Parallel()
 	p := newPatches(t, 4, 1, "lab-needs", "lab-library")
@@ -218,20 +218,20 @@ func TestPatchFailuresAreTold(t *testing.T) {
 	for _, n := range p.do(2, "scan").Nodes {
 		ends[n.Name] = cmp.Or(n.Status, n.Reason)
 	}
-	p.same("scanned", ends, map[string]string{"host1": "Success", "host2": "Success", "host3": "Failed", "host4": "the fleet does not hear it"})
+	p.same("scanned", ends, map[string]string{"host1": "Success", "host2": "Success", "host3": "Failed", "host4": "the host is offline"})
 }
 
-// TestPatchRollout patches many hosts, of which three vote. An update that breaks a
-// service stops at the canaries; a good one, for which all must restart, goes through all
-// of them while the quorum answers. Hosts of one cluster are never at it at once, also
-// when somebody types another command meanwhile. LAB_HOSTS is how many.
+// TestPatchRollout patches LAB_HOSTS hosts, including three voters. An update that breaks a
+// service must stop at the canaries. A good one that requires reboots must reach all hosts
+// without losing quorum. Hosts of one cluster are never patched at the same time, even by
+// concurrent commands.
 func TestPatchRollout(t *testing.T) {
 	t.Parallel()
 	n := 12
 	if text := os.Getenv("LAB_HOSTS"); text != "" {
 		var err error
 		if n, err = strconv.Atoi(text); err != nil || n < 8 {
-			t.Fatalf("LAB_HOSTS=%s: a number from 8 on", text)
+			t.Fatalf("LAB_HOSTS=%s: expected a number of at least 8", text)
 		}
 	}
 	p := newPatches(t, n, 3, "lab-daemon", "lab-library", "lab-plain")
@@ -254,7 +254,7 @@ func TestPatchRollout(t *testing.T) {
 	for range 2 { // the second time the canary has nothing to install
 		for _, h := range p.do(2, install...).Nodes {
 			if h.Name != "host4" || !strings.Contains(h.Reason, "lab-daemon") {
-				t.Errorf("it came to %s: %s", h.Name, h.Reason)
+				t.Errorf("the rollout reached %s: %s", h.Name, h.Reason)
 			}
 		}
 	}
@@ -281,7 +281,7 @@ func TestPatchRollout(t *testing.T) {
 			}
 		}
 	})
-	// Somebody else patches a host while the other one of its cluster is at it.
+	// A second command patches a host while its cluster peer is being patched.
 	var other *lab.Proc
 	asking.Go(func() {
 		p.lab.Wait("host5 to begin", 5*time.Minute, func() bool { return p.hosts[4].Sh("test -e /root/times").Code == 0 })
@@ -292,7 +292,7 @@ func TestPatchRollout(t *testing.T) {
 	close(stop)
 	asking.Wait()
 	p.lab.Wait("the other command to end", time.Minute, func() bool { return !other.Running() })
-	t.Logf("%d questions answered meanwhile, the slowest after %s\n%s", answers, slowest, other.Log())
+	t.Logf("%d queries succeeded during the rollout, the slowest in %s\n%s", answers, slowest, other.Log())
 	if good.Hosts.Compliant != n || answers == 0 {
 		t.Errorf("hosts: %+v", good.Hosts)
 	}
@@ -305,7 +305,7 @@ func TestPatchRollout(t *testing.T) {
 		all = append(all, periods(t, h)...)
 	}
 	checkApart(t, p, all)
-	for _, i := range []int{4, 6, 8} { // by their baseline, and by the command that was typed
+	for _, i := range []int{4, 6, 8} { // patched through their own baseline or by the second command
 		p.hosts[i-1].Sh("grep -qx 1.1 /usr/share/lab-plain/version").OK()
 	}
 }
@@ -316,7 +316,7 @@ type period struct {
 	begin, end float64
 }
 
-// periods are those that a host wrote down.
+// periods returns the outages that a host logged.
 func periods(t *testing.T, h *lab.Host) (all []period) {
 	t.Helper()
 	for line := range strings.Lines(h.ReadFile("/root/times")) {
@@ -334,8 +334,8 @@ func periods(t *testing.T, h *lab.Host) (all []period) {
 	return all
 }
 
-// checkApart wants that hosts of one cluster, and voters, were out of service one by one,
-// and others together.
+// checkApart checks that outages never overlap within a cluster or among voters, but do
+// overlap otherwise.
 func checkApart(t *testing.T, p *patches, all []period) {
 	t.Helper()
 	cluster := map[string]string{}
@@ -361,19 +361,19 @@ func checkApart(t *testing.T, p *patches, all []period) {
 		}
 	}
 	if together == 0 {
-		t.Error("no two hosts were out of service at once: this shows nothing")
+		t.Error("no outages overlapped, so concurrency was not tested")
 	}
 }
 
-// stopScript waits at a step of an installation, once, where the test says so.
+// stopScript pauses an installation once, at the step named in /root/stop.
 const stopScript = `#!/bin/sh
 [ "$(cat /root/stop 2>/dev/null)" = "$1" ] || exit 0
 mv /root/stop /root/reached
 while ! [ -e /root/go ]; do sleep 0.2; done
 `
 
-// newTroubles is a fleet whose hosts after the first are there to be troubled. All miss
-// one package, that can be stopped at each step.
+// newTroubles returns a fleet with one extra host per fault. All hosts need one update whose
+// installation can be paused at each step.
 func newTroubles(t *testing.T, troubles int) *patches {
 	t.Helper()
 	p := newPatches(t, 1+troubles, 1, "lab-daemon", "lab-library")
@@ -388,7 +388,7 @@ func newTroubles(t *testing.T, troubles int) *patches {
 	return p
 }
 
-// install types the command for one host, and answers how it ended there.
+// install runs "fleet patch install" for one host and returns the outcome.
 func (p *patches) install(h *lab.Host, more ...string) (status, reason string, code int) {
 	p.t.Helper()
 	args := []string{"fleet", "patch", "install", h.Name(), "--before", "/root/before", "--after", "/root/after", "--watch", "2s", "--yes", "-o", "json"}
@@ -401,20 +401,20 @@ func (p *patches) install(h *lab.Host, more ...string) (status, reason string, c
 	return said.Nodes[0].Status, said.Nodes[0].Reason, r.Code
 }
 
-// cancel cancels a command, and waits until a host knows that.
+// cancel cancels a command and waits until the host receives the cancellation.
 func (p *patches) cancel(h *lab.Host, id string) {
 	p.desk.Fleet("command", "cancel", id, "--detach").OK()
 	p.lab.Wait("the cancel to arrive", time.Minute, func() bool { return h.Sh("journalctl -u fleet | grep -q 'command cancelled'").Code == 0 })
 }
 
-// whole wants that a package database is whole and the host in service.
+// checkHealthy checks that the package database is consistent and the host is in service.
 func whole(h *lab.Host, version string) {
 	h.Sh("dpkg --audit; ls -A /var/lib/dpkg/updates").OK().Has("^$")
 	h.Sh(`dpkg-query -W -f '${db:Status-Abbrev}${Version}' lab-step; test -e /root/drained && echo ", drained"`).Has("^ii " + version + "$")
 }
 
-// TestPatchCutOff has hosts lose their power at each step of an installation. The command
-// goes on by itself when the host is back, and says what is true.
+// TestPatchCutOff cuts a host's power at each step of an installation. The command must resume
+// after boot and report the correct result.
 func TestPatchCutOff(t *testing.T) {
 	t.Parallel()
 	steps := []string{"before", "download", "unpack", "configure", "after", "report"}
@@ -435,7 +435,7 @@ func TestPatchCutOff(t *testing.T) {
 			var rollout sync.WaitGroup
 			rollout.Go(func() { status, reason, code = p.install(h) })
 			p.lab.Wait(step, 3*time.Minute, func() bool { return h.Sh(reached).Code == 0 })
-			if step == "report" { // all is done, and nobody hears of it
+			if step == "report" { // the installation finishes, but its result cannot be delivered
 				p.lab.Isolate(h)
 				h.Sh("touch /root/go")
 				p.lab.Wait("the end of the installation", time.Minute, func() bool { return h.Sh("pgrep -f [_]_patch").Code == 1 })
@@ -444,7 +444,7 @@ func TestPatchCutOff(t *testing.T) {
 			h.PowerOff()
 			if step == "report" {
 				p.lab.Join(h, p.hosts[0])
-				p.lab.Join(h, p.desk) // without its mirror the host is unknown
+				p.lab.Join(h, p.desk) // compliance is unknown while the mirror is unreachable
 			}
 			h.Boot()
 			h.Sh("rm -f /etc/apt/apt.conf.d/zz-slow")
@@ -462,12 +462,12 @@ func TestPatchCutOff(t *testing.T) {
 	all.Wait()
 }
 
-// TestPatchTroubles has what goes wrong on hosts in practice: each ends in a named state
-// with a whole package database, and what is missing is installed when it is over.
+// TestPatchTroubles covers common host failures. Each must end in a defined state with a
+// consistent package database, and a retry must succeed once the fault is gone.
 func TestPatchTroubles(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "needrestart")
-	// lock has another program take the package database.
+	// lock makes another process lock the package database.
 	lock := func(h *lab.Host, seconds int) (end func()) {
 		other := h.Start("/usr/bin/python3", "-c", fmt.Sprintf(`import fcntl, time
 f = open("/var/lib/dpkg/lock-frontend", "w")
@@ -481,7 +481,7 @@ time.sleep(%d)`, seconds))
 	troubles := []struct {
 		name           string
 		begin          func(p *patches, h *lab.Host) (end func())
-		during         func(p *patches, h *lab.Host) // once a package is being set up
+		during         func(p *patches, h *lab.Host) // runs while a package is being configured
 		status, reason string
 	}{
 		{name: "a lock that is let go", status: "Success", begin: func(_ *patches, h *lab.Host) func() {
@@ -503,9 +503,9 @@ time.sleep(%d)`, seconds))
 			h.Sh("chmod 644 /etc/needrestart/conf.d/lab.conf").OK()
 			before := agent(h)
 			return func() {
-				h.Run("needrestart", "-b", "-r", "l").Has("NEEDRESTART-SVC: lab-library") // which it would have restarted
+				h.Run("needrestart", "-b", "-r", "l").Has("NEEDRESTART-SVC: lab-library") // needrestart would have restarted this service
 				if after := agent(h); after != before {
-					t.Errorf("the agent was started anew: %s, before it %s", after, before)
+					t.Errorf("the agent was restarted: %s, previously %s", after, before)
 				}
 			}
 		}},
@@ -541,8 +541,8 @@ time.sleep(%d)`, seconds))
 	all.Wait()
 }
 
-// TestPatchLeftOpen has a host whose script after the installation failed. Its own repair
-// judges by the command's baseline, and an installation without scripts still owes that one.
+// TestPatchLeftOpen covers a failed --after hook. The host's own repair must use the command's
+// baseline, and a later installation without hooks must still run the pending one.
 func TestPatchLeftOpen(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "jq")

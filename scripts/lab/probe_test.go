@@ -15,13 +15,13 @@ import (
 	"fleet/scripts/lab"
 )
 
-// The probe is this test binary again, on a host: it sends and receives what
-// the tests of cables and firewalls need, so that they ask for no other tool.
+// The probe is a copy of this test binary on a host. It generates traffic for the network and
+// firewall tests, so that they need no other tools.
 //
-//	probe listen               prints each datagram that arrives, and serves TCP
-//	probe say TEXT ADDRESS...  sends each a datagram
-//	probe connect ADDRESS      succeeds when a TCP connection stands within 2 s
-//	probe send ADDRESS BYTES   over TCP, and prints how long it took
+//	probe listen               prints received datagrams and serves TCP
+//	probe say TEXT ADDRESS...  sends a datagram to each address
+//	probe connect ADDRESS      succeeds if TCP connects within 2 s
+//	probe send ADDRESS BYTES   sends over TCP and prints the elapsed time
 const probePath = "/usr/local/bin/probe"
 
 const probePort = "9999"
@@ -65,7 +65,8 @@ func probe(args []string) error {
 	return errors.New("no such verb")
 }
 
-// probeListen serves TCP too: it reads to the end and answers with the count.
+// probeListen prints datagrams. It also reads each TCP connection to EOF and replies with the
+// byte count.
 func probeListen() error {
 	packets, err := net.ListenPacket("udp", ":"+probePort)
 	if err != nil {
@@ -83,7 +84,7 @@ func probeListen() error {
 			}
 			go func() {
 				defer c.Close()
-				n, _ := io.Copy(io.Discard, c) // a broken one is counted as far as it came
+				n, _ := io.Copy(io.Discard, c) // after an error, report the partial count
 				fmt.Fprintln(c, n)
 			}()
 		}
@@ -162,12 +163,11 @@ func listen(hosts []*lab.Host) (listeners map[*lab.Host]*lab.Proc, stop func()) 
 	}
 }
 
-// pairs are the directions in which nothing arrives.
+// pairs is a set of blocked (sender, receiver) directions.
 type pairs map[[2]*lab.Host]bool
 
-// reach sends one datagram in each direction between all hosts, IPv4 and IPv6,
-// and compares what arrives with what should. Datagrams, because the answer to
-// a connection needs both directions.
+// reach sends a datagram between all pairs of hosts, over IPv4 and IPv6, and checks that only
+// those in cut are dropped. TCP could not test a single direction.
 func reach(t *testing.T, hosts []*lab.Host, cut pairs) {
 	t.Helper()
 	listeners, stop := listen(hosts)
@@ -190,8 +190,8 @@ func reach(t *testing.T, hosts []*lab.Host, cut pairs) {
 			}
 		}
 	}
-	// What was to arrive has arrived. A datagram that was not lost would have
-	// come with it: cables are queues, and a later one is not overtaken.
+	// All expected datagrams have arrived. Links preserve order, so any that got through a cut
+	// would have arrived too.
 	for h, p := range listeners {
 		for _, from := range hosts {
 			if cut[[2]*lab.Host{from, h}] && strings.Contains(p.Log(), "got "+from.Name()+">") {

@@ -105,7 +105,7 @@ func TestRecoveryOneFleet(t *testing.T) {
 	d.service("stop", 1, 2, 3, 4)
 	d.on(4, 0, restore+withRoot+" && systemctl start fleet")
 
-	// The desk has not heard of the restore. Whatever it is told has been written must last.
+	// The desk host is unaware of the restore. Any write acknowledged to it must be durable.
 	d.service("start", 1, 2, 3)
 	var written []string
 	for i := range 20 {
@@ -189,7 +189,7 @@ func TestRecoveryPaused(t *testing.T) {
 	unchanged()
 
 	d.on(4, 0, "fleet backup resume --yes").Has(`motd +host\[4-5\] +goes from version 2 to 1`).Has(`/app/password .* from version 2 to 1`).Has(`unknown changes on host\[?6`)
-	for n := 4; n <= 6; n++ { // app never went back
+	for n := 4; n <= 6; n++ { // app was never rolled back
 		d.until(d.host(n), "export HOME=/none; "+state, "^old\nnew\nold\nold\nnew\nagain\nold\n$")
 	}
 	d.on(4, 0, "fleet audit ls --action RestoreBackup,ResumeAutomation -o json").Has(`"Target":"/media/acme.backup".*"Account":"root".*"Epoch":2`).Has("ResumeAutomation")
@@ -229,10 +229,10 @@ func TestRecoveryRotatedKey(t *testing.T) {
 	shell.WaitLog("opened\n")
 	load := d.host(2).Start("sh", "-c", "while fleet run 'host[1-4,6]' --yes -- true; do echo passed; done")
 	load.WaitLog("passed")
-	d.on(1, 0, "fleet root-key rotate --new-root-key /media/2.key"+withRoot).Has("too old to follow: host6;")
+	d.on(1, 0, "fleet root-key rotate --new-root-key /media/2.key"+withRoot).Has("too old to accept a new root key: host6;")
 	d.on(1, 0, "fleet root-key rotate --root-key /media/2.key --new-root-key /media/3.key --yes")
 	d.lab.Wait("the old key's session to end", time.Minute, func() bool { return !shell.Running() })
-	d.until(d.host(1), "fleet status", "still accepting the first one: host6")
+	d.until(d.host(1), "fleet status", "still accept the original one: host6")
 	if !load.Running() {
 		t.Errorf("a command failed during the rotation:\n%s", load.Log())
 	}

@@ -9,7 +9,7 @@ import (
 	"fleet/scripts/lab"
 )
 
-// TestSessionClient covers what needs real accounts, a real terminal or a cut cable.
+// TestSessionClient covers cases that need real accounts, a real terminal or a network partition.
 func TestSessionClient(t *testing.T) {
 	t.Parallel()
 	l := lab.New(t, lab.Options{Hosts: 2})

@@ -16,9 +16,9 @@ import (
 	"fleet/scripts/lab"
 )
 
-// TestSessions uses a host that only dials out, has no SSH server and records, as people
-// do who are used to ssh: in a terminal, with large output, with the tools of OpenSSH. Then
-// sessions end: their operator is removed, one is killed, the host dies.
+// TestSessions opens recorded sessions on an outbound-only host without an SSH server: in a
+// terminal, with large output, and through OpenSSH's tools. It then ends sessions by removing
+// their operator, by killing one, and by a host failure.
 func TestSessions(t *testing.T) {
 	t.Parallel()
 	l := lab.New(t, lab.Options{Hosts: 4})
@@ -28,12 +28,12 @@ func TestSessions(t *testing.T) {
 	far.WriteFile("/etc/fleet/fleet.yaml", "sessions:\n  auditors: "+auditor+"\n  recording: required\n")
 	h[1].WriteFile("/etc/fleet/fleet.yaml", "sessions:\n  recording: required\n")
 	l.Found(3)
-	first.Fleet("exec", h[1].Name(), "--", "true").Want(255).Has(`no auditor is named`)
+	first.Fleet("exec", h[1].Name(), "--", "true").Want(255).Has(`no auditor key is configured`)
 	far.DropInbound()
 	l.Wait("a session over the connection that the host opened", 2*time.Minute, func() bool {
 		return first.Fleet("exec", far.Name(), "--", "hostname").Stdout == far.Name()+"\n"
 	})
-	// open is the ID of the session that goes on for a reason.
+	// open returns the ID of the active session with the given reason.
 	open := func(reason string) (id string) {
 		t.Helper()
 		l.Wait("a session "+reason, time.Minute, func() bool {
@@ -139,15 +139,15 @@ func TestSessions(t *testing.T) {
 		first.Run("scp", "-p", "/root/site/a b", name+":copied").OK()
 		first.RunIn(lab.Input{Stdin: "get copied /root/back\n"}, "sftp", "-b", "-", name).OK()
 		if got := first.ReadFile("/root/back"); got != "content\n" {
-			t.Errorf("by scp and sftp came %q", got)
+			t.Errorf("scp and sftp copied %q", got)
 		}
 		first.Run("rsync", "-a", "/root/site/", name+":site/").OK()
 		if got := far.ReadFile("/root/site/a b"); got != "content\n" {
-			t.Errorf("by rsync came %q", got)
+			t.Errorf("rsync copied %q", got)
 		}
 		first.RunIn(lab.Input{Limit: 5 * time.Minute}, "ansible", "all", "-i", name+",", "-m", "setup").OK().Has(`"ansible_hostname": "` + far.Name())
 
-		// Each stands there with what it did. Ansible keeps its connection for a minute.
+		// Each session is listed with its activity. Ansible keeps its connection open for a minute.
 		wanted := []string{`exec hostname; exit 3$`, `put \S*copied \(8 bytes\)$`, `get \S*copied \(8 bytes\)$`, `exec rsync --server .* site/$`, `exec .*ansible.*setup`}
 		l.Wait("the list to have all", 3*time.Minute, func() bool {
 			var did []string
@@ -172,7 +172,7 @@ func TestSessions(t *testing.T) {
 		far.Run("pgrep", "-f", "^sleep 7001").OK()
 		first.Fleet("operator", "rm", "kim", "--yes").OK()
 		began := time.Now()
-		term.Wait(`the session was disconnected|operator "kim" may no longer open sessions`, 30*time.Second) // by the voter that passed it on, or by its host
+		term.Wait(`the session was disconnected|operator "kim" may no longer open sessions`, 30*time.Second) // either the relaying voter or the host ends the session
 		l.Wait("what ran in it to end", 30*time.Second-time.Since(began), func() bool { return far.Run("pgrep", "-f", "^sleep 7001").Code == 1 })
 		t.Logf("ended after %s", time.Since(began).Round(time.Second))
 	})
@@ -200,7 +200,7 @@ func TestSessions(t *testing.T) {
 	})
 }
 
-// session is what "fleet session ls -o json" prints of one.
+// session is one entry of "fleet session ls -o json".
 type session struct {
 	CommandId, Reason, Status, Why string
 	Did                            []string
@@ -215,8 +215,8 @@ func sessions(h *lab.Host) []session {
 	return list.Sessions
 }
 
-// TestSessionsUpgrade: an upgrade tells who is on the host, waits a minute, and leaves
-// what was to go on.
+// TestSessionsUpgrade checks that an upgrade warns logged-in users, waits a minute, and leaves
+// detached processes running.
 func TestSessionsUpgrade(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "tmux")
@@ -249,8 +249,8 @@ func TestSessionsUpgrade(t *testing.T) {
 	far.Run("pgrep", "-f", "^sleep 7004").OK()
 }
 
-// TestSessionsBesideOpenSSH measures whole commands as people wait for them: fleet exec,
-// which asks the fleet and has it signed, beside ssh to a server with a key on the host.
+// TestSessionsBesideOpenSSH compares the end-to-end time of fleet exec, including
+// authorization by the quorum, with ssh using key authentication.
 func TestSessionsBesideOpenSSH(t *testing.T) {
 	if missing := lab.Missing("ssh", "/usr/sbin/sshd"); missing != "" {
 		t.Skip(missing)

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Terminal is a shell on a host in a terminal of its own (tmux), for what
-// behaves differently there: prompts, colour, progress, Ctrl-C.
+// Terminal is a shell on a host in tmux, for testing interactive behavior: prompts, color,
+// progress and Ctrl-C.
 type Terminal struct {
 	host *Host
 	name string
@@ -24,7 +24,7 @@ func (h *Host) Terminal() *Terminal {
 	h.count++
 	term := &Terminal{host: h, name: fmt.Sprintf("lab%d", h.count)}
 	h.mu.Unlock()
-	// A server of its own, which ends with the host at the latest.
+	// Each terminal has its own tmux server, which cannot outlive the host.
 	h.RunIn(Input{Env: []string{"TERM=xterm-256color"}}, "tmux", "-L", term.name, "-f", "/dev/null",
 		"new-session", "-d", "-x", "120", "-y", "50", "env PS1='"+h.name+"# ' bash --norc --noprofile").OK()
 	term.Wait(regexp.QuoteMeta(h.name)+"#$", waitLimit)
@@ -49,14 +49,13 @@ func (term *Terminal) Key(name string) {
 	term.tmux("send-keys", name)
 }
 
-// Resize makes the terminal larger or smaller, as one does with a window.
+// Resize changes the terminal's size.
 func (term *Terminal) Resize(columns, rows int) {
 	term.host.lab.t.Helper()
 	term.tmux("resize-window", "-x", strconv.Itoa(columns), "-y", strconv.Itoa(rows))
 }
 
-// Screen is the text in the terminal, with what has scrolled away above it,
-// without the empty lines at the end.
+// Screen returns the terminal's text, including scrollback but without trailing blank lines.
 func (term *Terminal) Screen() string {
 	term.host.lab.t.Helper()
 	return strings.TrimRight(term.tmux("capture-pane", "-p", "-J", "-S", "-").Stdout, "\n ")
@@ -73,7 +72,7 @@ func (term *Terminal) Wait(expression string, limit time.Duration) string {
 	return screen
 }
 
-// Close ends the terminal and what runs in it.
+// Close kills the terminal and its processes.
 func (term *Terminal) Close() {
 	term.host.lab.t.Helper()
 	term.tmux("kill-server")

@@ -18,8 +18,8 @@ import (
 	"fleet/scripts/lab"
 )
 
-// sickMain is the main.go of programs that say their version as any other and
-// whose agent is sick in the way that the version names.
+// faultyMain is a main.go whose version command works, but whose agent fails in the way that
+// the version string names.
 const sickMain = `package main
 
 import (
@@ -57,7 +57,7 @@ func main() {
 }
 `
 
-// buildVersion builds a fleet that says it is a version.
+// buildVersion builds a binary that reports the given version.
 func buildVersion(t *testing.T, version string) string {
 	t.Helper()
 	root, err := filepath.Abs("../..")
@@ -96,7 +96,7 @@ type upgraded struct {
 	Done, Away []struct{ Name string }
 }
 
-// versions are the programs that the hosts run, as the quorum heard.
+// versions returns the version that each host last reported to the quorum.
 func versions(h *lab.Host) map[string]string {
 	r := h.Fleet("node", "ls", "-o", "json")
 	var answer fleet.DescribeNodesResult
@@ -110,9 +110,9 @@ func versions(h *lab.Host) map[string]string {
 	return all
 }
 
-// TestUpgrade brings five hosts with systemd, three of them voters, to another
-// program and back: sick programs go back by themselves and stop the rest, also
-// through a power cut, a sound one comes to all, while commands run.
+// TestUpgrade upgrades and downgrades five systemd hosts, including three voters. A faulty
+// binary must roll back and stop the rollout, even across a power cut. A good one must reach
+// all hosts while commands run.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	lab.Require(t)
@@ -159,8 +159,8 @@ func TestUpgrade(t *testing.T) {
 	wait("all hosts to run 1.0.0", all("1.0.0"))
 
 	for sick, want := range map[string]string{
-		"exits": "it ended 3 times before it was well; it last said: this program is sick", "hangs": "not answered it within 20s",
-		"silent": "not answered it within 20s",
+		"exits": "exited 3 times without becoming healthy; last log message: this program is sick", "hangs": "did not reach the quorum within 20s",
+		"silent": "did not reach the quorum within 20s",
 	} {
 		path := send("2.0.0-" + sick)
 		began := time.Now()
@@ -172,19 +172,19 @@ func TestUpgrade(t *testing.T) {
 		for _, phase := range u.Phases[1:] {
 			for _, x := range phase.Hosts {
 				if x.Status != "" {
-					t.Errorf("%s: %s was begun: %+v", sick, x.Name, x)
+					t.Errorf("%s: the upgrade started on %s: %+v", sick, x.Name, x)
 				}
 			}
 		}
-		t.Logf("%s: back after %s", sick, time.Since(began).Round(time.Second))
+		t.Logf("%s: rolled back after %s", sick, time.Since(began).Round(time.Second))
 		wait("host4 to be back", all("1.0.0"))
 		if got := h[3].Sh("ls /etc/systemd/system/fleet-upgrade.service /usr/bin/fleet.new").Stdout; got != "" {
 			t.Errorf("%s: left behind: %s", sick, got)
 		}
 	}
 
-	// A power cut while a sick program has its place: the guard begins again at
-	// boot, however sick the program is.
+	// Cut power while a faulty binary is installed. The guard must start at boot independently of
+	// that binary.
 	sent := h[3]
 	silent := send("2.0.0-silent")
 	p := first.Start("fleet", "upgrade", "--yes", "--file", silent, "--canary", "host4", "--healthy-within", "30s")
@@ -201,13 +201,13 @@ func TestUpgrade(t *testing.T) {
 	})
 	sent.WaitReady()
 	l.Wait("the command to end", 3*time.Minute, func() bool { return !p.Running() })
-	if !strings.Contains(p.Log(), "host4") || !strings.Contains(p.Log(), "it went back to 1.0.0") {
-		t.Errorf("the account of it:\n%s", p.Log())
+	if !strings.Contains(p.Log(), "host4") || !strings.Contains(p.Log(), "rolled back to 1.0.0") {
+		t.Errorf("unexpected upgrade output:\n%s", p.Log())
 	}
 	wait("all hosts to run 1.0.0 again", all("1.0.0"))
 
-	// A sound one, while commands run on all hosts. Every command that was
-	// acknowledged comes to an end on every host, and none is cut off.
+	// Upgrade to a good binary under load. Every acknowledged command must finish on every host
+	// without interruption.
 	two := send("2.0.0")
 	stop := make(chan struct{})
 	var load sync.WaitGroup
@@ -254,7 +254,7 @@ func TestUpgrade(t *testing.T) {
 		t.Errorf("again: %+v", u)
 	}
 
-	// And back, in the same way.
+	// Downgrade in the same way.
 	path := "/root/1.0.0/fleet"
 	b, err := os.ReadFile(one)
 	check(t, err)

@@ -20,7 +20,7 @@ import (
 
 const (
 	bootID      = "/proc/sys/kernel/random/boot_id"
-	windowLimit = 10 * time.Minute // of each wait; the machine may be busy
+	windowLimit = 10 * time.Minute // timeout of each wait; the machine may be busy
 )
 
 // TestWindows patches with real apt while no client runs. Hosts 1 to 3 are voters, host5
@@ -123,7 +123,7 @@ func (p *patches) failingCanary() {
 	}
 }
 
-// slowScripts holds dpkg in a maintainer script while everything that could end it happens.
+// slowScripts blocks dpkg in a maintainer script and triggers each event that could interrupt it.
 func (p *patches) slowScripts() {
 	p.publish("step", "1.0")
 	p.each(p.hosts[3:], func(h *lab.Host) {
@@ -204,7 +204,7 @@ func (p *patches) slowScripts() {
 		outlast(2 * time.Minute)
 		finish(h, run, fleet.ExecutionFailed)
 		h.Sh("test -e /root/finished").OK()
-		p.desk.Fleet("command", "show", command).Has("not done after 2m0s")
+		p.desk.Fleet("command", "show", command).Has("timed out after 2m0s")
 	})
 	all.Go(func() { // a cancel, and a new agent that finds it in the journal
 		h := p.hosts[5]
@@ -229,7 +229,7 @@ func (p *patches) deadMirror() {
 	p.show("patch", "status", "host[4-5]").Has("host5  unknown: .*not all fresh")
 }
 
-// show runs fleet at the desk and logs its output.
+// show runs fleet on the admin host and logs its output.
 func (p *patches) show(args ...string) lab.Result {
 	p.t.Helper()
 	r := p.desk.Fleet(args...)

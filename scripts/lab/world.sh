@@ -1,13 +1,12 @@
 #!/bin/sh
-# The world of a lab: the first process of a process, mount and network
-# namespace in which every host of the lab lives. When it ends, so does all
-# inside. It makes the bridge between the hosts and the rules by which cables
-# are cut. Started by lab.New: world.sh DIR.
+# The init process of the outer PID, mount and network namespace that contains all of a
+# lab's hosts. When it exits, they are all killed. It creates the bridge between the hosts
+# and the rules for partitions. Started by lab.New: world.sh DIR.
 set -eu
 DIR=$1
 
 mount -t proc proc /proc
-# The hosts' disks: a host that is powered off and booted again finds them.
+# The hosts' disks, which persist across power cycles.
 mount -t tmpfs -o mode=700 fleetlab "$DIR/disks"
 
 ip link set lo up
@@ -17,9 +16,9 @@ ip addr add 10.77.0.254/24 dev lab0
 ip -6 addr add fd77::fe/64 dev lab0 nodad
 ip link set lab0 up
 
-# Cables are cut in the switch, where no host can see or undo it, and each
-# direction for itself. Who is where (ARP, neighbour discovery) passes: without
-# an answer to it a cut of one direction would soon be one of both.
+# Partitions are per-direction rules in the bridge, where hosts cannot see or undo them.
+# ARP and neighbor discovery always pass, or a one-way partition would soon block both
+# directions.
 nft -f - <<'NFT'
 table bridge lab {
 	set cut { type ifname . ifname; }
@@ -33,7 +32,7 @@ table bridge lab {
 NFT
 
 : >"$DIR/ready"
-# From here on it only takes over orphans.
+# From here on, this process only reaps orphans.
 while :; do
 	sleep 86400 &
 	wait

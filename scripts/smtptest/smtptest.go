@@ -48,7 +48,7 @@ type Server struct {
 
 // Message is a message that the server accepted.
 type Message struct {
-	From string // of the envelope, like To
+	From string // From and To are the envelope addresses
 	To   []string
 	Raw  []byte
 

@@ -2,7 +2,7 @@
 
 package sso
 
-// Processes, and the people who run them.
+// Test helpers for running fleet processes as different users.
 
 import (
 	"bytes"

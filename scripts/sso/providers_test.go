@@ -22,7 +22,7 @@ import (
 
 type provider struct {
 	name   string
-	flags  []string // of "fleet sso put"
+	flags  []string // flags for "fleet sso put"
 	paste  bool     // OIDC: the browser is on another machine
 	format string   // LDAP: how a user is spelled, with USER for the name
 }

@@ -9,15 +9,15 @@ set -euo pipefail
 
 cd "$(dirname "$0")/../.."
 version=${1:?which version?}
-[[ $version =~ ^[0-9A-Za-z][0-9A-Za-z.-]*$ ]] || { echo "corpus: \"$version\" is no version" >&2; exit 64; }
+[[ $version =~ ^[0-9A-Za-z][0-9A-Za-z.-]*$ ]] || { echo "corpus: \"$version\" is not a valid version" >&2; exit 64; }
 
 keep() { # keep PACKAGE FILE...
   local package=$1 to=$1/testdata/corpus/$version
   shift
-  # What is not released may change in place.
+  # Unreleased samples may be overwritten.
   rm -rf "$package/testdata/corpus/unreleased"
   if [ -d "$to" ]; then
-    echo "corpus: $to is there already: what a release wrote is never rewritten" >&2
+    echo "corpus: $to already exists; samples of a release must not be overwritten" >&2
     exit 1
   fi
   mkdir -p "$to"

@@ -30,12 +30,12 @@ type load struct {
 	pause sync.RWMutex // lock it to suspend the load
 
 	mu       sync.Mutex // guards what follows
-	labels   int        // the highest that was acknowledged
-	commands []string   // acknowledged
-	failed   []error    // refused although the fleet had a quorum all the time
+	labels   int        // highest acknowledged label value
+	commands []string   // IDs of acknowledged commands
+	failed   []error    // requests that failed although the fleet had a quorum
 }
 
-// maxFailed ends the load: what is wrong is known by then.
+// maxFailed is the number of failures after which the load stops.
 const maxFailed = 10
 
 func (w *world) begin(node fleet.NodeID) *load {
@@ -101,14 +101,14 @@ func (w *world) begin(node fleet.NodeID) *load {
 		defer cancel()
 		err = api.Watch(ctx, fleet.WatchCommandRequest{CommandId: fleet.CommandID(sent.Command.CommandId)}, func(fleet.WatchEvent) error { return nil })
 		if errors.Is(err, context.DeadlineExceeded) {
-			return nil // it is looked for at the end
+			return nil // judge checks the result later
 		}
 		return err
 	})
 	return l
 }
 
-// judge ends the load and looks for everything that was acknowledged.
+// judge stops the load and checks that no acknowledged write or command was lost.
 func (l *load) judge(node fleet.NodeID) {
 	t := l.w.t
 	t.Helper()
@@ -135,7 +135,7 @@ func (l *load) judge(node fleet.NodeID) {
 	}
 	states := map[string]int{}
 	for _, id := range l.commands {
-		// Every target comes to one final state.
+		// Every target must reach one final state.
 		err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: fleet.CommandID(id)}, func(ev fleet.WatchEvent) error {
 			i := ev.Invocation
 			if i == nil || !i.Final {
@@ -164,7 +164,7 @@ func (l *load) judge(node fleet.NodeID) {
 	for _, h := range l.w.hosts {
 		b, err := os.ReadFile(h.log())
 		check(t, err)
-		for _, bad := range []string{"panic:", "fatal error:", "part ended", "failed to restore snapshot"} {
+		for _, bad := range []string{"panic:", "fatal error:", "part ended", "component failed", "failed to restore snapshot"} {
 			if i := bytes.Index(b, []byte(bad)); i >= 0 {
 				t.Errorf("%s: %s", h.name, b[i:min(len(b), i+2000)])
 			}

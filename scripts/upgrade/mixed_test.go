@@ -36,7 +36,8 @@ func newMixedWorld(t *testing.T, release string) *world {
 func (w *world) upAndDown() *rand.Rand {
 	r, level := rand.New(rand.NewPCG(uint64(number(w.t, "SEED", 1)), 0)), w.level()
 	for range number(w.t, "ORDERS", 1) {
-		// One voter stays behind: with the last one the feature level rises, and then none can go back.
+		// One voter keeps the old version. Upgrading the last one would raise the feature level and
+		// prevent downgrades.
 		stays := r.IntN(3)
 		for _, version := range []string{"this", "previous"} {
 			w.exchange(r, slices.Delete(slices.Clone(w.hosts), stays, stays+1), version)
@@ -121,8 +122,8 @@ func TestUpgradeToRoles(t *testing.T) {
 	restoreThis(w.hosts[0], "web")
 }
 
-// exchange restarts hosts with a version, in a random order. After each, either
-// command line speaks to the fleet as it is then.
+// exchange restarts hosts with a version, in random order. After each restart it checks that
+// both CLI versions work.
 func (w *world) exchange(r *rand.Rand, hosts []*host, version string) {
 	for _, at := range r.Perm(len(hosts)) {
 		h := hosts[at]
@@ -144,7 +145,7 @@ func (w *world) nodeID(name string) fleet.NodeID {
 	return nodes.Nodes[slices.IndexFunc(nodes.Nodes, func(n fleet.NodeView) bool { return n.Name == name })].InstanceId
 }
 
-// level is the feature level that is decided.
+// level returns the committed feature level.
 func (w *world) level() uint32 {
 	api, err := client.Open(w.t.Context(), w.cred, client.Options{})
 	check(w.t, err)

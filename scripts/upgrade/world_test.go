@@ -20,7 +20,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// Limits of waiting, for machines with other work.
+// Timeouts, generous enough for a busy machine.
 const (
 	patience = 3 * time.Minute
 	poll     = 100 * time.Millisecond
@@ -62,7 +62,7 @@ type world struct {
 	hosts    []*host
 	cred     identity.Credential
 
-	recipient  string // of backups
+	recipient  string // public key that backups are encrypted to
 	oldCommand string // sent before the upgrade
 }
 
@@ -73,7 +73,7 @@ type host struct {
 	version string
 	cmd     *exec.Cmd
 	ended   chan struct{}
-	said    string // what it last answered when it was asked whether it is ready
+	said    string // output of the last readiness check
 }
 
 // fleet runs the command line of a version.
@@ -130,12 +130,12 @@ func (h *host) start(version string) {
 	ended := make(chan struct{})
 	h.cmd, h.version, h.ended = cmd, version, ended
 	go func() {
-		_ = cmd.Wait() // how it ended is in its log
+		_ = cmd.Wait() // the log shows why it exited
 		close(ended)
 	}()
 }
 
-// stop ends the host in order.
+// stop shuts the host down gracefully.
 func (h *host) stop() {
 	h.w.t.Helper()
 	_ = h.cmd.Process.Signal(syscall.SIGTERM)
@@ -164,7 +164,7 @@ func (h *host) serves() bool {
 	return err == nil
 }
 
-// logs is the end of each log.
+// logs returns the tail of each host's log.
 func (w *world) logs() string {
 	var all strings.Builder
 	for _, h := range w.hosts {
@@ -177,7 +177,7 @@ func (w *world) logs() string {
 // newWorld starts a fleet of the version "previous" with four hosts, of which three vote.
 func newWorld(t *testing.T, binaries map[string]string) *world {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "fleetup") // short: the path of a socket has 107 bytes
+	dir, err := os.MkdirTemp("", "fleetup") // short, because socket paths are limited to 107 bytes
 	check(t, err)
 	w := &world{t: t, dir: dir, binaries: binaries}
 	t.Cleanup(func() {

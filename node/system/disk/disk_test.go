@@ -101,8 +101,8 @@ func TestDropped(t *testing.T) {
 	b.Drop(3 << 20)
 	b.Drop(1 << 20)
 	ws := b.Warnings()
-	if len(ws) != 1 || ws[0].Code != warning.DiskBudget.Code || !strings.Contains(ws[0].Message, "2 old outputs (4.0 MiB)") ||
-		!strings.Contains(ws[0].Message, "2026-07-07T12:00:00Z") || !strings.Contains(ws[0].Remedy, "disk-budget, which is 1.0 GiB") {
+	if len(ws) != 1 || ws[0].Code != warning.DiskBudget.Code || !strings.Contains(ws[0].Message, "2 old command outputs (4.0 MiB)") ||
+		!strings.Contains(ws[0].Message, "2026-07-07T12:00:00Z") || !strings.Contains(ws[0].Remedy, "disk-budget (currently 1.0 GiB)") {
 		t.Errorf("warnings %+v", ws)
 	}
 	st := b.State()

@@ -9,21 +9,21 @@ import (
 	"time"
 )
 
-// sector is what a disk writes whole or not at all.
+// sector is the unit of atomic writes, in bytes.
 const sector = 512
 
-// file is a file or directory as processes see it, with what tells it from the
-// one that is on the disk. The mutex of the room guards it.
+// file is a file or directory, with both its visible and its durable state. It is guarded by
+// the mutex that all disks share.
 type file struct {
 	ino     uint64
 	mode    uint32
 	changed time.Time
 
 	data  []byte
-	size  int              // on the disk
-	dirty map[int][]byte   // sectors that were changed since the last sync: what is on the disk there
-	names map[string]*file // of a directory
-	known map[string]*file // of them, those on the disk
+	size  int              // size at the last sync
+	dirty map[int][]byte   // durable content of the sectors changed since the last sync
+	names map[string]*file // directory entries
+	known map[string]*file // directory entries at the last sync
 }
 
 var lastInode atomic.Uint64
@@ -38,8 +38,7 @@ func newFile(mode uint32) *file {
 
 func (f *file) isDir() bool { return f.mode&syscall.S_IFMT == syscall.S_IFDIR }
 
-// each visits everything below and including f that has a name now or on the
-// disk.
+// each visits f and all files below it, through both current and synced entries.
 func (f *file) each(do func(*file)) {
 	seen := map[*file]bool{}
 	var visit func(*file)
@@ -65,7 +64,7 @@ func (f *file) sync() {
 	}
 }
 
-// touch remembers what is on the disk before bytes from..to change.
+// touch saves the durable content of a byte range before it changes.
 func (f *file) touch(from, to int) {
 	if f.dirty == nil {
 		f.dirty = map[int][]byte{}
@@ -100,12 +99,11 @@ func (f *file) truncate(size int) {
 	f.changed = time.Now()
 }
 
-// reveal makes what is on the disk what processes see. A disk writes when it
-// likes: of what was not synced none, some or all may be there.
+// reveal simulates the state after a power loss. A random part of the unsynced changes survives.
 func (d *disk) reveal() string {
 	random := d.room.random
 	keepNames := random.IntN(3) == 0
-	keep := []float64{0, 0, 0.5, 0.9}[random.IntN(4)] // of sectors
+	keep := []float64{0, 0, 0.5, 0.9}[random.IntN(4)] // probability that an unsynced sector survives
 	names, sectors, files := 0, 0, 0
 	d.root.each(func(f *file) {
 		if !maps.Equal(f.names, f.known) && !keepNames {
@@ -127,7 +125,7 @@ func (f *file) reveal(keep float64, random *rand.Rand) (lost int) {
 		size = len(f.data)
 	}
 	f.data = append(f.data, make([]byte, max(0, size-len(f.data)))...)
-	for at := 0; at*sector < size; at++ { // in order, for the seed's sake
+	for at := 0; at*sector < size; at++ { // in order, so that a seed is reproducible
 		if old, ok := f.dirty[at]; ok && random.Float64() >= keep {
 			lost++
 			copy(f.data[at*sector:], old)

@@ -1,25 +1,23 @@
-// Command disk mounts disks that fall ill when they are told to, for tests with
-// real processes: full, slow, hung, broken, or without power at any write. They
-// are in memory and know at any time what a disk of iron would hold if the power
-// went: what was synced and, by chance, some of the rest.
+// Command disk mounts in-memory FUSE disks for fault injection. On demand a disk becomes full,
+// slow, hung or broken, or loses power at a given write. After a power loss it keeps all
+// synced data and a random part of the rest.
 //
-// It is a process of its own because bbolt maps its file into memory: a page
-// that is read in the same process stops Go's scheduler while the answer would
-// have to come from there.
+// It is a separate process because bbolt uses mmap: a page fault served by the same process
+// can deadlock the Go scheduler.
 //
 //	disk [-seed N] DIRECTORY...
 //
-// Each line on standard input is one command and gets one line as its answer:
-// "ok", or what is wrong. Disks are counted from 0. It ends with its input.
+// It reads one command per line from stdin until EOF, and replies with "ok" or an error. Disks
+// are numbered from 0.
 //
-//	well DISK                  no illness any more; whoever waits goes on
-//	full DISK                  nothing can be written: ENOSPC
-//	slow DISK 700ms            each sync takes that long
-//	broken DISK                each sync fails: EIO
-//	hung DISK                  nothing is answered
-//	cut DISK,... COUNT PID,... the power of these disks goes with the COUNTth step of
-//	                           a change to the first of them; the processes are killed there
-//	on DISK,...                the power is back: mounted again, with what was on the disks
+//	well DISK                  clear all faults and unblock pending calls
+//	full DISK                  writes fail with ENOSPC
+//	slow DISK 700ms            delay each sync
+//	broken DISK                syncs fail with EIO
+//	hung DISK                  all calls block
+//	cut DISK,... COUNT PID,... cut power to the disks and kill the processes
+//	                           after COUNT write steps on the first disk
+//	on DISK,...                restore power and remount with the surviving data
 package main
 
 import (
@@ -40,7 +38,7 @@ import (
 )
 
 func main() {
-	seed := flag.Uint64("seed", 1, "of what stays of that which was not synced")
+	seed := flag.Uint64("seed", 1, "random seed that selects which unsynced data survives")
 	flag.Parse()
 	if err := run(*seed, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "disk:", err)
@@ -70,18 +68,18 @@ func run(seed uint64, dirs []string) (err error) {
 	return lines.Err()
 }
 
-// room is what shares one power line.
+// room is a set of disks that can lose power together.
 type room struct {
-	mu     sync.Mutex // guards what follows and all of the disks
+	mu     sync.Mutex // guards the fields below and all disks
 	random *rand.Rand
 	disks  []*disk
-	fuse   *fuseWire // nil: the power stays
+	fuse   *fuseWire // nil if no power cut is scheduled
 }
 
-// fuseWire is a cut that is to come.
+// fuseWire is a scheduled power cut.
 type fuseWire struct {
 	first *disk
-	steps int // of changes to the first disk until then
+	steps int // write steps left on the first disk
 	disks []*disk
 	pids  []int
 }
@@ -97,12 +95,12 @@ type disk struct {
 	off    bool // without power
 	full   bool
 	broken bool
-	delay  time.Duration // of a sync
-	hung   chan struct{} // nil: it answers; closed when it does again
+	delay  time.Duration // delay of each sync
+	hung   chan struct{} // non-nil while hung; closed on recovery
 }
 
 func (d *disk) mount() error {
-	forever := time.Hour // nobody else changes anything
+	forever := time.Hour // safe to cache, since all changes go through the kernel
 	server, err := fs.Mount(d.dir, &node{disk: d, file: d.root}, &fs.Options{
 		AttrTimeout: &forever, EntryTimeout: &forever, NullPermissions: true,
 		MountOptions: fuse.MountOptions{DirectMountStrict: true, AllowOther: true, FsName: "sick", Name: "sick", DisableXAttrs: true},
@@ -140,10 +138,10 @@ func (d *disk) heal() {
 	}
 }
 
-// command does what a line says.
+// command executes one input line.
 func (r *room) command(words []string) (string, error) {
 	if len(words) < 2 {
-		return "", errors.New("a command and its disk are needed")
+		return "", errors.New("expected a command and a disk number")
 	}
 	var disks []*disk
 	for _, word := range strings.Split(words[1], ",") {
@@ -183,24 +181,24 @@ func (r *room) command(words []string) (string, error) {
 		}
 		steps, err := strconv.Atoi(words[2])
 		if err != nil || steps < 1 {
-			return "", fmt.Errorf("a count of %q", words[2])
+			return "", fmt.Errorf("invalid count %q", words[2])
 		}
 		wire := &fuseWire{first: d, steps: steps, disks: disks}
 		for _, word := range strings.Split(words[3], ",") {
 			pid, err := strconv.Atoi(word)
 			if err != nil || pid < 2 {
-				return "", fmt.Errorf("a process %q", word)
+				return "", fmt.Errorf("invalid PID %q", word)
 			}
 			wire.pids = append(wire.pids, pid)
 		}
 		r.fuse = wire
 	default:
-		return "", fmt.Errorf("no command %q", words[0])
+		return "", fmt.Errorf("unknown command %q", words[0])
 	}
 	return "ok", nil
 }
 
-// powerOn mounts disks again with what stood on them when the power went.
+// powerOn remounts disks with the data that survived the power cut.
 func (r *room) powerOn(disks []*disk) (string, error) {
 	var all []string
 	for _, d := range disks {
@@ -219,7 +217,7 @@ func (r *room) powerOn(disks []*disk) (string, error) {
 	return "ok " + strings.Join(all, "; "), nil
 }
 
-// step is a moment in a change of a disk at which the power can go.
+// stepLocked counts one write step, and triggers the scheduled power cut when it is due.
 func (r *room) stepLocked(d *disk) {
 	if r.fuse == nil || r.fuse.first != d {
 		return
@@ -228,7 +226,7 @@ func (r *room) stepLocked(d *disk) {
 		return
 	}
 	for _, pid := range r.fuse.pids {
-		_ = syscall.Kill(pid, syscall.SIGKILL) // before any answer: nobody hears of what was cut
+		_ = syscall.Kill(pid, syscall.SIGKILL) // kill before replying, so that the process never sees the result
 	}
 	for _, d := range r.fuse.disks {
 		d.off = true
@@ -236,7 +234,7 @@ func (r *room) stepLocked(d *disk) {
 	r.fuse = nil
 }
 
-// wait is how a hung disk does not answer.
+// wait blocks while the disk is hung.
 func (d *disk) wait() {
 	d.room.mu.Lock()
 	hung := d.hung
@@ -246,7 +244,7 @@ func (d *disk) wait() {
 	}
 }
 
-// grow is every change for which a disk needs room.
+// grow applies a change that needs free space.
 func (d *disk) grow(do func() syscall.Errno) syscall.Errno {
 	return d.change(func() syscall.Errno {
 		if d.full {
@@ -256,7 +254,7 @@ func (d *disk) grow(do func() syscall.Errno) syscall.Errno {
 	})
 }
 
-// change is everything that alters the disk.
+// change applies a modification, subject to hangs and power cuts.
 func (d *disk) change(do func() syscall.Errno) syscall.Errno {
 	d.wait()
 	d.room.mu.Lock()
@@ -264,7 +262,7 @@ func (d *disk) change(do func() syscall.Errno) syscall.Errno {
 	return d.stepped(do)
 }
 
-// sync brings a file to the disk.
+// sync makes a file durable.
 func (d *disk) sync(f *file) syscall.Errno {
 	d.room.mu.Lock()
 	delay := d.delay

@@ -11,7 +11,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// node is a file of a mounted disk as the kernel knows it.
+// node is the FUSE inode of a file.
 type node struct {
 	fs.Inode
 	disk *disk
@@ -43,7 +43,7 @@ func (f *file) fill(out *fuse.Attr) {
 	out.SetTimes(&f.changed, &f.changed, &f.changed)
 }
 
-// inode is what the kernel gets to know of a file below this one.
+// inode returns the FUSE inode for a child of this directory.
 func (n *node) inode(ctx context.Context, f *file, out *fuse.EntryOut) *fs.Inode {
 	f.fill(&out.Attr)
 	return n.NewInode(ctx, &node{disk: n.disk, file: f}, fs.StableAttr{Mode: f.mode & syscall.S_IFMT, Ino: f.ino})
@@ -96,7 +96,7 @@ func (n *node) Setattr(_ context.Context, _ fs.FileHandle, in *fuse.SetAttrIn, o
 	})
 }
 
-// add gives a file a name in this directory.
+// add links a file into this directory.
 func (n *node) add(ctx context.Context, name string, f *file, out *fuse.EntryOut) (made *fs.Inode, errno syscall.Errno) {
 	errno = n.disk.grow(func() syscall.Errno {
 		if n.file.names[name] != nil {
@@ -171,8 +171,8 @@ func (n *node) Rename(_ context.Context, name string, parent fs.InodeEmbedder, n
 	})
 }
 
-// Open keeps what the kernel has of the file: nobody else changes it, and
-// processes map it into memory.
+// Open keeps the kernel's page cache, because processes mmap the file and nothing changes it
+// outside the mount.
 func (n *node) Open(context.Context, uint32) (fs.FileHandle, uint32, syscall.Errno) {
 	n.disk.wait()
 	return nil, fuse.FOPEN_KEEP_CACHE, 0
@@ -199,7 +199,7 @@ func (n *node) Write(_ context.Context, _ fs.FileHandle, b []byte, at int64) (ui
 	return uint32(len(b)), 0
 }
 
-// Fsync is also that of directories.
+// Fsync handles both files and directories.
 func (n *node) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
 	return n.disk.sync(n.file)
 }

@@ -1,10 +1,10 @@
 #!/bin/sh
-# patches.sh STAGE: makes packages and publishes them, on the host that is the mirror of
-# all others. "host MIRROR NAME..." has a host use it and installs some of the first ones.
+# patches.sh STAGE: builds and publishes packages on the mirror host. "host MIRROR
+# NAME..." points a host at the mirror and installs the initial version of each NAME.
 set -eu
 repo=/srv/repo
 
-# deb DIR NAME VERSION [CONTROL LINE...]: what is in /root/build/NAME before stays.
+# deb DIR NAME VERSION [CONTROL LINE...]: includes any files already in /root/build/NAME.
 deb() {
 	dir=$repo/$1 name=$2 version=$3
 	shift 3
@@ -21,7 +21,7 @@ deb() {
 	dpkg-deb -Znone --root-owner-group -b "$tree" "$dir/${name}_$version.deb" >/dev/null
 }
 
-# hook NAME SCRIPT TEXT: a maintainer's script of the next version.
+# hook NAME SCRIPT TEXT: adds a maintainer script to the next version.
 hook() {
 	mkdir -p "/root/build/$1/DEBIAN"
 	printf '#!/bin/sh\n%s\n' "$3" >"/root/build/$1/DEBIAN/$2"
@@ -34,7 +34,7 @@ service() { # service NAME LINE [AFTER AN UPDATE]
 	hook "$1" postinst "systemctl daemon-reload; systemctl enable -q $1; [ -n \"\$2\" ] || systemctl start $1; ${3:-true}"
 }
 
-# library: one that a service uses, which goes on with the old one after an update.
+# library: builds a library whose service keeps using the old version after an update.
 library() {
 	mkdir -p /root/build/lab-library/usr/lib/lab
 	cat "$(find /lib/ /usr/lib -maxdepth 2 -name libdl.so.2 | head -n 1)" >/root/build/lab-library/usr/lib/lab/liblab.so
@@ -43,7 +43,7 @@ library() {
 }
 
 publish() {
-	sleep 1 # the server tells by whole seconds whether a list is newer than what apt has
+	sleep 1 # the server compares modification times in whole seconds
 	for suite in main:Lab:stable security:Lab-Security:stable-security; do
 		dir=${suite%%:*} suite=${suite#*:}
 		mkdir -p "$repo/$dir"

@@ -1,6 +1,6 @@
 #!/bin/sh
-# rpms.sh base|updates: makes a host one of Red Hat's kin, as far as its packages go, and
-# installs some, or publishes the next ones with their advisories as its mirrors would.
+# rpms.sh base|updates: "base" sets a host up as a Red Hat-like system and installs some
+# packages. "updates" publishes newer versions with their advisories.
 set -eu
 repo=/srv/rpms
 mkdir -p $repo
