@@ -78,7 +78,7 @@ func (w *Watcher) Run(context.Context) error { return nil }
 
 // Lead reports changes until ctx is done.
 func (w *Watcher) Lead(ctx context.Context) {
-	t := &term{Watcher: w, began: time.Now(), ended: map[string]time.Time{}}
+	t := &term{Watcher: w, began: time.Now(), ended: map[string]time.Time{}, observed: map[string]bool{}}
 	batches := []*debouncer{&t.lost, &t.back, &t.raised, &t.lingering, &t.cleared}
 	for _, d := range batches {
 		d.gather, d.longest = t.units(settle), t.units(longestHold)
@@ -101,6 +101,8 @@ type term struct {
 	*Watcher
 	began time.Time
 	ended map[string]time.Time // when conditions were recently cleared
+
+	observed map[string]bool // keys of open warnings that this leader has seen itself
 
 	lost, back, raised, lingering, cleared debouncer
 }
@@ -193,8 +195,10 @@ func running(v state.View, commands []*fleet.Command, id fleet.NodeID) bool {
 func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note) {
 	present, raised, cleared := map[string]*Warning{}, map[string]time.Duration{}, map[string]time.Duration{}
 	lingering := map[string]time.Duration{} // separate, so that the wait starts when the voter returns
+	codes := map[string]bool{}
 	for i := range seen.Warnings {
 		key := seen.Warnings[i].key()
+		t.observed[key], codes[seen.Warnings[i].Code] = true, true
 		present[key] = cmp.Or(present[key], &seen.Warnings[i])
 		switch {
 		case v.Condition(key) != nil:
@@ -204,8 +208,9 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 			raised[key] = t.units(raiseAfter)
 		}
 	}
+	maps.DeleteFunc(t.observed, func(key string, _ bool) bool { return present[key] == nil && v.Condition(key) == nil })
 	for _, c := range v.Conditions(warningPrefix) {
-		_, host := parseWarningKey(c.Key)
+		code, host := parseWarningKey(c.Key)
 		_, offline := seen.Offline[host]
 		switch {
 		case host != "" && v.Node(host) == nil:
@@ -213,6 +218,7 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 		case present[c.Key] != nil, offline: // nothing is known about an offline host
 		case host != "":
 			cleared[c.Key] = t.endsAfter(c, t.units(clearAfter))
+		case !t.observed[c.Key] && codes[code]: // possibly the same warning, with the remedy of another release
 		default: // a new leader may not have found what the previous one did
 			cleared[c.Key] = t.endsAfter(c, t.notBefore(patience, clearAfter))
 		}

@@ -268,3 +268,16 @@ func TestWarningThatOutlastsALostVoter(t *testing.T) {
 		w.after(2*time.Minute, "1 Warning")
 	})
 }
+
+func TestRewordedWarningIsNotCleared(t *testing.T) {
+	watch(t, 1, func(w *watched) {
+		w.warn(Warning{Warning: fleet.Warning{Code: "BackupFailed", Remedy: "the wording of one release"}})
+		w.after(2*time.Minute, "1 Warning")
+		w.warn()
+		w.elect()
+		w.warn(Warning{Warning: fleet.Warning{Code: "BackupFailed", Remedy: "the wording of the next"}})
+		w.after(time.Hour, "1 Warning")
+		w.warn()
+		w.after(3*time.Minute, "2 WarningCleared")
+	})
+}
