@@ -228,7 +228,7 @@ func (r *restorer) loadAudit(row *state.Audit) error {
 	case r.step.Audit().Seq != 0:
 		return errTwice
 	case row.Seq == 0:
-		return errors.New("it has an audit trail that has not started")
+		return errors.New("the snapshot has an audit trail that has not started")
 	}
 	r.step.PutAudit(*row)
 	return nil
@@ -238,10 +238,10 @@ func (r *restorer) loadAudit(row *state.Audit) error {
 func (r *restorer) checkAudit() error {
 	head, known := r.step.Audit(), r.old.Audit()
 	if head.Seq != 0 && r.step.Features() < entry.AuditLevel {
-		return fmt.Errorf("it has an audit trail at feature level %d", r.step.Features())
+		return fmt.Errorf("the snapshot has an audit trail at feature level %d", r.step.Features())
 	}
 	if head.Seq < known.Seq || head.Seq == known.Seq && head.Hash != known.Hash {
-		return fmt.Errorf("its audit trail does not continue line %d", known.Seq)
+		return fmt.Errorf("the snapshot's audit trail does not continue line %d", known.Seq)
 	}
 	for _, d := range r.step.Definitions(fleet.NotificationType, "", "", 0) {
 		if r.step.Features() >= entry.AuditLevel && d.Newest().Stamp > r.step.RolesSince() && !d.Newest().Removed && r.step.Delivery(d.Name) == nil {

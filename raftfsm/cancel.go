@@ -158,7 +158,7 @@ func (r *restorer) checkCancelsKept() error {
 		}
 		id, _, _ := strings.Cut(ev.Object, "/")
 		if r.step.Command(fleet.CommandID(id)) != nil {
-			return errors.New("command " + id + " was canceled, but the snapshot omits the cancel request")
+			return errors.New("command " + id + " was cancelled, but the snapshot omits the cancel request")
 		}
 	}
 	return nil

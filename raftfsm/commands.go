@@ -130,11 +130,11 @@ func mint(s *step, e *entry.Mint) (any, error) {
 	case c.Cancelled():
 		return nil, fleet.Errorf(fleet.Conflict, "command %s is cancelled", c.ID)
 	case e.N != c.Mint.N+1:
-		return nil, fleet.Errorf(fleet.Conflict, "mint %d of command %s cannot follow mint %d", e.N, c.ID, c.Mint.N)
+		return nil, fleet.Errorf(fleet.Conflict, "signing round %d of command %s cannot follow round %d", e.N, c.ID, c.Mint.N)
 	case s.stamp >= c.Expires:
 		return nil, fleet.Errorf(fleet.Expired, "command %s expired at %s", c.ID, formatTime(c.Expires))
 	case e.NotBefore < c.Created || e.NotBefore > s.stamp+int64(entry.Skew):
-		return nil, fleet.Errorf(fleet.Invalid, "mint %d of command %s begins at %s, before the command or after this time",
+		return nil, fleet.Errorf(fleet.Invalid, "signing round %d of command %s starts at %s, which is before the command or in the future",
 			e.N, c.ID, formatTime(e.NotBefore))
 	}
 	changed := *c
@@ -153,7 +153,7 @@ func results(s *step, e *entry.Results) (any, error) {
 		return nil, err
 	}
 	if last := e.Rows[len(e.Rows)-1].Index; uint64(last) >= uint64(len(c.Targets)) {
-		return nil, fleet.Errorf(fleet.Invalid, "command %s has %d targets, there is none at %d", c.ID, len(c.Targets), last)
+		return nil, fleet.Errorf(fleet.Invalid, "command %s has %d targets, so index %d is out of range", c.ID, len(c.Targets), last)
 	}
 	if c.History != nil {
 		return []fleet.Invocation(nil), nil // archived, so every row is final

@@ -74,11 +74,11 @@ func (s *step) checkOrder(before *fleet.Execution, d *entry.Derived) error {
 	case e.Sequence != before.Sequence+1 || before.ID != "" && !before.Open():
 		return fleet.Errorf(fleet.Conflict, "record %d of execution %s cannot follow record %d", e.Sequence, e.ID, before.Sequence)
 	case before.ID == "" && (!e.Scheduled() || e.ID != s.scheduledID(e)):
-		return fleet.Errorf(fleet.Invalid, "nobody started execution %s, and it is not a scheduled run", e.ID)
+		return fleet.Errorf(fleet.Invalid, "execution %s has no start request, and is not a scheduled run", e.ID)
 	case before.ID != "" && (e.Type != before.Type || e.Name != before.Name || e.StartedBy != before.StartedBy || e.Role != before.Role),
 		before.Sequence > 0 && (e.Source != before.Source || e.Owner != before.Owner || e.StartBy != before.StartBy || e.Revision != before.Revision),
 		len(e.Steps) < len(before.Steps) || !slices.EqualFunc(before.Steps, e.Steps[:len(before.Steps)], sameCommand):
-		return fleet.Errorf(fleet.Invalid, "record %d of execution %s rewrites its past", e.Sequence, e.ID)
+		return fleet.Errorf(fleet.Invalid, "record %d of execution %s alters earlier records", e.Sequence, e.ID)
 	case e.Role != "" && e.Approved == nil && e.Started != 0:
 		return fleet.Errorf(fleet.Invalid, "execution %s was not approved", e.ID)
 	case e.Type == fleet.RunbookType && before.ID == "":

@@ -39,20 +39,20 @@ func release(s *step, e *entry.Release) (any, error) {
 	case !c.Open():
 		return nil, fleet.Errorf(fleet.Conflict, "command %s has finished", c.ID)
 	case !c.Staged():
-		return nil, fleet.Errorf(fleet.Conflict, "command %s has no limits: nothing of it waits", c.ID)
+		return nil, fleet.Errorf(fleet.Conflict, "command %s has no rate control, so no target is waiting", c.ID)
 	case c.Stopped():
-		return nil, fleet.Errorf(fleet.Conflict, "command %s begins nowhere any more: %d targets failed", c.ID, c.Failures())
+		return nil, fleet.Errorf(fleet.Conflict, "command %s starts no more targets: %d targets failed", c.ID, c.Failures())
 	case s.stamp >= c.NotAfter:
-		return nil, fleet.Errorf(fleet.Expired, "command %s was to begin by %s", c.ID, formatTime(c.NotAfter))
+		return nil, fleet.Errorf(fleet.Expired, "command %s missed its start deadline of %s", c.ID, formatTime(c.NotAfter))
 	case uint64(last) >= uint64(len(c.Targets)):
-		return nil, fleet.Errorf(fleet.Invalid, "command %s has %d targets, there is none at %d", c.ID, len(c.Targets), last)
+		return nil, fleet.Errorf(fleet.Invalid, "command %s has %d targets, so index %d is out of range", c.ID, len(c.Targets), last)
 	case c.Held()+len(e.Indexes) > concurrency:
-		return nil, fleet.Errorf(fleet.Conflict, "command %s is at work on %d targets, and %d more are over its limit of %d",
+		return nil, fleet.Errorf(fleet.Conflict, "command %s is running on %d targets, and %d more would exceed its limit of %d",
 			c.ID, c.Held(), len(e.Indexes), concurrency)
 	}
 	for _, index := range e.Indexes {
 		if row := s.Invocation(c.ID, index); row.State != fleet.Staged {
-			return nil, fleet.Errorf(fleet.Conflict, "target %d of command %s is %s, and does not wait for its turn", index, c.ID, row.State)
+			return nil, fleet.Errorf(fleet.Conflict, "target %d of command %s is %s, not waiting to start", index, c.ID, row.State)
 		}
 	}
 	changed := s.changing(c)
@@ -118,14 +118,14 @@ func (r *restorer) checkPace(c *fleet.Command) error {
 		case !staged && (waits || row.Released != 0),
 			staged && !row.State.Final() && row.State.Holds() != (row.Released != 0),
 			row.Released != 0 && (row.Released < c.Created || row.Released >= c.NotAfter):
-			return fmt.Errorf("target %d of command %s is %s, released at %d, which cannot be", row.Index, c.ID, row.State, row.Released)
+			return fmt.Errorf("target %d of command %s has state %s, which is inconsistent with its release time %d", row.Index, c.ID, row.State, row.Released)
 		}
 	}
 	if concurrency, _ := c.Limits(); staged && c.Held() > concurrency {
-		return fmt.Errorf("command %s is at work on %d targets, over its limit of %d", c.ID, c.Held(), concurrency)
+		return fmt.Errorf("command %s is running on %d targets, over its limit of %d", c.ID, c.Held(), concurrency)
 	}
 	if c.Stopped() && c.Count(fleet.Pending, fleet.Staged) > 0 {
-		return fmt.Errorf("targets of command %s wait for a turn that cannot come", c.ID)
+		return fmt.Errorf("command %s has waiting targets that can never start", c.ID)
 	}
 	return nil
 }

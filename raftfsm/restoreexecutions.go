@@ -152,7 +152,7 @@ func (r *restorer) checkExecutions() error {
 	}
 	for _, c := range s.OpenCommands() {
 		if e := s.Execution(c.Execution); e != nil && c.Count(cancelledStates(s.View, e, c)...) > 0 {
-			return fmt.Errorf("command %s was canceled, but the snapshot omits the cancellation", c.ID)
+			return fmt.Errorf("command %s was cancelled, but the snapshot omits the cancellation", c.ID)
 		}
 	}
 	// Without its newest scheduled run, a window would run again.

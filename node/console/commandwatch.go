@@ -185,7 +185,7 @@ func (w *commandWatcher) snapshot(page int) (commandSnapshot, bool) {
 	failures := a.Failures()
 	s.FailureCount = len(failures)
 	for _, f := range first(failures, commandPageSize) {
-		s.Failures = append(s.Failures, commandFailure{commandHostsOf(f.Hosts), f.State, f.Outcome, clip(f.Reason, commandMaxSet), f.Remedy})
+		s.Failures = append(s.Failures, commandFailure{commandHostsOf(f.Hosts), f.State, f.Outcome, clip(fleet.PlainReason(f.Reason), commandMaxSet), f.Remedy})
 	}
 	remarks := a.Remarks()
 	for _, reason := range first(slices.Sorted(maps.Keys(remarks)), commandPageSize) {

@@ -22,15 +22,16 @@ type Health struct {
 }
 
 // HealthOf computes the health from the number of reachable voters and whether there is a leader.
+// Monitoring systems match the message, so it stays as released; see PlainReason.
 func HealthOf(voters, answering int, leader bool) Health {
 	h := Health{Status: HealthOK, Message: fmt.Sprintf("%d of %d voters answer", answering, voters), Voters: voters, Answering: answering}
 	switch majority := voters/2 + 1; {
 	case answering < majority:
-		h.Status, h.Message = HealthCritical, h.Message+": no quorum, so you cannot run commands"
+		h.Status, h.Message = HealthCritical, h.Message+": nothing can be decided"
 	case !leader:
-		h.Status, h.Message = HealthCritical, h.Message+", but there is no leader, so you cannot run commands"
+		h.Status, h.Message = HealthCritical, h.Message+", and none leads: nothing can be decided now"
 	case answering == majority:
-		h.Status, h.Message = HealthWarning, h.Message+": if one fails, you cannot run commands"
+		h.Status, h.Message = HealthWarning, h.Message+": one less and nothing can be decided"
 	}
 	return h
 }

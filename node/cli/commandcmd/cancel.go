@@ -86,7 +86,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 	if len(nodes) > 0 {
 		d.Keep(named)
 	}
-	err = e.Print(c, kit.Result{Value: d, Names: []string{string(id)}, Table: func(w io.Writer) { writeStates(w, d) }})
+	err = e.Print(c, kit.Result{Value: d, Names: []string{string(id)}, Table: func(w io.Writer) { e.writeStates(w, d) }})
 	open := slices.DeleteFunc(slices.Clone(d.CommandInvocations), func(i ssm.CommandInvocation) bool { return run.IsFinal(i.Status) })
 	if err != nil || len(open) == 0 {
 		return err
@@ -117,7 +117,7 @@ func (e *CLI) AwaitCancelled(ctx context.Context, api *client.Client, id fleet.C
 }
 
 // writeStates writes a command's results, grouping hosts by status and reason.
-func writeStates(w io.Writer, d *run.Detail) {
+func (e *CLI) writeStates(w io.Writer, d *run.Detail) {
 	type fate struct{ state, why string }
 	hosts := map[fate][]string{}
 	for _, i := range d.CommandInvocations {
@@ -129,7 +129,7 @@ func writeStates(w io.Writer, d *run.Detail) {
 	})
 	t := kit.NewTable("STATUS", "HOSTS", "NAMES", "WHY")
 	for _, f := range fates {
-		t.Add(f.state, strconv.Itoa(len(hosts[f])), nodeset.Fold(hosts[f]), f.why)
+		t.Add(f.state, strconv.Itoa(len(hosts[f])), nodeset.Fold(hosts[f]), e.ReasonText(f.why))
 	}
 	t.Write(w)
 }

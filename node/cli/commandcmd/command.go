@@ -170,7 +170,8 @@ func (e *CLI) commandText(w io.Writer, d *run.Detail) {
 	cmd := d.Command
 	kit.Properties(w, "command", cmd.CommandId, "document", cmd.DocumentName+" "+cmd.DocumentVersion, "what", run.Summary(cmd), "comment", cmd.Comment,
 		"requested", kit.Date(fleet.Instant(cmd.RequestedDateTime)), "by", cmd.Operator, "as user", cmd.RunAs, "status", kit.StatusText(cmd.Status, cmd.StatusDetails),
-		"cancelled by", strings.Join(cmd.CancelledBy, " "), "targets", fmt.Sprintf("%d, %d done, %d with errors, %d not heard of in time", cmd.TargetCount, cmd.CompletedCount,
+		"cancelled by", strings.Join(cmd.CancelledBy, " "), "targets", fmt.Sprintf(e.Wording("%d, %d done, %d with errors, %d not heard of in time",
+			"%d, %d done, %d with errors, %d not delivered in time"), cmd.TargetCount, cmd.CompletedCount,
 			cmd.ErrorCount, cmd.DeliveryTimedOutCount),
 		"pace", sending.PaceText(cmd.MaxConcurrency, cmd.MaxErrors, cmd.TargetCount),
 		"expires", kit.Date(fleet.Instant(cmd.ExpiresAfter)))
@@ -180,7 +181,7 @@ func (e *CLI) commandText(w io.Writer, d *run.Detail) {
 	})
 	t := kit.NewTable("NAME", "ID", "STATUS", "WHY")
 	for _, i := range d.CommandInvocations {
-		t.Add(i.InstanceName, i.InstanceId, kit.StatusText(i.Status, i.StatusDetails), i.TraceOutput)
+		t.Add(i.InstanceName, i.InstanceId, kit.StatusText(i.Status, i.StatusDetails), e.ReasonText(i.TraceOutput))
 	}
 	t.Write(w)
 	switch {

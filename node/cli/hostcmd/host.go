@@ -72,7 +72,7 @@ func (e *CLI) resume(c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
 			service, err := manager.Status(c.Context)
 			local, lerr := client.OpenLocal(cfg.Socket).Status(c.Context)
 			if err == nil && lerr == nil && service.Running && local.InstanceId == f.Node && local.QuorumReachable {
-				fmt.Fprintln(e.Out, "service     runs: there is nothing left to do")
+				fmt.Fprintln(e.Out, e.Wording("service     runs: there is nothing left to do", "service     already running"))
 				e.warnOfHost(c.Context, cfg)
 				return nil
 			}

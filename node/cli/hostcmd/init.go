@@ -139,8 +139,10 @@ func (e *CLI) describeInit(c *cli.Context, cfg *config.Config, opts *enrol.InitO
 	fmt.Fprintf(e.Out, "node        %s  %s  at %s\n", r.NodeName, r.Node, opts.Advertise)
 	e.otherAddresses(cfg, opts.Advertise, p)
 	fmt.Fprintf(e.Out, "root key    %s   store it offline; needed to add, remove or recover quorum hosts\n", r.RootKeyPath)
-	fmt.Fprintf(e.Out, "credential  %s   yours: operator %q, may do everything\n", e.Tilde(r.CredentialPath), opts.Operator)
-	fmt.Fprintf(e.Out, "            whoever is root on this host is that operator; to end that, take the file to your own machine (there: fleet login --key-file FILE), and here: rm %s\n",
+	fmt.Fprintf(e.Out, e.Wording("credential  %s   yours: operator %q, may do everything\n",
+		"credential  %s   for operator %q, with all permissions\n"), e.Tilde(r.CredentialPath), opts.Operator)
+	fmt.Fprintf(e.Out, e.Wording("            whoever is root on this host is that operator; to end that, take the file to your own machine (there: fleet login --key-file FILE), and here: rm %s\n",
+		"            root on this host can use it; to prevent that, import it on your own machine (fleet login --key-file FILE), then run here: rm %s\n"),
 		e.Tilde(r.CredentialPath))
 	e.locations(cfg, p)
 	e.startHint(c, cfg)
@@ -161,7 +163,8 @@ func (e *CLI) otherAddresses(cfg *config.Config, taken string, p *setup.Plan) {
 		restart, _ := p.Manager.Commands()
 		other = fmt.Sprintf("write \"advertise: %s\" into %s, then %s", others[0], p.Spec.Config, restart)
 	}
-	fmt.Fprintf(e.Out, "address     %s   others must reach it there; this host has %s too; to take that: %s\n", taken, strings.Join(others, ", "), other)
+	fmt.Fprintf(e.Out, e.Wording("address     %s   others must reach it there; this host has %s too; to take that: %s\n",
+		"address     %s   other hosts must reach this address; to use %s instead: %s\n"), taken, strings.Join(others, ", "), other)
 }
 
 func (e *CLI) warnOneVoter(name string) {

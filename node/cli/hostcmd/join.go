@@ -161,7 +161,8 @@ func (e *CLI) join(c *cli.Context) error {
 	fmt.Fprintf(e.Out, "fleet       %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
 	fmt.Fprintf(e.Out, "node        %s  %s  at %s\n", kit.EscapeCell(r.NodeName), r.Node, address)
 	if r.Replaces != "" {
-		fmt.Fprintf(e.Out, "replaces    %s, which is of the fleet no more\n", r.Replaces)
+		fmt.Fprintf(e.Out, e.Wording("replaces    %s, which is of the fleet no more\n",
+			"replaces    %s, which was removed from the fleet\n"), r.Replaces)
 		if opts.NodeName != "" && opts.NodeName != r.NodeName {
 			r.Warnings = append(r.Warnings, fmt.Sprintf("this host is named %s, after the host it replaces, not %s; rename it with: fleet node rename %s NAME",
 				r.NodeName, opts.NodeName, r.Node))
@@ -254,16 +255,18 @@ func (e *CLI) rejoin(c *cli.Context) error {
 		return err
 	}
 	fmt.Fprintf(e.Out, "fleet  %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
-	state := "its certificate is renewed when the voters have found each other"
+	state := e.Wording("its certificate is renewed when the voters have found each other",
+		"its certificate will be renewed once there is a quorum")
 	if r.Renewed {
-		state = "has a certificate of today"
+		state = e.Wording("has a certificate of today", "certificate renewed")
 	}
 	fmt.Fprintf(e.Out, "node        %s  %s  %s\n", kit.EscapeCell(r.NodeName), r.Node, state)
 	for _, p := range r.Answered {
-		fmt.Fprintf(e.Out, "answers     %s  %s\n", p.Address, p.Node)
+		fmt.Fprintf(e.Out, e.Wording("answers     %s  %s\n", "reachable   %s  %s\n"), p.Address, p.Node)
 	}
 	for _, addr := range r.Silent {
-		fmt.Fprintf(e.Out, "silent      %s  is asked again until a host of the fleet answers\n", addr)
+		fmt.Fprintf(e.Out, e.Wording("silent      %s  is asked again until a host of the fleet answers\n",
+			"unreachable %s  will be retried\n"), addr)
 	}
 	for _, warning := range r.Warnings {
 		e.WarningLines([]fleet.Warning{{Message: warning}})

@@ -76,7 +76,7 @@ func (e *CLI) leave(c *cli.Context) error {
 	printErr := e.Print(c, kit.Result{Value: left, Names: []string{string(left.InstanceId)}, Table: func(w io.Writer) {
 		service := ""
 		if disabled && serviceErr == nil {
-			service = "stopped, and not started at boot any more"
+			service = e.Wording("stopped, and not started at boot any more", "stopped and disabled")
 		}
 		cancelled := ""
 		if left.Cancelled > 0 {

@@ -137,7 +137,7 @@ func (e *CLI) check(c *cli.Context) error {
 	}
 	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
 	if err := e.Print(c, kit.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, "%s: %s\n", h.Status, kit.EscapeCell(h.Message))
+		fmt.Fprintf(w, "%s: %s\n", h.Status, kit.EscapeCell(e.ReasonText(h.Message)))
 	}}); err != nil {
 		return err
 	}
@@ -171,13 +171,14 @@ func (e *CLI) statusText(w io.Writer, s statusResult) {
 		if h.HeartbeatAge >= 0 {
 			heard = kit.Short(time.Duration(h.HeartbeatAge*float64(time.Second))) + " ago"
 		}
-		quorum := "not reached; last answer " + heard
+		quorum := e.Wording("not reached; last answer ", "unreachable; last response ") + heard
 		if h.QuorumReachable {
-			quorum = "reached, last answer " + heard
+			quorum = e.Wording("reached, last answer ", "reachable, last response ") + heard
 		}
 		kit.Properties(w, "host", h.Name+"  "+string(h.InstanceId), "fleet", h.FleetName+"  "+string(h.FleetId), "role", h.Role,
 			"address", strings.TrimSpace(h.Address+"  "+kit.ReachText(h.Reach, "")),
-			"quorum", quorum, "ring", fmt.Sprintf("%d alive", h.RingAlive), "running", fmt.Sprint(h.OpenInvocations), "containment", h.Containment,
+			"quorum", quorum, e.Wording("ring", "gossip"), fmt.Sprintf(e.Wording("%d alive", "%d online"), h.RingAlive),
+			"running", fmt.Sprint(h.OpenInvocations), "containment", h.Containment,
 			"data", h.DataDir, "disk", diskText(h.Disk), "version", h.Version, "fingerprint", h.Candidate)
 		e.WarningLines(h.Warnings)
 	}
@@ -199,9 +200,10 @@ func (e *CLI) statusText(w io.Writer, s statusResult) {
 			nodes += ": " + nodeset.Fold(f.Unheard)
 		}
 		kit.Properties(w, "fleet", f.Name+"  "+string(f.FleetId), "nodes", nodes,
-			"quorum", fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
+			"quorum", e.Wording(fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
+				fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, kit.Count(f.Threshold, "signature"))),
 			"leader", kit.FirstOf(f.LeaderName, string(f.Leader), "none"), "commands", fmt.Sprintf("%d running", f.OpenCommands),
-			"trust", fmt.Sprintf("version %d", f.TrustVersion), "features", fmt.Sprintf("level %d", f.FeatureLevel), "backups", lastBackups(f.Backups))
+			"trust", fmt.Sprintf("version %d", f.TrustVersion), "features", fmt.Sprintf("level %d", f.FeatureLevel), "backups", e.lastBackups(f.Backups))
 		var warnings []fleet.Warning
 		for _, warning := range f.Warnings {
 			if s.Host == nil || !slices.Contains(s.Host.Warnings, warning) {
@@ -237,11 +239,11 @@ func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, well string) {
 }
 
 // lastBackups summarizes the latest backup of each schedule in one line.
-func lastBackups(all []fleet.BackupScheduleView) string {
+func (e *CLI) lastBackups(all []fleet.BackupScheduleView) string {
 	var text []string
 	for _, s := range all {
 		last, well := LastBackup(s)
-		text = append(text, fmt.Sprintf("%s %s, well on %s", s.Name, kit.FirstOf(kit.Date(last), "none yet"), well))
+		text = append(text, fmt.Sprintf(e.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, kit.FirstOf(kit.Date(last), "none yet"), well))
 	}
 	return strings.Join(text, "; ")
 }

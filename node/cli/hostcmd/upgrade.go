@@ -207,7 +207,8 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 			fmt.Fprintf(w, "%s would be upgraded\n", kit.Count(untouched, "host"))
 			return
 		}
-		fmt.Fprintln(w, kit.Count(good, "host")+" run "+version+sending.Unless0(bad, "do not")+sending.Unless0(untouched, "were not begun")+sending.Unless0(len(u.Away), "are away"))
+		fmt.Fprintln(w, kit.Count(good, "host")+" run "+version+sending.Unless0(bad, e.Wording("do not", "failed"))+
+			sending.Unless0(untouched, e.Wording("were not begun", "not started"))+sending.Unless0(len(u.Away), e.Wording("are away", "offline")))
 	}})
 	var stopped *rollout.Stopped
 	switch {
@@ -258,7 +259,7 @@ func (e *CLI) upgradeLs(c *cli.Context, api *client.Client) error {
 		t := kit.NewTable("VERSION", "PROGRAM", "COUNT", "HOSTS")
 		for _, v := range views {
 			names := operator.Map(v.Hosts, func(h rollout.UpgradedHost) string { return h.Name })
-			t.Add(kit.FirstOf(v.Version, "not heard of"), kit.FirstOf(v.Digest, "-")[:min(12, len(kit.FirstOf(v.Digest, "-")))], strconv.Itoa(len(v.Hosts)), nodeset.Fold(names))
+			t.Add(kit.FirstOf(v.Version, e.Wording("not heard of", "unknown")), kit.FirstOf(v.Digest, "-")[:min(12, len(kit.FirstOf(v.Digest, "-")))], strconv.Itoa(len(v.Hosts)), nodeset.Fold(names))
 		}
 		t.Write(w)
 		if len(views) > 1 {

@@ -205,3 +205,15 @@ func (e *Env) Notes(all []string) {
 		fmt.Fprintf(e.Err, "note: %s\n", EscapeCell(n))
 	}
 }
+
+// Wording selects a text for stdout. Scripts depend on the released one, so only a terminal gets
+// the plain one.
+func (e *Env) Wording(released, plain string) string {
+	if e.OutTTY {
+		return plain
+	}
+	return released
+}
+
+// ReasonText returns the Wording of a stored reason.
+func (e *Env) ReasonText(reason string) string { return e.Wording(reason, fleet.PlainReason(reason)) }

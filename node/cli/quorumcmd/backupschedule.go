@@ -202,9 +202,9 @@ func (e *CLI) backupSchedulePut(c *cli.Context) error {
 		e.Notes([]string{"the backups are still encrypted to " + strings.Join(saved.Recipients, " ")})
 	}
 	return e.Print(c, kit.Result{Value: saved, Names: []string{string(saved.Name)}, Table: func(w io.Writer) {
-		what := "the first is being made; how it went"
+		what := e.Wording("the first is being made; how it went", "the first backup has started; check it with")
 		if saved.Unchanged {
-			what = "is so already; how it goes"
+			what = e.Wording("is so already; how it goes", "unchanged; check it with")
 		}
 		fmt.Fprintf(w, "%s  %s: fleet backup schedule show %s\n", saved.Name, what, saved.Name)
 	}})

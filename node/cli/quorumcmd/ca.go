@@ -51,13 +51,13 @@ func (e *CLI) caStatus(c *cli.Context, api *client.Client) error {
 
 func (e *CLI) printIssuers(c *cli.Context, keys []voters.Issuer) error {
 	ids := []string{}
-	t := kit.NewTable("NAME", "ID", "KEY", "COUNTS")
+	t := kit.NewTable("NAME", "ID", "KEY", e.Wording("COUNTS", "VALID"))
 	for _, k := range keys {
 		counts := "in use"
 		if until := time.Unix(0, k.Until.Nanos()); k.Until != 0 {
 			counts = "until " + until.UTC().Format(time.RFC3339)
 			if until.Before(e.Now()) {
-				counts = "no more"
+				counts = e.Wording("no more", "expired")
 			}
 		}
 		ids = append(ids, k.Fingerprint)

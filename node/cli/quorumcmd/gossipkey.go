@@ -55,9 +55,11 @@ func (e *CLI) gossipKeyStatus(c *cli.Context, api *client.Client) error {
 
 func (e *CLI) printGossipKey(c *cli.Context, key *fleet.DescribeGossipKeyResult) error {
 	return e.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, "key      %d, made %s, the next by itself %s\n", key.Number, kit.Date(key.Made), kit.Date(key.Next))
+		fmt.Fprintf(w, e.Wording("key      %d, made %s, the next by itself %s\n",
+			"key      %d, created %s, next automatic rotation %s\n"), key.Number, kit.Date(key.Made), kit.Date(key.Next))
 		fmt.Fprintf(w, "stage    %s since %s\n", gossipStage(key), kit.Date(key.Since))
-		fmt.Fprintf(w, "hosts    %d of %d that are heard of have what this stage gives them\n", key.Holding, key.Live)
+		fmt.Fprintf(w, e.Wording("hosts    %d of %d that are heard of have what this stage gives them\n",
+			"hosts    %d of %d online hosts have completed this stage\n"), key.Holding, key.Live)
 		if len(key.Behind) > 0 {
 			fmt.Fprintf(w, "not yet  %s\n", strings.Join(key.Behind, " "))
 		}
@@ -88,7 +90,8 @@ func (e *CLI) gossipKeyRotate(c *cli.Context, api *client.Client) error {
 	if !opt.Wait.Get(c) {
 		return e.Print(c, kit.Result{Value: begun, Names: []string{fmt.Sprint(begun.Number)}, Table: func(w io.Writer) {
 			if underWay == "" {
-				fmt.Fprintf(w, "key %d is being spread; how far it is: fleet gossip-key status\n", begun.Number)
+				fmt.Fprintf(w, e.Wording("key %d is being spread; how far it is: fleet gossip-key status\n",
+					"distributing key %d; check the progress with: fleet gossip-key status\n"), begun.Number)
 			}
 		}})
 	}

@@ -140,7 +140,8 @@ func (e *CLI) recovered(c *cli.Context, cfg *config.Config, file *identity.RootK
 		start += " --service"
 	}
 	return e.Print(c, kit.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, "%s votes alone, in epoch %d, trust version %d\n", kit.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
+		fmt.Fprintf(w, e.Wording("%s votes alone, in epoch %d, trust version %d\n",
+			"%s is now the only voter, in epoch %d, trust version %d\n"), kit.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
 		fmt.Fprintf(w, "start  %s\n", start)
 		fmt.Fprintf(w, "then   fleet quorum add NODE NODE --root-key %s\n", kit.EscapeCell(file.Path))
 		if done.AutomationPaused {

@@ -72,6 +72,6 @@ func (e *CLI) secretKeyRotate(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return e.Print(c, kit.Result{Value: made, Names: []string{fmt.Sprint(made.Number)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, "secrets are sealed to key %d\n", made.Number)
+		fmt.Fprintf(w, e.Wording("secrets are sealed to key %d\n", "new secrets are encrypted with key %d\n"), made.Number)
 	}})
 }

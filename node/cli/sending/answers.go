@@ -196,7 +196,7 @@ func (e *CLI) WriteFailures(w io.Writer, a *run.Answers) {
 		}
 		line := kit.EscapeCell(nodeset.Fold(f.Hosts)) + "  " + e.Paint(e.ErrTTY, kit.Red, kit.EscapeCell(f.Outcome))
 		if f.Reason != "" {
-			line += ": " + kit.EscapeCell(f.Reason)
+			line += ": " + kit.EscapeCell(fleet.PlainReason(f.Reason))
 		}
 		fmt.Fprintf(w, "  %s\n", line)
 		if f.Remedy != "" {
@@ -208,6 +208,6 @@ func (e *CLI) WriteFailures(w io.Writer, a *run.Answers) {
 		fmt.Fprintln(w, "\nsuccessful, with warnings:")
 	}
 	for _, reason := range slices.Sorted(maps.Keys(remarks)) {
-		fmt.Fprintf(w, "  %s  %s\n", kit.EscapeCell(nodeset.Fold(remarks[reason])), kit.EscapeCell(reason))
+		fmt.Fprintf(w, "  %s  %s\n", kit.EscapeCell(nodeset.Fold(remarks[reason])), kit.EscapeCell(fleet.PlainReason(reason)))
 	}
 }

@@ -179,7 +179,7 @@ func (e *CLI) HostMark(status, reason string) string {
 	if status == "Success" {
 		return "ok"
 	}
-	return e.Paint(e.ErrTTY, kit.Red, status) + ": " + kit.EscapeCell(kit.FirstOf(reason, "no reason was given"))
+	return e.Paint(e.ErrTTY, kit.Red, status) + ": " + kit.EscapeCell(kit.FirstOf(fleet.PlainReason(reason), "no reason was given"))
 }
 
 // CountIfAny returns ", n text" for a summary line, or "" if n is 0.

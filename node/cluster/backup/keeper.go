@@ -369,7 +369,7 @@ func openDirectory(dataDir, path string) (*os.Root, error) {
 	info, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fleet.Errorf(fleet.NotFound, "backup directory %s does not exist on this host", path).
+		return nil, fleet.Errorf(fleet.NotFound, "there is no directory %s on this host", path).
 			WithHint("mount its file system, or create it: install -d -m 700 %s", path)
 	case err != nil:
 		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)

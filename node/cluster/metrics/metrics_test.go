@@ -81,10 +81,10 @@ func TestHealth(t *testing.T) {
 	}{
 		{fleet.HealthOf(3, 3, true), 200, "OK: 3 of 3 voters answer\n"},
 		{fleet.HealthOf(5, 4, true), 200, "OK: 4 of 5 voters answer\n"},
-		{fleet.HealthOf(3, 2, true), 200, "WARNING: 2 of 3 voters answer: if one fails, you cannot run commands\n"},
-		{fleet.HealthOf(1, 1, true), 200, "WARNING: 1 of 1 voters answer: if one fails, you cannot run commands\n"},
-		{fleet.HealthOf(3, 1, true), 503, "CRITICAL: 1 of 3 voters answer: no quorum, so you cannot run commands\n"},
-		{fleet.HealthOf(3, 3, false), 503, "CRITICAL: 3 of 3 voters answer, but there is no leader, so you cannot run commands\n"},
+		{fleet.HealthOf(3, 2, true), 200, "WARNING: 2 of 3 voters answer: one less and nothing can be decided\n"},
+		{fleet.HealthOf(1, 1, true), 200, "WARNING: 1 of 1 voters answer: one less and nothing can be decided\n"},
+		{fleet.HealthOf(3, 1, true), 503, "CRITICAL: 1 of 3 voters answer: nothing can be decided\n"},
+		{fleet.HealthOf(3, 3, false), 503, "CRITICAL: 3 of 3 voters answer, and none leads: nothing can be decided now\n"},
 	} {
 		server := httptest.NewServer(handler(nil, host{c.health}))
 		if status, text := get(t, server, "/health"); status != c.status || text != c.want {

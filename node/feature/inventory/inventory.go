@@ -120,7 +120,7 @@ func (i *Inventory) want(types ...string) {
 // Collect runs a full collection, and waits until the report is signed.
 func (i *Inventory) Collect(ctx context.Context) error {
 	if i.folder == "" {
-		return fleet.Errorf(fleet.Unavailable, "inventory is disabled on this host")
+		return fleet.Errorf(fleet.Unavailable, "this host keeps no inventory")
 	}
 	done := make(chan struct{})
 	i.mu.Lock()

@@ -102,7 +102,7 @@ func (p storePlugin) apply(t *runcmd.Task) error {
 	case !t.Account.Own:
 		return errors.New("only root can change the custom inventory")
 	case p.inventory.folder == "":
-		return errors.New("inventory is disabled on this host")
+		return errors.New("this host keeps no inventory")
 	case (items == "") == (remove == ""):
 		return errors.New("specify either items or a type to remove")
 	case where != "" && (remove != "" || !strings.Contains(where, "=")):

@@ -200,6 +200,8 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 			delete(w.failures, p.Name)
 		case err != nil:
 			w.failures[p.Name] = about(p.Name, err, wrong)
+		case looked != nil:
+			w.failures[p.Name] = "cannot verify the installation: " + looked.Error()
 		default:
 			w.failures[p.Name] = "the package manager reported success but did not install it"
 		}

@@ -40,7 +40,7 @@ func (r *remote) examine(ctx context.Context) {
 	}
 	addresses, err := client.Resolve(ctx, r.addr)
 	if err != nil {
-		r.add("names", Problem, fmt.Sprintf("cannot resolve %s: %v", host, err), "check the name, or use the IP address")
+		r.add("names", Problem, fmt.Sprintf("%s has no address: %v", host, err), "check the name, or use the IP address")
 		return
 	}
 	ips := make([]string, len(addresses))
@@ -110,8 +110,8 @@ func (r *remote) unreachable(err error, port string) {
 	var timeout net.Error
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		r.add("tcp", Problem, "connection refused: nothing is listening on port "+port,
-			"check that fleet is running on that host (systemctl status fleet) and that the port is correct; "+
+		r.add("tcp", Problem, "the host is there, but nothing listens on port "+port,
+			"start fleet there (systemctl status fleet), or check the port; "+
 				"a firewall reject rule on either host can also cause this")
 	case errors.Is(err, os.ErrPermission):
 		r.add("tcp", Problem, "a firewall or policy on this host forbids the connection", "allow outbound TCP to port "+port+" on this host")
