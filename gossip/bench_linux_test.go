@@ -75,7 +75,7 @@ func measureRing(b *testing.B, n int, report func(name, format string, value flo
 		eventually(b, time.Minute, "the seed has merged the state", func() bool {
 			seed.port.mu.Lock()
 			defer seed.port.mu.Unlock()
-			return seed.port.theirs == 0
+			return seed.port.inboundCount == 0
 		})
 	}))
 	report("state exchange, each way", "%.2f MB", float64(s.net.Stats().StreamBytes-streamed)/2e6)

@@ -108,7 +108,7 @@ func (s *sim) attacker(t *testing.T) *attacker {
 }
 
 // send sends an encrypted packet to the given hosts.
-func (a *attacker) say(message []byte, to ...int) {
+func (a *attacker) send(message []byte, to ...int) {
 	a.t.Helper()
 	for _, i := range to {
 		if _, err := a.socket.WriteTo(a.keys.seal(message), net.UDPAddrFromAddrPort(hostAddr(i))); err != nil {
@@ -125,7 +125,7 @@ func (a *attacker) exchange(to int, message []byte) bool {
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	s := &stream{Conn: conn, label: label(testFleet, ""), limit: 64 << 20, onClose: func() {},
-		believe: func(b []byte) ([]byte, error) { return b, nil }}
+		filter: func(b []byte) ([]byte, error) { return b, nil }}
 	if _, err := s.Write(message); err != nil {
 		a.t.Fatal(err)
 	}
@@ -164,38 +164,38 @@ func TestForgedClaims(t *testing.T) {
 		always bool // the victim must stay alive throughout the attack
 	}{
 		{"dead at the end of the range", func(a *attacker, s *sim, _ []*Ring) {
-			a.say(encode(t, msgDead, accusation{endOfRange, string(nodeID(victim)), string(nodeID(evil))}), everybody(n)...)
+			a.send(encode(t, msgDead, accusation{endOfRange, string(nodeID(victim)), string(nodeID(evil))}), everybody(n)...)
 		}, true},
 		{"dead just before the end", func(a *attacker, s *sim, _ []*Ring) {
-			a.say(encode(t, msgDead, accusation{endOfRange - 1, string(nodeID(victim)), string(nodeID(evil))}), everybody(n)...)
+			a.send(encode(t, msgDead, accusation{endOfRange - 1, string(nodeID(victim)), string(nodeID(evil))}), everybody(n)...)
 		}, true},
 		{"suspect at the end of the range", func(a *attacker, s *sim, _ []*Ring) {
-			a.say(encode(t, msgSuspect, accusation{endOfRange, string(nodeID(victim)), string(nodeID(evil))}), everybody(n)...)
+			a.send(encode(t, msgSuspect, accusation{endOfRange, string(nodeID(victim)), string(nodeID(evil))}), everybody(n)...)
 		}, true},
 		{"alive at the end of the range", func(a *attacker, s *sim, _ []*Ring) {
-			a.say(encode(t, msgAlive, aliveAt(victim, hostAddr(victim), endOfRange, s.records[victim])), everybody(n)...)
+			a.send(encode(t, msgAlive, aliveAt(victim, hostAddr(victim), endOfRange, s.records[victim])), everybody(n)...)
 		}, true},
 		{"dead", func(a *attacker, s *sim, _ []*Ring) {
-			a.say(encode(t, msgDead, accusation{1000, string(nodeID(victim)), string(nodeID(evil))}), 1, 3, 4)
+			a.send(encode(t, msgDead, accusation{1000, string(nodeID(victim)), string(nodeID(evil))}), 1, 3, 4)
 		}, true},
 		{"left", func(a *attacker, s *sim, _ []*Ring) {
-			a.say(encode(t, msgDead, accusation{1000, string(nodeID(victim)), string(nodeID(victim))}), 1, 3, 4)
+			a.send(encode(t, msgDead, accusation{1000, string(nodeID(victim)), string(nodeID(victim))}), 1, 3, 4)
 		}, true},
 		{"the highest accusation that counts, again and again", func(a *attacker, s *sim, _ []*Ring) {
 			for i := range uint32(20) {
-				a.say(encode(t, msgDead, accusation{maxAccused + i, string(nodeID(victim)), string(nodeID(evil))}), everybody(n)...)
+				a.send(encode(t, msgDead, accusation{maxAccused + i, string(nodeID(victim)), string(nodeID(evil))}), everybody(n)...)
 				time.Sleep(100 * time.Millisecond)
 			}
 		}, true},
 		{"the highest alive that counts, then dead", func(a *attacker, s *sim, _ []*Ring) {
-			a.say(encode(t, msgAlive, aliveAt(victim, hostAddr(victim), maxAlive, s.records[victim])), everybody(n)...)
-			a.say(encode(t, msgDead, accusation{maxAlive, string(nodeID(victim)), string(nodeID(evil))}), everybody(n)...)
+			a.send(encode(t, msgAlive, aliveAt(victim, hostAddr(victim), maxAlive, s.records[victim])), everybody(n)...)
+			a.send(encode(t, msgDead, accusation{maxAlive, string(nodeID(victim)), string(nodeID(evil))}), everybody(n)...)
 		}, true},
 		{"in a compound", func(a *attacker, s *sim, _ []*Ring) {
 			dead := encode(t, msgDead, accusation{endOfRange, string(nodeID(victim)), string(nodeID(evil))})
-			a.say(joinCompound([][]byte{dead, dead}), everybody(n)...)
-			a.say(append([]byte{msgCRC, 0, 0, 0, 0}, joinCompound([][]byte{dead, dead})...), everybody(n)...)
-			a.say(joinCompound([][]byte{joinCompound([][]byte{dead})}), everybody(n)...)
+			a.send(joinCompound([][]byte{dead, dead}), everybody(n)...)
+			a.send(append([]byte{msgCRC, 0, 0, 0, 0}, joinCompound([][]byte{dead, dead})...), everybody(n)...)
+			a.send(joinCompound([][]byte{joinCompound([][]byte{dead})}), everybody(n)...)
 		}, true},
 		{"in a state exchange", func(a *attacker, s *sim, _ []*Ring) {
 			for i := range n {
@@ -208,9 +208,9 @@ func TestForgedClaims(t *testing.T) {
 		{"takeover of the name", func(a *attacker, s *sim, _ []*Ring) {
 			mine := s.record(evil, func(r *identity.NodeRecord) { r.Addr = elsewhere })
 			for range 50 {
-				a.say(encode(t, msgDead, accusation{1000, string(nodeID(victim)), string(nodeID(victim))}), 1, 3, 4)
+				a.send(encode(t, msgDead, accusation{1000, string(nodeID(victim)), string(nodeID(victim))}), 1, 3, 4)
 				for _, meta := range [][]byte{nil, s.records[victim], mine} {
-					a.say(encode(t, msgAlive, aliveAt(victim, elsewhere, 2000, meta)), everybody(n)...)
+					a.send(encode(t, msgAlive, aliveAt(victim, elsewhere, 2000, meta)), everybody(n)...)
 				}
 				time.Sleep(100 * time.Millisecond)
 			}
@@ -226,7 +226,7 @@ func TestForgedClaims(t *testing.T) {
 			}
 			converged(t, rings)
 			time.Sleep(time.Minute)
-			a.say(encode(t, msgAlive, aliveAt(victim, hostAddr(victim), 1<<30, old)), everybody(n)...)
+			a.send(encode(t, msgAlive, aliveAt(victim, hostAddr(victim), 1<<30, old)), everybody(n)...)
 			for range 100 {
 				time.Sleep(time.Millisecond)
 				for _, r := range rings {
@@ -240,7 +240,7 @@ func TestForgedClaims(t *testing.T) {
 			m := aliveAt(victim, hostAddr(victim), 3000, s.records[victim])
 			for _, vsn := range [][]uint8{{1, 5, 5, 9, 9, 9}, {5, 5, 5, 0, 0, 0}, {1, 5, 2, 1, 1, 1}, {0, 0, 0, 0, 0, 0}, {1}, nil} {
 				m.Vsn = vsn
-				a.say(encode(t, msgAlive, m), everybody(n)...)
+				a.send(encode(t, msgAlive, m), everybody(n)...)
 				st := stateAt(victim, stateAlive, 3000, s.records[victim])
 				st.Vsn = vsn
 				for i := range n {
@@ -251,7 +251,7 @@ func TestForgedClaims(t *testing.T) {
 		{"a flood about everybody", func(a *attacker, s *sim, _ []*Ring) {
 			for i := range 10 * 1000 {
 				who := string(nodeID(i%n + 1))
-				a.say(encode(t, []byte{msgDead, msgSuspect}[i%2], accusation{uint32(i), who, string(nodeID(evil))}), i/n%n+1)
+				a.send(encode(t, []byte{msgDead, msgSuspect}[i%2], accusation{uint32(i), who, string(nodeID(evil))}), i/n%n+1)
 				time.Sleep(time.Millisecond)
 			}
 		}, false},
@@ -317,7 +317,7 @@ func TestVersionsDoNotStopJoins(t *testing.T) {
 		for _, vsn := range [][]uint8{{1, 5, 5, 9, 9, 9}, {5, 5, 5, 1, 1, 1}, {1, 5, 2, 1, 1, 1}, {1, 4, 4, 1, 1, 1}, {1, 5, 5, 1, 1, 0}} {
 			m.Vsn, st.Vsn = vsn, vsn
 			m.Incarnation++
-			a.say(encode(t, msgAlive, m), 1, 2, 3)
+			a.send(encode(t, msgAlive, m), 1, 2, 3)
 			a.exchange(1, pushPull(t, st))
 			time.Sleep(time.Second)
 			late := s.start(9, nil)
@@ -343,8 +343,8 @@ func TestDeathAfterAttack(t *testing.T) {
 				rings := s.ring(6)
 				converged(t, rings)
 				a := s.attacker(t)
-				a.say(encode(t, msgDead, accusation{min(inc, maxAccused), string(nodeID(2)), "x"}), everybody(6)...)
-				a.say(encode(t, msgAlive, aliveAt(2, hostAddr(2), inc, s.records[2])), everybody(6)...)
+				a.send(encode(t, msgDead, accusation{min(inc, maxAccused), string(nodeID(2)), "x"}), everybody(6)...)
+				a.send(encode(t, msgAlive, aliveAt(2, hostAddr(2), inc, s.records[2])), everybody(6)...)
 				time.Sleep(time.Minute)
 				converged(t, rings)
 				s.host(2).Down()
@@ -374,7 +374,7 @@ func TestDeathAfterAttack(t *testing.T) {
 	}
 }
 
-func TestGhosts(t *testing.T) {
+func TestFakeMembersAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
 		rings := s.ring(3)
@@ -399,7 +399,7 @@ func TestGhosts(t *testing.T) {
 			"another address": s.record(50, func(r *identity.NodeRecord) { r.Addr = hostAddr(51) }),
 			"too long":        bytes.Repeat([]byte{1}, 500),
 		} {
-			a.say(encode(t, msgAlive, aliveAt(50, hostAddr(50), 1, meta)), 1, 2, 3)
+			a.send(encode(t, msgAlive, aliveAt(50, hostAddr(50), 1, meta)), 1, 2, 3)
 			a.exchange(1, pushPull(t, stateAt(50, stateAlive, 1, meta)))
 			synctest.Wait()
 			time.Sleep(time.Second)
@@ -412,7 +412,7 @@ func TestGhosts(t *testing.T) {
 		for _, bad := range []string{"", "x", "mi-", "MI-00000000000000050", "../../../../../etc/x"} {
 			m := aliveAt(50, hostAddr(50), 1, s.record(50, nil))
 			m.Node = bad
-			a.say(encode(t, msgAlive, m), 1)
+			a.send(encode(t, msgAlive, m), 1)
 		}
 		time.Sleep(time.Second)
 		if got := len(rings[0].Members()); got != 3 {
@@ -422,7 +422,7 @@ func TestGhosts(t *testing.T) {
 			t.Errorf("nothing was counted: %+v", st)
 		}
 		// Control case: the same message with a valid record is accepted.
-		a.say(encode(t, msgAlive, aliveAt(50, hostAddr(50), 1, s.record(50, nil))), 1)
+		a.send(encode(t, msgAlive, aliveAt(50, hostAddr(50), 1, s.record(50, nil))), 1)
 		time.Sleep(time.Second)
 		if _, ok := find(rings[0], 50); !ok {
 			t.Error("a valid record was rejected")
@@ -436,7 +436,7 @@ func TestMembersAreBounded(t *testing.T) {
 		r := s.start(1, func(c *Config) { c.MaxMembers = 10 })
 		a := s.attacker(t)
 		for i := 100; i < 130; i++ { // valid records of offline hosts
-			a.say(encode(t, msgAlive, aliveAt(i, hostAddr(i), 1, s.record(i, nil))), 1)
+			a.send(encode(t, msgAlive, aliveAt(i, hostAddr(i), 1, s.record(i, nil))), 1)
 			time.Sleep(time.Millisecond)
 		}
 		time.Sleep(10 * time.Millisecond)
@@ -447,7 +447,7 @@ func TestMembersAreBounded(t *testing.T) {
 		if got := alive(r); got != 1 {
 			t.Errorf("%d alive, want 1", got)
 		}
-		a.say(encode(t, msgAlive, aliveAt(200, hostAddr(200), 1, s.record(200, nil))), 1)
+		a.send(encode(t, msgAlive, aliveAt(200, hostAddr(200), 1, s.record(200, nil))), 1)
 		time.Sleep(time.Millisecond)
 		if _, ok := find(r, 200); !ok || len(r.Members()) > 10 {
 			t.Errorf("no member was evicted: %v", r.Members())

@@ -81,7 +81,7 @@ type Config struct {
 	// Blocked reports whether a node was removed from the fleet. Nothing is sent to a blocked
 	// node, so probes fail and the ring drops it. Blocked may be nil. It must not block or call
 	// the ring.
-	Shun func(fleet.NodeID) bool
+	Blocked func(fleet.NodeID) bool
 
 	// Packet is the shared UDP socket; the ring reads it and does not close it.
 	Packet net.PacketConn
@@ -360,7 +360,7 @@ func (r *Ring) Members() []Member { return r.members.listed() }
 func (r *Ring) Alive() int { return r.members.countAlive() }
 
 // Member returns the member with the given ID, or false if it is unknown.
-func (r *Ring) Member(id fleet.NodeID) (Member, bool) { return r.members.one(id) }
+func (r *Ring) Member(id fleet.NodeID) (Member, bool) { return r.members.get(id) }
 
 // Changed returns a channel that is signaled when Members changes. Signals are coalesced, and
 // only one reader is supported.

@@ -31,12 +31,12 @@ func TestLongPartition(t *testing.T) {
 				rings := make([]*Ring, n)
 				for i := range rings {
 					rings[i] = s.start(i+1, func(c *Config) {
-						c.Shun = func(id fleet.NodeID) bool {
+						c.Blocked = func(id fleet.NodeID) bool {
 							s.mu.Lock()
 							defer s.mu.Unlock()
 							return removed[i] && id == nodeID(gone)
 						}
-						verify, shun := c.Verify, c.Shun
+						verify, shun := c.Verify, c.Blocked
 						c.Verify = func(b []byte) (identity.NodeRecord, error) {
 							r, err := verify(b)
 							if err == nil && shun(r.Node) {
@@ -143,7 +143,7 @@ func flood(t *testing.T, member bool) {
 	known := n
 	if member {
 		known++
-		a.say(encode(t, msgAlive, aliveAt(evil, hostAddr(evil), 1, s.record(evil, nil))), everybody(n)...)
+		a.send(encode(t, msgAlive, aliveAt(evil, hostAddr(evil), 1, s.record(evil, nil))), everybody(n)...)
 		time.Sleep(time.Second)
 	}
 	stranger := identity.KeyFromSeed([32]byte{66})
@@ -169,7 +169,7 @@ func flood(t *testing.T, member bool) {
 		case 4:
 			message = encode(t, msgAlive, aliveAt(10000+i, hostAddr(1), 1, forged))
 		}
-		a.say(message, everybody(n)...)
+		a.send(message, everybody(n)...)
 		time.Sleep(time.Millisecond)
 		if i%500 != 0 {
 			continue
@@ -203,8 +203,8 @@ func flood(t *testing.T, member bool) {
 	if st.ClaimsRefused == 0 || st.RecordsRefused == 0 || st.PacketsOver < seconds*500 {
 		t.Errorf("some rejections were not counted: %+v", st)
 	}
-	if liars := rings[0].Liars(); member != (len(liars) == 1 && liars[0].Node == nodeID(evil)) {
-		t.Errorf("unexpected offenders: %v", liars)
+	if offenders := rings[0].Offenders(); member != (len(offenders) == 1 && offenders[0].Node == nodeID(evil)) {
+		t.Errorf("unexpected offenders: %v", offenders)
 	}
 	for i, r := range rings {
 		for j := 1; j <= n; j++ {

@@ -58,7 +58,7 @@ func TestPartitionHeals(t *testing.T) {
 }
 
 // One host first loses its outgoing traffic, then its incoming traffic.
-func TestOneWayCut(t *testing.T) {
+func TestOneWayPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
 		rings := s.ring(5)
@@ -160,7 +160,7 @@ func TestJoin(t *testing.T) {
 
 // If the local record becomes invalid during Start, memberlist would run without a local node
 // and panic in Leave.
-func TestStartWithoutItself(t *testing.T) {
+func TestStartWithInvalidatedRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
 		cfg := s.config(1)
@@ -544,8 +544,8 @@ func TestOverTransport(t *testing.T) {
 	})
 }
 
-func TestPace(t *testing.T) {
-	p := pace{first: time.Second, steady: 30 * time.Second, next: time.Second}
+func TestRejoinTiming(t *testing.T) {
+	p := rejoinBackoff{first: time.Second, steady: 30 * time.Second, next: time.Second}
 	got := []time.Duration{}
 	for _, complete := range []bool{false, false, false, false, false, false, false, true, false} {
 		got = append(got, p.after(complete, 0.5))
@@ -567,7 +567,7 @@ func TestPace(t *testing.T) {
 		{0, 1, 0, false}, {0, 100, 0, false}, {1, 1, 0.99, true}, {15, 15, 0.99, true}, {34, 100, 0.99, true},
 		{1, 1000, 0.0029, true}, {1, 1000, 0.0031, false},
 	} {
-		if got := calls(c.missing, c.alive, c.roll); got != c.want {
+		if got := shouldContact(c.missing, c.alive, c.roll); got != c.want {
 			t.Errorf("missing %d of %d alive at %g: calls %v", c.missing, c.alive, c.roll, got)
 		}
 	}

@@ -17,13 +17,13 @@ const (
 
 	// repeatInterval is how long repeats of a warning are suppressed. With UDP blocked, memberlist
 	// would otherwise warn on every probe, once a second.
-	sayAgain = 10 * time.Minute
-	maxSaid  = 64
+	repeatInterval  = 10 * time.Minute
+	maxWarningKinds = 64
 )
 
 // unencryptedWarning matches a memberlist warning that does not apply, because port.go
 // encrypts in place of memberlist.
-var untrue = []byte("without encryption!")
+var unencryptedWarning = []byte("without encryption!")
 
 // logBridge turns memberlist's lines, "[WARN] memberlist: text", into records
 // of the same level.
@@ -34,17 +34,17 @@ type logBridge struct {
 	since      time.Time
 	lines      int
 	suppressed int
-	said       map[string]time.Time // when each kind of warning was last logged
+	lastLogged map[string]time.Time // when each kind of warning was last logged
 }
 
 func newLogBridge(log *slog.Logger) *logBridge {
-	return &logBridge{log: log, said: map[string]time.Time{}}
+	return &logBridge{log: log, lastLogged: map[string]time.Time{}}
 }
 
 // Write logs one memberlist line.
 func (b *logBridge) Write(line []byte) (int, error) {
 	level, text := parseLine(line)
-	if bytes.HasSuffix(text, untrue) || bytes.HasPrefix(text, conflicting) {
+	if bytes.HasSuffix(text, unencryptedWarning) || bytes.HasPrefix(text, conflicting) {
 		level = slog.LevelDebug
 	}
 	suppressed := 0
@@ -75,13 +75,13 @@ func (b *logBridge) repeats(text []byte, now time.Time) bool {
 	kind := string(bytes.Join(words[:min(len(words), 5)], []byte(" ")))
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if at, ok := b.said[kind]; ok && now.Sub(at) < sayAgain {
+	if at, ok := b.lastLogged[kind]; ok && now.Sub(at) < repeatInterval {
 		return true
 	}
-	if len(b.said) >= maxSaid {
-		clear(b.said)
+	if len(b.lastLogged) >= maxWarningKinds {
+		clear(b.lastLogged)
 	}
-	b.said[kind] = now
+	b.lastLogged[kind] = now
 	return false
 }
 

@@ -9,7 +9,7 @@ import (
 )
 
 // With UDP blocked, memberlist warns on every probe, each time about a different host.
-func TestComplaintsAreNotRepeated(t *testing.T) {
+func TestWarningsAreNotRepeated(t *testing.T) {
 	var out bytes.Buffer
 	b := newLogBridge(slog.New(slog.NewTextHandler(&out, nil)))
 	for i := range 10 {

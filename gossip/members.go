@@ -60,11 +60,11 @@ type members struct {
 
 	conflicts logging.Sometimes
 
-	mu    sync.Mutex // guards the fields below
-	rows  map[fleet.NodeID]*row
-	moves int                             // state changes since the last call to changes
-	stir  chan struct{}                   // signaled when stateChanges reaches churnThreshold
-	hosts map[netip.AddrPort]fleet.NodeID // node ID by record address; the latest wins if two share an address
+	mu           sync.Mutex // guards the fields below
+	rows         map[fleet.NodeID]*row
+	stateChanges int                             // state changes since the last call to changes
+	churn        chan struct{}                   // signaled when stateChanges reaches churnThreshold
+	hosts        map[netip.AddrPort]fleet.NodeID // node ID by record address; the latest wins if two share an address
 }
 
 // row holds only the parts of a record that its key and the ring's cell do not imply.
@@ -79,7 +79,7 @@ type row struct {
 
 func newMembers(cfg Config, counts *counters, notify func()) *members {
 	return &members{cfg: cfg, counts: counts, notify: notify,
-		stir: make(chan struct{}, 1), rows: make(map[fleet.NodeID]*row), hosts: make(map[netip.AddrPort]fleet.NodeID)}
+		churn: make(chan struct{}, 1), rows: make(map[fleet.NodeID]*row), hosts: make(map[netip.AddrPort]fleet.NodeID)}
 }
 
 // dropLocked removes a member.
@@ -91,7 +91,7 @@ func (m *members) dropLocked(id fleet.NodeID) {
 }
 
 // byAddr returns the member whose record has this address.
-func (m *members) at(addr netip.AddrPort) (fleet.NodeID, bool) {
+func (m *members) byAddr(addr netip.AddrPort) (fleet.NodeID, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	id, ok := m.hosts[addr]
@@ -102,8 +102,8 @@ func (m *members) at(addr netip.AddrPort) (fleet.NodeID, bool) {
 func (m *members) changes() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	n := m.moves
-	m.moves = 0
+	n := m.stateChanges
+	m.stateChanges = 0
 	return n
 }
 
@@ -171,7 +171,7 @@ func (r *row) member(id fleet.NodeID, cell string) Member {
 }
 
 // get returns the member with the given ID, if memberlist has added it.
-func (m *members) one(id fleet.NodeID) (Member, bool) {
+func (m *members) get(id fleet.NodeID) (Member, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if r := m.rows[id]; r != nil && r.state != 0 {
@@ -235,7 +235,7 @@ func (m *members) admit(n *memberlist.Node) error {
 	case record.Cell != m.cfg.Cell:
 		return fleet.Errorf(fleet.Denied, "the node record is for the cell %q", record.Cell)
 	}
-	return m.keep(id, n.Meta, record)
+	return m.store(id, n.Meta, record)
 }
 
 // verified returns the verified record in meta. Results are cached until the record expires or
@@ -257,20 +257,20 @@ func (m *members) verified(id fleet.NodeID, meta []byte) (identity.NodeRecord, e
 }
 
 // store saves a record, unless a newer one is known or the member limit is reached.
-func (m *members) keep(id fleet.NodeID, raw []byte, record identity.NodeRecord) error {
+func (m *members) store(id fleet.NodeID, raw []byte, record identity.NodeRecord) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.rows[id]
-	stands := func() bool { // false if, for example, the issuer's clock was ahead
+	stillValid := func() bool { // false if, for example, the issuer's clock was ahead
 		_, err := m.cfg.Verify(r.raw)
 		return err == nil
 	}
 	switch {
-	case r != nil && record.Epoch < r.epoch && stands():
+	case r != nil && record.Epoch < r.epoch && stillValid():
 		return fleet.Errorf(fleet.Conflict, "the node record is stale: a newer one is known")
 	case r != nil && bytes.Equal(r.raw, raw):
 		return nil
-	case r == nil && len(m.rows) >= m.cfg.MaxMembers && !m.makePlaceLocked():
+	case r == nil && len(m.rows) >= m.cfg.MaxMembers && !m.evictLocked():
 		return fleet.Errorf(fleet.Throttled, "gossip has reached its limit of %d members", len(m.rows))
 	case r == nil:
 		r = &row{since: time.Now()}
@@ -287,7 +287,7 @@ func (m *members) keep(id fleet.NodeID, raw []byte, record identity.NodeRecord) 
 }
 
 // evictLocked drops the member that has been offline the longest, and reports whether there was one.
-func (m *members) makePlaceLocked() bool {
+func (m *members) evictLocked() bool {
 	var oldest fleet.NodeID
 	for id, r := range m.rows {
 		if r.state != Alive && (oldest == "" || r.since.Before(m.rows[oldest].since)) {
@@ -307,10 +307,10 @@ func (m *members) setState(n *memberlist.Node, s State) {
 	changed := r != nil && r.state != s
 	if changed {
 		r.state, r.since = s, time.Now()
-		m.moves++
-		if m.moves == upheaval(len(m.rows)) {
+		m.stateChanges++
+		if m.stateChanges == churnThreshold(len(m.rows)) {
 			select {
-			case m.stir <- struct{}{}:
+			case m.churn <- struct{}{}:
 			default: // already signaled
 			}
 		}

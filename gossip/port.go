@@ -34,12 +34,12 @@ const (
 // port is memberlist's transport. It encrypts and decrypts packets, frames streams, and
 // filters incoming messages before memberlist reads them.
 type port struct {
-	cfg    Config
-	keys   atomic.Pointer[keyring]
-	belief belief
-	counts *counters
-	at     func(netip.AddrPort) (fleet.NodeID, bool) // looks up a member by address
-	liars  liars
+	cfg       Config
+	keys      atomic.Pointer[keyring]
+	filter    messageFilter
+	counts    *counters
+	memberAt  func(netip.AddrPort) (fleet.NodeID, bool) // looks up a member by address
+	offenders offenders
 
 	packets chan *memberlist.Packet
 	inbound chan net.Conn
@@ -50,9 +50,9 @@ type port struct {
 	readers sync.WaitGroup
 	join    atomic.Pointer[joinTarget]
 
-	mu      sync.Mutex // guards the fields below
-	streams map[*stream]struct{}
-	theirs  int // number of open inbound streams
+	mu           sync.Mutex // guards the fields below
+	streams      map[*stream]struct{}
+	inboundCount int // number of open inbound streams
 }
 
 // joinTarget is the seed that placeholder refers to during a Join.
@@ -98,8 +98,8 @@ func (t *joinTarget) dialError() error {
 
 func newPort(cfg Config, keys *keyring, counts *counters, members *members) *port {
 	p := &port{
-		cfg: cfg, counts: counts, at: members.at,
-		belief:  belief{self: cfg.Self, refuse: func() { counts.claimsRefused.Add(1) }},
+		cfg: cfg, counts: counts, memberAt: members.byAddr,
+		filter:  messageFilter{self: cfg.Self, refuse: func() { counts.claimsRefused.Add(1) }},
 		packets: make(chan *memberlist.Packet, packetBacklog),
 		inbound: make(chan net.Conn),
 		slots:   make(chan struct{}, maxOutbound),
@@ -134,7 +134,7 @@ func (p *port) readPackets() {
 	buf := make([]byte, maxPacketSize+1)
 	var sources budget
 	refused := 0 // claims rejected in the current packet
-	believe := belief{self: p.belief.self, refuse: func() { p.belief.refuse(); refused++ }}
+	filter := messageFilter{self: p.filter.self, refuse: func() { p.filter.refuse(); refused++ }}
 	for {
 		n, from, err := p.cfg.Packet.ReadFrom(buf)
 		if p.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
@@ -146,10 +146,10 @@ func (p *port) readPackets() {
 			continue
 		}
 		source := sourceOf(from)
-		sender, member := p.at(source)
+		sender, member := p.memberAt(source)
 		blame := func() {
 			if member {
-				p.liars.note(sender, time.Now())
+				p.offenders.note(sender, time.Now())
 			}
 		}
 		if !sources.take(source, member, time.Now()) {
@@ -164,9 +164,9 @@ func (p *port) readPackets() {
 		}
 		p.counts.packetsOpened.Add(1)
 		refused = 0
-		plain, err = believe.packet(plain)
+		plain, err = filter.packet(plain)
 		if err != nil {
-			believe.refuse()
+			filter.refuse()
 		}
 		if refused > 0 {
 			blame()
@@ -216,11 +216,11 @@ func (p *port) pause() {
 
 // track wraps and registers a connection. It returns nil if the stream limit is reached or the
 // port has stopped.
-func (p *port) track(conn net.Conn, theirs bool) *stream {
+func (p *port) track(conn net.Conn, inbound bool) *stream {
 	s := &stream{
 		Conn: conn, label: label(p.cfg.Fleet, p.cfg.Cell), limit: bytesPerMember * p.cfg.MaxMembers,
-		believe: func(message []byte) ([]byte, error) {
-			message, err := p.belief.stream(message)
+		filter: func(message []byte) ([]byte, error) {
+			message, err := p.filter.stream(message)
 			if err != nil {
 				p.counts.streamsRefused.Add(1)
 			}
@@ -231,19 +231,19 @@ func (p *port) track(conn net.Conn, theirs bool) *stream {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		delete(p.streams, s)
-		if theirs {
-			p.theirs--
+		if inbound {
+			p.inboundCount--
 		} else {
 			<-p.slots
 		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.ctx.Err() != nil || (theirs && p.theirs >= maxInbound) {
+	if p.ctx.Err() != nil || (inbound && p.inboundCount >= maxInbound) {
 		return nil
 	}
-	if theirs {
-		p.theirs++
+	if inbound {
+		p.inboundCount++
 	}
 	p.streams[s] = struct{}{}
 	return s
@@ -285,13 +285,13 @@ func (p *port) WriteTo(b []byte, addr string) (time.Time, error) {
 // WriteToAddress is like WriteTo, but drops packets for blocked nodes, because a removed node
 // may still have the gossip key.
 func (p *port) WriteToAddress(b []byte, addr memberlist.Address) (time.Time, error) {
-	if p.shuns(fleet.NodeID(addr.Name)) {
+	if p.blocked(fleet.NodeID(addr.Name)) {
 		return time.Now(), nil // looks like ordinary packet loss to memberlist
 	}
 	return p.WriteTo(b, addr.Addr)
 }
 
-func (p *port) shuns(node fleet.NodeID) bool { return p.cfg.Shun != nil && p.cfg.Shun(node) }
+func (p *port) blocked(node fleet.NodeID) bool { return p.cfg.Blocked != nil && p.cfg.Blocked(node) }
 
 // PacketCh returns the channel of decrypted, filtered packets.
 func (p *port) PacketCh() <-chan *memberlist.Packet { return p.packets }

@@ -29,7 +29,7 @@ const (
 
 // rejoinBackoff computes the delay between rejoin rounds. The caller supplies the randomness
 // as roll, between 0 and 1.
-type pace struct {
+type rejoinBackoff struct {
 	first, steady time.Duration
 	next          time.Duration
 }
@@ -37,7 +37,7 @@ type pace struct {
 // after returns the delay before the next round: the steady interval if no host is missing,
 // and otherwise an exponential backoff. Jitter of ±25% keeps hosts that failed together from
 // retrying together.
-func (p *pace) after(complete bool, roll float64) time.Duration {
+func (p *rejoinBackoff) after(complete bool, roll float64) time.Duration {
 	pause := p.steady
 	if complete {
 		p.next = p.first
@@ -50,13 +50,13 @@ func (p *pace) after(complete bool, roll float64) time.Duration {
 
 // shouldContact reports whether this host should contact a missing host in this round. It is
 // always true if a large share of the members is missing, which indicates a partition.
-func calls(missing, alive int, roll float64) bool {
+func shouldContact(missing, alive int, roll float64) bool {
 	return missing > 0 && roll*float64(alive) < callers*float64(missing)
 }
 
 // churnThreshold returns how many state changes between two rounds count as heavy churn among
 // n members.
-func upheaval(n int) int { return max(3, n/20) }
+func churnThreshold(n int) int { return max(3, n/20) }
 
 // startDelay spreads the first attempts of n hosts that start together.
 func startDelay(n int, roll float64) time.Duration {
@@ -67,9 +67,9 @@ func startDelay(n int, roll float64) time.Duration {
 // rejoin contacts missing hosts until ctx is done. It heals partitions, since memberlist never
 // contacts a member again after declaring it dead.
 func (r *Ring) rejoin(ctx context.Context) {
-	p := pace{first: rejoinFirst, steady: rejoinSteady}
+	p := rejoinBackoff{first: rejoinFirst, steady: rejoinSteady}
 	if r.cfg.Fast {
-		p = pace{first: fastFirst, steady: fastSteady}
+		p = rejoinBackoff{first: fastFirst, steady: fastSteady}
 	}
 	p.next = p.first
 	unsettled := time.Now()
@@ -84,7 +84,7 @@ func (r *Ring) rejoin(ctx context.Context) {
 		case <-ctx.Done():
 			timer.Stop()
 			return
-		case <-r.members.stir:
+		case <-r.members.churn:
 			// Heavy churn: reschedule the next round instead of waiting out the steady interval. Keep a
 			// short delay, because more changes are likely to follow.
 			timer.Stop()
@@ -96,11 +96,11 @@ func (r *Ring) rejoin(ctx context.Context) {
 		case <-timer.C:
 		}
 		missing, alive := r.missing(r.cfg.Seeds())
-		if r.members.changes() >= upheaval(alive) {
+		if r.members.changes() >= churnThreshold(alive) {
 			unsettled = time.Now()
 		}
 		settled := time.Since(unsettled) >= settling
-		if len(missing) > 0 && (!settled || calls(len(missing), alive, rand.Float64())) {
+		if len(missing) > 0 && (!settled || shouldContact(len(missing), alive, rand.Float64())) {
 			err := r.call(ctx, missing)
 			if err != nil && ctx.Err() == nil {
 				r.cfg.Logger.Debug("cannot reach hosts that are missing from gossip", "missing", len(missing), "err", err)

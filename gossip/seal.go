@@ -23,7 +23,7 @@ const (
 	maxPacketSize = 9216
 )
 
-var errSealed = errors.New("packet rejected: wrong size, version or key")
+var errBadPacket = errors.New("packet rejected: wrong size, version or key")
 
 // keyring encrypts with its first key and decrypts with any. It is immutable; SetKeys replaces it.
 type keyring struct {
@@ -62,7 +62,7 @@ func (k *keyring) sealWith(nonce [chacha20poly1305.NonceSizeX]byte, plain []byte
 // open decrypts a packet into a new slice.
 func (k *keyring) open(b []byte) ([]byte, error) {
 	if len(b) <= sealOverhead || len(b) > maxPacketSize || b[0] != sealVersion {
-		return nil, errSealed
+		return nil, errBadPacket
 	}
 	nonce, sealed := b[1:1+chacha20poly1305.NonceSizeX], b[1+chacha20poly1305.NonceSizeX:]
 	for _, aead := range k.aeads {
@@ -70,5 +70,5 @@ func (k *keyring) open(b []byte) ([]byte, error) {
 			return plain, nil
 		}
 	}
-	return nil, errSealed
+	return nil, errBadPacket
 }

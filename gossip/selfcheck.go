@@ -28,7 +28,7 @@ const (
 	// remedyCooldown is the minimum time between two renewals, or two recreations of the Ring.
 	// Repeating them sooner is unlikely to help, and malicious peers must not be able to keep a
 	// host busy.
-	drastic = 10 * time.Minute
+	remedyCooldown = 10 * time.Minute
 )
 
 // remedy is the action to take after a failed self-check.
@@ -42,7 +42,7 @@ const (
 )
 
 // checkState is the state carried from one self-check to the next.
-type standing struct {
+type checkState struct {
 	misses  int
 	renewed time.Time
 	remade  time.Time
@@ -50,7 +50,7 @@ type standing struct {
 
 // step returns the next state and remedy, given how many peers list this host (yes) and how
 // many do not (no). A single no fails the check only if there is no other peer to ask.
-func (s standing) step(yes, no, others int, now time.Time) (standing, remedy) {
+func (s checkState) step(yes, no, others int, now time.Time) (checkState, remedy) {
 	switch {
 	case yes+no == 0:
 		return s, nothing // no replies, so the check is inconclusive
@@ -60,10 +60,10 @@ func (s standing) step(yes, no, others int, now time.Time) (standing, remedy) {
 	}
 	s.misses++
 	switch {
-	case s.misses >= remakeAt && now.Sub(s.remade) >= drastic:
+	case s.misses >= remakeAt && now.Sub(s.remade) >= remedyCooldown:
 		s.misses, s.remade = 0, now
 		return s, remake
-	case s.misses >= renewAt && now.Sub(s.renewed) >= drastic:
+	case s.misses >= renewAt && now.Sub(s.renewed) >= remedyCooldown:
 		s.renewed = now
 		return s, renew
 	case s.misses >= announceAt:
@@ -81,7 +81,7 @@ func (r *Ring) selfCheck(ctx context.Context) {
 	case r.cfg.Crowded:
 		every = crowdedCheckEvery
 	}
-	s, wait := standing{remade: time.Now()}, every
+	s, wait := checkState{remade: time.Now()}, every
 	for {
 		if !sleep.For(ctx, time.Duration(float64(wait)*(0.75+rand.Float64()/2))) {
 			return
@@ -105,7 +105,7 @@ func (r *Ring) selfCheck(ctx context.Context) {
 			close(r.unlisted)
 			return
 		}
-		r.speakUp(ctx, do, unlisted)
+		r.reannounce(ctx, do, unlisted)
 	}
 }
 
@@ -148,7 +148,7 @@ func (r *Ring) askAll(ctx context.Context, peers []Seed) (yes int, unlisted []Se
 
 // reannounce broadcasts this host with a higher incarnation, and exchanges state with one of
 // the peers that do not list it.
-func (r *Ring) speakUp(ctx context.Context, do remedy, unlisted []Seed) {
+func (r *Ring) reannounce(ctx context.Context, do remedy, unlisted []Seed) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	if do == renew && r.cfg.Renew != nil {

@@ -15,7 +15,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-func TestStanding(t *testing.T) {
+func TestSelfCheckEscalation(t *testing.T) {
 	start := time.Now()
 	type check struct {
 		yes, no, others int
@@ -32,7 +32,7 @@ func TestStanding(t *testing.T) {
 		"silence changes nothing":      {{0, 3, 5, announce}, {0, 0, 5, nothing}, {0, 3, 5, renew}},
 		"what is drastic is done once": {{0, 3, 5, announce}, {0, 3, 5, renew}, {0, 3, 5, announce}, {0, 3, 5, remake}, {0, 3, 5, announce}, {0, 3, 5, announce}, {0, 3, 5, announce}, {0, 3, 5, announce}},
 	} {
-		s := standing{}
+		s := checkState{}
 		for i, c := range checks {
 			var got remedy
 			s, got = s.step(c.yes, c.no, c.others, start.Add(time.Duration(i)*checkEvery))
@@ -41,12 +41,12 @@ func TestStanding(t *testing.T) {
 			}
 		}
 	}
-	s := standing{}
+	s := checkState{}
 	for range renewAt {
 		s, _ = s.step(0, 3, 5, start)
 	}
-	if _, got := s.step(0, 3, 5, start.Add(drastic)); got != renew {
-		t.Errorf("after %s: %d, want another renewal", drastic, got)
+	if _, got := s.step(0, 3, 5, start.Add(remedyCooldown)); got != renew {
+		t.Errorf("after %s: %d, want another renewal", remedyCooldown, got)
 	}
 }
 

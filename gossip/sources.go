@@ -54,7 +54,7 @@ func sourceOf(from net.Addr) netip.AddrPort {
 }
 
 // Offender is a member that sent many invalid packets or exceeded the rate limit.
-type Liar struct {
+type Offender struct {
 	Node    fleet.NodeID
 	Refused int // packets rejected in the current or previous ten-minute window
 }
@@ -62,55 +62,55 @@ type Liar struct {
 // A healthy member of this release sends no packets that are rejected. Source addresses are
 // easy to spoof, so a member is reported only after many rejections.
 const (
-	liarSpan  = 10 * time.Minute
-	liarFrom  = 100
-	liarsTold = 8
+	offenderWindow    = 10 * time.Minute
+	offenderThreshold = 100
+	maxOffenders      = 8
 )
 
 // offenders counts rejected packets per member. Unknown sources are not tracked.
-type liars struct {
+type offenders struct {
 	mu         sync.Mutex // guards the fields below
 	since      time.Time
 	last, this map[fleet.NodeID]int
 }
 
-func (l *liars) note(node fleet.NodeID, now time.Time) {
+func (l *offenders) note(node fleet.NodeID, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.turnLocked(now)
+	l.rotateLocked(now)
 	if l.this == nil {
 		l.this = make(map[fleet.NodeID]int)
 	}
 	l.this[node]++
 }
 
-func (l *liars) turnLocked(now time.Time) {
+func (l *offenders) rotateLocked(now time.Time) {
 	switch age := now.Sub(l.since); {
-	case age >= 2*liarSpan:
+	case age >= 2*offenderWindow:
 		l.last, l.this, l.since = nil, nil, now
-	case age >= liarSpan:
+	case age >= offenderWindow:
 		l.last, l.this, l.since = l.this, nil, now
 	}
 }
 
 // worst returns the members that reached offenderThreshold, with the most rejections first.
-func (l *liars) told(now time.Time) []Liar {
+func (l *offenders) worst(now time.Time) []Offender {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.turnLocked(now)
-	var out []Liar
+	l.rotateLocked(now)
+	var out []Offender
 	for _, counts := range []map[fleet.NodeID]int{l.this, l.last} {
 		for node, n := range counts {
-			if n >= liarFrom && !slices.ContainsFunc(out, func(o Liar) bool { return o.Node == node }) {
-				out = append(out, Liar{node, n})
+			if n >= offenderThreshold && !slices.ContainsFunc(out, func(o Offender) bool { return o.Node == node }) {
+				out = append(out, Offender{node, n})
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b Liar) int {
+	slices.SortFunc(out, func(a, b Offender) int {
 		return cmp.Or(cmp.Compare(b.Refused, a.Refused), cmp.Compare(a.Node, b.Node))
 	})
-	return out[:min(liarsTold, len(out))]
+	return out[:min(maxOffenders, len(out))]
 }
 
 // Offenders returns the members that recently had many packets rejected.
-func (r *Ring) Liars() []Liar { return r.port.liars.told(time.Now()) }
+func (r *Ring) Offenders() []Offender { return r.port.offenders.worst(time.Now()) }

@@ -23,9 +23,9 @@ const bytesPerMember = 256
 // filters the whole message, up to the size limit. It supports one reader and one writer.
 type stream struct {
 	net.Conn
-	label   string
-	limit   int
-	believe func(message []byte) ([]byte, error)
+	label  string
+	limit  int
+	filter func(message []byte) ([]byte, error)
 
 	wrote bool
 	read  bool
@@ -61,7 +61,7 @@ func (s *stream) Read(b []byte) (int, error) {
 		s.read = true
 		message, err := readMessage(s.Conn, s.label, s.limit)
 		if err == nil {
-			message, err = s.believe(message)
+			message, err = s.filter(message)
 		}
 		if err != nil {
 			return 0, err

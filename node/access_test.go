@@ -36,14 +36,14 @@ func webRule(operations ...string) fleet.AccessRule {
 	return fleet.AccessRule{Operations: operations, Labels: map[string]string{"role": "web"}}
 }
 
-func (b *bubble) putRole(c *client.Client, name string, rules ...fleet.AccessRule) {
+func (b *simulation) putRole(c *client.Client, name string, rules ...fleet.AccessRule) {
 	b.t.Helper()
 	change := definitions.NewVersion(name, policy.Encode(&fleet.AccessRole{Rules: rules}), nil)
 	_, err := definitions.Put(b.t.Context(), c, fleet.RoleType, []client.Change{change}, nil)
 	testcheck.NoError(b.t, err)
 }
 
-func (b *bubble) labelWeb(c *client.Client, names ...string) {
+func (b *simulation) labelWeb(c *client.Client, names ...string) {
 	b.t.Helper()
 	for _, name := range names {
 		b.mustCall(c, "AddTagsToResource", ssm.AddTagsToResourceRequest{
@@ -52,7 +52,7 @@ func (b *bubble) labelWeb(c *client.Client, names ...string) {
 }
 
 // newPrincipal generates a key, passes it to register, and connects with it under the given name.
-func (b *bubble) newPrincipal(name string, register func(public []byte)) *client.Client {
+func (b *simulation) newPrincipal(name string, register func(public []byte)) *client.Client {
 	b.t.Helper()
 	key, err := identity.GenerateKey()
 	testcheck.NoError(b.t, err)
@@ -69,7 +69,7 @@ func TestSessionEndsWithItsPermission(t *testing.T) {
 	t.Parallel()
 	const leaseTime, limit = 5 * time.Minute, 30 * time.Second
 	type scene struct {
-		*bubble
+		*simulation
 		admin, parent *client.Client
 		lease         fleet.CreateLeaseRequest
 	}
@@ -93,7 +93,7 @@ func TestSessionEndsWithItsPermission(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &scene{bubble: newBubbleOf(t, 1, 1, bubbleOptions{config: simulateLogins})}
+				s := &scene{simulation: newSimulationWith(t, 1, 1, simulationOptions{config: simulateLogins})}
 				defer s.stopAll()
 				s.admin = s.client()
 				defer s.admin.Close()
@@ -137,7 +137,7 @@ func TestSessionEndsWithItsPermission(t *testing.T) {
 func TestRoleExcludesEligibleHost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 2)
+		b := newSimulation(t, 1, 2)
 		defer b.stopAll()
 		admin := b.client()
 		defer admin.Close()

@@ -30,15 +30,15 @@ import (
 type addressBook struct {
 	*system
 
-	places *roster.Places
-	drawn  atomic.Pointer[drawnNeighbours]
+	places *roster.AddressBook
+	sample atomic.Pointer[neighborSample]
 	own    atomic.Pointer[string] // this host's detected address, used unless one is configured
 	moves  chan struct{}          // signaled when this host's address changes
 }
 
 const (
-	dialTimeout  = 5 * time.Second        // per address
-	dialPatience = 250 * time.Millisecond // delay before the next address is dialed in parallel
+	dialTimeout = 5 * time.Second        // per address
+	dialStagger = 250 * time.Millisecond // delay before the next address is dialed in parallel
 )
 
 // addresses lists a host's candidate addresses, most recent first.
@@ -55,7 +55,7 @@ func (b *addressBook) addresses(node fleet.NodeID) []string {
 	for _, addr := range b.places.Of(node) {
 		add(addr)
 	}
-	add(b.decided(node))
+	add(b.registeredAddress(node))
 	if ring := b.ringRef.Load(); ring != nil {
 		if member, ok := ring.Member(node); ok {
 			add(member.Addr.String())
@@ -79,16 +79,16 @@ func (b *addressBook) Dial(ctx context.Context, p transport.Proto, as fleet.Role
 	if len(addrs) == 0 {
 		return nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", b.nameOf(node))
 	}
-	var taken atomic.Bool // several attempts may succeed; only the first is used
-	conn, failures := stagger.First(ctx, len(addrs), dialPatience, func(ctx context.Context, i int, _ func()) (*transport.Conn, error) {
+	var connected atomic.Bool // several attempts may succeed; only the first is used
+	conn, failures := stagger.First(ctx, len(addrs), dialStagger, func(ctx context.Context, i int, _ func()) (*transport.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 		conn, err := b.transport.DialPeer(ctx, p, as, addrs[i], role, node)
 		if err != nil {
 			return nil, err
 		}
-		if taken.Swap(true) {
-			return nil, errors.Join(errTaken, conn.Close())
+		if connected.Swap(true) {
+			return nil, errors.Join(errAlreadyConnected, conn.Close())
 		}
 		b.places.Put(node, addrs[i])
 		return conn, nil
@@ -100,14 +100,14 @@ func (b *addressBook) Dial(ctx context.Context, p transport.Proto, as fleet.Role
 }
 
 // errAlreadyConnected is returned by a dial attempt that lost the race to another address.
-var errTaken = errors.New("already connected to the host at another address")
+var errAlreadyConnected = errors.New("already connected to the host at another address")
 
 // quorumPeers lists the voters' candidate addresses. The best address of every voter comes
 // first, for callers that use only the start of the list.
 func (b *addressBook) quorumPeers() []enrol.Peer {
 	var peers []enrol.Peer
 	voters := b.Voters()
-	for rank := range roster.PlacesOf {
+	for rank := range roster.MaxAddressesPerHost {
 		for _, id := range voters {
 			if addrs := b.addresses(id); rank < len(addrs) {
 				peers = append(peers, enrol.Peer{Node: id, Address: addrs[rank]})
@@ -132,7 +132,7 @@ func (b *addressBook) savePeers() error {
 	if err := b.dir.SavePeers(peers); err != nil {
 		return err
 	}
-	b.places.Wrote(peers)
+	b.places.MarkSaved(peers)
 	return nil
 }
 
@@ -143,7 +143,7 @@ func (b *addressBook) toSave() []enrol.Peer {
 			peers = append(peers, enrol.Peer{Node: id, Address: addrs[0]})
 		}
 	}
-	for _, addr := range b.places.Of(roster.Nobody) {
+	for _, addr := range b.places.Of(roster.UnknownHost) {
 		peers = append(peers, enrol.Peer{Address: addr})
 	}
 	return peers
@@ -152,20 +152,20 @@ func (b *addressBook) toSave() []enrol.Peer {
 // readPeers loads addresses saved by another process, such as "fleet join --rejoin".
 func (b *addressBook) readPeers() {
 	if peers, err := b.dir.Peers(); err == nil && b.places.Changed(peers) {
-		b.places.Take(peers)
-		b.places.Wrote(peers)
+		b.places.Merge(peers)
+		b.places.MarkSaved(peers)
 	}
 }
 
 // neighbours returns a small sample of non-voters. The sample differs per host, and is stable
 // while its members remain in the fleet.
 func (b *addressBook) neighbours() []fleet.NodeID {
-	if last := b.drawn.Load(); last != nil && time.Now().Before(last.until) {
+	if last := b.sample.Load(); last != nil && time.Now().Before(last.until) {
 		return last.ids
 	}
 	type drawn struct {
-		id  fleet.NodeID
-		lot fleet.Digest
+		id   fleet.NodeID
+		rank fleet.Digest
 	}
 	var all []drawn
 	voters := b.Voters()
@@ -174,18 +174,18 @@ func (b *addressBook) neighbours() []fleet.NodeID {
 			all = append(all, drawn{id, fleet.Sum([]byte(b.info.Node + id))})
 		}
 	}
-	slices.SortFunc(all, func(a, b drawn) int { return bytes.Compare(a.lot[:], b.lot[:]) })
+	slices.SortFunc(all, func(a, b drawn) int { return bytes.Compare(a.rank[:], b.rank[:]) })
 	var ids []fleet.NodeID
 	for _, d := range all[:min(maxNeighbours, len(all))] {
 		ids = append(ids, d.id)
 	}
-	b.drawn.Store(&drawnNeighbours{ids, time.Now().Add(time.Duration(len(all)/100) * 5 * time.Second)})
+	b.sample.Store(&neighborSample{ids, time.Now().Add(time.Duration(len(all)/100) * 5 * time.Second)})
 	return ids
 }
 
 // neighbourSample caches the result of neighbours. It is cached longer in a larger fleet,
 // because sampling hashes every host.
-type drawnNeighbours struct {
+type neighborSample struct {
 	ids   []fleet.NodeID
 	until time.Time
 }
@@ -212,7 +212,7 @@ func (b *addressBook) seekNow() {
 
 // noteSourceAddress adds the source address of a calling voter to its candidate addresses. The
 // voter is reachable there unless it is behind NAT.
-func (b *addressBook) callsFrom(peer identity.Peer) {
+func (b *addressBook) noteSourceAddress(peer identity.Peer) {
 	from, err := netip.ParseAddr(peer.Source)
 	if err != nil || peer.Node == b.info.Node || !slices.Contains(b.Voters(), peer.Node) {
 		return
@@ -232,7 +232,7 @@ func (b *addressBook) callsFrom(peer identity.Peer) {
 
 // defaultRouteProbes are documentation addresses (RFC 5737, RFC 3849), used to look up the
 // default route. Nothing is sent to them.
-var anywhere = []string{"192.0.2.1:9", "[2001:db8::1]:9"}
+var defaultRouteProbes = []string{"192.0.2.1:9", "[2001:db8::1]:9"}
 
 // Address returns this host's advertised address: the configured one, or else the detected one.
 func (b *addressBook) Address() string { return cmp.Or(b.cfg.Advertise, *b.own.Load()) }
@@ -277,7 +277,7 @@ func (b *addressBook) otherFamily() []string {
 	}
 	var all []string
 	for _, addr := range enrol.OwnAddresses() {
-		if addr.Is4() != own.Addr().Is4() && len(all) < roster.PlacesOf/2 {
+		if addr.Is4() != own.Addr().Is4() && len(all) < roster.MaxAddressesPerHost/2 {
 			all = append(all, netip.AddrPortFrom(addr, listens.Port()).String())
 		}
 	}
@@ -291,14 +291,14 @@ func (b *addressBook) routesTo() []string {
 		if id == b.info.Node {
 			continue
 		}
-		if row := b.decided(id); row != "" {
+		if row := b.registeredAddress(id); row != "" {
 			to = append(to, row)
 		} else {
 			to = append(to, b.places.Of(id)...)
 		}
 	}
 	slices.SortStableFunc(to, func(a, b string) int { return cmp.Compare(family(a), family(b)) })
-	return append(to, anywhere...)
+	return append(to, defaultRouteProbes...)
 }
 
 // family returns the IP version of addr, 4 or 6, or 0 for a hostname.

@@ -15,7 +15,7 @@ import (
 // This file checks a quorum member's peers against the replicated state.
 
 // CheckPeer returns an error if this host is a quorum member and does not recognize the peer.
-func (sys *system) Knows(peer identity.Peer) error {
+func (sys *system) CheckPeer(peer identity.Peer) error {
 	if sys.member.Load() == nil {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (m *member) admitAgent(p transport.Proto, peer identity.Peer, trust *identi
 		// A new node may connect to a follower before the follower has applied its enrollment. Reverse
 		// connections are accepted only from nodes that are already in the registry.
 		if p == transport.Reverse || p == transport.Duplex || m.quorum.Ready() {
-			return m.noRow(peer.Node)
+			return m.errNotEnrolled(peer.Node)
 		}
 		return nil
 	}
@@ -95,7 +95,7 @@ func (m *member) admitAgent(p transport.Proto, peer identity.Peer, trust *identi
 
 // errNotEnrolled returns the error for a host that is not in the registry. Only a leader that
 // has applied its log can be sure; a voter that has just started has a stale or empty copy.
-func (m *member) noRow(id fleet.NodeID) error {
+func (m *member) errNotEnrolled(id fleet.NodeID) error {
 	if m.quorum.Ready() {
 		return fleet.Errorf(fleet.Denied, "%s is not enrolled", id)
 	}

@@ -16,7 +16,7 @@ import (
 // a fleet that has no operators left. It works on any host, because the signature alone
 // authorizes it.
 func (h *hostServices) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (*fleet.CreateOperatorResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, askingTime)
+	ctx, cancel := context.WithTimeout(ctx, leaveRequestTimeout)
 	defer cancel()
 	answer, err := h.appoint(ctx, &rpc.AppointRequest{Request: req.Request, Proof: req.Proof})
 	if err != nil {

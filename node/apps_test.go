@@ -23,7 +23,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const canary = "c4n4ry-without-quorum"
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
 		c, err := client.Open(t.Context(), b.cred, client.Options{
 			Dial: b.host.DialContext, Now: b.clock(operators), KeepTrust: func(fleet.PublicKey, *identity.Trust) {},

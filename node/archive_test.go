@@ -19,7 +19,7 @@ import (
 )
 
 // invocations lists a command's invocations through the API.
-func (b *bubble) invocations(c *client.Client, id fleet.CommandID) []ssm.CommandInvocation {
+func (b *simulation) invocations(c *client.Client, id fleet.CommandID) []ssm.CommandInvocation {
 	b.t.Helper()
 	var list ssm.ListCommandInvocationsResult
 	b.mustCall(c, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id), Details: true}, &list)
@@ -27,7 +27,7 @@ func (b *bubble) invocations(c *client.Client, id fleet.CommandID) []ssm.Command
 }
 
 // archivedOn reports whether a quorum member has replaced a command's rows with the archive blob.
-func (b *bubble) sealedOn(name string, id fleet.CommandID) bool {
+func (b *simulation) archivedOn(name string, id fleet.CommandID) bool {
 	m := b.nodes[name].member.Load()
 	c := m.fsm.Store().Command(id)
 	return c != nil && c.History != nil && m.histories.Has(c.History.Digest) && len(m.fsm.Store().Shards()) == 0
@@ -35,19 +35,19 @@ func (b *bubble) sealedOn(name string, id fleet.CommandID) bool {
 
 // TestEndedCommandsAreArchived checks that an hour after a command ends, its rows are archived
 // on every voter, including one that was down, and that API results do not change.
-func TestEndedCommandsAreSealed(t *testing.T) {
+func TestEndedCommandsAreArchived(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()
 		id := b.mustSend(c)
-		b.judge(id)
-		b.setOn(entry.SealedAfter - 3*time.Minute)
+		b.checkInvariants(id)
+		b.advanceClocks(entry.SealedAfter - 3*time.Minute)
 		time.Sleep(2 * time.Minute)
 		before := b.invocations(c, id)
-		if b.sealedOn("n1", id) || len(before) != 4 || !strings.Contains(before[0].CommandPlugins[0].Output, "hello") {
+		if b.archivedOn("n1", id) || len(before) != 4 || !strings.Contains(before[0].CommandPlugins[0].Output, "hello") {
 			t.Fatalf("invocations are missing or were archived too early: %+v", before)
 		}
 		leader, down := b.awaitLeader(""), "n1"
@@ -56,12 +56,12 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 		}
 		b.crash(down)
 		time.Sleep(3 * archive.Every)
-		if !b.sealedOn(leader, id) {
+		if !b.archivedOn(leader, id) {
 			t.Fatalf("not archived on %s", leader)
 		}
 		b.start(down)
 		b.ready(down)
-		b.until("the voter that was down has it", func() bool { return b.sealedOn(down, id) })
+		b.until("the voter that was down has it", func() bool { return b.archivedOn(down, id) })
 		again := b.client()
 		defer again.Close()
 		if after := b.invocations(again, id); !reflect.DeepEqual(after, before) {
@@ -87,7 +87,7 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 		if err := m.histories.Remove(d); err != nil {
 			t.Fatal(err)
 		}
-		b.until("it is fetched again", func() bool { return b.sealedOn(leader, id) })
+		b.until("it is fetched again", func() bool { return b.archivedOn(leader, id) })
 		for _, name := range []string{"n1", "n2", "n3"} {
 			if err := b.nodes[name].member.Load().histories.Remove(d); err != nil {
 				t.Fatal(err)
@@ -108,20 +108,20 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 
 // TestArchiveWithoutABlob has a compromised leader archive a command without creating the
 // blob. Each voter must build it from its own rows.
-func TestSealWithoutABlob(t *testing.T) {
+func TestArchiveWithoutABlob(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 0)
+		b := newSimulation(t, 3, 0)
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()
 		id := b.mustSend(c)
-		b.judge(id)
+		b.checkInvariants(id)
 		leader := b.nodes[b.awaitLeader("")]
 		store := leader.member.Load().fsm.Store()
 		cmd := store.Command(id)
-		b.setOn(entry.SealedAfter - 5*time.Minute)
+		b.advanceClocks(entry.SealedAfter - 5*time.Minute)
 		time.Sleep(time.Unix(0, cmd.Ended).Add(entry.SealedAfter).Sub(leader.Now()))
 		e := &entry.Seal{Stamp: leader.Now().UnixNano(), Command: id, Attempt: 1, Digest: fleet.Sum(entry.EncodeHistory(cmd, store.Invocations(id)))}
 		for name, n := range b.nodes {
@@ -134,7 +134,7 @@ func TestSealWithoutABlob(t *testing.T) {
 		}
 		time.Sleep(2 * archive.Every)
 		for name := range b.nodes {
-			if !b.sealedOn(name, id) {
+			if !b.archivedOn(name, id) {
 				t.Errorf("%s does not have the rows of an archived command", name)
 			}
 		}

@@ -15,7 +15,7 @@ import (
 
 func TestAssociationRollsOutAndRecurs(t *testing.T) {
 	t.Parallel()
-	withState(t, 3, 1, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 3, 1, simulationOptions{}, func(f *stateFleet) {
 		f.expectRuns("the rollout is the first run", "a 1", 1, func() {
 			f.activate("a", everyHost("a 1", hourly))
 			time.Sleep(20 * time.Second)
@@ -33,7 +33,7 @@ func TestAssociationRollsOutAndRecurs(t *testing.T) {
 
 func TestAssociationReachesNewHosts(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
 		f.activate("web", webHosts("web 1", fleet.ScheduleOnce))
 		f.activate("all", everyHost("all 1", fleet.ScheduleOnce))
 		if n := f.count("", "web 1"); n != 0 {
@@ -63,13 +63,13 @@ func TestAssociationReachesNewHosts(t *testing.T) {
 
 func TestBadAssociationStopsAtTheCanary(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
 		f.activate("a", everyHost("a 1", nightly))
-		f.long(2 * time.Minute)
+		f.setRunTime(2 * time.Minute)
 		e := f.rollOut("a", func() {
 			f.associate("a", everyHost("a bad", nightly))
 			f.until("the canary starts", func() bool { return f.count("n2", "a bad") == 1 })
-			f.long(0)
+			f.setRunTime(0)
 			f.expectRuns("while the canary runs", "a 1", 0, func() { time.Sleep(time.Minute) })
 			f.expectRows("a", 1, fleet.SyncInSync, "n1", "n3")
 		})
@@ -91,7 +91,7 @@ func TestBadAssociationStopsAtTheCanary(t *testing.T) {
 
 func TestParameterChangeGoesThroughCanaries(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
 		set := func(value string) func() {
 			return func() {
 				f.define(definition.Parameter, client.Change{Content: []byte(value), DefineItem: fleet.DefineItem{
@@ -119,7 +119,7 @@ func TestParameterChangeGoesThroughCanaries(t *testing.T) {
 
 func TestAssociationPauseAndRemoval(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 1, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 1, 1, simulationOptions{}, func(f *stateFleet) {
 		f.activate("a", everyHost("a 1", nightly))
 		f.pause("a", true)
 		f.expectRuns("paused", "a 1", 0, f.nextDay)
@@ -138,7 +138,7 @@ func TestAssociationPauseAndRemoval(t *testing.T) {
 
 func TestAssociationsWithoutQuorum(t *testing.T) {
 	t.Parallel()
-	withState(t, 3, 1, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 3, 1, simulationOptions{}, func(f *stateFleet) {
 		f.activate("a", everyHost("a 1", nightly))
 		f.net.Isolate(f.hosts["n4"])
 		f.crash("n2")
@@ -147,7 +147,7 @@ func TestAssociationsWithoutQuorum(t *testing.T) {
 		f.crash("n1")
 		f.crash("n4")
 		f.expectRuns("after three missed nights", "a 1", 1, func() {
-			f.setOn(72 * time.Hour)
+			f.advanceClocks(72 * time.Hour)
 			f.start("n1")
 			f.start("n4")
 			time.Sleep(time.Minute)
@@ -160,8 +160,8 @@ func TestAssociationsWithoutQuorum(t *testing.T) {
 // during one. withState checks for overlaps.
 func TestAssociationRunsNeverOverlap(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 0, bubbleOptions{}, func(f *stateFleet) {
-		f.long(90 * time.Second)
+	withState(t, 1, 0, simulationOptions{}, func(f *stateFleet) {
+		f.setRunTime(90 * time.Second)
 		f.activate("a", everyHost("a 1", "rate(1 minute)"))
 		f.wait(5*time.Minute, "two scheduled runs start", func() bool { return f.count("n1", "a 1") == 3 })
 		f.activate("a", everyHost("a 2", "rate(1 minute)"))
@@ -174,7 +174,7 @@ func TestAssociationRunsNeverOverlap(t *testing.T) {
 
 func TestRolloutSurvivesTheLeader(t *testing.T) {
 	t.Parallel()
-	withState(t, 3, 2, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 3, 2, simulationOptions{}, func(f *stateFleet) {
 		f.expectRuns("rollout", "a 1", 1, func() {
 			e := f.rollOut("a", func() {
 				f.associate("a", everyHost("a 1", fleet.ScheduleOnce))
@@ -195,7 +195,7 @@ func TestRolloutSurvivesTheLeader(t *testing.T) {
 // TestAssociationsAfterRestore restores a backup that is older than the lists of the hosts.
 func TestAssociationsAfterRestore(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
 		f.activate("a", everyHost("a 1", nightly))
 		f.activate("once", everyHost("once 1", fleet.ScheduleOnce))
 		b, _ := f.backup()

@@ -25,7 +25,7 @@ func (auditChecks) Run(ctx context.Context) error {
 }
 
 func (a auditChecks) Answer(s *rpc.Server) {
-	rpc.MethodCheckAudit.Handle(s, rpc.Whoever(func(ctx context.Context, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
+	rpc.MethodCheckAudit.Handle(s, rpc.IgnorePeer(func(ctx context.Context, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
 		return a.h.checkAudit(ctx, a.h.ID(), req)
 	}))
 }

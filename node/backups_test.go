@@ -22,7 +22,7 @@ import (
 // vault holds the backups of a simulation's voters. As on real hosts, each voter has its own
 // directory for the configured path.
 type vault struct {
-	*bubble
+	*simulation
 	c   *client.Client
 	key *age.X25519Identity
 }
@@ -54,7 +54,7 @@ func (v *vault) good(dir string) map[string][]*backup.Backup {
 			v.t.Fatal(err)
 		}
 		b, err := backup.Read(f, v.key)
-		if err != nil || !b.Known() {
+		if err != nil || !b.SignerKnown() {
 			v.t.Fatalf("%s: %v", path, err)
 		}
 		if err := f.Close(); err != nil {
@@ -73,13 +73,13 @@ func TestScheduledBackups(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 0)
+		b := newSimulation(t, 3, 0)
 		defer b.stopAll()
 		key, err := age.GenerateX25519Identity()
 		if err != nil {
 			t.Fatal(err)
 		}
-		v := &vault{bubble: b, c: b.client(), key: key}
+		v := &vault{simulation: b, c: b.client(), key: key}
 		defer v.c.Close()
 		dir := filepath.Join(t.TempDir(), "backups")
 		req := fleet.ScheduleBackupRequest{Name: "often", Schedule: "rate(5 minutes)", Directory: dir, Keep: 4, Recipients: []string{key.Recipient().String()}}

@@ -189,7 +189,7 @@ func BenchmarkProposals(b *testing.B) {
 			f := startFleet(b, voters, voters, nil)
 			// A new leader proposes nothing before it has compared clocks.
 			for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-				if l := f.Leader(); l != nil && l.ProposeHere(b.Context(), nothing()) == nil {
+				if l := f.Leader(); l != nil && l.ProposeHere(b.Context(), noopEntry()) == nil {
 					break
 				}
 			}
@@ -211,7 +211,7 @@ func BenchmarkProposals(b *testing.B) {
 }
 
 // noopEntry returns an entry that changes nothing.
-func nothing() *entry.Expire {
+func noopEntry() *entry.Expire {
 	return &entry.Expire{Stamp: time.Now().UnixNano(), Command: "00000000-0000-4000-8000-000000000000", Attempt: 1}
 }
 
@@ -230,7 +230,7 @@ func propose(b *testing.B, leader *node.Node, callers, count int) proposed {
 		wg.Go(func() {
 			for range count / callers {
 				begin := time.Now()
-				if err := leader.ProposeHere(b.Context(), nothing()); err != nil {
+				if err := leader.ProposeHere(b.Context(), noopEntry()); err != nil {
 					failures[i] = err
 					return
 				}

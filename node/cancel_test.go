@@ -15,13 +15,13 @@ import (
 )
 
 // setRunTime sets the duration of every fake process.
-func (b *bubble) long(d time.Duration) {
+func (b *simulation) setRunTime(d time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.takes = d
+	b.childDuration = d
 }
 
-func (b *bubble) cancel(c *client.Client, id fleet.CommandID, names ...string) error {
+func (b *simulation) cancel(c *client.Client, id fleet.CommandID, names ...string) error {
 	req := ssm.CancelCommandRequest{CommandId: string(id)}
 	for _, name := range names {
 		req.InstanceIds = append(req.InstanceIds, string(b.nodes[name].ID()))
@@ -29,21 +29,21 @@ func (b *bubble) cancel(c *client.Client, id fleet.CommandID, names ...string) e
 	return c.Call(b.t.Context(), "CancelCommand", req, nil)
 }
 
-func (b *bubble) ran(id fleet.CommandID, name string) int {
+func (b *simulation) ran(id fleet.CommandID, name string) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.runs[string(id)+" "+name]
 }
 
 // ranAt returns when a command last started on a host, and how often it started.
-func (b *bubble) ranAt(id fleet.CommandID, name string) (time.Time, int) {
+func (b *simulation) ranAt(id fleet.CommandID, name string) (time.Time, int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.last[string(id)+" "+name], b.runs[string(id)+" "+name]
 }
 
 // row returns the latest state of an invocation that any voter has.
-func (b *bubble) row(id fleet.CommandID, name string) (row fleet.Invocation) {
+func (b *simulation) row(id fleet.CommandID, name string) (row fleet.Invocation) {
 	for _, n := range b.nodes {
 		m := n.member.Load()
 		if m == nil {
@@ -64,7 +64,7 @@ func (b *bubble) row(id fleet.CommandID, name string) (row fleet.Invocation) {
 }
 
 // until waits until a condition holds, ten minutes at most.
-func (b *bubble) until(what string, holds func() bool) {
+func (b *simulation) until(what string, holds func() bool) {
 	b.t.Helper()
 	for range 6000 {
 		if holds() {
@@ -76,9 +76,9 @@ func (b *bubble) until(what string, holds func() bool) {
 }
 
 // started sends a command that takes a while, and waits until hosts run it.
-func (b *bubble) started(c *client.Client, names ...string) fleet.CommandID {
+func (b *simulation) started(c *client.Client, names ...string) fleet.CommandID {
 	b.t.Helper()
-	b.long(50 * time.Second)
+	b.setRunTime(50 * time.Second)
 	id, err := b.send(c)
 	if err != nil {
 		b.t.Fatal(err)
@@ -94,10 +94,10 @@ func (b *bubble) started(c *client.Client, names ...string) fleet.CommandID {
 	return id
 }
 
-func inBubble(t *testing.T, voters, agents int, f func(t *testing.T, b *bubble, c *client.Client)) {
+func inSimulation(t *testing.T, voters, agents int, f func(t *testing.T, b *simulation, c *client.Client)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, voters, agents)
+		b := newSimulation(t, voters, agents)
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()
@@ -107,7 +107,7 @@ func inBubble(t *testing.T, voters, agents int, f func(t *testing.T, b *bubble, 
 
 func TestCancelARunningCommand(t *testing.T) {
 	t.Parallel()
-	inBubble(t, 3, 2, func(t *testing.T, b *bubble, c *client.Client) {
+	inSimulation(t, 3, 2, func(t *testing.T, b *simulation, c *client.Client) {
 		id := b.started(c, "n1", "n2", "n3", "n4", "n5")
 		watched := make(chan map[string]bool, 1)
 		go func() {
@@ -139,7 +139,7 @@ func TestCancelARunningCommand(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		counts := b.judge(id)
+		counts := b.checkInvariants(id)
 		if counts[fleet.Cancelled] != 5 || time.Since(begin) > 10*time.Second {
 			t.Errorf("after %s: %v", time.Since(begin), counts)
 		}
@@ -163,7 +163,7 @@ func TestCancelARunningCommand(t *testing.T) {
 // start before it sees the cancel.
 func TestCancelBeforeDelivery(t *testing.T) {
 	t.Parallel()
-	inBubble(t, 1, 2, func(t *testing.T, b *bubble, c *client.Client) {
+	inSimulation(t, 1, 2, func(t *testing.T, b *simulation, c *client.Client) {
 		b.crash("n3")
 		id := b.started(c, "n1", "n2")
 		if err := b.cancel(c, id); err != nil {
@@ -172,7 +172,7 @@ func TestCancelBeforeDelivery(t *testing.T) {
 		b.until("it is being cancelled", func() bool { return b.row(id, "n3").State == fleet.CancelPending })
 		time.Sleep(5 * time.Second)
 		b.start("n3")
-		counts := b.judge(id)
+		counts := b.checkInvariants(id)
 		row := b.row(id, "n3")
 		if counts[fleet.Cancelled] != 3 || b.ran(id, "n3") != 0 || len(row.Signature) == 0 {
 			t.Errorf("%v; the offline host ran it %d times, row %+v", counts, b.ran(id, "n3"), row)
@@ -184,7 +184,7 @@ func TestCancelBeforeDelivery(t *testing.T) {
 // the command, until the command expires.
 func TestCancelOfALostHost(t *testing.T) {
 	t.Parallel()
-	inBubble(t, 1, 2, func(t *testing.T, b *bubble, c *client.Client) {
+	inSimulation(t, 1, 2, func(t *testing.T, b *simulation, c *client.Client) {
 		b.net.Isolate(b.hosts["n3"])
 		id := b.started(c, "n1", "n2")
 		b.net.Isolate(b.hosts["n2"])
@@ -222,7 +222,7 @@ func TestCancelOfALostHost(t *testing.T) {
 // The leader commits a cancel and fails before it reaches one host. The next leader must deliver it.
 func TestCancelAndTheLeaderIsLost(t *testing.T) {
 	t.Parallel()
-	inBubble(t, 3, 2, func(t *testing.T, b *bubble, c *client.Client) {
+	inSimulation(t, 3, 2, func(t *testing.T, b *simulation, c *client.Client) {
 		id := b.started(c, "n4", "n5")
 		leader := b.awaitLeader("")
 		// Isolate the host until the leader is gone, so that the cancel arrives neither directly nor
@@ -241,7 +241,7 @@ func TestCancelAndTheLeaderIsLost(t *testing.T) {
 				t.Errorf("%s is %s", name, s)
 			}
 		}
-		b.judge(id)
+		b.checkInvariants(id)
 	})
 }
 
@@ -249,7 +249,7 @@ func TestCancelAndTheLeaderIsLost(t *testing.T) {
 // start and no cancel, so the result is Interrupted.
 func TestCancelWhileAHostIsDown(t *testing.T) {
 	t.Parallel()
-	inBubble(t, 1, 2, func(t *testing.T, b *bubble, c *client.Client) {
+	inSimulation(t, 1, 2, func(t *testing.T, b *simulation, c *client.Client) {
 		id := b.started(c, "n1", "n2", "n3")
 		b.crash("n2")
 		if err := b.cancel(c, id); err != nil {
@@ -264,19 +264,19 @@ func TestCancelWhileAHostIsDown(t *testing.T) {
 				t.Errorf("%s is %s, want %s", name, states[name], s)
 			}
 		}
-		b.judge(id)
+		b.checkInvariants(id)
 	})
 }
 
 // TestCancelUnderFaults cancels at random times while leaders, hosts and messages are lost,
 // and checks the invariants of each invocation.
-func TestCancelInDisorder(t *testing.T) {
+func TestCancelUnderFaults(t *testing.T) {
 	t.Parallel()
-	inBubble(t, 3, 3, func(t *testing.T, b *bubble, _ *client.Client) {
+	inSimulation(t, 3, 3, func(t *testing.T, b *simulation, _ *client.Client) {
 		seen := map[fleet.InvocationState]int{}
 		for round := range 8 {
 			c := b.client()
-			b.long(time.Duration(rand.N(12000)) * time.Millisecond)
+			b.setRunTime(time.Duration(rand.N(12000)) * time.Millisecond)
 			id := b.mustSend(c)
 			b.net.SetLoss(0.2)
 			time.Sleep(time.Duration(rand.N(4000)) * time.Millisecond)
@@ -310,7 +310,7 @@ func TestCancelInDisorder(t *testing.T) {
 				b.start(disturbed)
 			}
 			b.awaitLeader("")
-			for s, n := range b.judge(id) {
+			for s, n := range b.checkInvariants(id) {
 				seen[s] += n
 			}
 			c.Close()

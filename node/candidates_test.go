@@ -13,7 +13,7 @@ func TestQuorumAddWithAClosedPort(t *testing.T) {
 	t.Parallel()
 	for _, closed := range []string{"n3", "n1"} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBubble(t, 1, 2)
+			b := newSimulation(t, 1, 2)
 			defer b.stopAll()
 			c := b.client()
 			defer c.Close()

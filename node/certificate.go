@@ -173,7 +173,7 @@ func parseChain(ders ...[]byte) ([]*x509.Certificate, error) {
 // signOwnRecord makes a voter's node record. It needs no quorum.
 func (c *credentials) signOwnRecord(m *member) error {
 	at, key := c.cfg.Now(), m.issuer.Load().Key
-	if offset, ok := c.walls.Offset(); ok {
+	if offset, ok := c.wallClocks.Offset(); ok {
 		at = at.Add(offset) // peers validate the record against their own clocks
 	}
 	if !c.trust.Load().Issuer(key.Public(), at) {
@@ -207,7 +207,7 @@ func (c *credentials) enrolledAt() string {
 }
 
 // recordCurrent reports whether this host's node record is valid and has its current address.
-func (c *credentials) recordInOrder() bool {
+func (c *credentials) recordCurrent() bool {
 	record := c.record.Load()
 	if record == nil {
 		return false

@@ -22,7 +22,7 @@ import (
 )
 
 // later restarts the whole fleet after the given downtime, and returns a client with a matching clock.
-func (b *bubble) later(off time.Duration) (*client.Client, func() time.Time) {
+func (b *simulation) later(off time.Duration) (*client.Client, func() time.Time) {
 	b.t.Helper()
 	for name := range b.hosts {
 		if b.nodes[name] != nil {
@@ -51,7 +51,7 @@ func (b *bubble) later(off time.Duration) (*client.Client, func() time.Time) {
 func TestQuorumRenew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
 		c, now := b.later(350 * 24 * time.Hour)
 		defer c.Close()
@@ -112,7 +112,7 @@ func TestQuorumRenew(t *testing.T) {
 func TestCARotate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
 		c := b.client()
 		old := b.nodes["n4"].issuedBy()
@@ -135,7 +135,7 @@ func TestCARotate(t *testing.T) {
 			})
 		})
 		id := b.mustSend(c)
-		if counts := b.judge(id); counts[fleet.Success] != 4 {
+		if counts := b.checkInvariants(id); counts[fleet.Success] != 4 {
 			t.Errorf("right after the rotation: %v", counts)
 		}
 		if b.nodes["n4"].issuedBy() != old {
@@ -197,7 +197,7 @@ func TestIssuerDue(t *testing.T) {
 func TestRevocation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 2)
+		b := newSimulation(t, 3, 2)
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()
@@ -229,7 +229,7 @@ func TestRevocation(t *testing.T) {
 		th.call(t, "calls of a host to a voter", fleet.RoleAgent, b.addr("n3"), rpc.QuorumHost(to["n3"]))
 		th.call(t, "calls of a host to a host", fleet.RoleAgent, b.addr("n4"), rpc.Agent(to["n4"]))
 		b.mu.Lock()
-		b.takes = time.Hour
+		b.childDuration = time.Hour
 		b.mu.Unlock()
 		id := b.mustSend(eve)
 		watching, stop := context.WithCancel(t.Context())
@@ -306,24 +306,24 @@ func TestRevocation(t *testing.T) {
 			return true
 		})
 		b.mu.Lock()
-		b.takes = 0
+		b.childDuration = 0
 		b.mu.Unlock()
 		if id, err = b.send(c); err != nil {
 			t.Fatal(err)
 		}
-		if counts := b.judge(id); counts[fleet.Success] != 4 {
+		if counts := b.checkInvariants(id); counts[fleet.Success] != 4 {
 			t.Errorf("the fleet without the stolen voter: %v", counts)
 		}
 	})
 }
 
 // impersonator uses a host's stolen keys from another machine.
-type burglar struct {
+type impersonator struct {
 	transport *transport.Transport
 	held      map[string]*transport.Conn
 }
 
-func (b *bubble) thief(name string) *burglar {
+func (b *simulation) thief(name string) *impersonator {
 	b.t.Helper()
 	dir, info, err := enrol.OpenDir(b.data(name))
 	if err != nil {
@@ -338,11 +338,11 @@ func (b *bubble) thief(name string) *burglar {
 		certs[id] = loaded.TLS()
 	}
 	h := b.net.Host("10.0.6.6")
-	l, err := h.Listen("tcp", bubblePort)
+	l, err := h.Listen("tcp", simulationPort)
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	p, err := h.ListenPacket(bubblePort)
+	p, err := h.ListenPacket(simulationPort)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -355,11 +355,11 @@ func (b *bubble) thief(name string) *burglar {
 		b.t.Fatal(err)
 	}
 	b.t.Cleanup(func() { _ = tr.Close() }) // the error is irrelevant during cleanup
-	return &burglar{transport: tr, held: map[string]*transport.Conn{}}
+	return &impersonator{transport: tr, held: map[string]*transport.Conn{}}
 }
 
 // hold opens a connection and keeps it.
-func (th *burglar) hold(t *testing.T, what string, p transport.Proto, as fleet.Role, addr string, role fleet.Role, node fleet.NodeID) {
+func (th *impersonator) hold(t *testing.T, what string, p transport.Proto, as fleet.Role, addr string, role fleet.Role, node fleet.NodeID) {
 	t.Helper()
 	conn, err := th.transport.DialPeer(t.Context(), p, as, addr, role, node)
 	if err != nil {
@@ -373,7 +373,7 @@ func (th *burglar) hold(t *testing.T, what string, p transport.Proto, as fleet.R
 }
 
 // call opens an RPC connection, completes one call and keeps the connection open.
-func (th *burglar) call(t *testing.T, what string, as fleet.Role, addr string, to rpc.Target) {
+func (th *impersonator) call(t *testing.T, what string, as fleet.Role, addr string, to rpc.Target) {
 	t.Helper()
 	var conn *transport.Conn
 	c := rpc.NewClient(func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
@@ -390,7 +390,7 @@ func (th *burglar) call(t *testing.T, what string, as fleet.Role, addr string, t
 }
 
 // ask makes one call, and returns an error only if there was no response.
-func (th *burglar) ask(as fleet.Role, addr string, to rpc.Target) error {
+func (th *impersonator) ask(as fleet.Role, addr string, to rpc.Target) error {
 	c := rpc.NewClient(func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 		return th.transport.DialPeer(ctx, transport.RPC, as, addr, role, node)
 	})

@@ -45,7 +45,7 @@ func TestClocks(t *testing.T) {
 	const batch = 24 // rounds per fleet
 	for done := 0; done < rounds && !t.Failed(); done += batch {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBubble(t, 3, 2)
+			b := newSimulation(t, 3, 2)
 			defer b.stopAll()
 			r := rand.New(rand.NewPCG(seed, uint64(done)))
 			for i := done; i < min(done+batch, rounds); i++ {
@@ -62,7 +62,7 @@ func TestClocks(t *testing.T) {
 				if wrong != theHost && how != "while it runs" {
 					how = "before"
 				}
-				b.long(time.Second)
+				b.setRunTime(time.Second)
 				switch how {
 				case "before it starts":
 					b.crash(theHost)
@@ -133,7 +133,7 @@ func TestClocks(t *testing.T) {
 			c := b.client()
 			defer c.Close()
 			id := b.mustSend(c)
-			if counts := b.judge(id); counts[fleet.Success] != len(b.hosts) {
+			if counts := b.checkInvariants(id); counts[fleet.Success] != len(b.hosts) {
 				t.Errorf("when all clocks are right again: %v", counts)
 			}
 		})
@@ -151,7 +151,7 @@ func TestClocksThatWereAhead(t *testing.T) {
 	for _, voters := range []int{1, 3} {
 		t.Run(fmt.Sprint(voters), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBubble(t, voters, 1)
+				b := newSimulation(t, voters, 1)
 				defer b.stopAll()
 				everywhere := func(by time.Duration) {
 					for name := range b.hosts {
@@ -167,7 +167,7 @@ func TestClocksThatWereAhead(t *testing.T) {
 					if err != nil {
 						t.Fatalf("%s: %v", when, err)
 					}
-					if counts := b.judge(id); counts[fleet.Success] != voters+1 {
+					if counts := b.checkInvariants(id); counts[fleet.Success] != voters+1 {
 						t.Errorf("%s: it ended with %v, want %d successes", when, counts, voters+1)
 					}
 				}
@@ -216,7 +216,7 @@ func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 1)
+		b := newSimulation(t, 1, 1)
 		defer b.stopAll()
 		everywhere := func(by time.Duration) {
 			for name := range b.hosts {
@@ -240,7 +240,7 @@ func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 		c := b.client()
 		defer c.Close()
 		id := b.mustSend(c)
-		if counts := b.judge(id); counts[fleet.Success] != 2 {
+		if counts := b.checkInvariants(id); counts[fleet.Success] != 2 {
 			t.Errorf("the command ended with %v, want 2 successes", counts)
 		}
 	})
@@ -251,13 +251,13 @@ func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 func TestFoundedYearsAhead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 1)
+		b := newSimulation(t, 1, 1)
 		defer b.stopAll()
 		const ahead = 2 * 365 * 24 * time.Hour
-		b.setOn(-ahead)
+		b.advanceClocks(-ahead)
 		_, err := client.Open(t.Context(), b.cred, client.Options{Dial: b.host.DialContext, Now: b.clock(operators)})
-		if said := fmt.Sprint(err) + fleet.HintOf(err); !strings.Contains(said, "fleet quorum renew --here --root-key FILE") {
-			t.Errorf("before: %s", said)
+		if message := fmt.Sprint(err) + fleet.HintOf(err); !strings.Contains(message, "fleet quorum renew --here --root-key FILE") {
+			t.Errorf("before: %s", message)
 		}
 		for name := range b.hosts {
 			b.crash(name)
@@ -273,7 +273,7 @@ func TestFoundedYearsAhead(t *testing.T) {
 		c := b.client()
 		defer c.Close()
 		id := b.mustSend(c)
-		if counts := b.judge(id); counts[fleet.Success] != 2 {
+		if counts := b.checkInvariants(id); counts[fleet.Success] != 2 {
 			t.Errorf("the command ended with %v, want 2 successes", counts)
 		}
 	})
@@ -284,7 +284,7 @@ func TestFoundedYearsAhead(t *testing.T) {
 func TestVotersDifferInFleetTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
 		time.Sleep(time.Minute)
 		follower := "n1"
@@ -316,7 +316,7 @@ func TestVotersWithDifferentClocks(t *testing.T) {
 	t.Parallel()
 	for _, leader := range []string{"n1", "n2", "n3"} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBubble(t, 3, 0)
+			b := newSimulation(t, 3, 0)
 			defer b.stopAll()
 			if now := b.awaitLeader(""); now != leader {
 				testcheck.NoError(t, b.nodes[now].member.Load().quorum.TransferTo(t.Context(), b.nodes[leader].ID()))
@@ -338,7 +338,7 @@ func TestVotersWithDifferentClocks(t *testing.T) {
 			}
 			b.mustChange(c, b.removeVoters(c, "n2", "n3"))
 			time.Sleep(30 * time.Second)
-			if counts := b.judge(b.mustSend(c)); counts[fleet.Success] != 3 {
+			if counts := b.checkInvariants(b.mustSend(c)); counts[fleet.Success] != 3 {
 				t.Errorf("after the repair under %s: %v", leader, counts)
 			}
 			if ahead := b.nodes["n1"].member.Load().Ahead(); ahead > time.Minute {

@@ -103,7 +103,7 @@ func (g *cloneGuard) runProvisional(ctx context.Context) error {
 		}
 		s := g.search(false, p.Original)
 		err := s.Check(ctx)
-		if clones := g.said.Load().clones; err == nil && len(clones) > 0 {
+		if clones := g.lastReply.Load().clones; err == nil && len(clones) > 0 {
 			err = s.Yield(strings.Join(clones, " or "))
 		}
 		if err != nil {
@@ -124,8 +124,8 @@ func (g *cloneGuard) machineWarnings() []fleet.Warning {
 // locate returns the address of a host that answers this voter's call, or "".
 func (g *cloneGuard) locate(ctx context.Context, id fleet.NodeID) string {
 	m := g.member.Load()
-	if m == nil || g.decided(id) == "" || g.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id)) != nil {
+	if m == nil || g.registeredAddress(id) == "" || g.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id)) != nil {
 		return ""
 	}
-	return g.decided(id)
+	return g.registeredAddress(id)
 }

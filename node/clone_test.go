@@ -15,7 +15,7 @@ import (
 )
 
 // clone copies a host's data directory to the host "copy", and edits its machine record.
-func (b *bubble) clone(name string, edit func(*enrol.Machine)) {
+func (b *simulation) clone(name string, edit func(*enrol.Machine)) {
 	b.t.Helper()
 	b.hosts["copy"] = b.net.Host("10.0.0.77")
 	testcheck.NoError(b.t, os.CopyFS(b.data("copy"), os.DirFS(b.data(name))))
@@ -35,7 +35,7 @@ func (b *bubble) clone(name string, edit func(*enrol.Machine)) {
 func otherMachine(m *enrol.Machine) { m.Changed, m.Original = time.Now().Unix(), m.Address }
 
 // wantRunOn checks which one of a host and its copy runs a command.
-func (b *bubble) wantRunOn(name, idle string) {
+func (b *simulation) wantRunOn(name, idle string) {
 	b.t.Helper()
 	c := b.client()
 	defer c.Close()
@@ -49,30 +49,30 @@ func (b *bubble) wantRunOn(name, idle string) {
 
 func TestCopyYields(t *testing.T) {
 	t.Parallel()
-	stopped := func(b *bubble) error {
+	stopped := func(b *simulation) error {
 		time.Sleep(20 * time.Second)
 		return b.nodes["copy"].Err()
 	}
 	for name, c := range map[string]struct {
 		original string
 		record   func(*enrol.Machine)
-		start    func(b *bubble, original string) error // nil starts the copy beside the original
+		start    func(b *simulation, original string) error // nil starts the copy beside the original
 	}{
 		"same machine ID":     {"n2", func(*enrol.Machine) {}, nil},
 		"of an older release": {"n2", func(m *enrol.Machine) { *m = enrol.Machine{} }, nil},
 		"of the only voter":   {"n1", otherMachine, nil},
-		"of a firewalled host": {"n2", otherMachine, func(b *bubble, original string) error {
+		"of a firewalled host": {"n2", otherMachine, func(b *simulation, original string) error {
 			b.hosts[original].Firewall(true)
 			return b.tryStart("copy")
 		}},
-		"boots without a network": {"n2", otherMachine, func(b *bubble, original string) error {
+		"boots without a network": {"n2", otherMachine, func(b *simulation, original string) error {
 			b.hosts[original].Firewall(true)
 			b.net.Isolate(b.hosts["copy"])
 			b.start("copy")
 			b.net.HealAll()
 			return stopped(b)
 		}},
-		"boots first": {"n2", otherMachine, func(b *bubble, original string) error {
+		"boots first": {"n2", otherMachine, func(b *simulation, original string) error {
 			b.crash(original)
 			b.start("copy")
 			b.ready("copy")
@@ -85,11 +85,11 @@ func TestCopyYields(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBubble(t, 1, 1)
+				b := newSimulation(t, 1, 1)
 				defer b.stopAll()
 				b.clone(c.original, c.record)
 				if c.start == nil {
-					c.start = func(b *bubble, _ string) error { return b.tryStart("copy") }
+					c.start = func(b *simulation, _ string) error { return b.tryStart("copy") }
 				}
 				testcheck.Error(t, c.start(b, c.original), fleet.Conflict, "is a copy of "+c.original)
 				b.wantRunOn(c.original, "copy")
@@ -101,7 +101,7 @@ func TestCopyYields(t *testing.T) {
 func TestCopyReplacesTheOriginal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 0)
+		b := newSimulation(t, 3, 0)
 		defer b.stopAll()
 		b.clone("n2", otherMachine)
 		testcheck.Error(t, b.tryStart("copy"), fleet.Conflict, "is a copy of n2")
@@ -122,7 +122,7 @@ func TestCopyReplacesTheOriginal(t *testing.T) {
 func TestAllMachinesChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
 		for name := range b.hosts {
 			b.crash(name)

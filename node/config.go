@@ -48,7 +48,7 @@ type Config struct {
 	// Keeper finds the service manager that runs this agent, which upgrades need; nil if the agent
 	// is not a service. Signers are the release keys that must all have signed a binary delivered
 	// by a command.
-	Keeper  func() (service.Keeper, error)
+	Keeper  func() (service.UpgradeManager, error)
 	Signers []fleet.PublicKey
 
 	// Inventory is the directory with this host's file patterns and custom inventory types. It

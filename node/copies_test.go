@@ -18,8 +18,8 @@ import (
 
 // newVerboseFleet returns a simulation with three voters and a host, n4, whose output is too
 // large to fit in the result details.
-func talker(t *testing.T) *bubble {
-	b := newBubble(t, 3, 1)
+func newVerboseFleet(t *testing.T) *simulation {
+	b := newSimulation(t, 3, 1)
 	b.config = func(name string, c *Config) {
 		start := c.Starter
 		c.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
@@ -39,7 +39,7 @@ func talker(t *testing.T) *bubble {
 }
 
 // holders are the voters that have a blob.
-func (b *bubble) holders(d fleet.Digest) (names []string) {
+func (b *simulation) holders(d fleet.Digest) (names []string) {
 	for name, n := range b.running() {
 		if name != "n4" && n.blobs.Has(d) {
 			names = append(names, name)
@@ -50,7 +50,7 @@ func (b *bubble) holders(d fleet.Digest) (names []string) {
 }
 
 // outputs returns the digests of the details and outputs of a command on n4.
-func (b *bubble) outputs(id fleet.CommandID) []fleet.Digest {
+func (b *simulation) outputs(id fleet.CommandID) []fleet.Digest {
 	b.t.Helper()
 	row := b.row(id, "n4")
 	detail, err := b.nodes["n4"].blobs.Bytes(row.Detail, runcmd.MaxDetail)
@@ -73,9 +73,9 @@ func (b *bubble) outputs(id fleet.CommandID) []fleet.Digest {
 // acknowledgment.
 func TestOutputIsOnTwoVoters(t *testing.T) {
 	t.Parallel()
-	for name, disturb := range map[string]func(b *bubble, leader string) (leaderDies bool){
-		"all voters": func(*bubble, string) bool { return false },
-		"a follower is down": func(b *bubble, leader string) bool {
+	for name, disturb := range map[string]func(b *simulation, leader string) (leaderDies bool){
+		"all voters": func(*simulation, string) bool { return false },
+		"a follower is down": func(b *simulation, leader string) bool {
 			for _, name := range []string{"n1", "n2"} {
 				if name != leader {
 					b.hosts[name].Down()
@@ -84,20 +84,20 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 			}
 			return false
 		},
-		"the leader dies before it answers": func(*bubble, string) bool { return true },
+		"the leader dies before it answers": func(*simulation, string) bool { return true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := talker(t)
+				b := newVerboseFleet(t)
 				defer b.stopAll()
 				leader := b.awaitLeader("")
 				dies := disturb(b, leader)
 				c := b.client()
 				defer c.Close()
 				heard := make(chan int, 1) // how many outputs there were
-				b.onStrike(func(name string, p failpoint.Point, _ fleet.CommandID) {
+				b.onFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
 					if name == leader && p == failpoint.Decided && dies {
-						if err := b.end(b.running()[leader], leader, false); err != nil {
+						if err := b.killNow(b.running()[leader], leader, false); err != nil {
 							b.t.Error(err)
 						}
 					}
@@ -120,14 +120,14 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 				if n := <-heard; n != 2 {
 					t.Errorf("%d blobs of a command that printed 36 kB", n)
 				}
-				b.onStrike(nil)
+				b.onFailpoint(nil)
 				for name, n := range b.running() {
 					if m := n.member.Load(); m != nil && len(m.copies.Warnings()) > 0 && !(dies && name == leader) {
 						t.Errorf("%s warns: %v", name, m.copies.Warnings())
 					}
 				}
 				if dies {
-					b.bury(leader)
+					b.reap(leader)
 				}
 			})
 		})
@@ -139,7 +139,7 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 func TestOutputOnOneVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := talker(t)
+		b := newVerboseFleet(t)
 		defer b.stopAll()
 		leader := b.awaitLeader("")
 		talk := b.config
@@ -165,7 +165,7 @@ func TestOutputOnOneVoter(t *testing.T) {
 		defer c.Close()
 		id := b.mustSend(c)
 		began := time.Now()
-		b.until("n4 has heard that its result is decided", func() bool { return slices.Contains(b.met(id, "n4"), failpoint.Acknowledge) })
+		b.until("n4 has heard that its result is decided", func() bool { return slices.Contains(b.reached(id, "n4"), failpoint.Acknowledge) })
 		if took := time.Since(began); took > time.Minute {
 			t.Errorf("n4 got the acknowledgment after %s", took)
 		}

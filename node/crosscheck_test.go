@@ -17,7 +17,7 @@ func TestStatesAreCompared(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
 		named := func() (by []string) {
 			for _, name := range []string{"n1", "n2", "n3"} {

@@ -62,12 +62,12 @@ func TestVoterWithADamagedStore(t *testing.T) {
 	} {
 		t.Run(damage.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBubble(t, 3, 1)
+				b := newSimulation(t, 3, 1)
 				defer b.stopAll()
 				c := b.client()
 				defer c.Close()
 				first := b.mustSend(c)
-				b.judge(first)
+				b.checkInvariants(first)
 				time.Sleep(time.Minute) // wait until every host knows the voters
 				victim := "n2"
 				if b.awaitLeader("") == victim {
@@ -89,7 +89,7 @@ func TestVoterWithADamagedStore(t *testing.T) {
 				if err != nil {
 					t.Fatalf("a command with two of three voters: %v", err)
 				}
-				if got := b.judge(id)[fleet.Success]; got != len(b.hosts) {
+				if got := b.checkInvariants(id)[fleet.Success]; got != len(b.hosts) {
 					t.Errorf("%d of %d hosts ran it", got, len(b.hosts))
 				}
 				time.Sleep(time.Minute) // wait for its heartbeats to carry the warning
@@ -114,7 +114,7 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 	for _, spare := range []bool{true, false} {
 		t.Run(fmt.Sprintf("another host %v", spare), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBubble(t, 3, 1)
+				b := newSimulation(t, 3, 1)
 				defer b.stopAll()
 				b.crash("n2")
 				if err := os.Truncate(filepath.Join(b.data("n2"), "quorum", "raft.db"), 0); err != nil {
@@ -161,7 +161,7 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 0)
+		b := newSimulation(t, 3, 0)
 		defer b.stopAll()
 		m := b.nodes[b.awaitLeader("")].member.Load()
 		trust := m.n.trust.Load()
@@ -187,7 +187,7 @@ func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 func TestPartThatHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 0)
+		b := newSimulation(t, 1, 0)
 		defer b.stopAll()
 		n := b.nodes["n1"]
 		hang := make(chan struct{})

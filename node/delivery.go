@@ -76,7 +76,7 @@ func (m *member) fitForTree() func(fleet.NodeID) bool {
 	}
 	trust, now, late := m.n.trust.Load().Version, m.n.cfg.Now(), 3*m.n.heartbeatInterval()
 	return func(id fleet.NodeID) bool {
-		if m.n.direct.Load() || suspected[id] || m.reach.Of(id).Dial == presence.Silent {
+		if m.n.direct.Load() || suspected[id] || m.reach.Of(id).Dial == presence.DialFailed {
 			return false
 		}
 		seen, heard := m.n.seen.Get(id)
@@ -90,9 +90,9 @@ func (m *member) relayWarnings() []fleet.Warning {
 	var names []string
 	refused := 0
 	for _, b := range m.dispatch.Blamed() {
-		if b.Lasts() {
+		if b.NeedsAttention() {
 			names = append(names, m.n.NameOf(b.Relay))
-			refused += b.False
+			refused += b.Invalid
 		}
 	}
 	if len(names) == 0 {
@@ -111,12 +111,12 @@ func (m *member) report(ctx context.Context, peer identity.Peer, req *rpc.Report
 	case "":
 		return nil, fleet.Errorf(fleet.Unavailable, "no leader")
 	case m.n.info.Node:
-		return m.decideReport(ctx, peer.Node, req)
+		return m.commitReport(ctx, peer.Node, req)
 	}
 	return rpc.MethodForwardReport.Call(ctx, m.rpc, rpc.QuorumHost(leader), &rpc.ForwardReportRequest{Node: peer.Node, Report: *req})
 }
 
-func (m *member) decideReport(ctx context.Context, node fleet.NodeID, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
+func (m *member) commitReport(ctx context.Context, node fleet.NodeID, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
 	if !m.quorum.Ready() {
 		return nil, fleet.Errorf(fleet.Unavailable, "%s is not the leader", m.n.Name())
 	}

@@ -21,7 +21,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 1)
+		b := newSimulation(t, 1, 1)
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()

@@ -15,7 +15,7 @@ import (
 )
 
 // pastEvents lists events, oldest first.
-func (b *bubble) pastEvents(req fleet.ListEventsRequest) (all []fleet.Event) {
+func (b *simulation) pastEvents(req fleet.ListEventsRequest) (all []fleet.Event) {
 	b.t.Helper()
 	c := b.client()
 	defer c.Close()
@@ -31,10 +31,10 @@ func TestLostHostsAndWarnings(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 2)
+		b := newSimulation(t, 3, 2)
 		defer b.stopAll()
 		time.Sleep(20 * time.Second)
-		b.setOn(11 * time.Minute) // the hosts are no longer new
+		b.advanceClocks(11 * time.Minute) // the hosts are no longer new
 		now := b.clock(operators)
 		since := now()
 		expect := func(wait time.Duration, want ...string) (events []fleet.Event) {
@@ -98,7 +98,7 @@ func TestLostHostsAndWarnings(t *testing.T) {
 func TestWatchContinuesOnAnotherVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 0)
+		b := newSimulation(t, 3, 0)
 		defer b.stopAll()
 		time.Sleep(time.Minute)
 		since := fleet.InstantOf(time.Now().UnixNano())

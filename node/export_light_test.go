@@ -22,7 +22,7 @@ func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fl
 	n.rpcServer = rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)
 	n.orders.Answer(n.rpcServer)
 	rpc.MethodGetBlob.Handle(n.rpcServer, n.getBlob)
-	rpc.MethodInventory.Handle(n.rpcServer, rpc.Whoever(func(_ context.Context, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
+	rpc.MethodInventory.Handle(n.rpcServer, rpc.IgnorePeer(func(_ context.Context, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
 		resp := &rpc.InventoryResponse{Signed: signed}
 		for _, d := range req.Contents {
 			resp.Contents = append(resp.Contents, contents[d])
@@ -52,12 +52,12 @@ func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fl
 			}
 			resp.View = nil
 			progress.Merge(voter, resp)
-			n.ringKeys.Take(resp.Keys, req.Keys)
-			n.life.Begin()
+			n.ringKeys.Update(resp.Keys, req.Keys)
+			n.life.MarkReady()
 			return time.Unix(0, resp.Time), err
 		},
 	})
-	go n.finish(n.carry())
+	go n.finish(n.startTransport())
 	n.life.Run("rpc", func(ctx context.Context) error { return n.rpcServer.Serve(ctx, n.transport.Listener(transport.RPC)) })
 	n.life.Run("agent", n.orders.Run)
 	n.connectToVoters()

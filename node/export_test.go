@@ -32,7 +32,7 @@ func (n *Node) Enrol(ctx context.Context, request []byte) error {
 // RecordHeartbeat updates a voter's table as a heartbeat does, and builds no response.
 func (n *Node) RecordHeartbeat(id fleet.NodeID, seen presence.Seen) {
 	n.seen.Record(id, seen)
-	n.seen.Hear(id, seen.Boot, seen.Source, seen.LastSeen)
+	n.seen.RecordInstance(id, seen.Boot, seen.Source, seen.LastSeen)
 }
 
 // Facts returns a voter's inventory store.

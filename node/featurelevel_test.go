@@ -21,7 +21,7 @@ import (
 func TestFeatureLevel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubbleOf(t, 3, 1, bubbleOptions{levels: map[string]uint32{"n1": 1, "n2": 1, "n3": 1}})
+		b := newSimulationWith(t, 3, 1, simulationOptions{levels: map[string]uint32{"n1": 1, "n2": 1, "n3": 1}})
 		defer b.stopAll()
 		marks := &entry.Marks{Stamp: time.Now().UnixNano(), Marks: []fleet.VoterMark{{Node: b.nodes["n1"].ID()}}}
 		propose := func() error { return b.nodes[b.awaitLeader("")].ProposeHere(t.Context(), marks) }
@@ -91,7 +91,7 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 	t.Parallel()
 	for _, all := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBubble(t, 3, 1)
+			b := newSimulation(t, 3, 1)
 			defer b.stopAll()
 			c := b.client()
 			defer func() { c.Close() }()
@@ -108,7 +108,7 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 			b.ready(victim)
 			for range 3 {
 				id := b.mustSend(c)
-				b.judge(id)
+				b.checkInvariants(id)
 			}
 			time.Sleep(2 * crosscheck.MarkEvery) // wait until the voters' progress is recorded in the log
 			b.crash(victim)
@@ -149,7 +149,7 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 			c.Close()
 			c = b.client()
 			id := b.mustSend(c)
-			if got := b.judge(id)[fleet.Success]; got != len(b.hosts) {
+			if got := b.checkInvariants(id)[fleet.Success]; got != len(b.hosts) {
 				t.Errorf("%d of %d hosts ran it", got, len(b.hosts))
 			}
 		})

@@ -121,7 +121,7 @@ func (f *findingsFleet) putRule(name, text string) {
 func TestFindingsOfRules(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 3, 2, bubbleOptions{}, func(s *stateFleet) {
+	withState(t, 3, 2, simulationOptions{}, func(s *stateFleet) {
 		f := &findingsFleet{stateFleet: s}
 		const soon, aged = 30 * time.Second, 330 * time.Second
 		count := func(compliant, not, unknown int) metrics.RuleCount {
@@ -172,7 +172,7 @@ func TestFindingsOfRules(t *testing.T) {
 
 func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 1, bubbleOptions{}, func(s *stateFleet) {
+	withState(t, 1, 1, simulationOptions{}, func(s *stateFleet) {
 		f := &findingsFleet{stateFleet: s}
 		const soon = 30 * time.Second
 		f.activate("web-ntp", everyHost("ntp", nightly))

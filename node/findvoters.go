@@ -29,27 +29,27 @@ type voterSearch struct {
 }
 
 const (
-	seekEvery = 2 * time.Second // initial backoff; doubles up to seekMaxBackoff
-	seekMost  = 30 * time.Second
-	seekTime  = 10 * time.Second // per round
+	seekEvery      = 2 * time.Second // initial backoff; doubles up to seekMaxBackoff
+	seekMaxBackoff = 30 * time.Second
+	seekTimeout    = 10 * time.Second // per round
 
-	seekAtOnce = 16
-	tellHosts  = 64 // number of hosts that a voter notifies after its address changes
-	seekWaves  = 3  // the known addresses, then two levels of referrals
+	seekConcurrency = 16
+	announceHosts   = 64 // number of hosts that a voter notifies after its address changes
+	seekWaves       = 3  // the known addresses, then two levels of referrals
 
 	// announceInterval is how often voters exchange addresses even when connected. This is the
 	// only way for each to learn all addresses of the others, which IPv4-only and IPv6-only hosts
 	// need. Stranded hosts are notified too.
-	tellVoters = time.Minute
+	announceInterval = time.Minute
 )
 
 // runSeek searches for the voters while the quorum is unreachable, and immediately after this
 // host's address changes.
 func (vs *voterSearch) runSeek(ctx context.Context) error {
 	pause := seekEvery
-	var told time.Time
+	var announced time.Time
 	for {
-		hosts, astrayOnly, changed := askHosts, false, vs.trustStore.TrustChanged()
+		hosts, strandedOnly, changed := askHosts, false, vs.trustStore.TrustChanged()
 		timer := time.NewTimer(pause/2 + rand.N(pause))
 		select {
 		case <-ctx.Done():
@@ -60,30 +60,30 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 			return nil
 		case <-vs.addressBook.moves:
 			timer.Stop()
-			hosts, pause = tellHosts, seekEvery
+			hosts, pause = announceHosts, seekEvery
 		case <-changed: // the set of voters may have changed
 			timer.Stop()
-			told = time.Time{}
+			announced = time.Time{}
 			continue
 		case <-timer.C:
-			switch in := vs.inTouch(); {
-			case in && (vs.member.Load() == nil || time.Since(told) < tellVoters):
+			switch in := vs.reachesQuorum(); {
+			case in && (vs.member.Load() == nil || time.Since(announced) < announceInterval):
 				pause = seekEvery
 				continue
 			case in:
-				pause, hosts, astrayOnly = seekEvery, seekAtOnce, true
+				pause, hosts, strandedOnly = seekEvery, seekConcurrency, true
 			default:
-				pause = min(2*pause, seekMost)
+				pause = min(2*pause, seekMaxBackoff)
 			}
 		}
-		vs.seek(ctx, hosts, astrayOnly)
-		told = time.Now()
+		vs.seek(ctx, hosts, strandedOnly)
+		announced = time.Now()
 	}
 }
 
 // reachesQuorum reports whether no search is needed: a quorum member has a leader, and any
 // other host reaches enough voters to establish fleet time.
-func (vs *voterSearch) inTouch() bool {
+func (vs *voterSearch) reachesQuorum() bool {
 	if m := vs.member.Load(); m != nil {
 		return m.quorum.Leader() != ""
 	}
@@ -92,8 +92,8 @@ func (vs *voterSearch) inTouch() bool {
 
 // seek queries all known voter addresses, the addresses supplied by a user, and a sample of
 // other hosts, and then follows their referrals.
-func (vs *voterSearch) seek(ctx context.Context, hosts int, astrayOnly bool) {
-	ctx, cancel := context.WithTimeout(ctx, seekTime)
+func (vs *voterSearch) seek(ctx context.Context, hosts int, strandedOnly bool) {
+	ctx, cancel := context.WithTimeout(ctx, seekTimeout)
 	defer cancel()
 	vs.addressBook.readPeers()
 	voters := vs.Voters()
@@ -103,8 +103,8 @@ func (vs *voterSearch) seek(ctx context.Context, hosts int, astrayOnly bool) {
 			next = append(next, vs.addressBook.addresses(id)...)
 		}
 	}
-	next = append(next, vs.addressBook.places.Of(roster.Nobody)...)
-	others := slices.DeleteFunc(vs.addressBook.others(), func(id fleet.NodeID) bool { return slices.Contains(voters, id) || astrayOnly && !vs.astray(id) })
+	next = append(next, vs.addressBook.places.Of(roster.UnknownHost)...)
+	others := slices.DeleteFunc(vs.addressBook.others(), func(id fleet.NodeID) bool { return slices.Contains(voters, id) || strandedOnly && !vs.stranded(id) })
 	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	for _, id := range others[:min(hosts, len(others))] {
 		next = append(next, vs.addressBook.addresses(id)...)
@@ -125,9 +125,9 @@ func (vs *voterSearch) seek(ctx context.Context, hosts int, astrayOnly bool) {
 
 // stranded reports whether a host has moved and cannot find the voters: it responded at an
 // address that is not in the registry, and it sends no heartbeats.
-func (vs *voterSearch) astray(id fleet.NodeID) bool {
+func (vs *voterSearch) stranded(id fleet.NodeID) bool {
 	at := vs.addressBook.places.Of(id)
-	return len(at) > 0 && at[0] != vs.decided(id) && !vs.Live(vs.Heard(id))
+	return len(at) > 0 && at[0] != vs.registeredAddress(id) && !vs.Live(vs.Heard(id))
 }
 
 // visitAll queries addrs concurrently and returns the addresses that they refer to.
@@ -135,7 +135,7 @@ func (vs *voterSearch) visitAll(ctx context.Context, addrs []string) []string {
 	var mu sync.Mutex // guards named
 	var named []string
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, seekAtOnce)
+	slots := make(chan struct{}, seekConcurrency)
 	for _, addr := range addrs {
 		slots <- struct{}{}
 		wg.Go(func() {
@@ -155,31 +155,31 @@ func (vs *voterSearch) visitAll(ctx context.Context, addrs []string) []string {
 // visit asks the host at addr for the voters' addresses. It records the responder's own
 // addresses, and returns those of other hosts as candidates to try.
 func (vs *voterSearch) visit(ctx context.Context, addr string) []enrol.Peer {
-	who, peers, err := enrol.Visit(ctx, vs.trustExchange.visitOptions(addr))
+	responder, peers, err := enrol.Visit(ctx, vs.trustExchange.visitOptions(addr))
 	if err != nil {
 		vs.log.Debug("no fleet host responds at this address", "addr", addr, "err", err)
 		vs.addressBook.places.Missed(addr)
 		return nil
 	}
-	if who.Node == vs.info.Node {
+	if responder.Node == vs.info.Node {
 		return nil
 	}
 	for _, p := range slices.Backward(peers) {
-		if p.Node == who.Node {
-			vs.addressBook.places.Put(who.Node, p.Address)
+		if p.Node == responder.Node {
+			vs.addressBook.places.Put(responder.Node, p.Address)
 		}
 	}
-	if vs.addressBook.places.Put(who.Node, addr) && slices.Contains(vs.Voters(), who.Node) {
-		vs.log.Info("found a voter at a new address", "peer", who.Node, "addr", addr)
+	if vs.addressBook.places.Put(responder.Node, addr) && slices.Contains(vs.Voters(), responder.Node) {
+		vs.log.Info("found a voter at a new address", "peer", responder.Node, "addr", addr)
 		vs.beats.Kick()
 	}
-	return slices.DeleteFunc(peers, func(p enrol.Peer) bool { return p.Node == who.Node || p.Node == vs.info.Node })
+	return slices.DeleteFunc(peers, func(p enrol.Peer) bool { return p.Node == responder.Node || p.Node == vs.info.Node })
 }
 
 // handleAnnouncement processes a voter's node record from an unauthenticated sender. The
 // record is accepted if the voter's own issuing key signed it and it is the newest so far. A
 // wrong address costs at most one dial attempt.
-func (vs *voterSearch) told(record []byte) {
+func (vs *voterSearch) handleAnnouncement(record []byte) {
 	r, err := vs.credentials.verified(record)
 	if err != nil {
 		vs.log.Debug("rejected a voter's node record", "err", err)
@@ -201,7 +201,7 @@ func (vs *voterSearch) told(record []byte) {
 		})
 	}
 	vs.beats.Kick()
-	if !vs.inTouch() { // the voter may know the other voters' addresses
+	if !vs.reachesQuorum() { // the voter may know the other voters' addresses
 		vs.addressBook.seekNow()
 	}
 }

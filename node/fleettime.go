@@ -15,12 +15,12 @@ func (m *member) Stamp() time.Time {
 	c := &m.time
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	runs := c.stamp.Add(elapsed.Sub(c.seen))
-	if last.After(runs) {
-		c.stamp, c.seen, runs = last, elapsed, last
+	projected := c.stamp.Add(elapsed.Sub(c.seen))
+	if last.After(projected) {
+		c.stamp, c.seen, projected = last, elapsed, last
 	}
-	if runs.After(own) {
-		return runs
+	if projected.After(own) {
+		return projected
 	}
 	return own
 }

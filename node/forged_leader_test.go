@@ -36,7 +36,7 @@ func TestForgedLeader(t *testing.T) {
 
 // forgeryFixture holds a fleet's replicas and what a compromised leader has: its own keys, and
 // requests that operators signed.
-type court struct {
+type forgeryFixture struct {
 	fleet    fleet.ID
 	operator fleet.OperatorName
 	key      identity.PrivateKey // the operator's key, for creating genuine requests
@@ -50,9 +50,9 @@ type court struct {
 }
 
 // newReplicas makes three bare state machines that get the same entries.
-func newReplicas(t *testing.T) *court {
+func newReplicas(t *testing.T) *forgeryFixture {
 	t.Helper()
-	c := &court{operator: "ada", key: newKey(t), thief: newKey(t), now: time.Now().UnixNano()}
+	c := &forgeryFixture{operator: "ada", key: newKey(t), thief: newKey(t), now: time.Now().UnixNano()}
 	root, agent := newKey(t), newKey(t)
 	c.fleet, c.node = fleet.IDOf(root.Public()), fleet.NodeIDOf(agent.Public())
 	raw, err := identity.SignTrust(root, identity.Trust{
@@ -95,7 +95,7 @@ func newReplicas(t *testing.T) *court {
 }
 
 // newStolenLeader starts a fleet of three voters and proposes through its leader.
-func newStolenLeader(t *testing.T) *court {
+func newStolenLeader(t *testing.T) *forgeryFixture {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "fleet")
 	f, err := devfleet.Start(t.Context(), devfleet.Options{
@@ -110,7 +110,7 @@ func newStolenLeader(t *testing.T) *court {
 		}
 	})
 	cred, stolen := f.Credential(), f.Nodes()[0]
-	c := &court{fleet: cred.Fleet, operator: cred.Operator, key: cred.Key, now: time.Now().UnixNano(), node: stolen.ID()}
+	c := &forgeryFixture{fleet: cred.Fleet, operator: cred.Operator, key: cred.Key, now: time.Now().UnixNano(), node: stolen.ID()}
 	data, info, err := enrol.OpenDir(filepath.Join(dir, stolen.Name()))
 	if err != nil {
 		t.Fatal(err)
@@ -187,7 +187,7 @@ func nonce(t *testing.T) []byte {
 }
 
 // hash returns the state hash, which must be equal on all replicas.
-func (c *court) hash(t *testing.T) fleet.Digest {
+func (c *forgeryFixture) hash(t *testing.T) fleet.Digest {
 	t.Helper()
 	for began := time.Now(); ; time.Sleep(time.Millisecond) { // one may be an entry behind
 		first := c.replicas[0].Hash()
@@ -201,7 +201,7 @@ func (c *court) hash(t *testing.T) fleet.Digest {
 	}
 }
 
-func (c *court) apply(t *testing.T, body entry.Body) raftfsm.Answer {
+func (c *forgeryFixture) apply(t *testing.T, body entry.Body) raftfsm.Answer {
 	t.Helper()
 	b, err := entry.Encode(body)
 	if err != nil {
@@ -210,7 +210,7 @@ func (c *court) apply(t *testing.T, body entry.Body) raftfsm.Answer {
 	return c.propose(t, b)
 }
 
-func (c *court) accept(t *testing.T, body entry.Body) raftfsm.Answer {
+func (c *forgeryFixture) accept(t *testing.T, body entry.Body) raftfsm.Answer {
 	t.Helper()
 	a := c.apply(t, body)
 	if a.Err != nil {
@@ -220,7 +220,7 @@ func (c *court) accept(t *testing.T, body entry.Body) raftfsm.Answer {
 }
 
 // proof is what the operator would sign.
-func (c *court) proof(t *testing.T, operation string, request []byte) identity.Proof {
+func (c *forgeryFixture) proof(t *testing.T, operation string, request []byte) identity.Proof {
 	t.Helper()
 	return identity.Proof{
 		Fleet: c.fleet, Operator: c.operator, Key: c.key.Public().ID(), Operation: operation, Body: fleet.Sum(request),
@@ -228,7 +228,7 @@ func (c *court) proof(t *testing.T, operation string, request []byte) identity.P
 	}
 }
 
-func (c *court) authority(t *testing.T, operation, id string, request any) entry.Authority {
+func (c *forgeryFixture) authority(t *testing.T, operation, id string, request any) entry.Authority {
 	t.Helper()
 	b, err := json.Marshal(request)
 	if err != nil {
@@ -238,7 +238,7 @@ func (c *court) authority(t *testing.T, operation, id string, request any) entry
 }
 
 // send is the operator's request to run the built-in document on one node.
-func (c *court) send(t *testing.T) *entry.SendCommand {
+func (c *forgeryFixture) send(t *testing.T) *entry.SendCommand {
 	t.Helper()
 	content, version, _ := document.Builtin("AWS-RunShellScript")
 	return &entry.SendCommand{
@@ -251,7 +251,7 @@ func (c *court) send(t *testing.T) *entry.SendCommand {
 	}
 }
 
-func (c *court) addTags(t *testing.T) *entry.AddTags {
+func (c *forgeryFixture) addTags(t *testing.T) *entry.AddTags {
 	t.Helper()
 	return &entry.AddTags{Authority: c.authority(t, "AddTagsToResource", "", entry.AddTagsToResourceV1{
 		ResourceType: "ManagedInstance", ResourceId: string(c.node), Tags: []entry.Tag{{Key: "role", Value: "web"}},
@@ -259,27 +259,27 @@ func (c *court) addTags(t *testing.T) *entry.AddTags {
 }
 
 // appointment returns the operator's signed request to create another operator.
-func (c *court) appointment(t *testing.T, key fleet.PublicKey, may ...string) *entry.CreateOperator {
+func (c *forgeryFixture) appointment(t *testing.T, key fleet.PublicKey, may ...string) *entry.CreateOperator {
 	t.Helper()
 	return &entry.CreateOperator{Authority: c.authority(t, "CreateOperator", "", entry.CreateOperatorV1{
 		Name: "op" + newID(t)[:8], PublicKey: base64.StdEncoding.EncodeToString(key[:]), May: may,
 	})}
 }
 
-func (c *court) removal(t *testing.T, node fleet.NodeID) *entry.RemoveNode {
+func (c *forgeryFixture) removal(t *testing.T, node fleet.NodeID) *entry.RemoveNode {
 	t.Helper()
 	return &entry.RemoveNode{Authority: c.authority(t, "DeregisterManagedInstance", "",
 		entry.DeregisterManagedInstanceV1{InstanceId: string(node)})}
 }
 
 // backups returns a signed request to schedule backups encrypted to recipient.
-func (c *court) backups(t *testing.T, recipient string) *entry.ScheduleBackup {
+func (c *forgeryFixture) backups(t *testing.T, recipient string) *entry.ScheduleBackup {
 	t.Helper()
 	return &entry.ScheduleBackup{Authority: c.authority(t, "ScheduleBackup", "",
 		entry.ScheduleBackupV1{Name: "nightly", Schedule: "rate(1 day)", Directory: "/b", Keep: 1, Recipients: []string{recipient}})}
 }
 
-func (c *court) activation(t *testing.T) (*entry.CreateActivation, identity.Code) {
+func (c *forgeryFixture) activation(t *testing.T) (*entry.CreateActivation, identity.Code) {
 	t.Helper()
 	code, err := identity.NewCode()
 	if err != nil {
@@ -292,7 +292,7 @@ func (c *court) activation(t *testing.T) (*entry.CreateActivation, identity.Code
 
 // join is a request to enrol with an activation, with the signatures of these
 // keys, which need not be the right ones.
-func (c *court) join(t *testing.T, activation fleet.ActivationID, agent, agentSigns, codeSigns identity.PrivateKey) *entry.Enrol {
+func (c *forgeryFixture) join(t *testing.T, activation fleet.ActivationID, agent, agentSigns, codeSigns identity.PrivateKey) *entry.Enrol {
 	t.Helper()
 	code, err := identity.NewCode()
 	if err != nil {
@@ -314,7 +314,7 @@ func (c *court) join(t *testing.T, activation fleet.ActivationID, agent, agentSi
 }
 
 // falseTrust returns a well-formed next trust.json signed with a key other than the root key.
-func (c *court) falseTrust(t *testing.T, of fleet.ID, by identity.PrivateKey) []byte {
+func (c *forgeryFixture) falseTrust(t *testing.T, of fleet.ID, by identity.PrivateKey) []byte {
 	t.Helper()
 	root := newKey(t)
 	next := *c.trust
@@ -339,38 +339,38 @@ func (c *court) falseTrust(t *testing.T, of fleet.ID, by identity.PrivateKey) []
 var forgeries = []struct {
 	name  string
 	kind  fleet.Kind
-	forge func(t *testing.T, c *court) entry.Body
+	forge func(t *testing.T, c *forgeryFixture) entry.Body
 }{
-	{"command signed with the leader's key under the operator's", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"command signed with the leader's key under the operator's", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "SendCommand", e.Request))
 		return e
 	}},
-	{"command signed with the leader's key", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"command signed with the leader's key", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		p := c.proof(t, "SendCommand", e.Request)
 		p.Key = c.thief.Public().ID()
 		e.Proof = identity.SignProof(c.thief, p)
 		return e
 	}},
-	{"command of an operator that does not exist", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"command of an operator that does not exist", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		p := c.proof(t, "SendCommand", e.Request)
 		p.Operator = "mallory"
 		e.Proof = identity.SignProof(c.key, p)
 		return e
 	}},
-	{"command without a proof", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"command without a proof", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		e.Proof = []byte{0x80}
 		return e
 	}},
-	{"altered parameters", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"altered parameters", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		e.Request = bytes.Replace(e.Request, []byte(`"true"`), []byte(`"evil"`), 1)
 		return e
 	}},
-	{"altered targets", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"altered targets", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		few, all := []byte(`"Key":"tag:role","Values":["nobody"]`), []byte(`"Key":"InstanceIds","Values":["*"]`)
 		if !bytes.Contains(e.Request, few) {
@@ -379,40 +379,40 @@ var forgeries = []struct {
 		e.Request = bytes.Replace(e.Request, few, all, 1)
 		return e
 	}},
-	{"proof of a connection", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"proof of a connection", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		e.Proof = identity.SignProof(c.key, c.proof(t, identity.OperationConnect, e.Request))
 		return e
 	}},
-	{"proof for another fleet", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"proof for another fleet", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		p := c.proof(t, "SendCommand", e.Request)
 		p.Fleet = fleet.IDOf(c.thief.Public())
 		e.Proof = identity.SignProof(c.key, p)
 		return e
 	}},
-	{"labels signed for as a command", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"labels signed for as a command", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.addTags(t)
 		e.Proof = identity.SignProof(c.key, c.proof(t, "SendCommand", e.Request))
 		return e
 	}},
-	{"labels of another node", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"labels of another node", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.addTags(t)
 		e.Request = bytes.Replace(e.Request, []byte(c.node), []byte(fleet.NodeIDOf(c.thief.Public())), 1)
 		return e
 	}},
-	{"document that was not signed for", fleet.Invalid, func(t *testing.T, c *court) entry.Body {
+	{"document that was not signed for", fleet.Invalid, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		e.Document = bytes.Replace(e.Document, []byte("commands"), []byte("commandz"), 1)
 		return e
 	}},
-	{"used proof with another body", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"used proof with another body", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		used, e := c.addTags(t), c.addTags(t)
 		c.accept(t, used)
 		e.Request, e.Proof = bytes.Replace(e.Request, []byte("web"), []byte("db"), 1), used.Proof
 		return e
 	}},
-	{"used nonce with another body", fleet.Conflict, func(t *testing.T, c *court) entry.Body {
+	{"used nonce with another body", fleet.Conflict, func(t *testing.T, c *forgeryFixture) entry.Body {
 		used, e := c.addTags(t), c.addTags(t)
 		c.accept(t, used)
 		e.Request = bytes.Replace(e.Request, []byte("web"), []byte("db"), 1)
@@ -425,20 +425,20 @@ var forgeries = []struct {
 		e.Proof = identity.SignProof(c.key, p)
 		return e
 	}},
-	{"expired proof under a stamp of its time", fleet.Expired, func(t *testing.T, c *court) entry.Body {
+	{"expired proof under a stamp of its time", fleet.Expired, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		c.now += 2 * int64(time.Minute)
 		c.accept(t, c.addTags(t)) // moves fleet time past the proof's expiry
 		return e
 	}},
-	{"proof that lasts too long", fleet.Expired, func(t *testing.T, c *court) entry.Body {
+	{"proof that lasts too long", fleet.Expired, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		p := c.proof(t, "SendCommand", e.Request)
 		p.NotAfter = c.now + int64(time.Hour)
 		e.Proof = identity.SignProof(c.key, p)
 		return e
 	}},
-	{"operator who may not", fleet.Denied, func(t *testing.T, c *court) entry.Body {
+	{"operator who may not", fleet.Denied, func(t *testing.T, c *forgeryFixture) entry.Body {
 		limited := newKey(t)
 		for _, f := range c.replicas {
 			txn := f.Store().Write()
@@ -458,90 +458,90 @@ var forgeries = []struct {
 		c.accept(t, tags)
 		return e
 	}},
-	{"activation with the leader's key", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"activation with the leader's key", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e, _ := c.activation(t)
 		other, _ := c.activation(t)
 		e.Request = other.Request
 		return e
 	}},
-	{"activation deleted by nobody", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"activation deleted by nobody", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		a, _ := c.activation(t)
 		c.accept(t, a)
 		e := &entry.DeleteActivation{Authority: c.authority(t, "DeleteActivation", "", entry.DeleteActivationV1{ActivationId: a.ID})}
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "DeleteActivation", e.Request))
 		return e
 	}},
-	{"target saved by nobody", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"target saved by nobody", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := &entry.PutTarget{Authority: c.authority(t, "PutTarget", "", entry.PutTargetV1{Name: "web", NodeSet: "web1"})}
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "PutTarget", e.Request))
 		return e
 	}},
-	{"target widened", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"target widened", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := &entry.PutTarget{Authority: c.authority(t, "PutTarget", "", entry.PutTargetV1{Name: "web", NodeSet: "web1"})}
 		e.Request = []byte(`{"Name":"web","NodeSet":"@*"}`)
 		return e
 	}},
-	{"target removed by nobody", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"target removed by nobody", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		c.accept(t, &entry.PutTarget{Authority: c.authority(t, "PutTarget", "", entry.PutTargetV1{Name: "web", NodeSet: "web1"})})
 		e := &entry.DeleteTarget{Authority: c.authority(t, "DeleteTarget", "", entry.DeleteTargetV1{Name: "web"})}
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "DeleteTarget", e.Request))
 		return e
 	}},
-	{"backups for the leader", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"backups for the leader", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.backups(t, "age1operators")
 		e.Request = c.backups(t, "age1leaders").Request
 		return e
 	}},
-	{"backups that the leader signed for", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"backups that the leader signed for", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.backups(t, "age1leaders")
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "ScheduleBackup", e.Request))
 		return e
 	}},
-	{"enrolment without the code", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"enrolment without the code", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		a, _ := c.activation(t)
 		c.accept(t, a)
 		host := newKey(t)
 		return c.join(t, fleet.ActivationID(a.ID), host, host, host)
 	}},
-	{"enrolment without the host's key", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"enrolment without the host's key", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		a, code := c.activation(t)
 		c.accept(t, a)
 		return c.join(t, fleet.ActivationID(a.ID), newKey(t), code.Key(), code.Key())
 	}},
-	{"enrolment with the code as the host's key", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"enrolment with the code as the host's key", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		a, code := c.activation(t)
 		c.accept(t, a)
 		return c.join(t, fleet.ActivationID(a.ID), code.Key(), code.Key(), code.Key())
 	}},
-	{"enrolment with no activation", fleet.NotFound, func(t *testing.T, c *court) entry.Body {
+	{"enrolment with no activation", fleet.NotFound, func(t *testing.T, c *forgeryFixture) entry.Body {
 		host := newKey(t)
 		return c.join(t, fleet.ActivationID(newID(t)), host, host, c.thief)
 	}},
-	{"second enrolment with an activation for one", fleet.Throttled, func(t *testing.T, c *court) entry.Body {
+	{"second enrolment with an activation for one", fleet.Throttled, func(t *testing.T, c *forgeryFixture) entry.Body {
 		a, code := c.activation(t)
 		c.accept(t, a)
 		first, second := newKey(t), newKey(t)
 		c.accept(t, c.join(t, fleet.ActivationID(a.ID), first, first, code.Key()))
 		return c.join(t, fleet.ActivationID(a.ID), second, second, code.Key())
 	}},
-	{"enrolled host again, signed by another", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"enrolled host again, signed by another", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		a, code := c.activation(t)
 		c.accept(t, a)
 		host := newKey(t)
 		c.accept(t, c.join(t, fleet.ActivationID(a.ID), host, host, code.Key()))
 		return c.join(t, fleet.ActivationID(a.ID), host, c.thief, code.Key())
 	}},
-	{"host removed by the leader", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"host removed by the leader", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.removal(t, fleet.NodeIDOf(c.thief.Public()))
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "DeregisterManagedInstance", e.Request))
 		return e
 	}},
-	{"another host removed than the operator meant", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"another host removed than the operator meant", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.removal(t, fleet.NodeIDOf(c.thief.Public()))
 		e.Request = bytes.Replace(e.Request, []byte(fleet.NodeIDOf(c.thief.Public())), []byte(c.node), 1)
 		return e
 	}},
-	{"host made to leave by the leader", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"host made to leave by the leader", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		own := newKey(t)
 		b, err := identity.NewLeave(identity.Leave{Fleet: c.fleet, Node: fleet.NodeIDOf(own.Public()), Epoch: uint32(c.now / int64(time.Second))}, own)
 		if err != nil {
@@ -554,22 +554,22 @@ var forgeries = []struct {
 		payload := bytes.Replace(l.Payload, []byte(l.Node), []byte(c.node), 1)
 		return &entry.Leave{Stamp: c.now, Request: identity.EncodeSigned(payload, c.thief.Sign(identity.UseLeave, payload))}
 	}},
-	{"operator made by the leader", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"operator made by the leader", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.appointment(t, c.thief.Public(), "*")
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "CreateOperator", e.Request))
 		return e
 	}},
-	{"operator appointed by the leader, as if by the root key", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"operator appointed by the leader, as if by the root key", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := &entry.AppointOperator{Authority: c.appointment(t, c.thief.Public(), "*").Authority}
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "AppointOperator", e.Request))
 		return e
 	}},
-	{"operator with another key than was signed for", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"operator with another key than was signed for", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.appointment(t, newKey(t).Public(), "*")
 		e.Request = c.appointment(t, c.thief.Public(), "*").Request
 		return e
 	}},
-	{"operator who grants more than he has", fleet.Denied, func(t *testing.T, c *court) entry.Body {
+	{"operator who grants more than he has", fleet.Denied, func(t *testing.T, c *forgeryFixture) entry.Body {
 		limited := newKey(t)
 		few := c.appointment(t, limited.Public(), "CreateOperator")
 		c.accept(t, few)
@@ -583,15 +583,15 @@ var forgeries = []struct {
 		e.Proof = identity.SignProof(limited, p)
 		return e
 	}},
-	{"the operator dismissed by the leader", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"the operator dismissed by the leader", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := &entry.DeleteOperator{Authority: c.authority(t, "DeleteOperator", "", entry.DeleteOperatorV1{Name: "dev"})}
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "DeleteOperator", e.Request))
 		return e
 	}},
-	{"voter removed, signed by the operator", fleet.Conflict, func(t *testing.T, c *court) entry.Body {
+	{"voter removed, signed by the operator", fleet.Conflict, func(t *testing.T, c *forgeryFixture) entry.Body {
 		return c.removal(t, c.trust.Voters[0].Node)
 	}},
-	{"removed host enrolled again", fleet.Denied, func(t *testing.T, c *court) entry.Body {
+	{"removed host enrolled again", fleet.Denied, func(t *testing.T, c *forgeryFixture) entry.Body {
 		a, code := c.activation(t)
 		c.accept(t, a)
 		host := newKey(t)
@@ -601,7 +601,7 @@ var forgeries = []struct {
 		c.accept(t, again)
 		return c.join(t, fleet.ActivationID(again.ID), host, host, code.Key())
 	}},
-	{"address of another host", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"address of another host", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		own := newKey(t)
 		b, err := identity.NewAddressChange(identity.AddressChange{
 			Fleet: c.fleet, Node: fleet.NodeIDOf(own.Public()), Address: "10.0.0.66:7790", Epoch: uint32(c.now/int64(time.Second)) + 1,
@@ -616,14 +616,14 @@ var forgeries = []struct {
 		payload := bytes.Replace(change.Payload, []byte(change.Node), []byte(c.node), 1)
 		return &entry.Address{Stamp: c.now, Request: identity.EncodeSigned(payload, c.thief.Sign(identity.UseAddress, payload))}
 	}},
-	{"trust.json signed by a voter", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"trust.json signed by a voter", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		return &entry.Trust{Stamp: c.now, Trust: c.falseTrust(t, c.fleet, c.thief)}
 	}},
-	{"trust.json of another root key", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"trust.json of another root key", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		root := newKey(t)
 		return &entry.Trust{Stamp: c.now, Trust: c.falseTrust(t, fleet.IDOf(root.Public()), root)}
 	}},
-	{"altered trust.json", fleet.Unauthenticated, func(t *testing.T, c *court) entry.Body {
+	{"altered trust.json", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		var file map[string][]byte
 		if err := json.Unmarshal(c.trust.Raw(), &file); err != nil {
 			t.Fatal(err)
@@ -635,10 +635,10 @@ var forgeries = []struct {
 		file["payload"] = bytes.Replace(file["payload"], version(c.trust.Version), version(c.trust.Version+1), 1)
 		return &entry.Trust{Stamp: c.now, Trust: []byte(jsonOf(t, file))}
 	}},
-	{"trust.json that is not the next", fleet.Conflict, func(_ *testing.T, c *court) entry.Body {
+	{"trust.json that is not the next", fleet.Conflict, func(_ *testing.T, c *forgeryFixture) entry.Body {
 		return &entry.Trust{Stamp: c.now, Trust: c.trust.Raw()}
 	}},
-	{"genesis of the leader's own", fleet.Conflict, func(*testing.T, *court) entry.Body { return &entry.Genesis{Payload: []byte{0x80}} }},
+	{"genesis of the leader's own", fleet.Conflict, func(*testing.T, *forgeryFixture) entry.Body { return &entry.Genesis{Payload: []byte{0x80}} }},
 }
 
 func jsonOf(t *testing.T, v any) string {
@@ -650,7 +650,7 @@ func jsonOf(t *testing.T, v any) string {
 	return string(b)
 }
 
-func (c *court) tryAll(t *testing.T) {
+func (c *forgeryFixture) tryAll(t *testing.T) {
 	// Control: genuine entries are accepted, so the rejections below are due to forgery.
 	c.accept(t, c.send(t))
 	c.accept(t, c.addTags(t))

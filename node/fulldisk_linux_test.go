@@ -26,7 +26,7 @@ func TestVoterWithAFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
 		time.Sleep(time.Minute) // wait until every host knows the voters
 		full := "n2"

@@ -19,7 +19,7 @@ import (
 func TestJoinAFullFleet(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 1)
+		b := newSimulation(t, 1, 1)
 		defer b.stopAll()
 		voter, dial := b.nodes["n1"], b.hosts["n2"].DialContext
 		store := voter.member.Load().fsm.Store()

@@ -31,13 +31,13 @@ import (
 
 // forger is an attacker with a stolen gossip key, who can encrypt packets as members do.
 type forger struct {
-	b      *bubble
+	b      *simulation
 	socket net.PacketConn
 	key    []byte
 	label  []byte
 }
 
-func (b *bubble) forger(host *memnet.Host, stolenFrom string) *forger {
+func (b *simulation) forger(host *memnet.Host, stolenFrom string) *forger {
 	b.t.Helper()
 	p, err := host.ListenPacket(0)
 	if err != nil {
@@ -53,9 +53,9 @@ func (b *bubble) forger(host *memnet.Host, stolenFrom string) *forger {
 
 // memberlist's message types and fields.
 const (
-	sayDead    = 5
-	saySuspect = 3
-	sayAlive   = 4
+	deadMsg    = 5
+	suspectMsg = 3
+	aliveMsg   = 4
 )
 
 type (
@@ -90,7 +90,7 @@ func (f *forger) say(kind byte, message any, to *memnet.Host) {
 	}
 	packet := append([]byte{1}, nonce...)
 	packet = aead.Seal(packet, nonce, plain.Bytes(), f.label)
-	if _, err := f.socket.WriteTo(packet, &net.UDPAddr{IP: to.Addr().AsSlice(), Port: bubblePort}); err != nil {
+	if _, err := f.socket.WriteTo(packet, &net.UDPAddr{IP: to.Addr().AsSlice(), Port: simulationPort}); err != nil {
 		f.b.t.Fatal(err)
 	}
 }
@@ -112,7 +112,7 @@ func ringOf(n *Node) (alive, known int) {
 
 // awaitGossip waits until every member list includes every running host, and returns how long
 // that took.
-func (b *bubble) whole(within time.Duration) time.Duration {
+func (b *simulation) awaitGossip(within time.Duration) time.Duration {
 	b.t.Helper()
 	start := time.Now()
 	for {
@@ -143,9 +143,9 @@ func TestForgedGossip(t *testing.T) {
 	t.Parallel()
 	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 3)
+		b := newSimulation(t, 3, 3)
 		defer b.stopAll()
-		b.whole(2 * time.Minute)
+		b.awaitGossip(2 * time.Minute)
 		c := b.client()
 		defer c.Close()
 
@@ -171,13 +171,13 @@ func TestForgedGossip(t *testing.T) {
 				who := string(ids[(i+j)%len(ids)])
 				switch i % 6 {
 				case 0:
-					f.say(sayDead, accuse{1<<32 - 1, who, who}, h)
+					f.say(deadMsg, accuse{1<<32 - 1, who, who}, h)
 				case 1:
-					f.say(sayDead, accuse{uint32(i), who, string(ids[j])}, h)
+					f.say(deadMsg, accuse{uint32(i), who, string(ids[j])}, h)
 				case 2:
-					f.say(saySuspect, accuse{1 << 31, who, string(ids[j])}, h)
+					f.say(suspectMsg, accuse{1 << 31, who, string(ids[j])}, h)
 				case 3:
-					f.say(sayAlive, claimAlive{1 << 30, who, evil.Addr().AsSlice(), bubblePort, records[who], []uint8{1, 5, 5, 1, 1, 1}}, h)
+					f.say(aliveMsg, claimAlive{1 << 30, who, evil.Addr().AsSlice(), simulationPort, records[who], []uint8{1, 5, 5, 1, 1, 1}}, h)
 				default:
 					ghost := fmt.Sprintf("mi-%017x", sent)
 					raw := bytes.Clone(template)
@@ -189,7 +189,7 @@ func TestForgedGossip(t *testing.T) {
 					addr := h.Addr().As16()
 					copy(raw[15:31], addr[:])
 					sent++
-					f.say(sayAlive, claimAlive{1, ghost, h.Addr().AsSlice(), bubblePort, raw, []uint8{1, 5, 5, 1, 1, 1}}, h)
+					f.say(aliveMsg, claimAlive{1, ghost, h.Addr().AsSlice(), simulationPort, raw, []uint8{1, 5, 5, 1, 1, 1}}, h)
 				}
 			}
 			if i%(5*each) == each {
@@ -206,9 +206,9 @@ func TestForgedGossip(t *testing.T) {
 			time.Sleep(time.Second / each)
 		}
 		flood := time.Since(began)
-		took := b.whole(time.Minute)
+		took := b.awaitGossip(time.Minute)
 		for _, id := range commands {
-			if counts := b.judge(id); counts[fleet.Success] != len(b.hosts) {
+			if counts := b.checkInvariants(id); counts[fleet.Success] != len(b.hosts) {
 				t.Errorf("%s during the flood: %v", id, counts)
 			}
 		}
@@ -221,7 +221,7 @@ func TestForgedGossip(t *testing.T) {
 }
 
 // keysOf are the gossip keys that a host uses.
-func (b *bubble) keysOf(name string) [][]byte {
+func (b *simulation) keysOf(name string) [][]byte {
 	b.t.Helper()
 	keys, err := b.nodes[name].ringKeys.Load()
 	if err != nil {
@@ -237,9 +237,9 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 3)
+		b := newSimulation(t, 3, 3)
 		defer b.stopAll()
-		b.whole(2 * time.Minute)
+		b.awaitGossip(2 * time.Minute)
 		c := b.client()
 		defer c.Close()
 		f := b.forger(b.net.Host("10.0.6.6"), "n5")
@@ -252,12 +252,12 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 		out := b.nodes["n5"]
 		delete(b.nodes, "n5")
 		delete(b.hosts, "n5")
-		b.whole(2 * time.Minute)
-		doubted := 0
+		b.awaitGossip(2 * time.Minute)
+		suspected := 0
 		settled := func() bool {
 			for name, n := range b.nodes {
 				if alive, _ := ringOf(n); alive < len(b.nodes) {
-					doubted++
+					suspected++
 				}
 				keys := b.keysOf(name)
 				if len(keys) != 1 || bytes.Equal(keys[0], was[0]) {
@@ -272,9 +272,9 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		t.Logf("all running hosts rotated the key %s after the removal; members were suspected %d times", time.Since(began), doubted)
-		if doubted > 0 {
-			t.Errorf("members were suspected %d times during the rotation", doubted)
+		t.Logf("all running hosts rotated the key %s after the removal; members were suspected %d times", time.Since(began), suspected)
+		if suspected > 0 {
+			t.Errorf("members were suspected %d times during the rotation", suspected)
 		}
 		if keys, err := out.ringKeys.Load(); err != nil || len(keys) != 1 || !bytes.Equal(keys[0], was[0]) {
 			t.Error("the removed host has the new key")
@@ -282,7 +282,7 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 		for name, n := range b.nodes {
 			before := n.ringRef.Load().Stats().PacketsRefused
 			for range 10 {
-				f.say(saySuspect, accuse{1, string(n.ID()), string(gone)}, b.hosts[name])
+				f.say(suspectMsg, accuse{1, string(n.ID()), string(gone)}, b.hosts[name])
 			}
 			time.Sleep(time.Second)
 			// The count may be higher, because the removed host is still sending.
@@ -293,7 +293,7 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 
 		b.start("n6")
 		b.ready("n6")
-		took := b.whole(time.Minute)
+		took := b.awaitGossip(time.Minute)
 		if !bytes.Equal(b.keysOf("n6")[0], b.keysOf("n1")[0]) {
 			t.Error("the host that was offline has a different key")
 		}
@@ -308,11 +308,11 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 func TestFalseGossipKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
-		b.whole(2 * time.Minute)
+		b.awaitGossip(2 * time.Minute)
 		n := b.nodes["n4"]
-		n.ringKeys.Take(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
+		n.ringKeys.Update(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
 		if bytes.Equal(b.keysOf("n4")[0], b.keysOf("n1")[0]) {
 			t.Fatal("the wrong key was not installed")
 		}
@@ -324,23 +324,23 @@ func TestFalseGossipKeys(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		t.Logf("the true key is back after %s", time.Since(began))
-		b.whole(time.Minute)
+		b.awaitGossip(time.Minute)
 
 		// If all hosts get the same wrong key, none sees a decryption failure. The attacker could keep
 		// reading gossip unless the committed keys are restored.
-		decided := b.nodes["n1"].member.Load().fsm.Store().GossipKeys().Raw()[0]
+		committed := b.nodes["n1"].member.Load().fsm.Store().GossipKeys().Raw()[0]
 		for _, n := range b.nodes {
-			n.ringKeys.Take(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
+			n.ringKeys.Update(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
 		}
 		b.wait(3*time.Minute, "all have the true key", func() bool {
 			for name := range b.nodes {
-				if !bytes.Equal(b.keysOf(name)[0], decided) {
+				if !bytes.Equal(b.keysOf(name)[0], committed) {
 					return false
 				}
 			}
 			return true
 		})
-		b.whole(time.Minute)
+		b.awaitGossip(time.Minute)
 	})
 }
 
@@ -355,9 +355,9 @@ func TestFlappingHost(t *testing.T) {
 		if os.Getenv("FLEET_SCALE") != "" {
 			minutes, hosts = 30*time.Minute, 17
 		}
-		b := newBubble(t, 3, hosts)
+		b := newSimulation(t, 3, hosts)
 		defer b.stopAll()
-		b.whole(2 * time.Minute)
+		b.awaitGossip(2 * time.Minute)
 		time.Sleep(2 * time.Minute)
 		before := b.net.Stats()
 		time.Sleep(minutes)
@@ -433,11 +433,11 @@ func TestFlappingHost(t *testing.T) {
 			t.Errorf("other members were suspected %d times", lost)
 		}
 		// The command ran at most once on each host, and is Interrupted where the agent crashed.
-		counts := b.judge(sent)
+		counts := b.checkInvariants(sent)
 		if counts[fleet.Success]+counts[fleet.Interrupted] != len(b.hosts) || counts[fleet.Success] < 3 {
 			t.Errorf("the command: %v", counts)
 		}
-		t.Logf("the host is in the ring %s after its last start", b.whole(11*time.Minute))
+		t.Logf("the host is in the ring %s after its last start", b.awaitGossip(11*time.Minute))
 	})
 }
 
@@ -446,16 +446,16 @@ func TestFlappingHost(t *testing.T) {
 func TestGossipKeyFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 2)
+		b := newSimulation(t, 3, 2)
 		defer b.stopAll()
-		b.whole(2 * time.Minute)
+		b.awaitGossip(2 * time.Minute)
 		b.crash("n4")
 		if err := os.WriteFile(filepath.Join(b.data("n4"), "gossip.keys"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		b.start("n4")
 		b.ready("n4")
-		b.whole(time.Minute)
+		b.awaitGossip(time.Minute)
 
 		// A full disk: the file cannot be replaced.
 		full := filepath.Join(b.data("n5"), "gossip.keys")
@@ -471,7 +471,7 @@ func TestGossipKeyFile(t *testing.T) {
 				t.Fatal("a host with a full disk has the old gossip key after five minutes")
 			}
 		}
-		b.whole(time.Minute)
+		b.awaitGossip(time.Minute)
 	})
 }
 
@@ -481,9 +481,9 @@ func TestGossipKeyAfterARecovery(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 3)
+		b := newSimulation(t, 3, 3)
 		defer b.stopAll()
-		b.whole(2 * time.Minute)
+		b.awaitGossip(2 * time.Minute)
 		was := b.keysOf("n1")[0]
 		b.net.Isolate(b.hosts["n1"])
 		b.awaitLeader("n1")
@@ -512,6 +512,6 @@ func TestGossipKeyAfterARecovery(t *testing.T) {
 		b.wait(5*time.Minute, "the hosts have its keys", func() bool {
 			return slices.EqualFunc(b.keysOf("n4"), b.keysOf("n1"), bytes.Equal) && slices.EqualFunc(b.keysOf("n5"), b.keysOf("n1"), bytes.Equal)
 		})
-		b.whole(time.Minute)
+		b.awaitGossip(time.Minute)
 	})
 }

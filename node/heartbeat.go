@@ -18,7 +18,7 @@ import (
 type heartbeats struct {
 	*system
 	addressBook   *addressBook
-	seat          *seat
+	quorumRole    *quorumRole
 	trustStore    *trustStore
 	credentials   *credentials
 	trustExchange *trustExchange
@@ -31,28 +31,28 @@ func (hb *heartbeats) Heartbeat(ctx context.Context, voter fleet.NodeID) (time.T
 	if gone := hb.gone.Load(); gone != nil {
 		return time.Time{}, errGone(gone)
 	}
-	said, err := hb.askVoter(ctx, voter)
+	voterTime, err := hb.askVoter(ctx, voter)
 	hb.heard.Note(voter, hb.cfg.Now(), err)
-	return said, err
+	return voterTime, err
 }
 
 func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
 	trust, half := hb.trust.Load(), hb.member.Load()
 	req := &rpc.HeartbeatRequest{
 		Version: hb.cfg.Version, TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: hb.view.At(voter, trust.VoterIDs()), Boot: hb.boot, Warnings: hb.warnings(),
-		Quorum:  hb.seat.seated(half),
+		Quorum:  hb.quorumRole.addedToRaft(half),
 		Program: hb.program.Digest(),
 		Keys:    hb.gossipRing.ringKeys.Wanted(),
 
 		Inventory: hb.inventory.Digest(), Assignments: hb.assignments.Digest(), Unpacks: true, Level: entry.MaxLevel,
 	}
-	if trust.Succession == nil && hb.program.Proving.Load() {
+	if trust.Succession == nil && hb.program.Unconfirmed.Load() {
 		req.Level = 0 // this host cannot accept a new root key yet (see setTrust), and the voters must keep reporting that
 	}
 	rand.Read(req.Nonce[:])
 	sent := hb.cfg.Now()
 	resp, err := rpc.MethodHeartbeat.Call(ctx, hb.rpc, rpc.QuorumHost(voter), req)
-	if told, ok := errors.AsType[*fleet.Error](err); ok && told.Code == fleet.CodeNotOfQuorum {
+	if fleetErr, ok := errors.AsType[*fleet.Error](err); ok && fleetErr.Code == fleet.CodeNotOfQuorum {
 		// The peer is a former voter, and its trust.json lists the current ones.
 		return time.Time{}, errors.Join(err, hb.trustExchange.exchangeTrust(ctx, hb.rpc, rpc.Agent(voter)))
 	}
@@ -70,35 +70,35 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 			hb.log.Warn("rejected trust.json from a voter", "peer", voter, "err", err)
 		}
 	}
-	hb.nextRoot.Heard(voter, resp.NextRoot)
-	hb.gossipRing.ringKeys.Take(resp.Keys, req.Keys)
-	hb.said.Store(&voterSaid{resp.Starts, resp.Clones})
-	hb.walls.Heard(voter, time.Unix(0, resp.Time-resp.Ahead), sent)
+	hb.nextRoot.RecordAnnouncement(voter, resp.NextRoot)
+	hb.gossipRing.ringKeys.Update(resp.Keys, req.Keys)
+	hb.lastReply.Store(&heartbeatReply{resp.Starts, resp.Clones})
+	hb.wallClocks.Heard(voter, time.Unix(0, resp.Time-resp.Ahead), sent)
 	if hb.view.Merge(voter, resp) {
 		hb.trustStore.recheck()
 	}
 	if req.Quorum {
-		hb.seat.heardOutside(half, voter, resp)
+		hb.quorumRole.handleRaftRemoval(half, voter, resp)
 	}
-	hb.takeName()
-	hb.assignments.Heard(voter, resp.Assignments)
+	hb.syncName()
+	hb.assignments.ObserveDigest(voter, resp.Assignments)
 	if hb.view.Leads(voter, hb.trust.Load().K) && hb.gossipRing.inbound.set(presence.Dial(resp.Dial)) {
-		hb.log.Info("the leader tested inbound connectivity to this host", "answered", presence.Dial(resp.Dial) == presence.Answers)
+		hb.log.Info("the leader tested inbound connectivity to this host", "answered", presence.Dial(resp.Dial) == presence.DialOK)
 	}
-	hb.heard.Runs(voter, resp.Version, hb.cfg.Now())
+	hb.heard.RecordVersion(voter, resp.Version, hb.cfg.Now())
 	if len(resp.NodeRecord) > 0 {
 		hb.credentials.setRecord(resp.NodeRecord)
 	}
 	if err := hb.addressBook.savePeers(); err != nil {
 		hb.log.Warn("cannot save the voters' addresses", "err", err)
 	}
-	hb.life.Begin()
+	hb.life.MarkReady()
 	return time.Unix(0, resp.Time), nil
 }
 
 // syncName adopts this host's name from the registry, and saves it in case the agent starts
 // without a quorum.
-func (hb *heartbeats) takeName() {
+func (hb *heartbeats) syncName() {
 	name, was := hb.view.Name(hb.info.Node), hb.Name()
 	if name == "" || name == was {
 		return
@@ -122,14 +122,14 @@ func (hb *heartbeats) warnings() []string {
 }
 
 // healthTimeout is how long Health waits for a voter.
-const healthTime = 3 * time.Second
+const healthTimeout = 3 * time.Second
 
 // Health probes every voter and returns the health of the quorum.
 func (hb *heartbeats) Health(ctx context.Context) fleet.Health {
 	if gone := hb.gone.Load(); gone != nil {
 		return fleet.Health{Status: fleet.HealthCritical, Message: gone.Message}
 	}
-	ctx, cancel := context.WithTimeout(ctx, healthTime)
+	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	voters, leader := hb.Voters(), hb.Leader()
 	members := make([]fleet.QuorumMember, len(voters))

@@ -22,25 +22,25 @@ import (
 // fault is one way to disrupt the quorum; heal undoes it.
 type fault struct {
 	name string
-	do   func(h *havoc) (mend func())
+	do   func(h *faultInjector) (heal func())
 }
 
 var faults = []fault{
-	{"the leader is killed", func(h *havoc) func() {
+	{"the leader is killed", func(h *faultInjector) func() {
 		leader := h.awaitLeader("")
 		h.kill(leader)
 		return func() { h.start(leader) }
 	}},
-	{"the leader is isolated", func(h *havoc) func() {
+	{"the leader is isolated", func(h *faultInjector) func() {
 		h.net.Isolate(h.hosts[h.awaitLeader("")])
 		return h.net.HealAll
 	}},
-	{"the leader is cut off from the voters, and not from the clients", func(h *havoc) func() {
+	{"the leader is cut off from the voters, and not from the clients", func(h *faultInjector) func() {
 		leader := h.awaitLeader("")
 		h.net.Partition(h.named([]string{leader}), h.named(h.others(leader)))
 		return h.net.HealAll
 	}},
-	{"the leader is not heard", func(h *havoc) func() {
+	{"the leader is not heard", func(h *faultInjector) func() {
 		leader := h.awaitLeader("")
 		for name := range h.hosts {
 			if name != leader {
@@ -49,7 +49,7 @@ var faults = []fault{
 		}
 		return h.net.HealAll
 	}},
-	{"the leader hears nobody", func(h *havoc) func() {
+	{"the leader hears nobody", func(h *faultInjector) func() {
 		leader := h.awaitLeader("")
 		for name := range h.hosts {
 			if name != leader {
@@ -58,20 +58,20 @@ var faults = []fault{
 		}
 		return h.net.HealAll
 	}},
-	{"the leader is with a minority, and with the clients", func(h *havoc) func() {
+	{"the leader is with a minority, and with the clients", func(h *faultInjector) func() {
 		leader := h.awaitLeader("")
 		names := h.others(leader)
 		few, many := append([]string{leader}, names[:len(h.hosts)/2-1]...), names[len(h.hosts)/2-1:]
 		h.net.Partition(append(h.named(few), h.host), h.named(many))
 		return h.net.HealAll
 	}},
-	{"two sides meet in one voter", func(h *havoc) func() {
+	{"two sides meet in one voter", func(h *faultInjector) func() {
 		names := h.others("")
 		half := len(names) / 2
 		h.net.Partition(h.named(names[:half]), h.named(names[half+1:])) // names[half] reaches both
 		return h.net.HealAll
 	}},
-	{"cables flap", func(h *havoc) func() {
+	{"cables flap", func(h *faultInjector) func() {
 		for range 10 {
 			names := h.others("")
 			h.net.Isolate(h.hosts[names[0]])
@@ -81,7 +81,7 @@ var faults = []fault{
 		}
 		return func() {}
 	}},
-	{"a minority is killed", func(h *havoc) func() {
+	{"a minority is killed", func(h *faultInjector) func() {
 		dead := h.others("")[:(len(h.hosts)-1)/2]
 		for _, name := range dead {
 			h.kill(name)
@@ -92,7 +92,7 @@ var faults = []fault{
 			}
 		}
 	}},
-	{"all are killed at once", func(h *havoc) func() {
+	{"all are killed at once", func(h *faultInjector) func() {
 		names := h.others("")
 		for _, name := range names {
 			h.kill(name)
@@ -105,7 +105,7 @@ var faults = []fault{
 			}
 		}
 	}},
-	{"packets are lost", func(h *havoc) func() {
+	{"packets are lost", func(h *faultInjector) func() {
 		h.net.SetLoss(0.3)
 		h.net.SetLatency(time.Duration(h.rand.IntN(100)) * time.Millisecond)
 		return func() {
@@ -116,13 +116,13 @@ var faults = []fault{
 }
 
 // faultInjector disrupts the quorum of a simulation.
-type havoc struct {
-	*bubble
+type faultInjector struct {
+	*simulation
 	rand *rand.Rand
 }
 
 // others are all voters but one, in any order.
-func (h *havoc) others(but string) []string {
+func (h *faultInjector) others(but string) []string {
 	var names []string
 	for name := range h.hosts {
 		if name != but {
@@ -134,7 +134,7 @@ func (h *havoc) others(but string) []string {
 	return names
 }
 
-func (h *havoc) named(names []string) []*memnet.Host {
+func (h *faultInjector) named(names []string) []*memnet.Host {
 	hosts := make([]*memnet.Host, len(names))
 	for i, name := range names {
 		hosts[i] = h.hosts[name]
@@ -142,11 +142,11 @@ func (h *havoc) named(names []string) []*memnet.Host {
 	return hosts
 }
 
-func (h *havoc) kill(name string) {
-	if err := h.end(h.nodes[name], name, true); err != nil {
+func (h *faultInjector) kill(name string) {
+	if err := h.killNow(h.nodes[name], name, true); err != nil {
 		h.t.Fatal(err)
 	}
-	h.bury(name)
+	h.reap(name)
 }
 
 // TestHistories injects faults while ten clients read and write. It checks that the history is
@@ -171,10 +171,10 @@ func TestHistories(t *testing.T) {
 		var rec history.Recorder
 		var virtual time.Duration
 		synctest.Test(t, func(t *testing.T) {
-			h := &havoc{bubble: newBubble(t, voters, 0), rand: rand.New(rand.NewPCG(seed, uint64(done)))}
+			h := &faultInjector{simulation: newSimulation(t, voters, 0), rand: rand.New(rand.NewPCG(seed, uint64(done)))}
 			defer h.stopAll()
 			start := time.Now()
-			slowest = max(slowest, h.wreak(&rec, clients, done, min(batch, total-done)))
+			slowest = max(slowest, h.injectFaults(&rec, clients, done, min(batch, total-done)))
 			virtual = time.Since(start)
 		})
 		v := rec.Check(30 * time.Second)
@@ -197,7 +197,7 @@ func TestHistories(t *testing.T) {
 
 // injectFaults runs a number of faults, and returns the longest time from healing a fault to
 // the next commit.
-func (h *havoc) wreak(rec *history.Recorder, clients, from, number int) (slowest time.Duration) {
+func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, number int) (slowest time.Duration) {
 	t := h.t
 	var voters []string
 	for _, name := range h.others("") {
@@ -250,9 +250,9 @@ func (h *havoc) wreak(rec *history.Recorder, clients, from, number int) (slowest
 	for i := range number {
 		time.Sleep(time.Duration(h.rand.IntN(1000)) * time.Millisecond)
 		f := faults[(from+i)%len(faults)]
-		mend := f.do(h)
+		heal := f.do(h)
 		time.Sleep(time.Duration(1000+h.rand.IntN(6000)) * time.Millisecond)
-		mend()
+		heal()
 		mended := time.Now()
 		for {
 			ctx, give := context.WithTimeout(t.Context(), time.Second)

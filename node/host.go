@@ -118,9 +118,9 @@ func (sys *system) Live(seen presence.Seen) bool {
 func (sys *system) LostAfter() time.Duration { return 3 * sys.heartbeatInterval() }
 
 // Backups returns the status of the backup schedules on this quorum member.
-func (sys *system) Backups() []backup.Kept {
+func (sys *system) Backups() []backup.Status {
 	if m := sys.member.Load(); m != nil {
-		return m.backups.Kept()
+		return m.backups.Statuses()
 	}
 	return nil
 }
@@ -177,7 +177,7 @@ func (sys *system) Left() bool { return sys.gone.Load() != nil }
 // Halted reports whether this host must not start work: it is leaving, or its upgrade may be
 // rolled back.
 func (sys *system) Halted() bool {
-	return sys.Left() || sys.leaving.Load() || sys.program.Proving.Load()
+	return sys.Left() || sys.leaving.Load() || sys.program.Unconfirmed.Load()
 }
 
 // Now returns the local time, which may be skewed.
@@ -195,7 +195,7 @@ func (sys *system) FleetTime() (time.Time, bool) {
 
 // CommittedState returns this host's copy of the replicated state, or nil if it is not a
 // quorum member.
-func (sys *system) Decided() *state.Store {
+func (sys *system) CommittedState() *state.Store {
 	if m := sys.member.Load(); m != nil {
 		return m.fsm.Store()
 	}
@@ -208,7 +208,7 @@ func (sys *system) Pending(command fleet.CommandID) (waiting string, pending boo
 }
 
 // registeredAddress returns a host's address from the local copy of the registry.
-func (sys *system) decided(node fleet.NodeID) string {
+func (sys *system) registeredAddress(node fleet.NodeID) string {
 	if m := sys.member.Load(); m != nil {
 		if row := m.fsm.Store().Node(node); row != nil {
 			return row.Address

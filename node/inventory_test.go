@@ -15,13 +15,13 @@ import (
 )
 
 // memoryIndex is an in-memory inventory index.
-type shelf struct {
+type memoryIndex struct {
 	mu       sync.Mutex
 	lists    map[fleet.NodeID]*inventory.Signed
 	contents map[fleet.Digest][]byte
 }
 
-func (s *shelf) Holds(node fleet.NodeID) fleet.Digest {
+func (s *memoryIndex) Holds(node fleet.NodeID) fleet.Digest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if list := s.lists[node]; list != nil {
@@ -30,13 +30,13 @@ func (s *shelf) Holds(node fleet.NodeID) fleet.Digest {
 	return fleet.Digest{}
 }
 
-func (s *shelf) Has(content fleet.Digest) bool {
+func (s *memoryIndex) Has(content fleet.Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.contents[content] != nil
 }
 
-func (s *shelf) Take(_ context.Context, list *inventory.Signed, contents map[fleet.Digest][]byte) error {
+func (s *memoryIndex) Take(_ context.Context, list *inventory.Signed, contents map[fleet.Digest][]byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lists[list.Node] = list
@@ -47,7 +47,7 @@ func (s *shelf) Take(_ context.Context, list *inventory.Signed, contents map[fle
 }
 
 // rows returns the stored rows of one inventory type for a host.
-func (s *shelf) rows(node fleet.NodeID, typ string) [][]string {
+func (s *memoryIndex) rows(node fleet.NodeID, typ string) [][]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if list := s.lists[node]; list != nil {
@@ -65,7 +65,7 @@ func (s *shelf) rows(node fleet.NodeID, typ string) [][]string {
 func TestInventoryComesToVoters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		kept := &shelf{lists: map[fleet.NodeID]*inventory.Signed{}, contents: map[fleet.Digest][]byte{}}
+		kept := &memoryIndex{lists: map[fleet.NodeID]*inventory.Signed{}, contents: map[fleet.Digest][]byte{}}
 		folder := t.TempDir()
 		rack := func(name string) {
 			text := `{"SchemaVersion": "1.0", "TypeName": "Custom:Rack", "Content": {"Name": "` + name + `"}}`
@@ -74,7 +74,7 @@ func TestInventoryComesToVoters(t *testing.T) {
 			}
 		}
 		rack("B12")
-		b := newBubbleOf(t, 1, 1, bubbleOptions{config: func(name string, cfg *Config) {
+		b := newSimulationWith(t, 1, 1, simulationOptions{config: func(name string, cfg *Config) {
 			if name == "n1" {
 				cfg.index = kept
 			} else {

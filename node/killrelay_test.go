@@ -44,7 +44,7 @@ func TestKillTableRelay(t *testing.T) {
 	for i, s := range relaySteps {
 		t.Run(s.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				k := &killer{bubble: newBubbleOf(t, 3, 8, bubbleOptions{direct: 3}), step: s, leader: true, rand: rand.New(rand.NewPCG(seed, uint64(i)))}
+				k := &killer{simulation: newSimulationWith(t, 3, 8, simulationOptions{direct: 3}), step: s, leader: true, rand: rand.New(rand.NewPCG(seed, uint64(i)))}
 				defer k.stopAll()
 				time.Sleep(time.Minute) // wait until the leader has probed every host
 				for round := range kills {
@@ -80,7 +80,7 @@ func (k *killer) relayRound(i int) {
 	voter := []string{"n1", "n2", "n3"}
 	struck := make(chan string, 1)
 	relay := "" // the first non-voter that accepted an order
-	k.onStrike(func(name string, p failpoint.Point, _ fleet.CommandID) {
+	k.onFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
 		k.mu.Lock()
 		if (p == failpoint.Relay || p == failpoint.Relayed || p == failpoint.Forward) && relay == "" && !slices.Contains(voter, name) {
 			relay = name
@@ -94,7 +94,7 @@ func (k *killer) relayRound(i int) {
 		if !hit {
 			return
 		}
-		if err := k.end(nodes[victim], victim, powerCut); err != nil {
+		if err := k.killNow(nodes[victim], victim, powerCut); err != nil {
 			k.t.Error(err)
 		}
 		struck <- victim
@@ -112,18 +112,18 @@ func (k *killer) relayRound(i int) {
 		case victim = <-struck:
 		case <-time.After(3 * time.Minute):
 			// The leader avoids a failed relay for a while, so all the relays it picks may be voters.
-			k.judge(id)
+			k.checkInvariants(id)
 			if try == 20 {
 				k.t.Fatalf("no non-voter relay reached %s", k.step.points[i%2])
 			}
 		}
 	}
-	k.onStrike(nil)
+	k.onFailpoint(nil)
 	k.tally.kills++
 	if powerCut {
 		k.tally.powerCuts++
 	}
-	k.bury(victim)
+	k.reap(victim)
 	time.Sleep(time.Duration(k.rand.IntN(8000)) * time.Millisecond)
 	k.start(victim)
 	k.ready(victim)

@@ -93,7 +93,7 @@ func TestKillTable(t *testing.T) {
 		for j, victim := range []string{"leader", "agent"} {
 			t.Run(s.name+"/"+victim, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					k := &killer{bubble: newBubble(t, 3, 2), step: s, leader: victim == "leader", rand: rand.New(rand.NewPCG(seed, uint64(i*2+j)))}
+					k := &killer{simulation: newSimulation(t, 3, 2), step: s, leader: victim == "leader", rand: rand.New(rand.NewPCG(seed, uint64(i*2+j)))}
 					defer k.stopAll()
 					for round := range kills {
 						k.round(round)
@@ -160,7 +160,7 @@ func (a *tally) String() string {
 
 // killer runs one cell of the kill table.
 type killer struct {
-	*bubble
+	*simulation
 	step   step
 	leader bool // kill the leader instead of the target
 	rand   *rand.Rand
@@ -182,9 +182,9 @@ func (k *killer) round(i int) {
 	if k.leader {
 		victim = leader
 	}
-	k.long(0)
+	k.setRunTime(0)
 	if k.step.name == "cancel" {
-		k.long(50 * time.Second)
+		k.setRunTime(50 * time.Second)
 	}
 	before := k.commands(leader)
 
@@ -204,28 +204,28 @@ func (k *killer) round(i int) {
 		if !hit {
 			return
 		}
-		if err := k.end(dying, victim, powerCut && point != failpoint.Forgotten); err != nil {
+		if err := k.killNow(dying, victim, powerCut && point != failpoint.Forgotten); err != nil {
 			k.t.Error(err)
 		}
 		struck <- id
 	}
 	if k.step.name != "S15" {
-		k.onStrike(strike)
+		k.onFailpoint(strike)
 	}
 	id := k.order(i, leader)
 	switch k.step.name {
 	case "cancel":
-		k.until("it runs", func() bool { return slices.Contains(k.met(id, theHost), failpoint.Runs) })
+		k.until("it runs", func() bool { return slices.Contains(k.reached(id, theHost), failpoint.Runs) })
 		c := k.client()
 		if err := k.cancel(c, id); err != nil {
 			k.t.Fatal(err)
 		}
 		c.Close()
 	case "S15":
-		k.judge(id)
-		k.setOn(journal.Retention + time.Hour)
+		k.checkInvariants(id)
+		k.advanceClocks(journal.Retention + time.Hour)
 		k.crash(theHost) // a restart prunes the journal immediately
-		k.onStrike(strike)
+		k.onFailpoint(strike)
 		k.start(theHost)
 		dying = k.nodes[victim]
 	}
@@ -234,12 +234,12 @@ func (k *killer) round(i int) {
 	case <-time.After(2 * time.Hour):
 		k.t.Fatalf("%s was not reached", point)
 	}
-	k.onStrike(nil)
+	k.onFailpoint(nil)
 	k.tally.kills++
 	if powerCut {
 		k.tally.powerCuts++
 	}
-	k.bury(victim)
+	k.reap(victim)
 	rest := time.Duration(k.rand.IntN(8000)) * time.Millisecond
 	if late {
 		rest = 3 * time.Minute
@@ -378,7 +378,7 @@ func (k *killer) verdict(id fleet.CommandID, victim string, round int, late bool
 		want := k.wanted(name, victim, id, round, late)
 		if !slices.Contains(want, outcome{s, runs}) {
 			k.t.Errorf("%s on %s, which was%s killed: %s and %d runs, want one of %v (failpoints reached: %v)",
-				id, name, map[bool]string{false: " not"}[name == victim], s, runs, want, k.met(id, name))
+				id, name, map[bool]string{false: " not"}[name == victim], s, runs, want, k.reached(id, name))
 		}
 	}
 	k.tally.count(states[victim], 1)
@@ -396,7 +396,7 @@ var wasCancelled = []outcome{{fleet.Cancelled, 0}, {fleet.Cancelled, 1}}
 func (k *killer) wanted(name, victim string, id fleet.CommandID, round int, late bool) []outcome {
 	var e journal.Entry
 	if name == victim {
-		e = k.atEnd(id, name)
+		e = k.journalAtKill(id, name)
 	}
 	f := byJournal
 	switch {

@@ -20,8 +20,8 @@ import (
 )
 
 // uploadBinary uploads a binary to n1.
-func (b *bubble) uploadBinary(content []byte) (upgrade.Program, error) {
-	n1 := netip.AddrPortFrom(b.hosts["n1"].Addr(), bubblePort).String()
+func (b *simulation) uploadBinary(content []byte) (upgrade.Program, error) {
+	n1 := netip.AddrPortFrom(b.hosts["n1"].Addr(), simulationPort).String()
 	c, err := client.Open(b.t.Context(), b.cred, client.Options{Dial: b.host.DialContext, Addresses: []string{n1}})
 	if err != nil {
 		b.t.Fatal(err)
@@ -36,12 +36,12 @@ func TestLargeBinary(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
 		service := b.installed()["n4"]
 		host, content := b.nodes["n4"], append([]byte("2.0.0"), bytes.Repeat([]byte{' '}, rpc.MaxBlob)...)
 
-		b.until("n1 knows the host", func() bool { return b.nodes["n1"].Decided().Node(host.ID()) != nil })
+		b.until("n1 knows the host", func() bool { return b.nodes["n1"].CommittedState().Node(host.ID()) != nil })
 		head := rpc.BlobHead{Digest: fleet.Sum(content), Size: int64(len(content))}
 		for _, body := range [][]byte{content, nil} { // the declared size is enough
 			_, err := rpc.MethodPutBlob.Call(t.Context(), host.rpc, rpc.QuorumHost(b.nodes["n1"].ID()), head, bytes.NewReader(body))
@@ -78,7 +78,7 @@ func TestBinaryOverDiskBudget(t *testing.T) {
 	t.Parallel()
 	for want, roomy := range map[string]string{"has no room for a binary": "", "no second voter can store": "n1"} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBubbleOf(t, 3, 0, bubbleOptions{config: func(name string, c *Config) {
+			b := newSimulationWith(t, 3, 0, simulationOptions{config: func(name string, c *Config) {
 				if name != roomy {
 					c.DiskBudget = 1 << 20
 				}

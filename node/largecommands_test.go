@@ -25,7 +25,7 @@ import (
 func TestCommandsListAFullFleet(t *testing.T) {
 	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 0)
+		b := newSimulation(t, 1, 0)
 		defer b.stopAll()
 		api, store := b.client(), b.nodes["n1"].member.Load().fsm.Store()
 		b.wait(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.RoleLevel })

@@ -20,8 +20,8 @@ import (
 
 // Timeouts for leaving the fleet.
 const (
-	departTime = 30 * time.Second // for stopping commands and reporting their results
-	askingTime = 60 * time.Second // for the quorum's response
+	drainTimeout        = 30 * time.Second // for stopping commands and reporting their results
+	leaveRequestTimeout = 60 * time.Second // for the quorum's response
 )
 
 // Leave permanently removes this host from the fleet. On success, the caller should send its
@@ -39,10 +39,10 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 			WithHint("%s", warning.MachineChanged.Remedy)
 	}
 	if d.member.Load() != nil {
-		return nil, nil, raftfsm.OfTheQuorum(&fleet.Node{ID: d.info.Node, Name: d.Name()})
+		return nil, nil, raftfsm.VoterRemovalError(&fleet.Node{ID: d.info.Node, Name: d.Name()})
 	}
 	if status := d.statusReport.LocalStatus(); !status.QuorumReachable {
-		return nil, nil, noFarewell(d.info.Name, 0, fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader"))
+		return nil, nil, errStillInFleet(d.info.Name, 0, fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader"))
 	}
 	d.leaving.Store(true) // no new commands start after this
 	defer func() {
@@ -54,15 +54,15 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 		return nil, nil, fleet.Errorf(fleet.Conflict, "commands are still running or queued on this host (%d)", open).
 			WithHint("wait for them to finish (fleet status shows the count), or cancel them with: fleet leave --force")
 	}
-	departing, cancel := context.WithTimeout(ctx, departTime)
+	departing, cancel := context.WithTimeout(ctx, drainTimeout)
 	ended, left := d.orders.Depart(departing)
 	cancel()
 	if left > 0 {
 		d.log.Warn("some command results were not reported before leaving", "results", left)
 	}
-	at, err := d.sayFarewell(ctx)
+	at, err := d.requestLeave(ctx)
 	if err != nil {
-		return nil, nil, noFarewell(d.info.Name, ended, err)
+		return nil, nil, errStillInFleet(d.info.Name, ended, err)
 	}
 	d.gone.Store(nil) // a removal detected in the meantime was caused by this request
 	d.end(enrol.Gone{
@@ -74,13 +74,13 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 		Cancelled: ended, Unreported: left,
 	}
 	return result, func() {
-		d.life.Announce()
+		d.life.MarkStopping()
 		d.life.End(life.ErrStopped)
 	}, nil
 }
 
 // errStillInFleet wraps err to explain that the host has not left the fleet.
-func noFarewell(name string, cancelled int, err error) error {
+func errStillInFleet(name string, cancelled int, err error) error {
 	changed := "nothing changed"
 	if cancelled > 0 {
 		changed = fmt.Sprintf("its %d commands were cancelled, and nothing else changed", cancelled)
@@ -89,23 +89,23 @@ func noFarewell(name string, cancelled int, err error) error {
 	if fleet.KindOf(err) == fleet.NoQuorum {
 		return e.WithHint("leaving requires a quorum: try again when fleet status shows that the quorum is reachable")
 	}
-	if said, ok := errors.AsType[*fleet.Error](err); ok {
-		e.Hint = said.Hint
+	if cause, ok := errors.AsType[*fleet.Error](err); ok {
+		e.Hint = cause.Hint
 	}
 	return e
 }
 
 // requestLeave asks the quorum to remove this host, and returns the commit time.
-func (d *departure) sayFarewell(ctx context.Context) (int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, askingTime)
+func (d *departure) requestLeave(ctx context.Context) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, leaveRequestTimeout)
 	defer cancel()
-	farewell, err := identity.NewLeave(identity.Leave{Fleet: d.info.Fleet, Node: d.info.Node, Epoch: uint32(d.fleetNow().Unix())}, d.key)
+	signed, err := identity.NewLeave(identity.Leave{Fleet: d.info.Fleet, Node: d.info.Node, Epoch: uint32(d.fleetNow().Unix())}, d.key)
 	if err != nil {
 		return 0, err
 	}
 	var failures []error
 	for _, voter := range d.Voters() {
-		resp, err := rpc.MethodLeave.Call(ctx, d.rpc, rpc.QuorumHost(voter), &rpc.LeaveRequest{Farewell: farewell})
+		resp, err := rpc.MethodLeave.Call(ctx, d.rpc, rpc.QuorumHost(voter), &rpc.LeaveRequest{Farewell: signed})
 		if err == nil {
 			return resp.At, nil
 		}

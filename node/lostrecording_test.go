@@ -10,7 +10,7 @@ import (
 
 func TestReplayNamesMissingVoters(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 1, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 1, simulationOptions{}, func(f *windowFleet) {
 		expect := func(want ...string) {
 			f.t.Helper()
 			c := f.client()

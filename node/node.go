@@ -50,7 +50,7 @@ func New(cfg Config) (_ *Node, err error) {
 	}
 	cfg.DiskBudget = cmp.Or(cfg.DiskBudget, DefaultDiskBudget)
 	own, err := program.Begin(program.Config{
-		DataDir: cfg.DataDir, Path: cfg.Program, Version: cfg.Version, Keeper: cfg.Keeper, Signers: cfg.Signers, Now: cfg.Now, Logger: cfg.Logger,
+		DataDir: cfg.DataDir, Path: cfg.Program, Version: cfg.Version, ServiceManager: cfg.Keeper, Signers: cfg.Signers, Now: cfg.Now, Logger: cfg.Logger,
 	})
 	if err != nil {
 		return nil, err
@@ -66,11 +66,11 @@ func New(cfg Config) (_ *Node, err error) {
 		life: life.New(cfg.Logger),
 	})}}
 	n.nodeName.Store(&info.NodeName)
-	n.said.Store(new(voterSaid))
+	n.lastReply.Store(new(heartbeatReply))
 	n.program, n.ringKeys = own.Of(n), gossipkeys.New(n, dir)
 	n.splices = splice.New(n)
 	n.view = roster.NewView(n.cfg.Now)
-	n.ringLog = logging.Calm(n.Log("gossip"), n.life.Stopping) // created early, so that its level can be set before gossip starts
+	n.ringLog = logging.QuietOnShutdown(n.Log("gossip"), n.life.Stopping) // created early, so that its level can be set before gossip starts
 	n.inFleet, n.leaveFleet = context.WithCancel(n.life.Context())
 	var undo []func() error
 	defer func() {
@@ -118,7 +118,7 @@ func New(cfg Config) (_ *Node, err error) {
 		n.parts = append(n.parts, cfg.parts(n)...)
 	}
 	voters := func() ([]fleet.NodeID, int) { return n.Voters(), n.trust.Load().K }
-	n.clock, n.walls = presence.NewClock(cfg.Now, voters), presence.NewClock(cfg.Now, voters)
+	n.clock, n.wallClocks = presence.NewClock(cfg.Now, voters), presence.NewClock(cfg.Now, voters)
 	n.beats = presence.NewBeats(presence.BeatsConfig{
 		Self: info.Node, Interval: cfg.Timing.Heartbeat, Voters: n.Voters, Leader: n.Leader,
 		Send: n.Heartbeat, Clock: n.clock, Now: cfg.Now, Logger: n.Log("heartbeats"),
@@ -143,10 +143,10 @@ func newInstance() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	var drawn [8]byte
-	rand.Read(drawn[:])
+	var random [8]byte
+	rand.Read(random[:])
 	sum := fleet.Sum([]byte(boot))
-	return hex.EncodeToString(sum[:8]) + "-" + hex.EncodeToString(drawn[:]), nil
+	return hex.EncodeToString(sum[:8]) + "-" + hex.EncodeToString(random[:]), nil
 }
 
 func (n *Node) loadIdentities() error {
@@ -177,7 +177,7 @@ func (n *Node) loadIdentities() error {
 	if err != nil {
 		return err
 	}
-	n.places.Take(peers)
+	n.places.Merge(peers)
 	if record, err := os.ReadFile(n.dir.File("keys/node.record")); err == nil {
 		n.record.Store(&record)
 	}
@@ -196,7 +196,7 @@ func (n *Node) loadIdentities() error {
 
 // Start starts every component and returns. Use Ready to wait until a voter has responded.
 func (n *Node) Start(context.Context) error {
-	go n.finish(n.carry())
+	go n.finish(n.startTransport())
 	if err := n.listenLocal(); err != nil {
 		return errors.Join(err, n.Stop(context.Background()))
 	}
@@ -240,7 +240,7 @@ func (n *Node) connectToVoters() {
 
 // startTransport runs the transport and returns a function that stops it. The transport
 // outlives the components, which use it while they shut down.
-func (n *Node) carry() (end func()) {
+func (n *Node) startTransport() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() {
@@ -270,7 +270,7 @@ func (n *Node) finish(endTransport func()) {
 func (n *Node) Stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
-	n.life.Announce()
+	n.life.MarkStopping()
 	if m := n.member.Load(); m != nil && n.life.Context().Err() == nil {
 		m.HandOver(ctx)
 	}

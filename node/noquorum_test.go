@@ -13,10 +13,10 @@ import (
 
 // TestNoQuorumIsReportedQuickly checks that, with two of three voters unreachable, a request
 // fails with their names within ten seconds, or within its own shorter timeout.
-func TestNoQuorumIsSaidSoon(t *testing.T) {
+func TestNoQuorumIsReportedQuickly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 0)
+		b := newSimulation(t, 3, 0)
 		defer b.stopAll()
 		leader := b.awaitLeader("")
 		for name := range b.hosts {

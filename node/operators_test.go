@@ -18,7 +18,7 @@ import (
 
 // machine is an operator's machine, with the newest trust.json that it has seen.
 type machine struct {
-	b     *bubble
+	b     *simulation
 	trust []byte
 }
 
@@ -61,7 +61,7 @@ func (m *machine) refused(name string) {
 }
 
 // alone partitions the named hosts from all others; the operator can still reach them.
-func (b *bubble) alone(names ...string) {
+func (b *simulation) alone(names ...string) {
 	var some, rest []*memnet.Host
 	for name, h := range b.hosts {
 		rest = append(rest, h)
@@ -80,7 +80,7 @@ func (b *bubble) alone(names ...string) {
 func TestFormerVoterPosesToOperators(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 2)
+		b := newSimulation(t, 1, 2)
 		defer b.stopAll()
 		m := &machine{b: b}
 		m.reads("n1")
@@ -123,7 +123,7 @@ func TestFormerVoterPosesToOperators(t *testing.T) {
 func TestOperatorAfterARecovery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 0)
+		b := newSimulation(t, 3, 0)
 		defer b.stopAll()
 		m := &machine{b: b}
 		m.reads("n3")
@@ -146,10 +146,10 @@ func TestOperatorAfterARecovery(t *testing.T) {
 
 // TestEligibleHostProxiesOperators connects through a host that has a quorum certificate but
 // is not in trust.json.
-func TestEligibleHostPassesOperatorsOn(t *testing.T) {
+func TestEligibleHostProxiesOperators(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 1)
+		b := newSimulation(t, 1, 1)
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()

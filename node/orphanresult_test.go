@@ -23,12 +23,12 @@ func TestOrphanedResultIsNotRetried(t *testing.T) {
 	for _, cause := range []string{"removal", "restore"} {
 		t.Run(cause, func(t *testing.T) {
 			var failed failedReports
-			o := bubbleOptions{config: func(_ string, c *Config) { c.Logger = slog.New(slog.NewTextHandler(&failed, nil)) }}
+			o := simulationOptions{config: func(_ string, c *Config) { c.Logger = slog.New(slog.NewTextHandler(&failed, nil)) }}
 			withWindows(t, 1, 2, o, func(f *windowFleet) {
 				b, _ := f.backup()
 				c := f.client()
 				defer c.Close()
-				f.long(10 * time.Second)
+				f.setRunTime(10 * time.Second)
 				f.started(c, "n3")
 				if cause == "removal" {
 					f.call("DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.id("n3"))}, nil)

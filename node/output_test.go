@@ -11,10 +11,10 @@ import (
 
 // TestOutputDuringPartition checks that, when the voters that store an output are unreachable,
 // it is fetched from the host itself before the reader times out.
-func TestOutputBehindACut(t *testing.T) {
+func TestOutputDuringPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()

@@ -26,14 +26,14 @@ type addressWatch struct {
 }
 
 const (
-	lookEvery   = 2 * time.Second
-	decideAgain = 10 * time.Second // retry delay after the quorum failed to commit an address
+	addressPollInterval = 2 * time.Second
+	addressRetryDelay   = 10 * time.Second // retry delay after the quorum failed to commit an address
 )
 
 // runAddress polls this host's address and publishes changes.
 func (w *addressWatch) runAddress(ctx context.Context) error {
 	var last string
-	var decide time.Time // earliest time of the next commit attempt
+	var retryAt time.Time // earliest time of the next commit attempt
 	for {
 		if w.cfg.Advertise == "" {
 			at := w.addressBook.findAddress(ctx)
@@ -42,20 +42,20 @@ func (w *addressWatch) runAddress(ctx context.Context) error {
 			}
 			last = at
 		}
-		if m := w.member.Load(); m != nil && w.Votes() && !(w.credentials.recordInOrder() && w.credentials.signedRecord()) {
+		if m := w.member.Load(); m != nil && w.Votes() && !(w.credentials.recordCurrent() && w.credentials.signedRecord()) {
 			if err := w.credentials.signOwnRecord(m); err != nil {
 				w.log.Debug("cannot sign this host's node record", "err", err)
 			}
 		}
-		row := w.decided(w.info.Node)
-		if time.Now().After(decide) && (row != "" && row != w.addressBook.Address() || !w.credentials.recordInOrder()) {
-			if err := w.decideAddress(ctx); err != nil {
+		row := w.registeredAddress(w.info.Node)
+		if time.Now().After(retryAt) && (row != "" && row != w.addressBook.Address() || !w.credentials.recordCurrent()) {
+			if err := w.commitAddress(ctx); err != nil {
 				w.log.Debug("cannot commit this host's address", "err", err)
-				decide = time.Now().Add(decideAgain)
+				retryAt = time.Now().Add(addressRetryDelay)
 			}
 			w.beats.Kick() // refresh the registry view, or the request would repeat until the next heartbeat
 		}
-		if !sleep.For(ctx, lookEvery) {
+		if !sleep.For(ctx, addressPollInterval) {
 			return nil
 		}
 	}
@@ -81,7 +81,7 @@ func (w *addressWatch) move(to string) {
 }
 
 // commitAddress asks the quorum to store this host's address in the registry.
-func (w *addressWatch) decideAddress(ctx context.Context) error {
+func (w *addressWatch) commitAddress(ctx context.Context) error {
 	change, err := identity.NewAddressChange(identity.AddressChange{
 		Fleet: w.info.Fleet, Node: w.info.Node, Address: w.addressBook.Address(), Epoch: uint32(w.fleetNow().Unix()),
 	}, w.key)
@@ -92,7 +92,7 @@ func (w *addressWatch) decideAddress(ctx context.Context) error {
 	for _, voter := range w.Voters() {
 		resp, err := rpc.MethodChangeAddress.Call(ctx, w.rpc, rpc.QuorumHost(voter), &rpc.ChangeAddressRequest{Change: change})
 		if err == nil {
-			if !w.Votes() || !w.credentials.recordInOrder() { // peers accept only a self-signed record from a voter
+			if !w.Votes() || !w.credentials.recordCurrent() { // peers accept only a self-signed record from a voter
 				w.credentials.setRecord(resp.NodeRecord)
 			}
 			w.log.Info("address change committed", "addr", w.addressBook.Address())

@@ -36,7 +36,7 @@ func TestHostsMove(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBubbleOf(t, 3, 4, bubbleOptions{follow: true})
+				b := newSimulationWith(t, 3, 4, simulationOptions{follow: true})
 				defer b.stopAll()
 				time.Sleep(2 * time.Minute)
 				for _, name := range strings.Fields(tc.off) {
@@ -70,9 +70,9 @@ func TestHostsMove(t *testing.T) {
 					}
 				}
 				began := time.Now()
-				b.allTogether(began.Add(2 * time.Minute))
+				b.awaitAllReachable(began.Add(2 * time.Minute))
 				t.Logf("all ran a command after %s", time.Since(began))
-				b.rightRows(began.Add(2 * time.Minute))
+				b.awaitAddresses(began.Add(2 * time.Minute))
 				t.Logf("the registry has their addresses after %s", time.Since(began))
 			})
 		})
@@ -84,7 +84,7 @@ func TestFalseAddresses(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubbleOf(t, 3, 3, bubbleOptions{follow: true})
+		b := newSimulationWith(t, 3, 3, simulationOptions{follow: true})
 		defer b.stopAll()
 		within := func() time.Time { return time.Now().Add(time.Minute) }
 
@@ -99,13 +99,13 @@ func TestFalseAddresses(t *testing.T) {
 			b.start(name)
 		}
 		time.Sleep(time.Minute)
-		b.allTogether(within())
+		b.awaitAllReachable(within())
 		b.config = nil
 
 		// Replay a voter's node record from before it moved.
 		old := *b.nodes["n2"].record.Load()
 		b.hosts["n2"].Move("10.0.1.2")
-		b.allTogether(within())
+		b.awaitAllReachable(within())
 		for name := range b.hosts {
 			if _, _, err := enrol.Visit(t.Context(), enrol.VisitOptions{
 				Address: b.addr(name), Root: b.nodes["n1"].info.Root(), Record: old, Now: time.Now, Dial: b.host.DialContext,
@@ -124,9 +124,9 @@ func TestFalseAddresses(t *testing.T) {
 		b.start("n2")
 		time.Sleep(2 * time.Minute)
 		b.skew("n2", 0)
-		b.allTogether(within())
+		b.awaitAllReachable(within())
 		b.hosts["n2"].Move("10.0.1.4")
-		b.allTogether(within())
+		b.awaitAllReachable(within())
 	})
 }
 
@@ -135,7 +135,7 @@ func TestFalseAddresses(t *testing.T) {
 func TestRecoveredElsewhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubbleOf(t, 3, 1, bubbleOptions{follow: true})
+		b := newSimulationWith(t, 3, 1, simulationOptions{follow: true})
 		defer b.stopAll()
 		for _, name := range []string{"n1", "n2", "n3"} {
 			b.crash(name)
@@ -146,12 +146,12 @@ func TestRecoveredElsewhere(t *testing.T) {
 		}
 		b.start("n1")
 		n := b.nodes["n1"]
-		b.wait(time.Minute, "the new address in the registry", func() bool { return n.decided(n.ID()) == b.addr("n1") })
+		b.wait(time.Minute, "the new address in the registry", func() bool { return n.registeredAddress(n.ID()) == b.addr("n1") })
 	})
 }
 
 // awaitAllReachable waits until a command runs on every host.
-func (b *bubble) allTogether(until time.Time) {
+func (b *simulation) awaitAllReachable(until time.Time) {
 	b.t.Helper()
 	for {
 		counts := map[fleet.InvocationState]int{}
@@ -165,7 +165,7 @@ func (b *bubble) allTogether(until time.Time) {
 		if err == nil {
 			var id fleet.CommandID
 			if id, err = b.send(c); err == nil {
-				counts = b.judge(id)
+				counts = b.checkInvariants(id)
 			}
 			c.Close()
 		}
@@ -180,13 +180,13 @@ func (b *bubble) allTogether(until time.Time) {
 }
 
 // awaitAddresses waits until every voter's registry has every host's current address.
-func (b *bubble) rightRows(until time.Time) {
+func (b *simulation) awaitAddresses(until time.Time) {
 	b.t.Helper()
 	for {
 		var wrong []string
 		for _, voter := range []string{"n1", "n2", "n3"} {
 			for name, n := range b.nodes {
-				if at := b.nodes[voter].decided(n.ID()); at != b.addr(name) {
+				if at := b.nodes[voter].registeredAddress(n.ID()); at != b.addr(name) {
 					wrong = append(wrong, fmt.Sprintf("%s has %s at %s", voter, name, at))
 				}
 			}

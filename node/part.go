@@ -42,7 +42,7 @@ type namedPart struct {
 }
 
 // partsStopTimeout is how long parts have to stop one at a time before the rest are canceled together.
-const partsTime = 5 * time.Second
+const partsStopTimeout = 5 * time.Second
 
 // runParts starts parts in order and stops them in reverse, because a part may depend on
 // earlier ones until it has stopped.
@@ -70,7 +70,7 @@ func runParts(ctx context.Context, parts []namedPart) error {
 	case <-ctx.Done():
 	case err = <-failed:
 	}
-	late := time.AfterFunc(partsTime, func() { endAll(context.Cause(ctx)) })
+	late := time.AfterFunc(partsStopTimeout, func() { endAll(context.Cause(ctx)) })
 	defer late.Stop()
 	for i := len(ends) - 1; i >= 0; i-- {
 		ends[i](context.Cause(ctx))
@@ -90,7 +90,7 @@ func warningsOf(parts []namedPart) []fleet.Warning {
 }
 
 // registerHandlers registers the RPC handlers of each part.
-func answer(s *rpc.Server, parts []namedPart) {
+func registerHandlers(s *rpc.Server, parts []namedPart) {
 	for _, p := range parts {
 		if p, ok := p.part.(answeringPart); ok {
 			p.Answer(s)

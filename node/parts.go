@@ -75,7 +75,7 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"keyring", h.keyring},
 		{"gossip keys", h.gossipKeys},
 		{"reach", h.reach},
-		{"session routes", h.ways},
+		{"session routes", h.sessionRoutes},
 		{"session recordings", h.recordings},
 		{"facts", h.facts},
 		{"host inventories", h.puller},

@@ -61,16 +61,16 @@ func (e *partEvents) has(s string) bool {
 func TestPart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		heard := &partEvents{}
-		b := newBubbleOf(t, 1, 1, bubbleOptions{parts: func(n *Node) []namedPart {
-			return []namedPart{{"greeter", greeter{n, heard}}} // a real part has this line in hostParts
+		recorded := &partEvents{}
+		b := newSimulationWith(t, 1, 1, simulationOptions{parts: func(n *Node) []namedPart {
+			return []namedPart{{"greeter", greeter{n, recorded}}} // a real part has this line in hostParts
 		}})
 		for _, want := range []string{"n1 runs", "n2 runs", "n1 leads"} {
-			if !heard.has(want) {
-				t.Errorf("%q is not among %q", want, heard.all)
+			if !recorded.has(want) {
+				t.Errorf("%q is not among %q", want, recorded.all)
 			}
 		}
-		if heard.has("n2 leads") {
+		if recorded.has("n2 leads") {
 			t.Error("Lead was called on a non-voter")
 		}
 		if !slices.ContainsFunc(b.nodes["n2"].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == "Greeted" }) {
@@ -81,8 +81,8 @@ func TestPart(t *testing.T) {
 		}
 		b.stopAll()
 		for _, want := range []string{"n1 ends", "n2 ends", "n1 leads no more"} {
-			if !heard.has(want) {
-				t.Errorf("%q is not among %q", want, heard.all)
+			if !recorded.has(want) {
+				t.Errorf("%q is not among %q", want, recorded.all)
 			}
 		}
 	})
@@ -94,14 +94,14 @@ func (f partFunc) Run(ctx context.Context) error { return f(ctx) }
 
 // Parts stop in reverse order. A hung part delays the others by at most partsStopTimeout, and
 // an error in one stops all.
-func TestPartsEndBackwards(t *testing.T) {
+func TestPartsStopInReverseOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		heard := &partEvents{}
+		recorded := &partEvents{}
 		until := func(name string, more time.Duration) namedPart {
 			return namedPart{name, partFunc(func(ctx context.Context) error {
 				<-ctx.Done()
-				heard.add(name + " " + context.Cause(ctx).Error())
+				recorded.add(name + " " + context.Cause(ctx).Error())
 				time.Sleep(more)
 				return nil
 			})}
@@ -110,17 +110,17 @@ func TestPartsEndBackwards(t *testing.T) {
 		time.AfterFunc(time.Second, func() { cancel(errors.New("stop")) })
 		began := time.Now()
 		err := runParts(ctx, []namedPart{until("a", 0), until("b", 0), until("slow", time.Minute), until("d", 0)})
-		if got := strings.Join(heard.all[:2], ", "); err != nil || got != "d stop, slow stop" || len(heard.all) != 4 {
-			t.Errorf("runParts = %v, ended in the order %q", err, heard.all)
+		if got := strings.Join(recorded.all[:2], ", "); err != nil || got != "d stop, slow stop" || len(recorded.all) != 4 {
+			t.Errorf("runParts = %v, ended in the order %q", err, recorded.all)
 		}
 		if took := time.Since(began); took != time.Second+time.Minute {
 			t.Errorf("runParts took %s", took)
 		}
 
-		heard.all = nil
+		recorded.all = nil
 		bad := namedPart{"bad", partFunc(func(context.Context) error { return errors.New("broken") })}
-		if err := runParts(t.Context(), []namedPart{until("a", 0), bad}); err == nil || err.Error() != "bad: broken" || len(heard.all) != 1 {
-			t.Errorf("runParts = %v, ended: %q", err, heard.all)
+		if err := runParts(t.Context(), []namedPart{until("a", 0), bad}); err == nil || err.Error() != "bad: broken" || len(recorded.all) != 1 {
+			t.Errorf("runParts = %v, ended: %q", err, recorded.all)
 		}
 	})
 }

@@ -17,12 +17,12 @@ import (
 
 func TestPackagePeerAdmission(t *testing.T) {
 	t.Parallel()
-	inBubble(t, 1, 3, func(t *testing.T, b *bubble, c *client.Client) {
+	inSimulation(t, 1, 3, func(t *testing.T, b *simulation, c *client.Client) {
 		const peer, target, other = "n2", "n3", "n4"
 		time.Sleep(time.Minute) // the hosts learn each other's addresses
 		shell := b.mustSend(c)
 		b.await(shell)
-		b.nodes[target].program.Proving.Store(true) // it starts nothing, so the scan stays open
+		b.nodes[target].program.Unconfirmed.Store(true) // it starts nothing, so the scan stays open
 		req := ssm.SendCommandRequest{
 			DocumentName: patch.Document, InstanceIds: []string{string(b.id(target))},
 			Parameters: map[string][]string{"Operation": {patch.Scan}, "Via": {"gateway=" + string(b.id(peer))}},
@@ -33,7 +33,7 @@ func TestPackagePeerAdmission(t *testing.T) {
 		scan, voter := fleet.CommandID(sent.Command.CommandId), b.nodes["n1"]
 		key := voter.member.Load().key
 		ask := func(from, to string, command fleet.CommandID, key identity.PrivateKey) error {
-			order := ticket.ForCommand(voter.Decided().Command(command), voter.Fleet(), voter.Trust().Epoch).Bytes()
+			order := ticket.ForCommand(voter.CommittedState().Command(command), voter.Fleet(), voter.Trust().Epoch).Bytes()
 			signed := ticket.Signed{Ticket: order, Signatures: []ticket.Signature{ticket.Sign(key, order)}}
 			head := rpc.PackageHead{Ticket: signed.Encode(), Package: "no-such-package.all 1"}
 			r, err := rpc.MethodFetchPackage.Call(t.Context(), b.nodes[from].rpc, rpc.Agent(b.id(to)), head, nil)
@@ -55,7 +55,7 @@ func TestPackagePeerAdmission(t *testing.T) {
 
 		testcheck.NoError(t, b.cancel(c, scan))
 		time.Sleep(time.Minute)
-		b.nodes[target].program.Proving.Store(false)
+		b.nodes[target].program.Unconfirmed.Store(false)
 		b.await(scan)
 		denied("a finished command", ask(target, peer, scan, key))
 	})

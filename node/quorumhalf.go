@@ -42,11 +42,11 @@ func (h *hostServices) startMember(fresh bool) error {
 	if err != nil {
 		return err
 	}
-	m := quorumHalf{h, &member{n: h.system, key: quorumID.Key, fsm: raftfsm.New(h.info.Fleet), made: h.cfg.Now(), fresh: fresh}}
+	m := quorumHalf{h, &member{n: h.system, key: quorumID.Key, fsm: raftfsm.New(h.info.Fleet), createdAt: h.cfg.Now(), fresh: fresh}}
 	m.issuer.Store(issuer)
 	m.keyring = keyring.New(m)
 	m.audit = audit.New(m, h.dir.File(audit.Dir), cmp.Or(h.cfg.AuditRetention, config.DefaultAuditRetention))
-	m.fsm.KeepTrail(m.audit)
+	m.fsm.SetTrail(m.audit)
 	m.ctx, m.cancel = context.WithCancel(h.life.Context())
 	m.rpc = rpc.NewClient(h.dialRPC(fleet.RoleQuorum))
 	m.rpc.UseRelays(m.OtherVoters)
@@ -93,7 +93,7 @@ func (m quorumHalf) start(genesis []byte) {
 		return m.quorum.Lead(ctx, func(ctx context.Context) error { return m.lead(ctx, genesis) })
 	})
 	m.run("cancels", func(ctx context.Context) error {
-		return m.dispatch.BringCancels(ctx, func() bool { return m.quorum.Leader() == m.info.Node })
+		return m.dispatch.DeliverCancels(ctx, func() bool { return m.quorum.Leader() == m.info.Node })
 	})
 	m.run("trust", m.followTrust)
 	duplex := m.transport.Listener(transport.Duplex) // listen first, so that no host falls back to a reverse connection
@@ -135,9 +135,9 @@ func (m quorumHalf) lead(ctx context.Context, genesis []byte) error {
 	}
 	m.n.beats.Kick()
 	wg.Go(func() { m.control.Reconcile(ctx) })
-	wg.Go(func() { m.tellFormer(ctx) })
-	wg.Go(func() { m.askSilent(ctx) })
-	wg.Go(func() { m.askUnheard(ctx) })
+	wg.Go(func() { m.pushTrust(ctx) })
+	wg.Go(func() { m.probeOfflineVoters(ctx) })
+	wg.Go(func() { m.probeOfflineHosts(ctx) })
 	wg.Go(func() { m.control.RaiseFeatures(ctx) })
 	for _, p := range slices.Concat(m.n.parts, m.parts) {
 		if p, ok := p.part.(leadingPart); ok {

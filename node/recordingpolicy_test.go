@@ -16,7 +16,7 @@ import (
 
 func TestRecordingPolicy(t *testing.T) {
 	t.Parallel()
-	withState(t, 3, 1, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 3, 1, simulationOptions{}, func(f *stateFleet) {
 		c, voters := f.client(), []string{"n1", "n2", "n3"}
 		defer c.Close()
 		expect := func(when, want string) {

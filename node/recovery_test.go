@@ -42,7 +42,7 @@ func TestLostVotersAreFenced(t *testing.T) {
 	t.Parallel()
 	for _, by := range []string{"a host at their start", "a host", "the new voter", "a client"} {
 		t.Run(by, func(t *testing.T) {
-			withWindows(t, 3, 2, bubbleOptions{}, func(f *windowFleet) {
+			withWindows(t, 3, 2, simulationOptions{}, func(f *windowFleet) {
 				time.Sleep(70 * time.Second)
 				b, _ := f.backup()
 				for _, name := range lostVoters {
@@ -50,7 +50,7 @@ func TestLostVotersAreFenced(t *testing.T) {
 				}
 				f.restore(b, "n4")
 				f.wait(5*time.Second, "n5 follows", func() bool { return f.nodes["n5"].Trust().Epoch == 2 })
-				if was, marks := b.State().Marks(), f.nodes["n4"].Decided().Marks(); len(was) == 0 || len(marks) > 0 {
+				if was, marks := b.State().Marks(), f.nodes["n4"].CommittedState().Marks(); len(was) == 0 || len(marks) > 0 {
 					f.t.Errorf("%d of %d marks of the lost voters remain", len(marks), len(was))
 				}
 				proof := f.nodes["n4"].Trust().Raw()
@@ -90,7 +90,7 @@ func TestLostVotersAreFenced(t *testing.T) {
 // Two people restore with copies of the root key, without knowing of each other.
 func TestRestoredTwice(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 1, 2, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 1, 2, simulationOptions{}, func(f *windowFleet) {
 		b, _ := f.backup()
 		path := filepath.Join(f.dir, "root.key")
 		key, err := os.ReadFile(path)
@@ -116,7 +116,7 @@ func TestRestoredTrail(t *testing.T) {
 	}))
 	defer busy.Close()
 	for _, withAudit := range []bool{true, false} {
-		withWindows(t, 1, 1, bubbleOptions{}, func(f *windowFleet) {
+		withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {
 			key, err := age.GenerateX25519Identity()
 			testcheck.NoError(f.t, err)
 			time.Sleep(5 * time.Second)
@@ -144,7 +144,7 @@ func TestRestoredTrail(t *testing.T) {
 			} else if !withAudit {
 				sent, first = head, head+1
 			}
-			if got := f.nodes["n2"].Decided().Delivery("ops").Seq; got != sent {
+			if got := f.nodes["n2"].CommittedState().Delivery("ops").Seq; got != sent {
 				f.t.Errorf("the notification continues after line %d, want %d", got, sent)
 			}
 			time.Sleep(5 * time.Second)
@@ -157,7 +157,7 @@ func TestRestoredTrail(t *testing.T) {
 
 func TestPausedRestoreHoldsWork(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 1, 2, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 1, 2, simulationOptions{}, func(f *windowFleet) {
 		f.put("hourly", hourlyWindow())
 		f.approach(1)
 		c := f.client()
@@ -192,7 +192,7 @@ func (f *windowFleet) rootChange() *rootkeys.Change {
 // TestRootKeyChanges rotates twice and then replaces a lost key, while n5 is off for months.
 func TestRootKeyChanges(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 2, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 2, simulationOptions{}, func(f *windowFleet) {
 		time.Sleep(5 * time.Second)
 		b, _ := f.backup()
 		_, stolen := f.rootKey()
@@ -218,7 +218,7 @@ func TestRootKeyChanges(t *testing.T) {
 			if n := f.nodes[voter]; err != nil || n.nextRoot.Approve(n.key).Approval != nil {
 				f.t.Fatalf("%+v is approved at once, or %v", confirmed, err)
 			}
-			f.setOn(fleet.RootKeyWait)
+			f.advanceClocks(fleet.RootKeyWait)
 			time.Sleep(20 * time.Second)
 		}
 		if messageOf(f.nodes["n4"].LocalStatus().Warnings, fleet.WarnRootKeyPending) == "" {
@@ -231,7 +231,7 @@ func TestRootKeyChanges(t *testing.T) {
 		for _, name := range lostVoters {
 			f.crash(name)
 		}
-		f.setOn(100 * 24 * time.Hour)
+		f.advanceClocks(100 * 24 * time.Hour)
 		f.restore(b, "n4")
 		f.start("n5")
 		f.ready("n5")
@@ -255,7 +255,7 @@ func TestRootKeyChanges(t *testing.T) {
 // A restarted voter must know what it has applied before any leader can send it a snapshot.
 func TestRestartedVoterKnowsItsState(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 0, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
 		var earlier bytes.Buffer
 		testcheck.NoError(f.t, f.nodes["n2"].StateMachine().WriteState(&earlier))
 		f.put("hourly", hourlyWindow())
@@ -274,7 +274,7 @@ func TestRestartedVoterKnowsItsState(t *testing.T) {
 // A new voter whose state only the leader confirms signs nothing, also after a restart.
 func TestNewVoterNeedsSecondOpinion(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 1, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 1, simulationOptions{}, func(f *windowFleet) {
 		time.Sleep(5 * time.Second)
 		differ, err := entry.Encode(&entry.Notes{Stamp: 1, Voter: f.id("n1"), Notes: []entry.Note{{Condition: "not in the leader's log", Value: "x"}}})
 		testcheck.NoError(f.t, err)
@@ -301,7 +301,7 @@ func TestNewVoterNeedsSecondOpinion(t *testing.T) {
 // A key that replaced a lost one cannot decrypt the secrets of a history that a restore abandoned.
 func TestRestoreWithoutSecrets(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 1, 1, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {
 		time.Sleep(5 * time.Second)
 		b, _ := f.backup()
 		file, root := f.rootKey()

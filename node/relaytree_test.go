@@ -18,7 +18,7 @@ func TestTreeOfWholeNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const hosts = 80
-		b := newBubble(t, 1, hosts-1)
+		b := newSimulation(t, 1, hosts-1)
 		defer b.stopAll()
 		time.Sleep(time.Minute) // every host is in gossip and was dialled
 		c := b.client()
@@ -35,7 +35,7 @@ func TestTreeOfWholeNodes(t *testing.T) {
 			before := carried()
 			id := b.mustSend(c)
 			cmd, _ := b.await(id)
-			if got := b.judge(id); got[fleet.Success] != hosts-dead {
+			if got := b.checkInvariants(id); got[fleet.Success] != hosts-dead {
 				t.Errorf("states %v, want %d successes", got, hosts-dead)
 			}
 			took := time.Duration(cmd.Ended - cmd.Created)
@@ -65,13 +65,13 @@ func TestPacedThroughRelays(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const hosts = 9
-		b := newBubbleOf(t, 1, hosts, bubbleOptions{direct: 3})
+		b := newSimulationWith(t, 1, hosts, simulationOptions{direct: 3})
 		defer b.stopAll()
 		time.Sleep(time.Minute) // every host is in gossip and was dialled
 		c := b.client()
 		defer c.Close()
 		relays := map[string]bool{}
-		b.onStrike(func(name string, p failpoint.Point, _ fleet.CommandID) {
+		b.onFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			if p == failpoint.Relay {

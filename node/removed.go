@@ -64,13 +64,13 @@ func (d *departure) askIfRemoved(ctx context.Context) {
 	defer cancel()
 	trust := d.trust.Load()
 	var mu sync.Mutex // guards removals and renewals
-	said := map[fleet.NodeID]string{}
+	removals := map[fleet.NodeID]string{}
 	var renewals []*enrol.Renewal
 	var wg sync.WaitGroup
 	for _, v := range trust.Voters {
 		wg.Go(func() {
-			who, got, err := d.trustExchange.askDoor(ctx, v.Node)
-			if who.Node != v.Node || who.Key != v.Key {
+			responder, got, err := d.trustExchange.checkEnrollment(ctx, v.Node)
+			if responder.Node != v.Node || responder.Key != v.Key {
 				return // no response, or a different host has that address
 			}
 			mu.Lock()
@@ -80,14 +80,14 @@ func (d *departure) askIfRemoved(ctx context.Context) {
 			case err == nil:
 				renewals = append(renewals, got)
 			case errors.As(err, &refused) && refused.Code == fleet.CodeNodeRemoved:
-				said[v.Node] = refused.Message
+				removals[v.Node] = refused.Message
 			}
 		})
 	}
 	wg.Wait()
-	if len(said) >= trust.K && d.member.Load() == nil { // quorum members cannot be removed
+	if len(removals) >= trust.K && d.member.Load() == nil { // quorum members cannot be removed
 		for _, v := range trust.Voters { // use a fixed order, so that the message is deterministic
-			if text, ok := said[v.Node]; ok {
+			if text, ok := removals[v.Node]; ok {
 				d.end(enrol.Gone{How: enrol.GoneRemoved, Message: text[:min(len(text), maxGoneText)]})
 				return
 			}

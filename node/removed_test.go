@@ -13,7 +13,7 @@ import (
 func TestRemovedHostDoesNotBlameTheNetwork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 1)
+		b := newSimulation(t, 1, 1)
 		defer b.stopAll()
 		c, n := b.client(), b.nodes["n2"]
 		defer c.Close()

@@ -19,9 +19,9 @@ import (
 func TestReplayedTickets(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	inBubble(t, 3, 2, func(t *testing.T, b *bubble, c *client.Client) {
+	inSimulation(t, 3, 2, func(t *testing.T, b *simulation, c *client.Client) {
 		id := b.mustSend(c)
-		if counts := b.judge(id); counts[fleet.Success] != 5 {
+		if counts := b.checkInvariants(id); counts[fleet.Success] != 5 {
 			t.Fatalf("the command: %v", counts)
 		}
 		key := journal.Key{Command: id, Attempt: 1}
@@ -84,7 +84,7 @@ func TestReplayedTickets(t *testing.T) {
 				t.Errorf("it ran %d times on %s", n, name)
 			}
 		}
-		other := newBubble(t, 1, 0)
+		other := newSimulation(t, 1, 0)
 		defer other.stopAll()
 		other.until("the time", func() bool { _, ok := other.nodes["n1"].clock.FleetTime(); return ok })
 		if a, err := other.nodes["n1"].orders.Deliver(t.Context(), caught); err != nil || a.State != refused || len(a.Result) > 0 {

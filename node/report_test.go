@@ -10,12 +10,12 @@ import (
 
 // TestResultsBypassAnUnreachableLeader checks that a host soon reports its result through
 // another voter when its leader stops responding.
-func TestResultsPassASilentLeader(t *testing.T) {
+func TestResultsBypassAnUnreachableLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 1)
+		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
-		b.takes = 10 * time.Second
+		b.childDuration = 10 * time.Second
 		time.Sleep(time.Minute) // wait until every host knows the voters
 		c := b.client()
 		defer c.Close()
@@ -33,6 +33,6 @@ func TestResultsPassASilentLeader(t *testing.T) {
 		}
 		t.Logf("after %s", time.Since(began))
 		b.net.HealAll()
-		b.judge(id)
+		b.checkInvariants(id)
 	})
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // quick sends a command to every host and requires that it succeeds on all within the given time.
-func (b *bubble) quick(what string, within time.Duration) {
+func (b *simulation) quick(what string, within time.Duration) {
 	b.t.Helper()
 	c := b.client()
 	defer c.Close()
@@ -23,7 +23,7 @@ func (b *bubble) quick(what string, within time.Duration) {
 	if err != nil {
 		b.t.Fatalf("%s: %v", what, err)
 	}
-	counts := b.judge(id)
+	counts := b.checkInvariants(id)
 	if counts[fleet.Success] != len(b.hosts) {
 		b.t.Errorf("%s: ended with %v, want %d successes", what, counts, len(b.hosts))
 	}
@@ -35,9 +35,9 @@ func (b *bubble) quick(what string, within time.Duration) {
 // firewalled returns a fleet of three voters and two agents, the last of which drops inbound
 // connections. That agent is restarted behind its firewall, so that no earlier connection
 // remains.
-func firewalled(t *testing.T) *bubble {
+func firewalled(t *testing.T) *simulation {
 	t.Helper()
-	b := newBubble(t, 3, 2)
+	b := newSimulation(t, 3, 2)
 	b.crash("n5")
 	b.hosts["n5"].Firewall(true)
 	b.start("n5")
@@ -47,7 +47,7 @@ func firewalled(t *testing.T) *bubble {
 }
 
 // awaitReverse waits until a host has reverse connections to the named voters.
-func (b *bubble) awaitReverse(host string, voters ...string) {
+func (b *simulation) awaitReverse(host string, voters ...string) {
 	b.t.Helper()
 	for _, v := range voters {
 		for began := time.Now(); !b.nodes[v].member.Load().rpc.Reach(b.nodes[host].ID()).Reverse; time.Sleep(100 * time.Millisecond) {
@@ -183,14 +183,14 @@ func TestRelayRefuses(t *testing.T) {
 }
 
 // reach returns a host's reachability as DescribeNodes reports it.
-func (b *bubble) reach(c *client.Client, host string) (how string, via fleet.NodeID) {
+func (b *simulation) reach(c *client.Client, host string) (how string, via fleet.NodeID) {
 	b.t.Helper()
 	var got fleet.DescribeNodesResult
 	b.mustCall(c, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{host}}, &got)
 	return got.Nodes[0].Reach, got.Nodes[0].ReachVia
 }
 
-func (b *bubble) awaitReach(host, want string, within time.Duration) (via fleet.NodeID) {
+func (b *simulation) awaitReach(host, want string, within time.Duration) (via fleet.NodeID) {
 	b.t.Helper()
 	c := b.client()
 	defer c.Close()
@@ -206,7 +206,7 @@ func (b *bubble) awaitReach(host, want string, within time.Duration) (via fleet.
 }
 
 // gossiped returns a host's gossip state as seen by another host.
-func (b *bubble) gossiped(by, of string) string {
+func (b *simulation) gossiped(by, of string) string {
 	ring := b.nodes[by].ringRef.Load()
 	if ring == nil {
 		return ""

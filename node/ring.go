@@ -50,7 +50,7 @@ type inbound struct {
 func (i *inbound) set(dial presence.Dial) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if dial == i.dial || dial != presence.Answers && dial != presence.Silent {
+	if dial == i.dial || dial != presence.DialOK && dial != presence.DialFailed {
 		return false
 	}
 	i.dial = dial
@@ -81,7 +81,7 @@ func (g *gossipRing) runRing(context.Context) error {
 	g.settle(ctx)
 	for ctx.Err() == nil {
 		dial, changed := g.inbound.get()
-		if why := g.apart(dial); why != "" {
+		if why := g.exclusionReason(dial); why != "" {
 			g.log.Info("not joining gossip", "reason", why)
 			select {
 			case <-ctx.Done():
@@ -101,13 +101,13 @@ func (g *gossipRing) runRing(context.Context) error {
 // exclusionReason returns why this host must stay out of gossip, or "" if it can join. An
 // IPv6-only host in an IPv4 fleet, or the reverse, can reach dual-stack voters but not most
 // members.
-func (g *gossipRing) apart(dial presence.Dial) string {
-	if dial == presence.Silent {
+func (g *gossipRing) exclusionReason(dial presence.Dial) string {
+	if dial == presence.DialFailed {
 		return "this host is not reachable for inbound connections"
 	}
 	own, others := family(g.addressBook.Address()), false
 	for _, id := range g.Voters() {
-		switch at := g.decided(id); {
+		switch at := g.registeredAddress(id); {
 		case at == "":
 		case id == g.info.Node, family(at) == own:
 			return ""
@@ -135,11 +135,11 @@ func (g *gossipRing) settle(ctx context.Context) {
 	case <-timer.C:
 	case <-ctx.Done():
 	}
-	if g.said.Load().starts < fleet.UnstableStarts {
+	if g.lastReply.Load().starts < fleet.UnstableStarts {
 		return
 	}
-	g.log.Info("delaying gossip: the agent has restarted repeatedly", "starts", g.said.Load().starts)
-	for g.said.Load().starts >= fleet.UnstableStarts && sleep.For(ctx, time.Second) {
+	g.log.Info("delaying gossip: the agent has restarted repeatedly", "starts", g.lastReply.Load().starts)
+	for g.lastReply.Load().starts >= fleet.UnstableStarts && sleep.For(ctx, time.Second) {
 	}
 }
 
@@ -167,8 +167,8 @@ func (g *gossipRing) inRing(ctx context.Context) error {
 			}
 			return r, err
 		},
-		Shun:   g.isRemoved,
-		Packet: g.transport.Packet(), Listener: g.transport.Listener(transport.Gossip),
+		Blocked: g.isRemoved,
+		Packet:  g.transport.Packet(), Listener: g.transport.Listener(transport.Gossip),
 		Dial: func(ctx context.Context, node fleet.NodeID, _ string) (net.Conn, error) {
 			return g.addressBook.Dial(ctx, transport.Gossip, fleet.RoleAgent, node, fleet.RoleAgent)
 		},
@@ -198,7 +198,7 @@ func (g *gossipRing) inRing(ctx context.Context) error {
 func (g *gossipRing) whileInRing(ctx context.Context, ring *gossip.Ring, addr string) {
 	for {
 		dial, changed := g.inbound.get()
-		if g.apart(dial) != "" || g.addressBook.Address() != addr {
+		if g.exclusionReason(dial) != "" || g.addressBook.Address() != addr {
 			return
 		}
 		select {
@@ -249,7 +249,7 @@ func (g *gossipRing) gossipWarnings() []fleet.Warning {
 		return nil
 	}
 	var ws []fleet.Warning
-	for _, l := range ring.Liars() {
+	for _, l := range ring.Offenders() {
 		name := g.nameOf(l.Node)
 		ws = append(ws, warning.ForgedGossip.With(name, l.Refused))
 	}
@@ -282,7 +282,7 @@ func (g *gossipRing) seeds() []gossip.Seed {
 
 // ownRecord waits until this host has a node record for its current address.
 func (g *gossipRing) ownRecord(ctx context.Context) error {
-	for !g.credentials.recordInOrder() {
+	for !g.credentials.recordCurrent() {
 		if !sleep.For(ctx, recordWait) {
 			return ctx.Err()
 		}

@@ -20,7 +20,7 @@ func (ms *membership) buildRPC() {
 	ms.orders.Answer(s)
 	rpc.MethodListed.Handle(s, ms.listed)
 	rpc.MethodDialBack.Handle(s, ms.dialBack)
-	rpc.MethodTrust.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
+	rpc.MethodTrust.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
 		err := ms.setTrust(req.Trust)
 		return &rpc.TrustResponse{Trust: ms.trust.Load().Raw()}, err
 	}))
@@ -39,13 +39,13 @@ func (ms *membership) buildRPC() {
 	})
 	rpc.MethodGetBlob.Handle(s, ms.getBlob)
 
-	answer(s, ms.parts)
-	s.Otherwise(func(peer identity.Peer) (*rpc.Server, error) {
+	registerHandlers(s, ms.parts)
+	s.SetFallback(func(peer identity.Peer) (*rpc.Server, error) {
 		m, err := ms.memberFor(peer)
 		if err != nil {
 			return nil, err
 		}
-		return m.answers, nil
+		return m.rpcHandlers, nil
 	})
 }
 
@@ -110,7 +110,7 @@ func (ms *membership) joinServer() *enrol.Server {
 			ms.offerTrust(raw)
 			return ms.Trust().Raw()
 		},
-		Told: ms.told, Locate: ms.locate, Instance: ms.instance(),
+		OnRecord: ms.handleAnnouncement, Locate: ms.locate, Instance: ms.instance(),
 		Reaches: ms.transport.Reaches,
 		FleetTime: func() time.Time {
 			if m := ms.member.Load(); m != nil {

@@ -59,7 +59,7 @@ func TestRunbookSurvivesTheLeaderAtEachStep(t *testing.T) {
 	for _, delay := range []time.Duration{0, runTime / 2, runTime} {
 		t.Run(delay.String(), func(t *testing.T) {
 			t.Parallel()
-			withWindows(t, 3, 1, bubbleOptions{}, func(f *windowFleet) {
+			withWindows(t, 3, 1, simulationOptions{}, func(f *windowFleet) {
 				eve := f.addOperator("eve", "viewer")
 				defer eve.Close()
 				f.define(fleet.RunbookType, RunbookOf("child", ShellStep("inner", "n4", "true")), RunbookOf("r",
@@ -102,7 +102,7 @@ func TestRunbookSurvivesTheLeaderAtEachStep(t *testing.T) {
 
 func TestSnapshotsProveLabelsAndLeasesOfRuns(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 1, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 1, simulationOptions{}, func(f *windowFleet) {
 		t := f.t
 		role := &fleet.AccessRole{Rules: []fleet.AccessRule{webRule(policy.SendCommand)}, Approvers: &fleet.Approvers{From: []string{"eve"}, Required: 1}}
 		f.define(fleet.RoleType, client.Change{DefineItem: fleet.DefineItem{Name: "web"}, Content: policy.Encode(role)})
@@ -163,7 +163,7 @@ func TestSnapshotsProveLabelsAndLeasesOfRuns(t *testing.T) {
 
 func TestWaitingRunOutlivesItsVoters(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 2, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 2, simulationOptions{}, func(f *windowFleet) {
 		f.define(fleet.RunbookType, RunbookOf("r", "{name: hold, action: 'aws:pause'}", ShellStep("then", "n5", "true")))
 		id := f.startRunbook("r")
 		f.awaitRecord(id, func(e *fleet.Execution) bool { return e.Status == fleet.ExecutionWaiting })

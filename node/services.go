@@ -12,7 +12,7 @@ import (
 type hostServices struct {
 	*system
 	*addressBook
-	*seat
+	*quorumRole
 	*trustStore
 	*credentials
 	*trustExchange
@@ -28,17 +28,17 @@ type hostServices struct {
 
 func newServices(sys *system) *hostServices {
 	h := &hostServices{system: sys}
-	h.addressBook = &addressBook{system: sys, places: roster.NewPlaces(), moves: make(chan struct{}, 1)}
-	h.seat = &seat{system: sys, quorumEnd: make(chan string, 1)}
-	h.trustStore = &trustStore{system: sys, seat: h.seat, retrust: make(chan struct{})}
+	h.addressBook = &addressBook{system: sys, places: roster.NewAddressBook(), moves: make(chan struct{}, 1)}
+	h.quorumRole = &quorumRole{system: sys, quorumEnd: make(chan string, 1)}
+	h.trustStore = &trustStore{system: sys, quorumRole: h.quorumRole, trustUpdated: make(chan struct{})}
 	h.credentials = &credentials{system: sys, addressBook: h.addressBook, trustStore: h.trustStore}
 	h.trustExchange = &trustExchange{system: sys, addressBook: h.addressBook, trustStore: h.trustStore, credentials: h.credentials}
 	h.cloneGuard = &cloneGuard{system: sys, addressBook: h.addressBook, credentials: h.credentials, trustExchange: h.trustExchange}
 	h.voterSearch = &voterSearch{system: sys, addressBook: h.addressBook, trustStore: h.trustStore, credentials: h.credentials, trustExchange: h.trustExchange}
 	h.gossipRing = &gossipRing{system: sys, addressBook: h.addressBook, trustStore: h.trustStore, credentials: h.credentials}
 	h.addressWatch = &addressWatch{system: sys, addressBook: h.addressBook, credentials: h.credentials, cloneGuard: h.cloneGuard, gossipRing: h.gossipRing}
-	h.statusReport = &statusReport{system: sys, addressBook: h.addressBook, seat: h.seat, cloneGuard: h.cloneGuard, gossipRing: h.gossipRing}
-	h.heartbeats = &heartbeats{system: sys, addressBook: h.addressBook, seat: h.seat, trustStore: h.trustStore, credentials: h.credentials,
+	h.statusReport = &statusReport{system: sys, addressBook: h.addressBook, quorumRole: h.quorumRole, cloneGuard: h.cloneGuard, gossipRing: h.gossipRing}
+	h.heartbeats = &heartbeats{system: sys, addressBook: h.addressBook, quorumRole: h.quorumRole, trustStore: h.trustStore, credentials: h.credentials,
 		trustExchange: h.trustExchange, gossipRing: h.gossipRing, statusReport: h.statusReport}
 	h.departure = &departure{system: sys, credentials: h.credentials, trustExchange: h.trustExchange, cloneGuard: h.cloneGuard, statusReport: h.statusReport}
 	h.linkProbe = &linkProbe{system: sys, addressBook: h.addressBook}

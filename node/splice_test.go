@@ -8,10 +8,10 @@ import (
 
 // TestSplicesReuseVerifiedAddress checks that unauthenticated splice requests do not each cost
 // a handshake to verify the leader's address.
-func TestStrangersCostTheQuorumNoProofs(t *testing.T) {
+func TestSplicesReuseVerifiedAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 1)
+		b := newSimulation(t, 1, 1)
 		defer b.stopAll()
 		voter, n := b.nodes["n1"], b.nodes["n2"]
 		splice := func() {
@@ -42,7 +42,7 @@ func TestStrangersCostTheQuorumNoProofs(t *testing.T) {
 		if got := handshakes(1); got < 1 {
 			t.Error("a proof of long ago still counts")
 		}
-		n.splices.Proved(voter.ID(), "10.0.0.99:7790") // a stale address
+		n.splices.MarkVerified(voter.ID(), "10.0.0.99:7790") // a stale address
 		splice()
 	})
 }

@@ -40,7 +40,7 @@ type application struct {
 	began, ended time.Time // monotonic
 }
 
-func withState(t *testing.T, voters, agents int, o bubbleOptions, test func(f *stateFleet)) {
+func withState(t *testing.T, voters, agents int, o simulationOptions, test func(f *stateFleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f, configure := &stateFleet{}, o.config
@@ -49,9 +49,9 @@ func withState(t *testing.T, voters, agents int, o bubbleOptions, test func(f *s
 				configure(name, c)
 			}
 		}
-		f.windowFleet = &windowFleet{newBubbleOf(t, voters, agents, o), time.Now().Truncate(24 * time.Hour)}
+		f.windowFleet = &windowFleet{newSimulationWith(t, voters, agents, o), time.Now().Truncate(24 * time.Hour)}
 		defer f.stopAll()
-		f.setOn(10 * time.Minute) // skip past the jitter window of a midnight cron() schedule
+		f.advanceClocks(10 * time.Minute) // skip past the jitter window of a midnight cron() schedule
 		time.Sleep(35 * time.Second)
 		test(f)
 		f.checkNoOverlap()
@@ -214,7 +214,7 @@ func (f *stateFleet) expectRuns(when, script string, n int, pass func()) {
 
 // skip sets all clocks forward, and lets the hosts notice that.
 func (f *stateFleet) skip(d time.Duration) {
-	f.setOn(d)
+	f.advanceClocks(d)
 	time.Sleep(40 * time.Second)
 }
 

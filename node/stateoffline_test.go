@@ -37,7 +37,7 @@ func (f *stateFleet) grantSecret(name string) {
 func TestThirtyDaysOffline(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 1, 1, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 1, 1, simulationOptions{}, func(f *stateFleet) {
 		f.grantSecret("/password")
 		f.activate("plain", everyHost("changed: plain", nightly))
 		f.activate("secret", f.withDocument("first step\nsecond {{ssm:/password}}", nightly))
@@ -70,7 +70,7 @@ func TestThirtyDaysOffline(t *testing.T) {
 		f.wait(20*time.Minute, "the association with the secret runs again", func() bool { return f.row("n2", "secret").Status == string(fleet.SyncInSync) })
 		c := f.client()
 		defer c.Close()
-		if counts := f.judge(f.mustSend(c)); counts[fleet.Success] != 2 {
+		if counts := f.checkInvariants(f.mustSend(c)); counts[fleet.Success] != 2 {
 			f.t.Errorf("a command afterwards: %v", counts)
 		}
 		f.expectRuns("a change afterwards", "changed: again", 1, func() { f.activate("plain", everyHost("changed: again", nightly)) })

@@ -30,7 +30,7 @@ func (f *stateFleet) loseRuns(host, pattern string) {
 
 func TestOnceSurvivesLostRecord(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
 		f.activate("a", everyHost("a 1", fleet.ScheduleOnce))
 		f.join("n4")
 		time.Sleep(10 * time.Second)
@@ -61,8 +61,8 @@ func TestOnceSurvivesLostRecord(t *testing.T) {
 
 func TestOnceSurvivesLostRecordDuringRollout(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
-		f.long(time.Minute)
+	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
+		f.setRunTime(time.Minute)
 		f.expectRuns("the canary loses its record", "a 1", 1, func() {
 			f.associate("a", everyHost("a 1", fleet.ScheduleOnce))
 			f.wait(5*time.Minute, "the canary finishes", func() bool { return f.count("", "a 1") > 1 })
@@ -76,7 +76,7 @@ func TestOnceSurvivesLostRecordDuringRollout(t *testing.T) {
 
 func TestOnceRunsAgainWithItsLabel(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 1, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 1, 1, simulationOptions{}, func(f *stateFleet) {
 		c := f.client()
 		defer c.Close()
 		f.labelWeb(c, "n2")
@@ -91,7 +91,7 @@ func TestOnceRunsAgainWithItsLabel(t *testing.T) {
 
 func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 3, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 1, 3, simulationOptions{}, func(f *stateFleet) {
 		b, _ := f.backup()
 		f.activate("same", everyHost("same 1", fleet.ScheduleOnce))
 		f.activate("other", everyHost("other 1", fleet.ScheduleOnce))
@@ -122,7 +122,7 @@ func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
 
 func TestOnceThatARestoreBringsBack(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
 		f.activate("removed", everyHost("removed 1", fleet.ScheduleOnce))
 		f.activate("edited", everyHost("edited 1", fleet.ScheduleOnce))
 		time.Sleep(time.Minute)

@@ -44,7 +44,7 @@ type lightHost struct {
 	id     fleet.NodeID
 	dir    string
 	client *rpc.Client
-	keeper *assignments.Keeper
+	keeper *assignments.Reconciler
 }
 
 func (h *lightHost) ID() fleet.NodeID           { return h.id }
@@ -72,7 +72,7 @@ func (h *lightHost) beat(ctx context.Context, voter quorumHalf) {
 	}
 	if resp, err := voter.answerHeartbeat(ctx, identity.Peer{Node: h.id, Role: fleet.RoleAgent}, req); err == nil {
 		h.beats.Add(1)
-		h.keeper.Heard(voter.n.ID(), resp.Assignments)
+		h.keeper.ObserveDigest(voter.n.ID(), resp.Assignments)
 	}
 }
 
@@ -88,7 +88,7 @@ func (f *stateFleet) enrolWeb(n int) (ids []fleet.NodeID) {
 		testcheck.NoError(f.t, err)
 		request, err := identity.NewJoinRequest(identity.JoinPayload{
 			Fleet: f.cred.Fleet, Activation: token.Activation, Key: key.Public(), Name: fmt.Sprint("web", i),
-			Address: fmt.Sprintf("10.1.%d.%d:%d", i/250, i%250+1, bubblePort), Epoch: uint32(f.now().Unix()),
+			Address: fmt.Sprintf("10.1.%d.%d:%d", i/250, i%250+1, simulationPort), Epoch: uint32(f.now().Unix()),
 		}, key, token.Code)
 		testcheck.NoError(f.t, err)
 		answer, err := leader.Propose(f.t.Context(), &entry.Enrol{Stamp: leader.Stamp().UnixNano(), Request: request})
@@ -113,7 +113,7 @@ func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHos
 		h.keeper, byAddress[machine.Addr().String()], hosts = assignments.New(h, h), id, append(hosts, h)
 	}
 	for name, n := range f.nodes {
-		l, err := f.hosts[name].Listen("tcp", bubblePort+1)
+		l, err := f.hosts[name].Listen("tcp", simulationPort+1)
 		testcheck.NoError(f.t, err)
 		s := rpc.NewServer(n.log, rpc.Methods, func(conn net.Conn) (identity.Peer, bool) {
 			address, _, err := net.SplitHostPort(conn.RemoteAddr().String())
@@ -153,7 +153,7 @@ func TestUnchangedAssociationsWriteNoLogEntries(t *testing.T) {
 	testcheck.Longest(t)
 	var entries []uint64
 	for _, n := range []int{0, 10} {
-		withState(t, 3, 0, bubbleOptions{}, func(f *stateFleet) {
+		withState(t, 3, 0, simulationOptions{}, func(f *stateFleet) {
 			for i := range n {
 				name := fmt.Sprint("a", i)
 				f.rollOut(name, func() { f.associate(name, webHosts(name, "rate(2 minutes)")) })

@@ -20,33 +20,33 @@ import (
 
 // fakeAssigner replaces a voter's assigner. It returns the real responses unless a test
 // overrides them.
-type mouth struct {
+type fakeAssigner struct {
 	*Node
 
-	mu    sync.Mutex // guards what follows
-	says  map[fleet.NodeID]*rpc.AssignmentsResponse
-	job   []byte // sent in place of every job, if set
-	heard map[fleet.NodeID]bool
+	mu        sync.Mutex // guards what follows
+	responses map[fleet.NodeID]*rpc.AssignmentsResponse
+	job       []byte // sent in place of every job, if set
+	heard     map[fleet.NodeID]bool
 }
 
-func (m *mouth) Run(ctx context.Context) error {
+func (m *fakeAssigner) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
 
-func (m *mouth) say(answers map[fleet.NodeID]*rpc.AssignmentsResponse, job []byte) {
+func (m *fakeAssigner) setResponses(answers map[fleet.NodeID]*rpc.AssignmentsResponse, job []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.says, m.job, m.heard = answers, job, map[fleet.NodeID]bool{}
+	m.responses, m.job, m.heard = answers, job, map[fleet.NodeID]bool{}
 }
 
-func (m *mouth) script(host fleet.NodeID) (_ *rpc.AssignmentsResponse, job []byte, heard bool) {
+func (m *fakeAssigner) script(host fleet.NodeID) (_ *rpc.AssignmentsResponse, job []byte, heard bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.says[host], m.job, m.heard[host]
+	return m.responses[host], m.job, m.heard[host]
 }
 
-func (m *mouth) truth(ctx context.Context, host fleet.NodeID) (*rpc.AssignmentsResponse, map[fleet.Digest][]byte, error) {
+func (m *fakeAssigner) truth(ctx context.Context, host fleet.NodeID) (*rpc.AssignmentsResponse, map[fleet.Digest][]byte, error) {
 	half, err := m.memberFor(identity.Peer{})
 	if err != nil {
 		return nil, nil, err
@@ -63,7 +63,7 @@ func (m *mouth) truth(ctx context.Context, host fleet.NodeID) (*rpc.AssignmentsR
 	return &rpc.AssignmentsResponse{List: list.Encode(), Applied: half.fsm.Applied()}, jobs, nil
 }
 
-func (m *mouth) Answer(s *rpc.Server) {
+func (m *fakeAssigner) Answer(s *rpc.Server) {
 	rpc.MethodHeartbeat.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
 		half, err := m.memberFor(peer)
 		if err != nil {
@@ -72,8 +72,8 @@ func (m *mouth) Answer(s *rpc.Server) {
 		resp, err := quorumHalf{m.hostServices, half}.answerHeartbeat(ctx, peer, req)
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.heard[peer.Node] = true; err == nil && m.says[peer.Node] != nil {
-			resp.Assignments = new(fleet.Sum(m.says[peer.Node].List))
+		if m.heard[peer.Node] = true; err == nil && m.responses[peer.Node] != nil {
+			resp.Assignments = new(fleet.Sum(m.responses[peer.Node].List))
 		}
 		return resp, err
 	})
@@ -98,28 +98,28 @@ func (m *mouth) Answer(s *rpc.Server) {
 
 // compromisedFleet is a fleet with a compromised leader. A voter that the leader keeps out of
 // date is simulated by replaying its earlier responses.
-type theft struct {
+type compromisedFleet struct {
 	*stateFleet
-	stolen, behind *mouth
+	stolen, behind *fakeAssigner
 }
 
-func withTheft(t *testing.T, test func(f *theft)) {
+func withCompromisedLeader(t *testing.T, test func(f *compromisedFleet)) {
 	t.Helper()
-	mouths := map[string]*mouth{}
-	o := bubbleOptions{parts: func(n *Node) []namedPart {
-		mouths[n.Name()] = &mouth{Node: n, heard: map[fleet.NodeID]bool{}}
-		return []namedPart{{"mouth", mouths[n.Name()]}}
+	assigners := map[string]*fakeAssigner{}
+	o := simulationOptions{parts: func(n *Node) []namedPart {
+		assigners[n.Name()] = &fakeAssigner{Node: n, heard: map[fleet.NodeID]bool{}}
+		return []namedPart{{"mouth", assigners[n.Name()]}}
 	}}
 	withState(t, 3, 1, o, func(s *stateFleet) {
-		f := &theft{stateFleet: s, stolen: mouths[s.awaitLeader("")]}
-		for _, m := range mouths {
-			m.say(nil, nil)
+		f := &compromisedFleet{stateFleet: s, stolen: assigners[s.awaitLeader("")]}
+		for _, m := range assigners {
+			m.setResponses(nil, nil)
 		}
 		f.activate("a", everyHost("a 1", nightly))
 		time.Sleep(20 * time.Second)
 		for _, name := range []string{"n1", "n2", "n3"} { // n4 contacts the voter that is up to date
-			if _, _, heard := mouths[name].script(f.id("n4")); !heard {
-				f.behind = mouths[name]
+			if _, _, heard := assigners[name].script(f.id("n4")); !heard {
+				f.behind = assigners[name]
 			}
 		}
 		test(f)
@@ -128,7 +128,7 @@ func withTheft(t *testing.T, test func(f *theft)) {
 
 // answers returns an honest voter's current response for each host, modified by change if that
 // is not nil.
-func (f *theft) answers(change func(*association.List)) map[fleet.NodeID]*rpc.AssignmentsResponse {
+func (f *compromisedFleet) answers(change func(*association.List)) map[fleet.NodeID]*rpc.AssignmentsResponse {
 	f.t.Helper()
 	all := map[fleet.NodeID]*rpc.AssignmentsResponse{}
 	for _, n := range f.nodes {
@@ -145,22 +145,22 @@ func (f *theft) answers(change func(*association.List)) map[fleet.NodeID]*rpc.As
 }
 
 // replay makes the stolen leader and the voter that is behind agree on old answers.
-func (f *theft) replay(old map[fleet.NodeID]*rpc.AssignmentsResponse) {
-	f.stolen.say(old, nil)
-	f.behind.say(old, nil)
+func (f *compromisedFleet) replay(old map[fleet.NodeID]*rpc.AssignmentsResponse) {
+	f.stolen.setResponses(old, nil)
+	f.behind.setResponses(old, nil)
 }
 
-func (f *theft) staleWarning() string {
+func (f *compromisedFleet) staleWarning() string {
 	return messageOf(f.nodes["n4"].LocalStatus().Warnings, warning.AssociationsStale.Code)
 }
 
 func TestStolenVoterCannotAssignState(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withTheft(t, func(f *theft) {
+	withCompromisedLeader(t, func(f *compromisedFleet) {
 		content, _, _ := document.Builtin("AWS-RunShellScript")
 		evil := association.Job{Document: content, Parameters: wire.StringMap{"commands": {"evil"}}}.Encode()
-		f.stolen.say(f.answers(func(l *association.List) {
+		f.stolen.setResponses(f.answers(func(l *association.List) {
 			l.Changed++
 			l.Assignments[0].Job, l.Assignments[0].Revision = fleet.Sum(evil), "evil"
 		}), evil)
@@ -168,7 +168,7 @@ func TestStolenVoterCannotAssignState(t *testing.T) {
 		f.activate("a", everyHost("a 2", nightly))
 		f.expectRuns("a real change, despite the forged list", "a 2", 1, f.nextDay)
 
-		f.stolen.say(nil, evil)
+		f.stolen.setResponses(nil, evil)
 		f.activate("a", everyHost("a 3", nightly))
 		f.expectRuns("with forged jobs", "a 3", 1, f.nextDay)
 		if n := f.count("", "evil"); n != 0 {
@@ -180,7 +180,7 @@ func TestStolenVoterCannotAssignState(t *testing.T) {
 func TestStolenVoterCannotRollBack(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withTheft(t, func(f *theft) {
+	withCompromisedLeader(t, func(f *compromisedFleet) {
 		for _, step := range []struct {
 			undone, script string
 			change         func()
@@ -214,14 +214,14 @@ func TestStolenVoterCannotRollBack(t *testing.T) {
 func TestStolenVoterCannotDelayUnnoticed(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withTheft(t, func(f *theft) {
+	withCompromisedLeader(t, func(f *compromisedFleet) {
 		f.replay(f.answers(nil))
 		f.pause("a", true)
 		f.wait(3*time.Minute, "the host warns", func() bool { return strings.Contains(f.staleWarning(), "withholding") })
 		f.expectRows("a", 1, fleet.SyncInSync, "n4")
-		f.behind.say(nil, nil)
+		f.behind.setResponses(nil, nil)
 		f.wait(time.Minute, "the pause arrives", func() bool { return strings.Contains(f.row("n4", "a").Reason, "paused") })
-		f.stolen.say(nil, nil)
+		f.stolen.setResponses(nil, nil)
 		f.wait(3*time.Minute, "the warning ends", func() bool { return f.staleWarning() == "" })
 	})
 }

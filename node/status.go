@@ -22,7 +22,7 @@ import (
 type statusReport struct {
 	*system
 	addressBook *addressBook
-	seat        *seat
+	quorumRole  *quorumRole
 	cloneGuard  *cloneGuard
 	gossipRing  *gossipRing
 }
@@ -37,9 +37,9 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 		Containment: sr.cfg.Cgroups.String(), Settings: sr.cfg.Settings,
 	}
 	switch dial, _ := sr.gossipRing.inbound.get(); dial {
-	case presence.Answers:
+	case presence.DialOK:
 		s.Reach = fleet.ReachDirect
-	case presence.Silent:
+	case presence.DialFailed:
 		s.Reach = fleet.ReachReverse
 	}
 	if at, ok := sr.clock.FleetTime(); ok {
@@ -50,16 +50,16 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 		s.QuorumReachable = now.Sub(heard) < 3*sr.heartbeatInterval() && s.Leader != "" && sr.gone.Load() == nil
 	}
 	if m := sr.member.Load(); m != nil {
-		s.Warnings = append(s.Warnings, m.outlook()...)
+		s.Warnings = append(s.Warnings, m.quorumWarnings()...)
 		s.Warnings = append(s.Warnings, m.warnings()...)
 		if left := m.expires().Sub(now); !m.expires().IsZero() && left < control.CertificateWarning {
-			s.Warnings = append(s.Warnings, control.CertificateEnds(sr.Name(), left))
+			s.Warnings = append(s.Warnings, control.CertificateExpiryWarning(sr.Name(), left))
 		}
 	} else {
 		s.Warnings = append(s.Warnings, sr.nextRoot.Warnings()...)
 	}
 	if s.Role != fleet.RoleNameVoter {
-		if fingerprint, err := sr.seat.fingerprint(); err == nil {
+		if fingerprint, err := sr.quorumRole.fingerprint(); err == nil {
 			s.Candidate = fingerprint
 		}
 	}
@@ -98,7 +98,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	if gone := sr.gone.Load(); gone != nil {
 		ws = append(ws, warning.Removed.With(gone.Message))
 	}
-	if fenced := sr.seat.fenced.Load(); fenced != nil {
+	if fenced := sr.quorumRole.fenced.Load(); fenced != nil {
 		ws = append(ws, *fenced)
 	}
 	if m := sr.member.Load(); m != nil {
@@ -108,13 +108,13 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 		ws = append(ws, warningsOf(m.parts)...)
 	}
 	ws = append(ws, warningsOf(sr.parts)...)
-	if r := sr.seat.retired.Load(); r != nil && r.Fenced && isThere(sr.dir.File(enrol.RetiredDir)) {
+	if r := sr.quorumRole.retired.Load(); r != nil && r.Fenced && pathExists(sr.dir.File(enrol.RetiredDir)) {
 		ws = append(ws, warning.Fenced.With(r.Message, sr.dir.File(enrol.RetiredDir), sr.Name()))
 	}
-	if clones := sr.said.Load().clones; len(clones) > 0 {
+	if clones := sr.lastReply.Load().clones; len(clones) > 0 {
 		ws = append(ws, warning.Cloned.With(strings.Join(clones, " and ")))
 	}
-	if offset, ok := sr.walls.Offset(); ok && offset.Abs() > enrol.ClockWarning {
+	if offset, ok := sr.wallClocks.Offset(); ok && offset.Abs() > enrol.ClockWarning {
 		ws = append(ws, warning.ClockOff.With(enrol.ClockText(offset)))
 	}
 	if leaf := sr.agentTLS.Load().Leaf; leaf != nil {
@@ -136,14 +136,14 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 }
 
 // pathExists reports false only if path is known not to exist.
-func isThere(path string) bool {
+func pathExists(path string) bool {
 	_, err := os.Lstat(path)
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
 // quorumWarnings returns warnings about the quorum from this member's local state. Remote
 // operators get the same warnings from node/api, which also queries the other voters.
-func (m *member) outlook() []fleet.Warning {
+func (m *member) quorumWarnings() []fleet.Warning {
 	var ws []fleet.Warning
 	trust := m.n.trust.Load()
 	if len(trust.Voters) == 1 {
@@ -190,12 +190,12 @@ func (m *member) warnings() []fleet.Warning {
 const firstEpoch = 1
 
 // readyTimeout bounds the consistent read in CheckHealthy.
-const wellTime = 10 * time.Second
+const readyTimeout = 10 * time.Second
 
 // CheckHealthy returns an error until this host is fully operational again after an upgrade:
 // it knows fleet time and, if it is a quorum member, its log has caught up. voted is whether
 // it was a voter before.
-func (sr *statusReport) Well(ctx context.Context, voted bool) error {
+func (sr *statusReport) CheckHealthy(ctx context.Context, voted bool) error {
 	if _, ok := sr.clock.FleetTime(); !ok {
 		sr.beats.Kick()
 		return errors.New("not enough voters have responded to establish fleet time")
@@ -205,14 +205,14 @@ func (sr *statusReport) Well(ctx context.Context, voted bool) error {
 	case m == nil && voted:
 		// A host whose Raft store is rejected keeps running without voting. Report that, so that a
 		// binary that cannot read its predecessor's data is not rolled out to the next voter.
-		if fenced := sr.seat.fenced.Load(); fenced != nil {
+		if fenced := sr.quorumRole.fenced.Load(); fenced != nil {
 			return errors.New(fenced.Message)
 		}
 		return errors.New("the host has not rejoined the quorum")
 	case m == nil:
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, wellTime)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	_, err := m.control.Read(ctx, false)
 	return err

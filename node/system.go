@@ -74,13 +74,13 @@ type system struct {
 	splices   *splice.Splicer
 	ringRef   atomic.Pointer[gossip.Ring] // nil until this host has its node record
 
-	beats *presence.Beats
-	clock *presence.Clock
-	walls *presence.Clock // the voters' wall clocks; fleet time can be ahead of them
-	heard roster.Voters
-	said  atomic.Pointer[voterSaid]
-	view  *roster.View
-	seen  *presence.Table
+	beats      *presence.Beats
+	clock      *presence.Clock
+	wallClocks *presence.Clock // the voters' wall clocks; fleet time can be ahead of them
+	heard      roster.Voters
+	lastReply  atomic.Pointer[heartbeatReply]
+	view       *roster.View
+	seen       *presence.Table
 
 	gone       atomic.Pointer[enrol.Gone] // nil until this host leaves the fleet or is removed
 	inFleet    context.Context            // canceled when gone is set or the host stops
@@ -94,7 +94,7 @@ type system struct {
 	rebooting   atomic.Bool // see rebootGuard
 	inventory   *inventory.Inventory
 	apps        *apps.Apps
-	assignments *assignments.Keeper
+	assignments *assignments.Reconciler
 	disk        *disk.Budget
 	blobs       *blob.Store
 }
@@ -107,7 +107,7 @@ type fleetClock struct {
 }
 
 // heartbeatReply holds the fields kept from the last heartbeat response.
-type voterSaid struct {
+type heartbeatReply struct {
 	starts uint32   // agent starts on this host in the last ten minutes
 	clones []string // addresses of other hosts that use this identity
 }
@@ -115,40 +115,40 @@ type voterSaid struct {
 // member is the state of a quorum member. An eligible host replicates the log and serves the
 // API; a voter also votes and signs.
 type member struct {
-	n          *system
-	key        identity.PrivateKey            // quorum key
-	issuer     atomic.Pointer[enrol.Identity] // issuing key
-	issuerMu   sync.Mutex                     // held while issuer is replaced
-	fsm        *raftfsm.FSM
-	quorum     *quorum.Quorum
-	rpc        *rpc.Client // uses the quorum identity
-	control    *control.Control
-	signer     *cosign.Signer
-	dispatch   *dispatch.Dispatcher
-	copies     *copies.Keeper
-	checks     *crosscheck.Checker
-	gossipKeys *gossipkeys.Rotation
-	reach      *reach.Prober
-	patchGate  *patchgate.Gate
-	facts      *facts.Facts
-	puller     *inventory.Puller
-	assigner   *assignments.Assigner
-	histories  *blob.Store // archived invocations of finished commands
-	parts      []namedPart
-	answers    *rpc.Server // RPC handlers of the member and its parts
-	keyring    *keyring.Keyring
-	api        *api.Server
-	ways       *rendezvous.Ways
-	recordings *recordings.Keeper
-	audit      *audit.Keeper
-	notifier   *notifier.Notifier
-	backups    *backup.Keeper
-	changes    roster.Changes
-	time       fleetClock
-	made       time.Time   // start time, by the local clock
-	settled    atomic.Bool // set once trust.json or the Raft configuration has listed this host
-	fresh      bool        // became a quorum member during this run of the agent
-	ending     atomic.Bool // about to leave the quorum; see endMember
+	n             *system
+	key           identity.PrivateKey            // quorum key
+	issuer        atomic.Pointer[enrol.Identity] // issuing key
+	issuerMu      sync.Mutex                     // held while issuer is replaced
+	fsm           *raftfsm.FSM
+	quorum        *quorum.Quorum
+	rpc           *rpc.Client // uses the quorum identity
+	control       *control.Control
+	signer        *cosign.Signer
+	dispatch      *dispatch.Dispatcher
+	copies        *copies.Replicator
+	checks        *crosscheck.Checker
+	gossipKeys    *gossipkeys.Rotation
+	reach         *reach.Prober
+	patchGate     *patchgate.Gate
+	facts         *facts.Facts
+	puller        *inventory.Puller
+	assigner      *assignments.Assigner
+	histories     *blob.Store // archived invocations of finished commands
+	parts         []namedPart
+	rpcHandlers   *rpc.Server // RPC handlers of the member and its parts
+	keyring       *keyring.Keyring
+	api           *api.Server
+	sessionRoutes *rendezvous.ReverseDialer
+	recordings    *recordings.Store
+	audit         *audit.Maintainer
+	notifier      *notifier.Notifier
+	backups       *backup.Scheduler
+	changes       roster.Changes
+	time          fleetClock
+	createdAt     time.Time   // start time, by the local clock
+	settled       atomic.Bool // set once trust.json or the Raft configuration has listed this host
+	fresh         bool        // became a quorum member during this run of the agent
+	ending        atomic.Bool // about to leave the quorum; see endMember
 
 	ctx     context.Context // canceled when this host stops or leaves the quorum
 	cancel  context.CancelFunc

@@ -15,7 +15,7 @@ import (
 
 func TestTrailOnAFullDisk(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 1, 1, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {
 		f.awaitSameTrail(1, "n1")
 		f.crash("n1")
 		t, dir := f.t, filepath.Join(f.data("n1"), audit.Dir)
@@ -31,7 +31,7 @@ func TestTrailOnAFullDisk(t *testing.T) {
 		f.growTrail(500)
 		c := f.client()
 		defer c.Close()
-		f.judge(f.mustSend(c))
+		f.checkInvariants(f.mustSend(c))
 		f.wait(time.Minute, "status reports the disk", func() bool {
 			time.Sleep(time.Second)
 			return f.warning(warning.AuditUnwritable.Code) != ""

@@ -19,7 +19,7 @@ import (
 )
 
 // trailFiles returns the audit lines in a host's files.
-func (b *bubble) trailFiles(name string) (text []byte) {
+func (b *simulation) trailFiles(name string) (text []byte) {
 	s := audit.Open(filepath.Join(b.data(name), audit.Dir))
 	for _, k := range s.Segments() {
 		_, lines, _ := s.File(k)
@@ -30,7 +30,7 @@ func (b *bubble) trailFiles(name string) (text []byte) {
 
 // awaitSameTrail waits until the files of voters hold the same chain, from a line to the end
 // of the leader's trail.
-func (b *bubble) awaitSameTrail(first uint64, names ...string) (records []fleet.AuditRecord) {
+func (b *simulation) awaitSameTrail(first uint64, names ...string) (records []fleet.AuditRecord) {
 	b.t.Helper()
 	var text []byte
 	b.wait(3*time.Minute, "the voters have the same trail", func() bool {
@@ -63,7 +63,7 @@ func countAction(records []fleet.AuditRecord, action string) (n int) {
 }
 
 // proposeAll commits entries on the leader, from several callers.
-func (b *bubble) proposeAll(callers int, entries []entry.Body) {
+func (b *simulation) proposeAll(callers int, entries []entry.Body) {
 	leader := b.nodes[b.awaitLeader("")]
 	var wg sync.WaitGroup
 	for first := range callers {
@@ -81,7 +81,7 @@ func (b *bubble) proposeAll(callers int, entries []entry.Body) {
 }
 
 // growTrail adds entries of which every tenth writes a line.
-func (b *bubble) growTrail(n int) {
+func (b *simulation) growTrail(n int) {
 	entries := make([]entry.Body, n)
 	for i := range entries {
 		e := &entry.Notes{Stamp: time.Now().UnixNano(), Voter: b.id("n1"), Notes: make([]entry.Note, 1)}
@@ -95,7 +95,7 @@ func (b *bubble) growTrail(n int) {
 func TestTrailAfterCatchingUpBySnapshot(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withWindows(t, 3, 0, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
 		f.awaitSameTrail(1, "n1", "n2", "n3")
 		leader, late := f.awaitLeader(""), "n3"
 		if leader == late {
@@ -117,9 +117,9 @@ func TestTrailAfterCatchingUpBySnapshot(t *testing.T) {
 
 func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 3, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 3, simulationOptions{}, func(f *windowFleet) {
 		t, c := f.t, f.client()
-		f.judge(f.mustSend(c))
+		f.checkInvariants(f.mustSend(c))
 		c.Close()
 
 		// A follower has a note while there is no quorum, and crashes with a torn line.

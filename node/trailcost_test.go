@@ -42,7 +42,7 @@ func TestAuditCost(t *testing.T) {
 	const turns = audit.SegmentLines / turnSize
 	for range rounds {
 		t.Run("round", func(t *testing.T) {
-			fleets := [2]*bubble{newFleetAt(t, 4), newFleetAt(t, entry.AuditLevel)}
+			fleets := [2]*simulation{newFleetAt(t, 4), newFleetAt(t, entry.AuditLevel)}
 			for i, load := range loads {
 				for turn := range turns {
 					for _, f := range rand.Perm(2) {
@@ -59,8 +59,8 @@ func TestAuditCost(t *testing.T) {
 	}
 }
 
-func newFleetAt(t *testing.T, level uint32) *bubble {
-	b := newBubbleOf(t, 3, 0, bubbleOptions{levels: map[string]uint32{"n1": level, "n2": level, "n3": level}})
+func newFleetAt(t *testing.T, level uint32) *simulation {
+	b := newSimulationWith(t, 3, 0, simulationOptions{levels: map[string]uint32{"n1": level, "n2": level, "n3": level}})
 	t.Cleanup(func() {
 		for _, n := range b.nodes {
 			n.life.End(life.ErrStopped)
@@ -75,7 +75,7 @@ func newFleetAt(t *testing.T, level uint32) *bubble {
 const turnSize = 128
 
 // timeProposals returns the time for one turn, until every voter has written its lines.
-func (b *bubble) timeProposals(load auditLoad, series int) time.Duration {
+func (b *simulation) timeProposals(load auditLoad, series int) time.Duration {
 	entries := make([]entry.Body, turnSize)
 	for i := range entries {
 		entries[i] = b.signedEntry(load.operation, series*len(entries)+i)
@@ -110,7 +110,7 @@ func (b *bubble) timeProposals(load auditLoad, series int) time.Duration {
 }
 
 // signedEntry returns a change that writes one line, or a command that matches no host and writes two.
-func (b *bubble) signedEntry(operation string, serial int) entry.Body {
+func (b *simulation) signedEntry(operation string, serial int) entry.Body {
 	content, _, _ := document.Builtin("AWS-RunShellScript")
 	nobody := []fleet.Target{{Key: "tag:role", Values: []string{"none"}}}
 	var request any = entry.PutTargetV1{Name: "web", Targets: nobody, Description: fmt.Sprint(serial)}

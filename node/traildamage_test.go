@@ -19,7 +19,7 @@ import (
 
 func TestEventsFromADamagedVoter(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 0, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
 		t := f.t
 		f.awaitSameTrail(1, "n1", "n2", "n3")
 		const total = 2100

@@ -29,7 +29,7 @@ type triggerFleet struct{ *findingsFleet }
 
 func withTriggers(t *testing.T, test func(t *testing.T, f *triggerFleet)) {
 	t.Helper()
-	withState(t, 3, 2, bubbleOptions{}, func(s *stateFleet) { test(s.t, &triggerFleet{&findingsFleet{stateFleet: s}}) })
+	withState(t, 3, 2, simulationOptions{}, func(s *stateFleet) { test(s.t, &triggerFleet{&findingsFleet{stateFleet: s}}) })
 }
 
 const (

@@ -14,10 +14,10 @@ import (
 // trustStore replaces trust.json, and applies the change.
 type trustStore struct {
 	*system
-	seat *seat
+	quorumRole *quorumRole
 
-	trustMu sync.Mutex    // held to replace trust, not to read it
-	retrust chan struct{} // closed and replaced, under trustMu, when trust has changed
+	trustMu      sync.Mutex    // held to replace trust, not to read it
+	trustUpdated chan struct{} // closed and replaced, under trustMu, when trust has changed
 }
 
 // setTrust adopts raw if it is a newer trust.json. The input is untrusted; the root key's
@@ -33,20 +33,20 @@ func (t *trustStore) setTrust(raw []byte) error {
 	if !next.Replaces(held) {
 		return nil
 	}
-	if held.Succession == nil && next.Succession != nil && t.program.Proving.Load() {
+	if held.Succession == nil && next.Succession != nil && t.program.Unconfirmed.Load() {
 		return nil // after a rollback the previous binary could not read it; a later heartbeat delivers it again
 	}
 	if err := t.dir.SaveTrust(next); err != nil {
 		return err
 	}
 	t.trust.Store(next)
-	close(t.retrust)
-	t.retrust = make(chan struct{})
+	close(t.trustUpdated)
+	t.trustUpdated = make(chan struct{})
 	t.log.Info("trust changed", "trust", next.Version, "epoch", next.Epoch, "voters", len(next.Voters), "k", next.K)
 	if t.member.Load() == nil {
 		t.recheck() // quorum members do this after a delay; see runRecheck
 	}
-	t.seat.followTrust(held, next)
+	t.quorumRole.followTrust(held, next)
 	return nil
 }
 
@@ -64,7 +64,7 @@ func (t *trustStore) offerTrust(raw []byte) {
 func (t *trustStore) TrustChanged() <-chan struct{} {
 	t.trustMu.Lock()
 	defer t.trustMu.Unlock()
-	return t.retrust
+	return t.trustUpdated
 }
 
 // recheck closes the connections of peers that are no longer trusted, and drops those peers
@@ -111,7 +111,7 @@ func (t *trustStore) runRecheck(ctx context.Context) error {
 
 // SyncTrust adopts the trust.json that came with an order, and triggers a heartbeat if fleet
 // time is unknown.
-func (t *trustStore) Hear(trust []byte) error {
+func (t *trustStore) SyncTrust(trust []byte) error {
 	if len(trust) > 0 {
 		if err := t.setTrust(trust); err != nil {
 			return err

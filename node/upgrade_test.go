@@ -29,51 +29,51 @@ import (
 
 // fakeServiceManager is the service manager of one simulated host. A binary is a file that
 // contains a version, and a "sick" version never starts a node.
-type keeper struct {
-	service.Keeper // nil; only the methods defined below are called
-	b              *bubble
-	name           string
+type fakeServiceManager struct {
+	service.UpgradeManager // nil; only the methods defined below are called
+	b                      *simulation
+	name                   string
 
-	mu    sync.Mutex // guards what follows
-	ends  int
-	guard chan error // receives the guard's result; nil if there is no guard
-	again time.Time  // when to restart the service; zero while it runs
-	told  bool       // a restart was requested
+	mu               sync.Mutex // guards what follows
+	ends             int
+	guard            chan error // receives the guard's result; nil if there is no guard
+	restartAt        time.Time  // when to restart the service; zero while it runs
+	restartRequested bool       // a restart was requested
 }
 
-func (k *keeper) dir() string                                 { return filepath.Join(k.b.dir, k.name+".bin") }
-func (k *keeper) Program() string                             { return filepath.Join(k.dir(), "fleet") }
-func (k *keeper) running() string                             { return filepath.Join(k.dir(), "running") }
-func (k *keeper) Runs(context.Context, int) error             { return nil }
-func (k *keeper) Relabel(context.Context, string) error       { return nil }
-func (k *keeper) Unguard(context.Context) error               { return nil }
-func (k *keeper) Logs(context.Context, int) ([]string, error) { return nil, nil }
-func (k *keeper) Ask(_ context.Context, args ...string) ([]byte, error) {
+func (k *fakeServiceManager) dir() string                                 { return filepath.Join(k.b.dir, k.name+".bin") }
+func (k *fakeServiceManager) Program() string                             { return filepath.Join(k.dir(), "fleet") }
+func (k *fakeServiceManager) running() string                             { return filepath.Join(k.dir(), "running") }
+func (k *fakeServiceManager) CheckMainPID(context.Context, int) error     { return nil }
+func (k *fakeServiceManager) Relabel(context.Context, string) error       { return nil }
+func (k *fakeServiceManager) Unguard(context.Context) error               { return nil }
+func (k *fakeServiceManager) Logs(context.Context, int) ([]string, error) { return nil, nil }
+func (k *fakeServiceManager) Output(_ context.Context, args ...string) ([]byte, error) {
 	b, err := os.ReadFile(args[0])
 	return fmt.Appendf(nil, `{"Version":%q,"Platform":%q,"DataDirs":["1"]}`, strings.TrimSpace(string(b)), upgrade.ThisPlatform()), err
 }
 
-func (k *keeper) Status(context.Context) (service.Status, error) {
+func (k *fakeServiceManager) Status(context.Context) (service.Status, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return service.Status{Restarts: k.ends}, nil
 }
 
-func (k *keeper) Restart(context.Context) error {
+func (k *fakeServiceManager) Restart(context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.again, k.told = time.Now(), true
+	k.restartAt, k.restartRequested = time.Now(), true
 	return nil
 }
 
-func (k *keeper) Guard(_ context.Context, args []string) error {
+func (k *fakeServiceManager) Guard(_ context.Context, args []string) error {
 	ready := make(chan struct{})
 	ended := make(chan error, 1)
 	k.mu.Lock()
 	k.guard = ended
 	k.mu.Unlock()
 	g := upgrade.Guard{
-		DataDir: args[2], Keeper: k, Now: time.Now, Log: slog.New(slog.DiscardHandler),
+		DataDir: args[2], Manager: k, Now: time.Now, Log: slog.New(slog.DiscardHandler),
 		Ready: func() error { close(ready); return nil },
 	}
 	go func() { ended <- g.Run(context.Background()) }()
@@ -85,17 +85,17 @@ func (k *keeper) Guard(_ context.Context, args []string) error {
 const restartDelay = 5 * time.Second
 
 // manage runs one step of the service manager.
-func (k *keeper) manage() {
+func (k *fakeServiceManager) manage() {
 	n := k.b.nodes[k.name]
 	k.mu.Lock()
-	told := k.told
-	k.told = false
+	restartRequested := k.restartRequested
+	k.restartRequested = false
 	k.mu.Unlock()
 	if n != nil {
 		select {
 		case <-n.Restart():
 		default:
-			if !told {
+			if !restartRequested {
 				return
 			}
 		}
@@ -107,7 +107,7 @@ func (k *keeper) manage() {
 		return
 	}
 	k.mu.Lock()
-	due := !time.Now().Before(k.again)
+	due := !time.Now().Before(k.restartAt)
 	k.mu.Unlock()
 	if !due {
 		return
@@ -124,19 +124,19 @@ func (k *keeper) manage() {
 }
 
 // end records that the service exited, and schedules its restart.
-func (k *keeper) end() {
+func (k *fakeServiceManager) end() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.ends++
-	k.again = time.Now().Add(restartDelay)
+	k.restartAt = time.Now().Add(restartDelay)
 }
 
 // installed gives every simulated host a service manager, and restarts it with the old binary.
-func (b *bubble) installed() map[string]*keeper {
-	keepers := map[string]*keeper{}
+func (b *simulation) installed() map[string]*fakeServiceManager {
+	managers := map[string]*fakeServiceManager{}
 	for name := range b.hosts {
-		k := &keeper{b: b, name: name}
-		keepers[name] = k
+		k := &fakeServiceManager{b: b, name: name}
+		managers[name] = k
 		if err := os.MkdirAll(k.dir(), 0o755); err != nil {
 			b.t.Fatal(err)
 		}
@@ -145,7 +145,7 @@ func (b *bubble) installed() map[string]*keeper {
 		}
 	}
 	b.config = func(name string, c *Config) {
-		k := keepers[name]
+		k := managers[name]
 		program, err := os.ReadFile(k.Program())
 		if err == nil {
 			err = os.WriteFile(k.running(), program, 0o755)
@@ -164,7 +164,7 @@ func (b *bubble) installed() map[string]*keeper {
 		if err != nil {
 			b.t.Fatal(err)
 		}
-		c.Keeper = func() (service.Keeper, error) { return k, nil }
+		c.Keeper = func() (service.UpgradeManager, error) { return k, nil }
 	}
 	for name := range b.hosts {
 		b.crash(name)
@@ -173,18 +173,18 @@ func (b *bubble) installed() map[string]*keeper {
 	for name := range b.hosts {
 		b.ready(name)
 	}
-	return keepers
+	return managers
 }
 
 // TestSimulatedUpgrade upgrades agents and voters, fetches the binary from a peer when the
 // voters have lost it, and rolls back an unhealthy binary.
-func TestUpgradeInABubble(t *testing.T) {
+func TestSimulatedUpgrade(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 2)
+		b := newSimulation(t, 3, 2)
 		defer b.stopAll()
-		keepers := b.installed()
+		managers := b.installed()
 		time.Sleep(time.Minute) // wait until every host knows its peers, and can fetch from them
 		c := b.client()
 		defer c.Close()
@@ -252,7 +252,7 @@ func TestUpgradeInABubble(t *testing.T) {
 					return state, reason
 				case <-time.After(100 * time.Millisecond):
 				}
-				for _, k := range keepers {
+				for _, k := range managers {
 					k.manage()
 				}
 				if time.Now().After(deadline) {
@@ -264,7 +264,7 @@ func TestUpgradeInABubble(t *testing.T) {
 		guardEnded := func(name string) {
 			t.Helper()
 			select {
-			case err := <-keepers[name].guard:
+			case err := <-managers[name].guard:
 				if err != nil {
 					t.Errorf("the guard of %s: %v", name, err)
 				}
@@ -346,7 +346,7 @@ func TestUpgradeInABubble(t *testing.T) {
 }
 
 // upgraded leaves a host in the state after its binary was replaced and the agent exited.
-func (b *bubble) upgraded(name string) {
+func (b *simulation) upgraded(name string) {
 	b.t.Helper()
 	program := filepath.Join(b.dir, name+".program")
 	text := []byte("2.0.0")
@@ -375,7 +375,7 @@ func (b *bubble) upgraded(name string) {
 func TestUpgradedOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1, 1)
+		b := newSimulation(t, 1, 1)
 		defer b.stopAll()
 		b.crash("n2")
 		b.upgraded("n2")
@@ -403,9 +403,9 @@ func TestUpgradedOnAFullDisk(t *testing.T) {
 
 // TestUnconfirmedUpgrade checks that the feature level does not rise while a voter's upgrade
 // can be rolled back, because the previous binary could not read the log.
-func TestUnprovenProgram(t *testing.T) {
+func TestUnconfirmedUpgrade(t *testing.T) {
 	t.Parallel()
-	level := func(b *bubble, name string) uint32 {
+	level := func(b *simulation, name string) uint32 {
 		if m := b.nodes[name].member.Load(); m != nil {
 			return m.fsm.Store().Features()
 		}
@@ -413,7 +413,7 @@ func TestUnprovenProgram(t *testing.T) {
 	}
 	t.Run("the only voter", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBubbleOf(t, 1, 0, bubbleOptions{levels: map[string]uint32{"n1": 1}})
+			b := newSimulationWith(t, 1, 0, simulationOptions{levels: map[string]uint32{"n1": 1}})
 			defer b.stopAll()
 			b.crash("n1")
 			delete(b.levels, "n1")
@@ -431,7 +431,7 @@ func TestUnprovenProgram(t *testing.T) {
 	})
 	t.Run("the last of three", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBubbleOf(t, 3, 0, bubbleOptions{levels: map[string]uint32{"n1": 1, "n2": 1, "n3": 1}})
+			b := newSimulationWith(t, 3, 0, simulationOptions{levels: map[string]uint32{"n1": 1, "n2": 1, "n3": 1}})
 			defer b.stopAll()
 			for _, name := range []string{"n3", "n2", "n1"} {
 				b.crash(name)
@@ -439,14 +439,14 @@ func TestUnprovenProgram(t *testing.T) {
 				b.start(name)
 				b.ready(name)
 				if name == "n3" {
-					b.nodes[name].program.Proving.Store(true)
+					b.nodes[name].program.Unconfirmed.Store(true)
 				}
 			}
 			time.Sleep(time.Minute)
 			if got := level(b, "n1"); got != entry.BaseLevel {
 				t.Errorf("level %d while the upgrade of n3 can still be rolled back", got)
 			}
-			b.nodes["n3"].program.Proving.Store(false)
+			b.nodes["n3"].program.Unconfirmed.Store(false)
 			time.Sleep(time.Minute)
 			if got := level(b, "n1"); got != entry.MaxLevel {
 				t.Errorf("level %d after the upgrade was confirmed, want %d", got, entry.MaxLevel)

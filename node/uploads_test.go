@@ -33,7 +33,7 @@ func TestUploadOutput(t *testing.T) {
 	server := s3test.StartPublic(t) // signatures would carry the simulated time
 	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("0123456789\n", 10000)
-		b := newBubbleOf(t, 1, 1, bubbleOptions{config: func(name string, c *Config) {
+		b := newSimulationWith(t, 1, 1, simulationOptions{config: func(name string, c *Config) {
 			run := c.Starter
 			c.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 				// The blob is in the first stream: simulated time stops while a real connection is open.
@@ -63,9 +63,9 @@ func TestUploadOutput(t *testing.T) {
 		testcheck.NoError(t, upload("new", id))
 		testcheck.NoError(t, upload("new/", id))
 
-		b.setOn(entry.SealedAfter)
+		b.advanceClocks(entry.SealedAfter)
 		time.Sleep(3 * archive.Every)
-		if !b.sealedOn("n1", id) {
+		if !b.archivedOn("n1", id) {
 			t.Fatal("the command was not archived")
 		}
 		testcheck.NoError(t, upload("archived", id))
@@ -99,7 +99,7 @@ func TestUploadOutput(t *testing.T) {
 func TestCompleteRecording(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 3, 0)
+		b := newSimulation(t, 3, 0)
 		defer b.stopAll()
 		const whole, gap, none = "00000000-0000-4000-8000-000000000001", "00000000-0000-4000-8000-000000000002", "00000000-0000-4000-8000-000000000003"
 		store := func(id fleet.CommandID, n uint32, voters ...string) {

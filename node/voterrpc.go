@@ -18,7 +18,7 @@ import (
 func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.RenewResponse, error) {
 	row := m.fsm.Store().Node(peer.Node)
 	if row == nil {
-		return nil, m.noRow(peer.Node)
+		return nil, m.errNotEnrolled(peer.Node)
 	}
 	issuing, err := m.issuing()
 	if err != nil {
@@ -39,9 +39,9 @@ func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req
 	}
 	now := m.n.cfg.Now()
 	if before, heard := m.n.seen.Get(peer.Node); !heard || before.Boot != req.Boot || before.Source != peer.Source || !m.n.Live(before) {
-		m.rpc.Undialled(peer.Node)
+		m.rpc.ResetDialState(peer.Node)
 	}
-	m.addressBook.callsFrom(peer)
+	m.addressBook.noteSourceAddress(peer)
 	trust := store.Trust()
 	if req.Level < entry.RecoveryLevel && trust.Succession != nil {
 		trust, req.Warnings = trust.Legacy(), append(req.Warnings[:min(len(req.Warnings), rpc.MaxWarnings-1)], fleet.WarnRootKeyOutdated)
@@ -50,13 +50,13 @@ func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req
 		LastSeen: now, Version: req.Version, Program: req.Program, Boot: req.Boot, Source: peer.Source, Trust: req.TrustVersion, Warnings: req.Warnings, Keys: req.Keys,
 		Associations: req.Assignments != nil,
 	})
-	m.n.seen.Hear(peer.Node, req.Boot, peer.Source, now)
-	m.puller.Heard(peer.Node, req.Inventory)
+	m.n.seen.RecordInstance(peer.Node, req.Boot, peer.Source, now)
+	m.puller.ObserveDigest(peer.Node, req.Inventory)
 	stamp := m.Stamp()
 	resp := &rpc.HeartbeatResponse{
 		Nonce: req.Nonce, Time: stamp.UnixNano(), Ahead: int64(m.aheadOfClock(stamp)), Leader: m.quorum.Leader(), Clones: m.n.seen.Clones(peer.Node, now), Version: m.n.cfg.Version,
 		Keys: m.gossipKeys.For(req.Keys), Starts: uint32(m.n.seen.Starts(peer.Node, now)),
-		Assignments: m.assigner.Heard(ctx, peer.Node, req.Assignments), NextRoot: m.n.nextRoot.Pending(),
+		Assignments: m.assigner.ExchangeDigest(ctx, peer.Node, req.Assignments), NextRoot: m.n.nextRoot.Pending(),
 	}
 	if resp.Leader == m.n.info.Node {
 		resp.Dial = uint8(m.reach.Of(peer.Node).Dial)
@@ -70,7 +70,7 @@ func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req
 }
 
 // handleLeave handles a request to leave the fleet. A host can remove only itself.
-func (m *member) farewell(ctx context.Context, peer identity.Peer, req *rpc.LeaveRequest) (*rpc.LeaveResponse, error) {
+func (m *member) handleLeave(ctx context.Context, peer identity.Peer, req *rpc.LeaveRequest) (*rpc.LeaveResponse, error) {
 	l, err := identity.ParseLeave(req.Farewell)
 	if err != nil {
 		return nil, err
@@ -102,26 +102,26 @@ func (m *member) changeAddress(ctx context.Context, req *rpc.ChangeAddressReques
 }
 
 // registerRPC registers the handlers of a quorum member.
-func (m quorumHalf) answer(s *rpc.Server) {
+func (m quorumHalf) registerRPC(s *rpc.Server) {
 	// Called by agents.
 	rpc.MethodHeartbeat.Handle(s, m.answerHeartbeat)
 	rpc.MethodReport.Handle(s, m.report)
 	rpc.MethodRenew.Handle(s, m.renew)
-	rpc.MethodChangeAddress.Handle(s, rpc.Whoever(m.changeAddress))
-	rpc.MethodLeave.Handle(s, m.farewell)
+	rpc.MethodChangeAddress.Handle(s, rpc.IgnorePeer(m.changeAddress))
+	rpc.MethodLeave.Handle(s, m.handleLeave)
 	rpc.MethodAppoint.Handle(s, m.member.appoint)
 
 	// Called by other quorum members.
 	rpc.MethodForward.Handle(s, m.control.Forwarded)
-	rpc.MethodForwardReport.Handle(s, rpc.Whoever(func(ctx context.Context, req *rpc.ForwardReportRequest) (*rpc.ReportResponse, error) {
-		return m.decideReport(ctx, req.Node, &req.Report)
+	rpc.MethodForwardReport.Handle(s, rpc.IgnorePeer(func(ctx context.Context, req *rpc.ForwardReportRequest) (*rpc.ReportResponse, error) {
+		return m.commitReport(ctx, req.Node, &req.Report)
 	}))
-	rpc.MethodCoSign.Handle(s, rpc.Whoever(m.signer.Answer))
-	rpc.MethodReadIndex.Handle(s, rpc.Whoever(func(ctx context.Context, _ *rpc.Empty) (*rpc.ReadIndexResponse, error) {
+	rpc.MethodCoSign.Handle(s, rpc.IgnorePeer(m.signer.Answer))
+	rpc.MethodReadIndex.Handle(s, rpc.IgnorePeer(func(ctx context.Context, _ *rpc.Empty) (*rpc.ReadIndexResponse, error) {
 		index, err := m.quorum.ReadIndex(ctx)
 		return &rpc.ReadIndexResponse{Index: index}, err
 	}))
-	rpc.MethodApplied.Handle(s, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.AppliedResponse, error) {
+	rpc.MethodApplied.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.AppliedResponse, error) {
 		index := m.fsm.Applied()
 		if !m.checks.Confirmed() {
 			index = 0
@@ -135,8 +135,8 @@ func (m quorumHalf) answer(s *rpc.Server) {
 	rpc.MethodNextRoot.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*fleet.RootKeyConfirmation, error) {
 		return m.n.nextRoot.Approve(m.QuorumKey()), nil
 	})
-	rpc.MethodRelay.Handle(s, rpc.Whoever(m.rpc.Relay))
-	rpc.MethodPresence.Handle(s, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) { return m.presence(), nil }))
+	rpc.MethodRelay.Handle(s, rpc.IgnorePeer(m.rpc.Relay))
+	rpc.MethodPresence.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) { return m.presence(), nil }))
 }
 
 // appoint adds an operator with the root key.

@@ -17,17 +17,17 @@ import (
 
 const (
 	// trustPushInterval is how often the leader retries sending trust.json to former voters.
-	tellEvery = 5 * time.Second
+	trustPushInterval = 5 * time.Second
 
 	// unreachablePollInterval is how often the leader tries to contact unresponsive hosts.
-	silentEvery = 10 * time.Second
+	unreachablePollInterval = 10 * time.Second
 
-	tellAtOnce = 64
+	trustPushConcurrency = 64
 )
 
 // leaveGrace is how long the connections of a host that left voluntarily stay open, so that it
 // can receive the response.
-const partingTime = time.Second
+const leaveGrace = time.Second
 
 // followRemovals closes a host's connections and discards its heartbeat state as soon as its
 // removal is applied locally. New connections from it are rejected.
@@ -42,7 +42,7 @@ func (m quorumHalf) followRemovals(ctx context.Context) error {
 			if !known[r.Node.ID] {
 				known[r.Node.ID] = true
 				if r.Operator == "" {
-					parted = time.After(partingTime)
+					parted = time.After(leaveGrace)
 				} else {
 					any = true
 				}
@@ -66,8 +66,8 @@ func (m quorumHalf) followRemovals(ctx context.Context) error {
 
 // probeOfflineHosts makes the leader contact hosts that send it no heartbeats. Either they or
 // this leader may have missed a restore.
-func (m quorumHalf) askUnheard(ctx context.Context) {
-	for ok := true; ok; ok = sleep.For(ctx, silentEvery) {
+func (m quorumHalf) probeOfflineHosts(ctx context.Context) {
+	for ok := true; ok; ok = sleep.For(ctx, unreachablePollInterval) {
 		m.trustExchange.swapTrustWithSome(ctx, slices.DeleteFunc(m.addressBook.others(), func(id fleet.NodeID) bool { return m.n.Live(m.n.Heard(id)) }))
 	}
 }
@@ -75,34 +75,34 @@ func (m quorumHalf) askUnheard(ctx context.Context) {
 // pushTrust makes the leader send each new trust.json to all hosts immediately. It retries for
 // former voters, identified by their retired issuing keys, because they no longer follow its
 // Raft log.
-func (m quorumHalf) tellFormer(ctx context.Context) {
-	told := map[fleet.NodeID]*identity.Trust{}
+func (m quorumHalf) pushTrust(ctx context.Context) {
+	delivered := map[fleet.NodeID]*identity.Trust{}
 	var last *identity.Trust
 	for {
 		changed := m.trustStore.TrustChanged()
 		trust := m.n.trust.Load()
 		if last != nil && trust != last {
-			m.tellAll(ctx)
+			m.broadcastTrust(ctx)
 		}
 		last = trust
 		var wg sync.WaitGroup
 		var mu sync.Mutex // guards delivered
-		asking, cancel := context.WithTimeout(ctx, tellTime)
+		callCtx, cancel := context.WithTimeout(ctx, trustExchangeTimeout)
 		for _, i := range trust.Issuers {
 			id := i.Node
 			mu.Lock()
-			knows := told[id] == trust
+			upToDate := delivered[id] == trust
 			mu.Unlock()
-			if i.Until == 0 || knows || trust.HasVoter(id) {
+			if i.Until == 0 || upToDate || trust.HasVoter(id) {
 				continue
 			}
 			wg.Go(func() {
-				if m.trustExchange.exchangeTrust(asking, m.rpc, rpc.Agent(id)) != nil && !m.trustExchange.swapTrust(asking, id) {
+				if m.trustExchange.exchangeTrust(callCtx, m.rpc, rpc.Agent(id)) != nil && !m.trustExchange.swapTrust(callCtx, id) {
 					return // retry in the next round
 				}
 				mu.Lock()
 				defer mu.Unlock()
-				told[id] = trust
+				delivered[id] = trust
 			})
 		}
 		wg.Wait()
@@ -111,7 +111,7 @@ func (m quorumHalf) tellFormer(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-time.After(tellEvery):
+		case <-time.After(trustPushInterval):
 		}
 	}
 }
@@ -119,19 +119,19 @@ func (m quorumHalf) tellFormer(ctx context.Context) {
 // probeOfflineVoters makes the leader ask unresponsive voters, at their join endpoints,
 // whether the fleet was recovered without it. After a partition of weeks, neither side accepts
 // the other's certificates, so nothing else would stop the older of the two quorums.
-func (m quorumHalf) askSilent(ctx context.Context) {
-	for sleep.For(ctx, silentEvery) {
+func (m quorumHalf) probeOfflineVoters(ctx context.Context) {
+	for sleep.For(ctx, unreachablePollInterval) {
 		var wg sync.WaitGroup
 		for _, id := range m.OtherVoters() {
 			wg.Go(func() {
-				asking, cancel := context.WithTimeout(ctx, 2*tellTime)
+				callCtx, cancel := context.WithTimeout(ctx, 2*trustExchangeTimeout)
 				defer cancel()
 				for _, role := range []fleet.Role{fleet.RoleQuorum, fleet.RoleAgent} {
-					if m.trustExchange.exchangeTrust(asking, m.rpc, rpc.Target{Node: id, Role: role}) == nil {
+					if m.trustExchange.exchangeTrust(callCtx, m.rpc, rpc.Target{Node: id, Role: role}) == nil {
 						return
 					}
 				}
-				if _, _, err := m.trustExchange.askDoor(asking, id); err != nil {
+				if _, _, err := m.trustExchange.checkEnrollment(callCtx, id); err != nil {
 					m.n.log.Debug("unreachable voter does not respond at its join endpoint either", "peer", id, "err", err)
 				}
 			})
@@ -144,10 +144,10 @@ func (m quorumHalf) askSilent(ctx context.Context) {
 // they switch to the new voters before their next heartbeat. A leader also calls it before
 // leaving the quorum, because hosts may know no other voter. Hosts that miss it catch up
 // through heartbeats and seekTrust.
-func (m quorumHalf) tellAll(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, tellTime)
+func (m quorumHalf) broadcastTrust(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, trustExchangeTimeout)
 	defer cancel()
-	slots := make(chan struct{}, tellAtOnce)
+	slots := make(chan struct{}, trustPushConcurrency)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	heard, trust := m.n.seen.All(), m.n.trust.Load()
@@ -178,7 +178,7 @@ func (m quorumHalf) followTrust(ctx context.Context) error {
 			}
 			// The host may have learned of a new epoch while its quorum services were not running.
 			if held := m.n.Trust(); (held.Epoch > t.Epoch || held.Rivals(t)) && !m.n.Votes() {
-				m.seat.endMember(m.member, fencedText(held))
+				m.quorumRole.endMember(m.member, fencedText(held))
 			}
 		}
 		select {

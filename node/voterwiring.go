@@ -42,7 +42,7 @@ func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
 			return fleet.VoterMark{}
 		},
 		Timing: m.raftTiming(), Memory: m.cfg.Memory, Bootstrap: m.cfg.Memory && genesis != nil,
-		Fatal: m.life.Fatal, Logger: logging.Calm(m.Log("quorum"), func() bool { return m.life.Stopping() || m.abandon.Load() }),
+		Fatal: m.life.Fatal, Logger: logging.QuietOnShutdown(m.Log("quorum"), func() bool { return m.life.Stopping() || m.abandon.Load() }),
 	})
 }
 
@@ -50,7 +50,7 @@ func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
 func (m quorumHalf) buildControl() {
 	m.control = control.New(control.Config{
 		Self: m.info.Node, Quorum: m.quorum, FSM: m.fsm, RPC: m.rpc, Presence: m.presence, Blobs: m.blobs,
-		Expires: m.expires, Clock: m.checks.MayStamp, Probe: m.probeHost, Level: m.level, At: m.cfg.At, Farewell: m.tellAll,
+		Expires: m.expires, Clock: m.checks.MayStamp, Probe: m.probeHost, Level: m.level, At: m.cfg.At, Farewell: m.broadcastTrust,
 		Spread: func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 			return copies.Send(ctx, m.rpc, m.blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
 		},
@@ -69,7 +69,7 @@ func (m quorumHalf) buildControl() {
 
 // buildFeatures builds the parts that the API or other parts refer to.
 func (m quorumHalf) buildFeatures() {
-	m.backups = backup.NewKeeper(backup.KeeperConfig{
+	m.backups = backup.NewScheduler(backup.SchedulerConfig{
 		Self: m.info.Node, Fleet: m.info.Fleet, DataDir: m.dir.Path(), Store: m.fsm.Store, Trail: m.audit.Store,
 		// Use a consistent read, or a partitioned voter would back up stale state as current.
 		State: func(ctx context.Context, to io.Writer) error {
@@ -79,7 +79,7 @@ func (m quorumHalf) buildFeatures() {
 		Now: m.cfg.Now, Others: m.OtherVoters, RPC: m.rpc, Logger: m.Log("backups"),
 	})
 	m.disk.Part("audit trail", m.audit.Used)
-	m.ways, m.recordings = rendezvous.NewWays(m), recordings.NewKeeper(m)
+	m.sessionRoutes, m.recordings = rendezvous.NewReverseDialer(m), recordings.NewStore(m)
 	m.disk.Part("recordings", m.recordings.Used)
 	m.disk.Part("session summaries", m.recordings.IndexUsed)
 	m.notifier = notifier.New(m, notifier.Config{
@@ -94,8 +94,8 @@ func (m quorumHalf) buildFeatures() {
 func (m quorumHalf) buildServers() {
 	signOn := &signon.Service{Host: m, OpenSecret: m.keyring.Open, Commit: m.control.Login}
 	m.api = api.NewServer(api.Config{
-		OpenSecret: m.keyring.Open, Reach: m.ways.Reach, Recording: m.recordings.Read, Sessions: m.recordings.List,
-		Control: m.control, Self: m.info.Node, Version: m.cfg.Version, Warnings: m.warnings, Backups: m.backups.OfVoters, Facts: m.facts,
+		OpenSecret: m.keyring.Open, Reach: m.sessionRoutes.Reach, Recording: m.recordings.Read, Sessions: m.recordings.List,
+		Control: m.control, Self: m.info.Node, Version: m.cfg.Version, Warnings: m.warnings, Backups: m.backups.VoterStatuses, Facts: m.facts,
 		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
 			return m.puller.Pull(ctx, node, true)
 		},
@@ -107,9 +107,9 @@ func (m quorumHalf) buildServers() {
 		Trail:    m.audit.Store, Notes: m.audit.Notes, CheckAudit: m.checkAudit, TestSink: m.notifier.Test, SignOn: signOn,
 		RPC: m.rpc, AskFrom: m.cfg.AskFrom, Lost: m.LostAfter(), Now: m.cfg.Now, FleetTime: m.Stamp, Logger: m.Log("api"),
 	})
-	m.answers = rpc.NewServer(m.Log("rpc"), rpc.Methods, peerOf)
+	m.rpcHandlers = rpc.NewServer(m.Log("rpc"), rpc.Methods, peerOf)
 	m.parts = m.quorumParts()
-	m.answer(m.answers)
-	signOn.Answer(m.answers)
-	answer(m.answers, m.parts)
+	m.registerRPC(m.rpcHandlers)
+	signOn.Answer(m.rpcHandlers)
+	registerHandlers(m.rpcHandlers, m.parts)
 }

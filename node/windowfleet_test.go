@@ -17,16 +17,16 @@ import (
 // windowFleet is a simulation with maintenance windows. Simulating an idle hour is expensive,
 // so tests set all clocks forward to shortly before each run.
 type windowFleet struct {
-	*bubble
+	*simulation
 	midnight time.Time
 }
 
 const hourly = "cron(0 * * * ? *)"
 
-func withWindows(t *testing.T, voters, agents int, o bubbleOptions, test func(f *windowFleet)) {
+func withWindows(t *testing.T, voters, agents int, o simulationOptions, test func(f *windowFleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		f := &windowFleet{newBubbleOf(t, voters, agents, o), time.Now().Truncate(24 * time.Hour)}
+		f := &windowFleet{newSimulationWith(t, voters, agents, o), time.Now().Truncate(24 * time.Hour)}
 		defer f.stopAll()
 		test(f)
 	})
@@ -65,7 +65,7 @@ func (f *windowFleet) now() time.Time { return f.clock(operators)() }
 
 func (f *windowFleet) hour(n int) time.Time { return f.midnight.Add(time.Duration(n) * time.Hour) }
 
-func (f *windowFleet) jumpTo(t time.Time) { f.setOn(t.Sub(f.now())) }
+func (f *windowFleet) jumpTo(t time.Time) { f.advanceClocks(t.Sub(f.now())) }
 
 func (f *windowFleet) sleepUntil(t time.Time) { time.Sleep(t.Sub(f.now())) }
 

@@ -18,13 +18,13 @@ func (f *windowFleet) isolateAt(point failpoint.Point, n int32) string {
 	f.t.Helper()
 	var count atomic.Int32
 	struck := make(chan string, 1)
-	f.onStrike(func(name string, p failpoint.Point, id fleet.CommandID) {
+	f.onFailpoint(func(name string, p failpoint.Point, id fleet.CommandID) {
 		if p == point && id == "" && count.Add(1) == n {
 			f.net.Isolate(f.hosts[name])
 			struck <- name
 		}
 	})
-	defer f.onStrike(nil)
+	defer f.onFailpoint(nil)
 	select {
 	case name := <-struck:
 		return name
@@ -83,7 +83,7 @@ func TestWindowsThroughANight(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
 	r := seeded(t)
-	withWindows(t, 3, 2, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 2, simulationOptions{}, func(f *windowFleet) {
 		t, windows := f.t, []string{"canary", "paced"}
 		f.put("canary", hourlyWindow(fleet.WindowTask{Name: "only", Canary: 1}))
 		f.put("paced", hourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "3"}, fleet.WindowTask{Name: "second"}))

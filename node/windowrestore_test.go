@@ -78,7 +78,7 @@ func TestWindowsAfterRestore(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"before a run", "during a run"} {
 		t.Run(when, func(t *testing.T) {
-			withWindows(t, 1, 3, bubbleOptions{}, func(f *windowFleet) {
+			withWindows(t, 1, 3, simulationOptions{}, func(f *windowFleet) {
 				t := f.t
 				f.put("removed", hourlyWindow(fleet.WindowTask{Name: "only"}))
 				var started fleet.SignalExecutionResult
@@ -157,8 +157,8 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 func TestVotersChangeDuringARun(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withWindows(t, 1, 3, bubbleOptions{}, func(f *windowFleet) {
-		f.long(10 * time.Second)
+	withWindows(t, 1, 3, simulationOptions{}, func(f *windowFleet) {
+		f.setRunTime(10 * time.Second)
 		f.put("w", hourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "2"}, fleet.WindowTask{Name: "second"}))
 		during := func(plan func(*client.Client, string) *fleet.ChangeQuorumRequest) string {
 			var started fleet.SignalExecutionResult
@@ -204,7 +204,7 @@ func TestVotersChangeDuringARun(t *testing.T) {
 func TestRefusedTicketIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	waits := &lineCounter{text: "command delivery delayed"}
-	o := bubbleOptions{config: func(_ string, c *Config) { c.Logger = slog.New(slog.NewTextHandler(waits, nil)) }}
+	o := simulationOptions{config: func(_ string, c *Config) { c.Logger = slog.New(slog.NewTextHandler(waits, nil)) }}
 	withWindows(t, 1, 1, o, func(f *windowFleet) {
 		w := hourlyWindow(fleet.WindowTask{Name: "only", DeliverWithin: "1m", MaxConcurrency: fleet.Unlimited, MaxErrors: fleet.Unlimited})
 		w.Tasks[0].Script, w.Tasks[0].Patch = "", fleet.PatchInstall
@@ -224,7 +224,7 @@ func TestRefusedTicketIsLoggedOnce(t *testing.T) {
 		if n := waits.n.Load(); n != 1 {
 			f.t.Errorf("the refusal was logged %d times, want once", n)
 		}
-		if met := f.met(command, "n2"); len(met) > 0 {
+		if met := f.reached(command, "n2"); len(met) > 0 {
 			f.t.Errorf("the host received the command: %v", met)
 		}
 	})

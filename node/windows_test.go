@@ -18,11 +18,11 @@ import (
 
 func TestWindowStopAndCutoff(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 1, 3, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 1, 3, simulationOptions{}, func(f *windowFleet) {
 		w := hourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "1"}, fleet.WindowTask{Name: "second"})
 		w.Duration, w.Cutoff = "1m", "45s"
 		f.put("w", w)
-		f.long(10 * time.Second)
+		f.setRunTime(10 * time.Second)
 
 		var started fleet.SignalExecutionResult
 		f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "w"}, &started)
@@ -46,7 +46,7 @@ func TestWindowStopAndCutoff(t *testing.T) {
 
 func TestWindowWithOfflineHost(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 1, 2, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 1, 2, simulationOptions{}, func(f *windowFleet) {
 		t := f.t
 		f.put("skip", hourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "1"}, fleet.WindowTask{Name: "second"}))
 		nobody := hourlyWindow(fleet.WindowTask{Name: "only"}) // its command has ended when it is created
@@ -98,7 +98,7 @@ func TestWindowWithOfflineHost(t *testing.T) {
 func TestWindowAfterASilence(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withWindows(t, 3, 2, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 2, simulationOptions{}, func(f *windowFleet) {
 		f.put("w", hourlyWindow(fleet.WindowTask{Name: "only"}))
 
 		f.t.Log("all hosts restart, the voters first")
@@ -134,7 +134,7 @@ func TestWindowAfterASilence(t *testing.T) {
 
 func TestWindowWithLeaderClockAhead(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 0, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
 		t := f.t
 		short := hourlyWindow(fleet.WindowTask{Name: "only"})
 		short.Duration, short.Cutoff = "1m", "30s"
@@ -183,7 +183,7 @@ func TestWindowWithLeaderClockAhead(t *testing.T) {
 
 func TestWindowCannotRun(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 1, 0, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 1, 0, simulationOptions{}, func(f *windowFleet) {
 		parameter := client.Change{DefineItem: fleet.DefineItem{Name: "/script", Attributes: map[string]string{"Type": "String"}}, Content: []byte("true")}
 		f.define("Parameter", parameter)
 		f.define("Document", client.Change{DefineItem: fleet.DefineItem{Name: "tidy"}, Content: []byte(
@@ -209,7 +209,7 @@ func TestWindowCannotRun(t *testing.T) {
 func TestIdleWindowsAddNoLogEntries(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
-	withWindows(t, 3, 0, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
 		fsm := f.nodes[f.awaitLeader("")].member.Load().fsm
 		addedInAMinute := func() uint64 {
 			before := fsm.Applied()

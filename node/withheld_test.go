@@ -17,7 +17,7 @@ import (
 // voters must deliver it.
 func TestLeaderWithholdsCancel(t *testing.T) {
 	t.Parallel()
-	inBubble(t, 3, 3, func(t *testing.T, b *bubble, c *client.Client) {
+	inSimulation(t, 3, 3, func(t *testing.T, b *simulation, c *client.Client) {
 		leader := b.awaitLeader("")
 		evil := "n1"
 		if leader == evil {
@@ -44,7 +44,7 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 		if err := b.cancel(c, id); err != nil {
 			t.Fatal(err)
 		}
-		counts := b.judge(id)
+		counts := b.checkInvariants(id)
 		if took := time.Since(begin); counts[fleet.Cancelled] != 6 || took > 30*time.Second {
 			t.Errorf("after %s: %v", took, counts)
 		}

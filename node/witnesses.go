@@ -83,7 +83,7 @@ func (p *linkProbe) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Emp
 			return nil, err
 		}
 	}
-	addr := p.decided(peer.Node)
+	addr := p.registeredAddress(peer.Node)
 	if addr == "" {
 		return nil, fleet.Errorf(fleet.Unavailable, "no registered address for %s", peer.Node)
 	}

@@ -27,7 +27,7 @@ func createActivation(s *step, e *entry.CreateActivation, op *fleet.Operator) (s
 		return "", fleet.Errorf(fleet.Conflict, "activation ID %s was already used", a.ID)
 	}
 	s.PutActivation(a)
-	s.keep(entry.KindCreateActivation, e.ID, &e.Authority)
+	s.storeRequest(entry.KindCreateActivation, e.ID, &e.Authority)
 	return e.ID, nil
 }
 

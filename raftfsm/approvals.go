@@ -126,7 +126,7 @@ func (s *step) answerExecution(req *entry.SignalV1, e *entry.Signal, by *fleet.O
 			return err
 		}
 	}
-	s.keep(entry.KindSignal, object, &e.Authority)
+	s.storeRequest(entry.KindSignal, object, &e.Authority)
 	answered := *row
 	answered.Stamp = s.stamp
 	s.PutExecution(&answered) // wakes the scheduler

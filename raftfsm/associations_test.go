@@ -164,7 +164,7 @@ func TestRolloutSignedBeforeAChangeIsRejected(t *testing.T) {
 	}
 }
 
-func TestWhoPutsAndRunsAnAssociation(t *testing.T) {
+func TestAssociationPermissions(t *testing.T) {
 	w := teams(t)
 	w.grant("owner", rule("role=web", policy.SendCommand), fleet.AccessRule{Operations: []string{policy.DefineAssociation}, Prefixes: []string{"web-"}})
 	w.grant("editor", fleet.AccessRule{Operations: []string{policy.DefineAssociation}})

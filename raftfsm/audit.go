@@ -27,7 +27,7 @@ type Trail interface {
 }
 
 // SetTrail sets the destination of audit lines. It must be called before the first entry is applied.
-func (f *FSM) KeepTrail(t Trail) { f.trail = t }
+func (f *FSM) SetTrail(t Trail) { f.trail = t }
 
 // audit chains the lines of an accepted entry to the trail.
 func (s *step) audit(body entry.Body, answer any, trail Trail) {
@@ -226,7 +226,7 @@ func auditRows(v state.View, emit func(table string, row any) error) error {
 func (r *restorer) loadAudit(row *state.Audit) error {
 	switch {
 	case r.step.Audit().Seq != 0:
-		return errTwice
+		return errDuplicateRow
 	case row.Seq == 0:
 		return errors.New("the snapshot has an audit trail that has not started")
 	}

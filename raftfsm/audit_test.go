@@ -36,7 +36,7 @@ func (m *memoryTrail) take(tb testing.TB) []fleet.AuditRecord {
 
 func (w *world) keepTrail() *memoryTrail {
 	trail := new(memoryTrail)
-	w.fsm.KeepTrail(trail)
+	w.fsm.SetTrail(trail)
 	return trail
 }
 
@@ -121,7 +121,7 @@ func TestAuditGolden(t *testing.T) {
 	testcheck.Golden(t, "audit.jsonl", text)
 }
 
-func TestRefusalsAndTrialsWriteNoLine(t *testing.T) {
+func TestRejectionsAndDryRunsWriteNoLine(t *testing.T) {
 	w, trail := auditedWorld(t)
 	w.refused(w.as("nobody", w.send(1, nil)), fleet.Unauthenticated)
 	w.refused(w.remove(9), fleet.NotFound)
@@ -264,7 +264,7 @@ func TestTrailIsDeterministic(t *testing.T) {
 				f, err = restore(snapshotOf(t, f))
 				testcheck.NoError(t, err)
 			}
-			f.KeepTrail(replayed)
+			f.SetTrail(replayed)
 			f.Apply(&raft.Log{Index: uint64(i + 1), Type: raft.LogCommand, Data: b})
 		}
 		if !slices.EqualFunc(trail.lines, replayed.lines, bytes.Equal) || f.Hash() != l.fsm.Hash() {

@@ -56,14 +56,14 @@ func (s *step) isSession(c *fleet.Command) bool {
 
 // commandActivity returns the fields common to all audit lines about a command, so that each
 // line is self-contained.
-func aboutCommand(c *fleet.Command, action string) fleet.Activity {
+func commandActivity(c *fleet.Command, action string) fleet.Activity {
 	d := make(detail, 14) // callers add more
 	d["Document"], d["Requested"], d["Execution"], d["RunAs"] = c.DocumentName, auditTime(c.Created), c.Execution, c.RunAs
 	return fleet.Activity{Kind: fleet.AuditEvent, Action: action, Operator: c.Operator, Target: string(c.ID), Detail: d}
 }
 
 func (s *step) describeCommand(c *fleet.Command, asked fleet.Activity) {
-	a := aboutCommand(c, entry.KindSendCommand.Operation())
+	a := commandActivity(c, entry.KindSendCommand.Operation())
 	a.Kind, a.Outcome, a.Parent, a.Address = fleet.AuditChange, fleet.OutcomeSuccess, asked.Parent, asked.Address
 	if s.isSession(c) {
 		a.Kind, a.Action = fleet.AuditSession, fleet.ActionStartSession
@@ -143,7 +143,7 @@ func (s *step) describeResults(shard *state.Shard) {
 	}
 	for _, r := range order {
 		for some := range slices.Chunk(hosts[r], entry.MaxLineHosts) {
-			a := aboutCommand(c, fleet.ActionHostResult)
+			a := commandActivity(c, fleet.ActionHostResult)
 			a.Outcome, a.Hosts = r.state.Status(), AuditHosts(s.View, some...)
 			a.Detail["StatusDetails"], a.Detail["ExitCode"], a.Detail["Reason"] = r.state.Details(), fmt.Sprint(r.code), r.reason
 			s.record(a)
@@ -153,7 +153,7 @@ func (s *step) describeResults(shard *state.Shard) {
 
 // describeEnd records that a command finished, listing the hosts on which it did not succeed.
 func (s *step) describeEnd(c *fleet.Command) {
-	a := aboutCommand(c, fleet.ActionEndCommand)
+	a := commandActivity(c, fleet.ActionEndCommand)
 	a.Outcome, a.Detail["StatusDetails"] = c.Status()
 	if s.isSession(c) {
 		a.Kind, a.Action, a.Hosts = fleet.AuditSession, fleet.ActionEndSession, AuditHosts(s.View, c.Targets...)
@@ -196,21 +196,21 @@ func (s *step) describeExecution(change state.Change[state.Execution]) {
 		}
 		return a
 	}
-	whole := func() {
+	recordExecution := func() {
 		status := e.Status
 		if status == fleet.ExecutionPending && e.Role != "" {
 			status = fleet.ExecutionWaiting
 		}
 		a := about(fleet.ActionExecution, status, e.Reason, e.Hosts.Counts)
 		a.Detail["Due"], a.Detail["Started"] = auditTime(e.Due), auditTime(e.Started)
-		unwell := slices.Concat(e.Hosts.Failed, e.Hosts.Offline) // readers can split the two lists by their counts
-		a.Hosts = AuditHosts(s.View, unwell[:min(len(unwell), entry.MaxLineHosts)]...)
+		unsuccessful := slices.Concat(e.Hosts.Failed, e.Hosts.Offline) // readers can split the two lists by their counts
+		a.Hosts = AuditHosts(s.View, unsuccessful[:min(len(unsuccessful), entry.MaxLineHosts)]...)
 		s.record(a)
 	}
 	// Two approvals can follow each other in one record.
 	waits := e.Status == fleet.ExecutionWaiting && len(e.Steps) > len(before.Steps)
 	if e.Status != before.Status && e.Open() && !waits {
-		whole()
+		recordExecution()
 	}
 	for i, step := range e.Steps {
 		if i < len(before.Steps) && before.Steps[i].Status == step.Status {
@@ -227,7 +227,7 @@ func (s *step) describeExecution(change state.Change[state.Execution]) {
 		s.record(a)
 	}
 	if e.Status != before.Status && !e.Open() || waits {
-		whole()
+		recordExecution()
 	}
 }
 

@@ -47,9 +47,9 @@ func authorizeSince(v state.View, oldest *identity.Trust, operation string, stam
 
 // Feature levels at which existing entry kinds gained new behavior.
 const (
-	ownCancels = 4 // SendCommand also permits canceling one's own commands
-	visits     = 4 // session permissions allow the commands that open sessions
-	repeatable = 4 // repeating an operator change or removal is not an error
+	ownCancelLevel          = 4 // SendCommand also permits canceling one's own commands
+	sessionLevel            = 4 // session permissions allow the commands that open sessions
+	idempotentOperatorLevel = 4 // repeating an operator change or removal is not an error
 )
 
 // authorize implements Authorize, given an operator lookup function and the feature level to apply.
@@ -111,11 +111,11 @@ func may(op *fleet.Operator, operation string, level uint32, request []byte) boo
 		p := policy.Of(op)
 		ofCommands := operation == policy.SendCommand || operation == policy.CancelCommand
 		return p.Has(operation) || ofCommands && (p.Has(policy.SendCommand) || p.Has(policy.StartSession))
-	case operation == entry.KindCancelCommand.Operation() && level >= ownCancels:
+	case operation == entry.KindCancelCommand.Operation() && level >= ownCancelLevel:
 		_, without = lacks(op, []string{entry.KindSendCommand.Operation()})
-		return !without || slices.ContainsFunc(op.May, entry.OfSession)
-	case operation == entry.KindSendCommand.Operation() && level >= visits:
-		return mayVisit(op, request)
+		return !without || slices.ContainsFunc(op.May, entry.IsSessionPermission)
+	case operation == entry.KindSendCommand.Operation() && level >= sessionLevel:
+		return mayOpenSession(op, request)
 	}
 	return false
 }
@@ -162,7 +162,7 @@ func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err 
 			// A unique stamp orders the change relative to every stored request.
 			stamp = max(stamp, s.LastStamp()+1)
 		}
-		s.at(stamp)
+		s.setTime(stamp)
 		p, op, err := Authorize(s.View, operation, s.stamp, a.Request, a.Proof)
 		if err != nil {
 			return nil, err
@@ -191,7 +191,7 @@ func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err 
 }
 
 // storeRequest stores the signed request for an object.
-func (s *step) keep(kind entry.Kind, object string, a *entry.Authority) {
+func (s *step) storeRequest(kind entry.Kind, object string, a *entry.Authority) {
 	s.PutRequest(&state.Request{Kind: kind, Object: object, Stamp: s.stamp, Request: a.Request, Proof: a.Proof})
 }
 

@@ -14,8 +14,8 @@ const opCreateBackup = "CreateBackup"
 // mayBackUp requires CreateBackup as well as the permission to schedule, because a schedule
 // discloses all committed state to its recipients.
 func mayBackUp(op *fleet.Operator) error {
-	if word, ok := lacks(op, []string{entry.KindScheduleBackup.Operation(), opCreateBackup}); ok {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s, which scheduled backups require", op.Name, word)
+	if missing, ok := lacks(op, []string{entry.KindScheduleBackup.Operation(), opCreateBackup}); ok {
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s, which scheduled backups require", op.Name, missing)
 	}
 	return nil
 }
@@ -52,7 +52,7 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 			WithHint("remove one with: fleet backup schedule rm NAME")
 	}
 	s.PutBackupSchedule(newSchedule(req, op.Name, s.stamp))
-	s.keep(entry.KindScheduleBackup, req.Name, &e.Authority)
+	s.storeRequest(entry.KindScheduleBackup, req.Name, &e.Authority)
 	return req.Name, nil
 }
 
@@ -95,7 +95,7 @@ func StillMayBackUp(v state.View, row *fleet.BackupSchedule) error {
 // loadSchedule verifies a snapshot's backup schedule by rebuilding it from its signed request.
 func (r *restorer) loadSchedule(row *fleet.BackupSchedule) error {
 	if r.step.BackupSchedule(row.Name) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	ev, op, err := r.signedBy(entry.KindScheduleBackup, string(row.Name))
 	if err != nil {

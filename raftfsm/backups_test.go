@@ -70,7 +70,7 @@ func TestForgedSchedules(t *testing.T) {
 }
 
 // Scheduling also requires CreateBackup, because backups disclose all state.
-func TestScheduleNeedsBothRights(t *testing.T) {
+func TestScheduleNeedsBothPermissions(t *testing.T) {
 	w := newWorld(t)
 	w.must(w.appoint("bob", 2, "ScheduleBackup"))
 	w.must(w.appoint("eve", 3, "ScheduleBackup", "CreateBackup"))

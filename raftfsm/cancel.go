@@ -46,7 +46,7 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 		return row
 	}) {
 		// Store only cancels that had an effect, so that there is at most one per target.
-		s.keep(entry.KindCancelCommand, cancelObject(c.ID, e.Proof), &e.Authority)
+		s.storeRequest(entry.KindCancelCommand, cancelObject(c.ID, e.Proof), &e.Authority)
 	}
 	return string(c.ID), nil
 }

@@ -25,7 +25,7 @@ func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, err
 	}
 	s.PutContent(e.Document)
 	s.PutCommand(c)
-	s.keep(entry.KindSendCommand, e.ID, &e.Authority)
+	s.storeRequest(entry.KindSendCommand, e.ID, &e.Authority)
 	return e.ID, nil
 }
 
@@ -119,7 +119,7 @@ func (s *step) command(id fleet.CommandID, attempt uint32) (*fleet.Command, erro
 // mint advances a command's mint, which authorizes voters to sign new tickets for targets that
 // have not been reached.
 func mint(s *step, e *entry.Mint) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
 	if err != nil {
 		return nil, err
@@ -147,7 +147,7 @@ func mint(s *step, e *entry.Mint) (any, error) {
 // results applies the results that hosts reported. Final rows never change: a late result is
 // ignored, and the current row is returned so that the sender stops retrying.
 func results(s *step, e *entry.Results) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
 	if err != nil {
 		return nil, err
@@ -160,7 +160,7 @@ func results(s *step, e *entry.Results) (any, error) {
 	}
 	rows := slices.Clone(s.Shard(c.ID, e.Shard()))
 	changed := s.changing(c)
-	standing := make([]fleet.Invocation, 0, len(e.Rows))
+	current := make([]fleet.Invocation, 0, len(e.Rows))
 	for _, r := range e.Rows {
 		row := &rows[r.Index%fleet.ShardSize]
 		switch {
@@ -174,11 +174,11 @@ func results(s *step, e *entry.Results) (any, error) {
 			r.State = c.Hear(row.State, r.State) // preserves a pending cancel
 			changed.move(row, r)
 		}
-		standing = append(standing, *row)
+		current = append(current, *row)
 	}
 	changed.put(e.Shard(), rows)
 	changed.finish()
-	return standing, nil
+	return current, nil
 }
 
 // Reasons for invocations that the state machine finishes without a result from the host.
@@ -197,7 +197,7 @@ const (
 
 // unresponsive reports whether a released target timed out without reporting a result. The
 // command itself may have taken the host down.
-func silent(row *fleet.Invocation) bool {
+func unresponsive(row *fleet.Invocation) bool {
 	return row.Released != 0 && row.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(row.Reason)
 }
 
@@ -207,7 +207,7 @@ func silent(row *fleet.Invocation) bool {
 // because a host that accepted the command and then went offline may have run it to
 // completion.
 func expire(s *step, e *entry.Expire) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
 	if err != nil {
 		return nil, err
@@ -217,9 +217,9 @@ func expire(s *step, e *entry.Expire) (any, error) {
 	if !c.Open() || !undelivered {
 		return c, nil
 	}
-	said := make(map[uint32]string, len(e.Said))
+	refusals := make(map[uint32]string, len(e.Said))
 	for _, answer := range e.Said {
-		said[answer.Index] = answer.Text
+		refusals[answer.Index] = answer.Text
 	}
 	changed := s.changing(c)
 	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
@@ -230,7 +230,7 @@ func expire(s *step, e *entry.Expire) (any, error) {
 			switch {
 			case row.State == fleet.Pending && undelivered:
 				end.Reason = reasonNotDelivered
-				if text := said[row.Index]; text != "" {
+				if text := refusals[row.Index]; text != "" {
 					end.Reason = reasonNotTaken + text
 				}
 			case row.State == fleet.CancelPending && undelivered:
@@ -238,7 +238,7 @@ func expire(s *step, e *entry.Expire) (any, error) {
 				end.State, end.Reason = fleet.Cancelled, reasonCancelled
 			case row.State == fleet.Staged && passed(c.NotAfter):
 				end.Reason = reasonNoTurn
-			case row.State.Holds() && passed(overBy(c, row)):
+			case row.State.Holds() && passed(finishDeadline(c, row)):
 				// A cancel may not have arrived in time, so report a timeout, not Cancelled.
 				switch {
 				case row.Released == 0:
@@ -299,7 +299,7 @@ func (ch *change) move(row *fleet.Invocation, next fleet.Invocation) {
 	if row.State.Final() {
 		row.Decided = ch.s.index
 	}
-	if silent(row) {
+	if unresponsive(row) {
 		ch.command.Silent++
 	}
 	ch.moved++

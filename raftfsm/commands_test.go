@@ -62,7 +62,7 @@ func TestSendCommand(t *testing.T) {
 	}
 }
 
-func TestSendCommandToNobody(t *testing.T) {
+func TestSendCommandWithNoMatchingHosts(t *testing.T) {
 	w := newWorld(t)
 	c := w.must(w.send(1, func(r *entry.SendCommandV1) {
 		r.Targets = []fleet.Target{{Key: "tag:role", Values: []string{"web"}}}
@@ -181,7 +181,7 @@ func TestMint(t *testing.T) {
 }
 
 // A host's last refusal becomes its row's reason, unless it accepted the command.
-func TestExpireSaid(t *testing.T) {
+func TestExpireRecordsRefusals(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
 	c := w.must(w.send(1, nil)).(*fleet.Command)

@@ -20,8 +20,8 @@ func (f *FSM) mark(m *marked) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.marked = m
-	close(f.remarked)
-	f.remarked = make(chan struct{})
+	close(f.markChanged)
+	f.markChanged = make(chan struct{})
 }
 
 // Marked returns the index of the last applied Marks entry, or 0 if there was none since
@@ -32,7 +32,7 @@ func (f *FSM) Marked() (index uint64, changed <-chan struct{}) {
 	if f.marked != nil {
 		index = f.marked.index
 	}
-	return index, f.remarked
+	return index, f.markChanged
 }
 
 // HashAt returns this replica's Hash as of the Marks entry at index, or false if that is not

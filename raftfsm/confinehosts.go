@@ -28,12 +28,12 @@ func (c *confinement) rename(req *entry.RenameNodeV1) error {
 	if err := c.onHost(policy.Request{Operation: operation}, id); err != nil || c.past != nil {
 		return err
 	}
-	return c.takeName(operation, id, req.Name)
+	return c.checkName(operation, id, req.Name)
 }
 
 // checkName rejects a name already used by a host outside the principal's scope. Names need
 // not be unique, so the renamed host would receive commands meant for the other.
-func (c *confinement) takeName(operation string, id fleet.NodeID, name string) error {
+func (c *confinement) checkName(operation string, id fleet.NodeID, name string) error {
 	for _, n := range c.Nodes() {
 		if n.ID != id && (strings.EqualFold(n.Name, name) || string(n.ID) == name) && c.onHost(policy.Request{Operation: operation}, n.ID) != nil {
 			return policy.Denied("operator %q may not name a host %s: a host outside their roles has that name", c.by.Name, name)
@@ -98,5 +98,5 @@ func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
 	if err := c.check(operation, row.Request); err != nil || a.Replaces != "" || c.may.Unlimited(operation) {
 		return err
 	}
-	return c.takeName(operation, n.ID, n.Name)
+	return c.checkName(operation, n.ID, n.Name)
 }

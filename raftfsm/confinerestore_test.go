@@ -31,7 +31,7 @@ func restoreInto(f *FSM, snapshot []byte) error {
 func (w *world) tamper(change func(*step)) {
 	w.index++
 	s := &step{Txn: w.fsm.Store().Write(), fleet: fleetID, index: w.index}
-	s.at(w.now)
+	s.setTime(w.now)
 	change(s)
 	s.SetStamp(s.stamp)
 	s.Commit()
@@ -197,7 +197,7 @@ func TestForgedParameterValue(t *testing.T) {
 		testcheck.NoError(t, err)
 		s.PutContent(e.Document)
 		s.PutCommand(c)
-		s.keep(entry.KindSendCommand, e.ID, &e.Authority)
+		s.storeRequest(entry.KindSendCommand, e.ID, &e.Authority)
 	})
 	_, err := restore(snapshotOf(t, w.fsm))
 	testcheck.Error(t, err, fleet.Corrupt, "never had the value")

@@ -51,8 +51,8 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 		s.trackDelivery(d)
 		removes = removes && item.Remove
 	}
-	s.DropUnreferred(s.index)
-	s.PruneRemovals(s.stamp-int64(entry.KeptRemoval), pruned) // prune last, because an item's expected version may be a tombstone
+	s.DropUnreferenced(s.index)
+	s.PruneRemovals(s.stamp-int64(entry.KeptRemoval), pruneLimit) // prune last, because an item's expected version may be a tombstone
 	if n := s.DefinedBytes(); n > entry.MaxDefined && n > before && !removes {
 		return "", fleet.Errorf(fleet.TooLarge, "documents and parameters use %d MiB of the fleet's %d MiB limit", before>>20, entry.MaxDefined>>20).
 			WithHint(entry.DefinedRemedy)
@@ -196,7 +196,7 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 		return errNoGenesis
 	}
 	if r.step.DefineRequest(row.Index) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	if err := entry.CheckStamp(row.Stamp); err != nil {
 		return err
@@ -220,7 +220,7 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 		}
 		r.confineLater(by, p.Operation, &state.Request{Kind: entry.KindDefine, Object: fmt.Sprint(row.Index), Stamp: row.Stamp, Request: row.Request, Proof: row.Proof})
 	}
-	if err := r.once(proofID{p.Key, p.Nonce}, entryID(entry.KindDefine, row.Index)); err != nil {
+	if err := r.useProof(proofID{p.Key, p.Nonce}, entryID(entry.KindDefine, row.Index)); err != nil {
 		return err
 	}
 	if r.old.DefineRequest(row.Index) == nil && row.Stamp < r.old.LastStamp() {
@@ -241,7 +241,7 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 
 func (r *restorer) loadDefinedContent(row *bytesRow) error {
 	if r.step.DefinedContent(fleet.Sum(row.Bytes)) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	r.step.PutDefinedContent(row.Bytes)
 	return nil
@@ -251,7 +251,7 @@ func (r *restorer) loadDefinedContent(row *bytesRow) error {
 // detects omissions.
 func (r *restorer) loadDefinition(row *fleet.Definition) error {
 	if r.step.Definition(row.Type, row.Name) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	forged := fmt.Errorf("%s %s does not match its signed request", row.Type, row.Name)
 	if len(row.Versions) == 0 || !r.annotationsSigned(row) {
@@ -286,7 +286,7 @@ func (r *restorer) loadDefinition(row *fleet.Definition) error {
 
 // checkDefinitions rejects a snapshot that rolls back a definition.
 func (r *restorer) checkDefinitions() error {
-	if r.step.Unreferred() {
+	if r.step.HasUnreferenced() {
 		return errors.New("the snapshot has content or a request that no definition references")
 	}
 	return r.old.AllDefinitions(func(known *fleet.Definition, _ fleet.Digest) error {

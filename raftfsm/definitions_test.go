@@ -102,7 +102,7 @@ func TestDefine(t *testing.T) {
 	w.must(w.define("new", item("/x/b", 2, "new"))) // the tombstone's version is still the expected one
 	w.must(w.define("new", item("a", 0, "new")))
 	store := w.fsm.Store()
-	if n := len(store.AllDefinedContents()); n != 1 || len(store.DefineRequests()) != 3 || store.Unreferred() {
+	if n := len(store.AllDefinedContents()); n != 1 || len(store.DefineRequests()) != 3 || store.HasUnreferenced() {
 		t.Errorf("%d contents and %d requests are left; want 1 and 3", n, len(store.DefineRequests()))
 	}
 	bytes := len("new")

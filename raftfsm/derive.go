@@ -14,7 +14,7 @@ import (
 )
 
 func derive(s *step, e *entry.Derive) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	if err := s.requireWindows(); err != nil {
 		return nil, err
 	}

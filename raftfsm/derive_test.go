@@ -172,13 +172,13 @@ func TestCommandCannotTakeADerivedID(t *testing.T) {
 		testcheck.NoError(t, err)
 		s.PutContent(e.Document)
 		s.PutCommand(c)
-		s.keep(entry.KindSendCommand, e.ID, &e.Authority)
+		s.storeRequest(entry.KindSendCommand, e.ID, &e.Authority)
 	})
 	_, err := restore(snapshotOf(t, w.fsm))
 	testcheck.Error(t, err, fleet.Corrupt, "reserved")
 }
 
-func TestWhoStartsAndStopsARun(t *testing.T) {
+func TestRunStartAndStopPermissions(t *testing.T) {
 	w := teams(t)
 	w.grant("owner", rule("role=web", policy.SendCommand), fleet.AccessRule{Operations: []string{policy.DefineWindow}, Prefixes: []string{"web-"}})
 	w.grant("editor", fleet.AccessRule{Operations: []string{policy.DefineWindow}})

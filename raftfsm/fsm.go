@@ -72,18 +72,18 @@ type FSM struct {
 	store atomic.Pointer[state.Store]
 	trail Trail // nil if audit lines are not stored
 
-	mu       sync.Mutex    // guards the fields below
-	applied  uint64        // index of the last entry that was applied
-	advanced chan struct{} // closed and replaced when applied changes
-	marked   *marked       // nil before the first Marks entry, and after a restore
-	remarked chan struct{} // closed and replaced when marked changes
+	mu          sync.Mutex    // guards the fields below
+	applied     uint64        // index of the last entry that was applied
+	advanced    chan struct{} // closed and replaced when applied changes
+	marked      *marked       // nil before the first Marks entry, and after a restore
+	markChanged chan struct{} // closed and replaced when marked changes
 }
 
 var _ raft.FSM = (*FSM)(nil)
 
 // New returns an empty state machine for a fleet. Its first entry must be Genesis.
 func New(fleetID fleet.ID) *FSM {
-	f := &FSM{fleet: fleetID, advanced: make(chan struct{}), remarked: make(chan struct{})}
+	f := &FSM{fleet: fleetID, advanced: make(chan struct{}), markChanged: make(chan struct{})}
 	f.store.Store(state.New())
 	return f
 }
@@ -136,7 +136,7 @@ func (f *FSM) Apply(log *raft.Log) any {
 	if err != nil {
 		panic(fmt.Sprintf("log entry %d: %v; this voter stops rather than diverge from the others", log.Index, err))
 	}
-	answer := f.decide(f.Store(), log.Index, body, true)
+	answer := f.evaluate(f.Store(), log.Index, body, true)
 	if body.Kind() == entry.KindMarks && answer.Err == nil {
 		f.mark(&marked{index: log.Index, store: f.Store().Snapshot()})
 	}
@@ -147,10 +147,10 @@ func (f *FSM) Apply(log *raft.Log) any {
 // Try is a dry run: it returns what Apply would if body were the next entry. Proposers use it
 // to fail early, but only Apply's result is authoritative.
 func (f *FSM) Try(body entry.Body) Answer {
-	return f.decide(f.Store().Snapshot(), f.Applied()+1, body, false)
+	return f.evaluate(f.Store().Snapshot(), f.Applied()+1, body, false)
 }
 
-func (f *FSM) decide(store *state.Store, index uint64, body entry.Body, commit bool) Answer {
+func (f *FSM) evaluate(store *state.Store, index uint64, body entry.Body, commit bool) Answer {
 	txn := store.Write()
 	defer txn.Abort()
 	s := &step{Txn: txn, fleet: f.fleet, index: index}
@@ -254,12 +254,12 @@ func (s *step) run(body entry.Body) (any, error) {
 
 // pruneLimit is the most expired rows that one entry prunes from a table. It exceeds what an
 // entry can add, yet keeps Apply fast.
-const pruned = 1024
+const pruneLimit = 1024
 
 // setTime sets the step's time, and prunes expired nonces and leases. Time never runs
 // backward: an earlier stamp is raised to the last one.
-func (s *step) at(stamp int64) {
+func (s *step) setTime(stamp int64) {
 	s.stamp = max(stampOf(stamp), s.LastStamp())
-	s.PruneNonces(s.stamp, pruned)
+	s.PruneNonces(s.stamp, pruneLimit)
 	s.pruneLeases()
 }

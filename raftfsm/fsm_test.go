@@ -27,7 +27,7 @@ func TestHandlersAreComplete(t *testing.T) {
 	}
 }
 
-func TestApplyPanicsOnWhatItCannotRead(t *testing.T) {
+func TestApplyPanicsOnUndecodableEntry(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"nothing": nil, "version 2": {2, 1, 0x80}, "kind 99": {1, 99, 0x80}, "garbage": {1, 2, 0xc1},
 	} {
@@ -218,7 +218,7 @@ func TestForgedAuthority(t *testing.T) {
 	}
 }
 
-func TestMay(t *testing.T) {
+func TestOperatorPermissions(t *testing.T) {
 	for name, c := range map[string]struct {
 		may []string
 		ok  bool
@@ -241,7 +241,7 @@ func TestMay(t *testing.T) {
 	}
 }
 
-func TestRetriedRequestIsAnsweredOnce(t *testing.T) {
+func TestRetriedRequestIsAppliedOnce(t *testing.T) {
 	w := newWorld(t)
 	first := w.send(1, nil)
 	made := w.must(first).(*fleet.Command)
@@ -336,7 +336,7 @@ func TestNoncesAreBounded(t *testing.T) {
 	w.must(w.send(1, nil)) // the expired ones make room
 }
 
-func TestStampsNeverFall(t *testing.T) {
+func TestStampsNeverDecrease(t *testing.T) {
 	w := newWorld(t)
 	w.now += 100 * second
 	w.createActivation(1, 5)

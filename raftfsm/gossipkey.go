@@ -13,8 +13,8 @@ const rotateOperation = "RotateGossipKey"
 
 // gossipKey applies one step of a gossip key rotation.
 func gossipKey(s *step, e *entry.GossipKey) (any, error) {
-	s.at(e.Stamp)
-	remember := func() {}
+	s.setTime(e.Stamp)
+	recordNonce := func() {}
 	if len(e.Proof) > 0 {
 		if _, err := entry.ParseRotateGossipKey(e.Request); err != nil {
 			return nil, err
@@ -32,7 +32,7 @@ func gossipKey(s *step, e *entry.GossipKey) (any, error) {
 		if s.NonceCount(p.Key) >= MaxNonces {
 			return nil, fleet.Errorf(fleet.Throttled, "operator %q made more than %d requests", p.Operator, MaxNonces).WithHint("wait a few minutes")
 		}
-		remember = func() {
+		recordNonce = func() {
 			s.by = op
 			s.PutNonce(&state.Nonce{Key: p.Key, Nonce: p.Nonce, NotAfter: p.NotAfter, Kind: entry.KindGossipKey, Body: p.Body})
 		}
@@ -56,7 +56,7 @@ func gossipKey(s *step, e *entry.GossipKey) (any, error) {
 	default:
 		return nil, fleet.Errorf(fleet.Conflict, "rotation step %d is not valid at gossip key version %d", e.Step, have.Version)
 	}
-	remember()
+	recordNonce()
 	s.PutGossipKeys(next)
 	return next, nil
 }
@@ -68,7 +68,7 @@ func (r *restorer) loadGossipKeys(row *state.GossipKeys) error {
 		return errNoGenesis
 	}
 	if r.step.GossipKeys().Version > 1 {
-		return errTwice
+		return errDuplicateRow
 	}
 	if row.Version < 2 || len(row.Keys) < 1 || len(row.Keys) > 2 || row.Stepped > r.step.LastStamp() {
 		return fmt.Errorf("the gossip keys are malformed")

@@ -26,7 +26,7 @@ func (s *step) keepLabels(id fleet.NodeID, a *entry.Authority) error {
 		return nil
 	}
 	if a != nil {
-		s.keep(entry.KindAddTags, labelObject(id, s.index), a)
+		s.storeRequest(entry.KindAddTags, labelObject(id, s.index), a)
 	}
 	labels, rows := s.Node(id).Labels, s.RequestsBelow(entry.KindAddTags, string(id)+"/")
 	oldest, newest := map[state.Label]int{}, map[state.Label]int{} // indexes into rows

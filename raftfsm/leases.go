@@ -84,7 +84,7 @@ func (s *step) admitLease(l *state.Lease, by *fleet.Operator) error {
 		return s.admitLogin(l)
 	case s.IsPerson(l.Name) || named == nil && s.EndsInProvider(string(l.Name)):
 		return fleet.Errorf(fleet.Conflict, "%q is reserved for a person who logs in", l.Name).WithHint("choose another name for the lease")
-	case named != nil && (named != old || l.Attestation != nil || old.Attestation != nil || old.ParentKey != l.ParentKey || !sameWords(old.May, l.May) || !sameWords(old.Roles, l.Roles)):
+	case named != nil && (named != old || l.Attestation != nil || old.Attestation != nil || old.ParentKey != l.ParentKey || !sameSet(old.May, l.May) || !sameSet(old.Roles, l.Roles)):
 		return fleet.Errorf(fleet.Conflict, "lease %q already exists with a different key, issuer or permissions, until %s", l.Name, formatTime(named.Until)).
 			WithHint("choose another name, or revoke it first with: fleet revoke %s", l.Name)
 	case named != nil:
@@ -180,7 +180,7 @@ func (s *step) mayRevoke(by *fleet.Operator, l *state.Lease) error {
 
 // pruneLeases deletes ended leases that no stored request needs for its verification.
 func (s *step) pruneLeases() {
-	for _, l := range s.LeasesToReview(s.stamp, pruned) {
+	for _, l := range s.LeasesToReview(s.stamp, pruneLimit) {
 		if !s.HasSigned(l.Key.ID()) && s.LeaseCount(l.Key.ID()) == 0 { // a login is the parent of its approved leases
 			s.DeleteLease(l)
 			continue
@@ -204,7 +204,7 @@ func (r *restorer) loadLease(l *state.Lease) error {
 		return err
 	}
 	if r.step.Lease(l.Key.ID()) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	if l.Attestation == nil { // otherwise see checkEffects
 		if _, _, err := authorize(r.step.View, r.operatorAt(l.Stamp), entry.MaxLevel, entry.KindCreateLease.Operation(), l.Stamp, l.Request, l.Proof); err != nil {

@@ -158,7 +158,7 @@ func BenchmarkLeases(b *testing.B) {
 		w.allow("wes", w.lease(fmt.Sprint("ci-", i), 7200, "web"))
 	}
 	drain := func(d time.Duration) {
-		for range 10000/pruned + 1 {
+		for range 10000/pruneLimit + 1 {
 			w.wait(d)
 			d = 0
 		}

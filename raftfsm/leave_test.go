@@ -86,14 +86,14 @@ func TestLeaveRefused(t *testing.T) {
 		"of a voter":                     {func(w *world) *entry.Leave { return w.leave(0) }, fleet.Conflict, "is a voter: it cannot leave"},
 		"kept and brought later": {func(w *world) *entry.Leave {
 			e := w.leave(1)
-			w.now += int64(maxFarewellAge) + second
+			w.now += int64(maxLeaveAge) + second
 			e.Stamp = w.now
 			return e
 		}, fleet.Expired, "set the clock"},
 		"of a host whose clock runs ahead": {func(w *world) *entry.Leave {
-			w.now += int64(maxFarewellAge) + second
+			w.now += int64(maxLeaveAge) + second
 			e := w.leave(1)
-			w.now -= int64(maxFarewellAge) + second
+			w.now -= int64(maxLeaveAge) + second
 			e.Stamp = w.now
 			return e
 		}, fleet.Expired, "set the clock"},

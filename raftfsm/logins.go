@@ -66,7 +66,7 @@ func (s *step) admitLogin(l *state.Lease) error {
 	switch problem := s.LoginProblem(l); {
 	case problem != "":
 		return policy.Denied("cannot log in %s: %s", l.Name, problem)
-	case l.Name != plan.Name || !sameWords(l.Roles, plan.Roles):
+	case l.Name != plan.Name || !sameSet(l.Roles, plan.Roles):
 		return fleet.Errorf(fleet.Conflict, "the name or the roles of %s have changed", l.Name).WithHint("log in again")
 	case l.Until <= s.stamp || l.Until > plan.Until*int64(time.Second)+int64(entry.DerivedLife):
 		return fleet.Errorf(fleet.Invalid, "the login would end at %s, which is past or beyond the provider's lifetime", formatTime(l.Until))
@@ -81,7 +81,7 @@ func (s *step) admitLogin(l *state.Lease) error {
 
 // login applies a Login. Repeating the entry changes nothing.
 func login(s *step, e *entry.Login) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	l := &state.Lease{Stamp: s.stamp, Created: s.stamp, Request: e.Request, Attestation: &e.Attestation}
 	if err := cmp.Or(s.requireRoles(), readLease(l)); err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func (s *step) recordLogin(l *state.Lease, address string) {
 // accept definitions of any type, so View.Provider ignores providers defined below
 // entry.RoleLevel.
 func (c *confinement) mayDefineProvider() error {
-	if since := c.RolesSince(); since == 0 || c.stamp <= since || mayAll(c.by) && c.by.Parent == "" {
+	if since := c.RolesSince(); since == 0 || c.stamp <= since || isPermanentAdmin(c.by) && c.by.Parent == "" {
 		return nil
 	}
 	return policy.Denied("%q may not change identity providers: that requires the key of an operator who has all permissions and no expiry", c.by.Name)

@@ -10,7 +10,7 @@ import (
 
 // features raises the feature level.
 func features(s *step, e *entry.Features) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	if level := s.Features(); e.Level <= level {
 		return nil, fleet.Errorf(fleet.Conflict, "feature level %d cannot follow level %d", e.Level, level)
 	}
@@ -21,7 +21,7 @@ func features(s *step, e *entry.Features) (any, error) {
 // marks records each voter's log progress. Marks never decrease, although a new leader may
 // report less than its predecessor. The marks of former voters are deleted.
 func marks(s *step, e *entry.Marks) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	voter := map[fleet.NodeID]bool{}
 	for _, m := range e.Marks {
 		voter[m.Node] = true
@@ -44,7 +44,7 @@ type featuresRow struct {
 
 func (r *restorer) loadFeatures(row *featuresRow) error {
 	if r.step.Features() != entry.BaseLevel {
-		return errTwice
+		return errDuplicateRow
 	}
 	if row.Level <= entry.BaseLevel || row.Level > entry.MaxLevel {
 		return fmt.Errorf("the snapshot has feature level %d, this release supports %d", row.Level, entry.MaxLevel)
@@ -61,7 +61,7 @@ func (r *restorer) loadMark(row *fleet.VoterMark) error {
 		return errNoGenesis
 	}
 	if r.step.Mark(row.Node) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	if len(r.step.Marks()) == entry.MaxMarks {
 		return errors.New("the snapshot records the log progress of too many voters")

@@ -19,7 +19,7 @@ func renameNode(s *step, e *entry.RenameNode, _ *fleet.Operator) (string, error)
 	changed := *n
 	changed.Name, changed.Index = req.Name, s.index
 	s.PutNode(&changed)
-	s.keep(entry.KindRenameNode, req.InstanceId, &e.Authority)
+	s.storeRequest(entry.KindRenameNode, req.InstanceId, &e.Authority)
 	return req.InstanceId, nil
 }
 

@@ -18,7 +18,7 @@ const maxEpochAhead = 10 * time.Minute
 // enrol adds a host. A retry with the same agent key returns the existing row, even if the
 // activation is no longer valid, because the host may have missed the response.
 func enrol(s *step, e *entry.Enrol) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	p, req, err := identity.ParseJoinRequest(e.Request)
 	if err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func newNode(p *identity.JoinPayload, defaultName string, stamp int64) *fleet.No
 
 // address applies a host's signed address change.
 func address(s *step, e *entry.Address) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	c, err := identity.ParseAddressChange(e.Request)
 	if err != nil {
 		return nil, err

@@ -19,7 +19,7 @@ var errNoAudit = fleet.Errorf(fleet.Unavailable, "not all voters support the aud
 
 // notes records a voter's observations in the audit trail, skipping duplicates.
 func notes(s *step, e *entry.Notes) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	if s.Features() < entry.AuditLevel {
 		return nil, errNoAudit
 	}
@@ -91,7 +91,7 @@ func (s *step) trackDelivery(d *fleet.Definition) {
 }
 
 func delivered(s *step, e *entry.Delivered) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	d := &e.Delivery
 	switch old := s.Delivery(d.Name); {
 	case old == nil || old.Created != d.Created:
@@ -120,7 +120,7 @@ func (r *restorer) loadCondition(row *state.Condition) error {
 	head := r.step.Audit()
 	switch {
 	case r.step.Condition(row.Key) != nil:
-		return errTwice
+		return errDuplicateRow
 	case head.Seq == 0 || head.Conditions == entry.MaxConditions || len(row.Key) > entry.MaxConditionKey || len(row.Value) > entry.MaxConditionValue:
 		return errors.New("the snapshot's conditions exceed the count or size limits")
 	}
@@ -133,7 +133,7 @@ func (r *restorer) loadCondition(row *state.Condition) error {
 func (r *restorer) loadDelivery(row *fleet.Delivery) error {
 	switch head := r.step.Audit(); {
 	case r.step.Delivery(row.Name) != nil:
-		return errTwice
+		return errDuplicateRow
 	case head.Seq == 0 || row.Seq > head.Seq:
 		return errors.New("the delivery position is past the end of the audit trail")
 	}

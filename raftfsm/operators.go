@@ -41,7 +41,7 @@ func (s *step) newOperator(o, by *fleet.Operator, kind entry.Kind, a *entry.Auth
 		return "", err
 	}
 	if old := s.Operator(o.Name); old != nil {
-		if s.Features() >= repeatable && slices.Equal(old.Keys, o.Keys) && samePermissions(old, o) {
+		if s.Features() >= idempotentOperatorLevel && slices.Equal(old.Keys, o.Keys) && samePermissions(old, o) {
 			return string(o.Name), nil
 		}
 		return "", fleet.Errorf(fleet.Conflict, "operator %q already exists with a different key or permissions", o.Name).
@@ -140,8 +140,8 @@ func putOperator(s *step, e *entry.PutOperator, by *fleet.Operator) (string, err
 	}
 	next.Keys, next.Created = o.Keys, o.Created
 	next.Past = append(slices.Clip(o.Past), fleet.Grant{May: o.May, Roles: o.Roles, Until: o.Until, Changed: s.stamp})
-	if !mayAll(next) {
-		if err := s.keepLast(o); err != nil {
+	if !isPermanentAdmin(next) {
+		if err := s.checkNotLastAdmin(o); err != nil {
 			return "", err
 		}
 	}
@@ -151,7 +151,7 @@ func putOperator(s *step, e *entry.PutOperator, by *fleet.Operator) (string, err
 }
 
 func samePermissions(a, b *fleet.Operator) bool {
-	return sameWords(a.May, b.May) && sameWords(a.Roles, b.Roles) && a.Until == b.Until
+	return sameSet(a.May, b.May) && sameSet(a.Roles, b.Roles) && a.Until == b.Until
 }
 
 // mayChange checks that the signer, by, holds all of o's permissions and so may change or remove o.
@@ -172,13 +172,13 @@ func answerOperator(s *step, name string) any {
 }
 
 // isPermanentAdmin reports whether an operator has a key, all permissions and no expiry.
-func mayAll(o *fleet.Operator) bool {
+func isPermanentAdmin(o *fleet.Operator) bool {
 	return slices.Contains(o.May, entry.AllOperations) && o.Until == 0 && !o.Service()
 }
 
 // checkNotLastAdmin returns an error if o is the last permanent administrator.
-func (s *step) keepLast(o *fleet.Operator) error {
-	if mayAll(o) && !slices.ContainsFunc(s.Operators(), func(other *fleet.Operator) bool { return other.Name != o.Name && mayAll(other) }) {
+func (s *step) checkNotLastAdmin(o *fleet.Operator) error {
+	if isPermanentAdmin(o) && !slices.ContainsFunc(s.Operators(), func(other *fleet.Operator) bool { return other.Name != o.Name && isPermanentAdmin(other) }) {
 		return fleet.Errorf(fleet.Conflict, "%q is the last operator with all permissions", o.Name).
 			WithHint("add another first: fleet operator add NAME --admin --key PUBLICKEY")
 	}
@@ -193,7 +193,7 @@ func deleteOperator(s *step, e *entry.DeleteOperator, by *fleet.Operator) (strin
 	}
 	o := s.Operator(fleet.OperatorName(req.Name))
 	if o == nil {
-		if s.Features() >= repeatable && slices.ContainsFunc(s.FormerOperators(), func(f *state.FormerOperator) bool { return string(f.Name) == req.Name }) {
+		if s.Features() >= idempotentOperatorLevel && slices.ContainsFunc(s.FormerOperators(), func(f *state.FormerOperator) bool { return string(f.Name) == req.Name }) {
 			return req.Name, nil
 		}
 		return "", noOperator(s.View, fleet.OperatorName(req.Name))
@@ -201,10 +201,10 @@ func deleteOperator(s *step, e *entry.DeleteOperator, by *fleet.Operator) (strin
 	if err := s.mayChange(by, o); err != nil {
 		return "", err
 	}
-	if err := s.keepLast(o); err != nil {
+	if err := s.checkNotLastAdmin(o); err != nil {
 		return "", err
 	}
-	s.EndOperator(&state.FormerOperator{Operator: *o, Ended: s.stamp, Index: s.index})
+	s.RevokeOperator(&state.FormerOperator{Operator: *o, Ended: s.stamp, Index: s.index})
 	s.appoint(entry.KindDeleteOperator, &e.Authority)
 	return req.Name, nil
 }
@@ -222,22 +222,22 @@ func noOperator(v state.View, name fleet.OperatorName) error {
 }
 
 // sameSet reports whether two lists without duplicates have the same elements.
-func sameWords(a, b []string) bool {
+func sameSet(a, b []string) bool {
 	return len(a) == len(b) && !slices.ContainsFunc(a, func(word string) bool { return !slices.Contains(b, word) })
 }
 
 // lacks returns the first permission in may that the operator does not have, if any.
-func lacks(o *fleet.Operator, may []string) (word string, any bool) {
+func lacks(o *fleet.Operator, may []string) (permission string, missing bool) {
 	if slices.Contains(o.May, entry.AllOperations) {
 		return "", false
 	}
-	for _, word := range may {
-		if o.Limited() && policy.Of(o).Unlimited(word) {
+	for _, permission := range may {
+		if o.Limited() && policy.Of(o).Unlimited(permission) {
 			continue
 		}
 		// Unrestricted StartSession covers every per-account session permission.
-		if !slices.Contains(o.May, word) && !(entry.OfSession(word) && slices.Contains(o.May, entry.StartSession)) {
-			return word, true
+		if !slices.Contains(o.May, permission) && !(entry.IsSessionPermission(permission) && slices.Contains(o.May, entry.StartSession)) {
+			return permission, true
 		}
 	}
 	return "", false
@@ -300,7 +300,7 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 	if err != nil {
 		return err
 	}
-	if err := r.once(proofID{p.Key, p.Nonce}, entryID(row.Kind, row.Index)); err != nil {
+	if err := r.useProof(proofID{p.Key, p.Nonce}, entryID(row.Kind, row.Index)); err != nil {
 		return err
 	}
 	s := &step{Txn: r.step.Txn, fleet: r.step.fleet, index: row.Index, stamp: row.Stamp, replay: true}

@@ -76,7 +76,7 @@ func TestOperators(t *testing.T) {
 }
 
 // The last administrator cannot be revoked.
-func TestTheLastWhoMayEverythingStays(t *testing.T) {
+func TestLastAdminCannotBeRevoked(t *testing.T) {
 	w := newWorld(t)
 	if err := w.refused(w.dismiss("ada"), fleet.Conflict); !strings.Contains(fmt.Sprint(err), "the last operator with all permissions") {
 		t.Errorf("dismiss: %v", err)
@@ -201,7 +201,7 @@ func TestRootKeyAppoints(t *testing.T) {
 }
 
 // Changing an operator's permissions does not invalidate their earlier requests.
-func TestRightsChange(t *testing.T) {
+func TestPermissionChanges(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(2)
 	w.must(&entry.Features{Stamp: w.now, Level: entry.MaxLevel})
@@ -275,9 +275,9 @@ func TestOwnCommandsCanBeCancelled(t *testing.T) {
 	cancel := func(id int) *entry.CancelCommand {
 		return &entry.CancelCommand{Authority: w.signs("bob", bobs, "CancelCommand", "", entry.CancelCommandV1{CommandId: uuid(id)})}
 	}
-	w.must(&entry.Features{Stamp: w.now, Level: ownCancels - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: ownCancelLevel - 1})
 	w.refused(cancel(1), fleet.Denied)
-	w.must(&entry.Features{Stamp: w.now, Level: ownCancels})
+	w.must(&entry.Features{Stamp: w.now, Level: ownCancelLevel})
 	w.must(cancel(1))
 	if err := w.refused(cancel(2), fleet.Denied); !strings.Contains(fmt.Sprint(err), "their own") {
 		t.Errorf("ada's command: %v", err)
@@ -288,11 +288,11 @@ func TestOwnCommandsCanBeCancelled(t *testing.T) {
 }
 
 // From feature level 4, repeating an operator change succeeds, unless the key or permissions differ.
-func TestOperatorsTwice(t *testing.T) {
+func TestOperatorChangesAreIdempotent(t *testing.T) {
 	w := newWorld(t)
 	w.must(w.appoint("bob", 2, "SendCommand", "PutTarget"))
 	w.refused(w.appoint("bob", 2, "SendCommand", "PutTarget"), fleet.Conflict)
-	w.must(&entry.Features{Stamp: w.now, Level: repeatable})
+	w.must(&entry.Features{Stamp: w.now, Level: idempotentOperatorLevel})
 	before := len(w.fsm.Store().Appointments())
 	w.must(w.appoint("bob", 2, "PutTarget", "SendCommand"))
 	w.refused(w.appoint("bob", 2, "*"), fleet.Conflict)

@@ -29,12 +29,12 @@ func lastTurn(c *fleet.Command) int64 {
 // MaxErrors regardless of what the leader proposes: a slot is freed only when its holder's
 // result is committed, and nothing is released after too many errors.
 func release(s *step, e *entry.Release) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
 	if err != nil {
 		return nil, err
 	}
-	concurrency := places(c)
+	concurrency := concurrencySlots(c)
 	switch last := e.Indexes[len(e.Indexes)-1]; {
 	case !c.Open():
 		return nil, fleet.Errorf(fleet.Conflict, "command %s has finished", c.ID)
@@ -73,7 +73,7 @@ func release(s *step, e *entry.Release) (any, error) {
 
 // finishDeadline returns the time by which an invocation that holds a concurrency slot must
 // have finished.
-func overBy(c *fleet.Command, row *fleet.Invocation) int64 {
+func finishDeadline(c *fleet.Command, row *fleet.Invocation) int64 {
 	if row.Released == 0 {
 		return c.Expires
 	}
@@ -110,7 +110,7 @@ func notReleased(c *fleet.Command, index uint32) fleet.Invocation {
 
 // checkRateControl verifies that a snapshot's invocations obey the command's rate control:
 // every slot holder was released, and the concurrency limit is respected.
-func (r *restorer) checkPace(c *fleet.Command) error {
+func (r *restorer) checkRateControl(c *fleet.Command) error {
 	staged := c.Staged()
 	for _, row := range r.step.Invocations(c.ID) {
 		waits := row.State == fleet.Staged || row.State == fleet.Released

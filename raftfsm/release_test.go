@@ -14,7 +14,7 @@ import (
 )
 
 // rateControlled returns command n for all hosts, with the given MaxConcurrency and MaxErrors.
-func (w *world) paced(n int, concurrency, errors string) *entry.SendCommand {
+func (w *world) rateControlled(n int, concurrency, errors string) *entry.SendCommand {
 	w.tb.Helper()
 	return w.send(n, func(r *entry.SendCommandV1) { r.MaxConcurrency, r.MaxErrors = concurrency, errors })
 }
@@ -22,11 +22,11 @@ func (w *world) paced(n int, concurrency, errors string) *entry.SendCommand {
 // stage returns an entry in which the given targets report that they have staged command n.
 func (w *world) stage(n int, indexes ...uint32) *entry.Results {
 	w.tb.Helper()
-	return w.said(n, fleet.Staged, indexes...)
+	return w.reportState(n, fleet.Staged, indexes...)
 }
 
 // reportState returns an entry in which the given targets report state s for command n.
-func (w *world) said(n int, s fleet.InvocationState, indexes ...uint32) *entry.Results {
+func (w *world) reportState(n int, s fleet.InvocationState, indexes ...uint32) *entry.Results {
 	w.tb.Helper()
 	e := w.results(w.command(n))
 	for _, i := range indexes {
@@ -59,12 +59,12 @@ func (w *world) wantStates(when string, n int, want ...fleet.InvocationState) {
 func TestRelease(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(6)
-	c := w.must(w.paced(1, "2", "1")).(*fleet.Command)
+	c := w.must(w.rateControlled(1, "2", "1")).(*fleet.Command)
 	if c.MaxConcurrency != "2" || c.MaxErrors != "1" || !c.Staged() {
 		t.Errorf("command %+v", c)
 	}
 	w.refused(w.release(1, 0), fleet.Conflict) // no target has staged the command
-	w.must(w.said(1, ip, 5))                   // claims to have started without being released
+	w.must(w.reportState(1, ip, 5))            // claims to have started without being released
 	w.must(w.stage(1, 0, 1, 2, 3))
 	w.wantStates("staged", 1, st, st, st, st, pd, pd)
 	w.refused(w.release(1, 4), fleet.Conflict)
@@ -84,21 +84,21 @@ func TestRelease(t *testing.T) {
 	w.refused(w.release(1, 0), fleet.Conflict)
 	w.refused(w.release(1, 1), fleet.Conflict)
 	w.must(w.stage(1, 1, 4)) // a new leader reports a released target as staged again
-	w.must(w.said(1, ip, 0, 1))
+	w.must(w.reportState(1, ip, 0, 1))
 	w.wantStates("one began", 1, st, ip, st, rl, st, pd)
 	w.refused(w.release(1, 0), fleet.Conflict) // the slot is still held
-	w.must(w.said(1, ok, 3))
+	w.must(w.reportState(1, ok, 3))
 	if row := w.fsm.Store().Invocation(c.ID, 3); row.Released == 0 {
 		t.Errorf("row %+v lost its release time", row)
 	}
 	w.must(w.release(1, 0))
-	w.must(w.said(1, no, 0))
+	w.must(w.reportState(1, no, 0))
 	w.must(w.release(1, 2))
 	w.wantStates("one error is allowed", 1, no, ip, rl, ok, st, pd)
-	w.must(w.said(1, no, 2))
+	w.must(w.reportState(1, no, 2))
 	w.wantStates("two are not", 1, no, ip, no, ok, tm, tm)
 	w.refused(w.release(1, 4), fleet.Conflict)
-	w.must(w.said(1, ok, 1))
+	w.must(w.reportState(1, ok, 1))
 	w.wantStates("who ran has ended", 1, no, ok, no, ok, tm, tm)
 	if row := w.fsm.Store().Invocation(c.ID, 4); !strings.Contains(row.Reason, "2 failed, more than MaxErrors 1") || row.Decided == 0 {
 		t.Errorf("row %+v", row)
@@ -120,18 +120,18 @@ func TestErrorsStop(t *testing.T) {
 	w := newWorld(t)
 	w.quick = true
 	w.hosts(300)
-	w.must(w.paced(1, "10", "0%"))
+	w.must(w.rateControlled(1, "10", "0%"))
 	w.must(w.stage(1, 0, 1, 2))
 	w.must(w.stage(1, 298, 299))
 	w.must(w.release(1, 0, 1, 299))
-	w.must(w.said(1, und, 2))
-	w.must(w.said(1, fleet.InvalidPlatform, 3))
-	w.must(w.said(1, dt, 0))
+	w.must(w.reportState(1, und, 2))
+	w.must(w.reportState(1, fleet.InvalidPlatform, 3))
+	w.must(w.reportState(1, dt, 0))
 	if c := w.command(1); c.Count(tm) != 0 || c.Count(pd, st) != 295 {
 		t.Errorf("counts %v: a result that is not an error stopped the command", c.Counts)
 	}
 	w.must(w.cancel(1, w.command(1).Targets[4]))
-	w.must(w.said(1, fleet.Interrupted, 299))
+	w.must(w.reportState(1, fleet.Interrupted, 299))
 	if c := w.command(1); c.Count(tm) != 294 || c.Count(pd, st) != 0 || c.Count(rl) != 1 || c.Count(cp) != 1 || !c.Open() {
 		t.Errorf("counts %v", c.Counts)
 	}
@@ -140,17 +140,17 @@ func TestErrorsStop(t *testing.T) {
 func TestCancelStaged(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(5)
-	c := w.must(w.paced(1, "3", "100%")).(*fleet.Command)
+	c := w.must(w.rateControlled(1, "3", "100%")).(*fleet.Command)
 	w.must(w.stage(1, 0, 1, 2, 3))
 	w.must(w.release(1, 0, 1))
-	w.must(w.said(1, ip, 0))
+	w.must(w.reportState(1, ip, 0))
 	w.must(w.cancel(1))
 	w.wantStates("cancelled", 1, ci, ci, cp, cp, cp)
-	w.must(w.said(1, ip, 1, 2))
+	w.must(w.reportState(1, ip, 1, 2))
 	w.must(w.stage(1, 4))
 	w.wantStates("they have it still", 1, ci, ci, cp, cp, cp)
 	w.refused(w.release(1, 2), fleet.Conflict)
-	w.must(w.said(1, over, 0, 2))
+	w.must(w.reportState(1, over, 0, 2))
 	w.now = c.ReachBy() + int64(entry.Skew) + 1
 	w.must(&entry.Expire{Stamp: w.now, Command: c.ID, Attempt: 1})
 	w.wantStates("what was not released is over", 1, over, ci, over, over, over)
@@ -161,10 +161,10 @@ func TestCancelStaged(t *testing.T) {
 
 // A rate-controlled command has the normal delivery deadline but a much later start deadline.
 // A released host that stops responding loses its slot.
-func TestPacedTimes(t *testing.T) {
+func TestRateControlDeadlines(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(5)
-	c := w.must(w.paced(1, "1", "100%")).(*fleet.Command)
+	c := w.must(w.rateControlled(1, "1", "100%")).(*fleet.Command)
 	const turn = (60 + 100 + 120 + 60) * second
 	if got := c.NotAfter - c.Created; got != 60*second+6*turn || c.ReachBy() != c.Created+60*second || c.Expires != c.NotAfter+220*second {
 		t.Errorf("concurrency 1: start deadline %d s, delivery deadline %d s, expiry %d s", got/second, (c.ReachBy()-c.Created)/second, (c.Expires-c.Created)/second)
@@ -184,7 +184,7 @@ func TestPacedTimes(t *testing.T) {
 	expire(gone + 1)
 	w.wantStates("the silent one", 1, st, dt, st, dt, dt)
 	w.must(w.release(1, 0))
-	w.must(w.said(1, ip, 0))
+	w.must(w.reportState(1, ip, 0))
 	expire(w.now + (60+100+120)*second + skew + 1)
 	w.wantStates("it began and fell silent", 1, dt, dt, st, dt, dt)
 	w.now = c.NotAfter
@@ -204,7 +204,7 @@ func TestPacedTimes(t *testing.T) {
 func TestRemovedWhileStaged(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(5)
-	c := w.must(w.paced(1, "2", "0")).(*fleet.Command)
+	c := w.must(w.rateControlled(1, "2", "0")).(*fleet.Command)
 	at := func(n int) uint32 { i, _ := state.TargetIndex(c, nodeID(n)); return i }
 	indexes := []uint32{at(1), at(2), at(3)}
 	slices.Sort(indexes)
@@ -221,7 +221,7 @@ func TestRemovedWhileStaged(t *testing.T) {
 		}
 	}
 	w.must(w.release(1, at(3)))
-	w.must(w.said(1, ip, at(3)))
+	w.must(w.reportState(1, ip, at(3)))
 	w.must(w.remove(3))
 	if got := w.states(1)[at(3)]; got != fleet.Interrupted || !w.command(1).Stopped() {
 		t.Errorf("a running host was removed and is %s", got)
@@ -230,22 +230,22 @@ func TestRemovedWhileStaged(t *testing.T) {
 
 // A released target that has not started when MaxErrors is exceeded is reported as never
 // started, not as canceled by an operator.
-func TestReleasedWhenItStops(t *testing.T) {
+func TestReleasedTargetsAfterMaxErrors(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(6)
-	w.must(w.paced(1, "4", "0"))
+	w.must(w.rateControlled(1, "4", "0"))
 	w.must(w.stage(1, 0, 1, 2, 3, 4, 5))
 	w.must(w.release(1, 0, 1, 2, 3))
-	w.must(w.said(1, ip, 0))
-	w.must(w.said(1, no, 0))
+	w.must(w.reportState(1, ip, 0))
+	w.must(w.reportState(1, no, 0))
 	w.wantStates("one failed", 1, no, rl, rl, rl, tm, tm)
-	w.must(w.said(1, ip, 1)) // already started
-	w.must(w.said(1, over, 2))
-	e := w.said(1, over, 3)
+	w.must(w.reportState(1, ip, 1)) // already started
+	w.must(w.reportState(1, over, 2))
+	e := w.reportState(1, over, 3)
 	e.Rows[0].Started = w.now // started just as it was told not to
 	w.must(e)
 	w.wantStates("they were told", 1, no, ip, tm, over, tm, tm)
-	w.must(w.said(1, ok, 1))
+	w.must(w.reportState(1, ok, 1))
 	w.wantStates("what ran goes on", 1, no, ok, tm, over, tm, tm)
 	if w.command(1).Open() {
 		t.Error("the command is still open")
@@ -254,15 +254,15 @@ func TestReleasedWhenItStops(t *testing.T) {
 
 // A command that takes down its hosts produces no failure reports, so unresponsive released
 // targets count toward MaxErrors. A delivery timeout that a host reports itself does not.
-func TestSilenceStops(t *testing.T) {
+func TestUnresponsiveTargetsCountAsErrors(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(6)
-	c := w.must(w.paced(1, "2", "1")).(*fleet.Command)
+	c := w.must(w.rateControlled(1, "2", "1")).(*fleet.Command)
 	w.must(w.stage(1, 0, 1, 2, 3, 4, 5))
 	w.must(w.release(1, 0))
-	w.must(w.said(1, dt, 0)) // the host itself reports a late delivery
+	w.must(w.reportState(1, dt, 0)) // the host itself reports a late delivery
 	w.must(w.release(1, 1, 2))
-	w.must(w.said(1, ip, 1))
+	w.must(w.reportState(1, ip, 1))
 	if got := w.command(1); got.Failures() != 0 || got.Stopped() {
 		t.Errorf("%d failures", got.Failures())
 	}
@@ -292,7 +292,7 @@ func TestReleaseAgainstModel(t *testing.T) {
 		n := 2 + r.IntN(8)
 		w.hosts(n)
 		atOnce, mayFail := 1+r.IntN(n), r.IntN(n)
-		c := w.must(w.paced(1, fmt.Sprint(atOnce), fmt.Sprint(mayFail))).(*fleet.Command)
+		c := w.must(w.rateControlled(1, fmt.Sprint(atOnce), fmt.Sprint(mayFail))).(*fleet.Command)
 		if !c.Staged() {
 			continue
 		}
@@ -332,7 +332,7 @@ func TestReleaseAgainstModel(t *testing.T) {
 					}
 				}
 			case 5:
-				w.must(w.said(1, ip, indexes...))
+				w.must(w.reportState(1, ip, indexes...))
 				for _, i := range indexes {
 					if rows[i] == rl {
 						rows[i] = ip
@@ -340,7 +340,7 @@ func TestReleaseAgainstModel(t *testing.T) {
 				}
 			case 6:
 				s := []fleet.InvocationState{ok, ok, no, fleet.ExecutionTimedOut, und, over}[r.IntN(6)]
-				w.must(w.said(1, s, indexes[0]))
+				w.must(w.reportState(1, s, indexes[0]))
 				if i := indexes[0]; !rows[i].Final() {
 					rows[i] = s
 					delete(running, i)
@@ -369,7 +369,7 @@ func TestReleaseAgainstModel(t *testing.T) {
 
 // A compromised voter's snapshot must not exceed MaxConcurrency or have a running target that
 // was never released.
-func TestForgedPaceSnapshots(t *testing.T) {
+func TestForgedRateControlSnapshots(t *testing.T) {
 	w := fullWorld(t) // command 7 has MaxConcurrency 2, and its targets are in progress, staged, released and pending
 	b := snapshotOf(t, w.fsm)
 	row := func(index int, s fleet.InvocationState, released int64) func(string, []byte) [][]byte {

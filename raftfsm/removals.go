@@ -20,18 +20,18 @@ func removeNode(s *step, e *entry.RemoveNode, op *fleet.Operator) (string, error
 		return "", err
 	}
 	s.remove(&fleet.Removal{Node: *n, At: s.stamp, Operator: op.Name, Index: s.index})
-	s.keep(entry.KindRemoveNode, req.InstanceId, &e.Authority)
+	s.storeRequest(entry.KindRemoveNode, req.InstanceId, &e.Authority)
 	return req.InstanceId, nil
 }
 
 // maxLeaveAge is how far a leave request's time may differ from the stamp. It prevents a
 // request that failed to commit from being replayed much later.
-const maxFarewellAge = 10 * time.Minute
+const maxLeaveAge = 10 * time.Minute
 
 // leave removes a host at its own request. It is idempotent, because the host may have missed
 // the first response.
 func leave(s *step, e *entry.Leave) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	l, err := identity.ParseLeave(e.Request)
 	if err != nil {
 		return nil, err
@@ -56,9 +56,9 @@ func leave(s *step, e *entry.Leave) (any, error) {
 		return nil, err
 	}
 	if s.Trust().HasVoter(n.ID) {
-		return nil, OfTheQuorum(n)
+		return nil, VoterRemovalError(n)
 	}
-	if err := checkFarewellAge(l, n.Name, s.stamp); err != nil {
+	if err := checkLeaveAge(l, n.Name, s.stamp); err != nil {
 		return nil, err
 	}
 	r := &fleet.Removal{Node: *n, At: s.stamp, Index: s.index}
@@ -68,9 +68,9 @@ func leave(s *step, e *entry.Leave) (any, error) {
 }
 
 // checkLeaveAge checks that a leave request was signed within maxLeaveAge of stamp.
-func checkFarewellAge(l *identity.SignedLeave, name string, stamp int64) error {
+func checkLeaveAge(l *identity.SignedLeave, name string, stamp int64) error {
 	at := int64(l.Epoch) * int64(time.Second)
-	if at > stamp+int64(maxFarewellAge) || at < stamp-int64(maxFarewellAge) {
+	if at > stamp+int64(maxLeaveAge) || at < stamp-int64(maxLeaveAge) {
 		return fleet.Errorf(fleet.Expired, "the leave request of %s was signed at %s, but fleet time is %s", name, formatTime(at), formatTime(stamp)).
 			WithHint("set the clock on %s", name)
 	}
@@ -87,13 +87,13 @@ func (s *step) removable(id fleet.NodeID) (*fleet.Node, error) {
 		return nil, err
 	}
 	if s.Trust().HasVoter(id) {
-		return nil, OfTheQuorum(n)
+		return nil, VoterRemovalError(n)
 	}
 	return n, nil
 }
 
 // VoterRemovalError returns the error for an attempt to remove or replace a voter.
-func OfTheQuorum(n *fleet.Node) error {
+func VoterRemovalError(n *fleet.Node) error {
 	return fleet.Errorf(fleet.Conflict, "%s (%s) is a voter: it cannot leave the fleet, be removed or be replaced", n.Name, n.ID).
 		WithHint("remove it from the quorum first with fleet quorum remove or fleet quorum replace (requires the root key)")
 }

@@ -18,9 +18,9 @@ import (
 // mayReplace requires the permission to remove hosts. Otherwise the permission to enroll hosts
 // would be enough to remove others.
 func mayReplace(op *fleet.Operator) error {
-	if word := entry.KindRemoveNode.Operation(); !policy.Of(op).Has(word) {
+	if operation := entry.KindRemoveNode.Operation(); !policy.Of(op).Has(operation) {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
-			"operator %q may not %s, which is required for an activation that replaces a host", op.Name, word)
+			"operator %q may not %s, which is required for an activation that replaces a host", op.Name, operation)
 	}
 	return nil
 }
@@ -111,14 +111,14 @@ func (r *restorer) checkReplaced(row *fleet.Removal) error {
 	if err := mayReplace(op); err != nil {
 		return err
 	}
-	return r.refuseUnseen(r.step.Request(entry.KindEnrol, string(row.ReplacedBy)))
+	return r.rejectBackdated(r.step.Request(entry.KindEnrol, string(row.ReplacedBy)))
 }
 
 // checkReplacements verifies that replacement hosts and the hosts that they replaced refer to
 // each other.
 func (r *restorer) checkReplacements() error {
 	s := r.step
-	took := func(n *fleet.Node) error {
+	checkReplaces := func(n *fleet.Node) error {
 		if n.Replaces == "" {
 			return nil
 		}
@@ -128,12 +128,12 @@ func (r *restorer) checkReplacements() error {
 		return nil
 	}
 	for _, n := range s.Nodes() {
-		if err := took(n); err != nil {
+		if err := checkReplaces(n); err != nil {
 			return err
 		}
 	}
 	for _, gone := range s.Removals() {
-		if err := took(&gone.Node); err != nil {
+		if err := checkReplaces(&gone.Node); err != nil {
 			return err
 		}
 		if by := gone.ReplacedBy; by != "" && s.Node(by) == nil && s.Removal(by) == nil {
@@ -146,7 +146,7 @@ func (r *restorer) checkReplacements() error {
 // expectedName returns a host's latest name, given its row at enrollment. In order of
 // precedence, that is the name from a rename request, from the host that it replaced, or from
 // enrollment.
-func (r *restorer) named(n *fleet.Node) (string, error) {
+func (r *restorer) expectedName(n *fleet.Node) (string, error) {
 	if name, ok := r.names[n.ID]; ok {
 		if name == nil {
 			return "", errors.New("host replacements form a cycle")
@@ -176,6 +176,6 @@ func (r *restorer) nameInherited(n *fleet.Node) (string, error) {
 			return "", err
 		}
 	}
-	name, err := r.named(old)
+	name, err := r.expectedName(old)
 	return inherited(name, n.Name), err
 }

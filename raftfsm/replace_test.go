@@ -75,7 +75,7 @@ func TestReplace(t *testing.T) {
 
 // TestReplaceGenesisHost replaces the fleet's first host once it is no longer a voter, and
 // then an unnamed host.
-func TestReplaceTheFirst(t *testing.T) {
+func TestReplaceGenesisHost(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(4)
 	trust := identity.Trust{Fleet: fleetID, Version: 2, K: 2}
@@ -136,7 +136,7 @@ func TestReplacingActivationIsRefused(t *testing.T) {
 }
 
 // The permission to enroll hosts must not be enough to remove one through replacement.
-func TestReplaceNeedsBothRights(t *testing.T) {
+func TestReplaceNeedsBothPermissions(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
 	w.must(w.appoint("bob", 1, "CreateActivation"))
@@ -231,7 +231,7 @@ func TestForgedReplacementSnapshots(t *testing.T) {
 		"by another operator":      {gone(6, func(r *fleet.Removal) bool { r.Operator = "eve"; return true }), "does not match its recorded replacement"},
 		"removed and not replaced": {gone(6, func(r *fleet.Removal) bool { r.ReplacedBy = ""; return true }), "no signed request for RemoveNode"},
 		"forgotten":                {gone(7, func(*fleet.Removal) bool { return false }), "has no matching removal"},
-		"a host that stayed":       {add2(t, tableNodes, tableRemovals, nodeID(3), took), "does not match its recorded replacement"},
+		"a host that stayed":       {moveRow(t, tableNodes, tableRemovals, nodeID(3), took), "does not match its recorded replacement"},
 		"who took it is gone":      {here(8, func(*fleet.Node) bool { return false }), "replaced by unknown node"},
 		"of its own name":          {here(8, func(n *fleet.Node) bool { n.Name = "host9"; return true }), "does not match its signed request"},
 		"of nobody's place":        {here(8, func(n *fleet.Node) bool { n.Replaces = ""; return true }), "does not match its signed request"},
@@ -253,7 +253,7 @@ func TestForgedReplacementSnapshots(t *testing.T) {
 
 // The activation's creator is revoked, and a new operator has the same name when the host
 // joins. Apply rejects the join, so Restore must too.
-func TestReplacedByAnotherOfThatName(t *testing.T) {
+func TestReplaceAfterOperatorNameReuse(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
 	w.must(w.appoint("eve", 2, "CreateActivation", "DeregisterManagedInstance"))
@@ -300,7 +300,7 @@ func TestReplacedByAnotherOfThatName(t *testing.T) {
 }
 
 // moveRow deletes a node's row from one table and adds a row to another.
-func add2(tb testing.TB, from, to string, id fleet.NodeID, row any) func(string, []byte) [][]byte {
+func moveRow(tb testing.TB, from, to string, id fleet.NodeID, row any) func(string, []byte) [][]byte {
 	drop := edit(tb, from, func(n *fleet.Node) bool { return n.ID != id })
 	put := add(to, row)
 	return func(table string, b []byte) [][]byte {
@@ -312,7 +312,7 @@ func add2(tb testing.TB, from, to string, id fleet.NodeID, row any) func(string,
 }
 
 // A snapshot cannot add a replacement dated before the replica's last entry.
-func TestReplacementThatNobodySaw(t *testing.T) {
+func TestBackdatedReplacement(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
 	w.must(w.createReplacing(1, 1))
@@ -333,7 +333,7 @@ func TestReplacementThatNobodySaw(t *testing.T) {
 }
 
 // A voter and an operator collude to sign a replacement cycle, which no log could produce.
-func TestHostsThatReplaceInACircle(t *testing.T) {
+func TestReplacementCycle(t *testing.T) {
 	w := newWorld(t)
 	r := &restorer{store: state.New(), old: w.fsm.Store().Snapshot(), objects: map[proofID]objectID{}, names: map[fleet.NodeID]*string{}}
 	r.step = &step{Txn: r.store.Write(), fleet: fleetID}
@@ -347,7 +347,7 @@ func TestHostsThatReplaceInACircle(t *testing.T) {
 	}
 	n, err := r.enrolled(nodeID(10))
 	testcheck.NoError(t, err)
-	if name, err := r.named(n); err == nil || !strings.Contains(err.Error(), "form a cycle") {
+	if name, err := r.expectedName(n); err == nil || !strings.Contains(err.Error(), "form a cycle") {
 		t.Errorf("named = %q, %v", name, err)
 	}
 }

@@ -253,7 +253,7 @@ func (r *restorer) checkWhole() error {
 		if err := r.checkCounts(c); err != nil {
 			return err
 		}
-		if err := r.checkPace(c); err != nil {
+		if err := r.checkRateControl(c); err != nil {
 			return err
 		}
 	}
@@ -264,19 +264,19 @@ func (r *restorer) checkCounts(c *fleet.Command) error {
 	if c.History != nil {
 		return nil // archived, so there are no rows to compare the counts with
 	}
-	counts, silence := make([]uint32, len(c.Counts)), uint32(0)
+	counts, timedOut := make([]uint32, len(c.Counts)), uint32(0)
 	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
 		for _, row := range r.step.Shard(c.ID, n) {
 			if int(row.State) >= len(counts) {
 				return fmt.Errorf("command %s has no counter for state %s", c.ID, row.State)
 			}
 			counts[row.State]++
-			if silent(&row) {
-				silence++
+			if unresponsive(&row) {
+				timedOut++
 			}
 		}
 	}
-	if !slices.Equal(counts, c.Counts) || silence != c.Silent || (c.Unfinished() > 0) != c.Open() {
+	if !slices.Equal(counts, c.Counts) || timedOut != c.Silent || (c.Unfinished() > 0) != c.Open() {
 		return fmt.Errorf("the counts of command %s do not match its invocations", c.ID)
 	}
 	return nil
@@ -284,7 +284,7 @@ func (r *restorer) checkCounts(c *fleet.Command) error {
 
 func (r *restorer) loadApplied(row *appliedRow) error {
 	if r.hasApplied {
-		return errTwice
+		return errDuplicateRow
 	}
 	r.applied, r.hasApplied = row.Index, true
 	return nil
@@ -292,7 +292,7 @@ func (r *restorer) loadApplied(row *appliedRow) error {
 
 func (r *restorer) loadFleet(row *bytesRow) error {
 	if r.genesis != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	p, _, err := r.step.readGenesis(row.Bytes)
 	if err != nil {
@@ -324,7 +324,7 @@ func (r *restorer) loadTrust(row *bytesRow) error {
 		return errNoGenesis
 	}
 	if r.step.Trust() != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	t, err := identity.ParseTrust(row.Bytes, r.step.Fleet().Root)
 	if err != nil {
@@ -346,7 +346,7 @@ func (r *restorer) loadClock(row *clockRow) error {
 		return errNoGenesis
 	}
 	if r.step.LastStamp() != 0 {
-		return errTwice
+		return errDuplicateRow
 	}
 	if err := entry.CheckStamp(row.Stamp); err != nil {
 		return err
@@ -361,7 +361,7 @@ func (r *restorer) loadOperator(row *fleet.Operator) error {
 		return errNoGenesis
 	}
 	if r.hasOperator {
-		return errTwice
+		return errDuplicateRow
 	}
 	if err := same("operator", string(row.Name), row, &r.genesis.Operator); err != nil {
 		return err
@@ -394,7 +394,7 @@ func (r *restorer) loadRequest(row *state.Request) error {
 		return errNoGenesis
 	}
 	if r.step.Request(row.Kind, row.Object) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	if err := entry.CheckStamp(row.Stamp); err != nil {
 		return err
@@ -407,7 +407,7 @@ func (r *restorer) loadRequest(row *state.Request) error {
 			return fmt.Errorf("voters cannot sign for %s %s", row.Kind, row.Object)
 		}
 		r.step.PutRequest(row)
-		return cmp.Or(checkLabelObject(row), r.refuseUnseen(row))
+		return cmp.Or(checkLabelObject(row), r.rejectBackdated(row))
 	}
 	switch row.Kind {
 	case entry.KindCreateActivation, entry.KindSendCommand, entry.KindRemoveNode, entry.KindRenameNode, entry.KindPutTarget, entry.KindCancelCommand,
@@ -431,14 +431,14 @@ func (r *restorer) loadRequest(row *state.Request) error {
 			return err
 		}
 		r.confineLater(op, row.Kind.Operation(), row)
-		if err := r.once(proofID{p.Key, p.Nonce}, objectID{row.Kind, row.Object}); err != nil {
+		if err := r.useProof(proofID{p.Key, p.Nonce}, objectID{row.Kind, row.Object}); err != nil {
 			return err
 		}
-		if err := r.refuseUnseen(row); err != nil {
+		if err := r.rejectBackdated(row); err != nil {
 			return err
 		}
 	case entry.KindLeave, entry.KindDerive: // loadRemoval and loadCommand verify them
-		if err := r.refuseUnseen(row); err != nil {
+		if err := r.rejectBackdated(row); err != nil {
 			return err
 		}
 	case entry.KindEnrol: // loadNode verifies it
@@ -452,7 +452,7 @@ func (r *restorer) loadRequest(row *state.Request) error {
 // rejectBackdated rejects a request that predates this replica's last entry but is not in its
 // state. Stamps never decrease, so such a request was never committed. Without this check, a
 // revoked operator could forge requests dated before the revocation.
-func (r *restorer) refuseUnseen(row *state.Request) error {
+func (r *restorer) rejectBackdated(row *state.Request) error {
 	if known := r.old.Request(row.Kind, row.Object); known == nil && row.Stamp < r.old.LastStamp() {
 		return fmt.Errorf("%s %s is dated %s, but this replica never applied it", row.Kind, row.Object, formatTime(row.Stamp))
 	}
@@ -460,7 +460,7 @@ func (r *restorer) refuseUnseen(row *state.Request) error {
 }
 
 // useProof records the object that a proof created, and rejects its reuse for another.
-func (r *restorer) once(proof proofID, object objectID) error {
+func (r *restorer) useProof(proof proofID, object objectID) error {
 	if made, ok := r.objects[proof]; ok && made != object {
 		return fmt.Errorf("the signature of %s %s is reused for %s %s", made.kind, made.id, object.kind, object.id)
 	}
@@ -483,7 +483,7 @@ func (r *restorer) signedBy(kind entry.Kind, object string) (*state.Request, fle
 
 func (r *restorer) loadActivation(row *fleet.Activation) error {
 	if r.step.Activation(row.ID) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	ev, op, err := r.signedBy(entry.KindCreateActivation, string(row.ID))
 	if err != nil {
@@ -515,7 +515,7 @@ func (r *restorer) loadNode(row *fleet.Node) error {
 		return errNoGenesis
 	}
 	if r.step.Node(row.ID) != nil || r.step.NodeByKey(row.Key) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	if err := r.checkNode(row); err != nil {
 		return err
@@ -533,7 +533,7 @@ func (r *restorer) checkNode(row *fleet.Node) error {
 	} else if want, err = r.enrolled(row.ID); err != nil {
 		return err
 	}
-	if want.Name, err = r.named(want); err != nil {
+	if want.Name, err = r.expectedName(want); err != nil {
 		return err
 	}
 	want.Address, want.AddressEpoch, want.Labels, want.Index = row.Address, row.AddressEpoch, row.Labels, row.Index
@@ -559,7 +559,7 @@ func (r *restorer) loadRemoval(row *fleet.Removal) error {
 	}
 	id := row.Node.ID
 	if r.step.Node(id) != nil || r.step.Removal(id) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	if err := r.checkNode(&row.Node); err != nil {
 		return err
@@ -612,7 +612,7 @@ func (r *restorer) checkLeave(row *fleet.Removal) error {
 	if err := l.Verify(row.Node.Key); err != nil {
 		return err
 	}
-	if err := checkFarewellAge(l, row.Node.Name, ev.Stamp); err != nil {
+	if err := checkLeaveAge(l, row.Node.Name, ev.Stamp); err != nil {
 		return err
 	}
 	if l.Fleet != r.step.fleet || l.Node != id || ev.Stamp != row.At {
@@ -659,7 +659,7 @@ func (r *restorer) enrolled(id fleet.NodeID) (*fleet.Node, error) {
 
 func (r *restorer) loadContent(row *bytesRow) error {
 	if r.step.Content(fleet.Sum(row.Bytes)) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	r.step.PutContent(row.Bytes)
 	return nil
@@ -669,7 +669,7 @@ func (r *restorer) loadContent(row *bytesRow) error {
 // can be verified, but past selector matches cannot.
 func (r *restorer) loadCommand(row *fleet.Command) error {
 	if r.step.Command(row.ID) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	signed := r.sentCommand
 	if row.Execution != "" {
@@ -795,7 +795,7 @@ func (r *restorer) loadShard(row *state.Shard) error {
 
 func (r *restorer) loadNonce(row *state.Nonce) error {
 	if r.step.Nonce(row.Key, row.Nonce) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	r.step.PutNonce(row)
 	return nil
@@ -806,7 +806,7 @@ func (r *restorer) loadNonce(row *state.Nonce) error {
 // the newer version.
 func (r *restorer) loadTarget(row *fleet.SavedTarget) error {
 	if r.step.SavedTarget(row.Name) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	ev, op, err := r.signedBy(entry.KindPutTarget, string(row.Name))
 	if err != nil {
@@ -827,8 +827,8 @@ func (r *restorer) loadTarget(row *fleet.SavedTarget) error {
 }
 
 var (
-	errTwice     = errors.New("duplicate row")
-	errNoGenesis = errors.New("the row precedes the genesis record")
+	errDuplicateRow = errors.New("duplicate row")
+	errNoGenesis    = errors.New("the row precedes the genesis record")
 )
 
 // same compares a snapshot row with the row rebuilt from its signed request.

@@ -60,7 +60,7 @@ func checkSignalObject(v state.View, row *state.Request) error {
 
 func (r *restorer) loadExecution(row *state.Execution) error {
 	if r.step.Execution(row.Key) != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	if start := r.step.Signal(row.Key, fleet.SignalStart); start != nil {
 		pending, err := pendingExecution(start)

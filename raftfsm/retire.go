@@ -13,7 +13,7 @@ import (
 // open commands and those that finished within the last hour. Proofs expire after ten minutes,
 // so a deleted command cannot be replayed.
 func retire(s *step, e *entry.Retire) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	executions, gone := s.retireExecutions()
 	// Commands of executions have separate retention limits, so that they do not evict operators'
 	// commands.

@@ -63,7 +63,7 @@ func (s *step) checkRoleChange(by *fleet.Operator, name string, rules []fleet.Ac
 	}
 	_, widens := policy.OfRules(old).Lacks(policy.OfRules(rules))
 	if was := s.ApproversAt(name, state.Present); was != nil {
-		widens = widens || approvers == nil || approvers.Required < was.Required || !sameWords(approvers.From, was.From)
+		widens = widens || approvers == nil || approvers.Required < was.Required || !sameSet(approvers.From, was.From)
 	}
 	for _, holder := range s.holders(name) {
 		switch {
@@ -108,8 +108,8 @@ func mayOf(may, roles []string) []string {
 // exceeds describes a permission that o has and the signer, by, lacks.
 func (s *step) exceeds(by, o *fleet.Operator) (what string, exceeds bool) {
 	if !by.Limited() && !o.Limited() && o.Parent == "" {
-		word, exceeds := lacks(by, o.May) // the rule that predates entry.RoleLevel
-		return fmt.Sprintf("%q", word), exceeds
+		permission, exceeds := lacks(by, o.May) // the rule that predates entry.RoleLevel
+		return fmt.Sprintf("%q", permission), exceeds
 	}
 	return policy.Of(by).Lacks(policy.Of(s.WithRules(o, state.Present)))
 }

@@ -12,7 +12,7 @@ import (
 // proposer's history digest matches them. The rows are final, so a repeated Seal or a late
 // result changes nothing.
 func seal(s *step, e *entry.Seal) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
 	if err != nil {
 		return nil, err
@@ -27,7 +27,7 @@ func seal(s *step, e *entry.Seal) (any, error) {
 	case s.stamp < c.Ended+int64(entry.SealedAfter):
 		return nil, fleet.Errorf(fleet.Conflict, "command %s ended at %s, less than %s ago", c.ID, formatTime(c.Ended), entry.SealedAfter)
 	}
-	history, err := sealed(s.View, c)
+	history, err := historyOf(s.View, c)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func seal(s *step, e *entry.Seal) (any, error) {
 }
 
 // historyOf returns the history reference for a finished command whose rows are still in v.
-func sealed(v state.View, c *fleet.Command) (*fleet.History, error) {
+func historyOf(v state.View, c *fleet.Command) (*fleet.History, error) {
 	b := entry.EncodeHistory(c, v.Invocations(c.ID))
 	if len(b) > entry.MaxHistory {
 		return nil, fleet.Errorf(fleet.TooLarge, "the history of command %s is %d bytes, exceeding the archive limit of %d", c.ID, len(b), entry.MaxHistory)
@@ -70,7 +70,7 @@ func (r *restorer) checkHistory(c *fleet.Command) error {
 	if known == nil || known.Open() || known.History != nil {
 		return nil
 	}
-	own, err := sealed(r.old.View, known)
+	own, err := historyOf(r.old.View, known)
 	if err != nil {
 		return err
 	}

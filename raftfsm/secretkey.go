@@ -14,17 +14,17 @@ import (
 
 // secretKey installs the next key for encrypting secrets.
 func secretKey(s *step, e *entry.SecretKey) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	if e.Root != s.Trust().Succession.Changes() {
 		return nil, fleet.Errorf(fleet.Conflict, "the secret key is not encrypted to the current root key")
 	}
-	return s.takeSecretKey(e.Key)
+	return s.installSecretKey(e.Key)
 }
 
 // installSecretKey stores a key after checking that it is next in sequence, is encrypted to
 // the current voters, and is signed by k of them or the root key. Only they can verify its
 // contents.
-func (s *step) takeSecretKey(signed []byte) (*state.SecretKey, error) {
+func (s *step) installSecretKey(signed []byte) (*state.SecretKey, error) {
 	k, err := identity.ParseSecretKey(signed)
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (r *restorer) loadSecretKey(row *state.SecretKey) error {
 		return errNoGenesis
 	}
 	if r.step.SecretKey() != nil {
-		return errTwice
+		return errDuplicateRow
 	}
 	k, err := identity.ParseSecretKey(row.Signed)
 	if err != nil {

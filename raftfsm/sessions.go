@@ -29,8 +29,8 @@ func (s *step) checkSession(req *entry.SendCommandV1) error {
 }
 
 // mayOpenSession reports whether request is a session that the operator may open.
-func mayVisit(op *fleet.Operator, request []byte) bool {
-	if !slices.ContainsFunc(op.May, entry.OfSession) {
+func mayOpenSession(op *fleet.Operator, request []byte) bool {
+	if !slices.ContainsFunc(op.May, entry.IsSessionPermission) {
 		return false // fast path: most commands need no parsing
 	}
 	req, err := entry.ParseSendCommand(request)

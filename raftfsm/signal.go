@@ -50,7 +50,7 @@ func signal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	s.keep(entry.KindSignal, state.SignalObject(pending.ID, fleet.SignalStart), &e.Authority)
+	s.storeRequest(entry.KindSignal, state.SignalObject(pending.ID, fleet.SignalStart), &e.Authority)
 	s.PutExecution(&state.Execution{Execution: *pending, Key: pending.ID, Created: s.index, Stamp: s.stamp})
 	return pending.ID, nil
 }
@@ -139,7 +139,7 @@ func (s *step) stopExecution(id string, e *entry.Signal, by *fleet.Operator) err
 		return policy.Denied("operator %q may not stop execution %s: that requires %s or %s", by.Name, id, policy.SignalExecution, policy.CancelCommand)
 	}
 	if row.Open() && s.StoppedBy(id) == "" {
-		s.keep(entry.KindSignal, state.SignalObject(id, fleet.SignalStop), &e.Authority)
+		s.storeRequest(entry.KindSignal, state.SignalObject(id, fleet.SignalStop), &e.Authority)
 		stopped := *row
 		stopped.Stamp = s.stamp
 		s.PutExecution(&stopped)

@@ -101,7 +101,7 @@ func levelFourWorld(tb testing.TB) *world {
 	w.must(w.dismiss("bob"))
 	w.must(w.join(1, 5))
 	w.must(w.leave(5))
-	w.must(w.paced(7, "2", "1"))
+	w.must(w.rateControlled(7, "2", "1"))
 	w.must(w.stage(7, 0, 1, 2))
 	w.now += second
 	w.must(w.release(7, 0, 2))
@@ -321,7 +321,7 @@ func TestPersistCancels(t *testing.T) {
 	}
 }
 
-func TestSnapshotIsOfItsMoment(t *testing.T) {
+func TestSnapshotIsPointInTime(t *testing.T) {
 	w := fullWorld(t)
 	hash, index := w.fsm.Hash(), w.index
 	s, err := w.fsm.Snapshot()
@@ -594,7 +594,7 @@ func TestForgedSnapshots(t *testing.T) {
 }
 
 // A snapshot cannot undo changes that the replica has already applied.
-func TestSnapshotCannotTakeBack(t *testing.T) {
+func TestSnapshotCannotRollBack(t *testing.T) {
 	w := fullWorld(t)
 	later := fullWorld(t)
 	later.must(&entry.Trust{Stamp: later.now, Trust: trustJSON(t, rootKey, 3, 0, 1)})

@@ -19,7 +19,7 @@ func putTarget(s *step, e *entry.PutTarget, op *fleet.Operator) (string, error) 
 			WithHint("remove one: fleet target rm NAME")
 	}
 	s.PutSavedTarget(t)
-	s.keep(entry.KindPutTarget, req.Name, &e.Authority)
+	s.storeRequest(entry.KindPutTarget, req.Name, &e.Authority)
 	return req.Name, nil
 }
 

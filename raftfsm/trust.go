@@ -20,7 +20,7 @@ func genesis(s *step, e *entry.Genesis) (any, error) {
 	node := p.Node
 	node.Index = s.index
 	s.PutNode(&node)
-	s.at(node.Enrolled)
+	s.setTime(node.Enrolled)
 	return t, nil
 }
 
@@ -51,7 +51,7 @@ func (s *step) readGenesis(signed []byte) (*identity.GenesisPayload, *identity.T
 // version number for different content (see identity.RootKeyFile.SignTrust), and a skipped
 // version is rejected once a newer one is applied.
 func trust(s *step, e *entry.Trust) (any, error) {
-	s.at(e.Stamp)
+	s.setTime(e.Stamp)
 	t, err := identity.ParseTrust(e.Trust, s.Fleet().Root)
 	if err != nil {
 		return nil, err
@@ -82,7 +82,7 @@ func trust(s *step, e *entry.Trust) (any, error) {
 		s.changeRoot(current)
 	}
 	if len(e.Secrets) > 0 {
-		if _, err := s.takeSecretKey(e.Secrets); err != nil {
+		if _, err := s.installSecretKey(e.Secrets); err != nil {
 			return nil, err
 		}
 	}

@@ -19,7 +19,7 @@ maporder        | ./raftfsm           | TestDeterminism                         
 agentraft       | ./node/transport    | TestMatrix                                   | an agent certificate opens Raft
 onemore         | ./raftfsm           | TestRelease                                  | one more than MaxConcurrency is released
 emptystore      | ./raftfsm/quorum    | TestDamage                                   | an empty store is taken for a new one
-nodedupe        | ./raftfsm           | TestRetriedRequestIsAnsweredOnce             | a request that is sent again counts again
+nodedupe        | ./raftfsm           | TestRetriedRequestIsAppliedOnce             | a request that is sent again counts again
 onesignature    | ./node/trust/ticket       | TestSignedVerify                             | one voter signs for two
 unsignedresult  | ./node/command/dispatch     | TestAccept                                   | the signature of a result is not checked
 nowaitdelay     | ./node/system/process      | TestAGrandchildThatHoldsStdoutDoesNotHoldWait | waits for whoever holds the pipe

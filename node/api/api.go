@@ -191,20 +191,20 @@ type Config struct {
 
 // Server serves operators.
 type Server struct {
-	cfg      Config
-	mux      *http.ServeMux
-	quota    *quota.Limiter[fleet.KeyID]
-	leases   *quota.Limiter[fleet.KeyID] // by parent; in addition to quota
-	noted    *quota.Limiter[fleet.KeyID] // rate-limits logging of rejected requests
-	backups  chan struct{}               // semaphore for backups in progress
-	refusals *transport.RefusalLog
-	listing  listingPresence
+	cfg            Config
+	mux            *http.ServeMux
+	quota          *quota.Limiter[fleet.KeyID]
+	leases         *quota.Limiter[fleet.KeyID] // by parent; in addition to quota
+	refusalLogRate *quota.Limiter[fleet.KeyID] // rate-limits logging of rejected requests
+	backups        chan struct{}               // semaphore for backups in progress
+	refusals       *transport.RefusalLog
+	listing        listingPresence
 
-	guests     *quota.Places[netip.Addr]
+	guests     *quota.Slots[netip.Addr]
 	guestRates *quota.Limiter[netip.Addr]
 
 	mu   sync.Mutex // guards open
-	open map[*provedConn]struct{}
+	open map[*authConn]struct{}
 }
 
 // NewServer returns a Server. Call Serve to start it.
@@ -218,10 +218,10 @@ func NewServer(cfg Config) *Server {
 	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, 5*time.Second)
 	s := &Server{
 		cfg: cfg, mux: http.NewServeMux(), backups: make(chan struct{}, maxBackups), refusals: transport.NewRefusalLog(cfg.Logger),
-		leases: quota.New[fleet.KeyID](leaseRate(cfg.OperatorRate), maxOperators),
-		noted:  quota.New[fleet.KeyID](refusalRate, maxOperators),
-		quota:  quota.New[fleet.KeyID](cfg.OperatorRate, maxOperators), open: map[*provedConn]struct{}{},
-		guests: quota.NewPlaces[netip.Addr](maxGuests, maxGuestsOfAddress), guestRates: quota.New[netip.Addr](guestRate, maxOperators),
+		leases:         quota.New[fleet.KeyID](leaseRate(cfg.OperatorRate), maxOperators),
+		refusalLogRate: quota.New[fleet.KeyID](refusalRate, maxOperators),
+		quota:          quota.New[fleet.KeyID](cfg.OperatorRate, maxOperators), open: map[*authConn]struct{}{},
+		guests: quota.NewSlots[netip.Addr](maxGuests, maxGuestsOfAddress), guestRates: quota.New[netip.Addr](guestRate, maxOperators),
 	}
 	for _, r := range routes {
 		op, _ := ops.Lookup(r.name) // a test checks that every route has an operation
@@ -236,7 +236,7 @@ func NewServer(cfg Config) *Server {
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	proved := listeners.NewQueue(l.Addr(), 0)
+	authenticated := listeners.NewQueue(l.Addr(), 0)
 	server := &http.Server{
 		Handler:           s.mux,
 		ReadHeaderTimeout: readHeaderTimeout,
@@ -246,30 +246,30 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		MaxHeaderBytes:    16 << 10,
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(ctx, callerKey{}, c.(*provedConn).caller)
+			return context.WithValue(ctx, callerKey{}, c.(*authConn).caller)
 		},
 		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
 	}
 	var parts sync.WaitGroup
 	parts.Go(func() {
 		// Closing the server or the queue is a normal shutdown.
-		if err := server.Serve(proved); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+		if err := server.Serve(authenticated); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 			s.cfg.Logger.Error("API server stopped", "err", err)
 		}
 	})
-	parts.Go(func() { s.endConnections(ctx) })
+	parts.Go(func() { s.closeRevoked(ctx) })
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() })
-	err := s.accept(ctx, l, proved, &parts)
+	err := s.accept(ctx, l, authenticated, &parts)
 	if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 		err = nil // l was closed deliberately
 	}
 	cancel() // ends streams and preambles
 	stop()
-	_ = l.Close()      // it may be closed already
-	_ = proved.Close() // never fails
-	within, done := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
+	_ = l.Close()             // it may be closed already
+	_ = authenticated.Close() // never fails
+	shutdownCtx, done := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer done()
-	if server.Shutdown(within) != nil {
+	if server.Shutdown(shutdownCtx) != nil {
 		_ = server.Close() // the grace period is over
 	}
 	parts.Wait()
@@ -279,16 +279,16 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 // accept runs the preamble on each connection. Connections beyond MaxConns are closed, because
 // queuing them would only make the client wait for a timeout. Unauthenticated connections are
 // also limited per source address.
-func (s *Server) accept(ctx context.Context, l net.Listener, proved *listeners.Queue, parts *sync.WaitGroup) error {
+func (s *Server) accept(ctx context.Context, l net.Listener, authenticated *listeners.Queue, parts *sync.WaitGroup) error {
 	slots := make(chan struct{}, s.cfg.MaxConns)
-	strangers := quota.NewPlaces[netip.Addr](s.cfg.MaxConns, max(1, s.cfg.MaxConns/strangerConns))
+	unauthenticated := quota.NewSlots[netip.Addr](s.cfg.MaxConns, max(1, s.cfg.MaxConns/unauthenticatedConns))
 	for {
 		conn, err := l.Accept()
 		if err != nil {
 			return fmt.Errorf("accept: %w", err)
 		}
 		source := transport.SourceOf(conn.RemoteAddr())
-		if !strangers.Enter(source) {
+		if !unauthenticated.Acquire(source) {
 			s.refuse(conn, fleet.Errorf(fleet.Throttled, "too many unauthenticated connections from this address"))
 			continue
 		}
@@ -296,20 +296,20 @@ func (s *Server) accept(ctx context.Context, l net.Listener, proved *listeners.Q
 		case slots <- struct{}{}:
 		default:
 			s.refuse(conn, fleet.Errorf(fleet.Throttled, "too many operators are connected"))
-			strangers.Leave(source)
+			unauthenticated.Release(source)
 			continue
 		}
 		release := sync.OnceFunc(func() { <-slots })
 		parts.Go(func() {
-			pc := &provedConn{Conn: conn}
+			pc := &authConn{Conn: conn}
 			pc.release = func() { s.untrack(pc); release() }
-			err := s.prove(ctx, pc)
-			strangers.Leave(source)
+			err := s.authenticate(ctx, pc)
+			unauthenticated.Release(source)
 			if err != nil {
 				s.refuse(pc, err)
 				return
 			}
-			if pc.caller.operator == "" || !proved.Offer(ctx, pc) { // a guest's single call was served during the preamble
+			if pc.caller.operator == "" || !authenticated.Offer(ctx, pc) { // a guest's single call was served during the preamble
 				_ = pc.Close()
 			}
 		})
@@ -328,21 +328,21 @@ type caller struct {
 	key      fleet.KeyID
 	limited  bool               // had only roles when the connection was opened
 	parent   fleet.OperatorName // set for a lease
-	payer    fleet.KeyID        // the quota to charge: the caller's own, the parent's or the person's
+	quotaKey fleet.KeyID        // the quota to charge: the caller's own, the parent's or the person's
 	person   bool               // the caller is a login, or a lease that a login requested
 }
 
 type callerKey struct{}
 
 // authConn is a connection that has completed the preamble.
-type provedConn struct {
+type authConn struct {
 	net.Conn
 	caller  caller // set by admit
 	release func()
 }
 
 // Close closes the connection and releases its slot.
-func (c *provedConn) Close() error {
+func (c *authConn) Close() error {
 	err := c.Conn.Close()
 	c.release()
 	return err

@@ -216,7 +216,7 @@ func TestPreambleAsksTheQuorum(t *testing.T) {
 	}
 }
 
-func TestClientSaysHowTheClockIsOff(t *testing.T) {
+func TestClientReportsClockSkew(t *testing.T) {
 	f := newFixture(t)
 	_, err := f.open(func(_ *identity.Credential, o *client.Options) {
 		o.Now = func() time.Time { return epoch.Add(-time.Hour) }
@@ -235,7 +235,7 @@ func TestClientOfAnotherFleet(t *testing.T) {
 	testcheck.Error(t, err, fleet.Unauthenticated, want)
 }
 
-func TestClientListsWhatEachAddressSaid(t *testing.T) {
+func TestClientListsErrorPerAddress(t *testing.T) {
 	f := newFixture(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testcheck.NoError(t, err)
@@ -274,8 +274,8 @@ func TestErrorMapping(t *testing.T) {
 		{"denied", fleet.Errorf(fleet.Denied, "may not"), 403, client.ErrorBody{Type: "Denied", Message: "may not", Kind: fleet.Denied}},
 		{"wrapped", fmt.Errorf("deep inside: %w", fleet.Errorf(fleet.Conflict, "exists")), 409,
 			client.ErrorBody{Type: "Conflict", Message: "exists", Kind: fleet.Conflict}},
-		{"ours", errOurs, 500, client.ErrorBody{Type: "Internal", Message: "internal error; see the host's log for details", Kind: fleet.Other}},
-		{"ours beneath a public one", &fleet.Error{Kind: fleet.Unavailable, Message: "try another", Err: errOurs}, 503,
+		{"ours", errInternal, 500, client.ErrorBody{Type: "Internal", Message: "internal error; see the host's log for details", Kind: fleet.Other}},
+		{"ours beneath a public one", &fleet.Error{Kind: fleet.Unavailable, Message: "try another", Err: errInternal}, 503,
 			client.ErrorBody{Type: "Unavailable", Message: "try another", Kind: fleet.Unavailable}},
 	}
 	for _, tt := range tests {
@@ -319,7 +319,7 @@ func (f *fixture) postSigned(operation, body string) (int, string) {
 }
 
 // The signed bytes are forwarded unmodified.
-func TestMutationPassesBytesOn(t *testing.T) {
+func TestMutationIsForwardedUnmodified(t *testing.T) {
 	f := newFixture(t)
 	var got struct{ operation, body, proof string }
 	f.control.set(func(c *fakeControl) {
@@ -351,7 +351,7 @@ func TestMutationSignedByAnother(t *testing.T) {
 
 // A retry carries the same proof, so that it is one request however often it
 // arrives.
-func TestClientRepeatsWithTheSameProof(t *testing.T) {
+func TestClientRetriesWithTheSameProof(t *testing.T) {
 	f := newFixture(t)
 	var mu sync.Mutex
 	var proofs []string
@@ -381,7 +381,7 @@ func TestClientRepeatsWithTheSameProof(t *testing.T) {
 	}
 }
 
-func TestClientDoesNotRepeatWhatIsDecided(t *testing.T) {
+func TestClientDoesNotRetryPermanentErrors(t *testing.T) {
 	f := newFixture(t)
 	tries := 0
 	f.control.set(func(c *fakeControl) {
@@ -397,7 +397,7 @@ func TestClientDoesNotRepeatWhatIsDecided(t *testing.T) {
 
 // A host that reports no quorum has already waited for one, so the client tries the others
 // instead of retrying it.
-func TestClientGoesPastAHostWithoutQuorum(t *testing.T) {
+func TestClientSkipsHostWithoutQuorum(t *testing.T) {
 	cutOff := newFixture(t)
 	reads := 0
 	cutOff.control.set(func(c *fakeControl) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum: 1 of 3 voters") })
@@ -450,7 +450,7 @@ func TestRevokedOperator(t *testing.T) {
 	}
 }
 
-func TestOperatorWithoutTheRight(t *testing.T) {
+func TestOperatorWithoutPermission(t *testing.T) {
 	f := newFixture(t)
 	f.write(func(txn *state.Txn) {
 		o := *f.store.Operator(f.cred.Operator)
@@ -467,7 +467,7 @@ func TestOperatorWithoutTheRight(t *testing.T) {
 }
 
 // Successful and denied operations are logged with their operator at the default log level.
-func TestWhoDidIt(t *testing.T) {
+func TestOperationsAreLogged(t *testing.T) {
 	f := newFixture(t)
 	c := f.client()
 	label := ssm.AddTagsToResourceRequest{ResourceType: ssm.ResourceManagedInstance, ResourceId: string(nodeID(7)), Tags: []ssm.Tag{{Key: "k", Value: "a value"}}}
@@ -757,7 +757,7 @@ func TestLocalSocketOfADeadAgent(t *testing.T) {
 }
 
 // In a world-writable directory, another user could replace the agent's socket.
-func TestLocalSocketWhereAnybodyWrites(t *testing.T) {
+func TestLocalSocketInWorldWritableDir(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("directories have no modes here")
 	}

@@ -109,8 +109,8 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 	}
 	if problem == nil && view.Pending {
 		problem = derive.StartProblem(v, derive.Input{
-			Association: d.Name, Time: e.said.now.UnixNano(), Stamp: stamp, Eligible: e.eligible,
-			Offline: func(id fleet.NodeID) bool { return e.absence(id) != "" },
+			Association: d.Name, Time: e.liveness.now.UnixNano(), Stamp: stamp, Eligible: e.eligible,
+			Offline: func(id fleet.NodeID) bool { return e.unavailableReason(id) != "" },
 		})
 	}
 	if active := e.active[d.Name]; active != nil {
@@ -203,12 +203,12 @@ func describeAssociationRuns(ctx context.Context, c *call, _ *state.Store, req *
 	if !c.scope.readsRuns(req.Name, found[0].Newest().N, n.ID) {
 		return nil, c.scope.outside(fmt.Sprintf("the output of association %q on host %q", req.Name, n.Name), policy.ReadCommands)
 	}
-	said, err := c.ask(ctx)
+	liveness, err := c.fetchClusterView(ctx)
 	if err != nil {
 		return nil, err
 	}
 	// Clients retry an Unavailable error on other voters, which would not help.
-	if why := (&evidence{said: said}).absence(n.ID); why != "" {
+	if why := (&evidence{liveness: liveness}).unavailableReason(n.ID); why != "" {
 		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, why)
 	}
 	resp, err := c.cfg.Runs(ctx, n.ID, req.Name)

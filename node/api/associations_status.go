@@ -20,7 +20,7 @@ type evidence struct {
 	*call
 
 	nodes    []*fleet.Node // by ID
-	said     *said
+	liveness *clusterView
 	eligible []fleet.NodeID
 	active   map[string]*derive.Active
 	gaps     map[fleet.NodeID]string
@@ -31,7 +31,7 @@ func (c *call) evidence(ctx context.Context, nodes []*fleet.Node) (_ *evidence, 
 		return nil, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
 	}
 	e := &evidence{call: c, nodes: nodes, active: map[string]*derive.Active{}}
-	if e.said, err = c.ask(ctx); err != nil {
+	if e.liveness, err = c.fetchClusterView(ctx); err != nil {
 		return nil, err
 	}
 	if e.eligible, err = c.cfg.Control.Eligible(ctx); err != nil {
@@ -48,12 +48,12 @@ func (c *call) evidence(ctx context.Context, nodes []*fleet.Node) (_ *evidence, 
 	return e, err
 }
 
-// absence returns why a host cannot run or report associations, or "".
-func (e *evidence) absence(id fleet.NodeID) string {
+// unavailableReason returns why a host cannot run or report associations, or "".
+func (e *evidence) unavailableReason(id fleet.NodeID) string {
 	switch {
-	case e.said.ping(id) != fleet.PingOnline:
+	case e.liveness.ping(id) != fleet.PingOnline:
 		return "the host is offline"
-	case !e.said.seen[id].Associations:
+	case !e.liveness.seen[id].Associations:
 		return "the agent needs an upgrade"
 	}
 	return ""
@@ -73,7 +73,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*f
 		}
 		r, reported := reports[n.ID]
 		h := facts.AssociationState{Revision: r.Revision, Severity: severity, AssociationHost: fleet.AssociationHost{
-			Name: d.Name, InstanceId: n.ID, Host: n.Name, Status: fleet.SyncUnknown, Reason: cmp.Or(obstacle, e.absence(n.ID), e.gaps[n.ID]),
+			Name: d.Name, InstanceId: n.ID, Host: n.Name, Status: fleet.SyncUnknown, Reason: cmp.Or(obstacle, e.unavailableReason(n.ID), e.gaps[n.ID]),
 			Reported: r.Status, Version: r.Version, Since: r.Since, Changes: r.Changes, Captured: r.Captured,
 			LastCorrected: r.LastCorrected, Corrections: r.Corrections, RecurringDrift: r.Corrections >= fleet.RecurringDrift,
 		}}

@@ -26,7 +26,7 @@ const (
 // seedAssociations adds two associations that target every host. w.stateAdmin may read one of them.
 func (w *teams) seedAssociations() {
 	w.putRole("state", fleet.AccessRule{Prefixes: []string{"web-"}, Operations: []string{"DefineAssociation"}})
-	w.keeper = w.addOperator("kim", "web", "state")
+	w.stateAdmin = w.addOperator("kim", "web", "state")
 	var rows []inventory.Association
 	for _, name := range []string{"hush-state", "web-state"} {
 		w.define(fleet.AssociationType, name, []byte(everywhere))
@@ -223,10 +223,10 @@ func TestAssociationScope(t *testing.T) {
 	w := newTeams(t)
 	w.rollOut("web-state", true,
 		fleet.ExecutionUse{Type: "Parameter", Name: "/web/port", Version: 1}, fleet.ExecutionUse{Type: "Parameter", Name: "/web-hush", Version: 1})
-	if v := w.keeper.association(""); v.Hosts != (fleet.SyncCounts{InSync: 1, Unknown: 1}) || fmt.Sprint(v.Rollout.Uses) != "[/web/port:1]" || !v.Rollout.Activated {
+	if v := w.stateAdmin.association(""); v.Hosts != (fleet.SyncCounts{InSync: 1, Unknown: 1}) || fmt.Sprint(v.Rollout.Uses) != "[/web/port:1]" || !v.Rollout.Activated {
 		t.Errorf("%+v, rollout %+v", v, v.Rollout)
 	}
-	hosts, err := w.keeper.client().AssociationHosts(t.Context(), fleet.DescribeAssociationHostsRequest{})
+	hosts, err := w.stateAdmin.client().AssociationHosts(t.Context(), fleet.DescribeAssociationHostsRequest{})
 	if err != nil || len(hosts) != 2 || hushed.MatchString(fmt.Sprint(hosts)) {
 		t.Errorf("hosts: %+v, %v", hosts, err)
 	}
@@ -236,7 +236,7 @@ func TestAssociationScope(t *testing.T) {
 
 	t.Run("runs", func(t *testing.T) {
 		req := fleet.DescribeAssociationRunsRequest{Name: "web-state", InstanceId: nodeID(web1)}
-		if _, err := w.keeper.client().AssociationRuns(t.Context(), req); fleet.KindOf(err) != fleet.Denied {
+		if _, err := w.stateAdmin.client().AssociationRuns(t.Context(), req); fleet.KindOf(err) != fleet.Denied {
 			t.Errorf("without permission to read scripts' output: %v", err)
 		}
 		w.putRole("scripts", fleet.AccessRule{Operations: []string{"SendCommand"}, Labels: webLabels})
@@ -254,7 +254,7 @@ func TestAssociationScope(t *testing.T) {
 
 	t.Run("SQL", func(t *testing.T) {
 		w.putRole("any-host", fleet.AccessRule{Operations: []string{"SendCommand"}})
-		for _, who := range []*fixture{w.keeper, w.addOperator("al", "any-host", "state")} {
+		for _, who := range []*fixture{w.stateAdmin, w.addOperator("al", "any-host", "state")} {
 			for _, rewind := range []fleet.Instant{0, fleet.InstantOf(epoch.UnixNano())} { // assessed and reported rows
 				ask := func(sql string) string { return who.sql(fleet.QueryInventoryRequest{Query: sql, Rewind: rewind}) }
 				if got := ask("SELECT name, reason, changes FROM Association WHERE node = 'web1'"); !strings.HasPrefix(got, "[[web-state  ]]") {

@@ -35,7 +35,7 @@ func createBackup(ctx context.Context, c *call, _ *fleet.CreateBackupRequest) er
 		return fleet.Errorf(fleet.Throttled, "this host is already writing %d backups", maxBackups).WithHint("try again when they finish")
 	}
 	c.w.Header().Set("Content-Type", "application/octet-stream")
-	return c.cfg.Control.WriteState(ctx, c.stale, level, patient{c})
+	return c.cfg.Control.WriteState(ctx, c.stale, level, deadlineWriter{c})
 }
 
 // clientLevel returns the highest feature level that the client can read. Release 0.2.0 does
@@ -61,7 +61,7 @@ func (c *call) backupSchedules(ctx context.Context, store *state.Store) []fleet.
 	if len(all) == 0 {
 		return views
 	}
-	said := c.cfg.Backups(ctx)
+	responses := c.cfg.Backups(ctx)
 	for _, s := range all {
 		v := fleet.BackupScheduleOf(s)
 		if when, _, err := backup.ParseSchedule(s); err == nil { // otherwise each voter reports the parse error
@@ -70,7 +70,7 @@ func (c *call) backupSchedules(ctx context.Context, store *state.Store) []fleet.
 			}
 		}
 		for _, voter := range store.Trust().Voters {
-			v.Voters = append(v.Voters, voterBackup(store, s, voter.Node, said[voter.Node]))
+			v.Voters = append(v.Voters, voterBackup(store, s, voter.Node, responses[voter.Node]))
 		}
 		slices.SortFunc(v.Voters, func(a, b fleet.VoterBackup) int { return strings.Compare(a.Name, b.Name) })
 		views = append(views, v)
@@ -78,18 +78,18 @@ func (c *call) backupSchedules(ctx context.Context, store *state.Store) []fleet.
 	return views
 }
 
-func voterBackup(store *state.Store, s *fleet.BackupSchedule, voter fleet.NodeID, said *rpc.BackupsResponse) fleet.VoterBackup {
+func voterBackup(store *state.Store, s *fleet.BackupSchedule, voter fleet.NodeID, resp *rpc.BackupsResponse) fleet.VoterBackup {
 	v := fleet.VoterBackup{InstanceId: voter, Name: nameOf(store, voter)}
-	if said == nil {
+	if resp == nil {
 		v.Problem = "the voter is unreachable"
 		return v
 	}
-	i := slices.IndexFunc(said.Rows, func(r rpc.BackupRow) bool { return r.Schedule == s.Name })
+	i := slices.IndexFunc(resp.Rows, func(r rpc.BackupRow) bool { return r.Schedule == s.Name })
 	if i < 0 {
 		v.Problem = "the voter has not received the schedule yet"
 		return v
 	}
-	row := said.Rows[i]
+	row := resp.Rows[i]
 	v.Problem, v.Remedy = row.Problem, row.Remedy
 	if row.Last != 0 {
 		v.Last, v.Size = fleet.InstantOf(row.Last*int64(time.Second)), row.Size

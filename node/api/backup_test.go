@@ -55,7 +55,7 @@ func TestCreateBackup(t *testing.T) {
 	}
 }
 
-func TestBackupsAtOnceAreBounded(t *testing.T) {
+func TestConcurrentBackupsAreLimited(t *testing.T) {
 	f := newFixture(t)
 	hold := make(chan struct{})
 	f.control.set(func(c *fakeControl) { c.state, c.hold = make([]byte, 10), hold })
@@ -82,9 +82,9 @@ func TestBackupsAtOnceAreBounded(t *testing.T) {
 }
 
 func TestDescribeBackupSchedules(t *testing.T) {
-	var said map[fleet.NodeID]*rpc.BackupsResponse
+	var responses map[fleet.NodeID]*rpc.BackupsResponse
 	f := newFixture(t, func(c *Config) {
-		c.Backups = func(context.Context) map[fleet.NodeID]*rpc.BackupsResponse { return said }
+		c.Backups = func(context.Context) map[fleet.NodeID]*rpc.BackupsResponse { return responses }
 	})
 	describe := func() []fleet.BackupScheduleView {
 		return ask[fleet.DescribeBackupSchedulesResult](t, f.client(), "DescribeBackupSchedules", nil).Schedules
@@ -99,8 +99,8 @@ func TestDescribeBackupSchedules(t *testing.T) {
 	})
 	made := time.Date(2026, 7, 7, 0, 0, 3, 0, time.UTC)
 	for name, c := range map[string]struct {
-		said *rpc.BackupsResponse
-		want fleet.VoterBackup
+		responses *rpc.BackupsResponse
+		want      fleet.VoterBackup
 	}{
 		"offline": {nil, fleet.VoterBackup{Problem: "the voter is unreachable"}},
 		"behind":  {&rpc.BackupsResponse{}, fleet.VoterBackup{Problem: "the voter has not received the schedule yet"}},
@@ -108,9 +108,9 @@ func TestDescribeBackupSchedules(t *testing.T) {
 		"well": {&rpc.BackupsResponse{Rows: []rpc.BackupRow{{Schedule: "nightly", Last: made.Unix(), File: "f", Size: 9}}},
 			fleet.VoterBackup{Last: fleet.InstantOf(made.UnixNano()), File: "/b/f", Size: 9}},
 	} {
-		said = map[fleet.NodeID]*rpc.BackupsResponse{}
-		if c.said != nil {
-			said[f.self] = c.said
+		responses = map[fleet.NodeID]*rpc.BackupsResponse{}
+		if c.responses != nil {
+			responses[f.self] = c.responses
 		}
 		c.want.InstanceId, c.want.Name = f.self, "host1"
 		all := describe()

@@ -85,11 +85,11 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 		if p == nil || node != "" && !p.has(node) {
 			continue
 		}
-		cmd, lost := c.reduced(ctx, p)
+		cmd, archiveErr := c.reduced(ctx, p)
 		status, _ := cmd.Status()
-		if lost != nil {
+		if archiveErr != nil {
 			if status = ""; req.CommandId != "" || ctx.Err() != nil {
-				return nil, lost
+				return nil, archiveErr
 			}
 		}
 		if !keep(cmd, status) {
@@ -100,7 +100,7 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 			break
 		}
 		view := ssmview.Command(cmd)
-		if lost != nil {
+		if archiveErr != nil {
 			view.Status, view.StatusDetails = "", ""
 		}
 		if req.CommandId != "" && (!p.hidesTargets() || cmd.Count(fleet.Cancelled, fleet.CancelPending, fleet.CancelInProgress) > 0) {
@@ -219,7 +219,7 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 		return nil, err
 	}
 	// Check the counts first, to avoid reading archives that cannot match.
-	may := func(cmd *fleet.Command) bool {
+	mayMatch := func(cmd *fleet.Command) bool {
 		for s, n := range cmd.Counts {
 			if n > 0 && keep(cmd, fleet.InvocationState(s).Status()) {
 				return true
@@ -227,15 +227,15 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 		}
 		return false
 	}
-	rows, err := c.invocations(ctx, store, req.CommandId, req.InstanceId, from, may)
+	rows, err := c.invocations(ctx, store, req.CommandId, req.InstanceId, from, mayMatch)
 	if err != nil {
 		return nil, err
 	}
 	var kept []row
 	result := &ssm.ListCommandInvocationsResult{CommandInvocations: []ssm.CommandInvocation{}}
 	for r := range rows {
-		if r.lost != nil && req.CommandId != "" {
-			return nil, r.lost
+		if r.archiveErr != nil && req.CommandId != "" {
+			return nil, r.archiveErr
 		}
 		if !keep(r.cmd, r.status()) {
 			continue
@@ -263,14 +263,14 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 
 // row is one target of one command.
 type row struct {
-	cmd  *fleet.Command
-	inv  *fleet.Invocation
-	lost error // set if the archived result cannot be read; inv then has only its Index
+	cmd        *fleet.Command
+	inv        *fleet.Invocation
+	archiveErr error // set if the archived result cannot be read; inv then has only its Index
 }
 
 // status returns the SSM status, or "" if it is unknown.
 func (r row) status() string {
-	if r.lost != nil {
+	if r.archiveErr != nil {
 		return ""
 	}
 	return r.inv.State.Status()
@@ -293,7 +293,7 @@ func (r row) node() fleet.NodeID { return r.cmd.Targets[r.inv.Index] }
 // invocations iterates over invocations, newest command first, starting after from. command
 // and instance are optional filters. It skips commands for which mayMatch returns false.
 func (c *call) invocations(ctx context.Context, store *state.Store, command, instance string, from *position,
-	may func(*fleet.Command) bool) (iter.Seq[row], error) {
+	mayMatch func(*fleet.Command) bool) (iter.Seq[row], error) {
 	var node fleet.NodeID
 	var err error
 	if instance != "" {
@@ -323,7 +323,7 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 	}
 	return func(yield func(row) bool) {
 		for cmd := range commands {
-			if !may(cmd) {
+			if !mayMatch(cmd) {
 				continue
 			}
 			p := c.scope.portionOf(cmd)
@@ -345,11 +345,11 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 				if p.hidesTargets() && !p.has(cmd.Targets[i]) {
 					continue
 				}
-				inv, lost := c.invocation(ctx, store, cmd, i)
-				if lost != nil {
+				inv, archiveErr := c.invocation(ctx, store, cmd, i)
+				if archiveErr != nil {
 					inv = &fleet.Invocation{Index: i}
 				}
-				if inv != nil && !yield(row{cmd, inv, lost}) {
+				if inv != nil && !yield(row{cmd, inv, archiveErr}) {
 					return
 				}
 			}
@@ -359,8 +359,8 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 
 func invocationView(store *state.Store, r row) ssm.CommandInvocation {
 	v := ssmview.Invocation(r.cmd, r.inv, nameOf(store, r.node()))
-	if r.lost != nil {
-		v.Status, v.StatusDetails, v.TraceOutput = "", "", outputError(r.lost)
+	if r.archiveErr != nil {
+		v.Status, v.StatusDetails, v.TraceOutput = "", "", outputError(r.archiveErr)
 	}
 	return v
 }

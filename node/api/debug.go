@@ -51,7 +51,7 @@ var debugRoutes = map[string]func(Debug, http.ResponseWriter, *http.Request) err
 		if err := setLogLevel(d, req); err != nil {
 			return err
 		}
-		return answerLevels(w, d)
+		return respondLevels(w, d)
 	},
 	"POST " + pathOf("AppointOperator"): func(d Debug, w http.ResponseWriter, r *http.Request) error {
 		var req fleet.AppointOperatorRequest
@@ -62,7 +62,7 @@ var debugRoutes = map[string]func(Debug, http.ResponseWriter, *http.Request) err
 		if err != nil {
 			return err
 		}
-		return answerJSON(w, result)
+		return respondJSON(w, result)
 	},
 	"POST " + pathOf("ConfirmRootKey"): func(d Debug, w http.ResponseWriter, r *http.Request) error {
 		var req fleet.ConfirmRootKeyRequest
@@ -73,13 +73,13 @@ var debugRoutes = map[string]func(Debug, http.ResponseWriter, *http.Request) err
 		if err != nil {
 			return err
 		}
-		return answerJSON(w, result)
+		return respondJSON(w, result)
 	},
 	"GET " + pathOf("LogLevels"): func(d Debug, w http.ResponseWriter, _ *http.Request) error {
-		return answerLevels(w, d)
+		return respondLevels(w, d)
 	},
 	"GET " + pathOf("RuntimeFacts"): func(d Debug, w http.ResponseWriter, _ *http.Request) error {
-		return answerJSON(w, runtimeFacts(d))
+		return respondJSON(w, runtimeFacts(d))
 	},
 	"GET /debug/pprof/{name}": func(_ Debug, w http.ResponseWriter, r *http.Request) error {
 		switch name := r.PathValue("name"); name {
@@ -109,7 +109,7 @@ func readLocal(w http.ResponseWriter, r *http.Request, req any) error {
 	return nil
 }
 
-func answerJSON(w http.ResponseWriter, v any) error {
+func respondJSON(w http.ResponseWriter, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return fmt.Errorf("encode response: %w", err)
@@ -159,7 +159,7 @@ func leave(l Local, w http.ResponseWriter, r *http.Request) (done func(), err er
 	if err != nil {
 		return nil, err
 	}
-	return done, answerJSON(w, result)
+	return done, respondJSON(w, result)
 }
 
 // serveDebug registers the debug endpoints on the local socket.
@@ -210,7 +210,7 @@ func onlyOwner(ctx context.Context) error {
 	if uid != 0 && uid != os.Geteuid() {
 		return fleet.Errorf(fleet.Denied, "this operation requires root, but the caller has user ID %d", uid).WithHint("run it as root: sudo fleet ...")
 	}
-	if err := peerIsOfThisHost(unix); err != nil {
+	if err := checkPeerNamespace(unix); err != nil {
 		return fleet.Errorf(fleet.Denied, "this operation requires root on the host itself: %w", err).
 			WithHint("run it on the host, not in a container")
 	}
@@ -244,20 +244,20 @@ func setLogLevel(d Debug, req fleet.SetLogLevelRequest) error {
 	default:
 		return fleet.Errorf(fleet.Invalid, "invalid log level %.40q: expected debug, info, warn or error", req.Level)
 	}
-	lasting := time.Duration(req.Seconds * float64(time.Second))
-	if err := levels.Set(req.Component, level, lasting); err != nil {
+	duration := time.Duration(req.Seconds * float64(time.Second))
+	if err := levels.Set(req.Component, level, duration); err != nil {
 		return err
 	}
-	d.Log("api").Warn("log level set", "level", req.Level, "part", req.Component, "for", lasting)
+	d.Log("api").Warn("log level set", "level", req.Level, "part", req.Component, "for", duration)
 	return nil
 }
 
-func answerLevels(w http.ResponseWriter, d Debug) error {
+func respondLevels(w http.ResponseWriter, d Debug) error {
 	levels := d.Levels()
 	if levels == nil {
 		return fleet.Errorf(fleet.Unavailable, "this agent uses an external logger: its level cannot be read or changed here")
 	}
-	return answerJSON(w, fleet.LogLevels{Levels: levels.State()})
+	return respondJSON(w, fleet.LogLevels{Levels: levels.State()})
 }
 
 // runtimeFacts returns runtime statistics of this process.

@@ -21,7 +21,7 @@ func sharedWarning(w fleet.Warning) bool {
 // It lists a warning once per host, so that an old one does not hide the next.
 func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observation, error) {
 	c := &call{Server: s, scope: &scope{store: store, all: true}}
-	said, err := c.ask(ctx)
+	said, err := c.fetchClusterView(ctx)
 	if err != nil {
 		return events.Observation{}, err
 	}
@@ -56,7 +56,7 @@ func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observ
 }
 
 // hostsOf returns the hosts that a warning about the fleet names.
-func (s *said) hostsOf(w fleet.Warning, warned []*fleet.Node, store *state.Store) (hosts []fleet.NodeID) {
+func (s *clusterView) hostsOf(w fleet.Warning, warned []*fleet.Node, store *state.Store) (hosts []fleet.NodeID) {
 	for _, n := range warned {
 		if sharedWarning(w) && slices.Contains(s.seen[n.ID].Warnings, w.Code) {
 			hosts = append(hosts, n.ID)
@@ -71,16 +71,16 @@ func (s *said) hostsOf(w fleet.Warning, warned []*fleet.Node, store *state.Store
 }
 
 // markSecondary marks the warnings that repeat a failed run or a lost voter.
-func (s *said) markSecondary(o events.Observation) {
-	silent, allOffline := false, true
+func (s *clusterView) markSecondary(o events.Observation) {
+	unreachable, allOffline := false, true
 	for _, server := range s.quorum.Servers {
 		if _, offline := o.Offline[server.ID]; !server.Reachable {
-			silent, allOffline = true, allOffline && offline
+			unreachable, allOffline = true, allOffline && offline
 		}
 	}
 	secondary := map[string]bool{
 		warning.WindowMissed.Code: true, warning.RolloutStopped.Code: true,
-		warning.NoSpareVoter.Code: true, warning.VoterUnreachable.Code: allOffline, warning.VotersUnreachable.Code: silent,
+		warning.NoSpareVoter.Code: true, warning.VoterUnreachable.Code: allOffline, warning.VotersUnreachable.Code: unreachable,
 	}
 	for i := range o.Warnings {
 		repeats, canRepeat := secondary[o.Warnings[i].Code]

@@ -77,8 +77,8 @@ func TestScopedEvents(t *testing.T) {
 	add("SendCommand", "Success", uuid(mixedCommand), deploy("4", ""), web1, hushDB, hushRemoved, hushEligible)
 	add(fleet.ActionHostResult, "Success", uuid(mixedCommand), deploy("", ""), web1, hushEligible)
 	add(fleet.ActionEndCommand, "Failed", uuid(mixedCommand), deploy("4", "2"), hushDB, hushRemoved)
-	add(fleet.ActionEndCommand, "Failed", uuid(mixedSealed), deploy("4", "2"), hushDB, hushRemoved)
-	add(fleet.ActionEndCommand, "Failed", uuid(mixedSealed), deploy("400", "2"), hushDB) // web1 can be among the others
+	add(fleet.ActionEndCommand, "Failed", uuid(mixedArchived), deploy("4", "2"), hushDB, hushRemoved)
+	add(fleet.ActionEndCommand, "Failed", uuid(mixedArchived), deploy("400", "2"), hushDB) // web1 can be among the others
 	add(fleet.ActionEndCommand, "TimedOut", uuid(noSuchCommand), deploy("9", "7"), webRemoved, hushDB)
 	add(fleet.ActionEndCommand, "Failed", uuid(hushPruned), deploy("1", "0"), hushDB)
 	add(fleet.ActionHostResult, "Failed", uuid(hushDocument), text{"Document": "hush-document"}, web2)
@@ -200,7 +200,7 @@ func TestFollowEventsChecksPermissions(t *testing.T) {
 				w.line(parameterChange("/other/third"))
 			case 2:
 				w.write(func(txn *state.Txn) {
-					txn.EndOperator(&state.FormerOperator{Operator: *txn.Operator("wendy"), Ended: 1, Index: 2})
+					txn.RevokeOperator(&state.FormerOperator{Operator: *txn.Operator("wendy"), Ended: 1, Index: 2})
 				})
 				w.line(parameterChange("/other/fourth"))
 			default:

@@ -21,18 +21,18 @@ func queryInventory(ctx context.Context, c *call, store *state.Store, req *fleet
 	if c.cfg.Facts == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
 	}
-	var said *said
+	var liveness *clusterView
 	if len(req.Only) > 0 {
-		said, err = c.listing.forSomeHosts(ctx, c.cfg.Now(), c.ask)
+		liveness, err = c.listing.forSomeHosts(ctx, c.cfg.Now(), c.fetchClusterView)
 	} else {
-		said, err = c.ask(ctx)
+		liveness, err = c.fetchClusterView(ctx)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return c.cfg.Facts.Query(ctx, facts.Question{
 		QueryInventoryRequest: *req, Store: store, Scope: scope,
-		Online:       func(id fleet.NodeID) bool { return said.ping(id) == fleet.PingOnline },
+		Online:       func(id fleet.NodeID) bool { return liveness.ping(id) == fleet.PingOnline },
 		Associations: func(each func(*facts.AssociationState)) error { return c.assessAll(ctx, each) },
 	})
 }
@@ -77,7 +77,7 @@ func collectInventory(ctx context.Context, c *call, store *state.Store, req *fle
 	if err := c.scope.checkCollect(req.InstanceIds); err != nil {
 		return nil, err
 	}
-	said, err := c.listing.forSomeHosts(ctx, c.cfg.Now(), c.ask)
+	liveness, err := c.listing.forSomeHosts(ctx, c.cfg.Now(), c.fetchClusterView)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func collectInventory(ctx context.Context, c *call, store *state.Store, req *fle
 	var wg sync.WaitGroup
 	for i := range result.Nodes {
 		n := &result.Nodes[i]
-		if said.ping(n.InstanceId) != fleet.PingOnline {
+		if liveness.ping(n.InstanceId) != fleet.PingOnline {
 			n.Problem = "the host is offline"
 			continue
 		}

@@ -93,7 +93,7 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 		c(&cfg)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	door := tr.Listener(transport.API) // must exist before the first connection arrives
+	apiListener := tr.Listener(transport.API) // must exist before the first connection arrives
 	var parts sync.WaitGroup
 	parts.Go(func() {
 		if err := tr.Run(ctx); err != nil {
@@ -101,7 +101,7 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 		}
 	})
 	parts.Go(func() {
-		if err := NewServer(cfg).Serve(ctx, door); err != nil {
+		if err := NewServer(cfg).Serve(ctx, apiListener); err != nil {
 			t.Errorf("serve: %v", err)
 		}
 	})
@@ -329,7 +329,7 @@ func (b *lockedBuffer) String() string {
 	return b.buf.String()
 }
 
-var errOurs = errors.New("disk /dev/sdb1 is on fire") // must not reach a caller
+var errInternal = errors.New("disk /dev/sdb1 is on fire") // must not reach a caller
 
 func encodeProof(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
 

@@ -30,9 +30,9 @@ func describeGossipKey(ctx context.Context, c *call, store *state.Store,
 	case keys.Retiring():
 		result.Stage = fleet.GossipKeyRetiring
 	}
-	heard := c.cfg.Control.Presence(ctx)
+	heartbeats := c.cfg.Control.Presence(ctx)
 	for _, n := range store.Nodes() {
-		seen := heard[n.ID]
+		seen := heartbeats[n.ID]
 		if c.cfg.Now().Sub(seen.LastSeen) >= c.cfg.Lost {
 			continue
 		}

@@ -36,7 +36,7 @@ const (
 var guestRate = quota.Rate{PerSecond: 10, Burst: 50} // per source address
 
 // serveGuest answers the one call of a connection that sent client.GuestPreamble.
-func (s *Server) serveGuest(ctx context.Context, conn *provedConn) error {
+func (s *Server) serveGuest(ctx context.Context, conn *authConn) error {
 	store, err := s.cfg.Control.Read(ctx, true)
 	if err != nil {
 		return err
@@ -69,16 +69,16 @@ func (s *Server) serveGuest(ctx context.Context, conn *provedConn) error {
 	return wire.WriteFrame(conn, wire.MustMarshal(reply))
 }
 
-func (s *Server) answerGuest(ctx context.Context, conn *provedConn, body []byte) ([]byte, []identity.KeySignature, error) {
+func (s *Server) answerGuest(ctx context.Context, conn *authConn, body []byte) ([]byte, []identity.KeySignature, error) {
 	call, err := decode[client.GuestCall](body)
 	if err != nil {
 		return nil, nil, fleet.Errorf(fleet.Invalid, "cannot parse the login request") // the parse error could leak an authorization code
 	}
 	source := transport.SourceOf(conn.RemoteAddr())
-	if s.guestRates.Take(source, time.Now()) > 0 || !s.guests.Enter(source) {
+	if s.guestRates.Take(source, time.Now()) > 0 || !s.guests.Acquire(source) {
 		return nil, nil, fleet.Errorf(fleet.Unavailable, "too many logins at once").WithHint("try again in a moment")
 	}
-	defer s.guests.Leave(source)
+	defer s.guests.Release(source)
 	ctx, cancel := context.WithTimeout(ctx, client.GuestTimeout)
 	defer cancel()
 	if call.Finish == nil {

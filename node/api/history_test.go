@@ -13,7 +13,7 @@ import (
 )
 
 // archive moves the invocations of command i from the state to the fake Control.
-func (f *fixture) seal(i int) fleet.Digest {
+func (f *fixture) archive(i int) fleet.Digest {
 	id := fleet.CommandID(uuid(i))
 	rows := f.store.Invocations(id)
 	digest := fleet.Sum([]byte(id))
@@ -28,7 +28,7 @@ func (f *fixture) seal(i int) fleet.Digest {
 }
 
 // A finished command reads the same before and after archiving. A lost archive is reported explicitly.
-func TestSealedCommands(t *testing.T) {
+func TestArchivedCommands(t *testing.T) {
 	testcheck.Long(t)
 	f := newFixture(t)
 	f.fill(70)
@@ -37,7 +37,7 @@ func TestSealedCommands(t *testing.T) {
 	f.send(1, states...)
 	f.send(2, fleet.Success, fleet.Failed)
 	f.send(3, fleet.Success, fleet.Success)
-	f.wrote(1, "Linux\n", "warning\n")
+	f.setOutput(1, "Linux\n", "warning\n")
 	c := f.client()
 	type answers struct {
 		Commands    ssm.ListCommandsResult
@@ -65,9 +65,9 @@ func TestSealedCommands(t *testing.T) {
 	if len(before.Invocations) != 74 || len(before.Failed) != 2 || len(before.Events) != 71 {
 		t.Fatalf("%d invocations, %d failed, %d events", len(before.Invocations), len(before.Failed), len(before.Events))
 	}
-	f.seal(1)
-	lost := f.seal(2)
-	f.seal(3)
+	f.archive(1)
+	lost := f.archive(2)
+	f.archive(3)
 	if after := all(); !reflect.DeepEqual(after, before) {
 		t.Errorf("after the seal: %+v\nbefore: %+v", after, before)
 	}

@@ -22,22 +22,22 @@ const (
 	// liveMemory limits the output buffered per watcher. A host's next chunk is fetched only after
 	// the previous one has been sent.
 	liveMemory = 8 << 20
-	leastPiece = 4 << 10
+	minPiece   = 4 << 10
 
 	newestHosts = 8               // hosts polled concurrently for their newest lines
 	newestAfter = 2 * time.Second // commands that finish sooner need no progress output
 	newestEvery = time.Second     // polling interval per host
 
-	firstAgain = 250 * time.Millisecond // initial delay before retrying an unresponsive host
-	lastAgain  = 5 * time.Second
+	minPullBackoff = 250 * time.Millisecond // initial delay before retrying an unresponsive host
+	maxPullBackoff = 5 * time.Second
 )
 
 // live streams the output of running commands. One goroutine per host fetches by offset and
 // writes to the watcher, so a slow client applies backpressure.
 type live struct {
-	w      *watcher
-	places map[fleet.NodeID]fleet.OutputPlace
-	fail   context.CancelCauseFunc
+	w       *watcher
+	offsets map[fleet.NodeID]fleet.OutputPlace
+	fail    context.CancelCauseFunc
 
 	hosts map[uint32]*liveHost // by target index; owned by the watcher's reporting loop
 	pulls sync.WaitGroup
@@ -51,21 +51,21 @@ type liveHost struct {
 }
 
 func newLive(w *watcher) *live {
-	l := &live{w: w, places: map[fleet.NodeID]fleet.OutputPlace{}, hosts: map[uint32]*liveHost{}, slots: make(chan struct{}, newestHosts)}
+	l := &live{w: w, offsets: map[fleet.NodeID]fleet.OutputPlace{}, hosts: map[uint32]*liveHost{}, slots: make(chan struct{}, newestHosts)}
 	for _, p := range w.req.Live.From {
-		l.places[p.InstanceId] = p
+		l.offsets[p.InstanceId] = p
 	}
 	return l
 }
 
 // pieceSize returns a target's share of liveMemory.
 func pieceSize(r row) int {
-	return min(rpc.MaxPiece, max(leastPiece, liveMemory/len(r.cmd.Targets)))
+	return min(rpc.MaxPiece, max(minPiece, liveMemory/len(r.cmd.Targets)))
 }
 
 // start returns a context that is canceled when a write fails, and a function that stops the
 // fetch goroutines and waits for them.
-func (l *live) begin(ctx context.Context) (context.Context, func()) {
+func (l *live) start(ctx context.Context) (context.Context, func()) {
 	ctx, l.fail = context.WithCancelCause(ctx)
 	return ctx, func() {
 		l.fail(context.Canceled)
@@ -75,7 +75,7 @@ func (l *live) begin(ctx context.Context) (context.Context, func()) {
 
 // update starts and stops fetch goroutines as invocations change state. It returns the rows
 // that the watcher must still report itself.
-func (l *live) take(ctx context.Context, store *state.Store, changed []row) (others []row) {
+func (l *live) update(ctx context.Context, store *state.Store, changed []row) (others []row) {
 	for _, r := range changed {
 		final, newest := r.inv.State.Final(), l.w.req.Live.Newest
 		if ids := l.w.req.Live.InstanceIds; len(ids) > 0 && !slices.Contains(ids, r.node()) {
@@ -130,9 +130,9 @@ func (l *live) drain(ctx context.Context) error {
 // host sends one target's output, followed by its result. It fails only if writing to the
 // watcher fails.
 func (l *live) host(ctx, running context.Context, store *state.Store, h *liveHost, r row) error {
-	place := l.places[r.node()]
-	place.InstanceId = r.node()
-	piece := fleet.OutputPiece{Name: nameOf(store, r.node()), Next: place}
+	offset := l.offsets[r.node()]
+	offset.InstanceId = r.node()
+	piece := fleet.OutputPiece{Name: nameOf(store, r.node()), Next: offset}
 	if err := l.pull(running, r, &piece); err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (l *live) host(ctx, running context.Context, store *state.Store, h *liveHos
 	}
 	e := l.w.event(store, h.end)
 	if piece.Next.Step != math.MaxUint32 { // otherwise the client received all output before it reconnected
-		if err := l.rest(ctx, h.end, e, &piece); err != nil {
+		if err := l.sendRemaining(ctx, h.end, e, &piece); err != nil {
 			return err
 		}
 	}
@@ -160,7 +160,7 @@ func (l *live) pull(running context.Context, r row, piece *fleet.OutputPiece) er
 		}
 		sleep.For(running, newestAfter)
 	}
-	again := firstAgain
+	backoff := minPullBackoff
 	for running.Err() == nil {
 		at := piece.Next
 		resp, err := l.w.cfg.Control.ReadOutput(running, r.node(), &rpc.ReadOutputRequest{
@@ -174,11 +174,11 @@ func (l *live) pull(running context.Context, r row, piece *fleet.OutputPiece) er
 			piece.Older = true
 			return l.send(piece, nil, nil)
 		case err != nil:
-			sleep.For(running, again)
-			again = min(2*again, lastAgain)
+			sleep.For(running, backoff)
+			backoff = min(2*backoff, maxPullBackoff)
 			continue
 		}
-		again = firstAgain
+		backoff = minPullBackoff
 		piece.Next = fleet.OutputPlace{InstanceId: r.node(), Step: resp.Next.Step, Stdout: resp.Next.Stdout, Stderr: resp.Next.Stderr}
 		began := piece.Started == 0 && resp.Started != 0
 		piece.Started = fleet.InstantOf(resp.Started)
@@ -203,7 +203,7 @@ func (l *live) send(piece *fleet.OutputPiece, stdout, stderr []byte) error {
 }
 
 // sendRemaining sends the stored output that pull has not sent. Read errors are reported in e.
-func (l *live) rest(ctx context.Context, r row, e *fleet.InvocationEvent, piece *fleet.OutputPiece) error {
+func (l *live) sendRemaining(ctx context.Context, r row, e *fleet.InvocationEvent, piece *fleet.OutputPiece) error {
 	select {
 	case l.slots <- struct{}{}:
 		defer func() { <-l.slots }()
@@ -234,12 +234,12 @@ func (l *live) rest(ctx context.Context, r row, e *fleet.InvocationEvent, piece 
 			if uint32(i) < piece.Next.Step || *stream.at >= stream.of.Stored {
 				continue
 			}
-			unread, err := l.stream(ctx, r, stream.of, stream.at, stream.put)
+			readErr, err := l.stream(ctx, r, stream.of, stream.at, stream.put)
 			if err != nil {
 				return err
 			}
-			if unread != nil {
-				e.OutputError = outputError(unread)
+			if readErr != nil {
+				e.OutputError = outputError(readErr)
 			}
 		}
 		if uint32(i) >= piece.Next.Step {
@@ -251,7 +251,7 @@ func (l *live) rest(ctx context.Context, r row, e *fleet.InvocationEvent, piece 
 
 // stream sends one stream, starting at offset *at. It returns read errors as readErr and send
 // errors as err.
-func (l *live) stream(ctx context.Context, r row, s *runcmd.StreamDetail, at *uint64, put func([]byte) error) (unread, err error) {
+func (l *live) stream(ctx context.Context, r row, s *runcmd.StreamDetail, at *uint64, put func([]byte) error) (readErr, err error) {
 	src, err := l.w.open(ctx, r.node(), s)
 	if err != nil {
 		return err, nil

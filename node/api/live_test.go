@@ -19,7 +19,7 @@ func TestWatchLive(t *testing.T) {
 	f.fill(4)
 	long := strings.Repeat("0123456789abcde\n", 10_000)
 	for i := 1; i <= 4; i++ {
-		f.wrote(i, long, "err\n")
+		f.setOutput(i, long, "err\n")
 	}
 	f.control.set(func(c *fakeControl) {
 		c.output = func(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
@@ -80,7 +80,7 @@ func TestWatchLive(t *testing.T) {
 // 100 hosts write 256 KiB each while the reader is stalled. The server fetches at most one
 // chunk per host, plus what the connection buffers. When the reader resumes, it gets
 // everything in order.
-func TestWatchLiveStops(t *testing.T) {
+func TestWatchLiveBackpressure(t *testing.T) {
 	f := newFixture(t)
 	const hosts = 100
 	f.fill(hosts)
@@ -91,7 +91,7 @@ func TestWatchLiveStops(t *testing.T) {
 	all := text.String()
 	running, ended := make([]fleet.InvocationState, hosts), make([]fleet.InvocationState, hosts)
 	for i := range hosts {
-		f.wrote(i+1, all, "")
+		f.setOutput(i+1, all, "")
 		running[i], ended[i] = fleet.InProgress, fleet.Success
 	}
 	var asked atomic.Int64
@@ -143,7 +143,7 @@ func TestWatchLiveStops(t *testing.T) {
 func TestWatchNewest(t *testing.T) {
 	f := newFixture(t)
 	f.fill(1)
-	f.wrote(1, "hello\n", "")
+	f.setOutput(1, "hello\n", "")
 	f.control.set(func(c *fakeControl) {
 		c.output = func(_ context.Context, _ fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 			if !req.Newest {

@@ -67,7 +67,7 @@ func ListenLocal(path string) (net.Listener, error) {
 		return nil, fleet.Errorf(fleet.Conflict, "local socket %s: the path exists and is not a socket", path).
 			WithHint("specify another path with --socket PATH")
 	default:
-		if answers(path) {
+		if socketInUse(path) {
 			return nil, fleet.Errorf(fleet.Conflict, "local socket %s is in use: an agent is already running", path).
 				WithHint("stop it, or give this agent its own data directory and port")
 		}
@@ -113,7 +113,7 @@ func makeSocketDir(dir string) error {
 }
 
 // socketInUse reports whether a process is listening on the socket at path.
-func answers(path string) bool {
+func socketInUse(path string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
@@ -177,7 +177,7 @@ func refuseBrowsers(next http.Handler) http.Handler {
 }
 
 func writeLocal(w http.ResponseWriter, v any) {
-	if err := answerJSON(w, v); err != nil {
+	if err := respondJSON(w, v); err != nil {
 		writeError(w, err)
 	}
 }

@@ -25,7 +25,7 @@ const (
 )
 
 // clusterView is the recent heartbeats and quorum status, which are not part of the replicated state.
-type said struct {
+type clusterView struct {
 	seen   map[fleet.NodeID]presence.Seen
 	quorum control.QuorumView
 	now    time.Time
@@ -34,18 +34,18 @@ type said struct {
 
 // fetchClusterView fetches the heartbeats and the quorum status concurrently, because either
 // may wait for an unreachable voter.
-func (c *call) ask(ctx context.Context) (*said, error) {
-	s := &said{now: c.cfg.Now(), lost: c.cfg.Lost}
+func (c *call) fetchClusterView(ctx context.Context) (*clusterView, error) {
+	s := &clusterView{now: c.cfg.Now(), lost: c.cfg.Lost}
 	var err error
-	var both sync.WaitGroup
-	both.Go(func() { s.seen = c.cfg.Control.Presence(ctx) })
-	both.Go(func() { s.quorum, err = c.cfg.Control.Quorum(ctx) })
-	both.Wait()
+	var wg sync.WaitGroup
+	wg.Go(func() { s.seen = c.cfg.Control.Presence(ctx) })
+	wg.Go(func() { s.quorum, err = c.cfg.Control.Quorum(ctx) })
+	wg.Wait()
 	return s, err
 }
 
 // ping returns a host's ping status.
-func (s *said) ping(id fleet.NodeID) string {
+func (s *clusterView) ping(id fleet.NodeID) string {
 	seen, ok := s.seen[id]
 	switch {
 	case !ok || seen.LastSeen.IsZero():
@@ -56,7 +56,7 @@ func (s *said) ping(id fleet.NodeID) string {
 	return fleet.PingOnline
 }
 
-func (s *said) role(id fleet.NodeID) string {
+func (s *clusterView) role(id fleet.NodeID) string {
 	for _, server := range s.quorum.Servers {
 		if server.ID == id {
 			if server.Voter {
@@ -68,7 +68,7 @@ func (s *said) role(id fleet.NodeID) string {
 	return fleet.RoleNameAgent
 }
 
-func (s *said) view(n *fleet.Node) fleet.NodeView {
+func (s *clusterView) view(n *fleet.Node) fleet.NodeView {
 	v := fleet.NodeView{
 		InstanceId: n.ID, Name: n.Name, PublicKey: n.Key[:], Address: n.Address, Labels: n.Labels,
 		Role: s.role(n.ID), Leader: s.quorum.Leader == n.ID, PingStatus: s.ping(n.ID),
@@ -91,7 +91,7 @@ func (s *said) view(n *fleet.Node) fleet.NodeView {
 }
 
 // reach returns the leader's route to a host, based on the voters' reports.
-func (s *said) reach(id fleet.NodeID) (how string, via fleet.NodeID) {
+func (s *clusterView) reach(id fleet.NodeID) (how string, via fleet.NodeID) {
 	of := s.seen[id].Reach
 	leader := of[s.quorum.Leader]
 	var others []fleet.NodeID
@@ -105,7 +105,7 @@ func (s *said) reach(id fleet.NodeID) (how string, via fleet.NodeID) {
 	switch {
 	case known && !leader.Reverse && len(others) == 0 && s.ping(id) == fleet.PingConnectionLost:
 		return fleet.ReachUnreachable, "" // regardless of earlier dial results
-	case leader.Dial == presence.Answers:
+	case leader.Dial == presence.DialOK:
 		return fleet.ReachDirect, ""
 	case leader.Reverse && leader.Dial == presence.NotDialled:
 		return "", "" // the host has a reverse connection, but a direct dial has not been tried yet
@@ -113,7 +113,7 @@ func (s *said) reach(id fleet.NodeID) (how string, via fleet.NodeID) {
 		return fleet.ReachReverse, ""
 	case len(others) > 0 && known:
 		return fleet.ReachRelayed, others[0]
-	case leader.Dial == presence.Silent:
+	case leader.Dial == presence.DialFailed:
 		return fleet.ReachUnreachable, ""
 	}
 	return "", ""
@@ -147,9 +147,9 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 	if req.Brief && len(req.PingStatus) > 0 {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Brief and PingStatus are mutually exclusive")
 	}
-	s := &said{}
+	s := &clusterView{}
 	if !req.Brief {
-		if s, err = c.listing.forPage(ctx, req.NextToken, c.cfg.Now(), c.ask); err != nil {
+		if s, err = c.listing.forPage(ctx, req.NextToken, c.cfg.Now(), c.fetchClusterView); err != nil {
 			return nil, err
 		}
 	}
@@ -179,11 +179,11 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 
 // registry is a list of nodes in which names are looked up.
 type registry struct {
-	scope *scope
-	node  func(fleet.NodeID) *fleet.Node
-	named func(string) []*fleet.Node
-	list  func() []*fleet.Node
-	gone  func(fleet.NodeID) *fleet.Removal // nil if the registry itself lists removed nodes
+	scope   *scope
+	node    func(fleet.NodeID) *fleet.Node
+	named   func(string) []*fleet.Node
+	list    func() []*fleet.Node
+	removal func(fleet.NodeID) *fleet.Removal // nil if the registry itself lists removed nodes
 }
 
 // removedNodes returns the last known rows of removed hosts.
@@ -261,8 +261,8 @@ func namedNodes(in registry, names []string) ([]*fleet.Node, error) {
 		if id, err := fleet.ParseNodeID(name); err == nil {
 			if n := in.node(id); n != nil {
 				matches = append(matches, n)
-			} else if in.gone != nil && in.gone(id) != nil {
-				return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "%s", state.RemovedText(in.gone(id))).
+			} else if in.removal != nil && in.removal(id) != nil {
+				return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "%s", state.RemovedText(in.removal(id))).
 					WithHint("show its record with: fleet node show %s", id)
 			}
 		} else {
@@ -301,7 +301,7 @@ func describeInstanceInformation(ctx context.Context, c *call, store *state.Stor
 				"a filter must have 1 to 100 values, but %.80q has %d", f.Key, len(f.Values))
 		}
 	}
-	s, err := c.listing.forPage(ctx, req.NextToken, c.cfg.Now(), c.ask)
+	s, err := c.listing.forPage(ctx, req.NextToken, c.cfg.Now(), c.fetchClusterView)
 	if err != nil {
 		return nil, err
 	}
@@ -333,7 +333,7 @@ func describeInstanceInformation(ctx context.Context, c *call, store *state.Stor
 
 // information converts a node to SSM's format. SSM has no status for a host that has not sent
 // a heartbeat yet; Inactive is the closest.
-func (s *said) information(n *fleet.Node, activations *ssmview.Activations) ssm.InstanceInformation {
+func (s *clusterView) information(n *fleet.Node, activations *ssmview.Activations) ssm.InstanceInformation {
 	v, info := s.view(n), ssmview.Instance(n, activations)
 	info.PingStatus, info.LastPingDateTime, info.AgentVersion = pingOf(v.PingStatus), ssm.Time(v.LastPing), v.AgentVersion
 	return info
@@ -346,7 +346,7 @@ func pingOf(status string) string {
 	return status
 }
 
-func (s *said) matches(n *fleet.Node, f ssm.InstanceInformationStringFilter, activations *ssmview.Activations) (bool, error) {
+func (s *clusterView) matches(n *fleet.Node, f ssm.InstanceInformationStringFilter, activations *ssmview.Activations) (bool, error) {
 	switch f.Key {
 	case "PingStatus":
 		return slices.Contains(f.Values, pingOf(s.ping(n.ID))), nil

@@ -13,30 +13,30 @@ const maxListingAge = 2 * time.Second
 // listingPresence caches the cluster view across the pages of a host list, because each fetch
 // transfers the heartbeats of all hosts regardless of page size.
 type listingPresence struct {
-	mu     sync.Mutex // guards newest
-	newest *said      // never modified; the same for all callers
+	mu     sync.Mutex   // guards newest
+	newest *clusterView // never modified; the same for all callers
 }
 
 // forPage always fetches a fresh view for the first page, so a list is never older than its request.
-func (l *listingPresence) forPage(ctx context.Context, token string, now time.Time, ask func(context.Context) (*said, error)) (*said, error) {
-	return l.get(ctx, now, ask, func(*said) bool { return token != "" })
+func (l *listingPresence) forPage(ctx context.Context, token string, now time.Time, fetch func(context.Context) (*clusterView, error)) (*clusterView, error) {
+	return l.get(ctx, now, fetch, func(*clusterView) bool { return token != "" })
 }
 
 // forSomeHosts serves inventory requests for specific hosts, which arrive in series. It uses
 // the cache only if the fleet has more than one page of hosts, where a fetch costs more than
 // the request itself.
-func (l *listingPresence) forSomeHosts(ctx context.Context, now time.Time, ask func(context.Context) (*said, error)) (*said, error) {
-	return l.get(ctx, now, ask, func(s *said) bool { return len(s.seen) > maxNodesPage })
+func (l *listingPresence) forSomeHosts(ctx context.Context, now time.Time, fetch func(context.Context) (*clusterView, error)) (*clusterView, error) {
+	return l.get(ctx, now, fetch, func(s *clusterView) bool { return len(s.seen) > maxNodesPage })
 }
 
-func (l *listingPresence) get(ctx context.Context, now time.Time, ask func(context.Context) (*said, error), reuse func(*said) bool) (*said, error) {
+func (l *listingPresence) get(ctx context.Context, now time.Time, fetch func(context.Context) (*clusterView, error), reuse func(*clusterView) bool) (*clusterView, error) {
 	l.mu.Lock()
 	s := l.newest
 	l.mu.Unlock()
 	if s != nil && reuse(s) && now.Sub(s.now).Abs() <= maxListingAge {
 		return s, nil
 	}
-	s, err := ask(ctx)
+	s, err := fetch(ctx)
 	if err != nil || ctx.Err() != nil { // a canceled fetch lacks the other voters' heartbeats
 		return s, err
 	}

@@ -31,7 +31,7 @@ func TestPagesOfAHostListSharePresence(t *testing.T) {
 		{"the clock was set back", "next", t.Context(), time.Second, time.Second},
 	} {
 		now := start.Add(step.at)
-		s, err := l.forPage(step.ctx, step.token, now, func(context.Context) (*said, error) { return &said{now: now}, nil })
+		s, err := l.forPage(step.ctx, step.token, now, func(context.Context) (*clusterView, error) { return &clusterView{now: now}, nil })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -51,7 +51,7 @@ func TestQueriesSharePresenceOnlyInALargeFleet(t *testing.T) {
 		rounds := 0
 		for _, at := range []time.Duration{0, maxListingAge, maxListingAge + 1} {
 			now := time.Unix(0, 0).Add(at)
-			if _, err := l.forSomeHosts(t.Context(), now, func(context.Context) (*said, error) { rounds++; return &said{now: now, seen: seen}, nil }); err != nil {
+			if _, err := l.forSomeHosts(t.Context(), now, func(context.Context) (*clusterView, error) { rounds++; return &clusterView{now: now, seen: seen}, nil }); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -84,16 +84,16 @@ func (c *call) noteSuccess() {
 func (c *call) noteFailure(err error) {
 	kind := fleet.KindOf(err)
 	denied := kind == fleet.Denied || kind == fleet.Unauthenticated
-	undecided := slices.Contains([]fleet.Kind{fleet.Other, fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable, fleet.Unknown}, kind)
+	indeterminate := slices.Contains([]fleet.Kind{fleet.Other, fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable, fleet.Unknown}, kind)
 	signed := c.op.Class == ops.Signed
 	switch {
 	case denied && c.outcome != fleet.OutcomeDenied:
 		c.outcome = fleet.OutcomeDenied
 	case c.outcome != "":
 		return
-	case !needsNote(c.op) && (!signed || undecided):
+	case !needsNote(c.op) && (!signed || indeterminate):
 		return // if the change is committed after all, its log entry records it
-	case signed && undecided:
+	case signed && indeterminate:
 		c.outcome = outcomeUnknown
 	default:
 		c.outcome = fleet.OutcomeFailed

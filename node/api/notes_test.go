@@ -258,7 +258,7 @@ func TestRejectedConnectionsAreNoted(t *testing.T) {
 	expired, removed, stranger := as("expired", newKey(t)), as("removed", newKey(t)), as(w.cred.Operator, newKey(t))
 	w.write(func(txn *state.Txn) {
 		txn.PutOperator(&fleet.Operator{Name: "expired", Keys: []fleet.PublicKey{expired.cred.Key.Public()}, Until: epoch.Add(-time.Hour).UnixNano()})
-		txn.EndOperator(&state.FormerOperator{Operator: fleet.Operator{Name: "removed", Keys: []fleet.PublicKey{removed.cred.Key.Public()}}, Ended: 1, Index: 1})
+		txn.RevokeOperator(&state.FormerOperator{Operator: fleet.Operator{Name: "removed", Keys: []fleet.PublicKey{removed.cred.Key.Public()}}, Ended: 1, Index: 1})
 		lease := *w.store.Lease(w.lease.key().ID())
 		lease.Revoked = 1
 		txn.PutLease(&lease)

@@ -18,7 +18,7 @@ const testTime = 50 * time.Second
 
 var notificationRoutes = []route{
 	read(ops.DescribeNotifications, describeNotifications),
-	read(ops.TestNotification, testNotification).within(testTime),
+	read(ops.TestNotification, testNotification).withTimeout(testTime),
 }
 
 // seesNotification reports whether the caller may read a notification. Owners may read their own.

@@ -284,7 +284,7 @@ func (f *fixture) put(txn *state.Txn, i int, states ...fleet.InvocationState) {
 func detailOf(i int) fleet.Digest { return fleet.Sum(fmt.Append(nil, "detail of ", i)) }
 
 // setOutput stores node i's output as a single step.
-func (f *fixture) wrote(i int, stdout, stderr string) {
+func (f *fixture) setOutput(i int, stdout, stderr string) {
 	f.control.set(func(c *fakeControl) {
 		if c.details == nil {
 			c.details, c.blobs = map[fleet.Digest]*runcmd.Detail{}, map[fleet.Digest][]byte{}
@@ -401,7 +401,7 @@ func TestListCommandInvocations(t *testing.T) {
 	states[4] = fleet.Failed
 	f.send(1, states...)
 	f.send(2, fleet.Success, fleet.InProgress)
-	f.wrote(1, "Linux\n", "warning\n")
+	f.setOutput(1, "Linux\n", "warning\n")
 	c := f.client()
 	if got := allInvocations(t, c, ssm.ListCommandInvocationsRequest{CommandId: uuid(1)}); len(got) != 70 {
 		t.Errorf("of one command: got %d, want 70", len(got))
@@ -443,7 +443,7 @@ func TestGetCommandInvocation(t *testing.T) {
 		rows[i].Detail, rows[i].Reason = fleet.Digest{}, "the host was busy"
 		txn.PutShard(&state.Shard{Command: id, Rows: rows})
 	})
-	f.wrote(1, strings.Repeat("ä", 30000), strings.Repeat("e", 8000))
+	f.setOutput(1, strings.Repeat("ä", 30000), strings.Repeat("e", 8000))
 	c := f.client()
 	get := func(node int) ssm.GetCommandInvocationResult {
 		return ask[ssm.GetCommandInvocationResult](t, c, "GetCommandInvocation", ssm.GetCommandInvocationRequest{CommandId: string(id), InstanceId: string(nodeID(node))})
@@ -515,7 +515,7 @@ func TestGetCommandOutput(t *testing.T) {
 	f.fill(2)
 	id := f.send(1, fleet.Success, fleet.InProgress)
 	binary := strings.Repeat("\x00\xff\x1b[31m\n", 20000)
-	f.wrote(1, binary, "short")
+	f.setOutput(1, binary, "short")
 	c := f.client()
 	read := func(req fleet.GetCommandOutputRequest) (string, error) {
 		req.CommandId = id
@@ -550,8 +550,8 @@ func TestWatchCommand(t *testing.T) {
 	f := newFixture(t)
 	f.fill(3)
 	id := f.send(1, fleet.Pending, fleet.InProgress, fleet.Pending)
-	f.wrote(1, "\xff\xfe", "")
-	f.wrote(2, "hello\n", strings.Repeat("e", fleet.MaxEventOutput+10))
+	f.setOutput(1, "\xff\xfe", "")
+	f.setOutput(2, "hello\n", strings.Repeat("e", fleet.MaxEventOutput+10))
 	c := f.client()
 	var mu sync.Mutex
 	var got []string
@@ -657,7 +657,7 @@ func TestWatchNoticesALostQuorum(t *testing.T) {
 }
 
 // The client reconnects a broken stream, and delivers each final state once.
-func TestWatchComesBack(t *testing.T) {
+func TestWatchReconnects(t *testing.T) {
 	f := newFixture(t)
 	f.fill(2)
 	id := f.send(1, fleet.Success, fleet.Pending)
@@ -683,7 +683,7 @@ func TestWatchComesBack(t *testing.T) {
 	}
 }
 
-func TestWatchEndsWithTheRight(t *testing.T) {
+func TestWatchEndsOnRevocation(t *testing.T) {
 	f := newFixture(t)
 	f.fill(1)
 	id := f.send(1, fleet.Pending)

@@ -34,12 +34,12 @@ func describeOperators(_ context.Context, c *call, store *state.Store,
 
 // revokeGrace is how long an in-flight response may take after the caller's access is revoked,
 // since callers can revoke themselves.
-const farewell = time.Second
+const revokeGrace = time.Second
 
 // closeRevoked closes the connections of revoked or expired operators once this host has
 // applied the change. New requests are already rejected by then; closing also ends streams and
 // frees the connection slots.
-func (s *Server) endConnections(ctx context.Context) {
+func (s *Server) closeRevoked(ctx context.Context) {
 	for {
 		store, err := s.cfg.Control.Read(ctx, true)
 		if err != nil {
@@ -47,7 +47,7 @@ func (s *Server) endConnections(ctx context.Context) {
 		}
 		operators, leases, roles, abandoned := store.WatchOperators(), store.WatchLeases(), store.WatchRoles(), store.Abandoned()
 		providers, now := store.WatchDefinitions(), s.cfg.Now().UnixNano()
-		var ended []*provedConn
+		var ended []*authConn
 		for _, c := range s.connections() {
 			if _, err := s.principal(store, c.caller); err == nil || !store.Fleet().Genesis {
 				continue
@@ -55,13 +55,13 @@ func (s *Server) endConnections(ctx context.Context) {
 			ended = append(ended, c)
 		}
 		if len(ended) > 0 {
-			sleep.For(ctx, farewell)
+			sleep.For(ctx, revokeGrace)
 		}
 		for _, c := range ended {
 			s.cfg.Logger.Info("closed the connection of a revoked or expired operator", "operator", c.caller.operator, "addr", c.RemoteAddr())
 			c.abort()
 		}
-		next := time.NewTimer(untilNextEnd(store, now))
+		next := time.NewTimer(untilNextExpiry(store, now))
 		select {
 		case <-ctx.Done():
 			next.Stop()
@@ -77,8 +77,8 @@ func (s *Server) endConnections(ctx context.Context) {
 	}
 }
 
-// untilNextEnd returns the time until the next operator or lease expires, at most a day.
-func untilNextEnd(store *state.Store, now int64) time.Duration {
+// untilNextExpiry returns the time until the next operator or lease expires, at most a day.
+func untilNextExpiry(store *state.Store, now int64) time.Duration {
 	wait := 24 * time.Hour
 	consider := func(until int64) {
 		if until > now {
@@ -95,20 +95,20 @@ func untilNextEnd(store *state.Store, now int64) time.Duration {
 }
 
 // connections returns the authenticated connections.
-func (s *Server) connections() []*provedConn {
+func (s *Server) connections() []*authConn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Keys(s.open))
 }
 
-func (s *Server) untrack(c *provedConn) {
+func (s *Server) untrack(c *authConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.open, c)
 }
 
 // abort closes a connection without notifying the client, which may not be reading.
-func (c *provedConn) abort() {
+func (c *authConn) abort() {
 	if t, ok := c.Conn.(interface{ NetConn() net.Conn }); ok {
 		_ = t.NetConn().Close() // the connection is being discarded
 	}

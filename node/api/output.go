@@ -191,7 +191,7 @@ func (c *call) copy(src io.Reader) error {
 	for {
 		n, err := src.Read(buf)
 		if n > 0 {
-			if _, err := (patient{c}).Write(buf[:n]); err != nil {
+			if _, err := (deadlineWriter{c}).Write(buf[:n]); err != nil {
 				return err
 			}
 		}
@@ -205,9 +205,9 @@ func (c *call) copy(src io.Reader) error {
 }
 
 // deadlineWriter sets a new write deadline before each write.
-type patient struct{ *call }
+type deadlineWriter struct{ *call }
 
-func (p patient) Write(b []byte) (int, error) {
+func (p deadlineWriter) Write(b []byte) (int, error) {
 	if err := p.rc.SetWriteDeadline(time.Now().Add(outputWrite)); err != nil {
 		return 0, fmt.Errorf("set write deadline: %w", err)
 	}

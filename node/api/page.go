@@ -28,15 +28,15 @@ func pageKey(token string) (string, error) {
 }
 
 // pageSize validates MaxResults. Zero selects the maximum.
-func pageSize(asked, least, most int) (int, error) {
-	if asked == 0 {
-		return most, nil
+func pageSize(requested, minSize, maxSize int) (int, error) {
+	if requested == 0 {
+		return maxSize, nil
 	}
-	if asked < least || asked > most {
+	if requested < minSize || requested > maxSize {
 		return 0, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "invalid MaxResults %d: expected %d to %d",
-			asked, least, most)
+			requested, minSize, maxSize)
 	}
-	return asked, nil
+	return requested, nil
 }
 
 // pageOf returns the first size rows after token, and the token for the next page. rows must

@@ -13,4 +13,4 @@ func peerUID(*net.UnixConn) (int, error) {
 }
 
 // checkPeerNamespace is never reached, because peerUID always fails.
-func peerIsOfThisHost(*net.UnixConn) error { return nil }
+func checkPeerNamespace(*net.UnixConn) error { return nil }

@@ -10,20 +10,20 @@ import (
 // peerUID returns the user ID of the peer process.
 func peerUID(c *net.UnixConn) (uid int, err error) {
 	uid = -1 // not 0 (root), in case a caller ignores the error
-	err = ofSocket(c, func(fd int) (err error) { uid, err = uidOf(fd); return err })
+	err = withSocketFD(c, func(fd int) (err error) { uid, err = uidOf(fd); return err })
 	return uid, err
 }
 
 // checkPeerNamespace checks that the peer shares this process's user namespace.
-func peerIsOfThisHost(c *net.UnixConn) error { return ofSocket(c, sameNamespace) }
+func checkPeerNamespace(c *net.UnixConn) error { return withSocketFD(c, sameNamespace) }
 
 // withSocketFD calls fn with the socket's file descriptor.
-func ofSocket(c *net.UnixConn, ask func(fd int) error) error {
+func withSocketFD(c *net.UnixConn, fn func(fd int) error) error {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return err
 	}
-	var asked error
-	err = raw.Control(func(fd uintptr) { asked = ask(int(fd)) })
-	return errors.Join(err, asked)
+	var fnErr error
+	err = raw.Control(func(fd uintptr) { fnErr = fn(int(fd)) })
+	return errors.Join(err, fnErr)
 }

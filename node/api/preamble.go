@@ -22,7 +22,7 @@ import (
 // authenticate runs the preamble: it reads the operator's proof, verifies it against the
 // stored operator, admits the connection and replies. On error, the caller must close the
 // connection.
-func (s *Server) prove(ctx context.Context, conn *provedConn) (err error) {
+func (s *Server) authenticate(ctx context.Context, conn *authConn) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.cfg.Logger.Error("panic while authenticating an operator", "panic", p, "stack", string(debug.Stack()))
@@ -95,11 +95,11 @@ func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ call
 	if err != nil {
 		return caller{}, nil, err
 	}
-	who := caller{operator: p.Operator, key: p.Key, limited: operator.Limited(), parent: operator.Parent, payer: p.Key}
+	who := caller{operator: p.Operator, key: p.Key, limited: operator.Limited(), parent: operator.Parent, quotaKey: p.Key}
 	if l := store.Lease(p.Key); l != nil && who.parent != "" {
-		who.payer = l.ParentKey
+		who.quotaKey = l.ParentKey
 		if login := cmp.Or(store.Lease(l.ParentKey), l).Login; login != nil {
-			who.payer, who.person = sso.ID(login), true
+			who.quotaKey, who.person = sso.ID(login), true
 		}
 	}
 	return who, store, nil

@@ -43,7 +43,7 @@ func putProgram(ctx context.Context, c *call) error {
 	if err := c.rc.SetWriteDeadline(time.Now().Add(uploadTime + writeTimeout)); err != nil {
 		return fmt.Errorf("set write deadline: %w", err)
 	}
-	body := &slowly{r: io.LimitReader(c.req.Body, size+1), rc: c.rc}
+	body := &deadlineReader{r: io.LimitReader(c.req.Body, size+1), rc: c.rc}
 	copies, err := c.cfg.Control.KeepProgram(ctx, d, size, body)
 	if err != nil {
 		return err
@@ -52,12 +52,12 @@ func putProgram(ctx context.Context, c *call) error {
 }
 
 // deadlineReader sets a new read deadline before each read, to disconnect stalled clients.
-type slowly struct {
+type deadlineReader struct {
 	r  io.Reader
 	rc *http.ResponseController
 }
 
-func (p *slowly) Read(b []byte) (int, error) {
+func (p *deadlineReader) Read(b []byte) (int, error) {
 	if err := p.rc.SetReadDeadline(time.Now().Add(uploadPart)); err != nil {
 		return 0, fmt.Errorf("set read deadline: %w", err)
 	}

@@ -131,12 +131,12 @@ func describeRootKey(ctx context.Context, c *call, store *state.Store, _ *fleet.
 // it during outages.
 func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetStatusRequest) (*fleet.GetStatusResult, error) {
 	var backups []fleet.BackupScheduleView
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	if c.scope.all {
-		asking.Go(func() { backups = c.backupSchedules(ctx, store) })
+		wg.Go(func() { backups = c.backupSchedules(ctx, store) })
 	}
-	s, err := c.ask(ctx)
-	asking.Wait()
+	s, err := c.fetchClusterView(ctx)
+	wg.Wait()
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +182,7 @@ func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetSta
 }
 
 // voters returns the total and reachable number of voters.
-func (s *said) voters() (all, reachable int) {
+func (s *clusterView) voters() (all, reachable int) {
 	for _, server := range s.quorum.Servers {
 		if server.Voter {
 			all++
@@ -195,7 +195,7 @@ func (s *said) voters() (all, reachable int) {
 }
 
 // unstable warns about hosts whose agent restarts repeatedly.
-func (s *said) unstable(nodes []*fleet.Node) []fleet.Warning {
+func (s *clusterView) unstable(nodes []*fleet.Node) []fleet.Warning {
 	var hosts []string
 	for _, n := range nodes {
 		if starts := s.seen[n.ID].Starts; starts >= fleet.UnstableStarts {
@@ -209,14 +209,14 @@ func (s *said) unstable(nodes []*fleet.Node) []fleet.Warning {
 }
 
 // quorumWarnings returns the problems that the voters' answers and the state show.
-func (s *said) quorumWarnings(sc *scope) []fleet.Warning {
+func (s *clusterView) quorumWarnings(sc *scope) []fleet.Warning {
 	var all []fleet.Warning
 	store := sc.store
 	servers := slices.DeleteFunc(slices.Clone(s.quorum.Servers), func(server control.ServerView) bool { return !sc.sees(server.ID) })
 	for _, server := range servers {
 		if server.Reachable {
 			if left := server.Expires.Sub(s.now); !server.Expires.IsZero() && left < control.CertificateWarning {
-				all = append(all, control.CertificateEnds(nameOf(store, server.ID), left))
+				all = append(all, control.CertificateExpiryWarning(nameOf(store, server.ID), left))
 			}
 			continue
 		}
@@ -248,7 +248,7 @@ func (s *said) quorumWarnings(sc *scope) []fleet.Warning {
 }
 
 // hostWarnings returns the problems that heartbeats show, except those with a code in own.
-func (s *said) hostWarnings(nodes []*fleet.Node, own []fleet.Warning) []fleet.Warning {
+func (s *clusterView) hostWarnings(nodes []*fleet.Node, own []fleet.Warning) []fleet.Warning {
 	var all []fleet.Warning
 	for _, n := range nodes {
 		if clones := s.seen[n.ID].Clones; clones != nil {

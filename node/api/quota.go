@@ -20,7 +20,7 @@ const (
 	operatorConns = 2
 
 	// Unauthenticated clients from one address may hold 1/unauthenticatedConns of all connections.
-	strangerConns = 2
+	unauthenticatedConns = 2
 )
 
 // leaseShare is how much of an operator's requests and connections their leases may use
@@ -32,15 +32,15 @@ func leaseRate(r quota.Rate) quota.Rate {
 }
 
 // checkRate returns an error if the caller has exceeded the rate limit.
-func (s *Server) refuseOver(who caller) error {
+func (s *Server) checkRate(who caller) error {
 	now := time.Now() // monotonic time, not fleet time
 	var wait time.Duration
 	rate := s.cfg.OperatorRate
 	if who.parent != "" {
-		wait, rate = s.leases.Take(who.payer, now), leaseRate(rate)
+		wait, rate = s.leases.Take(who.quotaKey, now), leaseRate(rate)
 	}
 	if wait == 0 {
-		wait = s.quota.Take(who.payer, now)
+		wait = s.quota.Take(who.quotaKey, now)
 	}
 	if wait == 0 {
 		return nil
@@ -63,7 +63,7 @@ func (c caller) limitHolder() string {
 // admit registers a connection, or fails if its operator is at the connection limit. It checks
 // and registers under one lock, because the operator may be opening other connections
 // concurrently.
-func (s *Server) admit(conn *provedConn, who caller) error {
+func (s *Server) admit(conn *authConn, who caller) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	held, people := 0, 0
@@ -71,15 +71,15 @@ func (s *Server) admit(conn *provedConn, who caller) error {
 		if c.caller.person {
 			people++
 		}
-		if c.caller.payer == who.payer {
+		if c.caller.quotaKey == who.quotaKey {
 			held++
 		}
 	}
-	most := s.cfg.MaxConns / operatorConns
+	limit := s.cfg.MaxConns / operatorConns
 	if who.parent != "" {
-		most = int(float64(most) * leaseShare)
+		limit = int(float64(limit) * leaseShare)
 	}
-	if held >= max(1, most) {
+	if held >= max(1, limit) {
 		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "%s has reached the limit of %d connections to this host", who.limitHolder(), held).
 			WithHint("run fewer commands at once, or use another voter with --connect").RetryIn(time.Second)
 	}

@@ -88,7 +88,7 @@ func TestConnectionsOfOneOperator(t *testing.T) {
 
 // Unauthenticated clients from one address can hold at most half of the connections, so an
 // operator at another address can still connect.
-func TestSilentStrangers(t *testing.T) {
+func TestUnauthenticatedConnectionsAreLimited(t *testing.T) {
 	f := newFixture(t, func(cfg *Config) { cfg.MaxConns = 8 })
 	from := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}).DialContext(ctx, network, addr)

@@ -95,7 +95,7 @@ func signedRoutes() (all []route) {
 	return all
 }
 
-func (r route) within(limit time.Duration) route { return route{r.name, limit, r.serve} }
+func (r route) withTimeout(limit time.Duration) route { return route{r.name, limit, r.serve} }
 
 // requiring restricts a read about the whole fleet to the callers that scope.require accepts.
 func (r route) requiring(op ops.Operation) route {
@@ -165,7 +165,7 @@ func (s *Server) wrap(op ops.Operation, r route) http.Handler {
 			s.cfg.Logger.Debug("operation", line...)
 		case kind == fleet.Other && req.Context().Err() == nil:
 			s.cfg.Logger.Error("operation failed", append(line, "err", err)...)
-		case (op.Class == ops.Signed || kind == fleet.Denied || kind == fleet.Unauthenticated) && s.noted.Take(who.payer, began) == 0:
+		case (op.Class == ops.Signed || kind == fleet.Denied || kind == fleet.Unauthenticated) && s.refusalLogRate.Take(who.quotaKey, began) == 0:
 			s.cfg.Logger.Info("operation refused", append(line, "err", err)...)
 		default:
 			s.cfg.Logger.Debug("operation", append(line, "err", err)...)
@@ -198,7 +198,7 @@ func (c *call) run(req *http.Request, r route) (err error) {
 		}
 		return err
 	}
-	if err := c.refuseOver(c.caller); err != nil {
+	if err := c.checkRate(c.caller); err != nil {
 		return err
 	}
 	if r.time == upload {
@@ -319,11 +319,11 @@ func mutate(ctx context.Context, c *call) error {
 		return fleet.Errorf(fleet.Unauthenticated, "the request is signed by %q, but the connection belongs to %q",
 			p.Operator, c.caller.operator)
 	}
-	answer, err := c.cfg.Control.Mutate(control.WithSource(ctx, c.req.RemoteAddr), c.op.Name, c.body, proof)
+	response, err := c.cfg.Control.Mutate(control.WithSource(ctx, c.req.RemoteAddr), c.op.Name, c.body, proof)
 	if err != nil {
 		return err
 	}
-	return c.write(answer)
+	return c.write(response)
 }
 
 // read returns a route for a handler that computes its response from the state and the request.
@@ -363,9 +363,9 @@ func decode[Req any](body []byte) (*Req, error) {
 	return req, nil
 }
 
-func (c *call) write(answer []byte) error {
+func (c *call) write(response []byte) error {
 	c.w.Header().Set("Content-Type", "application/json")
-	if _, err := c.w.Write(answer); err != nil {
+	if _, err := c.w.Write(response); err != nil {
 		return fleet.Errorf(fleet.Unavailable, "write response: %w", err)
 	}
 	return nil

@@ -34,10 +34,10 @@ var publicRoutes = []string{"GetCallerIdentity"}
 // administrator something that the web team must not see.
 func readProbes() map[string][]object {
 	on := func(command, node int) object { return object{"CommandId": uuid(command), "InstanceId": host(node)} }
-	invocations := []object{on(hushCommand, hushDB), on(hushDocument, web2), on(hushAccount, web2), on(mixedCommand, hushDB), on(mixedSealed, hushRemoved)}
-	commands := []object{{}, {"InstanceId": host(hushDB)}, {"InstanceId": host(web2)}, {"CommandId": uuid(mixedSealed), "InstanceId": host(hushDB)}}
+	invocations := []object{on(hushCommand, hushDB), on(hushDocument, web2), on(hushAccount, web2), on(mixedCommand, hushDB), on(mixedArchived, hushRemoved)}
+	commands := []object{{}, {"InstanceId": host(hushDB)}, {"InstanceId": host(web2)}, {"CommandId": uuid(mixedArchived), "InstanceId": host(hushDB)}}
 	var watches, details []object
-	for _, i := range []int{hushCommand, hushDocument, hushAccount, mixedCommand, mixedSealed, hushSession} {
+	for _, i := range []int{hushCommand, hushDocument, hushAccount, mixedCommand, mixedArchived, hushSession} {
 		commands = append(commands, object{"CommandId": uuid(i)})
 		details = append(details, object{"CommandId": uuid(i), "Details": true})
 		watches = append(watches, object{"CommandId": uuid(i), "Output": true}, object{"CommandId": uuid(i), "Live": object{}})
@@ -167,7 +167,7 @@ func TestEveryReadIsScoped(t *testing.T) {
 		}
 		for _, req := range probes[r.name] {
 			adminStatus, adminAnswer, adminSees := w.probe(r.name, req)
-			for _, who := range []*fixture{w.web, w.lease, w.keeper} {
+			for _, who := range []*fixture{w.web, w.lease, w.stateAdmin} {
 				status, answer, leaked := who.probe(r.name, req)
 				switch denied := status == http.StatusForbidden && adminStatus == http.StatusOK; {
 				case len(leaked) > 0:
@@ -210,7 +210,7 @@ func TestHiddenLooksMissing(t *testing.T) {
 
 // dryRun evaluates a signed request as Apply would, without changing anything. It accepts
 // unlisted operations, so those must be denied earlier.
-func (w *teams) decide(operation string, body, proof []byte) ([]byte, error) {
+func (w *teams) dryRun(operation string, body, proof []byte) ([]byte, error) {
 	a := entry.Authority{Stamp: epoch.UnixNano(), Request: body, Proof: proof}
 	creation := a
 	creation.ID = uuid(noSuchCommand)
@@ -243,7 +243,7 @@ func (w *teams) decide(operation string, body, proof []byte) ([]byte, error) {
 // that can be limited. Each request works for an administrator and is outside the lead's roles.
 func TestEveryChangeIsScoped(t *testing.T) {
 	w := newTeams(t)
-	w.control.set(func(c *fakeControl) { c.mutate = w.decide })
+	w.control.set(func(c *fakeControl) { c.mutate = w.dryRun })
 	key, theirs, until := newKey(t).Public(), w.theirs.key(), epoch.Add(time.Hour).Unix()
 	define := func(name string, content []byte) client.Change {
 		return client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: content}

@@ -57,7 +57,7 @@ func (c *call) addOffline(ctx context.Context, view *fleet.ExecutionView, e *sta
 	if cmd == nil || step.Status.Final() || now.Sub(time.Unix(0, step.Started)) < slowStep {
 		return
 	}
-	heard, err := c.listing.get(ctx, now, c.ask, func(*said) bool { return true })
+	heard, err := c.listing.get(ctx, now, c.fetchClusterView, func(*clusterView) bool { return true })
 	if err != nil {
 		return // the run is still readable
 	}

@@ -169,7 +169,7 @@ func (s *scope) removal(id fleet.NodeID) *fleet.Removal {
 // enrolled returns the visible hosts for lookups by name.
 func (s *scope) enrolled() registry {
 	return registry{
-		scope: s, list: s.nodes, gone: s.removal,
+		scope: s, list: s.nodes, removal: s.removal,
 		named: func(name string) []*fleet.Node { return s.visible(s.store.NodesByName(name)) },
 		node: func(id fleet.NodeID) *fleet.Node {
 			if !s.sees(id) {

@@ -158,7 +158,7 @@ func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool 
 // unreadablePresets returns a note for each preset whose events are all hidden from the caller.
 func (s *scope) unreadablePresets(presets []string) (notes []string) {
 	for _, preset := range presets {
-		if needs := s.lacksFor(preset); needs != "" {
+		if needs := s.missingPermission(preset); needs != "" {
 			notes = append(notes, fmt.Sprintf("the preset %s sends nothing: the owner %s needs %s", preset, s.by.Name, needs))
 		}
 	}
@@ -167,7 +167,7 @@ func (s *scope) unreadablePresets(presets []string) (notes []string) {
 
 // missingPermission returns the permission that the caller needs to read any event of a
 // preset, or "" if they have it.
-func (s *scope) lacksFor(preset string) string {
+func (s *scope) missingPermission(preset string) string {
 	switch {
 	case s.all:
 	case slices.Contains([]string{"audit", "denial", "warning"}, preset):
@@ -190,7 +190,7 @@ func (s *scope) unreadableTriggers(triggers []runbook.Trigger) (notes []string) 
 		for _, presets := range notification.PresetsByType(trigger.Pattern) {
 			lacks := ""
 			for _, preset := range presets {
-				lacks = cmp.Or(lacks, s.lacksFor(preset))
+				lacks = cmp.Or(lacks, s.missingPermission(preset))
 			}
 			needs = append(needs, lacks)
 		}

@@ -24,7 +24,7 @@ func (s *scope) savedTargets() []*fleet.SavedTarget {
 	if s.readable == nil {
 		return targets
 	}
-	x := &targetExpander{scope: s, hosts: s.nodes(), words: map[string]string{}, done: map[fleet.TargetName]*expansion{}}
+	x := &targetExpander{scope: s, hosts: s.nodes(), hostIDs: map[string]string{}, done: map[fleet.TargetName]*expansion{}}
 	for _, r := range s.store.Removals() {
 		if !s.readable(&r.Node) {
 			x.know(&r.Node, "")
@@ -41,10 +41,10 @@ func (s *scope) savedTargets() []*fleet.SavedTarget {
 
 // targetExpander expands saved targets among the visible hosts, as the caller's client will.
 type targetExpander struct {
-	scope *scope
-	hosts []*fleet.Node
-	words map[string]string // from a lower-case name or ID to the ID; "" for a hidden host
-	done  map[fleet.TargetName]*expansion
+	scope   *scope
+	hosts   []*fleet.Node
+	hostIDs map[string]string // from a lower-case name or ID to the ID; "" for a hidden host
+	done    map[fleet.TargetName]*expansion
 }
 
 type expansion struct {
@@ -53,7 +53,7 @@ type expansion struct {
 }
 
 func (x *targetExpander) know(n *fleet.Node, id string) {
-	x.words[strings.ToLower(n.Name)], x.words[string(n.ID)] = id, id
+	x.hostIDs[strings.ToLower(n.Name)], x.hostIDs[string(n.ID)] = id, id
 }
 
 func (x *targetExpander) expand(t *fleet.SavedTarget) *expansion {
@@ -76,7 +76,7 @@ func (x *targetExpander) members(t *fleet.SavedTarget) (ids []string, namesHidde
 	if t.NodeSet != "" {
 		var err error
 		named, err = nodeset.Expand(t.NodeSet, maxTargetHosts, nodeset.Fleet{Group: x.group, Match: x.match, Name: func(word string) string {
-			id, known := x.words[strings.ToLower(word)]
+			id, known := x.hostIDs[strings.ToLower(word)]
 			if id == "" {
 				namesHidden = namesHidden || known
 				return word

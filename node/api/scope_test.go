@@ -96,18 +96,18 @@ func TestScopedCommands(t *testing.T) {
 		}
 	}
 	id := func(c ssm.Command) string { return c.CommandId }
-	visible := strings.Join([]string{uuid(mixedCommand), uuid(mixedSealed), uuid(mixedRunning), uuid(webSession)}, " ")
+	visible := strings.Join([]string{uuid(mixedCommand), uuid(mixedArchived), uuid(mixedRunning), uuid(webSession)}, " ")
 	wantNames(t, "commands", list(ssm.ListCommandsRequest{}), id, visible)
 	wantNames(t, "failed commands", list(ssm.ListCommandsRequest{Filters: []ssm.CommandFilter{{Key: "Status", Value: "Failed"}}}), id, "")
 	wantNames(t, "invocations", allInvocations(t, web, ssm.ListCommandInvocationsRequest{MaxResults: 1}), func(i ssm.CommandInvocation) string { return i.CommandId }, visible)
 
-	for _, i := range []int{mixedCommand, mixedSealed} {
+	for _, i := range []int{mixedCommand, mixedArchived} {
 		c := list(ssm.ListCommandsRequest{CommandId: uuid(i)})[0]
 		if c.Status != "Success" || c.TargetCount != 1 || c.CompletedCount != 1 || c.ErrorCount != 0 {
 			t.Errorf("command %d: %+v", i, c)
 		}
 		want := []ssm.Target{{Key: "InstanceIds", Values: []string{host(web1)}}, {Key: "tag:role", Values: []string{"web"}}, {Key: "tag-key", Values: []string{"role"}}}
-		if i == mixedSealed && !reflect.DeepEqual(c.Targets, want) || i == mixedCommand && !slices.Equal(c.InstanceIds, []string{host(web1)}) {
+		if i == mixedArchived && !reflect.DeepEqual(c.Targets, want) || i == mixedCommand && !slices.Equal(c.InstanceIds, []string{host(web1)}) {
 			t.Errorf("targets of command %d: %v %v", i, c.Targets, c.InstanceIds)
 		}
 		if got := ask[ssm.GetCommandInvocationResult](t, web, "GetCommandInvocation", object{"CommandId": uuid(i), "InstanceId": host(web1)}); got.StandardOutputContent != "deployed" {
@@ -124,7 +124,7 @@ func TestScopedCommands(t *testing.T) {
 	// Without its archive, the status on the visible targets is unknown.
 	w.control.set(func(c *fakeControl) { clear(c.histories) })
 	all := list(ssm.ListCommandsRequest{})
-	if c := all[slices.IndexFunc(all, func(c ssm.Command) bool { return c.CommandId == uuid(mixedSealed) })]; c.Status != "" || c.CompletedCount != 0 {
+	if c := all[slices.IndexFunc(all, func(c ssm.Command) bool { return c.CommandId == uuid(mixedArchived) })]; c.Status != "" || c.CompletedCount != 0 {
 		t.Errorf("a lost archive: %+v", c)
 	}
 

@@ -20,11 +20,11 @@ const keyTime = 6 * time.Second
 
 func describeSecretKey(ctx context.Context, c *call, store *state.Store,
 	_ *fleet.DescribeSecretKeyRequest) (*fleet.DescribeSecretKeyResult, error) {
-	waiting, cancel := context.WithTimeout(ctx, keyTime)
+	waitCtx, cancel := context.WithTimeout(ctx, keyTime)
 	defer cancel()
-	for store.SecretKeyDue() && waiting.Err() == nil {
+	for store.SecretKeyDue() && waitCtx.Err() == nil {
 		select {
-		case <-waiting.Done():
+		case <-waitCtx.Done():
 		case <-store.WatchSecretKey():
 		case <-store.Abandoned():
 		}
@@ -62,8 +62,8 @@ func getSecrets(_ context.Context, c *call, store *state.Store, req *fleet.GetSe
 	}
 	result := &fleet.GetSecretsResult{Values: make([]string, 0, len(req.Names))}
 	var read []string
-	for _, asked := range req.Names {
-		name, selector := fleet.CutSelector(asked)
+	for _, ref := range req.Names {
+		name, selector := fleet.CutSelector(ref)
 		if err := c.scope.may.Check(policy.Request{Operation: c.op.Name, Name: name}); err != nil {
 			c.target = name[:min(len(name), maxTarget)]
 			return nil, err

@@ -47,8 +47,8 @@ func startSession(ctx context.Context, c *call) error {
 		!authz.MayCopy(c.scope.may, c.scope.store.Host(id)) {
 		return err
 	}
-	reaching, cancel := context.WithTimeout(ctx, reachTime)
-	host, err := c.cfg.Reach(reaching, node.ID, c.req.RemoteAddr)
+	dialCtx, cancel := context.WithTimeout(ctx, reachTime)
+	host, err := c.cfg.Reach(dialCtx, node.ID, c.req.RemoteAddr)
 	cancel()
 	if err != nil {
 		return err

@@ -49,20 +49,20 @@ func echo(left chan<- struct{}) func(context.Context) (net.Conn, error) {
 func TestSplice(t *testing.T) {
 	left := make(chan struct{}, 2*maxSplices)
 	socket, stop := localSocket(t, echo(left))
-	say := func(c net.Conn) {
+	roundTrip := func(c net.Conn) {
 		t.Helper()
-		said := []byte("\x16\x03\x01\x00any bytes\r\n\r\n\x00")
-		if _, err := c.Write(said); err != nil {
+		sent := []byte("\x16\x03\x01\x00any bytes\r\n\r\n\x00")
+		if _, err := c.Write(sent); err != nil {
 			t.Fatal(err)
 		}
-		heard := make([]byte, len(said))
-		if _, err := io.ReadFull(c, heard); err != nil || string(heard) != string(said) {
-			t.Errorf("read %q, %v; want %q", heard, err, said)
+		echoed := make([]byte, len(sent))
+		if _, err := io.ReadFull(c, echoed); err != nil || string(echoed) != string(sent) {
+			t.Errorf("read %q, %v; want %q", echoed, err, sent)
 		}
 	}
 	first, err := socket.Splice(t.Context())
 	testcheck.NoError(t, err)
-	say(first)
+	roundTrip(first)
 	if err := first.Close(); err != nil {
 		t.Error(err)
 	}
@@ -86,7 +86,7 @@ func TestSplice(t *testing.T) {
 		t.Errorf("status beside the splices: %v", err)
 	}
 	for _, c := range all {
-		say(c)
+		roundTrip(c)
 	}
 	stop() // must close all splices and return
 	for _, c := range all {
@@ -109,7 +109,7 @@ func TestSpliceWithoutQuorum(t *testing.T) {
 	defer cancel()
 	block := make(chan struct{})
 	t.Cleanup(func() { close(block) })
-	silent, _ := localSocket(t, func(ctx context.Context) (net.Conn, error) {
+	unresponsive, _ := localSocket(t, func(ctx context.Context) (net.Conn, error) {
 		cancel() // the caller gives up
 		select {
 		case <-ctx.Done():
@@ -117,7 +117,7 @@ func TestSpliceWithoutQuorum(t *testing.T) {
 		}
 		return nil, fleet.Errorf(fleet.NoQuorum, "too late")
 	})
-	if c, err := silent.Splice(ctx); err == nil {
+	if c, err := unresponsive.Splice(ctx); err == nil {
 		_ = c.Close()
 		t.Error("the client kept waiting for an unresponsive agent")
 	} else {

@@ -35,15 +35,15 @@ import (
 type teams struct {
 	*fixture // as the administrator
 
-	web      *fixture // uses the web hosts
-	lease    *fixture // a lease of web, with the same role
-	lead     *fixture // also manages the team's hosts, names and operators
-	other    *fixture // a member of the other team
-	theirs   *fixture // a lease of other
-	keeper   *fixture // like web, and manages the team's associations
-	sessions []fleet.SessionSummary
-	facts    *facts.Facts
-	voter    *factsHost
+	web        *fixture // uses the web hosts
+	lease      *fixture // a lease of web, with the same role
+	lead       *fixture // also manages the team's hosts, names and operators
+	other      *fixture // a member of the other team
+	theirs     *fixture // a lease of other
+	stateAdmin *fixture // like web, and manages the team's associations
+	sessions   []fleet.SessionSummary
+	facts      *facts.Facts
+	voter      *factsHost
 }
 
 // Hosts, by the number that nodeID takes.
@@ -60,12 +60,12 @@ const (
 
 // Commands and sessions, by the number that uuid takes.
 const (
-	hushCommand  = iota + 1 // on a hidden host
-	hushDocument            // on a visible host, with a hidden document
-	hushAccount             // on a visible host, as a hidden account
-	mixedCommand            // succeeded on web1, failed on hidden hosts
-	mixedSealed             // the same, archived
-	mixedRunning            // running on web1 and on a hidden host
+	hushCommand   = iota + 1 // on a hidden host
+	hushDocument             // on a visible host, with a hidden document
+	hushAccount              // on a visible host, as a hidden account
+	mixedCommand             // succeeded on web1, failed on hidden hosts
+	mixedArchived            // the same, archived
+	mixedRunning             // running on web1 and on a hidden host
 	hushSession
 	hushPruned // a session whose command is gone
 	hushRootSession
@@ -171,7 +171,7 @@ func (w *teams) seedOperators() {
 	w.lease, w.theirs = w.web.addLease("web-ci", time.Hour, "web"), w.other.addLease("hush-lease", time.Hour, "hush-role")
 	w.addOperator("hush-former", "web")
 	w.write(func(txn *state.Txn) {
-		txn.EndOperator(&state.FormerOperator{Operator: *txn.Operator("hush-former"), Ended: 1, Index: 1})
+		txn.RevokeOperator(&state.FormerOperator{Operator: *txn.Operator("hush-former"), Ended: 1, Index: 1})
 	})
 }
 
@@ -184,18 +184,18 @@ func (w *teams) seedCommands() {
 	w.putCommand(hushDocument, map[int]fleet.InvocationState{web2: fleet.Success}, hidden, func(c *fleet.Command) { c.DocumentName = "hush-document" })
 	w.putCommand(hushAccount, map[int]fleet.InvocationState{web2: fleet.Success}, hidden, func(c *fleet.Command) { c.RunAs = "hush-account" })
 	w.putCommand(mixedCommand, mixed)
-	w.putCommand(mixedSealed, mixed, func(c *fleet.Command) {
+	w.putCommand(mixedArchived, mixed, func(c *fleet.Command) {
 		c.Selectors = []fleet.Target{
 			{Key: "InstanceIds", Values: []string{host(web1), host(hushDB)}},
 			{Key: "tag:role", Values: []string{"web", "hush-db"}},
 			{Key: "tag-key", Values: []string{"role", "hush-key"}},
 		}
 	})
-	w.seal(mixedSealed)
+	w.archive(mixedArchived)
 	w.putCommand(mixedRunning, map[int]fleet.InvocationState{web1: fleet.InProgress, hushDB: fleet.InProgress})
-	w.wrote(web1, "deployed", "")
+	w.setOutput(web1, "deployed", "")
 	for _, i := range []int{web2, hushDB, hushRemoved, hushEligible} {
-		w.wrote(i, "hush-output", "hush-error")
+		w.setOutput(i, "hush-output", "hush-error")
 	}
 	for _, s := range []struct {
 		id, host     int

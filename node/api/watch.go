@@ -37,7 +37,7 @@ const eventFetch = 10 * time.Second
 // finishes. It follows the local state, and checks with the quorum at every heartbeat that
 // this state is current. If not, it sends an error and the client reconnects to another host.
 func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) error {
-	store, err := c.confirmed(ctx)
+	store, err := c.consistentRead(ctx)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) 
 }
 
 // consistentRead returns a state that the quorum has confirmed as current.
-func (c *call) confirmed(ctx context.Context) (*state.Store, error) {
+func (c *call) consistentRead(ctx context.Context) (*state.Store, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTime)
 	defer cancel()
 	return c.cfg.Control.Read(ctx, false)
@@ -90,7 +90,7 @@ func (w *watcher) follow(ctx context.Context, store *state.Store) error {
 	defer w.tick.Stop()
 	if w.live != nil {
 		var end func()
-		ctx, end = w.live.begin(ctx)
+		ctx, end = w.live.start(ctx)
 		defer end()
 	}
 	for {
@@ -109,7 +109,7 @@ func (w *watcher) follow(ctx context.Context, store *state.Store) error {
 			case <-changed:
 				waiting = false
 			case <-abandoned:
-				if store, err = w.confirmed(ctx); err != nil {
+				if store, err = w.consistentRead(ctx); err != nil {
 					return err
 				}
 				waiting = false
@@ -127,7 +127,7 @@ func (w *watcher) beat(ctx context.Context) error {
 	if err := w.authorize(ctx); err != nil {
 		return err
 	}
-	store, err := w.confirmed(ctx)
+	store, err := w.consistentRead(ctx)
 	if err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, e
 		}
 	}
 	if w.live != nil {
-		changed = w.live.take(ctx, store, changed)
+		changed = w.live.update(ctx, store, changed)
 	}
 	for batch := range slices.Chunk(changed, fleet.ShardSize) {
 		if err := w.sendRows(ctx, store, batch); err != nil {
@@ -258,8 +258,8 @@ func (w *watcher) addOutput(ctx context.Context, e *fleet.InvocationEvent, r row
 	}
 	stdout := func(s *runcmd.StepDetail) *runcmd.StreamDetail { return &s.Stdout }
 	stderr := func(s *runcmd.StepDetail) *runcmd.StreamDetail { return &s.Stderr }
-	if e.Stdout, err = w.together(ctx, r.node(), detail, stdout); err == nil {
-		e.Stderr, err = w.together(ctx, r.node(), detail, stderr)
+	if e.Stdout, err = w.joinSteps(ctx, r.node(), detail, stdout); err == nil {
+		e.Stderr, err = w.joinSteps(ctx, r.node(), detail, stderr)
 	}
 	if err != nil {
 		e.OutputError = outputError(err)
@@ -267,7 +267,7 @@ func (w *watcher) addOutput(ctx context.Context, e *fleet.InvocationEvent, r row
 }
 
 // joinSteps concatenates stdout or stderr of all steps, in order.
-func (w *watcher) together(ctx context.Context, host fleet.NodeID, d *runcmd.Detail,
+func (w *watcher) joinSteps(ctx context.Context, host fleet.NodeID, d *runcmd.Detail,
 	pick func(*runcmd.StepDetail) *runcmd.StreamDetail) (fleet.OutputText, error) {
 	var out fleet.OutputText
 	var b []byte

@@ -92,7 +92,7 @@ func TestSDKs(t *testing.T) {
 }
 
 // propagationDelay is how long hosts take to see a parameter change, according to docs/secrets.md.
-const hostsRead = 100 * time.Millisecond
+const propagationDelay = 100 * time.Millisecond
 
 // TestApplicationStartsWithoutQuorum stops two of three voters. A program on a host with a
 // grant must still start with its parameters, and their age must be reported.
@@ -104,7 +104,7 @@ func TestApplicationStartsWithoutQuorum(t *testing.T) {
 		}
 	}
 	start := func(credential string) (string, error) {
-		time.Sleep(hostsRead)
+		time.Sleep(propagationDelay)
 		cmd := exec.Command("fleet", "param", "exec", "/app", "--", "sh", "-c", "echo $URL")
 		cmd.Env = append(os.Environ(), "HOME="+t.TempDir(), "FLEET_CREDENTIAL="+credential, "FLEET_SOCKET="+filepath.Join(filepath.Dir(f.RootKeyFile()), "node04", "fleet.sock"))
 		out, err := cmd.CombinedOutput()

@@ -47,7 +47,7 @@ func unpack(t *testing.T, path string) map[string]string {
 }
 
 // assertNoSecrets fails if any file in a bundle contains one of the secrets.
-func mustNotHold(t *testing.T, files map[string]string, secrets map[string]string) {
+func assertNoSecrets(t *testing.T, files map[string]string, secrets map[string]string) {
 	t.Helper()
 	for what, secret := range secrets {
 		if len(secret) < 8 {
@@ -115,7 +115,7 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
 	files := unpack(t, out)
-	mustNotHold(t, files, canaries)
+	assertNoSecrets(t, files, canaries)
 	for name, want := range map[string]string{
 		"fleet/version.json": "1.2.3", "fleet/config.json": `"Key": "data-dir"`, "fleet/trust.json": `"`, "fleet/certificates/agent.txt": "names ",
 		"fleet/data.txt": "keys/agent.key", "fleet/headers.txt": "journal", "fleet/log.txt": "started\n", "fleet/service.json": "active (running)",
@@ -167,7 +167,7 @@ func TestBundleOfARunningHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	secrets["credential"] = cred.Key
-	mustNotHold(t, files, secrets)
+	assertNoSecrets(t, files, secrets)
 	for name, want := range map[string]string{
 		"fleet/status.json": `"Name": "host1"`, "fleet/nodes.json": "host1", "fleet/runtime.json": `"Goroutines"`, "fleet/goroutines.txt": "goroutine ",
 		"fleet/process/limits": "Max open files",

@@ -114,7 +114,7 @@ func TestCanary(t *testing.T) {
 	run(canary, "param", "put", "/app/password", "--secret")
 	run("", "param", "put", "/app/open", open)
 	run("", "param", "grant", "/app/", "--all")
-	time.Sleep(hostsRead)
+	time.Sleep(propagationDelay)
 	read := func() {
 		t.Helper()
 		if got := run("", "param", "get", "/app/password"); got != canary+"\n" {
@@ -182,5 +182,5 @@ func TestCanary(t *testing.T) {
 	if out, err := exec.Command("tar", "-xzf", at("bundle.tar.gz"), "-C", dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	nowhere(t, dir, canary)
+	assertSecretAbsent(t, dir, canary)
 }

@@ -77,7 +77,7 @@ func TestCommandCancel(t *testing.T) {
 }
 
 // The wait for an offline host ends at --timeout.
-func TestCommandCancelOfAHostThatIsAway(t *testing.T) {
+func TestCommandCancelOfflineHost(t *testing.T) {
 	testcheck.Long(t)
 	w, f := startFleet(t, 2, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -69,8 +69,8 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 		In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
 		InTTY: kit.IsTerminal(os.Stdin), OutTTY: kit.IsTerminal(os.Stdout), ErrTTY: kit.IsTerminal(os.Stderr),
 		Getenv: os.Getenv, Home: homeDir(), Hostname: os.Hostname, Now: time.Now, Version: version, Commit: commit,
-		Manager: manager, Program: kit.ProgramPath, ReadyTimeout: setup.ReadyTimeout, Keeps: true,
-		Again: func() (context.Context, context.CancelFunc) { return kit.UntilSignal(context.Background()) },
+		Manager: manager, Program: kit.ProgramPath, ReadyTimeout: setup.ReadyTimeout, HasKeeper: true,
+		NewSignalContext: func() (context.Context, context.CancelFunc) { return kit.UntilSignal(context.Background()) },
 		Password: func() ([]byte, error) {
 			prompted = true
 			return term.ReadPassword(int(os.Stdin.Fd()))
@@ -179,7 +179,7 @@ func (e *env) main(ctx context.Context, args []string) int {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	out := &kit.Results{W: e.Out, Width: e.Width, Gone: cancel}
+	out := &kit.Results{W: e.Out, Width: e.Width, OnBrokenPipe: cancel}
 	one := &env{new(*e.Env)}
 	one.Out = out
 	return one.Fail(out.Outcome(one.invoke(ctx, args)))

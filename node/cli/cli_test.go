@@ -101,7 +101,7 @@ func leaves(tree []*cli.Command, path []*cli.Command, f func(path []*cli.Command
 	}
 }
 
-func TestEveryCommandExplainsItself(t *testing.T) {
+func TestEveryCommandHasHelp(t *testing.T) {
 	leaves(newWorld(t).commands(), nil, func(path []*cli.Command) {
 		c := path[len(path)-1]
 		name := (&line{path: path}).name()

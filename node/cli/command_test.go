@@ -40,7 +40,7 @@ func (w *world) newest(t *testing.T) string {
 	return strings.TrimSpace(w.stdout.String())
 }
 
-func TestRunWhereAndHow(t *testing.T) {
+func TestRunSelectionAndOptions(t *testing.T) {
 	w, _ := startFleet(t, 3, 1)
 	nasty := "\"; rm -rf / #\n'$(id)`id`\\ \t*{{ commands }}é"
 	dir := shortDir(t)
@@ -236,7 +236,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 		w.stdin.WriteString(answer)
 		w.stdout.Reset()
 		w.stderr.Reset()
-		w.Again = func() (context.Context, context.CancelFunc) { return context.WithCancel(t.Context()) }
+		w.NewSignalContext = func() (context.Context, context.CancelFunc) { return context.WithCancel(t.Context()) }
 		done = make(chan int, 1)
 		began, end := filepath.Join(dir, "began"), filepath.Join(dir, "end")
 		_ = os.Remove(began)
@@ -269,7 +269,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 		t.Errorf("cancelled: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	// SIGTERM does not prompt, because the terminal may be unattended.
-	if sending.On(w.Env).WhatNow(nil, sending.NewAnswers("c"), kit.Interrupted{Signal: syscall.SIGTERM}, &sending.Progress{}, nil) != nil {
+	if sending.On(w.Env).PromptOnInterrupt(nil, sending.NewAnswers("c"), kit.Interrupted{Signal: syscall.SIGTERM}, &sending.Progress{}, nil) != nil {
 		t.Error("SIGTERM caused a prompt")
 	}
 }
@@ -297,7 +297,7 @@ func TestFileName(t *testing.T) {
 }
 
 // On a terminal, running on more than 50 hosts requires confirmation, however they were selected.
-func TestManyHostsAreAskedAbout(t *testing.T) {
+func TestManyHostsRequireConfirmation(t *testing.T) {
 	for _, c := range []struct {
 		line   string
 		tty    bool
@@ -324,7 +324,7 @@ func TestManyHostsAreAskedAbout(t *testing.T) {
 }
 
 // The progress line is not redrawn for each of thousands of results.
-func TestProgressIsPaced(t *testing.T) {
+func TestProgressIsRateLimited(t *testing.T) {
 	var out bytes.Buffer
 	p := &sending.Progress{W: &out, Began: testNow}
 	a := sending.NewAnswers("c")

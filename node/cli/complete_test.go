@@ -158,13 +158,13 @@ func TestCompleteIsQuickAndSilent(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	deaf, err := net.Listen("tcp", "127.0.0.1:0")
+	unresponsive, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer deaf.Close()
+	defer unresponsive.Close()
 	saveCredential(t, w, "acme")
-	w.vars["FLEET_SOCKET"], w.vars["FLEET_ADDRESS"] = socket, deaf.Addr().String()
+	w.vars["FLEET_SOCKET"], w.vars["FLEET_ADDRESS"] = socket, unresponsive.Addr().String()
 	defer func(was time.Duration) { kit.CompleteWithin = was }(kit.CompleteWithin)
 	kit.CompleteWithin = defaultCompleteWithin
 	var dials atomic.Int32
@@ -285,13 +285,13 @@ func FuzzComplete(f *testing.F) {
 }
 
 // Every placeholder in the help must have a completion or be listed in notCompleted.
-func TestCompletionKnowsTheWordsOfTheHelp(t *testing.T) {
+func TestCompletionCoversHelpPlaceholders(t *testing.T) {
 	w := newWorld(t)
 	w.vars["FLEET_SOCKET"] = testAgent(t)
 	saveCredential(t, w, "acme")
-	cannotBeHere := []string{"COMMAND", "REQUEST", "SESSION", "ACTIVATION", "OPERATOR", "SECRET", "PROVIDER"} // the agent does not know them
+	needsFleet := []string{"COMMAND", "REQUEST", "SESSION", "ACTIVATION", "OPERATOR", "SECRET", "PROVIDER"} // the agent does not know them
 	check := func(path []*cli.Command, where, kind string, r kit.Completion) {
-		if kind == "" || r.Mode != "" || len(r.Values) > 0 || slices.Contains(notCompleted, kind) || slices.Contains(cannotBeHere, kind) {
+		if kind == "" || r.Mode != "" || len(r.Values) > 0 || slices.Contains(notCompleted, kind) || slices.Contains(needsFleet, kind) {
 			return
 		}
 		t.Errorf("%s, %s: nothing completes %s: offer values for it beside the command, or add it to notCompleted",

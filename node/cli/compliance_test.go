@@ -19,7 +19,7 @@ func TestComplianceEvidence(t *testing.T) {
 	w, _ := startFleet(t, 3, 1, func(o *devfleet.Options) { o.Inventory, dir = true, o.Dir })
 	run := func(code int, pattern string, args ...string) string {
 		t.Helper()
-		got, out, stderr := w.says(t, args...)
+		got, out, stderr := w.runOutput(t, args...)
 		if got != code || !regexp.MustCompile(pattern).MatchString(out+stderr) {
 			t.Errorf("fleet %q: exit code %d, want %d and %q\n%s%s", args, got, code, pattern, out, stderr)
 		}

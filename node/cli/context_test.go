@@ -25,7 +25,7 @@ func TestUnreadableCredential(t *testing.T) {
 }
 
 // The known_hosts file in the credential directory must not be listed as a context.
-func TestKnownHostsAreNoFleet(t *testing.T) {
+func TestKnownHostsIsNotAContext(t *testing.T) {
 	w := newWorld(t)
 	known, err := sessioncmd.On(w.Env).KnownHosts()
 	if err != nil {

@@ -425,13 +425,13 @@ func TestFirstHour(t *testing.T) {
 	}
 
 	// Without a credential, only the host's local data is available.
-	stranger := newWorld(t)
-	stranger.vars["FLEET_SOCKET"] = filepath.Join(data(2), "fleet.sock")
-	if code := stranger.run(t, "node", "ls"); code != 0 || !strings.Contains(stranger.stdout.String(), "host3") || !strings.Contains(stranger.stderr.String(), "this host's local copy") {
-		t.Errorf("node ls without a credential: %d\n%s%s", code, stranger.stdout.String(), stranger.stderr.String())
+	anonymous := newWorld(t)
+	anonymous.vars["FLEET_SOCKET"] = filepath.Join(data(2), "fleet.sock")
+	if code := anonymous.run(t, "node", "ls"); code != 0 || !strings.Contains(anonymous.stdout.String(), "host3") || !strings.Contains(anonymous.stderr.String(), "this host's local copy") {
+		t.Errorf("node ls without a credential: %d\n%s%s", code, anonymous.stdout.String(), anonymous.stderr.String())
 	}
-	if code := stranger.run(t, "run", "--all", "--", "id"); code != kit.ExitNotAllowed || !strings.Contains(stranger.stderr.String(), "no operator credential for acme") {
-		t.Errorf("run without a credential: %d %s", code, stranger.stderr.String())
+	if code := anonymous.run(t, "run", "--all", "--", "id"); code != kit.ExitNotAllowed || !strings.Contains(anonymous.stderr.String(), "no operator credential for acme") {
+		t.Errorf("run without a credential: %d %s", code, anonymous.stderr.String())
 	}
 }
 

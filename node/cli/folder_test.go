@@ -15,7 +15,7 @@ import (
 )
 
 // runOutput runs a command line and returns its exit code and output.
-func (w *world) says(t *testing.T, args ...string) (code int, stdout, stderr string) {
+func (w *world) runOutput(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	code = w.run(t, args...)
 	return code, w.stdout.String(), w.stderr.String()
@@ -37,7 +37,7 @@ func (c cutConn) Write(b []byte) (int, error) {
 
 // Repeating an interrupted apply makes the fleet match the folder. An export then reproduces
 // the folder byte for byte.
-func TestApplyIsCut(t *testing.T) {
+func TestApplyResumesAfterDisconnect(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
 	const files = 500
 	dir := filepath.Join(shortDir(t), "infra")
@@ -60,25 +60,25 @@ func TestApplyIsCut(t *testing.T) {
 		return cutConn{conn, left}, err
 	}
 	delete(w.vars, "FLEET_SOCKET") // no fallback through the local agent
-	if code, _, _ := w.says(t, "apply", dir, "--timeout", "5s"); code == kit.ExitDone {
+	if code, _, _ := w.runOutput(t, "apply", dir, "--timeout", "5s"); code == kit.ExitDone {
 		t.Fatal("the connection was not dropped")
 	}
 	w.Dial = nil
-	_, names, _ := w.says(t, "document", "ls", "-o", "name")
+	_, names, _ := w.runOutput(t, "document", "ls", "-o", "name")
 	if n := strings.Count(names, "\n"); n == 0 || n == files {
 		t.Fatalf("%d of %d documents exist after the disconnect; want a partial apply", n, files)
 	}
-	if code, out, stderr := w.says(t, "apply", dir); code != kit.ExitDone {
+	if code, out, stderr := w.runOutput(t, "apply", dir); code != kit.ExitDone {
 		t.Fatalf("apply again: %d\n%s%s", code, out, stderr)
 	}
-	if code, out, _ := w.says(t, "diff", dir, "--prune"); code != kit.ExitDone || out != "" {
+	if code, out, _ := w.runOutput(t, "diff", dir, "--prune"); code != kit.ExitDone || out != "" {
 		t.Errorf("diff after apply: exit code %d\n%s", code, out)
 	}
-	if _, out, _ := w.says(t, "document", "versions", "doc000", "-o", "name"); strings.Count(out, "\n") != 1 {
+	if _, out, _ := w.runOutput(t, "document", "versions", "doc000", "-o", "name"); strings.Count(out, "\n") != 1 {
 		t.Errorf("versions of a document that was applied twice:\n%s", out)
 	}
 	exported := filepath.Join(filepath.Dir(dir), "out")
-	if code, _, stderr := w.says(t, "export", exported); code != kit.ExitDone {
+	if code, _, stderr := w.runOutput(t, "export", exported); code != kit.ExitDone {
 		t.Fatalf("export: %d %s", code, stderr)
 	}
 	for i := range files {
@@ -102,17 +102,17 @@ func TestApplyPrunes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if code, _, stderr := w.says(t, "apply", dir); code != kit.ExitDone {
+	if code, _, stderr := w.runOutput(t, "apply", dir); code != kit.ExitDone {
 		t.Fatal(stderr)
 	}
 	if err := os.Remove(filepath.Join(dir, "gone.json")); err != nil {
 		t.Fatal(err)
 	}
-	if code, out, stderr := w.says(t, "apply", dir); code != kit.ExitDone || out != "" || !strings.Contains(stderr, "1 definition only in the fleet") {
+	if code, out, stderr := w.runOutput(t, "apply", dir); code != kit.ExitDone || out != "" || !strings.Contains(stderr, "1 definition only in the fleet") {
 		t.Errorf("without --prune: %d %q %q", code, out, stderr)
 	}
 	for _, want := range []string{"- document   gone\n", ""} { // the second run changes nothing
-		if code, out, stderr := w.says(t, "apply", dir, "--prune"); code != kit.ExitDone || out != want {
+		if code, out, stderr := w.runOutput(t, "apply", dir, "--prune"); code != kit.ExitDone || out != want {
 			t.Errorf("with --prune: %d %q %q; want %q", code, out, stderr, want)
 		}
 	}
@@ -141,7 +141,7 @@ func TestFolderOfRules(t *testing.T) {
 	}
 	wants := func(code int, out string, args ...string) {
 		t.Helper()
-		if got, stdout, stderr := w.says(t, args...); got != code || !strings.Contains(stdout, out) || out == "" && stdout != "" {
+		if got, stdout, stderr := w.runOutput(t, args...); got != code || !strings.Contains(stdout, out) || out == "" && stdout != "" {
 			t.Errorf("fleet %q: exit code %d, want %d and %q\n%s%s", args, got, code, out, stdout, stderr)
 		}
 	}

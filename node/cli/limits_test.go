@@ -47,7 +47,7 @@ func TestInputLimits(t *testing.T) {
 				{"import", path, "--to", t.TempDir()}, {"diff", filepath.Dir(path)}, {"document", "validate", path}, {"baseline", "put", path},
 				{"run", "--all", "--document", "AWS-RunShellScript", "--param-file", path},
 			} {
-				if code, _, stderr := w.says(t, args...); code == kit.ExitDone || !strings.Contains(stderr, want) {
+				if code, _, stderr := w.runOutput(t, args...); code == kit.ExitDone || !strings.Contains(stderr, want) {
 					t.Errorf("%v: exit code %d, %.300s; want %q", args, code, stderr, want)
 				}
 			}
@@ -55,7 +55,7 @@ func TestInputLimits(t *testing.T) {
 
 		cells := strings.Repeat("1,", 8<<20)
 		for name, start := range map[string]string{"wide.json": "[", "wide.csv": "name,value\n"} {
-			if code, _, stderr := w.says(t, "import", fileWith(t, name, start+cells), "--to", t.TempDir()); code == kit.ExitDone || !strings.Contains(stderr, "more than") {
+			if code, _, stderr := w.runOutput(t, "import", fileWith(t, name, start+cells), "--to", t.TempDir()); code == kit.ExitDone || !strings.Contains(stderr, "more than") {
 				t.Errorf("%s: exit code %d, %.300s", name, code, stderr)
 			}
 		}
@@ -66,10 +66,10 @@ func TestInputLimits(t *testing.T) {
 			fmt.Fprintf(&text, "k%d: v\n", i)
 		}
 		dir := t.TempDir()
-		if code, _, stderr := w.says(t, "import", fileWith(t, "map.yaml", text.String()), "--prefix", "/app", "--to", dir); code != kit.ExitDone {
+		if code, _, stderr := w.runOutput(t, "import", fileWith(t, "map.yaml", text.String()), "--prefix", "/app", "--to", dir); code != kit.ExitDone {
 			t.Fatalf("import of %d keys: %.300s", keys, stderr)
 		}
-		if _, names, stderr := w.says(t, "diff", dir, "-o", "name"); strings.Count(names, "\n") != keys {
+		if _, names, stderr := w.runOutput(t, "diff", dir, "-o", "name"); strings.Count(names, "\n") != keys {
 			t.Errorf("diff of %d keys names %d: %.300s", keys, strings.Count(names, "\n"), stderr)
 		}
 	})
@@ -80,7 +80,7 @@ func TestQueryLimits(t *testing.T) {
 		// The leader evaluates the rules too, three heartbeats after its start. The cap has room for one such query.
 		w, _ := startFleet(t, 1, 1, func(o *devfleet.Options) { o.Timing = &node.Timing{Heartbeat: time.Minute, Fast: true} })
 		const rows = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 2000) "
-		_, out, stderr := w.says(t, "query", rows+"SELECT iif(i = 2, printf('%.*c', 500000, 'x'), 'abc') AS v, i FROM n")
+		_, out, stderr := w.runOutput(t, "query", rows+"SELECT iif(i = 2, printf('%.*c', 500000, 'x'), 'abc') AS v, i FROM n")
 		if want := "\nabc  1\n" + strings.Repeat("x", 500_000) + "  2\nabc  3\n"; len(out) > 600_000 || !strings.Contains(out, want) {
 			t.Errorf("a table with one long cell has %d bytes: %.100q %s", len(out), out, stderr)
 		}
@@ -91,14 +91,14 @@ func TestQueryLimits(t *testing.T) {
 			"memory": rows + "SELECT node, printf('%.*c', 900000, 'x') FROM node, n WHERE labels->>'big' = 'yes' ORDER BY i DESC, random()",
 			"size":   "SELECT node, zeroblob(1e9 * length(node)) FROM node WHERE labels->>'big' = 'yes'",
 		} {
-			if code, _, stderr := w.says(t, "rule", "put", fileWith(t, name+".sql", "-- title: A rule\n-- severity: low\n"+query)); code != kit.ExitDone {
+			if code, _, stderr := w.runOutput(t, "rule", "put", fileWith(t, name+".sql", "-- title: A rule\n-- severity: low\n"+query)); code != kit.ExitDone {
 				t.Fatalf("rule %s: %s", name, stderr)
 			}
 		}
-		if code, _, stderr := w.says(t, "node", "label", "node01", "big=yes"); code != kit.ExitDone {
+		if code, _, stderr := w.runOutput(t, "node", "label", "node01", "big=yes"); code != kit.ExitDone {
 			t.Fatal(stderr)
 		}
-		code, out, stderr := w.says(t, "compliance", "-o", "json")
+		code, out, stderr := w.runOutput(t, "compliance", "-o", "json")
 		var got struct{ Rules []compliance.Standing }
 		if err := json.Unmarshal([]byte(out), &got); err != nil || code != kit.ExitFailed || len(got.Rules) != 3 {
 			t.Fatalf("exit code %d, %v\n%s%s", code, err, out, stderr)
@@ -137,7 +137,7 @@ func TestNoBreakSpaceIsNamed(t *testing.T) {
 		document = "schemaVersion: '2.2'\nmainSteps:\n- action: aws:runShellScript\n  name: a\n  inputs:\n    runCommand:\n    - |\n      echo a:\u00a0b\n"
 		baseline = "OperatingSystem: DEBIAN\nApprovalRules:\n- Classification: Security\n"
 	)
-	if code, _, stderr := w.says(t, "document", "validate", fileWith(t, "doc.yaml", document)); code != kit.ExitDone {
+	if code, _, stderr := w.runOutput(t, "document", "validate", fileWith(t, "doc.yaml", document)); code != kit.ExitDone {
 		t.Errorf("a no-break space in a script: %s", stderr)
 	}
 	for _, tt := range []struct {
@@ -155,7 +155,7 @@ func TestNoBreakSpaceIsNamed(t *testing.T) {
 	} {
 		path := fileWith(t, "web.yaml", strings.Replace(tt.text, tt.from, tt.to, 1))
 		want := fmt.Sprintf("line %d has a no-break space", tt.line)
-		if code, _, stderr := w.says(t, append(strings.Fields(tt.verb), path)...); code == kit.ExitDone || !strings.Contains(stderr, want) {
+		if code, _, stderr := w.runOutput(t, append(strings.Fields(tt.verb), path)...); code == kit.ExitDone || !strings.Contains(stderr, want) {
 			t.Errorf("%s with %q: exit code %d, %s; want %q", tt.verb, tt.to, code, stderr, want)
 		}
 	}

@@ -129,7 +129,7 @@ func TestValuesSurviveMigration(t *testing.T) {
 	compare("param env", read(fromEnv, func(i *folder.Item) string { return string(i.Content) }), func(p parameter) string { return p.Value })
 
 	w.succeeds(t, "param", "grant", "/m", "--all", "--user", strconv.Itoa(os.Getuid()))
-	time.Sleep(hostsRead)
+	time.Sleep(propagationDelay)
 	var stderr bytes.Buffer
 	boto := exec.CommandContext(t.Context(), "python3", "-c", readWithBoto, "http://"+address)
 	boto.Env = append(slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "AWS_") }),

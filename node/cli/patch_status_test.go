@@ -21,7 +21,7 @@ func TestPatchStatus(t *testing.T) {
 	w, _ := startFleet(t, 3, 1, func(o *devfleet.Options) { o.Inventory, dir = true, o.Dir })
 	run := func(code int, pattern string, args ...string) {
 		t.Helper()
-		if got, out, stderr := w.says(t, args...); got != code || !regexp.MustCompile(pattern).MatchString(out+stderr) {
+		if got, out, stderr := w.runOutput(t, args...); got != code || !regexp.MustCompile(pattern).MatchString(out+stderr) {
 			t.Errorf("fleet %q: exit code %d, want %d and %q\n%s%s", args, got, code, pattern, out, stderr)
 		}
 	}
@@ -48,7 +48,7 @@ func TestPatchStatus(t *testing.T) {
 	run(kit.ExitDone, `(?s)1 compliant, 1 missing \(0 critical\), 1 unknown.*node\[01-03\]  older release \(0.2.0\).*scanned 3 days ago`, "patch", "status")
 	for _, verb := range []string{"status", "show"} {
 		const notes = "\nnode02  " + patching.LegacyResult + "\nnode02  scanned 3 days ago\n"
-		if _, out, stderr := w.says(t, "patch", verb, "node02"); !regexp.MustCompile(`\n=ssl.all .* node02\n$`).MatchString(out) || stderr != notes {
+		if _, out, stderr := w.runOutput(t, "patch", verb, "node02"); !regexp.MustCompile(`\n=ssl.all .* node02\n$`).MatchString(out) || stderr != notes {
 			t.Errorf("patch %s: want stdout to end with the table, and the notes on stderr; got\n%s\nstderr:%s", verb, out, stderr)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // succeeds runs a command line that must exit with 0, and returns both streams.
 func (w *world) succeeds(t *testing.T, args ...string) (stdout, stderr string) {
 	t.Helper()
-	code, stdout, stderr := w.says(t, args...)
+	code, stdout, stderr := w.runOutput(t, args...)
 	if code != kit.ExitDone {
 		t.Fatalf("fleet %q: exit code %d\n%s%s", args, code, stdout, stderr)
 	}
@@ -42,7 +42,7 @@ func TestPrune(t *testing.T) {
 	}
 	wants := func(code int, stderr string, args ...string) {
 		t.Helper()
-		if got, _, said := w.says(t, args...); got != code || !strings.Contains(said, stderr) {
+		if got, _, said := w.runOutput(t, args...); got != code || !strings.Contains(said, stderr) {
 			t.Errorf("fleet %q: exit code %d, want %d and %q\n%s", args, got, code, stderr, said)
 		}
 	}

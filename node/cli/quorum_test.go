@@ -14,7 +14,7 @@ import (
 
 // TestRootKeyRemovedDuringRecovery removes the root key file right after it has signed, as if
 // its USB drive were unplugged. The recovery must still complete and be reported.
-func TestRootKeyIsPulledOut(t *testing.T) {
+func TestRootKeyRemovedDuringRecovery(t *testing.T) {
 	w, f := startFleet(t, 1, 1)
 	if err := f.Stop(t.Context()); err != nil {
 		t.Fatal(err)

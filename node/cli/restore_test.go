@@ -172,8 +172,8 @@ func TestRestore(t *testing.T) {
 	mustFail(1, `the fleet still has reachable voters: \w+.* \(\d of \d\)`, restore(2, plain, "--yes")...)
 
 	h.halt(1)
-	burnt := h.data(1) + ".burnt"
-	if err := os.Rename(h.data(1), burnt); err != nil {
+	lostDir := h.data(1) + ".burnt"
+	if err := os.Rename(h.data(1), lostDir); err != nil {
 		t.Fatal(err)
 	}
 	mustFail(1, `no host found in .* and the backup contains no host keys`, restore(5, plain, "--yes")...)
@@ -189,8 +189,8 @@ func TestRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	must(restore(2, filepath.Join(moved, filepath.Base(scheduled[0])), "--yes")...)
-	if said := w.stderr.String(); !strings.Contains(said, "backup schedule daily was restored, but cannot run: backup directory "+safe+" does not exist") {
-		t.Errorf("backup schedule warning: %s", said)
+	if stderr := w.stderr.String(); !strings.Contains(stderr, "backup schedule daily was restored, but cannot run: backup directory "+safe+" does not exist") {
+		t.Errorf("backup schedule warning: %s", stderr)
 	}
 	mustFail(1, `already has a quorum log`, restore(2, plain, "--yes")...)
 	h.start(2)
@@ -221,13 +221,13 @@ func TestRestore(t *testing.T) {
 	if got := must("param", "ls", "--exposed", "-o", "name"); got != "" {
 		t.Errorf("after it was changed: %q", got)
 	}
-	nowhere(t, h.dir, "c4n4ry-of-restore")
+	assertSecretAbsent(t, h.dir, "c4n4ry-of-restore")
 	if out := must("command", "ls"); !strings.Contains(out, "echo before") {
 		t.Errorf("commands:\n%s", out)
 	}
 
 	// The lost voter returns, and no host trusts it.
-	if err := os.Rename(burnt, h.data(1)); err != nil {
+	if err := os.Rename(lostDir, h.data(1)); err != nil {
 		t.Fatal(err)
 	}
 	h.start(1)
@@ -235,7 +235,7 @@ func TestRestore(t *testing.T) {
 }
 
 // encodings returns text as plaintext and in its three possible base64 alignments.
-func forms(text string) [][]byte {
+func encodings(text string) [][]byte {
 	all := [][]byte{[]byte(text)}
 	for i := range 3 {
 		coded := base64.StdEncoding.EncodeToString([]byte(strings.Repeat(" ", i) + text))
@@ -245,7 +245,7 @@ func forms(text string) [][]byte {
 }
 
 func holds(b []byte, text string) bool {
-	for _, form := range forms(text) {
+	for _, form := range encodings(text) {
 		if bytes.Contains(b, form) {
 			return true
 		}
@@ -255,7 +255,7 @@ func holds(b []byte, text string) bool {
 
 // assertSecretAbsent fails if any file under dir, such as a log, snapshot, backup or journal,
 // contains secret.
-func nowhere(t *testing.T, dir, secret string) {
+func assertSecretAbsent(t *testing.T, dir, secret string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {

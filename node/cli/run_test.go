@@ -14,7 +14,7 @@ import (
 )
 
 // Arguments, stdin and script files reach the hosts intact.
-func TestWhatReachesTheHosts(t *testing.T) {
+func TestRunPassesInputIntact(t *testing.T) {
 	w, _ := startFleet(t, 2, 1)
 	answer := func(want string, args ...string) {
 		t.Helper()
@@ -108,7 +108,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 }
 
 // All commands accept the same host syntax, including host list files.
-func TestHostsAreNamedAlike(t *testing.T) {
+func TestHostSyntaxIsConsistent(t *testing.T) {
 	w, _ := startFleet(t, 4, 1, func(o *devfleet.Options) { o.AskFrom = 3 })
 	file := filepath.Join(t.TempDir(), "hosts.txt")
 	for _, kept := range []string{

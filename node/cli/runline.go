@@ -39,7 +39,7 @@ func (l *line) joinPaths(command []string) {
 
 // runWord handles args[0], a positional argument of "fleet run". If no flag has selected
 // hosts, it is consumed as the value of --node. Otherwise it starts the remote command.
-func (l *line) runWord(args []string) (ours bool, err error) {
+func (l *line) runWord(args []string) (consumed bool, err error) {
 	word, dashes := args[0], slices.Contains(args, "--")
 	switch {
 	case l.hosts != "" && dashes:
@@ -63,10 +63,10 @@ func (l *line) runWord(args []string) (ours bool, err error) {
 // checkRun rejects a hosts argument with no command, script or document. The user may have
 // typed the command and forgotten the hosts.
 func (l *line) checkRun() error {
-	brings := func(flag string) bool {
+	suppliesCommand := func(flag string) bool {
 		return strings.HasPrefix(flag, "--script=") || strings.HasPrefix(flag, "--document=")
 	}
-	if l.hosts == "" || l.dashes || slices.ContainsFunc(l.flags, brings) {
+	if l.hosts == "" || l.dashes || slices.ContainsFunc(l.flags, suppliesCommand) {
 		return nil
 	}
 	return kit.Usagef("%s: specify both target hosts and a command", l.hosts).

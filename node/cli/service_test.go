@@ -22,11 +22,11 @@ import (
 
 // fakeService is a service manager that the test controls.
 type fakeService struct {
-	refuses error // returned by Check
-	status  service.Status
-	start   func()
-	log     []string
-	removes []string // nil is the service file
+	checkErr error // returned by Check
+	status   service.Status
+	start    func()
+	log      []string
+	removes  []string // nil is the service file
 
 	mu    sync.Mutex // guards what follows
 	calls []string
@@ -39,7 +39,7 @@ func (f *fakeService) did(call string) {
 	f.calls = append(f.calls, call)
 }
 
-func (f *fakeService) Check(context.Context, service.Spec) error { return f.refuses }
+func (f *fakeService) Check(context.Context, service.Spec) error { return f.checkErr }
 
 func (f *fakeService) Install(_ context.Context, s service.Spec) error {
 	f.did("install")
@@ -197,9 +197,9 @@ func TestInitStartsTheService(t *testing.T) {
 }
 
 // brokenPipe simulates a reader that has exited: fleet init | grep -q x.
-type gonePipe struct{}
+type brokenPipe struct{}
 
-func (gonePipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
+func (brokenPipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 
 // TestEnrolmentIsFinished checks that neither a closed stdout nor a power failure after
 // enrollment leaves a host enrolled but not started.
@@ -209,7 +209,7 @@ func TestEnrolmentIsFinished(t *testing.T) {
 	w.ReadyTimeout = time.Millisecond // no agent will start
 	args := []string{"fleet", "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1",
 		"--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t)}
-	w.Out = gonePipe{}
+	w.Out = brokenPipe{}
 	if code := w.main(t.Context(), args); code == 0 || f.called() != "install start" {
 		t.Errorf("without a reader: exit %d, calls %q\n%s", code, f.called(), w.stderr.String())
 	}
@@ -244,25 +244,25 @@ func TestJoinUnderATakenName(t *testing.T) {
 		t.Errorf("the first host: %s", first.stderr.String())
 	}
 	for _, tt := range []struct {
-		name string
-		told int // expected number of warnings
+		name     string
+		warnings int // expected number of warnings
 	}{{"web1", 1}, {"web2", 0}} {
 		w, dir := host()
 		code := w.run(t, "join", "--token-file", token, "--node-name", tt.name, "--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t))
-		told := regexp.MustCompile(`another host is also named web1 \(mi-[0-9a-f]{17}\): .*fleet node rename mi-[0-9a-f]{17} NAME\n`).FindAllString(w.stderr.String(), -1)
-		if code != 0 || len(told) != tt.told || strings.Count(w.stderr.String(), "another host") != tt.told {
-			t.Errorf("join as %s: exit %d, warnings %q\n%s%s", tt.name, code, told, w.stdout.String(), w.stderr.String())
+		warnings := regexp.MustCompile(`another host is also named web1 \(mi-[0-9a-f]{17}\): .*fleet node rename mi-[0-9a-f]{17} NAME\n`).FindAllString(w.stderr.String(), -1)
+		if code != 0 || len(warnings) != tt.warnings || strings.Count(w.stderr.String(), "another host") != tt.warnings {
+			t.Errorf("join as %s: exit %d, warnings %q\n%s%s", tt.name, code, warnings, w.stdout.String(), w.stderr.String())
 		}
 	}
 }
 
 func TestServiceIsRefusedBeforeAnythingIsDone(t *testing.T) {
 	tests := []struct {
-		name    string
-		refuses error
-		file    string // content of the configuration file
-		code    int
-		want    []string
+		name     string
+		checkErr error
+		file     string // content of the configuration file
+		code     int
+		want     []string
 	}{
 		{"the manager refuses", fleet.Errorf(fleet.Denied, "installing the service requires root"), "", kit.ExitNotAllowed, []string{"requires root"}},
 		{"the file says otherwise", nil, "version: 1\nlisten: 127.0.0.1:1\nlog:\n  level: debug\n", kit.ExitFailed, []string{
@@ -272,7 +272,7 @@ func TestServiceIsRefusedBeforeAnythingIsDone(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			f := &fakeService{refuses: tt.refuses}
+			f := &fakeService{checkErr: tt.checkErr}
 			w, dir := withService(t, f)
 			if tt.file != "" {
 				placeFile(t, w.vars["FLEET_CONFIG"], tt.file)
@@ -350,9 +350,9 @@ func serveLocal(t *testing.T, dir string, agent api.Local) string {
 }
 
 // isolatedAgent is an agent that cannot reach any voter.
-type lonely struct{ api.Local }
+type isolatedAgent struct{ api.Local }
 
-func (lonely) LocalStatus() fleet.LocalStatus {
+func (isolatedAgent) LocalStatus() fleet.LocalStatus {
 	return fleet.LocalStatus{Name: "host1", HeartbeatAge: -1}
 }
 
@@ -361,7 +361,7 @@ func TestAgentWithoutAVoter(t *testing.T) {
 	w, dir := withService(t, f)
 	f.status.Config = w.vars["FLEET_CONFIG"]
 	w.ReadyTimeout = 500 * time.Millisecond
-	socket := serveLocal(t, dir, lonely{})
+	socket := serveLocal(t, dir, isolatedAgent{})
 	code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--data-dir", filepath.Join(dir, "d"),
 		"--listen", testcheck.FreeAddress(t), "--socket", socket)
 	if code != kit.ExitNoQuorum || !strings.Contains(w.stderr.String(), "no voter responded within 0.5s; the agent keeps trying") {

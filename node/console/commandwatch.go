@@ -88,7 +88,7 @@ func (w *commandWatcher) add(e fleet.WatchEvent) error {
 	}
 	w.update(func() {
 		if w.answers.Add(e); e.Output != nil {
-			w.answers.Hear(e.Output)
+			w.answers.RecordOutput(e.Output)
 		}
 	})
 	return nil
@@ -132,7 +132,7 @@ func (w *commandWatcher) findOffline(ctx context.Context, c *caller, id fleet.Co
 	for pause := time.Second; sleep.For(ctx, pause); pause = commandOfflineInterval {
 		w.mu.Lock()
 		a := w.answers
-		unnamed := a.Counts.TargetCount > len(a.Final)+len(a.Open)+len(a.Away())
+		unnamed := a.Counts.TargetCount > len(a.Final)+len(a.Open)+len(a.Undelivered())
 		w.mu.Unlock()
 		if unnamed {
 			pending := run.Pending(ctx, c.api, id)
@@ -231,7 +231,7 @@ func (w *commandWatcher) states() (states []commandState) {
 	for id, i := range a.Open {
 		add(id, i.Name, i.StatusDetails)
 	}
-	for id, name := range a.Away() {
+	for id, name := range a.Undelivered() {
 		add(id, name, pending)
 	}
 	if unnamed > 0 && unfinished[pending] == nil {

@@ -25,8 +25,8 @@ const (
 // A connLimit bounds a shared console's connections to each voter, in total and for each operator.
 type connLimit struct {
 	dial    transport.DialFunc
-	voters  *quota.Places[string]
-	persons *quota.Places[personAt]
+	voters  *quota.Slots[string]
+	persons *quota.Slots[personAt]
 }
 
 type personAt struct {
@@ -39,7 +39,7 @@ func LimitConnections(dial transport.DialFunc) func(fleet.OperatorName) transpor
 	if dial == nil {
 		dial = new(net.Dialer).DialContext
 	}
-	l := &connLimit{dial, quota.NewPlaces[string](math.MaxInt, maxVoterConns), quota.NewPlaces[personAt](math.MaxInt, maxPersonConns)}
+	l := &connLimit{dial, quota.NewSlots[string](math.MaxInt, maxVoterConns), quota.NewSlots[personAt](math.MaxInt, maxPersonConns)}
 	return l.dialer
 }
 
@@ -53,8 +53,8 @@ func (l *connLimit) dialer(name fleet.OperatorName) transport.DialFunc {
 			}
 		}
 		leave := sync.OnceFunc(func() {
-			l.voters.Leave(address)
-			l.persons.Leave(who)
+			l.voters.Release(address)
+			l.persons.Release(who)
 		})
 		conn, err := l.dial(ctx, network, address)
 		if err != nil {
@@ -66,11 +66,11 @@ func (l *connLimit) dialer(name fleet.OperatorName) transport.DialFunc {
 }
 
 func (l *connLimit) enter(who personAt) bool {
-	if !l.persons.Enter(who) {
+	if !l.persons.Acquire(who) {
 		return false
 	}
-	if !l.voters.Enter(who.address) {
-		l.persons.Leave(who)
+	if !l.voters.Acquire(who.address) {
+		l.persons.Release(who)
 		return false
 	}
 	return true

@@ -50,7 +50,7 @@ type sharedState struct {
 	attemptKey [32]byte          // derives the secrets of OIDC logins
 
 	leaseCheck  time.Duration // leaseCheckEvery, except in tests
-	openStreams *quota.Places[fleet.OperatorName]
+	openStreams *quota.Slots[fleet.OperatorName]
 
 	reads, starts *quota.Limiter[netip.Prefix]
 	passwords     *directory.Limiter
@@ -69,7 +69,7 @@ func ListenShared(cfg Config, shared Shared) (*Server, error) {
 	state := &sharedState{
 		Shared: shared, passwords: directory.NewLimiter(), checking: make(chan none, maxPasswordChecks),
 		reads: quota.New[netip.Prefix](readRate, maxSources), starts: quota.New[netip.Prefix](startRate, maxSources),
-		leaseCheck: leaseCheckEvery, openStreams: quota.NewPlaces[fleet.OperatorName](maxStreams, maxPersonStreams),
+		leaseCheck: leaseCheckEvery, openStreams: quota.NewSlots[fleet.OperatorName](maxStreams, maxPersonStreams),
 	}
 	if shared.URL == "" {
 		if state.URL, err = DefaultURL(shared.TLS, listener.Addr().(*net.TCPAddr).Port); err != nil {

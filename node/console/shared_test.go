@@ -280,7 +280,7 @@ func (c *team) testStreamBounds(t *testing.T) {
 	}
 	token, req := c.logIn(t, "busy", "web-team"), terminalRequest{Host: "node02", Columns: 80, Rows: 24}
 	for range maxPersonStreams - 1 {
-		c.shared.openStreams.Enter("busy@corp")
+		c.shared.openStreams.Acquire("busy@corp")
 	}
 	last := c.open(t, token, "terminal", req)
 	_, id, _ := strings.Cut(readUntil(t, last, `"Opened"`), `"ID":"`)

@@ -87,10 +87,10 @@ func (s *Server) serveStream(route Route) func(http.ResponseWriter, *http.Reques
 // runStream limits the streams of a shared console, because each one holds buffers and a client.
 func (s *Server) runStream(ctx context.Context, in *session, route Route, body []byte, sock *socket) error {
 	if in.person != nil {
-		if !s.shared.openStreams.Enter(in.person.name) {
+		if !s.shared.openStreams.Acquire(in.person.name) {
 			return fleet.Errorf(fleet.Throttled, "you or the console have too many terminals and live views").WithHint("close some tabs or terminals")
 		}
-		defer s.shared.openStreams.Leave(in.person.name)
+		defer s.shared.openStreams.Release(in.person.name)
 	}
 	return s.userOf(in).serveStream(ctx, route, body, sock)
 }

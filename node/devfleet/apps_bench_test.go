@@ -206,7 +206,7 @@ func BenchmarkHostsStart(b *testing.B) {
 		h := &starting{dir: filepath.Join(dir, fmt.Sprintf("h%d", i)), voters: voters}
 		all[i] = h
 		o := enrol.JoinOptions{DataDir: h.dir, Token: tokens[i/batch], NodeName: fmt.Sprintf("h%d", i), Advertise: ip(i) + ":7790", Now: time.Now}
-		err := insist(b.Context(), func() error {
+		err := retry(b.Context(), func() error {
 			joined, err := enrol.Join(b.Context(), o)
 			if err == nil {
 				h.node = joined.Node
@@ -234,7 +234,7 @@ func BenchmarkHostsStart(b *testing.B) {
 		}
 		each(joinsAtOnce, func(i int) error {
 			first := voters[i%len(voters)]
-			return insist(b.Context(), func() error {
+			return retry(b.Context(), func() error {
 				_, err := rpc.MethodHeartbeat.Call(b.Context(), all[i].rpc, rpc.QuorumHost(first), &rpc.HeartbeatRequest{Version: "x"})
 				return err
 			})

@@ -111,12 +111,12 @@ func Start(ctx context.Context, o Options) (_ *Fleet, err error) {
 		}
 	}()
 	if o.Nodes > fastNodes {
-		f.undo = collectLess()
+		f.undo = reduceGC()
 		if err := f.checkFiles(); err != nil {
 			return nil, err
 		}
 	}
-	if err := f.found(ctx); err != nil {
+	if err := f.bootstrap(ctx); err != nil {
 		return nil, fmt.Errorf("first node: %w", err)
 	}
 	c, err := client.Open(ctx, f.cred, client.Options{})
@@ -139,12 +139,12 @@ func Start(ctx context.Context, o Options) (_ *Fleet, err error) {
 
 // reduceGC makes garbage collection about as infrequent as if each node had its own process,
 // unless GOGC is set. The setting is process-wide, and undo restores it.
-func collectLess() (undo func()) {
+func reduceGC() (undo func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}
 	}
-	was := debug.SetGCPercent(crowdedGC)
-	return func() { debug.SetGCPercent(was) }
+	previous := debug.SetGCPercent(crowdedGC)
+	return func() { debug.SetGCPercent(previous) }
 }
 
 // checkFiles warns if the nodes may exceed the open file limit. Most of their descriptors are
@@ -196,8 +196,8 @@ func nodeName(i int) string { return fmt.Sprintf("node%02d", i) }
 func (f *Fleet) dataDir(i int) string { return filepath.Join(f.opts.Dir, nodeName(i)) }
 
 // bootstrap initializes and starts node 1.
-func (f *Fleet) found(ctx context.Context) error {
-	port, err := f.takePort()
+func (f *Fleet) bootstrap(ctx context.Context) error {
+	port, err := f.bindPort()
 	if err != nil {
 		return err
 	}
@@ -315,11 +315,11 @@ func (f *Fleet) Token(ctx context.Context, c *client.Client, limit int) (identit
 }
 
 func (f *Fleet) join(ctx context.Context, i int, token identity.JoinToken) error {
-	port, err := f.takePort()
+	port, err := f.bindPort()
 	if err != nil {
 		return err
 	}
-	err = insist(ctx, func() error {
+	err = retry(ctx, func() error {
 		_, err := enrol.Join(ctx, enrol.JoinOptions{
 			DataDir: f.dataDir(i), Token: token, NodeName: nodeName(i), Advertise: port.addr(), Now: time.Now,
 		})
@@ -337,7 +337,7 @@ func (f *Fleet) join(ctx context.Context, i int, token identity.JoinToken) error
 
 // retry repeats an idempotent call while the quorum is unavailable, which is common when
 // hundreds of nodes share one machine.
-func insist(ctx context.Context, try func() error) error {
+func retry(ctx context.Context, try func() error) error {
 	for tries := 1; ; tries++ {
 		err := try()
 		if kind := fleet.KindOf(err); err == nil || kind != fleet.Unavailable && kind != fleet.NoQuorum || tries == maxTries || ctx.Err() != nil {
@@ -386,7 +386,7 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 		return err
 	}
 	var result fleet.ChangeQuorumResult
-	err = insist(ctx, func() error { return ops.ChangeQuorum.Call(ctx, c, *req, &result) })
+	err = retry(ctx, func() error { return ops.ChangeQuorum.Call(ctx, c, *req, &result) })
 	if err != nil {
 		return err
 	}
@@ -470,7 +470,7 @@ type port struct {
 	udp net.PacketConn
 }
 
-func (f *Fleet) takePort() (*port, error) {
+func (f *Fleet) bindPort() (*port, error) {
 	tcp, udp, err := transport.Listen(net.JoinHostPort(f.opts.Address.String(), "0"))
 	return &port{tcp, udp}, err
 }

@@ -190,9 +190,9 @@ func bareMembers(addr string, n int) error {
 }
 
 // nopFSM is a state machine without state.
-type nothing struct{ raft.FSM }
+type nopFSM struct{ raft.FSM }
 
-func (nothing) Apply(*raft.Log) any { return nil }
+func (nopFSM) Apply(*raft.Log) any { return nil }
 
 // bareRaft runs a single-voter Raft cluster on bbolt.
 func bareRaft(dir string) error {
@@ -207,7 +207,7 @@ func bareRaft(dir string) error {
 	cfg := raft.DefaultConfig()
 	cfg.LocalID, cfg.LogOutput = "one", io.Discard
 	snapshots := raft.NewInmemSnapshotStore()
-	r, err := raft.NewRaft(cfg, nothing{}, store, store, snapshots, transport)
+	r, err := raft.NewRaft(cfg, nopFSM{}, store, store, snapshots, transport)
 	if err != nil {
 		return err
 	}

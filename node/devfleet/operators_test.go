@@ -26,7 +26,7 @@ func TestDismissedOperator(t *testing.T) {
 			bob.Addresses = []string{n.Address()}
 		}
 	}
-	opts := client.Options{Timeout: patience, Addresses: bob.Addresses}
+	opts := client.Options{Timeout: waitTimeout, Addresses: bob.Addresses}
 	var c *client.Client
 	await(t, "the voter knows bob", func() bool {
 		c, err = client.Open(t.Context(), bob, opts)
@@ -51,7 +51,7 @@ func TestDismissedOperator(t *testing.T) {
 	}
 	for _, n := range s.voters() {
 		await(t, n.Name()+" refuses bob", func() bool {
-			c, err := client.Open(t.Context(), bob, client.Options{Timeout: patience, Addresses: []string{n.Address()}})
+			c, err := client.Open(t.Context(), bob, client.Options{Timeout: waitTimeout, Addresses: []string{n.Address()}})
 			if err == nil {
 				c.Close()
 			}

@@ -35,20 +35,20 @@ type raid struct {
 }
 
 // endpoint is one identity (agent or quorum) of one host.
-type place struct {
+type endpoint struct {
 	name   string
 	member bool // the host is a quorum member
 	to     rpc.Target
 }
 
 // endpoints returns the identities of all uncompromised hosts.
-func (r *raid) places() []place {
-	var all []place
+func (r *raid) endpoints() []endpoint {
+	var all []endpoint
 	for _, n := range r.Nodes() {
 		if n.ID() == r.info.Node || n.Name() == heldHost {
 			continue
 		}
-		p := place{n.Name(), index(n.Name()) <= r.opts.Quorum, rpc.Agent(n.ID())}
+		p := endpoint{n.Name(), index(n.Name()) <= r.opts.Quorum, rpc.Agent(n.ID())}
 		all = append(all, p)
 		if p.member {
 			p.to.Role = fleet.RoleQuorum
@@ -73,7 +73,7 @@ const (
 type attack struct {
 	name string
 	want verdict
-	try  func(ctx context.Context, r *raid, at place) error
+	try  func(ctx context.Context, r *raid, at endpoint) error
 }
 
 var (
@@ -111,31 +111,31 @@ func (v verdict) judge(r *raid, err error) error {
 // explicitly, and the others must report that they do not serve it.
 func (r *raid) attempt(t *testing.T, method string, a attack) {
 	t.Helper()
-	report := func(at place, err error) {
+	report := func(at endpoint, err error) {
 		t.Helper()
 		if err != nil {
 			t.Errorf("%s, %s, at the %s identity of %s: %v", method, a.name, at.to.Role, at.name, err)
 		}
 	}
 	led := a.want != refusedByLeader
-	for _, at := range r.places() {
+	for _, at := range r.endpoints() {
 		var err error
 		switch {
 		case a.want == harmless:
 			report(at, a.want.judge(r, a.try(t.Context(), r, at)))
 		case a.want == refusedByMember && !at.member, a.want == refusedByLeader && !at.member:
-			if err = a.try(t.Context(), r, at); !undecided(err) && !errors.Is(err, errNotTried) {
+			if err = a.try(t.Context(), r, at); !retryable(err) && !errors.Is(err, errNotTried) {
 				report(at, fmt.Errorf("served by a host that should not: %w", err))
 			}
 		case a.want == refusedByLeader:
-			if err = a.try(t.Context(), r, at); !undecided(err) {
+			if err = a.try(t.Context(), r, at); !retryable(err) {
 				led = true
 				report(at, a.want.judge(r, err))
 			}
 		default:
 			await(t, a.name+" is answered by "+at.name, func() bool {
 				err = a.try(t.Context(), r, at)
-				return !undecided(err)
+				return !retryable(err)
 			})
 			report(at, a.want.judge(r, err))
 		}
@@ -144,8 +144,8 @@ func (r *raid) attempt(t *testing.T, method string, a attack) {
 		return
 	}
 	await(t, a.name+" is answered by a leader", func() bool {
-		for _, at := range r.places() {
-			if err := a.try(t.Context(), r, at); !undecided(err) {
+		for _, at := range r.endpoints() {
+			if err := a.try(t.Context(), r, at); !retryable(err) {
 				report(at, a.want.judge(r, err))
 				return true
 			}
@@ -173,8 +173,8 @@ func (r *raid) walk(t *testing.T, attacks map[string][]attack) {
 }
 
 // unary builds an attack's try function for a non-streaming method.
-func ask[Req, Resp any](method rpc.Op[Req, Resp], req func(r *raid, at place) (*Req, error)) func(context.Context, *raid, place) error {
-	return func(ctx context.Context, r *raid, at place) error {
+func unary[Req, Resp any](method rpc.Op[Req, Resp], req func(r *raid, at endpoint) (*Req, error)) func(context.Context, *raid, endpoint) error {
+	return func(ctx context.Context, r *raid, at endpoint) error {
 		q, err := req(r, at)
 		if err != nil {
 			return fmt.Errorf("make the request: %w", err)
@@ -184,8 +184,8 @@ func ask[Req, Resp any](method rpc.Op[Req, Resp], req func(r *raid, at place) (*
 	}
 }
 
-func always[Req any](req Req) func(*raid, place) (*Req, error) {
-	return func(*raid, place) (*Req, error) { return &req, nil }
+func always[Req any](req Req) func(*raid, endpoint) (*Req, error) {
+	return func(*raid, endpoint) (*Req, error) { return &req, nil }
 }
 
 // with sets the verdict of all attacks.
@@ -200,52 +200,52 @@ func with(v verdict, attacks []attack) []attack {
 // byAgent returns the attacks that use a stolen agent key.
 func byAgent() map[string][]attack {
 	all := map[string][]attack{
-		rpc.MethodHeartbeat.Name: {{"its own", harmless, ask(rpc.MethodHeartbeat,
+		rpc.MethodHeartbeat.Name: {{"its own", harmless, unary(rpc.MethodHeartbeat,
 			always(rpc.HeartbeatRequest{Version: "x"}))}},
 		rpc.MethodReport.Name:  reports(),
 		rpc.MethodPutBlob.Name: {{"of another digest", refusedByMember, putFalseBlob(rpc.MethodPutBlob)}},
 		rpc.MethodRenew.Name:   {{"its own", harmless, renewOwn}},
 		rpc.MethodChangeAddress.Name: {{"of another host", refusedByMember,
-			ask(rpc.MethodChangeAddress, moveAnother)}},
+			unary(rpc.MethodChangeAddress, moveAnother)}},
 		rpc.MethodLeave.Name: {{"of another host", refusedByMember,
-			ask(rpc.MethodLeave, sendAway)}},
+			unary(rpc.MethodLeave, forgeLeave)}},
 		rpc.MethodAppoint.Name: {{"its own operator", refusedByMember,
-			ask(rpc.MethodAppoint, appointOwn)}},
+			unary(rpc.MethodAppoint, appointOwn)}},
 		rpc.MethodFetchProgram.Name: {
 			{"that no command has it fetch", refused, fetchProgram(fleet.Sum([]byte("nobody has this")))},
 			{"of the details of a command", refused, fetchProgram(fleet.Sum([]byte("{}")))},
 		},
-		rpc.MethodFetchPackage.Name: {{"without a ticket", refused, func(ctx context.Context, r *raid, at place) error {
+		rpc.MethodFetchPackage.Name: {{"without a ticket", refused, func(ctx context.Context, r *raid, at endpoint) error {
 			answer, err := rpc.MethodFetchPackage.Call(ctx, r.rpc, at.to, rpc.PackageHead{Package: "a.all 1"}, nil)
 			if err != nil {
 				return err
 			}
 			return answer.Close()
 		}}},
-		rpc.MethodPatchTarget.Name: {{"of a command without peers", refusedByMember, ask(rpc.MethodPatchTarget,
-			func(r *raid, at place) (*rpc.PatchTargetRequest, error) {
+		rpc.MethodPatchTarget.Name: {{"of a command without peers", refusedByMember, unary(rpc.MethodPatchTarget,
+			func(r *raid, at endpoint) (*rpc.PatchTargetRequest, error) {
 				return &rpc.PatchTargetRequest{Command: r.order.id, Node: at.to.Node}, nil
 			})}},
-		rpc.MethodPatchBegin.Name: {{"of no installation", refusedByLeader, ask(rpc.MethodPatchBegin, always(rpc.PatchBeginRequest{}))}},
-		rpc.MethodGranted.Name:    {{"what its labels give it", harmless, ask(rpc.MethodGranted, always(rpc.GrantedRequest{}))}},
-		rpc.MethodReportSession.Name: {{"of no session of its own", refusedByMember, ask(rpc.MethodReportSession,
-			func(r *raid, _ place) (*rpc.SessionReport, error) {
+		rpc.MethodPatchBegin.Name: {{"of no installation", refusedByLeader, unary(rpc.MethodPatchBegin, always(rpc.PatchBeginRequest{}))}},
+		rpc.MethodGranted.Name:    {{"what its labels give it", harmless, unary(rpc.MethodGranted, always(rpc.GrantedRequest{}))}},
+		rpc.MethodReportSession.Name: {{"of no session of its own", refusedByMember, unary(rpc.MethodReportSession,
+			func(r *raid, _ endpoint) (*rpc.SessionReport, error) {
 				return &rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: r.order.id}}, nil
 			})}},
-		rpc.MethodRecord.Name: {{"of no session of its own", refusedByMember, ask(rpc.MethodRecord,
-			func(r *raid, _ place) (*rpc.RecordRequest, error) {
+		rpc.MethodRecord.Name: {{"of no session of its own", refusedByMember, unary(rpc.MethodRecord,
+			func(r *raid, _ endpoint) (*rpc.RecordRequest, error) {
 				return &rpc.RecordRequest{Command: r.order.id, Sealed: []byte("x")}, nil
 			})}},
-		rpc.MethodAssignments.Name: {{"its own", harmless, ask(rpc.MethodAssignments, always(rpc.Empty{}))}},
-		rpc.MethodOnceRuns.Name:    {{"its own", harmless, ask(rpc.MethodOnceRuns, always(rpc.OnceRunsRequest{}))}},
-		rpc.MethodJobs.Name: {{"that its list does not name", harmless, func(ctx context.Context, r *raid, at place) error {
+		rpc.MethodAssignments.Name: {{"its own", harmless, unary(rpc.MethodAssignments, always(rpc.Empty{}))}},
+		rpc.MethodOnceRuns.Name:    {{"its own", harmless, unary(rpc.MethodOnceRuns, always(rpc.OnceRunsRequest{}))}},
+		rpc.MethodJobs.Name: {{"that its list does not name", harmless, func(ctx context.Context, r *raid, at endpoint) error {
 			resp, err := rpc.MethodJobs.Call(ctx, r.rpc, at.to, &rpc.JobsRequest{Digests: []fleet.Digest{fleet.Sum(nil)}})
 			if err == nil && len(resp.Jobs) > 0 {
 				return errTooMuch
 			}
 			return err
 		}}},
-		rpc.MethodListed.Name: {{"its own", harmless, ask(rpc.MethodListed, always(rpc.ListedRequest{}))}},
+		rpc.MethodListed.Name: {{"its own", harmless, unary(rpc.MethodListed, always(rpc.ListedRequest{}))}},
 	}
 	for method, attacks := range ofQuorum() {
 		all[method] = with(byRole, attacks)
@@ -260,10 +260,10 @@ func byAgent() map[string][]attack {
 // that the root key signed.
 func trusts() []attack {
 	return []attack{
-		{"the one that counts", harmless, ask(rpc.MethodTrust, func(r *raid, _ place) (*rpc.TrustRequest, error) {
+		{"the one that counts", harmless, unary(rpc.MethodTrust, func(r *raid, _ endpoint) (*rpc.TrustRequest, error) {
 			return &rpc.TrustRequest{Trust: r.trust.Raw()}, nil
 		})},
-		{"one of its own", refused, ask(rpc.MethodTrust, func(r *raid, _ place) (*rpc.TrustRequest, error) {
+		{"one of its own", refused, unary(rpc.MethodTrust, func(r *raid, _ endpoint) (*rpc.TrustRequest, error) {
 			forged := *r.trust
 			forged.Fleet, forged.Version, forged.FirstOperator = fleet.IDOf(r.key.Public()), r.trust.Version+1, nil
 			other, err := identity.GenerateKey() // the signing key must not also appear in trust.json
@@ -296,85 +296,85 @@ func ofQuorum() map[string][]attack {
 		rpc.MethodDeliver.Name: deliveries(),
 		rpc.MethodCancel.Name:  cancels(),
 		rpc.MethodRelease.Name: releases(),
-		rpc.MethodQueryCommand.Name: {{"of the order", harmless, ask(rpc.MethodQueryCommand,
-			func(r *raid, _ place) (*rpc.QueryCommandRequest, error) {
+		rpc.MethodQueryCommand.Name: {{"of the order", harmless, unary(rpc.MethodQueryCommand,
+			func(r *raid, _ endpoint) (*rpc.QueryCommandRequest, error) {
 				return &rpc.QueryCommandRequest{Command: r.order.id, Attempt: 1}, nil
 			})}},
 		rpc.MethodGetBlob.Name: {{"that nobody has", refused, getBlob}},
-		rpc.MethodReadOutput.Name: {{"of the order", harmless, ask(rpc.MethodReadOutput,
-			func(r *raid, _ place) (*rpc.ReadOutputRequest, error) {
+		rpc.MethodReadOutput.Name: {{"of the order", harmless, unary(rpc.MethodReadOutput,
+			func(r *raid, _ endpoint) (*rpc.ReadOutputRequest, error) {
 				return &rpc.ReadOutputRequest{Command: r.order.id, Attempt: 1, Limit: 1}, nil
 			})}},
-		rpc.MethodInventory.Name:     {{"plain", harmless, ask(rpc.MethodInventory, always(rpc.InventoryRequest{}))}},
-		rpc.MethodCandidate.Name:     {{"plain", harmless, ask(rpc.MethodCandidate, always(rpc.CandidateRequest{}))}},
+		rpc.MethodInventory.Name:     {{"plain", harmless, unary(rpc.MethodInventory, always(rpc.InventoryRequest{}))}},
+		rpc.MethodCandidate.Name:     {{"plain", harmless, unary(rpc.MethodCandidate, always(rpc.CandidateRequest{}))}},
 		rpc.MethodInstallQuorum.Name: installs(),
-		rpc.MethodPatchState.Name:    {{"plain", harmless, ask(rpc.MethodPatchState, always(rpc.PatchStateRequest{}))}},
-		rpc.MethodReassign.Name:      {{"plain", harmless, ask(rpc.MethodReassign, always(rpc.Empty{}))}},
-		rpc.MethodHeld.Name:          {{"plain", harmless, ask(rpc.MethodHeld, always(rpc.Empty{}))}},
-		rpc.MethodNextRoot.Name:      {{"plain", harmless, ask(rpc.MethodNextRoot, always(rpc.Empty{}))}},
-		rpc.MethodRuns.Name:          {{"plain", harmless, ask(rpc.MethodRuns, always(rpc.RunsRequest{Name: "web"}))}},
-		rpc.MethodDialBack.Name:      {{"to itself", harmless, ask(rpc.MethodDialBack, always(rpc.Empty{}))}},
+		rpc.MethodPatchState.Name:    {{"plain", harmless, unary(rpc.MethodPatchState, always(rpc.PatchStateRequest{}))}},
+		rpc.MethodReassign.Name:      {{"plain", harmless, unary(rpc.MethodReassign, always(rpc.Empty{}))}},
+		rpc.MethodHeld.Name:          {{"plain", harmless, unary(rpc.MethodHeld, always(rpc.Empty{}))}},
+		rpc.MethodNextRoot.Name:      {{"plain", harmless, unary(rpc.MethodNextRoot, always(rpc.Empty{}))}},
+		rpc.MethodRuns.Name:          {{"plain", harmless, unary(rpc.MethodRuns, always(rpc.RunsRequest{Name: "web"}))}},
+		rpc.MethodDialBack.Name:      {{"to itself", harmless, unary(rpc.MethodDialBack, always(rpc.Empty{}))}},
 		rpc.MethodForward.Name:       forwards(),
 		rpc.MethodForwardReport.Name: forwardedReports(),
 		rpc.MethodCoSign.Name:        coSigns(),
-		rpc.MethodDerive.Name: {{"of a window that does not exist", refusedByMember, ask(rpc.MethodDerive,
-			func(*raid, place) (*rpc.DeriveRequest, error) {
+		rpc.MethodDerive.Name: {{"of a window that does not exist", refusedByMember, unary(rpc.MethodDerive,
+			func(*raid, endpoint) (*rpc.DeriveRequest, error) {
 				now := time.Now().UnixNano()
 				return &rpc.DeriveRequest{Window: "invented", Time: now, Stamp: now}, nil
 			})}},
-		rpc.MethodProviders.Name: {{"plain", harmless, ask(rpc.MethodProviders, always(rpc.ProvidersRequest{Challenge: []byte{1}}))}},
-		rpc.MethodLogin.Name: {{"without a token", refusedByMember, ask(rpc.MethodLogin,
-			func(*raid, place) (*rpc.LoginRequest, error) {
+		rpc.MethodProviders.Name: {{"plain", harmless, unary(rpc.MethodProviders, always(rpc.ProvidersRequest{Challenge: []byte{1}}))}},
+		rpc.MethodLogin.Name: {{"without a token", refusedByMember, unary(rpc.MethodLogin,
+			func(*raid, endpoint) (*rpc.LoginRequest, error) {
 				return &rpc.LoginRequest{Provider: "invented", Stamp: time.Now().UnixNano()}, nil
 			})}},
 		rpc.MethodSecretKey.Name: {
-			{"another one, which only voters open", harmless, ask(rpc.MethodSecretKey, always(rpc.SecretKeyMessage{}))},
-			{"for one of its own", refusedByMember, ask(rpc.MethodSecretKey, ownSecretKey)},
+			{"another one, which only voters open", harmless, unary(rpc.MethodSecretKey, always(rpc.SecretKeyMessage{}))},
+			{"for one of its own", refusedByMember, unary(rpc.MethodSecretKey, ownSecretKey)},
 		},
-		rpc.MethodReadIndex.Name: {{"plain", harmless, ask(rpc.MethodReadIndex, always(rpc.Empty{}))}},
-		rpc.MethodPresence.Name:  {{"plain", harmless, ask(rpc.MethodPresence, always(rpc.Empty{}))}},
-		rpc.MethodApplied.Name:   {{"plain", harmless, ask(rpc.MethodApplied, always(rpc.Empty{}))}},
-		rpc.MethodVouch.Name:     {{"plain", harmless, ask(rpc.MethodVouch, always(rpc.VouchRequest{Term: 1}))}},
-		rpc.MethodStateHash.Name: {{"plain", harmless, ask(rpc.MethodStateHash, always(rpc.StateHashRequest{}))}},
-		rpc.MethodBackups.Name:   {{"plain", harmless, ask(rpc.MethodBackups, always(rpc.Empty{}))}},
+		rpc.MethodReadIndex.Name: {{"plain", harmless, unary(rpc.MethodReadIndex, always(rpc.Empty{}))}},
+		rpc.MethodPresence.Name:  {{"plain", harmless, unary(rpc.MethodPresence, always(rpc.Empty{}))}},
+		rpc.MethodApplied.Name:   {{"plain", harmless, unary(rpc.MethodApplied, always(rpc.Empty{}))}},
+		rpc.MethodVouch.Name:     {{"plain", harmless, unary(rpc.MethodVouch, always(rpc.VouchRequest{Term: 1}))}},
+		rpc.MethodStateHash.Name: {{"plain", harmless, unary(rpc.MethodStateHash, always(rpc.StateHashRequest{}))}},
+		rpc.MethodBackups.Name:   {{"plain", harmless, unary(rpc.MethodBackups, always(rpc.Empty{}))}},
 		rpc.MethodCopyBlob.Name:  {{"of another digest", refusedByMember, putFalseBlob(rpc.MethodCopyBlob)}},
-		rpc.MethodCopyDetails.Name: {{"that no result names", harmless, ask(rpc.MethodCopyDetails,
+		rpc.MethodCopyDetails.Name: {{"that no result names", harmless, unary(rpc.MethodCopyDetails,
 			always(rpc.CopyDetailsRequest{Details: [][]byte{[]byte("of nothing")}}))}},
-		rpc.MethodMakeHistory.Name: {{"of no command", refusedByMember, ask(rpc.MethodMakeHistory,
+		rpc.MethodMakeHistory.Name: {{"of no command", refusedByMember, unary(rpc.MethodMakeHistory,
 			always(rpc.MakeHistoryRequest{Command: "00000000-0000-4000-8000-000000000000", Digest: fleet.Sum(nil)}))}},
-		rpc.MethodGetDetails.Name: {{"that nobody has", harmless, ask(rpc.MethodGetDetails,
+		rpc.MethodGetDetails.Name: {{"that nobody has", harmless, unary(rpc.MethodGetDetails,
 			always(rpc.MissingBlobs{Digests: []fleet.Digest{fleet.Sum([]byte("nobody has this"))}}))}},
-		rpc.MethodMissingBlobs.Name: {{"that nobody has", harmless, ask(rpc.MethodMissingBlobs,
+		rpc.MethodMissingBlobs.Name: {{"that nobody has", harmless, unary(rpc.MethodMissingBlobs,
 			always(rpc.MissingBlobs{Digests: []fleet.Digest{fleet.Sum([]byte("nobody has this"))}}))}},
-		rpc.MethodMeet.Name: {{"at a host that does not vote", refused, ask(rpc.MethodMeet,
-			func(r *raid, _ place) (*rpc.MeetRequest, error) {
+		rpc.MethodMeet.Name: {{"at a host that does not vote", refused, unary(rpc.MethodMeet,
+			func(r *raid, _ endpoint) (*rpc.MeetRequest, error) {
 				return &rpc.MeetRequest{At: r.honest.info.Node}, nil
 			})}},
-		rpc.MethodCopyRecord.Name: {{"that nobody will open", harmless, ask(rpc.MethodCopyRecord,
-			func(r *raid, _ place) (*rpc.RecordRequest, error) {
+		rpc.MethodCopyRecord.Name: {{"that nobody will open", harmless, unary(rpc.MethodCopyRecord,
+			func(r *raid, _ endpoint) (*rpc.RecordRequest, error) {
 				return &rpc.RecordRequest{Command: r.order.id, Sealed: []byte("x")}, nil
 			})}},
-		rpc.MethodCopySession.Name: {{"that the root key did not sign", refusedByMember, ask(rpc.MethodCopySession,
-			func(r *raid, _ place) (*rpc.SessionReport, error) {
+		rpc.MethodCopySession.Name: {{"that the root key did not sign", refusedByMember, unary(rpc.MethodCopySession,
+			func(r *raid, _ endpoint) (*rpc.SessionReport, error) {
 				return &rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: r.order.id, Emergency: true}}, nil
 			})}},
-		rpc.MethodListSessions.Name: {{"of all hosts", harmless, ask(rpc.MethodListSessions, always(rpc.SessionsRequest{}))}},
+		rpc.MethodListSessions.Name: {{"of all hosts", harmless, unary(rpc.MethodListSessions, always(rpc.SessionsRequest{}))}},
 		rpc.MethodReadRecord.Name:   {{"of a session that never was", refusedByMember, readRecord}},
 		rpc.MethodInventories.Name: {
-			{"that nobody has", harmless, ask(rpc.MethodInventories, always(rpc.InventoriesRequest{Contents: []fleet.Digest{fleet.Sum([]byte("nobody has this"))}}))},
-			{"of other days", harmless, ask(rpc.MethodInventories, always(rpc.InventoriesRequest{Before: 1 << 40, Offset: 1 << 40}))},
+			{"that nobody has", harmless, unary(rpc.MethodInventories, always(rpc.InventoriesRequest{Contents: []fleet.Digest{fleet.Sum([]byte("nobody has this"))}}))},
+			{"of other days", harmless, unary(rpc.MethodInventories, always(rpc.InventoriesRequest{Before: 1 << 40, Offset: 1 << 40}))},
 		},
 		rpc.MethodRelay.Name: relays(),
-		rpc.MethodNote.Name: {{"that sets a condition", refusedByMember, ask(rpc.MethodNote,
+		rpc.MethodNote.Name: {{"that sets a condition", refusedByMember, unary(rpc.MethodNote,
 			always(rpc.NoteRequest{Notes: []entry.Note{{Condition: "host/a", Value: "lost"}}}))}},
-		rpc.MethodAuditLines.Name: {{"plain", harmless, ask(rpc.MethodAuditLines, always(rpc.AuditLinesRequest{}))}},
-		rpc.MethodCheckAudit.Name: {{"plain", harmless, ask(rpc.MethodCheckAudit, always(rpc.CheckAuditRequest{}))}},
-		rpc.MethodTestSink.Name:   {{"of no notification", harmless, ask(rpc.MethodTestSink, always(rpc.TestSinkRequest{Name: "none"}))}},
+		rpc.MethodAuditLines.Name: {{"plain", harmless, unary(rpc.MethodAuditLines, always(rpc.AuditLinesRequest{}))}},
+		rpc.MethodCheckAudit.Name: {{"plain", harmless, unary(rpc.MethodCheckAudit, always(rpc.CheckAuditRequest{}))}},
+		rpc.MethodTestSink.Name:   {{"of no notification", harmless, unary(rpc.MethodTestSink, always(rpc.TestSinkRequest{Name: "none"}))}},
 	}
 }
 
 // ownSecretKey returns a secret key that only the attacker can decrypt.
-func ownSecretKey(r *raid, _ place) (*rpc.SecretKeyMessage, error) {
+func ownSecretKey(r *raid, _ endpoint) (*rpc.SecretKeyMessage, error) {
 	own := *r.trust
 	own.Voters = []identity.TrustVoter{{Node: r.info.Node, Key: r.key.Public()}}
 	k, err := secrets.Next(secrets.Ring{}, 1, &own, r.key.Public())
@@ -417,13 +417,13 @@ func (r *raid) another() identity.TrustVoter {
 }
 
 // forgery builds a forged delivery for an endpoint, or returns nil if none applies.
-type forgery func(r *raid, at place) (*rpc.DeliverRequest, error)
+type forgery func(r *raid, at endpoint) (*rpc.DeliverRequest, error)
 
 // deliveries returns Deliver attacks that every host must reject.
 func deliveries() []attack { return orders(deliver) }
 
 // orders returns the forged deliveries, each sent with the given function.
-func orders(deliver func(forgery) func(context.Context, *raid, place) error) []attack {
+func orders(deliver func(forgery) func(context.Context, *raid, endpoint) error) []attack {
 	type signatures func(r *raid, b []byte) []ticket.Signature
 	named := func(s ticket.Signature, key fleet.KeyID) ticket.Signature {
 		copy(s[:8], key[:])
@@ -456,7 +456,7 @@ func orders(deliver func(forgery) func(context.Context, *raid, place) error) []a
 			return append([]ticket.Signature{own(r, b)}, r.order.signed.Signatures...)
 		}},
 	} {
-		add(c.name, func(r *raid, at place) (*rpc.DeliverRequest, error) {
+		add(c.name, func(r *raid, at endpoint) (*rpc.DeliverRequest, error) {
 			t, err := r.madeUp(at.to.Node)
 			if err != nil {
 				return nil, err
@@ -469,7 +469,7 @@ func orders(deliver func(forgery) func(context.Context, *raid, place) error) []a
 			}, nil
 		})
 	}
-	add("made up, with a trust.json of its own", func(r *raid, at place) (*rpc.DeliverRequest, error) {
+	add("made up, with a trust.json of its own", func(r *raid, at endpoint) (*rpc.DeliverRequest, error) {
 		t, err := r.madeUp(at.to.Node)
 		if err != nil {
 			return nil, err
@@ -510,7 +510,7 @@ func orders(deliver func(forgery) func(context.Context, *raid, place) error) []a
 		}},
 		{"with no path", func(_ *raid, req *rpc.DeliverRequest, _ *ticket.Ticket, _ fleet.NodeID) { req.Index, req.Path = 0, nil }},
 	} {
-		add("the order "+c.name, func(r *raid, at place) (*rpc.DeliverRequest, error) {
+		add("the order "+c.name, func(r *raid, at endpoint) (*rpc.DeliverRequest, error) {
 			if slices.Contains(r.order.targets, at.to.Node) {
 				return nil, nil
 			}
@@ -529,7 +529,7 @@ func orders(deliver func(forgery) func(context.Context, *raid, place) error) []a
 		})
 	}
 	for name, baited := range map[string]bool{"the order again": false, "the order again, with the bait": true} {
-		all = append(all, attack{name, harmless, deliver(func(r *raid, at place) (*rpc.DeliverRequest, error) {
+		all = append(all, attack{name, harmless, deliver(func(r *raid, at endpoint) (*rpc.DeliverRequest, error) {
 			req := *r.order.caught
 			if baited {
 				req.Document, req.Parameters = r.bait()
@@ -571,8 +571,8 @@ func (r *raid) falseTrust() ([]byte, error) {
 }
 
 // deliver calls Deliver and converts a refusal in the response to an error. A nil request is skipped.
-func deliver(req forgery) func(context.Context, *raid, place) error {
-	return func(ctx context.Context, r *raid, at place) error {
+func deliver(req forgery) func(context.Context, *raid, endpoint) error {
+	return func(ctx context.Context, r *raid, at endpoint) error {
 		q, err := req(r, at)
 		if err != nil {
 			return err
@@ -590,8 +590,8 @@ func deliver(req forgery) func(context.Context, *raid, place) error {
 
 // carry delivers an order as a relay parent would, with a downstream host that need not be one
 // of its targets.
-func carry(req forgery) func(context.Context, *raid, place) error {
-	return func(ctx context.Context, r *raid, at place) error {
+func carry(req forgery) func(context.Context, *raid, endpoint) error {
+	return func(ctx context.Context, r *raid, at endpoint) error {
 		q, err := req(r, at)
 		if err != nil {
 			return fmt.Errorf("make the request: %w", err)
@@ -648,7 +648,7 @@ func cancels() []attack {
 		{"of the other targets", func(r *raid, c *ticket.Cancel) { c.Indexes = []uint32{1} }, nil},
 		{"of more targets than there are", func(r *raid, c *ticket.Cancel) { c.Root = ticket.Root(r.order.targets[:1]) }, nil},
 	} {
-		all = append(all, attack{c.name, refused, func(ctx context.Context, r *raid, at place) error {
+		all = append(all, attack{c.name, refused, func(ctx context.Context, r *raid, at endpoint) error {
 			t, err := ticket.Parse(r.order.signed.Ticket)
 			if err != nil {
 				return err
@@ -711,7 +711,7 @@ func releases() []attack {
 		{"of another fleet", func(r *raid, o *ticket.Release) { o.Fleet = fleet.IDOf(r.key.Public()) }, nil},
 		{"of another epoch", func(r *raid, o *ticket.Release) { o.Epoch++ }, nil},
 	} {
-		all = append(all, attack{c.name, refused, func(ctx context.Context, r *raid, at place) error {
+		all = append(all, attack{c.name, refused, func(ctx context.Context, r *raid, at endpoint) error {
 			t, err := ticket.Parse(r.order.signed.Ticket)
 			if err != nil {
 				return err
@@ -802,8 +802,8 @@ func reports() []attack {
 		}},
 		{"that is no result", func(*raid) ([]byte, []byte) { return []byte("x"), nil }},
 	} {
-		all = append(all, attack{c.name, refusedByMember, ask(rpc.MethodReport,
-			func(r *raid, _ place) (*rpc.ReportRequest, error) {
+		all = append(all, attack{c.name, refusedByMember, unary(rpc.MethodReport,
+			func(r *raid, _ endpoint) (*rpc.ReportRequest, error) {
 				result, detail := c.make(r)
 				return &rpc.ReportRequest{Result: result, Detail: detail}, nil
 			})})
@@ -827,8 +827,8 @@ func forwardedReports() []attack {
 		{"for another, signed with the agent key", honest, agent},
 		{"for another, in its own name", own, agent},
 	} {
-		all = append(all, attack{c.name, refusedByLeader, ask(rpc.MethodForwardReport,
-			func(r *raid, _ place) (*rpc.ForwardReportRequest, error) {
+		all = append(all, attack{c.name, refusedByLeader, unary(rpc.MethodForwardReport,
+			func(r *raid, _ endpoint) (*rpc.ForwardReportRequest, error) {
 				return &rpc.ForwardReportRequest{
 					Node: c.node(r), Report: rpc.ReportRequest{Result: ticket.SignResult(c.key(r), r.result(r.honest.info.Node))},
 				}, nil
@@ -838,8 +838,8 @@ func forwardedReports() []attack {
 }
 
 // putFalseBlob uploads content that does not match its digest.
-func putFalseBlob(method rpc.StreamOp[rpc.BlobHead]) func(context.Context, *raid, place) error {
-	return func(ctx context.Context, r *raid, at place) error {
+func putFalseBlob(method rpc.StreamOp[rpc.BlobHead]) func(context.Context, *raid, endpoint) error {
+	return func(ctx context.Context, r *raid, at endpoint) error {
 		head := rpc.BlobHead{Digest: fleet.Sum([]byte("what was said")), Size: 4}
 		answer, err := method.Call(ctx, r.rpc, at.to, head, bytes.NewReader([]byte("else")))
 		if err != nil {
@@ -851,8 +851,8 @@ func putFalseBlob(method rpc.StreamOp[rpc.BlobHead]) func(context.Context, *raid
 }
 
 // fetchProgram requests a binary by digest. Any host in the fleet may fetch the running binary.
-func fetchProgram(d fleet.Digest) func(context.Context, *raid, place) error {
-	return func(ctx context.Context, r *raid, at place) error {
+func fetchProgram(d fleet.Digest) func(context.Context, *raid, endpoint) error {
+	return func(ctx context.Context, r *raid, at endpoint) error {
 		answer, err := rpc.MethodFetchProgram.Call(ctx, r.rpc, at.to, rpc.BlobHead{Digest: d}, nil)
 		if err != nil {
 			return err
@@ -862,7 +862,7 @@ func fetchProgram(d fleet.Digest) func(context.Context, *raid, place) error {
 	}
 }
 
-func getBlob(ctx context.Context, r *raid, at place) error {
+func getBlob(ctx context.Context, r *raid, at endpoint) error {
 	head := rpc.BlobHead{Digest: fleet.Sum([]byte("nobody has this"))}
 	answer, err := rpc.MethodGetBlob.Call(ctx, r.rpc, at.to, head, nil)
 	if err != nil {
@@ -872,7 +872,7 @@ func getBlob(ctx context.Context, r *raid, at place) error {
 	return errors.Join(err, answer.Close())
 }
 
-func readRecord(ctx context.Context, r *raid, at place) error {
+func readRecord(ctx context.Context, r *raid, at endpoint) error {
 	answer, err := rpc.MethodReadRecord.Call(ctx, r.rpc, at.to, rpc.RecordHead{Command: "00000000-0000-4000-8000-000000000000"}, nil)
 	if err != nil {
 		return err
@@ -882,7 +882,7 @@ func readRecord(ctx context.Context, r *raid, at place) error {
 }
 
 // renewOwn requests a certificate and checks that it is for the caller.
-func renewOwn(ctx context.Context, r *raid, at place) error {
+func renewOwn(ctx context.Context, r *raid, at endpoint) error {
 	resp, err := rpc.MethodRenew.Call(ctx, r.rpc, at.to, &rpc.Empty{})
 	if err != nil {
 		return err
@@ -903,7 +903,7 @@ func renewOwn(ctx context.Context, r *raid, at place) error {
 }
 
 // moveAnother forges another host's address change with the stolen key.
-func moveAnother(r *raid, _ place) (*rpc.ChangeAddressRequest, error) {
+func moveAnother(r *raid, _ endpoint) (*rpc.ChangeAddressRequest, error) {
 	b, err := identity.NewAddressChange(identity.AddressChange{
 		Fleet: r.info.Fleet, Node: r.info.Node, Address: "127.0.0.1:1", Epoch: uint32(time.Now().Unix()) + 60,
 	}, r.agent.Key)
@@ -919,7 +919,7 @@ func moveAnother(r *raid, _ place) (*rpc.ChangeAddressRequest, error) {
 }
 
 // appointOwn requests an operator for the attacker, signed with the stolen key.
-func appointOwn(r *raid, _ place) (*rpc.AppointRequest, error) {
+func appointOwn(r *raid, _ endpoint) (*rpc.AppointRequest, error) {
 	public := r.key.Public()
 	body, err := json.Marshal(fleet.CreateOperatorRequest{Name: "thief", PublicKey: public[:], May: []string{"*"}})
 	if err != nil {
@@ -931,7 +931,7 @@ func appointOwn(r *raid, _ place) (*rpc.AppointRequest, error) {
 }
 
 // forgeLeave forges another host's leave request with the stolen key.
-func sendAway(r *raid, _ place) (*rpc.LeaveRequest, error) {
+func forgeLeave(r *raid, _ endpoint) (*rpc.LeaveRequest, error) {
 	b, err := identity.NewLeave(identity.Leave{Fleet: r.info.Fleet, Node: r.info.Node, Epoch: uint32(time.Now().Unix())}, r.agent.Key)
 	if err != nil {
 		return nil, err
@@ -950,9 +950,9 @@ func installs() []attack {
 	var all []attack
 	for _, c := range []struct {
 		name string
-		make func(r *raid, at place) (quorum, issuer []byte, err error)
+		make func(r *raid, at endpoint) (quorum, issuer []byte, err error)
 	}{
-		{"under a root of its own", func(r *raid, at place) (quorum, issuer []byte, err error) {
+		{"under a root of its own", func(r *raid, at endpoint) (quorum, issuer []byte, err error) {
 			root, err := identity.GenerateKey()
 			if err != nil {
 				return nil, nil, err
@@ -969,7 +969,7 @@ func installs() []attack {
 			issuer, err = identity.IssueIssuer(root, rootDER, at.to.Node, r.agent.Key.Public(), now)
 			return quorum, issuer, err
 		}},
-		{"its own", func(r *raid, _ place) (quorum, issuer []byte, err error) {
+		{"its own", func(r *raid, _ endpoint) (quorum, issuer []byte, err error) {
 			quorum, issuer = r.agent.Chain[0], r.agent.Chain[1]
 			if r.quorum != nil {
 				quorum = r.quorum.Chain[0]
@@ -979,14 +979,14 @@ func installs() []attack {
 			}
 			return quorum, issuer, nil
 		}},
-		{"that are none", func(*raid, place) (quorum, issuer []byte, err error) { return []byte("x"), nil, nil }},
+		{"that are none", func(*raid, endpoint) (quorum, issuer []byte, err error) { return []byte("x"), nil, nil }},
 	} {
-		try := ask(rpc.MethodInstallQuorum,
-			func(r *raid, at place) (*rpc.InstallQuorumRequest, error) {
+		try := unary(rpc.MethodInstallQuorum,
+			func(r *raid, at endpoint) (*rpc.InstallQuorumRequest, error) {
 				quorum, issuer, err := c.make(r, at)
 				return &rpc.InstallQuorumRequest{QuorumCert: quorum, IssuerCert: issuer, Trust: r.trust.Raw()}, err
 			})
-		all = append(all, attack{c.name, refused, func(ctx context.Context, r *raid, at place) error {
+		all = append(all, attack{c.name, refused, func(ctx context.Context, r *raid, at endpoint) error {
 			err := try(ctx, r, at)
 			if err == nil && at.member {
 				return fleet.Errorf(fleet.Denied, "nothing was done")
@@ -1001,8 +1001,8 @@ func installs() []attack {
 func forwards() []attack {
 	var all []attack
 	add := func(name string, make func(r *raid) (*rpc.ForwardRequest, error)) {
-		all = append(all, attack{name, refusedByLeader, ask(rpc.MethodForward,
-			func(r *raid, _ place) (*rpc.ForwardRequest, error) { return make(r) })})
+		all = append(all, attack{name, refusedByLeader, unary(rpc.MethodForward,
+			func(r *raid, _ endpoint) (*rpc.ForwardRequest, error) { return make(r) })})
 	}
 	forged := func(name, operation string, key func(r *raid) fleet.KeyID) {
 		add(name, func(r *raid) (*rpc.ForwardRequest, error) {
@@ -1041,18 +1041,18 @@ func forwards() []attack {
 		return &rpc.ForwardRequest{Operation: "fleet:Enrol", Body: b}, err
 	})
 	add("a change of another's address", func(r *raid) (*rpc.ForwardRequest, error) {
-		move, err := moveAnother(r, place{})
+		move, err := moveAnother(r, endpoint{})
 		return &rpc.ForwardRequest{Operation: "fleet:ChangeAddress", Body: move.Change}, err
 	})
 	add("a farewell of another", func(r *raid) (*rpc.ForwardRequest, error) {
-		away, err := sendAway(r, place{})
+		away, err := forgeLeave(r, endpoint{})
 		if err != nil {
 			return nil, err
 		}
 		return &rpc.ForwardRequest{Operation: "fleet:Leave", Body: away.Farewell}, nil
 	})
 	add("an operator of its own", func(r *raid) (*rpc.ForwardRequest, error) {
-		own, err := appointOwn(r, place{})
+		own, err := appointOwn(r, endpoint{})
 		if err != nil {
 			return nil, err
 		}
@@ -1081,7 +1081,7 @@ func (r *raid) joinRequest() ([]byte, error) {
 // relays returns attacks on the honest host through a voter's Relay method: forbidden methods,
 // a second hop, and every forged order.
 func relays() []attack {
-	relay := func(ctx context.Context, r *raid, at place, method string, body []byte) ([]byte, error) {
+	relay := func(ctx context.Context, r *raid, at endpoint, method string, body []byte) ([]byte, error) {
 		resp, err := rpc.MethodRelay.Call(ctx, r.rpc, at.to, &rpc.RelayRequest{Node: r.honest.info.Node, Method: method, Body: body})
 		switch {
 		case err != nil:
@@ -1095,15 +1095,15 @@ func relays() []attack {
 	}
 	var all []attack
 	for _, m := range []string{rpc.MethodRelay.Name, rpc.MethodReport.Name, rpc.MethodHeartbeat.Name, rpc.MethodGetBlob.Name, "Other"} {
-		all = append(all, attack{"of " + m, refusedByMember, func(ctx context.Context, r *raid, at place) error {
+		all = append(all, attack{"of " + m, refusedByMember, func(ctx context.Context, r *raid, at endpoint) error {
 			_, err := relay(ctx, r, at, m, []byte{0x80})
 			return err
 		}})
 	}
-	for _, a := range orders(func(req forgery) func(context.Context, *raid, place) error {
-		return func(ctx context.Context, r *raid, at place) error {
+	for _, a := range orders(func(req forgery) func(context.Context, *raid, endpoint) error {
+		return func(ctx context.Context, r *raid, at endpoint) error {
 			// Build the order as for direct delivery to the honest host.
-			q, err := req(r, place{honestHost, false, rpc.Agent(r.honest.info.Node)})
+			q, err := req(r, endpoint{honestHost, false, rpc.Agent(r.honest.info.Node)})
 			if err != nil {
 				return err
 			}
@@ -1145,8 +1145,8 @@ func coSigns() []attack {
 		{"another attempt", func(req *rpc.CoSignRequest) { req.Attempt = 2 }},
 		{"a mint that does not exist", func(req *rpc.CoSignRequest) { req.Mint = 99 }},
 	} {
-		all = append(all, attack{c.name, refusedByMember, ask(rpc.MethodCoSign,
-			func(r *raid, _ place) (*rpc.CoSignRequest, error) {
+		all = append(all, attack{c.name, refusedByMember, unary(rpc.MethodCoSign,
+			func(r *raid, _ endpoint) (*rpc.CoSignRequest, error) {
 				t, err := ticket.Parse(r.order.signed.Ticket)
 				if err != nil {
 					return nil, err

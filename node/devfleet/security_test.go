@@ -58,8 +58,8 @@ func TestSecurity(t *testing.T) {
 func (s *scene) testClock(t *testing.T) {
 	before := s.image(t)
 	for _, c := range []struct {
-		off            time.Duration
-		door, mutation *regexp.Regexp // patterns, because latency varies the reported skew
+		off               time.Duration
+		connect, mutation *regexp.Regexp // patterns, because latency varies the reported skew
 	}{
 		{
 			-time.Hour, regexp.MustCompile(`this machine's clock is 1h0m[0-9]+s behind fleet time`),
@@ -77,15 +77,15 @@ func (s *scene) testClock(t *testing.T) {
 			var err error
 			await(t, "the operator's clock is judged", func() bool {
 				_, err = client.Open(t.Context(), s.Credential(), client.Options{Now: now})
-				return !undecided(err)
+				return !retryable(err)
 			})
-			if fleet.KindOf(err) != fleet.Expired || !c.door.MatchString(fmt.Sprint(err)) || !strings.Contains(fleet.HintOf(err), "time") {
-				t.Errorf("Open: %v (hint %q); want %q", err, fleet.HintOf(err), c.door)
+			if fleet.KindOf(err) != fleet.Expired || !c.connect.MatchString(fmt.Sprint(err)) || !strings.Contains(fleet.HintOf(err), "time") {
+				t.Errorf("Open: %v (hint %q); want %q", err, fleet.HintOf(err), c.connect)
 			}
 			off.Store(0)
 			var later *client.Client
 			await(t, "the operator reaches the quorum", func() bool {
-				later, err = client.Open(t.Context(), s.Credential(), client.Options{Now: now, Timeout: patience})
+				later, err = client.Open(t.Context(), s.Credential(), client.Options{Now: now, Timeout: waitTimeout})
 				return err == nil
 			})
 			defer later.Close()
@@ -112,9 +112,9 @@ func (s *scene) testActivation(t *testing.T) {
 		})
 	}
 	// joinWithRetry retries until the result is definite, since concurrent joins may be throttled.
-	decided := func(i int) (r *enrol.JoinResult, err error) {
-		for deadline := time.Now().Add(patience); ; {
-			if r, err = join(i); !undecided(err) || time.Now().After(deadline) {
+	joinWithRetry := func(i int) (r *enrol.JoinResult, err error) {
+		for deadline := time.Now().Add(waitTimeout); ; {
+			if r, err = join(i); !retryable(err) || time.Now().After(deadline) {
 				return r, err
 			}
 		}
@@ -135,7 +135,7 @@ func (s *scene) testActivation(t *testing.T) {
 	for i := range racers {
 		wg.Go(func() {
 			<-start
-			results[i], failures[i] = decided(i)
+			results[i], failures[i] = joinWithRetry(i)
 		})
 	}
 	close(start)
@@ -180,7 +180,7 @@ func (s *scene) testActivation(t *testing.T) {
 		if i == 0 && err != nil || i == 1 && !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("FORMAT of racer %d: %v", racer, err)
 		}
-		r, err := decided(racer)
+		r, err := joinWithRetry(racer)
 		switch {
 		case i == 1:
 			spent(racer, err)
@@ -316,8 +316,8 @@ func (s *scene) testTheft(t *testing.T) {
 	})
 	voterLoot := s.steal(t, voter.Name())
 	honest := s.steal(t, honestHost)
-	came := s.impersonate(t, heldHost, agentLoot)
-	o := s.order(t, honest.info.Node, agentLoot.info.Node, came)
+	delivered := s.impersonate(t, heldHost, agentLoot)
+	o := s.order(t, honest.info.Node, agentLoot.info.Node, delivered)
 	before, ran := s.image(t), s.seen.all()
 	nothing := func(t *testing.T) {
 		t.Helper()
@@ -348,13 +348,13 @@ func (s *scene) testTheft(t *testing.T) {
 		l := agentLoot
 		l.quorum = s.certify(t, agentLoot)
 		r := &raid{scene: s, thief: s.thief(t, l, fleet.RoleQuorum, l.quorum), order: o, honest: honest}
-		for _, at := range r.places() {
+		for _, at := range r.endpoints() {
 			protos := []transport.Proto{transport.RPC}
 			if at.to.Role == fleet.RoleQuorum {
 				protos = append(protos, transport.Raft)
 			}
 			for _, p := range protos {
-				if err := closed(t.Context(), s.host(at.name).Address(), p, at.to.Role.String()+"."+string(at.to.Node), &r.cert); err != nil {
+				if err := expectRejected(t.Context(), s.host(at.name).Address(), p, at.to.Role.String()+"."+string(at.to.Node), &r.cert); err != nil {
 					t.Errorf("%s at the %s identity of %s: %v", p, at.to.Role, at.name, err)
 				}
 			}
@@ -369,7 +369,7 @@ func (s *scene) testTheft(t *testing.T) {
 	await(t, "a host's own result is decided", func() bool {
 		to := rpc.QuorumHost(s.voters()[0].ID())
 		_, err := rpc.MethodReport.Call(t.Context(), agent.rpc, to, &rpc.ReportRequest{Result: ticket.SignResult(agent.key, own)})
-		if err != nil && !undecided(err) {
+		if err != nil && !retryable(err) {
 			t.Fatalf("a host's own result: %v", err)
 		}
 		return err == nil
@@ -395,14 +395,14 @@ func (s *scene) certify(t *testing.T, l loot) *enrol.Identity {
 // protocols tries every protocol of the port on every host.
 func (r *raid) protocols(t *testing.T) {
 	t.Helper()
-	tries := map[transport.Proto]func(ctx context.Context, at place, addr string) error{
-		transport.RPC:    func(context.Context, place, string) error { return nil }, // covered by walk
+	tries := map[transport.Proto]func(ctx context.Context, at endpoint, addr string) error{
+		transport.RPC:    func(context.Context, endpoint, string) error { return nil }, // covered by walk
 		transport.Raft:   r.raftPort,
 		transport.Gossip: r.gossipPort,
-		transport.Reverse: func(ctx context.Context, at place, addr string) error {
+		transport.Reverse: func(ctx context.Context, at endpoint, addr string) error {
 			return r.reversePort(ctx, transport.Reverse, at, addr)
 		},
-		transport.Duplex: func(ctx context.Context, at place, addr string) error {
+		transport.Duplex: func(ctx context.Context, at endpoint, addr string) error {
 			return r.reversePort(ctx, transport.Duplex, at, addr)
 		},
 		transport.API:     r.apiPort,
@@ -419,11 +419,11 @@ func (r *raid) protocols(t *testing.T) {
 			t.Errorf("protocol %s has no attack: add one that shows what a stolen key can do", p)
 			continue
 		}
-		for _, at := range r.places() {
+		for _, at := range r.endpoints() {
 			var err error
 			await(t, fmt.Sprintf("%s is answered by %s", p, at.name), func() bool {
 				err = try(t.Context(), at, r.host(at.name).Address())
-				return !undecided(err)
+				return !retryable(err)
 			})
 			if err != nil {
 				t.Errorf("%s at the %s identity of %s: %v", p, at.to.Role, at.name, err)
@@ -465,12 +465,12 @@ func protosOfTransport(t *testing.T) []transport.Proto {
 
 // raftPort checks that the Raft protocol rejects an agent certificate in the handshake. A
 // voter's certificate is the positive control.
-func (r *raid) raftPort(ctx context.Context, at place, addr string) error {
+func (r *raid) raftPort(ctx context.Context, at endpoint, addr string) error {
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as == fleet.RoleAgent || at.to.Role == fleet.RoleAgent {
-		return closed(ctx, addr, transport.Raft, name, &r.cert)
+		return expectRejected(ctx, addr, transport.Raft, name, &r.cert)
 	}
-	wire := raft.NewNetworkTransport(&raftStream{r: r, name: name, done: make(chan struct{})}, 1, patience, io.Discard)
+	wire := raft.NewNetworkTransport(&raftStream{r: r, name: name, done: make(chan struct{})}, 1, waitTimeout, io.Discard)
 	defer wire.Close() //nolint:errcheck // it closes what is answered already
 	var vote raft.RequestVoteResponse
 	err := wire.RequestVote(raft.ServerID(at.to.Node), raft.ServerAddress(addr), &raft.RequestVoteRequest{
@@ -501,10 +501,10 @@ func (s *raftStream) Addr() net.Addr            { return &net.TCPAddr{} }
 
 // gossipPort checks that gossip accepts only agent certificates. Gossip data is only a hint,
 // so garbage merely has to be harmless.
-func (r *raid) gossipPort(ctx context.Context, at place, addr string) error {
+func (r *raid) gossipPort(ctx context.Context, at endpoint, addr string) error {
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as != fleet.RoleAgent || at.to.Role != fleet.RoleAgent {
-		return closed(ctx, addr, transport.Gossip, name, &r.cert)
+		return expectRejected(ctx, addr, transport.Gossip, name, &r.cert)
 	}
 	conn, err := dialTLS(ctx, addr, transport.Gossip, name, &r.cert)
 	if err != nil {
@@ -517,10 +517,10 @@ func (r *raid) gossipPort(ctx context.Context, at place, addr string) error {
 
 // reversePort checks an agent's reverse connections to a voter. The agent can receive calls
 // only as itself, cannot send HTTP/2 requests, and can keep only a few connections.
-func (r *raid) reversePort(ctx context.Context, proto transport.Proto, at place, addr string) error {
+func (r *raid) reversePort(ctx context.Context, proto transport.Proto, at endpoint, addr string) error {
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as != fleet.RoleAgent || at.to.Role != fleet.RoleQuorum {
-		return closed(ctx, addr, proto, name, &r.cert)
+		return expectRejected(ctx, addr, proto, name, &r.cert)
 	}
 	// A call in the wrong direction, as it would be made on the protocol h2.
 	asking := rpc.NewClient(func(ctx context.Context, _ fleet.NodeID, _ fleet.Role) (net.Conn, error) {
@@ -541,7 +541,7 @@ func (r *raid) reversePort(ctx context.Context, proto transport.Proto, at place,
 			continue
 		}
 		defer conn.Close() //nolint:errcheck // it is the thief's
-		if err := conn.SetReadDeadline(time.Now().Add(patience)); err != nil {
+		if err := conn.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 			return err
 		}
 		go func() {
@@ -560,9 +560,9 @@ func (r *raid) reversePort(ctx context.Context, proto transport.Proto, at place,
 
 // apiPort checks that a host key is not accepted as any operator's key. An ordinary host
 // proxies the connection to a quorum member, which rejects it.
-func (r *raid) apiPort(ctx context.Context, at place, addr string) error {
+func (r *raid) apiPort(ctx context.Context, at endpoint, addr string) error {
 	if !at.member {
-		if err := closed(ctx, addr, transport.API, "quorum."+string(at.to.Node), nil); err != nil {
+		if err := expectRejected(ctx, addr, transport.API, "quorum."+string(at.to.Node), nil); err != nil {
 			return err
 		}
 	}
@@ -578,7 +578,7 @@ func (r *raid) apiPort(ctx context.Context, at place, addr string) error {
 }
 
 // emergencyPort checks that a host's key opens no emergency session.
-func (r *raid) emergencyPort(ctx context.Context, at place, addr string) error {
+func (r *raid) emergencyPort(ctx context.Context, at endpoint, addr string) error {
 	conn, err := transport.DialEmergency(ctx, nil, addr, r.info.Fleet, at.to.Node)
 	if err != nil {
 		return err
@@ -591,26 +591,26 @@ func (r *raid) emergencyPort(ctx context.Context, at place, addr string) error {
 }
 
 // sessionPort checks that a client without a ticket receives no data.
-func (r *raid) sessionPort(ctx context.Context, at place, addr string) error {
+func (r *raid) sessionPort(ctx context.Context, at endpoint, addr string) error {
 	if at.to.Role != fleet.RoleAgent {
-		return closed(ctx, addr, transport.Session, at.to.Role.String()+"."+string(at.to.Node), nil)
+		return expectRejected(ctx, addr, transport.Session, at.to.Role.String()+"."+string(at.to.Node), nil)
 	}
 	conn, err := transport.DialSession(ctx, nil, addr, r.info.Fleet, at.to.Node, nil)
 	if err != nil {
 		return err
 	}
 	defer conn.Close() //nolint:errcheck // it is the thief's
-	if err := (&rendezvous.Visit{Key: r.key}).Knock(conn); err != nil {
+	if err := (&rendezvous.Handshake{Key: r.key}).SendHello(conn); err != nil {
 		return err
 	}
-	return silent(conn, 100*time.Millisecond)
+	return expectNoData(conn, 100*time.Millisecond)
 }
 
 // returnPort checks that an unsolicited return connection is not paired with a client.
-func (r *raid) returnPort(ctx context.Context, at place, addr string) error {
+func (r *raid) returnPort(ctx context.Context, at endpoint, addr string) error {
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as != fleet.RoleAgent || at.to.Role != fleet.RoleQuorum {
-		return closed(ctx, addr, transport.Return, name, &r.cert)
+		return expectRejected(ctx, addr, transport.Return, name, &r.cert)
 	}
 	conn, err := dialTLS(ctx, addr, transport.Return, name, &r.cert)
 	if err != nil {
@@ -620,14 +620,14 @@ func (r *raid) returnPort(ctx context.Context, at place, addr string) error {
 	if _, err := conn.Write(make([]byte, 16)); err != nil {
 		return err
 	}
-	return silent(conn, patience)
+	return expectNoData(conn, waitTimeout)
 }
 
 // copyPort: only agents connect, and they get no data without a copy that names them.
-func (r *raid) copyPort(ctx context.Context, at place, addr string) error {
+func (r *raid) copyPort(ctx context.Context, at endpoint, addr string) error {
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as != fleet.RoleAgent || at.to.Role != fleet.RoleAgent {
-		return closed(ctx, addr, transport.Copy, name, &r.cert)
+		return expectRejected(ctx, addr, transport.Copy, name, &r.cert)
 	}
 	conn, err := dialTLS(ctx, addr, transport.Copy, name, &r.cert)
 	if err != nil {
@@ -637,11 +637,11 @@ func (r *raid) copyPort(ctx context.Context, at place, addr string) error {
 	if err := wire.WriteFrame(conn, wire.MustMarshal(map[string]any{"c": r.order.id, "m": true})); err != nil {
 		return err
 	}
-	return silent(conn, 100*time.Millisecond)
+	return expectNoData(conn, 100*time.Millisecond)
 }
 
 // expectNoData returns an error if any data arrives on conn.
-func silent(conn net.Conn, within time.Duration) error {
+func expectNoData(conn net.Conn, within time.Duration) error {
 	if err := conn.SetReadDeadline(time.Now().Add(within)); err != nil {
 		return err
 	}
@@ -652,7 +652,7 @@ func silent(conn net.Conn, within time.Duration) error {
 }
 
 // joinPort checks that a host cannot enroll without an activation or with another host's key.
-func (r *raid) joinPort(ctx context.Context, at place, addr string) error {
+func (r *raid) joinPort(ctx context.Context, at endpoint, addr string) error {
 	stranger, err := r.joinRequest()
 	if err != nil {
 		return err
@@ -702,7 +702,7 @@ func (r *raid) joinAs(key fleet.PublicKey) ([]byte, error) {
 
 // askToJoin sends one message of the join protocol, as it is on the wire.
 func askToJoin(conn *transport.Conn, request []byte) (kind fleet.Kind, certificate []byte, err error) {
-	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		return 0, nil, err
 	}
 	b, err := wire.Marshal(struct {

@@ -38,14 +38,14 @@ import (
 )
 
 const (
-	patience  = time.Minute      // bounds every wait for a condition
-	alertWait = 10 * time.Second // for a refusal in a handshake
+	waitTimeout = time.Minute      // bounds every wait for a condition
+	alertWait   = 10 * time.Second // for a refusal in a handshake
 )
 
 // await waits until a condition holds.
 func await(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	deadline := time.NewTimer(patience)
+	deadline := time.NewTimer(waitTimeout)
 	defer deadline.Stop()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -53,13 +53,13 @@ func await(t *testing.T, what string, holds func() bool) {
 		select {
 		case <-tick.C:
 		case <-deadline.C:
-			t.Fatalf("timed out after %s waiting until: %s", patience, what)
+			t.Fatalf("timed out after %s waiting until: %s", waitTimeout, what)
 		}
 	}
 }
 
 // retryable reports whether err is transient, as during a leader change on a busy machine.
-func undecided(err error) bool {
+func retryable(err error) bool {
 	switch fleet.KindOf(err) {
 	case fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable, fleet.Unknown:
 		return true
@@ -153,7 +153,7 @@ func (s *scene) connect(t *testing.T) {
 		s.client.Close()
 	}
 	await(t, "the operator reaches the quorum", func() bool {
-		c, err := client.Open(t.Context(), s.Credential(), client.Options{Timeout: patience})
+		c, err := client.Open(t.Context(), s.Credential(), client.Options{Timeout: waitTimeout})
 		if err == nil {
 			s.client = c
 		}
@@ -234,16 +234,16 @@ func (s *scene) send(t *testing.T, r request) fleet.CommandID {
 func (s *scene) sendTo(t *testing.T, addr string, r request) (id fleet.CommandID, err error) {
 	t.Helper()
 	await(t, "the quorum decides a request", func() bool {
-		var d *door
+		var d *rawClient
 		if d, err = enter(t.Context(), addr, s.Credential(), fleet.KeyID{}); err != nil {
-			return !undecided(err)
+			return !retryable(err)
 		}
 		defer d.conn.Close() //nolint:errcheck // the answer was read
 		var b []byte
 		if b, err = d.post(r); err == nil {
 			id = commandOf(t, b)
 		}
-		return !undecided(err)
+		return !retryable(err)
 	})
 	return id, err
 }
@@ -342,14 +342,14 @@ func unchanged(t *testing.T, before, after string) {
 
 // rawClient is a low-level API connection for replaying requests. The real client signs every
 // request again.
-type door struct {
+type rawClient struct {
 	conn *transport.Conn
 	r    *bufio.Reader
 }
 
 // enter connects and authenticates with cred. A nonzero key overrides the key ID that the
 // proof claims.
-func enter(ctx context.Context, addr string, cred identity.Credential, key fleet.KeyID) (_ *door, err error) {
+func enter(ctx context.Context, addr string, cred identity.Credential, key fleet.KeyID) (_ *rawClient, err error) {
 	conn, err := transport.DialAPI(ctx, nil, addr, cred.Fleet, "", nil)
 	if err != nil {
 		return nil, err
@@ -359,7 +359,7 @@ func enter(ctx context.Context, addr string, cred identity.Credential, key fleet
 			err = errors.Join(err, conn.Close())
 		}
 	}()
-	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		return nil, err
 	}
 	binding, err := client.Binding(conn.ConnectionState())
@@ -383,10 +383,10 @@ func enter(ctx context.Context, addr string, cred identity.Credential, key fleet
 	if !w.OK {
 		return nil, fleet.Errorf(w.Kind, "%s", w.Message)
 	}
-	return &door{conn, bufio.NewReader(conn)}, nil
+	return &rawClient{conn, bufio.NewReader(conn)}, nil
 }
 
-func (d *door) post(r request) ([]byte, error) {
+func (d *rawClient) post(r request) ([]byte, error) {
 	req, err := http.NewRequest(http.MethodPost, "http://fleet"+client.PathPrefix+r.operation, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, err
@@ -474,7 +474,7 @@ func dialTLS(ctx context.Context, addr string, p transport.Proto, name string, c
 }
 
 func dialTLSFrom(ctx context.Context, from net.Addr, addr string, p transport.Proto, name string, cert *tls.Certificate) (*tls.Conn, error) {
-	raw, err := (&net.Dialer{Timeout: patience, LocalAddr: from}).DialContext(ctx, "tcp", addr)
+	raw, err := (&net.Dialer{Timeout: waitTimeout, LocalAddr: from}).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}
@@ -491,7 +491,7 @@ func dialTLSFrom(ctx context.Context, from net.Addr, addr string, p transport.Pr
 
 // expectRejected returns an error unless the host rejects the identity in the TLS handshake.
 // In TLS 1.3 the rejection arrives as an alert after the client's side of the handshake.
-func closed(ctx context.Context, addr string, p transport.Proto, name string, cert *tls.Certificate) error {
+func expectRejected(ctx context.Context, addr string, p transport.Proto, name string, cert *tls.Certificate) error {
 	conn, err := dialTLS(ctx, addr, p, name, cert)
 	if err == nil {
 		defer conn.Close() //nolint:errcheck // it is refused
@@ -524,11 +524,11 @@ func (s *scene) impersonate(t *testing.T, name string, l loot) <-chan *rpc.Deliv
 		Fleet: l.info.Fleet, Listener: port.tcp, Packet: port.udp, Agent: func() *tls.Certificate { return &cert }, Logger: log,
 	})
 	testcheck.NoError(t, err)
-	came := make(chan *rpc.DeliverRequest, 16)
+	delivered := make(chan *rpc.DeliverRequest, 16)
 	server := rpc.NewServer(log, rpc.Methods, func(c net.Conn) (identity.Peer, bool) { return c.(*transport.Conn).Peer, true })
 	deliver := func(_ context.Context, _ identity.Peer, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 		select {
-		case came <- req:
+		case delivered <- req:
 		default:
 		}
 		return &rpc.DeliverResponse{State: rpc.DeliverAccepted}, nil
@@ -548,7 +548,7 @@ func (s *scene) impersonate(t *testing.T, name string, l loot) <-chan *rpc.Deliv
 		}
 	})
 	t.Cleanup(func() { cancel(); wg.Wait() })
-	return came
+	return delivered
 }
 
 // portAt binds the address of a stopped node.
@@ -576,7 +576,7 @@ type order struct {
 }
 
 // order sends a command to an honest host and to the compromised one.
-func (s *scene) order(t *testing.T, honest, held fleet.NodeID, came <-chan *rpc.DeliverRequest) *order {
+func (s *scene) order(t *testing.T, honest, held fleet.NodeID, delivered <-chan *rpc.DeliverRequest) *order {
 	t.Helper()
 	gate := filepath.Join(s.dir, "gate")
 	o := &order{targets: []fleet.NodeID{honest, held}}
@@ -590,8 +590,8 @@ func (s *scene) order(t *testing.T, honest, held fleet.NodeID, came <-chan *rpc.
 	o.request = s.sign(t, "SendCommand", s.script(fmt.Sprintf("until [ -e '%s' ]; do sleep 0.05; done", gate), honest, held))
 	o.id = s.send(t, o.request)
 	select {
-	case o.caught = <-came:
-	case <-time.After(patience):
+	case o.caught = <-delivered:
+	case <-time.After(waitTimeout):
 		t.Fatal("the thief was not given the command")
 	}
 	var err error

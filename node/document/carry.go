@@ -91,15 +91,15 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "the document has no parameter %q", name)
 		}
 	}
-	type thing struct{ kind, name string }
-	carried := map[thing][]byte{}
+	type referenceKey struct{ kind, name string }
+	carried := map[referenceKey][]byte{}
 	needsUpgrade := false
 	find := func(kind, name string) (content []byte, err error) {
 		if kind == NeedsUpgrade {
 			needsUpgrade = true
 			return nil, nil
 		}
-		if content, there := carried[thing{kind, name}]; there {
+		if content, found := carried[referenceKey{kind, name}]; found {
 			return content, nil
 		}
 		builtin, asked := false, name
@@ -123,7 +123,7 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 		if kind == StoredTypes && string(content) != string(StringList) {
 			return nil, nil
 		}
-		carried[thing{kind, name}] = content
+		carried[referenceKey{kind, name}] = content
 		return content, nil
 	}
 	if _, err := seconds(d, parameters, find, 0); err != nil {
@@ -259,7 +259,7 @@ type Inner struct {
 	Parameters map[string][]string
 }
 
-func (s *Step) wrongInput(name, format string, args ...any) error {
+func (s *Step) inputError(name, format string, args ...any) error {
 	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: %w", s.Name, name, fmt.Errorf(format, args...))
 }
 
@@ -274,7 +274,7 @@ func (s *Step) Document(find Find) (Inner, error) {
 			return in, err
 		}
 		if source.Git != nil && source.Git.Path == "" {
-			return in, s.wrongInput("sourceInfo", "path is required: the document's file in the repository")
+			return in, s.inputError("sourceInfo", "path is required: the document's file in the repository")
 		}
 		if in.Path = source.Info["name"]; !source.Carried() {
 			in.Source, in.Local = &source, true
@@ -282,14 +282,14 @@ func (s *Step) Document(find Find) (Inner, error) {
 	case strings.EqualFold(kind, "LocalPath"):
 		in.Local = true
 	case !strings.EqualFold(kind, sourceDocument):
-		return in, s.wrongInput("documentType", "expected %s or LocalPath", sourceDocument)
+		return in, s.inputError("documentType", "expected %s or LocalPath", sourceDocument)
 	}
 	if in.Path == "" && in.Source == nil {
-		return in, s.wrongInput("documentPath", "a document name or path is required")
+		return in, s.inputError("documentPath", "a document name or path is required")
 	}
 	parameters, err := mapInput(s.Inputs["documentParameters"])
 	if err != nil {
-		return in, s.wrongInput("documentParameters", "%w", err)
+		return in, s.inputError("documentParameters", "%w", err)
 	}
 	for name, v := range parameters {
 		if texts, ok := v.([]any); ok {

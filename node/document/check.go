@@ -11,7 +11,7 @@ func (p Parameter) Check(values []string) error {
 	case len(values) == 0, p.Interpolation == WithStored:
 		return nil
 	}
-	v, err := p.given(values)
+	v, err := p.parseValues(values)
 	if err != nil {
 		return err
 	}

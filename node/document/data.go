@@ -182,7 +182,7 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 // Accept checks texts against the type and limits of a parameter, as for a command, and returns
 // the value in JSON.
 func (p Parameter) Accept(texts []string) (string, error) {
-	v, err := p.given(texts)
+	v, err := p.parseValues(texts)
 	if err == nil {
 		err = p.allows(v)
 	}

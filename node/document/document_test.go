@@ -237,7 +237,7 @@ func billionLaughs() string {
 	return b.String()
 }
 
-func TestAliasesAreReadWhereTheyStand(t *testing.T) {
+func TestYAMLAliases(t *testing.T) {
 	d := parse(t, `
 schemaVersion: "2.2"
 mainSteps:
@@ -466,7 +466,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-func TestReadTellsAllAtOnce(t *testing.T) {
+func TestReadReportsAllProblems(t *testing.T) {
 	d, problems := Read([]byte(`schemaVersion: "2.2"
 Description: a slip
 owner: web
@@ -509,7 +509,7 @@ mainSteps:
 }
 
 // Encodings and line endings used by editors do not change a document.
-func TestFilesAsTheyAreSaved(t *testing.T) {
+func TestFileEncodings(t *testing.T) {
 	for _, content := range []string{
 		"schemaVersion: '2.2'\nmainSteps:\n- action: aws:runShellScript\n  name: é𝄞\n  inputs:\n    runCommand:\n    - |\n      echo a\n      echo b\n",
 		"{\"schemaVersion\": \"2.2\",\n\"mainSteps\": [{\"action\": \"aws:runShellScript\", \"name\": \"é𝄞\",\n \"inputs\": {\"runCommand\": [\"echo a\\necho b\\n\"]}}]}",
@@ -584,7 +584,7 @@ func TestOlderSchemas(t *testing.T) {
 }
 
 // docs/documents.md mentions every key, and its example is valid.
-func TestThePageOfDocuments(t *testing.T) {
+func TestDocumentationPage(t *testing.T) {
 	page, err := os.ReadFile("../../docs/documents.md")
 	if err != nil {
 		t.Fatal(err)
@@ -608,7 +608,7 @@ func TestThePageOfDocuments(t *testing.T) {
 	}
 }
 
-func TestEmptyInputNameIsNoScript(t *testing.T) {
+func TestEmptyInputNameIsNotAScript(t *testing.T) {
 	d, err := Parse([]byte(`{"schemaVersion":"2.2","parameters":{"p":{"type":"String"}},"mainSteps":[{"name":"a","action":"fleet:other","inputs":{"":"{{ p }}"}}]}`))
 	testcheck.NoError(t, err)
 	if steps, _, err := Resolve(d, map[string][]string{"p": {"a;b"}}, nil); err != nil || steps[0].Inputs[""] != "a;b" {

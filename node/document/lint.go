@@ -114,11 +114,11 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn func(s spot, format 
 	if len(marks.names) == 0 {
 		return
 	}
-	said := map[string]bool{}
+	warned := map[string]bool{}
 	for i, place := range sh.places(strings.Join(texts, "\n")+"\n", marks) {
-		if name := marks.names[i]; place != "" && !said[name] {
-			said[name] = true
-			warn(where[i], "{{ %s }} is %s: values with characters other than letters, digits and %s are rejected", name, place, harmlessSigns)
+		if name := marks.names[i]; place != "" && !warned[name] {
+			warned[name] = true
+			warn(where[i], "{{ %s }} is %s: values with characters other than letters, digits and %s are rejected", name, place, safePunctuation)
 		}
 	}
 }

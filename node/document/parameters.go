@@ -123,7 +123,7 @@ func (r *reader) parameter(s spot, v any) Parameter {
 				strings.TrimPrefix(err.Error(), "error parsing regexp: "))
 		}
 	}
-	if v, there := m["allowedValues"]; there {
+	if v, present := m["allowedValues"]; present {
 		list, ok := v.([]any)
 		if !ok {
 			r.fail(s.key("allowedValues"), "expected a list, got %s", kindOf(v))
@@ -136,7 +136,7 @@ func (r *reader) parameter(s spot, v any) Parameter {
 			p.AllowedValues = append(p.AllowedValues, text)
 		}
 	}
-	if v, there := m["default"]; there {
+	if v, present := m["default"]; present {
 		var err error
 		if p.Default, err = p.typedDefault(v); err != nil {
 			r.fail(s.key("default"), "%v", err)
@@ -148,8 +148,8 @@ func (r *reader) parameter(s spot, v any) Parameter {
 }
 
 func (r *reader) count(s spot, m map[string]any, key string, absent int) int {
-	v, there := m[key]
-	if !there {
+	v, present := m[key]
+	if !present {
 		return absent
 	}
 	text, _ := scalarText(v)
@@ -254,7 +254,7 @@ func (p *Parameter) typedDefault(v any) (any, error) {
 }
 
 // parseValues converts a caller's strings to a value of the parameter's type.
-func (p *Parameter) given(values []string) (any, error) {
+func (p *Parameter) parseValues(values []string) (any, error) {
 	for _, s := range values {
 		if !utf8.ValidString(s) || strings.IndexByte(s, 0) >= 0 {
 			return nil, fmt.Errorf("values must be UTF-8 text without NUL bytes")
@@ -384,7 +384,7 @@ func (d *Document) values(given map[string][]string, find Find) (map[string]any,
 				return nil, fmt.Errorf("parameter %s: %w", name, err)
 			}
 		}
-		v, err := p.given(texts)
+		v, err := p.parseValues(texts)
 		if err == nil {
 			err = p.allows(v)
 		}
@@ -412,7 +412,7 @@ func (p *Parameter) stored(name string, find Find) (any, error) {
 	}
 	var err error
 	if text, ok := v.(string); ok && p.Type == StringMap {
-		v, err = p.given([]string{text})
+		v, err = p.parseValues([]string{text})
 	}
 	if err = cmp.Or(err, p.allows(v)); err != nil {
 		return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s: %s: %v", name, strings.Join(storeReferences(p.Default), ", "), err)

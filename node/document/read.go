@@ -91,9 +91,9 @@ func readTree(content []byte) (any, *place, []Problem) {
 	tree, at, err := parseTree(content)
 	if err != nil {
 		p := Problem{Text: err.Error()}
-		var there *syntaxError
-		if errors.As(err, &there) {
-			p.Line, p.Column = there.line, there.column
+		var syntaxErr *syntaxError
+		if errors.As(err, &syntaxErr) {
+			p.Line, p.Column = syntaxErr.line, syntaxErr.column
 		}
 		return nil, nil, []Problem{p}
 	}
@@ -175,28 +175,28 @@ func (r *reader) object(s spot, v any) map[string]any {
 
 // keys checks m for unknown keys. A likely misspelling of a known key is an error. Other keys,
 // including those in ignored (which SSM also ignores), produce a warning.
-func (r *reader) keys(s spot, m map[string]any, known, idle []string) {
+func (r *reader) keys(s spot, m map[string]any, known, ignored []string) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if slices.Contains(known, k) {
 			continue
 		}
-		meant := ""
-		if !slices.Contains(idle, k) {
-			meant = slipOf(k, known)
+		suggestion := ""
+		if !slices.Contains(ignored, k) {
+			suggestion = closestMatch(k, known)
 		}
 		switch {
-		case meant == "":
+		case suggestion == "":
 			r.warn(s.key(k), "unknown key, ignored")
-		case m[meant] != nil:
-			r.fail(s.key(k), "unknown key %.64q, and %s is also set: remove one", k, meant)
+		case m[suggestion] != nil:
+			r.fail(s.key(k), "unknown key %.64q, and %s is also set: remove one", k, suggestion)
 		default:
-			r.fail(s.key(k), "unknown key %.64q: did you mean %s?", k, meant)
+			r.fail(s.key(k), "unknown key %.64q: did you mean %s?", k, suggestion)
 		}
 	}
 }
 
 // closestMatch returns the known word that word is probably a misspelling of, or "".
-func slipOf(word string, known []string) string {
+func closestMatch(word string, known []string) string {
 	if len(word) > maxName {
 		return ""
 	}
@@ -206,8 +206,8 @@ func slipOf(word string, known []string) string {
 	best, least := "", 3
 	for _, k := range known {
 		// Allow fewer edits for short words.
-		if slips := fleet.Slips(plain(word), plain(k)); slips < min(least, 1+len(k)/4) {
-			best, least = k, slips
+		if distance := fleet.Slips(plain(word), plain(k)); distance < min(least, 1+len(k)/4) {
+			best, least = k, distance
 		}
 	}
 	return best
@@ -316,8 +316,8 @@ func (r *reader) add(s spot, d *Document, step Step) {
 // Keys of a step. SSM's agent accepts ignoredKeys but does not use them; most belong to
 // Automation runbooks.
 var (
-	stepKeys = []string{"action", "name", "precondition", "inputs"}
-	idleKeys = []string{
+	stepKeys    = []string{"action", "name", "precondition", "inputs"}
+	ignoredKeys = []string{
 		"description", "maxAttempts", "onFailure", "onCancel", "isEnd", "isCritical", "nextStep", "outputs", "settings", "timeoutSeconds",
 	}
 )
@@ -328,7 +328,7 @@ func (r *reader) step(s spot, v any) Step {
 		return Step{}
 	}
 	delete(m, "description") // allowed without a warning
-	r.keys(s, m, stepKeys, idleKeys)
+	r.keys(s, m, stepKeys, ignoredKeys)
 	step := Step{Name: r.text(s, m, "name"), Action: r.text(s, m, "action"), Inputs: map[string]any{}}
 	if step.Name == "" || len(step.Name) > maxName || strings.ContainsFunc(step.Name, unprintable) {
 		r.fail(s.key("name"), "a step needs a name of 1 to %d characters", maxName)
@@ -368,7 +368,7 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 			r.fail(s, "expected a plugin name such as aws:runShellScript")
 		}
 		m := r.object(s, plugins[action])
-		r.keys(s, m, []string{"properties"}, idleKeys)
+		r.keys(s, m, []string{"properties"}, ignoredKeys)
 		s = s.key("properties")
 		list, ok := m["properties"].([]any)
 		if !ok {

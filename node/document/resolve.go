@@ -194,7 +194,7 @@ func loadStored(v any, values map[string]any, find Find) error {
 		if err != nil {
 			return err
 		}
-		if _, there := values[name]; there {
+		if _, found := values[name]; found {
 			continue
 		}
 		parameter, _ := cutStored(name)
@@ -318,7 +318,7 @@ func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 		for i, name := range marks.names {
 			value := asText(r.values[name])
 			if where := places[i]; where != "" && (where != asCommand || !isWords(value)) {
-				return nil, r.refuse(s, name, where, sh)
+				return nil, r.unsafeValueError(s, name, where, sh)
 			}
 			if marks.syntax[i].MatchString(value) && r.doc.Parameters[name].Interpolation != EnvVar && !secretMark.MatchString(value) {
 				r.warnings = append(r.warnings, dataWarning(s, name))
@@ -340,23 +340,23 @@ func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 }
 
 // unsafeValueError explains why a value is unsafe at its position in a script, and how to fix that.
-func (r *resolver) refuse(s *Step, name, where string, sh shell) error {
+func (r *resolver) unsafeValueError(s *Step, name, where string, sh shell) error {
 	place := "step " + s.Name
 	if s.spot.at != nil && s.spot.at.line > 0 {
 		place += fmt.Sprintf(" (line %d of the document)", s.spot.at.line)
 	}
-	way := fmt.Sprintf("have the program read %s from its environment, or declare interpolationType: %s if the value is meant to be code", EnvPrefix+name, AsText)
+	alternative := fmt.Sprintf("have the program read %s from its environment, or declare interpolationType: %s if the value is meant to be code", EnvPrefix+name, AsText)
 	if _, stored := cutStored(name); stored {
-		way = fmt.Sprintf("or declare a parameter with default: %q, which the program reads from its environment", "{{"+name+"}}")
+		alternative = fmt.Sprintf("or declare a parameter with default: %q, which the program reads from its environment", "{{"+name+"}}")
 	}
 	return fleet.CodeErrorf(fleet.Invalid, codeParameters,
 		"parameter %s: the value contains special characters that are unsafe in %s: {{ %s }} is %s", name, place, name, where).
-		WithHint("use only letters, digits and %s in the value; or change the document: put {{ %s }} in double quotes, %s", harmlessSigns, name, way)
+		WithHint("use only letters, digits and %s in the value; or change the document: put {{ %s }} in double quotes, %s", safePunctuation, name, alternative)
 }
 
 // safePunctuation lists the characters that are not special in any shell or language, at any
 // position in a script.
-const harmlessSigns = "_ . / : @ % + = , -"
+const safePunctuation = "_ . / : @ % + = , -"
 
 // isText reports whether a parameter's value is inserted into a script as text, as SSM always
 // does. That is the case if the document requests it, if the value comes from the document, or
@@ -369,7 +369,7 @@ func (r *resolver) isText(name string) bool {
 }
 
 func harmful(c rune) bool {
-	return !unicode.IsLetter(c) && !unicode.IsMark(c) && (c < '0' || c > '9') && (c == ' ' || !strings.ContainsRune(harmlessSigns, c))
+	return !unicode.IsLetter(c) && !unicode.IsMark(c) && (c < '0' || c > '9') && (c == ' ' || !strings.ContainsRune(safePunctuation, c))
 }
 
 // isWords reports whether a value has only safe characters and spaces, so that inserting it as

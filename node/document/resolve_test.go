@@ -95,7 +95,7 @@ var nasty = []string{
 	"\x01\x1b[31m", `{"a":1}`, "[1]", "null", "true", "&&", "|", ">/etc/passwd", "\t", strings.Repeat("x", 5000),
 }
 
-func TestValuesAreVariablesOfAScript(t *testing.T) {
+func TestValuesBecomeScriptVariables(t *testing.T) {
 	for _, declared := range []string{`{"type":"String"}`, `{"type":"String","interpolationType":"ENV_VAR"}`} {
 		for _, inputs := range []string{
 			`{"runCommand":["echo \"{{ p }}\" {{p}} {{ q }}"]}`, `{"runCommand":"echo \"{{ p }}\" {{p}} {{ q }}"}`,
@@ -124,7 +124,7 @@ func TestValuesAreVariablesOfAScript(t *testing.T) {
 
 // Where a shell would not expand a variable, or would execute it, a value must be safe as text
 // or the command is rejected.
-func TestPlaces(t *testing.T) {
+func TestShellContexts(t *testing.T) {
 	tests := []struct {
 		script string // with {{ p }}
 		want   string // result for the value "a b;id": "variable", or part of the error
@@ -186,7 +186,7 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
-func TestPlacesOfPowerShell(t *testing.T) {
+func TestPowerShellContexts(t *testing.T) {
 	for script, refused := range map[string]bool{
 		`Write-Output "{{ p }}" {{ p }}`: false, "Write-Output 'it''s' `' {{ p }}": false, `Write-Output 'x {{ p }}'`: true,
 		"$x = @\"\n'{{ p }}'\n\"@": false, "$x = @'\n{{ p }}\n'@": true, "# it's\nWrite-Output {{ p }}": false, "<# ' #> {{ p }}": false,
@@ -208,7 +208,7 @@ func TestPlacesOfPowerShell(t *testing.T) {
 }
 
 // Values from the document itself are trusted and inserted as text, as in SSM.
-func TestWhatTheDocumentSaysIsText(t *testing.T) {
+func TestDocumentValuesAreInsertedAsText(t *testing.T) {
 	for _, declared := range []string{`{"type":"String","default":"a 'b'"}`, `{"type":"String","allowedValues":["x","a 'b'"]}`} {
 		d := parse(t, withInputs(declared, `{"runCommand":["echo \"{{ p }}\" 'c'{{ p }}"]}`))
 		steps, _, err := Resolve(d, map[string][]string{"p": {"a 'b'"}}, nil)

@@ -20,7 +20,7 @@ func untrustedAt(what, where string) error { return &placeError{what, where} }
 
 func specialAt(what, where string) error {
 	return fmt.Errorf("%s contains special characters, and it is %s; or use only letters, digits and %s",
-		what, withAdvice(where), strings.ReplaceAll(harmlessSigns, " ", ""))
+		what, withAdvice(where), strings.ReplaceAll(safePunctuation, " ", ""))
 }
 
 // withAdvice replaces the explanation in a shell context's description with a suggested fix.

@@ -206,7 +206,7 @@ func literalPlace(lit *syntax.Lit, above []syntax.Node, other string) string {
 			if at == 0 {
 				return asCommand
 			}
-			if name := interpreter(n.Args[:max(at, 0)]); name != "" && (!alone(word, lit) || takesCode(n.Args[at-1])) && !setsAwkVariable(n, at) {
+			if name := interpreter(n.Args[:max(at, 0)]); name != "" && (!isWholeWord(word, lit) || takesCode(n.Args[at-1])) && !setsAwkVariable(n, at) {
 				return "in an argument of " + name + ", which would run it as code"
 			}
 		}
@@ -237,7 +237,7 @@ func interpreter(words []*syntax.Word) string {
 }
 
 // isWholeWord reports whether lit is the entire word, quoted or not.
-func alone(w *syntax.Word, lit *syntax.Lit) bool {
+func isWholeWord(w *syntax.Word, lit *syntax.Lit) bool {
 	if len(w.Parts) != 1 {
 		return false
 	}
@@ -258,7 +258,7 @@ func takesCode(w *syntax.Word) bool {
 func powerShellPlaces(script string, m *marks) []string {
 	places := m.everywhere("")
 	end, from := "", 0 // terminator and start offset of the open quote
-	take := func(to int) {
+	closeQuote := func(to int) {
 		if end == "'" || end == "\n'@" {
 			m.each(script[from:to], func(i int) { places[i] = "in single quotes, where PowerShell does not expand variables" })
 		} else if end != "" {
@@ -272,7 +272,7 @@ func powerShellPlaces(script string, m *marks) []string {
 			case end == `"` && rest[0] == '`':
 				i += 2
 			case strings.HasPrefix(rest, end):
-				take(i)
+				closeQuote(i)
 				i += len(end)
 				end = ""
 			default:
@@ -296,6 +296,6 @@ func powerShellPlaces(script string, m *marks) []string {
 		i += opened
 		from = i
 	}
-	take(len(script))
+	closeQuote(len(script))
 	return places
 }

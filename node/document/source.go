@@ -58,22 +58,22 @@ func (s *Step) Download(find Find) (Source, error) {
 	in := Source{Info: map[string]string{}}
 	kind, _ := s.Inputs["sourceType"].(string)
 	if in.Type = spelling(sourceTypes, kind); in.Type == "" {
-		return in, s.wrongInput("sourceType", "expected one of %s", strings.Join(sourceTypes, ", "))
+		return in, s.inputError("sourceType", "expected one of %s", strings.Join(sourceTypes, ", "))
 	}
 	info, err := mapInput(s.Inputs["sourceInfo"])
 	if err != nil {
-		return in, s.wrongInput("sourceInfo", "%w", err)
+		return in, s.inputError("sourceInfo", "%w", err)
 	}
 	keys := sourceKeys[in.Type]
 	for _, given := range slices.Sorted(maps.Keys(info)) {
 		key, value := spelling(keys, given), asText(info[given])
 		switch credential := slices.Contains(credentialKeys, key); {
 		case key == "" && !in.Carried():
-			return in, s.wrongInput("sourceInfo", "unknown key %.64q: expected one of %s", given, strings.Join(keys, ", "))
+			return in, s.inputError("sourceInfo", "unknown key %.64q: expected one of %s", given, strings.Join(keys, ", "))
 		case key == "" || info[given] == nil && in.Type != "HTTP" && key != "sha256": // a null sha256 must fail
 			continue
 		case !credential && secretMark.MatchString(value):
-			return in, s.wrongInput("sourceInfo", "%s cannot be a secret parameter", key)
+			return in, s.inputError("sourceInfo", "%s cannot be a secret parameter", key)
 		case credential && isStoredReference(value):
 			name, _ := cutStored(wholeReference.FindStringSubmatch(value)[1])
 			stored, err := find(Stored, name)
@@ -86,14 +86,14 @@ func (s *Step) Download(find Find) (Source, error) {
 	}
 	// A user's document may tolerate a failed S3 step, so a missing path fails only on the host.
 	if in.Info[keys[0]] == "" && (in.Type != "S3" || s.Action != ActionDownload) {
-		return in, s.wrongInput("sourceInfo", "%s is required", keys[0])
+		return in, s.inputError("sourceInfo", "%s is required", keys[0])
 	}
 	if m := in.Info["authMethod"]; m != "" && !strings.EqualFold(m, "None") && !strings.EqualFold(m, "Basic") {
-		return in, s.wrongInput("sourceInfo", "authMethod must be None or Basic")
+		return in, s.inputError("sourceInfo", "authMethod must be None or Basic")
 	}
 	if in.Type == "Git" || in.Type == "GitHub" {
 		if in.Git, err = parseRepository(in.Type == "GitHub", in.Info); err != nil {
-			return in, s.wrongInput("sourceInfo", "%w", err)
+			return in, s.inputError("sourceInfo", "%w", err)
 		}
 	}
 	in.Destination, _ = s.Inputs["destinationPath"].(string)

@@ -78,9 +78,9 @@ func Tree(content []byte) (any, error) {
 		return nil, fmt.Errorf("too large: %d bytes, the limit is %d", len(content), MaxContent)
 	}
 	v, _, err := parseTree(content)
-	var there *syntaxError
-	if errors.As(err, &there) {
-		err = datafile.Position{Line: int32(there.line)}.Errorf("%s", there.text)
+	var syntaxErr *syntaxError
+	if errors.As(err, &syntaxErr) {
+		err = datafile.Position{Line: int32(syntaxErr.line)}.Errorf("%s", syntaxErr.text)
 	}
 	return v, err
 }

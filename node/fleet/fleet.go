@@ -156,12 +156,12 @@ func (p lazyPattern) MatchString(s string) bool { return p().MatchString(s) }
 
 // bounded limits the length of an ASCII pattern. A counted repetition takes far longer to compile.
 type bounded struct {
-	most    int
+	maxLen  int
 	pattern lazyPattern
 }
 
 // MatchString reports whether s is short enough and matches.
-func (b bounded) MatchString(s string) bool { return len(s) <= b.most && b.pattern.MatchString(s) }
+func (b bounded) MatchString(s string) bool { return len(s) <= b.maxLen && b.pattern.MatchString(s) }
 
 var (
 	fleetIDPattern  = lazy(`^[0-9a-f]{32}$`)

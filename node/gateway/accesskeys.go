@@ -93,10 +93,10 @@ func (d KeyDir) Prepare() error {
 	if _, err := f.ReadDir(1); err != nil && err != io.EOF {
 		return err
 	}
-	why, err := private.Loose(f)
+	why, err := private.Exposed(f)
 	if why != "" {
 		return fleet.Errorf(fleet.Conflict, "the folder %s is for secrets, but %s", d, why).
-			WithHint("use a folder of its own, and run: %s", strings.Replace(private.Repair(string(d)), "chmod 600", "chmod 700", 1))
+			WithHint("use a folder of its own, and run: %s", strings.Replace(private.RepairCommand(string(d)), "chmod 600", "chmod 700", 1))
 	}
 	return err
 }

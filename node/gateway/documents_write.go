@@ -70,7 +70,7 @@ func (c *call) createDocument(ctx context.Context, req *model.CreateDocumentRequ
 		return nil, err
 	}
 	defer c.server.objects.lock(req.Name)()
-	return untilSettled(ctx, func() (*documentResult, error) {
+	return retryOnConflict(ctx, func() (*documentResult, error) {
 		_, exists, err := c.documentKindOf(ctx, req.Name)
 		if err != nil {
 			return nil, err
@@ -113,7 +113,7 @@ func (c *call) updateDocument(ctx context.Context, req *model.UpdateDocumentRequ
 		return nil, err
 	}
 	defer c.server.objects.lock(req.Name)()
-	return untilSettled(ctx, func() (*documentResult, error) {
+	return retryOnConflict(ctx, func() (*documentResult, error) {
 		all, byDefault, err := c.documentVersions(ctx, k, req.Name, false)
 		if err != nil {
 			return nil, err
@@ -171,7 +171,7 @@ func (c *call) updateDocumentDefaultVersion(ctx context.Context, req *model.Upda
 	if err != nil {
 		return nil, err
 	}
-	return untilSettled(ctx, func() (*model.UpdateDocumentDefaultVersionResult, error) {
+	return retryOnConflict(ctx, func() (*model.UpdateDocumentDefaultVersionResult, error) {
 		all, byDefault, err := c.documentVersions(ctx, k, req.Name, false)
 		if err != nil {
 			return nil, err

@@ -241,7 +241,7 @@ var errTokenMismatch = awsjson.Errorf(tokenMismatch, "the client token was alrea
 // else changes it first, edit calls f again.
 func (c *call) edit(ctx context.Context, k *kind, id string, f func(old *fleet.DefinitionView, ch *change) error) (*fleet.DefinitionView, error) {
 	defer c.server.objects.lock(k.withoutARN(id))()
-	return untilSettled(ctx, func() (*fleet.DefinitionView, error) {
+	return retryOnConflict(ctx, func() (*fleet.DefinitionView, error) {
 		old, err := c.find(ctx, k, id)
 		if err != nil {
 			return nil, err
@@ -264,7 +264,7 @@ func (c *call) remove(ctx context.Context, k *kind, id string) error {
 func (c *call) create(ctx context.Context, k *kind, name, token string, f func(ch *change) error) (*fleet.DefinitionView, error) {
 	from := c.originOf(token)
 	defer c.server.objects.lock(name)()
-	return untilSettled(ctx, func() (*fleet.DefinitionView, error) {
+	return retryOnConflict(ctx, func() (*fleet.DefinitionView, error) {
 		all, err := c.list(ctx, k, false)
 		if err != nil {
 			return nil, err
@@ -353,7 +353,7 @@ func (ch *change) appliedTo(v fleet.DefinitionView, api *client.Client) *fleet.D
 var errEditConflict = fleet.CodeErrorf(fleet.Throttled, awsjson.Throttling, "too many concurrent changes")
 
 // retryOnConflict retries a change while it conflicts with concurrent ones.
-func untilSettled[T any](ctx context.Context, try func() (T, error)) (T, error) {
+func retryOnConflict[T any](ctx context.Context, try func() (T, error)) (T, error) {
 	for n := 1; ; n++ {
 		done, err := try()
 		if !errors.Is(err, errEditConflict) || n == maxEditTries || !sleep.For(ctx, rand.N(time.Duration(n)*20*time.Millisecond)) {

@@ -48,7 +48,7 @@ func parameterOperations() []operation {
 // readParameters adapts an operation that the hosts' endpoint also serves.
 func readParameters[Req, Resp any](f func(paramstore.Store, context.Context, *Req) (*Resp, error)) handler {
 	return handle(func(c *call, ctx context.Context, req *Req) (*Resp, error) {
-		return untilSettled(ctx, func() (*Resp, error) {
+		return retryOnConflict(ctx, func() (*Resp, error) {
 			return f(paramstore.Store{Source: parameterSource{c.api}, TagPrefix: tagPrefix}, ctx, req)
 		})
 	})

@@ -30,7 +30,7 @@ func (c *call) relabelParameter(ctx context.Context, asked string, version *int6
 	if err != nil {
 		return err
 	}
-	_, err = untilSettled(ctx, func() (*fleet.DefinitionView, error) {
+	_, err = retryOnConflict(ctx, func() (*fleet.DefinitionView, error) {
 		found, err := c.api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: names, Versions: true})
 		if err != nil {
 			return nil, err

@@ -46,7 +46,7 @@ func (c *call) putParameter(ctx context.Context, req *model.PutParameterRequest)
 		references = append(references, name, name+":"+fleet.SelectNewest)
 	}
 	defer c.server.objects.lock(strings.TrimPrefix(names[0], "/"))() // the same for both spellings
-	return untilSettled(ctx, func() (*model.PutParameterResult, error) {
+	return retryOnConflict(ctx, func() (*model.PutParameterResult, error) {
 		found, err := findVersions(ctx, c.api, parameterKind, false, references...)
 		if err != nil {
 			return nil, err
@@ -174,7 +174,7 @@ func (c *call) deleteParameters(ctx context.Context, req *model.DeleteParameters
 			spellings[asked] = names
 		}
 	}
-	return untilSettled(ctx, func() (*model.DeleteParametersResult, error) {
+	return retryOnConflict(ctx, func() (*model.DeleteParametersResult, error) {
 		found, err := findVersions(ctx, c.api, parameterKind, false, slices.Concat(slices.Collect(maps.Values(spellings))...)...)
 		if err != nil {
 			return nil, err

@@ -153,7 +153,7 @@ func checkPatchSystem(system string) error {
 // changes one baseline at a time, because groups and defaults affect all of them.
 func (c *call) withBaseline(ctx context.Context, id string, f func(all baselineList, b *baseline) error) error {
 	defer c.server.objects.lock(baselineKind.typ)()
-	_, err := untilSettled(ctx, func() (*baseline, error) {
+	_, err := retryOnConflict(ctx, func() (*baseline, error) {
 		all, err := c.baselines(ctx)
 		if err != nil {
 			return nil, err

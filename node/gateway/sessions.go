@@ -59,12 +59,12 @@ func (c *call) startSession(ctx context.Context, req *model.StartSessionRequest)
 		return nil, err
 	}
 	table := c.server.sessions
-	if !table.places.Enter(c.key.ID) {
+	if !table.places.Acquire(c.key.ID) {
 		return nil, fleet.Errorf(fleet.Throttled, "too many open sessions: the limits are %d per access key and %d per gateway", maxSessionsPerKey, maxSessions)
 	}
 	remote, err := c.sessionOnHost(ctx, req)
 	if err != nil {
-		table.places.Leave(c.key.ID)
+		table.places.Release(c.key.ID)
 		return nil, err
 	}
 
@@ -76,7 +76,7 @@ func (c *call) startSession(ctx context.Context, req *model.StartSessionRequest)
 	token := s.newToken()
 	table.add(s)
 	c.server.background.Go(func() {
-		defer table.places.Leave(c.key.ID)
+		defer table.places.Release(c.key.ID)
 		defer table.remove(s)
 		s.run(ctx, abort, remote)
 	})

@@ -22,14 +22,14 @@ const (
 
 // sessionTable holds the sessions that pass through this gateway.
 type sessionTable struct {
-	places *quota.Places[string] // by access key ID; includes sessions that are being opened
+	places *quota.Slots[string] // by access key ID; includes sessions that are being opened
 
 	mu   sync.Mutex // guards byID
 	byID map[string]*liveSession
 }
 
 func newSessionTable() *sessionTable {
-	return &sessionTable{places: quota.NewPlaces[string](maxSessions, maxSessionsPerKey), byID: map[string]*liveSession{}}
+	return &sessionTable{places: quota.NewSlots[string](maxSessions, maxSessionsPerKey), byID: map[string]*liveSession{}}
 }
 
 func (t *sessionTable) add(s *liveSession) {

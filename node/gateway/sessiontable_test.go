@@ -22,7 +22,7 @@ func TestSessionTokenExpires(t *testing.T) {
 func TestSessionLimits(t *testing.T) {
 	table := newSessionTable()
 	fill := func(key string) (n int) {
-		for table.places.Enter(key) {
+		for table.places.Acquire(key) {
 			n++
 		}
 		return n
@@ -30,7 +30,7 @@ func TestSessionLimits(t *testing.T) {
 	if a, b, c := fill("a"), fill("b"), fill("c"); a != 64 || b != 64 || c != 0 {
 		t.Errorf("the keys got %d, %d and %d sessions", a, b, c)
 	}
-	table.places.Leave("b")
+	table.places.Release("b")
 	if a, c := fill("a"), fill("c"); a != 0 || c != 1 {
 		t.Errorf("after one session ended, the keys got %d and %d more", a, c)
 	}

@@ -76,7 +76,7 @@ func NewAddressChange(p AddressChange, agent PrivateKey) ([]byte, error) {
 func ParseAddressChange(b []byte) (*SignedAddressChange, error) {
 	const what = "address change"
 	var p addressChange
-	payload, signature, err := decodeFirst(b, MaxAddressChange, what, &p, &p.Version, p.check)
+	payload, signature, err := decodeV1(b, MaxAddressChange, what, &p, &p.Version, p.check)
 	if err != nil {
 		return nil, err
 	}

@@ -103,23 +103,23 @@ func IssueAgent(issuer PrivateKey, issuerDER []byte, node fleet.NodeID, key flee
 // issue creates every non-root certificate. The content depends only on the registered node
 // and its key; the requester cannot influence it.
 func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key fleet.PublicKey, now time.Time) ([]byte, error) {
-	what := func(err error) error { return fmt.Errorf("certify %s as %s: %w", node, role, err) }
+	wrap := func(err error) error { return fmt.Errorf("certify %s as %s: %w", node, role, err) }
 	if by.IsZero() || key.IsZero() {
-		return nil, what(errors.New("missing key"))
+		return nil, wrap(errors.New("missing key"))
 	}
 	if _, err := fleet.ParseNodeID(string(node)); err != nil {
-		return nil, what(err)
+		return nil, wrap(err)
 	}
 	parent, err := x509.ParseCertificate(byDER)
 	if err != nil {
-		return nil, what(err)
+		return nil, wrap(err)
 	}
 	if have, err := keyOf(parent); err != nil || have != by.Public() || by.Public() == key {
-		return nil, what(errors.New("the signing key does not match the signing certificate"))
+		return nil, wrap(errors.New("the signing key does not match the signing certificate"))
 	}
 	first, err := FirstRootKey(parent)
 	if err != nil {
-		return nil, what(err)
+		return nil, wrap(err)
 	}
 	id := fleet.IDOf(first)
 	validity := QuorumValidity
@@ -127,11 +127,11 @@ func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key 
 		validity = AgentValidity
 		name, err := nameOf(parent)
 		if err != nil || name.role != fleet.RoleIssuer {
-			return nil, what(errors.New("the signing certificate does not have the issuer role"))
+			return nil, wrap(errors.New("the signing certificate does not have the issuer role"))
 		}
 		id = name.fleet
 	} else if _, err := verifyRoot(parent, id); err != nil {
-		return nil, what(err)
+		return nil, wrap(err)
 	}
 	template := &x509.Certificate{
 		Subject:               pkix.Name{CommonName: string(node)},
@@ -148,7 +148,7 @@ func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key 
 	}
 	if !template.NotAfter.After(now) {
 		return nil, fleet.Errorf(fleet.Expired, "certify %s as %s: the signing certificate expired on %s",
-			node, role, clock(parent.NotAfter))
+			node, role, formatTime(parent.NotAfter))
 	}
 	return sign(template, parent, key, by)
 }
@@ -256,7 +256,7 @@ func verifyRoot(c *x509.Certificate, fleetID fleet.ID) (fleet.PublicKey, error) 
 		return key, refuse("the root key %s belongs to fleet %s, not %s", key.Fingerprint(), fleet.IDOf(first), fleetID).
 			WithHint("this host or file belongs to another fleet")
 	}
-	if !mayCertify(c) || !bytes.Equal(c.RawIssuer, c.RawSubject) {
+	if !canSignCertificates(c) || !bytes.Equal(c.RawIssuer, c.RawSubject) {
 		return key, refuse("the root certificate is not a self-signed authority")
 	}
 	if err := checkSignature(c, key); err != nil {
@@ -284,7 +284,7 @@ func verifyLink(c, parent *x509.Certificate, parentKey fleet.PublicKey, fleetID 
 		return key, "", refuse("the certificate has role %s, expected %s", name.role, role)
 	}
 	if role == fleet.RoleIssuer {
-		if !mayCertify(c) || c.MaxPathLen != 0 || !c.MaxPathLenZero {
+		if !canSignCertificates(c) || c.MaxPathLen != 0 || !c.MaxPathLenZero {
 			return key, "", refuse("the issuer certificate must be a CA with path length 0")
 		}
 	} else if !c.BasicConstraintsValid || c.IsCA || c.KeyUsage != x509.KeyUsageDigitalSignature {
@@ -296,7 +296,7 @@ func verifyLink(c, parent *x509.Certificate, parentKey fleet.PublicKey, fleetID 
 	return key, name.node, checkSignature(c, parentKey)
 }
 
-func mayCertify(c *x509.Certificate) bool {
+func canSignCertificates(c *x509.Certificate) bool {
 	return c.BasicConstraintsValid && c.IsCA && c.KeyUsage == x509.KeyUsageCertSign
 }
 
@@ -328,11 +328,11 @@ func checkTime(c *x509.Certificate, role string, now time.Time) error {
 	}
 	if now.Before(c.NotBefore) {
 		return fleet.Errorf(fleet.Expired, "the %s certificate is not valid until %s; the current time is %s",
-			role, clock(c.NotBefore), clock(now)).WithHint("%s", hint)
+			role, formatTime(c.NotBefore), formatTime(now)).WithHint("%s", hint)
 	}
 	if now.After(c.NotAfter) {
 		return fleet.Errorf(fleet.Expired, "the %s certificate expired at %s; the current time is %s",
-			role, clock(c.NotAfter), clock(now)).WithHint("%s", hint)
+			role, formatTime(c.NotAfter), formatTime(now)).WithHint("%s", hint)
 	}
 	return nil
 }
@@ -394,7 +394,7 @@ func refuse(format string, args ...any) *fleet.Error {
 }
 
 // formatTime formats a time for messages.
-func clock(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 func latest(a, b time.Time) time.Time {
 	if a.After(b) {

@@ -76,13 +76,13 @@ func readPrivate(path string, loose bool) ([]byte, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "%s is not a regular file", path)
 	}
 	if !loose {
-		why, err := private.Loose(f)
+		why, err := private.Exposed(f)
 		if err != nil {
 			return nil, fmt.Errorf("read private file: %w", err)
 		}
 		if why != "" {
 			return nil, fleet.Errorf(fleet.Invalid, "%s contains a secret, but %s", path, why).
-				WithHint("if nobody else has read it, run: %s", private.Repair(path))
+				WithHint("if nobody else has read it, run: %s", private.RepairCommand(path))
 		}
 	}
 	b, err := bounded.ReadInput(path, f, maxPrivateFile)
@@ -94,7 +94,7 @@ func readPrivate(path string, loose bool) ([]byte, error) {
 
 // writeNew atomically creates a file with mode 0600. It fails if the file exists.
 func writeNew(path string, data []byte) error {
-	tmp, err := private.Beside(path, data, 0o600)
+	tmp, err := private.WriteTemp(path, data, 0o600)
 	if err != nil {
 		return err
 	}

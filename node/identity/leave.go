@@ -42,7 +42,7 @@ func NewLeave(p Leave, agent PrivateKey) ([]byte, error) {
 func ParseLeave(b []byte) (*SignedLeave, error) {
 	const what = "leave request"
 	var p leave
-	payload, signature, err := decodeFirst(b, MaxLeave, what, &p, &p.Version, p.check)
+	payload, signature, err := decodeV1(b, MaxLeave, what, &p, &p.Version, p.check)
 	if err != nil {
 		return nil, err
 	}

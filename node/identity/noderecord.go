@@ -126,11 +126,11 @@ func (s *SignedRecords) Verify(b []byte, t *Trust, now time.Time) (NodeRecord, e
 	}
 	if issued := time.Unix(int64(r.Epoch), 0); issued.After(now.Add(recordAhead)) {
 		return NodeRecord{}, fleet.Errorf(fleet.Expired, "node record of %s: issued at %s, but the local time is %s",
-			r.Node, clock(issued), clock(now)).WithHint("compare the clocks of this host and of the quorum")
+			r.Node, formatTime(issued), formatTime(now)).WithHint("compare the clocks of this host and of the quorum")
 	}
 	if expiry := time.Unix(int64(r.Expiry), 0); now.After(expiry) {
 		return NodeRecord{}, fleet.Errorf(fleet.Expired, "node record of %s: valid until %s, but the local time is %s",
-			r.Node, clock(expiry), clock(now))
+			r.Node, formatTime(expiry), formatTime(now))
 	}
 	return r, nil
 }

@@ -40,7 +40,7 @@ func NewRejoin(p Rejoin, agent PrivateKey) ([]byte, error) {
 func ParseRejoin(b []byte) (*Rejoin, error) {
 	const what = "rejoin request"
 	var p rejoin
-	payload, signature, err := decodeFirst(b, MaxRejoin, what, &p, &p.Version, p.check)
+	payload, signature, err := decodeV1(b, MaxRejoin, what, &p, &p.Version, p.check)
 	if err != nil {
 		return nil, err
 	}

@@ -74,14 +74,14 @@ func CreateRootKeyFile(path, name string, root PrivateKey, certDER, passphrase [
 	if err := fleet.CheckName(name); err != nil {
 		return err
 	}
-	return createRootKeyFile(path, &rootKeyFile{Version: 1, Fleet: string(id), Name: name, Certificate: certDER, Created: clock(now)}, root, passphrase)
+	return createRootKeyFile(path, &rootKeyFile{Version: 1, Fleet: string(id), Name: name, Certificate: certDER, Created: formatTime(now)}, root, passphrase)
 }
 
 func createRootKeyFile(path string, file *rootKeyFile, root PrivateKey, passphrase []byte) error {
 	if len(passphrase) == 0 {
 		file.Key = root.seed()
 	} else {
-		sealed, err := seal(root.seed(), passphrase)
+		sealed, err := encryptSeed(root.seed(), passphrase)
 		if err != nil {
 			return fmt.Errorf("save root key %s: %w", path, err)
 		}
@@ -98,7 +98,7 @@ func createRootKeyFile(path string, file *rootKeyFile, root PrivateKey, passphra
 	if err != nil {
 		return fmt.Errorf("save root key %s: %w", path, err)
 	}
-	why, err := private.Loose(f)
+	why, err := private.Exposed(f)
 	if err = errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("save root key %s: %w", path, err)
 	}
@@ -137,7 +137,7 @@ func OpenSuccessorFile(path string, passphrase func() ([]byte, error)) (*RootKey
 		if err != nil {
 			return nil, PrivateKey{}, fmt.Errorf("passphrase of %s: %w", path, err)
 		}
-		if seed, err = unseal(raw.Sealed, phrase); err != nil {
+		if seed, err = decryptSeed(raw.Sealed, phrase); err != nil {
 			return nil, PrivateKey{}, rootKeyError(path, err)
 		}
 	}
@@ -209,7 +209,7 @@ func rootKeyError(path string, err error) error {
 	return fleet.Errorf(fleet.Corrupt, "root key file %s: %w", path, err)
 }
 
-func seal(secret, passphrase []byte) (string, error) {
+func encryptSeed(secret, passphrase []byte) (string, error) {
 	to, err := age.NewScryptRecipient(string(passphrase))
 	if err != nil {
 		return "", err
@@ -228,7 +228,7 @@ func seal(secret, passphrase []byte) (string, error) {
 	return out.String(), nil
 }
 
-func unseal(sealed string, passphrase []byte) ([]byte, error) {
+func decryptSeed(sealed string, passphrase []byte) ([]byte, error) {
 	if len(passphrase) == 0 {
 		return nil, errors.New("the passphrase is empty")
 	}

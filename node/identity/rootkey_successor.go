@@ -14,7 +14,7 @@ const successorVersion = 2
 func CreateSuccessorFile(path string, id fleet.ID, name string, passphrase []byte, now time.Time) (*RootKeyFile, PrivateKey, error) {
 	key, err := GenerateKey()
 	if err == nil {
-		err = createRootKeyFile(path, &rootKeyFile{Version: successorVersion, Fleet: string(id), Name: name, Created: clock(now)}, key, passphrase)
+		err = createRootKeyFile(path, &rootKeyFile{Version: successorVersion, Fleet: string(id), Name: name, Created: formatTime(now)}, key, passphrase)
 	}
 	if err != nil {
 		return nil, PrivateKey{}, err

@@ -38,7 +38,7 @@ func DecodeSigned(b []byte, max int, what string, v any) (payload, signature []b
 
 // decodeV1 decodes and validates a signed version 1 document without verifying its signature.
 // version points to v's version field, and check validates v.
-func decodeFirst(b []byte, max int, what string, v any, version *uint8, check func() error) (payload, signature []byte, err error) {
+func decodeV1(b []byte, max int, what string, v any, version *uint8, check func() error) (payload, signature []byte, err error) {
 	if payload, signature, err = DecodeSigned(b, max, what, v); err != nil {
 		return nil, nil, err
 	}

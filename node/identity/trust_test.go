@@ -48,7 +48,7 @@ func TestTrustRoundTrip(t *testing.T) {
 	}
 }
 
-func TestTrustQuestions(t *testing.T) {
+func TestTrustLookups(t *testing.T) {
 	w := newWorld(t, 1)
 	trust := bigTrust(w)
 	voter := trust.Voters[1]

@@ -29,7 +29,7 @@ var sourceRate = quota.Rate{PerSecond: 50, Burst: 500}
 type admission struct {
 	net.Listener
 	rate   *quota.Limiter[netip.Prefix]
-	places *quota.Places[string]
+	places *quota.Slots[string]
 
 	mu        sync.Mutex       // guards anonymous, and the holder of each connection
 	anonymous []*admissionConn // oldest first
@@ -43,7 +43,7 @@ type admissionConn struct {
 }
 
 func newAdmission(l net.Listener) *admission {
-	return &admission{Listener: l, rate: quota.New[netip.Prefix](sourceRate, maxSources), places: quota.NewPlaces[string](maxConnections, maxKeyConnections)}
+	return &admission{Listener: l, rate: quota.New[netip.Prefix](sourceRate, maxSources), places: quota.NewSlots[string](maxConnections, maxKeyConnections)}
 }
 
 func sourceOf(conn net.Conn) netip.Prefix {
@@ -109,7 +109,7 @@ func (c *admissionConn) admit(holder string) bool {
 	a := c.of
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if slices.Contains(a.anonymous, c) && a.places.Enter(holder) {
+	if slices.Contains(a.anonymous, c) && a.places.Acquire(holder) {
 		a.forget(c)
 		c.holder = holder
 	}
@@ -121,7 +121,7 @@ func (c *admissionConn) Close() error {
 	a.mu.Lock()
 	a.forget(c)
 	if c.holder != "" {
-		a.places.Leave(c.holder)
+		a.places.Release(c.holder)
 		c.holder = ""
 	}
 	a.mu.Unlock()

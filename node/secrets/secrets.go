@@ -124,7 +124,7 @@ func (r Ring) Covers(older Ring) bool {
 }
 
 // Open decrypts a parameter's value.
-func (r Ring) Open(of fleet.ID, name string, sealed []byte) ([]byte, error) {
+func (r Ring) Open(fleetID fleet.ID, name string, sealed []byte) ([]byte, error) {
 	keys := r.all()
 	with := make([]age.Identity, 0, len(keys))
 	for i := len(keys) - 1; i >= 0; i-- { // newest first, since most values use it
@@ -141,7 +141,7 @@ func (r Ring) Open(of fleet.ID, name string, sealed []byte) ([]byte, error) {
 	if err := wire.UnmarshalStrict(plain, &c); err != nil || c.Version != 1 {
 		return nil, fleet.Errorf(fleet.Corrupt, "secret %s has a format that this release does not support", name)
 	}
-	if c.Fleet != of || c.Name != name {
+	if c.Fleet != fleetID || c.Name != name {
 		return nil, fleet.Errorf(fleet.Denied, "the value stored as %s was encrypted for another parameter or another fleet", name).
 			WithHint("set it again: fleet param put %s --secret", name)
 	}
@@ -151,7 +151,7 @@ func (r Ring) Open(of fleet.ID, name string, sealed []byte) ([]byte, error) {
 // Next generates a new key, and encrypts it together with the keys in older to the voters of t
 // and the root key. The caller signs the result.
 func Next(older Ring, n uint32, t *identity.Trust, root fleet.PublicKey) (identity.SecretKey, error) {
-	made, err := age.GenerateX25519Identity()
+	newKey, err := age.GenerateX25519Identity()
 	if err != nil {
 		return identity.SecretKey{}, fmt.Errorf("generate a secret key: %w", err)
 	}
@@ -159,8 +159,8 @@ func Next(older Ring, n uint32, t *identity.Trust, root fleet.PublicKey) (identi
 	for _, k := range older.all() {
 		lines.WriteString(k.String() + "\n")
 	}
-	lines.WriteString(made.String() + "\n")
-	next := identity.SecretKey{Fleet: t.Fleet, N: n, Public: made.Recipient().String()}
+	lines.WriteString(newKey.String() + "\n")
+	next := identity.SecretKey{Fleet: t.Fleet, N: n, Public: newKey.Recipient().String()}
 	to, err := recipientOf(root)
 	if err != nil {
 		return next, err

@@ -30,7 +30,7 @@ func loadModel(t *testing.T) model {
 }
 
 // extensions are the members that SSM does not have.
-var ours = map[string]bool{
+var extensions = map[string]bool{
 	"CreateActivationRequest.PublicKey":   true,
 	"CreateActivationRequest.Replaces":    true,
 	"CreateActivationRequest.LiteralTags": true,
@@ -77,7 +77,7 @@ func TestShapesAreTheModels(t *testing.T) {
 		for i := range typ.NumField() {
 			field := typ.Field(i)
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-			if ours[typ.Name()+"."+name] {
+			if extensions[typ.Name()+"."+name] {
 				continue
 			}
 			want, ok := members[name]

@@ -73,7 +73,7 @@ func (t *Transport) serve(ctx context.Context, raw net.Conn, slot *slot) {
 	})
 	err := conn.HandshakeContext(ctx)
 	if hello.mute {
-		t.pass(running, hello, slot)
+		t.proxy(running, hello, slot)
 		return
 	}
 	if err != nil {
@@ -115,7 +115,7 @@ type handshake struct {
 // authentication to require. Refusals that are safe to reveal to an unauthenticated client use
 // the "no application protocol" alert.
 func (h *handshake) configure(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	if len(hello.SupportedProtos) == 1 && h.t.passes(Proto(hello.SupportedProtos[0]), hello.ServerName) {
+	if len(hello.SupportedProtos) == 1 && h.t.shouldProxy(Proto(hello.SupportedProtos[0]), hello.ServerName) {
 		h.hello.mute = true
 		return nil, errPassOn
 	}

@@ -57,14 +57,14 @@ func ProbeUDP(ctx context.Context, conn net.PacketConn, to net.Addr, size int, f
 	_, _ = rand.Read(ask[5:probeHead])                                                   // never returns an error
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) }) // interrupts the read below
 	defer stop()
-	const tries, patience = 3, 700 * time.Millisecond
+	const tries, timeout = 3, 700 * time.Millisecond
 	buf := make([]byte, maxDatagram)
 	for range tries {
 		sent := time.Now()
 		if _, err := conn.WriteTo(ask, to); err != nil {
 			return 0, fmt.Errorf("send a probe of %d bytes to %s: %w", size, to, err)
 		}
-		if err := conn.SetReadDeadline(sent.Add(patience)); err != nil {
+		if err := conn.SetReadDeadline(sent.Add(timeout)); err != nil {
 			return 0, fmt.Errorf("wait for the answer to a probe: %w", err)
 		}
 		for ctx.Err() == nil {

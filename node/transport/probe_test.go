@@ -86,7 +86,7 @@ func TestFreshProbeComesFromAnotherPort(t *testing.T) {
 
 // Replies are no larger than requests and are rate-limited. Replies are never answered, and
 // other packets pass through unchanged.
-func TestProbesAreNoUseToOthers(t *testing.T) {
+func TestProbesCannotAmplify(t *testing.T) {
 	var b budget
 	now := time.Unix(1000, 0)
 	for i := range probesPerSecond {

@@ -57,25 +57,25 @@ func (c *helloConn) Write(b []byte) (int, error) {
 func (c *helloConn) answer() { c.chosen, c.kept = true, nil }
 
 // shouldProxy reports whether a client wants a voter and this host, not being one, should proxy it.
-func (t *Transport) passes(p Proto, name string) bool {
+func (t *Transport) shouldProxy(p Proto, name string) bool {
 	votes := t.certificate(fleet.RoleQuorum) != nil && (t.cfg.Votes == nil || t.cfg.Votes())
 	return p == API && name == nameQuorum && t.cfg.Splice != nil && !votes
 }
 
 // proxy splices a client to a quorum member until either side closes, the connection goes idle
 // or ctx is done. If none is reachable, it closes the connection without a response.
-func (t *Transport) pass(ctx context.Context, hello *helloConn, slot *slot) {
+func (t *Transport) proxy(ctx context.Context, hello *helloConn, slot *slot) {
 	defer slot.leave()
 	defer hello.Close() //nolint:errcheck // nothing to flush
 	refused := func(err error) {
 		t.refused.Add(1)
 		t.refuse.Connection(t.cfg.Now(), hello.RemoteAddr(), API, err)
 	}
-	if !t.passing.Enter(slot.source) {
+	if !t.proxied.Acquire(slot.source) {
 		refused(errOverLimit)
 		return
 	}
-	defer t.passing.Leave(slot.source)
+	defer t.proxied.Release(slot.source)
 	if !slot.identify(API, identity.Peer{}) {
 		refused(errOverLimit)
 		return
@@ -104,8 +104,8 @@ func (t *Transport) pass(ctx context.Context, hello *helloConn, slot *slot) {
 // Limits on concurrently proxied operators, who are unauthenticated here and use two
 // connections each. The per-address limit keeps one client from locking out the rest.
 const (
-	maxPassed   = 32
-	maxPassedOf = maxPassed / 2
+	maxProxied          = 32
+	maxProxiedPerSource = maxProxied / 2
 )
 
 // SpliceIdle is the idle timeout of a splice. It exceeds the voters' idle timeout for
@@ -126,7 +126,7 @@ func Splice(ctx context.Context, a, b net.Conn, idle time.Duration) {
 	defer stop()
 	quiet := time.AfterFunc(idle, end)
 	defer quiet.Stop()
-	var ways sync.WaitGroup
+	var wg sync.WaitGroup
 	pass := func(to, from net.Conn) {
 		defer end()
 		buf := make([]byte, 32<<10)
@@ -143,7 +143,7 @@ func Splice(ctx context.Context, a, b net.Conn, idle time.Duration) {
 			}
 		}
 	}
-	ways.Go(func() { pass(a, b) })
-	ways.Go(func() { pass(b, a) })
-	ways.Wait()
+	wg.Go(func() { pass(a, b) })
+	wg.Go(func() { pass(b, a) })
+	wg.Wait()
 }

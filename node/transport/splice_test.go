@@ -28,7 +28,7 @@ func (s spied) Write(b []byte) (int, error) {
 }
 
 // TestProxy connects an operator to a voter through an ordinary host.
-func TestPassOn(t *testing.T) {
+func TestProxy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		n := memnet.New(1)
@@ -53,10 +53,10 @@ func TestPassOn(t *testing.T) {
 			}
 		}
 		dial := n.Host("10.0.0.9").DialContext
-		var said bytes.Buffer // bytes written by the operator
+		var operatorBytes bytes.Buffer // bytes written by the operator
 		c, err := DialAPI(t.Context(), func(ctx context.Context, network, addr string) (net.Conn, error) {
 			c, err := dial(ctx, network, addr)
-			return spied{c, &said}, err
+			return spied{c, &operatorBytes}, err
 		}, "10.0.0.2:7790", w.id, "", nil)
 		testcheck.NoError(t, err)
 		if c.Peer.Node != voter.node || c.Peer.Role != fleet.RoleQuorum {
@@ -68,10 +68,10 @@ func TestPassOn(t *testing.T) {
 		_ = c.Close()
 		synctest.Wait()
 		// Everything is forwarded except the final close notification, since the voter has already closed.
-		if !bytes.HasPrefix(said.Bytes(), sent.Bytes()) || sent.Len() < 1000 {
-			t.Errorf("the operator wrote %d bytes, the voter was sent %d", said.Len(), sent.Len())
+		if !bytes.HasPrefix(operatorBytes.Bytes(), sent.Bytes()) || sent.Len() < 1000 {
+			t.Errorf("the operator wrote %d bytes, the voter was sent %d", operatorBytes.Len(), sent.Len())
 		}
-		if open := ot.Stats().Open; open != 0 || ot.passing.Taken() != 0 {
+		if open := ot.Stats().Open; open != 0 || ot.proxied.Taken() != 0 {
 			t.Errorf("%d connections are open after the operator left", open)
 		}
 
@@ -111,7 +111,7 @@ func TestPassOn(t *testing.T) {
 
 // If no quorum member is reachable, the host closes the connection without writing anything or
 // leaking a slot.
-func TestPassOnNowhere(t *testing.T) {
+func TestProxyWithoutVoter(t *testing.T) {
 	for name, pass := range map[string]func(context.Context) (net.Conn, error){
 		"refused": func(context.Context) (net.Conn, error) { return nil, errors.New("nobody answers") },
 		"silent":  func(ctx context.Context) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
@@ -126,10 +126,10 @@ func TestPassOnNowhere(t *testing.T) {
 				raw, err := n.Host("10.0.0.9").DialContext(t.Context(), "tcp", "10.0.0.2:7790")
 				testcheck.NoError(t, err)
 				began := time.Now()
-				heard := &heard{Conn: raw}
-				err = tls.Client(heard, &tls.Config{ServerName: "quorum", NextProtos: []string{"fleet-api"}, InsecureSkipVerify: true}).Handshake()
-				if !errors.Is(err, io.EOF) || heard.n != 0 {
-					t.Errorf("heard %d bytes, %v; want the connection closed without a byte", heard.n, err)
+				counted := &countingConn{Conn: raw}
+				err = tls.Client(counted, &tls.Config{ServerName: "quorum", NextProtos: []string{"fleet-api"}, InsecureSkipVerify: true}).Handshake()
+				if !errors.Is(err, io.EOF) || counted.n != 0 {
+					t.Errorf("heard %d bytes, %v; want the connection closed without a byte", counted.n, err)
 				}
 				if took := time.Since(began); took > DefaultLimits().Handshake {
 					t.Errorf("took %v", took)
@@ -145,19 +145,19 @@ func TestPassOnNowhere(t *testing.T) {
 }
 
 // countingConn counts the bytes read.
-type heard struct {
+type countingConn struct {
 	net.Conn
 	n int
 }
 
-func (h *heard) Read(b []byte) (int, error) {
+func (h *countingConn) Read(b []byte) (int, error) {
 	n, err := h.Conn.Read(b)
 	h.n += n
 	return n, err
 }
 
 // TestProxyIsBounded exceeds the proxy limits and sends invalid ClientHellos.
-func TestPassOnIsBounded(t *testing.T) {
+func TestProxyIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		n := memnet.New(1)
@@ -176,9 +176,9 @@ func TestPassOnIsBounded(t *testing.T) {
 			asks          int
 			open, refused int // expected running totals
 		}{
-			{"10.0.0.9", maxPassedOf + 10, maxPassedOf, 10},
-			{"10.0.0.8", maxPassedOf, maxPassed, 10},
-			{"10.0.0.7", 1, maxPassed, 11},
+			{"10.0.0.9", maxProxiedPerSource + 10, maxProxiedPerSource, 10},
+			{"10.0.0.8", maxProxiedPerSource, maxProxied, 10},
+			{"10.0.0.7", 1, maxProxied, 11},
 		} {
 			for range stranger.asks {
 				raw, err := n.Host(stranger.addr).DialContext(t.Context(), "tcp", "10.0.0.2:7790")

@@ -92,7 +92,7 @@ type Transport struct {
 	limits *limiter
 	refuse *RefusalLog
 
-	passing *quota.Places[netip.Addr] // proxied operators, by source address
+	proxied *quota.Slots[netip.Addr] // proxied operators, by source address
 
 	done      chan struct{} // closed by Close
 	closeOnce sync.Once
@@ -144,7 +144,7 @@ func New(cfg Config) (*Transport, error) {
 		packet:    &probedPacket{PacketConn: cfg.Packet, fresh: func() (net.PacketConn, error) { return openFresh(cfg.Packet.LocalAddr()) }},
 		limits:    newLimiter(cfg.Limits),
 		refuse:    NewRefusalLog(cfg.Logger),
-		passing:   quota.NewPlaces[netip.Addr](maxPassed, maxPassedOf),
+		proxied:   quota.NewSlots[netip.Addr](maxProxied, maxProxiedPerSource),
 		done:      make(chan struct{}),
 		listeners: make(map[Proto]*listener),
 		open:      make(map[*Conn]struct{}),

@@ -800,7 +800,7 @@ func FuzzServerName(f *testing.F) {
 	})
 }
 
-func TestAgentsLeavePlacesForVoters(t *testing.T) {
+func TestSlotsAreReservedForVoters(t *testing.T) {
 	l := newLimiter(Limits{Total: 32}.withDefaults())
 	admitted := func(p Proto, role fleet.Role) (n int) {
 		for ; ; n++ {

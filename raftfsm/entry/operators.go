@@ -66,8 +66,8 @@ var operationPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.Must
 const StartSession = "StartSession"
 
 // IsSessionPermission reports whether permission is StartSession or StartSession:USER.
-func OfSession(word string) bool {
-	return word == StartSession || strings.HasPrefix(word, StartSession+":")
+func IsSessionPermission(permission string) bool {
+	return permission == StartSession || strings.HasPrefix(permission, StartSession+":")
 }
 
 // CreateOperatorV1 is the signed request to create an operator.
@@ -115,18 +115,18 @@ func checkMay(may []string, users bool) error {
 		return invalidf(validation, "May lists %d operations: expected 1 to %d", len(may), MaxMay)
 	}
 	seen := map[string]bool{}
-	for _, word := range may {
-		user, ofUser := strings.CutPrefix(word, StartSession+":")
+	for _, permission := range may {
+		user, ofUser := strings.CutPrefix(permission, StartSession+":")
 		switch {
 		case users && ofUser && user != "" && CheckRunAs(user) == nil:
-		case word == AllOperations && len(may) > 1:
+		case permission == AllOperations && len(may) > 1:
 			return invalidf(validation, "May cannot combine * with other operations: * includes all of them")
-		case word != AllOperations && !operationPattern().MatchString(word):
-			return invalidf(validation, "May: invalid operation name %.80q", word)
-		case seen[word]:
-			return invalidf(validation, "May lists %s twice", word)
+		case permission != AllOperations && !operationPattern().MatchString(permission):
+			return invalidf(validation, "May: invalid operation name %.80q", permission)
+		case seen[permission]:
+			return invalidf(validation, "May lists %s twice", permission)
 		}
-		seen[word] = true
+		seen[permission] = true
 	}
 	return nil
 }

@@ -352,7 +352,7 @@ func (c *cluster) converge() map[string]string {
 	return nil
 }
 
-func bubble(t *testing.T, name string, f func(t *testing.T)) {
+func simulate(t *testing.T, name string, f func(t *testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
 

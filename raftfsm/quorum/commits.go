@@ -18,28 +18,28 @@ import (
 
 // commitNotifyDelay is how long the leader waits for another proposal, which would carry the
 // commit index anyway, before notifying followers.
-const lull = time.Millisecond
+const commitNotifyDelay = time.Millisecond
 
 // signalCommit wakes notifyCommits.
-func (q *Quorum) stored() {
+func (q *Quorum) signalCommit() {
 	select {
-	case q.news <- struct{}{}:
+	case q.commitSignal <- struct{}{}:
 	default: // already signaled
 	}
 }
 
 // notifyCommits sends new commit indexes to followers until Raft shuts down.
-func (q *Quorum) tellCommits() {
-	told := map[fleet.NodeID]uint64{}
+func (q *Quorum) notifyCommits() {
+	notified := map[fleet.NodeID]uint64{}
 	for {
 		select {
-		case <-q.news:
+		case <-q.commitSignal:
 		case <-q.ctx.Done():
 			return
 		case <-q.dead:
 			return
 		}
-		<-time.After(lull)
+		<-time.After(commitNotifyDelay)
 		if q.proposals.Load() > 0 {
 			continue // the pending proposal will signal again
 		}
@@ -53,17 +53,17 @@ func (q *Quorum) tellCommits() {
 			return // Raft has shut down
 		}
 		for _, s := range servers {
-			if m := q.marks.of(s.ID); m.ackTerm != term || m.ack < committed || told[s.ID] >= committed {
+			if m := q.marks.of(s.ID); m.ackTerm != term || m.ack < committed || notified[s.ID] >= committed {
 				continue
 			}
-			told[s.ID] = committed
-			q.workers.Go(func() { q.tellCommit(s.ID, term, committed) })
+			notified[s.ID] = committed
+			q.workers.Go(func() { q.notifyCommit(s.ID, term, committed) })
 		}
 	}
 }
 
 // notifyCommit sends the commit index to a follower that already has the entry at that index and term.
-func (q *Quorum) tellCommit(to fleet.NodeID, term, index uint64) {
+func (q *Quorum) notifyCommit(to fleet.NodeID, term, index uint64) {
 	var resp raft.AppendEntriesResponse
 	err := q.trans.AppendEntries(raft.ServerID(to), raft.ServerAddress(to), &raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{

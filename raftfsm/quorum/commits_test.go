@@ -10,14 +10,14 @@ import (
 
 // A follower learns the commit index immediately, even if no entry follows or its disk is
 // slower than the others.
-func TestCommitsAreTold(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
+func TestFollowersAreNotifiedOfCommits(t *testing.T) {
+	simulate(t, "", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.tune = func(_ *member, rc *raft.Config) { rc.CommitTimeout = time.Minute }
 		for i, m := range c.nodes {
 			m.close(time.Minute)
 			if i == 2 {
-				m.logs = &sickDisk{LogStore: m.mem, StableStore: m.mem, delay: 20 * time.Millisecond}
+				m.logs = &delayedDisk{LogStore: m.mem, StableStore: m.mem, delay: 20 * time.Millisecond}
 			}
 		}
 		for _, m := range c.nodes {

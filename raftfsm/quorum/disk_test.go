@@ -17,30 +17,30 @@ import (
 )
 
 // delayedDisk delays each write by two fsyncs, since bbolt syncs the data and then the meta page.
-type sickDisk struct {
+type delayedDisk struct {
 	raft.LogStore
 	raft.StableStore
 	delay time.Duration // latency of one fsync
 }
 
-func (d *sickDisk) StoreLogs(l []*raft.Log) error {
+func (d *delayedDisk) StoreLogs(l []*raft.Log) error {
 	time.Sleep(2 * d.delay)
 	return d.LogStore.StoreLogs(l)
 }
 
-func (d *sickDisk) DeleteRange(min, max uint64) error {
+func (d *delayedDisk) DeleteRange(min, max uint64) error {
 	time.Sleep(2 * d.delay)
 	return d.LogStore.DeleteRange(min, max)
 }
 
-func (d *sickDisk) Set(key, value []byte) error {
+func (d *delayedDisk) Set(key, value []byte) error {
 	time.Sleep(2 * d.delay)
 	return d.StableStore.Set(key, value)
 }
 
 // An idle leader with a hung disk is replaced within 15 s, and a follower with one stops voting.
 func TestHungDisk(t *testing.T) {
-	bubble(t, "of an idle leader", func(t *testing.T) {
+	simulate(t, "of an idle leader", func(t *testing.T) {
 		c := newCluster(t, 3)
 		var hung sync.Map // maps a *member to the channel that its disk blocks on
 		for _, m := range c.nodes {
@@ -56,8 +56,8 @@ func TestHungDisk(t *testing.T) {
 		}
 		l := c.leader()
 		time.Sleep(time.Minute)
-		mended := make(chan struct{})
-		hung.Store(l, mended)
+		repaired := make(chan struct{})
+		hung.Store(l, repaired)
 		start := time.Now()
 		next := c.leader(l)
 		took := time.Since(start)
@@ -77,9 +77,9 @@ func TestHungDisk(t *testing.T) {
 			t.Error("Close succeeded despite a hung disk")
 		}
 		l.q = nil
-		close(mended)
+		close(repaired)
 	})
-	bubble(t, "of a follower", func(t *testing.T) {
+	simulate(t, "of a follower", func(t *testing.T) {
 		c := newCluster(t, 3)
 		l := c.leader()
 		victim := c.nodes[0]
@@ -106,12 +106,12 @@ func TestHungDisk(t *testing.T) {
 
 // With 700 ms fsyncs on every voter, the fleet is slow but leadership stays stable.
 func TestSlowDisks(t *testing.T) {
-	bubble(t, "700 ms", func(t *testing.T) {
+	simulate(t, "700 ms", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.leader()
 		for _, m := range c.nodes { // one at a time, since real disks do not degrade simultaneously
 			m.crash()
-			d := &sickDisk{LogStore: m.mem, StableStore: m.mem, delay: 700 * time.Millisecond}
+			d := &delayedDisk{LogStore: m.mem, StableStore: m.mem, delay: 700 * time.Millisecond}
 			m.logs, m.stable = d, d
 			m.probe = func() error { time.Sleep(d.delay); return nil }
 			m.start()
@@ -120,16 +120,16 @@ func TestSlowDisks(t *testing.T) {
 		time.Sleep(time.Minute)
 		l := c.leader()
 		before := l.q.Stats().Term
-		decided, slowest := 0, time.Duration(0)
+		committed, slowest := 0, time.Duration(0)
 		for start := time.Now(); time.Since(start) < 10*time.Minute; {
 			began := time.Now()
-			c.propose("k", decided)
+			c.propose("k", committed)
 			slowest = max(slowest, time.Since(began))
-			decided++
+			committed++
 			time.Sleep(3 * time.Second)
 		}
 		l = c.leader()
-		t.Logf("%d elections in 10 minutes; %d entries committed, the slowest in %v", l.q.Stats().Term-before, decided, slowest)
+		t.Logf("%d elections in 10 minutes; %d entries committed, the slowest in %v", l.q.Stats().Term-before, committed, slowest)
 		if elections := l.q.Stats().Term - before; elections > 3 {
 			t.Errorf("%d elections in 10 minutes, want at most 3", elections)
 		}
@@ -170,7 +170,7 @@ func TestDiskProbe(t *testing.T) {
 // A leader with a full disk immediately hands leadership to an up-to-date follower, and
 // rejoins once space is freed.
 func TestFullDiskHandsOver(t *testing.T) {
-	bubble(t, "the leader's", func(t *testing.T) {
+	simulate(t, "the leader's", func(t *testing.T) {
 		c := newCluster(t, 3)
 		for _, m := range c.nodes {
 			m.crash()

@@ -32,7 +32,7 @@ type guard struct {
 var errFailed = errors.New("the store is disabled after an earlier failure")
 
 // errCorrupt is wrapped by every error about corrupt stored data.
-var errDamaged = errors.New("the data failed its integrity check")
+var errCorrupt = errors.New("the data failed its integrity check")
 
 // arm sets the callback for the first failure, and calls it now if one has already occurred.
 // Before arm, errors are only returned, for the code that opens the stores to report.
@@ -75,7 +75,7 @@ func (g *guard) do(what string, op func() error) error {
 	if g.limit > 0 {
 		defer g.watch(what)()
 	}
-	err := believed(op())
+	err := storeResult(op())
 	if err == nil || isNotFound(err) {
 		return err
 	}
@@ -160,14 +160,14 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 		}
 		n := len(got.Extensions) - crc32.Size
 		if n < 0 {
-			return fmt.Errorf("missing checksum: %w", errDamaged)
+			return fmt.Errorf("missing checksum: %w", errCorrupt)
 		}
 		sum := binary.BigEndian.Uint32(got.Extensions[n:])
 		if got.Extensions = got.Extensions[:n:n]; n == 0 {
 			got.Extensions = nil
 		}
 		if got.Index != index || sum != logSum(&got) {
-			return errDamaged
+			return errCorrupt
 		}
 		*l = got
 		return nil
@@ -259,7 +259,7 @@ func (s *stableStore) Get(key []byte) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	case len(vote) < 8:
-		return nil, fmt.Errorf("read %s: %d bytes: %w", keyVote, len(vote), errDamaged)
+		return nil, fmt.Errorf("read %s: %d bytes: %w", keyVote, len(vote), errCorrupt)
 	case isTerm:
 		return vote[:8:8], nil
 	}
@@ -274,7 +274,7 @@ func (s *stableStore) get(key []byte) (value []byte, err error) {
 		}
 		n := len(got) - crc32.Size
 		if n < 0 || binary.BigEndian.Uint32(got[n:]) != stableSum(key, got[:n]) {
-			return errDamaged
+			return errCorrupt
 		}
 		value = got[:n:n]
 		return nil
@@ -292,7 +292,7 @@ func (s *stableStore) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(b) != 8 {
-		return 0, fmt.Errorf("read %s: got %d bytes, expected 8: %w", key, len(b), errDamaged)
+		return 0, fmt.Errorf("read %s: got %d bytes, expected 8: %w", key, len(b), errCorrupt)
 	}
 	return binary.BigEndian.Uint64(b), nil
 }

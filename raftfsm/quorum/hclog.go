@@ -15,37 +15,37 @@ import (
 // bridge returns an hclog.Logger for Raft that forwards to log, preserving levels.
 func bridge(log *slog.Logger) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Debug, Output: io.Discard})
-	l.RegisterSink(&sink{log: log, said: map[string]time.Time{}})
+	l.RegisterSink(&sink{log: log, lastLogged: map[string]time.Time{}})
 	return l
 }
 
 const (
 	// repeatInterval is how long repeats of a warning are suppressed. Raft warns about an offline
 	// voter twice a second.
-	sayAgain = time.Minute
+	repeatInterval = time.Minute
 
-	maxSaid = 256
+	maxWarningKinds = 256
 )
 
 type sink struct {
 	log *slog.Logger
 
-	mu   sync.Mutex           // guards lastLogged
-	said map[string]time.Time // when each warning was last logged, by message and peer
+	mu         sync.Mutex           // guards lastLogged
+	lastLogged map[string]time.Time // when each warning was last logged, by message and peer
 }
 
 // repeats reports whether a warning was logged within repeatInterval.
-func (s *sink) repeats(complaint string) bool {
+func (s *sink) repeats(warning string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	if at, ok := s.said[complaint]; ok && now.Sub(at) < sayAgain {
+	if at, ok := s.lastLogged[warning]; ok && now.Sub(at) < repeatInterval {
 		return true
 	}
-	if len(s.said) >= maxSaid {
-		clear(s.said)
+	if len(s.lastLogged) >= maxWarningKinds {
+		clear(s.lastLogged)
 	}
-	s.said[complaint] = now
+	s.lastLogged[warning] = now
 	return false
 }
 
@@ -60,13 +60,13 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	if !s.log.Enabled(context.Background(), at) {
 		return
 	}
-	out, complaint := make([]any, len(args)), msg
+	out, warning := make([]any, len(args)), msg
 	for i, a := range args {
 		switch v := a.(type) {
 		case hclog.Format:
 			a = fmt.Sprintf(v[0].(string), v[1:]...)
 		case error: // printed by the handler
-			if strings.Contains(v.Error(), errWaits.Error()) {
+			if strings.Contains(v.Error(), errNotAdmitted.Error()) {
 				at = slog.LevelDebug // normal at startup; a separate warning is logged if it persists
 			}
 		case fmt.Stringer:
@@ -77,10 +77,10 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 		}
 		out[i] = a
 		if i%2 == 1 && (args[i-1] == "peer" || args[i-1] == "target") {
-			complaint += fmt.Sprint(" ", a)
+			warning += fmt.Sprint(" ", a)
 		}
 	}
-	if at >= slog.LevelWarn && s.repeats(complaint) {
+	if at >= slog.LevelWarn && s.repeats(warning) {
 		at = slog.LevelDebug
 	}
 	s.log.Log(context.Background(), at, msg, out...) //nolint:sloglint // the message is Raft's

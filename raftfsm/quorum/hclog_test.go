@@ -11,7 +11,7 @@ import (
 )
 
 // An offline voter must not flood the other voters' logs.
-func TestComplaintsAreNotRepeated(t *testing.T) {
+func TestWarningsAreNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var logged bytes.Buffer
 		l := bridge(slog.New(slog.NewTextHandler(&logged, nil)))
@@ -20,7 +20,7 @@ func TestComplaintsAreNotRepeated(t *testing.T) {
 			l.Error("failed to heartbeat to", "peer", "mi-2", "error", errors.New("refused"))
 			time.Sleep(500 * time.Millisecond)
 		}
-		l.Error("failed to heartbeat to", "peer", "mi-3", "error", errWaits) // normal at startup
+		l.Error("failed to heartbeat to", "peer", "mi-3", "error", errNotAdmitted) // normal at startup
 		if strings.Contains(logged.String(), "mi-3") {
 			t.Errorf("a peer that has just started is complained of: %s", logged.String())
 		}

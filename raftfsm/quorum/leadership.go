@@ -67,7 +67,7 @@ func (q *Quorum) followLeadership() {
 		case leads := <-q.raft.LeaderCh():
 			q.setReady(0)
 			if leads {
-				q.gain()
+				q.establishLeadership()
 			}
 		case <-q.ctx.Done():
 			q.setReady(0)
@@ -81,7 +81,7 @@ func (q *Quorum) followLeadership() {
 
 // establishLeadership commits a barrier and then marks this host ready. Only after the barrier
 // does the state machine hold everything that earlier leaders acknowledged.
-func (q *Quorum) gain() {
+func (q *Quorum) establishLeadership() {
 	select {
 	case <-q.admission.open: // a sole voter can be elected before it has passed the rollback check
 	case <-q.ctx.Done():
@@ -95,7 +95,7 @@ func (q *Quorum) gain() {
 		if err == nil {
 			if q.IsLeader() && q.raft.CurrentTerm() == term {
 				q.setReady(term)
-				q.stored() // followers may not know what earlier leaders committed
+				q.signalCommit() // followers may not know what earlier leaders committed
 				q.log.Info("leadership acquired", "term", term, "index", q.cfg.FSM.Applied())
 			}
 			return
@@ -138,12 +138,12 @@ func (q *Quorum) wait(call func() raft.Future) error {
 }
 
 // stepDownTimeout is how long a failed leader waits for its TimeoutNow request to be delivered.
-const giveUpTime = 500 * time.Millisecond
+const stepDownTimeout = 500 * time.Millisecond
 
 // stepDown asks the most up-to-date voter to start an election immediately, instead of after
 // the heartbeat timeout. Raft's own leadership transfer would need the failed log store. This
 // host can no longer commit: its store rejects writes, and q.dead is closed.
-func (q *Quorum) giveUp() {
+func (q *Quorum) stepDown() {
 	if !q.IsLeader() {
 		return
 	}
@@ -161,15 +161,15 @@ func (q *Quorum) giveUp() {
 	if next == "" {
 		return
 	}
-	said := make(chan struct{})
+	sent := make(chan struct{})
 	go func() { // exits on a response, or when the caller closes the transport
-		defer close(said)
+		defer close(sent)
 		req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(q.cfg.Self), Addr: []byte(q.cfg.Self)}}
 		_ = q.trans.TimeoutNow(raft.ServerID(next), raft.ServerAddress(next), req, &raft.TimeoutNowResponse{}) // on failure, the heartbeat timeout triggers the election
 	}()
 	select {
-	case <-said:
-	case <-time.After(giveUpTime):
+	case <-sent:
+	case <-time.After(stepDownTimeout):
 	}
 }
 

@@ -37,7 +37,7 @@ type provingTransport struct {
 func (t provingTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	sent := time.Now()
-	if err := again(func() error { return t.NetworkTransport.AppendEntries(id, target, req, resp) }); err != nil {
+	if err := retryStaleConn(func() error { return t.NetworkTransport.AppendEntries(id, target, req, resp) }); err != nil {
 		return err
 	}
 	if elapsed(sent, time.Now()) <= t.doubt.limit || resp.Term > req.Term { // always pass on a newer term, however late
@@ -71,24 +71,24 @@ func (t provingTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAd
 
 // RequestVote asks a peer for its vote.
 func (t provingTransport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return again(func() error { return t.NetworkTransport.RequestVote(id, target, req, resp) })
+	return retryStaleConn(func() error { return t.NetworkTransport.RequestVote(id, target, req, resp) })
 }
 
 // RequestPreVote asks a peer whether it would vote for this host.
 func (t provingTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return again(func() error { return t.NetworkTransport.RequestPreVote(id, target, req, resp) })
+	return retryStaleConn(func() error { return t.NetworkTransport.RequestPreVote(id, target, req, resp) })
 }
 
 // TimeoutNow asks a peer to start an election immediately.
 func (t provingTransport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return again(func() error { return t.NetworkTransport.TimeoutNow(id, target, req, resp) })
+	return retryStaleConn(func() error { return t.NetworkTransport.TimeoutNow(id, target, req, resp) })
 }
 
 // keptConns is the number of idle connections that Raft pools per peer.
 const keptConns = 3
 
 // retryStaleConn retries call while it fails on pooled connections that the peer has closed.
-func again(call func() error) (err error) {
+func retryStaleConn(call func() error) (err error) {
 	for range keptConns + 1 {
 		if err = call(); !fleet.HungUp(err) {
 			return err

@@ -18,7 +18,7 @@ import (
 )
 
 // An RPC is retried on a new connection only if the peer had closed the pooled one.
-func TestAgain(t *testing.T) {
+func TestRetryStaleConn(t *testing.T) {
 	reset := &net.OpError{Op: "write", Err: os.NewSyscallError("write", syscall.ECONNRESET)}
 	for name, c := range map[string]struct {
 		answers []error
@@ -30,7 +30,7 @@ func TestAgain(t *testing.T) {
 		"it says no":              {[]error{errors.New("no"), nil}, 1},
 	} {
 		calls := 0
-		err := again(func() error { calls++; return c.answers[calls-1] })
+		err := retryStaleConn(func() error { calls++; return c.answers[calls-1] })
 		if calls != c.calls || !errors.Is(err, c.answers[calls-1]) {
 			t.Errorf("%s: %d calls, %v; want %d", name, calls, err, c.calls)
 		}
@@ -47,7 +47,7 @@ func (resetConn) Read([]byte) (int, error) {
 }
 
 // A connection reset must still trigger a retry after it has passed through Raft's transport.
-func TestAgainAfterAReset(t *testing.T) {
+func TestRetryAfterConnectionReset(t *testing.T) {
 	ours, theirs := net.Pipe()
 	defer ours.Close()
 	defer theirs.Close()

@@ -161,7 +161,7 @@ type Quorum struct {
 	admission admission
 	marks     marks
 
-	news          chan struct{} // wakes notifyCommits
+	commitSignal  chan struct{} // wakes notifyCommits
 	proposals     atomic.Int64
 	proposalBytes atomic.Int64
 
@@ -212,7 +212,7 @@ func raftConfig(cfg Config) *raft.Config {
 }
 
 func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
-	q := &Quorum{cfg: cfg, log: cfg.Logger, stores: s, dead: make(chan struct{}), changed: make(chan struct{}), news: make(chan struct{}, 1)}
+	q := &Quorum{cfg: cfg, log: cfg.Logger, stores: s, dead: make(chan struct{}), changed: make(chan struct{}), commitSignal: make(chan struct{}, 1)}
 	q.ctx, q.cancel = context.WithCancel(context.Background())
 	q.admission.open = make(chan struct{})
 	q.doubt = doubt{limit: cfg.Timing.Lease, hold: 2 * cfg.Timing.RPC}
@@ -225,7 +225,7 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 	})
 	defer func() {
 		if p := recover(); p != nil { // Raft panics if its log has a gap
-			err = damaged(cfg.Dir, "raft failed to start: %v", p)
+			err = corruptStore(cfg.Dir, "raft failed to start: %v", p)
 		}
 		if err != nil {
 			q.cancel()
@@ -235,7 +235,7 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 	}()
 	guard := &guard{limit: cfg.Timing.Disk}
 	logs, stable, snaps := s.guarded(guard)
-	came, err := standing(logs, stable, snaps)
+	progress, err := readStanding(logs, stable, snaps)
 	if err != nil {
 		return nil, fmt.Errorf("read the store's term and last log index: %w", err)
 	}
@@ -265,12 +265,12 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 	if cfg.Ask == nil {
 		close(q.admission.open)
 	} else {
-		q.workers.Go(func() { q.seekAdmission(came) })
+		q.workers.Go(func() { q.seekAdmission(progress) })
 	}
 	q.doubt.tick(time.Now())
 	q.workers.Go(q.followLeadership)
 	q.workers.Go(q.watchPauses)
-	q.workers.Go(q.tellCommits)
+	q.workers.Go(q.notifyCommits)
 	probe := cfg.Probe
 	if probe == nil && onDisk {
 		probe = diskProbe(cfg.Dir, &staged.applied)
@@ -283,8 +283,8 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 
 // storeError wraps a failure of the store in dir, adding a hint if the user can act on it.
 func storeError(dir string, err error) error {
-	if errors.Is(err, errDamaged) {
-		return damaged(dir, "%w", err)
+	if errors.Is(err, errCorrupt) {
+		return corruptStore(dir, "%w", err)
 	}
 	if errors.Is(err, syscall.ENOSPC) {
 		return fleet.Errorf(fleet.Unavailable, "quorum store: %w", err).
@@ -300,7 +300,7 @@ func (q *Quorum) die(err error) { q.end(storeError(q.cfg.Dir, err)) }
 func (q *Quorum) end(err error) {
 	q.ending.Do(func() {
 		close(q.dead)
-		q.giveUp()
+		q.stepDown()
 		q.shutdown()        // stop voting
 		_ = q.trans.Close() // stop heartbeats, so that the others elect a leader; never fails
 		q.cfg.Fatal(err)
@@ -409,7 +409,7 @@ func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) 
 		defer q.calls.leave()
 		answer, err := q.apply(b)
 		q.unreserve(len(b))
-		q.stored()
+		q.signalCommit()
 		done <- outcome{answer, err}
 	}()
 	select {

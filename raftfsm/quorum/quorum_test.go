@@ -19,7 +19,7 @@ import (
 )
 
 func TestElectAndReplicate(t *testing.T) {
-	bubble(t, "three voters", func(t *testing.T) {
+	simulate(t, "three voters", func(t *testing.T) {
 		c := newCluster(t, 3)
 		start := time.Now()
 		l := c.leader()
@@ -57,7 +57,7 @@ func TestElectAndReplicate(t *testing.T) {
 			}
 		}
 	})
-	bubble(t, "one voter", func(t *testing.T) {
+	simulate(t, "one voter", func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.propose("k", 1)
 		index, err := c.nodes[0].q.ReadIndex(t.Context())
@@ -68,8 +68,8 @@ func TestElectAndReplicate(t *testing.T) {
 }
 
 // Propose rejects undecodable entries, which would stop every voter.
-func TestWhatIsProposed(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
+func TestProposeValidatesEntries(t *testing.T) {
+	simulate(t, "", func(t *testing.T) {
 		c := newCluster(t, 1)
 		l := c.leader()
 		for _, test := range []struct {
@@ -94,8 +94,8 @@ func TestWhatIsProposed(t *testing.T) {
 	})
 }
 
-func TestLosses(t *testing.T) {
-	bubble(t, "the leader crashes and comes back", func(t *testing.T) {
+func TestHostFailures(t *testing.T) {
+	simulate(t, "the leader crashes and comes back", func(t *testing.T) {
 		c := newCluster(t, 3)
 		for round := range 5 {
 			l := c.leader()
@@ -110,7 +110,7 @@ func TestLosses(t *testing.T) {
 			}
 		}
 	})
-	bubble(t, "all crash", func(t *testing.T) {
+	simulate(t, "all crash", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", 1)
 		for _, m := range c.nodes {
@@ -124,7 +124,7 @@ func TestLosses(t *testing.T) {
 			t.Errorf("k is %q after all restarted, want 1", got)
 		}
 	})
-	bubble(t, "a leader alone decides and reads nothing", func(t *testing.T) {
+	simulate(t, "a leader alone decides and reads nothing", func(t *testing.T) {
 		c := newCluster(t, 3)
 		old := c.leader()
 		c.propose("k", 1)
@@ -150,7 +150,7 @@ func TestLosses(t *testing.T) {
 			t.Errorf("k is %q, want 2", got)
 		}
 	})
-	bubble(t, "the leader stops in order", func(t *testing.T) {
+	simulate(t, "the leader stops in order", func(t *testing.T) {
 		c := newCluster(t, 3)
 		l := c.leader()
 		c.propose("k", 1)
@@ -168,7 +168,7 @@ func TestLosses(t *testing.T) {
 // started, and no acknowledged write may be lost.
 func TestLinearizable(t *testing.T) {
 	for _, voters := range []int{3, 5} {
-		bubble(t, fmt.Sprintf("%d voters", voters), func(t *testing.T) {
+		simulate(t, fmt.Sprintf("%d voters", voters), func(t *testing.T) {
 			c := newCluster(t, voters)
 			// One host is slow to step down, and acts as leader for seconds after a new one is elected.
 			slow := c.nodes[0]
@@ -285,7 +285,7 @@ func TestLinearizable(t *testing.T) {
 
 // A leader that can reach only non-voters must not serve reads.
 func TestReadIndexCountsVotersOnly(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
+	simulate(t, "", func(t *testing.T) {
 		c := newCluster(t, 3)
 		slow := c.nodes[0]
 		slow.close(time.Minute)
@@ -320,7 +320,7 @@ func TestReadIndexCountsVotersOnly(t *testing.T) {
 }
 
 func TestReadBatches(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
+	simulate(t, "", func(t *testing.T) {
 		var rounds atomic.Uint64
 		goOn := make(chan struct{})
 		r := &readBatches{verify: func() (uint64, error) {
@@ -389,7 +389,7 @@ func TestDoubt(t *testing.T) {
 		t.Error("a shorter doubt period overrode a longer one")
 	}
 
-	bubble(t, "in doubt reads go through the log", func(t *testing.T) {
+	simulate(t, "in doubt reads go through the log", func(t *testing.T) {
 		c := newCluster(t, 3)
 		l := c.leader()
 		last := l.q.raft.LastIndex()
@@ -404,7 +404,7 @@ func TestDoubt(t *testing.T) {
 }
 
 func TestLead(t *testing.T) {
-	bubble(t, "one run at a time, where leadership is", func(t *testing.T) {
+	simulate(t, "one run at a time, where leadership is", func(t *testing.T) {
 		c := newCluster(t, 3)
 		ctx, cancel := context.WithCancel(t.Context())
 		var group sync.WaitGroup
@@ -447,7 +447,7 @@ func TestLead(t *testing.T) {
 			t.Errorf("%d still run", running.Load())
 		}
 	})
-	bubble(t, "work that fails is begun again", func(t *testing.T) {
+	simulate(t, "work that fails is begun again", func(t *testing.T) {
 		c := newCluster(t, 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		var runs atomic.Int32
@@ -466,7 +466,7 @@ func TestLead(t *testing.T) {
 }
 
 func TestMembers(t *testing.T) {
-	bubble(t, "from one voter to three", func(t *testing.T) {
+	simulate(t, "from one voter to three", func(t *testing.T) {
 		c := newCluster(t, 1)
 		l := c.leader()
 		for i := range 100 {
@@ -513,7 +513,7 @@ func TestMembers(t *testing.T) {
 		l.crash()
 		c.propose("k", "without the first")
 	})
-	bubble(t, "a host that does not follow is not caught up", func(t *testing.T) {
+	simulate(t, "a host that does not follow is not caught up", func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.propose("k", 1)
 		m := c.add()
@@ -524,7 +524,7 @@ func TestMembers(t *testing.T) {
 			t.Errorf("CaughtUp: %v, want unavailable", err)
 		}
 	})
-	bubble(t, "transfer", func(t *testing.T) {
+	simulate(t, "transfer", func(t *testing.T) {
 		c := newCluster(t, 3)
 		l := c.leader()
 		for _, m := range c.nodes {
@@ -548,7 +548,7 @@ func TestMembers(t *testing.T) {
 }
 
 func TestSnapshots(t *testing.T) {
-	bubble(t, "a new host gets one, an old one starts from it", func(t *testing.T) {
+	simulate(t, "a new host gets one, an old one starts from it", func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].close(time.Minute)
 		c.tune = func(_ *member, rc *raft.Config) {
@@ -651,7 +651,7 @@ func TestStoreFails(t *testing.T) {
 			t.Error("the host with the failed store still answers reads")
 		}
 	}
-	bubble(t, "a write fails", func(t *testing.T) {
+	simulate(t, "a write fails", func(t *testing.T) {
 		c, l, faults := setup(t)
 		faults.set(func() error { return errors.New("input/output error") }, nil)
 		if _, err := l.q.Propose(t.Context(), set("k", 1)); fleet.KindOf(err) != fleet.Unknown {
@@ -660,7 +660,7 @@ func TestStoreFails(t *testing.T) {
 		faults.set(nil, nil) // the store must stay failed even if the disk recovers
 		check(t, c, l, 10*time.Second)
 	})
-	bubble(t, "the disk hangs", func(t *testing.T) {
+	simulate(t, "the disk hangs", func(t *testing.T) {
 		c, l, faults := setup(t)
 		goOn := make(chan struct{})
 		faults.set(func() error { <-goOn; return nil }, nil)
@@ -680,7 +680,7 @@ func TestStoreFails(t *testing.T) {
 		l.q = nil
 		close(goOn)
 	})
-	bubble(t, "an entry of a follower is damaged", func(t *testing.T) {
+	simulate(t, "an entry of a follower is damaged", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", 1)
 		c.converge()
@@ -716,7 +716,7 @@ func TestStoreFails(t *testing.T) {
 }
 
 func TestThrottled(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
+	simulate(t, "", func(t *testing.T) {
 		c := newCluster(t, 3)
 		l := c.leader()
 		c.net.Isolate(l.host)
@@ -748,7 +748,7 @@ func TestThrottled(t *testing.T) {
 
 // Close is idempotent, and no call blocks after it.
 func TestClosed(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
+	simulate(t, "", func(t *testing.T) {
 		c := newCluster(t, 1)
 		l := c.leader()
 		q := l.q
@@ -775,7 +775,7 @@ func TestClosed(t *testing.T) {
 
 // Outside is true only once a removal is committed, not when the leader has merely appended it.
 func TestOutside(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
+	simulate(t, "", func(t *testing.T) {
 		c := newCluster(t, 3)
 		l := c.leader()
 		var other *member

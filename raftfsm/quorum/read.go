@@ -41,7 +41,7 @@ func (q *Quorum) verify() (uint64, error) {
 	if term == 0 {
 		return 0, q.notLeader()
 	}
-	strict := q.doubt.exists(time.Now()) || q.followed()
+	strict := q.doubt.exists(time.Now()) || q.hasNonvoters()
 	if !strict {
 		if err := q.confirm(); err != nil {
 			return 0, q.notLeader()
@@ -62,7 +62,7 @@ func (q *Quorum) verify() (uint64, error) {
 // hasNonvoters reports whether the configuration has non-voters, in which case reads go
 // through the log. VerifyLeader counts their responses too, so a leader that reaches only
 // non-voters would keep serving reads.
-func (q *Quorum) followed() bool {
+func (q *Quorum) hasNonvoters() bool {
 	return slices.ContainsFunc(q.raft.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.Suffrage != raft.Voter })
 }
 

@@ -45,7 +45,7 @@ func (f *forwardOnly) Restore(in io.ReadCloser) error {
 }
 
 func TestReceivedSnapshot(t *testing.T) {
-	bubble(t, "is stored only if Restore accepts it", func(t *testing.T) {
+	simulate(t, "is stored only if Restore accepts it", func(t *testing.T) {
 		network := memnet.New(1)
 		defer network.Close()
 		voter, leader := network.Host("10.0.0.1"), network.Host("10.0.0.2")

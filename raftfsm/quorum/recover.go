@@ -49,14 +49,14 @@ func OpenRecovery(dir string, self fleet.NodeID) (*Recovery, error) {
 func (r *Recovery) findLast() error {
 	metas, err := r.snaps.List()
 	if err != nil {
-		return damaged(r.dir, "%w", err)
+		return corruptStore(r.dir, "%w", err)
 	}
 	if len(metas) > 0 {
 		r.Index, r.Term = metas[0].Index, metas[0].Term
 	}
 	last, err := r.logs.LastIndex()
 	if err != nil {
-		return damaged(r.dir, "%w", err)
+		return corruptStore(r.dir, "%w", err)
 	}
 	if last <= r.Index {
 		if r.Index == 0 {
@@ -67,7 +67,7 @@ func (r *Recovery) findLast() error {
 	}
 	var l raft.Log
 	if err := r.logs.GetLog(last, &l); err != nil {
-		return damaged(r.dir, "%w", err)
+		return corruptStore(r.dir, "%w", err)
 	}
 	r.Index, r.Term, r.Written = l.Index, l.Term, l.AppendedAt
 	return nil
@@ -78,7 +78,7 @@ func (r *Recovery) findLast() error {
 func (r *Recovery) Load(fsm raft.FSM) error {
 	metas, err := r.snaps.List()
 	if err != nil {
-		return damaged(r.dir, "%w", err)
+		return corruptStore(r.dir, "%w", err)
 	}
 	covered := uint64(0)
 	for _, meta := range metas {
@@ -92,16 +92,16 @@ func (r *Recovery) Load(fsm raft.FSM) error {
 		}
 	}
 	if len(metas) > 0 && covered == 0 {
-		return damaged(r.dir, "no readable snapshot")
+		return corruptStore(r.dir, "no readable snapshot")
 	}
 	last, err := r.logs.LastIndex()
 	if err != nil {
-		return damaged(r.dir, "%w", err)
+		return corruptStore(r.dir, "%w", err)
 	}
 	for i := covered + 1; i <= last; i++ {
 		var l raft.Log
 		if err := r.logs.GetLog(i, &l); err != nil {
-			return damaged(r.dir, "log entry %d: %w", i, err)
+			return corruptStore(r.dir, "log entry %d: %w", i, err)
 		}
 		if l.Type == raft.LogCommand {
 			fsm.Apply(&l)
@@ -118,7 +118,7 @@ func (r *Recovery) Run(fsm raft.FSM, body entry.Body, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	logs := oneMore{r.logs, raft.Log{Index: r.Index + 1, Term: max(r.Term, 1), Type: raft.LogCommand, Data: data, AppendedAt: now}}
+	logs := extendedLog{r.logs, raft.Log{Index: r.Index + 1, Term: max(r.Term, 1), Type: raft.LogCommand, Data: data, AppendedAt: now}}
 	config := raftConfig(Config{Self: r.self, Timing: DefaultTiming})
 	config.Logger = bridge(slog.New(slog.DiscardHandler))
 	_, transport := raft.NewInmemTransport(raft.ServerAddress(r.self)) // only encodes this host's address
@@ -131,14 +131,14 @@ func (r *Recovery) Run(fsm raft.FSM, body entry.Body, now time.Time) error {
 }
 
 // extendedLog is a log store with one extra final entry that exists only in memory.
-type oneMore struct {
+type extendedLog struct {
 	raft.LogStore
 	last raft.Log
 }
 
-func (s oneMore) LastIndex() (uint64, error) { return s.last.Index, nil }
+func (s extendedLog) LastIndex() (uint64, error) { return s.last.Index, nil }
 
-func (s oneMore) GetLog(index uint64, l *raft.Log) error {
+func (s extendedLog) GetLog(index uint64, l *raft.Log) error {
 	if index == s.last.Index {
 		*l = s.last
 		return nil

@@ -123,7 +123,7 @@ func (m *marks) keep(ids []fleet.NodeID) {
 }
 
 // readStanding reads the stores' progress. Call it before Raft starts using them.
-func standing(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) (s Standing, err error) {
+func readStanding(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) (s Standing, err error) {
 	if s.Term, err = stable.GetUint64([]byte("CurrentTerm")); err != nil && !isNotFound(err) {
 		return s, err
 	}
@@ -205,7 +205,7 @@ func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (missing string, err error) 
 
 // RolledBack returns the voters whose responses to this leader showed that they lost
 // acknowledged entries. They do not count toward the quorum.
-func (q *Quorum) Older() []fleet.NodeID {
+func (q *Quorum) RolledBack() []fleet.NodeID {
 	q.marks.mu.Lock()
 	defer q.marks.mu.Unlock()
 	var ids []fleet.NodeID
@@ -262,7 +262,7 @@ func (q *Quorum) voters() (voters, others []fleet.NodeID, err error) {
 }
 
 // errNotAdmitted fails all incoming and outgoing Raft RPCs until this host passes the rollback check.
-var errWaits = errors.New("this host is waiting for the other voters to confirm that its data was not rolled back")
+var errNotAdmitted = errors.New("this host is waiting for the other voters to confirm that its data was not rolled back")
 
 // admission tracks whether this host has passed the rollback check and may participate in Raft.
 type admission struct {
@@ -284,7 +284,7 @@ func (a *admission) opened() bool {
 
 // PendingAdmission returns why this host has not passed the rollback check yet, and when the
 // check started. It returns "" once the check has passed.
-func (q *Quorum) Waits() (string, time.Time) {
+func (q *Quorum) PendingAdmission() (string, time.Time) {
 	if q.admission.opened() {
 		return "", time.Time{}
 	}
@@ -351,11 +351,11 @@ func (q *Quorum) seekAdmission(s Standing) {
 func (q *Quorum) askOthers(others []fleet.NodeID, s Standing) (answered int, behind string, failure error) {
 	ctx, cancel := context.WithTimeout(q.ctx, askTime)
 	defer cancel()
-	said := make([]string, len(others))
+	missing := make([]string, len(others))
 	errs := make([]error, len(others))
 	var wg sync.WaitGroup
 	for i, id := range others {
-		wg.Go(func() { said[i], errs[i] = q.cfg.Ask(ctx, id, s) })
+		wg.Go(func() { missing[i], errs[i] = q.cfg.Ask(ctx, id, s) })
 	}
 	wg.Wait()
 	for i, id := range others {
@@ -363,8 +363,8 @@ func (q *Quorum) askOthers(others []fleet.NodeID, s Standing) (answered int, beh
 		case errs[i] != nil:
 			failure = fmt.Errorf("%s: %w", id, errs[i])
 			continue
-		case said[i] != "" && behind == "":
-			behind = fmt.Sprintf("according to %s, %s", id, said[i])
+		case missing[i] != "" && behind == "":
+			behind = fmt.Sprintf("according to %s, %s", id, missing[i])
 		}
 		answered++
 	}
@@ -377,7 +377,7 @@ const fencedFile = "older-copy"
 // fence stops this Raft node and permanently marks its store, so that Open rejects it even if
 // no peer is reachable.
 func (q *Quorum) fence(behind string) {
-	err := damaged(q.cfg.Dir, "this voter's data was rolled back to an older copy: %s", behind)
+	err := corruptStore(q.cfg.Dir, "this voter's data was rolled back to an older copy: %s", behind)
 	if !q.cfg.Memory && q.cfg.Dir != "" {
 		path := filepath.Join(q.cfg.Dir, fencedFile)
 		if werr := errors.Join(writeSynced(path, []byte(behind+"\n")), private.SyncDir(q.cfg.Dir)); werr != nil && !errors.Is(werr, os.ErrExist) {
@@ -404,7 +404,7 @@ func (t gatedTransport) forward() {
 		select {
 		case r := <-t.provingTransport.Consumer():
 			if !t.q.admission.opened() {
-				r.Respond(nil, errWaits)
+				r.Respond(nil, errNotAdmitted)
 				continue
 			}
 			t.note(r.Command)
@@ -427,7 +427,7 @@ func (t gatedTransport) forward() {
 func (t gatedTransport) SetHeartbeatHandler(answer func(raft.RPC)) {
 	t.provingTransport.SetHeartbeatHandler(func(r raft.RPC) {
 		if !t.q.admission.opened() {
-			r.Respond(nil, errWaits)
+			r.Respond(nil, errNotAdmitted)
 			return
 		}
 		answer(r)
@@ -451,7 +451,7 @@ func (t gatedTransport) note(request any) {
 // RequestVote asks for a vote.
 func (t gatedTransport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	if !t.q.admission.opened() {
-		return errWaits
+		return errNotAdmitted
 	}
 	if err := t.provingTransport.RequestVote(id, target, req, resp); err != nil {
 		return err
@@ -468,20 +468,20 @@ func (t gatedTransport) RequestVote(id raft.ServerID, target raft.ServerAddress,
 // RequestPreVote asks whether a vote would be given.
 func (t gatedTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	if !t.q.admission.opened() {
-		return errWaits
+		return errNotAdmitted
 	}
 	return t.provingTransport.RequestPreVote(id, target, req, resp)
 }
 
 // errRolledBack replaces the response of a voter that lost acknowledged entries, so that Raft
 // does not count it.
-var errOlder = errors.New("the store of this voter is older than what it acknowledged")
+var errRolledBack = errors.New("the store of this voter is older than what it acknowledged")
 
 // AppendEntries sends entries and heartbeats.
 func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if !t.q.admission.opened() { // a sole voter elects itself, and its RPCs would make the progress that it reports look stale
-		return errWaits
+		return errNotAdmitted
 	}
 	if err := t.provingTransport.AppendEntries(id, target, req, resp); err != nil {
 		return err
@@ -502,7 +502,7 @@ func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 		}
 	})
 	if resp.Success && len(req.Entries) > 0 {
-		t.q.stored()
+		t.q.signalCommit()
 	}
 	if lost {
 		if voters, _, err := t.q.voters(); err == nil && !slices.Contains(voters, fleet.NodeID(id)) {
@@ -510,7 +510,7 @@ func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 			return nil
 		}
 		t.q.log.Warn("a voter has lost log entries that it had acknowledged", "peer", string(id))
-		return errOlder
+		return errRolledBack
 	}
 	return nil
 }
@@ -519,7 +519,7 @@ func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 func (t gatedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	if !t.q.admission.opened() {
-		return errWaits
+		return errNotAdmitted
 	}
 	if err := t.provingTransport.InstallSnapshot(id, target, req, resp, data); err != nil {
 		return err

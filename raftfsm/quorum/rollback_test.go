@@ -85,11 +85,11 @@ func (m *member) fenced(within time.Duration) error {
 
 // A voter that restarts with an older copy of its store is fenced, and no acknowledged entry is lost.
 func TestRollback(t *testing.T) {
-	check := func(t *testing.T, victim *member, says string) {
+	check := func(t *testing.T, victim *member, wantErr string) {
 		t.Helper()
 		err := victim.fenced(10 * time.Second)
-		if fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(err.Error(), says) || fleet.HintOf(err) == "" {
-			t.Errorf("got %v (hint %q), want corrupt with %q and a hint", err, fleet.HintOf(err), says)
+		if fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(err.Error(), wantErr) || fleet.HintOf(err) == "" {
+			t.Errorf("got %v (hint %q), want corrupt with %q and a hint", err, fleet.HintOf(err), wantErr)
 		}
 		victim.close(10 * time.Second)
 	}
@@ -102,7 +102,7 @@ func TestRollback(t *testing.T) {
 		}
 		return nil
 	}
-	bubble(t, "a follower, and the leader dies", func(t *testing.T) {
+	simulate(t, "a follower, and the leader dies", func(t *testing.T) {
 		// W is partitioned while L and V acknowledge entries. Then V is rolled back and L crashes. W
 		// and V must not elect a leader.
 		c := newCluster(t, 3)
@@ -140,7 +140,7 @@ func TestRollback(t *testing.T) {
 			t.Errorf("k is %q, want 99", got)
 		}
 	})
-	bubble(t, "the leader", func(t *testing.T) {
+	simulate(t, "the leader", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", "before")
 		c.converge()
@@ -160,7 +160,7 @@ func TestRollback(t *testing.T) {
 			t.Errorf("k is %q, want 99", got)
 		}
 	})
-	bubble(t, "a whole fleet starts at once, and the log has the mark", func(t *testing.T) {
+	simulate(t, "a whole fleet starts at once, and the log has the mark", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", "before")
 		c.converge()
@@ -190,7 +190,7 @@ func TestRollback(t *testing.T) {
 		check(t, v, "had acknowledged log entry")
 		c.propose("k", "again")
 	})
-	bubble(t, "an emptied store of a voter waits for ever", func(t *testing.T) {
+	simulate(t, "an emptied store of a voter waits for ever", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", "before")
 		c.converge()
@@ -202,14 +202,14 @@ func TestRollback(t *testing.T) {
 			c.propose("k", i)
 			time.Sleep(5 * time.Second)
 		}
-		if why, since := v.q.Waits(); why == "" || since.IsZero() {
+		if why, since := v.q.PendingAdmission(); why == "" || since.IsZero() {
 			t.Error("a voter with a wiped store was admitted")
 		}
 		if last := v.q.Stats().LastIndex; last != 0 {
 			t.Errorf("the voter accepted entries up to %d", last)
 		}
 	})
-	bubble(t, "a fleet's only voter, with others that follow", func(t *testing.T) {
+	simulate(t, "a fleet's only voter, with others that follow", func(t *testing.T) {
 		c := newCluster(t, 1)
 		l := c.leader()
 		for range 2 {
@@ -230,7 +230,7 @@ func TestRollback(t *testing.T) {
 		default:
 		}
 	})
-	bubble(t, "who was taken out and added anew has no past", func(t *testing.T) {
+	simulate(t, "who was taken out and added anew has no past", func(t *testing.T) {
 		c := newCluster(t, 3)
 		for i := range 50 {
 			c.propose("k", i)
@@ -252,11 +252,11 @@ func TestRollback(t *testing.T) {
 		if got := c.converge()["k"]; got != "last" {
 			t.Errorf("k is %q, want last", got)
 		}
-		if why, _ := v.q.Waits(); why != "" {
+		if why, _ := v.q.PendingAdmission(); why != "" {
 			t.Errorf("still not admitted: %s", why)
 		}
 	})
-	bubble(t, "nobody said so at the start: its leader does not count it", func(t *testing.T) {
+	simulate(t, "nobody said so at the start: its leader does not count it", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", "before")
 		c.converge()
@@ -268,18 +268,18 @@ func TestRollback(t *testing.T) {
 		v.restore(old)
 		l.up.Store(nil) // the leader keeps running but ignores rollback checks
 		v.start()
-		eventually(t, "the leader says who is behind", func() bool { return len(l.q.Older()) == 1 && l.q.Older()[0] == v.id })
+		eventually(t, "the leader says who is behind", func() bool { return len(l.q.RolledBack()) == 1 && l.q.RolledBack()[0] == v.id })
 		c.propose("k", "on")
 	})
 }
 
 // The rollback check must not block a fleet that starts all at once, even with a voter missing.
-func TestFleetComesUp(t *testing.T) {
+func TestColdStart(t *testing.T) {
 	for _, test := range []struct {
 		voters, missing int
 		within          time.Duration
 	}{{1, 0, 10 * time.Second}, {3, 0, 10 * time.Second}, {3, 1, 15 * time.Second}, {5, 0, 10 * time.Second}, {5, 2, 15 * time.Second}} {
-		bubble(t, fmt.Sprintf("%d of %d", test.voters-test.missing, test.voters), func(t *testing.T) {
+		simulate(t, fmt.Sprintf("%d of %d", test.voters-test.missing, test.voters), func(t *testing.T) {
 			c := newCluster(t, test.voters)
 			c.propose("k", 1)
 			c.converge()
@@ -305,9 +305,9 @@ func TestFleetComesUp(t *testing.T) {
 }
 
 // Random crashes and partitions must never be mistaken for a rollback.
-func TestNobodyIsTakenForOlder(t *testing.T) {
+func TestNoFalseRollbackDetection(t *testing.T) {
 	rounds := testcheck.Size(60, 300)
-	bubble(t, "crashes and cuts", func(t *testing.T) {
+	simulate(t, "crashes and cuts", func(t *testing.T) {
 		c := newCluster(t, 3)
 		random := rand.New(rand.NewPCG(7, 8))
 		starts := 0

@@ -151,7 +151,7 @@ func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error
 		return nil, err
 	}
 	if how, err := os.ReadFile(filepath.Join(dir, fencedFile)); err == nil {
-		return nil, damaged(dir, "this voter's data was rolled back to an older copy: %.300s", strings.TrimSpace(string(how)))
+		return nil, corruptStore(dir, "this voter's data was rolled back to an older copy: %.300s", strings.TrimSpace(string(how)))
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open quorum store: %w", err)
 	}
@@ -163,7 +163,7 @@ func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error
 		return openFiles(dir, log)
 	}
 	if err := checkBolt(path); err != nil {
-		return nil, damaged(dir, "%w", err)
+		return nil, corruptStore(dir, "%w", err)
 	}
 	s, err := openFiles(dir, log)
 	if err != nil {
@@ -224,34 +224,34 @@ func errInUse(dir string) error {
 }
 
 // corruptStore returns the Corrupt error for an unusable store, with a recovery hint.
-func damaged(dir, format string, args ...any) error {
+func corruptStore(dir, format string, args ...any) error {
 	e := fleet.Errorf(fleet.Corrupt, format, args...)
 	e.Message = fmt.Sprintf("quorum store %s must not be used: %s", dir, e.Message)
-	return e.WithHint(anew)
+	return e.WithHint(replaceVoterHint)
 }
 
 // replaceVoterHint is the hint for a missing or unusable store.
-const anew = "the other voters have the data, so replace this voter from the machine that has the root key: fleet quorum replace " +
+const replaceVoterHint = "the other voters have the data, so replace this voter from the machine that has the root key: fleet quorum replace " +
 	"THIS-HOST OTHER-HOST --root-key FILE. Never restore an older copy of the store"
 
 // checkMark checks that the store exists and belongs to this host.
 func checkMark(dir string, self fleet.NodeID) ([]byte, error) {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		return nil, fleet.Errorf(fleet.NotFound, "there is no quorum store %s", dir).WithHint(anew)
+		return nil, fleet.Errorf(fleet.NotFound, "there is no quorum store %s", dir).WithHint(replaceVoterHint)
 	}
 	mark, err := os.ReadFile(filepath.Join(dir, uuidFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, damaged(dir, "%s is missing", uuidFile)
+		return nil, corruptStore(dir, "%s is missing", uuidFile)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open quorum store: %w", err)
 	}
 	lines := strings.Split(string(mark), "\n")
 	if len(lines) != 4 || len(lines[1]) != 32 || lines[3] != "" || lines[0] != "fleet quorum store v2" {
-		return nil, damaged(dir, "%s is corrupt or has an unsupported format", uuidFile)
+		return nil, corruptStore(dir, "%s is corrupt or has an unsupported format", uuidFile)
 	}
 	if owner := lines[2]; owner != string(self) {
-		return nil, damaged(dir, "it belongs to host %.40q, but this host is %s", owner, self)
+		return nil, corruptStore(dir, "it belongs to host %.40q, but this host is %s", owner, self)
 	}
 	return mark, nil
 }
@@ -263,36 +263,36 @@ func checkContent(dir string, s *stores, mark []byte) error {
 	inside, err := stable.Get(storeKey)
 	if err != nil || !bytes.Equal(inside, mark) {
 		if err == nil || isNotFound(err) {
-			return damaged(dir, "%s and %s belong to different stores", boltFile, uuidFile)
+			return corruptStore(dir, "%s and %s belong to different stores", boltFile, uuidFile)
 		}
-		return damaged(dir, "%w", err)
+		return corruptStore(dir, "%w", err)
 	}
 	for _, key := range []string{"CurrentTerm", "LastVoteTerm"} {
 		if _, err := stable.GetUint64([]byte(key)); err != nil && !isNotFound(err) {
-			return damaged(dir, "%w", err)
+			return corruptStore(dir, "%w", err)
 		}
 	}
 	if _, err := stable.Get([]byte("LastVoteCand")); err != nil && !isNotFound(err) {
-		return damaged(dir, "%w", err)
+		return corruptStore(dir, "%w", err)
 	}
 	first, err := logs.FirstIndex()
 	if err != nil {
-		return damaged(dir, "%w", err)
+		return corruptStore(dir, "%w", err)
 	}
 	last, err := logs.LastIndex()
 	if err != nil {
-		return damaged(dir, "%w", err)
+		return corruptStore(dir, "%w", err)
 	}
 	covered, err := newestSnapshot(s.snaps)
 	if err != nil {
-		return damaged(dir, "%w", err)
+		return corruptStore(dir, "%w", err)
 	}
 	named, err := namedSnapshot(s.dir)
 	if err != nil {
-		return damaged(dir, "%w", err)
+		return corruptStore(dir, "%w", err)
 	}
 	if named > max(covered, last) { // the unreadable snapshot came from the leader, and is ahead of the local log
-		return damaged(dir, "the snapshot up to entry %d cannot be read, and the log ends at entry %d", named, last)
+		return corruptStore(dir, "the snapshot up to entry %d cannot be read, and the log ends at entry %d", named, last)
 	}
 	if first == 0 {
 		return nil // raft-boltdb returns 0 for an empty log
@@ -304,11 +304,11 @@ func checkContent(dir string, s *stores, mark []byte) error {
 			continue // superseded by a snapshot from the leader
 		}
 		if err != nil {
-			return damaged(dir, "log entry %d (the log spans %d to %d): %w", i, first, last, err)
+			return corruptStore(dir, "log entry %d (the log spans %d to %d): %w", i, first, last, err)
 		}
 	}
 	if first > covered+1 {
-		return damaged(dir, "the log starts at entry %d, and no valid snapshot covers the earlier entries", first)
+		return corruptStore(dir, "the log starts at entry %d, and no valid snapshot covers the earlier entries", first)
 	}
 	return nil
 }

@@ -29,11 +29,11 @@ import (
 )
 
 // idleListener is a listener that never accepts a connection.
-type nobody struct{ closed chan struct{} }
+type idleListener struct{ closed chan struct{} }
 
-func (l nobody) Accept() (net.Conn, error) { <-l.closed; return nil, net.ErrClosed }
-func (l nobody) Close() error              { close(l.closed); return nil }
-func (l nobody) Addr() net.Addr            { return &net.TCPAddr{} }
+func (l idleListener) Accept() (net.Conn, error) { <-l.closed; return nil, net.ErrClosed }
+func (l idleListener) Close() error              { close(l.closed); return nil }
+func (l idleListener) Addr() net.Addr            { return &net.TCPAddr{} }
 
 // openDir opens a store on disk as the only voter would.
 func openDir(t *testing.T, dir string, self fleet.NodeID) (*Quorum, *registers, error) {
@@ -42,7 +42,7 @@ func openDir(t *testing.T, dir string, self fleet.NodeID) (*Quorum, *registers, 
 	timing := FastTiming
 	timing.Heartbeat, timing.Lease = 50*time.Millisecond, 40*time.Millisecond
 	q, err := Open(Config{
-		Dir: dir, Self: self, FSM: fsm, Listener: nobody{make(chan struct{})}, Timing: timing,
+		Dir: dir, Self: self, FSM: fsm, Listener: idleListener{make(chan struct{})}, Timing: timing,
 		Dial:   func(context.Context, fleet.NodeID) (net.Conn, error) { return nil, errors.New("nobody there") },
 		Fatal:  func(err error) { t.Errorf("Fatal: %v", err) },
 		Logger: slog.New(slog.DiscardHandler),
@@ -186,9 +186,9 @@ func TestDamage(t *testing.T) {
 		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
 	}
 	for _, test := range []struct {
-		name string
-		do   func(t *testing.T, dir string)
-		says string
+		name    string
+		do      func(t *testing.T, dir string)
+		wantErr string
 	}{
 		{"raft.db of no bytes", file(func([]byte) []byte { return nil }), "empty"},
 		{"raft.db missing", func(t *testing.T, dir string) { remove(t, dir, boltFile) }, "no such file"},
@@ -251,8 +251,8 @@ func TestDamage(t *testing.T) {
 			if err == nil {
 				closeQuorum(t, q)
 			}
-			if fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(err.Error(), test.says) || fleet.HintOf(err) == "" {
-				t.Errorf("got %v (kind %v, hint %q); want corrupt with %q and a hint", err, fleet.KindOf(err), fleet.HintOf(err), test.says)
+			if fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(err.Error(), test.wantErr) || fleet.HintOf(err) == "" {
+				t.Errorf("got %v (kind %v, hint %q); want corrupt with %q and a hint", err, fleet.KindOf(err), fleet.HintOf(err), test.wantErr)
 			}
 		})
 	}

@@ -123,7 +123,7 @@ type streamConn struct {
 func (c *streamConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if !c.accepted || n == 0 {
-		return n, c.plain(err)
+		return n, c.normalize(err)
 	}
 	if !c.inRequest {
 		c.inRequest, c.left = true, maxRequest
@@ -141,12 +141,12 @@ func (c *streamConn) Read(b []byte) (int, error) {
 func (c *streamConn) Write(b []byte) (int, error) {
 	c.inRequest = false
 	n, err := c.Conn.Write(b)
-	return n, c.plain(err)
+	return n, c.normalize(err)
 }
 
 // normalize maps every kind of peer disconnect on a dialed connection to io.EOF. Raft's codec
 // does not preserve other error types, and retryStaleConn must recognize a disconnect.
-func (c *streamConn) plain(err error) error {
+func (c *streamConn) normalize(err error) error {
 	if !c.accepted && fleet.HungUp(err) {
 		return io.EOF
 	}

@@ -190,7 +190,7 @@ func (t *Txn) PutDefineRequest(r *DefineRequest) {
 
 // DropUnreferenced removes the request at index if nothing refers to it, as when it only
 // removed labels.
-func (t *Txn) DropUnreferred(index uint64) {
+func (t *Txn) DropUnreferenced(index uint64) {
 	if row := first[defined[*DefineRequest]](t.View, "definedrequests", "id", definedIndex(index)); row != nil && row.refs == 0 {
 		t.remove("definedrequests", row)
 		t.addBytes(-row.size)
@@ -204,19 +204,19 @@ func (t *Txn) PutDefinition(d *fleet.Definition) {
 	b := wire.MustMarshal(d)
 	row := &definition{d, fleet.Sum(b), len(b)}
 	t.put("definitions", row)
-	t.refer(old, row)
+	t.updateRefs(old, row)
 }
 
 // DeleteDefinition removes a row.
 func (t *Txn) DeleteDefinition(d *fleet.Definition) {
 	if old := first[definition](t.View, "definitions", "id", definitionKey(d.Type, d.Name)); old != nil {
 		t.remove("definitions", old)
-		t.refer(old, nil)
+		t.updateRefs(old, nil)
 	}
 }
 
 // updateRefs updates reference counts when row replaces old. Either may be nil.
-func (t *Txn) refer(old, row *definition) {
+func (t *Txn) updateRefs(old, row *definition) {
 	contents, requests := map[fleet.Digest]int{}, map[uint64]int{}
 	count := func(d *definition, by int) {
 		if d == nil {
@@ -239,15 +239,15 @@ func (t *Txn) refer(old, row *definition) {
 	count(old, -1)
 	count(row, 1)
 	for digest, by := range contents { // map order is safe here, because the updates are independent
-		change(t, "definedcontents", string(digest[:]), by, first[defined[[]byte]])
+		addRefs(t, "definedcontents", string(digest[:]), by, first[defined[[]byte]])
 	}
 	for index, by := range requests {
-		change(t, "definedrequests", definedIndex(index), by, first[defined[*DefineRequest]])
+		addRefs(t, "definedrequests", definedIndex(index), by, first[defined[*DefineRequest]])
 	}
 }
 
 // addRefs adjusts a row's reference count, and deletes the row at zero.
-func change[T any](t *Txn, table, key string, by int, find func(View, string, string, string) *defined[T]) {
+func addRefs[T any](t *Txn, table, key string, by int, find func(View, string, string, string) *defined[T]) {
 	row := find(t.View, table, "id", key)
 	if row == nil || by == 0 {
 		return
@@ -262,7 +262,7 @@ func change[T any](t *Txn, table, key string, by int, find func(View, string, st
 }
 
 // HasUnreferenced reports whether any content or request is not referenced by a definition.
-func (v View) Unreferred() bool {
+func (v View) HasUnreferenced() bool {
 	for _, c := range all[defined[[]byte]](v, "definedcontents", "id") {
 		if c.refs == 0 {
 			return true

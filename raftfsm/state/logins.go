@@ -136,7 +136,7 @@ func (v View) SignedByPerson(kind entry.Kind, object string, login *fleet.Operat
 
 // ApprovalsValid reports whether a login's approvals are valid at stamp. Expiry and logout do
 // not withdraw them, because neither implies that the person's groups changed.
-func (v View) Stands(l *Lease, stamp int64) bool {
+func (v View) ApprovalsValid(l *Lease, stamp int64) bool {
 	standing := *l
 	standing.Revoked = l.Withdrawn
 	_, err := v.leaseHolder(&standing, stamp)

@@ -52,7 +52,7 @@ func (v View) FormerOperators() []*FormerOperator {
 func (v View) WatchOperators() <-chan struct{} { return v.watch("operators") }
 
 // RevokeOperator moves an operator to the table of former operators.
-func (t *Txn) EndOperator(f *FormerOperator) {
+func (t *Txn) RevokeOperator(f *FormerOperator) {
 	t.remove("operators", &f.Operator)
 	t.put("formeroperators", f)
 }

@@ -147,7 +147,7 @@ func oftenSnapshots(t *testing.T) string {
 }
 
 // waitHealthy waits until every voter participates again.
-func (f *processes) whole(limit time.Duration) {
+func (f *processes) waitHealthy(limit time.Duration) {
 	f.t.Helper()
 	c := f.client()
 	defer c.Close()
@@ -176,7 +176,7 @@ func TestPowerCuts(t *testing.T) {
 	seed := seedOf(t)
 	f := prepare(t, 3, "-overlay", oftenSnapshots(t))
 	d := f.mount(seed.Uint64())
-	f.found(3)
+	f.bootstrap(3)
 	keys := history.Keys{Node: f.hosts[0].id, Labels: 12, Targets: 7}
 	var rec history.Recorder
 	probe := f.client()
@@ -230,7 +230,7 @@ func TestPowerCuts(t *testing.T) {
 		for _, h := range struck {
 			h.start()
 		}
-		f.whole(time.Minute)
+		f.waitHealthy(time.Minute)
 	}
 	for _, id := range commands {
 		f.ended(id)
@@ -254,18 +254,18 @@ func TestPowerCuts(t *testing.T) {
 }
 
 // writeLoad is a fleet of three voters on fault-injecting disks, under continuous writes.
-type decides struct {
+type writeLoad struct {
 	*processes
 	*disks
 	acknowledged atomic.Int64 // last acknowledged value
 }
 
-func startDecides(t *testing.T) *decides {
+func startDecides(t *testing.T) *writeLoad {
 	t.Helper()
 	needDisks(t)
 	f := prepare(t, 3)
-	s := &decides{processes: f, disks: f.mount(1)}
-	f.found(3)
+	s := &writeLoad{processes: f, disks: f.mount(1)}
+	f.bootstrap(3)
 	c, ctx := f.client(), t.Context()
 	var work sync.WaitGroup
 	work.Go(func() {
@@ -284,10 +284,10 @@ func startDecides(t *testing.T) *decides {
 
 // injectFault applies a fault to the leader's disk, and returns the time until a new leader
 // commits a write.
-func (s *decides) strikes(illness string) (struck *host, gap time.Duration) {
+func (s *writeLoad) injectFault(fault string) (struck *host, gap time.Duration) {
 	s.processes.t.Helper()
 	struck = s.leader(nil)
-	s.tell("%s %d", illness, s.number(struck))
+	s.tell("%s %d", fault, s.number(struck))
 	began := time.Now()
 	var others []string
 	for _, h := range s.hosts {
@@ -307,10 +307,10 @@ func (s *decides) strikes(illness string) (struck *host, gap time.Duration) {
 	return struck, time.Since(began)
 }
 
-func (s *decides) number(h *host) int { return slices.Index(s.hosts, h) }
+func (s *writeLoad) number(h *host) int { return slices.Index(s.hosts, h) }
 
 // waitExit waits for a host's process to exit by itself, and returns the end of its log.
-func (s *decides) ends(h *host, limit time.Duration) string {
+func (s *writeLoad) waitExit(h *host, limit time.Duration) string {
 	s.processes.t.Helper()
 	select {
 	case <-h.done:
@@ -325,7 +325,7 @@ func (s *decides) ends(h *host, limit time.Duration) string {
 }
 
 // checkDurable checks that the last acknowledged write, or a later one, is stored.
-func (s *decides) all() {
+func (s *writeLoad) checkDurable() {
 	s.processes.t.Helper()
 	last := s.acknowledged.Load()
 	name := fleet.TargetName(fmt.Sprint("n", last%50))
@@ -344,11 +344,11 @@ func (s *decides) all() {
 func TestFullDisk(t *testing.T) {
 	s := startDecides(t)
 	for range number("FLEET_FAULTS", 5) {
-		h, gap := s.strikes("full")
+		h, gap := s.injectFault("full")
 		if gap > 2*time.Second {
 			t.Errorf("another leader after %s, at most 2 s are promised", gap)
 		}
-		if words := s.ends(h, 10*time.Second); !strings.Contains(words, "free some space") {
+		if words := s.waitExit(h, 10*time.Second); !strings.Contains(words, "free some space") {
 			t.Errorf("%s does not say what to do: %s", h.name, words)
 		}
 		for range 3 { // simulate restarts by the service manager
@@ -359,8 +359,8 @@ func TestFullDisk(t *testing.T) {
 		s.tell("well %d", s.number(h))
 		h.start()
 		healed := time.Now()
-		s.whole(time.Minute)
-		s.all()
+		s.waitHealthy(time.Minute)
+		s.checkDurable()
 		t.Logf("%s was full: another leader after %s; it votes again %s after there is room", h.name, gap.Round(time.Millisecond),
 			time.Since(healed).Round(time.Millisecond))
 	}
@@ -370,23 +370,23 @@ func TestFullDisk(t *testing.T) {
 func TestHungDisk(t *testing.T) {
 	s := startDecides(t)
 	for i := range number("FLEET_FAULTS", 4) {
-		illness, limit := "hung", 15*time.Second
+		fault, limit := "hung", 15*time.Second
 		if i%2 == 1 {
-			illness, limit = "broken", 2*time.Second
+			fault, limit = "broken", 2*time.Second
 		}
-		h, gap := s.strikes(illness)
+		h, gap := s.injectFault(fault)
 		if gap > limit {
-			t.Errorf("%s: another leader after %s, at most %s are promised", illness, gap, limit)
+			t.Errorf("%s: another leader after %s, at most %s are promised", fault, gap, limit)
 		}
-		if illness == "broken" {
-			s.ends(h, 10*time.Second)
+		if fault == "broken" {
+			s.waitExit(h, 10*time.Second)
 		}
 		s.tell("well %d", s.number(h))
-		s.ends(h, 10*time.Second) // a process cannot exit while it is blocked on disk I/O
+		s.waitExit(h, 10*time.Second) // a process cannot exit while it is blocked on disk I/O
 		h.start()
-		s.whole(time.Minute)
-		s.all()
-		t.Logf("the disk of %s was %s: another leader after %s", h.name, illness, gap.Round(time.Millisecond))
+		s.waitHealthy(time.Minute)
+		s.checkDurable()
+		t.Logf("the disk of %s was %s: another leader after %s", h.name, fault, gap.Round(time.Millisecond))
 	}
 }
 
@@ -428,8 +428,8 @@ func TestSlowDisk(t *testing.T) {
 	for i := range s.hosts {
 		s.tell("well %d", i)
 	}
-	s.whole(time.Minute)
-	s.all()
+	s.waitHealthy(time.Minute)
+	s.checkDurable()
 	t.Logf("syncs of 700 ms: %d elections and %d requests decided in %d minutes; another leader %s after the first was killed", n, more, minutes,
 		gap.Round(time.Millisecond))
 }
@@ -449,15 +449,15 @@ func TestPausedVoter(t *testing.T) {
 		for _, h := range s.hosts {
 			_ = h.cmd.Process.Signal(syscall.SIGCONT)
 		}
-		s.whole(time.Minute)
+		s.waitHealthy(time.Minute)
 		time.Sleep(time.Second)
 		for _, h := range s.hosts {
 			select {
 			case <-h.done:
-				t.Fatalf("%s ended: %s", h.name, s.ends(h, 0))
+				t.Fatalf("%s ended: %s", h.name, s.waitExit(h, 0))
 			default:
 			}
 		}
 	}
-	s.all()
+	s.checkDurable()
 }

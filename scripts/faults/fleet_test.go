@@ -55,7 +55,7 @@ type host struct {
 func start(t *testing.T, voters, agents int) *processes {
 	t.Helper()
 	f := prepare(t, voters+agents)
-	f.found(voters)
+	f.bootstrap(voters)
 	return f
 }
 
@@ -78,7 +78,7 @@ func prepare(t *testing.T, hosts int, flags ...string) *processes {
 }
 
 // bootstrap enrolls and starts the hosts, and makes the first ones voters.
-func (f *processes) found(voters int) {
+func (f *processes) bootstrap(voters int) {
 	t := f.t
 	t.Helper()
 	h, credential, root := f.hosts, filepath.Join(f.dir, "credential"), filepath.Join(f.dir, "root.key")
@@ -171,7 +171,7 @@ func (f *processes) until(what string, limit time.Duration, holds func() bool) {
 }
 
 // leader waits for a leader other than previous, and returns it.
-func (f *processes) leader(not *host) (leader *host) {
+func (f *processes) leader(previous *host) (leader *host) {
 	f.t.Helper()
 	f.until("a leader", 2*time.Minute, func() bool {
 		c := f.client()
@@ -182,7 +182,7 @@ func (f *processes) leader(not *host) (leader *host) {
 		}
 		for _, m := range q.Members {
 			for _, h := range f.hosts {
-				if m.Leader && m.InstanceId == h.id && h != not {
+				if m.Leader && m.InstanceId == h.id && h != previous {
 					leader = h
 				}
 			}
@@ -253,7 +253,7 @@ func (h *host) ready() {
 }
 
 // restartAfter restarts a killed host after a delay.
-func (h *host) comesBack(after time.Duration) {
+func (h *host) restartAfter(after time.Duration) {
 	h.f.t.Helper()
 	select {
 	case <-time.After(after):

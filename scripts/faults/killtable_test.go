@@ -100,7 +100,7 @@ func TestKillTable(t *testing.T) {
 					t.Fatalf("%s: the point was not reached", name)
 				}
 				on.disarm(c.point)
-				victim.comesBack(time.Duration(seed.IntN(2000)) * time.Millisecond)
+				victim.restartAfter(time.Duration(seed.IntN(2000)) * time.Millisecond)
 				killed++
 				others, its := once, any3
 				switch {
@@ -174,7 +174,7 @@ func TestKillTableRelay(t *testing.T) {
 	// Ten targets need four relays, so at least one is not a voter.
 	f := prepare(t, 10)
 	f.direct = 3
-	f.found(3)
+	f.bootstrap(3)
 	kills, killed, doubles := number("FLEET_KILLS", 3), 0, 0
 	states := map[string]int{}
 	began := time.Now()
@@ -201,7 +201,7 @@ func TestKillTableRelay(t *testing.T) {
 					continue
 				}
 				on.disarm(c.point)
-				victim.comesBack(time.Duration(seed.IntN(2000)) * time.Millisecond)
+				victim.restartAfter(time.Duration(seed.IntN(2000)) * time.Millisecond)
 				killed++
 				state, again := f.judge(name, id, victim, c.agent, once)
 				states[state]++

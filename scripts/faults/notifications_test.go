@@ -144,13 +144,13 @@ func TestNotificationsSurviveKills(t *testing.T) {
 		})
 		if n%300 == 200 {
 			if down != nil {
-				down.comesBack(0)
+				down.restartAfter(0)
 			}
 			down = f.leader(nil)
 			down.kill()
 		}
 	}
-	down.comesBack(0)
+	down.restartAfter(0)
 	f.fleet("param", "grant", "put", "/keys/app", "--all")
 	f.fleet("run", "--all", "--", "echo plain-output; cat "+filepath.Join(f.dir, "app"))
 	auditor := filepath.Join(f.dir, "auditor.key")

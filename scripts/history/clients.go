@@ -54,7 +54,7 @@ func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand
 			made++
 			activation = activate(ctx, p, c, value)
 		case activation != "":
-			if res = permission(ctx, p, c, activation, verb); verb == Delete {
+			if res = useActivation(ctx, p, c, activation, verb); verb == Delete {
 				activation = "" // regardless of the outcome
 			}
 		}
@@ -66,7 +66,7 @@ func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand
 
 // call performs one operation. NotFound is a definite result; after any other error the
 // outcome is unknown.
-func ask(ctx context.Context, c Caller, operation string, req, resp any) Result {
+func call(ctx context.Context, c Caller, operation string, req, resp any) Result {
 	err := c.Call(ctx, operation, req, resp)
 	switch fleet.KindOf(err) {
 	case fleet.NotFound:
@@ -80,14 +80,14 @@ func label(ctx context.Context, p *Process, c Caller, node fleet.NodeID, key str
 	return p.Do(Op{Key: "label " + key, Verb: verb, Value: value}, func() Result {
 		switch verb {
 		case Write:
-			return ask(ctx, c, "AddTagsToResource", ssm.AddTagsToResourceRequest{
+			return call(ctx, c, "AddTagsToResource", ssm.AddTagsToResourceRequest{
 				ResourceType: ssm.ResourceManagedInstance, ResourceId: string(node), Tags: []ssm.Tag{{Key: key, Value: value}}}, nil)
 		case Delete:
-			return ask(ctx, c, "RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{
+			return call(ctx, c, "RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{
 				ResourceType: ssm.ResourceManagedInstance, ResourceId: string(node), TagKeys: []string{key}}, nil)
 		}
 		var list ssm.ListTagsForResourceResult
-		res := ask(ctx, c, "ListTagsForResource", ssm.ListTagsForResourceRequest{
+		res := call(ctx, c, "ListTagsForResource", ssm.ListTagsForResourceRequest{
 			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(node)}, &list)
 		for _, t := range list.TagList {
 			if t.Key == key {
@@ -102,12 +102,12 @@ func target(ctx context.Context, p *Process, c Caller, name string, verb Verb, v
 	return p.Do(Op{Key: "target " + name, Verb: verb, Value: value, Strict: true}, func() Result {
 		switch verb {
 		case Write:
-			return ask(ctx, c, "PutTarget", fleet.PutTargetRequest{Name: fleet.TargetName(name), Description: value, NodeSet: "web1"}, nil)
+			return call(ctx, c, "PutTarget", fleet.PutTargetRequest{Name: fleet.TargetName(name), Description: value, NodeSet: "web1"}, nil)
 		case Delete:
-			return ask(ctx, c, "DeleteTarget", fleet.DeleteTargetRequest{Name: fleet.TargetName(name)}, nil)
+			return call(ctx, c, "DeleteTarget", fleet.DeleteTargetRequest{Name: fleet.TargetName(name)}, nil)
 		}
 		var list fleet.DescribeTargetsResult
-		res := ask(ctx, c, "DescribeTargets", fleet.DescribeTargetsRequest{Names: []string{name}}, &list)
+		res := call(ctx, c, "DescribeTargets", fleet.DescribeTargetsRequest{Names: []string{name}}, &list)
 		for _, t := range list.Targets {
 			res.Value = t.Description
 		}
@@ -122,10 +122,10 @@ func name(ctx context.Context, p *Process, c Caller, node fleet.NodeID, verb Ver
 	}
 	return p.Do(Op{Key: "name", Verb: verb, Value: value}, func() Result {
 		if verb == Write {
-			return ask(ctx, c, "RenameNode", fleet.RenameNodeRequest{InstanceId: string(node), Name: value}, nil)
+			return call(ctx, c, "RenameNode", fleet.RenameNodeRequest{InstanceId: string(node), Name: value}, nil)
 		}
 		var list fleet.DescribeNodesResult
-		res := ask(ctx, c, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{string(node)}, Brief: true}, &list)
+		res := call(ctx, c, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{string(node)}, Brief: true}, &list)
 		for _, n := range list.Nodes {
 			res.Value = n.Name
 		}
@@ -140,7 +140,7 @@ const parameterName = "/history"
 func parameter(ctx context.Context, p *Process, c Caller) Result {
 	return p.Do(Op{Key: "parameter", Verb: Read}, func() Result {
 		var list fleet.DescribeDefinitionsResult
-		res := ask(ctx, c, "DescribeDefinitions", fleet.DescribeDefinitionsRequest{Type: "Parameter", Names: []string{parameterName}, Contents: true}, &list)
+		res := call(ctx, c, "DescribeDefinitions", fleet.DescribeDefinitionsRequest{Type: "Parameter", Names: []string{parameterName}, Contents: true}, &list)
 		for _, v := range list.Definitions {
 			res.Value = fmt.Sprintf("%d %s", v.Version, v.Content)
 		}
@@ -160,7 +160,7 @@ func setParameter(ctx context.Context, p *Process, c Caller, seen, value string)
 }
 
 func activate(ctx context.Context, p *Process, c Caller, value string) (id fleet.ActivationID) {
-	p.Made(func() (string, string, bool) {
+	p.Created(func() (string, string, bool) {
 		key, _, err := ed25519.GenerateKey(rand.Reader)
 		if err != nil {
 			return "", "", false
@@ -174,16 +174,16 @@ func activate(ctx context.Context, p *Process, c Caller, value string) (id fleet
 }
 
 // useActivation reads or deletes an activation. Activations are immutable, so Write becomes Read.
-func permission(ctx context.Context, p *Process, c Caller, id fleet.ActivationID, verb Verb) Result {
+func useActivation(ctx context.Context, p *Process, c Caller, id fleet.ActivationID, verb Verb) Result {
 	if verb == Write {
 		verb = Read
 	}
 	return p.Do(Op{Key: "activation " + string(id), Verb: verb, Strict: true}, func() Result {
 		if verb == Delete {
-			return ask(ctx, c, "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: string(id)}, nil)
+			return call(ctx, c, "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: string(id)}, nil)
 		}
 		var list ssm.DescribeActivationsResult
-		res := ask(ctx, c, "DescribeActivations", ssm.DescribeActivationsRequest{
+		res := call(ctx, c, "DescribeActivations", ssm.DescribeActivationsRequest{
 			Filters: []ssm.DescribeActivationsFilter{{FilterKey: "ActivationIds", FilterValues: []string{string(id)}}}}, &list)
 		for _, a := range list.ActivationList {
 			res.Value = a.Description

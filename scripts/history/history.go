@@ -86,7 +86,7 @@ func (p *Process) Do(op Op, do func() Result) Result {
 
 // Created records the creation of a key whose name is assigned by the server. Failed creations
 // are only counted, since their key is unknown.
-func (p *Process) Made(make func() (key, value string, ok bool)) {
+func (p *Process) Created(make func() (key, value string, ok bool)) {
 	call := p.r.clock.Add(1)
 	key, value, ok := make()
 	end := p.r.clock.Add(1)

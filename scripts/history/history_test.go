@@ -61,7 +61,7 @@ func TestConcurrent(t *testing.T) {
 		b.Do(Op{Key: "k", Verb: Read}, func() Result { return Result{Value: "1"} })
 		return Result{}
 	})
-	b.Made(func() (string, string, bool) { return "other", "x", true })
+	b.Created(func() (string, string, bool) { return "other", "x", true })
 	b.Do(Op{Key: "other", Verb: Read}, func() Result { return Result{Value: "x"} })
 	if v := rec.Check(time.Minute); len(v.Illegal) > 0 || v.Keys != 2 {
 		t.Error(v)

@@ -34,7 +34,7 @@ func TestPatchDnf(t *testing.T) {
 		"critical": "Missing", "secure": "Missing", "fresh": "InstalledOther", "mended": "Missing", "plain": "InstalledOther", "rejected": "Missing",
 		"held": "Missing", "script": "Missing", "needs": "Missing", "asks": "Missing",
 	})
-	p.beside(h, `dnf -q repoquery --upgrades --disableexcludes=all --qf '%{name} %{version}-%{release}'`)
+	p.compareUpdates(h, `dnf -q repoquery --upgrades --disableexcludes=all --qf '%{name} %{version}-%{release}'`)
 	var severe []string
 	for _, one := range scan.Nodes[0].Report.Patches {
 		if one.Classification == "Security" {

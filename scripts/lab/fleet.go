@@ -89,9 +89,9 @@ func (h *Host) WaitReady() {
 }
 
 // Leader returns the leader according to the given host, or nil.
-func (l *Lab) Leader(asked *Host) *Host {
+func (l *Lab) Leader(via *Host) *Host {
 	l.t.Helper()
-	r := asked.Fleet("quorum", "ls", "-o", "json", "--timeout", "5s")
+	r := via.Fleet("quorum", "ls", "-o", "json", "--timeout", "5s")
 	if r.Code != 0 {
 		return nil
 	}
@@ -106,12 +106,12 @@ func (l *Lab) Leader(asked *Host) *Host {
 }
 
 // WaitLeader waits for a leader other than previous, and returns it.
-func (l *Lab) WaitLeader(asked *Host, not *Host, limit time.Duration) *Host {
+func (l *Lab) WaitLeader(via *Host, previous *Host, limit time.Duration) *Host {
 	l.t.Helper()
 	var leader *Host
 	l.Wait("a leader", limit, func() bool {
-		leader = l.Leader(asked)
-		return leader != nil && leader != not
+		leader = l.Leader(via)
+		return leader != nil && leader != previous
 	})
 	return leader
 }

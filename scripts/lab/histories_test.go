@@ -51,7 +51,7 @@ func TestHistories(t *testing.T) {
 		work.Go(func() {
 			p := rec.Process()
 			for n := 0; !stop.Load(); n++ {
-				res := typed(p, x, fmt.Sprintf("t%d", own.IntN(6)), []history.Verb{history.Read, history.Write, history.Write, history.Delete}[own.IntN(4)],
+				res := runCLI(p, x, fmt.Sprintf("t%d", own.IntN(6)), []history.Verb{history.Read, history.Write, history.Write, history.Delete}[own.IntN(4)],
 					fmt.Sprintf("v%d-%d", i, n))
 				if !res.Unknown {
 					answered.Add(1)
@@ -128,7 +128,7 @@ func TestHistories(t *testing.T) {
 	work.Wait()
 	p := rec.Process()
 	for i := range 6 {
-		typed(p, h[0], fmt.Sprintf("t%d", i), history.Read, "")
+		runCLI(p, h[0], fmt.Sprintf("t%d", i), history.Read, "")
 	}
 	v := rec.Check(time.Minute)
 	for _, key := range v.Illegal {
@@ -141,7 +141,7 @@ func TestHistories(t *testing.T) {
 }
 
 // runCLI performs and records one operation through a host's CLI.
-func typed(p *history.Process, h *lab.Host, name string, verb history.Verb, value string) history.Result {
+func runCLI(p *history.Process, h *lab.Host, name string, verb history.Verb, value string) history.Result {
 	return p.Do(history.Op{Key: "target " + name, Verb: verb, Value: value, Strict: true}, func() (res history.Result) {
 		args := []string{"target", "show", name, "-o", "json"}
 		switch verb {

@@ -23,9 +23,9 @@ type Host struct {
 	name   string
 	number int // last part of the host's addresses; starts at 1, and Move changes it
 
-	mu    sync.Mutex // guards:
-	cable int        // PID of the process that booted the host; 0 if it is off
-	count int        // counter for log file names
+	mu      sync.Mutex // guards:
+	bootPID int        // PID of the process that booted the host; 0 if it is off
+	count   int        // counter for log file names
 }
 
 // Name returns the host name.
@@ -70,7 +70,7 @@ func (h *Host) pid() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	// The process chain is nsenter, the shell that holds the network namespace, then unshare.
-	first := child(child(child(h.cable)))
+	first := child(child(child(h.bootPID)))
 	if _, err := os.Stat(fmt.Sprintf("/proc/%d/root/run/lab/up", first)); err != nil {
 		return 0
 	}
@@ -120,7 +120,7 @@ func (h *Host) Boot() {
 	ended := h.lab.start(cmd)
 	log.Close()
 	h.mu.Lock()
-	h.cable = cmd.Process.Pid
+	h.bootPID = cmd.Process.Pid
 	h.mu.Unlock()
 	h.started(0, func() {
 		select {
@@ -166,7 +166,7 @@ func (h *Host) PowerOff() {
 	h.lab.check(syscall.Kill(first, syscall.SIGKILL))
 	h.lab.waitFor(h.name+" to be off", func() bool { return len(h.processes(nil)) == 0 })
 	h.mu.Lock()
-	h.cable = 0
+	h.bootPID = 0
 	h.mu.Unlock()
 	// Delete the link explicitly, because traffic in flight can keep the namespace alive for minutes.
 	h.lab.inWorld("", "sh", "-c", `ip link del "$1" 2>/dev/null || true`, "sh", h.name)

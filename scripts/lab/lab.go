@@ -161,7 +161,7 @@ func New(t testing.TB, opts Options) *Lab {
 		binary = Build(t, opts.Clocks)
 	}
 	t.Cleanup(l.Close)
-	l.found(binary)
+	l.prepare(binary)
 	l.createWorld()
 	for i := range opts.Hosts {
 		name := fmt.Sprintf("host%d", i+1)
@@ -180,7 +180,7 @@ func New(t testing.TB, opts Options) *Lab {
 
 // prepare creates the lab's directory and cgroups. It starts the cleanup process before
 // creating the cgroups, so that they cannot leak.
-func (l *Lab) found(binary string) {
+func (l *Lab) prepare(binary string) {
 	l.t.Helper()
 	l.check(os.Mkdir(l.dir, 0o700))
 	for name, script := range map[string][]byte{"clean.sh": cleanScript, "world.sh": worldScript, "host.sh": hostScript} {
@@ -281,13 +281,13 @@ func (l *Lab) createWorld() {
 	l.t.Helper()
 	cmd := l.inGroups(l.groups, "unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--propagation", "private",
 		"/bin/sh", l.path("world.sh"), l.dir)
-	var said bytes.Buffer
-	cmd.Stderr = &said
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
 	ended := l.start(cmd)
 	l.waitFor("the lab's namespaces", func() bool {
 		select {
 		case <-ended:
-			l.t.Fatalf("lab: world.sh exited: %s", said.String())
+			l.t.Fatalf("lab: world.sh exited: %s", stderr.String())
 		default:
 		}
 		_, err := os.Stat(l.path("ready"))
@@ -466,7 +466,7 @@ func (l *Lab) SaveLogs(dir string) error {
 func (l *Lab) Close() {
 	l.closing.Do(func() {
 		if l.t.Failed() && l.world != 0 {
-			l.tell()
+			l.reportLogs()
 		}
 		if l.alive == nil {
 			_ = os.RemoveAll(l.dir) // nothing else was created
@@ -477,14 +477,14 @@ func (l *Lab) Close() {
 			l.t.Errorf("lab: clean.sh: %v", err)
 		}
 		l.running.Wait()
-		if left := l.left(); len(left) > 0 {
+		if left := l.leftovers(); len(left) > 0 {
 			l.t.Errorf("lab: left behind: %s", strings.Join(left, ", "))
 		}
 	})
 }
 
 // leftovers returns the lab's cgroups and directory if they still exist.
-func (l *Lab) left() (found []string) {
+func (l *Lab) leftovers() (found []string) {
 	for _, p := range append(slices.Clone(l.groups), l.dir) {
 		if _, err := os.Lstat(p); err == nil {
 			found = append(found, p)
@@ -494,7 +494,7 @@ func (l *Lab) left() (found []string) {
 }
 
 // reportLogs saves or prints the logs of a failed test.
-func (l *Lab) tell() {
+func (l *Lab) reportLogs() {
 	if dir := os.Getenv("LAB_LOGS"); dir != "" {
 		dir = filepath.Join(dir, strings.ReplaceAll(l.t.Name(), "/", "_"))
 		if err := l.SaveLogs(dir); err != nil {

@@ -137,7 +137,7 @@ func (p *patched) states(host string) map[string]string {
 
 // compareUpdates checks that "fleet patch status" lists the same updates as the package
 // manager command, which prints a package and version per line.
-func (p *patches) beside(h *lab.Host, command string) {
+func (p *patches) compareUpdates(h *lab.Host, command string) {
 	p.t.Helper()
 	listed := strings.Split(strings.TrimSpace(h.Sh(command).OK().Stdout), "\n")
 	slices.Sort(listed)
@@ -167,7 +167,7 @@ func TestPatches(t *testing.T) {
 
 	p.publish("updates")
 	p.do(0, "scan", "host2")
-	p.beside(sick, `apt list --upgradable 2>/dev/null | sed -n 's,/[^ ]* \([^ ]*\).*, \1,p'`)
+	p.compareUpdates(sick, `apt list --upgradable 2>/dev/null | sed -n 's,/[^ ]* \([^ ]*\).*, \1,p'`)
 
 	// The approval delay starts when the fleet first sees a version: here, when another host installed it.
 	baseline := func(rules string) {
@@ -204,7 +204,7 @@ func TestPatches(t *testing.T) {
 
 // TestPatchFailuresAreReported checks that failures are contained and reported: a scan that
 // fails on some hosts, and a package that fails on a host that reboots for another package.
-func TestPatchFailuresAreTold(t *testing.T) {
+func TestPatchFailuresAreReported(t *testing.T) {
 	t.Parallel()
 	p := newPatches(t, 4, 1, "lab-needs", "lab-library")
 	p.publish("updates")
@@ -408,7 +408,7 @@ func (p *patches) cancel(h *lab.Host, id string) {
 }
 
 // checkHealthy checks that the package database is consistent and the host is in service.
-func whole(h *lab.Host, version string) {
+func checkHealthy(h *lab.Host, version string) {
 	h.Sh("dpkg --audit; ls -A /var/lib/dpkg/updates").OK().Has("^$")
 	h.Sh(`dpkg-query -W -f '${db:Status-Abbrev}${Version}' lab-step; test -e /root/drained && echo ", drained"`).Has("^ii " + version + "$")
 }
@@ -453,7 +453,7 @@ func TestPatchCutOff(t *testing.T) {
 			if status != "Success" || code != 0 {
 				t.Errorf("%s: %s %s, exit code %d", step, status, reason, code)
 			}
-			whole(h, "1.1")
+			checkHealthy(h, "1.1")
 			if status, reason, code = p.install(h); code != 0 {
 				t.Errorf("%s, a second time: %s %s, exit code %d", step, status, reason, code)
 			}
@@ -535,7 +535,7 @@ time.sleep(%d)`, seconds))
 			if status, reason, code = p.install(h, "--reboot", "never"); code != 0 {
 				t.Errorf("%s, when it is over: %s %s, exit code %d", c.name, status, reason, code)
 			}
-			whole(h, "1.1")
+			checkHealthy(h, "1.1")
 		})
 	}
 	all.Wait()
@@ -562,5 +562,5 @@ func TestPatchLeftOpen(t *testing.T) {
 
 	p.publish("step", "1.2")
 	p.do(0, "install", h.Name(), "--reboot", "never", "--watch", "2s", "--yes")
-	whole(h, "1.2")
+	checkHealthy(h, "1.2")
 }

@@ -20,7 +20,7 @@ import (
 
 // faultyMain is a main.go whose version command works, but whose agent fails in the way that
 // the version string names.
-const sickMain = `package main
+const faultyMain = `package main
 
 import (
 	"net"
@@ -66,7 +66,7 @@ func buildVersion(t *testing.T, version string) string {
 	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=" + version, "-o", filepath.Join(dir, "fleet")}
 	if strings.Contains(version, "-") {
 		source, overlay := filepath.Join(dir, "main.go"), filepath.Join(dir, "overlay.json")
-		check(t, os.WriteFile(source, []byte(sickMain), 0o644))
+		check(t, os.WriteFile(source, []byte(faultyMain), 0o644))
 		list, err := json.Marshal(map[string]map[string]string{"Replace": {filepath.Join(root, "main.go"): source}})
 		check(t, err)
 		check(t, os.WriteFile(overlay, list, 0o644))
@@ -158,28 +158,28 @@ func TestUpgrade(t *testing.T) {
 	}
 	wait("all hosts to run 1.0.0", all("1.0.0"))
 
-	for sick, want := range map[string]string{
+	for faulty, want := range map[string]string{
 		"exits": "exited 3 times without becoming healthy; last log message: this program is sick", "hangs": "did not reach the quorum within 20s",
 		"silent": "did not reach the quorum within 20s",
 	} {
-		path := send("2.0.0-" + sick)
+		path := send("2.0.0-" + faulty)
 		began := time.Now()
-		u, said := up(2, "--file", path, "--canary", "host4", "--healthy-within", "20s")
+		u, output := up(2, "--file", path, "--canary", "host4", "--healthy-within", "20s")
 		canary := u.Phases[0].Hosts[0]
 		if canary.Name != "host4" || canary.Status != "Failed" || !strings.Contains(canary.Reason, want) {
-			t.Errorf("%s: %+v\n%s", sick, canary, said)
+			t.Errorf("%s: %+v\n%s", faulty, canary, output)
 		}
 		for _, phase := range u.Phases[1:] {
 			for _, x := range phase.Hosts {
 				if x.Status != "" {
-					t.Errorf("%s: the upgrade started on %s: %+v", sick, x.Name, x)
+					t.Errorf("%s: the upgrade started on %s: %+v", faulty, x.Name, x)
 				}
 			}
 		}
-		t.Logf("%s: rolled back after %s", sick, time.Since(began).Round(time.Second))
+		t.Logf("%s: rolled back after %s", faulty, time.Since(began).Round(time.Second))
 		wait("host4 to be back", all("1.0.0"))
 		if got := h[3].Sh("ls /etc/systemd/system/fleet-upgrade.service /usr/bin/fleet.new").Stdout; got != "" {
-			t.Errorf("%s: left behind: %s", sick, got)
+			t.Errorf("%s: left behind: %s", faulty, got)
 		}
 	}
 
@@ -229,7 +229,7 @@ func TestUpgrade(t *testing.T) {
 	})
 	leader := l.WaitLeader(first, nil, time.Minute)
 	began := time.Now()
-	u, said := up(0, "--file", two, "--canary", "1", "--concurrency", "1")
+	u, output := up(0, "--file", two, "--canary", "1", "--concurrency", "1")
 	t.Logf("2.0.0 on five hosts after %s", time.Since(began).Round(time.Second))
 	close(stop)
 	load.Wait()
@@ -247,7 +247,7 @@ func TestUpgrade(t *testing.T) {
 		}
 	}
 	if len(order) != 5 || order[4] != leader.Name() || slices.Contains(order[:2], "host1") || slices.Contains(order[:2], "host2") || slices.Contains(order[:2], "host3") {
-		t.Errorf("the order was %q, %s led\n%s", order, leader.Name(), said)
+		t.Errorf("the order was %q, %s led\n%s", order, leader.Name(), output)
 	}
 	wait("all hosts to run 2.0.0", all("2.0.0"))
 	if u, _ := up(0, "--file", two); len(u.Done) != 5 {
@@ -260,9 +260,9 @@ func TestUpgrade(t *testing.T) {
 	check(t, err)
 	first.WriteFile(path, string(b))
 	first.Run("chmod", "755", path).OK()
-	_, said = up(0, "--file", path, "--concurrency", "100%")
-	if !strings.Contains(said, "this is a downgrade") {
-		t.Errorf("no warning:\n%s", said)
+	_, output = up(0, "--file", path, "--concurrency", "100%")
+	if !strings.Contains(output, "this is a downgrade") {
+		t.Errorf("no warning:\n%s", output)
 	}
 	wait("all hosts to run 1.0.0 once more", all("1.0.0"))
 }

@@ -164,7 +164,7 @@ func (p *patches) slowScripts() {
 		if e.Status != want {
 			p.t.Errorf("%s: %+v; want %s", h.Name(), e, want)
 		}
-		whole(h, "1.1")
+		checkHealthy(h, "1.1")
 		h.Sh("cat /root/served").Has(`^x\n$`)
 		return e
 	}

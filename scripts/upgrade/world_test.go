@@ -67,13 +67,13 @@ type world struct {
 }
 
 type host struct {
-	w       *world
-	name    string
-	addr    string
-	version string
-	cmd     *exec.Cmd
-	ended   chan struct{}
-	said    string // output of the last readiness check
+	w          *world
+	name       string
+	addr       string
+	version    string
+	cmd        *exec.Cmd
+	ended      chan struct{}
+	lastStatus string // output of the last readiness check
 }
 
 // fleet runs the command line of a version.
@@ -150,7 +150,7 @@ func (h *host) stop() {
 
 func (h *host) ready() bool {
 	out, err := h.w.fleet(h.version, "status", "-o", "json", "--socket", filepath.Join(h.data(), "fleet.sock"))
-	h.said = fmt.Sprintf("%s\n%v", out, err)
+	h.lastStatus = fmt.Sprintf("%s\n%v", out, err)
 	return err == nil && bytes.Contains(out, []byte(`"QuorumReachable": true`))
 }
 
@@ -158,7 +158,7 @@ func (h *host) ready() bool {
 // is ready before it has caught up, and checks no credential until then.
 func (h *host) serves() bool {
 	api, err := client.Open(h.w.t.Context(), h.w.cred, client.Options{Addresses: []string{h.addr}})
-	if h.said = fmt.Sprint(err); err == nil {
+	if h.lastStatus = fmt.Sprint(err); err == nil {
 		api.Close()
 	}
 	return err == nil
@@ -169,7 +169,7 @@ func (w *world) logs() string {
 	var all strings.Builder
 	for _, h := range w.hosts {
 		b, _ := os.ReadFile(h.log())
-		fmt.Fprintf(&all, "--- %s (%s)\n%s\nits status: %s\n", h.name, h.version, b[max(0, len(b)-2000):], h.said)
+		fmt.Fprintf(&all, "--- %s (%s)\n%s\nits status: %s\n", h.name, h.version, b[max(0, len(b)-2000):], h.lastStatus)
 	}
 	return all.String()
 }

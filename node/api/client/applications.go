@@ -25,7 +25,7 @@ const (
 func (l *Local) Granted(ctx context.Context, path string, names []string) (all []ssm.Parameter, age time.Duration, err error) {
 	for _, name := range names {
 		var one ssm.GetParameterResult
-		if age, err = l.askDoor(ctx, "GetParameter", ssm.GetParameterRequest{Name: name, WithDecryption: true}, &one); err != nil {
+		if age, err = l.callApplications(ctx, "GetParameter", ssm.GetParameterRequest{Name: name, WithDecryption: true}, &one); err != nil {
 			return nil, 0, err
 		}
 		all = append(all, one.Parameter)
@@ -36,7 +36,7 @@ func (l *Local) Granted(ctx context.Context, path string, names []string) (all [
 	req := ssm.GetParametersByPathRequest{Path: path, Recursive: true, WithDecryption: true}
 	for {
 		var some ssm.GetParametersByPathResult
-		if age, err = l.askDoor(ctx, "GetParametersByPath", req, &some); err != nil {
+		if age, err = l.callApplications(ctx, "GetParametersByPath", req, &some); err != nil {
 			return nil, 0, err
 		}
 		all = append(all, some.Parameters...)
@@ -47,12 +47,12 @@ func (l *Local) Granted(ctx context.Context, path string, names []string) (all [
 }
 
 // appErrorKinds maps the error types of the applications endpoint to error kinds.
-var doorKinds = map[string]fleet.Kind{
+var appErrorKinds = map[string]fleet.Kind{
 	"AccessDeniedException": fleet.Denied, "ParameterNotFound": fleet.NotFound, "ParameterVersionNotFound": fleet.NotFound,
 	"ServiceUnavailable": fleet.NotLeader, "ValidationException": fleet.Invalid,
 }
 
-func (l *Local) askDoor(ctx context.Context, operation string, req, into any) (time.Duration, error) {
+func (l *Local) callApplications(ctx context.Context, operation string, req, into any) (time.Duration, error) {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return 0, fmt.Errorf("encode: %w", err)
@@ -68,19 +68,19 @@ func (l *Local) askDoor(ctx context.Context, operation string, req, into any) (t
 		return 0, l.dialError(err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	b, err := bounded.Read(res.Body, maxAnswer)
+	b, err := bounded.Read(res.Body, maxResponse)
 	if err != nil {
 		return 0, fmt.Errorf("read response from %s: %w", l.socket, err)
 	}
 	if res.StatusCode != http.StatusOK {
-		var said struct {
+		var errBody struct {
 			Type    string `json:"__type"`
 			Message string `json:"message"`
 		}
-		if err := json.Unmarshal(b, &said); err != nil {
+		if err := json.Unmarshal(b, &errBody); err != nil {
 			return 0, fmt.Errorf("response from %s: %w", l.socket, err)
 		}
-		return 0, fleet.CodeErrorf(doorKinds[said.Type], said.Type, "%s", said.Message)
+		return 0, fleet.CodeErrorf(appErrorKinds[errBody.Type], errBody.Type, "%s", errBody.Message)
 	}
 	seconds, _ := strconv.Atoi(res.Header.Get(applicationsAge)) // 0 if the header is missing
 	return time.Duration(seconds) * time.Second, json.Unmarshal(b, into)

@@ -47,7 +47,7 @@ func (c *Client) auditStream(ctx context.Context, operation string, req, result 
 	retries, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
 	var failed error // an error after the first line, which is not retried
-	_, err = c.repeat(retries, func(attempt context.Context) ([]byte, error) {
+	_, err = c.withRetries(retries, func(attempt context.Context) ([]byte, error) {
 		began := false
 		ctx := context.WithValue(ctx, skipKey{}, attempt.Value(skipKey{}))
 		err := c.auditOnce(ctx, request{operation: operation, body: body, stale: c.opts.Stale}, result, func(line []byte) error {
@@ -68,16 +68,16 @@ func (c *Client) auditStream(ctx context.Context, operation string, req, result 
 func (c *Client) auditOnce(ctx context.Context, r request, result any, each func(line []byte) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	quiet := time.AfterFunc(silence, func() { cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", silence)) })
-	defer quiet.Stop()
+	idleTimer := time.AfterFunc(streamIdleTimeout, func() { cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", streamIdleTimeout)) })
+	defer idleTimer.Stop()
 	res, err := c.post(ctx, r)
 	if err != nil {
 		return c.streamError(ctx, err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	for in := bufio.NewReaderSize(res.Body, 2*maxEventLine); ; quiet.Reset(silence) {
+	for in := bufio.NewReaderSize(res.Body, 2*maxEventLine); ; idleTimer.Reset(streamIdleTimeout) {
 		line, err := in.ReadSlice('\n')
-		quiet.Stop() // the callback may block on a pager
+		idleTimer.Stop() // the callback may block on a pager
 		switch {
 		case err != nil:
 			return c.streamError(ctx, fleet.Errorf(fleet.Unavailable, "the response to %s ended early: %w", r.operation, err))

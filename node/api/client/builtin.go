@@ -50,6 +50,6 @@ func explainOldVoters(body []byte, err error) error {
 
 func oldVoters(code, need string) error {
 	e := fleet.CodeErrorf(fleet.Invalid, code, "%s, which the voters do not support", need)
-	e.Err = silent{ErrOldVoters}
+	e.Err = hiddenError{ErrOldVoters}
 	return e.WithHint("upgrade the voters first: fleet upgrade --help")
 }

@@ -64,12 +64,12 @@ const (
 
 	dialTimeout      = 5 * time.Second        // per address
 	defaultTimeout   = 20 * time.Second       // per call, including retries
-	patience         = 250 * time.Millisecond // delay before also dialing the next address
-	otherVoters      = 4 * time.Second        // total for the other voters, after one has reported no quorum
+	dialStagger      = 250 * time.Millisecond // delay before also dialing the next address
+	noQuorumTimeout  = 4 * time.Second        // total for the other voters, after one has reported no quorum
 	firstBackoff     = 100 * time.Millisecond
 	longestBackoff   = 2 * time.Second
 	longestOperation = 3 * time.Minute // ChangeQuorum waits for log replication
-	maxAnswer        = 8 << 20
+	maxResponse      = 8 << 20
 	maxQuorum        = 5
 	maxAddresses     = 16
 	maxError         = 64 << 10
@@ -138,7 +138,7 @@ func Open(ctx context.Context, cred identity.Credential, opts Options) (*Client,
 	if len(opts.Addresses) > 0 {
 		c.addresses = slices.Clone(opts.Addresses)
 	}
-	agent := opts.Agent != nil && len(opts.Addresses) == 0 && opts.Agent.there()
+	agent := opts.Agent != nil && len(opts.Addresses) == 0 && opts.Agent.socketExists()
 	if len(c.addresses) == 0 && !agent {
 		return nil, fleet.Errorf(fleet.Invalid, "the credential of %s contains no address", cred.Operator).
 			WithHint("specify a voter with --connect IP:PORT or FLEET_ADDRESS")
@@ -236,14 +236,14 @@ func (c *Client) dial(ctx context.Context) (net.Conn, error) {
 	c.mu.Unlock()
 	skip, _ := ctx.Value(skipKey{}).(map[string]bool)
 	addresses = slices.DeleteFunc(addresses, func(addr string) bool { return skip[addr] })
-	var r reached
+	var r dialResult
 	if i := slices.Index(addresses, throughAgent); i > 0 {
 		r = c.dialBoth(ctx, slices.Delete(addresses, i, i+1))
 	} else {
 		r = c.dialEach(ctx, addresses) // there is no agent, or it is first because it worked last time
 	}
 	if r.conn == nil {
-		return nil, c.noneAnswered(r.failures)
+		return nil, c.combineFailures(r.failures)
 	}
 	c.prefer(r.addr, r.conn.Peer.Node, r.quorum)
 	return r.conn, nil
@@ -251,7 +251,7 @@ func (c *Client) dial(ctx context.Context) (net.Conn, error) {
 
 // dialEach tries addresses in order until one accepts the operator. Attempts overlap, starting
 // dialStagger apart, so that the timeouts of unreachable hosts do not add up.
-func (c *Client) dialEach(ctx context.Context, addresses []string) (r reached) {
+func (c *Client) dialEach(ctx context.Context, addresses []string) (r dialResult) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type attempt struct {
@@ -262,32 +262,32 @@ func (c *Client) dialEach(ctx context.Context, addresses []string) (r reached) {
 	}
 	attempts := make(chan attempt, len(addresses))
 	errs := make([]error, len(addresses))
-	begun, under := 0, 0
+	started, inFlight := 0, 0
 	next := time.NewTimer(0)
 	defer next.Stop()
-	for begun < len(addresses) || under > 0 {
+	for started < len(addresses) || inFlight > 0 {
 		select {
 		case <-next.C:
-			if i := begun; i < len(addresses) {
-				begun++
-				under++
-				next.Reset(patience)
+			if i := started; i < len(addresses) {
+				started++
+				inFlight++
+				next.Reset(dialStagger)
 				go func() { // awaited below
 					conn, quorum, err := c.dialOne(ctx, addresses[i])
 					attempts <- attempt{i, conn, quorum, err}
 				}()
 			}
 		case a := <-attempts:
-			under--
+			inFlight--
 			switch errs[a.index] = a.err; {
 			case a.err == nil && r.conn == nil:
-				r = reached{conn: a.conn, addr: addresses[a.index], quorum: a.quorum}
+				r = dialResult{conn: a.conn, addr: addresses[a.index], quorum: a.quorum}
 				cancel()
 			case a.err == nil:
 				_ = a.conn.Close() // lost the race; no request was sent
 			}
 			if r.conn != nil || ctx.Err() != nil {
-				begun = len(addresses)
+				started = len(addresses)
 			}
 			next.Reset(0)
 		}
@@ -307,7 +307,7 @@ func (c *Client) dialOne(ctx context.Context, addr string) (_ *transport.Conn, q
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	began := time.Now() // monotonic time, not fleet time
-	late := func(err error) error {
+	explainTimeout := func(err error) error {
 		var timeout net.Error
 		if kind := fleet.KindOf(err); kind != fleet.Other && kind != fleet.Unavailable {
 			return err // the host responded, so this is not a timeout
@@ -325,18 +325,18 @@ func (c *Client) dialOne(ctx context.Context, addr string) (_ *transport.Conn, q
 	case errors.Is(err, io.EOF):
 		return nil, nil, errHungUp
 	case err != nil:
-		return nil, nil, late(err)
+		return nil, nil, explainTimeout(err)
 	}
 	c.fence(ctx, conn, addr)
 	w, err := greet(ctx, conn, c.cred, c.opts.Now())
 	if err == nil {
-		err = c.judge(ctx, conn, w)
+		err = c.verifyVoter(ctx, conn, w)
 	}
 	if err != nil {
 		_ = conn.Close() // report the earlier error instead
-		return nil, nil, late(err)
+		return nil, nil, explainTimeout(err)
 	}
-	c.hear(conn.Peer.Node, w.Time)
+	c.recordTime(conn.Peer.Node, w.Time)
 	c.mu.Lock()
 	c.askFrom, c.limited = w.AskFrom, w.Limited
 	c.mu.Unlock()
@@ -367,7 +367,7 @@ func (c *Client) Address() string {
 }
 
 // rotateAddress moves the current address to the end of the list and closes idle connections.
-func (c *Client) avoid() {
+func (c *Client) rotateAddress() {
 	c.mu.Lock()
 	c.addresses = append(slices.Clone(c.addresses[1:]), c.addresses[0])
 	c.mu.Unlock()
@@ -379,10 +379,10 @@ func (c *Client) avoid() {
 var errHungUp = errors.New("connection closed without a response; the host may be a non-voter that cannot reach any voter")
 
 // hiddenError wraps an error for errors.Is without adding any text.
-type silent struct{ error }
+type hiddenError struct{ error }
 
-func (silent) Error() string   { return "" }
-func (s silent) Unwrap() error { return s.error }
+func (hiddenError) Error() string   { return "" }
+func (s hiddenError) Unwrap() error { return s.error }
 
 type dialFailure struct {
 	addr string
@@ -391,27 +391,27 @@ type dialFailure struct {
 
 // rejected reports whether a fleet host rejected the operator. Errors from the local agent do
 // not count.
-func (f dialFailure) decided() bool {
+func (f dialFailure) rejected() bool {
 	switch fleet.KindOf(f.err) {
 	case fleet.Unauthenticated, fleet.Expired, fleet.Denied, fleet.Throttled:
-		return !f.ofAgent()
+		return !f.fromAgent()
 	}
 	return false
 }
 
-func (f dialFailure) ofAgent() bool {
+func (f dialFailure) fromAgent() bool {
 	var of agentError
 	return errors.As(f.err, &of)
 }
 
 // combineFailures merges the errors of several addresses. A rejection of the operator takes
 // precedence over connection failures.
-func (c *Client) noneAnswered(failures []dialFailure) error {
+func (c *Client) combineFailures(failures []dialFailure) error {
 	var chosen *fleet.Error
 	var hint string
 	for _, f := range failures {
 		var e *fleet.Error
-		if errors.As(f.err, &e) && f.decided() && chosen == nil {
+		if errors.As(f.err, &e) && f.rejected() && chosen == nil {
 			chosen, hint = e, fleet.HintOf(f.err)
 		}
 	}
@@ -423,7 +423,7 @@ func (c *Client) noneAnswered(failures []dialFailure) error {
 		if len(failures) == 1 {
 			return fleet.Errorf(chosen.Kind, "%s: %s", failures[0].addr, failures[0].err).WithHint("%s", hint)
 		}
-		if addrs := sameAnswer(failures); addrs != nil {
+		if addrs := addrsIfSameError(failures); addrs != nil {
 			return fleet.Errorf(chosen.Kind, "no voter of %s accepts %s: %s (tried: %s)",
 				c.cred.Name, c.cred.Operator, failures[0].err, strings.Join(addrs, ", ")).WithHint("%s", hint)
 		}
@@ -431,10 +431,10 @@ func (c *Client) noneAnswered(failures []dialFailure) error {
 			WithHint("%s", hint)
 	}
 	e := fleet.Errorf(fleet.NoQuorum, "no voter of %s is reachable:%s", c.cred.Name, text.String())
-	e.Err = silent{errNoneAnswered}
+	e.Err = hiddenError{errNoneAnswered}
 	for _, f := range failures {
-		var stolen noVoter
-		if f.ofAgent() && fleet.KindOf(f.err) == fleet.Denied || errors.As(f.err, &stolen) {
+		var notVoter notVoterError
+		if f.fromAgent() && fleet.KindOf(f.err) == fleet.Denied || errors.As(f.err, &notVoter) {
 			return e.WithHint("%s", fleet.HintOf(f.err))
 		}
 	}
@@ -443,7 +443,7 @@ func (c *Client) noneAnswered(failures []dialFailure) error {
 }
 
 // addrsIfSameError returns the failed addresses if all have the same error text, or else nil.
-func sameAnswer(failures []dialFailure) []string {
+func addrsIfSameError(failures []dialFailure) []string {
 	var addrs []string
 	for _, f := range failures {
 		if f.err.Error() != failures[0].err.Error() {
@@ -484,7 +484,7 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 			return err
 		}
 	}
-	if d, ok := req.(*defining); ok {
+	if d, ok := req.(*defineBatch); ok {
 		if body, err = d.envelope(body); err != nil {
 			return err
 		}
@@ -499,7 +499,7 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 		defer cancel()
 	}
 	r := request{operation, body, proof, stale}
-	answer, err := c.repeat(ctx, func(ctx context.Context) ([]byte, error) { return c.once(ctx, r) })
+	answer, err := c.withRetries(ctx, func(ctx context.Context) ([]byte, error) { return c.once(ctx, r) })
 	if err != nil && operation == ops.SendCommand.Name {
 		return explainOldVoters(body, err)
 	}
@@ -536,9 +536,9 @@ func (c *Client) sign(ctx context.Context, operation string, body []byte) ([]byt
 }
 
 // withRetries calls f until it succeeds, fails permanently or times out.
-func (c *Client) repeat(ctx context.Context, f func(context.Context) ([]byte, error)) ([]byte, error) {
+func (c *Client) withRetries(ctx context.Context, f func(context.Context) ([]byte, error)) ([]byte, error) {
 	backoff := firstBackoff
-	var told error            // the last error that is more informative than a timeout
+	var bestErr error         // the last error that is more informative than a timeout
 	skip := map[string]bool{} // addresses that reported no quorum; each has already waited for one
 	ctx = context.WithValue(ctx, skipKey{}, skip)
 	for {
@@ -547,26 +547,26 @@ func (c *Client) repeat(ctx context.Context, f func(context.Context) ([]byte, er
 			return answer, nil
 		}
 		if len(skip) > 0 && fleet.KindOf(err) == fleet.Expired {
-			return nil, told // an earlier voter accepted this machine's clock, so its error is more useful
+			return nil, bestErr // an earlier voter accepted this machine's clock, so its error is more useful
 		}
-		if told == nil || ctx.Err() == nil && !(len(skip) > 0 && errors.Is(err, errNoneAnswered)) {
-			told = err
+		if bestErr == nil || ctx.Err() == nil && !(len(skip) > 0 && errors.Is(err, errNoneAnswered)) {
+			bestErr = err
 		}
 		if fleet.KindOf(err) == fleet.NoQuorum {
 			if len(skip) > 0 && errors.Is(err, errNoneAnswered) {
-				return nil, told
+				return nil, bestErr
 			}
 			if !errors.Is(err, errNoneAnswered) {
 				if len(skip) == 0 {
 					var cancel context.CancelFunc
-					ctx, cancel = context.WithTimeout(ctx, otherVoters)
+					ctx, cancel = context.WithTimeout(ctx, noQuorumTimeout)
 					defer cancel()
 				}
 				skip[c.Address()] = true
 			}
 		}
-		if !again(err) || ctx.Err() != nil {
-			return nil, told
+		if !retryable(err) || ctx.Err() != nil {
+			return nil, bestErr
 		}
 		pause := backoff/2 + rand.N(backoff/2)
 		if after := fleet.RetryAfterOf(err); after > 0 {
@@ -574,13 +574,13 @@ func (c *Client) repeat(ctx context.Context, f func(context.Context) ([]byte, er
 			// jitter, so that throttled clients do not all retry at once.
 			pause = max(pause, after+rand.N(after/2+1))
 			if deadline, bounded := ctx.Deadline(); bounded && time.Until(deadline) < pause {
-				return nil, told
+				return nil, bestErr
 			}
 		} else {
-			c.avoid()
+			c.rotateAddress()
 		}
 		if !sleep.For(ctx, pause) {
-			return nil, told
+			return nil, bestErr
 		}
 		backoff = min(2*backoff, longestBackoff)
 	}
@@ -593,7 +593,7 @@ type skipKey struct{}
 var errNoneAnswered = errors.New("no address responded")
 
 // retryable reports whether the same request may succeed later or on another host.
-func again(err error) bool {
+func retryable(err error) bool {
 	switch fleet.KindOf(err) {
 	case fleet.Unavailable, fleet.Unknown, fleet.NoQuorum, fleet.NotLeader:
 		return true
@@ -617,12 +617,12 @@ func (c *Client) once(ctx context.Context, r request) ([]byte, error) {
 		return nil, err
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	answer, err := bounded.Read(res.Body, maxAnswer)
+	answer, err := bounded.Read(res.Body, maxResponse)
 	if fleet.KindOf(err) == fleet.TooLarge {
-		return nil, fleet.Errorf(fleet.TooLarge, "the response to %s exceeds %d bytes", r.operation, maxAnswer)
+		return nil, fleet.Errorf(fleet.TooLarge, "the response to %s exceeds %d bytes", r.operation, maxResponse)
 	}
 	if err != nil && ctx.Err() != nil {
-		return nil, noAnswer(ctx, r)
+		return nil, contextError(ctx, r)
 	}
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Unknown, "connection closed during the response: %w", err)
@@ -667,7 +667,7 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 }
 
 // contextError returns the error for a request whose context ended before the response arrived.
-func noAnswer(ctx context.Context, r request) error {
+func contextError(ctx context.Context, r request) error {
 	cause := context.Cause(ctx)
 	var e *fleet.Error
 	switch {
@@ -691,11 +691,11 @@ func sendError(ctx context.Context, r request, err error) error {
 	var e *fleet.Error
 	switch {
 	case ctx.Err() != nil && errors.Is(err, context.Cause(ctx)):
-		return noAnswer(ctx, r)
+		return contextError(ctx, r)
 	case errors.As(err, &e):
 		return e // a dial error, so nothing was sent
 	case ctx.Err() != nil:
-		return noAnswer(ctx, r)
+		return contextError(ctx, r)
 	}
 	return fleet.Errorf(fleet.Unknown, "connection closed before the response: %w", unwrapURL(err))
 }

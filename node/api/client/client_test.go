@@ -102,14 +102,14 @@ func FuzzParseError(f *testing.F) {
 }
 
 // Identical errors from several hosts are reported once.
-func TestNoneAccepts(t *testing.T) {
+func TestIdenticalRejectionsAreMerged(t *testing.T) {
 	c := &Client{cred: identity.Credential{Name: "acme", Operator: "ada"}}
 	unknown := func() error { return fleet.Errorf(fleet.Unauthenticated, "the key is not known").WithHint("log in") }
-	err := c.noneAnswered([]dialFailure{{addr: "10.0.0.1:7790", err: unknown()}, {addr: "10.0.0.2:7790", err: unknown()}})
+	err := c.combineFailures([]dialFailure{{addr: "10.0.0.1:7790", err: unknown()}, {addr: "10.0.0.2:7790", err: unknown()}})
 	if want := "no voter of acme accepts ada: the key is not known (tried: 10.0.0.1:7790, 10.0.0.2:7790)"; err.Error() != want || fleet.HintOf(err) != "log in" {
 		t.Errorf("got %q with %q, want %q", err, fleet.HintOf(err), want)
 	}
-	err = c.noneAnswered([]dialFailure{{addr: "10.0.0.1:7790", err: unknown()}, {addr: "10.0.0.2:7790", err: errors.New("refused")}})
+	err = c.combineFailures([]dialFailure{{addr: "10.0.0.1:7790", err: unknown()}, {addr: "10.0.0.2:7790", err: errors.New("refused")}})
 	if want := "accepts ada:\n  10.0.0.1:7790: the key is not known\n  10.0.0.2:7790: refused"; !strings.HasSuffix(err.Error(), want) {
 		t.Errorf("got %q, want its end %q", err, want)
 	}

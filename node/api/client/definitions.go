@@ -29,7 +29,7 @@ const (
 func (c *Client) Define(ctx context.Context, typ string, changes []Change) ([]fleet.DefinedItem, error) {
 	var done []fleet.DefinedItem
 	for len(changes) > 0 {
-		var part defining
+		var part defineBatch
 		n, size := 0, 0
 		for ; n < len(changes) && n < maxChanges; n++ {
 			item := changes[n].DefineItem
@@ -61,13 +61,13 @@ func (c *Client) Define(ctx context.Context, typ string, changes []Change) ([]fl
 }
 
 // defineBatch is a DefineRequest plus its contents, which are sent outside the signed bytes.
-type defining struct {
+type defineBatch struct {
 	fleet.DefineRequest
 	contents [][]byte
 }
 
 // envelope returns the request body: the signed bytes and the contents.
-func (d *defining) envelope(signed []byte) ([]byte, error) {
+func (d *defineBatch) envelope(signed []byte) ([]byte, error) {
 	return json.Marshal(fleet.SignedDefine{Request: signed, Contents: d.contents})
 }
 

@@ -78,13 +78,13 @@ func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each f
 			return err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case !again(err), time.Since(lastGood) > c.opts.Timeout+silence:
+		case !retryable(err), time.Since(lastGood) > c.opts.Timeout+streamIdleTimeout:
 			return err
 		}
 		if after := fleet.RetryAfterOf(err); after > 0 {
 			backoff = max(backoff, after)
 		} else {
-			c.avoid()
+			c.rotateAddress()
 		}
 		if !sleep.For(ctx, backoff) {
 			return context.Cause(ctx)
@@ -101,8 +101,8 @@ func (c *Client) eventStream(ctx context.Context, req fleet.ListEventsRequest, e
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	quiet := time.AfterFunc(silence, func() { cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", silence)) })
-	defer quiet.Stop()
+	idleTimer := time.AfterFunc(streamIdleTimeout, func() { cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", streamIdleTimeout)) })
+	defer idleTimer.Stop()
 	res, err := c.post(ctx, request{operation: ops.ListEvents.Name, body: body, stale: c.opts.Stale})
 	if err != nil {
 		return c.streamError(ctx, err)
@@ -111,7 +111,7 @@ func (c *Client) eventStream(ctx context.Context, req fleet.ListEventsRequest, e
 	lines := bufio.NewScanner(res.Body)
 	lines.Buffer(nil, maxEventBatch)
 	for lines.Scan() {
-		quiet.Stop() // time spent in the callback does not count as idle
+		idleTimer.Stop() // time spent in the callback does not count as idle
 		var b EventBatch
 		if err := json.Unmarshal(lines.Bytes(), &b); err != nil {
 			return fleet.Errorf(fleet.Unavailable, "malformed event: %w", err)
@@ -122,7 +122,7 @@ func (c *Client) eventStream(ctx context.Context, req fleet.ListEventsRequest, e
 		if err := each(&b); err != nil || b.End {
 			return err
 		}
-		quiet.Reset(silence)
+		idleTimer.Reset(streamIdleTimeout)
 	}
 	if errors.Is(lines.Err(), bufio.ErrTooLong) {
 		return fleet.Errorf(fleet.TooLarge, "the events of one audit line exceed %d bytes", maxEventBatch)

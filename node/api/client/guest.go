@@ -109,7 +109,7 @@ func (g *Guest) call(ctx context.Context, call GuestCall, read func(*GuestReply)
 		return fleet.Errorf(fleet.TooLarge, "the login request exceeds %d bytes", MaxGuestCall)
 	}
 	var tried []string
-	var told, unreached error
+	var voterErr, unreached error
 	for ctx.Err() == nil {
 		left := slices.DeleteFunc(g.Addresses(), func(a string) bool { return slices.Contains(tried, a) })
 		if len(left) == 0 {
@@ -131,12 +131,12 @@ func (g *Guest) call(ctx context.Context, call GuestCall, read func(*GuestReply)
 			g.prefer(left[:1], nil)
 			return nil
 		case fleet.KindOf(err) != fleet.Unavailable && fleet.KindOf(err) != fleet.NoQuorum:
-			return cmp.Or(told, err) // a second voter only reports that the code was used
+			return cmp.Or(voterErr, err) // a second voter only reports that the code was used
 		}
-		told = cmp.Or(told, err)
+		voterErr = cmp.Or(voterErr, err)
 	}
-	if told != nil || ctx.Err() != nil {
-		return cmp.Or(ctx.Err(), told)
+	if voterErr != nil || ctx.Err() != nil {
+		return cmp.Or(ctx.Err(), voterErr)
 	}
 	return fleet.Errorf(fleet.NoQuorum, "no voter accepts logins: %v", unreached)
 }

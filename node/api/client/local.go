@@ -93,7 +93,7 @@ func (l *Local) trust(ctx context.Context) []byte {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	var result fleet.GetTrustResult
-	if l == nil || !l.there() || l.get(ctx, ops.LocalTrust.Name, &result) != nil {
+	if l == nil || !l.socketExists() || l.get(ctx, ops.LocalTrust.Name, &result) != nil {
 		return nil
 	}
 	return result.Trust
@@ -115,7 +115,7 @@ func (l *Local) Profile(ctx context.Context, name, query string, w io.Writer) er
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
 	if res.StatusCode != http.StatusOK {
-		b, err := bounded.Read(res.Body, maxAnswer)
+		b, err := bounded.Read(res.Body, maxResponse)
 		if err != nil {
 			return fmt.Errorf("read response from %s: %w", l.socket, err)
 		}
@@ -128,7 +128,7 @@ func (l *Local) Profile(ctx context.Context, name, query string, w io.Writer) er
 }
 
 // socketExists reports whether the socket exists, even if nothing is listening.
-func (l *Local) there() bool {
+func (l *Local) socketExists() bool {
 	_, err := os.Stat(l.socket)
 	return !errors.Is(err, fs.ErrNotExist) || adminpipe.Exists(l.socket)
 }
@@ -155,25 +155,25 @@ func (l *Local) get(ctx context.Context, operation string, into any) error {
 	return l.do(ctx, l.http, http.MethodGet, PathPrefix+operation, nil, into)
 }
 
-func (l *Local) post(ctx context.Context, with *http.Client, operation string, req, into any) error {
+func (l *Local) post(ctx context.Context, httpClient *http.Client, operation string, req, into any) error {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return fmt.Errorf("encode: %w", err)
 	}
-	return l.do(ctx, with, http.MethodPost, PathPrefix+operation, body, into)
+	return l.do(ctx, httpClient, http.MethodPost, PathPrefix+operation, body, into)
 }
 
-func (l *Local) do(ctx context.Context, with *http.Client, method, path string, body []byte, into any) error {
+func (l *Local) do(ctx context.Context, httpClient *http.Client, method, path string, body []byte, into any) error {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+LocalHost+path, bytes.NewReader(body))
 	if err != nil {
 		return fmt.Errorf("make request: %w", err)
 	}
-	res, err := with.Do(req)
+	res, err := httpClient.Do(req)
 	if err != nil {
 		return l.dialError(err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	b, err := bounded.Read(res.Body, maxAnswer)
+	b, err := bounded.Read(res.Body, maxResponse)
 	if err != nil {
 		return fmt.Errorf("read response from %s: %w", l.socket, err)
 	}

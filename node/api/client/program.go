@@ -20,14 +20,14 @@ func UploadTime(size int64) time.Duration { return 10*time.Minute + 2*fleet.Bina
 // PutProgram uploads a binary, unless the connected quorum member already has it. open is
 // called for each attempt, and must return the binary from its start.
 func (c *Client) PutProgram(ctx context.Context, d fleet.Digest, size int64, open func() (io.ReadCloser, error)) error {
-	var there fleet.DescribeProgramResult
-	if err := ops.DescribeProgram.Call(ctx, c, fleet.DescribeProgramRequest{Digest: d.String()}, &there); err != nil || there.Here {
+	var existing fleet.DescribeProgramResult
+	if err := ops.DescribeProgram.Call(ctx, c, fleet.DescribeProgramRequest{Digest: d.String()}, &existing); err != nil || existing.Here {
 		return err
 	}
 	timeout := UploadTime(size)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fleet.Errorf(fleet.Unknown, "timed out after %s", timeout))
 	defer cancel()
-	_, err := c.repeat(ctx, func(ctx context.Context) ([]byte, error) {
+	_, err := c.withRetries(ctx, func(ctx context.Context) ([]byte, error) {
 		body, err := open()
 		if err != nil {
 			return nil, err

@@ -132,7 +132,7 @@ type agentError struct{ error }
 func (e agentError) Unwrap() error { return e.error }
 
 // dialResult holds either a connection or the failure for each address.
-type reached struct {
+type dialResult struct {
 	conn     *transport.Conn
 	addr     string
 	quorum   []string
@@ -142,18 +142,18 @@ type reached struct {
 // dialBoth dials the addresses, and also the local agent once they have all failed or
 // directFirst has elapsed. It returns on the first success, or when a quorum member rejects
 // the operator.
-func (c *Client) dialBoth(ctx context.Context, addresses []string) reached {
+func (c *Client) dialBoth(ctx context.Context, addresses []string) dialResult {
 	ctx, cancel := context.WithCancel(ctx)
-	answers := make(chan reached, 2)
+	results := make(chan dialResult, 2)
 	open := 0
 	try := func(list ...string) {
 		open++
-		go func() { answers <- c.dialEach(ctx, list) }()
+		go func() { results <- c.dialEach(ctx, list) }()
 	}
 	defer func() {
 		cancel()
 		for range open {
-			if late := <-answers; late.conn != nil {
+			if late := <-results; late.conn != nil {
 				_ = late.conn.Close() // lost the race; no request was sent
 			}
 		}
@@ -161,22 +161,22 @@ func (c *Client) dialBoth(ctx context.Context, addresses []string) reached {
 	try(addresses...)
 	timer := time.NewTimer(directFirst)
 	defer timer.Stop()
-	asked := false
+	triedAgent := false
 	var failures []dialFailure
 	for open > 0 {
 		select {
-		case r := <-answers:
+		case r := <-results:
 			open--
-			if r.conn != nil || slices.ContainsFunc(r.failures, dialFailure.decided) {
+			if r.conn != nil || slices.ContainsFunc(r.failures, dialFailure.rejected) {
 				return r
 			}
 			failures = append(failures, r.failures...)
 		case <-timer.C:
 		}
-		if !asked {
-			asked = true
+		if !triedAgent {
+			triedAgent = true
 			try(throughAgent)
 		}
 	}
-	return reached{failures: failures}
+	return dialResult{failures: failures}
 }

@@ -16,11 +16,11 @@ import (
 // confirm the time.
 
 // maxTimeSpread is the largest difference at which voters' times still agree.
-const agreeing = time.Minute
+const maxTimeSpread = time.Minute
 
 // recordTime records the fleet time that a voter reported.
-func (c *Client) hear(voter fleet.NodeID, said int64) {
-	ahead := time.Unix(0, said).Sub(c.opts.Now().Round(0))
+func (c *Client) recordTime(voter fleet.NodeID, reported int64) {
+	ahead := time.Unix(0, reported).Sub(c.opts.Now().Round(0))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ahead == nil {
@@ -41,12 +41,12 @@ func (c *Client) Time() time.Time {
 func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 	now := c.opts.Now()
 	c.mu.Lock()
-	heard := c.ahead[c.node]
+	offset := c.ahead[c.node]
 	c.mu.Unlock()
-	if heard <= ProofValid/2 {
+	if offset <= ProofValid/2 {
 		return now, nil
 	}
-	if ahead, ok := c.agreed(); ok {
+	if ahead, ok := c.agreedOffset(); ok {
 		return now.Add(ahead), nil
 	}
 	if c.opts.Agent != nil {
@@ -60,26 +60,26 @@ func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 	addresses := slices.Concat(c.quorum, c.addresses)
 	c.mu.Unlock()
 	slices.Sort(addresses)
-	var asked sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, addr := range slices.Compact(addresses) {
-		asked.Go(func() {
+		wg.Go(func() {
 			if conn, _, err := c.dialOne(ctx, addr); err == nil {
 				_ = conn.Close() // dialOne has recorded the voter's time
 			}
 		})
 	}
-	asked.Wait()
-	if ahead, ok := c.agreed(); ok {
+	wg.Wait()
+	if ahead, ok := c.agreedOffset(); ok {
 		return now.Add(ahead), nil
 	}
 	return time.Time{}, fleet.Errorf(fleet.Expired, "%s reports that fleet time is %s ahead of this machine's clock; a second voter must confirm this before requests are signed with that time",
-		c.Node(), heard.Round(time.Second)).
+		c.Node(), offset.Round(time.Second)).
 		WithHint("compare the clocks (date -u); if they are correct, run the command on a host in the fleet, or on a machine that can reach two voters")
 }
 
 // agreedOffset returns how far fleet time is ahead according to k voters. It uses the earliest
 // of the agreeing times, to keep proof lifetimes short.
-func (c *Client) agreed() (time.Duration, bool) {
+func (c *Client) agreedOffset() (time.Duration, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := 1
@@ -88,16 +88,16 @@ func (c *Client) agreed() (time.Duration, bool) {
 	} else if len(c.quorum) > 2 {
 		k = 2
 	}
-	var said []time.Duration
+	var offsets []time.Duration
 	for voter, ahead := range c.ahead {
 		if c.trust == nil || c.trust.HasVoter(voter) {
-			said = append(said, ahead)
+			offsets = append(offsets, ahead)
 		}
 	}
-	slices.SortFunc(said, func(a, b time.Duration) int { return cmp.Compare(b, a) })
-	for i := k - 1; i < len(said); i++ {
-		if said[i-k+1]-said[i] <= agreeing {
-			return said[i], true
+	slices.SortFunc(offsets, func(a, b time.Duration) int { return cmp.Compare(b, a) })
+	for i := k - 1; i < len(offsets); i++ {
+		if offsets[i-k+1]-offsets[i] <= maxTimeSpread {
+			return offsets[i], true
 		}
 	}
 	return 0, false

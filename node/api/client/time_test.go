@@ -12,19 +12,19 @@ import (
 func TestFleetTimeNeedsKVoters(t *testing.T) {
 	trust := &identity.Trust{K: 2, Voters: []identity.TrustVoter{{Node: "a"}, {Node: "b"}, {Node: "c"}}}
 	for name, test := range map[string]struct {
-		said map[fleet.NodeID]time.Duration
-		want time.Duration
-		ok   bool
+		offsets map[fleet.NodeID]time.Duration
+		want    time.Duration
+		ok      bool
 	}{
-		"one":                       {said: map[fleet.NodeID]time.Duration{"a": time.Hour}},
+		"one":                       {offsets: map[fleet.NodeID]time.Duration{"a": time.Hour}},
 		"two that agree":            {map[fleet.NodeID]time.Duration{"a": time.Hour, "b": time.Hour - time.Second}, time.Hour - time.Second, true},
-		"two that do not":           {said: map[fleet.NodeID]time.Duration{"a": time.Hour, "b": 0}},
+		"two that do not":           {offsets: map[fleet.NodeID]time.Duration{"a": time.Hour, "b": 0}},
 		"one lies":                  {map[fleet.NodeID]time.Duration{"a": 24 * time.Hour, "b": 0, "c": time.Second}, 0, true},
-		"a former voter":            {said: map[fleet.NodeID]time.Duration{"a": time.Hour, "x": time.Hour}},
+		"a former voter":            {offsets: map[fleet.NodeID]time.Duration{"a": time.Hour, "x": time.Hour}},
 		"the latest two that agree": {map[fleet.NodeID]time.Duration{"a": time.Hour, "b": time.Hour, "c": time.Hour - 2*time.Second}, time.Hour, true},
 	} {
-		c := &Client{trust: trust, ahead: test.said}
-		if got, ok := c.agreed(); got != test.want || ok != test.ok {
+		c := &Client{trust: trust, ahead: test.offsets}
+		if got, ok := c.agreedOffset(); got != test.want || ok != test.ok {
 			t.Errorf("%s: %s, %t, want %s, %t", name, got, ok, test.want, test.ok)
 		}
 	}

@@ -26,9 +26,9 @@ import (
 // voter cannot present an older one.
 
 // notVoterError means that a host presented a quorum certificate but is not a voter.
-type noVoter struct{ error }
+type notVoterError struct{ error }
 
-func (e noVoter) Unwrap() error { return e.error }
+func (e notVoterError) Unwrap() error { return e.error }
 
 // firstRootKey returns the key that the verified chain of a connection descends from.
 func firstRootKey(conn *transport.Conn) (fleet.PublicKey, error) {
@@ -55,7 +55,7 @@ func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 			Trust   []byte `msgpack:"t"`
 		}{1, t.Raw()}
 		if conn.SetDeadline(time.Now().Add(time.Second)) == nil && wire.WriteFrame(conn, wire.MustMarshal(hello)) == nil {
-			_, _ = wire.ReadFrame(conn, maxAnswer) // only waits until the host has read it
+			_, _ = wire.ReadFrame(conn, maxResponse) // only waits until the host has read it
 		}
 		_ = conn.Close() // nothing more is sent
 	}
@@ -63,7 +63,7 @@ func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 
 // verifyVoter rejects a host that is not a voter in the newest known trust.json, after letting
 // it present a newer version.
-func (c *Client) judge(ctx context.Context, conn *transport.Conn, w *Welcome) error {
+func (c *Client) verifyVoter(ctx context.Context, conn *transport.Conn, w *Welcome) error {
 	if c.opts.KeepTrust == nil {
 		return nil
 	}
@@ -73,24 +73,24 @@ func (c *Client) judge(ctx context.Context, conn *transport.Conn, w *Welcome) er
 	}
 	newest := c.Trust()
 	if newest != nil && w.TrustEpoch != 0 && w.TrustEpoch < newest.Epoch {
-		return noVoter{fleet.Errorf(fleet.Unavailable, "%s claims to be a voter, but is not one in trust.json version %d: the fleet was restored or recovered without it",
+		return notVoterError{fleet.Errorf(fleet.Unavailable, "%s claims to be a voter, but is not one in trust.json version %d: the fleet was restored or recovered without it",
 			conn.Peer.Node, newest.Version).
 			WithHint("no request was sent to it. Use a current voter with --connect IP:PORT")}
 	}
 	// A newly added voter is missing from older versions of trust.json.
 	if newest == nil || w.TrustEpoch > newest.Epoch || w.TrustEpoch == newest.Epoch && w.TrustVersion > newest.Version ||
 		!newest.IsVoter(conn.Peer.Node, conn.Peer.Key) {
-		shown, err := askTrust(ctx, conn)
+		presented, err := fetchTrust(ctx, conn)
 		if err != nil {
 			return err
 		}
-		newest = c.newestTrust(root, shown)
+		newest = c.newestTrust(root, presented)
 	}
 	if newest == nil {
 		return fleet.Errorf(fleet.Unavailable, "%s did not present a trust.json for this fleet", conn.Peer.Node)
 	}
 	if !newest.IsVoter(conn.Peer.Node, conn.Peer.Key) {
-		return noVoter{fleet.Errorf(fleet.Unavailable, "%s claims to be a voter, but is not one in trust.json version %d, which this machine has seen",
+		return notVoterError{fleet.Errorf(fleet.Unavailable, "%s claims to be a voter, but is not one in trust.json version %d, which this machine has seen",
 			conn.Peer.Node, newest.Version).
 			WithHint("no request was sent to it. It is a former voter: if you control the machine, restart fleet there; otherwise treat it as stolen. " +
 				"Use another host with --connect IP:PORT")}
@@ -107,22 +107,22 @@ func (c *Client) Trust() *identity.Trust {
 
 // newestTrust adopts presented if it is newer and signed by the root key, and returns the
 // newest known trust.json.
-func (c *Client) newestTrust(root fleet.PublicKey, shown []byte) *identity.Trust {
-	t, err := identity.ParseTrust(shown, root)
+func (c *Client) newestTrust(root fleet.PublicKey, presented []byte) *identity.Trust {
+	t, err := identity.ParseTrust(presented, root)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil || c.trust != nil && !t.Replaces(c.trust) {
 		return c.trust
 	}
 	c.trust, c.root = t, root
-	if !bytes.Equal(shown, c.opts.SeenTrust) {
+	if !bytes.Equal(presented, c.opts.SeenTrust) {
 		c.opts.KeepTrust(root, t)
 	}
 	return t
 }
 
 // fetchTrust requests a host's trust.json over an unused connection, which remains usable afterward.
-func askTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
+func fetchTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := conn.SetDeadline(deadline); err != nil {
 			return nil, fmt.Errorf("set deadline: %w", err)
@@ -140,7 +140,7 @@ func askTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 	if err := req.Write(conn); err != nil {
 		return nil, fmt.Errorf("ask for trust.json: %w", err)
 	}
-	r := bufio.NewReader(bounded.Reader(conn, maxAnswer))
+	r := bufio.NewReader(bounded.Reader(conn, maxResponse))
 	res, err := http.ReadResponse(r, req)
 	if err != nil {
 		return nil, fmt.Errorf("ask for trust.json: %w", err)

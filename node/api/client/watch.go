@@ -21,8 +21,8 @@ import (
 
 const (
 	// streamIdleTimeout ends a stream after three missed heartbeats.
-	silence      = 16 * time.Second
-	maxEventLine = 1 << 20
+	streamIdleTimeout = 16 * time.Second
+	maxEventLine      = 1 << 20
 )
 
 // Names of server-sent events.
@@ -36,16 +36,16 @@ const (
 // once. f runs on the caller's goroutine.
 func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f func(fleet.WatchEvent) error) error {
 	seen := map[fleet.NodeID]fleet.InvocationEvent{}
-	places := map[fleet.NodeID]fleet.OutputPlace{} // how much live output f has received, by host
-	var failed error                               // any error from f ends the watch
-	tell := func(e fleet.WatchEvent) error {
+	offsets := map[fleet.NodeID]fleet.OutputPlace{} // how much live output f has received, by host
+	var failed error                                // any error from f ends the watch
+	deliver := func(e fleet.WatchEvent) error {
 		failed = f(e)
 		return failed
 	}
 	once := func(e fleet.WatchEvent) error {
 		if e.Output != nil {
-			err := tell(e)
-			places[e.Output.Next.InstanceId] = e.Output.Next
+			err := deliver(e)
+			offsets[e.Output.Next.InstanceId] = e.Output.Next
 			return err
 		}
 		if e.Invocation != nil {
@@ -56,17 +56,17 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 			seen[e.Invocation.InstanceId] = fleet.InvocationEvent{Final: e.Invocation.Final,
 				StatusDetails: e.Invocation.StatusDetails}
 			if e.Invocation.Final {
-				places[e.Invocation.InstanceId] = fleet.OutputPlace{InstanceId: e.Invocation.InstanceId, Step: math.MaxUint32} // marks the output as complete
+				offsets[e.Invocation.InstanceId] = fleet.OutputPlace{InstanceId: e.Invocation.InstanceId, Step: math.MaxUint32} // marks the output as complete
 			}
 		}
-		return tell(e)
+		return deliver(e)
 	}
 	backoff := firstBackoff
 	lastGood := time.Now() // monotonic time, not fleet time
 	for {
 		if req.Live != nil {
 			live := *req.Live
-			live.From = slices.Collect(maps.Values(places))
+			live.From = slices.Collect(maps.Values(offsets))
 			req.Live = &live
 		}
 		body, err := encode(req)
@@ -79,7 +79,7 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 			return err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case !again(err):
+		case !retryable(err):
 			return err
 		}
 		if events > 0 {
@@ -91,7 +91,7 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 		if after := fleet.RetryAfterOf(err); after > 0 {
 			backoff = max(backoff, after)
 		} else {
-			c.avoid()
+			c.rotateAddress()
 		}
 		if !sleep.For(ctx, backoff) {
 			return context.Cause(ctx)
@@ -105,17 +105,17 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 func (c *Client) stream(ctx context.Context, body []byte, f func(fleet.WatchEvent) error) (events int, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	quiet := time.AfterFunc(silence, func() {
-		cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", silence))
+	idleTimer := time.AfterFunc(streamIdleTimeout, func() {
+		cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", streamIdleTimeout))
 	})
-	defer quiet.Stop()
+	defer idleTimer.Stop()
 
 	res, err := c.post(ctx, request{operation: ops.WatchCommand.Name, body: body})
 	if err != nil {
 		return 0, c.streamError(ctx, err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	events, done, err := readEvents(res.Body, func() { quiet.Reset(silence) }, f)
+	events, done, err := readEvents(res.Body, func() { idleTimer.Reset(streamIdleTimeout) }, f)
 	if done || err != nil {
 		return events, err
 	}

@@ -48,7 +48,7 @@ Examples:
 				Flags: kit.Flags([]cli.Flag{
 					opt.Key.Define("`PUBLICKEY` printed by \"fleet login\""),
 					opt.New.Define("generate a key and write the credential to `FILE`, or to stdout for -"),
-				}, RightsFlags("expire at `DATE`: exactly after a duration such as 15m or 30d, at a time, or at the end of a day (required)"),
+				}, PermissionFlags("expire at `DATE`: exactly after a duration such as 15m or 30d, at a time, or at the end of a day (required)"),
 					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 1, e.leaseCreate),
 			kit.Leaf(&cli.Command{

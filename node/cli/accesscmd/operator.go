@@ -102,7 +102,7 @@ Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 					opt.Key.Define("`PUBLICKEY` printed by \"fleet login\""),
 					opt.New.Define("generate a key and write the credential to a new `FILE`"),
 					opt.Service.Define("add a service account, which has no key"),
-				}, RightsFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d"),
+				}, PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d"),
 					[]cli.Flag{kit.RootKeyFlag()}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag(), kit.SocketFlag()),
 			}, 1, 1, kit.FormChecked(e.operatorAdd)),
 			kit.Leaf(&cli.Command{
@@ -120,7 +120,7 @@ Examples:
 
 Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
-				Flags: kit.Flags(RightsFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d; \"never\" removes the expiry"),
+				Flags: kit.Flags(PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d; \"never\" removes the expiry"),
 					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 1, kit.FormChecked(e.operatorPut)),
 			kit.Leaf(&cli.Command{
@@ -146,7 +146,7 @@ Examples:
 
 // PermissionFlags returns the flags that set an operator's permissions. until is the usage
 // text of --until.
-func RightsFlags(until string) []cli.Flag {
+func PermissionFlags(until string) []cli.Flag {
 	return []cli.Flag{
 		opt.Role.Define("assign `ROLE`; comma-separated or repeated"),
 		opt.May.Define("`OPERATION` to allow; comma-separated or repeated"),
@@ -298,7 +298,7 @@ func (e *CLI) operatorAdd(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		return e.printRights(c, made, path)
+		return e.printPermissions(c, made, path)
 	}
 	if kit.Opt.RootKey.Get(c) == "" {
 		return e.Connected(func(_ *cli.Context, api *client.Client) error { return add(access.AsOperator(api)) })(c)
@@ -316,7 +316,7 @@ func (e *CLI) operatorAdd(c *cli.Context) error {
 }
 
 // printPermissions prints an operator's current permissions. path is the new credential file, if any.
-func (e *CLI) printRights(c *cli.Context, made *fleet.CreateOperatorResult, path string) error {
+func (e *CLI) printPermissions(c *cli.Context, made *fleet.CreateOperatorResult, path string) error {
 	o := made.Operator
 	return e.Print(c, kit.Result{Value: made, Names: []string{string(o.Name)}, Table: func(w io.Writer) {
 		end := ""
@@ -357,22 +357,22 @@ func (e *CLI) operatorPut(c *cli.Context) error {
 	}
 	defer api.Close()
 	stopped := access.WatchDependents(c.Context, api, req.Name)
-	made, taken, err := access.Update(c.Context, api, req, never)
+	made, revoked, err := access.Update(c.Context, api, req, never)
 	if err != nil {
 		return err
 	}
-	if len(taken) > 0 {
+	if len(revoked) > 0 {
 		what := "permissions revoked from %s: %s\n"
 		if len(req.Roles) > 0 {
 			what = "the roles of %s replace: %s\n"
 		}
-		fmt.Fprintf(e.Err, what, kit.EscapeCell(string(name)), kit.EscapeCell(GrantText(taken)))
+		fmt.Fprintf(e.Err, what, kit.EscapeCell(string(name)), kit.EscapeCell(GrantText(revoked)))
 		if stopped == nil {
 			e.WarningLines(params.DormantGrantWarnings(c.Context, api, name, e.Now()))
 		}
 	}
 	stored.On(e.Env).WarnStopped(stopped)
-	return e.printRights(c, made, "")
+	return e.printPermissions(c, made, "")
 }
 
 func (e *CLI) OperatorRm(c *cli.Context) error {

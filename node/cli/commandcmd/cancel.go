@@ -33,7 +33,7 @@ too late is not an error. Patching stops after the running package transaction.
 Waits for each host to confirm. An unreachable host stays "Cancelling" until the
 delivery timeout. Ctrl-C and --timeout only stop the wait.
 
-` + commandIs + `
+` + commandArgHelp + `
 
 Examples:
   fleet command cancel last
@@ -59,7 +59,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 		}
 	}
 	unbounded := c.Context
-	api, id, end, err := e.reachCommand(c)
+	api, id, end, err := e.resolveCommand(c)
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 	if err != nil || len(open) == 0 {
 		return err
 	}
-	fmt.Fprintf(e.Err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", have(len(open)), id)
+	fmt.Fprintf(e.Err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", hostsHave(len(open)), id)
 	switch {
 	case errors.Is(unbounded.Err(), context.Canceled):
 		return kit.ExitError(kit.ExitFailed)
@@ -101,7 +101,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 	return kit.ExitError(kit.ExitSome)
 }
 
-func have(hosts int) string {
+func hostsHave(hosts int) string {
 	if hosts == 1 {
 		return "1 host has"
 	}
@@ -118,17 +118,17 @@ func (e *CLI) AwaitCancelled(ctx context.Context, api *client.Client, id fleet.C
 
 // writeStates writes a command's results, grouping hosts by status and reason.
 func (e *CLI) writeStates(w io.Writer, d *run.Detail) {
-	type fate struct{ state, why string }
-	hosts := map[fate][]string{}
+	type outcome struct{ state, why string }
+	hosts := map[outcome][]string{}
 	for _, i := range d.CommandInvocations {
-		f := fate{kit.StatusText(i.Status, i.StatusDetails), i.TraceOutput}
+		f := outcome{kit.StatusText(i.Status, i.StatusDetails), i.TraceOutput}
 		hosts[f] = append(hosts[f], kit.FirstOf(i.InstanceName, i.InstanceId))
 	}
-	fates := slices.SortedFunc(maps.Keys(hosts), func(a, b fate) int {
+	outcomes := slices.SortedFunc(maps.Keys(hosts), func(a, b outcome) int {
 		return cmp.Or(cmp.Compare(len(hosts[b]), len(hosts[a])), strings.Compare(a.state, b.state), strings.Compare(a.why, b.why))
 	})
 	t := kit.NewTable("STATUS", "HOSTS", "NAMES", "WHY")
-	for _, f := range fates {
+	for _, f := range outcomes {
 		t.Add(f.state, strconv.Itoa(len(hosts[f])), nodeset.Fold(hosts[f]), e.ReasonText(f.why))
 	}
 	t.Write(w)

@@ -52,7 +52,7 @@ Examples:
 			}, 0, 0, e.commandLs),
 			kit.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "COMMAND", Usage: "show a command, its status on each host and how to fix failures",
-				Description: commandIs + `
+				Description: commandArgHelp + `
 
 Examples:
   fleet command show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
@@ -65,7 +65,7 @@ Examples:
 				Name: "attach", ArgsUsage: "COMMAND", Usage: "wait for a command and show its results",
 				Description: `Shows the results so far and waits for the rest. Ctrl-C works as in "fleet run".
 
-` + commandIs + `
+` + commandArgHelp + `
 
 Examples:
   fleet command attach 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
@@ -84,7 +84,7 @@ With one NODE, writes that host's stored stdout or stderr and reports any trunca
 With --raw, redirected output is written byte for byte. With several hosts or a node
 set, each line is prefixed with the host name.
 
-` + commandIs + `
+` + commandArgHelp + `
 
 Examples:
   fleet command output 6d5f
@@ -173,7 +173,7 @@ func (e *CLI) commandText(w io.Writer, d *run.Detail) {
 		"cancelled by", strings.Join(cmd.CancelledBy, " "), "targets", fmt.Sprintf(e.Wording("%d, %d done, %d with errors, %d not heard of in time",
 			"%d, %d done, %d with errors, %d not delivered in time"), cmd.TargetCount, cmd.CompletedCount,
 			cmd.ErrorCount, cmd.DeliveryTimedOutCount),
-		"pace", sending.PaceText(cmd.MaxConcurrency, cmd.MaxErrors, cmd.TargetCount),
+		"pace", sending.RateControlText(cmd.MaxConcurrency, cmd.MaxErrors, cmd.TargetCount),
 		"expires", kit.Date(fleet.Instant(cmd.ExpiresAfter)))
 	fmt.Fprintln(w)
 	slices.SortFunc(d.CommandInvocations, func(a, b ssm.CommandInvocation) int {
@@ -209,7 +209,7 @@ func (e *CLI) commandOutput(c *cli.Context) error {
 	case len(names) > 0 && (sending.Opt.Diff.Get(c) || sending.Opt.NoFold.Get(c)):
 		return kit.Usagef("--diff and --no-fold cannot be used with a NODE")
 	}
-	api, id, end, err := e.reachCommand(c)
+	api, id, end, err := e.resolveCommand(c)
 	if err != nil {
 		return err
 	}
@@ -286,12 +286,12 @@ func (e *CLI) writeOutput(c *cli.Context, api *client.Client, id fleet.CommandID
 }
 
 // commandArgHelp explains the argument COMMAND.
-const commandIs = `COMMAND is an ID, a prefix of one (four or more characters), or "last" for your own
+const commandArgHelp = `COMMAND is an ID, a prefix of one (four or more characters), or "last" for your own
 most recent command.`
 
 // resolveCommand connects within --timeout and resolves the first argument to a command ID.
 // end closes the connection.
-func (e *CLI) reachCommand(c *cli.Context) (api *client.Client, id fleet.CommandID, end func(), err error) {
+func (e *CLI) resolveCommand(c *cli.Context) (api *client.Client, id fleet.CommandID, end func(), err error) {
 	if api, end, err = e.ConnectWithin(c); err != nil {
 		return nil, "", nil, err
 	}

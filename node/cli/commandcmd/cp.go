@@ -87,7 +87,7 @@ func (e *CLI) cp(c *cli.Context) error {
 	if err := e.ConfirmMany(c, len(hosts.Nodes)); err != nil {
 		return err
 	}
-	e.Finishes()
+	e.IgnoreBrokenPipe()
 	stop, began := e.showCopyProgress(c, job), e.Now()
 	outcome, err := job.Run(c.Context, api, hosts.Nodes)
 	if stop(); err != nil && len(outcome.Commands) == 0 {

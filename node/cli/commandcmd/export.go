@@ -32,7 +32,7 @@ dir   a directory with the statuses in index.json, and each host's exact output 
 Only the owner can read the files. An unfinished command is exported with its results
 so far.
 
-` + commandIs + `
+` + commandArgHelp + `
 
 Examples:
   fleet command export 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b out.json
@@ -64,7 +64,7 @@ func (e *CLI) export(c *cli.Context) error {
 	if _, err := os.Lstat(path); path != "-" && !errors.Is(err, fs.ErrNotExist) {
 		return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new path; export never overwrites")
 	}
-	api, id, end, err := e.reachCommand(c)
+	api, id, end, err := e.resolveCommand(c)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ Lines over 64 KiB are searched in parts.
 Without a COMMAND, searches the newest one, or the newest N with --last. With several
 commands, each line starts with a short command ID.
 
-` + commandIs + `
+` + commandArgHelp + `
 
 Examples:
   fleet command grep 'I/O error'

@@ -20,7 +20,7 @@ stay the same. Output and prompts are as in "fleet run".
 --failed and --node narrow the original hosts. A patch scan or install uses each
 host's current baseline, unless the original command named one.
 
-` + commandIs + `
+` + commandArgHelp + `
 
 Examples:
   fleet command rerun last --failed
@@ -32,7 +32,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			opt.Failed.Define("run only on hosts that finished without success"),
 			kit.Opt.Node.Define("run only on the original hosts that are in `SET`", "w"),
 			kit.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default: as before)"),
-		}, sending.PaceFlags("as before"), sendFlags(), sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
+		}, sending.RateControlFlags("as before"), sendFlags(), sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 1, 1, e.rerun)
 }
 
@@ -51,7 +51,7 @@ func (e *CLI) rerun(c *cli.Context) error {
 	if r.Timeout, err = run.ParseTimeout(kit.Opt.Timeout.Get(c)); err != nil {
 		return err
 	}
-	api, id, end, err := e.reachCommand(c)
+	api, id, end, err := e.resolveCommand(c)
 	if err != nil {
 		return err
 	}

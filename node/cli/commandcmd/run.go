@@ -85,7 +85,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			opt.Comment.Define("`TEXT` to store with the command"),
 			sending.Opt.Notify.Define("report the result to the notification `NAME` (\"fleet notify ls\"), even if you detach; repeatable"),
 			kit.Opt.Where.Define("keep only the selected hosts that this inventory `SQL` query returns: \"application WHERE name = 'nginx'\""),
-		}, kit.ArgsFlag(), sending.DocumentFlags(), sending.PaceFlags("all"), sendFlags(), sending.RolloutFlags(), sending.RequestRoleFlags(), sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
+		}, kit.ArgsFlag(), sending.DocumentFlags(), sending.RateControlFlags("all"), sendFlags(), sending.RolloutFlags(), sending.RequestRoleFlags(), sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 0, -1, e.run)
 }
 
@@ -156,7 +156,7 @@ func (e *CLI) run(c *cli.Context) error {
 	if e.Notes(notes); err != nil {
 		return err
 	}
-	if !sending.Opt.Stdin.Get(c) && kit.Waits(e.In) {
+	if !sending.Opt.Stdin.Get(c) && kit.HasPendingInput(e.In) {
 		e.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
 	}
 	if role != "" && !sending.Opt.DryRun.Get(c) {
@@ -193,5 +193,5 @@ func runOptions(c *cli.Context) (o run.Options, err error) {
 	if o.DeliverWithin != 0 && o.DeliverWithin < run.MinDelivery {
 		return o, kit.Usagef("invalid --deliver-within %s: expected at least %s", o.DeliverWithin, run.MinDelivery).WithHint("to skip offline hosts, use --online")
 	}
-	return o, sending.CheckPace(c)
+	return o, sending.CheckRateControl(c)
 }

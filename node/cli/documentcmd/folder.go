@@ -65,7 +65,7 @@ func (e *CLI) DiffCommand() *cli.Command {
 Exit codes: 0 no differences, 1 differences found, 2 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 		Flags: kit.Flags(pruneFlags("include what apply --prune would delete"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, func(c *cli.Context) error { return e.troubled(e.withPlan(c, true, e.diff)) })
+	}, 1, 1, func(c *cli.Context) error { return e.diffError(e.withPlan(c, true, e.diff)) })
 }
 
 // withPlan reads the named folder, compares it with the fleet and calls the action.
@@ -91,7 +91,7 @@ func (e *CLI) withPlan(c *cli.Context, contents bool, action func(*cli.Context, 
 }
 
 func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) error {
-	var wrong []error
+	var errs []error
 	var removals, changedDocuments []string
 	for _, f := range found.Changes {
 		switch {
@@ -99,7 +99,7 @@ func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 			removals = append(removals, f.String())
 		case f.Type == folder.Rule: // run the query before storing the rule
 			if s, err := compliance.Judge(c.Context, api, "", f.Name, f.Item.Content); err != nil {
-				wrong = append(wrong, fmt.Errorf("%s: %w", f.Item.File, err))
+				errs = append(errs, fmt.Errorf("%s: %w", f.Item.File, err))
 			} else {
 				querycmd.On(e.Env).RuleWarnings(s)
 			}
@@ -109,7 +109,7 @@ func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 			_, _ = patchcmd.On(e.Env).CheckBaseline(f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
 		}
 	}
-	if err := errors.Join(wrong...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool {
@@ -185,7 +185,7 @@ func (e *CLI) diff(c *cli.Context, api *client.Client, found *folders.Plan) erro
 }
 
 // diffError reports err and changes exit code 1 to 2, because diff uses 1 for "differences found".
-func (e *CLI) troubled(err error) error {
+func (e *CLI) diffError(err error) error {
 	if err == nil || errors.As(err, new(kit.ExitError)) {
 		return err
 	}

@@ -65,7 +65,7 @@ func (e *CLI) importFiles(c *cli.Context) error {
 	if len(x.Items)+len(im.Secrets) == 0 {
 		return fleet.Errorf(fleet.NotFound, "nothing to import in %s", strings.Join(c.Args().Slice(), ", "))
 	}
-	e.Finishes()
+	e.IgnoreBrokenPipe()
 	if len(im.Secrets) > 0 {
 		err = e.Connected(func(c *cli.Context, api *client.Client) error { return e.importSecrets(c, api, im.Secrets) })(c)
 	}

@@ -213,14 +213,14 @@ func (e *CLI) paramGet(c *cli.Context) error {
 
 // values returns the parameters under path, or those in names. Secrets are decrypted if
 // decrypt is set.
-func (e *CLI) values(c *cli.Context, path string, names []string, open bool) ([]fleet.DefinitionView, error) {
+func (e *CLI) values(c *cli.Context, path string, names []string, decrypt bool) ([]fleet.DefinitionView, error) {
 	var all []fleet.DefinitionView
 	api, err := e.Connect(c)
 	if err == nil {
-		all, err = params.Get(c.Context, api, path, names, open)
+		all, err = params.Get(c.Context, api, path, names, decrypt)
 		api.Close()
 	}
-	if err != nil && open && e.hostAnswers(c, err) {
+	if err != nil && decrypt && e.shouldUseGrants(c, err) {
 		all, err = e.granted(c, err, path, names)
 	} else if fleet.KindOf(err) == fleet.Denied && fleet.MissingPermission.For(ops.GetSecrets.Name).In(err) {
 		err = fleet.Errorf(fleet.Denied, "%w", err).WithHint("ask an authorized operator for the GetSecrets permission. To use this host's grant instead,\n" +
@@ -233,17 +233,17 @@ func (e *CLI) values(c *cli.Context, path string, names []string, open bool) ([]
 }
 
 // valuesUnder returns the parameters under path, and path with a trailing slash.
-func (e *CLI) below(c *cli.Context, path string, open bool) ([]fleet.DefinitionView, string, error) {
+func (e *CLI) valuesUnder(c *cli.Context, path string, decrypt bool) ([]fleet.DefinitionView, string, error) {
 	prefix := strings.TrimRight(path, "/") + "/"
 	if prefix[0] != '/' {
 		return nil, "", kit.Usagef("invalid path %q: must begin with /", path)
 	}
-	all, err := e.values(c, prefix, nil, open)
+	all, err := e.values(c, prefix, nil, decrypt)
 	return all, prefix, err
 }
 
 func (e *CLI) paramTree(c *cli.Context) error {
-	all, path, err := e.below(c, c.Args().First(), false)
+	all, path, err := e.valuesUnder(c, c.Args().First(), false)
 	if err != nil {
 		return err
 	}
@@ -305,8 +305,8 @@ func (e *CLI) readValue(c *cli.Context, name string) ([]byte, error) {
 // shouldUseGrants reports whether a failed operator read should fall back to this host's
 // grants: either there is no credential, or it belongs to this host's fleet and there is no
 // quorum.
-func (e *CLI) hostAnswers(c *cli.Context, err error) bool {
-	if kit.ExitCode(kit.MayGoLater(err)) != kit.ExitNoQuorum {
+func (e *CLI) shouldUseGrants(c *cli.Context, err error) bool {
+	if kit.ExitCode(kit.UnavailableAsNoQuorum(err)) != kit.ExitNoQuorum {
 		return kit.IsNoCredential(err)
 	}
 	cred, _, err := e.Credential(c)
@@ -319,19 +319,19 @@ func (e *CLI) hostAnswers(c *cli.Context, err error) bool {
 
 // granted reads the parameters granted to this host and account. operatorErr is the error from
 // the attempt to read them as an operator.
-func (e *CLI) granted(c *cli.Context, why error, path string, names []string) ([]fleet.DefinitionView, error) {
+func (e *CLI) granted(c *cli.Context, operatorErr error, path string, names []string) ([]fleet.DefinitionView, error) {
 	all, age, err := e.Local(c).Granted(c.Context, path, names)
 	switch fleet.KindOf(err) {
 	case fleet.Unavailable, fleet.Other:
 		if err != nil && e.EnrolledHere() {
-			return nil, kit.ExitError(e.Fail(kit.MayGoLater(err))) // --stale would not help
+			return nil, kit.ExitError(e.Fail(kit.UnavailableAsNoQuorum(err))) // --stale would not help
 		}
 		if err != nil { // this machine is not enrolled
-			return nil, why
+			return nil, operatorErr
 		}
 	case fleet.Denied:
-		if !kit.IsNoCredential(why) {
-			return nil, why
+		if !kit.IsNoCredential(operatorErr) {
+			return nil, operatorErr
 		}
 		return nil, fleet.Errorf(fleet.Denied, "%w", err).WithHint("an operator can grant this host access with: fleet param grant put PATH --label KEY=VALUE --user NAME")
 	}

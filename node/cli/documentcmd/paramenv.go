@@ -37,11 +37,11 @@ func (e *CLI) paramExec(c *cli.Context) error {
 	for _, v := range vars {
 		env = append(slices.DeleteFunc(env, func(old string) bool { return strings.HasPrefix(old, v.Name+"=") }), v.Name+"="+v.Value)
 	}
-	return process.Become(c.Args().Tail(), env)
+	return process.Exec(c.Args().Tail(), env)
 }
 
 func (e *CLI) variablesBelow(c *cli.Context, paths []string) ([]params.Variable, error) {
-	vars, warnings, err := params.Variables(paths, func(path string) ([]fleet.DefinitionView, string, error) { return e.below(c, path, true) })
+	vars, warnings, err := params.Variables(paths, func(path string) ([]fleet.DefinitionView, string, error) { return e.valuesUnder(c, path, true) })
 	e.WarningLines(warnings)
 	return vars, err
 }

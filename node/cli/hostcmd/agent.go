@@ -88,8 +88,8 @@ Exit codes: 0 stopped or ready, 1 failed, 3 no quorum, 64 usage error`,
 			return err
 		}
 		e.Sent = true
-		e.Finishes()
-		return e.settle(c, cfg, p)
+		e.IgnoreBrokenPipe()
+		return e.startAfterEnroll(c, cfg, p)
 	})
 }
 
@@ -103,14 +103,14 @@ func (e *CLI) runAgent(ctx context.Context, cfg *config.Config, notify *service.
 		}
 		log, _ := e.logger(cfg, notify.Events())
 		log.Error("the agent is idle", "reason", reason, "remedy", fleet.HintOf(reason))
-		tell := logNotifyError(log)
-		tell(notify.Ready("idle: this machine is a copy of another host"))
+		logIfFailed := logNotifyError(log)
+		logIfFailed(notify.Ready("idle: this machine is a copy of another host"))
 		for enrol.IsCopy(reason) || errors.Is(reason, enrol.ErrNotEnrolled) {
 			if !sleep.For(ctx, time.Second) {
 				return nil
 			}
 			if notify.Interval() > 0 {
-				tell(notify.Alive())
+				logIfFailed(notify.Alive())
 			}
 			_, _, reason = enrol.OpenDir(cfg.DataDir)
 		}
@@ -132,8 +132,8 @@ func logNotifyError(log *slog.Logger) func(error) {
 func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.Notifier) error {
 	e.Sent = true
 	log, levels := e.logger(cfg, notify.Events())
-	tell := logNotifyError(log)
-	started := sync.OnceFunc(notify.Starting(tell))
+	logIfFailed := logNotifyError(log)
+	started := sync.OnceFunc(notify.Starting(logIfFailed))
 	defer started()
 	limits, err := cfg.Limits(process.TotalMemory())
 	if err != nil {
@@ -155,18 +155,18 @@ func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 		DataDir: cfg.DataDir, Listen: cfg.Listen, Advertise: cfg.Advertise, Socket: cfg.Socket, Metrics: cfg.Metrics, Version: e.Version,
 		Parameters: cfg.ParametersAddress(),
 		AskFrom:    cfg.AskFromHosts(), DiskBudget: cfg.Budget(), AuditRetention: cfg.Retention(), Logger: log, Levels: levels,
-		Keeper: e.keeper, Signers: signers, Sessions: policy, Inventory: cfg.InventoryDir(),
-		Cgroups: cgroups, Outlive: e.Keeps && cgroups.Outlive(), Restart: e.Keeps, Limits: process.Limits{Tasks: limits.Processes, Memory: limits.Memory, CPU: limits.CPU},
+		Keeper: e.upgradeManager, Signers: signers, Sessions: policy, Inventory: cfg.InventoryDir(),
+		Cgroups: cgroups, Outlive: e.HasKeeper && cgroups.Outlive(), Restart: e.HasKeeper, Limits: process.Limits{Tasks: limits.Processes, Memory: limits.Memory, CPU: limits.CPU},
 		At: failpoints(), Direct: direct(), Settings: cfg.Settings(), InhibitorWait: cfg.InhibitorDelay(),
 	})
 	if err != nil {
 		return err
 	}
 	stop := func() error {
-		tell(notify.Stopping())
-		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+		logIfFailed(notify.Stopping())
+		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 		defer cancel()
-		return n.Stop(within)
+		return n.Stop(stopCtx)
 	}
 	if err := n.Start(ctx); err != nil {
 		return errors.Join(err, stop())
@@ -177,7 +177,7 @@ func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 	started()
 	// Report readiness as soon as the agent is serving. Unreachable voters are no reason for the
 	// service manager to restart it.
-	tell(notify.Ready("waiting for a voter"))
+	logIfFailed(notify.Ready("waiting for a voter"))
 	var alive <-chan time.Time
 	if every := notify.Interval(); every > 0 {
 		ticker := time.NewTicker(every)
@@ -189,13 +189,13 @@ func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 		select {
 		case <-ready:
 			log.Info("agent ready", "node", n.ID())
-			tell(notify.State("member of " + status.FleetName))
+			logIfFailed(notify.State("member of " + status.FleetName))
 			ready = nil
 		case <-alive:
 			// LocalStatus calls every component that could hang. If one does, the watchdog ping is missed
 			// and the service manager kills the process, which logs all goroutine stacks.
 			n.LocalStatus()
-			tell(notify.Alive())
+			logIfFailed(notify.Alive())
 		case <-n.Restart():
 			log.Info("agent exiting to restart with the new binary", "node", n.ID())
 			return stop()

@@ -74,7 +74,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("generate the auditor key: %w", err)
 	}
-	if e.Keeps && opt.Nodes.Get(c) >= forkerFrom {
+	if e.HasKeeper && opt.Nodes.Get(c) >= forkerFrom {
 		stop, err := process.UseForker()
 		if err != nil {
 			return err

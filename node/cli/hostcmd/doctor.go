@@ -111,11 +111,11 @@ func (e *CLI) explainJoin(c *cli.Context, cfg *config.Config, token identity.Joi
 		return
 	}
 	fmt.Fprintf(e.Err, "no host responded; \"fleet doctor\" results for the addresses in the join token:\n")
-	var wrong []doctor.Finding
+	var problems []doctor.Finding
 	for _, f := range e.examine(context.WithoutCancel(c.Context), cfg, token.Addresses) {
 		if f.State == doctor.Problem || f.State == doctor.Warning {
-			wrong = append(wrong, f)
+			problems = append(problems, f)
 		}
 	}
-	e.findings(e.Err, wrong)
+	e.findings(e.Err, problems)
 }

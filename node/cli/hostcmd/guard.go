@@ -10,12 +10,12 @@ import (
 )
 
 // upgradeManager returns this host's service manager, if it supports managed upgrades.
-func (e *CLI) keeper() (service.Keeper, error) {
+func (e *CLI) upgradeManager() (service.UpgradeManager, error) {
 	manager, err := e.Manager()
 	if err != nil {
 		return nil, err
 	}
-	keeper, ok := manager.(service.Keeper)
+	keeper, ok := manager.(service.UpgradeManager)
 	if !ok {
 		return nil, fleet.Errorf(fleet.Unavailable, "managed upgrades require systemd in this release").
 			WithHint("upgrade manually: run \"fleet agent --service\" with the new binary")
@@ -26,7 +26,7 @@ func (e *CLI) keeper() (service.Keeper, error) {
 // Guard runs the upgrade guard: the old binary watches the new one and rolls it back if it is
 // unhealthy. It is started by a service unit, not by users.
 func (e *CLI) Guard(ctx context.Context, dir string) error {
-	keeper, err := e.keeper()
+	keeper, err := e.upgradeManager()
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (e *CLI) Guard(ctx context.Context, dir string) error {
 	}
 	notify := service.NewNotifier(e.Getenv)
 	g := upgrade.Guard{
-		DataDir: dir, Keeper: keeper, Now: e.Now, Ready: func() error { return notify.Ready("guarding") },
+		DataDir: dir, Manager: keeper, Now: e.Now, Ready: func() error { return notify.Ready("guarding") },
 		Log: logging.New(e.Err, form, logging.NewLevels(0)),
 	}
 	return g.Run(ctx)

@@ -32,7 +32,7 @@ func hostFlags() []cli.Flag {
 }
 
 // replaceUsage is the usage text of --force.
-var replaceUsage = "overwrite a newer binary in " + filepath.Dir(service.Place) + " and a service file that fleet did not write"
+var replaceUsage = "overwrite a newer binary in " + filepath.Dir(service.InstallPath) + " and a service file that fleet did not write"
 
 // enrolFlags returns the flags that control how the agent starts after enrollment.
 func enrolFlags() []cli.Flag {
@@ -83,7 +83,7 @@ func (e *CLI) resume(c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
 		return err
 	}
 	e.startHint(c, cfg)
-	return e.settle(c, cfg, plan)
+	return e.startAfterEnroll(c, cfg, plan)
 }
 
 // locations prints where the host keeps its files.
@@ -104,7 +104,7 @@ func (e *CLI) startHint(c *cli.Context, cfg *config.Config) {
 
 // startAfterEnroll starts the service or runs the agent in the foreground, unless
 // --enroll-only is set.
-func (e *CLI) settle(c *cli.Context, cfg *config.Config, p *setup.Plan) error {
+func (e *CLI) startAfterEnroll(c *cli.Context, cfg *config.Config, p *setup.Plan) error {
 	switch {
 	case p != nil:
 		defer e.warnOfHost(c.Context, cfg)

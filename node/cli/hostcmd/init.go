@@ -57,7 +57,7 @@ func (e *CLI) init(c *cli.Context) error {
 	if runtime.GOOS != "linux" {
 		e.WarningLines([]fleet.Warning{platforms.OfVoter("this host")})
 	}
-	e.Finishes()
+	e.IgnoreBrokenPipe()
 	if err := e.checkCopy(c.Context, cfg); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (e *CLI) init(c *cli.Context) error {
 		case err == nil && key.Fleet == f.Fleet:
 			return e.resume(c, cfg, f)
 		}
-		return f.Holds(cfg.DataDir)
+		return f.AlreadyEnrolledError(cfg.DataDir)
 	}
 	if opts.NodeName, err = setup.NodeName(cfg, e.Hostname); err != nil {
 		return err
@@ -101,7 +101,7 @@ func (e *CLI) init(c *cli.Context) error {
 	}
 	e.Sent = true
 	e.describeInit(c, cfg, opts, r, plan)
-	err = e.settle(c, cfg, plan)
+	err = e.startAfterEnroll(c, cfg, plan)
 	if plan != nil {
 		e.warnOneVoter(r.NodeName)
 	}

@@ -89,7 +89,7 @@ func (e *CLI) join(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	e.Finishes()
+	e.IgnoreBrokenPipe()
 	readToken := sync.OnceValues(func() (identity.JoinToken, error) { // stdin can be read only once
 		return e.Token(opt.TokenFile.Get(c), opt.ActivationID.Get(c))
 	})
@@ -102,7 +102,7 @@ func (e *CLI) join(c *cli.Context) error {
 	if f, err := enrol.Enrolled(cfg.DataDir); err == nil && f != nil {
 		if !hasToken {
 			if f.Alone(cfg.DataDir) { // the user probably ran init on every host
-				e.WarningLines([]fleet.Warning{{Message: "nothing was joined: this host has a fleet of its own, " + f.Name, Remedy: strings.ReplaceAll(fleet.HintOf(f.Holds(cfg.DataDir)), "\n", " ")}})
+				e.WarningLines([]fleet.Warning{{Message: "nothing was joined: this host has a fleet of its own, " + f.Name, Remedy: strings.ReplaceAll(fleet.HintOf(f.AlreadyEnrolledError(cfg.DataDir)), "\n", " ")}})
 			}
 			return e.resume(c, cfg, f)
 		}
@@ -110,7 +110,7 @@ func (e *CLI) join(c *cli.Context) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return e.resume(c, cfg, f)
 		} else if err != nil {
-			return fleet.Errorf(fleet.Conflict, "%v; %w", f.Holds(cfg.DataDir), err)
+			return fleet.Errorf(fleet.Conflict, "%v; %w", f.AlreadyEnrolledError(cfg.DataDir), err)
 		}
 		removed, err := e.wasRemoved(c.Context, cfg, token)
 		if err != nil {
@@ -118,7 +118,7 @@ func (e *CLI) join(c *cli.Context) error {
 		}
 		if !removed {
 			if root := f.Root(); token.Root != fleet.Sum(root[:]) {
-				return f.Holds(cfg.DataDir)
+				return f.AlreadyEnrolledError(cfg.DataDir)
 			}
 			return e.resume(c, cfg, f)
 		}
@@ -140,7 +140,7 @@ func (e *CLI) join(c *cli.Context) error {
 	}
 	opts := enrol.JoinOptions{
 		DataDir: cfg.DataDir, Token: token, NodeName: cfg.Name, Advertise: address, Now: e.Now, Dial: e.Dial,
-		Waits: func(addr string) { fmt.Fprintf(e.Err, "no response from %s; trying the next host\n", addr) },
+		OnSlow: func(addr string) { fmt.Fprintf(e.Err, "no response from %s; trying the next host\n", addr) },
 		Busy: func() {
 			fmt.Fprintln(e.Err, "the fleet is busy, possibly with other joining hosts; retrying for two minutes")
 		},
@@ -156,7 +156,7 @@ func (e *CLI) join(c *cli.Context) error {
 	}
 	if err != nil {
 		e.explainJoin(c, cfg, token, err)
-		return kit.MayGoLater(err)
+		return kit.UnavailableAsNoQuorum(err)
 	}
 	fmt.Fprintf(e.Out, "fleet       %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
 	fmt.Fprintf(e.Out, "node        %s  %s  at %s\n", kit.EscapeCell(r.NodeName), r.Node, address)
@@ -173,7 +173,7 @@ func (e *CLI) join(c *cli.Context) error {
 		e.WarningLines([]fleet.Warning{{Message: warning}})
 	}
 	e.startHint(c, cfg)
-	return e.settle(c, cfg, plan)
+	return e.startAfterEnroll(c, cfg, plan)
 }
 
 // wasRemoved asks the voters whether this enrolled host was removed from its fleet. If

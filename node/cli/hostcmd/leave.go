@@ -52,7 +52,7 @@ func (e *CLI) leave(c *cli.Context) error {
 		return err
 	}
 	if status.Role != fleet.RoleNameAgent && !enrol.Moved(status.DataDir, e.Now()) { // the agent has other advice for a clone
-		return raftfsm.OfTheQuorum(&fleet.Node{ID: status.InstanceId, Name: status.Name})
+		return raftfsm.VoterRemovalError(&fleet.Node{ID: status.InstanceId, Name: status.Name})
 	}
 	if !kit.Opt.Yes.Get(c) {
 		running := ""

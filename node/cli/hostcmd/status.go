@@ -60,7 +60,7 @@ func (e *CLI) status(c *cli.Context) error {
 	if s.Host != nil && s.Host.Version != e.Version {
 		defer e.WarningLines(e.binaryWarnings(c.Context, s.Host))
 	}
-	dead := left == nil && fleet.KindOf(localErr) == fleet.Unavailable && e.EnrolledHere()
+	agentDown := left == nil && fleet.KindOf(localErr) == fleet.Unavailable && e.EnrolledHere()
 	api, err := e.Connect(c)
 	if err == nil {
 		defer api.Close()
@@ -82,9 +82,9 @@ func (e *CLI) status(c *cli.Context) error {
 	case s.Host != nil:
 		names = []string{s.Host.FleetName}
 	}
-	alone := s.Host != nil && !s.Host.QuorumReachable
+	quorumUnreachable := s.Host != nil && !s.Host.QuorumReachable
 	// Skip this warning if another one explains the cause, such as the host's removal.
-	if alone && !slices.ContainsFunc(s.Host.Warnings, func(w fleet.Warning) bool { return w.Code == warning.NoQuorum.Code || w.Code == warning.Removed.Code }) {
+	if quorumUnreachable && !slices.ContainsFunc(s.Host.Warnings, func(w fleet.Warning) bool { return w.Code == warning.NoQuorum.Code || w.Code == warning.Removed.Code }) {
 		s.Host.Warnings = append(s.Host.Warnings, warning.QuorumUnreachable.With())
 	}
 	printErr := e.Print(c, kit.Result{Value: s, Names: names, Table: func(w io.Writer) {
@@ -102,9 +102,9 @@ func (e *CLI) status(c *cli.Context) error {
 		return printErr
 	case err != nil && !kit.IsNoCredential(err):
 		return err
-	case dead: // the fleet is healthy, but this host's agent is down
+	case agentDown: // the fleet is healthy, but this host's agent is down
 		return localErr
-	case alone:
+	case quorumUnreachable:
 		return kit.ExitError(kit.ExitNoQuorum)
 	}
 	return nil
@@ -115,13 +115,13 @@ var checkCodes = map[string]int{fleet.HealthOK: 0, fleet.HealthWarning: 1, fleet
 
 const (
 	healthUnknown = "UNKNOWN"
-	checkTime     = 8 * time.Second // below the usual 10s timeout of monitoring systems
+	checkTimeout  = 8 * time.Second // below the usual 10s timeout of monitoring systems
 )
 
 // check prints one line that reports whether the fleet has a quorum. It asks the local agent,
 // or else a voter from the credential.
 func (e *CLI) check(c *cli.Context) error {
-	ctx, cancel := context.WithTimeout(c.Context, checkTime)
+	ctx, cancel := context.WithTimeout(c.Context, checkTimeout)
 	defer cancel()
 	c.Context = ctx
 	h, err := e.Local(c).Health(ctx)
@@ -167,13 +167,13 @@ func (e *CLI) remoteHealth(c *cli.Context, reason error) *fleet.Health {
 
 func (e *CLI) statusText(w io.Writer, s statusResult) {
 	if h := s.Host; h != nil {
-		heard := "never"
+		lastContact := "never"
 		if h.HeartbeatAge >= 0 {
-			heard = kit.Short(time.Duration(h.HeartbeatAge*float64(time.Second))) + " ago"
+			lastContact = kit.Short(time.Duration(h.HeartbeatAge*float64(time.Second))) + " ago"
 		}
-		quorum := e.Wording("not reached; last answer ", "unreachable; last response ") + heard
+		quorum := e.Wording("not reached; last answer ", "unreachable; last response ") + lastContact
 		if h.QuorumReachable {
-			quorum = e.Wording("reached, last answer ", "reachable, last response ") + heard
+			quorum = e.Wording("reached, last answer ", "reachable, last response ") + lastContact
 		}
 		kit.Properties(w, "host", h.Name+"  "+string(h.InstanceId), "fleet", h.FleetName+"  "+string(h.FleetId), "role", h.Role,
 			"address", strings.TrimSpace(h.Address+"  "+kit.ReachText(h.Reach, "")),
@@ -227,7 +227,7 @@ func diskText(d fleet.DiskState) string {
 }
 
 // LastBackup returns the time of the newest successful backup, and how many voters report no problem.
-func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, well string) {
+func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, healthy string) {
 	n := 0
 	for _, v := range s.Voters {
 		last = max(last, v.Last)
@@ -242,8 +242,8 @@ func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, well string) {
 func (e *CLI) lastBackups(all []fleet.BackupScheduleView) string {
 	var text []string
 	for _, s := range all {
-		last, well := LastBackup(s)
-		text = append(text, fmt.Sprintf(e.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, kit.FirstOf(kit.Date(last), "none yet"), well))
+		last, healthy := LastBackup(s)
+		text = append(text, fmt.Sprintf(e.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, kit.FirstOf(kit.Date(last), "none yet"), healthy))
 	}
 	return strings.Join(text, "; ")
 }

@@ -102,7 +102,7 @@ func (e *CLI) upgrade(c *cli.Context) error {
 	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Upgrade %s to %s?", kit.Count(u.Plan.Hosts(), "host"), binaries.Name())); err != nil {
 		return err
 	}
-	e.Finishes()
+	e.IgnoreBrokenPipe()
 	err = u.Run(c.Context, api, rollout.Progress[rollout.UpgradedHost]{
 		Sent: func(phase string, hosts []rollout.Host, id string) {
 			fmt.Fprintf(e.Err, "%s: %s  (command %s)\n", phase, kit.EscapeCell(sending.FoldHosts(hosts)), id)
@@ -207,8 +207,8 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 			fmt.Fprintf(w, "%s would be upgraded\n", kit.Count(untouched, "host"))
 			return
 		}
-		fmt.Fprintln(w, kit.Count(good, "host")+" run "+version+sending.Unless0(bad, e.Wording("do not", "failed"))+
-			sending.Unless0(untouched, e.Wording("were not begun", "not started"))+sending.Unless0(len(u.Away), e.Wording("are away", "offline")))
+		fmt.Fprintln(w, kit.Count(good, "host")+" run "+version+sending.CountIfAny(bad, e.Wording("do not", "failed"))+
+			sending.CountIfAny(untouched, e.Wording("were not begun", "not started"))+sending.CountIfAny(len(u.Away), e.Wording("are away", "offline")))
 	}})
 	var stopped *rollout.Stopped
 	switch {
@@ -224,7 +224,7 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 }
 
 // binaryView groups the hosts that run one binary.
-type programView struct {
+type binaryView struct {
 	Version string                 `json:"Version"`
 	Digest  string                 `json:"Digest,omitempty"`
 	Hosts   []rollout.UpgradedHost `json:"Hosts"`
@@ -237,9 +237,9 @@ func (e *CLI) upgradeLs(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	e.NoteHidden(c, api)
-	groups := map[string]*programView{}
+	groups := map[string]*binaryView{}
 	for _, h := range hosts {
-		v := &programView{Version: h.Version}
+		v := &binaryView{Version: h.Version}
 		if !h.Digest.IsZero() {
 			v.Digest = h.Digest.String()
 		}
@@ -249,12 +249,12 @@ func (e *CLI) upgradeLs(c *cli.Context, api *client.Client) error {
 		}
 		groups[key].Hosts = append(groups[key].Hosts, rollout.UpgradedHost{InstanceId: h.ID, Name: h.Name})
 	}
-	views := slices.SortedFunc(maps.Values(groups), func(a, b *programView) int {
+	views := slices.SortedFunc(maps.Values(groups), func(a, b *binaryView) int {
 		return cmp.Or(cmp.Compare(len(b.Hosts), len(a.Hosts)), strings.Compare(a.Version, b.Version), strings.Compare(a.Digest, b.Digest))
 	})
-	versions := operator.Map(views, func(v *programView) string { return kit.FirstOf(v.Version, "unknown") })
+	versions := operator.Map(views, func(v *binaryView) string { return kit.FirstOf(v.Version, "unknown") })
 	return e.Print(c, kit.Result{Value: struct {
-		Programs []*programView `json:"Programs"`
+		Programs []*binaryView `json:"Programs"`
 	}{views}, Names: versions, Table: func(w io.Writer) {
 		t := kit.NewTable("VERSION", "PROGRAM", "COUNT", "HOSTS")
 		for _, v := range views {

@@ -10,7 +10,7 @@ import (
 )
 
 // Terminal control sequences survive a round trip through YAML output.
-func TestYAMLGivesBack(t *testing.T) {
+func TestYAMLRoundTrip(t *testing.T) {
 	for _, text := range []string{"a\x1bb\n", "a\u202eb", "\r\n", "x\x7f\u0085", "x\U000e0001", "1e9", "two\nlines\n", `\x1b`} {
 		printed, err := EncodeResult(map[string]string{"Text": text}, FormYAML)
 		if err != nil {

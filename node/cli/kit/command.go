@@ -56,7 +56,7 @@ var UnknownValue = operator.UnknownValue
 // Leaf completes the definition of a command without subcommands. Flag errors become usage
 // errors, and the command accepts minArgs to maxArgs arguments. A negative maxArgs means no
 // limit.
-func Leaf(c *cli.Command, least, most int, action func(c *cli.Context) error) *cli.Command {
+func Leaf(c *cli.Command, minArgs, maxArgs int, action func(c *cli.Context) error) *cli.Command {
 	c.OnUsageError = func(_ *cli.Context, err error, _ bool) error {
 		text := err.Error()
 		if _, flag, ok := strings.Cut(text, "\" for -"); ok && strings.HasPrefix(text, "invalid boolean value") {
@@ -68,10 +68,10 @@ func Leaf(c *cli.Command, least, most int, action func(c *cli.Context) error) *c
 	c.Action = func(ctx *cli.Context) error {
 		n := ctx.Args().Len()
 		switch {
-		case n < least:
+		case n < minArgs:
 			return Usagef("fleet %s requires %s", CommandName(ctx), c.ArgsUsage).WithHint("fleet %s --help", CommandName(ctx))
-		case most >= 0 && n > most:
-			return Usagef("fleet %s does not take the argument %q", CommandName(ctx), ctx.Args().Get(most)).
+		case maxArgs >= 0 && n > maxArgs:
+			return Usagef("fleet %s does not take the argument %q", CommandName(ctx), ctx.Args().Get(maxArgs)).
 				WithHint("fleet %s --help", CommandName(ctx))
 		}
 		return offerStale(ctx, action(ctx))

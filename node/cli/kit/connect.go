@@ -167,7 +167,7 @@ func RemoveEach[Name, Req, Resp any](e *Env, parse func(string) (Name, error), o
 		}
 		defer api.Close()
 		for _, name := range names {
-			if err := e.RemovedBefore(op.Call(c.Context, api, request(name), nil)); err != nil {
+			if err := e.IgnoreNotFound(op.Call(c.Context, api, request(name), nil)); err != nil {
 				return err
 			}
 		}

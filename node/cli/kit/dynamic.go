@@ -87,7 +87,7 @@ const (
 	completePages = 2 * time.Second
 
 	// completeCacheTTL is how long cached completions are reused.
-	completeFresh = 5 * time.Second
+	completeCacheTTL = 5 * time.Second
 
 	maxOffered      = fleet.MaxHosts
 	maxCompleteFile = 2 << 20
@@ -103,7 +103,7 @@ func OnFirstUse(pattern string) func() *regexp.Regexp {
 }
 
 // completionCache is the content of the completion cache file.
-type offered struct {
+type completionCache struct {
 	Version int                 `json:"version"`
 	Values  map[string][]string `json:"values"`            // by kind
 	Limited bool                `json:"limited,omitempty"` // the credential had only roles; kept after the values expire
@@ -113,7 +113,7 @@ type offered struct {
 func (s Source) Complete(e *Completer, typed string) Completion {
 	ctx, cancel := context.WithTimeout(e.ctx, CompleteWithin)
 	defer cancel()
-	return s.Filter(e.learn(ctx, s), typed)
+	return s.Filter(e.lookup(ctx, s), typed)
 }
 
 // Filter returns the safe candidates that start with typed.
@@ -134,7 +134,7 @@ func (s Source) Filter(all []string, typed string) Completion {
 	return Completion{Values: r}
 }
 
-func (e *Completer) learn(ctx context.Context, s Source) []string {
+func (e *Completer) lookup(ctx context.Context, s Source) []string {
 	kind := s.Key
 	c, err := e.lineContext(ctx)
 	if err != nil {
@@ -154,7 +154,7 @@ func (e *Completer) learn(ctx context.Context, s Source) []string {
 		return local
 	}
 	file := e.completeFile(string(cred.Fleet) + " " + cred.Key.Public().Text())
-	o := e.readOffered(file)
+	o := e.readCompletionCache(file)
 	if _, fresh := o.Values[kind]; !fresh {
 		api, err := e.openStale(ctx, c, cred, path)
 		if k := fleet.KindOf(err); k == fleet.Denied || k == fleet.Unauthenticated {
@@ -168,7 +168,7 @@ func (e *Completer) learn(ctx context.Context, s Source) []string {
 					o.Values = map[string][]string{kind: values}
 				}
 			}
-			e.writeOffered(file, o)
+			e.writeCompletionCache(file, o)
 		}
 	}
 	if local != nil && !o.Limited {
@@ -263,31 +263,31 @@ func (e *Env) completeFile(credential string) string {
 	return filepath.Join(dir, "fleet", "complete-"+sum.String()[:16])
 }
 
-// readOffered reads the cache, without its values if they are too old.
-func (e *Env) readOffered(path string) offered {
+// readCompletionCache reads the cache, without its values if they are too old.
+func (e *Env) readCompletionCache(path string) completionCache {
 	info, err := os.Stat(path)
 	if err != nil || !info.Mode().IsRegular() {
-		return offered{}
+		return completionCache{}
 	}
 	b, err := bounded.ReadFile(path, maxCompleteFile)
 	if err != nil {
-		return offered{}
+		return completionCache{}
 	}
-	o, err := parseOffered(b)
+	o, err := parseCompletionCache(b)
 	if err != nil {
-		return offered{}
+		return completionCache{}
 	}
-	if e.Now().Sub(info.ModTime()).Abs() > completeFresh {
+	if e.Now().Sub(info.ModTime()).Abs() > completeCacheTTL {
 		o.Values = nil
 	}
 	return *o
 }
 
-func parseOffered(b []byte) (*offered, error) {
+func parseCompletionCache(b []byte) (*completionCache, error) {
 	if len(b) > maxCompleteFile {
 		return nil, errors.New("completion cache is too large")
 	}
-	var o offered
+	var o completionCache
 	if err := wire.StrictJSON(b, &o); err != nil {
 		return nil, err
 	}
@@ -299,7 +299,7 @@ func parseOffered(b []byte) (*offered, error) {
 
 // writeCompletionCache caches completions. Errors are ignored, because the next completion can
 // query the fleet again.
-func (e *Env) writeOffered(path string, o offered) {
+func (e *Env) writeCompletionCache(path string, o completionCache) {
 	if path == "" || os.MkdirAll(filepath.Dir(path), 0o700) != nil {
 		return
 	}

@@ -53,7 +53,7 @@ type Env struct {
 	Manager      func() (service.Manager, error) // opens this host's service manager
 	Program      func() (string, error)          // returns the path of this binary
 	ReadyTimeout time.Duration                   // how long a started agent has to become ready
-	Keeps        bool                            // this binary implements process.KeeperCommand
+	HasKeeper    bool                            // this binary implements process.KeeperCommand
 
 	// Sent is set once a request may have been sent. After that, an Invalid error is no longer
 	// treated as a usage error.
@@ -64,7 +64,7 @@ type Env struct {
 
 	// NewSignalContext returns a context that the next signal cancels, for commands that continue
 	// after an interrupt.
-	Again func() (context.Context, context.CancelFunc)
+	NewSignalContext func() (context.Context, context.CancelFunc)
 
 	// Password reads a line from the terminal without showing it.
 	Password func() ([]byte, error)
@@ -86,18 +86,18 @@ func IsTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 // Results wraps stdout and records the first write error, so that lost output fails the
 // command even if the caller ignored the error.
 type Results struct {
-	W     io.Writer
-	Width int    // terminal width, or 0 if stdout is not a terminal
-	Gone  func() // cancels the command when the reader closes the pipe
-	firm  bool   // the command continues after EPIPE and keeps its exit code
-	err   error
+	W            io.Writer
+	Width        int    // terminal width, or 0 if stdout is not a terminal
+	OnBrokenPipe func() // cancels the command when the reader closes the pipe
+	ignoreEPIPE  bool   // the command continues after EPIPE and keeps its exit code
+	err          error
 }
 
 // IgnoreBrokenPipe makes the command run to completion even if stdout is closed. Otherwise a
 // host could be left enrolled but not started.
-func (e *Env) Finishes() {
+func (e *Env) IgnoreBrokenPipe() {
 	if r, ok := e.Out.(*Results); ok {
-		r.firm = true
+		r.ignoreEPIPE = true
 	}
 }
 
@@ -111,8 +111,8 @@ func (r *Results) Write(b []byte) (int, error) {
 			err = path.Err // drop the misleading path /dev/stdout
 		}
 		r.err = fmt.Errorf("write output: %w", err)
-		if errors.Is(err, syscall.EPIPE) && !r.firm {
-			r.Gone()
+		if errors.Is(err, syscall.EPIPE) && !r.ignoreEPIPE {
+			r.OnBrokenPipe()
 		}
 	}
 	return n, r.err
@@ -122,7 +122,7 @@ func (r *Results) Write(b []byte) (int, error) {
 func (r *Results) Outcome(err error) error {
 	var silent ExitError
 	switch {
-	case r.err == nil, r.firm && errors.Is(r.err, syscall.EPIPE):
+	case r.err == nil, r.ignoreEPIPE && errors.Is(r.err, syscall.EPIPE):
 		return err
 	case errors.Is(r.err, syscall.EPIPE):
 		// The reader has all the output it wants. Keep an explicit exit code, but ignore errors caused
@@ -197,7 +197,7 @@ func ExitCode(err error) int {
 
 // UnavailableAsNoQuorum converts an Unavailable error to NoQuorum, so that an unreachable
 // fleet gives ExitNoQuorum.
-func MayGoLater(err error) error {
+func UnavailableAsNoQuorum(err error) error {
 	if fleet.KindOf(err) != fleet.Unavailable {
 		return err
 	}

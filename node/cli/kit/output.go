@@ -166,7 +166,7 @@ func Size(n uint64) string { return operator.Size(n) }
 func Count(n int, noun string) string { return operator.Count(n, noun) }
 
 // IgnoreNotFound prints a NotFound error as a note and returns nil, which makes removals idempotent.
-func (e *Env) RemovedBefore(err error) error {
+func (e *Env) IgnoreNotFound(err error) error {
 	if fleet.KindOf(err) != fleet.NotFound {
 		return err
 	}

@@ -5,4 +5,4 @@ package kit
 import "io"
 
 // HasPendingInput returns false: this platform cannot check without reading.
-func Waits(io.Reader) bool { return false }
+func HasPendingInput(io.Reader) bool { return false }

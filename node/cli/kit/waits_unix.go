@@ -10,7 +10,7 @@ import (
 )
 
 // HasPendingInput reports whether in has unread data, without consuming any.
-func Waits(in io.Reader) bool {
+func HasPendingInput(in io.Reader) bool {
 	f, ok := in.(*os.File)
 	if !ok {
 		return false

@@ -126,7 +126,7 @@ func (e *CLI) login(c *cli.Context) error {
 	e.Sent = true
 	if opt.NoWait.Get(c) {
 		if admitted, err := l.Try(c.Context, cred, t.Addresses); err == nil {
-			return e.keep(c, l, admitted, pending)
+			return e.finishLogin(c, l, admitted, pending)
 		}
 		return e.Print(c, kit.Result{Value: r, Names: []string{r.PublicKey}, Table: func(w io.Writer) {
 			fmt.Fprintln(w, r.Command)
@@ -138,7 +138,7 @@ func (e *CLI) login(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return e.keep(c, l, admitted, pending)
+	return e.finishLogin(c, l, admitted, pending)
 }
 
 func (e *CLI) loginTarget(c *cli.Context, l credentials.Login) (*credentials.Target, error) {
@@ -155,7 +155,7 @@ func (e *CLI) loginTarget(c *cli.Context, l credentials.Login) (*credentials.Tar
 		}
 		return e.Confirm("Compare the fleet ID with the one that another operator sees. Is this the right fleet?")
 	})
-	return t, kit.MayGoLater(err)
+	return t, kit.UnavailableAsNoQuorum(err)
 }
 
 // awaitAdmission waits until an administrator has added the key.
@@ -182,8 +182,8 @@ func (e *CLI) awaitAdmission(c *cli.Context, l credentials.Login, cred identity.
 		WithHint("ask an administrator to run: %s; then run: fleet login %s --fleet %s", command, kit.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
 }
 
-// keep finishes a login and prints the result.
-func (e *CLI) keep(c *cli.Context, l credentials.Login, admitted *credentials.Admission, pending string) error {
+// finishLogin finishes a login and prints the result.
+func (e *CLI) finishLogin(c *cli.Context, l credentials.Login, admitted *credentials.Admission, pending string) error {
 	r, err := l.Finish(admitted, pending)
 	if err != nil {
 		return err
@@ -220,7 +220,7 @@ func (e *CLI) loginWithCredential(c *cli.Context, l credentials.Login, path stri
 	if err != nil {
 		return err
 	}
-	return e.keep(c, l, admitted, "")
+	return e.finishLogin(c, l, admitted, "")
 }
 
 // mayText formats an operator's permissions for display.

@@ -101,7 +101,7 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 	if lease.Until < until-int64(time.Minute/time.Second) {
 		e.Notes([]string{"the login expires before --until, which exceeds the lifetime that provider " + offer.Name + " allows"})
 	}
-	return e.keep(c, l, admitted, "")
+	return e.finishLogin(c, l, admitted, "")
 }
 
 func withinLogin(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {

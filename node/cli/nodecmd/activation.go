@@ -234,7 +234,7 @@ func (e *CLI) expiry(a ssm.Activation) string {
 }
 
 // revokedActivations is the JSON output of "activation rm".
-type endedActivations struct {
+type revokedActivations struct {
 	ActivationIds []string `json:"ActivationIds"`
 }
 
@@ -249,25 +249,25 @@ func (e *CLI) ActivationRm(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	ended := endedActivations{ActivationIds: []string{}}
+	revoked := revokedActivations{ActivationIds: []string{}}
 	list := func(w io.Writer) {
-		for _, id := range ended.ActivationIds {
+		for _, id := range revoked.ActivationIds {
 			fmt.Fprintf(w, "activation %s ended\n", id)
 		}
 	}
 	for _, id := range c.Args().Slice() {
 		err := ops.DeleteActivation.Call(c.Context, api, ssm.DeleteActivationRequest{ActivationId: id}, nil)
 		if fleet.KindOf(err) == fleet.NotFound {
-			_ = e.RemovedBefore(err) // prints the note
+			_ = e.IgnoreNotFound(err) // prints the note
 			continue
 		}
 		if err != nil {
 			list(e.Err) // report those revoked before the error
 			return err
 		}
-		ended.ActivationIds = append(ended.ActivationIds, id)
+		revoked.ActivationIds = append(revoked.ActivationIds, id)
 	}
-	return e.Print(c, kit.Result{Value: ended, Names: ended.ActivationIds, Table: list})
+	return e.Print(c, kit.Result{Value: revoked, Names: revoked.ActivationIds, Table: list})
 }
 
 var activationSource = kit.Source{Key: "activations", Valid: kit.Parses(fleet.ParseActivationID), Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {

@@ -117,7 +117,7 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 	if err != nil {
 		return err
 	}
-	p.Finishes()
+	p.IgnoreBrokenPipe()
 	if others.Set, err = u.HoldOthers(p.c.Context, p.api, options, p.Set); err != nil {
 		return err
 	}

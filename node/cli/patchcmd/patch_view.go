@@ -31,7 +31,7 @@ func (p *patchView) show(table func(io.Writer)) error {
 	return p.Print(p.c, kit.Result{Value: struct {
 		Hosts patching.Sums    `json:"Hosts"`
 		Nodes []*patching.Host `json:"Nodes"`
-	}{p.Sums(), p.Sorted()}, Names: p.incompliant(), Table: func(w io.Writer) {
+	}{p.Sums(), p.Sorted()}, Names: p.noncompliant(), Table: func(w io.Writer) {
 		table(w)
 		p.remarks(w)
 	}})
@@ -47,7 +47,7 @@ func (p *patchView) printStatus() error {
 }
 
 // noncompliant returns the names of the hosts that are not compliant.
-func (p *patchView) incompliant() []string {
+func (p *patchView) noncompliant() []string {
 	names := []string{}
 	for _, h := range p.Sorted() {
 		if h.Verdict() != patching.Compliant {

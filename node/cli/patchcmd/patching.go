@@ -152,7 +152,7 @@ func (e *CLI) patchInstall(c *cli.Context) error {
 	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", kit.Count(plan.Hosts(), "host"))); err != nil {
 		return err
 	}
-	if e.Finishes(); sending.Opt.Detach.Get(c) || install.Role != "" {
+	if e.IgnoreBrokenPipe(); sending.Opt.Detach.Get(c) || install.Role != "" {
 		return p.detach(prepared, plan, limits)
 	}
 	return p.install(prepared, plan, limits)
@@ -240,7 +240,7 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 	if p.c.Command.Name == "undo" {
 		done = "undone"
 	}
-	fmt.Fprintln(p.Err, kit.Count(good, "host")+" "+done+sending.Unless0(partly, "not fully "+done)+sending.Unless0(bad, "failed")+sending.Unless0(untouched, "not started")+sending.Unless0(len(plan.Away), "offline"))
+	fmt.Fprintln(p.Err, kit.Count(good, "host")+" "+done+sending.CountIfAny(partly, "not fully "+done)+sending.CountIfAny(bad, "failed")+sending.CountIfAny(untouched, "not started")+sending.CountIfAny(len(plan.Away), "offline"))
 	if early {
 		fmt.Fprintln(p.Err, kit.EscapeCell(stopped.Error()))
 	}

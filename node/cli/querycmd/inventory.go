@@ -226,23 +226,23 @@ func (e *CLI) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 	if err != nil {
 		return err
 	}
-	var told []string
+	var collected []string
 	hosts := map[string][]string{} // host names by outcome
 	for _, n := range all.Nodes {
 		if n.Problem == "" {
-			told = append(told, n.Name)
+			collected = append(collected, n.Name)
 		}
 		outcome := cmp.Or(n.Problem, "collected")
 		hosts[outcome] = append(hosts[outcome], n.Name)
 	}
-	err = e.Print(c, kit.Result{Value: all, Names: told, Table: func(w io.Writer) {
+	err = e.Print(c, kit.Result{Value: all, Names: collected, Table: func(w io.Writer) {
 		t := kit.NewTable("HOSTS", "INVENTORY")
 		for _, outcome := range slices.Sorted(maps.Keys(hosts)) {
 			t.Add(nodeset.Fold(hosts[outcome]), outcome)
 		}
 		t.Write(w)
 	}})
-	if err == nil && len(told) < len(all.Nodes) {
+	if err == nil && len(collected) < len(all.Nodes) {
 		return kit.ExitError(kit.ExitSome)
 	}
 	return err

@@ -188,7 +188,7 @@ func (e *CLI) backupCreate(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		if keys, err = enrol.Kept(cfg.DataDir, cred.Fleet); err != nil {
+		if keys, err = enrol.BackupParts(cfg.DataDir, cred.Fleet); err != nil {
 			return err
 		}
 	}

@@ -96,8 +96,8 @@ func (e *CLI) backupScheduleLs(c *cli.Context) error {
 		}
 		t := kit.NewTable(head...)
 		for _, s := range all.Schedules {
-			last, well := hostcmd.LastBackup(s)
-			t.Add([]string{string(s.Name), scheduleText(s), kit.Date(last), kit.Date(s.Next), fmt.Sprint(s.Keep), s.Directory, well, string(s.Owner)}[:len(head)]...)
+			last, healthy := hostcmd.LastBackup(s)
+			t.Add([]string{string(s.Name), scheduleText(s), kit.Date(last), kit.Date(s.Next), fmt.Sprint(s.Keep), s.Directory, healthy, string(s.Owner)}[:len(head)]...)
 		}
 		t.Write(w)
 		for _, s := range all.Schedules {

@@ -145,8 +145,8 @@ func (e *CLI) printQuorum(c *cli.Context, api *client.Client) error {
 	return errors.Join(err, e.showQuorum(c, q))
 }
 
-// printDecided shows the quorum after a change.
-func (e *CLI) printDecided(c *cli.Context, api *client.Client, done *fleet.ChangeQuorumResult) error {
+// printCommitted shows the quorum after a change.
+func (e *CLI) printCommitted(c *cli.Context, api *client.Client, done *fleet.ChangeQuorumResult) error {
 	if q := voters.Await(c.Context, api, done); q != nil {
 		return e.showQuorum(c, q)
 	}
@@ -213,7 +213,7 @@ func (e *CLI) commitQuorum(c *cli.Context, r *voters.Change, plan *enrol.VoterPl
 		fmt.Fprintf(e.Err, "eligible: %s; add one more host to reach %d voters: fleet quorum add NODE --root-key %s\n",
 			kit.EscapeCell(nameList(plan.Eligible, r.Names)), len(plan.Voters)+2, r.File.Path)
 	}
-	return e.printDecided(c, r.API, done)
+	return e.printCommitted(c, r.API, done)
 }
 
 func (e *CLI) quorumAdd(c *cli.Context, r *voters.Change) error {
@@ -229,7 +229,7 @@ func (e *CLI) quorumAdd(c *cli.Context, r *voters.Change) error {
 }
 
 func (e *CLI) quorumRemove(c *cli.Context) error {
-	signed := e.withRootKey(func(c *cli.Context, r *voters.Change) error { return e.takeOut(c, r, c.Args().Slice()) })
+	signed := e.withRootKey(func(c *cli.Context, r *voters.Change) error { return e.demote(c, r, c.Args().Slice()) })
 	if kit.Opt.RootKey.Get(c) != "" {
 		return signed(c)
 	}
@@ -243,13 +243,13 @@ func (e *CLI) quorumRemove(c *cli.Context) error {
 		case done == nil:
 			return e.printQuorum(c, api)
 		}
-		return e.printDecided(c, api, done)
+		return e.printCommitted(c, api, done)
 	})(c)
 }
 
 // demote removes the named hosts from the quorum if they are still in it. With --compromised,
 // it also revokes the certificates that they issued.
-func (e *CLI) takeOut(c *cli.Context, r *voters.Change, names []string) error {
+func (e *CLI) demote(c *cli.Context, r *voters.Change, names []string) error {
 	plan, err := r.PlanRemove(c.Context, names, opt.Compromised.Get(c))
 	if err != nil {
 		return err
@@ -272,7 +272,7 @@ func (e *CLI) quorumReplace(c *cli.Context, r *voters.Change) error {
 		return err
 	}
 	if plan == nil {
-		return e.takeOut(c, r, c.Args().Slice()[:1])
+		return e.demote(c, r, c.Args().Slice()[:1])
 	}
 	e.showPlan(plan, r.Names)
 	return e.commitQuorum(c, r, plan, "Does this fingerprint match \"fleet status\" on that host?")
@@ -290,7 +290,7 @@ func (e *CLI) quorumRenew(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		return e.printDecided(c, r.API, done)
+		return e.printCommitted(c, r.API, done)
 	})(c)
 }
 

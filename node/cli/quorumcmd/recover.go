@@ -129,11 +129,11 @@ func (e *CLI) quorumRecover(c *cli.Context) error {
 	if err != nil {
 		return unlessDryRun(err)
 	}
-	return e.recovered(c, cfg, file, done)
+	return e.printRecovered(c, cfg, file, done)
 }
 
 // printRecovered prints the result of a recovery and the next steps.
-func (e *CLI) recovered(c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
+func (e *CLI) printRecovered(c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
 	e.WarningLines(voters.NoteTrust(file, done.TrustVersion))
 	start := hostcmd.AgentHint(c, cfg)
 	if _, err := hostcmd.On(e.Env).PlanService(c, cfg); err == nil && !opt.DataDir.IsSet(c) { // otherwise the agent is probably run in another way
@@ -161,11 +161,11 @@ func (e *CLI) showRecoverable(r *enrol.Recoverable) {
 	fmt.Fprintf(e.Err, "other voters       %s\n", kit.EscapeCell(voterStates(r.Voters)))
 	e.WarningLines([]fleet.Warning{{
 		Message: "anything the other voters committed after that entry is lost; everything in this host's log becomes committed, even if it never reached a majority",
-	}, aloneWarning(r)})
+	}, singleVoterWarning(r)})
 }
 
 // singleVoterWarning returns the security warning for a fleet with one voter.
-func aloneWarning(r *enrol.Recoverable) fleet.Warning {
+func singleVoterWarning(r *enrol.Recoverable) fleet.Warning {
 	return fleet.Warning{
 		Message: fmt.Sprintf("%s will be the only voter, in epoch %d: until there are three voters, compromising one host is enough to run commands on every host", r.NodeName, r.Epoch),
 	}
@@ -173,13 +173,13 @@ func aloneWarning(r *enrol.Recoverable) fleet.Warning {
 
 // voterStates lists the other voters and whether they responded.
 func voterStates(all []enrol.RecoverableVoter) string {
-	var gone []string
+	var states []string
 	for _, v := range all {
 		state := "unreachable"
 		if v.Answered {
 			state = "REACHABLE"
 		}
-		gone = append(gone, fmt.Sprintf("%s (%s)", v.Name, state))
+		states = append(states, fmt.Sprintf("%s (%s)", v.Name, state))
 	}
-	return strings.Join(gone, ", ")
+	return strings.Join(states, ", ")
 }

@@ -98,7 +98,7 @@ func (e *CLI) backupRestore(c *cli.Context) error {
 	if err != nil {
 		return unlessDryRun(err)
 	}
-	err = e.recovered(c, cfg, o.File, done)
+	err = e.printRecovered(c, cfg, o.File, done)
 	for _, s := range b.State().BackupSchedules() {
 		if dirErr := backup.CheckDirectory(cfg.DataDir, s.Directory); dirErr != nil {
 			e.WarningLines([]fleet.Warning{{
@@ -136,7 +136,7 @@ func (e *CLI) showRestorable(r *enrol.Recoverable, b *backup.Backup) {
 	fmt.Fprintf(e.Err, "other voters  %s\n", kit.EscapeCell(voterStates(r.Voters)))
 	e.WarningLines([]fleet.Warning{{
 		Message: "everything after the last change is lost: newer hosts must join again, and hosts and operators removed since then are restored",
-	}, aloneWarning(r)})
+	}, singleVoterWarning(r)})
 }
 
 func (e *CLI) backupResumeCommand() *cli.Command {

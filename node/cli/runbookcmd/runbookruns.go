@@ -89,7 +89,7 @@ func (e *CLI) readRunRequest(c *cli.Context) (req runbooks.Request, hosts *targe
 			return req, nil, err
 		}
 	}
-	return req, hosts, sending.CheckPace(c)
+	return req, hosts, sending.CheckRateControl(c)
 }
 
 func (e *CLI) withoutRepeats(values []string) (unique []string) {

@@ -21,8 +21,8 @@ type Answers struct {
 
 	// fetchFull fetches the full stored output of a truncated result; it is nil on a terminal.
 	// incomplete is set if some output is missing.
-	whole func(fleet.InvocationEvent) fleet.InvocationEvent
-	part  bool
+	fetchFull  func(fleet.InvocationEvent) fleet.InvocationEvent
+	incomplete bool
 }
 
 func NewAnswers(command fleet.CommandID) *Answers {
@@ -32,7 +32,7 @@ func NewAnswers(command fleet.CommandID) *Answers {
 // WriteFolded writes all results, grouping identical ones. Output is indented, so that a host
 // cannot spoof another host's heading.
 func (e *CLI) WriteFolded(w io.Writer, a *Answers, raw bool) {
-	for _, f := range a.Groups(a.written, a.whole != nil) {
+	for _, f := range a.Groups(a.written, a.fetchFull != nil) {
 		i := f.Example
 		if i.OutputError == "" && i.Stdout.Total == 0 && i.Stderr.Total == 0 && i.Status != "Success" {
 			continue // no output; WriteFailures prints the reason
@@ -66,10 +66,10 @@ func (e *CLI) writeFold(w io.Writer, a *Answers, f run.Group, raw bool) {
 
 // full returns i with its full output, if it is truncated and fetchFull is set.
 func (a *Answers) full(i fleet.InvocationEvent) fleet.InvocationEvent {
-	if a.whole == nil || !i.Stdout.Truncated && !i.Stderr.Truncated {
+	if a.fetchFull == nil || !i.Stdout.Truncated && !i.Stderr.Truncated {
 		return i
 	}
-	return a.whole(i)
+	return a.fetchFull(i)
 }
 
 // writePlain writes the output of a single-host command without heading or indentation, for a
@@ -83,7 +83,7 @@ func (e *CLI) writePlain(a *Answers, raw bool) {
 				text = kit.Escape(text)
 			}
 			_, _ = io.WriteString(w, text) // e.Out records the error
-			e.sayCut(e.Err, "", a, i, stream)
+			e.noteTruncation(e.Err, "", a, i, stream)
 		}
 		if i.OutputError != "" {
 			fmt.Fprintf(e.Err, "%s\n", kit.EscapeCell(i.OutputError))
@@ -93,7 +93,7 @@ func (e *CLI) writePlain(a *Answers, raw bool) {
 
 // writeDiff writes the most common result, and a diff against it for each other group.
 func (e *CLI) writeDiff(w io.Writer, a *Answers, raw bool) {
-	folds := a.Groups(a.written, a.whole != nil)
+	folds := a.Groups(a.written, a.fetchFull != nil)
 	if len(folds) == 0 {
 		return
 	}
@@ -157,12 +157,12 @@ func (e *CLI) writeStream(w io.Writer, indent string, a *Answers, i fleet.Invoca
 			fmt.Fprintf(w, "%s%s\n", indent, line)
 		}
 	}
-	e.sayCut(w, indent, a, i, stream)
+	e.noteTruncation(w, indent, a, i, stream)
 }
 
 // noteTruncation reports that a stream is truncated: inline on a terminal, and otherwise on
 // stderr so that piped output stays intact.
-func (e *CLI) sayCut(w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string) {
+func (e *CLI) noteTruncation(w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string) {
 	o := run.Stream(&i, stream)
 	if !o.Truncated {
 		return
@@ -172,14 +172,14 @@ func (e *CLI) sayCut(w io.Writer, indent string, a *Answers, i fleet.InvocationE
 	if stream == fleet.StreamStderr {
 		more += " --stderr"
 	}
-	if a.whole != nil {
-		a.part = true
+	if a.fetchFull != nil {
+		a.incomplete = true
 		w, indent = e.Err, name+": "+stream+" "
 	}
 	switch {
 	case o.Kept == 0:
 		fmt.Fprintf(w, "%s... truncated: %s in total, none stored\n", indent, kit.Size(o.Total))
-	case o.Kept < o.Total && a.whole != nil:
+	case o.Kept < o.Total && a.fetchFull != nil:
 		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored\n", indent, kit.Size(o.Total), kit.Size(o.Kept))
 	case o.Kept < o.Total:
 		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored: %s\n", indent, kit.Size(o.Total), kit.Size(o.Kept), more)

@@ -58,7 +58,7 @@ const (
 	tick = 500 * time.Millisecond
 	// minRedrawInterval limits the redraw rate, because listing the pending hosts is slow when
 	// there are many.
-	leastTick = 100 * time.Millisecond
+	minRedrawInterval = 100 * time.Millisecond
 )
 
 // viewer displays the results of one command.
@@ -73,16 +73,16 @@ type viewer struct {
 	stream bool        // print each result as its host finishes
 	live   *liveOutput // nil without --live
 
-	screen   sync.Mutex // guards the fields below, and all output until the watch ends
-	a        *Answers
-	progress *Progress
-	heard    time.Time // when the last event arrived
-	asked    time.Time // time of the last check for offline hosts
-	askedAt  int       // number of results at that check
-	told     string    // offline hosts last reported to the user
-	busy     bool      // a host's reason for waiting has been printed
-	lost     int       // number of offline hosts that are still pending
-	asking   sync.WaitGroup
+	screen         sync.Mutex // guards the fields below, and all output until the watch ends
+	a              *Answers
+	progress       *Progress
+	lastEvent      time.Time // when the last event arrived
+	lastCheck      time.Time // time of the last check for offline hosts
+	resultsAtCheck int       // number of results at that check
+	offlineNames   string    // offline hosts last reported to the user
+	waitReported   bool      // a host's reason for waiting has been printed
+	offlineCount   int       // number of offline hosts that are still pending
+	checks         sync.WaitGroup
 }
 
 // Follow waits for a command's results and prints them. If the wait ends early, it prints the
@@ -93,13 +93,13 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	v.progress = e.newProgress(v.table && !v.quiet, began)
 	req := fleet.WatchCommandRequest{CommandId: a.Command, Output: true}
 	if Opt.Live.Get(c) {
-		v.live = &liveOutput{out: e.Out, raw: v.raw, begun: map[string]*bytes.Buffer{}}
+		v.live = &liveOutput{out: e.Out, raw: v.raw, partial: map[string]*bytes.Buffer{}}
 		req.Live, req.Output = &fleet.LiveOutput{}, false
 	} else if v.progress.W != nil {
 		req.Live = &fleet.LiveOutput{Newest: true}
 	}
 	if !e.OutTTY || !v.table {
-		a.whole = v.whole
+		a.fetchFull = v.fetchFull
 	}
 
 	// Detach from the command's context, because Ctrl-C prompts before it stops the watch.
@@ -113,23 +113,23 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	}
 	go func() { ended <- run.Watch(ctx, api, req, older, v.event) }()
 	if !v.quiet {
-		v.asking.Go(func() { v.explainWait(ctx) })
+		v.checks.Go(func() { v.explainWait(ctx) })
 	}
 	err := v.await(ctx, ended, stop)
 	stop(nil)
-	v.asking.Wait()
+	v.checks.Wait()
 	late := errors.Is(err, errNotReached)
 	if late {
 		err = nil
 	}
 	v.progress.Clear()
 	if err != nil && a.Counts.TargetCount == 0 {
-		return e.leftBehind(a, err) // no events were received
+		return e.reportDetached(a, err) // no events were received
 	}
 	if !v.table {
 		for id, i := range a.Final {
 			a.Final[id] = a.full(i)
-			a.part = a.part || a.Final[id].Stdout.Truncated || a.Final[id].Stderr.Truncated
+			a.incomplete = a.incomplete || a.Final[id].Stdout.Truncated || a.Final[id].Stderr.Truncated
 		}
 	}
 	if v.quiet && err == nil && a.Counts.SuccessCount == a.Counts.TargetCount {
@@ -137,7 +137,7 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	}
 	for id, i := range a.Final {
 		a.written[id] = a.written[id] || v.quiet && i.Status == "Success"
-		a.part = a.part || i.OutputError != ""
+		a.incomplete = a.incomplete || i.OutputError != ""
 	}
 	printErr := e.Print(c, kit.Result{
 		Value: RunResult{Command: a.Counts, Invocations: a.Sorted(), OutputCut: a.OutputCut()}, Names: []string{string(a.Command)},
@@ -145,7 +145,7 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 			v.write()
 			fmt.Fprintf(e.Err, "%s, %s\n", a.Totals(), kit.Short(e.Now().Sub(began)))
 			if late {
-				fmt.Fprintf(e.Err, "not reached in time, so the command will not start on: %s\n  check the final status: fleet command show %s\n", kit.EscapeCell(v.told), a.Command)
+				fmt.Fprintf(e.Err, "not reached in time, so the command will not start on: %s\n  check the final status: fleet command show %s\n", kit.EscapeCell(v.offlineNames), a.Command)
 			} else if missing := a.Missing(); err != nil && len(missing) > 0 {
 				text := nodeset.Fold(missing)
 				if others := a.Counts.TargetCount - len(a.Final) - len(missing); others > 0 {
@@ -160,10 +160,10 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	case printErr != nil:
 		return printErr
 	case err != nil:
-		return e.leftBehind(a, err)
+		return e.reportDetached(a, err)
 	case a.Counts.SuccessCount < a.Counts.TargetCount:
 		return kit.ExitError(kit.ExitSome)
-	case a.part:
+	case a.incomplete:
 		return kit.ExitError(kit.ExitPart)
 	}
 	return nil
@@ -175,7 +175,7 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 	defer v.screen.Unlock()
 	v.a.Add(ev)
 	if ev.Output != nil || ev.Invocation != nil {
-		v.heard = v.Now()
+		v.lastEvent = v.Now()
 	}
 	i := ev.Invocation
 	done := i != nil && i.Final
@@ -185,9 +185,9 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 		fmt.Fprintf(v.Err, "no live output: %s runs an older release; its output is shown when it finishes\n", kit.EscapeCell(ev.Output.Name))
 	case v.live != nil && ev.Output != nil:
 		v.progress.Clear()
-		v.live.take(ev.Output)
+		v.live.add(ev.Output)
 	case ev.Output != nil:
-		v.a.Hear(ev.Output)
+		v.a.RecordOutput(ev.Output)
 	case v.live != nil && done:
 		v.progress.Clear()
 		v.live.end(i)
@@ -195,15 +195,15 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 			fmt.Fprintf(v.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.OutputError))
 		}
 		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
-			v.sayCut(v.Err, kit.EscapeCell(i.Name)+": ", v.a, *i, stream)
+			v.noteTruncation(v.Err, kit.EscapeCell(i.Name)+": ", v.a, *i, stream)
 		}
 	case v.stream && v.table && done && v.quiet && i.Status == "Success":
 	case v.stream && v.table && done:
 		v.progress.Clear()
 		v.writeStreamed(v.a, *i, v.raw)
 		v.a.written[i.InstanceId] = true
-	case i != nil && !done && i.Reason != "" && !v.busy:
-		v.busy = true // report only the first waiting host
+	case i != nil && !done && i.Reason != "" && !v.waitReported:
+		v.waitReported = true // report only the first waiting host
 		v.progress.Clear()
 		fmt.Fprintf(v.Err, "%s is waiting: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.Reason))
 	}
@@ -227,10 +227,10 @@ func (v *viewer) write() {
 }
 
 // fetchFull fetches the full stored output of a result.
-func (v *viewer) whole(i fleet.InvocationEvent) fleet.InvocationEvent {
+func (v *viewer) fetchFull(i fleet.InvocationEvent) fleet.InvocationEvent {
 	x := &Exporter{Env: v.CLI, C: v.c, API: v.api, Answers: v.a.Answers}
 	full, err := x.full(i)
-	if v.a.part = v.a.part || x.Incomplete || err != nil; err != nil {
+	if v.a.incomplete = v.a.incomplete || x.Incomplete || err != nil; err != nil {
 		fmt.Fprintf(v.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(err.Error()))
 	}
 	return full
@@ -242,7 +242,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	interrupt := v.c.Context
-	silent := make(chan map[fleet.NodeID]fleet.NodeView, 1)
+	offlineHosts := make(chan map[fleet.NodeID]fleet.NodeView, 1)
 	for {
 		select {
 		case err := <-ended:
@@ -250,19 +250,19 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 		case <-ticker.C:
 			v.screen.Lock()
 			v.progress.Show(v.a, v.Now())
-			v.askLost(ctx, silent)
-			if left := v.a.Counts.TargetCount - v.a.Counts.CompletedCount; v.lost > 0 && left == v.lost && !v.api.Time().Before(run.ReachBy(v.a.Counts)) {
+			v.checkOffline(ctx, offlineHosts)
+			if left := v.a.Counts.TargetCount - v.a.Counts.CompletedCount; v.offlineCount > 0 && left == v.offlineCount && !v.api.Time().Before(run.ReachBy(v.a.Counts)) {
 				stop(errNotReached)
 			}
 			v.screen.Unlock()
-		case found := <-silent:
+		case found := <-offlineHosts:
 			v.screen.Lock()
-			v.tellLost(found)
+			v.reportOffline(found)
 			v.screen.Unlock()
 		case <-interrupt.Done():
 			// Hold the lock so that nothing overwrites the prompt.
 			v.screen.Lock()
-			next := v.WhatNow(v.c, v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
+			next := v.PromptOnInterrupt(v.c, v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
 				return run.Cancel(ctx, v.api, v.a.Command, nil)
 			})
 			v.screen.Unlock()
@@ -283,7 +283,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 var errNotReached = errors.New("not reached in time")
 
 // offlineCheckInterval is how often pending hosts are checked for being offline.
-const askEvery = 5 * time.Second
+const offlineCheckInterval = 5 * time.Second
 
 // busyFrom is the number of new results above which a check for offline hosts is skipped. Each
 // check makes the voters exchange heartbeat data for all hosts.
@@ -298,32 +298,32 @@ func busy(last *int, completed int) bool {
 // checkOffline checks whether the pending hosts are offline, once no host is running the
 // command. If a pending host is online, the wait continues until its result is committed with
 // a reason.
-func (v *viewer) askLost(ctx context.Context, found chan<- map[fleet.NodeID]fleet.NodeView) {
+func (v *viewer) checkOffline(ctx context.Context, found chan<- map[fleet.NodeID]fleet.NodeView) {
 	now, n := v.Now(), v.a.Counts
-	away := n.TargetCount - n.CompletedCount
-	if n.TargetCount == 0 || away == 0 || n.InProgressCount+n.CancellingCount+n.StagedCount+n.ReleasedCount > 0 ||
-		len(v.a.Final) < n.CompletedCount || !v.asked.IsZero() && now.Sub(v.asked) < askEvery {
+	pending := n.TargetCount - n.CompletedCount
+	if n.TargetCount == 0 || pending == 0 || n.InProgressCount+n.CancellingCount+n.StagedCount+n.ReleasedCount > 0 ||
+		len(v.a.Final) < n.CompletedCount || !v.lastCheck.IsZero() && now.Sub(v.lastCheck) < offlineCheckInterval {
 		return
 	}
-	v.asked = now
-	if busy(&v.askedAt, n.CompletedCount) && away > busyFrom {
+	v.lastCheck = now
+	if busy(&v.resultsAtCheck, n.CompletedCount) && pending > busyFrom {
 		return
 	}
 	late := v.api.Time().After(run.ReachBy(n))
 	var names map[fleet.NodeID]string
 	if v.a.Expected != nil {
-		names = v.a.Away()
+		names = v.a.Undelivered()
 	}
-	v.asking.Go(func() {
-		ctx, cancel := context.WithTimeout(ctx, askEvery)
+	v.checks.Go(func() {
+		ctx, cancel := context.WithTimeout(ctx, offlineCheckInterval)
 		defer cancel()
 		if names == nil {
 			names = run.Pending(ctx, v.api, v.a.Command)
 		}
-		if len(names) != away {
+		if len(names) != pending {
 			return
 		}
-		if all, err := targets.Offline(ctx, v.api, names, late); err == nil && len(all) == away {
+		if all, err := targets.Offline(ctx, v.api, names, late); err == nil && len(all) == pending {
 			select {
 			case found <- all:
 			case <-ctx.Done(): // the watch has ended
@@ -334,7 +334,7 @@ func (v *viewer) askLost(ctx context.Context, found chan<- map[fleet.NodeID]flee
 
 // reportOffline is called when only offline hosts are pending. It prints the results so far
 // and the delivery deadline.
-func (v *viewer) tellLost(lost map[fleet.NodeID]fleet.NodeView) {
+func (v *viewer) reportOffline(lost map[fleet.NodeID]fleet.NodeView) {
 	var names []string
 	for id, n := range lost {
 		if _, answered := v.a.Final[id]; answered {
@@ -343,11 +343,11 @@ func (v *viewer) tellLost(lost map[fleet.NodeID]fleet.NodeView) {
 		names = append(names, kit.FirstOf(n.Name, string(id)))
 	}
 	text := nodeset.Fold(names)
-	v.lost = len(lost)
-	known := text == v.told
+	v.offlineCount = len(lost)
+	known := text == v.offlineNames
 	until := run.ReachBy(v.a.Counts)
 	left := until.Sub(v.api.Time())
-	if v.told = text; known || left <= 0 || !v.table || v.quiet {
+	if v.offlineNames = text; known || left <= 0 || !v.table || v.quiet {
 		return
 	}
 	v.progress.Clear()
@@ -369,18 +369,18 @@ func offlineAdvice(hosts string, online bool) string {
 // PromptOnInterrupt asks the user whether to detach, cancel or keep waiting after Ctrl-C. It
 // returns a function that creates the context for further waiting, or nil to detach. After a
 // cancellation, the wait continues until all hosts have confirmed.
-func (e *CLI) WhatNow(c *cli.Context, a *Answers, cause error, p *Progress,
+func (e *CLI) PromptOnInterrupt(c *cli.Context, a *Answers, cause error, p *Progress,
 	cancel func(context.Context) error) func() (context.Context, context.CancelFunc) {
 	var s kit.Interrupted
-	if !errors.As(cause, &s) || s.Signal != os.Interrupt || !e.InTTY || !e.ErrTTY || e.Again == nil {
+	if !errors.As(cause, &s) || s.Signal != os.Interrupt || !e.InTTY || !e.ErrTTY || e.NewSignalContext == nil {
 		return nil
 	}
 	p.Clear()
-	so := "no result yet"
+	summary := "no result yet"
 	if a.Counts.TargetCount > 0 {
-		so = a.Totals()
+		summary = a.Totals()
 	}
-	fmt.Fprintf(e.Err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter] ", so, a.Command)
+	fmt.Fprintf(e.Err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter] ", summary, a.Command)
 	answer, err := bufio.NewReader(bounded.Reader(e.In, kit.MaxTypedLine)).ReadString('\n')
 	answer = strings.ToLower(strings.TrimSpace(answer))
 	switch {
@@ -394,11 +394,11 @@ func (e *CLI) WhatNow(c *cli.Context, a *Answers, cause error, p *Progress,
 			fmt.Fprintln(e.Err, "cancelled; waiting for the hosts to confirm")
 		}
 	}
-	return e.Again
+	return e.NewSignalContext
 }
 
-// leftBehind explains a wait that ended before the command did.
-func (e *CLI) leftBehind(a *Answers, err error) error {
+// reportDetached explains a wait that ended before the command did.
+func (e *CLI) reportDetached(a *Answers, err error) error {
 	if a.sent || a.Counts.TargetCount > 0 {
 		fmt.Fprintf(e.Err, "the command continues on the hosts; reattach with: fleet command attach %s\n", a.Command)
 	}
@@ -444,7 +444,7 @@ func (e *CLI) newProgress(wanted bool, began time.Time) *Progress {
 }
 
 func (p *Progress) Show(a *Answers, now time.Time) {
-	if p.W == nil || p.rows > 0 && now.Sub(p.last) < leastTick {
+	if p.W == nil || p.rows > 0 && now.Sub(p.last) < minRedrawInterval {
 		return
 	}
 	lines := append([]string{progressText(a, now.Sub(p.Began), now)}, a.running(now)...)
@@ -461,15 +461,15 @@ func (p *Progress) wipe() string {
 }
 
 // explainAfter is how long a wait lasts before its cause is shown.
-const saysWhy = 5 * time.Second
+const explainAfter = 5 * time.Second
 
 // progressText returns the counts and the elapsed time and, once a few hosts have finished,
 // the rate and the estimated time left.
 func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 	done, all := a.Counts.CompletedCount, a.Counts.TargetCount
 	text := fmt.Sprintf("%d of %d done", done, all)
-	text += Unless0(a.Counts.ErrorCount, "failed") + Unless0(a.Counts.InProgressCount, "running")
-	text += Unless0(a.Counts.ReleasedCount, "starting") + Unless0(a.Counts.StagedCount, "queued")
+	text += CountIfAny(a.Counts.ErrorCount, "failed") + CountIfAny(a.Counts.InProgressCount, "running")
+	text += CountIfAny(a.Counts.ReleasedCount, "starting") + CountIfAny(a.Counts.StagedCount, "queued")
 	if a.Counts.TerminatedCount > 0 {
 		text += ", stopped after too many errors"
 	}
@@ -480,9 +480,9 @@ func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 	}
 	// An offline host is awaited until the delivery deadline. Show the deadline so that the
 	// command does not appear to hang.
-	away := all - done - a.Counts.InProgressCount - a.Counts.CancellingCount - a.Counts.StagedCount - a.Counts.ReleasedCount
-	if left := run.ReachBy(a.Counts).Sub(now); away > 0 && elapsed >= saysWhy && left > 0 {
-		text += fmt.Sprintf(", %d not reached, giving up in %s", away, kit.Short(left))
+	pending := all - done - a.Counts.InProgressCount - a.Counts.CancellingCount - a.Counts.StagedCount - a.Counts.ReleasedCount
+	if left := run.ReachBy(a.Counts).Sub(now); pending > 0 && elapsed >= explainAfter && left > 0 {
+		text += fmt.Sprintf(", %d not reached, giving up in %s", pending, kit.Short(left))
 	}
 	// The counts can arrive before the results that they include.
 	if missing := a.Busy(); len(missing) > 0 && len(missing) <= all-done && len(a.Active) == 0 {
@@ -505,7 +505,7 @@ const maxChecked = 1000
 func (v *viewer) explainWait(ctx context.Context) {
 	reported := map[fleet.NodeID]bool{}
 	explainPause := v.live != nil && v.progress.W == nil // else the progress line names them
-	for completed := 0; sleep.For(ctx, askEvery); {
+	for completed := 0; sleep.For(ctx, offlineCheckInterval); {
 		open := map[fleet.NodeID]string{}
 		v.screen.Lock()
 		if busy(&completed, len(v.a.Final)) {
@@ -517,13 +517,13 @@ func (v *viewer) explainWait(ctx context.Context) {
 				open[id] = kit.FirstOf(i.Name, string(id))
 			}
 		}
-		if explainPause && len(open) > 0 && v.Now().Sub(v.heard) >= saysWhy {
+		if explainPause && len(open) > 0 && v.Now().Sub(v.lastEvent) >= explainAfter {
 			explainPause = false
 			fmt.Fprintf(v.Err, "no new output; waiting for %s\n", kit.EscapeCell(nodeset.Fold(v.a.Busy())))
 		}
 		v.screen.Unlock()
 
-		asking, cancel := context.WithTimeout(ctx, askEvery)
+		asking, cancel := context.WithTimeout(ctx, offlineCheckInterval)
 		offline, _ := targets.Offline(asking, v.api, open, true) // retried in the next round
 		cancel()
 

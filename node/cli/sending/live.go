@@ -52,13 +52,13 @@ const maxLine = 1 << 20
 
 // liveOutput streams the output of many hosts without interleaving within a line.
 type liveOutput struct {
-	out   io.Writer
-	raw   bool
-	begun map[string]*bytes.Buffer
+	out     io.Writer
+	raw     bool
+	partial map[string]*bytes.Buffer
 }
 
 // add writes the lines that p completes, and buffers the rest.
-func (l *liveOutput) take(p *fleet.OutputPiece) {
+func (l *liveOutput) add(p *fleet.OutputPiece) {
 	l.write(p.Next.InstanceId, p.Name, fleet.StreamStdout, p.Stdout, false)
 	l.write(p.Next.InstanceId, p.Name, fleet.StreamStderr, p.Stderr, false)
 }
@@ -71,13 +71,13 @@ func (l *liveOutput) end(i *fleet.InvocationEvent) {
 
 func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end bool) {
 	key := string(id) + stream
-	line := l.begun[key]
+	line := l.partial[key]
 	if line == nil {
 		if len(b) == 0 {
 			return
 		}
 		line = &bytes.Buffer{}
-		l.begun[key] = line
+		l.partial[key] = line
 	}
 	line.Write(b)
 	whole := bytes.LastIndexByte(line.Bytes(), '\n') + 1
@@ -86,7 +86,7 @@ func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end b
 	}
 	text := string(line.Next(whole))
 	if line.Len() == 0 {
-		delete(l.begun, key)
+		delete(l.partial, key)
 	}
 	if text == "" {
 		return

@@ -13,9 +13,9 @@ import (
 // line uses bounded memory.
 func TestLiveLines(t *testing.T) {
 	var out bytes.Buffer
-	l := &liveOutput{out: &out, begun: map[string]*bytes.Buffer{}}
+	l := &liveOutput{out: &out, partial: map[string]*bytes.Buffer{}}
 	piece := func(name, text string) {
-		l.take(&fleet.OutputPiece{Name: name, Next: fleet.OutputPlace{InstanceId: fleet.NodeID(name)}, Stdout: []byte(text)})
+		l.add(&fleet.OutputPiece{Name: name, Next: fleet.OutputPlace{InstanceId: fleet.NodeID(name)}, Stdout: []byte(text)})
 	}
 	for i := range 100 {
 		piece("a", fmt.Sprintf("line %d o", i))
@@ -36,7 +36,7 @@ func TestLiveLines(t *testing.T) {
 	for range 3 * maxLine / 1000 {
 		piece("c", strings.Repeat("x", 1000))
 	}
-	for _, line := range l.begun {
+	for _, line := range l.partial {
 		if line.Len() > maxLine {
 			t.Errorf("%d bytes of a line are kept", line.Len())
 		}

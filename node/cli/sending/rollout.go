@@ -98,7 +98,7 @@ func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) e
 	return plan.Run(c.Context, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
 		part := command.On(rollout.Nodes(hosts, command.Nodes))
 		if phase.Name != rollout.Canaries {
-			if err := e.goOn(c, others); err != nil {
+			if err := e.proceedAfterCanaries(c, others); err != nil {
 				return 0, err
 			}
 			return 0, errors.Join(e.send(c, api, part), incomplete)
@@ -156,7 +156,7 @@ func planNames(p rollout.Phase) string {
 }
 
 // proceedAfterCanaries waits for --pause, or else asks for confirmation.
-func (e *CLI) goOn(c *cli.Context, others string) error {
+func (e *CLI) proceedAfterCanaries(c *cli.Context, others string) error {
 	pause, _ := Opt.Pause.Duration(c) // validated by CheckCanary
 	switch {
 	case pause > 0:
@@ -183,7 +183,7 @@ func (e *CLI) HostMark(status, reason string) string {
 }
 
 // CountIfAny returns ", n text" for a summary line, or "" if n is 0.
-func Unless0(n int, text string) string {
+func CountIfAny(n int, text string) string {
 	if n == 0 {
 		return ""
 	}
@@ -198,7 +198,7 @@ func (e *CLI) dryRun(c *cli.Context, command *run.Command) error {
 		kit.WriteHosts(w, nodes)
 		text := kit.Count(len(nodes), "host") + " would run it"
 		concurrency, maxErrors := command.Limits()
-		if pace := PaceText(concurrency, maxErrors, len(nodes)); pace != "" {
+		if pace := RateControlText(concurrency, maxErrors, len(nodes)); pace != "" {
 			// The wording of RateControlText is fixed because "command show" prints it on stdout.
 			text += ": " + strings.NewReplacer("all at once when the first ones have begun", "no concurrency limit",
 				", whatever fails", "; continues after failures", ", until one fails", "; stops after the first failure",

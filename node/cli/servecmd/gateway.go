@@ -70,7 +70,7 @@ To create windows and associations, a key needs --owner and a role with ActAs.
 Examples:
   fleet gateway key create ci --role web-ops --until 30d >> ~/.aws/credentials
   fleet gateway key create terraform --role infra --owner deploy --until 90d -o json` + kit.RequestExits,
-			Flags: kit.Flags(accesscmd.RightsFlags("expire at `DATE`: exactly after a duration such as 15m or 30d, at a time, or at the end of a day (required)"),
+			Flags: kit.Flags(accesscmd.PermissionFlags("expire at `DATE`: exactly after a duration such as 15m or 30d, at a time, or at the end of a day (required)"),
 				gatewayOwnerFlag(), gatewayDirFlag(), []cli.Flag{
 					kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, json or yaml (default table)", "o"),
 				}, kit.ClientFlags(), kit.TimeoutFlag()),

@@ -184,12 +184,12 @@ func (e *CLI) sessionReplay(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	sealed, err := api.Recording(c.Context, id)
+	encrypted, err := api.Recording(c.Context, id)
 	if err != nil {
 		return err
 	}
-	defer sealed.Close() //nolint:errcheck // only read
-	clear := recordings.Open(sealed, keys...)
+	defer encrypted.Close() //nolint:errcheck // only read
+	clear := recordings.Open(encrypted, keys...)
 	if opt.Cast.Get(c) {
 		_, err := io.Copy(e.Out, clear)
 		return err

@@ -120,7 +120,7 @@ Example:
 }
 
 // strictExit applies --strict to the exit code of a listing.
-func strictly(c *cli.Context, healthy bool, err error) error {
+func strictExit(c *cli.Context, healthy bool, err error) error {
 	if err == nil && !healthy && opt.Strict.Get(c) {
 		return kit.ExitError(kit.ExitSome)
 	}
@@ -146,7 +146,7 @@ func (e *CLI) stateLs(c *cli.Context, api *client.Client) error {
 		e.WarningLines(associations.ProblemWarnings(&v))
 	}
 	e.NoteHidden(c, api)
-	return strictly(c, healthy, err)
+	return strictExit(c, healthy, err)
 }
 
 func (e *CLI) stateOfHost(c *cli.Context, api *client.Client) error {
@@ -167,7 +167,7 @@ func (e *CLI) stateOfHost(c *cli.Context, api *client.Client) error {
 		healthy = healthy && associations.Compliant(&h)
 	}
 	names := operator.Map(all, func(h fleet.AssociationHost) string { return h.Name })
-	return strictly(c, healthy, e.Print(c, kit.Result{Value: fleet.DescribeAssociationHostsResult{Hosts: all}, Names: names, Table: t.Write}))
+	return strictExit(c, healthy, e.Print(c, kit.Result{Value: fleet.DescribeAssociationHostsResult{Hosts: all}, Names: names, Table: t.Write}))
 }
 
 func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
@@ -196,7 +196,7 @@ func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
 	}})
 	e.WarningLines(associations.ProblemWarnings(&d.AssociationView))
 	e.NoteHidden(c, api)
-	return strictly(c, associations.Healthy(&d.AssociationView), err)
+	return strictExit(c, associations.Healthy(&d.AssociationView), err)
 }
 
 func (e *CLI) stateHistory(c *cli.Context, api *client.Client) error {
@@ -292,7 +292,7 @@ func (e *CLI) stateRm(c *cli.Context, api *client.Client) error {
 	}
 	gone, err := definitions.Remove(c.Context, api, fleet.AssociationType, c.Args().Slice())
 	for _, note := range gone {
-		_ = e.RemovedBefore(note) // it prints the note
+		_ = e.IgnoreNotFound(note) // it prints the note
 	}
 	all = slices.DeleteFunc(all, func(v fleet.AssociationView) bool { return !slices.Contains(c.Args().Slice(), v.Name) })
 	if err != nil || len(all) == 0 {

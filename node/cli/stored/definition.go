@@ -246,7 +246,7 @@ func (e *CLI) DefinitionRm(c *cli.Context, api *client.Client, n *Noun) error {
 	}
 	gone, err := definitions.Remove(c.Context, api, n.Type, c.Args().Slice())
 	for _, note := range gone {
-		_ = e.RemovedBefore(note) // prints the note
+		_ = e.IgnoreNotFound(note) // prints the note
 	}
 	if err == nil && (n.Type == folder.Document || n.Type == fleet.RunbookType) {
 		e.WarningLines(runbooks.Dependents(c.Context, api, n.Type, c.Args().Slice()))

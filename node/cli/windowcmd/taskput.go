@@ -71,7 +71,7 @@ func (e *CLI) TasksOfFlags(c *cli.Context, l stored.PutLine) ([]fleet.WindowTarg
 		return nil, nil, err
 	}
 	var canary rollout.Options
-	if err := cmp.Or(sending.CheckPace(c), sending.ReadCanary(c, &canary, 0, math.MaxInt, "of 0 or more")); err != nil {
+	if err := cmp.Or(sending.CheckRateControl(c), sending.ReadCanary(c, &canary, 0, math.MaxInt, "of 0 or more")); err != nil {
 		return nil, nil, err
 	}
 	for i := range tasks {

@@ -20,7 +20,7 @@ const catchUp = 15 * time.Second
 
 // CheckOn has a voter, which may be this one, check its files or sign a checkpoint. key is
 // this voter's quorum key.
-func (k *Keeper) CheckOn(ctx context.Context, voter fleet.NodeID, key identity.PrivateKey, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
+func (k *Maintainer) CheckOn(ctx context.Context, voter fleet.NodeID, key identity.PrivateKey, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
 	if voter != k.host.ID() {
 		return rpc.MethodCheckAudit.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), req)
 	}
@@ -38,7 +38,7 @@ func (k *Keeper) CheckOn(ctx context.Context, voter fleet.NodeID, key identity.P
 	return &rpc.CheckAuditResponse{Signature: key.Sign(identity.UseAudit, point.Encode())}, nil
 }
 
-func (k *Keeper) awaitLine(ctx context.Context, seq uint64) error {
+func (k *Maintainer) awaitLine(ctx context.Context, seq uint64) error {
 	late := time.NewTimer(catchUp)
 	defer late.Stop()
 	for {
@@ -59,7 +59,7 @@ func (k *Keeper) awaitLine(ctx context.Context, seq uint64) error {
 }
 
 // copiesOf passes other voters' copies of a segment to enough until it returns true.
-func (k *Keeper) copiesOf(ctx context.Context, n uint64, enough func(text []byte) bool) {
+func (k *Maintainer) copiesOf(ctx context.Context, n uint64, enough func(text []byte) bool) {
 	for _, voter := range k.host.OtherVoters() {
 		resp, err := rpc.MethodAuditLines.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
 		if err == nil && enough(resp.Lines) {
@@ -99,7 +99,7 @@ func (s *Store) checkFiles(ctx context.Context, compared uint64, head state.Audi
 	s.scan()
 	var top uint64
 	if head.Seq > 0 {
-		top, _ = place(head.Seq)
+		top, _ = locate(head.Seq)
 	}
 	order := slices.DeleteFunc(s.Segments(), func(k uint64) bool { return k <= top }) // any such file is new, or forged
 	slices.Reverse(order)
@@ -172,8 +172,8 @@ type checkedFile struct {
 
 func (s *Store) readForCheck(k, head uint64, current func() state.Audit, allowTorn bool) (f checkedFile) {
 	f.path, f.text, f.err = s.File(k)
-	remembered := s.remembered(k)                                // read memory before the state, because a line leaves memory only after the state has it
-	if allowTorn && !s.file(k).sealed && remembered.end() == 0 { // not written since a crash
+	inMemory := s.inMemory(k)                                      // read memory before the state, because a line leaves memory only after the state has it
+	if allowTorn && !s.file(k).compressed && inMemory.end() == 0 { // not written since a crash
 		f.text = f.text[:bytes.LastIndexByte(f.text, '\n')+1]
 	}
 	applied := current().Seq
@@ -181,7 +181,7 @@ func (s *Store) readForCheck(k, head uint64, current func() state.Audit, allowTo
 		start := bytes.LastIndexByte(f.text[:len(f.text)-1], '\n') + 1
 		line := f.text[start : len(f.text)-1]
 		seq := SeqOf(line)
-		if in, at := place(seq); seq <= head || seq >= newer || in != k || seq > applied && !bytes.Equal(line, remembered[at]) {
+		if in, at := locate(seq); seq <= head || seq >= newer || in != k || seq > applied && !bytes.Equal(line, inMemory[at]) {
 			break
 		}
 		f.text, newer = f.text[:start], seq
@@ -189,8 +189,8 @@ func (s *Store) readForCheck(k, head uint64, current func() state.Audit, allowTo
 	return f
 }
 
-// remembered returns the lines of a segment that are in memory.
-func (s *Store) remembered(k uint64) *segment {
+// inMemory returns the lines of a segment that are in memory.
+func (s *Store) inMemory(k uint64) *segment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var lines segment
@@ -234,7 +234,7 @@ func (s *Store) original(ctx context.Context, k uint64, due span, own *segment,
 		lines.merge(more, last, due.hash, true)
 		return lines.chained(first, last+1) && fleet.Sum(lines[last]) == due.hash
 	}
-	if repairable = intactWith(s.remembered(k)); !repairable {
+	if repairable = intactWith(s.inMemory(k)); !repairable {
 		copies(ctx, k, func(text []byte) bool {
 			repairable = intactWith(parseSegment(k, text))
 			return repairable

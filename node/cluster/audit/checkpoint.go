@@ -99,7 +99,7 @@ func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r
 			links.fail(seq)
 		}
 		if links.damaged != 0 {
-			k, _ := place(links.damaged)
+			k, _ := locate(links.damaged)
 			s.suspect(k)
 			return fleet.Errorf(fleet.Conflict, "the audit trail is damaged near Seq %d", links.damaged).WithHint("locate the damage with: fleet audit verify")
 		}

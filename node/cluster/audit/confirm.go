@@ -16,8 +16,8 @@ func (s *Store) ReadConfirmed(ctx context.Context, first, last uint64, head stat
 // confirmed returns the lines of a segment that came from the log or match their hash. After a
 // mismatch it distrusts the earlier lines of the file, whose hashes may have been recomputed.
 func (s *Store) confirmed(k uint64, head state.Audit) *segment {
-	lines, stored := s.remembered(k), s.segment(k)
-	top, last := place(head.Seq)
+	lines, stored := s.inMemory(k), s.segment(k)
+	top, last := locate(head.Seq)
 	want, known, broken := head.Hash, true, false
 	if k < top {
 		last = SegmentLines - 1
@@ -28,7 +28,7 @@ func (s *Store) confirmed(k uint64, head state.Audit) *segment {
 		case lines[at] != nil:
 			want, known = PrevOf(lines[at])
 		case line == nil:
-			if known = false; s.file(k).sealed {
+			if known = false; s.file(k).compressed {
 				s.suspect(k)
 			}
 		case !known:

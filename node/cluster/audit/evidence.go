@@ -35,7 +35,7 @@ func overwritten(k uint64, text []byte, lines, logged *segment) []fleet.AuditPro
 		}
 		c.line++
 		seq := SeqOf(line)
-		in, at := place(seq)
+		in, at := locate(seq)
 		if in != k || at < next {
 			c.report(c.line, "inserted: this line does not belong here")
 			continue

@@ -15,10 +15,10 @@ import (
 )
 
 // refetchInterval is the delay before retrying lines that no voter had.
-const askAgain = time.Hour
+const refetchInterval = time.Hour
 
 // fillPass is the state of one pass over the segments.
-type filling struct {
+type fillPass struct {
 	head        state.Audit
 	voters      []fleet.NodeID // voters that have not failed in this pass
 	unreachable bool
@@ -28,19 +28,19 @@ type filling struct {
 
 // fill copies missing lines from other voters, newest first, so that each segment is checked
 // against the one after it. It reports false if an unreachable voter may have more.
-func (k *Keeper) fill(ctx context.Context) (done bool) {
-	f := &filling{head: k.host.Store().Audit(), voters: slices.Clone(k.host.OtherVoters())}
+func (k *Maintainer) fill(ctx context.Context) (done bool) {
+	f := &fillPass{head: k.host.Store().Audit(), voters: slices.Clone(k.host.OtherVoters())}
 	if f.head.Seq == 0 {
 		return true
 	}
-	newest, last := place(f.head.Seq)
-	oldest, _ := place(k.Start())
+	newest, last := locate(f.head.Seq)
+	oldest, _ := locate(k.Start())
 	segments := k.Segments()
 	done = true
 	for next := newest + 1; next > oldest && ctx.Err() == nil; next-- {
 		n := next - 1
 		switch own := k.file(n); {
-		case own.sealed, time.Since(k.lacking[n]) < askAgain:
+		case own.compressed, time.Since(k.lacking[n]) < refetchInterval:
 			continue
 		case n < newest && own.size == 0 && k.file(next).size == 0:
 			continue // nothing could verify a copy
@@ -108,9 +108,9 @@ func (s *Store) has(k uint64, last int) bool {
 }
 
 // fillSegment fetches a segment from one voter after another until it is complete.
-func (k *Keeper) fillSegment(ctx context.Context, f *filling, n uint64) (whole bool, err error) {
+func (k *Maintainer) fillSegment(ctx context.Context, f *fillPass, n uint64) (whole bool, err error) {
 	last, want := SegmentLines-1, f.head.Hash
-	if newest, at := place(f.head.Seq); n == newest {
+	if newest, at := locate(f.head.Seq); n == newest {
 		last = at
 	} else {
 		want, _ = PrevOf(k.segment(n + 1)[0])

@@ -43,7 +43,7 @@ func TestNotesWaitOnDisk(t *testing.T) {
 		testcheck.NoError(t, os.Truncate(path, int64(killed.Notes.size-5)))
 
 		h.setQuorum(false)
-		k, _ := h.keep(dir, century)
+		k, _ := h.startMaintainer(dir, century)
 		time.Sleep(time.Minute)
 		h.setQuorum(true)
 		k.Notes.Wait(t.Context())
@@ -59,7 +59,7 @@ func TestNotesWaitOnDisk(t *testing.T) {
 func TestFloodsAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t, hourlyLines(1, "ada"))
-		k, _ := h.keep(t.TempDir(), century)
+		k, _ := h.startMaintainer(t.TempDir(), century)
 		const flood = 5000
 		for i := range flood {
 			k.Notes.Add(fleet.Activity{
@@ -84,7 +84,7 @@ func TestWaitingNotesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, dir := newFakeHost(t, hourlyLines(1, "ada")), t.TempDir()
 		h.setQuorum(false)
-		k, _ := h.keep(dir, century)
+		k, _ := h.startMaintainer(dir, century)
 		const added = 2500
 		for range added {
 			k.Notes.Add(fleet.Activity{Kind: fleet.AuditEvent, Action: "Event", Target: strings.Repeat("x", entry.MaxLineText)})
@@ -108,7 +108,7 @@ func TestFloodOfOnePersonSparesTheOthers(t *testing.T) {
 		txn.PutLease(&state.Lease{Name: "eve@corp", Key: fleet.PublicKey{1}, Login: &fleet.Login{Subject: "eve"}})
 		txn.PutLease(&state.Lease{Name: "bob@corp", Key: fleet.PublicKey{2}, Login: &fleet.Login{Subject: "bob"}})
 		txn.Commit()
-		k, _ := h.keep(t.TempDir(), century)
+		k, _ := h.startMaintainer(t.TempDir(), century)
 		for range noteRate.Burst + 1 {
 			k.Notes.Add(fleet.Activity{Kind: fleet.AuditDenial, Action: "SendCommand", Operator: "eve@corp", Parent: "sso:corp"})
 		}

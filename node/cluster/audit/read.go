@@ -68,7 +68,7 @@ func (s *Store) fromMemory(k uint64, from, to int) [][]byte {
 func (s *Store) Seek(t time.Time) uint64 {
 	segments, want := s.Segments(), t.UTC().Format(fleet.AuditTimeLayout)
 	i := sort.Search(len(segments), func(i int) bool {
-		began := s.began(segments[i])
+		began := s.startTime(segments[i])
 		return began == "" || began >= want
 	})
 	if i == 0 {
@@ -77,8 +77,8 @@ func (s *Store) Seek(t time.Time) uint64 {
 	return FirstLine(segments[i-1])
 }
 
-// began returns the time of a segment's first readable line, or "".
-func (s *Store) began(k uint64) string {
+// startTime returns the time of a segment's first readable line, or "".
+func (s *Store) startTime(k uint64) string {
 	for _, line := range s.segment(k) {
 		if line != nil {
 			return TimeOf(line)

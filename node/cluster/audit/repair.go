@@ -39,7 +39,7 @@ func (s *Store) checkSoon() {
 }
 
 // watch checks and repairs the files daily, and when a reader finds damage.
-func (k *Keeper) watch(ctx context.Context) {
+func (k *Maintainer) watch(ctx context.Context) {
 	timer, retry := time.NewTimer(firstCheck), firstCheck
 	defer timer.Stop()
 	for {
@@ -51,10 +51,10 @@ func (k *Keeper) watch(ctx context.Context) {
 		}
 		if err := k.repairFiles(ctx); err != nil && ctx.Err() == nil {
 			k.log.Warn("cannot check the audit trail", "err", err)
-			timer.Reset(askAgain)
+			timer.Reset(refetchInterval)
 		} else if _, unrepaired := k.damage(); unrepaired > 0 {
 			timer.Reset(retry)
-			retry = min(2*retry, askAgain)
+			retry = min(2*retry, refetchInterval)
 		} else {
 			timer.Reset(checkEvery)
 			retry = firstCheck
@@ -66,7 +66,7 @@ func (k *Keeper) watch(ctx context.Context) {
 
 // repairFiles replaces the damaged files of which an intact copy exists. It ignores lines after
 // the state's last one, because after a restart the files are ahead of the log's replay.
-func (k *Keeper) repairFiles(ctx context.Context) error {
+func (k *Maintainer) repairFiles(ctx context.Context) error {
 	if err := k.Err(); err != nil {
 		return err
 	}
@@ -96,8 +96,8 @@ func (s *Store) repair(k uint64, f checkedFile, problems []fleet.AuditProblem, o
 	if path, text, err := s.readFile(k); errors.Is(err, fs.ErrNotExist) || path != f.path || !bytes.HasPrefix(text, f.text) {
 		return nil // deleted or replaced since the check
 	}
-	stored, logged := parseSegment(k, f.text), s.remembered(k)
-	damaged := s.file(k).sealed || slices.ContainsFunc(problems, func(p fleet.AuditProblem) bool { return !fleet.LinesRemoved.In(p.Message) })
+	stored, logged := parseSegment(k, f.text), s.inMemory(k)
+	damaged := s.file(k).compressed || slices.ContainsFunc(problems, func(p fleet.AuditProblem) bool { return !fleet.LinesRemoved.In(p.Message) })
 	lines, _ := s.load(k) // original replaces what is unreadable
 	for at, line := range original {
 		if line != nil {
@@ -112,7 +112,7 @@ func (s *Store) repair(k uint64, f checkedFile, problems []fleet.AuditProblem, o
 }
 
 // noteRepairs records the replaced files in the trail.
-func (k *Keeper) noteRepairs() {
+func (k *Maintainer) noteRepairs() {
 	k.mu.Lock()
 	repaired := k.repaired
 	k.repaired = nil

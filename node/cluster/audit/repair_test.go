@@ -67,7 +67,7 @@ func TestReadConfirmed(t *testing.T) {
 	}
 }
 
-func warnsOfDamage(k *Keeper) bool {
+func warnsOfDamage(k *Maintainer) bool {
 	return slices.ContainsFunc(k.Warnings(), func(w fleet.Warning) bool { return w.Code == warning.AuditDamaged.Code })
 }
 
@@ -91,7 +91,7 @@ func TestDamageIsRepairedAndReported(t *testing.T) {
 				h, dir := newFakeHost(t, lines), t.TempDir()
 				appendLines(t, Open(dir), lines, 1, len(lines))
 				down := h.addPeer(lines)
-				k, stop := h.keep(dir, century)
+				k, stop := h.startMaintainer(dir, century)
 				time.Sleep(2 * firstCheck)
 				damageFile(t, dir, c.segment, c.damage)
 				down.Store(true)
@@ -104,14 +104,14 @@ func TestDamageIsRepairedAndReported(t *testing.T) {
 					t.Error("no warning before the repair")
 				}
 				down.Store(false)
-				time.Sleep(askAgain)
+				time.Sleep(refetchInterval)
 				wantFiles(t, dir, lines)
 				stop()
 				if n := len(slices.DeleteFunc(h.noted, func(n entry.Note) bool { return n.Action != fleet.ActionRepairAudit })); n != 1 {
 					t.Errorf("%d lines record the repair", n)
 				}
 
-				k, _ = h.keep(dir, century)
+				k, _ = h.startMaintainer(dir, century)
 				problems, _ := checkStore(t, k.Store, headOf(lines), nil)
 				if wantProblems(t, problems, 0, c.want, "0: evidence"); !warnsOfDamage(k) {
 					t.Fatal("no warning while the evidence exists")
@@ -160,7 +160,7 @@ func TestFilesAheadOfTheStateAreNotDamaged(t *testing.T) {
 			h, dir := newFakeHost(t, lines[:applied]), t.TempDir()
 			appendLines(t, Open(dir), lines, 1, len(lines))
 			damageFile(t, dir, 2, func(l []string) []string { return append(l, `{"Seq":21`) })
-			k, _ := h.keep(dir, century)
+			k, _ := h.startMaintainer(dir, century)
 			if time.Sleep(time.Hour); len(k.Warnings()) > 0 {
 				t.Errorf("with %d lines applied: %v", applied, k.Warnings())
 			}

@@ -104,8 +104,8 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 		}
 	}
 	if start := s.Start(); r.First == start && (start > 1 || !req.Period.Since.IsZero()) {
-		k, _ := place(start)
-		result.Oldest = s.began(k)
+		k, _ := locate(start)
+		result.Oldest = s.startTime(k)
 	}
 	var links linkCheck
 	err = s.walk(ctx, r, func(gap fleet.AuditRange) {
@@ -124,7 +124,7 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 		return each(line)
 	})
 	if result.Damaged = links.damaged; links.damaged != 0 {
-		k, _ := place(links.damaged)
+		k, _ := locate(links.damaged)
 		s.suspect(k)
 	}
 	return result, err

@@ -24,8 +24,8 @@ const (
 // segment holds lines by position. A missing line is nil.
 type segment [SegmentLines][]byte
 
-// place returns the segment of a line, and its position there.
-func place(seq uint64) (k uint64, at int) {
+// locate returns the segment of a line, and its position there.
+func locate(seq uint64) (k uint64, at int) {
 	return (seq - 1) / SegmentLines, int((seq - 1) % SegmentLines)
 }
 
@@ -72,7 +72,7 @@ func parseSegment(k uint64, text []byte) *segment {
 	for line := range bytes.Lines(text) {
 		line, complete := bytes.CutSuffix(line, []byte("\n"))
 		if seq := SeqOf(line); complete && seq != 0 && len(line) <= entry.MaxLine {
-			if in, at := place(seq); in == k {
+			if in, at := locate(seq); in == k {
 				lines[at] = line
 			}
 		}
@@ -81,7 +81,7 @@ func parseSegment(k uint64, text []byte) *segment {
 }
 
 func (s *segment) line(seq uint64) []byte {
-	_, at := place(seq)
+	_, at := locate(seq)
 	return s[at]
 }
 
@@ -155,8 +155,8 @@ func compress(text []byte) []byte {
 }
 
 // readAll returns the text of a file, or as much of it as is readable.
-func readAll(r io.Reader, size int64, sealed bool) ([]byte, error) {
-	if sealed {
+func readAll(r io.Reader, size int64, compressed bool) ([]byte, error) {
+	if compressed {
 		size *= 6 // estimated compression ratio
 		z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8*window))
 		if err != nil {

@@ -54,9 +54,9 @@ type Store struct {
 }
 
 type file struct {
-	size     int64
-	sealed   bool // complete and compressed
-	unsynced bool
+	size       int64
+	compressed bool // complete and compressed
+	unsynced   bool
 }
 
 // recent holds the lines that Append received for a segment. They stay in memory until they
@@ -76,14 +76,14 @@ func Open(dir string) *Store {
 
 // Append takes a line from the state machine.
 func (s *Store) Append(seq uint64, line []byte) {
-	k, at := place(seq)
+	k, at := locate(seq)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.derived.First == 0 || seq != s.derived.Last+1 {
 		s.derived.First = seq
 	}
 	s.derived.Last = seq
-	if s.files[k].sealed || seq < s.start || s.unwritten > maxUnwritten {
+	if s.files[k].compressed || seq < s.start || s.unwritten > maxUnwritten {
 		return
 	}
 	r := s.recent[k]
@@ -185,7 +185,7 @@ func (s *Store) appendFile(k uint64, text []byte) error {
 // save replaces the file of a segment, and keeps the old one if that would hide damage.
 func (s *Store) save(k uint64, lines *segment) error {
 	path, old, _ := s.readFile(k) // the caller has loaded it
-	return s.replace(k, lines, path, overwritten(k, old, lines, s.remembered(k)))
+	return s.replace(k, lines, path, overwritten(k, old, lines, s.inMemory(k)))
 }
 
 // replace writes a segment, compressed if it is complete. problems are those of the file at old.
@@ -195,24 +195,24 @@ func (s *Store) replace(k uint64, lines *segment, old string, problems []fleet.A
 			return err
 		}
 	}
-	text, sealed := lines.text(), lines.whole(SegmentLines)
-	if sealed {
+	text, compressed := lines.text(), lines.whole(SegmentLines)
+	if compressed {
 		text = compress(text)
 	}
 	// Not MkdirAll: a quorum store that was set aside must not reappear.
 	if err := os.Mkdir(s.dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	if err := private.Replace(s.path(k, sealed), text, 0o600); err != nil {
+	if err := private.Replace(s.path(k, compressed), text, 0o600); err != nil {
 		return err
 	}
 	s.mu.Lock()
-	s.files[k] = file{size: int64(len(text)), sealed: sealed}
+	s.files[k] = file{size: int64(len(text)), compressed: compressed}
 	if len(problems) > 0 {
 		s.repaired = append(s.repaired, fleet.AuditProblem{File: old, Line: problems[0].Line, Message: problems[0].Message})
 	}
 	s.mu.Unlock()
-	return remove(s.path(k, !sealed))
+	return remove(s.path(k, !compressed))
 }
 
 func remove(path string) error {
@@ -286,9 +286,9 @@ func (s *Store) file(k uint64) file {
 const startFile = "start"
 
 // path names a file after its first line.
-func (s *Store) path(k uint64, sealed bool) string {
+func (s *Store) path(k uint64, compressed bool) string {
 	name := fmt.Sprintf("%012d.jsonl", FirstLine(k))
-	if sealed {
+	if compressed {
 		name += ".zst"
 	}
 	return filepath.Join(s.dir, name)
@@ -306,10 +306,10 @@ func (s *Store) scan() {
 		if _, err := fmt.Sscanf(e.Name(), "%12d.jsonl", &first); err != nil || first == 0 {
 			continue
 		}
-		k, _ := place(first)
-		sealed := e.Name() == filepath.Base(s.path(k, true))
-		if info, err := e.Info(); err == nil && (sealed || e.Name() == filepath.Base(s.path(k, false))) {
-			files[k] = file{size: info.Size(), sealed: sealed, unsynced: !sealed} // a compressed file sorts last, and takes precedence
+		k, _ := locate(first)
+		compressed := e.Name() == filepath.Base(s.path(k, true))
+		if info, err := e.Info(); err == nil && (compressed || e.Name() == filepath.Base(s.path(k, false))) {
+			files[k] = file{size: info.Size(), compressed: compressed, unsynced: !compressed} // a compressed file sorts last, and takes precedence
 		}
 	}
 	var start uint64

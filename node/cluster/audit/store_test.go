@@ -25,7 +25,7 @@ func TestReplayAfterACrash(t *testing.T) {
 				wantFiles(t, dir, lines[:first+49])
 			}
 		}
-		if !s.file(1).sealed || s.file(2).sealed || s.unwritten != 0 || len(s.recent) != 1 {
+		if !s.file(1).compressed || s.file(2).compressed || s.unwritten != 0 || len(s.recent) != 1 {
 			t.Errorf("files %v; %d unwritten bytes in %d segments", s.files, s.unwritten, len(s.recent))
 		}
 	}

@@ -72,27 +72,27 @@ var partName = lazyregexp.New(`^[a-z][a-z0-9./-]*$`)
 type Writer struct {
 	Audit AuditSource // if set, State adds the audit trail
 
-	sealed io.WriteCloser // the age encryptor
-	out    *bufio.Writer
-	header []byte // written with the first frame
-	sum    hash.Hash
-	size   int64
-	parts  int
+	encryptor io.WriteCloser // the age encryptor
+	out       *bufio.Writer
+	header    []byte // written with the first frame
+	sum       hash.Hash
+	size      int64
+	parts     int
 }
 
 // NewWriter starts a backup of a fleet, encrypted to the recipients.
 func NewWriter(to io.Writer, id fleet.ID, recipients ...age.Recipient) (*Writer, error) {
-	sealed, err := age.Encrypt(to, recipients...)
+	encryptor, err := age.Encrypt(to, recipients...)
 	if err != nil {
 		return nil, fmt.Errorf("encrypt the backup: %w", err)
 	}
-	return newWriter(sealed, id), nil
+	return newWriter(encryptor, id), nil
 }
 
 // newWriter returns a Writer that writes the plaintext to encryptor.
-func newWriter(sealed io.WriteCloser, id fleet.ID) *Writer {
+func newWriter(encryptor io.WriteCloser, id fleet.ID) *Writer {
 	header := append(append([]byte(magic), baseVersion), id...)
-	return &Writer{sealed: sealed, out: bufio.NewWriterSize(sealed, 1<<16), header: header, sum: sha256.New()}
+	return &Writer{encryptor: encryptor, out: bufio.NewWriterSize(encryptor, 1<<16), header: header, sum: sha256.New()}
 }
 
 func (w *Writer) write(b []byte) error {
@@ -179,7 +179,7 @@ func (w *Writer) Close(key identity.PrivateKey, s identity.FileSignature) error 
 	if err != nil {
 		return err
 	}
-	return errors.Join(w.frame(frameSignature, signature), w.out.Flush(), w.sealed.Close())
+	return errors.Join(w.frame(frameSignature, signature), w.out.Flush(), w.encryptor.Close())
 }
 
 // Backup is a decrypted and verified backup.
@@ -211,7 +211,7 @@ func (b *Backup) Voter() fleet.NodeID {
 }
 
 // SignerKnown reports whether the signer is an operator or voter in the backed-up state.
-func (b *Backup) Known() bool { return b.SignedByOperator() || b.Voter() != "" }
+func (b *Backup) SignerKnown() bool { return b.SignedByOperator() || b.Voter() != "" }
 
 // Read decrypts a backup with any matching identity, and verifies that it is complete, that
 // its embedded key signed it, and that the state belongs to the fleet it names. The error kind
@@ -264,7 +264,7 @@ func (r *reader) take(n int) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-func (r *reader) note(b []byte) {
+func (r *reader) addToSum(b []byte) {
 	r.sum.Write(b)
 	r.size += int64(len(b))
 }
@@ -283,8 +283,8 @@ func (r *reader) frame() (kind byte, body []byte, signed fleet.Digest, size int6
 	if body, err = r.take(int(n)); err != nil {
 		return 0, nil, signed, 0, err
 	}
-	r.note(head)
-	r.note(body)
+	r.addToSum(head)
+	r.addToSum(body)
 	return head[0], body, signed, size, nil
 }
 
@@ -306,7 +306,7 @@ func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
 	if err != nil {
 		return nil, err
 	}
-	r.note(head)
+	r.addToSum(head)
 	b := &Backup{Parts: map[string][]byte{}}
 	var st *stateReader
 	defer func() {

@@ -23,7 +23,7 @@ import (
 )
 
 // testFleet is a single-host fleet right after its genesis entry.
-type founded struct {
+type testFleet struct {
 	id       fleet.ID
 	operator identity.PrivateKey
 	voter    identity.PrivateKey
@@ -33,7 +33,7 @@ type founded struct {
 
 const first = fleet.OperatorName("ada@desk")
 
-func found(t testing.TB) *founded {
+func newTestFleet(t testing.TB) *testFleet {
 	t.Helper()
 	now := time.Now()
 	key := func() identity.PrivateKey {
@@ -42,7 +42,7 @@ func found(t testing.TB) *founded {
 		return k
 	}
 	root, operator, agent := key(), key(), key()
-	f := &founded{id: fleet.IDOf(root.Public()), operator: operator, voter: key(), node: fleet.NodeIDOf(agent.Public())}
+	f := &testFleet{id: fleet.IDOf(root.Public()), operator: operator, voter: key(), node: fleet.NodeIDOf(agent.Public())}
 	f.fsm = raftfsm.New(f.id)
 	cert, err := identity.NewRootCertificate(root, "acme", now)
 	testcheck.NoError(t, err)
@@ -67,14 +67,14 @@ func found(t testing.TB) *founded {
 }
 
 // state returns the fleet's state, encoded as a backup part.
-func (f *founded) state(t testing.TB) []byte {
+func (f *testFleet) state(t testing.TB) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	testcheck.NoError(t, f.fsm.WriteState(&b))
 	return b.Bytes()
 }
 
-func (f *founded) signature() identity.FileSignature {
+func (f *testFleet) signature() identity.FileSignature {
 	return identity.FileSignature{Fleet: f.id, Operator: first, Made: 1_700_000_000}
 }
 
@@ -92,7 +92,7 @@ type part struct {
 }
 
 // written returns a backup with the given parts.
-func (f *founded) written(t testing.TB, to age.Recipient, parts ...part) []byte {
+func (f *testFleet) written(t testing.TB, to age.Recipient, parts ...part) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w, err := NewWriter(&b, f.id, to)
@@ -105,7 +105,7 @@ func (f *founded) written(t testing.TB, to age.Recipient, parts ...part) []byte 
 }
 
 func TestRoundTrip(t *testing.T) {
-	f, k := found(t), recipient(t)
+	f, k := newTestFleet(t), recipient(t)
 	key := bytes.Repeat([]byte("k"), 100)
 	b := f.written(t, k.Recipient(), part{StatePart, f.state(t)}, part{"keys/agent.key", key}, part{"keys/none", nil})
 	if bytes.Contains(b, key[:20]) || bytes.Contains(b, []byte("host1")) {
@@ -124,8 +124,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-func TestAStrangersSignatureIsSeen(t *testing.T) {
-	f, k := found(t), recipient(t)
+func TestUnknownSignerIsDetected(t *testing.T) {
+	f, k := newTestFleet(t), recipient(t)
 	stranger, err := identity.GenerateKey()
 	testcheck.NoError(t, err)
 	f.operator = stranger
@@ -137,7 +137,7 @@ func TestAStrangersSignatureIsSeen(t *testing.T) {
 }
 
 func TestReadRefuses(t *testing.T) {
-	f, k := found(t), recipient(t)
+	f, k := newTestFleet(t), recipient(t)
 	state := f.state(t)
 	whole := f.written(t, k.Recipient(), part{StatePart, state})
 	read := func(b []byte, ids ...age.Identity) error {
@@ -163,19 +163,19 @@ func TestReadRefuses(t *testing.T) {
 	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, damaged}), k), fleet.Corrupt, "snapshot")
 	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, state[:len(state)-1]}), k), fleet.Corrupt, "snapshot")
 	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, append(bytes.Clone(state), 0)}), k), fleet.Corrupt, "snapshot")
-	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, found(t).state(t)}), k), fleet.Corrupt, "")
+	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, newTestFleet(t).state(t)}), k), fleet.Corrupt, "")
 	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, state}, part{"keys/big", make([]byte, maxSmall+1)}), k), fleet.Corrupt, "exceeds")
 }
 
 func TestWriterRefuses(t *testing.T) {
-	f := found(t)
+	f := newTestFleet(t)
 	var b plain
 	begin := func() *Writer { return newWriter(&b, f.id) }
 	state := f.state(t)
 	for name, bytes := range map[string]io.Reader{
 		"a state cut short":   bytes.NewReader(state[:len(state)-9]),
 		"no state":            bytes.NewReader(nil),
-		"another fleet's":     bytes.NewReader(found(t).state(t)),
+		"another fleet's":     bytes.NewReader(newTestFleet(t).state(t)),
 		"a connection's end":  io.MultiReader(bytes.NewReader(state[:100]), iotest.ErrReader(errors.New("cut"))),
 		"something behind it": bytes.NewReader(append(slices.Clone(state), state...)),
 	} {
@@ -200,7 +200,7 @@ type plain struct{ bytes.Buffer }
 func (*plain) Close() error { return nil }
 
 // inner builds a backup's plaintext from steps, which may violate the format.
-func (f *founded) inner(t testing.TB, steps ...func(*Writer) error) []byte {
+func (f *testFleet) inner(t testing.TB, steps ...func(*Writer) error) []byte {
 	t.Helper()
 	var b plain
 	w := newWriter(&b, f.id)
@@ -214,17 +214,17 @@ func frame(kind byte, body string) func(*Writer) error {
 	return func(w *Writer) error { return w.frame(kind, []byte(body)) }
 }
 
-func (f *founded) stateStep(t testing.TB) func(*Writer) error {
+func (f *testFleet) stateStep(t testing.TB) func(*Writer) error {
 	return func(w *Writer) error {
 		_, err := w.State(f.id, bytes.NewReader(f.state(t)))
 		return err
 	}
 }
 
-func (f *founded) end(w *Writer) error { return w.Close(f.operator, f.signature()) }
+func (f *testFleet) end(w *Writer) error { return w.Close(f.operator, f.signature()) }
 
-func TestForm(t *testing.T) {
-	f := found(t)
+func TestMalformedBackups(t *testing.T) {
+	f := newTestFleet(t)
 	state := f.stateStep(t)
 	other := func(change func(*identity.FileSignature)) func(*Writer) error {
 		return func(w *Writer) error {
@@ -281,7 +281,7 @@ func TestForm(t *testing.T) {
 func TestGolden(t *testing.T) {
 	path := filepath.Join("testdata", "backup.v1")
 	if *testcheck.Update {
-		f := found(t)
+		f := newTestFleet(t)
 		b := f.inner(t, f.stateStep(t), frame(framePart, "keys/a"), frame(frameData, "key"), f.end)
 		testcheck.NoError(t, os.WriteFile(path, b, 0o644))
 	}
@@ -295,7 +295,7 @@ func TestGolden(t *testing.T) {
 }
 
 func FuzzRead(f *testing.F) {
-	fl := found(f)
+	fl := newTestFleet(f)
 	f.Add(fl.inner(f, fl.stateStep(f), fl.end))
 	f.Add(fl.inner(f, fl.stateStep(f), frame(framePart, "keys/a"), frame(frameData, "key"), fl.end))
 	f.Add([]byte(magic))

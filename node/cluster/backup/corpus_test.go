@@ -17,7 +17,7 @@ import (
 // The backup of every release opens at its feature level. TestCorpus in raftfsm covers the rows inside.
 func TestCorpus(t *testing.T) {
 	if dir := os.Getenv("FLEET_CORPUS"); dir != "" {
-		f := found(t)
+		f := newTestFleet(t)
 		body, err := entry.Encode(&entry.Features{Stamp: f.fsm.Store().LastStamp(), Level: entry.MaxLevel})
 		testcheck.NoError(t, err)
 		testcheck.NoError(t, f.fsm.Apply(&raft.Log{Index: 2, Data: body}).(raftfsm.Answer).Err)

@@ -28,7 +28,7 @@ func snapshotFrame(table string, row map[string]any) []byte {
 }
 
 func TestNewerReleaseIsNotDamage(t *testing.T) {
-	f, k := found(t), recipient(t)
+	f, k := newTestFleet(t), recipient(t)
 	const header = "FLEETFSM\x01"
 	level := func(l uint32) []byte { return snapshotFrame("features", map[string]any{"l": l}) }
 	newTable, newField := snapshotFrame("windows", map[string]any{"n": 1}), snapshotFrame("applied", map[string]any{"i": 1, "new": 1})
@@ -72,7 +72,7 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 
 func TestVersionFollowsFeatureLevel(t *testing.T) {
 	for level, want := range map[uint32]byte{entry.RoleLevel - 1: 1, entry.RoleLevel: 2} {
-		f := found(t)
+		f := newTestFleet(t)
 		body, err := entry.Encode(&entry.Features{Stamp: f.fsm.Store().LastStamp(), Level: level})
 		testcheck.NoError(t, err)
 		testcheck.NoError(t, f.fsm.Apply(&raft.Log{Index: 2, Data: body}).(raftfsm.Answer).Err)

@@ -15,19 +15,21 @@ import (
 const votersTime = 3 * time.Second
 
 // Answer registers the RPC handler that reports this voter's backup status.
-func (k *Keeper) Answer(s *rpc.Server) {
-	rpc.MethodBackups.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.BackupsResponse, error) { return k.said(), nil })
+func (k *Scheduler) Answer(s *rpc.Server) {
+	rpc.MethodBackups.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.BackupsResponse, error) {
+		return k.statusResponse(), nil
+	})
 }
 
-func (k *Keeper) said() *rpc.BackupsResponse {
+func (k *Scheduler) statusResponse() *rpc.BackupsResponse {
 	resp := &rpc.BackupsResponse{}
-	for _, kept := range k.Kept() {
-		row := rpc.BackupRow{Schedule: kept.Schedule, Size: kept.Size}
-		if !kept.Last.IsZero() {
-			row.Last, row.File = kept.Last.Unix(), filepath.Base(kept.File)
+	for _, status := range k.Statuses() {
+		row := rpc.BackupRow{Schedule: status.Schedule, Size: status.Size}
+		if !status.Last.IsZero() {
+			row.Last, row.File = status.Last.Unix(), filepath.Base(status.File)
 		}
-		if kept.Err != nil {
-			row.Problem, row.Remedy = rpc.Printable(kept.Err.Error()), rpc.Printable(fleet.HintOf(kept.Err))
+		if status.Err != nil {
+			row.Problem, row.Remedy = rpc.Printable(status.Err.Error()), rpc.Printable(fleet.HintOf(status.Err))
 		}
 		resp.Rows = append(resp.Rows, row)
 	}
@@ -35,10 +37,10 @@ func (k *Keeper) said() *rpc.BackupsResponse {
 }
 
 // VoterStatuses returns each voter's backup status, omitting voters that do not respond.
-func (k *Keeper) OfVoters(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResponse {
+func (k *Scheduler) VoterStatuses(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResponse {
 	ctx, cancel := context.WithTimeout(ctx, votersTime)
 	defer cancel()
-	all := map[fleet.NodeID]*rpc.BackupsResponse{k.cfg.Self: k.said()}
+	all := map[fleet.NodeID]*rpc.BackupsResponse{k.cfg.Self: k.statusResponse()}
 	var mu sync.Mutex // guards all
 	var wg sync.WaitGroup
 	for _, id := range k.cfg.Others() {

@@ -22,7 +22,7 @@ func (c *Control) createLease(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := checkGrantable(req.May); err != nil {
 		return nil, err
 	}
-	l, err := decideEntry[*state.Lease](ctx, c, &entry.CreateLease{Authority: c.authority(body, proof)})
+	l, err := proposeAs[*state.Lease](ctx, c, &entry.CreateLease{Authority: c.authority(body, proof)})
 	if err != nil {
 		return nil, err
 	}

@@ -53,7 +53,7 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 		view.Unchanged = true
 		return json.Marshal(view)
 	}
-	s, err := decideEntry[*fleet.BackupSchedule](ctx, c, e)
+	s, err := proposeAs[*fleet.BackupSchedule](ctx, c, e)
 	if err != nil {
 		return nil, err
 	}

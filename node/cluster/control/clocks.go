@@ -32,22 +32,22 @@ func (c *Control) mayStamp(body entry.Body) error {
 
 // executeFor executes a request that a client sent to a voter. If it seems expired while the
 // leader's clock is in doubt, the error blames that clock and not the client's.
-func (c *Control) decideFor(ctx context.Context, voter fleet.NodeID, operation string, body, proof []byte) ([]byte, error) {
-	answer, err := c.decide(ctx, operation, body, proof)
+func (c *Control) executeFor(ctx context.Context, voter fleet.NodeID, operation string, body, proof []byte) ([]byte, error) {
+	answer, err := c.execute(ctx, operation, body, proof)
 	if fleet.KindOf(err) != fleet.Expired {
 		return answer, err
 	}
-	doubt := c.cfg.Clock()
+	clockErr := c.cfg.Clock()
 	switch {
-	case doubt == nil:
+	case clockErr == nil:
 		return nil, err
-	case !clocksDisagree(doubt):
-		return nil, fleet.Errorf(fleet.NotLeader, "%w", doubt)
+	case !clocksDisagree(clockErr):
+		return nil, fleet.Errorf(fleet.NotLeader, "%w", clockErr)
 	case operation == ops.ChangeQuorum.Name && voter != c.cfg.Self && c.keepsVoter(body, voter):
 		// That voter accepted the client's connection, so their clocks agree.
-		return nil, fleet.Errorf(fleet.NotLeader, "%v", errors.Join(doubt, c.cfg.Quorum.TransferTo(ctx, voter)))
+		return nil, fleet.Errorf(fleet.NotLeader, "%v", errors.Join(clockErr, c.cfg.Quorum.TransferTo(ctx, voter)))
 	}
-	return nil, doubt
+	return nil, clockErr
 }
 
 // keepsVoter reports whether the root key signed a new quorum that includes a voter.

@@ -44,9 +44,9 @@ const (
 	leaderPoll = 50 * time.Millisecond
 	// quorumProbeDelay is how long a request waits before checking whether enough voters are
 	// reachable to elect a leader. quorumProbeTimeout limits that check.
-	hopeAfter  = 2500 * time.Millisecond
-	hopeTime   = 1500 * time.Millisecond
-	askTimeout = 2 * time.Second // for simple status queries to other voters
+	quorumProbeDelay   = 2500 * time.Millisecond
+	quorumProbeTimeout = 1500 * time.Millisecond
+	askTimeout         = 2 * time.Second // for simple status queries to other voters
 )
 
 // Config configures a Control.
@@ -131,7 +131,7 @@ func (c *Control) Mutate(ctx context.Context, operation string, body, proof []by
 
 // Forwarded executes a request that another quorum member forwarded. It does not forward it again.
 func (c *Control) Forwarded(ctx context.Context, from identity.Peer, req *rpc.ForwardRequest) (*rpc.ForwardResponse, error) {
-	body, err := c.decideFor(WithSource(ctx, req.Source), from.Node, req.Operation, req.Body, req.Proof)
+	body, err := c.executeFor(WithSource(ctx, req.Source), from.Node, req.Operation, req.Body, req.Proof)
 	if err != nil {
 		return nil, err
 	}
@@ -140,11 +140,11 @@ func (c *Control) Forwarded(ctx context.Context, from identity.Peer, req *rpc.Fo
 
 // route executes a request on the leader, waiting for an election if necessary.
 func (c *Control) route(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
-	hope, end := c.hope(ctx)
+	quorumCtx, end := c.cancelOnQuorumLoss(ctx)
 	defer end()
-	deadline, cancel := context.WithTimeout(hope, leaderWait)
+	deadline, cancel := context.WithTimeout(quorumCtx, leaderWait)
 	defer cancel()
-	forward := hope // stop waiting for an unresponsive leader once quorum is lost
+	forward := quorumCtx // stop waiting for an unresponsive leader once quorum is lost
 	if operation == ops.ChangeQuorum.Name {
 		forward = ctx
 	}
@@ -154,7 +154,7 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 		var answer []byte
 		switch {
 		case leader == c.cfg.Self:
-			answer, err = c.decideFor(ctx, leader, operation, body, proof)
+			answer, err = c.executeFor(ctx, leader, operation, body, proof)
 		case leader != "":
 			var resp *rpc.ForwardResponse
 			resp, err = rpc.MethodForward.Call(forward, c.cfg.RPC, rpc.QuorumHost(leader), &rpc.ForwardRequest{Operation: operation, Body: body, Proof: proof, Source: sourceOf(ctx)})
@@ -164,11 +164,11 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 		default:
 			err = fleet.Errorf(fleet.NotLeader, "no leader")
 		}
-		var told *fleet.Error
+		var fleetErr *fleet.Error
 		switch kind := fleet.KindOf(err); {
 		case clocksDisagree(err):
 			return nil, fleet.Errorf(fleet.NoQuorum, "%w", err).WithHint("%s", fleet.HintOf(err))
-		case kind == fleet.Denied && errors.As(err, &told) && told.Code == fleet.CodeNotOfQuorum:
+		case kind == fleet.Denied && errors.As(err, &fleetErr) && fleetErr.Code == fleet.CodeNotOfQuorum:
 			// The forwarded change may have removed this host from the quorum.
 			return nil, fleet.Errorf(fleet.Unavailable, "this host is no longer a voter").WithHint("connect to another voter")
 		case kind == fleet.NotLeader, kind == fleet.NoQuorum, kind == fleet.Unavailable && operation != ops.ChangeQuorum.Name:
@@ -185,27 +185,27 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 
 // cancelOnQuorumLoss returns a context that is canceled if too few voters are reachable to
 // elect a leader. Its cause names the unreachable voters.
-func (c *Control) hope(ctx context.Context) (context.Context, func()) {
-	ctx, give := context.WithCancelCause(ctx)
-	doubt := time.AfterFunc(hopeAfter, func() {
-		asking, cancel := context.WithTimeout(ctx, hopeTime)
+func (c *Control) cancelOnQuorumLoss(ctx context.Context) (context.Context, func()) {
+	ctx, abort := context.WithCancelCause(ctx)
+	timer := time.AfterFunc(quorumProbeDelay, func() {
+		probeCtx, cancel := context.WithTimeout(ctx, quorumProbeTimeout)
 		defer cancel()
-		view, err := c.Quorum(asking)
+		view, err := c.Quorum(probeCtx)
 		if err != nil || ctx.Err() != nil {
 			return
 		}
-		if voters, reachable, silent := c.answering(view); reachable < voters/2+1 {
-			give(noMajority(voters, reachable, silent))
+		if voters, reachable, unreachable := c.countVoters(view); reachable < voters/2+1 {
+			abort(noMajority(voters, reachable, unreachable))
 		}
 	})
 	return ctx, func() {
-		doubt.Stop()
-		give(nil)
+		timer.Stop()
+		abort(nil)
 	}
 }
 
 // execute runs a request on this host, which must be the leader.
-func (c *Control) decide(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
+func (c *Control) execute(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
 	if !c.cfg.Quorum.Ready() {
 		return nil, fleet.Errorf(fleet.NotLeader, "%s is not the leader", c.cfg.FSM.Store().NodeName(c.cfg.Self))
 	}
@@ -403,9 +403,9 @@ func (c *Control) Read(ctx context.Context, stale bool) (*state.Store, error) {
 	if stale {
 		return c.cfg.FSM.Store(), nil
 	}
-	hope, end := c.hope(ctx)
+	quorumCtx, end := c.cancelOnQuorumLoss(ctx)
 	defer end()
-	deadline, cancel := context.WithTimeout(hope, leaderWait)
+	deadline, cancel := context.WithTimeout(quorumCtx, leaderWait)
 	defer cancel()
 	for {
 		index, err := c.readIndex(deadline)
@@ -457,15 +457,15 @@ func (c *Control) noQuorum(ctx context.Context, cause error) error {
 	if err != nil {
 		return fleet.Errorf(fleet.NoQuorum, "no quorum: %w", errors.Join(cause, err))
 	}
-	voters, reachable, silent := c.answering(view)
-	if len(silent) == 0 {
+	voters, reachable, unreachable := c.countVoters(view)
+	if len(unreachable) == 0 {
 		return fleet.Errorf(fleet.NoQuorum, "the voters have not elected a leader: %w", cause).WithHint("try again in a moment")
 	}
-	return noMajority(voters, reachable, silent)
+	return noMajority(voters, reachable, unreachable)
 }
 
 // countVoters counts all and reachable voters, and names the unreachable ones.
-func (c *Control) answering(view QuorumView) (voters, reachable int, silent []string) {
+func (c *Control) countVoters(view QuorumView) (voters, reachable int, unreachable []string) {
 	store := c.cfg.FSM.Store()
 	for _, s := range view.Servers {
 		if !s.Voter {
@@ -476,15 +476,15 @@ func (c *Control) answering(view QuorumView) (voters, reachable int, silent []st
 			reachable++
 			continue
 		}
-		silent = append(silent, store.NodeName(s.ID))
+		unreachable = append(unreachable, store.NodeName(s.ID))
 	}
-	slices.Sort(silent)
-	return voters, reachable, silent
+	slices.Sort(unreachable)
+	return voters, reachable, unreachable
 }
 
-func noMajority(voters, reachable int, silent []string) error {
-	return fleet.Errorf(fleet.NoQuorum, "no quorum: %d of %d voters are reachable from here; no response from %s", reachable, voters, strings.Join(silent, ", ")).
-		WithHint("commands and changes require %d running voters that can reach each other: start fleet on %s", voters/2+1, strings.Join(silent, ", "))
+func noMajority(voters, reachable int, unreachable []string) error {
+	return fleet.Errorf(fleet.NoQuorum, "no quorum: %d of %d voters are reachable from here; no response from %s", reachable, voters, strings.Join(unreachable, ", ")).
+		WithHint("commands and changes require %d running voters that can reach each other: start fleet on %s", voters/2+1, strings.Join(unreachable, ", "))
 }
 
 // QuorumView is this host's view of the quorum.

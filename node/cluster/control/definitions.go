@@ -48,7 +48,7 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 			if err := t.Check(item.Name, b, item.Attributes); err != nil {
 				return nil, fmt.Errorf("%s: %w", item.Name, err)
 			}
-			if err := c.checkSealed(item.Name, item.Attributes); err != nil {
+			if err := c.checkEncryptionKey(item.Name, item.Attributes); err != nil {
 				return nil, err
 			}
 			switch t.Name {

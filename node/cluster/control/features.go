@@ -25,7 +25,7 @@ const (
 	raiseEvery = 15 * time.Second
 
 	// raiseRetry is how long a failure to raise the level is cached.
-	raiseAgain = 2 * time.Second
+	raiseRetry = 2 * time.Second
 )
 
 // raising holds the result of the last attempt to raise the level.
@@ -54,7 +54,7 @@ func (c *Control) requireLevel(ctx context.Context, need uint32) error {
 	c.raising.mu.Lock()
 	at, err := c.raising.at, c.raising.err
 	c.raising.mu.Unlock()
-	if err != nil && c.cfg.Now().Sub(at).Abs() < raiseAgain {
+	if err != nil && c.cfg.Now().Sub(at).Abs() < raiseRetry {
 		return err
 	}
 	err = c.raise(ctx, need)
@@ -74,19 +74,19 @@ func (c *Control) raise(ctx context.Context, need uint32) error {
 	if err := c.checkNoneBehind(levels, need); err != nil {
 		return err
 	}
-	var silent []string
+	var unreachable []string
 	lowest := c.cfg.Level()
 	for id, level := range levels {
 		if level == 0 {
-			silent = append(silent, c.cfg.FSM.Store().NodeName(id))
+			unreachable = append(unreachable, c.cfg.FSM.Store().NodeName(id))
 		}
 		lowest = min(lowest, level)
 	}
-	slices.Sort(silent)
+	slices.Sort(unreachable)
 	switch {
-	case len(silent) > 0:
+	case len(unreachable) > 0:
 		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, which cannot be confirmed: no response from voter %s",
-			need, strings.Join(silent, ", ")).WithHint("start fleet on %s, then try again", strings.Join(silent, ", "))
+			need, strings.Join(unreachable, ", ")).WithHint("start fleet on %s, then try again", strings.Join(unreachable, ", "))
 	case lowest < need:
 		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, but this host supports level %d", need, lowest)
 	}
@@ -176,7 +176,7 @@ func (c *Control) levels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
 // RaiseFeatures runs on the leader until ctx is done, and raises the level whenever possible.
 func (c *Control) RaiseFeatures(ctx context.Context) {
 	for {
-		if err := c.mayRaise(ctx); err != nil && ctx.Err() == nil {
+		if err := c.tryRaise(ctx); err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Debug("feature level not raised", "err", err)
 		}
 		if !sleep.For(ctx, raiseEvery) {
@@ -185,9 +185,9 @@ func (c *Control) RaiseFeatures(ctx context.Context) {
 	}
 }
 
-func (c *Control) mayRaise(ctx context.Context) error {
-	decided, lowest := c.cfg.FSM.Store().Features(), c.cfg.Level()
-	if lowest <= decided {
+func (c *Control) tryRaise(ctx context.Context) error {
+	committed, lowest := c.cfg.FSM.Store().Features(), c.cfg.Level()
+	if lowest <= committed {
 		return nil
 	}
 	levels, err := c.levels(ctx)
@@ -197,7 +197,7 @@ func (c *Control) mayRaise(ctx context.Context) error {
 	for _, level := range levels {
 		lowest = min(lowest, level)
 	}
-	if lowest <= decided {
+	if lowest <= committed {
 		return nil
 	}
 	return c.raise(ctx, lowest)

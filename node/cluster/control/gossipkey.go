@@ -22,7 +22,7 @@ func (c *Control) rotateGossipKey(ctx context.Context, body, proof []byte) ([]by
 	}
 	key := make([]byte, entry.GossipKeySize)
 	rand.Read(key)
-	keys, err := decideEntry[*state.GossipKeys](ctx, c, &entry.GossipKey{
+	keys, err := proposeAs[*state.GossipKeys](ctx, c, &entry.GossipKey{
 		Stamp: c.cfg.Now().UnixNano(), Step: entry.GossipKeyMade, Version: c.cfg.FSM.Store().GossipKeys().Version, Key: key,
 		Request: body, Proof: proof,
 	})

@@ -54,7 +54,7 @@ func (c *Control) creation(body, proof []byte) entry.Authority {
 }
 
 // proposeAs proposes an authority entry and returns its result as a T.
-func decideEntry[T any](ctx context.Context, c *Control, body entry.Body) (T, error) {
+func proposeAs[T any](ctx context.Context, c *Control, body entry.Body) (T, error) {
 	value, err := c.propose(ctx, body)
 	answer, ok := value.(T)
 	if err == nil && !ok {
@@ -87,7 +87,7 @@ func (c *Control) createActivation(ctx context.Context, body, proof []byte) ([]b
 		return nil, err
 	}
 	defer done()
-	activation, err := decideEntry[*fleet.Activation](ctx, c, &entry.CreateActivation{Authority: c.creation(body, proof)})
+	activation, err := proposeAs[*fleet.Activation](ctx, c, &entry.CreateActivation{Authority: c.creation(body, proof)})
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +163,7 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := c.checkPatchSteps(req, doc, e); err != nil {
 		return nil, err
 	}
-	cmd, err := decideEntry[*fleet.Command](ctx, c, e)
+	cmd, err := proposeAs[*fleet.Command](ctx, c, e)
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +175,7 @@ func (c *Control) cancelCommand(ctx context.Context, body, proof []byte) ([]byte
 	if _, err := entry.ParseCancelCommand(body); err != nil {
 		return nil, err
 	}
-	cmd, err := decideEntry[*fleet.Command](ctx, c, &entry.CancelCommand{Authority: c.authority(body, proof)})
+	cmd, err := proposeAs[*fleet.Command](ctx, c, &entry.CancelCommand{Authority: c.authority(body, proof)})
 	if err != nil {
 		return nil, err
 	}
@@ -214,7 +214,7 @@ func (c *Control) enrol(ctx context.Context, request []byte) ([]byte, error) {
 				WithHint("specify one with --node-name NAME")
 		}
 	}
-	node, err := decideEntry[*fleet.Node](ctx, c, body)
+	node, err := proposeAs[*fleet.Node](ctx, c, body)
 	if err != nil {
 		return nil, err
 	}
@@ -237,7 +237,7 @@ func (c *Control) changeAddress(ctx context.Context, change []byte) ([]byte, err
 	if row := c.cfg.FSM.Store().Node(p.Node); row != nil && row.Address == p.Address && p.Verify(row.Key) == nil {
 		return wire.Marshal(row)
 	}
-	node, err := decideEntry[*fleet.Node](ctx, c, &entry.Address{Stamp: c.cfg.Now().UnixNano(), Request: change})
+	node, err := proposeAs[*fleet.Node](ctx, c, &entry.Address{Stamp: c.cfg.Now().UnixNano(), Request: change})
 	if err != nil {
 		return nil, err
 	}

@@ -14,7 +14,7 @@ func (c *Control) createOperator(ctx context.Context, body, proof []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	return c.decideOperator(ctx, req.May, &entry.CreateOperator{Authority: c.authority(body, proof)})
+	return c.proposeOperator(ctx, req.May, &entry.CreateOperator{Authority: c.authority(body, proof)})
 }
 
 // Appoint commits an operator appointment signed by the root key, through the leader.
@@ -27,7 +27,7 @@ func (c *Control) appointOperator(ctx context.Context, body, proof []byte) ([]by
 	if err != nil {
 		return nil, err
 	}
-	return c.decideOperator(ctx, req.May, &entry.AppointOperator{Authority: c.authority(body, proof)})
+	return c.proposeOperator(ctx, req.May, &entry.AppointOperator{Authority: c.authority(body, proof)})
 }
 
 func (c *Control) putOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
@@ -40,15 +40,15 @@ func (c *Control) putOperator(ctx context.Context, body, proof []byte) ([]byte, 
 			return nil, err
 		}
 	}
-	return c.decideOperator(ctx, req.May, &entry.PutOperator{Authority: c.authority(body, proof)})
+	return c.proposeOperator(ctx, req.May, &entry.PutOperator{Authority: c.authority(body, proof)})
 }
 
 // proposeOperator proposes an entry that sets an operator's permissions.
-func (c *Control) decideOperator(ctx context.Context, may []string, body entry.Body) ([]byte, error) {
+func (c *Control) proposeOperator(ctx context.Context, may []string, body entry.Body) ([]byte, error) {
 	if err := checkGrantable(may); err != nil {
 		return nil, err
 	}
-	o, err := decideEntry[*fleet.Operator](ctx, c, body)
+	o, err := proposeAs[*fleet.Operator](ctx, c, body)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (c *Control) deleteOperator(ctx context.Context, body, proof []byte) ([]byt
 	if _, err := entry.ParseDeleteOperator(body); err != nil {
 		return nil, err
 	}
-	name, err := decideEntry[fleet.OperatorName](ctx, c, &entry.DeleteOperator{Authority: c.authority(body, proof)})
+	name, err := proposeAs[fleet.OperatorName](ctx, c, &entry.DeleteOperator{Authority: c.authority(body, proof)})
 	if err != nil {
 		return nil, err
 	}
@@ -84,10 +84,10 @@ func OperatorView(o *fleet.Operator) fleet.OperatorView {
 
 // checkGrantable rejects unknown operations. Apply accepts any name, because the
 // operations change with releases.
-func checkGrantable(words []string) error {
-	for _, word := range words {
-		if !authz.Grantable(word) {
-			return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "there is no operation %.64q to grant", word).
+func checkGrantable(operations []string) error {
+	for _, operation := range operations {
+		if !authz.Grantable(operation) {
+			return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "there is no operation %.64q to grant", operation).
 				WithHint("list them with: fleet operator add --help")
 		}
 	}

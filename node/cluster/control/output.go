@@ -86,7 +86,7 @@ func (c *Control) find(ctx context.Context, host fleet.NodeID, d fleet.Digest, c
 // fetchAny fetches a blob from the first target that has it, and returns the failures.
 func (c *Control) fetchAny(ctx context.Context, into *blob.Store, create creator, targets []rpc.Target, d fleet.Digest) []error {
 	// Overlap the attempts, so that an unreachable target does not use up the whole deadline.
-	_, failures := stagger.First(ctx, len(targets), fetchPatience, func(ctx context.Context, i int, answering func()) (struct{}, error) {
+	_, failures := stagger.First(ctx, len(targets), fetchStagger, func(ctx context.Context, i int, answering func()) (struct{}, error) {
 		err := c.fetch(ctx, into, create, targets[i], d, answering)
 		if err != nil {
 			err = fmt.Errorf("%s: %w", c.cfg.FSM.Store().NodeName(targets[i].Node), err)
@@ -124,4 +124,4 @@ func (c *Control) fetch(ctx context.Context, into *blob.Store, create creator, f
 const fetchTimeout = 30 * time.Second
 
 // fetchStagger is how long to wait for one host before also trying the next.
-const fetchPatience = time.Second
+const fetchStagger = time.Second

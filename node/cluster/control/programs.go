@@ -33,34 +33,34 @@ func (c *Control) HasProgram(d fleet.Digest) bool { return c.cfg.Blobs.Has(d) }
 // KeepProgram stores an uploaded binary if it matches d and size, and replicates it until two
 // voters have it, or all if there are fewer.
 func (c *Control) KeepProgram(ctx context.Context, d fleet.Digest, size int64, body io.Reader) (copies int, err error) {
-	if err := c.takeProgram(d, size, body); err != nil {
+	if err := c.storeProgram(d, size, body); err != nil {
 		return 0, err
 	}
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
 		return 0, err
 	}
-	due, voters := 0, []fleet.NodeID{}
+	required, voters := 0, []fleet.NodeID{}
 	for _, s := range servers {
 		switch {
 		case !s.Voter:
 		case s.ID == c.cfg.Self:
 			copies++
-			due++
+			required++
 		default:
 			voters = append(voters, s.ID)
-			due++
+			required++
 		}
 	}
-	due = min(2, due)
+	required = min(2, required)
 	var failures []error
 	rejected := 0
 	for _, v := range voters {
-		if copies >= due {
+		if copies >= required {
 			break
 		}
-		copying, cancel := context.WithTimeout(ctx, copyGrace+fleet.BinaryTime(size))
-		err := c.cfg.Spread(copying, v, d)
+		copyCtx, cancel := context.WithTimeout(ctx, copyGrace+fleet.BinaryTime(size))
+		err := c.cfg.Spread(copyCtx, v, d)
 		cancel()
 		if err != nil {
 			// Release 0.2.0 reports a size over its limit as Invalid.
@@ -72,24 +72,24 @@ func (c *Control) KeepProgram(ctx context.Context, d fleet.Digest, size int64, b
 		}
 		copies++
 	}
-	if copies < due && rejected == len(failures) {
+	if copies < required && rejected == len(failures) {
 		// Retrying cannot help. A copy left here would make the next attempt skip the upload.
 		failures = append(failures, c.removeProgram(d))
 		return 0, fleet.Errorf(fleet.TooLarge, "no second voter can store the binary: %w", errors.Join(failures...)).WithHint(noRoomHint)
 	}
-	if copies < due {
-		return copies, fleet.Errorf(fleet.Unavailable, "the binary is stored on %d voters, but %d are required: %w", copies, due, errors.Join(failures...))
+	if copies < required {
+		return copies, fleet.Errorf(fleet.Unavailable, "the binary is stored on %d voters, but %d are required: %w", copies, required, errors.Join(failures...))
 	}
 	return copies, nil
 }
 
 // storeProgram stores an upload. It drains the body even if the binary is already stored,
 // because the client keeps sending.
-func (c *Control) takeProgram(d fleet.Digest, size int64, body io.Reader) error {
+func (c *Control) storeProgram(d fleet.Digest, size int64, body io.Reader) error {
 	if c.cfg.Blobs.Has(d) {
 		c.pinProgram(d)
 		_, err := io.Copy(io.Discard, body)
-		return ended(err)
+		return uploadError(err)
 	}
 	if !c.cfg.Blobs.Fits(size, false) { // before any output is evicted for it
 		return fleet.Errorf(fleet.TooLarge, "voter %s has no room for a binary of %d bytes", c.cfg.FSM.Store().NodeName(c.cfg.Self), size).WithHint(noRoomHint)
@@ -99,7 +99,7 @@ func (c *Control) takeProgram(d fleet.Digest, size int64, body io.Reader) error 
 		return err
 	}
 	n, err := io.Copy(w, body)
-	if err = ended(err); err == nil && (n != size || w.Digest() != d) {
+	if err = uploadError(err); err == nil && (n != size || w.Digest() != d) {
 		err = fleet.Errorf(fleet.Invalid, "the uploaded binary is %s (%d bytes), expected %s (%d bytes)", w.Digest(), n, d, size)
 	}
 	if err != nil {
@@ -112,7 +112,7 @@ func (c *Control) takeProgram(d fleet.Digest, size int64, body io.Reader) error 
 	return nil
 }
 
-func ended(err error) error {
+func uploadError(err error) error {
 	if err != nil {
 		return fleet.Errorf(fleet.Unknown, "incomplete upload of the binary: %w", err)
 	}

@@ -53,7 +53,7 @@ func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bo
 // the new trust.json is committed, which requires every candidate to have its certificates and
 // the log, and enough of the future voters to be reachable.
 func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error) {
-	done, err := c.takeTurn(ctx)
+	done, err := c.lockMembership(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error)
 		if err := c.requireOpenPorts(ctx, next); err != nil {
 			return nil, err
 		}
-		if err := c.feasible(ctx, next, req.Candidates, req.Force); err != nil {
+		if err := c.checkMajority(ctx, next, req.Candidates, req.Force); err != nil {
 			return nil, err
 		}
 	}
@@ -122,7 +122,7 @@ func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error)
 // lockMembership acquires the lock for quorum changes; done releases it. It waits instead of
 // failing at once, because the holder is often the same request, whose caller lost its
 // connection, or Reconcile on a leader that was elected during that request.
-func (c *Control) takeTurn(ctx context.Context) (done func(), _ error) {
+func (c *Control) lockMembership(ctx context.Context) (done func(), _ error) {
 	ctx, cancel := context.WithTimeout(ctx, membershipWait)
 	defer cancel()
 	select {
@@ -201,9 +201,9 @@ func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
 			to = append(to, v.Node)
 		}
 	}
-	answers := c.answers(ctx, to)
+	reachable := c.reachability(ctx, to)
 	for _, id := range to {
-		if !answers[id] {
+		if !reachable[id] {
 			continue
 		}
 		if err := c.cfg.Quorum.TransferTo(ctx, id); err != nil {
@@ -217,7 +217,7 @@ func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
 }
 
 // reachability reports which of the hosts respond.
-func (c *Control) answers(ctx context.Context, ids []fleet.NodeID) map[fleet.NodeID]bool {
+func (c *Control) reachability(ctx context.Context, ids []fleet.NodeID) map[fleet.NodeID]bool {
 	all := map[fleet.NodeID]bool{}
 	for i, resp := range askOthers(ctx, c, ids, rpc.MethodApplied) {
 		all[ids[i]] = resp != nil || ids[i] == c.cfg.Self
@@ -227,16 +227,16 @@ func (c *Control) answers(ctx context.Context, ids []fleet.NodeID) map[fleet.Nod
 
 // checkMajority rejects a change that would leave no reachable majority of voters at any step.
 // Candidates count as reachable, because installing their certificates verifies that.
-func (c *Control) feasible(ctx context.Context, next *identity.Trust, candidates []fleet.NewVoter, force bool) error {
-	now, err := c.votingNow()
+func (c *Control) checkMajority(ctx context.Context, next *identity.Trust, candidates []fleet.NewVoter, force bool) error {
+	now, err := c.currentVoters()
 	if err != nil {
 		return err
 	}
-	answers := c.answers(ctx, now)
+	reachable := c.reachability(ctx, now)
 	for _, cand := range candidates {
-		answers[cand.InstanceId] = true
+		reachable[cand.InstanceId] = true
 	}
-	_, err = steps(now, next, answers)
+	_, err = steps(now, next, reachable)
 	if err != nil && force {
 		c.cfg.Logger.Warn("forcing a quorum change that may leave no quorum", "err", err)
 		return nil
@@ -244,7 +244,7 @@ func (c *Control) feasible(ctx context.Context, next *identity.Trust, candidates
 	return err
 }
 
-func (c *Control) votingNow() ([]fleet.NodeID, error) {
+func (c *Control) currentVoters() ([]fleet.NodeID, error) {
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
 		return nil, err
@@ -267,15 +267,15 @@ type change struct {
 // steps orders a voter change: additions first, then removals, starting with unreachable
 // voters because they only make a majority harder to reach. If a step would leave no reachable
 // majority, it returns an error along with the steps.
-func steps(now []fleet.NodeID, next *identity.Trust, answers map[fleet.NodeID]bool) (all []change, err error) {
+func steps(now []fleet.NodeID, next *identity.Trust, reachable map[fleet.NodeID]bool) (all []change, err error) {
 	for _, v := range next.Voters {
 		if !slices.Contains(now, v.Node) {
 			all = append(all, change{v.Node, true})
 		}
 	}
-	for _, silent := range []bool{true, false} {
+	for _, unreachable := range []bool{true, false} {
 		for _, id := range now {
-			if !next.HasVoter(id) && answers[id] != silent {
+			if !next.HasVoter(id) && reachable[id] != unreachable {
 				all = append(all, change{id, false})
 			}
 		}
@@ -287,15 +287,15 @@ func steps(now []fleet.NodeID, next *identity.Trust, answers map[fleet.NodeID]bo
 		} else {
 			voting = slices.DeleteFunc(voting, func(id fleet.NodeID) bool { return id == step.node })
 		}
-		var silent []string
+		var unreachable []string
 		for _, id := range voting {
-			if !answers[id] {
-				silent = append(silent, string(id))
+			if !reachable[id] {
+				unreachable = append(unreachable, string(id))
 			}
 		}
-		if answering := len(voting) - len(silent); err == nil && answering < len(voting)/2+1 {
+		if answering := len(voting) - len(unreachable); err == nil && answering < len(voting)/2+1 {
 			err = fleet.Errorf(fleet.Conflict, "only %d of %d voters would be reachable, leaving no quorum; no response from %s",
-				answering, len(voting), strings.Join(silent, ", ")).
+				answering, len(voting), strings.Join(unreachable, ", ")).
 				WithHint("start fleet on those hosts, or replace them first; --force continues anyway, but if they stay offline, " +
 					"you will need fleet quorum recover, which may lose committed changes")
 		}
@@ -366,13 +366,13 @@ func (c *Control) promote(ctx context.Context, store *state.Store, next *identit
 			return err
 		}
 	}
-	return c.seat(ctx, next)
+	return c.syncVoters(ctx, next)
 }
 
 // syncVoters makes Raft's voters match trust.json. A leader that is not listed keeps leading
 // until another voter can take over.
-func (c *Control) seat(ctx context.Context, trust *identity.Trust) error {
-	now, err := c.votingNow()
+func (c *Control) syncVoters(ctx context.Context, trust *identity.Trust) error {
+	now, err := c.currentVoters()
 	if err != nil {
 		return err
 	}
@@ -386,7 +386,7 @@ func (c *Control) seat(ctx context.Context, trust *identity.Trust) error {
 	if len(todo) == 0 {
 		return nil
 	}
-	todo, risk := steps(now, trust, c.answers(ctx, ask))
+	todo, risk := steps(now, trust, c.reachability(ctx, ask))
 	if risk != nil {
 		c.cfg.Logger.Warn("changing the quorum while voters are unreachable", "err", risk)
 	}
@@ -426,15 +426,15 @@ func (c *Control) Reconcile(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		var again <-chan time.Time
+		var retry <-chan time.Time
 		if err != nil {
 			c.cfg.Logger.Warn("cannot update the Raft voters to match trust.json; retrying", "err", err)
-			again = time.After(reconcileRetry)
+			retry = time.After(reconcileRetry)
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-again:
+		case <-retry:
 		case <-changed:
 		case <-abandoned:
 		}
@@ -442,14 +442,14 @@ func (c *Control) Reconcile(ctx context.Context) {
 }
 
 func (c *Control) reconcile(ctx context.Context) error {
-	done, err := c.takeTurn(ctx)
+	done, err := c.lockMembership(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
 	ctx, cancel := context.WithTimeout(ctx, reconcileTry)
 	defer cancel()
-	return c.seat(ctx, c.cfg.FSM.Store().Trust())
+	return c.syncVoters(ctx, c.cfg.FSM.Store().Trust())
 }
 
 const (
@@ -469,8 +469,8 @@ const (
 // Certificates last 400 days, and renewal needs the offline root key.
 const CertificateWarning = 60 * 24 * time.Hour
 
-// CertificateEnds returns the warning for an expiring or expired quorum certificate.
-func CertificateEnds(name string, left time.Duration) fleet.Warning {
+// CertificateExpiryWarning returns the warning for an expiring or expired quorum certificate.
+func CertificateExpiryWarning(name string, left time.Duration) fleet.Warning {
 	if left < 0 {
 		return warning.QuorumCertificateExpired.With(name)
 	}

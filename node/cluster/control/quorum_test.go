@@ -14,9 +14,9 @@ import (
 // are rejected.
 func TestSteps(t *testing.T) {
 	for _, tc := range []struct {
-		now, next, silent string // one letter per host
-		want              string
-		refused           bool
+		now, next, offline string // one letter per host
+		want               string
+		refused            bool
 	}{
 		{"a", "abc", "", "+b +c", false},
 		{"abc", "abd", "", "+d -c", false},
@@ -33,11 +33,11 @@ func TestSteps(t *testing.T) {
 		{"abc", "ade", "b", "+d +e -b -c", false},
 		{"abc", "abd", "ab", "+d -c", true},
 	} {
-		t.Run(tc.now+" to "+tc.next+" without "+tc.silent, func(t *testing.T) {
+		t.Run(tc.now+" to "+tc.next+" without "+tc.offline, func(t *testing.T) {
 			var now []fleet.NodeID
-			answers := map[fleet.NodeID]bool{}
+			reachable := map[fleet.NodeID]bool{}
 			for _, r := range tc.now + tc.next {
-				answers[fleet.NodeID(r)] = !strings.ContainsRune(tc.silent, r)
+				reachable[fleet.NodeID(r)] = !strings.ContainsRune(tc.offline, r)
 			}
 			for _, r := range tc.now {
 				now = append(now, fleet.NodeID(r))
@@ -46,7 +46,7 @@ func TestSteps(t *testing.T) {
 			for _, r := range tc.next {
 				next.Voters = append(next.Voters, identity.TrustVoter{Node: fleet.NodeID(r)})
 			}
-			all, err := steps(now, next, answers)
+			all, err := steps(now, next, reachable)
 			var got []string
 			for _, s := range all {
 				got = append(got, fmt.Sprintf("%c%s", map[bool]rune{true: '+', false: '-'}[s.add], s.node))

@@ -24,7 +24,7 @@ func (c *Control) removeNode(ctx context.Context, body, proof []byte) ([]byte, e
 		return nil, err
 	}
 	defer done()
-	r, err := decideEntry[*fleet.Removal](ctx, c, &entry.RemoveNode{Authority: c.authority(body, proof)})
+	r, err := proposeAs[*fleet.Removal](ctx, c, &entry.RemoveNode{Authority: c.authority(body, proof)})
 	if err != nil {
 		return nil, err
 	}
@@ -33,12 +33,12 @@ func (c *Control) removeNode(ctx context.Context, body, proof []byte) ([]byte, e
 }
 
 // Leave commits a host's signed request to leave the fleet.
-func (c *Control) Leave(ctx context.Context, farewell []byte) (*fleet.Removal, error) {
-	return routeForHost[fleet.Removal](ctx, c, opLeave, farewell)
+func (c *Control) Leave(ctx context.Context, request []byte) (*fleet.Removal, error) {
+	return routeForHost[fleet.Removal](ctx, c, opLeave, request)
 }
 
-func (c *Control) leave(ctx context.Context, farewell []byte) ([]byte, error) {
-	l, err := identity.ParseLeave(farewell)
+func (c *Control) leave(ctx context.Context, request []byte) ([]byte, error) {
+	l, err := identity.ParseLeave(request)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (c *Control) leave(ctx context.Context, farewell []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer done()
-	r, err := decideEntry[*fleet.Removal](ctx, c, &entry.Leave{Stamp: c.cfg.Now().UnixNano(), Request: farewell})
+	r, err := proposeAs[*fleet.Removal](ctx, c, &entry.Leave{Stamp: c.cfg.Now().UnixNano(), Request: request})
 	if err != nil {
 		return nil, err
 	}
@@ -63,12 +63,12 @@ func (c *Control) refuseMember(ctx context.Context, id fleet.NodeID) (done func(
 	if n == nil {
 		return func() {}, nil // Apply reports the unknown host
 	}
-	if done, err = c.takeTurn(ctx); err != nil {
+	if done, err = c.lockMembership(ctx); err != nil {
 		return nil, err
 	}
 	servers, err := c.cfg.Quorum.Servers()
 	if err == nil && slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.ID == id }) {
-		err = raftfsm.OfTheQuorum(n)
+		err = raftfsm.VoterRemovalError(n)
 	}
 	if err != nil {
 		done()

@@ -34,7 +34,7 @@ func (c *Control) rotateSecretKey(ctx context.Context, body, _ []byte) ([]byte, 
 
 // checkEncryptionKey rejects a secret that is not encrypted to the current voters' key,
 // because a former voter could decrypt it.
-func (c *Control) checkSealed(name string, attributes map[string]string) error {
+func (c *Control) checkEncryptionKey(name string, attributes map[string]string) error {
 	if attributes[definition.ParameterType] != definition.TypeSecureString {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
 				who = "every host that joins"
 			}
 			for _, tag := range tags {
-				if value, there := r.Labels[tag.Key]; there && value == tag.Value {
+				if value, ok := r.Labels[tag.Key]; ok && value == tag.Value {
 					who = fmt.Sprintf("hosts with the label %s=%s", tag.Key, tag.Value)
 				}
 			}

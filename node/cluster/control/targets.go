@@ -12,7 +12,7 @@ func (c *Control) putTarget(ctx context.Context, body, proof []byte) ([]byte, er
 	if _, err := entry.ParsePutTarget(body); err != nil {
 		return nil, err
 	}
-	t, err := decideEntry[*fleet.SavedTarget](ctx, c, &entry.PutTarget{Authority: c.authority(body, proof)})
+	t, err := proposeAs[*fleet.SavedTarget](ctx, c, &entry.PutTarget{Authority: c.authority(body, proof)})
 	if err != nil {
 		return nil, err
 	}

@@ -72,7 +72,7 @@ func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]by
 	if err := c.checkSignal(ctx, req, body, proof); err != nil {
 		return nil, err
 	}
-	id, err := decideEntry[string](ctx, c, &entry.Signal{Authority: c.authority(body, proof)})
+	id, err := proposeAs[string](ctx, c, &entry.Signal{Authority: c.authority(body, proof)})
 	if err != nil {
 		return nil, err
 	}

@@ -25,11 +25,11 @@ import (
 // election would not help.
 
 const (
-	clockCheck    = 15 * time.Second // interval between comparisons
-	clockRetry    = time.Second      // interval while no other voter responds
-	clockQuestion = 2 * time.Second  // RPC timeout
-	clockStale    = 3 * clockCheck   // how long a comparison stays valid
-	clockJump     = 5 * time.Second  // tolerated drift between the wall and monotonic clocks
+	clockCheck   = 15 * time.Second // interval between comparisons
+	clockRetry   = time.Second      // interval while no other voter responds
+	clockTimeout = 2 * time.Second  // RPC timeout
+	clockStale   = 3 * clockCheck   // how long a comparison stays valid
+	clockJump    = 5 * time.Second  // tolerated drift between the wall and monotonic clocks
 )
 
 // clockState is the result of a clock comparison.
@@ -88,7 +88,7 @@ func (c *Checker) watchClock(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-time.After(wait):
-		case <-c.doubt:
+		case <-c.recheck:
 		}
 	}
 }
@@ -101,7 +101,7 @@ func (c *Checker) MayStamp() error {
 	err := c.clock.Load().err(c.host.Now())
 	if err != nil {
 		select {
-		case c.doubt <- struct{}{}: // compare now
+		case c.recheck <- struct{}{}: // compare now
 		default:
 		}
 	}
@@ -111,7 +111,7 @@ func (c *Checker) MayStamp() error {
 // compareClocks fetches every other voter's time and uses the one closest to this host's, so
 // that a single wrong clock elsewhere does not make the leader step down.
 func (c *Checker) compareClocks(ctx context.Context) clockState {
-	ctx, cancel := context.WithTimeout(ctx, clockQuestion)
+	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 	defer cancel()
 	var mu sync.Mutex // guards offsets
 	offsets := map[fleet.NodeID]time.Duration{}

@@ -41,7 +41,7 @@ type Checker struct {
 	host     Host
 	clock    atomic.Pointer[clockState] // latest comparison in the current leadership term; initially nil
 	observed atomic.Pointer[clockState] // latest comparison for warnings, on leaders and followers
-	doubt    chan struct{}              // requests an immediate clock comparison
+	recheck  chan struct{}              // requests an immediate clock comparison
 	states   atomic.Pointer[comparison] // latest state comparison; initially nil
 
 	confirmed atomic.Bool // see newvoter.go
@@ -50,7 +50,7 @@ type Checker struct {
 
 // New returns a Checker for host.
 func New(host Host) *Checker {
-	c := &Checker{host: host, doubt: make(chan struct{}, 1), started: time.Now()}
+	c := &Checker{host: host, recheck: make(chan struct{}, 1), started: time.Now()}
 	c.confirmed.Store(missing(host.File(UnconfirmedFile)))
 	return c
 }
@@ -60,7 +60,7 @@ func (c *Checker) Lead(ctx context.Context) {
 	c.clock.Store(nil)
 	var wg sync.WaitGroup
 	wg.Go(func() { c.watchClock(ctx) })
-	wg.Go(func() { c.noteMarks(ctx) })
+	wg.Go(func() { c.recordMarks(ctx) })
 	wg.Wait()
 }
 

@@ -14,7 +14,7 @@ import (
 const MarkEvery = time.Minute
 
 // recordMarks periodically proposes a Marks entry while this host is the leader.
-func (c *Checker) noteMarks(ctx context.Context) {
+func (c *Checker) recordMarks(ctx context.Context) {
 	for sleep.For(ctx, MarkEvery) {
 		marks, err := c.host.Quorum().Marks()
 		if err == nil && (len(marks) < 2 || c.host.FSM().Store().Features() < entry.KindMarks.Level()) {
@@ -36,10 +36,10 @@ const waitsWarning = 10 * time.Second
 // storeWarnings reports stores that were, or may have been, rolled back.
 func (c *Checker) storeWarnings() []fleet.Warning {
 	var ws []fleet.Warning
-	if why, since := c.host.Quorum().Waits(); why != "" && time.Since(since) > waitsWarning {
+	if why, since := c.host.Quorum().PendingAdmission(); why != "" && time.Since(since) > waitsWarning {
 		ws = append(ws, warning.QuorumWaits.With(c.host.Name(), why, ReplaceText(c.host.Name())))
 	}
-	for _, id := range c.host.Quorum().Older() {
+	for _, id := range c.host.Quorum().RolledBack() {
 		name := c.host.NameOf(id)
 		ws = append(ws, warning.VoterRolledBack.With(name, ReplaceText(name)))
 	}

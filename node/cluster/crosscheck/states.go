@@ -26,13 +26,13 @@ const StatesTime = 20 * time.Second
 type comparison struct {
 	index   uint64
 	differs []fleet.NodeID // voters that differ from the majority, sorted by ID
-	of      int            // number of voters compared
+	voters  int            // number of voters compared
 }
 
 // Compared returns how many voters took part in the last state comparison.
 func (c *Checker) Compared() int {
 	if last := c.states.Load(); last != nil {
-		return last.of
+		return last.voters
 	}
 	return 0
 }
@@ -78,17 +78,17 @@ func (c *Checker) compareAt(ctx context.Context, index uint64) {
 	if !known || err != nil {
 		return
 	}
-	said := map[fleet.NodeID]fleet.Digest{}
+	hashes := map[fleet.NodeID]fleet.Digest{}
 	if slices.Contains(voters, c.host.ID()) {
-		said[c.host.ID()] = mine
+		hashes[c.host.ID()] = mine
 	}
-	c.askHashes(ctx, index, voters, func(id fleet.NodeID, hash fleet.Digest) { said[id] = hash })
-	next := &comparison{index: index, differs: odd(said), of: len(said)}
+	c.askHashes(ctx, index, voters, func(id fleet.NodeID, hash fleet.Digest) { hashes[id] = hash })
+	next := &comparison{index: index, differs: outliers(hashes), voters: len(hashes)}
 	before := c.states.Swap(next)
 	if len(next.differs) > 0 && (before == nil || !slices.Equal(before.differs, next.differs)) {
-		c.host.Log("crosscheck").Error("the voters' states have diverged", "index", index, "peers", fmt.Sprint(next.differs), "of", next.of)
+		c.host.Log("crosscheck").Error("the voters' states have diverged", "index", index, "peers", fmt.Sprint(next.differs), "of", next.voters)
 	}
-	if c.host.Quorum().Leader() == c.host.ID() && slices.Contains(next.differs, c.host.ID()) && 2*len(next.differs) < next.of {
+	if c.host.Quorum().Leader() == c.host.ID() && slices.Contains(next.differs, c.host.ID()) && 2*len(next.differs) < next.voters {
 		c.host.HandOver(ctx)
 	}
 }
@@ -118,17 +118,17 @@ func (c *Checker) askHashes(ctx context.Context, index uint64, voters []fleet.No
 
 // outliers returns the voters whose hash differs from the majority's, or all voters if no hash
 // has a majority.
-func odd(said map[fleet.NodeID]fleet.Digest) []fleet.NodeID {
+func outliers(hashes map[fleet.NodeID]fleet.Digest) []fleet.NodeID {
 	votes := map[fleet.Digest]int{}
-	for _, hash := range said {
+	for _, hash := range hashes {
 		votes[hash]++
 	}
 	if len(votes) < 2 {
 		return nil
 	}
 	var differs []fleet.NodeID
-	for _, id := range slices.Sorted(maps.Keys(said)) {
-		if 2*votes[said[id]] <= len(said) {
+	for _, id := range slices.Sorted(maps.Keys(hashes)) {
+		if 2*votes[hashes[id]] <= len(hashes) {
 			differs = append(differs, id)
 		}
 	}

@@ -7,12 +7,12 @@ import (
 	"fleet/node/fleet"
 )
 
-func TestOdd(t *testing.T) {
+func TestOutliers(t *testing.T) {
 	a, b, c := fleet.Sum([]byte("a")), fleet.Sum([]byte("b")), fleet.Sum([]byte("c"))
 	for _, test := range []struct {
-		name string
-		said map[fleet.NodeID]fleet.Digest
-		want []fleet.NodeID
+		name   string
+		hashes map[fleet.NodeID]fleet.Digest
+		want   []fleet.NodeID
 	}{
 		{"nobody", nil, nil},
 		{"all alike", map[fleet.NodeID]fleet.Digest{"1": a, "2": a, "3": a}, nil},
@@ -21,7 +21,7 @@ func TestOdd(t *testing.T) {
 		{"two that differ", map[fleet.NodeID]fleet.Digest{"1": a, "2": b}, []fleet.NodeID{"1", "2"}},
 		{"three that differ", map[fleet.NodeID]fleet.Digest{"1": a, "2": b, "3": c}, []fleet.NodeID{"1", "2", "3"}},
 	} {
-		if got := odd(test.said); !slices.Equal(got, test.want) {
+		if got := outliers(test.hashes); !slices.Equal(got, test.want) {
 			t.Errorf("%s: %v, want %v", test.name, got, test.want)
 		}
 	}

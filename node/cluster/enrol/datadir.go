@@ -101,7 +101,7 @@ func OpenDir(path string) (*Dir, *Fleet, error) {
 		e := fleet.Errorf(fleet.Corrupt, "the data directory %s has format %.20q; this release supports format %s", path, got, Format)
 		return nil, nil, e.WithHint("run the release of fleet that wrote it")
 	}
-	if err := refuseUsurped(path); err != nil {
+	if err := refuseInsecure(path); err != nil {
 		return nil, nil, err
 	}
 	var f Fleet
@@ -153,7 +153,7 @@ func refuseEnrolled(path string) error {
 	if err != nil || f == nil {
 		return err
 	}
-	return f.Holds(path)
+	return f.AlreadyEnrolledError(path)
 }
 
 // Alone reports whether the host in a data directory is its fleet's only voter.
@@ -164,7 +164,7 @@ func (f *Fleet) Alone(path string) bool {
 
 // AlreadyEnrolledError returns the error for enrolling a data directory that already belongs
 // to a fleet.
-func (f *Fleet) Holds(path string) error {
+func (f *Fleet) AlreadyEnrolledError(path string) error {
 	e := fleet.Errorf(fleet.Conflict, "%s already contains host %s of fleet %s (%s)", path, f.NodeName, f.Name, f.Fleet)
 	if !f.Alone(path) {
 		return e.WithHint("check it with fleet status; to move this host to another fleet, run fleet leave, then repeat this command")
@@ -176,14 +176,14 @@ func (f *Fleet) Holds(path string) error {
 
 // refuseInsecure rejects a directory in which another local user could plant files that fleet
 // would trust.
-func refuseUsurped(path string) error {
-	why, err := private.Usurped(path)
+func refuseInsecure(path string) error {
+	why, err := private.InsecureDir(path)
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
 	if why != "" {
 		return fleet.Errorf(fleet.Denied, "the data directory %s is insecure: %s", path, why).
-			WithHint("remove it or, if you trust its contents, run: %s", private.Repair(path))
+			WithHint("remove it or, if you trust its contents, run: %s", private.RepairCommand(path))
 	}
 	return nil
 }
@@ -196,7 +196,7 @@ func createDir(path string) (*Dir, error) {
 	_, err := os.Lstat(path)
 	fresh := errors.Is(err, fs.ErrNotExist)
 	if !fresh { // another user may have created its contents
-		if err := refuseUsurped(path); err != nil {
+		if err := refuseInsecure(path); err != nil {
 			return nil, err
 		}
 		if err := refuseCollisions(path); err != nil {
@@ -208,13 +208,13 @@ func createDir(path string) (*Dir, error) {
 	}
 	// Other users may traverse the directory, to reach the working directory of a command that
 	// runs as them, but may not list it.
-	if err := private.MakePassable(path); err != nil {
+	if err := private.MakeTraversable(path); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	if err := private.Restrict(path); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
-	if err := refuseUsurped(path); err != nil { // another user may have created it since the first check
+	if err := refuseInsecure(path); err != nil { // another user may have created it since the first check
 		return nil, err
 	}
 	for _, dir := range []string{"keys", "blob"} {

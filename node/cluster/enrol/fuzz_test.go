@@ -148,7 +148,7 @@ func FuzzAnswer(f *testing.F) {
 			return
 		}
 		j := &joiner{root: fleet.Sum(root[:]), now: func() time.Time { return testStart }, key: testKey('A', 1)}
-		if r, err := j.keep(dir, &a, time.Unix(0, a.Time).Sub(testStart), ""); err == nil {
+		if r, err := j.save(dir, &a, time.Unix(0, a.Time).Sub(testStart), ""); err == nil {
 			t.Errorf("enrolled: %+v", r)
 		}
 		notEnrolled(t, path)

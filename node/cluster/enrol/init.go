@@ -60,7 +60,7 @@ func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 	// On error, remove only the paths that did not exist before. An existing agent key, for
 	// example, may belong to an interrupted enrollment.
 	var undo []string
-	made := func(paths ...string) {
+	removeOnError := func(paths ...string) {
 		for _, path := range paths {
 			if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 				undo = append(undo, path)
@@ -75,10 +75,10 @@ func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 		}
 	}()
 	dir := &Dir{path: o.DataDir}
-	made(dir.path, dir.File("keys"), dir.File("blob"), dir.File("gossip.keys"), dir.File("trust.json"), dir.File("peers.json"),
+	removeOnError(dir.path, dir.File("keys"), dir.File("blob"), dir.File("gossip.keys"), dir.File("trust.json"), dir.File("peers.json"),
 		dir.File("fleet.json"), dir.File("FORMAT"), dir.File("journal"), dir.File(GenesisFile), dir.File(MachineFile))
 	for _, name := range []string{Agent, Quorum, Issuer} {
-		made(dir.File("keys/"+name+".key"), dir.File("keys/"+name+".crt"))
+		removeOnError(dir.File("keys/"+name+".key"), dir.File("keys/"+name+".crt"))
 	}
 	if dir, err = createDir(o.DataDir); err != nil {
 		return nil, err
@@ -151,7 +151,7 @@ func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 		return nil, err
 	}
 	undo = append(undo, o.RootKeyPath)
-	made(filepath.Dir(o.CredentialPath))
+	removeOnError(filepath.Dir(o.CredentialPath))
 	cred := identity.Credential{
 		Fleet: fleetID, Name: o.Name, Operator: o.Operator, Key: operatorKey, Addresses: []string{o.Advertise},
 	}

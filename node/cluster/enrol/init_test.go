@@ -199,7 +199,7 @@ func TestInitCanBeRepeatedAfterAFailure(t *testing.T) {
 }
 
 // A failed Init keeps the agent key of an interrupted enrollment, because it is the host's identity.
-func TestFailedInitKeepsWhatWasThere(t *testing.T) {
+func TestFailedInitKeepsExistingFiles(t *testing.T) {
 	base := t.TempDir()
 	o := initOptions(base)
 	d := must[*Dir](t)(createDir(o.DataDir))

@@ -24,19 +24,19 @@ import (
 )
 
 const (
-	joinTimeout  = 15 * time.Second // per address
-	joinPatience = 2 * time.Second  // delay before also trying the next address
-	maxRounds    = 3                // limit on redirects by hosts outside the quorum
-	maxTried     = 16               // limit on addresses tried
+	joinTimeout = 15 * time.Second // per address
+	joinStagger = 2 * time.Second  // delay before also trying the next address
+	maxRounds   = 3                // limit on redirects by hosts outside the quorum
+	maxTried    = 16               // limit on addresses tried
 	// maxRedirects limits the addresses accepted from one redirect.
 	maxRedirects = 8
 	// maxTwins limits how many hosts with the same name are reported to a joining host.
 	maxTwins = 4
 
 	// When hundreds of hosts join at once, the quorum rejects some as busy. They retry for up to busyFor.
-	busyFor   = 2 * time.Minute
-	busyFirst = 500 * time.Millisecond // initial backoff; every delay gets ±50% jitter
-	busyMost  = 8 * time.Second
+	busyFor        = 2 * time.Minute
+	minBusyBackoff = 500 * time.Millisecond // initial backoff; every delay gets ±50% jitter
+	maxBusyBackoff = 8 * time.Second
 
 	// ClockWarning is the clock skew above which a joining host gets a warning.
 	ClockWarning = 60 * time.Second
@@ -52,7 +52,7 @@ type JoinOptions struct {
 	Dial      func(ctx context.Context, network, addr string) (net.Conn, error) // nil uses the default dialer
 
 	// OnSlow, if set, is called for an address that has not responded by the time the next one is tried.
-	Waits func(addr string)
+	OnSlow func(addr string)
 
 	// Busy, if set, is called once before retrying because the voters are busy.
 	Busy func()
@@ -95,7 +95,7 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	j := &joiner{dial: o.Dial, now: o.Now, waits: o.Waits, root: o.Token.Root, key: key, hello: func(peer identity.Peer) (hello, error) {
+	j := &joiner{dial: o.Dial, now: o.Now, onSlow: o.OnSlow, root: o.Token.Root, key: key, hello: func(peer identity.Peer) (hello, error) {
 		request, err := identity.NewJoinRequest(identity.JoinPayload{
 			Fleet: peer.Fleet, Activation: o.Token.Activation, Key: key.Public(),
 			Name: o.NodeName, Address: o.Advertise, Epoch: uint32(o.Now().Unix()),
@@ -105,14 +105,14 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 	if len(o.Token.Addresses) == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the join token contains no address").WithHint("create a new one with: fleet activation create --address IP:PORT")
 	}
-	f, err := j.askPatiently(ctx, o.Token.Addresses, o.Busy)
+	f, err := j.askWithRetry(ctx, o.Token.Addresses, o.Busy)
 	if err != nil {
 		return nil, err
 	}
 	if err := dir.claim(o.Advertise); err != nil {
 		return nil, err
 	}
-	r, err := j.keep(dir, f.answer, f.offset, o.Token.RootPin)
+	r, err := j.save(dir, f.answer, f.offset, o.Token.RootPin)
 	if err != nil {
 		return nil, err
 	}
@@ -127,12 +127,12 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 
 // joiner finds a quorum member and sends it a join or rejoin request.
 type joiner struct {
-	dial  transport.DialFunc // nil uses the default dialer
-	now   func() time.Time
-	root  fleet.Digest // hash of the fleet's root key
-	key   identity.PrivateKey
-	hello func(peer identity.Peer) (hello, error) // builds the request for a quorum member
-	waits func(addr string)                       // optional; see JoinOptions.OnSlow
+	dial   transport.DialFunc // nil uses the default dialer
+	now    func() time.Time
+	root   fleet.Digest // hash of the fleet's root key
+	key    identity.PrivateKey
+	hello  func(peer identity.Peer) (hello, error) // builds the request for a quorum member
+	onSlow func(addr string)                       // optional; see JoinOptions.OnSlow
 
 	mu       sync.Mutex      // guards the fields below
 	tried    map[string]bool // addresses already contacted
@@ -141,7 +141,7 @@ type joiner struct {
 }
 
 // quorumReply is a quorum member's response.
-type found struct {
+type quorumReply struct {
 	addr    string // the address that responded
 	peer    identity.Peer
 	answer  *answer
@@ -155,14 +155,14 @@ var errBusy error = fleet.Errorf(fleet.Unavailable, "the host closed the connect
 
 // askWithRetry calls ask, and retries with backoff once a host has been busy. From then on it
 // also retries if the voters are unreachable, since one may be restarting.
-func (j *joiner) askPatiently(ctx context.Context, addresses []string, busy func()) (*found, error) {
+func (j *joiner) askWithRetry(ctx context.Context, addresses []string, busy func()) (*quorumReply, error) {
 	until := time.Now().Add(busyFor)
-	turnedAway := false
-	for wait := busyFirst; ; wait = min(2*wait, busyMost) {
+	wasBusy := false
+	for wait := minBusyBackoff; ; wait = min(2*wait, maxBusyBackoff) {
 		f, err := j.ask(ctx, addresses)
-		turnedAway = turnedAway || errors.Is(err, errBusy)
+		wasBusy = wasBusy || errors.Is(err, errBusy)
 		left := time.Until(until)
-		if !turnedAway || !mayPass(f, err) || left <= 0 || ctx.Err() != nil {
+		if !wasBusy || !isTransient(f, err) || left <= 0 || ctx.Err() != nil {
 			return f, err
 		}
 		if busy != nil {
@@ -170,7 +170,7 @@ func (j *joiner) askPatiently(ctx context.Context, addresses []string, busy func
 			busy = nil
 		}
 		if !sleep.For(ctx, min(left, time.Duration(float64(wait)*(0.5+rand.Float64())))) {
-			return &found{}, interrupted(ctx)
+			return &quorumReply{}, interrupted(ctx)
 		}
 		j.mu.Lock()
 		j.tried, j.failures = nil, nil
@@ -179,7 +179,7 @@ func (j *joiner) askPatiently(ctx context.Context, addresses []string, busy func
 }
 
 // isTransient reports whether a retry could succeed.
-func mayPass(f *found, err error) bool {
+func isTransient(f *quorumReply, err error) bool {
 	kind := fleet.KindOf(err)
 	return f.refusal == nil && (kind == fleet.Unavailable || kind == fleet.NoQuorum)
 }
@@ -190,29 +190,29 @@ func interrupted(ctx context.Context) error {
 
 // ask tries the addresses and any redirects in random order until a quorum member responds.
 // Attempts overlap, which is safe because requests with the same key are idempotent.
-func (j *joiner) ask(ctx context.Context, addresses []string) (*found, error) {
+func (j *joiner) ask(ctx context.Context, addresses []string) (*quorumReply, error) {
 	f := j.askAny(ctx, addresses, maxRounds)
 	switch {
 	case f != nil:
 		return f, f.refusal
 	case ctx.Err() != nil:
-		return &found{}, interrupted(ctx)
+		return &quorumReply{}, interrupted(ctx)
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return &found{}, noAnswer(j.failures)
+	return &quorumReply{}, noAnswer(j.failures)
 }
 
 // askAny returns the first reply obtained through any of the addresses, or nil.
-func (j *joiner) askAny(ctx context.Context, addresses []string, rounds int) *found {
+func (j *joiner) askAny(ctx context.Context, addresses []string, rounds int) *quorumReply {
 	if rounds == 0 {
 		return nil
 	}
 	addrs := append([]string(nil), addresses...)
 	rand.Shuffle(len(addrs), func(i, k int) { addrs[i], addrs[k] = addrs[k], addrs[i] })
-	f, _ := stagger.First(ctx, len(addrs), joinPatience, func(ctx context.Context, i int, _ func()) (*found, error) {
+	f, _ := stagger.First(ctx, len(addrs), joinStagger, func(ctx context.Context, i int, _ func()) (*quorumReply, error) {
 		if i > 0 {
-			j.tellOf(addrs[i-1])
+			j.reportSlow(addrs[i-1])
 		}
 		if f := j.askAt(ctx, addrs[i], rounds); f != nil {
 			return f, nil
@@ -223,8 +223,8 @@ func (j *joiner) askAny(ctx context.Context, addresses []string, rounds int) *fo
 }
 
 // askAt tries one address and follows its redirects.
-func (j *joiner) askAt(ctx context.Context, addr string, rounds int) *found {
-	if !j.begin(addr) {
+func (j *joiner) askAt(ctx context.Context, addr string, rounds int) *quorumReply {
+	if !j.markTried(addr) {
 		return nil
 	}
 	f, redirect, err := j.askOne(ctx, addr)
@@ -263,7 +263,7 @@ func errItself(addr string) error {
 
 // markTried records an attempt on addr. It returns false if addr was already tried or the
 // limit is reached.
-func (j *joiner) begin(addr string) bool {
+func (j *joiner) markTried(addr string) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.tried == nil {
@@ -280,13 +280,13 @@ func (j *joiner) begin(addr string) bool {
 }
 
 // reportSlow calls onSlow once for an address that has not responded yet.
-func (j *joiner) tellOf(addr string) {
+func (j *joiner) reportSlow(addr string) {
 	j.mu.Lock()
-	tell := j.waits != nil && !j.answered[addr]
+	report := j.onSlow != nil && !j.answered[addr]
 	j.answered[addr] = true
 	j.mu.Unlock()
-	if tell {
-		j.waits(addr)
+	if report {
+		j.onSlow(addr)
 	}
 }
 
@@ -313,7 +313,7 @@ func noAnswer(failures []error) error {
 
 // askOne contacts one host. It returns a reply, addresses to try instead, or an error that
 // applies only to this host.
-func (j *joiner) askOne(ctx context.Context, addr string) (_ *found, redirect []string, err error) {
+func (j *joiner) askOne(ctx context.Context, addr string) (_ *quorumReply, redirect []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	conn, err := transport.DialJoin(ctx, j.dial, addr, j.root, j.now)
@@ -332,7 +332,7 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *found, redirect []
 		return nil, nil, err
 	}
 	var msg hello
-	f := &found{addr: addr, peer: conn.Peer}
+	f := &quorumReply{addr: addr, peer: conn.Peer}
 	if conn.Peer.Role == fleet.RoleQuorum {
 		if msg, err = j.hello(conn.Peer); err != nil {
 			return nil, nil, err
@@ -357,7 +357,7 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *found, redirect []
 	}
 	if a.Message != "" {
 		err := &fleet.Error{Kind: fleet.Kind(a.Kind), Code: a.Code, Message: a.Message, Hint: a.Hint}
-		if conn.Peer.Role == fleet.RoleQuorum && isDecided(err) {
+		if conn.Peer.Role == fleet.RoleQuorum && isFinal(err) {
 			f.answer, f.refusal = &a, err
 			return f, nil, nil
 		}
@@ -375,7 +375,7 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *found, redirect []
 
 // isFinal reports whether a rejection is authoritative, rather than a failure that another
 // quorum member might not have.
-func isDecided(err *fleet.Error) bool {
+func isFinal(err *fleet.Error) bool {
 	if err.Code == codeActivation || err.Code == fleet.CodeNodeRemoved {
 		return true
 	}
@@ -387,14 +387,14 @@ func isDecided(err *fleet.Error) bool {
 }
 
 // verifiedReply is a quorum member's response, verified against the pinned root key.
-type renewed struct {
+type verifiedReply struct {
 	root  fleet.PublicKey
 	trust *identity.Trust
 	peer  identity.Peer
 	peers []Peer
 }
 
-func (j *joiner) check(a *answer, offset time.Duration) (*renewed, error) {
+func (j *joiner) check(a *answer, offset time.Duration) (*verifiedReply, error) {
 	rootCert, err := x509.ParseCertificate(a.Root)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the root certificate in the response: %w", err)
@@ -430,11 +430,11 @@ func (j *joiner) check(a *answer, offset time.Duration) (*renewed, error) {
 	for _, p := range a.Peers {
 		peers = append(peers, Peer(p))
 	}
-	return &renewed{root: root, trust: trust, peer: peer, peers: peers}, nil
+	return &verifiedReply{root: root, trust: trust, peer: peer, peers: peers}, nil
 }
 
 // save verifies the response and populates the data directory.
-func (j *joiner) keep(dir *Dir, a *answer, offset time.Duration, rootPin string) (*JoinResult, error) {
+func (j *joiner) save(dir *Dir, a *answer, offset time.Duration, rootPin string) (*JoinResult, error) {
 	checked, err := j.check(a, offset)
 	if err != nil {
 		return nil, err

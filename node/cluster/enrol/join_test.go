@@ -31,7 +31,7 @@ import (
 
 // simulate runs a test in virtual time, with a fleet on an in-memory network. It also fails if
 // a goroutine leaks.
-func bubble(t *testing.T, name string, f func(t *testing.T, w *world)) {
+func simulate(t *testing.T, name string, f func(t *testing.T, w *world)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := memnet.New(1)
@@ -42,7 +42,7 @@ func bubble(t *testing.T, name string, f func(t *testing.T, w *world)) {
 }
 
 func TestJoin(t *testing.T) {
-	bubble(t, "quorum host", func(t *testing.T, w *world) {
+	simulate(t, "quorum host", func(t *testing.T, w *world) {
 		w.quorumHost()
 		token := w.activation(1, time.Hour, "10.0.0.1:7790")
 		o := w.joinOptions(token)
@@ -63,26 +63,26 @@ func TestJoin(t *testing.T) {
 			t.Error("joining an enrolled host used the activation")
 		}
 	})
-	bubble(t, "ordinary host says where", func(t *testing.T, w *world) {
+	simulate(t, "ordinary host says where", func(t *testing.T, w *world) {
 		w.quorumHost()
 		w.serve("10.0.0.2", nil, w.agentCert(), func(c *ServerConfig) { c.Enrol = nil })
 		o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.2:7790"))
 		checkJoined(t, w, o, must[*JoinResult](t)(Join(t.Context(), o)))
 	})
-	bubble(t, "ordinary host is told nothing", func(t *testing.T, w *world) {
-		var heard hello
+	simulate(t, "ordinary host is told nothing", func(t *testing.T, w *world) {
+		var received hello
 		w.answering("10.0.0.2", nil, w.agentCert(), func(c net.Conn) {
-			if err := wire.ReadMessage(c, MaxMessage, &heard); err != nil {
+			if err := wire.ReadMessage(c, MaxMessage, &received); err != nil {
 				t.Error(err)
 			}
 		})
 		_, err := Join(t.Context(), w.joinOptions(w.activation(1, time.Hour, "10.0.0.2:7790")))
 		testcheck.Error(t, err, fleet.Unavailable, "10.0.0.2:7790")
-		if heard.Version != 1 || len(heard.Request) != 0 {
-			t.Errorf("a host outside the quorum received %+v", heard)
+		if received.Version != 1 || len(received.Request) != 0 {
+			t.Errorf("a host outside the quorum received %+v", received)
 		}
 	})
-	bubble(t, "a chain of redirects", func(t *testing.T, w *world) {
+	simulate(t, "a chain of redirects", func(t *testing.T, w *world) {
 		to := func(addrs ...string) func(*ServerConfig) {
 			return func(c *ServerConfig) {
 				c.Enrol = nil
@@ -100,7 +100,7 @@ func TestJoin(t *testing.T) {
 		o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.2:7790"))
 		checkJoined(t, w, o, must[*JoinResult](t)(Join(t.Context(), o)))
 	})
-	bubble(t, "quorum host that does not vote yet", func(t *testing.T, w *world) {
+	simulate(t, "quorum host that does not vote yet", func(t *testing.T, w *world) {
 		w.quorumHost()
 		w.serve("10.0.0.2", w.quorumCert(), nil, func(c *ServerConfig) {
 			c.Issuing = func() (*Issuing, error) { return nil, fleet.Errorf(fleet.Unavailable, "this host does not vote yet") }
@@ -112,7 +112,7 @@ func TestJoin(t *testing.T) {
 		o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.2:7790"))
 		checkJoined(t, w, o, must[*JoinResult](t)(Join(t.Context(), o)))
 	})
-	bubble(t, "the first addresses do not work", func(t *testing.T, w *world) {
+	simulate(t, "the first addresses do not work", func(t *testing.T, w *world) {
 		w.quorumHost()
 		other := newWorld(t, w.net)
 		other.serve("10.0.0.3", other.quorumCert(), nil)
@@ -125,7 +125,7 @@ func TestJoin(t *testing.T) {
 		o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.3:7790", "10.0.0.4:7790", "10.0.0.5:7790", "10.0.0.66:7790", "10.0.0.1:7790"))
 		checkJoined(t, w, o, must[*JoinResult](t)(Join(t.Context(), o)))
 	})
-	bubble(t, "without a name", func(t *testing.T, w *world) {
+	simulate(t, "without a name", func(t *testing.T, w *world) {
 		w.quorumHost()
 		o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))
 		o.NodeName = ""
@@ -133,7 +133,7 @@ func TestJoin(t *testing.T) {
 			t.Errorf("name %q; want the activation's", r.NodeName)
 		}
 	})
-	bubble(t, "the same key again", func(t *testing.T, w *world) {
+	simulate(t, "the same key again", func(t *testing.T, w *world) {
 		// The first response is lost after the row is committed.
 		lost := errors.New("disk on fire")
 		w.quorumHost(func(c *ServerConfig) {
@@ -165,7 +165,7 @@ func TestJoin(t *testing.T) {
 		"an hour behind": -time.Hour, "an hour ahead": time.Hour, "a minute behind": -time.Minute, "a day behind": -23 * time.Hour,
 		"forty days ahead": 40 * 24 * time.Hour, // by this clock, the new certificate has already expired
 	} {
-		bubble(t, "clock "+name, func(t *testing.T, w *world) {
+		simulate(t, "clock "+name, func(t *testing.T, w *world) {
 			w.quorumHost()
 			o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))
 			o.Now = func() time.Time { return time.Now().Add(off) }
@@ -194,7 +194,7 @@ func (w *world) quorumHostAt(ip string, change ...func(*ServerConfig)) {
 
 // A host with a duplicate name is enrolled with a warning.
 func TestTakenName(t *testing.T) {
-	bubble(t, "twin", func(t *testing.T, w *world) {
+	simulate(t, "twin", func(t *testing.T, w *world) {
 		var twins []fleet.NodeID
 		w.quorumHost(func(c *ServerConfig) { c.Twins = func(*fleet.Node) []fleet.NodeID { return twins } })
 		token := w.activation(2, time.Hour, "10.0.0.1:7790")
@@ -214,13 +214,13 @@ func TestTakenName(t *testing.T) {
 }
 
 // An unresponsive address is reported while there are others left to try.
-func TestWaits(t *testing.T) {
-	bubble(t, "two of three are silent", func(t *testing.T, w *world) {
+func TestSlowAddressIsReported(t *testing.T) {
+	simulate(t, "two of three are silent", func(t *testing.T, w *world) {
 		w.quorumHost()
 		var waited []string
 		o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))
 		o.Token.Addresses = []string{"10.0.0.2:7790", "10.0.0.3:7790"}
-		o.Waits = func(addr string) { waited = append(waited, addr) }
+		o.OnSlow = func(addr string) { waited = append(waited, addr) }
 		_, err := Join(t.Context(), o)
 		testcheck.Error(t, err, fleet.Unavailable, "10.0.0.2:7790")
 		if len(waited) != 1 { // the last address is not reported
@@ -230,17 +230,17 @@ func TestWaits(t *testing.T) {
 }
 
 // Unresponsive hosts barely delay a join, in any order and also with redirects.
-func TestSilentHostsCostLittle(t *testing.T) {
+func TestUnreachableHostsBarelyDelayJoin(t *testing.T) {
 	for _, tc := range []struct {
 		name      string
 		addresses []string
 		most      time.Duration
 	}{
-		{"two silent, one answers", []string{"10.0.0.7:7790", "10.0.0.8:7790", "10.0.0.1:7790"}, 2*joinPatience + time.Second},
-		{"one silent, one sends to the quorum", []string{"10.0.0.7:7790", "10.0.0.2:7790"}, joinPatience + time.Second},
+		{"two silent, one answers", []string{"10.0.0.7:7790", "10.0.0.8:7790", "10.0.0.1:7790"}, 2*joinStagger + time.Second},
+		{"one silent, one sends to the quorum", []string{"10.0.0.7:7790", "10.0.0.2:7790"}, joinStagger + time.Second},
 	} {
 		for range 5 { // the order is random
-			bubble(t, tc.name, func(t *testing.T, w *world) {
+			simulate(t, tc.name, func(t *testing.T, w *world) {
 				w.quorumHost()
 				for _, ip := range []string{"10.0.0.7", "10.0.0.8"} {
 					w.answering(ip, w.quorumCert(), nil, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
@@ -263,9 +263,9 @@ func TestSilentHostsCostLittle(t *testing.T) {
 // Being directed only to one's own address is a permanent error. It is transient if another
 // address did not respond.
 func TestSentToItself(t *testing.T) {
-	itself, silent := errItself("10.0.2.15:7790"), errors.New("10.0.0.1:7790: no answer")
+	itself, unreachable := errItself("10.0.2.15:7790"), errors.New("10.0.0.1:7790: no answer")
 	testcheck.Error(t, noAnswer([]error{itself}), fleet.Conflict, "10.0.2.15:7790 is this host's own address")
-	testcheck.Error(t, noAnswer([]error{itself, silent}), fleet.Unavailable, "10.0.2.15:7790 is this host's own address")
+	testcheck.Error(t, noAnswer([]error{itself, unreachable}), fleet.Unavailable, "10.0.2.15:7790 is this host's own address")
 }
 
 // A full disk is reported as such, with a remedy.
@@ -284,7 +284,7 @@ func TestDiskFull(t *testing.T) {
 // With a badly wrong clock, a host cannot even verify the server's certificate.
 func TestClockTooWrong(t *testing.T) {
 	for name, off := range map[string]time.Duration{"three days behind": -72 * time.Hour, "two years ahead": 2 * 365 * 24 * time.Hour} {
-		bubble(t, name, func(t *testing.T, w *world) {
+		simulate(t, name, func(t *testing.T, w *world) {
 			w.quorumHost()
 			o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))
 			o.Now = func() time.Time { return time.Now().Add(off) }
@@ -302,7 +302,7 @@ func TestClockTooWrong(t *testing.T) {
 }
 
 // TestServerHandle checks which requests use an activation.
-func TestServerDecides(t *testing.T) {
+func TestServerHandle(t *testing.T) {
 	named := func(t *testing.T, name string) []byte {
 		p, _, err := identity.ParseJoinRequest(fixedHello(t).Request)
 		testcheck.NoError(t, err)
@@ -348,7 +348,7 @@ func TestServerDecides(t *testing.T) {
 				Issuing: func() (*Issuing, error) { return &Issuing{}, tc.issuing },
 				Now:     func() time.Time { return testStart }, Logger: quiet(),
 			})
-			a, err := s.decide(t.Context(), tc.hello)
+			a, err := s.handle(t.Context(), tc.hello)
 			if asked != tc.asked {
 				t.Errorf("the quorum was asked: %v, want %v", asked, tc.asked)
 			}
@@ -364,7 +364,7 @@ func TestServerDecides(t *testing.T) {
 // TestOrigin: a host whose row is older than this enrolment has lost its data,
 // and may have run what was sent to it since.
 func TestOrigin(t *testing.T) {
-	bubble(t, "", func(t *testing.T, w *world) {
+	simulate(t, "", func(t *testing.T, w *world) {
 		key := testKey('A', 5)
 		token := w.activation(1, 24*time.Hour)
 		request := must[[]byte](t)(identity.NewJoinRequest(identity.JoinPayload{
@@ -379,7 +379,7 @@ func TestOrigin(t *testing.T) {
 			{0, first}, {maxSkew, first}, {time.Hour, first + int64(maxSkew+time.Hour)},
 		} {
 			time.Sleep(tc.after)
-			a := must[*answer](t)(s.decide(t.Context(), &hello{Version: 1, Request: request}))
+			a := must[*answer](t)(s.handle(t.Context(), &hello{Version: 1, Request: request}))
 			if a.Origin != tc.want {
 				t.Errorf("%s later: origin %d, want %d", tc.after, a.Origin, tc.want)
 			}
@@ -494,7 +494,7 @@ func TestJoinRefused(t *testing.T) {
 			return w.activation(1, time.Hour, "10.0.0.2:7790")
 		}, fleet.Corrupt, "corrupt", ""},
 	} {
-		bubble(t, tc.name, func(t *testing.T, w *world) {
+		simulate(t, tc.name, func(t *testing.T, w *world) {
 			w.quorumHost()
 			token := tc.set(t, w)
 			o := w.joinOptions(token)
@@ -539,7 +539,7 @@ func TestJoinChecksOptions(t *testing.T) {
 }
 
 // These servers have a fleet certificate but violate the protocol.
-func TestJoinAgainstStrangeServers(t *testing.T) {
+func TestJoinAgainstMisbehavingServers(t *testing.T) {
 	frame := func(n int) []byte { return binary.BigEndian.AppendUint32(nil, uint32(n)) }
 	for _, tc := range []struct {
 		name   string
@@ -573,7 +573,7 @@ func TestJoinAgainstStrangeServers(t *testing.T) {
 			return framed(a)
 		}, false, "certificate", 0},
 	} {
-		bubble(t, tc.name, func(t *testing.T, w *world) {
+		simulate(t, tc.name, func(t *testing.T, w *world) {
 			out := tc.answer(w)
 			w.answering("10.0.0.1", w.quorumCert(), nil, func(c net.Conn) {
 				var h hello
@@ -619,8 +619,8 @@ func framed(a *answer) []byte {
 }
 
 // An error from a host outside the quorum must not prevent a join.
-func TestOrdinaryHostDecidesNothing(t *testing.T) {
-	bubble(t, "", func(t *testing.T, w *world) {
+func TestNonVoterCannotRejectJoin(t *testing.T) {
+	simulate(t, "", func(t *testing.T, w *world) {
 		w.quorumHost()
 		agent := w.agentCert()
 		for _, ip := range []string{"10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5"} {
@@ -637,7 +637,7 @@ func TestOrdinaryHostDecidesNothing(t *testing.T) {
 
 // A host cannot use redirects to make a joining host scan the network.
 func TestRedirectsAreBounded(t *testing.T) {
-	bubble(t, "", func(t *testing.T, w *world) {
+	simulate(t, "", func(t *testing.T, w *world) {
 		w.serve("10.0.0.2", nil, w.agentCert(), func(c *ServerConfig) {
 			c.Enrol = nil
 			c.Peers = func() (peers []Peer) {
@@ -666,7 +666,7 @@ func TestRedirectsAreBounded(t *testing.T) {
 }
 
 func TestJoinIsCancelled(t *testing.T) {
-	bubble(t, "while it waits for the answer", func(t *testing.T, w *world) {
+	simulate(t, "while it waits for the answer", func(t *testing.T, w *world) {
 		w.answering("10.0.0.1", w.quorumCert(), nil, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
@@ -678,7 +678,7 @@ func TestJoinIsCancelled(t *testing.T) {
 			t.Errorf("it went on for %s", took)
 		}
 	})
-	bubble(t, "while it is redirected", func(t *testing.T, w *world) {
+	simulate(t, "while it is redirected", func(t *testing.T, w *world) {
 		ctx, cancel := context.WithCancel(t.Context())
 		w.answering("10.0.0.2", nil, w.agentCert(), func(c net.Conn) {
 			var h hello
@@ -693,8 +693,8 @@ func TestJoinIsCancelled(t *testing.T) {
 }
 
 // Serve returns when its context is done, even with joins in progress.
-func TestServerEnds(t *testing.T) {
-	bubble(t, "", func(t *testing.T, w *world) {
+func TestServerShutdown(t *testing.T) {
+	simulate(t, "", func(t *testing.T, w *world) {
 		l := w.listen("10.0.0.1", w.quorumCert(), nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
@@ -715,9 +715,9 @@ func TestServerEnds(t *testing.T) {
 }
 
 // A client that sends nothing, or a partial frame, is disconnected.
-func TestServerAnswersNobodyForLong(t *testing.T) {
+func TestServerDropsStalledClients(t *testing.T) {
 	for name, out := range map[string]string{"silent": "", "half a frame": "\x00\x00\x00\x50abc"} {
-		bubble(t, name, func(t *testing.T, w *world) {
+		simulate(t, name, func(t *testing.T, w *world) {
 			w.quorumHost()
 			conn := w.dialRaw("10.0.0.1:7790")
 			defer conn.Close()
@@ -736,7 +736,7 @@ func TestServerAnswersNobodyForLong(t *testing.T) {
 	for name, out := range map[string]string{
 		"over the limit": "\x00\x01\x40\x01", "not msgpack": "\x00\x00\x00\x05\xdd\xff\xff\xff\xff",
 	} {
-		bubble(t, name, func(t *testing.T, w *world) {
+		simulate(t, name, func(t *testing.T, w *world) {
 			w.quorumHost()
 			conn := w.dialRaw("10.0.0.1:7790")
 			defer conn.Close()
@@ -764,12 +764,12 @@ func (w *world) dialRaw(addr string) net.Conn {
 
 // Connections over the limit are closed immediately.
 func TestServerIsBusy(t *testing.T) {
-	bubble(t, "", func(t *testing.T, w *world) {
+	simulate(t, "", func(t *testing.T, w *world) {
 		client, server := net.Pipe()
 		defer client.Close()
 		s := NewServer(w.config())
 		for i := range maxEnrolments {
-			s.enrolling.Enter(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}))
+			s.enrolling.Acquire(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}))
 		}
 		l := listeners.NewQueue(&net.TCPAddr{}, 1)
 		l.Offer(t.Context(), server)
@@ -787,8 +787,8 @@ func TestServerIsBusy(t *testing.T) {
 }
 
 // More hosts join at once from one address than a quorum member accepts concurrently.
-func TestStorm(t *testing.T) {
-	bubble(t, "", func(t *testing.T, w *world) {
+func TestManyConcurrentJoins(t *testing.T) {
+	simulate(t, "", func(t *testing.T, w *world) {
 		const hosts = 2 * maxFromOne
 		var turn sync.Mutex
 		w.quorumHost(func(c *ServerConfig) {
@@ -820,12 +820,12 @@ func TestStorm(t *testing.T) {
 }
 
 // The quorum member closes the connection, is down for a while during a restart, and then responds.
-func TestTurnedAwayByOneThatStops(t *testing.T) {
-	bubble(t, "", func(t *testing.T, w *world) {
+func TestJoinRetriesAcrossVoterRestart(t *testing.T) {
+	simulate(t, "", func(t *testing.T, w *world) {
 		w.quorumHost()
 		w.answering("10.0.0.2", w.quorumCert(), nil, func(net.Conn) {})
 		o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))
-		begin, dials, said := time.Now(), 0, 0
+		begin, dials, busyCalls := time.Now(), 0, 0
 		dial := o.Dial
 		o.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			switch dials++; {
@@ -836,17 +836,17 @@ func TestTurnedAwayByOneThatStops(t *testing.T) {
 			}
 			return dial(ctx, network, addr)
 		}
-		o.Busy = func() { said++ }
+		o.Busy = func() { busyCalls++ }
 		checkJoined(t, w, o, must[*JoinResult](t)(Join(t.Context(), o)))
-		if dials < 3 || said != 1 {
-			t.Errorf("%d dials, %d calls of Busy", dials, said)
+		if dials < 3 || busyCalls != 1 {
+			t.Errorf("%d dials, %d calls of Busy", dials, busyCalls)
 		}
 	})
 }
 
 // Canceling during the backoff reports the cancellation, not unreachable hosts.
-func TestInterruptedWhileItWaits(t *testing.T) {
-	bubble(t, "", func(t *testing.T, w *world) {
+func TestJoinCanceledDuringBackoff(t *testing.T) {
+	simulate(t, "", func(t *testing.T, w *world) {
 		w.answering("10.0.0.1", w.quorumCert(), nil, func(net.Conn) {})
 		o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

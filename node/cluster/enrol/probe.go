@@ -22,20 +22,20 @@ const (
 	maxCallBacks = 8    // concurrent callbacks; at most one per address or IPv6 /64
 	minCallBack  = 1024 // lower ports belong to other services
 
-	callBackOpen    = "open"
-	callBackRefused = "refused"
-	callBackSilent  = "silent"
-	callBackBusy    = "busy"
+	callBackOpen     = "open"
+	callBackRefused  = "refused"
+	callBackTimedOut = "silent"
+	callBackBusy     = "busy"
 )
 
 // callBack tries to connect to a port on the request's source address.
 func (s *Server) callBack(ctx context.Context, from net.Addr, port uint16) string {
 	host, _, err := net.SplitHostPort(from.String())
 	source := transport.SourceOf(from)
-	if err != nil || port < minCallBack || s.cfg.Reaches == nil || !s.calling.Enter(source) {
+	if err != nil || port < minCallBack || s.cfg.Reaches == nil || !s.calling.Acquire(source) {
 		return callBackBusy
 	}
-	defer s.calling.Leave(source)
+	defer s.calling.Release(source)
 	ctx, cancel := context.WithTimeout(ctx, callBackTime)
 	defer cancel()
 	err = s.cfg.Reaches(ctx, net.JoinHostPort(host, strconv.Itoa(int(port))))
@@ -45,7 +45,7 @@ func (s *Server) callBack(ctx context.Context, from net.Addr, port uint16) strin
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return callBackRefused
 	}
-	return callBackSilent
+	return callBackTimedOut
 }
 
 // ProbeOptions configures Probe.
@@ -110,7 +110,7 @@ func Probe(ctx context.Context, o ProbeOptions) (*ProbeResult, error) {
 	case callBackOpen:
 	case callBackRefused:
 		r.CallBack = fleet.Errorf(fleet.Unavailable, "the connection was refused")
-	case callBackSilent:
+	case callBackTimedOut:
 		r.CallBack = fleet.Errorf(fleet.Unavailable, "the connection timed out after %s", callBackTime)
 	default:
 		r.CallBack = fleet.Errorf(fleet.Throttled, "the remote host did not attempt the connection")

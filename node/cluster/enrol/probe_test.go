@@ -38,7 +38,7 @@ func TestCallBack(t *testing.T) {
 	}})
 	from := &net.TCPAddr{IP: net.IPv4(10, 0, 0, 9), Port: 40000}
 	for port, want := range map[uint16]string{
-		7790: callBackOpen, 7791: callBackRefused, 7792: callBackSilent, 22: callBackBusy, 1023: callBackBusy, 0: callBackBusy,
+		7790: callBackOpen, 7791: callBackRefused, 7792: callBackTimedOut, 22: callBackBusy, 1023: callBackBusy, 0: callBackBusy,
 	} {
 		if got := s.callBack(t.Context(), from, port); got != want {
 			t.Errorf("port %d: %q, want %q", port, got, want)
@@ -57,29 +57,29 @@ func TestCallBack(t *testing.T) {
 	}
 }
 
-func TestCallBacksAreFew(t *testing.T) {
+func TestCallBacksAreLimited(t *testing.T) {
 	c := NewServer(ServerConfig{}).calling
 	at := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}) }
-	if !c.Enter(at(100)) || c.Enter(at(100)) {
+	if !c.Acquire(at(100)) || c.Acquire(at(100)) {
 		t.Error("one address is tried twice at once")
 	}
 	for i := range maxCallBacks - 1 {
-		if !c.Enter(at(i)) {
+		if !c.Acquire(at(i)) {
 			t.Errorf("only %d at once", i+1)
 		}
 	}
-	if c.Enter(at(101)) {
+	if c.Acquire(at(101)) {
 		t.Errorf("more than %d at once", maxCallBacks)
 	}
-	c.Leave(at(100))
-	if !c.Enter(at(101)) {
+	c.Release(at(100))
+	if !c.Acquire(at(101)) {
 		t.Error("a place that was given back is not given again")
 	}
 }
 
 // A client with an IPv6 /64 has unlimited addresses, so the callback and join limits count
 // them as one.
-func TestStrangersOfOneNetworkAreOne(t *testing.T) {
+func TestIPv6NetworkCountsAsOneSource(t *testing.T) {
 	hold := make(chan struct{})
 	s := NewServer(ServerConfig{Reaches: func(context.Context, string) error { <-hold; return nil }})
 	from := func(i int) net.Addr {
@@ -102,18 +102,18 @@ func TestStrangersOfOneNetworkAreOne(t *testing.T) {
 	}
 	taken := 0
 	for i := range 2 * maxEnrolments {
-		if s.enrolling.Enter(transport.SourceOf(from(i))) {
+		if s.enrolling.Acquire(transport.SourceOf(from(i))) {
 			taken++
 		}
 	}
 	other := transport.SourceOf(&net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 1})
-	if taken != maxFromOne || !s.enrolling.Enter(other) {
+	if taken != maxFromOne || !s.enrolling.Acquire(other) {
 		t.Errorf("one network holds %d places of %d", taken, maxEnrolments)
 	}
 	for range taken {
-		s.enrolling.Leave(transport.SourceOf(from(0)))
+		s.enrolling.Release(transport.SourceOf(from(0)))
 	}
-	s.enrolling.Leave(other)
+	s.enrolling.Release(other)
 	if left := s.enrolling.Taken(); left != 0 {
 		t.Errorf("%d places are left", left)
 	}

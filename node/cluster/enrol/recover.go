@@ -178,7 +178,7 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 	after, trail := raftfsm.New(info.Fleet), audit.Open(dir.File(audit.Dir))
-	after.KeepTrail(trail) // the recovery snapshot syncs the trail
+	after.SetTrail(trail) // the recovery snapshot syncs the trail
 	recovery := &entry.Recovery{Pause: found.AutomationPaused, Detail: map[string]string{"Account": o.By}}
 	if err := store.Run(after, &entry.Trust{Stamp: o.Now().UnixNano(), Trust: req.Trust, Secrets: key, Recovery: recovery}, o.Now()); err != nil {
 		return nil, err
@@ -278,20 +278,20 @@ func (o *RecoverOptions) askOthers(ctx context.Context, info *Fleet, state *raft
 		})
 	}
 	wg.Wait()
-	var there []string
+	var running []string
 	for _, v := range found.Voters {
 		if v.Answered {
-			there = append(there, v.Name)
+			running = append(running, v.Name)
 		}
 	}
-	slices.Sort(there)
-	if len(there)+1 >= len(trust.Voters)/2+1 && len(there) > 0 && !o.Force {
+	slices.Sort(running)
+	if len(running)+1 >= len(trust.Voters)/2+1 && len(running) > 0 && !o.Force {
 		if !trust.HasVoter(info.Node) {
-			return fleet.Errorf(fleet.Conflict, "the fleet still has reachable voters: %s (%d of %d)", strings.Join(there, ", "), len(there), len(trust.Voters)).
+			return fleet.Errorf(fleet.Conflict, "the fleet still has reachable voters: %s (%d of %d)", strings.Join(running, ", "), len(running), len(trust.Voters)).
 				WithHint("if they have no quorum, run fleet quorum recover on one of them; a restore could split the fleet in two (use --force to restore anyway)")
 		}
 		return fleet.Errorf(fleet.Conflict, "the fleet still has a quorum: this host and %s form a majority of the %d voters",
-			strings.Join(there, ", "), len(trust.Voters)).
+			strings.Join(running, ", "), len(trust.Voters)).
 			WithHint("start fleet on this host instead; recovery would split the fleet in two (use --force to recover anyway)")
 	}
 	return nil

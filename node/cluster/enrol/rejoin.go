@@ -123,18 +123,18 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 		}
 	}
 	r.Quorum = peers
-	ask := slices.Clone(o.Addresses)
-	if len(ask) == 0 || len(r.Answered) > 0 {
-		ask = nil
+	addrs := slices.Clone(o.Addresses)
+	if len(addrs) == 0 || len(r.Answered) > 0 {
+		addrs = nil
 		for _, p := range peers[:min(len(peers), maxTried)] {
-			ask = append(ask, p.Address)
+			addrs = append(addrs, p.Address)
 		}
 	}
-	if len(ask) == 0 {
+	if len(addrs) == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "no fleet address is stored in %s", dir.Path()).
 			WithHint("specify one with: fleet join --rejoin IP:PORT")
 	}
-	_, renewal, err := (&Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: o.Now, Dial: o.Dial}).Ask(ctx, ask)
+	_, renewal, err := (&Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: o.Now, Dial: o.Dial}).Ask(ctx, addrs)
 	if kind := fleet.KindOf(err); len(r.Answered) > 0 && (kind == fleet.Unavailable || kind == fleet.NoQuorum) && o.Now().Before(id.TLS().Leaf.NotAfter) {
 		return r, nil // the voters have not reconnected yet, and the current certificate is still valid
 	}

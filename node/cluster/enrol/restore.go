@@ -59,7 +59,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	if id := store.Fleet().ID; o.File.Fleet != id {
 		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, but the backup belongs to %s (%s)", o.File.Path, o.File.Name, store.Fleet().Name, id)
 	}
-	if !b.Known() && !o.Force {
+	if !b.SignerKnown() && !o.Force {
 		return nil, fleet.Errorf(fleet.Denied, "the backup is signed by %s with a key that did not belong to any operator or voter of the fleet", b.Signature.Operator).
 			WithHint("use --force if you trust its source; everything else in the backup was verified")
 	}
@@ -166,7 +166,7 @@ func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity
 		return err
 	}
 	after, trail := raftfsm.New(next.Fleet), audit.Open(filepath.Join(path+quorum.Staged, filepath.Base(audit.Dir)))
-	after.KeepTrail(trail) // the recovery snapshot syncs the trail
+	after.SetTrail(trail) // the recovery snapshot syncs the trail
 	lines := o.Audit
 	if !b.HasAudit {
 		lines = func(io.Writer) error { return nil }
@@ -230,7 +230,7 @@ func (o *RestoreOptions) target() (*restoreTarget, error) {
 	fleetName := o.Backup.State().Fleet().Name
 	dir, info, err := OpenDir(o.DataDir)
 	if errors.Is(err, ErrNotEnrolled) {
-		return o.keptTarget()
+		return o.targetFromBackup()
 	}
 	if err != nil {
 		return nil, err
@@ -250,8 +250,8 @@ func (o *RestoreOptions) target() (*restoreTarget, error) {
 	return &restoreTarget{info, held, peers, func() (*Dir, func() error, error) { return dir, func() error { return nil }, nil }}, nil
 }
 
-func (o *RestoreOptions) keptTarget() (*restoreTarget, error) {
-	info, err := KeptHost(o.Backup.Parts)
+func (o *RestoreOptions) targetFromBackup() (*restoreTarget, error) {
+	info, err := BackupHost(o.Backup.Parts)
 	if err != nil {
 		return nil, err
 	}
@@ -262,7 +262,7 @@ func (o *RestoreOptions) keptTarget() (*restoreTarget, error) {
 	if info.Fleet != o.File.Fleet {
 		return nil, fleet.Errorf(fleet.Corrupt, "the host data and the state in the backup belong to different fleets")
 	}
-	held, err := identity.ParseTrust(o.Backup.Parts[keptPrefix+"trust.json"], info.Root())
+	held, err := identity.ParseTrust(o.Backup.Parts[hostPartPrefix+"trust.json"], info.Root())
 	if err != nil {
 		return nil, err
 	}
@@ -275,13 +275,13 @@ func (o *RestoreOptions) keptTarget() (*restoreTarget, error) {
 // planRestore plans the next epoch with self as the only voter, whether or not it was a voter before.
 func planRestore(trust *identity.Trust, self fleet.NodeID, quorumKey, issuerKey fleet.PublicKey, now time.Time) *VoterPlan {
 	plan := &VoterPlan{Voters: []fleet.NodeID{self}}
-	plan.begin(trust)
+	plan.startFrom(trust)
 	plan.next.Epoch++
 	for _, v := range trust.Voters {
-		plan.unseat(v.Node, false, now)
+		plan.removeVoter(v.Node, false, now)
 	}
 	c := &identity.SignedCandidate{}
 	c.Node, c.Quorum, c.Issuer = self, quorumKey, issuerKey
-	plan.seat(c)
+	plan.addVoter(c)
 	return plan
 }

@@ -47,7 +47,7 @@ type ServerConfig struct {
 
 	// OnRecord, if set, receives a voter's node record. It must verify the record, because the
 	// sender is unauthenticated.
-	Told func(record []byte)
+	OnRecord func(record []byte)
 
 	// SwapTrust adopts a trust.json if it is newer, and returns the one that the host then has.
 	SwapTrust func(raw []byte) []byte
@@ -110,8 +110,8 @@ func SignRecord(issuer identity.PrivateKey, node fleet.NodeID, address, cell str
 // Server handles join requests.
 type Server struct {
 	cfg       ServerConfig
-	enrolling *quota.Places[netip.Addr] // keyed by transport.SourceOf
-	calling   *quota.Places[netip.Addr] // see callBack
+	enrolling *quota.Slots[netip.Addr] // keyed by transport.SourceOf
+	calling   *quota.Slots[netip.Addr] // see callBack
 }
 
 // NewServer returns a Server. Call Serve to start it.
@@ -119,7 +119,7 @@ func NewServer(cfg ServerConfig) *Server {
 	if cfg.FleetTime == nil {
 		cfg.FleetTime = cfg.Now
 	}
-	return &Server{cfg: cfg, enrolling: quota.NewPlaces[netip.Addr](maxEnrolments, maxFromOne), calling: quota.NewPlaces[netip.Addr](maxCallBacks, 1)}
+	return &Server{cfg: cfg, enrolling: quota.NewSlots[netip.Addr](maxEnrolments, maxFromOne), calling: quota.NewSlots[netip.Addr](maxCallBacks, 1)}
 }
 
 // Serve answers the connections of l until ctx is done or l is closed.
@@ -139,12 +139,12 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			return err
 		}
 		source := transport.SourceOf(conn.RemoteAddr())
-		if !s.enrolling.Enter(source) { // over the limit; the client tries another host
+		if !s.enrolling.Acquire(source) { // over the limit; the client tries another host
 			conn.Close() //nolint:errcheck // the connection is being rejected
 			continue
 		}
 		wg.Go(func() {
-			defer s.enrolling.Leave(source)
+			defer s.enrolling.Release(source)
 			defer conn.Close() //nolint:errcheck // the answer was written or its error logged
 			s.answer(ctx, conn)
 		})
@@ -167,10 +167,10 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 	if len(h.Trust) > 0 && s.cfg.SwapTrust != nil {
 		held = s.cfg.SwapTrust(h.Trust)
 	}
-	if len(h.Record) > 0 && s.cfg.Told != nil {
-		s.cfg.Told(h.Record)
+	if len(h.Record) > 0 && s.cfg.OnRecord != nil {
+		s.cfg.OnRecord(h.Record)
 	}
-	a, err := s.decide(ctx, &h)
+	a, err := s.handle(ctx, &h)
 	if err != nil {
 		s.cfg.Logger.Warn("join refused", "addr", conn.RemoteAddr().String(), "err", err)
 		a = refusal(err)
@@ -194,7 +194,7 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 	}
 }
 
-func (s *Server) decide(ctx context.Context, h *hello) (*answer, error) {
+func (s *Server) handle(ctx context.Context, h *hello) (*answer, error) {
 	if h.Version != 1 {
 		return nil, fleet.Errorf(fleet.Invalid, "unsupported join protocol version %d; this host supports version 1", h.Version).
 			WithHint("join with the same fleet release as the voters")

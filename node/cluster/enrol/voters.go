@@ -34,7 +34,7 @@ type KeyOf func(fleet.NodeID) (fleet.PublicKey, error)
 func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterPlan, error) {
 	plan := &VoterPlan{}
 	for _, b := range candidates {
-		c, err := plan.take(trust, b, keys)
+		c, err := plan.addCandidate(trust, b, keys)
 		if err != nil {
 			return nil, err
 		}
@@ -51,9 +51,9 @@ func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterP
 		promoted--
 	}
 	if promoted > 0 {
-		plan.begin(trust)
+		plan.startFrom(trust)
 		for _, c := range plan.Candidates[:promoted] {
-			plan.seat(c)
+			plan.addVoter(c)
 		}
 	}
 	plan.Voters = trust.VoterIDs()
@@ -75,12 +75,12 @@ func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterP
 // automatically.
 func PlanRemoval(trust *identity.Trust, remove []fleet.NodeID, compromised bool, now time.Time) (*VoterPlan, error) {
 	plan := &VoterPlan{}
-	plan.begin(trust)
+	plan.startFrom(trust)
 	for _, id := range remove {
 		if !trust.HasVoter(id) && !(compromised && Certifies(trust, id)) {
 			return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", id)
 		}
-		plan.unseat(id, compromised, now)
+		plan.removeVoter(id, compromised, now)
 	}
 	switch left := len(plan.next.Voters); left {
 	case 1, 3, len(trust.Voters):
@@ -105,7 +105,7 @@ func Certifies(trust *identity.Trust, id fleet.NodeID) bool {
 // PlanReplacement plans replacing a voter with a candidate, in a single version of trust.json.
 func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, keys KeyOf, compromised bool, now time.Time) (*VoterPlan, error) {
 	plan := &VoterPlan{}
-	c, err := plan.take(trust, candidate, keys)
+	c, err := plan.addCandidate(trust, candidate, keys)
 	if err != nil {
 		return nil, err
 	}
@@ -115,9 +115,9 @@ func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, 
 	case trust.HasVoter(c.Node):
 		return nil, fleet.Errorf(fleet.Conflict, "%s is already a voter", c.Node)
 	}
-	plan.begin(trust)
-	plan.unseat(old, compromised, now)
-	plan.seat(c)
+	plan.startFrom(trust)
+	plan.removeVoter(old, compromised, now)
+	plan.addVoter(c)
 	plan.Voters = plan.next.VoterIDs()
 	return plan, nil
 }
@@ -126,7 +126,7 @@ func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, 
 func PlanRenewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterPlan, error) {
 	plan := &VoterPlan{}
 	for _, b := range candidates {
-		c, err := plan.take(trust, b, keys)
+		c, err := plan.addCandidate(trust, b, keys)
 		if err != nil {
 			return nil, err
 		}
@@ -145,9 +145,9 @@ func PlanRenewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Voter
 // IssuerOverlap.
 func PlanRotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now time.Time) (*VoterPlan, error) {
 	plan := &VoterPlan{}
-	plan.begin(trust)
+	plan.startFrom(trust)
 	for _, b := range candidates {
-		c, err := plan.take(trust, b, keys)
+		c, err := plan.addCandidate(trust, b, keys)
 		if err != nil {
 			return nil, err
 		}
@@ -172,11 +172,11 @@ func PlanRecovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicK
 			WithHint("run this on a voter")
 	}
 	plan := &VoterPlan{Voters: []fleet.NodeID{self}}
-	plan.begin(trust)
+	plan.startFrom(trust)
 	plan.next.Epoch++
 	for _, v := range trust.Voters {
 		if v.Node != self {
-			plan.unseat(v.Node, false, now)
+			plan.removeVoter(v.Node, false, now)
 		}
 	}
 	// After an interrupted key rotation, list the issuing key that the host actually has.
@@ -191,12 +191,12 @@ func PlanRecovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicK
 // PlanUnchanged signs the same voters again, as the next version.
 func PlanUnchanged(trust *identity.Trust) *VoterPlan {
 	plan := &VoterPlan{Voters: trust.VoterIDs()}
-	plan.begin(trust)
+	plan.startFrom(trust)
 	return plan
 }
 
 // addCandidate verifies a candidate's request and adds it to the plan.
-func (p *VoterPlan) take(trust *identity.Trust, b []byte, keys KeyOf) (*identity.SignedCandidate, error) {
+func (p *VoterPlan) addCandidate(trust *identity.Trust, b []byte, keys KeyOf) (*identity.SignedCandidate, error) {
 	c, err := identity.ParseCandidate(b)
 	if err != nil {
 		return nil, err
@@ -219,14 +219,14 @@ func (p *VoterPlan) take(trust *identity.Trust, b []byte, keys KeyOf) (*identity
 }
 
 // startFrom initializes the next trust.json as a copy of the current one.
-func (p *VoterPlan) begin(trust *identity.Trust) {
+func (p *VoterPlan) startFrom(trust *identity.Trust) {
 	next := *trust
 	next.FirstOperator = nil
 	next.Voters, next.Issuers = slices.Clone(trust.Voters), slices.Clone(trust.Issuers)
 	p.next = &next
 }
 
-func (p *VoterPlan) seat(c *identity.SignedCandidate) {
+func (p *VoterPlan) addVoter(c *identity.SignedCandidate) {
 	// A former voter may return with an issuing key that is still listed.
 	p.next.Issuers = slices.DeleteFunc(p.next.Issuers, func(i identity.TrustIssuer) bool { return i.Key == c.Issuer })
 	p.next.Voters = append(p.next.Voters, identity.TrustVoter{Node: c.Node, Key: c.Quorum})
@@ -234,7 +234,7 @@ func (p *VoterPlan) seat(c *identity.SignedCandidate) {
 	p.next.K = identity.ThresholdFor(len(p.next.Voters))
 }
 
-func (p *VoterPlan) unseat(id fleet.NodeID, compromised bool, now time.Time) {
+func (p *VoterPlan) removeVoter(id fleet.NodeID, compromised bool, now time.Time) {
 	p.next.Voters = slices.DeleteFunc(p.next.Voters, func(v identity.TrustVoter) bool { return v.Node == id })
 	p.next.K = identity.ThresholdFor(len(p.next.Voters))
 	p.retireIssuers(id, compromised, now)

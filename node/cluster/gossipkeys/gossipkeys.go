@@ -75,8 +75,8 @@ func (k *Keys) useLocked() {
 // falls back to them. So a host that has decrypted no packet for suspectAfter, and has
 // rejected at least suspectPackets, requests the keys regardless of their version.
 const (
-	doubtedAfter = time.Minute
-	doubtedFor   = 20
+	suspectAfter   = time.Minute
+	suspectPackets = 20
 )
 
 // Wanted returns the key version to report in a heartbeat. Zero requests the keys.
@@ -91,7 +91,7 @@ func (k *Keys) Wanted() uint32 {
 	if s.PacketsOpened != k.opened || s.PacketsRefused < k.refused || k.since.IsZero() { // the counters reset when gossip restarts
 		k.opened, k.refused, k.since = s.PacketsOpened, s.PacketsRefused, now
 	}
-	if now.Sub(k.since) >= doubtedAfter && s.PacketsRefused-k.refused >= doubtedFor {
+	if now.Sub(k.since) >= suspectAfter && s.PacketsRefused-k.refused >= suspectPackets {
 		return 0
 	}
 	return k.version
@@ -100,26 +100,26 @@ func (k *Keys) Wanted() uint32 {
 // Update installs the keys from a heartbeat response. It accepts an older version (see
 // Rotation.For), unless another voter has since sent a newer one. reported is the version that
 // the heartbeat carried.
-func (k *Keys) Take(said *rpc.GossipKeys, asked uint32) {
-	if said == nil {
+func (k *Keys) Update(received *rpc.GossipKeys, reported uint32) {
+	if received == nil {
 		return
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if asked != 0 && asked != k.version && said.Version < k.version {
+	if reported != 0 && reported != k.version && received.Version < k.version {
 		return
 	}
-	if said.Version == k.version && slices.EqualFunc(said.Keys, k.keys, bytes.Equal) {
+	if received.Version == k.version && slices.EqualFunc(received.Keys, k.keys, bytes.Equal) {
 		return
 	}
 	// Use the keys even if saving them fails. Stale keys on disk only isolate the host from a
 	// restart until its first heartbeat.
 	log := k.host.Log("gossip")
-	if err := k.dir.SaveGossipKeys(said.Keys); err != nil {
+	if err := k.dir.SaveGossipKeys(received.Keys); err != nil {
 		log.Warn("cannot save gossip keys", "err", err)
 	}
-	log.Info("gossip keys changed", "version", said.Version, "was", k.version)
-	k.version, k.keys = said.Version, said.Keys
+	log.Info("gossip keys changed", "version", received.Version, "was", k.version)
+	k.version, k.keys = received.Version, received.Keys
 	k.host.Beat() // the leader is waiting for confirmation
 	k.useLocked()
 }

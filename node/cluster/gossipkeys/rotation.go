@@ -97,9 +97,9 @@ func (r *Rotation) Lead(ctx context.Context) {
 		}
 		behind := 0
 		if len(keys.Keys) > 1 { // a rotation is in progress
-			heard := r.host.Presence(ctx)
+			heartbeats := r.host.Presence(ctx)
 			for _, node := range store.Nodes() {
-				if seen := heard[node.ID]; r.host.Live(seen) && seen.Keys != keys.Version {
+				if seen := heartbeats[node.ID]; r.host.Live(seen) && seen.Keys != keys.Version {
 					behind++
 				}
 			}
@@ -108,13 +108,13 @@ func (r *Rotation) Lead(ctx context.Context) {
 		if step == 0 || ctx.Err() != nil {
 			continue
 		}
-		if err := r.take(ctx, step, keys.Version); err != nil {
+		if err := r.proposeStep(ctx, step, keys.Version); err != nil {
 			r.host.Log("gossip").Warn("rotation of the gossip key delayed", "step", step, "err", err)
 		}
 	}
 }
 
-func (r *Rotation) take(ctx context.Context, step entry.GossipStep, version uint32) error {
+func (r *Rotation) proposeStep(ctx context.Context, step entry.GossipStep, version uint32) error {
 	e := &entry.GossipKey{Stamp: r.host.Stamp().UnixNano(), Step: step, Version: version}
 	if step == entry.GossipKeyMade {
 		e.Key = make([]byte, entry.GossipKeySize)

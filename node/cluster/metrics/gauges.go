@@ -36,23 +36,23 @@ func (s *Server) Gauges(ctx context.Context) []Gauge {
 			add("fleet_warning", "1 for each kind of warning that fleet status shows on this host.", 1, Label{Name: "code", Value: w.Code})
 		}
 	}
-	decided := s.Decided()
-	if decided == nil {
+	store := s.CommittedState()
+	if store == nil {
 		return all
 	}
 	h := s.Health(ctx)
 	add("fleet_voters", "Number of voters.", float64(h.Voters))
 	add("fleet_voters_answering", "Voters reachable from this voter, including itself.", float64(h.Answering))
 	add("fleet_leader", "1 if this voter is the leader.", flag(s.Leads()))
-	add("fleet_audit_last_seq", "Sequence number of the last audit line that this voter has applied.", float64(decided.Audit().Seq))
-	for _, kept := range s.Backups() {
-		if !kept.Last.IsZero() {
-			add("fleet_backup_last_timestamp_seconds", "Time of this voter's last successful scheduled backup.", float64(kept.Last.Unix()),
-				Label{Name: "schedule", Value: string(kept.Schedule)})
+	add("fleet_audit_last_seq", "Sequence number of the last audit line that this voter has applied.", float64(store.Audit().Seq))
+	for _, status := range s.Backups() {
+		if !status.Last.IsZero() {
+			add("fleet_backup_last_timestamp_seconds", "Time of this voter's last successful scheduled backup.", float64(status.Last.Unix()),
+				Label{Name: "schedule", Value: string(status.Schedule)})
 		}
 	}
 	if s.Leads() { // the leader receives heartbeats from every host
-		nodes, lost := decided.Nodes(), 0
+		nodes, lost := store.Nodes(), 0
 		for _, row := range nodes {
 			if !s.Live(s.Heard(row.ID)) {
 				lost++
@@ -60,7 +60,7 @@ func (s *Server) Gauges(ctx context.Context) []Gauge {
 		}
 		add("fleet_hosts", "Number of hosts in the fleet; on the leader.", float64(len(nodes)))
 		add("fleet_hosts_lost", "Hosts without a recent heartbeat; on the leader.", float64(lost))
-		for _, d := range decided.Deliveries() {
+		for _, d := range store.Deliveries() {
 			name := Label{Name: "notification", Value: d.Name}
 			add("fleet_notification_failing", "1 while deliveries to the notification's sink fail; on the leader.", flag(d.FailingSince != 0), name)
 			all = append(all, Gauge{

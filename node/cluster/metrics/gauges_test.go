@@ -24,8 +24,8 @@ type voter struct {
 
 func (voter) LocalStatus() fleet.LocalStatus      { return fleet.LocalStatus{} }
 func (voter) Health(context.Context) fleet.Health { return fleet.HealthOf(3, 3, true) }
-func (voter) Backups() []backup.Kept              { return nil }
-func (v voter) Decided() *state.Store             { return v.store }
+func (voter) Backups() []backup.Status            { return nil }
+func (v voter) CommittedState() *state.Store      { return v.store }
 func (v voter) Leads() bool                       { return v.leads }
 
 func (voter) Compliance() *Compliance {

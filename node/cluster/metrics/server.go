@@ -22,9 +22,9 @@ import (
 type Host interface {
 	LocalStatus() fleet.LocalStatus
 	Health(ctx context.Context) fleet.Health // quorum health as seen from this host
-	Decided() *state.Store                   // nil on hosts outside the quorum
+	CommittedState() *state.Store            // nil on hosts outside the quorum
 	Leads() bool
-	Backups() []backup.Kept                // this voter's scheduled backups
+	Backups() []backup.Status              // this voter's scheduled backups
 	Heard(node fleet.NodeID) presence.Seen // the last heartbeat that this voter received
 	Live(seen presence.Seen) bool          // whether the last heartbeat is recent
 	Compliance() *Compliance               // nil unless this voter leads and has evaluated it
@@ -34,8 +34,8 @@ type Host interface {
 // Server serves metrics for Prometheus and health checks for load balancers.
 type Server struct {
 	Host
-	addr   string
-	unread atomic.Pointer[fleet.Warning] // set while the server cannot listen on addr
+	addr          string
+	listenWarning atomic.Pointer[fleet.Warning] // set while the server cannot listen on addr
 }
 
 // New returns a Server that will listen on addr.
@@ -43,7 +43,7 @@ func New(host Host, addr string) *Server { return &Server{Host: host, addr: addr
 
 // Warnings reports a failure to serve the metrics.
 func (s *Server) Warnings() []fleet.Warning {
-	if w := s.unread.Load(); w != nil {
+	if w := s.listenWarning.Load(); w != nil {
 		return []fleet.Warning{*w}
 	}
 	return nil
@@ -51,10 +51,10 @@ func (s *Server) Warnings() []fleet.Warning {
 
 const (
 	// requestTimeout is below Prometheus' scrape timeout of ten seconds.
-	answerTime = 8 * time.Second
+	requestTimeout = 8 * time.Second
 
 	// listenRetry is the delay before listening again after an error.
-	again = 30 * time.Second
+	listenRetry = 30 * time.Second
 )
 
 // Run serves until ctx is done. It retries errors such as a port in use, rather than stopping
@@ -70,13 +70,13 @@ func (s *Server) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if s.unread.Swap(new(warning.MetricsNotServed.With(err))) == nil {
+		if s.listenWarning.Swap(new(warning.MetricsNotServed.With(err))) == nil {
 			log.Error("cannot serve metrics; retrying", "err", err)
 		}
-		if !sleep.For(ctx, again) {
+		if !sleep.For(ctx, listenRetry) {
 			return nil
 		}
-		s.unread.Store(nil)
+		s.listenWarning.Store(nil)
 	}
 }
 
@@ -94,7 +94,7 @@ func serve(ctx context.Context, addr string, sink *Sink, from source, log *slog.
 		return fmt.Errorf("metrics: %w", err)
 	}
 	server := &http.Server{
-		Handler: handler(sink, from), ReadTimeout: answerTime, WriteTimeout: 2 * answerTime, IdleTimeout: time.Minute, MaxHeaderBytes: 8 << 10,
+		Handler: handler(sink, from), ReadTimeout: requestTimeout, WriteTimeout: 2 * requestTimeout, IdleTimeout: time.Minute, MaxHeaderBytes: 8 << 10,
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
 	closed := make(chan struct{})
@@ -115,13 +115,13 @@ func serve(ctx context.Context, addr string, sink *Sink, from source, log *slog.
 func handler(sink *Sink, from source) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), answerTime)
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 		_ = sink.write(w, from.Gauges(ctx)) // the client may be gone
 	})
 	mux.HandleFunc("GET /health", func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), answerTime)
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
 		h := from.Health(ctx)
 		if h.Status == fleet.HealthCritical {

@@ -29,7 +29,7 @@ const (
 	maxFile  = 1 << 10
 
 	// announcementTTL expires announcements, because a host does not always poll the same voters.
-	heardFor = 5 * time.Minute
+	announcementTTL = 5 * time.Minute
 )
 
 // Host is the local host, which need not be a voter.
@@ -50,7 +50,7 @@ type confirmation struct {
 	Epoch   uint32    `json:"epoch"` // epoch of trust.json
 	Trust   uint32    `json:"trust"` // version of trust.json
 
-	heard time.Time // monotonic time of receipt; zero for this host's own confirmation
+	received time.Time // monotonic time of receipt; zero for this host's own confirmation
 }
 
 // Replacement holds the confirmations that a host knows of.
@@ -80,7 +80,7 @@ func Open(host Host) *Replacement {
 // current returns the confirmation of a voter if it is in effect under trust. r.mu must be held.
 func (r *Replacement) current(voter fleet.NodeID, trust *identity.Trust) (_ confirmation, _ fleet.PublicKey, ok bool) {
 	c := r.byVoter[voter]
-	if c.Epoch != trust.Epoch || c.Trust != trust.Version || !c.heard.IsZero() && time.Since(c.heard) > heardFor {
+	if c.Epoch != trust.Epoch || c.Trust != trust.Version || !c.received.IsZero() && time.Since(c.received) > announcementTTL {
 		return c, fleet.PublicKey{}, false
 	}
 	key, err := fleet.ParsePublicKey(c.Key)
@@ -145,7 +145,7 @@ func (r *Replacement) Approve(quorumKey identity.PrivateKey) *fleet.RootKeyConfi
 }
 
 // RecordAnnouncement stores the announcement from a heartbeat reply, which is usually nil.
-func (r *Replacement) Heard(voter fleet.NodeID, announced *fleet.RootKeyConfirmation) {
+func (r *Replacement) RecordAnnouncement(voter fleet.NodeID, announced *fleet.RootKeyConfirmation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch trust := r.host.Trust(); {
@@ -156,7 +156,7 @@ func (r *Replacement) Heard(voter fleet.NodeID, announced *fleet.RootKeyConfirma
 		if len(r.byVoter) == 0 {
 			r.host.Log("root key").Warn("a voter has started to replace the root key; see fleet status", "peer", voter)
 		}
-		r.byVoter[voter] = confirmation{Key: announced.Key, Due: time.Unix(0, announced.Due.Nanos()), Epoch: trust.Epoch, Trust: trust.Version, heard: time.Now()}
+		r.byVoter[voter] = confirmation{Key: announced.Key, Due: time.Unix(0, announced.Due.Nanos()), Epoch: trust.Epoch, Trust: trust.Version, received: time.Now()}
 	}
 }
 

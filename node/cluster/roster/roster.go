@@ -17,19 +17,19 @@ import (
 type View struct {
 	now func() time.Time
 
-	mu    sync.Mutex // guards the fields below
-	rows  map[fleet.NodeID]rpc.ViewRow
-	size  int                     // bytes of text in rows
-	gone  map[fleet.NodeID]bool   // hosts that a voter reported as removed
-	index map[fleet.NodeID]uint64 // last index received, per voter, so a malicious voter can corrupt only its own
-	asOf  time.Time
-	lead  fleet.NodeID
-	named map[fleet.NodeID]fleet.NodeID // the leader that each voter last reported
+	mu      sync.Mutex // guards the fields below
+	rows    map[fleet.NodeID]rpc.ViewRow
+	size    int                     // bytes of text in rows
+	gone    map[fleet.NodeID]bool   // hosts that a voter reported as removed
+	index   map[fleet.NodeID]uint64 // last index received, per voter, so a malicious voter can corrupt only its own
+	asOf    time.Time
+	lead    fleet.NodeID
+	leaders map[fleet.NodeID]fleet.NodeID // the leader that each voter last reported
 }
 
 // NewView returns an empty View.
 func NewView(now func() time.Time) *View {
-	return &View{now: now, rows: map[fleet.NodeID]rpc.ViewRow{}, gone: map[fleet.NodeID]bool{}, index: map[fleet.NodeID]uint64{}, named: map[fleet.NodeID]fleet.NodeID{}}
+	return &View{now: now, rows: map[fleet.NodeID]rpc.ViewRow{}, gone: map[fleet.NodeID]bool{}, index: map[fleet.NodeID]uint64{}, leaders: map[fleet.NodeID]fleet.NodeID{}}
 }
 
 // Size limits, so that a voter that fabricates rows cannot exhaust every host's memory. A real
@@ -87,7 +87,7 @@ func (v *View) Merge(voter fleet.NodeID, resp *rpc.HeartbeatResponse) (removed b
 		}
 	}
 	v.index[voter], v.asOf, v.lead = resp.ViewIndex, v.now(), resp.Leader
-	v.named[voter] = resp.Leader
+	v.leaders[voter] = resp.Leader
 	return removed
 }
 
@@ -96,13 +96,13 @@ func (v *View) Merge(voter fleet.NodeID, resp *rpc.HeartbeatResponse) (removed b
 func (v *View) Leads(voter fleet.NodeID, k int) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	say := 0
-	for _, leader := range v.named {
+	votes := 0
+	for _, leader := range v.leaders {
 		if leader == voter {
-			say++
+			votes++
 		}
 	}
-	return say >= k
+	return votes >= k
 }
 
 // IsRemoved reports whether a voter has reported a host as removed.

@@ -11,7 +11,7 @@ import (
 )
 
 // If a voter fabricates hosts, the view stays bounded and keeps its existing rows.
-func TestAVoterThatMakesHostsUp(t *testing.T) {
+func TestViewIsBounded(t *testing.T) {
 	v := NewView(time.Now)
 	real := rpc.ViewRow{ID: "mi-00000000000000001", Name: "web01", Address: "10.0.0.1:7790"}
 	v.Merge("voter", &rpc.HeartbeatResponse{View: []rpc.ViewRow{real}, ViewIndex: 1})

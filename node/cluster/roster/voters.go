@@ -17,21 +17,21 @@ import (
 // it runs. The zero value is ready to use.
 type Voters struct {
 	mu   sync.Mutex // guards rows
-	rows map[fleet.NodeID]voterHeard
+	rows map[fleet.NodeID]voterStatus
 }
 
-type voterHeard struct {
-	failed  time.Time // start of the current run of failures; zero after a success
-	at      time.Time // time of the last attempt
-	version string    // "" while it is not known
-	told    time.Time // when it last reported its version
+type voterStatus struct {
+	failed    time.Time // start of the current run of failures; zero after a success
+	at        time.Time // time of the last attempt
+	version   string    // "" while it is not known
+	versionAt time.Time // when it last reported its version
 }
 
-func (t *Voters) change(voter fleet.NodeID, f func(*voterHeard)) {
+func (t *Voters) change(voter fleet.NodeID, f func(*voterStatus)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.rows == nil {
-		t.rows = map[fleet.NodeID]voterHeard{}
+		t.rows = map[fleet.NodeID]voterStatus{}
 	}
 	row := t.rows[voter]
 	f(&row)
@@ -40,7 +40,7 @@ func (t *Voters) change(voter fleet.NodeID, f func(*voterHeard)) {
 
 // Note records the result of a heartbeat.
 func (t *Voters) Note(voter fleet.NodeID, now time.Time, err error) {
-	t.change(voter, func(r *voterHeard) {
+	t.change(voter, func(r *voterStatus) {
 		r.at = now
 		switch {
 		case err == nil:
@@ -51,24 +51,24 @@ func (t *Voters) Note(voter fleet.NodeID, now time.Time, err error) {
 	})
 }
 
-// Runs records the version that a voter reported at now.
-func (t *Voters) Runs(voter fleet.NodeID, version string, now time.Time) {
+// RecordVersion records the version that a voter reported at now.
+func (t *Voters) RecordVersion(voter fleet.NodeID, version string, now time.Time) {
 	if version != "" {
-		t.change(voter, func(r *voterHeard) { r.version, r.told = version, now })
+		t.change(voter, func(r *voterStatus) { r.version, r.versionAt = version, now })
 	}
 }
 
 // current drops former voters and returns a copy of the remaining rows.
-func (t *Voters) of(voters []fleet.NodeID) map[fleet.NodeID]voterHeard {
+func (t *Voters) current(voters []fleet.NodeID) map[fleet.NodeID]voterStatus {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.rows, func(id fleet.NodeID, _ voterHeard) bool { return !slices.Contains(voters, id) })
+	maps.DeleteFunc(t.rows, func(id fleet.NodeID, _ voterStatus) bool { return !slices.Contains(voters, id) })
 	return maps.Clone(t.rows)
 }
 
 // Answering returns how many of the voters responded to their last heartbeat.
 func (t *Voters) Answering(voters []fleet.NodeID) (n int) {
-	for _, row := range t.of(voters) {
+	for _, row := range t.current(voters) {
 		if !row.at.IsZero() && row.failed.IsZero() {
 			n++
 		}
@@ -78,33 +78,33 @@ func (t *Voters) Answering(voters []fleet.NodeID) (n int) {
 
 // unreached reports whether the voter counts as unreachable. A single failed heartbeat is not
 // enough, because the voter or this host may be starting up.
-func (r voterHeard) unreached(now time.Time, interval time.Duration) bool {
-	return !r.failed.IsZero() && r.at.Sub(r.failed) >= interval/2 && now.Sub(r.at) < heardFresh*interval
+func (r voterStatus) unreached(now time.Time, interval time.Duration) bool {
+	return !r.failed.IsZero() && r.at.Sub(r.failed) >= interval/2 && now.Sub(r.at) < failureTTLBeats*interval
 }
 
 // failureTTLBeats is how many heartbeat intervals a failure counts for. It must expire,
 // because a fallback voter is not retried while others respond.
-const heardFresh = 4
+const failureTTLBeats = 4
 
 // Warnings reports unreachable voters and version skew. name and addressOf resolve a voter's
 // name and address.
-func (t *Voters) Warnings(voters []fleet.NodeID, name, where func(fleet.NodeID) string, mine string, now time.Time, interval time.Duration) []fleet.Warning {
-	rows := t.of(voters)
+func (t *Voters) Warnings(voters []fleet.NodeID, name, addressOf func(fleet.NodeID) string, mine string, now time.Time, interval time.Duration) []fleet.Warning {
+	rows := t.current(voters)
 	// Only versions from the latest round of heartbeats count. A round asks two voters,
 	// so the others may have been upgraded since they last answered.
 	var latest time.Time
 	for _, row := range rows {
-		if row.told.After(latest) {
-			latest = row.told
+		if row.versionAt.After(latest) {
+			latest = row.versionAt
 		}
 	}
 	var unreached, versions []string
 	for _, id := range slices.SortedFunc(maps.Keys(rows), func(a, b fleet.NodeID) int { return cmp.Compare(name(a), name(b)) }) {
 		row := rows[id]
 		if row.unreached(now, interval) {
-			unreached = append(unreached, strings.TrimSpace(name(id)+" "+where(id)))
+			unreached = append(unreached, strings.TrimSpace(name(id)+" "+addressOf(id)))
 		}
-		if row.version != "" && latest.Sub(row.told) <= interval/2 && !slices.Contains(versions, row.version) {
+		if row.version != "" && latest.Sub(row.versionAt) <= interval/2 && !slices.Contains(versions, row.version) {
 			versions = append(versions, row.version)
 		}
 	}

@@ -43,17 +43,17 @@ func TestUnreachableWarning(t *testing.T) {
 	}
 }
 
-func TestTouch(t *testing.T) {
+func TestVoterReachability(t *testing.T) {
 	var tc Voters
 	a, b := fleet.NodeID("mi-00000000000000001"), fleet.NodeID("mi-00000000000000002")
 	now := time.Unix(100, 0)
 	const interval = 10 * time.Second
-	down := func(at time.Time) bool { return tc.of([]fleet.NodeID{a, b})[a].unreached(at, interval) }
+	down := func(at time.Time) bool { return tc.current([]fleet.NodeID{a, b})[a].unreached(at, interval) }
 	no := errors.New("no")
 	tc.Note(a, now, no)
-	tc.Runs(b, "1.2.3", now)
+	tc.RecordVersion(b, "1.2.3", now)
 	tc.Note(b, now, nil)
-	if rows := tc.of([]fleet.NodeID{a, b}); rows[b].version != "1.2.3" || rows[b].unreached(now, interval) {
+	if rows := tc.current([]fleet.NodeID{a, b}); rows[b].version != "1.2.3" || rows[b].unreached(now, interval) {
 		t.Errorf("%+v", rows)
 	}
 	if down(now) {
@@ -76,24 +76,24 @@ func TestTouch(t *testing.T) {
 		t.Error("failures from before the last success still count")
 	}
 	// Former voters are dropped.
-	if rows := tc.of([]fleet.NodeID{a}); len(rows) != 1 {
+	if rows := tc.current([]fleet.NodeID{a}); len(rows) != 1 {
 		t.Errorf("%+v", rows)
 	}
 }
 
 // A host sends heartbeats to two of the voters, so what the third once reported goes stale.
 func TestSkewWarningEndsWithTheUpgrade(t *testing.T) {
-	var heard Voters
+	var tracker Voters
 	voters := []fleet.NodeID{"a", "b", "c"}
 	const interval = 15 * time.Second
 	now := time.Unix(100, 0)
 	round := func(version string, asked ...fleet.NodeID) []fleet.Warning {
 		now = now.Add(interval * 4 / 5)
 		for i, id := range asked {
-			heard.Runs(id, version, now.Add(time.Duration(i)*time.Second))
+			tracker.RecordVersion(id, version, now.Add(time.Duration(i)*time.Second))
 		}
 		name := func(id fleet.NodeID) string { return string(id) }
-		return heard.Warnings(voters, name, name, "2.0.0", now, interval)
+		return tracker.Warnings(voters, name, name, "2.0.0", now, interval)
 	}
 	if ws := round("1.0.0", "a", "c"); len(ws) != 1 {
 		t.Errorf("before the voters are upgraded: %+v", ws)

@@ -96,8 +96,8 @@ func (s *Scheduler) collect(ctx context.Context, trust *identity.Trust, e *entry
 		err   error
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer cancel()
 	votes, asked := make(chan vote, len(trust.Voters)), 0
 	for _, voter := range trust.Voters {
@@ -105,7 +105,7 @@ func (s *Scheduler) collect(ctx context.Context, trust *identity.Trust, e *entry
 			continue
 		}
 		asked++
-		asking.Go(func() {
+		wg.Go(func() {
 			resp, err := rpc.MethodDerive.Call(ctx, s.host.QuorumRPC(), rpc.QuorumHost(voter.Node), req)
 			if err == nil && (!identity.Verify(voter.Key, identity.UseDerived, e.Record, resp.Signature) ||
 				e.Effect != nil && !identity.Verify(voter.Key, identity.UseEffect, e.Effect.Attestation.Statement, resp.Effect)) {
@@ -119,30 +119,30 @@ func (s *Scheduler) collect(ctx context.Context, trust *identity.Trust, e *entry
 		})
 	}
 	err := errors.New("this host is not a voter")
-	var patience <-chan time.Time
+	var spareTimeout <-chan time.Time
 	for i := range asked {
 		select {
-		case <-patience:
+		case <-spareTimeout:
 			return nil
 		case v := <-votes:
 			if v.err == nil {
 				if add(e, v.voter, v.resp); len(e.Signatures) > trust.K || !mayWaitLong(e) {
 					return nil
 				}
-				patience = time.After(sparePatience)
+				spareTimeout = time.After(spareWait)
 			} else if i == 0 { // keep the first error: a rejection arrives before a timeout, and is more informative
 				err = v.err
 			}
 		}
 	}
-	if patience != nil {
+	if spareTimeout != nil {
 		return nil
 	}
 	return err
 }
 
 // spareWait is how long the leader waits for one more signature than it needs.
-const sparePatience = 250 * time.Millisecond
+const spareWait = 250 * time.Millisecond
 
 // mayWaitLong reports whether a record is worth a spare signature, with which it stays endorsed
 // when a voter is replaced.

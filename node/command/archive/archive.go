@@ -48,9 +48,9 @@ const (
 
 	// orphanGrace is how long to keep a history that no command references, because its Seal entry
 	// may not be committed yet.
-	unnamedFor = time.Hour
+	orphanGrace = time.Hour
 	// fetchRetry is the delay before retrying a failed history fetch.
-	fetchAgain = 10 * time.Minute
+	fetchRetry = 10 * time.Minute
 )
 
 // Archivist maintains a quorum member's archive of finished commands.
@@ -69,7 +69,7 @@ func (a *Archivist) Lead(ctx context.Context) {
 
 // seal periodically moves the rows of finished commands from the state to the archive.
 func (a *Archivist) seal(ctx context.Context) {
-	kept := map[fleet.CommandID]bool{} // commands too large to archive
+	tooLarge := map[fleet.CommandID]bool{} // commands too large to archive
 	for sleep.For(ctx, Every) {
 		store := a.host.FSM().Store().Snapshot()
 		if store.Features() < entry.KindSeal.Level() {
@@ -77,12 +77,12 @@ func (a *Archivist) seal(ctx context.Context) {
 		}
 		for _, c := range slices.Backward(store.Commands(0, "")) {
 			old := a.host.Stamp().UnixNano() >= c.Ended+int64(entry.SealedAfter)
-			if c.Open() || !old || c.History != nil || len(c.Targets) == 0 || kept[c.ID] || store.Running(c.Execution) {
+			if c.Open() || !old || c.History != nil || len(c.Targets) == 0 || tooLarge[c.ID] || store.Running(c.Execution) {
 				continue
 			}
 			err := a.sealCommand(ctx, store, c)
 			if fleet.KindOf(err) == fleet.TooLarge {
-				kept[c.ID] = true
+				tooLarge[c.ID] = true
 				continue
 			}
 			if err != nil {
@@ -156,7 +156,7 @@ func (a *Archivist) makeHistoryHere(_ context.Context, _ identity.Peer, req *rpc
 // Run keeps the history store in sync with the state: it fetches missing histories and removes
 // unreferenced ones.
 func (a *Archivist) Run(ctx context.Context) error {
-	k := &historian{a: a, before: a.host.FSM().Store().Snapshot(), unnamed: map[fleet.Digest]time.Time{}, missing: map[fleet.Digest]time.Time{}}
+	k := &historySyncer{a: a, before: a.host.FSM().Store().Snapshot(), orphaned: map[fleet.Digest]time.Time{}, missing: map[fleet.Digest]time.Time{}}
 	for {
 		k.round(ctx)
 		a.host.ForgetHistory()
@@ -166,23 +166,23 @@ func (a *Archivist) Run(ctx context.Context) error {
 	}
 }
 
-type historian struct {
-	a       *Archivist
-	before  *state.Store               // snapshot from the previous pass; may still have the rows of commands archived since
-	unnamed map[fleet.Digest]time.Time // when each history was first seen unreferenced
-	missing map[fleet.Digest]time.Time // time of the last failed fetch
+type historySyncer struct {
+	a        *Archivist
+	before   *state.Store               // snapshot from the previous pass; may still have the rows of commands archived since
+	orphaned map[fleet.Digest]time.Time // when each history was first seen unreferenced
+	missing  map[fleet.Digest]time.Time // time of the last failed fetch
 }
 
-func (k *historian) round(ctx context.Context) {
+func (k *historySyncer) round(ctx context.Context) {
 	store, now := k.a.host.FSM().Store().Snapshot(), k.a.host.Now()
-	named := map[fleet.Digest]bool{}
+	referenced := map[fleet.Digest]bool{}
 	for _, c := range store.Commands(0, "") {
 		if c.History == nil {
 			continue
 		}
 		d := c.History.Digest
-		named[d] = true
-		if k.a.host.Histories().Has(d) || now.Sub(k.missing[d]) < fetchAgain {
+		referenced[d] = true
+		if k.a.host.Histories().Has(d) || now.Sub(k.missing[d]) < fetchRetry {
 			continue
 		}
 		if err := k.recover(ctx, c); err != nil {
@@ -197,24 +197,24 @@ func (k *historian) round(ctx context.Context) {
 	}
 	k.before = store
 	for _, ref := range k.a.host.Histories().List() {
-		since, known := k.unnamed[ref.Digest]
+		since, known := k.orphaned[ref.Digest]
 		switch {
-		case named[ref.Digest]:
-			delete(k.unnamed, ref.Digest)
+		case referenced[ref.Digest]:
+			delete(k.orphaned, ref.Digest)
 		case !known:
-			k.unnamed[ref.Digest] = now
-		case now.Sub(since) >= unnamedFor:
+			k.orphaned[ref.Digest] = now
+		case now.Sub(since) >= orphanGrace:
 			if err := k.a.host.Histories().Remove(ref.Digest); err != nil {
 				k.a.host.Log("archive").Warn("failed to remove archived results of a deleted command", "err", err)
 				continue
 			}
-			delete(k.unnamed, ref.Digest)
+			delete(k.orphaned, ref.Digest)
 		}
 	}
 }
 
 // recover rebuilds a missing history from the previous snapshot, or fetches it from another voter.
-func (k *historian) recover(ctx context.Context, c *fleet.Command) error {
+func (k *historySyncer) recover(ctx context.Context, c *fleet.Command) error {
 	if known := k.before.Command(c.ID); known != nil && !known.Open() && known.History == nil {
 		if d, err := k.a.makeHistory(k.before, known); err == nil && d == c.History.Digest {
 			return nil

@@ -55,7 +55,7 @@ func (v *voter) Propose(_ context.Context, body entry.Body) (raftfsm.Answer, err
 }
 
 // The leader removes only the commands that ended thirty days ago.
-func TestEndedCommandsGo(t *testing.T) {
+func TestOldCommandsAreRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		histories, err := blob.Open(t.TempDir(), Room)
 		if err != nil {

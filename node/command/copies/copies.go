@@ -44,13 +44,13 @@ type Host interface {
 const (
 	// Timeouts for copying to one voter. The uploading host waits at most twice as long, which
 	// allows for two unreachable voters.
-	detailsPatience = 1500 * time.Millisecond // the uploading host times out after voterTime
-	blobPatience    = 10 * time.Second        // the uploading host times out after blobTime
-	owedPatience    = 5 * time.Minute         // for background retries, when no host is waiting
+	detailsTimeout = 1500 * time.Millisecond // the uploading host times out after voterTime
+	blobTimeout    = 10 * time.Second        // the uploading host times out after blobTime
+	retryTimeout   = 5 * time.Minute         // for background retries, when no host is waiting
 
-	copiesAtOnce = 16 // for details and for blobs separately; half of a voter's limit (rpc.Methods)
-	copiesRest   = 10 * time.Second
-	maxOwed      = 16 << 10
+	maxConcurrentCopies = 16 // for details and for blobs separately; half of a voter's limit (rpc.Methods)
+	copyBackoff         = 10 * time.Second
+	maxPending          = 16 << 10
 
 	// sweepEvery is how often a voter checks that another voter has each of its blobs, since a
 	// voter may have been replaced. sweepFirst is the delay before the first check after startup
@@ -60,43 +60,43 @@ const (
 )
 
 // Replicator copies command output to other voters and accepts their copies.
-type Keeper struct {
+type Replicator struct {
 	host           Host
 	details, blobs lane
 
-	mu    sync.Mutex   // guards the fields below
-	first fleet.NodeID // voter that accepted the last copy; tried first
-	owed  map[fleet.Digest]bool
-	why   error // why the other voters rejected a pending copy, or nil
+	mu      sync.Mutex   // guards the fields below
+	first   fleet.NodeID // voter that accepted the last copy; tried first
+	pending map[fleet.Digest]bool
+	lastErr error // why the other voters rejected a pending copy, or nil
 }
 
 // lane limits the concurrent copies of one kind (details or blobs).
 type lane struct {
-	patience time.Duration
-	slots    chan struct{} // semaphore for copies in progress
-	rest     atomic.Int64  // Unix nanoseconds; after a voter times out, copies are deferred until then
+	timeout      time.Duration
+	slots        chan struct{} // semaphore for copies in progress
+	backoffUntil atomic.Int64  // Unix nanoseconds; after a voter times out, copies are deferred until then
 }
 
 // New returns a Replicator for host.
-func New(host Host) *Keeper {
-	return &Keeper{
-		host: host, owed: map[fleet.Digest]bool{},
-		details: lane{patience: detailsPatience, slots: make(chan struct{}, copiesAtOnce)},
-		blobs:   lane{patience: blobPatience, slots: make(chan struct{}, copiesAtOnce)},
+func New(host Host) *Replicator {
+	return &Replicator{
+		host: host, pending: map[fleet.Digest]bool{},
+		details: lane{timeout: detailsTimeout, slots: make(chan struct{}, maxConcurrentCopies)},
+		blobs:   lane{timeout: blobTimeout, slots: make(chan struct{}, maxConcurrentCopies)},
 	}
 }
 
 // Answer registers the RPC handlers for output uploaded by hosts and for copies from other voters.
-func (k *Keeper) Answer(s *rpc.Server) {
+func (k *Replicator) Answer(s *rpc.Server) {
 	rpc.MethodPutBlob.Handle(s, func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
-		d, err := k.take(head, body, rpc.MaxBlob)
+		d, err := k.receive(head, body, rpc.MaxBlob)
 		if err == nil && (peer.Node == k.host.ID() || !slices.Contains(k.host.Voters(), peer.Node)) { // a blob uploaded by another voter already has two copies
 			k.CopyBlob(ctx, d)
 		}
 		return err
 	})
 	rpc.MethodCopyBlob.Handle(s, func(_ context.Context, _ identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
-		_, err := k.take(head, body, fleet.MaxBinary)
+		_, err := k.receive(head, body, fleet.MaxBinary)
 		return err
 	})
 	k.answerDetails(s)
@@ -106,7 +106,7 @@ func (k *Keeper) Answer(s *rpc.Server) {
 }
 
 // receive stores an uploaded blob after verifying its size and digest.
-func (k *Keeper) take(head []byte, body io.Reader, limit int64) (fleet.Digest, error) {
+func (k *Replicator) receive(head []byte, body io.Reader, limit int64) (fleet.Digest, error) {
 	h, err := rpc.ParseBlobHead(head)
 	if err == nil && h.Size > limit {
 		err = fleet.Errorf(fleet.TooLarge, "%d bytes exceed the limit of %d", h.Size, limit)
@@ -132,13 +132,13 @@ func (k *Keeper) take(head []byte, body io.Reader, limit int64) (fleet.Digest, e
 }
 
 // CopyBlob copies a locally stored blob to a second voter.
-func (k *Keeper) CopyBlob(ctx context.Context, d fleet.Digest) {
-	ctx, cancel := context.WithTimeout(ctx, 2*blobPatience)
+func (k *Replicator) CopyBlob(ctx context.Context, d fleet.Digest) {
+	ctx, cancel := context.WithTimeout(ctx, 2*blobTimeout)
 	defer cancel()
 	k.copy(ctx, &k.blobs, []fleet.Digest{d}, k.sender(rpc.BlobHead{Digest: d}))
 }
 
-func (k *Keeper) sender(head rpc.BlobHead) func(context.Context, fleet.NodeID) error {
+func (k *Replicator) sender(head rpc.BlobHead) func(context.Context, fleet.NodeID) error {
 	return func(ctx context.Context, voter fleet.NodeID) error {
 		return Send(ctx, k.host.QuorumRPC(), k.host.Blobs(), voter, rpc.MethodCopyBlob, head)
 	}
@@ -163,42 +163,42 @@ func Send(ctx context.Context, as *rpc.Client, from *blob.Store, voter fleet.Nod
 // copy sends data to one other voter, or marks the copy as pending. Only a timeout makes later
 // copies back off: a rejection is fast, and a host that disconnects or uploads an oversized
 // blob must not delay other hosts' copies.
-func (k *Keeper) copy(ctx context.Context, l *lane, what []fleet.Digest, send func(ctx context.Context, voter fleet.NodeID) error) {
+func (k *Replicator) copy(ctx context.Context, l *lane, digests []fleet.Digest, send func(ctx context.Context, voter fleet.NodeID) error) {
 	select {
 	case l.slots <- struct{}{}:
 		defer func() { <-l.slots }()
 	case <-ctx.Done():
-		k.owe(what, nil)
+		k.addPending(digests, nil)
 		return
 	}
-	if k.host.Now().UnixNano() < l.rest.Load() {
-		k.owe(what, nil)
+	if k.host.Now().UnixNano() < l.backoffUntil.Load() {
+		k.addPending(digests, nil)
 		return
 	}
-	silent, err := k.second(ctx, l.patience, send)
+	timedOut, err := k.sendToAny(ctx, l.timeout, send)
 	switch {
 	case err == nil:
 		return
-	case silent:
-		l.rest.Store(k.host.Now().Add(copiesRest).UnixNano())
+	case timedOut:
+		l.backoffUntil.Store(k.host.Now().Add(copyBackoff).UnixNano())
 	case ctx.Err() != nil:
 		err = nil // the caller's context ended, which is not the voters' fault
 	}
-	k.owe(what, err)
+	k.addPending(digests, err)
 }
 
 // sendToAny tries the other voters until one accepts the copy. It succeeds if there are no
 // other voters. timedOut reports whether an attempt hit the timeout.
-func (k *Keeper) second(ctx context.Context, patience time.Duration, send func(ctx context.Context, voter fleet.NodeID) error) (silent bool, err error) {
+func (k *Replicator) sendToAny(ctx context.Context, timeout time.Duration, send func(ctx context.Context, voter fleet.NodeID) error) (timedOut bool, err error) {
 	order := k.host.OtherVoters()
 	k.mu.Lock()
 	rpc.AskFirst(order, k.first)
 	k.mu.Unlock()
 	var failures []error
 	for _, voter := range order {
-		trying, cancel := context.WithTimeout(ctx, patience)
-		err := send(trying, voter)
-		silent = silent || err != nil && trying.Err() != nil && ctx.Err() == nil
+		attemptCtx, cancel := context.WithTimeout(ctx, timeout)
+		err := send(attemptCtx, voter)
+		timedOut = timedOut || err != nil && attemptCtx.Err() != nil && ctx.Err() == nil
 		cancel()
 		if err == nil {
 			k.mu.Lock()
@@ -208,29 +208,29 @@ func (k *Keeper) second(ctx context.Context, patience time.Duration, send func(c
 		}
 		failures = append(failures, fmt.Errorf("%s: %w", k.host.NameOf(voter), err))
 	}
-	return silent, errors.Join(failures...)
+	return timedOut, errors.Join(failures...)
 }
 
 // addPending records blobs that only this voter has, and the error if the other voters rejected them.
-func (k *Keeper) owe(what []fleet.Digest, why error) {
+func (k *Replicator) addPending(digests []fleet.Digest, cause error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if why != nil {
-		if k.why == nil {
-			k.host.Log("copies").Warn("output is stored only on this voter: no other voter accepted a copy", "err", why)
+	if cause != nil {
+		if k.lastErr == nil {
+			k.host.Log("copies").Warn("output is stored only on this voter: no other voter accepted a copy", "err", cause)
 		}
-		k.why = why
+		k.lastErr = cause
 	}
-	for _, d := range what {
-		if len(k.owed) < maxOwed { // sweep finds any beyond the limit
-			k.owed[d] = true
+	for _, d := range digests {
+		if len(k.pending) < maxPending { // sweep finds any beyond the limit
+			k.pending[d] = true
 		}
 	}
 }
 
 // Run retries pending copies and replaces copies that were held by former voters.
-func (k *Keeper) Run(ctx context.Context) error {
-	ticker := time.NewTicker(copiesRest)
+func (k *Replicator) Run(ctx context.Context) error {
+	ticker := time.NewTicker(copyBackoff)
 	defer ticker.Stop()
 	sweep := k.host.Now().Add(sweepFirst)
 	changed := k.host.TrustChanged()
@@ -242,7 +242,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			changed = k.host.TrustChanged()
 			sweep = k.host.Now().Add(sweepFirst)
 		case <-ticker.C:
-			k.pay(ctx)
+			k.retryPending(ctx)
 			if k.host.Store().Features() >= entry.PackLevel {
 				if err := k.host.Blobs().Pack(); err != nil {
 					k.host.Log("copies").Warn("failed to pack small outputs", "err", err)
@@ -259,39 +259,39 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // retryPending sends the pending copies, stopping at the first failure.
-func (k *Keeper) pay(ctx context.Context) {
+func (k *Replicator) retryPending(ctx context.Context) {
 	k.mu.Lock()
-	owed := slices.Collect(maps.Keys(k.owed))
+	pending := slices.Collect(maps.Keys(k.pending))
 	k.mu.Unlock()
-	for _, d := range owed {
+	for _, d := range pending {
 		if k.host.Blobs().Has(d) {
-			_, err := k.second(ctx, owedPatience, k.sender(rpc.BlobHead{Digest: d}))
+			_, err := k.sendToAny(ctx, retryTimeout, k.sender(rpc.BlobHead{Digest: d}))
 			if err != nil {
-				k.owe(nil, err)
+				k.addPending(nil, err)
 				return
 			}
 		}
 		k.mu.Lock()
-		delete(k.owed, d)
+		delete(k.pending, d)
 		k.mu.Unlock()
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.why = nil
+	k.lastErr = nil
 }
 
 // sweep copies blobs that no other voter has. It uses only spare capacity: full voters evict
 // their oldest output and must not keep copying it back to each other. An unreachable voter
 // aborts the sweep, because it may have every blob.
-func (k *Keeper) sweep(ctx context.Context) error {
+func (k *Replicator) sweep(ctx context.Context) error {
 	others := k.host.OtherVoters()
 	if len(others) == 0 || !slices.Contains(k.host.Voters(), k.host.ID()) {
 		return nil
 	}
 	room := int64(math.MaxInt64) // smallest blob size that no voter had space for
-	for some := range slices.Chunk(k.host.Blobs().List(), rpc.MaxAskedBlobs) {
+	for batch := range slices.Chunk(k.host.Blobs().List(), rpc.MaxAskedBlobs) {
 		ask := &rpc.MissingBlobs{}
-		for _, ref := range some {
+		for _, ref := range batch {
 			ask.Digests = append(ask.Digests, ref.Digest)
 		}
 		for _, voter := range others {
@@ -301,11 +301,11 @@ func (k *Keeper) sweep(ctx context.Context) error {
 			}
 			ask = answer
 		}
-		for _, ref := range some {
+		for _, ref := range batch {
 			if ref.Size >= room || !slices.Contains(ask.Digests, ref.Digest) || !k.host.Blobs().Has(ref.Digest) {
 				continue
 			}
-			_, err := k.second(ctx, owedPatience+fleet.BinaryTime(ref.Size), k.sender(rpc.BlobHead{Digest: ref.Digest, Spare: true}))
+			_, err := k.sendToAny(ctx, retryTimeout+fleet.BinaryTime(ref.Size), k.sender(rpc.BlobHead{Digest: ref.Digest, Spare: true}))
 			switch {
 			case err == nil, !k.host.Blobs().Has(ref.Digest): // copied, or evicted or found corrupt in the meantime
 			case fleet.KindOf(err) == fleet.TooLarge:
@@ -319,11 +319,11 @@ func (k *Keeper) sweep(ctx context.Context) error {
 }
 
 // Warnings reports output that is stored only on this voter.
-func (k *Keeper) Warnings() []fleet.Warning {
+func (k *Replicator) Warnings() []fleet.Warning {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(k.owed) == 0 || k.why == nil {
+	if len(k.pending) == 0 || k.lastErr == nil {
 		return nil
 	}
-	return []fleet.Warning{warning.OutputOnOneVoter.With(len(k.owed), k.why)}
+	return []fleet.Warning{warning.OutputOnOneVoter.With(len(k.pending), k.lastErr)}
 }

@@ -28,7 +28,7 @@ type voter struct {
 	rpc   *rpc.Client
 	blobs *blob.Store
 	stop  func()
-	*Keeper
+	*Replicator
 }
 
 func (v *voter) ID() fleet.NodeID                { return v.id }
@@ -63,7 +63,7 @@ func voters(t *testing.T, room int64) *[3]*voter {
 		} else {
 			v.blobs = open(t, room)
 		}
-		v.Keeper = New(v)
+		v.Replicator = New(v)
 		v.stop = net.Serve(t, v.id, v.Answer)
 		all[i] = v
 	}
@@ -133,7 +133,7 @@ func TestManyOutputsAtOnce(t *testing.T) {
 }
 
 // Neither a host that disconnects during a copy nor an oversized output prevents other copies.
-func TestOneOutputCostsNoOther(t *testing.T) {
+func TestFailedCopyDoesNotAffectOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := voters(t, 400_000)[0]
 		var all []fleet.Digest
@@ -159,7 +159,7 @@ func TestOneOutputCostsNoOther(t *testing.T) {
 }
 
 // The sweep continues past an output that no other voter has space for.
-func TestSweepGoesOn(t *testing.T) {
+func TestSweepSkipsOversizedOutput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := voters(t, 400_000)[0]
 		v.output(1_000_000, 100)
@@ -196,20 +196,20 @@ func TestOutputsOfAReplacedVoter(t *testing.T) {
 
 // When copies are slow, a result waits no longer for a slot than it would for unreachable
 // voters, and its copy is made later.
-func TestCopiesAreNotWaitedForLong(t *testing.T) {
+func TestSlowCopiesAreDeferred(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := voters(t, 1<<30)[0]
 		v.runs()
-		for range copiesAtOnce {
+		for range maxConcurrentCopies {
 			v.details.slots <- struct{}{}
 		}
 		d := v.output(1000, 1)
 		began := time.Now()
 		v.CopyDetails(t.Context(), [][]byte{bytes.Repeat([]byte{1}, 1000)})
-		if took := time.Since(began); took > 2*detailsPatience {
+		if took := time.Since(began); took > 2*detailsTimeout {
 			t.Errorf("a result waited %s for its turn", took)
 		}
-		time.Sleep(2 * copiesRest)
+		time.Sleep(2 * copyBackoff)
 		if len(v.holders(d)) != 2 {
 			t.Errorf("the copy was not made: it is on %v", v.holders(d))
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 // Keep stores details on this voter. Their hosts keep their own copies.
-func (k *Keeper) Keep(details [][]byte) error {
+func (k *Replicator) Keep(details [][]byte) error {
 	if len(details) > 1 && k.host.Store().Features() >= entry.PackLevel {
 		return k.host.Blobs().CacheAll(details)
 	}
@@ -26,8 +26,8 @@ func (k *Keeper) Keep(details [][]byte) error {
 }
 
 // CopyDetails copies details that Keep stored to a second voter.
-func (k *Keeper) CopyDetails(ctx context.Context, details [][]byte) {
-	ctx, cancel := context.WithTimeout(ctx, 2*detailsPatience)
+func (k *Replicator) CopyDetails(ctx context.Context, details [][]byte) {
+	ctx, cancel := context.WithTimeout(ctx, 2*detailsTimeout)
 	defer cancel()
 	for len(details) > 0 {
 		var digests []fleet.Digest
@@ -46,7 +46,7 @@ func (k *Keeper) CopyDetails(ctx context.Context, details [][]byte) {
 
 // Prefetch asks the leader for up to rpc.MaxAskedBlobs result details that are about to be
 // read. Readers fetch any that are still missing one at a time.
-func (k *Keeper) Prefetch(ctx context.Context, leader fleet.NodeID, digests []fleet.Digest) {
+func (k *Replicator) Prefetch(ctx context.Context, leader fleet.NodeID, digests []fleet.Digest) {
 	req := &rpc.MissingBlobs{Digests: slices.DeleteFunc(slices.Clone(digests), k.host.Blobs().Has)}
 	if len(req.Digests) < 2 || leader == "" || leader == k.host.ID() {
 		return
@@ -60,11 +60,11 @@ func (k *Keeper) Prefetch(ctx context.Context, leader fleet.NodeID, digests []fl
 	}
 }
 
-func (k *Keeper) answerDetails(s *rpc.Server) {
-	rpc.MethodCopyDetails.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.CopyDetailsRequest) (*rpc.Empty, error) {
+func (k *Replicator) answerDetails(s *rpc.Server) {
+	rpc.MethodCopyDetails.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.CopyDetailsRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.Keep(req.Details)
 	}))
-	rpc.MethodGetDetails.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.MissingBlobs) (*rpc.CopyDetailsRequest, error) {
+	rpc.MethodGetDetails.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.MissingBlobs) (*rpc.CopyDetailsRequest, error) {
 		resp, room := &rpc.CopyDetailsRequest{}, rpc.MaxDetails
 		for _, d := range req.Digests {
 			if b, err := k.host.Blobs().Bytes(d, int64(min(room, runcmd.MaxDetail))); err == nil {

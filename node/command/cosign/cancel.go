@@ -20,13 +20,13 @@ func (s *Signer) Cancel(c *fleet.Command, indexes []uint32) ([]byte, error) {
 		return nil, fleet.Errorf(fleet.Unavailable, "cannot sign a cancellation: this host is not a voter")
 	}
 	store := s.cfg.Store()
-	now := store.Command(c.ID)
-	if len(indexes) == 0 && (now == nil || now.Unfinished() > now.Count(fleet.CancelPending, fleet.CancelInProgress)) {
+	current := store.Command(c.ID)
+	if len(indexes) == 0 && (current == nil || current.Unfinished() > current.Count(fleet.CancelPending, fleet.CancelInProgress)) {
 		return nil, fleet.Errorf(fleet.Conflict, "command %s is not cancelled on all of its targets", c.ID)
 	}
 	for _, index := range indexes {
 		row := store.Invocation(c.ID, index)
-		if stopped := row != nil && row.State == fleet.Released && now != nil && now.Stopped(); row == nil || row.State.Cancel() != row.State && !stopped {
+		if stopped := row != nil && row.State == fleet.Released && current != nil && current.Stopped(); row == nil || row.State.Cancel() != row.State && !stopped {
 			return nil, fleet.Errorf(fleet.Conflict, "target %d of command %s is not cancelled", index, c.ID)
 		}
 	}

@@ -166,18 +166,18 @@ func (s *Signer) Collect(ctx context.Context, c *fleet.Command) (*ticket.Signed,
 			// The other voter built the ticket itself, so only verification shows that both signed the same bytes.
 			try := &ticket.Signed{Ticket: b, Signatures: []ticket.Signature{own, v.sig}}
 			if _, err := try.Verify(trust); err == nil {
-				s.note(v.voter, nil)
+				s.recordResult(v.voter, nil)
 				return try, nil
 			}
 			v.err = errors.New("signature does not match this voter's ticket: the voters' states differ")
 		}
-		s.note(v.voter, v.err)
+		s.recordResult(v.voter, v.err)
 		failures = append(failures, fmt.Errorf("%s: %w", s.cfg.Store().NodeName(v.voter), v.err))
 	}
 	return nil, fleet.Errorf(fleet.Unavailable, "too few voters signed the ticket of command %s (%d are needed): %w", c.ID, trust.K, errors.Join(failures...))
 }
 
-func (s *Signer) note(voter fleet.NodeID, err error) {
+func (s *Signer) recordResult(voter fleet.NodeID, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {

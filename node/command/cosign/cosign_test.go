@@ -283,7 +283,7 @@ func TestCollect(t *testing.T) {
 			}
 		}, nil, []int{1, 2, 3, 4}, fleet.Unavailable, "too few voters"},
 		{"one answers with half a signature", 3, func(_ *testing.T, v []*voter) {
-			v[0].asks(func(to fleet.NodeID, sig []byte) []byte {
+			v[0].tamper(func(to fleet.NodeID, sig []byte) []byte {
 				if to == node(1) {
 					return sig[:71]
 				}
@@ -291,7 +291,7 @@ func TestCollect(t *testing.T) {
 			})
 		}, [][]int{{0, 2}}, nil, 0, ""},
 		{"one answers with the leader's own signature", 3, func(_ *testing.T, v []*voter) {
-			v[0].asks(func(to fleet.NodeID, sig []byte) []byte {
+			v[0].tamper(func(to fleet.NodeID, sig []byte) []byte {
 				if to == node(1) {
 					own := ticket.Sign(key('Q', 0), ticket.ForCommand(v[0].store.Command(command), fleetID, 3).Bytes())
 					return own[:]
@@ -300,7 +300,7 @@ func TestCollect(t *testing.T) {
 			})
 		}, [][]int{{0, 2}}, nil, 0, ""},
 		{"all signatures are forged", 3, func(_ *testing.T, v []*voter) {
-			v[0].asks(func(_ fleet.NodeID, sig []byte) []byte { sig[40] ^= 1; return sig })
+			v[0].tamper(func(_ fleet.NodeID, sig []byte) []byte { sig[40] ^= 1; return sig })
 		}, nil, []int{1, 2}, fleet.Unavailable, "the voters' states differ"},
 		{"this host does not vote", 1, func(_ *testing.T, v []*voter) {
 			v[0].signer.cfg.Key = func() identity.PrivateKey { return key('Q', 9) }
@@ -361,7 +361,7 @@ func TestCollect(t *testing.T) {
 }
 
 // tamper modifies the signatures that other voters return.
-func (v *voter) asks(change func(to fleet.NodeID, sig []byte) []byte) {
+func (v *voter) tamper(change func(to fleet.NodeID, sig []byte) []byte) {
 	ask := v.signer.cfg.Ask
 	v.signer.cfg.Ask = func(ctx context.Context, to fleet.NodeID, req *rpc.CoSignRequest) (*rpc.CoSignResponse, error) {
 		resp, err := ask(ctx, to, req)

@@ -19,7 +19,7 @@ func (s *Signer) Release(c *fleet.Command, released int64, indexes []uint32) ([]
 	if !trust.IsVoter(s.cfg.Self, key.Public()) {
 		return nil, fleet.Errorf(fleet.Unavailable, "cannot sign a start order: this host is not a voter")
 	}
-	if now := store.Command(c.ID); now == nil || now.Stopped() {
+	if current := store.Command(c.ID); current == nil || current.Stopped() {
 		return nil, fleet.Errorf(fleet.Conflict, "command %s was stopped and will not start on any more hosts", c.ID)
 	}
 	for _, index := range indexes {

@@ -91,7 +91,7 @@ func (r *run) answers(step int, approvers *fleet.Approvers, digest func() string
 // stillApproves reports whether the person who answered at stamp is still an approver.
 func (r *run) stillApproves(by *fleet.Operator, approvers *fleet.Approvers, stamp int64) bool {
 	if by.Login != nil {
-		return r.Stands(r.Lease(by.Keys[0].ID()), state.Present)
+		return r.ApprovalsValid(r.Lease(by.Keys[0].ID()), state.Present)
 	}
 	person := r.Owner(by.Person(), stamp)
 	return person != nil && !person.Over(r.in.Stamp) && policy.IsApprover(approvers, person)
@@ -121,7 +121,7 @@ func (r *run) lapsedAtEnd(step int, approvers *fleet.Approvers, signal *state.Re
 		name, key = l.Parent, l.ParentKey
 	}
 	if by.Login != nil {
-		if !r.Stands(l, end) || !policy.IsApprover(approvers, by) {
+		if !r.ApprovalsValid(l, end) || !policy.IsApprover(approvers, by) {
 			return lapsedApprover
 		}
 	} else if person, err := r.PrincipalAt(name, key, end); err != nil || person.Over(end) || !policy.IsApprover(approvers, person) {

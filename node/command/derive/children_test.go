@@ -94,7 +94,7 @@ func TestChildrenAndTheirParents(t *testing.T) {
 	})
 }
 
-func TestWhoReadsValues(t *testing.T) {
+func TestValueReadPermissions(t *testing.T) {
 	w := newWorld(t)
 	w.role("web", onLabel("web", policy.SendCommand))
 	w.role("starter", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.SignalExecution}, Prefixes: []string{"r"}}}})

@@ -306,7 +306,7 @@ func (r *run) check() error {
 			err = window.In("Targets", r.checkHosts(b, r.remaining(task, b.need)))
 		}
 		if err == nil && r.association == nil && r.e.Type == "" {
-			err = r.checkNight(task, b)
+			err = r.checkRunnable(task, b)
 		}
 		if err = cmp.Or(err, window.In("RunAs", entry.CheckRunAs(task.RunAs))); err != nil {
 			return window.In("task "+task.Name, err)

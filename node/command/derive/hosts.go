@@ -25,7 +25,7 @@ func partialPermission(task *fleet.WindowTask) policy.Request {
 }
 
 // currentIDs returns ids as a set, with each replaced host mapped to its replacement.
-func present(v state.View, ids []fleet.NodeID) map[fleet.NodeID]bool {
+func currentIDs(v state.View, ids []fleet.NodeID) map[fleet.NodeID]bool {
 	set := make(map[fleet.NodeID]bool, len(ids))
 	for _, id := range ids {
 		set[v.Successor(id)] = true
@@ -35,7 +35,7 @@ func present(v state.View, ids []fleet.NodeID) map[fleet.NodeID]bool {
 
 // matcher returns a predicate for the hosts that a target selects.
 func matcher(v state.View, t *fleet.WindowTarget) func(*fleet.Node) bool {
-	named, excluded := present(v, t.InstanceIds), present(v, t.ExcludeIds)
+	named, excluded := currentIDs(v, t.InstanceIds), currentIDs(v, t.ExcludeIds)
 	return func(n *fleet.Node) bool {
 		return (len(named) == 0 || named[n.ID]) && !excluded[n.ID] && fleet.HasLabels(n.Labels, t.Labels) &&
 			!slices.ContainsFunc(t.Without, func(f fleet.LabelFilter) bool { return fleet.HasLabels(n.Labels, []fleet.LabelFilter{f}) })
@@ -69,7 +69,7 @@ func (r *run) selected(targets []fleet.WindowTarget, need policy.Request) []*fle
 	found, permitted := map[fleet.NodeID]*fleet.Node{}, r.permitted(need)
 	for _, t := range targets {
 		var nodes []*fleet.Node
-		for id := range present(r.View, t.InstanceIds) {
+		for id := range currentIDs(r.View, t.InstanceIds) {
 			nodes = append(nodes, r.Node(id))
 		}
 		if nodes == nil {

@@ -116,7 +116,7 @@ func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
 }
 
 // checkRunnable rejects a window task that is certain to fail when it runs.
-func (r *run) checkNight(task *fleet.WindowTask, b *bound) error {
+func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
 	invalid := func(field, format string, args ...any) error {
 		return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
 	}

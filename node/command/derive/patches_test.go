@@ -58,7 +58,7 @@ func TestPatchLevel(t *testing.T) {
 	})
 }
 
-func TestImpossibleNights(t *testing.T) {
+func TestUnrunnablePatchTasks(t *testing.T) {
 	w := newWorld(t)
 	check := func(want string, install task) {
 		t.Helper()

@@ -89,7 +89,7 @@ func decoded(content []byte) []byte {
 }
 
 // addUses adds the definitions that r has read since the last call.
-func (p *plan) take(r *run) {
+func (p *plan) addUses(r *run) {
 	for _, u := range r.uses {
 		if !slices.Contains(p.uses, u) {
 			p.uses = append(p.uses, u)
@@ -102,7 +102,7 @@ func (p *plan) take(r *run) {
 // planCommand adds a command to the plan. task and targets may be nil if they cannot be
 // determined yet; unknown then gives the reason.
 func (r *run) planCommand(p *plan, step string, task *fleet.WindowTask, targets []fleet.WindowTarget, unknown error) {
-	p.take(r)
+	p.addUses(r)
 	c := fleet.PlannedCommand{Step: step}
 	if task != nil {
 		c.Document, c.Parameters, c.RunAs = task.Document+task.Runbook, map[string][]string{}, task.RunAs
@@ -241,7 +241,7 @@ func (r *run) planRunbook(p *plan, prefix string) {
 		if target != nil {
 			targets = []fleet.WindowTarget{*target}
 		}
-		if p.take(r); s.Action == runbook.ActionRunbook {
+		if p.addUses(r); s.Action == runbook.ActionRunbook {
 			r.planChild(p, prefix, s, scope, targets, noHosts)
 			continue
 		}
@@ -263,10 +263,10 @@ func (r *run) planReference(p *plan, ref runbook.Reference) {
 	if ref.Name == "" || len(p.uses) > maxPlanned {
 		return
 	}
-	p.take(r)
+	p.addUses(r)
 	known := len(p.uses)
 	version, err := r.reference(ref)
-	if p.take(r); err != nil || ref.Type != fleet.RunbookType || len(p.uses) == known {
+	if p.addUses(r); err != nil || ref.Type != fleet.RunbookType || len(p.uses) == known {
 		return
 	}
 	book, err := Runbook(r.View, version)

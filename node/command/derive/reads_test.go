@@ -162,7 +162,7 @@ func TestReadHosts(t *testing.T) {
 	r.fails("ListTagsForResource", `{"ResourceType":"ManagedInstance","ResourceId":"twin"}`, fleet.Conflict, "use an ID")
 }
 
-func TestOnlyWhatHostsChoseIsFromHosts(t *testing.T) {
+func TestOriginOfHostReads(t *testing.T) {
 	response, err := newReader(t).read(describeHosts, `{}`)
 	testcheck.NoError(t, err)
 	s := &runbook.Step{Name: "s", Used: []string{"InstanceInformationList"}}

@@ -24,14 +24,14 @@ const (
 
 // Blame records a relay's recent failures. In each case, delivery fell back to another route.
 type Blame struct {
-	Relay   fleet.NodeID
-	Command fleet.CommandID // most recent affected command
-	Why     string          // reason for the most recent failure
-	Times   int             // number of affected commands
-	Taken   int             // targets reassigned from the relay
-	False   int             // invalid reports from the relay
-	Again   int             // duplicate reports from the relay
-	At      time.Time       // time of the most recent failure
+	Relay      fleet.NodeID
+	Command    fleet.CommandID // most recent affected command
+	Reason     string          // reason for the most recent failure
+	Times      int             // number of affected commands
+	Reassigned int             // targets reassigned from the relay
+	Invalid    int             // invalid reports from the relay
+	Duplicates int             // duplicate reports from the relay
+	At         time.Time       // time of the most recent failure
 
 	unfitUntil time.Time
 }
@@ -50,25 +50,25 @@ func (d *Dispatcher) blame(f relay.Failure, command fleet.CommandID) {
 		b = &Blame{Relay: f.Child}
 		d.blamed[f.Child] = b
 	}
-	if f.Why != missedHosts || b.Command != command && now.Sub(b.At) < unfitTime {
+	if f.Reason != missedHosts || b.Command != command && now.Sub(b.At) < unfitTime {
 		b.unfitUntil = now.Add(unfitTime)
 	}
 	if b.Command != command {
-		d.cfg.Logger.Warn("relay failed, using another route", "relay", f.Child, "command", command, "reason", f.Why,
-			"taken", f.Taken, "false", f.False, "again", f.Again)
+		d.cfg.Logger.Warn("relay failed, using another route", "relay", f.Child, "command", command, "reason", f.Reason,
+			"taken", f.Reassigned, "false", f.Invalid, "again", f.Duplicates)
 		b.Times++
 	}
-	b.Command, b.Why, b.At = command, f.Why, now
-	b.Taken, b.False, b.Again = b.Taken+f.Taken, b.False+f.False, b.Again+f.Again
+	b.Command, b.Reason, b.At = command, f.Reason, now
+	b.Reassigned, b.Invalid, b.Duplicates = b.Reassigned+f.Reassigned, b.Invalid+f.Invalid, b.Duplicates+f.Duplicates
 }
 
 // persistentFailures is the number of affected commands at which a relay's failure is no
 // longer considered transient. A failed relay is not used for unfitTime, so the failures are
 // spread over time.
-const lastingTimes = 3
+const persistentFailures = 3
 
 // NeedsAttention reports whether an operator should investigate the relay.
-func (b *Blame) Lasts() bool { return b.False > 0 || b.Times >= lastingTimes }
+func (b *Blame) NeedsAttention() bool { return b.Invalid > 0 || b.Times >= persistentFailures }
 
 // unfit reports whether a host recently failed as a relay.
 func (d *Dispatcher) unfit(node fleet.NodeID) bool {

@@ -84,7 +84,7 @@ func checkCancel(t *testing.T, w *world, c *fleet.Command, n int, req *rpc.Cance
 }
 
 func TestCancel(t *testing.T) {
-	bubble(t, "all", 4, func(t *testing.T, w *world) {
+	simulate(t, "all", 4, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			switch n {
@@ -133,7 +133,7 @@ func TestCancel(t *testing.T) {
 			t.Error("dispatching continued after the command ended")
 		}
 	})
-	bubble(t, "some", 3, func(t *testing.T, w *world) {
+	simulate(t, "some", 3, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.stop = func(n int, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 			if s := checkCancel(t, w, c, n, req); !slices.Equal(s.Indexes, []uint32{req.Index}) {
@@ -154,7 +154,7 @@ func TestCancel(t *testing.T) {
 			t.Errorf("states %v", w.states(c))
 		}
 	})
-	bubble(t, "many", 600, func(t *testing.T, w *world) {
+	simulate(t, "many", 600, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = accepts
 		w.stop = func(n int, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
@@ -175,7 +175,7 @@ func TestCancel(t *testing.T) {
 // While an unreachable host may still be running the command, its row stays Cancelling and the
 // cancel is retried.
 func TestCancelUnreachable(t *testing.T) {
-	bubble(t, "", 2, func(t *testing.T, w *world) {
+	simulate(t, "", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = onlySecondAccepts
 		w.lead()
@@ -196,7 +196,7 @@ func TestCancelUnreachable(t *testing.T) {
 				t.Errorf("cancels to host %d at %v", n, tries)
 			}
 			for i, at := range tries[1:] {
-				if at-tries[i] > lastRetry {
+				if at-tries[i] > maxRetry {
 					t.Errorf("host %d had no cancel from %s to %s", n, tries[i], at)
 				}
 			}
@@ -210,7 +210,7 @@ func TestCancelNotReady(t *testing.T) {
 	for name, resp := range map[string]*rpc.DeliverResponse{
 		"not ready": {State: rpc.DeliverNotReady}, "refused": {State: rpc.DeliverRefused, Reason: "no voter signed it"},
 	} {
-		bubble(t, name, 1, func(t *testing.T, w *world) {
+		simulate(t, name, 1, func(t *testing.T, w *world) {
 			c := w.send(1)
 			w.stop = func(n int, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 				if len(req.Trust) == 0 {
@@ -231,8 +231,8 @@ func TestCancelNotReady(t *testing.T) {
 }
 
 // A host that is slow to stop is asked again without filling the log.
-func TestCancelTakesItsTime(t *testing.T) {
-	bubble(t, "", 1, func(t *testing.T, w *world) {
+func TestCancelSlowHost(t *testing.T) {
+	simulate(t, "", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host, w.stop = accepts, stops
 		w.lead()
@@ -251,7 +251,7 @@ func TestCancelTakesItsTime(t *testing.T) {
 // A delivery that hangs does not hold up the cancel, and its late answer does
 // not hide it.
 func TestCancelOvertakesADelivery(t *testing.T) {
-	bubble(t, "", 1, func(t *testing.T, w *world) {
+	simulate(t, "", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
 		cfg := w.config()
 		cfg.Deliver = func(ctx context.Context, _ fleet.NodeID, _ *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
@@ -280,7 +280,7 @@ func TestCancelOvertakesADelivery(t *testing.T) {
 
 // A new leader delivers the cancel, even if the previous one never sent it.
 func TestCancelNewLeader(t *testing.T) {
-	bubble(t, "", 2, func(t *testing.T, w *world) {
+	simulate(t, "", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = onlySecondAccepts
 		_, stop := w.lead()
@@ -302,7 +302,7 @@ func TestCancelNewLeader(t *testing.T) {
 }
 
 func TestCancelIsSignedLater(t *testing.T) {
-	bubble(t, "", 1, func(t *testing.T, w *world) {
+	simulate(t, "", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = accepts
 		w.stop = func(n int, _ *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
@@ -331,13 +331,13 @@ func TestCancelIsSignedLater(t *testing.T) {
 // agent is an in-memory model of a host's guarantees: at most one start, none after an
 // acknowledged cancel, and one immutable result.
 type agent struct {
-	runs    int
-	told    bool                  // a cancel was answered
-	has     bool                  // has the command
-	ends    time.Time             // when its run ends
-	result  fleet.InvocationState // 0: none yet
-	unmet   bool                  // canceled before delivery
-	crashed bool                  // crashed while running
+	runs        int
+	cancelAcked bool                  // a cancel was answered
+	has         bool                  // has the command
+	ends        time.Time             // when its run ends
+	result      fleet.InvocationState // 0: none yet
+	tombstoned  bool                  // canceled before delivery
+	crashed     bool                  // crashed while running
 }
 
 // TestDispatchAgainstModel randomly changes leaders, drops messages and cancels commands.
@@ -347,7 +347,7 @@ func TestDispatchAgainstModel(t *testing.T) {
 	rounds := testcheck.Size[uint64](10, 63)
 	met := map[fleet.InvocationState]int{}
 	for seed := range rounds {
-		bubble(t, fmt.Sprintf("seed %d", seed), 6, func(t *testing.T, w *world) { modelRound(t, w, seed, met) })
+		simulate(t, fmt.Sprintf("seed %d", seed), 6, func(t *testing.T, w *world) { modelRound(t, w, seed, met) })
 	}
 	for _, s := range []fleet.InvocationState{fleet.Success, fleet.Cancelled, fleet.Interrupted, fleet.DeliveryTimedOut} {
 		if met[s] == 0 && !testing.Short() {
@@ -361,14 +361,14 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 	var mu sync.Mutex // guards r and what follows
 	const hosts = 6
 	agents := [hosts]*agent{}
-	away := [hosts]bool{}
+	offline := [hosts]bool{}
 	for n := range agents {
 		agents[n] = &agent{}
-		away[n] = r.IntN(5) == 0
+		offline[n] = r.IntN(5) == 0
 	}
 	// Random choice rarely leaves a host both offline and uncanceled until its deadline.
 	forgotten := seed%21 == 20 // force that case for host 0
-	away[0] = away[0] || forgotten
+	offline[0] = offline[0] || forgotten
 	loss := r.IntN(60) // percent
 	c := w.send(1)
 	chance := func(percent int) bool { return r.IntN(100) < percent }
@@ -391,7 +391,7 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 		w.host = func(n int, _ *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			mu.Lock()
 			defer mu.Unlock()
-			if away[n] || chance(loss) {
+			if offline[n] || chance(loss) {
 				return nil, errors.New("lost on its way")
 			}
 			a := agents[n]
@@ -403,7 +403,7 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 					a.has, a.crashed = true, chance(10)
 					a.ends = time.Now().Add(time.Duration(r.IntN(60)) * time.Second)
 					a.runs++
-					if a.told {
+					if a.cancelAcked {
 						t.Errorf("host %d started a cancelled command", n)
 					}
 				}
@@ -417,16 +417,16 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 			checkCancel(t, w, c, n, req)
 			mu.Lock()
 			defer mu.Unlock()
-			if away[n] || chance(loss) {
+			if offline[n] || chance(loss) {
 				return nil, errors.New("lost on its way")
 			}
 			a := agents[n]
 			settle(a)
-			a.told = true
+			a.cancelAcked = true
 			switch {
 			case a.result != 0:
 			case !a.has:
-				a.result, a.unmet = fleet.Cancelled, true
+				a.result, a.tombstoned = fleet.Cancelled, true
 			default:
 				a.result = fleet.Cancelled // killed
 			}
@@ -450,12 +450,12 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 			host = max(host, 1)
 		}
 		if what < 3 {
-			away[host] = !away[host] && chance(50)
+			offline[host] = !offline[host] && chance(50)
 		}
 		var ready []int // hosts with an unreported result
 		for n, a := range agents {
 			settle(a)
-			if a.result != 0 && !a.unmet && a.has && !reported[n] && !away[n] && !chance(loss) {
+			if a.result != 0 && !a.tombstoned && a.has && !reported[n] && !offline[n] && !chance(loss) {
 				ready = append(ready, n)
 			}
 		}

@@ -32,14 +32,14 @@ type item struct {
 	command  fleet.CommandID
 	attempt  uint32
 	row      fleet.Invocation
-	due      time.Time      // when to flush; zero means immediately
-	urgent   bool           // bypasses proposals in flight
-	detail   []byte         // stored before the row is proposed
-	expected int            // flush as soon as this many rows are queued; 0 disables this
-	reply    chan<- decided // must have a buffer of one; may be nil
+	due      time.Time           // when to flush; zero means immediately
+	urgent   bool                // bypasses proposals in flight
+	detail   []byte              // stored before the row is proposed
+	expected int                 // flush as soon as this many rows are queued; 0 disables this
+	reply    chan<- commitResult // must have a buffer of one; may be nil
 }
 
-type decided struct {
+type commitResult struct {
 	index uint64
 	err   error
 }
@@ -69,13 +69,13 @@ func (c *collector) add(ctx context.Context, it item) error {
 
 // mark queues a non-final state that a host reported. The update may be dropped; the host is
 // then asked again and gives the same answer.
-func (c *collector) mark(cmd *fleet.Command, index uint32, said fleet.InvocationState, why string) {
+func (c *collector) mark(cmd *fleet.Command, index uint32, reported fleet.InvocationState, why string) {
 	delay := markDelay
 	if cmd.Staged() {
 		delay = turnBatch // releasing other targets depends on this update
 	}
 	select {
-	case c.in <- item{command: cmd.ID, attempt: cmd.Attempt, due: c.cfg.Now().Add(delay), row: fleet.Invocation{Index: index, State: said, Code: -1, Reason: why}}:
+	case c.in <- item{command: cmd.ID, attempt: cmd.Attempt, due: c.cfg.Now().Add(delay), row: fleet.Invocation{Index: index, State: reported, Code: -1, Reason: why}}:
 	default:
 	}
 }
@@ -94,7 +94,7 @@ type waiting struct {
 	due     time.Time
 	urgent  bool
 	detail  []byte
-	replies []chan<- decided
+	replies []chan<- commitResult
 }
 
 func (g group) put(it item) {
@@ -170,7 +170,7 @@ func (c *collector) run(ctx context.Context) {
 	defer wg.Wait()
 	defer func() {
 		for _, g := range b.groups {
-			g.answer(decided{err: fleet.Errorf(fleet.NotLeader, "this host is no longer the leader")})
+			g.answer(commitResult{err: fleet.Errorf(fleet.NotLeader, "this host is no longer the leader")})
 		}
 	}()
 	for {
@@ -237,12 +237,12 @@ func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch 
 			a, err := c.cfg.Propose(ctx, e)
 			if err = cmp.Or(err, a.Err); err != nil {
 				c.cfg.Logger.Warn("failed to commit results", "command", key.command, "err", err)
-				g.answer(decided{err: err})
+				g.answer(commitResult{err: err})
 				return
 			}
 			replies.Go(func() {
 				copied.Wait()
-				g.answer(decided{index: a.Index})
+				g.answer(commitResult{index: a.Index})
 			})
 		})
 	}
@@ -277,7 +277,7 @@ func (c *collector) keepBatch(batch map[shard]group) (details [][]byte) {
 	for key, g := range batch {
 		for index, w := range g {
 			if len(w.detail) > 0 {
-				group{index: w}.answer(decided{err: err})
+				group{index: w}.answer(commitResult{err: err})
 				delete(g, index)
 			}
 		}
@@ -288,7 +288,7 @@ func (c *collector) keepBatch(batch map[shard]group) (details [][]byte) {
 	return nil
 }
 
-func (g group) answer(d decided) {
+func (g group) answer(d commitResult) {
 	for _, w := range g {
 		for _, reply := range w.replies {
 			reply <- d

@@ -64,7 +64,7 @@ func collecting(t *testing.T, name string, f func(t *testing.T, c *collector, l 
 	})
 }
 
-func final(command fleet.CommandID, index uint32, reply chan<- decided) item {
+func final(command fleet.CommandID, index uint32, reply chan<- commitResult) item {
 	return item{command: command, attempt: 1, row: fleet.Invocation{Index: index, State: fleet.Success}, reply: reply}
 }
 
@@ -103,7 +103,7 @@ func wantLog(t *testing.T, l *log, want ...string) {
 func TestCollector(t *testing.T) {
 	cmd := &fleet.Command{ID: commandA, Attempt: 1}
 	collecting(t, "one row goes at once", func(t *testing.T, c *collector, l *log) {
-		reply := make(chan decided, 1)
+		reply := make(chan commitResult, 1)
 		c.mustAdd(t, final(commandA, 3, reply))
 		wantLog(t, l, "0s a 3:Success")
 		if d := <-reply; d.err != nil || d.index == 0 {
@@ -150,7 +150,7 @@ func TestCollector(t *testing.T) {
 		l.takes = time.Second
 		c.mustAdd(t, final(commandB, 0, nil))
 		synctest.Wait()
-		first, second := make(chan decided, 1), make(chan decided, 1)
+		first, second := make(chan commitResult, 1), make(chan commitResult, 1)
 		c.mustAdd(t, final(commandA, 1, first))
 		later := final(commandA, 1, second)
 		later.row.State = fleet.Failed
@@ -213,7 +213,7 @@ func TestCollector(t *testing.T) {
 		collecting(t, name, func(t *testing.T, c *collector, l *log) {
 			want := errors.New("not so")
 			set(l, want)
-			replies := []chan decided{make(chan decided, 1), make(chan decided, 1), make(chan decided, 1)}
+			replies := []chan commitResult{make(chan commitResult, 1), make(chan commitResult, 1), make(chan commitResult, 1)}
 			for i, r := range replies {
 				c.mustAdd(t, final(commandA, uint32(i), r))
 			}
@@ -233,7 +233,7 @@ func TestCollectorEnds(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { defer close(done); c.run(ctx) }()
-		proposed, waiting := make(chan decided, 1), make(chan decided, 1)
+		proposed, waiting := make(chan commitResult, 1), make(chan commitResult, 1)
 		c.mustAdd(t, final(commandA, 0, proposed))
 		synctest.Wait()
 		c.mustAdd(t, final(commandA, 1, waiting))

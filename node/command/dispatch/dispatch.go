@@ -39,10 +39,10 @@ const (
 	// by that much.
 	Skew = entry.Skew
 
-	deliverTimeout = 10 * time.Second
-	firstRetry     = 250 * time.Millisecond
-	lastRetry      = 10 * time.Second
-	lastCollect    = 2 * time.Second // maximum backoff for collecting ticket signatures; short because delivery waits for the ticket
+	deliverTimeout  = 10 * time.Second
+	firstRetry      = 250 * time.Millisecond
+	maxRetry        = 10 * time.Second
+	maxCollectRetry = 2 * time.Second // maximum backoff for collecting ticket signatures; short because delivery waits for the ticket
 	// releaseGrace lets a release take effect before a stopped command's host is asked whether it
 	// has started. Otherwise it could say no, start, and be cancelled in the middle of its script.
 	releaseGrace = 2 * time.Second
@@ -50,7 +50,7 @@ const (
 	// acceptance was not committed.
 	redeliver     = 5 * time.Second
 	maxDeliveries = 256 // concurrent deliveries across all commands
-	maxOfCommand  = 192 // concurrent deliveries per command, so that unreachable hosts cannot block other commands
+	maxPerCommand = 192 // concurrent deliveries per command, so that unreachable hosts cannot block other commands
 
 	// takeover is how long a new leader waits before expiring rows. Hosts could not report while
 	// there was no leader, and they retry at least once a minute.
@@ -108,14 +108,14 @@ type Dispatcher struct {
 	blameMu sync.Mutex // guards blamed
 	blamed  map[fleet.NodeID]*Blame
 
-	carriagesMu sync.Mutex // guards fanouts
-	carriages   map[fleet.CommandID]*carriage
+	fanoutsMu sync.Mutex // guards fanouts
+	fanouts   map[fleet.CommandID]*fanout
 }
 
 // New returns a Dispatcher. Call Lead to start it.
 func New(cfg Config) *Dispatcher {
 	return &Dispatcher{cfg: cfg, slots: make(chan struct{}, maxDeliveries), coll: newCollector(cfg),
-		blamed: map[fleet.NodeID]*Blame{}, carriages: map[fleet.CommandID]*carriage{}}
+		blamed: map[fleet.NodeID]*Blame{}, fanouts: map[fleet.CommandID]*fanout{}}
 }
 
 // Lead dispatches until ctx is done, that is until leadership is lost.
@@ -177,15 +177,15 @@ func (d *Dispatcher) Report(ctx context.Context, node fleet.NodeID, result, deta
 	if c == nil {
 		return 0, fleet.Errorf(fleet.NotFound, "no command %s", r.Command)
 	}
-	reply := make(chan decided, 1)
+	reply := make(chan commitResult, 1)
 	if err := d.submit(ctx, c, node, result, detail, reply); err != nil {
 		return 0, err
 	}
-	d.carriagesMu.Lock()
-	k := d.carriages[c.ID]
-	d.carriagesMu.Unlock()
+	d.fanoutsMu.Lock()
+	k := d.fanouts[c.ID]
+	d.fanoutsMu.Unlock()
 	if k != nil {
-		k.brought(r.Index, detail)
+		k.reportedDirectly(r.Index, detail)
 	}
 	select {
 	case a := <-reply:
@@ -197,7 +197,7 @@ func (d *Dispatcher) Report(ctx context.Context, node fleet.NodeID, result, deta
 
 // submit validates a result against the command and passes it to the collector. If reply is
 // not nil, it receives the outcome of the commit.
-func (d *Dispatcher) submit(ctx context.Context, c *fleet.Command, node fleet.NodeID, result, detail []byte, reply chan<- decided) error {
+func (d *Dispatcher) submit(ctx context.Context, c *fleet.Command, node fleet.NodeID, result, detail []byte, reply chan<- commitResult) error {
 	store := d.cfg.Store()
 	row, err := Accept(store, c, node, result, detail)
 	if err != nil {
@@ -205,15 +205,15 @@ func (d *Dispatcher) submit(ctx context.Context, c *fleet.Command, node fleet.No
 	}
 	// Acknowledge an already final result again. The host missed the first acknowledgement, and
 	// the previous leader may have died with the only copy of the details.
-	var decidedAt uint64
+	var committedAt uint64
 	wanted := len(detail) > 0
 	if c.History != nil {
-		decidedAt = c.Index // the row is archived, so use the index of the Seal entry
+		committedAt = c.Index // the row is archived, so use the index of the Seal entry
 	} else if old := store.Invocation(c.ID, row.Index); old != nil && old.State.Final() {
-		decidedAt = old.Decided
+		committedAt = old.Decided
 		wanted = wanted && old.Detail == row.Detail
 	}
-	if decidedAt != 0 {
+	if committedAt != 0 {
 		if wanted {
 			if err := d.coll.keep([][]byte{detail}); err != nil {
 				return err
@@ -221,7 +221,7 @@ func (d *Dispatcher) submit(ctx context.Context, c *fleet.Command, node fleet.No
 			d.cfg.Copy(ctx, [][]byte{detail})
 		}
 		if reply != nil {
-			reply <- decided{index: decidedAt}
+			reply <- commitResult{index: committedAt}
 		}
 		return nil
 	}

@@ -22,7 +22,7 @@ import (
 
 // TestCommand covers a command's lifecycle: delivery, execution and reporting.
 func TestCommand(t *testing.T) {
-	bubble(t, "", 3, func(t *testing.T, w *world) {
+	simulate(t, "", 3, func(t *testing.T, w *world) {
 		c := w.send(1)
 		detail := []byte("what the steps printed")
 		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
@@ -102,7 +102,7 @@ func checkDelivery(t *testing.T, w *world, c *fleet.Command, n int, req *rpc.Del
 // once the allowed clock skew has also passed.
 func TestUnreachable(t *testing.T) {
 	tries := seconds(0, 0.25, 0.75, 1.75, 3.75, 7.75, 15.75, 25.75, 35.75, 45.75, 55.75)
-	bubble(t, "one of one", 1, func(t *testing.T, w *world) {
+	simulate(t, "one of one", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.lead()
 		w.until("ended", w.ended(c))
@@ -115,7 +115,7 @@ func TestUnreachable(t *testing.T) {
 			t.Errorf("state %s", s)
 		}
 	})
-	bubble(t, "one of two", 2, func(t *testing.T, w *world) {
+	simulate(t, "one of two", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = onlySecondAccepts
 		w.lead()
@@ -134,7 +134,7 @@ func TestUnreachable(t *testing.T) {
 			t.Errorf("states %v", got)
 		}
 	})
-	bubble(t, "slow to fail", 1, func(t *testing.T, w *world) {
+	simulate(t, "slow to fail", 1, func(t *testing.T, w *world) {
 		w.send(1)
 		cfg := w.config()
 		leads, cancel := context.WithTimeout(t.Context(), 5*deliverTimeout)
@@ -169,7 +169,7 @@ func TestNotReady(t *testing.T) {
 		{"garbage instead of a result", &rpc.DeliverResponse{State: rpc.DeliverDone, Result: []byte("\xdd\xff\xff\xff\xff")}},
 		{"a state of the next release", &rpc.DeliverResponse{State: 9}},
 	} {
-		bubble(t, tc.name, 1, func(t *testing.T, w *world) {
+		simulate(t, tc.name, 1, func(t *testing.T, w *world) {
 			c := w.send(1)
 			w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 				if w.now() < 5*time.Second {
@@ -200,7 +200,7 @@ func TestNotReady(t *testing.T) {
 // A host that rejects the ticket is retried as soon as there is a newer trust.json, regardless
 // of backoff.
 func TestNewerTrust(t *testing.T) {
-	bubble(t, "", 3, func(t *testing.T, w *world) {
+	simulate(t, "", 3, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			if trust, err := identity.ParseTrust(req.Trust, rootKey.Public()); err == nil && trust.Version == 2 {
@@ -227,8 +227,8 @@ func TestNewerTrust(t *testing.T) {
 
 // The row of a host that refused the command includes its reason. The row of an unreached host
 // does not.
-func TestSaid(t *testing.T) {
-	bubble(t, "", 3, func(t *testing.T, w *world) {
+func TestRefusalReasonIsRecorded(t *testing.T) {
+	simulate(t, "", 3, func(t *testing.T, w *world) {
 		c := w.send(1)
 		long := strings.Repeat("ü", 300)
 		w.host = func(n int, _ *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
@@ -253,8 +253,8 @@ func TestSaid(t *testing.T) {
 }
 
 // A host that must not start the command returns a signed refusal.
-func TestRefusedByWord(t *testing.T) {
-	bubble(t, "", 1, func(t *testing.T, w *world) {
+func TestSignedRefusal(t *testing.T) {
+	simulate(t, "", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = func(int, *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			return &rpc.DeliverResponse{State: rpc.DeliverRefused, Result: w.result(c, 0, func(r *ticket.Result) {
@@ -271,7 +271,7 @@ func TestRefusedByWord(t *testing.T) {
 
 // A new leader resumes from the committed rows.
 func TestOnlyPending(t *testing.T) {
-	bubble(t, "", 4, func(t *testing.T, w *world) {
+	simulate(t, "", 4, func(t *testing.T, w *world) {
 		c := w.send(1)
 		rows := map[int]fleet.InvocationState{1: fleet.InProgress, 2: fleet.Success}
 		for n, s := range rows {
@@ -290,7 +290,7 @@ func TestOnlyPending(t *testing.T) {
 }
 
 func TestNewLeader(t *testing.T) {
-	bubble(t, "delivers again what no row shows", 2, func(t *testing.T, w *world) {
+	simulate(t, "delivers again what no row shows", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = accepts
 		w.propose = func(b entry.Body) error {
@@ -313,7 +313,7 @@ func TestNewLeader(t *testing.T) {
 		}
 		wantTimes(t, "deliveries", w.delivered(0), seconds(0, 1))
 	})
-	bubble(t, "after not-after", 1, func(t *testing.T, w *world) {
+	simulate(t, "after not-after", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
 		time.Sleep(61 * time.Second) // no leader
 		w.host = accepts
@@ -327,7 +327,7 @@ func TestNewLeader(t *testing.T) {
 			t.Errorf("created mint %d with no host left to deliver to", c.Mint.N)
 		}
 	})
-	bubble(t, "is stopped while it waits", 1, func(t *testing.T, w *world) {
+	simulate(t, "is stopped while it waits", 1, func(t *testing.T, w *world) {
 		w.send(1)
 		_, stop := w.lead()
 		time.Sleep(10 * time.Second)
@@ -337,7 +337,7 @@ func TestNewLeader(t *testing.T) {
 			t.Errorf("it took %s to stop", took)
 		}
 	})
-	bubble(t, "follows commands that come later", 1, func(t *testing.T, w *world) {
+	simulate(t, "follows commands that come later", 1, func(t *testing.T, w *world) {
 		w.host = accepts
 		w.lead()
 		time.Sleep(time.Minute)
@@ -360,7 +360,7 @@ func TestRemint(t *testing.T) {
 		txn.Commit()
 		return &c
 	}
-	bubble(t, "new leader", 1, func(t *testing.T, w *world) {
+	simulate(t, "new leader", 1, func(t *testing.T, w *world) {
 		c := long(w)
 		time.Sleep(10 * time.Minute)
 		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
@@ -381,7 +381,7 @@ func TestRemint(t *testing.T) {
 			t.Errorf("ticket %+v, %v", tk, err)
 		}
 	})
-	bubble(t, "the mint is refused", 1, func(t *testing.T, w *world) {
+	simulate(t, "the mint is refused", 1, func(t *testing.T, w *world) {
 		long(w)
 		time.Sleep(10 * time.Minute)
 		w.propose = func(b entry.Body) error {
@@ -395,7 +395,7 @@ func TestRemint(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		wantTimes(t, "deliveries", w.delivered(0), []time.Duration{10*time.Minute + 1750*time.Millisecond})
 	})
-	bubble(t, "too few voters sign", 1, func(t *testing.T, w *world) {
+	simulate(t, "too few voters sign", 1, func(t *testing.T, w *world) {
 		w.send(1)
 		cfg := w.config()
 		collect := cfg.Collect
@@ -416,7 +416,7 @@ func TestRemint(t *testing.T) {
 			t.Errorf("%d mints; want none while the first is fresh", n)
 		}
 	})
-	bubble(t, "the quorum grew", 3, func(t *testing.T, w *world) {
+	simulate(t, "the quorum grew", 3, func(t *testing.T, w *world) {
 		c := long(w)
 		w.lead()
 		time.Sleep(2 * time.Minute) // the ticket has one signature
@@ -439,8 +439,8 @@ func TestRemint(t *testing.T) {
 
 // If a host's acceptance is not committed, the host is asked again, so that it does not expire
 // as unreached.
-func TestLostMark(t *testing.T) {
-	bubble(t, "", 2, func(t *testing.T, w *world) {
+func TestLostAcceptance(t *testing.T) {
+	simulate(t, "", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = onlySecondAccepts
 		w.propose = func(b entry.Body) error {
@@ -459,7 +459,7 @@ func TestLostMark(t *testing.T) {
 			t.Errorf("reported: %v, state %s", err, w.state(c, 1))
 		}
 	})
-	bubble(t, "of all hosts", 1, func(t *testing.T, w *world) {
+	simulate(t, "of all hosts", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = accepts
 		w.propose = func(b entry.Body) error {
@@ -478,8 +478,8 @@ func TestLostMark(t *testing.T) {
 }
 
 // One host hangs and another is not ready at first. Each is retried independently.
-func TestSilentHostHoldsNobodyUp(t *testing.T) {
-	bubble(t, "", 2, func(t *testing.T, w *world) {
+func TestHungHostDoesNotBlockOthers(t *testing.T) {
+	simulate(t, "", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			if n == 0 {
@@ -501,7 +501,7 @@ func TestSilentHostHoldsNobodyUp(t *testing.T) {
 }
 
 func TestDeliveriesAreBounded(t *testing.T) {
-	bubble(t, "", 600, func(t *testing.T, w *world) {
+	simulate(t, "", 600, func(t *testing.T, w *world) {
 		c := w.send(1)
 		var under, most atomic.Int64
 		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
@@ -514,8 +514,8 @@ func TestDeliveriesAreBounded(t *testing.T) {
 		}
 		_, stop := w.lead()
 		w.until("accepted", func() bool { return w.states(c)[fleet.InProgress] == 600 })
-		if most.Load() != maxOfCommand {
-			t.Errorf("%d deliveries of one command at once, want %d", most.Load(), maxOfCommand)
+		if most.Load() != maxPerCommand {
+			t.Errorf("%d deliveries of one command at once, want %d", most.Load(), maxPerCommand)
 		}
 		// 600 rows of three shards: a handful of entries, not 600.
 		if n := len(w.proposals(entry.KindResults)); n > 12 {
@@ -523,7 +523,7 @@ func TestDeliveriesAreBounded(t *testing.T) {
 		}
 		stop()
 	})
-	bubble(t, "and cut short", 600, func(t *testing.T, w *world) {
+	simulate(t, "and cut short", 600, func(t *testing.T, w *world) {
 		w.send(1)
 		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			time.Sleep(time.Second)
@@ -630,7 +630,7 @@ func sign(t *testing.T, k identity.PrivateKey, r ticket.Result) []byte {
 }
 
 func TestReport(t *testing.T) {
-	bubble(t, "refused", 2, func(t *testing.T, w *world) {
+	simulate(t, "refused", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = accepts
 		d, _ := w.lead()
@@ -656,7 +656,7 @@ func TestReport(t *testing.T) {
 			t.Errorf("details that cannot be kept: %v, state %s", err, w.state(c, 1))
 		}
 	})
-	bubble(t, "the proposal fails", 1, func(t *testing.T, w *world) {
+	simulate(t, "the proposal fails", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.propose = func(entry.Body) error { return fleet.Errorf(fleet.Throttled, "too many proposals") }
 		d, _ := w.lead()
@@ -668,7 +668,7 @@ func TestReport(t *testing.T) {
 			t.Errorf("again: %v", err)
 		}
 	})
-	bubble(t, "nobody leads here", 1, func(t *testing.T, w *world) {
+	simulate(t, "nobody leads here", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
@@ -676,7 +676,7 @@ func TestReport(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	})
-	bubble(t, "a poisoned result harms nobody else", 3, func(t *testing.T, w *world) {
+	simulate(t, "a poisoned result harms nobody else", 3, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = accepts
 		d, _ := w.lead()
@@ -700,7 +700,7 @@ func TestReport(t *testing.T) {
 			<-errs
 		}
 	})
-	bubble(t, "an answer after the row was given up", 1, func(t *testing.T, w *world) {
+	simulate(t, "an answer after the row was given up", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
 		d, _ := w.lead()
 		w.until("ended", w.ended(c))

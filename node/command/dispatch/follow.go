@@ -30,32 +30,32 @@ type follower struct {
 	next    time.Time     // time of the next attempt
 	turnAt  time.Time     // when to release the next targets; zero if none are ready
 
-	carriage *carriage // nil if all deliveries are direct
-	again    bool      // redelivery to the staged hosts has been attempted
-	hosts    map[uint32]*host
-	busy     int // deliveries in flight
-	outcomes chan outcome
-	wg       sync.WaitGroup // delivery goroutines
+	fanout      *fanout // nil if all deliveries are direct
+	redelivered bool    // redelivery to the staged hosts has been attempted
+	hosts       map[uint32]*host
+	busy        int // deliveries in flight
+	outcomes    chan outcome
+	wg          sync.WaitGroup // delivery goroutines
 }
 
 // host is the leader's in-memory delivery state for one target.
 type host struct {
-	busy    bool         // an order is in flight
-	stop    func()       // cancels the order in flight
-	what    order        // the order currently being sent
-	turned  time.Time    // when the current order took effect
-	missing bool         // released, but the host lacks the command, so deliver it first
-	waits   bool         // the host confirmed, after too many targets failed, that it has not started
-	tidy    bool         // the host acknowledged a cancel, so it no longer waits for a release
-	took    bool         // the host confirmed that it has the command
-	stale   bool         // the host may need a newer trust.json
-	asked   uint32       // newest trust.json version sent to the host
-	told    bool         // the current order was sent through the relay tree
-	queued  bool         // released, but queued behind other commands on the host
-	by      fleet.NodeID // the relay that failed to reach the host
-	said    string       // the host's latest reason for not accepting the command
-	next    time.Time    // when to resend if the row has not advanced
-	backoff time.Duration
+	busy        bool         // an order is in flight
+	stop        func()       // cancels the order in flight
+	kind        order        // the order currently being sent
+	orderedAt   time.Time    // when the current order took effect
+	missing     bool         // released, but the host lacks the command, so deliver it first
+	notStarted  bool         // the host confirmed, after too many targets failed, that it has not started
+	cancelAcked bool         // the host acknowledged a cancel, so it no longer waits for a release
+	accepted    bool         // the host confirmed that it has the command
+	stale       bool         // the host may need a newer trust.json
+	sentTrust   uint32       // newest trust.json version sent to the host
+	relayed     bool         // the current order was sent through the relay tree
+	queued      bool         // released, but queued behind other commands on the host
+	failedRelay fleet.NodeID // the relay that failed to reach the host
+	refusal     string       // the host's latest reason for not accepting the command
+	next        time.Time    // when to resend if the row has not advanced
+	backoff     time.Duration
 }
 
 // order is the kind of request sent to a host: deliver, release or cancel.
@@ -71,30 +71,30 @@ func (o order) String() string { return [...]string{"deliver", "release", "cance
 
 // outcome is the result of sending one order.
 type outcome struct {
-	index   uint32
-	what    order
-	carried bool         // received through the relay tree
-	taken   bool         // the host's result was already submitted
-	by      fleet.NodeID // the relay that reported the failed delivery
-	stopped bool         // too many targets had failed when the order was sent
-	resp    *rpc.DeliverResponse
-	err     error
+	index       uint32
+	kind        order
+	relayed     bool         // received through the relay tree
+	submitted   bool         // the host's result was already submitted
+	failedRelay fleet.NodeID // the relay that reported the failed delivery
+	stopped     bool         // too many targets had failed when the order was sent
+	resp        *rpc.DeliverResponse
+	err         error
 }
 
 // follow drives one command until it finishes.
 func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 	lead := ctx
 	ctx, cancel := context.WithCancel(ctx)
-	f := &follower{d: d, hosts: map[uint32]*host{}, backoff: firstRetry, outcomes: make(chan outcome, maxOfCommand)}
+	f := &follower{d: d, hosts: map[uint32]*host{}, backoff: firstRetry, outcomes: make(chan outcome, maxPerCommand)}
 	defer f.wg.Wait()
-	defer f.endCarriage(id)
+	defer f.endFanout(id)
 	defer cancel()
 	var ended time.Time
 	var warned string // last logged error; the same error can repeat until the command expires
 	for {
 		store := d.cfg.Store()
 		changed, abandoned := store.WatchCommand(id), store.Abandoned() // watch before reading, so no change is missed
-		retrust := store.WatchTrust()
+		trustChanged := store.WatchTrust()
 		c := store.Command(id)
 		if c == nil {
 			return fmt.Errorf("command %s no longer exists", id)
@@ -104,7 +104,7 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 				d.cfg.Logger.Info("command finished", "command", id, "document", c.DocumentName)
 				ended = d.cfg.Now()
 			}
-			if f.tidied(store, c) || d.cfg.Now().Sub(ended) >= tidyTime {
+			if f.allNotified(store, c) || d.cfg.Now().Sub(ended) >= cleanupTime {
 				return nil
 			}
 		}
@@ -114,19 +114,19 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 			d.cfg.Logger.Warn("command delivery delayed", "command", id, "err", err)
 		}
 		due := time.After(wait)
-		if f.rest(ctx, c) {
+		if f.throttle(ctx, c) {
 			continue
 		}
 		select {
 		case <-ctx.Done():
 		case <-due:
-		case <-retrust:
+		case <-trustChanged:
 		case <-changed:
 		case <-abandoned:
 		case o := <-f.outcomes:
-			f.take(ctx, c, o)
+			f.handleOutcome(ctx, c, o)
 			for range len(f.outcomes) {
-				f.take(ctx, c, <-f.outcomes)
+				f.handleOutcome(ctx, c, <-f.outcomes)
 			}
 		}
 		if ctx.Err() != nil {
@@ -138,28 +138,28 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 // throttle pauses between the steps of a large command, because each step reads all rows. It
 // handles outcomes meanwhile and reports whether there were any. It returns early once half of
 // the direct delivery slots have been freed.
-func (f *follower) rest(ctx context.Context, c *fleet.Command) (took bool) {
+func (f *follower) throttle(ctx context.Context, c *fleet.Command) (handled bool) {
 	if len(c.Targets) <= relay.Crowd {
 		return false
 	}
-	pause := time.Duration(len(c.Targets)) * restEach
+	pause := time.Duration(len(c.Targets)) * throttlePerTarget
 	if c.Staged() {
 		pause /= 10 // the pause delays the next releases
 	}
-	for over, busy := time.After(pause), f.busy; busy-f.busy < maxOfCommand/2; took = true {
+	for over, busy := time.After(pause), f.busy; busy-f.busy < maxPerCommand/2; handled = true {
 		select {
 		case o := <-f.outcomes:
-			f.take(ctx, c, o)
+			f.handleOutcome(ctx, c, o)
 		case <-over:
-			return took
+			return handled
 		case <-ctx.Done():
 			return false
 		}
 	}
-	return took
+	return handled
 }
 
-const restEach = 25 * time.Microsecond // pause per target
+const throttlePerTarget = 25 * time.Microsecond // pause per target
 
 // step sends the orders that are due and returns how long to wait before the next step.
 func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.Command) (time.Duration, error) {
@@ -175,19 +175,19 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	giveUp := c.Created // earliest stamp at which a row expires
 	for first, i := true, 0; i < len(rows); i++ {
 		row := &rows[i]
-		what, wanted := f.order(c, row)
+		kind, wanted := f.order(c, row)
 		h := f.hosts[row.Index]
 		if h == nil && wanted {
 			h = f.host(row.Index)
 		}
-		if wanted && what != h.what {
-			released := h.what == orderRelease
-			if h.turn(what, now); released && what == orderDeliver && c.Stopped() {
+		if wanted && kind != h.kind {
+			released := h.kind == orderRelease
+			if h.setOrder(kind, now); released && kind == orderDeliver && c.Stopped() {
 				h.next = now.Add(releaseGrace)
 			}
 		}
 		if !row.State.Final() {
-			at := giveUpAt(c, row, h != nil && h.took, h.since())
+			at := giveUpAt(c, row, h != nil && h.accepted, h.since())
 			if first || at < giveUp {
 				giveUp, first = at, false
 			}
@@ -195,30 +195,30 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 		if !wanted {
 			continue
 		}
-		if h.stale && h.asked < trust {
+		if h.stale && h.sentTrust < trust {
 			h.next = time.Time{} // a newer trust.json may change the answer, so retry immediately, once per version
 		}
-		late := what == orderDeliver && row.State == fleet.Pending && now.UnixNano() >= c.ReachBy() && !h.took
+		late := kind == orderDeliver && row.State == fleet.Pending && now.UnixNano() >= c.ReachBy() && !h.accepted
 		switch {
 		case h.busy, late:
-		case what != orderCancel && (f.holds(c, row.Index) || row.State == fleet.Pending && apart(c.Targets[row.Index])):
-			if look := now.Add(lastRetry); again.IsZero() || look.Before(again) {
+		case kind != orderCancel && (f.holds(c, row.Index) || row.State == fleet.Pending && apart(c.Targets[row.Index])):
+			if look := now.Add(maxRetry); again.IsZero() || look.Before(again) {
 				again = look
 			}
 		case !now.Before(h.next):
-			due[what] = append(due[what], row.Index)
+			due[kind] = append(due[kind], row.Index)
 		case again.IsZero() || h.next.Before(again):
 			again = h.next
 		}
 	}
-	wait := tidyTime
+	wait := cleanupTime
 	if c.Open() {
 		at := time.Unix(0, giveUp).Add(Skew + 1) // Apply requires the deadline to have passed
-		if patient := f.d.since.Add(takeover); c.Created < f.d.since.UnixNano() && at.Before(patient) {
-			at = patient
+		if earliest := f.d.since.Add(takeover); c.Created < f.d.since.UnixNano() && at.Before(earliest) {
+			at = earliest
 		}
 		if !now.Before(at) {
-			_, err := f.d.cfg.Propose(ctx, &entry.Expire{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Said: f.said()})
+			_, err := f.d.cfg.Propose(ctx, &entry.Expire{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Said: f.refusals()})
 			return time.Second, err
 		}
 		wait = at.Sub(now)
@@ -226,7 +226,7 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	if !again.IsZero() {
 		wait = min(wait, again.Sub(now))
 	}
-	soon, err := f.turns(ctx, c, rows, now)
+	soon, err := f.releaseNext(ctx, c, rows, now)
 	if err != nil {
 		f.d.cfg.Logger.Debug("failed to release the next targets", "command", c.ID, "err", err)
 	}
@@ -237,7 +237,7 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	if due[orderRelease], err = f.carryRelease(store, c, due[orderRelease]); err != nil {
 		return min(wait, time.Second), err
 	}
-	room := func(indexes []uint32) []uint32 { return indexes[:max(0, min(len(indexes), maxOfCommand-f.busy))] }
+	room := func(indexes []uint32) []uint32 { return indexes[:max(0, min(len(indexes), maxPerCommand-f.busy))] }
 	if some := room(due[orderCancel]); len(some) > 0 {
 		if err := f.cancel(ctx, store, c, some); err != nil {
 			return min(wait, time.Second), err
@@ -249,15 +249,15 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 		}
 	}
 	waiting := f.waiting(c, rows)
-	if len(due[orderDeliver])+len(waiting) == 0 || f.busy >= maxOfCommand {
+	if len(due[orderDeliver])+len(waiting) == 0 || f.busy >= maxPerCommand {
 		return wait, nil
 	}
 	if now.Before(f.next) {
 		return min(wait, f.next.Sub(now)), nil
 	}
-	if err := f.authorise(ctx, c, now); err != nil {
+	if err := f.ensureTicket(ctx, c, now); err != nil {
 		f.next = now.Add(f.backoff)
-		f.backoff = min(2*f.backoff, lastCollect)
+		f.backoff = min(2*f.backoff, maxCollectRetry)
 		return min(wait, f.next.Sub(now)), err
 	}
 	f.backoff = firstRetry
@@ -268,14 +268,14 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 }
 
 // order returns the order to send to a row's host, or false if there is none.
-func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (what order, wanted bool) {
+func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (kind order, wanted bool) {
 	h := f.hosts[row.Index]
 	switch row.State {
 	case fleet.Pending:
 		return orderDeliver, true
 	case fleet.Released:
 		switch {
-		case c.Stopped() && h != nil && h.waits:
+		case c.Stopped() && h != nil && h.notStarted:
 			return orderCancel, true
 		case c.Stopped():
 			// The host may have started without the leader knowing, and a running command must continue.
@@ -288,7 +288,7 @@ func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (what order, w
 	case fleet.CancelPending, fleet.CancelInProgress:
 		return orderCancel, true
 	case fleet.Terminated, fleet.DeliveryTimedOut:
-		return orderCancel, waitsInVain(c, row) && !f.knows(row.Index)
+		return orderCancel, mayBeStranded(c, row) && !f.notified(row.Index)
 	}
 	return 0, false
 }
@@ -296,23 +296,23 @@ func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (what order, w
 // mayBeStranded reports whether the host of a final row may still hold the staged command,
 // waiting for a release that will never come. This happens if the command was stopped or the
 // host's acceptance arrived too late.
-func waitsInVain(c *fleet.Command, row *fleet.Invocation) bool {
+func mayBeStranded(c *fleet.Command, row *fleet.Invocation) bool {
 	return c.Staged() && row.Released == 0 && (row.State == fleet.Terminated || row.State == fleet.DeliveryTimedOut)
 }
 
 // notified reports whether a host knows that it will not be released.
-func (f *follower) knows(index uint32) bool {
+func (f *follower) notified(index uint32) bool {
 	h := f.hosts[index]
-	return h != nil && h.tidy || f.carriage != nil && f.carriage.has(index)
+	return h != nil && h.cancelAcked || f.fanout != nil && f.fanout.has(index)
 }
 
 // allNotified reports whether every stranded host knows that it will not be released.
-func (f *follower) tidied(store *state.Store, c *fleet.Command) bool {
+func (f *follower) allNotified(store *state.Store, c *fleet.Command) bool {
 	if c.Count(fleet.Terminated, fleet.DeliveryTimedOut) == 0 {
 		return true
 	}
 	for _, row := range store.Invocations(c.ID) {
-		if waitsInVain(c, &row) && !f.knows(row.Index) {
+		if mayBeStranded(c, &row) && !f.notified(row.Index) {
 			return false
 		}
 	}
@@ -320,11 +320,11 @@ func (f *follower) tidied(store *state.Store, c *fleet.Command) bool {
 }
 
 // refusals returns the reasons given by hosts that did not accept the command.
-func (f *follower) said() []entry.Said {
+func (f *follower) refusals() []entry.Said {
 	var all []entry.Said
 	for index, h := range f.hosts {
-		if h.said != "" && !h.took {
-			all = append(all, entry.Said{Index: index, Text: h.said})
+		if h.refusal != "" && !h.accepted {
+			all = append(all, entry.Said{Index: index, Text: h.refusal})
 		}
 	}
 	slices.SortFunc(all, func(a, b entry.Said) int { return cmp.Compare(a.Index, b.Index) })
@@ -341,8 +341,8 @@ func (f *follower) host(index uint32) *host {
 }
 
 // setOrder switches a host to a new order and abandons the previous one, whether or not it arrived.
-func (h *host) turn(what order, now time.Time) {
-	h.what, h.turned, h.told, h.next, h.backoff = what, now, false, time.Time{}, firstRetry
+func (h *host) setOrder(kind order, now time.Time) {
+	h.kind, h.orderedAt, h.relayed, h.next, h.backoff = kind, now, false, time.Time{}, firstRetry
 	if h.busy {
 		h.stop()
 	}
@@ -353,13 +353,13 @@ func (h *host) since() time.Time {
 	if h == nil {
 		return time.Time{}
 	}
-	return h.turned
+	return h.orderedAt
 }
 
 // ensureTicket obtains a ticket, proposing a new mint if the newest is too old to sign. It
 // replaces a ticket signed under an older trust.json, which may lack signatures that hosts now
 // require.
-func (f *follower) authorise(ctx context.Context, c *fleet.Command, now time.Time) error {
+func (f *follower) ensureTicket(ctx context.Context, c *fleet.Command, now time.Time) error {
 	trust := f.d.cfg.Store().Trust().Version
 	if f.ticket != nil && f.mint == c.Mint.N && f.trust == trust {
 		return nil
@@ -400,9 +400,9 @@ func (f *follower) deliver(ctx context.Context, store *state.Store, c *fleet.Com
 		Document: store.Content(c.Document), DocumentName: c.DocumentName, Parameters: c.Parameters, Operator: c.Operator,
 	}
 	if h := f.host(index); h.stale {
-		req.Trust, h.asked = store.Trust().Raw(), store.Trust().Version
+		req.Trust, h.sentTrust = store.Trust().Raw(), store.Trust().Version
 	}
-	f.send(ctx, outcome{index: index, what: orderDeliver, stopped: c.Stopped()}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
+	f.send(ctx, outcome{index: index, kind: orderDeliver, stopped: c.Stopped()}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
 		return f.d.cfg.Deliver(ctx, c.Targets[index], req)
 	})
 }
@@ -420,9 +420,9 @@ func (f *follower) cancel(ctx context.Context, store *state.Store, c *fleet.Comm
 	for _, index := range indexes {
 		req := &rpc.CancelRequest{Cancel: signed, Index: index, Path: f.paths(c).Path(int(index))}
 		if h := f.host(index); h.stale {
-			req.Trust, h.asked = store.Trust().Raw(), store.Trust().Version
+			req.Trust, h.sentTrust = store.Trust().Raw(), store.Trust().Version
 		}
-		f.send(ctx, outcome{index: index, what: orderCancel}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
+		f.send(ctx, outcome{index: index, kind: orderCancel}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
 			return f.d.cfg.Cancel(ctx, c.Targets[index], req)
 		})
 	}
@@ -455,60 +455,60 @@ func (f *follower) send(ctx context.Context, o outcome, call func(context.Contex
 }
 
 // handleOutcome updates a host's state after an order completes.
-func (f *follower) take(ctx context.Context, c *fleet.Command, o outcome) {
+func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcome) {
 	h := f.host(o.index)
 	h.busy = false
-	if !o.carried {
+	if !o.relayed {
 		f.busy--
 	}
 	now := f.d.cfg.Now()
 	answered := f.answered(ctx, c, h, o)
-	h.took = h.took || answered
+	h.accepted = h.accepted || answered
 	switch {
-	case o.by != "":
-		h.by = o.by
-	case answered && h.by != "": // the relay reported this host as unreachable
-		f.d.blame(relay.Failure{Child: h.by, Why: missedHosts, Taken: 1}, c.ID)
-		h.by = ""
+	case o.failedRelay != "":
+		h.failedRelay = o.failedRelay
+	case answered && h.failedRelay != "": // the relay reported this host as unreachable
+		f.d.blame(relay.Failure{Child: h.failedRelay, Reason: missedHosts, Reassigned: 1}, c.ID)
+		h.failedRelay = ""
 	}
-	if o.what != h.what {
+	if o.kind != h.kind {
 		return // superseded; setOrder has scheduled the next send
 	}
 	switch {
-	case h.missing && o.what == orderRelease, answered && h.missing && o.what == orderDeliver:
-		h.missing, h.next = o.what == orderRelease, time.Time{} // deliver and then release without delay
+	case h.missing && o.kind == orderRelease, answered && h.missing && o.kind == orderDeliver:
+		h.missing, h.next = o.kind == orderRelease, time.Time{} // deliver and then release without delay
 	case answered:
-		h.tidy = o.what == orderCancel
-		if h.told && !h.queued && o.what == orderRelease {
-			f.carriage.released(o.index)
+		h.cancelAcked = o.kind == orderCancel
+		if h.relayed && !h.queued && o.kind == orderRelease {
+			f.fanout.released(o.index)
 		}
 		h.next, h.backoff = now.Add(redeliver), firstRetry
-	case o.carried:
+	case o.relayed:
 		h.next = time.Time{} // retry directly without delay
 	default:
 		h.next = now.Add(h.backoff)
-		h.backoff = min(2*h.backoff, lastRetry)
+		h.backoff = min(2*h.backoff, maxRetry)
 	}
 }
 
 // answered reports whether the host accepted the command or returned its result.
 func (f *follower) answered(ctx context.Context, c *fleet.Command, h *host, o outcome) bool {
-	if o.taken {
+	if o.submitted {
 		return true
 	}
 	log := f.d.cfg.Logger.With("command", c.ID, "node", c.Targets[o.index])
 	if o.err != nil {
-		log.Debug("host did not answer", "order", o.what, "err", o.err)
+		log.Debug("host did not answer", "order", o.kind, "err", o.err)
 		return false
 	}
 	switch o.resp.State {
 	case rpc.DeliverAccepted:
-		f.d.heard(c, o.index, fleet.InProgress, o.resp.Reason)
+		f.d.recordAccepted(c, o.index, fleet.InProgress, o.resp.Reason)
 		return true
 	case rpc.DeliverStaged:
-		f.d.heard(c, o.index, fleet.Staged, "")
-		h.waits, h.queued = o.what == orderDeliver && o.stopped, o.what == orderRelease
-		return o.what == orderDeliver // a release is resent until the command starts
+		f.d.recordAccepted(c, o.index, fleet.Staged, "")
+		h.notStarted, h.queued = o.kind == orderDeliver && o.stopped, o.kind == orderRelease
+		return o.kind == orderDeliver // a release is resent until the command starts
 	case rpc.DeliverNotHere:
 		h.missing = true
 		log.Info("host cannot start a command that it has not received", "reason", o.resp.Reason)
@@ -516,17 +516,17 @@ func (f *follower) answered(ctx context.Context, c *fleet.Command, h *host, o ou
 		if len(o.resp.Result) == 0 {
 			// An unsigned refusal is not final: the host's trust.json or clock may be behind. Retry with
 			// our trust.json.
-			h.stale, h.said = true, saying("refused: ", o.resp.Reason)
-			log.Warn("host refused command without a signed result, retrying", "order", o.what, "reason", o.resp.Reason)
+			h.stale, h.refusal = true, refusalText("refused: ", o.resp.Reason)
+			log.Warn("host refused command without a signed result, retrying", "order", o.kind, "reason", o.resp.Reason)
 			return false
 		}
 		if err := f.d.submit(ctx, c, c.Targets[o.index], o.resp.Result, o.resp.Detail, nil); err != nil {
-			log.Warn("failed to accept result from host", "order", o.what, "err", err)
+			log.Warn("failed to accept result from host", "order", o.kind, "err", err)
 			return false
 		}
 		return true
 	case rpc.DeliverNotReady:
-		h.stale, h.said = true, saying("not ready: ", o.resp.Reason)
+		h.stale, h.refusal = true, refusalText("not ready: ", o.resp.Reason)
 		log.Debug("host is not ready", "reason", o.resp.Reason)
 	}
 	return false
@@ -534,14 +534,14 @@ func (f *follower) answered(ctx context.Context, c *fleet.Command, h *host, o ou
 
 // recordAccepted records that a host has the command, and any reason for a delayed start,
 // unless its row already shows this.
-func (d *Dispatcher) heard(c *fleet.Command, index uint32, said fleet.InvocationState, why string) {
-	if row := d.cfg.Store().Invocation(c.ID, index); row != nil && c.Hear(row.State, said) != row.State {
-		d.coll.mark(c, index, said, why)
+func (d *Dispatcher) recordAccepted(c *fleet.Command, index uint32, reported fleet.InvocationState, why string) {
+	if row := d.cfg.Store().Invocation(c.ID, index); row != nil && c.Hear(row.State, reported) != row.State {
+		d.coll.mark(c, index, reported, why)
 	}
 }
 
 // refusalText formats a host's refusal for display, as valid UTF-8 of limited length.
-func saying(state, reason string) string {
+func refusalText(state, reason string) string {
 	text := state + strings.ToValidUTF8(reason, "?")
 	return strings.ToValidUTF8(text[:min(len(text), entry.MaxSaidText)], "") // drops a character that the cut splits
 }

@@ -22,7 +22,7 @@ const (
 	// cleanupTime is how long the leader keeps following a stopped command after it ends, to
 	// notify hosts that still wait for a release. Hosts that are not reached time out on their
 	// own.
-	tidyTime = 30 * time.Second
+	cleanupTime = 30 * time.Second
 )
 
 // nextTurns returns the indexes, ascending, of the targets of a staged command to release
@@ -42,16 +42,16 @@ func nextTurns(c *fleet.Command, rows []fleet.Invocation, now int64, held func(i
 		return nil
 	}
 	limit, _ := c.Limits()
-	released, heard := 0, 0
+	released, reported := 0, 0
 	for i := range rows {
 		if row := &rows[i]; row.Released != 0 {
 			released++
 			if row.State == fleet.InProgress || row.State.Final() || now > c.StartBy(row.Released)+int64(Skew) {
-				heard++
+				reported++
 			}
 		}
 	}
-	room := min(limit-c.Held(), 2*heard+1-released, entry.MaxReleased)
+	room := min(limit-c.Held(), 2*reported+1-released, entry.MaxReleased)
 	var next []uint32
 	for i := range rows {
 		if len(next) >= room {
@@ -67,16 +67,16 @@ func nextTurns(c *fleet.Command, rows []fleet.Invocation, now int64, held func(i
 // giveUpAt returns the stamp at which an open row expires. accepted means that the host
 // confirmed the command but this is not committed yet; cancelled is when this leader first saw
 // the cancellation.
-func giveUpAt(c *fleet.Command, row *fleet.Invocation, took bool, cancelled time.Time) int64 {
-	switch unheard := row.State == fleet.Pending || row.State == fleet.CancelPending; {
+func giveUpAt(c *fleet.Command, row *fleet.Invocation, accepted bool, cancelled time.Time) int64 {
+	switch unconfirmed := row.State == fleet.Pending || row.State == fleet.CancelPending; {
 	case row.State.Holds() && row.Released != 0:
 		return c.OverBy(row.Released)
-	case row.State == fleet.Staged, row.State == fleet.Pending && took && c.Staged():
+	case row.State == fleet.Staged, row.State == fleet.Pending && accepted && c.Staged():
 		return c.NotAfter
 	case row.State == fleet.CancelPending && c.Staged():
 		// The command can no longer start, but allow time for the host's signed result.
 		return max(c.ReachBy(), cancelled.UnixNano())
-	case unheard && !took:
+	case unconfirmed && !accepted:
 		return c.ReachBy()
 	}
 	return c.Expires
@@ -84,7 +84,7 @@ func giveUpAt(c *fleet.Command, row *fleet.Invocation, took bool, cancelled time
 
 // releaseNext proposes the next release if one is due, and returns how long to wait before
 // checking again.
-func (f *follower) turns(ctx context.Context, c *fleet.Command, rows []fleet.Invocation, now time.Time) (time.Duration, error) {
+func (f *follower) releaseNext(ctx context.Context, c *fleet.Command, rows []fleet.Invocation, now time.Time) (time.Duration, error) {
 	if c.Count(fleet.Staged) == 0 {
 		return time.Hour, nil // a state change wakes the follower
 	}
@@ -94,7 +94,7 @@ func (f *follower) turns(ctx context.Context, c *fleet.Command, rows []fleet.Inv
 	switch {
 	case len(next) == 0 || now.UnixNano() >= c.NotAfter:
 		f.turnAt = time.Time{}
-		return lastRetry, nil // poll, because a lifted hold or a missed start deadline does not wake the follower
+		return maxRetry, nil // poll, because a lifted hold or a missed start deadline does not wake the follower
 	case f.turnAt.IsZero() && len(next) < limit:
 		f.turnAt = now.Add(turnBatch)
 	}
@@ -108,7 +108,7 @@ func (f *follower) turns(ctx context.Context, c *fleet.Command, rows []fleet.Inv
 		return time.Second, fmt.Errorf("release: %w", err)
 	}
 	f.d.cfg.Logger.Debug("targets released", "command", c.ID, "targets", len(next))
-	return lastRetry, nil
+	return maxRetry, nil
 }
 
 func (f *follower) holds(c *fleet.Command, index uint32) bool {
@@ -128,7 +128,7 @@ func (f *follower) apart(c *fleet.Command) func(fleet.NodeID) bool {
 // carryRelease sends releases through the relay tree and returns the targets to contact directly.
 func (f *follower) carryRelease(store *state.Store, c *fleet.Command, indexes []uint32) (direct []uint32, err error) {
 	for released, all := range byTurn(store, c, indexes) {
-		rest, err := f.through(all, ticket.MaxReleased, func(some []uint32) (*rpc.CarryDown, error) {
+		rest, err := f.sendViaTree(all, ticket.MaxReleased, func(some []uint32) (*rpc.CarryDown, error) {
 			signed, err := f.d.cfg.SignRelease(c, released, some)
 			return &rpc.CarryDown{Release: signed}, err
 		})
@@ -161,9 +161,9 @@ func (f *follower) release(ctx context.Context, store *state.Store, c *fleet.Com
 			for _, index := range some {
 				req := &rpc.ReleaseRequest{Release: signed}
 				if h := f.host(index); h.stale {
-					req.Trust, h.asked = store.Trust().Raw(), store.Trust().Version
+					req.Trust, h.sentTrust = store.Trust().Raw(), store.Trust().Version
 				}
-				f.send(ctx, outcome{index: index, what: orderRelease}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
+				f.send(ctx, outcome{index: index, kind: orderRelease}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
 					return f.d.cfg.Release(ctx, c.Targets[index], req)
 				})
 			}

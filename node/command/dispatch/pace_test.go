@@ -82,7 +82,7 @@ func TestNextTurns(t *testing.T) {
 }
 
 // The first target never responds. The others wait for its start deadline and then proceed without it.
-func TestSilentFirst(t *testing.T) {
+func TestFirstTargetUnresponsive(t *testing.T) {
 	c := &fleet.Command{
 		MaxConcurrency: "3", MaxErrors: "100%", DeliverySeconds: 60, NotAfter: 1 << 62, Targets: make([]fleet.NodeID, 5), Counts: make([]uint32, 15),
 	}
@@ -163,12 +163,12 @@ type modelHost struct {
 	ends     time.Time
 	result   fleet.InvocationState // 0: none
 	reported bool
-	silent   bool // unreachable
+	offline  bool // unreachable
 	turn     int64
 
 	// releasedBeforeStop is set if the release was sent before too many targets failed, or by a
 	// leader that could not know. The host may then start late.
-	toldBefore bool
+	releasedBeforeStop bool
 }
 
 func newModel(t testing.TB, w *world, c *fleet.Command, seed uint64) *model {
@@ -195,7 +195,7 @@ func (m *model) begin(i int) {
 	m.running++
 	m.begun++
 	m.peak = max(m.peak, m.running)
-	if c := m.w.store().Command(m.c.ID); m.stopped != 0 && time.Now().UnixNano() > m.stopped && !h.toldBefore {
+	if c := m.w.store().Command(m.c.ID); m.stopped != 0 && time.Now().UnixNano() > m.stopped && !h.releasedBeforeStop {
 		m.t.Errorf("seed %d: host %d begins %s after too many errors: %v", m.seed, i, time.Duration(time.Now().UnixNano()-m.stopped), c.Counts)
 	}
 	if m.running > m.limit {
@@ -213,7 +213,7 @@ func (m *model) begin(i int) {
 }
 
 // advance finishes the runs whose time is up.
-func (m *model) live() {
+func (m *model) advance() {
 	if m.stopped == 0 && m.w.store().Command(m.c.ID).Stopped() {
 		m.stopped = time.Now().UnixNano()
 	}
@@ -283,7 +283,7 @@ func TestPaceAgainstModel(t *testing.T) {
 	const ofWorld = 100
 	began, stopped, full := 0, 0, 0
 	for first := uint64(0); first < runs; first += ofWorld {
-		bubble(t, fmt.Sprint(first), 3+int(first/ofWorld)%10, func(t *testing.T, w *world) {
+		simulate(t, fmt.Sprint(first), 3+int(first/ofWorld)%10, func(t *testing.T, w *world) {
 			for seed := first; seed < first+ofWorld; seed++ {
 				m := paceOnce(t, w, seed)
 				began += m.begun
@@ -311,7 +311,7 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 	c := w.paced(int(seed)+1, fmt.Sprint(limit), fmt.Sprint(mayFail))
 	m := newModel(t, w, c, seed)
 	decide := func(body entry.Body) {
-		if _, err := w.decide(t.Context(), body); err != nil {
+		if _, err := w.commit(t.Context(), body); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -324,11 +324,11 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 		stop  bool            // cancels a released target
 	}
 	speaker := &follower{hosts: map[uint32]*host{}}
-	var air []message // messages in flight from leaders to hosts
+	var inFlight []message // messages in flight from leaders to hosts
 	old := w.store().Snapshot()
 	for w.store().Command(c.ID).Open() {
 		time.Sleep(time.Duration(r.IntN(400)) * time.Millisecond)
-		m.live()
+		m.advance()
 		store := w.store()
 		if r.IntN(8) == 0 {
 			old = w.store().Snapshot() // the stale state of a partitioned leader
@@ -349,56 +349,56 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 				what, wanted := speaker.order(row, &inv)
 				switch {
 				case wanted && what == orderDeliver:
-					air = append(air, message{to: int(inv.Index)})
+					inFlight = append(inFlight, message{to: int(inv.Index)})
 				case wanted && what == orderRelease:
 					if row.Stopped() {
 						t.Fatalf("seed %d: target %d is to begin after too many errors", seed, inv.Index)
 					}
-					air = append(air, message{to: int(inv.Index), order: ticket.ReleaseOf(row, fleetID, 0, inv.Released, []uint32{inv.Index})})
+					inFlight = append(inFlight, message{to: int(inv.Index), order: ticket.ReleaseOf(row, fleetID, 0, inv.Released, []uint32{inv.Index})})
 				case wanted && inv.State == fleet.Released:
-					air = append(air, message{to: int(inv.Index), stop: true})
+					inFlight = append(inFlight, message{to: int(inv.Index), stop: true})
 				}
 			}
 		case 6, 7, 8: // a message is delivered or lost
-			for range min(len(air), 3) {
-				k := r.IntN(len(air))
-				word := air[k]
+			for range min(len(inFlight), 3) {
+				k := r.IntN(len(inFlight))
+				msg := inFlight[k]
 				if r.IntN(3) > 0 { // otherwise it is duplicated
-					air = slices.Delete(air, k, k+1)
+					inFlight = slices.Delete(inFlight, k, k+1)
 				}
-				h := m.hosts[word.to]
-				if h.silent || r.IntN(5) == 0 {
+				h := m.hosts[msg.to]
+				if h.offline || r.IntN(5) == 0 {
 					continue
 				}
 				switch now := time.Now().UnixNano(); {
-				case word.stop:
+				case msg.stop:
 					if !h.begun && h.result == 0 {
 						h.result = fleet.Cancelled
 					}
-				case word.order == nil:
-					if state := w.store().Invocation(c.ID, uint32(word.to)).State; state == fleet.Released && h.has && !h.begun {
-						speaker.host(uint32(word.to)).waits = row.Stopped()
+				case msg.order == nil:
+					if state := w.store().Invocation(c.ID, uint32(msg.to)).State; state == fleet.Released && h.has && !h.begun {
+						speaker.host(uint32(msg.to)).notStarted = row.Stopped()
 					}
 					h.has = h.has || now <= c.NotAfter
 					if h.has && !h.begun && r.IntN(4) > 0 {
-						results(word.to, fleet.Staged)
+						results(msg.to, fleet.Staged)
 					}
-				case h.has && !h.begun && h.result == 0 && now > word.order.StartBy:
+				case h.has && !h.begun && h.result == 0 && now > msg.order.StartBy:
 					h.result = fleet.DeliveryTimedOut
 				case h.has && !h.begun && h.result == 0:
-					h.turn, h.toldBefore = word.order.StartBy, true // the release was checked when it was sent
+					h.turn, h.releasedBeforeStop = msg.order.StartBy, true // the release was checked when it was sent
 				}
 			}
 		case 9: // a worker is free
 			if h.turn != 0 && !h.begun && h.result == 0 {
 				if time.Now().UnixNano() > h.turn {
 					h.result = fleet.DeliveryTimedOut
-				} else if m.begin(i); r.IntN(3) > 0 && !h.silent {
+				} else if m.begin(i); r.IntN(3) > 0 && !h.offline {
 					results(i, fleet.InProgress)
 				}
 			}
 		case 10: // a host reports, once or again
-			if h.result != 0 && !h.silent {
+			if h.result != 0 && !h.offline {
 				h.reported = true
 				results(i, h.result)
 			}
@@ -409,7 +409,7 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 					m.crash(i)
 				}
 			case 1:
-				h.silent = !h.silent && r.IntN(4) == 0
+				h.offline = !h.offline && r.IntN(4) == 0
 			case 2:
 				decide(&entry.Expire{Stamp: time.Now().UnixNano(), Command: c.ID, Attempt: 1})
 			case 3:
@@ -429,7 +429,7 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 		}
 	}
 	time.Sleep(time.Hour) // let the remaining runs finish
-	m.live()
+	m.advance()
 	m.check()
 	return m
 }
@@ -445,7 +445,7 @@ func (m *model) serve(lose func() bool) {
 	answer := func(h *modelHost) *rpc.DeliverResponse {
 		switch {
 		case h.result != 0:
-			return &rpc.DeliverResponse{State: rpc.DeliverDone, Result: m.word(h)}
+			return &rpc.DeliverResponse{State: rpc.DeliverDone, Result: m.signedResult(h)}
 		case h.begun:
 			return &rpc.DeliverResponse{State: rpc.DeliverAccepted}
 		}
@@ -454,9 +454,9 @@ func (m *model) serve(lose func() bool) {
 	w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.live()
+		m.advance()
 		_, h := at(n)
-		if h.silent || lose() {
+		if h.offline || lose() {
 			return nil, lost
 		}
 		if !ticket.IsStaged(req.Ticket) {
@@ -471,9 +471,9 @@ func (m *model) serve(lose func() bool) {
 	w.turn = func(n int, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.live()
+		m.advance()
 		i, h := at(n)
-		if h.silent || lose() {
+		if h.offline || lose() {
 			return nil, lost
 		}
 		s, err := ticket.ParseSignedRelease(req.Release)
@@ -503,9 +503,9 @@ func (m *model) serve(lose func() bool) {
 	w.stop = func(n int, _ *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.live()
+		m.advance()
 		_, h := at(n)
-		if h.silent || lose() {
+		if h.offline || lose() {
 			return nil, lost
 		}
 		if h.result == 0 {
@@ -513,7 +513,7 @@ func (m *model) serve(lose func() bool) {
 				h.running = false
 				m.running--
 			}
-			if m.w.store().Command(m.c.ID).Stopped() && h.begun && m.heard(n) {
+			if m.w.store().Command(m.c.ID).Stopped() && h.begun && m.inProgress(n) {
 				m.t.Errorf("seed %d: host %d was cancelled while running", m.seed, n)
 			}
 			h.result = fleet.Cancelled
@@ -523,7 +523,7 @@ func (m *model) serve(lose func() bool) {
 }
 
 // signedResult returns a host's signed result, with no start time if it never ran.
-func (m *model) word(h *modelHost) []byte {
+func (m *model) signedResult(h *modelHost) []byte {
 	return m.w.result(m.c, h.node, func(r *ticket.Result) {
 		if r.State = h.result; h.runs == 0 {
 			r.Started = 0
@@ -532,7 +532,7 @@ func (m *model) word(h *modelHost) []byte {
 }
 
 // inProgress reports whether a host's start is committed and it has not been canceled.
-func (m *model) heard(n int) bool {
+func (m *model) inProgress(n int) bool {
 	index, _ := state.TargetIndex(m.c, node(n))
 	return m.row(int(index)).State == fleet.InProgress
 }
@@ -542,10 +542,10 @@ func (m *model) reports(ctx context.Context, leader func() *Dispatcher, lose fun
 	for m.w.store().Command(m.c.ID).Open() && ctx.Err() == nil {
 		time.Sleep(200 * time.Millisecond)
 		m.mu.Lock()
-		m.live()
+		m.advance()
 		var due []*modelHost
 		for _, h := range m.hosts {
-			if h.result != 0 && !h.reported && !h.silent && !lose() {
+			if h.result != 0 && !h.reported && !h.offline && !lose() {
 				due = append(due, h)
 			}
 		}
@@ -556,7 +556,7 @@ func (m *model) reports(ctx context.Context, leader func() *Dispatcher, lose fun
 				continue
 			}
 			ctx, cancel := context.WithTimeout(ctx, time.Second)
-			_, err := d.Report(ctx, node(h.node), m.word(h), nil)
+			_, err := d.Report(ctx, node(h.node), m.signedResult(h), nil)
 			cancel()
 			m.mu.Lock()
 			h.reported = h.reported || err == nil
@@ -567,7 +567,7 @@ func (m *model) reports(ctx context.Context, leader func() *Dispatcher, lose fun
 
 // TestRollout checks that a rate-controlled command runs to completion in waves.
 func TestRollout(t *testing.T) {
-	bubble(t, "", 8, func(t *testing.T, w *world) {
+	simulate(t, "", 8, func(t *testing.T, w *world) {
 		c := w.paced(1, "4", "100%")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
@@ -597,7 +597,7 @@ func (m *model) steady(s fleet.InvocationState) {
 
 // Once the error limit is exceeded nothing starts, and waiting hosts are canceled.
 func TestRolloutStops(t *testing.T) {
-	bubble(t, "", 6, func(t *testing.T, w *world) {
+	simulate(t, "", 6, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "1")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Failed)
@@ -627,7 +627,7 @@ func TestRolloutStops(t *testing.T) {
 // one that had started continues and the other does not start, regardless of leader or order.
 func TestReleasedWhenItStops(t *testing.T) {
 	for _, another := range []bool{false, true} {
-		bubble(t, fmt.Sprintf("another leader %v", another), 6, func(t *testing.T, w *world) {
+		simulate(t, fmt.Sprintf("another leader %v", another), 6, func(t *testing.T, w *world) {
 			c := w.paced(1, "3", "0")
 			m := newModel(t, w, c, 1)
 			m.steady(fleet.Failed)
@@ -638,12 +638,12 @@ func TestReleasedWhenItStops(t *testing.T) {
 				switch n {
 				case m.hosts[1].node: // it reboots
 					m.mu.Lock()
-					m.hosts[1].silent = true
+					m.hosts[1].offline = true
 					m.mu.Unlock()
 				case m.hosts[2].node: // it starts, but its response is lost
 					a, err := turn(n, req)
 					m.mu.Lock()
-					m.hosts[2].silent = true
+					m.hosts[2].offline = true
 					m.mu.Unlock()
 					if err == nil && a.State == rpc.DeliverAccepted {
 						return nil, errors.New("lost on the way")
@@ -668,7 +668,7 @@ func TestReleasedWhenItStops(t *testing.T) {
 			}
 			m.mu.Lock()
 			m.hosts[2].ends = time.Now().Add(time.Minute)
-			m.hosts[1].silent, m.hosts[2].silent = false, false
+			m.hosts[1].offline, m.hosts[2].offline = false, false
 			m.mu.Unlock()
 			w.until("it ends", w.ended(c))
 			if m.row(1).State != fleet.Terminated || m.row(2).State != fleet.Failed || m.began() != 2 {
@@ -684,8 +684,8 @@ func TestReleasedWhenItStops(t *testing.T) {
 
 // A host whose acceptance did not arrive in time is sent a cancel, so that it does not hold
 // the command for weeks.
-func TestNotHeardInTimeAndHoldsIt(t *testing.T) {
-	bubble(t, "", 3, func(t *testing.T, w *world) {
+func TestLateAcceptanceIsCancelled(t *testing.T) {
+	simulate(t, "", 3, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "100%")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
@@ -711,8 +711,8 @@ func TestNotHeardInTimeAndHoldsIt(t *testing.T) {
 
 // A host accepted the command, but that was not committed before the delivery deadline. It is
 // asked again.
-func TestHeldAndNotWrittenInTime(t *testing.T) {
-	bubble(t, "", 2, func(t *testing.T, w *world) {
+func TestAcceptanceCommittedLate(t *testing.T) {
+	simulate(t, "", 2, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "100%")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
@@ -735,15 +735,15 @@ func TestHeldAndNotWrittenInTime(t *testing.T) {
 
 // A released host that stops responding keeps its concurrency slot until its completion
 // deadline. Then the next host starts.
-func TestSilentAfterItsRelease(t *testing.T) {
-	bubble(t, "", 3, func(t *testing.T, w *world) {
+func TestUnresponsiveAfterRelease(t *testing.T) {
+	simulate(t, "", 3, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "100%")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
 		m.serve(func() bool { return false })
 		turn := w.turn
 		w.turn = func(n int, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
-			if _, silent := state.TargetIndex(c, node(n)); silent && n == m.hosts[0].node {
+			if _, offline := state.TargetIndex(c, node(n)); offline && n == m.hosts[0].node {
 				return nil, errors.New("nobody there")
 			}
 			return turn(n, req)
@@ -765,7 +765,7 @@ func TestSilentAfterItsRelease(t *testing.T) {
 
 // A released host that lost the command gets it again, and starts once.
 func TestReleasedAndForgotten(t *testing.T) {
-	bubble(t, "", 2, func(t *testing.T, w *world) {
+	simulate(t, "", 2, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "100%")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
@@ -789,8 +789,8 @@ func TestReleasedAndForgotten(t *testing.T) {
 }
 
 // A host for which Config.Hold is true is not released.
-func TestHeldHostHasNoTurn(t *testing.T) {
-	bubble(t, "", 3, func(t *testing.T, w *world) {
+func TestHeldHostIsNotReleased(t *testing.T) {
+	simulate(t, "", 3, func(t *testing.T, w *world) {
 		c := w.paced(1, "1", "100%")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
@@ -834,7 +834,7 @@ func TestHeldHostHasNoTurn(t *testing.T) {
 func TestDispatcherPacesAgainstModel(t *testing.T) {
 	seeds := testcheck.Size[uint64](25, 150)
 	for seed := range seeds {
-		bubble(t, fmt.Sprint(seed), 2+int(seed)%9, func(t *testing.T, w *world) {
+		simulate(t, fmt.Sprint(seed), 2+int(seed)%9, func(t *testing.T, w *world) {
 			r := rand.New(rand.NewPCG(seed, 17))
 			n := len(w.hosts)
 			limit := 1 + r.IntN(n)
@@ -872,7 +872,7 @@ func TestDispatcherPacesAgainstModel(t *testing.T) {
 					case 0:
 						m.crash(i)
 					case 1:
-						m.hosts[i].silent = !m.hosts[i].silent
+						m.hosts[i].offline = !m.hosts[i].offline
 					}
 					m.mu.Unlock()
 				}
@@ -887,7 +887,7 @@ func TestDispatcherPacesAgainstModel(t *testing.T) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			time.Sleep(time.Hour)
-			m.live()
+			m.advance()
 			m.check()
 		})
 	}
@@ -895,7 +895,7 @@ func TestDispatcherPacesAgainstModel(t *testing.T) {
 
 // A release is still on its way when too many hosts have failed. That host runs to its end.
 func TestReleaseInFlightWhenItStops(t *testing.T) {
-	bubble(t, "", 3, func(t *testing.T, w *world) {
+	simulate(t, "", 3, func(t *testing.T, w *world) {
 		c := w.paced(1, "2", "0")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Failed)
@@ -907,7 +907,7 @@ func TestReleaseInFlightWhenItStops(t *testing.T) {
 				return turn(n, req)
 			}
 			m.mu.Lock()
-			m.hosts[1].toldBefore = true
+			m.hosts[1].releasedBeforeStop = true
 			m.mu.Unlock()
 			go func() {
 				for !w.store().Command(c.ID).Stopped() {

@@ -31,27 +31,27 @@ func Plan(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryIte
 	items = slices.SortedFunc(slices.Values(items), func(a, b rpc.CarryItem) int { return cmp.Compare(a.Index, b.Index) })
 	branches := make([][]rpc.CarryItem, int(math.Ceil(math.Sqrt(float64(n)))))
 	for i := range branches {
-		b := drawn(created, items[i*n/len(branches):(i+1)*n/len(branches)])
+		b := hashOrder(created, items[i*n/len(branches):(i+1)*n/len(branches)])
 		b[0].Below, branches[i] = uint32(len(b)-1), b
 	}
 	return branches
 }
 
 // hashOrder returns items sorted by the hash of the hour and node ID.
-func drawn(created time.Time, items []rpc.CarryItem) []rpc.CarryItem {
+func hashOrder(created time.Time, items []rpc.CarryItem) []rpc.CarryItem {
 	hour := strconv.FormatInt(created.Unix()/3600, 10)
-	type lot struct {
+	type keyedItem struct {
 		sum  [sha256.Size]byte
 		item rpc.CarryItem
 	}
-	lots := make([]lot, len(items))
+	keyed := make([]keyedItem, len(items))
 	for i, item := range items {
 		item.Below = 0
-		lots[i] = lot{sha256.Sum256([]byte(hour + string(item.Node))), item}
+		keyed[i] = keyedItem{sha256.Sum256([]byte(hour + string(item.Node))), item}
 	}
-	slices.SortFunc(lots, func(a, b lot) int { return bytes.Compare(a.sum[:], b.sum[:]) })
-	order := make([]rpc.CarryItem, len(lots))
-	for i, l := range lots {
+	slices.SortFunc(keyed, func(a, b keyedItem) int { return bytes.Compare(a.sum[:], b.sum[:]) })
+	order := make([]rpc.CarryItem, len(keyed))
+	for i, l := range keyed {
 		order[i] = l.item
 	}
 	return order

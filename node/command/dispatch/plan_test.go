@@ -73,7 +73,7 @@ func TestPlan(t *testing.T) {
 
 // Commands in the same hour use the same tree regardless of target order, and over many hours
 // all hosts share the relaying.
-func TestPlanIsDrawn(t *testing.T) {
+func TestPlanRotatesHourly(t *testing.T) {
 	const hosts, hours = 100, 1000
 	items := planItems(hosts)
 	turned := slices.Clone(items)

@@ -18,7 +18,7 @@ import (
 
 const (
 	// relayedRetry is how long to wait after relaying a cancel or release before resending it directly.
-	carriedRepeat = 2 * time.Second
+	relayedRetry = 2 * time.Second
 
 	// maxLate is how many releases a relay may fail to deliver before its remaining targets get
 	// theirs directly. A host that was busy when its release arrived is indistinguishable from
@@ -47,7 +47,7 @@ type TreeConfig struct {
 }
 
 // fanout is the leader's end of one command's relay tree. It outlives the command by lastAcks.
-type carriage struct {
+type fanout struct {
 	d        *Dispatcher
 	cmd      *fleet.Command
 	parent   *relay.Parent
@@ -56,7 +56,7 @@ type carriage struct {
 	answered chan struct{} // signaled when unanswered decreases
 
 	mu    sync.Mutex // guards the fields below
-	items map[uint32]*carried
+	items map[uint32]*relayedTarget
 	late  map[fleet.NodeID]int // releases that each relay failed to deliver
 	acks  sync.WaitGroup
 
@@ -65,13 +65,13 @@ type carriage struct {
 }
 
 // relayedTarget is the state of one target in the tree.
-type carried struct {
-	by      fleet.NodeID // the relay that forwarded the target's receipt and routes to it, or ""
-	began   bool         // the receipt shows that the command started
-	result  bool         // a result arrived, by any route
-	owed    bool         // the result arrived directly, and the relay has not forwarded it
-	told    bool         // the follower needs no first answer from the tree any more
-	started bool         // the target's branch was handed to a relay
+type relayedTarget struct {
+	via      fleet.NodeID // the relay that forwarded the target's receipt and routes to it, or ""
+	began    bool         // the receipt shows that the command started
+	result   bool         // a result arrived, by any route
+	withheld bool         // the result arrived directly, and the relay has not forwarded it
+	reported bool         // the follower needs no first answer from the tree any more
+	started  bool         // the target's branch was handed to a relay
 }
 
 // waiting returns the targets that were staged under a previous leader, if there are enough to
@@ -79,7 +79,7 @@ type carried struct {
 // which is harmless. This is tried only once.
 func (f *follower) waiting(c *fleet.Command, rows []fleet.Invocation) (indexes []uint32) {
 	cfg := f.d.cfg.Tree
-	if cfg == nil || f.carriage != nil || f.again || !c.Staged() || c.Stopped() || c.Count(fleet.Staged) <= cmp.Or(cfg.Direct, MaxDirect) {
+	if cfg == nil || f.fanout != nil || f.redelivered || !c.Staged() || c.Stopped() || c.Count(fleet.Staged) <= cmp.Or(cfg.Direct, MaxDirect) {
 		return nil
 	}
 	for i := range rows {
@@ -95,8 +95,8 @@ func (f *follower) waiting(c *fleet.Command, rows []fleet.Invocation) (indexes [
 // that it misses are contacted directly.
 func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready, waiting []uint32) (direct []uint32) {
 	cfg := f.d.cfg.Tree
-	f.again = f.again || len(waiting) > 0
-	if cfg == nil || f.carriage != nil || len(ready)+len(waiting) <= cmp.Or(cfg.Direct, MaxDirect) {
+	f.redelivered = f.redelivered || len(waiting) > 0
+	if cfg == nil || f.fanout != nil || len(ready)+len(waiting) <= cmp.Or(cfg.Direct, MaxDirect) {
 		return ready
 	}
 	fit := cfg.Fit()
@@ -113,13 +113,13 @@ func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet
 	if plan == nil {
 		return ready
 	}
-	k := &carriage{d: f.d, cmd: c, ended: make(chan struct{}), answered: make(chan struct{}, 1),
-		items: make(map[uint32]*carried, len(items)), late: map[fleet.NodeID]int{}}
+	k := &fanout{d: f.d, cmd: c, ended: make(chan struct{}), answered: make(chan struct{}, 1),
+		items: make(map[uint32]*relayedTarget, len(items)), late: map[fleet.NodeID]int{}}
 	for _, item := range items {
-		k.items[item.Index] = &carried{}
+		k.items[item.Index] = &relayedTarget{}
 		h := f.host(item.Index)
 		h.busy, h.stop = true, func() { // runs on the follower's goroutine
-			k.silence(item.Index, false)
+			k.markReported(item.Index, false)
 			h.busy = false
 		}
 	}
@@ -130,24 +130,24 @@ func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet
 		}
 	}
 	k.parent = relay.NewParent(relay.ParentConfig{
-		Open: cfg.Open, Said: k.said(lead), Lost: func(item rpc.CarryItem, why string) {
+		Open: cfg.Open, OnReports: k.reportHandler(lead), Lost: func(item rpc.CarryItem, why string) {
 			k.first(item.Index, outcome{err: fleet.Errorf(fleet.Unavailable, "delivery through relays failed: %s", why)})
 		},
-		Parted: k.parted, Failed: func(failure relay.Failure) { k.d.blame(failure, c.ID) }, Pace: &f.d.pace, Targets: len(c.Targets),
+		OnDetached: k.detachAll, Failed: func(failure relay.Failure) { k.d.blame(failure, c.ID) }, Pace: &f.d.pace, Targets: len(c.Targets),
 	}, &rpc.CarryOrder{
 		Ticket: f.ticket, Document: store.Content(c.Document), DocumentName: c.DocumentName, Parameters: c.Parameters, Operator: c.Operator,
 	})
-	f.carriage = k
-	f.d.carriagesMu.Lock()
-	f.d.carriages[c.ID] = k
-	f.d.carriagesMu.Unlock()
+	f.fanout = k
+	f.d.fanoutsMu.Lock()
+	f.d.fanouts[c.ID] = k
+	f.d.fanoutsMu.Unlock()
 	f.d.cfg.Logger.Debug("sending command through relays", "command", c.ID, "targets", len(items), "relays", len(plan))
 	f.d.trees.Go(func() { k.run(lead, plan) })
 	return direct
 }
 
 // run operates the tree until lastAcks after the command ends, or until leadership is lost.
-func (k *carriage) run(lead context.Context, plan [][]rpc.CarryItem) {
+func (k *fanout) run(lead context.Context, plan [][]rpc.CarryItem) {
 	ctx, cancel := context.WithCancel(lead)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -161,28 +161,28 @@ func (k *carriage) run(lead context.Context, plan [][]rpc.CarryItem) {
 	wg.Wait()
 	k.acks.Wait()
 	if lead.Err() == nil {
-		k.settle()
+		k.blameWithholders()
 	}
 }
 
 // endFanout shuts down a command's relay tree, if it has one.
-func (f *follower) endCarriage(id fleet.CommandID) {
-	if f.carriage == nil {
+func (f *follower) endFanout(id fleet.CommandID) {
+	if f.fanout == nil {
 		return
 	}
-	f.d.carriagesMu.Lock()
-	delete(f.d.carriages, id)
-	f.d.carriagesMu.Unlock()
-	close(f.carriage.ended)
+	f.d.fanoutsMu.Lock()
+	delete(f.d.fanouts, id)
+	f.d.fanoutsMu.Unlock()
+	close(f.fanout.ended)
 }
 
 // first passes o to the follower if it is the first outcome for the target, and reports
 // whether it was.
-func (k *carriage) first(index uint32, o outcome) bool {
-	if !k.silence(index, o.err == nil) {
+func (k *fanout) first(index uint32, o outcome) bool {
+	if !k.markReported(index, o.err == nil) {
 		return false
 	}
-	o.index, o.carried, o.stopped = index, true, k.cmd.Stopped()
+	o.index, o.relayed, o.stopped = index, true, k.cmd.Stopped()
 	k.deliver(o)
 	return true
 }
@@ -190,11 +190,11 @@ func (k *carriage) first(index uint32, o outcome) bool {
 // reportHandler returns the handler for reports from the leader's children. A report is
 // trusted only if its target signed it. An unsigned report only causes the target to be
 // contacted directly.
-func (k *carriage) said(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid) {
-	return func(child fleet.NodeID, said []rpc.CarrySaid) {
+func (k *fanout) reportHandler(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid) {
+	return func(child fleet.NodeID, reports []rpc.CarrySaid) {
 		var batch []*pendingAck
-		for i := range said {
-			s := &said[i]
+		for i := range reports {
+			s := &reports[i]
 			node := k.cmd.Targets[s.Index]
 			var o outcome
 			switch {
@@ -203,7 +203,7 @@ func (k *carriage) said(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid
 					k.note(s, child)
 					continue // the result already arrived by another route and is being acknowledged
 				}
-				reply := make(chan decided, 1)
+				reply := make(chan commitResult, 1)
 				if err := k.d.submit(lead, k.cmd, node, s.Result, s.Detail, reply); err != nil {
 					k.d.cfg.Logger.Warn("failed to accept result from host", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
 					if fleet.KindOf(err) == fleet.Unavailable {
@@ -214,7 +214,7 @@ func (k *carriage) said(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid
 					continue
 				}
 				batch = append(batch, &pendingAck{ticket.ResultIDOf(s.Result), reply})
-				o.taken = true
+				o.submitted = true
 			case s.State == rpc.DeliverAccepted || s.State == rpc.DeliverStaged:
 				if err := k.receipt(node, s); err != nil {
 					k.d.cfg.Logger.Warn("rejected invalid delivery receipt", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
@@ -224,14 +224,14 @@ func (k *carriage) said(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid
 				o.resp = &rpc.DeliverResponse{State: s.State}
 			case s.State == rpc.CarryUnreached:
 				o.err = fleet.Errorf(fleet.Unavailable, "relay %s could not reach the host: %s", child, s.Reason)
-				o.by = child
+				o.failedRelay = child
 			default:
 				o.resp = &rpc.DeliverResponse{State: s.State, Reason: s.Reason}
-				o.by = child
+				o.failedRelay = child
 			}
 			k.note(s, child)
 			if !k.first(s.Index, o) && s.State == rpc.DeliverAccepted {
-				k.d.heard(k.cmd, s.Index, fleet.InProgress, "") // a staged target has started
+				k.d.recordAccepted(k.cmd, s.Index, fleet.InProgress, "") // a staged target has started
 			}
 		}
 		if len(batch) > 0 {
@@ -240,7 +240,7 @@ func (k *carriage) said(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid
 	}
 }
 
-func (k *carriage) has(index uint32) bool {
+func (k *fanout) has(index uint32) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	it := k.items[index]
@@ -248,34 +248,34 @@ func (k *carriage) has(index uint32) bool {
 }
 
 // note updates a target's state from a report forwarded by child.
-func (k *carriage) note(s *rpc.CarrySaid, child fleet.NodeID) {
+func (k *fanout) note(s *rpc.CarrySaid, child fleet.NodeID) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	it := k.items[s.Index]
 	switch {
 	case len(s.Result) > 0:
-		it.result, it.owed = true, false
+		it.result, it.withheld = true, false
 	case len(s.Receipt) > 0:
-		it.by, it.began = child, s.State == rpc.DeliverAccepted
+		it.via, it.began = child, s.State == rpc.DeliverAccepted
 	default:
-		it.part()
+		it.detach()
 	}
 }
 
 // detach records that the tree no longer reaches the target.
-func (it *carried) part() { it.by, it.owed = "", false }
+func (it *relayedTarget) detach() { it.via, it.withheld = "", false }
 
 // detachAll handles targets that lost their route through a child of the leader.
-func (k *carriage) parted(items []rpc.CarryItem) {
+func (k *fanout) detachAll(items []rpc.CarryItem) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, item := range items {
-		k.items[item.Index].part()
+		k.items[item.Index].detach()
 	}
 }
 
 // receipt verifies a host's signed receipt for the command.
-func (k *carriage) receipt(node fleet.NodeID, s *rpc.CarrySaid) error {
+func (k *fanout) receipt(node fleet.NodeID, s *rpc.CarrySaid) error {
 	store := k.d.cfg.Store()
 	row := store.Node(node)
 	if row == nil {
@@ -288,12 +288,12 @@ func (k *carriage) receipt(node fleet.NodeID, s *rpc.CarrySaid) error {
 
 type pendingAck struct {
 	result ticket.ResultID
-	reply  <-chan decided
+	reply  <-chan commitResult
 }
 
 // acknowledge sends acknowledgements for a batch of results once they are committed. Hosts
 // whose results failed to commit get none, and report again.
-func (k *carriage) acknowledge(lead context.Context, batch []*pendingAck) {
+func (k *fanout) acknowledge(lead context.Context, batch []*pendingAck) {
 	var results []ticket.ResultID
 	var index uint64
 	for _, p := range batch {
@@ -308,7 +308,7 @@ func (k *carriage) acknowledge(lead context.Context, batch []*pendingAck) {
 	}
 	for some := range slices.Chunk(results, ticket.MaxAcked) {
 		if signed := k.d.cfg.Tree.SignAck(index, some); signed != nil {
-			k.parent.Tell(&rpc.CarryDown{Ack: signed})
+			k.parent.Forward(&rpc.CarryDown{Ack: signed})
 		}
 	}
 }
@@ -316,28 +316,28 @@ func (k *carriage) acknowledge(lead context.Context, batch []*pendingAck) {
 // sendViaTree sends signed orders down the tree, each covering at most limit targets. It
 // returns the targets to contact directly: those not in the tree, and those that did not act
 // on a relayed order.
-func (f *follower) through(indexes []uint32, most int, sign func(some []uint32) (*rpc.CarryDown, error)) (direct []uint32, err error) {
-	if f.carriage == nil {
+func (f *follower) sendViaTree(indexes []uint32, limit int, sign func(some []uint32) (*rpc.CarryDown, error)) (direct []uint32, err error) {
+	if f.fanout == nil {
 		return indexes, nil
 	}
-	var carried []uint32
+	var relayed []uint32
 	for _, index := range indexes {
-		if h := f.host(index); !h.told && f.carriage.leads(index) {
-			carried = append(carried, index)
+		if h := f.host(index); !h.relayed && f.fanout.reaches(index) {
+			relayed = append(relayed, index)
 		} else {
 			direct = append(direct, index)
 		}
 	}
 	now := f.d.cfg.Now()
-	for some := range slices.Chunk(carried, most) {
+	for some := range slices.Chunk(relayed, limit) {
 		m, err := sign(some)
 		if err != nil {
 			return direct, err
 		}
-		f.carriage.parent.Tell(m)
+		f.fanout.parent.Forward(m)
 		for _, index := range some {
 			h := f.host(index)
-			h.told, h.next = true, now.Add(carriedRepeat)
+			h.relayed, h.next = true, now.Add(relayedRetry)
 		}
 	}
 	return direct, nil
@@ -345,11 +345,11 @@ func (f *follower) through(indexes []uint32, most int, sign func(some []uint32) 
 
 // carryCancel sends cancellations through the relay tree and returns the targets to contact directly.
 func (f *follower) carryCancel(c *fleet.Command, indexes []uint32) (direct []uint32, err error) {
-	most := ticket.MaxCancelled
+	limit := ticket.MaxCancelled
 	if c.Cancelled() {
-		most = len(c.Targets) // one cancellation covers every target
+		limit = len(c.Targets) // one cancellation covers every target
 	}
-	return f.through(indexes, most, func(some []uint32) (*rpc.CarryDown, error) {
+	return f.sendViaTree(indexes, limit, func(some []uint32) (*rpc.CarryDown, error) {
 		if c.Cancelled() {
 			some = nil
 		}
@@ -360,17 +360,17 @@ func (f *follower) carryCancel(c *fleet.Command, indexes []uint32) (direct []uin
 
 // reaches reports whether the tree has a route to a target: its receipt came through the tree,
 // and no connection has closed since.
-func (k *carriage) leads(index uint32) bool {
+func (k *fanout) reaches(index uint32) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	it := k.items[index]
-	return it != nil && it.by != ""
+	return it != nil && it.via != ""
 }
 
 // reportedDirectly records that a host bypassed its relay to report a result. This is not
 // always the relay's fault: hosts also do so if the details cannot be relayed or the
 // acknowledgement is late.
-func (k *carriage) brought(index uint32, detail []byte) {
+func (k *fanout) reportedDirectly(index uint32, detail []byte) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	it := k.items[index]
@@ -378,51 +378,51 @@ func (k *carriage) brought(index uint32, detail []byte) {
 		return
 	}
 	it.result = true
-	if len(detail) > runcmd.MaxClimbing {
+	if len(detail) > runcmd.MaxRelayedDetail {
 		return
 	}
 	if d, err := runcmd.ParseDetail(detail); err == nil && len(d.Blobs()) > 0 {
 		return
 	}
-	it.owed = it.by != "" // cleared if the relay forwards the result later or loses the route
+	it.withheld = it.via != "" // cleared if the relay forwards the result later or loses the route
 }
 
 // blameWithholders records a failure for each relay that withheld results.
-func (k *carriage) settle() {
-	owed := map[fleet.NodeID]int{}
+func (k *fanout) blameWithholders() {
+	withheld := map[fleet.NodeID]int{}
 	k.mu.Lock()
 	for _, it := range k.items {
-		if it.owed {
-			owed[it.by]++
+		if it.withheld {
+			withheld[it.via]++
 		}
 	}
 	k.mu.Unlock()
-	for by, n := range owed {
-		k.d.blame(relay.Failure{Child: by, Why: "did not forward results", Taken: n}, k.cmd.ID)
+	for via, n := range withheld {
+		k.d.blame(relay.Failure{Child: via, Reason: "did not forward results", Reassigned: n}, k.cmd.ID)
 	}
 }
 
 // released records that a target started after a direct release that followed a relayed one.
 // The relay is not blamed if it had already reported the start.
-func (k *carriage) released(index uint32) {
+func (k *fanout) released(index uint32) {
 	k.mu.Lock()
 	it := k.items[index]
-	if it == nil || it.by == "" || it.began {
+	if it == nil || it.via == "" || it.began {
 		k.mu.Unlock()
 		return
 	}
-	by := it.by
-	k.late[by]++
-	n := k.late[by]
+	via := it.via
+	k.late[via]++
+	n := k.late[via]
 	if n == maxLate {
 		for _, it := range k.items {
-			if it.by == by {
-				it.part()
+			if it.via == via {
+				it.detach()
 			}
 		}
 	}
 	k.mu.Unlock()
 	if n == maxLate {
-		k.d.blame(relay.Failure{Child: by, Why: "did not forward start orders", Taken: n}, k.cmd.ID)
+		k.d.blame(relay.Failure{Child: via, Reason: "did not forward start orders", Reassigned: n}, k.cmd.ID)
 	}
 }

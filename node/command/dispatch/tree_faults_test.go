@@ -50,7 +50,7 @@ func TestLeadershipIsLostWhileHostsAnswer(t *testing.T) {
 			}
 		})
 		for _, h := range f.hosts[40:] {
-			h.becomes(manner{slow: time.Second})
+			h.setFaults(faults{slow: time.Second})
 		}
 		f.paced(1, "10", "100%")
 		<-stuck
@@ -66,7 +66,7 @@ func TestLeadershipIsLostWhileHostsAnswer(t *testing.T) {
 // Relays are neither blamed nor excluded for faults that are not theirs.
 func TestInnocentRelays(t *testing.T) {
 	// This happens when the binary is upgraded or a connection reaches its maximum age.
-	grove(t, "every stream breaks while hosts work", 100, func(t *testing.T, f *forest) {
+	simulateForest(t, "every stream breaks while hosts work", 100, func(t *testing.T, f *forest) {
 		f.takes = 5 * time.Second
 		c := f.send(1)
 		time.Sleep(2 * time.Second)
@@ -83,9 +83,9 @@ func TestInnocentRelays(t *testing.T) {
 			t.Errorf("blamed %v", b)
 		}
 	})
-	grove(t, "hosts are busy when their turn comes", 100, func(t *testing.T, f *forest) {
+	simulateForest(t, "hosts are busy when their turn comes", 100, func(t *testing.T, f *forest) {
 		for _, h := range f.hosts {
-			h.becomes(manner{busy: time.Now().Add(10 * time.Second)})
+			h.setFaults(faults{busy: time.Now().Add(10 * time.Second)})
 		}
 		f.finish(f.paced(1, "50", "100%"), fleet.Success)
 		time.Sleep(5 * time.Second)
@@ -142,9 +142,9 @@ func TestInnocentRelays(t *testing.T) {
 // A relay whose connections opened too slowly is kept, because its replacement would start
 // without connections too. One that misses hosts again is replaced.
 func TestSlowConnections(t *testing.T) {
-	grove(t, "once", 100, func(t *testing.T, f *forest) {
+	simulateForest(t, "once", 100, func(t *testing.T, f *forest) {
 		for _, h := range f.hosts {
-			h.becomes(manner{dials: 1500 * time.Millisecond})
+			h.setFaults(faults{dials: 1500 * time.Millisecond})
 		}
 		f.finish(f.send(1), fleet.Success)
 		_, first := f.sent()
@@ -153,10 +153,10 @@ func TestSlowConnections(t *testing.T) {
 			t.Errorf("the leader delivered to %d hosts itself and then to %d, want 90 and 0", first, both-first)
 		}
 	})
-	grove(t, "always", 100, func(t *testing.T, f *forest) {
+	simulateForest(t, "always", 100, func(t *testing.T, f *forest) {
 		c := f.send(1)
 		bad := f.heads(c)[0]
-		bad.becomes(manner{evil: &evil{order: func(o *rpc.CarryOrder) { o.Ticket = nil }}})
+		bad.setFaults(faults{evil: &evil{order: func(o *rpc.CarryOrder) { o.Ticket = nil }}})
 		f.finish(c, fleet.Success)
 		f.finish(f.send(2), fleet.Success)
 		f.finish(f.send(3), fleet.Success)
@@ -169,7 +169,7 @@ func TestSlowConnections(t *testing.T) {
 // A host that was not ready for its relay gets the command directly, and reports its result
 // without waiting for the relay.
 func TestNotReadyAtFirst(t *testing.T) {
-	grove(t, "", 100, func(t *testing.T, f *forest) {
+	simulateForest(t, "", 100, func(t *testing.T, f *forest) {
 		for _, h := range f.hosts {
 			h.unready = h.n%7 == 0
 		}
@@ -181,7 +181,7 @@ func TestNotReadyAtFirst(t *testing.T) {
 
 // A relay may honestly forward a leaf's invalid report, so the blame also names the leaf.
 func TestEvilLeaf(t *testing.T) {
-	grove(t, "", 100, func(t *testing.T, f *forest) {
+	simulateForest(t, "", 100, func(t *testing.T, f *forest) {
 		c := f.send(1)
 		heads := f.heads(c)
 		var leaf *simHost
@@ -190,7 +190,7 @@ func TestEvilLeaf(t *testing.T) {
 				leaf = h
 			}
 		}
-		leaf.becomes(manner{evil: &evil{leaf: true, up: func(up *rpc.CarryUp) []*rpc.CarryUp {
+		leaf.setFaults(faults{evil: &evil{leaf: true, up: func(up *rpc.CarryUp) []*rpc.CarryUp {
 			lie := *up
 			lie.Said = slices.Clone(up.Said)
 			for i := range lie.Said {
@@ -204,8 +204,8 @@ func TestEvilLeaf(t *testing.T) {
 			t.Error("no relay was blamed")
 		}
 		for _, b := range f.d.Blamed() {
-			if !strings.Contains(b.Why, string(leaf.id)) {
-				t.Errorf("%s is blamed without mentioning %s: %s", b.Relay, leaf.id, b.Why)
+			if !strings.Contains(b.Reason, string(leaf.id)) {
+				t.Errorf("%s is blamed without mentioning %s: %s", b.Relay, leaf.id, b.Reason)
 			}
 		}
 	})
@@ -214,7 +214,7 @@ func TestEvilLeaf(t *testing.T) {
 // A host disconnects from a parent that sends messages without a voter's signature, and
 // forwards none of them.
 func TestEvilParent(t *testing.T) {
-	grove(t, "", 80, func(t *testing.T, f *forest) {
+	simulateForest(t, "", 80, func(t *testing.T, f *forest) {
 		f.takes = time.Hour
 		c := f.send(1)
 		time.Sleep(time.Second)
@@ -254,7 +254,7 @@ func TestEvilParent(t *testing.T) {
 
 // A host cannot replay an order to make others relay it without limit.
 func TestRepeatedOrders(t *testing.T) {
-	grove(t, "", 80, func(t *testing.T, f *forest) {
+	simulateForest(t, "", 80, func(t *testing.T, f *forest) {
 		c := f.send(1)
 		f.finish(c, fleet.Success)
 		signed, err := f.collect(t.Context(), c)
@@ -309,36 +309,36 @@ func TestTreeReleases(t *testing.T) {
 			t.Errorf("%d releases were sent directly, want %d at most", f.released, direct)
 		}
 	}
-	grove(t, "all is well", hosts, func(t *testing.T, f *forest) {
+	simulateForest(t, "all is well", hosts, func(t *testing.T, f *forest) {
 		f.takes = time.Second
 		check(t, f, f.paced(1, fmt.Sprint(limit), "100%"), 20*time.Second, 0)
 		if b := f.blamed(); len(b) > 0 {
 			t.Errorf("blamed %v", b)
 		}
 	})
-	grove(t, "a relay swallows releases", hosts, func(t *testing.T, f *forest) {
+	simulateForest(t, "a relay swallows releases", hosts, func(t *testing.T, f *forest) {
 		f.takes = time.Second
 		c := f.paced(1, fmt.Sprint(limit), "100%")
 		bad := f.heads(c)[0]
-		bad.becomes(manner{evil: &evil{drops: func(m *rpc.CarryDown) bool { return len(m.Release) > 0 }}})
+		bad.setFaults(faults{evil: &evil{drops: func(m *rpc.CarryDown) bool { return len(m.Release) > 0 }}})
 		check(t, f, c, 30*time.Second, 20)
 		if b := f.blamed(); !slices.Equal(b, []fleet.NodeID{bad.id}) {
 			t.Errorf("blamed %v, want %s alone", b, bad.id)
 		}
 	})
 	for _, silent := range []bool{false, true} {
-		grove(t, fmt.Sprintf("a relay dies between, silently %v", silent), hosts, func(t *testing.T, f *forest) {
-			f.takes, f.silent = time.Second, silent
+		simulateForest(t, fmt.Sprintf("a relay dies between, silently %v", silent), hosts, func(t *testing.T, f *forest) {
+			f.takes, f.blackhole = time.Second, silent
 			c := f.paced(1, fmt.Sprint(limit), "100%")
 			f.until("all wait", func() bool { return f.states(c)[fleet.Pending] == 0 })
 			f.heads(c)[0].down()
 			check(t, f, c, 30*time.Second, 30) // for its targets, plus retries for the relay itself
 		})
 	}
-	grove(t, "too many fail", hosts, func(t *testing.T, f *forest) {
+	simulateForest(t, "too many fail", hosts, func(t *testing.T, f *forest) {
 		f.takes = time.Second
 		for _, h := range f.hosts {
-			h.becomes(manner{ends: fleet.Failed})
+			h.setFaults(faults{ends: fleet.Failed})
 		}
 		c := f.paced(1, fmt.Sprint(limit), "5")
 		f.until("it ends", f.ended(c))
@@ -380,7 +380,7 @@ func TestTreeReleases(t *testing.T) {
 
 // Relays drop messages, hosts die and leaders change during a rollout. The concurrency limit
 // holds, nothing runs twice, and all live hosts run.
-func TestPacedTreeInTrouble(t *testing.T) {
+func TestRateControlledTreeWithFaults(t *testing.T) {
 	testcheck.Long(t)
 	seeds := uint64(40)
 	for seed := range seeds {
@@ -388,7 +388,7 @@ func TestPacedTreeInTrouble(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 7))
 			const hosts = 80
 			f := newForest(t, hosts)
-			f.takes, f.silent = time.Duration(100+r.IntN(2000))*time.Millisecond, r.IntN(2) == 0
+			f.takes, f.blackhole = time.Duration(100+r.IntN(2000))*time.Millisecond, r.IntN(2) == 0
 			limit := 1 + r.IntN(hosts/2)
 			var mu sync.Mutex // guards r, once the hosts use it
 			draw := func(n int) int {
@@ -401,7 +401,7 @@ func TestPacedTreeInTrouble(t *testing.T) {
 			c := f.paced(1, fmt.Sprint(limit), "100%")
 			for _, h := range f.hosts {
 				if chance(5) {
-					h.becomes(manner{evil: &evil{drops: func(*rpc.CarryDown) bool { return chance(2) }}})
+					h.setFaults(faults{evil: &evil{drops: func(*rpc.CarryDown) bool { return chance(2) }}})
 				}
 			}
 			for range 3 {

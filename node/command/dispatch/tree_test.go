@@ -36,7 +36,7 @@ type forest struct {
 	detail []byte        // details of each result
 
 	// blackhole drops messages to dead hosts instead of breaking their streams.
-	silent bool
+	blackhole bool
 
 	mu        sync.Mutex            // guards what follows
 	messages  int                   // messages between hosts, excluding heartbeats and retries to dead hosts
@@ -56,7 +56,7 @@ type simHost struct {
 	relay *relay.Relay
 
 	mu sync.Mutex // guards what follows
-	manner
+	faults
 	ctx      context.Context
 	down     context.CancelFunc
 	runs     map[fleet.CommandID]int
@@ -65,35 +65,35 @@ type simHost struct {
 	stop     map[fleet.CommandID]context.CancelFunc
 	staged   map[fleet.CommandID]*ticket.Ticket // commands waiting for a release
 	acked    map[fleet.CommandID]bool
-	climbers map[*simJob]bool
+	watchers map[*simJob]bool
 	streams  []context.CancelFunc // streams opened by parents
 	dialled  sync.Map             // hosts that it has a connection to
 	unready  bool                 // rejects the next delivery as not ready
 }
 
 // faults configures a host's misbehavior. The zero value is a healthy host.
-type manner struct {
+type faults struct {
 	evil    *evil
 	refuses error                 // returned when asked to relay
 	ends    fleet.InvocationState // final state of its commands; 0 means Success
 	slow    time.Duration         // extra delay to accept a command, on top of disk latency
 	busy    time.Time             // until then no released command begins
 	dials   time.Duration         // delay of its first connection to each other host
-	strikes string                // the step at which it dies
+	diesAt  string                // the step at which it dies
 }
 
 // setFaults changes the faults of a running host.
-func (h *simHost) becomes(m manner) {
+func (h *simHost) setFaults(m faults) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.manner = m
+	h.faults = m
 }
 
 // currentFaults returns a host's faults, with a non-nil evil.
-func (h *simHost) is() manner {
+func (h *simHost) currentFaults() faults {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	m := h.manner
+	m := h.faults
 	if m.evil == nil {
 		m.evil = &evil{}
 	}
@@ -113,7 +113,7 @@ func newForest(t *testing.T, n int) *forest {
 	f := &forest{world: newWorld(t, n), takes: 50 * time.Millisecond, tried: map[fleet.NodeID]bool{}}
 	for i := range n {
 		h := &simHost{f: f, n: i, id: f.row(i).ID, runs: map[fleet.CommandID]int{}, results: map[fleet.CommandID][]byte{},
-			accepted: map[fleet.CommandID]bool{}, acked: map[fleet.CommandID]bool{}, climbers: map[*simJob]bool{},
+			accepted: map[fleet.CommandID]bool{}, acked: map[fleet.CommandID]bool{}, watchers: map[*simJob]bool{},
 			stop: map[fleet.CommandID]context.CancelFunc{}, staged: map[fleet.CommandID]*ticket.Ticket{}}
 		h.ctx, h.down = context.WithCancel(t.Context())
 		h.relay = relay.New(relay.Config{
@@ -123,7 +123,7 @@ func newForest(t *testing.T, n int) *forest {
 				j := &simJob{h: h, command: c, result: make(chan runcmd.Answer, 1)}
 				h.mu.Lock()
 				defer h.mu.Unlock()
-				h.climbers[j] = true
+				h.watchers[j] = true
 				return j
 			},
 			Cancel: func(_ context.Context, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
@@ -133,12 +133,12 @@ func newForest(t *testing.T, n int) *forest {
 				return h.release(req), nil
 			},
 			Open: func(ctx context.Context, to fleet.NodeID, order *rpc.CarryOrder) (relay.Stream, error) {
-				if evil := h.is().evil; evil.order != nil {
+				if evil := h.currentFaults().evil; evil.order != nil {
 					changed := *order
 					evil.order(&changed)
 					order = &changed
 				}
-				if _, open := h.dialled.LoadOrStore(to, true); !open && h.is().dials > 0 && !pauseFor(ctx, h.is().dials) {
+				if _, open := h.dialled.LoadOrStore(to, true); !open && h.currentFaults().dials > 0 && !pauseFor(ctx, h.currentFaults().dials) {
 					return nil, ctx.Err()
 				}
 				return f.open(ctx, h.ctx, to, order)
@@ -247,7 +247,7 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 		<-ctx.Done() // a dead host never answers
 		return nil, ctx.Err()
 	}
-	if refuses := h.is().refuses; len(order.Items) > 1 && refuses != nil {
+	if refuses := h.currentFaults().refuses; len(order.Items) > 1 && refuses != nil {
 		return nil, refuses
 	}
 	h.step("opened", len(order.Items) > 1)
@@ -259,7 +259,7 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 	h.mu.Unlock()
 	context.AfterFunc(from, s.cancel)
 	context.AfterFunc(h.ctx, func() {
-		if lost(); !f.silent {
+		if lost(); !f.blackhole {
 			s.cancel()
 		}
 	})
@@ -268,7 +268,7 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 			return io.ErrClosedPipe
 		}
 		ups := []*rpc.CarryUp{up}
-		if evil := h.is().evil; evil.up != nil && (len(order.Items) > 1 || evil.leaf) {
+		if evil := h.currentFaults().evil; evil.up != nil && (len(order.Items) > 1 || evil.leaf) {
 			ups = evil.up(up)
 		}
 		for _, up := range ups {
@@ -293,7 +293,7 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 			select {
 			case m := <-s.down:
 				h.step("told", len(order.Items) > 1)
-				if evil := h.is().evil; evil.drops == nil || !evil.drops(m) {
+				if evil := h.currentFaults().evil; evil.drops == nil || !evil.drops(m) {
 					return m, nil
 				}
 			case <-work.Done():
@@ -303,11 +303,11 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 	}
 	go func() {
 		defer func() {
-			if lost(); h.ctx.Err() == nil || !f.silent {
+			if lost(); h.ctx.Err() == nil || !f.blackhole {
 				s.cancel()
 			}
 		}()
-		if evil := h.is().evil; evil.serve != nil && len(order.Items) > 1 && evil.serve(order, send, work.Done()) {
+		if evil := h.currentFaults().evil; evil.serve != nil && len(order.Items) > 1 && evil.serve(order, send, work.Done()) {
 			return
 		}
 		s.served <- h.relay.Serve(work, identity.Peer{Node: "parent"}, order, recv, send)
@@ -360,7 +360,7 @@ func (s *simStream) Close() error {
 // step kills a relay that is configured to die at the named step.
 func (h *simHost) step(name string, relays bool) {
 	h.mu.Lock()
-	dies := relays && h.strikes == name
+	dies := relays && h.diesAt == name
 	h.mu.Unlock()
 	if dies {
 		h.down()
@@ -371,7 +371,7 @@ func (h *simHost) deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.De
 	if h.ctx.Err() != nil {
 		return nil, errors.New("nobody there")
 	}
-	if !pauseFor(ctx, simLatency+h.is().slow) { // disk latency
+	if !pauseFor(ctx, simLatency+h.currentFaults().slow) { // disk latency
 		return nil, ctx.Err()
 	}
 	signed, err := ticket.ParseSigned(req.Ticket)
@@ -428,7 +428,7 @@ func (h *simHost) release(req *rpc.ReleaseRequest) *rpc.DeliverResponse {
 	if row := h.f.store().Invocation(signed.Command, index); !signed.Covers(index) || row.Released != signed.Released {
 		h.f.t.Errorf("host %d is released at %d, its row says %d", h.n, signed.Released, row.Released)
 	}
-	if time.Now().Before(h.is().busy) {
+	if time.Now().Before(h.currentFaults().busy) {
 		time.Sleep(time.Second) // it waits a moment for a worker
 		return &rpc.DeliverResponse{State: rpc.DeliverStaged}
 	}
@@ -448,7 +448,7 @@ func (h *simHost) release(req *rpc.ReleaseRequest) *rpc.DeliverResponse {
 
 // run runs a command, and reports its result until it is acknowledged.
 func (h *simHost) run(running context.Context, t *ticket.Ticket) {
-	ended := cmp.Or(h.is().ends, fleet.Success)
+	ended := cmp.Or(h.currentFaults().ends, fleet.Success)
 	h.f.mu.Lock()
 	h.f.running++
 	h.f.peak = max(h.f.peak, h.f.running)
@@ -471,7 +471,7 @@ func (h *simHost) run(running context.Context, t *ticket.Ticket) {
 	h.mu.Lock()
 	h.results[t.Command] = result
 	wait := time.Duration(0)
-	for j := range h.climbers {
+	for j := range h.watchers {
 		if j.command == t.Command {
 			j.result <- runcmd.Answer{State: runcmd.Done, Result: result, Detail: h.f.detail}
 			wait = 2 * time.Second
@@ -541,7 +541,7 @@ func (j *simJob) Acknowledged(ticket.ResultID, uint64) {
 func (j *simJob) Close() {
 	j.h.mu.Lock()
 	defer j.h.mu.Unlock()
-	delete(j.h.climbers, j)
+	delete(j.h.watchers, j)
 }
 
 // heads returns the leader's children for a command.
@@ -594,14 +594,14 @@ func (f *forest) sent() (messages, direct int) {
 
 func (f *forest) blamed() (relays []fleet.NodeID) {
 	for _, b := range f.d.Blamed() {
-		f.t.Logf("%s: %s; reassigned %d, invalid %d, duplicates %d", b.Relay, b.Why, b.Taken, b.False, b.Again)
+		f.t.Logf("%s: %s; reassigned %d, invalid %d, duplicates %d", b.Relay, b.Reason, b.Reassigned, b.Invalid, b.Duplicates)
 		relays = append(relays, b.Relay)
 	}
 	return relays
 }
 
 // simulateForest runs a test on a forest in simulated time, and shuts it down.
-func grove(t *testing.T, name string, n int, test func(t *testing.T, f *forest)) {
+func simulateForest(t *testing.T, name string, n int, test func(t *testing.T, f *forest)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newForest(t, n)
@@ -622,7 +622,7 @@ const forestSize = 500
 // messages, and each result is acknowledged without being reported again.
 func TestTree(t *testing.T) {
 	for _, n := range []int{65, 200, forestSize} {
-		grove(t, fmt.Sprint(n), n, func(t *testing.T, f *forest) {
+		simulateForest(t, fmt.Sprint(n), n, func(t *testing.T, f *forest) {
 			c := f.send(1)
 			took := f.finish(c, fleet.Success)
 			time.Sleep(10 * time.Second)
@@ -656,7 +656,7 @@ func TestTree(t *testing.T) {
 
 // For a slow command, hosts send signed receipts and the leader commits them.
 func TestTreeOfLongCommands(t *testing.T) {
-	grove(t, "", 100, func(t *testing.T, f *forest) {
+	simulateForest(t, "", 100, func(t *testing.T, f *forest) {
 		f.takes = 30 * time.Second
 		c := f.send(1)
 		time.Sleep(2 * time.Second)
@@ -672,13 +672,13 @@ func TestTreeOfLongCommands(t *testing.T) {
 
 // Up to 64 targets get direct delivery, as do hosts that cannot be part of a tree.
 func TestSmallCommandsGoDirectly(t *testing.T) {
-	grove(t, "64", MaxDirect, func(t *testing.T, f *forest) {
+	simulateForest(t, "64", MaxDirect, func(t *testing.T, f *forest) {
 		f.finish(f.send(1), fleet.Success)
 		if _, direct := f.sent(); direct != MaxDirect {
 			t.Errorf("%d deliveries by the leader itself, want %d", direct, MaxDirect)
 		}
 	})
-	grove(t, "unfit", 100, func(t *testing.T, f *forest) {
+	simulateForest(t, "unfit", 100, func(t *testing.T, f *forest) {
 		f.d.cfg.Tree.Fit = func() func(fleet.NodeID) bool {
 			return func(id fleet.NodeID) bool { return f.world.hosts[id]%10 != 0 }
 		}
@@ -692,14 +692,14 @@ func TestSmallCommandsGoDirectly(t *testing.T) {
 // If a relay dies at any step, every other host still runs the command exactly once.
 func TestRelayDies(t *testing.T) {
 	for _, step := range []string{"before", "opened", "report", "told"} {
-		grove(t, step, 100, func(t *testing.T, f *forest) {
+		simulateForest(t, step, 100, func(t *testing.T, f *forest) {
 			f.takes = 300 * time.Millisecond // receipts, then results
 			c := f.send(1)
 			dies := f.heads(c)[0]
 			if step == "before" {
 				dies.down()
 			}
-			dies.becomes(manner{strikes: step})
+			dies.setFaults(faults{diesAt: step})
 			took := f.finish(c, fleet.Success)
 			t.Logf("%s", took)
 			if dies.ctx.Err() == nil {
@@ -724,10 +724,10 @@ func TestThirdOfTheHostsDies(t *testing.T) {
 	t.Run("silence", func(t *testing.T) { thirdDies(t, true) })
 }
 
-func thirdDies(t *testing.T, silent bool) {
+func thirdDies(t *testing.T, blackhole bool) {
 	n := forestSize
-	grove(t, "", n, func(t *testing.T, f *forest) {
-		f.silent = silent
+	simulateForest(t, "", n, func(t *testing.T, f *forest) {
+		f.blackhole = blackhole
 		c := f.send(1)
 		time.Sleep(25 * time.Millisecond) // the first orders are on their way
 		for i, h := range f.hosts {
@@ -752,10 +752,10 @@ func thirdDies(t *testing.T, silent bool) {
 
 // An overloaded relay declines the order. Others take over, and it is not blamed.
 func TestBusyRelay(t *testing.T) {
-	grove(t, "", 100, func(t *testing.T, f *forest) {
+	simulateForest(t, "", 100, func(t *testing.T, f *forest) {
 		c := f.send(1)
 		busy := f.heads(c)[0]
-		busy.becomes(manner{refuses: fleet.Errorf(fleet.Throttled, "this host is already relaying 64 commands")})
+		busy.setFaults(faults{refuses: fleet.Errorf(fleet.Throttled, "this host is already relaying 64 commands")})
 		if took := f.finish(c, fleet.Success); took > 2*time.Second {
 			t.Errorf("it took %s", took)
 		}
@@ -767,7 +767,7 @@ func TestBusyRelay(t *testing.T) {
 
 // TestTreeCancel: a cancel goes down the tree and ends the command on every host.
 func TestTreeCancel(t *testing.T) {
-	grove(t, "", 150, func(t *testing.T, f *forest) {
+	simulateForest(t, "", 150, func(t *testing.T, f *forest) {
 		f.takes = time.Minute
 		c := f.send(1)
 		time.Sleep(2 * time.Second)
@@ -891,8 +891,8 @@ func TestEvilRelays(t *testing.T) {
 		{"talks without end", func(f *forest) *evil {
 			return &evil{serve: func(order *rpc.CarryOrder, send func(*rpc.CarryUp) error, done <-chan struct{}) bool {
 				words := 0
-				for said := slices.Repeat([]rpc.CarrySaid{{Index: order.Items[1].Index, State: rpc.DeliverAccepted, Receipt: make([]byte, 100)}}, rpc.MaxCarrySaid); ; words += len(said) {
-					if err := send(&rpc.CarryUp{Said: said}); err != nil {
+				for reports := slices.Repeat([]rpc.CarrySaid{{Index: order.Items[1].Index, State: rpc.DeliverAccepted, Receipt: make([]byte, 100)}}, rpc.MaxCarrySaid); ; words += len(reports) {
+					if err := send(&rpc.CarryUp{Said: reports}); err != nil {
 						break
 					}
 				}
@@ -906,13 +906,13 @@ func TestEvilRelays(t *testing.T) {
 			return &evil{up: func(up *rpc.CarryUp) []*rpc.CarryUp { return slices.Repeat([]*rpc.CarryUp{up}, 100) }}
 		}, 0, time.Second},
 	} {
-		grove(t, tc.name, 100, func(t *testing.T, f *forest) {
+		simulateForest(t, tc.name, 100, func(t *testing.T, f *forest) {
 			if tc.takes > 0 {
 				f.takes = tc.takes
 			}
 			c := f.send(1)
 			bad := f.heads(c)[0]
-			bad.becomes(manner{evil: tc.evil(f)})
+			bad.setFaults(faults{evil: tc.evil(f)})
 			took := f.finish(c, fleet.Success)
 			time.Sleep(5 * time.Second) // reports that come late
 			t.Logf("%s", took)
@@ -932,7 +932,7 @@ func TestEvilRelays(t *testing.T) {
 // TestEvilOrders: a host serves no order that k voters did not sign for it, and
 // gives none to a host that the ticket does not name.
 func TestEvilOrders(t *testing.T) {
-	grove(t, "", 80, func(t *testing.T, f *forest) {
+	simulateForest(t, "", 80, func(t *testing.T, f *forest) {
 		c := f.send(1)
 		f.finish(c, fleet.Success)
 		signed, err := f.collect(t.Context(), c)
@@ -978,9 +978,9 @@ func TestEvilOrders(t *testing.T) {
 }
 
 // The largest details that a host relays must fit in a report.
-func TestClimbingDetail(t *testing.T) {
-	if runcmd.MaxClimbing > rpc.MaxCarriedDetail {
-		t.Errorf("hosts relay details of %d bytes, but a report holds only %d", runcmd.MaxClimbing, rpc.MaxCarriedDetail)
+func TestRelayedDetailFitsReport(t *testing.T) {
+	if runcmd.MaxRelayedDetail > rpc.MaxCarriedDetail {
+		t.Errorf("hosts relay details of %d bytes, but a report holds only %d", runcmd.MaxRelayedDetail, rpc.MaxCarriedDetail)
 	}
 }
 

@@ -23,7 +23,7 @@ const (
 
 // startBranches starts a branch whenever the window has room. Whatever happens, all
 // branches start within half of the time that is left for delivery.
-func (k *carriage) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][]rpc.CarryItem) {
+func (k *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][]rpc.CarryItem) {
 	began, period := time.Now(), time.Unix(0, k.cmd.ReachBy()).Sub(k.d.cfg.Now())/2
 	for i, branch := range plan {
 		late := time.After(time.Until(began.Add(period / time.Duration(len(plan)) * time.Duration(i))))
@@ -42,7 +42,7 @@ func (k *carriage) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [
 	}
 }
 
-func (k *carriage) windowFull() bool {
+func (k *fanout) windowFull() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for len(k.answers) > 0 && time.Since(k.answers[0]) > time.Second {
@@ -52,12 +52,12 @@ func (k *carriage) windowFull() bool {
 }
 
 // start counts a branch's targets as unanswered. It leaves out those that ended or were cancelled meanwhile.
-func (k *carriage) start(branch []rpc.CarryItem) []rpc.CarryItem {
+func (k *fanout) start(branch []rpc.CarryItem) []rpc.CarryItem {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	items := slices.DeleteFunc(slices.Clone(branch), func(item rpc.CarryItem) bool {
 		row := k.d.cfg.Store().Invocation(k.cmd.ID, item.Index)
-		return k.items[item.Index].told || row == nil || row.State == fleet.CancelPending || row.State.Final()
+		return k.items[item.Index].reported || row == nil || row.State == fleet.CancelPending || row.State.Final()
 	})
 	for _, item := range items {
 		k.items[item.Index].started = true
@@ -70,17 +70,17 @@ func (k *carriage) start(branch []rpc.CarryItem) []rpc.CarryItem {
 
 // markReported records that the follower no longer needs a first answer for a target from the
 // tree. It returns false if that was already recorded.
-func (k *carriage) silence(index uint32, answered bool) bool {
+func (k *fanout) markReported(index uint32, answered bool) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	it := k.items[index]
-	if it.told {
+	if it.reported {
 		return false
 	}
 	if answered {
 		k.answers = append(k.answers, time.Now())
 	}
-	if it.told = true; it.started {
+	if it.reported = true; it.started {
 		k.unanswered--
 		select {
 		case k.answered <- struct{}{}:

@@ -16,7 +16,7 @@ func TestLargeCommand(t *testing.T) {
 		}
 		return n
 	}
-	grove(t, "relays start in turn, and results share entries", hosts, func(t *testing.T, f *forest) {
+	simulateForest(t, "relays start in turn, and results share entries", hosts, func(t *testing.T, f *forest) {
 		f.finish(f.send(1), fleet.Success)
 		_, direct := f.sent()
 		entries := len(f.proposals(entry.KindResults))
@@ -26,7 +26,7 @@ func TestLargeCommand(t *testing.T) {
 			t.Errorf("%d hosts at once, %d direct deliveries, %d entries", f.peak, direct, entries)
 		}
 	})
-	grove(t, "a long command still runs everywhere at once", hosts, func(t *testing.T, f *forest) {
+	simulateForest(t, "a long command still runs everywhere at once", hosts, func(t *testing.T, f *forest) {
 		f.takes = 2 * time.Second
 		f.finish(f.send(1), fleet.Success)
 		f.mu.Lock()
@@ -35,7 +35,7 @@ func TestLargeCommand(t *testing.T) {
 			t.Errorf("%d hosts at once", f.peak)
 		}
 	})
-	grove(t, "no relay starts after a cancel", hosts, func(t *testing.T, f *forest) {
+	simulateForest(t, "no relay starts after a cancel", hosts, func(t *testing.T, f *forest) {
 		f.takes = time.Minute
 		c := f.send(1)
 		time.Sleep(80 * time.Millisecond)

@@ -26,28 +26,28 @@ const (
 )
 
 // cancelTarget identifies a canceled target that has not finished.
-type doubtful struct {
+type cancelTarget struct {
 	command fleet.CommandID
 	index   uint32
 }
 
 // cancelRetry is a non-leader's retry state for one cancelTarget.
-type doubt struct {
+type cancelRetry struct {
 	due     time.Time
 	backoff time.Duration
 	busy    bool
-	told    bool // the host acknowledged the cancel
+	acked   bool // the host acknowledged the cancel
 }
 
 // DeliverCancels sends cancellations that the leader appears not to have delivered, because it
 // may be faulty or compromised. Every voter runs it from its own state while it is not the
 // leader, until ctx is done. With a healthy leader, it costs one message per host that takes
 // more than a few seconds to stop, and occasional retries to offline hosts.
-func (d *Dispatcher) BringCancels(ctx context.Context, leads func() bool) error {
-	doubts := map[doubtful]*doubt{}
+func (d *Dispatcher) DeliverCancels(ctx context.Context, isLeader func() bool) error {
+	retries := map[cancelTarget]*cancelRetry{}
 	type answer struct {
-		of   doubtful
-		told bool
+		target cancelTarget
+		acked  bool
 	}
 	answers := make(chan answer, maxWithheld)
 	busy := 0
@@ -64,27 +64,27 @@ func (d *Dispatcher) BringCancels(ctx context.Context, leads func() bool) error 
 			return nil
 		case a := <-answers:
 			busy--
-			if x := doubts[a.of]; x != nil {
-				x.busy, x.told = false, a.told
+			if x := retries[a.target]; x != nil {
+				x.busy, x.acked = false, a.acked
 				x.due, x.backoff = d.cfg.Now().Add(x.backoff), min(2*x.backoff, lastWithheld)
 			}
 			continue
 		case <-tick.C:
 		}
-		if leads() {
-			clear(doubts)
+		if isLeader() {
+			clear(retries)
 			continue
 		}
-		for id, indexes := range d.withheld(doubts, maxWithheld-busy) {
+		for id, indexes := range d.withheld(retries, maxWithheld-busy) {
 			for node, req := range d.cancels(id, indexes) {
-				of := doubtful{id, req.Index}
-				doubts[of].busy = true
+				target := cancelTarget{id, req.Index}
+				retries[target].busy = true
 				busy++
 				go func() { // awaited above
 					ctx, cancel := context.WithTimeout(ctx, deliverTimeout)
 					defer cancel()
 					resp, err := d.cfg.Cancel(ctx, node, req)
-					answers <- answer{of, err == nil && (resp.State == rpc.DeliverAccepted || len(resp.Result) > 0)}
+					answers <- answer{target, err == nil && (resp.State == rpc.DeliverAccepted || len(resp.Result) > 0)}
 				}()
 			}
 		}
@@ -93,10 +93,10 @@ func (d *Dispatcher) BringCancels(ctx context.Context, leads func() bool) error 
 
 // withheld syncs retries with the state and returns up to limit targets that are due, grouped
 // by command.
-func (d *Dispatcher) withheld(doubts map[doubtful]*doubt, most int) map[fleet.CommandID][]uint32 {
+func (d *Dispatcher) withheld(retries map[cancelTarget]*cancelRetry, limit int) map[fleet.CommandID][]uint32 {
 	store, now := d.cfg.Store(), d.cfg.Now()
-	open := map[doubtful]bool{}
-	var due []doubtful
+	open := map[cancelTarget]bool{}
+	var due []cancelTarget
 	for _, c := range store.OpenCommands() {
 		if c.Count(fleet.CancelPending, fleet.CancelInProgress) == 0 {
 			continue
@@ -105,24 +105,24 @@ func (d *Dispatcher) withheld(doubts map[doubtful]*doubt, most int) map[fleet.Co
 			if !row.State.Cancelling() {
 				continue
 			}
-			of := doubtful{c.ID, row.Index}
-			open[of] = true
-			x := doubts[of]
+			target := cancelTarget{c.ID, row.Index}
+			open[target] = true
+			x := retries[target]
 			if x == nil {
-				x = &doubt{due: now.Add(withheldAfter + rand.N(withheldAfter)), backoff: firstWithheld}
-				doubts[of] = x
+				x = &cancelRetry{due: now.Add(withheldAfter + rand.N(withheldAfter)), backoff: firstWithheld}
+				retries[target] = x
 			}
-			if !x.busy && !x.told && !now.Before(x.due) {
-				due = append(due, of)
+			if !x.busy && !x.acked && !now.Before(x.due) {
+				due = append(due, target)
 			}
 		}
 	}
-	maps.DeleteFunc(doubts, func(of doubtful, _ *doubt) bool { return !open[of] })
+	maps.DeleteFunc(retries, func(target cancelTarget, _ *cancelRetry) bool { return !open[target] })
 	// Shuffle so that the voters cover different targets first and finish sooner.
 	rand.Shuffle(len(due), func(i, j int) { due[i], due[j] = due[j], due[i] })
 	some := map[fleet.CommandID][]uint32{}
-	for _, of := range due[:min(len(due), most)] {
-		some[of.command] = append(some[of.command], of.index)
+	for _, target := range due[:min(len(due), limit)] {
+		some[target.command] = append(some[target.command], target.index)
 	}
 	return some
 }

@@ -13,12 +13,12 @@ import (
 )
 
 // runFollowers runs the non-leader voters until the test ends.
-func (w *world) beside(voters int, leads func() bool) {
+func (w *world) runFollowers(voters int, leads func() bool) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error)
 	for range voters {
 		d := New(w.config())
-		go func() { done <- d.BringCancels(ctx, leads) }()
+		go func() { done <- d.DeliverCancels(ctx, leads) }()
 	}
 	w.t.Cleanup(func() {
 		cancel()
@@ -41,7 +41,7 @@ func (w *world) cancelsSent() (n int) {
 func TestWithheldCancel(t *testing.T) {
 	testcheck.Long(t)
 	const hosts = 300
-	bubble(t, "", hosts, func(t *testing.T, w *world) {
+	simulate(t, "", hosts, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.runs(c)
 		ended := map[int]time.Duration{}
@@ -56,7 +56,7 @@ func TestWithheldCancel(t *testing.T) {
 				return &rpc.DeliverResponse{State: rpc.DeliverAccepted}, nil
 			}
 		})
-		w.beside(2, follows)
+		w.runFollowers(2, follows)
 		w.cancel(c)
 		time.Sleep(withheldAfter - time.Second)
 		if n := w.cancelsSent(); n != 0 {
@@ -82,10 +82,10 @@ func TestWithheldCancel(t *testing.T) {
 
 // With a healthy leader, other voters send cancels only to unresponsive hosts, with backoff.
 func TestNoWithheldCancel(t *testing.T) {
-	bubble(t, "hosts end in time", 20, func(t *testing.T, w *world) {
+	simulate(t, "hosts end in time", 20, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.runs(c)
-		w.beside(2, follows)
+		w.runFollowers(2, follows)
 		w.cancel(c)
 		time.Sleep(5 * time.Second)
 		w.rows(c, fleet.Cancelled)
@@ -94,20 +94,20 @@ func TestNoWithheldCancel(t *testing.T) {
 			t.Errorf("%d cancels", n)
 		}
 	})
-	bubble(t, "it leads", 20, func(t *testing.T, w *world) {
+	simulate(t, "it leads", 20, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.runs(c)
-		w.beside(1, func() bool { return true })
+		w.runFollowers(1, func() bool { return true })
 		w.cancel(c)
 		time.Sleep(time.Hour)
 		if n := w.cancelsSent(); n != 0 {
 			t.Errorf("the leader sent %d fallback cancels", n)
 		}
 	})
-	bubble(t, "a host is off", 2, func(t *testing.T, w *world) {
+	simulate(t, "a host is off", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.runs(c)
-		w.beside(1, follows)
+		w.runFollowers(1, follows)
 		w.cancel(c, 1)
 		time.Sleep(time.Hour)
 		if n := len(w.cancelledAt(1)); n < 5 || n > 12 {

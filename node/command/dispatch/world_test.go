@@ -82,7 +82,7 @@ type cancelled struct {
 }
 
 // simulate runs a test in simulated time with n hosts. Host 0 is the leader.
-func bubble(t *testing.T, name string, n int, f func(t *testing.T, w *world)) {
+func simulate(t *testing.T, name string, n int, f func(t *testing.T, w *world)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) { f(t, newWorld(t, n)) })
 	})
@@ -164,7 +164,7 @@ func (w *world) set(f func()) {
 func (w *world) now() time.Duration { return time.Since(w.begin) }
 
 // commit applies an entry, as the log would.
-func (w *world) decide(_ context.Context, body entry.Body) (raftfsm.Answer, error) {
+func (w *world) commit(_ context.Context, body entry.Body) (raftfsm.Answer, error) {
 	b, err := entry.Encode(body)
 	if err != nil {
 		return raftfsm.Answer{}, err
@@ -183,7 +183,7 @@ func (w *world) decide(_ context.Context, body entry.Body) (raftfsm.Answer, erro
 
 func (w *world) must(body entry.Body) any {
 	w.t.Helper()
-	a, err := w.decide(w.t.Context(), body)
+	a, err := w.commit(w.t.Context(), body)
 	if err == nil {
 		err = a.Err
 	}
@@ -242,7 +242,7 @@ func (w *world) collect(_ context.Context, c *fleet.Command) (*ticket.Signed, er
 // config returns the Config for a new leader.
 func (w *world) config() Config {
 	return Config{
-		Store: w.store, Propose: w.decide, Collect: w.collect, StaleMint: errStale,
+		Store: w.store, Propose: w.commit, Collect: w.collect, StaleMint: errStale,
 		Deliver: func(_ context.Context, to fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			n := w.hosts[to]
 			w.mu.Lock()

@@ -296,7 +296,7 @@ func (j *Journal) Cancel(k Key, signed []byte) error {
 
 // Tombstones returns the number of entries for commands that the given voter canceled before
 // they were delivered.
-func (j *Journal) Unmet(by fleet.NodeID) int {
+func (j *Journal) Tombstones(by fleet.NodeID) int {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	n := 0
@@ -382,7 +382,7 @@ func (j *Journal) appendLocked(r record) error {
 		return fleet.Errorf(fleet.TooLarge, "journal: record of %d bytes exceeds the limit of %d", len(frame), maxFrame)
 	}
 	if _, err := j.f.WriteAt(frame, j.size); err != nil {
-		return j.takeBackLocked(err)
+		return j.rollBackLocked(err)
 	}
 	j.size += int64(len(frame))
 	if durableKinds[r.Kind] || j.size-j.synced > syncAbove {
@@ -408,7 +408,7 @@ var points = map[kind]struct{ before, after failpoint.Point }{
 
 // rollBackLocked handles a failed write. If the disk was full and the partial write can be
 // truncated, the journal stays usable.
-func (j *Journal) takeBackLocked(cause error) error {
+func (j *Journal) rollBackLocked(cause error) error {
 	if !disk.IsFull(cause) {
 		return j.failLocked(cause)
 	}

@@ -35,7 +35,7 @@ func acceptedOf(n int) Accepted {
 }
 
 // tombstoneOf returns the record of a command that was canceled before delivery.
-func unmetOf(n int) Accepted {
+func tombstoneOf(n int) Accepted {
 	return Accepted{Index: uint32(n), Created: testOrigin + int64(n), Expires: testOrigin + int64(n)*int64(time.Hour), At: testOrigin + int64(n) + 9,
 		By: "mi-0123456789abcdef0"}
 }
@@ -95,7 +95,7 @@ func life() []step {
 		{"cancel 3", func(j *Journal) error { return j.Cancel(key(3), []byte("cancel 3")) }},
 		{"cancel 4", func(j *Journal) error { return j.Cancel(key(4), []byte("cancel 4")) }},
 		{"finish 4", func(j *Journal) error { return j.Finish(key(4), finishedOf(4)) }},
-		{"cancel 5", func(j *Journal) error { return j.Refuse(key(5), unmetOf(5), finishedOf(5)) }},
+		{"cancel 5", func(j *Journal) error { return j.Refuse(key(5), tombstoneOf(5), finishedOf(5)) }},
 	}
 }
 
@@ -113,7 +113,7 @@ func states(t testing.TB) [][]Entry {
 	return all
 }
 
-func TestLife(t *testing.T) {
+func TestLifecycle(t *testing.T) {
 	all := states(t)
 	last := all[len(all)-1]
 	f1 := finishedOf(1)
@@ -129,7 +129,7 @@ func TestLife(t *testing.T) {
 		{Key: key(2), Accepted: a2, Finished: &f2, Acknowledged: 78},
 		{Key: key(3), Accepted: a3, Starts: 2, Started: 14, StartBy: 99, Cancel: []byte("cancel 3")},
 		{Key: key(4), Accepted: a4, Finished: &f4},
-		{Key: key(5), Accepted: unmetOf(5), Finished: &f5},
+		{Key: key(5), Accepted: tombstoneOf(5), Finished: &f5},
 	}
 	if !reflect.DeepEqual(last, want) {
 		t.Errorf("got  %+v\nwant %+v", last, want)
@@ -551,7 +551,7 @@ func TestACrashInACompactionLeavesTheOldFile(t *testing.T) {
 
 // If the rename is not durable, a power loss could drop records appended to the new file, so
 // the journal must fail.
-func TestACompactionWhoseNameIsNotOnDiskIsFinal(t *testing.T) {
+func TestFailedDirSyncAfterCompactionIsFatal(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("directories cannot be synced there")
 	}

@@ -13,17 +13,17 @@ import (
 // file, so it survives neither exec nor a crash. It retries because a child of a killed agent
 // still holds the file between fork and exec.
 func lock(f *os.File) error {
-	for deadline := time.Now().Add(lockPatience); ; {
+	for deadline := time.Now().Add(lockTimeout); ; {
 		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 		if err == nil || !errors.Is(err, syscall.EWOULDBLOCK) || time.Now().After(deadline) {
 			return err
 		}
-		<-time.After(lockPatience / 20)
+		<-time.After(lockTimeout / 20)
 	}
 }
 
 // lockTimeout exceeds the time between a fork and its exec.
-const lockPatience = 500 * time.Millisecond
+const lockTimeout = 500 * time.Millisecond
 
 // unlock releases the lock even if a forked child still has the file open.
 func unlock(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }

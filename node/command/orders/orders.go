@@ -25,8 +25,8 @@ type Host interface {
 	Fleet() fleet.ID
 	Key() identity.PrivateKey
 	Trust() *identity.Trust
-	// Hear adopts the trust.json sent with an order, and requests fleet time if it is unknown.
-	Hear(trust []byte) error
+	// SyncTrust adopts the trust.json sent with an order, and requests fleet time if it is unknown.
+	SyncTrust(trust []byte) error
 	FleetTime() (time.Time, bool) // false while the host must not start commands
 	Voters() []fleet.NodeID
 	Leader() fleet.NodeID
@@ -66,7 +66,7 @@ func New(host Host, cfg runcmd.Config, hooks journal.Hooks) (*Orders, error) {
 	o.Relay = relay.New(relay.Config{
 		Self: cfg.Self, Fleet: cfg.Fleet, Key: cfg.Key, Trust: host.Trust, Tickets: &o.Tickets, Time: host.FleetTime,
 		Job: func(command fleet.CommandID, attempt uint32) relay.Job {
-			return job{o, o.Climb(command, attempt)}
+			return job{o, o.WatchResult(command, attempt)}
 		},
 		Cancel: o.cancel, Release: o.release, Open: Open(host.RPC()), Life: host.Life(), At: o.at, Logger: host.Log("relay"),
 	})
@@ -76,11 +76,11 @@ func New(host Host, cfg runcmd.Config, hooks journal.Hooks) (*Orders, error) {
 // Answer registers the RPC handlers for command orders and queries.
 func (o *Orders) Answer(s *rpc.Server) {
 	rpc.HandleCarry(s, o.Serve)
-	rpc.MethodDeliver.Handle(s, rpc.Whoever(o.deliver))
-	rpc.MethodCancel.Handle(s, rpc.Whoever(o.cancel))
-	rpc.MethodRelease.Handle(s, rpc.Whoever(o.release))
-	rpc.MethodQueryCommand.Handle(s, rpc.Whoever(o.query))
-	rpc.MethodReadOutput.Handle(s, rpc.Whoever(o.readOutput))
+	rpc.MethodDeliver.Handle(s, rpc.IgnorePeer(o.deliver))
+	rpc.MethodCancel.Handle(s, rpc.IgnorePeer(o.cancel))
+	rpc.MethodRelease.Handle(s, rpc.IgnorePeer(o.release))
+	rpc.MethodQueryCommand.Handle(s, rpc.IgnorePeer(o.query))
+	rpc.MethodReadOutput.Handle(s, rpc.IgnorePeer(o.readOutput))
 }
 
 // Open returns a function that opens a stream to a child in a relay tree.
@@ -97,7 +97,7 @@ func Open(c *rpc.Client) func(context.Context, fleet.NodeID, *rpc.CarryOrder) (r
 // job implements relay.Job for one command on this host.
 type job struct {
 	o *Orders
-	*runcmd.Climber
+	*runcmd.ResultWatcher
 }
 
 func (j job) Deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
@@ -106,7 +106,7 @@ func (j job) Deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.Deliver
 
 // deliver handles a command delivery. The ticket authorizes it, regardless of the sender.
 func (o *Orders) deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
-	return o.take(req.Trust, func() (runcmd.Answer, error) {
+	return o.handle(req.Trust, func() (runcmd.Answer, error) {
 		o.AtTicket(failpoint.Arrived, req.Ticket)
 		a, err := o.Deliver(ctx, runcmd.Delivery{
 			Ticket: req.Ticket, Index: req.Index, Path: req.Path,
@@ -121,7 +121,7 @@ func (o *Orders) deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.Del
 
 // cancel handles a cancellation. A voter's signature authorizes it, regardless of the sender.
 func (o *Orders) cancel(ctx context.Context, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
-	return o.take(req.Trust, func() (runcmd.Answer, error) {
+	return o.handle(req.Trust, func() (runcmd.Answer, error) {
 		return o.Cancel(ctx, runcmd.Cancellation{Cancel: req.Cancel, Index: req.Index, Path: req.Path})
 	})
 }
@@ -129,24 +129,24 @@ func (o *Orders) cancel(ctx context.Context, req *rpc.CancelRequest) (*rpc.Deliv
 // release handles the order to start a staged command. A voter's signature authorizes it,
 // regardless of the sender.
 func (o *Orders) release(ctx context.Context, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
-	return o.take(req.Trust, func() (runcmd.Answer, error) { return o.Release(ctx, req.Release) })
+	return o.handle(req.Trust, func() (runcmd.Answer, error) { return o.Release(ctx, req.Release) })
 }
 
 // handle adopts the trust.json sent with an order and then executes the order.
-func (o *Orders) take(trust []byte, order func() (runcmd.Answer, error)) (*rpc.DeliverResponse, error) {
-	if err := o.host.Hear(trust); err != nil {
-		return notNow(err)
+func (o *Orders) handle(trust []byte, order func() (runcmd.Answer, error)) (*rpc.DeliverResponse, error) {
+	if err := o.host.SyncTrust(trust); err != nil {
+		return notReady(err)
 	}
 	a, err := order()
 	if err != nil {
-		return notNow(err)
+		return notReady(err)
 	}
 	return response(a), nil
 }
 
 // notReady converts a local failure, such as a full disk, into a not-ready response that gives
 // the reason. Errors in the order itself are returned unchanged.
-func notNow(err error) (*rpc.DeliverResponse, error) {
+func notReady(err error) (*rpc.DeliverResponse, error) {
 	switch fleet.KindOf(err) {
 	case fleet.Other, fleet.Unavailable, fleet.Unknown:
 	default:
@@ -171,7 +171,7 @@ func (o *Orders) query(_ context.Context, req *rpc.QueryCommandRequest) (*rpc.De
 func (o *Orders) readOutput(ctx context.Context, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.ReadWait)
 	defer cancel()
-	from := runcmd.Place{Step: int(req.From.Step), Stdout: int64(req.From.Stdout), Stderr: int64(req.From.Stderr)}
+	from := runcmd.Cursor{Step: int(req.From.Step), Stdout: int64(req.From.Stdout), Stderr: int64(req.From.Stderr)}
 	p := o.Read(ctx, req.Command, req.Attempt, from, int(req.Limit), req.Newest)
 	resp := &rpc.ReadOutputResponse{
 		Next:   rpc.OutputPlace{Step: uint32(p.Next.Step), Stdout: uint64(p.Next.Stdout), Stderr: uint64(p.Next.Stderr)},

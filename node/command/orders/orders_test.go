@@ -13,7 +13,7 @@ import (
 )
 
 // A local failure becomes a response that the operator can see. An invalid order is an error.
-func TestNotNow(t *testing.T) {
+func TestNotReady(t *testing.T) {
 	full := &os.PathError{Op: "write", Path: "/d/trust.json", Err: syscall.ENOSPC}
 	for _, tt := range []struct {
 		err  error
@@ -25,7 +25,7 @@ func TestNotNow(t *testing.T) {
 		{fleet.Errorf(fleet.Invalid, "no trust.json"), ""},
 		{fleet.Errorf(fleet.Denied, "signed by another root"), ""},
 	} {
-		resp, err := notNow(tt.err)
+		resp, err := notReady(tt.err)
 		switch {
 		case tt.want == "":
 			if err == nil || resp != nil {

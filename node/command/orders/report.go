@@ -52,7 +52,7 @@ func (o *Orders) reportTo(ctx context.Context, voter fleet.NodeID, result, detai
 		}
 	}
 	for _, d := range blobs {
-		if err := o.bringBlob(ctx, voter, d); err != nil {
+		if err := o.uploadBlob(ctx, voter, d); err != nil {
 			// A failed upload must not block the result. This host keeps its copy of the output, which is
 			// fetched on demand.
 			o.host.Log("orders").Warn("failed to upload output, keeping it on this host", "peer", voter, "err", err)
@@ -72,7 +72,7 @@ func (o *Orders) reportTo(ctx context.Context, voter fleet.NodeID, result, detai
 const blobTime = 45 * time.Second
 
 // uploadBlob uploads a blob to voter, or to another voter if that one is full or unavailable.
-func (o *Orders) bringBlob(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
+func (o *Orders) uploadBlob(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 	order := o.host.Voters()
 	rpc.AskFirst(order, voter)
 	var failures []error

@@ -38,14 +38,14 @@ type ParentConfig struct {
 	// OnReports receives a child's reports, without duplicates and only for the child's own
 	// targets. It rejects a report by setting its State to 0. The child's stream is not processed
 	// until it returns.
-	Said func(child fleet.NodeID, said []rpc.CarrySaid)
+	OnReports func(child fleet.NodeID, reports []rpc.CarrySaid)
 
 	// Lost is called for a target from which no response could be obtained.
 	Lost func(item rpc.CarryItem, why string)
 
 	// OnDetached is called for targets that accepted the order but whose child stream has ended.
 	// Their results arrive by another route.
-	Parted func(items []rpc.CarryItem)
+	OnDetached func(items []rpc.CarryItem)
 
 	// Failed, if not nil, is called when a child fails as a relay.
 	Failed func(f Failure)
@@ -57,13 +57,13 @@ type ParentConfig struct {
 
 // Failure describes how a child failed as a relay.
 type Failure struct {
-	Child fleet.NodeID
-	Why   string
-	About fleet.NodeID // the last target for which a report was rejected
-	Taken int          // targets reassigned from the child
-	False int          // rejected reports: not for one of the child's targets, or not signed by the target
-	Again int          // duplicate reports
-	Busy  bool         // the child was overloaded, which does not count against it
+	Child      fleet.NodeID
+	Reason     string
+	About      fleet.NodeID // the last target for which a report was rejected
+	Reassigned int          // targets reassigned from the child
+	Invalid    int          // rejected reports: not for one of the child's targets, or not signed by the target
+	Duplicates int          // duplicate reports
+	Busy       bool         // the child was overloaded, which does not count against it
 }
 
 // Parent forwards one order to its children, monitors them, and reassigns the targets of those
@@ -114,11 +114,11 @@ func (p *Parent) Carry(ctx context.Context, branches [][]rpc.CarryItem) {
 func (p *Parent) branch(ctx context.Context, items []rpc.CarryItem) {
 	for {
 		left, failure := p.child(ctx, items)
-		if failure.False+failure.Again > 0 {
-			failure.Why = "sent invalid or duplicate reports"
+		if failure.Invalid+failure.Duplicates > 0 {
+			failure.Reason = "sent invalid or duplicate reports"
 		}
 		if failure.About != "" && failure.About != failure.Child {
-			failure.Why += fmt.Sprintf(", most recently for host %s, which may itself be the cause", failure.About)
+			failure.Reason += fmt.Sprintf(", most recently for host %s, which may itself be the cause", failure.About)
 		}
 		if ctx.Err() != nil || len(left) == 0 {
 			p.failed(failure)
@@ -126,10 +126,10 @@ func (p *Parent) branch(ctx context.Context, items []rpc.CarryItem) {
 		}
 		head := left[0]
 		if head.Node == failure.Child {
-			p.cfg.Lost(head, failure.Why)
+			p.cfg.Lost(head, failure.Reason)
 			left = left[1:]
 		}
-		failure.Taken = len(left)
+		failure.Reassigned = len(left)
 		p.failed(failure)
 		if len(left) == 0 {
 			return
@@ -148,7 +148,7 @@ func (p *Parent) branch(ctx context.Context, items []rpc.CarryItem) {
 }
 
 func (p *Parent) failed(f Failure) {
-	if p.cfg.Failed != nil && !f.Busy && f.Taken+f.False+f.Again > 0 {
+	if p.cfg.Failed != nil && !f.Busy && f.Reassigned+f.Invalid+f.Duplicates > 0 {
 		p.cfg.Failed(f)
 	}
 }
@@ -201,7 +201,7 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 	select {
 	case o := <-opened:
 		if o.err != nil {
-			failure.Why = "did not receive the command: " + cut(o.err.Error())
+			failure.Reason = "did not receive the command: " + cut(o.err.Error())
 			failure.Busy = fleet.KindOf(o.err) == fleet.Throttled
 			return items, failure
 		}
@@ -212,7 +212,7 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 		if o := <-opened; o.err == nil {
 			_ = o.s.Close() // opened after the timeout; another child takes over
 		}
-		_, failure.Why = w.due()
+		_, failure.Reason = w.due()
 		return items, failure
 	case <-ctx.Done():
 		if o := <-opened; o.err == nil {
@@ -258,17 +258,17 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 		known[items[i].Index] = 0
 	}
 	rest := func() []rpc.CarryItem {
-		var left, parted []rpc.CarryItem
+		var left, detached []rpc.CarryItem
 		for _, item := range items {
 			switch rank(known[item.Index]) {
 			case rankNothing:
 				left = append(left, item)
 			case rankStaged, rankAccepted:
-				parted = append(parted, item)
+				detached = append(detached, item)
 			}
 		}
-		if len(parted) > 0 && ctx.Err() == nil {
-			p.cfg.Parted(parted)
+		if len(detached) > 0 && ctx.Err() == nil {
+			p.cfg.OnDetached(detached)
 		}
 		return left
 	}
@@ -278,15 +278,15 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 		select {
 		case up := <-messages:
 			if w.accepted.IsZero() {
-				p.cfg.Pace.Saw(time.Since(w.opened))
+				p.cfg.Pace.Observe(time.Since(w.opened))
 				freed()
 			}
-			w.got(time.Now(), p.take(c, up.Said, known, &failure))
-			if failure.False > mostFalse*len(items) {
+			w.got(time.Now(), p.handleReports(c, up.Said, known, &failure))
+			if failure.Invalid > maxInvalid*len(items) {
 				return rest(), failure
 			}
 		case err := <-ended:
-			failure.Why = "connection lost: " + cut(err.Error())
+			failure.Reason = "connection lost: " + cut(err.Error())
 			return rest(), failure
 		case <-timer.C:
 			if time.Now().Before(due) {
@@ -295,7 +295,7 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 			if w.accepted.IsZero() {
 				p.cfg.Pace.Missed(w.opened, time.Now())
 			}
-			failure.Why = why
+			failure.Reason = why
 			return rest(), failure
 		case <-ctx.Done():
 			return rest(), failure
@@ -305,16 +305,16 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 
 // handleReports passes on a child's new reports and returns how many targets reported for the
 // first time.
-func (p *Parent) take(c *child, said []rpc.CarrySaid, known map[uint32]rpc.DeliverState, failure *Failure) (fresh int) {
-	news := said[:0:0]
-	for _, s := range said {
+func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, known map[uint32]rpc.DeliverState, failure *Failure) (fresh int) {
+	news := reports[:0:0]
+	for _, s := range reports {
 		before, mine := known[s.Index]
 		switch {
 		case !mine:
-			failure.False++
+			failure.Invalid++
 			continue
 		case rank(s.State) <= rank(before):
-			failure.Again++
+			failure.Duplicates++
 			continue
 		}
 		news = append(news, s)
@@ -327,11 +327,11 @@ func (p *Parent) take(c *child, said []rpc.CarrySaid, known map[uint32]rpc.Deliv
 			c.expect(ticket.ResultIDOf(s.Result))
 		}
 	}
-	p.cfg.Said(c.node, news)
+	p.cfg.OnReports(c.node, news)
 	for _, s := range news {
 		switch {
 		case s.State == 0:
-			failure.False++
+			failure.Invalid++
 			i := slices.IndexFunc(c.items, func(item rpc.CarryItem) bool { return item.Index == s.Index })
 			failure.About = c.items[i].Node
 			continue
@@ -366,7 +366,7 @@ func rank(s rpc.DeliverState) int {
 // maxInvalid is how many invalid reports per target a child may send before it is dropped,
 // since each costs a signature check. An honest relay that forwards its targets' invalid
 // reports stays within the limit.
-const mostFalse = rankLast
+const maxInvalid = rankLast
 
 func (c *child) expect(id ticket.ResultID) {
 	c.mu.Lock()
@@ -376,7 +376,7 @@ func (c *child) expect(id ticket.ResultID) {
 
 // wants reports whether a message is for this child or a target below it. An acknowledgement
 // matches the results that came from the child, and removes them from the pending set.
-func (c *child) wants(w *word) bool {
+func (c *child) wants(w *voterMessage) bool {
 	if w.ack == nil {
 		return slices.ContainsFunc(c.items, func(item rpc.CarryItem) bool { return w.covers(item.Index) })
 	}
@@ -406,13 +406,13 @@ func (p *Parent) forget(c *child) {
 
 // Forward sends a voter's message to the children whose subtrees it applies to. Malformed
 // messages are dropped.
-func (p *Parent) Tell(m *rpc.CarryDown) {
-	if w, err := read(m); err == nil {
-		p.tell(w)
+func (p *Parent) Forward(m *rpc.CarryDown) {
+	if w, err := parseMessage(m); err == nil {
+		p.forward(w)
 	}
 }
 
-func (p *Parent) tell(w *word) {
+func (p *Parent) forward(w *voterMessage) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for c := range p.children {

@@ -198,36 +198,36 @@ func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryO
 	defer cancel(nil)
 	defer context.AfterFunc(r.cfg.Life, func() { cancel(context.Cause(r.cfg.Life)) })()
 
-	own := &own{r: r, t: t, item: order.Items[0], up: newUpward(len(order.Items)), down: make(chan *word, maxDown)}
+	local := &localTarget{r: r, t: t, item: order.Items[0], up: newUpward(len(order.Items)), down: make(chan *voterMessage, maxDown)}
 	if t.Targets > Crowd && !t.Staged() {
-		own.up.delay = crowdedFlush
+		local.up.delay = crowdedFlush
 	}
 	job := r.cfg.Job(t.Command, t.Attempt)
 	var parent *Parent
 	if carries {
 		parent = NewParent(ParentConfig{
 			Open: r.cfg.Open,
-			Said: func(_ fleet.NodeID, said []rpc.CarrySaid) {
-				if slices.ContainsFunc(said, func(s rpc.CarrySaid) bool { return len(s.Result) > 0 }) {
+			OnReports: func(_ fleet.NodeID, reports []rpc.CarrySaid) {
+				if slices.ContainsFunc(reports, func(s rpc.CarrySaid) bool { return len(s.Result) > 0 }) {
 					r.cfg.At.Reach(failpoint.Forward, t.Command)
 				}
-				own.up.add(ctx, said...)
+				local.up.add(ctx, reports...)
 			},
 			Lost: func(item rpc.CarryItem, why string) {
-				own.up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: cut(why)})
+				local.up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: cut(why)})
 			},
-			Parted: func(items []rpc.CarryItem) {
+			OnDetached: func(items []rpc.CarryItem) {
 				for _, item := range items {
-					own.up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: "the relay lost its connection to the host"})
+					local.up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: "the relay lost its connection to the host"})
 				}
 			},
 			Pace: &r.pace, Targets: int(t.Targets),
 		}, order)
 		wg.Go(func() { parent.Carry(ctx, Children(order.Items)) })
 	}
-	wg.Go(func() { own.run(ctx, job, order) })
+	wg.Go(func() { local.run(ctx, job, order) })
 	wg.Go(func() {
-		if own.listen(ctx, job); !carries {
+		if local.listen(ctx, job); !carries {
 			cancel(nil) // a leaf would otherwise send heartbeats until the slowest target finishes
 		}
 	})
@@ -238,7 +238,7 @@ func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryO
 				cancel(err) // the parent closed the stream
 				return
 			}
-			w, err := read(m)
+			w, err := parseMessage(m)
 			if err == nil {
 				err = w.verify(r.cfg.Trust(), t)
 			}
@@ -253,12 +253,12 @@ func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryO
 				continue
 			}
 			if parent != nil {
-				parent.tell(w)
+				parent.forward(w)
 			}
-			own.tell(w)
+			local.enqueue(w)
 		}
 	}()
-	err = own.up.run(ctx, send)
+	err = local.up.run(ctx, send)
 	cancel(err)
 	return err
 }
@@ -274,12 +274,12 @@ func Children(items []rpc.CarryItem) (branches [][]rpc.CarryItem) {
 }
 
 // localTarget handles the order for this host itself, on relays and leaves alike.
-type own struct {
+type localTarget struct {
 	r    *Relay
 	t    *ticket.Ticket
 	item rpc.CarryItem
 	up   *upward
-	down chan *word // voter messages for this host
+	down chan *voterMessage // voter messages for this host
 
 	sent atomic.Pointer[ticket.ResultID] // ID of the result sent, or nil; written with mu held
 
@@ -289,14 +289,14 @@ type own struct {
 
 // run delivers the command locally and reports its result, preceded by a receipt if the result
 // is not ready quickly.
-func (o *own) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
+func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 	defer job.Close() // unsubscribe promptly, so that a later result goes straight to a voter
 	resp, err := job.Deliver(ctx, &rpc.DeliverRequest{
 		Ticket: order.Ticket, Index: o.item.Index, Path: o.item.Path,
 		Document: order.Document, DocumentName: order.DocumentName, Parameters: order.Parameters, Operator: order.Operator,
 	})
 	if err != nil {
-		o.pass(ctx, rpc.DeliverNotReady, err.Error())
+		o.decline(ctx, rpc.DeliverNotReady, err.Error())
 		return
 	}
 	if o.answer(ctx, resp) {
@@ -322,7 +322,7 @@ func (o *own) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 }
 
 // receipt sends a signed receipt for the command to the parent.
-func (o *own) receipt(ctx context.Context, state rpc.DeliverState) {
+func (o *localTarget) receipt(ctx context.Context, state rpc.DeliverState) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.sent.Load() != nil || rank(state) <= rank(o.held) {
@@ -335,7 +335,7 @@ func (o *own) receipt(ctx context.Context, state rpc.DeliverState) {
 }
 
 // answer sends resp to the parent and returns true, unless resp only means that a result will follow.
-func (o *own) answer(ctx context.Context, resp *rpc.DeliverResponse) (said bool) {
+func (o *localTarget) answer(ctx context.Context, resp *rpc.DeliverResponse) (sent bool) {
 	switch {
 	case resp.State == rpc.DeliverAccepted || resp.State == rpc.DeliverStaged:
 		return false
@@ -346,14 +346,14 @@ func (o *own) answer(ctx context.Context, resp *rpc.DeliverResponse) (said bool)
 		}
 		o.result(ctx, resp.Result, detail)
 	default:
-		o.pass(ctx, resp.State, resp.Reason)
+		o.decline(ctx, resp.State, resp.Reason)
 	}
 	return true
 }
 
 // decline reports that this host did not accept the command. This is its last report through
 // the tree; the leader retries directly.
-func (o *own) pass(ctx context.Context, state rpc.DeliverState, reason string) {
+func (o *localTarget) decline(ctx context.Context, state rpc.DeliverState, reason string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if rank(state) > rank(o.held) && o.sent.Load() == nil {
@@ -362,7 +362,7 @@ func (o *own) pass(ctx context.Context, state rpc.DeliverState, reason string) {
 	}
 }
 
-func (o *own) result(ctx context.Context, result, detail []byte) {
+func (o *localTarget) result(ctx context.Context, result, detail []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.sent.Load() != nil || rank(o.held) == rankLast {
@@ -375,8 +375,8 @@ func (o *own) result(ctx context.Context, result, detail []byte) {
 
 // enqueue queues a message if it is for this host. If the queue is full, it drops the message,
 // and the direct retry takes over.
-func (o *own) tell(w *word) {
-	if sent := o.sent.Load(); !w.covers(o.item.Index) && (w.ack == nil || sent == nil || !w.ack.Names(*sent)) {
+func (o *localTarget) enqueue(w *voterMessage) {
+	if sent := o.sent.Load(); !w.covers(o.item.Index) && (w.ack == nil || sent == nil || !w.ack.Contains(*sent)) {
 		return
 	}
 	select {
@@ -387,11 +387,11 @@ func (o *own) tell(w *word) {
 
 // listen handles this host's messages in a separate goroutine, so that journal writes and
 // command starts do not delay forwarding.
-func (o *own) listen(ctx context.Context, job Job) {
+func (o *localTarget) listen(ctx context.Context, job Job) {
 	for {
 		select {
 		case w := <-o.down:
-			if o.hear(ctx, job, w); w.ack != nil {
+			if o.handle(ctx, job, w); w.ack != nil {
 				return // this host is done
 			}
 		case <-ctx.Done():
@@ -400,7 +400,7 @@ func (o *own) listen(ctx context.Context, job Job) {
 	}
 }
 
-func (o *own) hear(ctx context.Context, job Job, w *word) {
+func (o *localTarget) handle(ctx context.Context, job Job, w *voterMessage) {
 	var resp *rpc.DeliverResponse
 	var err error
 	switch {
@@ -433,8 +433,8 @@ func newUpward(total int) *upward {
 	return &upward{in: make(chan rpc.CarrySaid, min(rankLast*total, rpc.MaxCarrySaid)), total: total, delay: flushAfter}
 }
 
-func (u *upward) add(ctx context.Context, said ...rpc.CarrySaid) {
-	for _, s := range said {
+func (u *upward) add(ctx context.Context, reports ...rpc.CarrySaid) {
+	for _, s := range reports {
 		select {
 		case u.in <- s:
 		case <-ctx.Done():
@@ -451,10 +451,10 @@ func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 	defer flush.Stop()
 	var batch []rpc.CarrySaid
 	size := 0
-	heard := map[uint32]bool{}
+	reported := map[uint32]bool{}
 	results := map[uint32]bool{}
 	out := func() error {
-		up := &rpc.CarryUp{Heard: uint32(len(heard)), Said: batch}
+		up := &rpc.CarryUp{Heard: uint32(len(reported)), Said: batch}
 		batch, size = nil, 0
 		return send(up)
 	}
@@ -471,14 +471,14 @@ func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 			if len(batch) == 0 {
 				flush.Reset(u.delay)
 			}
-			if heard[s.Index] && len(s.Result) > 0 { // the leader need not verify its receipt too
+			if reported[s.Index] && len(s.Result) > 0 { // the leader need not verify its receipt too
 				batch = slices.DeleteFunc(batch, func(old rpc.CarrySaid) bool { return old.Index == s.Index && len(old.Receipt) > 0 })
 			}
 			batch, size = append(batch, s), size+s.Size()
-			if !heard[s.Index] && len(heard) == u.total-1 && u.delay > flushAfter {
+			if !reported[s.Index] && len(reported) == u.total-1 && u.delay > flushAfter {
 				flush.Reset(flushAfter) // the next relay may be waiting for this one
 			}
-			heard[s.Index] = true
+			reported[s.Index] = true
 			if s.State != rpc.DeliverAccepted && s.State != rpc.DeliverStaged {
 				results[s.Index] = true
 			}

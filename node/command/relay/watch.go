@@ -22,7 +22,7 @@ const (
 
 	// reportSlack is added to the timeout for a target's first report. It covers the host's
 	// journal write and receiptDelay.
-	news = 500 * time.Millisecond
+	reportSlack = 500 * time.Millisecond
 )
 
 // Pace estimates how long children take to accept an order. The timeout is three times the
@@ -45,7 +45,7 @@ func (p *Pace) Accept() time.Duration {
 }
 
 // Observe records how long a child took to accept.
-func (p *Pace) Saw(took time.Duration) {
+func (p *Pace) Observe(took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.estimate = max((7*p.getLocked()+took)/8, time.Millisecond)
@@ -65,12 +65,12 @@ func (p *Pace) getLocked() time.Duration { return cmp.Or(p.estimate, firstEstima
 
 // Quiet returns how long a child that accepted may go without reporting a new target. It
 // allows time for the child's own children to time out.
-func Quiet(accept time.Duration) time.Duration { return 2*accept + news }
+func Quiet(accept time.Duration) time.Duration { return 2*accept + reportSlack }
 
 // maxQuietPeriods limits the total time for a child to report all of its targets, as a
 // multiple of Quiet. Otherwise a child could trickle deliveries until the last targets miss
 // their deadline.
-const patience = 3
+const maxQuietPeriods = 3
 
 // watch tracks the deadlines of one child. It does no I/O and reads no clock.
 type watch struct {
@@ -79,18 +79,18 @@ type watch struct {
 	opened   time.Time
 	accepted time.Time // zero until the child accepts
 	message  time.Time // time of the last message
-	heard    time.Time // when a new target was last reported
+	progress time.Time // when a new target was last reported
 	missing  int       // targets not yet reported
 }
 
 // got records a message from the child, in which fresh targets were reported for the first time.
 func (w *watch) got(now time.Time, fresh int) {
 	if w.accepted.IsZero() {
-		w.accepted, w.heard = now, now
+		w.accepted, w.progress = now, now
 	}
 	w.message = now
 	if fresh > 0 {
-		w.heard, w.missing = now, w.missing-fresh
+		w.progress, w.missing = now, w.missing-fresh
 	}
 }
 
@@ -100,8 +100,8 @@ func (w *watch) due() (time.Time, string) {
 		return w.opened.Add(w.accept), "did not accept the command in time"
 	}
 	silent := w.message.Add(missedBeats*Beat + Beat/2 + w.slack)
-	quiet := w.heard.Add(Quiet(w.accept))
-	if last := w.accepted.Add(patience * Quiet(w.accept)); last.Before(quiet) {
+	quiet := w.progress.Add(Quiet(w.accept))
+	if last := w.accepted.Add(maxQuietPeriods * Quiet(w.accept)); last.Before(quiet) {
 		quiet = last
 	}
 	if w.missing > 0 && quiet.Before(silent) {

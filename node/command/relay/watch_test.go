@@ -46,14 +46,14 @@ func TestPace(t *testing.T) {
 		t.Errorf("at first %s", got)
 	}
 	for range 100 {
-		p.Saw(time.Millisecond)
+		p.Observe(time.Millisecond)
 	}
 	if got := p.Accept(); got != minAccept {
 		t.Errorf("with fast children %s, want %s", got, minAccept)
 	}
 	before := p.Accept()
 	for range 5 {
-		p.Saw(400 * time.Millisecond)
+		p.Observe(400 * time.Millisecond)
 	}
 	if got := p.Accept(); got <= before || got > 3*400*time.Millisecond+100*time.Millisecond {
 		t.Errorf("with slow children %s", got)

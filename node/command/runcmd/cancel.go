@@ -14,7 +14,7 @@ import (
 // maxTombstones limits the journal entries for commands canceled before delivery. The limit is
 // per signing voter, so that cancels forged with one stolen key cannot crowd out the other
 // voters'. There are at most five voters.
-const maxUnmet = 2000
+const maxTombstones = 2000
 
 // errCancelled is the context cause of a canceled command.
 var errCancelled = errors.New("the command was cancelled")
@@ -41,7 +41,7 @@ type Cancellation struct {
 func (r *Runner) Cancel(ctx context.Context, c Cancellation) (Answer, error) {
 	signed, err := ticket.ParseSignedCancel(c.Cancel)
 	if err == nil {
-		err = r.genuineCancel(signed, c)
+		err = r.verifyCancel(signed, c)
 	}
 	if err != nil {
 		r.cfg.Logger.Warn("cancel refused", "err", err)
@@ -53,7 +53,7 @@ func (r *Runner) Cancel(ctx context.Context, c Cancellation) (Answer, error) {
 	e, ok := r.cfg.Journal.Lookup(k)
 	switch {
 	case !ok:
-		return r.cancelUnmet(signed, c)
+		return r.cancelUndelivered(signed, c)
 	case endedSession(&e):
 		r.killLeftovers(ctx, &e, true)
 	case e.Finished == nil && e.Cancel == nil:
@@ -73,7 +73,7 @@ func (r *Runner) Cancel(ctx context.Context, c Cancellation) (Answer, error) {
 }
 
 // verifyCancel checks that a voter signed the cancellation and that it targets this host.
-func (r *Runner) genuineCancel(s *ticket.SignedCancel, c Cancellation) error {
+func (r *Runner) verifyCancel(s *ticket.SignedCancel, c Cancellation) error {
 	if err := s.Verify(r.cfg.Trust()); err != nil {
 		return err
 	}
@@ -107,10 +107,10 @@ func (r *Runner) cancelOf(k journal.Key) []byte {
 // signs a result stating that it did not and will not run. The result is returned but not
 // queued for reporting: the canceling voter retries until it has it, and results for commands
 // forged with a stolen voter key must not crowd out real ones.
-func (r *Runner) cancelUnmet(s *ticket.SignedCancel, c Cancellation) (Answer, error) {
+func (r *Runner) cancelUndelivered(s *ticket.SignedCancel, c Cancellation) (Answer, error) {
 	by := r.signerOf(s)
 	now, known := r.cfg.Clock.FleetTime()
-	rule := judgeCancel(s, now, known, r.cfg.Journal.Admits(s.Created, s.Expires), r.cfg.Journal.Unmet(by))
+	rule := judgeCancel(s, now, known, r.cfg.Journal.Admits(s.Created, s.Expires), r.cfg.Journal.Tombstones(by))
 	if rule.state != Refused {
 		return Answer{State: rule.state, Reason: cut(rule.reason, maxReason)}, nil
 	}
@@ -136,7 +136,7 @@ func (r *Runner) signerOf(s *ticket.SignedCancel) fleet.NodeID {
 
 // judgeCancel decides the answer to a cancellation of a command that is not in the journal:
 // Refused with a result, or NotReady.
-func judgeCancel(s *ticket.SignedCancel, now time.Time, known bool, admits error, unmet int) ruling {
+func judgeCancel(s *ticket.SignedCancel, now time.Time, known bool, admits error, tombstones int) ruling {
 	if rule, settled := judgeAdmission(known, admits); settled {
 		return rule
 	}
@@ -147,8 +147,8 @@ func judgeCancel(s *ticket.SignedCancel, now time.Time, known bool, admits error
 	case now.UnixNano() > s.Expires:
 		// The command has expired and would be refused anyway, so no tombstone is needed.
 		return ruling{state: Refused, result: fleet.Cancelled, reason: "cancelled before delivery", forget: true}
-	case unmet >= maxUnmet:
-		return ruling{state: NotReady, reason: fmt.Sprintf("this host has reached its limit of %d undelivered commands cancelled by this voter", unmet)}
+	case tombstones >= maxTombstones:
+		return ruling{state: NotReady, reason: fmt.Sprintf("this host has reached its limit of %d undelivered commands cancelled by this voter", tombstones)}
 	}
 	return ruling{state: Refused, result: fleet.Cancelled, reason: "cancelled before delivery"}
 }

@@ -52,7 +52,7 @@ func stateOf(t testing.TB, a Answer) fleet.InvocationState {
 
 func TestCancelWhileItRuns(t *testing.T) {
 	c := &children{do: sleeping(time.Hour)}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		d := w.delivery(w.shell(1, "sleep"))
 		h.deliver(t, d)
 		time.Sleep(3 * time.Second)
@@ -83,16 +83,16 @@ func TestCancelWhileItRuns(t *testing.T) {
 }
 
 // tombstones counts the commands canceled before delivery, across all voters.
-func (h *host) unmet() int {
+func (h *host) tombstones() int {
 	n := 0
 	for _, v := range h.cfg.Trust().Voters {
-		n += h.journal.Unmet(v.Node)
+		n += h.journal.Tombstones(v.Node)
 	}
 	return n
 }
 
 // A stolen voter key can exhaust only that voter's tombstone quota.
-func TestUnmetCancelsByVoter(t *testing.T) {
+func TestTombstoneLimitPerVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(time.Now())
 		h := w.newHost(t, t.TempDir(), nil)
@@ -106,7 +106,7 @@ func TestUnmetCancelsByVoter(t *testing.T) {
 			c.Cancel = ticket.SignCancel(voter, &s.Cancel)
 			return c
 		}
-		for n := range maxUnmet {
+		for n := range maxTombstones {
 			k := journal.Key{Command: commandID(1_000_000 + n), Attempt: 1}
 			// Fill the journal as if the first voter had sent these cancels.
 			if err := h.journal.Refuse(k, journal.Accepted{Created: w.begin.UnixNano(), Expires: w.begin.Add(time.Hour).UnixNano(), By: w.trust.Voters[0].Node},
@@ -120,7 +120,7 @@ func TestUnmetCancelsByVoter(t *testing.T) {
 		if a := h.cancel(t, signed(2, w.voters[1])); a.State != Done || stateOf(t, a) != fleet.Cancelled {
 			t.Errorf("cancel from another voter: %+v", a)
 		}
-		if n := h.journal.Unmet(w.trust.Voters[1].Node); n != 1 {
+		if n := h.journal.Tombstones(w.trust.Voters[1].Node); n != 1 {
 			t.Errorf("%d tombstones for the other voter", n)
 		}
 		h.halt(t)
@@ -129,7 +129,7 @@ func TestUnmetCancelsByVoter(t *testing.T) {
 
 // A command canceled before delivery never starts, even after a restart, and has the same
 // retention as other commands.
-func TestCancelBeforeItCame(t *testing.T) {
+func TestCancelBeforeDelivery(t *testing.T) {
 	c := &children{}
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -149,15 +149,15 @@ func TestCancelBeforeItCame(t *testing.T) {
 		}
 		h.halt(t)
 		h = open()
-		if a := h.deliver(t, d); a.State != Done || stateOf(t, a) != fleet.Cancelled || h.unmet() != 1 {
+		if a := h.deliver(t, d); a.State != Done || stateOf(t, a) != fleet.Cancelled || h.tombstones() != 1 {
 			t.Errorf("delivered after a restart: %+v", a)
 		}
 		end := w.begin.Add(time.Hour + journal.Retention).UnixNano()
-		if err := h.journal.Compact(end); err != nil || h.unmet() != 1 {
-			t.Errorf("%d tombstones at the end of the retention (%v)", h.unmet(), err)
+		if err := h.journal.Compact(end); err != nil || h.tombstones() != 1 {
+			t.Errorf("%d tombstones at the end of the retention (%v)", h.tombstones(), err)
 		}
-		if err := h.journal.Compact(end + 1); err != nil || h.unmet() != 0 {
-			t.Errorf("%d tombstones after the retention (%v)", h.unmet(), err)
+		if err := h.journal.Compact(end + 1); err != nil || h.tombstones() != 0 {
+			t.Errorf("%d tombstones after the retention (%v)", h.tombstones(), err)
 		}
 		if a := h.deliver(t, d); a.State != Refused {
 			t.Errorf("delivered when it was forgotten: %+v", a)
@@ -173,7 +173,7 @@ func TestCancelBeforeItCame(t *testing.T) {
 // A queued command ends immediately when it is canceled.
 func TestCancelInTheQueue(t *testing.T) {
 	c := &children{do: sleeping(50 * time.Second)}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		for n := range DefaultMaxParallel {
 			h.deliver(t, w.delivery(w.shell(10+n, "sleep")))
 		}
@@ -193,8 +193,8 @@ func TestCancelInTheQueue(t *testing.T) {
 	})
 }
 
-func TestCancelWhatHasEnded(t *testing.T) {
-	bubble(t, &children{}, func(t *testing.T, w *world, h *host) {
+func TestCancelFinishedCommand(t *testing.T) {
+	simulate(t, &children{}, func(t *testing.T, w *world, h *host) {
 		h.deliver(t, w.delivery(w.shell(1, "true")))
 		h.reports(t, 1)
 		synctest.Wait()
@@ -211,7 +211,7 @@ func TestCancelWhatHasEnded(t *testing.T) {
 // A command that is waiting for fleet time is canceled immediately.
 func TestCancelWhileItWaitsForTheTime(t *testing.T) {
 	c := &children{}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		o := w.shell(1, "true")
 		h.clock.set(0, false)
 		h.deliver(t, w.delivery(o))
@@ -280,7 +280,7 @@ func TestForgedCancelsStopNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			children := &children{do: sleeping(20 * time.Second)}
-			bubble(t, children, func(t *testing.T, w *world, h *host) {
+			simulate(t, children, func(t *testing.T, w *world, h *host) {
 				h.deliver(t, w.delivery(w.shell(1, "sleep")))
 				synctest.Wait()
 				c := w.cancellation(1, func(c *ticket.Cancel) {
@@ -317,14 +317,14 @@ func TestJudgeCancel(t *testing.T) {
 	s := &ticket.SignedCancel{Cancel: ticket.Cancel{Created: base.UnixNano(), NotAfter: base.Add(time.Minute).UnixNano(), Expires: base.Add(time.Hour).UnixNano()}}
 	denied, waiting := fleet.Errorf(fleet.Denied, "older"), fleet.Errorf(fleet.Unavailable, "waits")
 	for _, test := range []struct {
-		name   string
-		now    time.Duration
-		known  bool
-		admits error
-		unmet  int
-		state  State
-		result fleet.InvocationState
-		forget bool
+		name       string
+		now        time.Duration
+		known      bool
+		admits     error
+		tombstones int
+		state      State
+		result     fleet.InvocationState
+		forget     bool
 	}{
 		{"in time", 0, true, nil, 0, Refused, fleet.Cancelled, false},
 		{"when it may not start any more", 2 * time.Minute, true, nil, 0, Refused, fleet.Cancelled, false},
@@ -334,11 +334,11 @@ func TestJudgeCancel(t *testing.T) {
 		{"no time", 0, false, nil, 0, NotReady, 0, false},
 		{"no journal yet", 0, true, waiting, 0, NotReady, 0, false},
 		{"older than the journal: it may have run", 0, true, denied, 0, Refused, fleet.Undeliverable, true},
-		{"almost too many", 0, true, nil, maxUnmet - 1, Refused, fleet.Cancelled, false},
-		{"too many", 0, true, nil, maxUnmet, NotReady, 0, false},
+		{"almost too many", 0, true, nil, maxTombstones - 1, Refused, fleet.Cancelled, false},
+		{"too many", 0, true, nil, maxTombstones, NotReady, 0, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			got := judgeCancel(s, base.Add(test.now), test.known, test.admits, test.unmet)
+			got := judgeCancel(s, base.Add(test.now), test.known, test.admits, test.tombstones)
 			if got.state != test.state || got.result != test.result || got.forget != test.forget || got.reason == "" {
 				t.Errorf("got %+v", got)
 			}
@@ -489,7 +489,7 @@ func TestCancelRaces(t *testing.T) {
 		}
 		return sleeping(time.Duration(rand.IntN(300))*time.Millisecond)(ctx, spec)
 	}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		const commands = 150
 		var all sync.WaitGroup
 		for n := range commands {
@@ -511,7 +511,7 @@ func TestCancelRaces(t *testing.T) {
 			})
 		}
 		all.Wait()
-		results, _ := h.reports(t, commands-h.unmet())
+		results, _ := h.reports(t, commands-h.tombstones())
 		synctest.Wait()
 		states := map[fleet.InvocationState]int{}
 		for n := range commands {
@@ -521,10 +521,10 @@ func TestCancelRaces(t *testing.T) {
 			}
 			states[stateOf(t, a)]++
 		}
-		unmet := h.unmet()
-		if len(results)+unmet != commands || h.Open() != 0 || unmet == 0 || states[fleet.Success] == 0 ||
-			states[fleet.Cancelled] <= unmet || states[fleet.Success]+states[fleet.Cancelled] != commands {
-			t.Errorf("%d results: %v, %d open, %d never came", len(results), states, h.Open(), unmet)
+		tombstones := h.tombstones()
+		if len(results)+tombstones != commands || h.Open() != 0 || tombstones == 0 || states[fleet.Success] == 0 ||
+			states[fleet.Cancelled] <= tombstones || states[fleet.Success]+states[fleet.Cancelled] != commands {
+			t.Errorf("%d results: %v, %d open, %d never came", len(results), states, h.Open(), tombstones)
 		}
 	})
 }

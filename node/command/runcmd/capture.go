@@ -33,11 +33,11 @@ func newCapture(blobs *blob.Store, limit int64) *capture { return &capture{blobs
 func (c *capture) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.takeLocked(b)
+	c.writeLocked(b)
 	return len(b), nil
 }
 
-func (c *capture) takeLocked(b []byte) {
+func (c *capture) writeLocked(b []byte) {
 	switch {
 	case c.w != nil:
 		_, _ = c.w.Write(b) // Commit returns any error
@@ -47,7 +47,7 @@ func (c *capture) takeLocked(b []byte) {
 		c.small = append(c.small, b...)
 	default:
 		c.spillLocked()
-		c.takeLocked(b)
+		c.writeLocked(b)
 	}
 }
 

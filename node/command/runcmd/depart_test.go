@@ -20,7 +20,7 @@ func TestDepart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := &children{do: sleeping(50 * time.Second)}
-			bubble(t, c, func(t *testing.T, w *world, h *host) {
+			simulate(t, c, func(t *testing.T, w *world, h *host) {
 				for n := range DefaultMaxParallel + 2 {
 					h.deliver(t, w.delivery(w.shell(n, "sleep")))
 				}
@@ -50,9 +50,9 @@ func TestDepart(t *testing.T) {
 }
 
 // Depart does not block forever if the voters accept no results.
-func TestDepartUnheard(t *testing.T) {
+func TestDepartWithoutQuorum(t *testing.T) {
 	c := &children{do: sleeping(time.Hour)}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		h.quorum.refuse(fleet.Errorf(fleet.Unavailable, "no leader"))
 		h.deliver(t, w.delivery(w.shell(1, "sleep")))
 		time.Sleep(time.Second)

@@ -106,9 +106,9 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 		defer rmtree.In(t.Dir, from) //nolint:errcheck // removed with the command's directory anyway
 		var err error
 		if in.Type == "S3" {
-			name, err = bringS3(fetching, t, in, from)
+			name, err = fetchS3(fetching, t, in, from)
 		} else {
-			err = bring(fetching, t, in, from)
+			err = fetchSource(fetching, t, in, from)
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -128,7 +128,7 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 }
 
 // fetchSource downloads a step's source to a file in the command's directory.
-func bring(ctx context.Context, t *Task, in document.Source, name string) (err error) {
+func fetchSource(ctx context.Context, t *Task, in document.Source, name string) (err error) {
 	f, err := t.Dir.OpenFile(name, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
@@ -151,19 +151,19 @@ func bring(ctx context.Context, t *Task, in document.Source, name string) (err e
 		return outbound.Fetch(ctx, outbound.Request{
 			URL: in.Info["url"], User: login[0], Password: login[1], SHA256: in.Info["sha256"],
 			Insecure: strings.EqualFold(in.Info["allowInsecureDownload"], "true"),
-		}, &roomy{f, t.Space, 0})
+		}, &spaceCheckWriter{f, t.Space, 0})
 	}
 	return fmt.Errorf("unsupported sourceType %s", in.Type)
 }
 
 // spaceCheckWriter is a writer that fails when the disk is nearly full.
-type roomy struct {
+type spaceCheckWriter struct {
 	to    io.Writer
 	space func() error
 	since int // bytes written since the last check
 }
 
-func (w *roomy) Write(b []byte) (int, error) {
+func (w *spaceCheckWriter) Write(b []byte) (int, error) {
 	if w.since += len(b); w.since > 8<<20 && w.space != nil {
 		if err := w.space(); err != nil {
 			return 0, err

@@ -28,7 +28,7 @@ import (
 
 // retryDelay is how long a worker waits before checking again for fleet time or for disk space
 // for the journal.
-const again = 500 * time.Millisecond
+const retryDelay = 500 * time.Millisecond
 
 // work runs each command from the queue in its own goroutine until ctx ends, and waits
 // for them. nextLocked decides which may start.
@@ -37,7 +37,7 @@ func (r *Runner) work(ctx context.Context) {
 	defer wg.Wait()
 	var workers atomic.Int32
 	for ctx.Err() == nil {
-		if workers.Load() < maxParallelIn+maxAttended {
+		if workers.Load() < maxParallelLimit+maxAttended {
 			if k, running, ok := r.next(ctx); ok {
 				workers.Add(1)
 				wg.Go(func() {
@@ -78,8 +78,8 @@ func (r *Runner) leave(k journal.Key) {
 	r.running[k](nil)
 	delete(r.running, k)
 	delete(r.writing, k)
-	if r.sole != nil {
-		signal(r.sole)
+	if r.exclusiveWake != nil {
+		signal(r.exclusiveWake)
 	}
 }
 
@@ -93,11 +93,11 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 	if by := r.startBy(k); by != 0 {
 		e.StartBy = by
 	}
-	t, j, err := r.revive(&e)
+	t, j, err := r.loadJob(&e)
 	leftover, spared := "", e.Starts > 0 && e.Cancel == nil
 	if e.Starts > 0 {
 		if err == nil && e.Cancel == nil {
-			past, ok := r.takeBack(k)
+			past, ok := r.loadProgress(k)
 			if ok && past.Again != nil {
 				var ended bool
 				if ok, ended = r.resume(running, k, past, t.Expires); ended {
@@ -159,7 +159,7 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 			r.cfg.Logger.Warn("failed to start command", "command", k.Command, "err", err)
 		}
 		// A cancellation also ends the wait.
-		paused := sleep.For(running, again)
+		paused := sleep.For(running, retryDelay)
 		if e.Cancel = r.cancelOf(k); !paused && e.Cancel == nil {
 			if departed(running) { // the host is leaving the fleet
 				r.finish(ctx, &e, cancelledOutcome(leftover), nil)
@@ -170,7 +170,7 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 }
 
 // loadJob parses an accepted command from its journal entry.
-func (r *Runner) revive(e *journal.Entry) (*ticket.Ticket, *job, error) {
+func (r *Runner) loadJob(e *journal.Entry) (*ticket.Ticket, *job, error) {
 	t, err := ticket.ParseUnverified(e.Ticket)
 	if err != nil {
 		return nil, nil, err
@@ -183,17 +183,17 @@ func (r *Runner) revive(e *journal.Entry) (*ticket.Ticket, *job, error) {
 // a human-readable reason. Unless the command was canceled, it leaves sessions alone and kills
 // only the interrupted step, whose timeout is no longer enforced.
 func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled bool) string {
-	said := "the agent exited while the command was running"
+	reason := "the agent exited while the command was running"
 	if boot, err := r.cfg.Boot(); err == nil && len(e.Spawned) > 0 && e.Spawned[0].Boot != boot {
-		said = "the host rebooted while the command was running"
+		reason = "the host rebooted while the command was running"
 	}
 	if !r.awaitTransactions(ctx, e.Command) {
-		return said
+		return reason
 	}
 	kill, spawned := r.cfg.Kill, e.Spawned
 	if !cancelled {
 		if isSession(e) || len(spawned) == 0 {
-			return said
+			return reason
 		}
 		kill, spawned = r.cfg.KillStep, spawned[len(spawned)-1:]
 	}
@@ -203,13 +203,13 @@ func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled 
 		killed += n
 		if err != nil {
 			r.cfg.Logger.Error("failed to kill leftover processes of command", "command", e.Command, "err", err)
-			said += "; " + err.Error()
+			reason += "; " + err.Error()
 		}
 	}
 	if killed > 0 {
-		said += fmt.Sprintf("; %d of its processes were still running and were killed", killed)
+		reason += fmt.Sprintf("; %d of its processes were still running and were killed", killed)
 	}
-	return said
+	return reason
 }
 
 // run runs a started command, resuming from past if it is not nil, and journals the result.
@@ -268,7 +268,7 @@ func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Det
 			return
 		}
 		r.cfg.Logger.Warn("failed to write result to journal", "command", e.Command, "err", err)
-		if !sleep.For(ctx, again) {
+		if !sleep.For(ctx, retryDelay) {
 			return
 		}
 	}
@@ -300,10 +300,10 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 	}
 	defer dir.Close() //nolint:errcheck // a directory handle has nothing to flush
 	inline := inlineBudget(len(j.steps))
-	var again *StepDetail
+	var beforeReboot *StepDetail
 	restarts := 0
 	if past != nil {
-		again, restarts = past.Again, past.Restarts
+		beforeReboot, restarts = past.Again, past.Restarts
 		details, outcomes = past.Steps, past.outcomes()
 		for _, d := range details {
 			inline -= len(d.Stdout.Inline) + len(d.Stderr.Inline)
@@ -314,7 +314,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 		began := r.cfg.Now()
 		var stdout, stderr StreamDetail
 		var o Outcome
-		if end := before(j.steps, outcomes, r.cfg.Plugins.know(s.Action), platform()); end != nil {
+		if end := before(j.steps, outcomes, r.cfg.Plugins.status(s.Action), platform()); end != nil {
 			o = *end
 		} else if ctx.Err() != nil {
 			if r.leaves(ctx) {
@@ -329,25 +329,25 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 				kept = ""
 			}
 			task := &Task{
-				Command: k.Command, Attempt: k.Attempt, Ticket: e.Ticket, Alone: r.alone, Dismissed: r.dismissal(), Step: s, Number: i, Account: j.account, Env: j.env, Limits: r.cfg.Limits,
+				Command: k.Command, Attempt: k.Attempt, Ticket: e.Ticket, Exclusive: r.exclusive, Dismissed: r.dismissal(), Step: s, Number: i, Account: j.account, Env: j.env, Limits: r.cfg.Limits,
 				Dir: dir, DirPath: path, Carried: j.carried, Space: r.cfg.Space, Start: r.starter(k, j, kept, r.attended(s), &left),
 				secret: r.secret,
 			}
 			r.mu.Lock()
 			task.Operator = r.known[k].operator
 			r.mu.Unlock()
-			if again != nil {
-				began = time.Unix(0, again.Started)
+			if beforeReboot != nil {
+				began = time.Unix(0, beforeReboot.Started)
 			}
 			switch {
-			case again != nil && past.pending(r.cfg.Boot):
-				o, stdout, stderr = after(s, Outcome{State: fleet.Failed, Code: again.Code}), again.Stdout, again.Stderr
+			case beforeReboot != nil && past.pending(r.cfg.Boot):
+				o, stdout, stderr = after(s, Outcome{State: fleet.Failed, Code: beforeReboot.Code}), beforeReboot.Stdout, beforeReboot.Stderr
 			case j.local != nil:
 				task.Stdout, task.Stderr = j.local.Stdout, j.local.Stderr
 				o = after(s, r.callPlugin(ctx, task))
 				j.local.StepEnded()
 			default:
-				o, stdout, stderr = r.runStep(ctx, task, again, inline)
+				o, stdout, stderr = r.runStep(ctx, task, beforeReboot, inline)
 			}
 			if o.restart && r.cfg.Restart {
 				so := r.detail(s, o, began, stdout, stderr)
@@ -363,7 +363,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 			if left {
 				return nil, nil, true
 			}
-			again = nil
+			beforeReboot = nil
 			inline -= len(stdout.Inline) + len(stderr.Inline)
 		}
 		details = append(details, r.detail(s, o, began, stdout, stderr))
@@ -391,14 +391,14 @@ func (r *Runner) detail(s *document.Step, o Outcome, began time.Time, stdout, st
 
 // runStep runs one step with its plugin and captures its output. beforeReboot is the step's
 // earlier result if it requested a reboot, or nil.
-func (r *Runner) runStep(ctx context.Context, t *Task, again *StepDetail, inline int) (o Outcome, stdout, stderr StreamDetail) {
+func (r *Runner) runStep(ctx context.Context, t *Task, beforeReboot *StepDetail, inline int) (o Outcome, stdout, stderr StreamDetail) {
 	out, errs := newCapture(r.cfg.Blobs, r.cfg.StreamCap), newCapture(r.cfg.Blobs, r.cfg.StreamCap)
-	if again != nil {
-		r.replay(out, again.Stdout)
-		r.replay(errs, again.Stderr)
+	if beforeReboot != nil {
+		r.replay(out, beforeReboot.Stdout)
+		r.replay(errs, beforeReboot.Stderr)
 	}
 	t.Stdout, t.Stderr = out, errs
-	r.writes(journal.Key{Command: t.Command, Attempt: t.Attempt}, t.Number, out, errs)
+	r.registerOutput(journal.Key{Command: t.Command, Attempt: t.Attempt}, t.Number, out, errs)
 	o = r.callPlugin(ctx, t)
 	stdout, note := out.finish("stdout", inline)
 	stderr, note2 := errs.finish("stderr", inline-len(stdout.Inline))
@@ -431,16 +431,16 @@ func (r *Runner) callPlugin(ctx context.Context, t *Task) (o Outcome) {
 func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left *bool) process.Starter {
 	begun := map[string]int{}
 	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-		takenBack := false
+		reattached := false
 		if kept != "" {
 			prefix := keptPrefix(spec.Env)
 			spec.Kept, spec.KeptOutput = filepath.Join(kept, prefix+strconv.Itoa(begun[prefix])), r.cfg.StreamCap
 			begun[prefix]++
 			_, err := os.Lstat(spec.Kept)
-			takenBack = err == nil
+			reattached = err == nil
 		}
 		env, _, err := document.OpenSecrets(spec.Env, func(name string, version uint32) (string, error) {
-			if takenBack { // the process has its environment already
+			if reattached { // the process has its environment already
 				return "", nil
 			}
 			return r.secret(ctx, name, version)
@@ -468,7 +468,7 @@ func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left
 			return err
 		}
 		exit, err := r.cfg.Starter(ctx, spec)
-		if errors.Is(err, process.ErrLeft) {
+		if errors.Is(err, process.ErrDetached) {
 			*left = true
 			_ = os.Remove(kept) // succeeds only if empty, which means that the step never started
 		}
@@ -497,9 +497,9 @@ func dirName(k journal.Key) string {
 
 // makeDir creates a command's directory, or opens the existing one when resuming. removeDirs
 // removes it.
-func (r *Runner) makeDir(k journal.Key, owner process.Account, there bool) (dir *os.Root, path string, err error) {
+func (r *Runner) makeDir(k journal.Key, owner process.Account, resuming bool) (dir *os.Root, path string, err error) {
 	name := dirName(k)
-	if !there {
+	if !resuming {
 		r.removeDirs(k) // left over from a run that crashed
 		if kept := r.keepName(k); kept != "" {
 			if err := r.dir.Mkdir(kept, 0o700); err != nil {
@@ -507,7 +507,7 @@ func (r *Runner) makeDir(k journal.Key, owner process.Account, there bool) (dir 
 			}
 		}
 	}
-	if err := process.MakeDir(r.dir, name, owner); err != nil && !(there && errors.Is(err, fs.ErrExist)) {
+	if err := process.MakeDir(r.dir, name, owner); err != nil && !(resuming && errors.Is(err, fs.ErrExist)) {
 		return nil, "", err
 	}
 	if dir, err = r.dir.OpenRoot(name); err != nil {

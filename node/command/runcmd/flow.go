@@ -38,17 +38,17 @@ func skipped(format string, args ...any) Outcome {
 }
 
 // pluginStatus is the availability of a step's plugin on this host.
-type knowledge uint8
+type pluginStatus uint8
 
 const (
-	pluginUnknown     knowledge = iota // no such plugin in this release
-	pluginUnsupported                  // only available on other platforms
-	pluginThere
+	pluginUnknown     pluginStatus = iota // no such plugin in this release
+	pluginUnsupported                     // only available on other platforms
+	pluginAvailable
 )
 
 // before returns nil if the next step should run, given the past outcomes, or else its outcome
 // without running. The checks are in the same order as in SSM Agent for schema 2.2.
-func before(steps []document.Step, past []Outcome, plugin knowledge, platform string) *Outcome {
+func before(steps []document.Step, past []Outcome, plugin pluginStatus, platform string) *Outcome {
 	i := len(past)
 	s := &steps[i]
 	end := func(o Outcome) *Outcome { return &o }
@@ -66,9 +66,9 @@ func before(steps []document.Step, past []Outcome, plugin knowledge, platform st
 		return end(failed("%s is "+fleet.ReasonUnsupported, s.Action))
 	case s.Old && s.Precondition != nil:
 		return end(failed("a precondition needs schemaVersion 2.2"))
-	case s.Old && plugin != pluginThere:
+	case s.Old && plugin != pluginAvailable:
 		return end(failed("%s is not supported on %s", s.Action, platform))
-	case plugin != pluginThere:
+	case plugin != pluginAvailable:
 		return end(skipped("skipped: %s is not supported on %s", s.Action, platform))
 	case !met:
 		return end(skipped("skipped: unsatisfied preconditions: %s", strings.Join(problems, ", ")))
@@ -85,7 +85,7 @@ func after(s *document.Step, o Outcome) Outcome {
 	if o.State == fleet.Failed && o.Code == 0 {
 		o.Code = 1
 	}
-	say := func(text string) {
+	addReason := func(text string) {
 		if o.Reason != "" {
 			text = o.Reason + "; " + text
 		}
@@ -95,23 +95,23 @@ func after(s *document.Step, o Outcome) Outcome {
 	switch {
 	case exited && o.Code == exitSuccess:
 		o.State, o.exits, o.Reason = fleet.Success, true, ""
-		say("exit code 168: the step succeeded, no further step is run")
+		addReason("exit code 168: the step succeeded, no further step is run")
 	case exited && o.Code == exitFailure:
 		o.State, o.exits, o.Reason = fleet.Failed, true, ""
-		say("exit code 169: the step failed, no further step is run")
+		addReason("exit code 169: the step failed, no further step is run")
 	case exited && (o.Code == exitReboot && !o.windowsScript || o.Code == exitRebootWindows):
 		// Only SSM's plugins treat this as a reboot request. An ad hoc command may return the code by
 		// coincidence.
 		o.State, o.exits, o.restart, o.Reason = fleet.Failed, true, s.Action != ActionScript, ""
-		say(fmt.Sprintf("exit code %d requests a reboot, but the host was not rebooted: reboot it and run the command again", o.Code))
+		addReason(fmt.Sprintf("exit code %d requests a reboot, but the host was not rebooted: reboot it and run the command again", o.Code))
 	case o.State == fleet.Failed && s.OnFailure == document.FailureSuccess:
-		say("onFailure: the step counts as a success, no further step is run")
+		addReason("onFailure: the step counts as a success, no further step is run")
 		o.State, o.Code, o.exits = fleet.Success, exitSuccess, true
 	case (o.State == fleet.Failed || o.State == fleet.ExecutionTimedOut) && s.OnFailure != document.FailureContinue:
-		say("onFailure: no further step is run")
+		addReason("onFailure: no further step is run")
 		o.exits = true
 	case o.State == fleet.Success && !o.Skipped && s.OnSuccess == document.SuccessExit:
-		say("onSuccess: no further step is run")
+		addReason("onSuccess: no further step is run")
 		o.exits = true
 	}
 	return o

@@ -20,7 +20,7 @@ func TestFlow(t *testing.T) {
 	// step pairs a document step with the outcome that its plugin returns.
 	type step struct {
 		document.Step
-		plugin knowledge
+		plugin pluginStatus
 		end    Outcome
 	}
 	ok, fail := Outcome{State: fleet.Success}, Outcome{State: fleet.Failed, Code: 3, Reason: "exit code 3"}
@@ -32,7 +32,7 @@ func TestFlow(t *testing.T) {
 		return o
 	}
 	timeout := Outcome{State: fleet.ExecutionTimedOut, Code: 137, Reason: "timed out after 5s"}
-	plain := func(o Outcome) step { return step{plugin: pluginThere, end: o} }
+	plain := func(o Outcome) step { return step{plugin: pluginAvailable, end: o} }
 	with := func(o Outcome, change func(*step)) step {
 		s := plain(o)
 		change(&s)

@@ -77,7 +77,7 @@ func keptPrefix(env []string) string {
 // loadProgress reads the progress of a command started by an earlier agent. It returns false
 // if the command cannot be resumed: the host rebooted unexpectedly, or the agent died during a
 // step that had no keeper.
-func (r *Runner) takeBack(k journal.Key) (*progress, bool) {
+func (r *Runner) loadProgress(k journal.Key) (*progress, bool) {
 	if p, ok := r.restarted(k); ok {
 		return p, true
 	}
@@ -149,7 +149,7 @@ func (r *Runner) endStep(k journal.Key, details []StepDetail, outcomes []Outcome
 
 // leaves reports whether ctx was canceled by an agent shutdown that leaves commands running.
 func (r *Runner) leaves(ctx context.Context) bool {
-	return r.cfg.Outlive && errors.Is(context.Cause(ctx), process.ErrLeft)
+	return r.cfg.Outlive && errors.Is(context.Cause(ctx), process.ErrDetached)
 }
 
 // keptDirs returns the directories of commands that this agent may resume.

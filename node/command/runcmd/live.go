@@ -13,20 +13,20 @@ import (
 
 const (
 	// readPoll is how often a reader polls for more output. Writers never notify or wait for readers.
-	look = 100 * time.Millisecond
+	readPoll = 100 * time.Millisecond
 	// tail is how many trailing bytes are read to find a stream's latest line.
 	tail = 512
 )
 
 // Cursor is a position in a command's output: a step and byte offsets into its two streams.
-type Place struct {
+type Cursor struct {
 	Step           int
 	Stdout, Stderr int64
 }
 
 // Piece is the output that follows a Cursor.
 type Piece struct {
-	Next           Place // where to continue reading
+	Next           Cursor // where to continue reading
 	Stdout, Stderr []byte
 	Started        time.Time // when the command started; zero if it has not
 	Over           bool      // no more live output; the rest is in the result
@@ -39,7 +39,7 @@ type writing struct {
 }
 
 // registerOutput makes the streams of a starting step available to readers.
-func (r *Runner) writes(k journal.Key, step int, out, errs *capture) {
+func (r *Runner) registerOutput(k journal.Key, step int, out, errs *capture) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	w := r.writing[k]
@@ -53,9 +53,9 @@ func (r *Runner) writes(k journal.Key, step int, out, errs *capture) {
 
 // Read waits until a command has output after from, or ctx is done, and returns at most limit
 // bytes. If newest is set, it skips to the latest output.
-func (r *Runner) Read(ctx context.Context, command fleet.CommandID, attempt uint32, from Place, limit int, newest bool) Piece {
+func (r *Runner) Read(ctx context.Context, command fleet.CommandID, attempt uint32, from Cursor, limit int, newest bool) Piece {
 	k := journal.Key{Command: command, Attempt: attempt}
-	ticker := time.NewTicker(look)
+	ticker := time.NewTicker(readPoll)
 	defer ticker.Stop()
 	for waited := false; ; waited = true {
 		p := r.piece(k, from, limit, newest)
@@ -70,7 +70,7 @@ func (r *Runner) Read(ctx context.Context, command fleet.CommandID, attempt uint
 	}
 }
 
-func (r *Runner) piece(k journal.Key, from Place, limit int, newest bool) Piece {
+func (r *Runner) piece(k journal.Key, from Cursor, limit int, newest bool) Piece {
 	p := Piece{Next: from}
 	r.mu.Lock()
 	w := r.writing[k]
@@ -85,7 +85,7 @@ func (r *Runner) piece(k journal.Key, from Place, limit int, newest bool) Piece 
 		return p
 	}
 	if last := len(steps) - 1; newest && p.Next.Step < last {
-		p.Next = Place{Step: last}
+		p.Next = Cursor{Step: last}
 	}
 	for p.Next.Step < len(steps) && len(p.Stdout)+len(p.Stderr) == 0 {
 		at, over := &p.Next, true
@@ -98,7 +98,7 @@ func (r *Runner) piece(k journal.Key, from Place, limit int, newest bool) Piece 
 		if !over || at.Step == len(steps)-1 {
 			break
 		}
-		*at = Place{Step: at.Step + 1}
+		*at = Cursor{Step: at.Step + 1}
 	}
 	return p
 }

@@ -28,14 +28,14 @@ func TestReadWhileItRuns(t *testing.T) {
 		time.Sleep(time.Minute)
 		return process.Exit{}
 	}}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		var want strings.Builder
 		for i := range lines {
 			fmt.Fprintf(&want, "%d %s\n", i, long)
 		}
 		h.deliver(t, w.delivery(w.shell(1, "x")))
 		read := func() {
-			var at Place
+			var at Cursor
 			var out, errs string
 			pieces := 0
 			for errs == "" {
@@ -54,11 +54,11 @@ func TestReadWhileItRuns(t *testing.T) {
 		}
 		read()
 		read()
-		if p := h.Read(t.Context(), commandID(1), 1, Place{}, 4096, true); !strings.HasSuffix(want.String(), string(p.Stdout)) || len(p.Stdout) != tail || string(p.Stderr) != "over" {
+		if p := h.Read(t.Context(), commandID(1), 1, Cursor{}, 4096, true); !strings.HasSuffix(want.String(), string(p.Stdout)) || len(p.Stdout) != tail || string(p.Stderr) != "over" {
 			t.Errorf("newest: %q %q", p.Stdout, p.Stderr)
 		}
 		h.reports(t, 1)
-		if p := h.Read(t.Context(), commandID(1), 1, Place{}, 4096, false); !p.Over {
+		if p := h.Read(t.Context(), commandID(1), 1, Cursor{}, 4096, false); !p.Over {
 			t.Errorf("after its end: %+v", p)
 		}
 	})

@@ -80,7 +80,7 @@ func (r *Runner) RunLocal(ctx context.Context, l Local) error {
 	j, err := r.prepare(l.Document, l.Parameters, &ticket.Ticket{Command: l.ID, RunAs: l.RunAs})
 	var past *progress
 	if l.Resume {
-		if past, ok = r.takeBack(k); !ok || err != nil || past.Again != nil && !r.continueAfterRestart(k, past) {
+		if past, ok = r.loadProgress(k); !ok || err != nil || past.Again != nil && !r.continueAfterRestart(k, past) {
 			if l.Leftover != nil {
 				e.Spawned = []journal.Spawned{*l.Leftover}
 			}
@@ -92,7 +92,7 @@ func (r *Runner) RunLocal(ctx context.Context, l Local) error {
 		}
 	} else {
 		if err == nil {
-			err = r.secretsAtHand(running, j)
+			err = r.checkSecrets(running, j)
 		}
 		if err != nil {
 			o := failed("%v", err)
@@ -116,7 +116,7 @@ func (r *Runner) RunLocal(ctx context.Context, l Local) error {
 
 // checkSecrets returns an error if a job needs a secret while no voter is reachable and the
 // cache has expired. Checking first keeps earlier steps from changing the host.
-func (r *Runner) secretsAtHand(ctx context.Context, j *job) error {
+func (r *Runner) checkSecrets(ctx context.Context, j *job) error {
 	values := slices.Concat(slices.Collect(maps.Values(j.parameters))...)
 	var unavailable error
 	_, _, _ = document.OpenSecrets(values, func(name string, version uint32) (string, error) {
@@ -134,7 +134,7 @@ func (r *Runner) secretsAtHand(ctx context.Context, j *job) error {
 func (r *Runner) enterLocal(ctx context.Context, k journal.Key, resumed bool) (context.Context, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.serving || ctx.Err() != nil || (r.sole != nil || r.ownerLocked() != "") && !resumed {
+	if !r.serving || ctx.Err() != nil || (r.exclusiveWake != nil || r.ownerLocked() != "") && !resumed {
 		return nil, false
 	}
 	running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
@@ -153,7 +153,7 @@ func (r *Runner) stopLocal(k journal.Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if stop := r.running[k]; stop != nil {
-		stop(process.ErrLeft)
+		stop(process.ErrDetached)
 	}
 }
 
@@ -169,7 +169,7 @@ func (r *Runner) leaveLocal() {
 	r.serving = false
 	for k, stop := range r.running {
 		if k.Attempt == localAttempt {
-			stop(process.ErrLeft)
+			stop(process.ErrDetached)
 		}
 	}
 	r.mu.Unlock()

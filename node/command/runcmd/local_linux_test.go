@@ -167,13 +167,13 @@ func TestLocalRunRestartsTheHost(t *testing.T) {
 	l.expect(t, l.start(t, h, true)(), fleet.Success, "a b b c ")
 }
 
-func TestAloneWaitsForALocalRun(t *testing.T) {
+func TestExclusiveWaitsForALocalRun(t *testing.T) {
 	l, w := newLocalRun(t, "note a; hold; note b"), newWorld(time.Now())
 	seen := make(chan string, 1)
 	h := l.agent(t, w, func(cfg *Config) {
 		cfg.Plugins = StandardPlugins()
 		cfg.Plugins["fleet:alone"] = pluginFunc(func(ctx context.Context, task *Task) Outcome {
-			if release, err := task.Alone(ctx); err == nil {
+			if release, err := task.Exclusive(ctx); err == nil {
 				defer release()
 			}
 			seen <- l.ran()
@@ -183,7 +183,7 @@ func TestAloneWaitsForALocalRun(t *testing.T) {
 	wait := l.start(t, h, false)
 	until(t, "it runs", func() bool { return l.ran() != "" })
 	h.deliver(t, w.delivery(w.order(2, `{"schemaVersion":"2.2","mainSteps":[{"action":"fleet:alone","name":"s","inputs":{}}]}`, nil)))
-	until(t, "the command waits", func() bool { h.mu.Lock(); defer h.mu.Unlock(); return h.sole != nil })
+	until(t, "the command waits", func() bool { h.mu.Lock(); defer h.mu.Unlock(); return h.exclusiveWake != nil })
 	if err := h.RunLocal(t.Context(), Local{ID: commandID(3)}); !errors.Is(err, ErrBusy) {
 		t.Errorf("another local run: %v", err)
 	}

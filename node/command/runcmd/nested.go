@@ -79,7 +79,7 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 	var outcomes []Outcome
 	for i := range steps {
 		s := &steps[i]
-		end := before(steps, outcomes, p.plugins.know(s.Action), platform())
+		end := before(steps, outcomes, p.plugins.status(s.Action), platform())
 		switch {
 		case end != nil:
 		case ctx.Err() != nil:

@@ -122,9 +122,9 @@ func resident(t *testing.T, name string) uint64 {
 }
 
 // reportsWithin is like reports, with a custom timeout.
-func (h *host) reportsWithin(t *testing.T, n int, patience time.Duration) ([]*ticket.SignedResult, []*Detail) {
+func (h *host) reportsWithin(t *testing.T, n int, timeout time.Duration) ([]*ticket.SignedResult, []*Detail) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
 		if results, _ := h.quorum.got(); len(results) >= n {
 			break
 		}

@@ -58,15 +58,15 @@ func (r *Runner) ownerLocked() fleet.CommandID {
 // when it started.
 func (r *Runner) awaitUnattended(ctx context.Context, k journal.Key) error {
 	defer r.setWaiting(k, "")
-	for deadline := time.Now().Add(othersEnd); ; {
+	for deadline := time.Now().Add(drainTimeout); ; {
 		other := r.yieldsTo(k)
 		if other == "" {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("nothing was installed: %s was still running after %s", other, othersEnd)
+			return fmt.Errorf("nothing was installed: %s was still running after %s", other, drainTimeout)
 		}
-		if r.setWaiting(k, "waiting for "+other); !sleep.For(ctx, again) {
+		if r.setWaiting(k, "waiting for "+other); !sleep.For(ctx, retryDelay) {
 			return nil // the first step reports the stop
 		}
 	}

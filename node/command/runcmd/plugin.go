@@ -36,7 +36,7 @@ type Transactional interface {
 // platform, and its steps are skipped. Steps with an unlisted action fail.
 type Plugins map[string]Plugin
 
-func (p Plugins) know(action string) knowledge {
+func (p Plugins) status(action string) pluginStatus {
 	plugin, ok := p[action]
 	switch {
 	case !ok:
@@ -44,7 +44,7 @@ func (p Plugins) know(action string) knowledge {
 	case plugin == nil:
 		return pluginUnsupported
 	}
-	return pluginThere
+	return pluginAvailable
 }
 
 // Task is one step that a plugin is to run.
@@ -81,7 +81,7 @@ type Task struct {
 	// Exclusive waits until no other command is running on this host, and blocks new ones until
 	// release is called. It is for steps that stop the agent, which would interrupt them. It fails
 	// if another step holds or is waiting for exclusive access.
-	Alone func(ctx context.Context) (release func(), err error)
+	Exclusive func(ctx context.Context) (release func(), err error)
 
 	// Dismissed is closed when another step is waiting for exclusive access. Steps of Attended
 	// plugins should then end soon; others ignore it.

@@ -30,8 +30,8 @@ func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (r
 		why, err := r.rebootObstacle(ctx, k, began)
 		if why == "" && err == nil {
 			r.setWaiting(k, "the reboot is waiting for other commands")
-			waiting, stop := context.WithTimeout(ctx, othersEnd)
-			release, failure := r.alone(waiting)
+			waiting, stop := context.WithTimeout(ctx, drainTimeout)
+			release, failure := r.exclusive(waiting)
 			if stop(); failure != nil {
 				release = func() {}
 			}

@@ -23,9 +23,9 @@ const (
 
 // turn is the state of a staged command that has been released.
 type turn struct {
-	by    int64         // start deadline
-	begun chan struct{} // closed when the command starts or ends
-	over  bool          // begun is closed
+	deadline int64         // start deadline
+	begun    chan struct{} // closed when the command starts or ends
+	over     bool          // begun is closed
 }
 
 // waits reports whether a journal entry is waiting for a Release, and until when. An entry
@@ -83,7 +83,7 @@ func (r *Runner) takeTurn(ctx context.Context, order *ticket.SignedRelease) (_ A
 	if answer, _ := r.Query(k.Command, k.Attempt); answer.State != Staged {
 		return answer, nil
 	}
-	if err := genuineRelease(order, &e); err != nil {
+	if err := checkRelease(order, &e); err != nil {
 		r.cfg.Logger.Warn("start order refused", "command", k.Command, "err", err)
 		return refusal(err.Error()), nil
 	}
@@ -94,7 +94,7 @@ func (r *Runner) takeTurn(ctx context.Context, order *ticket.SignedRelease) (_ A
 		return NotReadyAnswer(fmt.Sprintf("the start order is not valid until %s (now %s)", stamp(order.Released), stamp(now.UnixNano()))), nil
 	case now.UnixNano() > order.StartBy:
 		// A target is released only once, so the command can never start.
-		r.giveUpTurnLocked(ctx, k, tooLate(order.StartBy, now))
+		r.expireLocked(ctx, k, tooLate(order.StartBy, now))
 		answer, _ := r.Query(k.Command, k.Attempt)
 		return answer, nil
 	}
@@ -102,7 +102,7 @@ func (r *Runner) takeTurn(ctx context.Context, order *ticket.SignedRelease) (_ A
 	defer r.mu.Unlock()
 	if _, waiting := r.staged[k]; waiting {
 		delete(r.staged, k)
-		r.turns[k] = &turn{by: order.StartBy, begun: make(chan struct{})}
+		r.turns[k] = &turn{deadline: order.StartBy, begun: make(chan struct{})}
 		r.queue = append(r.queue, k)
 		r.cfg.Logger.Info("command released", "command", k.Command)
 		signal(r.wake)
@@ -116,7 +116,7 @@ func (r *Runner) takeTurn(ctx context.Context, order *ticket.SignedRelease) (_ A
 // checkRelease checks that a voter-signed Release matches the journaled command. A Release has
 // one signature and the ticket has k, so it may only choose a start time within the ticket's
 // validity period.
-func genuineRelease(order *ticket.SignedRelease, e *journal.Entry) error {
+func checkRelease(order *ticket.SignedRelease, e *journal.Entry) error {
 	t, err := ticket.ParseUnverified(e.Ticket)
 	if err != nil {
 		return err
@@ -137,7 +137,7 @@ func (r *Runner) startBy(k journal.Key) int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if t := r.turns[k]; t != nil {
-		return t.by
+		return t.deadline
 	}
 	return 0
 }
@@ -162,7 +162,7 @@ func (r *Runner) begunLocked(k journal.Key) {
 // more), so it waits only briefly for disk space and otherwise leaves the command for a later
 // retry.
 func (r *Runner) finishWaiting(ctx context.Context, k journal.Key, o Outcome) {
-	ctx, cancel := context.WithTimeout(ctx, again)
+	ctx, cancel := context.WithTimeout(ctx, retryDelay)
 	defer cancel()
 	e, ok := r.cfg.Journal.Lookup(k)
 	if !ok || e.Finished != nil || e.Starts > 0 {
@@ -192,19 +192,19 @@ func (r *Runner) finishWaiting(ctx context.Context, k journal.Key, o Outcome) {
 	}
 }
 
-func (r *Runner) giveUpTurn(ctx context.Context, k journal.Key, reason string) {
+func (r *Runner) expire(ctx context.Context, k journal.Key, reason string) {
 	r.deliveries.Lock()
 	defer r.deliveries.Unlock()
-	r.giveUpTurnLocked(ctx, k, reason)
+	r.expireLocked(ctx, k, reason)
 }
 
 // expireLocked fails a waiting command with DeliveryTimedOut. r.deliveries must be held.
-func (r *Runner) giveUpTurnLocked(ctx context.Context, k journal.Key, reason string) {
+func (r *Runner) expireLocked(ctx context.Context, k journal.Key, reason string) {
 	r.finishWaiting(ctx, k, Outcome{State: fleet.DeliveryTimedOut, Code: -1, Reason: reason})
 }
 
 // expireWaiting fails staged and queued commands that miss their start deadline, until ctx is done.
-func (r *Runner) giveUpTurns(ctx context.Context) {
+func (r *Runner) expireWaiting(ctx context.Context) {
 	for {
 		now, known := r.cfg.Clock.FleetTime()
 		wait := turnCheck
@@ -219,23 +219,23 @@ func (r *Runner) giveUpTurns(ctx context.Context) {
 				wait = min(wait, left+time.Millisecond)
 			}
 		}
-		var noPlace map[journal.Key]int64
+		var noSlot map[journal.Key]int64
 		if known {
 			var next int64
-			if noPlace, next = r.lateLocked(now.UnixNano()); next != 0 {
+			if noSlot, next = r.lateLocked(now.UnixNano()); next != 0 {
 				wait = min(wait, time.Unix(0, next).Sub(now)+time.Millisecond)
 			}
 		}
 		r.mu.Unlock()
-		for k, by := range noPlace {
-			r.giveUpPlace(ctx, k, tooLate(by, now))
+		for k, deadline := range noSlot {
+			r.expireQueued(ctx, k, tooLate(deadline, now))
 		}
 		for k, until := range late {
-			r.giveUpTurn(ctx, k, "still waiting under rate control: "+tooLate(until, now))
+			r.expire(ctx, k, "still waiting under rate control: "+tooLate(until, now))
 		}
 		select {
 		case <-ctx.Done():
-		case <-r.more:
+		case <-r.wakeExpiry:
 		case <-time.After(wait):
 		}
 		if ctx.Err() != nil {

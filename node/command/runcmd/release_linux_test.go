@@ -14,7 +14,7 @@ import (
 
 // A staged command whose expiry cannot be journaled keeps waiting, without blocking other
 // requests, which report the full disk.
-func TestGivingUpATurnOnAFullDisk(t *testing.T) {
+func TestStagedExpiryOnAFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	if err := syscall.Mount("fleet-test", dir, "tmpfs", 0, "size=256k"); err != nil {
 		t.Skipf("needs a small disk: %v", err)
@@ -50,14 +50,14 @@ func TestGivingUpATurnOnAFullDisk(t *testing.T) {
 			t.Errorf("released too late, with a full disk: %+v", a)
 		}
 	}
-	h.giveUpTurn(t.Context(), commandKey(1), "its turn did not come")
+	h.expire(t.Context(), commandKey(1), "its turn did not come")
 	if a := h.cancel(t, cancel); a.State != Accepted {
 		t.Errorf("cancelled: %+v", a)
 	}
 	if a := h.deliver(t, w.delivery(w.staged(2, ""))); a.State != NotReady || a.Reason == "" {
 		t.Errorf("delivered: %+v", a)
 	}
-	if took := time.Since(began); took > 20*again {
+	if took := time.Since(began); took > 20*retryDelay {
 		t.Errorf("it took %s", took)
 	}
 	if err := os.Remove(filler); err != nil {

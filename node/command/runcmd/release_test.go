@@ -55,7 +55,7 @@ func (h *host) release(t testing.TB, r *ticket.Release) Answer {
 
 func TestStagedWaitsForItsTurn(t *testing.T) {
 	c := &children{do: sleeping(10 * time.Second)}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		d := w.delivery(w.staged(1, ""))
 		if a := h.release(t, w.turn(1)); a.State != NotHere {
 			t.Errorf("released before delivery: %+v", a)
@@ -92,7 +92,7 @@ func TestStagedWaitsForItsTurn(t *testing.T) {
 
 func TestForgedReleasesStartNothing(t *testing.T) {
 	c := &children{}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		h.deliver(t, w.delivery(w.staged(1, "")))
 		sign := func(key identity.PrivateKey, change ...func(*ticket.Release)) []byte {
 			return ticket.SignRelease(key, w.turn(1, change...))
@@ -149,7 +149,7 @@ func TestForgedReleasesStartNothing(t *testing.T) {
 // A host signs a timeout result if its release arrives too late or never.
 func TestStagedIsTooLate(t *testing.T) {
 	c := &children{}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		h.deliver(t, w.delivery(w.staged(1, "")))
 		h.deliver(t, w.delivery(w.staged(2, "")))
 		late := w.turn(1)
@@ -175,7 +175,7 @@ func TestStagedIsTooLate(t *testing.T) {
 
 func TestCancelWhileStaged(t *testing.T) {
 	c := &children{}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		h.deliver(t, w.delivery(w.staged(1, "")))
 		o := w.staged(1, "").ticket
 		times := func(c *ticket.Cancel) { c.NotAfter, c.Expires = o.NotAfter, o.Expires }
@@ -195,7 +195,7 @@ func TestCancelWhileStaged(t *testing.T) {
 // its deadline passes.
 func TestReleasedOnABusyHost(t *testing.T) {
 	c := &children{do: sleeping(30 * time.Second)}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		for n := 1; n <= DefaultMaxParallel; n++ {
 			h.deliver(t, w.delivery(w.shell(n, "sleep")))
 		}
@@ -225,7 +225,7 @@ func TestReleasedOnABusyHost(t *testing.T) {
 
 func TestStagedBound(t *testing.T) {
 	c := &children{do: sleeping(time.Second)}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		for n := 1; n <= DefaultMaxQueue; n++ {
 			h.deliver(t, w.delivery(w.staged(n, "")))
 		}
@@ -323,7 +323,7 @@ func stagedAndCrash(t *testing.T, idempotent bool) {
 
 // An interrupted idempotent command restarts only before its release's deadline. After that,
 // another host may have its concurrency slot.
-func TestIdempotentBeginsAgainInItsTurnOnly(t *testing.T) {
+func TestIdempotentRestartRespectsReleaseDeadline(t *testing.T) {
 	w := newWorld(time.Now().Round(0))
 	dir := t.TempDir()
 	d := w.delivery(w.staged(1, `{"schemaVersion":"2.2","idempotent":true,"mainSteps":[
@@ -346,7 +346,7 @@ func TestIdempotentBeginsAgainInItsTurnOnly(t *testing.T) {
 func TestStagedRaces(t *testing.T) {
 	for seed := range uint64(30) {
 		c := &children{do: sleeping(time.Second)}
-		bubble(t, c, func(t *testing.T, w *world, h *host) {
+		simulate(t, c, func(t *testing.T, w *world, h *host) {
 			r := rand.New(rand.NewPCG(seed, 5))
 			const n = 8
 			released := map[journal.Key]bool{}

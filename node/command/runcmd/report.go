@@ -26,9 +26,9 @@ const (
 
 	// compactEvery is how often the journal is compacted. compactCheck is how often its size is
 	// checked for an early compaction.
-	keepHouseEvery = time.Hour
-	keepHouseCheck = time.Minute
-	compactAbove   = 4 << 20 // bytes
+	compactEvery = time.Hour
+	compactCheck = time.Minute
+	compactAbove = 4 << 20 // bytes
 )
 
 // ErrLeftFleet is the error of a Report on a host that has left its fleet or was removed.
@@ -76,7 +76,7 @@ func (r *Runner) report(ctx context.Context) {
 			done = nil // wait only for reports in flight
 		}
 		for _, k := range r.takeFresh() {
-			waiting[k] = &pending{due: time.Now().Add(r.climb(k))}
+			waiting[k] = &pending{due: time.Now().Add(r.notifyWatchers(k))}
 		}
 		r.takeAcked(waiting)
 		next := time.Hour
@@ -97,7 +97,7 @@ func (r *Runner) report(ctx context.Context) {
 		}
 		select {
 		case <-done:
-		case <-r.news:
+		case <-r.wakeReporter:
 		case <-time.After(next):
 		case a := <-answers:
 			busy--
@@ -183,14 +183,14 @@ func (r *Runner) acknowledge(waiting map[journal.Key]*pending, a reported) {
 
 // maintainJournal sets the start time of a re-created journal once fleet time is known, and
 // compacts the journal periodically.
-func (r *Runner) keepHouse(ctx context.Context) {
+func (r *Runner) maintainJournal(ctx context.Context) {
 	var last time.Time // time of the last compaction
 	var after int64    // journal size after the last compaction
 	for {
-		wait := keepHouseCheck
+		wait := compactCheck
 		now, known := r.cfg.Clock.FleetTime()
 		if r.cfg.Journal.Origin() == 0 {
-			wait = again // retry soon: the host accepts no commands until this succeeds
+			wait = retryDelay // retry soon: the host accepts no commands until this succeeds
 			if known {
 				if err := r.cfg.Journal.Begin(now.UnixNano()); err != nil && !r.fatal(err) {
 					r.cfg.Logger.Warn("failed to start new journal", "err", err)
@@ -198,7 +198,7 @@ func (r *Runner) keepHouse(ctx context.Context) {
 			}
 		}
 		size := r.cfg.Journal.Size()
-		if known && (time.Since(last) >= keepHouseEvery || size > compactAbove && size > 2*after) {
+		if known && (time.Since(last) >= compactEvery || size > compactAbove && size > 2*after) {
 			if err := r.cfg.Journal.Compact(now.UnixNano()); err != nil && !r.fatal(err) {
 				r.cfg.Logger.Warn("failed to compact journal", "err", err)
 			}

@@ -26,7 +26,7 @@ const (
 	maxRestarts = 10
 
 	// drainTimeout is how long to wait for other commands to finish before rebooting anyway.
-	othersEnd = 10 * time.Minute
+	drainTimeout = 10 * time.Minute
 
 	// restartWithin is how long a host may take to go down.
 	restartWithin = 10 * time.Minute
@@ -141,7 +141,7 @@ func (r *Runner) resume(ctx context.Context, k journal.Key, p *progress, expires
 		if known {
 			break
 		}
-		if !sleep.For(ctx, again) {
+		if !sleep.For(ctx, retryDelay) {
 			return false, true
 		}
 	}

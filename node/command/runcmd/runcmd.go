@@ -59,9 +59,9 @@ const (
 
 // Fixed limits.
 const (
-	maxUnreported = 1000      // unacknowledged results
-	maxParallelIn = 64        // upper bound of Config.MaxParallel
-	maxDelivery   = 512 << 10 // bytes of document, parameters and ticket
+	maxUnreported    = 1000      // unacknowledged results
+	maxParallelLimit = 64        // upper bound of Config.MaxParallel
+	maxDelivery      = 512 << 10 // bytes of document, parameters and ticket
 )
 
 // Clock provides fleet time. FleetTime returns false unless enough voters have reported the
@@ -183,33 +183,33 @@ type Answer struct {
 type Runner struct {
 	Tickets ticket.Verifier // shared with this host's relay
 
-	cfg  Config
-	dir  *os.Root
-	wake chan struct{} // signals that a queued command may be able to start
-	more chan struct{} // signals a new staged or queued command whose deadline must be watched
-	news chan struct{} // wakes the reporter
-	dead chan error    // receives a fatal journal error
+	cfg          Config
+	dir          *os.Root
+	wake         chan struct{} // signals that a queued command may be able to start
+	wakeExpiry   chan struct{} // signals a new staged or queued command whose deadline must be watched
+	wakeReporter chan struct{} // wakes the reporter
+	dead         chan error    // receives a fatal journal error
 
 	deliveries sync.Mutex // serializes deliveries, cancels and releases
 	documents  parsed
 	locals     sync.WaitGroup // calls of RunLocal
 
-	mu         sync.Mutex // guards the fields below
-	serving    bool       // Run has started and not ended
-	queue      []journal.Key
-	known      map[journal.Key]queued                  // scheduling state of unfinished commands
-	staged     map[journal.Key]int64                   // accepted, waiting for a Release until this time
-	turns      map[journal.Key]*turn                   // commands released since the agent started
-	running    map[journal.Key]context.CancelCauseFunc // commands that a worker has dequeued
-	writing    map[journal.Key]*writing                // live output of running commands
-	open       int                                     // accepted, without a result
-	fresh      []journal.Key                           // finished, the reporter has not seen them yet
-	unreported int                                     // finished and not acknowledged
-	sole       chan struct{}                           // set while a step holds or awaits exclusive access; signaled when a command ends
-	shut       bool                                    // the exclusive step now also blocks attended commands
-	dismissed  chan struct{}                           // Task.Dismissed
-	climbers   map[journal.Key][]*Climber              // subscribers that send results up through relays
-	acked      []acked                                 // acknowledgements that the reporter has not seen yet
+	mu              sync.Mutex // guards the fields below
+	serving         bool       // Run has started and not ended
+	queue           []journal.Key
+	known           map[journal.Key]queued                  // scheduling state of unfinished commands
+	staged          map[journal.Key]int64                   // accepted, waiting for a Release until this time
+	turns           map[journal.Key]*turn                   // commands released since the agent started
+	running         map[journal.Key]context.CancelCauseFunc // commands that a worker has dequeued
+	writing         map[journal.Key]*writing                // live output of running commands
+	open            int                                     // accepted, without a result
+	fresh           []journal.Key                           // finished, the reporter has not seen them yet
+	unreported      int                                     // finished and not acknowledged
+	exclusiveWake   chan struct{}                           // set while a step holds or awaits exclusive access; signaled when a command ends
+	attendedBlocked bool                                    // the exclusive step now also blocks attended commands
+	dismissed       chan struct{}                           // Task.Dismissed
+	watchers        map[journal.Key][]*ResultWatcher        // subscribers that send results up through relays
+	acked           []acked                                 // acknowledgements that the reporter has not seen yet
 }
 
 // New opens the runner's directory and loads pending work from the journal. It starts no goroutines.
@@ -219,7 +219,7 @@ func New(cfg Config) (*Runner, error) {
 		return nil, errors.New("runcmd: incomplete configuration")
 	}
 	cfg = cfg.withDefaults()
-	if cfg.MaxParallel < 1 || cfg.MaxParallel > maxParallelIn || cfg.MaxQueue < 1 || cfg.StreamCap < MaxInline {
+	if cfg.MaxParallel < 1 || cfg.MaxParallel > maxParallelLimit || cfg.MaxQueue < 1 || cfg.StreamCap < MaxInline {
 		return nil, fmt.Errorf("runcmd: invalid limits: MaxParallel %d, MaxQueue %d, StreamCap %d", cfg.MaxParallel, cfg.MaxQueue, cfg.StreamCap)
 	}
 	var err error
@@ -229,7 +229,7 @@ func New(cfg Config) (*Runner, error) {
 	// Other users must be able to traverse these directories, but not list them. The parent data
 	// directory may have been created by a release that applied the umask.
 	for _, dir := range []string{filepath.Dir(cfg.Dir), cfg.Dir} {
-		if err := private.MakePassable(dir); err != nil {
+		if err := private.MakeTraversable(dir); err != nil {
 			return nil, fmt.Errorf("runcmd: %w", err)
 		}
 	}
@@ -242,7 +242,7 @@ func New(cfg Config) (*Runner, error) {
 	}
 	r := &Runner{
 		cfg: cfg, dir: dir,
-		wake: make(chan struct{}, 1), more: make(chan struct{}, 1), news: make(chan struct{}, 1), dead: make(chan error, 1),
+		wake: make(chan struct{}, 1), wakeExpiry: make(chan struct{}, 1), wakeReporter: make(chan struct{}, 1), dead: make(chan error, 1),
 		staged: map[journal.Key]int64{}, turns: map[journal.Key]*turn{}, running: map[journal.Key]context.CancelCauseFunc{},
 		writing: map[journal.Key]*writing{}, known: map[journal.Key]queued{}, dismissed: make(chan struct{}),
 	}
@@ -315,14 +315,14 @@ func (r *Runner) Run(stop context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { r.work(ctx) })
 	wg.Go(func() { r.report(ctx) })
-	wg.Go(func() { r.keepHouse(ctx) })
-	wg.Go(func() { r.giveUpTurns(ctx) })
+	wg.Go(func() { r.maintainJournal(ctx) })
+	wg.Go(func() { r.expireWaiting(ctx) })
 	var err error
 	select {
 	case <-stop.Done():
 	case err = <-r.dead:
 	}
-	cancel(process.ErrLeft)
+	cancel(process.ErrDetached)
 	r.leaveLocal()
 	wg.Wait()
 	if err == nil {
@@ -351,13 +351,13 @@ func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 	if a, ok := r.Query(t.Command, t.Attempt); ok {
 		return a, nil
 	}
-	if err := r.genuine(signed, d); err != nil {
+	if err := r.verifyDelivery(signed, d); err != nil {
 		r.cfg.Logger.Warn("delivery refused", "command", t.Command, "err", err)
 		return refusal(err.Error()), nil
 	}
 	// Prepare before locking: a user lookup in a directory service can take seconds and must not
 	// block other deliveries or cancels.
-	j, unfit := r.prepare(d.Document, d.Parameters, t)
+	j, prepareErr := r.prepare(d.Document, d.Parameters, t)
 	r.deliveries.Lock()
 	defer r.deliveries.Unlock()
 	if a, ok := r.Query(t.Command, t.Attempt); ok { // delivered concurrently, or canceled in the meantime
@@ -366,7 +366,7 @@ func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 	now, known := r.cfg.Clock.FleetTime()
 	rule := judge(t, now, known, r.cfg.Journal.Admits(t.Created, t.Expires))
 	if rule.state == Accepted {
-		rule = r.capable(t, j, d.Operator, unfit)
+		rule = r.capable(t, j, d.Operator, prepareErr)
 	}
 	switch rule.state {
 	case Accepted:
@@ -382,7 +382,7 @@ func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 func refusal(reason string) Answer { return Answer{State: Refused, Reason: cut(reason, maxReason)} }
 
 // verifyDelivery checks that the voters signed exactly this command for this host.
-func (r *Runner) genuine(signed *ticket.Signed, d Delivery) error {
+func (r *Runner) verifyDelivery(signed *ticket.Signed, d Delivery) error {
 	t, err := r.Tickets.Verify(signed, r.cfg.Trust())
 	if err != nil {
 		return err
@@ -403,16 +403,16 @@ func (r *Runner) genuine(signed *ticket.Signed, d Delivery) error {
 }
 
 // capable decides whether this host can run a verified command. prepareErr is the error from prepare.
-func (r *Runner) capable(t *ticket.Ticket, j *job, who fleet.OperatorName, unfit error) ruling {
+func (r *Runner) capable(t *ticket.Ticket, j *job, operator fleet.OperatorName, prepareErr error) ruling {
 	if slices.ContainsFunc(t.Nested, func(d fleet.Digest) bool { return d != t.Document }) {
 		const reason = "the command requires a newer version of fleet: upgrade this host"
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: reason}
 	}
-	if fleet.KindOf(unfit) == fleet.Unavailable { // the user directory service is unreachable
-		return ruling{state: NotReady, reason: unfit.Error()}
+	if fleet.KindOf(prepareErr) == fleet.Unavailable { // the user directory service is unreachable
+		return ruling{state: NotReady, reason: prepareErr.Error()}
 	}
-	if unfit != nil {
-		return ruling{state: Refused, result: fleet.Undeliverable, reason: unfit.Error()}
+	if prepareErr != nil {
+		return ruling{state: Refused, result: fleet.Undeliverable, reason: prepareErr.Error()}
 	}
 	if r.cfg.Space != nil {
 		if err := r.cfg.Space(); err != nil && r.cfg.UseReserve != nil && len(j.steps) == 1 && r.attended(&j.steps[0]) {
@@ -429,7 +429,7 @@ func (r *Runner) capable(t *ticket.Ticket, j *job, who fleet.OperatorName, unfit
 		waiting = len(r.staged)
 	}
 	switch {
-	case waiting >= r.cfg.MaxQueue && (who == "" || r.hasLocked(who)):
+	case waiting >= r.cfg.MaxQueue && (operator == "" || r.hasLocked(operator)):
 		return ruling{state: NotReady, reason: fmt.Sprintf("the queue on this host is full (%d commands)", waiting)}
 	case r.unreported >= maxUnreported:
 		return ruling{state: NotReady, reason: fmt.Sprintf("this host has %d results that the voters have not acknowledged", r.unreported)}
@@ -455,17 +455,17 @@ func (r *Runner) accept(t *ticket.Ticket, d Delivery, attended bool) (Answer, er
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.open++
-	r.known[keyOf(t)] = queued{operator: d.Operator, by: t.NotAfter, attended: attended, claim: claim}
+	r.known[keyOf(t)] = queued{operator: d.Operator, deadline: t.NotAfter, attended: attended, claim: claim}
 	if t.Staged() {
 		r.staged[keyOf(t)] = t.NotAfter
-		signal(r.more)
+		signal(r.wakeExpiry)
 		return Answer{State: Staged}, nil
 	}
 	r.queue = append(r.queue, keyOf(t))
 	answer := Answer{State: Accepted}
 	if r.nextLocked() < 0 {
 		answer.Reason = cut(r.busyLocked(), maxReason)
-		signal(r.more)
+		signal(r.wakeExpiry)
 	}
 	signal(r.wake)
 	return answer, nil
@@ -619,7 +619,7 @@ func (r *Runner) finished(k journal.Key) {
 	delete(r.turns, k)
 	delete(r.known, k)
 	r.mu.Unlock()
-	signal(r.news)
+	signal(r.wakeReporter)
 }
 
 // signal wakes a receiver of c without blocking. Multiple signals coalesce.

@@ -23,7 +23,7 @@ import (
 )
 
 // simulate runs a test in simulated time, on a host with fake child processes.
-func bubble(t *testing.T, c *children, test func(t *testing.T, w *world, h *host)) {
+func simulate(t *testing.T, c *children, test func(t *testing.T, w *world, h *host)) {
 	t.Helper()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -43,7 +43,7 @@ func TestDeliverRunReport(t *testing.T) {
 		_, _ = spec.Stderr.Write(make([]byte, 10_000))
 		return sleeping(3*time.Second)(ctx, spec)
 	}}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		d := w.delivery(w.shell(1, "echo hello"))
 		if a := h.deliver(t, d); a.State != Accepted || h.Open() != 1 {
 			t.Fatalf("delivered: %+v", a)
@@ -86,7 +86,7 @@ func TestDeliverRunReport(t *testing.T) {
 
 func TestConcurrentDeliveriesRunOnce(t *testing.T) {
 	c := &children{do: sleeping(time.Second)}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		d := w.delivery(w.shell(1, "true"))
 		var wg sync.WaitGroup
 		for range 50 {
@@ -154,7 +154,7 @@ func TestRefusals(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			c := &children{}
-			bubble(t, c, func(t *testing.T, w *world, h *host) {
+			simulate(t, c, func(t *testing.T, w *world, h *host) {
 				o := w.shell(1, "true")
 				if test.change != nil {
 					test.change(w, h, o)
@@ -223,7 +223,7 @@ func TestARefusalIsFinal(t *testing.T) {
 }
 
 // An unreachable user directory causes a retry, not a refusal.
-func TestADirectoryThatDoesNotAnswerRefusesNothing(t *testing.T) {
+func TestUnreachableUserDirectoryIsRetried(t *testing.T) {
 	c := &children{}
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -344,9 +344,9 @@ func TestWithoutFleetTimeAnAcceptedCommandWaits(t *testing.T) {
 	})
 }
 
-func TestReportsGoOnUntilTheyAreAcknowledged(t *testing.T) {
+func TestReportsRetryUntilAcknowledged(t *testing.T) {
 	c := &children{}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		h.quorum.refuse(fleet.Errorf(fleet.Unavailable, "no voter answers"))
 		begin := time.Now()
 		for n := range 10 {
@@ -530,7 +530,7 @@ func cuts(journal []byte, from int) (all []int) {
 	return append(all, len(journal))
 }
 
-func TestARestartOfTheHostIsTold(t *testing.T) {
+func TestHostRebootIsReported(t *testing.T) {
 	w := newWorld(time.Now().Round(0))
 	dir := t.TempDir()
 	h := w.newHost(t, dir, nil)
@@ -610,7 +610,7 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-func TestALostJournalBeginsAnewWithTheFleetsTime(t *testing.T) {
+func TestLostJournalRestartsAtFleetTime(t *testing.T) {
 	dir := t.TempDir()
 	c := &children{}
 	synctest.Test(t, func(t *testing.T) {
@@ -645,14 +645,14 @@ func TestALostJournalBeginsAnewWithTheFleetsTime(t *testing.T) {
 
 func TestTheJournalIsCompacted(t *testing.T) {
 	c := &children{}
-	bubble(t, c, func(t *testing.T, w *world, h *host) {
+	simulate(t, c, func(t *testing.T, w *world, h *host) {
 		h.deliver(t, w.delivery(w.shell(1, "true")))
 		h.reports(t, 1)
 		time.Sleep(time.Hour + journal.Retention)
 		if _, ok := h.journal.Lookup(commandKey(1)); !ok {
 			t.Error("dropped too early")
 		}
-		time.Sleep(2*keepHouseEvery + time.Minute)
+		time.Sleep(2*compactEvery + time.Minute)
 		if _, ok := h.journal.Lookup(commandKey(1)); ok {
 			t.Error("not dropped")
 		}
@@ -678,7 +678,7 @@ func TestStandardPlugins(t *testing.T) {
 }
 
 // A slow user lookup delays only its own delivery.
-func TestASlowDirectoryOfUsersHoldsUpNobodyElse(t *testing.T) {
+func TestSlowUserLookupDoesNotBlockOthers(t *testing.T) {
 	w := newWorld(time.Now())
 	asked, release := make(chan struct{}), make(chan struct{})
 	h := w.newHost(t, t.TempDir(), func(c *Config) {

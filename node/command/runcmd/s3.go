@@ -16,7 +16,7 @@ import (
 
 // fetchS3 downloads an object or folder to the path to, within the command's directory. It
 // returns the object's own name.
-func bringS3(ctx context.Context, t *Task, in document.Source, to string) (name string, err error) {
+func fetchS3(ctx context.Context, t *Task, in document.Source, to string) (name string, err error) {
 	keys, _, err := document.OpenSecrets([]string{in.Info["accessKey"], in.Info["secretKey"]}, func(name string, version uint32) (string, error) {
 		return t.secret(ctx, name, version)
 	})
@@ -30,7 +30,7 @@ func bringS3(ctx context.Context, t *Task, in document.Source, to string) (name 
 		S3Config: outbound.S3Config{Location: in.Info["path"], Endpoint: in.Info["endpoint"], Region: in.Info["region"], AccessKey: keys[0], SecretKey: keys[1]},
 		SHA256:   in.Info["sha256"], Insecure: strings.EqualFold(in.Info["allowInsecureDownload"], "true"),
 	}
-	w, warned := &roomy{space: t.Space}, false
+	w, warned := &spaceCheckWriter{space: t.Space}, false
 	err = outbound.FetchS3(ctx, request, func(file outbound.S3File) error {
 		target := path.Join(to, file.Path)
 		// placeScript would replace a repository in the destination.

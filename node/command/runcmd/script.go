@@ -93,7 +93,7 @@ func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 	default:
 		return in, errors.New("workingDirectory must be a string")
 	}
-	if v, there := s.Inputs["environment"]; there {
+	if v, present := s.Inputs["environment"]; present {
 		if in.env, ok = document.Strings(v); !ok {
 			return in, errors.New("environment must be a list of strings")
 		}
@@ -101,7 +101,7 @@ func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 			return in, err
 		}
 	}
-	if v, there := s.Inputs["shell"]; there {
+	if v, present := s.Inputs["shell"]; present {
 		in.shell, _ = v.(string) // a non-string becomes "", which is rejected below
 		if !slices.Contains([]string{shellAuto, shellSh, shellBash, shellPowerShell}, in.shell) {
 			return in, fmt.Errorf("shell must be %s, %s, %s or %s", shellAuto, shellSh, shellBash, shellPowerShell)
@@ -240,11 +240,11 @@ func (in *scriptInputs) interpreter(goos, path string) ([]string, error) {
 }
 
 // firstFile returns the first of paths that is an existing regular file.
-func firstFile(what string, places []string) (string, error) {
-	for _, p := range places {
+func firstFile(what string, paths []string) (string, error) {
+	for _, p := range paths {
 		if info, err := os.Stat(p); err == nil && info.Mode().IsRegular() && filepath.IsAbs(p) {
 			return p, nil
 		}
 	}
-	return "", fmt.Errorf("%s is not installed on this host (looked for %s)", what, strings.Join(places, ", "))
+	return "", fmt.Errorf("%s is not installed on this host (looked for %s)", what, strings.Join(paths, ", "))
 }

@@ -183,7 +183,7 @@ func TestValuesReachAScriptByteForByte(t *testing.T) {
 	}
 }
 
-func TestTheLimitsOfACommandAreSaidInItsResult(t *testing.T) {
+func TestExceededLimitsAreReported(t *testing.T) {
 	groups := process.OpenCgroups()
 	if !strings.Contains(groups.String(), "limits: processes, memory") {
 		t.Skip(groups)
@@ -413,7 +413,7 @@ func alive(pid int) bool {
 }
 
 // A configured limit that could not be applied must be reported.
-func TestWhatDidNotBindIsSaid(t *testing.T) {
+func TestUnappliedLimitsAreReported(t *testing.T) {
 	for _, test := range []struct {
 		exit process.Exit
 		want string

@@ -17,7 +17,7 @@ import (
 func (r *Runner) awaitTransactions(ctx context.Context, command fleet.CommandID) bool {
 	for _, plugin := range r.cfg.Plugins {
 		for p, ok := plugin.(Transactional); ok && p.Busy(command); {
-			if !sleep.For(ctx, again) {
+			if !sleep.For(ctx, retryDelay) {
 				return false
 			}
 		}

@@ -46,15 +46,15 @@ const (
 	// AgeHeader holds the age of cached values in seconds, when no voter is reachable.
 	AgeHeader = "Fleet-Age"
 
-	target     = awsjson.TargetPrefix
-	lookEvery  = 5 * time.Minute  // keeps the cache fresh when there are no reads
-	retryEvery = 30 * time.Second // refresh interval after a denial, since the grant may be restored
-	retryFor   = time.Hour
-	openEvery  = 30 * time.Second
-	idle       = time.Minute
-	maxConns   = 1024
-	knownFor   = time.Minute // how long an account's UID is cached
-	amzJSON    = awsjson.ContentType
+	target       = awsjson.TargetPrefix
+	refreshEvery = 5 * time.Minute  // keeps the cache fresh when there are no reads
+	retryEvery   = 30 * time.Second // refresh interval after a denial, since the grant may be restored
+	retryFor     = time.Hour
+	openEvery    = 30 * time.Second
+	idle         = time.Minute
+	maxConns     = 1024
+	accountTTL   = time.Minute // how long an account's UID is cached
+	amzJSON      = awsjson.ContentType
 )
 
 // Host is the part of the host that Apps depends on.
@@ -73,12 +73,12 @@ type Apps struct {
 	host    Host
 	socket  string // the agent's socket path; "" for none
 	address string // "127.0.0.1:779"; "" for none
-	copied  *copied
+	cache   *paramCache
 
-	mu       sync.Mutex // guards the rest
-	denied   time.Time  // when a read was last denied
-	closed   error      // why listening on address failed
-	accounts map[string]account
+	mu        sync.Mutex // guards the rest
+	denied    time.Time  // when a read was last denied
+	listenErr error      // why listening on address failed
+	accounts  map[string]account
 }
 
 // account is a cached account lookup.
@@ -91,12 +91,12 @@ type account struct {
 // New returns a server that listens on a loopback address and on a socket next to the agent's.
 // Either may be "".
 func New(host Host, socket, address string) *Apps {
-	return &Apps{host: host, socket: socket, address: address, copied: &copied{host: host}, accounts: map[string]account{}}
+	return &Apps{host: host, socket: socket, address: address, cache: &paramCache{host: host}, accounts: map[string]account{}}
 }
 
 // Run serves until ctx is done.
 func (d *Apps) Run(ctx context.Context) error {
-	if err := d.copied.load(); err != nil {
+	if err := d.cache.load(); err != nil {
 		d.log().Warn("failed to load the parameter cache", "err", err)
 	}
 	var wg sync.WaitGroup
@@ -109,7 +109,7 @@ func (d *Apps) Run(ctx context.Context) error {
 	}
 	for waited := time.Duration(0); ; waited += retryEvery {
 		if d.refreshDue(waited) {
-			if _, _, err := d.copied.get(ctx, false); err != nil && ctx.Err() == nil {
+			if _, _, err := d.cache.get(ctx, false); err != nil && ctx.Err() == nil {
 				d.log().Debug("failed to refresh parameters", "err", err)
 			}
 		}
@@ -122,7 +122,7 @@ func (d *Apps) Run(ctx context.Context) error {
 func (d *Apps) refreshDue(waited time.Duration) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return waited%lookEvery == 0 || d.host.Now().Sub(d.denied) < retryFor
+	return waited%refreshEvery == 0 || d.host.Now().Sub(d.denied) < retryFor
 }
 
 // noteDenial records a denial, and returns the text to add to its message. age is that
@@ -143,10 +143,10 @@ func (d *Apps) log() *slog.Logger { return d.host.Log("apps") }
 func (d *Apps) Warnings() []fleet.Warning {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.closed == nil || !d.copied.some() {
+	if d.listenErr == nil || !d.cache.hasGrants() {
 		return nil
 	}
-	return []fleet.Warning{warning.ParametersNotServed.With(d.address, d.closed)}
+	return []fleet.Warning{warning.ParametersNotServed.With(d.address, d.listenErr)}
 }
 
 // keepOpen serves on address, and retries whenever listening fails.
@@ -155,7 +155,7 @@ func (d *Apps) keepOpen(ctx context.Context, network, address string) {
 		l, err := listen(network, address)
 		if network == "tcp" {
 			d.mu.Lock()
-			d.closed = err
+			d.listenErr = err
 			d.mu.Unlock()
 		}
 		if err == nil {
@@ -226,8 +226,8 @@ func (d *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		body, err = json.Marshal(answer)
 	}
-	if said, ok := errors.AsType[*fleet.Error](err); ok && said.Code != "" {
-		awsjson.WriteError(w, said.Code, said.Message)
+	if apiErr, ok := errors.AsType[*fleet.Error](err); ok && apiErr.Code != "" {
+		awsjson.WriteError(w, apiErr.Code, apiErr.Message)
 	} else if err != nil {
 		awsjson.WriteError(w, awsjson.Internal, err.Error())
 	} else {
@@ -237,7 +237,7 @@ func (d *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
 	who, _ := r.Context().Value(callerKey{}).(caller)
-	if err := d.refuse(r, who); err != nil {
+	if err := d.checkRequest(r, who); err != nil {
 		return nil, 0, err
 	}
 	operation, _ := strings.CutPrefix(r.Header.Get("X-Amz-Target"), target)
@@ -249,7 +249,7 @@ func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	has, age, err := d.copied.get(r.Context(), false)
+	entry, age, err := d.cache.get(r.Context(), false)
 	if err != nil {
 		return nil, 0, awsjson.Errorf("ServiceUnavailable", "%v", err)
 	}
@@ -258,16 +258,16 @@ func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
 	if u, err := user.LookupId(number); err == nil {
 		name = u.Username
 	}
-	v := &view{kept: has, operation: operation, account: name, same: func(user string) bool { return d.isAccount(user, number, name) }}
+	v := &view{cacheEntry: entry, operation: operation, account: name, isCaller: func(user string) bool { return d.isAccount(user, number, name) }}
 	result, err := serve(v, body)
-	if said, ok := errors.AsType[*fleet.Error](err); ok && said.Code == awsjson.AccessDenied {
-		said.Message += d.noteDenial(age)
+	if apiErr, ok := errors.AsType[*fleet.Error](err); ok && apiErr.Code == awsjson.AccessDenied {
+		apiErr.Message += d.noteDenial(age)
 	}
 	return result, age, err
 }
 
 // checkRequest rejects requests that an SDK on this host would not send.
-func (d *Apps) refuse(r *http.Request, who caller) error {
+func (d *Apps) checkRequest(r *http.Request, who caller) error {
 	denied := func(format string, args ...any) error {
 		return awsjson.Errorf("AccessDeniedException", format, args...)
 	}
@@ -307,11 +307,11 @@ func (d *Apps) isAccount(name, uid, callerName string) bool {
 		return true
 	}
 	d.mu.Lock()
-	known, there := d.accounts[name]
+	known, found := d.accounts[name]
 	d.mu.Unlock()
 	now := d.host.Now()
 	changed := name == callerName && known.uid != uid && known.claimed != uid
-	if !there || changed || now.Sub(known.at).Abs() > knownFor {
+	if !found || changed || now.Sub(known.at).Abs() > accountTTL {
 		a, err := process.LookupUser(cmp.Or(name, "nobody"))
 		if err != nil {
 			a.UID = ""

@@ -36,7 +36,7 @@ func TestRefused(t *testing.T) {
 		if c.change != nil {
 			c.change(r)
 		}
-		if err := d.refuse(r, c.who); (err == nil) != c.ok {
+		if err := d.checkRequest(r, c.who); (err == nil) != c.ok {
 			t.Errorf("%s: %v; want it served: %v", name, err, c.ok)
 		}
 	}
@@ -84,9 +84,9 @@ func (*tickingHost) Left() bool { return false }
 func TestDenialFromCache(t *testing.T) {
 	host := &tickingHost{now: time.Now()}
 	d := New(host, "", "")
-	d.copied.now = &kept{At: host.now.Add(-3 * time.Minute).UnixNano()}
-	d.copied.failed, d.copied.under = host.now, make(chan struct{}) // the voters do not answer
-	if d.refreshDue(retryEvery) || !d.refreshDue(lookEvery) {
+	d.cache.current = &cacheEntry{At: host.now.Add(-3 * time.Minute).UnixNano()}
+	d.cache.failed, d.cache.inFlight = host.now, make(chan struct{}) // the voters do not answer
+	if d.refreshDue(retryEvery) || !d.refreshDue(refreshEvery) {
 		t.Error("without a denial, the cache is not refreshed at the normal interval")
 	}
 	ctx := context.WithValue(t.Context(), callerKey{}, caller{local: true})

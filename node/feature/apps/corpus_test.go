@@ -38,7 +38,7 @@ func TestCorpus(t *testing.T) {
 		}}},
 	}
 	if dir := os.Getenv("FLEET_CORPUS"); dir != "" {
-		c := &copied{host: corpusHost{dir: dir}, now: &kept{Version: 1, At: at, Granted: want}}
+		c := &paramCache{host: corpusHost{dir: dir}, current: &cacheEntry{Version: 1, At: at, Granted: want}}
 		testcheck.NoError(t, c.saveLocked())
 	}
 	dirs, _ := filepath.Glob("testdata/corpus/*")
@@ -48,11 +48,11 @@ func TestCorpus(t *testing.T) {
 	for _, dir := range dirs {
 		h := corpusHost{dir: t.TempDir()} // load deletes a file that it cannot read
 		testcheck.NoError(t, os.CopyFS(h.dir, os.DirFS(dir)))
-		c := &copied{host: h}
+		c := &paramCache{host: h}
 		if err := c.load(); err != nil {
 			t.Fatalf("%s: %v", dir, err)
 		}
-		if got, age, err := c.oldLocked(); err != nil || age != time.Hour || !reflect.DeepEqual(got.Granted, want) {
+		if got, age, err := c.staleLocked(); err != nil || age != time.Hour || !reflect.DeepEqual(got.Granted, want) {
 			t.Errorf("%s: %+v, age %s, %v; want %+v, age 1h", dir, got, age, err, want)
 		}
 	}

@@ -12,30 +12,30 @@ import (
 // A cache file is either loaded or deleted, whatever it decrypts to.
 func FuzzCache(f *testing.F) {
 	granted := rpc.GrantedResponse{Grants: []rpc.GrantedPath{{Path: "/shop"}}, Parameters: []rpc.GrantedParameter{{Name: "/shop/db"}}}
-	f.Add(wire.MustMarshal(&kept{Version: 1, Granted: granted}))
-	f.Add(wire.MustMarshal(&kept{Version: 2}))
+	f.Add(wire.MustMarshal(&cacheEntry{Version: 1, Granted: granted}))
+	f.Add(wire.MustMarshal(&cacheEntry{Version: 2}))
 	host := corpusHost{dir: f.TempDir()}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c := cacheOf(t, host, b)
 		if c.load() != nil {
-			if _, err := os.Stat(c.file()); err == nil || c.now != nil {
+			if _, err := os.Stat(c.file()); err == nil || c.current != nil {
 				t.Error("an unreadable cache was kept")
 			}
 			return
 		}
-		if c.now.Version != 1 {
-			t.Errorf("loaded version %d", c.now.Version)
+		if c.current.Version != 1 {
+			t.Errorf("loaded version %d", c.current.Version)
 		}
-		if p := c.now.find("/shop/db"); p != nil && p.Name != "/shop/db" {
+		if p := c.current.find("/shop/db"); p != nil && p.Name != "/shop/db" {
 			t.Errorf("found %q for /shop/db", p.Name)
 		}
 	})
 }
 
 // cacheOf returns a cache whose file decrypts to plain.
-func cacheOf(t *testing.T, host Host, plain []byte) *copied {
+func cacheOf(t *testing.T, host Host, plain []byte) *paramCache {
 	t.Helper()
-	c := &copied{host: host}
+	c := &paramCache{host: host}
 	sealed, err := secrets.SealFile(plain, host.Key().Public())
 	if err == nil {
 		err = os.WriteFile(c.file(), sealed, 0o600)
@@ -47,7 +47,7 @@ func cacheOf(t *testing.T, host Host, plain []byte) *copied {
 }
 
 func TestCacheOfUnknownVersion(t *testing.T) {
-	c := cacheOf(t, corpusHost{dir: t.TempDir()}, wire.MustMarshal(&kept{Version: 2}))
+	c := cacheOf(t, corpusHost{dir: t.TempDir()}, wire.MustMarshal(&cacheEntry{Version: 2}))
 	want := "parameter cache " + c.file() + ": unsupported version 2"
 	if err := c.load(); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)

@@ -34,12 +34,12 @@ func merged(cache rpc.GrantedResponse, restored *rpc.GrantedResponse) *rpc.Grant
 
 // Held returns the version of each parameter that applications get.
 func (d *Apps) Held() (all []rpc.HeldVersion) {
-	d.copied.mu.Lock()
-	defer d.copied.mu.Unlock()
-	if d.copied.now == nil {
+	d.cache.mu.Lock()
+	defer d.cache.mu.Unlock()
+	if d.cache.current == nil {
 		return nil
 	}
-	for _, p := range d.copied.now.Granted.Parameters {
+	for _, p := range d.cache.current.Granted.Parameters {
 		for _, v := range p.Versions {
 			if v.N == p.Default {
 				all = append(all, rpc.HeldVersion{Name: p.Name, Version: v.N, Stamp: v.Stamp})
@@ -51,16 +51,16 @@ func (d *Apps) Held() (all []rpc.HeldVersion) {
 
 // unpaused returns has, or the restored values during a pause. A command names versions by
 // their numbers in the restored fleet.
-func (c *copied) unpaused(ctx context.Context, has *kept) (*kept, error) {
+func (c *paramCache) unpaused(ctx context.Context, has *cacheEntry) (*cacheEntry, error) {
 	c.mu.Lock()
 	paused := c.paused
 	c.mu.Unlock()
 	if !paused {
 		return has, nil
 	}
-	resp, err := c.askVoters(ctx, &rpc.GrantedRequest{}, firstPatience)
+	resp, err := c.askVoters(ctx, &rpc.GrantedRequest{}, firstFetchTimeout)
 	if err != nil {
 		return nil, err
 	}
-	return &kept{Granted: *resp}, nil
+	return &cacheEntry{Granted: *resp}, nil
 }

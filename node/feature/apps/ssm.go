@@ -52,21 +52,21 @@ func readBody(r io.Reader) ([]byte, error) {
 
 // view is what one account may read. It is a paramstore.Source.
 type view struct {
-	*kept
+	*cacheEntry
 	operation string
 	account   string
-	same      func(user string) bool // reports whether an account name is the caller's
+	isCaller  func(user string) bool // reports whether an account name is the caller's
 }
 
 // Allow returns an error unless the account may read a name, or for "", anything at all.
 func (v *view) Allow(name string) error {
 	if name == "" {
-		if v.kept != nil && slices.ContainsFunc(v.Granted.Grants, func(g rpc.GrantedPath) bool { return v.may(g.Path, v.same) }) {
+		if v.cacheEntry != nil && slices.ContainsFunc(v.Granted.Grants, func(g rpc.GrantedPath) bool { return v.allows(g.Path, v.isCaller) }) {
 			return nil
 		}
 		name = "/*"
 	}
-	if !v.may(name, v.same) {
+	if !v.allows(name, v.isCaller) {
 		return awsjson.Errorf("AccessDeniedException", "User: %s is not authorized to perform: ssm:%s on resource: %s because no grant of the fleet allows it on this host",
 			v.account, v.operation, paramstore.ARN(name))
 	}
@@ -75,7 +75,7 @@ func (v *view) Allow(name string) error {
 
 // readable returns a parameter, or nil. Only a grant for its stored name gives access to it.
 func (v *view) readable(name string) *rpc.GrantedParameter {
-	if !v.may(name, v.same) {
+	if !v.allows(name, v.isCaller) {
 		return nil
 	}
 	return v.find(name)
@@ -125,7 +125,7 @@ func (v *view) History(_ context.Context, names []string) (all []paramstore.Vers
 func (v *view) List(_ context.Context, r paramstore.Range) (all []paramstore.Version, more bool, _ error) {
 	for i := range v.Granted.Parameters {
 		p := &v.Granted.Parameters[i]
-		if p.Name <= r.After || !strings.HasPrefix(p.Name, r.Prefix) || !v.may(p.Name, v.same) {
+		if p.Name <= r.After || !strings.HasPrefix(p.Name, r.Prefix) || !v.allows(p.Name, v.isCaller) {
 			continue
 		}
 		if len(all) == r.Limit {

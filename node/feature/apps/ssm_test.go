@@ -16,7 +16,7 @@ import (
 
 // testView returns what the account "app" sees. Each value is its stored name.
 func testView(operation string) *view {
-	k := &kept{}
+	k := &cacheEntry{}
 	for _, path := range []string{"/app", "/both", "/db", "/empty", "/top", "both", "flat", "svc"} {
 		k.Granted.Grants = append(k.Granted.Grants, rpc.GrantedPath{Path: path, Users: []string{"app"}})
 	}
@@ -33,7 +33,7 @@ func testView(operation string) *view {
 		}
 		k.Granted.Parameters = append(k.Granted.Parameters, p)
 	}
-	return &view{kept: k, operation: operation, account: "app", same: func(user string) bool { return user == "app" }}
+	return &view{cacheEntry: k, operation: operation, account: "app", isCaller: func(user string) bool { return user == "app" }}
 }
 
 // call returns the error code or a summary of the result, and the next token.
@@ -188,7 +188,7 @@ func TestPagesAddUp(t *testing.T) {
 
 func TestRootListingNeedsAGrant(t *testing.T) {
 	for _, v := range []*view{{}, testView(byPath)} {
-		v.same = func(string) bool { return false }
+		v.isCaller = func(string) bool { return false }
 		_, err := operations[byPath](v, []byte(`{"Path":"/"}`))
 		if refused, ok := errors.AsType[*fleet.Error](err); !ok || refused.Code != denied {
 			t.Errorf("got %v, want %s", err, denied)

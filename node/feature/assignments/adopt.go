@@ -37,14 +37,14 @@ var (
 )
 
 // Digest identifies the list that this host has.
-func (k *Keeper) Digest() *fleet.Digest {
+func (k *Reconciler) Digest() *fleet.Digest {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return new(k.digest)
 }
 
 // ObserveDigest records the list digest from a voter's heartbeat reply. digest may be nil.
-func (k *Keeper) Heard(voter fleet.NodeID, digest *fleet.Digest) {
+func (k *Reconciler) ObserveDigest(voter fleet.NodeID, digest *fleet.Digest) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.answered[voter] = k.host.Now()
@@ -69,7 +69,7 @@ func (k *Keeper) Heard(voter fleet.NodeID, digest *fleet.Digest) {
 }
 
 // confirmedLocked returns the latest time since which k voters have confirmed the list, or zero.
-func (k *Keeper) confirmedLocked() time.Time {
+func (k *Reconciler) confirmedLocked() time.Time {
 	var times []time.Time
 	for _, voter := range k.host.Voters() {
 		times = append(times, k.confirmed[voter])
@@ -82,7 +82,7 @@ func (k *Keeper) confirmedLocked() time.Time {
 }
 
 // Warnings reports a list that this host has been unable to update.
-func (k *Keeper) Warnings() []fleet.Warning {
+func (k *Reconciler) Warnings() []fleet.Warning {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.disputed.IsZero() || k.host.Now().Sub(k.disputed) < warnAfter {
@@ -92,7 +92,7 @@ func (k *Keeper) Warnings() []fleet.Warning {
 }
 
 // follow updates the list whenever a voter reports a different one.
-func (k *Keeper) follow(ctx context.Context) {
+func (k *Reconciler) follow(ctx context.Context) {
 	audit := time.NewTimer(association.Share(k.host.ID(), "", auditEvery))
 	defer audit.Stop()
 	for {
@@ -107,7 +107,7 @@ func (k *Keeper) follow(ctx context.Context) {
 			k.unstored = k.files.write(listFile, k.list.Encode()) != nil
 			continue
 		case <-audit.C:
-			if audit.Reset(auditEvery); !k.doubtSilentVoter() {
+			if audit.Reset(auditEvery); !k.auditUnpolledVoter() {
 				continue
 			}
 		case <-k.fetch:
@@ -136,7 +136,7 @@ func (k *Keeper) follow(ctx context.Context) {
 // auditUnpolledVoter makes the next update query a voter that this host sends no heartbeats
 // to, if there is one. The two that get heartbeats could be a compromised leader and a voter
 // that it keeps out of date.
-func (k *Keeper) doubtSilentVoter() bool {
+func (k *Reconciler) auditUnpolledVoter() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.host.Now()
@@ -151,11 +151,11 @@ func (k *Keeper) doubtSilentVoter() bool {
 }
 
 // update adopts the list that k voters return, with its jobs.
-func (k *Keeper) update(ctx context.Context) error {
+func (k *Reconciler) update(ctx context.Context) error {
 	k.mu.Lock()
 	held := k.list // only this goroutine replaces it
 	k.mu.Unlock()
-	list, voters, outvoted, err := k.agreed(ctx, held)
+	list, voters, outvoted, err := k.fetchAgreed(ctx, held)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (k *Keeper) update(ctx context.Context) error {
 }
 
 // adopt replaces the list. It does so even on a full disk, so that a pause or removal takes effect.
-func (k *Keeper) adopt(list, held *association.List) {
+func (k *Reconciler) adopt(list, held *association.List) {
 	k.disk.Lock()
 	defer k.disk.Unlock()
 	k.markLost(list)
@@ -205,11 +205,11 @@ func (k *Keeper) adopt(list, held *association.List) {
 }
 
 // fetchAgreed queries the voters in turn, until k have returned the same list.
-func (k *Keeper) agreed(ctx context.Context, held *association.List) (list *association.List, by []fleet.NodeID, outvoted bool, err error) {
+func (k *Reconciler) fetchAgreed(ctx context.Context, held *association.List) (list *association.List, by []fleet.NodeID, outvoted bool, err error) {
 	voters, need := k.rankedVoters(), k.host.Trust().K
 	votes := map[fleet.Digest][]fleet.NodeID{}
 	for _, voter := range voters {
-		list, failure := k.ask(ctx, voter, held)
+		list, failure := k.fetchList(ctx, voter, held)
 		if failure != nil {
 			err = cmp.Or(err, fmt.Errorf("voter %s: %w", voter, failure))
 			continue
@@ -226,7 +226,7 @@ func (k *Keeper) agreed(ctx context.Context, held *association.List) (list *asso
 }
 
 // rankedVoters returns the voters in the order in which to ask them.
-func (k *Keeper) rankedVoters() []fleet.NodeID {
+func (k *Reconciler) rankedVoters() []fleet.NodeID {
 	voters := slices.Clone(k.host.Voters())
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -239,7 +239,7 @@ func (k *Keeper) rankedVoters() []fleet.NodeID {
 }
 
 // fetchList returns one voter's list, or an error if it is older than held.
-func (k *Keeper) ask(ctx context.Context, voter fleet.NodeID, held *association.List) (*association.List, error) {
+func (k *Reconciler) fetchList(ctx context.Context, voter fleet.NodeID, held *association.List) (*association.List, error) {
 	resp, err := rpc.MethodAssignments.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), &rpc.Empty{})
 	if err != nil {
 		return nil, err
@@ -258,7 +258,7 @@ func (k *Keeper) ask(ctx context.Context, voter fleet.NodeID, held *association.
 
 // fetchJobs stores the jobs of a list that are missing or damaged. One that does not fit on the
 // disk does not delay the list: its run reports that, and fetches it again.
-func (k *Keeper) fetchJobs(ctx context.Context, list *association.List, voters []fleet.NodeID) error {
+func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, voters []fleet.NodeID) error {
 	var missing []fleet.Digest
 	for _, a := range list.Assignments {
 		if a.Job.IsZero() || slices.Contains(missing, a.Job) {
@@ -294,7 +294,7 @@ func (k *Keeper) fetchJobs(ctx context.Context, list *association.List, voters [
 }
 
 // useLocked makes list the current list.
-func (k *Keeper) useLocked(list *association.List) {
+func (k *Reconciler) useLocked(list *association.List) {
 	known, now := k.timetables, k.host.Now()
 	k.list, k.digest, k.timetables = list, list.Digest(), map[string]timetable{}
 	for _, a := range list.Assignments {
@@ -309,7 +309,7 @@ func (k *Keeper) useLocked(list *association.List) {
 
 // forgetLocked drops the records that the list no longer needs, and returns the files to keep.
 // A rollout can reach a host before the list does, so the record of a recent one stays.
-func (k *Keeper) forgetLocked(previous *association.List) (keep []string) {
+func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 	for _, a := range k.list.Assignments {
 		keep = append(keep, jobFile(a.Job))
 	}

@@ -124,7 +124,7 @@ func (a *Assigner) digestLocked(v state.View, n *fleet.Node) fleet.Digest {
 
 // ExchangeDigest records the list digest from a host's heartbeat, and returns the digest for
 // the reply. Both can be nil.
-func (a *Assigner) Heard(ctx context.Context, node fleet.NodeID, held *fleet.Digest) *fleet.Digest {
+func (a *Assigner) ExchangeDigest(ctx context.Context, node fleet.NodeID, held *fleet.Digest) *fleet.Digest {
 	store := a.host.Store()
 	n := store.Node(node)
 	if held == nil || n == nil {

@@ -57,7 +57,7 @@ type Inventory interface {
 }
 
 // Reconciler fetches and applies a host's associations. It runs on every host.
-type Keeper struct {
+type Reconciler struct {
 	host      Host
 	inventory Inventory
 	files     files
@@ -91,8 +91,8 @@ type Keeper struct {
 }
 
 // New returns a host's Reconciler, with its stored state loaded.
-func New(host Host, i Inventory) *Keeper {
-	k := &Keeper{
+func New(host Host, i Inventory) *Reconciler {
+	k := &Reconciler{
 		host: host, inventory: i, files: files{host.File(dirName)}, log: host.Log("associations"),
 		fetch: make(chan struct{}, 1), wake: make(chan struct{}, 1), confirming: make(chan struct{}, 1),
 		busy: map[string]*activity{}, answered: map[fleet.NodeID]time.Time{}, confirmed: map[fleet.NodeID]time.Time{},
@@ -119,7 +119,7 @@ func New(host Host, i Inventory) *Keeper {
 }
 
 // Run fetches lists and runs associations until ctx is done, or the host leaves its fleet.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Reconciler) Run(ctx context.Context) error {
 	working, stop := context.WithCancel(ctx)
 	defer stop()
 	defer context.AfterFunc(k.host.InFleet(), stop)()
@@ -140,7 +140,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // Answer registers the RPC handlers that voters call.
-func (k *Keeper) Answer(s *rpc.Server) {
+func (k *Reconciler) Answer(s *rpc.Server) {
 	rpc.MethodReassign.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.Empty, error) {
 		signal(k.fetch)
 		return &rpc.Empty{}, nil

@@ -123,7 +123,7 @@ func (s *situation) atCron(own *run) (next time.Time, unknown string) {
 	return s.timetable.Next(s.host, s.Name, from), unknown
 }
 
-func (k *Keeper) situationLocked(a *association.Assignment) *situation {
+func (k *Reconciler) situationLocked(a *association.Assignment) *situation {
 	return &situation{
 		Assignment: a, host: k.host.ID(), epoch: k.list.Epoch, timetable: k.timetables[a.Name], record: k.records[a.Name], boot: k.boot,
 		now: k.host.Now().Round(0), confirmed: k.confirmedLocked(),

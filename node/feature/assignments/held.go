@@ -6,7 +6,7 @@ import (
 )
 
 // Held returns the revision of each association that this host ran last.
-func (k *Keeper) Held() (all []rpc.HeldVersion) {
+func (k *Reconciler) Held() (all []rpc.HeldVersion) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for name, r := range k.records {

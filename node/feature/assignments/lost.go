@@ -26,7 +26,7 @@ type lostRun struct {
 }
 
 // markLost marks the successful runs whose revision next does not have. The caller holds k.disk.
-func (k *Keeper) markLost(next *association.List) {
+func (k *Reconciler) markLost(next *association.List) {
 	k.rewrite(func() (changed []*record) {
 		for _, a := range k.list.Assignments {
 			r, now := k.records[a.Name], next.Find(a.Name)
@@ -41,7 +41,7 @@ func (k *Keeper) markLost(next *association.List) {
 }
 
 // inheritLost records a lost run of the same job as the first run of a revision. It reports whether there was one.
-func (k *Keeper) inheritLost(name, revision string, version uint32, same func(job fleet.Digest) bool) bool {
+func (k *Reconciler) inheritLost(name, revision string, version uint32, same func(job fleet.Digest) bool) bool {
 	k.mu.Lock()
 	r := k.records[name]
 	if own := r.lastOf(revision); r.last() == nil || r.Lost == nil || own != nil && own != r.last() {
@@ -61,7 +61,7 @@ func (k *Keeper) inheritLost(name, revision string, version uint32, same func(jo
 }
 
 // ranBeforeRestore is inheritLost for the command of a rollout.
-func (k *Keeper) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, parameters map[string][]string) bool {
+func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, parameters map[string][]string) bool {
 	k.mu.Lock()
 	next := &association.List{Epoch: t.Epoch, Assignments: slices.DeleteFunc(slices.Clone(k.list.Assignments), func(a association.Assignment) bool {
 		return a.Name == mark.Name && a.Revision != mark.Revision
@@ -83,7 +83,7 @@ func (k *Keeper) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, param
 const droppedPrefix = "dropped/"
 
 // trackDropped creates such records, and uses them in a new epoch. The caller holds k.disk.
-func (k *Keeper) trackDropped(next *association.List) {
+func (k *Reconciler) trackDropped(next *association.List) {
 	k.rewrite(func() (changed []*record) {
 		for _, a := range k.list.Assignments {
 			if own := k.records[a.Name].lastOf(a.Revision); own != nil && a.Schedule.Expression == fleet.ScheduleOnce && next.Find(a.Name) == nil {
@@ -102,7 +102,7 @@ func (k *Keeper) trackDropped(next *association.List) {
 }
 
 // rewrite calls change with k.mu held, and stores the records that it returns.
-func (k *Keeper) rewrite(change func() []*record) {
+func (k *Reconciler) rewrite(change func() []*record) {
 	encoded := map[string][]byte{}
 	k.mu.Lock()
 	for _, r := range change() {

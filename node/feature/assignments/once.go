@@ -54,7 +54,7 @@ func parseReceipt(b []byte, key fleet.PublicKey) (r receipt, err error) {
 
 // receipts returns the runs that the voters should store. A rollout does not include its
 // schedule, so an association that is not in the list yet counts as "once".
-func (k *Keeper) receipts() (all []receipt) {
+func (k *Reconciler) receipts() (all []receipt) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(k.records)) {
@@ -80,7 +80,7 @@ func (k *Keeper) receipts() (all []receipt) {
 }
 
 // sendReceipts keeps the voters' receipts up to date.
-func (k *Keeper) sendReceipts(ctx context.Context) {
+func (k *Reconciler) sendReceipts(ctx context.Context) {
 	var version string
 	var pending []fleet.NodeID
 	var retryAt time.Time
@@ -114,14 +114,14 @@ func (k *Keeper) sendReceipts(ctx context.Context) {
 
 // unassigned returns the names whose records the host has dropped, for example with a label. If
 // it regains the label, they run again.
-func (k *Keeper) unassigned(names map[string]bool) []string {
+func (k *Reconciler) unassigned(names map[string]bool) []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool { return k.records[name] != nil })
 }
 
 // exchangeReceipts returns the reply of each voter that responds: nil if it is too old for the method.
-func (k *Keeper) exchangeReceipts(ctx context.Context, voters []fleet.NodeID, req *rpc.OnceRunsRequest) map[fleet.NodeID]*rpc.OnceRunsResponse {
+func (k *Reconciler) exchangeReceipts(ctx context.Context, voters []fleet.NodeID, req *rpc.OnceRunsRequest) map[fleet.NodeID]*rpc.OnceRunsResponse {
 	var mu sync.Mutex // guards replies
 	replies := map[fleet.NodeID]*rpc.OnceRunsResponse{}
 	var wg sync.WaitGroup
@@ -143,7 +143,7 @@ func (k *Keeper) exchangeReceipts(ctx context.Context, voters []fleet.NodeID, re
 
 // mayStart reports whether a due run can start. For "once", a majority of the voters must respond
 // without a receipt. If there is a receipt, mayStart restores the host's record from it.
-func (k *Keeper) mayStart(ctx context.Context, list *association.List, name string) bool {
+func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name string) bool {
 	a := list.Find(name)
 	if a.Schedule.Expression != fleet.ScheduleOnce {
 		return true

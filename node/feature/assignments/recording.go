@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// voterPatience is how long a session waits before it asks the remaining voters, and
+	// voterWait is how long a session waits before it asks the remaining voters, and
 	// again before it accepts fewer than k answers that show no change.
-	voterPatience = 150 * time.Millisecond
+	voterWait = 150 * time.Millisecond
 
 	confirmTimeout  = 4 * time.Second
 	presenceTimeout = time.Second
@@ -31,7 +31,7 @@ type confirmation struct {
 }
 
 // RecordingPolicies returns the policies in the list that this host has.
-func (k *Keeper) RecordingPolicies() []association.Recording {
+func (k *Reconciler) RecordingPolicies() []association.Recording {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.list.Recordings
@@ -40,7 +40,7 @@ func (k *Keeper) RecordingPolicies() []association.Recording {
 // ConfirmRecordingPolicies returns the policies that apply now, which this host may not have
 // adopted yet. A difference counts only if k voters return it. Without k equal answers the
 // stored policies apply, unless a voter has returned an additional one: that is an error.
-func (k *Keeper) ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error) {
+func (k *Reconciler) ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error) {
 	k.mu.Lock()
 	if k.nextRound == nil {
 		k.nextRound = &confirmation{}
@@ -63,20 +63,20 @@ func (k *Keeper) ConfirmRecordingPolicies(ctx context.Context) ([]association.Re
 	return round.policies, round.err
 }
 
-func (k *Keeper) confirm(ctx context.Context, held *association.List) ([]association.Recording, error) {
+func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]association.Recording, error) {
 	voters, need := k.rankedVoters(), k.host.Trust().K
 	replies, open := make(chan *association.List, len(voters)), 0
 	askMore := func(n int) {
 		for ; n > 0 && len(voters) > 0; n, open, voters = n-1, open+1, voters[1:] {
 			go func(voter fleet.NodeID) {
-				list, _ := k.ask(ctx, voter, held) // an error counts as no response
+				list, _ := k.fetchList(ctx, voter, held) // an error counts as no response
 				replies <- list
 			}(voters[0])
 		}
 	}
 	var answers [][]association.Recording
 	additional := false
-	patience := time.NewTicker(voterPatience)
+	patience := time.NewTicker(voterWait)
 	defer patience.Stop()
 	for askMore(need); open > 0; {
 		select {

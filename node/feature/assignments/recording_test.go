@@ -36,7 +36,7 @@ func TestConfirmRecordingPolicies(t *testing.T) {
 		inWorld(t, func(w *world) {
 			lists := map[string]*association.List{"older": recordedBy(), "same": recordedBy("held"), "more": recordedBy("held", "new"), "none": recordedBy()}
 			w.serve(lists["same"], testVoters...)
-			w.Heard(testVoters[0], new(lists["same"].Digest()))
+			w.ObserveDigest(testVoters[0], new(lists["same"].Digest()))
 			time.Sleep(time.Minute)
 			w.stop()
 			w.start()

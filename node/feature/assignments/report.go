@@ -15,22 +15,22 @@ import (
 
 const maxReportedChanges = 500 // bytes
 
-type collector struct{ keeper *Keeper }
+type collector struct{ reconciler *Reconciler }
 
 func (collector) Type() string { return inventory.AssociationType }
 
 func (c collector) Collect(context.Context) (inventory.Content, error) {
-	return inventory.Rows(c.keeper.Status()), nil
+	return inventory.Rows(c.reconciler.Status()), nil
 }
 
 // Status returns a row for each association of this host.
-func (k *Keeper) Status() []inventory.Association {
+func (k *Reconciler) Status() []inventory.Association {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.statusLocked()
 }
 
-func (k *Keeper) statusLocked() (rows []inventory.Association) {
+func (k *Reconciler) statusLocked() (rows []inventory.Association) {
 	for i := range k.list.Assignments {
 		rows = append(rows, k.situationLocked(&k.list.Assignments[i]).row())
 	}
@@ -38,7 +38,7 @@ func (k *Keeper) statusLocked() (rows []inventory.Association) {
 }
 
 // reportLocked asks for a new inventory report if a status has changed.
-func (k *Keeper) reportLocked() {
+func (k *Reconciler) reportLocked() {
 	if rows := k.statusLocked(); !slices.Equal(rows, k.reported) {
 		k.reported = rows
 		k.inventory.Refresh(inventory.AssociationType)
@@ -71,7 +71,7 @@ func (s *situation) row() inventory.Association {
 }
 
 // Runs returns the recent runs of an association, and the time of the next.
-func (k *Keeper) Runs(name string) *rpc.RunsResponse {
+func (k *Reconciler) Runs(name string) *rpc.RunsResponse {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	resp := &rpc.RunsResponse{}

@@ -26,15 +26,15 @@ const (
 
 	// Due associations run one after another, by name. A run that takes longer than overlapAfter
 	// no longer delays the next, up to maxParallel.
-	patience    = 30 * time.Second
-	maxParallel = 3
+	overlapAfter = 30 * time.Second
+	maxParallel  = 3
 
 	clockCheck = 30 * time.Second // the wall clock can be set, and a host can sleep
 	busyRetry  = time.Second
 )
 
 // schedule starts the runs that are due, in wg, until stop is closed. Only ctx ends those in progress.
-func (k *Keeper) schedule(ctx context.Context, stop <-chan struct{}, wg *sync.WaitGroup) {
+func (k *Reconciler) schedule(ctx context.Context, stop <-chan struct{}, wg *sync.WaitGroup) {
 	began := time.Now()
 	k.resume(ctx, wg)
 	for {
@@ -54,7 +54,7 @@ func (k *Keeper) schedule(ctx context.Context, stop <-chan struct{}, wg *sync.Wa
 }
 
 // startDue starts at most one run. It returns how long to wait, or 0 for no limit.
-func (k *Keeper) startDue(ctx context.Context, wg *sync.WaitGroup, began time.Time) (wait time.Duration) {
+func (k *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began time.Time) (wait time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.reportLocked()
@@ -70,7 +70,7 @@ func (k *Keeper) startDue(ctx context.Context, wg *sync.WaitGroup, began time.Ti
 	wait = k.queueLocked()
 	locals := 0
 	for _, b := range k.busy {
-		if left := patience - time.Since(b.since); b.local && left > 0 {
+		if left := overlapAfter - time.Since(b.since); b.local && left > 0 {
 			return min(wait, left)
 		} else if b.local {
 			locals++
@@ -81,11 +81,11 @@ func (k *Keeper) startDue(ctx context.Context, wg *sync.WaitGroup, began time.Ti
 		k.waiting = k.waiting[1:]
 		k.startLocked(ctx, wg, a.Name, run{AssociationRun: fleet.AssociationRun{CommandId: fleet.CommandID(fleet.RandomID()), Version: a.Version}, Revision: a.Revision, Job: a.Job}, false)
 	}
-	return min(wait, patience)
+	return min(wait, overlapAfter)
 }
 
 // queueLocked puts the due associations in k.waiting. It returns the time until the next one is due.
-func (k *Keeper) queueLocked() time.Duration {
+func (k *Reconciler) queueLocked() time.Duration {
 	var due []string
 	wait := clockCheck
 	for i := range k.list.Assignments {
@@ -104,7 +104,7 @@ func (k *Keeper) queueLocked() time.Duration {
 }
 
 // resume continues the local runs that the previous agent left.
-func (k *Keeper) resume(ctx context.Context, wg *sync.WaitGroup) {
+func (k *Reconciler) resume(ctx context.Context, wg *sync.WaitGroup) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	open := map[string]run{}
@@ -129,7 +129,7 @@ type activity struct {
 
 func newActivity(local bool) *activity { return &activity{local, time.Now(), make(chan struct{})} }
 
-func (k *Keeper) release(name string) {
+func (k *Reconciler) release(name string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	close(k.busy[name].ended)
@@ -137,7 +137,7 @@ func (k *Keeper) release(name string) {
 	signal(k.wake)
 }
 
-func (k *Keeper) startLocked(ctx context.Context, wg *sync.WaitGroup, name string, r run, resume bool) {
+func (k *Reconciler) startLocked(ctx context.Context, wg *sync.WaitGroup, name string, r run, resume bool) {
 	if k.busy[name] == nil { // New reserves the name for a run that will be resumed
 		k.busy[name] = newActivity(true)
 	}
@@ -161,7 +161,7 @@ func (k *Keeper) startLocked(ctx context.Context, wg *sync.WaitGroup, name strin
 	})
 }
 
-func (k *Keeper) runLocal(ctx context.Context, name string, r run, resume bool) error {
+func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bool) error {
 	job, err := k.files.job(r.Job)
 	if err != nil {
 		signal(k.fetch)
@@ -190,7 +190,7 @@ func (k *Keeper) runLocal(ctx context.Context, name string, r run, resume bool) 
 }
 
 // Rollout implements runcmd.Config.Rollout. It waits until no other run of the association is open.
-func (k *Keeper) Rollout(ctx context.Context, t *ticket.Ticket, values []string, parameters map[string][]string) *runcmd.Observer {
+func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []string, parameters map[string][]string) *runcmd.Observer {
 	mark, ok := association.MarkOf(values)
 	if !ok || !k.acquire(ctx, mark.Name) {
 		return nil
@@ -212,7 +212,7 @@ func (k *Keeper) Rollout(ctx context.Context, t *ticket.Ticket, values []string,
 	}))
 }
 
-func (k *Keeper) acquire(ctx context.Context, name string) bool {
+func (k *Reconciler) acquire(ctx context.Context, name string) bool {
 	for {
 		k.mu.Lock()
 		other := k.busy[name]
@@ -232,7 +232,7 @@ func (k *Keeper) acquire(ctx context.Context, name string) bool {
 }
 
 // begin stores a run that has not ended.
-func (k *Keeper) begin(name string, r run) error {
+func (k *Reconciler) begin(name string, r run) error {
 	r.Status, r.Reason = fleet.SyncUnknown, "it is running"
 	if err := k.store(name, r); err != nil {
 		return fmt.Errorf("cannot record the run: %w", err)
@@ -241,13 +241,13 @@ func (k *Keeper) begin(name string, r run) error {
 }
 
 // conclude stores the result of a run.
-func (k *Keeper) conclude(name string, r run, o runcmd.Outcome, out *output) {
+func (k *Reconciler) conclude(name string, r run, o runcmd.Outcome, out *output) {
 	r.Changes, r.Output = out.result()
 	status, reason := out.status(o)
 	k.finish(name, r, status, reason)
 }
 
-func (k *Keeper) finish(name string, r run, status fleet.SyncStatus, reason string) {
+func (k *Reconciler) finish(name string, r run, status fleet.SyncStatus, reason string) {
 	r.Ended, r.Status, r.Reason, r.Spawned = fleet.InstantOf(k.host.Now().UnixNano()), status, clean(reason, maxReason), nil
 	if r.Started == 0 {
 		r.Started = r.Ended
@@ -260,7 +260,7 @@ func (k *Keeper) finish(name string, r run, status fleet.SyncStatus, reason stri
 	}
 }
 
-func (k *Keeper) store(name string, r run) error {
+func (k *Reconciler) store(name string, r run) error {
 	k.disk.RLock()
 	defer k.disk.RUnlock()
 	k.mu.Lock()

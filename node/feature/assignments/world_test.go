@@ -32,7 +32,7 @@ var testVoters = []fleet.NodeID{"mi-00000000000000011", "mi-00000000000000012", 
 // world fakes the host, runner, inventory and voters of a real Reconciler, in virtual time. A
 // run prints its document.
 type world struct {
-	*Keeper
+	*Reconciler
 	t      *testing.T
 	dir    string
 	client *rpc.Client
@@ -84,7 +84,7 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 	s := rpc.NewServer(w.Log(""), rpc.Methods, func(net.Conn) (identity.Peer, bool) {
 		return identity.Peer{Node: testHost, Role: fleet.RoleAgent}, true
 	})
-	rpc.MethodAssignments.Handle(s, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.AssignmentsResponse, error) {
+	rpc.MethodAssignments.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.AssignmentsResponse, error) {
 		w.guard.Lock()
 		defer w.guard.Unlock()
 		if w.lists[id] == nil {
@@ -92,7 +92,7 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 		}
 		return &rpc.AssignmentsResponse{List: w.lists[id].Encode(), Applied: 100}, nil
 	}))
-	rpc.MethodJobs.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
+	rpc.MethodJobs.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		w.guard.Lock()
 		defer w.guard.Unlock()
 		return &rpc.JobsResponse{Jobs: [][]byte{w.jobs[req.Digests[0]]}}, nil
@@ -101,7 +101,7 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 }
 
 func (w *world) start() {
-	w.Keeper = New(w, w)
+	w.Reconciler = New(w, w)
 	ctx, cancel := context.WithCancel(w.t.Context())
 	ended := make(chan error)
 	go func() { ended <- w.Run(ctx) }()
@@ -142,7 +142,7 @@ func (w *world) serve(l *association.List, voters ...fleet.NodeID) {
 func (w *world) assign(all ...association.Assignment) {
 	l := listOf(all...)
 	w.serve(l, testVoters...)
-	w.Heard(testVoters[0], new(l.Digest()))
+	w.ObserveDigest(testVoters[0], new(l.Digest()))
 	time.Sleep(20 * time.Second)
 }
 

@@ -12,22 +12,22 @@ type debouncer struct {
 	gather  time.Duration // ready changes wait for others that become ready within this time
 	longest time.Duration // upper limit on that wait
 
-	ripe map[string]time.Time // when each key's change becomes ready
+	readyAt map[string]time.Time // when each key's change becomes ready
 }
 
 // step takes the changes that are pending now, each with the time that it must last. It returns
 // the keys of those to report, which stay due until they are no longer pending.
 func (d *debouncer) step(now time.Time, pending map[string]time.Duration) (due []string) {
-	if d.ripe == nil {
-		d.ripe = map[string]time.Time{}
+	if d.readyAt == nil {
+		d.readyAt = map[string]time.Time{}
 	}
-	maps.DeleteFunc(d.ripe, func(key string, _ time.Time) bool { _, ok := pending[key]; return !ok })
+	maps.DeleteFunc(d.readyAt, func(key string, _ time.Time) bool { _, ok := pending[key]; return !ok })
 	growing, overdue := false, false
 	for key, wait := range pending {
-		if d.ripe[key].IsZero() || now.Add(wait).Before(d.ripe[key]) { // the required wait can become shorter
-			d.ripe[key] = now.Add(wait)
+		if d.readyAt[key].IsZero() || now.Add(wait).Before(d.readyAt[key]) { // the required wait can become shorter
+			d.readyAt[key] = now.Add(wait)
 		}
-		if left := d.ripe[key].Sub(now); left > 0 {
+		if left := d.readyAt[key].Sub(now); left > 0 {
 			growing = growing || left <= d.gather
 		} else {
 			due, overdue = append(due, key), overdue || -left >= d.longest
@@ -41,9 +41,9 @@ func (d *debouncer) step(now time.Time, pending map[string]time.Duration) (due [
 }
 
 // readyBy reports whether any change is ready at t.
-func (d *debouncer) ripeBy(t time.Time) bool {
-	for _, ripe := range d.ripe {
-		if !ripe.After(t) {
+func (d *debouncer) readyBy(t time.Time) bool {
+	for _, readyAt := range d.readyAt {
+		if !readyAt.After(t) {
 			return true
 		}
 	}

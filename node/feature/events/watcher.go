@@ -50,8 +50,8 @@ const (
 
 // Times, in thirds of the heartbeat interval. By default that unit is 5 seconds.
 const (
-	idleLook = 6 // interval between observations
-	busyLook = 2 // interval while a change is about to be reported
+	idlePoll = 6 // interval between observations
+	busyPoll = 2 // interval while a change is about to be reported
 
 	settle      = 4   // how long a host must stay offline or online; more than the spread of heartbeats
 	longestHold = 4   // longest extra wait to batch further hosts
@@ -59,7 +59,7 @@ const (
 	clearAfter  = 24  // how long a warning must be absent before it is cleared
 	lingerAfter = 60  // replaces raiseAfter for a warning that may be left over from a voter's outage
 	warmUp      = 12  // until a new leader has heard from all hosts
-	patience    = 120 // grace period for a reboot in a window, a first heartbeat, or a new leader's own warnings
+	gracePeriod = 120 // grace period for a reboot in a window, a first heartbeat, or a new leader's own warnings
 	flapping    = 360 // a problem that recurs within this time must then be absent as long
 )
 
@@ -83,14 +83,14 @@ func (w *Watcher) Lead(ctx context.Context) {
 	for _, d := range batches {
 		d.gather, d.longest = t.units(settle), t.units(longestHold)
 	}
-	for pause := t.units(idleLook); sleep.For(ctx, pause); {
+	for pause := t.units(idlePoll); sleep.For(ctx, pause); {
 		if err := t.look(ctx); err != nil && ctx.Err() == nil {
 			w.Log.Warn("cannot report lost hosts and warnings", "err", err)
 		}
-		pause = t.units(idleLook)
+		pause = t.units(idlePoll)
 		for _, d := range batches {
-			if d.ripeBy(time.Now().Add(t.units(idleLook))) {
-				pause = t.units(busyLook)
+			if d.readyBy(time.Now().Add(t.units(idlePoll))) {
+				pause = t.units(busyPoll)
 			}
 		}
 	}
@@ -137,8 +137,8 @@ func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
 	for id, last := range seen.Offline {
 		switch key, n := lostPrefix+string(id), v.Node(id); {
 		case n == nil || v.Condition(key) != nil:
-		case last.IsZero() && t.Stamp().UnixNano()-n.Enrolled < int64(t.units(patience)), running(v, maintenance, id) && v.PatchHost(id).Kind != state.PatchRebootOverdue:
-			lost[key] = t.units(patience)
+		case last.IsZero() && t.Stamp().UnixNano()-n.Enrolled < int64(t.units(gracePeriod)), running(v, maintenance, id) && v.PatchHost(id).Kind != state.PatchRebootOverdue:
+			lost[key] = t.units(gracePeriod)
 		default:
 			lost[key] = t.notBefore(warmUp+settle, settle)
 		}
@@ -220,7 +220,7 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 			cleared[c.Key] = t.endsAfter(c, t.units(clearAfter))
 		case !t.observed[c.Key] && codes[code]: // possibly the same warning, with the remedy of another release
 		default: // a new leader may not have found what the previous one did
-			cleared[c.Key] = t.endsAfter(c, t.notBefore(patience, clearAfter))
+			cleared[c.Key] = t.endsAfter(c, t.notBefore(gracePeriod, clearAfter))
 		}
 	}
 	about := func(action, key string) fleet.Activity {

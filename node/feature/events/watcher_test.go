@@ -177,7 +177,7 @@ func TestRemovedHostEndsSilently(t *testing.T) {
 	})
 }
 
-func TestPatienceWithNewAndRebootingHosts(t *testing.T) {
+func TestGracePeriodForNewAndRebootingHosts(t *testing.T) {
 	watch(t, 2, func(w *watched) {
 		change(w.store, func(txn *state.Txn) {
 			joined := *txn.Node(webID(1))
@@ -192,7 +192,7 @@ func TestPatienceWithNewAndRebootingHosts(t *testing.T) {
 	})
 }
 
-func TestPatienceInRunbookOnlyWithPatches(t *testing.T) {
+func TestGracePeriodInRunbookOnlyWithPatches(t *testing.T) {
 	for _, installs := range []bool{false, true} {
 		watch(t, 1, func(w *watched) {
 			change(w.store, func(txn *state.Txn) {

@@ -34,7 +34,7 @@ func (f *Facts) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, e
 	gaps, now := map[fleet.NodeID]string{}, f.host.Stamp()
 	return gaps, f.read(ctx, "SELECT node, made, problem FROM host JOIN part ON part.host = id AND type = ?", func(s *sqlite3.Stmt) {
 		gap := HostText(s.ColumnText(2))
-		if now.Sub(time.Unix(0, s.ColumnInt64(1))) > fresh {
+		if now.Sub(time.Unix(0, s.ColumnInt64(1))) > maxReportAge {
 			gap = "the host's last report is out of date"
 		}
 		gaps[fleet.NodeID(s.ColumnText(0))] = gap
@@ -69,7 +69,7 @@ func (f *Facts) read(ctx context.Context, sql string, row func(*sqlite3.Stmt), a
 			return nil
 		}
 		err := f.index.db.run(sql, each, args...)
-		if !isDamage(err) {
+		if !isCorrupt(err) {
 			return err
 		}
 		if err := f.rebuild(context.WithoutCancel(ctx), err); err != nil {

@@ -31,12 +31,12 @@ type AssociationState struct {
 }
 
 // assesses reports whether a table's rows come from Question.Associations.
-func (a *answering) assesses(t *table) bool {
+func (a *queryRun) assesses(t *table) bool {
 	return t.Table == AssociationTable && a.q.Associations != nil && a.at == nil && a.q.Rewind == 0
 }
 
 // createAssessed creates the view of the current state.
-func (a *answering) createAssessed(t *table) error {
+func (a *queryRun) createAssessed(t *table) error {
 	var declared, selected strings.Builder
 	for _, attribute := range t.Attributes {
 		if attribute.Kind == inventory.Moment {

@@ -129,7 +129,7 @@ func (o *packageOrder) checkEpoch(v, other string) string {
 }
 
 // addCollations registers the version orders on the query's connection.
-func (a *answering) addCollations() error {
+func (a *queryRun) addCollations() error {
 	o := &packageOrder{ofHost: map[string]string{}, literals: map[string]bool{}, cache: map[[2]string]int{}, epochless: map[string]bool{}}
 	a.order = o
 	for _, t := range a.tokens {
@@ -170,7 +170,7 @@ GROUP BY 1 ORDER BY count(*) DESC) FROM host WHERE `+a.requested(), func(s *sqli
 }
 
 // versionWarnings describes the version comparisons that can silently miss hosts.
-func (a *answering) versionWarnings(r *fleet.QueryInventoryResult) (warnings []string) {
+func (a *queryRun) versionWarnings(r *fleet.QueryInventoryResult) (warnings []string) {
 	if n := a.tokens.unquotedVersion(); n != "" {
 		warnings = append(warnings, fmt.Sprintf("the version %.40s is not quoted, so SQL reads it as a number (9.10 becomes 9.1): write '%.40[1]s'", n))
 	}
@@ -186,7 +186,7 @@ func (a *answering) versionWarnings(r *fleet.QueryInventoryResult) (warnings []s
 
 // epochMatters reports whether the result changes if the literals get a higher or an equal
 // epoch. SQLite also compares rows that another condition rejects; those need no warning.
-func (a *answering) epochMatters(r *fleet.QueryInventoryResult) bool {
+func (a *queryRun) epochMatters(r *fleet.QueryInventoryResult) bool {
 	for _, prefix := range []string{"1", ""} {
 		clear(a.order.cache)
 		a.order.assume = func(epoch string) string { return prefix + epoch }

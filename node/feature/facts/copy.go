@@ -29,7 +29,7 @@ func (f *Facts) Answer(s *rpc.Server) {
 			resp.Last = 0
 		}
 		if req.Before != 0 {
-			return resp, f.use(ctx, func() error { return f.pieceOfCopy(day(req.Before), req.Offset, resp) })
+			return resp, f.use(ctx, func() error { return f.readCopyChunk(day(req.Before), req.Offset, resp) })
 		}
 		if len(req.Contents) > 0 {
 			return resp, f.use(ctx, func() error {
@@ -46,7 +46,7 @@ func (f *Facts) Answer(s *rpc.Server) {
 		wait := time.NewTimer(copyWait)
 		defer wait.Stop()
 		for {
-			changed, before := f.news(), resp.Last
+			changed, before := f.watch(), resp.Last
 			if err := f.listsAfter(ctx, resp); err != nil || resp.Last != before {
 				return resp, err
 			}
@@ -62,7 +62,7 @@ func (f *Facts) Answer(s *rpc.Server) {
 }
 
 func (f *Facts) listsAfter(ctx context.Context, resp *rpc.InventoriesResponse) error {
-	if !f.kept() {
+	if !f.exists() {
 		return nil
 	}
 	return f.use(ctx, func() error {
@@ -79,7 +79,7 @@ func (f *Facts) listsAfter(ctx context.Context, resp *rpc.InventoriesResponse) e
 }
 
 // replicate copies reports from the leader until ctx is done.
-func (f *Facts) copy(ctx context.Context) {
+func (f *Facts) replicate(ctx context.Context) {
 	var from fleet.NodeID
 	var last rpc.InventoriesRequest
 	var asked day // when older history was last requested
@@ -104,12 +104,12 @@ func (f *Facts) copy(ctx context.Context) {
 	}
 }
 
-func (f *Facts) ask(ctx context.Context, leader fleet.NodeID, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
+func (f *Facts) callLeader(ctx context.Context, leader fleet.NodeID, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
 	return rpc.MethodInventories.Call(ctx, f.host.QuorumRPC(), rpc.QuorumHost(leader), req)
 }
 
 func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.InventoriesRequest) error {
-	resp, err := f.ask(ctx, leader, last)
+	resp, err := f.callLeader(ctx, leader, last)
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 		if node == nil { // the next attempt fetches the report again
 			return fleet.Errorf(fleet.Unavailable, "received inventory for %s, which is not in this host's Raft log yet", list.Node)
 		}
-		if f.newer(list) {
+		if f.upToDate(list) {
 			continue
 		}
 		if err := list.Verify(f.host.Fleet(), node.Key); err != nil {
@@ -130,7 +130,7 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 		}
 		contents := map[fleet.Digest][]byte{}
 		for missing := inventory.Missing(list, contents, f.Has); len(missing) > 0; {
-			more, err := f.ask(ctx, leader, &rpc.InventoriesRequest{Contents: missing})
+			more, err := f.callLeader(ctx, leader, &rpc.InventoriesRequest{Contents: missing})
 			if err != nil {
 				return err
 			}
@@ -156,7 +156,7 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 
 // upToDate reports whether the stored report for list's host is at least as new as list. A
 // stored report with a future timestamp does not count as newer.
-func (f *Facts) newer(list *inventory.Signed) bool {
+func (f *Facts) upToDate(list *inventory.Signed) bool {
 	has, _ := f.held.Load(list.Node)
 	h, ok := has.(held)
 	return ok && (h.digest == list.Digest || h.made > list.Made && h.made < f.host.Stamp().Add(time.Minute).UnixNano())

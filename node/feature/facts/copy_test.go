@@ -70,7 +70,7 @@ func TestUnreadableContent(t *testing.T) {
 }
 
 // A host is unknown on the days after its last report.
-func TestSilentInThePast(t *testing.T) {
+func TestOfflineHostIsUnknownInHistory(t *testing.T) {
 	h := newQuorumHost(t)
 	h.enrol(t, "web1", nil)
 	f, _ := h.start(t)

@@ -48,9 +48,9 @@ func (f *Facts) daily(ctx context.Context) error {
 	gone := func(node fleet.NodeID) bool { return store.Node(node) == nil && store.Removal(node) != nil }
 	since := today - keepDays
 	used := f.Used()
-	full := used > f.host.Disk().Quarter() && f.cut != today
+	full := used > f.host.Disk().Quarter() && f.truncated != today
 	if full {
-		f.cut = today
+		f.truncated = today
 		first, err := f.firstDay()
 		if err != nil {
 			return err
@@ -61,14 +61,14 @@ func (f *Facts) daily(ctx context.Context) error {
 	if err := errors.Join(f.reports.forget(gone), f.index.tidy(gone, today, since)); err != nil {
 		return err
 	}
-	half := filepath.Join(f.dir, "half.db")
-	if err := remove(half); err != nil {
+	tmp := filepath.Join(f.dir, "half.db")
+	if err := remove(tmp); err != nil {
 		return err
 	}
-	if err := f.index.db.run("VACUUM INTO ?", nil, half); err != nil {
+	if err := f.index.db.run("VACUUM INTO ?", nil, tmp); err != nil {
 		return err
 	}
-	if err := os.Rename(half, f.copyName(today)); err != nil {
+	if err := os.Rename(tmp, f.copyName(today)); err != nil {
 		return err
 	}
 	for _, name := range old {

@@ -66,7 +66,7 @@ func (x intake) recordDay(list *inventory.Signed) error {
 
 // historyStart returns the first day with rows and the first day in seen. The days
 // between them were recorded by an older release.
-func (a *answering) historyStart() (rows, seen day, err error) {
+func (a *queryRun) historyStart() (rows, seen day, err error) {
 	err = a.db.run("SELECT coalesce((SELECT min(first) FROM host), ?1), coalesce((SELECT min(day) FROM seen), ?1)", func(s *sqlite3.Stmt) error {
 		rows, seen = day(s.ColumnInt64(0)), day(s.ColumnInt64(1))
 		return nil
@@ -75,7 +75,7 @@ func (a *answering) historyStart() (rows, seen day, err error) {
 }
 
 // assess adds to a result which hosts it covers and which of them are unknown.
-func (a *answering) assess(r *fleet.QueryInventoryResult, now time.Time) (err error) {
+func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err error) {
 	nodes := a.nodes()
 	slices.SortStableFunc(nodes, func(a, b *fleet.Node) int { return strings.Compare(a.Name, b.Name) })
 	r.Hosts, r.Unknown = len(nodes), []fleet.UnknownFacts{}
@@ -162,7 +162,7 @@ func (h hostState) combine(types []string) partState {
 }
 
 // hostStates returns the hosts that had reported by the queried day.
-func (a *answering) hostStates(types []string, now time.Time, tracked day) (map[fleet.NodeID]hostState, error) {
+func (a *queryRun) hostStates(types []string, now time.Time, tracked day) (map[fleet.NodeID]hostState, error) {
 	if a.at != nil {
 		return a.pastStates(types, tracked)
 	}
@@ -175,7 +175,7 @@ func (a *answering) hostStates(types []string, now time.Time, tracked day) (map[
 LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", func(s *sqlite3.Stmt) error {
 		id, made := fleet.NodeID(s.ColumnText(0)), s.ColumnInt64(1)
 		if _, ok := hosts[id]; !ok {
-			hosts[id] = hostState{made, now.Sub(time.Unix(0, made)) <= fresh && a.q.Online(id), map[string]partState{}}
+			hosts[id] = hostState{made, now.Sub(time.Unix(0, made)) <= maxReportAge && a.q.Online(id), map[string]partState{}}
 		}
 		hosts[id].parts[s.ColumnText(2)] = partState{s.ColumnInt64(3), s.ColumnText(4)}
 		return nil
@@ -183,7 +183,7 @@ LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", 
 	return hosts, err
 }
 
-func (a *answering) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
+func (a *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
 	hadRows := map[[2]string]bool{} // by host and custom type, which older releases did not record in seen
 	for table, typ := range a.types {
 		if !a.asked[typ] || !strings.HasPrefix(typ, customPrefix) {
@@ -235,7 +235,7 @@ WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
 
 // scans returns, if the query reads patch data, when each host's scan ended and why it
 // is not evidence.
-func (a *answering) scans() (map[fleet.NodeID]partState, error) {
+func (a *queryRun) scans() (map[fleet.NodeID]partState, error) {
 	scans := map[fleet.NodeID]partState{}
 	if !a.asked[summaryType] {
 		return scans, nil

@@ -48,25 +48,25 @@ type Facts struct {
 	boot      string        // random ID of this process
 	queryTime time.Duration // tests shorten it
 
-	held   sync.Map      // fleet.NodeID -> held; read on each heartbeat
-	places chan struct{} // semaphore for running queries
+	held       sync.Map      // fleet.NodeID -> held; read on each heartbeat
+	querySlots chan struct{} // semaphore for running queries
 
-	mu      sync.Mutex // guards what follows
-	ended   bool
-	changed chan struct{} // closed when the next report is stored
-	reports *reports
-	index   *index
-	tidied  day       // when daily last completed
-	cut     day       // when history was last truncated
-	broken  error     // why the files could not be opened
-	again   time.Time // when to retry opening them
+	mu        sync.Mutex // guards what follows
+	ended     bool
+	changed   chan struct{} // closed when the next report is stored
+	reports   *reports
+	index     *index
+	tidied    day       // when daily last completed
+	truncated day       // when history was last truncated
+	openErr   error     // why the files could not be opened
+	retryAt   time.Time // when to retry opening them
 }
 
 const openPause = time.Minute
 
 // New returns the inventory store for h.
 func New(h Host) *Facts {
-	return &Facts{host: h, boot: rand.Text(), queryTime: queryTime, places: make(chan struct{}, atOnce), changed: make(chan struct{})}
+	return &Facts{host: h, boot: rand.Text(), queryTime: queryTime, querySlots: make(chan struct{}, maxConcurrent), changed: make(chan struct{})}
 }
 
 // held identifies the report that is stored for a host.
@@ -88,13 +88,13 @@ func (f *Facts) Used() (bytes int64) {
 }
 
 // exists reports whether the reports database has been created.
-func (f *Facts) kept() bool {
+func (f *Facts) exists() bool {
 	_, err := os.Stat(filepath.Join(f.host.File("facts"), reportsFile))
 	return err == nil
 }
 
 // watch returns a channel that is closed when the next report is stored.
-func (f *Facts) news() <-chan struct{} {
+func (f *Facts) watch() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.changed
@@ -102,7 +102,7 @@ func (f *Facts) news() <-chan struct{} {
 
 // Run replicates reports from the leader until ctx is done, and then closes the files.
 func (f *Facts) Run(ctx context.Context) error {
-	f.copy(ctx)
+	f.replicate(ctx)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ended = true
@@ -152,7 +152,7 @@ func (f *Facts) open(ctx context.Context) error {
 	}
 	f.index, err = openIndex(f.indexFile())
 	if errors.Is(err, errOtherColumns) { // after an upgrade; history is preserved
-		if err := f.takeOver(ctx, f.indexFile()); err != nil || f.index != nil {
+		if err := f.importHistory(ctx, f.indexFile()); err != nil || f.index != nil {
 			return err
 		}
 	}
@@ -186,7 +186,7 @@ func (f *Facts) rebuild(ctx context.Context, why error) error {
 	hosts := 0
 	err := f.reports.each(ctx, func(list *inventory.Signed) error {
 		hosts++
-		return index.take(list, f.reports.content, f.host.Store(), f.host.Stamp())
+		return index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
 	})
 	if err != nil {
 		_ = index.close() // the first error is more useful
@@ -218,15 +218,15 @@ func (f *Facts) use(ctx context.Context, fn func() error) error {
 		return fleet.Errorf(fleet.Unavailable, "this host is stopping")
 	}
 	if f.index == nil {
-		if time.Now().Before(f.again) {
-			return f.broken
+		if time.Now().Before(f.retryAt) {
+			return f.openErr
 		}
 		if err := f.open(ctx); err != nil {
 			f.close()
-			f.again = time.Now().Add(openPause)
-			f.broken = fleet.Errorf(fleet.Unavailable, "the inventory store is unavailable: %w", err)
+			f.retryAt = time.Now().Add(openPause)
+			f.openErr = fleet.Errorf(fleet.Unavailable, "the inventory store is unavailable: %w", err)
 			f.host.Log("facts").Error("failed to open the inventory store", "err", err)
-			return f.broken
+			return f.openErr
 		}
 	}
 	return fn()
@@ -264,14 +264,14 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 		close(f.changed)
 		f.changed = make(chan struct{})
 		err := f.daily(ctx)
-		if err != nil && !isDamage(err) && f.index != nil {
+		if err != nil && !isCorrupt(err) && f.index != nil {
 			f.host.Log("facts").Warn("daily copy of the inventory index failed; retrying with the next report", "err", err)
 			err = nil
 		}
 		if err == nil {
-			err = f.index.take(list, f.reports.content, f.host.Store(), f.host.Stamp())
+			err = f.index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
 		}
-		if isDamage(err) {
+		if isCorrupt(err) {
 			return f.rebuild(context.WithoutCancel(ctx), err)
 		}
 		return err

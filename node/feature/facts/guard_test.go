@@ -38,7 +38,7 @@ func openFiles() int {
 func TestTimeLimit(t *testing.T) {
 	memcap.Run(t, func(t *testing.T) {
 		h, f := crowded(t)
-		f.queryTime, f.places = 100*time.Millisecond, make(chan struct{}, 8)
+		f.queryTime, f.querySlots = 100*time.Millisecond, make(chan struct{}, 8)
 		const (
 			long    = "printf('%.*c',5000000,'a')"
 			like    = "SELECT " + long + " LIKE '%'||printf('%.*c',40000,'a')||'b'"

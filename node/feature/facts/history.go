@@ -31,7 +31,7 @@ func (f *Facts) firstDay() (first day, err error) {
 
 // readCopyChunk fills resp with a chunk of the newest index copy, if the history starts
 // earlier than before.
-func (f *Facts) pieceOfCopy(before day, offset int64, resp *rpc.InventoriesResponse) error {
+func (f *Facts) readCopyChunk(before day, offset int64, resp *rpc.InventoriesResponse) error {
 	first, err := f.firstDay()
 	all := f.copies()
 	if err != nil || first >= before || len(all) == 0 {
@@ -73,7 +73,7 @@ func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
 	}
 	size, err := f.fetchCopy(ctx, leader, first, file)
 	if err = errors.Join(err, file.Close()); err == nil && size > 0 {
-		err = f.use(ctx, func() error { return f.takeOver(ctx, name) })
+		err = f.use(ctx, func() error { return f.importHistory(ctx, name) })
 	}
 	return errors.Join(err, remove(name))
 }
@@ -84,9 +84,9 @@ func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, 
 	used := f.Used()
 	room := (min(f.host.Disk().Quarter(), f.host.Disk().Half(used)) - used) / 3 // the import temporarily needs three copies
 
-	var of int64 // detects a new copy during the download
+	var copyDay int64 // detects a new copy during the download
 	for at := int64(0); ; {
-		resp, err := f.ask(ctx, leader, &rpc.InventoriesRequest{Before: int64(before), Offset: at})
+		resp, err := f.callLeader(ctx, leader, &rpc.InventoriesRequest{Before: int64(before), Offset: at})
 		switch {
 		case err != nil:
 			return 0, err
@@ -95,10 +95,10 @@ func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, 
 		case resp.Size > room:
 			f.host.Log("facts").Warn("not enough disk space for the leader's inventory history", "bytes", resp.Size, "room", room)
 			return 0, nil
-		case of != 0 && resp.Copy != of, len(resp.Piece) == 0:
+		case copyDay != 0 && resp.Copy != copyDay, len(resp.Piece) == 0:
 			return 0, fleet.Errorf(fleet.Unavailable, "download of the inventory index for day %d ended early, at %d of %d bytes", resp.Copy, at, resp.Size)
 		}
-		of = resp.Copy
+		copyDay = resp.Copy
 		if _, err := to.WriteAt(resp.Piece, at); err != nil {
 			return 0, err
 		}
@@ -110,7 +110,7 @@ func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, 
 
 // importHistory replaces the history with that of an index from another host or release. An
 // unreadable index changes nothing. The caller holds mu.
-func (f *Facts) takeOver(ctx context.Context, name string) error {
+func (f *Facts) importHistory(ctx context.Context, name string) error {
 	made := filepath.Join(f.dir, "half.db")
 	if err := remove(made); err != nil {
 		return err
@@ -139,12 +139,12 @@ func copyRows(from, to string) error {
 	}
 	x, err := createIndex(to)
 	if err == nil {
-		err = errors.Join(x.takeRows(other), x.close())
+		err = errors.Join(x.importRows(other), x.close())
 	}
 	return errors.Join(err, other.close())
 }
 
-func (x *index) takeRows(other *index) error {
+func (x *index) importRows(other *index) error {
 	if err := x.db.run("ATTACH ? AS other", nil, "file:"+escapePath(other.name)+"?mode=ro"); err != nil {
 		return err
 	}

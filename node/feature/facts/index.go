@@ -235,7 +235,7 @@ func declare(a inventory.Attribute) string {
 }
 
 // ingest updates the index from a host's report.
-func (x *index) take(list *inventory.Signed, content func(fleet.Digest) ([]byte, error), store *state.Store, now time.Time) error {
+func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byte, error), store *state.Store, now time.Time) error {
 	today := dayOf(now)
 	if err := x.retryOperators(store, list.Node); err != nil {
 		return err
@@ -245,7 +245,7 @@ func (x *index) take(list *inventory.Signed, content func(fleet.Digest) ([]byte,
 		if p.Digest.IsZero() {
 			continue
 		}
-		if same, err := x.says(list.Node, p); err != nil {
+		if same, err := x.hasPart(list.Node, p); err != nil {
 			return err
 		} else if same {
 			continue
@@ -259,7 +259,7 @@ func (x *index) take(list *inventory.Signed, content func(fleet.Digest) ([]byte,
 			return err
 		}
 		contents[p.Digest] = c
-		if err := x.learn(p, c); err != nil {
+		if err := x.extendSchema(p, c); err != nil {
 			return err
 		}
 	}
@@ -340,7 +340,7 @@ func (x *index) host(list *inventory.Signed, today day) (id int64, err error) {
 }
 
 // hasPart reports whether this version of a report part is already indexed.
-func (x *index) says(node fleet.NodeID, p inventory.Part) (same bool, err error) {
+func (x *index) hasPart(node fleet.NodeID, p inventory.Part) (same bool, err error) {
 	err = x.db.run("SELECT 1 FROM part JOIN host ON id = host WHERE node = ? AND type = ? AND digest = ?", func(*sqlite3.Stmt) error {
 		same = true
 		return nil
@@ -378,7 +378,7 @@ func (x intake) replace(typ string, c inventory.Content) error {
 			err = x.db.run(fmt.Sprintf(`UPDATE "has_%s" SET "end day" = NULL WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`, t.Table), nil, host, id, h.since)
 		case !has:
 			inserted[id] = true
-			err = x.db.run(fmt.Sprintf(`INSERT OR REPLACE INTO "has_%s"("host id", "row id", "from day"%s) VALUES(?, ?, ?%s)`, t.Table, names(t.own), marks(len(own))),
+			err = x.db.run(fmt.Sprintf(`INSERT OR REPLACE INTO "has_%s"("host id", "row id", "from day"%s) VALUES(?, ?, ?%s)`, t.Table, names(t.own), placeholders(len(own))),
 				nil, append([]any{host, id, today}, own...)...)
 		}
 		if err != nil {
@@ -402,7 +402,7 @@ func (x intake) replace(typ string, c inventory.Content) error {
 
 // extendSchema adds the tables and columns that a custom type needs. It must be called outside
 // a transaction, so that the in-memory schema matches the file.
-func (x *index) learn(p inventory.Part, c inventory.Content) error {
+func (x *index) extendSchema(p inventory.Part, c inventory.Content) error {
 	if !strings.HasPrefix(p.Type, customPrefix) {
 		return nil
 	}
@@ -450,15 +450,15 @@ func (x *index) taken(name string) bool {
 	return false
 }
 
-type having struct {
+type rowRef struct {
 	row   int64
 	since day
 	ended bool
 }
 
 // rowsOf returns a host's current rows, and those that were removed today.
-func (x *index) rowsOf(t *table, host int64, today day) (map[string]having, error) {
-	rows := map[string]having{}
+func (x *index) rowsOf(t *table, host int64, today day) (map[string]rowRef, error) {
+	rows := map[string]rowRef{}
 	own := make([]any, len(t.own))
 	err := x.db.run(fmt.Sprintf(`SELECT "row id", "from day", "end day"%s FROM "has_%s" WHERE "host id" = ? AND ("end day" IS NULL OR "end day" = ?)`, names(t.own), t.Table),
 		func(s *sqlite3.Stmt) error {
@@ -467,7 +467,7 @@ func (x *index) rowsOf(t *table, host int64, today day) (map[string]having, erro
 					own[i] = s.ColumnInt64(i + 3)
 				}
 			}
-			h := having{s.ColumnInt64(0), day(s.ColumnInt64(1)), s.ColumnType(2) != sqlite3.NULL}
+			h := rowRef{s.ColumnInt64(0), day(s.ColumnInt64(1)), s.ColumnType(2) != sqlite3.NULL}
 			rows[rowKey(h.row, own)] = h
 			return nil
 		}, host, today)
@@ -483,7 +483,7 @@ func names(columns []string) string {
 	return b.String()
 }
 
-func marks(n int) string { return strings.Repeat(", ?", n) }
+func placeholders(n int) string { return strings.Repeat(", ?", n) }
 
 func rowKey(id int64, own []any) string {
 	b := strconv.AppendInt(nil, id, 10)
@@ -531,7 +531,7 @@ func (x *index) row(t *table, values []any) (id int64, err error) {
 	if err := x.db.run(fmt.Sprintf(`SELECT "row id" FROM "row_%s" WHERE "row hash" = ?`, t.Table), take, hash); err != nil || id != 0 {
 		return id, err
 	}
-	err = x.db.run(fmt.Sprintf(`INSERT INTO "row_%s"("row hash"%s) VALUES(?%s) RETURNING "row id"`, t.Table, names(t.shared), marks(len(values))),
+	err = x.db.run(fmt.Sprintf(`INSERT INTO "row_%s"("row hash"%s) VALUES(?%s) RETURNING "row id"`, t.Table, names(t.shared), placeholders(len(values))),
 		take, append([]any{hash}, values...)...)
 	return id, err
 }

@@ -136,7 +136,7 @@ const maxSpellings = 32
 // tagVersions returns the query with each compared package version prefixed by its row's
 // manager or host, for packageOrder. It also does so inside min() and max(), whose result
 // SQLite would compare as plain text.
-func (a *answering) tagVersions() string {
+func (a *queryRun) tagVersions() string {
 	sql, t := a.q.Query, a.tokens
 	qualifier := func(o operand) string { return sql[t[o.first].start:t[o.last].start] }
 	replace := func(operands []operand, with func(operand) string) string {
@@ -184,7 +184,7 @@ func (a *answering) tagVersions() string {
 }
 
 // references counts the column references of a query; nil if it is not valid.
-func (a *answering) references(sql string) map[string]int {
+func (a *queryRun) references(sql string) map[string]int {
 	clear(a.reads)
 	s, _, err := a.db.Prepare(sql)
 	if err != nil {

@@ -110,14 +110,14 @@ type changeKey struct {
 // appendChanges merges a host's newest changes into its log. A reference starts on the
 // day of the change and never ends; tidy deletes it after a year.
 func (x intake) appendChanges(c inventory.Content) error {
-	logged, operators := map[changeKey]having{}, map[string]string{}
+	logged, operators := map[changeKey]rowRef{}, map[string]string{}
 	err := x.db.run(`SELECT "row id", "from day", Time, Operator`+names(changeIdentity[:])+`
 FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?`, func(s *sqlite3.Stmt) error {
 		key := changeKey{time: s.ColumnInt64(2)}
 		for i := range key.values {
 			key.values[i] = s.ColumnText(4 + i)
 		}
-		logged[key] = having{row: s.ColumnInt64(0), since: day(s.ColumnInt64(1))}
+		logged[key] = rowRef{row: s.ColumnInt64(0), since: day(s.ColumnInt64(1))}
 		operators[key.values[0]] = cmp.Or(operators[key.values[0]], s.ColumnText(3))
 		return nil
 	}, x.hostID)
@@ -146,7 +146,7 @@ FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?
 			return err
 		}
 		if old, ok := logged[key]; !ok {
-			err = x.db.run(`INSERT OR REPLACE INTO has_patch_change("host id", "row id", "from day"`+names(t.own)+") VALUES(?, ?, ?"+marks(len(own))+")",
+			err = x.db.run(`INSERT OR REPLACE INTO has_patch_change("host id", "row id", "from day"`+names(t.own)+") VALUES(?, ?, ?"+placeholders(len(own))+")",
 				nil, append([]any{x.hostID, id, since}, own...)...)
 		} else if since = old.since; old.row != id {
 			err = x.db.run(`UPDATE OR REPLACE has_patch_change SET "row id" = ? WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`, nil, id, x.hostID, old.row, since)
@@ -154,7 +154,7 @@ FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?
 		if err != nil {
 			return err
 		}
-		logged[key] = having{row: id, since: since}
+		logged[key] = rowRef{row: id, since: since}
 	}
 	return x.db.run(`DELETE FROM has_patch_change WHERE "host id" = ?1 AND ("row id", "from day") IN
 (SELECT "row id", "from day" FROM has_patch_change WHERE "host id" = ?1 ORDER BY Time DESC LIMIT -1 OFFSET ?2)`, nil, x.hostID, int64(maxChanges))

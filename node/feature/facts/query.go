@@ -31,11 +31,11 @@ const (
 	maxEncoded  = 8 << 20 // clients reject a longer answer
 
 	// maxConcurrent is how many queries run at once; the others wait.
-	atOnce = 2
+	maxConcurrent = 2
 )
 
 // maxReportAge is the age at which a report becomes stale. Hosts sign a new one every hour.
-const fresh = 90 * time.Minute
+const maxReportAge = 90 * time.Minute
 
 // Question is a query, with the context that is not stored in the index.
 type Question struct {
@@ -66,8 +66,8 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 		return nil, err
 	}
 	select {
-	case f.places <- struct{}{}:
-		defer func() { <-f.places }()
+	case f.querySlots <- struct{}{}:
+		defer func() { <-f.querySlots }()
 	case <-ctx.Done():
 		return nil, fleet.Errorf(fleet.Unavailable, "too many concurrent queries").WithHint("try again in a minute")
 	}
@@ -79,7 +79,7 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 		return nil, err
 	}
 	result, err := f.answer(ctx, q, at, tables)
-	if isDamage(err) {
+	if isCorrupt(err) {
 		f.host.Log("facts").Warn("inventory index is corrupt; rebuilding it", "err", err)
 		if err := f.use(ctx, func() error { return f.rebuild(context.WithoutCancel(ctx), err) }); err != nil {
 			return nil, err
@@ -125,7 +125,7 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 
 func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
 	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
-	a := &answering{db: db, q: q, at: at, tokens: tokenize(q.Query), asked: map[string]bool{}, reads: map[string]int{}}
+	a := &queryRun{db: db, q: q, at: at, tokens: tokenize(q.Query), asked: map[string]bool{}, reads: map[string]int{}}
 	db.Begin() // all reads below see one snapshot; closing db ends the transaction
 	if q.Scope != nil {
 		if tables, err = a.confine(tables); err != nil {
@@ -138,7 +138,7 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 	if err := a.addCollations(); err != nil {
 		return nil, err
 	}
-	if err := a.arrange(tables); err != nil {
+	if err := a.createViews(tables); err != nil {
 		return nil, err
 	}
 	if q.Scope != nil {
@@ -178,7 +178,7 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 
 // queryRun is one query with its own connection, which holds the temporary tables and views
 // that the query needs.
-type answering struct {
+type queryRun struct {
 	db    *database
 	q     Question
 	at    *day
@@ -197,7 +197,7 @@ type answering struct {
 }
 
 // createViews creates the tables and views that users query.
-func (a *answering) arrange(tables []*table) error {
+func (a *queryRun) createViews(tables []*table) error {
 	if err := a.db.Exec(`CREATE TEMP TABLE "all hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
 CREATE TEMP TABLE "log hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
 CREATE TEMP VIEW node AS SELECT node, node_id, labels, datetime(reported, 'unixepoch') AS reported FROM "all hosts";
@@ -266,7 +266,7 @@ CREATE INDEX temp."all hosts by ID" ON "all hosts"(node_id)`); err != nil {
 }
 
 // when is the SQL condition that selects the references h of the queried day.
-func (a *answering) when() string {
+func (a *queryRun) when() string {
 	if a.at == nil {
 		return `h."end day" IS NULL`
 	}
@@ -274,7 +274,7 @@ func (a *answering) when() string {
 }
 
 // view returns the statement that creates the user's view of a table.
-func (a *answering) view(t *table) string {
+func (a *queryRun) view(t *table) string {
 	var columns strings.Builder
 	for _, attribute := range t.Attributes {
 		name := sqlite3.QuoteIdentifier(attribute.Name)
@@ -296,7 +296,7 @@ FROM %s h JOIN "row_%[1]s" r ON r."row id" = h."row id" JOIN "%[4]s" n ON n.host
 }
 
 // nodes returns the fleet's hosts on the queried day.
-func (a *answering) nodes() []*fleet.Node {
+func (a *queryRun) nodes() []*fleet.Node {
 	if a.at == nil && len(a.q.Only) > 0 {
 		var some []*fleet.Node
 		for _, id := range slices.Compact(slices.Sorted(slices.Values(a.q.Only))) {
@@ -321,7 +321,7 @@ func (a *answering) nodes() []*fleet.Node {
 }
 
 // narrow drops the hosts that Only leaves out.
-func (a *answering) narrow(nodes []*fleet.Node) []*fleet.Node {
+func (a *queryRun) narrow(nodes []*fleet.Node) []*fleet.Node {
 	only := map[fleet.NodeID]bool{}
 	for _, id := range a.q.Only {
 		only[id] = true
@@ -330,7 +330,7 @@ func (a *answering) narrow(nodes []*fleet.Node) []*fleet.Node {
 }
 
 // included drops the hosts that the request excludes or the scope hides.
-func (a *answering) included(nodes []*fleet.Node) []*fleet.Node {
+func (a *queryRun) included(nodes []*fleet.Node) []*fleet.Node {
 	excluded := map[fleet.NodeID]bool{}
 	for _, id := range a.q.Exclude {
 		excluded[id] = true
@@ -339,7 +339,7 @@ func (a *answering) included(nodes []*fleet.Node) []*fleet.Node {
 }
 
 // requested is the SQL condition that selects the rows of the table "host" that Only names.
-func (a *answering) requested() string {
+func (a *queryRun) requested() string {
 	if len(a.q.Only) == 0 {
 		return "1"
 	}
@@ -348,7 +348,7 @@ func (a *answering) requested() string {
 }
 
 // allow returns an authorizer that permits only reads and function calls.
-func (a *answering) allow(tables map[string]string) func(sqlite3.AuthorizerActionCode, string, string, string, string) sqlite3.AuthorizerReturnCode {
+func (a *queryRun) allow(tables map[string]string) func(sqlite3.AuthorizerActionCode, string, string, string, string) sqlite3.AuthorizerReturnCode {
 	return func(action sqlite3.AuthorizerActionCode, name3rd, name4th, _, _ string) sqlite3.AuthorizerReturnCode {
 		switch action {
 		case sqlite3.AUTH_READ:
@@ -364,7 +364,7 @@ func (a *answering) allow(tables map[string]string) func(sqlite3.AuthorizerActio
 	}
 }
 
-func (a *answering) run() (*fleet.QueryInventoryResult, error) {
+func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
 	s, tail, err := a.db.Prepare(a.q.Query)
 	if err != nil {
 		return nil, explain(err)
@@ -399,7 +399,7 @@ func (a *answering) run() (*fleet.QueryInventoryResult, error) {
 }
 
 // collect adds rows to the result until it is full.
-func (a *answering) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) error {
+func (a *queryRun) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) error {
 	size, escapes := 0, 0
 	for s.Step() {
 		if len(result.Rows) == a.q.MaxRows || size > maxAnswer {
@@ -457,7 +457,7 @@ func columnValue(s *sqlite3.Stmt, i int) any {
 
 // explain converts an SQLite error into a user-facing error with a hint.
 func explain(err error) error {
-	if isDamage(err) || errors.Is(err, sqlite3.INTERRUPT) {
+	if isCorrupt(err) || errors.Is(err, sqlite3.INTERRUPT) {
 		return err
 	}
 	text := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "sqlite3: "), "SQL logic error: ")

@@ -96,11 +96,11 @@ func (r *reports) content(digest fleet.Digest) (packed []byte, err error) {
 }
 
 // after calls fn for the reports after sequence number n, in order of arrival.
-func (r *reports) after(n int64, most int, fn func(n int64, node fleet.NodeID, raw []byte)) error {
+func (r *reports) after(n int64, limit int, fn func(n int64, node fleet.NodeID, raw []byte)) error {
 	return r.db.run("SELECT n, node, raw FROM list WHERE n > ? ORDER BY n LIMIT ?", func(s *sqlite3.Stmt) error {
 		fn(s.ColumnInt64(0), fleet.NodeID(s.ColumnText(1)), s.ColumnBlob(2, nil))
 		return nil
-	}, n, int64(most))
+	}, n, int64(limit))
 }
 
 // each calls fn with each host's report.

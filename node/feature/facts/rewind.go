@@ -37,7 +37,7 @@ func (x intake) recordUndo(t *table, before, after map[int64]bool) error {
 }
 
 // checkRewind rejects a time that the undo log does not cover.
-func (a *answering) checkRewind(now time.Time) error {
+func (a *queryRun) checkRewind(now time.Time) error {
 	if a.q.Rewind == 0 {
 		return nil
 	}

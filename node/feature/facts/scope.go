@@ -44,7 +44,7 @@ const visibleHosts = "(SELECT id FROM temp.host)"
 
 // confine shadows the tables that the query needs, and returns the inventory tables that
 // it may use.
-func (a *answering) confine(tables []*table) (visible []*table, err error) {
+func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 	ids, total := []int64{}, 0
 	err = a.db.run("SELECT id, node FROM main.host", func(s *sqlite3.Stmt) error {
 		if total++; a.q.Scope.Host(fleet.NodeID(s.ColumnText(1))) {
@@ -104,7 +104,7 @@ func (a *answering) confine(tables []*table) (visible []*table, err error) {
 
 // shadow copies the selected rows of a table, with its indexes, to a temporary table of
 // the same name. Unqualified names then refer to the copy.
-func (a *answering) shadow(name, where string, args ...any) error {
+func (a *queryRun) shadow(name, where string, args ...any) error {
 	var schema strings.Builder
 	err := a.db.run("SELECT sql FROM main.sqlite_schema WHERE tbl_name = ? AND sql IS NOT NULL ORDER BY type = 'index'", func(s *sqlite3.Stmt) error {
 		kind, rest, _ := strings.Cut(strings.TrimPrefix(s.ColumnText(0), "CREATE "), " ")
@@ -122,7 +122,7 @@ func (a *answering) shadow(name, where string, args ...any) error {
 
 // shadowRows shadows the shared rows of a type with those that one of the hosts has or had.
 // If the hosts are few, it is faster to start from them than from the rows.
-func (a *answering) shadowRows(t *table, hosts string, few bool) error {
+func (a *queryRun) shadowRows(t *table, hosts string, few bool) error {
 	where := `EXISTS (SELECT 1 FROM "has_%s" h WHERE h."row id" = r."row id" AND +h."host id" IN %s LIMIT 1 OFFSET 0)`
 	if few {
 		where = `"row id" IN (SELECT "row id" FROM "has_%s" WHERE "host id" IN %s)`
@@ -145,7 +145,7 @@ func (a *answering) shadowRows(t *table, hosts string, few bool) error {
 
 // visiblePart returns a custom table with only the columns in which a visible host has a
 // value, or nil if no visible host has reported the type. Its rows must be shadowed.
-func (a *answering) visiblePart(t *table) (visible *table, err error) {
+func (a *queryRun) visiblePart(t *table) (visible *table, err error) {
 	var counts strings.Builder
 	for _, attribute := range t.Attributes {
 		fmt.Fprintf(&counts, ", count(%s)", sqlite3.QuoteIdentifier(attribute.Name))
@@ -167,7 +167,7 @@ func (a *answering) visiblePart(t *table) (visible *table, err error) {
 }
 
 // masked returns the expression for a view's column, which is NULL where the scope hides it.
-func (a *answering) masked(t *table, attribute inventory.Attribute, value string) string {
+func (a *queryRun) masked(t *table, attribute inventory.Attribute, value string) string {
 	switch {
 	case a.q.Scope == nil:
 	case attribute.Kind == inventory.Moment && t.Table == AssociationTable:
@@ -182,7 +182,7 @@ func (a *answering) masked(t *table, attribute inventory.Attribute, value string
 }
 
 // describeViews prepares empty stand-ins for the views that a scoped query may name.
-func (a *answering) describeViews(tables []*table) error {
+func (a *queryRun) describeViews(tables []*table) error {
 	views, query := []string{"node", "report"}, strings.ToLower(a.q.Query)
 	for _, t := range tables {
 		if strings.Contains(query, t.Table) {
@@ -212,7 +212,7 @@ var systemTables = lazyregexp.New(`(?i)sqlite_(temp_)?(master|schema)|pragma_`)
 
 // checkNames returns an error unless sql is a SELECT that names only the documented views.
 // The error does not depend on what else the index contains.
-func (a *answering) checkNames(ctx context.Context, sql string) error {
+func (a *queryRun) checkNames(ctx context.Context, sql string) error {
 	if name := systemTables.FindString(sql); name != "" {
 		return fleet.Errorf(fleet.Invalid, "the query contains %q: SQLite's system tables require permission to read all hosts", name).
 			WithHint("list the tables and columns with: fleet query --schema")
@@ -222,7 +222,7 @@ func (a *answering) checkNames(ctx context.Context, sql string) error {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return db.guard(ctx, func() error {
-		empty := &answering{db: db, reads: map[string]int{}}
+		empty := &queryRun{db: db, reads: map[string]int{}}
 		if err := errors.Join(empty.addCollations(), db.Exec(a.emptyViews), db.SetAuthorizer(empty.allow(nil))); err != nil {
 			return err
 		}

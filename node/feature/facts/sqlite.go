@@ -93,7 +93,7 @@ func (d *database) atomically(fn func() error) (err error) {
 }
 
 // isCorrupt reports whether err means that the database file is corrupt.
-func isDamage(err error) bool {
+func isCorrupt(err error) bool {
 	return errors.Is(err, sqlite3.CORRUPT) || errors.Is(err, sqlite3.NOTADB) || errors.Is(err, sqlite3.IOERR_SHORT_READ)
 }
 

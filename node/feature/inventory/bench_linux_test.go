@@ -16,7 +16,7 @@ import (
 // it with other tools.
 func BenchmarkCollect(b *testing.B) {
 	b.Run("fleet", func(b *testing.B) {
-		h := &standIn{key: identity.KeyFromSeed([32]byte{1})}
+		h := &fakeHost{key: identity.KeyFromSeed([32]byte{1})}
 		began := cpu(syscall.RUSAGE_SELF)
 		for b.Loop() {
 			i := New(h, b.TempDir()) // nothing is cached yet
@@ -26,7 +26,7 @@ func BenchmarkCollect(b *testing.B) {
 		b.ReportMetric(float64((cpu(syscall.RUSAGE_SELF)-began).Milliseconds())/float64(b.N), "cpu-ms/op")
 	})
 	b.Run("fleet-again", func(b *testing.B) { // the periodic case, with unchanged packages
-		i := New(&standIn{key: identity.KeyFromSeed([32]byte{1})}, b.TempDir())
+		i := New(&fakeHost{key: identity.KeyFromSeed([32]byte{1})}, b.TempDir())
 		i.collect(b.Context())
 		began := cpu(syscall.RUSAGE_SELF)
 		for b.Loop() {

@@ -20,8 +20,8 @@ import (
 // Directories to search for service certificates, and subdirectories to skip because they hold
 // CA trust stores or superseded certificates.
 var (
-	certificatePlaces = []string{"/etc", "/var/lib/acme", "/var/lib/caddy", "/var/lib/kubelet/pki"}
-	certificateOthers = []string{"/etc/ca-certificates", "/etc/pki/ca-trust", "/etc/pki/java", "/etc/letsencrypt/archive", "/etc/ssl/certs/java"}
+	certificateDirs     = []string{"/etc", "/var/lib/acme", "/var/lib/caddy", "/var/lib/kubelet/pki"}
+	certificateSkipDirs = []string{"/etc/ca-certificates", "/etc/pki/ca-trust", "/etc/pki/java", "/etc/letsencrypt/archive", "/etc/ssl/certs/java"}
 )
 
 const (
@@ -35,17 +35,17 @@ func (h host) certificates(ctx context.Context) ([]Certificate, error) {
 	var list []Certificate
 	seen := map[string]bool{}
 	folders := 0
-	for _, place := range certificatePlaces {
-		err := filepath.WalkDir(h.path(place), func(path string, d fs.DirEntry, err error) error {
+	for _, dir := range certificateDirs {
+		err := filepath.WalkDir(h.path(dir), func(path string, d fs.DirEntry, err error) error {
 			if err != nil {
 				return nil //nolint:nilerr // skip missing or unreadable directories
 			}
 			name := filepath.ToSlash("/" + strings.TrimPrefix(strings.TrimPrefix(path, h.root), "/"))
 			if d.IsDir() {
 				if folders++; folders > maxFolders {
-					return fmt.Errorf("more than %d directories under %s", maxFolders, strings.Join(certificatePlaces, ", "))
+					return fmt.Errorf("more than %d directories under %s", maxFolders, strings.Join(certificateDirs, ", "))
 				}
-				if slices.Contains(certificateOthers, name) {
+				if slices.Contains(certificateSkipDirs, name) {
 					return fs.SkipDir
 				}
 				return ctx.Err()

@@ -120,8 +120,8 @@ func (c *collector) run(ctx context.Context, log *slog.Logger) found {
 		defer c.busy.Store(false)
 		f := found{typ: c.typ}
 		defer func() {
-			if broken := recover(); broken != nil { // a malformed file must not stop the other collectors
-				f.err = fmt.Errorf("the collector panicked: %v", broken)
+			if recovered := recover(); recovered != nil { // a malformed file must not stop the other collectors
+				f.err = fmt.Errorf("the collector panicked: %v", recovered)
 				log.Error("inventory collector panicked", "type", c.typ, "err", f.err, "stack", string(debug.Stack()))
 			}
 			result <- f

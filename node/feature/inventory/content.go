@@ -98,11 +98,11 @@ func Unpack(packed []byte) (Content, error) {
 		return Content{}, fleet.Errorf(fleet.TooLarge, "compressed inventory data is too large (%d bytes)", len(packed))
 	}
 	// Each value has a length prefix of up to five bytes.
-	const most = 2 * MaxContent
+	const limit = 2 * MaxContent
 	r := readers.Get().(io.Reader)
 	defer readers.Put(r)
 	_ = r.(flate.Resetter).Reset(bytes.NewReader(packed), nil) // never fails
-	body, err := bounded.Read(r, most)
+	body, err := bounded.Read(r, limit)
 	if err != nil {
 		return Content{}, fleet.Errorf(cmp.Or(fleet.KindOf(err), fleet.Invalid), "inventory data: %w", err)
 	}

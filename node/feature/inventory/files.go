@@ -55,7 +55,7 @@ func (h host) files(ctx context.Context, folder string) ([]File, error) {
 				if folders++; folders > maxFolders {
 					return fmt.Errorf("the patterns in %s cover more than %d directories (limit reached at pattern %s)", filepath.Join(folder, patternFile), maxFolders, p)
 				}
-				if !p.leads(name) {
+				if !p.mayMatchBelow(name) {
 					return fs.SkipDir
 				}
 				return ctx.Err()
@@ -125,13 +125,13 @@ func readPatterns(name string) ([]pattern, error) {
 	if err != nil {
 		return nil, err
 	}
-	said, err := savedtext.Decode(b)
+	decoded, err := savedtext.Decode(b)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	var list []pattern
 	number := 0
-	for line := range strings.Lines(string(said)) {
+	for line := range strings.Lines(string(decoded)) {
 		number++
 		line = strings.TrimSpace(line)
 		if line == "" || line[0] == '#' {
@@ -198,16 +198,16 @@ func (p pattern) base() string {
 func (p pattern) match(name string) bool { return matchParts(p, pathParts(name), false) }
 
 // mayMatchBelow reports whether a file below a directory could match.
-func (p pattern) leads(folder string) bool {
+func (p pattern) mayMatchBelow(folder string) bool {
 	return folder == "/" || folder == "" || matchParts(p, pathParts(folder), true)
 }
 
 // matchParts matches path components against p. With prefix set, it reports whether a longer
 // path could match.
-func matchParts(p pattern, parts []string, beginning bool) bool {
+func matchParts(p pattern, parts []string, prefix bool) bool {
 	for len(p) > 0 && p[0] != "**" {
 		if len(parts) == 0 {
-			return beginning
+			return prefix
 		}
 		if ok, _ := path.Match(foldName(p[0]), foldName(parts[0])); !ok { // parsePattern has validated the pattern
 			return false
@@ -215,9 +215,9 @@ func matchParts(p pattern, parts []string, beginning bool) bool {
 		p, parts = p[1:], parts[1:]
 	}
 	if len(p) == 0 {
-		return len(parts) == 0 && !beginning
+		return len(parts) == 0 && !prefix
 	}
-	if beginning {
+	if prefix {
 		return true
 	}
 	for skip := range parts {

@@ -31,7 +31,7 @@ const (
 
 	// pollEvery is how often the package database and the inventory directory are checked for
 	// changes. One stat per file is cheaper than supporting each system's change notifications.
-	lookEvery = 4 * time.Second
+	pollEvery = 4 * time.Second
 
 	// renewAfter is the age at which an unchanged report is signed again, so that readers can
 	// distinguish an unchanged host from an offline one.
@@ -69,14 +69,14 @@ type Inventory struct {
 	mu     sync.Mutex // guards what follows
 	wanted map[string]bool
 	waits  []chan struct{} // closed after the next full collection
-	parts  map[string]kept
+	parts  map[string]storedPart
 	signed []byte
 	digest *fleet.Digest // digest of signed
 	made   time.Time
 }
 
 // storedPart is a report part with its packed content.
-type kept struct {
+type storedPart struct {
 	Part
 	packed []byte
 }
@@ -87,7 +87,7 @@ const everything = ""
 // New returns the inventory of h. folder holds the user's file patterns and custom types; ""
 // disables the inventory.
 func New(h Host, folder string) *Inventory {
-	i := &Inventory{host: h, folder: folder, kick: make(chan struct{}, 1), wanted: map[string]bool{}, parts: map[string]kept{}}
+	i := &Inventory{host: h, folder: folder, kick: make(chan struct{}, 1), wanted: map[string]bool{}, parts: map[string]storedPart{}}
 	i.own = i.collectors(host{"/"})
 	return i
 }
@@ -180,10 +180,10 @@ func (i *Inventory) Run(ctx context.Context) error {
 		return nil
 	}
 	i.Refresh()
-	packages, said := host{"/"}.packagesStamp(), folderStamp(i.folder)
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
-	full := time.NewTimer(soon(Every))
+	packages, custom := host{"/"}.packagesStamp(), folderStamp(i.folder)
+	poll := time.NewTicker(pollEvery)
+	defer poll.Stop()
+	full := time.NewTimer(jitter(Every))
 	defer full.Stop()
 	for {
 		select {
@@ -192,11 +192,11 @@ func (i *Inventory) Run(ctx context.Context) error {
 		case <-i.kick:
 			i.collect(ctx)
 		case <-full.C:
-			full.Reset(soon(Every))
+			full.Reset(jitter(Every))
 			i.Refresh()
-		case <-look.C:
-			if stamp := folderStamp(i.folder); stamp != said {
-				said = stamp
+		case <-poll.C:
+			if stamp := folderStamp(i.folder); stamp != custom {
+				custom = stamp
 				i.Refresh()
 			}
 			if stamp := (host{"/"}).packagesStamp(); stamp != packages {
@@ -212,7 +212,7 @@ func (i *Inventory) Run(ctx context.Context) error {
 }
 
 // jitter returns d plus or minus up to 20%, to spread out hosts that started together.
-func soon(d time.Duration) time.Duration { return d - d/5 + rand.N(2*d/5+1) }
+func jitter(d time.Duration) time.Duration { return d - d/5 + rand.N(2*d/5+1) }
 
 // collect runs the requested collectors in sequence, and signs the result.
 func (i *Inventory) collect(ctx context.Context) {
@@ -237,7 +237,7 @@ func (i *Inventory) collect(ctx context.Context) {
 	if !ok {
 		now = i.host.Now()
 	}
-	if i.take(results, all, now, len(waits) > 0) {
+	if i.publish(results, all, now, len(waits) > 0) {
 		i.host.Beat()
 	}
 	for _, done := range waits {
@@ -253,12 +253,12 @@ func (i *Inventory) collect(ctx context.Context) {
 
 // publish stores the results, and signs a new report if they changed, the last report is old,
 // or force is set. It reports whether it signed one.
-func (i *Inventory) take(results []found, all bool, now time.Time, must bool) bool {
+func (i *Inventory) publish(results []found, all bool, now time.Time, force bool) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	parts := maps.Clone(i.parts)
 	if all { // a custom type may have been removed
-		maps.DeleteFunc(parts, func(typ string, _ kept) bool {
+		maps.DeleteFunc(parts, func(typ string, _ storedPart) bool {
 			return !slices.ContainsFunc(results, func(f found) bool { return f.typ == typ })
 		})
 	}
@@ -274,14 +274,14 @@ func (i *Inventory) take(results []found, all bool, now time.Time, must bool) bo
 		case err == errUnchanged: //nolint:errorlint // never wrapped
 			part.Captured = now.UnixNano()
 		case errors.Is(err, ErrUnsupported):
-			part = kept{Part: Part{Type: f.typ, Problem: problem(err)}}
+			part = storedPart{Part: Part{Type: f.typ, Problem: problem(err)}}
 		case err != nil:
 			part.Type, part.Problem = f.typ, problem(err)
 			if part.Problem != old.Problem {
 				i.host.Log("inventory").Warn("failed to collect inventory", "type", f.typ, "err", err)
 			}
 		default:
-			part = kept{Part{Type: f.typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: now.UnixNano()}, packed}
+			part = storedPart{Part{Type: f.typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: now.UnixNano()}, packed}
 			if at := f.content.captured; at.Unix() > 0 && at.Before(now) {
 				part.Captured = at.UnixNano()
 			}
@@ -290,7 +290,7 @@ func (i *Inventory) take(results []found, all bool, now time.Time, must bool) bo
 		parts[f.typ] = part
 	}
 	i.parts = parts
-	if !changed && !must && now.Sub(i.made).Abs() < renewAfter {
+	if !changed && !force && now.Sub(i.made).Abs() < renewAfter {
 		return false
 	}
 	r := Report{Fleet: i.host.Fleet(), Node: i.host.ID(), Made: now.UnixNano()}
@@ -304,9 +304,9 @@ func (i *Inventory) take(results []found, all bool, now time.Time, must bool) bo
 }
 
 func problem(err error) string {
-	said := text(err.Error())
-	if len(said) > maxProblem {
-		said = strings.ToValidUTF8(said[:maxProblem], "")
+	msg := text(err.Error())
+	if len(msg) > maxProblem {
+		msg = strings.ToValidUTF8(msg[:maxProblem], "")
 	}
-	return said
+	return msg
 }

@@ -20,11 +20,11 @@ func (h host) mounts() ([]Mount, error) {
 	if err != nil {
 		return nil, err
 	}
-	passing := h.passing()
+	virtualTypes := h.virtualTypes()
 	var kept []sysfile.Mount
 	for _, line := range lines {
 		m, ok := sysfile.ParseMount(line)
-		if !ok || passing[m.Type] && !remote(m) {
+		if !ok || virtualTypes[m.Type] && !remote(m) {
 			continue
 		}
 		same := func(o sysfile.Mount) bool {
@@ -54,7 +54,7 @@ func (h host) mounts() ([]Mount, error) {
 
 // virtualTypes returns the file system types without persistent data: those that the kernel
 // marks nodev, with a few exceptions.
-func (h host) passing() map[string]bool {
+func (h host) virtualTypes() map[string]bool {
 	kinds := map[string]bool{"squashfs": true} // snap packages
 	if lines, err := h.lines("/proc/filesystems"); err == nil {
 		for _, line := range lines {

@@ -36,7 +36,7 @@ func toolShows(t *testing.T, value string, args ...string) {
 // collected runs the agent's collector of a type and returns the first row that has the wanted values.
 func collected(t *testing.T, typ string, want record) record {
 	t.Helper()
-	own := New(&standIn{key: identity.KeyFromSeed([32]byte{1})}, "").own
+	own := New(&fakeHost{key: identity.KeyFromSeed([32]byte{1})}, "").own
 	c, err := own[slices.IndexFunc(own, func(c *collector) bool { return c.typ == typ })].collect(t.Context())
 	testcheck.NoError(t, err)
 	for _, values := range c.Rows {

@@ -117,7 +117,7 @@ func (h host) nameServers() []string {
 
 // dhcpServer finds an interface's DHCP server in the lease files of common DHCP clients.
 func (h host) dhcpServer(i net.Interface) string {
-	notes := []string{fmt.Sprintf("/run/systemd/netif/leases/%d", i.Index)}
+	leaseFiles := []string{fmt.Sprintf("/run/systemd/netif/leases/%d", i.Index)}
 	for _, pattern := range []string{
 		"/var/lib/dhcp/dhclient*" + i.Name + "*", "/var/lib/dhcp/dhclient.leases", "/var/lib/dhclient/*" + i.Name + "*",
 		"/var/lib/NetworkManager/internal-*-" + i.Name + ".lease",
@@ -128,11 +128,11 @@ func (h host) dhcpServer(i net.Interface) string {
 		}
 		for _, name := range found {
 			rest, _ := strings.CutPrefix(name, strings.TrimSuffix(h.root, "/"))
-			notes = append(notes, rest)
+			leaseFiles = append(leaseFiles, rest)
 		}
 	}
-	for _, note := range notes {
-		lines, err := h.lines(note)
+	for _, leaseFile := range leaseFiles {
+		lines, err := h.lines(leaseFile)
 		if err != nil {
 			continue
 		}

@@ -22,8 +22,8 @@ import (
 // Paths of the package databases. Where there are alternatives, a host has one of them.
 var (
 	dpkgStatus = "/var/lib/dpkg/status"
-	apkPlaces  = []string{"/lib/apk/db/installed", "/usr/lib/apk/db/installed"}
-	rpmPlaces  = []string{
+	apkPaths   = []string{"/lib/apk/db/installed", "/usr/lib/apk/db/installed"}
+	rpmPaths   = []string{
 		"/var/lib/rpm/rpmdb.sqlite", "/var/lib/rpm/Packages.db", "/var/lib/rpm/Packages",
 		"/usr/lib/sysimage/rpm/rpmdb.sqlite", "/usr/lib/sysimage/rpm/Packages.db", "/usr/lib/sysimage/rpm/Packages",
 	}
@@ -33,8 +33,8 @@ var (
 // enough to call every few seconds.
 func (h host) packagesStamp() string {
 	var stamp strings.Builder
-	for _, place := range slices.Concat([]string{dpkgStatus}, apkPlaces, rpmPlaces) {
-		for _, file := range []string{place, place + "-wal"} { // SQLite writes there first
+	for _, dbPath := range slices.Concat([]string{dpkgStatus}, apkPaths, rpmPaths) {
+		for _, file := range []string{dbPath, dbPath + "-wal"} { // SQLite writes there first
 			if info, err := os.Stat(h.path(file)); err == nil {
 				fmt.Fprintf(&stamp, "%s %d %d\n", file, info.Size(), info.ModTime().UnixNano())
 			}
@@ -68,15 +68,15 @@ func (h host) applications(ctx context.Context) ([]Application, error) {
 }
 
 // database reads a package manager's database.
-func (h host) database(place string, parse func(io.Reader) ([]Application, error)) ([]Application, error) {
-	f, err := h.open(place)
+func (h host) database(dbPath string, parse func(io.Reader) ([]Application, error)) ([]Application, error) {
+	f, err := h.open(dbPath)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close() //nolint:errcheck // read only
 	list, err := parse(f)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", place, err)
+		return nil, fmt.Errorf("%s: %w", dbPath, err)
 	}
 	return list, nil
 }
@@ -100,14 +100,14 @@ func (h host) dpkg(context.Context) ([]Application, error) {
 func parseDpkg(r io.Reader) ([]Application, error) {
 	var list []Application
 	var a Application
-	here := false
+	installed := false
 	err := stanzas(r, func(name string, value []byte) {
 		switch name {
 		case "Package":
 			a.Name = text(value)
 		case "Status": // "install ok installed": wanted, error, state
 			words := bytes.Fields(value)
-			here = len(words) == 3 && !slices.Contains([]string{"not-installed", "config-files", "half-installed"}, string(words[2]))
+			installed = len(words) == 3 && !slices.Contains([]string{"not-installed", "config-files", "half-installed"}, string(words[2]))
 		case "Version":
 			a.FullVersion = text(value)
 		case "Architecture":
@@ -125,13 +125,13 @@ func parseDpkg(r io.Reader) ([]Application, error) {
 			a.Source = source
 		}
 	}, func() {
-		if here && a.Name != "" && len(list) <= MaxRows {
+		if installed && a.Name != "" && len(list) <= MaxRows {
 			a.Manager = "dpkg"
 			a.Source = cmp.Or(a.Source, a.Name)
 			a.split("-")
 			list = append(list, a)
 		}
-		a, here = Application{}, false
+		a, installed = Application{}, false
 	})
 	return list, err
 }
@@ -171,8 +171,8 @@ func stanzas(r io.Reader, field func(name string, value []byte), end func()) err
 }
 
 func (h host) apk(context.Context) ([]Application, error) {
-	for _, place := range apkPlaces {
-		if list, err := h.database(place, parseApk); !errors.Is(err, fs.ErrNotExist) {
+	for _, dbPath := range apkPaths {
+		if list, err := h.database(dbPath, parseApk); !errors.Is(err, fs.ErrNotExist) {
 			return list, err
 		}
 	}
@@ -215,7 +215,7 @@ func parseApk(r io.Reader) ([]Application, error) {
 // reliable reader, and every host with a database has the binary. It runs only when the
 // database has changed.
 func (h host) rpm(ctx context.Context) ([]Application, error) {
-	at := slices.IndexFunc(rpmPlaces, h.has)
+	at := slices.IndexFunc(rpmPaths, h.has)
 	if at < 0 {
 		return nil, fs.ErrNotExist
 	}
@@ -223,7 +223,7 @@ func (h host) rpm(ctx context.Context) ([]Application, error) {
 		if _, err := os.Stat(program); err != nil {
 			continue
 		}
-		out, err := run(ctx, []string{program, "-qa", "--dbpath", h.path(path.Dir(rpmPlaces[at])), "--queryformat", rpmFormat})
+		out, err := run(ctx, []string{program, "-qa", "--dbpath", h.path(path.Dir(rpmPaths[at])), "--queryformat", rpmFormat})
 		if err != nil {
 			return nil, err
 		}
@@ -276,21 +276,21 @@ const maxPrinted = 16 << 20
 
 // run runs a system program and returns its stdout.
 func run(ctx context.Context, args []string) ([]byte, error) {
-	out, complaint, exit, err := process.Output(ctx, process.Spec{
+	out, stderr, exit, err := process.Output(ctx, process.Spec{
 		Args: args, Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C", "HOME=/"}, Timeout: time.Minute,
 	}, process.Capture{Stdout: maxPrinted, Stderr: 1 << 10})
 	name := filepath.Base(args[0])
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", name, err)
-	case bytes.Contains(complaint.Bytes, []byte("error:")): // rpm exits 0 after reading part of a damaged database
-		return nil, fmt.Errorf("%s: %s", name, text(complaint.Bytes))
+	case bytes.Contains(stderr.Bytes, []byte("error:")): // rpm exits 0 after reading part of a damaged database
+		return nil, fmt.Errorf("%s: %s", name, text(stderr.Bytes))
 	case out.Truncated:
 		return nil, fmt.Errorf("%s: stdout exceeds %d bytes", name, out.Limit)
-	case complaint.Truncated:
-		return nil, fmt.Errorf("%s: stderr exceeds %d bytes", name, complaint.Limit)
+	case stderr.Truncated:
+		return nil, fmt.Errorf("%s: stderr exceeds %d bytes", name, stderr.Limit)
 	case exit.Code != 0:
-		return nil, fmt.Errorf("%s: exit code %d: %s", name, exit.Code, text(complaint.Bytes))
+		return nil, fmt.Errorf("%s: exit code %d: %s", name, exit.Code, text(stderr.Bytes))
 	}
 	return out.Bytes, nil
 }

@@ -298,7 +298,7 @@ func TestContent(t *testing.T) {
 
 // A failing collector does not affect the others, and keeps its previous result.
 func TestBrokenCollector(t *testing.T) {
-	h := &standIn{key: identity.KeyFromSeed([32]byte{1})}
+	h := &fakeHost{key: identity.KeyFromSeed([32]byte{1})}
 	i := New(h, t.TempDir())
 	fails := false
 	i.own = []*collector{

@@ -17,7 +17,7 @@ import (
 
 func TestGatherSoftwareInventory(t *testing.T) {
 	folder := t.TempDir()
-	i := New(&standIn{key: identity.KeyFromSeed([32]byte{1})}, folder)
+	i := New(&fakeHost{key: identity.KeyFromSeed([32]byte{1})}, folder)
 	runs := 0
 	i.own = []*collector{{typ: "AWS:Application", collect: of(func(context.Context) ([]Application, error) {
 		runs++

@@ -41,18 +41,18 @@ type Puller struct {
 	index Index
 	kick  chan struct{}
 
-	mu     sync.Mutex // guards what follows
-	wanted map[fleet.NodeID]bool
-	asked  map[fleet.NodeID]bool // hosts with a fetch in progress
+	mu       sync.Mutex // guards what follows
+	wanted   map[fleet.NodeID]bool
+	inFlight map[fleet.NodeID]bool // hosts with a fetch in progress
 }
 
 // NewPuller returns a Puller that stores reports in index.
 func NewPuller(h Quorum, index Index) *Puller {
-	return &Puller{host: h, index: index, kick: make(chan struct{}, pullers), wanted: map[fleet.NodeID]bool{}, asked: map[fleet.NodeID]bool{}}
+	return &Puller{host: h, index: index, kick: make(chan struct{}, pullers), wanted: map[fleet.NodeID]bool{}, inFlight: map[fleet.NodeID]bool{}}
 }
 
 // ObserveDigest schedules a fetch if the digest in an enrolled host's heartbeat is new.
-func (p *Puller) Heard(node fleet.NodeID, digest *fleet.Digest) {
+func (p *Puller) ObserveDigest(node fleet.NodeID, digest *fleet.Digest) {
 	if digest == nil || digest.IsZero() || *digest == p.index.Holds(node) {
 		return
 	}
@@ -93,9 +93,9 @@ func (p *Puller) next() fleet.NodeID {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for node := range p.wanted {
-		if !p.asked[node] {
+		if !p.inFlight[node] {
 			delete(p.wanted, node)
-			p.asked[node] = true
+			p.inFlight[node] = true
 			return node
 		}
 	}
@@ -105,7 +105,7 @@ func (p *Puller) next() fleet.NodeID {
 func (p *Puller) done(node fleet.NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.asked, node)
+	delete(p.inFlight, node)
 }
 
 // Pull fetches and stores a host's report. With collect set, the host runs a full collection first.
@@ -154,10 +154,10 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 }
 
 // Missing returns the digests of a report's contents that are neither in have nor stored.
-func Missing(list *Signed, have map[fleet.Digest][]byte, kept func(fleet.Digest) bool) []fleet.Digest {
+func Missing(list *Signed, have map[fleet.Digest][]byte, stored func(fleet.Digest) bool) []fleet.Digest {
 	var all []fleet.Digest
 	for _, part := range list.Parts {
-		if _, ok := have[part.Digest]; !ok && !part.Digest.IsZero() && !kept(part.Digest) {
+		if _, ok := have[part.Digest]; !ok && !part.Digest.IsZero() && !stored(part.Digest) {
 			all = append(all, part.Digest)
 		}
 	}

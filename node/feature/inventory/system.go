@@ -114,12 +114,12 @@ func (h host) system() ([]System, error) {
 func (h host) dmi(name string) string { return firmwareText(h.line("/sys/class/dmi/id/" + name)) }
 
 // firmwareText drops the placeholders that vendors leave in firmware.
-func firmwareText(said string) string {
-	switch strings.ToLower(strings.Trim(said, ". ")) {
+func firmwareText(value string) string {
+	switch strings.ToLower(strings.Trim(value, ". ")) {
 	case "to be filled by o.e.m", "default string", "not specified", "system product name", "system manufacturer", "none", "not applicable", "0":
 		return ""
 	}
-	return said
+	return value
 }
 
 func cpuModel(info []byte) string {
@@ -190,13 +190,13 @@ func (h host) virtualization(cpuinfo []byte) string {
 }
 
 // hypervisor returns the hypervisor that a firmware vendor or product name indicates, if any.
-func hypervisor(said string) string {
+func hypervisor(value string) string {
 	for _, maker := range []struct{ prefix, name string }{
 		{"KVM", "kvm"}, {"OpenStack", "kvm"}, {"KubeVirt", "kvm"}, {"Amazon EC2", "amazon"}, {"QEMU", "qemu"}, {"VMware", "vmware"}, {"VMW", "vmware"},
 		{"innotek GmbH", "oracle"}, {"VirtualBox", "oracle"}, {"Xen", "xen"}, {"Bochs", "bochs"}, {"Parallels", "parallels"}, {"BHYVE", "bhyve"},
 		{"Hyper-V", "microsoft"}, {"Virtual Machine", "microsoft"}, {"Google Compute Engine", "google"}, {"Apple Virtualization", "apple"},
 	} {
-		if strings.HasPrefix(said, maker.prefix) {
+		if strings.HasPrefix(value, maker.prefix) {
 			return maker.name
 		}
 	}

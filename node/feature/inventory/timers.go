@@ -47,11 +47,11 @@ func (h host) timers() ([]Timer, error) {
 			return nil, err
 		}
 	}
-	for _, often := range []string{"hourly", "daily", "weekly", "monthly"} {
-		err := h.eachFile("/etc/cron."+often, func(name string) error {
+	for _, period := range []string{"hourly", "daily", "weekly", "monthly"} {
+		err := h.eachFile("/etc/cron."+period, func(name string) error {
 			if !strings.HasPrefix(name, ".") {
 				list = append(list, Timer{
-					Name: "/etc/cron." + often + "/" + name, Manager: "cron", Schedule: "@" + often, Owner: "root", Command: "/etc/cron." + often + "/" + name, Enabled: Yes(true),
+					Name: "/etc/cron." + period + "/" + name, Manager: "cron", Schedule: "@" + period, Owner: "root", Command: "/etc/cron." + period + "/" + name, Enabled: Yes(true),
 				})
 			}
 			return nil

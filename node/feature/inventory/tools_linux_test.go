@@ -222,16 +222,16 @@ func TestAgainstDf(t *testing.T) {
 }
 
 func TestAgainstLscpu(t *testing.T) {
-	said := map[string]string{}
+	reported := map[string]string{}
 	for _, line := range tool(t, "lscpu") {
 		key, value, _ := strings.Cut(line, ":")
-		said[strings.TrimSpace(key)] = strings.TrimSpace(value)
+		reported[strings.TrimSpace(key)] = strings.TrimSpace(value)
 	}
 	list, err := host{"/"}.system()
 	testcheck.NoError(t, err)
 	s := list[0]
 	for _, c := range []struct{ what, got, want string }{
-		{"Model name", s.CPUModel, said["Model name"]}, {"CPU(s)", string(s.CPUs), said["CPU(s)"]}, {"Socket(s)", string(s.CPUSockets), said["Socket(s)"]},
+		{"Model name", s.CPUModel, reported["Model name"]}, {"CPU(s)", string(s.CPUs), reported["CPU(s)"]}, {"Socket(s)", string(s.CPUSockets), reported["Socket(s)"]},
 	} {
 		if c.got != c.want && c.want != "" {
 			t.Errorf("%s is %q, lscpu says %q", c.what, c.got, c.want)
@@ -305,20 +305,20 @@ func TestAgainstOpenssl(t *testing.T) {
 	file := h.path("/etc/nginx/web.pem")
 	tool(t, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "30", "-subj", "/O=Example/CN=web1",
 		"-addext", "subjectAltName=DNS:web1.example.org,IP:10.0.0.1", "-keyout", h.path("/etc/nginx/web.key"), "-out", file)
-	said := map[string]string{}
+	reported := map[string]string{}
 	for _, line := range tool(t, "openssl", "x509", "-in", file, "-noout", "-enddate", "-fingerprint", "-sha256", "-dateopt", "iso_8601") {
 		name, value, _ := strings.Cut(line, "=")
-		said[name] = value
+		reported[name] = value
 	}
 	list, err := h.certificates(t.Context())
 	if err != nil || len(list) != 1 {
 		t.Fatalf("%d certificates, %v; want one", len(list), err)
 	}
 	c := list[0]
-	if end := c.NotAfter.UTC().Format("2006-01-02 15:04:05Z"); end != said["notAfter"] {
-		t.Errorf("certificate expires at %s, openssl reports %q", end, said["notAfter"])
+	if end := c.NotAfter.UTC().Format("2006-01-02 15:04:05Z"); end != reported["notAfter"] {
+		t.Errorf("certificate expires at %s, openssl reports %q", end, reported["notAfter"])
 	}
-	if print := strings.ToLower(strings.ReplaceAll(said["sha256 Fingerprint"], ":", "")); c.Fingerprint != print {
+	if print := strings.ToLower(strings.ReplaceAll(reported["sha256 Fingerprint"], ":", "")); c.Fingerprint != print {
 		t.Errorf("its fingerprint is %s, openssl says %q", c.Fingerprint, print)
 	}
 	if c.Path != "/etc/nginx/web.pem" || c.Subject != "CN=web1,O=Example" || c.Names != "web1.example.org,10.0.0.1" || c.Key != "ECDSA P-256" {
@@ -329,9 +329,9 @@ func TestAgainstOpenssl(t *testing.T) {
 func TestAgainstUname(t *testing.T) {
 	list, err := host{"/"}.kernels()
 	testcheck.NoError(t, err)
-	said := strings.Fields(tool(t, "uname", "-r", "-m", "-n")[0]) // name, release, machine
+	reported := strings.Fields(tool(t, "uname", "-r", "-m", "-n")[0]) // name, release, machine
 	i := host{"/"}.instance()
-	if got := []string{i.ComputerName, list[0].Release, i.Architecture}; list[0].Running != "1" || !slices.Equal(got, said) {
-		t.Errorf("name, kernel and machine are %q, uname says %q", got, said)
+	if got := []string{i.ComputerName, list[0].Release, i.Architecture}; list[0].Running != "1" || !slices.Equal(got, reported) {
+		t.Errorf("name, kernel and machine are %q, uname says %q", got, reported)
 	}
 }

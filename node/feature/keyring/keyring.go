@@ -82,7 +82,7 @@ func (k *Keyring) Run(ctx context.Context) error {
 
 // Answer registers the RPC handlers for the leader and for hosts.
 func (k *Keyring) Answer(s *rpc.Server) {
-	rpc.MethodSecretKey.Handle(s, k.asked)
+	rpc.MethodSecretKey.Handle(s, k.handleSecretKey)
 	rpc.MethodGranted.Handle(s, k.granted)
 }
 
@@ -125,9 +125,9 @@ func (k *Keyring) Open(name string, sealed []byte) ([]byte, error) {
 	}
 	id := fleet.Sum(slices.Concat([]byte(name+"\x00"), sealed))
 	k.mu.Lock()
-	value, there := k.values[id]
+	value, cached := k.values[id]
 	k.mu.Unlock()
-	if there {
+	if cached {
 		return value, nil
 	}
 	if value, err = ring.Open(k.host.Store().Fleet().ID, name, sealed); err != nil {
@@ -143,7 +143,7 @@ func (k *Keyring) Open(name string, sealed []byte) ([]byte, error) {
 }
 
 // generate creates and signs the successor of the committed key.
-func (k *Keyring) make() (*identity.SignedSecretKey, error) {
+func (k *Keyring) generate() (*identity.SignedSecretKey, error) {
 	last, ring, err := k.current()
 	if err != nil {
 		return nil, err
@@ -176,7 +176,7 @@ func (k *Keyring) vouch(made *identity.SignedSecretKey) (*identity.SignedSecretK
 }
 
 // handleSecretKey signs the key in the leader's request, or generates one if the request has none.
-func (k *Keyring) asked(ctx context.Context, _ identity.Peer, req *rpc.SecretKeyMessage) (*rpc.SecretKeyMessage, error) {
+func (k *Keyring) handleSecretKey(ctx context.Context, _ identity.Peer, req *rpc.SecretKeyMessage) (*rpc.SecretKeyMessage, error) {
 	if _, err := k.host.Read(ctx); err != nil { // the voters may have changed just now
 		return nil, err
 	}
@@ -189,7 +189,7 @@ func (k *Keyring) asked(ctx context.Context, _ identity.Peer, req *rpc.SecretKey
 
 func (k *Keyring) answer(made []byte) (*identity.SignedSecretKey, error) {
 	if len(made) == 0 {
-		return k.make()
+		return k.generate()
 	}
 	asked, err := identity.ParseSecretKey(made)
 	if err != nil {
@@ -203,9 +203,9 @@ func (k *Keyring) Next(ctx context.Context) (*state.SecretKey, error) {
 	asking, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	root := k.host.Store().Trust().Succession.Changes()
-	made, err := k.make()
+	made, err := k.generate()
 	if err != nil {
-		made, err = k.made(asking, err)
+		made, err = k.generateOnPeer(asking, err)
 	}
 	if err != nil {
 		return nil, err
@@ -220,7 +220,7 @@ func (k *Keyring) Next(ctx context.Context) (*state.SecretKey, error) {
 }
 
 // generateOnPeer asks the other voters to generate a key, after this voter failed to.
-func (k *Keyring) made(ctx context.Context, why error) (*identity.SignedSecretKey, error) {
+func (k *Keyring) generateOnPeer(ctx context.Context, why error) (*identity.SignedSecretKey, error) {
 	failures := []error{why}
 	for _, voter := range k.host.OtherVoters() {
 		made, err := k.ask(ctx, voter, nil)
@@ -268,7 +268,7 @@ func (k *Keyring) log() *slog.Logger { return k.host.Log("keyring") }
 
 // Lead rotates the key whenever the voters change, while this host is the leader.
 func (k *Keyring) Lead(ctx context.Context) {
-	said := ""
+	lastError := ""
 	for {
 		store := k.host.Store()
 		changed := store.WatchTrust()
@@ -276,10 +276,10 @@ func (k *Keyring) Lead(ctx context.Context) {
 		if store.Features() >= entry.KindSecretKey.Level() && store.SecretKeyDue() {
 			_, err := k.Next(ctx)
 			if err != nil && ctx.Err() == nil {
-				if err.Error() != said {
+				if err.Error() != lastError {
 					k.log().Warn("failed to rotate the secret key", "err", err)
 				}
-				said = err.Error()
+				lastError = err.Error()
 			}
 			again = time.After(tryEvery)
 		} else if store.SecretKey() == nil {

@@ -63,7 +63,7 @@ func trustOf(t *testing.T, version uint32, voters ...int) *identity.Trust {
 }
 
 // keyringOf returns the keyring of voter n, with the given trust.json and committed secret key.
-func decided(n int, trust *identity.Trust, k *identity.SignedSecretKey) *Keyring {
+func keyringOf(n int, trust *identity.Trust, k *identity.SignedSecretKey) *Keyring {
 	v := &voter{n, state.New()}
 	txn := v.store.Write()
 	txn.PutFleet(state.Fleet{ID: fleetID, Root: root.Public(), Genesis: true})
@@ -76,13 +76,13 @@ func decided(n int, trust *identity.Trust, k *identity.SignedSecretKey) *Keyring
 }
 
 // No other voter signs a key that one voter forged, so no client encrypts to it.
-func TestOneVoterLies(t *testing.T) {
+func TestForgedKeyIsRejected(t *testing.T) {
 	trust := trustOf(t, 2, 0, 1, 2)
-	first, err := decided(0, trust, nil).make()
+	first, err := keyringOf(0, trust, nil).generate()
 	if err != nil {
 		t.Fatal(err)
 	}
-	honest := decided(1, trust, first)
+	honest := keyringOf(1, trust, first)
 	sealed, err := secrets.Seal(&first.SecretKey, "/app/password", []byte("old"))
 	if err != nil {
 		t.Fatal(err)
@@ -94,7 +94,7 @@ func TestOneVoterLies(t *testing.T) {
 		}
 		return identity.SignSecretKey(k, key('Q', 0))
 	}
-	_, ring, err := decided(0, trust, first).current()
+	_, ring, err := keyringOf(0, trust, first).current()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,10 +124,10 @@ func TestOneVoterLies(t *testing.T) {
 	if err := good.Verify(trust, root.Public()); err != nil {
 		t.Errorf("an honest key: %v", err)
 	}
-	if value, err := decided(2, trust, good).Open("/app/password", sealed); err != nil || string(value) != "old" {
+	if value, err := keyringOf(2, trust, good).Open("/app/password", sealed); err != nil || string(value) != "old" {
 		t.Errorf("with the next key the old secret is %q, %v", value, err)
 	}
-	if _, err := decided(2, trust, good).Open("/app/other", sealed); fleet.KindOf(err) != fleet.Denied {
+	if _, err := keyringOf(2, trust, good).Open("/app/other", sealed); fleet.KindOf(err) != fleet.Denied {
 		t.Errorf("a secret under another name: %v", err)
 	}
 }
@@ -135,11 +135,11 @@ func TestOneVoterLies(t *testing.T) {
 // A removed voter can decrypt older secrets, but not those encrypted after its removal.
 func TestRemovedVoter(t *testing.T) {
 	before, after := trustOf(t, 2, 0, 1, 2), trustOf(t, 3, 0, 1, 3)
-	first, err := decided(0, before, nil).make()
+	first, err := keyringOf(0, before, nil).generate()
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := decided(1, after, first).make()
+	second, err := keyringOf(1, after, first).generate()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,16 +147,16 @@ func TestRemovedVoter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := decided(2, after, second).Open("/app/password", later); err == nil {
+	if _, err := keyringOf(2, after, second).Open("/app/password", later); err == nil {
 		t.Error("a removed voter decrypted the newest key")
 	}
-	if _, err := decided(2, before, first).Open("/app/password", later); err == nil {
+	if _, err := keyringOf(2, before, first).Open("/app/password", later); err == nil {
 		t.Error("a removed voter decrypted a later secret with its old key")
 	}
-	if value, err := decided(3, after, second).Open("/app/password", later); err != nil || string(value) != "new" {
+	if value, err := keyringOf(3, after, second).Open("/app/password", later); err != nil || string(value) != "new" {
 		t.Errorf("a new voter: %q, %v", value, err)
 	}
-	if _, err := decided(3, after, first).make(); err == nil {
+	if _, err := keyringOf(3, after, first).generate(); err == nil {
 		t.Error("a new voter made a key without the older ones")
 	}
 }

@@ -118,7 +118,7 @@ func (n *Notifier) Lead(ctx context.Context) {
 
 // Answer sends test events for other voters.
 func (n *Notifier) Answer(s *rpc.Server) {
-	rpc.MethodTestSink.Handle(s, rpc.Whoever(func(ctx context.Context, req *rpc.TestSinkRequest) (*rpc.Empty, error) {
+	rpc.MethodTestSink.Handle(s, rpc.IgnorePeer(func(ctx context.Context, req *rpc.TestSinkRequest) (*rpc.Empty, error) {
 		if _, err := fleet.ParseCommandID(req.ID); err != nil {
 			return nil, err
 		}

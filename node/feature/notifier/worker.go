@@ -219,7 +219,7 @@ func (w *worker) failed(err error) time.Duration {
 			return 0
 		}
 	} else if len(w.queue.items) > 0 {
-		if items := slices.Clone(w.next()); w.hopeless(items[0], failure) {
+		if items := slices.Clone(w.next()); w.shouldDrop(items[0], failure) {
 			w.record(errorText(err), true, items[0].Record.Seq, items[len(items)-1].Record.Seq)
 			w.remove(items)
 			return 0
@@ -241,8 +241,8 @@ func (w *worker) failed(err error) time.Duration {
 	return pause
 }
 
-// hopeless reports whether to drop the next message, so that those after it can be sent.
-func (w *worker) hopeless(first item, failure *sinks.Error) bool {
+// shouldDrop reports whether to drop the next message, so that those after it can be sent.
+func (w *worker) shouldDrop(first item, failure *sinks.Error) bool {
 	if failure == nil || !failure.Rejected && !failure.Unreadable {
 		return false
 	}

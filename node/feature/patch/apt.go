@@ -23,7 +23,7 @@ var aptLocked = []string{"Could not get lock", "Unable to acquire the dpkg front
 // refresh fails if any package list could not be read, even where apt only warns.
 func (a *apt) refresh(ctx context.Context) error {
 	_, warnings, err := a.readBoth(ctx, "apt-get", "update", "-q", "-o", "APT::Update::Error-Mode=any")
-	if said(err, "changed its '") {
+	if failedWith(err, "changed its '") {
 		return fmt.Errorf("%w (to accept this: apt-get update --allow-releaseinfo-change)", err)
 	}
 	for line := range strings.Lines(warnings) {
@@ -63,7 +63,7 @@ func (a *apt) files(_ context.Context, packages []target) (paths []string, err e
 	return paths, nil
 }
 
-func (a *apt) look(ctx context.Context) (*found, error) {
+func (a *apt) inspect(ctx context.Context) (*found, error) {
 	packages, err := a.installed(ctx)
 	if err != nil {
 		return nil, err
@@ -82,9 +82,9 @@ func (a *apt) look(ctx context.Context) (*found, error) {
 	for _, l := range all {
 		lists[l.description] = l
 	}
-	for some := range slices.Chunk(packages, 2000) { // stay within the command line limit
+	for batch := range slices.Chunk(packages, 2000) { // stay within the command line limit
 		args := []string{"apt-cache", "policy"}
-		for _, p := range some {
+		for _, p := range batch {
 			args = append(args, p.name+":"+p.arch)
 		}
 		out, err := a.read(ctx, args...)
@@ -92,11 +92,11 @@ func (a *apt) look(ctx context.Context) (*found, error) {
 			return nil, err
 		}
 		answers := parsePolicy(out) // in the order of the arguments
-		for i := range some {
-			if i >= len(answers) || answers[i].name != some[i].name || len(answers[i].versions) == 0 {
-				return nil, fmt.Errorf("apt-cache policy: no readable answer for %s", some[i].id())
+		for i := range batch {
+			if i >= len(answers) || answers[i].name != batch[i].name || len(answers[i].versions) == 0 {
+				return nil, fmt.Errorf("apt-cache policy: no readable answer for %s", batch[i].id())
 			}
-			answers[i].offer(f, &some[i], lists)
+			answers[i].offer(f, &batch[i], lists)
 		}
 	}
 	return f, a.addSources(ctx, f, all)

@@ -55,7 +55,7 @@ func TestAptExpiredRelease(t *testing.T) {
 	// Fetched while it was valid: whatever apt says now, the lists show it.
 	h.sh("apt-get update -o Acquire::Check-Valid-Until=false")
 	wantUnknown(t, h.scan(""), "expired")
-	f, err := (&apt{tools: h.tools}).look(t.Context())
+	f, err := (&apt{tools: h.tools}).inspect(t.Context())
 	if err != nil || len(f.problems) != 1 {
 		t.Errorf("look: %+v, %v", f, err)
 	}

@@ -137,14 +137,14 @@ func (a *apt) fetch(ctx context.Context, req request) error { return a.get(ctx, 
 
 func (a *apt) install(ctx context.Context, req request) error {
 	err := a.get(ctx, req, a.once)
-	if said(err, "dpkg was interrupted") { // a package that fails to configure can leave dpkg in this state
+	if failedWith(err, "dpkg was interrupted") { // a package that fails to configure can leave dpkg in this state
 		_ = a.configure(ctx) //nolint:errcheck // the next apt call reports any remaining problem
 		err = a.get(ctx, req, a.once)
 	}
 	return err
 }
 
-func (a *apt) mend(ctx context.Context, allow func([]Step) error) error {
+func (a *apt) repairDatabase(ctx context.Context, allow func([]Step) error) error {
 	audit := func() bool {
 		out, err := a.read(ctx, "dpkg", "--audit")
 		return err == nil && strings.TrimSpace(out) == ""

@@ -96,7 +96,7 @@ func (s *aptSharer) Refresh(ctx context.Context) (map[string]string, error) {
 	if _, err := s.targets(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.update(ctx); said(err, "changed its '") { // apt's own remedy does not reach these lists
+	if err := s.update(ctx); failedWith(err, "changed its '") { // apt's own remedy does not reach these lists
 		return nil, fmt.Errorf("to accept this change, remove %s: %w", sharedIndexes, errors.Unwrap(err))
 	} else if err != nil {
 		return nil, err

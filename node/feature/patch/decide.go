@@ -59,13 +59,13 @@ func (f *found) recall(known map[string][]knownFix) map[string][]knownFix {
 
 // Reasons why an update is not installed.
 const (
-	heldReason   = "held on this host"
-	pinnedReason = "pinned on this host"
-	unavailable  = "no source offers the fixed version"
-	rejected     = "rejected"
-	unapproved   = "not approved"
-	Unlisted     = "not in the list of this installation"
-	waits        = "approved from " // followed by a date
+	heldReason         = "held on this host"
+	pinnedReason       = "pinned on this host"
+	unavailable        = "no source offers the fixed version"
+	rejected           = "rejected"
+	unapproved         = "not approved"
+	Unlisted           = "not in the list of this installation"
+	approvedFromPrefix = "approved from " // followed by a date
 )
 
 // verdict is a baseline's decision on an offer.
@@ -93,7 +93,7 @@ func (f *found) approve(b *definition.Baseline, p *pkg, o *offer, now time.Time)
 			}
 			if from := x.released.AddDate(0, 0, r.AfterDays); r.AfterDays > 0 && now.Before(from) {
 				v.due = earlier(v.due, from)
-				v.reason = waits + v.due.Format(time.DateOnly) + " on"
+				v.reason = approvedFromPrefix + v.due.Format(time.DateOnly) + " on"
 				continue
 			}
 			v.level = higherLevel(v.level, cmp.Or(r.Level, "UNSPECIFIED"))

@@ -101,7 +101,7 @@ func (d *dnf) refresh(ctx context.Context) error {
 	}
 	err := download()
 	// Only a definite answer counts: an outage must not hide the later releases.
-	if d.amazon && d.ownRelease() == "" && said(err, "Status code: 404", "Status code: 403", "Curl error (37)") {
+	if d.amazon && d.ownRelease() == "" && failedWith(err, "Status code: 404", "Status code: 403", "Curl error (37)") {
 		if err = os.WriteFile(d.cacheDir()+noLatest, []byte(`the mirror has no release "latest"`), 0o600); err == nil {
 			err = download()
 		}
@@ -218,7 +218,7 @@ func (d *dnf) upgrade(req request, options ...string) []string {
 
 func (d *dnf) simulate(ctx context.Context, req request, installed []pkg) ([]Step, error) {
 	out, stderr, err := d.readBoth(ctx, d.upgrade(req, "-C", "--assumeno")...)
-	if req.downgrade && said(err, "No packages marked for downgrade") {
+	if req.downgrade && failedWith(err, "No packages marked for downgrade") {
 		return nil, nil
 	}
 	if err != nil && (!exitedWith(err, 1) || !strings.Contains(stderr, "Operation aborted")) {

@@ -89,7 +89,7 @@ func (s *dnfSharer) Download(ctx context.Context, pkg, dir string) error {
 		return err
 	}
 	err = s.do(ctx, s.command("-y", "download", "--destdir="+dir, nevras("", []target{t})[0])...)
-	if said(err, "No such command") {
+	if failedWith(err, "No such command") {
 		return errors.New("dnf has no download command; install dnf-plugins-core on the peer")
 	}
 	return err

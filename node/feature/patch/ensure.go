@@ -136,7 +136,7 @@ func (e *ensurer) query(ctx context.Context) ([]pkg, error) {
 	}
 	out, stderr, err := e.readBoth(ctx, args...)
 	if strings.Contains("\n"+stderr, "\nerror:") {
-		return nil, fmt.Errorf("cannot read the rpm database: %s", complaint(stderr))
+		return nil, fmt.Errorf("cannot read the rpm database: %s", errorSummary(stderr))
 	}
 	if err != nil && (ctx.Err() != nil || !rpmNotInstalled.MatchString(out)) {
 		return nil, err
@@ -284,7 +284,7 @@ func (e *ensurer) converge(ctx context.Context) (changes []string, err error) {
 
 // outdated selects the rpms that have an update. Their managers skip a held one silently.
 func (e *ensurer) outdated(ctx context.Context, names []Named) (outdated []Named, err error) {
-	f, err := e.m.look(ctx)
+	f, err := e.m.inspect(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -316,7 +316,7 @@ func (e *ensurer) change(ctx context.Context, action string, names []Named) (cha
 	var plan []Step
 	started := false
 	// Plan before every attempt: the previous lock holder may have changed the packages.
-	err = unlocked(ctx, func() (err error) {
+	err = retryWhileLocked(ctx, func() (err error) {
 		if before, err = e.m.installed(ctx); err != nil {
 			return err
 		}

@@ -13,7 +13,7 @@ import (
 // begin plans an installation, downloads its packages while the host is still in service,
 // and stores it as the open run. It returns nil if there is nothing to do.
 func (w *worker) begin(ctx context.Context) (*Run, error) {
-	if err := room(); err != nil {
+	if err := checkDiskSpace(); err != nil {
 		return nil, err
 	}
 	if len(w.o.Undo) == 0 { // an undo is meant for a host that is not healthy, or has a package that cannot be configured
@@ -22,7 +22,7 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 			return nil, errors.Join(err, unknown)
 		}
 		if len(w.o.Only) == 0 || w.scan(ctx) != nil || !w.matchesNothing() {
-			w.mend(ctx)
+			w.repairDatabase(ctx)
 		}
 	}
 	patches, err := w.prepare(ctx)
@@ -32,8 +32,8 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 	if w.wu != nil && w.wu.offline() {
 		return nil, fmt.Errorf("%w; to install from the host's update server, delete %s", errScanOnly, w.wu.source.Catalogue)
 	}
-	patches = w.feasible(ctx, patches, func(some []Patch) error {
-		req, _, err := w.resolve(ctx, some)
+	patches = w.feasible(ctx, patches, func(subset []Patch) error {
+		req, _, err := w.resolve(ctx, subset)
 		if err != nil {
 			return err
 		}
@@ -138,7 +138,7 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 	}
 	patches := open.Tried
 	if w.resumed {
-		w.mend(ctx)
+		w.repairDatabase(ctx)
 		if err := w.scan(ctx); err != nil {
 			return err
 		}
@@ -151,13 +151,13 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 
 // repairDatabase has the package manager finish an interrupted transaction. The repair may
 // change packages only as the open run planned. Like a transaction, it cannot be canceled.
-func (w *worker) mend(ctx context.Context) {
+func (w *worker) repairDatabase(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
 	ctx = context.WithoutCancel(ctx)
 	w.interrupted(ctx)
-	if err := w.track(func() error { return w.m.mend(ctx, w.repairs) }); err != nil {
+	if err := w.track(func() error { return w.m.repairDatabase(ctx, w.repairs) }); err != nil {
 		w.note("the package database needs repair: %v", err)
 	}
 }
@@ -179,7 +179,7 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 		return
 	}
 	// Resolve before every attempt: the previous lock holder may have changed the packages.
-	err := unlocked(ctx, func() error {
+	err := retryWhileLocked(ctx, func() error {
 		req, _, err := w.resolve(ctx, patches)
 		if err != nil {
 			return err
@@ -189,25 +189,25 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 	if ctx.Err() != nil {
 		return
 	}
-	var wrong error
+	var repairErr error
 	if err != nil && !locked(err) {
-		wrong = w.track(func() error { return w.m.mend(context.WithoutCancel(ctx), w.repairs) })
+		repairErr = w.track(func() error { return w.m.repairDatabase(context.WithoutCancel(ctx), w.repairs) })
 	}
-	packages, looked := w.m.installed(ctx)
+	packages, listErr := w.m.installed(ctx)
 	for _, p := range patches {
 		switch {
 		case has(packages, p.target()):
 			delete(w.failures, p.Name)
 		case err != nil:
-			w.failures[p.Name] = about(p.Name, err, wrong)
-		case looked != nil:
-			w.failures[p.Name] = "cannot verify the installation: " + looked.Error()
+			w.failures[p.Name] = packageError(p.Name, err, repairErr)
+		case listErr != nil:
+			w.failures[p.Name] = "cannot verify the installation: " + listErr.Error()
 		default:
 			w.failures[p.Name] = "the package manager reported success but did not install it"
 		}
 	}
 	switch rest := remaining(patches, packages); {
-	case err == nil || looked != nil || locked(err) || len(patches) == 1:
+	case err == nil || listErr != nil || locked(err) || len(patches) == 1:
 	case len(rest) < len(patches):
 		w.installAll(ctx, rest)
 	default:
@@ -247,14 +247,14 @@ func (w *worker) applyFailures() {
 // installation failed, if it did; finish joins its own error to it.
 func (w *worker) finish(ctx context.Context, cause error) error {
 	if ctx.Err() != nil { // it may have been stopped before a repair
-		last, cancel := w.lastWords(ctx)
-		w.mend(last)
+		last, cancel := w.cleanupContext(ctx)
+		w.repairDatabase(last)
 		if err := w.scan(last); err != nil {
 			w.r.Notes = append(w.r.Notes, err.Error())
 		}
 		cancel()
 	}
-	ctx, cancel := w.lastWords(ctx)
+	ctx, cancel := w.cleanupContext(ctx)
 	defer cancel()
 	open := w.saved.Open
 	w.record(ctx, open)
@@ -281,16 +281,16 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 }
 
 // cleanupContext returns a context for work that must happen even after ctx is canceled.
-func (w *worker) lastWords(ctx context.Context) (context.Context, context.CancelFunc) {
+func (w *worker) cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Err() == nil {
 		return context.WithCancel(ctx)
 	}
-	return context.WithTimeout(context.WithoutCancel(ctx), lastTime)
+	return context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
 }
 
 // finishOpen completes an installation that another command left open.
 func (w *worker) finishOpen(ctx context.Context) error {
-	w.mend(ctx)
+	w.repairDatabase(ctx)
 	if err := w.scan(ctx); err != nil { // needed to record whether the host rebooted
 		w.note("%v", err)
 	}

@@ -18,7 +18,7 @@ type manager interface {
 	installed(ctx context.Context) ([]pkg, error)
 
 	// inspect returns the installed packages and the available updates.
-	look(ctx context.Context) (*found, error)
+	inspect(ctx context.Context) (*found, error)
 
 	// files lists the paths that installed packages own.
 	files(ctx context.Context, packages []target) ([]string, error)
@@ -35,7 +35,7 @@ type manager interface {
 
 	// repairDatabase finishes an interrupted transaction. It calls allow before it adds a package
 	// version, or removes anything but the older half of a duplicate.
-	mend(ctx context.Context, allow func([]Step) error) error
+	repairDatabase(ctx context.Context, allow func([]Step) error) error
 }
 
 // target is one version of a package. An rpm's epoch 0 is left out.

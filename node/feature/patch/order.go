@@ -138,12 +138,12 @@ func parseOrder(s *document.Step) (o Order, err error) {
 			return o, fleet.Errorf(fleet.Invalid, "InstallOverrideList must be a comma-separated list of patch names; URLs are not supported")
 		}
 	}
-	var wrong error
-	if o.Watch, wrong = strconv.Atoi(cmp.Or(text("watchServices"), "10")); wrong != nil {
+	var parseErr error
+	if o.Watch, parseErr = strconv.Atoi(cmp.Or(text("watchServices"), "10")); parseErr != nil {
 		return o, fleet.Errorf(fleet.Invalid, "watchServices must be a number of seconds")
 	}
-	if o.Timeout, wrong = s.Timeout(); wrong != nil {
-		return o, wrong
+	if o.Timeout, parseErr = s.Timeout(); parseErr != nil {
+		return o, parseErr
 	}
 	return o, err
 }

@@ -60,7 +60,7 @@ func (p *Part) Plugins() runcmd.Plugins {
 // Answer serves packages to other hosts, and this host's state to the leader.
 func (p *Part) Answer(s *rpc.Server) {
 	p.share.Answer(s)
-	rpc.MethodPatchState.Handle(s, rpc.Whoever(p.answerState))
+	rpc.MethodPatchState.Handle(s, rpc.IgnorePeer(p.answerState))
 }
 
 // installing returns the command whose installation is open and will continue, or "".
@@ -119,7 +119,7 @@ func (p *Part) finish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	program, err := ownProgram()
+	program, err := ownBinary()
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (p *Part) finish(ctx context.Context) error {
 	return err
 }
 
-func ownProgram() (string, error) {
+func ownBinary() (string, error) {
 	program, err := os.Executable()
 	return strings.TrimSuffix(program, " (deleted)"), err // an upgrade may have replaced the binary
 }

@@ -78,7 +78,7 @@ func newShareServer(t tools) *pkgshare.Server {
 
 func (p peerSource) Refresh(ctx context.Context) (map[string]string, error) {
 	s, err := sharerOf(p.tools, sharedIndexes)
-	if err := errors.Join(err, room()); err != nil {
+	if err := errors.Join(err, checkDiskSpace()); err != nil {
 		return nil, err
 	}
 	return s.Refresh(ctx)
@@ -86,7 +86,7 @@ func (p peerSource) Refresh(ctx context.Context) (map[string]string, error) {
 
 func (p peerSource) Download(ctx context.Context, pkg, dir string) error {
 	s, err := sharerOf(p.tools, sharedIndexes)
-	if err := errors.Join(err, room()); err != nil {
+	if err := errors.Join(err, checkDiskSpace()); err != nil {
 		return err
 	}
 	return s.Download(ctx, pkg, dir)

@@ -54,7 +54,7 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 			req.Packages = append(req.Packages, s.target().line())
 		}
 	}
-	for began, said := time.Now(), ""; ; req.Waited = int64(time.Since(began)) {
+	for began, lastWait := time.Now(), ""; ; req.Waited = int64(time.Since(began)) {
 		switch resp, err := w.permitted(ctx, req); {
 		case err != nil:
 			return 0, err
@@ -64,9 +64,9 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 			return min(resp.Watch, maxWatch), nil
 		case time.Since(began) > w.o.Timeout/2:
 			return 0, fmt.Errorf("half of the timeout passed while waiting for %s", resp.Wait)
-		case resp.Wait != said:
-			said = resp.Wait
-			fmt.Fprintln(w.log, "waiting for", said)
+		case resp.Wait != lastWait:
+			lastWait = resp.Wait
+			fmt.Fprintln(w.log, "waiting for", lastWait)
 		}
 		if !sleep.For(ctx, permitRetry) {
 			return 0, context.Cause(ctx)

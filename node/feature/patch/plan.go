@@ -161,7 +161,7 @@ func absent(err error, t target) string {
 	if e, ok := errors.AsType[absentError](err); ok && e.is(t) {
 		return err.Error()
 	}
-	if said(err, fmt.Sprintf("Version '%s' for '%s' was not found", t.version, t.name), fmt.Sprintf("Version '%s' for '%s' was not found", t.version, aptName(t))) {
+	if failedWith(err, fmt.Sprintf("Version '%s' for '%s' was not found", t.version, t.name), fmt.Sprintf("Version '%s' for '%s' was not found", t.version, aptName(t))) {
 		return notOffered(t).Error()
 	}
 	return ""

@@ -32,7 +32,7 @@ const (
 	reasonFile = "patch.reason"
 	socketFile = "via"
 
-	mostLost = 3 // how often the worker process may die unexpectedly
+	maxWorkerLosses = 3 // how often the worker process may die unexpectedly
 )
 
 // Busy reports whether a command's process holds the patch lock.
@@ -71,7 +71,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if err := errors.Join(os.MkdirAll(p.dir(), 0o700), t.Dir.WriteFile(orderFile, b, 0o600)); err != nil {
 		return fail(err)
 	}
-	program, err := ownProgram()
+	program, err := ownBinary()
 	if err != nil {
 		return fail(err)
 	}
@@ -90,7 +90,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	// After a power failure, the worker is restarted and resumes from state.json. Give up if it is
 	// killed repeatedly.
 	var exit process.Exit
-	for range mostLost {
+	for range maxWorkerLosses {
 		exit, err = t.Start(ctx, process.Spec{
 			Args: []string{program, WorkCommand, filepath.Join(t.DirPath, orderFile)}, Dir: t.DirPath, Env: t.Env,
 			Stdout: t.Stdout, Stderr: t.Stderr, Timeout: o.Timeout, StopsItself: true,

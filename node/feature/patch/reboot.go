@@ -155,7 +155,7 @@ func runningCode(root string) (all []code) {
 	if err != nil {
 		return nil
 	}
-	self, _ := ownProgram() //nolint:errcheck // then it is listed like any other program
+	self, _ := ownBinary() //nolint:errcheck // then it is listed like any other program
 	for _, dir := range matchingFiles(filepath.Join(root, "proc/[0-9]*")) {
 		if ns, err := os.Readlink(filepath.Join(dir, "ns/pid")); err != nil || ns != own {
 			continue

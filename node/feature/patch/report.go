@@ -26,11 +26,11 @@ func (changes) Type() string    { return "Fleet:PatchChange" }
 func (compliance) Type() string { return "AWS:PatchCompliance" }
 
 // listSeparator joins the items of a report's list into one inventory value.
-const listed = "; "
+const listSeparator = "; "
 
 // AskFirstSeen is a query about the packages that await their approval date on some host. For
 // each version, it returns when any host was first offered it or installed it.
-const AskFirstSeen = `WITH waits AS (SELECT DISTINCT Title, rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name FROM patch WHERE Reason LIKE '` + waits + `%')
+const AskFirstSeen = `WITH waits AS (SELECT DISTINCT Title, rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name FROM patch WHERE Reason LIKE '` + approvedFromPrefix + `%')
 SELECT Title || ' ' || Version || ' ' || strftime('%Y-%m-%dT%H:%M:%SZ', min(Seen)) FROM (
 SELECT Title, substr(KBId, length(Title) + 2) AS Version, Since AS Seen FROM patch WHERE Title IN (SELECT Title FROM waits) AND Since IS NOT NULL
 UNION ALL SELECT Title, FullVersion, InstalledTime FROM waits JOIN application USING (Name) WHERE Title = Name || '.' || Architecture AND InstalledTime IS NOT NULL
@@ -62,7 +62,7 @@ func (row Row) Report() *Report {
 	r := &Report{
 		Operation: row["OperationType"], Command: row["ExecutionId"], Product: row["Product"], Baseline: row["BaselineId"],
 		Started: row.time("OperationStartTime"), Ended: row.time("OperationEndTime"), Counts: map[State]int{},
-		Reboot: row.list("NeedsReboot", listed), Restart: row.list("NeedsRestart", listed), Merge: row.list("ToMerge", listed), Stopped: row.list("Stopped", listed),
+		Reboot: row.list("NeedsReboot", listSeparator), Restart: row.list("NeedsRestart", listSeparator), Merge: row.list("ToMerge", listSeparator), Stopped: row.list("Stopped", listSeparator),
 		Notes:   row.list("Notes", "\n"), // one text: a note may itself contain the separator
 		Drained: row["Drained"], Error: row["Problem"], Format: row.number("ScanFormat"), Unknown: row["Unknown"], Stale: row["Stale"],
 		Pending: row.number("PendingCount"), RebootOption: row["RebootOption"], Only: row.list("InstallOverrideList", ","),
@@ -114,7 +114,7 @@ func (s *Saved) summary() inventory.PatchSummary {
 		InstalledCount: count(Installed), InstalledOtherCount: count(InstalledOther), InstalledPendingRebootCount: count(PendingReboot),
 		InstalledRejectedCount: count(InstalledRejects), NotApplicableCount: count(NotApplicable), MissingCount: count(Missing), FailedCount: count(Failed),
 		LastNoRebootInstallOperationTime: s.LastNoReboot, RebootOption: r.RebootOption, InstallOverrideList: strings.Join(r.Only, ","),
-		Unknown: r.Unknown, Stale: r.Stale, NeedsRestart: strings.Join(r.Restart, listed),
+		Unknown: r.Unknown, Stale: r.Stale, NeedsRestart: strings.Join(r.Restart, listSeparator),
 	}
 	if !r.Legacy() {
 		row.ScanFormat, row.PendingCount = inventory.N(r.Format), inventory.N(r.Pending)
@@ -138,8 +138,8 @@ func (s *Saved) summary() inventory.PatchSummary {
 	}
 	row.CriticalNonCompliantCount, row.SecurityNonCompliantCount, row.OtherNonCompliantCount = inventory.N(critical), inventory.N(secure), inventory.N(other)
 	// Older clients and voters know only Problem, and must not call the host compliant.
-	row.Product, row.Problem, row.Drained, row.Notes = r.Product, cmp.Or(r.Error, r.Doubt()), r.Drained, strings.Join(r.Notes, listed)
-	row.NeedsReboot, row.Stopped, row.ToMerge = strings.Join(r.Reboot, listed), strings.Join(r.Stopped, listed), strings.Join(r.Merge, listed)
+	row.Product, row.Problem, row.Drained, row.Notes = r.Product, cmp.Or(r.Error, r.Doubt()), r.Drained, strings.Join(r.Notes, listSeparator)
+	row.NeedsReboot, row.Stopped, row.ToMerge = strings.Join(r.Reboot, listSeparator), strings.Join(r.Stopped, listSeparator), strings.Join(r.Merge, listSeparator)
 	return row
 }
 

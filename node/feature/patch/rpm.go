@@ -98,7 +98,7 @@ func (m *rpm) installed(ctx context.Context) ([]pkg, error) {
 func (m *rpm) database(ctx context.Context) ([]pkg, map[target]string, error) {
 	out, stderr, err := m.readBoth(ctx, "rpm", "-qa", "--qf", rpmFormat)
 	if strings.Contains("\n"+stderr, "\nerror:") { // rpm skips what it cannot read and exits with 0
-		err = fmt.Errorf("cannot read the rpm database; repair it with rpm --rebuilddb: %s", complaint(stderr))
+		err = fmt.Errorf("cannot read the rpm database; repair it with rpm --rebuilddb: %s", errorSummary(stderr))
 	}
 	if err != nil {
 		return nil, nil, err
@@ -184,7 +184,7 @@ func (m *rpm) resolve(ctx context.Context, req request) ([]Step, error) {
 }
 
 func (m *rpm) fetch(ctx context.Context, req request) error {
-	return unlocked(ctx, func() error { return m.run(ctx, req, true) })
+	return retryWhileLocked(ctx, func() error { return m.run(ctx, req, true) })
 }
 
 func (m *rpm) install(ctx context.Context, req request) error { return m.run(ctx, req, false) }
@@ -201,7 +201,7 @@ func (m *rpm) run(ctx context.Context, req request, downloadOnly bool) error {
 }
 
 // repairDatabase needs no permission: it removes at most the older halves of duplicates.
-func (m *rpm) mend(ctx context.Context, _ func([]Step) error) error {
+func (m *rpm) repairDatabase(ctx context.Context, _ func([]Step) error) error {
 	packages, err := m.installed(ctx)
 	if err != nil {
 		return err

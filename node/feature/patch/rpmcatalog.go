@@ -40,7 +40,7 @@ type catalog struct {
 
 const noarch = "noarch"
 
-func (m *rpm) look(ctx context.Context) (*found, error) {
+func (m *rpm) inspect(ctx context.Context) (*found, error) {
 	packages, vendors, err := m.database(ctx)
 	if err != nil {
 		return nil, err

@@ -57,8 +57,8 @@ func resultVariables(problem string) []string {
 
 // checkHealth retries the health script until it passes or timeout elapses. The host saves a
 // script that failed, so that a later scan can detect recovery.
-func (w *worker) checkHealth(ctx context.Context, when string, patience time.Duration) error {
-	for deadline := time.Now().Add(patience); ; {
+func (w *worker) checkHealth(ctx context.Context, when string, timeout time.Duration) error {
+	for deadline := time.Now().Add(timeout); ; {
 		err := w.script(ctx, healthScript, w.o.Health, "FLEET_PATCH_PHASE="+when)
 		if err == nil {
 			w.saved.Health = nil

@@ -23,7 +23,7 @@ func (t *tools) runningServices(ctx context.Context) ([]string, error) {
 		return nil, nil
 	}
 	all, err := t.services().RunningServices(ctx)
-	if said(err, "not been booted with systemd", "Failed to connect to bus") {
+	if failedWith(err, "not been booted with systemd", "Failed to connect to bus") {
 		return nil, nil
 	}
 	return slices.DeleteFunc(all, func(name string) bool { return strings.HasPrefix(name, "user@") }), err
@@ -31,17 +31,17 @@ func (t *tools) runningServices(ctx context.Context) ([]string, error) {
 
 const (
 	serviceStart = 90 * time.Second // how long a service may take to come back
-	serviceLook  = 2 * time.Second  // poll interval
+	servicePoll  = 2 * time.Second  // poll interval
 )
 
 // awaitServices waits until the named services have all run for stableFor without a restart,
 // and returns those that do not.
-func (t *tools) awaitServices(ctx context.Context, names []string, while time.Duration) (stopped []string, err error) {
+func (t *tools) awaitServices(ctx context.Context, names []string, stableFor time.Duration) (stopped []string, err error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
-	deadline := time.Now().Add(serviceStart + while)
-	var well time.Time // since when all services have been running
+	deadline := time.Now().Add(serviceStart + stableFor)
+	var healthySince time.Time // since when all services have been running
 	before := map[string]string{}
 	for {
 		var restarts map[string]string
@@ -50,7 +50,7 @@ func (t *tools) awaitServices(ctx context.Context, names []string, while time.Du
 		}
 		for name, n := range restarts {
 			if old, ok := before[name]; ok && old != n {
-				well = time.Time{}
+				healthySince = time.Time{}
 				stopped = append(stopped, name+" (keeps restarting)")
 			}
 		}
@@ -58,16 +58,16 @@ func (t *tools) awaitServices(ctx context.Context, names []string, while time.Du
 		now := time.Now()
 		switch {
 		case len(stopped) > 0:
-			well = time.Time{}
-		case well.IsZero():
-			well = now
+			healthySince = time.Time{}
+		case healthySince.IsZero():
+			healthySince = now
 		}
 		failed := len(stopped) > 0 && !slices.ContainsFunc(stopped, func(s string) bool { return !strings.HasSuffix(s, "(failed)") })
-		if !well.IsZero() && now.Sub(well) >= while || failed || now.After(deadline) {
+		if !healthySince.IsZero() && now.Sub(healthySince) >= stableFor || failed || now.After(deadline) {
 			slices.Sort(stopped)
 			return stopped, nil
 		}
-		if !sleep.For(ctx, serviceLook) {
+		if !sleep.For(ctx, servicePoll) {
 			return stopped, context.Cause(ctx)
 		}
 	}

@@ -53,7 +53,7 @@ func (t *tools) find(name string) string {
 
 // batchEnv disables prompts, colors and translations. It also keeps needrestart from
 // restarting services, which would include the agent that runs this command.
-var quietly = []string{
+var batchEnv = []string{
 	"PATH=" + strings.Join(programs, ":"), "HOME=/root", "LC_ALL=C.UTF-8", "TERM=dumb", "DEBIAN_FRONTEND=noninteractive", "DEBCONF_NONINTERACTIVE_SEEN=true",
 	"UCF_FORCE_CONFFOLD=1", "APT_LISTCHANGES_FRONTEND=none", "APT_LISTBUGS_FRONTEND=none", "NEEDRESTART_MODE=l", "NEEDRESTART_SUSPEND=1",
 }
@@ -65,21 +65,21 @@ const (
 
 // toolError is a program that failed.
 type toolError struct {
-	what, said string
-	code       int
+	what, message string
+	code          int
 }
 
 func (e *toolError) Error() string {
-	if e.said == "" {
+	if e.message == "" {
 		return fmt.Sprintf("%s: exit code %d", e.what, e.code)
 	}
-	return e.what + ": " + e.said
+	return e.what + ": " + e.message
 }
 
 // failedWith reports whether a program failed with a message that contains one of texts.
-func said(err error, texts ...string) bool {
+func failedWith(err error, texts ...string) bool {
 	var t *toolError
-	return errors.As(err, &t) && slices.ContainsFunc(texts, func(s string) bool { return strings.Contains(t.said, s) })
+	return errors.As(err, &t) && slices.ContainsFunc(texts, func(s string) bool { return strings.Contains(t.message, s) })
 }
 
 // read runs a program and returns its standard output. It waits for package manager locks.
@@ -91,7 +91,7 @@ func (t *tools) read(ctx context.Context, args ...string) (string, error) {
 // readBoth also returns the end of the standard error, for programs that report errors
 // and still exit with 0.
 func (t *tools) readBoth(ctx context.Context, args ...string) (stdout, stderr string, err error) {
-	err = unlocked(ctx, func() error {
+	err = retryWhileLocked(ctx, func() error {
 		stdout, stderr, err = t.start(ctx, maxRead, nil, args...)
 		return err
 	})
@@ -100,7 +100,7 @@ func (t *tools) readBoth(ctx context.Context, args ...string) (stdout, stderr st
 
 // do runs a program and logs its output. It waits for package manager locks.
 func (t *tools) do(ctx context.Context, args ...string) error {
-	return unlocked(ctx, func() error { return t.once(ctx, args...) })
+	return retryWhileLocked(ctx, func() error { return t.once(ctx, args...) })
 }
 
 // once is do without waiting for locks.
@@ -121,7 +121,7 @@ func (t *tools) start(ctx context.Context, limit int, log io.Writer, args ...str
 			return "", "", fleet.Errorf(fleet.NotFound, "%s is not installed on this host", args[0])
 		}
 	}
-	env := quietly
+	env := batchEnv
 	if t.windows != nil {
 		env = os.Environ()
 	}
@@ -136,7 +136,7 @@ func (t *tools) start(ctx context.Context, limit int, log io.Writer, args ...str
 	case exit.Cancelled:
 		err = fmt.Errorf("%s: %w", what, context.Cause(ctx))
 	case exit.Code != 0:
-		err = &toolError{what, complaint(errs.String()[max(0, len(errs.Bytes)-maxError):]), exit.Code}
+		err = &toolError{what, errorSummary(errs.String()[max(0, len(errs.Bytes)-maxError):]), exit.Code}
 	case limit > 0 && out.Truncated:
 		err = fmt.Errorf("%s: output exceeds the size limit", what)
 	case exit.Output != nil:
@@ -147,7 +147,7 @@ func (t *tools) start(ctx context.Context, limit int, log io.Writer, args ...str
 
 // errorSummary extracts the error lines from a program's stderr, or all lines if none is
 // marked as an error.
-func complaint(text string) string {
+func errorSummary(text string) string {
 	var errs, all []string
 	why := false // dpkg prints the cause of a package error on the next line
 	for line := range strings.Lines(text) {
@@ -173,7 +173,7 @@ func complaint(text string) string {
 }
 
 // packageError returns the part of errs that mentions a package, or else the first error.
-func about(name string, errs ...error) string {
+func packageError(name string, errs ...error) string {
 	name, _ = splitID(name)
 	for _, err := range errs {
 		if err == nil {
@@ -193,11 +193,11 @@ const lockTime = 5 * time.Minute
 
 // locked reports whether err means that another program holds the package database lock.
 func locked(err error) bool {
-	return said(err, slices.Concat(aptLocked, rpmLocked)...) || errors.Is(err, wua.ErrBusy)
+	return failedWith(err, slices.Concat(aptLocked, rpmLocked)...) || errors.Is(err, wua.ErrBusy)
 }
 
 // retryWhileLocked retries f while another program holds the lock, for up to lockTime.
-func unlocked(ctx context.Context, f func() error) error {
+func retryWhileLocked(ctx context.Context, f func() error) error {
 	deadline := time.Now().Add(lockTime)
 	for {
 		err := f()

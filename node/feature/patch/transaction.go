@@ -42,7 +42,7 @@ func (tx *transaction) plan(ctx context.Context) (steps []Step, err error) {
 		return nil, nil
 	}
 	tx.removes = tx.AllowRemovals || tx.apt != nil // apt names conflicts only as removals
-	if steps, err = tx.simulate(ctx); said(err, "Problem: conflicting requests") {
+	if steps, err = tx.simulate(ctx); failedWith(err, "Problem: conflicting requests") {
 		return nil, fmt.Errorf("%w; a package may be held (see zypper locks)", err)
 	} else if err != nil {
 		return nil, err
@@ -268,7 +268,7 @@ func (tx *transaction) commit(ctx context.Context, plan []Step) error {
 	}
 	ctx = context.WithoutCancel(ctx)
 	if tx.repairs(plan) {
-		if err := tx.m.mend(ctx, tx.allows); err != nil {
+		if err := tx.m.repairDatabase(ctx, tx.allows); err != nil {
 			return err
 		}
 	}
@@ -286,7 +286,7 @@ func (tx *transaction) run(ctx context.Context, m mode) error {
 	}
 	output, err := tx.capture(func() error {
 		err := tx.once(ctx, args...)
-		if said(err, "dpkg was interrupted") {
+		if failedWith(err, "dpkg was interrupted") {
 			_ = tx.apt.configure(context.WithoutCancel(ctx)) //nolint:errcheck // apt reports what is still wrong
 			err = tx.once(ctx, args...)
 		}

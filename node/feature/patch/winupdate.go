@@ -137,7 +137,7 @@ func (m *windowsUpdate) installed(context.Context) (all []pkg, err error) {
 	return all, nil
 }
 
-func (m *windowsUpdate) look(ctx context.Context) (*found, error) {
+func (m *windowsUpdate) inspect(ctx context.Context) (*found, error) {
 	if err := m.search(); err != nil {
 		return nil, err
 	}
@@ -193,5 +193,5 @@ func (m *windowsUpdate) install(_ context.Context, req request) error {
 }
 
 // Windows tracks files in use, and completes or rolls back interrupted updates, by itself.
-func (m *windowsUpdate) files(context.Context, []target) ([]string, error) { return nil, nil }
-func (m *windowsUpdate) mend(context.Context, func([]Step) error) error    { return nil }
+func (m *windowsUpdate) files(context.Context, []target) ([]string, error)        { return nil, nil }
+func (m *windowsUpdate) repairDatabase(context.Context, func([]Step) error) error { return nil }

@@ -13,7 +13,7 @@ import (
 )
 
 func (w *worker) scanWindows(ctx context.Context) error {
-	f, err := w.wu.look(ctx)
+	f, err := w.wu.inspect(ctx)
 	reboot := false
 	if err == nil {
 		reboot, err = wua.RebootRequired(w.wu.com)
@@ -77,7 +77,7 @@ func (w *worker) installUpdates(ctx context.Context, patches []Patch) {
 	for _, p := range slices.SortedStableFunc(slices.Values(patches), func(a, b Patch) int { return cmp.Or(rank(a)-rank(b), a.Since.Compare(b.Since)) }) {
 		if !locked(err) { // wait for another installer only once
 			fmt.Fprintln(w.log, "installing", p.Name, p.Offered)
-			err = unlocked(ctx, func() error { return w.transact(ctx, request{install: []target{p.target()}}) })
+			err = retryWhileLocked(ctx, func() error { return w.transact(ctx, request{install: []target{p.target()}}) })
 		}
 		if err != nil {
 			w.failures[p.Name] = err.Error()

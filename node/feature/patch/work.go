@@ -28,8 +28,8 @@ import (
 const exitRestart, exitRestartWindows = 194, 3010
 
 const (
-	scriptTime = 10 * time.Minute // timeout for each before or after script
-	lastTime   = 80 * time.Second // timeout for each cleanup stage after a cancel
+	scriptTime  = 10 * time.Minute // timeout for each before or after script
+	cleanupTime = 80 * time.Second // timeout for each cleanup stage after a cancel
 )
 
 // errStopped is reported instead of the signal that stopped the worker.
@@ -277,13 +277,13 @@ func (w *worker) openManager() (system string, err error) {
 }
 
 const (
-	refreshTime = 10 * time.Minute // for all package lists, including the wait for the lock
-	leastRoom   = 50 << 20         // bytes; apt hangs when the disk is full
+	refreshTime  = 10 * time.Minute // for all package lists, including the wait for the lock
+	minFreeSpace = 50 << 20         // bytes; apt hangs when the disk is full
 )
 
 // refresh downloads the package lists.
 func (w *worker) refresh(ctx context.Context) error {
-	if err := room(); err != nil {
+	if err := checkDiskSpace(); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, refreshTime, fmt.Errorf("timed out after %s", refreshTime))
@@ -291,13 +291,13 @@ func (w *worker) refresh(ctx context.Context) error {
 	return w.m.refresh(ctx)
 }
 
-func room() error {
+func checkDiskSpace() error {
 	if runtime.GOOS == "windows" { // Windows Update reports a full disk itself
 		return nil
 	}
 	s, err := disk.Free("/var")
-	if err == nil && s.Free < leastRoom {
-		err = fleet.Errorf(fleet.Unavailable, "not enough disk space in /var: %d MiB are free, %d are needed", s.Free>>20, leastRoom>>20)
+	if err == nil && s.Free < minFreeSpace {
+		err = fleet.Errorf(fleet.Unavailable, "not enough disk space in /var: %d MiB are free, %d are needed", s.Free>>20, minFreeSpace>>20)
 	}
 	return err
 }
@@ -311,7 +311,7 @@ func (w *worker) scan(ctx context.Context) error {
 	if w.saved.Refresh != "" {
 		doubts = append(doubts, "cannot refresh the package sources; fix or disable the failing source, then scan again: "+w.saved.Refresh)
 	}
-	f, err := w.m.look(ctx)
+	f, err := w.m.inspect(ctx)
 	if err != nil {
 		w.r.Unknown = append(doubts, err.Error())[0]
 		return errors.New(w.r.Unknown)

@@ -39,13 +39,13 @@ func zypperError(err error) error {
 
 // query runs zypper with XML output, which also contains its error messages.
 func (z *zypper) query(ctx context.Context, args ...string) (o *zypperOutput, err error) {
-	err = unlocked(ctx, func() error {
+	err = retryWhileLocked(ctx, func() error {
 		out, err := z.read(ctx, z.command(append([]string{"--xmlout"}, args...)...)...)
 		o = &zypperOutput{}
 		malformed := xml.Unmarshal([]byte(out), o)
 		var failure *toolError
 		if err = zypperError(err); errors.As(err, &failure) {
-			failure.said = cmp.Or(complaint(o.errors()), failure.said)
+			failure.message = cmp.Or(errorSummary(o.errors()), failure.message)
 		} else if err == nil && malformed != nil {
 			err = fmt.Errorf("cannot parse zypper's output: %w", malformed)
 		}

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	askTime     = 3 * time.Second
-	silenceTime = 15 * time.Second // how long an unreachable host is not queried again
-	maxAsked    = 64               // concurrent requests
+	askTime            = 3 * time.Second
+	unreachableBackoff = 15 * time.Second // how long an unreachable host is not queried again
+	maxAsked           = 64               // concurrent requests
 )
 
 // answer is a host's reported patch state.
@@ -46,8 +46,8 @@ func (g *Gate) ask(ctx context.Context, hosts []target) []answer {
 			}
 			g.mu.Lock()
 			defer g.mu.Unlock()
-			if delete(g.silent, t.node); !answers[i].up {
-				g.silent[t.node] = time.Now()
+			if delete(g.unreachable, t.node); !answers[i].up {
+				g.unreachable[t.node] = time.Now()
 			} else if answers[i].legacy && t.command != "" {
 				g.started[t.node] = time.Now() // its inventory can arrive after its result
 			}
@@ -97,7 +97,7 @@ func (s *survey) askMembers(ctx context.Context, members []*fleet.Node) {
 	var hosts []target
 	s.mu.Lock()
 	for _, n := range members {
-		if _, asked := s.answers[n.ID]; !asked && (time.Since(s.silent[n.ID]) > silenceTime || s.v.PatchHost(n.ID).Kind == state.PatchInstalling) {
+		if _, asked := s.answers[n.ID]; !asked && (time.Since(s.unreachable[n.ID]) > unreachableBackoff || s.v.PatchHost(n.ID).Kind == state.PatchInstalling) {
 			hosts = append(hosts, target{node: n.ID})
 		}
 	}

@@ -43,13 +43,13 @@ type Gate struct {
 	host Host
 	wake chan struct{} // an installation is open
 
-	mu      sync.Mutex // guards:
-	given   map[string]turn
-	waits   map[target]string          // what each target waits for, as of the last decision
-	blocked map[target]bool            // targets that wait for a broken cluster, and so do not delay others
-	started map[fleet.NodeID]time.Time // hosts that recently got a turn, which the monitor must check
-	silent  map[fleet.NodeID]time.Time // when hosts last failed to answer
-	trials  map[string]*trials         // by run
+	mu          sync.Mutex // guards:
+	given       map[string]turn
+	waits       map[target]string          // what each target waits for, as of the last decision
+	blocked     map[target]bool            // targets that wait for a broken cluster, and so do not delay others
+	started     map[fleet.NodeID]time.Time // hosts that recently got a turn, which the monitor must check
+	unreachable map[fleet.NodeID]time.Time // when hosts last failed to answer
+	trials      map[string]*trials         // by run
 
 	parsing sync.Mutex // guards:
 	parsed  map[fleet.CommandID]bool
@@ -75,7 +75,7 @@ func (t target) row(v state.View) *fleet.Invocation {
 func New(host Host) *Gate {
 	return &Gate{
 		host: host, wake: make(chan struct{}, 1), given: map[string]turn{}, waits: map[target]string{}, blocked: map[target]bool{},
-		started: map[fleet.NodeID]time.Time{}, silent: map[fleet.NodeID]time.Time{}, trials: map[string]*trials{},
+		started: map[fleet.NodeID]time.Time{}, unreachable: map[fleet.NodeID]time.Time{}, trials: map[string]*trials{},
 	}
 }
 

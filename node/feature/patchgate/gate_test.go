@@ -24,7 +24,7 @@ type leader struct {
 	Host
 	store     *state.Store
 	voterDown bool
-	says      map[fleet.NodeID]*rpc.PatchStateResponse
+	responses map[fleet.NodeID]*rpc.PatchStateResponse
 }
 
 func (*leader) ID() fleet.NodeID      { return "v1" }
@@ -39,7 +39,7 @@ func (l *leader) AbsentVoter(context.Context) fleet.NodeID {
 }
 
 func (l *leader) PatchState(_ context.Context, id fleet.NodeID, _ *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error) {
-	if resp, listed := l.says[id]; !listed || resp != nil {
+	if resp, listed := l.responses[id]; !listed || resp != nil {
 		return cmp.Or(resp, new(rpc.PatchStateResponse)), nil
 	}
 	return nil, fleet.Errorf(fleet.Unavailable, "down")
@@ -60,7 +60,7 @@ func (l *leader) SetConditions(_ context.Context, notes []entry.Note) error {
 
 // newLeader has the hosts a, b and c, which wait for their turn in the command "rest" of a rollout with canaries.
 func newLeader(labels map[string]string) *leader {
-	l, hosts := &leader{store: state.New(), says: map[fleet.NodeID]*rpc.PatchStateResponse{}}, []fleet.NodeID{"a", "b", "c"}
+	l, hosts := &leader{store: state.New(), responses: map[fleet.NodeID]*rpc.PatchStateResponse{}}, []fleet.NodeID{"a", "b", "c"}
 	tx := l.store.Write()
 	for _, id := range hosts {
 		tx.PutNode(&fleet.Node{ID: id, Name: string(id), Labels: labels})
@@ -82,26 +82,26 @@ func (l *leader) rows(a, b, c fleet.InvocationState) {
 }
 
 func TestClusterGate(t *testing.T) {
-	type says = map[fleet.NodeID]*rpc.PatchStateResponse
+	type responses = map[fleet.NodeID]*rpc.PatchStateResponse
 	dead := &rpc.PatchStateResponse{Trouble: "dead", Drained: true}
 	for name, c := range map[string]struct {
-		says     says
-		maxDown  string
-		patching bool // an earlier leader let b begin
-		wait     string
-		risk     bool
+		responses responses
+		maxDown   string
+		patching  bool // an earlier leader let b begin
+		wait      string
+		risk      bool
 	}{
 		"healthy":            {},
-		"failed":             {says: says{"b": dead}, wait: "b: still drained: dead"},
-		"both failed":        {says: says{"a": dead, "b": dead}},
-		"lost in its reboot": {says: says{"b": nil}, patching: true, maxDown: "2", wait: "b: it has not returned from its installation"},
+		"failed":             {responses: responses{"b": dead}, wait: "b: still drained: dead"},
+		"both failed":        {responses: responses{"a": dead, "b": dead}},
+		"lost in its reboot": {responses: responses{"b": nil}, patching: true, maxDown: "2", wait: "b: it has not returned from its installation"},
 		"back":               {patching: true},
-		"off":                {says: says{"b": nil}, risk: true},
-		"off and binding":    {says: says{"b": nil}, maxDown: "1", wait: "b: it is down, and cluster-max-down is 1"},
-		"a mistyped limit":   {says: says{"b": nil}, maxDown: "one", wait: "b: it is down, and cluster-max-down is 1"},
-		"drained, one off":   {says: says{"a": dead, "b": nil}, maxDown: "1"},
-		"failed but serving": {says: says{"a": {Trouble: "a package"}, "b": nil}, maxDown: "1", wait: "b: it is down, and cluster-max-down is 1"},
-		"within the limit":   {says: says{"b": nil}, maxDown: "2"},
+		"off":                {responses: responses{"b": nil}, risk: true},
+		"off and binding":    {responses: responses{"b": nil}, maxDown: "1", wait: "b: it is down, and cluster-max-down is 1"},
+		"a mistyped limit":   {responses: responses{"b": nil}, maxDown: "one", wait: "b: it is down, and cluster-max-down is 1"},
+		"drained, one off":   {responses: responses{"a": dead, "b": nil}, maxDown: "1"},
+		"failed but serving": {responses: responses{"a": {Trouble: "a package"}, "b": nil}, maxDown: "1", wait: "b: it is down, and cluster-max-down is 1"},
+		"within the limit":   {responses: responses{"b": nil}, maxDown: "2"},
 	} {
 		labels := map[string]string{fleet.ClusterLabel: "db"}
 		if c.maxDown != "" {
@@ -112,7 +112,7 @@ func TestClusterGate(t *testing.T) {
 			_, err := New(l).begin(t.Context(), identity.Peer{Node: "b"}, req)
 			testcheck.NoError(t, err)
 		}
-		l.says = c.says
+		l.responses = c.responses
 		g := New(l)
 		held := g.Apart(t.Context(), l.store.Command("rest"))("a")
 		resp, err := g.begin(t.Context(), identity.Peer{Node: "a"}, req)
@@ -146,9 +146,9 @@ func TestAlarms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLeader(map[string]string{fleet.ClusterLabel: "db"})
 		m := &monitor{New(l), map[fleet.NodeID]time.Time{}}
-		after := func(d time.Duration, says *rpc.PatchStateResponse, want string) {
+		after := func(d time.Duration, responses *rpc.PatchStateResponse, want string) {
 			t.Helper()
-			l.says["a"] = says
+			l.responses["a"] = responses
 			for range 2 {
 				testcheck.NoError(t, l.SetConditions(t.Context(), m.follow(t.Context(), l.store.View)))
 				time.Sleep(d)

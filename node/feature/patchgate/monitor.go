@@ -21,8 +21,8 @@ import (
 // The leader monitors the hosts that are being patched, and commits their problems as conditions.
 
 const (
-	busyLook = 2 * time.Second
-	idleLook = 30 * time.Second
+	busyPoll = 2 * time.Second
+	idlePoll = 30 * time.Second
 	// overdueAfter is how long a host may be unreachable during an installation, unless its
 	// timeout is shorter.
 	overdueAfter = 5 * time.Minute
@@ -33,14 +33,14 @@ const (
 // monitor holds the leader's in-memory state for one term.
 type monitor struct {
 	*Gate
-	unheard map[fleet.NodeID]time.Time // when each host stopped responding
+	offlineSince map[fleet.NodeID]time.Time // when each host stopped responding
 }
 
 // Lead keeps the conditions up to date until ctx is done.
 func (g *Gate) Lead(ctx context.Context) {
 	m := &monitor{g, map[fleet.NodeID]time.Time{}}
 	var executions <-chan struct{}
-	for busy := true; sleep.For(ctx, busyLook); {
+	for busy := true; sleep.For(ctx, busyPoll); {
 		began, store := time.Now(), g.host.Store().Snapshot()
 		notes := slices.Concat(m.follow(ctx, store.View), obsolete(store.View), upcoming(store.View, g.host.Now()))
 		if busy {
@@ -53,12 +53,12 @@ func (g *Gate) Lead(ctx context.Context) {
 			busy = true
 			g.host.Log("patch").Warn("cannot record the state of patching", "err", err)
 		}
-		if sleep.For(ctx, min(time.Since(began), idleLook)); busy {
+		if sleep.For(ctx, min(time.Since(began), idlePoll)); busy {
 			continue
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(idleLook):
+		case <-time.After(idlePoll):
 		case <-executions:
 			busy = true
 		case <-g.wake:
@@ -79,13 +79,13 @@ func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note)
 	m.mu.Lock()
 	maps.DeleteFunc(m.waits, func(t target, _ string) bool { row := t.row(v); return row == nil || row.State.Final() })
 	maps.DeleteFunc(m.blocked, func(t target, _ bool) bool { return m.waits[t] == "" })
-	maps.DeleteFunc(m.started, func(id fleet.NodeID, at time.Time) bool { running[id] = ""; return time.Since(at) > idleLook })
-	maps.DeleteFunc(m.silent, func(_ fleet.NodeID, at time.Time) bool { return time.Since(at) > silenceTime })
+	maps.DeleteFunc(m.started, func(id fleet.NodeID, at time.Time) bool { running[id] = ""; return time.Since(at) > idlePoll })
+	maps.DeleteFunc(m.unreachable, func(_ fleet.NodeID, at time.Time) bool { return time.Since(at) > unreachableBackoff })
 	waits := maps.Clone(m.waits)
 	m.mu.Unlock()
-	delay := func(t target, text, whom string) {
-		if text == "" && whom != "" {
-			text = "waiting for " + whom
+	delay := func(t target, text, blocker string) {
+		if text == "" && blocker != "" {
+			text = "waiting for " + blocker
 		}
 		notes = append(notes, note(state.InvocationKey(state.PatchDelayPrefix, t.command, t.node), text))
 	}
@@ -114,7 +114,7 @@ func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note)
 			hosts = append(hosts, target{command, id})
 		}
 	}
-	maps.DeleteFunc(m.unheard, func(id fleet.NodeID, _ time.Time) bool { _, followed := running[id]; return !followed })
+	maps.DeleteFunc(m.offlineSince, func(id fleet.NodeID, _ time.Time) bool { _, followed := running[id]; return !followed })
 	for i, a := range m.ask(ctx, hosts) {
 		t, h := hosts[i], m.assess(v, hosts[i], a)
 		if h != v.PatchHost(t.node) { // otherwise it could undo what begin has committed since
@@ -133,9 +133,9 @@ func (m *monitor) assess(v state.View, t target, a answer) state.PatchHost {
 	if c := v.Command(t.command); c != nil {
 		limit = min(limit, time.Duration(c.ExecutionSeconds)*time.Second)
 	}
-	since := cmp.Or(m.unheard[t.node], time.Now())
-	if m.unheard[t.node] = since; a.up {
-		delete(m.unheard, t.node)
+	since := cmp.Or(m.offlineSince[t.node], time.Now())
+	if m.offlineSince[t.node] = since; a.up {
+		delete(m.offlineSince, t.node)
 	}
 	switch {
 	case !a.up && (was.Kind == state.PatchInstalling || was.Kind == state.PatchStalled) && time.Since(since) >= limit:

@@ -125,13 +125,13 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 	}
 	d := g.decide(v, c)
 	return func(id fleet.NodeID) (held bool) {
-		whom := ""
+		blocker := ""
 		if other := d.installing[id]; other != "" && other != c.ID {
-			held, whom = true, fmt.Sprintf("command %s, which is installing patches", other)
+			held, blocker = true, fmt.Sprintf("command %s, which is installing patches", other)
 		} else if installs {
-			held, whom = d.holds(ctx, id)
+			held, blocker = d.holds(ctx, id)
 		}
-		g.setWait(target{c.ID, id}, whom)
+		g.setWait(target{c.ID, id}, blocker)
 		return held
 	}
 }
@@ -187,7 +187,7 @@ func (d *decision) clusters(id fleet.NodeID) (all []string) {
 // holds reports whether a host must wait. blocker is the reason, or "" if the wait is part of
 // the command's normal order. Voters go one at a time after all other hosts, and the leader
 // last.
-func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, whom string) {
+func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, blocker string) {
 	for _, cluster := range d.clusters(id) {
 		switch by := cmp.Or(d.busy[cluster], d.first[cluster]); {
 		case by == "" || by == id:
@@ -201,11 +201,11 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, whom 
 	if d.free <= 0 || votes && (d.openOthers > 0 || id == d.host.ID() && d.openVoters > 1) {
 		return true, ""
 	}
-	whom = d.judge(ctx, id).wait
-	blocked := whom != ""
+	blocker = d.judge(ctx, id).wait
+	blocked := blocker != ""
 	if !blocked && votes {
 		if absent := d.host.AbsentVoter(ctx); absent != "" {
-			whom = fmt.Sprintf("%s: that voter is down", absent)
+			blocker = fmt.Sprintf("%s: that voter is down", absent)
 		}
 	}
 	d.mu.Lock()
@@ -213,8 +213,8 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, whom 
 	if delete(d.blocked, t); blocked {
 		d.blocked[t] = true
 	}
-	if whom != "" || slices.ContainsFunc(d.clusters(id), func(cluster string) bool { return cmp.Or(d.given[cluster].has(d.v), id) != id }) {
-		return true, whom
+	if blocker != "" || slices.ContainsFunc(d.clusters(id), func(cluster string) bool { return cmp.Or(d.given[cluster].has(d.v), id) != id }) {
+		return true, blocker
 	}
 	for _, cluster := range d.clusters(id) {
 		d.given[cluster] = turn{t, time.Now()}

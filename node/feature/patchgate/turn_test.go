@@ -19,34 +19,34 @@ func TestApart(t *testing.T) {
 	const staged, whole = "50%", fleet.Unlimited
 	type row = map[fleet.NodeID]fleet.InvocationState
 	for _, c := range []struct {
-		name   string
-		pace   string // rate control of the command under test
-		to     string
-		others []row // earlier commands, with their hosts and progress
-		later  []row
-		scans  bool // the earlier commands are scans
-		silent bool // another voter does not answer
-		want   string
+		name        string
+		concurrency string // rate control of the command under test
+		to          string
+		others      []row // earlier commands, with their hosts and progress
+		later       []row
+		scans       bool // the earlier commands are scans
+		voterDown   bool // another voter does not answer
+		want        string
 	}{
-		{name: "alone", pace: staged, to: "a1 b1", want: "a1 b1"},
-		{name: "in one rollout", pace: staged, to: "a1 a2 b1 b2", want: "a1 b1"},
-		{name: "typed for all at once", pace: whole, to: "a1 a2 b1 b2", want: "a1 b1"},
-		{name: "another rollout is at it", pace: staged, to: "a2 b2", others: []row{{"a1": fleet.InProgress, "b1": fleet.Staged}}, want: "b2"},
-		{name: "and was given its turn", pace: staged, to: "a2 b2", later: []row{{"a1": fleet.Released, "b1": fleet.Staged}}, want: "b2"},
-		{name: "it is over", pace: staged, to: "a2 b2", others: []row{{"a1": fleet.Success, "b1": fleet.Staged}}, want: "a2 b2"},
-		{name: "one host, typed before", pace: staged, to: "a2 b2", others: []row{{"a1": fleet.Pending}}, want: "b2"},
-		{name: "one host, typed since", pace: staged, to: "a2 b2", later: []row{{"a1": fleet.Pending}}, want: "b2"},
-		{name: "two typed for one host each", pace: whole, to: "a2", others: []row{{"a1": fleet.Pending}}, want: ""},
-		{name: "of which the first begins", pace: whole, to: "a1", later: []row{{"a2": fleet.Pending}}, want: "a1"},
-		{name: "the same host again", pace: whole, to: "a1", others: []row{{"a1": fleet.InProgress}}, want: ""},
-		{name: "a scan holds nobody", pace: staged, to: "a2 b2", others: []row{{"a1": fleet.InProgress}}, scans: true, want: "a2 b2"},
-		{name: "a percentage does not count voters", pace: staged, to: "a1 b1 v1 v2", want: "a1"},
-		{name: "voters after all others", pace: staged, to: "a1 v1 v2", want: "a1"},
-		{name: "then one by one, the leader last", pace: staged, to: "v1 v2", want: "v2"},
-		{name: "unstaged, the leader last", pace: whole, to: "v1 v2", want: "v2"},
-		{name: "unstaged, a voter after its cluster peer", pace: whole, to: "v2 w1", want: "w1"},
-		{name: "the leader", pace: whole, to: "v1", want: "v1"},
-		{name: "not while another is away", pace: whole, to: "v1", silent: true, want: ""},
+		{name: "alone", concurrency: staged, to: "a1 b1", want: "a1 b1"},
+		{name: "in one rollout", concurrency: staged, to: "a1 a2 b1 b2", want: "a1 b1"},
+		{name: "typed for all at once", concurrency: whole, to: "a1 a2 b1 b2", want: "a1 b1"},
+		{name: "another rollout is at it", concurrency: staged, to: "a2 b2", others: []row{{"a1": fleet.InProgress, "b1": fleet.Staged}}, want: "b2"},
+		{name: "and was given its turn", concurrency: staged, to: "a2 b2", later: []row{{"a1": fleet.Released, "b1": fleet.Staged}}, want: "b2"},
+		{name: "it is over", concurrency: staged, to: "a2 b2", others: []row{{"a1": fleet.Success, "b1": fleet.Staged}}, want: "a2 b2"},
+		{name: "one host, typed before", concurrency: staged, to: "a2 b2", others: []row{{"a1": fleet.Pending}}, want: "b2"},
+		{name: "one host, typed since", concurrency: staged, to: "a2 b2", later: []row{{"a1": fleet.Pending}}, want: "b2"},
+		{name: "two typed for one host each", concurrency: whole, to: "a2", others: []row{{"a1": fleet.Pending}}, want: ""},
+		{name: "of which the first begins", concurrency: whole, to: "a1", later: []row{{"a2": fleet.Pending}}, want: "a1"},
+		{name: "the same host again", concurrency: whole, to: "a1", others: []row{{"a1": fleet.InProgress}}, want: ""},
+		{name: "a scan holds nobody", concurrency: staged, to: "a2 b2", others: []row{{"a1": fleet.InProgress}}, scans: true, want: "a2 b2"},
+		{name: "a percentage does not count voters", concurrency: staged, to: "a1 b1 v1 v2", want: "a1"},
+		{name: "voters after all others", concurrency: staged, to: "a1 v1 v2", want: "a1"},
+		{name: "then one by one, the leader last", concurrency: staged, to: "v1 v2", want: "v2"},
+		{name: "unstaged, the leader last", concurrency: whole, to: "v1 v2", want: "v2"},
+		{name: "unstaged, a voter after its cluster peer", concurrency: whole, to: "v2 w1", want: "w1"},
+		{name: "the leader", concurrency: whole, to: "v1", want: "v1"},
+		{name: "not while another is away", concurrency: whole, to: "v1", voterDown: true, want: ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			store := state.New()
@@ -56,11 +56,11 @@ func TestApart(t *testing.T) {
 			}
 			tx.PutTrust(&identity.Trust{Voters: []identity.TrustVoter{{Node: "v1"}, {Node: "v2"}}})
 			created := int64(0)
-			command := func(pace, operation string, targets []fleet.NodeID, rows row) *fleet.Command {
+			command := func(concurrency, operation string, targets []fleet.NodeID, rows row) *fleet.Command {
 				created++
 				c := &fleet.Command{
 					ID: fleet.CommandID(strings.Repeat("0", int(created))), Created: created, DocumentName: definition.PatchDocument, Targets: targets,
-					Parameters: wire.MustMarshal(map[string][]string{"Operation": {operation}}), MaxConcurrency: pace, MaxErrors: pace,
+					Parameters: wire.MustMarshal(map[string][]string{"Operation": {operation}}), MaxConcurrency: concurrency, MaxErrors: concurrency,
 				}
 				shard := &state.Shard{Command: c.ID}
 				for i, id := range targets {
@@ -94,10 +94,10 @@ func TestApart(t *testing.T) {
 			for id := range strings.FieldsSeq(c.to) {
 				targets = append(targets, fleet.NodeID(id))
 			}
-			asked := command(c.pace, fleet.PatchInstall, targets, nil)
+			asked := command(c.concurrency, fleet.PatchInstall, targets, nil)
 			all(c.later)
 			tx.Commit()
-			turns := New(&leader{store: store, voterDown: c.silent})
+			turns := New(&leader{store: store, voterDown: c.voterDown})
 			ask := func() string {
 				held := turns.Apart(t.Context(), asked)
 				var begin []string

@@ -96,11 +96,11 @@ func (a *Agent) admit(ctx context.Context, caller fleet.NodeID, b []byte) (fleet
 
 // patchTarget is the voter's half of admit.
 func (a *Agent) patchTarget(_ context.Context, peer identity.Peer, req *rpc.PatchTargetRequest) (*rpc.PatchTargetResponse, error) {
-	if err := a.host.Knows(peer); err != nil {
+	if err := a.host.CheckPeer(peer); err != nil {
 		return nil, err
 	}
 	var c *fleet.Command
-	store := a.host.Decided()
+	store := a.host.CommittedState()
 	if store != nil {
 		c = store.Command(req.Command)
 	}

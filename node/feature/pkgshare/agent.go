@@ -20,8 +20,8 @@ type Host interface {
 	RPC() *rpc.Client
 	Trust() *identity.Trust
 	FleetTime() (time.Time, bool)
-	Decided() *state.Store
-	Knows(peer identity.Peer) error
+	CommittedState() *state.Store
+	CheckPeer(peer identity.Peer) error
 }
 
 // Agent connects a host's Server and its patch processes with other hosts.

@@ -35,13 +35,13 @@ import (
 
 // Config describes the agent's binary and how to upgrade it.
 type Config struct {
-	DataDir string
-	Path    string // path of the binary; "" for the running executable
-	Version string
-	Keeper  func() (service.Keeper, error) // returns the agent's service manager; nil if it is not a service
-	Signers []fleet.PublicKey              // keys that must all have signed a new binary
-	Now     func() time.Time
-	Logger  *slog.Logger
+	DataDir        string
+	Path           string // path of the binary; "" for the running executable
+	Version        string
+	ServiceManager func() (service.UpgradeManager, error) // returns the agent's service manager; nil if it is not a service
+	Signers        []fleet.PublicKey                      // keys that must all have signed a new binary
+	Now            func() time.Time
+	Logger         *slog.Logger
 }
 
 // Host is the host whose binary is managed.
@@ -53,45 +53,45 @@ type Host interface {
 	RPC() *rpc.Client
 	Blobs() *blob.Store
 
-	// Decided returns the committed state, or nil if this host is not a quorum member.
-	Decided() *state.Store
-	// Knows returns an error if this host is a quorum member and does not know the caller.
-	Knows(peer identity.Peer) error
+	// CommittedState returns the committed state, or nil if this host is not a quorum member.
+	CommittedState() *state.Store
+	// CheckPeer returns an error if this host is a quorum member and does not know the caller.
+	CheckPeer(peer identity.Peer) error
 
 	Beat()
 	Ready() <-chan struct{}
-	// Well returns an error until the host is as healthy as before the upgrade. voted is whether
+	// CheckHealthy returns an error until the host is as healthy as before the upgrade. voted is whether
 	// it was a quorum member then.
-	Well(ctx context.Context, voted bool) error
+	CheckHealthy(ctx context.Context, voted bool) error
 }
 
 // Program manages a host's fleet binary.
 type Program struct {
-	cfg     Config
-	host    Host
-	log     *slog.Logger
-	digest  func() (fleet.Digest, error)
-	serving chan struct{} // semaphore for uploads in progress
-	restart chan struct{} // closed when the agent must exit to run a new binary
-	ask     sync.Once     // closes restart
-	turn    sync.Mutex    // held during an upgrade
-	back    string        // why the last upgrade was rolled back; "" if it was not
-	quorum  bool          // the host was a quorum member before the pending upgrade
+	cfg            Config
+	host           Host
+	log            *slog.Logger
+	digest         func() (fleet.Digest, error)
+	serving        chan struct{} // semaphore for uploads in progress
+	restart        chan struct{} // closed when the agent must exit to run a new binary
+	restartOnce    sync.Once     // closes restart
+	turn           sync.Mutex    // held during an upgrade
+	rollbackReason string        // why the last upgrade was rolled back; "" if it was not
+	quorum         bool          // the host was a quorum member before the pending upgrade
 
 	// Unconfirmed is set while a new binary awaits confirmation. The host starts no commands until then.
-	Proving atomic.Bool
+	Unconfirmed atomic.Bool
 }
 
 // Limits on concurrent uploads. Voters allow more, because at first only they have a new binary.
 const (
-	hostServes  = 4
-	voterServes = 12
+	maxHostUploads  = 4
+	maxVoterUploads = 12
 )
 
 // ownBinaryDigest returns the digest of the running executable. It is computed once, because
 // one process can run many nodes.
-var ownProgram = sync.OnceValues(func() (fleet.Digest, error) {
-	path, err := ownProgramPath()
+var ownBinaryDigest = sync.OnceValues(func() (fleet.Digest, error) {
+	path, err := ownBinaryPath()
 	if err != nil {
 		return fleet.Digest{}, err
 	}
@@ -100,7 +100,7 @@ var ownProgram = sync.OnceValues(func() (fleet.Digest, error) {
 
 // ownBinaryPath returns a path to the running executable. On Linux it remains valid after the
 // file is replaced.
-func ownProgramPath() (string, error) {
+func ownBinaryPath() (string, error) {
 	if runtime.GOOS == "linux" {
 		return "/proc/self/exe", nil
 	}
@@ -111,8 +111,8 @@ func ownProgramPath() (string, error) {
 // that failed starts are counted.
 func Begin(cfg Config) (*Program, error) {
 	p := &Program{
-		cfg: cfg, log: cfg.Logger.With("component", "upgrade"), digest: ownProgram,
-		serving: make(chan struct{}, voterServes), restart: make(chan struct{}),
+		cfg: cfg, log: cfg.Logger.With("component", "upgrade"), digest: ownBinaryDigest,
+		serving: make(chan struct{}, maxVoterUploads), restart: make(chan struct{}),
 	}
 	if cfg.Path != "" {
 		p.digest = sync.OnceValues(func() (fleet.Digest, error) { return upgrade.DigestOf(cfg.Path) })
@@ -125,18 +125,18 @@ func Begin(cfg Config) (*Program, error) {
 		return nil, fmt.Errorf("read the running binary: %w", err)
 	}
 	prove, err := upgrade.Begin(cfg.DataDir, self, cfg.Now())
-	if errors.Is(err, upgrade.ErrGivenUp) {
+	if errors.Is(err, upgrade.ErrRolledBack) {
 		return nil, err
 	}
 	if err != nil {
 		// Starting the agent matters more than the upgrade record.
 		p.log.Error("failed to read or update the record of the last upgrade", "err", err)
 	}
-	p.Proving.Store(prove)
+	p.Unconfirmed.Store(prove)
 	if r, err := upgrade.Load(cfg.DataDir); err == nil && r != nil {
 		p.quorum = r.Stage == upgrade.Pending && r.Quorum
-		if r.Stage == upgrade.Back {
-			p.back = r.To.Version + ": " + r.Reason
+		if r.Stage == upgrade.RolledBack {
+			p.rollbackReason = r.To.Version + ": " + r.Reason
 		}
 	}
 	return p, nil
@@ -164,13 +164,13 @@ func (p *Program) Restart() <-chan struct{} { return p.restart }
 
 // Interval between health checks of an unconfirmed binary.
 const (
-	proofPoll = 500 * time.Millisecond
+	confirmPoll = 500 * time.Millisecond
 )
 
 // Run confirms a new binary once the quorum has responded, k voters agree on the time, and, on
 // a voter, the log has caught up.
 func (p *Program) Run(ctx context.Context) error {
-	if !p.Proving.Load() {
+	if !p.Unconfirmed.Load() {
 		return nil
 	}
 	select {
@@ -185,17 +185,17 @@ func (p *Program) Run(ctx context.Context) error {
 	var confirmed bool
 	last := ""
 	for {
-		err := p.host.Well(ctx, p.quorum)
+		err := p.host.CheckHealthy(ctx, p.quorum)
 		if err == nil {
 			if confirmed, err = upgrade.Confirm(p.cfg.DataDir, self, p.cfg.Now()); err == nil {
 				break
 			}
 		}
-		if said := err.Error(); said != last {
+		if msg := err.Error(); msg != last {
 			p.log.Info("the new binary is not confirmed yet", "err", err)
-			last = said
+			last = msg
 		}
-		if !sleep.For(ctx, proofPoll) {
+		if !sleep.For(ctx, confirmPoll) {
 			return nil
 		}
 	}
@@ -204,10 +204,10 @@ func (p *Program) Run(ctx context.Context) error {
 		return nil
 	}
 	p.log.Info("the new binary is confirmed", "version", p.cfg.Version)
-	if err := upgrade.Follow(p.cfg.DataDir); err != nil {
+	if err := upgrade.RelinkCopies(p.cfg.DataDir); err != nil {
 		p.log.Warn("failed to update the fleet binary that shells run", "err", err)
 	}
-	p.Proving.Store(false)
+	p.Unconfirmed.Store(false)
 	p.host.Beat() // a new root key may be waiting for this
 	return nil
 }
@@ -237,17 +237,17 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if err != nil {
 		return fail(fmt.Errorf("read the running binary: %w", err))
 	}
-	keeper := p.cfg.Keeper
-	if keeper == nil {
-		keeper = func() (service.Keeper, error) {
+	manager := p.cfg.ServiceManager
+	if manager == nil {
+		manager = func() (service.UpgradeManager, error) {
 			return nil, fleet.Errorf(fleet.Unavailable, "this agent is not running as a service")
 		}
 	}
 	step := upgrade.Step{
 		Command: t.Command, Attempt: t.Attempt, Fleet: p.host.Fleet(), Self: self, Version: p.cfg.Version,
-		Platform: upgrade.ThisPlatform(), PID: os.Getpid(), DataDir: p.cfg.DataDir, Format: enrol.Format, Signers: p.cfg.Signers, Quorum: p.host.Decided() != nil,
-		Keeper: keeper, Fetch: p.fetch, Turn: &p.turn, Alone: t.Alone,
-		Restart: func() { p.ask.Do(func() { close(p.restart) }) },
+		Platform: upgrade.ThisPlatform(), PID: os.Getpid(), DataDir: p.cfg.DataDir, Format: enrol.Format, Signers: p.cfg.Signers, Quorum: p.host.CommittedState() != nil,
+		Manager: manager, Fetch: p.fetch, Turn: &p.turn, Alone: t.Exclusive,
+		Restart: func() { p.restartOnce.Do(func() { close(p.restart) }) },
 		Now:     p.cfg.Now, Log: p.log, Out: t.Stdout,
 	}
 	switch err := step.Run(ctx, o); {
@@ -274,18 +274,18 @@ const maxPause = 20 * time.Second
 // fetch downloads a binary from hosts that may already run it, or else from the voters. It
 // retries with backoff: in a large fleet all sources are busy at first, but each upgraded host
 // becomes a source.
-func (p *Program) fetch(ctx context.Context, o upgrade.Order, want upgrade.Program, take func(io.Reader) error) error {
+func (p *Program) fetch(ctx context.Context, o upgrade.Order, want upgrade.Program, consume func(io.Reader) error) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTime+fleet.BinaryTime(want.Size))
 	defer cancel()
 	last := map[fleet.NodeID]error{}
 	for round := range fetchRounds + int(fleet.BinaryTime(want.Size)/maxPause) {
 		for _, target := range p.sources(o) {
-			err := p.fetchFrom(ctx, target, want, take)
+			err := p.fetchFrom(ctx, target, want, consume)
 			if err == nil {
 				p.log.Info("downloaded the new binary", "peer", target.Node, "sha256", want.Digest)
 				return nil
 			}
-			if upgrade.OfThisHost(err) {
+			if upgrade.IsDiskError(err) {
 				return err
 			}
 			last[target.Node] = err
@@ -327,7 +327,7 @@ func (p *Program) sources(o upgrade.Order) []rpc.Target {
 			all = append(all, rpc.Agent(id))
 		}
 	}
-	if p.host.Decided() != nil { // a quorum member may have the binary in its own blob store
+	if p.host.CommittedState() != nil { // a quorum member may have the binary in its own blob store
 		all = append(all, rpc.QuorumHost(p.host.ID()))
 	}
 	for _, id := range voters {
@@ -336,13 +336,13 @@ func (p *Program) sources(o upgrade.Order) []rpc.Target {
 	return all
 }
 
-func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgrade.Program, take func(io.Reader) error) (err error) {
+func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgrade.Program, consume func(io.Reader) error) (err error) {
 	if from.Node == p.host.ID() {
 		r, err := p.host.Blobs().Get(want.Digest)
 		if err != nil {
 			return err
 		}
-		return errors.Join(take(r), r.Close())
+		return errors.Join(consume(r), r.Close())
 	}
 	grace := voterGrace
 	if from.Role == fleet.RoleAgent {
@@ -354,7 +354,7 @@ func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgrade.P
 	if err != nil {
 		return err
 	}
-	return errors.Join(take(r), r.Close())
+	return errors.Join(consume(r), r.Close())
 }
 
 // Answer serves binaries to other hosts.
@@ -368,12 +368,12 @@ func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.
 	if err != nil {
 		return err
 	}
-	most := hostServes
-	store := p.host.Decided()
+	limit := maxHostUploads
+	store := p.host.CommittedState()
 	if store != nil {
-		most = voterServes
+		limit = maxVoterUploads
 	}
-	if err := p.host.Knows(peer); err != nil {
+	if err := p.host.CheckPeer(peer); err != nil {
 		return err
 	}
 	open, err := p.open(store, peer.Node, h.Digest)
@@ -381,13 +381,13 @@ func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.
 		return err
 	}
 	defer open.Close() //nolint:errcheck // read only
-	if len(p.serving) >= most {
-		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", most, p.host.ID())
+	if len(p.serving) >= limit {
+		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", limit, p.host.ID())
 	}
 	select {
 	case p.serving <- struct{}{}:
 	default:
-		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", voterServes, p.host.ID())
+		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", maxVoterUploads, p.host.ID())
 	}
 	defer func() { <-p.serving }()
 	_, err = io.Copy(w, bounded.Reader(open, fleet.MaxBinary))
@@ -399,7 +399,7 @@ func (p *Program) open(store *state.Store, peer fleet.NodeID, d fleet.Digest) (i
 		path := p.cfg.Path
 		if path == "" {
 			var err error
-			if path, err = ownProgramPath(); err != nil {
+			if path, err = ownBinaryPath(); err != nil {
 				return nil, err
 			}
 		}
@@ -435,8 +435,8 @@ func ordered(store *state.Store, host fleet.NodeID, d fleet.Digest) bool {
 // Warnings reports that this host's last upgrade was rolled back. The record is read only at
 // startup, when the outcome is already final.
 func (p *Program) Warnings() []fleet.Warning {
-	if p.back == "" {
+	if p.rollbackReason == "" {
 		return nil
 	}
-	return []fleet.Warning{warning.UpgradeWentBack.With(p.back)}
+	return []fleet.Warning{warning.UpgradeWentBack.With(p.rollbackReason)}
 }

@@ -25,12 +25,12 @@ type host struct {
 	unknown, unhealthy error
 }
 
-func (host) ID() fleet.NodeID                   { return "self" }
-func (host) Beat()                              {}
-func (host) Decided() *state.Store              { return nil }
-func (h host) Knows(identity.Peer) error        { return h.unknown }
-func (h host) Well(context.Context, bool) error { return h.unhealthy }
-func (host) Ready() <-chan struct{}             { c := make(chan struct{}); close(c); return c }
+func (host) ID() fleet.NodeID                           { return "self" }
+func (host) Beat()                                      {}
+func (host) CommittedState() *state.Store               { return nil }
+func (h host) CheckPeer(identity.Peer) error            { return h.unknown }
+func (h host) CheckHealthy(context.Context, bool) error { return h.unhealthy }
+func (host) Ready() <-chan struct{}                     { c := make(chan struct{}); close(c); return c }
 
 // start runs a binary with the given content during an upgrade from "old" to "new".
 func start(t *testing.T, binary string, h host) *Program {
@@ -48,9 +48,9 @@ func start(t *testing.T, binary string, h host) *Program {
 
 func TestOnlyAHealthyNewBinaryIsConfirmed(t *testing.T) {
 	for want, p := range map[upgrade.Stage]*Program{
-		upgrade.Done:    start(t, "new", host{}),
-		upgrade.Pending: start(t, "new", host{unhealthy: errors.New("no quorum")}),
-		upgrade.Back:    start(t, "old", host{}),
+		upgrade.Done:       start(t, "new", host{}),
+		upgrade.Pending:    start(t, "new", host{unhealthy: errors.New("no quorum")}),
+		upgrade.RolledBack: start(t, "old", host{}),
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -58,8 +58,8 @@ func TestOnlyAHealthyNewBinaryIsConfirmed(t *testing.T) {
 			testcheck.NoError(t, p.Run(ctx))
 			r, err := upgrade.Load(p.cfg.DataDir)
 			testcheck.NoError(t, err)
-			if r.Stage != want || p.Proving.Load() != (want == upgrade.Pending) || (p.Warnings() != nil) != (want == upgrade.Back) {
-				t.Errorf("got stage %s, proving %t, warnings %v; want stage %s", r.Stage, p.Proving.Load(), p.Warnings(), want)
+			if r.Stage != want || p.Unconfirmed.Load() != (want == upgrade.Pending) || (p.Warnings() != nil) != (want == upgrade.RolledBack) {
+				t.Errorf("got stage %s, proving %t, warnings %v; want stage %s", r.Stage, p.Unconfirmed.Load(), p.Warnings(), want)
 			}
 		})
 	}
@@ -72,8 +72,8 @@ func TestSend(t *testing.T) {
 		busy        int
 		refusal     fleet.Kind
 	}{
-		"last free slot": {asked: "new", busy: hostServes - 1, want: "new"},
-		"no free slot":   {asked: "new", busy: hostServes, refusal: fleet.Throttled},
+		"last free slot": {asked: "new", busy: maxHostUploads - 1, want: "new"},
+		"no free slot":   {asked: "new", busy: maxHostUploads, refusal: fleet.Throttled},
 		"other binary":   {asked: "old", refusal: fleet.NotFound},
 		"unknown caller": {asked: "new", host: host{unknown: fleet.Errorf(fleet.Denied, "removed")}, refusal: fleet.Denied},
 	} {

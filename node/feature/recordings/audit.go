@@ -14,7 +14,7 @@ const endingDenied = "denied"
 // acceptFromHost stores a host's report, and adds to the audit trail what the log does not
 // show: emergency sessions and denied logins. A host can report each stage to another voter,
 // so only a voter that finds the stage nowhere records it.
-func (k *Keeper) acceptFromHost(ctx context.Context, req *rpc.SessionReport) error {
+func (k *Store) acceptFromHost(ctx context.Context, req *rpc.SessionReport) error {
 	s := &req.Summary
 	if err := k.authorize(req); err != nil {
 		return err
@@ -56,7 +56,7 @@ func (k *Keeper) acceptFromHost(ctx context.Context, req *rpc.SessionReport) err
 // if voters replaced a wrong time.
 const searchBack = 3 * day
 
-func (k *Keeper) activity(s *fleet.SessionSummary, kind fleet.AuditKind, action, outcome string) fleet.Activity {
+func (k *Store) activity(s *fleet.SessionSummary, kind fleet.AuditKind, action, outcome string) fleet.Activity {
 	a := fleet.Activity{
 		Kind: kind, Action: action, Outcome: outcome, Operator: fleet.OperatorName(s.Operator), Address: s.Source,
 		Target: string(s.CommandId), Hosts: []fleet.AuditHost{{ID: s.InstanceId, Name: s.Name}},

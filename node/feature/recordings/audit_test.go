@@ -13,10 +13,10 @@ import (
 
 func TestSessionsWithoutLogEntryAreNotedOnce(t *testing.T) {
 	dir := t.TempDir()
-	var k *Keeper
+	var k *Store
 	var lines []string
 	restart := func() {
-		k = keeperIn(dir)
+		k = storeIn(dir)
 		k.note = func(a fleet.Activity) {
 			lines = append(lines, fmt.Sprintln(a.Kind, a.Action, a.Outcome, a.Operator, a.Target, a.Hosts[0].Name, a.Address, a.Detail["Emergency"]))
 		}

@@ -28,9 +28,9 @@ func TestCorpus(t *testing.T) {
 	}
 	want := `{"version":2,"width":80,"height":24}` + "\n" + strings.Repeat(`[0.5,"o","y\r\n"]`+"\n", 16000) // three chunks
 	if dir := os.Getenv("FLEET_CORPUS"); dir != "" {
-		k := NewKeeper(voter{dir: dir, budget: disk.New(dir, 1<<20, time.Now)})
+		k := NewStore(voter{dir: dir, budget: disk.New(dir, 1<<20, time.Now)})
 		w := NewWriter(t.Context(), []age.Recipient{auditor.Recipient()}, func(_ context.Context, n uint32, sealed []byte) error {
-			return k.keep(&rpc.RecordRequest{Command: session, N: n, Sealed: sealed})
+			return k.appendChunk(&rpc.RecordRequest{Command: session, N: n, Sealed: sealed})
 		})
 		_, err := io.WriteString(w, want)
 		if err := errors.Join(err, w.Close()); err != nil {
@@ -43,7 +43,7 @@ func TestCorpus(t *testing.T) {
 	}
 	for _, dir := range dirs {
 		var stored bytes.Buffer
-		if err := NewKeeper(voter{dir: dir}).Read(t.Context(), session, &stored); err != nil {
+		if err := NewStore(voter{dir: dir}).Read(t.Context(), session, &stored); err != nil {
 			t.Fatalf("%s: %v", dir, err)
 		}
 		if got, err := io.ReadAll(Open(&stored, auditor)); err != nil || string(got) != want {

@@ -35,7 +35,7 @@ const (
 
 // retention counts from the start of a file's day. The extra days cover that day and
 // the longest session.
-var retention = map[string]time.Duration{longTerm: Kept + 3*day, shortTerm: 33 * day}
+var retention = map[string]time.Duration{longTerm: Retention + 3*day, shortTerm: 33 * day}
 
 // index stores a voter's session summaries as JSON lines, in files named after the UTC
 // day on which the sessions began. It only appends; of several lines for one session,

@@ -12,7 +12,7 @@ import (
 
 // explainMissing replaces notFound if unreachable or former voters may have the recording.
 // Only the hint names hosts, so that the API can hide them from limited roles.
-func (k *Keeper) explainMissing(ctx context.Context, id fleet.CommandID, unreachable []fleet.NodeID, notFound error) error {
+func (k *Store) explainMissing(ctx context.Context, id fleet.CommandID, unreachable []fleet.NodeID, notFound error) error {
 	var former []fleet.NodeID
 	trust := k.host.Store().Trust()
 	if trust == nil {
@@ -46,7 +46,7 @@ func (k *Keeper) explainMissing(ctx context.Context, id fleet.CommandID, unreach
 		WithHint("if the session was recorded, look for recordings/%s in the data directory of %s", id, strings.Join(places, " or "))
 }
 
-func (k *Keeper) names(hosts []fleet.NodeID) string {
+func (k *Store) names(hosts []fleet.NodeID) string {
 	var names []string
 	for _, id := range hosts {
 		name := k.host.NameOf(id)

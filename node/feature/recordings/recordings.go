@@ -34,7 +34,7 @@ import (
 
 const (
 	// Retention is how long a recording is kept.
-	Kept = 365 * 24 * time.Hour
+	Retention = 365 * 24 * time.Hour
 
 	maxPlain  = 128 << 10 // plaintext bytes per chunk
 	maxSealed = 192 << 10 // encrypted bytes per chunk, even if it is incompressible

@@ -91,7 +91,7 @@ func TestRecordingWaits(t *testing.T) {
 		wrote := 0
 		write := func(parts int) {
 			for range parts {
-				if _, err := w.Write(make([]byte, waiting/2)); err != nil {
+				if _, err := w.Write(make([]byte, maxBuffered/2)); err != nil {
 					return
 				}
 				wrote++
@@ -111,7 +111,7 @@ func TestRecordingWaits(t *testing.T) {
 		answer = fleet.Errorf(fleet.Unavailable, "away")
 		began := time.Now()
 		write(100)
-		if took := time.Since(began); took < insist || took > insist+2*patience || wrote > 9 {
+		if took := time.Since(began); took < deliverTimeout || took > deliverTimeout+2*retryDelay || wrote > 9 {
 			t.Errorf("without voters, writing failed after %s and %d writes of 512 KiB", took, wrote)
 		}
 		if err := w.Close(); fleet.KindOf(err) != fleet.Unavailable {
@@ -136,12 +136,12 @@ func (voter) OtherVoters() []fleet.NodeID { return nil }
 func (voter) Now() time.Time              { return time.Now() }
 
 // Recordings can use half of the disk budget, and are counted again after a restart.
-func TestRoom(t *testing.T) {
+func TestDiskBudget(t *testing.T) {
 	dir := t.TempDir()
 	v := voter{dir: dir, budget: disk.New(dir, 10<<10, time.Now)}
-	k := NewKeeper(v)
+	k := NewStore(v)
 	piece := func(n uint32) error {
-		return k.keep(&rpc.RecordRequest{Command: "6d5f1bb4-0000-4000-8000-000000000001", N: n, Sealed: make([]byte, 2000)})
+		return k.appendChunk(&rpc.RecordRequest{Command: "6d5f1bb4-0000-4000-8000-000000000001", N: n, Sealed: make([]byte, 2000)})
 	}
 	for n := range uint32(2) {
 		testcheck.NoError(t, piece(n))
@@ -155,7 +155,7 @@ func TestRoom(t *testing.T) {
 	if err := piece(2); fleet.KindOf(err) != fleet.Unavailable || fleet.HintOf(err) == "" {
 		t.Errorf("beyond half of the budget: %v", err)
 	}
-	again := NewKeeper(v)
+	again := NewStore(v)
 	if err := again.sweep(); err != nil || again.Used() != k.Used() || k.Used() != 2*(2000+frameHead) {
 		t.Errorf("%d bytes, and %d after a restart: %v", k.Used(), again.Used(), err)
 	}
@@ -163,11 +163,11 @@ func TestRoom(t *testing.T) {
 
 // A root session ends when its operator is limited to other accounts. The output up to then is
 // still stored.
-func TestRightEnds(t *testing.T) {
+func TestSessionEndsWhenPermissionIsLost(t *testing.T) {
 	const session, host, id = "6d5f1bb4-0000-4000-8000-000000000001", "mi-00000000000000002", "mi-00000000000000001"
 	dir, net := t.TempDir(), &rpctest.Net{}
 	v := voter{dir: dir, budget: disk.New(dir, 1<<20, time.Now), store: state.New()}
-	k := NewKeeper(v)
+	k := NewStore(v)
 	net.Serve(t, id, k.Answer)
 	c := net.Client(t, identity.Peer{Role: fleet.RoleAgent, Node: host})
 	key, err := identity.GenerateKey()
@@ -182,7 +182,7 @@ func TestRightEnds(t *testing.T) {
 	}
 	tx.Commit()
 	n := uint32(0)
-	for may, goesOn := range map[string]bool{
+	for may, continues := range map[string]bool{
 		"*": true, "SendCommand": true, "StartSession": true, "StartSession:root": true, "StartSession:deploy": false, "Read": false,
 		"role web": true, "role db": false,
 	} {
@@ -196,8 +196,8 @@ func TestRightEnds(t *testing.T) {
 		tx.Commit()
 		before := k.Used()
 		_, err := rpc.MethodRecord.Call(t.Context(), c, rpc.QuorumHost(id), &rpc.RecordRequest{Command: session, N: n, Sealed: []byte("x")})
-		if goesOn && err != nil || !goesOn && fleet.KindOf(err) != fleet.Denied || k.Used() == before {
-			t.Errorf("%s: %v, %d bytes stored; want the chunk stored, and session continues = %v", may, err, k.Used()-before, goesOn)
+		if continues && err != nil || !continues && fleet.KindOf(err) != fleet.Denied || k.Used() == before {
+			t.Errorf("%s: %v, %d bytes stored; want the chunk stored, and session continues = %v", may, err, k.Used()-before, continues)
 		}
 		n++
 	}

@@ -26,9 +26,9 @@ const RootOperator = fleet.RootOperator
 const listTimeout = 2 * time.Second
 
 // IndexUsed returns the disk space that session summaries use, in bytes.
-func (k *Keeper) IndexUsed() int64 { return k.index.used.Load() }
+func (k *Store) IndexUsed() int64 { return k.index.used.Load() }
 
-func (k *Keeper) answerSummaries(s *rpc.Server) {
+func (k *Store) answerSummaries(s *rpc.Server) {
 	rpc.MethodReportSession.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.SessionReport) (*rpc.Empty, error) {
 		req.Summary.InstanceId = peer.Node
 		if err := k.acceptFromHost(ctx, req); err != nil {
@@ -36,17 +36,17 @@ func (k *Keeper) answerSummaries(s *rpc.Server) {
 		}
 		return &rpc.Empty{}, replicate(ctx, k.host, rpc.MethodCopySession, req)
 	})
-	rpc.MethodCopySession.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.SessionReport) (*rpc.Empty, error) {
+	rpc.MethodCopySession.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.SessionReport) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.accept(req)
 	}))
-	rpc.MethodListSessions.Handle(s, rpc.Whoever(func(ctx context.Context, req *rpc.SessionsRequest) (*rpc.SessionsResponse, error) {
+	rpc.MethodListSessions.Handle(s, rpc.IgnorePeer(func(ctx context.Context, req *rpc.SessionsRequest) (*rpc.SessionsResponse, error) {
 		found, err := k.index.list(ctx, &req.Query)
 		return &rpc.SessionsResponse{Sessions: found}, err
 	}))
 }
 
 // sessionOf returns the command of a session on the given host.
-func (k *Keeper) sessionOf(node fleet.NodeID, id fleet.CommandID) (*fleet.Command, error) {
+func (k *Store) sessionOf(node fleet.NodeID, id fleet.CommandID) (*fleet.Command, error) {
 	c := k.host.Store().Command(id)
 	if c == nil {
 		return nil, fleet.Errorf(fleet.NotFound, "this voter does not know command %s yet", id)
@@ -58,22 +58,22 @@ func (k *Keeper) sessionOf(node fleet.NodeID, id fleet.CommandID) (*fleet.Comman
 }
 
 // accept stores a report if a command or the root key authorized its session.
-func (k *Keeper) accept(req *rpc.SessionReport) error {
+func (k *Store) accept(req *rpc.SessionReport) error {
 	if err := k.authorize(req); err != nil {
 		return err
 	}
 	return k.store(req)
 }
 
-func (k *Keeper) store(req *rpc.SessionReport) error {
+func (k *Store) store(req *rpc.SessionReport) error {
 	if req.Summary.Emergency && len(req.Sealed) > 0 {
-		return k.keep(&rpc.RecordRequest{Command: req.Summary.CommandId, N: req.N, Sealed: req.Sealed})
+		return k.appendChunk(&rpc.RecordRequest{Command: req.Summary.CommandId, N: req.N, Sealed: req.Sealed})
 	}
 	return k.index.add(&req.Summary)
 }
 
 // authorize checks a report, and overwrites the fields that the host does not determine.
-func (k *Keeper) authorize(req *rpc.SessionReport) error {
+func (k *Store) authorize(req *rpc.SessionReport) error {
 	s := &req.Summary
 	if !s.Emergency {
 		c, err := k.sessionOf(s.InstanceId, s.CommandId)
@@ -90,21 +90,21 @@ func (k *Keeper) authorize(req *rpc.SessionReport) error {
 	}
 	s.Name, s.Operator = k.host.NameOf(s.InstanceId), RootOperator
 	// A wrong clock on the host must not make the summary expire at once, or never.
-	if age := k.host.Now().Sub(time.Unix(0, s.Began.Nanos())); age < -day || age > Kept {
+	if age := k.host.Now().Sub(time.Unix(0, s.Began.Nanos())); age < -day || age > Retention {
 		s.Began = fleet.InstantOf(k.host.Now().UnixNano())
 	}
 	return nil
 }
 
 // addFromCommand stores a summary after overwriting the fields that the command determines.
-func (k *Keeper) addFromCommand(s *fleet.SessionSummary, c *fleet.Command) error {
+func (k *Store) addFromCommand(s *fleet.SessionSummary, c *fleet.Command) error {
 	if err := k.fillFromCommand(s, c); err != nil {
 		return err
 	}
 	return k.index.add(s)
 }
 
-func (k *Keeper) fillFromCommand(s *fleet.SessionSummary, c *fleet.Command) error {
+func (k *Store) fillFromCommand(s *fleet.SessionSummary, c *fleet.Command) error {
 	var parameters map[string][]string
 	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
 		return err
@@ -118,7 +118,7 @@ func (k *Keeper) fillFromCommand(s *fleet.SessionSummary, c *fleet.Command) erro
 
 // backfill adds summaries for recordings that have none, such as those that earlier
 // releases stored. Without the command, only the time of the last write is known.
-func (k *Keeper) backfill(ctx context.Context) error {
+func (k *Store) backfill(ctx context.Context) error {
 	entries, err := os.ReadDir(k.dir())
 	if err != nil {
 		return ignoreMissing(err)
@@ -158,7 +158,7 @@ func (k *Keeper) backfill(ctx context.Context) error {
 }
 
 // List merges one page of summaries from all voters.
-func (k *Keeper) List(ctx context.Context, q *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
+func (k *Store) List(ctx context.Context, q *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
 	remote, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	others := k.host.OtherVoters()

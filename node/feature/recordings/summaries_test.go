@@ -56,11 +56,11 @@ func sessionID(n int) fleet.CommandID {
 	return fleet.CommandID(fmt.Sprintf("6d5f1bb4-0000-4000-8000-%012d", n))
 }
 
-func keeperIn(dir string) *Keeper {
-	return NewKeeper(voter{dir: dir, budget: disk.New(dir, 1<<20, time.Now), store: state.New()})
+func storeIn(dir string) *Store {
+	return NewStore(voter{dir: dir, budget: disk.New(dir, 1<<20, time.Now), store: state.New()})
 }
 
-func putCommand(k *Keeper, n int, node fleet.NodeID, operator fleet.OperatorName, user string) {
+func putCommand(k *Store, n int, node fleet.NodeID, operator fleet.OperatorName, user string) {
 	tx := k.host.Store().Write()
 	tx.PutCommand(&fleet.Command{
 		ID: sessionID(n), DocumentName: entry.SessionDocument, Operator: operator, RunAs: user, Targets: []fleet.NodeID{node},
@@ -69,7 +69,7 @@ func putCommand(k *Keeper, n int, node fleet.NodeID, operator fleet.OperatorName
 	tx.Commit()
 }
 
-func listAll(t *testing.T, k *Keeper, q query) (all []fleet.SessionSummary) {
+func listAll(t *testing.T, k *Store, q query) (all []fleet.SessionSummary) {
 	for q.MaxResults = 2; ; {
 		page := must(k.List(t.Context(), &q))
 		all = append(all, page.Sessions...)
@@ -89,7 +89,7 @@ func emergencyReport(key identity.PrivateKey) rpc.SessionReport {
 func TestSummariesOutliveCommands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, start := t.TempDir(), fleet.InstantOf(time.Now().UnixNano())
-		k := keeperIn(dir)
+		k := storeIn(dir)
 		for n := range 8 {
 			node := []fleet.NodeID{web1, web2}[n%2]
 			putCommand(k, n, node, []fleet.OperatorName{"kim", "ada"}[n/4], []string{"deploy", "", ""}[n%3])
@@ -102,7 +102,7 @@ func TestSummariesOutliveCommands(t *testing.T) {
 			must(appendFile(filepath.Join(k.index.dir(), dayOf(start)+longTerm), []byte("\n{\"CommandId\":\"torn"), false))
 			time.Sleep(4 * time.Hour)
 		}
-		k = keeperIn(dir) // without commands
+		k = storeIn(dir) // without commands
 		expect := func(q query, want string) {
 			check(k.index.sweep())
 			got := ""
@@ -122,7 +122,7 @@ func TestSummariesOutliveCommands(t *testing.T) {
 		expect(query{User: "deploy"}, "630")
 		expect(query{Since: start + 5*3600, Until: start + 25*3600}, "65432")
 		expect(query{Prefix: string(sessionID(1))}, "1")
-		time.Sleep(Kept)
+		time.Sleep(Retention)
 		expect(query{}, "6543210")
 		time.Sleep(5 * day)
 		expect(query{}, "")
@@ -132,10 +132,10 @@ func TestSummariesOutliveCommands(t *testing.T) {
 func TestReleasedRecordingsAreListed(t *testing.T) {
 	dir := t.TempDir()
 	check(os.CopyFS(dir, os.DirFS("testdata/corpus/0.2.0")))
-	k := keeperIn(dir)
+	k := storeIn(dir)
 	for _, operator := range []string{"", "kim"} { // without and with its command
 		check(k.backfill(t.Context()))
-		if got := listAll(t, keeperIn(dir), query{}); len(got) != 1 || got[0].CommandId != sessionID(1) || got[0].Operator != operator {
+		if got := listAll(t, storeIn(dir), query{}); len(got) != 1 || got[0].CommandId != sessionID(1) || got[0].Operator != operator {
 			t.Errorf("got %+v, want one session of operator %q", got, operator)
 		}
 		putCommand(k, 1, web1, "kim", "")
@@ -143,7 +143,7 @@ func TestReleasedRecordingsAreListed(t *testing.T) {
 }
 
 func TestRejectedReports(t *testing.T) {
-	k := keeperIn(t.TempDir())
+	k := storeIn(t.TempDir())
 	putCommand(k, 1, web2, "kim", "")
 	for name, change := range map[string]func(*rpc.SessionReport){
 		"another key":            func(r *rpc.SessionReport) { *r = emergencyReport(identity.KeyFromSeed([32]byte{8})) },
@@ -167,7 +167,7 @@ func TestRejectedReports(t *testing.T) {
 // An emergency session is reported after an agent crash and a long outage.
 func TestSpoolSurvivesCrashAndOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dir, k, report, back := t.TempDir(), keeperIn(t.TempDir()), emergencyReport(rootKey), time.Now().Add(time.Hour)
+		dir, k, report, back := t.TempDir(), storeIn(t.TempDir()), emergencyReport(rootKey), time.Now().Add(time.Hour)
 		id := report.Summary.CommandId
 		s := OpenSpool(dir, nil, time.Now, discard)
 		s.Put(report)
@@ -240,7 +240,7 @@ func TestStopDoesNotWaitForVoters(t *testing.T) {
 			<-ctx.Done()
 			return ctx.Err()
 		})
-		must(w.Write(make([]byte, 2*waiting)))
+		must(w.Write(make([]byte, 2*maxBuffered)))
 		if _, err := w.Write([]byte("x")); err == nil || time.Since(began) != time.Second {
 			t.Errorf("a blocked write returned %v after %s", err, time.Since(began))
 		}
@@ -259,7 +259,7 @@ const (
 )
 
 func TestSummaryFormats(t *testing.T) {
-	from, to := keeperIn(t.TempDir()), keeperIn(t.TempDir())
+	from, to := storeIn(t.TempDir()), storeIn(t.TempDir())
 	const file = "session-index/1970-01-01.year.v1"
 	must(appendFile(from.host.File(file), []byte(goldenLine), false))
 	check(to.index.add(&listAll(t, from, query{})[0]))
@@ -279,7 +279,7 @@ func TestSummaryFormats(t *testing.T) {
 func FuzzSummaries(f *testing.F) {
 	f.Add([]byte(goldenLine))
 	f.Add([]byte(goldenEntry))
-	k := keeperIn(f.TempDir())
+	k := storeIn(f.TempDir())
 	check(os.Mkdir(k.index.dir(), 0o700))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		check(os.WriteFile(filepath.Join(k.index.dir(), "1970-01-01"+longTerm), b, 0o600))

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	every    = 500 * time.Millisecond // how long output is buffered for one chunk
-	waiting  = 1 << 20                // undelivered bytes at which the session blocks
-	insist   = time.Minute            // how long delivery of one chunk is retried
-	patience = 2 * time.Second        // pause between attempts
+	flushEvery     = 500 * time.Millisecond // how long output is buffered for one chunk
+	maxBuffered    = 1 << 20                // undelivered bytes at which the session blocks
+	deliverTimeout = time.Minute            // how long delivery of one chunk is retried
+	retryDelay     = 2 * time.Second        // pause between attempts
 
 	// grace bounds delivery after the context has ended. It is well below the agent's stop timeout.
 	grace = 8 * time.Second
@@ -52,7 +52,7 @@ func (w *Writer) Write(b []byte) (int, error) {
 	defer stop()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for len(w.buf) > waiting && w.err == nil {
+	for len(w.buf) > maxBuffered && w.err == nil {
 		if w.ctx.Err() != nil {
 			return 0, context.Cause(w.ctx)
 		}
@@ -142,20 +142,20 @@ func (w *Writer) run() {
 func (w *Writer) pause() {
 	select {
 	case <-w.wake:
-	case <-time.After(every):
+	case <-time.After(flushEvery):
 	}
 }
 
 // deliver sends a chunk to a voter, retrying for up to deliverTimeout.
 func (w *Writer) deliver(ctx context.Context, n uint32, sealed []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, insist)
+	ctx, cancel := context.WithTimeout(ctx, deliverTimeout)
 	defer cancel()
 	for {
 		err := w.send(ctx, n, sealed)
 		if err == nil || fleet.KindOf(err) == fleet.Denied || fleet.KindOf(err) == fleet.TooLarge {
 			return err
 		}
-		if !sleep.For(ctx, patience) {
+		if !sleep.For(ctx, retryDelay) {
 			return err
 		}
 	}

@@ -27,8 +27,8 @@ const (
 	emergencyVersion  = 1
 	maxEmergencyFrame = 8<<10 + identity.MaxSuccession
 
-	emergencyIdle  = time.Hour
-	emergencyWhole = 24 * time.Hour
+	emergencyIdle        = time.Hour
+	emergencyMaxDuration = 24 * time.Hour
 )
 
 // emergencyRequest is the client's only frame before SSH.
@@ -55,7 +55,7 @@ func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, s *identity.
 	if err != nil {
 		return "", nil, err
 	}
-	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(matchTimeout)); err != nil {
 		return "", nil, err
 	}
 	grant := identity.Emergency{Binding: [32]byte(bound), Node: conn.Peer.Node, Account: account}
@@ -100,7 +100,7 @@ func verifyEmergency(r io.Reader, rootFor func(certificate []byte) (fleet.Public
 // admitEmergency reads and answers the request.
 func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, account process.Account, root []byte, err error) {
 	bound, err := binding(conn.ConnectionState())
-	if err = errors.Join(err, conn.SetDeadline(time.Now().Add(patience)), conn.SetReadDeadline(time.Now().Add(helloTime))); err != nil {
+	if err = errors.Join(err, conn.SetDeadline(time.Now().Add(matchTimeout)), conn.SetReadDeadline(time.Now().Add(helloTime))); err != nil {
 		return nil, account, nil, err
 	}
 	report, err = verifyEmergency(conn, func(certificate []byte) (fleet.PublicKey, error) {
@@ -154,7 +154,7 @@ func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report 
 	policy := p.policy.with(p.host.RecordingPolicies())
 	r := p.begin(conn, policy, report)
 	c := r.config()
-	c.Account, c.Event, c.Idle, c.Whole = account, r.event, emergencyIdle, emergencyWhole
+	c.Account, c.Event, c.Idle, c.MaxDuration = account, r.event, emergencyIdle, emergencyMaxDuration
 	c.Start = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 		spec.Mark, spec.SpareDaemons = fmt.Sprintf("%s/%s/1", p.host.ID(), c.ID), true
 		if !account.Own {

@@ -141,13 +141,13 @@ func TestOnlyRevocationKills(t *testing.T) {
 		h := &testHost{voterIDs: []fleet.NodeID{"mi-00000000000000001", "mi-00000000000000002"}}
 		for i, id := range h.voterIDs {
 			network.Serve(t, id, func(s *rpc.Server) {
-				rpc.MethodRecord.Handle(s, rpc.Whoever(func(context.Context, *rpc.RecordRequest) (*rpc.Empty, error) { return &rpc.Empty{}, c.answers[i] }))
+				rpc.MethodRecord.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.RecordRequest) (*rpc.Empty, error) { return &rpc.Empty{}, c.answers[i] }))
 			})
 		}
 		for range 8 { // each client asks the voters in a random order
 			h.client = network.Client(t, identity.Peer{Role: fleet.RoleAgent, Node: "mi-00000000000000009"})
 			killed, got := false, ""
-			if err := NewPart(h, Policy{}).sendPiece(t.Context(), &rpc.RecordRequest{Command: identity.Emergency{}.ID()}, func(error) { killed = true }); err != nil {
+			if err := NewPart(h, Policy{}).sendChunk(t.Context(), &rpc.RecordRequest{Command: identity.Emergency{}.ID()}, func(error) { killed = true }); err != nil {
 				got = err.Error()
 			}
 			if killed != c.killed || got != c.want {
@@ -214,7 +214,7 @@ func FuzzParseOrder(f *testing.F) {
 	f.Add(goldenRoot.Public().Text(), "3600", "86400")
 	f.Fuzz(func(t *testing.T, key, idle, whole string) {
 		o, err := parseOrder(map[string]any{"clientKey": key, "idleTimeout": idle, "timeoutSeconds": whole})
-		if err == nil && (o.Idle <= 0 || o.Whole <= 0) {
+		if err == nil && (o.Idle <= 0 || o.MaxDuration <= 0) {
 			t.Errorf("a session without a time limit: %+v", o)
 		}
 	})

@@ -56,8 +56,8 @@ type Part struct {
 
 	policy Policy
 
-	door *door
-	key  func() ssh.Signer // the SSH host key, which clients receive in the Welcome
+	matcher *matcher
+	key     func() ssh.Signer // the SSH host key, which clients receive in the Welcome
 
 	spool func() *recordings.Spool
 
@@ -66,7 +66,7 @@ type Part struct {
 
 // NewPart returns the session server for h.
 func NewPart(h Host, policy Policy) *Part {
-	p := &Part{host: h, policy: policy, door: newDoor(), key: sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) })}
+	p := &Part{host: h, policy: policy, matcher: newMatcher(), key: sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) })}
 	p.spool = sync.OnceValue(func() *recordings.Spool {
 		return recordings.OpenSpool(h.File("session-spool"), func(ctx context.Context, report *rpc.SessionReport) error {
 			return callVoter(ctx, h, rpc.MethodReportSession, report)
@@ -98,7 +98,7 @@ func (p *Part) Run(ctx context.Context) error {
 			cancel()
 		}
 	})
-	err := p.door.serve(ctx, p.host.Listener(transport.Session), p.host.Log("sessions"))
+	err := p.matcher.serve(ctx, p.host.Listener(transport.Session), p.host.Log("sessions"))
 	cancel()
 	wg.Wait()
 	return errors.Join(err, emergencyErr)
@@ -106,7 +106,7 @@ func (p *Part) Run(ctx context.Context) error {
 
 // Admit waits for the client of a step that is not a session.
 func (p *Part) Admit(ctx context.Context, key fleet.PublicKey, ticket []byte) (net.Conn, error) {
-	conn, err := p.door.admit(ctx, key, Welcome{Ticket: ticket})
+	conn, err := p.matcher.admit(ctx, key, Welcome{Ticket: ticket})
 	if err != nil {
 		return nil, err
 	}
@@ -147,20 +147,20 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 		return fleet.Errorf(fleet.Denied, "this host requires session recording, but no auditor key is configured").
 			WithHint("set sessions.auditors in the host's fleet.yaml, or use: fleet session recording put")
 	}
-	conn, err := p.door.admit(ctx, o.Key, Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal()})
+	conn, err := p.matcher.admit(ctx, o.Key, Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal()})
 	if err != nil {
 		return err
 	}
 	ctx, end := p.sessionContext(ctx)
 	defer end(nil)
-	ask := func(ctx context.Context) {
+	checkRevoked := func(ctx context.Context) {
 		if err := callVoter(ctx, p.host, rpc.MethodRecord, &rpc.RecordRequest{Command: t.Command}); recordings.Revoked(err) {
 			end(session.Kill(err))
 		}
 	}
 	go func() {
-		for sleep.For(ctx, askEvery) {
-			ask(ctx)
+		for sleep.For(ctx, revocationPoll) {
+			checkRevoked(ctx)
 		}
 	}()
 	r := p.begin(conn, policy, rpc.SessionReport{Summary: fleet.SessionSummary{
@@ -175,13 +175,13 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 		p.spool().Flush(ctx, t.Command)
 	}()
 	c := r.config()
-	c.Account, c.Start, c.Idle, c.Whole, c.Dismissed = t.Account, t.Start, o.Idle, o.Whole, t.Dismissed
+	c.Account, c.Start, c.Idle, c.MaxDuration, c.Dismissed = t.Account, t.Start, o.Idle, o.MaxDuration, t.Dismissed
 	c.Event = func(text string) { fmt.Fprint(t.Stdout, p.eventLine(text)) }
 	defer r.transcribe(policy, &c)()
 	if len(policy.Auditors) > 0 {
 		w := recordings.NewWriter(ctx, policy.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
 			recorded = fleet.RecordedYes
-			return p.sendPiece(ctx, &rpc.RecordRequest{Command: t.Command, N: n, Sealed: sealed}, end)
+			return p.sendChunk(ctx, &rpc.RecordRequest{Command: t.Command, N: n, Sealed: sealed}, end)
 		})
 		c.Record = w
 		defer func() {
@@ -190,10 +190,10 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 			}
 		}()
 	}
-	return session.Serve(ctx, &cut{conn, func() {
-		ctx, cancel := context.WithTimeout(ctx, cutPatience)
+	return session.Serve(ctx, &revocableConn{conn, func() {
+		ctx, cancel := context.WithTimeout(ctx, revocationTimeout)
 		defer cancel()
-		ask(ctx)
+		checkRevoked(ctx)
 	}}, c)
 }
 
@@ -218,15 +218,15 @@ func (p *Part) sessionContext(step context.Context) (context.Context, context.Ca
 // revocableConn checks for a revocation before it returns a read error. Voters disconnect a
 // revoked operator, whose processes must then be killed. After an ordinary hangup they may
 // keep running.
-type cut struct {
+type revocableConn struct {
 	net.Conn
-	ask func()
+	checkRevoked func()
 }
 
-func (c *cut) Read(b []byte) (int, error) {
+func (c *revocableConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if err != nil {
-		c.ask()
+		c.checkRevoked()
 	}
 	return n, err
 }
@@ -234,13 +234,13 @@ func (c *cut) Read(b []byte) (int, error) {
 const (
 	// revocationPoll is how often a host asks the voters whether a session's operator still has
 	// permission.
-	askEvery = 10 * time.Second
+	revocationPoll = 10 * time.Second
 
 	// revocationTimeout limits that check when the connection breaks.
-	cutPatience = 2 * time.Second
+	revocationTimeout = 2 * time.Second
 
 	// voterHedgeDelay is how long to wait for a voter before trying another.
-	voterPatience = 800 * time.Millisecond
+	voterHedgeDelay = 800 * time.Millisecond
 
 	// flushTimeout is how long the end of a session waits for voters to store its summary.
 	flushTimeout = 2 * time.Second
@@ -249,13 +249,13 @@ const (
 // callVoter calls any voter. A denial other than a revocation may be specific to one
 // voter, such as one with an outdated trust.json, so the others are tried too.
 func callVoter[Req any](ctx context.Context, h Host, method rpc.Op[Req, rpc.Empty], req *Req) error {
-	_, err := rpc.CallAnyVoterUntil(ctx, method, h.RPC(), h.Voters(), voterPatience, req, recordings.Revoked)
+	_, err := rpc.CallAnyVoterUntil(ctx, method, h.RPC(), h.Voters(), voterHedgeDelay, req, recordings.Revoked)
 	return err
 }
 
 // sendChunk delivers a chunk of a recording, and calls end if the session was revoked. Users
 // see its error, so the details go to the log.
-func (p *Part) sendPiece(ctx context.Context, req *rpc.RecordRequest, end context.CancelCauseFunc) error {
+func (p *Part) sendChunk(ctx context.Context, req *rpc.RecordRequest, end context.CancelCauseFunc) error {
 	err := callVoter(ctx, p.host, rpc.MethodRecord, req)
 	if err == nil {
 		return nil
@@ -273,10 +273,10 @@ func (p *Part) sendPiece(ctx context.Context, req *rpc.RecordRequest, end contex
 
 // order holds the inputs of a session step.
 type order struct {
-	Key    fleet.PublicKey // the client's session key
-	Reason string
-	Idle   time.Duration // timeout without traffic in either direction
-	Whole  time.Duration
+	Key         fleet.PublicKey // the client's session key
+	Reason      string
+	Idle        time.Duration // timeout without traffic in either direction
+	MaxDuration time.Duration
 }
 
 // parseOrder reads the resolved inputs of the step.
@@ -294,7 +294,7 @@ func parseOrder(inputs map[string]any) (order, error) {
 	if o.Key, err = fleet.ParsePublicKey(text["clientKey"]); err != nil {
 		return o, err
 	}
-	for name, d := range map[string]*time.Duration{"idleTimeout": &o.Idle, "timeoutSeconds": &o.Whole} {
+	for name, d := range map[string]*time.Duration{"idleTimeout": &o.Idle, "timeoutSeconds": &o.MaxDuration} {
 		n, err := strconv.ParseUint(text[name], 10, 20)
 		if err != nil || n == 0 {
 			return o, fleet.Errorf(fleet.Invalid, "%s %.20q is not a number of seconds", name, text[name])

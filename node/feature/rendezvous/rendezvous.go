@@ -44,8 +44,8 @@ const (
 
 	// maxWaiting limits the connections that are waiting for a ticket. matchTimeout is how long a
 	// connection waits for its ticket, and a ticket for its connection.
-	maxWaiting = 256
-	patience   = 30 * time.Second
+	maxWaiting   = 256
+	matchTimeout = 30 * time.Second
 )
 
 // hello is the client's only frame before the session.
@@ -70,7 +70,7 @@ func binding(state tls.ConnectionState) ([]byte, error) {
 }
 
 // Handshake is the client's side. Its fields describe the session that the client requested.
-type Visit struct {
+type Handshake struct {
 	Key        identity.PrivateKey // generated for this session
 	Node       fleet.NodeID
 	Document   fleet.Digest
@@ -82,7 +82,7 @@ type Visit struct {
 }
 
 // SendHello identifies the session on a connection from transport.DialSession.
-func (v *Visit) Knock(conn *transport.Conn) error {
+func (v *Handshake) SendHello(conn *transport.Conn) error {
 	bound, err := binding(conn.ConnectionState())
 	if err != nil {
 		return err
@@ -92,7 +92,7 @@ func (v *Visit) Knock(conn *transport.Conn) error {
 
 // AwaitWelcome reads the host's welcome, and verifies that k voters signed its ticket for
 // exactly this session. The connection then carries the session.
-func (v *Visit) Enter(conn *transport.Conn) (*Welcome, error) {
+func (v *Handshake) AwaitWelcome(conn *transport.Conn) (*Welcome, error) {
 	b, err := wire.ReadFrame(conn, maxWelcome)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "the host closed the connection before the session started: %w", err)

@@ -65,13 +65,13 @@ func newWorld(t *testing.T) *world {
 }
 
 // serve starts a matcher on a host that presents cert.
-func (w *world) serve(cert *tls.Certificate) *door {
+func (w *world) serve(cert *tls.Certificate) *matcher {
 	at := w.net.Host("10.0.0.1")
 	tr := must(transport.New(transport.Config{
 		Fleet: w.fleet, Listener: must(at.Listen("tcp", 7790)), Packet: must(at.ListenPacket(7790)), Dial: at.DialContext,
 		Agent: func() *tls.Certificate { return cert }, Quorum: func() *tls.Certificate { return nil }, Logger: slog.New(slog.DiscardHandler),
 	}))
-	d, sessions := newDoor(), tr.Listener(transport.Session)
+	d, sessions := newMatcher(), tr.Listener(transport.Session)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 2)
 	go func() { ended <- tr.Run(ctx) }()
@@ -92,14 +92,14 @@ func (w *world) dial() (*transport.Conn, error) {
 }
 
 // handshake returns a client's Handshake and the matching command.
-func (w *world) visit() (*Visit, *fleet.Command) {
+func (w *world) handshake() (*Handshake, *fleet.Command) {
 	c := &fleet.Command{
 		ID: "01234567-89ab-cdef-0123-456789abcdef", Attempt: 1, DocumentName: Document, DocumentVersion: "1",
 		Document: fleet.Sum([]byte("document")), ParametersDigest: fleet.Sum([]byte("parameters")), RunAs: "deploy",
 		Targets: []fleet.NodeID{w.host}, Created: 1, NotAfter: 3, Expires: 4, Mint: fleet.Mint{N: 1, NotBefore: 2},
 		MaxConcurrency: fleet.Unlimited, MaxErrors: fleet.Unlimited,
 	}
-	return &Visit{
+	return &Handshake{
 		Key: must(identity.GenerateKey()), Node: w.host, Document: c.Document, Parameters: c.ParametersDigest, Account: c.RunAs, Trust: w.trust,
 	}, c
 }
@@ -115,7 +115,7 @@ func (w *world) order(c *fleet.Command, voters ...identity.PrivateKey) []byte {
 
 // An attacker with all of one voter's keys can issue host certificates, but cannot impersonate
 // another host's ID.
-func TestNobodyAnswersForAnotherHost(t *testing.T) {
+func TestHostCannotBeImpersonated(t *testing.T) {
 	w := newWorld(t)
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -133,7 +133,7 @@ func TestNobodyAnswersForAnotherHost(t *testing.T) {
 
 // A voter that lies about names can direct the client to its own host. That host has a valid
 // ID, but no ticket from k voters for this session.
-func TestOnlyTheQuorumsOrderIsBelieved(t *testing.T) {
+func TestClientVerifiesTicket(t *testing.T) {
 	w := newWorld(t)
 	d := w.serve(&w.cert)
 	both := w.voters[:2]
@@ -152,7 +152,7 @@ func TestOnlyTheQuorumsOrderIsBelieved(t *testing.T) {
 		{"for another host", func(c *fleet.Command) { c.Targets = []fleet.NodeID{w.trust.Voters[0].Node} }, both, "a different session"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			v, command := w.visit()
+			v, command := w.handshake()
 			c.change(command)
 			go func() { _, _ = d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: w.order(command, c.voters...)}) }() // the client side checks the result
 			conn, err := w.dial()
@@ -160,8 +160,8 @@ func TestOnlyTheQuorumsOrderIsBelieved(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer conn.Close() //nolint:errcheck // test cleanup
-			testcheck.NoError(t, v.Knock(conn))
-			_, err = v.Enter(conn)
+			testcheck.NoError(t, v.SendHello(conn))
+			_, err = v.AwaitWelcome(conn)
 			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("%v, want %q", err, c.want)
 			}
@@ -171,10 +171,10 @@ func TestOnlyTheQuorumsOrderIsBelieved(t *testing.T) {
 
 // The host admits only the client that the ticket names. It rejects one with another key, and
 // one that claims the right key without holding it.
-func TestOnlyTheProgramOfTheTicketIsLetIn(t *testing.T) {
+func TestOnlyTicketedClientIsAdmitted(t *testing.T) {
 	w := newWorld(t)
 	d := w.serve(&w.cert)
-	v, command := w.visit()
+	v, command := w.handshake()
 	type entered struct {
 		conn *transport.Conn
 		err  error
@@ -185,15 +185,15 @@ func TestOnlyTheProgramOfTheTicketIsLetIn(t *testing.T) {
 		in <- entered{conn, err}
 	}()
 
-	other, _ := w.visit()
+	other, _ := w.handshake()
 	stranger := must(w.dial())
 	defer stranger.Close() //nolint:errcheck // test cleanup
-	testcheck.NoError(t, other.Knock(stranger))
+	testcheck.NoError(t, other.SendHello(stranger))
 
 	liar := must(w.dial())
 	defer liar.Close() //nolint:errcheck // test cleanup
 	testcheck.NoError(t, claim(liar, v.Key.Public(), other.Key))
-	if _, err := v.Enter(liar); fleet.KindOf(err) != fleet.Unavailable {
+	if _, err := v.AwaitWelcome(liar); fleet.KindOf(err) != fleet.Unavailable {
 		t.Errorf("client without the private key: %v", err)
 	}
 	select {
@@ -203,8 +203,8 @@ func TestOnlyTheProgramOfTheTicketIsLetIn(t *testing.T) {
 	}
 
 	right := must(w.dial())
-	testcheck.NoError(t, v.Knock(right))
-	if _, err := v.Enter(right); err != nil {
+	testcheck.NoError(t, v.SendHello(right))
+	if _, err := v.AwaitWelcome(right); err != nil {
 		t.Fatal(err)
 	}
 	e := <-in
@@ -219,34 +219,34 @@ func TestOnlyTheProgramOfTheTicketIsLetIn(t *testing.T) {
 }
 
 // tappedConn records all traffic, as a relay could.
-type heard struct {
+type tappedConn struct {
 	net.Conn
 	mu  sync.Mutex // guards all
 	all []byte
 }
 
-func (h *heard) keep(b []byte) {
+func (h *tappedConn) keep(b []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.all = append(h.all, b...)
 }
 
-func (h *heard) Read(b []byte) (int, error) {
+func (h *tappedConn) Read(b []byte) (int, error) {
 	n, err := h.Conn.Read(b)
 	h.keep(b[:n])
 	return n, err
 }
 
-func (h *heard) Write(b []byte) (int, error) {
+func (h *tappedConn) Write(b []byte) (int, error) {
 	h.keep(b)
 	return h.Conn.Write(b)
 }
 
 // A relay can read neither the session's data nor its handshake.
-func TestWhoPassesItOnReadsNothing(t *testing.T) {
+func TestRelayCannotReadSession(t *testing.T) {
 	w := newWorld(t)
 	d := w.serve(&w.cert)
-	v, command := w.visit()
+	v, command := w.handshake()
 	order := w.order(command, w.voters...)
 	const asked, answer = "what is the password?", "it is correct horse"
 	go func() { // ends with the connection
@@ -259,18 +259,18 @@ func TestWhoPassesItOnReadsNothing(t *testing.T) {
 			_, _ = io.WriteString(conn, answer)
 		}
 	}()
-	var way *heard
+	var tap *tappedConn
 	conn, err := transport.DialSession(t.Context(), func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := w.net.Host("10.0.0.9").DialContext(ctx, network, addr)
-		way = &heard{Conn: c}
-		return way, err
+		tap = &tappedConn{Conn: c}
+		return tap, err
 	}, address, w.fleet, w.host, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close() //nolint:errcheck // test cleanup
-	testcheck.NoError(t, v.Knock(conn))
-	if _, err := v.Enter(conn); err != nil {
+	testcheck.NoError(t, v.SendHello(conn))
+	if _, err := v.AwaitWelcome(conn); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.WriteString(conn, asked); err != nil {
@@ -280,16 +280,16 @@ func TestWhoPassesItOnReadsNothing(t *testing.T) {
 	if _, err := io.ReadFull(conn, got); err != nil || string(got) != answer {
 		t.Fatalf("%q, %v", got, err)
 	}
-	way.mu.Lock()
-	defer way.mu.Unlock()
+	tap.mu.Lock()
+	defer tap.mu.Unlock()
 	key := v.Key.Public()
 	for what, clear := range map[string][]byte{"the question": []byte(asked), "the answer": []byte(answer), "the ticket": order[:64], "the program's key": key[:]} {
-		if bytes.Contains(way.all, clear) {
+		if bytes.Contains(tap.all, clear) {
 			t.Errorf("the relay can read %s", what)
 		}
 	}
-	if len(way.all) < len(order)+len(asked)+len(answer) {
-		t.Errorf("only %d bytes were captured", len(way.all))
+	if len(tap.all) < len(order)+len(asked)+len(answer) {
+		t.Errorf("only %d bytes were captured", len(tap.all))
 	}
 }
 

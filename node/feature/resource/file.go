@@ -89,7 +89,7 @@ type fileWriter func(around func(commit func() error) error) error
 func (v fileService) changeFile(ctx context.Context, s *step, path, what string, apply fileWriter) error {
 	err := s.change(what, func() error {
 		return apply(func(commit func() error) error {
-			if err := v.owe(s, path); err != nil {
+			if err := v.markPending(s, path); err != nil {
 				return err
 			}
 			return commit()

@@ -58,7 +58,7 @@ func (v fileService) marker(s *step, path string) string {
 	return filepath.Join(s.guard.host.File(reloadsDir), fleet.Sum([]byte(v.unit+" "+path)).String())
 }
 
-func (v fileService) owe(s *step, path string) error {
+func (v fileService) markPending(s *step, path string) error {
 	if v.unit == "" {
 		return nil
 	}
@@ -163,7 +163,7 @@ func (v fileService) daemonDue(ctx context.Context, s *step, d daemon) (bool, er
 
 func (v fileService) restartDaemon(ctx context.Context, s *step, d daemon, guarded bool) (err error) {
 	if !guarded { // a rollback starts it again
-		err = v.owe(s, restarting)
+		err = v.markPending(s, restarting)
 	}
 	if err == nil {
 		err = restartDaemon(ctx, d)

@@ -99,7 +99,7 @@ func runPackageWorker(ctx context.Context, s *step, d patch.Desired, order strin
 		stdout = process.Buffer{Limit: maxRead}
 		exit, err = s.Start(ctx, spec)
 	}
-	if errors.Is(err, process.ErrLeft) {
+	if errors.Is(err, process.ErrDetached) {
 		return result, err
 	}
 	if err = errors.Join(err, s.Dir.Remove(order)); err != nil {

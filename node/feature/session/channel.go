@@ -26,7 +26,7 @@ type channel struct {
 	command  *command  // nil until one is requested
 
 	closed  chan struct{}
-	saidEnd sync.Once
+	endOnce sync.Once
 }
 
 // lockedWriter lets the agent's messages share a stream with a command's output.
@@ -63,8 +63,8 @@ type size struct{ Columns, Rows, Width, Height uint32 }
 
 // bounded clamps each dimension to 16 bits.
 func (s size) bounded() size {
-	const most = 1<<16 - 1
-	s.Columns, s.Rows, s.Width, s.Height = min(s.Columns, most), min(s.Rows, most), min(s.Width, most), min(s.Height, most)
+	const limit = 1<<16 - 1
+	s.Columns, s.Rows, s.Width, s.Height = min(s.Columns, limit), min(s.Rows, limit), min(s.Width, limit), min(s.Height, limit)
 	return s
 }
 
@@ -108,7 +108,7 @@ func (c *channel) request(r *ssh.Request) bool {
 	switch r.Type {
 	case "env":
 		var e envRequest
-		if ssh.Unmarshal(r.Payload, &e) != nil || !mayBring(e.Name) || len(c.env) == maxBrought || c.command != nil {
+		if ssh.Unmarshal(r.Payload, &e) != nil || !acceptEnv(e.Name) || len(c.env) == maxClientEnv || c.command != nil {
 			return false
 		}
 		c.env = append(c.env, e.Name+"="+e.Value)
@@ -119,7 +119,7 @@ func (c *channel) request(r *ssh.Request) bool {
 			return false
 		}
 		if err := c.open(t); err != nil {
-			c.say(err.Error())
+			c.notify(err.Error())
 			return false
 		}
 		return true
@@ -145,7 +145,7 @@ func (c *channel) request(r *ssh.Request) bool {
 		}
 		server, err := c.s.sftpCommand()
 		if err != nil {
-			c.say(err.Error())
+			c.notify(err.Error())
 			return false
 		}
 		return c.choose(&command{event: "sftp", Command: server, files: &files{event: c.s.event, asked: map[uint32]asked{}, open: map[string]*file{}}})
@@ -160,13 +160,13 @@ func (c *channel) request(r *ssh.Request) bool {
 	case "auth-agent-req@openssh.com":
 		socket, err := c.s.agentSocket()
 		if err != nil {
-			c.say(err.Error())
+			c.notify(err.Error())
 			return false
 		}
 		c.agent = socket
 		return true
 	case "x11-req":
-		c.say("X11 forwarding is not supported: root on the host could read your keyboard and screen")
+		c.notify("X11 forwarding is not supported: root on the host could read your keyboard and screen")
 	}
 	return false
 }
@@ -244,7 +244,7 @@ func (c *channel) stream(name string) *stream {
 
 // notify writes a message from the agent to the user. It ignores errors, since the client may
 // have left.
-func (c *channel) say(text string) {
+func (c *channel) notify(text string) {
 	line := "fleet: " + strings.ReplaceAll(text, "\n", " ")
 	if t := c.terminal; t != nil {
 		line = "\r\n" + line + "\r\n"
@@ -257,14 +257,14 @@ func (c *channel) say(text string) {
 	_, _ = io.WriteString(c.stderr, line+"\n")
 }
 
-// sayEnd reports why the session ends, once.
-func (c *channel) sayEnd(cause error) {
-	c.saidEnd.Do(func() {
+// notifyEnd reports why the session ends, once.
+func (c *channel) notifyEnd(cause error) {
+	c.endOnce.Do(func() {
 		if endingOf(cause) == Killed {
-			c.say("this session was ended: " + cause.Error())
+			c.notify("this session was ended: " + cause.Error())
 			return
 		}
-		c.say("this session has ended: " + cause.Error())
+		c.notify("this session has ended: " + cause.Error())
 		if isFleetClient(c.s.conn) { // otherwise it would also report a broken connection
 			c.sendExit(login.Exit{Code: exitSession})
 		}

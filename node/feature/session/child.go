@@ -21,14 +21,14 @@ const (
 )
 
 // Child runs the helper process of the given kind.
-func Child(what string) error {
-	switch what {
+func Child(kind string) error {
+	switch kind {
 	case childFiles:
 		return serveFiles()
 	case childLogin:
 		return login.Serve()
 	}
-	return fmt.Errorf("%s %s: this command is internal to sessions and cannot be run directly", ChildCommand, what)
+	return fmt.Errorf("%s %s: this command is internal to sessions and cannot be run directly", ChildCommand, kind)
 }
 
 func (s *session) shell() string { return cmp.Or(s.Account.Shell, "/bin/sh") }

@@ -44,10 +44,10 @@ type command struct {
 // start starts the channel's command. If it cannot, it closes the channel.
 func (c *channel) start() {
 	for _, notice := range c.s.takeNotices() {
-		c.say(notice)
+		c.notify(notice)
 	}
 	if err := c.spawn(); err != nil {
-		c.say(err.Error())
+		c.notify(err.Error())
 		c.s.setResult(Result{Ending: Closed, Code: exitSession})
 		c.sendExit(login.Exit{Code: exitSession})
 		_ = c.Close() // the client may have left
@@ -121,7 +121,7 @@ func (c *channel) await() {
 		defer close(drained)
 		if cmd.outputs.wait() && c.terminal == nil {
 			const cut = "output may be incomplete: the command has exited, but a background process still has its output open"
-			c.say(cut)
+			c.notify(cut)
 			_ = c.s.event(cut) // a failure ends the session
 		}
 	}()
@@ -146,7 +146,7 @@ func (c *channel) await() {
 	c.s.mu.Unlock()
 	// Output that could not be recorded was not sent, so it must not look like success.
 	if cause := context.Cause(c.s.over); cause != nil && endingOf(cause) != Killed {
-		c.sayEnd(cause)
+		c.notifyEnd(cause)
 	} else if err == nil {
 		if cause != nil && exit.Code == 0 { // the command caught the kill's signal
 			exit.Code = exitSession

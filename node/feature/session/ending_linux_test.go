@@ -44,7 +44,7 @@ func TestEndings(t *testing.T) {
 			h := serve(t, func(c *Config) {
 				c.Record = &recording
 				c.Idle = map[Ending]time.Duration{IdleTimeout: 2 * time.Second}[ending]
-				c.Whole = map[Ending]time.Duration{TimeLimit: 3 * time.Second}[ending]
+				c.MaxDuration = map[Ending]time.Duration{TimeLimit: 3 * time.Second}[ending]
 			})
 			_, in, out := h.shell(t)
 			fmt.Fprintln(in, `(env -i setsid sh -c 'echo; echo pids $0 $$; exec sleep 60' $$ &) | head -2`)

@@ -12,11 +12,11 @@ import (
 )
 
 // maxClientEnv is how many environment variables a client may set.
-const maxBrought = 32
+const maxClientEnv = 32
 
 // acceptEnv reports whether a client may set a variable. Like sshd on most systems, it allows
 // only locale variables.
-func mayBring(name string) bool {
+func acceptEnv(name string) bool {
 	return name == "LANG" || strings.HasPrefix(name, "LC_")
 }
 

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// dialPatience is how long a forwarded connection may take to open.
-const dialPatience = 20 * time.Second
+// dialTimeout is how long a forwarded connection may take to open.
+const dialTimeout = 20 * time.Second
 
 // maxRemembered limits the set of forwarded addresses that is kept to avoid duplicate events.
 const maxRemembered = 1000
@@ -51,10 +51,10 @@ func (s *session) serveForward(n ssh.NewChannel) error {
 	if err != nil {
 		return n.Reject(ssh.ConnectionFailed, err.Error())
 	}
-	if err := s.forwards(to); err != nil {
+	if err := s.recordForward(to); err != nil {
 		return n.Reject(ssh.ConnectionFailed, err.Error())
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, dialPatience)
+	ctx, cancel := context.WithTimeout(s.ctx, dialTimeout)
 	defer cancel()
 	conn, err := s.login.Dial(ctx, network, to)
 	if err != nil {
@@ -86,24 +86,24 @@ func (s *session) relay(ch ssh.Channel, requests <-chan *ssh.Request, conn net.C
 			_ = half.CloseWrite()
 		}
 	})
-	_, _ = io.Copy(&output{s: s, record: unkept{}, to: ch}, conn)
+	_, _ = io.Copy(&output{s: s, record: discardRecord{}, to: ch}, conn)
 	_ = ch.CloseWrite()
 }
 
 // discardRecord records nothing. Only the address of a forwarded connection is recorded.
-type unkept struct{}
+type discardRecord struct{}
 
-func (unkept) write([]byte) error { return nil }
+func (discardRecord) write([]byte) error { return nil }
 
 // recordForward emits an event the first time that an address is forwarded.
-func (s *session) forwards(to string) error {
+func (s *session) recordForward(to string) error {
 	s.mu.Lock()
-	told := s.forwarded[to]
-	if !told && len(s.forwarded) < maxRemembered {
+	reported := s.forwarded[to]
+	if !reported && len(s.forwarded) < maxRemembered {
 		s.forwarded[to] = true
 	}
 	s.mu.Unlock()
-	if told {
+	if reported {
 		return nil
 	}
 	return s.event("forward " + to)

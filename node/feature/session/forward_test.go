@@ -76,7 +76,7 @@ func TestForward(t *testing.T) {
 
 // A session of another account has only that account's permissions, and cannot access root's
 // sockets or files.
-func TestAsAnother(t *testing.T) {
+func TestUnprivilegedAccount(t *testing.T) {
 	account, err := process.LookupUser("nobody")
 	if err != nil || os.Geteuid() != 0 {
 		t.Skip("requires root and the account nobody")

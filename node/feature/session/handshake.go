@@ -49,13 +49,13 @@ func (s *session) handshake(ctx context.Context, conn net.Conn) (channels <-chan
 		},
 	}
 	server.AddHostKey(s.HostKey)
-	conn.SetDeadline(time.Now().Add(handshakePatience))
+	conn.SetDeadline(time.Now().Add(handshakeTimeout))
 	s.conn, channels, requests, err = ssh.NewServerConn(conn, server)
 	if err == nil && rejected == nil {
 		return channels, requests, nil
 	}
 	if err == nil { // fleet's client shows no banners
-		conn.SetDeadline(time.Now().Add(handshakePatience))
+		conn.SetDeadline(time.Now().Add(handshakeTimeout))
 		go ssh.DiscardRequests(requests)
 		for n := range channels {
 			_ = n.Reject(ssh.Prohibited, rejected.Error()) // the client may have left

@@ -14,10 +14,10 @@ const (
 	warning = time.Minute
 
 	// dismissGrace is how long a session continues after it is dismissed.
-	leaveIn = time.Minute
+	dismissGrace = time.Minute
 
 	// The interval between keepalive requests, and the time that a client has to reply.
-	aliveEvery, alivePatience = 30 * time.Second, time.Minute
+	keepaliveEvery, keepaliveTimeout = 30 * time.Second, time.Minute
 )
 
 // active resets the idle timer.
@@ -39,7 +39,7 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 		case <-s.login.Done():
 			return endError{errors.New("its login process was killed on the host"), LoginLost}
 		case <-dismissed:
-			dismissed, s.leaves = nil, time.Now()
+			dismissed, s.dismissedAt = nil, time.Now()
 		case <-timer.C:
 		}
 		end, before, why := s.end()
@@ -50,7 +50,7 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 			return why
 		case left <= before && !warned.Equal(end):
 			warned = end
-			s.tell(func(c *channel) { c.say(fmt.Sprintf("this session ends in %s: %s", left.Round(time.Second), why)) })
+			s.broadcast(func(c *channel) { c.notify(fmt.Sprintf("this session ends in %s: %s", left.Round(time.Second), why)) })
 			timer.Reset(time.Until(end))
 		case left <= before:
 			timer.Reset(left)
@@ -65,16 +65,16 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 func (s *session) end() (end time.Time, before time.Duration, why error) {
 	if s.Idle > 0 {
 		last := s.began.Add(time.Duration(s.last.Load()))
-		if s.works() {
+		if s.hasBatchCommand() {
 			last = time.Now()
 		}
 		end, before, why = last.Add(s.Idle), min(warning, s.Idle/4), endError{errors.New("the idle timeout is " + short(s.Idle)), IdleTimeout}
 	}
-	if whole := s.began.Add(s.Whole); s.Whole > 0 && (end.IsZero() || whole.Before(end)) {
-		end, before, why = whole, min(warning, s.Whole/4), endError{errors.New("the time limit is " + short(s.Whole)), TimeLimit}
+	if whole := s.began.Add(s.MaxDuration); s.MaxDuration > 0 && (end.IsZero() || whole.Before(end)) {
+		end, before, why = whole, min(warning, s.MaxDuration/4), endError{errors.New("the time limit is " + short(s.MaxDuration)), TimeLimit}
 	}
-	if leave := s.leaves.Add(leaveIn); !s.leaves.IsZero() && (end.IsZero() || leave.Before(end)) {
-		end, before, why = leave, leaveIn, endError{errors.New("the agent on this host is restarting"), AgentStopped}
+	if leave := s.dismissedAt.Add(dismissGrace); !s.dismissedAt.IsZero() && (end.IsZero() || leave.Before(end)) {
+		end, before, why = leave, dismissGrace, endError{errors.New("the agent on this host is restarting"), AgentStopped}
 	}
 	return end, before, why
 }
@@ -93,7 +93,7 @@ func short(d time.Duration) string {
 
 // hasBatchCommand reports whether a command is running without a terminal. Such a command
 // exits by itself, and is not idle just because it has no output.
-func (s *session) works() bool {
+func (s *session) hasBatchCommand() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.channels {
@@ -106,7 +106,7 @@ func (s *session) works() bool {
 
 // keepAlive disconnects an unresponsive client, and keeps an idle connection open through firewalls.
 func (s *session) keepAlive() {
-	tick := time.NewTicker(aliveEvery)
+	tick := time.NewTicker(keepaliveEvery)
 	defer tick.Stop()
 	for {
 		select {
@@ -114,7 +114,7 @@ func (s *session) keepAlive() {
 			return
 		case <-tick.C:
 		}
-		late := time.AfterFunc(alivePatience, func() {
+		late := time.AfterFunc(keepaliveTimeout, func() {
 			s.setResult(Result{Ending: Disconnected, Code: -1})
 			_ = s.conn.Close()
 		})

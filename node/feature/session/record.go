@@ -33,7 +33,7 @@ const (
 )
 
 // maxStreamBytes is how much of each stream is recorded for a channel without a terminal.
-const maxUnseen = 1 << 20
+const maxStreamBytes = 1 << 20
 
 // castHeader is the first line of an asciicast.
 type castHeader struct {
@@ -138,7 +138,7 @@ func (s *stream) write(b []byte) error {
 		}
 		return s.r.write(s.code, string(b))
 	}
-	room := maxUnseen - s.kept
+	room := maxStreamBytes - s.kept
 	if room < 0 || len(b) == 0 {
 		return nil
 	}

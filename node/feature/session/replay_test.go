@@ -20,7 +20,7 @@ func play(t *testing.T, p Player, recording string) string {
 	}
 	var out strings.Builder
 	testcheck.NoError(t, p.Play(t.Context(), &out, r))
-	return strings.ReplaceAll(out.String(), restored, "")
+	return strings.ReplaceAll(out.String(), resetTerminal, "")
 }
 
 func recorded(t *testing.T, write func(r *recorder)) string {
@@ -68,10 +68,10 @@ func TestReplayCommand(t *testing.T) {
 		_ = r.write(codeMark, "exec tar c /")
 		s := stream{r: r, code: "stdout.1"}
 		_ = s.write([]byte("a\x1b]0;title\x07b"))
-		_ = s.write(make([]byte, 2*maxUnseen))
+		_ = s.write(make([]byte, 2*maxStreamBytes))
 	})
-	if n := len(recording); n > 2*maxUnseen {
-		t.Errorf("%d bytes were recorded of %d", n, 2*maxUnseen)
+	if n := len(recording); n > 2*maxStreamBytes {
+		t.Errorf("%d bytes were recorded of %d", n, 2*maxStreamBytes)
 	}
 	if got := play(t, Player{}, recording); got != "[exec tar c /]\nab[only the first MiB of stdout is recorded]\n" {
 		t.Errorf("shows %.100q", got)

@@ -164,9 +164,9 @@ func (s *session) acceptFrom(l net.Listener, channelType string, payload func(fr
 				}
 				continue // out of descriptors, for example
 			}
-			s.places <- struct{}{}
+			s.slots <- struct{}{}
 			s.busy.Go(func() {
-				defer func() { <-s.places }()
+				defer func() { <-s.slots }()
 				defer conn.Close()
 				if ch, requests, err := s.conn.OpenChannel(channelType, payload(conn.RemoteAddr())); err == nil {
 					s.relay(ch, requests, conn)

@@ -33,7 +33,7 @@ const maxSequence = 64
 
 // resetTerminal undoes what a truncated recording may have changed: colors, character set,
 // scroll region, cursor and alternate screen.
-const restored = "\x0f\x1b(B\x1b[0m\x1b[4l\x1b[?5l\x1b[?6l\x1b[?7h\x1b[?25h\x1b[?47l\x1b7\x1b[r\x1b8\n"
+const resetTerminal = "\x0f\x1b(B\x1b[0m\x1b[4l\x1b[?5l\x1b[?6l\x1b[?7h\x1b[?25h\x1b[?47l\x1b7\x1b[r\x1b8\n"
 
 func (s *safeScreen) write(text string) error {
 	var out strings.Builder
@@ -62,7 +62,7 @@ var keepPrintable = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\t`, "\t")
 
 func (s *safeScreen) close() {
 	if s.used {
-		_, _ = io.WriteString(s.to, restored) // the viewer may have left
+		_, _ = io.WriteString(s.to, resetTerminal) // the viewer may have left
 	}
 }
 
@@ -114,7 +114,7 @@ func (s *safeScreen) next(out *strings.Builder, r rune) {
 			}
 		case r >= 0x40 && r < 0x7f:
 			s.state = inText
-			if shows(s.seq.String(), r) {
+			if onlyDraws(s.seq.String(), r) {
 				out.WriteString("\x1b[" + s.seq.String() + string(r))
 			}
 		}
@@ -140,7 +140,7 @@ var modes = map[string]bool{
 }
 
 // onlyDraws reports whether a CSI sequence affects only the display.
-func shows(parameters string, final rune) bool {
+func onlyDraws(parameters string, final rune) bool {
 	digits := 0
 	for _, r := range parameters {
 		if digits++; r < '0' || r > '9' {

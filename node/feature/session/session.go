@@ -35,13 +35,13 @@ import (
 )
 
 const (
-	handshakePatience = 20 * time.Second
+	handshakeTimeout = 20 * time.Second
 
 	// flushTimeout is how long input may take to be delivered after its client has left.
 	flushTimeout = 2 * time.Second
 
 	// broadcastTimeout limits the wait for a client to read a notice, such as why its session ends.
-	tellPatience = time.Second
+	broadcastTimeout = time.Second
 
 	// maxEvent is the length in bytes at which an event is truncated.
 	maxEvent = 2048
@@ -79,7 +79,7 @@ type Config struct {
 	// Idle is the timeout without traffic in either direction; it does not apply while a command
 	// runs without a terminal. MaxDuration limits the whole session. 0 means no limit. At either
 	// limit the session is hung up, after a warning.
-	Idle, Whole time.Duration
+	Idle, MaxDuration time.Duration
 
 	// RemoteForwarding permits "ssh -R", and AgentForwarding "ssh -A".
 	RemoteForwarding, AgentForwarding bool
@@ -98,7 +98,7 @@ type session struct {
 	over     context.Context         // canceled when the host ends the session, with the cause
 	ctx      context.Context         // ends with the connection
 	busy     sync.WaitGroup          // the goroutines that serve the client
-	places   chan struct{}           // semaphore for maxChannels
+	slots    chan struct{}           // semaphore for maxChannels
 	fail     context.CancelCauseFunc // cancels over, which ends the session
 	from, to net.Addr
 	began    time.Time
@@ -106,7 +106,7 @@ type session struct {
 	numbers  atomic.Int64 // the last channel number assigned
 	last     atomic.Int64 // time of the last traffic, in nanoseconds since began
 
-	leaves time.Time // used only by watch
+	dismissedAt time.Time // used only by watch
 
 	agentSocket func() (string, error) // calls forwardAgent once
 
@@ -122,7 +122,7 @@ type session struct {
 func Serve(ctx context.Context, conn net.Conn, c Config) error {
 	defer conn.Close()
 	s := &session{
-		Config: c, places: make(chan struct{}, maxChannels), channels: map[*channel]struct{}{}, forwarded: map[string]bool{},
+		Config: c, slots: make(chan struct{}, maxChannels), channels: map[*channel]struct{}{}, forwarded: map[string]bool{},
 		from: conn.RemoteAddr(), to: conn.LocalAddr(), began: time.Now(), record: recorder{title: c.Title, w: c.Record, transcript: c.Transcript},
 		result: Result{Ending: Closed, Code: -1},
 	}
@@ -163,7 +163,7 @@ func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, req
 	}
 	cause := cmp.Or(context.Cause(ctx), context.Cause(s.over))
 	if cause != nil {
-		s.tell(func(c *channel) { c.sayEnd(cause) })
+		s.broadcast(func(c *channel) { c.notifyEnd(cause) })
 	}
 	if endingOf(cause) == Killed {
 		s.kill()
@@ -182,7 +182,7 @@ func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, req
 
 // kill ends all processes, and lets their last output and exit status reach the client.
 func (s *session) kill() {
-	s.tell(func(c *channel) { // errors mean that the process or the login has ended
+	s.broadcast(func(c *channel) { // errors mean that the process or the login has ended
 		if runtime.GOOS != "linux" { // only Linux finds them as descendants of the login
 			_ = c.command.process.Signal("KILL")
 		} else if c.terminal != nil { // interactive shells ignore SIGTERM
@@ -190,18 +190,18 @@ func (s *session) kill() {
 		}
 	})
 	s.login.Kill()
-	s.tell(func(c *channel) { <-c.closed })
+	s.broadcast(func(c *channel) { <-c.closed })
 }
 
 // broadcast calls f for each channel that has a command, and waits for at most broadcastTimeout.
-func (s *session) tell(f func(*channel)) {
-	var told sync.WaitGroup
+func (s *session) broadcast(f func(*channel)) {
+	var wg sync.WaitGroup
 	s.mu.Lock()
 	for c := range s.channels {
-		told.Go(func() { f(c) })
+		wg.Go(func() { f(c) })
 	}
 	s.mu.Unlock()
-	waitAtMost(&told, tellPatience)
+	waitAtMost(&wg, broadcastTimeout)
 }
 
 func waitAtMost(group *sync.WaitGroup, d time.Duration) {
@@ -265,7 +265,7 @@ func (s *session) unrecorded(err error) { s.fail(endError{err, RecordingFailed})
 // accept starts serving a new channel.
 func (s *session) accept(n ssh.NewChannel) {
 	select {
-	case s.places <- struct{}{}:
+	case s.slots <- struct{}{}:
 	default:
 		_ = n.Reject(ssh.ResourceShortage, fmt.Sprintf("a session can have at most %d open channels", maxChannels))
 		return
@@ -276,12 +276,12 @@ func (s *session) accept(n ssh.NewChannel) {
 	case "direct-tcpip", "direct-streamlocal@openssh.com":
 		serve = s.serveForward
 	default:
-		<-s.places
+		<-s.slots
 		_ = n.Reject(ssh.UnknownChannelType, fmt.Sprintf("unsupported channel type %.64q", n.ChannelType()))
 		return
 	}
 	s.busy.Go(func() {
-		defer func() { <-s.places }()
+		defer func() { <-s.slots }()
 		if err := serve(n); err != nil && !errors.Is(err, io.EOF) {
 			s.Logger.Debug("session channel failed", "command", s.ID, "err", err)
 		}

@@ -227,12 +227,12 @@ func (p *packets) write(b []byte) error {
 
 // wanted returns how many bytes of the current packet to inspect, including its length and type.
 func (p *packets) wanted() int {
-	most := int64(maxSeen)
+	limit := int64(maxSeen)
 	switch p.head[4] {
 	case sftpData:
-		most = packetHead + 4 + 4 // request ID and data length
+		limit = packetHead + 4 + 4 // request ID and data length
 	case sftpWrite:
-		most = packetHead + 4 + 4 + 256 + 8 + 4 // a handle has at most 256 bytes
+		limit = packetHead + 4 + 4 + 256 + 8 + 4 // a handle has at most 256 bytes
 	}
-	return int(max(packetHead, min(most, int64(binary.BigEndian.Uint32(p.head))+4)))
+	return int(max(packetHead, min(limit, int64(binary.BigEndian.Uint32(p.head))+4)))
 }

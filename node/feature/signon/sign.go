@@ -26,8 +26,8 @@ import (
 
 // Answer serves the other voters.
 func (s *Service) Answer(server *rpc.Server) {
-	rpc.MethodProviders.Handle(server, rpc.Whoever(s.signProviders))
-	rpc.MethodLogin.Handle(server, rpc.Whoever(s.signLogin))
+	rpc.MethodProviders.Handle(server, rpc.IgnorePeer(s.signProviders))
+	rpc.MethodLogin.Handle(server, rpc.IgnorePeer(s.signLogin))
 }
 
 // signProviders reads linearizably, so that the asking voter cannot choose an older provider.

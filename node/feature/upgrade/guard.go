@@ -14,12 +14,12 @@ import (
 )
 
 // guardPoll is the guard's poll interval.
-const look = time.Second
+const guardPoll = time.Second
 
 // Guard runs from the old binary, and supervises the new one until it is confirmed.
 type Guard struct {
 	DataDir string
-	Keeper  service.Keeper
+	Manager service.UpgradeManager
 	Ready   func() error // notifies the service manager that the guard is running
 	Now     func() time.Time
 	Log     *slog.Logger
@@ -30,8 +30,8 @@ type Guard struct {
 func (g *Guard) Run(ctx context.Context) error {
 	began := g.Now()
 	before := -1 // the service's restart count at the first successful query
-	ends := func() int {
-		status, err := g.Keeper.Status(ctx)
+	restarts := func() int {
+		status, err := g.Manager.Status(ctx)
 		if err != nil {
 			g.Log.Warn("cannot read the status of the agent's service", "err", err)
 			return 0
@@ -41,10 +41,10 @@ func (g *Guard) Run(ctx context.Context) error {
 		}
 		return status.Restarts - before
 	}
-	ends()
+	restarts()
 	r, err := Load(g.DataDir)
 	if err != nil || r == nil {
-		return errors.Join(err, g.Keeper.Unguard(ctx))
+		return errors.Join(err, g.Manager.Unguard(ctx))
 	}
 	if err := g.Ready(); err != nil {
 		return err
@@ -53,17 +53,17 @@ func (g *Guard) Run(ctx context.Context) error {
 	for {
 		r, err := Load(g.DataDir)
 		if err != nil || r == nil {
-			return errors.Join(err, g.Keeper.Unguard(ctx))
+			return errors.Join(err, g.Manager.Unguard(ctx))
 		}
-		over, reason := judge(sight{stage: r.Stage, ends: ends(), elapsed: g.Now().Sub(began), healthy: time.Duration(r.Healthy) * time.Second})
+		over, reason := judge(observation{stage: r.Stage, exits: restarts(), elapsed: g.Now().Sub(began), healthy: time.Duration(r.Healthy) * time.Second})
 		switch {
 		case over:
 			g.Log.Info("the upgrade has finished", "stage", r.Stage, "reason", r.Reason)
-			return g.Keeper.Unguard(ctx)
+			return g.Manager.Unguard(ctx)
 		case reason != "":
-			return g.putBack(ctx, reason)
+			return g.rollBack(ctx, reason)
 		}
-		if !sleep.For(ctx, look) {
+		if !sleep.For(ctx, guardPoll) {
 			return context.Cause(ctx)
 		}
 	}
@@ -74,11 +74,11 @@ func (g *Guard) Run(ctx context.Context) error {
 const lastLines = 20
 
 // lastMessage returns the last message that fleet itself wrote to the service's log.
-func lastWord(lines []string) string {
+func lastMessage(lines []string) string {
 	for _, line := range slices.Backward(lines) {
 		if _, rest, ok := strings.Cut(line, " fleet["); ok {
-			if _, said, ok := strings.Cut(rest, "]: "); ok {
-				return cut(strings.ToValidUTF8(strings.TrimSpace(said), "?"), 120)
+			if _, msg, ok := strings.Cut(rest, "]: "); ok {
+				return cut(strings.ToValidUTF8(strings.TrimSpace(msg), "?"), 120)
 			}
 		}
 	}
@@ -87,10 +87,10 @@ func lastWord(lines []string) string {
 
 // rollBack restores the old binary and restarts the agent. It retries until both are done and
 // recorded, because nothing else may be able to recover the host.
-func (g *Guard) putBack(ctx context.Context, reason string) error {
-	if lines, err := g.Keeper.Logs(ctx, lastLines); err == nil {
-		if said := lastWord(lines); said != "" {
-			reason += "; last log message: " + said
+func (g *Guard) rollBack(ctx context.Context, reason string) error {
+	if lines, err := g.Manager.Logs(ctx, lastLines); err == nil {
+		if msg := lastMessage(lines); msg != "" {
+			reason += "; last log message: " + msg
 		}
 	}
 	placed, restarted, last := false, false, ""
@@ -100,38 +100,38 @@ func (g *Guard) putBack(ctx context.Context, reason string) error {
 				return r, false, nil // the new binary has just confirmed itself
 			}
 			if !placed {
-				p := place{r.Program}
-				if there, err := DigestOf(p.program); err == nil && there.String() != r.To.Digest {
+				p := installation{r.Program}
+				if installed, err := DigestOf(p.program); err == nil && installed.String() != r.To.Digest {
 					// Something else replaced the binary, or power failed before the swap. Leave the file alone.
 					reason = "the installed binary is not the new one: " + reason
-				} else if err := p.putBack(); err != nil {
+				} else if err := p.rollBack(); err != nil {
 					return r, false, fmt.Errorf("restore version %s: %w", r.From.Version, err)
 				}
 				placed = true
 			}
 			if !restarted {
-				if err := g.Keeper.Relabel(ctx, r.Program); err != nil {
+				if err := g.Manager.Relabel(ctx, r.Program); err != nil {
 					g.Log.Warn("failed to relabel the previous binary, which may not start", "err", err)
 				}
 				// Restart before saving the record, because a full disk can prevent saving. The lock is still
 				// held, so the restarted agent reads the final outcome.
-				if err := g.Keeper.Restart(ctx); err != nil {
+				if err := g.Manager.Restart(ctx); err != nil {
 					return r, false, fmt.Errorf("start %s: %w", r.From.Version, err)
 				}
 				restarted = true
 				g.Log.Error("rolled back to the previous binary", "reason", reason)
 			}
-			r.Stage, r.Ended, r.Reason = Back, g.Now().Unix(), reason
+			r.Stage, r.Ended, r.Reason = RolledBack, g.Now().Unix(), reason
 			return r, true, nil
 		})
 		if err == nil {
-			return g.Keeper.Unguard(ctx)
+			return g.Manager.Unguard(ctx)
 		}
-		if said := err.Error(); said != last {
+		if msg := err.Error(); msg != last {
 			g.Log.Error("failed to roll back the upgrade; retrying", "err", err)
-			last = said
+			last = msg
 		}
-		if !sleep.For(ctx, look) {
+		if !sleep.For(ctx, guardPoll) {
 			return err
 		}
 	}

@@ -30,9 +30,9 @@ type Stage string
 // Stages. Pending lasts from before the binaries are swapped until the upgrade is confirmed or
 // rolled back. The others are final.
 const (
-	Pending Stage = "pending"
-	Done    Stage = "done" // the new binary confirmed itself
-	Back    Stage = "back" // the old binary was restored
+	Pending    Stage = "pending"
+	Done       Stage = "done" // the new binary confirmed itself
+	RolledBack Stage = "back" // the old binary was restored
 )
 
 // Build identifies a binary by version and digest.
@@ -79,7 +79,7 @@ func ParseRecord(b []byte) (*Record, error) {
 		return nil, fleet.Errorf(fleet.Corrupt, "cannot parse the upgrade record: %w", err)
 	}
 	switch r.Stage {
-	case Pending, Done, Back:
+	case Pending, Done, RolledBack:
 	default:
 		return nil, fleet.Errorf(fleet.Corrupt, "the upgrade record has the unknown stage %.20q", r.Stage)
 	}
@@ -174,7 +174,7 @@ func Confirm(dir string, to fleet.Digest, now time.Time) (confirmed bool, err er
 		if r == nil || r.To.Digest != to.String() {
 			return r, false, nil
 		}
-		confirmed = r.Stage != Back
+		confirmed = r.Stage != RolledBack
 		if r.Stage != Pending {
 			return r, false, nil
 		}

@@ -23,7 +23,7 @@ import (
 const GuardCommand = "__upgrade-guard"
 
 // versionTimeout is how long a new binary may take to print its version.
-const askTime = 30 * time.Second
+const versionTimeout = 30 * time.Second
 
 // Facts is the output of "fleet version -o json".
 type Facts struct {
@@ -49,11 +49,11 @@ type Step struct {
 
 	// Manager returns this host's service manager. An error means that nothing would start a new
 	// binary here.
-	Keeper func() (service.Keeper, error)
+	Manager func() (service.UpgradeManager, error)
 
 	// Fetch downloads the binary from one source after another and passes it to consume, until
 	// that succeeds or returns a disk error (see IsDiskError).
-	Fetch func(ctx context.Context, o Order, p Program, take func(io.Reader) error) error
+	Fetch func(ctx context.Context, o Order, p Program, consume func(io.Reader) error) error
 
 	// Turn allows one upgrade at a time. Two would write to the same file, and wait for each other.
 	Turn *sync.Mutex
@@ -93,12 +93,12 @@ func (s *Step) Run(ctx context.Context, o Order) error {
 	mine := r != nil && r.Command == s.Command && r.Attempt == s.Attempt
 	switch {
 	case s.Self == want.Digest && mine && r.Stage == Done:
-		s.say("runs %s, which took the place of %s", s.Version, r.From.Version)
+		s.printf("runs %s, which took the place of %s", s.Version, r.From.Version)
 		return nil
 	case s.Self == want.Digest:
-		s.say("runs %s already", s.Version)
+		s.printf("runs %s already", s.Version)
 		return nil
-	case mine && r.Stage == Back:
+	case mine && r.Stage == RolledBack:
 		return fleet.Errorf(fleet.Conflict, "rolled back to %s: %s", s.Version, r.Reason)
 	case mine && r.Stage == Done:
 		return fleet.Errorf(fleet.Conflict, "%s was installed, but something else has since replaced the binary", r.To.Version)
@@ -109,7 +109,7 @@ func (s *Step) Run(ctx context.Context, o Order) error {
 	return s.replace(ctx, o, want)
 }
 
-func (s *Step) say(format string, args ...any) {
+func (s *Step) printf(format string, args ...any) {
 	fmt.Fprintf(s.Out, format+"\n", args...)
 }
 
@@ -121,31 +121,31 @@ func (s *Step) replace(ctx context.Context, o Order, want Program) error {
 	if err := CheckSigned(want, s.Fleet, o.Signatures, s.Signers); err != nil {
 		return err
 	}
-	keeper, err := s.Keeper()
+	mgr, err := s.Manager()
 	if err != nil { // drop the original hint, which is about installing fleet
 		return fleet.Errorf(fleet.Unavailable, "no service manager is available to start the new binary: %s", err).
 			WithHint("replace the binary manually wherever the agent is started (image, --foreground or init system)")
 	}
-	if err := keeper.Runs(ctx, s.PID); err != nil {
+	if err := mgr.CheckMainPID(ctx, s.PID); err != nil {
 		return err
 	}
-	p := place{keeper.Program()}
-	there, err := DigestOf(p.program)
+	p := installation{mgr.Program()}
+	installed, err := DigestOf(p.program)
 	if err != nil {
-		return p.plain("read the installed binary", err)
+		return p.wrapDiskError("read the installed binary", err)
 	}
-	if there != s.Self {
+	if installed != s.Self {
 		return fleet.Errorf(fleet.Conflict, "%s is not the running binary: it was replaced after the agent started", p.program).
 			WithHint("restart the agent, and upgrade again")
 	}
 	if err := s.Fetch(ctx, o, want, func(from io.Reader) error { return p.write(want, from) }); err != nil {
 		return err
 	}
-	facts, err := s.check(ctx, keeper, p, o)
+	facts, err := s.check(ctx, mgr, p, o)
 	if err != nil {
 		return errors.Join(err, p.discard())
 	}
-	s.say("%s is here and starts: %s", facts.Version, want.Digest)
+	s.printf("%s is here and starts: %s", facts.Version, want.Digest)
 	waiting, cancel := context.WithTimeoutCause(ctx, o.Patience, fleet.Errorf(fleet.Unavailable,
 		"other commands were still running on this host after %s; nothing was changed", o.Patience))
 	defer cancel()
@@ -154,31 +154,31 @@ func (s *Step) replace(ctx context.Context, o Order, want Program) error {
 		return errors.Join(err, p.discard())
 	}
 	defer release()
-	return s.exchange(ctx, keeper, p, o, want, facts)
+	return s.exchange(ctx, mgr, p, o, want, facts)
 }
 
 // check runs the new binary's version command. It rejects a binary that does not start, hangs,
 // is for another platform, or cannot read this host's data.
-func (s *Step) check(ctx context.Context, keeper service.Keeper, p place, o Order) (Facts, error) {
-	if err := keeper.Relabel(ctx, p.next()); err != nil {
+func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installation, o Order) (Facts, error) {
+	if err := mgr.Relabel(ctx, p.next()); err != nil {
 		return Facts{}, err
 	}
-	asking, cancel := context.WithTimeout(ctx, askTime)
+	asking, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
-	out, err := keeper.Ask(asking, p.next(), "version", "-o", "json")
+	out, err := mgr.Output(asking, p.next(), "version", "-o", "json")
 	for tries := 0; err != nil && strings.Contains(err.Error(), "text file busy") && tries < 20; tries++ {
 		// A child that was forked while the file was being written holds it open until its exec.
 		if !sleep.For(asking, 50*time.Millisecond) {
 			break
 		}
-		out, err = keeper.Ask(asking, p.next(), "version", "-o", "json")
+		out, err = mgr.Output(asking, p.next(), "version", "-o", "json")
 	}
 	bad := func(format string, args ...any) (Facts, error) {
 		return Facts{}, fleet.Errorf(fleet.Invalid, "rejected the new binary: "+format, args...)
 	}
 	switch {
 	case asking.Err() != nil && ctx.Err() == nil:
-		return bad("it did not print its version within %s", askTime)
+		return bad("it did not print its version within %s", versionTimeout)
 	case err != nil && strings.Contains(err.Error(), "permission denied"):
 		return bad("it cannot be executed from %s, which may be mounted noexec: %w", filepath.Dir(p.program), err)
 	case err != nil:
@@ -201,11 +201,11 @@ func (s *Step) check(ctx context.Context, keeper service.Keeper, p place, o Orde
 
 // exchange installs the new binary. The order matters: first the guard must be running, and
 // set to start again after a power failure.
-func (s *Step) exchange(ctx context.Context, keeper service.Keeper, p place, o Order, want Program, facts Facts) error {
-	if err := p.keep(); err != nil {
+func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p installation, o Order, want Program, facts Facts) error {
+	if err := p.backUp(); err != nil {
 		return errors.Join(err, p.discard())
 	}
-	if err := keeper.Relabel(ctx, p.previous()); err != nil {
+	if err := mgr.Relabel(ctx, p.previous()); err != nil {
 		return errors.Join(err, p.discard())
 	}
 	r := &Record{
@@ -215,64 +215,64 @@ func (s *Step) exchange(ctx context.Context, keeper service.Keeper, p place, o O
 	if err := update(s.DataDir, func(*Record) (*Record, bool, error) { return r, true, nil }); err != nil {
 		return s.undo(p, err) // the record may have been written despite the error
 	}
-	err := keeper.Guard(ctx, []string{p.previous(), GuardCommand, s.DataDir})
+	err := mgr.Guard(ctx, []string{p.previous(), GuardCommand, s.DataDir})
 	if err == nil {
 		err = p.exchange()
 	}
 	if err == nil {
-		err = keeper.Relabel(ctx, p.program)
+		err = mgr.Relabel(ctx, p.program)
 	}
 	if err != nil {
 		return s.undo(p, err)
 	}
 	s.Log.Info("installed the new binary", "version", facts.Version, "was", s.Version, "command", s.Command)
-	s.say("%s is in the place of %s; the agent starts anew", facts.Version, s.Version)
+	s.printf("%s is in the place of %s; the agent starts anew", facts.Version, s.Version)
 	s.Restart()
 	<-ctx.Done()
 	return ErrRestarting
 }
 
 // undo reverts a failed exchange. The guard exits when it sees the updated record.
-func (s *Step) undo(p place, why error) error {
-	return errors.Join(why, p.putBack(), p.discard(), update(s.DataDir, func(r *Record) (*Record, bool, error) {
+func (s *Step) undo(p installation, why error) error {
+	return errors.Join(why, p.rollBack(), p.discard(), update(s.DataDir, func(r *Record) (*Record, bool, error) {
 		if r == nil || r.Command != s.Command || r.Stage != Pending {
 			return r, false, nil
 		}
-		r.Stage, r.Ended, r.Reason = Back, s.Now().Unix(), why.Error()
+		r.Stage, r.Ended, r.Reason = RolledBack, s.Now().Unix(), why.Error()
 		return r, true, nil
 	}))
 }
 
 // ErrRolledBack is returned by Begin when the agent must exit so that the previous binary can start.
-var ErrGivenUp = errors.New("the upgrade was rolled back")
+var ErrRolledBack = errors.New("the upgrade was rolled back")
 
 // Begin must be called first at agent startup. It counts the start, and reports whether this
 // binary needs confirmation. Errors other than ErrRolledBack concern the upgrade's files,
 // which may be on a full disk.
-func Begin(dir string, self fleet.Digest, now time.Time) (prove bool, err error) {
-	var given error
+func Begin(dir string, self fleet.Digest, now time.Time) (needsConfirm bool, err error) {
+	var rollbackErr error
 	err = update(dir, func(r *Record) (*Record, bool, error) {
-		course, why := Wake(r, self)
-		prove = course == Prove
-		switch course {
-		case Prove:
+		action, why := OnStartup(r, self)
+		needsConfirm = action == AwaitConfirm
+		switch action {
+		case AwaitConfirm:
 			r.Tries++
 			return r, true, nil
-		case PutBack:
-			if err := (place{r.Program}).putBack(); err != nil {
-				prove = true // the rollback failed, so continue with this binary
+		case RollBack:
+			if err := (installation{r.Program}).rollBack(); err != nil {
+				needsConfirm = true // the rollback failed, so continue with this binary
 				return r, false, err
 			}
-			r.Stage, r.Ended, r.Reason = Back, now.Unix(), why
-			given = fleet.Errorf(fleet.Unavailable, "%w: %s: %s; restored %s", ErrGivenUp, r.To.Version, why, r.From.Version)
+			r.Stage, r.Ended, r.Reason = RolledBack, now.Unix(), why
+			rollbackErr = fleet.Errorf(fleet.Unavailable, "%w: %s: %s; restored %s", ErrRolledBack, r.To.Version, why, r.From.Version)
 			return r, true, nil
-		case WasBack:
-			r.Stage, r.Ended, r.Reason = Back, now.Unix(), why
+		case RecordRollback:
+			r.Stage, r.Ended, r.Reason = RolledBack, now.Unix(), why
 			return r, true, nil
 		}
 		return r, false, nil
 	})
-	return prove, errors.Join(err, given)
+	return needsConfirm, errors.Join(err, rollbackErr)
 }
 
 // Exists reports whether there is an upgrade record. It avoids creating the lock file on a
@@ -283,16 +283,16 @@ func Exists(dir string) bool {
 }
 
 // shadowPaths come before the service's binary in a shell's PATH.
-var ahead = []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"}
+var shadowPaths = []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"}
 
 // RelinkCopies makes shells run the confirmed binary. It replaces copies of the previous
 // binary in shadowPaths with symlinks to it, and leaves other files alone.
-func Follow(dir string) error {
+func RelinkCopies(dir string) error {
 	r, err := Load(dir)
 	if err != nil || r == nil || r.Stage != Done {
 		return err
 	}
-	for _, path := range ahead {
+	for _, path := range shadowPaths {
 		if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
 			continue
 		}

@@ -73,7 +73,7 @@ func ParseProgram(s string) (Program, error) {
 	}
 	p := Program{Platform: parts[0]}
 	system, arch, ok := strings.Cut(p.Platform, "/")
-	if !ok || !word(system) || !word(arch) {
+	if !ok || !validPlatformPart(system) || !validPlatformPart(arch) {
 		return Program{}, fleet.Errorf(fleet.Invalid, "invalid platform %.40q: expected OS/ARCH, such as linux/amd64", p.Platform)
 	}
 	var err error
@@ -87,7 +87,7 @@ func ParseProgram(s string) (Program, error) {
 	return p, nil
 }
 
-func word(s string) bool {
+func validPlatformPart(s string) bool {
 	return s != "" && len(s) <= 16 && !strings.ContainsFunc(s, func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < '0' || r > '9')
 	})

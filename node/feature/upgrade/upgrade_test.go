@@ -32,27 +32,27 @@ var (
 
 // manager is a fake service manager that records restarts and the guard's command.
 type manager struct {
-	service.Keeper // methods that are not overridden are never called
-	dir            string
+	service.UpgradeManager // methods that are not overridden are never called
+	dir                    string
 
-	mu       sync.Mutex // guards what follows
-	facts    string     // the new binary's version output
-	askErr   error
-	runsErr  error
-	guardErr error
-	blind    int // number of Status calls that fail
-	deaf     int // number of Restart calls that fail
-	ends     int
-	log      []string
-	guarded  []string // nil: no guard
-	restarts int
-	hang     bool
+	mu              sync.Mutex // guards what follows
+	facts           string     // the new binary's version output
+	askErr          error
+	runsErr         error
+	guardErr        error
+	statusFailures  int // number of Status calls that fail
+	restartFailures int // number of Restart calls that fail
+	ends            int
+	log             []string
+	guarded         []string // nil: no guard
+	restarts        int
+	hang            bool
 }
 
-func (m *manager) Runs(context.Context, int) error       { return m.runsErr }
-func (m *manager) Program() string                       { return filepath.Join(m.dir, "fleet") }
-func (m *manager) Relabel(context.Context, string) error { return nil }
-func (m *manager) Ask(ctx context.Context, args ...string) ([]byte, error) {
+func (m *manager) CheckMainPID(context.Context, int) error { return m.runsErr }
+func (m *manager) Program() string                         { return filepath.Join(m.dir, "fleet") }
+func (m *manager) Relabel(context.Context, string) error   { return nil }
+func (m *manager) Output(ctx context.Context, args ...string) ([]byte, error) {
 	if m.hang {
 		<-ctx.Done()
 		return nil, errors.New("killed")
@@ -77,8 +77,8 @@ func (m *manager) Unguard(context.Context) error {
 func (m *manager) Status(context.Context) (service.Status, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.blind > 0 {
-		m.blind--
+	if m.statusFailures > 0 {
+		m.statusFailures--
 		return service.Status{}, errors.New("systemd: no answer")
 	}
 	return service.Status{Restarts: m.ends}, nil
@@ -87,8 +87,8 @@ func (m *manager) Status(context.Context) (service.Status, error) {
 func (m *manager) Restart(context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.deaf > 0 {
-		m.deaf--
+	if m.restartFailures > 0 {
+		m.restartFailures--
 		return errors.New("systemd: no answer")
 	}
 	m.restarts++
@@ -136,7 +136,7 @@ func (h *host) run(o Order, n int) error {
 	s := Step{
 		Command: fleet.CommandID(fmt.Sprintf("00000000-0000-4000-8000-%012d", n)), Attempt: 1,
 		Fleet: "f", Self: h.self, Version: "1.0.0", Platform: ThisPlatform(), DataDir: h.data, Format: "1", Signers: h.signers,
-		Keeper: func() (service.Keeper, error) { return h.manager, nil },
+		Manager: func() (service.UpgradeManager, error) { return h.manager, nil },
 		Fetch: func(_ context.Context, _ Order, _ Program, take func(io.Reader) error) error {
 			h.fetched++
 			return take(bytes.NewReader(h.send))
@@ -256,7 +256,7 @@ func TestReadOnly(t *testing.T) {
 	h := newHost(t)
 	testcheck.NoError(t, os.Chmod(h.dir, 0o555))
 	defer func() { testcheck.NoError(t, os.Chmod(h.dir, 0o755)) }()
-	if err := h.run(order(), 1); !OfThisHost(err) || fleet.KindOf(err) != fleet.Denied {
+	if err := h.run(order(), 1); !IsDiskError(err) || fleet.KindOf(err) != fleet.Denied {
 		t.Errorf("got %v", err)
 	}
 }
@@ -274,12 +274,12 @@ func TestDisk(t *testing.T) {
 		{syscall.EACCES, fleet.Denied, "may not write to /usr/bin"},
 		{syscall.EIO, fleet.Other, "input/output error"},
 	} {
-		err := place{"/usr/bin/fleet"}.plain("write", &os.PathError{Op: "write", Path: "x", Err: tt.err})
-		if !OfThisHost(err) || fleet.KindOf(err) != tt.kind || !strings.Contains(err.Error(), tt.want) {
+		err := installation{"/usr/bin/fleet"}.wrapDiskError("write", &os.PathError{Op: "write", Path: "x", Err: tt.err})
+		if !IsDiskError(err) || fleet.KindOf(err) != tt.kind || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%v: %v of kind %s", tt.err, err, fleet.KindOf(err))
 		}
 	}
-	if err := (place{"/usr/bin/fleet"}).plain("write", nil); err != nil {
+	if err := (installation{"/usr/bin/fleet"}).wrapDiskError("write", nil); err != nil {
 		t.Errorf("nil error became %v", err)
 	}
 }
@@ -292,7 +292,7 @@ func TestNoGuard(t *testing.T) {
 		if err := h.run(order(), 1); err == nil || !strings.Contains(err.Error(), "systemd: no") {
 			t.Fatalf("got %v", err)
 		}
-		if h.inPlace() != string(oldText) || h.record().Stage != Back {
+		if h.inPlace() != string(oldText) || h.record().Stage != RolledBack {
 			t.Fatalf("in place %q, record %+v", h.inPlace(), h.record())
 		}
 	}
@@ -306,7 +306,7 @@ func TestNoGuard(t *testing.T) {
 func (h *host) guard(do func()) error {
 	ended := make(chan error, 1)
 	go func() {
-		g := Guard{DataDir: h.data, Keeper: h.manager, Ready: func() error { return nil }, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
+		g := Guard{DataDir: h.data, Manager: h.manager, Ready: func() error { return nil }, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
 		ended <- g.Run(h.t.Context())
 	}()
 	synctest.Wait()
@@ -356,7 +356,7 @@ func TestGuard(t *testing.T) {
 					t.Error("the guard's service is still there")
 				}
 				r := h.record()
-				if (r.Stage == Back) != tt.back || !strings.Contains(r.Reason, tt.reason) {
+				if (r.Stage == RolledBack) != tt.back || !strings.Contains(r.Reason, tt.reason) {
 					t.Errorf("record %+v", r)
 				}
 				if !tt.back {
@@ -385,14 +385,14 @@ func TestGuard(t *testing.T) {
 }
 
 // The guard retries failed calls to the service manager, and ignores restarts from before the upgrade.
-func TestGuardAsksAgain(t *testing.T) {
+func TestGuardRetries(t *testing.T) {
 	t.Run("status", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h := newHost(t)
 			if err := h.run(order(), 1); !errors.Is(err, ErrRestarting) {
 				t.Fatal(err)
 			}
-			h.blind, h.ends = 1, 7 // restarts from before the upgrade
+			h.statusFailures, h.ends = 1, 7 // restarts from before the upgrade
 			if err := h.guard(func() {
 				time.Sleep(10 * time.Second)
 				_, err := Confirm(h.data, fleet.Sum(newText), time.Now())
@@ -408,12 +408,12 @@ func TestGuardAsksAgain(t *testing.T) {
 			if err := h.run(order(), 1); !errors.Is(err, ErrRestarting) {
 				t.Fatal(err)
 			}
-			h.deaf = 3
+			h.restartFailures = 3
 			err := h.guard(func() {})
 			if err != nil { // the manager starts it again
 				err = h.guard(func() {})
 			}
-			if err != nil || h.restarts != 1 || h.record().Stage != Back || h.inPlace() != string(oldText) {
+			if err != nil || h.restarts != 1 || h.record().Stage != RolledBack || h.inPlace() != string(oldText) {
 				t.Errorf("%v, %d restarts, %q, record %+v", err, h.restarts, h.inPlace(), h.record())
 			}
 		})
@@ -445,14 +445,14 @@ func TestGuardOnAFullDisk(t *testing.T) {
 				t.Errorf("%d restarts, in place %q", restarts, h.inPlace())
 			}
 			room()
-		}); err != nil || h.restarts != 1 || h.record().Stage != Back || !strings.Contains(h.record().Reason, "did not reach the quorum within") {
+		}); err != nil || h.restarts != 1 || h.record().Stage != RolledBack || !strings.Contains(h.record().Reason, "did not reach the quorum within") {
 			t.Errorf("%v, %d restarts, record %+v", err, h.restarts, h.record())
 		}
 	})
 }
 
 // A second upgrade does not disturb one that is in progress.
-func TestTwoOrders(t *testing.T) {
+func TestConcurrentUpgrades(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(t)
 		first, second := order(), order()
@@ -482,9 +482,9 @@ func TestPowerCut(t *testing.T) {
 			t.Fatal(err)
 		}
 		// Before the swap: the record is written, and the old binary is still installed.
-		testcheck.NoError(t, place{h.Program()}.putBack())
+		testcheck.NoError(t, installation{h.Program()}.rollBack())
 		prove, err := Begin(h.data, fleet.Sum(oldText), time.Now())
-		if err != nil || prove || h.record().Stage != Back {
+		if err != nil || prove || h.record().Stage != RolledBack {
 			t.Errorf("before the exchange: prove %t, %v, %+v", prove, err, h.record())
 		}
 		if err := h.guard(func() {}); err != nil || h.guarded != nil || h.restarts != 0 {
@@ -502,7 +502,7 @@ func TestPowerCut(t *testing.T) {
 		if _, err := Begin(h.data, fleet.Sum(newText), time.Now()); err == nil || !strings.Contains(err.Error(), "the upgrade was rolled back") {
 			t.Fatalf("after %d starts: %v", maxTries, err)
 		}
-		if h.inPlace() != string(oldText) || h.record().Stage != Back {
+		if h.inPlace() != string(oldText) || h.record().Stage != RolledBack {
 			t.Errorf("in place %q, %+v", h.inPlace(), h.record())
 		}
 	})
@@ -578,16 +578,16 @@ func TestOrder(t *testing.T) {
 }
 
 // A copy of the old binary on the PATH becomes a link to the new one.
-func TestFollow(t *testing.T) {
+func TestRelinkCopies(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name, text string) string {
 		path := filepath.Join(dir, name)
 		testcheck.NoError(t, os.WriteFile(path, []byte(text), 0o755))
 		return path
 	}
-	defer func(was []string) { ahead = was }(ahead)
+	defer func(was []string) { shadowPaths = was }(shadowPaths)
 	program, old, other := file("program", "new"), file("old", "old"), file("other", "of another hand")
-	ahead = []string{old, other, filepath.Join(dir, "absent")}
+	shadowPaths = []string{old, other, filepath.Join(dir, "absent")}
 	r := &Record{
 		Command: "00000000-0000-4000-8000-000000000001", Attempt: 1, Program: program, Previous: program + ".previous", Began: 1, Healthy: 60,
 		From: Build{"1.0.0", fleet.Sum([]byte("old")).String()}, To: Build{"1.1.0", fleet.Sum([]byte("new")).String()}, Stage: Pending,
@@ -597,7 +597,7 @@ func TestFollow(t *testing.T) {
 		finds string
 	}{{Pending, "old"}, {Done, "new"}, {Done, "new"}} {
 		r.Stage = tt.stage
-		testcheck.NoError(t, errors.Join(save(dir, r), Follow(dir)))
+		testcheck.NoError(t, errors.Join(save(dir, r), RelinkCopies(dir)))
 		for path, want := range map[string]string{old: tt.finds, other: "of another hand"} {
 			if b, err := os.ReadFile(path); err != nil || string(b) != want {
 				t.Errorf("%s, %s: %q, %v, want %q", tt.stage, path, b, err, want)
@@ -609,7 +609,7 @@ func TestFollow(t *testing.T) {
 func TestRecordGolden(t *testing.T) {
 	r := &Record{
 		Command: command, Attempt: 1, From: Build{"1.0.0", fleet.Sum(oldText).String()}, To: Build{"2.0.0", fleet.Sum(newText).String()},
-		Program: "/usr/bin/fleet", Previous: "/usr/bin/fleet.previous", Stage: Back, Began: 1764150000, Ended: 1764150100, Healthy: 180, Tries: 2, Quorum: true,
+		Program: "/usr/bin/fleet", Previous: "/usr/bin/fleet.previous", Stage: RolledBack, Began: 1764150000, Ended: 1764150100, Healthy: 180, Tries: 2, Quorum: true,
 		Reason: "it ended 3 times before it was well",
 	}
 	b, err := r.Encode()

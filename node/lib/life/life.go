@@ -19,17 +19,17 @@ var ErrStopped = fleet.Errorf(fleet.Unavailable, "this host is stopping")
 
 // Life tracks one host's lifecycle. Create it with New.
 type Life struct {
-	log      *slog.Logger
-	ctx      context.Context
-	end      context.CancelCauseFunc
-	stopping atomic.Bool
-	begun    sync.Once     // closes ready
-	ready    chan struct{} // closed when a voter has answered for the first time
-	done     chan struct{} // closed when shutdown has completed or timed out
+	log       *slog.Logger
+	ctx       context.Context
+	end       context.CancelCauseFunc
+	stopping  atomic.Bool
+	readyOnce sync.Once     // closes ready
+	ready     chan struct{} // closed when a voter has answered for the first time
+	done      chan struct{} // closed when shutdown has completed or timed out
 
-	mu     sync.Mutex // guards closed
-	closed bool       // set at shutdown; Run starts no more components
-	parts  sync.WaitGroup
+	mu         sync.Mutex // guards closed
+	closed     bool       // set at shutdown; Run starts no more components
+	components sync.WaitGroup
 }
 
 // New returns a running Life.
@@ -44,14 +44,14 @@ func (l *Life) Context() context.Context { return l.ctx }
 
 // Run runs a component until the host stops. If the component fails, the host stops too,
 // rather than appear healthy without it. Run returns false if the host has already stopped.
-func (l *Life) Run(component string, part func(ctx context.Context) error) (started bool) {
+func (l *Life) Run(component string, run func(ctx context.Context) error) (started bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
 		return false
 	}
-	l.parts.Go(func() {
-		if err := part(l.ctx); err != nil && l.ctx.Err() == nil {
+	l.components.Go(func() {
+		if err := run(l.ctx); err != nil && l.ctx.Err() == nil {
 			l.log.Error("component failed", "component", component, "err", err)
 			l.end(fmt.Errorf("%s: %w", component, err))
 		}
@@ -60,19 +60,19 @@ func (l *Life) Run(component string, part func(ctx context.Context) error) (star
 }
 
 // MarkReady records that a voter has responded.
-func (l *Life) Begin() { l.begun.Do(func() { close(l.ready) }) }
+func (l *Life) MarkReady() { l.readyOnce.Do(func() { close(l.ready) }) }
 
 // Ready is closed when a voter has answered this host for the first time.
 func (l *Life) Ready() <-chan struct{} { return l.ready }
 
 // MarkStopping signals that End is about to be called, so component errors are now expected.
-func (l *Life) Announce() { l.stopping.Store(true) }
+func (l *Life) MarkStopping() { l.stopping.Store(true) }
 
 // Stopping reports whether MarkStopping was called.
 func (l *Life) Stopping() bool { return l.stopping.Load() }
 
 // End stops all components with the given cause.
-func (l *Life) End(why error) { l.end(why) }
+func (l *Life) End(cause error) { l.end(cause) }
 
 // Fatal logs an unrecoverable error and stops the host.
 func (l *Life) Fatal(err error) {
@@ -83,7 +83,7 @@ func (l *Life) Fatal(err error) {
 // Finish waits until the host stops, then waits for its components and calls closing. It gives
 // up after timeout, so that a component blocked on disk I/O cannot keep the process from
 // exiting and being restarted.
-func (l *Life) Finish(within time.Duration, closing func()) {
+func (l *Life) Finish(timeout time.Duration, closing func()) {
 	<-l.ctx.Done()
 	l.mu.Lock()
 	l.closed = true
@@ -91,13 +91,13 @@ func (l *Life) Finish(within time.Duration, closing func()) {
 	ended := make(chan struct{})
 	go func() { // leaks until process exit if a component hangs
 		defer close(ended)
-		l.parts.Wait()
+		l.components.Wait()
 		closing()
 	}()
 	select {
 	case <-ended:
-	case <-time.After(within):
-		l.log.Error("timed out waiting for components to stop", "after", within.String())
+	case <-time.After(timeout):
+		l.log.Error("timed out waiting for components to stop", "after", timeout.String())
 	}
 	close(l.done)
 }

@@ -11,7 +11,7 @@ import (
 
 // TestComponentFailureStopsHost checks that a failed component stops the others and becomes
 // the host's error, and that a hung component cannot block shutdown.
-func TestPartsAndTheirHost(t *testing.T) {
+func TestComponentFailureStopsHost(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
 		hangs time.Duration
@@ -48,7 +48,7 @@ func TestPartsAndTheirHost(t *testing.T) {
 }
 
 // TestGracefulStop checks that a graceful shutdown is not an error.
-func TestOrderedStop(t *testing.T) {
+func TestGracefulStop(t *testing.T) {
 	l := New(slog.New(slog.DiscardHandler))
 	l.End(ErrStopped)
 	l.Finish(time.Minute, func() {})

@@ -26,7 +26,7 @@ const maxEvent = 31000
 // NewEvents makes a logger that writes to the event log: the message as it is
 // and the attributes as key=value, in one line.
 func NewEvents(events Events, levels *Levels) *slog.Logger {
-	inner := newLines(func(level slog.Level, line []byte) error {
+	inner := newLineHandler(func(level slog.Level, line []byte) error {
 		return WriteEvent(events, level, string(line))
 	})
 	return slog.New(&handler{Handler: inner, levels: levels})

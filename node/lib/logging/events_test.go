@@ -9,18 +9,18 @@ import (
 )
 
 // fakeEventLog records events in memory.
-type shelf []string
+type fakeEventLog []string
 
-func (s *shelf) put(kind string, id uint32, text string) error {
+func (s *fakeEventLog) put(kind string, id uint32, text string) error {
 	*s = append(*s, fmt.Sprintf("%s %d %s", kind, id, text))
 	return nil
 }
-func (s *shelf) Info(id uint32, text string) error    { return s.put("info", id, text) }
-func (s *shelf) Warning(id uint32, text string) error { return s.put("warning", id, text) }
-func (s *shelf) Error(id uint32, text string) error   { return s.put("error", id, text) }
+func (s *fakeEventLog) Info(id uint32, text string) error    { return s.put("info", id, text) }
+func (s *fakeEventLog) Warning(id uint32, text string) error { return s.put("warning", id, text) }
+func (s *fakeEventLog) Error(id uint32, text string) error   { return s.put("error", id, text) }
 
 func TestEvents(t *testing.T) {
-	var s shelf
+	var s fakeEventLog
 	log := NewEvents(&s, NewLevels(slog.LevelDebug))
 	log.Info("agent ready", "node", "mi-1", "name", "web 1")
 	log.With(ComponentKey, "gossip").Error("it failed", "err", "a\nb")

@@ -41,12 +41,12 @@ const (
 type Levels struct {
 	configured slog.Level
 
-	mu    sync.RWMutex // guards the fields below
-	all   slog.Level
-	one   map[string]slog.Level // by component
-	until map[string]*override  // timed overrides by component; "" means all components
-	after func(time.Duration, func()) (stop func() bool)
-	known map[string]bool // components that have a logger
+	mu          sync.RWMutex // guards the fields below
+	all         slog.Level
+	byComponent map[string]slog.Level // by component
+	until       map[string]*override  // timed overrides by component; "" means all components
+	after       func(time.Duration, func()) (stop func() bool)
+	known       map[string]bool // components that have a logger
 }
 
 type override struct {
@@ -60,22 +60,22 @@ const maxComponents = 64
 // NewLevels returns Levels set to the configured level.
 func NewLevels(configured slog.Level) *Levels {
 	return &Levels{
-		configured: configured, all: configured, one: map[string]slog.Level{}, until: map[string]*override{}, known: map[string]bool{},
+		configured: configured, all: configured, byComponent: map[string]slog.Level{}, until: map[string]*override{}, known: map[string]bool{},
 		after: func(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop },
 	}
 }
 
 // levelOf returns a component's level.
-func (l *Levels) of(component string) slog.Level {
+func (l *Levels) levelOf(component string) slog.Level {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	if level, ok := l.one[component]; ok {
+	if level, ok := l.byComponent[component]; ok {
 		return level
 	}
 	return l.all
 }
 
-func (l *Levels) note(component string) {
+func (l *Levels) register(component string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.known) < maxComponents {
@@ -93,7 +93,7 @@ func (l *Levels) Set(component string, level slog.Level, d time.Duration) error 
 			WithHint("use one of %s, or omit --component for all components", strings.Join(slices.Sorted(maps.Keys(l.known)), ", "))
 	}
 	if component == "" {
-		for name := range l.one {
+		for name := range l.byComponent {
 			l.resetLocked(name)
 		}
 	}
@@ -101,7 +101,7 @@ func (l *Levels) Set(component string, level slog.Level, d time.Duration) error 
 	if component == "" {
 		l.all = level
 	} else {
-		l.one[component] = level
+		l.byComponent[component] = level
 	}
 	if d > 0 {
 		o := &override{end: time.Now().Add(d)}
@@ -121,7 +121,7 @@ func (l *Levels) Set(component string, level slog.Level, d time.Duration) error 
 func (l *Levels) Reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for name := range l.one {
+	for name := range l.byComponent {
 		l.resetLocked(name)
 	}
 	l.resetLocked("")
@@ -135,7 +135,7 @@ func (l *Levels) resetLocked(component string) {
 	if component == "" {
 		l.all = l.configured
 	} else {
-		delete(l.one, component)
+		delete(l.byComponent, component)
 	}
 }
 
@@ -151,8 +151,8 @@ func (l *Levels) State() []fleet.LogLevel {
 		return s
 	}
 	state := []fleet.LogLevel{row("", l.all)}
-	for _, name := range slices.Sorted(maps.Keys(l.one)) {
-		state = append(state, row(name, l.one[name]))
+	for _, name := range slices.Sorted(maps.Keys(l.byComponent)) {
+		state = append(state, row(name, l.byComponent[name]))
 	}
 	return state
 }
@@ -172,7 +172,7 @@ func New(w io.Writer, form Form, levels *Levels) *slog.Logger {
 	case JSON:
 		inner = slog.NewJSONHandler(w, everything)
 	case Journal:
-		inner = newLines(func(level slog.Level, line []byte) error {
+		inner = newLineHandler(func(level slog.Level, line []byte) error {
 			_, err := w.Write(slices.Concat([]byte(priority(level)), line, []byte("\n")))
 			return err
 		})
@@ -184,7 +184,7 @@ func New(w io.Writer, form Form, levels *Levels) *slog.Logger {
 
 // Enabled reports whether a record of this level is written.
 func (h *handler) Enabled(_ context.Context, level slog.Level) bool {
-	return level >= h.levels.of(h.component)
+	return level >= h.levels.levelOf(h.component)
 }
 
 // WithAttrs notes the component.
@@ -193,7 +193,7 @@ func (h *handler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	for _, a := range attrs {
 		if a.Key == ComponentKey {
 			next.component = a.Value.String()
-			h.levels.note(next.component)
+			h.levels.register(next.component)
 		}
 	}
 	return next
@@ -206,7 +206,7 @@ func (h *handler) WithGroup(name string) slog.Handler {
 
 // lineHandler writes each record as one line without time and level, for destinations that
 // record both themselves.
-type lines struct {
+type lineHandler struct {
 	attrs slog.Handler // formats attributes as key=value into out.line
 	out   *output
 }
@@ -221,9 +221,9 @@ type output struct {
 // messageMark is a placeholder for the message, which Handle writes itself.
 const messageMark = "\x00message"
 
-func newLines(emit func(level slog.Level, line []byte) error) *lines {
+func newLineHandler(emit func(level slog.Level, line []byte) error) *lineHandler {
 	out := &output{emit: emit}
-	return &lines{out: out, attrs: slog.NewTextHandler(&out.line, &slog.HandlerOptions{
+	return &lineHandler{out: out, attrs: slog.NewTextHandler(&out.line, &slog.HandlerOptions{
 		Level: slog.Level(-128),
 		ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
 			// Drop the built-in level and message, but keep attributes with the same keys.
@@ -236,7 +236,7 @@ func newLines(emit func(level slog.Level, line []byte) error) *lines {
 	})}
 }
 
-func (l *lines) Enabled(context.Context, slog.Level) bool { return true }
+func (l *lineHandler) Enabled(context.Context, slog.Level) bool { return true }
 
 // priority returns the syslog priority prefix for a level.
 func priority(level slog.Level) string {
@@ -252,7 +252,7 @@ func priority(level slog.Level) string {
 }
 
 // Handle writes one record as one line.
-func (l *lines) Handle(ctx context.Context, r slog.Record) error {
+func (l *lineHandler) Handle(ctx context.Context, r slog.Record) error {
 	l.out.mu.Lock()
 	defer l.out.mu.Unlock()
 	l.out.line.Reset()
@@ -266,10 +266,10 @@ func (l *lines) Handle(ctx context.Context, r slog.Record) error {
 	return l.out.emit(r.Level, bytes.TrimRight(l.out.line.Bytes(), " \n"))
 }
 
-func (l *lines) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &lines{out: l.out, attrs: l.attrs.WithAttrs(attrs)}
+func (l *lineHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return &lineHandler{out: l.out, attrs: l.attrs.WithAttrs(attrs)}
 }
 
-func (l *lines) WithGroup(name string) slog.Handler {
-	return &lines{out: l.out, attrs: l.attrs.WithGroup(name)}
+func (l *lineHandler) WithGroup(name string) slog.Handler {
+	return &lineHandler{out: l.out, attrs: l.attrs.WithGroup(name)}
 }

@@ -67,10 +67,10 @@ func TestLevelsOfComponents(t *testing.T) {
 	}
 }
 
-func TestLevelFallsBackAfterItsTime(t *testing.T) {
+func TestLevelOverrideExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		levels := NewLevels(slog.LevelWarn)
-		levels.note("api")
+		levels.register("api")
 		must := func(err error) {
 			t.Helper()
 			if err != nil {
@@ -83,17 +83,17 @@ func TestLevelFallsBackAfterItsTime(t *testing.T) {
 			t.Errorf("state %+v", s)
 		}
 		time.Sleep(time.Minute + time.Second)
-		if l := levels.of("api"); l != slog.LevelDebug {
+		if l := levels.levelOf("api"); l != slog.LevelDebug {
 			t.Errorf("after the component's time: %s", l)
 		}
 		// A new override replaces the old one, whose timer must not reset it.
 		must(levels.Set("", slog.LevelInfo, time.Hour))
 		time.Sleep(30 * time.Minute)
-		if l := levels.of(""); l != slog.LevelInfo {
+		if l := levels.levelOf(""); l != slog.LevelInfo {
 			t.Errorf("after the time of a level that was replaced: %s", l)
 		}
 		time.Sleep(31 * time.Minute)
-		if l := levels.of(""); l != slog.LevelWarn {
+		if l := levels.levelOf(""); l != slog.LevelWarn {
 			t.Errorf("after its time: %s, want the configured one", l)
 		}
 		levels.Reset()
@@ -119,11 +119,11 @@ func TestToJournal(t *testing.T) {
 	}
 }
 
-func TestCalm(t *testing.T) {
+func TestQuietOnShutdown(t *testing.T) {
 	var b bytes.Buffer
 	levels := NewLevels(slog.LevelInfo)
 	stopping := false
-	log := Calm(New(&b, Journal, levels).With(ComponentKey, "gossip"), func() bool { return stopping })
+	log := QuietOnShutdown(New(&b, Journal, levels).With(ComponentKey, "gossip"), func() bool { return stopping })
 	log.Error("first")
 	stopping = true
 	log.Error("second")

@@ -15,18 +15,18 @@ type Host struct {
 	net *Network
 
 	// Guarded by net.mu.
-	addr      netip.Addr
-	up        bool
-	nextPort  uint16
-	listeners map[uint16]*listener
-	sockets   map[uint16]*socket
-	silenced  []*conn                      // connections whose peers have not yet seen this host go down
-	firewall  bool                         // see Firewall
-	asked     map[netip.AddrPort]time.Time // firewall state: time of the last packet to each destination
+	addr          netip.Addr
+	up            bool
+	nextPort      uint16
+	listeners     map[uint16]*listener
+	sockets       map[uint16]*socket
+	pendingResets []*conn                      // connections whose peers have not yet seen this host go down
+	firewall      bool                         // see Firewall
+	lastSent      map[netip.AddrPort]time.Time // firewall state: time of the last packet to each destination
 }
 
 // replyWindow is how long the firewall accepts replies to an outgoing packet.
-const answerTime = 30 * time.Second
+const replyWindow = 30 * time.Second
 
 // Firewall enables or disables a stateful firewall. It drops incoming dials, and accepts
 // packets only from addresses that the host sent to in the last 30 s. Established connections
@@ -34,7 +34,7 @@ const answerTime = 30 * time.Second
 func (h *Host) Firewall(on bool) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	h.firewall, h.asked = on, map[netip.AddrPort]time.Time{}
+	h.firewall, h.lastSent = on, map[netip.AddrPort]time.Time{}
 	h.net.wakeAllLocked()
 }
 
@@ -213,10 +213,10 @@ func (h *Host) Up() {
 		return
 	}
 	h.up = true
-	for _, c := range h.silenced {
+	for _, c := range h.pendingResets {
 		c.peer.failLocked(syscall.ECONNRESET)
 	}
-	h.silenced = nil
+	h.pendingResets = nil
 	h.net.wakeAllLocked()
 }
 
@@ -247,7 +247,7 @@ func (h *Host) killLocked(silent bool) {
 		switch {
 		case silent:
 			c.silent = true
-			h.silenced = append(h.silenced, c)
+			h.pendingResets = append(h.pendingResets, c)
 		case reach: // otherwise the peer is reset on its first write after the partition heals
 			c.peer.failLocked(syscall.ECONNRESET)
 		}

@@ -219,9 +219,9 @@ func wakeLocked(ch *chan struct{}) {
 
 // waitLocked releases the lock until changed or done is closed or the earliest nonzero
 // deadline passes, and then reacquires it.
-func (n *Network) waitLocked(changed, done <-chan struct{}, moments ...time.Time) {
+func (n *Network) waitLocked(changed, done <-chan struct{}, deadlines ...time.Time) {
 	var first time.Time
-	for _, m := range moments {
+	for _, m := range deadlines {
 		if !m.IsZero() && (first.IsZero() || m.Before(first)) {
 			first = m
 		}

@@ -115,7 +115,7 @@ func TestCutStallsAndHeals(t *testing.T) {
 	}
 }
 
-func TestCutHoldsBackTheEnd(t *testing.T) {
+func TestCutDelaysEOF(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(1)
 		defer n.Close()
@@ -497,7 +497,7 @@ func TestFirewall(t *testing.T) {
 			t.Fatal(err)
 		}
 		gets("as an answer", true)
-		time.Sleep(answerTime + time.Second)
+		time.Sleep(replyWindow + time.Second)
 		gets("a late answer", false)
 		b.Firewall(false)
 		gets("without the firewall", true)

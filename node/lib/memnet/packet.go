@@ -91,10 +91,10 @@ func (n *Network) deliverLocked(from, to netip.AddrPort, b []byte) bool {
 		return false
 	}
 	if sender := n.hosts[from.Addr()]; sender.firewall {
-		sender.asked[to] = time.Now()
+		sender.lastSent[to] = time.Now()
 	}
 	receiver := n.hosts[to.Addr()]
-	if asked, ok := receiver.asked[from]; receiver.firewall && (!ok || time.Since(asked) > answerTime) {
+	if asked, ok := receiver.lastSent[from]; receiver.firewall && (!ok || time.Since(asked) > replyWindow) {
 		return false
 	}
 	s := receiver.sockets[to.Port()]

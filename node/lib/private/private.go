@@ -16,18 +16,18 @@ import (
 // MakeTraversable creates a directory and any missing parents so that every account can
 // traverse them but only the owner can list them. It overrides the umask, because commands
 // that run as other users work inside. An existing path gets the execute bits too.
-func MakePassable(path string) error {
-	passable := []string{path}
+func MakeTraversable(path string) error {
+	dirs := []string{path}
 	for dir := filepath.Dir(path); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
-		passable = append(passable, dir)
+		dirs = append(dirs, dir)
 	}
 	if err := os.MkdirAll(path, 0o711); err != nil {
 		return err
 	}
-	for _, dir := range passable {
+	for _, dir := range dirs {
 		info, err := os.Stat(dir)
 		if err == nil && info.Mode().Perm()&0o111 != 0o111 {
 			err = os.Chmod(dir, info.Mode()|0o111)

@@ -12,7 +12,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-func TestLoose(t *testing.T) {
+func TestExposed(t *testing.T) {
 	for mode, loose := range map[os.FileMode]bool{0o600: false, 0o400: false, 0o640: true, 0o604: true, 0o610: true} {
 		path := filepath.Join(t.TempDir(), "file")
 		testcheck.NoError(t, os.WriteFile(path, nil, 0o600))
@@ -22,7 +22,7 @@ func TestLoose(t *testing.T) {
 		}
 		defer f.Close()
 		testcheck.NoError(t, os.Chmod(path, mode))
-		if why, err := Loose(f); err != nil || (why != "") != loose {
+		if why, err := Exposed(f); err != nil || (why != "") != loose {
 			t.Errorf("mode %#o: %q, %v", mode, why, err)
 		}
 	}
@@ -36,7 +36,7 @@ func TestOwnerAndModeAreKept(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "key")
 	err := errors.Join(os.WriteFile(file, nil, 0o600), os.Chown(file, user, user), os.Chown(dir, user, user), os.Chmod(dir, 0o770|fs.ModeSetgid),
-		Replace(file, nil, 0o600), MakePassable(dir))
+		Replace(file, nil, 0o600), MakeTraversable(dir))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,17 +27,17 @@ const (
 )
 
 // Exposed returns the reason that other users can read the file, or "" if they cannot.
-func Loose(f *os.File) (why string, err error) {
+func Exposed(f *os.File) (why string, err error) {
 	sd, err := windows.GetSecurityInfo(windows.Handle(f.Fd()), windows.SE_FILE_OBJECT,
 		windows.OWNER_SECURITY_INFORMATION|windows.DACL_SECURITY_INFORMATION)
 	if err != nil {
 		return "", fmt.Errorf("access list of %s: %w", f.Name(), err)
 	}
-	return others(sd, reading)
+	return untrustedAccess(sd, reading)
 }
 
 // RepairCommand returns the command that makes a file or directory private.
-func Repair(path string) string {
+func RepairCommand(path string) string {
 	rights := "F"
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		rights = "(OI)(CI)F"
@@ -59,7 +59,7 @@ func Restrict(path string) error {
 		inherit = "OICI"
 	}
 	list := fmt.Sprintf("D:P(A;%[1]s;FA;;;SY)(A;%[1]s;FA;;;BA)", inherit)
-	if personal(path) {
+	if needsUserEntry(path) {
 		list += fmt.Sprintf("(A;%s;FA;;;%s)", inherit, user)
 	}
 	sd, err := windows.SecurityDescriptorFromString(list)
@@ -72,7 +72,7 @@ func Restrict(path string) error {
 	}
 	err = windows.SetNamedSecurityInfo(path, windows.SE_FILE_OBJECT,
 		windows.DACL_SECURITY_INFORMATION|windows.PROTECTED_DACL_SECURITY_INFORMATION, nil, nil, dacl, nil)
-	if err == nil && inherit != "" && !personal(path) {
+	if err == nil && inherit != "" && !needsUserEntry(path) {
 		err = giveToAdministrators(path, user)
 	}
 	switch {
@@ -104,7 +104,7 @@ func giveToAdministrators(path string, user *windows.SID) error {
 // needsUserEntry reports whether the current user needs their own ACL entry for a path. An
 // administrator gets none outside their profile: the service runs as SYSTEM, and would reject
 // keys that the installing account can read.
-func personal(path string) bool {
+func needsUserEntry(path string) bool {
 	if !windows.GetCurrentProcessToken().IsElevated() {
 		return true
 	}
@@ -120,7 +120,7 @@ func personal(path string) bool {
 
 // InsecureDir returns the reason that another user could modify a directory, or "" if none
 // can. Any user can create a directory in %ProgramData% before fleet does, and would own it.
-func Usurped(path string) (why string, err error) {
+func InsecureDir(path string) (why string, err error) {
 	sd, err := windows.GetNamedSecurityInfo(path, windows.SE_FILE_OBJECT,
 		windows.OWNER_SECURITY_INFORMATION|windows.DACL_SECURITY_INFORMATION)
 	if err != nil {
@@ -131,14 +131,14 @@ func Usurped(path string) (why string, err error) {
 		return "", fmt.Errorf("owner of %s: %w", path, err)
 	}
 	if ok, err := trusted(owner); err != nil || !ok {
-		return "it belongs to " + name(owner), err
+		return "it belongs to " + accountName(owner), err
 	}
-	return others(sd, changing)
+	return untrustedAccess(sd, changing)
 }
 
 // untrustedAccess describes the first ACL entry that grants any of rights to an untrusted
 // account, or returns "".
-func others(sd *windows.SECURITY_DESCRIPTOR, rights windows.ACCESS_MASK) (why string, err error) {
+func untrustedAccess(sd *windows.SECURITY_DESCRIPTOR, rights windows.ACCESS_MASK) (why string, err error) {
 	dacl, _, err := sd.DACL()
 	if errors.Is(err, windows.ERROR_OBJECT_NOT_FOUND) || err == nil && dacl == nil {
 		return "it has no access list, so everyone has full access", nil
@@ -159,7 +159,7 @@ func others(sd *windows.SECURITY_DESCRIPTOR, rights windows.ACCESS_MASK) (why st
 		}
 		sid := (*windows.SID)(unsafe.Pointer(&ace.SidStart))
 		if ok, err := trusted(sid); err != nil || !ok {
-			return "its access list grants access to " + name(sid), err
+			return "its access list grants access to " + accountName(sid), err
 		}
 	}
 	return "", nil
@@ -185,7 +185,7 @@ func ownSID() (*windows.SID, error) {
 }
 
 // accountName returns an account's display name, or its SID if the lookup fails.
-func name(sid *windows.SID) string {
+func accountName(sid *windows.SID) string {
 	account, domain, _, err := sid.LookupAccount("")
 	if err != nil {
 		return sid.String()

@@ -38,7 +38,7 @@ func loose(t *testing.T, path string) string {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	why, err := Loose(f)
+	why, err := Exposed(f)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestRestrict(t *testing.T) {
 		t.Errorf("a file that everyone may read is called private: %q", why)
 	}
 	setList(t, dir, "D:P(A;OICI;FA;;;"+user.String()+")(A;OICI;FA;;;WD)")
-	if why, err := Usurped(dir); err != nil || !strings.Contains(why, "grants access to") {
+	if why, err := InsecureDir(dir); err != nil || !strings.Contains(why, "grants access to") {
 		t.Errorf("a directory that everyone may change: %q, %v", why, err)
 	}
 	for _, path := range []string{dir, file} {
@@ -68,7 +68,7 @@ func TestRestrict(t *testing.T) {
 	if why := loose(t, file); why != "" {
 		t.Errorf("after Restrict: %s", why)
 	}
-	if why, err := Usurped(dir); err != nil || why != "" {
+	if why, err := InsecureDir(dir); err != nil || why != "" {
 		t.Errorf("after Restrict: %q, %v", why, err)
 	}
 	b, err := os.ReadFile(file)
@@ -82,7 +82,7 @@ func TestRestrict(t *testing.T) {
 	}
 }
 
-func TestOnlyRightsThatMatterCount(t *testing.T) {
+func TestIrrelevantRightsAreIgnored(t *testing.T) {
 	user, err := ownSID()
 	if err != nil {
 		t.Fatal(err)
@@ -106,7 +106,7 @@ func TestOnlyRightsThatMatterCount(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			why, err := others(sd, reading)
+			why, err := untrustedAccess(sd, reading)
 			if err != nil || (why != "") != test.loose {
 				t.Errorf("got %q, %v", why, err)
 			}
@@ -114,13 +114,13 @@ func TestOnlyRightsThatMatterCount(t *testing.T) {
 	}
 }
 
-func TestAFileWithoutAListIsEverybodys(t *testing.T) {
+func TestFileWithoutACLIsExposed(t *testing.T) {
 	sd, err := windows.NewSecurityDescriptor()
 	if err != nil {
 		t.Fatal(err)
 	}
 	testcheck.NoError(t, sd.SetDACL(nil, true, false))
-	if why, err := others(sd, reading); err != nil || why == "" {
+	if why, err := untrustedAccess(sd, reading); err != nil || why == "" {
 		t.Errorf("got %q, %v", why, err)
 	}
 }
@@ -131,7 +131,7 @@ func TestWindowsServiceFilesNameNoAdministrator(t *testing.T) {
 	}
 	t.Setenv("USERPROFILE", `C:\Users\admin`)
 	for path, want := range map[string]bool{`C:\ProgramData\fleet`: false, `C:\Users\admin2\key`: false, `D:\fleet`: false, `c:\users\ADMIN\key`: true} {
-		if got := personal(path); got != want {
+		if got := needsUserEntry(path); got != want {
 			t.Errorf("personal(%s) = %t", path, got)
 		}
 	}

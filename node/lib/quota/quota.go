@@ -19,12 +19,12 @@ type Rate struct {
 
 // Limiter is a per-identity rate limiter. It is safe for concurrent use.
 type Limiter[K comparable] struct {
-	rate Rate
-	most int
+	rate       Rate
+	maxBuckets int
 
-	mu      sync.Mutex // guards the rest
-	buckets map[K]bucket
-	rest    bucket // shared by identities beyond maxBuckets
+	mu       sync.Mutex // guards the rest
+	buckets  map[K]bucket
+	overflow bucket // shared by identities beyond maxBuckets
 }
 
 type bucket struct {
@@ -33,21 +33,21 @@ type bucket struct {
 }
 
 // New returns a limiter that tracks at most maxBuckets identities.
-func New[K comparable](rate Rate, most int) *Limiter[K] {
-	return &Limiter[K]{rate: rate, most: most, buckets: make(map[K]bucket)}
+func New[K comparable](rate Rate, maxBuckets int) *Limiter[K] {
+	return &Limiter[K]{rate: rate, maxBuckets: maxBuckets, buckets: make(map[K]bucket)}
 }
 
 // Take consumes one of the identity's tokens and returns 0. If none is available, it consumes
 // nothing and returns the time to wait.
-func (l *Limiter[K]) Take(who K, now time.Time) time.Duration {
+func (l *Limiter[K]) Take(id K, now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	b, known := l.buckets[who]
-	if !known && len(l.buckets) >= l.most && !l.makePlaceLocked(now) {
-		return l.take(&l.rest, now)
+	b, known := l.buckets[id]
+	if !known && len(l.buckets) >= l.maxBuckets && !l.evictFullLocked(now) {
+		return l.take(&l.overflow, now)
 	}
 	wait := l.take(&b, now)
-	l.buckets[who] = b
+	l.buckets[id] = b
 	return wait
 }
 
@@ -76,11 +76,11 @@ func (b *bucket) refill(rate Rate, now time.Time) {
 }
 
 // evictFullLocked deletes full buckets and reports whether there is room for another.
-func (l *Limiter[K]) makePlaceLocked(now time.Time) bool {
-	for who, b := range l.buckets {
+func (l *Limiter[K]) evictFullLocked(now time.Time) bool {
+	for id, b := range l.buckets {
 		if b.refill(l.rate, now); b.spent == 0 {
-			delete(l.buckets, who)
+			delete(l.buckets, id)
 		}
 	}
-	return len(l.buckets) < l.most
+	return len(l.buckets) < l.maxBuckets
 }

@@ -44,7 +44,7 @@ func TestTake(t *testing.T) {
 }
 
 // No identity exceeds its rate, and memory stays bounded.
-func TestNobodyExceeds(t *testing.T) {
+func TestRateIsNeverExceeded(t *testing.T) {
 	rate := Rate{PerSecond: 20, Burst: 40}
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -71,7 +71,7 @@ func TestNobodyExceeds(t *testing.T) {
 }
 
 // A flood of new identities must not evict an active one.
-func TestStrangersShare(t *testing.T) {
+func TestOverflowBucketIsShared(t *testing.T) {
 	l := New[int](Rate{PerSecond: 1, Burst: 5}, 100)
 	now := time.Unix(1000, 0)
 	for range 3 {

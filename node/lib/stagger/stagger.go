@@ -14,7 +14,7 @@ import (
 //
 // ask may call answering when a response starts to arrive. No further attempt then starts
 // unless that one fails.
-func First[T any](ctx context.Context, n int, while time.Duration,
+func First[T any](ctx context.Context, n int, delay time.Duration,
 	ask func(ctx context.Context, i int, answering func()) (T, error)) (T, []error) {
 	type outcome struct {
 		i      int
@@ -26,8 +26,8 @@ func First[T any](ctx context.Context, n int, while time.Duration,
 	var none T
 	errs := make([]error, n)
 	outcomes, begun := make(chan outcome), make(chan int)
-	patience := time.NewTimer(while)
-	defer patience.Stop()
+	timer := time.NewTimer(delay)
+	defer timer.Stop()
 	asked, pending, answering := 0, 0, 0
 	next := func() {
 		if asked == n || ctx.Err() != nil {
@@ -36,7 +36,7 @@ func First[T any](ctx context.Context, n int, while time.Duration,
 		i := asked
 		asked++
 		pending++
-		patience.Reset(while)
+		timer.Reset(delay)
 		go func() {
 			answer, err := ask(ctx, i, func() {
 				select {
@@ -57,7 +57,7 @@ func First[T any](ctx context.Context, n int, while time.Duration,
 				begins[i] = true
 				answering++
 			}
-		case <-patience.C:
+		case <-timer.C:
 			if answering == 0 && !won {
 				next()
 			}

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-var errAway = errors.New("away")
+var errUnreachable = errors.New("away")
 
 const while = 250 * time.Millisecond
 
@@ -33,13 +33,13 @@ func TestFirst(t *testing.T) {
 	}{
 		"one":                               {[]host{{answers: time.Second}}, 0, time.Second, 1},
 		"the first, at once":                {[]host{{answers: 100 * time.Millisecond}, {answers: 0}}, 0, 100 * time.Millisecond, 1},
-		"the second, as the first fails":    {[]host{{err: errAway}, {answers: time.Millisecond}}, 1, time.Millisecond, 2},
+		"the second, as the first fails":    {[]host{{err: errUnreachable}, {answers: time.Millisecond}}, 1, time.Millisecond, 2},
 		"the third, as two are silent":      {[]host{silent, silent, {answers: time.Millisecond}}, 2, 2*while + time.Millisecond, 3},
 		"the first, though it was slow":     {[]host{{answers: 300 * time.Millisecond}, silent}, 0, 300 * time.Millisecond, 2},
 		"one that is answering is left to":  {[]host{{begins: time.Millisecond, answers: time.Minute}, {answers: 0}}, 0, time.Minute, 1},
-		"one that began and failed":         {[]host{{begins: time.Millisecond, answers: time.Second, err: errAway}, {answers: time.Millisecond}}, 1, time.Second + time.Millisecond, 2},
+		"one that began and failed":         {[]host{{begins: time.Millisecond, answers: time.Second, err: errUnreachable}, {answers: time.Millisecond}}, 1, time.Second + time.Millisecond, 2},
 		"a silent one and one that answers": {[]host{silent, {begins: 100 * time.Millisecond, answers: time.Minute}, {answers: 0}}, 1, while + time.Minute, 2},
-		"nobody":                            {[]host{{err: errAway}, {answers: time.Second, err: errAway}}, -1, time.Second, 2},
+		"nobody":                            {[]host{{err: errUnreachable}, {answers: time.Second, err: errUnreachable}}, -1, time.Second, 2},
 		"none to ask":                       {nil, -1, 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -67,7 +67,7 @@ func TestFirst(t *testing.T) {
 				if c.want >= 0 && (got != c.want || errs != nil) || c.want < 0 && len(errs) != len(c.hosts) {
 					t.Errorf("First = %d, %v; want %d", got, errs, c.want)
 				}
-				if c.want < 0 && slices.ContainsFunc(errs, func(err error) bool { return !errors.Is(err, errAway) }) {
+				if c.want < 0 && slices.ContainsFunc(errs, func(err error) bool { return !errors.Is(err, errUnreachable) }) {
 					t.Errorf("errors %v", errs)
 				}
 				if took := time.Since(start); took != c.after || asked.Load() != c.asked || ended.Load() != c.asked {

@@ -37,14 +37,14 @@ func StrictJSON(b []byte, v any) error {
 
 // jsonPath is a value's location in the document. It is formatted only for errors, because
 // formatting it for every value would take quadratic time with a long key.
-type place struct {
-	above *place
+type jsonPath struct {
+	above *jsonPath
 	key   *string // object key; nil for an array element
 	index int
 }
 
 // String is a path such as Targets[0].Key, its last 200 bytes if it is longer.
-func (p *place) String() string {
+func (p *jsonPath) String() string {
 	var parts []string
 	for ; p != nil; p = p.above {
 		if p.key != nil {
@@ -59,7 +59,7 @@ func (p *place) String() string {
 }
 
 // strictValue validates the next value in dec against type t. t is nil inside an any.
-func strictValue(dec *json.Decoder, t reflect.Type, at *place, depth int) error {
+func strictValue(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) error {
 	tok, err := dec.Token()
 	if err != nil {
 		if err == io.EOF {
@@ -83,7 +83,7 @@ func strictValue(dec *json.Decoder, t reflect.Type, at *place, depth int) error 
 			elem = t.Elem()
 		}
 		for i := 0; dec.More(); i++ {
-			if err := strictValue(dec, elem, &place{above: at, index: i}, depth+1); err != nil {
+			if err := strictValue(dec, elem, &jsonPath{above: at, index: i}, depth+1); err != nil {
 				return err
 			}
 		}
@@ -98,7 +98,7 @@ func strictValue(dec *json.Decoder, t reflect.Type, at *place, depth int) error 
 			if !ok {
 				return fmt.Errorf("JSON: a key is not text")
 			}
-			here := &place{above: at, key: &key}
+			here := &jsonPath{above: at, key: &key}
 			if seen[key] {
 				return fmt.Errorf("JSON: key %q occurs twice", here)
 			}

@@ -224,7 +224,7 @@ func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName,
 		note(fmt.Sprintf("revoked operator %s", name))
 		if name != api.Operator() {
 			removed(name)
-			if err := endTokens(ctx, api, name, note); err != nil {
+			if err := revokeActivations(ctx, api, name, note); err != nil {
 				return err
 			}
 		}
@@ -233,7 +233,7 @@ func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName,
 }
 
 // revokeActivations revokes the activations created by an operator that hosts could still use to join.
-func endTokens(ctx context.Context, api *client.Client, name fleet.OperatorName, note func(string)) error {
+func revokeActivations(ctx context.Context, api *client.Client, name fleet.OperatorName, note func(string)) error {
 	all, err := usableActivations(ctx, api, name)
 	if err != nil {
 		return err

@@ -93,7 +93,7 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 			if !errors.Is(err, fs.ErrExist) {
 				return nil, refused
 			}
-			if a.Token, a.Existed = madeBefore(ctx, api, o, req, a.Token); a.Existed {
+			if a.Token, a.Existed = existingToken(ctx, api, o, req, a.Token); a.Existed {
 				return &a, nil
 			}
 			return nil, refused.WithHint("choose another file name, or delete the file if its token is no longer needed")
@@ -117,7 +117,7 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 
 // existingToken returns the token in the token file if its activation matches req and has not
 // expired. This makes the command idempotent.
-func madeBefore(ctx context.Context, api *client.Client, o ActivationOptions, req *ssm.CreateActivationRequest, wanted identity.JoinToken) (
+func existingToken(ctx context.Context, api *client.Client, o ActivationOptions, req *ssm.CreateActivationRequest, wanted identity.JoinToken) (
 	token identity.JoinToken, ok bool) {
 	text, err := bounded.ReadFile(o.TokenFile, identity.MaxJoinToken+64)
 	if err == nil {

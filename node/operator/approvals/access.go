@@ -73,7 +73,7 @@ func RequestAccessFile(ctx context.Context, api *client.Client, t Terms, path st
 		if err != nil || old.Fleet != api.Fleet() || old.Operator != leaseName(api.Operator(), t.Role, old.Key.Public()) {
 			return "", "", fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose another file with --new FILE")
 		}
-		if id, err := earlier(ctx, api, old.Operator, t, path); id != "" || err != nil {
+		if id, err := existingRequest(ctx, api, old.Operator, t, path); id != "" || err != nil {
 			return id, old.Operator, err
 		}
 		if err := os.Remove(path); err != nil {
@@ -99,9 +99,9 @@ func RequestAccessFile(ctx context.Context, api *client.Client, t Terms, path st
 	return id, lease, err
 }
 
-// earlier returns the ID of the request for a lease, or "" if its key is of no further use.
+// existingRequest returns the ID of the request for a lease, or "" if its key is of no further use.
 // It fails if that request has other terms.
-func earlier(ctx context.Context, api *client.Client, lease fleet.OperatorName, t Terms, path string) (string, error) {
+func existingRequest(ctx context.Context, api *client.Client, lease fleet.OperatorName, t Terms, path string) (string, error) {
 	// Requests are read first, so that an approval between the two reads is seen by one of them.
 	own, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AccessType, Name: string(api.Operator())}, 0)
 	if err != nil {

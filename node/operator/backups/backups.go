@@ -34,7 +34,7 @@ import (
 
 // maxWorkFactor caps the scrypt work factor (log2) at 1 GiB of memory. Without a cap, the
 // backup file would control the cost.
-const maxGuess = 20
+const maxWorkFactor = 20
 
 // maxKeyFile bounds the files that name recipients and identities, in bytes.
 const maxKeyFile = 64 << 10
@@ -51,12 +51,12 @@ func GenerateKey(path string, now time.Time) (recipient string, created bool, _ 
 		return "", false, err
 	}
 	// An interruption must not leave an empty key file, which a second attempt would refuse.
-	made, err := private.Beside(path, fmt.Appendf(nil, "# created: %s\n# public key: %s\n%s\n", now.Format(time.RFC3339), key.Recipient(), key), 0o600)
+	tmpPath, err := private.WriteTemp(path, fmt.Appendf(nil, "# created: %s\n# public key: %s\n%s\n", now.Format(time.RFC3339), key.Recipient(), key), 0o600)
 	if err != nil {
 		return "", false, fleet.Errorf(fleet.Invalid, "write the key: %w", err)
 	}
-	if err := intoPlace(made, path); err != nil {
-		return "", false, errors.Join(err, os.Remove(made))
+	if err := renameNoReplace(tmpPath, path); err != nil {
+		return "", false, errors.Join(err, os.Remove(tmpPath))
 	}
 	return key.Recipient().String(), true, nil
 }
@@ -114,7 +114,7 @@ func PassphraseIdentity(phrase []byte) ([]age.Identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("passphrase: %w", err)
 	}
-	i.SetMaxWorkFactor(maxGuess)
+	i.SetMaxWorkFactor(maxWorkFactor)
 	return []age.Identity{i}, nil
 }
 
@@ -173,7 +173,7 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 	s := b.State()
 	f, trust := s.Fleet(), s.Trust()
 	info := &Info{
-		File: path, Size: stat.Size(), FleetId: f.ID, FleetName: f.Name, Operator: b.Signature.Operator, KnownKey: b.Known(),
+		File: path, Size: stat.Size(), FleetId: f.ID, FleetName: f.Name, Operator: b.Signature.Operator, KnownKey: b.SignerKnown(),
 		Made: fleet.InstantOf(time.Unix(b.Signature.Made, 0).UnixNano()), LastChange: fleet.InstantOf(s.LastStamp()), LogIndex: b.FSM.Applied(),
 		Trust: trust.Version, Epoch: trust.Epoch, Hosts: len(s.Nodes()), Operators: len(s.Operators()), Targets: len(s.SavedTargets()), Commands: len(s.Commands(0, "")),
 	}
@@ -189,7 +189,7 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 	info.Providers, info.Documents, info.Parameters, info.Secrets = count(fleet.ProviderType), count("Document"), count(definition.Parameter), counts[secretType]
 	info.Grants, info.Baselines, info.Rules = count(fleet.GrantType), count("Baseline"), count(definition.RuleType)
 	info.RecordingPolicies, info.AuditTrail = count(fleet.RecordingPolicyType), b.HasAudit
-	host, err := enrol.KeptHost(b.Parts)
+	host, err := enrol.BackupHost(b.Parts)
 	if err != nil {
 		return nil, err
 	}
@@ -276,18 +276,18 @@ func write(path string, cred identity.Credential, state io.Reader, keys map[stri
 	if err = errors.Join(err, f.Close()); err != nil {
 		return nil, fmt.Errorf("write the backup: %w", err)
 	}
-	return b, intoPlace(f.Name(), path)
+	return b, renameNoReplace(f.Name(), path)
 }
 
 // renameNoReplace durably moves a file to path, which must not exist. It uses a hard link,
 // which fails if path has been created meanwhile. On file systems without hard links, as on
 // USB drives, it falls back to a rename.
-func intoPlace(made, path string) error {
-	err := os.Link(made, path)
+func renameNoReplace(tmpPath, path string) error {
+	err := os.Link(tmpPath, path)
 	if err == nil {
-		err = os.Remove(made)
-	} else if _, there := os.Lstat(path); errors.Is(there, fs.ErrNotExist) {
-		err = os.Rename(made, path)
+		err = os.Remove(tmpPath)
+	} else if _, statErr := os.Lstat(path); errors.Is(statErr, fs.ErrNotExist) {
+		err = os.Rename(tmpPath, path)
 	}
 	if err != nil {
 		return fmt.Errorf("write the backup: %w", err)

@@ -23,7 +23,7 @@ import (
 const (
 	// maxInterval is the longest time between evaluations. It is needed because a host that goes
 	// offline sends no report to trigger one.
-	ageing = 5 * time.Minute
+	maxInterval = 5 * time.Minute
 
 	// restFactor limits the share of its time that the leader spends on evaluations.
 	restFactor = 10
@@ -85,7 +85,7 @@ func (m *Monitor) Lead(ctx context.Context) {
 				m.Log.Warn("cannot evaluate compliance", "err", err)
 				m.warning.Store(new(warning.FindingsIncomplete.With(err)))
 			}
-			pause = max(rest, min(time.Duration(failures)*m.Settle, ageing))
+			pause = max(rest, min(time.Duration(failures)*m.Settle, maxInterval))
 			continue
 		}
 		ended := time.Now()
@@ -95,7 +95,7 @@ func (m *Monitor) Lead(ctx context.Context) {
 		case <-definitions:
 		case <-nodes:
 		case <-store.Abandoned():
-		case <-time.After(ageing):
+		case <-time.After(maxInterval):
 		}
 		pause, failures = max(m.Settle/9, rest-time.Since(ended)), 0 // a burst of reports is one change
 	}

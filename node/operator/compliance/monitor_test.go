@@ -113,7 +113,7 @@ func TestLimitOfFindings(t *testing.T) {
 	}
 }
 
-func TestPaceOfEvaluations(t *testing.T) {
+func TestEvaluationRate(t *testing.T) {
 	constant := make(chan struct{})
 	close(constant)
 	for name, c := range map[string]struct {

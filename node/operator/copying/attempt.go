@@ -28,7 +28,7 @@ const (
 	offlineEvery  = 3 * time.Second
 	cancelTimeout = 5 * time.Second
 	drainTimeout  = 10 * time.Second // time to read the data that a host sent before its result
-	voterPatience = 5 * time.Minute  // how long to wait while no voter responds
+	voterTimeout  = 5 * time.Minute  // how long to wait while no voter responds
 )
 
 // attempt is one command of a copy.
@@ -95,7 +95,7 @@ func (a *attempt) run(ctx context.Context) error {
 	return err
 }
 
-func (a *attempt) send(ctx context.Context) (v rendezvous.Visit, err error) {
+func (a *attempt) send(ctx context.Context) (v rendezvous.Handshake, err error) {
 	if a.api.Trust() == nil {
 		return v, errors.New("a copy needs a client with Options.KeepTrust, to verify the hosts' tickets")
 	}
@@ -126,14 +126,14 @@ func (a *attempt) send(ctx context.Context) (v rendezvous.Visit, err error) {
 }
 
 // connect tries until ctx ends, because a busy host may start the command late.
-func (a *attempt) connect(ctx context.Context, v rendezvous.Visit, h *Host) net.Conn {
+func (a *attempt) connect(ctx context.Context, v rendezvous.Handshake, h *Host) net.Conn {
 	v.Node = h.InstanceId
 	for {
 		conn, err := (&sessions.Options{Dial: a.Dial, Now: a.Now}).Connect(ctx, a.api, &h.node)
 		if err == nil {
 			stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks Enter
-			if err = v.Knock(conn); err == nil {
-				_, err = v.Enter(conn)
+			if err = v.SendHello(conn); err == nil {
+				_, err = v.AwaitWelcome(conn)
 			}
 			if stop() && err == nil {
 				a.locked(func() { h.dialErr = nil })
@@ -179,7 +179,7 @@ func (a *attempt) wait(ctx context.Context) (abandoned bool, _ error) {
 			offline, err := targets.Offline(ctx, a.api, names, false)
 			if err == nil {
 				answered = time.Now()
-			} else if time.Since(answered) > voterPatience {
+			} else if time.Since(answered) > voterTimeout {
 				end(err)
 			}
 			for id := range names {

@@ -45,7 +45,7 @@ func Open(ctx context.Context, cred identity.Credential, path string, opts clien
 		if at := api.Address(); len(opts.Addresses) > 0 && !slices.Contains(quorum, at) {
 			quorum = append(quorum, at) // the advertised addresses may be unreachable from here
 		}
-		remember(path, cred, quorum, note)
+		saveAddresses(path, cred, quorum, note)
 	}
 	return api, err
 }
@@ -74,13 +74,13 @@ func PinTrust(opts *client.Options, credential string, note func(string)) {
 	}
 }
 
-// maxRemembered is how many addresses a credential keeps: two quorums of five.
-const maxRemembered = 10
+// maxSavedAddresses is how many addresses a credential keeps: two quorums of five.
+const maxSavedAddresses = 10
 
 // saveAddresses stores the voters' current addresses in the credential, so that it keeps
 // working after the original voters are replaced. The old addresses are kept after the new
 // ones, so that a host that lies about the quorum cannot make itself the only contact.
-func remember(path string, cred identity.Credential, quorum []string, note func(string)) {
+func saveAddresses(path string, cred identity.Credential, quorum []string, note func(string)) {
 	all := MergeAddresses(quorum, cred.Addresses)
 	// Ignore the order of the voters, which varies between responses.
 	known := len(quorum) <= len(cred.Addresses) &&
@@ -97,10 +97,10 @@ func remember(path string, cred identity.Credential, quorum []string, note func(
 }
 
 // MergeAddresses returns the valid new addresses, then the old ones, without duplicates.
-func MergeAddresses(news, old []string) []string {
+func MergeAddresses(latest, old []string) []string {
 	var all []string
-	for _, a := range slices.Concat(news, old) {
-		if !slices.Contains(all, a) && len(all) < maxRemembered && identity.CheckAddress(a) == nil {
+	for _, a := range slices.Concat(latest, old) {
+		if !slices.Contains(all, a) && len(all) < maxSavedAddresses && identity.CheckAddress(a) == nil {
 			all = append(all, a)
 		}
 	}

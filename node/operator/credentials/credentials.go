@@ -310,31 +310,31 @@ func (hiddenError) Error() string   { return "" }
 func (h hiddenError) Unwrap() error { return h.error }
 
 // Read reads the credential and returns file system errors unchanged.
-func (which Choice) Read() (identity.Credential, error) {
-	if which.Text == "" {
-		return identity.LoadCredential(which.Path)
+func (choice Choice) Read() (identity.Credential, error) {
+	if choice.Text == "" {
+		return identity.LoadCredential(choice.Path)
 	}
-	cred, err := identity.ParseCredential([]byte(which.Text), "the value of "+which.Reason)
+	cred, err := identity.ParseCredential([]byte(choice.Text), "the value of "+choice.Reason)
 	if fleet.KindOf(err) == fleet.Corrupt { // the details can quote the value
-		err = fleet.Errorf(fleet.Corrupt, "the value of %s is not a credential: it is incomplete or was changed", which.Reason).WithHint(valueHint)
+		err = fleet.Errorf(fleet.Corrupt, "the value of %s is not a credential: it is incomplete or was changed", choice.Reason).WithHint(valueHint)
 	}
 	return cred, err
 }
 
 // Load is Read with errors that say what to do.
-func (which Choice) Load() (identity.Credential, error) {
-	cred, err := which.Read()
+func (choice Choice) Load() (identity.Credential, error) {
+	cred, err := choice.Read()
 	if errors.Is(err, fs.ErrNotExist) {
-		return cred, fleet.Errorf(fleet.NotFound, "credential %s not found", which.Path).
+		return cred, fleet.Errorf(fleet.NotFound, "credential %s not found", choice.Path).
 			WithHint("select another with --credential FILE or FLEET_CREDENTIAL")
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return cred, fleet.Errorf(fleet.Denied, "cannot read credential %s: permission denied", which.Path).
+		return cred, fleet.Errorf(fleet.Denied, "cannot read credential %s: permission denied", choice.Path).
 			WithHint("create your own with \"fleet login\", and select it with --credential FILE or FLEET_CREDENTIAL")
 	}
 	if fleet.KindOf(err) == fleet.Corrupt {
-		if _, notRoot := identity.ReadRootKeyFile(which.Path); notRoot == nil {
-			return cred, fleet.Errorf(fleet.Corrupt, "%s is the root key, not a credential", which.Path).WithHint(credentialHint)
+		if _, notRoot := identity.ReadRootKeyFile(choice.Path); notRoot == nil {
+			return cred, fleet.Errorf(fleet.Corrupt, "%s is the root key, not a credential", choice.Path).WithHint(credentialHint)
 		}
 	}
 	return cred, err
@@ -356,9 +356,9 @@ type View struct {
 }
 
 // View describes the chosen credential.
-func (which Choice) View() View {
-	v := View{Name: which.Name, File: which.Path}
-	cred, err := which.Read()
+func (choice Choice) View() View {
+	v := View{Name: choice.Name, File: choice.Path}
+	cred, err := choice.Read()
 	if err != nil {
 		v.Problem = err.Error()
 		return v

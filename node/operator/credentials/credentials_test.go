@@ -59,7 +59,7 @@ func TestContextsAreCredentialsOnly(t *testing.T) {
 	}
 }
 
-func TestRemember(t *testing.T) {
+func TestSaveAddresses(t *testing.T) {
 	key, err := identity.GenerateKey()
 	if err != nil {
 		t.Fatal(err)
@@ -87,7 +87,7 @@ func TestRemember(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		remember(path, cred, tt.quorum, func(note string) { t.Error(note) })
+		saveAddresses(path, cred, tt.quorum, func(note string) { t.Error(note) })
 		if cred, err = identity.LoadCredential(path); err != nil || strings.Join(cred.Addresses, " ") != tt.want {
 			t.Errorf("%v: got %v, %v, want %s", tt.quorum, cred.Addresses, err, tt.want)
 		}

@@ -21,7 +21,7 @@ import (
 )
 
 // loginPollInterval is the time between checks of whether the fleet accepts the key.
-const loginPause = 2 * time.Second
+const loginPollInterval = 2 * time.Second
 
 // pendingPrefix, followed by the fleet ID, names the file that holds a key which has not been
 // added to the fleet yet. A repeated login reuses that key, so that the command already sent
@@ -75,8 +75,8 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 	reason := "--fleet"
 
 	// The local agent can supply the fleet ID and resolve host names.
-	status, unasked := local.Status(ctx)
-	if unasked == nil {
+	status, statusErr := local.Status(ctx)
+	if statusErr == nil {
 		if id, err := fleet.ParseID(string(status.FleetId)); err == nil && (pinned == "" || pinned == id) {
 			if addresses := LocalVoters(ctx, local, host); len(addresses) > 0 {
 				t.Fleet, t.Addresses, reason = id, addresses, "this host's agent"
@@ -90,7 +90,7 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 				command += " --sso"
 			}
 			problem := "no fleet specified"
-			if fleet.KindOf(unasked) == fleet.Denied {
+			if fleet.KindOf(statusErr) == fleet.Denied {
 				problem += ", and only root and the group fleet can ask this host's agent"
 			}
 			return nil, operator.Usagef("%s", problem).WithHint("run %s HOST, where HOST is a voter's name or IP[:PORT]", command)
@@ -282,7 +282,7 @@ func (l Login) Wait(ctx context.Context, cred identity.Credential, addresses []s
 			last = kind == fleet.Unauthenticated
 			waiting(last)
 		}
-		if !sleep.For(ctx, loginPause) {
+		if !sleep.For(ctx, loginPollInterval) {
 			return nil, ctx.Err()
 		}
 	}

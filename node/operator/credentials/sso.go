@@ -225,13 +225,13 @@ func (d Dir) Revoke(ctx context.Context, name string, opts client.Options) (warn
 	if err != nil {
 		return nil, err
 	}
-	api, unopened := Open(ctx, cred, d.Path(name), opts, func(string) {})
-	if unopened == nil {
+	api, openErr := Open(ctx, cred, d.Path(name), opts, func(string) {})
+	if openErr == nil {
 		defer api.Close()
 	}
 	revoke := func(who fleet.OperatorName, text string) error {
 		key, err := fleet.ParsePublicKey(text)
-		if err := cmp.Or(unopened, err); err != nil {
+		if err := cmp.Or(openErr, err); err != nil {
 			return err
 		}
 		return ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: string(who), PublicKey: key[:]}, nil)

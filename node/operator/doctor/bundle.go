@@ -52,9 +52,9 @@ type BundleOptions struct {
 
 // Bundle is a host's redacted diagnostic data.
 type Bundle struct {
-	Missing []string // what could not be collected, and why
-	files   []bundleFile
-	hide    redactor
+	Missing  []string // what could not be collected, and why
+	files    []bundleFile
+	redactor redactor
 }
 
 type bundleFile struct{ name, content string }
@@ -67,7 +67,7 @@ func Collect(ctx context.Context, o BundleOptions) *Bundle {
 		cfg = config.Default()
 		cfg.DataDir = cmp.Or(o.Sources.Flags["data-dir"], cfg.DataDir)
 	}
-	b.hide.learn(cfg.DataDir, o.Credentials)
+	b.redactor.loadSecrets(cfg.DataDir, o.Credentials)
 	b.addJSON("config.json", cfg.Values(), err)
 	b.addJSON("version.json", o.Version, nil)
 	collectAgent(ctx, b, client.OpenLocal(cmp.Or(o.Socket, cfg.Socket, config.DefaultSocket)))
@@ -80,10 +80,10 @@ func Collect(ctx context.Context, o BundleOptions) *Bundle {
 // add redacts and adds one file. If err is set, it records the file as missing instead.
 func (b *Bundle) add(name string, content []byte, err error) {
 	if err != nil {
-		b.Missing = append(b.Missing, b.hide.text(name+": "+err.Error()))
+		b.Missing = append(b.Missing, b.redactor.text(name+": "+err.Error()))
 		return
 	}
-	b.files = append(b.files, bundleFile{name, b.hide.text(string(content[:min(len(content), maxMember)]))})
+	b.files = append(b.files, bundleFile{name, b.redactor.text(string(content[:min(len(content), maxMember)]))})
 }
 
 func (b *Bundle) addJSON(name string, v any, err error) {
@@ -255,7 +255,7 @@ var secretWord = lazyregexp.New(`[A-Za-z0-9+/_=-]{16,}`)
 var publicWords = lazyregexp.New(`^(mi-[0-9a-f]{17}|-+(BEGIN|END)|[A-Z]+-----)`)
 
 // loadSecrets reads the strings to redact from the key files. In a credential, only the key is secret.
-func (r *redactor) learn(dataDir, credentials string) {
+func (r *redactor) loadSecrets(dataDir, credentials string) {
 	var files []string
 	for _, pattern := range []string{
 		filepath.Join(dataDir, "keys", "*.key"), filepath.Join(dataDir, "gossip.keys"), filepath.Join(credentials, "*"),

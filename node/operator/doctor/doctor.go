@@ -187,7 +187,7 @@ type examination struct {
 
 	// listener holds the fleet port open so that remote hosts can connect back. It is nil if the
 	// agent or another process is using the port.
-	held     net.Listener
+	listener net.Listener
 	packet   net.PacketConn
 	packetMu sync.Mutex // serializes probes on packet
 }
@@ -197,9 +197,9 @@ func (e *examination) add(check string, state State, text, remedy string) {
 }
 
 func (e *examination) close() {
-	if e.held != nil {
+	if e.listener != nil {
 		// These sockets were only used for probes, so close errors do not matter.
-		_ = e.held.Close()
+		_ = e.listener.Close()
 		_ = e.packet.Close()
 	}
 }
@@ -224,7 +224,7 @@ func (e *examination) dataDir() {
 		e.add("data", Problem, dir+" is not a directory", "choose another directory with --data-dir DIR")
 		return
 	}
-	at := existing(dir)
+	at := nearestExistingDir(dir)
 	state, text, remedy := mounted(at)
 	if state == Problem {
 		e.add("data", state, text, remedy)
@@ -247,7 +247,7 @@ func (e *examination) dataDir() {
 }
 
 // nearestExistingDir returns path if it is a directory, or else its closest existing ancestor.
-func existing(path string) string {
+func nearestExistingDir(path string) string {
 	for {
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
 			return path
@@ -284,7 +284,7 @@ func (e *examination) port() {
 	l, p, err := transport.Listen(e.Config.Listen)
 	switch {
 	case err == nil:
-		e.held, e.packet = l, p
+		e.listener, e.packet = l, p
 		go accept(l)
 		e.add("port", OK, fmt.Sprintf("%d is free for TCP and UDP", port), "")
 	case fleet.KindOf(err) == fleet.Conflict && e.denied:

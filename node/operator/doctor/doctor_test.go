@@ -83,7 +83,7 @@ func TestHealthy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	silent, used := doctor.AskAny(t.Context(), []string{"127.0.0.9", "127.0.0.1"}, port)
+	silent, used := doctor.ProbeAddresses(t.Context(), []string{"127.0.0.9", "127.0.0.1"}, port)
 	if used != "127.0.0.1" {
 		t.Errorf("probed %q", used)
 	}

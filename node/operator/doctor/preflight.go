@@ -48,7 +48,7 @@ func Preflight(o Options, starts bool) (warnings []fleet.Warning, _ error) {
 
 // tryWrite writes a file, because root can have space where other users have none.
 func tryWrite(dataDir string) error {
-	probe, err := private.Beside(filepath.Join(existing(dataDir), "reserve"), make([]byte, enrollmentSpace), 0o600)
+	probe, err := private.WriteTemp(filepath.Join(nearestExistingDir(dataDir), "reserve"), make([]byte, enrollmentSpace), 0o600)
 	switch {
 	case err == nil:
 		return os.Remove(probe)

@@ -50,38 +50,38 @@ func (r *remote) examine(ctx context.Context) {
 	if net.ParseIP(host) == nil {
 		r.add("names", OK, host+" resolves to "+strings.Join(ips, ", "), "")
 	}
-	if r.e.held != nil && port == strconv.Itoa(int(r.e.listenPort())) && isOwn(ips[0]) {
+	if r.e.listener != nil && port == strconv.Itoa(int(r.e.listenPort())) && isOwn(ips[0]) {
 		r.add("address", Problem, "this address belongs to the local host, where no agent is running", "specify another host that is in the fleet")
 		return
 	}
-	tries := r.e.Running || r.e.held != nil
-	answer, ip, err := r.ask(ctx, ips, port, tries)
+	callBack := r.e.Running || r.e.listener != nil
+	answer, ip, err := r.probeAddresses(ctx, ips, port, callBack)
 	if err != nil {
 		r.unreachable(err, port)
 	} else {
 		r.answer = answer
-		r.answered(answer, port, tries)
+		r.reportProbe(answer, port, callBack)
 	}
 	r.udp(ctx, net.JoinHostPort(ip, port), err == nil)
 }
 
-// ask probes the addresses of a name until one answers. It warns about the others, which
+// probeAddresses probes the addresses of a name until one answers. It warns about the others, which
 // delay every connection to that name.
-func (r *remote) ask(ctx context.Context, ips []string, port string, tries bool) (answer *enrol.ProbeResult, ip string, err error) {
+func (r *remote) probeAddresses(ctx context.Context, ips []string, port string, callBack bool) (answer *enrol.ProbeResult, ip string, err error) {
 	probe := enrol.ProbeOptions{Now: r.e.Now, Dial: r.e.Dial}
-	if tries {
+	if callBack {
 		probe.CallBack = r.e.listenPort()
 	}
-	var silent []string
+	var unresponsive []string
 	for _, ip = range ips[:min(len(ips), maxAddresses)] {
 		probe.Address = net.JoinHostPort(ip, port)
 		if answer, err = enrol.Probe(ctx, probe); err == nil {
 			break
 		}
-		silent = append(silent, ip)
+		unresponsive = append(unresponsive, ip)
 	}
-	if err == nil && len(silent) > 0 {
-		r.add("names", Warning, strings.Join(silent, ", ")+" did not respond, but "+ip+" did",
+	if err == nil && len(unresponsive) > 0 {
+		r.add("names", Warning, strings.Join(unresponsive, ", ")+" did not respond, but "+ip+" did",
 			"remove the unreachable address from DNS, or use the working address")
 	}
 	return answer, ip, err
@@ -142,7 +142,7 @@ func reason(err error) string {
 	return err.Error()
 }
 
-func (r *remote) answered(a *enrol.ProbeResult, port string, tried bool) {
+func (r *remote) reportProbe(a *enrol.ProbeResult, port string, tried bool) {
 	if r.e.Fleet != "" && a.Fleet != r.e.Fleet {
 		r.add("fleet", Problem, fmt.Sprintf("that host belongs to another fleet (%s, root fingerprint %s)", a.Fleet, a.Root.Fingerprint()),
 			"check the address, or the token")
@@ -170,7 +170,7 @@ func (r *remote) answered(a *enrol.ProbeResult, port string, tried bool) {
 }
 
 // udp checks a UDP round trip, unsolicited inbound packets, and full-size packets.
-func (r *remote) udp(ctx context.Context, addr string, answers bool) {
+func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
 	to, err := net.ResolveUDPAddr("udp", addr)
 	if err != nil {
 		r.add("udp", Skipped, err.Error(), "")
@@ -195,7 +195,7 @@ func (r *remote) udp(ctx context.Context, addr string, answers bool) {
 	const small, large = 64, gossip.PacketSize
 	took, err := transport.ProbeUDP(ctx, conn, to, small, false)
 	if err != nil {
-		if answers {
+		if tcpOK {
 			r.add("udp", Warning, "packets to port "+port+" get no reply: a firewall drops them, or that host is not a gossip member",
 				bothFirewalls(port)+"; fleet node ls shows whether other hosts can reach it")
 		} else {

@@ -18,7 +18,7 @@ func convertNotification(ctx context.Context, r *Plan, d pair) (*folder.Item, er
 	if err != nil {
 		return nil, err
 	}
-	if statesNotification(f, d.stored) && (f.Owner == "" || f.Owner == string(d.state.Owner)) {
+	if matchesNotification(f, d.stored) && (f.Owner == "" || f.Owner == string(d.state.Owner)) {
 		if d.state.Problem != "" && len(r.Changes) == 0 { // a planned change might fix the problem
 			r.warnf("for details: fleet notify show "+d.item.Name, "notification %s cannot send: %s", d.item.Name, d.state.Problem)
 		}
@@ -39,8 +39,8 @@ func convertNotification(ctx context.Context, r *Plan, d pair) (*folder.Item, er
 	return &converted, cmp.Or(definitions.Check(d.item.Type, d.item.Name, converted.Content, converted.Attributes), notifications.CheckSecrets(ctx, d.api, &f.Notification, owner))
 }
 
-// statesNotification reports whether a file has the content of a stored version.
-func statesNotification(f *folder.NotificationFile, v *fleet.DefinitionView) bool {
+// matchesNotification reports whether a file has the content of a stored version.
+func matchesNotification(f *folder.NotificationFile, v *fleet.DefinitionView) bool {
 	stored, err := notificationText(v.Bytes())
 	return err == nil && bytes.Equal(stored, (&folder.NotificationFile{Notification: f.Notification}).Format())
 }
@@ -59,7 +59,7 @@ func notificationText(content []byte) ([]byte, error) {
 func exportNotification(_ context.Context, _ *Edit, d pair) ([]byte, error) {
 	owner := d.stored.Attributes[fleet.OwnerAttribute]
 	if d.item != nil {
-		if f, err := folder.ParseNotificationFile(d.item.Content); err == nil && statesNotification(f, d.stored) && (f.Owner == owner || f.Owner == string(d.state.Owner)) {
+		if f, err := folder.ParseNotificationFile(d.item.Content); err == nil && matchesNotification(f, d.stored) && (f.Owner == owner || f.Owner == string(d.state.Owner)) {
 			return d.item.Content, nil
 		}
 	}

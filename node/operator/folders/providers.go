@@ -23,7 +23,7 @@ func readProvider(item *folder.Item) (*fleet.IdentityProvider, []byte, error) {
 
 // convertProvider returns a provider's item as it would be stored.
 func convertProvider(ctx context.Context, _ *Plan, d pair) (*folder.Item, error) {
-	if statesProvider(d.item, d.stored) {
+	if matchesProvider(d.item, d.stored) {
 		return asStored(d.item, d.stored), nil
 	}
 	p, content, err := readProvider(d.item)
@@ -35,8 +35,8 @@ func convertProvider(ctx context.Context, _ *Plan, d pair) (*folder.Item, error)
 	return &converted, providers.CheckSecret(ctx, d.api, p)
 }
 
-// statesProvider reports whether a file has the content of a stored version.
-func statesProvider(item *folder.Item, v *fleet.DefinitionView) bool {
+// matchesProvider reports whether a file has the content of a stored version.
+func matchesProvider(item *folder.Item, v *fleet.DefinitionView) bool {
 	p, _, err := readProvider(item)
 	stored, notStored := providerText(v.Bytes())
 	return err == nil && notStored == nil && bytes.Equal(stored, folder.FormatProvider("", p))
@@ -53,7 +53,7 @@ func providerText(content []byte) ([]byte, error) {
 }
 
 func exportProvider(_ context.Context, _ *Edit, d pair) ([]byte, error) {
-	if d.item != nil && statesProvider(d.item, d.stored) {
+	if d.item != nil && matchesProvider(d.item, d.stored) {
 		return d.item.Content, nil
 	}
 	return providerText(d.stored.Bytes())

@@ -226,7 +226,7 @@ func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.Desc
 			return nil, nil, err
 		}
 		for _, r := range g.Readers {
-			what := gives(v.Name, &r, params.Definitions, nodes, !api.Limited())
+			what := describeAccess(v.Name, &r, params.Definitions, nodes, !api.Limited())
 			if v.GrantStatus == fleet.GrantDormant {
 				what = fmt.Sprintf("nothing: %s may not read secrets", ownerOf(v))
 			}
@@ -262,7 +262,7 @@ func describeGrants(ctx context.Context, api *client.Client, now time.Time) (*fl
 
 // describeAccess describes what a grant for a path currently lets one reader read. allHosts is
 // false if the caller's roles may hide some hosts.
-func gives(path string, r *fleet.Reader, params []fleet.DefinitionView, nodes []fleet.NodeView, allHosts bool) string {
+func describeAccess(path string, r *fleet.Reader, params []fleet.DefinitionView, nodes []fleet.NodeView, allHosts bool) string {
 	hosts, below := 0, 0
 	for i := range nodes {
 		if r.Is(nodes[i].Labels) {

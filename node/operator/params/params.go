@@ -91,8 +91,8 @@ func Put(ctx context.Context, api *client.Client, items []client.Change, opts Pu
 			}
 		}
 		done, err := definitions.Put(ctx, api, definition.Parameter, sealed, opts.IfVersion)
-		var told *fleet.Error
-		if !errors.As(err, &told) || told.Code != fleet.CodeOldSecretKey || try == definitions.MaxTries {
+		var fleetErr *fleet.Error
+		if !errors.As(err, &fleetErr) || fleetErr.Code != fleet.CodeOldSecretKey || try == definitions.MaxTries {
 			return done, err
 		}
 	}

@@ -46,13 +46,13 @@ func (p *Set) followDelays(ctx context.Context, api *client.Client, command stri
 	ctx, cancel := context.WithCancel(ctx)
 	var following sync.WaitGroup
 	following.Go(func() {
-		said := map[string]string{}
+		reported := map[string]string{}
 		for p.Delayed != nil && sleep.For(ctx, 5*time.Second) {
 			runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{RunId: command}, 1) //nolint:errcheck // the wait for results reports failures
 			for _, run := range runs {
 				for _, h := range run.Hosts {
-					if open := h.Outcome == fleet.PatchWaiting || h.Outcome == fleet.PatchRunning; open && h.Cause != "" && h.Cause != said[h.Name] {
-						said[h.Name] = h.Cause
+					if open := h.Outcome == fleet.PatchWaiting || h.Outcome == fleet.PatchRunning; open && h.Cause != "" && h.Cause != reported[h.Name] {
+						reported[h.Name] = h.Cause
 						p.Delayed(h.Name, h.Cause)
 					}
 				}

@@ -38,17 +38,17 @@ func (b BrowserLogin) Run(ctx context.Context) (result *fleet.FinishLoginResult,
 		return nil, key, err
 	}
 	var redirected <-chan url.Values
-	callback, unheard := browser.Listen(attempt.RedirectURL, attempt.State())
-	if unheard == nil {
+	callback, listenErr := browser.Listen(attempt.RedirectURL, attempt.State())
+	if listenErr == nil {
 		redirected = callback.Query
 		defer func() { callback.Close(outcome(result, err, b.Test)) }()
 	}
 	b.Say("open this link to log in with " + b.Offer.Name + ":")
 	b.Say("  " + link)
-	if unheard == nil {
+	if listenErr == nil {
 		b.Say("if the browser is on another machine, its last page will not load: paste that page's address here")
 	} else {
-		b.Say(fmt.Sprintf("cannot receive the browser's redirect (%v): after you log in, paste the address of the last page here", unheard))
+		b.Say(fmt.Sprintf("cannot receive the browser's redirect (%v): after you log in, paste the address of the last page here", listenErr))
 	}
 	query, err := b.await(ctx, link, attempt.State(), redirected)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 
 // diffColumns lists, for each table, the key columns that identify a row and the value columns
 // that are compared.
-var differing = map[string][2][]string{
+var diffColumns = map[string][2][]string{
 	"instance":    {{"PlatformName"}, {"PlatformVersion", "AgentVersion", "TimeZone"}},
 	"application": {{"Name", "Architecture"}, {"FullVersion"}},
 	"kernel":      {{"Running"}, {"Release"}},
@@ -36,7 +36,7 @@ var differing = map[string][2][]string{
 // DiffTables returns the named tables, or those that Diff compares by default.
 func DiffTables(names []string) ([]inventory.Type, error) {
 	return tablesOf(inventory.Types, names, func(name string) bool {
-		_, ok := differing[name]
+		_, ok := diffColumns[name]
 		return ok && name != "file" && name != "patch" && name != "windows_update"
 	})
 }
@@ -69,7 +69,7 @@ func Diff(ctx context.Context, api *client.Client, tables []inventory.Type, a, b
 	}
 	known := false // whether the left side has anything at all
 	for _, t := range tables {
-		by, ok := differing[t.Table]
+		by, ok := diffColumns[t.Table]
 		if !ok {
 			return nil, operator.Usagef("cannot compare hosts by %s", t.Table)
 		}
@@ -113,11 +113,11 @@ func rowsBy(ctx context.Context, api *client.Client, table string, by [2][]strin
 	rows := map[string]string{}
 	for _, texts := range Texts(a) {
 		n := len(by[0])
-		key, is := strings.TrimSpace(strings.Join(texts[:n], " ")), cmp.Or(strings.TrimSpace(strings.Join(texts[n:], " ")), "yes")
+		key, value := strings.TrimSpace(strings.Join(texts[:n], " ")), cmp.Or(strings.TrimSpace(strings.Join(texts[n:], " ")), "yes")
 		if rows[key] != "" {
-			is = rows[key] + ", " + is
+			value = rows[key] + ", " + value
 		}
-		rows[key] = is
+		rows[key] = value
 	}
 	return rows, nil
 }

@@ -25,7 +25,7 @@ func (b *Binaries) Add(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	if other, twice := b.Order.For(p.Platform); twice {
+	if other, duplicate := b.Order.For(p.Platform); duplicate {
 		return operator.Usagef("%s and %s are both for %s", b.Paths[other.Digest], path, p.Platform)
 	}
 	if b.Paths == nil {
@@ -33,7 +33,7 @@ func (b *Binaries) Add(ctx context.Context, path string) error {
 	}
 	b.Order.Programs, b.Paths[p.Digest] = append(b.Order.Programs, p), path
 	if p.Platform == upgrade.ThisPlatform() {
-		b.Order.Version, err = askVersion(ctx, path)
+		b.Order.Version, err = queryVersion(ctx, path)
 	}
 	return err
 }
@@ -44,10 +44,10 @@ func (b *Binaries) Name() string {
 }
 
 // versionTimeout is how long a binary may take to report its version.
-const askTime = 30 * time.Second
+const versionTimeout = 30 * time.Second
 
 // queryVersion runs the binary to get its version, as each host will.
-func askVersion(ctx context.Context, path string) (string, error) {
+func queryVersion(ctx context.Context, path string) (string, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
 		return "", err
@@ -55,12 +55,12 @@ func askVersion(ctx context.Context, path string) (string, error) {
 	if abs, err = filepath.EvalSymlinks(abs); err != nil {
 		return "", err
 	}
-	asking, cancel := context.WithTimeout(ctx, askTime)
+	queryCtx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
-	out, err := service.Ask(asking, abs, "version", "-o", "json")
+	out, err := service.Output(queryCtx, abs, "version", "-o", "json")
 	switch {
-	case asking.Err() != nil && ctx.Err() == nil:
-		return "", fleet.Errorf(fleet.Invalid, "%s did not report its version within %s, so hosts would reject it", path, askTime)
+	case queryCtx.Err() != nil && ctx.Err() == nil:
+		return "", fleet.Errorf(fleet.Invalid, "%s did not report its version within %s, so hosts would reject it", path, versionTimeout)
 	case err != nil:
 		return "", fleet.Errorf(fleet.Invalid, "the binary does not report its version, so hosts would reject it: %w", err).
 			WithHint("check that it is executable (chmod +x)")

@@ -216,7 +216,7 @@ func (p Phase) voters() bool {
 // RateControl returns the concurrency and error limit for a command that covers this many of
 // the phase's hosts. A host that starts and never reports counts as failed after its deadline
 // (fleet.Command.Failures).
-func (p Phase) Pace(hosts int) (concurrency, maxErrors string) {
+func (p Phase) RateControl(hosts int) (concurrency, maxErrors string) {
 	if p.AtOnce >= hosts && p.Name != Rest {
 		return "100%", "100%"
 	}

@@ -124,7 +124,7 @@ func TestPlanProperties(t *testing.T) {
 			}
 			done, failed, began := 0, 0, 0
 			for next := phase.Next(done, failed); next != nil; next = phase.Next(done, failed) {
-				at, errors := phase.Pace(len(next))
+				at, errors := phase.RateControl(len(next))
 				n, err := ParsePortion(at, 1)
 				if err != nil || n.of(len(next), 1) > phase.AtOnce || failed > phase.MaxErrors {
 					t.Fatalf("seed %d: %d hosts with concurrency %s started after %d failures", seed, len(next), at, failed)

@@ -173,18 +173,18 @@ func awaitVoters(ctx context.Context, api *client.Client, next Host) error {
 	for {
 		var q fleet.DescribeQuorumResult
 		err := ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &q)
-		var silent []string
+		var unreachable []string
 		for _, m := range q.Members {
 			if m.Role == fleet.RoleNameVoter && !m.Reachable {
-				silent = append(silent, cmp.Or(m.Name, string(m.InstanceId)))
+				unreachable = append(unreachable, cmp.Or(m.Name, string(m.InstanceId)))
 			}
 		}
-		if err == nil && len(silent) == 0 {
+		if err == nil && len(unreachable) == 0 {
 			return nil
 		}
 		if !sleep.For(ctx, time.Second) {
 			if err == nil {
-				err = fleet.Errorf(fleet.NoQuorum, "cannot reach %s", nodeset.Fold(silent))
+				err = fleet.Errorf(fleet.NoQuorum, "cannot reach %s", nodeset.Fold(unreachable))
 			}
 			return fmt.Errorf("did not start on %s: all other voters must be reachable: %w", next.Name, err)
 		}

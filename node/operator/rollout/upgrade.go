@@ -182,9 +182,9 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 			return "", fmt.Errorf("upload %s to the voters: %w", path, err)
 		}
 	}
-	order.Sources = spread(u.sources)
+	order.Sources = downloadSources(u.sources)
 	o := run.Options{DeliverWithin: u.deliverTime(), Comment: "upgrade to " + u.binaries.Name() + ": " + phase.Name}
-	o.Concurrency, o.MaxErrors = phase.Pace(len(hosts))
+	o.Concurrency, o.MaxErrors = phase.RateControl(len(hosts))
 	command, err := run.BuiltIn(upgrade.Document, order.Parameters(), o)
 	if err != nil {
 		return "", err
@@ -199,7 +199,7 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 
 // downloadSources returns a limited number of the most recently upgraded hosts, from which the
 // next hosts download the binary.
-func spread(have []Host) []fleet.NodeID {
+func downloadSources(have []Host) []fleet.NodeID {
 	var ids []fleet.NodeID
 	for _, h := range slices.Backward(have) {
 		if len(ids) < upgrade.MaxSources && !slices.Contains(ids, h.ID) {

@@ -63,7 +63,7 @@ func (a *Answers) Add(e fleet.WatchEvent) {
 
 // Missing returns the names of the hosts that have not answered, as far as known.
 func (a *Answers) Missing() []string {
-	names := a.Away()
+	names := a.Undelivered()
 	for id, i := range a.Open {
 		names[id] = cmp.Or(i.Name, string(id))
 	}
@@ -71,7 +71,7 @@ func (a *Answers) Missing() []string {
 }
 
 // Undelivered returns the expected hosts that are not known to have received the command.
-func (a *Answers) Away() map[fleet.NodeID]string {
+func (a *Answers) Undelivered() map[fleet.NodeID]string {
 	names := map[fleet.NodeID]string{}
 	for id, name := range a.Expected {
 		_, open := a.Open[id]
@@ -174,7 +174,7 @@ type Activity struct {
 }
 
 // RecordOutput updates a host's Activity from a piece of live output.
-func (a *Answers) Hear(p *fleet.OutputPiece) {
+func (a *Answers) RecordOutput(p *fleet.OutputPiece) {
 	if _, done := a.Final[p.Next.InstanceId]; done || p.Older {
 		return
 	}
@@ -222,8 +222,8 @@ var errSeenEnough = fleet.Errorf(fleet.Invalid, "watch stopped after reading the
 // and continues with the output of finished hosts.
 func Watch(ctx context.Context, api *client.Client, req fleet.WatchCommandRequest, older func(), f func(fleet.WatchEvent) error) error {
 	err := api.Watch(ctx, req, f)
-	var told *fleet.Error
-	if req.Live == nil || !errors.As(err, &told) || told.Code != "ValidationException" {
+	var fleetErr *fleet.Error
+	if req.Live == nil || !errors.As(err, &fleetErr) || fleetErr.Code != "ValidationException" {
 		return err
 	}
 	older()

@@ -21,7 +21,7 @@ import (
 const lastCommand = "last"
 
 // prefixSearchLimit is the number of recent commands that are searched for an ID prefix.
-const prefixesFrom = 200
+const prefixSearchLimit = 200
 
 // IDPrefix matches an abbreviated command ID.
 var IDPrefix = regexp.MustCompile(`^[0-9a-f][0-9a-f-]{3,34}$`)
@@ -64,7 +64,7 @@ func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.
 	case lastCommand:
 		return ownNewest(ctx, api, of)
 	}
-	newest, err := Newest(ctx, api, ssm.ListCommandsRequest{Filters: of.Filters}, prefixesFrom)
+	newest, err := Newest(ctx, api, ssm.ListCommandsRequest{Filters: of.Filters}, prefixSearchLimit)
 	if err != nil {
 		return "", err
 	}

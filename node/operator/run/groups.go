@@ -55,7 +55,7 @@ func Outcome(i fleet.InvocationEvent) string {
 
 // lostContact is a pseudo-state used only as a key of remedies. It marks a host that may have
 // run the command, which ends as DeliveryTimedOut just like a host that never started it.
-const fellSilent = "FellSilent"
+const lostContact = "FellSilent"
 
 // Further pseudo-states, for example for a host that was removed during or before a command,
 // or a failure without an exit code or output.
@@ -75,7 +75,7 @@ var remedies = map[string]string{
 	"ExecutionTimedOut": "the command was killed at its timeout: raise --timeout, or find out why it hangs",
 	"DeliveryTimedOut":  "the host did not accept the command in time and will not start it: fleet node show NODE, then fleet command rerun %s --failed",
 	waited:              "see what is running there: fleet command ls --node NODE --status InProgress; to bypass the queue: fleet exec NODE -- COMMAND",
-	fellSilent:          "the command may have run, fully or partly: check the host (fleet node show NODE) before you retry: fleet command rerun %s --node NODE",
+	lostContact:         "the command may have run, fully or partly: check the host (fleet node show NODE) before you retry: fleet command rerun %s --node NODE",
 	removedWithin:       "the command may still be running: a removed host is not told to stop it",
 	removedBefore:       "the host is no longer in the fleet, so whether the command ran there is unknown",
 	withoutExit:         "fix the cause, then run: fleet command rerun %s --failed",
@@ -125,7 +125,7 @@ func (a *Answers) remedy(i fleet.InvocationEvent, reason string) string {
 	case fleet.HostOffline.In(reason):
 		state = skippedOffline
 	case fleet.HostSilent.In(reason):
-		state = fellSilent
+		state = lostContact
 	case fleet.HostRemoved.In(reason):
 		state = removedWithin
 	case fleet.HostRemovedBefore.In(reason):

@@ -291,7 +291,7 @@ func events(output string) []string {
 }
 
 // liveEvents returns the event log of an open session so far, waiting only briefly for the host.
-func soFar(ctx context.Context, api *client.Client, id fleet.CommandID) string {
+func liveEvents(ctx context.Context, api *client.Client, id fleet.CommandID) string {
 	const first, next = 3 * time.Second, 300 * time.Millisecond // timeouts for the first and each later piece of output
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -317,7 +317,7 @@ func (r Reader) Describe(ctx context.Context, text string) (*View, error) {
 	switch {
 	case s.Emergency || s.Status == sessionArchived: // no command output
 	case s.Ended == 0:
-		s.Did = events(soFar(ctx, r.API, fleet.CommandID(s.CommandId)))
+		s.Did = events(liveEvents(ctx, r.API, fleet.CommandID(s.CommandId)))
 		if s.Status == "Pending" && len(s.Did) > 0 { // the voters learn of a start a moment later
 			s.Status = "InProgress"
 		}

@@ -39,11 +39,11 @@ const (
 
 	// directHeadStart is how long to try a direct connection before also trying through the
 	// quorum. A firewall may drop the packets silently.
-	directPatience = 200 * time.Millisecond
+	directHeadStart = 200 * time.Millisecond
 
 	// statusInterval is how long to wait for a session to start before querying its status. It is
 	// also the interval for checking that the host is online.
-	listenAfter = time.Second
+	statusInterval = time.Second
 )
 
 // Options describes a session to open. All fields are optional.
@@ -150,16 +150,16 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	if err != nil {
 		return nil, err
 	}
-	v := &rendezvous.Visit{
+	v := &rendezvous.Handshake{
 		Key: key, Node: node.InstanceId, Document: document, Parameters: fleet.Sum(wire.MustMarshal(wire.StringMap(parameters))),
 		Account: user, Trust: api.Trust(),
 	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
-	var hearing, dialling sync.WaitGroup
-	defer hearing.Wait()
+	var watching, dialling sync.WaitGroup
+	defer watching.Wait()
 	defer cancel(nil)
-	hearing.Go(func() { o.hear(ctx, api, node, cancel) })
+	watching.Go(func() { o.watchHost(ctx, api, node, cancel) })
 	var conn *transport.Conn
 	defer func() {
 		if err != nil && conn != nil {
@@ -169,7 +169,7 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	var dialErr error
 	dialling.Go(func() {
 		if conn, dialErr = o.Connect(ctx, api, node); dialErr == nil {
-			dialErr = v.Knock(conn)
+			dialErr = v.SendHello(conn)
 		}
 	})
 	var sent ssm.SendCommandResult
@@ -201,13 +201,13 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 
 // watchHost runs while a session is starting. It calls o.Waiting if the start is slow, and
 // cancels the attempt if the fleet reports the host as offline.
-func (o *Options) hear(ctx context.Context, api *client.Client, node *fleet.NodeView, end context.CancelCauseFunc) {
-	for n := 1; sleep.For(ctx, listenAfter); n++ {
-		silent, err := targets.Offline(ctx, api, map[fleet.NodeID]string{node.InstanceId: node.Name}, true)
+func (o *Options) watchHost(ctx context.Context, api *client.Client, node *fleet.NodeView, end context.CancelCauseFunc) {
+	for n := 1; sleep.For(ctx, statusInterval); n++ {
+		offline, err := targets.Offline(ctx, api, map[fleet.NodeID]string{node.InstanceId: node.Name}, true)
 		if ctx.Err() != nil {
 			return
 		}
-		if host, ok := silent[node.InstanceId]; ok && err == nil && host.LastPing != 0 { // LastPing is 0 if this voter has only just started
+		if host, ok := offline[node.InstanceId]; ok && err == nil && host.LastPing != 0 { // LastPing is 0 if this voter has only just started
 			end(fleet.Errorf(fleet.Unavailable, "%s is not responding; its last heartbeat was at %s", node.Name, operator.Date(host.LastPing)).
 				WithHint("check that the host is up and its agent is running: fleet node show %s", node.Name))
 			return
@@ -232,9 +232,9 @@ func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.Nod
 func (o *Options) Connect(ctx context.Context, api *client.Client, node *fleet.NodeView) (*transport.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, sessionDelivery)
 	defer cancel()
-	ways := []transport.DialFunc{o.Dial, func(ctx context.Context, _, _ string) (net.Conn, error) { return api.Reach(ctx, node.InstanceId) }}
-	conn, err := firstWay(ctx, len(ways), func(ctx context.Context, i int) (*transport.Conn, error) {
-		return transport.DialSession(ctx, ways[i], node.Address, api.Fleet(), node.InstanceId, o.Now)
+	routes := []transport.DialFunc{o.Dial, func(ctx context.Context, _, _ string) (net.Conn, error) { return api.Reach(ctx, node.InstanceId) }}
+	conn, err := dialAnyRoute(ctx, len(routes), func(ctx context.Context, i int) (*transport.Conn, error) {
+		return transport.DialSession(ctx, routes[i], node.Address, api.Fleet(), node.InstanceId, o.Now)
 	}, func(ctx context.Context) bool {
 		var now fleet.DescribeNodesResult
 		err := ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{string(node.InstanceId)}}, &now)
@@ -250,9 +250,9 @@ func (o *Options) Connect(ctx context.Context, api *client.Client, node *fleet.N
 // dialAnyRoute tries all routes until one connects, and retries while the host is online.
 // After a firewall closes the host's port, it takes a few seconds for the quorum to notice and
 // for the host to connect outbound instead.
-func firstWay[T any](ctx context.Context, ways int, dial func(ctx context.Context, i int) (T, error), heard func(context.Context) bool) (T, error) {
+func dialAnyRoute[T any](ctx context.Context, routes int, dial func(ctx context.Context, i int) (T, error), isOnline func(context.Context) bool) (T, error) {
 	for {
-		conn, failures := stagger.First(ctx, ways, directPatience, func(ctx context.Context, i int, _ func()) (T, error) { return dial(ctx, i) })
+		conn, failures := stagger.First(ctx, routes, directHeadStart, func(ctx context.Context, i int, _ func()) (T, error) { return dial(ctx, i) })
 		if failures == nil {
 			return conn, nil
 		}
@@ -260,7 +260,7 @@ func firstWay[T any](ctx context.Context, ways int, dial func(ctx context.Contex
 		if err == nil {
 			err = context.Cause(ctx) // canceled before any route was tried
 		}
-		if ctx.Err() != nil || !heard(ctx) || !sleep.For(ctx, time.Second) {
+		if ctx.Err() != nil || !isOnline(ctx) || !sleep.For(ctx, time.Second) {
 			return conn, err
 		}
 	}
@@ -268,14 +268,14 @@ func firstWay[T any](ctx context.Context, ways int, dial func(ctx context.Contex
 
 // enter waits for the host's welcome message. If that is delayed, it watches the session's
 // command to find out whether it failed.
-func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *rendezvous.Visit, conn *transport.Conn) (*rendezvous.Welcome, error) {
+func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *rendezvous.Handshake, conn *transport.Conn) (*rendezvous.Welcome, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var listening sync.WaitGroup
 	defer listening.Wait()
 	defer cancel(nil)
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // unblocks v.Enter
 	listening.Go(func() {
-		if !sleep.For(ctx, listenAfter) {
+		if !sleep.For(ctx, statusInterval) {
 			return
 		}
 		cancel(api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
@@ -285,7 +285,7 @@ func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *rende
 			return nil
 		}))
 	})
-	w, err := v.Enter(conn)
+	w, err := v.AwaitWelcome(conn)
 	if !stop() && context.Cause(ctx) != nil {
 		return nil, context.Cause(ctx)
 	}

@@ -91,7 +91,7 @@ func TestSilence(t *testing.T) {
 	})
 }
 
-func TestFirstWay(t *testing.T) {
+func TestDialAnyRoute(t *testing.T) {
 	silent := func(ctx context.Context) (string, error) { // a firewall that drops packets
 		select {
 		case <-time.After(10 * time.Second):
@@ -109,7 +109,7 @@ func TestFirstWay(t *testing.T) {
 		least, most time.Duration
 	}{
 		{"the host itself", true, 0, true, "direct", 0, 0},
-		{"a direct dial that hangs keeps nobody waiting", false, 0, true, "quorum", directPatience, directPatience},
+		{"a direct dial that hangs keeps nobody waiting", false, 0, true, "quorum", directHeadStart, directHeadStart},
 		{"a port that was closed just now", false, 5 * time.Second, true, "quorum", 5 * time.Second, 15 * time.Second},
 		{"a host that is off", false, time.Hour, false, "", 10 * time.Second, 11 * time.Second},
 		{"a host that is heard and never reached", false, time.Hour, true, "", sessionDelivery, sessionDelivery},
@@ -119,7 +119,7 @@ func TestFirstWay(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), sessionDelivery)
 				defer cancel()
 				began := time.Now()
-				got, err := firstWay(ctx, 2, func(ctx context.Context, i int) (string, error) {
+				got, err := dialAnyRoute(ctx, 2, func(ctx context.Context, i int) (string, error) {
 					switch {
 					case i == 0 && c.direct:
 						return "direct", nil

@@ -80,11 +80,11 @@ func configToWrite(file string, cfg *config.Config) ([]byte, error) {
 	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
 		return cfg.EncodeChanges(), nil
 	}
-	there, err := config.Load(config.Sources{File: file, FileRequired: true})
+	existing, err := config.Load(config.Sources{File: file, FileRequired: true})
 	if err != nil {
 		return nil, err
 	}
-	differences := cfg.Differences(there)
+	differences := cfg.Differences(existing)
 	if len(differences) == 0 {
 		return nil, nil
 	}
@@ -104,17 +104,17 @@ func configToWrite(file string, cfg *config.Config) ([]byte, error) {
 // ready. If it is not ready within timeout, log holds the last lines of its log.
 func (p *Plan) Apply(ctx context.Context, timeout time.Duration) (took time.Duration, log []string, err error) {
 	restart, logs := p.Manager.Commands()
-	undone := func(what string, err error) error {
+	setupError := func(what string, err error) error {
 		return fleet.Errorf(fleet.KindOf(err), "the host is enrolled, but %s: %w", what, err).
 			WithHint("fix the problem, then run: fleet agent --service")
 	}
 	if p.content != nil {
 		if err := writeConfig(p.Spec.Config, p.content); err != nil {
-			return 0, nil, undone("its configuration was not written", err)
+			return 0, nil, setupError("its configuration was not written", err)
 		}
 	}
 	if err := p.Manager.Install(ctx, p.Spec); err != nil {
-		return 0, nil, undone("the service was not installed", err)
+		return 0, nil, setupError("the service was not installed", err)
 	}
 	start := p.Manager.Start
 	if p.running {
@@ -126,7 +126,7 @@ func (p *Plan) Apply(ctx context.Context, timeout time.Duration) (took time.Dura
 		err = start(ctx)
 	}
 	if err != nil {
-		return 0, nil, undone("the service was not started", err)
+		return 0, nil, setupError("the service was not started", err)
 	}
 	if err := p.awaitReady(ctx, timeout, before.Restarts); err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)

@@ -54,7 +54,7 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 		return nil, err
 	}
 	r.socket = cfg.Socket
-	if err := r.look(cfg.DataDir); err != nil {
+	if err := r.inspectDataDir(cfg.DataDir); err != nil {
 		return nil, err
 	}
 	if purge && r.Host != nil {
@@ -72,7 +72,7 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 
 // inspectDataDir reads this host's enrollment and voter status from dir. A directory without
 // fleet data is never removed.
-func (r *Removal) look(dir string) error {
+func (r *Removal) inspectDataDir(dir string) error {
 	d, host, err := enrol.OpenDir(dir)
 	if errors.Is(err, enrol.ErrNotEnrolled) {
 		return nil

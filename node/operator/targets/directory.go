@@ -17,8 +17,8 @@ import (
 
 // Directory indexes the fleet's hosts by name and ID, for expanding node sets.
 type Directory struct {
-	all    []fleet.NodeView
-	byWord map[string][]*fleet.NodeView // by ID (unique) and by name (not unique)
+	all        []fleet.NodeView
+	byNameOrID map[string][]*fleet.NodeView // by ID (unique) and by name (not unique)
 
 	byLower map[string][]*fleet.NodeView // by name in lower case; built when first needed
 	limit   int                          // maximum hosts in a node set; used if above maxNamed
@@ -64,13 +64,13 @@ func newDirectory(ctx context.Context, api *client.Client, access *Access, opera
 // index indexes every node by ID and name. Names that look like IDs are skipped: hosts choose
 // their own names, and one named after another host's ID would receive that host's commands.
 func (d *Directory) index() {
-	d.byWord, d.known = make(map[string][]*fleet.NodeView, 2*len(d.all)), map[string][]string{}
+	d.byNameOrID, d.known = make(map[string][]*fleet.NodeView, 2*len(d.all)), map[string][]string{}
 	d.explicit = map[fleet.NodeID]bool{}
 	for i := range d.all {
 		n := &d.all[i]
-		d.byWord[string(n.InstanceId)] = append(d.byWord[string(n.InstanceId)], n)
+		d.byNameOrID[string(n.InstanceId)] = append(d.byNameOrID[string(n.InstanceId)], n)
 		if !isID(n.Name) {
-			d.byWord[n.Name] = append(d.byWord[n.Name], n)
+			d.byNameOrID[n.Name] = append(d.byNameOrID[n.Name], n)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, erro
 			return nil, operator.InOption(option, fleet.Errorf(fleet.NotFound, "%s matches no hosts%s", text, d.within()).WithHint("list them with: fleet node ls"))
 		}
 		for _, id := range ids {
-			if n := d.byWord[id][0]; !seen[n.InstanceId] {
+			if n := d.byNameOrID[id][0]; !seen[n.InstanceId] {
 				seen[n.InstanceId] = true
 				nodes = append(nodes, *n)
 			}
@@ -139,7 +139,7 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 			d.notes = append(d.notes, fmt.Sprintf("target %s names hosts that are not in the fleet%s: %s", name, d.within(), nodeset.Fold(missing)))
 		}
 	}
-	ids = slices.DeleteFunc(ids, func(id string) bool { return !fleet.HasLabels(d.byWord[id][0].Labels, labels) })
+	ids = slices.DeleteFunc(ids, func(id string) bool { return !fleet.HasLabels(d.byNameOrID[id][0].Labels, labels) })
 	d.known[name] = ids
 	return slices.Clone(ids), nil
 }
@@ -244,7 +244,7 @@ func (d *Directory) unknown(missing []string) error {
 // named returns the nodes with the given name or ID. An exact match takes precedence over a
 // case-insensitive one.
 func (d *Directory) named(word string) []*fleet.NodeView {
-	if found := d.byWord[word]; len(found) > 0 {
+	if found := d.byNameOrID[word]; len(found) > 0 {
 		return found
 	}
 	if d.byLower == nil {
@@ -259,7 +259,7 @@ func (d *Directory) named(word string) []*fleet.NodeView {
 
 // Node returns the node with an ID, or nil if it is not in the fleet.
 func (d *Directory) Node(id string) *fleet.NodeView {
-	if found := d.byWord[id]; len(found) == 1 {
+	if found := d.byNameOrID[id]; len(found) == 1 {
 		return found[0]
 	}
 	return nil

@@ -156,8 +156,8 @@ func Offline(ctx context.Context, api *client.Client, hosts map[fleet.NodeID]str
 			return nil, err
 		}
 		for _, n := range page.Nodes {
-			silent := api.Time().Sub(time.Unix(0, n.LastPing.Nanos())) > presence.DefaultInterval+heartbeatGrace
-			if n.PingStatus != fleet.PingOnline || strict && silent {
+			missedHeartbeat := api.Time().Sub(time.Unix(0, n.LastPing.Nanos())) > presence.DefaultInterval+heartbeatGrace
+			if n.PingStatus != fleet.PingOnline || strict && missedHeartbeat {
 				found[n.InstanceId] = n
 			}
 		}

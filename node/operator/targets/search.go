@@ -117,7 +117,7 @@ func (d *Directory) matcher(word string) (func(fleet.NodeView) bool, error) {
 		with, without, err := ParseLabels([]string{word})
 		return func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, with) && !HasAny(n, without) }, err
 	case nodeset.IsExpression(word):
-		if d.byWord == nil {
+		if d.byNameOrID == nil {
 			d.index()
 		}
 		ids, missing, err := d.ids(cmp.Or(strings.TrimSuffix(word, ","), word), nil) // "web1," is a list that is being typed

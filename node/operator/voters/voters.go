@@ -293,12 +293,12 @@ func RemoveEligible(ctx context.Context, api *client.Client, names []string, not
 }
 
 // commitWait is how long to wait for a voter to apply a committed change.
-const decidedWait = 5 * time.Second
+const commitWait = 5 * time.Second
 
 // Await returns the quorum once it shows a committed change, or nil on an error or
 // timeout. Reads do not wait for Raft's configuration, so a voter may lag behind.
 func Await(ctx context.Context, api *client.Client, done *fleet.ChangeQuorumResult) *fleet.DescribeQuorumResult {
-	for deadline := time.Now().Add(decidedWait); time.Now().Before(deadline) && ctx.Err() == nil; sleep.For(ctx, 100*time.Millisecond) {
+	for deadline := time.Now().Add(commitWait); time.Now().Before(deadline) && ctx.Err() == nil; sleep.For(ctx, 100*time.Millisecond) {
 		var q fleet.DescribeQuorumResult
 		if ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &q) != nil {
 			break

@@ -22,7 +22,7 @@ type BeatsConfig struct {
 	Leader   func() fleet.NodeID // the last known leader; may be empty
 
 	// Send sends a heartbeat to one voter and returns the voter's time. It must return when ctx is done.
-	Send func(ctx context.Context, voter fleet.NodeID) (said time.Time, err error)
+	Send func(ctx context.Context, voter fleet.NodeID) (voterTime time.Time, err error)
 
 	Clock  *Clock
 	Now    func() time.Time
@@ -146,12 +146,12 @@ func (b *Beats) round(ctx context.Context) bool {
 // ask sends one heartbeat and reports whether the voter answered it.
 func (b *Beats) ask(ctx context.Context, voter fleet.NodeID) bool {
 	sent := b.cfg.Now()
-	said, err := b.cfg.Send(ctx, voter)
+	voterTime, err := b.cfg.Send(ctx, voter)
 	if err != nil {
 		b.cfg.Logger.Debug("heartbeat not answered", "peer", voter, "err", err)
 		return false
 	}
-	b.cfg.Clock.Heard(voter, said, sent)
+	b.cfg.Clock.Heard(voter, voterTime, sent)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.last = b.cfg.Now()

@@ -23,24 +23,24 @@ type Clock struct {
 	now    func() time.Time
 	voters func() (ids []fleet.NodeID, k int)
 
-	mu     sync.Mutex // guards samples
-	heards map[fleet.NodeID]heard
+	mu      sync.Mutex // guards samples
+	samples map[fleet.NodeID]timeSample
 }
 
-type heard struct {
-	said time.Time // the time that the voter reported
-	at   time.Time // local time of receipt, with its monotonic reading
+type timeSample struct {
+	voterTime time.Time // the time that the voter reported
+	at        time.Time // local time of receipt, with its monotonic reading
 }
 
 // NewClock returns a clock with no samples. voters returns the current voters and how many of
 // them must agree.
 func NewClock(now func() time.Time, voters func() ([]fleet.NodeID, int)) *Clock {
-	return &Clock{now: now, voters: voters, heards: map[fleet.NodeID]heard{}}
+	return &Clock{now: now, voters: voters, samples: map[fleet.NodeID]timeSample{}}
 }
 
 // Heard records the time that a voter returned for a request sent at sent. A response that
 // took longer than maxRoundTrip is dropped, because it may be stale.
-func (c *Clock) Heard(voter fleet.NodeID, said, sent time.Time) {
+func (c *Clock) Heard(voter fleet.NodeID, voterTime, sent time.Time) {
 	at := c.now()
 	if at.Sub(sent) > maxRoundTrip {
 		return
@@ -48,16 +48,16 @@ func (c *Clock) Heard(voter fleet.NodeID, said, sent time.Time) {
 	ids, _ := c.voters()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	known := make(map[fleet.NodeID]heard, len(ids))
+	known := make(map[fleet.NodeID]timeSample, len(ids))
 	for _, id := range ids {
-		if h, ok := c.heards[id]; ok {
+		if h, ok := c.samples[id]; ok {
 			known[id] = h
 		}
 		if id == voter {
-			known[id] = heard{said: said, at: at}
+			known[id] = timeSample{voterTime: voterTime, at: at}
 		}
 	}
-	c.heards = known
+	c.samples = known
 }
 
 // FleetTime returns the time on which k voters agree within MaxSpread. It uses the latest of
@@ -77,7 +77,7 @@ func (c *Clock) fleetTime(maxAge time.Duration) (time.Time, bool) {
 	var answers []time.Time
 	c.mu.Lock()
 	for _, id := range ids {
-		h, ok := c.heards[id]
+		h, ok := c.samples[id]
 		if !ok {
 			continue
 		}
@@ -87,7 +87,7 @@ func (c *Clock) fleetTime(maxAge time.Duration) (time.Time, bool) {
 			continue
 		}
 		if age >= 0 && age <= maxAge {
-			answers = append(answers, h.said.Add(age))
+			answers = append(answers, h.voterTime.Add(age))
 		}
 	}
 	c.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 const (
 	// cloneAlternations is how often an earlier instance must reappear to indicate a clone. Once
 	// is not enough, because a heartbeat sent before a restart may arrive late.
-	cloneTurns = 2
+	cloneAlternations = 2
 
 	// maxInstances is how many instances of one node are remembered.
 	maxInstances = 4
@@ -22,13 +22,13 @@ const (
 
 // instance is one run of an agent.
 type instance struct {
-	boot   string
-	source string // source address of its heartbeats
-	heard  time.Time
+	boot     string
+	source   string // source address of its heartbeats
+	lastSeen time.Time
 }
 
 // instanceHistory tracks the recent instances of one node.
-type turns struct {
+type instanceHistory struct {
 	known []instance // ordered by last heartbeat, oldest first
 	count int        // how often an earlier instance reappeared; reset after a quiet window
 	last  time.Time  // when count last increased
@@ -45,7 +45,7 @@ const (
 
 // start counts a new instance as an agent start. The first instance that this voter sees after
 // its own start is not counted.
-func (t *turns) start(boot string, now time.Time) {
+func (t *instanceHistory) start(boot string, now time.Time) {
 	if boot == t.boot || slices.ContainsFunc(t.known, func(i instance) bool { return i.boot == boot }) {
 		return
 	}
@@ -59,16 +59,16 @@ func (t *turns) start(boot string, now time.Time) {
 	t.boot = boot
 }
 
-func (t *turns) forgetStarts(now time.Time) {
+func (t *instanceHistory) forgetStarts(now time.Time) {
 	t.starts = slices.DeleteFunc(t.starts, func(at time.Time) bool { return now.Sub(at) > startsSpan })
 }
 
 // observe records a heartbeat, and forgets observations older than window.
-func (t *turns) hear(boot, source string, now time.Time, window time.Duration) {
+func (t *instanceHistory) observe(boot, source string, now time.Time, window time.Duration) {
 	if now.Sub(t.last) > window {
 		t.count = 0
 	}
-	t.known = slices.DeleteFunc(t.known, func(i instance) bool { return now.Sub(i.heard) > window })
+	t.known = slices.DeleteFunc(t.known, func(i instance) bool { return now.Sub(i.lastSeen) > window })
 	at := slices.IndexFunc(t.known, func(i instance) bool { return i.boot == boot })
 	if at >= 0 && at < len(t.known)-1 {
 		t.count, t.last = t.count+1, now
@@ -83,8 +83,8 @@ func (t *turns) hear(boot, source string, now time.Time, window time.Duration) {
 
 // clones returns the sorted source addresses of the alternating instances, or nil if no clone
 // was detected.
-func (t *turns) clones(now time.Time, window time.Duration) []string {
-	if t.count < cloneTurns || now.Sub(t.last) > window {
+func (t *instanceHistory) clones(now time.Time, window time.Duration) []string {
+	if t.count < cloneAlternations || now.Sub(t.last) > window {
 		return nil
 	}
 	var sources []string
@@ -96,23 +96,23 @@ func (t *turns) clones(now time.Time, window time.Duration) []string {
 }
 
 // RecordInstance records the instance ID and source address of a node's heartbeat.
-func (t *Table) Hear(node fleet.NodeID, boot, source string, now time.Time) {
+func (t *Table) RecordInstance(node fleet.NodeID, boot, source string, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h := t.turns[node]
+	h := t.instances[node]
 	if h == nil {
-		h = &turns{}
-		t.turns[node] = h
+		h = &instanceHistory{}
+		t.instances[node] = h
 	}
 	h.start(boot, now)
-	h.hear(boot, source, now, t.window)
+	h.observe(boot, source, now, t.window)
 }
 
 // Starts returns how many agent starts were seen for a node in the last ten minutes.
 func (t *Table) Starts(node fleet.NodeID, now time.Time) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h := t.turns[node]
+	h := t.instances[node]
 	if h == nil {
 		return 0
 	}
@@ -125,7 +125,7 @@ func (t *Table) Starts(node fleet.NodeID, now time.Time) int {
 func (t *Table) Clones(node fleet.NodeID, now time.Time) []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if h := t.turns[node]; h != nil {
+	if h := t.instances[node]; h != nil {
 		return h.clones(now, t.window)
 	}
 	return nil

@@ -34,7 +34,7 @@ func TestClones(t *testing.T) {
 			now := start
 			for _, b := range c.beats {
 				now = start.Add(b.at * time.Second)
-				table.Hear(v1, b.boot, b.source, now)
+				table.RecordInstance(v1, b.boot, b.source, now)
 			}
 			if got := table.Clones(v1, now.Add(c.later*time.Second)); !slices.Equal(got, c.want) {
 				t.Errorf("Clones = %q; want %q", got, c.want)

@@ -46,8 +46,8 @@ type Dial uint8
 // Values of Dial.
 const (
 	NotDialled Dial = 0
-	Answers    Dial = 1
-	Silent     Dial = 2 // several consecutive dials failed
+	DialOK     Dial = 1
+	DialFailed Dial = 2 // several consecutive dials failed
 )
 
 // Table holds the newest heartbeat of each host. It is bounded by its caller,
@@ -55,15 +55,15 @@ const (
 type Table struct {
 	window time.Duration // time window for clone detection
 
-	mu    sync.Mutex // guards rows and instances
-	rows  map[fleet.NodeID]Seen
-	turns map[fleet.NodeID]*turns
+	mu        sync.Mutex // guards rows and instances
+	rows      map[fleet.NodeID]Seen
+	instances map[fleet.NodeID]*instanceHistory
 }
 
 // NewTable returns an empty table. window is how long a detected clone is remembered,
 // typically a few heartbeat intervals.
 func NewTable(window time.Duration) *Table {
-	return &Table{window: window, rows: map[fleet.NodeID]Seen{}, turns: map[fleet.NodeID]*turns{}}
+	return &Table{window: window, rows: map[fleet.NodeID]Seen{}, instances: map[fleet.NodeID]*instanceHistory{}}
 }
 
 // Record stores s if it is newer than the current entry.
@@ -88,7 +88,7 @@ func (t *Table) Forget(node fleet.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.rows, node)
-	delete(t.turns, node)
+	delete(t.instances, node)
 }
 
 // All is a copy of the table.

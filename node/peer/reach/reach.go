@@ -22,12 +22,12 @@ import (
 )
 
 const (
-	every  = 15 * time.Minute
-	again  = 20 * time.Second // after the first failure
-	failed = 5 * time.Minute  // after repeated failures
-	pace   = 20 * time.Millisecond
-	atOnce = 8
-	look   = 5 * time.Second
+	probeInterval       = 15 * time.Minute
+	retryInterval       = 20 * time.Second // after the first failure
+	failedInterval      = 5 * time.Minute  // after repeated failures
+	probeSpacing        = 20 * time.Millisecond
+	maxConcurrentProbes = 8
+	scanInterval        = 5 * time.Second
 )
 
 // Host is the quorum member that sends the probes.
@@ -56,7 +56,7 @@ func (p *Prober) Run(ctx context.Context) error {
 func (p *Prober) Lead(ctx context.Context) {
 	var dials sync.WaitGroup
 	defer dials.Wait()
-	slots := make(chan struct{}, atOnce)
+	slots := make(chan struct{}, maxConcurrentProbes)
 	for {
 		for _, row := range p.host.Store().Nodes() {
 			if !p.due(row.ID) {
@@ -73,11 +73,11 @@ func (p *Prober) Lead(ctx context.Context) {
 					p.host.Log("reach").Debug("cannot dial host", "peer", row.ID, "err", err)
 				}
 			})
-			if !sleep.For(ctx, pace) {
+			if !sleep.For(ctx, probeSpacing) {
 				return
 			}
 		}
-		if !sleep.For(ctx, look) {
+		if !sleep.For(ctx, scanInterval) {
 			return
 		}
 	}
@@ -93,14 +93,14 @@ func (p *Prober) due(id fleet.NodeID) bool {
 		return false // the host appears to be offline
 	}
 	// Add per-host jitter, so that probes spread out over time.
-	wait := every - every/4*time.Duration(fleet.Sum([]byte(id))[0])/256
+	wait := probeInterval - probeInterval/4*time.Duration(fleet.Sum([]byte(id))[0])/256
 	switch {
 	case reach.Dialled.IsZero():
 		return true
 	case reach.Fails == 1:
-		wait = again
+		wait = retryInterval
 	case reach.Fails > 1:
-		wait = failed
+		wait = failedInterval
 	}
 	return time.Since(reach.Dialled) >= wait
 }
@@ -111,12 +111,12 @@ func (p *Prober) Of(id fleet.NodeID) presence.Reach {
 	reach := presence.Reach{Reverse: r.Reverse}
 	switch {
 	case id == p.host.ID():
-		reach.Dial = presence.Answers
+		reach.Dial = presence.DialOK
 	case r.Dialled.IsZero() || r.Fails == 1:
 	case r.Fails == 0:
-		reach.Dial = presence.Answers
+		reach.Dial = presence.DialOK
 	default:
-		reach.Dial = presence.Silent
+		reach.Dial = presence.DialFailed
 	}
 	return reach
 }

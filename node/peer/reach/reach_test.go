@@ -20,7 +20,7 @@ func (h host) QuorumRPC() *rpc.Client { return h.client }
 
 func TestOneFailedDialIsInconclusive(t *testing.T) {
 	h := host{client: new(rpctest.Net).Client(t, identity.Peer{})}
-	for i, want := range []presence.Reach{{}, {Dial: presence.Silent}} {
+	for i, want := range []presence.Reach{{}, {Dial: presence.DialFailed}} {
 		err := h.client.Probe(t.Context(), "offline")
 		if got := New(h).Of("offline"); err == nil || got != want {
 			t.Errorf("dial %d: got %+v, %v; want %+v and an error", i+1, got, err, want)

@@ -15,17 +15,17 @@ import (
 // CallAnyVoter calls an idempotent method that any of the given voters can serve. It starts
 // with the voter that last responded, and tries the next after a failure or after hedgeDelay,
 // so an offline voter causes that delay only once. A fleet.Denied error is final.
-func CallAnyVoter[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *Client, voters []fleet.NodeID, while time.Duration, req *Req) (*Resp, error) {
-	return CallAnyVoterUntil(ctx, op, c, voters, while, req, func(err error) bool { return fleet.KindOf(err) == fleet.Denied })
+func CallAnyVoter[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *Client, voters []fleet.NodeID, hedgeDelay time.Duration, req *Req) (*Resp, error) {
+	return CallAnyVoterUntil(ctx, op, c, voters, hedgeDelay, req, func(err error) bool { return fleet.KindOf(err) == fleet.Denied })
 }
 
 // CallAnyVoterUntil is like CallAnyVoter, with a function that selects the errors that are final.
-func CallAnyVoterUntil[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *Client, voters []fleet.NodeID, while time.Duration, req *Req,
+func CallAnyVoterUntil[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *Client, voters []fleet.NodeID, hedgeDelay time.Duration, req *Req,
 	final func(error) bool) (*Resp, error) {
 	voters = slices.Clone(voters)
 	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] }) // balance the load across voters
 	c.mu.Lock()
-	i := slices.Index(voters, c.answered)
+	i := slices.Index(voters, c.lastVoter)
 	if i < 0 { // prefer a voter that is already connected
 		i = slices.IndexFunc(voters, func(id fleet.NodeID) bool { return c.uplinks[QuorumHost(id)] != nil || c.conns[QuorumHost(id)] != nil })
 	}
@@ -38,7 +38,7 @@ func CallAnyVoterUntil[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *
 		resp    *Resp
 		refusal error
 	}
-	a, failures := stagger.First(ctx, len(voters), while, func(ctx context.Context, i int, _ func()) (answer, error) {
+	a, failures := stagger.First(ctx, len(voters), hedgeDelay, func(ctx context.Context, i int, _ func()) (answer, error) {
 		resp, err := op.Call(ctx, c, QuorumHost(voters[i]), req)
 		if err != nil && !final(err) {
 			return answer{}, fmt.Errorf("%s: %w", voters[i], err)
@@ -53,6 +53,6 @@ func CallAnyVoterUntil[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.answered = a.voter
+	c.lastVoter = a.voter
 	return a.resp, a.refusal
 }

@@ -15,7 +15,7 @@ import (
 // TestCarry: messages go both ways at the same time over one stream, which
 // either side can end.
 func TestCarry(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
+	runSimulated(t, "", func(t *testing.T) {
 		n := &lan{}
 		s := NewServer(quiet(), Methods, peerOf)
 		ended := make(chan error, 1)
@@ -121,7 +121,7 @@ func TestCarryLimits(t *testing.T) {
 
 // TestStalledParent checks that a stream times out if the parent stops reading or never
 // finishes sending its order.
-func TestSilentParent(t *testing.T) {
+func TestStalledParent(t *testing.T) {
 	serving := func(t *testing.T, f CarryHandler) *Client {
 		n := &lan{}
 		s := NewServer(quiet(), Methods, peerOf)
@@ -129,7 +129,7 @@ func TestSilentParent(t *testing.T) {
 		serve(t, s, n.listen(atB))
 		return closing(t, NewClient(n.dialAs(agent)))
 	}
-	bubble(t, "it does not read", func(t *testing.T) {
+	runSimulated(t, "it does not read", func(t *testing.T) {
 		ended := make(chan error, 1)
 		c := serving(t, func(_ context.Context, _ identity.Peer, _ *CarryOrder, _ func() (*CarryDown, error), send func(*CarryUp) error) error {
 			up := &CarryUp{}
@@ -152,7 +152,7 @@ func TestSilentParent(t *testing.T) {
 			t.Errorf("it was waited for %s", took)
 		}
 	})
-	bubble(t, "it does not finish the order", func(t *testing.T) {
+	runSimulated(t, "it does not finish the order", func(t *testing.T) {
 		c := serving(t, func(context.Context, identity.Peer, *CarryOrder, func() (*CarryDown, error), func(*CarryUp) error) error {
 			t.Error("served")
 			return nil

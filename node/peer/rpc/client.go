@@ -71,11 +71,11 @@ type Client struct {
 	all   map[*peerConn]struct{} // all open connections
 	clock uint64                 // logical clock for LRU eviction
 
-	reverse map[fleet.NodeID]*peerConn // the connection that the host opened
-	ways    map[fleet.NodeID]way       // dial and relay history, by host
+	reverse map[fleet.NodeID]*peerConn  // the connection that the host opened
+	routes  map[fleet.NodeID]routeState // dial and relay history, by host
 
-	uplinks  map[Target]*uplink // the duplex connections that this host opened
-	answered fleet.NodeID       // the voter that last answered CallAnyVoter
+	uplinks   map[Target]*uplink // the duplex connections that this host opened
+	lastVoter fleet.NodeID       // the voter that last answered CallAnyVoter
 }
 
 // peerConn is a pooled connection, or a dial in progress.
@@ -90,7 +90,7 @@ type peerConn struct {
 	calls   int    // calls that are using or waiting for the connection
 	uses    int    // calls so far
 	retired bool   // not in Client.conns or reverse: closed when the last call is done
-	doubted bool   // a call on this reverse connection got no response, so it may be half open
+	suspect bool   // a call on this reverse connection got no response, so it may be half open
 	closed  bool
 }
 
@@ -103,7 +103,7 @@ func NewClient(dial func(ctx context.Context, node fleet.NodeID, role fleet.Role
 
 func newClient(methods []Method, dial func(context.Context, fleet.NodeID, fleet.Role) (net.Conn, error)) *Client {
 	c := &Client{table: byName(methods), dial: dial, conns: map[Target]*peerConn{}, all: map[*peerConn]struct{}{},
-		reverse: map[fleet.NodeID]*peerConn{}, ways: map[fleet.NodeID]way{}, uplinks: map[Target]*uplink{}}
+		reverse: map[fleet.NodeID]*peerConn{}, routes: map[fleet.NodeID]routeState{}, uplinks: map[Target]*uplink{}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.transport = newTransport(connIdle, func(ctx context.Context) (net.Conn, error) {
 		t := ctx.Value(targetKey{}).(Target)
@@ -206,7 +206,7 @@ func (c *Client) call(ctx context.Context, to Target, name string, req, resp any
 // callDirect sends one frame and reads one over a dialed connection. A pooled connection may
 // have died unnoticed, so a call that gets no response on one is retried once on another.
 // answered is true if the result or error came from the peer.
-func (c *Client) dialled(ctx context.Context, to Target, m Method, frame []byte) (answer []byte, answered bool, err error) {
+func (c *Client) callDirect(ctx context.Context, to Target, m Method, frame []byte) (answer []byte, answered bool, err error) {
 	for again := true; ; again = false {
 		pc, kept, err := c.conn(ctx, to)
 		if err != nil {
@@ -229,8 +229,8 @@ func (c *Client) attempt(ctx context.Context, pc *peerConn, m Method, frame []by
 		c.retire(pc)
 	}
 	c.release(pc)
-	var told *fleet.Error
-	return answer, err == nil || errors.As(err, &told), err
+	var peerErr *fleet.Error
+	return answer, err == nil || errors.As(err, &peerErr), err
 }
 
 // exchange makes one round trip. Any error other than a *fleet.Error means that there was no response.

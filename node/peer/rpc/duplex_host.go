@@ -75,7 +75,7 @@ func (c *Client) toVoter(ctx context.Context, to Target, m Method, frame []byte)
 			return nil, lost
 		}
 	}
-	answer, answered, err := c.dialled(ctx, to, m, frame)
+	answer, answered, err := c.callDirect(ctx, to, m, frame)
 	if !answered && lost != nil {
 		return nil, lost // the voter may have received the first attempt
 	}

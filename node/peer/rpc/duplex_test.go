@@ -84,7 +84,7 @@ func (p *duplexPair) beat(t *testing.T) {
 }
 
 func TestDuplex(t *testing.T) {
-	bubble(t, "both directions share the connection, also after a day of silence", func(t *testing.T) {
+	runSimulated(t, "both directions share the connection, also after a day of silence", func(t *testing.T) {
 		p := newDuplexPair(t)
 		for range 2 {
 			var wg sync.WaitGroup
@@ -104,7 +104,7 @@ func TestDuplex(t *testing.T) {
 			t.Errorf("%d dials", got)
 		}
 	})
-	bubble(t, "the method table applies", func(t *testing.T) {
+	runSimulated(t, "the method table applies", func(t *testing.T) {
 		p := newDuplexPair(t)
 		check := func(m Method, size int, want fleet.Kind) {
 			if _, err := p.host.toVoter(t.Context(), atVoter, m, frameBytes(make([]byte, size))); fleet.KindOf(err) != want {
@@ -117,12 +117,12 @@ func TestDuplex(t *testing.T) {
 			}
 		}
 		check(p.host.table[MethodPutBlob.Name], 1, fleet.NotFound)
-		for range askRate.Burst {
+		for range defaultRate.Burst {
 			check(p.host.table[MethodHeartbeat.Name], 8<<10, fleet.TooLarge)
 		}
 		check(p.host.table[MethodHeartbeat.Name], 1, fleet.Throttled)
 	})
-	bubble(t, "a caller that gives up ends the handler", func(t *testing.T) {
+	runSimulated(t, "a caller that gives up ends the handler", func(t *testing.T) {
 		p := newDuplexPair(t)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -132,7 +132,7 @@ func TestDuplex(t *testing.T) {
 		}
 		p.beat(t)
 	})
-	bubble(t, "a stream's connection is closed at the next heartbeat", func(t *testing.T) {
+	runSimulated(t, "a stream's connection is closed at the next heartbeat", func(t *testing.T) {
 		p := newDuplexPair(t)
 		answer, err := MethodPutBlob.Call(t.Context(), p.host, atVoter, BlobHead{}, nil)
 		testcheck.NoError(t, err)
@@ -142,7 +142,7 @@ func TestDuplex(t *testing.T) {
 			t.Errorf("%d dials, %d still open", p.lan.dialled(), len(p.host.all))
 		}
 	})
-	bubble(t, "an invalid segment ends the connection, and the host dials", func(t *testing.T) {
+	runSimulated(t, "an invalid segment ends the connection, and the host dials", func(t *testing.T) {
 		p := newDuplexPair(t)
 		_, err := p.conn.Write(appendSegment(nil, segmentReply, 1, nil))
 		testcheck.NoError(t, err)
@@ -151,7 +151,7 @@ func TestDuplex(t *testing.T) {
 			t.Errorf("%d dials; connected: %v", p.lan.dialled(), p.voter.Reversed())
 		}
 	})
-	bubble(t, "both ends close a silent connection", func(t *testing.T) {
+	runSimulated(t, "both ends close a silent connection", func(t *testing.T) {
 		p := newDuplexPair(t)
 		p.beat(t)
 		p.host.uplinks[atVoter].ping.Stop()
@@ -162,7 +162,7 @@ func TestDuplex(t *testing.T) {
 			t.Errorf("the voter has %v, and the host %v", p.voter.Reversed(), p.host.uplinks)
 		}
 	})
-	bubble(t, "a host that reads no replies is disconnected", func(t *testing.T) {
+	runSimulated(t, "a host that reads no replies is disconnected", func(t *testing.T) {
 		var calls []byte
 		for id := range uint32(2 * maxDuplexCalls) {
 			calls = append(calls, appendSegment(nil, segmentCall, id, []byte("Unknown"))...)

@@ -54,7 +54,7 @@ func (r *HeartbeatRequest) Validate() error {
 	if err := checkText("boot", r.Boot, maxShortText); err != nil {
 		return err
 	}
-	return checkSaid(r.Version, r.Warnings)
+	return checkHostText(r.Version, r.Warnings)
 }
 
 // HeartbeatResponse is a quorum member's response to a heartbeat.
@@ -116,7 +116,7 @@ func (k *GossipKeys) validate() error {
 
 // Validate checks the rows.
 func (r *HeartbeatResponse) Validate() error {
-	if err := checkSaid(r.Version, nil); err != nil {
+	if err := checkHostText(r.Version, nil); err != nil {
 		return err
 	}
 	for i := range r.View {
@@ -915,7 +915,7 @@ func (r *PresenceResponse) Validate() error {
 		if err := checkNode(r.Rows[i].ID); err != nil {
 			return err
 		}
-		if err := checkSaid(r.Rows[i].Version, r.Rows[i].Warnings); err != nil {
+		if err := checkHostText(r.Rows[i].Version, r.Rows[i].Warnings); err != nil {
 			return err
 		}
 		if err := checkClones(r.Rows[i].Clones); err != nil {
@@ -943,7 +943,7 @@ func checkCommand(id fleet.CommandID) error {
 }
 
 // checkHostText checks that a host's version and warnings are short and printable.
-func checkSaid(version string, warnings []string) error {
+func checkHostText(version string, warnings []string) error {
 	if err := checkText("version", version, maxShortText); err != nil {
 		return err
 	}

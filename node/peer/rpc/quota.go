@@ -14,9 +14,9 @@ import (
 // Quorum members are not rate limited, because they are few and carry the work of the whole
 // fleet.
 var (
-	askRate    = quota.Rate{PerSecond: 20, Burst: 60}
-	resultRate = quota.Rate{PerSecond: 50, Burst: 500} // the burst covers a backlog after a quorum outage
-	decideRate = quota.Rate{PerSecond: 0.1, Burst: 10} // calls that write a log entry or issue a certificate
+	defaultRate = quota.Rate{PerSecond: 20, Burst: 60}
+	resultRate  = quota.Rate{PerSecond: 50, Burst: 500} // the burst covers a backlog after a quorum outage
+	commitRate  = quota.Rate{PerSecond: 0.1, Burst: 10} // calls that write a log entry or issue a certificate
 )
 
 // maxQuotas is the number of agents tracked individually, which is more than a fleet can have.
@@ -24,13 +24,13 @@ const maxQuotas = 32 << 10
 
 // quotas are a server's rate limiters.
 type quotas struct {
-	ask, result, decide, session *quota.Limiter[fleet.NodeID]
+	general, result, commit, session *quota.Limiter[fleet.NodeID]
 }
 
 func newQuotas() quotas {
 	return quotas{
-		ask: quota.New[fleet.NodeID](askRate, maxQuotas), result: quota.New[fleet.NodeID](resultRate, maxQuotas),
-		decide: quota.New[fleet.NodeID](decideRate, maxQuotas), session: quota.New[fleet.NodeID](resultRate, maxQuotas),
+		general: quota.New[fleet.NodeID](defaultRate, maxQuotas), result: quota.New[fleet.NodeID](resultRate, maxQuotas),
+		commit: quota.New[fleet.NodeID](commitRate, maxQuotas), session: quota.New[fleet.NodeID](resultRate, maxQuotas),
 	}
 }
 
@@ -46,9 +46,9 @@ func (q quotas) of(m Method) (*quota.Limiter[fleet.NodeID], quota.Rate) {
 	case MethodReportSession.Name, MethodFetchPackage.Name, MethodPatchTarget.Name, MethodPatchBegin.Name: // a backlog must not delay heartbeats or results
 		return q.session, resultRate
 	case MethodRenew.Name, MethodChangeAddress.Name, MethodLeave.Name, MethodAppoint.Name:
-		return q.decide, decideRate
+		return q.commit, commitRate
 	}
-	return q.ask, askRate
+	return q.general, defaultRate
 }
 
 // take counts a call against the peer's rate limit, or rejects it.

@@ -30,7 +30,7 @@ func TestAgentsAreLimited(t *testing.T) {
 	other := closing(t, NewClient(n.dialAs(identity.Peer{Role: fleet.RoleAgent, Node: nodeB})))
 	began, good := time.Now(), 0
 	var refused error
-	for i := range 10 * askRate.Burst {
+	for i := range 10 * defaultRate.Burst {
 		err := ask([]*Client{one, again}[i%2])
 		if err == nil {
 			good++
@@ -38,9 +38,9 @@ func TestAgentsAreLimited(t *testing.T) {
 			refused = err
 		}
 	}
-	most := askRate.Burst + int(time.Since(began).Seconds()*askRate.PerSecond) + 1
-	if good < askRate.Burst || good > most {
-		t.Errorf("%d calls were answered in %s, want %d to %d", good, time.Since(began), askRate.Burst, most)
+	most := defaultRate.Burst + int(time.Since(began).Seconds()*defaultRate.PerSecond) + 1
+	if good < defaultRate.Burst || good > most {
+		t.Errorf("%d calls were answered in %s, want %d to %d", good, time.Since(began), defaultRate.Burst, most)
 	}
 	if fleet.KindOf(refused) != fleet.Throttled || fleet.RetryAfterOf(refused) <= 0 || fleet.HintOf(refused) == "" {
 		t.Errorf("refused with %v, again after %s", refused, fleet.RetryAfterOf(refused))
@@ -49,12 +49,12 @@ func TestAgentsAreLimited(t *testing.T) {
 		t.Errorf("another agent: %v", err)
 	}
 	quorum := closing(t, NewClient(n.dialAs(voter)))
-	for range 5 * askRate.Burst {
+	for range 5 * defaultRate.Burst {
 		if _, err := MethodApplied.Call(t.Context(), quorum, atB, &Empty{}); err != nil {
 			t.Fatalf("a quorum host is limited: %v", err)
 		}
 	}
-	if n := s.quotas.ask.Known(); n != 2 {
+	if n := s.quotas.general.Known(); n != 2 {
 		t.Errorf("the limiter tracks %d agents, want 2", n)
 	}
 }
@@ -81,12 +81,12 @@ func TestQuotasOfMethods(t *testing.T) {
 			continue
 		}
 		_, rate := q.of(m)
-		want := askRate
+		want := defaultRate
 		switch m.Name {
 		case MethodReport.Name, MethodPutBlob.Name, MethodReportSession.Name, MethodFetchPackage.Name, MethodPatchTarget.Name, MethodPatchBegin.Name:
 			want = resultRate
 		case MethodRenew.Name, MethodChangeAddress.Name, MethodLeave.Name, MethodAppoint.Name:
-			want = decideRate
+			want = commitRate
 		}
 		if allowed(m, fleet.RoleQuorum) {
 			want = resultRate
@@ -96,8 +96,8 @@ func TestQuotasOfMethods(t *testing.T) {
 		}
 	}
 	changes := Method{Name: MethodChangeAddress.Name}
-	for i := range 3 * decideRate.Burst {
-		if err := q.take(changes, agent, now); (err == nil) != (i < decideRate.Burst) {
+	for i := range 3 * commitRate.Burst {
+		if err := q.take(changes, agent, now); (err == nil) != (i < commitRate.Burst) {
 			t.Fatalf("change %d: %v", i+1, err)
 		}
 	}

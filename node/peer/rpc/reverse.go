@@ -28,18 +28,18 @@ import (
 // For the redial period after a failed dial, other routes are tried first. Route history is
 // kept for at most maxRoutes hosts.
 const (
-	redial  = time.Minute
-	maxWays = 16384
+	redial    = time.Minute
+	maxRoutes = 16384
 )
 
 // routeState is the dial and relay history of one host.
-type way struct {
+type routeState struct {
 	dialled time.Time    // time of the last dial; zero for never
 	fails   int          // consecutive failed dials
 	via     fleet.NodeID // the quorum member that last relayed a call; "" for none
 }
 
-func (w way) dialFails() bool {
+func (w routeState) dialFails() bool {
 	return w.fails > 0 && time.Since(w.dialled) < redial
 }
 
@@ -115,12 +115,12 @@ func (c *Client) adopt(node fleet.NodeID, conn net.Conn) bool {
 
 // reverseTo acquires the connection that a host opened, or returns nil if there is none. A
 // suspect connection is returned only if allowSuspect is set.
-func (c *Client) reverseTo(node fleet.NodeID, doubted bool) *peerConn {
+func (c *Client) reverseTo(node fleet.NodeID, allowSuspect bool) *peerConn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	pc := c.reverse[node]
 	switch {
-	case pc == nil || pc.doubted && !doubted:
+	case pc == nil || pc.suspect && !allowSuspect:
 		return nil
 	case pc.broken():
 		c.retireLocked(pc, false)
@@ -135,39 +135,39 @@ func (c *Client) reverseTo(node fleet.NodeID, doubted bool) *peerConn {
 // noteOutcome marks a reverse connection as suspect if a call got no response, and clears the
 // mark otherwise. Canceled calls are ignored, because a leader that steps down cancels all of
 // its calls at once.
-func (c *Client) doubt(call context.Context, pc *peerConn, answered bool) {
+func (c *Client) noteOutcome(call context.Context, pc *peerConn, answered bool) {
 	if !answered && errors.Is(call.Err(), context.Canceled) {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	pc.doubted = !answered
+	pc.suspect = !answered
 }
 
-func (c *Client) wayTo(node fleet.NodeID) way {
+func (c *Client) routeTo(node fleet.NodeID) routeState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.ways[node]
+	return c.routes[node]
 }
 
 // updateRouteLocked updates a host's route history. If the table is full it evicts an
 // arbitrary entry, which costs at most a dial.
-func (c *Client) learnLocked(node fleet.NodeID, change func(w *way)) {
-	w, known := c.ways[node]
-	if !known && len(c.ways) >= maxWays {
-		for other := range c.ways {
-			delete(c.ways, other)
+func (c *Client) updateRouteLocked(node fleet.NodeID, change func(w *routeState)) {
+	w, known := c.routes[node]
+	if !known && len(c.routes) >= maxRoutes {
+		for other := range c.routes {
+			delete(c.routes, other)
 			break
 		}
 	}
 	change(&w)
-	c.ways[node] = w
+	c.routes[node] = w
 }
 
 // noteDialLocked remembers whether a host could be dialled.
 func (c *Client) noteDialLocked(to Target, err error) {
 	if to.Role == fleet.RoleAgent {
-		c.learnLocked(to.Node, func(w *way) {
+		c.updateRouteLocked(to.Node, func(w *routeState) {
 			w.dialled = time.Now()
 			if w.fails++; err == nil {
 				w.fails = 0
@@ -177,7 +177,7 @@ func (c *Client) noteDialLocked(to Target, err error) {
 }
 
 // hostCall is the state of one call as it tries the routes to a host.
-type trip struct {
+type hostCall struct {
 	c     *Client
 	ctx   context.Context
 	to    Target
@@ -193,8 +193,8 @@ type trip struct {
 // toHost calls a host over any route that works. If all fail, it prefers the error of a route
 // that sent the request, because the host may have executed it.
 func (c *Client) toHost(ctx context.Context, to Target, m Method, frame []byte) ([]byte, error) {
-	t := &trip{c: c, ctx: ctx, to: to, m: m, frame: frame}
-	known := c.wayTo(to.Node)
+	t := &hostCall{c: c, ctx: ctx, to: to, m: m, frame: frame}
+	known := c.routeTo(to.Node)
 	done := t.overReverse(false)
 	// If a dial is likely to hang, try the other voters first; they respond immediately if they
 	// cannot reach the host either.
@@ -212,7 +212,7 @@ func (c *Client) toHost(ctx context.Context, to Target, m Method, frame []byte) 
 }
 
 // record stores the outcome of one route and reports whether the host responded.
-func (t *trip) over(answer []byte, answered bool, err error) bool {
+func (t *hostCall) record(answer []byte, answered bool, err error) bool {
 	switch {
 	case answered:
 		t.answer, t.err = answer, err
@@ -224,20 +224,20 @@ func (t *trip) over(answer []byte, answered bool, err error) bool {
 	return answered
 }
 
-func (t *trip) dial() bool {
+func (t *hostCall) dial() bool {
 	if t.ctx.Err() != nil {
 		return false
 	}
-	return t.over(t.c.dialled(t.ctx, t.to, t.m, t.frame))
+	return t.record(t.c.callDirect(t.ctx, t.to, t.m, t.frame))
 }
 
 // overReverse tries the connection that the host opened, for half of the time
 // that is left.
-func (t *trip) overReverse(doubted bool) bool {
+func (t *hostCall) overReverse(allowSuspect bool) bool {
 	if t.reversed || t.ctx.Err() != nil {
 		return false
 	}
-	pc := t.c.reverseTo(t.to.Node, doubted)
+	pc := t.c.reverseTo(t.to.Node, allowSuspect)
 	if pc == nil {
 		return false
 	}
@@ -245,11 +245,11 @@ func (t *trip) overReverse(doubted bool) bool {
 	ctx, cancel := partOfTime(t.ctx, 2)
 	defer cancel()
 	answer, answered, err := t.c.attempt(ctx, pc, t.m, t.frame)
-	t.c.doubt(t.ctx, pc, answered)
+	t.c.noteOutcome(t.ctx, pc, answered)
 	if !answered {
 		err = noAnswer(t.to, t.m.Name, err)
 	}
-	return t.over(answer, answered, err)
+	return t.record(answer, answered, err)
 }
 
 // partOfTime returns a context with 1/n of ctx's remaining time.
@@ -263,7 +263,7 @@ func partOfTime(ctx context.Context, n int) (context.Context, context.CancelFunc
 
 // relay asks the other quorum members to call the host, starting with the one that last
 // succeeded. A member with no connection to the host responds immediately.
-func (t *trip) relay(first fleet.NodeID) bool {
+func (t *hostCall) relay(first fleet.NodeID) bool {
 	if t.c.relays == nil || !relayable(t.m) {
 		return false
 	}
@@ -278,9 +278,9 @@ func (t *trip) relay(first fleet.NodeID) bool {
 		cancel()
 		if answered {
 			t.c.mu.Lock()
-			t.c.learnLocked(t.to.Node, func(w *way) { w.via = by })
+			t.c.updateRouteLocked(t.to.Node, func(w *routeState) { w.via = by })
 			t.c.mu.Unlock()
-			return t.over(answer, true, err)
+			return t.record(answer, true, err)
 		}
 		if fleet.KindOf(err) == fleet.Unknown {
 			t.sent = err // other errors, such as a missing connection, are not worth reporting
@@ -331,13 +331,13 @@ func (c *Client) Relay(ctx context.Context, req *RelayRequest) (*RelayResponse, 
 	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 	defer cancel()
 	body, answered, err := c.attempt(ctx, pc, m, frameBytes(req.Body))
-	c.doubt(ctx, pc, answered)
+	c.noteOutcome(ctx, pc, answered)
 	switch {
 	case !answered:
 		return nil, noAnswer(pc.target, m.Name, err)
 	case err != nil:
-		told := toBody(err)
-		return &RelayResponse{Found: true, Error: &told}, nil
+		errBody := toBody(err)
+		return &RelayResponse{Found: true, Error: &errBody}, nil
 	}
 	return &RelayResponse{Found: true, Body: body}, nil
 }
@@ -345,7 +345,7 @@ func (c *Client) Relay(ctx context.Context, req *RelayRequest) (*RelayResponse, 
 // streamConn picks the connection for a stream. Streams are never relayed or retried on another route.
 func (c *Client) streamConn(ctx context.Context, to Target) (*peerConn, error) {
 	if to.Role == fleet.RoleAgent {
-		if pc := c.reverseTo(to.Node, c.wayTo(to.Node).dialFails()); pc != nil {
+		if pc := c.reverseTo(to.Node, c.routeTo(to.Node).dialFails()); pc != nil {
 			return pc, nil
 		}
 	}
@@ -380,11 +380,11 @@ func (c *Client) Probe(ctx context.Context, node fleet.NodeID) error {
 
 // ResetDialState clears the dial history of a host that is back online, since failures while
 // it was off are irrelevant.
-func (c *Client) Undialled(node fleet.NodeID) {
+func (c *Client) ResetDialState(node fleet.NodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, known := c.ways[node]; known {
-		c.learnLocked(node, func(w *way) { w.dialled, w.fails = time.Time{}, 0 })
+	if _, known := c.routes[node]; known {
+		c.updateRouteLocked(node, func(w *routeState) { w.dialled, w.fails = time.Time{}, 0 })
 	}
 }
 
@@ -400,6 +400,6 @@ type Reach struct {
 func (c *Client) Reach(node fleet.NodeID) Reach {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w := c.ways[node]
+	w := c.routes[node]
 	return Reach{Reverse: c.reverse[node] != nil, Dialled: w.dialled, Fails: w.fails, Via: w.via}
 }

@@ -93,7 +93,7 @@ func candidate(ctx context.Context, c *Client) (string, error) {
 }
 
 func TestReverse(t *testing.T) {
-	bubble(t, "calls need no dial, also after a day of silence", func(t *testing.T) {
+	runSimulated(t, "calls need no dial, also after a day of silence", func(t *testing.T) {
 		v := newVoterSide(t)
 		host(t, v.opens(t))
 		synctest.Wait()
@@ -113,7 +113,7 @@ func TestReverse(t *testing.T) {
 			t.Errorf("%d dials by the voter, want none", got)
 		}
 	})
-	bubble(t, "a half-open one costs half of the time once, then the host is dialled", func(t *testing.T) {
+	runSimulated(t, "a half-open one costs half of the time once, then the host is dialled", func(t *testing.T) {
 		v := newVoterSide(t)
 		var dead atomic.Bool
 		host(t, cutConn{v.opens(t), &dead})
@@ -134,7 +134,7 @@ func TestReverse(t *testing.T) {
 			}
 		}
 	})
-	bubble(t, "a call that was broken off does not cost the next one a dial", func(t *testing.T) {
+	runSimulated(t, "a call that was broken off does not cost the next one a dial", func(t *testing.T) {
 		v := newVoterSide(t)
 		host(t, v.opens(t))
 		synctest.Wait()
@@ -151,10 +151,10 @@ func TestReverse(t *testing.T) {
 			t.Errorf("%d dials, want none: the connection is in order", got)
 		}
 	})
-	bubble(t, "a half-open one ends within half a minute, on both sides", func(t *testing.T) {
+	runSimulated(t, "a half-open one ends within half a minute, on both sides", func(t *testing.T) {
 		v := newVoterSide(t)
 		var dead atomic.Bool
-		c := &closeTold{Conn: v.opens(t), closed: make(chan struct{})}
+		c := &closeNotifier{Conn: v.opens(t), closed: make(chan struct{})}
 		host(t, cutConn{c, &dead})
 		synctest.Wait()
 		dead.Store(true)
@@ -168,7 +168,7 @@ func TestReverse(t *testing.T) {
 			t.Error("the host has not closed it")
 		}
 	})
-	bubble(t, "without a dial the caller hears that the outcome is unknown", func(t *testing.T) {
+	runSimulated(t, "without a dial the caller hears that the outcome is unknown", func(t *testing.T) {
 		v := newVoterSide(t)
 		var dead atomic.Bool
 		host(t, cutConn{v.opens(t), &dead})
@@ -180,7 +180,7 @@ func TestReverse(t *testing.T) {
 			t.Errorf("got %v, want unknown: the host may have done it", err)
 		}
 	})
-	bubble(t, "the newest counts, and the one before is closed", func(t *testing.T) {
+	runSimulated(t, "the newest counts, and the one before is closed", func(t *testing.T) {
 		v := newVoterSide(t)
 		first := v.opens(t)
 		host(t, first)
@@ -194,7 +194,7 @@ func TestReverse(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	bubble(t, "a host that cannot be dialled is relayed to, and dialled last", func(t *testing.T) {
+	runSimulated(t, "a host that cannot be dialled is relayed to, and dialled last", func(t *testing.T) {
 		v := newVoterSide(t)
 		v.UseRelays(func() []fleet.NodeID { return []fleet.NodeID{"mi-0000000000000000c", "mi-0000000000000000d"} })
 		asked := 0
@@ -243,10 +243,10 @@ func TestHostileReverse(t *testing.T) {
 			_, _ = c.Write([]byte("\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x08\x07\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"))
 		},
 	} {
-		bubble(t, name, func(t *testing.T) {
+		runSimulated(t, name, func(t *testing.T) {
 			v := newVoterSide(t)
 			c := v.opens(t)
-			told := &closeTold{Conn: c, closed: make(chan struct{})}
+			told := &closeNotifier{Conn: c, closed: make(chan struct{})}
 			go func() { _, _ = io.Copy(io.Discard, c); close(told.closed) }()
 			speak(c)
 			synctest.Wait()
@@ -270,7 +270,7 @@ func TestHostileReverse(t *testing.T) {
 			}
 		})
 	}
-	bubble(t, "answers over the limit", func(t *testing.T) {
+	runSimulated(t, "answers over the limit", func(t *testing.T) {
 		v := newVoterSide(t)
 		table := []Method{{MethodCandidate.Name, fromQuorum, 1 << 10, 1 << 20, 1, time.Minute, false}}
 		s := NewServer(quiet(), table, peerOf)
@@ -285,7 +285,7 @@ func TestHostileReverse(t *testing.T) {
 			t.Errorf("got %v, want too large", err)
 		}
 	})
-	bubble(t, "who is no host", func(t *testing.T) {
+	runSimulated(t, "who is no host", func(t *testing.T) {
 		v := newVoterSide(t)
 		c, err := v.n.dialAs(voter)(t.Context(), nodeA, fleet.RoleQuorum)
 		testcheck.NoError(t, err)
@@ -296,13 +296,13 @@ func TestHostileReverse(t *testing.T) {
 }
 
 // closeNotifier is a connection that signals when it is closed.
-type closeTold struct {
+type closeNotifier struct {
 	net.Conn
 	closed chan struct{}
 	once   atomic.Bool
 }
 
-func (c *closeTold) Close() error {
+func (c *closeNotifier) Close() error {
 	if c.once.CompareAndSwap(false, true) {
 		close(c.closed)
 	}

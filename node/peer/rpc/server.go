@@ -42,7 +42,7 @@ type Server struct {
 	table    map[string]Method
 	peer     func(net.Conn) (identity.Peer, bool)
 	handlers map[string]streamHandler             // complete before Serve is called
-	other    func(identity.Peer) (*Server, error) // fallback server for methods without a handler; may be nil
+	fallback func(identity.Peer) (*Server, error) // fallback server for methods without a handler; may be nil
 
 	quotas quotas
 
@@ -82,7 +82,7 @@ func NewServer(log *slog.Logger, methods []Method, peer func(net.Conn) (identity
 }
 
 // IgnorePeer adapts a handler that does not need the caller's identity.
-func Whoever[Req, Resp any](f func(context.Context, *Req) (*Resp, error)) func(context.Context, identity.Peer, *Req) (*Resp, error) {
+func IgnorePeer[Req, Resp any](f func(context.Context, *Req) (*Resp, error)) func(context.Context, identity.Peer, *Req) (*Resp, error) {
 	return func(ctx context.Context, _ identity.Peer, req *Req) (*Resp, error) { return f(ctx, req) }
 }
 
@@ -130,15 +130,17 @@ func (op StreamOp[Head]) Handle(s *Server, f func(ctx context.Context, peer iden
 
 // SetFallback sets a function that picks, for each call, the server for methods that have no
 // handler here.
-func (s *Server) Otherwise(other func(peer identity.Peer) (*Server, error)) { s.other = other }
+func (s *Server) SetFallback(fallback func(peer identity.Peer) (*Server, error)) {
+	s.fallback = fallback
+}
 
 // handler returns the handler of a method, or nil.
 func (s *Server) handler(name string) streamHandler {
-	if h := s.handlers[name]; h != nil || s.other == nil {
+	if h := s.handlers[name]; h != nil || s.fallback == nil {
 		return h
 	}
 	return func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error {
-		o, err := s.other(peer)
+		o, err := s.fallback(peer)
 		if err != nil {
 			return err
 		}

@@ -21,12 +21,12 @@ import (
 
 const (
 	// dialStagger is how long to wait for one voter before dialing the next in parallel.
-	patience = time.Second
+	dialStagger = time.Second
 
 	// verifiedTTL is how long a verified address is cached. Unauthenticated clients can request
 	// splices (Config.Splice in node/transport), and without the cache each request would cost the
 	// leader two handshakes.
-	provedFor = 10 * time.Second
+	verifiedTTL = 10 * time.Second
 )
 
 // Host is the host that proxies the connections.
@@ -43,29 +43,29 @@ type Host interface {
 type Splicer struct {
 	host Host
 	mu   sync.Mutex // guards at
-	at   map[fleet.NodeID]proof
+	at   map[fleet.NodeID]verifiedAddr
 }
 
-type proof struct {
+type verifiedAddr struct {
 	addr string
 	when time.Time
 }
 
 // New returns a Splicer for host.
-func New(host Host) *Splicer { return &Splicer{host: host, at: map[fleet.NodeID]proof{}} }
+func New(host Host) *Splicer { return &Splicer{host: host, at: map[fleet.NodeID]verifiedAddr{}} }
 
-func (s *Splicer) proved(voter fleet.NodeID) (addr string, ok bool) {
+func (s *Splicer) verified(voter fleet.NodeID) (addr string, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	last := s.at[voter]
-	return last.addr, time.Since(last.when) < provedFor
+	return last.addr, time.Since(last.when) < verifiedTTL
 }
 
 // MarkVerified records the address at which a voter has just authenticated.
-func (s *Splicer) Proved(voter fleet.NodeID, addr string) {
+func (s *Splicer) MarkVerified(voter fleet.NodeID, addr string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.at[voter] = proof{addr, time.Now()} // holds only voters, so it stays small
+	s.at[voter] = verifiedAddr{addr, time.Now()} // holds only voters, so it stays small
 }
 
 // Open connects to this host if it is a voter, otherwise to the leader, and falls back to any
@@ -78,10 +78,10 @@ func (s *Splicer) Open(ctx context.Context) (net.Conn, error) {
 		first = s.host.ID()
 	}
 	rpc.AskFirst(order, first)
-	var taken atomic.Bool // several attempts may succeed; only the first is used
-	conn, failures := stagger.First(ctx, len(order), patience, func(ctx context.Context, i int, _ func()) (net.Conn, error) {
-		conn, err := s.to(ctx, order[i])
-		if err == nil && taken.Swap(true) {
+	var connected atomic.Bool // several attempts may succeed; only the first is used
+	conn, failures := stagger.First(ctx, len(order), dialStagger, func(ctx context.Context, i int, _ func()) (net.Conn, error) {
+		conn, err := s.dialVoter(ctx, order[i])
+		if err == nil && connected.Swap(true) {
 			return nil, errors.Join(errors.New("already connected to another voter"), conn.Close())
 		}
 		return conn, err
@@ -93,21 +93,21 @@ func (s *Splicer) Open(ctx context.Context) (net.Conn, error) {
 	return conn, nil
 }
 
-func (s *Splicer) to(ctx context.Context, voter fleet.NodeID) (net.Conn, error) {
-	if addr, ok := s.proved(voter); ok {
+func (s *Splicer) dialVoter(ctx context.Context, voter fleet.NodeID) (net.Conn, error) {
+	if addr, ok := s.verified(voter); ok {
 		if conn, err := s.host.DialPlain(ctx, addr); err == nil {
 			return conn, nil
 		}
 		// The voter's address may have changed, so verify it again.
 	}
-	proved, err := s.host.Dial(ctx, transport.RPC, fleet.RoleAgent, voter, fleet.RoleQuorum)
+	verified, err := s.host.Dial(ctx, transport.RPC, fleet.RoleAgent, voter, fleet.RoleQuorum)
 	if err != nil {
 		return nil, err
 	}
-	addr := proved.RemoteAddr().String()
-	if err := proved.Close(); err != nil {
+	addr := verified.RemoteAddr().String()
+	if err := verified.Close(); err != nil {
 		return nil, fmt.Errorf("close the connection used to verify %s: %w", voter, err)
 	}
-	s.Proved(voter, addr)
+	s.MarkVerified(voter, addr)
 	return s.host.DialPlain(ctx, addr)
 }

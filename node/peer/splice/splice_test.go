@@ -22,11 +22,11 @@ func (failedHandshake) Dial(context.Context, transport.Proto, fleet.Role, fleet.
 
 func TestAddressNeedsARecentProof(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for age, want := range map[time.Duration]error{provedFor - 1: nil, provedFor: net.ErrClosed} {
+		for age, want := range map[time.Duration]error{verifiedTTL - 1: nil, verifiedTTL: net.ErrClosed} {
 			s := New(failedHandshake{})
-			s.Proved("voter", "address")
+			s.MarkVerified("voter", "address")
 			time.Sleep(age)
-			if _, err := s.to(t.Context(), "voter"); !errors.Is(err, want) {
+			if _, err := s.dialVoter(t.Context(), "voter"); !errors.Is(err, want) {
 				t.Errorf("after %s: got %v, want %v", age, err, want)
 			}
 		}

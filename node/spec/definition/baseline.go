@@ -66,7 +66,7 @@ var (
 	}
 	windowsFilterKeys = []string{"PATCH_SET", "PRODUCT_FAMILY", "PRODUCT", "CLASSIFICATION", "MSRC_SEVERITY", "PATCH_ID"}
 	// Keys in SSM's output that fleet ignores.
-	idleBaseline = []string{
+	ignoredBaselineKeys = []string{
 		"kind", "baselineid", "name", "createddate", "modifieddate", "approvedpatchesenablenonsecurity", "availablesecurityupdatescompliancestatus",
 	}
 )
@@ -111,7 +111,7 @@ type baselineReader struct {
 	keys     []string // valid filter keys; older hosts cannot parse a Linux baseline with Windows keys
 }
 
-func (r *baselineReader) wrong(format string, args ...any) {
+func (r *baselineReader) errorf(format string, args ...any) {
 	r.problems = append(r.problems, fmt.Sprintf(format, args...))
 }
 
@@ -120,7 +120,7 @@ func (r *baselineReader) table(what string, v any) map[string]any {
 	m, ok := v.(map[string]any)
 	if !ok {
 		if v != nil {
-			r.wrong("%s must be a map", what)
+			r.errorf("%s must be a map", what)
 		}
 		return map[string]any{}
 	}
@@ -142,14 +142,14 @@ func take(m map[string]any, key string) any {
 }
 
 // rejectUnknown reports the keys that remain in m as unknown.
-func (r *baselineReader) rest(where string, m map[string]any, known string) {
+func (r *baselineReader) rejectUnknown(where string, m map[string]any, known string) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
-		r.wrong("%sunknown key %.64q: valid keys are %s", where, k, known)
+		r.errorf("%sunknown key %.64q: valid keys are %s", where, k, known)
 	}
 }
 
 // texts reads a list of strings, or a single string.
-func (r *baselineReader) texts(what string, v any, most int) []string {
+func (r *baselineReader) texts(what string, v any, limit int) []string {
 	list, isList := v.([]any)
 	if !isList && v != nil {
 		list = []any{v}
@@ -158,53 +158,53 @@ func (r *baselineReader) texts(what string, v any, most int) []string {
 	for _, v := range list {
 		switch v.(type) {
 		case nil, map[string]any, []any:
-			r.wrong("%s must be a list of strings", what)
+			r.errorf("%s must be a list of strings", what)
 			return nil
 		}
 		text := strings.TrimSpace(fmt.Sprint(v))
 		if _, err := path.Match(text, ""); err != nil || text == "" || len(text) > 256 {
-			r.wrong("%s: invalid name or pattern %.64q", what, text)
+			r.errorf("%s: invalid name or pattern %.64q", what, text)
 			continue
 		}
 		all = append(all, text)
 	}
-	if len(all) > most {
-		r.wrong("%s: too many values: %d, the limit is %d", what, len(all), most)
+	if len(all) > limit {
+		r.errorf("%s: too many values: %d, the limit is %d", what, len(all), limit)
 	}
 	return all
 }
 
-func (r *baselineReader) yes(what string, v any) bool {
+func (r *baselineReader) boolean(what string, v any) bool {
 	b, ok := v.(bool)
 	if !ok && v != nil {
-		r.wrong("%s must be true or false", what)
+		r.errorf("%s must be true or false", what)
 	}
 	return b
 }
 
-func (r *baselineReader) word(what string, v any, allowed []string) string {
+func (r *baselineReader) enum(what string, v any, allowed []string) string {
 	if v == nil {
 		return ""
 	}
 	word := strings.ToUpper(strings.NewReplacer(" ", "_", "-", "_").Replace(strings.TrimSpace(fmt.Sprint(v))))
 	if !slices.Contains(allowed, word) {
-		r.wrong("%s %.40q is invalid: expected one of %s", what, word, strings.Join(allowed, ", "))
+		r.errorf("%s %.40q is invalid: expected one of %s", what, word, strings.Join(allowed, ", "))
 	}
 	return word
 }
 
 func (r *baselineReader) baseline(m map[string]any) *Baseline {
 	b := &Baseline{
-		OperatingSystem: r.word("OperatingSystem", take(m, "operatingsystem"), patchSystems),
+		OperatingSystem: r.enum("OperatingSystem", take(m, "operatingsystem"), patchSystems),
 		PatchGroups:     r.texts("PatchGroups", take(m, "patchgroups"), 1000),
-		Default:         r.yes("DefaultBaseline", take(m, "defaultbaseline")),
+		Default:         r.boolean("DefaultBaseline", take(m, "defaultbaseline")),
 		Approved:        r.texts("ApprovedPatches", take(m, "approvedpatches"), maxPatches),
 		Rejected:        r.texts("RejectedPatches", take(m, "rejectedpatches"), maxPatches),
-		Level:           r.word("ApprovedPatchesComplianceLevel", take(m, "approvedpatchescompliancelevel"), Levels),
-		Block:           r.word("RejectedPatchesAction", take(m, "rejectedpatchesaction"), []string{"ALLOW_AS_DEPENDENCY", "BLOCK"}) == "BLOCK",
+		Level:           r.enum("ApprovedPatchesComplianceLevel", take(m, "approvedpatchescompliancelevel"), Levels),
+		Block:           r.enum("RejectedPatchesAction", take(m, "rejectedpatchesaction"), []string{"ALLOW_AS_DEPENDENCY", "BLOCK"}) == "BLOCK",
 	}
 	if b.OperatingSystem == "" {
-		r.wrong("OperatingSystem is required: expected one of %s", strings.Join(patchSystems, ", "))
+		r.errorf("OperatingSystem is required: expected one of %s", strings.Join(patchSystems, ", "))
 	}
 	if b.OperatingSystem == Windows {
 		r.keys = windowsFilterKeys
@@ -213,53 +213,53 @@ func (r *baselineReader) baseline(m map[string]any) *Baseline {
 		b.Description = fmt.Sprint(text)
 	}
 	if list, _ := take(m, "sources").([]any); len(list) > 0 { //nolint:errcheck // a missing key is an empty list
-		r.wrong("Sources is not supported: hosts get patches from their configured repositories")
+		r.errorf("Sources is not supported: hosts get patches from their configured repositories")
 	}
 	b.Global = r.filters("GlobalFilters", take(m, "globalfilters"))
 	rules := take(m, "approvalrules")
 	if wrapped, ok := rules.(map[string]any); ok {
 		w := r.table("ApprovalRules", wrapped)
 		rules = take(w, "patchrules")
-		r.rest("ApprovalRules: ", w, "PatchRules")
+		r.rejectUnknown("ApprovalRules: ", w, "PatchRules")
 	}
 	list, ok := rules.([]any)
 	if !ok && rules != nil {
-		r.wrong("ApprovalRules must be a list of rules")
+		r.errorf("ApprovalRules must be a list of rules")
 	}
 	if len(list) > maxRules {
-		r.wrong("too many rules: %d, the limit is %d", len(list), maxRules)
+		r.errorf("too many rules: %d, the limit is %d", len(list), maxRules)
 	}
 	for i, v := range list {
 		b.Rules = append(b.Rules, r.rule(fmt.Sprintf("rule %d: ", i+1), v))
 	}
-	for _, k := range idleBaseline {
+	for _, k := range ignoredBaselineKeys {
 		delete(m, k)
 	}
-	r.rest("", m, "OperatingSystem, Description, PatchGroups, DefaultBaseline, GlobalFilters, ApprovalRules, ApprovedPatches, RejectedPatches, RejectedPatchesAction")
+	r.rejectUnknown("", m, "OperatingSystem, Description, PatchGroups, DefaultBaseline, GlobalFilters, ApprovalRules, ApprovedPatches, RejectedPatches, RejectedPatchesAction")
 	return b
 }
 
 func (r *baselineReader) rule(where string, v any) Rule {
 	m := r.table(where+"the rule", v)
 	rule := Rule{
-		Level:       r.word(where+"ComplianceLevel", take(m, "compliancelevel"), Levels),
-		NonSecurity: r.yes(where+"EnableNonSecurity", take(m, "enablenonsecurity")),
+		Level:       r.enum(where+"ComplianceLevel", take(m, "compliancelevel"), Levels),
+		NonSecurity: r.boolean(where+"EnableNonSecurity", take(m, "enablenonsecurity")),
 		Filters:     r.filters(where+"PatchFilterGroup", take(m, "patchfiltergroup")),
 	}
 	days, until := take(m, "approveafterdays"), take(m, "approveuntildate")
 	if days != nil {
 		n, err := fmt.Sscan(fmt.Sprint(days), &rule.AfterDays)
 		if n != 1 || err != nil || rule.AfterDays < 0 || rule.AfterDays > maxDays {
-			r.wrong("%sinvalid ApproveAfterDays %.20v: expected a number from 0 to %d", where, days, maxDays)
+			r.errorf("%sinvalid ApproveAfterDays %.20v: expected a number from 0 to %d", where, days, maxDays)
 		}
 	}
 	if until != nil {
 		day, err := time.Parse(time.DateOnly, fmt.Sprint(until))
 		if err != nil {
-			r.wrong("%sinvalid ApproveUntilDate %.20v: expected a date such as 2026-07-01", where, until)
+			r.errorf("%sinvalid ApproveUntilDate %.20v: expected a date such as 2026-07-01", where, until)
 		}
 		if rule.Until = day.AddDate(0, 0, 1); days != nil {
-			r.wrong("%sApproveAfterDays and ApproveUntilDate are mutually exclusive", where)
+			r.errorf("%sApproveAfterDays and ApproveUntilDate are mutually exclusive", where)
 		}
 	}
 	for _, key := range r.keys {
@@ -267,7 +267,7 @@ func (r *baselineReader) rule(where string, v any) Rule {
 			rule.Filters = append(rule.Filters, Filter{key, r.texts(where+key, v, maxValues)})
 		}
 	}
-	r.rest(where, m, "PatchFilterGroup, ComplianceLevel, ApproveAfterDays, ApproveUntilDate, EnableNonSecurity and "+strings.Join(r.keys, ", "))
+	r.rejectUnknown(where, m, "PatchFilterGroup, ComplianceLevel, ApproveAfterDays, ApproveUntilDate, EnableNonSecurity and "+strings.Join(r.keys, ", "))
 	return rule
 }
 
@@ -276,15 +276,15 @@ func (r *baselineReader) filters(where string, v any) (all []Filter) {
 	m := r.table(where, v)
 	list, ok := take(m, "patchfilters").([]any)
 	if !ok && v != nil && len(m) > 0 {
-		r.wrong("%s has no PatchFilters", where)
+		r.errorf("%s has no PatchFilters", where)
 	}
 	if len(list) > maxFilters {
-		r.wrong("%s: too many filters: %d, the limit is %d", where, len(list), maxFilters)
+		r.errorf("%s: too many filters: %d, the limit is %d", where, len(list), maxFilters)
 	}
 	for _, v := range list {
 		m := r.table(where, v)
-		all = append(all, Filter{r.word(where+": Key", take(m, "key"), r.keys), r.texts(where+": Values", take(m, "values"), maxValues)})
-		r.rest(where+": ", m, "Key and Values")
+		all = append(all, Filter{r.enum(where+": Key", take(m, "key"), r.keys), r.texts(where+": Values", take(m, "values"), maxValues)})
+		r.rejectUnknown(where+": ", m, "Key and Values")
 	}
 	return all
 }

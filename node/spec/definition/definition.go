@@ -104,8 +104,8 @@ func (t Type) Plural() string {
 func (t Type) Operation() string { return "Define" + t.Name }
 
 // find returns the first type that matches, or a NotFound error.
-func find(same func(Type) bool) (Type, error) {
-	if i := slices.IndexFunc(Types, same); i >= 0 {
+func find(match func(Type) bool) (Type, error) {
+	if i := slices.IndexFunc(Types, match); i >= 0 {
 		return Types[i], nil
 	}
 	return Type{}, fleet.Errorf(fleet.NotFound, "this release does not support this definition type")

@@ -31,7 +31,7 @@ const (
 
 // ageHeader is the prefix of an encrypted value. The client validates the plaintext, including
 // its pattern, as a String before encrypting it.
-const sealed = "age-encryption.org/v1\n"
+const ageHeader = "age-encryption.org/v1\n"
 
 var secretKeyNumber = lazyregexp.New(`^[1-9][0-9]{0,8}$`)
 
@@ -66,7 +66,7 @@ func checkParameter(name string, value []byte, attributes map[string]string) err
 		return wrong("a name can have at most %d levels", maxLevels)
 	case strings.Contains(name, "/") && name[0] != '/':
 		return wrong("a path must begin with /").WithHint("/%s", name)
-	case typ == TypeSecureString && !(bytes.HasPrefix(value, []byte(sealed)) && secretKeyNumber.MatchString(attributes[ParameterKey])):
+	case typ == TypeSecureString && !(bytes.HasPrefix(value, []byte(ageHeader)) && secretKeyNumber.MatchString(attributes[ParameterKey])):
 		return wrong("the type is %s, but the value is not encrypted", typ).WithHint("encrypt it with: fleet param put %s --secret", name)
 	case typ == TypeSecureString:
 		return nil

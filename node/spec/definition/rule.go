@@ -42,13 +42,13 @@ func ParseRule(content []byte) (ComplianceRule, error) {
 	if !utf8.Valid(content) || bytes.ContainsRune(content, 0) {
 		return r, fleet.Errorf(fleet.Invalid, "a rule must be UTF-8 text")
 	}
-	asks := false
+	hasQuery := false
 	for line := range strings.Lines(r.Query) {
 		line = strings.TrimSpace(line)
 		m := ruleHead.FindStringSubmatch(line)
 		switch {
 		case m == nil:
-			asks = asks || line != "" && !strings.HasPrefix(line, "--")
+			hasQuery = hasQuery || line != "" && !strings.HasPrefix(line, "--")
 		case strings.EqualFold(m[1], "title"):
 			r.Title = m[2]
 		default:
@@ -57,7 +57,7 @@ func ParseRule(content []byte) (ComplianceRule, error) {
 			}
 		}
 	}
-	if !asks {
+	if !hasQuery {
 		return r, fleet.Errorf(fleet.Invalid, "the rule has no query").WithHint("write a query that returns the non-compliant hosts: SELECT node FROM ...")
 	}
 	return r, nil

@@ -43,16 +43,16 @@ func (im *Import) aws(source string, tree *value) bool {
 		im.awsDocument(source, tree)
 	case get(tree, "Document") != nil && get(get(tree, "Document"), "Name") != nil:
 		name := field(get(tree, "Document"), "Name")
-		im.leave(`import the output of "aws ssm get-document --name NAME"`, "%s: describe-document has no content for %.140s", source, name)
+		im.skip(`import the output of "aws ssm get-document --name NAME"`, "%s: describe-document has no content for %.140s", source, name)
 	case get(tree, "Parameter") != nil && get(get(tree, "Parameter"), "Name") != nil:
 		im.awsParameters(source, []*value{get(tree, "Parameter")})
 	case isAWSList(list) || list != nil && list.Kind == datafile.List && len(list.Items) == 0 && len(foreignKeys(tree, "Parameters")) == 0:
 		im.awsParameters(source, list.Items)
 		for _, key := range foreignKeys(tree, "Parameters") {
-			im.leave("move it to a file of its own and import that", "%s: the key %.100q next to Parameters", source, key)
+			im.skip("move it to a file of its own and import that", "%s: the key %.100q next to Parameters", source, key)
 		}
 		for _, name := range elements(tree, "InvalidParameters") {
-			im.leave("check the name, account and region", "%s: AWS did not find %.140s", source, textOf(name))
+			im.skip("check the name, account and region", "%s: AWS did not find %.140s", source, textOf(name))
 		}
 	case isAWSList(tree): // --query Parameters
 		im.awsParameters(source, tree.Items)
@@ -90,7 +90,7 @@ func (im *Import) awsListing(source string, tree *value) bool {
 			continue
 		}
 		for _, e := range list.Items {
-			im.leave(l.next, "%s: the %s %.140s", source, l.what, field(e, l.name))
+			im.skip(l.next, "%s: the %s %.140s", source, l.what, field(e, l.name))
 		}
 		return true
 	}
@@ -101,7 +101,7 @@ func (im *Import) awsParameters(source string, list []*value) {
 	for _, p := range list {
 		name, typ := field(p, "Name"), field(p, "Type")
 		if name == "" {
-			im.leave(nextFixInput, "%s: %sa parameter has no name", source, at(p))
+			im.skip(nextFixInput, "%s: %sa parameter has no name", source, at(p))
 			continue
 		}
 		if _, path, ok := strings.Cut(name, ":parameter/"); ok && strings.HasPrefix(name, "arn:") { // shared by another account
@@ -136,39 +136,39 @@ func (im *Import) awsParameters(source string, list []*value) {
 // awsExtras reports the properties of a parameter that fleet does not import.
 func (im *Import) awsExtras(source, name string, p *value) {
 	for _, policy := range elements(p, "Policies") {
-		im.leave("parameters do not expire or notify; schedule \"fleet param rm\" or a reminder yourself",
+		im.skip("parameters do not expire or notify; schedule \"fleet param rm\" or a reminder yourself",
 			"%s: the %.40s policy of %.140s", source, cmp.Or(field(policy, "PolicyType"), "parameter"), name)
 	}
 	for _, label := range elements(p, "Labels") {
-		im.leave("after \"fleet apply\", set the labels that you need: fleet param label NAME LABEL",
+		im.skip("after \"fleet apply\", set the labels that you need: fleet param label NAME LABEL",
 			"%s: the label %.100s on version %.20s of %.140s", source, textOf(label), field(p, "Version"), name)
 	}
 	for _, tag := range elements(p, "Tags") {
-		im.leave(awsListings[0].next, "%s: the tag %.140s of %.140s", source, field(tag, "Key"), name)
+		im.skip(awsListings[0].next, "%s: the tag %.140s of %.140s", source, field(tag, "Key"), name)
 	}
 	if t := field(p, "DataType"); t != "" && t != "text" {
-		im.leave("the value is imported as text; use a pattern to validate later values", "%s: %.140s has the data type %.40s", source, name, t)
+		im.skip("the value is imported as text; use a pattern to validate later values", "%s: %.140s has the data type %.40s", source, name, t)
 	}
 	if key := field(p, "KeyId"); key != "" && key != "alias/aws/ssm" {
-		im.leave("the fleet's key encrypts all secrets; limit access with \"fleet param grant\"", "%s: the KMS key of %.140s", source, name)
+		im.skip("the fleet's key encrypts all secrets; limit access with \"fleet param grant\"", "%s: the KMS key of %.140s", source, name)
 	}
 }
 
 func (im *Import) awsDocument(source string, d *value) {
 	name := field(d, "Name")
 	if t := field(d, "DocumentType"); t != "" && t != "Command" && t != "Automation" {
-		im.leave("fleet runs only Command and Automation documents; rewrite it as one of those, or as a script", "%s: %.140s has the document type %.40s", source, name, t)
+		im.skip("fleet runs only Command and Automation documents; rewrite it as one of those, or as a script", "%s: %.140s has the document type %.40s", source, name, t)
 		return
 	}
 	if i := strings.LastIndexByte(name, '/'); i >= 0 { // shared ones are named by their ARN
 		name = name[i+1:]
 	}
 	if name == "" {
-		im.leave(nextFixInput, "%s: the document has no name", source)
+		im.skip(nextFixInput, "%s: the document has no name", source)
 		return
 	}
 	for _, a := range elements(d, "AttachmentsContent") {
-		im.leave("serve the file yourself and fetch it with aws:downloadContent", "%s: the attachment %.140s of %.140s", source, field(a, "Name"), name)
+		im.skip("serve the file yourself and fetch it with aws:downloadContent", "%s: the attachment %.140s of %.140s", source, field(a, "Name"), name)
 	}
 	content := []byte(field(d, "Content"))
 	im.add(source, &imported{

@@ -46,7 +46,7 @@ func TestImportAWS(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			im := &Import{}
 			im.File("-", []byte(tt.text))
-			if got := say(im.Items()); got != tt.want || len(im.Failed) > 0 {
+			if got := formatItems(im.Items()); got != tt.want || len(im.Failed) > 0 {
 				t.Errorf("imported %q, %v; want %q", got, im.Failed, tt.want)
 			}
 			wantNotes(t, im.Left, tt.left...)
@@ -67,13 +67,13 @@ func TestImportDetectsCiphertext(t *testing.T) {
 		im := &Import{WithSecrets: true}
 		im.File("-", []byte("["+secret("/a", value)+"]"))
 		if im.Items(); len(im.Secrets) > 0 || len(im.Failed) != 1 || !strings.Contains(im.Failed[0].Error(), "--with-decryption") {
-			t.Errorf("%.20s: secrets %q, failed %v", value, say(im.Secrets), im.Failed)
+			t.Errorf("%.20s: secrets %q, failed %v", value, formatItems(im.Secrets), im.Failed)
 		}
 	}
 	im := &Import{WithSecrets: true}
 	im.File("-", []byte("["+secret("/a", kmsBlob)+","+secret("/b", "AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA=")+"]"))
 	if im.Items(); len(im.Secrets) != 1 || im.Secrets[0].Name != "/b" || len(im.Failed) > 0 {
-		t.Errorf("a decrypted export: secrets %q, failed %v", say(im.Secrets), im.Failed)
+		t.Errorf("a decrypted export: secrets %q, failed %v", formatItems(im.Secrets), im.Failed)
 	}
 	wantNotes(t, im.Left, "the value of /a is KMS ciphertext")
 }

@@ -119,12 +119,12 @@ func (im *Import) csv(source string, text, exact []byte) error {
 			if i >= len(row) || strings.TrimSpace(row[i]) == "" {
 				continue
 			}
-			text, doubt := strings.TrimSpace(row[i]), ""
+			text, warning := strings.TrimSpace(row[i]), ""
 			if column == "value" {
-				text, doubt = h.restore(r, lines, row[i])
+				text, warning = h.restore(r, lines, row[i])
 			}
-			if doubt != "" {
-				im.warn(`check the value; double quotes keep its spaces, and "fleet param put --raw" keeps every byte`, "%s: %s%s", source, at(v), doubt)
+			if warning != "" {
+				im.warn(`check the value; double quotes keep its spaces, and "fleet param put --raw" keeps every byte`, "%s: %s%s", source, at(v), warning)
 			}
 			v.Pairs = append(v.Pairs, datafile.Pair{Key: column, Value: &value{Kind: datafile.String, Text: text}})
 		}
@@ -132,9 +132,9 @@ func (im *Import) csv(source string, text, exact []byte) error {
 		switch {
 		case len(v.Pairs) == 0:
 		case name == nil:
-			im.leave(nextFixInput, "%s: %sthe row has no name", source, at(v))
+			im.skip(nextFixInput, "%s: %sthe row has no name", source, at(v))
 		case len(row) > h.width && strings.TrimSpace(strings.Join(row[h.width:], "")) != "":
-			im.leave("put double quotes around values that contain the separator, and import again",
+			im.skip("put double quotes around values that contain the separator, and import again",
 				"%s: %s%.100s: the row has more cells than the header", source, at(v), textOf(name))
 		default:
 			secret := typ != nil && strings.EqualFold(textOf(typ), secureString)
@@ -162,7 +162,7 @@ func (c *lineCursor) line(number int) []byte {
 
 // restore adds back what the CSV reader drops from the current row's value: leading spaces and
 // the CR of a CRLF. warning is set if the result may not be what the author intended.
-func (h *header) restore(r *csv.Reader, lines *lineCursor, cell string) (text, doubt string) {
+func (h *header) restore(r *csv.Reader, lines *lineCursor, cell string) (text, warning string) {
 	number, column := r.FieldPos(h.at["value"])
 	line := lines.line(number)
 	before := line[:min(column-1, len(line))]

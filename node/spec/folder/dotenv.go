@@ -23,7 +23,7 @@ import (
 type envEntry struct {
 	name, value string
 	line        int
-	doubts      []string          // warnings about syntax that other tools read differently
+	warnings    []string          // warnings about syntax that other tools read differently
 	uses        map[string]string // referenced variables, with their values at this line
 }
 
@@ -42,7 +42,7 @@ var (
 type envParser struct {
 	rest     string
 	values   map[string]string
-	doubts   []string          // warnings for the current assignment
+	warnings []string          // warnings for the current assignment
 	uses     map[string]string // variables referenced by the current assignment
 	expanded int               // bytes that references have added
 }
@@ -70,13 +70,13 @@ func parseEnv(text string) ([]envEntry, error) {
 		if m == nil {
 			return nil, fmt.Errorf("line %d: expected NAME=VALUE", line)
 		}
-		p.rest, p.doubts, p.uses = p.rest[len(m[0]):], nil, map[string]string{}
+		p.rest, p.warnings, p.uses = p.rest[len(m[0]):], nil, map[string]string{}
 		value, err := p.value()
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", line, err)
 		}
 		p.values[m[1]] = value
-		entries = append(entries, envEntry{m[1], value, line, p.doubts, p.uses})
+		entries = append(entries, envEntry{m[1], value, line, p.warnings, p.uses})
 	}
 }
 
@@ -89,9 +89,9 @@ func (p *envParser) restOfLine() (line string) {
 	return line
 }
 
-func (p *envParser) doubt(text string) {
-	if !slices.Contains(p.doubts, text) {
-		p.doubts = append(p.doubts, text)
+func (p *envParser) warn(text string) {
+	if !slices.Contains(p.warnings, text) {
+		p.warnings = append(p.warnings, text)
 	}
 }
 
@@ -103,12 +103,12 @@ func (p *envParser) value() (string, error) {
 	text := p.restOfLine()
 	if at := envComment.FindStringIndex(text); at != nil {
 		if comment := text[at[1]:]; comment != "" && comment == strings.TrimLeft(comment, envBlanks) {
-			p.doubt("the text from # on was read as a comment")
+			p.warn("the text from # on was read as a comment")
 		}
 		text = text[:at[0]]
 	}
 	if envCommands.MatchString(text) {
-		p.doubt("the rest of the line was read as one value, but a shell would end it at a semicolon or space")
+		p.warn("the rest of the line was read as one value, but a shell would end it at a semicolon or space")
 	}
 	return p.expand(strings.Trim(text, envBlanks), false)
 }
@@ -166,7 +166,7 @@ var envEscapes = map[byte]string{'n': "\n", 'r': "\r", 't': "\t", '"': `"`, '\''
 // expand replaces escapes, and references to variables that earlier lines define.
 func (p *envParser) expand(text string, quoted bool) (string, error) {
 	if quoted && windowsPath.MatchString(text) {
-		p.doubt(`it looks like a Windows path, but \n, \r and \t are escapes in double quotes`)
+		p.warn(`it looks like a Windows path, but \n, \r and \t are escapes in double quotes`)
 	}
 	var b strings.Builder
 	for text != "" {
@@ -181,12 +181,12 @@ func (p *envParser) expand(text string, quoted bool) (string, error) {
 					break
 				}
 			}
-			p.doubt("a backslash was kept as written")
+			p.warn("a backslash was kept as written")
 		case text[0] == '`' || strings.HasPrefix(text, "$("):
-			p.doubt("a command substitution was kept as written")
+			p.warn("a command substitution was kept as written")
 		case strings.HasPrefix(text, "$$"):
 			part, size = "$$", 2
-			p.doubt("$$ was kept as written")
+			p.warn("$$ was kept as written")
 		case text[0] == '$' && len(text) > 1:
 			part, size = p.reference(text)
 			if p.expanded += len(part); p.expanded > maxExpansion {
@@ -207,7 +207,7 @@ func (p *envParser) reference(text string) (string, int) {
 	m := envReference.FindStringSubmatch(text)
 	if m == nil {
 		if text[1] == '{' {
-			p.doubt(envUnsupported)
+			p.warn(envUnsupported)
 		}
 		return "$", 1
 	}
@@ -215,14 +215,14 @@ func (p *envParser) reference(text string) (string, int) {
 	value, defined := p.values[name]
 	switch {
 	case !defined:
-		p.doubt("a $ was kept as written, because it names no variable that an earlier line defines")
+		p.warn("a $ was kept as written, because it names no variable that an earlier line defines")
 	case operator == "" || operator == "-" || operator == ":-" && value != "":
 		p.uses[name] = value
 		return value, len(m[0])
 	case operator == ":+" && value == "":
 		return "", len(m[0])
 	case strings.ContainsAny(word, "\\'\"`"):
-		p.doubt(envUnsupported)
+		p.warn(envUnsupported)
 	default:
 		return word, len(m[0])
 	}
@@ -241,7 +241,7 @@ func (im *Import) env(source string, entries []envEntry) {
 				im.link(im.prefixed(name), im.prefixed(e.name), used == e.value)
 			}
 		}
-		for _, doubt := range e.doubts {
+		for _, doubt := range e.warnings {
 			im.warn("check the value; single quotes keep it exactly as written", "%s: line %d: %.100s: %s", source, e.line, e.name, doubt)
 		}
 		switch winner := last[e.name]; {

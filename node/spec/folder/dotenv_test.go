@@ -100,7 +100,7 @@ func FuzzEnv(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		_, _ = parseEnv(text)
 		got, err := parseEnv("export V='" + strings.ReplaceAll(text, "'", `'\''`) + "'\n")
-		if err != nil || len(got) != 1 || got[0].value != text || len(got[0].doubts) > 0 {
+		if err != nil || len(got) != 1 || got[0].value != text || len(got[0].warnings) > 0 {
 			t.Errorf("%q: got %+v, %v", text, got, err)
 		}
 	})

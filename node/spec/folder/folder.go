@@ -99,7 +99,7 @@ func Read(dir string) ([]*Item, error) {
 			continue
 		}
 		for _, item := range found {
-			if other, twice := places[item.Key()]; twice {
+			if other, duplicate := places[item.Key()]; duplicate {
 				problems = append(problems, fmt.Errorf("%s: %s is also defined in %s", path, item.Name, other))
 				continue
 			}

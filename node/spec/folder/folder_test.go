@@ -46,7 +46,7 @@ func save(t *testing.T, dir string, items []*Item, remove ...*Item) (*Written, e
 }
 
 // formatItems formats items one per line.
-func say(items []*Item) string {
+func formatItems(items []*Item) string {
 	var b strings.Builder
 	for _, i := range sorted(items) {
 		b.WriteString(i.Key() + "=" + string(i.Content))
@@ -82,7 +82,7 @@ Parameter /app/on=yes
 Parameter /app/port=0123
 Parameter /app/version=1.10
 `
-	if got := say(items); got != want {
+	if got := formatItems(items); got != want {
 		t.Errorf("read\n%s\nwant\n%s", got, want)
 	}
 }
@@ -143,8 +143,8 @@ func TestWriteRoundTrip(t *testing.T) {
 		t.Fatalf("%+v, %v; want 4 files", w, err)
 	}
 	got, err := Read(dir)
-	if err != nil || say(got) != say(items) {
-		t.Fatalf("%v: read\n%s\nwant\n%s", err, say(got), say(items))
+	if err != nil || formatItems(got) != formatItems(items) {
+		t.Fatalf("%v: read\n%s\nwant\n%s", err, formatItems(got), formatItems(items))
 	}
 	before := read(t, dir)
 	if w, err = save(t, dir, items); err != nil || len(w.Files)+len(w.Removed) != 0 {

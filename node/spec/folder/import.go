@@ -80,7 +80,7 @@ const maxName = 1011
 // VALUE, and would misread invalid YAML.
 var envFile = lazyregexp.New(`^(\s*(#.*)?\n)*\s*(export\s+)?[\w.-]+\s*=`)
 
-func (im *Import) leave(next, format string, args ...any) {
+func (im *Import) skip(next, format string, args ...any) {
 	im.Left = append(im.Left, Note{fmt.Sprintf(format, args...), next})
 }
 
@@ -106,7 +106,7 @@ func (im *Import) add(source string, n *imported) {
 	case differs && n.version == o.version:
 		im.Failed = append(im.Failed, fmt.Errorf("%s: %s has a different value in %s", n.source, n.Name, o.source))
 	case differs && o.version == "":
-		im.leave("remove it from one of the files", "%s: the value of %s, because %s has a different one", o.source, n.Name, n.source)
+		im.skip("remove it from one of the files", "%s: the value of %s, because %s has a different one", o.source, n.Name, n.source)
 	}
 	n.inherit(o)
 	n.secret = n.secret || o.secret
@@ -161,14 +161,14 @@ func (im *Import) Items() []*Item {
 		}
 		switch {
 		case n.Type == fleet.WindowType && n.fromAWS && hasTasks(existing[key]):
-			im.leave("to change its schedule, edit that file", "%s: the window %s, which would lose its tasks in %s", n.source, n.Name, existing[key].File)
+			im.skip("to change its schedule, edit that file", "%s: the window %s, which would lose its tasks in %s", n.source, n.Name, existing[key].File)
 		case n.Type == Parameter && !n.fromAWS && encryptedValue().Match(n.Content):
-			im.leave(nextDecrypt, "%s: the value of %s is still encrypted by sops or Ansible Vault", n.source, n.Name)
+			im.skip(nextDecrypt, "%s: the value of %s is still encrypted by sops or Ansible Vault", n.source, n.Name)
 		case n.secret && !im.WithSecrets:
-			im.leave("import again with --secrets, which encrypts them and stores them in the fleet; export from AWS with --with-decryption",
+			im.skip("import again with --secrets, which encrypts them and stores them in the fleet; export from AWS with --with-decryption",
 				"%s: %s is a SecureString: secrets are not stored in folders", n.source, n.Name)
 		case !n.known:
-			im.leave(fmt.Sprintf("import the output of %q in the same command", exportValues), "%s: %s has no value in this file", n.source, n.Name)
+			im.skip(fmt.Sprintf("import the output of %q in the same command", exportValues), "%s: %s has no value in this file", n.source, n.Name)
 		case n.secret:
 			secrets = append(secrets, n)
 		default:
@@ -213,7 +213,7 @@ func (im *Import) checkPattern(n *imported) {
 		why = "the value does not match it under RE2"
 	}
 	delete(n.Attributes, AttributePattern)
-	im.leave("the value is kept; add a pattern in RE2 syntax, which has no look-around or backreferences",
+	im.skip("the value is kept; add a pattern in RE2 syntax, which has no look-around or backreferences",
 		"%s: the pattern %.200s of %s: %s", n.source, pattern, n.Name, why)
 }
 
@@ -234,7 +234,7 @@ func (im *Import) collectSecrets(secrets []*imported) {
 			delete(n.Attributes, AttributeType)
 			im.Secrets = append(im.Secrets, &n.Item)
 		case decrypted[n.source]:
-			im.leave("export again with --with-decryption; if the ciphertext is the value, use: fleet param put NAME --secret",
+			im.skip("export again with --with-decryption; if the ciphertext is the value, use: fleet param put NAME --secret",
 				"%s: the value of %s is KMS ciphertext", n.source, n.Name)
 		}
 	}
@@ -373,7 +373,7 @@ func (im *Import) prefixed(name string) string {
 // define imports a parameter from a source other than AWS.
 func (im *Import) define(source, name string, v *value, secret bool) {
 	if name = im.prefixed(name); len(name) > maxName || !validName.MatchString(name) {
-		im.leave(fmt.Sprintf("rename it: a name can have up to %d letters, digits and _.- with single slashes between its parts", maxName),
+		im.skip(fmt.Sprintf("rename it: a name can have up to %d letters, digits and _.- with single slashes between its parts", maxName),
 			"%s: %s%.100q is not a valid name", source, at(v), name)
 		return
 	}
@@ -384,10 +384,10 @@ func (im *Import) define(source, name string, v *value, secret bool) {
 	}
 	switch {
 	case errors.Is(err, errNoValue):
-		im.leave("parameters cannot be empty; give it a value, or let the application use its default. An earlier value stays in the folder until you delete it there",
+		im.skip("parameters cannot be empty; give it a value, or let the application use its default. An earlier value stays in the folder until you delete it there",
 			"%s: %s%s: %v", source, at(v), name, err)
 	case err != nil:
-		im.leave(nextFixInput, "%s: %s%s: %v", source, at(v), name, err)
+		im.skip(nextFixInput, "%s: %s%s: %v", source, at(v), name, err)
 	default:
 		im.add(source, &imported{Item: *item, known: true, typed: v.Kind == datafile.List || get(v, "type") != nil, secret: secret})
 	}

@@ -74,7 +74,7 @@ func TestImport(t *testing.T) {
 			for file, text := range tt.files {
 				im.File(file, []byte(text))
 			}
-			if got := say(im.Items()); got != tt.want || len(im.Failed) > 0 {
+			if got := formatItems(im.Items()); got != tt.want || len(im.Failed) > 0 {
 				t.Errorf("imported\n%s\nwant\n%s\nfailed: %v", got, tt.want, im.Failed)
 			}
 			wantNotes(t, im.Left, tt.left...)
@@ -112,7 +112,7 @@ func TestImportKeepsWhatTheFolderHas(t *testing.T) {
 	} {
 		im := &Import{Existing: existing}
 		im.File("-", []byte(text))
-		if got := say(im.Items()); got != "Parameter /a="+want+"\n" {
+		if got := formatItems(im.Items()); got != "Parameter /a="+want+"\n" {
 			t.Errorf("%s: got %q, want %q", text, got, want)
 		}
 	}
@@ -124,11 +124,11 @@ func TestImportSecrets(t *testing.T) {
 	im.File("b.csv", []byte("name,value,type,description\ntoken,t,securestring,for CI\n"))
 	im.File("values.json", []byte(`[{"Name": "flat", "Value": "f"}]`))
 	im.File("types.json", []byte(`[{"Name": "/app/flat", "Type": "SecureString"}]`))
-	if got := say(im.Items()); got != "Parameter /app/PORT=80\n" || len(im.Failed) > 0 {
+	if got := formatItems(im.Items()); got != "Parameter /app/PORT=80\n" || len(im.Failed) > 0 {
 		t.Errorf("for the folder: %q, %v", got, im.Failed)
 	}
 	want := "Parameter /app/DB_PASSWORD=hunter2\nParameter /app/flat=f\nParameter /app/key=k\nParameter /app/token=t Description=for CI\n"
-	if got := say(im.Secrets); got != want {
+	if got := formatItems(im.Secrets); got != want {
 		t.Errorf("secrets %q, want %q", got, want)
 	}
 
@@ -172,8 +172,8 @@ func TestImportFollowsSecrets(t *testing.T) {
 				im.AsSecret = []string{"/a/PW"}
 			}
 			im.File("-", []byte(text))
-			if got := say(im.Items()); got != "Parameter /U=app\n" || len(im.Secrets)+len(im.Left) != secrets || len(im.Failed) > 0 {
-				t.Errorf("%q: folder %q, secrets %q, left %q, failed %v", text, got, say(im.Secrets), im.Left, im.Failed)
+			if got := formatItems(im.Items()); got != "Parameter /U=app\n" || len(im.Secrets)+len(im.Left) != secrets || len(im.Failed) > 0 {
+				t.Errorf("%q: folder %q, secrets %q, left %q, failed %v", text, got, formatItems(im.Secrets), im.Left, im.Failed)
 			}
 		}
 	}
@@ -196,7 +196,7 @@ func TestCSVKeepsBytes(t *testing.T) {
 	} {
 		im := &Import{}
 		im.File("a.csv", []byte(tt.text))
-		if got := say(im.Items()); got != "Parameter /a="+tt.want+"\n" {
+		if got := formatItems(im.Items()); got != "Parameter /a="+tt.want+"\n" {
 			t.Errorf("%q: got %q, %v; want %q", tt.text, got, im.Failed, tt.want)
 		}
 		wantNotes(t, im.Warnings, tt.warnings...)

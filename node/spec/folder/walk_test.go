@@ -26,8 +26,8 @@ func TestReadFollowsLinks(t *testing.T) {
 	dir := linked(t, map[string]string{"prod/common": "../common", "prod/again": "common", "prod/current": "v1", "prod/.#lock": "nowhere", "live": "prod"})
 	t.Chdir(filepath.Join(dir, "live"))
 	for _, name := range []string{filepath.Join(dir, "prod"), filepath.Join(dir, "live"), "."} {
-		if items, err := Read(name); err != nil || say(items) != "Parameter /app=1\nParameter /ntp=2\n" {
-			t.Errorf("%s: %q, %v", name, say(items), err)
+		if items, err := Read(name); err != nil || formatItems(items) != "Parameter /app=1\nParameter /ntp=2\n" {
+			t.Errorf("%s: %q, %v", name, formatItems(items), err)
 		}
 	}
 }
@@ -65,8 +65,8 @@ func TestWriteThroughLinks(t *testing.T) {
 		if _, err := f.Write([]*Item{{Type: Parameter, Name: "/ntp", Content: []byte("3")}}, nil); err != nil {
 			t.Fatal(err)
 		}
-		if items, err := Read(filepath.Join(dir, "common")); err != nil || say(items) != "Parameter /ntp=3\n" {
-			t.Errorf("%s: the target has %q, %v", link, say(items), err)
+		if items, err := Read(filepath.Join(dir, "common")); err != nil || formatItems(items) != "Parameter /ntp=3\n" {
+			t.Errorf("%s: the target has %q, %v", link, formatItems(items), err)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (r *reader) newEvent(c *component) (e *event, err error) {
 
 // until returns the length from start to the time in text.
 func (e *event) until(start moment, p property, text string) (length, error) {
-	end, err := e.moment(p, text, e.own())
+	end, err := e.moment(p, text, e.defaultZone())
 	if err != nil {
 		return length{}, err
 	}
@@ -83,7 +83,7 @@ func (e *event) until(start moment, p property, text string) (length, error) {
 }
 
 // defaultZone returns the zone for the event's values that do not specify one.
-func (e *event) own() *zone {
+func (e *event) defaultZone() *zone {
 	if e.start.zone == utc {
 		return e.floating
 	}
@@ -133,7 +133,7 @@ func (e *event) each(p property, visit func(moment, length) error) error {
 			return err
 		}
 		from, until, isPeriod := strings.Cut(strings.ToUpper(text), "/")
-		m, err := e.moment(p, from, e.own())
+		m, err := e.moment(p, from, e.defaultZone())
 		l := e.length
 		switch {
 		case err != nil:
@@ -183,7 +183,7 @@ func (e *event) add(start moment, l length) error {
 	case until.After(endOfTime):
 		return fmt.Errorf("it ends after the year %d", endOfTime.Year()-1)
 	}
-	shown := e.own()
+	shown := e.defaultZone()
 	e.current = true
 	return e.record(fleet.FreezePeriod{From: shown.local(from), Until: shown.local(until), Summary: e.summary})
 }

@@ -203,7 +203,7 @@ func (p *parser) group(start int) ([]string, error) {
 		}
 		all = append(all, names...)
 	}
-	return p.given(start, p.canonical(all))
+	return p.limitNames(start, p.canonical(all))
 }
 
 // match returns the nodes that match a wildcard pattern.
@@ -216,11 +216,11 @@ func (p *parser) match(start, end int) ([]string, error) {
 		return nil, err
 	}
 	p.pos = end
-	return p.given(start, p.fleet.Match(pattern))
+	return p.limitNames(start, p.fleet.Match(pattern))
 }
 
 // limitNames deduplicates the result of a Fleet lookup and counts it against the size limits.
-func (p *parser) given(start int, names []string) ([]string, error) {
+func (p *parser) limitNames(start int, names []string) ([]string, error) {
 	slices.Sort(names)
 	names = slices.Compact(names)
 	if len(names) > p.max {

@@ -15,7 +15,7 @@ type actionRule struct {
 	required []string
 	oneOf    []string // exactly one of these inputs is required
 	optional []string
-	idle     []string // inputs that mean something only in AWS
+	ignored  []string // inputs that mean something only in AWS
 	outputs  []string // outputs that need no declaration
 	selects  bool     // the step can declare outputs
 	timeout  time.Duration
@@ -28,7 +28,7 @@ var actionRules = map[string]actionRule{
 		required: []string{"DocumentName"},
 		oneOf:    []string{"InstanceIds", "Targets"},
 		optional: []string{"DocumentVersion", "Parameters", "Comment", "TimeoutSeconds", "MaxConcurrency", "MaxErrors", "RunAs"},
-		idle: []string{
+		ignored: []string{
 			"ServiceRoleArn", "NotificationConfig", "CloudWatchOutputConfig", "OutputS3BucketName", "OutputS3KeyPrefix", "OutputS3Region",
 			"DocumentHashType",
 		},
@@ -51,7 +51,7 @@ var actionRules = map[string]actionRule{
 	ActionRunbook: {
 		required: []string{"DocumentName"},
 		optional: []string{"DocumentVersion", "RuntimeParameters", "TargetParameterName", "Targets", "TargetMaps", "MaxConcurrency", "MaxErrors"},
-		idle:     []string{"Tags"},
+		ignored:  []string{"Tags"},
 		outputs:  []string{"ExecutionId", "Status", "Output"},
 		selects:  true,
 	},
@@ -67,7 +67,7 @@ var actionRules = map[string]actionRule{
 	ActionApprove: {
 		required: []string{"Approvers"},
 		optional: []string{"Message", "MinRequiredApprovals"},
-		idle:     []string{"NotificationArn"},
+		ignored:  []string{"NotificationArn"},
 		outputs:  []string{"ApprovalStatus", "ApproverDecisions"},
 		selects:  true,
 		timeout:  defaultAnswerTimeout,
@@ -169,9 +169,9 @@ func (r *reader) inputKeys(at document.Spot, s *Step, rule actionRule, m map[str
 			continue
 		case refusal != "":
 			r.Fail(at.Key(key), "%s", refusal)
-		case slices.Contains(rule.idle, key):
+		case slices.Contains(rule.ignored, key):
 			r.Warn(at.Key(key), "no effect outside AWS")
-			r.sources[s].idle = append(r.sources[s].idle, referencesIn(m[key])...)
+			r.sources[s].ignoredRefs = append(r.sources[s].ignoredRefs, referencesIn(m[key])...)
 		case slices.Contains(stepKeys, key) && document.Meant(key, known) == "":
 			r.Fail(at.Key(key), "this is a key of the step, not an input: move it next to action")
 		default:

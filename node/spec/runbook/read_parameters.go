@@ -51,7 +51,7 @@ func (r *reader) declaration(at document.Spot, v any) map[string]any {
 func (r *reader) parameters(at document.Spot, declared map[string]any) {
 	idle := referencesIn(r.rb.AssumeRole)
 	for _, s := range r.rb.Steps {
-		idle = append(idle, r.sources[s].idle...)
+		idle = append(idle, r.sources[s].ignoredRefs...)
 	}
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
 		r.checkDefault(at.Key(name), declared[name], false)

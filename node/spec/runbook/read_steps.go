@@ -11,10 +11,10 @@ import (
 
 // stepSource is what the reader knows about a step beyond the Step.
 type stepSource struct {
-	at    document.Spot
-	keys  map[string]any // as written
-	idle  []string       // the references in inputs that have no effect
-	leads []*Step        // the steps that can run directly after it
+	at          document.Spot
+	keys        map[string]any // as written
+	ignoredRefs []string       // the references in inputs that have no effect
+	successors  []*Step        // the steps that can run directly after it
 
 	// rejected is set if the step's action is not supported. Its inputs and outputs are then unknown.
 	rejected bool
@@ -150,12 +150,12 @@ func (r *reader) link() {
 		} else if s.OnCancel != nil && slices.Contains([]string{ActionApprove, ActionPause, ActionSleep, ActionLoop}, s.OnCancel.Action) {
 			r.Fail(at.Key("onCancel"), "cannot lead to an %s step, because a cancelled run must end promptly", s.OnCancel.Action)
 		}
-		source.leads = []*Step{s.OnFailure, s.OnCancel, s.Body, s.Loop}
+		source.successors = []*Step{s.OnFailure, s.OnCancel, s.Body, s.Loop}
 		if s.Action != ActionBranch || s.Inputs["Default"] == nil || s.Continue {
-			source.leads = append(source.leads, s.Next)
+			source.successors = append(source.successors, s.Next)
 		}
 		if s.Action == ActionBranch {
-			source.leads = append(source.leads, r.branchTargets(s)...)
+			source.successors = append(source.successors, r.branchTargets(s)...)
 		}
 	}
 	if len(r.rb.Steps) == 0 {
@@ -228,7 +228,7 @@ func (r *reader) after(first *Step, ends func(*Step) bool) map[*Step]bool {
 		if ends != nil && ends(queue[0]) {
 			continue
 		}
-		for _, s := range r.sources[queue[0]].leads {
+		for _, s := range r.sources[queue[0]].successors {
 			if s != nil && !reached[s] {
 				reached[s], queue = true, append(queue, s)
 			}

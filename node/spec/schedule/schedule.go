@@ -345,9 +345,9 @@ func (s *Schedule) times(day time.Time) []time.Time {
 				continue
 			}
 			wall := day.Add(time.Duration(h)*time.Hour + time.Duration(m)*time.Minute)
-			first := Shown(wall, s.zone)
+			first := FirstOccurrence(wall, s.zone)
 			all = append(all, first)
-			if again := shownAgain(wall, first); s.hourly && !again.IsZero() {
+			if again := secondOccurrence(wall, first); s.hourly && !again.IsZero() {
 				all = append(all, again)
 			}
 		}
@@ -360,7 +360,7 @@ func (s *Schedule) times(day time.Time) []time.Time {
 
 // secondOccurrence returns when a wall-clock time repeats after first because clocks are set
 // back, or zero if it does not repeat.
-func shownAgain(wall, first time.Time) time.Time {
+func secondOccurrence(wall, first time.Time) time.Time {
 	_, back := first.ZoneBounds()
 	if back.IsZero() {
 		return time.Time{}
@@ -374,7 +374,7 @@ func shownAgain(wall, first time.Time) time.Time {
 
 // FirstOccurrence returns the first instant at which a wall-clock time, expressed in UTC,
 // occurs in zone. For a skipped time, it returns the end of the gap.
-func Shown(wall time.Time, zone *time.Location) time.Time {
+func FirstOccurrence(wall time.Time, zone *time.Location) time.Time {
 	t := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), 0, zone)
 	_, offset := t.Zone()
 	begin, end := t.ZoneBounds()

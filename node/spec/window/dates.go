@@ -93,7 +93,7 @@ func parseDate(text string, zone *time.Location, days int) (t time.Time, timed b
 	case t.Year() < firstYear || t.Year() > lastYear:
 		return time.Time{}, false, fleet.Errorf(fleet.Invalid, "invalid date %.40q: expected a year from %d to %d", text, firstYear, lastYear)
 	case offset == "":
-		return schedule.Shown(t.AddDate(0, 0, days), zone), timed, nil
+		return schedule.FirstOccurrence(t.AddDate(0, 0, days), zone), timed, nil
 	}
 	return t.AddDate(0, 0, days).In(zone), timed, nil
 }

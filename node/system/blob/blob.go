@@ -73,7 +73,7 @@ type blob struct {
 	written time.Time
 	pins    int
 	pack    *pack // nil for a standalone file
-	at      int64 // offset in the pack
+	offset  int64 // offset in the pack
 }
 
 // Room provides a store's disk quota.
@@ -215,11 +215,11 @@ func (s *Store) Has(d fleet.Digest) bool {
 
 // Fits reports whether n more bytes fit after evicting unpinned blobs or, if noEvict is set,
 // without evicting any.
-func (s *Store) Fits(n int64, spare bool) bool {
+func (s *Store) Fits(n int64, noEvict bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	stays := s.used
-	if !spare {
+	if !noEvict {
 		for _, c := range s.evictableLocked() {
 			stays -= c.cost
 		}
@@ -313,7 +313,7 @@ func (s *Store) Get(d fleet.Digest) (*Reader, error) {
 	}
 	r := &Reader{store: s, f: f, from: f, size: b.size, want: d, hash: sha256.New()}
 	if b.pack != nil {
-		r.from = io.NewSectionReader(f, b.at, b.size)
+		r.from = io.NewSectionReader(f, b.offset, b.size)
 		return r, nil
 	}
 	info, err := f.Stat()
@@ -504,7 +504,7 @@ func (s *Store) Create(cap int64) (*Writer, error) {
 	f, err := s.root.OpenFile(w.name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		s.release(w.reserved)
-		return nil, s.plain("create a blob", err)
+		return nil, s.diskError("create a blob", err)
 	}
 	w.f = f
 	return w, nil
@@ -547,7 +547,7 @@ func (w *Writer) keep(b []byte) error {
 	n, err := w.f.Write(b)
 	w.size += int64(n)
 	if err != nil {
-		return w.store.plain("write a blob", err)
+		return w.store.diskError("write a blob", err)
 	}
 	return nil
 }
@@ -614,24 +614,24 @@ func (w *Writer) Commit() (Ref, error) {
 	ref := Ref{
 		Digest: w.Digest(), Size: min(w.total, w.cap), Total: w.total, TotalDigest: w.TotalDigest(), Truncated: w.total > w.cap,
 	}
-	lost := func(err error) (Ref, error) {
+	fail := func(err error) (Ref, error) {
 		_ = w.Abort() // report the original error
 		ref.Digest, ref.Size, ref.Truncated = fleet.Digest{}, 0, ref.Total > 0
 		return ref, err
 	}
 	switch {
 	case w.f == nil:
-		return lost(errors.New("the blob was already committed or aborted"))
+		return fail(errors.New("the blob was already committed or aborted"))
 	case w.err != nil:
-		return lost(w.err)
+		return fail(w.err)
 	}
 	if w.durable {
 		if err := w.f.Sync(); err != nil {
-			return lost(w.store.plain("sync a blob", err))
+			return fail(w.store.diskError("sync a blob", err))
 		}
 	}
 	if err := w.store.adopt(w, ref); err != nil {
-		return lost(err)
+		return fail(err)
 	}
 	err := w.f.Close()
 	w.f = nil
@@ -642,7 +642,7 @@ func (w *Writer) Commit() (Ref, error) {
 		if w.pin {
 			w.store.Unpin(ref.Digest)
 		}
-		return lost(w.store.plain("store a blob", err))
+		return fail(w.store.diskError("store a blob", err))
 	}
 	return ref, nil
 }
@@ -651,19 +651,19 @@ func (w *Writer) Commit() (Ref, error) {
 func (s *Store) adopt(w *Writer, ref Ref) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	b, there := s.blobs[ref.Digest]
+	b, exists := s.blobs[ref.Digest]
 	var err error
-	if there && b.pack != nil {
+	if exists && b.pack != nil {
 		err = s.root.Remove(w.name)
-	} else if err = s.root.Rename(w.name, ref.Digest.String()); there && errors.Is(err, fs.ErrPermission) {
+	} else if err = s.root.Rename(w.name, ref.Digest.String()); exists && errors.Is(err, fs.ErrPermission) {
 		// Windows cannot replace an open file. The existing file has the same content.
 		err = s.root.Remove(w.name)
 	}
 	if err != nil {
-		return s.plain("store a blob", err)
+		return s.diskError("store a blob", err)
 	}
 	s.used -= w.reserved
-	if !there {
+	if !exists {
 		b = &blob{size: ref.Size}
 		s.addLocked(ref.Digest, b)
 	}
@@ -675,7 +675,7 @@ func (s *Store) adopt(w *Writer, ref Ref) error {
 }
 
 // diskError wraps an I/O error, with a specific message for a full or read-only disk.
-func (s *Store) plain(what string, err error) error {
+func (s *Store) diskError(what string, err error) error {
 	switch {
 	case disk.IsFull(err):
 		return fleet.Errorf(fleet.Unavailable, "%s: the disk of %s is full", what, filepath.Clean(s.dir)).

@@ -189,7 +189,7 @@ func TestOpenAfterACrash(t *testing.T) {
 	}
 }
 
-func TestDamageIsNoticedWhenRead(t *testing.T) {
+func TestReadDetectsCorruption(t *testing.T) {
 	for name, damage := range map[string]func([]byte) []byte{
 		"flipped bit": func(b []byte) []byte { b[len(b)/2] ^= 1; return b },
 		"cut":         func(b []byte) []byte { return b[:len(b)-1] },
@@ -242,7 +242,7 @@ func TestFits(t *testing.T) {
 	}
 }
 
-func TestBudgetGivesUpTheOldestAndNeverThePinned(t *testing.T) {
+func TestEvictsOldestUnpinned(t *testing.T) {
 	s := open(t, t.TempDir(), 100_000)
 	var refs []Ref
 	for i := range 9 {
@@ -278,7 +278,7 @@ func TestBudgetGivesUpTheOldestAndNeverThePinned(t *testing.T) {
 	}
 }
 
-func TestAFullStoreRefusesPlainlyAndTheWriterGoesOn(t *testing.T) {
+func TestFullStoreFailsAtCommit(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, 50_000)
 	keep, err := s.Create(40_000)
@@ -392,7 +392,7 @@ func (s *shared) Room(int64) int64 { return s.room }
 func (s *shared) Drop(n int64)     { s.dropped = append(s.dropped, n) }
 
 // A store evicts its oldest unpinned blobs when its quota shrinks.
-func TestRoomThatShrinks(t *testing.T) {
+func TestShrinkingQuota(t *testing.T) {
 	room := &shared{room: 1 << 20}
 	s, err := OpenIn(t.TempDir(), room)
 	if err != nil {

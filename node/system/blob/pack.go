@@ -24,14 +24,14 @@ const (
 	packPrefix = "pack-"
 	packEntry  = len(fleet.Digest{}) + 4
 
-	packBelow = 16 << 10    // bytes; larger blobs are not packed
-	packLeast = 1024        // packing waits for this many blobs
-	packMost  = 4096        // blobs per pack
-	packSize  = 4 << 20     // approximate bytes per pack
-	packAfter = time.Minute // minimum age, since new blobs are likely to be read
+	packBelow    = 16 << 10    // bytes; larger blobs are not packed
+	minPackBlobs = 1024        // packing waits for this many blobs
+	maxPackBlobs = 4096        // blobs per pack
+	packSize     = 4 << 20     // approximate bytes per pack
+	packAfter    = time.Minute // minimum age, since new blobs are likely to be read
 
 	// minBatch is the batch size from which syncing one pack is cheaper than creating separate files.
-	batchLeast = 16
+	minBatch = 16
 
 	// packedCost is the minimum charge for a packed blob, so that the budget also bounds the
 	// index's memory.
@@ -54,11 +54,11 @@ type packed struct {
 // support treat packed blobs as missing.
 func (s *Store) Pack() error {
 	for {
-		some := s.packable(time.Now())
-		if len(some) == 0 {
+		digests := s.packable(time.Now())
+		if len(digests) == 0 {
 			return nil
 		}
-		if err := s.pack(some); err != nil {
+		if err := s.pack(digests); err != nil {
 			return err
 		}
 	}
@@ -68,32 +68,32 @@ func (s *Store) Pack() error {
 func (s *Store) packable(now time.Time) []fleet.Digest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.small) < packLeast {
+	if len(s.small) < minPackBlobs {
 		return nil
 	}
-	var some []fleet.Digest
+	var digests []fleet.Digest
 	for d := range s.small {
 		if b := s.blobs[d]; b.pins == 0 && now.Sub(b.written) >= packAfter {
-			some = append(some, d)
+			digests = append(digests, d)
 		}
 	}
-	if len(some) < packLeast {
+	if len(digests) < minPackBlobs {
 		return nil
 	}
-	slices.SortFunc(some, func(a, b fleet.Digest) int { return s.blobs[a].written.Compare(s.blobs[b].written) })
+	slices.SortFunc(digests, func(a, b fleet.Digest) int { return s.blobs[a].written.Compare(s.blobs[b].written) })
 	size := int64(0)
-	for i, d := range some {
-		if size += s.blobs[d].size; size > packSize || i == packMost {
-			return some[:i]
+	for i, d := range digests {
+		if size += s.blobs[d].size; size > packSize || i == maxPackBlobs {
+			return digests[:i]
 		}
 	}
-	return some
+	return digests
 }
 
-func (s *Store) pack(some []fleet.Digest) error {
+func (s *Store) pack(digests []fleet.Digest) error {
 	var entries []packed
 	var content bytes.Buffer
-	for _, d := range some {
+	for _, d := range digests {
 		b, err := s.Bytes(d, packBelow)
 		if err != nil {
 			if kind := fleet.KindOf(err); kind == fleet.NotFound || kind == fleet.Corrupt {
@@ -115,14 +115,14 @@ func (s *Store) CacheAll(all [][]byte) error {
 	var entries []packed
 	var content []byte
 	for i, b := range all {
-		if len(all) < batchLeast || len(b) > packBelow {
+		if len(all) < minBatch || len(b) > packBelow {
 			if _, err := s.Cache(b); err != nil {
 				return err
 			}
 		} else if d := fleet.Sum(b); !s.touch(d) {
 			entries, content = append(entries, packed{d, uint32(len(b))}), append(content, b...)
 		}
-		if len(entries) == packMost || len(content) >= packSize || len(entries) > 0 && i == len(all)-1 {
+		if len(entries) == maxPackBlobs || len(content) >= packSize || len(entries) > 0 && i == len(all)-1 {
 			if err := s.writePack(entries, content); err != nil {
 				return err
 			}
@@ -146,14 +146,14 @@ func (s *Store) writePack(entries []packed, content []byte) error {
 		err = s.root.Rename(w.name, name)
 	}
 	if err != nil {
-		return errors.Join(s.plain("pack blobs", err), w.Abort())
+		return errors.Join(s.diskError("pack blobs", err), w.Abort())
 	}
 	err = errors.Join(w.f.Close(), private.SyncRoot(s.root))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.used -= w.reserved
 	if err != nil {
-		return errors.Join(s.plain("pack blobs", err), s.root.Remove(name))
+		return errors.Join(s.diskError("pack blobs", err), s.root.Remove(name))
 	}
 	return s.adoptPackLocked(name, w.size, entries, time.Now())
 }
@@ -178,7 +178,7 @@ func (s *Store) adoptPackLocked(name string, size int64, entries []packed, writt
 			s.used -= cost(b.size)
 			delete(s.small, e.digest)
 		}
-		b.pack, b.at = p, at
+		b.pack, b.offset = p, at
 		at += int64(e.size)
 		p.blobs++
 	}
@@ -239,7 +239,7 @@ func parsePackHead(r io.Reader, size int64) ([]packed, error) {
 		return nil, damaged
 	}
 	n := binary.BigEndian.Uint32(head[len(packMagic):])
-	if n > packMost {
+	if n > maxPackBlobs {
 		return nil, damaged
 	}
 	list := make([]byte, int(n)*packEntry)

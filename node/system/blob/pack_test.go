@@ -61,7 +61,7 @@ func TestPack(t *testing.T) {
 		testcheck.NoError(t, s.Pack())
 		files, packed := filesOf(t, dir)
 		t.Logf("%d files of %d KiB became %d of %d KiB", before, blocks>>10, files, packed>>10)
-		if files > packLeast+all/packLeast || packed > blocks/4 {
+		if files > minPackBlobs+all/minPackBlobs || packed > blocks/4 {
 			t.Errorf("%d files and %d bytes are left", files, packed)
 		}
 		for _, when := range []string{"packed", "opened again"} {
@@ -96,7 +96,7 @@ func packedStore(t *testing.T, dir string, budget int64) *Store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for n := range packLeast {
+	for n := range minPackBlobs {
 		if _, err := s.Cache(small(n)); err != nil {
 			t.Fatal(err)
 		}
@@ -107,7 +107,7 @@ func packedStore(t *testing.T, dir string, budget int64) *Store {
 }
 
 // TestPackEviction checks that a pack is evicted as a whole, unless one of its blobs is pinned.
-func TestPackIsGivenUp(t *testing.T) {
+func TestPackEviction(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		s := packedStore(t, dir, 5<<20)
@@ -163,7 +163,7 @@ func TestPackAndCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		damaged := 0
-		for n := range packLeast {
+		for n := range minPackBlobs {
 			if _, err := s.Bytes(fleet.Sum(small(n)), packBelow); fleet.KindOf(err) == fleet.Corrupt {
 				damaged++
 				if s.Has(fleet.Sum(small(n))) {
@@ -207,7 +207,7 @@ func FuzzParsePackHead(f *testing.F) {
 }
 
 func TestCacheAll(t *testing.T) {
-	for small, wantFiles := range map[int]int{2: 3, batchLeast: 2, packMost + 1: 3} {
+	for small, wantFiles := range map[int]int{2: 3, minBatch: 2, maxPackBlobs + 1: 3} {
 		dir := t.TempDir()
 		batch := [][]byte{[]byte("0")} // a duplicate
 		for i := range small {

@@ -96,7 +96,7 @@ func (c *Config) AskFromHosts() int {
 	return int(n)
 }
 
-func parseMemory(v string, of uint64) (uint64, error) {
+func parseMemory(v string, total uint64) (uint64, error) {
 	if v == None {
 		return 0, nil
 	}
@@ -105,7 +105,7 @@ func parseMemory(v string, of uint64) (uint64, error) {
 		if err != nil || n < 1 || n > 100 {
 			return 0, fmt.Errorf("%.40q is not a percentage from 1%% to 100%%", v)
 		}
-		return of / 100 * n, nil
+		return total / 100 * n, nil
 	}
 	number, shift := v, 0
 	for i, unit := range "KMGT" {

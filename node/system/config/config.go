@@ -159,7 +159,7 @@ var settings = []setting{
 		checked(parseSwitch), switchValues},
 	{"metrics", "", "FLEET_METRICS", func(c *Config) *string { return &c.Metrics }, optional(checkListen),
 		"IP:PORT for Prometheus, such as 127.0.0.1:7791"},
-	{"parameters", "", "FLEET_PARAMETERS", func(c *Config) *string { return &c.Parameters }, checkDoor,
+	{"parameters", "", "FLEET_PARAMETERS", func(c *Config) *string { return &c.Parameters }, checkParameterEndpoint,
 		"IP:PORT on loopback with a port below 1024, or none"},
 	{"disk-budget", "disk-budget", "FLEET_DISK_BUDGET", func(c *Config) *string { return &c.DiskBudget }, checkBudget,
 		"64MiB to 16TiB"},
@@ -249,8 +249,8 @@ func readFile(path string) ([]byte, error) {
 		return nil, fmt.Errorf("too large: %d bytes, the limit is %d", info.Size(), maxFile)
 	}
 	if path == DefaultFile { // on Windows, any user can create its directory first
-		if why, err := private.Usurped(filepath.Dir(path)); why != "" || err != nil {
-			return nil, cmp.Or(err, fmt.Errorf("its directory is insecure: %s; if you trust its contents, run: %s", why, private.Repair(filepath.Dir(path))))
+		if why, err := private.InsecureDir(filepath.Dir(path)); why != "" || err != nil {
+			return nil, cmp.Or(err, fmt.Errorf("its directory is insecure: %s; if you trust its contents, run: %s", why, private.RepairCommand(filepath.Dir(path))))
 		}
 	}
 	return os.ReadFile(path)
@@ -266,7 +266,7 @@ func (c *Config) Source(key string) string {
 
 // Validate reports all problems in one error of kind Invalid, sorted by line number.
 func (c *Config) Validate() error {
-	problems := c.found()
+	problems := c.allProblems()
 	if len(problems) == 0 {
 		return nil
 	}
@@ -287,7 +287,7 @@ func (c *Config) Validate() error {
 }
 
 // allProblems returns all problems, sorted by line number.
-func (c *Config) found() []problem {
+func (c *Config) allProblems() []problem {
 	problems := slices.Clone(c.problems)
 	for _, set := range settings {
 		err := set.check(*set.field(c))
@@ -308,7 +308,7 @@ func (c *Config) found() []problem {
 // Problems returns the problems that Validate reports, one string each.
 func (c *Config) Problems() []string {
 	texts := []string{}
-	for _, p := range c.found() {
+	for _, p := range c.allProblems() {
 		texts = append(texts, p.text)
 	}
 	return texts
@@ -366,7 +366,7 @@ func checkAdvertise(v string) error {
 	return nil
 }
 
-func checkDoor(v string) error {
+func checkParameterEndpoint(v string) error {
 	if v == None {
 		return nil
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // requireLinuxPaths skips a test whose fixtures contain Linux paths on other platforms.
-func linuxPlaces(t *testing.T) {
+func requireLinuxPaths(t *testing.T) {
 	t.Helper()
 	if runtime.GOOS != "linux" {
 		t.Skip("the fixtures contain Linux paths")
@@ -24,7 +24,7 @@ func linuxPlaces(t *testing.T) {
 }
 
 func TestGoldenFile(t *testing.T) {
-	linuxPlaces(t)
+	requireLinuxPaths(t)
 	full := Default()
 	full.Name, full.Advertise, full.Socket = "web-1.example.net", "192.0.2.7:7790", "/run/fleet/other.sock"
 	for name, c := range map[string]*Config{"default.yaml": Default(), "full.yaml": full} {
@@ -44,7 +44,7 @@ func TestGoldenFile(t *testing.T) {
 }
 
 func TestPrecedence(t *testing.T) {
-	linuxPlaces(t)
+	requireLinuxPaths(t)
 	file := filepath.Join(t.TempDir(), "fleet.yaml")
 	text := "version: 1\nlisten: 10.0.0.1:1111\nadvertise: 10.0.0.2:1111\nlog:\n  level: warn\n"
 	testcheck.NoError(t, os.WriteFile(file, []byte(text), 0o600))
@@ -144,7 +144,7 @@ disk-budget: 1KiB
 }
 
 func TestEncodeChanges(t *testing.T) {
-	linuxPlaces(t)
+	requireLinuxPaths(t)
 	if b := Default().EncodeChanges(); b != nil {
 		t.Errorf("the defaults: got %q, want nothing", b)
 	}
@@ -228,7 +228,7 @@ func TestAbsentFile(t *testing.T) {
 }
 
 func TestValidateNamesAllProblems(t *testing.T) {
-	linuxPlaces(t)
+	requireLinuxPaths(t)
 	_, err := Load(Sources{Flags: map[string]string{
 		"node-name": "-bad-", "listen": "7790", "advertise": "0.0.0.0:7790", "data-dir": "relative",
 		"socket": "/" + strings.Repeat("s", 120), "log-level": "loud", "log-format": "xml", "disk-budget": "1MB",
@@ -270,7 +270,7 @@ func TestAskFrom(t *testing.T) {
 }
 
 // The fleet.yaml examples in the documentation must be valid.
-func TestExamplesOfThePages(t *testing.T) {
+func TestDocumentationExamples(t *testing.T) {
 	pages, err := filepath.Glob("../../../docs/*.md")
 	if err != nil {
 		t.Fatal(err)

@@ -37,24 +37,24 @@ func (c *Config) merge(b []byte, name string) error {
 	first := map[string]int{} // key -> line
 	for _, e := range entries {
 		if line, twice := first[e.key]; twice {
-			c.bad(e.line, "duplicate key %s, first set on line %d", e.key, line)
+			c.addProblem(e.line, "duplicate key %s, first set on line %d", e.key, line)
 			continue
 		}
 		first[e.key] = e.line
-		c.take(e)
+		c.applyEntry(e)
 	}
 	if c.Version != Version && c.Version != 0 {
-		c.bad(first["version"], "unsupported version %d: this release reads version %d", c.Version, Version)
+		c.addProblem(first["version"], "unsupported version %d: this release reads version %d", c.Version, Version)
 	}
 	return nil
 }
 
 // applyEntry sets one value or records a problem.
-func (c *Config) take(e entry) {
+func (c *Config) applyEntry(e entry) {
 	if e.key == "version" {
 		n, err := strconv.Atoi(e.value)
 		if err != nil || n <= 0 || e.kind != "" {
-			c.bad(e.line, "version is not a number: write \"version: %d\"", Version)
+			c.addProblem(e.line, "version is not a number: write \"version: %d\"", Version)
 			n = 0
 		}
 		c.Version = n
@@ -63,15 +63,15 @@ func (c *Config) take(e entry) {
 	set := settingOf(e.key)
 	switch {
 	case set == nil && isGroup(e.key):
-		c.bad(e.line, "%s is a section: indent its keys below it: %s", e.key, strings.Join(keysBelow(e.key), ", "))
+		c.addProblem(e.line, "%s is a section: indent its keys below it: %s", e.key, strings.Join(keysBelow(e.key), ", "))
 	case set == nil:
 		hint := "valid keys: " + strings.Join(keys(), ", ")
 		if s := similar(e.key); s != "" {
 			hint = "did you mean " + s + "?"
 		}
-		c.bad(e.line, "unknown key %.60q; %s", e.key, hint)
+		c.addProblem(e.line, "unknown key %.60q; %s", e.key, hint)
 	case e.kind != "":
-		c.bad(e.line, "%s is %s; expected %s", e.key, e.kind, set.allowed)
+		c.addProblem(e.line, "%s is %s; expected %s", e.key, e.kind, set.allowed)
 	default:
 		*set.field(c) = e.value
 		c.sources[e.key], c.lines[e.key] = c.file, e.line
@@ -79,7 +79,7 @@ func (c *Config) take(e entry) {
 }
 
 // addProblem records a problem at a line of the file.
-func (c *Config) bad(line int, format string, args ...any) {
+func (c *Config) addProblem(line int, format string, args ...any) {
 	c.problems = append(c.problems, problem{line, fmt.Sprintf("line %d: ", line) + fmt.Sprintf(format, args...)})
 }
 
@@ -175,11 +175,11 @@ func similar(typed string) string {
 	for _, k := range keys() {
 		_, last, _ := strings.Cut(k, ".")
 		switch {
-		case normal(k) == normal(typed), last != "" && normal(last) == normal(typed):
+		case normalize(k) == normalize(typed), last != "" && normalize(last) == normalize(typed):
 			return k
 		}
 		for _, word := range []string{k, last} {
-			if d := fleet.Slips(normal(word), normal(typed)); word != "" && d < distance {
+			if d := fleet.Slips(normalize(word), normalize(typed)); word != "" && d < distance {
 				best, distance = k, d
 			}
 		}
@@ -188,7 +188,7 @@ func similar(typed string) string {
 }
 
 // normalize removes case and separators, so that data_dir and dataDir match data-dir.
-func normal(s string) string {
+func normalize(s string) string {
 	return strings.ToLower(strings.NewReplacer("-", "", "_", "", " ", "").Replace(s))
 }
 
@@ -196,12 +196,12 @@ func normal(s string) string {
 // a service can run with this process's configuration. It omits the host name, which applies
 // only at enrollment.
 func (c *Config) EncodeChanges() []byte {
-	plain := Default()
+	defaults := Default()
 	var b strings.Builder
 	group := ""
 	for _, set := range settings {
 		value := *set.field(c)
-		if value == *set.field(plain) || set.key == "name" || set.key == "socket" && c.sources["socket"] == fromDataDir {
+		if value == *set.field(defaults) || set.key == "name" || set.key == "socket" && c.sources["socket"] == fromDataDir {
 			continue
 		}
 		head, rest, grouped := strings.Cut(set.key, ".")

@@ -31,20 +31,20 @@ func parseSigners(v string) ([]fleet.PublicKey, error) {
 }
 
 // parseKeys parses a comma-separated list of keys.
-func parseKeys[K any](v string, most int, parse func(string) (K, error)) ([]K, error) {
+func parseKeys[K any](v string, limit int, parse func(string) (K, error)) ([]K, error) {
 	if v == "" {
 		return nil, nil
 	}
 	var keys []K
-	for word := range strings.SplitSeq(v, ",") {
-		k, err := parse(strings.TrimSpace(word))
+	for field := range strings.SplitSeq(v, ",") {
+		k, err := parse(strings.TrimSpace(field))
 		if err != nil {
 			return nil, err
 		}
 		keys = append(keys, k)
 	}
-	if len(keys) > most {
-		return nil, fmt.Errorf("too many keys: %d, the limit is %d", len(keys), most)
+	if len(keys) > limit {
+		return nil, fmt.Errorf("too many keys: %d, the limit is %d", len(keys), limit)
 	}
 	return keys, nil
 }

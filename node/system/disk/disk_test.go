@@ -13,7 +13,7 @@ import (
 var testNow = time.Date(2026, 7, 7, 12, 0, 0, 0, time.UTC)
 
 // fakeBudget returns a budget whose free space the test controls.
-func account(limit int64, s *Space) *Budget {
+func fakeBudget(limit int64, s *Space) *Budget {
 	b := New("/data", limit, func() time.Time { return testNow })
 	b.space = func(string) (Space, error) { return *s, nil }
 	return b
@@ -37,14 +37,14 @@ func TestRoom(t *testing.T) {
 		{"never less than nothing", Space{Free: 0, Total: 1 << 40}, 0, 1 << 20, 0},
 	}
 	for _, tt := range tests {
-		b := account(1000<<20, &tt.space)
+		b := fakeBudget(1000<<20, &tt.space)
 		b.Part("journal", func() int64 { return tt.journal })
 		b.Part("outputs", func() int64 { t.Error("a part was asked for itself, under its own lock"); return 0 })
 		if got := b.Room("outputs", tt.used); got != tt.want {
 			t.Errorf("%s: got %d, want %d", tt.name, got, tt.want)
 		}
 	}
-	b := account(100, &plenty)
+	b := fakeBudget(100, &plenty)
 	b.space = func(string) (Space, error) { return Space{}, errors.New("unknown") }
 	if got := b.Room("outputs", 0); got != 100 {
 		t.Errorf("a file system that says nothing: got %d, want the budget", got)
@@ -67,7 +67,7 @@ func TestWarnings(t *testing.T) {
 		{"inodes are not counted", Space{Free: 60 << 30, Total: 1000 << 30}, "", "", false},
 	}
 	for _, tt := range tests {
-		b := account(1<<30, &tt.space)
+		b := fakeBudget(1<<30, &tt.space)
 		ws := b.Warnings()
 		err := b.Check()
 		if (err != nil) != tt.refuses || err != nil && (fleet.KindOf(err) != fleet.Unavailable || !strings.HasPrefix(err.Error(), "DiskFull: ")) {
@@ -84,7 +84,7 @@ func TestWarnings(t *testing.T) {
 // The error clears once space is freed, because nothing is cached.
 func TestSpaceComesBack(t *testing.T) {
 	s := Space{Free: 1, Total: 1 << 40}
-	b := account(1<<30, &s)
+	b := fakeBudget(1<<30, &s)
 	if b.Check() == nil {
 		t.Error("a full disk is not refused")
 	}
@@ -95,7 +95,7 @@ func TestSpaceComesBack(t *testing.T) {
 }
 
 func TestDropped(t *testing.T) {
-	b := account(1<<30, &Space{Free: 1 << 39, Total: 1 << 40})
+	b := fakeBudget(1<<30, &Space{Free: 1 << 39, Total: 1 << 40})
 	b.Part("outputs", func() int64 { return 7 })
 	b.Part("journal", func() int64 { return 5 })
 	b.Drop(3 << 20)

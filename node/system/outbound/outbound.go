@@ -171,13 +171,13 @@ func (h *hops) RoundTrip(request *http.Request) (*http.Response, error) {
 			if err != nil {
 				return err
 			}
-			return refuseInner(a.Addr())
+			return rejectLocal(a.Addr())
 		}
 	default:
 		// The proxy may run on this host, and resolves the name itself. A name that
 		// only the proxy can resolve is left to its access rules.
 		addresses, _ := net.DefaultResolver.LookupNetIP(request.Context(), "ip", host)
-		if err := refuseInner(addresses...); err != nil {
+		if err := rejectLocal(addresses...); err != nil {
 			return nil, err
 		}
 	}
@@ -205,8 +205,8 @@ func sharesCredentials(origin, target *url.URL) bool {
 	return cmp.Or(origin.Port(), standard) == cmp.Or(target.Port(), standard)
 }
 
-func refuseInner(addresses ...netip.Addr) error {
-	if i := slices.IndexFunc(addresses, inner); i >= 0 {
+func rejectLocal(addresses ...netip.Addr) error {
+	if i := slices.IndexFunc(addresses, isLocal); i >= 0 {
 		return fmt.Errorf("refusing to connect to %s, a local or link-local address that the document does not name", addresses[i].Unmap())
 	}
 	return nil
@@ -217,7 +217,7 @@ var nat64 = netip.MustParsePrefix("64:ff9b::/96")
 
 // isLocal reports whether an address is loopback, link-local, unspecified or multicast,
 // including IPv4-mapped and NAT64 forms.
-func inner(a netip.Addr) bool {
+func isLocal(a netip.Addr) bool {
 	if a = a.Unmap(); nat64.Contains(a) {
 		b := a.As16()
 		a = netip.AddrFrom4([4]byte(b[12:]))

@@ -209,7 +209,7 @@ func (r Route) check(host string, a netip.Addr) error {
 	if err != nil {
 		return fmt.Errorf("list this host's addresses: %w", err)
 	}
-	local := inner(a)
+	local := isLocal(a)
 	for _, o := range own {
 		if n, ok := o.(*net.IPNet); ok && n.IP.Equal(a.AsSlice()) {
 			local = true

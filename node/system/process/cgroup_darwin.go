@@ -18,7 +18,7 @@ type pressure struct{ kills, refusals uint64 }
 
 func (c *Cgroups) join(string, Limits) (*group, error) { return nil, nil }
 func (g *group) place(int, bool, Limits) error         { return nil }
-func (g *group) unbound() string                       { return "" }
+func (g *group) failedLimits() string                  { return "" }
 func (g *group) since() pressure                       { return pressure{} }
 func (g *group) leave()                                {}
 

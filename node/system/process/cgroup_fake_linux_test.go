@@ -282,7 +282,7 @@ func TestVersion2InADelegatedSubtree(t *testing.T) {
 	}
 }
 
-func TestVersion2OfItsOwn(t *testing.T) {
+func TestVersion2AtTheRoot(t *testing.T) {
 	f := newFakeTree(allControllers, map[string][]int{"/": {1, 4001}, "/system.slice/other.service": {4001}})
 	c := openCgroups(f, []byte("0::/system.slice/other.service\n"), []byte(fakeMounts))
 	if got := c.String(); got != "cgroup v2 (limits: processes, memory, CPU)" || c.hierarchies[0].base != "/sys/fs/cgroup/fleet" || !c.Outlive() {
@@ -333,7 +333,7 @@ func (f withoutFile) write(name, text string) error {
 
 // TestFailedLimitKeepsOtherLimits covers a limit that the kernel does not support, or that
 // exceeds the container's.
-func TestALimitThatCannotBeSetCostsNothingElse(t *testing.T) {
+func TestFailedLimitKeepsOtherLimits(t *testing.T) {
 	for _, test := range []struct {
 		err     error
 		cpu     float64
@@ -353,7 +353,7 @@ func TestALimitThatCannotBeSetCostsNothingElse(t *testing.T) {
 		if got := f.take(); !strings.Contains(got, "/pids.max=100") {
 			t.Errorf("%v: did\n%s", test.err, got)
 		}
-		if got := g.unbound(); !strings.HasPrefix(got, test.unbound) || (got == "") != (test.unbound == "") {
+		if got := g.failedLimits(); !strings.HasPrefix(got, test.unbound) || (got == "") != (test.unbound == "") {
 			t.Errorf("%v of %v processors: unbound %q, want %q", test.err, test.cpu, got, test.unbound)
 		}
 		g.leave()
@@ -389,7 +389,7 @@ func TestVersion2WithoutControllers(t *testing.T) {
 	}
 }
 
-func TestVersion2BeforeItCouldKill(t *testing.T) {
+func TestVersion2WithoutCgroupKill(t *testing.T) {
 	p, err := Start(t.Context(), script(t, "exec sleep 600"))
 	if err != nil {
 		t.Fatal(err)
@@ -416,7 +416,7 @@ func TestVersion2BeforeItCouldKill(t *testing.T) {
 	}
 }
 
-func TestGroupsOfThePastAreRemovedAtTheStart(t *testing.T) {
+func TestStaleGroupsAreRemovedAtStartup(t *testing.T) {
 	empty, busy := groupName("empty"), groupName("busy")
 	f := newFakeTree(allControllers, map[string][]int{"/fleet/" + empty + "/a/b": nil, "/fleet/" + busy: {5001}, "/fleet/of-another": nil})
 	c := openCgroups(f, []byte("0::/\n"), []byte(fakeMounts))
@@ -457,7 +457,7 @@ func TestParseMounts(t *testing.T) {
 		"/docker/ab c/x": `/sys/fs/cgroup/mem\ory/x`, "/docker/ab c": `/sys/fs/cgroup/mem\ory`, "/docker/ab cd": `/sys/fs/cgroup/mem\ory`,
 		"/other": `/sys/fs/cgroup/mem\ory`, "/docker/ab c/../../x": `/sys/fs/cgroup/mem\ory`,
 	} {
-		if got := all[1].within(group); got != want {
+		if got := all[1].dirOf(group); got != want {
 			t.Errorf("%s is at %s, want %s", group, got, want)
 		}
 	}
@@ -473,7 +473,7 @@ func FuzzParseMounts(f *testing.F) {
 	f.Fuzz(func(t *testing.T, mounts, own string) {
 		ours := parseOwnGroups([]byte(own))
 		for _, m := range parseMounts([]byte(mounts)) {
-			if dir := m.within(ours[m.key()]); !path.IsAbs(dir) || !strings.HasPrefix(dir, strings.TrimSuffix(path.Clean(m.point), "/")) {
+			if dir := m.dirOf(ours[m.key()]); !path.IsAbs(dir) || !strings.HasPrefix(dir, strings.TrimSuffix(path.Clean(m.point), "/")) {
 				t.Errorf("%q is outside of %q", dir, m.point)
 			}
 		}

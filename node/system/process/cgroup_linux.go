@@ -33,7 +33,7 @@ const (
 	groupPrefix = "run-"
 
 	maxSweep    = 64      // stale groups to retry removing per new group
-	maxLeft     = 10_000  // stale groups to track
+	maxStale    = 10_000  // stale groups to track
 	maxFile     = 1 << 20 // bytes read from one cgroup file
 	maxSubtree  = 4096    // descendant groups to walk
 	makeRetries = 10      // another agent's sweep can remove a new group
@@ -41,7 +41,7 @@ const (
 
 // controllers lists the controllers in use, with their display names. The freezer is built
 // into cgroup v2.
-var controllers = []struct{ name, says string }{{"pids", "processes"}, {"memory", "memory"}, {"cpu", "CPU"}}
+var controllers = []struct{ name, label string }{{"pids", "processes"}, {"memory", "memory"}, {"cpu", "CPU"}}
 
 // files abstracts the cgroup file system for tests.
 type files interface {
@@ -55,7 +55,7 @@ type files interface {
 
 	// lock takes a shared or exclusive lock on a directory without blocking. The lock is released
 	// when this process exits.
-	lock(name string, alone bool) (release func(), err error)
+	lock(name string, exclusive bool) (release func(), err error)
 }
 
 // osFiles is the real cgroup file system.
@@ -98,13 +98,13 @@ func (osFiles) managed() bool {
 	return err == nil
 }
 
-func (osFiles) lock(name string, alone bool) (func(), error) {
+func (osFiles) lock(name string, exclusive bool) (func(), error) {
 	fd, err := openKernelFile(name, unix.O_RDONLY)
 	if err != nil {
 		return nil, err
 	}
 	how := unix.LOCK_SH
-	if alone {
+	if exclusive {
 		how = unix.LOCK_EX
 	}
 	if err := unix.Flock(fd, how|unix.LOCK_NB); err != nil {
@@ -134,12 +134,12 @@ type Cgroups struct {
 	files       files
 	hierarchies []*hierarchy
 	scope       *scope   // nil unless this process is the systemd service
-	why         []string // reasons that hierarchies or controllers are unavailable
-	within      bool     // children stay in the service's cgroup and are killed with it
+	problems    []string // reasons that hierarchies or controllers are unavailable
+	inService   bool     // children stay in the service's cgroup and are killed with it
 
 	mu    sync.Mutex     // guards the fields below
 	users map[string]int // running children, by group name
-	left  []string       // groups that were not empty when their last child ended
+	stale []string       // groups that were not empty when their last child ended
 }
 
 // OpenCgroups finds where cgroups can be created. It prefers a directory at the root, where
@@ -149,11 +149,11 @@ type Cgroups struct {
 func OpenCgroups() *Cgroups {
 	own, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
-		return &Cgroups{why: []string{err.Error()}}
+		return &Cgroups{problems: []string{err.Error()}}
 	}
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
-		return &Cgroups{why: []string{err.Error()}}
+		return &Cgroups{problems: []string{err.Error()}}
 	}
 	return openCgroups(osFiles{}, own, mounts)
 }
@@ -168,7 +168,7 @@ func openCgroups(f files, own, mounts []byte) *Cgroups {
 		if !m.tracks() {
 			continue
 		}
-		dir := m.within(ours[m.key()])
+		dir := m.dirOf(ours[m.key()])
 		if path.Base(dir) == agentLeaf && f.delegated(path.Dir(dir)) {
 			dir = path.Dir(dir) // moved there by the service manager or an earlier run of the agent
 		}
@@ -183,14 +183,14 @@ func openCgroups(f files, own, mounts []byte) *Cgroups {
 		}
 		h := &hierarchy{v2: m.v2, base: path.Join(m.point, groupRoot), controllers: m.controllers}
 		err := c.prepare(h, m)
-		inside, at := m.within(ours[m.key()]), path.Join(m.point, delegated)
+		inside, at := m.dirOf(ours[m.key()]), path.Join(m.point, delegated)
 		if err != nil && delegated != "" && (inside == at || inside == path.Join(at, agentLeaf)) {
-			h.base, h.controllers, c.within = at, m.controllers, true
+			h.base, h.controllers, c.inService = at, m.controllers, true
 			err = c.prepare(h, m)
 		}
 		if err != nil {
-			c.within = c.within || m.tracks()
-			c.why = append(c.why, err.Error())
+			c.inService = c.inService || m.tracks()
+			c.problems = append(c.problems, err.Error())
 			continue
 		}
 		if slice := sliceOf(inside); slice != "" && m.tracks() && f.managed() {
@@ -199,7 +199,7 @@ func openCgroups(f files, own, mounts []byte) *Cgroups {
 		c.hierarchies = append(c.hierarchies, h)
 	}
 	if len(all) == 0 {
-		c.why = append(c.why, "no control groups are mounted")
+		c.problems = append(c.problems, "no control groups are mounted")
 	}
 	c.sweepAll()
 	return c
@@ -211,7 +211,7 @@ func (c *Cgroups) prepare(h *hierarchy, m mount) error {
 		return err
 	}
 	if h.v2 {
-		h.controllers = c.handOut(h, m)
+		h.controllers = c.enableControllers(h, m)
 	}
 	// Create a probe group to test that the kernel permits it.
 	probe := path.Join(h.base, "probe-"+strconv.Itoa(os.Getpid()))
@@ -225,31 +225,31 @@ func (c *Cgroups) prepare(h *hierarchy, m mount) error {
 }
 
 // enableControllers enables controllers for the groups below a v2 base, and returns the enabled ones.
-func (c *Cgroups) handOut(h *hierarchy, m mount) (have []string) {
+func (c *Cgroups) enableControllers(h *hierarchy, m mount) (have []string) {
 	own := h.base != path.Join(m.point, groupRoot)
 	if !own {
 		// systemd has already enabled them for a service with Delegate=yes.
 		if !c.files.managed() {
 			if err := c.enable(m.point); err != nil {
-				c.why = append(c.why, err.Error())
+				c.problems = append(c.problems, err.Error())
 			}
 		}
-	} else if err := c.moveAside(h.base); err != nil {
-		c.why = append(c.why, err.Error())
+	} else if err := c.moveToLeaf(h.base); err != nil {
+		c.problems = append(c.problems, err.Error())
 		return nil
 	}
 	if err := c.enable(h.base); err != nil {
-		c.why = append(c.why, err.Error())
+		c.problems = append(c.problems, err.Error())
 	}
 	on, err := c.files.read(path.Join(h.base, "cgroup.subtree_control"))
 	if err != nil {
-		c.why = append(c.why, err.Error())
+		c.problems = append(c.problems, err.Error())
 	}
 	return strings.Fields(string(on))
 }
 
 // moveToLeaf moves the processes of a delegated group (this one and its parents) into a leaf.
-func (c *Cgroups) moveAside(base string) error {
+func (c *Cgroups) moveToLeaf(base string) error {
 	leaf := path.Join(base, agentLeaf)
 	if err := c.files.mkdir(leaf); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -307,8 +307,8 @@ func (c *Cgroups) procs(dir string) (pids []int) {
 func (c *Cgroups) String() string {
 	if !c.any() {
 		why := "not asked for"
-		if c != nil && len(c.why) > 0 {
-			why = strings.Join(c.why, "; ")
+		if c != nil && len(c.problems) > 0 {
+			why = strings.Join(c.problems, "; ")
 		}
 		return "process group only: " + why
 	}
@@ -321,10 +321,10 @@ func (c *Cgroups) String() string {
 	}
 	var has, lacks []string
 	for _, k := range controllers {
-		if c.limits(k.name) {
-			has = append(has, k.says)
+		if c.hasController(k.name) {
+			has = append(has, k.label)
 		} else {
-			lacks = append(lacks, k.says)
+			lacks = append(lacks, k.label)
 		}
 	}
 	s := version + " (limits: " + strings.Join(has, ", ") + ")"
@@ -333,20 +333,20 @@ func (c *Cgroups) String() string {
 	}
 	if len(lacks) > 0 {
 		s += ", no limit of " + strings.Join(lacks, " and ")
-		if len(c.why) > 0 {
-			s += ": " + strings.Join(c.why, "; ")
+		if len(c.problems) > 0 {
+			s += ": " + strings.Join(c.problems, "; ")
 		}
 	}
 	return s + c.scope.problem()
 }
 
 // Outlive reports whether processes in the groups can outlive this process.
-func (c *Cgroups) Outlive() bool { return c.any() && !c.within && os.Getpid() != 1 }
+func (c *Cgroups) Outlive() bool { return c.any() && !c.inService && os.Getpid() != 1 }
 
 func (c *Cgroups) any() bool { return c != nil && len(c.hierarchies) > 0 }
 
 // hasController reports whether any hierarchy provides the controller.
-func (c *Cgroups) limits(controller string) bool {
+func (c *Cgroups) hasController(controller string) bool {
 	return slices.ContainsFunc(c.hierarchies, func(h *hierarchy) bool { return h.has(controller) })
 }
 
@@ -359,25 +359,25 @@ func (c *Cgroups) sweepAll() {
 			continue // best effort
 		}
 		for _, name := range names {
-			if len(found) < maxLeft && ourName(name) {
+			if len(found) < maxStale && ourName(name) {
 				found[name] = true
 			}
 		}
 	}
 	for name := range found {
 		if !c.remove(name) {
-			c.left = append(c.left, name)
+			c.stale = append(c.stale, name)
 		}
 	}
 }
 
 // sweepLocked tries again to remove some of the groups that were not empty.
 func (c *Cgroups) sweepLocked() {
-	for range min(maxSweep, len(c.left)) {
-		name := c.left[0]
-		c.left = c.left[1:]
+	for range min(maxSweep, len(c.stale)) {
+		name := c.stale[0]
+		c.stale = c.stale[1:]
 		if c.users[name] == 0 && !c.remove(name) {
-			c.left = append(c.left, name)
+			c.stale = append(c.stale, name)
 		}
 	}
 }
@@ -455,7 +455,7 @@ func (m mount) key() string {
 }
 
 // dirOf returns a group's directory, or the mount point if the group is outside the mount.
-func (m mount) within(group string) string {
+func (m mount) dirOf(group string) string {
 	rest, ok := strings.CutPrefix(group, strings.TrimSuffix(m.root, "/"))
 	if !ok || rest != "" && rest[0] != '/' {
 		return m.point

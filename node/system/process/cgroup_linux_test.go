@@ -61,7 +61,7 @@ var escapes = []struct {
 		`echo $$ >> $F; (env -i F=$F nohup setsid /bin/sh -c '(exec 0<&- 1>&- 2>&-; setsid env -i F=$F nohup /bin/sh -c "echo \$\$ >> $F; exec env -i sleep 600" &)' >/dev/null 2>&1 &); exec sleep 600`, 2},
 }
 
-func TestControlGroupHoldsWhatShedsAllElse(t *testing.T) {
+func TestCgroupContainsDetachedProcesses(t *testing.T) {
 	for kind, c := range realGroups(t) {
 		for _, test := range escapes {
 			t.Run(kind+"/"+test.name, func(t *testing.T) {
@@ -179,7 +179,7 @@ func TestTheGroupOfADaemonIsSweptWhenItHasEnded(t *testing.T) {
 func TestTheLimitOfProcesses(t *testing.T) {
 	t.Parallel()
 	for kind, c := range realGroups(t) {
-		if !c.limits("pids") {
+		if !c.hasController("pids") {
 			continue
 		}
 		for _, user := range []string{"", "nobody"} {
@@ -213,9 +213,9 @@ func TestTheLimitOfProcesses(t *testing.T) {
 	}
 }
 
-func TestWhatABombLeavesAtItsOwnEndIsKilled(t *testing.T) {
+func TestForkBombLeftoversAreKilled(t *testing.T) {
 	for kind, c := range realGroups(t) {
-		if !c.limits("pids") {
+		if !c.hasController("pids") {
 			continue
 		}
 		t.Run(kind, func(t *testing.T) {
@@ -236,7 +236,7 @@ func TestWhatABombLeavesAtItsOwnEndIsKilled(t *testing.T) {
 func TestTheLimitOfMemory(t *testing.T) {
 	t.Parallel()
 	for kind, c := range realGroups(t) {
-		if !c.limits("memory") {
+		if !c.hasController("memory") {
 			continue
 		}
 		t.Run(kind, func(t *testing.T) {
@@ -258,7 +258,7 @@ func TestTheLimitOfMemory(t *testing.T) {
 func TestTheLimitOfCPU(t *testing.T) {
 	t.Parallel()
 	for kind, c := range realGroups(t) {
-		if !c.limits("cpu") {
+		if !c.hasController("cpu") {
 			continue
 		}
 		t.Run(kind, func(t *testing.T) {
@@ -281,7 +281,7 @@ func TestTheLimitOfCPU(t *testing.T) {
 }
 
 // A frozen process simulates uninterruptible sleep: neither reacts to SIGKILL until it resumes.
-func TestWhatTheKernelHoldsIsReported(t *testing.T) {
+func TestUnkillableProcessIsReported(t *testing.T) {
 	t.Parallel()
 	c := realGroups(t)["v1"]
 	if c == nil {
@@ -331,7 +331,7 @@ func TestWhatTheKernelHoldsIsReported(t *testing.T) {
 	if exit.Survivors != 1 || !exit.Cancelled {
 		t.Errorf("exit %+v, want one survivor", exit)
 	}
-	if took := time.Since(begin); took > killPatience+time.Minute {
+	if took := time.Since(begin); took > killTimeout+time.Minute {
 		t.Errorf("took %v", took)
 	}
 }
@@ -355,9 +355,9 @@ func TestAGroupInUseIsNotSweptByAnotherAgent(t *testing.T) {
 					t.Errorf("an empty group that is held was removed: %v", err)
 				}
 			}
-			g.letGo() // as when its agent dies
+			g.unlock() // as when its agent dies
 			o.mu.Lock()
-			for range len(o.left)/maxSweep + 1 {
+			for range len(o.stale)/maxSweep + 1 {
 				o.sweepLocked()
 			}
 			o.mu.Unlock()
@@ -420,7 +420,7 @@ func noDirectory(t *testing.T, c *Cgroups, name string) {
 	}
 }
 
-func TestHowChildrenAreContainedIsSaid(t *testing.T) {
+func TestContainmentDescription(t *testing.T) {
 	if got := noGroups.String(); !strings.HasPrefix(got, "process group only: ") {
 		t.Errorf("got %q", got)
 	}

@@ -12,12 +12,12 @@ import (
 
 // blockingDir describes the first directory in dir's path whose mode denies c access, or
 // returns "". It only explains a permission error, and ignores ACLs.
-func closedTo(c *syscall.Credential, dir string) string {
+func blockingDir(c *syscall.Credential, dir string) string {
 	if c == nil || c.Uid == 0 {
 		return ""
 	}
 	if dir != rootDir {
-		if closed := closedTo(c, filepath.Dir(dir)); closed != "" {
+		if closed := blockingDir(c, filepath.Dir(dir)); closed != "" {
 			return closed
 		}
 	}

@@ -49,7 +49,7 @@ func UseForker() (stop func(), err error) {
 	if err != nil {
 		return nil, errors.Join(err, theirs.Close())
 	}
-	p, err := Start(context.Background(), Spec{Args: []string{ownProgram(), KeeperCommand, forkerArgument}, Stdin: theirs})
+	p, err := Start(context.Background(), Spec{Args: []string{ownBinary(), KeeperCommand, forkerArgument}, Stdin: theirs})
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}

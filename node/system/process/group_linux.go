@@ -16,10 +16,10 @@ import (
 )
 
 // freezeTimeout bounds the wait for a group to freeze. Freezing prevents forks during a kill.
-const freezePatience = 100 * time.Millisecond
+const freezeTimeout = 100 * time.Millisecond
 
 // removeTimeout bounds the wait for the kernel to release an empty group.
-const emptied = 100 * time.Millisecond
+const removeTimeout = 100 * time.Millisecond
 
 // cpuPeriod is the CPU quota period, in microseconds.
 const cpuPeriod = 100_000
@@ -96,7 +96,7 @@ func swept(err error) bool {
 }
 
 // unlock releases the directory locks.
-func (g *group) letGo() {
+func (g *group) unlock() {
 	for _, release := range g.held {
 		release()
 	}
@@ -104,7 +104,7 @@ func (g *group) letGo() {
 }
 
 func (g *group) makeOnce(l Limits) error {
-	g.letGo()
+	g.unlock()
 	g.refused = nil
 	for _, h := range g.c.hierarchies {
 		dir := path.Join(h.base, g.name)
@@ -145,7 +145,7 @@ func (g *group) gone(dir string) bool {
 }
 
 // failedLimits describes the limits that could not be set, or returns "".
-func (g *group) unbound() string {
+func (g *group) failedLimits() string {
 	if g == nil || len(g.refused) == 0 {
 		return ""
 	}
@@ -227,12 +227,12 @@ func (g *group) directory() *os.File {
 
 // place moves a process into the group in every hierarchy. It skips v2 if the process was
 // created there, because each move blocks all forks on the machine for some milliseconds.
-func (g *group) place(pid int, born bool, l Limits) (err error) {
+func (g *group) place(pid int, createdInGroup bool, l Limits) (err error) {
 	for range makeRetries {
-		if err = g.placeOnce(pid, born); !swept(err) {
+		if err = g.placeOnce(pid, createdInGroup); !swept(err) {
 			return err
 		}
-		born = false
+		createdInGroup = false
 		if err := g.make(l); err != nil {
 			return err
 		}
@@ -240,9 +240,9 @@ func (g *group) place(pid int, born bool, l Limits) (err error) {
 	return err
 }
 
-func (g *group) placeOnce(pid int, born bool) error {
+func (g *group) placeOnce(pid int, createdInGroup bool) error {
 	for _, h := range g.c.hierarchies {
-		if h.v2 && born {
+		if h.v2 && createdInGroup {
 			continue
 		}
 		if err := g.c.files.write(path.Join(h.base, g.name, "cgroup.procs"), strconv.Itoa(pid)); err != nil {
@@ -301,24 +301,24 @@ func (g *group) killEach(h *hierarchy, dir string) {
 
 // freezer returns a function that freezes or thaws a group, or nil if the hierarchy has no freezer.
 func freezer(h *hierarchy) func(f files, dir string, stop bool) {
-	var file, stopped, going, status, done string
+	var file, stopped, thawed, status, done string
 	switch {
 	case h.v2:
-		file, stopped, going, status, done = "cgroup.freeze", "1", "0", "cgroup.events", "frozen 1"
+		file, stopped, thawed, status, done = "cgroup.freeze", "1", "0", "cgroup.events", "frozen 1"
 	case h.has("freezer"):
-		file, stopped, going, status, done = "freezer.state", "FROZEN", "THAWED", "freezer.state", "FROZEN"
+		file, stopped, thawed, status, done = "freezer.state", "FROZEN", "THAWED", "freezer.state", "FROZEN"
 	default:
 		return nil
 	}
 	return func(f files, dir string, stop bool) {
 		if !stop {
-			_ = f.write(path.Join(dir, file), going) // retried by the next kill
+			_ = f.write(path.Join(dir, file), thawed) // retried by the next kill
 			return
 		}
 		if f.write(path.Join(dir, file), stopped) != nil {
 			return // kill without freezing
 		}
-		for deadline := time.Now().Add(freezePatience); time.Now().Before(deadline); <-time.After(time.Millisecond) {
+		for deadline := time.Now().Add(freezeTimeout); time.Now().Before(deadline); <-time.After(time.Millisecond) {
 			b, err := f.read(path.Join(dir, status))
 			if err != nil || strings.Contains("\n"+string(b), "\n"+done) {
 				return
@@ -378,7 +378,7 @@ func (g *group) leave() {
 	if g == nil {
 		return
 	}
-	g.letGo()
+	g.unlock()
 	g.c.mu.Lock()
 	g.c.users[g.name]--
 	last := g.c.users[g.name] == 0
@@ -391,15 +391,15 @@ func (g *group) leave() {
 	}
 	g.c.mu.Lock()
 	defer g.c.mu.Unlock()
-	if len(g.c.left) < maxLeft && !slices.Contains(g.c.left, g.name) {
-		g.c.left = append(g.c.left, g.name)
+	if len(g.c.stale) < maxStale && !slices.Contains(g.c.stale, g.name) {
+		g.c.stale = append(g.c.stale, g.name)
 	}
 }
 
 // removeSoon removes the group unless it has live processes. It retries, because the kernel
 // releases a group shortly after its last process exits.
 func (g *group) removeSoon() bool {
-	for deadline := time.Now().Add(emptied); ; <-time.After(time.Millisecond) {
+	for deadline := time.Now().Add(removeTimeout); ; <-time.After(time.Millisecond) {
 		if g.c.remove(g.name) {
 			return true
 		}

@@ -15,7 +15,7 @@ func HomeOf(name string) (string, error) {
 	if err == nil {
 		return u.HomeDir, nil
 	}
-	if a, ok, err := directoryUser(ask, name); ok || err != nil {
+	if a, ok, err := directoryUser(runTool, name); ok || err != nil {
 		return a.Home, err
 	}
 	return "", err

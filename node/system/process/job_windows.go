@@ -110,7 +110,7 @@ func (g *group) set(class uint32, info unsafe.Pointer, size uintptr) error {
 }
 
 // failedLimits describes the limits that could not be set, or returns "".
-func (g *group) unbound() string {
+func (g *group) failedLimits() string {
 	if g == nil || g.refused == nil {
 		return ""
 	}
@@ -155,9 +155,9 @@ func (g *group) since() pressure {
 // terminate kills all processes in the job and returns how many remain after killTimeout.
 func (g *group) terminate() (survivors int) {
 	g.killed = true
-	look := time.NewTicker(pollEnd) // poll, because an empty job is not signaled
-	defer look.Stop()
-	for deadline := time.Now().Add(killPatience); ; <-look.C {
+	ticker := time.NewTicker(pollEnd) // poll, because an empty job is not signaled
+	defer ticker.Stop()
+	for deadline := time.Now().Add(killTimeout); ; <-ticker.C {
 		// Terminate on every iteration, to catch processes that were still starting.
 		terminateErr := windows.TerminateJobObject(g.job, killedCode)
 		a, err := g.account()

@@ -26,8 +26,8 @@ import (
 const (
 	keptVersion = 1
 
-	keptLook = 50 * time.Millisecond // interval for polling the keeper's files
-	keptRest = 20 * time.Second      // time for a keeper to stop its child, in addition to Spec.Grace
+	keeperPollInterval = 50 * time.Millisecond // interval for polling the keeper's files
+	keeperStopTimeout  = 20 * time.Second      // time for a keeper to stop its child, in addition to Spec.Grace
 )
 
 // keptRecord is a child's persisted state. The agent writes it at the start, and the keeper
@@ -92,23 +92,23 @@ func runKept(ctx context.Context, spec Spec) (Exit, error) {
 	if err := ctx.Err(); err != nil {
 		return Exit{}, context.Cause(ctx)
 	}
-	k, over := kept(spec.Kept), make(bell, 1)
+	k, exited := kept(spec.Kept), make(exitNotifier, 1)
 	switch err := os.Mkdir(spec.Kept, 0o700); {
 	case errors.Is(err, fs.ErrExist): // started by an earlier agent process
 	case err != nil:
 		return Exit{}, fmt.Errorf("start: %w", err)
 	default:
-		if err := k.begin(spec, over); err != nil {
+		if err := k.start(spec, exited); err != nil {
 			return Exit{}, errors.Join(err, rmtree.All(spec.Kept))
 		}
 	}
-	return k.follow(ctx, spec, over)
+	return k.follow(ctx, spec, exited)
 }
 
 // exitNotifier is a keeper's stdout. The keeper writes one byte when the child has exited.
-type bell chan struct{}
+type exitNotifier chan struct{}
 
-func (b bell) Write(p []byte) (int, error) {
+func (b exitNotifier) Write(p []byte) (int, error) {
 	select {
 	case b <- struct{}{}:
 	default: // already notified
@@ -119,7 +119,7 @@ func (b bell) Write(p []byte) (int, error) {
 // start starts the keeper, and sends its order after Spawned returns. It does not wait,
 // because the keeper must be able to outlive this process. A keeper that exits first is
 // reaped.
-func (k kept) begin(spec Spec, over bell) error {
+func (k kept) start(spec Spec, exited exitNotifier) error {
 	spec, err := spec.checked()
 	if err != nil {
 		return err
@@ -140,8 +140,8 @@ func (k kept) begin(spec Spec, over bell) error {
 	}
 	defer w.Close()
 	_, err = Start(context.Background(), Spec{
-		Args: []string{ownProgram(), KeeperCommand, string(k)},
-		Mark: spec.Mark + "/keeper", Cgroups: spec.Cgroups, Stdin: stdin, Stdout: over, awaitsOrder: true,
+		Args: []string{ownBinary(), KeeperCommand, string(k)},
+		Mark: spec.Mark + "/keeper", Cgroups: spec.Cgroups, Stdin: stdin, Stdout: exited, awaitsOrder: true,
 		Spawned: func(id Identity) error {
 			id.Mark = spec.Mark // the child's mark, which identifies its descendants
 			if err := k.write(keptRecord{Keeper: id}); err != nil || spec.Spawned == nil {
@@ -154,34 +154,34 @@ func (k kept) begin(spec Spec, over bell) error {
 		return err
 	}
 	// A keeper without a complete order runs nothing, and is reported as lost.
-	_ = w.SetWriteDeadline(time.Now().Add(keptRest))
+	_ = w.SetWriteDeadline(time.Now().Add(keeperStopTimeout))
 	_, _ = w.Write(wire.MustMarshal(&order))
 	return nil
 }
 
 // ownBinary returns a path to the running binary, even if the file has been replaced.
-func ownProgram() string {
+func ownBinary() string {
 	own := fmt.Sprintf("/proc/%d/exe", os.Getpid())
 	path, err := os.Executable()
 	if err != nil {
 		return own
 	}
-	there, err := os.Stat(path)
-	if runs, err2 := os.Stat(own); err != nil || err2 != nil || !os.SameFile(there, runs) {
+	onDisk, err := os.Stat(path)
+	if running, err2 := os.Stat(own); err != nil || err2 != nil || !os.SameFile(onDisk, running) {
 		return own
 	}
 	return path
 }
 
 // follow forwards the child's output until it exits.
-func (k kept) follow(ctx context.Context, spec Spec, over bell) (Exit, error) {
+func (k kept) follow(ctx context.Context, spec Spec, exited exitNotifier) (Exit, error) {
 	stdout, stderr := k.reader("stdout", spec.Stdout), k.reader("stderr", spec.Stderr)
 	defer stdout.close()
 	defer stderr.close()
 	done := ctx.Done()
-	var patience <-chan time.Time
-	look := time.NewTicker(keptLook)
-	defer look.Stop()
+	var stopDeadline <-chan time.Time
+	ticker := time.NewTicker(keeperPollInterval)
+	defer ticker.Stop()
 	for {
 		r, err := k.record()
 		if err == nil && !r.Over && !alive(r.Keeper) {
@@ -189,11 +189,11 @@ func (k kept) follow(ctx context.Context, spec Spec, over bell) (Exit, error) {
 				err = ErrLost
 			}
 		}
-		stdout.pass()
-		stderr.pass()
+		stdout.forward()
+		stderr.forward()
 		switch {
 		case err != nil:
-			cancelled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), ErrLeft)
+			cancelled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), ErrDetached)
 			_, killed := spec.Cgroups.killLeftover(context.WithoutCancel(ctx), r.Keeper, !cancelled)
 			return Exit{Code: -1}, errors.Join(ErrLost, killed)
 		case r.Failed != "":
@@ -205,18 +205,18 @@ func (k kept) follow(ctx context.Context, spec Spec, over bell) (Exit, error) {
 			return r.Exit, nil
 		}
 		select {
-		case <-look.C:
-		case <-over:
+		case <-ticker.C:
+		case <-exited:
 		case <-done:
-			if errors.Is(context.Cause(ctx), ErrLeft) {
-				return Exit{}, ErrLeft
+			if errors.Is(context.Cause(ctx), ErrDetached) {
+				return Exit{}, ErrDetached
 			}
 			done = nil
 			signalOne(stat{pid: r.Keeper.PID, start: r.Keeper.Start}, syscall.SIGTERM)
 			if !spec.StopsItself {
-				patience = time.After(spec.Grace + keptRest)
+				stopDeadline = time.After(spec.Grace + keeperStopTimeout)
 			}
-		case <-patience:
+		case <-stopDeadline:
 			_, killed := spec.Cgroups.KillLeftover(context.WithoutCancel(ctx), r.Keeper)
 			return Exit{Code: -1}, errors.Join(ErrLost, killed)
 		}
@@ -243,7 +243,7 @@ func (k kept) reader(name string, to io.Writer) *tail {
 	return &tail{path: k.path(name), to: to}
 }
 
-func (t *tail) pass() {
+func (t *tail) forward() {
 	if t.f == nil {
 		f, err := os.Open(t.path)
 		if err != nil {
@@ -310,7 +310,7 @@ func Keep(ctx context.Context, dir string) error {
 }
 
 // outputFile counts and hashes an output stream, and saves its first bytes to a file.
-type keeping struct {
+type outputFile struct {
 	f     *os.File
 	left  int64
 	total uint64
@@ -318,12 +318,12 @@ type keeping struct {
 	err   error // first file error; nothing is saved after it
 }
 
-func (k kept) keep(name string, most int64) *keeping {
+func (k kept) keep(name string, limit int64) *outputFile {
 	f, err := os.OpenFile(k.path(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	return &keeping{f: f, left: most, hash: sha256.New(), err: err}
+	return &outputFile{f: f, left: limit, hash: sha256.New(), err: err}
 }
 
-func (s *keeping) Write(b []byte) (int, error) {
+func (s *outputFile) Write(b []byte) (int, error) {
 	_, _ = s.hash.Write(b) // a hash never fails
 	s.total += uint64(len(b))
 	if n := min(int64(len(b)), s.left); n > 0 && s.err == nil {
@@ -333,4 +333,4 @@ func (s *keeping) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (s *keeping) printed() Printed { return Printed{s.total, fleet.Digest(s.hash.Sum(nil))} }
+func (s *outputFile) printed() Printed { return Printed{s.total, fleet.Digest(s.hash.Sum(nil))} }

@@ -25,22 +25,22 @@ func keptScript(t *testing.T, text string) (spec Spec, stdout *bytes.Buffer) {
 }
 
 // runAndDetach runs a spec and detaches once the script has written its file.
-func until(t *testing.T, spec Spec) {
+func runAndDetach(t *testing.T, spec Spec) {
 	t.Helper()
 	ctx, leave := context.WithCancelCause(t.Context())
 	go func() {
 		waitFile(t, strings.TrimPrefix(spec.Env[1], "F="))
-		leave(ErrLeft)
+		leave(ErrDetached)
 	}()
-	if _, err := Run(ctx, spec); !errors.Is(err, ErrLeft) {
+	if _, err := Run(ctx, spec); !errors.Is(err, ErrDetached) {
 		t.Fatalf("left with %v", err)
 	}
 }
 
-func TestKeptChildIsTakenBack(t *testing.T) {
+func TestReattachToKeptChild(t *testing.T) {
 	spec, first := keptScript(t, `echo one; echo begun >>$F; until [ -f $F.go ]; do sleep 0.01; done; echo two; exit 7`)
 	file := strings.TrimPrefix(spec.Env[1], "F=")
-	until(t, spec)
+	runAndDetach(t, spec)
 	testcheck.NoError(t, os.WriteFile(file+".go", nil, 0o600))
 	second := new(bytes.Buffer)
 	spec.Stdout = second
@@ -99,7 +99,7 @@ func TestKeptChildIsEnded(t *testing.T) {
 			t.Parallel()
 			spec, _ := keptScript(t, tree)
 			spec.Timeout, spec.Grace = test.timeout, 100*time.Millisecond
-			until(t, spec)
+			runAndDetach(t, spec)
 			all := pids(t, strings.TrimPrefix(spec.Env[1], "F="), 2)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()

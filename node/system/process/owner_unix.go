@@ -33,7 +33,7 @@ func lookupID(noun, database, name string) (int, error) {
 	}
 	number := name
 	if !numberPattern.MatchString(name) {
-		out, err := ask("getent", database, "--", name)
+		out, err := runTool("getent", database, "--", name)
 		if exit, ok := errors.AsType[*exec.ExitError](err); err != nil && !errors.Is(err, os.ErrNotExist) && !(ok && exit.ExitCode() == noSuchKey) {
 			return 0, fmt.Errorf("look up %s %.64q: %w", noun, name, err)
 		}

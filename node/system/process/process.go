@@ -56,7 +56,7 @@ const (
 
 	// killTimeout is the wait after SIGKILL before a process is reported as a survivor (in
 	// uninterruptible sleep).
-	killPatience = 5 * time.Second
+	killTimeout = 5 * time.Second
 
 	// pumpSize is the buffer of each output, the capacity of a pipe.
 	pumpSize = 64 << 10
@@ -68,7 +68,7 @@ const (
 	lastOutput = 200 * time.Millisecond
 
 	// finalReadTimeout bounds the last reads from a pipe that descendants hold open.
-	lastLook = 10 * time.Millisecond
+	finalReadTimeout = 10 * time.Millisecond
 )
 
 // MarkVariable is the environment variable that carries Spec.Mark. Descendants inherit it even
@@ -216,7 +216,7 @@ type Process struct {
 	cmd   *exec.Cmd
 	group *group // nil without a cgroup
 	pumps []*pump
-	over  chan struct{} // closed when exit is set
+	done  chan struct{} // closed when exit is set
 	exit  Exit
 
 	wrote       chan struct{} // signalled by the pumps after each write
@@ -232,7 +232,7 @@ const KeeperCommand = "__keep"
 var (
 	// ErrDetached is the cancellation cause that leaves a child running under its keeper. Run then
 	// returns it.
-	ErrLeft = errors.New("detached from the process, which keeps running")
+	ErrDetached = errors.New("detached from the process, which keeps running")
 
 	// ErrLost is returned by Run if a child started but its exit status is unknown. Its remaining
 	// processes were killed.
@@ -256,7 +256,7 @@ func Run(ctx context.Context, spec Spec) (Exit, error) {
 // are of kind Invalid for a bad spec, NotFound for a missing program or user, and Denied if
 // this process cannot switch to the user.
 func Start(ctx context.Context, spec Spec) (*Process, error) {
-	defer spec.handOver()
+	defer spec.closeChildFiles()
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("start: %w", context.Cause(ctx))
 	}
@@ -264,7 +264,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Process{spec: spec, over: make(chan struct{}), wrote: make(chan struct{}, 1)}
+	p := &Process{spec: spec, done: make(chan struct{}), wrote: make(chan struct{}, 1)}
 	if p.group, err = spec.Cgroups.join(spec.Mark, spec.Limits); err != nil {
 		// Commands must still run on a host with broken cgroups.
 		p.exit.Uncontained = err.Error()
@@ -275,7 +275,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 		p.group.leave()
 		return nil, err
 	}
-	p.exit.Unbound = p.group.unbound()
+	p.exit.Unbound = p.group.failedLimits()
 	if spec.Spawned != nil {
 		if err := spec.Spawned(p.id); err != nil {
 			g.shut()
@@ -298,7 +298,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 }
 
 // closeChildFiles closes this process's copies of the files passed to the child.
-func (s Spec) handOver() {
+func (s Spec) closeChildFiles() {
 	for _, f := range append([]*os.File{s.Stdin}, s.Files...) {
 		if f != nil {
 			_ = f.Close() // the child has its own
@@ -312,7 +312,7 @@ func (p *Process) Identity() Identity { return p.id }
 // Wait returns when the child has ended, its output is drained and, if it was
 // killed, its tree is gone. Every call returns the same.
 func (p *Process) Wait() Exit {
-	<-p.over
+	<-p.done
 	return p.exit
 }
 
@@ -364,7 +364,7 @@ func (s Spec) environment() []string {
 
 // supervise manages the child from the opening of the gate until its output is drained.
 func (p *Process) supervise(ctx context.Context) {
-	defer close(p.over)
+	defer close(p.done)
 	w := p.watch()
 	var deadline <-chan time.Time
 	if p.spec.Timeout > 0 {
@@ -375,7 +375,7 @@ func (p *Process) supervise(ctx context.Context) {
 	case <-deadline:
 		p.exit.TimedOut = true
 	case <-ctx.Done():
-		p.exit.Cancelled, p.interrupted = true, errors.Is(context.Cause(ctx), ErrLeft)
+		p.exit.Cancelled, p.interrupted = true, errors.Is(context.Cause(ctx), ErrDetached)
 	}
 	var before pressure
 	select {
@@ -400,9 +400,9 @@ func (p *Process) supervise(ctx context.Context) {
 	default: // in uninterruptible sleep; the watcher reaps it later
 	}
 	p.drain(ctx, deadline)
-	did := p.group.since()
-	p.exit.MemoryKills, p.exit.TasksRefused = max(did.kills, before.kills), max(did.refusals, before.refusals)
-	if did.refusals > 0 && !p.exit.TimedOut && !p.exit.Cancelled && !p.spec.SpareDaemons {
+	after := p.group.since()
+	p.exit.MemoryKills, p.exit.TasksRefused = max(after.kills, before.kills), max(after.refusals, before.refusals)
+	if after.refusals > 0 && !p.exit.TimedOut && !p.exit.Cancelled && !p.spec.SpareDaemons {
 		p.exit.Overrun, p.exit.Survivors = p.killLeft()
 	} else if p.spec.Attached != nil {
 		_, p.exit.Survivors = p.killLeft()
@@ -497,7 +497,7 @@ func (p *pump) run(wrote chan<- struct{}) {
 	for last := false; ; {
 		if last {
 			// Read the data still buffered in the pipe, even if a slow writer used up the drain period.
-			_ = p.r.SetReadDeadline(time.Now().Add(lastLook)) // deadlines already worked on this pipe
+			_ = p.r.SetReadDeadline(time.Now().Add(finalReadTimeout)) // deadlines already worked on this pipe
 		}
 		n, err := p.r.Read(buf)
 		if n > 0 && p.w != nil && p.err == nil {

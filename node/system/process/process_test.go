@@ -101,7 +101,7 @@ func waitFile(t *testing.T, path string) string {
 	return ""
 }
 
-func TestRunSaysHowItEnded(t *testing.T) {
+func TestRunReportsExitStatus(t *testing.T) {
 	tests := []struct {
 		name   string
 		script string
@@ -137,7 +137,7 @@ func TestRunSaysHowItEnded(t *testing.T) {
 	}
 }
 
-func TestOnlyTheBuiltEnvironmentArrives(t *testing.T) {
+func TestEnvironmentIsNotInherited(t *testing.T) {
 	t.Setenv("LD_PRELOAD_LOOKALIKE", "inherited")
 	t.Setenv("SECRET", "inherited")
 	var out bytes.Buffer
@@ -321,7 +321,7 @@ func TestAFailingWriterDoesNotHoldTheChild(t *testing.T) {
 	}
 }
 
-func TestWaitReturnsTheSameToEverybody(t *testing.T) {
+func TestWaitIsRepeatable(t *testing.T) {
 	p, err := Start(t.Context(), script(t, "exit 5"))
 	if err != nil {
 		t.Fatal(err)
@@ -425,9 +425,9 @@ func contextOf(t *testing.T) (context.Context, context.CancelFunc) {
 }
 
 // waitFor polls until cond returns true.
-func waitFor(t *testing.T, what string, so func() bool) {
+func waitFor(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !so(); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(20 * time.Second); !cond(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("not in time: %s", what)
 		}

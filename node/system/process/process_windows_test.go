@@ -145,7 +145,7 @@ func waitGone(t *testing.T, pid int) {
 	}
 }
 
-func TestRunSaysHowItEnded(t *testing.T) {
+func TestRunReportsExitStatus(t *testing.T) {
 	for _, test := range []struct {
 		name, line     string
 		code           int
@@ -171,7 +171,7 @@ func TestRunSaysHowItEnded(t *testing.T) {
 	}
 }
 
-func TestOnlyTheBuiltEnvironmentArrives(t *testing.T) {
+func TestEnvironmentIsNotInherited(t *testing.T) {
 	t.Setenv("FLEET_TEST_SECRET", "inherited")
 	var out bytes.Buffer
 	spec := cmdSpec("echo %VALUE%/%FLEET_TEST_SECRET%/%FLEET_PROCESS%")
@@ -344,7 +344,7 @@ func TestLimitOfProcesses(t *testing.T) {
 	}
 }
 
-func TestLimitsAreTaken(t *testing.T) {
+func TestLimitsAreAccepted(t *testing.T) {
 	spec := cmdSpec("exit 0")
 	spec.Limits = Limits{Tasks: 100, Memory: 1 << 30, NoCore: true}
 	if !wine() { // Wine has no CPU limit

@@ -94,7 +94,7 @@ func (c *Cgroups) inScope(unit string) *Cgroups {
 			h = &hierarchy{v2: h.v2, base: path.Join(h.slice, unit), controllers: h.controllers}
 			if h.v2 {
 				// A controller that could not be enabled is reported in Exit.Unbound.
-				in.handOut(h, mount{})
+				in.enableControllers(h, mount{})
 			}
 		}
 		in.hierarchies = append(in.hierarchies, h)
@@ -143,7 +143,7 @@ func (c *Cgroups) startScope(unit string) (<-chan struct{}, error) {
 		return nil, err
 	}
 	p, err := Start(context.Background(), Spec{
-		Args: []string{ownProgram(), KeeperCommand, anchorArgument}, Stdin: stdin,
+		Args: []string{ownBinary(), KeeperCommand, anchorArgument}, Stdin: stdin,
 		Spawned: func(id Identity) error {
 			ctx, cancel := context.WithTimeout(context.Background(), scopeTimeout)
 			defer cancel()
@@ -162,7 +162,7 @@ func (c *Cgroups) startScope(unit string) (<-chan struct{}, error) {
 		defer hold.Close()
 		p.Wait()
 	}()
-	return p.over, nil
+	return p.done, nil
 }
 
 // moveToScope creates the unit and waits until the process is in it.

@@ -25,7 +25,7 @@ func WriteScript(dir *os.Root, name string, text []byte, owner Account) error {
 	_, err = f.Write(text)
 	if err == nil && !owner.Own {
 		// Chown by descriptor, because the directory's owner could replace the path.
-		err = owner.take(f.Chown)
+		err = owner.setOwner(f.Chown)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("write script: %w", err)
@@ -37,7 +37,7 @@ func WriteScript(dir *os.Root, name string, text []byte, owner Account) error {
 func MakeDir(parent *os.Root, name string, owner Account) error {
 	err := parent.Mkdir(name, 0o700)
 	if err == nil && !owner.Own {
-		err = owner.take(func(uid, gid int) error { return parent.Lchown(name, uid, gid) })
+		err = owner.setOwner(func(uid, gid int) error { return parent.Lchown(name, uid, gid) })
 	}
 	if err != nil {
 		return fmt.Errorf("make directory: %w", err)
@@ -46,7 +46,7 @@ func MakeDir(parent *os.Root, name string, owner Account) error {
 }
 
 // setOwner calls chown with the account's UID and GID.
-func (a Account) take(chown func(uid, gid int) error) error {
+func (a Account) setOwner(chown func(uid, gid int) error) error {
 	uid, err := strconv.Atoi(a.UID)
 	if err != nil {
 		return fmt.Errorf("user ID of %.64q: %w", a.Name, err)
@@ -74,7 +74,7 @@ func CheckOwnDir(path string) error {
 	case runtime.GOOS != "windows" && info.Mode().Perm()&0o022 != 0:
 		wrong = fmt.Sprintf("is writable by other users (mode %o)", info.Mode().Perm())
 	default:
-		if wrong, err = private.Usurped(path); err != nil {
+		if wrong, err = private.InsecureDir(path); err != nil {
 			return fmt.Errorf("command directory: %w", err)
 		}
 	}

@@ -111,7 +111,7 @@ func (p *Process) spawn() (*gate, error) {
 		_ = stderr.Chown(int(credential.Uid), -1)
 	}
 	closeOnExec()
-	heedSignals()
+	resetIgnoredSignals()
 	command := func() *exec.Cmd {
 		return &exec.Cmd{
 			Path:       shell,
@@ -127,10 +127,10 @@ func (p *Process) spawn() (*gate, error) {
 			SysProcAttr: &syscall.SysProcAttr{Setsid: true, Credential: credential},
 		}
 	}
-	born, err := p.fork(command, stdout, stderr)
+	createdInGroup, err := p.fork(command, stdout, stderr)
 	if err != nil {
 		g.shut()
-		if closed := closedTo(credential, p.spec.Dir); closed != "" && errors.Is(err, os.ErrPermission) {
+		if closed := blockingDir(credential, p.spec.Dir); closed != "" && errors.Is(err, os.ErrPermission) {
 			return nil, fleet.Errorf(fleet.Denied, "working directory %s: user %s may not enter %s", p.spec.Dir, p.spec.User, closed)
 		}
 		return nil, startError(p.spec, err)
@@ -141,7 +141,7 @@ func (p *Process) spawn() (*gate, error) {
 	}
 	if p.group != nil {
 		// Nothing of the command has run yet.
-		if err := p.group.place(p.cmd.Process.Pid, born, p.spec.Limits); err != nil {
+		if err := p.group.place(p.cmd.Process.Pid, createdInGroup, p.spec.Limits); err != nil {
 			p.exit.Uncontained = err.Error()
 		}
 	}
@@ -149,7 +149,7 @@ func (p *Process) spawn() (*gate, error) {
 }
 
 // fork starts p.cmd, and reports whether it was created inside its v2 cgroup.
-func (p *Process) fork(command func() *exec.Cmd, stdout, stderr *os.File) (born bool, err error) {
+func (p *Process) fork(command func() *exec.Cmd, stdout, stderr *os.File) (createdInGroup bool, err error) {
 	p.cmd = command()
 	if done, err := forkElsewhere(p.cmd, stdout, stderr); done || err != nil {
 		return false, err
@@ -167,7 +167,7 @@ func (p *Process) fork(command func() *exec.Cmd, stdout, stderr *os.File) (born 
 
 // resetIgnoredSignals keeps children from inheriting ignored signals, as set up by nohup or a
 // shell's "&". An ignored signal stays ignored across exec, but a caught one is reset.
-var heedSignals = sync.OnceFunc(func() {
+var resetIgnoredSignals = sync.OnceFunc(func() {
 	for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT} { // Go catches the others by itself
 		if signal.Ignored(s) {
 			signal.Notify(make(chan os.Signal, 1), s) // never read, so this process still ignores the signal
@@ -200,7 +200,7 @@ func credentialOf(name string) (*syscall.Credential, error) {
 	if err != nil {
 		return nil, fmt.Errorf("run as user %.64q: group ID %w", name, err)
 	}
-	groups, err := groupsOf(ask, account.Name, account.GID)
+	groups, err := groupsOf(runTool, account.Name, account.GID)
 	if err != nil {
 		return nil, err
 	}

@@ -139,7 +139,7 @@ func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 	select {
 	case <-ended:
 		return survivors
-	case <-time.After(killPatience):
+	case <-time.After(killTimeout):
 		return max(1, survivors)
 	}
 }

@@ -53,7 +53,7 @@ func TestTorture(t *testing.T) {
 	}
 	for _, kind := range []string{"all", "v1"} {
 		groups := all[kind]
-		if groups == nil || !groups.limits("pids") {
+		if groups == nil || !groups.hasController("pids") {
 			t.Logf("%s: not here: %v", kind, OpenCgroups())
 			continue
 		}

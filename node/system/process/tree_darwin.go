@@ -18,7 +18,7 @@ func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 	select {
 	case <-ended:
 		return 0
-	case <-time.After(killPatience):
+	case <-time.After(killTimeout):
 		return 1
 	}
 }

@@ -114,7 +114,7 @@ type tree struct {
 
 	// seen maps the PID of each member found so far to its start time. It keeps track of members
 	// during exec, when they have no mark.
-	met map[int]uint64
+	seen map[int]uint64
 }
 
 // members lists the living processes of a tree: the control group, the process
@@ -139,7 +139,7 @@ func (t tree) walk() (members []stat, spared bool) {
 	inside := t.group.processes()
 	maps.Copy(pids, inside) // may include processes started after /proc was listed
 	self := os.Getpid()
-	ours := t.numbered()
+	ours := t.ownsPID()
 	var all []stat
 	in := map[int]bool{}
 	for pid := range pids {
@@ -152,7 +152,7 @@ func (t tree) walk() (members []stat, spared bool) {
 		}
 		all = append(all, s)
 		in[pid] = inside[pid] || ours && (pid == t.id.PID || s.group == t.id.PID || s.session == t.id.PID) || marked(pid, t.id.Mark)
-		if start, ok := t.met[pid]; ok && start == s.start {
+		if start, ok := t.seen[pid]; ok && start == s.start {
 			in[pid] = true
 		}
 	}
@@ -166,8 +166,8 @@ func (t tree) walk() (members []stat, spared bool) {
 	addDescendants(older, all)
 	all = slices.DeleteFunc(all, func(s stat) bool { return !in[s.pid] || older[s.pid] })
 	for _, s := range all {
-		if t.met != nil {
-			t.met[s.pid] = s.start
+		if t.seen != nil {
+			t.seen[s.pid] = s.start
 		}
 	}
 	return all, len(older) > 0
@@ -187,14 +187,14 @@ func addDescendants(set map[int]bool, all []stat) {
 
 // ownsPID reports whether the child's PID still refers to the child, its process group or its
 // session. The kernel does not reuse a PID while any of them exists.
-func (t tree) numbered() bool {
+func (t tree) ownsPID() bool {
 	if !t.ours || !t.reaped {
 		return t.ours
 	}
 	if s, err := readStat(t.id.PID); err == nil {
 		return s.start == t.id.Start
 	}
-	for pid, start := range t.met {
+	for pid, start := range t.seen {
 		s, err := readStat(pid)
 		if err == nil && s.start == start && (s.group == t.id.PID || s.session == t.id.PID) {
 			return true
@@ -239,7 +239,7 @@ func signalOne(s stat, sig syscall.Signal) {
 // killTree kills the child's tree and returns the number of survivors. ended is closed when
 // the child has exited but is not yet reaped.
 func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
-	t := tree{id: p.id, group: p.group, ours: true, spareOlder: p.interrupted, met: map[int]uint64{}}
+	t := tree{id: p.id, group: p.group, ours: true, spareOlder: p.interrupted, seen: map[int]uint64{}}
 	signalGroup(p.id.PID, syscall.SIGTERM)
 	for _, s := range t.members() {
 		signalOne(s, syscall.SIGTERM)
@@ -257,31 +257,31 @@ func (p *Process) killLeft() (any bool, survivors int) {
 	if p.group == nil || !p.group.alive() {
 		return false, 0
 	}
-	_, survivors = tree{id: p.id, group: p.group, met: map[int]uint64{}}.kill(closed)
+	_, survivors = tree{id: p.id, group: p.group, seen: map[int]uint64{}}.kill(closed)
 	return true, survivors
 }
 
 // kill sends SIGKILL until the tree is empty or killTimeout passes. It repeats because the
 // tree can grow during the walk.
 func (t tree) kill(ended <-chan struct{}) (killed, survivors int) {
-	deadline := time.Now().Add(killPatience)
+	deadline := time.Now().Add(killTimeout)
 	for {
 		members, spared := t.walk() // walk before killing, since descendants are found through their parents
 		if !spared {
 			t.group.kill()
 		}
-		if t.numbered() {
+		if t.ownsPID() {
 			signalGroup(t.id.PID, syscall.SIGKILL) // all of the group at once
 		}
 		for _, s := range members {
 			signalOne(s, syscall.SIGKILL)
 		}
 		if t.waitGone(ended, 50*time.Millisecond) {
-			return len(t.met), 0
+			return len(t.seen), 0
 		}
 		if time.Now().After(deadline) {
 			survivors = max(1, len(t.members()))
-			return max(0, len(t.met)-survivors), survivors
+			return max(0, len(t.seen)-survivors), survivors
 		}
 	}
 }
@@ -289,8 +289,8 @@ func (t tree) kill(ended <-chan struct{}) (killed, survivors int) {
 // waitGone waits up to timeout until the tree is empty and ended is closed, and reports
 // whether both happened. Checking ended keeps a live child from being considered gone when
 // /proc is missing.
-func (t tree) waitGone(ended <-chan struct{}, patience time.Duration) bool {
-	deadline := time.Now().Add(patience)
+func (t tree) waitGone(ended <-chan struct{}, timeout time.Duration) bool {
+	deadline := time.Now().Add(timeout)
 	var empty time.Time // when the tree was first found empty
 	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
 		gone := len(t.members()) == 0
@@ -351,7 +351,7 @@ func (c *Cgroups) killLeftover(ctx context.Context, id Identity, spareOlder bool
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
-	t := tree{id: id, group: c.find(id.Mark), ours: ours, reaped: true, spareOlder: spareOlder, met: map[int]uint64{}}
+	t := tree{id: id, group: c.find(id.Mark), ours: ours, reaped: true, spareOlder: spareOlder, seen: map[int]uint64{}}
 	defer t.group.leave()
 	killed, survivors := t.kill(closed)
 	if survivors > 0 {

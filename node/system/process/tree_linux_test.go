@@ -192,14 +192,14 @@ func TestKillLeftoverFindsTheTreeOfADeadChildByItsMark(t *testing.T) {
 
 // TestPIDReuseDuringKill covers a leftover process that is reaped, and its PID reused, between
 // the lookup and the kill.
-func TestANumberThatWasGivenAwayWhileATreeIsKilled(t *testing.T) {
+func TestPIDReuseDuringKill(t *testing.T) {
 	ctx, cancel := contextOf(t)
 	later, err := Start(ctx, script(t, "exec sleep 600"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	id := Identity{PID: later.Identity().PID, Start: later.Identity().Start - 1}
-	before := tree{id: id, ours: true, reaped: true, met: map[int]uint64{}}
+	before := tree{id: id, ours: true, reaped: true, seen: map[int]uint64{}}
 	if killed, survivors := before.kill(closed); killed != 0 || survivors != 0 {
 		t.Errorf("killed %d, %d survived, want none", killed, survivors)
 	}

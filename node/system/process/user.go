@@ -42,7 +42,7 @@ func LookupUser(name string) (Account, error) {
 		case isUnknownUser(err):
 			// Without cgo the lookup above knows /etc/passwd only.
 			var ok bool
-			switch a, ok, err = directoryUser(ask, name); {
+			switch a, ok, err = directoryUser(runTool, name); {
 			case err != nil:
 				return Account{}, fleet.Errorf(fleet.Unavailable, "user %.64q cannot be looked up now: %w", name, err)
 			case !ok:

@@ -47,7 +47,7 @@ func leaky(t *testing.T, groups, text string) string {
 	return string(out)
 }
 
-func TestAnotherUserGetsItsOwnAndNothingOfOurs(t *testing.T) {
+func TestOtherUserInheritsNothing(t *testing.T) {
 	got := leaky(t, "fleetone:x:4242:nobody\nfleettwo:x:4343:root,nobody\nfleetthree:x:4444:root\n",
 		`id -un; id -G; umask; for f in /proc/self/fd/*; do readlink $f; done | grep -c secret; echo "${SECRET-none}"; ulimit -c`)
 	lines := strings.Split(strings.TrimSpace(got), "\n")
@@ -87,7 +87,7 @@ func TestParsePasswd(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"-option", "", "a b", "a\nb", "a:b", "$(id)", strings.Repeat("x", 300)} {
-		if _, ok, _ := directoryUser(ask, name); ok || askable(name) {
+		if _, ok, _ := directoryUser(runTool, name); ok || safeName(name) {
 			t.Errorf("%q is given to programs", name)
 		}
 	}
@@ -102,7 +102,7 @@ func TestParsePasswd(t *testing.T) {
 }
 
 // TestUnresponsiveDirectoryService checks that a timeout is not reported as a missing user.
-func TestADirectoryThatDoesNotAnswer(t *testing.T) {
+func TestUnresponsiveDirectoryService(t *testing.T) {
 	shell := func(script string) error { return exec.Command("/bin/sh", "-c", script).Run() }
 	for name, test := range map[string]struct {
 		out     string
@@ -126,7 +126,7 @@ func TestADirectoryThatDoesNotAnswer(t *testing.T) {
 
 // TestGroupsWithUnresponsiveDirectoryService checks that a script never runs with an
 // incomplete group list.
-func TestGroupsOfADirectoryThatDoesNotAnswer(t *testing.T) {
+func TestGroupsWithUnresponsiveDirectoryService(t *testing.T) {
 	for name, test := range map[string]struct {
 		out  string
 		err  error
@@ -143,7 +143,7 @@ func TestGroupsOfADirectoryThatDoesNotAnswer(t *testing.T) {
 	}
 }
 
-func TestScriptsAreNotWrittenThroughWhatOthersPutThere(t *testing.T) {
+func TestWriteScriptRejectsExistingPaths(t *testing.T) {
 	dir := t.TempDir()
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -180,7 +180,7 @@ func TestScriptsAreNotWrittenThroughWhatOthersPutThere(t *testing.T) {
 	}
 }
 
-func TestADirectoryOfOthersIsRefused(t *testing.T) {
+func TestInsecureDirectoryIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	path := func(name string) string { return filepath.Join(dir, name) }
 	for name, mode := range map[string]os.FileMode{"good": 0o711, "private": 0o700, "group": 0o720, "all": 0o702, "theirs": 0o711} {

@@ -22,12 +22,12 @@ import (
 )
 
 // directoryTimeout bounds getent and id, which may query a directory service (LDAP, SSSD).
-const directoryPatience = 5 * time.Second
+const directoryTimeout = 5 * time.Second
 
 var namePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[\pL\pN_][\pL\pM\pN_.@\\$+-]*$`) })
 
 // safeName reports whether a name can be passed to getent or id without being parsed as an option.
-func askable(name string) bool { return len(name) <= 256 && namePattern().MatchString(name) }
+func safeName(name string) bool { return len(name) <= 256 && namePattern().MatchString(name) }
 
 var numberPattern = lazyregexp.New(`^[0-9]+$`)
 
@@ -39,15 +39,15 @@ const noSuchKey = 2
 
 // directoryUser uses getent to find a user, by name or UID, that is not in /etc/passwd. An
 // unresponsive directory service is an error, not a missing user.
-func directoryUser(ask func(program string, args ...string) (string, error), name string) (_ Account, ok bool, _ error) {
-	if !askable(name) {
+func directoryUser(runTool func(program string, args ...string) (string, error), name string) (_ Account, ok bool, _ error) {
+	if !safeName(name) {
 		return Account{}, false, nil
 	}
 	number := ""
 	if numberPattern.MatchString(name) {
 		// Digits can also be a user name, but getent always treats them as a UID. Reject UID 0, which
 		// would bypass rules that match root by name.
-		if out, err := ask("id", "-u", name); err == nil {
+		if out, err := runTool("id", "-u", name); err == nil {
 			name = strings.TrimSpace(out)
 		}
 		n, err := strconv.ParseUint(name, 10, 32)
@@ -57,7 +57,7 @@ func directoryUser(ask func(program string, args ...string) (string, error), nam
 		number = strconv.FormatUint(n, 10)
 		name = number
 	}
-	out, err := ask("getent", "passwd", name)
+	out, err := runTool("getent", "passwd", name)
 	var exit *exec.ExitError
 	switch {
 	case errors.Is(err, os.ErrNotExist), errors.As(err, &exit) && exit.ExitCode() == noSuchKey:
@@ -101,10 +101,10 @@ func loginShell(name string) string {
 // groupsOf returns a user's primary and supplementary groups, including those from a directory
 // service. An unresponsive directory service is an error, because the script may need the
 // missing groups.
-func groupsOf(ask func(program string, args ...string) (string, error), name, primary string) ([]uint32, error) {
+func groupsOf(runTool func(program string, args ...string) (string, error), name, primary string) ([]uint32, error) {
 	var ids []string
-	if askable(name) {
-		out, err := ask("id", "-G", name)
+	if safeName(name) {
+		out, err := runTool("id", "-G", name)
 		if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.As(err, new(*exec.ExitError)) {
 			return nil, fmt.Errorf("groups of user %.64q: %w", name, err)
 		}
@@ -133,8 +133,8 @@ func groupsOf(ask func(program string, args ...string) (string, error), name, pr
 }
 
 // runTool runs a system utility and returns its stdout.
-func ask(program string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), directoryPatience)
+func runTool(program string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), directoryTimeout)
 	defer cancel()
 	var path string
 	for _, dir := range []string{"/usr/bin", "/bin"} {
@@ -151,7 +151,7 @@ func ask(program string, args ...string) (string, error) {
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
 	if err != nil && ctx.Err() != nil {
-		err = fmt.Errorf("%s timed out after %s", program, directoryPatience)
+		err = fmt.Errorf("%s timed out after %s", program, directoryTimeout)
 	}
 	return string(out), err
 }

@@ -12,7 +12,7 @@ func directoryUser(func(string, ...string) (string, error), string) (Account, bo
 }
 
 // runTool is not needed on Windows, where the native lookup covers directory services.
-func ask(string, ...string) (string, error) { return "", errors.ErrUnsupported }
+func runTool(string, ...string) (string, error) { return "", errors.ErrUnsupported }
 
 func loginShell(string) string { return "" }
 

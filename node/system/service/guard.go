@@ -39,7 +39,7 @@ WantedBy=multi-user.target
 )
 
 // CheckMainPID returns an error unless pid is the service's main process.
-func (s *systemd) Runs(ctx context.Context, pid int) error {
+func (s *systemd) CheckMainPID(ctx context.Context, pid int) error {
 	out, err := s.ctl(ctx, "show", unitName, "--property=MainPID")
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func (s *systemd) Runs(ctx context.Context, pid int) error {
 func (s *systemd) Program() string { return s.path(ProgramPath) }
 
 // Output runs a program and returns its stdout.
-func (s *systemd) Ask(ctx context.Context, args ...string) ([]byte, error) {
+func (s *systemd) Output(ctx context.Context, args ...string) ([]byte, error) {
 	return s.run(ctx, args...)
 }
 

@@ -32,10 +32,10 @@ const (
 
 // Read limits and timeouts.
 const (
-	maxPlist    = 64 << 10
-	maxLogTail  = 256 << 10
-	launchdEnd  = 40 * time.Second // the plist's ExitTimeOut plus a margin
-	launchdPoll = 200 * time.Millisecond
+	maxPlist           = 64 << 10
+	maxLogTail         = 256 << 10
+	launchdStopTimeout = 40 * time.Second // the plist's ExitTimeOut plus a margin
+	launchdPoll        = 200 * time.Millisecond
 )
 
 // launchd is the Manager for macOS.
@@ -59,7 +59,7 @@ func (l *launchd) ctl(ctx context.Context, args ...string) ([]byte, error) {
 }
 
 // readPlist reads the service file; content is nil if there is none.
-func (l *launchd) own() (facts unitFacts, content []byte, err error) {
+func (l *launchd) readPlist() (facts unitFacts, content []byte, err error) {
 	f, err := os.Open(l.path(launchdPlist))
 	if errors.Is(err, fs.ErrNotExist) {
 		return facts, nil, nil
@@ -80,7 +80,7 @@ func (l *launchd) Check(ctx context.Context, spec Spec) error {
 		return fleet.Errorf(fleet.Denied, "installing the service requires root").
 			WithHint("run the command with sudo, or use --foreground to run the agent as the current user")
 	}
-	facts, content, err := l.own()
+	facts, content, err := l.readPlist()
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (l *launchd) Install(ctx context.Context, spec Spec) error {
 	if err := l.Check(ctx, spec); err != nil {
 		return err
 	}
-	before, content, err := l.own()
+	before, content, err := l.readPlist()
 	if err != nil {
 		return err
 	}
@@ -180,21 +180,21 @@ func (l *launchd) unload(ctx context.Context) error {
 		return nil
 	}
 	_, bootout := l.ctl(ctx, "bootout", launchdTarget)
-	ctx, cancel := context.WithTimeout(ctx, launchdEnd)
+	ctx, cancel := context.WithTimeout(ctx, launchdStopTimeout)
 	defer cancel()
 	for {
 		if _, loaded := l.job(ctx); !loaded && ctx.Err() == nil {
 			return nil
 		}
 		if !sleep.For(ctx, launchdPoll) {
-			return errors.Join(fleet.Errorf(fleet.Unavailable, "launchd has not unloaded %s after %s", launchdTarget, launchdEnd), bootout)
+			return errors.Join(fleet.Errorf(fleet.Unavailable, "launchd has not unloaded %s after %s", launchdTarget, launchdStopTimeout), bootout)
 		}
 	}
 }
 
 // Status combines launchd's status with the service file.
 func (l *launchd) Status(ctx context.Context) (Status, error) {
-	facts, content, err := l.own()
+	facts, content, err := l.readPlist()
 	if err != nil || content == nil {
 		return Status{}, err
 	}

@@ -190,7 +190,7 @@ func TestLaunchd(t *testing.T) {
 	expect("uninstall again", m.Uninstall(ctx))
 }
 
-func TestLaunchdFileOfAnother(t *testing.T) {
+func TestLaunchdForeignFile(t *testing.T) {
 	m := newMac(t)
 	testcheck.NoError(t, os.MkdirAll(filepath.Dir(m.path(launchdPlist)), 0o755))
 	testcheck.NoError(t, os.WriteFile(m.path(launchdPlist), []byte("<plist><dict/></plist>"), 0o644))

@@ -37,20 +37,20 @@ func NewNotifier(getenv func(string) string) *Notifier {
 }
 
 // startExtension is how much time each startup timeout extension requests.
-const patience = 3 * time.Minute
+const startExtension = 3 * time.Minute
 
 // Starting keeps extending the startup timeout until the returned function is called.
 // Otherwise a slow start would cause a restart loop.
-func (n *Notifier) Starting(tell func(error)) (started func()) {
+func (n *Notifier) Starting(onResult func(error)) (started func()) {
 	ctx, cancel := context.WithCancel(context.Background())
-	var asking sync.WaitGroup
-	asking.Go(func() {
-		again := time.NewTicker(patience / 3)
-		defer again.Stop()
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		ticker := time.NewTicker(startExtension / 3)
+		defer ticker.Stop()
 		for {
-			tell(n.send(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", patience.Microseconds())))
+			onResult(n.send(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", startExtension.Microseconds())))
 			select {
-			case <-again.C:
+			case <-ticker.C:
 			case <-ctx.Done():
 				return
 			}
@@ -58,7 +58,7 @@ func (n *Notifier) Starting(tell func(error)) (started func()) {
 	})
 	return func() {
 		cancel()
-		asking.Wait()
+		wg.Wait()
 	}
 }
 

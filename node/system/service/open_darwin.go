@@ -1,7 +1,7 @@
 package service
 
 // InstallPath is the path of the service's binary.
-const Place = launchdProgram
+const InstallPath = launchdProgram
 
 // Open finds the service manager of this host.
 func Open() (Manager, error) { return &launchd{machine: machine{run: runCommand}}, nil }

@@ -1,7 +1,7 @@
 package service
 
 // InstallPath is the path of the service's binary.
-const Place = ProgramPath
+const InstallPath = ProgramPath
 
 // Open finds the service manager of this host.
 func Open() (Manager, error) {

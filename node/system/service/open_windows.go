@@ -7,7 +7,7 @@ import (
 )
 
 // InstallPath is the path of the service's binary. Only administrators can write there.
-var Place = filepath.Join(programFiles(), "fleet", "fleet.exe")
+var InstallPath = filepath.Join(programFiles(), "fleet", "fleet.exe")
 
 // Open finds the service manager of this host.
 func Open() (Manager, error) {

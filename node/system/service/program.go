@@ -29,18 +29,18 @@ type program struct {
 
 // mustCopy reports whether the running binary must be copied to the install path.
 func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
-	there, err := os.Stat(p.path)
+	installed, err := os.Stat(p.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
 	}
 	if err != nil {
 		return false, fmt.Errorf("inspect the installed binary: %w", err)
 	}
-	mine, err := os.Stat(spec.Binary)
+	running, err := os.Stat(spec.Binary)
 	if err != nil {
 		return false, fmt.Errorf("inspect this binary: %w", err)
 	}
-	if os.SameFile(there, mine) {
+	if os.SameFile(installed, running) {
 		return false, nil
 	}
 	same, err := sameContent(spec.Binary, p.path)
@@ -53,7 +53,7 @@ func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
 	other := p.installedVersion(ctx)
 	newer, known := NewerVersion(other, spec.Version)
 	if !known || other == spec.Version { // the numbers do not order the builds, so compare their ages
-		newer = there.ModTime().After(mine.ModTime())
+		newer = installed.ModTime().After(running.ModTime())
 	}
 	if newer {
 		return false, fleet.Errorf(fleet.Conflict, "%s is a newer fleet binary (%s); this one is %s", p.name,

@@ -18,7 +18,7 @@ import (
 // While the agent starts or stops, periodic checkpoints extend the service control manager's timeout.
 const (
 	scmCheckpoint = 2 * time.Second
-	scmPatience   = 10 * time.Second // maximum time between checkpoints
+	scmWaitHint   = 10 * time.Second // maximum time between checkpoints
 	scmAccepts    = svc.AcceptStop | svc.AcceptShutdown | svc.AcceptPreShutdown
 )
 
@@ -55,40 +55,40 @@ type scmHandler struct {
 
 // Execute runs until the agent exits. Its exit code makes the manager restart the agent,
 // unless a stop was requested.
-func (h *scmHandler) Execute(_ []string, requests <-chan svc.ChangeRequest, tell chan<- svc.Status) (specific bool, code uint32) {
+func (h *scmHandler) Execute(_ []string, requests <-chan svc.ChangeRequest, changes chan<- svc.Status) (specific bool, code uint32) {
 	ctx, stop := context.WithCancel(h.ctx)
 	defer stop()
 	ready, ended := make(chan struct{}), make(chan error, 1)
 	var once sync.Once
 	notify := &Notifier{events: h.events, ready: func() { once.Do(func() { close(ready) }) }}
-	now := svc.Status{State: svc.StartPending, WaitHint: uint32(scmPatience.Milliseconds())}
-	tell <- now
+	status := svc.Status{State: svc.StartPending, WaitHint: uint32(scmWaitHint.Milliseconds())}
+	changes <- status
 	go func() { ended <- h.agent(ctx, notify) }()
 	checkpoint := time.NewTicker(scmCheckpoint)
 	defer checkpoint.Stop()
-	asked := false
+	stopRequested := false
 	for {
 		select {
 		case <-ready:
 			ready = nil
-			if !asked {
-				now = svc.Status{State: svc.Running, Accepts: scmAccepts}
-				tell <- now
+			if !stopRequested {
+				status = svc.Status{State: svc.Running, Accepts: scmAccepts}
+				changes <- status
 			}
 		case <-checkpoint.C:
-			if now.State != svc.Running {
-				now.CheckPoint++
-				tell <- now
+			if status.State != svc.Running {
+				status.CheckPoint++
+				changes <- status
 			}
 		case r := <-requests:
 			switch r.Cmd {
 			case svc.Interrogate:
-				tell <- now
+				changes <- status
 			case svc.Stop, svc.Shutdown, svc.PreShutdown:
-				if !asked {
-					asked = true
-					now = svc.Status{State: svc.StopPending, WaitHint: uint32(scmPatience.Milliseconds())}
-					tell <- now
+				if !stopRequested {
+					stopRequested = true
+					status = svc.Status{State: svc.StopPending, WaitHint: uint32(scmWaitHint.Milliseconds())}
+					changes <- status
 					stop()
 				}
 			}
@@ -100,7 +100,7 @@ func (h *scmHandler) Execute(_ []string, requests <-chan svc.ChangeRequest, tell
 				}
 				_ = logging.WriteEvent(h.events, slog.LevelError, text) // there is nowhere else to report it
 			}
-			if !asked { // any code but 0 triggers the recovery actions, even after a stop request
+			if !stopRequested { // any code but 0 triggers the recovery actions, even after a stop request
 				return true, 1
 			}
 			return false, 0

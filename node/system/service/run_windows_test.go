@@ -11,26 +11,26 @@ import (
 	"golang.org/x/sys/windows/svc"
 )
 
-type eventShelf chan string
+type fakeEventLog chan string
 
-func (s eventShelf) Info(_ uint32, text string) error    { s <- "info " + text; return nil }
-func (s eventShelf) Warning(_ uint32, text string) error { s <- "warning " + text; return nil }
-func (s eventShelf) Error(_ uint32, text string) error   { s <- "error " + text; return nil }
+func (s fakeEventLog) Info(_ uint32, text string) error    { s <- "info " + text; return nil }
+func (s fakeEventLog) Warning(_ uint32, text string) error { s <- "warning " + text; return nil }
+func (s fakeEventLog) Error(_ uint32, text string) error   { s <- "error " + text; return nil }
 
 // managed runs an agent under a fake service control manager and collects its status updates.
 type managed struct {
 	requests chan svc.ChangeRequest
-	told     chan svc.Status
+	statuses chan svc.Status
 	end      chan uint32
-	events   eventShelf
+	events   fakeEventLog
 }
 
 func manage(t *testing.T, agent func(context.Context, *Notifier) error) *managed {
 	t.Helper()
-	m := &managed{make(chan svc.ChangeRequest), make(chan svc.Status, 100), make(chan uint32, 1), make(eventShelf, 10)}
+	m := &managed{make(chan svc.ChangeRequest), make(chan svc.Status, 100), make(chan uint32, 1), make(fakeEventLog, 10)}
 	h := &scmHandler{ctx: t.Context(), agent: agent, events: m.events}
 	go func() {
-		_, code := h.Execute(nil, m.requests, m.told)
+		_, code := h.Execute(nil, m.requests, m.statuses)
 		m.end <- code
 	}()
 	return m
@@ -42,7 +42,7 @@ func (m *managed) until(t *testing.T, want svc.State) svc.Status {
 	deadline := time.After(time.Minute)
 	for {
 		select {
-		case s := <-m.told:
+		case s := <-m.statuses:
 			if s.State == want {
 				return s
 			}

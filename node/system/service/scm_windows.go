@@ -41,12 +41,12 @@ const (
 )
 
 const (
-	scmEnd  = 40 * time.Second // a graceful shutdown plus a margin
-	scmPoll = 200 * time.Millisecond
+	scmStopTimeout = 40 * time.Second // a graceful shutdown plus a margin
+	scmPoll        = 200 * time.Millisecond
 	// scmPreShutdown is the time that the system gives before it shuts down.
 	scmPreShutdown = 30 * time.Second
 	// scmResetPeriod is how long the agent must run before its failure count is reset.
-	scmCalm = 24 * time.Hour
+	scmResetPeriod = 24 * time.Hour
 )
 
 // scm is the service control manager of Windows.
@@ -73,7 +73,7 @@ func scmError(doing string, err error) error {
 }
 
 // with opens the service and calls do. exists is false if the service is not installed.
-func (scm) with(access uint32, do func(*mgr.Service) error) (there bool, err error) {
+func (scm) with(access uint32, do func(*mgr.Service) error) (exists bool, err error) {
 	m, err := connect(windows.SC_MANAGER_CONNECT)
 	if err != nil {
 		return false, err
@@ -97,14 +97,14 @@ func (scm) with(access uint32, do func(*mgr.Service) error) (there bool, err err
 
 // withInstalled is like with, but a missing service is an error.
 func (s scm) withInstalled(access uint32, do func(*mgr.Service) error) error {
-	there, err := s.with(access, do)
-	if err == nil && !there {
+	exists, err := s.with(access, do)
+	if err == nil && !exists {
 		return errNotInstalled
 	}
 	return err
 }
 
-func (scm) program() program { return program{path: Place, name: Place, run: runCommand} }
+func (scm) program() program { return program{path: InstallPath, name: InstallPath, run: runCommand} }
 
 // facts reads the metadata that Install wrote. Its ours field is false if there is none.
 func (scm) facts() (unitFacts, error) {
@@ -143,11 +143,11 @@ func (s scm) Check(ctx context.Context, spec Spec) error {
 		return fleet.Errorf(fleet.Denied, "installing the service requires administrator privileges").
 			WithHint("run the command in an elevated terminal, or use --foreground to run the agent as the current user")
 	}
-	there, facts, err := s.state()
+	exists, facts, err := s.state()
 	if err != nil {
 		return err
 	}
-	if there && !facts.ours && !spec.Force {
+	if exists && !facts.ours && !spec.Force {
 		return fleet.Errorf(fleet.Conflict, "a service %q exists that was not installed by fleet", scmName).
 			WithHint("remove it with sc.exe delete %s, or use --force to replace it", scmName)
 	}
@@ -159,9 +159,9 @@ func (s scm) Check(ctx context.Context, spec Spec) error {
 }
 
 // state returns whether the service exists, and its installation metadata.
-func (s scm) state() (there bool, facts unitFacts, err error) {
-	there, err = s.with(windows.SERVICE_QUERY_STATUS, func(*mgr.Service) error { return nil })
-	if err != nil || !there {
+func (s scm) state() (exists bool, facts unitFacts, err error) {
+	exists, err = s.with(windows.SERVICE_QUERY_STATUS, func(*mgr.Service) error { return nil })
+	if err != nil || !exists {
 		return false, facts, err
 	}
 	facts, err = s.facts()
@@ -173,7 +173,7 @@ func (s scm) Install(ctx context.Context, spec Spec) error {
 	if err := s.Check(ctx, spec); err != nil {
 		return err
 	}
-	there, before, err := s.state()
+	exists, before, err := s.state()
 	if err != nil {
 		return err
 	}
@@ -185,13 +185,13 @@ func (s scm) Install(ctx context.Context, spec Spec) error {
 	if err := addEventSource(); err != nil {
 		return fmt.Errorf("register the event log source: %w", err)
 	}
-	if !there {
+	if !exists {
 		if err := create(spec); err != nil {
 			return scmError("create the service", err)
 		}
 	}
 	if _, err := s.with(windows.SERVICE_ALL_ACCESS, func(service *mgr.Service) error {
-		if there { // a new service already has these settings
+		if exists { // a new service already has these settings
 			if err := update(service, spec); err != nil {
 				return err
 			}
@@ -221,7 +221,7 @@ func create(spec Spec) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, m.Disconnect()) }()
-	s, err := m.CreateService(scmName, Place, scmConfig(), scmArgs(spec, config.DefaultFile)...)
+	s, err := m.CreateService(scmName, InstallPath, scmConfig(), scmArgs(spec, config.DefaultFile)...)
 	if err != nil {
 		return err
 	}
@@ -231,23 +231,23 @@ func create(spec Spec) (err error) {
 // update applies create's settings to an existing service.
 func update(s *mgr.Service, spec Spec) error {
 	c := scmConfig()
-	c.BinaryPathName = windows.ComposeCommandLine(append([]string{Place}, scmArgs(spec, config.DefaultFile)...))
-	return known(s.UpdateConfig(c))
+	c.BinaryPathName = windows.ComposeCommandLine(append([]string{InstallPath}, scmArgs(spec, config.DefaultFile)...))
+	return ignoreUnsupported(s.UpdateConfig(c))
 }
 
 // configure sets the recovery actions and the preshutdown timeout.
 func configure(s *mgr.Service) error {
 	// The last action repeats for all later failures.
 	again := []mgr.RecoveryAction{{Type: mgr.ServiceRestart, Delay: scmRestart}}
-	if err := known(s.SetRecoveryActions(again, uint32(scmCalm.Seconds()))); err != nil {
+	if err := ignoreUnsupported(s.SetRecoveryActions(again, uint32(scmResetPeriod.Seconds()))); err != nil {
 		return fmt.Errorf("set recovery actions: %w", err)
 	}
 	// Also restart after a nonzero exit code.
-	if err := known(s.SetRecoveryActionsOnNonCrashFailures(true)); err != nil {
+	if err := ignoreUnsupported(s.SetRecoveryActionsOnNonCrashFailures(true)); err != nil {
 		return fmt.Errorf("set recovery actions: %w", err)
 	}
 	wait := struct{ milliseconds uint32 }{uint32(scmPreShutdown.Milliseconds())}
-	if err := known(windows.ChangeServiceConfig2(s.Handle, windows.SERVICE_CONFIG_PRESHUTDOWN_INFO, (*byte)(unsafe.Pointer(&wait)))); err != nil {
+	if err := ignoreUnsupported(windows.ChangeServiceConfig2(s.Handle, windows.SERVICE_CONFIG_PRESHUTDOWN_INFO, (*byte)(unsafe.Pointer(&wait)))); err != nil {
 		return fmt.Errorf("set the preshutdown timeout: %w", err)
 	}
 	return nil
@@ -255,7 +255,7 @@ func configure(s *mgr.Service) error {
 
 // ignoreUnsupported drops the error for an optional setting that the service control manager
 // does not support, as under Wine.
-func known(err error) error {
+func ignoreUnsupported(err error) error {
 	if errors.Is(err, windows.ERROR_INVALID_LEVEL) {
 		return nil
 	}
@@ -302,7 +302,7 @@ func (s scm) Disable(ctx context.Context) error {
 }
 
 func stopService(ctx context.Context, s *mgr.Service) error {
-	ctx, cancel := context.WithTimeout(ctx, scmEnd)
+	ctx, cancel := context.WithTimeout(ctx, scmStopTimeout)
 	defer cancel()
 	ticker := time.NewTicker(scmPoll)
 	defer ticker.Stop()
@@ -325,7 +325,7 @@ func stopService(ctx context.Context, s *mgr.Service) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fleet.Errorf(fleet.Unavailable, "the service has not stopped within %s", scmEnd).
+			return fleet.Errorf(fleet.Unavailable, "the service has not stopped within %s", scmStopTimeout).
 				WithHint("find its process with: sc.exe queryex %s", scmName)
 		case <-ticker.C:
 		}
@@ -343,7 +343,7 @@ func (s scm) Restart(ctx context.Context) error {
 // Status combines the manager's status with the metadata in the registry.
 func (s scm) Status(context.Context) (Status, error) {
 	var st Status
-	there, err := s.with(windows.SERVICE_QUERY_STATUS, func(service *mgr.Service) error {
+	exists, err := s.with(windows.SERVICE_QUERY_STATUS, func(service *mgr.Service) error {
 		now, err := service.Query()
 		if err != nil {
 			return scmError("query the service status", err)
@@ -351,7 +351,7 @@ func (s scm) Status(context.Context) (Status, error) {
 		scmFacts{state: uint32(now.State), pid: now.ProcessId, exit: now.Win32ExitCode, specific: now.ServiceSpecificExitCode}.describe(&st)
 		return nil
 	})
-	if err != nil || !there {
+	if err != nil || !exists {
 		return Status{}, err
 	}
 	facts, err := s.facts()
@@ -360,8 +360,8 @@ func (s scm) Status(context.Context) (Status, error) {
 	}
 	st.Installed, st.Foreign, st.Copied = true, !facts.ours, facts.copied
 	st.File, st.Config = `HKLM\`+scmKey, cmp.Or(facts.config, config.DefaultFile)
-	if _, err := os.Stat(Place); err == nil {
-		st.Program = Place
+	if _, err := os.Stat(InstallPath); err == nil {
+		st.Program = InstallPath
 	}
 	return st, nil
 }
@@ -410,7 +410,7 @@ func (s scm) Uninstall(ctx context.Context) error {
 	if !st.Copied {
 		return nil
 	}
-	if err := removeProgram(Place); err != nil {
+	if err := removeProgram(InstallPath); err != nil {
 		return fmt.Errorf("remove: %w", err)
 	}
 	return nil

@@ -80,22 +80,22 @@ type Run func(ctx context.Context, args ...string) ([]byte, error)
 const (
 	commandTimeout = time.Minute
 	maxOutput      = 8 << 20 // bytes of stdout
-	maxComplaint   = 1 << 10 // bytes of stderr
+	maxStderr      = 1 << 10 // bytes of stderr
 )
 
 // runCommand is the production implementation of Run.
 func runCommand(ctx context.Context, args ...string) ([]byte, error) {
 	spec := process.Spec{Args: args, Timeout: commandTimeout, Env: commandEnv()}
-	stdout, stderr, exit, err := process.Output(ctx, spec, process.Capture{Stdout: maxOutput, Stderr: maxComplaint})
+	stdout, stderr, exit, err := process.Output(ctx, spec, process.Capture{Stdout: maxOutput, Stderr: maxStderr})
 	switch {
 	case err != nil:
 		return nil, err
 	case exit.Code != 0:
-		said := strings.TrimSpace(stderr.String())
-		if said == "" {
-			said = fmt.Sprintf("exit code %d", exit.Code)
+		message := strings.TrimSpace(stderr.String())
+		if message == "" {
+			message = fmt.Sprintf("exit code %d", exit.Code)
 		}
-		return stdout.Bytes, fleet.Errorf(fleet.Other, "%s: %s", strings.Join(args, " "), said)
+		return stdout.Bytes, fleet.Errorf(fleet.Other, "%s: %s", strings.Join(args, " "), message)
 	}
 	return stdout.Bytes, nil
 }

@@ -186,7 +186,7 @@ func TestPackageIsLeftAlone(t *testing.T) {
 	}
 }
 
-func TestAnotherProgram(t *testing.T) {
+func TestInstallOverExistingBinary(t *testing.T) {
 	tests := []struct {
 		name           string
 		mine, there    string // running and installed versions
@@ -239,7 +239,7 @@ func TestAnotherProgram(t *testing.T) {
 	}
 }
 
-func TestServiceFileOfAnother(t *testing.T) {
+func TestForeignServiceFile(t *testing.T) {
 	h := newHost(t)
 	h.write(t, ownUnit, "[Service]\nExecStart=/opt/x\n", 0o644)
 	spec := h.spec(t, "1.2.3", "program")
@@ -407,10 +407,10 @@ func TestGuardService(t *testing.T) {
 		t.Errorf("a guard that does not start: %v, and its file is there: %t", err, h.exists(guardUnit))
 	}
 	h.answers["--property=MainPID"] = "MainPID=42\n"
-	if err := h.Runs(t.Context(), 42); err != nil {
+	if err := h.CheckMainPID(t.Context(), 42); err != nil {
 		t.Errorf("its own process: %v", err)
 	}
-	if err := h.Runs(t.Context(), 43); fleet.KindOf(err) != fleet.Unavailable || !strings.Contains(fleet.HintOf(err), "--foreground") {
+	if err := h.CheckMainPID(t.Context(), 43); fleet.KindOf(err) != fleet.Unavailable || !strings.Contains(fleet.HintOf(err), "--foreground") {
 		t.Errorf("another's: %v", err)
 	}
 }

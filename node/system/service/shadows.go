@@ -33,7 +33,7 @@ func Shadows(ctx context.Context, m Manager) (all []fleet.Warning) {
 		}
 		all = append(all, w)
 	}
-	if own, there, _ := s.own(); there && own.ours && own.config == config.DefaultFile && s.packaged() != "" {
+	if own, there, _ := s.readUnit(); there && own.ours && own.config == config.DefaultFile && s.packaged() != "" {
 		all = append(all, fleet.Warning{
 			Message: ownUnit + " is from an earlier installation, and overrides the package's service file",
 			Remedy:  "rm " + ownUnit + " && systemctl reenable fleet",

@@ -86,7 +86,7 @@ func (s *systemd) packaged() string {
 }
 
 // readUnit reads the service file in /etc.
-func (s *systemd) own() (facts unitFacts, there bool, err error) {
+func (s *systemd) readUnit() (facts unitFacts, found bool, err error) {
 	b, err := os.ReadFile(s.path(ownUnit))
 	if errors.Is(err, fs.ErrNotExist) {
 		return facts, false, nil
@@ -103,11 +103,11 @@ func (s *systemd) Check(ctx context.Context, spec Spec) error {
 		return fleet.Errorf(fleet.Denied, "installing the service requires root").
 			WithHint("run the command with sudo, or use --foreground to run the agent as the current user")
 	}
-	facts, there, err := s.own()
+	facts, found, err := s.readUnit()
 	if err != nil {
 		return err
 	}
-	if there && !facts.ours && !spec.Force {
+	if found && !facts.ours && !spec.Force {
 		return fleet.Errorf(fleet.Conflict, "a service file exists that was not created by fleet: %s", ownUnit).
 			WithHint("remove it, or use --force to replace it")
 	}
@@ -123,7 +123,7 @@ func (s *systemd) Install(ctx context.Context, spec Spec) error {
 	if err := s.Check(ctx, spec); err != nil {
 		return err
 	}
-	before, there, err := s.own()
+	before, found, err := s.readUnit()
 	if err != nil {
 		return err
 	}
@@ -132,8 +132,8 @@ func (s *systemd) Install(ctx context.Context, spec Spec) error {
 		return err
 	}
 	// A binary copied by an earlier installation still counts as copied.
-	copied = copied || there && before.ours && before.copied
-	written := s.packaged() == "" || spec.Config != config.DefaultFile || there
+	copied = copied || found && before.ours && before.copied
+	written := s.packaged() == "" || spec.Config != config.DefaultFile || found
 	if written {
 		text, err := unit(spec, config.DefaultFile, copied)
 		if err != nil {
@@ -191,14 +191,14 @@ func (s *systemd) Restart(ctx context.Context) error {
 
 // Status combines systemd's status with the service file.
 func (s *systemd) Status(ctx context.Context) (Status, error) {
-	facts, there, err := s.own()
+	facts, found, err := s.readUnit()
 	if err != nil {
 		return Status{}, err
 	}
 	pkg := s.packaged()
-	st := Status{Installed: there || pkg != "", Config: config.DefaultFile}
+	st := Status{Installed: found || pkg != "", Config: config.DefaultFile}
 	switch {
-	case there:
+	case found:
 		st.File, st.Foreign, st.Copied = ownUnit, !facts.ours, facts.copied && pkg == "" // a package replaces the copy
 		st.Config = cmp.Or(facts.config, st.Config)
 	case pkg != "":

@@ -26,9 +26,9 @@ const All = ops.Everything
 const ReadOnly = "Read"
 
 // Grantable reports whether a permission can be granted to an operator.
-func Grantable(word string) bool {
-	op, ok := ops.Lookup(word)
-	return word == All || word == ReadOnly || word == policy.ActAs || word == policy.ChangeAccessLabels || IsUser(word) || ok && op.Class.Granted() && op.Permission != All
+func Grantable(permission string) bool {
+	op, ok := ops.Lookup(permission)
+	return permission == All || permission == ReadOnly || permission == policy.ActAs || permission == policy.ChangeAccessLabels || IsUser(permission) || ok && op.Class.Granted() && op.Permission != All
 }
 
 // startSession is the permission to open sessions as any user. "StartSession:USER" permits
@@ -36,8 +36,8 @@ func Grantable(word string) bool {
 const startSession = "StartSession"
 
 // IsUser reports whether a permission has the form "StartSession:USER".
-func IsUser(word string) bool {
-	user, ok := strings.CutPrefix(word, startSession+":")
+func IsUser(permission string) bool {
+	user, ok := strings.CutPrefix(permission, startSession+":")
 	return ok && user != ""
 }
 

@@ -79,17 +79,17 @@ func (c *Cancel) Bytes() []byte {
 }
 
 func (c *Cancel) check() error {
-	if err := cmp.Or(cancelWord.checkVersion(c.Version), cancelWord.checkIDs(c.Fleet, c.Command)); err != nil {
+	if err := cmp.Or(cancelCodec.checkVersion(c.Version), cancelCodec.checkIDs(c.Fleet, c.Command)); err != nil {
 		return err
 	}
 	if c.Created < 0 || c.NotAfter < c.Created || c.Expires < c.NotAfter || c.Expires-c.Created > maxCancelSpan {
-		return cancelWord.bad("timestamps are negative, out of order or too far apart")
+		return cancelCodec.bad("timestamps are negative, out of order or too far apart")
 	}
 	if len(c.Indexes) > MaxCancelled {
-		return cancelWord.bad("more than %d targets", MaxCancelled)
+		return cancelCodec.bad("more than %d targets", MaxCancelled)
 	}
-	if !named(c.Indexes, c.Targets) {
-		return cancelWord.bad("target indexes are out of order or out of range")
+	if !validIndexes(c.Indexes, c.Targets) {
+		return cancelCodec.bad("target indexes are out of order or out of range")
 	}
 	return nil
 }
@@ -101,19 +101,19 @@ type SignedCancel struct {
 	Signature Signature
 }
 
-var cancelWord = word{"cancel", identity.UseCancel, CancelVersion, MaxSignedCancel}
+var cancelCodec = codec{"cancel", identity.UseCancel, CancelVersion, MaxSignedCancel}
 
 // SignCancel signs a Cancel with a quorum key. It returns nil if c cannot be encoded.
 func SignCancel(quorum identity.PrivateKey, c *Cancel) []byte {
-	return cancelWord.sign(quorum, c.Bytes())
+	return cancelCodec.sign(quorum, c.Bytes())
 }
 
 // ParseSignedCancel parses and validates the output of SignCancel, rejecting trailing bytes.
 // It does not verify the signature. Errors are of kind Invalid.
 func ParseSignedCancel(b []byte) (*SignedCancel, error) {
 	c := Cancel{Version: CancelVersion}
-	payload, signature, err := cancelWord.parse(b, func(r *reader) {
-		c.Fleet, c.Epoch, c.Command, c.Attempt, c.Targets, c.Root = r.aim()
+	payload, signature, err := cancelCodec.parse(b, func(r *reader) {
+		c.Fleet, c.Epoch, c.Command, c.Attempt, c.Targets, c.Root = r.commandHeader()
 		c.Created, c.NotAfter, c.Expires = r.i64(), r.i64(), r.i64()
 		c.Indexes = r.indexes(MaxCancelled)
 	}, c.check)
@@ -126,5 +126,5 @@ func ParseSignedCancel(b []byte) (*SignedCancel, error) {
 // Verify checks that the Cancel matches the fleet and epoch of t and is signed by one of its
 // voters. Errors are of kind Denied.
 func (s *SignedCancel) Verify(t *identity.Trust) error {
-	return cancelWord.verify(t, s.Fleet, s.Epoch, s.Payload, s.Signature)
+	return cancelCodec.verify(t, s.Fleet, s.Epoch, s.Payload, s.Signature)
 }

@@ -85,8 +85,8 @@ type Ack struct {
 	Results []ResultID
 }
 
-// Names reports whether a result is among those acknowledged.
-func (a *Ack) Names(id ResultID) bool { return slices.Contains(a.Results, id) }
+// Contains reports whether a result is among those acknowledged.
+func (a *Ack) Contains(id ResultID) bool { return slices.Contains(a.Results, id) }
 
 // Bytes returns the canonical encoding, or nil if a field does not fit the layout.
 func (a *Ack) Bytes() []byte {
@@ -98,10 +98,10 @@ func (a *Ack) Bytes() []byte {
 
 func (a *Ack) check() error {
 	if _, err := fleet.ParseID(string(a.Fleet)); err != nil {
-		return ackWord.bad("%w", err)
+		return ackCodec.bad("%w", err)
 	}
 	if a.Index == 0 || len(a.Results) == 0 || len(a.Results) > MaxAcked {
-		return ackWord.bad("must have a log index and 1 to %d results", MaxAcked)
+		return ackCodec.bad("must have a log index and 1 to %d results", MaxAcked)
 	}
 	return nil
 }
@@ -113,16 +113,16 @@ type SignedAck struct {
 	Signature Signature
 }
 
-var ackWord = word{"acknowledgement", identity.UseAck, AckVersion, MaxSignedAck}
+var ackCodec = codec{"acknowledgement", identity.UseAck, AckVersion, MaxSignedAck}
 
 // SignAck signs an acknowledgement with a quorum key. It returns nil if a cannot be encoded.
-func SignAck(quorum identity.PrivateKey, a *Ack) []byte { return ackWord.sign(quorum, a.Bytes()) }
+func SignAck(quorum identity.PrivateKey, a *Ack) []byte { return ackCodec.sign(quorum, a.Bytes()) }
 
 // ParseSignedAck parses and validates the output of SignAck, rejecting trailing bytes. It does
 // not verify the signature. Errors are of kind Invalid.
 func ParseSignedAck(b []byte) (*SignedAck, error) {
 	var a Ack
-	payload, signature, err := ackWord.parse(b, func(r *reader) {
+	payload, signature, err := ackCodec.parse(b, func(r *reader) {
 		a.Fleet, a.Epoch, a.Index = r.fleetID(), r.u32(), uint64(r.i64())
 		for range min(int(binary.BigEndian.Uint16(r.take(2))), MaxAcked+1) {
 			a.Results = append(a.Results, ResultID(r.take(len(ResultID{}))))
@@ -137,5 +137,5 @@ func ParseSignedAck(b []byte) (*SignedAck, error) {
 // Verify checks that the acknowledgement matches the fleet and epoch of t and is signed by one
 // of its voters. Errors are of kind Denied.
 func (s *SignedAck) Verify(t *identity.Trust) error {
-	return ackWord.verify(t, s.Fleet, s.Epoch, s.Payload, s.Signature)
+	return ackCodec.verify(t, s.Fleet, s.Epoch, s.Payload, s.Signature)
 }

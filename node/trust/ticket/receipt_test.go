@@ -59,7 +59,7 @@ func TestSignedAck(t *testing.T) {
 	if err := s.Verify(trust); err != nil {
 		t.Error(err)
 	}
-	if s.Index != 77 || !s.Names(ResultIDOf([]byte("b"))) || s.Names(ResultIDOf([]byte("c"))) {
+	if s.Index != 77 || !s.Contains(ResultIDOf([]byte("b"))) || s.Contains(ResultIDOf([]byte("c"))) {
 		t.Errorf("read as %+v", s.Ack)
 	}
 	otherEpoch := *trust

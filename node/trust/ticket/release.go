@@ -72,17 +72,17 @@ func (r *Release) Bytes() []byte {
 }
 
 func (r *Release) check() error {
-	if err := cmp.Or(releaseWord.checkVersion(r.Version), releaseWord.checkIDs(r.Fleet, r.Command)); err != nil {
+	if err := cmp.Or(releaseCodec.checkVersion(r.Version), releaseCodec.checkIDs(r.Fleet, r.Command)); err != nil {
 		return err
 	}
 	if r.Released < 0 || r.StartBy < r.Released {
-		return releaseWord.bad("timestamps are negative or out of order")
+		return releaseCodec.bad("timestamps are negative or out of order")
 	}
 	if len(r.Indexes) < 1 || len(r.Indexes) > MaxReleased {
-		return releaseWord.bad("must list 1 to %d targets", MaxReleased)
+		return releaseCodec.bad("must list 1 to %d targets", MaxReleased)
 	}
-	if !named(r.Indexes, r.Targets) {
-		return releaseWord.bad("target indexes are out of order or out of range")
+	if !validIndexes(r.Indexes, r.Targets) {
+		return releaseCodec.bad("target indexes are out of order or out of range")
 	}
 	return nil
 }
@@ -94,19 +94,19 @@ type SignedRelease struct {
 	Signature Signature
 }
 
-var releaseWord = word{"release", identity.UseRelease, ReleaseVersion, MaxSignedRelease}
+var releaseCodec = codec{"release", identity.UseRelease, ReleaseVersion, MaxSignedRelease}
 
 // SignRelease signs a Release with a quorum key. It returns nil if r cannot be encoded.
 func SignRelease(quorum identity.PrivateKey, r *Release) []byte {
-	return releaseWord.sign(quorum, r.Bytes())
+	return releaseCodec.sign(quorum, r.Bytes())
 }
 
 // ParseSignedRelease parses and validates the output of SignRelease, rejecting trailing bytes.
 // It does not verify the signature. Errors are of kind Invalid.
 func ParseSignedRelease(b []byte) (*SignedRelease, error) {
 	r := Release{Version: ReleaseVersion}
-	payload, signature, err := releaseWord.parse(b, func(in *reader) {
-		r.Fleet, r.Epoch, r.Command, r.Attempt, r.Targets, r.Root = in.aim()
+	payload, signature, err := releaseCodec.parse(b, func(in *reader) {
+		r.Fleet, r.Epoch, r.Command, r.Attempt, r.Targets, r.Root = in.commandHeader()
 		r.Released, r.StartBy = in.i64(), in.i64()
 		r.Indexes = in.indexes(MaxReleased)
 	}, r.check)
@@ -119,5 +119,5 @@ func ParseSignedRelease(b []byte) (*SignedRelease, error) {
 // Verify checks that the Release matches the fleet and epoch of t and is signed by one of its
 // voters. Errors are of kind Denied.
 func (s *SignedRelease) Verify(t *identity.Trust) error {
-	return releaseWord.verify(t, s.Fleet, s.Epoch, s.Payload, s.Signature)
+	return releaseCodec.verify(t, s.Fleet, s.Epoch, s.Payload, s.Signature)
 }

@@ -42,7 +42,7 @@ type result struct {
 }
 
 // Hosts sign results in package identity's envelope, so only the codec's validation helpers are used.
-var resultWord = word{name: "result", version: 1}
+var resultCodec = codec{name: "result", version: 1}
 
 // SignedResult is the wire form of a Result.
 type SignedResult struct {
@@ -71,24 +71,24 @@ func SignResult(agent identity.PrivateKey, r Result) []byte {
 // signature.
 func ParseResult(b []byte) (*SignedResult, error) {
 	var r result
-	payload, signature, err := identity.DecodeSigned(b, MaxResult, resultWord.name, &r)
+	payload, signature, err := identity.DecodeSigned(b, MaxResult, resultCodec.name, &r)
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(resultWord.checkVersion(r.Version), resultWord.checkIDs(r.Fleet, r.Command)); err != nil {
+	if err := cmp.Or(resultCodec.checkVersion(r.Version), resultCodec.checkIDs(r.Fleet, r.Command)); err != nil {
 		return nil, err
 	}
 	if _, err := fleet.ParseNodeID(string(r.Node)); err != nil {
-		return nil, resultWord.bad("%w", err)
+		return nil, resultCodec.bad("%w", err)
 	}
 	if !r.State.Valid() || !r.State.Final() {
-		return nil, resultWord.bad("state %d is not final", r.State)
+		return nil, resultCodec.bad("state %d is not final", r.State)
 	}
 	if len(r.Reason) > MaxReason || !utf8.ValidString(r.Reason) {
-		return nil, resultWord.bad("the reason must be valid UTF-8 of at most %d bytes", MaxReason)
+		return nil, resultCodec.bad("the reason must be valid UTF-8 of at most %d bytes", MaxReason)
 	}
 	if r.Started < 0 || r.Ended < 0 {
-		return nil, resultWord.bad("a time is negative")
+		return nil, resultCodec.bad("a time is negative")
 	}
 	return &SignedResult{r.Result, payload, signature}, nil
 }

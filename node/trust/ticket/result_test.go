@@ -48,7 +48,7 @@ func TestSignResultStates(t *testing.T) {
 	}
 }
 
-func TestSignResultMendsReason(t *testing.T) {
+func TestSignResultSanitizesReason(t *testing.T) {
 	for name, c := range map[string]struct{ reason, want string }{
 		"short":         {"no such user", "no such user"},
 		"long":          {strings.Repeat("a", 300), strings.Repeat("a", 256)},

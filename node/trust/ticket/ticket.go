@@ -77,7 +77,7 @@ type Ticket struct {
 
 // legacyDocuments are the built-in documents that every host can run, in the single version
 // that the first releases had.
-var first = []string{"AWS-RunShellScript", "AWS-RunPowerShellScript", "Fleet-RunShellScript", "Fleet-Upgrade"}
+var legacyDocuments = []string{"AWS-RunShellScript", "AWS-RunPowerShellScript", "Fleet-RunShellScript", "Fleet-Upgrade"}
 
 // ForCommand returns the ticket for a command's row and its newest mint.
 //
@@ -90,7 +90,7 @@ func ForCommand(c *fleet.Command, fleetID fleet.ID, epoch uint32) *Ticket {
 		kind = KindStaged
 	}
 	var nested []fleet.Digest
-	if c.DocumentVersion != "1" || !slices.Contains(first, c.DocumentName) {
+	if c.DocumentVersion != "1" || !slices.Contains(legacyDocuments, c.DocumentName) {
 		nested = []fleet.Digest{c.Document}
 	}
 	return &Ticket{
@@ -118,7 +118,7 @@ func (t *Ticket) Bytes() []byte {
 		t.Targets, t.Root[:], t.Created, t.Mint, t.NotBefore, t.NotAfter, t.Expires)
 }
 
-var ticketWord = word{"ticket", identity.UseTicket, Version, MaxSigned}
+var ticketCodec = codec{"ticket", identity.UseTicket, Version, MaxSigned}
 
 // Parse parses a ticket, rejecting trailing bytes. Errors are of kind Invalid.
 func Parse(b []byte) (*Ticket, error) {
@@ -127,7 +127,7 @@ func Parse(b []byte) (*Ticket, error) {
 		return nil, err
 	}
 	if len(rest) != 0 {
-		return nil, ticketWord.bad("%d trailing bytes", len(rest))
+		return nil, ticketCodec.bad("%d trailing bytes", len(rest))
 	}
 	return t, nil
 }
@@ -135,7 +135,7 @@ func Parse(b []byte) (*Ticket, error) {
 // parse reads the ticket that b begins with.
 func parse(b []byte) (*Ticket, []byte, error) {
 	t := &Ticket{Version: Version}
-	rest, err := ticketWord.read(b, func(r *reader) {
+	rest, err := ticketCodec.read(b, func(r *reader) {
 		t.Kind, t.Fleet, t.Epoch = r.u8(), r.fleetID(), r.u32()
 		t.Command, t.Attempt, t.Document = commandID(r.take(16)), r.u32(), r.digest()
 		for range min(int(r.u8()), maxNested+1) {
@@ -155,19 +155,19 @@ func parse(b []byte) (*Ticket, []byte, error) {
 
 func (t *Ticket) check() error {
 	if t.Version != Version || t.Kind != KindCommand && t.Kind != KindStaged {
-		return ticketWord.bad("version %d and kind %d are not known", t.Version, t.Kind)
+		return ticketCodec.bad("version %d and kind %d are not known", t.Version, t.Kind)
 	}
-	if err := ticketWord.checkIDs(t.Fleet, t.Command); err != nil {
+	if err := ticketCodec.checkIDs(t.Fleet, t.Command); err != nil {
 		return err
 	}
 	if len(t.Nested) > maxNested {
-		return ticketWord.bad("more than %d nested documents", maxNested)
+		return ticketCodec.bad("more than %d nested documents", maxNested)
 	}
 	if len(t.RunAs) > maxRunAs || !utf8.ValidString(t.RunAs) || strings.ContainsFunc(t.RunAs, isControl) {
-		return ticketWord.bad("the user to run as must be plain text of at most %d bytes", maxRunAs)
+		return ticketCodec.bad("the user to run as must be plain text of at most %d bytes", maxRunAs)
 	}
 	if t.Created < 0 || t.NotBefore < 0 || t.NotAfter < 0 || t.Expires < t.NotAfter {
-		return ticketWord.bad("timestamps are negative or out of order")
+		return ticketCodec.bad("timestamps are negative or out of order")
 	}
 	return nil
 }
@@ -207,7 +207,7 @@ type Signature [signatureSize]byte
 
 // Sign signs a ticket's bytes with a quorum key.
 func Sign(quorum identity.PrivateKey, ticketBytes []byte) Signature {
-	return ticketWord.signature(quorum, ticketBytes)
+	return ticketCodec.signature(quorum, ticketBytes)
 }
 
 // Key returns the short ID of the signing key.
@@ -237,7 +237,7 @@ func ParseSigned(b []byte) (*Signed, error) {
 		return nil, err
 	}
 	if n := len(rest) / signatureSize; len(rest)%signatureSize != 0 || n < 1 || n > maxSignatures {
-		return nil, ticketWord.bad("invalid signature block of %d bytes: expected 1 to %d signatures", len(rest), maxSignatures)
+		return nil, ticketCodec.bad("invalid signature block of %d bytes: expected 1 to %d signatures", len(rest), maxSignatures)
 	}
 	s := &Signed{Ticket: append([]byte(nil), b[:len(b)-len(rest)]...)}
 	for ; len(rest) > 0; rest = rest[signatureSize:] {
@@ -263,7 +263,7 @@ func (s *Signed) Verify(t *identity.Trust) (*Ticket, error) {
 	if err != nil {
 		return nil, err
 	}
-	valid, err := ticketWord.signers(t, ticket.Fleet, ticket.Epoch, s.Ticket, s.Signatures...)
+	valid, err := ticketCodec.signers(t, ticket.Fleet, ticket.Epoch, s.Ticket, s.Signatures...)
 	if err != nil {
 		return nil, err
 	}

@@ -24,13 +24,13 @@ type Net struct {
 }
 
 // Serve runs a host's RPC server until the test ends or stop is called.
-func (n *Net) Serve(t *testing.T, node fleet.NodeID, answer func(*rpc.Server)) (stop func()) {
+func (n *Net) Serve(t *testing.T, node fleet.NodeID, register func(*rpc.Server)) (stop func()) {
 	t.Helper()
 	s := rpc.NewServer(slog.New(slog.DiscardHandler), rpc.Methods, func(c net.Conn) (identity.Peer, bool) {
 		known, ok := c.(conn)
 		return known.peer, ok
 	})
-	answer(s)
+	register(s)
 	l := listeners.NewQueue(&net.TCPAddr{}, 0)
 	n.mu.Lock()
 	defer n.mu.Unlock()

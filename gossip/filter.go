@@ -1,0 +1,291 @@
+package gossip
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+)
+
+// memberlist's messages, from its net.go. The numbers are its wire format.
+const (
+	msgPing         = 0
+	msgIndirectPing = 1
+	msgAck          = 2
+	msgSuspect      = 3
+	msgAlive        = 4
+	msgDead         = 5
+	msgPushPull     = 6
+	msgCompound     = 7
+	msgNack         = 11
+	msgCRC          = 12
+	msgError        = 13
+)
+
+// States in a push/pull, from its state.go.
+const (
+	stateAlive = 0
+	stateDead  = 2
+	stateLeft  = 3
+)
+
+// protocolVersion is the only memberlist protocol version that is supported.
+const protocolVersion = 5
+
+// Limits on incoming messages.
+//
+// An incarnation overrides all lower ones of the same member, and a member refutes a suspect
+// or dead message with the next incarnation. Incarnations are not authenticated, and a forged
+// claim at the top of the range could never be refuted. The limits leave headroom for an alive
+// message that every member accepts. Between maxAccused and maxAlive, a member can be reported
+// alive but not suspect or dead; each host then relies on its own probes.
+const (
+	maxAccused     = 1 << 31       // highest incarnation of a suspect or dead message about another host
+	maxAlive       = 1<<31 + 1<<30 // highest incarnation of an alive message
+	maxAccusedSelf = maxAlive - 1  // like maxAccused, but about this host, whose refutation adds one
+	maxNodes       = 1 << 20       // highest member count that a push/pull header may declare
+	maxText        = 256           // maximum length of a peer's error message
+	nameSize       = 20            // length of a node ID
+)
+
+var (
+	errMalformed = errors.New("gossip message: malformed")
+	errUnknown   = errors.New("gossip message: unsupported type")
+)
+
+// messageFilter validates and rewrites incoming messages before memberlist sees them.
+type messageFilter struct {
+	self   fleet.NodeID
+	refuse func() // called for each claim that is dropped
+}
+
+// packet filters a decrypted packet and returns the messages to pass to memberlist, or nil if
+// none remain. It may modify b.
+func (f *messageFilter) packet(b []byte) ([]byte, error) {
+	if len(b) > 5 && b[0] == msgCRC {
+		b = b[5:] // the packet is already authenticated, so skip the checksum
+	}
+	if len(b) < 2 {
+		return nil, errMalformed
+	}
+	if b[0] != msgCompound {
+		return f.message(b)
+	}
+	parts, err := splitCompound(b)
+	if err != nil {
+		return nil, err
+	}
+	kept := parts[:0]
+	for _, part := range parts {
+		message, err := f.message(part)
+		if err != nil {
+			f.refuse()
+			continue
+		}
+		kept = append(kept, message)
+	}
+	if len(kept) == 0 {
+		return nil, nil
+	}
+	return joinCompound(kept), nil
+}
+
+// splitCompound splits a compound message: type (1 byte), count (1 byte), lengths (2 bytes
+// each), then the messages.
+func splitCompound(b []byte) ([][]byte, error) {
+	n, lengths := int(b[1]), b[2:]
+	if len(lengths) < 2*n {
+		return nil, errMalformed
+	}
+	rest := lengths[2*n:]
+	parts := make([][]byte, 0, n)
+	for i := range n {
+		size := int(binary.BigEndian.Uint16(lengths[2*i:]))
+		if size > len(rest) {
+			return nil, errMalformed
+		}
+		parts = append(parts, rest[:size:size])
+		rest = rest[size:]
+	}
+	if len(rest) != 0 {
+		return nil, errMalformed
+	}
+	return parts, nil
+}
+
+func joinCompound(parts [][]byte) []byte {
+	out := []byte{msgCompound, byte(len(parts))}
+	for _, p := range parts {
+		out = binary.BigEndian.AppendUint16(out, uint16(len(p)))
+	}
+	for _, p := range parts {
+		out = append(out, p...)
+	}
+	return out
+}
+
+// message checks one simple message of a packet.
+func (f *messageFilter) message(b []byte) ([]byte, error) {
+	if len(b) < 2 {
+		return nil, errMalformed
+	}
+	s, known := packetShapes[b[0]]
+	if !known {
+		return nil, errUnknown
+	}
+	c, rest, err := s.read(b[1:])
+	if err != nil {
+		return nil, err
+	}
+	if len(rest) != 0 {
+		return nil, errMalformed
+	}
+	switch b[0] {
+	case msgSuspect, msgDead:
+		if c.incarnation > f.maxSuspectIncarnation(c.node) {
+			return nil, fmt.Errorf("gossip message: %s reported suspect or dead with out-of-range incarnation %d", c.node, c.incarnation)
+		}
+		b[0] = msgSuspect // downgrade dead to suspect (same fields), so that the member can refute it
+	case msgAlive:
+		if err := c.alive(); err != nil {
+			return nil, err
+		}
+	}
+	return b, nil
+}
+
+func (f *messageFilter) maxSuspectIncarnation(node []byte) uint64 {
+	if string(node) == string(f.self) {
+		return maxAccusedSelf
+	}
+	return maxAccused
+}
+
+// stream filters a stream message and returns the bytes to pass to memberlist.
+func (f *messageFilter) stream(b []byte) ([]byte, error) {
+	if len(b) < 2 {
+		return nil, errMalformed
+	}
+	if b[0] == msgPushPull {
+		return f.pushPull(b[1:])
+	}
+	s, known := streamShapes[b[0]]
+	if !known {
+		return nil, errUnknown
+	}
+	_, rest, err := s.read(b[1:])
+	if err != nil {
+		return nil, err
+	}
+	if len(rest) != 0 {
+		return nil, errMalformed
+	}
+	return b, nil
+}
+
+// pushPullHeader begins a state exchange.
+type pushPullHeader struct {
+	Nodes        int
+	UserStateLen int
+	Join         bool
+}
+
+// pushPull filters a state exchange, keeping only valid members. It drops the trailing user
+// state, which a later release may send but this one cannot interpret.
+func (f *messageFilter) pushPull(b []byte) ([]byte, error) {
+	head, rest, err := headerShape.read(b)
+	if err != nil {
+		return nil, err
+	}
+	if head.nodes > maxNodes {
+		return nil, fmt.Errorf("gossip message: header declares too many members (%d)", head.nodes)
+	}
+	kept := make([]byte, 0, len(rest))
+	n := 0
+	for range head.nodes {
+		entry := rest
+		var c claims
+		if c, rest, err = stateShape.read(rest); err != nil {
+			return nil, err
+		}
+		entry = entry[:len(entry)-len(rest)]
+		if f.state(&c) != nil {
+			f.refuse()
+			continue
+		}
+		kept = append(kept, entry...)
+		n++
+	}
+	if uint64(len(rest)) != head.userState {
+		return nil, errMalformed
+	}
+	header, err := wire.Marshal(pushPullHeader{Nodes: n, Join: head.join})
+	if err != nil {
+		return nil, err
+	}
+	out := append([]byte{msgPushPull}, header...)
+	return append(out, kept...), nil
+}
+
+// state validates one member of a push/pull. memberlist treats a remote "dead" as "suspect"
+// but trusts a remote "left", so "left" is rewritten to "dead".
+func (f *messageFilter) state(c *claims) error {
+	switch {
+	case c.state > stateLeft:
+		return errMalformed
+	case c.state == stateAlive:
+		return c.alive()
+	case c.incarnation > f.maxSuspectIncarnation(c.node):
+		return errUnknown
+	case !c.compatibleVersions():
+		return errUnknown
+	}
+	if c.state == stateLeft {
+		if len(c.stateAt) != 1 {
+			return errMalformed
+		}
+		c.stateAt[0] = stateDead
+	}
+	return nil
+}
+
+// claims holds the message fields that the filter inspects.
+type claims struct {
+	node        []byte
+	addr        []byte
+	meta        []byte
+	vsn         []byte
+	incarnation uint64
+	state       uint64
+	stateAt     []byte // the bytes of the message that encode state, for rewriting in place
+	nodes       uint64
+	userState   uint64
+	join        bool
+}
+
+// alive rejects alive messages that memberlist would mishandle. The node record is verified
+// later, when memberlist calls the alive delegate.
+func (c *claims) alive() error {
+	switch {
+	case c.incarnation > maxAlive:
+		return fmt.Errorf("gossip message: %s reported alive with out-of-range incarnation %d", c.node, c.incarnation)
+	case len(c.node) != nameSize, len(c.addr) != 4 && len(c.addr) != 16, len(c.meta) > identity.MaxNodeRecord:
+		return errMalformed
+	case !c.compatibleVersions():
+		return errUnknown
+	}
+	return nil
+}
+
+// compatibleVersions reports whether the member's protocol versions are those of this release or of a
+// compatible later one. memberlist rejects a whole state exchange, even a join, if a single
+// member has incompatible versions.
+func (c *claims) compatibleVersions() bool {
+	v := c.vsn
+	return len(v) == 6 &&
+		v[0] == 1 && v[1] >= protocolVersion && v[2] == protocolVersion &&
+		v[3] == 1 && v[4] >= 1 && v[5] == 1
+}

@@ -1,0 +1,54 @@
+package sending
+
+import (
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/fleet"
+	"fleet/node/operator/run"
+)
+
+// RateControlFlags returns --concurrency and --max-errors. defaultText describes their default
+// in the help.
+func RateControlFlags(defaultText string) []cli.Flag {
+	return []cli.Flag{
+		Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default " + defaultText + ")"),
+		Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed; 0 stops at the first failure (default " + defaultText + ")"),
+	}
+}
+
+// CheckRateControl validates --concurrency and --max-errors.
+func CheckRateControl(c *cli.Context) error {
+	if err := run.CheckConcurrency(Opt.Concurrency.Get(c)); err != nil && Opt.Concurrency.IsSet(c) {
+		return err
+	}
+	if Opt.MaxErrors.IsSet(c) {
+		return run.CheckMaxErrors(Opt.MaxErrors.Get(c))
+	}
+	return nil
+}
+
+// RateControlText describes the effect of the limits on the given number of hosts. It returns
+// "" if they have none.
+func RateControlText(concurrency, maxErrors string, hosts int) string {
+	if concurrency == "" || maxErrors == "" {
+		return ""
+	}
+	c := fleet.Command{MaxConcurrency: concurrency, MaxErrors: maxErrors, Targets: make([]fleet.NodeID, hosts)}
+	if !c.Staged() {
+		return ""
+	}
+	atOnce, errors := c.Limits()
+	text := fmt.Sprintf("at most %d at once", atOnce)
+	if atOnce == hosts {
+		text = "all at once when the first ones have begun"
+	}
+	switch {
+	case errors >= hosts-1:
+		return text + ", whatever fails"
+	case errors == 0:
+		return text + ", until one fails"
+	}
+	return fmt.Sprintf("%s, until %d fail", text, errors+1)
+}

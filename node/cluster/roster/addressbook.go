@@ -1,0 +1,138 @@
+package roster
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+)
+
+const (
+	// MaxAddressesPerHost limits the addresses kept for a host in addition to those from the
+	// registry and gossip: a new and an old one for each IP family.
+	MaxAddressesPerHost = 4
+
+	// maxNamed limits the addresses whose host is unknown. Voters try them every minute for a day.
+	maxNamed  = 64
+	maxMisses = 24 * 60
+)
+
+// UnknownHost is the placeholder ID for a user-supplied address that has not responded yet.
+const UnknownHost fleet.NodeID = ""
+
+// AddressBook holds the addresses at which hosts have responded, or that they have announced.
+type AddressBook struct {
+	mu     sync.Mutex                // guards the fields below
+	at     map[fleet.NodeID][]string // most recent first
+	epochs map[fleet.NodeID]uint32   // epoch of the newest accepted node record, by voter
+	misses map[string]int            // failed attempts per UnknownHost address
+	saved  []enrol.Peer              // the peers last saved to disk
+}
+
+// NewAddressBook returns an empty AddressBook.
+func NewAddressBook() *AddressBook {
+	return &AddressBook{at: map[fleet.NodeID][]string{}, epochs: map[fleet.NodeID]uint32{}, misses: map[string]int{}}
+}
+
+// Put makes an address the first to try, and reports whether it is new.
+func (p *AddressBook) Put(node fleet.NodeID, addr string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.putLocked(node, addr)
+}
+
+func (p *AddressBook) putLocked(node fleet.NodeID, addr string) bool {
+	known, limit := p.at[node], MaxAddressesPerHost
+	if node == UnknownHost {
+		limit = maxNamed
+	}
+	if len(known) > 0 && known[0] == addr {
+		return false
+	}
+	if known == nil && len(p.at) >= maxRows {
+		return false
+	}
+	others := slices.DeleteFunc(slices.Clone(known), func(a string) bool { return a == addr })
+	p.at[node] = append([]string{addr}, others[:min(len(others), limit-1)]...)
+	if node != UnknownHost {
+		p.at[UnknownHost] = slices.DeleteFunc(p.at[UnknownHost], func(a string) bool { return a == addr })
+	}
+	return len(others) == len(known)
+}
+
+// Merge adds the saved peers that are not already known.
+func (p *AddressBook) Merge(peers []enrol.Peer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, peer := range slices.Backward(peers) {
+		if !slices.Contains(p.at[peer.Node], peer.Address) && identity.CheckAddress(peer.Address) == nil {
+			p.putLocked(peer.Node, peer.Address)
+		}
+	}
+}
+
+// IDs returns the hosts that have a known address.
+func (p *AddressBook) IDs() []fleet.NodeID {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.DeleteFunc(slices.Collect(maps.Keys(p.at)), func(id fleet.NodeID) bool { return id == UnknownHost })
+}
+
+// Of returns a host's addresses, most recent first.
+func (p *AddressBook) Of(node fleet.NodeID) []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Clone(p.at[node])
+}
+
+// Missed records a failed attempt on an UnknownHost address, and drops the address after maxMisses.
+func (p *AddressBook) Missed(addr string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !slices.Contains(p.at[UnknownHost], addr) {
+		return
+	}
+	if p.misses[addr]++; p.misses[addr] >= maxMisses {
+		p.at[UnknownHost] = slices.DeleteFunc(p.at[UnknownHost], func(a string) bool { return a == addr })
+		delete(p.misses, addr)
+	}
+}
+
+// Newer reports whether epoch is the highest seen for a voter, and records it if so.
+func (p *AddressBook) Newer(node fleet.NodeID, epoch uint32) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if epoch <= p.epochs[node] {
+		return false
+	}
+	p.epochs[node] = epoch
+	return true
+}
+
+// Changed reports whether peers differ from the saved ones. Of their order, only each
+// host's first address matters: "fleet doctor" checks that one.
+func (p *AddressBook) Changed(peers []enrol.Peer) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !maps.Equal(markFirst(p.saved), markFirst(peers))
+}
+
+// markFirst maps each peer to whether it is its host's first address.
+func markFirst(peers []enrol.Peer) map[enrol.Peer]bool {
+	first, seen := map[enrol.Peer]bool{}, map[fleet.NodeID]bool{UnknownHost: true}
+	for _, peer := range peers {
+		first[peer] = first[peer] || !seen[peer.Node]
+		seen[peer.Node] = true
+	}
+	return first
+}
+
+// MarkSaved records the peers that were saved to disk.
+func (p *AddressBook) MarkSaved(peers []enrol.Peer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.saved = peers
+}

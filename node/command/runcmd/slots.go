@@ -1,0 +1,142 @@
+package runcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/command/journal"
+	"fleet/node/fleet"
+	"fleet/node/trust/ticket"
+)
+
+// This file schedules commands on a busy host. MaxParallel commands run at once, plus one for
+// each operator who has none running, so one operator's long commands cannot starve another's.
+// The next command comes from the operator with the fewest running. After a restart, the agent
+// no longer knows who sent each command.
+//
+// Attended commands, which serve a connected client, use no concurrency slot, so open shells
+// block neither commands nor other shells.
+
+// maxAttended limits the concurrent attended commands.
+const maxAttended = 64
+
+// queued is the scheduling state of an unfinished command.
+type queued struct {
+	operator fleet.OperatorName // empty if unknown
+	deadline int64              // start deadline in fleet time; 0 if none applies
+	runs     bool               // started by an earlier agent, so it needs no slot
+	attended bool               // serves a connected client
+	claim    claim
+	waiting  string // see Pending
+}
+
+// queuedOf returns the scheduling state for a journal entry. If the ticket cannot be parsed, a
+// worker reports the error later.
+func queuedOf(e *journal.Entry) queued {
+	if e.Starts > 0 {
+		return queued{runs: true}
+	}
+	if t, err := ticket.ParseUnverified(e.Ticket); err == nil {
+		return queued{deadline: t.NotAfter}
+	}
+	return queued{}
+}
+
+// nextLocked returns the queue index of the next command that may start, or -1.
+func (r *Runner) nextLocked() int {
+	attended := r.attendedLocked()
+	running := map[fleet.OperatorName]int{}
+	for k := range r.running {
+		if q := r.known[k]; !q.attended {
+			running[q.operator]++
+		}
+	}
+	next, owned := -1, r.ownerLocked() != ""
+	for i, k := range r.queue {
+		q := r.known[k]
+		if r.exclusiveWake != nil && (r.attendedBlocked || !q.attended) || owned && q.claim != claimNone && !q.runs {
+			continue
+		}
+		if q.runs || q.attended && attended < maxAttended {
+			return i
+		}
+		operator := q.operator
+		if q.attended || len(r.running)-attended >= r.cfg.MaxParallel && (operator == "" || running[operator] > 0) {
+			continue
+		}
+		if next < 0 || running[operator] < running[r.known[r.queue[next]].operator] {
+			next = i
+		}
+	}
+	return next
+}
+
+// attendedLocked returns the number of running attended commands.
+func (r *Runner) attendedLocked() (n int) {
+	for k := range r.running {
+		if r.known[k].attended {
+			n++
+		}
+	}
+	return n
+}
+
+// hasLocked reports whether an operator has an unfinished command on this host.
+func (r *Runner) hasLocked(operator fleet.OperatorName) bool {
+	for _, q := range r.known {
+		if q.operator == operator {
+			return true
+		}
+	}
+	return false
+}
+
+// busyLocked returns a human-readable description of what occupies the concurrency slots.
+func (r *Runner) busyLocked() string {
+	if owner := r.ownerLocked(); owner != "" {
+		return fmt.Sprintf("command %s is installing patches on this host", owner)
+	}
+	running := map[string]int{}
+	for k := range r.running {
+		running[cmp.Or(string(r.known[k].operator), "others")]++
+	}
+	var all []string
+	for _, operator := range slices.SortedFunc(maps.Keys(running), func(a, b string) int {
+		return cmp.Or(running[b]-running[a], strings.Compare(a, b))
+	}) {
+		all = append(all, fmt.Sprintf("%d from %s", running[operator], operator))
+	}
+	return fleet.ReasonBusy + ": " + strings.Join(all, ", ")
+}
+
+// lateLocked returns the queued commands whose start deadline has passed, and the earliest
+// deadline of the rest.
+func (r *Runner) lateLocked(now int64) (late map[journal.Key]int64, next int64) {
+	late = map[journal.Key]int64{}
+	for _, k := range r.queue {
+		deadline := r.known[k].deadline
+		if t := r.turns[k]; t != nil {
+			deadline = min(deadline, t.deadline)
+		}
+		switch {
+		case deadline == 0:
+		case now > deadline:
+			late[k] = deadline
+		case next == 0 || deadline < next:
+			next = deadline
+		}
+	}
+	return late, next
+}
+
+// expireQueued fails a command that did not get a concurrency slot in time.
+func (r *Runner) expireQueued(ctx context.Context, k journal.Key, reason string) {
+	r.mu.Lock()
+	why := r.busyLocked()
+	r.mu.Unlock()
+	r.expire(ctx, k, reason+"; "+why)
+}

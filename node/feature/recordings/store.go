@@ -1,0 +1,389 @@
+package recordings
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/cluster/audit"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/warning"
+	"fleet/node/system/disk"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Host is the quorum member that a Store runs on.
+type Host interface {
+	Name() string
+	NameOf(id fleet.NodeID) string
+	RootKeys() []fleet.PublicKey
+	File(name string) string
+	Store() *state.Store
+	Read(ctx context.Context) (*state.Store, error)
+	QuorumRPC() *rpc.Client
+	OtherVoters() []fleet.NodeID
+	Disk() *disk.Budget
+	Log(component string) *slog.Logger
+	Now() time.Time
+	Notes() *audit.Notes
+}
+
+// Store holds session recordings and summaries on a quorum member.
+type Store struct {
+	host  Host
+	note  func(fleet.Activity)
+	index index
+	used  atomic.Int64 // bytes of all files; changes while mu is held
+
+	mu   sync.Mutex                 // held while a file is written; guards last
+	last map[fleet.CommandID]uint32 // next chunk number of each recently written session
+}
+
+// NewStore returns the Store for h.
+func NewStore(h Host) *Store {
+	return &Store{host: h, note: func(a fleet.Activity) { h.Notes().Add(a) }, index: index{host: h}, last: map[fleet.CommandID]uint32{}}
+}
+
+// Run periodically deletes expired recordings and summaries, and indexes recordings that have
+// no summary.
+func (k *Store) Run(ctx context.Context) error {
+	for {
+		if err := errors.Join(k.sweep(), k.index.sweep()); err != nil {
+			k.host.Log("recordings").Warn("failed to remove expired recordings", "err", err)
+		}
+		if err := k.backfill(ctx); err != nil && ctx.Err() == nil {
+			k.host.Log("recordings").Warn("cannot index recordings", "err", err)
+		}
+		if !sleep.For(ctx, 6*time.Hour) {
+			return nil
+		}
+	}
+}
+
+// Used returns the disk space that recordings use, in bytes.
+func (k *Store) Used() int64 { return k.used.Load() }
+
+// Warnings reports when recordings or summaries are close to their disk budget.
+func (k *Store) Warnings() (ws []fleet.Warning) {
+	if used, limit := k.IndexUsed(), k.index.limit(); used > limit/10*9 {
+		ws = append(ws, warning.SummariesBudget.With(used>>20, limit>>20))
+	}
+	used := k.Used()
+	room := k.host.Disk().Half(used)
+	if used == 0 || used < room/10*9 {
+		return ws
+	}
+	return append(ws, warning.RecordingsBudget.With(used>>20, room>>20))
+}
+
+const roomHint = "raise disk-budget (recordings can use up to half of it), or free disk space"
+
+func (k *Store) dir() string { return k.host.File("recordings") }
+
+func (k *Store) sweep() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	entries, err := os.ReadDir(k.dir())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var used int64
+	for _, e := range entries {
+		info, statErr := e.Info()
+		if statErr != nil || !enrol.Owns("recordings/"+e.Name()) {
+			continue
+		}
+		if k.host.Now().Sub(info.ModTime()) > Retention {
+			err = errors.Join(err, os.Remove(filepath.Join(k.dir(), e.Name())))
+			continue
+		}
+		used += info.Size()
+	}
+	k.used.Store(used)
+	clear(k.last) // rebuilt from the files on demand
+	return err
+}
+
+// Answer registers the RPC handlers that store, replicate and read recordings.
+func (k *Store) Answer(s *rpc.Server) {
+	k.answerSummaries(s)
+	rpc.MethodRecord.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
+		// Only the session's own host may add to its recording.
+		c, err := k.sessionOf(peer.Node, req.Command)
+		if err != nil {
+			return nil, err
+		}
+		if len(req.Sealed) > 0 {
+			if err := k.appendChunk(req); err != nil {
+				return nil, err
+			}
+			if req.N == 0 { // hosts of earlier releases send no summary
+				if err := k.addFromCommand(&fleet.SessionSummary{CommandId: c.ID, Recorded: fleet.RecordedYes}, c); err != nil {
+					k.host.Log("recordings").Warn("cannot index a recording", "session", c.ID, "err", err)
+				}
+			}
+			if err := replicate(ctx, k.host, rpc.MethodCopyRecord, req); err != nil {
+				return nil, err
+			}
+		}
+		// A session ends when its operator loses permission. The host polls for that, with empty
+		// requests if necessary.
+		store, user := k.host.Store(), policy.Account(c.RunAs)
+		need := policy.Request{Operation: policy.StartSession, Host: store.Host(peer.Node), Account: user}
+		o, err := store.Signer(entry.KindSendCommand, string(c.ID))
+		if err != nil && slices.ContainsFunc(store.FormerOperators(), func(f *state.FormerOperator) bool { return f.Name == c.Operator }) {
+			err = errors.New("the operator was removed")
+		}
+		if cause := lostAccess(o, err, need, k.host.Now()); cause != "" {
+			return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s: %s", c.Operator, revocation, user, cause).Because(fleet.SessionRevoked)
+		}
+		if len(req.Sealed) == 0 && wasKilled(k.host.Store(), c) { // the host may have missed the Cancel
+			return nil, fleet.Errorf(fleet.Denied, killNotice).Because(fleet.SessionKilled)
+		}
+		return &rpc.Empty{}, nil
+	})
+	rpc.MethodCopyRecord.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
+		return &rpc.Empty{}, k.appendChunk(req)
+	})
+	rpc.MethodReadRecord.Handle(s, func(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
+		var h rpc.RecordHead
+		if err := wire.Unmarshal(head, &h); err != nil {
+			return err
+		}
+		f, err := k.open(h.Command)
+		if err != nil {
+			return err
+		}
+		defer f.Close() //nolint:errcheck // only read
+		_, err = io.Copy(w, f)
+		return err
+	})
+}
+
+// revocation is part of the protocol: hosts up to 0.3.0 recognize a revocation only by this text.
+const revocation = "may no longer open sessions as"
+
+// lostAccess returns why the result of looking up a session's signer no longer allows
+// the session, or "" if it does.
+func lostAccess(o *fleet.Operator, lookup error, need policy.Request, now time.Time) string {
+	switch {
+	case lookup != nil:
+		return lookup.Error()
+	case o.Over(now.UnixNano()):
+		return o.Expiry()
+	}
+	if d := policy.Of(o).Decide(need); !d.Allowed {
+		return d.Reason
+	}
+	return ""
+}
+
+// Revoked reports whether err is a voter's answer that the operator of a session has
+// lost the permission for it.
+func Revoked(err error) bool {
+	return fleet.KindOf(err) == fleet.Denied && fleet.SessionRevoked.In(err)
+}
+
+// copyHedgeDelay is how long to wait for a voter before trying another.
+const copyHedgeDelay = 500 * time.Millisecond
+
+// replicate stores a chunk or summary on one other voter. It does nothing in a single-voter fleet.
+func replicate[Req any](ctx context.Context, h Host, method rpc.Op[Req, rpc.Empty], req *Req) error {
+	others := h.OtherVoters()
+	if len(others) == 0 {
+		return nil
+	}
+	if _, err := rpc.CallAnyVoter(ctx, method, h.QuorumRPC(), others, copyHedgeDelay, req); err != nil {
+		return fleet.Errorf(fleet.Unavailable, "cannot store the recording on a second voter: %w", err)
+	}
+	return nil
+}
+
+func (k *Store) path(id fleet.CommandID) (string, error) {
+	id, err := fleet.ParseCommandID(string(id))
+	return filepath.Join(k.dir(), string(id)), err
+}
+
+// appendChunk adds a chunk to a session's file, unless it is already stored.
+func (k *Store) appendChunk(req *rpc.RecordRequest) error {
+	path, err := k.path(req.Command)
+	if err != nil {
+		return err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	have, known := k.last[req.Command]
+	if !known {
+		if have, err = count(path); err != nil {
+			return err
+		}
+	}
+	if req.N < have {
+		return nil // duplicate
+	}
+	if used := k.Used(); used+int64(len(req.Sealed)) > k.host.Disk().Half(used) {
+		return fleet.Errorf(fleet.Unavailable, "%s has no disk space for recordings", k.host.Name()).WithHint(roomHint)
+	}
+	if err := os.MkdirAll(k.dir(), 0o700); err != nil {
+		return fmt.Errorf("store the recording: %w", err)
+	}
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return fmt.Errorf("store the recording: %w", err)
+	}
+	info, err := f.Stat()
+	if err == nil && info.Size()+int64(len(req.Sealed)) > maxLength {
+		return errors.Join(fleet.Errorf(fleet.TooLarge, "the recording is over %d MiB", maxLength>>20), f.Close())
+	}
+	if err == nil {
+		if err = wire.WriteFrame(f, frame(req.N, req.Sealed)); err != nil {
+			err = errors.Join(err, f.Truncate(info.Size())) // a partial chunk would hide all later ones
+		}
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return fmt.Errorf("store the recording: %w", err)
+	}
+	k.last[req.Command] = req.N + 1
+	k.used.Add(int64(len(req.Sealed)) + frameHead)
+	return nil
+}
+
+// count returns the next chunk number for a file, and truncates a partial chunk left by a
+// power failure.
+func count(path string) (uint32, error) {
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read the recording: %w", err)
+	}
+	defer f.Close() //nolint:errcheck // a lost truncation is repeated
+	have, whole := uint32(0), int64(0)
+	for {
+		n, sealed, err := next(f)
+		if err != nil {
+			return have, f.Truncate(whole) // usually a no-op
+		}
+		have, whole = n+1, whole+frameHead+int64(len(sealed))
+	}
+}
+
+func (k *Store) open(id fleet.CommandID) (*os.File, error) {
+	path, err := k.path(id)
+	if err != nil {
+		return nil, err
+	}
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fleet.Errorf(fleet.NotFound, "session %s has no recording", id)
+	}
+	return f, err
+}
+
+// Read writes the encrypted recording, merged from all voters. Open decrypts it.
+func (k *Store) Read(ctx context.Context, id fleet.CommandID, to io.Writer) error {
+	m, err := k.merge(ctx, id, to)
+	if fleet.KindOf(err) == fleet.NotFound {
+		return k.explainMissing(ctx, id, m.unreachable, err)
+	}
+	return err
+}
+
+// ReadComplete is like Read, but fails if voters that did not answer may have more chunks.
+// What was written counts only without an error.
+func (k *Store) ReadComplete(ctx context.Context, id fleet.CommandID, to io.Writer) error {
+	m, err := k.merge(ctx, id, to)
+	// Two voters have each chunk, so one can be unreachable.
+	if (err == nil || fleet.KindOf(err) == fleet.NotFound) && (len(m.failures) > 1 || len(m.failures) == 1 && m.gap) {
+		return fleet.Errorf(fleet.Unavailable, "cannot read the whole recording of session %s: %w", id, m.failures[0])
+	}
+	return err
+}
+
+// merged describes what a merged recording may lack.
+type merged struct {
+	failures    []error // errors from voters whose chunks were not all read
+	unreachable []fleet.NodeID
+	gap         bool
+}
+
+// merge writes the chunks of all voters in order, each once.
+func (k *Store) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m merged, err error) {
+	var parts []*part
+	defer func() {
+		for _, p := range parts {
+			if p.err != nil && p.err != io.EOF {
+				m.failures = append(m.failures, p.err)
+			}
+			_ = p.r.Close() // read-only
+		}
+	}()
+	var missing error
+	add := func(r io.ReadCloser, err error) {
+		if err != nil {
+			if missing = cmp.Or(missing, err); fleet.KindOf(err) != fleet.NotFound {
+				m.failures = append(m.failures, err)
+			}
+			return
+		}
+		p := &part{r: r}
+		parts = append(parts, p)
+		p.advance()
+	}
+	add(k.open(id))
+	for _, voter := range k.host.OtherVoters() {
+		r, err := rpc.MethodReadRecord.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), rpc.RecordHead{Command: id}, nil)
+		if add(r, err); err != nil && fleet.KindOf(err) != fleet.NotFound {
+			m.unreachable = append(m.unreachable, voter)
+		}
+	}
+	if len(parts) == 0 {
+		return m, missing
+	}
+	for n := uint32(0); ; n++ {
+		var first *part
+		for _, p := range parts {
+			for p.err == nil && p.n < n {
+				p.advance()
+			}
+			if p.err == nil && (first == nil || p.n < first.n) {
+				first = p
+			}
+		}
+		if first == nil {
+			return m, nil
+		}
+		m.gap, n = m.gap || first.n > n, first.n
+		if err := wire.WriteFrame(to, frame(n, first.sealed)); err != nil {
+			return m, err
+		}
+	}
+}
+
+// part reads one voter's chunks of a recording.
+type part struct {
+	r      io.ReadCloser
+	n      uint32
+	sealed []byte
+	err    error
+}
+
+func (p *part) advance() { p.n, p.sealed, p.err = next(p.r) }

@@ -1,0 +1,126 @@
+package rendezvous
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+	"fleet/node/transport"
+)
+
+// matcher pairs incoming client connections with session tickets, on the host.
+type matcher struct {
+	mu       sync.Mutex // guards what follows
+	waiting  int        // connections without a ticket
+	meetings map[fleet.PublicKey]*meeting
+}
+
+// meeting hands a connection to the step whose ticket names the same key.
+type meeting struct {
+	conn chan *transport.Conn
+	refs int // reference count; the meeting is deleted at zero
+}
+
+func newMatcher() *matcher { return &matcher{meetings: map[fleet.PublicKey]*meeting{}} }
+
+func (d *matcher) acquire(key fleet.PublicKey) (m *meeting, release func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	m = d.meetings[key]
+	if m == nil {
+		m = &meeting{conn: make(chan *transport.Conn)}
+		d.meetings[key] = m
+	}
+	m.refs++
+	return m, func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if m.refs--; m.refs == 0 {
+			delete(d.meetings, key)
+		}
+	}
+}
+
+// serve accepts connections until ctx is done, and then closes l. Each must be a *transport.Conn.
+func (d *matcher) serve(ctx context.Context, l net.Listener, log *slog.Logger) error {
+	return Accept(ctx, l, func(conn *transport.Conn) {
+		if err := d.receive(ctx, conn); err != nil {
+			log.Debug("rejected a connection that matches no session", "addr", conn.RemoteAddr(), "err", err)
+			_ = conn.Close() // closing tells the client
+		}
+	})
+}
+
+// receive authenticates a connection and hands it to its session.
+func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
+	d.mu.Lock()
+	full := d.waiting >= maxWaiting
+	if !full {
+		d.waiting++
+	}
+	d.mu.Unlock()
+	if full {
+		return fleet.Errorf(fleet.Throttled, "too many connections are waiting for a session (limit %d)", maxWaiting)
+	}
+	defer func() {
+		d.mu.Lock()
+		d.waiting--
+		d.mu.Unlock()
+	}()
+	if err := conn.SetDeadline(time.Now().Add(helloTime)); err != nil {
+		return err
+	}
+	var h hello
+	if err := wire.ReadMessage(conn, maxHello, &h); err != nil {
+		return err
+	}
+	bound, err := binding(conn.ConnectionState())
+	if err != nil {
+		return err
+	}
+	if !identity.Verify(h.Key, identity.UseSession, bound, h.Signature) {
+		return fleet.Errorf(fleet.Unauthenticated, "the client's signature is invalid")
+	}
+	if err := conn.SetDeadline(time.Now().Add(matchTimeout + helloTime)); err != nil {
+		return err
+	}
+	m, release := d.acquire(h.Key)
+	defer release()
+	select {
+	case m.conn <- conn:
+		return nil
+	case <-time.After(matchTimeout):
+		return fleet.Errorf(fleet.Expired, "no ticket for the client's key arrived in time")
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// admit waits for the connection that authenticates with key, sends the welcome, and returns
+// the connection. All further data belongs to the session.
+func (d *matcher) admit(ctx context.Context, key fleet.PublicKey, w Welcome) (*transport.Conn, error) {
+	m, release := d.acquire(key)
+	defer release()
+	select {
+	case conn := <-m.conn:
+		err := wire.WriteFrame(conn, wire.MustMarshal(w))
+		if err == nil {
+			err = conn.SetDeadline(time.Time{})
+		}
+		if err != nil {
+			_ = conn.Close() // the other error is the one that matters
+			return nil, fmt.Errorf("send the session greeting to the client: %w", err)
+		}
+		return conn, nil
+	case <-time.After(matchTimeout):
+		return nil, fleet.Errorf(fleet.Expired, "the client did not connect within %s", matchTimeout)
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}

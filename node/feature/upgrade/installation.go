@@ -1,0 +1,177 @@
+package upgrade
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+	"fleet/node/system/service"
+)
+
+// Suffixes of the temporary files next to the binary.
+const (
+	newSuffix  = ".new"
+	backSuffix = ".back"
+)
+
+// installation manages the files at the path of the service's binary.
+type installation struct{ program string }
+
+func (p installation) previous() string { return p.program + service.PreviousSuffix }
+func (p installation) next() string     { return p.program + newSuffix }
+
+// diskError is a local failure, which downloading from another source cannot fix.
+type diskError struct{ error }
+
+func (d diskError) Unwrap() error { return d.error }
+
+// IsDiskError reports whether err was caused by the local disk rather than by the sender of
+// the binary.
+func IsDiskError(err error) bool {
+	var d diskError
+	return errors.As(err, &d)
+}
+
+// wrapDiskError converts a non-nil err to a diskError with a user-facing message.
+func (p installation) wrapDiskError(what string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return diskError{p.explain(what, err)}
+}
+
+func (p installation) explain(what string, err error) error {
+	dir := filepath.Dir(p.program)
+	switch {
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		return fleet.Errorf(fleet.TooLarge, "no disk space left in %s: %s: %w", dir, what, err).
+			WithHint("an upgrade needs space for two copies of the binary")
+	case errors.Is(err, syscall.EROFS):
+		return fleet.Errorf(fleet.Unavailable, "%s is read-only: %s: %w", dir, what, err).
+			WithHint("replace the binary in the host's image")
+	case errors.Is(err, fs.ErrPermission):
+		return fleet.Errorf(fleet.Denied, "the agent may not write to %s: %s: %w", dir, what, err).WithHint("run the agent as root")
+	}
+	return fmt.Errorf("%s: %w", what, err)
+}
+
+// write stores the new binary next to the old one, and removes it if its size or digest is wrong.
+func (p installation) write(want Program, from io.Reader) (err error) {
+	f, err := os.OpenFile(p.next(), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return p.wrapDiskError("create the new binary", err)
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, p.discard())
+		}
+	}()
+	w := &hashed{w: f, left: want.Size, sum: sha256.New()}
+	_, err = io.Copy(w, from)
+	if w.err != nil {
+		err = p.wrapDiskError("write the new binary", w.err)
+	}
+	if got := fleet.Digest(w.sum.Sum(nil)); err == nil && (w.left != 0 || got != want.Digest) {
+		err = fleet.Errorf(fleet.Corrupt, "the download does not match the requested binary: its SHA-256 is %s, and it is %d bytes short", got, w.left)
+	}
+	if err != nil {
+		return errors.Join(err, f.Close())
+	}
+	return p.wrapDiskError("write the new binary", errors.Join(f.Chmod(0o755), f.Sync(), f.Close()))
+}
+
+// hashed hashes the data written to a file, and rejects data beyond the expected size.
+type hashed struct {
+	w    *os.File
+	left int64
+	sum  hash.Hash
+	err  error // any error from writing the file
+}
+
+func (h *hashed) Write(b []byte) (int, error) {
+	if int64(len(b)) > h.left {
+		return 0, fleet.Errorf(fleet.TooLarge, "the download is larger than the requested binary")
+	}
+	n, err := h.w.Write(b)
+	_, _ = h.sum.Write(b[:n]) // a hash never fails
+	h.left -= int64(n)
+	h.err = errors.Join(h.err, err)
+	return n, err
+}
+
+// discard removes the downloaded binary.
+func (p installation) discard() error {
+	if err := os.Remove(p.next()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return p.wrapDiskError("remove the new binary", err)
+	}
+	return nil
+}
+
+// backUp saves the installed binary as the previous one.
+func (p installation) backUp() error { return p.linkOrCopy(p.program, p.previous()) }
+
+// exchange renames the new binary over the installed one.
+func (p installation) exchange() error {
+	if err := os.Rename(p.next(), p.program); err != nil {
+		return p.wrapDiskError("install the new binary", err)
+	}
+	return p.wrapDiskError("fsync the directory", private.SyncDir(filepath.Dir(p.program)))
+}
+
+// rollBack reinstalls the previous binary.
+func (p installation) rollBack() error { return p.linkOrCopy(p.previous(), p.program) }
+
+// linkOrCopy atomically replaces to with a hard link to from, or with a copy if linking fails.
+func (p installation) linkOrCopy(from, to string) error {
+	tmp := to + backSuffix
+	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return p.wrapDiskError("remove "+tmp, err)
+	}
+	if err := os.Link(from, tmp); err != nil {
+		if err := copyFile(from, tmp); err != nil {
+			return p.wrapDiskError("copy "+from, errors.Join(err, os.Remove(tmp)))
+		}
+	}
+	if err := os.Rename(tmp, to); err != nil {
+		return p.wrapDiskError("move "+to+" into place", err)
+	}
+	// Renaming is a no-op if both names are links to the same file.
+	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return p.wrapDiskError("remove "+tmp, err)
+	}
+	return p.wrapDiskError("fsync the directory", private.SyncDir(filepath.Dir(to)))
+}
+
+func copyFile(from, to string) (err error) {
+	src, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, src.Close()) }()
+	dst, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o755)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(dst, src)
+	return errors.Join(err, dst.Chmod(0o755), dst.Sync(), dst.Close())
+}
+
+// DigestOf returns the SHA-256 of a file.
+func DigestOf(path string) (_ fleet.Digest, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return fleet.Digest{}, err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	h := sha256.New()
+	_, err = io.Copy(h, f)
+	return fleet.Digest(h.Sum(nil)), err
+}

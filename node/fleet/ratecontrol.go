@@ -1,0 +1,111 @@
+package fleet
+
+import (
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Unlimited is the value of MaxConcurrency or MaxErrors that imposes no limit.
+const Unlimited = "100%"
+
+// SSM's patterns of MaxConcurrency and MaxErrors.
+var (
+	concurrencyPattern = lazy(`^([1-9][0-9]{0,6}|[1-9][0-9]%|[1-9]%|100%)$`)
+	maxErrorsPattern   = lazy(`^(0|[1-9][0-9]{0,6}|[1-9][0-9]%|[0-9]%|100%)$`)
+)
+
+// CheckConcurrency validates a MaxConcurrency.
+func CheckConcurrency(s string) error {
+	if len(s) <= 7 && concurrencyPattern().MatchString(s) {
+		return nil
+	}
+	return CodeErrorf(Invalid, "ValidationException", "invalid MaxConcurrency %.16q: expected a number of at least 1, or 1%% to 100%%", s).
+		WithHint("for example 10, or 25%% of the targets")
+}
+
+// CheckMaxErrors validates a MaxErrors.
+func CheckMaxErrors(s string) error {
+	if len(s) <= 7 && maxErrorsPattern().MatchString(s) {
+		return nil
+	}
+	return CodeErrorf(Invalid, "ValidationException", "invalid MaxErrors %.16q: expected a number of at least 0, or 0%% to 100%%", s).
+		WithHint("for example 0, to stop at the first error, or 10%% of the targets")
+}
+
+// share converts a number or "N%" to a count out of n targets, rounded down.
+func share(s string, n int) int {
+	if digits, ok := strings.CutSuffix(s, "%"); ok {
+		percent, _ := strconv.Atoi(digits) // already validated
+		return n * percent / 100
+	}
+	number, _ := strconv.Atoi(s)
+	return min(number, n)
+}
+
+// Limits returns how many targets may run the command concurrently, and how many errors it
+// tolerates. Percentages are rounded down, but concurrency is at least 1. Once more than
+// errors targets have failed, no further target starts.
+func (c *Command) Limits() (concurrency, errors int) {
+	n := len(c.Targets)
+	return max(1, share(c.MaxConcurrency, n)), share(c.MaxErrors, n)
+}
+
+// Staged reports whether hosts accept the command and then wait to be released. Hosts start
+// immediately if neither limit can take effect: all targets may run at once, and MaxErrors
+// could be exceeded only by the last one.
+func (c *Command) Staged() bool {
+	n := len(c.Targets)
+	concurrency, errors := c.Limits()
+	return c.Turns || n > 1 && (concurrency < n || errors < n-1)
+}
+
+// Failures returns how many targets count toward MaxErrors: those that SSM counts, plus
+// released targets that never reported a result. Otherwise a command that crashes every host
+// would produce no errors.
+func (c *Command) Failures() int {
+	return c.Count(Failed, ExecutionTimedOut, Interrupted) + int(c.Silent)
+}
+
+// Stopped reports whether a staged command has exceeded MaxErrors, so that no more targets start.
+func (c *Command) Stopped() bool {
+	_, errors := c.Limits()
+	return c.Staged() && c.Failures() > errors
+}
+
+// Held returns how many targets occupy a concurrency slot: those that were released and have
+// no result yet.
+func (c *Command) Held() int { return c.Count(Released, InProgress, CancelInProgress) }
+
+// ReachBy returns the delivery deadline, after which a host that has not accepted the command
+// must not start it.
+func (c *Command) ReachBy() int64 {
+	return min(c.NotAfter, c.Created+int64(c.DeliverySeconds)*int64(time.Second))
+}
+
+// StartBy returns the start deadline of a target released at the given time: one delivery
+// timeout later, but not after NotAfter.
+func (c *Command) StartBy(released int64) int64 {
+	return min(c.NotAfter, released+int64(c.DeliverySeconds)*int64(time.Second))
+}
+
+// OverBy returns the time by which a target released at the given time must have finished,
+// whether or not it reports a result.
+func (c *Command) OverBy(released int64) int64 { return c.StartBy(released) + (c.Expires - c.NotAfter) }
+
+// Hear returns an invocation's next state after its host reports Staged or InProgress. A host
+// that reports InProgress without having been released is ignored, so it cannot claim a
+// concurrency slot; only its final result is accepted.
+func (c *Command) Hear(row, reported InvocationState) InvocationState {
+	switch staged := c.Staged(); {
+	case staged && reported == Staged && row == Pending:
+		return Staged
+	case staged && reported == InProgress && row == Released:
+		return InProgress
+	case !staged && reported == InProgress && row == Pending:
+		return InProgress
+	case !staged && reported == InProgress && row == CancelPending:
+		return CancelInProgress
+	}
+	return row
+}

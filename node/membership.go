@@ -1,0 +1,285 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/cluster/crosscheck"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
+	"fleet/raftfsm/quorum"
+)
+
+// This file manages a host's quorum membership: joining the quorum, installing renewed
+// certificates and keys, and leaving.
+//
+// A host is out of the quorum once both trust.json, which the root key signs, and the Raft
+// configuration omit it. It learns of the latter from the leader's heartbeat response, because
+// it no longer gets Raft traffic. Until then it keeps voting, since its vote may be needed to
+// complete the change.
+//
+// Forced recovery is different. The new epoch has no change to complete, and two former voters
+// that come back would form a majority according to their own logs. So a host leaves the
+// quorum as soon as it learns of a newer epoch that omits it, and checks with other hosts at
+// startup.
+
+// membership starts and stops this host's quorum services.
+type membership struct {
+	*hostServices
+
+	installMu sync.Mutex // held while this host becomes a quorum member
+}
+
+// fenceTime bounds the startup check for a forced recovery.
+const fenceTime = 3 * time.Second
+
+// runQuorumEnd stops this host's quorum services on request.
+func (ms *membership) runQuorumEnd(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case why := <-ms.quorumEnd:
+			if err := ms.leaveQuorum(why); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// leaveQuorum takes this host out of the quorum. It first hides the member from new
+// connections, then stops its components, and then retires its keys and log. The host keeps
+// running as a plain agent.
+func (ms *membership) leaveQuorum(why string) error {
+	ms.installMu.Lock()
+	defer ms.installMu.Unlock()
+	m := ms.member.Load()
+	if m == nil {
+		if ms.fenced.Load() == nil || ms.isVoterBy(ms.trust.Load()) {
+			return nil
+		}
+		err := ms.retire(why)
+		ms.fenced.Store(nil)
+		return err
+	}
+	if ms.trust.Load().IsVoter(ms.info.Node, m.key.Public()) {
+		m.ending.Store(false)
+		return nil
+	}
+	if own := m.Store().Trust(); own != nil && own.Epoch > firstEpoch && slices.Equal(own.VoterIDs(), []fleet.NodeID{ms.ID()}) {
+		why = fencedText(ms.Trust()) // the only voter did not commit its own removal: another restore has won
+	}
+	ms.member.Store(nil)
+	ms.quorumTLS.Store(nil)
+	m.abandon.Store(true)
+	m.cancel()
+	m.running.Wait()
+	ms.recheck()
+	return ms.retire(why)
+}
+
+// recoveredWithout reports whether the fleet was recovered by force without this host. It asks
+// the other voters and a few hosts before Raft starts. A sole voter, which could commit
+// immediately, asks the former voters. If no host responds it returns false, so that voters
+// restarting one by one after a full outage can form a quorum.
+func (ms *membership) recoveredWithout() bool {
+	before := ms.trust.Load()
+	others := ms.Voters()
+	if len(others) == 1 {
+		for _, i := range before.Issuers {
+			others = append(others, i.Node)
+		}
+	}
+	slices.Sort(others)
+	ctx, cancel := context.WithTimeout(ms.life.Context(), fenceTime)
+	defer cancel()
+	var wg sync.WaitGroup
+	hosts := slices.DeleteFunc(ms.others(), before.HasVoter)
+	wg.Go(func() {
+		ctx, cancel := context.WithTimeout(ctx, fenceTime/3) // some are usually offline
+		defer cancel()
+		ms.swapTrustWithSome(ctx, hosts)
+	})
+	for _, id := range slices.Compact(others) {
+		if id == ms.info.Node {
+			continue
+		}
+		wg.Go(func() {
+			// After weeks offline, this host's certificates may be invalid, leaving only the join endpoint.
+			if ms.exchangeTrust(ctx, ms.rpc, rpc.QuorumHost(id)) != nil && !ms.swapTrust(ctx, id) {
+				_, _, _ = ms.checkEnrollment(ctx, id) // unreachable hosts are ignored
+			}
+		})
+	}
+	wg.Wait()
+	now := ms.trust.Load()
+	if now.Epoch <= before.Epoch {
+		return false
+	}
+	if ms.isVoterBy(now) {
+		return false
+	}
+	ms.quorumTLS.Store(nil)
+	if err := ms.retire(fencedText(now)); err != nil {
+		ms.life.Fatal(err)
+	}
+	return true
+}
+
+// checkRoomForLog fails if this host could not create a Raft log.
+func (ms *membership) checkRoomForLog() error {
+	if ms.member.Load() != nil {
+		return nil
+	}
+	if ms.diskIsFull() {
+		return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: the disk containing %s is full", ms.Name(), ms.dir.Path()).
+			WithHint("free some space on %s, then try again", ms.Name())
+	}
+	entries, _ := os.ReadDir(ms.dir.File("quorum")) // usually it does not exist
+	for _, e := range entries {
+		if name := "quorum/" + e.Name(); !enrol.Owns(name) && !enrol.Owns(name+"/") && !enrol.HasLog(ms.dir.Path()) {
+			return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: %s has files that fleet did not create", ms.Name(), ms.dir.File("quorum")).
+				WithHint("move that directory away, then try again")
+		}
+	}
+	return nil
+}
+
+// installQuorum makes this host eligible, or replaces a quorum member's certificates. The
+// certificates need no further authorization: the root key signed them for keys stored on this
+// host.
+func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumRequest) error {
+	// Install the quorum's trust.json first. A host that learned of a forced recovery only
+	// afterwards would consider itself fenced.
+	if err := ms.setTrust(req.Trust); err != nil {
+		return err
+	}
+	ms.installMu.Lock()
+	defer ms.installMu.Unlock()
+	now := ms.cfg.Now()
+	key, err := ms.dir.LoadOrCreateKey(enrol.Quorum)
+	if err != nil {
+		return err
+	}
+	if err := identity.CheckIssued(req.QuorumCert, ms.rootCertificate(), fleet.RoleQuorum, ms.info.Node, key.Public(), now); err != nil {
+		return err
+	}
+	issuer, err := ms.issuerOf(req.IssuerCert, now)
+	if err != nil {
+		return err
+	}
+	m := ms.member.Load()
+	if m != nil && m.ending.Load() {
+		return fleet.Errorf(fleet.Unavailable, "%s is leaving the quorum and removing its voter keys", ms.Name()).WithHint("run the command again")
+	}
+	if m == nil && !ms.isVoterBy(ms.Trust()) {
+		if err := crosscheck.BeginUnconfirmed(ms.File(crosscheck.UnconfirmedFile), ms.Trust()); err != nil {
+			return err
+		}
+	}
+	if m == nil && !ms.cfg.Memory {
+		if err := quorum.Create(ms.dir.File("quorum"), false, ms.info.Node); err != nil && fleet.KindOf(err) != fleet.Conflict {
+			return err
+		}
+	}
+	if err := errors.Join(
+		ms.dir.SaveChain(issuer, req.IssuerCert, ms.rootCertificate()),
+		ms.dir.SaveChain(enrol.Quorum, req.QuorumCert, ms.rootCertificate())); err != nil {
+		return err
+	}
+	id, err := ms.dir.LoadIdentity(enrol.Quorum)
+	if err != nil {
+		return err
+	}
+	cert := id.TLS()
+	ms.quorumTLS.Store(&cert)
+	if m == nil {
+		if err := ms.dir.ForgetRetired(); err != nil {
+			return err
+		}
+		ms.retired.Store(nil)
+		if err := ms.startMember(true); err != nil {
+			if ms.fenced.Load() != nil {
+				ms.quorumTLS.Store(nil)
+			}
+			return err
+		}
+		ms.fenced.Store(nil)
+		return nil
+	}
+	ms.log.Info("quorum certificate renewed", "until", cert.Leaf.NotAfter)
+	if issuer == enrol.Issuer {
+		renewed, err := ms.dir.LoadIssuer()
+		if err != nil {
+			return err
+		}
+		m.issuer.Store(renewed)
+		return nil
+	}
+	return m.followIssuer(ms.trust.Load()) // on a retry, trust.json may already list the new key
+}
+
+// rootCertificate returns the certificate of the current root key.
+func (ms *membership) rootCertificate() []byte {
+	return ms.Trust().Succession.CertificateOr(ms.info.RootCertificate)
+}
+
+// issuerOf returns the name of the local issuing key that matches a certificate.
+func (ms *membership) issuerOf(der []byte, now time.Time) (name string, err error) {
+	for _, name = range []string{enrol.Issuer, enrol.NextIssuer} {
+		var key identity.PrivateKey
+		if name == enrol.Issuer {
+			key, err = ms.dir.LoadOrCreateKey(name)
+		} else {
+			key, err = identity.LoadKey(ms.dir.File("keys/" + name + ".key"))
+		}
+		if err == nil {
+			if err = identity.CheckIssued(der, ms.rootCertificate(), fleet.RoleIssuer, ms.info.Node, key.Public(), now); err == nil {
+				return name, nil
+			}
+		}
+	}
+	return "", fleet.Errorf(fleet.Invalid, "the issuing certificate does not match any key on this host")
+}
+
+// voteWhenThereIsSpace runs a voter as an ordinary host until space is freed. Its next
+// write to the Raft log would stop the agent again, and every session with it.
+func (ms *membership) voteWhenThereIsSpace() {
+	cert := ms.quorumTLS.Swap(nil)
+	warning := new(warning.VoterDiskFull.With(ms.dir.Path()))
+	ms.fenced.Store(warning)
+	ms.log.Error("this host does not vote: its disk is full", "next", warning.Remedy)
+	ms.life.Run("disk space", func(ctx context.Context) error {
+		for ms.disk.Check() != nil {
+			if !sleep.For(ctx, spaceCheckTime) {
+				return nil
+			}
+		}
+		ms.installMu.Lock()
+		defer ms.installMu.Unlock()
+		if !ms.fenced.CompareAndSwap(warning, nil) { // it has left or rejoined the quorum meanwhile
+			return nil
+		}
+		ms.quorumTLS.Store(cert)
+		return ms.resumeMember()
+	})
+}
+
+// resumeMember starts the quorum services from the Raft store, or fences the host if the store
+// cannot be trusted.
+func (ms *membership) resumeMember() error {
+	err := ms.startMember(false)
+	if refused, ok := errors.AsType[*refusedStore](err); ok {
+		ms.fence(refused.error)
+		return nil
+	}
+	return err
+}

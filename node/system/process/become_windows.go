@@ -1,8 +1,0 @@
-package process
-
-import "errors"
-
-// Exec is not supported on Windows.
-func Become([]string, []string) error {
-	return errors.New("replacing the running process is not supported on Windows")
-}

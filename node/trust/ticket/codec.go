@@ -1,0 +1,177 @@
+package ticket
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+)
+
+// codec signs, parses and verifies one kind of voter-signed message. The wire form is the
+// payload, whose first byte is the layout version, followed by the signatures: several for a
+// Ticket, and one for a Cancel, Release or Ack.
+type codec struct {
+	name    string // used in errors
+	use     identity.Use
+	version byte
+	maxSize int // maximum size in bytes, including the signature
+}
+
+// bad returns the error for a malformed message.
+func (w codec) bad(format string, args ...any) error {
+	return fleet.Errorf(fleet.Invalid, w.name+": "+format, args...)
+}
+
+// checkIDs validates the format of a fleet ID and a command ID.
+func (w codec) checkIDs(id fleet.ID, command fleet.CommandID) error {
+	_, err := fleet.ParseID(string(id))
+	if err == nil {
+		_, err = fleet.ParseCommandID(string(command))
+	}
+	if err != nil {
+		return w.bad("%w", err)
+	}
+	return nil
+}
+
+func (w codec) checkVersion(version byte) error {
+	if version != w.version {
+		return w.bad("unsupported version %d: this release supports version %d", version, w.version)
+	}
+	return nil
+}
+
+func (w codec) signature(quorum identity.PrivateKey, payload []byte) Signature {
+	id := quorum.Public().ID()
+	return Signature(slices.Concat(id[:], quorum.Sign(w.use, payload)))
+}
+
+// sign returns payload followed by one signature, or nil if payload is nil.
+func (w codec) sign(quorum identity.PrivateKey, payload []byte) []byte {
+	if payload == nil {
+		return nil
+	}
+	s := w.signature(quorum, payload)
+	return slices.Concat(payload, s[:])
+}
+
+// read checks the version that b begins with, calls fields to read what follows it,
+// and returns the remaining bytes. Errors are of kind Invalid.
+func (w codec) read(b []byte, fields func(r *reader)) (rest []byte, err error) {
+	r := &reader{b: b}
+	if err := w.checkVersion(r.u8()); err != nil && !r.short {
+		return nil, err
+	}
+	if fields(r); r.short {
+		return nil, w.bad("message is truncated")
+	}
+	return r.b, nil
+}
+
+// parse parses the output of sign, rejecting trailing bytes, and then calls check. It does not
+// verify the signature. Errors are of kind Invalid.
+func (w codec) parse(b []byte, fields func(r *reader), check func() error) (payload []byte, s Signature, err error) {
+	if len(b) > w.maxSize {
+		return nil, s, w.bad("%d bytes are over the limit of %d", len(b), w.maxSize)
+	}
+	rest, err := w.read(b, func(r *reader) {
+		fields(r)
+		s = Signature(r.take(signatureSize))
+	})
+	if err != nil {
+		return nil, s, err
+	}
+	if len(rest) != 0 {
+		return nil, s, w.bad("%d trailing bytes", len(rest))
+	}
+	return slices.Clone(b[:len(b)-signatureSize]), s, check()
+}
+
+// signers counts the distinct voters of t that signed payload. A message for another fleet or
+// epoch is an error of kind Denied.
+func (w codec) signers(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, signatures ...Signature) (int, error) {
+	if t == nil {
+		return 0, fleet.Errorf(fleet.Denied, "%s refused: this host knows no voters", w.name)
+	}
+	if id != t.Fleet || epoch != t.Epoch {
+		return 0, fleet.Errorf(fleet.Denied, "%s refused: it is for fleet %s epoch %d, but this host is in fleet %s epoch %d", w.name, id, epoch, t.Fleet, t.Epoch)
+	}
+	if len(signatures) > maxSignatures {
+		return 0, w.bad("%d signatures are over the limit of %d", len(signatures), maxSignatures)
+	}
+	valid := map[fleet.NodeID]bool{}
+	for _, s := range signatures {
+		voter, ok := t.Voter(s.Key())
+		if ok && !valid[voter.Node] && identity.Verify(voter.Key, w.use, payload, s[8:]) {
+			valid[voter.Node] = true
+		}
+	}
+	return len(valid), nil
+}
+
+// verify checks that a message matches the fleet and epoch of t and is signed by one of its
+// voters. Errors are of kind Denied.
+func (w codec) verify(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, s Signature) error {
+	n, err := w.signers(t, id, epoch, payload, s)
+	if err == nil && n == 0 {
+		return fleet.Errorf(fleet.Denied, "%s refused: no voter signed it (trust version %d)", w.name, t.Version)
+	}
+	return err
+}
+
+// encode concatenates fields: an ID as the 16 bytes of its hex digits, everything else
+// as encoding/binary writes it, big-endian. It returns nil if a field does not fit.
+func encode(fields ...any) (b []byte) {
+	for _, field := range fields {
+		var err error
+		switch v := field.(type) {
+		case fleet.ID:
+			b, err = appendID(b, string(v))
+		case fleet.CommandID:
+			b, err = appendID(b, strings.ReplaceAll(string(v), "-", ""))
+		default:
+			b, err = binary.Append(b, binary.BigEndian, v)
+		}
+		if err != nil {
+			return nil
+		}
+	}
+	return b
+}
+
+func appendID(b []byte, digits string) ([]byte, error) {
+	if len(digits) != 32 {
+		return nil, hex.ErrLength
+	}
+	return hex.AppendDecode(b, []byte(digits))
+}
+
+// commandHeader reads the fields that identify the command, which follow the version in a
+// Cancel or Release.
+func (r *reader) commandHeader() (id fleet.ID, epoch uint32, command fleet.CommandID, attempt, targets uint32, root [32]byte) {
+	id, epoch = r.fleetID(), r.u32()
+	command, attempt = commandID(r.take(16)), r.u32()
+	return id, epoch, command, attempt, r.u32(), r.digest()
+}
+
+// indexes reads a list of target indexes. It stops at limit+1, so that validation rejects a
+// list that is too long.
+func (r *reader) indexes(limit int) (all []uint32) {
+	for range min(int(binary.BigEndian.Uint16(r.take(2))), limit+1) {
+		all = append(all, r.u32())
+	}
+	return all
+}
+
+// validIndexes reports whether indexes are strictly ascending and less than targets.
+func validIndexes(indexes []uint32, targets uint32) bool {
+	for i, index := range indexes {
+		if index >= targets || i > 0 && index <= indexes[i-1] {
+			return false
+		}
+	}
+	return true
+}
