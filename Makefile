@@ -176,7 +176,7 @@ REAL_FAULTS ?= 24
 FAULTS_TEST  = FLEET_SEED=$(SEED) $(GO) test -vet=off -count=1 -timeout 60m -v
 
 .PHONY: test-faults
-test-faults: test-faults-loopback test-faults-processes test-faults-bubble ## kill, pause and disconnect leaders and hosts (ROUNDS=1 is quick; see the Makefile)
+test-faults: test-faults-loopback test-faults-processes test-faults-simulated ## kill, pause and disconnect leaders and hosts (ROUNDS=1 is quick; see the Makefile)
 
 .PHONY: test-faults-loopback
 test-faults-loopback: build ## real processes on loopback: kill -9 of the leader and of agents (ROUNDS=3)
@@ -190,8 +190,8 @@ else
 	FLEET_KILLS=$(REAL_KILLS) FLEET_FAULTS=$(REAL_FAULTS) $(FAULTS_TEST) -tags faults ./scripts/faults
 endif
 
-.PHONY: test-faults-bubble
-test-faults-bubble: ## simulate those faults many times (KILLS=20 FAULTS=100 VOTERS=5); skipped with ROUNDS=1, as test-long covers it
+.PHONY: test-faults-simulated
+test-faults-simulated: ## simulate those faults many times (KILLS=20 FAULTS=100 VOTERS=5); skipped with ROUNDS=1, as test-long covers it
 ifneq ($(ROUNDS),1)
 	FLEET_KILLS=$(KILLS) $(FAULTS_TEST) -run '^TestKillTable(Relay)?$$' ./node
 	FLEET_FAULTS=$(FAULTS) FLEET_VOTERS=$(VOTERS) $(FAULTS_TEST) -run '^TestHistories$$' ./node
@@ -254,8 +254,8 @@ bench: ## run Go benchmarks (BENCH=PATTERN BENCH_PACKAGES=./node)
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout 60m $(BENCH_PACKAGES)
 
 .PHONY: bench-all
-bench-all: ## run every command of docs/performance.md in turn (root; 20 GB of memory, about an hour on 2 cores)
-	@sed -n 's/^    //p' docs/performance.md | { status=0; while read -r line; do \
+bench-all: ## run every command of docs/reference/performance.md in turn (root; 20 GB of memory, about an hour on 2 cores)
+	@sed -n 's/^    //p' docs/reference/performance.md | { status=0; while read -r line; do \
 		printf '\n### %s %s\n' "$$(date +%T)" "$$line"; \
 		sh -c "$$line" </dev/null || { echo "### failed"; status=1; }; \
 	done; exit $$status; }

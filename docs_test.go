@@ -20,13 +20,14 @@ import (
 // deleted test fails the build.
 
 const (
-	architecturePage = "docs/ARCHITECTURE.md" // contains the "Map of the code" section
+	architecturePage = "docs/ARCHITECTURE.md"
+	indexPage        = "docs/README.md"
 	invariantsPage   = "docs/internals/invariants.md"
 )
 
 // documents are the pages whose links and references are checked. The first
 // pattern includes README.md and SECURITY.md.
-var documents = []string{"*.md", "docs/*.md", "docs/internals/*.md"}
+var documents = []string{"*.md", "docs/*.md", "docs/*/*.md"}
 
 var (
 	// referencePattern matches `path: Name` or `path: Type.Method`, where path is a package
@@ -34,9 +35,10 @@ var (
 	// (`idempotent: true`) is ignored.
 	referencePattern = regexp.MustCompile("`([a-z0-9_./-]+): ([A-Za-z_][A-Za-z0-9_]*(?:\\.[A-Za-z_][A-Za-z0-9_]*)?)`")
 
-	itemPattern    = regexp.MustCompile(`^(\d+)\. `)
-	headingPattern = regexp.MustCompile(`^(#+) (.*)$`)
-	linkPattern    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	itemPattern     = regexp.MustCompile(`^(\d+)\. `)
+	citationPattern = regexp.MustCompile(`docs/[\w/-]+\.md`)
+	headingPattern  = regexp.MustCompile(`^(#+) (.*)$`)
+	linkPattern     = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 
 	// notInAnchor matches what GitHub drops from a heading to make its anchor:
 	// the target of a link, and punctuation other than - and _.
@@ -174,16 +176,24 @@ func checkInvariants(t tree, text string) (findings []string) {
 	return findings
 }
 
-// checkMap finds packages that the map of the code leaves out.
-func checkMap(t tree, text string) (findings []string) {
-	page := section(text, "Map of the code")
-	seen := map[string]bool{".": true}
-	t.code(func(s *source) {
-		if !seen[s.dir] && !strings.Contains(page, "`"+s.dir+"`") {
-			findings = append(findings, s.dir+" is not on the map")
+// checkIndex finds pages of the manual that the index does not link to.
+func checkIndex(pages []string, text string) (findings []string) {
+	for _, page := range pages {
+		link, inDocs := strings.CutPrefix(filepath.ToSlash(page), "docs/")
+		if dir := path.Dir(link); inDocs && dir != "." && dir != "internals" && !strings.Contains(text, "]("+link+")") {
+			findings = append(findings, link+" is not in the index")
 		}
-		seen[s.dir] = true
-	})
+	}
+	return findings
+}
+
+// checkCitations finds paths of pages that do not exist, in messages, help and comments.
+func checkCitations(root fs.FS, name, text string) (findings []string) {
+	for _, page := range citationPattern.FindAllString(text, -1) {
+		if _, err := fs.Stat(root, page); err != nil {
+			findings = append(findings, name+" cites the missing page "+page)
+		}
+	}
 	return findings
 }
 
@@ -262,7 +272,16 @@ func TestDocumentsMatchTheCode(t *testing.T) {
 		}
 		pages = append(pages, found...)
 	}
-	for _, page := range []string{architecturePage, invariantsPage, "SECURITY.md"} {
+	files.code(func(s *source) {
+		b, err := os.ReadFile(s.path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range checkCitations(os.DirFS("."), s.path, string(b)) {
+			t.Error(f)
+		}
+	})
+	for _, page := range []string{architecturePage, indexPage, invariantsPage, "SECURITY.md"} {
 		if !slices.Contains(pages, filepath.FromSlash(page)) {
 			t.Errorf("%s is missing", page)
 		}
@@ -276,7 +295,11 @@ func TestDocumentsMatchTheCode(t *testing.T) {
 		findings := append(checkReferences(files, name, string(b)), checkLinks(os.DirFS("."), name, string(b))...)
 		switch name {
 		case architecturePage:
-			findings = append(findings, checkMap(files, string(b))...)
+			if len(b) > 15_000 {
+				t.Errorf("%s has %d bytes; move details to go doc or docs/internals", name, len(b))
+			}
+		case indexPage:
+			findings = append(findings, checkIndex(pages, string(b))...)
 		case invariantsPage:
 			findings = append(findings, checkInvariants(files, string(b))...)
 		}
@@ -298,9 +321,10 @@ func TestDocumentChecksCanFail(t *testing.T) {
 	}
 	references := func(text string) []string { return checkReferences(files, "a.md", text) }
 	invariants := func(text string) []string { return checkInvariants(files, text) }
-	onMap := func(text string) []string { return checkMap(files, text) }
+	index := func(text string) []string { return checkIndex([]string{"docs/run/a.md", "docs/internals/b.md"}, text) }
 	root := fstest.MapFS{"docs/b.md": {Data: []byte("# Part\n\n## The `fleet.yaml` file, [in short](c.md)\n\n## Part\n\n```\n# comment\n```\n")}}
 	links := func(text string) []string { return checkLinks(root, "docs/a.md", text) }
+	citations := func(text string) []string { return checkCitations(root, "a.go", text) }
 	const head = "# Page\n\n## Invariants\n\n"
 	tests := []struct {
 		name  string
@@ -327,8 +351,10 @@ func TestDocumentChecksCanFail(t *testing.T) {
 		{"guard that is gone", invariants, head + "1. **A.** `node/ring: TestLeave`\n", "invariant 1 names no test"},
 		{"guard in the next section", invariants, head + "1. **A.**\n\n## Next\n\n`node/ring: TestJoin`\n", "invariant 1 names no test"},
 
-		{"map", onMap, "## Map of the code\n\n| `node/ring` | who is here |\n", ""},
-		{"package not on the map", onMap, "## Map of the code\n\nnothing\n\n## Next\n\n`node/ring`\n", "node/ring is not on the map"},
+		{"indexed page", index, "[A](run/a.md)", ""},
+		{"page not in the index", index, "[B](run/b.md)", "run/a.md is not in the index"},
+		{"citation", citations, "see docs/b.md", ""},
+		{"citation of a missing page", citations, "see docs/run/b.md", "missing page docs/run/b.md"},
 
 		{"link", links, "[b](b.md#part) [c](https://example.org) [d](#here)\n## Here", ""},
 		{"heading with punctuation", links, "[b](b.md#the-fleetyaml-file-in-short)", ""},

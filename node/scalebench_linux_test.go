@@ -22,7 +22,7 @@ var (
 	scaleHold   = flag.Bool("scale-hold", false, "after measuring, keep its fleet until the time limit, for profiling")
 )
 
-// BenchmarkScale measures three real voters with thousands of lightweight hosts; docs/performance.md
+// BenchmarkScale measures three real voters with thousands of lightweight hosts; docs/reference/performance.md
 // has the method. It fails if an answer is missing or the load causes an election.
 func BenchmarkScale(b *testing.B) {
 	if *scaleBinary == "" {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the files of a release. Run it with "make packages"; docs/releases.md describes
+# Builds the files of a release. Run it with "make packages"; docs/operate/upgrades.md describes
 # the files and the variables.
 set -euo pipefail
 shopt -s nullglob
@@ -54,7 +54,7 @@ zip_archive() {
 	local name=$3/fleet_${release}_${system}_$2
 	prepare "$1" "$2" "$name"
 	[ "$1" != windows ] || mv "$stage/fleet" "$stage/fleet.exe"
-	cp docs/platforms.md scripts/"$system"-acceptance.* "$stage"
+	cp docs/reference/platforms.md scripts/"$system"-acceptance.* "$stage"
 	pack -stage "$stage" -out "$name.zip" zip
 }
 

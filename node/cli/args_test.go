@@ -124,7 +124,7 @@ func TestExactArgumentsNeedAPOSIXShell(t *testing.T) {
 func TestExamplesAreUnambiguous(t *testing.T) {
 	example := regexp.MustCompile("fleet run ([^`\n]*? )?-- ([^`\n]+)")
 	found := 0
-	for _, pattern := range []string{"../../*.md", "../../docs/*.md", "testdata/help/*.txt"} {
+	for _, pattern := range []string{"../../*.md", "../../docs/*/*.md", "testdata/help/*.txt"} {
 		files, _ := filepath.Glob(pattern)
 		for _, file := range files {
 			text, err := os.ReadFile(file)

@@ -60,7 +60,7 @@ func TestExamples(t *testing.T) {
 	if len(help) < 100 {
 		t.Errorf("only %d examples are found", len(help))
 	}
-	pages, err := filepath.Glob("../../docs/*.md")
+	pages, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func TestGoPrograms(t *testing.T) {
 		}
 	}
 	example, _ := os.ReadFile("../operator/example/main.go")
-	if page, err := os.ReadFile("../../docs/go-library.md"); err != nil || !bytes.Contains(page, example) {
+	if page, err := os.ReadFile("../../docs/reference/go-library.md"); err != nil || !bytes.Contains(page, example) {
 		t.Errorf("go-library.md does not show the example: %v", err)
 	}
 }

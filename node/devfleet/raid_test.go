@@ -615,7 +615,7 @@ func carry(req forgery) func(context.Context, *raid, endpoint) error {
 }
 
 // cancels returns attacks that cancel a command without a valid voter signature. A stolen
-// voter key can cancel commands, as docs/security.md documents.
+// voter key can cancel commands, as docs/security/threat-model.md documents.
 func cancels() []attack {
 	var all []attack
 	for _, c := range []struct {
@@ -680,7 +680,7 @@ func cancels() []attack {
 }
 
 // releases returns attacks that start a staged command early without a valid voter signature.
-// A stolen voter key can bypass rate control, as docs/security.md documents.
+// A stolen voter key can bypass rate control, as docs/security/threat-model.md documents.
 func releases() []attack {
 	var all []attack
 	for _, c := range []struct {

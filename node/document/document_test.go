@@ -583,13 +583,17 @@ func TestOlderSchemas(t *testing.T) {
 	}
 }
 
-// docs/documents.md mentions every key, and its example is valid.
+// docs/reference/documents.md mentions every key, and its example is valid.
 func TestDocumentationPage(t *testing.T) {
-	page, err := os.ReadFile("../../docs/documents.md")
+	page, err := os.ReadFile("../../docs/reference/documents.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, example, _ := strings.Cut(string(page), "```yaml title=\"rotate-logs.yaml\"\n")
+	guide, err := os.ReadFile("../../docs/run/commands.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, example, _ := strings.Cut(string(guide), "```yaml title=\"rotate-logs.yaml\"\n")
 	example, _, _ = strings.Cut(example, "```")
 	if _, problems := Read([]byte(example)); len(problems) > 0 {
 		t.Errorf("the example: %v", problems)

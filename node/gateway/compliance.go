@@ -19,8 +19,8 @@ func complianceOperations() []operation {
 	return []operation{
 		{
 			Name: "ListComplianceItems", Serve: handle((*call).listComplianceItems), Uses: "ResourceIds ResourceTypes Filters",
-			Note: "Each [rule](compliance.md) is an item of the type `Custom:Rule`. " +
-				"An [unknown](compliance.md#unknown-hosts) result is `NON_COMPLIANT`, with the detail `FleetStatus` set to `UNKNOWN`.",
+			Note: "Each [rule](../observe/inventory.md#compliance) is an item of the type `Custom:Rule`. " +
+				"An [unknown](../observe/inventory.md#unknown-hosts) result is `NON_COMPLIANT`, with the detail `FleetStatus` set to `UNKNOWN`.",
 		},
 		{
 			Name: "ListResourceComplianceSummaries", Serve: handle((*call).listResourceComplianceSummaries), Uses: "Filters",

@@ -54,7 +54,7 @@ func documentOperations() []operation {
 		{
 			Name: "CreateDocument", Serve: handle((*call).createDocument),
 			Uses: "Name Content DocumentType DocumentFormat VersionName Tags", Inert: "DisplayName TargetType",
-			Note: "Only `Command` and `Automation` documents are supported. The latter are [runbooks](runbooks.md), and the documents that they use must exist. Version numbers continue after a deletion.",
+			Note: "Only `Command` and `Automation` documents are supported. The latter are [runbooks](../automate/runbooks.md), and the documents that they use must exist. Version numbers continue after a deletion.",
 		},
 		{
 			Name: "UpdateDocument", Serve: handle((*call).updateDocument),

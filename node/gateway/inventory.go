@@ -23,7 +23,7 @@ func inventoryOperations() []operation {
 	return []operation{
 		{
 			Name: "GetInventory", Serve: handle((*call).getInventory), Uses: "Filters Aggregators ResultAttributes",
-			Note: "Filters on one type apply to the same entry, and compare as [`fleet query`](inventory.md#compare-versions) does. " +
+			Note: "Filters on one type apply to the same entry, and compare as [`fleet query`](../observe/inventory.md#compare-versions) does. " +
 				"Filters and aggregators can also name the `Fleet:` types.",
 		},
 		{

@@ -16,7 +16,7 @@ import (
 
 // An operation is one of SSM's. Its lists are names of request fields, separated by spaces.
 // A field that is in neither Uses nor Inert is rejected, unless its value is empty or false.
-// The table in docs/aws-api.md is generated from these.
+// The table in docs/reference/aws-operations.md is generated from these.
 type operation struct {
 	Name  string
 	Serve handler

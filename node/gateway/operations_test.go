@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -36,32 +35,22 @@ func TestTableMatchesModel(t *testing.T) {
 
 // TestSupportTable generates the part of the manual that lists the operations (-update).
 func TestSupportTable(t *testing.T) {
-	const path, marker = "../../docs/aws-api.md", "<!-- Generated from here on: go test ./node/gateway -run TestSupportTable -update -->\n"
-	page, err := os.ReadFile(path)
-	testcheck.NoError(t, err)
-	head, got, found := strings.Cut(string(page), marker)
-	if !found {
-		t.Fatalf("%s lacks the line %s", path, marker)
-	}
-	if want := supportTable(); *testcheck.Update {
-		testcheck.NoError(t, os.WriteFile(path, []byte(head+marker+want), 0o644))
-	} else if got != want {
-		t.Errorf("%s is out of date: run this test with -update", path)
-	}
+	testcheck.Generated(t, "../../docs/reference/aws-operations.md", supportTable())
 }
 
 func supportTable() string {
-	quoted := func(names []string) string {
+	fields := func(label string, names []string) string {
 		if len(names) == 0 {
 			return ""
 		}
-		return "`" + strings.Join(names, "`, `") + "`"
+		return " " + label + ": `" + strings.Join(names, "`, `") + "`."
 	}
 	var out strings.Builder
 	for _, a := range areas() {
-		fmt.Fprintf(&out, "\n### %s\n\n| Operation | Inert fields | Rejected fields | Differences from SSM |\n|---|---|---|---|\n", a.title)
+		fmt.Fprintf(&out, "\n## %s\n\n| Operation | Differences from SSM |\n|---|---|\n", a.title)
 		for _, op := range a.operations {
-			fmt.Fprintf(&out, "| `%s` | %s | %s | %s |\n", op.Name, quoted(strings.Fields(op.Inert)), quoted(op.rejected()), op.Note)
+			note := op.Note + fields("Inert", strings.Fields(op.Inert)) + fields("Rejected", op.rejected())
+			fmt.Fprintf(&out, "| `%s` | %s |\n", op.Name, strings.TrimSpace(note))
 		}
 	}
 	return out.String()

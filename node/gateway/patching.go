@@ -3,7 +3,7 @@ package gateway
 const (
 	baselineFields = "Name GlobalFilters ApprovalRules ApprovedPatches ApprovedPatchesComplianceLevel " +
 		"RejectedPatches RejectedPatchesAction AvailableSecurityUpdatesComplianceStatus"
-	unknownHostsNote = "An [unknown](patch-status.md#unknown-hosts) host has the counts of its last scan, with one failed patch if that scan was clean."
+	unknownHostsNote = "An [unknown](../patch/reports.md#unknown-hosts) host has the counts of its last scan, with one failed patch if that scan was clean."
 )
 
 func patchOperations() []operation {

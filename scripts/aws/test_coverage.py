@@ -8,7 +8,7 @@ import pytest
 
 import conformance
 
-TABLE = pathlib.Path(__file__).parents[2] / "docs/aws-api.md"
+TABLE = pathlib.Path(__file__).parents[2] / "docs/reference/aws-operations.md"
 
 # A task has at most one invocation for each of the five hosts, and the smallest page has ten.
 ONE_PAGE = {"DescribeMaintenanceWindowExecutionTaskInvocations"}

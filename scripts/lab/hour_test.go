@@ -15,12 +15,12 @@ import (
 	"fleet/scripts/lab"
 )
 
-var update = testcheck.Update // rewrites docs/first-hour.md
+var update = testcheck.Update // rewrites docs/start/first-hour.md
 
-const hourPage = "../../docs/first-hour.md"
+const hourPage = "../../docs/start/first-hour.md"
 
 // TestFirstHour runs a new user's first commands, including common mistakes, on eight hosts
-// with systemd. The transcript must match docs/first-hour.md. After a change, regenerate that
+// with systemd. The transcript must match docs/start/first-hour.md. After a change, regenerate that
 // page with -update and review it.
 func TestFirstHour(t *testing.T) {
 	t.Parallel()
@@ -153,13 +153,13 @@ credential on host2, you can continue from there:`)
 	host1.Boot()
 	host1.WaitReady()
 	p.run(host1, "fleet run --all -- uname -s", 0)
-	p.text(`## Next steps`, `- [Targeting](targeting.md) and [running commands](commands.md)
-- [Shell sessions](sessions.md), [inventory](inventory.md) and [patching](patching.md)
-- [Operations](operations.md): backups, upgrades and recovery`)
+	p.text(`## Next steps`, `- [Targeting](../run/commands.md#select-hosts) and [running commands](../run/commands.md)
+- [Shell sessions](../run/sessions.md), [inventory](../observe/inventory.md) and [patching](../patch/patching.md)
+- [Operations](../operate/hosts-and-voters.md): backups, upgrades and recovery`)
 	p.done()
 }
 
-// page builds the content of docs/first-hour.md.
+// page builds the content of docs/start/first-hour.md.
 type page struct {
 	t      *testing.T
 	l      *lab.Lab
@@ -226,7 +226,7 @@ func (p *page) done() {
 	got := number(p.b.String())
 	if *update {
 		if p.t.Failed() {
-			p.t.Fatal("docs/first-hour.md is not rewritten from a failed run")
+			p.t.Fatal("docs/start/first-hour.md is not rewritten from a failed run")
 		}
 		if err := os.WriteFile(hourPage, []byte(got), 0o644); err != nil {
 			p.t.Fatal(err)
@@ -238,7 +238,7 @@ func (p *page) done() {
 		p.t.Fatal(err)
 	}
 	if got != string(want) {
-		p.t.Errorf("docs/first-hour.md differs from the transcript; run with -update if the change is intended.\n%s", difference(got))
+		p.t.Errorf("docs/start/first-hour.md differs from the transcript; run with -update if the change is intended.\n%s", difference(got))
 	}
 }
 

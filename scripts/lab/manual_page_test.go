@@ -201,10 +201,10 @@ func (s manualStep) verify(output string, code int, actual map[string]string) er
 // manualPages parses the user pages, except first-hour.md, which TestFirstHour runs.
 func manualPages(t *testing.T) (pages []manualPage) {
 	t.Helper()
-	paths, _ := filepath.Glob("../../docs/*.md")
+	paths, _ := filepath.Glob("../../docs/*/*.md")
 	for _, path := range append([]string{"../../README.md"}, paths...) {
 		name := strings.TrimSuffix(filepath.Base(path), ".md")
-		if slices.Contains([]string{"ARCHITECTURE", "performance", "first-hour"}, name) {
+		if name == "performance" || name == "first-hour" || filepath.Base(filepath.Dir(path)) == "internals" {
 			continue
 		}
 		text, err := os.ReadFile(path)

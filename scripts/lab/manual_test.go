@@ -13,12 +13,12 @@ import (
 	"fleet/scripts/lab"
 )
 
-// manualLast are the pages that change versions, voters or keys, in the order in which they run.
+// manualLast are the pages that change packages, versions, voters or keys, in the order in which they run.
 // Only the last may leave the fleet with other hosts or voters than it found.
-var manualLast = []string{"upgrades", "operations", "recovery", "incidents"}
+var manualLast = []string{"patching", "upgrades", "hosts-and-voters", "recovery", "incidents"}
 
 // TestManual runs the examples of the user pages on one fleet, each page from top to bottom.
-// To run one page: make test-lab LAB_RUN=TestManual/secrets.
+// To run one page: make test-lab LAB_RUN=TestManual/parameters.
 func TestManual(t *testing.T) {
 	t.Parallel()
 	pages := manualPages(t)

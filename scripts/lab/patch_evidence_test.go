@@ -12,7 +12,7 @@ import (
 	"fleet/scripts/lab"
 )
 
-// TestPatchEvidence follows docs/patching.md on two hosts whose mirrors identify no
+// TestPatchEvidence follows docs/patch/patching.md on two hosts whose mirrors identify no
 // security updates: a merged apt repository, and an rpm repository without advisories.
 func TestPatchEvidence(t *testing.T) {
 	t.Parallel()

@@ -31,7 +31,7 @@ func (e *CLI) ApplyCommand() *cli.Command {
 		Name: "apply", Category: kit.CategoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
 		Description: `Applies the documents, parameters, grants, rules, baselines, roles, freezes, windows,
 runbooks, associations, notifications, recording policies and identity providers in DIR
-(see docs/folder.md). Only changed definitions get a new version, so it is safe to run
+(see docs/configure/configuration-as-code.md). Only changed definitions get a new version, so it is safe to run
 again, even after an interruption. "fleet diff DIR" previews the changes.
 
 A role that names a document without SHA256 is pinned to its current version each time.

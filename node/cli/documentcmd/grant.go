@@ -26,7 +26,7 @@ func (e *CLI) grantCommand() *cli.Command {
 				Name: "put", ArgsUsage: "PATH|NAME", Usage: "allow hosts to read a parameter, or all parameters under a path",
 				Description: `Lets root and the --user accounts on the selected hosts read parameters without a
 credential, using "fleet param get", "fleet param exec" or any SSM client (see
-docs/secrets.md).
+docs/configure/parameters.md).
 
 The grant is valid only while its owner has the GetSecrets permission for the path.
 Giving a host a label that a grant uses also requires GetSecrets. A role with labels

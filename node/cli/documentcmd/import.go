@@ -22,7 +22,7 @@ func (e *CLI) ImportCommand() *cli.Command {
 		Description: `Reads the output of "aws ssm get-parameters-by-path", "describe-parameters",
 "get-document" and "describe-association", .env files, JSON, YAML, and CSV with the
 columns name and value. Use - for stdin. Anything that is not imported is listed on
-stderr, with the next step to take. See docs/migrating.md.
+stderr, with the next step to take. See docs/start/migrating.md.
 
 SecureStrings are never written to the folder. --secrets encrypts them locally and
 stores them in the fleet immediately. Without it, the fleet is not contacted.

@@ -94,17 +94,17 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-// TestAlerts uses promtool to check that the alerts in docs/monitoring.md fire.
+// TestAlerts uses promtool to check that the alerts in docs/observe/monitoring.md fire.
 func TestAlerts(t *testing.T) {
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {
 		t.Skip("promtool is not installed (Debian: prometheus)")
 	}
-	page, err := os.ReadFile("../../../docs/monitoring.md")
+	page, err := os.ReadFile("../../../docs/observe/monitoring.md")
 	testcheck.NoError(t, err)
 	rules := regexp.MustCompile("(?s)```yaml\n(groups:.*?)```").FindSubmatch(page)
 	if rules == nil {
-		t.Fatal("docs/monitoring.md has no rules")
+		t.Fatal("docs/observe/monitoring.md has no rules")
 	}
 	dir := t.TempDir()
 	cases, err := os.ReadFile("testdata/alerts_test.yml")

@@ -11,9 +11,9 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// The example queries in docs/inventory.md find the matching host, and not the other one.
+// The example queries in docs/observe/inventory.md find the matching host, and not the other one.
 func TestDocumentedQueries(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/inventory.md")
+	page, err := os.ReadFile("../../../docs/observe/inventory.md")
 	testcheck.NoError(t, err)
 	questions := regexp.MustCompile("(?m)^\\| ([^|]+\\?) \\| `([^`]+)` \\|$").FindAllStringSubmatch(string(page), -1)
 	if len(questions) < 10 {
@@ -70,9 +70,6 @@ func TestDocumentedQueries(t *testing.T) {
 			t.Errorf("%s has the answer %v, unknown %v; want the host sick alone", q[1], r.Rows, r.Unknown)
 		}
 	}
-	rules, err := os.ReadFile("../../../docs/compliance.md")
-	testcheck.NoError(t, err)
-	page = append(page, rules...)
 	others := regexp.MustCompile(`(?m)^\$ fleet query "(.+)"$|^(SELECT .+)$`).FindAllStringSubmatch(string(page), -1)
 	if len(others) != 4 {
 		t.Errorf("%d other questions on the page, want three and a rule", len(others))

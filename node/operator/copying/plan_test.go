@@ -43,7 +43,7 @@ func TestLargestPlanFitsARequest(t *testing.T) {
 	}
 }
 
-// TestModel checks the routes of large fleets, and logs the time that they imply for docs/performance.md.
+// TestModel checks the routes of large fleets, and logs the time that they imply for docs/reference/performance.md.
 // A sender's link is shared equally, and each hop delays the manifest and one chunk. Disks and CPUs are ignored.
 func TestModel(t *testing.T) {
 	const size, perHop = 1 << 30, 256<<10 + 128<<10

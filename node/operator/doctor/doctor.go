@@ -330,7 +330,7 @@ func (e *examination) commands() {
 	case !e.Running:
 		e.add("commands", Skipped, "cannot check process containment (control groups): the agent is not running", "")
 	case strings.HasPrefix(e.Containment, "process group only"):
-		e.add("commands", Warning, "contained by a "+e.Containment, "without control groups, child processes can keep running after a command is stopped; see docs/commands.md")
+		e.add("commands", Warning, "contained by a "+e.Containment, "without control groups, child processes can keep running after a command is stopped; see docs/reference/documents.md")
 	default:
 		e.add("commands", OK, "contained by "+e.Containment, "")
 	}

@@ -25,7 +25,7 @@ type Descriptor struct {
 // Values of Descriptor.Shell.
 const Bourne, PowerShell = "sh", "powershell"
 
-// Support is the status of an action on a platform. docs/platforms.md has the table for users.
+// Support is the status of an action on a platform. docs/reference/platforms.md has the table for users.
 type Support int
 
 // Levels of support, in ascending order.

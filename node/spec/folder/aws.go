@@ -188,7 +188,7 @@ func (im *Import) awsWindow(source string, text []byte) error {
 	}
 	name := f.Name
 	if f.Name = ""; len(f.Window.Tasks) == 0 {
-		im.warn("add Targets and Tasks to its file (docs/maintenance-windows.md)", "%s: the export has no targets or tasks for the window %.140s", source, name)
+		im.warn("add Targets and Tasks to its file (docs/automate/maintenance-windows.md)", "%s: the export has no targets or tasks for the window %.140s", source, name)
 	}
 	im.add(source, &imported{Item: Item{Type: fleet.WindowType, Name: name, Content: f.Format()}, known: true, fromAWS: true})
 	return nil
@@ -231,7 +231,7 @@ func (im *Import) awsSummary() {
 		im.warn(`import the output of "aws ssm describe-parameters" too`, "the export has no descriptions, patterns or policies")
 	}
 	if parameters {
-		im.warn(`set labels with "fleet param label", and let hosts read with "fleet param grant" (docs/migrating.md)`,
+		im.warn(`set labels with "fleet param label", and let hosts read with "fleet param grant" (docs/start/migrating.md)`,
 			"labels, tags and IAM permissions of parameters are not imported")
 	}
 }

@@ -271,7 +271,7 @@ func TestAskFrom(t *testing.T) {
 
 // The fleet.yaml examples in the documentation must be valid.
 func TestDocumentationExamples(t *testing.T) {
-	pages, err := filepath.Glob("../../../docs/*.md")
+	pages, err := filepath.Glob("../../../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}

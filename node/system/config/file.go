@@ -218,7 +218,7 @@ func (c *Config) EncodeChanges() []byte {
 	if b.Len() == 0 {
 		return nil
 	}
-	return []byte(fmt.Sprintf("# Written by fleet. \"fleet agent --help\" names what may stand here.\nversion: %d\n", Version) + b.String())
+	return []byte(fmt.Sprintf("# Written by fleet. \"fleet agent --help\" lists the settings.\nversion: %d\n", Version) + b.String())
 }
 
 // Difference is a setting that differs between two configurations.

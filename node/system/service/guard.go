@@ -23,7 +23,7 @@ const (
 
 	guardTemplate = `# Written by fleet for one upgrade, which removes this file.
 [Unit]
-Description=fleet: puts the previous program back where the new one does not come up
+Description=fleet: roll back an upgrade if the new binary is unhealthy
 
 [Service]
 Type=notify

@@ -1,4 +1,4 @@
-# Written by fleet. "fleet agent --help" names what may stand here.
+# Written by fleet. "fleet agent --help" lists the settings.
 version: 1
 advertise: "[2001:db8::1]:7790"
 data-dir: "/srv/a \"b\""

@@ -1,5 +1,5 @@
 // Command bench is the bare server that fleet is compared with in
-// docs/performance.md: mutual TLS 1.3 and a child process, and nothing else. No
+// docs/reference/performance.md: mutual TLS 1.3 and a child process, and nothing else. No
 // agreement, no journal, no result that outlives a connection.
 //
 //	bench serve DIR N    N listeners, DIR/bare.addrs lists them; ends with stdin
