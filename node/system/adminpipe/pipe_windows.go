@@ -35,7 +35,7 @@ func Listen(socket string) (net.Listener, error) {
 		SecurityDescriptor: "D:P(A;;GA;;;SY)(A;;GA;;;BA)", InputBufferSize: 64 << 10, OutputBufferSize: 64 << 10,
 	})
 	if err == nil {
-		Exists(socket) // Wine connects the first client to an instance that is never served
+		Exists(socket) // make a throwaway connection, because under Wine the first client is never served
 	}
 	return l, err
 }

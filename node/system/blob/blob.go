@@ -59,7 +59,7 @@ type Store struct {
 	root *os.Root
 	room Room
 
-	packing sync.Mutex // held by CacheAll: two equal packs would share one file
+	packing sync.Mutex // serializes CacheAll, because identical packs would be written to the same file
 
 	mu    sync.Mutex // guards the fields below
 	blobs map[fleet.Digest]*blob

@@ -214,7 +214,7 @@ func TestCacheAll(t *testing.T) {
 			batch = append(batch, fmt.Append(nil, i))
 		}
 		batch = append(batch, make([]byte, packBelow+1))
-		for _, writes := range []int{2, 0} { // then reopened
+		for _, writes := range []int{2, 0} { // the second iteration only reopens the store and reads
 			s, err := Open(dir, 1<<30)
 			testcheck.NoError(t, err)
 			for range writes {

@@ -89,7 +89,7 @@ func listen(host, port string) ([]net.Listener, error) {
 func (c *Callback) Close(outcome string) {
 	c.outcome = outcome
 	close(c.done)
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second) // browsers hold spare connections open
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second) // a browser's unused connections would block Shutdown
 	defer cancel()
 	if c.server.Shutdown(ctx) != nil {
 		_ = c.server.Close() // the listeners are closed already

@@ -95,7 +95,8 @@ const maxEntries = 1000
 // parseFile flattens the file into entries; an empty file has none. It fails on invalid YAML,
 // or if the top level is not a mapping.
 func parseFile(b []byte) ([]entry, error) {
-	// Frozen: an upgraded agent must start with the file that it had. Comments may be in any code page.
+	// An upgraded agent must still accept its existing file, so parse with Frozen. Replace invalid
+	// UTF-8 instead of rejecting it, because comments may be in any code page.
 	text, err := savedtext.UTF8(b)
 	if err != nil {
 		return nil, err

@@ -30,8 +30,9 @@ type children struct {
 	calls map[int]net.Conn // by PID
 }
 
-// watchChildren reaps commands and adopted orphans. After SIGTERM it calls exit, but
-// only once none are left: until then the agent finds them as descendants.
+// watchChildren reaps commands and adopted orphans. After SIGTERM or SIGHUP, it calls exit
+// once no children remain. Exiting earlier would hide them from the agent, which finds them as
+// descendants of this process.
 func watchChildren(exit func()) *children {
 	c := &children{calls: map[int]net.Conn{}}
 	exited, terminated := make(chan os.Signal, 1), make(chan os.Signal, 1)
@@ -66,7 +67,7 @@ func (c *children) reap() bool {
 			if sig := status.Signal(); status.Signaled() {
 				e = Exit{128 + int(sig), strings.TrimPrefix(unix.SignalName(sig), "SIG"), status.CoreDump()}
 			}
-			_ = send(call, e) // the agent may have released it
+			_ = send(call, e) // the agent may have closed the connection
 		}
 	}
 }

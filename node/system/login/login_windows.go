@@ -23,7 +23,7 @@ type Login struct {
 	ctx   context.Context // commands are killed when it ends
 	end   context.CancelFunc
 
-	mu      sync.Mutex // serializes Start, and orders it with Close
+	mu      sync.Mutex // serializes calls to Start and Close
 	running sync.WaitGroup
 }
 

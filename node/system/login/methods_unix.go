@@ -56,8 +56,8 @@ func withLibpam(c Config, spec *process.Spec) error {
 	return nil
 }
 
-// withSu applies su's PAM configuration, which shares most rules with sshd's. It refuses
-// the login if that would skip an account rule.
+// withSu starts the login process through su, whose PAM configuration shares most rules with
+// sshd's. It rejects a non-root login if using su would bypass a PAM account rule.
 func withSu(c Config, spec *process.Spec) error {
 	su := firstFile("/usr/bin/su", "/bin/su")
 	if su == "" {
@@ -69,7 +69,8 @@ func withSu(c Config, spec *process.Spec) error {
 	if module := hostPolicy.skippedBySu(); module != "" && c.Account.UID != rootUID {
 		return fmt.Errorf("install python3 on this host to apply %s of the PAM service %s", module, hostPolicy.service())
 	}
-	// su does not set the audit ID. Containers and some kernels do not allow it.
+	// Set the audit login UID, because su does not. Ignore failures: containers and some kernels
+	// forbid the write.
 	const script = `{ echo "$0" >/proc/self/loginuid; } 2>/dev/null; exec "$@"`
 	spec.Args = []string{"/bin/sh", "-c", script, c.Account.UID, su, "-s", "/bin/sh", "-c", "exec " + strings.Join(spec.Args, " "), "--", c.Account.Name}
 	spec.SwitchesUser = true

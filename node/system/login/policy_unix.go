@@ -20,8 +20,8 @@ type policy struct{ root fs.FS }
 
 var hostPolicy = policy{os.DirFS("/")}
 
-// service returns the PAM service for sessions, or "" on a host without PAM. Removing
-// the SSH server can remove its file, so the other login services follow it.
+// service returns the PAM service for sessions, or "" on a host without PAM. It falls back to
+// other login services, because uninstalling the SSH server can remove sshd's PAM file.
 func (p policy) service() string {
 	for _, name := range []string{"fleet", "sshd", "remote", "login", "su"} {
 		if _, ok := p.serviceFile(name); ok {

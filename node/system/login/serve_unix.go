@@ -73,7 +73,8 @@ func serveCall(ctx context.Context, children *children, files []*os.File) {
 		return
 	}
 	defer call.Close()
-	// Signals that the agent has already sent can still be read after this.
+	// Close only the read side on cancellation, so that signals that the agent has already sent
+	// can still be read.
 	defer context.AfterFunc(ctx, func() { _ = call.CloseRead() })()
 	var req request
 	switch err = wire.ReadMessage(call, maxRequest, &req); {
@@ -132,7 +133,7 @@ func listen(ctx context.Context, call *net.UnixConn, network, address string) er
 	if unix, ok := l.(*net.UnixListener); ok {
 		unix.SetUnlinkOnClose(false)
 		created, err := os.Lstat(address)
-		if err != nil { // an abstract socket has no permissions
+		if err != nil { // rejects abstract sockets, which have no file permissions to protect them
 			return errors.Join(err, l.Close())
 		}
 		defer func() {

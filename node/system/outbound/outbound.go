@@ -174,8 +174,9 @@ func (h *hops) RoundTrip(request *http.Request) (*http.Response, error) {
 			return rejectLocal(a.Addr())
 		}
 	default:
-		// The proxy may run on this host, and resolves the name itself. A name that
-		// only the proxy can resolve is left to its access rules.
+		// Check the target's addresses here, because the dialer sees only the proxy, which may
+		// legitimately run on this host. If only the proxy can resolve the name, rely on the proxy's
+		// access rules.
 		addresses, _ := net.DefaultResolver.LookupNetIP(request.Context(), "ip", host)
 		if err := rejectLocal(addresses...); err != nil {
 			return nil, err

@@ -167,8 +167,8 @@ func (r Route) dialDirect(ctx context.Context, network, address string) (net.Con
 // numericHost matches forms such as 127.1 and 0x7f000001, which some proxies take for addresses.
 var numericHost = lazyregexp.New(`(?i)(^|\.)(\d+|0x[0-9a-f]*)\.?$`)
 
-// checkProxied checks a host that a proxy will resolve. A name that only the proxy can
-// resolve is left to its access rules.
+// checkProxied checks a host that will be reached through a proxy. A name that does not
+// resolve locally is allowed, so only the proxy's access rules apply to it.
 func (r Route) checkProxied(ctx context.Context, host string) error {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return r.check(host, a)

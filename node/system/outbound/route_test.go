@@ -139,7 +139,8 @@ func TestRouteConnections(t *testing.T) {
 		t.Error("an oversized response was read")
 	}
 
-	// An owner with limited roles can use the administrator's proxy on this host, but cannot name it.
+	// A confined route may use a local proxy that is set in the agent's environment, but not one
+	// that is set in Route.Proxy.
 	defer func(f func(*http.Request) (*url.URL, error)) { proxyFor = f }(proxyFor)
 	defer func(f func(context.Context, string, string) ([]netip.Addr, error)) { lookup = f }(lookup)
 	proxyFor = func(*http.Request) (*url.URL, error) { return url.Parse("http://ana:hunter2@" + proxy) }

@@ -202,8 +202,8 @@ func parseS3Page(r io.Reader) (*s3Page, error) {
 	return &page, err
 }
 
-// get repeats a request after temporary errors, as Fetch does. Like SSM's agent, it follows
-// AWS to the bucket's region if none was specified.
+// get sends a GET request, and retries temporary errors as Fetch does. If no region was
+// specified, it retries in the region that AWS reports for the bucket, like SSM's agent.
 func (s *S3) get(ctx context.Context, key string, query url.Values) (*http.Response, error) {
 	b, empty := s.bucket, sha256.Sum256(nil)
 	for attempt := 1; ; attempt++ {

@@ -59,7 +59,8 @@ func FetchS3(ctx context.Context, r S3Request, save func(S3File) error) error {
 	}
 	var files []S3File
 	if r.SHA256 == "" {
-		// Reading one object does not require the permission to list.
+		// If the listing is rejected and the key may be a single object, continue: reading an object
+		// does not require list permission.
 		files, err = s.listFolder(ctx)
 		if refusal := new(S3Error); err != nil && (folder || !errors.As(err, &refusal) || refusal.Status >= http.StatusInternalServerError) {
 			return err

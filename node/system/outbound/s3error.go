@@ -24,7 +24,8 @@ type S3Error struct {
 
 func (e *S3Error) Error() string { return e.text }
 
-// Permanent reports whether the object itself is unacceptable, whatever the bucket's settings.
+// Permanent reports whether retrying is pointless, because the object is too large or its key
+// is too long.
 func (e *S3Error) Permanent() bool { return e.Code == "EntityTooLarge" || e.Code == "KeyTooLongError" }
 
 // maxS3Skew is how far the time of a signature can be from the server's.

@@ -25,7 +25,7 @@ func awaitExit(pid int) {
 	}
 	for {
 		_, _, errno := syscall.Syscall6(syscall.SYS_WAITID, byPID, uintptr(pid), uintptr(unsafe.Pointer(&info)), exited|noReap, 0, 0)
-		if errno == 0 && info.code == stopped { // macOS reports this unasked: go.dev/issue/19314
+		if errno == 0 && info.code == stopped { // macOS reports stopped children even without WSTOPPED: go.dev/issue/19314
 			sleep.For(context.Background(), 100*time.Millisecond)
 		} else if errno != syscall.EINTR {
 			return

@@ -254,7 +254,7 @@ func (c *Cgroups) moveToLeaf(base string) error {
 	if err := c.files.mkdir(leaf); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	for range 3 { // one of them may fork meanwhile
+	for range 3 { // retry, because a process may fork before it is moved
 		pids := c.procs(base)
 		if len(pids) == 0 {
 			return nil

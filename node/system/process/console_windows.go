@@ -20,7 +20,8 @@ var (
 	createPseudoConsole   = kernel32.NewProc("CreatePseudoConsole")
 	setConsoleCtrlHandler = kernel32.NewProc("SetConsoleCtrlHandler")
 
-	// The wrapper in x/sys keeps the value as a Go pointer, which a handle is not.
+	// Called directly, because the x/sys wrapper stores the attribute value as a Go pointer, and a
+	// console handle is not a valid pointer.
 	updateProcThreadAttribute = kernel32.NewProc("UpdateProcThreadAttribute")
 )
 
@@ -108,8 +109,8 @@ func (c *Console) start(cmd *exec.Cmd) error {
 	}
 	startup := windows.StartupInfoEx{ProcThreadAttributeList: attributes.List()}
 	startup.Cb = uint32(unsafe.Sizeof(startup))
-	// Null handles select the console. Without the flag, the child would get our own
-	// standard handles if they are redirected.
+	// STARTF_USESTDHANDLES with null handles makes the child use the pseudoconsole. Without the
+	// flag, the child would inherit this process's standard handles if they are redirected.
 	startup.Flags = windows.STARTF_USESTDHANDLES
 
 	path, pathErr := windows.UTF16PtrFromString(cmd.Path)

@@ -21,7 +21,7 @@ import (
 // process, and are gated, contained and reaped like any other.
 
 const (
-	// forkerArgument replaces the directory after KeeperCommand.
+	// forkerArgument, passed to KeeperCommand instead of a directory, runs the process as the forker.
 	forkerArgument = "forker"
 
 	maxForkRequest = 64 << 10
@@ -79,13 +79,14 @@ func forkElsewhere(cmd *exec.Cmd, stdout, stderr *os.File) (bool, error) {
 	defer reply.Close()
 	rights := syscall.UnixRights(int(stdout.Fd()), int(stderr.Fd()), int(cmd.ExtraFiles[0].Fd()), int(w.Fd()))
 	_, _, err = conn.WriteMsgUnix(request, rights, nil)
-	_ = w.Close() // the forker has its own
+	_ = w.Close() // the forker has its own copy
 	if err != nil {
 		return false, nil //nolint:nilerr // the forker has exited
 	}
 	var pid int32
 	if err := binary.Read(reply, binary.NativeEndian, &pid); err != nil {
-		// It may have forked, and two children must not share a gate.
+		// Do not fall back to a local fork: the forker may already have started a child, and two
+		// children must not share a gate.
 		return false, fmt.Errorf("no reply from the forker: %w", err)
 	}
 	if pid == 0 {
@@ -122,14 +123,14 @@ func serveForks() error {
 		if err := wire.Unmarshal(b[:n], &r); err != nil {
 			return err
 		}
-		// After an error the PID is 0: the parent tries too, and reports the reason.
+		// On failure, send PID 0. The parent then forks the child itself and reports any error.
 		pid, _ := syscall.ForkExec(shell, r.Args, &syscall.ProcAttr{
 			Dir: r.Dir, Env: r.Env, Files: []uintptr{uintptr(null), uintptr(fds[0]), uintptr(fds[1]), uintptr(fds[2])},
 			Sys: &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_PARENT},
 		})
-		_, _ = syscall.Write(fds[3], binary.NativeEndian.AppendUint32(nil, uint32(pid))) // without a parent, the child exits at its gate
+		_, _ = syscall.Write(fds[3], binary.NativeEndian.AppendUint32(nil, uint32(pid))) // if the parent has died, the child exits without running the command
 		for _, fd := range fds {
-			_ = syscall.Close(fd) // the child has its own
+			_ = syscall.Close(fd) // the child has its own copy
 		}
 	}
 }

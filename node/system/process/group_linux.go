@@ -138,7 +138,7 @@ func (g *group) makeOnce(l Limits) error {
 	return nil
 }
 
-// gone reports whether a directory of the group was swept away.
+// gone reports whether one of the control group's directories has been removed.
 func (g *group) gone(dir string) bool {
 	_, err := g.c.files.list(dir)
 	return errors.Is(err, fs.ErrNotExist)
@@ -162,8 +162,8 @@ func (s setting) isDefault() bool {
 	return s.value == "-1" || strings.HasPrefix(s.value, "max") || s.file == "cpu.cfs_period_us" && !s.wanted
 }
 
-// settings are the files that give a group its limits. They include absent limits,
-// because an earlier child may have left the group with others.
+// settings returns the control group files and values that apply l. Unset limits are included,
+// to reset any values that an earlier child left in the group.
 func settings(h *hierarchy, l Limits) (all []setting) {
 	add := func(controller, v1, v2, value string, wanted bool) {
 		switch {

@@ -142,7 +142,7 @@ func (g *group) account() (a accounting, err error) {
 // since returns how often the process limit was hit. The memory limit only fails allocations,
 // which Windows does not count.
 func (g *group) since() pressure {
-	if g == nil || g.killed { // terminate would be counted too
+	if g == nil || g.killed { // the count would include the processes that terminate killed
 		return pressure{}
 	}
 	a, err := g.account()

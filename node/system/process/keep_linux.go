@@ -133,7 +133,8 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 	for _, h := range spec.Cgroups.hierarchies {
 		order.Groups = append(order.Groups, keptGroups{h.v2, h.base, h.controllers})
 	}
-	// The environment may hold secrets, so the order is never written to disk.
+	// Send the keeper its instructions through a pipe instead of a file, because the environment
+	// may contain secrets.
 	stdin, w, err := os.Pipe()
 	if err != nil {
 		return err
@@ -153,7 +154,8 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 	if err != nil {
 		return err
 	}
-	// A keeper without a complete order runs nothing, and is reported as lost.
+	// Write errors can be ignored: a keeper with incomplete instructions runs nothing, and is
+	// reported as lost.
 	_ = w.SetWriteDeadline(time.Now().Add(keeperStopTimeout))
 	_, _ = w.Write(wire.MustMarshal(&order))
 	return nil

@@ -144,7 +144,8 @@ func TestKeptRecordGolden(t *testing.T) {
 	testcheck.Golden(t, "kept.v1", b)
 }
 
-// The grandchild would die of SIGTERM, and outlasts the grace period.
+// With StopsItself, only the child is signaled and nothing is killed. The grandchild proves
+// both: it does not handle SIGTERM, and it finishes after the grace period.
 func TestStopsItself(t *testing.T) {
 	spec, stdout := keptScript(t, `trap 'touch $F.told' TERM
 (echo begun >$F; until [ -f $F.told ]; do sleep 0.01; done; sleep 0.2; echo finished) &

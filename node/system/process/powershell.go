@@ -24,9 +24,10 @@ const (
 		`[Console]::OutputEncoding = $OutputEncoding; [Console]::InputEncoding = $OutputEncoding; ` +
 		`if ($PSStyle) { $PSStyle.OutputRendering = 'PlainText' } } catch { $Error.Clear() }` + "\n"
 
-	// passExitCode is needed because -Command turns every failure into exit code 1. The
-	// command is not in a try block, which would make more of its errors fatal. A plain
-	// exit discards a table that is still being formatted, so it is only the fallback.
+	// passExitCode is appended to a command to preserve its exit code, because -Command turns
+	// every failure into exit code 1. The command is not wrapped in a try block, because that
+	// would make more errors fatal. SetShouldExit is preferred to exit, which discards table
+	// output that is still being formatted.
 	passExitCode = "\n\n" + `if (-not $?) { Set-StrictMode -Off; if (-not $LASTEXITCODE) { $LASTEXITCODE = 1 }; ` +
 		`try { $Host.SetShouldExit($LASTEXITCODE) } catch { exit $LASTEXITCODE } }`
 )

@@ -301,7 +301,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 func (s Spec) closeChildFiles() {
 	for _, f := range append([]*os.File{s.Stdin}, s.Files...) {
 		if f != nil {
-			_ = f.Close() // the child has its own
+			_ = f.Close() // the child has its own copy
 		}
 	}
 }

@@ -29,10 +29,11 @@ const (
 	serviceUnit = "fleet.service"
 	scopePrefix = "fleet-commands-"
 
-	// anchorArgument replaces the directory after KeeperCommand.
+	// anchorArgument, passed to KeeperCommand instead of a directory, runs the process as a
+	// scope's anchor.
 	anchorArgument = "scope"
 
-	scopeTimeout = 2 * time.Second // then the child runs without a scope
+	scopeTimeout = 2 * time.Second // after this timeout, the child runs without a scope
 	scopeRetry   = time.Minute
 )
 
@@ -85,8 +86,8 @@ func (c *Cgroups) current() *Cgroups {
 	return s.groups
 }
 
-// inScope prepares a new scope for groups. Hierarchies that systemd does not use to track
-// processes stay where they are.
+// inScope returns a Cgroups that creates its groups inside the given scope unit. Hierarchies
+// that systemd does not use to track processes keep their base directory.
 func (c *Cgroups) inScope(unit string) *Cgroups {
 	in := &Cgroups{files: c.files, users: map[string]int{}}
 	for _, h := range c.hierarchies {
@@ -102,7 +103,8 @@ func (c *Cgroups) inScope(unit string) *Cgroups {
 	return in
 }
 
-// withScopes extends c by the scopes of this and earlier agents that contain a group.
+// withScopes returns c extended with every systemd scope that contains the named group,
+// including scopes from before an agent restart.
 func (c *Cgroups) withScopes(group string) *Cgroups {
 	if c.scope == nil {
 		return c

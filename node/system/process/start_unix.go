@@ -41,7 +41,8 @@ func gateScript(l Limits) string {
 	return s + `exec "$@"`
 }
 
-// ownOOM is oomReset for this process.
+// ownOOM returns the shell command that resets the oom_score_adj that children inherit from
+// this process. See oomReset.
 var ownOOM = sync.OnceValue(func() string {
 	b, err := os.ReadFile("/proc/self/oom_score_adj")
 	if err != nil {
@@ -137,7 +138,7 @@ func (p *Process) spawn() (*gate, error) {
 	}
 	p.id = identify(p.cmd.Process.Pid, p.spec.Mark)
 	if p.spec.awaitsOrder {
-		_ = g.open() // after an error, Start fails to open it too
+		_ = g.open() // Start opens the gate again and reports any error
 	}
 	if p.group != nil {
 		// Nothing of the command has run yet.
@@ -160,7 +161,7 @@ func (p *Process) fork(command func() *exec.Cmd, stdout, stderr *os.File) (creat
 		if p.cmd.Start() == nil {
 			return true, nil
 		}
-		p.cmd = command() // a kernel without clone3, or an agent that swept the group away
+		p.cmd = command() // retry outside the group: the kernel may lack clone3, or an agent removed the group
 	}
 	return false, p.cmd.Start()
 }

@@ -66,7 +66,7 @@ func (p *Process) spawn() (gate, error) {
 		}
 	}
 	thread, err := threadOf(p.cmd.Process.Pid)
-	if err == nil && p.spec.Attached != nil && p.exit.Uncontained != "" { // it could outlive its session
+	if err == nil && p.spec.Attached != nil && p.exit.Uncontained != "" { // without a job object, the child could outlive its session
 		gate{thread}.shut()
 		err = errors.New(p.exit.Uncontained)
 	}

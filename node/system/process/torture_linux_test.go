@@ -159,7 +159,8 @@ func witness(t *testing.T, marker string) (found []string) {
 	return found
 }
 
-// TestTheWitnessSees shows that the witness of TestTorture can find survivors.
+// TestTheWitnessSees checks that the process search used by TestTorture can detect a surviving
+// process.
 func TestTheWitnessSees(t *testing.T) {
 	spec := script(t, "exec sleep 600")
 	marker := "witness-" + strconv.FormatUint(rand.Uint64(), 36)

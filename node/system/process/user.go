@@ -40,7 +40,7 @@ func LookupUser(name string) (Account, error) {
 		case err == nil:
 			a = Account{Name: u.Username, UID: u.Uid, GID: u.Gid, Home: u.HomeDir, Shell: loginShell(u.Username)}
 		case isUnknownUser(err):
-			// Without cgo the lookup above knows /etc/passwd only.
+			// Without cgo, os/user reads only /etc/passwd, so try directory services too.
 			var ok bool
 			switch a, ok, err = directoryUser(runTool, name); {
 			case err != nil:

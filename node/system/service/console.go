@@ -76,7 +76,8 @@ func openForConsole() (*systemd, error) {
 	return s, nil
 }
 
-// consoleUnit returns the service file. With group, the console can ask the agent for its role.
+// consoleUnit returns the console's systemd unit. If group is true, the service joins the
+// agent's Unix group, so that the console can query the local agent's role.
 func consoleUnit(c Console, group bool) (string, error) {
 	start, settings := "ExecStart="+ProgramPath+" console", []string{}
 	for _, arg := range c.Args {
@@ -161,7 +162,7 @@ func (s *systemd) installConsole(ctx context.Context, c Console, group bool) err
 		}
 	}
 	if _, err := s.ctl(ctx, "restart", consoleUnitName); err != nil {
-		lines, _ := s.run(ctx, s.path(journalctl), "--unit="+consoleUnitName, "--lines=10", "--no-pager", "--output=cat", "--quiet") // the hint names the log anyway
+		lines, _ := s.run(ctx, s.path(journalctl), "--unit="+consoleUnitName, "--lines=10", "--no-pager", "--output=cat", "--quiet") // best effort: the hint points to the log
 		hint := "the service was stopped and disabled; see journalctl -u fleet-console, then repeat this command"
 		if _, err := s.ctl(context.WithoutCancel(ctx), "disable", "--now", consoleUnitName); err != nil {
 			hint = "systemd keeps retrying; see journalctl -u fleet-console, then repeat this command or run fleet console --uninstall"

@@ -137,7 +137,8 @@ func (l *launchd) job(ctx context.Context) (job, bool) {
 	return parseJob(string(out)), true
 }
 
-// Start loads the service, which starts it, or starts it if it is loaded.
+// Start starts the service, with "launchctl bootstrap" if it is not loaded and "launchctl
+// kickstart" otherwise.
 func (l *launchd) Start(ctx context.Context) error {
 	j, loaded := l.job(ctx)
 	if !loaded {

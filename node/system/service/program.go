@@ -52,7 +52,7 @@ func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
 	}
 	other := p.installedVersion(ctx)
 	newer, known := NewerVersion(other, spec.Version)
-	if !known || other == spec.Version { // the numbers do not order the builds, so compare their ages
+	if !known || other == spec.Version { // the versions are equal or not comparable, so use modification times
 		newer = installed.ModTime().After(running.ModTime())
 	}
 	if newer {

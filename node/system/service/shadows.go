@@ -9,10 +9,11 @@ import (
 	"fleet/node/system/config"
 )
 
-// localBinaries come before ProgramPath in a shell's search path.
+// localBinaries are the paths that precede ProgramPath on PATH.
 var localBinaries = []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"}
 
-// Shadows warns of files that hide the service's binary, or a package's service file.
+// Shadows returns warnings if a different fleet binary precedes the service's binary on PATH,
+// or if a service file that fleet wrote overrides the packaged one.
 func Shadows(ctx context.Context, m Manager) (all []fleet.Warning) {
 	s, ok := m.(*systemd)
 	if !ok || !s.exists(ProgramPath) {

@@ -160,7 +160,7 @@ func (s *systemd) relabel(ctx context.Context, spec Spec) error {
 	}
 	args := []string{s.path(restorecon), "-R", s.path(ProgramPath)}
 	for _, p := range []string{ownUnit, filepath.Dir(spec.Config), spec.DataDir} {
-		if s.exists(p) && strings.HasPrefix(filepath.Base(p), "fleet") { // another directory can have the user's files
+		if s.exists(p) && strings.HasPrefix(filepath.Base(p), "fleet") { // do not relabel directories that may contain unrelated files
 			args = append(args, s.path(p))
 		}
 	}
@@ -199,7 +199,7 @@ func (s *systemd) Status(ctx context.Context) (Status, error) {
 	st := Status{Installed: found || pkg != "", Config: config.DefaultFile}
 	switch {
 	case found:
-		st.File, st.Foreign, st.Copied = ownUnit, !facts.ours, facts.copied && pkg == "" // a package replaces the copy
+		st.File, st.Foreign, st.Copied = ownUnit, !facts.ours, facts.copied && pkg == "" // if a package is installed, it owns the binary
 		st.Config = cmp.Or(facts.config, st.Config)
 	case pkg != "":
 		st.File, st.Packaged = pkg, true

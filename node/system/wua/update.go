@@ -71,7 +71,7 @@ func readUpdate(c *com.Calls, o com.Object) *Update {
 	}
 	u.readCategories(c)
 
-	// Not every update has a behaviour, and compliance does not depend on it.
+	// Ignore errors here: some updates have no InstallationBehavior, and compliance does not depend on it.
 	optional := newCalls()
 	behavior := optional.Object(o, com.Get, "InstallationBehavior")
 	if reboot := com.Value[int32](optional, behavior, "RebootBehavior"); optional.Err == nil {

@@ -53,7 +53,8 @@ func New(apartment com.Apartment, source Source) (*Agent, error) {
 	case source.WSUS:
 		c.Invoke(a.searcher, com.Put, "ServerSelection", ssManagedServer)
 	}
-	// Otherwise an update that is not approved yet would hide the approved one before it.
+	// Include superseded updates. Otherwise a newer, unapproved update would hide the approved one
+	// that it supersedes.
 	c.Invoke(a.searcher, com.Put, "IncludePotentiallySupersededUpdates", true)
 	return a, c.Err
 }
