@@ -57,7 +57,8 @@ func TestSendCommandBindsBaselines(t *testing.T) {
 	carries("InstanceIds", other)
 	carries("InstanceIds", "*", entry)
 
-	// The rerun of an older client copies parameters that miss a new member of the group.
+	// An older client reruns a command by copying its parameters. The copied baselines are stale
+	// once another host has joined the patch group, so the request must be rejected.
 	join(other)
 	req.Parameters["Baselines"] = []string{entry}
 	if err := c.Call(t.Context(), "SendCommand", req, nil); fleet.KindOf(err) != fleet.Conflict {
@@ -65,7 +66,7 @@ func TestSendCommandBindsBaselines(t *testing.T) {
 	}
 	carries("InstanceIds", web, entry)
 
-	// A version in the name must not get past checks that compare the name.
+	// A version suffix must not bypass the checks that match on the document name.
 	req.DocumentName += ":1"
 	if err := c.Call(t.Context(), "SendCommand", req, nil); fleet.KindOf(err) != fleet.NotFound {
 		t.Errorf("%s: %v, want not found", req.DocumentName, err)

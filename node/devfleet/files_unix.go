@@ -16,7 +16,7 @@ func allowFiles(want uint64) (uint64, error) {
 	raised := limit
 	raised.Cur = min(want, limit.Max)
 	if limit.Max < want && syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: want, Max: want}) == nil {
-		return want, nil // as root
+		return want, nil // root can raise the hard limit
 	}
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &raised); err != nil {
 		return limit.Cur, nil // macOS allows less than its own hard limit

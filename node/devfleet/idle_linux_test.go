@@ -139,7 +139,7 @@ func parked() error {
 	return err
 }
 
-// idleRing runs all hosts but one, and leaves a token for that one.
+// idleRing runs every host except the measured one, and writes a join token for that host.
 func idleRing(dir string, nodes int) error {
 	ctx := context.Background()
 	f, err := Start(ctx, Options{

@@ -83,7 +83,7 @@ func TestRollout(t *testing.T) {
 		last.Status != "Failed" || last.TerminatedCount != 7-began {
 		t.Errorf("%d began, %d at once, %v, %+v", began, peak, states, last)
 	}
-	last, states, _ = wait(send("true", "", "")) // SSM's limits
+	last, states, _ = wait(send("true", "", "")) // empty limits select SSM's defaults
 	if began, _ := seen(); began != 7 || states["Success"] != 7 || last.MaxConcurrency != "50" || last.MaxErrors != "0" {
 		t.Errorf("%d began, %v, %+v", began, states, last)
 	}

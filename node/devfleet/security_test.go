@@ -623,7 +623,8 @@ func (r *raid) returnPort(ctx context.Context, at endpoint, addr string) error {
 	return expectNoData(conn, waitTimeout)
 }
 
-// copyPort: only agents connect, and they get no data without a copy that names them.
+// copyPort checks that only agents can use the file copy protocol, and that an agent receives
+// no data unless it is a target of the copy.
 func (r *raid) copyPort(ctx context.Context, at endpoint, addr string) error {
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as != fleet.RoleAgent || at.to.Role != fleet.RoleAgent {

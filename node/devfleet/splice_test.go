@@ -48,7 +48,7 @@ func TestThroughAnOrdinaryHost(t *testing.T) {
 			t.Errorf("through a quorum host %s answered, want itself", c.Node())
 		}
 		if leader := f.Leader(); name == "node04" && leader != nil && c.Node() != leader.ID() {
-			t.Logf("%s answered; %s leads", c.Node(), leader.ID()) // a leader that changed meanwhile
+			t.Logf("%s answered; %s leads", c.Node(), leader.ID()) // not an error: the leader may have changed
 		}
 		c.Close()
 	}

@@ -39,7 +39,7 @@ import (
 
 const (
 	waitTimeout = time.Minute      // bounds every wait for a condition
-	alertWait   = 10 * time.Second // for a refusal in a handshake
+	alertWait   = 10 * time.Second // bounds the wait for the TLS alert that rejects a handshake
 )
 
 // await waits until a condition holds.

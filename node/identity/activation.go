@@ -122,7 +122,8 @@ func ParseJoinToken(s string) (JoinToken, error) {
 	if !ok {
 		return bad("%w", wrongKind([]byte(s), errors.New("it does not start with "+tokenPrefix)))
 	}
-	// Strict refuses stray bits, and the decoder would skip line breaks.
+	// Accept only the canonical encoding. Strict rejects non-zero padding bits but ignores line
+	// breaks, so check for those separately.
 	b, err := base64.RawURLEncoding.Strict().DecodeString(body)
 	if err != nil || strings.ContainsAny(body, "\r\n") {
 		return bad("truncated, or contains invalid characters")

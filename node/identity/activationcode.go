@@ -59,7 +59,7 @@ func ParseActivationCode(id, code string) (JoinToken, error) {
 		return bad("code")
 	}
 	t := JoinToken{Root: w.Root, Activation: activation, Code: w.Code, Addresses: w.Addresses, RootPin: w.RootPin}
-	if t.ActivationCode() != code || len(code) > MaxActivationCode { // this checks the prefix and all limits
+	if t.ActivationCode() != code || len(code) > MaxActivationCode { // the round trip validates the prefix and all limits
 		return bad("code")
 	}
 	for _, a := range t.Addresses {

@@ -9,8 +9,9 @@ import (
 	"fleet/node/fleet"
 )
 
-// signedAuthorities holds digests of valid signatures on root and issuer certificates, each with
-// its key and message. Every handshake presents the same few. A digest's first byte selects its slot.
+// signedAuthorities caches successful signature checks of root and issuer certificates,
+// because every handshake presents the same few. Each entry is a digest of the key, signature
+// and certificate, indexed by the digest's first byte.
 var signedAuthorities [256]atomic.Pointer[fleet.Digest]
 
 // signedBy reports whether a key signed a certificate.

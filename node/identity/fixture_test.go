@@ -139,7 +139,7 @@ func forge(t testing.TB, model, parent *x509.Certificate, key any, by PrivateKey
 		key = ed25519.PublicKey(p[:])
 	}
 	name := *parent
-	name.PublicKey = nil // the library would insist that the parent's key signs
+	name.PublicKey = nil // otherwise crypto/x509 rejects a signer other than the parent
 	der, err := x509.CreateCertificate(rand.Reader, &c, &name, key, by.Signer())
 	testcheck.NoError(t, err)
 	return parseCert(t, der)

@@ -23,8 +23,9 @@ func CreateSuccessorFile(path string, id fleet.ID, name string, passphrase []byt
 	return f, key, err
 }
 
-// Activate stores the proof that the file's key is a root key. previous is the file of the key
-// before it, or nil; the versions and epochs that it has signed will not be signed again.
+// Activate stores the proof that the file's key is a root key. previous is the previous root
+// key's file, or nil. Its highest trust.json version and epoch are carried over, so that the
+// new key never reuses them.
 func (f *RootKeyFile) Activate(s *Succession, inherited []byte, previous *RootKeyFile) error {
 	_, raw, err := readRootKeyFile(f.Path)
 	if err != nil {

@@ -200,7 +200,7 @@ func (s *Succession) Pin() string {
 	return string(fleet.IDOf(s.Key(s.history.First)))
 }
 
-// CertificateOr returns the newest key's certificate. first is that of the first key.
+// CertificateOr returns the newest root key's certificate, or first if the root key has never changed.
 func (s *Succession) CertificateOr(first []byte) []byte {
 	if s == nil {
 		return first
@@ -213,8 +213,10 @@ func (s *Succession) ByVoters() bool {
 	return s != nil && len(s.history.Changes[len(s.bases)-1].ByVoters) > 0
 }
 
-// CheckRoot accepts t's root key and its successors. Voters can appoint a successor only on the
-// basis of the newest trust.json, so former voters cannot, and any later version is a veto.
+// CheckRoot returns an error unless s leads to t's root key or to one of its successors. A
+// successor that the voters approved is rejected if t is newer than the trust.json under which
+// they approved it. This keeps former voters from replacing the root key, and lets the key's
+// holder veto a replacement by signing a newer trust.json.
 func (t *Trust) CheckRoot(s *Succession) error {
 	var first fleet.PublicKey // placeholder: both histories start with the same key
 	known := t.Succession.Changes()
@@ -234,8 +236,9 @@ func (t *Trust) Replaces(held *Trust) bool {
 	return (wins || t.NewerThan(held.Epoch, held.Version)) && held.CheckRoot(t.Succession) == nil
 }
 
-// Rivals reports whether two files have the same epoch and version, but no voter in common. Two
-// restores with copies of the root key cause that, and all hosts must then choose the same one.
+// Rivals reports whether two trust.json files have the same epoch and version, but no voter in
+// common. This happens when a fleet is restored twice with separate copies of the root key.
+// All hosts must then choose the same file.
 func (t *Trust) Rivals(other *Trust) bool {
 	return t.Epoch > 1 && t.Epoch == other.Epoch && t.Version == other.Version &&
 		!slices.ContainsFunc(t.Voters, func(v TrustVoter) bool { return other.IsVoter(v.Node, v.Key) })

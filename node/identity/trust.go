@@ -238,7 +238,7 @@ func ParseTrust(b []byte, root fleet.PublicKey) (*Trust, error) {
 	if len(file.Root) > 0 {
 		if succession, err = ParseSuccession(file.Root, fleet.IDOf(root)); err != nil {
 			return nil, err
-		} else if succession == nil { // older releases would reject this copy of a valid file
+		} else if succession == nil { // older releases reject a file with a root certificate, even the first key's
 			return nil, fleet.Errorf(fleet.Invalid, "trust.json has a root certificate without a history")
 		}
 	}

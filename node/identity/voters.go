@@ -19,8 +19,9 @@ func (t *Trust) SignedBy(use Use, message []byte, signatures []KeySignature) boo
 	return signers >= t.K
 }
 
-// ProvidersStatement returns what k voters sign in answer to a challenge. One voter alone could
-// send people to a login page or console of its own.
+// ProvidersStatement returns the message that voters sign, in response to a challenge, to
+// attest the identity providers. It needs k signatures, so that one compromised voter cannot
+// direct users to a fake login page or console.
 func ProvidersStatement(id fleet.ID, challenge, offers []byte) []byte {
 	return fmt.Appendf(nil, "%s %x %s", id, challenge, fleet.Sum(offers))
 }

@@ -27,8 +27,8 @@ const (
 
 	maxAliased = 100_000 // values that aliases repeat
 
-	// maxGrowth is how far a file may grow if its aliases are expanded and each value is
-	// written with the keys that lead to it, as an import does.
+	// maxGrowth limits how many bytes a file may grow by when it is flattened, as during an
+	// import: aliases are expanded, and each value is prefixed with its full key path.
 	maxGrowth = 32 << 20
 )
 
@@ -133,7 +133,7 @@ func Parse(b []byte, o Options) (*Node, error) {
 	if err != nil {
 		return nil, ExplainSpace(text, explainStart(text, err))
 	}
-	if root.Kind == String { // YAML reads a comment and the JSON below it as one text
+	if root.Kind == String { // YAML parses a // comment and the JSON below it as a single string
 		if err := explainStart(text, nil); err != nil {
 			return nil, err
 		}
@@ -157,7 +157,7 @@ func parse(text []byte, o Options) (*Node, error) {
 	if o.Format == JSON || !errors.As(err, &asJSON) || asJSON.limit {
 		return root, err
 	}
-	// Report the error of the syntax that explains more of the file.
+	// If both parsers fail, report the error of the one that got further.
 	if root, err = parseYAML(text, o); errors.As(err, &asYAML) &&
 		(asJSON.Line > asYAML.Line || asJSON.Line == asYAML.Line && asJSON.Column >= asYAML.Column) {
 		err = asJSON.Errorf("invalid JSON or YAML: %s", strings.TrimPrefix(asJSON.Text, "JSON: "))
@@ -206,7 +206,8 @@ func ExplainSpace(b []byte, err error) error {
 	return at.Errorf(spaceAdvice+" (%v)", at.Line, err)
 }
 
-// explainStart replaces a syntax error if the text starts with something that was pasted along.
+// explainStart returns a specific error if text starts with a Markdown fence or a // comment,
+// which are common copy-and-paste mistakes. Otherwise it returns err.
 func explainStart(text []byte, err error) error {
 	start := bytes.TrimLeft(text, " \t\r\n")
 	at := Position{Line: 1, Column: 1}.advance(text[:len(text)-len(start)])

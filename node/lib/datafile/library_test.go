@@ -74,7 +74,9 @@ func showAST(n ast.Node, depth int, anchors map[string]bool) string {
 	panic("rejected")
 }
 
-// anchorName leaves out names that are themselves a tag, anchor or block, which only the library took.
+// anchorName returns an anchor's name. It panics, to exclude the input from the comparison, if
+// the name is itself a tag, anchor, alias or block. Only the library's parser accepts such
+// names.
 func anchorName(n ast.Node) string {
 	switch n.(type) {
 	case *ast.TagNode, *ast.AnchorNode, *ast.AliasNode, *ast.LiteralNode:

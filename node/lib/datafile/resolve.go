@@ -8,9 +8,9 @@ type resolver struct {
 	Options
 	bytes   int              // remaining budget for expanded text
 	aliased int              // values reached through aliases
-	keep    int              // anchors around the value, which aliases will read again
+	keep    int              // number of enclosing anchors; if positive, copy nodes before changing them
 	via     *Node            // the outermost alias being expanded
-	anchors map[string]*Node // as of the value being resolved
+	anchors map[string]*Node // the latest definition of each anchor so far
 }
 
 // resolve returns n without anchors, aliases and merge keys. path is the length of the
@@ -38,7 +38,7 @@ func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
 		return v, err
 	case alias:
 		target := n.Items[0]
-		if r.Frozen { // an alias inside a repeated value sees an anchor that was redefined since
+		if r.Frozen { // as in release 0.2.0, a nested alias resolves to the anchor's latest definition
 			target = r.anchors[n.Text]
 		}
 		if r.via == nil {

@@ -61,7 +61,8 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 			tokens, err = tokenize(string(text))
 			return tokens, len(text), err
 		}
-		// The first cut can fall inside a value. The second is at the start of that value's entry.
+		// Try twice to find the end of the window. If the first attempt splits a value, the second
+		// ends the window just before the entry that contains the value.
 		end := limit
 		for range 2 {
 			if size = lastEntry(text, end); size == 0 {

@@ -51,7 +51,8 @@ var (
 		token.LiteralType: String, token.FoldedType: String, token.AnchorType: anchor, token.AliasType: alias,
 	}
 
-	// failedEntry matches plain text that would be an entry, but for a no-break space.
+	// failedEntry matches a map entry or list item that was scanned as plain text because it has a
+	// no-break space instead of a space.
 	failedEntry = lazyregexp.New(`^(?:[^\s"'#]+:|-|)\x{A0}`)
 )
 
@@ -132,7 +133,8 @@ func unquoteSingle(t *token.Token) string {
 	return strings.ReplaceAll(folded, "''", "'")
 }
 
-// colon makes a key of the last symbol, which was read from the token key.
+// colon handles a colon by marking the preceding symbol as a map key. The key argument is that
+// symbol's token.
 func (z *symbolizer) colon(at Position, key *token.Token) error {
 	if len(z.symbols) == 0 {
 		return at.Errorf("YAML: a key is missing before the colon")

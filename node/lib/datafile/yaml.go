@@ -151,8 +151,8 @@ func (p *yamlParser) value(depth int) (*Node, error) {
 	return n, nil
 }
 
-// blockValue parses what follows a key or a dash. It is Null if the next symbol is
-// indented less, or is a sibling of the owner.
+// blockValue parses the value that follows owner, which is a key or a dash. It returns Null if
+// the next symbol is indented less than owner, or is a sibling of owner.
 func (p *yamlParser) blockValue(owner symbol, depth int) (*Node, error) {
 	ends := func(s symbol) bool {
 		if owner.mark == '-' {

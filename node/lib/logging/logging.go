@@ -109,7 +109,7 @@ func (l *Levels) Set(component string, level slog.Level, d time.Duration) error 
 		o.stop = l.after(d, func() {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			if l.until[component] == o { // not replaced since
+			if l.until[component] == o { // skip if a newer override has replaced this one
 				l.resetLocked(component)
 			}
 		})
@@ -187,7 +187,7 @@ func (h *handler) Enabled(_ context.Context, level slog.Level) bool {
 	return level >= h.levels.levelOf(h.component)
 }
 
-// WithAttrs notes the component.
+// WithAttrs implements slog.Handler. It records the component attribute, which selects the log level.
 func (h *handler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	next := &handler{Handler: h.Handler.WithAttrs(attrs), levels: h.levels, component: h.component}
 	for _, a := range attrs {
@@ -199,7 +199,7 @@ func (h *handler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return next
 }
 
-// WithGroup keeps the component.
+// WithGroup implements slog.Handler. The new handler has the same component.
 func (h *handler) WithGroup(name string) slog.Handler {
 	return &handler{Handler: h.Handler.WithGroup(name), levels: h.levels, component: h.component}
 }

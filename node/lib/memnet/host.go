@@ -119,8 +119,8 @@ func takePortLocked(h *Host, port uint16, used func(uint16) bool) (uint16, error
 	return 0, syscall.EADDRINUSE
 }
 
-// portLocked is the next ephemeral port. Dialled streams may share one with
-// each other: nothing looks them up by port.
+// portLocked returns the next ephemeral port. Two outgoing streams may get the same port,
+// which is harmless because streams are never looked up by port.
 func (h *Host) portLocked() uint16 {
 	p := h.nextPort
 	h.nextPort++

@@ -57,7 +57,8 @@ func TestAgainstDpkg(t *testing.T) {
 		fmt.Fprintf(&status, stanza+"\n", fmt.Sprint("p", i), "installed", p[0])
 		depends = append(depends, fmt.Sprintf("p%d (%s %s)", i, []string{"<<", "=", ">>"}[Deb(p[0], p[1])+1], p[1]))
 	}
-	// The control is false, to prove that dpkg read to the end.
+	// The last dependency, on "control", is deliberately unsatisfied. An error about it proves
+	// that dpkg checked the whole list.
 	fmt.Fprintf(&status, stanza+"\n"+stanza+"Depends: %s, control (>> 1)\n\n", "control", "installed", "1", "top", "unpacked", "1", strings.Join(depends, ", "))
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "status"), status.String())

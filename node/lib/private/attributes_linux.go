@@ -20,7 +20,7 @@ func CopyAttributes(from, to *os.File) error {
 	} else if err != nil {
 		return fmt.Errorf("list extended attributes: %w", err)
 	}
-	_ = unix.Fremovexattr(int(to.Fd()), aclAttribute) // inherited from the directory, if any
+	_ = unix.Fremovexattr(int(to.Fd()), aclAttribute) // drop any ACL inherited from the directory
 	for name := range strings.SplitSeq(string(buffer[:n]), "\x00") {
 		switch name {
 		case "", "security.capability", "security.ima", "security.evm":
@@ -33,7 +33,7 @@ func CopyAttributes(from, to *os.File) error {
 			}
 			err = unix.Fsetxattr(int(to.Fd()), name, buffer[:n], 0)
 		}
-		if err != nil && !errors.Is(err, unix.ENOTSUP) { // a mount option can fix the label
+		if err != nil && !errors.Is(err, unix.ENOTSUP) { // a mount option can make the SELinux label read-only
 			return fmt.Errorf("copy the extended attribute %q: %w", name, err)
 		}
 	}
@@ -42,8 +42,9 @@ func CopyAttributes(from, to *os.File) error {
 
 const aclAttribute = "system.posix_acl_access"
 
-// closeACL clears the entries for the mask and for others, which the new mode sets again. Until
-// then nobody must open the file, because the old ACL may allow more than the new mode.
+// closeACL clears the permissions of an ACL's mask and "other" entries. The old ACL may allow
+// more than the new file mode, so this keeps other users out until chmod sets both entries
+// again.
 func closeACL(acl []byte) {
 	const header, entrySize, tagMask, tagOther = 4, 8, 0x10, 0x20
 	for i := header; i+entrySize <= len(acl); i += entrySize {

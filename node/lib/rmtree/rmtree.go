@@ -47,9 +47,11 @@ func In(parent *os.Root, name string) error {
 	return cmp.Or(err, ignoreMissing(parent.Remove(name)))
 }
 
-// Enter removes a file or an empty directory, and returns nil. It opens a directory that has
-// contents, unless that is a mount point. The kernel tells them apart: rmdir reports EBUSY
-// before ENOTEMPTY, also for a bind mount, which has the same device number as its parent.
+// Enter removes name and returns nil if name is a file or an empty directory. It opens and
+// returns a non-empty directory, and fails on a mount point.
+//
+// Mount points are detected by rmdir, which returns EBUSY for them instead of ENOTEMPTY.
+// Comparing device numbers would miss bind mounts.
 func Enter(parent *os.Root, name string) (*os.Root, error) {
 	notEmpty := parent.Remove(name)
 	if failed, ok := errors.AsType[*fs.PathError](notEmpty); ok {

@@ -40,8 +40,8 @@ func reserve(t testing.TB, port int) error {
 	}
 	t.Cleanup(func() { lock.Close() })
 
-	// A child that is forked now would keep the probes open until its exec. Elsewhere,
-	// opening a socket takes this lock itself.
+	// Block forks, because a child would keep the probe sockets open until it calls exec. On
+	// systems other than Linux, package net takes ForkLock itself when it opens a socket.
 	if runtime.GOOS == "linux" {
 		syscall.ForkLock.RLock()
 		defer syscall.ForkLock.RUnlock()

@@ -72,7 +72,8 @@ func Long(t *testing.T) {
 	}
 }
 
-// Longest is Long for a test that CI leaves to "make test-all". Its feature must have another test.
+// Longest is like Long, but CI skips the test too; "make test-all" runs it. Use it only if
+// another test covers the same feature.
 func Longest(t *testing.T) {
 	t.Helper()
 	if testing.Short() || os.Getenv("SKIP_LONGEST") != "" {
