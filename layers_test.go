@@ -31,8 +31,9 @@ type group struct {
 	packages []string // a trailing / includes everything below
 }
 
-// groups is the order of the layers, lowest first. Packages that are listed beside a
-// folder belong to it, but keep their paths because programs that use the client import them.
+// groups lists the layers, lowest first. Some layers include packages outside their directory.
+// Those packages keep their import paths because external programs import them along with the
+// client.
 var groups = []group{
 	{"vocabulary", []string{"node/fleet", "node/ssm"}},
 	{"lib", []string{"node/lib/"}},
@@ -190,8 +191,8 @@ func (s *source) constraint() string {
 	return ""
 }
 
-// uses calls f for each pkg.Name in the file whose pkg is an import. A name
-// that the file declares itself (Obj) is not the import.
+// uses calls f for each pkg.Name in the file where pkg is an import. It skips local
+// declarations that shadow an import, which have a non-nil Obj.
 func (s *source) uses(f func(n ast.Node, importPath, name string)) {
 	ast.Inspect(s.file, func(n ast.Node) bool {
 		sel, ok := n.(*ast.SelectorExpr)
@@ -600,7 +601,8 @@ func checkWording(t tree) (findings []string) {
 	return findings
 }
 
-// checkTypedCalls leaves Client.Call to programs outside this repository, and to tests.
+// checkTypedCalls reports uses of Client.Call with a literal operation name. Only tests and
+// external programs may bypass the typed operations in node/trust/ops.
 func checkTypedCalls(t tree) (findings []string) {
 	t.code(func(s *source) {
 		for n := range ast.Preorder(s.file) {
@@ -614,7 +616,8 @@ func checkTypedCalls(t tree) (findings []string) {
 	return findings
 }
 
-// checkConsole relies on the convention that a client is named api.
+// checkConsole reports API calls that the console makes directly instead of through
+// node/operator. It relies on the convention that client variables are named api.
 func checkConsole(t tree) (findings []string) {
 	local := []string{"Operator", "FleetName", "Limited", "AskFrom", "Time", "Close"} // these send nothing
 	t.code(func(s *source) {
@@ -787,7 +790,7 @@ func checkReplicated(t tree) (findings []string) {
 func opensSocket(p, name string) bool {
 	switch p {
 	case "net":
-		if name == "Listener" { // the interface
+		if name == "Listener" { // net.Listener is only an interface
 			return false
 		}
 		for _, prefix := range []string{"Listen", "Dial", "Lookup"} {
@@ -956,8 +959,8 @@ func checkPackageComments(t tree) (findings []string) {
 	return findings
 }
 
-// declaresType reports whether the file declares an exported type of that name,
-// in any case.
+// declaresType reports whether the file declares an exported type with the given name. The
+// comparison is case-insensitive.
 func declaresType(f *ast.File, name string) bool {
 	for _, decl := range f.Decls {
 		gen, ok := decl.(*ast.GenDecl)
@@ -1025,7 +1028,7 @@ func sortedKeys[V any](m map[string]V) []string {
 var lengthCheckers = []string{
 	"node/lib/bounded/bounded.go", "node/api/programs.go", "node/command/copies/copies.go", "node/feature/pkgshare/file.go",
 	"node/gateway/localguard.go", "node/system/outbound/outbound.go", "node/system/outbound/s3.go",
-	"node/cluster/audit/segment.go", // the hash chain reports it as damage, which is then repaired
+	"node/cluster/audit/segment.go", // a wrong length breaks the hash chain, which triggers a repair
 }
 
 func checkHarmfulCalls(t tree) (findings []string) {

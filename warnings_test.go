@@ -12,7 +12,8 @@ import (
 
 const catalogueDir = "node/spec/warning"
 
-// TestWarningsGetTheirValues also requires that every code comes from the catalogue.
+// TestWarningsGetTheirValues checks that each call to With passes one value per placeholder,
+// and that every warning with a code is defined in the catalog.
 func TestWarningsGetTheirValues(t *testing.T) {
 	sources, err := read(".")
 	testcheck.NoError(t, err)

@@ -63,7 +63,8 @@ func (g generator) typeOf(t reflect.Type) string {
 	return "number"
 }
 
-// nullIfPointer is what to remove from an element's type: lists hold no nil pointers.
+// nullIfPointer returns the TypeScript suffix " | null" if t is a pointer. The caller trims it
+// from element types, because lists never contain nil pointers.
 func nullIfPointer(t reflect.Type) string {
 	if t.Kind() == reflect.Pointer {
 		return " | null"
@@ -107,7 +108,8 @@ func (g generator) body(t reflect.Type) string {
 	return "{\n" + strings.Join(fields, "") + "}"
 }
 
-// promoted reports whether JSON has f at the top level. A tag stops that for an embedded struct.
+// promoted reports whether f is encoded at the top level of t's JSON object. The fields of an
+// embedded struct are, unless that struct has a json tag.
 func promoted(t reflect.Type, f reflect.StructField) bool {
 	for i := 1; i < len(f.Index); i++ {
 		if t.FieldByIndex(f.Index[:i]).Tag.Get("json") != "" {

@@ -84,8 +84,8 @@ func eventIDs(t *testing.T, lines string) (ids map[string]string, repeats int) {
 	return ids, repeats
 }
 
-// addDigest adds the parameters that a mail reports. A long one lists the first events and
-// counts those that follow.
+// addDigest records in mailed the parameters that a digest email covers. A long digest lists
+// only the first events, followed by a count of the rest.
 func addDigest(mailed map[int]bool, body string) {
 	last := 0
 	for _, m := range regexp.MustCompile(`/load/(\d{4})`).FindAllStringSubmatch(body, -1) {

@@ -62,8 +62,8 @@ func readLabClock() {
 }
 `
 
-// clockBefore and clockAfter are the change in time.Now: the wall clock moves,
-// the monotonic one does not.
+// clockBefore and clockAfter are the source of time.Now before and after the lab patches it.
+// The patch offsets the wall clock, but not the monotonic clock.
 const (
 	clockBefore = "\tsec, nsec, mono := runtimeNow()\n\tif mono == 0 {"
 	clockAfter  = "\tsec, nsec, mono := runtimeNow()\n\tsec += labClock.Load()\n\tif mono == 0 {"
@@ -104,7 +104,7 @@ func build(clocks bool) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// One directory for each tree: two may be tested at the same time.
+	// Use one directory per checkout, because several may be tested concurrently.
 	dir := filepath.Join(cache, fmt.Sprintf("fleet-lab-%x", sha256.Sum256([]byte(root)))[:22])
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err

@@ -101,7 +101,8 @@ func TestCopy(t *testing.T) {
 		desk.RunIn(lab.Input{Stdin: fmt.Sprintf(`table inet hold {
 			chain output { type filter hook output priority 0; ip daddr %s meta length > 1400 quota over %d bytes drop; }
 		}`+"\n", web[0].Address(), size/2)}, "nft", "-f", "-").OK()
-		// The limit gives the client time to connect to every host, which would otherwise wait 30 s for it.
+		// The bandwidth limit gives the client time to connect to every host before the fault. A host
+		// that it has not reached would wait 30 s for the client.
 		client := desk.Start("sh", "-c", "exec "+cp+" --bwlimit 8M >result")
 		for _, h := range web {
 			l.Wait("a third of the file on "+h.Name(), time.Minute, func() bool { return readInt(t, h, "du -sB1 /srv | cut -f1") >= size/3 })
@@ -182,7 +183,7 @@ func TestCopy(t *testing.T) {
 			l.Wait("the file on "+h.Name(), 2*time.Minute, func() bool { return h.Sh("sha256sum </srv/file").Stdout == sum })
 		}
 		intact(web[0])
-		web[0].StartAgent() // it resumes, unless it already counts as offline
+		web[0].StartAgent() // the host resumes the copy, unless it is already considered offline
 		parseCopy(t, output(client), "web1 (copied|failed .*offline)", "copied", "copied", "copied")
 	})
 }

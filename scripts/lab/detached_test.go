@@ -111,7 +111,7 @@ func detachedWork(t *testing.T, logind bool) {
 				waitUntil(l, far, idle)
 				return
 			}
-			time.Sleep(2 * time.Second) // the host checks for a revocation after it has reported
+			time.Sleep(2 * time.Second) // allow for the revocation check that follows the host's result report
 			far.Sh("touch /root/go").OK()
 			waitUntil(l, far, "ls /root/nohup.done /root/bare.done && dpkg -s slow | grep -x 'Status: install ok installed'")
 		})
@@ -146,6 +146,6 @@ func TestKillWhileCutOff(t *testing.T) {
 	l.Heal()
 	waitUntil(l, far, "! pgrep -f 'job-(kille[d]|revoke[d])'")
 	waitUntil(l, first, "fleet command show "+ids["spared"]+" | grep -E '^status +Success'")
-	time.Sleep(2 * time.Second) // the host checks for a revocation after it has reported
+	time.Sleep(2 * time.Second) // allow for the revocation check that follows the host's result report
 	far.Sh("pgrep -f 'job-spare[d]'").OK()
 }

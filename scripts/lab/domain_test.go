@@ -137,7 +137,7 @@ func TestDomainJoin(t *testing.T) {
 	join(0).Has("changed: .*was deleted: rejoin as WEB1")
 
 	t.Log("reset machine account")
-	// A controller also accepts the previous password.
+	// Change the machine password twice, because a domain controller also accepts the previous one.
 	dc.Sh("for i in 1 2; do samba-tool user setpassword 'WEB1$' --random-password; done").OK()
 	web.RunIn(slow, "fleet", "state", "put", "domain", "--all", "--schedule", "once", "--document", "Fleet-JoinDomain",
 		"DirectoryName=corp.test", "User=joiner@corp.test", "Password={{ssm-secure:/ad/password}}").OK()

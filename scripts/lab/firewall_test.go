@@ -111,7 +111,7 @@ func (f *firewalls) common(backend, show string) {
 	f.lab.Wait("loopback", time.Minute, func() bool { return connects(f.web, "tcp", "127.0.0.1", "23") })
 	f.ensure(backend, "Port=22 State=open")
 	f.ensure(backend, "Port=23 State=open Source="+f.desk.Address())
-	f.port("Port=23-24 State=closed").OK() // the narrower source remains an exception
+	f.port("Port=23-24 State=closed").OK() // port 23 stays open for desk, whose rule is more specific
 	f.ensure(backend, "Port=23/udp State=closed")
 	f.expect("22/tcp 23/tcp/4 !23/tcp/6 !24/tcp !23/udp")
 	f.unchangedBy(show, func() {
@@ -138,7 +138,7 @@ func TestFirewall(t *testing.T) {
 	t.Run("voter", func(t *testing.T) {
 		f := start(t, false, "desk", "web", "spare")
 		spare := f.lab.Host("spare")
-		f.web.DropInbound() // the witnesses of the only voter are outbound-only
+		f.web.DropInbound() // both hosts that verify the voter's connectivity are outbound-only
 		spare.DropInbound()
 		f.run(f.desk, "Fleet-Port", "Port=23", "State=closed").OK().Has(`\bchanged: `)
 		f.run(f.desk, "Fleet-Port", "Port="+fleetPort, "State=closed").Want(2).Has(`rolled back: the fleet could no longer connect`)
@@ -168,7 +168,7 @@ func (f *firewalls) rollbacks() {
 		f.run(f.web, "Fleet-File", bad("output")...).Want(2).Has(`rolled back: this host could no longer connect`)
 		f.port("Port=" + fleetPort + "/udp State=closed").Want(2).Has(`rolled back: this host could no longer receive gossip`)
 
-		// The next agent rolls back what a killed one did not verify.
+		// If the agent is killed before it verifies a change, it rolls the change back when it restarts.
 		command := f.desk.Start(f.args(f.web, "Fleet-File", bad("input"))...)
 		f.lab.Wait("the change", 2*time.Minute, func() bool { return f.web.Run("nft", "list", "table", "inet", "bad").Code == 0 })
 		f.web.Kill()

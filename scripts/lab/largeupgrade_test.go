@@ -39,10 +39,11 @@ func TestLargeUpgrade(t *testing.T) {
 	upgrade("large").Has("a voter" + rejects)
 	first.Sh("cp small /usr/bin/next && mv /usr/bin/next /usr/bin/fleet && systemctl restart fleet").OK()
 	l.Wait("host1 to run this tree", time.Minute, func() bool { return versions(first)["host1"] == "lab" })
-	upgrade("large", "--connect", first.Address()).Has("a voter" + rejects) // the second copy
+	upgrade("large", "--connect", first.Address()).Has("a voter" + rejects) // host1 accepts the binary, but the voter that stores the second copy does not
 	upgrade("small", "--connect", first.Address()).OK()
 
-	// The voters roll back, because their log now needs this tree.
+	// Downgrade the fleet. The voters roll the downgrade back, because the old release can no
+	// longer read their Raft log.
 	upgrade("old", "--healthy-within", "20s").Has("host4 +ok")
 	before := peakMemory(t, first)
 	upgrade("large", "--connect", first.Address()).Want(2).Has("host4 .*this host" + rejects)

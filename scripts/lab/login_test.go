@@ -19,7 +19,7 @@ func TestLoginPolicy(t *testing.T) {
 		noPython = "rm /usr/bin/python3; "
 		noPAM    = "rm -rf /etc/pam.d; "
 	)
-	// The kernel counts a UID's processes across all labs, so the nproc case needs its own.
+	// The nproc case needs a unique UID, because the kernel counts a UID's processes across all labs.
 	server.Sh("usermod -u 4001 deploy && tar -C / -rf /root/policy.tar etc/passwd").OK()
 	server.Sh("tar -C / -rPf /root/policy.tar /usr/bin/python3 /usr/lib/python3*/ctypes").OK()
 	for _, c := range []struct {

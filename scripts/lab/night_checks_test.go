@@ -31,7 +31,8 @@ func TestNightQuietServices(t *testing.T) {
 	n.typed(0, install)
 }
 
-// The first host lacks the package, whose service dies after 25 seconds. No cluster label helps.
+// An update makes a service exit after 25 seconds. The first host does not have the package,
+// so another host must act as its canary, even without cluster labels.
 func TestNightIdleCanary(t *testing.T) {
 	t.Parallel()
 	n := newNight(t, 5, 1)
@@ -111,7 +112,8 @@ func TestNightStagingToProduction(t *testing.T) {
 	p.each(p.hosts[1:], func(h *lab.Host) { wantVersion(h, "lab-app", "2") })
 	p.typed(0, "fleet patch history 'host[3-4]'").Has("window prod: patch +host2 +host1")
 
-	// The repository lacks one file. Then only the peer has the versions to go back to.
+	// Remove one package file from the repository, so that the installation fails. The undo must
+	// then get the previous versions from the peer, because the repository no longer has them.
 	p.desk.Sh("rm /srv/repo/pool/lab-tool_3.deb").OK()
 	p.install(2, "host2").Has("cannot get lab-tool.all 3 via host1")
 	p.typed(0, "fleet patch undo $(fleet patch report -o name) --yes")

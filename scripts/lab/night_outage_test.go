@@ -46,7 +46,8 @@ func TestNightMemberOff(t *testing.T) {
 	wantVersion(n.db[0], "lab-library", "1.0")
 	short.Has("TimedOut").Has("host2: waiting for host4: it is down, and cluster-max-down is 1")
 
-	// Without the label it is a warning. This update takes nothing down.
+	// Without the cluster-max-down label, an offline cluster member causes only a warning. This
+	// update does not stop any service.
 	n.publish("script", "lab-secure", "1.1", "true")
 	n.typed(0, "fleet node label 'host[2-4]' cluster-max-down-")
 	n.typed(0, "fleet patch install host2 --only lab-secure --watch 1s --yes").Has("warning: host4 of cluster db is offline")
@@ -168,7 +169,8 @@ func TestNightVoters(t *testing.T) {
 		n.until(n.desk, "fleet run "+name+" -- 'grep -q "+strings.TrimSpace(boot)+" /proc/sys/kernel/random/boot_id || echo re$()booted'", "rebooted")
 	}
 
-	// Voters have a canary too, with the long watch.
+	// One voter acts as the canary too, and is watched long enough to catch a service that exits
+	// after 25 seconds.
 	n.publish("db", "1.1", "/usr/bin/timeout 25 /usr/bin/python3 -m http.server -d /srv 5432")
 	n.window("")
 	n.typed(2, "fleet window run night").Has("1 failed.*2 not started")

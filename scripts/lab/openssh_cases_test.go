@@ -25,7 +25,7 @@ const (
 	peer      = "python3 /opt/peer.py "
 	pamAccess = "echo 'account required pam_access.so' >>/etc/pam.d/sshd; "
 	upload    = "echo data >x; scp x h:"
-	rejected  = `^exit 255\nstdout: \n.*server:\n[^\n]*\n./deploy [^\n]*\n$` // and no file was written
+	rejected  = `^exit 255\nstdout: \n.*server:\n[^\n]*\n./deploy [^\n]*\n$` // the login failed and wrote no file
 
 	// interrupt follows an ssh command: it kills the client once the command has printed something.
 	interrupt = ` </dev/null >out & until [ -s out ]; do sleep .1; done; disown; kill -9 $!; sleep 3`

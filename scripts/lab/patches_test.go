@@ -235,7 +235,7 @@ func TestPatchRollout(t *testing.T) {
 		}
 	}
 	p := newPatches(t, n, 3, "lab-daemon", "lab-library", "lab-plain")
-	for i, h := range p.hosts[3:] { // the canary, and clusters of two
+	for i, h := range p.hosts[3:] { // the first is the canary; the rest form clusters of two
 		if i > 0 {
 			p.desk.Fleet("node", "label", h.Name(), fmt.Sprintf("cluster=c%d", (i-1)/2)).OK()
 		}

@@ -133,7 +133,7 @@ func TestRecoveryOneFleet(t *testing.T) {
 	for i, n := range []int{3, 2, 4, 3, 2, 4} {
 		d.service("restart", n)
 		d.reaches(4, "host[1-5]")
-		time.Sleep(4 * time.Second) // a voter compares its store with the others' first
+		time.Sleep(4 * time.Second) // give a restarted voter time to check its store against the other voters
 		d.host(n).WaitReady()
 		d.on(n, 0, "fleet status --check")
 		written = append(written, fmt.Sprint("/restarted/", i))
@@ -238,7 +238,8 @@ func TestRecoveryRotatedKey(t *testing.T) {
 	}
 	load.Stop()
 
-	// The old release keeps working as a host and a client, and follows once it is upgraded.
+	// The old release keeps working as an agent and a client, and adopts the new root key once it
+	// is upgraded.
 	d.on(6, 0, "fleet exec host6 --root-key "+lab.RootKey+" -- true && fleet run host6 -- true && fleet backup create /root/b --recipients-file /media/backup.pub")
 	d.on(1, 1, "fleet quorum renew --root-key /media/3.key").Has("would cut off .*: host6")
 	d.on(1, 0, "fleet upgrade --file /usr/local/bin/fleet --yes")

@@ -14,8 +14,8 @@ import (
 	"fleet/scripts/lab"
 )
 
-// mediansInTurn times shell commands on a host. They alternate, so that other load
-// affects them alike.
+// mediansInTurn returns the median duration of each shell command on a host. The runs are
+// interleaved, so that background load affects all commands equally.
 func mediansInTurn(t testing.TB, h *lab.Host, rounds int, commands ...string) (medians []time.Duration) {
 	t.Helper()
 	script := fmt.Sprintf(`for i in $(seq %d); do for c; do

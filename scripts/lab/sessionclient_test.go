@@ -25,7 +25,7 @@ func TestSessionClient(t *testing.T) {
 	first.Sh("mkdir -p -m 700 /root/.ssh && fleet ssh-config >/root/.ssh/config && seq 5000000 >/root/x").OK()
 	first.Sh("scp /root/x " + name + ":~deploy/ && scp deploy@" + name + ":x /root/y && cmp /root/x /root/y").OK()
 
-	// A host with the full name takes precedence.
+	// A host that is literally named HOST.FLEET takes precedence over HOST.
 	first.Fleet("node", "rename", first.Name(), name).OK()
 	first.Fleet("exec", name, "--", "hostname").OK().Has(first.Name())
 

@@ -195,7 +195,8 @@ func TestSessions(t *testing.T) {
 	t.Run("a host that just died", func(t *testing.T) {
 		l.In(t)
 		far.PowerOff()
-		// The delivery timeout has another message.
+		// The expected message shows that the client detected the offline host, and did not just reach
+		// the delivery timeout.
 		first.Fleet("exec", far.Name(), "--", "true").Want(255).Has(`waiting for ` + far.Name()).Has(`is not responding; its last heartbeat was at`)
 	})
 }

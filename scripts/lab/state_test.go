@@ -109,15 +109,16 @@ func (s stateLab) ownPort() {
 
 // cutOff stops the service on a connected host, an isolated one, and an isolated one that reboots.
 func (s stateLab) cutOff() {
-	// Only a change after a successful run counts as a correction. The first run fails if it
-	// overtakes a slow installation of the package.
+	// Wait for a successful run, because only later changes count as corrections. The first run
+	// can fail if it starts before the package is installed.
 	s.await(`30-service +\d in sync, \d corrected, 0 failed, 0 unknown`, "state", "ls")
 	s.lab.Isolate(s.hosts[4])
 	s.lab.Isolate(s.hosts[5])
 	for _, h := range s.hosts[3:5] {
 		h.Run("systemctl", "disable", "--now", "lab-daemon").OK()
 	}
-	// The reboot stops it. If it stopped earlier, a run could correct it both before and after.
+	// Only disable the service, and let the reboot stop it. If it were stopped now, it could be
+	// corrected twice: before and after the reboot.
 	s.hosts[5].Run("systemctl", "disable", "lab-daemon").OK()
 	s.hosts[5].Restart()
 	for _, h := range s.hosts[3:] {

@@ -68,7 +68,7 @@ func (p *patches) sundayNight() {
 		"--patch", "--concurrency", "2", "--watch", "2s", "--before", "/root/before", "--after", "/root/after",
 		"--", "systemctl is-active lab-library && date +%s.%N >>/root/checked").OK()
 	p.desk.Fleet("node", "label", "host7", "PatchGroup=prod").OK()
-	// Until the last task runs, only a file is watched, and no client runs.
+	// Wait for the last task by polling a file, to prove that the window runs without a client.
 	p.lab.Wait("the check", windowLimit, func() bool { return p.hosts[3].HasFile("/root/checked") })
 	p.ended("sunday")
 	p.show("window", "history", "sunday").Has(`\bIncomplete +7 succeeded, 1 offline \(host8\)`)
@@ -109,7 +109,7 @@ func (p *patches) sundayNight() {
 	p.show("patch", "history", "host7", "--packages").Has(`host7 +lab-library.all +upgrade +1.0 +1.1 +Success +rebooted`)
 }
 
-// failingCanary detaches a rollout, as a lease with the patcher role.
+// failingCanary starts a detached rollout whose canary fails, using a lease with the patcher role.
 func (p *patches) failingCanary() {
 	p.publish("broken-daemon")
 	p.desk.Fleet("lease", "create", "ci", "--role", "patcher", "--until", "1h", "--new", "/root/ci").OK()
@@ -171,7 +171,7 @@ func (p *patches) slowScripts() {
 
 	var all sync.WaitGroup
 	for _, h := range []*lab.Host{p.hosts[4], p.hosts[6]} { // release 0.2.0 and this one
-		all.Go(func() { // the cutoff, the window's end, stop and rm, and then a planned reboot
+		all.Go(func() { // patching and its reboot survive the cutoff, the window's end, "window stop" and "window rm"
 			name, boot := "on-"+h.Name(), h.ReadFile(bootID)
 			window(name, h.Name(), "if-needed")
 			reached(h)
@@ -198,15 +198,15 @@ func (p *patches) slowScripts() {
 		}
 		hosts[1-slices.Index(hosts, h)].Sh("test -e /root/stop && grep -qx 1.0 /usr/share/lab-step/version").OK()
 	})
-	all.Go(func() { // the timeout
+	all.Go(func() { // the command times out during the installation
 		h := p.hosts[3]
-		run, command := detach(h, "--timeout", "2m") // dpkg must start before it, also on a busy machine
+		run, command := detach(h, "--timeout", "2m") // long enough for dpkg to start, even on a busy machine
 		outlast(2 * time.Minute)
 		finish(h, run, fleet.ExecutionFailed)
 		h.Sh("test -e /root/finished").OK()
 		p.desk.Fleet("command", "show", command).Has("timed out after 2m0s")
 	})
-	all.Go(func() { // a cancel, and a new agent that finds it in the journal
+	all.Go(func() { // the command is cancelled, and the agent then restarts and finds that in its journal
 		h := p.hosts[5]
 		run, command := detach(h)
 		p.cancel(h, command)

@@ -40,8 +40,9 @@ func Run(t *testing.T, body func(t *testing.T)) {
 	}
 }
 
-// checkUse catches a last allocation beyond the cap: the kernel lets Go map memory that it
-// has reserved, and refuses only the next mapping. Go never unmaps its heap.
+// checkUse fails the test if mapped memory exceeds the cap. The rlimit alone can miss the last
+// allocation: the kernel lets Go map memory that is already reserved, and rejects only the
+// next mapping. Go never unmaps its heap, so checking once at the end is enough.
 func checkUse(t *testing.T) {
 	status, err := os.ReadFile("/proc/self/status")
 	_, rest, _ := strings.Cut(string(status), "VmData:")

@@ -65,8 +65,9 @@ func goOutput(args ...string) (string, error) {
 
 var licenseFile = regexp.MustCompile(`(?i)(^|[-_.])(licen[cs]e|copying|copyright|notice|patents)($|[-_.])`)
 
-// accepted are the licenses that fleet's dependencies may have. A file has one if it
-// contains the first phrase and not the second, which marks a longer variant.
+// accepted lists the licenses that fleet's dependencies may have. A license file matches an
+// entry if it contains the text in "phrase" but not the text in "unless", which identifies a
+// variant with more clauses.
 var accepted = []struct{ id, phrase, unless string }{
 	{"Apache-2.0", "apache license version 2 0", ""},
 	{"BSD-2-Clause", "redistributions in binary form must reproduce", "endorse or promote"},

@@ -22,7 +22,8 @@ import (
 //go:embed operations.txt
 var wanted string
 
-// completeShapes always have their text members in SSM's responses, and scripts rely on that.
+// completeShapes lists the shapes whose string members SSM returns even when they are empty.
+// Users' scripts rely on that.
 var completeShapes = []string{"Command", "CommandInvocation", "CommandPlugin", "GetCommandInvocationResult"}
 
 type reference struct {
@@ -124,7 +125,8 @@ func (s *shape) compact() any {
 	for name, r := range s.Members {
 		members[name] = r.Shape
 	}
-	// Go has no lookahead. The most common use of it has an equivalent; other patterns are left to the operation.
+	// Go's regexp does not support lookahead. Rewrite the most common lookahead pattern, and drop
+	// any pattern that still does not compile, which leaves validation to the operation's handler.
 	pattern := strings.Replace(s.Pattern, `^(?!\s*$).+`, `.*\S.*`, 1)
 	if _, err := regexp.Compile(pattern); err != nil {
 		pattern = ""

@@ -56,7 +56,7 @@ func (s *site) testProvider(t *testing.T, p provider) {
 	s.put(t, p)
 	person, leaver := "alice", "bob"
 	if p.name == "confidential" {
-		person, leaver = "erin", "frank" // both clients have one issuer, so alice would be one person with one name
+		person, leaver = "erin", "frank" // both OIDC clients share an issuer, so reusing alice would reuse her identity
 	}
 	name := person + "@" + p.name
 

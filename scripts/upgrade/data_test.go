@@ -34,7 +34,7 @@ mainSteps: [{name: old, action: "aws:runShellScript", inputs: {runCommand: ["ech
 	check(w.t, os.Mkdir(w.path("backups"), 0o700))
 	for name, may := range oldOperators {
 		cli := "previous"
-		if strings.Contains(may, ":") { // only its voters accept an account
+		if strings.Contains(may, ":") { // the previous release's voters accept StartSession:USER, but its CLI does not
 			cli = "this"
 		}
 		w.mustFleet(cli, "operator", "add", name, "--new", w.path(name), "--may", may)
@@ -58,7 +58,7 @@ func (w *world) data() map[string]string {
 		"node ls --label env=prod -o name", "node ls --label role=web -o name", "operator ls -o json", "document show old",
 		"param get /web/password", "param grant ls -o json", "backup schedule ls -o name", "run h4 --document old",
 	)
-	// Leave out the former operators, to which later steps add one.
+	// Omit the list of removed operators, because later steps add to it.
 	all["operator ls -o json"], _, _ = strings.Cut(all["operator ls -o json"], "\n  ]")
 	// A host reads the secret through the grant, without a credential.
 	for h, want := range map[*host]string{w.hosts[1]: "", w.hosts[2]: "test value\n"} {

@@ -198,8 +198,9 @@ func (w *world) patchDocument(cli, want string, more ...string) {
 	}
 }
 
-// backup has a version make a backup. The function that it returns stops all hosts,
-// has this version restore it on one, and checks a saved target and a role, if one is named.
+// backup creates a backup with the given version's CLI. The returned function stops all hosts,
+// restores the backup on h with the current build, and checks that a saved target and the
+// role, if given, were restored.
 func (w *world) backup(version string) (restore func(h *host, role string)) {
 	file := w.path(version + ".backup")
 	w.mustFleet(version, "target", "put", "kept", "--node", "h1", "--node", "h4")

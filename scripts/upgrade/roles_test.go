@@ -33,7 +33,8 @@ func (w *world) connect(h *host) *client.Client {
 	return api
 }
 
-// rolesAreRejected asks each voter for a role, its holders and a lease while one is old.
+// rolesAreRejected checks that every voter refuses to create roles, operators with roles, and
+// leases while one voter runs the previous release.
 func (w *world) rolesAreRejected(old *host) {
 	for _, h := range w.hosts[:3] {
 		for _, args := range [][]string{
@@ -43,8 +44,9 @@ func (w *world) rolesAreRejected(old *host) {
 			{"lease", "create", "early", "--may", "Read", "--until", "1h", "--new", w.path("early")},
 		} {
 			_, err := w.fleet("this", append(args, "--connect", h.addr)...)
-			// The client explains the old voter's answer. That voter knows PutOperator, so it
-			// forwards the request, and a leader of this release answers instead.
+			// If the old voter rejects a request itself, the client adds an upgrade hint. PutOperator is
+			// the exception: the old voter supports and forwards it, so the error can come from an
+			// upgraded leader.
 			want := "not supported by the release on voter " + old.name
 			if forwarded := args[0] == "operator" && strings.Contains(fmt.Sprint(err), want); h == old && !forwarded {
 				want = "fleet upgrade --help"
@@ -74,11 +76,11 @@ func (w *world) equalStates(l *load) {
 	})
 }
 
-// roleConfines limits an operator to role=web, which the voter h3 and the agent h4
-// have. The agent still runs the previous version.
-// It returns a function that waits for their session to end after their removal.
+// roleConfines limits an operator to hosts labeled role=web: the voter h3, and the agent h4,
+// which still runs the previous version. The returned function waits for the operator's
+// session to end after the operator is removed.
 func (w *world) roleConfines() (awaitSession func()) {
-	w.mustFleet("this", "role", "put", "prod", "--may", "SendCommand", "--label", "env=prod") // signed in the activation
+	w.mustFleet("this", "role", "put", "prod", "--may", "SendCommand", "--label", "env=prod") // accepted, because this label was signed as part of the activation
 	put := []string{"role", "put", "web", "--may", "SendCommand,StartSession", "--label", "role=web"}
 	_, err := w.fleet("this", put...)
 	w.wantError("a role on an old label", err, "fleet node label 'h[3-4]' 'role=web'")

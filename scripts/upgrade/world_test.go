@@ -155,7 +155,8 @@ func (h *host) ready() bool {
 }
 
 // serves reports whether a client can connect at this host's address. A restarted voter
-// is ready before it has caught up, and checks no credential until then.
+// reports ready before it has caught up with the log, but cannot authenticate clients until it
+// has.
 func (h *host) serves() bool {
 	api, err := client.Open(h.w.t.Context(), h.w.cred, client.Options{Addresses: []string{h.addr}})
 	if h.lastStatus = fmt.Sprint(err); err == nil {

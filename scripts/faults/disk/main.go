@@ -168,7 +168,7 @@ func (r *room) command(words []string) (string, error) {
 		d.hung = make(chan struct{})
 	case "slow":
 		if len(words) != 3 {
-			return "", errors.New("slow needs a duration")
+			return "", errors.New("usage: slow DISK DURATION")
 		}
 		delay, err := time.ParseDuration(words[2])
 		if err != nil {
@@ -177,7 +177,7 @@ func (r *room) command(words []string) (string, error) {
 		d.delay = delay
 	case "cut":
 		if len(words) != 4 {
-			return "", errors.New("cut needs a count and processes")
+			return "", errors.New("usage: cut DISK,... COUNT PID,...")
 		}
 		steps, err := strconv.Atoi(words[2])
 		if err != nil || steps < 1 {
