@@ -24,12 +24,13 @@ import (
 
 const leasesPage = 1000
 
-// hiddenName replaces the name of a dependent that the caller may not read. It is still
-// listed, because it would stop.
+// hiddenName replaces the name of a dependent that the caller may not read. The dependent is
+// still listed, so that the caller knows that something would stop working.
 const hiddenName = "(outside your roles)"
 
-// oversees reports whether one principal may read another's permissions: their own, those
-// of their leases, and those that they could change. Read without limits covers all.
+// oversees reports whether principal by may read the permissions of o. That is true if o is by
+// itself, one of its leases, or a principal that by could modify, and always if by has
+// unrestricted Read.
 func oversees(by, o *fleet.Operator) bool {
 	may := policy.Of(by)
 	if may.Has(policy.ReadFleet) || o.Name == by.Name || o.Parent == by.Name {
@@ -43,7 +44,7 @@ func oversees(by, o *fleet.Operator) bool {
 // overseen returns the named operator or lease, or the caller if name is empty.
 func (c *call) overseen(store *state.Store, name string) (*fleet.Operator, error) {
 	by := c.scope.by
-	if name == "" || name == string(by.Name) { // a person's other logins can have other roles
+	if name == "" || name == string(by.Name) { // no lookup by name: the same person's other logins can have other roles
 		return by, nil
 	}
 	o, err := store.PrincipalNamed(fleet.OperatorName(name), c.cfg.Now().UnixNano())
@@ -324,8 +325,9 @@ func readOf(req *fleet.CheckAccessRequest) string {
 	return policy.ReadFleet
 }
 
-// documentDigest returns the name and digest of the version that a reference selects.
-// If there is none, the digest is one that no rule pins; an empty one would match any.
+// documentDigest returns the name and digest of the document version that reference selects.
+// If the version does not exist, it returns the all-zero digest, which no rule pins. An empty
+// string would match every pinned digest.
 func documentDigest(store *state.Store, reference string) (name, digest string) {
 	name, selector := fleet.CutSelector(reference)
 	if content, _, ok := document.Builtin(reference); ok && definition.BuiltIn(name) {

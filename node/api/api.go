@@ -189,12 +189,12 @@ type Config struct {
 	Logger    *slog.Logger
 }
 
-// Server serves operators.
+// Server serves the operator API.
 type Server struct {
 	cfg            Config
 	mux            *http.ServeMux
 	quota          *quota.Limiter[fleet.KeyID]
-	leases         *quota.Limiter[fleet.KeyID] // by parent; in addition to quota
+	leases         *quota.Limiter[fleet.KeyID] // limit shared by all leases of one parent, on top of quota
 	refusalLogRate *quota.Limiter[fleet.KeyID] // rate-limits logging of rejected requests
 	backups        chan struct{}               // semaphore for backups in progress
 	refusals       *transport.RefusalLog

@@ -60,7 +60,7 @@ func TestEveryRouteHasAPermission(t *testing.T) {
 	}
 }
 
-// Signed operations go to Mutate, reads never do: the class decides which.
+// Every operation of class ops.Signed is rejected without a proof.
 func TestSignedOperationsNeedAProof(t *testing.T) {
 	f := newFixture(t)
 	for _, op := range ops.All {

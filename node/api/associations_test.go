@@ -47,7 +47,8 @@ func (w *teams) runs(context.Context, fleet.NodeID, string) (*rpc.RunsResponse, 
 	return &rpc.RunsResponse{Runs: []fleet.AssociationRun{{Version: 1, Status: "Fine\x1b", Reason: strings.Repeat("\n", 9000), Output: "hush-output"}}}, nil
 }
 
-// rollOut ends a rollout of the newest version. Its revision is "r" and the version.
+// rollOut stores a finished rollout of an association's newest version. The revision of
+// version N is named "rN".
 func (w *teams) rollOut(name string, passed bool, uses ...fleet.ExecutionUse) {
 	w.write(func(txn *state.Txn) {
 		v := txn.Newest(fleet.AssociationType, name)
@@ -85,7 +86,7 @@ func (f *fixture) association(name string) fleet.AssociationView {
 	return all[0]
 }
 
-// sql returns the rows of a query, and its unknown hosts with a question mark.
+// sql returns the rows of a query as text, followed by " ?NAME" for each unknown host.
 func (f *fixture) sql(req fleet.QueryInventoryRequest) string {
 	a, err := query.Ask(f.t.Context(), f.client(), req)
 	if err != nil {
@@ -164,7 +165,7 @@ func TestAssociationWithoutActiveVersion(t *testing.T) {
 	if v := w.association("new"); v.Pending || v.ActiveVersion != 0 || v.Rollout.Activated || v.Hosts != (fleet.SyncCounts{Unknown: 3}) {
 		t.Errorf("after a failed rollout: %+v", v)
 	}
-	w.write(func(txn *state.Txn) { // it has no version until the voters start it
+	w.write(func(txn *state.Txn) { // a pending rollout has no version until the voters start it
 		txn.PutExecution(&state.Execution{Created: 9000, Execution: fleet.Execution{ID: uuid(99), Type: fleet.AssociationType, Name: "new", Status: fleet.ExecutionPending}})
 	})
 	if v := w.association("new"); v.Rollout == nil || v.Rollout.Status != fleet.ExecutionPending {

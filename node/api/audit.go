@@ -18,7 +18,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// The handlers must not use c.scope, which the heartbeat replaces.
+// auditRoutes are the audit trail's endpoints. Their handlers must not use c.scope, because
+// the stream's heartbeat replaces it concurrently.
 var auditRoutes = []route{
 	streamed(ops.ListAudit, auditStream(listAudit)),
 	streamed(ops.ExportAudit, auditStream(exportAudit)),
@@ -74,7 +75,7 @@ func exportAudit(ctx context.Context, c *call, store *state.Store, req *fleet.Ex
 	}
 	return &struct{}{}, trail.Read(ctx, lines.First, lines.Last, func(seq uint64, line []byte) error {
 		if slices.ContainsFunc(gaps, func(gap fleet.AuditRange) bool { return gap.First <= seq && seq <= gap.Last }) {
-			return nil // it was copied in the meantime
+			return nil // the line arrived after the checkpoint declared it missing
 		}
 		return send(line)
 	})

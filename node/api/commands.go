@@ -166,7 +166,7 @@ func (s *scope) parseInstance(text string) (fleet.NodeID, error) {
 type position struct {
 	command fleet.CommandID
 	index   uint32
-	node    fleet.NodeID // replaces index for a limited caller, to whom it would reveal hidden targets
+	node    fleet.NodeID // used for limited callers, because index would reveal hidden targets
 }
 
 func (p position) token(byNode bool) string {

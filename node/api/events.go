@@ -100,7 +100,7 @@ func (s *eventStream) advance(ctx context.Context) error {
 	return s.send(client.EventBatch{})
 }
 
-// oldest returns the first line that can be at or after a time.
+// oldest returns the number of the first audit line that may have been written at or after since.
 func (s *eventStream) oldest(since fleet.Instant) uint64 {
 	if since == 0 {
 		return max(s.cfg.Trail.Start(), 1)
@@ -237,8 +237,8 @@ func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
 	return matching, err
 }
 
-// send writes a batch with the stream's position. Position 0 would start a list again, so it
-// ends the list.
+// send writes a batch with the position at which the client can resume. At position 0 it marks
+// the batch as the last, because resuming from 0 would restart the list.
 func (s *eventStream) send(batch client.EventBatch) error {
 	batch.Next, batch.End = s.next, batch.End || s.next == 0
 	text, err := json.Marshal(batch)

@@ -18,7 +18,8 @@ func sharedWarning(w fleet.Warning) bool {
 }
 
 // Observe returns the offline hosts and the warnings that GetStatus gives an administrator.
-// It lists a warning once per host, so that an old one does not hide the next.
+// Warnings are listed per host, so that an existing warning on one host does not mask the same
+// warning on another.
 func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observation, error) {
 	c := &call{Server: s, scope: &scope{store: store, all: true}}
 	said, err := c.fetchClusterView(ctx)
@@ -70,7 +71,8 @@ func (s *clusterView) hostsOf(w fleet.Warning, warned []*fleet.Node, store *stat
 	return hosts
 }
 
-// markSecondary marks the warnings that repeat a failed run or a lost voter.
+// markSecondary marks the warnings that only duplicate another event, such as a failed run or
+// an offline voter.
 func (s *clusterView) markSecondary(o events.Observation) {
 	unreachable, allOffline := false, true
 	for _, server := range s.quorum.Servers {

@@ -19,7 +19,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// eventTeams is teams with a trail.
+// eventTeams is the teams fixture with an audit trail.
 type eventTeams struct {
 	*teams
 	trail *audit.Store
@@ -40,7 +40,7 @@ func (w *eventTeams) line(r fleet.AuditRecord, hosts ...int) {
 	for _, i := range hosts {
 		r.Hosts = append(r.Hosts, raftfsm.AuditHosts(w.store.View, nodeID(i))...)
 	}
-	if r.Action != "" { // otherwise the voter lacks it
+	if r.Action != "" { // an empty Action simulates a line that this voter lacks
 		w.trail.Append(r.Seq, entry.EncodeLine(&r))
 	}
 	w.write(func(txn *state.Txn) { txn.PutAudit(state.Audit{Seq: r.Seq, Hash: fleet.Sum(entry.EncodeLine(&r))}) })
@@ -78,7 +78,7 @@ func TestScopedEvents(t *testing.T) {
 	add(fleet.ActionHostResult, "Success", uuid(mixedCommand), deploy("", ""), web1, hushEligible)
 	add(fleet.ActionEndCommand, "Failed", uuid(mixedCommand), deploy("4", "2"), hushDB, hushRemoved)
 	add(fleet.ActionEndCommand, "Failed", uuid(mixedArchived), deploy("4", "2"), hushDB, hushRemoved)
-	add(fleet.ActionEndCommand, "Failed", uuid(mixedArchived), deploy("400", "2"), hushDB) // web1 can be among the others
+	add(fleet.ActionEndCommand, "Failed", uuid(mixedArchived), deploy("400", "2"), hushDB) // web1 may be among the unlisted hosts
 	add(fleet.ActionEndCommand, "TimedOut", uuid(noSuchCommand), deploy("9", "7"), webRemoved, hushDB)
 	add(fleet.ActionEndCommand, "Failed", uuid(hushPruned), deploy("1", "0"), hushDB)
 	add(fleet.ActionHostResult, "Failed", uuid(hushDocument), text{"Document": "hush-document"}, web2)
@@ -122,7 +122,7 @@ func TestScopedEvents(t *testing.T) {
 			"false Host web0 was removed by admin",
 			"false Parameter /web/port was updated by admin",
 		}
-		if reader == w.lease { // it does not own the window
+		if reader == w.lease { // the lease does not own the window
 			want = slices.Delete(want, 6, 7)
 		}
 		if !slices.Equal(got, want) {

@@ -50,7 +50,7 @@ func (s *scope) inventory(query string) (*facts.Scope, error) {
 	association := func(name string) bool { return s.seesDefinition(fleet.AssociationType, name) }
 	return &facts.Scope{Host: s.sees, Association: association, Command: func(node fleet.NodeID, id fleet.CommandID) bool {
 		if s.readable == nil {
-			return true // as in the caller's other queries
+			return true // the caller may read all hosts, so inventory queries are not filtered
 		}
 		cmd := s.store.Command(id)
 		if cmd == nil { // the change log outlives its commands: assume the usual document

@@ -66,7 +66,7 @@ func (p inProcess) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	result, err := serve(req.Context(), &call{Server: p.server, stale: true, body: body, scope: newScope(store.Snapshot(), p.reader)})
 	if err != nil {
-		if fleet.KindOf(err) == fleet.Other { // the client would retry it as a broken connection
+		if fleet.KindOf(err) == fleet.Other { // wrap plain errors, which the client would retry as a broken connection
 			err = fleet.Errorf(fleet.Other, "%s: %w", operation, err)
 		}
 		return nil, err

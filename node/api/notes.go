@@ -33,7 +33,8 @@ var unlogged = []string{ops.ChangeQuorum.Name, ops.RotateGossipKey.Name, ops.Rot
 // commandPattern matches the words of a CLI command, such as "param get".
 var commandPattern = lazyregexp.New(`^[a-z][a-z0-9 -]{0,63}$`)
 
-// needsNote reports whether the success of an operation is in the trail only through a note.
+// needsNote reports whether a successful operation needs an audit note, because nothing else
+// records it in the audit trail.
 func needsNote(op ops.Operation) bool {
 	return op.Class == ops.Guarded || op.Class == ops.Content || slices.Contains(unlogged, op.Name)
 }

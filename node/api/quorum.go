@@ -21,7 +21,9 @@ import (
 
 func describeQuorum(ctx context.Context, c *call, store *state.Store,
 	_ *fleet.DescribeQuorumRequest) (*fleet.DescribeQuorumResult, error) {
-	// A join token needs the voters' addresses, and a rollout that includes a voter waits for the others.
+	// Two other kinds of callers need the list of voters: those who create join tokens, which
+	// contain the voters' addresses, and those who can see a voter, because a rollout to it waits
+	// for the other voters.
 	manages := c.scope.all || c.scope.hasAny(ops.ChangeQuorum.Name)
 	if !manages && !slices.ContainsFunc(store.Trust().VoterIDs(), c.scope.sees) {
 		if err := c.scope.require(c.op.Name, ops.ChangeQuorum.Name, ops.CreateActivation.Name); err != nil {
@@ -247,7 +249,8 @@ func (s *clusterView) quorumWarnings(sc *scope) []fleet.Warning {
 	return all
 }
 
-// hostWarnings returns the problems that heartbeats show, except those with a code in own.
+// hostWarnings returns the warnings that hosts reported in heartbeats. It skips codes that are
+// already in the list own.
 func (s *clusterView) hostWarnings(nodes []*fleet.Node, own []fleet.Warning) []fleet.Warning {
 	var all []fleet.Warning
 	for _, n := range nodes {

@@ -23,7 +23,8 @@ func askAgain(role, problem string) error {
 		WithHint("ask again with your own credential: fleet access request %s --until 1h --reason TEXT", role)
 }
 
-// requestedKey explains a key that has no lease, or returns nil if no stored request has it.
+// requestedKey returns an error that explains why the key of an access request has no lease.
+// It returns nil if no stored request has that key.
 func requestedKey(store *state.Store, name fleet.OperatorName, key fleet.KeyID) error {
 	for _, e := range store.Executions() {
 		if e.Type != fleet.AccessType {

@@ -71,7 +71,7 @@ func planResume(ctx context.Context, c *call, store *state.Store, _ *fleet.PlanR
 func associationChanges(v state.View, catalog *derive.Catalog, n *fleet.Node, ran []rpc.HeldVersion) (all []fleet.ResumeChange) {
 	for _, a := range catalog.Active {
 		if a.Problem != "" || !a.Selector(v)(n) || v.Paused(fleet.AssociationType, a.Name) || derive.Outdated(v, a.Name) {
-			continue // heldWork lists the rollout of an outdated one
+			continue // heldWork lists the rollouts of outdated associations
 		}
 		change := fleet.ResumeChange{Type: "association", Name: a.Name}
 		switch i := slices.IndexFunc(ran, func(r rpc.HeldVersion) bool { return r.Name == a.Name }); {

@@ -344,7 +344,7 @@ func streamed[Req any](op ops.Stream[Req], f func(context.Context, *call, *Req) 
 	return route{op.Name, stream, decoded(f)}
 }
 
-// decoded adapts a handler that takes its request decoded.
+// decoded wraps f in a handler that first decodes the request body into a Req.
 func decoded[Req any](f func(context.Context, *call, *Req) error) func(context.Context, *call) error {
 	return func(ctx context.Context, c *call) error {
 		req, err := decode[Req](c.body)

@@ -313,9 +313,9 @@ func TestEveryChangeIsScoped(t *testing.T) {
 			continue
 		}
 		if policy.ScopeOf(r.name) == policy.Delegating {
-			continue // the denial names one permission of the other party that the lead lacks
+			continue // no leak check: these denials name a permission that the lead tried to delegate but lacks
 		}
-		body, _ := json.Marshal(req) // Call has encoded it
+		body, _ := json.Marshal(req) // cannot fail: Call has already encoded req
 		for _, marker := range hushed.FindAllString(err.Error()+" "+fleet.HintOf(err), -1) {
 			if !strings.Contains(string(body), marker) {
 				t.Errorf("the denial of %s shows %q: %v", r.name, marker, err)

@@ -92,7 +92,7 @@ func awaitsApproval(v state.View, e *state.Execution) bool {
 
 func startOf(v state.View, e *state.Execution) *entry.SignalV1 {
 	if stored := v.Signal(e.ID, fleet.SignalStart); stored != nil {
-		req, _ := entry.ParseSignal(stored.Request) // Apply or Restore has parsed it
+		req, _ := entry.ParseSignal(stored.Request) // cannot fail: Apply or Restore has already parsed the request
 		return req
 	}
 	return nil
@@ -118,7 +118,7 @@ func (s *scope) addRequest(view *fleet.ExecutionView, e *state.Execution) {
 // addValues adds the parameters, variables and outputs of a run.
 func (s *scope) addValues(view *fleet.ExecutionView, e *state.Execution) {
 	if req := startOf(s.store.View, e); req != nil {
-		view.Run.Input, _ = derive.InputOf(req) // the run has failed if it is invalid
+		view.Run.Input, _ = derive.InputOf(req) // invalid input has already failed the run
 	}
 	if e.Run == nil {
 		return
@@ -147,7 +147,8 @@ func (s *scope) approvalView(e *state.Execution, in derive.Input, detailed bool)
 		return view
 	}
 	if err := raftfsm.MayAnswer(s.store.View, s.by, &e.Execution, &view.Approvers, state.Present); err != nil {
-		// The subject has the documents and hosts that the run's owner may read.
+		// The subject lists documents and hosts that the run's owner may read, but this caller might
+		// not. Hide it unless the caller may read the run's values.
 		if view.Obstacle = err.Error(); !s.all && (!e.Personal() || !raftfsm.ReadsValues(s.store.View, s.by, &e.Execution)) {
 			view.Subject = ""
 		}

@@ -59,7 +59,7 @@ func (c *call) addOffline(ctx context.Context, view *fleet.ExecutionView, e *sta
 	}
 	heard, err := c.listing.get(ctx, now, c.fetchClusterView, func(*clusterView) bool { return true })
 	if err != nil {
-		return // the run is still readable
+		return // show the run without its offline hosts
 	}
 	offline, until := new(fleet.OfflineHosts), cmd.NotAfter
 	for _, row := range store.Invocations(cmd.ID) {

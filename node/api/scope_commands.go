@@ -91,8 +91,8 @@ func (c *call) rows(ctx context.Context, store *state.Store, p *portion) (rows [
 	return slices.DeleteFunc(slices.Clone(rows), func(inv fleet.Invocation) bool { return !p.has(p.cmd.Targets[inv.Index]) }), nil
 }
 
-// counted returns the command as if it had only the visible targets, whose invocations
-// are rows. Invocation indexes do not apply to the result.
+// counted returns the command reduced to its visible targets, with counts recomputed from
+// their invocations, rows. Invocation indexes do not match the reduced target list.
 func (p *portion) counted(rows []fleet.Invocation) *fleet.Command {
 	if !p.hidesTargets() {
 		return p.cmd

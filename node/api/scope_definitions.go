@@ -55,7 +55,7 @@ func (s *scope) seesRole(name string, stamp int64) bool {
 		return true
 	}
 	rules := s.store.RulesAt(name, stamp)
-	if rules == nil { // a writer needs the version of a removal
+	if rules == nil { // the role was removed; a caller who may redefine it needs its version number
 		return s.may.Has("DefineRole")
 	}
 	_, lacks := s.may.Lacks(policy.OfRules(rules))

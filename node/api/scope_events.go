@@ -75,10 +75,10 @@ func (s *scope) isCaller(name fleet.OperatorName, at string) bool {
 func (s *scope) narrowExecution(r *fleet.AuditRecord) bool {
 	e := &fleet.Execution{ID: r.Detail["Execution"], Type: r.Detail["Type"], Name: r.Target, Role: r.Detail["Role"]}
 	stored := s.store.Execution(e.ID)
-	if stored != nil { // it names the approvers of its steps, and its parent
+	if stored != nil { // only the stored execution has the step approvers and the parent run
 		e = &stored.Execution
 	}
-	if e.Type == fleet.AssociationType && !s.seesDefinition(e.Type, e.Name) { // the event has its targets
+	if e.Type == fleet.AssociationType && !s.seesDefinition(e.Type, e.Name) { // the event would reveal the association's targets
 		return false
 	}
 	started := stored == nil && s.isCaller(fleet.OperatorName(r.Detail["StartedBy"]), r.Time)

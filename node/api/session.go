@@ -100,7 +100,7 @@ func (c *call) checkReplay(ctx context.Context, id fleet.CommandID) error {
 		return err
 	}
 	s := c.scope
-	var session fleet.SessionSummary // an unknown host and account match no limit
+	var session fleet.SessionSummary // stays empty if not found, so that only unrestricted rules match
 	if cmd := s.store.Command(id); cmd != nil && cmd.DocumentName == entry.SessionDocument && len(cmd.Targets) == 1 {
 		session.InstanceId, session.User = cmd.Targets[0], policy.Account(cmd.RunAs)
 	} else if found, err := c.cfg.Sessions(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(id), MaxResults: 1}); err != nil {

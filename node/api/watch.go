@@ -137,8 +137,9 @@ func (w *watcher) beat(ctx context.Context) error {
 	return w.write([]byte(": alive\n\n"))
 }
 
-// portion returns the visible part of the command in a state. If that has changed, the
-// stream ends, and with it all live output; the client then opens a new one.
+// portion returns the part of the command that the caller may read in store. It fails if the
+// visible targets have changed. That ends the stream and its live output, and the client
+// reconnects.
 func (w *watcher) portion(store *state.Store) (*portion, error) {
 	s, err := w.scopeIn(store)
 	if err != nil {

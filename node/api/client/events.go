@@ -34,7 +34,8 @@ type eventGap struct {
 	shortest *EventBatch
 }
 
-// add returns the batch that skips the fewest lines, or nil while there is another voter to ask.
+// add records the batch of a voter that lacks an audit line. It returns nil while there is
+// another voter to ask, and then the batch that skips the fewest lines.
 func (g *eventGap) add(c *Client, line uint64, b *EventBatch) *EventBatch {
 	if g.voters == nil || g.line != line {
 		*g = eventGap{line: line, voters: map[fleet.NodeID]bool{}, shortest: b}
@@ -68,7 +69,7 @@ func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each f
 			}
 			failed = each(b)
 			req.Next, backoff, lastGood = b.Next, firstBackoff, time.Now()
-			if failed == nil && b != sent { // this voter has skipped too far
+			if failed == nil && b != sent { // another voter's batch was used: this stream skipped more lines, so reconnect
 				return errMissingLines
 			}
 			return failed

@@ -131,7 +131,7 @@ func (g *Guest) call(ctx context.Context, call GuestCall, read func(*GuestReply)
 			g.prefer(left[:1], nil)
 			return nil
 		case fleet.KindOf(err) != fleet.Unavailable && fleet.KindOf(err) != fleet.NoQuorum:
-			return cmp.Or(voterErr, err) // a second voter only reports that the code was used
+			return cmp.Or(voterErr, err) // prefer the first error: a retry only reports that the OIDC code was already used
 		}
 		voterErr = cmp.Or(voterErr, err)
 	}

@@ -19,7 +19,7 @@ const upgradeVoters = "upgrade the voters (fleet upgrade --help), or use a clien
 func explainOldVoter(operation string, e *fleet.Error) *fleet.Error {
 	rest, unknown := strings.CutPrefix(e.Message, "there is no operation ")
 	quoted, granting := strings.CutSuffix(rest, " to grant")
-	permission, _ := strconv.Unquote(quoted) // empty, and so not grantable, for any other message
+	permission, _ := strconv.Unquote(quoted) // empty if the error is not about a permission
 	op, _ := ops.Lookup(operation)
 	switch {
 	case fleet.UnknownOperation.In(e) && e.Kind == fleet.NotFound && op.Class != ops.Local:

@@ -36,8 +36,9 @@ func firstRootKey(conn *transport.Conn) (fleet.PublicKey, error) {
 	return identity.FirstRootKey(chain[len(chain)-1])
 }
 
-// fence loads the newest trust.json that this machine knows, and hands it to a host that may be
-// a voter from before a restore. That needs no credential, which such a voter may not know.
+// fence sends the newest trust.json that this machine knows to a host that may still act as a
+// voter from before a restore. It uses the join protocol, which needs no credential, because
+// that host may not know the operator's key.
 func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 	root, err := firstRootKey(to)
 	if err != nil || c.opts.KeepTrust == nil {
@@ -50,7 +51,7 @@ func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 	}
 	// Even if this fails, verifyVoter keeps requests away from such a voter.
 	if conn, err := transport.DialJoin(ctx, c.opts.Dial, addr, fleet.Sum(root[:]), c.opts.Now); err == nil {
-		hello := struct { // as package enrol reads it
+		hello := struct { // must match the hello message of package enrol
 			Version int    `msgpack:"v"`
 			Trust   []byte `msgpack:"t"`
 		}{1, t.Raw()}
