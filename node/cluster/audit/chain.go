@@ -21,13 +21,14 @@ type span struct {
 	known bool         // hash is set
 }
 
-// A chain locates damage in one file. It reduces the lines to pieces that are chained within
-// themselves, so an intact file of any size takes one piece per span.
+// A chain locates damage in one file. It collapses each run of lines with an unbroken hash
+// chain into one piece, so an intact file of any size needs only one piece per span.
 type chain struct {
 	spans []span // ascending
 
-	// original reports whether a line has its original hash, if that is known. It only locates
-	// the start of a recomputed chain; the hashes of the spans detect it.
+	// original reports whether a line still has its original hash, if that hash is known. The span
+	// hashes detect a forged, recomputed chain; this function only finds the line at which the
+	// forgery starts.
 	original func(seq uint64, hash fleet.Digest) (same, known bool)
 
 	line     int // the number of the last line that was added
@@ -107,8 +108,8 @@ func (c *chain) finish() (before fleet.Digest, known bool) {
 	return before, known
 }
 
-// follow walks a span backwards, because each line vouches for the one before it. after is the
-// index of the piece that holds the next line.
+// follow verifies a span backward, because each line contains the hash of the previous one.
+// The argument after is the index of the piece that follows the span.
 func (c *chain) follow(s span, after int) (_ fleet.Digest, proven bool, first int) {
 	want, known, proven := s.hash, s.known, true
 	for seq := s.Last; seq >= s.First; {
@@ -165,7 +166,8 @@ func (c *chain) find(first, seq uint64, want fleet.Digest, after int) int {
 	return best
 }
 
-// reportLost explains lines that no piece holds. They belong between two pieces.
+// reportLost reports a range of missing lines that belongs between the pieces at the indexes
+// before and after.
 func (c *chain) reportLost(lost fleet.AuditRange, before, after int) {
 	if i := after - 1; i >= 0 && i != before && !c.pieces[i].used && (c.pieces[i].First == 0 || c.pieces[i].lines == 1) {
 		p := &c.pieces[i]

@@ -58,7 +58,8 @@ func (k *Maintainer) awaitLine(ctx context.Context, seq uint64) error {
 	}
 }
 
-// copiesOf passes other voters' copies of a segment to enough until it returns true.
+// copiesOf fetches segment n from each of the other voters and passes it to the callback,
+// until the callback returns true.
 func (k *Maintainer) copiesOf(ctx context.Context, n uint64, enough func(text []byte) bool) {
 	for _, voter := range k.host.OtherVoters() {
 		resp, err := rpc.MethodAuditLines.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
@@ -68,9 +69,10 @@ func (k *Maintainer) copiesOf(ctx context.Context, n uint64, enough func(text []
 	}
 }
 
-// CheckFiles checks the files on disk, newest first, against the end of the trail in the state.
-// It compares a damaged file with copies, to name the first line of a recomputed chain. The
-// response has the hash of line compared.
+// CheckFiles verifies the files on disk, newest first, against the last hash in the replicated
+// state. It compares a damaged file with other voters' copies, to find where a recomputed
+// chain starts. The argument compared is the number of a line whose hash to include in the
+// response.
 func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() state.Audit,
 	copies func(ctx context.Context, k uint64, enough func(text []byte) bool)) (*rpc.CheckAuditResponse, error) {
 	resp, err := s.checkFiles(ctx, compared, current(), current, copies, nil)
@@ -87,8 +89,8 @@ func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() 
 	return resp, nil
 }
 
-// checkFiles passes each damaged file up to head to repair, if that is set. original is nil if
-// there is no intact copy.
+// checkFiles verifies the files up to head, and calls repair, if not nil, for each damaged
+// one. The last argument of repair is nil if there is no intact copy.
 func (s *Store) checkFiles(ctx context.Context, compared uint64, head state.Audit, current func() state.Audit,
 	copies func(ctx context.Context, k uint64, enough func(text []byte) bool),
 	repair func(k uint64, f checkedFile, problems []fleet.AuditProblem, original *segment)) (*rpc.CheckAuditResponse, error) {
@@ -101,7 +103,7 @@ func (s *Store) checkFiles(ctx context.Context, compared uint64, head state.Audi
 	if head.Seq > 0 {
 		top, _ = locate(head.Seq)
 	}
-	order := slices.DeleteFunc(s.Segments(), func(k uint64) bool { return k <= top }) // any such file is new, or forged
+	order := slices.DeleteFunc(s.Segments(), func(k uint64) bool { return k <= top }) // files beyond head are new or forged
 	slices.Reverse(order)
 	for k := top + 1; head.Seq > 0 && k > 0 && (k > top || FirstLine(k) > s.Start()); k-- {
 		order = append(order, k-1)
@@ -173,7 +175,7 @@ type checkedFile struct {
 func (s *Store) readForCheck(k, head uint64, current func() state.Audit, allowTorn bool) (f checkedFile) {
 	f.path, f.text, f.err = s.File(k)
 	inMemory := s.inMemory(k)                                      // read memory before the state, because a line leaves memory only after the state has it
-	if allowTorn && !s.file(k).compressed && inMemory.end() == 0 { // not written since a crash
+	if allowTorn && !s.file(k).compressed && inMemory.end() == 0 { // a crash may have left a partial last line
 		f.text = f.text[:bytes.LastIndexByte(f.text, '\n')+1]
 	}
 	applied := current().Seq
@@ -222,12 +224,12 @@ func (f checkedFile) check(due []span, original *segment) (result fileCheck) {
 	return result
 }
 
-// original returns the lines that a damaged file should hold, or nil. They are repairable if
-// none of them came from the file.
+// original returns the lines that a damaged file should hold, or nil. repairable is true if
+// they all came from memory or from other voters, and none from the damaged file.
 func (s *Store) original(ctx context.Context, k uint64, due span, own *segment,
 	copies func(context.Context, uint64, func([]byte) bool)) (_ *segment, repairable bool) {
 	if !due.known {
-		return nil, false // nothing could confirm them
+		return nil, false // there is no trusted hash to verify copies against
 	}
 	lines, first, last := new(segment), int(due.First-FirstLine(k)), int(due.Last-FirstLine(k))
 	intactWith := func(more *segment) bool {

@@ -95,7 +95,8 @@ func (s *Store) scanEvidence() (paths []string) {
 	return paths
 }
 
-// damage returns the paths of the evidence, and the number of segments that are not repaired.
+// damage returns the paths of the saved copies of damaged files, and the number of unrepaired
+// segments.
 func (s *Store) damage() (evidence []string, unrepaired int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -43,18 +43,18 @@ func (k *Maintainer) fill(ctx context.Context) (done bool) {
 		case own.compressed, time.Since(k.lacking[n]) < refetchInterval:
 			continue
 		case n < newest && own.size == 0 && k.file(next).size == 0:
-			continue // nothing could verify a copy
+			continue // a copy cannot be verified without the next segment
 		case n == newest && k.verified && own.size > 0 && k.has(n, last):
-			continue // damage to the open file is left to watch
+			continue // k.watch repairs damage to the open file
 		}
 		before := f.copied
 		whole, err := k.fillSegment(ctx, f, n)
 		if err != nil {
 			k.setErr(err)
-			return true // a copy would not be written either
+			return true // after a disk error, copies from other voters could not be stored either
 		}
 		if f.copied > before {
-			delete(k.lacking, n-1) // its last line may be verifiable now
+			delete(k.lacking, n-1) // the previous segment's last line may be verifiable now
 		}
 		switch {
 		case whole:

@@ -17,7 +17,8 @@ const maxFilterValues = 1000
 type filter struct {
 	tests []func(r *fleet.AuditRecord) bool
 
-	// A line is decoded only if, in lower case, it contains one needle of each list.
+	// needles is a fast prefilter: a line is decoded only if its lowercase text contains at least
+	// one substring from each list.
 	needles [][][]byte
 	lower   []byte
 }
@@ -42,7 +43,7 @@ func newFilter(req *fleet.ListAuditRequest, hostIDs func(name string) []fleet.No
 	f.anyOf(req.Kinds, func(r *fleet.AuditRecord, v string) bool { return same(string(r.Kind), v) })
 	f.anyOf(req.Outcomes, func(r *fleet.AuditRecord, v string) bool { return same(r.Outcome, v) })
 	f.anyOf(req.Targets, func(r *fleet.AuditRecord, v string) bool {
-		return hasTarget(r.Target, v) || strings.Contains(strings.ToLower(r.Detail["Request"]), `"name":"`+strings.ToLower(v)+`"`) // a lease's target is its key
+		return hasTarget(r.Target, v) || strings.Contains(strings.ToLower(r.Detail["Request"]), `"name":"`+strings.ToLower(v)+`"`) // a lease's Target is its key, so look for its name in the request
 	})
 	f.anyOf(hosts, func(r *fleet.AuditRecord, v string) bool {
 		return slices.ContainsFunc(r.Hosts, func(h fleet.AuditHost) bool { return same(string(h.ID), v) || same(h.Name, v) }) ||
@@ -59,7 +60,8 @@ func newFilter(req *fleet.ListAuditRequest, hostIDs func(name string) []fleet.No
 	return f, f.addAddresses(req.Addresses)
 }
 
-// anyOf requires that one of the values matches. A line can match a value only if it contains it.
+// anyOf adds the condition that at least one of the values matches. Only lines that contain a
+// value as a substring are tested.
 func (f *filter) anyOf(values []string, matches func(r *fleet.AuditRecord, value string) bool) {
 	if len(values) == 0 {
 		return

@@ -12,8 +12,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Import fills a new store with the lines up to head that write produces. Earlier ones count as
-// deleted. The lines are verified like any others, when they are read.
+// Import fills a new store with the audit lines that the write callback produces, up to head.
+// Lines before the first imported one count as deleted. Imported lines are verified later,
+// when they are read.
 func (s *Store) Import(head state.Audit, write func(io.Writer) error) error {
 	if err := os.Mkdir(s.dir, 0o700); err != nil {
 		return err

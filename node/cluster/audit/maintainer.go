@@ -48,8 +48,8 @@ type Maintainer struct {
 	log       *slog.Logger
 	retention time.Duration
 
-	// Only maintain uses these two.
-	lacking  map[uint64]time.Time // when no voter could complete a segment
+	// Only k.maintain uses the next two fields.
+	lacking  map[uint64]time.Time // by segment: when fetching last left it incomplete
 	verified bool                 // the newest segment was found to match the state
 
 	oldestKept atomic.Pointer[string] // time of the oldest line; set while the disk budget shortens retention

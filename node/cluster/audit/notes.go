@@ -81,7 +81,7 @@ func openNotes(h Host, dir string, log *slog.Logger) *Notes {
 	return n
 }
 
-// clipped truncates a note as its line will be.
+// clipped applies the size limits of an audit line to a note.
 func clipped(note entry.Note) entry.Note {
 	var r fleet.AuditRecord
 	if err := json.Unmarshal(entry.EncodeLine(&fleet.AuditRecord{Activity: note.Activity}), &r); err != nil {
@@ -155,7 +155,7 @@ func hostOf(a, b string) string {
 func encodeNote(note *entry.Note) []byte {
 	text, err := json.Marshal(note)
 	if err != nil {
-		panic(err) // it has only strings and numbers
+		panic(err) // unreachable: the value has only strings and numbers
 	}
 	return append(text, '\n')
 }
@@ -201,7 +201,8 @@ func (n *Notes) rewrite() {
 	}
 }
 
-// release queues the counted activities, and the number of lost ones.
+// release queues the aggregated notes for commit, plus a note that reports how many activities
+// were dropped.
 func (n *Notes) release() {
 	n.mu.Lock()
 	defer n.mu.Unlock()

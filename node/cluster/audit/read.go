@@ -19,7 +19,7 @@ func (s *Store) Read(ctx context.Context, first, last uint64, each func(seq uint
 	return s.read(ctx, first, last, s.segment, each)
 }
 
-// read calls load for the segments that are not in memory.
+// read implements Read. It calls load to get the segments that are not in memory.
 func (s *Store) read(ctx context.Context, first, last uint64, load func(k uint64) *segment, each func(seq uint64, line []byte) error) error {
 	for _, k := range s.Segments() {
 		if FirstLine(k+1) <= first || FirstLine(k) > last || first > last {

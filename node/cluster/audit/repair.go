@@ -22,7 +22,8 @@ const (
 	checkPause = 10 * time.Second // limits the checks that readers cause
 )
 
-// suspect asks for a check, unless a segment is known to be beyond repair.
+// suspect schedules a check of the files because segment k looks damaged, unless k is known to
+// be beyond repair.
 func (s *Store) suspect(k uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,7 +99,7 @@ func (s *Store) repair(k uint64, f checkedFile, problems []fleet.AuditProblem, o
 	}
 	stored, logged := parseSegment(k, f.text), s.inMemory(k)
 	damaged := s.file(k).compressed || slices.ContainsFunc(problems, func(p fleet.AuditProblem) bool { return !fleet.LinesRemoved.In(p.Message) })
-	lines, _ := s.load(k) // original replaces what is unreadable
+	lines, _ := s.load(k) // unreadable lines are replaced below
 	for at, line := range original {
 		if line != nil {
 			lines[at], damaged = line, damaged || stored[at] == nil && logged[at] != nil

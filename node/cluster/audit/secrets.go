@@ -10,8 +10,9 @@ import (
 // ActionGetSecrets is the action of each line that records who received secrets.
 const ActionGetSecrets = "GetSecrets"
 
-// SecretReads returns copies of a whose targets list all secrets, each given as "NAME (v3)".
-// They are in the target because Notes keeps that when it counts activities.
+// SecretReads returns copies of activity a whose Target fields together list all secrets, each
+// as "NAME (v3)". It uses Target because Notes preserves that field when it aggregates
+// repeated activities.
 func SecretReads(a fleet.Activity, secrets []string) (all []fleet.Activity) {
 	a.Kind, a.Action, a.Outcome = fleet.AuditRead, ActionGetSecrets, fleet.OutcomeSuccess
 	for len(secrets) > 0 {

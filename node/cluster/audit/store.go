@@ -182,13 +182,15 @@ func (s *Store) appendFile(k uint64, text []byte) error {
 	return err
 }
 
-// save replaces the file of a segment, and keeps the old one if that would hide damage.
+// save replaces the file of segment k. If that would overwrite damaged lines, it first copies
+// the old file as evidence.
 func (s *Store) save(k uint64, lines *segment) error {
-	path, old, _ := s.readFile(k) // the caller has loaded it
+	path, old, _ := s.readFile(k) // the caller has already read the file
 	return s.replace(k, lines, path, overwritten(k, old, lines, s.inMemory(k)))
 }
 
-// replace writes a segment, compressed if it is complete. problems are those of the file at old.
+// replace writes segment k, compressed if it is complete. If problems is not empty, it first
+// copies the damaged file at the path old as evidence.
 func (s *Store) replace(k uint64, lines *segment, old string, problems []fleet.AuditProblem) error {
 	if len(problems) > 0 {
 		if err := s.keepEvidence(old, problems); err != nil {

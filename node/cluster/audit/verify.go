@@ -79,7 +79,7 @@ func VerifyExport(r io.Reader) (*ExportReport, error) {
 	}
 	c.finish()
 	var record fleet.AuditRecord
-	if json.Unmarshal(last, &record) == nil { // otherwise the chain has reported it
+	if json.Unmarshal(last, &record) == nil { // the chain check has already reported an unparsable line
 		report.Epoch = record.Epoch
 	}
 	report.Problems, report.MoreProblems = c.problems[:min(len(c.problems), maxProblems)], max(0, len(c.problems)-maxProblems)
@@ -164,7 +164,7 @@ func (u *utf16Reader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// gzipReader names the cause of errors such as "unexpected EOF".
+// gzipReader wraps errors such as "unexpected EOF" to say that the gzip file is damaged.
 type gzipReader struct{ z io.Reader }
 
 func (g gzipReader) Read(b []byte) (int, error) {

@@ -45,8 +45,9 @@ const (
 	magic    = "FLEETBAK"
 	fleetLen = 32 // characters of a fleet's ID
 
-	// The versions have the same layout. Version 2 marks a state from entry.RoleLevel on,
-	// which releases that know only version 1 would report as damaged. Version 3 has auditPart.
+	// All format versions have the same layout. Version 2 marks a state at entry.RoleLevel or
+	// later, so that older releases report the backup as too new instead of corrupt. Version 3
+	// adds auditPart.
 	baseVersion = 1
 	roleVersion = 2
 	version     = 3

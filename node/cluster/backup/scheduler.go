@@ -280,7 +280,7 @@ func ParseRecipients(lines string) ([]age.Recipient, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "a recipient is not an age public key: %w", err).
 			WithHint("generate a key pair with fleet backup keygen FILE; the public key starts with age1")
 	}
-	if _, err := age.Encrypt(io.Discard, to...); err != nil { // only age knows which keys go together
+	if _, err := age.Encrypt(io.Discard, to...); err != nil { // a trial encryption, because age rejects some combinations of key types
 		return nil, fleet.Errorf(fleet.Invalid, "these recipients cannot be combined: %w", err).
 			WithHint("keys that start with age1pq1 cannot be mixed with other key types")
 	}

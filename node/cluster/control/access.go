@@ -68,8 +68,9 @@ func checkRole(name string, content []byte) error {
 	return nil
 }
 
-// mayRunSomewhere denies a role holder before the document is read, because other errors
-// reveal whether it exists and which parameters it has.
+// mayRunSomewhere denies a request that the signer's roles allow on no host. It runs before
+// the document is read, because later errors would reveal whether the document exists and
+// which parameters it has.
 func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error {
 	by, err := c.signer(proof)
 	if err != nil || !by.Limited() {

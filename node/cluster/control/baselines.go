@@ -23,7 +23,7 @@ func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Docume
 	store := c.cfg.FSM.Store().Snapshot()
 	cmd, _ := c.cfg.FSM.Try(e).Value.(*fleet.Command)
 	if cmd == nil || string(cmd.ID) != e.ID {
-		return nil // Apply rejects it, or it is a retry and gets its first answer
+		return nil // Apply will reject the request or, for a retry, return the original response
 	}
 	groups := map[fleet.NodeID]string{}
 	for _, id := range cmd.Targets {
@@ -33,7 +33,7 @@ func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Docume
 	}
 	stored := derive.Baselines(store.View)
 	for _, s := range steps {
-		if s.Inputs["preview"] == "true" && s.Inputs["operation"] != "Scan" { // an older host would ignore it and install
+		if s.Inputs["preview"] == "true" && s.Inputs["operation"] != "Scan" { // an older agent would ignore Preview and install the patches
 			return fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "Preview requires Operation=Scan")
 		}
 		if override, _ := s.Inputs["baselineOverride"].(string); strings.TrimSpace(override) != "" {

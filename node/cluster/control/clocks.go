@@ -1,7 +1,8 @@
 package control
 
 // While no two voters' clocks agree, the leader commits only quorum changes, so that an
-// administrator can remove the wrong voters. The signed request is then the second clock.
+// administrator can remove the voters whose clocks are wrong. The time in the signed request
+// then confirms the leader's clock, as a second voter normally would.
 
 import (
 	"context"
@@ -44,7 +45,8 @@ func (c *Control) executeFor(ctx context.Context, voter fleet.NodeID, operation 
 	case !clocksDisagree(clockErr):
 		return nil, fleet.Errorf(fleet.NotLeader, "%w", clockErr)
 	case operation == ops.ChangeQuorum.Name && voter != c.cfg.Self && c.keepsVoter(body, voter):
-		// That voter accepted the client's connection, so their clocks agree.
+		// Transfer leadership to the voter that forwarded the request. It accepted the client's
+		// connection, so its clock agrees with the client's.
 		return nil, fleet.Errorf(fleet.NotLeader, "%v", errors.Join(clockErr, c.cfg.Quorum.TransferTo(ctx, voter)))
 	}
 	return nil, clockErr

@@ -23,7 +23,7 @@ func (c *Control) Detail(ctx context.Context, cmd *fleet.Command, inv *fleet.Inv
 		return nil, nil
 	}
 	if int(inv.Index) >= len(cmd.Targets) {
-		return nil, fmt.Errorf("invocation %d of a command with %d targets", inv.Index, len(cmd.Targets))
+		return nil, fmt.Errorf("invocation index %d is out of range for a command with %d targets", inv.Index, len(cmd.Targets))
 	}
 	b, err := c.read(ctx, cmd.Targets[inv.Index], inv.Detail)
 	if fleet.KindOf(err) == fleet.Corrupt { // the corrupt local copy was deleted, so fetch a new one

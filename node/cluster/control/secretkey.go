@@ -90,8 +90,9 @@ func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
 	return nil
 }
 
-// hasRoot reports whether any command is allowed as root on a reader's hosts, where it
-// can read the grant anyway. For a reader without labels, the hosts with tags suffice.
+// hasRoot reports whether the permissions allow running any command as root on the hosts that
+// reader r selects. Root can read the granted secrets there anyway. If r has no labels, the
+// hosts are selected by tags.
 func hasRoot(may *policy.Permissions, r fleet.Reader, tags []entry.Tag) bool {
 	host := &policy.Host{Labels: r.Labels}
 	if len(r.Labels) == 0 {

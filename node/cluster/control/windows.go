@@ -45,7 +45,8 @@ func (c *Control) checkWindow(item *entry.DefineItemV1, content, proof []byte) e
 	if err != nil {
 		return withField(err)
 	}
-	// The voters would record every run since then as missed, which delays other windows.
+	// Reject a schedule that starts far in the past. The voters would record every run since then
+	// as missed, which delays other windows.
 	if old := store.Window(item.Name); old == nil || old.Attributes[window.SinceAttribute] != item.Attributes[window.SinceAttribute] {
 		if second := calendar.Next(calendar.Next(since)); !second.IsZero() && c.cfg.Wall().Sub(second) > 24*time.Hour {
 			return fleet.Errorf(fleet.Invalid, "the schedule would count from %s, which is too far in the past: check the client's clock", since.UTC().Format(window.TimeLayout))
@@ -96,7 +97,7 @@ func (c *Control) checkSignal(ctx context.Context, req *entry.SignalV1, body, pr
 		return err
 	}
 	v := c.cfg.FSM.Store().Snapshot().View
-	if p, err := identity.ParseProof(proof); err != nil || v.Nonce(p.Key, p.Nonce) != nil { // a retry gets its first answer
+	if p, err := identity.ParseProof(proof); err != nil || v.Nonce(p.Key, p.Nonce) != nil { // a retried request gets its original response
 		return err
 	}
 	if req.Action == fleet.SignalStart {

@@ -26,8 +26,8 @@ const confirmEvery = 200 * time.Millisecond
 // ErrUnconfirmed is returned by a new voter until its state is confirmed.
 var ErrUnconfirmed error = fleet.Errorf(fleet.Unavailable, "the other voters have not confirmed the state that this host received from the leader")
 
-// BeginUnconfirmed creates the file for a host that joins the quorum. If the fleet has only one
-// voter, that one is trusted anyway.
+// BeginUnconfirmed creates the file that marks the state of a new quorum member as
+// unconfirmed. It does nothing if k is 1, because a single voter is trusted anyway.
 func BeginUnconfirmed(path string, trust *identity.Trust) error {
 	if trust.K == 1 {
 		return nil

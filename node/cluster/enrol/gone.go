@@ -45,7 +45,7 @@ func (d *Dir) Gone() (*Gone, error) {
 
 // SaveGone records that the host is no longer in the fleet.
 func (d *Dir) SaveGone(g Gone) error {
-	if d.node != "" { // a join may have replaced the host since
+	if d.node != "" { // a join may have enrolled a new host here since OpenDir
 		var f Fleet
 		if err := d.readJSON("fleet.json", &f); err != nil {
 			return err

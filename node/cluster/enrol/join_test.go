@@ -361,8 +361,8 @@ func TestServerHandle(t *testing.T) {
 	}
 }
 
-// TestOrigin: a host whose row is older than this enrolment has lost its data,
-// and may have run what was sent to it since.
+// TestOrigin covers a host whose registry row predates this enrollment. Such a host has lost
+// its data, and may already have run the commands that were sent to it.
 func TestOrigin(t *testing.T) {
 	simulate(t, "", func(t *testing.T, w *world) {
 		key := testKey('A', 5)

@@ -43,7 +43,8 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 	storeName + `/(raft\.db|store\.uuid|probe|fenced|older-copy|(audit|history|snapshots)/)`,
 }, "|") + `)$`)
 
-// sharedDir matches the directories that fleet uses if they exist already.
+// sharedDir matches the subdirectories that may predate fleet, and so can contain the user's
+// files next to fleet's. Ownership is checked for each entry inside them.
 var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|once-runs|partials|reloads|patch|recordings|session-spool|session-index|work|` + storeName + `)$`)
 
 // temporary matches a file that private.Beside left in a crash.

@@ -10,8 +10,9 @@ import (
 // MachineFile records the machine and the address at which a host last ran.
 const MachineFile = "machine.json"
 
-// ProvisionalTime is how long after a change of machine a host still yields to the original,
-// which is often switched off while it is cloned.
+// ProvisionalTime is how long a host that finds itself on a new machine still gives up its
+// identity if the original machine reappears. The original is often powered off while it is
+// cloned.
 const ProvisionalTime = 24 * time.Hour
 
 // Machine is the content of MachineFile. The identifiers are hashed, as machine-id(5) asks,
@@ -22,7 +23,8 @@ type Machine struct {
 	Hardware string `json:"hardware,omitempty"`
 	Address  string `json:"address,omitempty"`
 
-	// After a change of machine: when it was noticed, in Unix seconds, and the address before.
+	// The next fields are set after a move to another machine: when the move was detected, in Unix
+	// seconds, and the previous address.
 	Changed  int64  `json:"changed,omitempty"`
 	Original string `json:"original,omitempty"`
 }

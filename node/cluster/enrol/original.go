@@ -1,7 +1,8 @@
 package enrol
 
-// A copy of a data directory has the original's keys, so the fleet cannot tell them apart.
-// The copy can: its machine or address has changed, and its own identity answers elsewhere.
+// A copy of a data directory has the original's keys, so the fleet cannot tell them apart. The
+// copy must detect this itself: its machine or address has changed, and another agent with the
+// same identity responds elsewhere.
 
 import (
 	"context"
@@ -187,8 +188,8 @@ func CheckCopy(ctx context.Context, o RejoinOptions) error {
 	return s.Check(ctx)
 }
 
-// TakeOver makes a copy or a moved data directory the original, unless that is still running.
-// It reports whether there was anything to change.
+// TakeOver makes a copied or moved data directory the owner of the host's identity. For a
+// known copy, it fails if the original is still running. It reports whether anything changed.
 func TakeOver(ctx context.Context, o RejoinOptions) (bool, error) {
 	dir, info, err := OpenDir(o.DataDir)
 	if IsCopy(err) {

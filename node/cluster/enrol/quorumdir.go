@@ -101,7 +101,8 @@ func (d *Dir) Retire(r Retired) error {
 	return d.FinishRetiring()
 }
 
-// fencedMark keeps a retired log from being replaced: it may be the only record of what a restore lost.
+// fencedMark is a marker file that protects an archived Raft log from being overwritten. That
+// log may be the only record of the changes lost in a restore.
 const fencedMark = "/fenced"
 
 // FinishRetiring completes any remaining steps of Retire.
@@ -115,7 +116,7 @@ func (d *Dir) FinishRetiring() error {
 		if err != nil {
 			err = RemoveOwn(d.path, RetiredDir)
 		}
-		if _, missing := os.Lstat(d.File(RetiredDir)); err == nil && missing == nil { // it was fenced, or has the user's files
+		if _, missing := os.Lstat(d.File(RetiredDir)); err == nil && missing == nil { // keep an earlier archive that is fenced or contains the user's files
 			err = os.Rename(d.File(RetiredDir), d.File(RetiredDir+"-"+rand.Text()[:8]))
 		}
 		if err != nil {

@@ -111,7 +111,8 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	if keys[Agent].Public() != node.Key {
 		return nil, fleet.Errorf(fleet.Conflict, "this host's key does not match the key for %s in the backup", info.Node)
 	}
-	// With the same quorum key, the lost original of this host would count as a voter too.
+	// Discard the old quorum key. Otherwise the lost machine, if it came back, would also count as
+	// a voter.
 	for _, name := range []string{"keys/quorum.crt", "keys/quorum.key"} {
 		if err := os.Remove(dir.File(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
@@ -181,7 +182,7 @@ func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity
 		"Account": o.By, "SignedBy": string(b.Signature.Operator), "Digest": b.Signature.Digest.String(),
 		"Made": time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339),
 	}}
-	// The state may hold one entry more than its index says.
+	// Add 1, because the state may include one entry beyond its applied index.
 	if err := quorum.CreateFrom(path, self, b.FSM.Applied()+1, write, after,
 		&entry.Trust{Stamp: o.Now().UnixNano(), Trust: next.Raw(), Secrets: secretKey, Recovery: recovery}, o.Now()); err != nil {
 		return err

@@ -27,7 +27,7 @@ func (o *RecoverOptions) askSurvivors(ctx context.Context, store *state.Store, k
 	var wg sync.WaitGroup
 	for address := range addresses {
 		wg.Go(func() {
-			// In a disaster, many hosts do not answer.
+			// Ignore errors: many hosts are unreachable during disaster recovery.
 			_, _, _ = Visit(ctx, VisitOptions{Address: address, Root: root, Now: o.Now, Dial: o.Dial, Trust: known.Raw(), Adopt: func(raw []byte) {
 				mu.Lock()
 				defer mu.Unlock()

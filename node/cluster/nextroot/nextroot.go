@@ -1,9 +1,10 @@
-// Package nextroot is a host's part in replacing a lost root key.
+// Package nextroot implements the host side of replacing a lost root key.
 //
-// Root on a voter confirms the new key. The voter then announces it in every heartbeat reply, so
-// that all hosts warn, and approves it after fleet.RootKeyWait. A confirmation is bound to the
-// current trust.json, so the old key vetoes it by signing the next version. Nothing of this
-// passes through the log: neither the leader nor an operator can confirm for a voter.
+// The root user on a voter confirms the new key. The voter then announces the key in every
+// heartbeat reply, so that all hosts warn, and approves it after fleet.RootKeyWait. A
+// confirmation is bound to the current trust.json, so the holder of the old key can veto it by
+// signing the next version. None of this passes through the log: neither the leader nor an
+// operator can confirm on behalf of a voter.
 package nextroot
 
 import (

@@ -87,7 +87,7 @@ func (c *Changes) current(store *state.Store) []*page {
 	return c.pages
 }
 
-// paginate reuses the old pages that have not changed.
+// paginate splits nodes and removals into pages, reusing the old pages that have not changed.
 func paginate(old []*page, nodes []*fleet.Node, removals []*fleet.Removal) (pages []*page) {
 	type change struct {
 		index uint64
@@ -111,7 +111,7 @@ func paginate(old []*page, nodes []*fleet.Node, removals []*fleet.Removal) (page
 			p.packed = append(p.packed, sync.OnceValue(func() []byte { return rpc.PackView(p.rows[from:]) }))
 		}
 		if i := len(pages); i < len(old) && slices.Equal(p.indexes, old[i].indexes) {
-			p = old[i] // a changed row has a new index
+			p = old[i] // equal log indexes mean that no row changed
 		}
 		pages = append(pages, p)
 	}

@@ -17,7 +17,8 @@ import (
 // Each voter reads the versions of a task's reference hosts from its own inventory. The leader
 // alone decides when to wait for them, and when to give up.
 
-// Versions returns the parameter Like for some reference hosts.
+// Versions returns the package versions on the given reference hosts, as the value of a patch
+// task's Like parameter.
 type Versions func(ctx context.Context, hosts []*fleet.Node) ([]string, error)
 
 // reportDelay is how long the inventory may lag behind an installation.

@@ -152,8 +152,8 @@ func (s *Scheduler) forget(which func(job) bool) {
 	maps.DeleteFunc(s.obstacles, func(j job, _ obstacle) bool { return which(j) })
 }
 
-// attempt proposes the next record of a job. After a failure it waits as long as the job
-// has been failing.
+// attempt proposes the next record of a job. After a failure it backs off for as long as the
+// job has already been failing.
 func (s *Scheduler) attempt(ctx context.Context, j job, hosts *hostView) {
 	s.mu.Lock()
 	o := s.obstacles[j]
@@ -232,7 +232,8 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 	return cmp.Or(err, answer.Err)
 }
 
-// derive completes an input, which has the leader's view of the hosts, from a request.
+// derive computes the entry that req asks for. The caller passes an Input with the leader's
+// view of the hosts, and derive fills in the other fields.
 func (s *Scheduler) derive(ctx context.Context, store *state.Store, req *rpc.DeriveRequest, in derive.Input) (_ *entry.Derive, err error) {
 	in.Execution, in.Window, in.Association, in.Parent = req.Execution, req.Window, req.Association, req.Parent
 	in.Time, in.Stamp, in.Index, in.Obstacle = req.Time, req.Stamp, req.Index, req.Obstacle

@@ -144,8 +144,8 @@ func (s *Scheduler) collect(ctx context.Context, trust *identity.Trust, e *entry
 // spareWait is how long the leader waits for one more signature than it needs.
 const spareWait = 250 * time.Millisecond
 
-// mayWaitLong reports whether a record is worth a spare signature, with which it stays endorsed
-// when a voter is replaced.
+// mayWaitLong reports whether a record may stay current long enough to need a spare signature.
+// The spare keeps the record endorsed if one of its signers is replaced.
 func mayWaitLong(e *entry.Derive) bool {
 	if e.Command != nil || e.Effect != nil {
 		return false

@@ -13,8 +13,8 @@ import (
 // Observer returns the run that an event asks for, if this voter can confirm the event itself.
 type Observer func(ctx context.Context, store *state.Store, key rpc.EventKey) (*derive.Triggered, error)
 
-// Starter returns the function with which a leader records the run of an event, if one is due.
-// That function is not safe for concurrent use.
+// Starter returns a function that the leader calls to start the run that an event triggers, if
+// any. That function is not safe for concurrent use.
 func (s *Scheduler) Starter(ctx context.Context) func(rpc.EventKey) error {
 	hosts := &hostView{host: s.host, ctx: ctx}
 	hosts.reset()
