@@ -56,7 +56,7 @@ func (r *run) resumes(signal *state.Request) bool {
 	return err == nil && raftfsm.Controls(r.View, by, &r.e)
 }
 
-// Why an approval does not count.
+// Reasons why an approval does not count.
 const (
 	lapsedApprover = "they are no longer an approver"
 	lapsedSubject  = "what would run has changed since"
@@ -67,7 +67,7 @@ const (
 func (r *run) answers(step int, approvers *fleet.Approvers, digest func() string) (all []fleet.AnswerView) {
 	for _, action := range []string{fleet.SignalApprove, fleet.SignalDeny} {
 		for _, signal := range r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, action, step)) {
-			req, _ := entry.ParseSignal(signal.Request) // Apply or Restore has parsed it
+			req, _ := entry.ParseSignal(signal.Request) // cannot fail: Apply or Restore has already parsed the request
 			a := fleet.AnswerView{Person: r.PersonOf(signal.Proof), Approved: action == fleet.SignalApprove, Comment: req.Comment, Time: fleet.InstantOf(signal.Stamp)}
 			by, err := r.signer(signal)
 			switch {
@@ -245,7 +245,7 @@ func Approval(v state.View, row *state.Execution, in Input, detailed bool) *flee
 	return view
 }
 
-// planOf is plan for a stored execution that is not loaded yet.
+// planOf loads the stored execution and returns the result of r.plan for a step.
 func (r *run) planOf(step int) *plan {
 	if r.e.Sequence == 0 {
 		r.broken = r.prepare()

@@ -95,7 +95,8 @@ func (w *world) list(host string) (*association.List, map[fleet.Digest][]byte) {
 	return NewCatalog(w.view(), w.eligible).List(w.view(), w.view().Node(nodeID(host)))
 }
 
-// wantKept compares the lists with "HOSTVERSION ...". A host with a Problem has "!", a paused one "p".
+// wantKept checks which version of the association each host has, given as in "a1 b2". The
+// version is replaced by "!" if the assignment has a Problem, and by "p" if it is paused.
 func (w *world) wantKept(want string) {
 	w.t.Helper()
 	var got []string

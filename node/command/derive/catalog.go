@@ -51,7 +51,7 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 	for _, d := range v.Definitions(fleet.AssociationType, "", "", 0) {
 		rollouts := v.Rollouts(d.Name)
 		c.changed = max(c.changed, d.Versions[0].Stamp)  // when it was removed, or re-created after a removal
-		if rollouts.Last != nil && !d.Newest().Removed { // a later stamp would not be kept as long as List.Older requires
+		if rollouts.Last != nil && !d.Newest().Removed { // a removed association's rollout may be pruned, and List.Changed must not decrease early
 			c.changed = max(c.changed, rollouts.Last.Stamp)
 		}
 		if rollouts.Active == nil {
@@ -83,7 +83,8 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 			c.recordings = append(c.recordings, recordingPolicy{association.Recording{Name: d.Name, Version: newest.N, Auditors: p.Auditors, Syslog: p.Syslog}, p})
 		}
 	}
-	// A list from before an owner lost their permissions must count as older.
+	// Include permission changes in the timestamp, so that hosts treat a list from before an owner
+	// lost permissions as stale.
 	if changes := v.Appointments(); len(changes) > 0 && !c.Unused() {
 		c.changed = max(c.changed, changes[len(changes)-1].Stamp)
 	}

@@ -31,7 +31,8 @@ func (r *run) childRunbook(reference string) (name string, _ *fleet.DefinitionVe
 	return name, version, err
 }
 
-// children describes the runs of a runbook for some hosts, or else for c.Each, or else one run.
+// children describes the child runs to start: one per host if there are hosts, otherwise one
+// per item of c.Each, otherwise a single run.
 func (r *run) children(c *runbook.Child, hosts []*fleet.Node) (*fleet.Children, error) {
 	name, version, err := r.childRunbook(c.Runbook)
 	if err != nil {
@@ -93,7 +94,7 @@ func (r *run) startChildren(step *fleet.ExecutionStep, s *runbook.Step) error {
 
 // taskChildren describes the runs of a window's task.
 func (r *run) taskChildren(task *fleet.WindowTask, hosts []*fleet.Node, pseudo map[string]string) (*fleet.Children, error) {
-	if r.e.Type == fleet.RolloutType { // its approvers would not see the steps
+	if r.e.Type == fleet.RolloutType { // a rollout's approvers would not see the runbook's steps
 		return nil, fleet.Errorf(fleet.Invalid, "a rollout cannot start a runbook")
 	}
 	c := &runbook.Child{
@@ -327,7 +328,7 @@ func (o outcomes) addChildren(v state.View, e *fleet.Execution, i int) {
 		if id := fleet.NodeID(child.Run.Target); v.Node(id) != nil && !slices.Contains(child.Hosts.Offline, id) {
 			o.set(id, map[bool]outcome{true: succeeded, false: failed}[child.Status == fleet.ExecutionSuccess])
 		}
-		// The commands of a run that ended long ago are archived.
+		// Also use the child's stored host outcomes, because its commands may already be archived.
 		for to, ids := range map[outcome][]fleet.NodeID{failed: child.Hosts.Failed, offline: child.Hosts.Offline} {
 			for _, id := range ids {
 				o.set(id, to)

@@ -54,7 +54,8 @@ func (r *run) start(task *fleet.WindowTask) {
 
 func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	first := r.lastStep(task.Name) == nil
-	// A restored fleet derives the same ID, and hosts run no command twice.
+	// The ID is deterministic, so that after a restore hosts recognize the command and do not run
+	// it twice.
 	id := fleet.CommandID(fleet.DerivedID(r.e.ID, task.Name, fmt.Sprint(first)))
 	pseudo := bind.PseudoParameters(r.e.Name, task.Name, r.e.ID, id)
 	if task.Runbook != "" {
@@ -208,7 +209,7 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	if err != nil {
 		return nil, err
 	}
-	delete(req.Parameters, document.Association) // hosts trust it in derived commands
+	delete(req.Parameters, document.Association) // a task must not set this parameter, because hosts trust it in derived commands
 	b := &bound{req: req, need: (&entry.SendCommandV1{DocumentName: req.DocumentName, DocumentHash: req.DocumentHash, Parameters: req.Parameters, RunAs: req.RunAs}).Permission()}
 	may, anywhere := policy.Of(r.owner), b.need
 	anywhere.Partial = true

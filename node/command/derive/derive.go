@@ -42,8 +42,9 @@ type Input struct {
 	Eligible []fleet.NodeID // hosts that store the log without voting; roles treat them as voters
 	Obstacle string         // why the leader's earlier attempts failed
 
-	// Doubtful reports whether the output of a successful patch command shows that it lacked
-	// evidence. The key identifies the row within the execution.
+	// Doubtful reports whether a patch command may have failed despite reporting success, for
+	// example because of stale package lists. The key identifies the invocation within the
+	// execution.
 	Doubtful func(key uint32, c *fleet.Command, row *fleet.Invocation) bool
 
 	// Output returns the standard output that a host signed for. An error other than ErrOutputLost,
@@ -100,7 +101,8 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 // resignAfter is how often a run that lacks a spare signature is signed again.
 const resignAfter = 5 * time.Minute
 
-// needsSpare reports whether the replacement of one voter could end a run that has been waiting.
+// needsSpare reports whether a waiting run should be signed again. Without a spare signature,
+// replacing one voter could end the run.
 func (r *run) needsSpare(row *state.Execution) bool {
 	trust := r.Trust()
 	present := slices.DeleteFunc(slices.Clone(row.Signatures), func(s identity.KeySignature) bool {
@@ -134,7 +136,7 @@ type run struct {
 	owner  *fleet.Operator // nil if the owner was removed
 	broken error           // why no further task can start
 
-	association *fleet.Association   // the source of window, in the rollout of an association
+	association *fleet.Association   // in an association's rollout, the association that window was built from
 	uses        []fleet.ExecutionUse // definitions read by the last call to bind
 	pins        []fleet.ExecutionUse // if not nil, bind reads only these
 
@@ -146,7 +148,7 @@ type run struct {
 	signal  *entry.SignalV1
 	starter *fleet.Operator
 
-	unapproved *fleet.Operator // the starter without the role that they asked for
+	unapproved *fleet.Operator // the requester's permissions without the requested role
 
 	command *entry.DerivedCommand // command sent by a newly added step
 	offline []uint32
@@ -214,7 +216,7 @@ func (r *run) startSignal() *entry.SignalV1 {
 	if stored == nil {
 		return r.signal
 	}
-	req, _ := entry.ParseSignal(stored.Request) // Apply or Restore has parsed it
+	req, _ := entry.ParseSignal(stored.Request) // cannot fail: Apply or Restore has already parsed the request
 	return req
 }
 
@@ -287,7 +289,7 @@ func (r *run) requested() {
 const maxMissed = 1000
 
 // scheduled starts or declines the next run of a window, and reports whether one is due.
-// Runs that can no longer start come first, as one record.
+// Missed runs are recorded first, together in one record.
 func (r *run) scheduled() (bool, error) {
 	version := r.Window(r.in.Window)
 	if version == nil {

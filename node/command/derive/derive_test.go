@@ -207,7 +207,8 @@ func TestPatchSuccessWithoutEvidence(t *testing.T) {
 	})
 }
 
-// A patched voter would wait for the offline one until the cutoff, and so would the check.
+// Voters are not patched while one of them is offline. Otherwise the patched voter would wait
+// for the offline one until the window's cutoff, and block the next task.
 func TestVotersAreWithheldWhileOneIsOffline(t *testing.T) {
 	with := func(hosts fleet.WindowTarget, want string, counts fleet.HostCounts) func(*world) {
 		return func(w *world) {

@@ -50,7 +50,7 @@ type labelChange struct {
 
 // labelChange decodes a request, and resolves its host.
 func (r *run) labelChange(request any) (req labelChange, _ *fleet.Node, _ error) {
-	b, _ := json.Marshal(request) // it was decoded from JSON
+	b, _ := json.Marshal(request) // cannot fail: request was decoded from JSON
 	if err := wire.StrictJSON(b, &req); err != nil {
 		return req, nil, fleet.Errorf(fleet.Invalid, "invalid inputs: %v", err)
 	}

@@ -35,9 +35,9 @@ func (o outcomes) set(id fleet.NodeID, to outcome) {
 	o[id] = max(o[id], to)
 }
 
-// verify adds the hosts of the command of step i to o. It counts two kinds of success as
-// failures: one that its host has not signed, because the leader alone writes results to the
-// log, and a patch result without evidence.
+// verify adds the host outcomes of step i's command to o. Two kinds of success count as
+// failures: a result without the host's signature, which the leader could have forged, and a
+// patch result that Input.Doubtful flags.
 func (r *run) verify(o outcomes, i int, c *fleet.Command) (forged, doubtful int) {
 	patches := r.e.Steps[i].Installs || c.DocumentName == definition.PatchDocument
 	for _, row := range r.Invocations(c.ID) {

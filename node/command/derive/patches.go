@@ -60,7 +60,7 @@ func Parameter(c *fleet.Command, name string) []string {
 	return values[name]
 }
 
-// sources returns the hosts of Like or Via, by name.
+// sources returns the hosts that a task's Like or Via field selects, sorted by name.
 func (r *run) sources(field string, t *fleet.WindowTarget) ([]*fleet.Node, error) {
 	read := policy.Request{Operation: policy.ReadHosts}
 	readable := r.permitted(read)
@@ -79,7 +79,7 @@ func (r *run) sources(field string, t *fleet.WindowTarget) ([]*fleet.Node, error
 	}
 }
 
-// withSources returns a task whose Like and Via have become parameters.
+// withSources returns a copy of task with its Like and Via fields resolved into document parameters.
 func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
 	resolved := *task
 	resolved.Parameters = map[string][]string{}

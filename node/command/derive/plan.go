@@ -62,7 +62,7 @@ func (r *run) plan(step int) *plan {
 			r.planRate(&p.Commands[len(p.Commands)-1], &task, b)
 		}
 	}
-	p.text, _ = json.Marshal(&p.Subject) // only strings, numbers and maps of them
+	p.text, _ = json.Marshal(&p.Subject) // cannot fail: the subject has only strings, numbers and maps
 	if len(p.text) > maxSubject || max(len(p.Commands), len(p.uses)) > maxPlanned || len(wire.MustMarshal(r.approvedWith(p, 0))) > 2*maxUses {
 		p.text, p.err = nil, fleet.Errorf(fleet.TooLarge, "what would run exceeds the limits of an approval: %d commands and %d KiB", maxPlanned, maxSubject>>10)
 	}
@@ -80,7 +80,7 @@ func (p *plan) define(r *run, typ, name string, v *fleet.DefinitionVersion) {
 	}
 }
 
-// decoded returns stored text as UTF-8, however it was saved.
+// decoded converts stored text from its original encoding to UTF-8.
 func decoded(content []byte) []byte {
 	if text, err := savedtext.Decode(content); err == nil {
 		return text
@@ -201,7 +201,7 @@ func (r *run) reachable() []*runbook.Step {
 		}
 		found[s] = true
 		next := []*runbook.Step{s.Next, s.OnFailure, s.OnCancel, s.Loop, s.Body}
-		if s.Action == runbook.ActionBranch { // its choices are among its inputs
+		if s.Action == runbook.ActionBranch { // a branch names its possible next steps in its inputs
 			next = slices.DeleteFunc(slices.Clone(r.book.Steps), func(to *runbook.Step) bool { return to != s.Next && !mentions(s.Inputs, to.Name) })
 			next = append(next, s.OnFailure, s.OnCancel, s.Loop)
 		}
@@ -250,7 +250,7 @@ func (r *run) planRunbook(p *plan, prefix string) {
 		if c != nil {
 			task = &c.Task
 		}
-		if c != nil && s.Action != runbook.ActionCommand { // its parameters are an encoding of the step
+		if c != nil && s.Action != runbook.ActionCommand { // omit the parameters, which are only an internal encoding of the step
 			task = &fleet.WindowTask{Document: s.Action, RunAs: c.Task.RunAs}
 		}
 		r.planCommand(p, prefix+s.Name, task, targets, cmp.Or(err, noHosts))

@@ -61,7 +61,7 @@ func (r *run) read(api string, request any) (runbook.Value, error) {
 	return value, nil
 }
 
-// serving decodes the request of an operation.
+// serving wraps a typed handler in one that first decodes the request.
 func serving[Request any](serve func(*run, *Request) (any, error)) func(*run, any) (any, error) {
 	return func(r *run, request any) (any, error) {
 		if fields, _ := request.(map[string]any); fields["NextToken"] != nil && fields["NextToken"] != "" {
@@ -135,7 +135,8 @@ func formatTimes(v any) {
 		for name, field := range v {
 			if seconds, ok := field.(json.Number); ok && slices.Contains(timeFields, name) {
 				at, _ := seconds.Float64() //nolint:errcheck // it was encoded from one
-				// Unlike ssm.Time, an Instant rounds alike on processors with fused multiply-add.
+				// Convert through Instant: ssm.Time rounds differently on CPUs with fused multiply-add, and
+				// all voters must derive the same bytes.
 				v[name] = ssm.ISO(fleet.Instant(at).Nanos())
 			}
 			formatTimes(field)

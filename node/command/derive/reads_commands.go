@@ -144,7 +144,8 @@ func errNoOutput(field string) error {
 	return fleet.Errorf(fleet.Invalid, "%s is not supported, because reads return no output: use the outputs of the %s step", field, runbook.ActionCommand)
 }
 
-// invocationOutcome omits the output, which would otherwise look empty.
+// invocationOutcome is an invocation result without the output fields, which would otherwise
+// suggest that the command printed nothing.
 type invocationOutcome struct {
 	*ssm.GetCommandInvocationResult
 	StandardOutputContent string `json:"StandardOutputContent,omitempty"`

@@ -67,7 +67,8 @@ func changedUse(v state.View, uses []fleet.ExecutionUse) *fleet.ExecutionUse {
 	return nil
 }
 
-// findVersion resolves a reference, by the pins if there are any, and records it.
+// findVersion resolves a reference to a definition version. If r.pins is set, it finds only
+// pinned versions. Otherwise it records the version in r.uses.
 func (r *run) findVersion(typ, name, selector string) (*fleet.DefinitionVersion, error) {
 	same := func(u fleet.ExecutionUse) bool { return u.Type == typ && u.Name == name && u.Selector == selector }
 	if r.pins == nil {
@@ -173,7 +174,7 @@ func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node
 		canaries, _ = r.canaries(task, hosts, false) // send reports the error
 	}
 	room := entry.MaxTargetNodes - len(canaries)
-	if bind.NeedsBaselines(b.req) { // the baselines name each host again
+	if bind.NeedsBaselines(b.req) { // leave room for the baselines, which list each host a second time
 		room -= entry.MaxTargetNodes / 2
 	}
 	return slices.DeleteFunc(hosts, func(n *fleet.Node) bool {
@@ -191,11 +192,12 @@ func (r *run) activate() {
 	c := r.Command(last.Command)
 	switch {
 	case r.e.Status == fleet.ExecutionIncomplete && r.e.Steps[0].Counts.Offline > 0 && (task.Canary > 0 || task.CanaryHosts != nil):
-		// All hosts were canaries, and the leader alone reports that one was unreachable.
+		// All hosts were canaries, and one is reported unreachable. Only the leader vouches for that
+		// report, so it must not let the revision pass.
 		r.e.Status, r.e.Reason = fleet.ExecutionFailed, "a canary was unreachable"
 	case r.e.Status == fleet.ExecutionSuccess, r.e.Status == fleet.ExecutionIncomplete:
 		r.e.Activated = true
-	case c == nil || last.Status != fleet.ExecutionFailed || last.Reason != "": // a failed canary or a forged result has a reason
+	case c == nil || last.Status != fleet.ExecutionFailed || last.Reason != "": // not activated; Reason is set for a failed canary or a forged result
 	case c.Count(fleet.Cancelled) > 0:
 		r.e.Reason = "its command was cancelled"
 	case last == &r.e.Steps[0] && (task.Canary > 0 || task.CanaryHosts != nil):

@@ -61,7 +61,7 @@ func stopReason(v state.View, e *fleet.Execution) string {
 	if parent == nil {
 		return ""
 	}
-	// Only a forged snapshot lacks the step.
+	// The step index can be out of range only in a forged snapshot.
 	switch i, stopped := e.Run.Step, parent.Run != nil && stopReason(v, &parent.Execution) != ""; {
 	case i >= len(parent.Steps), stopped && !parent.Steps[i].Cleanup:
 		return "run " + parent.ID[:8] + ", which started it, was stopped"

@@ -22,7 +22,8 @@ import (
 // stepDelivery is how long a step waits for an offline host. It outlasts a reboot and an election.
 const stepDelivery = "2m"
 
-// outputKey marks the key of a row whose output is read, as opposed to a patch result.
+// outputKey is a bit set in the keys passed to Input.Output, to distinguish them from the keys
+// passed to Input.Doubtful.
 const outputKey = 1 << 31
 
 // ErrOutputLost is what Input.Output returns once the leader has given up.

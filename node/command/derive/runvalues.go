@@ -108,7 +108,7 @@ func (r *run) lookUp(name string, at int64) (runbook.Value, error) {
 }
 
 func (r *run) storedValue(reference string) (runbook.Value, error) {
-	if r.unapproved != nil && r.e.Approved == nil { // the requester sees the value before the approval
+	if r.unapproved != nil && r.e.Approved == nil { // the requester sees the value before approval, so check their own permissions
 		name, _ := fleet.CutSelector(reference)
 		if err := policy.Of(r.unapproved).Check(policy.Request{Operation: policy.ReadParameters, Name: name}); err != nil {
 			return runbook.Value{}, err

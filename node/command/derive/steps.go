@@ -134,7 +134,8 @@ func (r *run) settleRunbookTask(i int, all bool) {
 	}
 }
 
-// settle records the results of the steps whose commands have ended; with all, also of the others.
+// settle records the results of the steps whose commands have ended. If all is true, it also
+// ends the steps that are still running.
 func (r *run) settle(all bool) {
 	for i := range r.e.Steps {
 		step := &r.e.Steps[i]
@@ -146,7 +147,7 @@ func (r *run) settle(all bool) {
 		if step.Status.Final() || c != nil && c.Open() && !all {
 			continue
 		}
-		if c == nil || c.Open() || c.History != nil { // only a forged snapshot has it archived
+		if c == nil || c.Open() || c.History != nil { // the command can be archived only in a forged snapshot
 			step.Status, step.Reason = fleet.ExecutionFailed, "its result is unknown"
 			continue
 		}

@@ -38,8 +38,9 @@ func TriggerDue(v state.View, in Input) (due, queued bool) {
 	return due || err != nil, errors.Is(err, ErrQueued)
 }
 
-// triggered starts the run for an event, and reports whether one is due. It counts other runs
-// from the time of the event, so that an event which was dropped stays dropped.
+// triggered starts the run for an event, and reports whether one is due. The hourly rate limit
+// is measured from the event's time instead of the current time, so that a dropped event
+// cannot start a run later.
 func (r *run) triggered() (due bool, err error) {
 	t := r.in.Trigger
 	version, id := raftfsm.DefaultRunbook(r.View, t.Runbook), fleet.TriggeredID(r.Fleet().ID, t.Runbook, t.Event)

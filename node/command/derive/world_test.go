@@ -53,7 +53,8 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// newFleet has only the voter, so that its snapshots prove all hosts.
+// newFleet returns a world with only the voter. It has no hosts without enrollment proofs, so
+// its snapshots pass verification.
 func newFleet(t *testing.T) *world {
 	root, stamp := key("root"), founded.UnixNano()
 	w := &world{t: t, fsm: raftfsm.New(fleet.IDOf(root.Public())), now: founded}

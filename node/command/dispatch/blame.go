@@ -17,8 +17,8 @@ const (
 	blamedTime = time.Hour // how long a relay failure is reported
 	maxBlamed  = 256
 
-	// missedHosts is the one failure for which a relay gets a second command. Its new connections
-	// may only have been slow, and each replacement would fail in the same way.
+	// missedHosts is the only failure after which a relay gets a second chance. The relay may just
+	// have been slow to open new connections, and any replacement would have the same problem.
 	missedHosts = "failed to reach hosts that are reachable directly"
 )
 

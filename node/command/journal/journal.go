@@ -105,7 +105,7 @@ type Entry struct {
 	Starts       int       // number of starts; above 1 only for repeatable commands
 	Started      int64     // local time of the latest start
 	StartBy      int64     // deadline for restarting a staged command
-	Spawned      []Spawned // children since the last start
+	Spawned      []Spawned // child processes since the latest start
 	Cancel       []byte    // signed cancellation, if any; cleared when the command finishes
 	Finished     *Finished // nil until the command finishes
 	Acknowledged uint64    // log index of the result; 0 until it is acknowledged

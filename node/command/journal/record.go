@@ -13,8 +13,8 @@ import (
 // header is the first line of the file and identifies the format version.
 const header = "fleet journal v1\n"
 
-// Sizes of frames, in bytes. An accepted record holds a document (64 KiB) and
-// parameters (192 KiB) at most, a finished one details (64 KiB).
+// Frame sizes, in bytes. An accepted record holds at most a 64 KiB document and 192 KiB of
+// parameters. A finished record holds at most 64 KiB of details.
 const (
 	frameHead = 8
 	maxFrame  = 512 << 10

@@ -471,7 +471,7 @@ func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 			if len(batch) == 0 {
 				flush.Reset(u.delay)
 			}
-			if reported[s.Index] && len(s.Result) > 0 { // the leader need not verify its receipt too
+			if reported[s.Index] && len(s.Result) > 0 { // the result supersedes the receipt, which saves the leader a signature check
 				batch = slices.DeleteFunc(batch, func(old rpc.CarrySaid) bool { return old.Index == s.Index && len(old.Receipt) > 0 })
 			}
 			batch, size = append(batch, s), size+s.Size()

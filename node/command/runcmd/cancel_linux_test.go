@@ -48,7 +48,7 @@ func tree(t *testing.T, dir string) (pids []int) {
 	}
 }
 
-// gone fails for each process that is still there.
+// gone fails the test for each process that is still running.
 func gone(t *testing.T, pids []int) {
 	t.Helper()
 	for _, pid := range pids {
@@ -174,7 +174,7 @@ func TestCancelAndKillTheAgent(t *testing.T) {
 	gone(t, pids)
 }
 
-// lineWriter passes lines on.
+// lineWriter is an io.Writer that sends lines to a channel.
 type lineWriter chan<- string
 
 func (w lineWriter) Write(b []byte) (int, error) {

@@ -243,7 +243,7 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 		return
 	}
 	r.finish(ctx, e, whole, &Detail{Steps: steps})
-	if e, ok := r.cfg.Journal.Lookup(e.Key); !ok || e.Finished != nil { // else the next agent finishes it
+	if e, ok := r.cfg.Journal.Lookup(e.Key); !ok || e.Finished != nil { // an unfinished command needs its directories after an agent restart
 		r.removeDirs(e.Key)
 	}
 }

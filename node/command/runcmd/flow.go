@@ -54,7 +54,7 @@ func before(steps []document.Step, past []Outcome, plugin pluginStatus, platform
 	end := func(o Outcome) *Outcome { return &o }
 	final := s.Finally && i == len(steps)-1
 	for j, o := range past {
-		// A step can also fail without running, which after does not see.
+		// Check onFailure here too, because o.exits is not set for a step that failed without running.
 		exits := o.exits || o.State == fleet.Failed && steps[j].OnFailure == document.FailureExit
 		if exits && !final {
 			return end(skipped("skipped: step %s ended the document", steps[j].Name))

@@ -69,7 +69,7 @@ func gitEnvironment(r *document.Repository, getenv func(string) string) []string
 		ssh += " -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR"
 	}
 	env = append(env, ssh)
-	if r.Path != "" && r.Commit == "" && r.Origin == "https://github.com" { // not every server supports it
+	if r.Path != "" && r.Commit == "" && r.Origin == "https://github.com" { // not every server supports shallow clones
 		env = append(env, "FLEET_GIT_SHALLOW=1")
 	}
 	for _, name := range []string{"http_proxy", "https_proxy", "no_proxy"} {

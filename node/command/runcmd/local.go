@@ -35,10 +35,11 @@ type Observer struct {
 	Stdout, Stderr io.Writer // must not fail
 	StepEnded      func()    // separates the output of steps
 
-	// Done is not called if the run continues under the next agent.
+	// Done receives the outcome. It is not called if the run is left to resume after an agent restart.
 	Done func(Outcome)
 
-	// Skip is why the command of a rollout succeeds without running. The other fields are then unused.
+	// Skip, if set, is the reason to report a rollout's command as successful without running it.
+	// The other fields are then unused.
 	Skip string
 }
 
@@ -49,8 +50,8 @@ type Local struct {
 	Parameters []byte // as in a Delivery
 	RunAs      string
 
-	// Resume continues a run that an earlier agent started, if that is possible. Otherwise
-	// it kills Leftover, the last process of that run, and the outcome is Interrupted.
+	// Resume continues a run that started before an agent restart. If that is impossible, the
+	// run's last process, Leftover, is killed and the outcome is Interrupted.
 	Resume   bool
 	Leftover *journal.Spawned
 
@@ -64,9 +65,9 @@ type Local struct {
 
 func localKey(id fleet.CommandID) journal.Key { return journal.Key{Command: id, Attempt: localAttempt} }
 
-// RunLocal runs a document, and leaves it to the next agent if ctx ends. The outcome
-// Undeliverable means that nothing ran, because a secret or an account could not be looked up.
-// It returns only ErrBusy and the error of Starting.
+// RunLocal runs a document. If ctx ends, the run is left to resume after an agent restart. The
+// outcome Undeliverable means that nothing ran, because a secret or an account could not be
+// looked up. The only errors are ErrBusy and those from l.Starting.
 func (r *Runner) RunLocal(ctx context.Context, l Local) error {
 	k := localKey(l.ID)
 	running, ok := r.enterLocal(ctx, k, l.Resume)
@@ -143,7 +144,8 @@ func (r *Runner) enterLocal(ctx context.Context, k journal.Key, resumed bool) (c
 	return running, true
 }
 
-// leaveQueue frees the slot of a local run. Unlike a worker, its caller takes no next command.
+// leaveQueue frees the concurrency slot of a local run, and wakes the queue so that a waiting
+// command can use the slot.
 func (r *Runner) leaveQueue(k journal.Key) {
 	r.leave(k)
 	signal(r.wake)
@@ -163,7 +165,7 @@ func (r *Runner) serveLocal() {
 	r.serving = true
 }
 
-// leaveLocal leaves all local runs to the next agent.
+// leaveLocal detaches from all local runs, so that they can resume after an agent restart.
 func (r *Runner) leaveLocal() {
 	r.mu.Lock()
 	r.serving = false

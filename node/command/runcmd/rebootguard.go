@@ -16,7 +16,7 @@ type RebootGuard interface {
 	// Check returns why the reboot must wait, or an error if it must not happen.
 	// waited is the time since the step asked for it.
 	Check(ctx context.Context, waited time.Duration) (wait string, err error)
-	// Abandon follows the last Check if the host does not reboot.
+	// Abandon is called after the last Check if the host does not reboot.
 	Abandon()
 }
 
@@ -61,7 +61,7 @@ func (r *Runner) rebootObstacle(ctx context.Context, k journal.Key, began time.T
 	owner, precedes := r.ownerLocked(), k.Attempt == localAttempt || r.known[k].claim == claimYields
 	r.mu.Unlock()
 	switch {
-	case owner != "" && owner != k.Command && !precedes: // otherwise the owner is waiting for k
+	case owner != "" && owner != k.Command && !precedes: // if precedes is true, the patch installation is still waiting for k
 		return "", fmt.Errorf("command %s is installing patches", owner)
 	case r.cfg.Guard == nil:
 		return "", nil

@@ -25,7 +25,7 @@ const (
 type turn struct {
 	deadline int64         // start deadline
 	begun    chan struct{} // closed when the command starts or ends
-	over     bool          // begun is closed
+	over     bool          // true once the begun channel is closed
 }
 
 // waits reports whether a journal entry is waiting for a Release, and until when. An entry
@@ -70,8 +70,8 @@ func (r *Runner) Release(ctx context.Context, release []byte) (Answer, error) {
 	return answer, nil
 }
 
-// takeTurn puts a released command into the queue; begun is nil if there is
-// nothing to wait for.
+// takeTurn queues a released command. The returned channel is closed when the command starts
+// or ends, and is nil if there is nothing to wait for.
 func (r *Runner) takeTurn(ctx context.Context, order *ticket.SignedRelease) (_ Answer, begun <-chan struct{}) {
 	r.deliveries.Lock()
 	defer r.deliveries.Unlock()

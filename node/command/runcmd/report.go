@@ -142,7 +142,7 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reported {
 }
 
 // orphaned reports whether a report has failed permanently. The result stays in the journal,
-// so the next agent makes one more attempt.
+// so it is retried once after an agent restart.
 func (r *Runner) orphaned(e *journal.Entry, failure error) bool {
 	if fleet.KindOf(failure) != fleet.NotFound {
 		return errors.Is(failure, ErrLeftFleet)

@@ -148,7 +148,8 @@ func (r *Runner) resume(ctx context.Context, k journal.Key, p *progress, expires
 	return r.continueAfterRestart(k, p), false
 }
 
-// continueAfterRestart is resume without the time limit.
+// continueAfterRestart prepares a command to continue after a reboot, and reports whether it
+// can. Unlike r.resume, it does not check the time limit.
 func (r *Runner) continueAfterRestart(k journal.Key, p *progress) bool {
 	if _, err := r.dir.Lstat(restartName(k)); err != nil || p.pending(r.cfg.Boot) {
 		return true

@@ -112,8 +112,9 @@ type Config struct {
 	// Secret returns a secret parameter that a grant lets this host read. If nil, secrets are unavailable.
 	Secret func(ctx context.Context, name string, version uint32) (string, error)
 
-	// Rollout is called before the command of an association's rollout runs, and may wait
-	// for a local run. mark is the parameter document.Association. It may be, or return, nil.
+	// Rollout is called before the command of an association's rollout runs, and may wait for a
+	// local run. mark is the value of the document.Association parameter. Rollout is optional, and
+	// may return nil.
 	Rollout func(ctx context.Context, t *ticket.Ticket, mark []string, parameters map[string][]string) *Observer
 
 	Trust  func() *identity.Trust // returns the newest trust.json

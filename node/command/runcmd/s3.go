@@ -33,7 +33,7 @@ func fetchS3(ctx context.Context, t *Task, in document.Source, to string) (name 
 	w, warned := &spaceCheckWriter{space: t.Space}, false
 	err = outbound.FetchS3(ctx, request, func(file outbound.S3File) error {
 		target := path.Join(to, file.Path)
-		// placeScript would replace a repository in the destination.
+		// Exclude .git paths, with which placeScript would overwrite a Git repository in the destination.
 		if slices.Contains(strings.Split(strings.ToLower(file.Path), "/"), ".git") {
 			if !warned {
 				fmt.Fprintln(t.Stderr, "skipping the objects in .git")

@@ -217,7 +217,8 @@ func (in *scriptInputs) interpreter(goos, path string) ([]string, error) {
 	switch {
 	case in.powerShell(goos) && goos == "windows":
 		shell, err := firstFile("PowerShell", process.WindowsPowerShells())
-		// The encoding is set outside the script, where param and using must come first.
+		// Set the encoding on the command line. It cannot be prepended to the script, because
+		// PowerShell requires "param" and "using" statements to come first.
 		return process.PowerShellArgs(shell, "& "+process.PowerShellQuote(path), false), err
 	case in.powerShell(goos):
 		shell, err := firstFile("PowerShell", powerShellPaths)

@@ -18,7 +18,8 @@ type Revocable interface {
 	Revoked(ctx context.Context, session fleet.CommandID) (bool, error)
 }
 
-// isSession uses the document's name, because the journal drops a finished command's steps.
+// isSession reports whether e is a session. It checks the document name, because the journal
+// drops a finished command's steps.
 func isSession(e *journal.Entry) bool { return e.DocumentName == entry.SessionDocument }
 
 // endedSession reports whether e is a finished session that may have left processes
@@ -27,8 +28,9 @@ func endedSession(e *journal.Entry) bool {
 	return isSession(e) && e.Finished != nil && len(e.Spawned) > 0
 }
 
-// killIfRevoked runs once a result has been reported. From then on no voter sends a
-// Cancel for it, so the host has to ask.
+// killIfRevoked kills the leftover processes of an ended session if the session was revoked.
+// It runs after the result is reported. Voters send no Cancel after that point, so the host
+// must ask them.
 func (r *Runner) killIfRevoked(ctx context.Context, e *journal.Entry) error {
 	if !endedSession(e) {
 		return nil

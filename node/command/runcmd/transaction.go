@@ -25,9 +25,10 @@ func (r *Runner) awaitTransactions(ctx context.Context, command fleet.CommandID)
 	return true
 }
 
-// completes reports whether an interrupted command runs again although it is too late to start
-// it. It may do so while the voters wait for its result, and so still hold its concurrency slot.
-// It must have only one step, because the others would start again too.
+// completes reports whether an interrupted command may rerun after its start deadline, to
+// finish a transaction. That is allowed while the voters still wait for its result, and so
+// still reserve its concurrency slot. The command must have a single step, because other steps
+// would rerun too.
 func (r *Runner) completes(e *journal.Entry, t *ticket.Ticket, j *job, now time.Time) bool {
 	if !j.doc.Idempotent || len(j.steps) != 1 || now.UnixNano() > latestStart(e, t)+t.Expires-t.NotAfter {
 		return false

@@ -57,8 +57,8 @@ func Command(c *fleet.Command) ssm.Command {
 	return v
 }
 
-// Recounted returns a command as if it had only some targets, whose invocations are rows.
-// Invocation indexes do not apply to the result.
+// Recounted returns a copy of c reduced to the given targets, with counts recomputed from
+// their invocations, rows. Invocation indexes do not match the reduced target list.
 func Recounted(c *fleet.Command, targets []fleet.NodeID, rows []fleet.Invocation) *fleet.Command {
 	cmd := *c
 	cmd.Targets, cmd.Counts, cmd.Silent = targets, make([]uint32, len(cmd.Counts)), 0
