@@ -47,7 +47,8 @@ func InheritRoot(root identity.PrivateKey, inherited []byte, successor fleet.Pub
 	return SealFile(wire.MustMarshal(&in), successor)
 }
 
-// InheritRing is InheritRoot after a root key was lost. k must be encrypted to the successor.
+// InheritRing is like InheritRoot, for use when the old root key is lost. k must be encrypted
+// to the successor.
 func InheritRing(k *identity.SecretKey, successor identity.PrivateKey) ([]byte, error) {
 	if _, err := OpenRing(k, successor); err != nil {
 		return nil, err
@@ -55,7 +56,8 @@ func InheritRing(k *identity.SecretKey, successor identity.PrivateKey) ([]byte, 
 	return SealFile(wire.MustMarshal(&inheritance{Ring: k}), successor.Public())
 }
 
-// OpenInherited is OpenRing with a root key, which may be newer than k.
+// OpenInherited decrypts k with a root key, like OpenRing. If k predates that root key, it
+// falls back to the keys inherited from earlier ones.
 func OpenInherited(k *identity.SecretKey, root identity.PrivateKey, inherited []byte) (Ring, error) {
 	ring, direct := OpenRing(k, root)
 	if direct == nil || len(inherited) == 0 {

@@ -94,7 +94,7 @@ func (r Ring) all() []*age.X25519Identity {
 	return r.keys()
 }
 
-// Format hides the keys from every verb.
+// Format implements fmt.Formatter, and redacts the keys for every formatting verb.
 func (Ring) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[redacted]") }
 
 // LogValue hides the keys.

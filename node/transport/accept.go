@@ -157,7 +157,7 @@ func refuseProtocol(now func() time.Time) *tls.Config {
 		Time:                   now,
 		NextProtos:             []string{"none"},
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			return nil, errProtocols // not reached: the protocols never agree
+			return nil, errProtocols // unreachable: ALPN negotiation fails first
 		},
 	}
 }

@@ -108,10 +108,10 @@ func (l *limiter) counts() (open, handshaking int) {
 type slot struct {
 	l           *limiter
 	source      netip.Addr
-	anonymous   bool // counted by source
+	anonymous   bool // counts toward the per-source limit
 	handshaking bool
-	proto       Proto         // counted once set
-	peer        identity.Peer // counted once set
+	proto       Proto         // once set, counts toward the per-protocol limit
+	peer        identity.Peer // once set, counts toward the per-peer limits
 	left        bool
 }
 

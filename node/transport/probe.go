@@ -111,7 +111,7 @@ func (p *probedPacket) ReadFrom(b []byte) (int, net.Addr, error) {
 	for {
 		n, from, err := p.PacketConn.ReadFrom(b)
 		if errors.Is(err, wsaMessageSize) {
-			continue // the reader pauses after an error, so any sender could stall it
+			continue // drop oversized packets: the caller backs off on errors, so any sender could stall it
 		}
 		if err != nil || !isProbe(b[:n]) {
 			return n, from, err

@@ -124,7 +124,7 @@ func New(cfg Config) (*Transport, error) {
 	case cfg.Logger == nil:
 		return nil, errors.New("transport: no logger")
 	case (cfg.Listener == nil) != (cfg.Packet == nil):
-		return nil, errors.New("transport: give both Listener and Packet, or neither")
+		return nil, errors.New("transport: set both Listener and Packet, or neither")
 	}
 	if cfg.Now == nil {
 		cfg.Now = time.Now
