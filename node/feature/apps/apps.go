@@ -72,7 +72,7 @@ type Host interface {
 type Apps struct {
 	host    Host
 	socket  string // the agent's socket path; "" for none
-	address string // "127.0.0.1:779"; "" for none
+	address string // the TCP listen address, such as "127.0.0.1:779"; empty if disabled
 	cache   *paramCache
 
 	mu        sync.Mutex // guards the rest
@@ -85,7 +85,7 @@ type Apps struct {
 type account struct {
 	uid     string // "" if the account does not exist
 	at      time.Time
-	claimed string // the UID of the caller with this name that caused the lookup, if any
+	claimed string // if a caller with this account name triggered the lookup, that caller's UID
 }
 
 // New returns a server that listens on a loopback address and on a socket next to the agent's.
@@ -125,8 +125,8 @@ func (d *Apps) refreshDue(waited time.Duration) bool {
 	return waited%refreshEvery == 0 || d.host.Now().Sub(d.denied) < retryFor
 }
 
-// noteDenial records a denial, and returns the text to add to its message. age is that
-// of the cache if no voter answered.
+// noteDenial records the time of a denied read, and returns a hint to append to the error
+// message. age is the age of the cache if no voter responded, and otherwise 0.
 func (d *Apps) noteDenial(age time.Duration) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,6 +1,7 @@
 package apps
 
-// While automation is paused after a restore, applications keep getting the values from before it.
+// While automation is paused after a restore, applications keep getting the parameter values
+// that were cached before the restore.
 
 import (
 	"cmp"
@@ -11,7 +12,8 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// merged returns the restored state, plus what the cache has and the restore may have lost.
+// merged combines the restored grants and parameters with the cached ones, which the restore
+// may have lost. If both have a parameter, the more recently modified one wins.
 func merged(cache rpc.GrantedResponse, restored *rpc.GrantedResponse) *rpc.GrantedResponse {
 	grants := slices.DeleteFunc(slices.Clone(cache.Grants), func(g rpc.GrantedPath) bool {
 		return slices.Contains(restored.ChangedGrants, fleet.Sum([]byte(g.Path)))
@@ -49,8 +51,9 @@ func (d *Apps) Held() (all []rpc.HeldVersion) {
 	return all
 }
 
-// unpaused returns has, or the restored values during a pause. A command names versions by
-// their numbers in the restored fleet.
+// unpaused returns the given cache entry, unless automation is paused after a restore. In that
+// case it fetches the restored parameters from the voters, because commands refer to the
+// version numbers of the restored fleet, and the cache may predate the restore.
 func (c *paramCache) unpaused(ctx context.Context, has *cacheEntry) (*cacheEntry, error) {
 	c.mu.Lock()
 	paused := c.paused

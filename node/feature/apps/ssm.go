@@ -58,7 +58,8 @@ type view struct {
 	isCaller  func(user string) bool // reports whether an account name is the caller's
 }
 
-// Allow returns an error unless the account may read a name, or for "", anything at all.
+// Allow returns an error unless the account may read the named parameter. If name is empty,
+// access to any parameter is enough.
 func (v *view) Allow(name string) error {
 	if name == "" {
 		if v.cacheEntry != nil && slices.ContainsFunc(v.Granted.Grants, func(g rpc.GrantedPath) bool { return v.allows(g.Path, v.isCaller) }) {
@@ -88,7 +89,8 @@ func versionOf(p *rpc.GrantedParameter, v *rpc.GrantedVersion) paramstore.Versio
 	}
 }
 
-// selected returns the version that a number or label selects, or for "" the default one.
+// selected returns the version with the number or label in selector, or the default version if
+// selector is empty.
 func selected(p *rpc.GrantedParameter, selector string) *paramstore.Version {
 	if p == nil {
 		return nil

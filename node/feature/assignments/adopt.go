@@ -184,7 +184,7 @@ func (k *Reconciler) adopt(list, held *association.List) {
 	k.markLost(list)
 	k.trackDropped(list)
 	err := k.files.write(listFile, list.Encode())
-	if k.unstored = err != nil; k.unstored { // the next agent must not run the previous list
+	if k.unstored = err != nil; k.unstored { // delete the old list, so that it is not run after an agent restart
 		err = errors.Join(err, os.Remove(filepath.Join(k.files.dir, listFile)))
 	}
 	k.mu.Lock()
@@ -256,8 +256,9 @@ func (k *Reconciler) fetchList(ctx context.Context, voter fleet.NodeID, held *as
 	return list, nil
 }
 
-// fetchJobs stores the jobs of a list that are missing or damaged. One that does not fit on the
-// disk does not delay the list: its run reports that, and fetches it again.
+// fetchJobs downloads and stores the list's jobs that are missing or corrupt on disk. A job
+// that does not fit on the disk does not block adoption of the list. Instead, the job's run
+// reports the problem and fetches the job again.
 func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, voters []fleet.NodeID) error {
 	var missing []fleet.Digest
 	for _, a := range list.Assignments {

@@ -223,7 +223,8 @@ func (a *Assigner) outdated(ctx context.Context, store *state.Store) (hosts []fl
 	return hosts
 }
 
-// notify makes one attempt for each host. Its next heartbeat covers a failure.
+// notify tells hosts that their lists have changed. It does not retry, because a host also
+// learns of the change from its next heartbeat.
 func (a *Assigner) notify(ctx context.Context, hosts []fleet.NodeID) {
 	var wg sync.WaitGroup
 	defer wg.Wait()

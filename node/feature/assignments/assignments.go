@@ -68,7 +68,7 @@ type Reconciler struct {
 	wake  chan struct{} // signals that a run may be due
 	send  chan struct{} // the receipts or the voters may have changed
 
-	confirming chan struct{} // holds a token during a confirmation
+	confirming chan struct{} // semaphore that serializes ConfirmRecordingPolicies
 
 	disk     sync.RWMutex // locked to remove files, read-locked to write a record
 	unstored bool         // the list is not on disk; only follow uses this
@@ -81,7 +81,7 @@ type Reconciler struct {
 	busy       map[string]*activity
 	waiting    []string // due associations, in the order in which they start
 	reported   []inventory.Association
-	nextRound  *confirmation // nil if no session waits for one
+	nextRound  *confirmation // the next check of the recording policies; nil if no session is waiting
 
 	answered  map[fleet.NodeID]time.Time // when each voter last answered a heartbeat
 	confirmed map[fleet.NodeID]time.Time // when each voter last confirmed this host's list
@@ -98,7 +98,7 @@ func New(host Host, i Inventory) *Reconciler {
 		busy: map[string]*activity{}, answered: map[fleet.NodeID]time.Time{}, confirmed: map[fleet.NodeID]time.Time{},
 		dissent: map[fleet.NodeID]time.Time{}, send: make(chan struct{}, 1),
 	}
-	k.boot, _ = process.BootID() // without one, a boot schedule runs once
+	k.boot, _ = process.BootID() // without a boot ID, an association scheduled at boot runs only once
 	list, records, err := k.files.load(host.Fleet(), host.ID())
 	if err != nil {
 		k.log.Warn("failed to read stored associations", "err", err)
@@ -107,7 +107,7 @@ func New(host Host, i Inventory) *Reconciler {
 	for name, r := range records {
 		switch last := r.last(); {
 		case last == nil || !last.open():
-		case last.Rollout: // if the runner continues its command, Rollout replaces this
+		case last.Rollout: // if the command resumes, Reconciler.Rollout overwrites this result
 			last.Ended, last.Reason, last.Since = last.Started, "the run was interrupted", last.Started
 		default:
 			k.busy[name] = newActivity(true)

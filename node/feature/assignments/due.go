@@ -12,11 +12,12 @@ import (
 const (
 	retryAfter = 5 * time.Minute
 
-	// lateAfter is how long after its time a run counts as missed.
+	// lateAfter is how long after its scheduled time a run counts as missed.
 	lateAfter = 10 * time.Minute
 
-	// A host that ran a rollout suspends the previous revision until it learns the outcome,
-	// but for at most this long after it last heard from the voters.
+	// After applying a rollout, a host stops running the previous revision until it learns whether
+	// the rollout passed. suspendOffline limits that wait, measured from the last contact with the
+	// voters.
 	suspendOffline = time.Hour
 )
 
@@ -47,8 +48,8 @@ type situation struct {
 	confirmed time.Time // when k voters last confirmed the list; may be zero
 }
 
-// plan returns the time of the next run, or zero. unknown is why the last result, if there is
-// one, does not describe the host.
+// plan returns the time of the next run, or zero if none is scheduled. If the host's current
+// status cannot be inferred from its last result, unknown gives the reason.
 func (s *situation) plan() (next time.Time, unknown string) {
 	last, own := s.record.last(), s.record.lastOf(s.Revision)
 	switch {
@@ -110,7 +111,7 @@ func (s *situation) suspendedUntil(last *run) time.Time {
 // atCron plans the next scheduled run, without catching up on missed ones.
 func (s *situation) atCron(own *run) (next time.Time, unknown string) {
 	from, earliest, latest := s.timetable.since, s.now.Add(-lateAfter), s.now.Add(lateAfter)
-	if from.Before(earliest) || from.After(latest) { // or the clock was set back
+	if from.Before(earliest) || from.After(latest) { // from is in the future if the clock was set back
 		from = earliest
 	}
 	if own == nil {

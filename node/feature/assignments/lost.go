@@ -1,7 +1,8 @@
 package assignments
 
-// A restore can lose a "once" association that this host has run. When it is stored again, it has
-// a new revision, but the host must not repeat its job.
+// Restoring the fleet from a backup can lose a "once" association that this host has already
+// run. If an operator recreates the association, it gets a new revision, but the host must not
+// run the same job again.
 
 import (
 	"cmp"
@@ -19,13 +20,15 @@ import (
 // keepLost is how long a host waits for a lost association to be stored again.
 const keepLost = 90 * 24 * time.Hour
 
-// lostRun marks the last run of a record. The next run removes the mark.
+// lostRun marks a record whose last run belongs to a revision that is no longer assigned. The
+// next run removes the mark.
 type lostRun struct {
 	Job fleet.Digest `msgpack:"j"`
 	At  int64        `msgpack:"at"`
 }
 
-// markLost marks the successful runs whose revision next does not have. The caller holds k.disk.
+// markLost marks each successful "once" run whose revision was lost in a restore: the new list
+// has a later epoch and lacks that revision. The caller must hold k.disk.
 func (k *Reconciler) markLost(next *association.List) {
 	k.rewrite(func() (changed []*record) {
 		for _, a := range k.list.Assignments {
@@ -40,7 +43,8 @@ func (k *Reconciler) markLost(next *association.List) {
 	})
 }
 
-// inheritLost records a lost run of the same job as the first run of a revision. It reports whether there was one.
+// inheritLost credits a run that markLost marked to a new revision with the same job, so that
+// the job does not run again. It reports whether it found such a run.
 func (k *Reconciler) inheritLost(name, revision string, version uint32, same func(job fleet.Digest) bool) bool {
 	k.mu.Lock()
 	r := k.records[name]
@@ -78,11 +82,14 @@ func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, p
 	})
 }
 
-// droppedPrefix starts the name of a record that has only the last run of a "once" association that
-// the host no longer has. A restore can bring that association back. Real names have no slash.
+// droppedPrefix is the name prefix of records that keep the last run of a "once" association
+// after it is unassigned, in case a restore brings the association back. The names cannot
+// collide, because association names contain no slash.
 const droppedPrefix = "dropped/"
 
-// trackDropped creates such records, and uses them in a new epoch. The caller holds k.disk.
+// trackDropped saves the last run of each "once" association that the new list drops; see
+// droppedPrefix. If a restore brings an association back, trackDropped reinstates the saved
+// run. The caller must hold k.disk.
 func (k *Reconciler) trackDropped(next *association.List) {
 	k.rewrite(func() (changed []*record) {
 		for _, a := range k.list.Assignments {

@@ -1,7 +1,8 @@
 package assignments
 
-// A host can lose the record of a run, or be restored to a time before it. The voters therefore
-// store a receipt for each run of a "once" association, and the host checks those before it runs one.
+// A host can lose its record of a run, or be restored to a time before the run. The voters
+// therefore store a receipt for each run of a "once" association, and the host checks for a
+// receipt before it starts such a run.
 
 import (
 	"context"
@@ -27,7 +28,8 @@ const (
 	resendAfter  = time.Minute
 )
 
-// receipt describes a finished run. The host signs it, so that no voter can suppress a first run.
+// receipt describes a finished run. The host signs it, so that a voter cannot forge a receipt
+// to suppress the first run.
 type receipt struct {
 	Format   uint8                `msgpack:"v"`
 	Name     string               `msgpack:"n"`
@@ -112,8 +114,9 @@ func (k *Reconciler) sendReceipts(ctx context.Context) {
 	}
 }
 
-// unassigned returns the names whose records the host has dropped, for example with a label. If
-// it regains the label, they run again.
+// unassigned returns the associations in names for which the host no longer has a record, for
+// example because it lost a label. If the host regains the label, those associations run
+// again.
 func (k *Reconciler) unassigned(names map[string]bool) []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -64,7 +64,7 @@ func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rp
 	if err != nil {
 		return nil, err
 	}
-	if req.Name != "" && !slotOf(store.View, req.Name, req.Revision).active { // its receipt may be pruned
+	if req.Name != "" && !slotOf(store.View, req.Name, req.Revision).active { // the receipt of an inactive revision may have been pruned
 		return nil, fleet.Errorf(fleet.Conflict, "this revision of the association is not active")
 	}
 	lock := &s.locks[int(peer.Key[0])%len(s.locks)]
@@ -98,8 +98,9 @@ func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rp
 	return &rpc.OnceRunsResponse{Receipt: signed[slot{req.Name, true}]}, nil
 }
 
-// slot bounds a host's receipts. Each association has one for its active revision, and one for a
-// revision that may become active.
+// slot is the key under which a receipt is kept, which bounds the number of receipts per host.
+// Each association has two slots: one for its active revision, and one for a revision that may
+// become active.
 type slot struct {
 	name   string
 	active bool
@@ -114,7 +115,7 @@ func slotOf(v state.View, name, revision string) slot {
 	if active := v.Rollouts(name).Active; active != nil && active.Revision == revision {
 		return slot{name, true}
 	}
-	// Content that this release cannot parse could be "once".
+	// If this release cannot parse the association, keep the receipt: the schedule could be "once".
 	if a, err := association.Parse(v.DefinedContent(d.Newest().Content)); err == nil && a.Schedule != fleet.ScheduleOnce {
 		return slot{}
 	}

@@ -16,11 +16,12 @@ var (
 
 const maxTasks = 1000 // changed tasks that a play keeps
 
-// play keeps only the names of tasks, because their messages can hold secrets.
+// play tracks the tasks in a playbook's output. It keeps only task names, because task
+// messages can contain secrets.
 type play struct {
 	task, fatal string // the current task, and the last one that reported a failure
 	changed     []string
-	failed      string // fatal, once a recap confirms that it was not ignored or rescued
+	failed      string // copied from fatal once the recap confirms that the failure was not ignored or rescued
 }
 
 // read reports whether a line is Ansible's. For a recap, it returns the changes.

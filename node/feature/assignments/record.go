@@ -12,7 +12,7 @@ import (
 
 const (
 	keptRuns    = 5  // most recent runs
-	keptNotable = 15 // older ones that were not in sync
+	keptNotable = 15 // older runs whose status was not in sync
 
 	driftSpan      = 7 * 24 * time.Hour
 	maxCorrections = 20
@@ -37,9 +37,9 @@ type run struct {
 	Boot     string           `msgpack:"bo,omitempty"`
 	Job      fleet.Digest     `msgpack:"j"`            // set for a local run
 	Spawned  *journal.Spawned `msgpack:"sp,omitempty"` // the last process of an open local run
-	Retry    bool             `msgpack:"rt,omitempty"` // it has no result, and running it again is safe
+	Retry    bool             `msgpack:"rt,omitempty"` // the run has no result, and is safe to repeat
 
-	Inherited int64 `msgpack:"in,omitempty"` // when inheritLost gave it this revision
+	Inherited int64 `msgpack:"in,omitempty"` // when inheritLost credited the run to this revision
 
 	// These accumulate over the runs of a revision.
 	Since       fleet.Instant   `msgpack:"si,omitempty"` // when the first of the runs with this status ended
@@ -101,8 +101,9 @@ func (r *record) put(now run, assigned string) {
 	r.Runs = kept
 }
 
-// accumulate continues from the previous run of the revision, which may be nil. Undoing what
-// another revision did is not drift.
+// accumulate carries the cumulative fields over from the revision's previous run, which may be
+// nil. undoes means that this run reverted another revision's changes, which does not count as
+// drift.
 func (r *run) accumulate(before *run, undoes bool) {
 	if r.Since = r.Ended; before != nil {
 		r.Applied, r.Corrections, r.Corrected = before.Applied, before.corrections(r.ended()), before.Corrected

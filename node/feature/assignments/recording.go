@@ -37,9 +37,9 @@ func (k *Reconciler) RecordingPolicies() []association.Recording {
 	return k.list.Recordings
 }
 
-// ConfirmRecordingPolicies returns the policies that apply now, which this host may not have
-// adopted yet. A difference counts only if k voters return it. Without k equal answers the
-// stored policies apply, unless a voter has returned an additional one: that is an error.
+// ConfirmRecordingPolicies asks the voters for the current recording policies, which this host
+// may not have adopted yet. If k voters agree, it returns their answer. Otherwise it falls
+// back to the stored policies, or fails if any voter returned a policy that is not among them.
 func (k *Reconciler) ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error) {
 	k.mu.Lock()
 	if k.nextRound == nil {

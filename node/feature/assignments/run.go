@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// A new agent waits this long for the voters before it runs a list that may be outdated.
+	// startWait is how long the agent waits for the voters at startup before it runs its stored
+	// list, which may be stale.
 	startWait = 15 * time.Second
 
 	// Due associations run one after another, by name. A run that takes longer than overlapAfter
@@ -103,7 +104,7 @@ func (k *Reconciler) queueLocked() time.Duration {
 	return wait
 }
 
-// resume continues the local runs that the previous agent left.
+// resume continues the local runs that were in progress when the agent last stopped.
 func (k *Reconciler) resume(ctx context.Context, wg *sync.WaitGroup) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -183,7 +184,7 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 				d, err := document.Parse(job.Document)
 				r.Retry = err == nil && d.Idempotent
 			}
-			r.Retry, r.Boot = r.Retry || o.State == fleet.Undeliverable, k.boot // it may have rebooted the host
+			r.Retry, r.Boot = r.Retry || o.State == fleet.Undeliverable, k.boot // the run may have rebooted the host
 			k.conclude(name, r, o, out)
 		}),
 	})

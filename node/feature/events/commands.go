@@ -45,7 +45,7 @@ func (l Line) command() []Event {
 		switch {
 		case total > 0:
 			reason = join(", ", counted(succeeded, "succeeded", nil), counted(total-succeeded, "did not succeed", r.Hosts))
-		case named > 0: // the reader may not know the counts
+		case named > 0: // the counts may be hidden from this reader
 			reason = "it did not succeed on " + hosts
 		case r.Detail["StatusDetails"] == "NoInstancesInTag":
 			reason = "no host matched"
@@ -85,7 +85,7 @@ func (l Line) storedParameters() map[string][]string {
 		return parameters
 	}
 	stored := ssmview.Command(c).Parameters
-	delete(stored, "Baselines") // the contents of definitions, which a line omits too
+	delete(stored, "Baselines") // holds entire baselines, which the audit trail omits too
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		items := cutAt(raftfsm.HidePassword(name, strings.Join(stored[name], "\n")), max(room, 40))
 		parameters[name], room = strings.Split(items, "\n"), room-len(items)

@@ -113,7 +113,8 @@ func complianceDetail(f *Finding, h fleet.AuditHost, at time.Time) detail {
 	return d
 }
 
-// associationDetail has SSM's status Success for drift, because the run that found it succeeded.
+// associationDetail returns the event detail for a change of a host's association status.
+// Drift maps to SSM's status Success, because the run that detected it succeeded.
 func (l Line) associationDetail(f *Finding, h fleet.AuditHost, summary string) detail {
 	d := detail{
 		"association-id": association.ID(l.Record.Target), "association-name": l.Record.Target, "association-version": l.Record.Detail["Version"],

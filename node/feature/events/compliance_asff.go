@@ -11,7 +11,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// Names of the rules that are not stored. Stored rules cannot contain a colon.
+// Names of the built-in rules. They cannot collide with user-defined rules, whose names cannot
+// contain a colon.
 const (
 	PatchRule         = "fleet:patches"
 	AssociationPrefix = "state:"
@@ -111,12 +112,13 @@ func (f *Finding) Summary(host string) string {
 	return fmt.Sprintf("Host %s does not comply with %s.", host, subject)
 }
 
-// ASFF returns the finding for a host, as encoding/json would decode it. Its Id depends only on
-// the host and the rule. A name that a rule's query made up has no host ID.
+// ASFF returns a host's finding in ASFF, using the types that encoding/json decodes into. The
+// finding's Id depends only on the host and the rule. h.ID is empty if the rule's query
+// returned a name that is not a known host.
 func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]any {
 	a = Account{cmp.Or(a.ID, account), cmp.Or(a.Region, region)}
 	host := cmp.Or(string(h.ID), "name:"+h.Name)
-	status, severity, recordState := "WARNING", f.Severity, "ACTIVE" // WARNING: "some information is missing"
+	status, severity, recordState := "WARNING", f.Severity, "ACTIVE" // in ASFF, WARNING means "some information is missing"
 	if f.Status == Compliant {
 		status, severity = "PASSED", "INFORMATIONAL"
 	} else if f.Status.Violated() {

@@ -15,8 +15,9 @@ type debouncer struct {
 	readyAt map[string]time.Time // when each key's change becomes ready
 }
 
-// step takes the changes that are pending now, each with the time that it must last. It returns
-// the keys of those to report, which stay due until they are no longer pending.
+// step returns the keys of the changes that are due to be reported. pending maps each current
+// change to how long it must persist first. A key stays due until the caller removes it from
+// pending.
 func (d *debouncer) step(now time.Time, pending map[string]time.Duration) (due []string) {
 	if d.readyAt == nil {
 		d.readyAt = map[string]time.Time{}

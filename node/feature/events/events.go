@@ -52,8 +52,9 @@ type Event struct {
 	Host   fleet.NodeID       // set if it concerns one host
 }
 
-// Line is a parsed line of the audit trail. A reader with limited permissions gets the events
-// of a Record from which hidden hosts were removed. Those keep their IDs.
+// Line is a parsed line of the audit trail. For a reader with limited permissions, hidden
+// hosts are removed from Record before the events are rendered. That does not change the event
+// IDs.
 type Line struct {
 	Record *fleet.AuditRecord
 	Sees   func(fleet.NodeID) bool // if set, the labels of other hosts are left out
@@ -98,8 +99,9 @@ const (
 	AboutUpcoming
 )
 
-// committed lists the actions that every voter derives from the log. In a line that one voter
-// reported, they are denials or claims, and have no event.
+// committed lists the actions that every voter derives from the log. If a single voter reports
+// one of these actions, the line is a denial or an unverified claim, and produces no change
+// event.
 var committed = map[string]Subject{
 	actionSend: AboutCommand, fleet.ActionHostResult: AboutCommand, fleet.ActionEndCommand: AboutCommand,
 	fleet.ActionStartSession: AboutSession, fleet.ActionEndSession: AboutSession,
@@ -163,7 +165,7 @@ func (l Line) Audit() []Event {
 		return nil
 	}
 	who := prefixed("by ", string(r.Operator))
-	if r.Action == fleet.ActionLogin && who == "" { // a refused person has no name in the fleet
+	if r.Action == fleet.ActionLogin && who == "" { // a denied login has no operator name
 		who = prefixed("as user ", cut(r.Detail["User"]))
 	}
 	summary := join(" ", r.Action, cut(r.Target), who, prefixed("from ", r.Address))

@@ -26,7 +26,7 @@ func (l Line) execution() []Event {
 		return []Event{l.windowRun(step)}
 	case typ == fleet.RunbookType:
 		return []Event{l.runbook(step)}
-	case step: // its command has events
+	case step: // the step's command produces its own events
 	case typ == fleet.AccessType && l.status().Final():
 		return []Event{l.access()}
 	case typ == fleet.RolloutType:
@@ -39,7 +39,7 @@ func (l Line) execution() []Event {
 
 func (l Line) status() fleet.ExecutionStatus { return fleet.ExecutionStatus(l.Record.Outcome) }
 
-// runFailed reports whether a run left work undone that nobody chose to skip.
+// runFailed reports whether a run failed, was cut off, was missed or is incomplete.
 func (l Line) runFailed() bool {
 	s := l.status()
 	return s == fleet.ExecutionFailed || s == fleet.ExecutionCutOff || s == fleet.ExecutionMissed || s == fleet.ExecutionIncomplete
@@ -56,7 +56,7 @@ func (l Line) outcomes() string {
 	), l.Record.Detail["Reason"])
 }
 
-// times adds when an execution or step started and ended, as far as it has.
+// times adds the start and end time of an execution or step to d, omitting those not reached yet.
 func (l Line) times(d detail) detail {
 	if l.status() != fleet.ExecutionPending {
 		d["start-time"] = cmp.Or(l.Record.Detail["Started"], l.Record.Time)
@@ -140,7 +140,7 @@ func (l Line) associationDefinition() detail {
 		return d
 	}
 	version := stored.Version(uint32(l.number("Version")))
-	if version == nil || version.Removed || version.Index > l.Record.Index { // a later one of the same name
+	if version == nil || version.Removed || version.Index > l.Record.Index { // a higher index means that the association was recreated
 		return d
 	}
 	a, err := association.Parse(l.view.DefinedContent(version.Content))

@@ -9,7 +9,7 @@ import (
 
 const actionRemove = "DeregisterManagedInstance"
 
-// flappingText is added to the summary of a problem that returned soon after it had ended.
+// flappingText is appended to the summary of a problem that recurred soon after it was resolved.
 const flappingText = "it keeps returning, so its end is reported only once that lasts"
 
 func (l Line) host() (all []Event) {

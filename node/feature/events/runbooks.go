@@ -40,7 +40,7 @@ func (l Line) runbook(step bool) Event {
 	if step {
 		detailType, what = TypeRunbookStep, fmt.Sprintf("Step %s of runbook %s", r.Detail["Task"], r.Target)
 		d["StepName"], d["Action"] = r.Detail["Task"], r.Detail["Action"]
-		if r.Detail["Command"] == "" { // its counts are those of child runs
+		if r.Detail["Command"] == "" { // a step without a command counts child runs, not hosts
 			outcome = r.Detail["Reason"]
 		}
 	} else {
@@ -51,7 +51,8 @@ func (l Line) runbook(step bool) Event {
 	return l.event(SourceSSM, detailType, summary, !step && r.Detail["Parent"] == "" && l.runFailed(), resources, d)
 }
 
-// approval returns the event that tells approvers about a request, if the line starts to wait for one.
+// approval returns the event that notifies approvers, if the line records that an execution is
+// now waiting for approval.
 func (l Line) approval() []Event {
 	r, id := l.Record, l.Record.Detail["Execution"]
 	if r.Action != fleet.ActionExecution || l.status() != fleet.ExecutionWaiting || r.Detail["Approvers"] == "" {
@@ -68,7 +69,7 @@ func (l Line) approval() []Event {
 	}
 	what := map[string]string{fleet.AccessType: "a lease", fleet.RolloutType: "a command"}[r.Detail["Type"]]
 	what = fmt.Sprintf("Approval needed: %s requests %s%s", requester, cmp.Or(what, "runbook "+cutAt(r.Target, 64)), prefixed(" with role ", r.Detail["Role"]))
-	if message != "" { // quoted, so that it cannot imitate the rest
+	if message != "" { // quote the requester's text, so that it cannot spoof the rest of the summary
 		message = cutAt(fmt.Sprintf("%q", message), 150)
 		message = strings.TrimSuffix(message, `"`) + `"`
 	}

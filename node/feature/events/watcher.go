@@ -28,18 +28,19 @@ type Warning struct {
 	fleet.Warning
 	Host      fleet.NodeID
 	Others    []fleet.NodeID // the hosts that a warning about the fleet names
-	Secondary bool           // its cause has an event of its own, so it is not a failure
-	Lingers   bool           // it may be left over from a lost voter that has returned
+	Secondary bool           // not reported as a failure, because the root cause has its own event
+	Lingers   bool           // the warning may be left over from a voter outage that has ended
 }
 
-// key identifies a warning while the numbers and hosts in its message change. Warnings with one
-// code differ in their remedies, which name the voter, window or association.
+// key returns an identifier that stays stable when the numbers and hosts in the warning's
+// message change. Fleet-wide warnings with the same code are told apart by their remedy, which
+// names the voter, window or association.
 func (w *Warning) key() string {
 	return warningPrefix + cutAt(strings.ReplaceAll(w.Code, "/", "_"), 64) + "/" + cmp.Or(string(w.Host), fleet.Sum([]byte(w.Remedy)).String()[:16])
 }
 
-// The keys of conditions are "lost/HOST" and "warning/CODE/HOST-OR-HASH". A value is a mark,
-// followed by the start of a warning's message.
+// Condition keys are "lost/HOST" and "warning/CODE/HOST-OR-HASH". The value is markRaised or
+// markFlapping, followed for a warning by the start of its message.
 const (
 	lostPrefix    = "lost/"
 	warningPrefix = "warning/"
@@ -219,7 +220,7 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 		case host != "":
 			cleared[c.Key] = t.endsAfter(c, t.units(clearAfter))
 		case !t.observed[c.Key] && codes[code]: // possibly the same warning, with the remedy of another release
-		default: // a new leader may not have found what the previous one did
+		default: // give a new leader time to rediscover the previous leader's warnings
 			cleared[c.Key] = t.endsAfter(c, t.notBefore(gracePeriod, clearAfter))
 		}
 	}

@@ -31,7 +31,7 @@ func TestAssociationHistory(t *testing.T) {
 	h.want(t, f, "SELECT name, status FROM association ORDER BY 1", day, "hidden Failed; ntp Failed ?old")
 	h.scope = h.scopeOf("")
 	h.want(t, f, "SELECT name, status FROM association", day, "ntp Failed ?old")
-	// These fail if they meet a value of the hidden row.
+	// These queries raise an error if SQLite evaluates their condition on the hidden row.
 	h.want(t, f, "SELECT name FROM association WHERE CASE WHEN since < '2026-12-20 12' THEN json_extract('{}', since) END", day, " ?old")
 	h.want(t, f, "SELECT name FROM association WHERE CASE WHEN name < 'i' THEN json_extract('{}', name) END", day, " ?old")
 }

@@ -62,13 +62,13 @@ const (
 
 // packageOrder is the PACKAGE collation of one query.
 type packageOrder struct {
-	managers []string          // in the index
+	managers []string          // the package managers that occur in the index
 	ofHost   map[string]string // manager by node ID
 	literals map[string]bool   // strings in the query that look like versions
 	cache    map[[2]string]int
 
-	ambiguous string          // a literal whose comparison needed a format and had none
-	epochless map[string]bool // literals without an epoch that met a version with one
+	ambiguous string          // a literal whose order depends on the package format, where that was unknown
+	epochless map[string]bool // literals without an epoch that were compared with a version that has one
 	assume    func(epoch string) string
 }
 
@@ -184,8 +184,9 @@ func (a *queryRun) versionWarnings(r *fleet.QueryInventoryResult) (warnings []st
 	return warnings
 }
 
-// epochMatters reports whether the result changes if the literals get a higher or an equal
-// epoch. SQLite also compares rows that another condition rejects; those need no warning.
+// epochMatters reruns the query with an epoch added to the version literals that lack one, and
+// reports whether the result changes. It tries a higher and an equal epoch. This avoids
+// warnings about rows that SQLite compared but another condition filtered out.
 func (a *queryRun) epochMatters(r *fleet.QueryInventoryResult) bool {
 	for _, prefix := range []string{"1", ""} {
 		clear(a.order.cache)

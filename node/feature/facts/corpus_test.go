@@ -99,7 +99,7 @@ func TestCorpus(t *testing.T) {
 				h.want(t, f, patches, "", "db1 openssl.amd64 Missing; web1 openssl.amd64 Installed ?db1 ?web1")
 				h.want(t, f, summary, "", "db1 web:3 1 2026-12-22; web1 web:3 0 2026-12-22 ?db1 ?web1")
 				if source == "reports" {
-					return // they hold no history
+					return // the reports alone hold no history
 				}
 				h.want(t, f, packages, "2026-12-20", constant+"3.0.9-1")
 				h.want(t, f, packages, "2026-12-21", constant+"3.0.13-1")

@@ -148,7 +148,7 @@ func (x *index) tidy(gone func(fleet.NodeID) bool, today, since day) error {
 		for _, t := range x.tables {
 			for _, host := range hosts {
 				if t.Table == changeTable {
-					break // the log outlives a host's membership
+					break // a removed host's patch changes are kept
 				}
 				if err := x.db.run(fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ? WHERE "host id" = ? AND "end day" IS NULL`, t.Table), nil, today, host); err != nil {
 					return err

@@ -20,7 +20,7 @@ func TestDocumentedQueries(t *testing.T) {
 		t.Fatalf("%d questions on the page: the test does not see them", len(questions))
 	}
 	h := newQuorumHost(t)
-	h.now = time.Now() // as SQLite's datetime('now')
+	h.now = time.Now() // must match SQLite's datetime('now')
 	f, _ := h.start(t)
 	tell := func(name string, contents map[string]inventory.Content) {
 		t.Helper()
@@ -62,7 +62,7 @@ func TestDocumentedQueries(t *testing.T) {
 		switch {
 		case err != nil:
 			t.Errorf("%s %s: %v", q[1], q[2], err)
-		case r.Columns[0] != "node": // counts
+		case r.Columns[0] != "node": // an aggregate query
 			if len(r.Rows) != 2 {
 				t.Errorf("%s has the answer %v, want a row for each system", q[1], r.Rows)
 			}

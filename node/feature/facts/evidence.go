@@ -15,8 +15,9 @@ import (
 	"fleet/node/fleet"
 )
 
-// A host that a query does not find has passed only if its data could have shown a
-// failure. This file decides which hosts lack that evidence.
+// A host that is absent from a query's result has passed the check only if it reported the
+// data that the query reads. This file finds the hosts for which that data is missing or
+// unusable.
 
 // seen has a row for each day on which a host reported. gaps is a JSON map from type
 // to partState, for the types that were missing or failed in the day's last report, and
@@ -233,8 +234,8 @@ WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
 	return hosts, err
 }
 
-// scans returns, if the query reads patch data, when each host's scan ended and why it
-// is not evidence.
+// scans returns the end time of each host's patch scan and, if the scan is failed or stale,
+// the reason. The result is empty unless the query reads patch data.
 func (a *queryRun) scans() (map[fleet.NodeID]partState, error) {
 	scans := map[fleet.NodeID]partState{}
 	if !a.asked[summaryType] {

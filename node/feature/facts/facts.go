@@ -26,7 +26,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Host is what the package needs of its host.
+// Host is the interface to the node that this package runs on.
 type Host interface {
 	File(name string) string
 	Log(component string) *slog.Logger

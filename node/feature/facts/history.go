@@ -169,8 +169,9 @@ INSERT INTO main.seen SELECT day, host, made, gaps FROM other.seen;
 INSERT INTO main.undo SELECT type, host, row, at, had FROM other.undo`)
 		for _, t := range inventory.Types {
 			if o := other.tables[t.Name]; err == nil && (o == nil || attributesOf(o.Type) != attributesOf(t)) {
-				// The other release dropped values that this one needs. Index the reports
-				// again, and do not match them with the incomplete rows.
+				// The release that wrote the other index dropped attributes that this release needs.
+				// Invalidate the digests so that the reports are indexed again, and the row hashes so that the
+				// incomplete rows are not reused.
 				err = errors.Join(x.db.run("UPDATE main.part SET digest = x'ff' WHERE type = ?", nil, t.Name),
 					x.db.Exec(fmt.Sprintf(`UPDATE main."row_%s" SET "row hash" = randomblob(16)`, t.Table)))
 			}

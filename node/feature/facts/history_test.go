@@ -93,7 +93,7 @@ func TestHistoryWithinTheBudget(t *testing.T) {
 		t.Errorf("size was %d bytes before truncation, %d after", before, after)
 	}
 	const one = "SELECT version FROM application WHERE name = 'package-7'"
-	h.want(t, f, one, "", "10 ?web1") // a day ago
+	h.want(t, f, one, "", "10 ?web1") // web1 last reported a day ago
 	h.want(t, f, one, "2026-12-26", "6")
 	h.want(t, f, one, "2026-12-22", " ?web1")
 	h.budget = 1 << 30

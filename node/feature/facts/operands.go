@@ -45,7 +45,7 @@ func (t tokens) is(i int, words string) bool { return slices.Contains(strings.Fi
 const (
 	ordering = "< <= > >="
 	equality = "= == != <>"
-	tighter  = "| & + - * / % ~ << >> -> ->> ." // bind before a comparison does
+	tighter  = "| & + - * / % ~ << >> -> ->> ." // operators with higher precedence than comparisons
 )
 
 // operand is a reference to a version column, as token positions.
@@ -80,8 +80,9 @@ func (t tokens) operands() (all []operand) {
 	return all
 }
 
-// compared reports whether the operand's value goes only to a collation, so that a tag
-// cannot reach the result. Joins on equality are left alone, since they need an index.
+// compared reports whether the operand is used only in a comparison, so that the prefix from
+// tagVersions cannot appear in the query's result. It returns false for equality joins, where
+// a prefix would prevent the use of an index.
 func (t tokens) compared(o operand) bool {
 	for i := o.before - 2; i <= o.after+4; i++ {
 		if t.is(i, "collate") {

@@ -107,8 +107,9 @@ type changeKey struct {
 	values [len(changeIdentity)]string
 }
 
-// appendChanges merges a host's newest changes into its log. A reference starts on the
-// day of the change and never ends; tidy deletes it after a year.
+// appendChanges merges a host's newest patch changes into its change log. Each entry in
+// has_patch_change starts on the day of the change and has no end day; tidy deletes it after a
+// year.
 func (x intake) appendChanges(c inventory.Content) error {
 	logged, operators := map[changeKey]rowRef{}, map[string]string{}
 	err := x.db.run(`SELECT "row id", "from day", Time, Operator`+names(changeIdentity[:])+`

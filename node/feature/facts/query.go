@@ -148,7 +148,7 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 		if err := a.checkNames(ctx, q.Query); err != nil {
 			return nil, err
 		}
-		db.SetLastInsertRowID(0) // row IDs also count hidden hosts
+		db.SetLastInsertRowID(0) // last_insert_rowid() would leak the number of hidden hosts
 	}
 	a.types = map[string]string{assessedTable: inventory.AssociationType}
 	for _, t := range tables {
@@ -218,7 +218,7 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 	query := strings.ToLower(a.q.Query)
 	nodes := a.nodes()
 	members := len(nodes)
-	if strings.Contains(query, changeTable) { // the log outlives a host's membership
+	if strings.Contains(query, changeTable) { // a removed host's patch changes are kept
 		nodes = append(nodes, a.q.Store.Nodes()...)
 		for _, r := range a.q.Store.Removals() {
 			nodes = append(nodes, &r.Node)
@@ -265,7 +265,8 @@ CREATE INDEX temp."all hosts by ID" ON "all hosts"(node_id)`); err != nil {
 	return a.db.Exec(views.String())
 }
 
-// when is the SQL condition that selects the references h of the queried day.
+// when returns the SQL condition that selects the rows of a has_ table, aliased as h, that
+// were current on the queried day.
 func (a *queryRun) when() string {
 	if a.at == nil {
 		return `h."end day" IS NULL`

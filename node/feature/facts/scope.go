@@ -235,7 +235,8 @@ func (a *queryRun) checkNames(ctx context.Context, sql string) error {
 		}
 		columns := s.ColumnCount()
 		_ = s.Close() // it never ran
-		// DROP TABLE IF EXISTS has no columns, and EXPLAIN is the one statement that cannot be explained.
+		// Reject the other statements that compile here. DROP TABLE IF EXISTS is detected by having no
+		// result columns, and EXPLAIN by failing to compile with a second EXPLAIN in front.
 		s, _, err = db.Prepare("EXPLAIN " + sql)
 		_ = s.Close() // it never ran
 		if columns == 0 || err != nil {

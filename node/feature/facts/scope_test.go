@@ -125,7 +125,7 @@ func TestScopeRevealsNothing(t *testing.T) {
 
 	t.Run("expressions", func(t *testing.T) {
 		for _, query := range []string{
-			// These fail with the value in the message if they meet a hidden row.
+			// If SQLite evaluates these conditions on a hidden row, the error message leaks the row's value.
 			"SELECT node FROM application WHERE name > 'p' AND json_extract('{}', name)",
 			"SELECT node FROM application WHERE CASE WHEN InstalledTime < '2026-12-20 12' THEN json_extract('{}', InstalledTime) END",
 			"SELECT node FROM report WHERE CASE WHEN type LIKE '%secret' THEN json_extract('{}', type) END",

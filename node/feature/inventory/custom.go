@@ -108,7 +108,7 @@ func parseCustom(b []byte) (typ string, c Content, err error) {
 		case "content":
 			content = p.Value
 		case "captured":
-			c.captured, _ = time.Parse(time.RFC3339, p.Value.Text) // earlier releases accept any value
+			c.captured, _ = time.Parse(time.RFC3339, p.Value.Text) // ignore an invalid time, as earlier releases did
 		}
 	}
 	if len(typ) > maxTypeName || !customName.MatchString(typ) {

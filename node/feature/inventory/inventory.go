@@ -41,10 +41,11 @@ const (
 	collectTime = time.Minute
 )
 
-// largeHeap is the live heap, in bytes, of a busy voter or of many hosts in one process.
+// largeHeap is the live heap size, in bytes, at which the agent stops forcing a GC after
+// collecting inventory. A busy voter reaches it, as do many hosts in one process.
 const largeHeap = 32 << 20
 
-// Host is what the inventory needs of its host.
+// Host is the interface to the node whose inventory is collected.
 type Host interface {
 	ID() fleet.NodeID
 	Fleet() fleet.ID

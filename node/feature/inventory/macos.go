@@ -49,7 +49,7 @@ type profileItem struct {
 
 var errEmptyProfile = errors.New("system_profiler listed nothing")
 
-// profile returns at least one item.
+// profile runs system_profiler for one data type. An empty result is an error.
 func (m mac) profile(ctx context.Context, dataType string) ([]profileItem, error) {
 	out, err := m.run(ctx, []string{"/usr/sbin/system_profiler", "-json", dataType})
 	if err != nil {

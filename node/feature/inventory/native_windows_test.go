@@ -16,7 +16,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// systemTool returns a tool's output. Dropping NULs converts the ASCII in UTF-16.
+// systemTool runs a Windows tool and returns its output. It strips NUL bytes, which is enough
+// to decode UTF-16 output that has only ASCII characters.
 func systemTool(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(args[0], args[1:]...).CombinedOutput()

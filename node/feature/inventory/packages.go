@@ -34,7 +34,7 @@ var (
 func (h host) packagesStamp() string {
 	var stamp strings.Builder
 	for _, dbPath := range slices.Concat([]string{dpkgStatus}, apkPaths, rpmPaths) {
-		for _, file := range []string{dbPath, dbPath + "-wal"} { // SQLite writes there first
+		for _, file := range []string{dbPath, dbPath + "-wal"} { // SQLite writes to the WAL file first
 			if info, err := os.Stat(h.path(file)); err == nil {
 				fmt.Fprintf(&stamp, "%s %d %d\n", file, info.Size(), info.ModTime().UnixNano())
 			}

@@ -2,7 +2,7 @@ package inventory
 
 import "time"
 
-// PatchSummary is AWS:PatchSummary.
+// PatchSummary is a row of the inventory type AWS:PatchSummary.
 type PatchSummary struct {
 	PatchGroup                       string    `help:"the host's PatchGroup label at the time of the scan"`
 	BaselineId                       string    `help:"baseline used for the scan"`
@@ -45,7 +45,7 @@ type PatchSummary struct {
 	NeedsRestart                     string    `help:"running programs whose executable was replaced"`
 }
 
-// Patch is AWS:PatchCompliance.
+// Patch is a row of the inventory type AWS:PatchCompliance.
 type Patch struct {
 	Title          string    `help:"package or patch"`
 	KBId           string    `help:"name and version: openssl.amd64:3.0.17-1"`
@@ -62,7 +62,7 @@ type Patch struct {
 	Replacement    string    `help:"package that obsoletes this one and has the version in KBId"`
 }
 
-// PatchChange is Fleet:PatchChange.
+// PatchChange is a row of the inventory type Fleet:PatchChange.
 type PatchChange struct {
 	Time         time.Time `help:"when the installation changed the package"`
 	Name         string    `help:"package name"`

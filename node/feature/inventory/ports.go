@@ -56,7 +56,8 @@ func (h host) ports(ctx context.Context) ([]Port, error) {
 	return slices.Compact(list), nil // several sockets can share a port
 }
 
-// holders finds a process for each socket. It stops when it has all.
+// holders searches /proc for a process that has each socket open. It stops once every socket
+// is matched.
 func (h host) holders(ctx context.Context, sockets []sysfile.Socket) (map[string]string, error) {
 	wanted := map[string]bool{}
 	for _, s := range sockets {

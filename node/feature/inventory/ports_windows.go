@@ -31,7 +31,7 @@ func windowsPorts(context.Context) (list []Port, _ error) {
 	if err := eachService(func(s Service, pid uint32) { services[pid] = append(services[pid], s.Name) }); err != nil {
 		return nil, err
 	}
-	delete(services, 0) // the stopped ones
+	delete(services, 0) // stopped services have PID 0
 	for pid, ports := range byProcess {
 		program, account := describeProcess(pid)
 		for _, p := range ports {

@@ -23,7 +23,7 @@ type Index interface {
 	Take(ctx context.Context, list *Signed, contents map[fleet.Digest][]byte) error
 }
 
-// Quorum is what a Puller needs of its host.
+// Quorum is the interface to the quorum member that a Puller runs on.
 type Quorum interface {
 	Fleet() fleet.ID
 	Store() *state.Store

@@ -12,7 +12,8 @@ import (
 func windowsServices(context.Context) (list []Service, _ error) {
 	startTypes := map[int64]string{windows.SERVICE_AUTO_START: "Automatic", windows.SERVICE_DEMAND_START: "Manual", windows.SERVICE_DISABLED: "Disabled"}
 	err := eachService(func(s Service, _ uint32) {
-		// QueryServiceConfig fails for some of Windows's own services. If this does too, the type is unknown.
+		// Read the start type from the registry, because QueryServiceConfig fails for some built-in
+		// services. If the read fails too, the start type stays empty.
 		key, _ := readKey(`SYSTEM\CurrentControlSet\Services\`+s.Name, 0, "Start")
 		s.StartType = startTypes[decimal(key["Start"])]
 		list = append(list, s)

@@ -34,11 +34,11 @@ var errTooManyTypes = fmt.Errorf("a host can have at most %d custom inventory ty
 // An Item is the file of a custom type.
 type Item struct {
 	TypeName string              `json:"TypeName"`
-	Captured time.Time           `json:"Captured,omitzero"` // by default, whenever the host reads the file
+	Captured time.Time           `json:"Captured,omitzero"` // defaults to the time at which the host reads the file
 	Content  []map[string]string `json:"Content"`
 }
 
-// CheckCustomName returns an error unless name can be that of a custom type.
+// CheckCustomName returns an error unless name is a valid custom type name.
 func CheckCustomName(name string) error {
 	if len(name) > maxTypeName || !customName.MatchString(name) {
 		return fleet.Errorf(fleet.Invalid, `invalid type name %.100q: expected "Custom:" and a name of letters, digits, _, . and -`, name)

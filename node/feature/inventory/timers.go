@@ -86,7 +86,7 @@ func parseCron(line, owner string) (Timer, bool) {
 	if strings.HasPrefix(line, "@") {
 		fields = 1
 	} else if line == "" || !strings.ContainsRune("0123456789*", rune(line[0])) {
-		return Timer{}, false // a variable
+		return Timer{}, false // not a job, for example a variable assignment
 	}
 	var schedule []string
 	rest := line

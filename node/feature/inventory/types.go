@@ -30,7 +30,7 @@ var Types = []Type{
 // WindowsUpdateType is reported by Windows hosts only.
 const WindowsUpdateType = "AWS:WindowsUpdate"
 
-// Instance is AWS:InstanceInformation.
+// Instance is a row of the inventory type AWS:InstanceInformation.
 type Instance struct {
 	AgentType       string    `help:"fleet"`
 	AgentVersion    string    `help:"version of fleet on the host"`
@@ -47,7 +47,7 @@ type Instance struct {
 	StartTime       time.Time `help:"boot time"`
 }
 
-// System is AWS:InstanceDetailedInformation.
+// System is a row of the inventory type AWS:InstanceDetailedInformation.
 type System struct {
 	CPUModel              string `help:"processor model"`
 	CPUCores              Number `help:"total number of cores"`
@@ -63,7 +63,7 @@ type System struct {
 	Virtualization        string `help:"kvm, vmware, docker, ...; none on bare metal"`
 }
 
-// Application is AWS:Application.
+// Application is a row of the inventory type AWS:Application.
 type Application struct {
 	Name            string    `help:"package name"`
 	ApplicationType string    `help:"section or group: admin, libs, web"`
@@ -80,7 +80,7 @@ type Application struct {
 	Manager         string    `help:"dpkg, rpm or apk; windows; app or pkg on macOS"`
 }
 
-// Network is AWS:Network.
+// Network is a row of the inventory type AWS:Network.
 type Network struct {
 	Name       string `help:"interface name: eth0"`
 	SubnetMask string `help:"IPv4 subnet mask"`
@@ -94,7 +94,7 @@ type Network struct {
 	MTU        Number `help:"maximum packet size in bytes"`
 }
 
-// Service is AWS:Service.
+// Service is a row of the inventory type AWS:Service.
 type Service struct {
 	Name        string `help:"name: ssh.service"`
 	DisplayName string `help:"one-line description"`
@@ -102,7 +102,7 @@ type Service struct {
 	StartType   string `help:"Automatic, Manual or Disabled"`
 }
 
-// WindowsUpdate is AWS:WindowsUpdate.
+// WindowsUpdate is a row of the inventory type AWS:WindowsUpdate.
 type WindowsUpdate struct {
 	HotFixId      string    `help:"Knowledge Base article: KB5034439"`
 	Description   string    `help:"kind of update: Update, Security Update"`
@@ -110,7 +110,7 @@ type WindowsUpdate struct {
 	InstalledBy   string    `help:"account that installed it"`
 }
 
-// File is AWS:File.
+// File is a row of the inventory type AWS:File.
 type File struct {
 	Name             string    `help:"file name without the directory"`
 	Size             Number    `help:"bytes"`
@@ -123,7 +123,7 @@ type File struct {
 	SHA256           string    `help:"checksum of the content; empty for large files"`
 }
 
-// Kernel is Fleet:Kernel.
+// Kernel is a row of the inventory type Fleet:Kernel.
 type Kernel struct {
 	Release   string `help:"6.12.57+deb13-amd64, as in uname -r"`
 	Running   Number `help:"1 for the running kernel"`
@@ -132,7 +132,7 @@ type Kernel struct {
 	Arguments string `help:"command line of the running kernel"`
 }
 
-// Disk is Fleet:Disk.
+// Disk is a row of the inventory type Fleet:Disk.
 type Disk struct {
 	Name         string `help:"sda, nvme0n1"`
 	Size         Number `help:"bytes"`
@@ -142,7 +142,7 @@ type Disk struct {
 	Removable    Number `help:"1 if it is removable"`
 }
 
-// Mount is Fleet:Mount.
+// Mount is a row of the inventory type Fleet:Mount.
 type Mount struct {
 	Path         string `help:"mount point"`
 	Device       string `help:"mounted device"`
@@ -153,7 +153,7 @@ type Mount struct {
 	InodePercent Number `help:"percentage of inodes used"`
 }
 
-// Port is Fleet:Port.
+// Port is a row of the inventory type Fleet:Port.
 type Port struct {
 	Protocol string `help:"tcp or udp"`
 	Address  string `help:"listen address; 0.0.0.0 and :: mean all addresses"`
@@ -163,7 +163,7 @@ type Port struct {
 	Service  string `help:"service that it belongs to"`
 }
 
-// User is Fleet:User.
+// User is a row of the inventory type Fleet:User.
 type User struct {
 	Name            string    `help:"user name"`
 	UID             Number    `help:"user ID"`
@@ -177,7 +177,7 @@ type User struct {
 	Expires         time.Time `help:"account expiry date"`
 }
 
-// Certificate is Fleet:Certificate.
+// Certificate is a row of the inventory type Fleet:Certificate.
 type Certificate struct {
 	Path        string    `help:"certificate file"`
 	Subject     string    `help:"subject name"`
@@ -189,7 +189,7 @@ type Certificate struct {
 	Fingerprint string    `help:"SHA-256 of the certificate"`
 }
 
-// Timer is Fleet:Timer.
+// Timer is a row of the inventory type Fleet:Timer.
 type Timer struct {
 	Name     string `help:"timer name, or crontab file and line"`
 	Manager  string `help:"cron or systemd"`

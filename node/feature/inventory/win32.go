@@ -31,7 +31,7 @@ func installedProgram(key record, architecture string) (Application, bool) {
 		Name: name, Version: version, FullVersion: version, Publisher: key["Publisher"], URL: key["URLInfoAbout"], Summary: key["Comments"],
 		Architecture: architecture, Manager: "windows",
 	}
-	// Installers that use another format write the date in an unknown locale.
+	// Ignore dates in other formats, which depend on an unknown locale.
 	a.InstalledTime, _ = time.Parse("20060102", key["InstallDate"])
 	return a, name != "" && !update && decimal(key["SystemComponent"]) == 0
 }

@@ -16,7 +16,7 @@ func queryWMI(class string, properties ...string) (list []record, _ error) {
 	defer apartment.Close()
 	c := new(com.Calls)
 	service := c.Object(c.Create(apartment, "WbemScripting.SWbemLocator"), com.Method, "ConnectServer", ".", `root\cimv2`)
-	// With this flag, a failed query fails here, and not as a short list.
+	// Run the query synchronously, so that a failure returns an error instead of a truncated list.
 	const returnWhenComplete = int32(0)
 	set := c.Object(service, com.Method, "ExecQuery", "SELECT "+strings.Join(properties, ", ")+" FROM "+class, "WQL", returnWhenComplete)
 	for _, item := range c.Items(set) {

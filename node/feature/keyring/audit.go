@@ -10,11 +10,12 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// noteGranted records which secrets a host receives, unless it last received the same from
-// this voter. Commands and associations read their secrets from that copy.
+// noteGranted records in the audit trail which secrets a host receives, unless this voter sent
+// it the same secrets last time. Commands and associations read their secrets from the host's
+// copy.
 func (k *Keyring) noteGranted(node *fleet.Node, address string, parameters []rpc.GrantedParameter) {
 	var secrets []string
-	var contents []byte // a name and version can be used again after a removal
+	var contents []byte // hashed too, because a recreated secret can reuse a name and version
 	for _, p := range parameters {
 		var versions []string
 		for _, v := range p.Versions {
@@ -43,5 +44,5 @@ func (k *Keyring) noteGranted(node *fleet.Node, address string, parameters []rpc
 	}
 }
 
-// maxReceivers bounds the memory that removed hosts can occupy.
+// maxReceivers caps Keyring.received, so that entries for removed hosts do not accumulate.
 const maxReceivers = 50_000

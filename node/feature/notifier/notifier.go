@@ -116,7 +116,7 @@ func (n *Notifier) Lead(ctx context.Context) {
 	}
 }
 
-// Answer sends test events for other voters.
+// Answer registers the RPC by which other voters ask the leader to send a test event.
 func (n *Notifier) Answer(s *rpc.Server) {
 	rpc.MethodTestSink.Handle(s, rpc.IgnorePeer(func(ctx context.Context, req *rpc.TestSinkRequest) (*rpc.Empty, error) {
 		if _, err := fleet.ParseCommandID(req.ID); err != nil {
@@ -156,7 +156,7 @@ func (n *Notifier) test(ctx context.Context, name, id string) error {
 			err = errors.New(m.Refused)
 		}
 	}
-	if err != nil { // not Unavailable: clients would repeat the test
+	if err != nil { // return Conflict, because clients would retry on Unavailable
 		return fleet.Errorf(fleet.Conflict, "the leader could not send to %s: %s", name, errorText(err))
 	}
 	if w, ok := n.workers.Load(name); ok {

@@ -19,7 +19,8 @@ type queue struct {
 	items []item
 	end   uint64 // the last line that was read
 
-	// A full digest only counts further events, except for the first failure of each kind.
+	// Once a digest message is full, further events are counted here instead of queued. The first
+	// failure of each kind is still queued.
 	omitted, omittedFailures int
 	kinds                    map[string]bool
 }
@@ -143,7 +144,8 @@ func (w *worker) send(ctx context.Context, items []item) (refused string, err er
 	return "", cmp.Or(errs...)
 }
 
-// addReports adds the report of its run to each patch report, and in mail also to the end of a patch run.
+// addReports attaches the text of a patch run's report to events. Webhooks get it with patch
+// report events; mail also gets it with the event for the end of a patch run.
 func (w *worker) addReports(ctx context.Context, all []fleet.Event) {
 	for i := range all {
 		e := &all[i]
@@ -152,7 +154,7 @@ func (w *worker) addReports(ctx context.Context, all []fleet.Event) {
 			continue
 		}
 		text, err := w.cfg.PatchReport(ctx, w.route.owner, run)
-		if err != nil { // the event must not wait for it
+		if err != nil { // send the event without the report rather than delay it
 			text = fmt.Sprintf("The report cannot be read: %s. See: fleet patch report %s\n", errorText(err), run)
 		}
 		e.Detail = maps.Clone(e.Detail)

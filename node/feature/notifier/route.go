@@ -26,7 +26,7 @@ type route struct {
 	sink     sinks.Sink
 	uploader Uploader // nil unless the sink is a bucket
 
-	// These follow the state in which the route was last resolved.
+	// The state snapshot and the notification's owner, as of the last call to resolve.
 	store *state.Store
 	owner *fleet.Operator
 }
@@ -112,7 +112,7 @@ func (r *route) items(all []events.Event) (items []item) {
 		if e.DetailType == events.TypeUpcoming && e.Text("lead") != notification.Lead(r.config).String() {
 			continue
 		}
-		derived := e.Record.Voter == "" // one voter alone cannot report a command
+		derived := e.Record.Voter == "" // trust command results only from the log, not from a single voter
 		if r.uploader != nil {
 			switch e.Record.Action {
 			case fleet.ActionHostResult:

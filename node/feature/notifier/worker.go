@@ -111,7 +111,8 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// refresh follows edits, changed secrets and the owner's permissions.
+// refresh updates the route after a change to the notification, its secrets or its owner's
+// permissions, and resets the queue if any of them changed.
 func (w *worker) refresh() error {
 	old := w.route
 	before := ""
@@ -184,7 +185,7 @@ func (w *worker) gather(ctx context.Context) error {
 		if size = w.queue.size(); pause <= 0 {
 			break
 		}
-		if w.progress.Sent != w.committed.Sent { // or a new leader would repeat the last message
+		if w.progress.Sent != w.committed.Sent { // commit before pausing, so that a new leader does not resend the last message
 			w.committedAt = time.Time{}
 			w.commit(ctx)
 		}
@@ -328,7 +329,8 @@ func (w *worker) backOff(ctx context.Context, pause time.Duration) {
 	}
 }
 
-// commit records the progress if that is due, and otherwise returns when it will be.
+// commit writes the delivery progress to the Raft log if a commit is due. Otherwise it returns
+// the time until one is due.
 func (w *worker) commit(ctx context.Context) time.Duration {
 	now, old := &w.progress, &w.committed
 	every := commitEvery

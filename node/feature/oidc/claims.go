@@ -16,7 +16,7 @@ import (
 	"fleet/node/spec/sso"
 )
 
-// maxShown bounds the bytes of Person.Groups. The mapping sees all groups.
+// maxShown limits the size of Person.Groups, in bytes. Group mapping still uses all groups.
 const maxShown = 32 << 10
 
 type claims map[string]any
@@ -105,11 +105,11 @@ func identify(config *fleet.IdentityProvider, subject string, own, info claims) 
 		return nil, rejected("the ID token has no subject")
 	case own.omits(groupsClaim(c)) || len(groups) == 0 && info.omits(groupsClaim(c)):
 		return nil, rejected("the provider left out the claim %q, as Entra ID does for a user with too many groups", groupsClaim(c)).
-			WithHint("have it send only the groups that are assigned to the application, or use app roles with the groups claim roles")
+			WithHint("configure the provider to send only the groups assigned to the application, or use app roles and set the groups claim to \"roles\"")
 	case !isList:
 		return nil, rejected("the claim %q is neither a string nor a list of strings", groupsClaim(c)).WithHint("select a nested claim with dots, as in realm_access.roles")
 	case unverified && (c.UserClaim == "email" || c.GroupsClaim == "email"):
-		return nil, rejected("the provider has not verified the email address (email_verified is false)").WithHint("verify it there, or use another claim")
+		return nil, rejected("the provider has not verified the email address (email_verified is false)").WithHint("verify the address at the identity provider, or use another claim")
 	}
 	person := new(fleet.Person)
 	for _, name := range userClaims(c) {

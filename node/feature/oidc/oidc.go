@@ -164,7 +164,8 @@ func (p *Provider) Exchange(ctx context.Context, login *fleet.FinishLoginRequest
 	if err != nil {
 		return Tokens{}, err
 	}
-	// These claims only decide whether other voters get to see the access token.
+	// Reading unverified claims is safe here: they only decide whether the access token is passed
+	// to the other voters.
 	tokens := Tokens{ID: answer.ID}
 	if p.needsUserinfo(parseClaims(signed.UnsafePayloadWithoutVerification())) {
 		tokens.Access = answer.Access

@@ -24,7 +24,7 @@ type request struct {
 	what, url     string
 	form          url.Values // makes it a POST
 	authorization string
-	private       []string // what the provider may echo in an error
+	private       []string // secrets to redact if the provider echoes them in an error
 }
 
 func (r request) String() string {
@@ -98,7 +98,7 @@ func (r request) refusal(status int, body []byte) error {
 		Code        string `json:"error"`
 		Description string `json:"error_description"`
 	}
-	_ = json.Unmarshal(body, &oauth) // the status explains other bodies
+	_ = json.Unmarshal(body, &oauth) // if the body is not an OAuth error, the HTTP status is reported
 	authenticated := r.form != nil || r.authorization != ""
 	if status == http.StatusOK && (oauth.Code == "" || r.form == nil) {
 		return nil

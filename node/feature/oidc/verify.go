@@ -21,7 +21,8 @@ const (
 	clockSkew = time.Minute
 )
 
-// With a symmetric algorithm, every voter that knows the client secret could forge tokens.
+// algorithms lists the accepted signature algorithms. Symmetric ones are excluded, because any
+// voter that knows the client secret could forge tokens with them.
 var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
 }
@@ -157,7 +158,8 @@ func (p *Provider) needsUserinfo(own claims) bool {
 	return p.discovery.UserinfoURL != "" && !own.omits(groupsClaim(c)) && (!hasUser || own.get(groupsClaim(c)) == nil)
 }
 
-// userinfo does not trust the access token, which may come from another voter.
+// userinfo fetches claims from the userinfo endpoint. The access token may come from another
+// voter, so it is treated as untrusted input.
 func (p *Provider) userinfo(ctx context.Context, keys gooidc.KeySet, token *gooidc.IDToken, access string) (claims, error) {
 	switch {
 	case access == "":

@@ -120,7 +120,7 @@ func parseDpkg(out string) (all []pkg, err error) {
 			p.priority = "optional" // Debian's default
 		}
 		switch c[0][1] {
-		case 'i', 't', 'W': // triggers run with the next package
+		case 'i', 't', 'W': // pending triggers count as installed: dpkg runs them with the next package
 		case 'F':
 			p.broken = "the package is not configured because its installation failed"
 		case 'U':

@@ -40,7 +40,7 @@ func TestAptUnusableSources(t *testing.T) {
 			r, restart := h.run(Order{Operation: Install, Reboot: true, Restarts: true}, "")
 			wantUnknown(t, r, c.want)
 			same(t, "reboot", restart, false)
-			r, _ = h.run(Order{Operation: Finish}, "") // which refreshes nothing
+			r, _ = h.run(Order{Operation: Finish}, "") // Finish does not refresh the package lists
 			wantUnknown(t, r, c.want)
 		})
 	}
@@ -52,7 +52,8 @@ func TestAptExpiredRelease(t *testing.T) {
 	h.publish("main-security", "Valid-Until: "+time.Now().Add(-time.Minute).UTC().Format(time.RFC1123)+"\n", "ssl 1.0")
 	wantUnknown(t, h.scan(""), "expired")
 
-	// Fetched while it was valid: whatever apt says now, the lists show it.
+	// Simulate a Release file that expired after it was downloaded. The expiry must be detected
+	// from the stored lists, whatever apt reports.
 	h.sh("apt-get update -o Acquire::Check-Valid-Until=false")
 	wantUnknown(t, h.scan(""), "expired")
 	f, err := (&apt{tools: h.tools}).inspect(t.Context())

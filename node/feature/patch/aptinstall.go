@@ -22,8 +22,9 @@ var aptInstall = []string{
 
 func aptName(t target) string { return strings.TrimSuffix(t.name+":"+t.arch, ":all") }
 
-// get passes the command line of a request to run. Exclusions and preferences become
-// pins in a temporary file, ahead of the host's own.
+// get builds the apt-get command line for req and calls the run function with it. Excluded and
+// preferred versions become pins in a temporary preferences file, ahead of the host's own
+// pins.
 func (a *apt) get(ctx context.Context, req request, run func(context.Context, ...string) error, options ...string) error {
 	var pins []byte
 	for i, t := range slices.Concat(req.exclude, req.prefer) {

@@ -61,13 +61,15 @@ const aptDefault = 500
 // aptTargetRelease is the highest priority that is not a pin.
 const aptTargetRelease = 990
 
-// dropped reports whether a version comes from an earlier index of a peer.
+// dropped reports whether the repositories no longer list a version, so that it is known only
+// from an old index that a peer kept.
 func (v policyVersion) dropped() bool {
 	return len(v.lists) == 1 && strings.Contains(v.lists[0], peerView+aptOld)
 }
 
-// excludesUpdates reports whether pins exclude the newer versions of the current indexes. apt cannot
-// apply a pin by origin or release to a dropped version, so that version follows these.
+// excludesUpdates reports whether the host's pins exclude the package's updates in the current
+// indexes. The answer is also used for dropped versions, to which apt cannot apply pins by
+// origin or release.
 func (p *policy) excludesUpdates(f *found, installed *pkg) (excluded bool) {
 	for _, v := range p.versions {
 		if !v.dropped() && !v.phased && f.compare(v.version, installed.version) > 0 {

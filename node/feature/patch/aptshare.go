@@ -96,7 +96,7 @@ func (s *aptSharer) Refresh(ctx context.Context) (map[string]string, error) {
 	if _, err := s.targets(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.update(ctx); failedWith(err, "changed its '") { // apt's own remedy does not reach these lists
+	if err := s.update(ctx); failedWith(err, "changed its '") { // apt's usual fix would update only the host's own lists
 		return nil, fmt.Errorf("to accept this change, remove %s: %w", sharedIndexes, errors.Unwrap(err))
 	} else if err != nil {
 		return nil, err
@@ -143,8 +143,9 @@ func (s *aptSharer) verifier(targets []aptTarget) (*aptSharer, error) {
 	return v, err
 }
 
-// verify passes each file that apt accepts to keep, with its name in the host's lists.
-// Old indexes may have expired, and may lack sources that were added since.
+// verify has apt verify a peer's index files, and calls keep for each accepted file with its
+// name in the host's lists directory. If old is set, the indexes may have expired, and may
+// lack sources that were added since.
 func (s *aptSharer) verify(ctx context.Context, get indexGetter, old bool, keep func(name, path string) error) error {
 	own, err := s.targets(ctx)
 	if err != nil {
@@ -204,12 +205,12 @@ func placeList(get indexGetter, own, local aptTarget, paths map[string]string) (
 	}
 	name := filepath.Base(own["Filename"])
 	paths[name] = local["Filename"]
-	_, err = get(name, list) // apt knows whether it may be absent
+	_, err = get(name, list) // leave it to apt to decide whether a missing list is an error
 	return found, err
 }
 
 func (s *aptSharer) importCurrent(ctx context.Context, get indexGetter) (map[string]time.Time, error) {
-	newAptSharer(s.apt, s.dir) // drops the option for the last view's old versions
+	newAptSharer(s.apt, s.dir) // reset apt's options, to drop the old versions of the previous import
 	dates := map[string]time.Time{}
 	return dates, s.verify(ctx, get, false, func(name, path string) error {
 		if suite, ok := strings.CutSuffix(name, "Release"); ok {
@@ -251,7 +252,7 @@ func (s *aptSharer) locate(_ context.Context, wanted map[target]bool) (all []loc
 	return all, err
 }
 
-// check has nothing to add: the digest comes from a signed index.
+// check is a no-op for apt, because the package's digest comes from a signed index.
 func (*aptSharer) check(context.Context, location) error { return nil }
 
 func readPackages(path string, wanted map[target]bool, each func(l location, stanza string)) error {

@@ -36,7 +36,8 @@ func (a *apt) addSources(ctx context.Context, f *found, all []*aptList) error {
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	// If the distribution has its security suite, other suites have no security fixes.
+	// If the distribution's security suite is configured, updates from other suites can be
+	// classified as non-security. Assume that the largest list is the distribution's.
 	distribution := slices.MaxFunc(all, func(a, b *aptList) int { return len(a.packages) - len(b.packages) })
 	secure, checked := slices.ContainsFunc(all, distribution.securedBy), map[string]bool{}
 	for _, l := range all {
@@ -50,8 +51,9 @@ func (a *apt) addSources(ctx context.Context, f *found, all []*aptList) error {
 	return nil
 }
 
-// securedBy reports whether another list has the security fixes for l, not for some
-// vendor's packages. Mirrors rename suites and origins, so any one sign is enough.
+// securedBy reports whether other is the security suite for l, as opposed to that of a
+// third-party vendor. Mirrors rename suites and origins, so any one of the heuristics is
+// enough.
 func (l *aptList) securedBy(other *aptList) bool {
 	shared := 0
 	for id := range other.packages {

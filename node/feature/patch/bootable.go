@@ -11,7 +11,7 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-// What delays or forbids a reboot.
+// This file checks for conditions that delay or prevent a reboot.
 
 var bootSupport = lazyregexp.New(`^(grub|shim|initramfs-tools|dracut|linux-(base|modules)|cryptsetup)|^(systemd(-boot|-sysv|-udev)?|udev|kmod|libc6|glibc|lvm2|mdadm)$|dkms$|-initramfs$`)
 

@@ -168,8 +168,9 @@ func (f *found) decide(r *Report, b *definition.Baseline, only []string, seen ti
 	return due
 }
 
-// choose picks the offer to install or, if there is none, the one that matters most.
-// A list in only decides what is installed, as in SSM; other approved patches stay missing.
+// choose picks the offer to install or, if there is none, the most relevant one to report. As
+// in SSM, a non-empty override list (only) determines what is installed, and other approved
+// patches stay missing.
 func (patch *Patch) choose(p *pkg, all []verdict, only []string, like *reference) {
 	selected := func(v verdict) bool { return like != nil && like.selects(p, v) || v.chosen(only, p) }
 	rank := func(v verdict) int {
@@ -202,10 +203,11 @@ func (patch *Patch) choose(p *pkg, all []verdict, only []string, like *reference
 		patch.Reason = cmp.Or(v.hold, Unlisted)
 	}
 	patch.selected = listed || len(only) == 0 && like == nil
-	patch.wanted = patch.Reason == "" // also over a partly installed version
+	patch.wanted = patch.Reason == "" // even if the current version is only partly installed
 }
 
-// count adds a package if no installable, approved offer has its newest security fix.
+// count counts a package as withheld, by reason, if its newest security fix is in no offer
+// that is both approved and installable.
 func (w *Withheld) count(all []verdict) {
 	i := slices.IndexFunc(all, func(v verdict) bool { return v.secures || v.level != "" && v.hold == "" })
 	if i < 0 {

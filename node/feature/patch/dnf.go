@@ -100,7 +100,8 @@ func (d *dnf) refresh(ctx context.Context) error {
 		return err
 	}
 	err := download()
-	// Only a definite answer counts: an outage must not hide the later releases.
+	// Fall back to the installed release only if the mirror definitely has no release "latest".
+	// Doing so during an outage would hide the updates of later releases.
 	if d.amazon && d.ownRelease() == "" && failedWith(err, "Status code: 404", "Status code: 403", "Curl error (37)") {
 		if err = os.WriteFile(d.cacheDir()+noLatest, []byte(`the mirror has no release "latest"`), 0o600); err == nil {
 			err = download()
@@ -109,7 +110,7 @@ func (d *dnf) refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	moved := false // dnf does not reveal which of several folders is current
+	moved := false // if a repository has several cache directories, delete all: dnf does not show which is current
 	for _, id := range d.ids {
 		if paths := d.cached(id); len(paths) > 1 {
 			for _, path := range paths {
@@ -147,8 +148,9 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 	return c, err
 }
 
-// holds combines two answers. repoquery applies excludes to every version, but ignores
-// version locks and priorities. check-update applies all three, but lists only the newest.
+// holds implements frontend by combining two dnf queries. repoquery applies excludes to every
+// version, but ignores version locks and priorities. check-update applies all three, but lists
+// only the newest version.
 func (d *dnf) holds(ctx context.Context, c *catalog) (func(*pkg, *build) string, error) {
 	builds, err := d.repoquery(ctx, true)
 	if err != nil {
@@ -193,8 +195,8 @@ func buildSet(builds []build) func(*build) bool {
 	return func(b *build) bool { return slices.Contains(set[b.target], b.repo) }
 }
 
-// upgrade also installs kernels and obsoleting packages. Unlike "install", it keeps the
-// reason why a package was installed.
+// upgrade returns the dnf command line for req. "dnf upgrade" also installs kernels and
+// obsoleting packages and, unlike "dnf install", preserves each package's install reason.
 func (d *dnf) upgrade(req request, options ...string) []string {
 	args := slices.Concat(options, nevras("--exclude=", req.exclude), []string{"--best", "--setopt=clean_requirements_on_remove=False"})
 	if d.five {
@@ -204,7 +206,8 @@ func (d *dnf) upgrade(req request, options ...string) []string {
 	}
 	verb, specs := "upgrade", nevras("", req.install)
 	if req.downgrade {
-		// dnf caches a package before it checks the signature.
+		// Apply the host's gpgcheck setting to cached files too, because dnf caches a package before
+		// it checks the signature.
 		verb, args = "downgrade", append(args, "--setopt=localpkg_gpgcheck="+cmp.Or(readSections(d.path("/etc/dnf/dnf.conf"))[[2]string{"main", "gpgcheck"}], "1"))
 		for i, t := range req.install {
 			specs[i] = cmp.Or(d.cachedFile(t), specs[i])

@@ -125,7 +125,7 @@ func placeRepo(ctx context.Context, get indexGetter, name, dir string) (date tim
 		newest = max(newest, d.Timestamp)
 		path, err := d.Location.below(dir)
 		if err == nil {
-			_, err = get(name+filepath.Base(path), path) // dnf knows which files it needs
+			_, err = get(name+filepath.Base(path), path) // leave it to dnf to decide whether a missing file is an error
 		}
 		return err
 	})
@@ -229,7 +229,8 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[target]bool)
 	return all, err
 }
 
-// check rejects another package, such as an older one that is validly signed too.
+// check verifies that the file contains the requested package, so that a peer cannot
+// substitute another validly signed one, such as an older version.
 func (s *dnfSharer) check(ctx context.Context, l location) error {
 	out, err := s.read(ctx, "rpm", "-qp", "--nomanifest", "--qf", rpmFormat, "--", l.path)
 	if err != nil {

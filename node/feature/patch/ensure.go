@@ -85,7 +85,7 @@ type ensurer struct {
 	*tools
 	Desired
 	m      manager
-	apt    *apt   // m, or nil on an rpm host
+	apt    *apt   // the same manager as m, or nil on an rpm host
 	native string // dpkg's architecture, once known
 }
 
@@ -282,7 +282,8 @@ func (e *ensurer) converge(ctx context.Context) (changes []string, err error) {
 	return append(changes, upgrades...), err
 }
 
-// outdated selects the rpms that have an update. Their managers skip a held one silently.
+// outdated returns the named rpm packages that have an update. It fails if the update is held,
+// because the package manager would skip it silently.
 func (e *ensurer) outdated(ctx context.Context, names []Named) (outdated []Named, err error) {
 	f, err := e.m.inspect(ctx)
 	if err != nil {

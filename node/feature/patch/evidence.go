@@ -26,7 +26,8 @@ func (f *found) doubts(b *definition.Baseline, note func(format string, args ...
 		return append(doubts, "no package source is enabled, or all are empty; configure one and scan again")
 	}
 
-	// Of the rules that apply to this host, some need classified updates and some do not.
+	// Split the rules that apply to this host into those that need updates to be classified
+	// (classed) and those that do not (plain).
 	var classed, plain [][]definition.Filter
 	for i, r := range b.Rules {
 		filters := slices.DeleteFunc(slices.Concat(b.Global, r.Filters), func(f definition.Filter) bool { return slices.Contains(f.Values, "*") })

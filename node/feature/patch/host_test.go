@@ -54,7 +54,8 @@ func (h *testHost) program(name, options string) {
 		h.t.Fatal(err)
 	}
 	h.write("/usr/local/bin/"+name+".text", fmt.Sprintf("#!/bin/sh\nexec %s %s \"$@\"\n", path, options))
-	// A child of a parallel test may still hold what this process wrote, which is then "busy".
+	// Create the executable with cp to avoid ETXTBSY: a process forked by a parallel test may have
+	// inherited the descriptor of a file that this process wrote.
 	h.sh("cp usr/local/bin/" + name + ".text usr/local/bin/" + name)
 }
 

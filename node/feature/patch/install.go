@@ -57,8 +57,8 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 	return open, w.saved.save(w.o.Dir)
 }
 
-// reboots reports whether a reboot is needed, allowed and planned. A run that an older
-// agent began has no plan.
+// reboots reports whether a reboot is needed, allowed and planned. A run started by an older
+// release has no plan, and skips that last check.
 func (w *worker) reboots() bool {
 	return len(w.r.Reboot) > 0 && w.o.Reboot && w.o.Restarts && w.unbootable() == nil && (w.r.Plan == nil || len(w.r.Plan.Reboot) > 0)
 }
@@ -246,7 +246,7 @@ func (w *worker) applyFailures() {
 // finish returns the host to service, even if the run was canceled. cause is why the
 // installation failed, if it did; finish joins its own error to it.
 func (w *worker) finish(ctx context.Context, cause error) error {
-	if ctx.Err() != nil { // it may have been stopped before a repair
+	if ctx.Err() != nil { // the run may have been cancelled before it repaired the package database
 		last, cancel := w.cleanupContext(ctx)
 		w.repairDatabase(last)
 		if err := w.scan(last); err != nil {
@@ -306,7 +306,8 @@ func (w *worker) finishOpen(ctx context.Context) error {
 	if w.o.Operation == Install && len(w.o.After) > 0 && slices.Equal(w.o.Before, open.Order.Before) {
 		open.Order.After = w.o.After
 	}
-	// An after script can keep a failed host drained. Tell it when the host has been repaired.
+	// The "after" script may keep the host drained if it is told that the installation failed, so
+	// clear the problem once the host is repaired.
 	if down, err := w.servicesLeftDown(ctx); err == nil && len(down) == 0 && w.found != nil && w.r.Counts[Failed] == 0 {
 		open.Problem = ""
 	}

@@ -88,7 +88,8 @@ func (w *worker) compareWithReference(f *found) {
 	}
 }
 
-// permits rejects a dependency in another version than that of the reference hosts.
+// permits returns an error if a step installs a dependency at a different version than the
+// reference hosts have.
 func (r *reference) permits(s *Step) error {
 	if r == nil || s.To == "" {
 		return nil

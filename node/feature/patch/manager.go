@@ -73,7 +73,7 @@ type request struct {
 	prefer  []target // a hint: versions to take if a dependency needs these packages
 	remove  bool     // conflicts may be resolved by removing packages
 
-	downgrade bool // install has older versions, which may be only in the cache
+	downgrade bool // the versions to install are older, and may exist only in the cache
 }
 
 // pkg is an installed package.

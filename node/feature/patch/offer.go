@@ -12,7 +12,7 @@ type offer struct {
 	update
 	grounds []fix // a rule approves the offer if it approves one of these
 	sum     fix   // all of its fixes merged, for display and for matching name lists
-	secures bool  // it is the oldest offer with some security fix
+	secures bool  // this is the oldest offer that contains one of the security fixes
 }
 
 // named reports whether a baseline's list names the offer, or the package that it obsoletes.

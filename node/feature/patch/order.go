@@ -30,7 +30,7 @@ type Order struct {
 	Removable []string `json:"Removable,omitempty"` // packages that may be removed to resolve a conflict
 
 	Like []string        `json:"Like,omitempty"` // see CarryVersions
-	Via  []pkgshare.Peer `json:"Via,omitempty"`  // replace the host's repositories
+	Via  []pkgshare.Peer `json:"Via,omitempty"`  // peers to use instead of the host's repositories
 
 	Self     fleet.NodeID `json:"Self"`
 	Dir      string       `json:"Dir"`      // directory of state.json

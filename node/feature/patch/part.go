@@ -21,7 +21,7 @@ import (
 	"fleet/node/system/process"
 )
 
-// Host is what this package needs of its host.
+// Host is the interface to the node that is patched.
 type Host interface {
 	pkgshare.Host
 	Pending(command fleet.CommandID) (waiting string, pending bool)
@@ -126,7 +126,7 @@ func (p *Part) finish(ctx context.Context) error {
 	spec := process.Spec{
 		Args: []string{program, WorkCommand, path}, Stdout: io.Discard, Stderr: io.Discard, Timeout: ownTime + scriptTime, StopsItself: true,
 	}
-	if runtime.GOOS == "windows" { // the timeout kills it there, and a search precedes the script
+	if runtime.GOOS == "windows" { // allow longer: an update search runs first, and the timeout kills the worker
 		spec.Env, spec.Timeout = os.Environ(), time.Hour
 	}
 	_, err = process.Run(ctx, spec)

@@ -73,10 +73,10 @@ type Patch struct {
 	IDs            []string  `json:"IDs,omitempty"` // advisories and CVEs
 	Reason         string    `json:"Reason,omitempty"`
 	Repository     string    `json:"Repository,omitempty"`  // the source of Offered
-	Replacement    string    `json:"Replacement,omitempty"` // name.arch that Offered is a version of, if not Name
+	Replacement    string    `json:"Replacement,omitempty"` // name.arch of the offered package, if it differs from Name
 
-	selected bool // by the baseline or the order
-	wanted   bool // an installation is to install Offered
+	selected bool // the baseline or the order selects this patch
+	wanted   bool // an installation should install the offered version
 }
 
 // Critical reports whether the patch's compliance level or severity is critical.
@@ -122,7 +122,7 @@ type Report struct {
 	Rebooted     bool     `json:"Rebooted,omitempty"`
 	Like         string   `json:"Like,omitempty"`     // the reference hosts
 	Via          string   `json:"Via,omitempty"`      // the peer that sent the indexes
-	Canary       bool     `json:"Canary,omitempty"`   // it was the first host of its run to install some version
+	Canary       bool     `json:"Canary,omitempty"`   // this host was the first in its run to install one of the versions
 	Held         []string `json:"Held,omitempty"`     // versions that an undo puts on hold
 	Released     []string `json:"Released,omitempty"` // versions whose hold has ended
 }

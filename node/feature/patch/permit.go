@@ -26,7 +26,8 @@ const (
 	permitRetry = 2 * time.Second
 )
 
-// permitter returns the worker's half of the exchange.
+// permitter returns the function with which the worker asks for the leader's permission, by
+// exchanging files with the agent in dir.
 func permitter(dir string) func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error) {
 	return func(ctx context.Context, req rpc.PatchBeginRequest) (resp rpc.PatchBeginResponse, _ error) {
 		answer := filepath.Join(dir, answerFile)
@@ -74,7 +75,8 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 	}
 }
 
-// relayPermits is the agent's half. It runs until ctx is done.
+// relayPermits runs in the agent until ctx is done. It forwards the worker's requests in dir
+// to the leader, and writes back the responses.
 func (p *Part) relayPermits(ctx context.Context, dir string) {
 	question, answer := filepath.Join(dir, questionFile), filepath.Join(dir, answerFile)
 	for sleep.For(ctx, permitPoll) {
@@ -88,14 +90,14 @@ func (p *Part) relayPermits(ctx context.Context, dir string) {
 		case fleet.KindOf(err) == fleet.Denied:
 			resp = &rpc.PatchBeginResponse{Stop: err.Error()}
 		case fleet.UnknownMethod.In(err):
-			// The leader may run an older release. The kind, NotFound, is not enough: a voter that
-			// knows the method but is not serving it returns that too.
+			// The leader runs an older release without this RPC, so proceed. Checking for NotFound would
+			// be too broad: a voter that knows the method but is not serving it returns that too.
 			resp = new(rpc.PatchBeginResponse)
 		default:
 			resp = &rpc.PatchBeginResponse{Wait: "the leader: " + err.Error()}
 		}
 		if err := private.Replace(answer, wire.MustMarshal(resp), 0o600); err != nil {
-			p.host.Log("patch").Warn("cannot pass on the leader's answer", "err", err)
+			p.host.Log("patch").Warn("failed to pass the leader's response to the patch worker", "err", err)
 			sleep.For(ctx, permitRetry)
 		}
 	}

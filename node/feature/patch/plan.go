@@ -18,7 +18,7 @@ type Plan struct {
 	Repair []string `json:"Repair,omitempty"` // partly installed debs that are configured first
 	Fails  []string `json:"Fails,omitempty"`  // patches that the installation would fail
 	Kept   []Step   `json:"Kept,omitempty"`   // changes that an undo cannot take back
-	Added  []Step   `json:"Added,omitempty"`  // new dependencies that it leaves installed
+	Added  []Step   `json:"Added,omitempty"`  // new dependencies that an undo leaves installed
 }
 
 // Step is one change to the package database.
@@ -156,7 +156,7 @@ type absentError struct {
 	error
 }
 
-// absent returns why an error shows that a version cannot be obtained, or "".
+// absent returns an explanation if err means that version t is unavailable, and otherwise "".
 func absent(err error, t target) string {
 	if e, ok := errors.AsType[absentError](err); ok && e.is(t) {
 		return err.Error()
@@ -236,7 +236,7 @@ func (w *worker) resolve(ctx context.Context, patches []Patch) (req request, ste
 	for range maxExclusions {
 		if steps, err = w.m.resolve(ctx, req); err != nil {
 			if !req.remove && !locked(err) {
-				req.remove = true // to learn which removal it needs
+				req.remove = true // retry with removals allowed, to find out which package conflicts
 				continue
 			}
 			return req, nil, cmp.Or(refusal, err)
@@ -294,7 +294,7 @@ func (w *worker) permit(s *Step, asked bool) error {
 		}
 	}
 	listed := named(w.baseline.Rejected, t, ids)
-	if s.Action == Remove { // rejecting one version does not ask to keep that version
+	if s.Action == Remove { // only rejecting the whole package, not one version, protects it from removal
 		listed = named(w.baseline.Rejected, target{name: t.name, arch: t.arch}, nil) && !named(w.o.Removable, t, nil) && !named(w.o.Only, t, nil)
 	}
 	switch {

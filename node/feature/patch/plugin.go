@@ -61,7 +61,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	}
 	o.Command, o.Self, o.Dir, o.Restarts = string(t.Command), p.host.ID(), p.dir(), p.restarts
 	o.NoReboot = t.NoReboot
-	if other := p.installing(); other != "" && other != t.Command { // the runner cannot see into downloaded documents
+	if other := p.installing(); other != "" && other != t.Command { // the runner cannot detect patch steps in downloaded documents
 		return fail(fleet.Errorf(fleet.Conflict, "command %s is installing patches on this host", other))
 	}
 	b, err := json.Marshal(o)
@@ -75,7 +75,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if err != nil {
 		return fail(err)
 	}
-	if len(o.Via) > 0 && runtime.GOOS != "windows" { // there the worker rejects it
+	if len(o.Via) > 0 && runtime.GOOS != "windows" { // on Windows, the worker rejects Via
 		stop, err := p.share.Listen(filepath.Join(t.DirPath, socketFile), t.Ticket)
 		if err != nil {
 			return fail(err)

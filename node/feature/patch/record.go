@@ -75,7 +75,7 @@ func (w *worker) record(ctx context.Context, open *Run) {
 			if changed := slices.ContainsFunc(added, t.is) || slices.ContainsFunc(gone, t.is); changed {
 				added, gone = slices.DeleteFunc(added, t.is), slices.DeleteFunc(gone, target{t.name, t.arch, s.From}.is)
 			} else if done {
-				continue // before this run, or recorded already
+				continue // the step was applied before this run, or is already recorded
 			}
 			add(s, done)
 		}

@@ -63,7 +63,7 @@ func (row Row) Report() *Report {
 		Operation: row["OperationType"], Command: row["ExecutionId"], Product: row["Product"], Baseline: row["BaselineId"],
 		Started: row.time("OperationStartTime"), Ended: row.time("OperationEndTime"), Counts: map[State]int{},
 		Reboot: row.list("NeedsReboot", listSeparator), Restart: row.list("NeedsRestart", listSeparator), Merge: row.list("ToMerge", listSeparator), Stopped: row.list("Stopped", listSeparator),
-		Notes:   row.list("Notes", "\n"), // one text: a note may itself contain the separator
+		Notes:   row.list("Notes", "\n"), // not split at listSeparator, which a note may contain
 		Drained: row["Drained"], Error: row["Problem"], Format: row.number("ScanFormat"), Unknown: row["Unknown"], Stale: row["Stale"],
 		Pending: row.number("PendingCount"), RebootOption: row["RebootOption"], Only: row.list("InstallOverrideList", ","),
 		Security: Withheld{row.number("SecurityWaitingCount"), row.number("SecurityRejectedCount"), row.number("SecurityPinnedCount"), row.number("SecurityUnapprovedCount")},

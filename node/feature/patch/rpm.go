@@ -60,7 +60,7 @@ func rpmTarget(name, arch, version string) target {
 	return target{name, arch, strings.TrimPrefix(version, "0:")}
 }
 
-// nevras spells versions so that each matches nothing else.
+// nevras formats targets as full NEVRA package specs, so that each matches exactly one version.
 func nevras(prefix string, targets []target) (specs []string) {
 	for _, t := range targets {
 		if !strings.Contains(t.version, ":") {
@@ -71,7 +71,8 @@ func nevras(prefix string, targets []target) (specs []string) {
 	return specs
 }
 
-// rpmLabels spells installed versions for rpm, whose older releases accept no epoch.
+// rpmLabels formats installed versions as arguments for rpm. It omits the epoch, which older
+// rpm releases do not accept.
 func rpmLabels(targets []target) (labels []string) {
 	for _, t := range targets {
 		labels = append(labels, t.name+"-"+t.version[strings.IndexByte(t.version, ':')+1:]+"."+t.arch)
@@ -129,7 +130,7 @@ func parseRPM(out string) (all []pkg, vendors map[target]string, err error) {
 // ships. It compares first words, because distributions vary the rest.
 func (m *rpm) markThirdParty(ctx context.Context, packages []pkg, vendors map[target]string) error {
 	out, err := m.read(ctx, "rpm", "-q", "--qf", `vendor %|VENDOR?{%{VENDOR}}|\n`, "--whatprovides", "system-release", "distribution-release", "glibc")
-	if err != nil && !exitedWith(err, 1, 2, 3) { // the number of names without a package
+	if err != nil && !exitedWith(err, 1, 2, 3) { // the exit code is the number of names that no package provides
 		return err
 	}
 	aliases := strings.NewReplacer("opensuse", "suse", "cloudlinux", "almalinux")
@@ -200,7 +201,8 @@ func (m *rpm) run(ctx context.Context, req request, downloadOnly bool) error {
 	return m.apply(ctx, req, downloadOnly)
 }
 
-// repairDatabase needs no permission: it removes at most the older halves of duplicates.
+// repairDatabase skips the approval callback, because it removes at most the older version of
+// packages that are installed twice.
 func (m *rpm) repairDatabase(ctx context.Context, _ func([]Step) error) error {
 	packages, err := m.installed(ctx)
 	if err != nil {

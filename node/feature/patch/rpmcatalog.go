@@ -162,8 +162,8 @@ func satisfies(t target, relation string) bool {
 	return strings.IndexByte(w[1], "<=>"[1+cmp.Compare(pkgversion.RPM(t.version, w[2]), 0)]) >= 0
 }
 
-// outranked reports whether a repository of higher priority has a build of the same package
-// that counts.
+// outranked reports whether a higher-priority repository has a build of the same package. It
+// considers only builds for which counts returns true.
 func (c *catalog) outranked(b *build, counts func(*build) bool) bool {
 	return slices.ContainsFunc(c.byName[b.name], func(other *build) bool {
 		return other.samePackage(b.target) && c.repos[other.repo].priority < c.repos[b.repo].priority && counts(other)

@@ -110,7 +110,7 @@ func decodeElements[T any](ctx context.Context, r io.Reader, element string, eac
 	return context.Cause(ctx)
 }
 
-// joinEVR spells a version whose epoch and release are optional.
+// joinEVR formats a version as [epoch:]version[-release].
 func joinEVR(epoch, version, release string) string {
 	if epoch != "" && epoch != "0" && epoch != "None" {
 		version = epoch + ":" + version

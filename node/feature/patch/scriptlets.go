@@ -15,13 +15,14 @@ import (
 // Unlike dpkg, rpm lists a package as installed even if its scripts failed or never ran.
 // The host remembers such packages until they are reinstalled, upgraded or removed.
 
-// unfinished is why the scripts of one installed rpm cannot be trusted to have run.
+// unfinished records why the scripts of an installed rpm may not have run.
 type unfinished struct {
 	Installed time.Time `json:"Installed"` // changes with a reinstallation
 	Reason    string    `json:"Reason"`
 }
 
-// markUnfinished marks those packages as broken, and forgets the ones that were replaced.
+// markUnfinished marks the packages listed in s.Unfinished as broken, and drops the entries
+// for packages that have since been reinstalled, upgraded or removed.
 func (s *Saved) markUnfinished(packages []pkg) {
 	maps.DeleteFunc(s.Unfinished, func(line string, u unfinished) bool {
 		i := slices.IndexFunc(packages, func(p pkg) bool { return p.line() == line && p.installed.Equal(u.Installed) })
@@ -32,7 +33,8 @@ func (s *Saved) markUnfinished(packages []pkg) {
 	})
 }
 
-// distrust remembers the packages that the open run has added and that match.
+// distrust records in Saved.Unfinished each package that the open run installed and for which
+// match returns true.
 func (w *worker) distrust(ctx context.Context, reason string, match func(target) bool) {
 	open := w.saved.Open
 	if open == nil || open.Before == nil || w.wu != nil || definition.UsesApt(w.baseline.OperatingSystem) {
@@ -52,7 +54,7 @@ func (w *worker) distrust(ctx context.Context, reason string, match func(target)
 	}
 }
 
-// interrupted distrusts everything that the open run has installed and not yet recorded.
+// interrupted marks as unfinished all packages that the open run has installed and not yet recorded.
 func (w *worker) interrupted(ctx context.Context) {
 	w.distrust(ctx, "the transaction was interrupted, so its scripts may not have run", func(target) bool { return true })
 }

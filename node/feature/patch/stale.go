@@ -18,7 +18,7 @@ type packageWatch struct {
 // if stamp has changed.
 func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now time.Time) string {
 	const remedy = "; run fleet patch scan"
-	approved := "" // the weakest reason
+	approved := "" // returned only if no other reason applies
 	if !s.Due.IsZero() && now.After(s.Due) {
 		approved = fleet.ReasonNewlyApproved + s.Due.Format(time.DateOnly) + remedy
 	}
@@ -29,7 +29,7 @@ func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now ti
 		return "the host has rebooted since the scan" + remedy
 	case p.windows != nil && p.windows.build != s.Packages:
 		return "the Windows build has changed since the scan" + remedy
-	case p.windows != nil: // listing the updates would be a scan
+	case p.windows != nil: // on Windows, listing the installed updates would require a full scan
 		return approved
 	}
 	if stamp != p.stamp || stamp == "" {

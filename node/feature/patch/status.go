@@ -27,14 +27,16 @@ const stallTime = 5 * time.Minute
 // and is rewritten for any output.
 const progressFile = "progress"
 
-// packageProgress needs a counter or a colon with rpm's verbs, which the scripts of Debian packages use too.
+// packageProgress matches a package manager's progress lines. rpm's verbs, such as
+// "Installing", match only with a counter or a colon, because the scripts of Debian packages
+// print the same words.
 var packageProgress = lazyregexp.New(`(?m)^\s*(?:(?:\( *\d+/\d+\)|\[ *\d+/\d+\]) (\w+:? +\S+)|(?:>>> )?((?:Preparing to unpack|Unpacking|Setting up|` +
 	`Processing triggers for|Removing|Running[^:\n]*scriptlet:|(?:Installing|Upgrading|Updating|Downgrading|Cleanup|Erasing) *:) +\S+))`)
 
 // lastStep returns what a package manager last did to a package, or "".
 func lastStep(output string) string {
 	for _, m := range slices.Backward(packageProgress.FindAllStringSubmatch(output, -1)) {
-		if step := oneSpace(m[1] + m[2]); step != "Removing obsolete" { // a configuration file
+		if step := oneSpace(m[1] + m[2]); step != "Removing obsolete" { // that line is about a configuration file, not a package
 			return step
 		}
 	}
@@ -59,7 +61,7 @@ func (w *worker) track(f func() error) error {
 	})
 	defer func() {
 		w.log = log
-		_ = os.Remove(path) // it counts only while the lock is held
+		_ = os.Remove(path) // a leftover file is ignored once the lock is released
 	}()
 	return f()
 }

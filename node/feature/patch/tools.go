@@ -103,7 +103,7 @@ func (t *tools) do(ctx context.Context, args ...string) error {
 	return retryWhileLocked(ctx, func() error { return t.once(ctx, args...) })
 }
 
-// once is do without waiting for locks.
+// once is like tools.do, but does not wait for package manager locks.
 func (t *tools) once(ctx context.Context, args ...string) error {
 	_, _, err := t.start(ctx, 0, t.log, args...)
 	return err

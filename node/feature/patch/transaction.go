@@ -41,7 +41,7 @@ func (tx *transaction) plan(ctx context.Context) (steps []Step, err error) {
 	if len(tx.specs) == 0 {
 		return nil, nil
 	}
-	tx.removes = tx.AllowRemovals || tx.apt != nil // apt names conflicts only as removals
+	tx.removes = tx.AllowRemovals || tx.apt != nil // apt identifies conflicting packages only by proposing to remove them
 	if steps, err = tx.simulate(ctx); failedWith(err, "Problem: conflicting requests") {
 		return nil, fmt.Errorf("%w; a package may be held (see zypper locks)", err)
 	} else if err != nil {

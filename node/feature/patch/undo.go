@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// An undo is an installation whose patches are the versions from before other commands. The
-// versions that it takes back stay on hold until they are released.
+// An undo is an installation that restores the package versions from before earlier patch
+// commands. The versions that it reverts stay on hold until they are released.
 
 // UndoneReason is why an update that is on hold is not installed.
 const UndoneReason = "undone; see fleet patch release"
@@ -41,8 +41,8 @@ func (s *Saved) onHold(t target, compare func(a, b string) int) bool {
 	return undone != "" && compare(t.version, undone) <= 0
 }
 
-// markHolds marks the updates that are on hold. The order's own list can have versions of other
-// distributions, so only those count that this host is offered.
+// markHolds marks the updates that are on hold. Order.Hold can list versions for other
+// distributions, so entries that are not available to this host are ignored.
 func (w *worker) markHolds(f *found) {
 	for _, t := range without(w.o.Hold, nil) {
 		if slices.ContainsFunc(f.updates[t.id()], func(u update) bool { return u.is(t) }) {

@@ -173,9 +173,12 @@ func (e *errata) assign(f *found, c *catalog, installed map[string][]*pkg, modul
 	}
 }
 
-// applies rejects fixes that no update contains and that may be meant for another variant
-// of a modular package: a stream is built once per context, with different versions, and
-// some distributions do not name the module in their advisories.
+// applies reports whether an advisory's fix is relevant to the installed package p.
+//
+// A fix for a modular package may be meant for another variant: a module stream is built once
+// per context, with different versions, and some distributions do not name the module in their
+// advisories. When in doubt, the fix counts only if the installed version or an available
+// update contains it.
 func (e *errata) applies(r *erratum, p *pkg, f *found) bool {
 	if r.module.Name != "" && e.contexts[*r.module] || r.module.Name == "" && !strings.Contains(r.version+p.version, ".module") {
 		return true

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	securityUpdates = "SecurityUpdates" // Windows's name for the classification security
+	securityUpdates = "SecurityUpdates" // the Windows name of the security classification
 
 	hiddenReason  = "hidden on this host"
 	upgradeReason = "fleet does not install feature upgrades"
@@ -33,7 +33,7 @@ type assessed struct {
 	verdict
 	patch      Patch
 	successors []*assessed // updates that supersede this one, directly or indirectly
-	redundant  bool        // a successor takes its place
+	redundant  bool        // superseded by another update
 }
 
 func newWindowsScan(f *found, wu *windowsUpdate, b *definition.Baseline, now time.Time) *windowsScan {
@@ -157,7 +157,7 @@ func (a *assessed) setState(only []string, block bool) {
 // that will not be installed never displaces one that is or will be approved.
 func (a *assessed) replaces(old *assessed) bool {
 	switch {
-	case present(old.Update) || slices.Contains(a.successors, old): // a cycle must not hide both
+	case present(old.Update) || slices.Contains(a.successors, old): // if two updates supersede each other, keep both
 		return false
 	case present(a.Update) || a.patch.wanted:
 		return true

@@ -14,7 +14,7 @@ import (
 // maxSecurityAge is the longest gap between two monthly releases, plus ten days to distribute one.
 const maxSecurityAge = 45 * 24 * time.Hour
 
-// doubts is found.doubts for Windows. It follows decide.
+// doubts is the Windows counterpart of found.doubts. It must be called after decide.
 func (s *windowsScan) doubts(note func(format string, args ...any)) (doubts []string) {
 	if err := s.wu.last.Incomplete; err != nil {
 		doubts = append(doubts, fmt.Sprintf("the search of %s is incomplete: %v", s.wu.sourceName(), err))
@@ -34,8 +34,9 @@ func (s *windowsScan) doubts(note func(format string, args ...any)) (doubts []st
 	return slices.Concat(doubts, s.sourceDoubts(note), s.ruleDoubts(note), s.metadataDoubts())
 }
 
-// sourceDoubts dates a source by its newest security update for this Windows. A file's own
-// time would change with a copy, and says nothing about a release that is out of support.
+// sourceDoubts checks whether the update source is stale, based on the date of its newest
+// security update for this Windows release. The catalog file's modification time would not
+// work: copying changes it, and it does not reveal that a release is out of support.
 func (s *windowsScan) sourceDoubts(note func(string, ...any)) []string {
 	var newest time.Time
 	for _, a := range s.all {

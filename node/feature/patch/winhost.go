@@ -42,8 +42,8 @@ func (t *tools) booted() time.Time {
 	return bootTime(t.path("/"))
 }
 
-// runPowerShell runs a script. With -File, PowerShell would exit with 0 after most errors,
-// and a host that was not drained would be patched.
+// runPowerShell runs a script. It avoids -File, with which PowerShell exits with 0 after most
+// errors, so that a host would be patched even though draining it failed.
 func (t *tools) runPowerShell(ctx context.Context, path, text string) error {
 	if first, _, _ := strings.Cut(text, "\n"); strings.HasPrefix(first, "#!") && !strings.Contains(first, "pwsh") {
 		return errors.New("it starts with #!, but Windows hosts need a PowerShell script")
@@ -58,8 +58,8 @@ func (t *tools) runPowerShell(ctx context.Context, path, text string) error {
 		"-Command", "$ErrorActionPreference = 'Stop'; & $env:FLEET_SCRIPT; exit $LASTEXITCODE")
 }
 
-// markKilled makes the host unknown after a timeout or cancel. Windows has no SIGTERM, so the
-// worker could not store that itself.
+// markKilled records the host's patch state as unknown after a timeout or cancellation.
+// Windows has no SIGTERM, so the worker is killed before it can record that itself.
 func markKilled(o *Order) error {
 	release, free, err := lock(filepath.Join(o.Dir, lockFile))
 	if !free {

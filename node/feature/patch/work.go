@@ -41,11 +41,11 @@ type worker struct {
 	afterErr error // result of the last run of the after script
 	o        Order
 	m        manager
-	wu       *windowsUpdate // m, on Windows
+	wu       *windowsUpdate // the same manager as m on Windows, otherwise nil
 	product  string
 	saved    *Saved
 	resumed  bool // this command is continuing after an interruption or reboot
-	touched  bool // it took the host out of service, or found it unhealthy
+	touched  bool // the worker took the host out of service, or found it unhealthy
 
 	name     string // the baseline's name
 	baseline *definition.Baseline
@@ -118,7 +118,7 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 	w := &worker{tools: t, o: o, r: r, failures: map[string]string{}}
 	wait := lockTime
 	if o.Operation == Finish {
-		wait = 0 // the holder may exit for a reboot, which the after script must not precede
+		wait = 0 // do not wait: the lock holder may exit to reboot, and the "after" script must follow the reboot
 	}
 	release, err := awaitLock(ctx, o.Dir, o.Command, wait)
 	if err == nil {
@@ -161,8 +161,9 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 	return r, false
 }
 
-// needsEvidence reports whether an unknown result fails the order. Named patches need sources, but
-// no baseline. An undo needs neither.
+// needsEvidence reports whether the order fails if compliance cannot be determined. An order
+// for named patches fails only if the sources could not be read, since it does not depend on
+// the baseline. An undo never fails for this reason.
 func (w *worker) needsEvidence() bool {
 	return len(w.o.Undo)+len(w.o.Release) == 0 &&
 		(len(w.o.Only)+len(w.o.Like)+len(w.o.Hold) == 0 || w.saved.Refresh != "" || w.wu != nil && w.wu.last.Incomplete != nil)
@@ -323,7 +324,7 @@ func (w *worker) scan(ctx context.Context) error {
 	w.saved.Seen.learn(w.o.FirstSeen)
 	w.saved.Fixes = f.recall(w.saved.Fixes)
 	w.due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
-	if len(doubts) == 0 { // after a failed refresh the others are only symptoms
+	if len(doubts) == 0 { // after a failed refresh, further doubts would only be symptoms of that failure
 		doubts = f.doubts(w.baseline, w.note)
 	}
 	w.r.Unknown = strings.Join(doubts, "; ")

@@ -23,8 +23,9 @@ func (*yum) command(args ...string) []string {
 	}, args...)
 }
 
-// refresh deletes the indexes first, because yum falls back on them and exits with 0 if a
-// mirror is down. Without them yum cannot tell which files are outdated, so it deletes those.
+// refresh deletes the cached indexes first, because if a mirror is down, yum falls back on
+// them and exits with 0. Without the old indexes yum cannot clean up outdated metadata files,
+// so refresh deletes those afterwards.
 func (y *yum) refresh(ctx context.Context) error {
 	for _, path := range slices.Concat(matchingFiles(y.path(yumCache+"/*/repomd.xml")), matchingFiles(y.path(yumCache+"/*/cachecookie")),
 		matchingFiles(y.path(yumCache+"/*/mirrorlist.txt"))) {
@@ -76,7 +77,8 @@ func (y *yum) list(ctx context.Context, what string, options ...string) ([]build
 	return parseListing(out)
 }
 
-// holds needs one query, because yum's locks and priorities work by excluding packages.
+// holds implements frontend. One query is enough, because yum's locks and priorities work by
+// excluding packages.
 func (y *yum) holds(ctx context.Context, _ *catalog) (func(*pkg, *build) string, error) {
 	builds, err := y.list(ctx, "available")
 	included := buildSet(builds)

@@ -112,7 +112,7 @@ func (z *zypper) holds(ctx context.Context, c *catalog) (func(*pkg, *build) stri
 		proposed[u.target()] = true
 	}
 	return func(p *pkg, b *build) string {
-		accepted := func(b *build) bool { // a proposal shows that the host permits the vendor
+		accepted := func(b *build) bool { // if zypper proposes an update from a vendor, the host permits that vendor
 			return sameVendor(c.vendors[p.target], b.vendor) ||
 				slices.ContainsFunc(c.byName[b.name], func(other *build) bool { return proposed[other.target] && other.vendor == b.vendor })
 		}
@@ -208,5 +208,5 @@ func (z *zypper) apply(ctx context.Context, req request, downloadOnly bool) erro
 	return errors.Join(err, os.Rename(path+".fleet", path))
 }
 
-// repair has no journal to finish: zypper runs one rpm transaction per package.
+// repair is a no-op: zypper runs one rpm transaction per package, so it has no journal to replay.
 func (*zypper) repair(context.Context, []pkg) error { return nil }

@@ -18,15 +18,17 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// The events before a window and after a patch run. A condition makes each happen once.
+// This file emits the events that precede a window and follow a patch run. A committed
+// condition records each event, so that it is emitted only once.
 
 const (
-	reportedKey    = "patch-reported"   // the end and the ID of the last run that was announced
-	upcomingPrefix = "window-upcoming/" // LEAD/WINDOW: the start that was announced
+	reportedKey    = "patch-reported"   // value: the end time and ID of the last announced run
+	upcomingPrefix = "window-upcoming/" // followed by LEAD/WINDOW; value: the announced start time
 
-	// reportDelay lets the inventory catch up, and a client send the command after its canaries.
+	// reportDelay is the wait before the end of a run is announced. It gives the inventory time to
+	// catch up, and a client time to send the command that follows its canaries.
 	reportDelay = 10 * time.Second
-	firstReport = 10 * time.Minute // how far back a fleet looks that has never announced a run
+	firstReport = 10 * time.Minute // how far back to look if no run has been announced yet
 )
 
 // ended returns the notes about the runs that have ended, and whether others will soon.

@@ -37,8 +37,9 @@ type trial struct {
 	began time.Time
 }
 
-// canaries returns a key for the run of a command, or "" if that has no canaries, and their watch
-// time. chosen is set if the command goes to the first canaries, which start together.
+// canaries returns a key for the patch run that c belongs to, or "" if the run uses no
+// canaries. watch is how many seconds a canary watches its services. chosen reports whether c
+// targets the initial canaries, which start together.
 func canaries(v state.View, c *fleet.Command) (run string, watch int, chosen bool) {
 	var seconds []string
 	if e := v.Execution(c.Execution); e != nil {

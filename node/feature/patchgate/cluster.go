@@ -49,7 +49,7 @@ func (g *Gate) ask(ctx context.Context, hosts []target) []answer {
 			if delete(g.unreachable, t.node); !answers[i].up {
 				g.unreachable[t.node] = time.Now()
 			} else if answers[i].legacy && t.command != "" {
-				g.started[t.node] = time.Now() // its inventory can arrive after its result
+				g.started[t.node] = time.Now() // an older agent's inventory can arrive after its command result
 			}
 		})
 	}
@@ -142,7 +142,7 @@ func (s *survey) judge(ctx context.Context, id fleet.NodeID) (v verdict) {
 	for _, n := range members {
 		switch harm, up := s.harm(n.ID), s.answers[n.ID].up; {
 		case n.ID == id:
-		case harm != "" && (!repair || !up): // two harmed members must not wait for each other
+		case harm != "" && (!repair || !up): // avoid a deadlock between two members that both need repair
 			v.wait = fmt.Sprintf("%s: %s", n.ID, harm)
 			return v
 		case !up:

@@ -117,7 +117,7 @@ func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note)
 	maps.DeleteFunc(m.offlineSince, func(id fleet.NodeID, _ time.Time) bool { _, followed := running[id]; return !followed })
 	for i, a := range m.ask(ctx, hosts) {
 		t, h := hosts[i], m.assess(v, hosts[i], a)
-		if h != v.PatchHost(t.node) { // otherwise it could undo what begin has committed since
+		if h != v.PatchHost(t.node) { // rewriting an unchanged value could overwrite a newer one from Gate.begin
 			notes = append(notes, note(state.PatchHostPrefix+string(t.node), h.Value()))
 		}
 		if t.command != "" {

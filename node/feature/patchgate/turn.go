@@ -37,8 +37,8 @@ func (g *Gate) installs(store state.View, c *fleet.Command) bool {
 // maxParsed bounds Gate.parsed, which is emptied when it is full.
 const maxParsed = 4096
 
-// hasPatchStep finds the steps that a text search misses: JSON and YAML can escape
-// any character of the action.
+// hasPatchStep parses the command's document and reports whether it has a patch step. A text
+// search can miss one, because JSON and YAML can escape any character of the action name.
 func (g *Gate) hasPatchStep(store state.View, c *fleet.Command) bool {
 	g.parsing.Lock()
 	defer g.parsing.Unlock()

@@ -30,8 +30,9 @@ func Link(comment, first string) string {
 	return comment + linkStart + first + ")"
 }
 
-// OthersParameter is where the first command of a client's rollout lists the other hosts. Hosts of
-// every release ignore the entries there that do not end with a time.
+// OthersParameter is the parameter in which the first command of a client-driven rollout lists
+// the remaining hosts. It reuses FirstSeen for compatibility: agents of every release ignore
+// FirstSeen entries that do not end with a time.
 const OthersParameter = "FirstSeen"
 
 const laterHosts, offlineHosts = "later-hosts", "offline-hosts"
@@ -169,14 +170,14 @@ func hostOf(v state.View, c *fleet.Command, row *fleet.Invocation) fleet.PatchRu
 		Warning: v.ConditionValue(state.InvocationKey(state.PatchRiskPrefix, c.ID, id)),
 	}
 	now := v.PatchHost(id)
-	h.Drained = now.Drained && (now.Kind != state.PatchInstalling || h.Outcome == fleet.PatchRunning) // not for a later run that is going well
+	h.Drained = now.Drained && (now.Kind != state.PatchInstalling || h.Outcome == fleet.PatchRunning) // ignore draining by a later run that is still installing
 	if e := v.Execution(c.Execution); h.Outcome == fleet.PatchFailed {
 		h.Canary = c.Comment == CanaryComment || e != nil && e.Step(c.ID) != nil && e.Step(c.ID).Canaries
 	}
 	if row.State == fleet.Success {
 		remark := fleet.ParsePatchRemark(row.Reason)
 		h.Canary, h.Rebooted, h.Cause = remark.Canary, remark.Rebooted, fleet.PatchRemark{Unmatched: remark.Unmatched, Left: remark.Left}.String()
-	} else if h.Outcome == fleet.PatchOffline && h.Cause != row.Reason { // the leader held it back
+	} else if h.Outcome == fleet.PatchOffline && h.Cause != row.Reason { // the leader delayed the host's start
 		h.Outcome = fleet.PatchNotStarted
 	}
 	return h

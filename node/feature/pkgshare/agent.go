@@ -13,7 +13,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Host is what an Agent needs of its host.
+// Host is the interface to the node that an Agent runs on.
 type Host interface {
 	ID() fleet.NodeID
 	Voters() []fleet.NodeID

@@ -113,7 +113,8 @@ func (c cache) index(pkg string) ([]byte, error) {
 	return b, err
 }
 
-// touchIndex makes a package's indexes outlast it, because it cannot be verified without them.
+// touchIndex marks a package's indexes as recently used, so that they are evicted after the
+// package, which cannot be verified without them.
 func (c cache) touchIndex(pkg string) {
 	b, _ := c.index(pkg) //nolint:errcheck // then there is nothing to keep
 	if x, err := ReadIndex(bytes.NewReader(b)); err == nil {

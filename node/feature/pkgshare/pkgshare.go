@@ -156,7 +156,9 @@ func (s *Server) exclusive(ctx context.Context, f func() error) error {
 	return nil
 }
 
-// refresh makes the index newer than the command. An old index never replaces a failure.
+// refresh downloads the indexes on a command's first request, so that they are never older
+// than the command. If that fails, it returns the error instead of falling back to old
+// indexes.
 func (s *Server) refresh(ctx context.Context, command fleet.CommandID) error {
 	if time.Since(s.refreshed) > refreshAge || len(s.commands) >= maxCommands {
 		s.commands = map[fleet.CommandID]bool{}

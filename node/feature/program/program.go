@@ -205,10 +205,10 @@ func (p *Program) Run(ctx context.Context) error {
 	}
 	p.log.Info("the new binary is confirmed", "version", p.cfg.Version)
 	if err := upgrade.RelinkCopies(p.cfg.DataDir); err != nil {
-		p.log.Warn("failed to update the fleet binary that shells run", "err", err)
+		p.log.Warn("failed to update the fleet binary on PATH", "err", err)
 	}
 	p.Unconfirmed.Store(false)
-	p.host.Beat() // a new root key may be waiting for this
+	p.host.Beat() // a root key change may be waiting for the upgrade to be confirmed
 	return nil
 }
 
