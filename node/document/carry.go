@@ -15,12 +15,13 @@ const (
 	ActionDownload = "aws:downloadContent"
 	ActionDocument = "aws:runDocument"
 
-	// ActionDownloadScripts is ActionDownload into a directory, with executable files.
+	// ActionDownloadScripts is like ActionDownload, but downloads into a directory and makes the
+	// files executable.
 	ActionDownloadScripts = "fleet:downloadScripts"
 
-	// ActionDownloadedScript is aws:runShellScript under a name that release 0.2.0
-	// lacks. Its hosts would otherwise run the script after ActionDownloadScripts
-	// failed as unknown, despite onFailure.
+	// ActionDownloadedScript is an alias of aws:runShellScript that release 0.2.0 deliberately
+	// does not recognize. A 0.2.0 host fails the preceding ActionDownloadScripts step as unknown
+	// and continues despite onFailure, so it would otherwise run the script without the download.
 	ActionDownloadedScript = "fleet:runDownloadedScript"
 
 	// ActionRemoteDocument runs the document that sourceType and sourceInfo locate.
@@ -51,19 +52,22 @@ const (
 	Documents = "FleetDocuments"  // documents that a step runs or downloads
 	Stored    = "FleetParameters" // {{ssm:NAME}}
 
-	// StoredTypes has the content "StringList" for each stored parameter that is split into
-	// its elements. A Find returns no content and no error for the others.
+	// StoredTypes records which stored parameters are lists. Its content is "StringList" for each
+	// parameter that is split into elements. For any other parameter, a Find returns no content
+	// and no error.
 	StoredTypes = "FleetStoredTypes"
 
-	// NeedsUpgrade marks a command that release 0.2.0 would run with wrong values. Its
-	// voters and hosts reject the unknown parameter, and their error quotes the name.
+	// NeedsUpgrade marks a command that release 0.2.0 would run with wrong values. Voters and
+	// hosts of that release reject it as an unknown parameter, and the name in their error tells
+	// the user to upgrade.
 	NeedsUpgrade = "FleetNeedsUpgrade"
 
 	// Association names the association that a rollout's command applies.
 	Association = "FleetAssociation"
 
-	// fromStep marks the parameters that a step gives to another document. It is never sent.
-	// Their references were replaced once already, so any that remain are text.
+	// fromStep marks a set of parameters that a step passes to a nested document. References in
+	// those values were already expanded, so any that remain are literal text. The marker is never
+	// sent.
 	fromStep = "Fleet:FromStep"
 )
 
@@ -189,7 +193,7 @@ func seconds(d *Document, parameters map[string][]string, find Find, depth int) 
 			continue // the precondition is false on every platform
 		}
 		if s.needsUpgrade {
-			_, _ = find(NeedsUpgrade, "") // Bind records it; nothing is looked up
+			_, _ = find(NeedsUpgrade, "") // not a lookup: this makes Bind add the NeedsUpgrade marker
 		}
 		if err := s.checkResource(); err != nil {
 			return 0, fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %v", s.Name, err)

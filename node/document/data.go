@@ -16,7 +16,7 @@ import (
 // values, except that they must not form a reference to a secret.
 func CheckData(d *Document, parameters map[string][]string, data []string) error {
 	data = slices.DeleteFunc(slices.Clone(data), func(name string) bool {
-		p := d.Parameters[name] // the document's author has listed every value
+		p := d.Parameters[name] // a parameter with a fixed set of values is safe, so it needs no check
 		return p.Type == Boolean || len(p.AllowedValues) > 0 && p.Type != StringMap && p.Type != MapList
 	})
 	if len(data) == 0 {
@@ -51,7 +51,7 @@ type dataCheck struct {
 	data []string
 }
 
-// firstIn returns the first of the data parameters that a value refers to, or "".
+// firstIn returns the name of the first untrusted parameter (see c.data) that v refers to, or "".
 func (c *dataCheck) firstIn(v any) string {
 	var parts []any
 	switch v := v.(type) {
@@ -112,7 +112,8 @@ func (c *dataCheck) checkSecrets(v any) error {
 	return nil
 }
 
-// environment returns the variables to which a step's own environment assigns data.
+// environment returns the names of the variables that the step's environment input sets from
+// untrusted parameters.
 func (c *dataCheck) environment(s *Step) (names []string, err error) {
 	entries, _ := Strings(s.Inputs["environment"])
 	for _, entry := range entries {

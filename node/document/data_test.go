@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// checkDataOf binds a document with one step and the parameter P, and checks it with P as data.
+// checkDataOf binds a one-step document that has the parameter P, and calls CheckData with P
+// marked as untrusted.
 func checkDataOf(t *testing.T, declaration, action, inputs, value string) error {
 	t.Helper()
 	d := parse(t, fmt.Sprintf(`{"schemaVersion": "2.2", "parameters": {"P": %s, "Own": {"type": "String", "default": "{"}},
@@ -22,7 +23,8 @@ func wantRefusal(t *testing.T, what string, err error, want string) {
 	}
 }
 
-// A document and a runbook's own script follow the same rules, and a harmless value is no exception.
+// Documents and inline runbook scripts reject untrusted values in the same shell contexts,
+// even if the value has no special characters.
 func TestUntrustedPlaces(t *testing.T) {
 	for _, c := range []struct{ script, want string }{
 		{`echo "@"`, ""},
@@ -145,7 +147,7 @@ func TestUntrustedPlacesInPowerShell(t *testing.T) {
 		{`Write-Output "got @"`, "", ""},
 		{`Restart-Service -Name @`, "", ""},
 		{`$a = "@"`, "", ""},
-		{`$a = @`, "command name", ""}, // as text, it would be a command
+		{`$a = @`, "command name", ""}, // a document pastes the value unquoted, so PowerShell would run it
 		{`Write-Output "$(@)"`, "command name", ""},
 		{`@`, "command name", "command name"},
 		{`& @`, "command name", "command name"},

@@ -113,7 +113,7 @@ mainSteps:
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := parse(t, content)
-			for name, p := range got.Parameters { // compiled patterns do not compare
+			for name, p := range got.Parameters { // compiled regexps cannot be compared
 				p.pattern = nil
 				got.Parameters[name] = p
 			}
@@ -353,7 +353,8 @@ func TestBuiltin(t *testing.T) {
 	if _, _, ok := Builtin("aws-runshellscript"); ok {
 		t.Error("the lookup is not case-sensitive")
 	}
-	// Hosts compare digests: new content needs a new version.
+	// Hosts identify built-in documents by digest, so changing a document's content requires a new
+	// version.
 	golden := filepath.Join("testdata", "builtin.json")
 	got := map[string]string{}
 	for name := range builtins {

@@ -32,7 +32,8 @@ func ExpandStored(d *Document, parameters map[string][]string, find Find) (map[s
 	return expanded, nil
 }
 
-// expand expands one value. In a list, a whole reference to a StringList becomes its elements.
+// expand replaces the {{ssm:NAME}} references in text. If inList is set and text is a single
+// reference to a StringList, it returns the list's elements.
 func (r *resolver) expand(text string, inList bool) ([]string, error) {
 	for _, m := range reference.FindAllStringSubmatch(text, -1) {
 		if name, plain := strings.CutPrefix(m[1], "ssm:"); plain && r.values[m[1]] == nil {
@@ -63,7 +64,8 @@ func (r *resolver) expand(text string, inList bool) ([]string, error) {
 	return []string{expanded}, r.findErr
 }
 
-// ErrNestedReference returns the error for a reference that comes from stored values.
+// ErrNestedReference returns the error for a stored parameter whose value refers to a secret
+// or another parameter.
 func ErrNestedReference() error {
 	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "the value of a stored parameter cannot refer to a secret or another parameter")
 }

@@ -30,7 +30,8 @@ func (r *resolver) mapValue(s *Step, input string, v any) (any, error) {
 		return resolved, nil
 	}
 	if m := wholeReference.FindStringSubmatch(text); m != nil {
-		// The value is the whole map. Only a default has references of its own.
+		// The input is a single reference, so one parameter supplies the whole map. References inside
+		// that value are resolved only if it is the parameter's default.
 		initial, _ := r.doc.Parameters[m[1]].Default.(string)
 		stored := resolver{doc: r.doc, values: map[string]any{}, find: r.find}
 		if loadStored(initial, stored.values, r.find) != nil || wholeReference.MatchString(initial) || r.values[m[1]] != stored.text(initial) {
@@ -43,7 +44,7 @@ func (r *resolver) mapValue(s *Step, input string, v any) (any, error) {
 		return text, nil
 	}
 	resolved, err := t.parse(input)
-	if err != nil { // a reference may stand for several entries
+	if err != nil { // retry with text parameters pasted in, since one may expand to several map entries
 		resolved, err = r.template(text, r.isText).parse(input)
 	}
 	if err != nil {
@@ -155,8 +156,8 @@ func (t *template) value(n *datafile.Node, input string) (any, error) {
 	return v, err
 }
 
-// unquoted returns the single JSON value, or YAML list or map in brackets, that text
-// spells. Any other text is returned unchanged.
+// unquoted parses text as a JSON value, or as a YAML flow list or map. If it is neither, it
+// returns text unchanged.
 func unquoted(text string) any {
 	if v, _, err := parseJSON([]byte(text)); err == nil {
 		return v
@@ -201,7 +202,7 @@ type spelledNumber struct {
 	value float64
 }
 
-// MarshalJSON keeps the spelling, unless only YAML allows it.
+// MarshalJSON writes the number as it appeared in the source, unless that notation is not valid JSON.
 func (n spelledNumber) MarshalJSON() ([]byte, error) {
 	if json.Valid([]byte(n.text)) {
 		return []byte(n.text), nil
@@ -209,6 +210,6 @@ func (n spelledNumber) MarshalJSON() ([]byte, error) {
 	return strconv.AppendFloat(nil, n.value, 'f', -1, 64), nil
 }
 
-// String prints the float64, because callers of Tree must read stored baselines as release
-// 0.2.0 does.
+// String formats the numeric value and not the source text (1.1 for 1.10). Release 0.2.0 does
+// the same, and all releases must interpret stored baselines identically.
 func (n spelledNumber) String() string { return fmt.Sprint(n.value) }

@@ -40,7 +40,7 @@ const (
 	EnvVar    Interpolation = "ENV_VAR"
 	AsText    Interpolation = "text"
 
-	// WithStored is ByDefault, except that a caller's value can refer to stored parameters.
+	// WithStored behaves like ByDefault, but also lets a caller's value refer to stored parameters.
 	WithStored Interpolation = "stored"
 )
 
@@ -314,7 +314,7 @@ func (p *Parameter) allows(v any) error {
 		for i, e := range v {
 			s, ok := e.(string)
 			if !ok {
-				continue // a map of a MapList
+				continue // MapList elements are maps, so string limits do not apply
 			}
 			if err := p.allowsText(s); err != nil {
 				return fmt.Errorf("element %d: %w", i+1, err)

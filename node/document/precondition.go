@@ -61,7 +61,7 @@ func stringEquals(a, b Argument, platform string) (met bool, problem string) {
 	case a.Initial == a.Resolved && b.Initial == b.Resolved:
 		return true, "at least one of operator's arguments must contain a valid document parameter"
 	case a.Resolved != b.Resolved:
-		return false, fmt.Sprintf("[%.64s, %.64s]", a.Initial, b.Initial) // not the values: they may be secrets
+		return false, fmt.Sprintf("[%.64s, %.64s]", a.Initial, b.Initial) // show the unresolved arguments, because the values may be secrets
 	}
 	return true, ""
 }

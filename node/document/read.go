@@ -238,7 +238,7 @@ func (r *reader) document(s spot, tree any) *Document {
 	switch v := m["schemaVersion"].(type) {
 	case string:
 		d.SchemaVersion = v
-	case float64: // YAML without quotes
+	case float64: // an unquoted YAML value is parsed as a number
 		d.SchemaVersion = strconv.FormatFloat(v, 'f', 1, 64)
 	case spelledNumber:
 		d.SchemaVersion = strconv.FormatFloat(v.value, 'f', 1, 64)

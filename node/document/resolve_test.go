@@ -16,7 +16,7 @@ func TestParameterValues(t *testing.T) {
 		name      string
 		parameter string
 		given     []string // nil: not given
-		want      any      // nil: refused
+		want      any      // nil if an error is expected
 	}{
 		{"text", `{"type":"String"}`, []string{"a b"}, "a b"},
 		{"empty text", `{"type":"String"}`, []string{""}, ""},
@@ -303,7 +303,7 @@ func TestResolveRefuses(t *testing.T) {
 	}
 }
 
-// stored is a store where each parameter has its name and a comma as its value.
+// stored is a fake Find that returns "NAME," as the value of every parameter.
 func stored(_, name string) ([]byte, error) { return []byte(name + ","), nil }
 
 func TestStoredParameters(t *testing.T) {
@@ -418,8 +418,8 @@ func TestLint(t *testing.T) {
 	}
 }
 
-// FuzzResolve: whatever the value, the script is the same and the variable
-// holds the value byte for byte.
+// FuzzResolve checks that no parameter value can inject shell syntax into the script, and that
+// the environment variable holds the value byte for byte.
 func FuzzResolve(f *testing.F) {
 	for _, value := range nasty {
 		f.Add(value)

@@ -72,7 +72,7 @@ func (s *Step) checkPath(name string) error {
 
 func (s *Step) checkUnit(name string) error {
 	unit := s.inputLine(name)
-	if IsDaemonName(unit) && !serviceName().MatchString(unit) { // such as MSSQL$EXPRESS
+	if IsDaemonName(unit) && !serviceName().MatchString(unit) { // a Windows or launchd name, such as MSSQL$EXPRESS
 		return nil
 	}
 	if unit != "" {

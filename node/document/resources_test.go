@@ -34,7 +34,8 @@ func bindAndResolve(d *Document, parameters map[string][]string) (inputs map[str
 	return steps[0].Inputs, bound, nil
 }
 
-// A value of a built-in and an input of a user's document give the same content.
+// File content resolves identically whether it is a parameter of Fleet-File or a step input in
+// a custom document.
 func TestFileContent(t *testing.T) {
 	content, _, _ := Builtin("Fleet-File")
 	builtin := parse(t, string(content))

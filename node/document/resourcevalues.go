@@ -14,9 +14,9 @@ import (
 	"sync"
 )
 
-// ParseMode reads octal permissions, as chmod does; -1 for "". JSON has no octal numbers, so
-// converters write 0644 as 420. To catch that, a mode that gives the owner less than others needs
-// its leading zero.
+// ParseMode parses octal permissions as chmod does, and returns -1 for "". JSON has no octal
+// numbers, so converters turn 0644 into 420. To catch that mistake, a mode that gives the
+// owner fewer permissions than others must be written with a leading zero.
 func ParseMode(text string) (int, error) {
 	if text == "" {
 		return -1, nil

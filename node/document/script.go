@@ -11,13 +11,14 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-// ScriptPart is text that a script's author wrote or, if it has a Name, the value of a reference.
+// ScriptPart is a piece of a script line: literal text if Name is empty, and otherwise the
+// value of the reference Name.
 type ScriptPart struct {
 	Text, Name string
 	Untrusted  bool // the value comes from a host, an event or stored data
 }
 
-// Script is a script whose lines contain values.
+// Script is a script whose lines are split into literal text and substituted values.
 type Script struct {
 	Lines      [][]ScriptPart
 	PowerShell bool
@@ -41,7 +42,7 @@ func (s *Script) marked(isText func(*ScriptPart) bool) (lines []string, m *marks
 		texts = append(texts, all.String())
 	}
 	m = newMarks(texts)
-	delimiters := map[string]bool{} // as text, even a harmless value can end a here-document
+	delimiters := map[string]bool{} // a value that equals a here-document delimiter must not be pasted, even if it is harmless
 	for _, text := range texts {
 		for _, found := range hereDocument.FindAllStringSubmatch(asText(text), -1) {
 			delimiters[found[1]] = true
@@ -121,7 +122,7 @@ func (s *Script) Compose() (lines, env []string, err error) {
 			return nil, nil, specialAt("{{ "+p.Name+" }}", where)
 		case !isWords(p.Text) && !s.PowerShell:
 			special.untrusted = append(special.untrusted, i)
-		case s.PowerShell && interpreter != "" && !isWords(strings.ReplaceAll(p.Text, `\`, "/")): // the full check would reject too many paths
+		case s.PowerShell && interpreter != "" && !isWords(strings.ReplaceAll(p.Text, `\`, "/")): // looser than checkPowerShell, which would reject too many file paths
 			return nil, nil, specialAt("{{ "+p.Name+" }}", usedInPowerShell(interpreter))
 		}
 	}

@@ -1,7 +1,7 @@
 package document
 
-// The errors for values that could become code. They are short, because a run keeps only 250
-// bytes of a reason.
+// This file builds the errors for values that a script could execute as code. Keep them short:
+// a run stores only 250 bytes of its failure reason.
 
 import (
 	"fmt"

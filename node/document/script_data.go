@@ -27,7 +27,7 @@ type scriptData struct {
 	pasted bool
 
 	iterated []int // placeholders in the list of a for loop; set by check
-	examined uint  // bytes of commands, counted for each use of a value in them
+	examined uint  // total bytes of shell commands scanned; see maxExamined
 }
 
 // first returns the first untrusted reference in a text, or "".
@@ -79,15 +79,18 @@ func (d *scriptData) check(script string, isPowerShell bool) error {
 	return untrustedAt("$"+d.variables[len(d.variables)-1], "copied through so many variables")
 }
 
-// maxAssignments limits the passes over a script; each follows at least one more assignment.
+// maxAssignments limits the passes that track untrusted values through variables. Each pass
+// follows at least one more assignment.
 const maxAssignments = 20
 
-// maxExamined bounds the work of a voter, which is quadratic in the length of a command.
+// maxExamined limits the bytes scanned per script. Voters run this check, and its cost is
+// quadratic in the length of a shell command.
 const maxExamined = 8 << 20
 
-// walk checks each use of an untrusted value, and adds the variables that it is assigned to.
+// walk checks each use of an untrusted value. Variables that are assigned such a value are
+// added to d.variables.
 func (d *scriptData) walk(file *syntax.File) (err error) {
-	var nodes []syntax.Node // from the file to the current node
+	var nodes []syntax.Node // path from the root to the current node
 	syntax.Walk(file, func(n syntax.Node) bool {
 		if n == nil {
 			nodes = nodes[:len(nodes)-1]
@@ -102,7 +105,8 @@ func (d *scriptData) walk(file *syntax.File) (err error) {
 	return err
 }
 
-// use checks one literal, which is the last of nodes.
+// use returns an error if lit is an untrusted value or variable in an unsafe context. nodes is
+// the path from the root of the syntax tree to lit.
 func (d *scriptData) use(lit *syntax.Lit, nodes []syntax.Node) error {
 	what := d.first(lit.Value)
 	if what == "" {
@@ -118,7 +122,7 @@ func (d *scriptData) use(lit *syntax.Lit, nodes []syntax.Node) error {
 			if parent.Excl || parent.Exp != nil && parent.Exp.Op == syntax.OtherParamOps {
 				return untrustedAt(what, "in an expansion that would evaluate it")
 			}
-		case *syntax.Word: // arithmetic needs no dollar sign
+		case *syntax.Word: // in arithmetic, a bare name refers to a variable
 			if isArithmetic(nodes[len(nodes)-3], parent) && syntax.ValidName(lit.Value) {
 				return untrustedAt(what, inArithmetic)
 			}
@@ -180,7 +184,7 @@ func (d *scriptData) assign(name *syntax.Lit) {
 	}
 }
 
-// assignRead adds the variables that the commands in a node read from their standard input.
+// assignRead marks as untrusted the variables that commands in n read from standard input.
 func (d *scriptData) assignRead(n syntax.Node) {
 	syntax.Walk(n, func(n syntax.Node) bool {
 		if call, ok := n.(*syntax.CallExpr); ok && len(call.Args) > 0 && slices.Contains(readers, call.Args[0].Lit()) {
@@ -203,7 +207,7 @@ func printsCount(s *syntax.Stmt) bool {
 	return ok && counter.MatchString(strings.Join(wordTexts(call.Args), " "))
 }
 
-// canEqual reports whether untrusted values could make one of some lines equal to a word.
+// canEqual reports whether substituting untrusted values could make any line in lines equal to word.
 func (d *scriptData) canEqual(lines, word string) bool {
 	for line := range strings.SplitSeq(lines, "\n") {
 		if before, _, _ := strings.Cut(strings.TrimLeft(line, "\t"), d.marks.prefix); d.first(line) != "" && strings.HasPrefix(word, before) {
@@ -285,15 +289,16 @@ var (
 	codeOption   = lazyregexp.New(`^(-[a-zA-Z]*[ceErf]|--(command|eval|expression|file)|-Command)$`)
 	duration     = lazyregexp.New(`^[0-9.]+[smhd]?$`)
 
-	// counter matches wc without files and grep -c with at most one, which print no names.
+	// counter matches commands that print only a count and no file names: wc with no file
+	// argument, and grep -c with at most one.
 	counter = lazyregexp.New(`^(wc( -[a-z]+)*|grep -[EFiv]*c[EFivwx]*( --)? \S+( [^\s$*?[]+)?)$`)
 
 	readers = []string{"read", "mapfile", "readarray"}
 
-	// evaluators join all of their arguments into code.
+	// evaluators are commands that run their arguments as code.
 	evaluators = []string{"eval", "ssh", "su", "runuser", "trap", "alias", "watch", "at", "batch", "crontab", "iex", "Invoke-Expression"}
 
-	// launchers run the command that follows their options.
+	// launchers are wrapper commands, such as sudo, that run the command that follows their options.
 	launchers = []string{
 		"sudo", "doas", "env", "exec", "command", "builtin", "nohup", "nice", "ionice", "timeout", "time", "xargs", "setsid", "stdbuf",
 		"chroot", "flock", "busybox", "systemd-run", "nsenter",
@@ -354,7 +359,7 @@ func launched(words []string) []string {
 	return words
 }
 
-// valueOptions has the options of launchers that are followed by a word other than a number.
+// valueOptions maps each launcher to its option letters that take a non-numeric argument.
 var valueOptions = map[string]string{
 	"sudo": "ugDhpRrt", "doas": "uC", "env": "uC", "exec": "a", "timeout": "s", "time": "fo", "xargs": "adEI", "stdbuf": "ioe",
 	"ionice": "c", "systemd-run": "upEM", "nsenter": "t",
@@ -380,7 +385,7 @@ func argumentPlace(before []string, word string) string {
 	case slices.Contains(evaluators, name), len(words) == 1 && (name == "." || name == "source"), name == "$" && codeOption.MatchString(last):
 		return "in an argument of " + name + ", which would run it as code"
 	}
-	for i, w := range words { // also after a command such as "docker exec NAME"
+	for i, w := range words { // the interpreter may not be the first word, as in "docker exec NAME sh -c"
 		if name := program(w); slices.Contains(interpreters, name) && (i == 0 || codeOption.MatchString(last)) &&
 			(!hasProgram(words[i+1:]) || codeOption.MatchString(last)) {
 			return "in an argument of " + name + ", which would run it as code"
@@ -424,7 +429,7 @@ func inputPlace(n syntax.Node) (where string) {
 		all := wordTexts(call.Args)
 		words := launched(all)
 		if len(words) == 0 {
-			words = []string{"sh"} // as in "sudo -s"
+			words = []string{"sh"} // a launcher with no command, such as "sudo -s", may start a shell
 		}
 		name := program(words[0])
 		isFilter := name == "sed" || strings.HasSuffix(name, "awk")
@@ -454,7 +459,9 @@ func usedInPowerShell(evaluator string) string {
 	return "in a PowerShell script that uses " + strings.TrimLeft(strings.TrimSpace(evaluator), ";|({= \t\n")
 }
 
-// checkPowerShell has no parser, so it rejects any script that evaluates text.
+// checkPowerShell checks how a PowerShell script uses untrusted values. fleet has no
+// PowerShell parser, so it conservatively rejects a script that has such a value and evaluates
+// text anywhere.
 func (d *scriptData) checkPowerShell(script string) error {
 	what := d.first(script)
 	for _, v := range d.variables {

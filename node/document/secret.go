@@ -61,14 +61,15 @@ func SecretsOf(d *Document, parameters map[string][]string) ([]string, error) {
 	return secretsOf(d, parameters, credentialKeys)
 }
 
-// ExposesSecret reports whether a command uses a secret as anything but the credential of
-// a download, which no script can read.
+// ExposesSecret reports whether a command uses a secret other than as a download credential.
+// Download credentials do not count, because scripts cannot read them.
 func ExposesSecret(d *Document, parameters map[string][]string) (bool, error) {
 	names, err := secretsOf(d, parameters, nil)
 	return len(names) > 0, err
 }
 
-// secretsOf includes the download credentials that have the given keys.
+// secretsOf returns the sorted names of the secrets that a command uses. A download credential
+// counts only if its sourceInfo key is listed in credentials.
 func secretsOf(d *Document, parameters map[string][]string, credentials []string) ([]string, error) {
 	find := CarriedBy(parameters)
 	_, texts, err := Resolve(d, parameters, find)

@@ -83,7 +83,7 @@ func (r *Reader) Text(s Spot, m map[string]any, key string) string { return r.te
 // Parameter reads the declaration of a parameter.
 func (r *Reader) Parameter(s Spot, v any) Parameter { return r.parameter(s.spot, v) }
 
-// Meant returns the known word of which a word is probably a misspelling, or "".
+// Meant returns the entry of known that word is probably a typo for, or "".
 func Meant(word string, known []string) string { return closestMatch(word, known) }
 
 // KindOf names the type of a tree's value, as in "a list".

@@ -247,7 +247,8 @@ func isWholeWord(w *syntax.Word, lit *syntax.Lit) bool {
 	return w.Parts[0] == lit
 }
 
-// takesCode reports whether the argument after a word is a program.
+// takesCode reports whether the argument after w may be run as code, because w is an
+// interpreter or an option such as -c.
 func takesCode(w *syntax.Word) bool {
 	s := w.Lit()
 	return slices.Contains(interpreters, path.Base(s)) || strings.HasPrefix(s, "-") && strings.ContainsAny(s[len(s)-1:], "ceErl")

@@ -37,9 +37,12 @@ func (s Source) Name() string {
 
 var sourceTypes = []string{sourceDocument, "HTTP", "GitHub", "Git", "S3"}
 
-// sourceKeys are the keys of sourceInfo, the required one first. Others are rejected,
-// because a misspelled sha256 or getOptions would let in the wrong content. HTTP's
-// sha256, Git's path and allowInsecureDownload, and all but path for S3 are fleet's own.
+// sourceKeys lists the valid sourceInfo keys for each source type. The first key is required.
+// Unknown keys are rejected, because ignoring a misspelled sha256 or getOptions could download
+// the wrong content.
+//
+// These keys are fleet extensions: sha256 for HTTP, path and allowInsecureDownload for Git,
+// and every S3 key except path.
 var sourceKeys = map[string][]string{
 	sourceDocument: {"name"},
 	"HTTP":         {"url", "authMethod", "username", "password", "allowInsecureDownload", "sha256"},
@@ -48,8 +51,8 @@ var sourceKeys = map[string][]string{
 	"S3":           {"path", "endpoint", "region", "accessKey", "secretKey", "sha256", "allowInsecureDownload"},
 }
 
-// credentialKeys may hold a secret, and a reference to a stored parameter even if a
-// caller gives it.
+// credentialKeys are the sourceInfo keys that may hold a secret. A stored parameter reference
+// in one of them is resolved even if it comes from the caller and not from the document.
 var credentialKeys = []string{"username", "password", "privateSSHKey", "tokenInfo", "accessKey", "secretKey"}
 
 // Download reads the inputs of a resolved step that downloads. It looks up
@@ -70,7 +73,7 @@ func (s *Step) Download(find Find) (Source, error) {
 		switch credential := slices.Contains(credentialKeys, key); {
 		case key == "" && !in.Carried():
 			return in, s.inputError("sourceInfo", "unknown key %.64q: expected one of %s", given, strings.Join(keys, ", "))
-		case key == "" || info[given] == nil && in.Type != "HTTP" && key != "sha256": // a null sha256 must fail
+		case key == "" || info[given] == nil && in.Type != "HTTP" && key != "sha256": // a null sha256 is not skipped, so that it fails validation
 			continue
 		case !credential && secretMark.MatchString(value):
 			return in, s.inputError("sourceInfo", "%s cannot be a secret parameter", key)
@@ -84,7 +87,8 @@ func (s *Step) Download(find Find) (Source, error) {
 		}
 		in.Info[key] = value
 	}
-	// A user's document may tolerate a failed S3 step, so a missing path fails only on the host.
+	// Accept an S3 download step without a path here, and let it fail on the host: a custom
+	// document may be written to continue after that step fails.
 	if in.Info[keys[0]] == "" && (in.Type != "S3" || s.Action != ActionDownload) {
 		return in, s.inputError("sourceInfo", "%s is required", keys[0])
 	}
@@ -103,7 +107,7 @@ func (s *Step) Download(find Find) (Source, error) {
 	return in, nil
 }
 
-// spelling returns the known word that equals word in any letter case, or "".
+// spelling returns the entry of known that matches word case-insensitively, or "".
 func spelling(known []string, word string) string {
 	if i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, word) }); i >= 0 {
 		return known[i]

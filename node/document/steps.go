@@ -9,7 +9,7 @@ const anyAction = ""
 // platform, including those of the documents it carries. Documents that a host
 // reads from a file are not known in advance and are left out.
 func StepsOf(d *Document, parameters map[string][]string, platform string, actions ...string) ([]Step, error) {
-	if _, err := ExecutionSeconds(d, parameters); err != nil { // it also bounds the nesting
+	if _, err := ExecutionSeconds(d, parameters); err != nil { // called to enforce the nesting limit
 		return nil, err
 	}
 	return stepsOf(d, parameters, CarriedBy(parameters), platform, actions)

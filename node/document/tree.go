@@ -54,7 +54,7 @@ func parseTree(content []byte) (any, *place, error) {
 // treats one as part of a key or value, so it is not an error in a valid document.
 func checkSpaces(content []byte, tree any, at *place) error {
 	if SchemaOf(tree) == RunbookSchema {
-		return nil // only ReadWith knows whether it is valid
+		return nil // runbooks are validated in ReadWith instead
 	}
 	r := &reader{}
 	r.document(spot{at: at}, tree)
@@ -87,7 +87,8 @@ func Tree(content []byte) (any, error) {
 
 func parseJSON(content []byte) (any, *place, error) { return parseAs(datafile.JSON, content) }
 
-// parseYAML ignores white space at the end, also that of a last "|+" block.
+// parseYAML parses YAML after trimming trailing white space, even if that belongs to a final
+// "|+" block scalar.
 func parseYAML(content []byte) (any, *place, error) {
 	return parseAs(datafile.YAML, trimYAML(content))
 }
@@ -100,7 +101,7 @@ func parseNodes(format datafile.Format, content []byte) (*datafile.Node, error) 
 	return datafile.Parse(content, datafile.Options{Format: format, MaxSize: len(content), MaxValues: maxNodes, Frozen: true})
 }
 
-// parseAs reads content whose size the caller has limited.
+// parseAs parses content in the given format. The caller must enforce the size limit.
 func parseAs(format datafile.Format, content []byte) (v any, at *place, err error) {
 	root, err := parseNodes(format, content)
 	switch {

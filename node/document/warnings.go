@@ -37,7 +37,8 @@ func Warnings(d *Document, parameters map[string][]string) (all []string) {
 // truncated for display.
 type Literal struct{ Parameter, Reference, Stored string }
 
-// Literals returns the first Literal of each of a command's bound parameters.
+// Literals finds stored parameter references in a command's parameter values that will be sent
+// unresolved. It returns at most one per parameter.
 func Literals(d *Document, parameters map[string][]string) (all []Literal) {
 	credentials := sync.OnceValue(func() []string { return downloadCredentials(d, parameters) })
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {

@@ -12,13 +12,13 @@ type Descriptor struct {
 	Choices     map[string][]string // allowed values by input, case-insensitive
 	Secret      string              // the input that can contain secrets
 	Shell       string              // Bourne or PowerShell, if the input runCommand is a script
-	Resource    bool                // it also takes check and timeoutSeconds, and lint reports unknown inputs
+	Resource    bool                // the action also accepts the inputs check and timeoutSeconds, and lint reports unknown inputs
 	AcceptsData bool                // untrusted values can set its inputs; implied by Resource
 	RootOnly    bool                // role reviews warn if a rule does not allow root
 	SSMName     string              // the action that SSM's version of a built-in document uses instead
 	Placeholder bool                // one of SSM's Windows plugins, which fleet does not implement
 
-	Change         string // what it changes on a host, for the warning about NeverRun; empty if it only reads
+	Change         string // what the action modifies, for the warning on untested (NeverRun) platforms; empty if read-only
 	Windows, MacOS Support
 }
 
@@ -33,7 +33,7 @@ const (
 	Unsupported Support = iota
 	Skipped             // unsupported, and hosts skip the step
 	NeverRun
-	Tested // on Windows, only under Wine
+	Tested // for Windows, this means tested under Wine only
 )
 
 // Runs reports whether hosts implement the action.

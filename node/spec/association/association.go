@@ -72,7 +72,8 @@ func Check(a *fleet.Association) error {
 	return WithoutTask(window.Check(Rollout(a)))
 }
 
-// WithoutTask removes the name of a rollout's only task from an error.
+// WithoutTask strips the task name from a validation error. A rollout has only one task, so
+// the name adds nothing.
 func WithoutTask(err error) error {
 	if field, ok := errors.AsType[*window.FieldError](err); ok && field.Field == "task "+TaskName {
 		return field.Err
@@ -83,7 +84,7 @@ func WithoutTask(err error) error {
 // Severity returns the compliance severity of an association.
 func Severity(a *fleet.Association) string { return cmp.Or(a.ComplianceSeverity, "UNSPECIFIED") }
 
-// Rollout returns the window whose one task rolls out an association.
+// Rollout returns an association's rollout, expressed as a maintenance window with a single task.
 func Rollout(a *fleet.Association) *fleet.Window {
 	task := fleet.WindowTask{
 		Name: TaskName, Script: a.Script, Document: a.Document, Patch: a.Patch, Parameters: a.Parameters, Pinned: a.Pinned,

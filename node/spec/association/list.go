@@ -21,7 +21,9 @@ const (
 	MaxList = 1 << 20
 	MaxJob  = 512 << 10
 
-	// orderKept is how long List.Changed cannot decrease. Voters forget removals after twice this time.
+	// orderKept is how long a host rejects lists with an earlier List.Changed than its own. The
+	// check must expire, because voters forget removals after twice this time, and Changed can
+	// then decrease.
 	orderKept = 15 * 24 * time.Hour
 )
 
@@ -53,7 +55,7 @@ type Assignment struct {
 
 	Job     fleet.Digest `msgpack:"j"` // zero if there is a Problem
 	Paused  bool         `msgpack:"p,omitempty"`
-	Problem string       `msgpack:"x,omitempty"` // why it must not run
+	Problem string       `msgpack:"x,omitempty"` // why the host must not run the association, or ""
 
 	PausedAt uint64 `msgpack:"pa,omitempty"` // the log index of the pause
 }
@@ -72,14 +74,15 @@ func (l List) Encode() []byte {
 	return wire.MustMarshal(&l)
 }
 
-// Encode returns the bytes whose digest names a job.
+// Encode serializes the job. The digest of the result identifies the job.
 func (j Job) Encode() []byte {
 	j.Format = listFormat
 	return wire.MustMarshal(&j)
 }
 
-// Unused is the digest of every list in a fleet that does not use associations. It is not zero,
-// because a heartbeat omits a zero digest, as releases without associations do.
+// Unused is the digest of every list in a fleet that does not use associations. It is non-zero
+// because heartbeats omit a zero digest, which would look like a release without association
+// support.
 var Unused = fleet.Sum(nil)
 
 // Digest identifies a list in heartbeats.
@@ -113,8 +116,10 @@ func (l *List) Older(held *List, now time.Time) bool {
 	})
 }
 
-// Unpauses reports whether l comes from a voter that has not applied a pause in held. Resuming
-// leaves no trace in a list, so Older cannot tell.
+// Unpauses reports whether adopting l could wrongly undo a pause in held, the host's current
+// list. That is the case if applied, the log index of the voter that sent l, precedes the
+// pause. Older cannot detect this, because a resumed association looks like one that was never
+// paused.
 func (l *List) Unpauses(held *List, applied uint64) bool {
 	return l.Epoch == held.Epoch && slices.ContainsFunc(held.Assignments, func(a Assignment) bool { return applied < a.PausedAt })
 }

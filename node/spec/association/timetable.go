@@ -10,7 +10,7 @@ import (
 	"fleet/node/spec/window"
 )
 
-// MaxSpread is the longest delay of a host after a cron() time.
+// MaxSpread is the maximum per-host jitter added to a cron() time.
 const MaxSpread = 5 * time.Minute
 
 // Schedule is when hosts run an association.
@@ -26,7 +26,7 @@ func ScheduleOf(a *fleet.Association) Schedule {
 	return Schedule{a.Schedule, a.ScheduleTimezone, a.ScheduleOffset, a.ApplyOnlyAtCronInterval}
 }
 
-// Recurs reports whether the schedule is an expression.
+// Recurs reports whether the schedule repeats, as opposed to running once or at boot.
 func (s Schedule) Recurs() bool {
 	return s.Expression != fleet.ScheduleOnce && s.Expression != fleet.ScheduleBoot
 }
@@ -79,8 +79,9 @@ func Share(host fleet.NodeID, name string, limit time.Duration) time.Duration {
 	return time.Duration(binary.BigEndian.Uint64(sum[:]) % uint64(max(limit, 1))).Truncate(time.Second)
 }
 
-// Next returns a host's first time after t, or zero. Hosts spread a rate() over its whole
-// period, and a cron() time over a quarter of the time until the next one, up to MaxSpread.
+// Next returns the host's first run time after t, or zero if there is none. Each host gets a
+// deterministic jitter. For rate() it spans the whole period. For cron() it spans a quarter of
+// the gap to the following run, up to MaxSpread.
 func (tt *Timetable) Next(host fleet.NodeID, name string, t time.Time) time.Time {
 	if tt.rate > 0 {
 		phase := Share(host, name, tt.rate)

@@ -26,7 +26,7 @@ func TestHostsAreSpread(t *testing.T) {
 		for i := range 200 {
 			host := fleet.NodeID(fmt.Sprint("host", i))
 			first := tt.Next(host, "a", since)
-			// The end of a run must not move the host's phase.
+			// The next run is exactly one period after the first, regardless of when the first one finished.
 			if second := tt.Next(host, "a", first.Add(want.period/3)); second.Sub(first) != want.period || !tt.Next(host, "a", first).Equal(second) {
 				t.Fatalf("%s: %s follows %s", expression, second, first)
 			}

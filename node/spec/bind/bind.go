@@ -31,8 +31,8 @@ func Document(store Store, asked string, req *ssm.SendCommandRequest) (*document
 	return bindDocument(store, asked, req, false)
 }
 
-// DocumentAsSSM is Document, but first replaces {{ssm:NAME}} in the caller's values. It rejects a
-// reference to a secret wherever that would stay literal text.
+// DocumentAsSSM is like Document, but first expands {{ssm:NAME}} in the caller's values. It
+// rejects secret references that would be left unresolved.
 func DocumentAsSSM(store Store, asked string, req *ssm.SendCommandRequest) (*document.Document, error) {
 	d, err := bindDocument(store, asked, req, true)
 	if err != nil {
@@ -65,7 +65,7 @@ func bindDocument(store Store, asked string, req *ssm.SendCommandRequest, expand
 		}
 		v, err := store.Find(typ, asked)
 		if typ == documentType && fleet.KindOf(err) == fleet.NotFound && document.Equivalent(asked) != "" {
-			_, err = BuiltInDocument(asked) // some of AWS's names are not reserved
+			_, err = BuiltInDocument(asked) // suggest fleet's equivalent for an AWS document whose name is not reserved
 		}
 		if err != nil {
 			return nil, err
@@ -83,7 +83,7 @@ func bindDocument(store Store, asked string, req *ssm.SendCommandRequest, expand
 		if typ == documentType {
 			named = append(named, v.Bytes())
 		}
-		if typ == definition.Parameter && document.HasSecretMark(v.Bytes()) { // its writer may have no access to that secret
+		if typ == definition.Parameter && document.HasSecretMark(v.Bytes()) { // the parameter's author may not be allowed to read that secret
 			return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "the value of parameter %s cannot refer to a secret", v.Name)
 		}
 		return v.Bytes(), nil

@@ -11,7 +11,7 @@ import (
 	"fleet/node/ssm"
 )
 
-// store has version 3 of each name.
+// store is a fake Store that maps names to content. Every definition is at version 3.
 type store map[string]string
 
 func (s store) Find(_, name string) (*fleet.DefinitionView, error) {

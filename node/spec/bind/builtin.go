@@ -43,8 +43,8 @@ func BuiltInDocument(asked string) (*fleet.DefinitionView, error) {
 	return v, err
 }
 
-// withBuiltInVersion appends the oldest version that has the parameters to the
-// bare name of a built-in document. Any other name is returned unchanged.
+// withBuiltInVersion turns a built-in document's NAME into NAME:VERSION, choosing the oldest
+// version that declares all of the parameters. Any other name is returned unchanged.
 func withBuiltInVersion(asked string, parameters map[string][]string) string {
 	if _, version, ok := document.BuiltinFor(asked, parameters); ok {
 		return asked + ":" + version

@@ -35,7 +35,7 @@ func Baselines(req *ssm.SendCommandRequest, stored []fleet.DefinitionView, nodes
 	if err != nil || len(entries) == 0 {
 		return err
 	}
-	parameters := map[string][]string{} // the caller may use its map again
+	parameters := map[string][]string{} // copy, because the caller may reuse its map
 	maps.Copy(parameters, req.Parameters)
 	if patchesDirectly(req) {
 		parameters["Baselines"] = entries
@@ -87,7 +87,8 @@ func PatchOrder(req *ssm.SendCommandRequest, hosts int) {
 	}
 }
 
-// TakeTurns is PatchOrder for a request that is known to install.
+// TakeTurns enables rate control as PatchOrder does, but without checking that the request's
+// operation is Install.
 func TakeTurns(req *ssm.SendCommandRequest, hosts int) {
 	if hosts < 2 {
 		return

@@ -9,7 +9,8 @@ import (
 	"fleet/node/spec/window"
 )
 
-// pinRunbook is Pin for a Runbook task. It also checks the names of the task's parameters.
+// pinRunbook implements Pin for a task that runs a runbook. It also checks the names of the
+// task's parameters.
 func pinRunbook(store Store, t *fleet.WindowTask) error {
 	v, err := store.Find(fleet.RunbookType, t.Runbook)
 	if err != nil {

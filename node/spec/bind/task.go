@@ -103,7 +103,7 @@ func pinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandReques
 	}), t.Document, req)
 	for i := range req.Uses {
 		if u := &req.Uses[i]; u.Type == documentType {
-			u.Selector = fmt.Sprint(u.Version) // the default version may be another one by now
+			u.Selector = fmt.Sprint(u.Version) // name the pinned version, because the default may have changed
 		}
 	}
 	return err

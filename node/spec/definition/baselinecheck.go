@@ -14,8 +14,8 @@ func UsesApt(system string) bool {
 	return system == "DEBIAN" || system == "UBUNTU" || system == "RASPBIAN"
 }
 
-// Fits reports whether a baseline's pattern matches one of some values, in any letter
-// case. "*" also matches where there is no value.
+// Fits reports whether a baseline's glob pattern matches any of values, ignoring case. "*"
+// matches even if values is empty.
 func Fits(pattern string, values []string) bool {
 	plain := func(s string) string { return strings.ToLower(strings.ReplaceAll(s, "/", "|")) }
 	pattern = plain(pattern)

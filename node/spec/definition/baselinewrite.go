@@ -54,7 +54,7 @@ func (r *Rule) UntilDate() string {
 func (r *Rule) fields() map[string]any {
 	grouped := min(len(r.Filters), maxFilters)
 	m := map[string]any{"PatchFilterGroup": filterGroup(r.Filters[:grouped])}
-	for _, f := range r.Filters[grouped:] { // only the short form can have more, and there each key occurs once
+	for _, f := range r.Filters[grouped:] { // filters beyond maxFilters came from short-form keys, which are unique, so write them back that way
 		m[f.Key] = append([]string{}, f.Values...)
 	}
 	if r.Until.IsZero() {

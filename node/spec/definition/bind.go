@@ -19,10 +19,11 @@ const (
 	PatchDocument = "AWS-RunPatchBaseline"
 	PatchAction   = "fleet:patch"
 
-	// PatchActionV2 adds the inputs like and via. Older hosts would ignore those inputs and
-	// install by their baseline, but they reject an unknown action.
+	// PatchActionV2 adds the inputs "like" and "via". It has a new name so that older hosts reject
+	// the step. Otherwise they would ignore those inputs and install whatever their baseline
+	// approves.
 	PatchActionV2 = PatchAction + "V2"
-	// PatchActionV3 adds health, undo, hold and release.
+	// PatchActionV3 adds support for "health", "undo", "hold" and "release".
 	PatchActionV3 = PatchAction + "V3"
 )
 
@@ -51,8 +52,9 @@ var originalSystems = []string{
 	"AMAZON_LINUX_2023", "AMAZON_LINUX_2022",
 }
 
-// Carry returns an entry of the Baselines parameter: a baseline for some hosts or,
-// with none, for all. A host uses the first entry that matches its ID and system.
+// Carry encodes one entry of the Baselines parameter, which assigns a baseline to hosts. If
+// hosts is empty, the entry applies to all hosts. A host uses the first entry that matches its
+// ID and operating system.
 func Carry(name string, hosts []fleet.NodeID, content []byte) string {
 	ids := []string{everyHost}
 	if len(hosts) > 0 {
@@ -100,8 +102,9 @@ func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string
 		}
 	}
 	if len(newer.groups)+len(newer.defaults) > 0 {
-		// An older host fails on a system that it does not know, so it must find a
-		// match before it gets that far.
+		// Hosts read the entries in order, and an older host fails on a baseline for an operating
+		// system that it does not know. Insert the predefined baselines first, so that it stops at a
+		// match before reaching those entries.
 		for _, system := range originalSystems {
 			content, _ := PredefinedBaseline(predefined[system].name)
 			original.defaults = append(original.defaults, Carry(predefined[system].name, nil, content))
@@ -153,7 +156,8 @@ func IsBound(entries []string) bool {
 // that apply to the targets, or was bound before baselines or labels changed.
 func CheckBaselines(entries []string, stored []fleet.DefinitionView, groups map[fleet.NodeID]string) error {
 	if len(entries) > 0 {
-		// Older clients do not mark --baseline, which is a single entry for all hosts.
+		// Skip the check if the operator chose the baselines. Older clients send --baseline as a
+		// single entry for all hosts, without the ExplicitBaselines marker.
 		if _, hosts, _ := Carried(entries[0]); len(entries) == 1 && hosts == everyHost || !IsBound(entries) {
 			return nil
 		}

@@ -73,7 +73,7 @@ func TestCheckBaselines(t *testing.T) {
 	}
 }
 
-// Whatever a client binds, the leader accepts and a rerun recognizes.
+// Every result of BindBaselines must pass CheckBaselines and, unless it is empty, IsBound.
 func FuzzBindBaselines(f *testing.F) {
 	f.Add("DEBIAN\nPatchGroups: [web]", "UBUNTU\nDefaultBaseline: true")
 	f.Fuzz(func(t *testing.T, a, b string) {

@@ -31,16 +31,16 @@ type Type struct {
 	// Check returns nil, or an error of kind Invalid with all problems of one version.
 	Check func(name string, content []byte, attributes map[string]string) error
 
-	Level  uint32 // the feature level that it needs, unless every release has it
+	Level  uint32 // minimum feature level; 0 if every release supports the type
 	Max    int    // how many a fleet can have; 0 is no limit
 	Labels Labels
 
-	Owned        bool // it works with the permissions of an owner
+	Owned        bool // definitions of this type use their owner's permissions
 	GrantsAccess bool
 	AdminOnly    bool // changing it requires all permissions
 
-	Kind  string // the "kind:" of a folder file that has one such definition, named like the file
-	Dir   string // where a folder gets its new files
+	Kind  string // value of "kind:" in a file that holds one definition, which takes the file's name
+	Dir   string // subdirectory of a definitions folder in which new files are created
 	Stage int    // "fleet apply" stores lower stages first, because higher ones refer to them
 }
 
@@ -59,7 +59,7 @@ func (l Labels) Allows(label string) bool {
 	return l == AnyLabels || l == OnlyPaused && label == fleet.PausedLabel
 }
 
-// Types lists each type after those that it refers to.
+// Types lists all definition types in dependency order: a type follows the types that it refers to.
 var Types = []Type{
 	{Name: "Document", Noun: "document", Command: "document", Check: checkDocument, Labels: AnyLabels, Dir: "documents", Stage: 2},
 	{Name: Parameter, Noun: "parameter", Command: "param", Check: checkParameter, Labels: AnyLabels, Dir: "parameters", Stage: 1},
@@ -81,10 +81,11 @@ var Types = []Type{
 	{Name: fleet.RecordingPolicyType, Noun: "recording policy", Command: "session recording", Check: parsedBy(recording.Parse, window.CheckName),
 		Level: 5, Max: 50, Kind: "recording", Dir: "recording-policies", Stage: 2},
 	{Name: fleet.ProviderType, Noun: "identity provider", Command: "sso", Check: parsedBy(sso.Parse, sso.CheckName),
-		Level: 5, Max: sso.MaxProviders, GrantsAccess: true, AdminOnly: true, Kind: "sso", Dir: "sso", Stage: 4}, // it can give any role to anyone
+		Level: 5, Max: sso.MaxProviders, GrantsAccess: true, AdminOnly: true, Kind: "sso", Dir: "sso", Stage: 4}, // AdminOnly because a provider can give any role to anyone
 }
 
-// Of returns the type with a name. If this release does not know it, only its names are set.
+// Of returns the named type. For a type that this release does not know, only Name, Noun and
+// Command are set.
 func Of(name string) Type {
 	if t, err := ByName(name); err == nil {
 		return t
@@ -124,7 +125,8 @@ func checkRole(name string, content []byte, _ map[string]string) error {
 	return err
 }
 
-// parsedBy returns the Check of a type that accepts any attributes.
+// parsedBy builds a Type.Check function from a content parser and a name validator. Attributes
+// are not checked.
 func parsedBy[T any](parse func([]byte) (T, error), checkName func(string) error) func(string, []byte, map[string]string) error {
 	return func(name string, content []byte, _ map[string]string) error {
 		_, err := parse(content)

@@ -176,7 +176,8 @@ func TestFields(t *testing.T) {
 	}
 }
 
-// The reference is a regular expression. anything-but must be its complement, and $or its union.
+// Random wildcards must match the same strings as equivalent regular expressions.
+// "anything-but" must match the complement, and "$or" the union.
 func TestWildcardProperties(t *testing.T) {
 	random := rand.New(rand.NewPCG(32, 1))
 	word := func(most int) (text string) {

@@ -45,7 +45,7 @@ func parseLeaf(place string, alternatives []any) (*leaf, error) {
 	return l, nil
 }
 
-// operatorOf returns the entry of an object that has exactly one.
+// operatorOf returns the key and value of v if it is an object with exactly one key.
 func operatorOf(v any) (name string, argument any, ok bool) {
 	object, _ := v.(map[string]any)
 	for name, argument := range object {
@@ -151,7 +151,8 @@ func splitWildcard(pattern string) (parts []string, _ error) {
 	return append(parts, string(part)), nil
 }
 
-// matchWildcard takes the first occurrence of each inner part, which leaves the most room for the others.
+// matchWildcard reports whether s matches a pattern that was split at its asterisks. It
+// matches each inner part at its first occurrence, so it never needs to backtrack.
 func matchWildcard(parts []string, s string) bool {
 	if len(parts) == 1 {
 		return s == parts[0]

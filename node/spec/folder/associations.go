@@ -79,7 +79,7 @@ func (f *AssociationFile) read(tree *value) error {
 		return err
 	}
 	canary := get(task, "Canary")
-	association.SetTask(a, &t, canary != nil && (t.CanaryHosts == nil || get(task, "CanaryHosts") != nil)) // Canary can name hosts
+	association.SetTask(a, &t, canary != nil && (t.CanaryHosts == nil || get(task, "CanaryHosts") != nil)) // if Canary named hosts instead of a count, keep the default count
 	return nil
 }
 
@@ -98,7 +98,8 @@ func (f *AssociationFile) Locate(err error) error {
 	return fmt.Errorf("line %d: %w", line, err)
 }
 
-// Format returns the file as YAML. It leaves out pins and the IDs behind host names.
+// Format returns the file as YAML. It omits pinned document versions and the IDs that host
+// names resolved to.
 func (f *AssociationFile) Format() []byte {
 	a := f.Association
 	task := writtenTasks(association.Rollout(&a).Tasks)[0]

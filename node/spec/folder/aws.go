@@ -160,7 +160,7 @@ func (im *Import) awsDocument(source string, d *value) {
 		im.skip("fleet runs only Command and Automation documents; rewrite it as one of those, or as a script", "%s: %.140s has the document type %.40s", source, name, t)
 		return
 	}
-	if i := strings.LastIndexByte(name, '/'); i >= 0 { // shared ones are named by their ARN
+	if i := strings.LastIndexByte(name, '/'); i >= 0 { // shared documents are named by their ARN
 		name = name[i+1:]
 	}
 	if name == "" {

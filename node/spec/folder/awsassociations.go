@@ -30,7 +30,8 @@ func awsAssociationName(v *value) string {
 }
 
 var (
-	// awsAssociationKeys mean the same in an association file.
+	// awsAssociationKeys are the keys of SSM's output that have the same meaning in a fleet
+	// association file.
 	awsAssociationKeys = []string{
 		"Parameters", "Targets", "ScheduleExpression", "ScheduleOffset", "ApplyOnlyAtCronInterval", "ComplianceSeverity", "MaxConcurrency", "MaxErrors",
 	}

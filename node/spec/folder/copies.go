@@ -7,8 +7,8 @@ import (
 	"fleet/node/lib/datafile"
 )
 
-// This file follows secrets into the values that a .env reference or a YAML alias
-// builds from them.
+// This file tracks which values contain a copy of a secret, made by a .env variable reference
+// or a YAML alias.
 
 // scalarID identifies a scalar of a file. An alias has the position of its anchor's value.
 type scalarID struct {
@@ -16,7 +16,8 @@ type scalarID struct {
 	position datafile.Position
 }
 
-// link records that to contains from. Each is a parameter name or a scalarID.
+// link records that the value "to" contains a copy of the value "from", and also the reverse
+// if equal is set. Each is identified by a parameter name or a scalarID.
 func (im *Import) link(from, to any, equal bool) {
 	if im.copies == nil {
 		im.copies = map[any][]any{}

@@ -25,7 +25,8 @@ var columns = map[string][]string{
 // titleRows is the number of leading rows that are searched for the header.
 const titleRows = 20
 
-// The CSV reader takes about 60 bytes for each cell of a row, however short.
+// These limits bound memory use: the CSV reader allocates about 60 bytes per cell, even for an
+// empty one.
 const maxHeader, maxSeparators = 64 << 10, 2_000_000
 
 // header is the row of a table that names its columns.
@@ -80,8 +81,9 @@ func csvHeader(text []byte) *header {
 
 func looksLikeTable(text []byte) bool { return csvHeader(text) != nil }
 
-// csv imports a table with a header that names at least name and value. Titles
-// above it and empty rows do not matter. exact is text with its original line ends.
+// csv imports a table that has at least the columns "name" and "value". It ignores empty rows
+// and title rows above the header. exact is the same content as text, with its original line
+// endings.
 func (im *Import) csv(source string, text, exact []byte) error {
 	h := csvHeader(text)
 	if h == nil {
@@ -97,7 +99,7 @@ func (im *Import) csv(source string, text, exact []byte) error {
 	lines.crlf = bytes.HasSuffix(lines.line(0), []byte("\r"))
 	r := csv.NewReader(bytes.NewReader(h.rest))
 	r.Comma, r.FieldsPerRecord = h.comma, -1
-	r.TrimLeadingSpace = h.comma != '\t' || h.spaced // it would swallow the empty cells of a TSV file
+	r.TrimLeadingSpace = h.comma != '\t' || h.spaced // trimming would swallow the empty cells of a TSV file
 	for rows := 0; ; rows++ {
 		row, err := r.Read()
 		if errors.Is(err, io.EOF) {
@@ -144,7 +146,7 @@ func (im *Import) csv(source string, text, exact []byte) error {
 	}
 }
 
-// lineCursor returns lines in ascending order.
+// lineCursor looks up lines by number. It only moves forward.
 type lineCursor struct {
 	rest   []byte
 	number int  // line number of the first line in rest

@@ -92,7 +92,7 @@ func TestEnvErrors(t *testing.T) {
 	}
 }
 
-// Any text is parsed or refused, and any value survives a shell's single quotes.
+// The parser must not panic on any input, and a value in shell single quotes must round-trip.
 func FuzzEnv(f *testing.F) {
 	for _, seed := range []string{"it's", "a\r\nb\\", "'\r\n'", `A="${B:-c}\"" #d`} {
 		f.Add(seed)

@@ -163,7 +163,8 @@ func readFile(path, rel string) ([]*Item, error) {
 	return []*Item{{Type: DocumentType(text), Name: name, Content: text, File: rel}}, nil
 }
 
-// typeOf returns the type of a file that has a definition.Type's Kind, and otherwise "".
+// typeOf returns the name of the definition type that matches a file's stated or inferred
+// kind, or "" if there is none.
 func typeOf(tree *value) string {
 	kind := strings.ToLower(field(tree, "kind"))
 	if isRole(tree) {

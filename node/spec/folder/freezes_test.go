@@ -34,7 +34,7 @@ func TestParseFreeze(t *testing.T) {
 	}
 }
 
-// FuzzParseFreeze checks that a freeze that was read is written in a form that reads the same.
+// FuzzParseFreeze checks that a parsed freeze round-trips through FormatFreeze.
 func FuzzParseFreeze(f *testing.F) {
 	for text := range freezeFiles {
 		f.Add([]byte(text))
@@ -45,7 +45,7 @@ func FuzzParseFreeze(f *testing.F) {
 			return
 		}
 		for _, p := range freeze.Periods {
-			if p.From.Unix() < 0 || p.Until.UTC().Year() > 2199 { // in UTC, it is outside the years that can be typed
+			if p.From.Unix() < 0 || p.Until.UTC().Year() > 2199 { // converting to UTC moved the date outside the supported years
 				return
 			}
 		}

@@ -26,7 +26,7 @@ import (
 // Call File for each file, then Items once.
 type Import struct {
 	Prefix   string   // prepended to names without a leading slash, such as /app
-	AsSecret []string // patterns of path.Match for the names, or their last parts, to treat as SecureStrings
+	AsSecret []string // path.Match patterns; a parameter whose name or last path element matches is a SecureString
 
 	// Existing are the definitions in the target folder. They supply what the
 	// files do not state, such as descriptions and patterns.
@@ -41,7 +41,7 @@ type Import struct {
 	Failed   []error
 
 	items          map[string]*imported
-	copies         map[any][]any // see link
+	copies         map[any][]any // for each value, the values that contain a copy of it; see link
 	mayHaveAliases bool          // the current file may contain YAML aliases
 }
 
@@ -62,7 +62,7 @@ const maxEntries = 100_000
 type imported struct {
 	Item
 	version   string
-	described string // the version whose description and pattern the source states, even if empty
+	described string // the version that the description and pattern came from; set even if both are empty
 	source    string
 	known     bool // the content is known
 	typed     bool // the source states the type
@@ -136,7 +136,7 @@ func (n *imported) inherit(o *imported) {
 	n.described = cmp.Or(o.described, n.described)
 }
 
-// newer compares the numbers of two versions.
+// newer reports whether the decimal version number a is greater than b.
 func newer(a, b string) bool {
 	return len(a) > len(b) || len(a) == len(b) && a > b
 }

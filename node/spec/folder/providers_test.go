@@ -35,7 +35,7 @@ func TestParseProvider(t *testing.T) {
 	}
 }
 
-// The file of a valid provider yields that provider.
+// A valid provider must round-trip through FormatProvider and ParseProvider.
 func FuzzParseProvider(f *testing.F) {
 	for _, file := range providerFiles {
 		f.Add([]byte(file))

@@ -97,7 +97,7 @@ func approversOf(key string, v *value) (a *fleet.Approvers, err error) {
 	} else {
 		err = fieldTable{{"From", from}, {"Required", into(&a.Required, countOf)}}.read(v)
 	}
-	if err == nil && len(a.From) == 0 { // it must not be read as "no approval needed"
+	if err == nil && len(a.From) == 0 { // an empty list must not mean "no approval needed"
 		err = v.Errorf("Approvers is empty: list the approvers under From, or remove the key")
 	}
 	return a, err
@@ -116,7 +116,7 @@ func FormatRole(role *fleet.AccessRole) ([]byte, error) {
 	return []byte(text), err
 }
 
-// rulesOf reads a rule. It becomes several if a label has several values.
+// rulesOf parses one rule, and expands it into several if a label has several values.
 func rulesOf(v *value) ([]fleet.AccessRule, error) {
 	var r fleet.AccessRule
 	var labels []string
@@ -137,7 +137,7 @@ func rulesOf(v *value) ([]fleet.AccessRule, error) {
 		{"Accounts", into(&r.Accounts, textsOf)},
 		{"Paths", into(&r.Paths, textsOf)},
 		{"Prefixes", into(&r.Prefixes, textsOf)},
-	}.wrap(rejectNull).read(v) // an empty limit reads as "nothing", but would be stored as "everything"
+	}.wrap(rejectNull).read(v) // an empty list looks as if it allows nothing, but would be stored as no restriction
 	if err != nil {
 		return nil, err
 	}
@@ -270,7 +270,7 @@ func parameterValuesOf(key string, v *value) (map[string][]string, error) {
 		}
 		for i, item := range listOf(p.Value) {
 			if item.Kind == datafile.Bool {
-				values[i] = strings.ToLower(item.Text) // as commands pass it
+				values[i] = strings.ToLower(item.Text) // commands pass booleans in lower case
 			}
 		}
 		parameters[p.Key] = values

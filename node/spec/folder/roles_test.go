@@ -68,7 +68,7 @@ func TestEmptyApproversAreAnError(t *testing.T) {
 	}
 }
 
-// FuzzParseRole checks that a role that was read is written in a form that reads the same.
+// FuzzParseRole checks that a parsed role round-trips through FormatRole.
 func FuzzParseRole(f *testing.F) {
 	for text := range roleFiles {
 		f.Add([]byte(text))

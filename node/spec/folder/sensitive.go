@@ -22,7 +22,8 @@ var (
 	embeddedPassword = lazyRegexp(`(?i)://[^\s/:@]*:[^\s/@]+@|(password|passwd|pwd|secret)("\s*:\s*"|=)[^\s;&"$]`)
 
 	camelCase = lazyRegexp(`([a-z0-9])([A-Z])`)
-	// A name that ends in such a word. DB_PASSWORD_FILE and TOKEN_TTL do not.
+	// credentialName matches names that end in a word such as "password" or "token". It does not
+	// match DB_PASSWORD_FILE or TOKEN_TTL.
 	credentialName = lazyRegexp(`(password|passwd|passphrase|secret|token|credentials?|(^|_)(pass|pwd|pw)|` +
 		`(api|app|access|auth|private|secret|signing|encryption|license|master|ssh)_?key(_base)?)` +
 		`(_?\d+|_(prod|production|staging|dev|test|old|new|value|b64|base64|hash))*$`)

@@ -13,7 +13,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// selectorFields make up a target.
+// selectorFields returns the keys that select a target's hosts.
 func selectorFields(t *fleet.WindowTarget) fieldTable {
 	hosts := func(read keyReader, key string, v *value) error {
 		defer forgetIDs(t)
@@ -52,7 +52,8 @@ func targetFields(targets *[]fleet.WindowTarget) fieldTable {
 	})
 }
 
-// targetsOf reads a list of targets. SSM's conditions must all hold, so they make one target.
+// targetsOf parses a list of targets. Conditions in SSM's Key/Values form are ANDed, so they
+// are merged into one target.
 func targetsOf(_ string, v *value) (targets []fleet.WindowTarget, err error) {
 	items := listOf(v)
 	if get(items[0], "Key") != nil {
@@ -216,7 +217,8 @@ func writtenTargets(targets ...fleet.WindowTarget) (written []writtenTarget) {
 	return written
 }
 
-// writtenFilters writes each filter as KEY=A,B if that reads back the same.
+// writtenFilters formats each filter as KEY=A,B if that form round-trips, and otherwise keeps
+// it as a struct.
 func writtenFilters(filters []fleet.LabelFilter) (written []any) {
 	for _, f := range filters {
 		text := strings.TrimSuffix(fmt.Sprintf("%s=%s", f.Key, strings.Join(f.Values, ",")), "=")

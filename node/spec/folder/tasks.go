@@ -25,7 +25,7 @@ type taskOption struct {
 	read      func(key string, v *value) ([]string, error)
 }
 
-// taskReader holds what can be applied only after all keys of a task are read.
+// taskReader parses one task. It defers the options that can be applied only after all keys are read.
 type taskReader struct {
 	options      []func() error
 	canaryStated bool

@@ -70,7 +70,7 @@ type tableField struct {
 	read keyReader
 }
 
-// into stores the result of parse.
+// into returns a keyReader that parses a value and stores the result in *to.
 func into[T any](to *T, parse func(key string, v *value) (T, error)) keyReader {
 	return func(key string, v *value) (err error) {
 		*to, err = parse(key, v)
@@ -101,7 +101,7 @@ func rejectEmpty(read keyReader) keyReader { return when(isEmpty, emptySelector,
 // rejectNull rejects null, [] and {}, but accepts an empty string.
 func rejectNull(read keyReader) keyReader { return when(isText, read, rejectEmpty(read)) }
 
-// wrap returns a table in which every reader has passed through outer.
+// wrap returns a copy of the table with every reader wrapped by outer.
 func (t fieldTable) wrap(outer func(keyReader) keyReader) (wrapped fieldTable) {
 	for _, f := range t {
 		wrapped = append(wrapped, tableField{f.key, outer(f.read)})

@@ -82,7 +82,7 @@ func realPath(name string) (string, error) {
 	}
 	wd, err := os.Getwd()
 	if err == nil {
-		wd, err = filepath.EvalSymlinks(wd) // $PWD may contain links, which ".." must not undo
+		wd, err = filepath.EvalSymlinks(wd) // resolve symlinks in $PWD first, because Join handles ".." lexically
 	}
 	return filepath.Join(wd, name), err
 }

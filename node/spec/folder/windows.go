@@ -80,14 +80,15 @@ func ParseWindowFile(content []byte) (*WindowFile, error) {
 		return nil, err
 	}
 	for _, text := range []*string{&w.Duration, &w.Cutoff} {
-		if *text != "0" && plainNumber.MatchString(*text) { // SSM counts hours
+		if *text != "0" && plainNumber.MatchString(*text) { // a bare number means hours, as in SSM
 			*text += "h"
 		}
 	}
 	return f, nil
 }
 
-// parseKind passes a file to read, unless it is empty or states another kind.
+// parseKind parses a file and calls read with its tree. It fails if the file is empty or
+// declares a different kind.
 func parseKind(content []byte, kind string, read func(tree *value) error) error {
 	tree, err := datafile.Parse(content, datafile.Options{MaxSize: MaxWindowFile})
 	if err != nil {
@@ -113,7 +114,8 @@ func countOf(key string, v *value) (int, error) {
 	return int(n), nil
 }
 
-// Format returns the file as YAML. It leaves out pins and the IDs behind host names.
+// Format returns the file as YAML. It omits pinned document versions and the IDs that host
+// names resolved to.
 func (f *WindowFile) Format() []byte {
 	return toYAML(struct {
 		Kind   string `json:"kind"`

@@ -150,7 +150,7 @@ func TestWindowRoundTrip(t *testing.T) {
 	}
 }
 
-// FuzzParseWindow checks that a window that was read is written in a form that reads the same.
+// FuzzParseWindow checks that a parsed window round-trips through formatting and parsing.
 func FuzzParseWindow(f *testing.F) {
 	for text := range windowFiles {
 		f.Add([]byte(text))

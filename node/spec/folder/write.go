@@ -106,7 +106,7 @@ func (f *Folder) arrange(items, remove []*Item) (map[string][]*Item, error) {
 			item = old
 		}
 		if item != nil && !l.put(old.File, item, MaxFile) {
-			wanted[item.Key()] = item // it has outgrown its file
+			wanted[item.Key()] = item // no longer fits in its file, so choose another one below
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(wanted)) {
@@ -146,8 +146,8 @@ func (l *layout) put(file string, item *Item, limit int) bool {
 
 func sharesFile(item *Item) bool { return item.Type == Parameter || item.Type == fleet.GrantType }
 
-// place chooses the file for a new item: its own or, for a parameter, one named
-// after the first part of its path.
+// place chooses the file for a new item. Parameters are grouped into files by the first
+// element of their path. Most other items get their own file.
 func (l *layout) place(item *Item) error {
 	base, extension := definition.Of(item.Type).Dir+"/"+item.Name, ".yaml"
 	switch {

@@ -81,7 +81,7 @@ func unfold(b []byte) ([]line, error) {
 		case len(lines) > 0 && (text[0] == ' ' || text[0] == '\t'):
 			text = text[1:]
 		default:
-			text = strings.TrimPrefix(text, "\ufeff") // files were concatenated
+			text = strings.TrimPrefix(text, "\ufeff") // concatenated files can have a byte order mark on any line
 			lines = append(lines, line{number: number})
 			current.Reset()
 		}
@@ -91,10 +91,11 @@ func unfold(b []byte) ([]line, error) {
 	return lines, nil
 }
 
-// parseProperty returns a property without a name for a line that is not relevant.
+// parseProperty parses one content line. If the property is not listed in relevant, the result
+// has an empty name.
 func parseProperty(text string) (property, error) {
-	// A fold can split a character, so the encoding is checked only now. Text in another
-	// encoding affects only summaries.
+	// Line folding can split a multi-byte character, so invalid UTF-8 is replaced only after
+	// unfolding. A file in another encoding only gets garbled summaries.
 	text = strings.ToValidUTF8(strings.TrimSpace(text), "\ufffd")
 	end := strings.IndexAny(text, ":;")
 	if end < 0 {

@@ -27,13 +27,13 @@ type event struct {
 	past, current bool // whether the event has ended occurrences, and current or future ones
 }
 
-// expand adds the occurrences of an event, except those that changes replace.
+// expand adds the occurrences of event c, except those that are overridden by an event in changes.
 func (r *reader) expand(c *component, changes []*component) error {
 	e, err := r.newEvent(c)
 	if err != nil {
 		return err
 	}
-	if c.text("RECURRENCE-ID") != "" { // one occurrence, even if it has a copy of the rule
+	if c.text("RECURRENCE-ID") != "" { // an override of a single occurrence; ignore any RRULE copied from the series
 		err = e.add(e.start, e.length)
 	} else {
 		err = e.addSeries(c, changes)
@@ -141,7 +141,7 @@ func (e *event) each(p property, visit func(moment, length) error) error {
 			l, err = parseDuration(until)
 		case isPeriod:
 			l, err = e.until(m, p, until)
-		case m.date: // at the event's time of day
+		case m.date: // a date without a time inherits the event's time of day
 			m.wall, m.zone = m.wall.Add(e.start.wall.Sub(e.start.wall.Truncate(day))), e.start.zone
 		}
 		if err == nil {

@@ -28,7 +28,7 @@ type Options struct {
 	Now     time.Time // periods that have ended are left out
 	Horizon time.Time // recurrence rules are expanded up to this time; other events are not limited
 
-	// Zone is that of all-day events and of times without a zone. If it is nil, the
+	// Zone is the time zone for all-day events and for times without a zone. If it is nil, the
 	// calendar's X-WR-TIMEZONE applies, or else UTC.
 	Zone *time.Location
 }
@@ -39,7 +39,7 @@ type Calendar struct {
 	Continues bool                 // a rule has occurrences after the horizon
 
 	// Counts of omitted items.
-	Past, Cancelled int // events
+	Past, Cancelled int // events that have ended or were cancelled
 	Superseded      int // earlier revisions of events
 	Others          int // components that are not events, such as tasks
 }

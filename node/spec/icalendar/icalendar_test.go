@@ -76,7 +76,7 @@ func TestEvents(t *testing.T) {
 		{"DTSTART:20270601|DTEND:20270601", "06-01/06-02"},
 		{"DTSTART:20261220|DURATION:P2W", "2026-12-20/01-03"},
 		{"DTSTART:20261231", ""},
-		{"DTSTART:20200101T100000Z", ""}, // no length, but past
+		{"DTSTART:20200101T100000Z", ""}, // a zero-length event is not an error if it is in the past
 		{"DTSTART:20350601", "2035-06-01/2035-06-02"},
 		{"DTSTART:20270601", "", "METHOD:CANCEL"},
 		{"DTSTART:20270314", "03-14T00:00-05/03-15T00:00-04", "X-WR-TIMEZONE:America/New_York"},

@@ -53,7 +53,8 @@ func parseMoment(text string, z *zone) (moment, error) {
 	return moment{}, fmt.Errorf("invalid date %.40q: expected a form such as 20271220 or 20271220T180000", text)
 }
 
-// moment reads one value of a property. A value without a zone is in floating.
+// moment parses one date or time value of property p. floating is the time zone for a value
+// that specifies none.
 func (r *reader) moment(p property, text string, floating *zone) (m moment, err error) {
 	m, err = parseMoment(text, floating)
 	if id := strings.TrimSpace(p.params["TZID"]); err == nil && id != "" && m.zone != utc {
@@ -65,7 +66,8 @@ func (r *reader) moment(p property, text string, floating *zone) (m moment, err 
 	return m, nil
 }
 
-// length is how long an event lasts. The wall part follows the clock across daylight saving changes.
+// length is how long an event lasts. wall is wall-clock time, which stretches or shrinks
+// across daylight saving changes, and exact is elapsed time.
 type length struct{ wall, exact time.Duration }
 
 func between(start, end moment) length {
@@ -95,8 +97,8 @@ func parseDuration(text string) (length, error) {
 	return length{wall: min(7*n(1)+n(2), 99999) * day, exact: n(3)*time.Hour + n(4)*time.Minute + n(5)*time.Second}, nil
 }
 
-// parseRule returns a rule without its UNTIL, which depends on the time zone. It rejects what
-// the library cannot expand in bounded time.
+// parseRule parses an RRULE. It returns UNTIL separately, because comparing it depends on the
+// time zone. It rejects rules that the rrule library cannot expand in bounded time.
 func parseRule(text string, start moment) (_ *rrule.RRule, until *moment, _ error) {
 	if len(text) > maxRule {
 		return nil, nil, errors.New("it is too long")

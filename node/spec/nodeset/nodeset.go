@@ -26,7 +26,7 @@ const (
 	first     = 0 // pseudo-operator that precedes the first operand
 	// maxDigits limits the numbers in a range, so that they fit in 64 bits. A single number can be longer.
 	maxDigits = 18
-	maxName   = 253 // as fleet.CheckNodeName
+	maxName   = 253 // same limit as fleet.CheckNodeName
 	// All operands together may expand to repeats*max names. This leaves room for set differences,
 	// but bounds "a[1-1000],a[1-1000],…".
 	repeats = 8
@@ -331,7 +331,7 @@ func (p *parser) expand(parts []part) ([]string, error) {
 		if part.numbers, err = p.numbers(part, parts, i, p.max/count); err != nil {
 			return nil, err
 		}
-		count *= len(part.numbers) // at most max
+		count *= len(part.numbers) // cannot exceed p.max, given the limit passed above
 		most := 0
 		for _, n := range part.numbers {
 			most = max(most, len(n))

@@ -1,6 +1,6 @@
 package notification
 
-// No error in this file repeats a field that can hold a credential.
+// Errors in this file must never quote a field that can hold a credential.
 
 import (
 	"bytes"
@@ -100,7 +100,8 @@ func CheckText(text string, limit int) error {
 	return nil
 }
 
-// checkPlain checks a field that is not a reference. A malformed one would be sent as it is.
+// checkPlain validates a required literal field. It rejects "{{", because a malformed secret
+// reference would be sent as literal text.
 func checkPlain(text string) error {
 	switch {
 	case text == "":
@@ -111,7 +112,7 @@ func checkPlain(text string) error {
 	return CheckText(text, maxField)
 }
 
-// CheckSecret accepts a reference to a secret parameter, or nothing.
+// CheckSecret returns an error unless text is empty or a reference to a secret parameter.
 func CheckSecret(text string) error {
 	if text != "" && SecretName(text) == "" {
 		return problem("expected a secret parameter, as /PATH or {{ssm-secure:/PATH}}, not the value itself").
@@ -249,7 +250,7 @@ func hasScheme(text, scheme string) bool {
 	return strings.HasPrefix(strings.ToLower(text), scheme+"://")
 }
 
-// Notes returns what may surprise the author of a valid notification.
+// Notes returns warnings about settings that are valid but may not do what the author expects.
 func Notes(n *fleet.Notification) (notes []string) {
 	add := func(applies bool, note string) {
 		if applies {

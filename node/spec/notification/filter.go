@@ -108,7 +108,7 @@ func (f *Filter) Matches(e *fleet.Event) bool {
 	}
 	var decoded map[string]any
 	if b, err := json.Marshal(e); err != nil || json.Unmarshal(b, &decoded) != nil {
-		return false // no sink could send it either
+		return false // an event that cannot be encoded cannot be delivered anyway
 	}
 	return slices.ContainsFunc(f.patterns, func(p *eventpattern.Pattern) bool { return p.Matches(decoded) })
 }

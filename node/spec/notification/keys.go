@@ -42,7 +42,7 @@ func patternNotes(p *eventpattern.Pattern) []string {
 	return notes
 }
 
-// Mistakes names the fields and values of a pattern that no event has.
+// Mistakes returns a warning for each field or value in p that never occurs in an event.
 func Mistakes(p *eventpattern.Pattern) (notes []string) {
 	for _, path := range [][]string{nil, {"detail"}, {"detail", "record"}} {
 		for _, field := range p.Fields(path...) {
@@ -54,7 +54,7 @@ func Mistakes(p *eventpattern.Pattern) (notes []string) {
 	return append(notes, valueNotes(p)...)
 }
 
-// PathMistake names the first key of a path into an event that no event has, or returns "".
+// PathMistake returns a warning about the first key in path that is not a known event field, or "".
 func PathMistake(path []string) (note string) {
 	for i, field := range path {
 		note = cmp.Or(note, fieldNote(path[:i], field, nil))
@@ -62,7 +62,8 @@ func PathMistake(path []string) (note string) {
 	return note
 }
 
-// fieldNote returns "" if the object at a path can have a field. better replaces some suggestions.
+// fieldNote returns a warning if no event has field in the object at path, and otherwise "".
+// better maps a "did you mean" suggestion to one that should be shown instead.
 func fieldNote(path []string, field string, better map[string]string) string {
 	object := strings.Join(path, ".")
 	known := map[string][]string{"": EnvelopeKeys, "detail": DetailKeys, "detail.record": RecordKeys}[object]

@@ -18,7 +18,7 @@ const (
 	hook    = `"Webhook": {"URL": "https://a.example/x"}`
 	smtp    = `"Server": "smtp://a.example", "From": "f@a.example"`
 	s3Keys  = `"AccessKey": "ID", "SecretKey": "{{ssm-secure:/k}}"`
-	private = "hunter2" // no error may repeat it
+	private = "hunter2" // a credential that must not appear in any error
 )
 
 // parseCases maps the inside of a notification to its error, or to "" if it is valid.

@@ -49,7 +49,8 @@ var EventTypes = []EventType{
 	{"Test Notification", "fleet", "", ""},
 }
 
-// PresetsByType returns, for each detail type that a valid pattern allows, the presets that allow it.
+// PresetsByType returns one list per event detail type that pattern can match. Each list names
+// the presets that can also match that type. The pattern must be valid.
 func PresetsByType(pattern string) (all [][]string) {
 	p, err := eventpattern.Parse([]byte(pattern))
 	for _, t := range EventTypes {
@@ -73,7 +74,8 @@ var presetsOf = sync.OnceValue(func() map[string][]string {
 	return names
 })
 
-// valueNotes names the types, sources and statuses of a pattern that none of its events has.
+// valueNotes returns warnings for the detail types, sources and statuses in p that can never
+// match an event.
 func valueNotes(p *eventpattern.Pattern) (notes []string) {
 	var names, sources, keys []string
 	statuses := map[string][]string{} // possible statuses of the event types that the pattern allows

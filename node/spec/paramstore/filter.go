@@ -137,8 +137,9 @@ func (s Store) compileFilter(f ssm.ParameterStringFilter) (filter, error) {
 	}, nil
 }
 
-// narrow returns what valid filters imply about the names that match: a list of all
-// candidates, or else a common prefix. Flat names have two spellings, and so no prefix.
+// narrow reduces the parameters to scan for a set of valid filters. It returns either all
+// candidate names or a prefix that they share. A top-level name yields no prefix, because it
+// can be stored as "name" or "/name".
 func narrow(filters []ssm.ParameterStringFilter) (names []string, prefix string) {
 	for _, f := range filters {
 		switch {

@@ -27,8 +27,8 @@ func parseOne(asked string) (reference, error) {
 	return r, checkName(r.name)
 }
 
-// lookUp reads references in one request. The function that it returns gives the version
-// of one, or nil, and whether the parameter exists.
+// lookUp fetches all references in one request and returns an accessor for the results. The
+// accessor returns the selected version, or nil, and whether the parameter exists at all.
 func (s Store) lookUp(ctx context.Context, references ...reference) (func(reference) (*Version, bool), error) {
 	var wanted []string
 	for _, r := range references {
@@ -118,7 +118,8 @@ func (s Store) GetParameters(ctx context.Context, req *ssm.GetParametersRequest)
 	return result, nil
 }
 
-// FirstHistory returns the versions of the first parameter in a history of several.
+// FirstHistory takes the concatenated histories of several parameters and returns that of the
+// first. Removed versions are skipped.
 func FirstHistory(all []Version) []Version {
 	all = slices.DeleteFunc(all, func(v Version) bool { return v.Removed })
 	if i := slices.IndexFunc(all, func(v Version) bool { return v.Name != all[0].Name }); i >= 0 {

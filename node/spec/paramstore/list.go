@@ -53,7 +53,8 @@ func (f filter) keep(all []Version) []Version {
 	return slices.DeleteFunc(all, func(v Version) bool { return !f(&v) })
 }
 
-// labelled returns, for each parameter, the version with the first of the labels that it has.
+// labelled returns the labeled version of each parameter. If a parameter has several of the
+// labels, the first one in labels wins.
 func (s Store) labelled(ctx context.Context, parameters []Version, labels []string) (all []Version, _ error) {
 	var wanted []string
 	for i := range parameters {
@@ -172,7 +173,7 @@ func (s Store) DescribeParameters(ctx context.Context, req *ssm.DescribeParamete
 func (s Store) named(ctx context.Context, names []string) (all []Version, _ error) {
 	found, err := s.Find(ctx, names)
 	for _, name := range names {
-		if v := found[name]; v != nil && v.Name == name { // a filter's value has no selector
+		if v := found[name]; v != nil && v.Name == name { // Find also resolves NAME:SELECTOR, which a filter must not match
 			all = append(all, *v)
 		}
 	}

@@ -15,10 +15,11 @@ import (
 // A Version is one version of a parameter.
 type Version = fleet.DefinitionView
 
-// A Source has the parameters that one caller may read. It either omits others, or returns an error.
+// A Source provides the parameters that one caller may read. For any other parameter, it
+// either omits it or returns an error.
 type Source interface {
-	// Allow returns an error if the source omits a name or path because the caller may
-	// not read it. For "", it does so if the caller may read nothing.
+	// Allow returns an error if the source hides a name or path because the caller may not read
+	// it. Allow("") returns an error if the caller may not read any parameter.
 	Allow(name string) error
 
 	// Find returns the version for each NAME or NAME:SELECTOR that has one.

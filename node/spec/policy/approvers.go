@@ -13,7 +13,8 @@ import (
 // MaxApprovers limits the names in one list of approvers, as in SSM.
 const MaxApprovers = 10
 
-// CheckApprovers accepts a list of approvers that can reach its quorum.
+// CheckApprovers validates a list of approvers, and checks that they can supply the required
+// number of approvals.
 func CheckApprovers(a *fleet.Approvers) error {
 	if len(a.From) == 0 || len(a.From) > MaxApprovers {
 		return fleet.Errorf(fleet.Invalid, "%d approvers: expected 1 to %d", len(a.From), MaxApprovers)
@@ -46,7 +47,7 @@ func IsApprover(a *fleet.Approvers, o *fleet.Operator) bool {
 		slices.ContainsFunc(o.Roles, func(role string) bool { return slices.Contains(a.From, fleet.RolePrefix+role) })
 }
 
-// Unlock returns a principal that has the permissions of one of its roles without approval.
+// Unlock returns a copy of o in which the named role no longer requires approval.
 func Unlock(o *fleet.Operator, role string) *fleet.Operator {
 	unlocked := *o
 	unlocked.Held = slices.Clone(o.Held)

@@ -16,8 +16,8 @@ type Host struct {
 	Labels map[string]string
 	Voter  bool
 
-	// Had replaces Labels when a past request is verified: it reports whether the
-	// host may have had a label.
+	// Had is used instead of Labels to verify a past request. It reports whether the host may have
+	// had the label.
 	Had func(key, value string) bool
 }
 
@@ -46,7 +46,8 @@ type Request struct {
 	Account   string // "root" for a command without RunAs
 	Name      string // of a parameter, grant, document or saved target
 
-	// SendCommand compares all three. Other operations compare only Document.
+	// For SendCommand, rules are matched against all three of these fields. For other operations,
+	// only Document is matched.
 	Document   string
 	SHA256     string
 	Parameters map[string][]string
@@ -155,8 +156,9 @@ func (p *Permissions) Hosts(r Request) func(Host) bool {
 	}
 }
 
-// NewHost checks the labels that an activation gives to hosts. A rule with Labels must
-// select those hosts, and must itself name each of their labels that is reserved.
+// NewHost checks whether the operator may create an activation that gives new hosts these
+// labels. If the operator's rule is limited by Labels, it must match such a host, and must
+// list every reserved key in labels.
 func (p *Permissions) NewHost(labels map[string]string, reserved func(key string) bool) error {
 	r := Request{Operation: "CreateActivation", Host: &Host{Name: "a host with these labels", Labels: labels}}
 	if err := p.Check(r); err != nil || p.Unlimited(r.Operation) || p.Has(ChangeAccessLabels) {
@@ -182,11 +184,12 @@ func (p *Permissions) ReservedLabel(key string) error {
 		p.operator, key, ChangeAccessLabels).Because(fleet.ReservedLabel)
 }
 
-// check returns why a permission does not allow a request, and how many tests passed first.
+// check returns the reason that the permission does not allow r, or "". passed is the number
+// of conditions that r met before one failed.
 func (one *permission) check(r *Request) (passed int, problem string) {
 	switch {
 	case len(one.labels) == 0, r.Host == nil && r.Partial:
-	case r.Host == nil && one.operation == DefineGrant: // Apply does not read grants; the leader checks each reader
+	case r.Host == nil && one.operation == DefineGrant: // Apply does not parse grants, so the leader checks the readers' labels instead
 	case r.Host == nil || !r.Host.hasAll(one.labels):
 		return 0, "allows it only on " + one.hosts()
 	case !one.coversHost(*r.Host):

@@ -24,7 +24,8 @@ func isCarried(parameter string) bool {
 	return slices.Contains([]string{CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetAssociation"}, parameter)
 }
 
-// IsSession reports whether a command is a session and nothing else.
+// IsSession reports whether a command runs the built-in session document with only the
+// parameters allowed for a session.
 func IsSession(document, sha256 string, parameters map[string][]string) bool {
 	return document == sessionDocument.Name &&
 		checkDocument(&sessionDocument, &Request{SHA256: sha256, Parameters: parameters}, "") == ""
@@ -46,7 +47,8 @@ func includes(d *fleet.DocumentRule, document string) bool {
 // The caller must compare carried parameter values with the stored ones.
 func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem string) {
 	if (r.SHA256 != "" || !r.Partial) && !slices.Contains(d.SHA256, r.SHA256) {
-		// A client chooses a later version of the patch document only for its parameters.
+		// Clients pick a newer version of the patch document only when a parameter needs it. Report
+		// that parameter, which is the real cause, instead of the version mismatch.
 		if problem := checkParameters(d, r.Parameters); problem != "" && d.Name == patchDocument.Name && !slices.Contains(patchDocument.SHA256, r.SHA256) {
 			return problem
 		}

@@ -1,11 +1,11 @@
 // Package policy decides what the roles of an operator allow.
 //
-// Rules only allow, and compare by equality or prefix. "Nobody grants what they lack"
-// is therefore a subset test (Permissions.Lacks), and a decision needs no state beyond
-// the request and the host's labels.
+// There are no deny rules, and rules match only by equality or prefix. Checking that operators
+// grant only permissions that they hold is therefore a subset test (Permissions.Lacks), and a
+// decision needs no state beyond the request and the host's labels.
 //
-// Voters call this package while they apply the log, so its decisions are part of
-// feature level 5. After that level is released, a different decision needs a new level.
+// Voters call this package while they apply the log, so its decisions are part of feature
+// level 5. After that level is released, a different decision needs a new level.
 package policy
 
 import (
@@ -27,7 +27,8 @@ const (
 	AddTags       = "AddTagsToResource"
 	RemoveTags    = "RemoveTagsFromResource"
 
-	// DefineGrant is limited by Paths, and its readers by Labels.
+	// DefineGrant is limited by a rule's Paths. The rule's Labels limit which hosts the grant can
+	// give access to.
 	DefineGrant = "DefineGrant"
 
 	// These are limited by Prefixes. SignalExecution permits starting and stopping windows and
@@ -47,7 +48,7 @@ const (
 	ChangeAccessLabels = "ChangeAccessLabels"
 )
 
-// Reads. They are not granted by name: other operations imply them.
+// Read operations. Rules cannot list them; they are implied by other operations.
 const (
 	ReadHosts      = "ReadHosts"      // hosts, their inventory and their activations
 	ReadCommands   = "ReadCommands"   // commands, output and sessions of other operators
@@ -56,7 +57,8 @@ const (
 	ReadFleet      = "ReadFleet"      // everything else, such as operators, roles and backup schedules
 )
 
-// readObjects names the reads in messages, because users do not know their names.
+// readObjects describes each read operation for use in messages, because users never see the
+// internal names.
 var readObjects = map[string]string{
 	ReadHosts: "hosts", ReadCommands: "commands", ReadDocuments: "documents", ReadParameters: "parameters", ReadFleet: "the whole fleet",
 }
@@ -69,9 +71,9 @@ type Scope uint8
 // Scopes.
 const (
 	FleetWide  Scope = iota // no limits apply; only a rule without limits allows it
-	OnHosts                 // Labels; also Documents and Accounts where there is a command
-	OnPaths                 // Paths
-	OnNames                 // Prefixes
+	OnHosts                 // limited by Labels, and for commands also by Documents and Accounts
+	OnPaths                 // limited by Paths
+	OnNames                 // limited by Prefixes
 	Delegating              // no limits apply; it can pass on only the operator's own permissions
 )
 
@@ -157,7 +159,8 @@ func hasHostLimits(r *fleet.AccessRule) bool {
 func (p *Permissions) add(role string, r *fleet.AccessRule) {
 	limited, first := hasLimits(r), len(p.list)
 	put := func(one permission) {
-		// Most operations imply the same reads, and Lacks is quadratic in the length of the list.
+		// Avoid duplicates: most operations imply the same reads, and Lacks is quadratic in the length
+		// of the list.
 		for i := first; i < len(p.list); i++ {
 			if have := &p.list[i]; have.operation == one.operation && slices.Equal(have.accounts, one.accounts) &&
 				len(have.documents) == len(one.documents) && (len(one.documents) == 0 || &have.documents[0] == &one.documents[0]) {
@@ -182,7 +185,7 @@ func (p *Permissions) add(role string, r *fleet.AccessRule) {
 	for _, word := range r.Operations {
 		operation, account, oneAccount := strings.Cut(word, ":")
 		switch scope := ScopeOf(operation); {
-		case operation == Read && limited && !hasHostLimits(r): // only parameters
+		case operation == Read && limited && !hasHostLimits(r): // such a rule can read only parameters, not hosts
 		case scope == OnHosts:
 			onHosts(ReadHosts, nil, nil)
 			switch operation {
@@ -241,8 +244,9 @@ func (p *Permissions) Unlimited(operation string) bool {
 	return p.covers(&permission{operation: operation, voters: true})
 }
 
-// Lacks describes a permission of other that p does not have. One rule of p must
-// cover it alone, so the test can reject what several rules cover together.
+// Lacks reports whether other has a permission that p does not, and describes it. The test is
+// conservative: each permission must be covered by a single rule of p, not by several rules
+// combined.
 func (p *Permissions) Lacks(other *Permissions) (what string, lacks bool) {
 	if other.all && !p.all {
 		return "all permissions", true
@@ -265,7 +269,8 @@ func (p *Permissions) covers(want *permission) bool {
 	if p.all {
 		return true
 	}
-	// Such a rule could give new hosts each additional label: see NewHost.
+	// For CreateActivation, a rule with more labels is not narrower: it lets its holder put those
+	// labels on new hosts. See NewHost.
 	addsLabels := want.operation == "CreateActivation" && !p.Has(ChangeAccessLabels)
 	for i := range p.list {
 		have := &p.list[i]
@@ -283,7 +288,8 @@ func (p *Permissions) covers(want *permission) bool {
 	return false
 }
 
-// within reports whether the limit want is at most the limit have.
+// within reports whether the allowlist want is a subset of the allowlist have. An empty list
+// allows everything.
 func within[T any](want, have []T, covered func(T) bool) bool {
 	return len(have) == 0 || len(want) > 0 && !slices.ContainsFunc(want, func(v T) bool { return !covered(v) })
 }

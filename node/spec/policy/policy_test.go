@@ -195,7 +195,7 @@ func TestLacksIsSound(t *testing.T) {
 	}
 }
 
-// BenchmarkLacks compares the largest sets of rules. It runs whenever a lease is used.
+// BenchmarkLacks measures Lacks on the largest sets of rules. Lacks runs whenever a lease is used.
 func BenchmarkLacks(b *testing.B) {
 	var rules []fleet.AccessRule
 	for i := range MaxHeld * MaxRules {

@@ -143,8 +143,8 @@ func checkList(field string, items []string, form func() *regexp.Regexp, expecte
 	return nil
 }
 
-// checkLimits rejects a rule that looks more confined than it is, or that lists an
-// operation which it would not allow.
+// checkLimits rejects misleading rules: those that look more restricted than they are, and
+// those that list an operation that they would never allow.
 func checkLimits(r *fleet.AccessRule) error {
 	has := func(operations ...string) bool {
 		return slices.ContainsFunc(r.Operations, func(word string) bool { return slices.Contains(operations, word) })

@@ -13,11 +13,12 @@ import (
 )
 
 const (
-	maxAuditors = 8 // each makes every chunk of a recording longer
+	maxAuditors = 8 // each auditor adds overhead to every encrypted chunk
 	maxFilters  = 20
 )
 
-// Encode returns the stored form of a policy. The order and case of its keys do not matter.
+// Encode returns the stored form of a policy. The auditors' keys are lowercased, sorted and
+// deduplicated.
 func Encode(p fleet.RecordingPolicy) ([]byte, error) {
 	p.Auditors = slices.Clone(p.Auditors)
 	for i, key := range p.Auditors {

@@ -2,7 +2,7 @@ package runbook
 
 import "slices"
 
-// checkApprovals warns of paths on which the step after an approval runs without it.
+// checkApprovals warns if the step that follows an approval can be reached without that approval.
 func (r *reader) checkApprovals() {
 	for _, s := range r.rb.Steps {
 		if s.Action != ActionApprove {

@@ -26,8 +26,9 @@ var requestFields = map[string]struct{ required, optional string }{
 	RemoveTags:                    {"ResourceType ResourceId TagKeys", ""},
 }
 
-// operation reads Service and Api, and returns the operation, or "" if the step cannot call it.
-// As in SSM, it can be spelled as in boto3. The step gets the spelling of the API.
+// operation returns the SSM operation that the inputs Service and Api name, or "" if the step
+// cannot call it. Like SSM, it accepts boto3's snake_case names. It rewrites both inputs in m
+// to their canonical form.
 func (r *reader) operation(at document.Spot, s *Step, m map[string]any) string {
 	if m["Service"] == nil || m["Api"] == nil {
 		r.Fail(at, "Service and Api are required")

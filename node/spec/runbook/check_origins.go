@@ -21,7 +21,7 @@ func (o origins) of(reference string) Origin {
 	if origin, ok := o.known[reference]; ok {
 		return origin
 	}
-	o.known[reference] = fleet.FromPerson // for loops that iterate over each other
+	o.known[reference] = fleet.FromPerson // provisional value that stops the recursion if loops refer to each other
 	name, output, isOutput := strings.Cut(reference, ".")
 	origin := fleet.FromPerson
 	switch s := o.rb.Step(name); {
@@ -44,7 +44,8 @@ func (o origins) of(reference string) Origin {
 	return origin
 }
 
-// checkOrigins rejects what every run would refuse, and warns of what only triggered runs would.
+// checkOrigins finds unsafe uses of untrusted values. It reports an error if every run would
+// fail on one, and a warning if only runs started by a trigger would.
 func (r *reader) checkOrigins() {
 	always, triggered := origins{r.rb, map[string]Origin{}}, origins{r.rb, map[string]Origin{}}
 	for _, t := range r.rb.Triggers {
@@ -71,8 +72,8 @@ func (r *reader) checkOrigins() {
 	}
 }
 
-// checkScriptDefaults rejects a script that cannot take the defaults of the parameters. An empty
-// default does not count, because it often means that a branch skips the step.
+// checkScriptDefaults rejects a script that would be invalid with the parameters' default
+// values. Empty defaults are ignored, because they often mean that a branch skips the step.
 func (r *reader) checkScriptDefaults(s *Step, o origins) (ok bool) {
 	err := s.checkScript(func(name string) (Value, error) {
 		if v, err := r.rb.defaults(name); err == nil && strings.Join(v.Texts(), "") != "" {

@@ -12,10 +12,11 @@ import (
 // braced matches a reference, and also what is probably meant as one.
 var braced = lazyregexp.New(`\{\{\s*(\w[\w.:/\[\]-]*)\s*\}\}`)
 
-// evaluates reports whether a run takes a name in braces as a reference.
+// evaluates reports whether {{name}} is treated as a reference at run time.
 func evaluates(name string) bool { return placeholder.MatchString("{{" + name + "}}") }
 
-// isTemplateWord reports whether a name in braces belongs to a Go template, unless it is declared.
+// isTemplateWord reports whether name is a Go template keyword. Such a name is a reference
+// only if the runbook declares it.
 func isTemplateWord(name string) bool { return name == "end" || name == "else" }
 
 // eachReference visits the names in braces in a value, in a fixed order.
@@ -59,7 +60,8 @@ func (r *reader) checkReferences() {
 	}
 }
 
-// checkReference checks a reference in a step or, if that is nil, in a default.
+// checkReference validates a reference. in is the step that contains it, or nil if it is in a
+// default value.
 func (r *reader) checkReference(at document.Spot, in *Step, name string) {
 	kind, rest, hasKind := strings.Cut(name, ":")
 	switch {
@@ -93,8 +95,9 @@ func (r *reader) checkReference(at document.Spot, in *Step, name string) {
 	}
 }
 
-// checkNotMeant rejects a name in braces that would stay text although it begins with the name of
-// a step or parameter. Any other belongs to another tool's template.
+// checkNotMeant checks a {{name}} that is not a valid reference. If it starts with the name of
+// a step or parameter, it is rejected as a likely mistake. Otherwise it is assumed to be
+// another tool's template syntax.
 func (r *reader) checkNotMeant(at document.Spot, name string) {
 	first := name[:strings.IndexAny(name+".", ".[")]
 	switch _, isParameter := r.rb.Parameters[first]; {
@@ -108,7 +111,8 @@ func (r *reader) checkNotMeant(at document.Spot, name string) {
 	}
 }
 
-// canPrecede reports whether a step can run before another one, or that one never runs.
+// canPrecede reports whether the step earlier can run before the step later. It also returns
+// true if later is unreachable.
 func (r *reader) canPrecede(earlier, later *Step) bool {
 	first := r.rb.Steps[0]
 	return r.after(earlier, nil)[later] || later != first && !r.after(first, nil)[later]

@@ -19,7 +19,8 @@ var errNotYetKnown = errors.New("not known before a run")
 
 func beforeRun(string) (Value, error) { return Value{}, errNotYetKnown }
 
-// endOfTime is a start for which no Timestamp is too far away.
+// endOfTime is the start time used to validate sleep steps, so that no Timestamp is rejected
+// as too far in the future.
 var endOfTime = time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
 
 func (r *reader) checkValues(s *Step) {
@@ -54,10 +55,11 @@ var standIns = map[string]any{
 	"TargetParameterName": "x", "TargetMaps": []any{map[string]any{}},
 }
 
-// maxTrials bounds the work for a command with many parameters. A run checks the rest.
+// maxTrials limits how often try evaluates one step. Any remaining errors are found at run time.
 const maxTrials = 32
 
-// try evaluates a step repeatedly, each time without the input that the last error named.
+// try reports the errors in a step's inputs. Evaluation stops at the first error, so try
+// removes or replaces the failing input and evaluates again.
 func (r *reader) try(s *Step, evaluate func(*Step) error) {
 	rule := actionRules[s.Action]
 	trial := *s
@@ -88,8 +90,8 @@ func (r *reader) try(s *Step, evaluate func(*Step) error) {
 	}
 }
 
-// locate splits an evaluator's error into the input and command parameter that it names, their
-// position, and the rest.
+// locate parses an evaluator error of the form "INPUT: [PARAMETER: ]TEXT", and also returns
+// the source position that it refers to.
 func (r *reader) locate(s *Step, err error) (input, parameter string, at document.Spot, text string) {
 	input, text, _ = strings.Cut(err.Error(), ": ")
 	at = r.sources[s].at.Key("inputs").Key(input)
@@ -115,7 +117,8 @@ func isReference(v any) bool {
 
 var reservedName = lazyregexp.New(`^(?i:aws-|fleet-|amazon-)`)
 
-// checkDocument checks the names that no stored document or runbook can have.
+// checkDocument checks that a DocumentName with a reserved prefix, such as AWS-, names a
+// built-in document that the step can run.
 func (r *reader) checkDocument(at document.Spot, s *Step) {
 	written, ok := literal(s.Inputs["DocumentName"])
 	name, _ := fleet.CutSelector(document.NameOf(strings.TrimSpace(written)))

@@ -13,7 +13,8 @@ type Child struct {
 	Runbook    string // NAME or NAME:VERSION
 	Parameters map[string]Value
 
-	// With rate control, one run starts for each of Hosts, or else for each of Each.
+	// With rate control, one child run starts per host that Step.Hosts selects or, if the step
+	// selects no hosts, per element of Each.
 	TargetParameter           string
 	Each                      []map[string]Value // from ParameterValues or TargetMaps
 	MaxConcurrency, MaxErrors string

@@ -31,7 +31,7 @@ type Command struct {
 	Data []string
 }
 
-// Command evaluates a step that SendsCommand.
+// Command evaluates the step's inputs and returns the command to send. s.SendsCommand must be true.
 func (s *Step) Command(scope Scope) (*Command, error) {
 	e := &evaluator{scope: scope}
 	c := &Command{}

@@ -234,7 +234,8 @@ func TestHandlerInputs(t *testing.T) {
 	})
 }
 
-// The starter of a delegated runbook chooses its parameters, but not its code.
+// An operator who starts a runbook that runs with its owner's permissions must not be able to
+// inject code through its parameters.
 func TestParameterStaysData(t *testing.T) {
 	const ending = "EOF\n'\n'@\ntouch ran"
 	values := map[string]any{"P": ending, "End": "EOF", "Touch": "touch ran", "List": []any{"EOF", "touch ran"}, "Words": "a b", "None": "", "Path": `C:\a b`, "Mark": "{{fleet-secret:db:1}}"}

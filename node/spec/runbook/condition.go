@@ -37,7 +37,7 @@ func CheckCondition(condition any) error {
 	return e.err
 }
 
-// holds evaluates a condition. Without a scope it only checks it.
+// holds evaluates a condition. If e.scope is nil, it only validates the condition.
 func (e *evaluator) holds(condition any) bool {
 	fields, ok := condition.(map[string]any)
 	if !ok {
@@ -153,8 +153,9 @@ func (s *Step) Branch(scope Scope) (string, error) {
 	return evaluated(e, next)
 }
 
-// Holds returns nil if a response has one of the DesiredValues. Otherwise it says what it found.
-// If the selector gives a list, each item must have one.
+// Holds returns nil if the value that PropertySelector selects from response is one of
+// DesiredValues, and otherwise an error that shows the value. If a list is selected, every
+// item must match.
 func (s *Step) Holds(scope Scope, response any) error {
 	e := &evaluator{scope: scope}
 	selector := e.trusted(e.at(s.Inputs, "PropertySelector"))
@@ -173,7 +174,7 @@ func (s *Step) Holds(scope Scope, response any) error {
 	if !isList || len(found) == 0 {
 		found = []any{selected}
 	}
-	matched := map[string]bool{} // a selector can repeat a value many times
+	matched := map[string]bool{} // cache, because a selector can return the same value many times
 	for _, data := range found {
 		key := toJSON(data)
 		if matched[key] = matched[key] || isDesired(data, desired); !matched[key] {

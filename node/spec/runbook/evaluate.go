@@ -31,7 +31,8 @@ type verbatim Value
 
 func (v verbatim) MarshalJSON() ([]byte, error) { return []byte(toJSON(v.Data)), nil }
 
-// evaluator evaluates inputs. It keeps the first error, and its results are then meaningless.
+// evaluator evaluates step inputs. It records the first error, after which its results must be
+// ignored.
 type evaluator struct {
 	scope       Scope
 	input       string // the current input's name, for errors
@@ -39,7 +40,7 @@ type evaluator struct {
 	err         error
 }
 
-// at returns an input, and names it in the errors that follow.
+// at returns inputs[name], and records name as the context for subsequent errors.
 func (e *evaluator) at(inputs map[string]any, name string) any {
 	e.input = name
 	return inputs[name]
@@ -100,8 +101,9 @@ func (e *evaluator) split(text string) (segments []segment) {
 	return segments
 }
 
-// wholeValue returns the value of a text that is one reference. A string must be exactly that,
-// and other types can have white space around them, as a YAML block adds.
+// wholeValue returns the referenced value if segments consist of a single reference.
+// Surrounding white space, such as the newline that a YAML block adds, is allowed unless the
+// value is a string.
 func wholeValue(segments []segment) (Value, bool) {
 	rest := slices.DeleteFunc(slices.Clone(segments), func(s segment) bool { return s.name == "" && strings.TrimSpace(toText(s.Data)) == "" })
 	if len(rest) != 1 || rest[0].name == "" {

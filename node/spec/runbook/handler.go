@@ -1,6 +1,6 @@
 package runbook
 
-// aws:executeScript as a command on one host.
+// This file implements aws:executeScript as a command on one host.
 
 import (
 	"cmp"
@@ -51,8 +51,8 @@ func (e *evaluator) handlerCommand(s *Step, task *fleet.WindowTask) {
 	}
 }
 
-// handlerContext returns the second argument of a Python handler. It has no time, because an
-// approval covers the exact command.
+// handlerContext returns the context argument of a Python handler. It omits the current time,
+// which would make the command differ from the one that was approved.
 func (e *evaluator) handlerContext() string {
 	context := map[string]any{}
 	for _, name := range []string{"automation:EXECUTION_ID", "global:ACCOUNT_ID", "global:AWS_PARTITION", "global:REGION"} {

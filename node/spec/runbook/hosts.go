@@ -8,7 +8,7 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// Hosts selects hosts. Nodes and Labels must both hold.
+// Hosts is a step's host selection. A host must match both Nodes and Labels.
 type Hosts struct {
 	All    bool
 	Nodes  []string // IDs, names and node sets; only IDs if Origin is not fleet.FromPerson

@@ -16,8 +16,8 @@ func (s *Step) Items(scope Scope) (*Value, error) {
 	itemType := document.Type(e.trusted(e.at(s.Inputs, "IteratorDataType")))
 	v := e.value(e.at(s.Inputs, "Iterators"))
 	data := v.Data
-	if text, ok := data.(string); ok { // such as a command's Output
-		data, _ = fromJSON(text) // anything else is not a list
+	if text, ok := data.(string); ok { // the list may be JSON text, such as a command's Output
+		data, _ = fromJSON(text) // invalid JSON fails the list check below
 	}
 	list, ok := data.([]any)
 	if !ok {
@@ -37,8 +37,8 @@ func (s *Step) Items(scope Scope) (*Value, error) {
 	return evaluated(e, &Value{items, v.Origin})
 }
 
-// Repeats reports whether a loop with a LoopCondition continues after some iterations. It does
-// not after MaxIterations. The first iteration always runs.
+// Repeats reports whether a loop with a LoopCondition should run again after done iterations.
+// The first iteration always runs, and the loop stops at MaxIterations.
 func (s *Step) Repeats(scope Scope, done int) (bool, error) {
 	e := &evaluator{scope: scope}
 	return evaluated(e, done < e.maxIterations(s) && (done == 0 || e.holds(e.at(s.Inputs, "LoopCondition"))))

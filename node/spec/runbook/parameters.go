@@ -53,7 +53,8 @@ func (rb *Runbook) Inputs(given map[string]Value, scope Scope) (map[string]Value
 	return values, nil
 }
 
-// initialValue evaluates a default. As in a document, only one with references must be within the limits.
+// initialValue evaluates a parameter's default. As in Command documents, the default is
+// checked against the parameter's constraints only if it contains references.
 func initialValue(p document.Parameter, parameters map[string]Value, scope Scope) (Value, error) {
 	data, err := fromJSON(toJSON(p.Default))
 	if err != nil || len(referencesIn(data)) == 0 {
@@ -74,14 +75,14 @@ func initialValue(p document.Parameter, parameters map[string]Value, scope Scope
 	return convert(p, v)
 }
 
-// convert returns a value in the type of a parameter, if it is within its limits.
+// convert converts v to the type of p and checks it against p's constraints.
 func convert(p document.Parameter, v Value) (Value, error) {
 	if v.Data == nil {
 		return Value{}, errors.New("the value is null")
 	}
 	texts := v.Texts()
-	if len(texts) == 1 && p.Type == document.MapList { // also as one JSON list
-		data, _ := fromJSON(texts[0]) // Accept reports it
+	if len(texts) == 1 && p.Type == document.MapList { // a MapList can also be given as a single JSON array
+		data, _ := fromJSON(texts[0]) // Accept reports invalid JSON below
 		if list, ok := data.([]any); ok {
 			texts = Value{Data: list}.Texts()
 		}

@@ -183,7 +183,8 @@ func (r *reader) only(at document.Spot, m map[string]any, known []string) {
 	}
 }
 
-// require rejects a map that lacks some keys, except those whose misspelling is already reported.
+// require reports an error for the keys that m lacks, unless a misspelling of the key is
+// already reported.
 func (r *reader) require(at document.Spot, m map[string]any, keys ...string) {
 	for _, key := range keys {
 		if m[key] == nil && !misspelled(m, key) {
@@ -204,7 +205,7 @@ func misspelled(m map[string]any, key string) bool {
 // suggest says what to write instead of an unknown word.
 func suggest(word string, known []string) string {
 	const most = 16
-	similar := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return len(k) > len(word)+8 }) // comparing is slow
+	similar := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return len(k) > len(word)+8 }) // skip much longer words, because fuzzy matching is slow
 	if meant := document.Meant(word, similar); meant != "" {
 		return "did you mean " + meant + "?"
 	}
@@ -240,7 +241,8 @@ func (r *reader) flag(at document.Spot, m map[string]any, key string, absent boo
 	return text == "true"
 }
 
-// count returns a whole number from 1 to most.
+// count parses m[key] as an integer in the range [1, most]. If the key is missing or invalid,
+// it returns the default value absent.
 func (r *reader) count(at document.Spot, m map[string]any, key string, absent, most int) int {
 	if m[key] == nil {
 		return absent

@@ -80,7 +80,7 @@ var actionRules = map[string]actionRule{
 
 const useOwnTool = "run your platform's own tool on a host with " + ActionCommand
 
-// awsActions says what each action that cannot run here needs, and what to use instead.
+// awsActions maps each unsupported AWS action to an explanation and an alternative.
 var awsActions = map[string]string{
 	"aws:changeInstanceState":  "EC2: reboot a host or check its state with " + ActionCommand,
 	"aws:runInstances":         "EC2: " + useOwnTool,
@@ -94,7 +94,7 @@ var awsActions = map[string]string{
 	"aws:executeStateMachine":  "Step Functions: write the workflow as a runbook, and start it with " + ActionRunbook,
 }
 
-// refusedInputs says why an input that SSM has cannot be ignored, by action and input.
+// refusedInputs maps {action, input} to the reason that this SSM input is rejected instead of ignored.
 var refusedInputs = map[[2]string]string{
 	{ActionCommand, "DocumentHash"}:       "not supported: select the document's content with DocumentVersion",
 	{ActionScript, "Attachment"}:          "attachments need AWS: put the code in Script",
@@ -156,7 +156,7 @@ func (r *reader) inputKeys(at document.Spot, s *Step, rule actionRule, m map[str
 	r.require(at, m, required...)
 	if len(rule.oneOf) > 0 {
 		switch a, b := rule.oneOf[0], rule.oneOf[1]; {
-		case s.Action == ActionCommand && (isReference(m[a]) || isReference(m[b])): // it may be an empty list
+		case s.Action == ActionCommand && (isReference(m[a]) || isReference(m[b])): // both may be set, because a reference can resolve to an empty list
 		case m[a] != nil && m[b] != nil:
 			r.Fail(at.Key(b), "%s is also set: remove one", a)
 		case m[a] == nil && m[b] == nil && !misspelled(m, a) && !misspelled(m, b):

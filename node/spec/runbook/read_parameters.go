@@ -62,7 +62,8 @@ func (r *reader) parameters(at document.Spot, declared map[string]any) {
 			continue
 		}
 		if !r.needed[name] && slices.Contains(idle, name) {
-			// Its value has no effect, so it is not required, not checked and not looked up.
+			// This parameter's value has no effect, so make it optional and drop its constraints and its
+			// original default.
 			maps.DeleteFunc(m, func(key string, _ any) bool { return key != "type" && key != "description" })
 			m["default"] = emptyValue(m["type"])
 		}

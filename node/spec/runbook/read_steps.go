@@ -140,7 +140,8 @@ func (r *reader) link() {
 			}
 		}
 		if s.Ends {
-			// In SSM the steps of a loop are a nested runbook, so there isEnd ends only the iteration.
+			// Inside a loop, isEnd ends only the current iteration, because SSM runs the loop body as a
+			// nested runbook.
 			s.Next, s.Ends = nil, s.Loop == nil
 		}
 		s.OnFailure = r.handler(s, "onFailure", "Abort", "Continue")
@@ -169,7 +170,8 @@ func (r *reader) link() {
 	}
 }
 
-// handler reads onFailure or onCancel, which is one of some words or names a step.
+// handler parses onFailure or onCancel. It returns the target of "step:NAME", or nil if the
+// value is empty or one of the keywords in words.
 func (r *reader) handler(s *Step, key string, words ...string) *Step {
 	source := r.sources[s]
 	text := strings.TrimSpace(r.Text(source.at, source.keys, key))
@@ -180,7 +182,7 @@ func (r *reader) handler(s *Step, key string, words ...string) *Step {
 		return r.target(source.at.Key(key), s, strings.TrimSpace(name))
 	}
 	r.Fail(source.at.Key(key), "expected %s or step:NAME, got %.64q", strings.Join(words, ", "), text)
-	return r.rb.Step(text) // so that it is not also reported as unreachable
+	return r.rb.Step(text) // if only "step:" is missing, avoid also reporting that step as unreachable
 }
 
 func (r *reader) branchTargets(s *Step) (targets []*Step) {

@@ -22,7 +22,8 @@ func (s *Step) Results(result Value) (map[string]Value, error) {
 	return values, nil
 }
 
-// results returns the outputs that exist, and the first error. origin is by key of the result.
+// results returns the outputs that could be selected, and the first error. origin returns the
+// Origin of a top-level key of result.
 func (s *Step) results(result any, origin func(key string) Origin) (map[string]Value, error) {
 	e, work := &evaluator{}, &selection{}
 	values := map[string]Value{}
@@ -100,8 +101,8 @@ func (s *Step) ReadsOutput() bool {
 		slices.ContainsFunc(s.Used, func(name string) bool { return !s.declares(name) && needs(name) }))
 }
 
-// CommandResults is Results for a step that SendsCommand. A command that did not succeed has the
-// outputs that can be selected, so that its own failure is what the run reports.
+// CommandResults is like Results, for a step that sends a command. If the command did not
+// succeed, output errors are ignored so that they do not mask the command's failure.
 func (s *Step) CommandResults(ran Ran) (map[string]Value, error) {
 	result := map[string]any{"CommandId": string(ran.CommandID), "Status": ran.Status}
 	var problem error

@@ -60,7 +60,7 @@ const (
 	// HostAttribute is the ID of the host for scripts and webhooks that name none.
 	HostAttribute = "Host"
 
-	// PinnedAttribute is a Pins in JSON. It applies when a run has an owner's permissions.
+	// PinnedAttribute holds the JSON-encoded Pins. They apply when a run uses an owner's permissions.
 	PinnedAttribute = "Pinned"
 )
 
@@ -89,7 +89,7 @@ type Step struct {
 	MaxAttempts int           // at least 1
 	Timeout     time.Duration // the action's default if none is written; 0 is none
 	Critical    bool          // its failure fails the run, even if other steps follow
-	Continue    bool          // a failure leads to Next
+	Continue    bool          // on failure, continue with Next
 	Ends        bool          // isEnd, outside a loop; inside one it ends only the iteration
 
 	Next      *Step // nil at the end of the runbook or of a loop's steps

@@ -161,7 +161,7 @@ func (s *selection) weigh(data any) {
 			s.weigh(item)
 		}
 	case map[string]any:
-		for key, field := range data { // whether the sum exceeds the limit does not depend on the order
+		for key, field := range data { // map order is harmless here: only the total is compared with the limit
 			s.weigh(key)
 			s.weigh(field)
 		}

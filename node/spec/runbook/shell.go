@@ -1,6 +1,6 @@
 package runbook
 
-// The references in the commands of the built-in script documents.
+// This file resolves references in the "commands" parameter of the built-in script documents.
 
 import (
 	"slices"
@@ -16,8 +16,9 @@ func isScriptDocument(reference string) bool {
 	return name == awsShellScript || name == awsPowerShell || name == fleetShellScript
 }
 
-// shellCommand adds commands and environment to a task that has its other parameters. If a
-// value needs a variable, it changes the document to the one that has an environment.
+// shellCommand sets the task's "commands" and "environment" parameters. The other parameters
+// must already be set. If a value must be passed in an environment variable, it switches the
+// task to fleetShellScript, which supports that.
 func (e *evaluator) shellCommand(parameters map[string]any, task *fleet.WindowTask) {
 	name, _ := fleet.CutSelector(task.Document)
 	script := document.Script{PowerShell: name == awsPowerShell || slices.Equal(task.Parameters["shell"], []string{"powershell"})}
@@ -71,7 +72,9 @@ func (e *evaluator) variableName(item any) string {
 	return ""
 }
 
-// scriptLines splits the items of commands. A list that a person wrote is one value of several lines.
+// scriptLines splits each item of the "commands" input into literal text and referenced
+// values. A reference to a list must have the origin FromPerson, and is joined into one
+// multi-line value.
 func (e *evaluator) scriptLines(input any) (lines [][]document.ScriptPart) {
 	switch input := input.(type) {
 	case []any:

@@ -10,9 +10,9 @@ import (
 	"fleet/node/spec/eventpattern"
 )
 
-// FleetKeys are the keys of an event's detail that neither a host nor one voter can choose. The others
-// include the parameters and the comment of a command, which can hold a host's output, and the
-// name of a host, which can be spelled as the ID of another.
+// FleetKeys are the keys of an event's detail whose values neither a host nor a single voter
+// can control. A command's parameters and comment are excluded because they can contain host
+// output. Host names are excluded because a name can imitate another host's ID.
 var FleetKeys = strings.Fields(`
 	Action Definition DefinitionVersion ExecutedBy ExecutionId Status StepName
 	approvers association-id association-name association-version command-id compliance-status compliance-type description
@@ -23,7 +23,7 @@ var FleetKeys = strings.Fields(`
 // eventPath returns the keys with which a valid selector begins.
 func eventPath(selector string) (path []string) {
 	steps, _ := parseSelector(selector)
-	for _, step := range steps[:min(len(steps), 3)] { // no deeper keys are known
+	for _, step := range steps[:min(len(steps), 3)] { // event keys are known only three levels deep
 		if step.deep || len(step.keys) != 1 {
 			break
 		}
@@ -50,7 +50,8 @@ func TriggerWarning(p *eventpattern.Pattern) string {
 		{"fleet", "Status Warning"}, {"fleet", "Test Notification"},
 		{"fleet", auditRecord, string(fleet.AuditDenial)}, {"fleet", auditRecord, string(fleet.AuditRead)},
 	}
-	// A pattern that allows one of these selects more than those.
+	// A sample of event types that can start a run. A pattern that also matches one of these needs
+	// no warning about the types above.
 	others := [][3]string{
 		{"fleet", "Host State Change"}, {"fleet", "Session State Change"}, {"fleet", "Rollout State Change"},
 		{"fleet", auditRecord, string(fleet.AuditChange)}, {"fleet", auditRecord, string(fleet.AuditSession)},

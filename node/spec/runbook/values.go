@@ -10,7 +10,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// Origin says who controls a value. A value made of several has the highest of their origins.
+// Origin identifies who controls a value. A value built from several others gets the highest
+// (least trusted) of their origins.
 type Origin = fleet.Origin
 
 // Value is a parameter, variable or output. Data is as encoding/json decodes it with UseNumber.
@@ -30,7 +31,7 @@ func (v Value) Stored(name string) (fleet.RunValue, error) {
 
 // Load is the inverse of Stored.
 func Load(stored fleet.RunValue) Value {
-	data, _ := fromJSON(stored.JSON) // Stored wrote it
+	data, _ := fromJSON(stored.JSON) // cannot fail: Stored produced this JSON
 	return Value{data, stored.Origin}
 }
 

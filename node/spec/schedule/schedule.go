@@ -17,7 +17,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	_ "time/tzdata" // small hosts have no time zones of their own
+	_ "time/tzdata" // minimal hosts may lack a time zone database
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
@@ -79,8 +79,9 @@ func Parse(expression, zone string, from time.Time) (*Schedule, error) {
 	return s, nil
 }
 
-// Cron reads the fields of a cron expression that is due offset calendar days after each
-// matching date. A repeated time is due once, even in an hourly schedule.
+// Cron parses the fields of a cron expression. The schedule is due offset calendar days after
+// each matching date. A time that repeats when daylight saving ends is due only once, even in
+// an hourly schedule.
 func Cron(fields string, zone *time.Location, offset int) (*Schedule, error) {
 	s := &Schedule{zone: zone, offset: offset}
 	if err := s.parseCron(fields); err != nil {

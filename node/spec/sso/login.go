@@ -22,7 +22,8 @@ func Issuer(name string, p *fleet.IdentityProvider) string {
 	return "ldap:" + name
 }
 
-// ID identifies a person. It has the type of a key's ID, because quotas count by those.
+// ID returns a stable identifier for the person who logged in. It is a KeyID because quotas
+// are tracked per KeyID.
 func ID(l *fleet.Login) (id fleet.KeyID) {
 	sum := fleet.Sum(fmt.Appendf(nil, "fleet person v1 %q %q", l.Issuer, l.Subject))
 	copy(id[:], sum[:])
@@ -58,11 +59,12 @@ func LoginOf(name string, p *fleet.IdentityProvider, person *fleet.Person) fleet
 	return fleet.Login{Provider: name, Issuer: Issuer(name, p), Subject: person.Subject, User: person.User, Groups: groups}
 }
 
-// Names returns the names that a person can get: USER@PROVIDER, and one with part of their ID
-// for when that is taken. A user that does not fit an operator's name gets only the second.
+// Names returns the candidate operator names for a login: USER@PROVIDER, then a fallback that
+// includes part of the person's ID, in case the first is taken. If the first would not be a
+// valid operator name, only the fallback is returned.
 func Names(l *fleet.Login) []fleet.OperatorName {
 	suffix, id := "@"+l.Provider, ID(l)
-	user := strings.TrimSuffix(strings.Map(func(r rune) rune { // only ASCII: the Kelvin sign must not become k
+	user := strings.TrimSuffix(strings.Map(func(r rune) rune { // lowercase ASCII only: Unicode would map the Kelvin sign to "k"
 		if 'A' <= r && r <= 'Z' {
 			return r - 'A' + 'a'
 		}

@@ -47,7 +47,7 @@ func (f Field) Value() string {
 	return *f.Text
 }
 
-// plainPort matches a server at a port that starts without TLS.
+// plainPort matches a server address that ends in one of LDAP's non-TLS ports.
 var plainPort = lazyregexp.New(`:(389|3268)/*$`)
 
 // Normalize converts the forms that people type to the stored form.

@@ -53,7 +53,8 @@ func CheckName(name string) error {
 // Encode returns the stored form of a provider.
 func Encode(p *fleet.IdentityProvider) ([]byte, error) { return json.Marshal(p) }
 
-// Decode reads the stored form, and checks only what the log relies on.
+// Decode parses a stored provider. Unlike Parse, it checks only what voters rely on when they
+// apply the Raft log.
 func Decode(content []byte) (*fleet.IdentityProvider, error) {
 	if len(content) > MaxContent {
 		return nil, fleet.Errorf(fleet.TooLarge, "%d bytes exceed the limit of %d", len(content), MaxContent)

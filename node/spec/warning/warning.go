@@ -59,7 +59,8 @@ func (k Kind) With(values ...any) fleet.Warning {
 	return fleet.Warning{Code: k.Code, Message: message, Remedy: placeholder.ReplaceAllStringFunc(k.Remedy, fill)}
 }
 
-// OnHosts returns a warning that other hosts have reported by its code, which may be a newer release's.
+// OnHosts builds the warning for a code that other hosts reported. An unknown code, which may
+// come from a newer release, gets a generic message.
 func OnHosts(code, hosts string) fleet.Warning {
 	for _, k := range []Kind{RootKeyOutdated, EmergencyOnOthers} {
 		if k.Code == code {

@@ -9,8 +9,8 @@ import (
 	"fleet/node/spec/schedule"
 )
 
-// SinceAttribute is the attribute of a window's version that says when its schedule was
-// set, in RFC 3339 by the client's clock. An edit that keeps the schedule keeps it.
+// SinceAttribute records when a window's schedule was set, in RFC 3339 format by the client's
+// clock. Edits that do not change the schedule preserve the attribute.
 const SinceAttribute = "Since"
 
 // Since returns the time from which a version's schedule counts. The log timestamp is not

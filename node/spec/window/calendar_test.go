@@ -67,7 +67,7 @@ func TestBadCalendars(t *testing.T) {
 	for text, want := range map[string]string{
 		" ":                       "expected cron(...), rate(...) or at(...)",
 		"sunday 02:00":            "expected cron(...), rate(...) or at(...)",
-		"0 2 1 * 1":               "expected cron(...), rate(...) or at(...)", // the 1st or a Monday has no equivalent
+		"0 2 1 * 1":               "expected cron(...), rate(...) or at(...)", // crontab's "the 1st or any Monday" has no cron(...) equivalent
 		"0 2 * * 0":               "write it as cron(0 2 ? * SUN *)",
 		"cron(0 2 * * 1-5)":       "write it as cron(0 2 ? * MON-FRI *)",
 		"30 4 * * 5-7":            "write it as cron(30 4 ? * FRI-SAT,SUN *)",

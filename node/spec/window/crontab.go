@@ -30,7 +30,7 @@ func suggest(text string, err error) error {
 	}
 	f := strings.Fields(line)
 	if len(f) == 5 {
-		if f[2] != "?" && f[4] != "?" { // otherwise only the year is missing
+		if f[2] != "?" && f[4] != "?" { // with a "?", the line is already in cron(...) syntax and lacks only the year
 			f[2], f[4] = fromCrontab(f[2], f[4])
 		}
 		f = append(f, "*")

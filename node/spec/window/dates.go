@@ -14,7 +14,7 @@ import (
 // TimeLayout is how messages show the time of a run or a freeze.
 const TimeLayout = "2006-01-02 15:04 MST"
 
-// The years that a date can have are those of cron(...).
+// Dates are limited to the same range of years as cron(...) expressions.
 const (
 	firstYear = 1970
 	lastYear  = 2199
@@ -66,8 +66,9 @@ func parseInstant(text string, zone *time.Location) (time.Time, error) {
 	return t, err
 }
 
-// parseDate adds days to a date that has no time of day. A time that the zone skips is the
-// next valid one, and a repeated time is the first of the two.
+// parseDate parses a date with an optional time of day. If there is no time, it adds days to
+// the date. A time skipped by a daylight saving change becomes the next valid time, and a
+// repeated time resolves to its first occurrence.
 func parseDate(text string, zone *time.Location, days int) (t time.Time, timed bool, err error) {
 	m := dateForm.FindStringSubmatch(strings.ToUpper(strings.Join(strings.Fields(text), " ")))
 	if m == nil {

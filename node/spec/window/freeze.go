@@ -10,7 +10,8 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-// patternForm rejects what can match no window name, such as a list with commas or spaces.
+// patternForm is the syntax of a window name pattern. It excludes text that could never match
+// a name, such as a list with commas or spaces.
 var patternForm = lazyregexp.New(`^[a-zA-Z0-9_.*?\[\]^-]{1,128}$`)
 
 // ParseFreeze reads and validates the stored form of a freeze.
@@ -38,7 +39,8 @@ func ParseFreeze(content []byte) (*fleet.Freeze, error) {
 	return f, nil
 }
 
-// Covers reports whether the Windows of a valid freeze include a window.
+// Covers reports whether a freeze applies to the named window. patterns is the freeze's
+// validated Windows field.
 func Covers(patterns []string, window string) bool {
 	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(pattern string) bool {
 		ok, _ := path.Match(pattern, window) // ParseFreeze has accepted the pattern

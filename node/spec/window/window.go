@@ -208,7 +208,7 @@ func checkTargets(targets []fleet.WindowTarget, w *fleet.Window) error {
 			if named(w.Targets, t.Name) == nil {
 				return fleet.Errorf(fleet.Invalid, "the window has no target named %.140q", t.Name)
 			}
-		case w != nil && t.Name != "" && named(w.Targets, t.Name) != nil: // it would replace that target, and so select more
+		case w != nil && t.Name != "" && named(w.Targets, t.Name) != nil: // the task's conditions would replace the window's instead of narrowing them
 			return fleet.Errorf(fleet.Invalid, "the window's target %.140q cannot be narrowed: remove the Name, and state all conditions", t.Name)
 		case t.Name != "" && named(targets[:i], t.Name) != nil:
 			return fleet.Errorf(fleet.Invalid, "two targets are named %.140q", t.Name)
@@ -275,7 +275,8 @@ func TargetsOf(w *fleet.Window, task *fleet.WindowTask) []fleet.WindowTarget {
 	return targets
 }
 
-// OtherHosts yields the selections that a task has besides its targets, by field.
+// OtherHosts yields the name and value of each of the task's CanaryHosts, Like and Via fields
+// that is set.
 func OtherHosts(t *fleet.WindowTask) iter.Seq2[string, *fleet.WindowTarget] {
 	return func(yield func(string, *fleet.WindowTarget) bool) {
 		fields := []string{"CanaryHosts", "Like", "Via"}
