@@ -77,7 +77,7 @@ type Grantor struct {
 func AsOperator(api *client.Client) *Grantor {
 	return &Grantor{credentialFor(api, ""), func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
 		var made fleet.CreateOperatorResult
-		if req.Until != 0 || req.Service || len(req.Roles) > 0 || slices.ContainsFunc(req.May, authz.IsUser) { // CreateOperator accepts none of these
+		if req.Until != 0 || req.Service || len(req.Roles) > 0 || slices.ContainsFunc(req.May, authz.IsUser) { // CreateOperator does not support these options
 			return &made, ops.PutOperator.Call(ctx, api, req, &made)
 		}
 		return &made, ops.CreateOperator.Call(ctx, api, fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May}, &made)
@@ -109,7 +109,7 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 	}
 	template := identity.Credential{Fleet: id, Name: status.FleetName, Addresses: credentials.LocalVoters(ctx, local, "")}
 	return &Grantor{template, func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
-		if req.Until != 0 || req.Service || len(req.Roles) > 0 { // the request cannot carry them
+		if req.Until != 0 || req.Service || len(req.Roles) > 0 { // a request signed by the root key has no fields for these options
 			return nil, operator.Usagef("the root key cannot set an expiry, assign roles or add a service account")
 		}
 		body, err := json.Marshal(fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May})
@@ -127,8 +127,8 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 	}}, nil
 }
 
-// Add adds an operator. If path is not empty, the key is that of a new credential
-// written there, instead of req.PublicKey.
+// Add adds an operator. If path is not empty, Add writes a new credential there and registers
+// its key instead of req.PublicKey.
 func (g *Grantor) Add(ctx context.Context, req fleet.PutOperatorRequest, path string) (*fleet.CreateOperatorResult, error) {
 	if path == "" {
 		return g.add(ctx, req)

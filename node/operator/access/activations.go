@@ -30,10 +30,11 @@ type ActivationOptions struct {
 	Name, Description string
 	Labels            map[string]string
 	Replaces          string   // name or ID of the host to replace
-	Addresses         []string // for the token; by default, the voters'
+	Addresses         []string // addresses to put in the join token; defaults to the voters' addresses
 	TokenFile         string   // a new file for the token, if not empty
 
-	// For SSM clients, which specify a time instead of a Lifetime; 0 is the voters' default.
+	// Expires, if set, overrides Lifetime. It is for SSM clients, which specify an absolute time.
+	// A zero time selects the voters' default.
 	Expires     *ssm.Time
 	IamRole     string
 	LiteralTags bool

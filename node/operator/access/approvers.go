@@ -33,7 +33,7 @@ func ReviewApprovers(ctx context.Context, api *client.Client, what string, a *fl
 		for _, name := range from {
 			known := slices.ContainsFunc(all.Operators, func(o fleet.OperatorView) bool { return string(o.Name) == name })
 			if slices.Contains(mapped, name) {
-				return max(a.Required, 1) // only the provider knows the size of a group
+				return max(a.Required, 1) // assume that the group has enough members: only the identity provider knows its size
 			} else if !known && slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(name, suffix) }) {
 				n++
 			}

@@ -15,8 +15,8 @@ import (
 // Me refers to the caller in an access check, unless they can see an operator or lease of that name.
 const Me = "me"
 
-// Question completes req with an operation in any letter case, and with the host or name
-// that the operation acts on, which may be empty.
+// Question builds an access check by adding operation (case-insensitive) and object to req.
+// object is the host or definition name that the operation acts on, and may be empty.
 func Question(req fleet.CheckAccessRequest, operation, object string) (fleet.CheckAccessRequest, error) {
 	if _, err := fleet.ParseOperatorName(req.Operator); err != nil {
 		return req, operator.Usagef("%s", err)
@@ -54,8 +54,8 @@ type Answer struct {
 	Operator fleet.OperatorName `json:"Operator"`
 	fleet.CheckAccessResult
 
-	// Limited is set if the rule allows the operation only for some of the hosts,
-	// documents, parameters, accounts or names that the question left open.
+	// Limited is set if the check left hosts, documents, parameters, accounts or names
+	// unspecified, and the rule allows the operation for only some of them.
 	Limited bool `json:"Limited"`
 }
 
@@ -71,7 +71,9 @@ func Check(ctx context.Context, api *client.Client, req fleet.CheckAccessRequest
 	if err != nil || !a.Allowed || req.Operation == policy.Read { // for Read, the fields select what is read
 		return a, err
 	}
-	// No rule can list "*", so only a rule without a limit on a field allows that value.
+	// To find out whether the permission is limited, check again with "*" in each unspecified
+	// field. No rule can list "*", so only a rule that does not restrict those fields allows the
+	// second check.
 	open := req
 	open.Document, open.Account, open.Name = cmp.Or(req.Document, "*"), cmp.Or(req.Account, "*"), cmp.Or(req.Name, "*")
 	if len(req.Parameters) == 0 {

@@ -118,9 +118,9 @@ func changeWindowOwner(name, owner string) string {
 	return "fleet window put " + name + " --owner " + owner
 }
 
-// WatchDependents is called before a change to an operator or to roles. The function that it
-// returns warns about each of their objects that has stopped working since. It is nil if the
-// voters are too old to tell.
+// WatchDependents must be called before changing an operator or roles. Call the returned
+// function afterwards to get a warning for each dependent object that the change broke. The
+// function is nil if the voters are too old to support DescribeDependents.
 func WatchDependents(ctx context.Context, api *client.Client, operator string, roles ...string) func() []fleet.Warning {
 	var before, after fleet.DescribeDependentsResult
 	req := fleet.DescribeDependentsRequest{Stopped: true, Name: operator, Roles: roles}
@@ -181,8 +181,8 @@ func ProviderProblem(ctx context.Context, api *client.Client, name string) (stri
 	return "", err
 }
 
-// signedBy finds the dependents on voters without DescribeDependents, where the signer of
-// an object is always its owner.
+// signedBy lists the objects that an operator signed. It is the fallback for older voters that
+// lack DescribeDependents; there, an object's signer is always its owner.
 func signedBy(ctx context.Context, api *client.Client, name fleet.OperatorName) (all []fleet.Dependent, _ error) {
 	if _, err := findOperator(ctx, api, string(name)); err != nil {
 		return nil, err

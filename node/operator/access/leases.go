@@ -50,7 +50,8 @@ func FindLease(ctx context.Context, api *client.Client, name string) (*fleet.Lea
 	return &all[len(all)-1], nil
 }
 
-// SimilarLogins returns the names of the logins whose user is that of name, USER[@PROVIDER].
+// SimilarLogins returns the names of the logins with the same USER as name, which has the form
+// USER[@PROVIDER]. The comparison is case-insensitive.
 func SimilarLogins(ctx context.Context, api *client.Client, name string) (names []string) {
 	all, _ := Leases(ctx, api, fleet.DescribeLeasesRequest{}) // best effort: only used for a hint
 	want, _, _ := strings.Cut(name, "@")

@@ -47,7 +47,7 @@ func (p *Pinner) find(reference string) (v *fleet.DefinitionView, err error) {
 	return v, err
 }
 
-// carried returns the text that a command carries for a nested document.
+// carried returns the text of a nested document as it is embedded in a command.
 func (p *Pinner) carried(reference string) ([]byte, error) {
 	v, err := p.find(document.NameOf(reference))
 	if err != nil {
@@ -94,7 +94,7 @@ func (p *Pinner) Pin(name string, role *fleet.AccessRole, o PinOptions) ([]fleet
 	declared := map[string]bool{}
 	for i := range role.Rules {
 		r := &role.Rules[i]
-		r.Documents = slices.Clone(r.Documents) // rules that differ only in labels share them
+		r.Documents = slices.Clone(r.Documents) // copy, because rules that differ only in labels share this slice
 		warnings = append(warnings, ruleWarnings(name, r)...)
 		for j := range r.Documents {
 			one := pinning{Pinner: p, role: name, rule: r, d: &r.Documents[j], refresh: o.Refresh, chosen: chosen}
@@ -215,8 +215,9 @@ func (p *pinning) run() error {
 	return nil
 }
 
-// dropUnusedVersions pins the patch document as the patcher role does, unless the rule allows a
-// parameter of a later version. Otherwise the holder of an older role could not delegate it.
+// dropUnusedVersions restricts a rule for the patch document to the versions that the built-in
+// patcher role pins, unless the rule allows a parameter that only a later version has. With
+// the extra versions, the holder of an older role could not delegate the new role.
 func dropUnusedVersions(d *fleet.DocumentRule) {
 	patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
 	if content, _, _ := document.BuiltinFor(d.Name, d.Parameters); len(d.SHA256) > len(patcher.SHA256) && slices.Contains(patcher.SHA256, fleet.Sum(content).String()) {
@@ -266,9 +267,10 @@ func refreshAdvice(role string) string {
 	return "to allow the current version, review it and run: fleet role put " + role + " --refresh"
 }
 
-// StaleRoles warns about each role that uses one of the documents, but does not allow its
-// current version. It omits what the caller cannot read. files names the file of each role
-// that is kept in a folder, where the next apply would undo a refresh.
+// StaleRoles warns about each role that uses one of the documents but does not allow its
+// current version. It skips anything that the caller cannot read. files maps the roles that
+// are managed in a folder to their files: refreshing such a role directly would be undone by
+// the next apply.
 func StaleRoles(ctx context.Context, api *client.Client, documents []string, files map[string]string) (warnings []fleet.Warning) {
 	if len(documents) == 0 {
 		return nil

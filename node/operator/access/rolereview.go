@@ -32,11 +32,12 @@ func ruleWarnings(role string, r *fleet.AccessRule) (warnings []fleet.Warning) {
 
 func joinKeys(set map[string]bool) string { return strings.Join(slices.Sorted(maps.Keys(set)), ", ") }
 
-// review warns about a document that a rule allows to be sent.
+// review warns about the risks of the document that the current rule allows.
 func (p *pinning) review(u *uses) {
 	const restrict = "restrict the values in the role, or with allowedValues or allowedPattern in the document"
 	name := p.d.Name
-	// Any script as an unprivileged account is the purpose of such a rule.
+	// Do not warn about a script document that is restricted to unprivileged accounts: running
+	// arbitrary scripts is the purpose of such a rule.
 	if len(u.scripts) > 0 && (allowsRoot(p.rule) || !slices.Contains(scriptDocuments, name)) {
 		p.warn(restrict, "%s passes any value of %s to a script", name, joinKeys(u.scripts))
 	}

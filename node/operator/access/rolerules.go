@@ -16,12 +16,14 @@ import (
 	"fleet/node/spec/policy"
 )
 
-// scriptDocuments run a script entirely as the command's account. The first is that of "fleet run".
-// It is the default for a rule with accounts, because the others can reboot the host.
+// scriptDocuments lists the documents that run a script entirely as the command's account. The
+// first, which "fleet run" uses, is the default for a rule with accounts, because the others
+// can reboot the host.
 var scriptDocuments = []string{"Fleet-RunShellScript", "AWS-RunShellScript", "AWS-RunPowerShellScript"}
 
-// NormalizeRole gives a role its canonical spelling, and checks everything except its pins.
-// SendCommand with Accounts and no Documents gets the document of "fleet run", and StartSession.
+// NormalizeRole converts a role to canonical form and validates everything except its pins. A
+// SendCommand rule with Accounts and no Documents is restricted to the document that "fleet
+// run" uses, and also gets StartSession.
 func NormalizeRole(name string, role *fleet.AccessRole) error {
 	if a := role.Approvers; a != nil {
 		a.From = words(a.From, canonicalApprover)
@@ -62,7 +64,7 @@ func normalizeRule(r *fleet.AccessRule) error {
 	r.Accounts, r.Paths, r.Prefixes = words(r.Accounts, strings.TrimSpace), words(r.Paths, canonicalPath), words(r.Prefixes, canonicalPrefix)
 	if len(r.Accounts) > 0 && len(r.Documents) == 0 && slices.Contains(r.Operations, policy.SendCommand) {
 		r.Documents = documentRules(scriptDocuments[:1])
-		// Documents would take away the sessions that SendCommand implies.
+		// SendCommand no longer implies StartSession once Documents is set, so grant it explicitly.
 		if !slices.ContainsFunc(r.Operations, func(word string) bool { return strings.HasPrefix(word, policy.StartSession) }) {
 			r.Operations = append(r.Operations, policy.StartSession)
 		}
@@ -133,7 +135,7 @@ func documentRules(names []string) []fleet.DocumentRule {
 	return operator.Map(names, func(name string) fleet.DocumentRule { return fleet.DocumentRule{Name: name} })
 }
 
-// Limits confine rules. Each list may contain comma-separated items.
+// Limits are restrictions to add to a role's rules. Each list may contain comma-separated items.
 type Limits struct {
 	Labels    []string // KEY=VALUE or KEY=A,B
 	Voters    bool

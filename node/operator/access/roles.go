@@ -35,7 +35,7 @@ func DecodeRole(v *fleet.DefinitionView) (*Role, error) {
 }
 
 func builtInRole(name string) (*Role, error) {
-	role, err := DecodeRole(&fleet.DefinitionView{Name: name, Content: string(policy.Encode(policy.BuiltIn(name)))}) // a copy
+	role, err := DecodeRole(&fleet.DefinitionView{Name: name, Content: string(policy.Encode(policy.BuiltIn(name)))}) // encode and decode to get a deep copy
 	if err == nil {
 		role.BuiltIn = true
 	}
@@ -166,10 +166,10 @@ func hasScope(r *fleet.AccessRule, scope policy.Scope) bool {
 // Reach is the hosts that a rule's labels select, among those that the caller can see.
 type Reach struct {
 	Hosts          int
-	ExcludedVoters []string // they have the labels, but the rule does not set Voters
+	ExcludedVoters []string // voters that match the labels but are excluded because the rule does not set Voters
 }
 
-// Reaches returns the reach of each rule.
+// Reaches returns the hosts that each rule selects.
 func Reaches(ctx context.Context, api *client.Client, rules []fleet.AccessRule) ([]Reach, error) {
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
 	if err != nil {

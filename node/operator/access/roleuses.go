@@ -34,7 +34,8 @@ var (
 	freeName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(freeMark + `([a-zA-Z0-9]+)_`) })
 )
 
-// uses is what a document and its nested documents use.
+// uses records the documents, parameters and external content that a document and its nested
+// documents depend on.
 type uses struct {
 	includes  map[string]string // as in fleet.DocumentRule
 	actions   map[string]bool
@@ -84,7 +85,8 @@ func (u *uses) withoutStored(text string) string {
 	})
 }
 
-// possible returns the values that a parameter can have, if one of given is passed.
+// possible returns the values that parameter p can have when it is passed one of the values in
+// given. If given is empty, it returns the default.
 func (u *uses) possible(p *document.Parameter, given []string) (values []string) {
 	if len(given) == 0 {
 		return []string{u.withoutStored(p.DefaultText())}
@@ -256,8 +258,8 @@ func (u *uses) follow(s *document.Step, depth int) error {
 	return u.walk(inner, parameters, depth+1)
 }
 
-// locate returns the stored document that a step uses, if any, and the parameters with
-// which it runs; nil if it is only downloaded.
+// locate returns the name of the stored document that a step uses, if any, and the parameters
+// that the step passes to it. parameters is nil if the step only downloads the document.
 func (u *uses) locate(s *document.Step) (name string, parameters map[string][]string) {
 	credential := func(_, name string) ([]byte, error) { return []byte(u.withoutStored("{{ssm:" + name + "}}")), nil }
 	if s.Action != document.ActionDocument {

@@ -35,7 +35,8 @@ func Withdraw(ctx context.Context, api *client.Client, id string) error {
 	return err
 }
 
-// Own returns the caller's requests for a role, as leases, rollouts or runs of runbooks, newest first.
+// Own returns the caller's requests to use a role, newest first. They include requests for a
+// lease, rollouts and runbook runs.
 func Own(ctx context.Context, api *client.Client) ([]fleet.ExecutionView, error) {
 	all, me := []fleet.ExecutionView{}, api.Operator()
 	for _, req := range []fleet.DescribeExecutionsRequest{
@@ -93,16 +94,18 @@ func RequestAccessFile(ctx context.Context, api *client.Client, t Terms, path st
 		return "", "", err
 	}
 	id, err = RequestAccess(ctx, api, t.Role, t.Reason, fleet.AccessRequest{Name: string(lease), PublicKey: public[:], Seconds: int64(t.Duration / time.Second)})
-	if err != nil && fleet.KindOf(err) != fleet.Unknown && ctx.Err() == nil { // otherwise the request may exist
+	if err != nil && fleet.KindOf(err) != fleet.Unknown && ctx.Err() == nil { // keep the key if the outcome is unknown: the request may exist
 		err = errors.Join(err, os.Remove(path))
 	}
 	return id, lease, err
 }
 
-// existingRequest returns the ID of the request for a lease, or "" if its key is of no further use.
-// It fails if that request has other terms.
+// existingRequest returns the ID of the earlier request for a lease. It returns "" if the
+// lease is suspended, or if there is neither a lease nor a pending request. It fails if the
+// earlier request's terms differ from t.
 func existingRequest(ctx context.Context, api *client.Client, lease fleet.OperatorName, t Terms, path string) (string, error) {
-	// Requests are read first, so that an approval between the two reads is seen by one of them.
+	// Read requests before leases. In the opposite order, both reads would miss a request that is
+	// approved between them.
 	own, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AccessType, Name: string(api.Operator())}, 0)
 	if err != nil {
 		return "", err

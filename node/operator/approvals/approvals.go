@@ -21,7 +21,8 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// Pending returns the executions that wait for an approval, newest first. They have no subject.
+// Pending returns the executions that are awaiting approval, newest first. The results omit
+// the approval's subject; use Get to read it.
 func Pending(ctx context.Context, api *client.Client) ([]fleet.ExecutionView, error) {
 	return api.Executions(ctx, fleet.DescribeExecutionsRequest{Approvals: true}, 0)
 }
@@ -38,7 +39,7 @@ func WaitingBelow(ctx context.Context, api *client.Client, id string) ([]fleet.E
 				return false
 			}
 			if _, known := parents[at]; !known {
-				parents[at] = "" // an approver may be unable to read it
+				parents[at] = "" // stays empty if the approver may not read this run
 				if r, err := Get(ctx, api, at); err == nil {
 					parents[at] = parentOf(&r.Execution)
 				}
@@ -86,7 +87,7 @@ func parse(view fleet.ExecutionView) (*Request, error) {
 	if a == nil || !a.Waiting || a.Subject == "" {
 		return r, nil
 	}
-	// A field that this client does not know would be approved without being shown.
+	// Reject unknown fields: the user would approve them without having seen them.
 	subject := new(fleet.Subject)
 	if err := wire.StrictJSON([]byte(a.Subject), subject); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot read what request %s would permit: %w", view.ExecutionId, err).
@@ -99,7 +100,8 @@ func parse(view fleet.ExecutionView) (*Request, error) {
 	return r, nil
 }
 
-// Approve approves the subject with a digest. id is the full ID, and step is that of the subject.
+// Approve approves the subject that digest identifies. id is the full execution ID, and step
+// is the step number from the subject.
 func Approve(ctx context.Context, api *client.Client, id string, step int, digest, comment string) error {
 	_, err := api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalApprove, ExecutionId: id, Step: step, SHA256: digest, Comment: comment})
 	return err
@@ -173,7 +175,8 @@ func waitFor(ctx context.Context, api *client.Client, id string, progress func(*
 	return ended, err
 }
 
-// Refusal returns why a request ended without its approval, or nil if it has or may yet get it.
+// Refusal returns the reason why a request ended unapproved, or nil if it is approved or still
+// pending.
 func Refusal(v *fleet.ExecutionView) error {
 	if denial := Denial(v.Approval); denial != nil {
 		return fleet.Errorf(fleet.Other, "%s", strings.TrimSuffix(fmt.Sprintf("request %.8s was denied by %s: %s", v.ExecutionId, denial.Person, denial.Comment), ": "))
@@ -202,7 +205,8 @@ func Denial(a *fleet.ApprovalView) *fleet.AnswerView {
 	return nil
 }
 
-// HasApproved reports whether an approval counts for the caller, or for the issuer of their lease.
+// HasApproved reports whether the caller, or the issuer of the caller's lease, has given an
+// approval that is still valid.
 func HasApproved(ctx context.Context, api *client.Client, a *fleet.ApprovalView) (bool, error) {
 	var who fleet.GetCallerIdentityResult
 	err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)

@@ -23,7 +23,7 @@ func Resolve(ctx context.Context, api *client.Client, store bind.Store, a *fleet
 	if _, err := association.TimetableOf(association.ScheduleOf(a), now); err != nil {
 		return nil, err
 	}
-	if len(a.Targets) == 0 || a.Patch == fleet.PatchInstall { // a window's errors would mislead
+	if len(a.Targets) == 0 || a.Patch == fleet.PatchInstall { // invalid: fail here, because the errors from ResolveWith are worded for windows
 		return nil, association.Check(a)
 	}
 	w := association.Rollout(a) // w shares its targets with a

@@ -23,7 +23,7 @@ const searchedRollouts = 50 // how far back to search for the last successful ro
 type Impact struct {
 	Hosts   int      // number of matching hosts
 	Dropped []string // hosts that have the association but no longer match
-	Repeats bool     // hosts that have applied it run it again, although it does not recur
+	Repeats bool     // the change reruns a non-recurring association on hosts that have already applied it
 	Notes   []string // warnings about hosts that would run untested code
 }
 
@@ -118,7 +118,9 @@ func Unapplied(ctx context.Context, api *client.Client, v *fleet.AssociationView
 	return changedUses(v.Rollout, earlier, func(r fleet.ExecutionView) bool { return r.Activated })
 }
 
-// changedUses compares r with the first accepted rollout of its association, if that has the same version.
+// changedUses returns the entries of r.Uses that a previous rollout lacks: the first one in
+// earlier that has the same name and satisfies accept. It returns nil if there is no such
+// rollout, or if its version differs from r's.
 func changedUses(r *fleet.ExecutionView, earlier []fleet.ExecutionView, accept func(fleet.ExecutionView) bool) []string {
 	i := slices.IndexFunc(earlier, func(o fleet.ExecutionView) bool { return o.Name == r.Name && accept(o) })
 	if i < 0 || earlier[i].Version != r.Version {

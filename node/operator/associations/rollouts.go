@@ -32,7 +32,7 @@ func Rolling(v *fleet.AssociationView) bool { return v.Rollout != nil && !v.Roll
 // Busy reports whether a rollout is in progress or about to start.
 func Busy(v *fleet.AssociationView) bool { return v.Pending || Rolling(v) }
 
-// Passed reports whether the newest version is active, and its last rollout made it so.
+// Passed reports whether the last rollout activated the association's newest version.
 func Passed(v *fleet.AssociationView) bool {
 	return !Busy(v) && v.ActiveVersion == v.Version && (v.Rollout == nil || v.Rollout.Activated)
 }
@@ -44,7 +44,7 @@ func Start(ctx context.Context, api *client.Client, name string) (string, error)
 
 // Progress holds the progress callbacks of Follow.
 type Progress struct {
-	Pending func(*fleet.AssociationView)      // no rollout has started
+	Pending func(*fleet.AssociationView)      // called while no rollout has started
 	Rollout func(*fleet.ExecutionView, error) // as for executions.Wait
 }
 
@@ -108,7 +108,8 @@ func reported(ctx context.Context, api *client.Client, r *fleet.ExecutionView) b
 	if len(hosts) < expected {
 		return false
 	}
-	// A report does not name its run, so it may be from an earlier rollout of this version.
+	// A report does not identify its run, so it may be left over from an earlier rollout of this
+	// version. Ask a sample of the hosts whether their latest run has the reported status.
 	return !slices.ContainsFunc(hosts[:min(len(hosts), sampledHosts)], func(h fleet.AssociationHost) bool {
 		own, err := api.AssociationRuns(ctx, fleet.DescribeAssociationRunsRequest{Name: r.Name, InstanceId: h.InstanceId})
 		return err == nil && len(own.Runs) > 0 && own.Runs[0].Ended != 0 && own.Runs[0].Status != h.Status

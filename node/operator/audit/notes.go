@@ -19,7 +19,7 @@ func Misspellings(ctx context.Context, api *client.Client, req *fleet.ListAuditR
 	if len(req.Hosts) == 0 {
 		return notes
 	}
-	if nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true}); err == nil { // the search itself has succeeded
+	if nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true}); err == nil { // errors are ignored: the lookup only serves a hint
 		notes = append(notes, misspelled("current host", req.Hosts, append(targets.Names(nodes), targets.IDs(nodes)...))...)
 	}
 	return notes

@@ -56,7 +56,7 @@ func Summary(r *fleet.AuditRecord) string {
 		target = ""
 	} else if _, err := fleet.ParsePublicKey(target); err == nil {
 		var lease struct{ Name string }
-		_ = json.Unmarshal([]byte(r.Detail["Request"]), &lease) // a truncated request leaves the key
+		_ = json.Unmarshal([]byte(r.Detail["Request"]), &lease) // if the request was truncated, show the key instead of the name
 		target = cmp.Or(lease.Name, target)
 	}
 	add("%s", target)
@@ -103,7 +103,7 @@ func changes(r *fleet.AuditRecord) (parts []string) {
 		ExpirationDate                                       float64
 		Service, Remove, Person                              bool
 	}
-	_ = json.Unmarshal([]byte(r.Detail["Request"]), &req) // a truncated request adds nothing
+	_ = json.Unmarshal([]byte(r.Detail["Request"]), &req) // a truncated request does not parse, and is left out of the summary
 	add := func(prefix string, values ...string) {
 		if text := strings.Join(values, ","); text != "" {
 			parts = append(parts, prefix+operator.CutWidth(text, 100))

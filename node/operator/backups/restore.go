@@ -27,8 +27,9 @@ type Item struct {
 	State string `json:"State"` // after the restore
 }
 
-// Preview lists the hosts, people and definitions that a backup restores. current is the host's
-// own list of the fleet, or nil; differences from it are marked.
+// Preview lists the hosts, people and definitions that a backup restores. current lists the
+// hosts that the local agent knows now, or is nil. The result marks where the backup differs
+// from current.
 func Preview(b *backup.Backup, current []fleet.LocalNode, now time.Time) []Item {
 	s := b.State()
 	all := hosts(s, current)

@@ -71,7 +71,9 @@ func associationStandings(ctx context.Context, api *client.Client, at string, ho
 	return list, nil
 }
 
-// describeActive makes v describe the version that its hosts are counted for, if that can be read.
+// describeActive replaces the description, severity and document in v with those of the active
+// version, which the host counts refer to. It leaves v unchanged if that version cannot be
+// read.
 func describeActive(ctx context.Context, api *client.Client, v *fleet.AssociationView) {
 	if v.ActiveVersion == 0 || v.ActiveVersion == v.Version {
 		return
@@ -161,7 +163,7 @@ func pastHosts(ctx context.Context, api *client.Client, at string, present []fle
 		nodes[n.InstanceId] = n
 	}
 	for _, u := range day.Unknown {
-		if !u.Current { // otherwise the rows have the reason
+		if !u.Current { // for hosts with current data, the rows queried below give the reason
 			gaps[u.InstanceId] = query.UnknownCause(u)
 		}
 	}

@@ -90,7 +90,8 @@ func queriedNodes(ctx context.Context, api *client.Client, at string) (nodes []f
 	return nodes, err
 }
 
-// Judge evaluates a rule, now or on the past day at. If its query fails, the standing has no hosts.
+// Judge evaluates a rule. at is a past day, or empty for the current state. If the rule's
+// query fails, the result lists no hosts.
 func Judge(ctx context.Context, api *client.Client, at, name string, content []byte) (*Standing, error) {
 	r, err := definition.ParseRule(content)
 	if err != nil {
@@ -273,13 +274,15 @@ func separateNamesakes(ctx context.Context, api *client.Client, at, sql string, 
 	return nil
 }
 
-// Patches returns the patch state of all hosts as a rule. No stored rule can have its
-// name. As with any rule, a finding counts even if the data is old or incomplete.
+// Patches returns the patch state of all hosts as the result of the built-in PatchRule, whose
+// name no stored rule can have. As with any rule, a finding counts even if the data is stale
+// or incomplete.
 func Patches(ctx context.Context, api *client.Client, at string, now time.Time, maxAge patching.MaxAge) (*Standing, error) {
 	return patches(ctx, api, at, now, maxAge, true)
 }
 
-// patchHosts is how many hosts' patch lists are in memory at once, unless their rows are kept.
+// patchHosts is the number of hosts whose patch lists are loaded in one batch. It bounds
+// memory use, unless keepRows is set.
 const patchHosts = 500
 
 func patches(ctx context.Context, api *client.Client, at string, now time.Time, maxAge patching.MaxAge, keepRows bool) (*Standing, error) {
@@ -291,7 +294,7 @@ func patches(ctx context.Context, api *client.Client, at string, now time.Time, 
 	}
 	all, ids := p.Hosts, slices.Sorted(maps.Keys(p.Hosts))
 	var verdicts []Verdict
-	for first := 0; first == 0 || first < len(ids); first += patchHosts { // Load rejects a day without hosts
+	for first := 0; first == 0 || first < len(ids); first += patchHosts { // run at least once, so that Load can reject a day with no hosts
 		p.Hosts = map[fleet.NodeID]*patching.Host{}
 		for _, id := range ids[first:min(first+patchHosts, len(ids))] {
 			p.Hosts[id] = all[id]

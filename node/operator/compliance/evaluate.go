@@ -35,7 +35,8 @@ func RequireHosts(ctx context.Context, api *client.Client) error {
 	return hosts.Require()
 }
 
-// Evaluate returns the standings of all stored rules and associations, now or on the past day at.
+// Evaluate returns the results of all stored rules and associations. at is a past day, or
+// empty for the current state.
 func Evaluate(ctx context.Context, api *client.Client, at string) ([]*Standing, error) {
 	stored, err := AllRules(ctx, api, at)
 	if err != nil {

@@ -25,7 +25,8 @@ const (
 	// offline sends no report to trigger one.
 	maxInterval = 5 * time.Minute
 
-	// restFactor limits the share of its time that the leader spends on evaluations.
+	// restFactor limits the load on the leader: after an evaluation, it pauses for at least this
+	// multiple of the time that the evaluation took.
 	restFactor = 10
 )
 
@@ -97,7 +98,7 @@ func (m *Monitor) Lead(ctx context.Context) {
 		case <-store.Abandoned():
 		case <-time.After(maxInterval):
 		}
-		pause, failures = max(m.Settle/9, rest-time.Since(ended)), 0 // a burst of reports is one change
+		pause, failures = max(m.Settle/9, rest-time.Since(ended)), 0 // debounce: a burst of reports causes one evaluation
 	}
 }
 
@@ -185,8 +186,8 @@ func (m *Monitor) commit(ctx context.Context, t *transitions) error {
 	return nil
 }
 
-// compare counts the hosts of a standing, and finds those whose finding has changed. An unknown
-// host keeps the finding that it has.
+// compare counts a rule's hosts by status and collects those whose finding has changed. A host
+// with an unknown status keeps its previous finding.
 func (r *round) compare(s *Standing) (metrics.RuleCount, *transitions) {
 	count, changes := metrics.RuleCount{Rule: s.Rule, Type: events.RuleType(s.Rule), Severity: s.Severity, Failed: s.Problem != ""}, &transitions{}
 	unseen := r.recorded[s.Rule]
@@ -213,7 +214,7 @@ func (r *round) compare(s *Standing) (metrics.RuleCount, *transitions) {
 		}
 		switch {
 		case !enrolled: // the query returned a name that matches no host
-		case reported == 0 && v.Reason != "": // a rule that requires a package also finds hosts before their first report
+		case reported == 0 && v.Reason != "": // no inventory yet, so a rule that requires a package would flag the host wrongly
 		case f.Status == events.Compliant && !old.status.Violated():
 		case f.Status == old.status && digest(f) == old.digest:
 		default:
@@ -222,7 +223,8 @@ func (r *round) compare(s *Standing) (metrics.RuleCount, *transitions) {
 					continue
 				}
 			}
-			// A host's clock that is ahead must not hold back its later reports.
+			// Cap the report time at now. If the host's clock is ahead, its later reports could otherwise
+			// be ignored as older than this one.
 			value := recorded{f.Status, f.Severity, digest(f), min(r.Reports.Reported(v.ID), r.Now().UnixNano())}
 			changes.add(fleet.AuditHost{ID: v.ID, Name: v.Name}, f, old.status, value.String())
 		}

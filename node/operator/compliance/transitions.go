@@ -21,14 +21,16 @@ import (
 const (
 	conditionPrefix = "finding/"
 
-	// maxFindings leaves room for the conditions of offline hosts and warnings.
+	// maxFindings limits the findings that are stored as conditions. The rest of
+	// entry.MaxConditions is reserved for offline hosts and warnings.
 	maxFindings = entry.MaxConditions * 3 / 4
 
-	// maxEntry is less than what audit.Notes puts into one log entry, in bytes.
+	// maxEntry limits the size of a batch of notes, in bytes, so that audit.Notes commits it as a
+	// single log entry.
 	maxEntry = 150 << 10
 )
 
-// recorded is the value of a condition.
+// recorded is a committed finding, which is stored as the value of a condition.
 type recorded struct {
 	status   events.Status
 	severity string

@@ -31,13 +31,13 @@ const (
 	voterTimeout  = 5 * time.Minute  // how long to wait while no voter responds
 )
 
-// attempt is one command of a copy.
+// attempt is one try at a copy. Each attempt sends one command to the hosts.
 type attempt struct {
 	*Copy
 	order           *transfer.Order
 	hosts, attached []*Host
 
-	// connected uses the connection to an attached host, and closes it.
+	// connected is called with the connection to each attached host, and must close it.
 	connected func(ctx context.Context, h *Host, conn net.Conn)
 
 	// finished is called once for each host, with the lock held.
@@ -125,7 +125,7 @@ func (a *attempt) send(ctx context.Context) (v rendezvous.Handshake, err error) 
 	return v, nil
 }
 
-// connect tries until ctx ends, because a busy host may start the command late.
+// connect connects to h. It retries until ctx is done, because a busy host may start the command late.
 func (a *attempt) connect(ctx context.Context, v rendezvous.Handshake, h *Host) net.Conn {
 	v.Node = h.InstanceId
 	for {

@@ -33,8 +33,8 @@ type Options struct {
 	Destination string
 
 	Owner, Mode string        // not for Collect
-	Rate        int64         // bytes per second of each sender, or of all for Collect; 0 is unlimited
-	Timeout     time.Duration // of each attempt; 0 is 24 hours
+	Rate        int64         // bytes per second: per sender, or in total for Collect; 0 is unlimited
+	Timeout     time.Duration // limit for each attempt; 0 means 24 hours
 	Comment     string
 
 	Dial transport.DialFunc
@@ -94,7 +94,7 @@ func (h *Host) fail(reason string, retry bool) {
 type Progress struct {
 	Reading         bool // the client is computing checksums
 	Finished, Hosts int
-	Present, Total  int64 // bytes: on an average connected host, or from all when collecting
+	Present, Total  int64 // bytes: the average over connected hosts, or the sum when collecting
 }
 
 // Copy is one run of a copy.
@@ -126,7 +126,7 @@ func (o *Options) Permission() (policy.Request, error) {
 	return command.Permission(), nil
 }
 
-// Progress may be called while Run runs.
+// Progress returns the copy's current progress. It is safe to call concurrently with Run.
 func (c *Copy) Progress() Progress {
 	c.mu.Lock()
 	defer c.mu.Unlock()

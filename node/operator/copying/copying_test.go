@@ -55,7 +55,7 @@ func TestMoreHostsThanConnections(t *testing.T) {
 		}
 	}
 
-	// The largest route passes the voter, and a host can read it.
+	// The voter must accept a route of the maximum size, and a host must be able to parse it.
 	var reason string
 	route, _, _ := plan(testHosts(maxHosts, maxHosts), binary)
 	a := &attempt{Copy: c, hosts: c.result.Hosts[:1], order: &transfer.Order{Destination: dir, Manifest: fleet.Sum(nil), Route: route},

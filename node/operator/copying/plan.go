@@ -30,8 +30,9 @@ func (h *Host) rank() int {
 	return 1
 }
 
-// plan returns the route of the next attempt. It has the pending hosts, and for each of their
-// sites a host that has finished, so that the data does not enter the site again.
+// plan returns the route of the next attempt. Besides the pending hosts, the route includes
+// one finished host from each of their sites as a local source, so that the data need not be
+// sent to that site again.
 func plan(all []*Host, fanout func(hosts int) int) (route transfer.Route, hosts, attached []*Host) {
 	bySite, holders, count := map[string][]*Host{}, map[string]*Host{}, 0
 	for _, h := range slices.SortedStableFunc(slices.Values(all), func(a, b *Host) int { return a.rank() - b.rank() }) {
@@ -46,11 +47,12 @@ func plan(all []*Host, fanout func(hosts int) int) (route transfer.Route, hosts,
 			holders[site] = cmp.Or(holders[site], h)
 		}
 	}
-	// The client feeds the largest site, which is most likely its own.
+	// Sort the largest site first. The client sends the data to that site, where it is most likely
+	// located itself.
 	sites := slices.SortedFunc(maps.Values(bySite), func(a, b []*Host) int {
 		return cmp.Or(a[0].rank()/3-b[0].rank()/3, len(b)-len(a), cmp.Compare(a[0].node.Labels[siteLabel], b[0].node.Labels[siteLabel]))
 	})
-	if sites[0][0].outbound() { // only the client can serve them
+	if sites[0][0].outbound() { // only outbound-only hosts remain, and only the client can serve them
 		outbound := slices.Concat(sites...)
 		sites = [][]*Host{outbound[:min(len(outbound), maxAttached)]}
 	}
@@ -65,8 +67,9 @@ func plan(all []*Host, fanout func(hosts int) int) (route transfer.Route, hosts,
 	return route, slices.Concat(sites...), attached
 }
 
-// attach chooses the hosts that the client connects to: the first two of each site, and so on.
-// One of each first pair is pending, so an attempt makes progress even if no host reaches another.
+// attach chooses up to maxAttached hosts for the client to connect to, taking two from each
+// site in round-robin order. A site's first two hosts always include a pending one, so an
+// attempt makes progress even if the hosts cannot reach each other.
 func attach(sites [][]*Host) (attached []*Host) {
 	for i := 0; i < maxAttached; i += 2 {
 		for _, members := range sites {

@@ -39,7 +39,7 @@ type Login struct {
 	// SSO is set for single sign-on, which replaces an earlier login. Its steps are Recall or
 	// Find; Guest; Wait, once the lease is issued; and Finish.
 	SSO     *Account
-	trusted string // the credential whose pinned trust applies
+	trusted string // path of the credential whose pinned trust is used to verify the fleet
 }
 
 // Target is a verified fleet and the addresses of its voters.
@@ -66,9 +66,9 @@ type LoginResult struct {
 	Login     *fleet.Login       `json:"Login,omitempty"`  // after single sign-on
 }
 
-// Find identifies the fleet of host, or of the local agent, and checks that the
-// context is unused. If neither pinned nor the agent identifies the fleet, confirm
-// must accept its root key.
+// Find identifies the fleet that host, or else the local agent, belongs to, and checks that
+// the context name is unused. pinned is the expected fleet ID, if known. If neither that ID
+// nor the agent identifies the fleet, Find calls confirm to have the root key accepted.
 func (l Login) Find(ctx context.Context, local *client.Local, host string, pinned fleet.ID,
 	confirm func(address string, seen transport.Seen) error) (*Target, error) {
 	t := &Target{Fleet: pinned}
@@ -175,9 +175,10 @@ func (l Login) checkFree(fleetName string, id fleet.ID, own *identity.Credential
 		WithHint("use it (fleet whoami --context %s), delete it (fleet logout %s), or add another with --context NAME", name, name)
 }
 
-// Begin returns the credential that an operator has to add to the fleet, and the file
-// that holds it until then. It reuses the key of an earlier attempt, unless name or
-// own differs. own is an existing key or nil; name defaults to fallback.
+// Begin returns a pending credential, which an operator must add to the fleet, and the file
+// that stores it until then. name is the operator name and defaults to fallback. own is an
+// existing key to use, or nil to generate one. The credential of an earlier attempt is reused
+// unless a different name or key is requested.
 func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey) (cred identity.Credential, path string, err error) {
 	path = l.Dir.Path(pendingPrefix + string(t.Fleet))
 	cred, err = identity.LoadCredential(path)

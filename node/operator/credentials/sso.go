@@ -47,8 +47,9 @@ type loginRecord struct {
 	Addresses []string `json:"addresses"`
 	Account   Account  `json:"account"`
 
-	// Keys has the public key of the login, and of the one before it, because the record is
-	// written before the credential.
+	// Keys holds the public keys of the current and the previous login. The record is written
+	// before the credential, so after an interruption the credential may still have the previous
+	// key.
 	Keys []string `json:"keys"`
 
 	// Logins lists the logins since the last logout, oldest first. A replaced login keeps working,
@@ -76,7 +77,8 @@ func parseRecord(b []byte) (*loginRecord, error) {
 
 func (d Dir) recordPath(name string) string { return d.Path("." + name + recordSuffix) }
 
-// record returns nil if a context has no valid record. Its key then counts as an operator's.
+// record returns the login record of a context, or nil if it is missing or invalid. A context
+// without a record is treated as an operator's credential, not a login.
 func (d Dir) record(name string) *loginRecord {
 	b, _ := bounded.ReadFile(d.recordPath(name), maxRecord) // after a read error, parsing fails too
 	if r, err := parseRecord(b); err == nil {
@@ -111,12 +113,14 @@ func (d Dir) logins() (names []string) {
 	return names
 }
 
-// loggedOut reports whether "fleet login --sso" knows a fleet that has no credential.
+// loggedOut reports whether the user has logged out of a context, which leaves a login record
+// but no credential.
 func (d Dir) loggedOut() bool {
 	return slices.ContainsFunc(d.logins(), func(name string) bool { return !d.exists(name) })
 }
 
-// target returns the fleet of a context, or nil. The credential has the newer addresses.
+// target returns the fleet of a context, or nil. It prefers the credential to the login
+// record, because the credential's addresses are more recent.
 func (d Dir) target(name string) *Target {
 	if cred, err := identity.LoadCredential(d.Path(name)); err == nil {
 		return &Target{cred.Fleet, cred.Name, cred.Addresses}
@@ -127,9 +131,10 @@ func (d Dir) target(name string) *Target {
 	return nil
 }
 
-// Recall finds the fleet for single sign-on without a host: that of l.Context, or else of the
-// selected credential, which may be zero. Without l.Context, it chooses the context of the latest
-// login to that fleet. It returns nil if it knows no fleet.
+// Recall finds the fleet for single sign-on when no host is given. It tries l.Context, then
+// the selected credential (which may be zero), then earlier logins. If l.Context is empty,
+// Recall sets it to the context of the latest login to that fleet. It returns nil if no fleet
+// is known.
 func (l *Login) Recall(selected Choice, pinned fleet.ID) (*Target, error) {
 	t := l.Dir.target(l.Context)
 	if t != nil {
@@ -163,7 +168,7 @@ func (l *Login) Guest(t *Target) (_ *client.Guest, last Account, _ error) {
 	if err := os.MkdirAll(string(l.Dir), 0o700); err != nil {
 		return nil, last, fmt.Errorf("create the credential directory: %w", err)
 	}
-	l.Context = cmp.Or(l.Context, t.Name) // a voter cannot redirect the login to another context
+	l.Context = cmp.Or(l.Context, t.Name) // choose the context now, so that a voter's reply cannot select another one
 	if err := CheckName(l.Context); err != nil {
 		return nil, last, err
 	}

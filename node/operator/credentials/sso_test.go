@@ -54,7 +54,8 @@ func TestOnlyLoginsAreReplaced(t *testing.T) {
 		t.Errorf("after a logout: got %v, %v", got, err)
 	}
 
-	// The record that the logout left does not make an operator's key replaceable.
+	// A login must not overwrite an operator's key, even if an earlier logout left a login record
+	// in that context.
 	if err := finish(nil, 3); err != nil {
 		t.Fatal(err)
 	}

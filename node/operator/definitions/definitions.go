@@ -42,8 +42,9 @@ func IsSecret(attributes map[string]string) bool {
 	return attributes[definition.ParameterType] == definition.TypeSecureString
 }
 
-// CheckSecret requires a secret parameter to exist. Unlike the leader, it does not repeat a name
-// that it cannot find, which may be a credential that starts with a slash.
+// CheckSecret returns an error unless name is an existing secret parameter. Unlike the
+// leader's error, it omits a name that is not found, in case the user passed the secret itself
+// and it starts with a slash.
 func CheckSecret(ctx context.Context, api *client.Client, name string) error {
 	v, err := Find(ctx, api, definition.Parameter, name)
 	switch kind := fleet.KindOf(err); {
@@ -119,7 +120,8 @@ func Names(all []fleet.DefinitionView) []string {
 	return operator.Map(all, func(v fleet.DefinitionView) string { return v.Name })
 }
 
-// Newest returns the newest version of each name that has one. It may record a removal.
+// Newest returns the newest version of each name that has one. That version may be a
+// tombstone, with Removed set.
 func Newest(ctx context.Context, api *client.Client, typ string, contents bool, names ...string) (map[string]fleet.DefinitionView, error) {
 	newest := map[string]fleet.DefinitionView{}
 	if len(names) == 0 {

@@ -30,9 +30,10 @@ type Owned struct {
 	Attributes func(old *fleet.DefinitionView) (map[string]string, error)
 }
 
-// OwnerAttributes returns the attributes that name the owner of a new version. old is the newest
-// version; it may be nil, zero or removed. owner names a service account. If it is empty, a
-// service account that owns old keeps it, and otherwise the signer owns it.
+// OwnerAttributes returns the attributes that name the owner of a new version. old is the
+// newest version and may be nil, zero or removed. owner names a service account. If owner is
+// empty, a service account that owns old remains the owner; otherwise the signer becomes the
+// owner.
 func OwnerAttributes(old *fleet.DefinitionView, owner string) map[string]string {
 	if old != nil && !old.Removed {
 		owner = cmp.Or(owner, old.Attributes[fleet.OwnerAttribute])
@@ -43,8 +44,8 @@ func OwnerAttributes(old *fleet.DefinitionView, owner string) map[string]string 
 	return map[string]string{fleet.OwnerAttribute: owner}
 }
 
-// SettleOwner returns the owner of a version that the caller signs. It removes the attribute
-// if that names the caller.
+// SettleOwner returns the owner of a version that the caller signs. If the owner attribute
+// names the caller, it is redundant and is deleted from attributes.
 func SettleOwner(api *client.Client, attributes map[string]string) fleet.OperatorName {
 	owner := cmp.Or(fleet.OperatorName(attributes[fleet.OwnerAttribute]), api.Operator())
 	if owner == api.Operator() {
@@ -53,8 +54,9 @@ func SettleOwner(api *client.Client, attributes map[string]string) fleet.Operato
 	return owner
 }
 
-// Put stores the version. It creates none if the content and the owner are unchanged, unless
-// there is a problem: the owner may have been removed and added again.
+// Put stores the version. It creates no new version if the content and owner are unchanged,
+// unless the status reports a problem: an owner who was removed and added again needs a new
+// version.
 func (o Owned) Put(ctx context.Context, api *client.Client) (none PutResult, _ error) {
 	for try := 1; ; try++ {
 		// Read the status first, because with older voters its error tells the user to upgrade.

@@ -82,8 +82,8 @@ func Put(ctx context.Context, api *client.Client, typ string, items []client.Cha
 	}
 }
 
-// Pin is a definition whose "default" label keeps another version in use than the
-// one that was written or exported.
+// Pin describes a definition whose "default" label points to a different version than the one
+// just written or exported, so that the labeled version stays in use.
 type Pin struct {
 	Type    string `json:"Type"`
 	Name    string `json:"Name"`
@@ -113,7 +113,7 @@ func PinWarnings(ctx context.Context, api *client.Client, typ string, done []Put
 		return nil
 	}
 	inUse, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: names})
-	if err != nil { // the put has succeeded
+	if err != nil { // only warn, because the version is already stored
 		return []fleet.Warning{{Message: fmt.Sprintf("cannot check which version is in use: %v", err), Remedy: Command(typ) + " versions NAME"}}
 	}
 	for i := range inUse.Definitions {

@@ -67,8 +67,10 @@ func (c *conn) authenticate(n name, password string) (*account, error) {
 	return own, err
 }
 
-// authenticateFirst binds before it searches. Active Directory resolves a logon name in more ways
-// than the filter does, so the entry must have a SID that the connection is authenticated as.
+// authenticateFirst binds as the user and then searches for their entry. Active Directory
+// resolves a logon name in more ways than the search filter does, so the two could find
+// different accounts. The entry's SID must therefore be one that the connection is
+// authenticated as.
 func (c *conn) authenticateFirst(n name, password string) (*account, error) {
 	if err := c.bindUser(c.logonName(n), password, ""); err != nil {
 		return nil, err
@@ -133,7 +135,9 @@ func (c *conn) find(n name) (*account, error) {
 	}
 	a := &account{entries[0]}
 	c.found = true
-	// A server may ignore characters that Limiter does not, which would give an account endless names.
+	// Require the typed name to match one of the entry's names. A server may ignore characters
+	// that Limiter does not, so an attacker could otherwise evade the rate limit by varying the
+	// spelling.
 	names := append([]string{a.value("sAMAccountName"), a.value("userPrincipalName")}, a.GetEqualFoldAttributeValues(c.userAttribute)...)
 	if !slices.ContainsFunc(names, func(known string) bool { return known != "" && accountKey(known) == accountKey(n.text) }) {
 		return nil, rejected("the user name is not spelled like the %s of %.200q", c.userAttribute, a.DN)
@@ -173,7 +177,8 @@ func (a *account) obstacle(now time.Time) string {
 	return ""
 }
 
-// timedLock describes a lock that may have ended. OpenLDAP removes it only at the next login.
+// timedLock describes an account's temporary lockout, or returns "". The lockout may have
+// expired, because OpenLDAP clears the attribute only at the next login.
 func (a *account) timedLock() string {
 	if since := a.value("pwdAccountLockedTime"); since != "" {
 		return fmt.Sprintf("the account was locked at %.30q and has not logged in since", since)

@@ -48,7 +48,8 @@ func (d Directory) Check(ctx context.Context) (servers []ServerCheck, warnings [
 	return servers, warnings
 }
 
-// checkBases reads as much as is possible without a user's password.
+// checkBases verifies that the base DNs exist. It skips those that cannot be read without a
+// user's password.
 func (c *conn) checkBases() error {
 	bases := []string{c.userBase.String(), c.groupBase.String()}
 	switch {

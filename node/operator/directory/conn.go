@@ -45,7 +45,7 @@ type conn struct {
 	client  *ldap.Conn
 	netBIOS string // the domain's short name, once it has been read
 
-	found bool // an entry has the user name
+	found bool // a search found an entry for the user name
 	sent  bool // the user's password may have reached the server
 }
 
@@ -98,7 +98,7 @@ func (s *settings) connect(ctx context.Context, server string, use func(*conn) e
 		err = use(c)
 	}
 	exceeded := c.socket.exceeded.Load()
-	raw.Close() // first, so that nothing waits for the server
+	raw.Close() // close the socket first, so that shutdown does not block on the server
 	if c.client != nil {
 		_ = c.client.Close()
 	}
@@ -111,7 +111,7 @@ func (s *settings) connect(ctx context.Context, server string, use func(*conn) e
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// startTLS creates the client. Only after it succeeds can anything else be sent.
+// startTLS sets up TLS and creates the LDAP client. Nothing else may be sent until it succeeds.
 func (c *conn) startTLS(ctx context.Context, config *tls.Config, implicit bool) error {
 	if !implicit {
 		c.client = ldap.NewConn(c.socket, false)
@@ -147,7 +147,7 @@ func (c *conn) search(base string, scope int, filter string, limit int, attribut
 	return result.Entries, during(fmt.Sprintf("search %q", base), err)
 }
 
-// searchTwo returns two entries if there are several, which is enough to prove a name ambiguous.
+// searchTwo returns at most two matching entries, which is enough to detect an ambiguous name.
 func (c *conn) searchTwo(base *ldap.DN, scope int, filter string, attributes ...string) ([]*ldap.Entry, error) {
 	entries, err := c.search(base.String(), scope, filter, 2, attributes...)
 	if len(entries) == 2 {
@@ -198,19 +198,20 @@ var (
 	}
 )
 
-// bind returns the reason if the server rejects a password. An error is final unless the server
-// was busy or did not answer, because each rejection counts toward a lockout.
+// bind performs an LDAP bind, and returns the reason if the server rejects the password.
+// Errors are final (no other server is tried) unless the server was busy or did not respond,
+// because each rejection counts toward a lockout.
 func (c *conn) bind(who, password string) (reason string, _ error) {
 	c.socket.SetDeadline(time.Now().Add(requestTimeout))
 	result, err := c.client.SimpleBind(ldap.NewSimpleBindRequest(who, password, []ldap.Control{ldap.NewControlBeheraPasswordPolicy()}))
 	switch {
 	case result != nil:
-	case strings.Contains(err.Error(), "decode"): // the client drops the result, which may be a rejection
+	case strings.Contains(err.Error(), "decode"): // do not retry: the LDAP client discarded the result, which may have been a rejection
 		return "", fleet.Errorf(fleet.Unavailable, "the directory answered a bind with a malformed control")
 	default:
 		return "", during("bind", err)
 	}
-	for _, control := range result.Controls { // a bind can succeed only to let the user change the password
+	for _, control := range result.Controls { // a bind may succeed even though the user is only allowed to change the password
 		switch control := control.(type) {
 		case *ldap.ControlBeheraPasswordPolicy:
 			if control.Error >= 0 {

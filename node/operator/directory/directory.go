@@ -16,7 +16,7 @@ const (
 	totalTimeout = 45 * time.Second // for all servers together
 )
 
-// Directory is a provider that has LDAP, and the value of its bind password.
+// Directory is an LDAP identity provider together with its plaintext bind password.
 type Directory struct {
 	Provider     *fleet.IdentityProvider
 	BindPassword string
@@ -99,7 +99,8 @@ func (e untried) Unwrap() error { return e.error }
 // Untried reports whether a login failed before the user was rejected or any server was sent the password.
 func Untried(err error) bool { return errors.As(err, new(untried)) }
 
-// isFinal reports whether no other server may be asked. Only such errors have a kind.
+// isFinal reports whether err rules out trying another server. In this package, only such
+// errors have a kind other than fleet.Other.
 func isFinal(err error) bool { return fleet.KindOf(err) != fleet.Other }
 
 // rejected returns an authentication error. Never pass it the typed user name, because people

@@ -68,8 +68,9 @@ func (s *settings) groupAttributes() []string {
 
 func (s *schema) groupKey(e *ldap.Entry) string { return cmp.Or(s.stableID(e), e.DN) }
 
-// match returns the mapped groups that are among a person's groups. The server resolves each
-// one, because only it knows which names and DNs are equal; fold merely saves searches.
+// match returns the mapped groups that a person belongs to. Each mapping is resolved on the
+// server, because only the server knows which names and DNs are equal. The local comparison
+// with fold is just a prefilter that saves searches.
 func (c *conn) match(groups map[string]*ldap.Entry) ([]string, error) {
 	similar := map[string]bool{}
 	for _, g := range groups {

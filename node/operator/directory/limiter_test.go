@@ -60,7 +60,8 @@ func TestLimiterCountsSources(t *testing.T) {
 		}
 		attempt(t, l, netip.MustParseAddr(same), "alice", noon, sourceInterval)
 
-		// One other network could collide with the first, but not two.
+		// Try two other networks: one might share the throttled network's hash slot by chance, but
+		// hardly both.
 		_, a := l.Begin(netip.MustParseAddr("2001:db8:0:1::1"), "corp", "alice", noon)
 		_, b := l.Begin(netip.MustParseAddr("192.0.2.2"), "corp", "alice", noon)
 		if a != nil && b != nil {

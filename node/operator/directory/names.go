@@ -32,7 +32,8 @@ func parseName(user string, qualified bool) (name, error) {
 	case !utf8.ValidString(user) || strings.ContainsFunc(all, unicode.IsControl):
 		return n, rejected("the user name contains a control character or is not UTF-8")
 	case qualified && (strings.ContainsAny(all, `\/=`) || strings.Count(all, "@") > 1 || n.domain != "" && strings.Contains(all, "@")):
-		// Active Directory would bind a DN or a canonical name, which Limiter counts as another account.
+		// Reject DNs and canonical names. Active Directory would accept them in a bind, but Limiter
+		// would count them as a different account.
 		return n, rejected(`expected a user name in the form USER, USER@DOMAIN or DOMAIN\USER`)
 	}
 	return n, nil

@@ -148,7 +148,7 @@ func TestSambaUsers(t *testing.T) {
 	})
 
 	inChain := ldapsearch(t, d, "cn", "-b", sambaBase, "(member:1.2.840.113556.1.4.1941:=cn=carol,ou=people,"+sambaBase+")")
-	expect(t, fmt.Sprint(inChain), "[behind-newsletter newsletter]") // which is why groupsOf does not use that rule
+	expect(t, fmt.Sprint(inChain), "[behind-newsletter newsletter]") // the in-chain matching rule returns the wrong groups, so groupsOf does not use it
 
 	// The groups are those that the domain controller puts in the user's token, and the subject is the GUID.
 	for user, cn := range map[string]string{"alice": "Alice Adams", "carol": "carol"} {

@@ -46,7 +46,8 @@ func Preflight(o Options, starts bool) (warnings []fleet.Warning, _ error) {
 	return warnings, nil
 }
 
-// tryWrite writes a file, because root can have space where other users have none.
+// tryWrite checks for free disk space by writing a temporary file. The reported free space is
+// not enough to tell, because root can use space that other users cannot.
 func tryWrite(dataDir string) error {
 	probe, err := private.WriteTemp(filepath.Join(nearestExistingDir(dataDir), "reserve"), make([]byte, enrollmentSpace), 0o600)
 	switch {
@@ -56,13 +57,13 @@ func tryWrite(dataDir string) error {
 		return fleet.Errorf(fleet.Conflict, "the disk containing %s is full", dataDir).
 			WithHint("free at least %s there, or use another disk with --data-dir DIR", operator.Size(disk.Floor))
 	}
-	return nil // enrollment reports it, if it also affects the data directory
+	return nil // ignore other errors: enrollment reports them if they also affect the data directory
 }
 
 // otherFiles warns if the data directory contains files that do not belong to fleet.
 func (e *examination) otherFiles() {
 	dir := e.Config.DataDir
-	_, others, _ := enrol.Contents(dir) // dataDir reports a directory that cannot be used
+	_, others, _ := enrol.Contents(dir) // the dataDir check already reports an unusable directory
 	if others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" || name == "fleet.yaml" }); len(others) > 0 {
 		e.add("data", Warning, fmt.Sprintf("%s has other files (%s); fleet keeps them, but makes the directory traversable for all users", dir, operator.Some(others)),
 			"move them, or give fleet a directory of its own with --data-dir DIR")

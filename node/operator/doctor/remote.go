@@ -150,7 +150,7 @@ func (r *remote) reportProbe(a *enrol.ProbeResult, port string, tried bool) {
 		r.add("tcp", OK, fmt.Sprintf("%s of fleet %s responded in %s (role: %s)", cmp.Or(r.e.names[a.Node], string(a.Node)), a.Fleet[:8], a.Took.Round(time.Millisecond), a.Role), "")
 	}
 	if a.Offset.Abs() > enrol.ClockWarning {
-		r.add("clock", Problem, "", "") // blameClocks explains it
+		r.add("clock", Problem, "", "") // blameClocks fills in the text later
 	} else {
 		r.add("clock", OK, fmt.Sprintf("the clocks differ by %s", a.Offset.Abs().Round(time.Millisecond)), "")
 	}

@@ -18,7 +18,7 @@ var runID = lazyregexp.New(`^[0-9a-f]{8}(-[0-9a-f-]*)?$`)
 // IsID reports whether text can be the ID of a run, or its first eight or more characters.
 func IsID(text string) bool { return runID.MatchString(text) }
 
-// A Kind is the runs of one definition type.
+// A Kind provides access to the runs of one definition type, such as windows or runbooks.
 type Kind[View any] struct {
 	Type  string
 	State func(ctx context.Context, api *client.Client, name string) (*View, error) // fails for an unknown name
@@ -98,7 +98,7 @@ func Wait(ctx context.Context, api *client.Client, id string, progress func(*fle
 		case len(found) == 1 && found[0].Status.Final():
 			return &found[0], nil
 		case len(found) == 1:
-			if answered = time.Now(); len(found[0].Steps) != steps { // the next step may be short
+			if answered = time.Now(); len(found[0].Steps) != steps { // a new step has started and may be short, so reset the polling backoff
 				steps, pause = len(found[0].Steps), firstPoll
 			}
 			progress(&found[0], nil)

@@ -30,7 +30,7 @@ func resolveAssociation(ctx context.Context, api *client.Client, store bind.Stor
 	return x, err
 }
 
-// associationText is windowText for an association.
+// associationText formats a stored association as the text of its file.
 func associationText(content []byte) ([]byte, error) {
 	a, err := association.Parse(content)
 	if err != nil {
@@ -39,7 +39,8 @@ func associationText(content []byte) ([]byte, error) {
 	return withResolutions((&folder.AssociationFile{Association: *a}).Format(), association.Rollout(a)), nil
 }
 
-// exportAssociation is exportWindow for an association.
+// exportAssociation returns the file content for a stored association. An existing file that
+// is equivalent is kept as it is.
 func exportAssociation(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 	a, err := association.Parse(d.stored.Bytes())
 	if err != nil {
@@ -54,7 +55,7 @@ func exportAssociation(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 			file.Owner = f.Owner
 		}
 		association.Normalize(&f.Association)
-		if !bytes.Equal(f.Format(), file.Format()) { // a saved target may have been replaced with its labels
+		if !bytes.Equal(f.Format(), file.Format()) { // resolve the file and compare again: it may name a saved target that was stored as labels
 			_, err = associations.Resolve(ctx, d.api, definitions.Store(ctx, d.api), &f.Association, time.Now())
 		}
 		if err == nil && bytes.Equal(f.Format(), file.Format()) {

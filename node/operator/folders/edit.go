@@ -105,8 +105,9 @@ func mayBeHidden(ctx context.Context, api *client.Client, item *folder.Item) (bo
 	return item.Type == fleet.RoleType && !newest[item.Name].Removed, err // a hidden role is reported as missing
 }
 
-// PlanImport plans to write what im has read to dir, and to remove the plaintext of its
-// secrets from there. Without a dir, only im.Secrets remain and the edit is empty.
+// PlanImport plans to write the imported items to dir, and to remove any plaintext copies of
+// the imported secrets from dir. If dir is empty, the edit is empty and only im.Secrets are
+// imported.
 func PlanImport(im *folder.Import, dir string) (*Edit, error) {
 	x, err := &Edit{}, errors.Join(im.Failed...)
 	if err != nil {

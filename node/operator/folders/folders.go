@@ -111,7 +111,7 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 		case unsupported(t.Name, err):
 			err = fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).WithHint("upgrade them: fleet upgrade --help")
 		case err != nil:
-		case t.Name == fleet.RoleType: // definition.Types has these after what they refer to
+		case t.Name == fleet.RoleType: // definition.Types is in dependency order, so referenced definitions are already planned
 			byType[t.Name], err = r.pinRoles(ctx, api, byType[t.Name], byType[folder.Document], have)
 		case isConverted(t.Name):
 			byType[t.Name], err = r.convert(ctx, api, t.Name, items, have)
@@ -136,7 +136,7 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 		}
 		for _, name := range slices.Sorted(maps.Keys(have.newest)) {
 			switch v, covered := have.newest[name], prune.covers(name); {
-			case definitions.IsSecret(v.Attributes): // never in a folder
+			case definitions.IsSecret(v.Attributes): // never prune secrets, because a folder cannot contain them
 			case covered && managed:
 				r.Changes = append(r.Changes, Change{Change: Remove, Type: t.Name, Name: name, From: v.Version, Have: &v})
 			case covered:
@@ -230,8 +230,9 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
 	return nil
 }
 
-// Warnings names the pins, and what pruning keeps because the folder has nothing of
-// its type, as happens when the last such file is deleted.
+// Warnings returns the plan's warnings. They include pinned versions, and definitions that are
+// not pruned because the folder has none of their type, as happens when the last such file is
+// deleted.
 func (r *Plan) Warnings() []fleet.Warning {
 	warnings := append(definitions.Warnings(r.Pinned), r.warnings...)
 	for _, typ := range slices.Sorted(maps.Keys(r.spared)) {

@@ -12,7 +12,7 @@ import (
 	"fleet/node/spec/notification"
 )
 
-// convertNotification is convertOwned for a notification.
+// convertNotification returns a notification's item as it would be stored.
 func convertNotification(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
 	f, err := folder.ParseNotificationFile(d.item.Content)
 	if err != nil {
@@ -55,7 +55,8 @@ func notificationText(content []byte) ([]byte, error) {
 	return (&folder.NotificationFile{Notification: *n}).Format(), nil
 }
 
-// exportNotification is exportWindow for a notification.
+// exportNotification returns the file content for a stored notification. An existing file that
+// is equivalent is kept as it is.
 func exportNotification(_ context.Context, _ *Edit, d pair) ([]byte, error) {
 	owner := d.stored.Attributes[fleet.OwnerAttribute]
 	if d.item != nil {

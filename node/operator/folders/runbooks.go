@@ -53,8 +53,9 @@ func childrenFirst(items []*folder.Item) (ordered []*folder.Item) {
 	return ordered
 }
 
-// convertRunbook is convertOwned for a runbook. It records a new version in r.Changes, so that the
-// runbooks that follow pin it; the caller removes those entries.
+// convertRunbook returns a runbook's item as it would be stored. It temporarily adds a new
+// version to r.Changes, so that runbooks converted later pin that version. The caller removes
+// those entries.
 func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err error) {
 	converted := *keepLineEnds(d.item, d.stored)
 	converted.Attributes, err = runbooks.AttributesWith(ctx, d.api, r.store(ctx, d.api), runbooks.Draft{Name: d.item.Name, Content: converted.Content, Path: d.item.File}, d.stored)
@@ -88,7 +89,8 @@ func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err e
 	return &converted, nil
 }
 
-// warnOfOutsidePins is warnOfOutsideChanges for a runbook.
+// warnOfOutsidePins warns if a runbook would pin a different version of a definition that is
+// outside the folder, and so was not reviewed with it.
 func (r *Plan) warnOfOutsidePins(old *fleet.DefinitionView, item *folder.Item, items []*folder.Item) {
 	before, _ := runbooks.PinsOf(old) // unreadable pins are replaced
 	after, _ := runbooks.PinsOf(&fleet.DefinitionView{Attributes: item.Attributes})
@@ -113,7 +115,8 @@ func (r *Plan) checkPrunedChildren(items []*folder.Item) error {
 	return nil
 }
 
-// exportRunbook keeps a file that differs only in its line ends.
+// exportRunbook returns the file content for a stored runbook. An existing file is kept if it
+// differs only in line endings.
 func exportRunbook(_ context.Context, x *Edit, d pair) ([]byte, error) {
 	if d.item != nil && keepLineEnds(d.item, d.stored) != d.item {
 		return d.item.Content, nil

@@ -45,7 +45,7 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 	}
 	if typ == fleet.RunbookType {
 		own = childrenFirst(own)
-		defer func(planned []Change) { r.Changes = planned }(r.Changes) // see convertRunbook
+		defer func(planned []Change) { r.Changes = planned }(r.Changes) // discard the temporary entries that convertRunbook adds
 	}
 	var skipped []string
 	var problems []error
@@ -285,7 +285,7 @@ func exportWindow(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 		if bytes.Equal(f.Format(), file.Format()) {
 			return d.item.Content, nil
 		}
-		// A saved target may have been replaced with its labels.
+		// Resolve the file and compare again: it may name a saved target that was stored as labels.
 		if _, err := windows.Resolve(ctx, d.api, &f.Window); err == nil && bytes.Equal(f.Format(), file.Format()) {
 			return d.item.Content, nil
 		}

@@ -34,9 +34,10 @@ type Connector struct {
 	guest *client.Guest
 }
 
-// NewConnector returns a connector to the voters in opts.Addresses, and to those that opts.Agent
-// knows if it belongs to the fleet. opts.KeepTrust must be set. dialer replaces opts.Dial: it
-// returns how an operator connects, or for an empty name, a guest.
+// NewConnector returns a connector to the voters in opts.Addresses, and to those known to
+// opts.Agent if that agent belongs to the fleet. opts.KeepTrust must be set. dialer is used
+// instead of opts.Dial: it returns the dial function for an operator, or for a guest if the
+// name is empty.
 func NewConnector(id fleet.ID, opts client.Options, dialer func(fleet.OperatorName) transport.DialFunc) *Connector {
 	c := &Connector{id: id, agent: opts.Agent, dialer: dialer, listed: make(chan struct{}, 1)}
 	opts.Dial = dialer("")
@@ -87,7 +88,8 @@ func (c *Connector) Providers(ctx context.Context) ([]fleet.ProviderOffer, error
 	return offers, err
 }
 
-// askAgent adds the voters that the local agent knows, because all others may have been replaced.
+// askAgent adds the voters that the local agent knows, in case all previously known voters
+// have been replaced.
 func (c *Connector) askAgent(ctx context.Context) {
 	if c.agent == nil {
 		return
@@ -131,7 +133,7 @@ func (c *Connector) Credential(ctx context.Context, name fleet.OperatorName, key
 // key is accepted, or if no voter answers.
 func Rejected(ctx context.Context, api *client.Client) error {
 	if err := ops.GetCallerIdentity.CallStale(ctx, api, fleet.GetCallerIdentityRequest{}, nil); fleet.KindOf(err) == fleet.Unauthenticated {
-		api.Close() // a new connection gets the reason, and a voter that lags asks the others
+		api.Close() // reconnect: on a new connection the voter reports the reason, and checks with the others if it lags
 		if err = ops.GetCallerIdentity.CallStale(ctx, api, fleet.GetCallerIdentityRequest{}, nil); fleet.KindOf(err) == fleet.Unauthenticated {
 			return err
 		}

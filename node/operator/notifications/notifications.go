@@ -12,8 +12,9 @@ import (
 	"fleet/node/spec/window"
 )
 
-// Put stores a notification. owner names a service account, or the caller to take the
-// notification over. If it is empty, a service account keeps it, and otherwise the caller owns it.
+// Put stores a notification. owner names a service account, or the caller to take ownership.
+// If owner is empty, a service account that owns the notification remains its owner; otherwise
+// the caller becomes the owner.
 func Put(ctx context.Context, api *client.Client, name string, n *fleet.Notification, owner fleet.OperatorName) (none definitions.PutResult, _ error) {
 	content, err := notification.Encode(n)
 	if err != nil {

@@ -60,9 +60,10 @@ func NewReader(labels []string, all bool, users []string) (fleet.Reader, error) 
 	return reader, nil
 }
 
-// PutGrant adds a reader to a grant, replacing one for the same hosts. With a nil reader it
-// changes only the owner. owner is a service account or the caller; if it is empty, a service
-// account that owns the grant keeps it. PutGrant retries after a concurrent change.
+// PutGrant adds a reader to a grant, replacing any reader for the same hosts. If reader is
+// nil, only the owner changes. owner is a service account or the caller. If owner is empty, a
+// service account that owns the grant remains its owner. PutGrant retries after a concurrent
+// change.
 func PutGrant(ctx context.Context, api *client.Client, name string, reader *fleet.Reader, owner fleet.OperatorName,
 	warn func([]fleet.Warning)) (none definitions.PutResult, _ error) {
 	warnings, err := spellingWarnings(ctx, api, name)
@@ -236,8 +237,9 @@ func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.Desc
 	return all, access, nil
 }
 
-// describeGrants returns all grants with their status. Voters that do not report the status
-// have no roles or service accounts, so it follows from the signer's permissions.
+// describeGrants returns all grants with their status. For older voters that do not report the
+// status, it is derived from the signer's permissions, which suffices because those voters
+// support neither roles nor service accounts.
 func describeGrants(ctx context.Context, api *client.Client, now time.Time) (*fleet.DescribeDefinitionsResult, error) {
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType, Contents: true})
 	if err != nil || !slices.ContainsFunc(all.Definitions, func(v fleet.DefinitionView) bool { return v.GrantStatus == "" }) {

@@ -22,8 +22,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// Prepare gives every item the attributes and checks it without contacting the fleet.
-// The type may be in any letter case.
+// Prepare sets the attributes on every item and validates the items without contacting the
+// fleet. The type attribute is case-insensitive.
 func Prepare(items []client.Change, attributes map[string]string) error {
 	attributes = maps.Clone(attributes)
 	for _, typ := range []string{definition.TypeString, definition.TypeStringList, definition.TypeSecureString} {
@@ -59,9 +59,9 @@ type PutOptions struct {
 	FromArguments bool    // the values were on a command line, so secrets are refused
 }
 
-// Put stores parameters and encrypts the secret ones, again if the key changes meanwhile.
-// An attribute that an item lacks is inherited from the newest version, and an empty one
-// is removed. Put leaves the resulting attributes in items.
+// Put encrypts the secrets among items and stores all items. It retries if the secret key is
+// rotated meanwhile. An attribute that an item lacks is inherited from the newest version, and
+// an empty one is removed. Put leaves the resulting attributes in items.
 func Put(ctx context.Context, api *client.Client, items []client.Change, opts PutOptions) ([]definitions.PutResult, error) {
 	newest, err := definitions.Newest(ctx, api, definition.Parameter, false, definitions.ChangedNames(items)...)
 	if err != nil {
@@ -79,7 +79,7 @@ func Put(ctx context.Context, api *client.Client, items []client.Change, opts Pu
 		items[n].Attributes = merged
 	}
 	if opts.IfVersion != nil && *opts.IfVersion == 0 && len(items) == 1 {
-		if v := newest[items[0].Name]; v.Removed { // it does not exist, but its removal counts as a version
+		if v := newest[items[0].Name]; v.Removed { // version 0 means "must not exist", but a deleted parameter's tombstone has a version
 			opts.IfVersion = &v.Version
 		}
 	}
@@ -143,6 +143,6 @@ func FromHost(all []ssm.Parameter, path string) []fleet.DefinitionView {
 			Name: p.Name, Version: uint32(p.Version), Newest: uint32(p.Version), Content: p.Value, Modified: fleet.InstantOf(p.LastModifiedDate.Nanos()),
 		})
 	}
-	// For "/" a host also lists flat names, which operators do not get.
+	// For the path "/", a host also lists names without a leading slash. Drop them to match Get.
 	return slices.DeleteFunc(views, func(v fleet.DefinitionView) bool { return !strings.HasPrefix(v.Name, path) })
 }

@@ -75,7 +75,7 @@ func Decrypt(ctx context.Context, api *client.Client, all []fleet.DefinitionView
 // PlaintextWarnings warns if the history of a secret has unencrypted versions.
 func PlaintextWarnings(ctx context.Context, api *client.Client, name string) []fleet.Warning {
 	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: []string{name}, Versions: true})
-	if err != nil { // the secret is stored, so the command has succeeded
+	if err != nil { // only warn, because the secret is already stored
 		return []fleet.Warning{{
 			Message: fmt.Sprintf("cannot check %s for earlier plaintext versions: %v", name, err), Remedy: "fleet param versions " + name,
 		}}
@@ -109,8 +109,8 @@ func RotateSecretKey(ctx context.Context, api *client.Client) (made fleet.Rotate
 	return made, err
 }
 
-// Exposed returns the secret key, and the secrets among all that a former voter could
-// read: the versions in use, and those with a label.
+// Exposed returns the status of the secret key, and the versions of the given secrets that a
+// former voter could decrypt. It considers only versions that are in use or have a label.
 func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView) (key fleet.DescribeSecretKeyResult, found []fleet.DefinitionView, err error) {
 	found, err = []fleet.DefinitionView{}, ops.DescribeSecretKey.Call(ctx, api, fleet.DescribeSecretKeyRequest{}, &key)
 	counts := map[string]uint32{}

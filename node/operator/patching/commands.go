@@ -30,7 +30,7 @@ type Options struct {
 	Timeout     time.Duration // on each host; 0 is 30 minutes
 	Only        string        // comma-separated packages, advisories or CVEs, instead of the baseline's choice
 	AllowRemove string        // comma-separated packages that may be removed to resolve a conflict
-	Baseline    string        // instead of each host's own
+	Baseline    string        // overrides each host's own baseline
 	Reboot      string        // RebootIfNeeded or NoReboot; empty is the document's default
 
 	Like []string // node sets whose package versions are installed, instead of the baseline's choice
@@ -159,7 +159,8 @@ func (p *Set) Plan(ctx context.Context, api *client.Client, o rollout.Options) (
 type Installation struct {
 	Before, After, Health []string // lines of the hook scripts that run on each host
 
-	// Watch is how long the services that ran before must keep running afterwards.
+	// Watch is how long previously running services must stay up after patching. CanaryWatch is
+	// the same for canaries.
 	Watch, CanaryWatch time.Duration
 
 	// If Role is set, Detach requests approval from that role's approvers, giving Reason.
@@ -187,8 +188,9 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 	return &i, err
 }
 
-// Run patches the canaries with one command and all other hosts with another (but see inHalves).
-// The leader orders the hosts of each (patchgate). If a canary fails, the error is *rollout.Stopped.
+// Run patches the canaries with one command and all other hosts with a second. A command that
+// is too large is split (see inHalves). The leader orders the hosts within each command (see
+// package patchgate). If a canary fails, the error is *rollout.Stopped.
 func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options, progress rollout.Progress[Host]) error {
 	p, comment := i.set, "install missing patches: "
 	if i.params["Undo"] != nil {
@@ -275,7 +277,7 @@ func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeVie
 		h.CommandId, h.Status, h.Reason = id, i.StatusDetails, i.Reason
 		if r != nil {
 			if h.Report = r; r.Legacy() && r.Doubt() != "" && h.Status == "Success" {
-				h.Status, h.Reason = "Failed", r.Doubt() // as a current agent reports it
+				h.Status, h.Reason = "Failed", r.Doubt() // an old agent reports success where a current one would report a failure
 			}
 		}
 		done(h)

@@ -67,8 +67,9 @@ func IsDetached(r fleet.ExecutionView) bool {
 	return r.Type == fleet.RolloutType && (len(r.Steps) == 0 || r.Steps[0].Task == taskName)
 }
 
-// addFirstSeen adds the dates on which the fleet first saw updates. They come from the
-// inventory, which the voters cannot use to derive a command.
+// addFirstSeen adds to the task the dates on which the fleet first saw each update. The client
+// must supply them, because they come from the inventory, which voters cannot use when they
+// derive a command.
 func (i *Installation) addFirstSeen(ctx context.Context, api *client.Client, task *fleet.WindowTask) error {
 	command, err := run.BuiltIn(patch.Document, maps.Clone(i.params), run.Options{})
 	if err != nil {

@@ -18,7 +18,7 @@ const (
 	Unknown      = "UNKNOWN"
 )
 
-// LegacyResult qualifies a report from release 0.2.0.
+// LegacyResult is the caveat that is shown with a report from release 0.2.0.
 const LegacyResult = "older release (0.2.0) on the host or voter: sources, dependencies, reboots and --only are not verified; upgrade fleet and scan again"
 
 // Host is the patch state of one host.

@@ -36,7 +36,7 @@ func (p *Set) resolve(ctx context.Context, api *client.Client, sets []string) ([
 	return s.Nodes, s.Require()
 }
 
-// like returns the parameter Like.
+// like returns the value of the patch document's Like parameter for the reference hosts in sets.
 func (p *Set) like(ctx context.Context, api *client.Client, sets []string) ([]string, error) {
 	nodes, err := p.resolve(ctx, api, sets)
 	if err != nil {

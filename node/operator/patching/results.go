@@ -46,7 +46,7 @@ func planned(r *patch.Report, one patch.Patch) bool {
 func (p *Set) Wanted() []*Missing {
 	wanted := slices.DeleteFunc(p.Patches(patch.Missing), func(m *Missing) bool { return m.Reason != "" })
 	hosts := p.Sorted()
-	for _, m := range p.Patches(patch.Failed) { // partly installed, with a newer version
+	for _, m := range p.Patches(patch.Failed) { // include a partly installed package if the plan upgrades it to a newer version
 		if slices.ContainsFunc(hosts, func(h *Host) bool { return h.Name == m.Hosts[0] && planned(h.Report, m.Patch) }) {
 			wanted = append(wanted, m)
 		}
@@ -54,7 +54,7 @@ func (p *Set) Wanted() []*Missing {
 	return wanted
 }
 
-// Outstanding returns the patches that a status lists.
+// Outstanding returns the patches that are shown in the patch status.
 func (p *Set) Outstanding() []*Missing {
 	return p.Patches(patch.Failed, patch.Missing, patch.InstalledRejects)
 }
@@ -90,7 +90,7 @@ func (h *Host) Findings() []string {
 	return all
 }
 
-// Advice describes the limits of the host's result.
+// Advice returns caveats about the host's result.
 func (h *Host) Advice() []string {
 	var all remarks
 	all.add("warning: %s", h.Warnings...)

@@ -9,8 +9,8 @@ import (
 	"fleet/node/operator/run"
 )
 
-// minSplit is the fewest hosts that are worth splitting. Below it, a request is too large
-// for another reason than their IDs.
+// minSplit is the minimum number of hosts for which an oversized request is split. With fewer
+// hosts, their IDs are not what makes the request too large.
 const minSplit = 200
 
 // inHalves runs a command that is too large for one request, because the baselines of

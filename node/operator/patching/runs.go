@@ -18,7 +18,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// Runs returns the patch runs that req selects. Without Since, that is the one with its RunId, or the newest.
+// Runs returns the patch runs that req selects. If req.Since is unset, it returns one run: the
+// one with req.RunId, or else the newest.
 func Runs(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRequest) ([]fleet.PatchRun, error) {
 	const hint = "list recent runs with: fleet patch report --since 30d"
 	limit := 2
@@ -68,8 +69,9 @@ func (p *Set) followDelays(ctx context.Context, api *client.Client, command stri
 // maxListed bounds the hosts that listOthers adds to a request.
 const maxListed = 3000
 
-// listOthers returns the parameters of the first command of a rollout. They name its other hosts, so
-// that the voters know which ones it has not reached if it stops.
+// listOthers returns the parameters for a rollout's first command, extended with a list of the
+// rollout's other hosts. If the rollout stops early, the voters then know which hosts it did
+// not reach.
 func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan) map[string][]string {
 	var later []fleet.NodeID
 	for _, phase := range plan.Phases[1:] {
@@ -107,7 +109,8 @@ func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings
 			warnings = append(warnings, fmt.Sprintf("warning: %s=%s on %s is not a positive number, and counts as 1", fleet.MaxDownLabel, limit, n.Name))
 		}
 		if clusters[cluster] && n.PingStatus != fleet.PingOnline {
-			warnings = append(warnings, fmt.Sprintf("warning: %s of cluster %s is offline; the other members wait only if patching caused that, or if %s requires it",
+			warnings = append(warnings, fmt.Sprintf("warning: %s in cluster %s is offline; this delays patching of the other members only if the outage was caused by "+
+				"patching or the %s limit would be exceeded",
 				n.Name, cluster, fleet.MaxDownLabel))
 		}
 	}

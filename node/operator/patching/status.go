@@ -182,8 +182,8 @@ func (p *Set) awaitIndex(ctx context.Context, api *client.Client) {
 	}
 }
 
-// HostsOfTheDay replaces the hosts with those that were in the fleet on the day At: all of
-// them, or those that are selected.
+// HostsOfTheDay replaces p.Hosts with the hosts that were in the fleet on the day p.At. Unless
+// all is set, it keeps only hosts that are already in p.Hosts.
 func (p *Set) HostsOfTheDay(ctx context.Context, api *client.Client, all bool) error {
 	selected := p.Hosts
 	p.Hosts = map[fleet.NodeID]*Host{}

@@ -23,7 +23,7 @@ type Undo struct {
 	Changed *Set
 	// Others are the remaining hosts, on which the reverted versions are only put on hold.
 	Others []fleet.NodeView
-	// Inherited are the parameters of the run that the undo uses as well, unless it has its own.
+	// Inherited holds the original run's parameters that serve as defaults for the undo.
 	Inherited map[string][]string
 }
 
@@ -88,7 +88,8 @@ func (u *Undo) CheckStopped() error {
 	return fleet.Errorf(fleet.Conflict, "run %.8s would go on to patch more hosts", u.Run.RunId).WithHint("stop it first: %s", stop)
 }
 
-// inherit reads the parameters that keep a host safe during any installation.
+// inherit copies the original run's hooks, health check, peers, reboot option and timeout to
+// u.Inherited, so that the undo has the same safeguards.
 func (u *Undo) inherit(ctx context.Context, api *client.Client, commands []fleet.CommandID) error {
 	for i, id := range commands {
 		c, err := run.Get(ctx, api, id)

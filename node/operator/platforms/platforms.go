@@ -1,5 +1,5 @@
-// Package platforms warns before an action that is unsupported or has never run on Windows or
-// macOS changes such a host.
+// Package platforms warns before a Windows or macOS host is changed by an action that is
+// unsupported or untested on that platform.
 package platforms
 
 import (
@@ -67,7 +67,7 @@ func changingSteps(d *document.Document, parameters map[string][]string) []docum
 	})
 }
 
-// warnings names, for each platform, what has never run and what is not supported.
+// warnings lists, for each platform, the actions that are untested or unsupported.
 func warnings(hosts []fleet.NodeView, steps []document.Step) (all []string) {
 	for _, p := range []struct{ platform, name string }{{document.PlatformWindows, "Windows"}, {document.PlatformMacOS, "macOS"}} {
 		var names, changes, missing []string

@@ -36,7 +36,7 @@ func OfTask(hosts []fleet.NodeView, store bind.Store, task *fleet.WindowTask) []
 
 // OfFleet returns the warnings for work whose hosts and steps are not known in advance.
 func OfFleet(ctx context.Context, api *client.Client) []string {
-	// A denied read would be recorded in the audit trail.
+	// Check access first, because a denied read would be recorded in the audit trail.
 	if access, err := targets.AccessOf(ctx, api); err != nil || !access.ReadsHosts() {
 		return nil
 	}

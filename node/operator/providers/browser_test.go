@@ -28,7 +28,7 @@ func TestPastedAddress(t *testing.T) {
 	}
 }
 
-// Any code survives the paste.
+// FuzzParsePasted checks that any authorization code round-trips through a pasted address.
 func FuzzParsePasted(f *testing.F) {
 	f.Add("a b?#\"&=")
 	f.Fuzz(func(t *testing.T, code string) {

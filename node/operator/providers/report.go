@@ -41,8 +41,8 @@ func (r *Report) fail(ctx context.Context, err error) error {
 	return nil
 }
 
-// TestOIDC has the voters read a provider's discovery document. Unless login is nil, it then runs
-// that as a test.
+// TestOIDC has the voters read a provider's discovery document. If login is not nil, it also
+// performs a test login, which issues no lease.
 func TestOIDC(ctx context.Context, api *client.Client, name string, login *BrowserLogin) (*Report, error) {
 	r, guest := &Report{Provider: name}, api.Guest()
 	offers, err := guest.Providers(ctx, name)
@@ -105,7 +105,7 @@ func TestLDAP(ctx context.Context, api *client.Client, name, user string, passwo
 	plan, err := logins.Plan(ctx, api, sso.LoginOf(name, d.Provider, r.Person), 0)
 	if err == nil {
 		r.Lease = plan
-	} else if fleet.KindOf(err) == fleet.Denied && len(r.Person.Matched) == 0 { // the voters' hint is for the user
+	} else if fleet.KindOf(err) == fleet.Denied && len(r.Person.Matched) == 0 { // replace the voters' hint, which addresses the user, with one for the administrator
 		err = fleet.Errorf(fleet.Denied, "%s", err).WithHint("map one of their groups with --group GROUP=ROLE in: fleet sso put")
 	}
 	return r, r.fail(ctx, err)

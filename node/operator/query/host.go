@@ -30,7 +30,9 @@ type Part struct {
 	Unknown string              `json:"-"` // why the rows are not current, such as a missing patch scan
 }
 
-// OfHost returns the named types of a host's inventory, or all short ones. at is a past day, or empty.
+// OfHost returns the named types of a host's inventory. By default it returns all types except
+// long lists such as packages, files and services. at is a past day, or empty for the current
+// state.
 func OfHost(ctx context.Context, api *client.Client, id fleet.NodeID, types []string, at string) (*Host, error) {
 	custom, err := CustomTables(ctx, api, id)
 	if err != nil {

@@ -10,8 +10,9 @@ import (
 	"fleet/node/operator"
 )
 
-// releaseInVersion finds version < '3.0.17-1~deb12u2', which would be true for
-// 3.0.17-9.
+// releaseInVersion matches a query that compares the version column with a value that includes
+// a release. The column omits the release, so version < '3.0.17-1~deb12u2' would wrongly be
+// true for 3.0.17-9.
 var releaseInVersion = lazyregexp.New(`(?i)\bversion"?\s*(<|>|=|!=)=?\s*'[^']*-[0-9][^']*'`)
 
 // Advice returns notes about mistakes that show in the text of a query.

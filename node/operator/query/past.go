@@ -30,8 +30,9 @@ func ParseDay(flag, text string, now time.Time) (string, error) {
 	return at.UTC().Format(time.DateOnly), nil
 }
 
-// Since returns the state that a day or a time names. For a time within a day, the end of
-// that day would hide the changes that the user asked for.
+// Since parses the value of --since as a point in the inventory's history. A past date selects
+// the end of that day. A time is not rounded up to the end of its day, which would hide the
+// changes that the user asked for.
 func Since(ctx context.Context, api *client.Client, text string, now time.Time) (past Past, notes []string, err error) {
 	now = now.UTC()
 	day, err := ParseDay("since", text, now)

@@ -109,7 +109,8 @@ type Options struct {
 	// VoterCanary makes the first voter the canary of a rollout whose online hosts are all voters.
 	VoterCanary bool
 
-	// For is what the rollout needs on each host. The caller's roles must allow it on named canaries.
+	// For lists the permissions that the rollout needs on each host. The caller's roles must grant
+	// them on named canaries.
 	For []policy.Request
 
 	named     []fleet.NodeID        // CanarySets, resolved

@@ -209,7 +209,7 @@ func TestRequireCanary(t *testing.T) {
 		{0, Options{Plain: true, Canary: 1}, "none is online"},
 		{1, Options{Plain: true, Canary: 1}, "<nil>"},
 		{0, Options{Plain: true, Canary: 3}, "<nil>"},
-		{0, Options{Plain: true, named: first}, "<nil>"}, // the command waits for it
+		{0, Options{Plain: true, named: first}, "<nil>"}, // a plain command waits for a named canary that is offline
 		{2, Options{named: first}, "canaries are offline"},
 		{3, Options{named: []fleet.NodeID{hostN(9).ID}}, "not among the target hosts"},
 		{3, Options{named: first}, "<nil>"},

@@ -94,7 +94,7 @@ func Names(hosts []Host) []string {
 	return operator.Map(hosts, func(h Host) string { return h.Name })
 }
 
-// Nodes returns those of nodes that are among hosts, in the order of hosts.
+// Nodes returns the entry in nodes for each of the hosts, in the order of hosts.
 func Nodes(hosts []Host, nodes []fleet.NodeView) (among []fleet.NodeView) {
 	index := map[fleet.NodeID]int{}
 	for i, n := range nodes {

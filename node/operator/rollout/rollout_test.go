@@ -22,7 +22,7 @@ func TestRoundsShareMaxErrors(t *testing.T) {
 	}
 }
 
-// Patching splits this list into rounds.
+// Nodes must keep the voters last, because patching splits its result into consecutive rounds.
 func TestNodesKeepVotersLast(t *testing.T) {
 	p := makePlan([]Host{{ID: "a", Online: true, Voter: true, Leader: true}, {ID: "b", Online: true, Voter: true}, {ID: "c", Online: true}}, Options{})
 	got := targets.IDs(Nodes(p.LeaderOrdered().Phases[0].Hosts, []fleet.NodeView{{InstanceId: "a"}, {InstanceId: "b"}, {InstanceId: "c"}}))

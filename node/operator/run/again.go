@@ -82,7 +82,8 @@ func (r Rerun) hosts(ctx context.Context, api *client.Client, old ssm.Command, i
 	if err != nil {
 		return nil, err
 	}
-	// Some selectors of another operator's command may be hidden, and the rest would select more hosts.
+	// Reuse the selectors only if the caller can see all of them. Some selectors of another
+	// operator's command may be hidden, and the remaining ones would match more hosts.
 	whole := access.ReadsAll() || old.Operator == string(api.Operator())
 	if labels, all, ok := targets.FromTargets(old.Targets); ok && whole && !r.Failed && len(r.Sets) == 0 {
 		return targets.Resolve(ctx, api, targets.Selector{All: all, Labels: labels, For: need})

@@ -218,8 +218,8 @@ func Present(ctx context.Context, api *client.Client, id fleet.CommandID) (*Answ
 // errSeenEnough stops a watch. Its kind prevents a retry.
 var errSeenEnough = fleet.Errorf(fleet.Invalid, "watch stopped after reading the current state")
 
-// Watch follows a command. If the voter's release has no live output, it calls older
-// and continues with the output of finished hosts.
+// Watch follows a command. If the voter is too old to support live output, Watch invokes the
+// older callback and falls back to the output of finished hosts.
 func Watch(ctx context.Context, api *client.Client, req fleet.WatchCommandRequest, older func(), f func(fleet.WatchEvent) error) error {
 	err := api.Watch(ctx, req, f)
 	var fleetErr *fleet.Error

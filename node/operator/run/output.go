@@ -84,8 +84,8 @@ func Copy(ctx context.Context, api *client.Client, req fleet.GetCommandOutputReq
 	return uint64(n), out.Total, err
 }
 
-// Whole returns an invocation with all the output that was kept. A stream that cannot
-// be read is reported to unread and keeps its beginning.
+// Whole returns an invocation with all its stored output. If a stream cannot be read, Whole
+// reports that to the unread callback and keeps the truncated text.
 func Whole(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent, unread func(stream string, err error)) (fleet.InvocationEvent, error) {
 	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
 		var b []byte

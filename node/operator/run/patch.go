@@ -24,7 +24,7 @@ const PatchDelivery = 10 * time.Minute
 // fleet first saw the updates that wait for approval.
 func (c *Command) bindPatches(ctx context.Context, api *client.Client) (notes []string, err error) {
 	req := &c.request
-	if chosen := req.Parameters["Baselines"]; definition.IsBound(chosen) { // so that a rerun keeps the choice
+	if chosen := req.Parameters["Baselines"]; definition.IsBound(chosen) { // mark the baselines as explicitly chosen, so that a rerun keeps them
 		req.Parameters["Baselines"] = append(slices.Clip(chosen), definition.ExplicitBaselines)
 	}
 	if err := api.BindBaselines(ctx, req, c.Nodes); err != nil {

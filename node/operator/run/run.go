@@ -69,7 +69,7 @@ func newCommand(parameters map[string][]string, o Options) *Command {
 		Parameters: maps.Clone(parameters), Comment: o.Comment, RunAs: o.User, MaxConcurrency: o.Concurrency, MaxErrors: o.MaxErrors,
 		Notify: o.Notify, ServiceRoleArn: o.ServiceRole,
 	}
-	// The first releases know only TimeoutSeconds, so it is used whenever it can be.
+	// Older releases support only TimeoutSeconds, so use DeliverSeconds only for values below its minimum.
 	if req.TimeoutSeconds = int(cmp.Or(o.DeliverWithin, DefaultDelivery) / time.Second); req.TimeoutSeconds < entry.MinTimeoutSeconds {
 		req.DeliverSeconds, req.TimeoutSeconds = req.TimeoutSeconds, 0
 	}
@@ -109,7 +109,7 @@ func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes [
 	return document.Warnings(d, c.request.Parameters), nil
 }
 
-// Permission returns what the command needs on each host. Call BindDocument first.
+// Permission returns the permission that the command requires on each host. Call BindDocument first.
 func (c *Command) Permission() policy.Request {
 	req := &c.request
 	return (&entry.SendCommandV1{DocumentName: req.DocumentName, DocumentHash: req.DocumentHash, Parameters: req.Parameters, RunAs: req.RunAs}).Permission()

@@ -30,7 +30,7 @@ func pin(store bind.Store, name string, rb *runbook.Runbook) (pins runbook.Pins,
 	for _, ref := range rb.References() {
 		asked := document.NameOf(ref.Name)
 		if ref.Type == fleet.RunbookType && asked == name {
-			continue // each put would change a pin of the runbook itself
+			continue // do not pin a self-reference, because the pin would change with every put
 		}
 		var v *fleet.DefinitionView
 		var err error

@@ -23,8 +23,8 @@ type Draft struct {
 	Content []byte // if nil, Put keeps the content and the pins of the default version
 	Path    string // file path for error messages; defaults to Name
 
-	// Owner names a service account, or the caller to take the runbook over. If it is empty, a
-	// service account that owns the runbook keeps it, and otherwise the signer owns it.
+	// Owner names a service account, or the caller to take ownership. If Owner is empty, a service
+	// account that owns the runbook remains its owner; otherwise the signer becomes the owner.
 	Owner fleet.OperatorName
 
 	// Host is the name or ID of the host for scripts and webhooks that name none. If it is empty,
@@ -62,7 +62,7 @@ func Put(ctx context.Context, api *client.Client, d Draft) (none definitions.Put
 		Type: fleet.RunbookType, Name: d.Name, Content: d.Content,
 		Status: func() (definitions.Status, error) {
 			found, err := api.Runbooks(ctx, d.Name)
-			if len(found) == 0 || d.Force { // a zero status never matches
+			if len(found) == 0 || d.Force { // a zero status makes Owned.Put create a new version
 				return definitions.Status{}, err
 			}
 			return StatusOf(&found[0]), nil

@@ -152,7 +152,7 @@ func Current(ctx context.Context, api *client.Client, nameOrID string) (*fleet.E
 		return run, err
 	}
 	runs, err := Unfinished(ctx, api, nameOrID)
-	// Under rate control, child runs have their parent's name.
+	// Leave out child runs: under rate control, they have the same name as their parent.
 	all := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
 	runs = slices.DeleteFunc(runs, func(r fleet.ExecutionView) bool { return r.Run != nil && slices.Contains(all, r.Run.Parent) })
 	switch len(runs) {

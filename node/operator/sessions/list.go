@@ -188,7 +188,7 @@ func (r Reader) summaries(ctx context.Context, req fleet.ListSessionSummariesReq
 // List returns the newest sessions. q selects summaries; filters must select the
 // commands of the same operator and period.
 func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter, limit int) (all []View, err error) {
-	var noHost error // summaries outlive the registry's record of a removed host
+	var noHost error // not fatal yet: a removed host's summaries outlive its registry record
 	if q.Host != "" {
 		n, err := targets.OneOrRemoved(ctx, r.API, q.Host, true)
 		if noHost = err; err == nil {
@@ -215,7 +215,8 @@ func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, f
 	for id, m := range summaries {
 		s := viewOfSummary(m)
 		if !m.Emergency && m.Began >= newest && r.Now().Sub(time.Unix(0, m.Began.Nanos())) < 24*time.Hour {
-			// It probably began between the two requests, and so is not archived.
+			// This recent summary has no command. The session probably started after the commands were
+			// listed, so look it up again before treating it as archived.
 			late, err := r.commands(ctx, ssm.ListCommandsRequest{CommandId: id}, "", 1)
 			if err != nil && fleet.KindOf(err) != fleet.NotFound {
 				return nil, err
@@ -270,7 +271,7 @@ func (r Reader) Find(ctx context.Context, text string, details bool) (*View, err
 	default:
 		q.Since, q.Until = all[0].Began-1, all[0].Began+1
 	}
-	summaries, err := r.summaries(ctx, q, 2) // a full page would end the search at the first version
+	summaries, err := r.summaries(ctx, q, 2) // with a limit of 1, the search would stop at the first version of the summary
 	if err != nil {
 		return nil, err
 	}

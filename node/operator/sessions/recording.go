@@ -30,7 +30,7 @@ func RecordingPolicies(ctx context.Context, api *client.Client) ([]*RecordingPol
 	if err != nil {
 		return nil, err
 	}
-	if len(found.Definitions) == 0 && api.Limited() { // a listing hides them, but a request by name is denied
+	if len(found.Definitions) == 0 && api.Limited() { // the list is also empty without permission; a lookup by name reveals the denial
 		if _, err = definitions.Newest(ctx, api, fleet.RecordingPolicyType, false, "any"); fleet.KindOf(err) == fleet.Denied {
 			err = fleet.Errorf(fleet.Denied, "reading recording policies requires Read or Define%s, without limits", fleet.RecordingPolicyType)
 		}
@@ -60,8 +60,8 @@ func FindRecordingPolicy(ctx context.Context, api *client.Client, name string) (
 	return nil, fleet.Errorf(fleet.NotFound, "recording policy %.140q not found", name).WithHint("list them with: fleet session recording ls")
 }
 
-// PutRecordingPolicy creates or replaces a policy. If newKey is not nil, it returns another
-// auditor; it is called only if the rest is valid.
+// PutRecordingPolicy creates or replaces a policy. newKey, if not nil, generates an auditor
+// key to add to the policy. It is called only if the rest of the policy is valid.
 func PutRecordingPolicy(ctx context.Context, api *client.Client, name string, p fleet.RecordingPolicy, newKey func() (string, error)) (none definitions.PutResult, _ error) {
 	if err := window.CheckName(name); err != nil {
 		return none, operator.Usagef("%v", err)

@@ -16,10 +16,11 @@ import (
 )
 
 const (
-	// frameCost is what a frame counts towards the size of a replay, besides its text.
+	// frameCost is the overhead per frame, in bytes, that counts toward a replay's size limit.
 	frameCost = 64
 
-	// The recorded client chose the terminal's size, and a player allocates every cell.
+	// Limit the terminal size: it is untrusted input from the recorded client, and a player
+	// allocates every cell.
 	maxColumns, maxRows = 1000, 500
 )
 

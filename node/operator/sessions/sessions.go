@@ -85,7 +85,8 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 	}
 	s, err := o.open(ctx, api, node)
 	if fleet.KindOf(err) == fleet.Denied {
-		// The roles give the same reason as the voters, and also the accounts that would work.
+		// Prefer the error from a local check of the roles. It gives the same reason as the voters,
+		// and also lists the accounts that are allowed.
 		if access, failed := targets.AccessOf(ctx, api); failed == nil {
 			err = cmp.Or(access.Check(policy.Request{Operation: policy.StartSession, Account: policy.Account(o.User)}, node), err)
 		}
@@ -114,8 +115,9 @@ func withoutFleet(host, fleetName string) string {
 	return host
 }
 
-// sessionDenied names the permission that a session needs. Voters name SendCommand,
-// which carries the request but would grant much more.
+// sessionDenied rewrites a denial to name the StartSession permission. The voters' error names
+// SendCommand, the operation that carries the request, but that permission would grant much
+// more than a session needs.
 func sessionDenied(err error, who fleet.OperatorName, user string) error {
 	if fleet.KindOf(err) != fleet.Denied || !fleet.MissingPermission.For(policy.SendCommand).In(err) {
 		return err

@@ -35,7 +35,7 @@ func (s *Session) Client(ctx context.Context, abort func(error)) (*ssh.Client, e
 		go watched.reportSilence(ctx, s.Silent)
 	}
 	go func() {
-		// Counting intervals, not elapsed time, leaves out time spent suspended.
+		// Count intervals instead of elapsed time, so that suspending this machine does not cause a timeout.
 		for sleep.For(ctx, KeepaliveInterval) && !watched.ended.Load() {
 			if time.Duration(watched.silent.Add(1))*KeepaliveInterval > KeepaliveTimeout {
 				abort(fleet.Errorf(fleet.Unavailable, "%s has not responded for %.0f seconds", s.Host, KeepaliveTimeout.Seconds()))
@@ -44,7 +44,7 @@ func (s *Session) Client(ctx context.Context, abort func(error)) (*ssh.Client, e
 	}()
 	conn, channels, requests, err := ssh.NewClientConn(watched, s.Host, &ssh.ClientConfig{
 		User: s.User, HostKeyCallback: ssh.FixedHostKey(s.HostKey),
-		ClientVersion: "SSH-2.0-fleet",                                                                                       // the host limits its wait for output for this client
+		ClientVersion: "SSH-2.0-fleet",                                                                                       // identifies fleet's client, for which the host limits the wait for output after a command exits
 		Config:        ssh.Config{KeyExchanges: []string{ssh.KeyExchangeCurve25519}, Ciphers: []string{ssh.CipherAES128GCM}}, // SSH runs inside TLS
 	})
 	if err != nil {

@@ -31,7 +31,7 @@ func AccessOf(ctx context.Context, api *client.Client) (*Access, error) {
 	return accessWith(ctx, api, "")
 }
 
-// accessWith is AccessOf after the approval of a role, if one is named.
+// accessWith is like AccessOf, but treats the named role, if any, as already approved.
 func accessWith(ctx context.Context, api *client.Client, approved string) (*Access, error) {
 	if !api.Limited() {
 		return nil, nil
@@ -133,7 +133,8 @@ func (a *Access) Check(r policy.Request, n *fleet.NodeView) error {
 	return denied.WithHint("use --user %s", strings.Join(allowed, " or --user "))
 }
 
-// require is Check for a request that the caller attempts. A voter confirms and records a denial.
+// require is like Check, but for an actual attempt: it reports a denial to a voter, which
+// confirms and records it.
 func (a *Access) require(ctx context.Context, api *client.Client, r policy.Request, n *fleet.NodeView) error {
 	err := a.Check(r, n)
 	if err == nil {
@@ -143,13 +144,13 @@ func (a *Access) require(ctx context.Context, api *client.Client, r policy.Reque
 	if r.Operation == policy.ReadHosts {
 		req.Operation = policy.Read
 	}
-	if r.SHA256 != "" { // this selects no version, so a rule that pins the default version does not allow it
+	if r.SHA256 != "" { // a digest deliberately matches no version; a bare name would select the default version, which a rule may allow
 		req.Document += ":" + r.SHA256
 	}
 	if n != nil {
 		req.Host = string(n.InstanceId)
 	}
-	_ = api.ReportAttempt(ctx, req) // err has the better hint
+	_ = api.ReportAttempt(ctx, req) // ignore the voter's denial, because the local error has a better hint
 	return err
 }
 
@@ -187,7 +188,9 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 	s.Nodes = kept
 	s.Notes = append(s.Notes, fmt.Sprintf("skipping %s on which your roles do not allow this: %.200s",
 		operator.Count(len(skipped), "host"), nodeset.Fold(Names(skipped))))
-	// The voters narrow labels in the same way, except that they reject a command that selects an eligible host.
+	// The voters also skip disallowed hosts when they evaluate labels, but reject the whole
+	// command if one of those is an eligible non-voter. In that case, list the hosts by ID
+	// instead.
 	if slices.ContainsFunc(skipped, func(n fleet.NodeView) bool { return slices.Contains(a.eligible, n.InstanceId) }) {
 		return s.Keep(func(fleet.NodeView) bool { return true })
 	}

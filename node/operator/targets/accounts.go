@@ -11,8 +11,8 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// Accounts returns the other accounts as which the caller's roles allow a request on all
-// of these hosts, or on some host if there are none.
+// Accounts returns the accounts, other than r.Account, for which the caller's roles allow the
+// request on all of nodes. If nodes is empty, one permitted host is enough.
 func (a *Access) Accounts(r policy.Request, nodes []fleet.NodeView) []string {
 	return slices.DeleteFunc(slices.Clone(a.accounts), func(account string) bool {
 		other := r
@@ -22,8 +22,8 @@ func (a *Access) Accounts(r policy.Request, nodes []fleet.NodeView) []string {
 	})
 }
 
-// SessionAccounts returns the accounts as which the caller can open a session on a host.
-// It returns none if they can use root, or no account at all.
+// SessionAccounts returns the accounts that the caller can use for a session on a host. The
+// result is empty if the caller can use root, and also if they cannot use any account.
 func SessionAccounts(ctx context.Context, api *client.Client, n *fleet.NodeView) ([]string, error) {
 	a, err := AccessOf(ctx, api)
 	if err != nil {

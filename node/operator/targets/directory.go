@@ -77,7 +77,7 @@ func (d *Directory) index() {
 
 func isID(name string) bool {
 	if !strings.HasPrefix(name, "mi-") {
-		return false // without the cost of formatting an error for every host
+		return false // fast path: ParseNodeID would format an error for every host name
 	}
 	_, err := fleet.ParseNodeID(name)
 	return err == nil
@@ -169,7 +169,8 @@ func (d *Directory) ids(text string, within []string) (ids, missing []string, er
 				missing = append(missing, word)
 				return word
 			case 1:
-				// The members of a group arrive here too, as IDs.
+				// Mark only hosts that the user named. Group members also reach this point, as IDs that do not
+				// appear in text.
 				if d.access != nil && len(within) == 0 && (word != string(found[0].InstanceId) || strings.Contains(text, word)) {
 					d.explicit[found[0].InstanceId] = true
 				}

@@ -136,8 +136,9 @@ func nearestWord(words []string, typed string) string {
 // abbreviations has the environments that teams spell in several ways.
 var abbreviations = map[string]string{"production": "prod", "prd": "prod", "staging": "stage", "stg": "stage", "development": "dev"}
 
-// sameWord ignores case, stray spaces and equal signs, common abbreviations and two swapped
-// letters. Other small differences, as between b6 and b7, can be intended.
+// sameWord reports whether a and b are equal apart from case, stray spaces or equal signs, a
+// common abbreviation, or two swapped letters. Other small differences, as between b6 and b7,
+// may be intended.
 func sameWord(a, b string) bool {
 	a, b = strings.ToLower(a), strings.ToLower(strings.Trim(b, " ="))
 	for i := 1; i < len(b) && len(b) > 2; i++ {

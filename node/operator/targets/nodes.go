@@ -113,7 +113,8 @@ func ChangeLabels(ctx context.Context, api *client.Client, n fleet.NodeView, set
 	if fleet.KindOf(err) != fleet.Denied {
 		return tags, err
 	}
-	// The change has moved the host out of the caller's roles.
+	// The new labels put the host outside the caller's roles, so they cannot be read back. Compute
+	// them locally.
 	labels := map[string]string{}
 	maps.Copy(labels, n.Labels)
 	for _, t := range set {

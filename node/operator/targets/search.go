@@ -138,7 +138,8 @@ func (d *Directory) matcher(word string) (func(fleet.NodeView) bool, error) {
 				return true
 			}
 		}
-		// Without these conditions, "1" or "m" would match nearly every host.
+		// Match addresses and IDs only if the word looks like one. Otherwise "1" or "m" would match
+		// nearly every host.
 		return has(n.Name) || strings.ContainsAny(word, ".:") && has(n.Address) ||
 			strings.HasPrefix(word, "mi-") && strings.HasPrefix(string(n.InstanceId), word)
 	}, nil

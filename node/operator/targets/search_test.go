@@ -34,9 +34,9 @@ func TestSearch(t *testing.T) {
 		{text: "data", want: "web01 db1"},
 		{text: `"a team"`, want: "web01"},
 		{text: `"a te`, want: "web01"},
-		{text: "9"}, // in every address
+		{text: "9"}, // must not match, although every address contains it
 		{text: "0.9.3:", want: "db1"},
-		{text: "mi"}, // in every ID
+		{text: "mi"}, // must not match, although every ID contains it
 		{text: "MI-00000000000000004", want: "db2"},
 		{text: "kind=db", want: "db1 db2"},
 		{text: "kind=d"},

@@ -8,7 +8,8 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// Status returns the state of the fleet, as ReadAnyway does.
+// Status returns the state of the fleet. Without a quorum, it can return a stale result
+// together with the error (see ReadAnyway).
 func Status(ctx context.Context, api *client.Client) (*fleet.GetStatusResult, error) {
 	return ReadAnyway(ctx, api, ops.GetStatus, fleet.GetStatusRequest{})
 }

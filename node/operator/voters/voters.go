@@ -38,9 +38,9 @@ type Change struct {
 	nodes    []fleet.NodeView
 }
 
-// Load reads the current quorum. The root key verifies trust.json, and its file
-// rejects a version older than one it has seen: otherwise a compromised leader
-// could get a removed voter signed in again.
+// Load reads the current quorum. It verifies trust.json with the root key, and rejects a
+// version older than the one recorded in the root key file. Otherwise a compromised leader
+// could serve an old version to get a removed voter reinstated.
 func (r *Change) Load(ctx context.Context) (err error) {
 	if r.File.Fleet != r.API.Fleet() {
 		return fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, not %s", r.File.Path, r.File.Name, r.API.FleetName())

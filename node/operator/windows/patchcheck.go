@@ -83,7 +83,7 @@ func (r *resolver) noteUnmatched(ctx context.Context, t *fleet.WindowTask, only 
 			continue
 		}
 		a, err := query.Ask(ctx, r.api, fleet.QueryInventoryRequest{Query: "SELECT 1 FROM application WHERE Name = " + query.Literal(name) + " LIMIT 1"})
-		if err == nil && len(a.Rows) == 0 { // without the inventory, the run still reports it
+		if err == nil && len(a.Rows) == 0 { // ignore query errors: the run itself reports an unmatched package
 			r.notef("warning: no host has a package %s; task %s fails if nothing matches it", name, t.Name)
 		}
 	}

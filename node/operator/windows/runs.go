@@ -16,7 +16,8 @@ func findRun(ctx context.Context, api *client.Client, id string) (*fleet.Executi
 	return executions.Find(ctx, api, id, "list the full IDs with: fleet window history -o name")
 }
 
-// allHistory omits the other types of executions, so it may have to read more than limit runs.
+// allHistory returns the newest runs of all windows and rollouts. It filters out other
+// execution types, so it may have to read more than limit executions.
 func allHistory(ctx context.Context, api *client.Client, limit int) ([]fleet.ExecutionView, error) {
 	for asked := limit; ; asked *= 8 {
 		runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{}, asked)

@@ -12,8 +12,9 @@ import (
 )
 
 // Attributes returns the attributes of a new version of a window. old is the newest version
-// with its content; it may be nil, zero or removed. owner names a service account. If it is
-// empty, a service account that owns the window keeps it, and otherwise the signer owns it.
+// with its content, and may be nil, zero or removed. owner names a service account. If owner
+// is empty, a service account that owns the window remains its owner; otherwise the signer
+// becomes the owner.
 func Attributes(old *fleet.DefinitionView, w *fleet.Window, owner string, now time.Time) map[string]string {
 	attributes, since := definitions.OwnerAttributes(old, owner), now.UTC().Format(time.RFC3339)
 	if old != nil && old.Version > 0 && !old.Removed {
@@ -59,7 +60,7 @@ func put(ctx context.Context, api *client.Client, name string, w *fleet.Window, 
 		},
 		Attributes: func(old *fleet.DefinitionView) (map[string]string, error) {
 			attributes := Attributes(old, w, string(owner), now)
-			_, err := window.CalendarOf(w, window.Since(attributes, now.UnixNano())) // an unchanged schedule stays valid after its last time
+			_, err := window.CalendarOf(w, window.Since(attributes, now.UnixNano())) // an unchanged schedule stays valid even if it has no future runs
 			return attributes, err
 		},
 	}.Put(ctx, api)
