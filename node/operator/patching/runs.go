@@ -109,7 +109,7 @@ func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings
 			warnings = append(warnings, fmt.Sprintf("warning: %s=%s on %s is not a positive number, and counts as 1", fleet.MaxDownLabel, limit, n.Name))
 		}
 		if clusters[cluster] && n.PingStatus != fleet.PingOnline {
-			warnings = append(warnings, fmt.Sprintf("warning: %s in cluster %s is offline; this delays patching of the other members only if the outage was caused by "+
+			warnings = append(warnings, fmt.Sprintf("warning: %s of cluster %s is offline; this delays patching of the other members only if the outage was caused by "+
 				"patching or the %s limit would be exceeded",
 				n.Name, cluster, fleet.MaxDownLabel))
 		}
