@@ -145,8 +145,8 @@ func parseSecretFile(b []byte) (*secretFile, error) {
 	return file, nil
 }
 
-// loadLease reads the credential of an access key. It keeps a folder to one fleet, because a
-// gateway's keys share its caches.
+// loadLease reads the credential of an access key, and fails if it belongs to another fleet.
+// All keys in a folder must belong to one fleet, because they share the gateway's caches.
 func (d KeyDir) loadLease(api *client.Client, name string) (identity.Credential, error) {
 	lease, err := identity.LoadCredential(d.leasePath(name))
 	if err == nil && lease.Fleet != api.Fleet() {
@@ -260,7 +260,7 @@ func (d KeyDir) Revoke(ctx context.Context, api *client.Client, name string) err
 	if err != nil {
 		return err
 	}
-	public := lease.Key.Public() // by now, another lease may have the name
+	public := lease.Key.Public() // identify the lease by key too, in case its name has been reused
 	err = ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: string(lease.Operator), PublicKey: public[:]}, nil)
 	if err != nil && fleet.KindOf(err) != fleet.NotFound { // the fleet deletes ended leases
 		return err

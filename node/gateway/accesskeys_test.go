@@ -35,7 +35,7 @@ func FuzzSecretFile(f *testing.F) {
 	})
 }
 
-// Stored keys are found by their IDs.
+// The derivation of access key IDs must not change, because stored keys are looked up by ID.
 func TestAccessKeyIDIsStable(t *testing.T) {
 	if id := accessKeyID(identity.Credential{Key: identity.KeyFromSeed([32]byte{})}); id != "FLEETCOPDSQHGJNKJC4R" || !isAccessKeyID(id) {
 		t.Errorf("got %s", id)

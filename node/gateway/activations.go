@@ -29,7 +29,7 @@ func (c *call) createActivation(ctx context.Context, req *model.CreateActivation
 		Limit: valueOr(req.RegistrationLimit, 1), Expires: &req.ExpirationDate, Name: req.DefaultInstanceName, Description: req.Description,
 		IamRole: req.IamRole, Labels: map[string]string{},
 	}
-	if c.has("ExpirationDate") && req.ExpirationDate == 0 { // the voters would apply the default
+	if c.has("ExpirationDate") && req.ExpirationDate == 0 { // the voters would treat 0 as unset and apply the default expiry
 		return nil, awsjson.Errorf("InvalidParameters", "ExpirationDate is in the past")
 	}
 	for _, t := range req.Tags {

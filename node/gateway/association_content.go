@@ -39,7 +39,8 @@ const (
 	associationInvalidParameters = "InvalidParameters"
 )
 
-// associationExtras is what a client must get back as it sent it, and the content does not record.
+// associationExtras holds request fields that fleet's association format does not store, but
+// that clients expect to read back unchanged.
 type associationExtras struct {
 	Unnamed            bool           `json:",omitzero"`
 	DocumentARN        string         `json:",omitzero"`
@@ -51,7 +52,7 @@ type associationExtras struct {
 	SyncCompliance     string         `json:",omitzero"`
 	Role               string         `json:",omitzero"`
 
-	Request string // identifies the last change, for its retries
+	Request string // digest of the last change's request ID, to detect retries
 }
 
 // An associationVersion is a stored version with its parsed content.
@@ -91,7 +92,7 @@ func (a *associationVersion) task() (name, version string, parameters map[string
 	reference, parameters := windowCommandOf(&fleet.WindowTask{Script: a.Script, Patch: a.Patch, Document: a.Document, Parameters: a.Parameters})
 	name, version = fleet.CutSelector(reference)
 	switch pin, pinned := a.Pinned[reference]; {
-	case pinned: // a client that got $DEFAULT would send it back, and so start to follow the document
+	case pinned: // report the number: a client would send $DEFAULT back in an update, which would unpin the document
 		version = fmt.Sprint(pin.Version)
 	case version == "" && a.extras.LatestBuiltIn && definition.BuiltIn(name):
 		version = fleet.SelectNewest
@@ -103,8 +104,10 @@ func (a *associationVersion) task() (name, version string, parameters map[string
 	return name, version, parameters
 }
 
-// targets returns SSM's targets. SSM cannot combine alternatives, so those after the first
-// have keys that selectorOf rejects.
+// targets converts the association's targets to SSM's format. SSM cannot express a union of
+// selections, so the keys of each selection after the first get the prefix "fleet:orN:".
+// selectorOf rejects those keys on purpose, so that a client that sends them back gets an
+// error instead of different hosts.
 func (a *associationVersion) targets() (all []ssm.Target) {
 	for i, alternative := range a.Targets {
 		for _, t := range targetsOf(alternative) {
@@ -117,7 +120,8 @@ func (a *associationVersion) targets() (all []ssm.Target) {
 	return all
 }
 
-// describe omits what a client left to the default, because Terraform would report it as drift.
+// describe converts the version to SSM's format. It omits defaults that the client did not
+// set, because Terraform would report them as drift.
 func (a *associationVersion) describe() *model.AssociationDescription {
 	unless := func(omit bool, value string) string {
 		if omit {
@@ -147,7 +151,7 @@ func (a *associationVersion) describe() *model.AssociationDescription {
 	return d
 }
 
-// writeAssociation adds the version that follows from old and a request to a change.
+// writeAssociation applies req to old, and stores the resulting version in ch.
 func (c *call) writeAssociation(ctx context.Context, ch *change, old *associationVersion, req *model.AssociationDescription) (err error) {
 	if req.SyncCompliance == "MANUAL" {
 		return unsupported("SyncCompliance=MANUAL").WithHint("omit it: compliance follows the result of each run")
@@ -213,7 +217,8 @@ func (c *call) associationStore(ctx context.Context, pins map[string]fleet.Docum
 	})
 }
 
-// setOptions replaces the schedule, rate control and severity. It keeps the values that describe cannot show.
+// setOptions replaces the schedule, rate control and severity with those in req. It preserves
+// fleet-specific values that SSM clients cannot see.
 func (a *associationVersion) setOptions(req *model.AssociationDescription) {
 	a.Schedule, a.ScheduleOffset = cmp.Or(strings.TrimSpace(req.ScheduleExpression), fleet.ScheduleOnce), valueOr(req.ScheduleOffset, 0)
 	if a.ApplyOnlyAtCronInterval = req.ApplyOnlyAtCronInterval; !strings.HasPrefix(strings.ToLower(a.Schedule), "cron") {
@@ -242,7 +247,7 @@ func (a *associationVersion) setTask(old *associationVersion, req *model.Associa
 	if numbered || version == fleet.SelectNewest && !builtIn {
 		a.Document += ":" + version
 	}
-	if builtIn && name == oldName { // its version says nothing about the stored documents that it runs
+	if builtIn && name == oldName { // keep the pins: a built-in's version does not determine the versions of the stored documents that it runs
 		a.FollowDocuments, pins = old.FollowDocuments, old.Pinned
 	}
 	switch commands := a.Parameters["commands"]; {
@@ -287,7 +292,8 @@ func checkAssociationParameters(documentName string, parameters, old map[string]
 	return recode(checkParameterReferences(documentName, parameters, old), fleet.Invalid, associationInvalidParameters)
 }
 
-// associationError gives SSM's code to an error of the library or the leader, which starts with the field at fault.
+// associationError adds an SSM error code to an error from the operator library or the leader.
+// The code depends on the field name at the start of the message.
 func associationError(err error) error {
 	kind := kindOf(err)
 	var field, code string

@@ -49,7 +49,7 @@ func (c *call) startAssociations(ctx context.Context, req *model.StartAssociatio
 	waiting, cancel := context.WithTimeout(ctx, associationStartWait)
 	defer cancel()
 	for i, v := range all {
-		if associations.Busy(v) { // scripts start an association right after they change it
+		if associations.Busy(v) { // wait for the rollout, because scripts often start an association right after updating it
 			quiet := associations.Progress{Pending: func(*fleet.AssociationView) {}, Rollout: func(*fleet.ExecutionView, error) {}}
 			_, _ = associations.Follow(waiting, c.api, v.Name, v.Version, "", quiet) // Start fails if the association is still busy
 		}
@@ -72,7 +72,7 @@ func (c *call) associationRollouts(ctx context.Context, id, execution string) ([
 	}
 	all, err := c.api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: versions[0].Name, ExecutionId: execution}, 0)
 	return slices.DeleteFunc(all, func(r fleet.ExecutionView) bool {
-		return r.Version < versions[0].Version && (r.Version != 0 || r.Due < versions[0].Modified) // it has no version until it starts
+		return r.Version < versions[0].Version && (r.Version != 0 || r.Due < versions[0].Modified) // a rollout has version 0 until it starts, so compare times instead
 	}), recode(err, fleet.NotFound, associationNoExecution)
 }
 

@@ -52,7 +52,7 @@ func associationRolloutCounts(r *fleet.ExecutionView) map[string]int {
 
 // addAssociationResults completes the description of the newest version.
 func addAssociationResults(d *model.AssociationDescription, v *fleet.AssociationView, now time.Time) {
-	if fmt.Sprint(v.Version) != d.AssociationVersion { // it changed between the two reads
+	if fmt.Sprint(v.Version) != d.AssociationVersion { // the association was updated between reading d and v
 		d.Overview = &model.AssociationOverview{Status: associationPending}
 		return
 	}
@@ -64,7 +64,8 @@ func addAssociationResults(d *model.AssociationDescription, v *fleet.Association
 	}
 }
 
-// associationOverview is about the newest version. Until that is active, hosts report on another one.
+// associationOverview summarizes the status of an association's newest version. Until that
+// version is active, the counts in v.Hosts refer to an earlier one.
 func associationOverview(v *fleet.AssociationView, now time.Time) *model.AssociationOverview {
 	n, r := v.Hosts, v.Rollout
 	succeeded := n.InSync + n.Corrected + n.Drifted
@@ -100,8 +101,9 @@ func (c *call) associationsOfHost(ctx context.Context, id string) ([]fleet.Assoc
 	return hosts, recode(err, fleet.NotFound, ssm.InvalidInstanceId)
 }
 
-// associationPage returns the requested page of a host's associations, with the version that
-// each row names by association. It is the newest one if that version no longer exists.
+// associationPage returns the requested page of a host's associations, and a map from
+// association name to the version in the host's row. If that version no longer exists, the map
+// has the newest one.
 func (c *call) associationPage(ctx context.Context, all []fleet.AssociationHost) (_ []fleet.AssociationHost, _ map[string]*associationVersion, next string, err error) {
 	if all, next, err = page(c, all, func(h *fleet.AssociationHost) string { return h.Name }); err != nil {
 		return nil, nil, "", err
@@ -153,7 +155,7 @@ func (c *call) describeEffectiveAssociations(ctx context.Context, req *model.Des
 		return nil, err
 	}
 	for i := range all {
-		if h := &all[i]; h.Status == fleet.SyncUnknown { // otherwise it reports the active version
+		if h := &all[i]; h.Status == fleet.SyncUnknown { // with any other status, the row already has the active version
 			found, err := c.api.Associations(ctx, h.Name)
 			if err != nil {
 				return nil, err

@@ -123,7 +123,7 @@ func (c *call) updateAssociation(ctx context.Context, req *model.UpdateAssociati
 	}
 	v, err := c.edit(ctx, associationKind, req.AssociationId, func(newest *fleet.DefinitionView, ch *change) error {
 		old, err := parseAssociationVersion(newest)
-		if err != nil || old.extras.Request == shortDigest(c.requestID) { // another version would run it twice
+		if err != nil || old.extras.Request == shortDigest(c.requestID) { // on a retry, store no new version, which would run the association again
 			return err
 		}
 		if !slices.Contains([]string{"", fleet.SelectNewest, fmt.Sprint(newest.Version)}, req.AssociationVersion) {

@@ -109,7 +109,8 @@ func (c *call) automationTargets(ctx context.Context, sent []ssm.Target) ([]flee
 	return convert[[]fleet.RunbookTarget](mapTargetKeys(targetsOf(t), labelKey)), nil
 }
 
-// mapTargetKeys converts the tags that targets name by labelKey or tagKey, in place.
+// mapTargetKeys applies f, which is labelKey or tagKey, to the tag keys in the targets. It
+// modifies them in place.
 func mapTargetKeys(all []ssm.Target, f func(string) string) []ssm.Target {
 	for i, t := range all {
 		if key, isTag := strings.CutPrefix(t.Key, tagPrefix); isTag {
@@ -145,7 +146,7 @@ func (c *call) stopAutomation(ctx context.Context, req *model.StopAutomationExec
 	return &model.StopAutomationExecutionResult{}, recode(err, fleet.NotFound, noAutomation)
 }
 
-// signalPayloads has the only key that the payload of each supported signal can have.
+// signalPayloads maps each supported signal type to the only key allowed in its payload.
 var signalPayloads = map[string]string{"Approve": "Comment", "Reject": "Comment", "Resume": "StepName"}
 
 func (c *call) signalAutomation(ctx context.Context, req *model.SendAutomationSignalRequest) (*model.SendAutomationSignalResult, error) {
@@ -160,7 +161,7 @@ func (c *call) signalAutomation(ctx context.Context, req *model.SendAutomationSi
 	if err != nil {
 		return nil, err
 	}
-	// A retry must not answer a later step.
+	// c.once makes the signal idempotent, so that a retry cannot approve or resume a later step.
 	if value := strings.Join(req.Payload[key], ""); req.SignalType == "Resume" {
 		err = c.resumeAutomation(c.once(ctx), run, value)
 	} else {
@@ -187,8 +188,8 @@ func (c *call) resumeAutomation(ctx context.Context, run *fleet.ExecutionView, n
 	return err
 }
 
-// answerAutomation approves or denies. SSM's request cannot say what the approver has seen, so
-// an approval covers the current subject.
+// answerAutomation approves or denies the step that is waiting. SSM's request has no digest of
+// what the approver reviewed, so an approval applies to whatever the run currently requests.
 func (c *call) answerAutomation(ctx context.Context, id string, approve bool, comment string) error {
 	request, err := approvals.Get(ctx, c.api, id)
 	if err != nil {
@@ -199,7 +200,7 @@ func (c *call) answerAutomation(ctx context.Context, id string, approve bool, co
 		return awsjson.Invalidf("automation execution %s is not waiting for approval", id)
 	case !approve:
 		return approvals.Deny(ctx, c.api, id, a.Step, comment)
-	case a.Step == 0: // no step could show the role or the reason
+	case a.Step == 0: // a role request is not a step, so SSM clients cannot see its role or reason
 		return awsjson.Invalidf("automation execution %s asks for the role %s, which this API cannot show", id, request.Execution.Role).
 			WithHint("review it with: fleet approve %s", id)
 	case request.Subject == nil:

@@ -176,7 +176,7 @@ func (c *call) describeAutomations(ctx context.Context, req *model.DescribeAutom
 		return nil, err
 	}
 	result := new(model.DescribeAutomationExecutionsResult)
-	// Unlike its start time, the time of a run's request never changes between pages.
+	// Sort by request time, because a run's start time can change between pages.
 	if all, result.NextToken, err = page(c, all, func(r *fleet.ExecutionView) string { return newestFirst(timeOf(r.Due), r.ExecutionId) }); err != nil {
 		return nil, err
 	}
@@ -187,7 +187,7 @@ func (c *call) describeAutomations(ctx context.Context, req *model.DescribeAutom
 		} else if err != nil {
 			return nil, err
 		}
-		r.Run = detailed.Run // the status stays the one that matched the filters
+		r.Run = detailed.Run // copy only the details, to keep the status that matched the filters
 		d := convert[model.AutomationExecutionMetadata](describeAutomation(&r, isAutomation[runOf(&r).Parent]))
 		d.AutomationType = automationLocal
 		result.AutomationExecutionMetadataList = append(result.AutomationExecutionMetadataList, d)

@@ -1,7 +1,8 @@
 package gateway
 
-// SSM's step execution covers all attempts of a step, and exists before the step starts. Under
-// rate control, each child run is one.
+// This file converts a run's steps to SSM step executions. A step execution covers all
+// attempts of a step, and exists before the step starts. Under rate control, each child run is
+// reported as a step execution.
 
 import (
 	"cmp"
@@ -67,7 +68,7 @@ func (c *call) automationSteps(ctx context.Context, r *fleet.ExecutionView) ([]m
 	if err != nil && !slices.Contains([]fleet.Kind{fleet.NotFound, fleet.Denied, fleet.Invalid}, kindOf(err)) {
 		return nil, err
 	}
-	if err != nil || v.Modified > r.Due { // a number can be used again after a removal
+	if err != nil || v.Modified > r.Due { // a version newer than the run belongs to a re-created runbook that reused the number
 		rb = new(runbook.Runbook)
 	}
 	return describeAutomationSteps(r, rb), nil

@@ -35,8 +35,8 @@ type call struct {
 // has reports whether the request has a field, even an empty one.
 func (c *call) has(field string) bool { return c.fields[field] != nil }
 
-// once returns the context for one signed change that a retry must not repeat, even
-// after a restart of the gateway.
+// once returns a context that makes one signed change idempotent: the fleet does not apply a
+// retry again, even after the gateway restarts.
 func (c *call) once(ctx context.Context) context.Context {
 	return client.WithRequestID(ctx, c.requestID)
 }
@@ -110,5 +110,5 @@ func convert[To any](from any) (to To) {
 
 func randomUUID() string { return ssm.UUID(rand.Text()) }
 
-// timeOf converts an instant; none becomes 0, which responses leave out.
+// timeOf converts an instant to an SSM time. An unset instant becomes 0, which responses omit.
 func timeOf(at fleet.Instant) ssm.Time { return ssm.Time(at) }

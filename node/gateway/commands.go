@@ -77,7 +77,7 @@ func (c *call) commandOf(ctx context.Context, req *model.SendCommandRequest) (*r
 	}
 	version := req.DocumentVersion
 	if document.BuiltinVersions(name) != nil && (version == "" || version[0] == '$') {
-		_, version, _ = document.BuiltinByDigest(name, hash) // if there is none, binding chooses
+		_, version, _ = document.BuiltinByDigest(name, hash) // if no version has this hash, one is chosen when the document is bound
 	}
 	reference := strings.TrimSuffix(name+":"+version, ":")
 	cmd := run.Document(reference, req.Parameters, run.Options{

@@ -16,20 +16,22 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// commandsAtOnce keeps a response of the voters within its limit: a command can be 192 KiB.
+// commandsAtOnce is how many commands are fetched per request. A command can be 192 KiB, and
+// the voters' response must stay within its size limit.
 const commandsAtOnce = 20
 
-// commandDetails gives the Status for the values of the Status filter that are StatusDetails.
+// commandDetails maps each StatusDetails value that SSM's Status filter accepts to the
+// corresponding Status.
 var commandDetails = map[string]string{
 	"DeliveryTimedOut": "TimedOut", "ExecutionTimedOut": "TimedOut", "Delayed": "Pending",
 	"AccessDenied": "Failed", "Incomplete": "Failed", "InvalidPlatform": "Failed", "LimitExceeded": "Failed",
 	"NoInstancesInTag": "Failed", "Terminated": "Failed", "Undeliverable": "Failed",
 }
 
-// A commandQuery is the filters of a listing, divided by who applies them.
+// A commandQuery holds the filters of a list request, split between the voters and the gateway.
 type commandQuery struct {
-	filters []ssm.CommandFilter // for the voters
-	details []string            // StatusDetails must equal each
+	filters []ssm.CommandFilter // applied by the voters
+	details []string            // applied by the gateway; StatusDetails must equal every entry
 	id      string              // the CommandId, if any
 }
 
@@ -59,7 +61,8 @@ func (q *commandQuery) keeps(documentName, details string) (bool, error) {
 	return documentName != entry.SessionDocument && !slices.ContainsFunc(q.details, func(d string) bool { return d != details }), nil
 }
 
-// invocationDetails replaces the StatusDetails that SSM does not have with the Status.
+// invocationDetails returns the StatusDetails to report. For fleet-specific values, which SSM
+// clients do not know, it returns status instead.
 func invocationDetails(status, details string) string {
 	if slices.Contains([]string{fleet.Staged.Details(), fleet.Released.Details(), fleet.Interrupted.Details()}, details) {
 		return status
@@ -67,7 +70,8 @@ func invocationDetails(status, details string) string {
 	return details
 }
 
-// pluginName returns the name that a step has in SSM, where these two documents have schema 1.2.
+// pluginName returns SSM's name for a step. In SSM, the two built-in script documents use
+// schema 1.2, whose step names start with "aws:".
 func pluginName(documentName, step string) string {
 	if (documentName == "AWS-RunShellScript" || documentName == "AWS-RunPowerShellScript") && step != "" && !strings.HasPrefix(step, "aws:") {
 		return "aws:" + step
@@ -148,7 +152,7 @@ func (c *call) getCommandInvocation(ctx context.Context, req *model.GetCommandIn
 	}
 	step, prefixed := strings.CutPrefix(req.PluginName, "aws:")
 	err := get(step)
-	if prefixed && (err != nil || pluginName(found.DocumentName, found.PluginName) != req.PluginName) { // a stored document's step has the prefix itself
+	if prefixed && (err != nil || pluginName(found.DocumentName, found.PluginName) != req.PluginName) { // in a stored document, "aws:" may be part of the step's real name
 		err = get(req.PluginName)
 	}
 	if err != nil {

@@ -61,13 +61,14 @@ func (c *call) putComplianceItems(ctx context.Context, req *model.PutComplianceI
 	return &model.PutComplianceItemsResult{}, err
 }
 
-// compliancePage returns a page of what pick makes of each host's items. It stops reading once
-// the page is full. Keys start with the host's ID and a NUL.
+// compliancePage calls pick on each host's compliance items, and returns one page of the
+// results. It stops reading once the page is full. The sort keys that key returns must start
+// with the host's ID and a NUL.
 func compliancePage[T any](ctx context.Context, c *call, f *complianceFilters, token string, pick func([]model.ComplianceItem) []T, key func(*T) string) ([]T, string, error) {
 	var all []T
 	from, beyond := inventoryPosition(token), 0
 	err := c.eachCompliance(ctx, f, from, func(items []model.ComplianceItem) bool {
-		earlier := len(items) > 0 && items[0].ResourceId == string(from) // the previous page may have had them all
+		earlier := len(items) > 0 && items[0].ResourceId == string(from) // do not count this host's items, which may all have been on the previous page
 		picked := pick(items)
 		if all = append(all, picked...); !earlier {
 			beyond += len(picked)

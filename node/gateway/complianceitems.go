@@ -63,8 +63,8 @@ func complianceExecution(at time.Time, id, typ string) *model.ComplianceExecutio
 	return &model.ComplianceExecutionSummary{ExecutionTime: ssm.Time(at.Unix()), ExecutionId: id, ExecutionType: typ}
 }
 
-// eachCompliance passes the items of each host to take, in the order of their IDs, until it
-// returns false. It starts at the host from.
+// eachCompliance calls take with each host's compliance items until take returns false. It
+// visits hosts in ID order, starting at the given ID.
 func (c *call) eachCompliance(ctx context.Context, f *complianceFilters, from fleet.NodeID, take func([]model.ComplianceItem) bool) error {
 	hosts, err := c.complianceHosts(ctx, f, from)
 	if err != nil || len(hosts) == 0 {
@@ -162,8 +162,9 @@ func (c *call) addComplianceStandings(ctx context.Context, f *complianceFilters,
 	return nil
 }
 
-// addPatches adds an item for each patch, and one for the scan if they do not add up to the host's verdict.
-// An unknown host has no compliant items, and each of the others says that it is unknown.
+// addPatches adds a compliance item for each of a host's patches. If none of them reflects the
+// host's overall verdict, it also adds an item for the scan. If the host's patch state is
+// unknown, compliant patches are omitted and the rest are marked unknown.
 func (all complianceByHost) addPatches(h *patching.Host) {
 	v := compliance.PatchVerdict(h)
 	scan := model.ComplianceItem{
@@ -211,7 +212,7 @@ func (all complianceByHost) addPatches(h *patching.Host) {
 // addCustomCompliance adds what hosts have in complianceInventory. Root on a host can write anything there.
 func (c *call) addCustomCompliance(ctx context.Context, table string, ids []fleet.NodeID, all complianceByHost) error {
 	var rows []patch.Row
-	sql := "SELECT * FROM " + table + " ORDER BY node_id" // a role hides the columns without values
+	sql := "SELECT * FROM " + table + " ORDER BY node_id" // name no columns, because empty ones are hidden from callers limited by a role
 	answer, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) { rows = append(rows, row) }, ids...)
 	if err != nil {
 		return err
@@ -222,7 +223,7 @@ func (c *call) addCustomCompliance(ctx context.Context, table string, ids []flee
 	}
 	for _, row := range rows {
 		switch id := fleet.NodeID(row["node_id"]); {
-		case !slices.Contains(ids, id): // an older voter ignores Only
+		case !slices.Contains(ids, id): // an older voter ignores the query's host filter (Only)
 		case isCustomCompliance(row["ComplianceType"]):
 			all.addCustom(row, compliance.Verdict{ID: id, Status: row["Status"], Reason: unknown[id]})
 		default:
@@ -255,7 +256,7 @@ func (all complianceByHost) addCustom(row map[string]string, v compliance.Verdic
 func customComplianceRows(req *model.PutComplianceItemsRequest) []map[string]string {
 	number := 0
 	return operator.Map(req.Items, func(item model.ComplianceItemEntry) map[string]string {
-		number++ // the inventory would merge identical items
+		number++ // number the rows, or the inventory would merge identical items
 		row := map[string]string{
 			"ComplianceType": req.ComplianceType, "Item": encode(number), "Id": item.Id, "Title": item.Title, "Severity": item.Severity, "Status": item.Status,
 			"ExecutionId": req.ExecutionSummary.ExecutionId, "ExecutionType": req.ExecutionSummary.ExecutionType,

@@ -43,7 +43,8 @@ const (
 	documentVersionKey  = "Version:" // followed by a version number; the value is a documentVersionInfo
 )
 
-// documentVersionInfo is what SSM knows about one version and fleet does not.
+// documentVersionInfo holds the SSM metadata of a document version that fleet's own format
+// does not store.
 type documentVersionInfo struct {
 	Name string `json:",omitzero"`
 	YAML bool   `json:",omitzero"` // it was sent as YAML, although it is also JSON
@@ -208,7 +209,8 @@ func documentPlatforms(d *document.Document) []string {
 	})
 }
 
-// documentDescription can tell an empty default, which makes a parameter optional, from none.
+// documentDescription overrides the model's Parameters to distinguish an empty default value,
+// which makes a parameter optional, from no default.
 type documentDescription struct {
 	model.DocumentDescription
 	Parameters []documentParameter `json:",omitzero"`
@@ -300,6 +302,6 @@ func (c *call) describeDocumentPermission(ctx context.Context, req *model.Descri
 	if _, _, err := c.selectDocument(ctx, req.Name, "", ""); err != nil {
 		return nil, err
 	}
-	_, _, err := page[string](c, nil, nil) // no token is valid
+	_, _, err := page[string](c, nil, nil) // the list is always empty, so this only rejects a NextToken
 	return &model.DescribeDocumentPermissionResponse{}, err
 }

@@ -28,8 +28,9 @@ func documentType(k *kind) string {
 // lacksRunbooks reports whether reading runbooks failed because the voters' release has none.
 func lacksRunbooks(err error) bool { return err != nil && kindOf(err) == fleet.Invalid }
 
-// documentKindOf returns the kind of the document with a name or ARN, and whether it exists. If
-// not, it returns a kind that the caller can read, so that they get "not found" and no denial.
+// documentKindOf reports whether a name or ARN refers to a stored Command document or a
+// runbook. If neither exists, it returns a kind that the caller may read, so that a lookup
+// fails with "not found" instead of "access denied".
 func (c *call) documentKindOf(ctx context.Context, name string) (_ *kind, exists bool, _ error) {
 	if name = documentKind.withoutARN(name); definition.BuiltIn(name) {
 		return documentKind, false, nil

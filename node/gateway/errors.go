@@ -41,8 +41,9 @@ func codeOf(err error) string {
 	return ""
 }
 
-// describeError returns what an SDK gets for an error. A missing object has no code by
-// default, because Terraform would conclude that its own resource is gone.
+// describeError returns the AWS error code and message for err. A NotFound error does not get
+// one of SSM's "does not exist" codes by default: it may be about another object, and
+// Terraform would conclude that the resource it manages was deleted.
 func describeError(err error) (code, message string) {
 	if codeOf(err) == fleet.CodeNonceReused { // see call.once
 		return awsjson.Validation, "an earlier attempt at this request succeeded: it was not repeated, and its response cannot be reproduced"

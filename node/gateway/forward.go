@@ -13,8 +13,8 @@ import (
 // maxFillRounds is the number of pages fetched from the voters before a short page is returned.
 const maxFillRounds = 5
 
-// fillPage collects a page from a listing whose items fetch may drop. The page is empty only
-// at the end of the listing. fetch returns at most n items, and the token after them.
+// fillPage calls fetch repeatedly to fill a page, because fetch may filter items out. The page
+// is empty only at the end of the listing. fetch returns at most n items and the next token.
 func fillPage[T any](token string, size int, fetch func(token string, n int) ([]T, string, error)) (all []T, next string, _ error) {
 	for round := 1; ; round++ {
 		items, next, err := fetch(token, size-len(all))

@@ -48,8 +48,8 @@ func (k *Key) client(ctx context.Context) (_ *client.Client, err error) {
 	return k.api, err
 }
 
-// check fails if the key's credential is no longer valid. It precedes whatever the gateway
-// hands out from its own memory: a repeated result, a link or a session.
+// check fails if the key's credential is no longer valid. Call it before serving anything from
+// the gateway's own memory: a cached result, a link or a session.
 func (k *Key) check(ctx context.Context) error {
 	api, err := k.client(ctx)
 	if err != nil {

@@ -65,7 +65,7 @@ func (c *call) getInventorySchema(ctx context.Context, req *model.GetInventorySc
 			return nil, err
 		}
 		types = inventoryTypes{*t}
-	} else { // the model allows no other prefix where a client would send the name back
+	} else { // hide the Fleet: types, because SSM's model rejects that prefix in requests
 		types = slices.DeleteFunc(types, func(t inventory.Type) bool { return strings.HasPrefix(t.Name, "Fleet:") })
 	}
 	result := new(model.GetInventorySchemaResult)
@@ -90,8 +90,9 @@ type hostInventory struct {
 	model.InventoryResultItem
 }
 
-// readInventory returns a type's entries for each host that the query hosts selects, in one request.
-// rows is a condition on the entries.
+// readInventory returns the entries of type t, grouped by host, in one request. The hosts
+// argument is an SQL query that selects the hosts, and rows is an SQL condition on the
+// entries.
 func (c *call) readInventory(ctx context.Context, t *inventory.Type, hosts, rows string, only ...fleet.NodeID) (all []hostInventory, _ error) {
 	var blanks, columns, order strings.Builder
 	for i, a := range t.Attributes {
@@ -171,13 +172,14 @@ func (c *call) getInventory(ctx context.Context, req *model.GetInventoryRequest)
 	return result, err
 }
 
-// inventoryPosition returns the host at which the previous page ended, for keys that start with one.
+// inventoryPosition extracts from a pagination token the ID of the last host on the previous
+// page. The listing's sort keys must start with a host ID.
 func inventoryPosition(token string) fleet.NodeID {
 	text, _, _ := strings.Cut(awsjson.Position(token), "\x00")
 	if id, err := fleet.ParseNodeID(text); err == nil {
 		return id
 	}
-	return "" // page rejects a token that is not empty
+	return "" // the first page, or an invalid token that pagination rejects later
 }
 
 func (c *call) listInventoryEntries(ctx context.Context, req *model.ListInventoryEntriesRequest) (*model.ListInventoryEntriesResult, error) {
@@ -212,7 +214,7 @@ func (c *call) listInventoryEntries(ctx context.Context, req *model.ListInventor
 	}
 	hosts, err := c.readInventory(ctx, t, "SELECT node_id FROM node WHERE "+inventoryIDs([]fleet.NodeID{id}), inventoryAnd(conditions), id)
 	if err == nil && len(hosts) == 0 {
-		_, err = c.node(ctx, req.InstanceId, true) // it may be outside the caller's roles
+		_, err = c.node(ctx, req.InstanceId, true) // get the exact error: the host may be outside the caller's roles
 	}
 	if len(hosts) == 0 {
 		return nil, cmp.Or(err, noSuchNode(ssm.InvalidInstanceId, req.InstanceId))

@@ -19,8 +19,8 @@ const (
 	maxInventoryCounts     = 50 // each is a query
 )
 
-// An inventoryCount is one entity of an aggregation: either the expressions from an
-// aggregator down to an innermost one, or an aggregator's groups.
+// An inventoryCount describes one entity in an aggregated result. It holds either the fields
+// of one chain of nested aggregators, outermost first, or the groups of one aggregator.
 type inventoryCount struct {
 	fields []inventoryField
 	groups []model.InventoryGroup

@@ -36,8 +36,8 @@ var inventoryTags = inventory.Type{
 // inventoryTypes is the types that a request can name.
 type inventoryTypes []inventory.Type
 
-// inventoryTypes returns the built-in types and, if the request mentions one, the custom
-// types of a host, or of all if host is empty.
+// inventoryTypes returns the built-in inventory types. If always is true or the request
+// mentions a custom type, it adds the custom types of host, or of all hosts if host is empty.
 func (c *call) inventoryTypes(ctx context.Context, host fleet.NodeID, always bool) (_ inventoryTypes, err error) {
 	var custom []inventory.Type
 	if always || strings.Contains(encode(c.fields), `"`+inventoryCustom) {
@@ -211,7 +211,7 @@ func (s *inventorySelection) from(t *inventory.Type) string { return t.Table + "
 // ofRows returns the condition on the rows of one type.
 func (s *inventorySelection) ofRows(t *inventory.Type) string { return inventoryAnd(s.rows[t]) }
 
-// ofHosts returns the condition on the table node.
+// ofHosts returns the SQL condition on the "node" table.
 func (s *inventorySelection) ofHosts() string {
 	all := slices.Clone(s.hosts)
 	for t := range s.rows {

@@ -31,11 +31,12 @@ const (
 	inventoryBadDelete  = "InvalidInventoryRequestException"
 )
 
-// inventoryCollectorProblem matches the problem of a report that did arrive.
+// inventoryCollectorProblem matches an error in collecting a single inventory type. Such an
+// error means that the host's report itself was received.
 var inventoryCollectorProblem = lazyregexp.New(`^(AWS|Fleet|Custom):`)
 
-// changeInventory runs inventory.StoreDocument on hosts, and returns the results that are not
-// a success. The changes of the other hosts can be read when it returns.
+// changeInventory runs inventory.StoreDocument on hosts, and returns the unsuccessful results.
+// When it returns, the changes on the successful hosts are visible to queries.
 func (c *call) changeInventory(ctx context.Context, requestID string, ids []string, parameters map[string][]string) (command string, failed []fleet.InvocationEvent, _ error) {
 	cmd, err := run.BuiltIn(inventory.StoreDocument, parameters, run.Options{Comment: c.op.Name, DeliverWithin: run.MinDelivery})
 	if err != nil {
@@ -110,8 +111,9 @@ func (c *call) storeInventory(ctx context.Context, id string, items []inventory.
 	return c.checkInventoryTables(ctx, n.InstanceId, items, tooMany)
 }
 
-// checkInventoryTables fails if the voters have no table or column for something that a host stored.
-// They limit both for the whole fleet.
+// checkInventoryTables fails if a type or attribute that a host stored has no table or column
+// on the voters. That happens when a fleet-wide limit on custom types or attributes is
+// reached.
 func (c *call) checkInventoryTables(ctx context.Context, id fleet.NodeID, items []inventory.Item, tooMany string) error {
 	tables, err := query.CustomTables(ctx, c.api, id)
 	if err != nil {
@@ -125,7 +127,7 @@ func (c *call) checkInventoryTables(ctx context.Context, id fleet.NodeID, items 
 		for _, entry := range item.Content {
 			for name, value := range entry {
 				if value != "" && inventoryAttribute(&tables[i], name) == nil {
-					return awsjson.Errorf(inventoryBadContent, "the host has stored %s, but its attribute %q cannot be read: the type has had %d others",
+					return awsjson.Errorf(inventoryBadContent, "the host has stored %s, but its attribute %q cannot be read: the type has reached the limit of %d attributes",
 						item.TypeName, name, inventory.MaxAttributes)
 				}
 			}

@@ -26,7 +26,7 @@ type KeyRing struct {
 	loaded   map[string]*Key
 }
 
-// Find is Config.Key.
+// Find looks up an access key by ID. It implements Config.Key.
 func (r *KeyRing) Find(id string) (*Key, error) {
 	if !isAccessKeyID(id) {
 		return nil, nil
@@ -34,7 +34,7 @@ func (r *KeyRing) Find(id string) (*Key, error) {
 	key, err := r.load(id)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.failures.Print(r.Log, "cannot read an access key: "+err.Error())
-		return nil, errors.New("the gateway cannot read this access key: see its log") // the caller is not authenticated yet
+		return nil, errors.New("the gateway cannot read this access key: see its log") // hide the details from an unauthenticated caller
 	}
 	return key, nil
 }
@@ -56,7 +56,7 @@ func (r *KeyRing) load(id string) (*Key, error) {
 	}
 	for other := range r.loaded {
 		if _, err := os.Stat(r.Dir.secretPath(other)); err != nil {
-			delete(r.loaded, other) // its idle connections time out
+			delete(r.loaded, other) // no need to close the key: its idle connections time out
 		}
 	}
 	if r.loaded == nil {

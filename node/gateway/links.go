@@ -27,7 +27,7 @@ type linkTable struct {
 }
 
 type link struct {
-	token   fleet.Digest // a digest, so that the time of a comparison reveals nothing
+	token   fleet.Digest // hashed, to prevent timing attacks on the comparison
 	keyID   string
 	expires time.Time
 	body    []byte

@@ -56,7 +56,7 @@ func RunCommand(ctx context.Context, cmd Command, key *Key, cfg Config) (exitCod
 	}
 	defer guard.close()
 	env := append(clientEnvironment(cmd.Env, l.Addr(), key), guard.environment()...)
-	if dir, err := writeBotocoreData(l.Addr()); err == nil { // without it, the guard stops an old botocore
+	if dir, err := writeBotocoreData(l.Addr()); err == nil { // on failure, an old botocore tries to reach AWS, which the guard blocks
 		defer rmtree.All(dir)
 		env = append(env, "AWS_DATA_PATH="+dir)
 	}
@@ -77,7 +77,7 @@ func RunCommand(ctx context.Context, cmd Command, key *Key, cfg Config) (exitCod
 func runForeground(ctx context.Context, child *exec.Cmd) (exitCode int, _ error) {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, os.Interrupt, syscall.SIGQUIT, syscall.SIGTERM)
-	if !signal.Ignored(syscall.SIGHUP) { // under nohup, the child must inherit that
+	if !signal.Ignored(syscall.SIGHUP) { // under nohup, leave SIGHUP ignored so that the child ignores it too
 		signal.Notify(signals, syscall.SIGHUP)
 	}
 	defer signal.Stop(signals)

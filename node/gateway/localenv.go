@@ -56,8 +56,9 @@ const botocoreEndpoints = `{"version": 3, "partitions": [{
   "defaults": {"hostname": %q, "protocols": ["http"], "signatureVersions": ["v4"]}
 }]}`
 
-// writeBotocoreData creates a temporary directory for AWS_DATA_PATH. It leads the versions of boto3
-// and the AWS CLI that predate AWS_ENDPOINT_URL to the gateway.
+// writeBotocoreData creates a temporary directory for AWS_DATA_PATH, with endpoint data that
+// points to the gateway. Versions of boto3 and the AWS CLI that predate AWS_ENDPOINT_URL need
+// it.
 func writeBotocoreData(gateway net.Addr) (dir string, err error) {
 	if dir, err = os.MkdirTemp("", "fleet-aws-"); err != nil {
 		return "", err

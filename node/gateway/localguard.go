@@ -53,8 +53,9 @@ func mayCoverAWS(entry string) bool {
 		slices.ContainsFunc(awsDomains, func(domain string) bool { return strings.HasSuffix(domain, entry) })
 }
 
-// An awsGuard is the HTTP proxy of the command of "fleet aws". It refuses connections to AWS, which a
-// client attempts if it ignores AWS_ENDPOINT_URL, and sends all others where they would have gone.
+// An awsGuard is the HTTP proxy for the program that "fleet aws" runs. It blocks connections
+// to AWS, which a client attempts if it ignores AWS_ENDPOINT_URL. It forwards all others,
+// through the user's own proxy if there is one.
 type awsGuard struct {
 	address  url.URL // with a password, so that other local users cannot use it
 	noProxy  string  // the user's NO_PROXY
@@ -171,8 +172,8 @@ func (g *awsGuard) tunnel(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(near, far)
 }
 
-// dial connects to the target of a CONNECT request. If answers is set, the connection
-// begins with the response of the user's proxy.
+// dial connects to the target of a CONNECT request. answers is true if the request was
+// forwarded to the user's HTTP proxy, whose CONNECT response is then the first data on conn.
 func (g *awsGuard) dial(r *http.Request) (conn net.Conn, answers bool, _ error) {
 	ctx, cancel := context.WithTimeout(r.Context(), guardDialTimeout)
 	defer cancel()

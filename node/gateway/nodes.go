@@ -13,7 +13,7 @@ import (
 
 const (
 	defaultNodesPage = 10
-	minNodesPage     = 5 // the voters reject less
+	minNodesPage     = 5 // the smallest MaxResults that the voters accept
 	maxNodeRows      = 100_000
 	nodeSourceType   = "AWS::SSM::ManagedInstance"
 )
@@ -67,7 +67,8 @@ func (c *call) describeInstanceInformation(ctx context.Context, req *model.Descr
 	return result, nil
 }
 
-// describeCandidates describes those of the next n candidates that pass the voters' filters.
+// describeCandidates asks the voters about the next n hosts in q.candidates, and returns those
+// that match q.filters.
 func (c *call) describeCandidates(ctx context.Context, q *nodeQuery, token string, n int) ([]ssm.InstanceInformation, string, error) {
 	ids, next, err := awsjson.Page(append([]string{}, q.candidates...), func(id *string) string { return *id }, c.op.Name, token, 0, n)
 	if err != nil || len(ids) == 0 {

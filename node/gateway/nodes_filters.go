@@ -22,11 +22,12 @@ var nodeFilterValues = map[string][]string{
 	"AssociationStatus": {associationSuccess, associationPending, associationFailed}, // from best to worst
 }
 
-// A nodeQuery is the filters of DescribeInstanceInformation, divided by who applies them.
+// A nodeQuery holds the filters of DescribeInstanceInformation, split between the voters and
+// the gateway.
 type nodeQuery struct {
-	filters []ssm.InstanceInformationStringFilter // for the voters
+	filters []ssm.InstanceInformationStringFilter // applied by the voters
 
-	narrowed   bool     // other filters leave only the candidates
+	narrowed   bool     // whether the gateway's own filters have limited the result to candidates
 	candidates []string // sorted IDs
 }
 
@@ -78,7 +79,7 @@ func (c *call) nodeQueryOf(ctx context.Context, req *model.DescribeInstanceInfor
 
 // translateNodeFilter validates a filter, and converts tags and sources to the voters' terms.
 func translateNodeFilter(f *ssm.InstanceInformationStringFilter) error {
-	if f.Key == "PlatformType" { // SSM documents both
+	if f.Key == "PlatformType" { // SSM documents both the singular and the plural key
 		f.Key = "PlatformTypes"
 	}
 	allowed, enumerated := nodeFilterValues[f.Key]

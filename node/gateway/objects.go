@@ -84,12 +84,13 @@ func (k *kind) notFound(id string) error {
 	return fleet.CodeErrorf(fleet.NotFound, k.missing, "%s %s does not exist", definitions.TypeName(k.typ), id)
 }
 
-// objectIndex saves requests to the fleet. Nothing in it can be out of date.
+// objectIndex caches the names of definitions, to avoid requests to the fleet. An ID is
+// derived from the name, so entries never become stale.
 type objectIndex struct {
 	mu    sync.Mutex
 	names map[string]string // by ID
 
-	editing [16]sync.Mutex // by the digest of a name, so that one gateway's edits do not conflict
+	editing [16]sync.Mutex // locks sharded by name, which serialize this gateway's edits of an object
 }
 
 func (x *objectIndex) name(id string) string {
@@ -140,7 +141,7 @@ func (c *call) nameOf(ctx context.Context, k *kind, id string) (string, error) {
 	if id = k.withoutARN(id); k.id == nil {
 		return id, nil
 	}
-	if name := c.server.objects.name(id); name != "" && k.id(name) == id && !c.api.Limited() { // a denial would reveal the name
+	if name := c.server.objects.name(id); name != "" && k.id(name) == id && !c.api.Limited() { // callers limited by roles bypass the cache, because a permission error would reveal the name
 		return name, nil
 	}
 	all, err := c.list(ctx, k, false)
@@ -160,7 +161,7 @@ func (c *call) find(ctx context.Context, k *kind, id string) (*fleet.DefinitionV
 	}
 	names := []string{name}
 	if k == parameterKind {
-		if name != id { // an ARN has no leading slash
+		if name != id { // id was an ARN, which omits the name's leading slash
 			names[0] = "/" + name
 		}
 		if other := definition.OtherSpelling(names[0]); other != "" {
@@ -223,7 +224,8 @@ func annotation[T any](v *fleet.DefinitionView, key string) (value T) {
 
 func shortDigest(value any) string { return fleet.Sum([]byte(encode(value))).String()[:32] }
 
-// An origin identifies the request that created an object or a part of one, for its retries.
+// An origin identifies the request that created an object or a part of one, so that a retry
+// can be detected.
 type origin struct {
 	Token   string `json:",omitempty"` // digests of the client token and of the other fields
 	Request string `json:",omitempty"`
@@ -270,7 +272,7 @@ func (c *call) create(ctx context.Context, k *kind, name, token string, f func(c
 			return nil, err
 		}
 		if i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool { return v.Annotations[tokenAnnotation] == from.Token }); i >= 0 {
-			if all[i].Annotations[requestAnnotation] != from.Request || all[i].Operator != c.api.Operator() { // anyone can write these annotations
+			if all[i].Annotations[requestAnnotation] != from.Request || all[i].Operator != c.api.Operator() { // check the operator too, because any editor can forge these annotations
 				return nil, errTokenMismatch
 			}
 			return c.find(ctx, k, k.id(all[i].Name))
@@ -294,7 +296,7 @@ func (c *call) create(ctx context.Context, k *kind, name, token string, f func(c
 	})
 }
 
-// freeName returns a name that fleet accepts and that is not taken, for one that SSM accepts.
+// freeName converts an SSM name to a valid fleet name that is not in taken.
 func freeName(name string, taken []string) string {
 	if name[0] == '.' || name[0] == '-' {
 		name = "_" + name[1:]
@@ -307,8 +309,9 @@ func freeName(name string, taken []string) string {
 	return free
 }
 
-// define applies the change that f describes to the newest version, which is marked as
-// removed if there is none. It sends only the annotations that differ.
+// define calls f to build a change to old, and commits it. old is the definition's newest
+// version, or a placeholder with Removed set if there is none. Only changed annotations are
+// sent.
 func (c *call) define(ctx context.Context, k *kind, old *fleet.DefinitionView, f func(*fleet.DefinitionView, *change) error) (*fleet.DefinitionView, error) {
 	ch := &change{client.Change{DefineItem: fleet.DefineItem{Name: old.Name, Expect: old.Version, Annotations: map[string]string{}}}}
 	if err := f(old, ch); err != nil {

@@ -23,12 +23,12 @@ type operation struct {
 
 	Uses    string // fields that take effect; MaxResults and NextToken need not be listed
 	Inert   string // fields that are stored and returned but have no effect; A.B is nested in a used field
-	Rejects string // A.B inside a used field
+	Rejects string // unsupported fields that are nested in a field of Uses, written as A.B
 	Note    string // what differs from SSM, in Markdown
 
 	Hints map[string]string // for some rejected fields, what to do instead
 
-	mustBeEmpty []string // the result of rejected
+	mustBeEmpty []string // cached result of operation.rejected
 }
 
 // An area is a section of the support table.

@@ -18,8 +18,9 @@ import (
 	"fleet/node/operator/definitions"
 )
 
-// settleOwner completes the attributes of a new version. Unless a service account owns the old
-// one, the access key's service account or else the caller becomes the owner.
+// settleOwner sets the owner of a new version. A service account that owns the old version
+// remains the owner. Otherwise the owner is the access key's service account or, if it has
+// none, the caller.
 func (c *call) settleOwner(ctx context.Context, old *fleet.DefinitionView, ch *change) error {
 	if owner := cmp.Or(ch.Attributes[fleet.OwnerAttribute], c.key.Owner); owner != "" {
 		ch.Attributes[fleet.OwnerAttribute] = owner
@@ -28,7 +29,7 @@ func (c *call) settleOwner(ctx context.Context, old *fleet.DefinitionView, ch *c
 	if was == "" || was == owner {
 		return nil
 	}
-	if c.key.Owner == "" && !c.api.Limited() { // an edit of one field must not lift a role's limits from all the others
+	if c.key.Owner == "" && !c.api.Limited() { // an edit must not silently replace an owner who is limited by roles with one who is not
 		all, err := access.Operators(ctx, c.api)
 		if err != nil {
 			return err
@@ -42,7 +43,8 @@ func (c *call) settleOwner(ctx context.Context, old *fleet.DefinitionView, ch *c
 	return nil
 }
 
-// warnOfPins reports new and changed pins, because SSM would follow the default version.
+// warnOfPins warns when a document is pinned to a version or its pin changes. SSM users would
+// expect the document's default version to be followed.
 func (c *call) warnOfPins(old, pins map[string]fleet.DocumentPin) {
 	for _, reference := range slices.Sorted(maps.Keys(pins)) {
 		if was, pinned := old[reference]; !pinned && !strings.Contains(reference, ":") {
@@ -62,11 +64,11 @@ var parameterReference = regexp.MustCompile(`\{\{\s*ssm(-secure)?:`)
 
 // checkParameterReferences rejects new references that would reach hosts as literal text.
 func checkParameterReferences(documentName string, parameters, old map[string][]string) error {
-	if strings.HasPrefix(documentName, "Fleet-") && documentName != scriptDocument { // they resolve references themselves
+	if strings.HasPrefix(documentName, "Fleet-") && documentName != scriptDocument { // these built-in documents resolve references themselves
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		isSource := strings.EqualFold(name, "sourceInfo") // a download's credential is resolved
+		isSource := strings.EqualFold(name, "sourceInfo") // exempt, because references to download credentials are resolved
 		if values := parameters[name]; !isSource && !slices.Equal(values, old[name]) && slices.ContainsFunc(values, parameterReference.MatchString) {
 			return unsupported("{{ssm:...}} in the value of the parameter %.100q", name).WithHint("put the reference into the document instead")
 		}

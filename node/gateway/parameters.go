@@ -54,11 +54,11 @@ func readParameters[Req, Resp any](f func(paramstore.Store, context.Context, *Re
 	})
 }
 
-// findVersions returns the version for each NAME or NAME:SELECTOR that has one, in one request.
-// NAME:$LATEST also finds a removal.
+// findVersions looks up each NAME or NAME:SELECTOR in one request, and omits those that do not
+// exist. For a deleted definition, NAME:$LATEST returns the version that records the deletion.
 func findVersions(ctx context.Context, api *client.Client, k *kind, contents bool, references ...string) (map[string]*fleet.DefinitionView, error) {
 	versions := map[string]*fleet.DefinitionView{}
-	if len(references) == 0 { // it would list all
+	if len(references) == 0 { // a request without names would list all definitions
 		return versions, nil
 	}
 	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: k.typ, Names: references, Contents: contents})
@@ -82,7 +82,8 @@ func findVersions(ctx context.Context, api *client.Client, k *kind, contents boo
 // parameterSource is a paramstore.Source that reads from the voters.
 type parameterSource struct{ api *client.Client }
 
-// Allow has nothing to check: the voters deny a request instead of omitting its names.
+// Allow always returns nil, because the voters enforce permissions: they deny the whole
+// request instead of omitting forbidden names.
 func (parameterSource) Allow(string) error { return nil }
 
 func (s parameterSource) Find(ctx context.Context, references []string) (map[string]*paramstore.Version, error) {

@@ -45,7 +45,7 @@ func (c *call) putParameter(ctx context.Context, req *model.PutParameterRequest)
 	for _, name := range names {
 		references = append(references, name, name+":"+fleet.SelectNewest)
 	}
-	defer c.server.objects.lock(strings.TrimPrefix(names[0], "/"))() // the same for both spellings
+	defer c.server.objects.lock(strings.TrimPrefix(names[0], "/"))() // "name" and "/name" share one lock
 	return retryOnConflict(ctx, func() (*model.PutParameterResult, error) {
 		found, err := findVersions(ctx, c.api, parameterKind, false, references...)
 		if err != nil {
@@ -75,7 +75,7 @@ func (c *call) newParameterVersion(ctx context.Context, req *model.PutParameterR
 	for key, value := range map[string]string{
 		definition.ParameterType: req.Type, definition.ParameterDescription: req.Description, definition.ParameterPattern: req.AllowedPattern,
 	} {
-		if c.has(key) { // the attributes have the names of the fields
+		if c.has(key) { // each attribute has the same name as its request field
 			ch.Attributes[key] = value
 		}
 	}
@@ -113,7 +113,8 @@ func checkParameterValue(ch *change) error {
 	return nil
 }
 
-// annotateParameter stores the inert fields that differ from their defaults.
+// annotateParameter stores as annotations the request fields that have no effect in fleet,
+// unless they have their default values.
 func annotateParameter(req *model.PutParameterRequest, ch *change) error {
 	set := func(key, value, byDefault string) {
 		switch value {

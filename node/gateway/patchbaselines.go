@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// Hosts install approved patches whether or not they are security updates. So this field is
-	// true if a baseline has any, unless the annotation of the same name says otherwise.
+	// Hosts install explicitly approved patches whether or not they are security updates. So this
+	// field is reported as true if a baseline has approved patches, unless an annotation of the
+	// same name overrides it.
 	baselineNonSecurityField = "ApprovedPatchesEnableNonSecurity"
 
 	unspecifiedPatchLevel = "UNSPECIFIED"
@@ -34,7 +35,8 @@ func (b *baseline) approvesNonSecurity() bool {
 	return valueOr(annotation[*bool](&b.stored, baselineNonSecurityField), len(b.Approved) > 0)
 }
 
-// annotateNonSecurity stores what a client sent for a baseline.
+// annotateNonSecurity stores the client's value of ApprovedPatchesEnableNonSecurity, if it
+// differs from the value that would be reported by default.
 func (c *call) annotateNonSecurity(ch *change, b *definition.Baseline, sent bool) {
 	if ch.annotate(baselineNonSecurityField, strconv.FormatBool(sent)); sent == (len(b.Approved) > 0) {
 		ch.annotate(baselineNonSecurityField, "")
@@ -121,7 +123,7 @@ func (c *call) createBaseline(ctx context.Context, req *model.CreatePatchBaselin
 		return nil, err
 	}
 	name := req.Name
-	if definition.BuiltIn(name) || strings.HasPrefix(name, baselineCopyPrefix) || definition.BuiltIn(name+"-2") { // SSM accepts amazon-linux
+	if definition.BuiltIn(name) || strings.HasPrefix(name, baselineCopyPrefix) || definition.BuiltIn(name+"-2") { // escape names that fleet reserves but SSM accepts, such as amazon-linux
 		name = "_" + name[:min(len(name), maxName-1)]
 	}
 	v, err := c.create(ctx, baselineKind, name, req.ClientToken, func(ch *change) error {

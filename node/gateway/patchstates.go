@@ -1,7 +1,8 @@
 package gateway
 
-// SSM's patch state has only counts, so a host with a failed or stale scan would look compliant.
-// An unknown host keeps the counts of its last scan, and has one failed patch if those are clean.
+// SSM's patch state has only counts, so a host with a failed or stale scan would look
+// compliant. Such a host is reported with the counts of its last scan. If those show no
+// problem, one failed patch is added.
 
 import (
 	"cmp"
@@ -72,7 +73,7 @@ func patchStateOf(h *patching.Host) model.InstancePatchState {
 		s.LastNoRebootInstallOperationTime = patchTime(at)
 	}
 	if h.Verdict() != patching.Compliant && s.MissingCount+s.FailedCount+*s.InstalledPendingRebootCount+*s.InstalledRejectedCount == 0 {
-		s.OtherNonCompliantCount = new(1) // no package is the cause, and the counts must still show it
+		s.OtherNonCompliantCount = new(1) // the host is non-compliant although no package is, and a count must show that
 		if r.Error != "" || h.Verdict() == patching.Unknown {
 			s.FailedCount = 1
 		}
@@ -104,7 +105,7 @@ func (c *call) patchStates(ctx context.Context, nodes []fleet.NodeView) (states 
 	return states, nil
 }
 
-// patchHosts returns those of the hosts with some IDs that exist.
+// patchHosts returns the hosts with the given IDs, ignoring IDs that do not exist.
 func (c *call) patchHosts(ctx context.Context, ids []string) ([]fleet.NodeView, error) {
 	if len(ids) == 0 {
 		return nil, nil
@@ -136,9 +137,9 @@ func (c *call) describePatchStates(ctx context.Context, req *model.DescribeInsta
 	return &model.DescribeInstancePatchStatesResult{InstancePatchStates: states, NextToken: next}, err
 }
 
-// eachPatchGroupPage passes the states of a group's hosts to take, with the number of hosts that
-// have none, for as long as that returns true. It starts at a token of DescribeNodes, and returns
-// the one at which it stopped.
+// eachPatchGroupPage calls take for each page of a patch group's hosts until take returns
+// false. take receives the patch states and the number of hosts without one. token and the
+// result are DescribeNodes pagination tokens.
 func (c *call) eachPatchGroupPage(ctx context.Context, group, token string, size int, take func(states []model.InstancePatchState, unscanned int) bool) (string, error) {
 	ask := fleet.DescribeNodesRequest{Labels: []fleet.LabelFilter{{Key: definition.PatchGroup, Values: []string{group}}}, Brief: true, MaxResults: size, NextToken: token}
 	for {
@@ -233,7 +234,7 @@ func patchDataOf(p patch.Patch) model.PatchComplianceData {
 	}
 	if p.State == patch.Missing || p.State == patch.Failed {
 		d.CVEIds = patchCVEs(&p)
-	} else if p.Version != "" { // what is installed, not the update that the baseline does not approve
+	} else if p.Version != "" { // report the installed version, not an available but unapproved update
 		d.Title, d.InstalledTime = p.Name+":"+p.Version, patchTime(p.InstalledTime)
 	}
 	return d

@@ -17,9 +17,10 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// A predefined baseline cannot have patch groups, so they are stored in a copy with this
-// prefix, as is the choice of an optional one as the default. If anything else in the copy is
-// changed, it is an ordinary baseline.
+// baselineCopyPrefix starts the name of a stored copy of a predefined baseline. Predefined
+// baselines are read-only, so the copy records their patch groups, and whether an optional
+// baseline is the default. A copy that differs in any other way is treated as an ordinary
+// baseline.
 const baselineCopyPrefix = "copy-of-"
 
 // A baseline is a stored or predefined patch baseline.
@@ -35,7 +36,7 @@ func (b *baseline) predefined() bool { return definition.BuiltIn(b.name) }
 // fallback reports whether hosts use b when no stored baseline applies to them.
 func (b *baseline) fallback() bool { return b.predefined() && !definition.OptionalBaseline(b.name) }
 
-// rewrite makes a change replace the baseline's content, unless that would stay the same.
+// rewrite stores next in ch as the baseline's new content, unless the content is unchanged.
 func (b *baseline) rewrite(ch *change, next definition.Baseline) {
 	if bytes.Equal(next.JSON(), b.JSON()) {
 		return
@@ -63,7 +64,7 @@ type baselineList []baseline
 
 func (c *call) baselines(ctx context.Context) (baselineList, error) {
 	stored, err := c.list(ctx, baselineKind, true)
-	if err == nil && len(stored) == 0 && c.api.Limited() { // a role sees all or none, and only a request by name is denied
+	if err == nil && len(stored) == 0 && c.api.Limited() { // without permission the list is just empty, so request any name to get the denial
 		_, err = definitions.Newest(ctx, c.api, baselineKind.typ, false, "any")
 	}
 	if err != nil {
@@ -177,7 +178,7 @@ func (c *call) defineBaseline(ctx context.Context, b *baseline, f func(ch *chang
 	})
 }
 
-// prepareCopy names the copy of a predefined baseline that has none yet.
+// prepareCopy initializes b.stored for a predefined baseline that has no stored copy yet.
 func (c *call) prepareCopy(ctx context.Context, b *baseline) error {
 	if b.stored.Name != "" {
 		return nil
@@ -194,7 +195,8 @@ func (c *call) prepareCopy(ctx context.Context, b *baseline) error {
 	return nil
 }
 
-// assign makes a change store a baseline's groups and default. A copy with neither is removed.
+// assign stores a baseline's patch groups and default flag in ch. If a predefined baseline is
+// left with neither, ch deletes its stored copy.
 func (b *baseline) assign(ch *change, groups []string, isDefault bool) {
 	next := b.Baseline
 	next.PatchGroups, next.Default = groups, isDefault

@@ -41,7 +41,7 @@ type attempt struct {
 	client context.Context // context of the latest request
 	size   int
 
-	turn      chan struct{} // full while it runs; guards the fields below
+	turn      chan struct{} // semaphore, held while the change runs; guards the fields below
 	result    []byte
 	uncertain bool // it failed, but may have been applied
 }

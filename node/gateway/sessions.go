@@ -145,7 +145,7 @@ func (c *call) terminateSession(ctx context.Context, req *model.TerminateSession
 		return nil, err
 	}
 	if s := c.server.sessions.find(req.SessionId); s != nil {
-		s.revoke() // the host closes the connection; hanging up first would spare detached processes
+		s.revoke() // let the host close the connection; if the gateway closed it first, detached processes would survive
 	}
 	return &model.TerminateSessionResponse{SessionId: req.SessionId}, nil
 }

@@ -39,9 +39,9 @@ func (s *liveSession) run(ctx context.Context, abort context.CancelCauseFunc, re
 	host, err := remote.Client(ctx, abort)
 	if err == nil {
 		tasks.Go(func() {
-			_ = host.Wait() // it always reports how the connection ended
+			_ = host.Wait() // returns an error even after a normal close
 			if s.channel.State() != datachannel.Connecting && !s.plan.Multiplexed() {
-				sleep.For(ctx, sessionConnectTimeout) // the remaining output includes the host's explanation
+				sleep.For(ctx, sessionConnectTimeout) // allow time to deliver the remaining output, which says why the host closed the session
 			}
 			abort(errSessionClosed)
 		})
@@ -116,14 +116,15 @@ func (abort sessionInterrupter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// forward connects a stream to the session's address, until that stops sending.
+// forward copies data between stream and the session's target address until the target stops sending.
 func (s *liveSession) forward(ctx context.Context, host *ssh.Client, stream io.ReadWriter, tasks *sync.WaitGroup) error {
 	conn, err := host.DialContext(ctx, "tcp", s.plan.address)
 	if err != nil {
 		return fmt.Errorf("cannot connect to %s: %w", s.plan.address, sessions.Explain(err))
 	}
 	defer conn.Close()
-	// Either side may close at any time. The plugin cannot close only one direction.
+	// Copy errors are ignored, because either side may close at any time. The plugin does not
+	// support half-close.
 	tasks.Go(func() {
 		defer conn.Close()
 		_, _ = io.Copy(conn, stream)
@@ -143,7 +144,7 @@ func (s *liveSession) forwardAll(ctx context.Context, host *ssh.Client, tasks *s
 	if err != nil {
 		return err
 	}
-	context.AfterFunc(ctx, func() { _ = mux.Close() }) // AcceptStream reports it
+	context.AfterFunc(ctx, func() { _ = mux.Close() }) // unblocks AcceptStream below
 	slots := make(chan struct{}, maxSessionForwards)
 	for {
 		stream, err := mux.AcceptStream()

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// A session can buffer 18 MiB.
+	// The session limits bound memory use: each session can buffer 18 MiB.
 	maxSessions       = 128
 	maxSessionsPerKey = 64
 

@@ -12,7 +12,7 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// stsCodes are the codes that STS has for SSM's. All of them have the status 403.
+// stsCodes maps SSM error codes to their STS equivalents, all of which have HTTP status 403.
 var stsCodes = map[string]string{
 	sigv4.Missing: "MissingAuthenticationToken", sigv4.Incomplete: "IncompleteSignature", sigv4.Invalid: "SignatureDoesNotMatch",
 	unknownKey: "InvalidClientTokenId", awsjson.AccessDenied: "AccessDenied",
@@ -26,7 +26,8 @@ type callerIdentity struct {
 	RequestID string   `xml:"ResponseMetadata>RequestId"`
 }
 
-// xmlError has its code where STS puts it, where EC2 does and where S3 does.
+// xmlError is an XML error response. It repeats the error code in the three places where STS,
+// EC2 and S3 clients look for it.
 type xmlError struct {
 	XMLName    xml.Name `xml:"ErrorResponse"`
 	Code       string   `xml:"Error>Code"`

@@ -121,8 +121,9 @@ func usesResourceGroup(all []ssm.Target) bool {
 	return slices.ContainsFunc(all, func(t ssm.Target) bool { return t.Key == groupKey })
 }
 
-// A targetSpelling is targets as a client sent them, if that differs from their plain form, which
-// follows from the content. Terraform reports drift unless it gets the same back.
+// A targetSpelling records targets exactly as a client sent them, if that differs from the
+// plain form derived from the stored content. Terraform reports drift unless it reads back
+// what it sent.
 type targetSpelling struct {
 	Sent []ssm.Target
 	For  string // the digest of the plain form
@@ -135,9 +136,9 @@ func spellTargets(sent, plain []ssm.Target) targetSpelling {
 	return targetSpelling{sent, shortDigest(plain)}
 }
 
-// or returns the spelling if it still applies. Anyone who can edit the object can write one, so it
-// must select the same hosts. That cannot be checked for a resource group, which an update
-// therefore resolves whenever the request names it.
+// or returns s.Sent if it is still equivalent to plain, and otherwise plain. The check is
+// needed because anyone who can edit the object can forge s. A resource group cannot be
+// checked this way, so an update that names one always resolves it again.
 func (s targetSpelling) or(plain []ssm.Target) []ssm.Target {
 	if s.For == shortDigest(plain) && (usesResourceGroup(s.Sent) || canonicalTargets(s.Sent) == canonicalTargets(plain)) {
 		return s.Sent

@@ -43,12 +43,13 @@ func (a windowAction) target() (name, selector string, follows bool) {
 	return name, selector, followsDocument(run.DocumentVersion) && run.DocumentHash == ""
 }
 
-// deliverySeconds returns the TimeoutSeconds that fleet stores. The cutoff is always sooner than the limit.
+// deliverySeconds returns TimeoutSeconds, capped at the maximum window duration. The cap does
+// not change behavior, because a window's cutoff always comes first.
 func (a windowAction) deliverySeconds() int {
 	return min(valueOr(windowRunOf(a.Invocation).TimeoutSeconds, 0), int(window.MaxDuration/time.Second))
 }
 
-// effect is equal for the actions that are equivalent for a task.
+// effect returns a comparison key: two actions have the same key if they make task t behave the same.
 func (a windowAction) effect(t *fleet.WindowTask) [4]any {
 	name, selector, follows := a.target()
 	if t.Patch != "" {
@@ -97,8 +98,9 @@ func followsDocument(version string) bool {
 	return version == fleet.SelectDefault || version == fleet.SelectNewest
 }
 
-// describeWindowAction sets a description's TaskArn and parameters. Updates start from these, and
-// anyone who can edit the window can write sent, so it is used only if it agrees with the task.
+// describeWindowAction sets d's TaskArn and parameters from t. It uses sent, the client's
+// original form, only if that agrees with t: anyone who can edit the window can forge sent,
+// and later updates are based on d.
 func describeWindowAction(d *ssmWindowTask, t *fleet.WindowTask, sent windowAction) {
 	reference, parameters := windowCommandOf(t)
 	if t.TargetParameter != "" && isHostPlaceholder(sent.Host) {
@@ -122,7 +124,7 @@ func describeWindowAction(d *ssmWindowTask, t *fleet.WindowTask, sent windowActi
 	run = windowRunOf(d.TaskInvocationParameters)
 	run.Parameters = nil
 	if pin, pinned := t.Pinned[t.Document]; pinned && run.DocumentHash != "" && !strings.EqualFold(run.DocumentHash, pin.SHA256) {
-		run.DocumentHash, run.DocumentHashType = "", "" // the CLI has pinned other content
+		run.DocumentHash, run.DocumentHashType = "", "" // the hash is stale, because the fleet CLI has since pinned different content
 	}
 	switch {
 	case len(parameters) == 0:
@@ -191,8 +193,9 @@ func (c *call) setWindowAction(ctx context.Context, t *fleet.WindowTask, old, to
 	return action, checkWindowDocumentHash(t, name, run)
 }
 
-// setWindowDocument is the reverse of windowCommandOf, for a task that has all its parameters.
-// Only a task that was a script becomes one.
+// setWindowDocument makes t run a document; it is the inverse of windowCommandOf. t.Parameters
+// must already be set. The script document is stored as t.Script only if t was a script task
+// before.
 func setWindowDocument(t *fleet.WindowTask, name, selector string) error {
 	reference, wasScript := strings.TrimSuffix(name+":"+selector, ":"), t.Script != ""
 	t.Script, t.Patch, t.Document = "", "", ""
@@ -203,7 +206,7 @@ func setWindowDocument(t *fleet.WindowTask, name, selector string) error {
 	case name == definition.PatchDocument && len(operation) == 1 && slices.Contains([]string{fleet.PatchScan, fleet.PatchInstall}, operation[0]):
 		t.Patch, t.FollowDocuments = operation[0], false
 		delete(t.Parameters, "Operation")
-		_, err := bind.BuiltInDocument(reference) // later versions only add parameters
+		_, err := bind.BuiltInDocument(reference) // the version is validated but not stored, because later versions only add parameters
 		return err
 	default:
 		t.Document = reference

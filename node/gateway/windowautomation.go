@@ -72,8 +72,9 @@ func setWindowRunbook(t *fleet.WindowTask, reference string) (placeholder string
 	return placeholder, nil
 }
 
-// checkTargetless rejects what a task that runs once would ignore, and drops what is left over
-// from when it had targets.
+// checkTargetless validates a task that runs once instead of per host. It rejects targets and
+// rate control in the request, and clears any rate control left from when the task had
+// targets.
 func (c *call) checkTargetless(to *ssmWindowTask) error {
 	if len(to.Targets) > 0 {
 		return unsupported("an %s task with Targets whose runbook does not get their IDs", windowAutomation).

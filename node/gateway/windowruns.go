@@ -74,7 +74,7 @@ func (c *call) describeWindowRuns(ctx context.Context, req *model.DescribeMainte
 		return nil, err
 	}
 	name, err := c.nameOf(ctx, windowKind, req.WindowId)
-	if err != nil && kindOf(err) != fleet.NotFound { // the runs of a removed window are among those of all windows
+	if err != nil && kindOf(err) != fleet.NotFound { // for a deleted window, name is empty and the runs of all windows are searched
 		return nil, err
 	}
 	runs, err := c.api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.WindowType, Name: name}, 0)

@@ -119,7 +119,7 @@ func (c *call) updateWindow(ctx context.Context, req *model.UpdateMaintenanceWin
 			return err
 		}
 		label := fleet.LabelMove{Label: fleet.PausedLabel, To: w.stored.Version}
-		if len(paused.Definitions) == 1 { // any version can have the label
+		if len(paused.Definitions) == 1 { // the "paused" label may be on any version, not only the newest
 			label.From, label.To = paused.Definitions[0].Version, 0
 		}
 		old := w.describe(&fleet.WindowView{Paused: label.From != 0})

@@ -16,7 +16,8 @@ import (
 	"fleet/node/ssm"
 )
 
-// windowUpcomingRuns ends the listing of an endless schedule, because clients read all pages.
+// windowUpcomingRuns limits how many upcoming runs are listed. A schedule can be endless, and
+// clients read all pages.
 const windowUpcomingRuns = 50
 
 func windowScheduleOperations() []operation {
@@ -62,7 +63,8 @@ func (c *call) windowHosts(ctx context.Context, sent []ssm.Target) ([]fleet.Node
 	return targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{Nodes: t.Nodes, Labels: t.Labels, Brief: true})
 }
 
-// windowsForTargets keeps the windows that have some targets, or select one of their hosts.
+// windowsForTargets returns the windows that have exactly the given targets registered, or
+// that select at least one of the same hosts.
 func (c *call) windowsForTargets(ctx context.Context, all []*storedWindow, sent []ssm.Target) ([]*storedWindow, error) {
 	hosts, err := c.windowHosts(ctx, sent)
 	return slices.DeleteFunc(all, func(w *storedWindow) bool {
@@ -70,7 +72,7 @@ func (c *call) windowsForTargets(ctx context.Context, all []*storedWindow, sent 
 			d, _ := w.describeTarget(t)
 			return encode(d.Targets) == encode(sent)
 		})
-		everything := fleet.Window{Targets: w.Targets, Tasks: append(slices.Clip(w.Tasks), fleet.WindowTask{})} // also targets that no task uses
+		everything := fleet.Window{Targets: w.Targets, Tasks: append(slices.Clip(w.Tasks), fleet.WindowTask{})} // the extra empty task covers targets that no real task uses
 		return !registered && len(windows.Matching(hosts, &everything)) == 0
 	}), windowError(err)
 }

@@ -86,7 +86,7 @@ func (c *call) editWindow(ctx context.Context, id string, f func(*storedWindow, 
 	return windowError(err)
 }
 
-// storeWindow makes a window the content of a change. old is zero for a new window.
+// storeWindow encodes w into ch. old is zero for a new window.
 func (c *call) storeWindow(ctx context.Context, ch *change, old *fleet.DefinitionView, w *fleet.Window) (err error) {
 	if err := window.Check(w); err != nil {
 		return err
@@ -142,7 +142,9 @@ type windowPart struct {
 	origin
 }
 
-// registered returns the one of names that an earlier attempt at this request registered, or "".
+// registered detects a retry: it returns the name of the target or task that an earlier
+// attempt at this request registered. Otherwise it returns "", with an error if the window has
+// reached its limit.
 func (w *storedWindow) registered(prefix string, names []string, from origin, limit int) (string, error) {
 	for _, name := range names {
 		if old := annotation[windowPart](w.stored, prefix+name); old.origin == from {

@@ -93,7 +93,8 @@ func (w *storedWindow) explicitTargets(task *fleet.WindowTask) []fleet.WindowTar
 	return operator.Map(w.targetNames(), func(name string) fleet.WindowTarget { return fleet.WindowTarget{Name: name} })
 }
 
-// fixTaskTargets keeps the tasks on their present targets when the window's change.
+// fixTaskTargets makes each task's targets explicit, so that changing the window's targets
+// does not change where existing tasks run.
 func (w *storedWindow) fixTaskTargets() {
 	for i := range w.Tasks {
 		w.Tasks[i].Targets = w.explicitTargets(&w.Tasks[i])

@@ -66,8 +66,9 @@ func (w *storedWindow) taskIndex(id string) int {
 	return slices.IndexFunc(w.Tasks, func(t fleet.WindowTask) bool { return window.TaskID(w.stored.Name, t.Name) == id })
 }
 
-// taskTargets converts a task's targets. SSM cannot express a union of selections, so they are
-// separated by a key that selectorOf rejects.
+// taskTargets converts a task's targets to SSM's format. SSM cannot express a union of
+// selections, so they are separated by the key "fleet:or". selectorOf rejects that key on
+// purpose, so that the union is never read back as an intersection.
 func (w *storedWindow) taskTargets(task *fleet.WindowTask) (all []ssm.Target) {
 	var ids []string
 	var union [][]ssm.Target
@@ -108,7 +109,7 @@ func (c *call) resolveTaskTargets(ctx context.Context, w *storedWindow, sent []s
 	for _, t := range sent {
 		for _, id := range t.Values {
 			i := w.targetIndex(id)
-			if i < 0 { // not DoesNotExistException, which would mean the task
+			if i < 0 { // avoid DoesNotExistException, which clients would read as a missing task
 				return nil, awsjson.Invalidf("window %s has no target %.100q", w.id(), id)
 			}
 			all = append(all, fleet.WindowTarget{Name: w.Targets[i].Name})
@@ -131,7 +132,8 @@ func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmWindowTask, window
 	return d, note
 }
 
-// setWindowTask changes a task from old, its description, to another. What SSM cannot express remains.
+// setWindowTask updates t, currently described by old, to match the new description. Settings
+// that SSM cannot express are preserved.
 func (c *call) setWindowTask(ctx context.Context, w *storedWindow, ch *change, t *fleet.WindowTask, old, to *ssmWindowTask, note windowTaskNote) (err error) {
 	getsTargets := old.WindowTaskId == "" || isTargetless(t)
 	if c.has("TaskArn") || c.has("TaskParameters") || c.has("TaskInvocationParameters") {
@@ -147,7 +149,8 @@ func (c *call) setWindowTask(ctx context.Context, w *storedWindow, ch *change, t
 	if err != nil {
 		return err
 	}
-	// The fleet CLI can leave them out.
+	// SSM requires MaxConcurrency and MaxErrors, but a task created with the fleet CLI may lack
+	// them. Require them only if the task is gaining targets or had them set before.
 	if !isTargetless(t) && (to.MaxConcurrency == "" && (getsTargets || old.MaxConcurrency != "") || to.MaxErrors == "" && (getsTargets || old.MaxErrors != "")) {
 		return awsjson.Invalidf("a task with targets requires MaxConcurrency and MaxErrors")
 	}
@@ -196,7 +199,8 @@ func (c *call) updateWindowTask(ctx context.Context, req *model.UpdateMaintenanc
 			return err
 		}
 		to.TaskType = old.TaskType
-		// Parameters in one form replace the old ones in the other.
+		// Parameters can be in TaskParameters or TaskInvocationParameters. If the request sets only
+		// one of the two, clear the old parameters in the other.
 		if parameters := windowParametersOf(to.TaskInvocationParameters); len(req.TaskParameters) > 0 && req.TaskInvocationParameters == nil {
 			*parameters = nil
 		} else if len(*parameters) > 0 && req.TaskParameters == nil {

@@ -83,7 +83,7 @@ type Channel struct {
 	open     bool        // Open has succeeded
 
 	unacknowledged []message
-	sent           int // how many of them the socket has been given
+	sent           int // number of unacknowledged messages sent on the current socket
 	nextOutput     int64
 	replies        []message
 	farewell       *message // set by Finish
@@ -231,7 +231,7 @@ func (c *Channel) Finish(sessionID, reason string) {
 	// Closing first could reset the connection before the plugin has read the message.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), closeTimeout)
 	defer cancel()
-	_ = c.await(ctx, func() bool { return c.socket == nil }) // otherwise it is closed below
+	_ = c.await(ctx, func() bool { return c.socket == nil }) // on timeout, the socket is closed below
 	c.deadline.Stop()
 	socket := c.socket
 	c.mu.Unlock()

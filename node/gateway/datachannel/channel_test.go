@@ -52,7 +52,7 @@ func FuzzMessage(f *testing.F) {
 				t.Fatalf("%+v became %+v: %v", m, again, err)
 			}
 		}
-		// A mutated payload never matches its digest, so it also gets a valid header.
+		// Fuzzed payloads fail the digest check, so also send each one with a valid header.
 		for _, payloadType := range []uint32{payloadSize, payloadHandshakeResponse, payloadFlag} {
 			newChannel(t).receive(input(0, payloadType, string(b[min(len(b), headerSize):])))
 		}
@@ -93,7 +93,7 @@ func TestOutputWaitsForTheWindow(t *testing.T) {
 		c := newChannel(t)
 		go io.Copy(c, bytes.NewReader(make([]byte, 2*window*MaxPayload)))
 		synctest.Wait()
-		mustReceive(t, c, acknowledging(window)) // not sent yet
+		mustReceive(t, c, acknowledging(window)) // acknowledges a message that has not been sent yet
 		mustReceive(t, c, acknowledging(9))
 		synctest.Wait()
 		if len(c.unacknowledged) != window || c.nextOutput != window+10 {

@@ -15,7 +15,7 @@ import (
 
 const (
 	tokenTimeout   = 10 * time.Second
-	maxBeforeToken = 16 // messages
+	maxBeforeToken = 16 // maximum number of messages skipped while waiting for the token
 
 	actionSucceeded = 1
 )
@@ -36,7 +36,8 @@ func (c *Channel) Serve(w http.ResponseWriter, r *http.Request, redeem func(toke
 
 	ctx, cancel := context.WithTimeout(c.ctx, tokenTimeout)
 	kind, first, err := socket.Read(ctx)
-	// A reconnecting plugin can retransmit input before it sends the token. It retransmits that again.
+	// A reconnecting plugin can retransmit input before it sends the token. Skipping that input is
+	// safe, because the plugin sends it again.
 	for skipped := 0; err == nil && kind == websocket.MessageBinary && skipped < maxBeforeToken; skipped++ {
 		kind, first, err = socket.Read(ctx)
 	}
@@ -162,7 +163,7 @@ func (c *Channel) receiveInput(m message) error {
 		return err
 	}
 	if m.payloadType == payloadHandshakeResponse && c.accepted {
-		return nil // a second acknowledgement could arrive while the plugin sets up port forwarding
+		return nil // do not acknowledge the duplicate: a message during port forwarding setup makes the plugin hang
 	}
 	if _, duplicate := c.early[m.sequence]; !duplicate && m.sequence >= c.nextInput {
 		if m.sequence > c.nextInput && c.earlyBytes >= maxEarly {
@@ -171,7 +172,7 @@ func (c *Channel) receiveInput(m message) error {
 		c.early[m.sequence] = m
 		c.earlyBytes += headerSize + len(m.payload)
 	}
-	if len(c.replies) < maxReplies { // otherwise a retransmission is acknowledged
+	if len(c.replies) < maxReplies { // if the queue is full, the client's retransmission is acknowledged instead
 		c.replies = append(c.replies, m.acknowledgement())
 	}
 	for {
@@ -188,8 +189,9 @@ func (c *Channel) receiveInput(m message) error {
 	}
 }
 
-// awaitRoom waits until there is room for input. Meanwhile no acknowledgement is read, so a
-// program that reads only after it has written could wait forever.
+// awaitRoom waits until the input buffer has room. No acknowledgements are read meanwhile, so
+// a program that is blocked on output would deadlock. awaitRoom fails after a timeout in that
+// case.
 func (c *Channel) awaitRoom() error {
 	hasRoom := func() bool { return c.input.Len() < maxInput }
 	for !hasRoom() {

@@ -15,7 +15,7 @@ import (
 //go:embed ssm.json
 var encoded []byte
 
-// A Service is the model.
+// A Service holds the operations and shapes of an AWS service model.
 type Service struct {
 	Operations map[string]*Operation // all of SSM's; nil for those whose shapes are left out
 	Shapes     map[string]*Shape
@@ -30,10 +30,10 @@ type Operation struct {
 // A Shape is a type with its limits. It refers to other shapes by name.
 type Shape struct {
 	Type           string
-	Members        map[string]string // of a structure
-	Key, Item      string            // of a map or list
+	Members        map[string]string // for a structure, the shape name of each member
+	Key, Item      string            // shape names of a map's keys, and of a map's or list's items
 	Required, Enum []string
-	Min, Max       *int64 // of a number, or of the length of anything else
+	Min, Max       *int64 // bounds on a number's value, or on the length of any other type
 	Pattern        string
 
 	pattern func() *regexp.Regexp
