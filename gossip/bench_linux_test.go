@@ -98,8 +98,9 @@ func measureRing(b *testing.B, n int, report func(name, format string, value flo
 	report("model: changes that gossip can carry", "%.1f/s", m.n/seconds)
 }
 
-// startQuiet starts a ring for n members that does not probe, because synthetic members
-// would fail. It gossips at the given interval, if any, and its packets are only counted.
+// startQuiet starts host i's ring, sized for n members. Probing is disabled, because synthetic
+// members would not respond. The ring gossips at the given interval (never if zero), and its
+// packets are counted instead of sent.
 func startQuiet(s *sim, i, n int, gossip time.Duration) (*Ring, *countingSocket) {
 	cfg := s.config(i)
 	socket, records := &countingSocket{PacketConn: cfg.Packet, open: make(chan struct{})}, new(identity.SignedRecords)

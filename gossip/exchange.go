@@ -11,8 +11,8 @@ import (
 	"fleet/node/lib/sleep"
 )
 
-// exchangePerMember limits periodic state exchanges to about 2 KB/s for each host.
-// It takes effect above 1,000 members.
+// exchangePerMember, times the member count, is the minimum interval between state exchanges.
+// This caps their traffic at about 2 KB/s per host, and takes effect above 1,000 members.
 const exchangePerMember = 180 * time.Millisecond
 
 // exchangeInterval returns the time between a host's state exchanges in a ring of n members.

@@ -127,7 +127,7 @@ func joinCompound(parts [][]byte) []byte {
 	return out
 }
 
-// message checks one simple message of a packet.
+// message validates one non-compound message of a packet.
 func (f *messageFilter) message(b []byte) ([]byte, error) {
 	if len(b) < 2 {
 		return nil, errMalformed

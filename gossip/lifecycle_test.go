@@ -232,7 +232,7 @@ func TestLeaveAndClose(t *testing.T) {
 			}
 			return true
 		})
-		// The packet socket is free for the next ring, the listener was closed.
+		// A new ring can reuse the packet socket, but needs a new listener: the old one was closed.
 		cfg := leaver.cfg
 		if _, err := cfg.Listener.Accept(); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("the listener is open: %v", err)
@@ -535,7 +535,7 @@ func TestOverTransport(t *testing.T) {
 		if _, err := rings[0].Join(t.Context(), []Seed{{Node: nodes[1], Address: hostAddr(3).String()}}); err == nil {
 			t.Error("the join succeeded although the peer had the wrong node ID")
 		}
-		time.Sleep(5 * time.Minute) // state exchanges
+		time.Sleep(5 * time.Minute) // long enough for periodic state exchanges
 		for _, r := range rings {
 			if st := r.Stats(); st.StreamsRefused+st.ClaimsRefused+st.RecordsRefused+st.PacketsRefused > 0 {
 				t.Errorf("%s: %+v", r.cfg.Self, st)

@@ -67,7 +67,8 @@ type members struct {
 	hosts        map[netip.AddrPort]fleet.NodeID // node ID by record address; the latest wins if two share an address
 }
 
-// row holds only the parts of a record that its key and the ring's cell do not imply.
+// row is a member's entry in the table. It omits the node ID, which is the table key, and the
+// cell, which is the same for all members.
 type row struct {
 	raw           []byte // shared with memberlist, and never modified
 	addr          netip.AddrPort

@@ -20,10 +20,10 @@ import (
 type model struct {
 	*memberlist.Config
 	n                   float64
-	probe, alive, state float64 // bytes: a ping and its ack, an announcement, a member in an exchange
+	probe, alive, state float64 // sizes in bytes of a ping plus its ack, an alive message, and one member in a state exchange
 }
 
-const packetOverhead = sealOverhead + 5 // and memberlist's checksum
+const packetOverhead = sealOverhead + 5 // 5 bytes for memberlist's checksum
 
 func newModel(s *sim, n int) model {
 	self, record := string(nodeID(1)), s.record(1, nil)
@@ -37,7 +37,8 @@ func newModel(s *sim, n int) model {
 	}
 }
 
-// idle is bytes per second. In each interval a host starts one exchange and answers one.
+// idle returns the bytes per second that an idle host sends. In each interval a host starts
+// one state exchange and answers one.
 func (m model) idle() float64 {
 	return m.probe/m.ProbeInterval.Seconds() + 2*m.n*m.state/exchangeInterval(m.PushPullInterval, int(m.n)).Seconds()
 }
@@ -47,8 +48,8 @@ func (m model) retransmits() float64 {
 	return float64(m.RetransmitMult) * math.Ceil(math.Log10(m.n+1))
 }
 
-// spread is the time until a change has reached every host: the informed hosts
-// multiply in each round, and then the uninformed rest decays.
+// spread returns the time until a change has reached every host. The number of informed hosts
+// first grows exponentially, and then the number of uninformed hosts shrinks exponentially.
 func (m model) spread() float64 {
 	fanout := float64(m.GossipNodes)
 	return (math.Log(m.n)/math.Log(1+fanout) + math.Log(m.n)/fanout) * m.GossipInterval.Seconds()
@@ -60,8 +61,9 @@ func (m model) detection() float64 {
 	return (2+float64(m.SuspicionMult)*max(1, math.Log10(m.n)))*m.ProbeInterval.Seconds() + m.spread()
 }
 
-// announcements is what a host sends after it starts, and for how long: memberlist
-// announces every member that is new to it. Pings and acks also carry announcements.
+// announcements returns the size and duration of the burst of alive messages that a host sends
+// after startup, when memberlist rebroadcasts every newly learned member. These messages are
+// also piggybacked on pings and acks.
 func (m model) announcements() (bytes, seconds float64) {
 	messages := m.n * m.retransmits()
 	packets := messages / math.Floor(float64(m.UDPBufferSize-2)/(m.alive+2))

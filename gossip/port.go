@@ -262,7 +262,7 @@ func (p *port) joinThrough(ctx context.Context, seed Seed, join func(addr string
 		return nil
 	}
 	if cause := t.dialError(); cause != nil {
-		return cause // memberlist's error names the placeholder
+		return cause // memberlist's error would show the placeholder instead of the seed's address
 	}
 	return err
 }

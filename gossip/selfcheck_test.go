@@ -50,7 +50,7 @@ func TestSelfCheckEscalation(t *testing.T) {
 	}
 }
 
-// checked makes rings answer each other's self-checks over the network.
+// checked is a set of rings that answer each other's self-checks over the simulated network.
 type checked struct {
 	s     *sim
 	mu    sync.Mutex // guards rings

@@ -15,7 +15,8 @@ import (
 // not encrypted again.
 const streamVersion = 1
 
-// bytesPerMember bounds the state exchange: a member takes about 190.
+// bytesPerMember is the per-member allowance in the size limit of a state exchange. A member
+// needs about 190 bytes.
 const bytesPerMember = 256
 
 // stream adapts the framed format to the net.Conn that memberlist expects. memberlist sends a
