@@ -19,8 +19,9 @@ import (
 	"fleet/node/system/process"
 )
 
-// simulateLogins replaces the login process of a session. The agent waits for it on a
-// real socket, which stops virtual time, so it reports at once that it is ready.
+// simulateLogins replaces a session's login process with a stub that reports readiness
+// immediately. The agent waits for that report on a real socket, and virtual time cannot
+// advance during the wait.
 func simulateLogins(_ string, c *Config) {
 	c.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 		if _, err := spec.Stdin.Write([]byte{0}); err != nil {

@@ -58,9 +58,9 @@ func noop(_ context.Context, spec process.Spec) (process.Exit, error) {
 	return process.Exit{}, nil
 }
 
-// BenchmarkRun is the time from SendCommand to the event of the last result,
-// as an operator's client sees it. noop starts no process, true starts
-// /bin/sh with the script "true". All agents and the voter share this machine.
+// BenchmarkRun measures the time from SendCommand until the client receives the last result.
+// The "noop" case starts no process, and the "true" case runs the script "true" in /bin/sh.
+// All agents and the voter share this machine.
 func BenchmarkRun(b *testing.B) {
 	for _, what := range []struct {
 		name    string

@@ -31,11 +31,12 @@ type cloneGuard struct {
 
 const searchEvery = time.Second
 
-// provisional is the state of a host that changed machines recently.
+// provisional is the state of a host whose data directory recently appeared on another
+// machine, and which may therefore be a clone.
 type provisional struct {
 	enrol.Machine
 	connected sync.Once
-	checked   chan struct{} // closed after the search that the first connection started
+	checked   chan struct{} // closed when awaitSearch has finished searching for the original
 }
 
 // instance identifies this run of the agent to unauthenticated peers.
@@ -48,7 +49,8 @@ func (g *cloneGuard) search(voters bool, addresses ...string) enrol.Search {
 	}
 }
 
-// checkMachine runs before the host serves or resumes anything.
+// checkMachine returns an error if this host is a clone of another. It runs before the host
+// serves requests or resumes commands.
 func (g *cloneGuard) checkMachine(ctx context.Context) error {
 	if g.gone.Load() != nil {
 		return nil
@@ -75,8 +77,9 @@ func (g *cloneGuard) noteMachine(address string) enrol.Machine {
 	return m
 }
 
-// awaitSearch delays the first connections of a provisional host until it has searched again.
-// A clone often boots without a network.
+// awaitSearch blocks a provisional host's first connections until it has searched for the
+// original again. A clone often boots without a network, so the search at startup may have
+// missed the original.
 func (g *cloneGuard) awaitSearch(peer identity.Peer) error {
 	p := g.provisional.Load()
 	if p == nil || peer.Node == g.info.Node {
@@ -94,7 +97,8 @@ func (g *cloneGuard) awaitSearch(peer identity.Peer) error {
 	return context.Cause(g.life.Context())
 }
 
-// runProvisional stops the host if the original appears.
+// runProvisional keeps searching for the original during the provisional period, and stops the
+// agent if this host turns out to be a clone.
 func (g *cloneGuard) runProvisional(ctx context.Context) error {
 	for p := g.provisional.Load(); p != nil && sleep.For(ctx, searchEvery); {
 		if !enrol.Moved(g.dir.Path(), g.cfg.Now()) { // the provisional period expired, or the move was confirmed
@@ -121,7 +125,8 @@ func (g *cloneGuard) machineWarnings() []fleet.Warning {
 	return []fleet.Warning{warning.MachineChanged.With(g.Name(), p.Original, time.Unix(p.Changed, 0).Add(enrol.ProvisionalTime).UTC().Format(time.RFC3339))}
 }
 
-// locate returns the address of a host that answers this voter's call, or "".
+// locate returns a host's registered address if this voter can reach the host over RPC, and
+// otherwise "".
 func (g *cloneGuard) locate(ctx context.Context, id fleet.NodeID) string {
 	m := g.member.Load()
 	if m == nil || g.registeredAddress(id) == "" || g.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id)) != nil {

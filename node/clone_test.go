@@ -31,10 +31,11 @@ func (b *simulation) clone(name string, edit func(*enrol.Machine)) {
 	testcheck.NoError(b.t, os.WriteFile(dir.File(enrol.MachineFile), text, 0o600))
 }
 
-// otherMachine is the record after a change of machine, which the lab tests with real IDs.
+// otherMachine edits a machine record as if the host had just moved to another machine. The
+// lab tests cover detection with real machine IDs.
 func otherMachine(m *enrol.Machine) { m.Changed, m.Original = time.Now().Unix(), m.Address }
 
-// wantRunOn checks which one of a host and its copy runs a command.
+// wantRunOn sends a command, and checks that it runs once on the named host and never on idle.
 func (b *simulation) wantRunOn(name, idle string) {
 	b.t.Helper()
 	c := b.client()
@@ -76,7 +77,7 @@ func TestCopyYields(t *testing.T) {
 			b.crash(original)
 			b.start("copy")
 			b.ready("copy")
-			b.wantRunOn("copy", original) // like a moved disk
+			b.wantRunOn("copy", original) // with the original down, the copy looks like a moved disk
 			_, _, err := b.nodes["copy"].Leave(b.t.Context(), fleet.LeaveRequest{})
 			testcheck.Error(b.t, err, fleet.Conflict, "would remove that host too")
 			b.start(original)

@@ -89,7 +89,8 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
-		// Every change writes an audit line. Only short notes of the refusals may be there.
+		// Every change writes an audit line, so nothing changed if the only new lines are short
+		// records of the rejections.
 		m.Notes().Wait(t.Context())
 		refusals := 0
 		testcheck.NoError(t, m.Trail().Read(t.Context(), before+1, m.fsm.Store().Audit().Seq, func(_ uint64, line []byte) error {

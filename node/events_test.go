@@ -82,7 +82,8 @@ func TestLostHostsAndWarnings(t *testing.T) {
 		b.start("n4")
 		expect(time.Minute+time.Second, "Back n4")
 
-		// A failed leader is the only new loss, and n5 is not reported again.
+		// After the leader crashes, its successor reports only the old leader as lost, and does not
+		// report n5 again.
 		old = b.leader()
 		b.crash(old)
 		for _, e := range expect(3*time.Minute, "Lost "+old, "Raised NoSpareVoter", "Raised VoterUnreachable "+old) {

@@ -13,9 +13,10 @@ import (
 	"fleet/node/transport"
 )
 
-// StartLight starts only what the voters notice of a host: its port, connections, heartbeats,
-// commands and inventory. It shares the host list of first, which may be n itself.
-// It still downloads that list, but only first decodes it.
+// StartLight starts a lightweight host, with only the components that put load on voters: the
+// listener, connections, heartbeats, commands and inventory. The host shares the in-memory
+// host list of the node first, which may be n itself. Every host downloads the list, but only
+// that node decodes it.
 func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fleet.Digest][]byte) {
 	n.view = first.view
 	signed := report.Sign(n.key)
@@ -29,7 +30,7 @@ func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fl
 		}
 		return resp, nil
 	}))
-	progress := roster.NewView(time.Now) // gets no rows
+	progress := roster.NewView(time.Now) // tracks the download position without storing hosts
 	n.beats = presence.NewBeats(presence.BeatsConfig{
 		Self: n.ID(), Voters: n.Voters, Leader: progress.Leader, Clock: n.clock, Now: time.Now, Logger: n.Log("heartbeats"),
 		Send: func(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
@@ -48,7 +49,7 @@ func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fl
 				n.view.Merge(voter, resp)
 			}
 			if n == first && len(resp.View) >= 1000 {
-				n.beats.Kick() // relays have no gossip to learn addresses from
+				n.beats.Kick() // fetch the next page now: without gossip, relays learn addresses only from this list
 			}
 			resp.View = nil
 			progress.Merge(voter, resp)

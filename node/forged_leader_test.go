@@ -219,7 +219,7 @@ func (c *forgeryFixture) accept(t *testing.T, body entry.Body) raftfsm.Answer {
 	return a
 }
 
-// proof is what the operator would sign.
+// proof returns the operator's proof for a request, not yet signed.
 func (c *forgeryFixture) proof(t *testing.T, operation string, request []byte) identity.Proof {
 	t.Helper()
 	return identity.Proof{
@@ -290,8 +290,8 @@ func (c *forgeryFixture) activation(t *testing.T) (*entry.CreateActivation, iden
 	return &entry.CreateActivation{Authority: c.authority(t, "CreateActivation", newID(t), request)}, code
 }
 
-// join is a request to enrol with an activation, with the signatures of these
-// keys, which need not be the right ones.
+// join returns an enrollment entry signed with agentSigns and codeSigns. Tests pass the wrong
+// keys to forge one.
 func (c *forgeryFixture) join(t *testing.T, activation fleet.ActivationID, agent, agentSigns, codeSigns identity.PrivateKey) *entry.Enrol {
 	t.Helper()
 	code, err := identity.NewCode()

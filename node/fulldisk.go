@@ -27,7 +27,8 @@ func fill(path string, size int) error {
 	return os.WriteFile(path, b, 0o600)
 }
 
-// keepReserve sets space aside while there is enough.
+// keepReserve creates the reserve file, unless disk space is already low. Deleting the file
+// later makes room for a session on a full disk.
 func (sys *system) keepReserve() {
 	path := sys.dir.File(reserveFile)
 	if info, err := os.Stat(path); err == nil && info.Size() == reserveSize || sys.cfg.Memory || sys.disk.Check() != nil {
@@ -44,7 +45,8 @@ func (sys *system) useReserve() {
 	}
 }
 
-// diskIsFull tries a write, because root may have space where other users have none.
+// diskIsFull reports whether a test write fails for lack of space. The free-space check alone
+// is not enough, because root may have space where other users have none.
 func (sys *system) diskIsFull() bool {
 	if sys.disk.Check() == nil {
 		return false

@@ -49,7 +49,7 @@ func TestVoterWithAFullDisk(t *testing.T) {
 		c := b.client()
 		defer c.Close()
 		stopped := false
-		for range 50 { // its store has a few pages left
+		for range 50 { // the first commands still fit into free pages of the voter's Raft store
 			if _, err := b.send(c); err != nil {
 				t.Fatalf("a command with two of three voters: %v", err)
 			}

@@ -50,8 +50,8 @@ func (sys *system) NameOf(id fleet.NodeID) string {
 // Fleet returns the ID of the host's fleet.
 func (sys *system) Fleet() fleet.ID { return sys.info.Fleet }
 
-// RootKey returns the key of a root certificate, unless it has been replaced. An empty
-// certificate means the fleet's first key.
+// RootKey returns the public key of a root certificate, and an error if that key has been
+// replaced. An empty certificate means the fleet's first root key.
 func (sys *system) RootKey(certificate []byte) (_ fleet.PublicKey, err error) {
 	var s *identity.Succession
 	if len(certificate) > 0 {

@@ -32,15 +32,15 @@ import (
 type fate uint8
 
 const (
-	runsOnce    fate = iota // Success and one run; DeliveryTimedOut and none if it comes back too late
+	runsOnce    fate = iota // Success after one run, or DeliveryTimedOut with no run if the host restarts too late
 	interrupted             // Interrupted, and never run again
-	kept                    // Success, with the result that it had
+	kept                    // Success, with the result from before the kill
 	cancelled               // Cancelled, whatever it was doing
 	byJournal               // one of the first three, depending on the journal
 )
 
-// step is a row of the table. A kill in an even round is at the first point, in
-// an odd one at the second.
+// step is one test case: a stage of a command's life with two failpoints. Even rounds kill at
+// the first failpoint, and odd rounds at the second.
 type step struct {
 	name     string
 	points   [2]failpoint.Point
@@ -53,7 +53,7 @@ var steps = []step{
 	{"S2", [2]failpoint.Point{failpoint.Dispatch, failpoint.Dispatch}, [2]bool{true, true}, [2]fate{byJournal, byJournal}}, // fires for any target
 	{"S4", [2]failpoint.Point{failpoint.Arrived, failpoint.Arrived}, [2]bool{}, [2]fate{runsOnce, runsOnce}},
 	{"S5", [2]failpoint.Point{failpoint.Accept, failpoint.Accepted}, [2]bool{}, [2]fate{runsOnce, runsOnce}},
-	{"S6", [2]failpoint.Point{failpoint.Answer, failpoint.Heard}, [2]bool{false, true}, [2]fate{byJournal, byJournal}}, // it may have started meanwhile
+	{"S6", [2]failpoint.Point{failpoint.Answer, failpoint.Heard}, [2]bool{false, true}, [2]fate{byJournal, byJournal}}, // the command may have started before the kill
 	{"S7", [2]failpoint.Point{failpoint.Start, failpoint.Started}, [2]bool{}, [2]fate{runsOnce, interrupted}},
 	{"S8", [2]failpoint.Point{failpoint.Exec, failpoint.Runs}, [2]bool{}, [2]fate{interrupted, interrupted}},
 	{"S9", [2]failpoint.Point{failpoint.Exited, failpoint.Exited}, [2]bool{}, [2]fate{interrupted, interrupted}},
@@ -167,7 +167,7 @@ type killer struct {
 	tally  tally
 }
 
-// round is one kill.
+// round runs one iteration of the test, which kills one host.
 func (k *killer) round(i int) {
 	k.t.Helper()
 	point, onLeader := k.step.points[i%2], k.step.onLeader[i%2]
@@ -392,7 +392,7 @@ type outcome struct {
 
 var wasCancelled = []outcome{{fleet.Cancelled, 0}, {fleet.Cancelled, 1}}
 
-// wanted are the outcomes that the table allows on a host.
+// wanted returns the acceptable outcomes of the command on a host.
 func (k *killer) wanted(name, victim string, id fleet.CommandID, round int, late bool) []outcome {
 	var e journal.Entry
 	if name == victim {

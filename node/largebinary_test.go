@@ -43,7 +43,7 @@ func TestLargeBinary(t *testing.T) {
 
 		b.until("n1 knows the host", func() bool { return b.nodes["n1"].CommittedState().Node(host.ID()) != nil })
 		head := rpc.BlobHead{Digest: fleet.Sum(content), Size: int64(len(content))}
-		for _, body := range [][]byte{content, nil} { // the declared size is enough
+		for _, body := range [][]byte{content, nil} { // the declared size alone must cause the rejection
 			_, err := rpc.MethodPutBlob.Call(t.Context(), host.rpc, rpc.QuorumHost(b.nodes["n1"].ID()), head, bytes.NewReader(body))
 			if fleet.KindOf(err) != fleet.TooLarge {
 				t.Fatalf("uploading %d bytes of it as output: got %v, want TooLarge", len(body), err)

@@ -21,7 +21,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// The hosts are only rows in the state, so this ends when the leader has accepted each command.
+// The hosts are enrolled but have no agents, so this test only checks that the leader accepts
+// each command.
 func TestCommandsListAFullFleet(t *testing.T) {
 	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -69,7 +70,7 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		if want := "5049 hosts (keep this client running to start 5050 more), 1009 at once"; got != want {
 			t.Errorf("first round: %q, %v; want %q", got, err, want)
 		}
-		script.Parameters()["commands"] = []string{"true"} // cheaper for the leader, which tries to deliver it
+		script.Parameters()["commands"] = []string{"true"} // a short script makes the leader's delivery attempts cheaper
 		if sent, err := script.Send(t.Context(), api); err != nil || sent.TargetCount != fleet.MaxHosts-1 {
 			t.Errorf("script: %d targets, %v; want all but one", sent.TargetCount, err)
 		}

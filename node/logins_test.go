@@ -54,7 +54,8 @@ func alice(changes map[string]any) map[string]any {
 	return claims
 }
 
-// authorize starts a login, and returns what the provider redirects the browser with.
+// authorize starts a login, and returns the attempt and the query parameters of the provider's
+// redirect.
 func (f *loginFleet) authorize(claims map[string]any) (*logins.Attempt, url.Values) {
 	a := &logins.Attempt{Provider: "corp", Issuer: f.idp.URL, RedirectURL: sso.DefaultRedirectURL, Secret: fleet.Sum([]byte(rand.Text()))}
 	page, err := a.URL(f.t.Context(), f.admin.Guest())
@@ -78,8 +79,8 @@ func (f *loginFleet) connect(key identity.PrivateKey) error {
 	return err
 }
 
-// askOthers asks for a signature with the key of one voter, and requires that each other voter
-// refuses. An empty want requires that they sign.
+// askOthers acts as one voter and asks each of the others to sign a login. They must fail with
+// an error that contains want, or sign if want is empty.
 func (f *loginFleet) askOthers(req rpc.LoginRequest, want string) {
 	f.t.Helper()
 	stolen, others := f.Nodes()[0].AsVoter()

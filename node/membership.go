@@ -75,7 +75,7 @@ func (ms *membership) leaveQuorum(why string) error {
 		return nil
 	}
 	if own := m.Store().Trust(); own != nil && own.Epoch > firstEpoch && slices.Equal(own.VoterIDs(), []fleet.NodeID{ms.ID()}) {
-		why = fencedText(ms.Trust()) // the only voter did not commit its own removal: another restore has won
+		why = fencedText(ms.Trust()) // this host's log still lists it as the only voter, so a competing restore replaced it
 	}
 	ms.member.Store(nil)
 	ms.quorumTLS.Store(nil)
@@ -104,7 +104,7 @@ func (ms *membership) recoveredWithout() bool {
 	var wg sync.WaitGroup
 	hosts := slices.DeleteFunc(ms.others(), before.HasVoter)
 	wg.Go(func() {
-		ctx, cancel := context.WithTimeout(ctx, fenceTime/3) // some are usually offline
+		ctx, cancel := context.WithTimeout(ctx, fenceTime/3) // do not wait long: some hosts are usually offline
 		defer cancel()
 		ms.swapTrustWithSome(ctx, hosts)
 	})
@@ -143,7 +143,7 @@ func (ms *membership) checkRoomForLog() error {
 		return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: the disk containing %s is full", ms.Name(), ms.dir.Path()).
 			WithHint("free some space on %s, then try again", ms.Name())
 	}
-	entries, _ := os.ReadDir(ms.dir.File("quorum")) // usually it does not exist
+	entries, _ := os.ReadDir(ms.dir.File("quorum")) // the directory usually does not exist
 	for _, e := range entries {
 		if name := "quorum/" + e.Name(); !enrol.Owns(name) && !enrol.Owns(name+"/") && !enrol.HasLog(ms.dir.Path()) {
 			return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: %s has files that fleet did not create", ms.Name(), ms.dir.File("quorum")).
@@ -250,8 +250,8 @@ func (ms *membership) issuerOf(der []byte, now time.Time) (name string, err erro
 	return "", fleet.Errorf(fleet.Invalid, "the issuing certificate does not match any key on this host")
 }
 
-// voteWhenThereIsSpace runs a voter as an ordinary host until space is freed. Its next
-// write to the Raft log would stop the agent again, and every session with it.
+// voteWhenThereIsSpace runs a voter as an ordinary host until disk space is freed. Otherwise
+// its next write to the Raft log would fail and stop the agent again, ending all sessions.
 func (ms *membership) voteWhenThereIsSpace() {
 	cert := ms.quorumTLS.Swap(nil)
 	warning := new(warning.VoterDiskFull.With(ms.dir.Path()))

@@ -9,7 +9,8 @@ import (
 	"fleet/node/lib/sleep"
 )
 
-// Most of a large voter's heap is its connections, and Go would let garbage double it.
+// Connections make up most of a large voter's heap, and the default GOGC of 100 would let the
+// heap grow to twice its live size.
 const (
 	tightHeapFrom    = 5000 // connections
 	tightHeapPercent = 50

@@ -22,7 +22,7 @@ func TestPackagePeerAdmission(t *testing.T) {
 		time.Sleep(time.Minute) // the hosts learn each other's addresses
 		shell := b.mustSend(c)
 		b.await(shell)
-		b.nodes[target].program.Unconfirmed.Store(true) // it starts nothing, so the scan stays open
+		b.nodes[target].program.Unconfirmed.Store(true) // keeps the target from starting commands, so the scan stays pending
 		req := ssm.SendCommandRequest{
 			DocumentName: patch.Document, InstanceIds: []string{string(b.id(target))},
 			Parameters: map[string][]string{"Operation": {patch.Scan}, "Via": {"gateway=" + string(b.id(peer))}},

@@ -26,7 +26,7 @@ func (g rebootGuard) Check(ctx context.Context, waited time.Duration) (wait stri
 		g.Abandon()
 		return "the shutdown inhibitor of " + holders, nil
 	} else if holders != "" {
-		g.log.Warn("a shutdown inhibitor has outlasted inhibitor-wait", "holders", holders)
+		g.log.Warn("ignoring a shutdown inhibitor that is still held after the inhibitor-wait timeout", "holders", holders)
 	}
 	absent := g.absentVoters(ctx)
 	if len(absent) == 0 {
@@ -38,9 +38,9 @@ func (g rebootGuard) Check(ctx context.Context, waited time.Duration) (wait stri
 	return fleet.FewOf(absent) + ", without which the quorum would be lost", nil
 }
 
-// absentVoters names the voters that are down or about to reboot, if the quorum cannot spare this
-// host as well. A voter announces its reboot before it asks, so of two that ask at the same time,
-// at least one sees the other.
+// absentVoters returns the names of the voters that are down or about to reboot, or nil if
+// this host can reboot without loss of quorum. A voter sets its rebooting flag before it
+// queries the others, so if two check concurrently, at least one sees the other's flag.
 func (g rebootGuard) absentVoters(ctx context.Context) (names []string) {
 	m, voters := g.member.Load(), g.Voters()
 	if m == nil || !slices.Contains(voters, g.ID()) {

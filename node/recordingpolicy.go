@@ -17,5 +17,5 @@ func (sys *system) ConfirmRecordingPolicies(ctx context.Context) ([]association.
 	return sys.assignments.ConfirmRecordingPolicies(ctx)
 }
 
-// AddCollector adds a type to this host's inventory. A part calls it while it is created.
+// AddCollector registers an inventory collector. Components call it from their constructors.
 func (sys *system) AddCollector(c inventory.Collector) { sys.inventory.Add(c) }

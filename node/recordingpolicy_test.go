@@ -47,7 +47,7 @@ func TestRecordingPolicy(t *testing.T) {
 		id := f.id("n4")
 		f.crash("n4")
 		time.Sleep(time.Second)
-		for _, name := range voters { // a heartbeat of release 0.2.0
+		for _, name := range voters { // simulate a heartbeat from a 0.2.0 agent
 			f.nodes[name].seen.Record(id, presence.Seen{LastSeen: f.nodes[name].Now()})
 		}
 		if warning := f.warning(warning.SessionsNotRecorded.Code); !strings.Contains(warning, "n4: the agent needs an upgrade") {

@@ -31,7 +31,7 @@ import (
 
 var lostVoters = []string{"n1", "n2", "n3"}
 
-// pinnedClient connects like the CLI, which has seen a trust.json before.
+// pinnedClient opens a client with a previously seen trust.json pinned, as the CLI does.
 func (f *windowFleet) pinnedClient(seen []byte, addresses ...string) (*client.Client, error) {
 	return client.Open(f.t.Context(), f.cred, client.Options{
 		Dial: f.host.DialContext, Now: f.now, Addresses: addresses, SeenTrust: seen, KeepTrust: func(fleet.PublicKey, *identity.Trust) {},
@@ -107,7 +107,8 @@ func TestRestoredTwice(t *testing.T) {
 	})
 }
 
-// TestRestoredTrail restores a scheduled backup whose notification is behind the audit trail.
+// TestRestoredTrail restores a scheduled backup that was taken while a notification still had
+// undelivered audit lines.
 func TestRestoredTrail(t *testing.T) {
 	t.Parallel()
 	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -271,7 +272,8 @@ func TestRestartedVoterKnowsItsState(t *testing.T) {
 	})
 }
 
-// A new voter whose state only the leader confirms signs nothing, also after a restart.
+// A new voter must not sign until a voter other than the leader confirms its state, even after
+// a restart.
 func TestNewVoterNeedsSecondOpinion(t *testing.T) {
 	t.Parallel()
 	withWindows(t, 3, 1, simulationOptions{}, func(f *windowFleet) {
@@ -287,7 +289,7 @@ func TestNewVoterNeedsSecondOpinion(t *testing.T) {
 		defer c.Close()
 		f.mustChange(c, f.sign(enrol.PlanVoters(f.trust(c), [][]byte{f.candidate(c, "n4", false)}, f.keyOf)))
 		signs := func() bool { return !f.nodes["n4"].member.Load().QuorumKey().IsZero() }
-		for _, restarted := range []string{"n4", "n2"} { // n2 then has the log's state again
+		for _, restarted := range []string{"n4", "n2"} { // restarting n2 discards its injected entry, so it can confirm n4's state
 			if time.Sleep(2 * crosscheck.MarkEvery); signs() {
 				f.t.Fatal("n4 signs")
 			}
@@ -298,7 +300,8 @@ func TestNewVoterNeedsSecondOpinion(t *testing.T) {
 	})
 }
 
-// A key that replaced a lost one cannot decrypt the secrets of a history that a restore abandoned.
+// A root key that replaced a lost key cannot decrypt the secrets in an older backup, so the
+// restore requires --without-secrets.
 func TestRestoreWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {

@@ -17,9 +17,10 @@ import (
 	"fleet/node/ssm"
 )
 
-// BenchmarkRunbook compares a runbook of 50 steps with 50 commands that one connected client sends
-// in turn. Each runs a real shell on the host that is not one of the three voters. The ends are
-// read from the leader's state, so that neither pays for following them.
+// BenchmarkRunbook compares a runbook of 50 steps with 50 commands that one connected client
+// sends sequentially. Each runs a real shell on the only non-voter. Completion is read
+// directly from the leader's state, so that neither measurement includes the cost of watching
+// through the API.
 func BenchmarkRunbook(b *testing.B) {
 	const steps = 50
 	f, err := devfleet.Start(b.Context(), devfleet.Options{

@@ -31,7 +31,8 @@ func ShellStep(name, host, script string) string {
 
 const labelStep = "{name: label, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: AddTagsToResource, ResourceType: ManagedInstance, ResourceId: n4, Tags: [{Key: role, Value: web}]}}"
 
-// startRunbook closes its client at once, so nothing depends on it.
+// startRunbook starts a runbook and closes the client immediately, so the run cannot depend on
+// the client.
 func (f *windowFleet) startRunbook(name string) string {
 	var started fleet.SignalExecutionResult
 	f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.RunbookType, Name: name, Version: 1, Content: "{}"}, &started)

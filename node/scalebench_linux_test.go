@@ -78,7 +78,7 @@ type scaleRun struct {
 	*scaleFleet
 	hosts  int
 	record func(name string, value float64)
-	peak   float64 // of any voter's resident memory, in MB
+	peak   float64 // highest resident memory of any voter, in MB
 }
 
 func (m *scaleRun) measure() {
@@ -87,7 +87,7 @@ func (m *scaleRun) measure() {
 	wall, cpu := timed(leader, func() { m.addHosts(m.hosts) })
 	m.record("enrolment, s", wall)
 	m.record("enrolment, leader CPU, s", cpu)
-	// The last hosts download the host list, a thousand rows with each heartbeat.
+	// Wait for the newest hosts to download the host list, at 1,000 rows per heartbeat.
 	settled := time.Now().Add(time.Duration(m.hosts/1000+1) * presence.DefaultInterval)
 	m.collectGarbage()
 	sleep.For(m.ctx, time.Until(settled))

@@ -136,8 +136,8 @@ func (p *agentProcess) start() {
 	p.f.await(100*time.Millisecond, 1, `"QuorumReachable": true`, "status", "-o", "json", "--socket", p.socket())
 }
 
-// addHosts enrols lightweight hosts. Their files are in memory and their priority is
-// lower, because real hosts take neither the voters' disks nor their processors.
+// addHosts enrolls lightweight hosts. They keep their files in memory and run at a lower
+// priority, because real hosts would not compete with the voters for disk and CPU.
 func (f *scaleFleet) addHosts(count int) {
 	dir, err := os.MkdirTemp("/dev/shm", "fleet-scale") //nolint:usetesting // b.TempDir is on disk
 	testcheck.NoError(f.b, err)

@@ -33,7 +33,7 @@ type stateFleet struct {
 	applied []application // guarded by mu
 }
 
-// An application is one process of an association.
+// An application records one run of an association's script on a host.
 type application struct {
 	host, script string
 	rollout      bool
@@ -95,7 +95,8 @@ func (f *stateFleet) applications(host, script string) []application {
 
 func (f *stateFleet) count(host, script string) int { return len(f.applications(host, script)) }
 
-// checkNoOverlap takes the first word of a script as the name of its association.
+// checkNoOverlap fails the test if two runs of an association overlapped on a host. The first
+// word of a script identifies its association.
 func (f *stateFleet) checkNoOverlap() {
 	f.t.Helper()
 	last := map[string]application{}
@@ -218,7 +219,7 @@ func (f *stateFleet) skip(d time.Duration) {
 	time.Sleep(40 * time.Second)
 }
 
-// nextDay skips to noon of the next day, which is past one time of the schedule nightly.
+// nextDay advances the clocks to noon of the next day, so that the nightly schedule comes due once.
 func (f *stateFleet) nextDay() {
 	f.skip(f.now().Truncate(24 * time.Hour).Add(36 * time.Hour).Sub(f.now()))
 }

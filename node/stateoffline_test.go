@@ -46,7 +46,7 @@ func TestThirtyDaysOffline(t *testing.T) {
 		var size int64
 		for day := 1; day <= 32; day++ {
 			f.expectRuns(fmt.Sprint("day ", day), "changed: plain", 1, f.nextDay)
-			if day == 22 { // the histories are full
+			if day == 22 { // the run histories are at their limit, so disk usage must stop growing
 				files, size = f.stored("n2", "")
 			}
 		}

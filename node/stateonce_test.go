@@ -15,7 +15,7 @@ import (
 	"fleet/node/ssm"
 )
 
-// loseRuns restarts a host with its association files that match a pattern damaged.
+// loseRuns crashes a host, corrupts the association files that match pattern, and restarts the host.
 func (f *stateFleet) loseRuns(host, pattern string) {
 	f.t.Helper()
 	f.crash(host)

@@ -144,7 +144,7 @@ func (f *compromisedFleet) answers(change func(*association.List)) map[fleet.Nod
 	return all
 }
 
-// replay makes the stolen leader and the voter that is behind agree on old answers.
+// replay makes the compromised leader and the lagging voter return the same stale responses.
 func (f *compromisedFleet) replay(old map[fleet.NodeID]*rpc.AssignmentsResponse) {
 	f.stolen.setResponses(old, nil)
 	f.behind.setResponses(old, nil)

@@ -28,8 +28,8 @@ func (b *simulation) trailFiles(name string) (text []byte) {
 	return text
 }
 
-// awaitSameTrail waits until the files of voters hold the same chain, from a line to the end
-// of the leader's trail.
+// awaitSameTrail waits until the named voters have identical audit files, from the given line
+// number to the leader's last line.
 func (b *simulation) awaitSameTrail(first uint64, names ...string) (records []fleet.AuditRecord) {
 	b.t.Helper()
 	var text []byte
@@ -122,7 +122,8 @@ func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 		f.checkInvariants(f.mustSend(c))
 		c.Close()
 
-		// A follower has a note while there is no quorum, and crashes with a torn line.
+		// A follower queues an audit note while there is no quorum, and then crashes with its last
+		// audit line partly written.
 		f.crash("n1")
 		f.crash("n3")
 		f.nodes["n2"].member.Load().Notes().Add(fleet.Activity{Kind: fleet.AuditRead, Action: "Test"})
@@ -155,7 +156,7 @@ func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 		f.wait(3*time.Minute, "n4 is the voter", f.votes("n4"))
 		f.awaitSameTrail(1, "n4")
 
-		// A backup has the end of the chain, but no lines.
+		// This backup has the head of the audit hash chain, but not the audit lines.
 		b, _ := f.backup()
 		head := b.FSM.Store().Audit()
 		f.crash("n4")

@@ -37,8 +37,9 @@ func TestAuditCost(t *testing.T) {
 	}
 	loads := []auditLoad{{"PutTarget", 1, false}, {"PutTarget", 64, false}, {"SendCommand", 1, false}, {"SendCommand", 64, false}, {"SendCommand", 64, true}}
 	took := make([][2]time.Duration, len(loads))
-	// The fleets take short turns, because a shared machine changes its speed. They are replaced
-	// after each round, before one garbage collection outlasts a turn.
+	// Alternate between the two fleets in short turns, so that varying machine load affects both
+	// equally. Each round uses new fleets, to keep the heap small enough that a garbage collection
+	// is shorter than a turn.
 	const turns = audit.SegmentLines / turnSize
 	for range rounds {
 		t.Run("round", func(t *testing.T) {

@@ -56,7 +56,8 @@ func TestEventsFromADamagedVoter(t *testing.T) {
 		_, text, err := audit.Open(filepath.Dir(file)).File(1)
 		testcheck.NoError(t, err)
 
-		// The file's first line also confirmed the line before it.
+		// One extra line counts as missing: the deleted file held the hash that verifies the last line
+		// of the previous file.
 		testcheck.NoError(t, os.Remove(file+".zst"))
 		if _, missing := list("n1"); missing != audit.SegmentLines+1 {
 			t.Errorf("%d lines are missing on the voter", missing)

@@ -185,7 +185,7 @@ func TestTriggersStartRunbooks(t *testing.T) {
 			t.Errorf("after an hour: %s", got)
 		}
 		f.putParameters("/later")
-		f.replaceLeader() // before it has read the event
+		f.replaceLeader() // before the old leader has read the event
 		time.Sleep(time.Minute)
 		f.expectRuns("after an hour", "limited", "Success /p00", "Success /p01", "Skipped", "Success /later")
 		f.expectRuns("after an hour", "paused", "Success /later")
@@ -276,7 +276,7 @@ func TestVotersConfirmEvents(t *testing.T) {
 		unreached := fleet.Invocation{State: fleet.DeliveryTimedOut, Code: -1, Reason: fleet.ReasonNotDelivered}
 		result := f.forgeResult(f.sendScript("n4", "good"), failed)
 		refused("failure", result, "n4 did not sign its result")
-		refused("failure", result+1, "n4 did not sign its result") // the end of the command
+		refused("failure", result+1, "n4 did not sign its result") // the next audit line records the end of the command
 		refused("unreached", f.forgeResult(f.sendScript("n4", "good"), unreached), "has not seen n4 offline")
 		manual := f.startScript("forged", "good")
 		f.forgeResult(f.firstCommand(manual), failed)

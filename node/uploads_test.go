@@ -30,13 +30,14 @@ func isRejected(err error) bool {
 
 func TestUploadOutput(t *testing.T) {
 	t.Parallel()
-	server := s3test.StartPublic(t) // signatures would carry the simulated time
+	server := s3test.StartPublic(t) // no authentication, because request signatures would carry the simulated time
 	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("0123456789\n", 10000)
 		b := newSimulationWith(t, 1, 1, simulationOptions{config: func(name string, c *Config) {
 			run := c.Starter
 			c.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-				// The blob is in the first stream: simulated time stops while a real connection is open.
+				// Put the large output on stdout, so that its blob is fetched before the first upload.
+				// Simulated time stops while a real connection is open.
 				io.WriteString(spec.Stdout, long)
 				io.WriteString(spec.Stderr, name)
 				return run(ctx, spec)

@@ -15,8 +15,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// startWithWindows starts three voters with the timing of a real fleet, and stores windows
-// with the schedule that is returned once the fleet is up.
+// startWithWindows starts three voters with production timing, and stores the given number of
+// windows. It calls schedule only after the fleet is up.
 func startWithWindows(b *testing.B, windows int, schedule func() string) (*devfleet.Fleet, *client.Client) {
 	b.Helper()
 	f, err := devfleet.Start(b.Context(), devfleet.Options{

@@ -137,9 +137,9 @@ func (f *windowFleet) firstCommand(id string) fleet.CommandID {
 	return f.awaitRecord(id, func(e *fleet.Execution) bool { return len(e.Steps) > 0 }).Steps[0].CommandId
 }
 
-// ended waits for the end of a run, and checks what holds for every run: no host ran a task
-// twice or outside the window, and the successes are real. Clocks must not have jumped since
-// its hosts started.
+// ended waits for a run to end, and checks the invariants: no host ran a task twice or outside
+// the window, and the reported counts match the processes that started. Clocks must not have
+// jumped since the tasks started.
 func (f *windowFleet) ended(id string) fleet.ExecutionView {
 	f.t.Helper()
 	run := f.awaitRecord(id, func(e *fleet.Execution) bool { return !e.Open() })

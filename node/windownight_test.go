@@ -13,7 +13,8 @@ import (
 	"fleet/node/spec/warning"
 )
 
-// isolateAt cuts off the leader when the nth record from now reaches a point, and returns its name.
+// isolateAt isolates the leader when the nth execution record from now reaches a failpoint,
+// and returns the leader's name.
 func (f *windowFleet) isolateAt(point failpoint.Point, n int32) string {
 	f.t.Helper()
 	var count atomic.Int32

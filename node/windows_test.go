@@ -49,7 +49,7 @@ func TestWindowWithOfflineHost(t *testing.T) {
 	withWindows(t, 1, 2, simulationOptions{}, func(f *windowFleet) {
 		t := f.t
 		f.put("skip", hourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "1"}, fleet.WindowTask{Name: "second"}))
-		nobody := hourlyWindow(fleet.WindowTask{Name: "only"}) // its command has ended when it is created
+		nobody := hourlyWindow(fleet.WindowTask{Name: "only"}) // the only target is offline, so the command ends as soon as it is created
 		nobody.Targets = []fleet.WindowTarget{{InstanceIds: []fleet.NodeID{f.id("n3")}}}
 		f.put("without", nobody)
 		f.crash("n3")
@@ -93,8 +93,8 @@ func TestWindowWithOfflineHost(t *testing.T) {
 	})
 }
 
-// TestWindowAfterASilence has the voters hear from no host shortly before a run. Hosts that are
-// about to report must not be skipped as offline.
+// TestWindowAfterASilence interrupts all heartbeats shortly before a run. Hosts whose next
+// heartbeat is about to arrive must not be skipped as offline.
 func TestWindowAfterASilence(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()

@@ -46,7 +46,8 @@ func (p *linkProbe) Witnesses() links.Witnesses {
 	return links.Witnesses{Hosts: others[:min(len(others), maxNeighbours)], Need: 1, Voter: len(voters) > 0, Probe: p.probeLinks}
 }
 
-// probeLinks uses a client of its own, so that its connection is new.
+// probeLinks tests connectivity to and from a witness. It uses a separate RPC client to force
+// a new connection.
 func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found links.Set) {
 	var udp sync.WaitGroup
 	udp.Go(func() {

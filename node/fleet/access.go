@@ -12,8 +12,8 @@ const RoleType = "Role"
 // that owns it. Without it, the signer is the owner.
 const OwnerAttribute = "fleet:owner"
 
-// CodeUnsignedLabels is the error code for a role that names a label which some hosts
-// received before feature level 5, so that no signed request proves it.
+// CodeUnsignedLabels is the error code for a role that selects hosts by an unverifiable label.
+// Labels set before feature level 5 have no stored signed request to prove them.
 const CodeUnsignedLabels = "UnsignedLabels"
 
 // AccessRole is a named set of permissions. A request is allowed if any rule allows it.
@@ -67,7 +67,7 @@ type HeldRole struct {
 	Name  string       `json:"Name"`
 	Rules []AccessRule `json:"Rules"`
 
-	Approvers *Approvers `json:"Approvers,omitempty"` // set while the rules still need their approval
+	Approvers *Approvers `json:"Approvers,omitempty"` // set if the rules still require approval
 }
 
 // CreateLeaseRequest gives a key permissions until a time. Exactly one of May and
@@ -79,7 +79,7 @@ type CreateLeaseRequest struct {
 	Roles     []string `json:"Roles,omitempty"`
 	Until     int64    `json:"Until"` // Unix seconds
 
-	Login *Login `json:"Login,omitempty"` // only from a console that the provider names; see PlanLoginRequest
+	Login *Login `json:"Login,omitempty"` // accepted only from a console listed in the identity provider; see PlanLoginRequest
 }
 
 // CreateLeaseResult is the lease that was created or renewed.
@@ -152,8 +152,8 @@ func (o *Operator) Expiry() string {
 	return fmt.Sprintf("the permissions of operator %s expired at %s", o.Name, at)
 }
 
-// CheckAccessRequest asks whether an operator or lease may do something. The answer
-// ignores limits on whatever is left empty.
+// CheckAccessRequest asks whether an operator or lease is allowed to perform an operation. If
+// a field such as Host is empty, restrictions on that field are not checked.
 type CheckAccessRequest struct {
 	Operator   string              `json:"Operator,omitempty"` // absent: the caller
 	Operation  string              `json:"Operation"`
@@ -176,11 +176,11 @@ type CheckAccessResult struct {
 type DescribeDependentsRequest struct {
 	Name string `json:"Name"`
 
-	// Stopped asks instead for the grants, backup schedules and leases of all operators
-	// that do not work now.
+	// Stopped lists the grants, backup schedules and leases that have already stopped working,
+	// across all operators.
 	Stopped bool `json:"Stopped,omitempty"`
 
-	// With Stopped, a Name or Roles limit the result to what that operator, or holders of those roles, own.
+	// If Stopped is set, Name and Roles filter by owner: the named operator, or holders of these roles.
 	Roles []string `json:"Roles,omitempty"`
 }
 

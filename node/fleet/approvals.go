@@ -2,8 +2,8 @@ package fleet
 
 import "cmp"
 
-// AccessType is the type of an execution that yields a lease once it is approved. Its name is
-// that of the operator who asked.
+// AccessType is the execution type of an access request, which creates a lease once approved.
+// The execution is named after the requester.
 const AccessType = "Access"
 
 // AccessRequest is the Content of a request for a role, in JSON.
@@ -24,7 +24,7 @@ type Approvers struct {
 
 // Approved records the definitions and hosts pinned by an execution's first approval.
 type Approved struct {
-	Index uint64          `msgpack:"i"`           // no definition that it uses may change after this log index
+	Index uint64          `msgpack:"i"`           // the execution's definitions must not change after this log index
 	Uses  []ExecutionUse  `msgpack:"u,omitempty"` // the definitions that the approvers saw
 	Hosts []ApprovedHosts `msgpack:"h,omitempty"`
 }
@@ -35,7 +35,7 @@ type ApprovedHosts struct {
 	Digest string `msgpack:"d"`
 }
 
-// ApprovalView is a request for approval that is waiting, or the last one of an execution.
+// ApprovalView is an execution's pending approval request, or its most recent one if none is pending.
 type ApprovalView struct {
 	Step      int          `json:"Step"` // 1-based; 0 is the approval of a role, before any step
 	Requester OperatorName `json:"Requester"`
@@ -85,7 +85,8 @@ type Subject struct {
 	Definitions []PlannedDefinition `json:"Definitions,omitempty"` // the runbook first, then what it uses
 }
 
-// PlannedCommand is a command or child runbook as far as it is known before its step starts.
+// PlannedCommand previews the command or child runbook that a step will start. Some details
+// may be unknown until then.
 type PlannedCommand struct {
 	Step       string              `json:"Step"`
 	Document   string              `json:"Document,omitempty"` // document or runbook name
@@ -99,9 +100,9 @@ type PlannedCommand struct {
 	// These are set for a rollout, and for a step that starts several child runs.
 	MaxConcurrency string `json:"MaxConcurrency,omitempty"`
 	MaxErrors      string `json:"MaxErrors,omitempty"`
-	Canaries       string `json:"Canaries,omitempty"` // how many hosts go first, or which
+	Canaries       string `json:"Canaries,omitempty"` // the number or the names of the canary hosts
 
-	Unknown string `json:"Unknown,omitempty"` // why the command or its hosts are missing
+	Unknown string `json:"Unknown,omitempty"` // why the command or its hosts cannot be determined in advance
 }
 
 // PlannedDefinition is a stored runbook, document or parameter. Parameters have no Content.
@@ -112,7 +113,8 @@ type PlannedDefinition struct {
 	Content string `json:"Content,omitempty"`
 }
 
-// Person returns who counts in an approval: the operator, or the issuer of a lease.
+// Person returns the identity that an approval is attributed to. A lease counts as its issuer,
+// unless it is a login.
 func (o *Operator) Person() OperatorName {
 	if o.Login != nil {
 		return o.Name

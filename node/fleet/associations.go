@@ -65,9 +65,9 @@ const (
 // RecurringDrift is how many corrections within a week count as recurring drift.
 const RecurringDrift = 3
 
-// AssociationRun is one run on one host, which keeps its recent ones.
+// AssociationRun is one run of an association on one host. Each host stores its own recent runs.
 type AssociationRun struct {
-	CommandId CommandID  `json:"CommandId" msgpack:"c"`                   // the fleet has this command only if Rollout is set
+	CommandId CommandID  `json:"CommandId" msgpack:"c"`                   // refers to a command in the fleet's state only if Rollout is set
 	Rollout   bool       `json:"Rollout,omitempty" msgpack:"o,omitempty"` // a rollout sent it; otherwise the host started it
 	Version   uint32     `json:"Version" msgpack:"v"`
 	Started   Instant    `json:"Started" msgpack:"b"`
@@ -110,7 +110,7 @@ type AssociationView struct {
 	Pending bool           `json:"Pending,omitempty"` // a change waits for its rollout to start
 	Problem string         `json:"Problem,omitempty"` // why the rollout cannot start, or why hosts cannot run the active version
 
-	AutomationPaused bool `json:"AutomationPaused,omitempty"` // the Problem is the pause after a restore
+	AutomationPaused bool `json:"AutomationPaused,omitempty"` // Problem is set because automation is paused after a restore
 }
 
 // SyncCounts counts hosts by status.

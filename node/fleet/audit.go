@@ -46,7 +46,7 @@ const (
 
 	ActionCopyAudit   = "CopyAuditLines"  // a voter copied missing lines from others
 	ActionRepairAudit = "RepairAuditFile" // a voter replaced a damaged file
-	ActionLoseAudit   = "LoseAuditLines"  // a voter had too many unrecorded activities
+	ActionLoseAudit   = "LoseAuditLines"  // a voter dropped activities because its queue was full
 )
 
 // Outcomes other than the status of a command or execution.

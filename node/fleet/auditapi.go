@@ -56,7 +56,7 @@ type ListAuditRequest struct {
 type ListAuditResult struct {
 	Voter  string `json:"Voter"`            // the name of the voter that was searched
 	More   bool   `json:"More,omitempty"`   // Limit left out older lines
-	Oldest string `json:"Oldest,omitempty"` // when the trail starts, if the period starts earlier
+	Oldest string `json:"Oldest,omitempty"` // start of the audit trail; set if the requested period starts earlier
 
 	Missing      []AuditRange `json:"Missing,omitempty"` // the first ranges that the voter lacks
 	MissingLines uint64       `json:"MissingLines,omitempty"`

@@ -10,7 +10,7 @@ import (
 // Unlike a Code, it is never shown. Causes cross the API and RPC: do not rename them.
 type Cause string
 
-// The causes. A comment gives the subject, if there is one.
+// Known causes. Some take a subject, such as a parameter name; see Cause.For.
 const (
 	MissingPermission Cause = "MissingPermission" // subject: the permission
 	ReservedLabel     Cause = "ReservedLabel"
@@ -49,7 +49,7 @@ var releasedWording = map[Cause][]string{
 	OwnersUnsupported: {"or one that begins with fleet:"},
 }
 
-// For returns the cause with its subject.
+// For returns c qualified with the name that it concerns, as in "BadParameter:commands".
 func (c Cause) For(subject string) Cause { return c + ":" + Cause(subject) }
 
 // Because sets the cause.

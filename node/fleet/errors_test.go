@@ -41,7 +41,7 @@ func TestErrors(t *testing.T) {
 		text string
 		kind Kind
 		hint string
-		is   error // reachable by errors.Is; nil: not checked
+		is   error // an error that errors.Is must match; nil skips the check
 	}{
 		{"message", Errorf(Invalid, "bad %q", "x"), `bad "x"`, Invalid, "", nil},
 		{"wrapping", Errorf(Denied, "outer: %w", plain), "outer: plain", Denied, "", plain},

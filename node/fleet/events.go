@@ -27,7 +27,7 @@ func (e *Event) Summary() string { return e.Text(EventSummary) }
 // Failure reports whether the event needs attention.
 func (e *Event) Failure() bool { return e.Detail[EventFailure] == true }
 
-// Text returns a string of the detail, or "".
+// Text returns the string value of a key in Detail, or "".
 func (e *Event) Text(key string) string {
 	text, _ := e.Detail[key].(string)
 	return text

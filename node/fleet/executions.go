@@ -36,7 +36,7 @@ func (s ExecutionStatus) Final() bool {
 // Execution is one run of a window or runbook, one rollout or one request for access, as k voters signed it.
 type Execution struct {
 	ID       string `msgpack:"i"` // a UUID derived from the window and Due, or from the operator's request
-	Sequence uint32 `msgpack:"q"` // counts its signed records; 0 while it is pending
+	Sequence uint32 `msgpack:"q"` // number of signed records so far; 0 while the execution is pending
 
 	Type    string       `msgpack:"t"` // WindowType, RolloutType, AssociationType, RunbookType or AccessType
 	Name    string       `msgpack:"n"`
@@ -54,13 +54,13 @@ type Execution struct {
 
 	Status ExecutionStatus `msgpack:"st"`
 	Reason string          `msgpack:"r,omitempty"`
-	Halted bool            `msgpack:"k,omitempty"` // no further host starts
+	Halted bool            `msgpack:"k,omitempty"` // if set, no more hosts may start
 	Steps  []ExecutionStep `msgpack:"p,omitempty"`
 	Hosts  HostOutcomes    `msgpack:"h"` // totals over all steps, set when the execution ends
 
 	// These are set in the rollout of an association.
 	Uses      []ExecutionUse `msgpack:"u,omitempty"`
-	Revision  string         `msgpack:"rv,omitempty"` // identifies the version and Uses; empty if it did not start
+	Revision  string         `msgpack:"rv,omitempty"` // identifies Version and Uses together; empty if the rollout did not start
 	Activated bool           `msgpack:"ac,omitempty"` // the rollout passed, so hosts enforce this revision from now on
 
 	Run      *Run      `msgpack:"rb,omitempty"`
@@ -119,8 +119,8 @@ type ExecutionStep struct {
 	Digest    Digest    `msgpack:"d"`           // digest of the command's request, document and time limit
 	Started   int64     `msgpack:"s,omitempty"`
 	NotAfter  int64     `msgpack:"a,omitempty"`  // the cutoff in fleet time
-	Installs  bool      `msgpack:"i,omitempty"`  // it may run a package manager, which must not be interrupted
-	Withheld  int       `msgpack:"w,omitempty"`  // voters that were left out, because another one was offline
+	Installs  bool      `msgpack:"i,omitempty"`  // the step may run a package manager, which must not be interrupted
+	Withheld  int       `msgpack:"w,omitempty"`  // number of voters skipped because another voter was offline
 	Cancelled bool      `msgpack:"k,omitempty"`  // canceled at the cutoff, including on hosts where it was running
 	Turns     bool      `msgpack:"tu,omitempty"` // each host, even a single target, waits for the leader's release until NotAfter
 
@@ -173,7 +173,7 @@ func RandomID() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[0:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }
 
-// IsDerivedID reports whether a UUID has the version of DerivedID. Random ones have version 4.
+// IsDerivedID reports whether id is a version 8 UUID, as DerivedID returns. Random IDs are version 4.
 func IsDerivedID(id string) bool { return len(id) > 14 && id[14] == '8' }
 
 // ScheduledID returns the ID of the run of a window that is due at a time.
@@ -181,8 +181,8 @@ func ScheduledID(fleet ID, window string, due int64) string {
 	return DerivedID(string(fleet), window, strconv.FormatInt(due, 10))
 }
 
-// RolloutID returns the ID of the rollout that follows a change of an association.
-// previous is that of its last rollout, if it has one.
+// RolloutID returns the ID of the rollout of an association's revision. previous is the ID of
+// the association's last rollout, if any.
 func RolloutID(fleet ID, association, revision, previous string) string {
 	return DerivedID(string(fleet), AssociationType, association, revision, previous)
 }
@@ -212,9 +212,10 @@ type SignalExecutionRequest struct {
 	// a lease, set Type to AccessType, Role, Comment and Content: an AccessRequest in JSON.
 	Version uint32 `json:"Version,omitempty"`
 
-	// Role makes a runbook or rollout wait for the approvers of that role, and then adds its permissions.
+	// Role requests a role for a runbook or rollout. The execution waits for the role's approvers,
+	// and then gains the role's permissions.
 	Role    string `json:"Role,omitempty"`
-	Comment string `json:"Comment,omitempty"` // why Role is needed, or a remark with an answer
+	Comment string `json:"Comment,omitempty"` // the reason for requesting Role, or a comment on an approval, denial or resume
 
 	// ExecutionId is the execution to stop or answer. After a stop, hosts that have started finish
 	// their command, except in a runbook.
@@ -311,7 +312,7 @@ type StepView struct {
 	Deadline Instant             `json:"Deadline,omitzero"` // when it times out, or when a sleep ends
 	Outputs  map[string][]string `json:"Outputs,omitempty"`
 
-	// Loop is the number of the innermost loop step that contains it. Both count from 1.
+	// Loop is the step number of the innermost enclosing loop. Loop and Iteration are 1-based.
 	Loop      int `json:"Loop,omitempty"`
 	Iteration int `json:"Iteration,omitempty"`
 

@@ -10,13 +10,13 @@ type QueryInventoryRequest struct {
 	ListNodes bool     `json:"ListNodes,omitempty"` // fill Nodes in the result
 	Exclude   []NodeID `json:"Exclude,omitempty"`   // hosts to leave out of every table
 
-	// Only leaves all other hosts out of every table, so that a query about a few hosts
-	// is fast in a large fleet. Empty means all hosts.
+	// Only restricts every table to these hosts, so that a query about a few hosts is fast in a
+	// large fleet. Empty means all hosts.
 	Only []NodeID `json:"Only,omitempty"`
 
-	// Rewind undoes the changes that hosts reported after this time, at most 48 hours
-	// ago, back to each host's first report. Time columns are NULL, and Unknown still
-	// describes the present. It cannot be combined with At.
+	// Rewind queries the inventory as of this time, at most 48 hours ago, by undoing the changes
+	// reported since. A host is never rewound past its first report. Time columns are NULL, and
+	// the result's Unknown still describes the present. Rewind cannot be combined with At.
 	Rewind Instant `json:"Rewind,omitempty"`
 }
 

@@ -154,7 +154,8 @@ type lazyPattern func() *regexp.Regexp
 // MatchString reports whether the pattern matches.
 func (p lazyPattern) MatchString(s string) bool { return p().MatchString(s) }
 
-// bounded limits the length of an ASCII pattern. A counted repetition takes far longer to compile.
+// bounded is an ASCII pattern with a separate length limit. Putting the limit in the regexp,
+// as {1,n}, would make it far slower to compile.
 type bounded struct {
 	maxLen  int
 	pattern lazyPattern

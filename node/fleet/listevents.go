@@ -6,12 +6,13 @@ type ListEventsRequest struct {
 	Since  Instant `json:"Since,omitempty"` // without it, Follow starts now
 	Until  Instant `json:"Until,omitempty"` // exclusive; not with Follow
 
-	// An event must match a preset in On, or Pattern. Without either, all but audit records do.
+	// An event must match Pattern or a preset in On. If neither is set, all events except audit
+	// records match.
 	On      []string `json:"On,omitempty"`
 	Pattern string   `json:"Pattern,omitempty"`
 
 	InstanceIds []NodeID `json:"InstanceIds,omitempty"` // only events that concern one of these
-	Next        uint64   `json:"Next,omitempty"`        // continues a stream, on any voter
+	Next        uint64   `json:"Next,omitempty"`        // position at which to resume a stream; valid on any voter
 }
 
 // ListEventsResult holds events in the order in which they were asked for.

@@ -8,11 +8,11 @@ const NotificationType = "Notification"
 type Notification struct {
 	Description string `json:"Description,omitempty"`
 
-	// An event is sent if it matches a preset in On, or Pattern. The end of a command that
-	// names the notification is always sent.
+	// An event is sent if it matches Pattern or a preset in On. A command that lists this
+	// notification in Notify always has its completion event sent.
 	On      []string `json:"On,omitempty"`
 	Pattern string   `json:"Pattern,omitempty"` // an EventBridge pattern, in JSON
-	Lead    string   `json:"Lead,omitempty"`    // how long before a window the preset window-upcoming sends; the default is "24h"
+	Lead    string   `json:"Lead,omitempty"`    // advance notice for the "window-upcoming" preset; the default is "24h"
 
 	Webhook *WebhookSink `json:"Webhook,omitempty"`
 	Slack   *SlackSink   `json:"Slack,omitempty"`
@@ -84,7 +84,7 @@ type DeliveryFailure struct {
 	Until    int64  `msgpack:"u"`
 	Attempts int    `msgpack:"a"`
 	Error    string `msgpack:"x"`
-	Dropped  bool   `msgpack:"d,omitempty"` // it will not be sent again
+	Dropped  bool   `msgpack:"d,omitempty"` // the message was dropped and will not be retried
 	First    uint64 `msgpack:"f"`           // start of the range of affected audit lines
 	Last     uint64 `msgpack:"l"`
 }

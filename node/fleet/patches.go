@@ -8,12 +8,13 @@ const (
 	MaxDownLabel = "cluster-max-down" // the most members that may be down for any reason, the patched one included
 )
 
-// PatchRemark is the reason of a successful installation on one host. Voters of feature level 6
-// derive a run's result from it, so its wording is frozen with that level.
+// PatchRemark is the parsed Reason text of a successful patch installation on one host. At
+// feature level 6, voters derive a run's result from that text, so the wording must not
+// change.
 type PatchRemark struct {
 	Canary    bool
 	Rebooted  bool
-	Unmatched []string // patterns of InstallOverrideList
+	Unmatched []string // InstallOverrideList patterns that matched nothing
 	Left      string   // what remains to be done
 }
 
@@ -66,7 +67,7 @@ type DescribePatchRunsResult struct {
 	NextToken string     `json:"NextToken,omitempty"`
 }
 
-// PatchRun is the installations of one run of a window, runbook or "fleet patch install".
+// PatchRun groups the patch installations of one run of a window, runbook or "fleet patch install".
 type PatchRun struct {
 	RunId    string         `json:"RunId"` // the ID of its execution, or else of its first command
 	Window   string         `json:"Window,omitempty"`

@@ -45,10 +45,12 @@ const (
 // output open when the host stopped reading.
 const ReasonOutputCut = "a process that it left running still had its output open: what that prints is lost"
 
-// ReasonUnmatched follows the patterns for which a run failed although its hosts succeeded.
+// ReasonUnmatched is appended to the --only patterns that matched no package. Such a run fails
+// even if all of its hosts succeeded.
 const ReasonUnmatched = " matches nothing on any host"
 
-// ReasonUnreached starts the text of why a host's patch scan is out of date.
+// ReasonUnreached is the prefix of the explanation for a patch scan that is stale because a
+// patch run did not reach the host.
 const ReasonUnreached = "not reached by patch run "
 
 // Parts of other reasons.
@@ -63,7 +65,7 @@ const (
 	ReasonLinesRemoved  = "removed: "
 )
 
-// A ReasonCode is one meaning that a reason can have.
+// A ReasonCode classifies free-text reasons by matching known strings.
 type ReasonCode struct {
 	match  func(reason, token string) bool
 	tokens []string
@@ -75,7 +77,7 @@ func exactly(tokens ...string) ReasonCode {
 func starting(tokens ...string) ReasonCode   { return ReasonCode{strings.HasPrefix, tokens} }
 func containing(tokens ...string) ReasonCode { return ReasonCode{strings.Contains, tokens} }
 
-// The codes.
+// Known reason codes.
 var (
 	HostOffline       = exactly(ReasonOffline)
 	HostNotReached    = exactly(ReasonNotDelivered)
@@ -85,7 +87,7 @@ var (
 	HostRemovedBefore = exactly(ReasonRemovedBefore, ReasonReplacedBefore, ReasonLeftBefore)
 	HostBusy          = containing(ReasonBusy)
 	HostDrained       = containing("drained")
-	HostTooOld        = containing(ReasonUnsupported, "interpolationType: it must be ENV_VAR or text") // the second is from 0.2.0
+	HostTooOld        = containing(ReasonUnsupported, "interpolationType: it must be ENV_VAR or text") // 0.2.0 agents report the second string
 	StepsSkipped      = starting(ReasonSkipped)
 	OutputCut         = containing(ReasonOutputCut)
 	OutputLost        = containing(ReasonOutputLost)

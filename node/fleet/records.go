@@ -56,7 +56,7 @@ type Operator struct {
 	Until int64   `msgpack:"-"` // when the permissions expire, in Unix nanoseconds; 0 means never
 	Past  []Grant `msgpack:"-"` // earlier permissions, oldest first, for verifying requests signed at the time
 
-	// Roles replace May, which is then empty, or "*" if one of them is admin.
+	// Roles is the alternative to May. If Roles is set, May is empty, or "*" if the roles include admin.
 	Roles []string `msgpack:"-"`
 
 	Held   []HeldRole   `msgpack:"-"` // Roles with their rules; set only by the lookups that return a principal
@@ -64,7 +64,7 @@ type Operator struct {
 
 	Login *Login `msgpack:"-"` // set if this is the lease of a person who logged in
 
-	EndsWithParent bool `msgpack:"-"` // Until is the parent's, which is earlier than the lease's own
+	EndsWithParent bool `msgpack:"-"` // Until was capped at the parent operator's expiry
 }
 
 // Limited reports whether an operator's permissions, including reads, come only from roles.
@@ -192,7 +192,7 @@ type Command struct {
 
 	ServiceRole string `msgpack:"sr,omitempty"` // only returned to SSM clients
 
-	Execution string `msgpack:"x,omitempty"`  // the ID of the execution that sent it; Operator is then its owner
+	Execution string `msgpack:"x,omitempty"`  // ID of the execution that sent the command; Operator is then the execution's owner
 	Turns     bool   `msgpack:"tu,omitempty"` // see ExecutionStep.Turns
 }
 

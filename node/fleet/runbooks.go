@@ -33,7 +33,7 @@ type Origin uint8
 
 // Origins, from the most trusted.
 const (
-	FromPerson Origin = iota // the runbook's author or its starter
+	FromPerson Origin = iota // the runbook's author, or the person who started the run
 	FromFleet                // an event, a stored parameter or another read; never run as code
 	FromHost                 // a host's output; never run as code or used to select hosts
 )
@@ -48,11 +48,11 @@ type RunValue struct {
 // Run is the part of an Execution that only the run of a runbook has.
 type Run struct {
 	Requester OperatorName `msgpack:"r,omitempty"` // the person who requested the run, and so cannot approve it
-	Delegated bool         `msgpack:"d,omitempty"` // it has an owner's permissions, not its starter's
-	Spreads   bool         `msgpack:"m,omitempty"` // its only step starts a child run for each target
+	Delegated bool         `msgpack:"d,omitempty"` // the run uses the permissions of the runbook's owner instead of the requester's
+	Spreads   bool         `msgpack:"m,omitempty"` // the run has a single step, which starts a child run for each target
 
-	// Event is the ID of the event that started it or its ancestor, and Trigger the number of the
-	// trigger that matched, from 1. Trigger is 0 in a child run.
+	// Event is the ID of the event that started this run or an ancestor. Trigger is the 1-based
+	// number of the matching trigger, or 0 in a child run.
 	Event   string `msgpack:"e,omitempty"`
 	Trigger int    `msgpack:"t,omitempty"`
 
@@ -67,9 +67,9 @@ type Run struct {
 
 	Next      string          `msgpack:"n,omitempty"` // the step to start
 	Attempt   int             `msgpack:"a,omitempty"` // consecutive failures of step Next
-	NotBefore int64           `msgpack:"b,omitempty"` // the time of its next attempt
+	NotBefore int64           `msgpack:"b,omitempty"` // earliest time of the next attempt at step Next
 	Failure   ExecutionStatus `msgpack:"f,omitempty"` // status of the first critical step that failed; Reason has the cause
-	Stopping  int64           `msgpack:"s,omitempty"` // when the voters noticed a stop
+	Stopping  int64           `msgpack:"s,omitempty"` // when the voters first saw the stop request
 
 	Labels []HeldLabel `msgpack:"l,omitempty"`
 }
@@ -88,8 +88,9 @@ type Children struct {
 	Source  uint64 `msgpack:"x"` // the log index of that version
 	Count   int    `msgpack:"c"`
 
-	// Inputs are dropped when the step ends. A child run gets Parameters, and either one of Hosts
-	// as the parameter Target or one of Each.
+	// The inputs of the child runs, cleared when the step ends. Every child gets Parameters. It
+	// also gets either one element of Hosts, in the parameter that Target names, or one element of
+	// Each.
 	Parameters []RunValue   `msgpack:"p,omitempty"`
 	Target     string       `msgpack:"t,omitempty"`
 	Hosts      []NodeID     `msgpack:"h,omitempty"`
@@ -116,10 +117,10 @@ type RunView struct {
 	Event  string `json:"Event,omitempty"`  // the ID of the event that started it
 
 	// These are set only if the run was asked for by its ID.
-	Input      *RunbookInput       `json:"Input,omitempty"` // as its starter signed it
+	Input      *RunbookInput       `json:"Input,omitempty"` // the input from the signed start request
 	Parameters map[string][]string `json:"Parameters,omitempty"`
 	Variables  map[string][]string `json:"Variables,omitempty"`
-	Outputs    map[string][]string `json:"Outputs,omitempty"` // those that the runbook lists, by STEP.OUTPUT
+	Outputs    map[string][]string `json:"Outputs,omitempty"` // the outputs that the runbook declares, keyed by STEP.OUTPUT
 	Lists      []string            `json:"Lists,omitempty"`   // the values that are lists, as NAME, variable:NAME or STEP.OUTPUT
 }
 

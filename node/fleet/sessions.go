@@ -42,7 +42,7 @@ type SessionSummary struct {
 	Events   string  `json:"Events,omitempty" msgpack:"v,omitempty"`  // one per line; emergency sessions only
 }
 
-// Position is the key by which summaries are paged. It starts with the day.
+// Position returns the pagination key of a summary, which starts with its date.
 func (s *SessionSummary) Position() string {
 	return time.Unix(0, s.Began.Nanos()).UTC().Format("2006-01-02T15:04:05.000000/") + string(s.CommandId)
 }

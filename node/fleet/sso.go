@@ -34,8 +34,8 @@ type OIDCProvider struct {
 	ClientID     string `json:"ClientID"`
 	ClientSecret string `json:"ClientSecret,omitempty"` // {{ssm-secure:NAME}}; absent for a public client
 
-	// Scopes are requested in addition to openid. Absent: those of profile, email and groups that
-	// the provider lists, or the first two if it lists none.
+	// Scopes are requested in addition to openid. The default is whichever of profile, email and
+	// groups the provider advertises, or profile and email if it advertises no scopes.
 	Scopes      []string `json:"Scopes,omitempty"`
 	UserClaim   string   `json:"UserClaim,omitempty"`   // absent: preferred_username, email or sub
 	GroupsClaim string   `json:"GroupsClaim,omitempty"` // absent: groups; dots select nested claims
@@ -51,8 +51,9 @@ type LDAPProvider struct {
 	// Domain is the DNS name of an Active Directory domain. It selects that schema, and the default BaseDN.
 	Domain string `json:"Domain,omitempty"`
 
-	// The account that searches. Without one, Active Directory is searched as the user, and other
-	// directories anonymously for the user's entry, and then as the user.
+	// BindDN is the account for directory searches. If it is empty, Active Directory is searched
+	// as the user who logs in. Other directories are searched anonymously to find the user's
+	// entry, and as the user after that.
 	BindDN       string `json:"BindDN,omitempty"`
 	BindPassword string `json:"BindPassword,omitempty"` // {{ssm-secure:NAME}}
 
@@ -95,7 +96,7 @@ type PlanLoginResult struct {
 	Until int64        `json:"Until"` // Unix seconds
 }
 
-// ProviderOffer is what anyone who can reach a voter learns about a provider.
+// ProviderOffer is the public information about a provider, which voters serve without authentication.
 type ProviderOffer struct {
 	Name        string `json:"Name"`
 	Description string `json:"Description,omitempty"`
@@ -124,7 +125,7 @@ type FinishLoginRequest struct {
 	Code        string `json:"Code"`
 	Verifier    string `json:"Verifier"` // PKCE
 	RedirectURL string `json:"RedirectURL"`
-	Test        bool   `json:"Test,omitempty"` // ask every voter, and issue nothing
+	Test        bool   `json:"Test,omitempty"` // dry run: verify the login on every voter, but issue no lease
 }
 
 // FinishLoginResult is the lease of a login. For a test, it is the lease that would have been issued.
@@ -132,7 +133,7 @@ type FinishLoginResult struct {
 	Person Person `json:"Person"`
 	PlanLoginResult
 
-	// Only after a test.
+	// These are set only if the request had Test set.
 	Denied   string   `json:"Denied,omitempty"`   // why the person gets no lease
 	Warnings []string `json:"Warnings,omitempty"` // about voters that cannot verify the login
 }

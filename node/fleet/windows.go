@@ -28,7 +28,7 @@ type Window struct {
 	EndDate   string `json:"EndDate,omitempty"`
 
 	Duration string `json:"Duration"`         // such as "3h"; 1m to 24h
-	Cutoff   string `json:"Cutoff,omitempty"` // nothing starts this long before the end, or later
+	Cutoff   string `json:"Cutoff,omitempty"` // how long before the window's end to stop starting new work
 
 	Targets []WindowTarget `json:"Targets,omitempty"`
 	Tasks   []WindowTask   `json:"Tasks,omitempty"`
@@ -44,8 +44,8 @@ type WindowTarget struct {
 	Labels  []LabelFilter `json:"Labels,omitempty"`
 	Without []LabelFilter `json:"Without,omitempty"` // hosts that match one of these are left out
 
-	// Nodes and Exclude are node sets as they were typed. Only the IDs select; each also
-	// stands for the host that replaced it.
+	// Nodes and Exclude hold the node sets as the user typed them. Only the resolved IDs select
+	// hosts. The ID of a replaced host matches its replacement.
 	Nodes       []string `json:"Nodes,omitempty"`
 	InstanceIds []NodeID `json:"InstanceIds,omitempty"`
 	Exclude     []string `json:"Exclude,omitempty"`
@@ -70,8 +70,9 @@ type WindowTask struct {
 	Document string `json:"Document,omitempty"` // NAME or NAME:VERSION
 	Patch    string `json:"Patch,omitempty"`    // PatchScan or PatchInstall, by AWS-RunPatchBaseline
 
-	// Runbook is NAME or NAME:VERSION; Pinned has its version under this text. With a TargetParameter,
-	// it runs once for each host of the task, whose ID is that parameter. Without one, it runs once.
+	// Runbook is NAME or NAME:VERSION, which is also its key in Pinned. If TargetParameter is set,
+	// the runbook runs once per host, with the host's ID in that parameter. Otherwise it runs
+	// once.
 	Runbook         string `json:"Runbook,omitempty"`
 	TargetParameter string `json:"TargetParameter,omitempty"`
 
@@ -79,17 +80,17 @@ type WindowTask struct {
 	// is literal text. References in the document itself are resolved at each run.
 	Parameters map[string][]string `json:"Parameters,omitempty"`
 
-	// Pinned fixes the stored documents of a Document task, nested ones included, by the
-	// reference that names them. Without a pin, whoever edits a document could run anything
-	// as the owner. FollowDocuments accepts that, and resolves them at each run.
+	// Pinned maps each stored document that a Document task references, including nested ones, to
+	// a fixed version. Without a pin, anyone who can edit a document could run anything as the
+	// window's owner. FollowDocuments accepts that risk, and resolves the documents at each run.
 	Pinned          map[string]DocumentPin `json:"Pinned,omitempty"`
 	FollowDocuments bool                   `json:"FollowDocuments,omitempty"`
 
 	Baseline string `json:"Baseline,omitempty"` // for a Patch task, overrides each host's own baseline
 	RunAs    string `json:"RunAs,omitempty"`
 
-	// Like selects the reference hosts of an installation, and Via the peers of any Patch task.
-	// Both are evaluated when the task starts.
+	// Like selects the reference hosts for a patch installation. Via selects the peers that a
+	// Patch task fetches packages from. Both are evaluated when the task starts.
 	Like *WindowTarget `json:"Like,omitempty"`
 	Via  *WindowTarget `json:"Via,omitempty"`
 
@@ -97,12 +98,13 @@ type WindowTask struct {
 	// The default is all targets of the window.
 	Targets []WindowTarget `json:"Targets,omitempty"`
 
-	// The defaults are 10% and 0 for an installation, 50 and no limit for a scan, and
-	// otherwise no limits.
+	// MaxConcurrency and MaxErrors default to 10% and 0 for a patch installation, 50 and unlimited
+	// for a scan, and unlimited for other tasks.
 	MaxConcurrency string `json:"MaxConcurrency,omitempty"`
 	MaxErrors      string `json:"MaxErrors,omitempty"`
 
-	// Canary hosts, or those of CanaryHosts, must all succeed before the others start.
+	// Canary is the number of canary hosts, or CanaryHosts selects them. All canaries must succeed
+	// before the other hosts start.
 	Canary      int           `json:"Canary,omitempty"`
 	CanaryHosts *WindowTarget `json:"CanaryHosts,omitempty"`
 

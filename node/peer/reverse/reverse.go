@@ -30,7 +30,7 @@ const (
 	steady = 30 * time.Second // a connection that lasted this long counts as healthy
 )
 
-// Host is the host that keeps the connections.
+// Host is the interface that Connections needs from the local host.
 type Host interface {
 	ID() fleet.NodeID
 	Voters() []fleet.NodeID
@@ -51,8 +51,8 @@ type Connections struct {
 // New returns the Connections for host.
 func New(host Host) *Connections { return &Connections{host, make(chan struct{}, 8)} }
 
-// AwaitFirst waits up to a second for the first attempt at each voter. Heartbeats that start
-// earlier open connections of their own, which cost the voters two more handshakes.
+// AwaitFirst waits up to a second for the first connection attempt to each voter. Heartbeats
+// sent before then would open separate connections, costing the voters two more handshakes.
 func (k *Connections) AwaitFirst(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -7,12 +7,13 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// NoteRequest gives the leader what the caller observed, for the audit trail.
+// NoteRequest sends the leader activities that the calling voter observed, to be added to the
+// audit trail.
 type NoteRequest struct {
 	Notes []entry.Note `msgpack:"n"`
 }
 
-// Validate rejects conditions, which only the leader sets.
+// Validate rejects notes that set a Condition. Only the leader may set one.
 func (r *NoteRequest) Validate() error {
 	if slices.ContainsFunc(r.Notes, func(n entry.Note) bool { return n.Condition != "" }) {
 		return fleet.Errorf(fleet.Invalid, "only the leader reports conditions")

@@ -173,7 +173,7 @@ func (op Op[Req, Resp]) Call(ctx context.Context, c *Client, to Target, req *Req
 	return resp, nil
 }
 
-// call is not generic, because the binary would have a copy for each method.
+// call is deliberately not generic, to avoid one instantiation per RPC method in the binary.
 func (c *Client) call(ctx context.Context, to Target, name string, req, resp any) error {
 	m, ok := c.table[name]
 	if !ok || m.Stream {

@@ -37,8 +37,10 @@ const (
 	// partSize keeps a large message from delaying the other direction's calls.
 	partSize = 32<<10 - segmentHeader
 
-	// A host pings duplexPing after the start of its last answered call or ping. That is longer
-	// than the time between heartbeats. Either side closes the connection after duplexSilence.
+	// duplexPing is how long a host waits before it sends a keepalive, measured from the start of
+	// its last answered call or last ping. It exceeds the heartbeat interval, so pings are
+	// normally unnecessary. Either side closes the connection after receiving nothing for
+	// duplexSilence.
 	duplexPing    = 18500 * time.Millisecond
 	duplexSilence = duplexPing + pingTimeout
 )
@@ -51,7 +53,7 @@ type duplex struct {
 	receive func(kind segmentKind, call uint32, payload []byte) error // must not block
 	onClose func()
 
-	writing chan struct{} // holds a token during a write
+	writing chan struct{} // semaphore that serializes writes
 	header  [segmentHeader]byte
 	unread  int // bytes left in the current segmentHTTP
 }

@@ -50,7 +50,7 @@ func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
 			u.ping.Reset(duplexPing)
 		}
 	})
-	u.ping.Reset(duplexPing) // after the assignment, which the timer reads
+	u.ping.Reset(duplexPing) // set the real interval only now, because the callback reads u.ping
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.uplinks[to] = u
@@ -60,7 +60,8 @@ func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
 	return u.duplex
 }
 
-// toVoter calls a quorum host. It dials only if there is no duplex connection, or that one ends.
+// toVoter calls a quorum member over the duplex connection. It falls back to dialing if there
+// is no usable duplex connection, or if the connection closes during the call.
 func (c *Client) toVoter(ctx context.Context, to Target, m Method, frame []byte) ([]byte, error) {
 	var lost error
 	if u := c.uplinkFor(to, m, len(frame)); u != nil {
@@ -82,8 +83,9 @@ func (c *Client) toVoter(ctx context.Context, to Target, m Method, frame []byte)
 	return answer, err
 }
 
-// uplinkFor returns the duplex connection for a request, or nil. It closes a second
-// connection that a stream or a large request has left idle.
+// uplinkFor returns the duplex connection for a request, or nil if there is none or the
+// request is too large. On a heartbeat, it also closes any idle connection that was dialed for
+// a stream or a large request.
 func (c *Client) uplinkFor(to Target, m Method, size int) *uplink {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -110,7 +112,7 @@ func (u *uplink) call(ctx context.Context, m Method, frame []byte) (*pendingCall
 	u.pending[id] = p
 	u.mu.Unlock()
 
-	// A write can block for longer than the caller waits.
+	// Send in a goroutine, because a write can block past the caller's deadline.
 	began, returned := time.Now(), make(chan struct{})
 	defer close(returned)
 	go func() {

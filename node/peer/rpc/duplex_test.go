@@ -26,7 +26,7 @@ type duplexPair struct {
 	host, voter *Client
 	lan         *lan
 	conn        net.Conn
-	stopped     chan struct{} // gets a value when the voter's Renew, which never answers, ends
+	stopped     chan struct{} // signaled when the voter's blocking Renew handler returns
 }
 
 var (

@@ -13,12 +13,12 @@ import (
 	"fleet/node/identity"
 )
 
-// maxDuplexCalls bounds the calls of a host that reads no replies. It leaves room for
-// cancelled calls that have not ended yet.
+// maxDuplexCalls limits a host's concurrent calls, in case the host stops reading replies. It
+// leaves room for cancelled calls that have not returned yet.
 const maxDuplexCalls = 2 * maxConcurrentStreams
 
-// ServeDuplex is ServeReverse for duplex connections: s answers the calls of their hosts.
-// It returns when those calls have ended.
+// ServeDuplex is like ServeReverse, but accepts duplex connections, and serves the hosts'
+// calls on them with s. It returns after those calls have finished.
 func (c *Client) ServeDuplex(ctx context.Context, l net.Listener, s *Server) error {
 	work := &service{Server: s, ended: make(chan struct{})}
 	defer work.wait()
@@ -100,15 +100,16 @@ func (d *downlink) answer(ctx context.Context, id uint32, payload []byte) {
 	_ = d.send(kind, id, rest) // a failure closes the connection
 }
 
-// replyWriter sends all but the last part of a reply. A large reply therefore counts against
-// the method's limit of calls until the host has read it, and no longer once it is complete.
+// replyWriter sends a reply in parts, and holds back the last part for downlink.answer to
+// send. A call with a large reply thus keeps its concurrency slot while the host is reading,
+// but releases the slot before the host sees the complete reply.
 type replyWriter struct {
 	to   *duplex
 	call uint32
 	rest []byte
 }
 
-// Write takes the whole frame.
+// Write must be called once, with the complete frame.
 func (w *replyWriter) Write(frame []byte) (int, error) {
 	rest := frame
 	for ; len(rest) > partSize; rest = rest[partSize:] {
@@ -117,7 +118,7 @@ func (w *replyWriter) Write(frame []byte) (int, error) {
 		}
 	}
 	if w.rest = rest; len(frame) > maxSegment {
-		w.rest = bytes.Clone(rest) // frees the frame
+		w.rest = bytes.Clone(rest) // copy, so that the large frame can be garbage collected
 	}
 	return len(frame), nil
 }

@@ -16,13 +16,14 @@ type GrantedResponse struct {
 	Grants     []GrantedPath      `msgpack:"g,omitempty"`
 	Parameters []GrantedParameter `msgpack:"p,omitempty"` // sorted by name
 
-	// Paused is set while automation is paused after a restore: the caller keeps what the restore lost.
-	// ChangedGrants then has the digests of the paths whose grants are newer than the caller's copy.
+	// Paused is set while automation is paused after a restore. The caller then keeps cached
+	// parameters that are missing from the restored state, and ChangedGrants lists the digests of
+	// the paths whose grants are newer than the caller's copy.
 	Paused        bool           `msgpack:"x,omitempty"`
 	ChangedGrants []fleet.Digest `msgpack:"c,omitempty"`
 }
 
-// GrantedPath is a path that the caller may read below, and for which accounts.
+// GrantedPath is a parameter path granted to the calling host, with the accounts that may read it.
 type GrantedPath struct {
 	Path  string   `msgpack:"p"`
 	Users []string `msgpack:"u,omitempty"` // accounts in addition to root

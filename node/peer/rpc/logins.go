@@ -4,13 +4,14 @@ import "fleet/node/fleet"
 
 const maxChallenge = 64
 
-// ProvidersRequest asks a voter to sign its identity providers for a guest.
+// ProvidersRequest asks a voter to sign its list of identity providers for a client that has
+// not logged in yet.
 type ProvidersRequest struct {
 	Challenge []byte `msgpack:"c"`
 	Discover  string `msgpack:"d,omitempty"` // see client.GuestCall
 }
 
-// Validate limits what a guest can have signed.
+// Validate limits the size of the unauthenticated input that the voter signs.
 func (r *ProvidersRequest) Validate() error {
 	if len(r.Challenge) == 0 || len(r.Challenge) > maxChallenge || len(r.Discover) > maxChallenge {
 		return fleet.Errorf(fleet.Invalid, "expected a challenge and a provider's name of at most %d bytes", maxChallenge)

@@ -44,7 +44,7 @@ type HeartbeatRequest struct {
 	// Assignments is the digest of this host's list of associations; nil in releases without them.
 	Assignments *fleet.Digest `msgpack:"as,omitempty"`
 
-	Unpacks bool `msgpack:"z,omitempty"` // the caller reads PackedView
+	Unpacks bool `msgpack:"z,omitempty"` // the caller supports HeartbeatResponse.PackedView
 
 	Level uint32 `msgpack:"f,omitempty"` // the highest feature level that the caller supports; 0 before release 0.4.0
 }
@@ -740,14 +740,15 @@ type EventKey struct {
 	Index   uint32 `msgpack:"i"` // index among the line's events that the runbook's owner may read
 }
 
-// Validate requires exactly one subject.
+// Validate requires exactly one of Execution, Window, Association, Parent and Event, and
+// limits the size of Obstacle.
 func (r *DeriveRequest) Validate() error {
 	subjects := slices.DeleteFunc([]string{r.Execution, r.Window, r.Association, r.Parent}, func(s string) bool { return s == "" })
 	if r.Event != nil {
 		subjects = append(subjects, r.Event.Runbook)
 	}
 	if len(subjects) != 1 || len(r.Obstacle) > MaxObstacle {
-		return fleet.Errorf(fleet.Invalid, "expected one execution, window, association or event, and an obstacle of at most %d bytes", MaxObstacle)
+		return fleet.Errorf(fleet.Invalid, "invalid derive request: expected exactly one of Execution, Window, Association, Parent and Event, and an Obstacle of at most %d bytes", MaxObstacle)
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ var (
 	// Returns the parameters granted to a host, in plaintext.
 	MethodGranted = unary[GrantedRequest, GrantedResponse]("Granted", fromAgents, 1<<10, 16<<20, 2, 15*time.Second)
 
-	// A host's own associations.
+	// A host fetches the associations assigned to it.
 	MethodAssignments = unary[Empty, AssignmentsResponse]("Assignments", fromAgents, 1<<10, 1<<20+1<<10, 2, 5*time.Second)
 	MethodJobs        = unary[JobsRequest, JobsResponse]("Jobs", fromAgents, 32<<10, MaxJobs+16<<10, 1, 2*time.Minute)
 	MethodOnceRuns    = unary[OnceRunsRequest, OnceRunsResponse]("OnceRuns", fromAgents, MaxOnceRuns, 2<<10, 4, 5*time.Second)
@@ -87,11 +87,13 @@ var (
 	MethodListed       = unary[ListedRequest, ListedResponse]("Listed", fromAgents, 1<<10, 68<<10, 2, 5*time.Second)
 	MethodFetchProgram = streaming[BlobHead]("FetchProgram", fromAgents, 0, fleet.MaxBinary, 1, 45*time.Minute)
 
-	// The target of a patch command asks a peer for packages, and the peer asks a voter about it.
+	// A host that is being patched fetches packages from a peer. The peer checks with a voter that
+	// the host is a target of the patch command.
 	MethodFetchPackage = streaming[PackageHead]("FetchPackage", fromAgents, 0, MaxPackage, 2, time.Hour)
 	MethodPatchTarget  = unary[PatchTargetRequest, PatchTargetResponse]("PatchTarget", fromAgents, 1<<10, 2<<10, 64, 10*time.Second)
 
-	// A host asks the leader before it installs patches, and the leader asks how that went.
+	// A host asks the leader for permission to install patches, and the leader queries the host
+	// for the installation's status.
 	MethodPatchBegin = unary[PatchBeginRequest, PatchBeginResponse]("PatchBegin", fromAgents, 512<<10, 4<<10, 2, 10*time.Second)
 	MethodPatchState = unary[PatchStateRequest, PatchStateResponse]("PatchState", fromQuorum, 1<<10, 16<<10, 16, 5*time.Second)
 

@@ -28,7 +28,7 @@ type PatchBeginRequest struct {
 	Waited   int64           `msgpack:"w,omitempty"` // nanoseconds since it first asked
 }
 
-// PatchBeginResponse lets the host begin, unless it has Wait or Stop.
+// PatchBeginResponse permits the installation, unless Wait or Stop is set.
 type PatchBeginResponse struct {
 	Wait  string `msgpack:"w,omitempty"` // the hosts to wait for; the caller retries
 	Stop  string `msgpack:"s,omitempty"` // why it must not install

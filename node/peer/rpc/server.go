@@ -59,7 +59,7 @@ type service struct {
 	mu      sync.Mutex    // guards what follows
 	running int           // number of running calls
 	ending  bool          // no new calls are accepted
-	ended   chan struct{} // closed by the last call after ending
+	ended   chan struct{} // closed when ending is set and the last call has returned
 }
 
 // callerKey is the key for counting a peer's running calls of one method.
@@ -181,7 +181,8 @@ func (s *Server) ServeReverse(ctx context.Context, l net.Listener) error {
 	return s.serve(ctx, l, -1, pingAfter)
 }
 
-// ServeUplinks is ServeReverse for the results of Client.UseDuplex, which have their own pings.
+// ServeUplinks is like ServeReverse, but serves connections returned by Client.UseDuplex,
+// which send their own keepalive pings.
 func (s *Server) ServeUplinks(ctx context.Context, l net.Listener) error {
 	return s.serve(ctx, l, -1, 0)
 }
