@@ -62,8 +62,9 @@ func countApprovals(ctx context.Context, c *caller, _ none) (n int, _ error) {
 	return n, err
 }
 
-// An approvalDetail has a Subject and a Digest while it waits. The library derives both from
-// the same bytes.
+// An approvalDetail is one approval request. Subject and Digest are set only while it is
+// pending. Package approvals derives both from the same bytes, so the digest covers what the
+// page displays.
 type approvalDetail struct {
 	approvalRow
 	Subject *fleet.Subject
@@ -93,7 +94,8 @@ type approvalConsent struct {
 	Digest string // digest of the subject that the page displayed
 }
 
-// approve never reads the subject again, because it may have changed since it was displayed.
+// approve approves the digest that the page displayed. It does not fetch the subject again,
+// because the subject may have changed since the operator reviewed it.
 func approve(ctx context.Context, c *caller, req approvalConsent) (none, error) {
 	if req.Digest == "" {
 		return none{}, operator.Usagef("an approval requires the digest of what was displayed").WithHint("reload the page")

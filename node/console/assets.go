@@ -42,7 +42,7 @@ func staticFiles(files fs.FS) http.Handler {
 			http.NotFound(w, r)
 			return
 		}
-		if strings.Contains(name, "-") { // the name has a hash; without this, Chrome fetches the icon whenever the URL changes
+		if strings.Contains(name, "-") { // names with a hash are safe to cache; uncached, Chrome refetches the icon on every URL change
 			w.Header().Set("Cache-Control", "max-age=86400, immutable")
 		}
 		http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(b))

@@ -58,7 +58,7 @@ func listAssociations(ctx context.Context, c *caller, _ none) (associationList, 
 }
 
 type associationGroup struct {
-	associations.Group // with only the first hosts
+	associations.Group // its host list is truncated
 	All                hostSet
 }
 
@@ -97,7 +97,7 @@ func describeAssociation(ctx context.Context, c *caller, req definitionName) (as
 }
 
 func listAssociationRollouts(ctx context.Context, c *caller, req executionQuery) (executionList, error) {
-	if err := window.CheckName(req.Name); err != nil { // an empty one would match all
+	if err := window.CheckName(req.Name); err != nil { // an empty name would match all associations
 		return executionList{}, err
 	}
 	all, err := associations.History(ctx, c.api, req.Name, req.limit()+1)

@@ -12,7 +12,7 @@ const (
 // first returns at most limit items.
 func first[T any](all []T, limit int) []T { return all[:min(len(all), limit)] }
 
-// clip returns at most limit characters, and then an ellipsis if there are more.
+// clip truncates text to limit characters, and appends an ellipsis if it was longer.
 func clip(text string, limit int) string {
 	if r := []rune(text); len(r) > limit {
 		return string(r[:limit]) + "…"
@@ -29,7 +29,7 @@ func pageOf[T any](all []T, page, size int) ([]T, paging) {
 	return first(all[page*size:], size), paging{page, size, len(all)}
 }
 
-// A hostSet names some hosts.
+// A hostSet is a list of hosts in node set notation, such as web[1-3].
 type hostSet struct {
 	Count int
 	Set   string // a node set

@@ -88,5 +88,5 @@ func writeJSON(w http.ResponseWriter, status int, v any) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(b) // the page may have moved on
+	_, _ = w.Write(b) // the browser may have disconnected
 }

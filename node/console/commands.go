@@ -108,7 +108,7 @@ func (r commandStreamRef) request(ctx context.Context, c *caller) (fleet.GetComm
 	return req, err
 }
 
-// A commandText is the beginning of a stream.
+// A commandText is a host's stdout or stderr, possibly truncated.
 type commandText struct {
 	Text  string
 	Cut   bool   // Text is truncated
@@ -117,7 +117,7 @@ type commandText struct {
 
 var errCommandOutputFull = errors.New("the output is too large to display")
 
-// A commandBuffer rejects what exceeds commandMaxOutput.
+// A commandBuffer is a buffer whose writes fail beyond commandMaxOutput bytes.
 type commandBuffer struct{ b bytes.Buffer }
 
 func (w *commandBuffer) Write(b []byte) (int, error) {
@@ -138,7 +138,8 @@ func commandOutput(ctx context.Context, c *caller, ref commandStreamRef) (comman
 	if err != nil {
 		return commandHostOutput{}, err
 	}
-	// The status comes first, so that a host that ends between the two calls has output.
+	// Read the status before the output. In the other order, a host that finished between the two
+	// calls would appear finished but without output.
 	if status := run.Unfinished(ctx, c.api, req.CommandId, req.InstanceId); status != "" {
 		return commandHostOutput{Unfinished: status}, nil
 	}
@@ -151,7 +152,7 @@ func commandOutput(ctx context.Context, c *caller, ref commandStreamRef) (comman
 	return commandHostOutput{commandText: commandText{run.Plain(w.b.String()), full || kept < total, total}}, nil
 }
 
-// commandDownload sends the stored bytes of a stream, and then how many there are.
+// commandDownload sends a host's stored stdout or stderr, followed by an event with the byte counts.
 func commandDownload(ctx context.Context, c *caller, ref commandStreamRef, send func(struct{ Kept, Total uint64 }) error, s *socket) error {
 	req, err := ref.request(ctx, c)
 	if err != nil {

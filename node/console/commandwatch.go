@@ -126,8 +126,8 @@ func commandWatch(ctx context.Context, c *caller, req commandWatchRequest, send 
 	return nil
 }
 
-// findOffline names the hosts that have not accepted the command, for which there are no
-// events, and keeps checking which unfinished hosts are offline.
+// findOffline polls for offline hosts until ctx is done. It also looks up the names of targets
+// that have not accepted the command, because those produce no events.
 func (w *commandWatcher) findOffline(ctx context.Context, c *caller, id fleet.CommandID) {
 	for pause := time.Second; sleep.For(ctx, pause); pause = commandOfflineInterval {
 		w.mu.Lock()
@@ -148,8 +148,9 @@ func (w *commandWatcher) findOffline(ctx context.Context, c *caller, id fleet.Co
 	}
 }
 
-// offlineHosts reads the hosts as the Hosts page does, so that the two agree. A stream's own
-// client needs a quorum, and a lookup by ID fails if one of the hosts was removed.
+// offlineHosts returns the IDs of the hosts that are not online. It uses the cached list of
+// the Hosts page, so that both views agree. A direct query would not work as well: the
+// stream's client needs a quorum, and a lookup by ID fails if any of the hosts was removed.
 func (u *user) offlineHosts(ctx context.Context) (map[fleet.NodeID]bool, error) {
 	offline := map[fleet.NodeID]bool{}
 	_, err := u.serve(ctx, read("", func(ctx context.Context, c *caller, _ none) (none, error) {
@@ -196,7 +197,7 @@ func (w *commandWatcher) snapshot(page int) (commandSnapshot, bool) {
 	for _, g := range a.Groups(nil, true) {
 		if i := g.Example; i.Status == "Success" {
 			succeeded = append(succeeded, g)
-		} else if i.OutputError != "" || i.Stdout.Total+i.Stderr.Total > 0 { // otherwise Failures has all there is
+		} else if i.OutputError != "" || i.Stdout.Total+i.Stderr.Total > 0 { // a failure without output is listed only in Failures
 			failed = append(failed, g)
 		}
 	}

@@ -14,7 +14,7 @@ func TestCommandSnapshotIsBounded(t *testing.T) {
 	const hosts = 10000
 	w := &commandWatcher{answers: run.NewAnswers("")}
 	for n := range hosts {
-		name := fmt.Sprintf("h%dx%d", n, n) // these do not fold
+		name := fmt.Sprintf("h%dx%d", n, n) // names that a node set cannot compress into a range
 		text := name + strings.Repeat(".", commandGroupOutput)
 		i := &fleet.InvocationEvent{
 			InstanceId: fleet.NodeID(name), Name: name, Status: "Success", StatusDetails: "Success", Final: true,

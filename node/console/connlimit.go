@@ -14,7 +14,8 @@ import (
 	"fleet/node/transport"
 )
 
-// Connections to each voter. A voter accepts 256, and operators with keys need some of them.
+// Limits on a shared console's connections to each voter. A voter accepts 256 in total, and
+// some must remain for operators who connect directly.
 const (
 	maxVoterConns  = 128
 	maxPersonConns = 32
@@ -34,7 +35,8 @@ type personAt struct {
 	address string
 }
 
-// LimitConnections returns the dialer for the logins.Connector of a shared console. A nil dial is the system's.
+// LimitConnections returns the dialer for the logins.Connector of a shared console. If dial is
+// nil, net.Dialer is used.
 func LimitConnections(dial transport.DialFunc) func(fleet.OperatorName) transport.DialFunc {
 	if dial == nil {
 		dial = new(net.Dialer).DialContext
@@ -43,7 +45,8 @@ func LimitConnections(dial transport.DialFunc) func(fleet.OperatorName) transpor
 	return l.dialer
 }
 
-// dialer returns a function that waits while a limit is reached. Meanwhile, a client tries other voters.
+// dialer returns an operator's dial function, which blocks while a connection limit is
+// reached. The client tries other voters in the meantime.
 func (l *connLimit) dialer(name fleet.OperatorName) transport.DialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		who := personAt{name, address}

@@ -51,7 +51,7 @@ type Config struct {
 	Port        int                // on 127.0.0.1; 0 picks a free one
 	IdleTimeout time.Duration      // without keyboard or mouse input
 	Identities  []age.Identity     // decrypt session recordings; may be empty
-	Dial        transport.DialFunc // connects to hosts for sessions; nil is the system's
+	Dial        transport.DialFunc // connects to hosts for sessions; nil uses the default dialer
 	Assets      fs.FS              // the page; see Assets
 	ErrorLog    *log.Logger        // as in http.Server
 	Directory   credentials.Dir    // records which saved targets the operator has seen; may be empty

@@ -1,6 +1,6 @@
 package console
 
-// What the routes of windows, associations and runbooks share.
+// Types and helpers shared by the routes for windows, associations and runbooks.
 
 import (
 	"fleet/node/fleet"
@@ -67,7 +67,7 @@ type executionStep struct {
 
 func executionStepOf(s fleet.StepView) executionStep {
 	step := executionStep{Name: windows.StepName(&s), Summary: windows.StepSummary(&s), Status: s.Status, Command: s.CommandId, Child: s.Child}
-	if s.CommandHidden { // its page would not be found
+	if s.CommandHidden { // do not link to a command that the caller cannot read
 		step.Command = ""
 	}
 	if n := s.Hosts; s.Child != "" {

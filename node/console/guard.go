@@ -20,7 +20,7 @@ const contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self' '
 // because a tunnel may use another one.
 var loopbackHost = lazyregexp.New(`^(127\.0\.0\.1|localhost|\[::1\])(:[0-9]{1,5})?$`)
 
-// guard rejects rebound host names and other origins, and sets the security headers.
+// guard rejects DNS rebinding and cross-origin requests, and sets the security headers.
 func guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		setSecurityHeaders(w)
@@ -57,7 +57,7 @@ func (s *sharedState) guard(next http.Handler) http.Handler {
 		origins := r.Header.Values("Origin")
 		own := len(origins) == 1 && origins[0] == s.URL
 		misdirected := strings.TrimSuffix(strings.ToLower(r.Host), ":443") != s.host
-		callback := r.Method == http.MethodGet && r.URL.Path == CallbackPath // it only serves the page, and follows another site's form
+		callback := r.Method == http.MethodGet && r.URL.Path == CallbackPath // exempt from the Origin check: it comes from the provider's login form, and only serves the page
 		switch {
 		case misdirected && r.URL.Path == logins.PasswordPath:
 			writeRefusal(w, operator.Usagef("the console answers only at %s", s.URL).WithHint("an administrator must correct the provider's console URL, or the console's --url"))
@@ -68,7 +68,7 @@ func (s *sharedState) guard(next http.Handler) http.Handler {
 		case !own && !callback && (len(origins) > 0 || strings.HasPrefix(r.URL.Path, "/api/")):
 			http.Error(w, "The fleet console answers only its own page.", http.StatusForbidden)
 		default:
-			r.Host = s.host // WebSockets compare it with Origin
+			r.Host = s.host // the WebSocket handshake compares Host with Origin
 			next.ServeHTTP(w, r)
 		}
 	})

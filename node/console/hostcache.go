@@ -38,13 +38,14 @@ func (c *caller) allHosts(ctx context.Context) ([]fleet.NodeView, error) {
 	})
 }
 
-// preloadHosts fills the cache while the browser starts. It skips a caller who would be
-// denied. A request repeats a failed load, and reports the error.
+// preloadHosts fills the cache in the background while the browser starts, unless the caller
+// would be denied. Errors are ignored: the next request retries the load and reports them.
 func (c *caller) preloadHosts(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var preload sync.WaitGroup
 	preload.Go(func() {
-		// Without a quorum, a load would delay and fail the requests that read one voter's copy.
+		// This check also skips the preload when there is no quorum. Stale reads, which need no
+		// quorum, would otherwise wait for this load and fail with it.
 		if err := targets.CheckReadable(ctx, c.api); err == nil {
 			_, _ = c.allHosts(ctx)
 		}

@@ -42,7 +42,8 @@ func (f *hostCacheFixture) load(ctx context.Context) ([]fleet.NodeView, error) {
 	return make([]fleet.NodeView, n), nil
 }
 
-// want checks which load a call returns (0 is the failure), and how long it waits.
+// want reads the cache, and checks how long that blocks and which load supplied the result. A
+// load of 0 expects an error.
 func (f *hostCacheFixture) want(load int, wait time.Duration) {
 	f.t.Helper()
 	began := time.Now()

@@ -18,7 +18,7 @@ import (
 	"fleet/node/ssm"
 )
 
-// Each source of the overview has its own route, so that it fails on its own.
+// Each data source of the overview has its own route, so that one failure does not affect the others.
 var overviewRoutes = []Route{
 	read("overview.hosts", overviewReadHosts),
 	read("overview.patches", overviewReadPatches),
@@ -43,7 +43,7 @@ const (
 	overviewMaxSet    = 500
 )
 
-// overviewSetsOf folds each list of names.
+// overviewSetsOf converts each list of host names to a node set.
 func overviewSetsOf(names map[string][]string) map[string]hostSet {
 	sets := map[string]hostSet{}
 	for key, list := range names {
@@ -52,15 +52,15 @@ func overviewSetsOf(names map[string][]string) map[string]hostSet {
 	return sets
 }
 
-// overviewHosts lists the hosts by name, in columns.
+// overviewHosts lists the hosts, sorted by name. IDs, Names and Values are parallel slices.
 type overviewHosts struct {
 	IDs      []fleet.NodeID
 	Names    []string
 	Values   []string           // KEY=VALUE of the requested label; empty if a host lacks it
 	States   map[string][]int   // indexes of hosts by PingStatus, or "Warning" if online with warnings
-	Sets     map[string]hostSet // by the same keys
+	Sets     map[string]hostSet // the hosts in States, as node sets
 	Warnings []string           // the codes that online hosts report
-	Labels   []string           // keys
+	Labels   []string           // label keys in use
 	ReadsAll bool               // roles hide nothing from the caller
 }
 
@@ -111,7 +111,7 @@ func (t *overviewTally) add(verdict string) {
 	}
 }
 
-// overviewVerdicts is the current state of the hosts.
+// overviewVerdicts holds the current compliance verdicts of the hosts.
 type overviewVerdicts struct {
 	Today  string // in UTC, as the history counts days
 	Tally  overviewTally
@@ -124,7 +124,7 @@ func overviewNewVerdicts() overviewVerdicts {
 
 type overviewPatches struct {
 	overviewVerdicts                    // States has verdicts, and "Critical" for some that are not compliant
-	Sets             map[string]hostSet // by the same keys, and "Reboot"
+	Sets             map[string]hostSet // node sets for each key of States, and for "Reboot"
 }
 
 func overviewReadPatches(ctx context.Context, c *caller, _ none) (p overviewPatches, _ error) {

@@ -54,7 +54,8 @@ func parameterOf(v fleet.DefinitionView) parameterVersion {
 	return p
 }
 
-// briefParameterOf has only the start of the value's first line.
+// briefParameterOf converts a parameter for a list, truncating the value to the start of its
+// first line.
 func briefParameterOf(v fleet.DefinitionView) parameterVersion {
 	p := parameterOf(v)
 	line, _, _ := strings.Cut(strings.TrimSpace(p.Value), "\n")
@@ -149,7 +150,7 @@ type parameterChanged struct {
 
 func putParameter(ctx context.Context, c *caller, req parameterChange) (parameterChanged, error) {
 	if req.Value == nil {
-		if req.Type != definition.TypeSecureString { // keeping a value must never store a secret as plaintext
+		if req.Type != definition.TypeSecureString { // the current value may be a secret, so reuse it only for a SecureString
 			return parameterChanged{}, operator.Usagef("the value is empty")
 		}
 		kept, err := revealParameter(ctx, c, req.definitionVersion)
@@ -178,7 +179,8 @@ func putParameter(ctx context.Context, c *caller, req parameterChange) (paramete
 	return parameterChanged{done[0], warnings}, nil
 }
 
-// deleteParameter returns a warning for each association and notification that it stops.
+// deleteParameter deletes a parameter, and returns a warning for each association or
+// notification that stops working as a result.
 func deleteParameter(ctx context.Context, c *caller, req definitionVersion) (result struct{ Warnings []fleet.Warning }, _ error) {
 	stopped := definitions.WatchProblems(ctx, c.api, func(ctx context.Context, api *client.Client) []fleet.Warning {
 		return append(associations.Problems(ctx, api), notifications.Problems(ctx, api)...)

@@ -53,7 +53,8 @@ func (s *Server) passwordOfPage(ctx context.Context, source netip.Addr, req stru
 	return in, err
 }
 
-// logInWithPassword is the only user of the console's credential.
+// logInWithPassword checks a password and issues a lease. No other code uses the console's own
+// credential.
 func (s *Server) logInWithPassword(ctx context.Context, source netip.Addr, req *logins.PasswordRequest) (*fleet.PlanLoginResult, error) {
 	if s.shared.Credential == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this console cannot check passwords").WithHint("an administrator must start it with --credential FILE")
@@ -63,7 +64,7 @@ func (s *Server) logInWithPassword(ctx context.Context, source netip.Addr, req *
 		return nil, err
 	}
 	req.Provider = offer.Name
-	// Until the password is accepted, the details are only for the log.
+	// The client is not authenticated yet, so log the details of an error and return a generic one.
 	unavailable := func(err error) error {
 		s.shared.logf("cannot check a password: source %s, provider %s: %s %s", source, offer.Name, err, fleet.HintOf(err))
 		return fleet.Errorf(fleet.Unavailable, "the console cannot check passwords at the moment").WithHint("try again later; the console's log has the reason")
@@ -113,7 +114,8 @@ func (s *Server) logInWithPassword(ctx context.Context, source netip.Addr, req *
 	return lease, nil
 }
 
-// rejection omits a name that matches no entry, because it may be a mistyped password.
+// rejection formats a failed login for the log. It omits a user name that the directory has
+// not confirmed, because that may be a password typed into the wrong field.
 func rejection(user string, err error) string {
 	if !directory.UserExists(err) {
 		return "unconfirmed user: " + err.Error()

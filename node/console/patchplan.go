@@ -82,7 +82,8 @@ type patchStep struct {
 	Hosts hostSet
 }
 
-// patchScan scans the selected hosts and sends its progress. The result is for the last event.
+// patchScan scans the selected hosts and sends progress events. The caller sends the result in
+// the final event.
 func (c *caller) patchScan(ctx context.Context, s selection, o patching.Options, event *patchEvent, send func(patchEvent) error) (*patching.Set, error) {
 	hosts, err := c.resolve(ctx, s, policy.Request{})
 	if err != nil {
@@ -158,7 +159,8 @@ func planPatches(ctx context.Context, c *caller, req patchPlanRequest, send func
 	return send(event)
 }
 
-// setOrder fills in the phases, and moves the hosts that are in none from p to LeftOut.
+// setOrder fills in the rollout phases. Hosts that belong to no phase are removed from p and
+// listed in plan.LeftOut.
 func (plan *patchPlan) setOrder(p *patching.Set, order rollout.Plan) {
 	out := &patching.Set{Hosts: maps.Clone(p.Hosts)}
 	var all []string
@@ -194,7 +196,7 @@ func (plan *patchPlan) setSteps(p *patching.Set, mayReboot bool) {
 	for step, names := range by {
 		plan.Steps = append(plan.Steps, patchStep{step, foldPatchHosts(names)})
 	}
-	// The most disruptive come first, so that a list that is cut still has them.
+	// List the most disruptive changes first, so that truncation does not hide them.
 	order := []string{patching.Reboot, patch.Remove, patch.Downgrade, patching.Repair, patching.Skip, patch.Add, patch.Upgrade}
 	slices.SortFunc(plan.Steps, func(a, b patchStep) int {
 		return cmp.Or(slices.Index(order, a.Action)-slices.Index(order, b.Action),

@@ -17,13 +17,14 @@ import (
 const (
 	maxSessions       = 200
 	maxPersonSessions = 8
-	maxStreams        = 512 // half of the connections that inbound admits, so that calls get the rest
+	maxStreams        = 512 // half of package inbound's connection limit; the rest is for ordinary requests
 	maxPersonStreams  = 64
 	maxEndings        = 1024 // logout reasons kept until a page requests them
 
 	leaseCheckEvery = 15 * time.Second
 
-	// A voter accepts few connections, so a session keeps idle ones only this long after input.
+	// keepConnections is how long after the last user input a session keeps its idle connections.
+	// It is short because voters limit their connections.
 	keepConnections = 5 * time.Second
 )
 
@@ -77,7 +78,9 @@ func (s *Server) startSession(ctx context.Context, lease *fleet.PlanLoginResult,
 	return token, nil
 }
 
-// watch frees a session's connections and cache, notices the end of its lease, and closes its user.
+// watch runs for the lifetime of a session. It periodically releases idle connections and
+// outdated cached hosts, and checks that the lease is still valid. It closes the user's
+// clients when the session ends.
 func (s *Server) watch(in *session, lease *time.Ticker) {
 	defer in.person.user.close()
 	idle := time.NewTicker(checkEvery)
@@ -147,7 +150,8 @@ func (l *loginTable) startLocked() (string, *session) {
 	return token, s
 }
 
-// endLocked ends a session, and keeps the reason for a person's page.
+// endLocked ends a session. In a shared console it stores the reason, so that the page can
+// show why the user was logged out.
 func (l *loginTable) endLocked(s *session, reason ending) {
 	if l.sessions[s.key] == s && s.person != nil && !l.closed {
 		l.endings = append(l.endings[max(0, len(l.endings)-maxEndings+1):], endedSession{s.key, reason})

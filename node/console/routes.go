@@ -83,8 +83,9 @@ func duplex[Req, Event any](name string, f func(ctx context.Context, c *caller, 
 		}}
 }
 
-// decode rejects what could widen a request: an unknown field, and an empty ID, which as a prefix
-// or a filter matches everything.
+// decode parses a request. It rejects input that could make the request affect more than
+// intended: unknown fields, and an empty ID, which would match everything as a prefix or
+// filter.
 func decode[Req any](body []byte) (req Req, _ error) {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()

@@ -67,7 +67,8 @@ func runParametersOf(all map[string]document.Parameter) []runParameter {
 	return append(byRequired[true], byRequired[false]...)
 }
 
-// A runForm has the arguments of "fleet run", or with Again those of "fleet command rerun".
+// A runForm holds the arguments of "fleet run". If Again is set, it holds those of "fleet
+// command rerun".
 type runForm struct {
 	Hosts                                          *selection // nil if none are selected yet
 	Script                                         string
@@ -83,7 +84,7 @@ type runForm struct {
 
 // A runPlan is the preview of a form. It has a Fingerprint if the form can be sent.
 type runPlan struct {
-	Fields      map[string]*problem // by the name of a field of runForm, or "Parameters.KEY"
+	Fields      map[string]*problem // validation errors, keyed by runForm field name or "Parameters.KEY"
 	Problem     *problem            `json:",omitempty"` // error that concerns the whole command
 	Targets     *targetPreview      `json:",omitempty"`
 	Warning     string              // about installing patches and rebooting
@@ -91,7 +92,7 @@ type runPlan struct {
 	Confirm     bool
 	Fingerprint string
 
-	command *run.Command // bound; nil if the form cannot be sent
+	command *run.Command // bound to its document and hosts; nil if the form cannot be sent
 }
 
 func (p *runPlan) check(field string, err error) {
@@ -172,7 +173,8 @@ func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, sending bool) 
 	return hosts.Nodes, slices.Concat(hosts.Notes, notes, more), err
 }
 
-// predict returns a denial without recording it, because typing is not an attempt.
+// predict checks the caller's permissions locally, so that previewing a form does not add a
+// denial to the audit trail.
 func (p *runPlan) predict(ctx context.Context, c *caller, s *selection, need policy.Request) error {
 	access, err := targets.AccessOf(ctx, c.api)
 	if access == nil {

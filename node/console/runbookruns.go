@@ -84,7 +84,7 @@ func showRunbookRun(ctx context.Context, c *caller, req executionID) (runbookRun
 	for i, s := range e.Steps {
 		step := executionStepOf(s)
 		step.Name = runbooks.StepName(&fleet.StepView{Task: s.Task, Canaries: s.Canaries, Iteration: s.Iteration}) // the page adds the attempt
-		if s.Status.Final() || s.Offline != nil {                                                                  // the page describes other waits, in the browser's time zone
+		if s.Status.Final() || s.Offline != nil {                                                                  // otherwise the page writes the summary, to use the browser's time zone
 			step.Summary = runbooks.StepSummary(e, i)
 		}
 		r.Steps = append(r.Steps, runbookStep{step, s.Action, s.Runbook, s.Attempt, s.Started, s.Ended, s.Deadline, s.Outputs})
@@ -121,7 +121,8 @@ type runbookPause struct {
 	Step int
 }
 
-// resumeRunbookRun takes the step, so that it cannot end a later pause than was confirmed.
+// resumeRunbookRun resumes a run that is paused at req.Step. Naming the step prevents resuming
+// a later pause that the operator has not confirmed.
 func resumeRunbookRun(ctx context.Context, c *caller, req runbookPause) (none, error) {
 	return none{}, runbooks.ResumeAt(ctx, c.api, req.ID, req.Step)
 }

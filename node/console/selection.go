@@ -49,11 +49,12 @@ func (c *caller) resolve(ctx context.Context, s selection, request policy.Reques
 	}
 	hosts.Notes = append(hosts.Notes, notes...)
 	for _, t := range hosts.Saved {
-		// The library reports a change once, but the page previews a selection many times.
+		// ChangedTargets reports a modified saved target only once. Remember the warning, so that
+		// every preview shows it.
 		if notes := c.cfg.Directory.ChangedTargets(c.api, []fleet.TargetView{t}); notes != nil {
 			c.changedTargets.Store(t.Name, notes[0])
 		}
-		if c.loginUntil != 0 { // a shared console stores nothing about people
+		if c.loginUntil != 0 { // a shared console has no per-user directory, so track changes in memory
 			if last, seen := c.seenTargets.Swap(t.Name, t.Modified); seen && last != t.Modified && t.Operator != c.api.Operator() {
 				c.changedTargets.Store(t.Name, credentials.TargetChange(t))
 			}

@@ -46,7 +46,7 @@ type Shared struct {
 type sharedState struct {
 	Shared
 	host       string            // host part of URL
-	aliases    *x509.Certificate // its other names are redirected; nil with a given URL
+	aliases    *x509.Certificate // requests for this certificate's other names are redirected to URL; nil if URL was configured
 	attemptKey [32]byte          // derives the secrets of OIDC logins
 
 	leaseCheck  time.Duration // leaseCheckEvery, except in tests
@@ -54,7 +54,7 @@ type sharedState struct {
 
 	reads, starts *quota.Limiter[netip.Prefix]
 	passwords     *directory.Limiter
-	checking      chan none // one for each password that is being checked
+	checking      chan none // semaphore that limits concurrent password checks
 	outages       inbound.RareLog
 	throttled     inbound.RareLog
 }
@@ -76,7 +76,7 @@ func ListenShared(cfg Config, shared Shared) (*Server, error) {
 			_ = listener.Close() // nothing was accepted
 			return nil, err
 		}
-		state.aliases, _ = leafOf(shared.TLS) // DefaultURL has read it
+		state.aliases, _ = leafOf(shared.TLS) // cannot fail: DefaultURL parsed the same certificate
 	}
 	state.host = strings.TrimPrefix(state.URL, "https://")
 	_, _ = rand.Read(state.attemptKey[:]) // it never fails

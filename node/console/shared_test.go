@@ -474,7 +474,8 @@ func (c *team) testIsolation(t *testing.T) {
 		}
 	}
 
-	// Bob asks every route about her objects, and about nothing. An answer may only repeat what he sent.
+	// Bob calls every route with Alice's objects, and with empty values. A response may mention
+	// her objects only by echoing his request.
 	for _, r := range Routes() {
 		asked := map[string]bool{}
 		for _, req := range []fields{
@@ -504,7 +505,7 @@ func (c *team) testIsolation(t *testing.T) {
 	}
 	typeInto(alice, "unharmed")
 
-	// An empty ID is no prefix of her only session or command.
+	// An empty ID must not match Alice's only session or command as a prefix.
 	for _, r := range Routes() {
 		if _, ok := r.Request.FieldByName("ID"); ok && !r.IsStream() {
 			if _, body := c.post(t, alice.token, r.Name, fields{"ID": ""}); !strings.Contains(body, "an ID is required") {
@@ -520,7 +521,7 @@ func (c *team) testIsolation(t *testing.T) {
 	readUntil(t, alice.terminal, `"Kind":"logged out"`)
 	typeInto(bob, "open")
 	leases, err := access.Leases(t.Context(), c.admin, fleet.DescribeLeasesRequest{Name: "alice@corp"})
-	if err != nil || len(leases) != 2 { // with that of testFailedLogins
+	if err != nil || len(leases) != 2 { // the second lease is from testFailedLogins
 		t.Errorf("logging out must revoke nothing: %v, %v", leases, err)
 	}
 
@@ -594,7 +595,7 @@ func FuzzParseURL(f *testing.F) {
 	})
 }
 
-// serve is send without a connection, from another address.
+// serve is like send, but calls the handler directly, with a different source address.
 func (p probe) serve(handler http.Handler, base string) *httptest.ResponseRecorder {
 	req := httptest.NewRequest(p.method, base+p.path, strings.NewReader(p.body))
 	req.Host = cmp.Or(p.host, req.Host)

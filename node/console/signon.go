@@ -32,7 +32,7 @@ const (
 	maxSources          = 10_000
 )
 
-// Limits for each source. All people behind a proxy are one source.
+// Rate limits per source address. Users behind the same proxy share one limit.
 var (
 	readRate  = quota.Rate{PerSecond: 10, Burst: 100} // requests that the console answers from memory
 	startRate = quota.Rate{PerSecond: 2, Burst: 60}   // requests that reach a voter
@@ -50,7 +50,8 @@ func writeProblem(w http.ResponseWriter, err error) {
 	writeError(w, http.StatusUnprocessableEntity, err)
 }
 
-// anonymous returns a handler that limits each source, the size of a request and its time.
+// anonymous returns a handler for unauthenticated requests, with a per-source rate limit, a
+// size limit and a timeout.
 func anonymous[Req, Resp any](limit *quota.Limiter[netip.Prefix], refuse func(http.ResponseWriter, error),
 	f func(context.Context, netip.Addr, Req) (Resp, error)) http.HandlerFunc {
 	serve := func(w http.ResponseWriter, r *http.Request) (resp Resp, _ error) {
@@ -120,8 +121,9 @@ func (s *Server) listProviders(ctx context.Context, _ netip.Addr, _ none) ([]log
 	return list, s.hideOutage(err)
 }
 
-// attempt returns the login that a handle, "EXPIRY RANDOM PROVIDER", stands for. A handle that was
-// changed has another state, so Finish rejects it.
+// attempt reconstructs an OIDC login from its handle, "EXPIRY RANDOM PROVIDER". The login's
+// secret is an HMAC of the handle, so a tampered handle yields a different OAuth state, which
+// Finish rejects.
 func (s *Server) attempt(ctx context.Context, handle string) (*logins.Attempt, error) {
 	expiry, rest, _ := strings.Cut(handle, " ")
 	_, provider, _ := strings.Cut(rest, " ")

@@ -34,7 +34,7 @@ func getStatus(ctx context.Context, c *caller, _ none) (status, error) {
 		return status{}, ctx.Err()
 	}
 	if c.loginUntil != 0 && fleet.KindOf(err) == fleet.Unauthenticated {
-		return status{}, err // it ends the session
+		return status{}, err // returning this error logs the user out
 	}
 	s := status{Until: c.loginUntil, Fleet: c.api.FleetName(), Operator: c.api.Operator(), NoQuorum: lacksQuorum(err), Status: result, Problem: problemOf(err)}
 	_, s.Zone = time.Now().Zone()

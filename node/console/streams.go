@@ -72,7 +72,7 @@ func (s *Server) serveStream(route Route) func(http.ResponseWriter, *http.Reques
 		body, _, err := sock.receive()
 		silent.Stop()
 		if err == nil {
-			conn.SetReadLimit(terminalMessageSize) // a terminal queues its input
+			conn.SetReadLimit(terminalMessageSize) // terminals queue input messages, so keep each one small
 			err = s.runStream(ctx, in, route, body, sock)
 		}
 		if err != nil && s.hasEnded(ctx, in, err) {

@@ -14,9 +14,9 @@ import (
 
 var terminalRoutes = []Route{duplex("terminal", openTerminal)}
 
-// Binary messages carry input and output. Each side confirms every message when it has
-// processed it, and sends only a few ahead. That bounds memory on both sides, and lets the
-// server keep reading the socket while the host accepts no input.
+// Binary messages carry input and output. For flow control, each side acknowledges a message
+// after processing it, and limits its own unacknowledged messages. That bounds memory on both
+// sides, and lets the server keep reading the socket while the host accepts no input.
 const (
 	terminalInputWindow  = 32 // messages; the page has the same constant
 	terminalOutputWindow = 8
@@ -26,7 +26,7 @@ const (
 )
 
 type terminalRequest struct {
-	Host, User, Reason string // as for "fleet shell", except that the only permitted account is the default
+	Host, User, Reason string // as for "fleet shell", but if roles permit only one account, User defaults to it
 	Columns, Rows      uint16
 }
 
@@ -50,7 +50,7 @@ type terminalOpened struct{ ID, Host, User string }
 
 type terminalEnded struct {
 	Code    int
-	Problem *problem `json:",omitempty"` // there is no exit code
+	Problem *problem `json:",omitempty"` // set if the session ended without an exit code
 }
 
 func openTerminal(ctx context.Context, c *caller, req terminalRequest, send func(terminalEvent) error, s *socket) error {
@@ -188,7 +188,8 @@ func (p *terminalPage) run(remote *sessions.Session, req terminalRequest) (code 
 	if err != nil {
 		return 0, cmp.Or(context.Cause(ctx), err)
 	}
-	// Errors of these two mean that the shell or the page is gone, which Wait reports.
+	// These two goroutines ignore errors: an error means that the shell or the page is gone, which
+	// shell.Wait reports.
 	tasks.Go(func() {
 		terminalEach(ctx, p.size, func(size terminalControl) { _ = shell.Resize(int(size.Columns), int(size.Rows)) })
 	})

@@ -176,9 +176,10 @@ func startWindow(ctx context.Context, c *caller, req windowStart) (none, error) 
 	return none{}, err
 }
 
-// stopWindow takes the ID of a run, so that it cannot stop a later one than was confirmed.
+// stopWindow stops one run of a window. It takes the run's ID, so that it cannot stop a later
+// run that the operator has not confirmed.
 func stopWindow(ctx context.Context, c *caller, req struct{ Run string }) (none, error) {
-	if err := window.CheckName(req.Run); err != nil { // an empty one would match all
+	if err := window.CheckName(req.Run); err != nil { // an empty ID would match all runs
 		return none{}, err
 	}
 	_, err := windows.Stop(ctx, c.api, req.Run)

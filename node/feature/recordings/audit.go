@@ -11,9 +11,9 @@ import (
 // endingDenied is the ending of a session that the host's login policy refused.
 const endingDenied = "denied"
 
-// acceptFromHost stores a host's report, and adds to the audit trail what the log does not
-// show: emergency sessions and denied logins. A host can report each stage to another voter,
-// so only a voter that finds the stage nowhere records it.
+// acceptFromHost stores a host's session report. It adds emergency sessions and denied logins
+// to the audit trail, because the Raft log does not show them. A host can send each report to
+// a different voter, so to avoid duplicates a stage is audited only if no voter has it yet.
 func (k *Store) acceptFromHost(ctx context.Context, req *rpc.SessionReport) error {
 	s := &req.Summary
 	if err := k.authorize(req); err != nil {
@@ -25,7 +25,7 @@ func (k *Store) acceptFromHost(ctx context.Context, req *rpc.SessionReport) erro
 	}
 	since := s.Began - fleet.Instant(searchBack.Seconds())
 	found, err := k.List(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(s.CommandId), Since: since, MaxResults: 1})
-	if err == nil && len(found.Sessions) > 0 { // otherwise a second line is better than none
+	if err == nil && len(found.Sessions) > 0 { // if the lookup fails, risk a duplicate audit line rather than lose one
 		known = max(known, stage(&found.Sessions[0]))
 	}
 	if err := k.store(req); err != nil {
@@ -52,8 +52,9 @@ func (k *Store) acceptFromHost(ctx context.Context, req *rpc.SessionReport) erro
 	return nil
 }
 
-// searchBack is longer than any session. Reports of one session differ in their start
-// if voters replaced a wrong time.
+// searchBack is how far before a report's start time to look for other reports of the session.
+// Their start times can differ if voters corrected a wrong host clock, so it exceeds the
+// longest session.
 const searchBack = 3 * day
 
 func (k *Store) activity(s *fleet.SessionSummary, kind fleet.AuditKind, action, outcome string) fleet.Activity {

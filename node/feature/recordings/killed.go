@@ -9,7 +9,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// killNotice is part of the protocol, like revocation.
+// killNotice is the error text that voters return for a killed session. It is part of the
+// protocol, so it must not change.
 const killNotice = "the session was killed"
 
 // Killed reports whether err is a voter's answer that an operator killed the session.
@@ -17,8 +18,9 @@ func Killed(err error) bool {
 	return fleet.KindOf(err) == fleet.Denied && fleet.SessionKilled.In(err)
 }
 
-// wasKilled reports whether an operator cancelled a session. The host's result replaces
-// the cancelling state, so for a finished session only the signed request shows it.
+// wasKilled reports whether an operator cancelled a session. The host's final result
+// overwrites the cancelling state, so for a finished session it looks for the stored cancel
+// request.
 func wasKilled(store *state.Store, c *fleet.Command) bool {
 	if c.Open() {
 		return c.Cancelled()

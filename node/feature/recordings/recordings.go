@@ -89,8 +89,8 @@ func WriteEnd(w io.Writer) error {
 	return wire.WriteFrame(w, binary.BigEndian.AppendUint32(nil, endFrame))
 }
 
-// OpenFile is Open for a copy outside the fleet. Without the mark of WriteEnd, it returns an
-// error after the last chunk.
+// OpenFile is like Open, for a recording stored outside the fleet. If the end marker from
+// WriteEnd is missing, the reader returns an error after the last chunk.
 func OpenFile(r io.Reader, keys ...age.Identity) io.Reader {
 	return &opened{r: r, keys: keys, needsEnd: true}
 }

@@ -84,7 +84,8 @@ func parseSpooled(r io.Reader) (e spooled, err error) {
 	return e, e.Report.Validate()
 }
 
-// OpenSpool loads what the previous agent left in dir. send delivers a report to the voters.
+// OpenSpool loads the entries that were spooled in dir before the agent restarted. send
+// delivers a report to the voters.
 func OpenSpool(dir string, send func(context.Context, *rpc.SessionReport) error, now func() time.Time, log *slog.Logger) *Spool {
 	s := &Spool{dir: dir, send: send, now: now, log: log, wake: make(chan struct{}, 1), entries: map[fleet.CommandID]spooled{}}
 	files, err := os.ReadDir(dir)
@@ -144,7 +145,7 @@ func (s *Spool) setLocked(e spooled) {
 }
 
 func (s *Spool) saveLocked(e spooled) {
-	write := os.WriteFile // an ordinary login does not wait for fsync: its command is on record
+	write := os.WriteFile // no fsync for an ordinary session: the voters already have its command
 	if e.Report.Summary.Emergency {
 		write = private.Replace
 	}
@@ -252,8 +253,8 @@ func (s *Spool) Run(ctx context.Context) {
 	}
 }
 
-// Flush tries once to deliver what voters lack of a session, and reports whether it
-// succeeded. Run retries after a failure.
+// Flush makes one attempt to send a session's undelivered data to the voters, and reports
+// whether it succeeded. Run retries after a failure.
 func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
 	s.mu.Lock()
 	e, ok := s.entries[id]

@@ -180,8 +180,8 @@ func (k *Store) Answer(s *rpc.Server) {
 // revocation is part of the protocol: hosts up to 0.3.0 recognize a revocation only by this text.
 const revocation = "may no longer open sessions as"
 
-// lostAccess returns why the result of looking up a session's signer no longer allows
-// the session, or "" if it does.
+// lostAccess returns why a session's operator is no longer authorized, or "" if they still
+// are. o and lookup are the result of looking up that operator.
 func lostAccess(o *fleet.Operator, lookup error, need policy.Request, now time.Time) string {
 	switch {
 	case lookup != nil:
@@ -307,8 +307,8 @@ func (k *Store) Read(ctx context.Context, id fleet.CommandID, to io.Writer) erro
 	return err
 }
 
-// ReadComplete is like Read, but fails if voters that did not answer may have more chunks.
-// What was written counts only without an error.
+// ReadComplete is like Read, but fails if unreachable voters may have more chunks. After an
+// error, the caller must discard the output.
 func (k *Store) ReadComplete(ctx context.Context, id fleet.CommandID, to io.Writer) error {
 	m, err := k.merge(ctx, id, to)
 	// Two voters have each chunk, so one can be unreachable.

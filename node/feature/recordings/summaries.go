@@ -72,7 +72,7 @@ func (k *Store) store(req *rpc.SessionReport) error {
 	return k.index.add(&req.Summary)
 }
 
-// authorize checks a report, and overwrites the fields that the host does not determine.
+// authorize verifies a report, and overwrites the fields that the host is not trusted to set.
 func (k *Store) authorize(req *rpc.SessionReport) error {
 	s := &req.Summary
 	if !s.Emergency {
@@ -123,7 +123,8 @@ func (k *Store) backfill(ctx context.Context) error {
 	if err != nil {
 		return ignoreMissing(err)
 	}
-	// Until this voter has caught up with a quorum, commands would look pruned.
+	// Wait until this voter has caught up. Commands that it has not applied yet would be mistaken
+	// for pruned ones.
 	for _, err := k.host.Read(ctx); err != nil; _, err = k.host.Read(ctx) {
 		if !sleep.For(ctx, reportRetry) {
 			return err

@@ -38,7 +38,8 @@ type emergencyRequest struct {
 	Reason    string `msgpack:"r,omitempty"`
 	Signature []byte `msgpack:"s"` // over identity.Emergency
 
-	// Root is the certificate of a root key other than the first. The host may not know it yet.
+	// Root is the certificate of the signing root key, if the root key has been rotated. The host
+	// may not know the new key yet.
 	Root []byte `msgpack:"c,omitempty"`
 }
 
@@ -111,7 +112,7 @@ func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, 
 	case err != nil:
 	case p.host.InFleet().Err() != nil:
 		err = fleet.Errorf(fleet.Denied, "this host has left the fleet, or its agent is stopping")
-	case report.Summary.User == "root": // the agent's own account, as in a command
+	case report.Summary.User == "root": // as for commands, "root" means the agent's own account
 		account, err = process.LookupUser("")
 	default:
 		account, err = process.LookupUser(report.Summary.User)
@@ -162,7 +163,7 @@ func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report 
 		}
 		return p.host.RunProcess(ctx, spec)
 	}
-	// A full disk may be the emergency, so the session outlives its recording.
+	// The session continues if recording fails, because the operator may be logging in to fix a full disk.
 	var w *recordings.Writer
 	recorded := fleet.RecordedNo
 	if len(policy.Auditors) > 0 {

@@ -104,7 +104,8 @@ func (p *Part) Run(ctx context.Context) error {
 	return errors.Join(err, emergencyErr)
 }
 
-// Admit waits for the client of a step that is not a session.
+// Admit waits for the client that holds key to connect, and presents the ticket to it. It
+// serves steps other than sessions that need a client connection.
 func (p *Part) Admit(ctx context.Context, key fleet.PublicKey, ticket []byte) (net.Conn, error) {
 	conn, err := p.matcher.admit(ctx, key, Welcome{Ticket: ticket})
 	if err != nil {
@@ -199,8 +200,9 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 
 var errStopping = errors.New("the agent of this host is stopping")
 
-// sessionContext ends with the context of a step: as a kill if an operator cancelled the
-// command, otherwise as a hangup.
+// sessionContext returns a context that is cancelled when the step's context is. The cause is
+// session.Kill if an operator cancelled the command, and otherwise errStopping, which only
+// hangs up the session.
 func (p *Part) sessionContext(step context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, end := context.WithCancelCause(context.WithoutCancel(step))
 	stop := context.AfterFunc(step, func() {

@@ -32,7 +32,8 @@ type Policy struct {
 	RemoteForwarding, AgentForwarding bool
 }
 
-// with adds the fleet's policies, which cannot turn anything off.
+// with returns p merged with the fleet's recording policies, which can enable settings but
+// never disable them.
 func (p Policy) with(policies []association.Recording) Policy {
 	p.Auditors = slices.Clone(p.Auditors)
 	for _, r := range policies {

@@ -51,7 +51,7 @@ const (
 // hello is the client's only frame before the session.
 type hello struct {
 	Key       fleet.PublicKey `msgpack:"k"`
-	Signature []byte          `msgpack:"s"` // by Key over the binding of this TLS connection
+	Signature []byte          `msgpack:"s"` // Key's signature over the TLS channel binding
 }
 
 // Welcome is the host's only frame before the session.

@@ -22,7 +22,8 @@ type daemon interface {
 	stop(ctx context.Context) error
 }
 
-// States of a daemon. Only a stopped one, and on Windows a failed one, is not active.
+// States of a daemon. daemonStatus.active is false only in daemonStopped and, on Windows,
+// daemonFailed.
 const (
 	daemonRunning = "running"
 	daemonStopped = "stopped"
@@ -116,7 +117,7 @@ func awaitDaemon(ctx context.Context, d daemon, done func(daemonStatus) bool) (d
 		case err != nil || done(st):
 			return st, err
 		case time.Since(began) > serviceWait:
-			return st, fmt.Errorf("it is still %s after %s", st.state, serviceWait)
+			return st, fmt.Errorf("the service is still %s after %s", st.state, serviceWait)
 		case !sleep.For(ctx, daemonPoll):
 			return st, context.Cause(ctx)
 		}
@@ -130,7 +131,7 @@ func settledStatus(ctx context.Context, d daemon) (daemonStatus, error) {
 
 func startDaemon(ctx context.Context, d daemon) error {
 	if err := d.start(ctx); err != nil {
-		return fmt.Errorf("it failed to start: %w", err)
+		return fmt.Errorf("the service failed to start: %w", err)
 	}
 	first, err := settledStatus(ctx, d)
 	if err != nil {
@@ -143,22 +144,23 @@ func startDaemon(ctx context.Context, d daemon) error {
 	case err != nil:
 		return err
 	case st.state != daemonRunning:
-		return fmt.Errorf("it did not stay running: %s", st.state)
+		return fmt.Errorf("the service did not stay running: %s", st.state)
 	case first.pid != 0 && st.pid != first.pid:
-		return errors.New("it did not stay running: it keeps restarting")
+		return errors.New("the service did not stay running: it keeps restarting")
 	}
 	return nil
 }
 
 func stopDaemon(ctx context.Context, d daemon) error {
 	if err := d.stop(ctx); err != nil {
-		return fmt.Errorf("it failed to stop: %w", err)
+		return fmt.Errorf("the service failed to stop: %w", err)
 	}
 	_, err := awaitDaemon(ctx, d, func(st daemonStatus) bool { return !st.active })
 	return err
 }
 
-// restartDaemon does not stop what it could not start again.
+// restartDaemon stops and starts a daemon. It fails before stopping one that could not be
+// started again.
 func restartDaemon(ctx context.Context, d daemon) error {
 	st, err := settledStatus(ctx, d)
 	switch {
@@ -166,7 +168,7 @@ func restartDaemon(ctx context.Context, d daemon) error {
 	case st.barred:
 		err = errBarred
 	case st.orphan:
-		err = errors.New("it has no property list named after its label, so it cannot be loaded again")
+		err = errors.New("the launchd job has no property list named after its label, so it cannot be loaded again")
 	case st.active:
 		err = stopDaemon(ctx, d)
 	}

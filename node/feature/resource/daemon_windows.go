@@ -19,7 +19,8 @@ type windowsService string
 
 func systemDaemon(_ *step, name string) daemon { return windowsService(name) }
 
-// with opens the service. mgr.OpenService asks for all access, which many services deny to SYSTEM.
+// with opens the service with the given access rights and calls use. It avoids
+// mgr.OpenService, which requests full access, because many services deny that even to SYSTEM.
 func (w windowsService) with(access uint32, use func(*mgr.Service) error) error {
 	name, err := windows.UTF16PtrFromString(string(w))
 	if err != nil {
@@ -32,7 +33,8 @@ func (w windowsService) with(access uint32, use func(*mgr.Service) error) error 
 	defer windows.CloseServiceHandle(manager)
 	h, err := windows.OpenService(manager, name, access)
 	if errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST) {
-		// A missing service counts as stopped, which would be false for a display name.
+		// Detect a display name given by mistake. Otherwise the service would be treated as missing,
+		// and so as stopped, while it may be running.
 		key, size := [257]uint16{}, uint32(257)
 		if ok, _, _ := getServiceKeyName.Call(uintptr(manager), uintptr(unsafe.Pointer(name)), uintptr(unsafe.Pointer(&key)), uintptr(unsafe.Pointer(&size))); uint32(ok) != 0 {
 			return fmt.Errorf("this is a display name; use the service name %q", windows.UTF16ToString(key[:]))
@@ -49,7 +51,8 @@ var getServiceKeyName = windows.NewLazySystemDLL("advapi32.dll").NewProc("GetSer
 
 func (w windowsService) status(context.Context) (st daemonStatus, err error) {
 	err = w.with(windows.SERVICE_QUERY_STATUS|windows.SERVICE_QUERY_CONFIG, func(s *mgr.Service) error {
-		// Service.Config also reads the description, and fails if its resource file is missing.
+		// Avoid Service.Config, which also reads the description and fails if the description's
+		// resource file is missing.
 		var c struct {
 			windows.QUERY_SERVICE_CONFIG
 			_ [8 << 10]byte

@@ -23,7 +23,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// configuredService records the file that it starts with. It exits cleanly if that says "bad".
+// configuredService is a test service that copies its configuration file to PATH.loaded on
+// startup. If the content is "bad", it exits with code 0 instead.
 type configuredService string
 
 func (path configuredService) Execute(_ []string, requests <-chan svc.ChangeRequest, status chan<- svc.Status) (bool, uint32) {
@@ -102,7 +103,7 @@ func TestWindowsUnsupported(t *testing.T) {
 	r.refuses(ensurePort, rigInputs{"port": "23", "backend": "ufw", "check": true}, "not available on Windows", func() string { return "" })
 }
 
-// Wine has only stubs of the firewall, which must not pass for a policy without rules.
+// Wine implements the firewall API only as stubs, which must not be mistaken for an empty policy.
 func TestWindowsFirewallRead(t *testing.T) {
 	p, err := systemFirewall.read()
 	if (err != nil) != underWine() || err == nil && p.profiles == 0 {

@@ -62,7 +62,7 @@ func ensureDomain(ctx context.Context, s *step) error {
 	return d.keepMember(ctx)
 }
 
-// replicationWait is the pause between replicationTries tests of a new machine account.
+// replicationWait is the delay between attempts to verify a new machine account.
 var replicationWait = 5 * time.Second
 
 const replicationTries = 12
@@ -70,7 +70,8 @@ const replicationTries = 12
 // keepMember verifies the machine account and SSSD of a host that has joined.
 func (d *domain) keepMember(ctx context.Context) error {
 	rejected, err := d.testAccount(ctx)
-	// A run sends the password at most once. Other controllers learn of a join with a delay.
+	// If this run has just joined, the account may not have replicated to all domain controllers.
+	// Retry the test instead of rejoining, so that a run sends the password at most once.
 	for try := 1; rejected != nil && len(d.reported) > 0; try++ {
 		if try == replicationTries || ctx.Err() != nil {
 			return fmt.Errorf("%s: the machine account does not work after the change: %s", d.subject, rejected.reason)

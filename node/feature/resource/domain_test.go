@@ -22,8 +22,8 @@ import (
 
 const domainPassword = `-n s3cret%s\t $HOME "it's"`
 
-// fakeDomainTool plays every program. Files in $STATE set its behavior; the messages in the
-// tests are those of realmd 0.17 and adcli 0.9.
+// fakeDomainTool is a script that replaces every external program. Files in $STATE set its
+// behavior; the messages in the tests are those of realmd 0.17 and adcli 0.9.
 const fakeDomainTool = `#!/bin/sh
 cd "$STATE"
 case "${0##*/} $1" in
@@ -65,7 +65,7 @@ func TestDomain(t *testing.T) {
 	joinedWith := func(testjoin string) files { return files{"realms": member, "testjoin": testjoin} }
 	for _, c := range []struct {
 		name, host, secret    string
-		inputs                inputs // nil removes one
+		inputs                inputs // a nil value removes that input
 		files                 files
 		old, bare             bool
 		result, want, changes string

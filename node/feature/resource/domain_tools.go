@@ -90,7 +90,7 @@ func (d *domain) openPassword(ctx context.Context) (string, error) {
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("input password: %w", err)
-	case password == "" || strings.ContainsAny(password, "\r\n\x00"): // it would count as a failed login
+	case password == "" || strings.ContainsAny(password, "\r\n\x00"): // sending such a password would count as a failed login
 		return "", errors.New("input password: the secret is empty or contains a line break")
 	}
 	return password, nil
@@ -103,7 +103,7 @@ func (d *domain) runWithPassword(ctx context.Context, program string, args []str
 	}
 	err := d.run(ctx, process.Spec{
 		Args: append([]string{"/bin/sh", "-c", feedPassword, "sh", lookPath(program)}, args...),
-		Env:  []string{"JOIN_PASSWORD=" + d.password}, // Task.Start opens the secret
+		Env:  []string{"JOIN_PASSWORD=" + d.password}, // a secret reference, which Task.Start resolves
 	})
 	if exit, ok := errors.AsType[*exitError](err); ok {
 		exit.program = program
@@ -118,7 +118,7 @@ func missingPackages(names []string) error {
 	return fmt.Errorf("missing packages: %s; install them first, for example with a fleet:package step", strings.Join(names, ", "))
 }
 
-// needPrograms names the packages of the programs that are missing.
+// needPrograms returns an error that lists the packages to install if any of the programs is missing.
 func needPrograms(programs ...string) error {
 	var missing []string
 	for _, program := range programs {

@@ -19,7 +19,7 @@ const maxSavedFile = 16 << 20 // bytes
 type fileInputs struct {
 	path, state, target, owner, group, validate string
 
-	content *string // with references to secrets; nil leaves it as it is
+	content *string // may contain secret references; nil keeps the current content
 	mode    int     // -1 leaves it as it is
 	service fileService
 	guard   string // "true", "false", or "" to decide by path and service
@@ -60,7 +60,7 @@ func (f fileInputs) openContent(ctx context.Context, s *step) (content []byte, s
 	return append([]byte{}, text...), secret, err
 }
 
-// lockFile locks a path, and before that the guard if the change needs it.
+// lockFile locks a path. If guarded is set, it acquires the guard first.
 func (s *step) lockFile(ctx context.Context, path string, guarded bool) (release func(), err error) {
 	releaseGuard := func() {}
 	if guarded {
@@ -76,13 +76,15 @@ func (s *step) lockFile(ctx context.Context, path string, guarded bool) (release
 	return func() { unlock(); releaseGuard() }, nil
 }
 
-// temporaryName is always the same for a file, so that the next change removes what a crash left.
-// It is hidden, and includes such as *.conf skip it.
+// temporaryName returns the name of a file's temporary copy. The name is deterministic, so the
+// next change removes a copy left by a crash. It is a dotfile, and include patterns such as
+// *.conf do not match it.
 func temporaryName(name string) string {
 	return ".fleet-" + fleet.Sum([]byte(name)).String()[:16] + "~"
 }
 
-// A fileWriter prepares a change. It then calls around with the function that makes it.
+// A fileWriter prepares a file change, and then calls the around callback with a function that
+// commits it. This lets the caller run code before and after the commit.
 type fileWriter func(around func(commit func() error) error) error
 
 // changeFile applies a change, and then the reload.
@@ -126,7 +128,8 @@ func (v fileService) changeGuarded(ctx context.Context, s *step, what string, sa
 				[]string{"systemctl", "reset-failed", "--", v.unit}, []string{"systemctl", v.command(), "--", v.unit})
 		}
 		return apply(func(commit func() error) error {
-			// The inputs name each stored secret and its version, but do not contain it.
+			// The inputs are safe to use as the ID: they contain each secret's name and version, but not
+			// its value.
 			return s.guard.protect(ctx, s, guarded{ID: fmt.Sprint(s.Step.Inputs), Undo: u}, func() error {
 				if err := commit(); err != nil || !reload {
 					return err

@@ -23,7 +23,7 @@ func (p permissions) applyToLink(dir *os.File, name string) error {
 		return err
 	}
 	if stat.Mode&unix.S_IFMT != unix.S_IFLNK {
-		return errors.New("the new link was replaced")
+		return errors.New("another process replaced the new symbolic link")
 	}
 	if err := unix.Fchown(link, p.uid, p.gid); err != nil {
 		return fmt.Errorf("set the owner: %w", err)
@@ -46,7 +46,7 @@ func (s *step) lookUpID(_ context.Context, database, name string) (int, error) {
 		return 0, err
 	}
 	id, err := strconv.Atoi(text)
-	return int(uint32(id)), err // nobody is -2
+	return int(uint32(id)), err // the account "nobody" has the ID -2
 }
 
 func directoryID(database, name string) (string, error) {

@@ -15,7 +15,7 @@ func (p permissions) applyToLink(dir *os.File, name string) error {
 	}
 	defer link.Close()
 	if _, err := unix.Readlinkat(fd(link), "", make([]byte, 1)); err != nil {
-		return fmt.Errorf("the new link was replaced: %w", err)
+		return fmt.Errorf("another process replaced the new symbolic link: %w", err)
 	}
 	if err := unix.Fchownat(fd(link), "", p.uid, p.gid, unix.AT_EMPTY_PATH); err != nil {
 		return fmt.Errorf("set the owner: %w", err)

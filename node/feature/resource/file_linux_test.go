@@ -19,7 +19,7 @@ import (
 	"fleet/node/system/process"
 )
 
-// fileRig is a rig with a directory for files. Giving files away needs root.
+// fileRig is a rig with a directory for test files. Changing their owner requires root.
 type fileRig struct {
 	*rig
 	dir string
@@ -188,7 +188,7 @@ func TestFileRefusals(t *testing.T) {
 		{"", rigInputs{"contents": "x"}, "has no input"},
 		{"", rigInputs{"path": "f\nchanged: g"}, "control character"},
 		{"", rigInputs{"state": "directory", "content": "x"}, "requires the state present"},
-		{"", rigInputs{"target": "x"}, "require each other"},
+		{"", rigInputs{"target": "x"}, "must be used together"},
 		{"", rigInputs{"restart": "fleet"}, "refusing to restart"},
 		{"", rigInputs{"reload": "--all"}, "invalid service"},
 		{"", rigInputs{"content": document.SecretMark("/denied", 1)}, "no grant"},
@@ -295,7 +295,8 @@ func TestFileRollback(t *testing.T) {
 	}
 }
 
-// After a restart of the agent, starting a process returns the result of the earlier one.
+// After an agent restart, Task.Start returns the earlier process's result without running
+// anything. That must not count as a reload of the new file.
 func TestFileRollbackTakenBack(t *testing.T) {
 	r := newFileRig(t)
 	r.withService("active")

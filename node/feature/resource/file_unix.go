@@ -43,10 +43,10 @@ func readFileSpec(ctx context.Context, s *step) (*fileSpec, error) {
 		validate: in.validate, service: in.service, guard: in.guard,
 	}
 	switch {
-	case f.kind == 0: // other inputs may stay, so that changing the state is enough
+	case f.kind == 0: // state absent ignores the other inputs, so users need not remove them
 		return f, nil
 	case (f.target != "") != (f.kind == unix.S_IFLNK):
-		return nil, errors.New("the state link and the input target require each other")
+		return nil, errors.New("state \"link\" and input \"target\" must be used together")
 	case f.want.mode >= 0 && f.kind == unix.S_IFLNK:
 		return nil, errors.New("input mode: a symbolic link has no mode")
 	case f.validate != "" && !strings.Contains(f.validate, "%s"):
@@ -161,7 +161,8 @@ func (f *fileSpec) initialPermissions() permissions {
 	return p
 }
 
-// permissionsAfter fills in what the inputs leave open from an existing file.
+// permissionsAfter returns the permissions after the change. Those that the inputs do not
+// specify come from the existing file.
 func (f *fileSpec) permissionsAfter(has permissions, kind uint32) permissions {
 	p := f.want
 	if p.uid == -1 {
@@ -182,7 +183,8 @@ func (f *fileSpec) permissionsAfter(has permissions, kind uint32) permissions {
 	return p
 }
 
-// apply prepares and validates a change. It then calls around with the function that makes it.
+// apply prepares and validates a change, and then calls the around callback with a function
+// that commits it.
 func (f *fileSpec) apply(ctx context.Context, s *step, e *entry, c fileChange, around func(commit func() error) error) error {
 	if c.replace && f.kind == unix.S_IFREG {
 		return e.write(f.content, c.to, func(path string, commit func() error) error {

@@ -15,9 +15,9 @@ import (
 // checkForWindows rejects the inputs that only Unix supports.
 func (f fileInputs) checkForWindows() error {
 	switch {
-	case f.state == "absent": // other inputs may stay, so that changing the state is enough
+	case f.state == "absent": // state absent ignores the other inputs, so users need not remove them
 	case f.state == "link" || f.target != "":
-		return errors.New("the state link and the input target are not supported on Windows")
+		return errors.New("state \"link\" and input \"target\" are not supported on Windows")
 	case f.owner != "" || f.group != "":
 		return errors.New("the inputs owner and group are not supported on Windows")
 	case f.validate != "":
@@ -75,7 +75,8 @@ func ensureFile(ctx context.Context, s *step) error {
 	case what == "":
 		return in.service.finish(ctx, s, key)
 	}
-	// Once the file has changed, a run with the corrected name would see no reason to restart.
+	// Check the service name before changing the file. Otherwise, a rerun with a corrected name
+	// would find the file up to date and skip the restart.
 	if _, err := in.service.due(ctx, s); err != nil {
 		return err
 	}
@@ -130,7 +131,7 @@ func (e *entry) save() (undo, error) {
 		return undo{Files: []savedFile{{Path: e.path, Absent: true}}}, nil
 	}
 	if e.kind != kindFile || e.info.FileSizeHigh > 0 || e.info.FileSizeLow > maxSavedFile {
-		return undo{}, fmt.Errorf("can prepare a rollback only of a regular file of at most %d bytes; set guard to false", maxSavedFile)
+		return undo{}, fmt.Errorf("cannot prepare a rollback: the path must be a regular file of at most %d bytes; set guard to false", maxSavedFile)
 	}
 	content, err1 := e.content(maxSavedFile)
 	sddl, err2 := readSDDL(e.file)

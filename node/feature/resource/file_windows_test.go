@@ -93,7 +93,7 @@ func TestWindowsFileACL(t *testing.T) {
 		if got := securityOf(inputs["path"].(string)); strings.Contains(got, ";WD)") || !strings.Contains(got, ";SY)") {
 			t.Errorf("%v: the ACL is %s", inputs, got)
 		}
-		share(dir) // not for the first case: Wine merges it even into a protected ACL
+		share(dir) // only after the first case: Wine merges the directory's entries even into a protected ACL
 	}
 	r.must(os.Link(path, dir+`\link`))
 	r.refuses(ensureFile, rigInputs{"path": path, "mode": "0600"}, "hard links", tree)

@@ -156,7 +156,7 @@ func (e *entry) content(limit int) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(e.file, 0, int64(limit)))
 }
 
-// permissions are those of a file. -1 leaves one as it is.
+// permissions holds a file's owner, group and mode. A value of -1 means unchanged.
 type permissions struct{ uid, gid, mode int }
 
 func (e *entry) permissions() permissions {
@@ -201,7 +201,7 @@ func (e *entry) remove() error {
 // entry's name.
 func (e *entry) withTemporary(use func(temporary string, commit func() error) error) error {
 	temporary := temporaryName(e.name)
-	_ = unix.Unlinkat(fd(e.dir), temporary, 0) // creating it fails if it is still there
+	_ = unix.Unlinkat(fd(e.dir), temporary, 0) // remove a leftover; if this fails, creating the file reports an error
 	defer unix.Unlinkat(fd(e.dir), temporary, 0)
 	return use(temporary, func() error {
 		if err := unix.Renameat(fd(e.dir), temporary, fd(e.dir), e.name); err != nil {
@@ -255,6 +255,6 @@ func parseID(text string) (int, bool) {
 	return int(id), err == nil && id < 1<<32-1
 }
 
-// unknownID stands for an account that does not exist in check mode, where an earlier step that
-// would create it has changed nothing.
+// unknownID is a placeholder for a missing account in check mode. That is not an error,
+// because an earlier step might create the account in a real run.
 const unknownID = -2

@@ -134,7 +134,7 @@ func (e *entry) reopen(access uint32) error {
 		return err
 	}
 	if e.kind != was.kind || e.info.FileIndexHigh != was.info.FileIndexHigh || e.info.FileIndexLow != was.info.FileIndexLow {
-		return errors.New("another process replaced it")
+		return errors.New("another process replaced the file")
 	}
 	return nil
 }
@@ -181,7 +181,7 @@ const keptAttributes = windows.FILE_ATTRIBUTE_HIDDEN | windows.FILE_ATTRIBUTE_SY
 // write replaces the file atomically. The copy has its final ACL from the moment that it exists.
 func (e *entry) write(content []byte, sddl string, private bool) error {
 	temporary := temporaryName(strings.ToLower(e.name))
-	_ = e.remove(temporary) // creating it fails if it is still there
+	_ = e.remove(temporary) // remove a leftover; if this fails, creating the file reports an error
 	f, err := e.create(temporary, opening{
 		access: windows.FILE_GENERIC_WRITE | windows.DELETE, attributes: e.info.FileAttributes & keptAttributes, options: windows.FILE_NON_DIRECTORY_FILE,
 	}, sddl)

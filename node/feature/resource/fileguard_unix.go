@@ -44,11 +44,11 @@ func (f *fileSpec) guarded() bool {
 	return slices.Contains(networkServices, name) || slices.ContainsFunc(networkPaths, func(p string) bool { return strings.HasPrefix(f.path, p) })
 }
 
-// undoFor returns what restores an entry.
+// undoFor returns the undo record that restores an entry's current state.
 func (f *fileSpec) undoFor(e *entry) (u undo, err error) {
 	p := e.permissions()
 	switch kind := e.kind(); {
-	case e.movable || e.exposed(): // the undo goes by path
+	case e.movable || e.exposed(): // a rollback reopens the path, which another user could redirect
 		return u, errors.New("cannot prepare a rollback, because another user can write to a directory in the path; set guard to false")
 	case kind == 0:
 		u.Files = []savedFile{{Path: e.path, Absent: true}}

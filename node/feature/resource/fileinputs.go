@@ -75,8 +75,8 @@ var resourceLocks = sync.OnceValue(func() (locks [64]chan struct{}) {
 	return locks
 })
 
-// lockResource keeps two steps from changing one resource at once. Names can share a lock, so a
-// step holds only one.
+// lockResource prevents two steps from changing a resource concurrently. Different names can
+// map to the same lock, so to avoid deadlock a step must hold only one at a time.
 func lockResource(ctx context.Context, name string) (release func(), err error) {
 	locks := resourceLocks()
 	lock := locks[crc32.ChecksumIEEE([]byte(name))%uint32(len(locks))]

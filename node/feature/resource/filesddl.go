@@ -26,9 +26,9 @@ func privilegedSID(sid, agent string) bool {
 		strings.HasPrefix(sid, "S-1-5-82-") // IIS APPPOOL\NAME
 }
 
-// privateSDDL returns a descriptor that inherits nothing and has the entries of old, less those
-// that give ordinary users access. already reports that old had none of them. Nothing is kept of
-// a descriptor that an ordinary user owns, or that cannot be read.
+// privateSDDL returns the security descriptor old with inheritance disabled, and without the
+// entries that grant access to ordinary users. The bool result is true if there were no such
+// entries. If old cannot be parsed or its owner is an ordinary user, none of it is kept.
 func privateSDDL(old, agent string, directory bool) (sddl string, already bool) {
 	owner, entries := agent, ""
 	if m := sddlParts().FindStringSubmatch(old); m != nil && privilegedSID(m[1], agent) {

@@ -72,8 +72,9 @@ func (e *entry) create(name string, o opening, sddl string) (f *os.File, err err
 	if err != nil || strings.Contains(sddl, "D:P") {
 		return f, err
 	}
-	// Creation can merge the directory's entries into an ACL that is not protected, and so would
-	// SetSecurityInfo. This sets it exactly; the request bit keeps automatic inheritance on.
+	// Creating a file can merge the directory's entries into an unprotected ACL, and so can
+	// SetSecurityInfo. SetKernelObjectSecurity sets the ACL exactly; SE_DACL_AUTO_INHERIT_REQ
+	// keeps automatic inheritance enabled.
 	if strings.Contains(sddl, "D:AI") {
 		err = o.security.SetControl(windows.SE_DACL_AUTO_INHERIT_REQ, windows.SE_DACL_AUTO_INHERIT_REQ)
 	}
@@ -110,7 +111,7 @@ func (e *entry) restrict(sddl string) error {
 func withAnyOwner(do func() error) error {
 	runtime.LockOSThread()
 	defer func() {
-		if windows.RevertToSelf() == nil { // otherwise the thread ends with the goroutine
+		if windows.RevertToSelf() == nil { // on failure, stay locked so that Go never reuses the privileged thread
 			runtime.UnlockOSThread()
 		}
 	}()

@@ -145,8 +145,9 @@ func (v fileService) apply(ctx context.Context, s *step, guarded bool) error {
 	return nil
 }
 
-// restarting takes the place of a path in the marker of a restart that has begun. Without it, a
-// daemon that fleet stopped and could not start would look as if it was meant to be stopped.
+// restarting is the marker key (normally a file path) that records a restart in progress.
+// Without that marker, a daemon that fleet stopped but failed to start would look
+// intentionally stopped.
 const restarting = "restarting"
 
 func (v fileService) daemonDue(ctx context.Context, s *step, d daemon) (bool, error) {
@@ -162,7 +163,7 @@ func (v fileService) daemonDue(ctx context.Context, s *step, d daemon) (bool, er
 }
 
 func (v fileService) restartDaemon(ctx context.Context, s *step, d daemon, guarded bool) (err error) {
-	if !guarded { // a rollback starts it again
+	if !guarded { // a guarded change needs no marker: its rollback restarts the daemon
 		err = v.markPending(s, restarting)
 	}
 	if err == nil {

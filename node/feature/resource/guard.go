@@ -31,7 +31,7 @@ type Host interface {
 	File(name string) string
 }
 
-// Member is a Host that belongs to a fleet. Any other Host has no links to lose.
+// Member is a Host that belongs to a fleet. The guard verifies connectivity only on such hosts.
 type Member interface {
 	Host
 	Address() string
@@ -56,7 +56,7 @@ type guarded struct {
 	ID   string // equal for equal changes, such as path, content and reload; only its digest is stored
 	Undo undo
 
-	// MustVerify refuses the change if its effect on the links cannot be tested.
+	// MustVerify rejects the change if its effect on connectivity cannot be tested.
 	MustVerify bool
 }
 
@@ -153,7 +153,8 @@ func (g *guard) store(st *guardState) error {
 	return private.Replace(g.host.File(guardFile), b, 0o600)
 }
 
-// recover makes sure that the guard is held once after the agent starts.
+// recover rolls back a change that was left unverified before the agent restarted. It only
+// acquires and releases the guard, because hold performs the rollback.
 func (g *guard) recover(ctx context.Context) {
 	if release, err := g.hold(ctx, &step{}); err == nil {
 		release()
@@ -184,7 +185,7 @@ func (g *guard) hold(ctx context.Context, s *step) (release func(), err error) {
 	if err == nil && st.Pending != nil {
 		cause := errors.New("the agent stopped before it verified the change")
 		st.remember(cause.Error(), 0)
-		_ = g.rollBack(ctx, st, cause, 10) // it is logged; after a reboot, the firewall may still be starting
+		_ = g.rollBack(ctx, st, cause, 10) // rollBack logs errors; retry, since the firewall may still be starting after a reboot
 	}
 	if !g.restored {
 		g.restored = true
@@ -230,7 +231,7 @@ func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() er
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case c.MustVerify && !w.CoversPort(before):
-		return errors.New("not applied: it affects fleet's own port, and no other host can verify it")
+		return errors.New("not applied: the change affects fleet's own port, and no other host can verify that the port stays reachable")
 	case blind && len(w.Hosts) > 0 && last.Reason != "":
 		return fmt.Errorf("rolled back earlier, and not tried again while the fleet is unreachable: %s", last.Reason)
 	case blind && len(w.Hosts) > 0:
@@ -249,7 +250,7 @@ func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() er
 	case lost == nil:
 		done := guardState{Version: guardVersion, Rollbacks: slices.Clone(st.Rollbacks)}
 		done.take(change)
-		if err := g.store(&done); err != nil { // the next agent would roll it back
+		if err := g.store(&done); err != nil { // still pending on disk, so an agent restart would roll it back anyway
 			return g.rollBack(ctx, st, err, 3)
 		}
 		return nil

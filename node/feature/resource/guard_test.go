@@ -64,7 +64,8 @@ func (h *linkedHost) change(rules string) guarded {
 	}}}
 }
 
-// apply writes c.ID as the rules, and then calls then. ticket is "" for a scheduled run.
+// apply makes a guarded change that writes c.ID to the rules file and runs the callback.
+// ticket is "" for a scheduled run.
 func (h *linkedHost) apply(ctx context.Context, ticket string, c guarded, then func() error) error {
 	s := &step{Task: &runcmd.Task{Ticket: []byte(ticket), Stderr: io.Discard}}
 	return h.guard.protect(ctx, s, c, func() error {
@@ -152,7 +153,7 @@ func TestGuardInterrupted(t *testing.T) {
 		h.want(h.apply(ctx, "", h.change("new"), func() error { cancel(); return nil }), "rolled back: the step was stopped", "old")
 
 		h.want(h.apply(t.Context(), "", h.change("new"), func() error {
-			newGuard(h).recover(t.Context()) // as the next agent would
+			newGuard(h).recover(t.Context()) // simulates an agent restart
 			h.want(nil, "", "old")
 			return nil
 		}), "", "old")

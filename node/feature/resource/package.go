@@ -24,7 +24,8 @@ func ensurePackage(ctx context.Context, s *step) error {
 	if err != nil {
 		return err
 	}
-	// The file exists if an earlier agent left a worker, whose result is still to be reported.
+	// This file exists if a worker was started before an agent restart. That worker's result must
+	// still be reported.
 	order := fmt.Sprintf("package-%d.json", s.Number)
 	if _, err := s.Dir.Stat(order); err != nil && d.State != patch.Latest {
 		differences, err := d.Differences(ctx)
@@ -77,7 +78,7 @@ func runPackageWorker(ctx context.Context, s *step, d patch.Desired, order strin
 	if err != nil {
 		return result, err
 	}
-	if _, err := s.Dir.Stat(order); err != nil { // a worker may be reading it
+	if _, err := s.Dir.Stat(order); err != nil { // never overwrite the file: a running worker may be reading it
 		if err := s.Dir.WriteFile(order, b, 0o600); err != nil {
 			return result, err
 		}
@@ -95,7 +96,7 @@ func runPackageWorker(ctx context.Context, s *step, d patch.Desired, order strin
 		spec.Timeout = max(time.Until(deadline), time.Second)
 	}
 	exit, err := s.Start(ctx, spec)
-	if errors.Is(err, process.ErrLost) && ctx.Err() == nil { // the host rebooted: a new worker repairs
+	if errors.Is(err, process.ErrLost) && ctx.Err() == nil { // the host rebooted; start a new worker to repair the interrupted change
 		stdout = process.Buffer{Limit: maxRead}
 		exit, err = s.Start(ctx, spec)
 	}

@@ -119,7 +119,7 @@ func checkEffect(ctx context.Context, s *step, r portRule, backend string) error
 	if err != nil {
 		return err
 	}
-	if !r.open && backend != "nftables" && !rules.has(backend) { // it uses iptables-legacy
+	if !r.open && backend != "nftables" && !rules.has(backend) { // the backend uses iptables-legacy, whose rules nft cannot list
 		return nil
 	}
 	rules.trustUFW = backend == "ufw"

@@ -22,7 +22,8 @@ const (
 	firewalldNotRunning = 252 // exit code of firewall-cmd
 )
 
-// firewalldCache holds the rules that firewall-cmd has shown to be in sync in one state.
+// firewalldCache remembers which rules firewall-cmd has confirmed. It is valid while the
+// digest of firewalld's configuration equals state.
 type firewalldCache struct {
 	state  fleet.Digest
 	inSync map[portRule]bool
@@ -92,7 +93,8 @@ func parseZones(listing string) (zones []zone) {
 }
 
 func ensureFirewalld(ctx context.Context, s *step, r portRule) error {
-	// firewall-cmd is slow, and fails in other ways without D-Bus.
+	// Look for the firewalld process first: firewall-cmd is slow, and without D-Bus it fails with
+	// errors other than "not running".
 	if lookPath("firewall-cmd") == "" || !firewalldRuns() {
 		return errInactive
 	}

@@ -77,7 +77,8 @@ func (f firewallRule) equal(o firewallRule) bool {
 		(f.Remote == o.Remote || ok1 && ok2 && a.covers(b) && b.covers(a))
 }
 
-// blocks reports whether a rule drops one of r's ports for all of its sources, in some profiles.
+// blocks reports whether f blocks at least one of r's ports for all of r's source addresses,
+// in any of the given profiles.
 func (f firewallRule) blocks(r portRule, profiles int32) bool {
 	remote, _ := parseAddresses(f.Remote)
 	if !f.Enabled || f.Action != fwBlock || f.Direction != fwInbound || f.Profiles&profiles == 0 || len(f.Limits) > 0 || !remote.covers(addressesOf(r.source)) {
@@ -89,8 +90,9 @@ func (f firewallRule) blocks(r portRule, profiles int32) bool {
 	})
 }
 
-// firewallRules translates port rules. On Windows a block always wins, so the narrower sources
-// that are open are cut out of it, separately for each range of ports.
+// firewallRules translates port rules to Windows Firewall rules. On Windows a block rule
+// always overrides an allow rule, so allowed subnets are subtracted from each block rule's
+// addresses, separately for each port range.
 func firewallRules(rules []portRule) (translated []firewallRule) {
 	for _, r := range rules {
 		exceptions := slices.DeleteFunc(slices.Clone(rules), func(o portRule) bool {
@@ -109,7 +111,7 @@ func firewallRules(rules []portRule) (translated []firewallRule) {
 				}
 			}
 			f := firewallRule{
-				Enabled:   len(remote) > 0, // otherwise it only records r
+				Enabled:   len(remote) > 0, // with no addresses left, the rule is kept only as a record of r
 				Direction: fwInbound, Profiles: fwEveryProfile, Protocol: r.protocolNumber(),
 				Ports: part.ports("-"), Remote: cmp.Or(remote.String(), addressesOf(r.source).String()),
 			}
@@ -144,7 +146,7 @@ func (p firewallPolicy) admits(r portRule) error {
 	}
 	for _, f := range p.rules {
 		if _, own := f.origin(); !own && r.open && f.blocks(r, p.profiles) {
-			return fmt.Errorf("it is blocked by the firewall rule %.100q", f.Name)
+			return fmt.Errorf("the port is blocked by the firewall rule %.100q", f.Name)
 		}
 	}
 	return nil
@@ -176,8 +178,9 @@ type savedFirewall struct {
 	Rules []firewallRule `json:"rules"`
 }
 
-// restore makes these fleet's only rules. It adds before it removes, so that no port is open or
-// closed in between. Rules that were edited go first, because removal is by name.
+// restore replaces fleet's firewall rules with the saved ones. It adds rules before it removes
+// any, so that no port briefly changes state. The exception is a modified rule: removal is by
+// name, so it must be removed before its replacement is added.
 func (saved savedFirewall) restore() error {
 	if systemFirewall == nil {
 		return errors.ErrUnsupported
@@ -200,7 +203,7 @@ func (saved savedFirewall) restore() error {
 	for _, f := range lacking(saved.Rules, kept) {
 		err = errors.Join(err, systemFirewall.add(f))
 	}
-	for _, f := range lacking(kept, saved.Rules) { // also after an error: a rollback must lift its block
+	for _, f := range lacking(kept, saved.Rules) { // even after an error, because a rollback must remove the blocking rule
 		err = errors.Join(err, systemFirewall.remove(f.Name))
 	}
 	return err

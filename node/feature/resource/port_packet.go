@@ -116,10 +116,10 @@ func (p *packet) apply(chain nftName, rule nftObject) (verdict, next string) {
 					}
 				}
 			case "limit":
-				if body["inv"] == true { // only above a rate
+				if body["inv"] == true { // "limit over" matches only traffic above a rate
 					return "", ""
 				}
-			case "meter", "ct count", "quota": // only above a limit, as a rule
+			case "meter", "ct count", "quota": // these usually drop only traffic above a limit
 				if slices.ContainsFunc(rule.Expr, func(s map[string]any) bool { v, _ := verdictOf(s); return v == "drop" }) {
 					return "", ""
 				}
@@ -156,7 +156,8 @@ func object(v any) map[string]any {
 	return m
 }
 
-// selector names what an expression reads, such as "tcp dport" or "ct state"; "" if it computes.
+// selector returns the field that an expression reads, such as "tcp dport" or "ct state", or
+// "" for a computed value.
 func selector(expr any) string {
 	for kind, body := range object(expr) {
 		switch o := object(body); kind {

@@ -69,7 +69,8 @@ func (r portRule) sharesPorts(o portRule) bool {
 	return r.protocol == o.protocol && r.first <= o.last && o.first <= r.last
 }
 
-// without returns the rules, less the ports for which r states the opposite for the same source.
+// without removes r's ports from the rules that have the same source and the opposite action,
+// splitting port ranges as needed.
 func (r portRule) without(rules []portRule) (rest []portRule) {
 	for _, o := range rules {
 		if o.open == r.open || o.source != r.source || !o.sharesPorts(r) {

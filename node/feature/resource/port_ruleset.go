@@ -37,7 +37,7 @@ type ruleset struct {
 	rules map[nftName][]nftObject
 	sets  map[nftName][]any
 
-	trustUFW bool // its user rules were checked in its files; nft cannot list their port ranges
+	trustUFW bool // ufw's user rules were already checked in its files, as nft cannot list their port ranges
 }
 
 var errListing = errors.New("cannot read the JSON output of nft (some versions garble it if a table has a flag, such as dormant)")
@@ -115,7 +115,7 @@ func localTargets(r portRule, own netip.Addr) ([]target, error) {
 	var facing, primary string
 	for _, device := range devices {
 		addrs, err := device.Addrs()
-		if err != nil || device.Flags&net.FlagLoopback != 0 { // it has just been removed
+		if err != nil || device.Flags&net.FlagLoopback != 0 { // an error means that the interface was just removed
 			continue
 		}
 		for _, a := range addrs {

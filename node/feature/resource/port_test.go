@@ -143,7 +143,7 @@ func TestPlanUFW(t *testing.T) {
 	}
 }
 
-// FuzzPortRule: a valid rule survives each backend's format.
+// FuzzPortRule checks that a valid rule round-trips through each backend's format.
 func FuzzPortRule(f *testing.F) {
 	f.Add("23", "", true)
 	f.Add("1:65535/udp", "fd00::1/8", false)

@@ -63,7 +63,7 @@ func (u ufwRule) allows() bool {
 
 func (u ufwRule) routes() bool { return strings.HasPrefix(u.tuples[0][0], "route:") }
 
-// sameMatch reports whether ufw takes u and r for one rule, whatever their actions.
+// sameMatch reports whether ufw considers u and r the same rule, ignoring their actions.
 func (u ufwRule) sameMatch(r portRule) bool {
 	t := u.tuples[0]
 	source, _ := document.ParseNetwork(t[5])
@@ -87,8 +87,9 @@ func (u ufwRule) contradicts(r portRule) bool {
 	})
 }
 
-// planUFW returns the commands that put r in effect, and the rule if it already is. r has a
-// source. The rules are those of its family, and ufw numbers them from offset+1.
+// planUFW returns the commands that put r into effect, or the existing rule if r is already in
+// effect. r.source must be set. rules holds the rules for r's address family, which ufw
+// numbers from offset+1.
 func planUFW(rules []ufwRule, offset int, r portRule) (commands [][]string, found *ufwRule) {
 	conflict := func(u ufwRule) bool { return u.contradicts(r) }
 	same := slices.IndexFunc(rules, func(u ufwRule) bool { return u.sameMatch(r) })
@@ -113,7 +114,7 @@ func ensureUFW(ctx context.Context, s *step, r portRule) error {
 	if lookPath("ufw") == "" || !strings.EqualFold(setting("/etc/ufw/ufw.conf", "ENABLED"), "yes") {
 		return errInactive
 	}
-	if _, err := s.read(ctx, "iptables", "-w", "-S", "ufw-user-input"); exitCode(err) == 1 { // ufw's own test
+	if _, err := s.read(ctx, "iptables", "-w", "-S", "ufw-user-input"); exitCode(err) == 1 { // the check that ufw itself uses to tell whether it is active
 		return errInactive
 	} else if err != nil {
 		return err

@@ -23,7 +23,7 @@ import (
 // An action makes one pass over its resource. It calls step.change for each difference.
 type action func(ctx context.Context, s *step) error
 
-// Part is the part of a host that runs the actions.
+// Part provides the resource actions as command plugins. They share one rollback guard.
 type Part struct {
 	guard *guard
 }
@@ -60,8 +60,8 @@ type skip string
 
 func (s skip) Error() string { return string(s) }
 
-// maxPasses allows one pass for a process that an earlier agent left, one that changes the
-// host, and one that verifies.
+// maxPasses allows one pass to collect a process started before an agent restart, one to
+// change the host, and one to verify.
 const maxPasses = 3
 
 var errTimedOut = errors.New("the step timed out")

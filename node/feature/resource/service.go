@@ -97,8 +97,9 @@ func ensureService(ctx context.Context, s *step) error {
 	return nil
 }
 
-// awaited reports whether a check needs a unit that is missing. That is drift, because an earlier
-// step that would install the unit has changed nothing.
+// awaited reports whether, in check mode, the unit to enable or start does not exist. That
+// counts as drift rather than an error, because an earlier step might install the unit in a
+// real run.
 func (v *unitStep) awaited(enable, start bool) bool {
 	return v.check && v.unit["LoadState"] == "not-found" && (enable || start && !v.unit.Running())
 }
@@ -123,7 +124,7 @@ func (v *unitStep) systemctl(ctx context.Context, args ...string) error {
 // A changed file alone is not drift: reloading would not affect the running service.
 func (v *unitStep) prepare(ctx context.Context) error {
 	if v.unit["NeedDaemonReload"] == "yes" {
-		if v.check || v.verifying { // what systemd knows is outdated
+		if v.check || v.verifying { // this pass cannot reload, so systemd's data is too stale to check
 			return nil
 		}
 		if err := v.systemctl(ctx, "daemon-reload"); err != nil {
@@ -148,9 +149,9 @@ func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
 		if unusable := v.unit.Usable(); unusable != nil {
 			err = unusable
 		}
-		return v.wrap(errors.Join(errors.New("cannot tell whether it is enabled"), err))
+		return v.wrap(errors.Join(errors.New("cannot determine whether the unit is enabled"), err))
 	case "static", "indirect", "generated", "transient":
-		// It has no links of its own, so it is enabled if another unit starts it.
+		// Such a unit cannot be enabled directly, so it counts as enabled if another unit starts it.
 		starters := strings.Fields(v.unit["WantedBy"] + " " + v.unit["RequiredBy"] + " " + v.unit["TriggeredBy"])
 		switch {
 		case want == (len(starters) > 0):
@@ -224,7 +225,7 @@ func (v *unitStep) start(ctx context.Context) error {
 			}
 		}
 		if err := v.systemctl(ctx, "start", "--", id); exitCode(err) > 0 {
-			return fmt.Errorf("it failed to start (see journalctl -u %s)", id)
+			return fmt.Errorf("the service failed to start (see journalctl -u %s)", id)
 		} else if err != nil {
 			return err
 		}
@@ -250,12 +251,12 @@ func (v *unitStep) staysUp(ctx context.Context) error {
 			return err
 		}
 	}
-	problem := "it did not stay running: " + v.unit.String()
+	problem := "the service did not stay running: " + v.unit.String()
 	switch {
 	case v.unit.Running() && v.unit["InvocationID"] == first["InvocationID"]:
 		return nil
 	case !v.unit.Stopped():
-		problem = "it did not stay running: it keeps restarting"
+		problem = "the service did not stay running: it keeps restarting"
 	case !first.Running() && v.unit["ConditionResult"] == "no":
 		problem = "it exited at once, or a start condition is not met"
 	}

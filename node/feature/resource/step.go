@@ -35,7 +35,8 @@ type step struct {
 	reported    []string
 }
 
-// change makes one change, unless the step only checks. what describes it without any secret.
+// change calls do to make one change, except in check mode. The description in what must not
+// contain secrets.
 func (s *step) change(what string, do func() error) error {
 	s.differences = append(s.differences, what)
 	prefix := fleet.ChangedPrefix
@@ -175,7 +176,8 @@ func (s *step) read(ctx context.Context, program string, args ...string) (string
 	return s.feed(ctx, "", program, args...)
 }
 
-// feed is read with an input for the program. Unlike with run, the program ends with the agent.
+// feed is like step.read, but writes input to the program's stdin. Unlike a program started by
+// step.run, this one does not outlive the agent.
 func (s *step) feed(ctx context.Context, input, program string, args ...string) (string, error) {
 	path := lookPath(program)
 	if path == "" {
@@ -217,7 +219,7 @@ func (s *step) run(ctx context.Context, spec process.Spec) error {
 	}
 	stderr := process.Buffer{Limit: maxRead}
 	spec.Env, spec.Stdout, spec.Stderr = append(environment(s.Env), spec.Env...), s.Stderr, io.MultiWriter(s.Stderr, &stderr)
-	if deadline, ok := ctx.Deadline(); ok && spec.Timeout == 0 { // a keeper enforces it without this agent
+	if deadline, ok := ctx.Deadline(); ok && spec.Timeout == 0 { // the keeper process enforces the timeout even if the agent exits
 		spec.Timeout = max(time.Until(deadline), time.Second)
 	}
 	switch exit, err := s.Start(ctx, spec); {

@@ -2,7 +2,7 @@
 
 package resource
 
-// systemDaemon is not called on Linux.
+// systemDaemon returns the launchd job with the given name. It is not called on Linux.
 func systemDaemon(s *step, name string) daemon {
 	return launchdJob{s, name, []string{"/Library/LaunchDaemons", "/System/Library/LaunchDaemons"}}
 }

@@ -182,7 +182,7 @@ func (u *userSpec) creationOptions(args []string) ([]string, error) {
 		args = append(args, "-m")
 	}
 	group, err := localRecord("group", fieldName, u.name)
-	if u.group == "" && group != nil { // useradd would fail to create it
+	if u.group == "" && group != nil { // reuse the group named after the user; useradd would fail because it exists
 		args = append(args, "-g", group[fieldID])
 	}
 	return args, err

@@ -35,7 +35,7 @@ func parseKeys(values []string) (keys []string, err error) {
 	for _, line := range strings.FieldsFunc(strings.Join(values, "\n"), func(c rune) bool { return c == '\n' || c == '\r' }) {
 		switch line = strings.TrimSpace(strings.TrimPrefix(line, "\ufeff")); {
 		case isComment(line), slices.Contains(keys, line):
-		case keyOf(line) == "": // not quoted: it may be a private key
+		case keyOf(line) == "": // keep the line out of the error: it may be a private key
 			return nil, fmt.Errorf("input authorizedKeys: key %d is not an SSH public key, such as ssh-ed25519 AAAA... COMMENT", len(keys)+1)
 		default:
 			keys = append(keys, line)

@@ -265,7 +265,7 @@ func (c *channel) notifyEnd(cause error) {
 			return
 		}
 		c.notify("this session has ended: " + cause.Error())
-		if isFleetClient(c.s.conn) { // otherwise it would also report a broken connection
+		if isFleetClient(c.s.conn) { // without an exit status, fleet's client would also report a broken connection
 			c.sendExit(login.Exit{Code: exitSession})
 		}
 	})

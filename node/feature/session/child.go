@@ -50,11 +50,13 @@ func (c *channel) shellCommand(line string) login.Command {
 	return c.s.shellCommand(line)
 }
 
-// unrestrictedShells run any command, so they need not be asked to run the SFTP server.
-// That keeps the account's startup files from replacing it with something unrecorded.
+// unrestrictedShells lists the shells that allow any command. For accounts with these shells
+// the SFTP server is started directly, so that shell startup files cannot replace it with an
+// unrecorded program.
 var unrestrictedShells = []string{"sh", "ash", "bash", "dash", "ksh", "mksh", "zsh", "csh", "tcsh", "fish"}
 
-// sftpCommand starts the SFTP server. Shells such as nologin and git-shell refuse to.
+// sftpCommand returns the command that starts the SFTP server. Unless the account's shell is
+// unrestricted, the command goes through that shell, so that nologin or git-shell can deny it.
 func (s *session) sftpCommand() (login.Command, error) {
 	if runtime.GOOS == "windows" || slices.Contains(unrestrictedShells, path.Base(s.shell())) {
 		return login.Command{Args: []string{"fleet", ChildCommand, childFiles}}, nil

@@ -79,7 +79,8 @@ func (c *channel) spawn() (err error) {
 			if ours[i], cmd.Stdio[i], err = os.Pipe(); err != nil {
 				return err
 			}
-			// Opening /dev/stderr checks the pipe's owner. Only Linux has one to set.
+			// Make the account own the pipe, so that the command can open /dev/stderr. The error is
+			// ignored because only Linux supports this.
 			_ = own(ours[i], c.s.Account)
 		}
 		ours[0], cmd.Stdio[0] = cmd.Stdio[0], ours[0]
@@ -144,7 +145,8 @@ func (c *channel) await() {
 	c.s.mu.Lock()
 	delete(c.s.channels, c)
 	c.s.mu.Unlock()
-	// Output that could not be recorded was not sent, so it must not look like success.
+	// If the session failed, output may have been withheld because it could not be recorded. The
+	// client must not see a successful exit.
 	if cause := context.Cause(c.s.over); cause != nil && endingOf(cause) != Killed {
 		c.notifyEnd(cause)
 	} else if err == nil {

@@ -28,8 +28,8 @@ type Result struct {
 	Signal string // such as "TERM", or empty
 }
 
-// Kill marks the cause with which the context of Serve is cancelled: the session ends
-// with all of its processes. Any other cause is a hangup.
+// Kill wraps a cancellation cause for Serve's context, so that the session kills all of its
+// processes. Any other cause only hangs up the session.
 func Kill(cause error) error { return endError{cause, Killed} }
 
 // endError is a cause that determines the Ending.

@@ -26,7 +26,7 @@ var systemFiles = []string{"/etc/locale.conf", "/etc/default/locale", "/etc/envi
 
 // defaultEnvironment returns the login environment, which PAM can override.
 func defaultEnvironment() []string {
-	if runtime.GOOS == "windows" { // where any user can create \etc
+	if runtime.GOOS == "windows" { // skip the files in /etc: on Windows, any user can create \etc
 		return nil
 	}
 	env := map[string]string{"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}

@@ -128,7 +128,7 @@ func (f *files) finished(r sftpRequest, code sftpCode) error {
 	case r.kind == sftpWrite && o != nil && code == sftpOK:
 		o.written += r.length
 	case r.kind == sftpRead || r.kind == sftpWrite:
-		if o != nil && code > sftpEOF && !o.failed { // clients have many in flight
+		if o != nil && code > sftpEOF && !o.failed { // report once per file, since clients pipeline many requests
 			line, o.failed = quietVerbs[r.kind]+" "+o.name, true
 		}
 	case r.extension == extFsync && code != sftpOK:

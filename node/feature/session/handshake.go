@@ -54,7 +54,7 @@ func (s *session) handshake(ctx context.Context, conn net.Conn) (channels <-chan
 	if err == nil && rejected == nil {
 		return channels, requests, nil
 	}
-	if err == nil { // fleet's client shows no banners
+	if err == nil { // fleet's client shows no banners, so send the reason in a channel rejection
 		conn.SetDeadline(time.Now().Add(handshakeTimeout))
 		go ssh.DiscardRequests(requests)
 		for n := range channels {

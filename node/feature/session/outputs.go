@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// How long background processes may hold the output of a command that has exited.
-// Other SSH clients without a terminal wait for the end of file, as with sshd.
-var execSilence, execDrain = 10 * time.Second, time.Minute // without output, and in total
+// Limits on how long fleet exec waits for background processes that keep the output open after
+// the command has exited. Other SSH clients without a terminal wait for EOF, as with sshd.
+var execSilence, execDrain = 10 * time.Second, time.Minute // idle timeout and total timeout
 
 // maxBuffered is the most that a pipe or a terminal holds.
 const maxBuffered = 1 << 20
@@ -21,7 +21,7 @@ type outputs struct {
 	files   []*os.File // stdout first
 	copying sync.WaitGroup
 
-	reads, writes atomic.Int64 // they differ while the client is being waited for
+	reads, writes atomic.Int64 // unequal while a write to the client is blocked
 	cut           atomic.Bool
 }
 
@@ -31,7 +31,7 @@ func (o *outputs) copy(to io.Writer, from *os.File) {
 		buf := make([]byte, 64<<10)
 		for left := maxBuffered; left >= 0; {
 			n, err := from.Read(buf)
-			if errors.Is(err, os.ErrDeadlineExceeded) { // set by limit; what is buffered still counts
+			if errors.Is(err, os.ErrDeadlineExceeded) { // outputs.limit set the deadline; still copy the buffered output
 				if n, err = readBuffered(from, buf); n == 0 && err == nil {
 					break
 				}
@@ -56,8 +56,8 @@ func (o *outputs) wait() bool {
 	return o.cut.Load()
 }
 
-// limit ends the copying after a silence or a total time, unless done is closed first.
-// Time during which the client reads nothing does not count.
+// limit stops the copying after an idle timeout (silence) or a total timeout, unless done is
+// closed first. Time spent blocked on the client does not count.
 func (o *outputs) limit(done <-chan struct{}, silence, total time.Duration) {
 	const step = 50 * time.Millisecond
 	tick := time.NewTicker(step)

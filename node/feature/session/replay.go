@@ -144,7 +144,8 @@ func (p Player) Play(ctx context.Context, to io.Writer, r *Recording) error {
 	}
 }
 
-// A Screen converts events to terminal output that can only draw.
+// A Screen converts recorded events to terminal output, keeping only the escape sequences that
+// draw on the screen.
 type Screen struct {
 	safe     safeScreen
 	channel  int

@@ -82,7 +82,7 @@ func (s *session) listen(forwards remoteForwards, r *ssh.Request) error {
 	if err != nil {
 		return err
 	}
-	forwards.cancel(socket) // its file was removed, or Listen would have failed
+	forwards.cancel(socket) // close any old listener: Listen succeeded, so its socket file was removed
 	forwards[socket] = []net.Listener{l}
 	if err := s.event("listen " + socket.Path); err != nil {
 		return err

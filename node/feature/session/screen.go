@@ -45,8 +45,8 @@ func (s *safeScreen) write(text string) error {
 	return err
 }
 
-// annotate writes text of the player's own. An escape sequence that the recorded
-// output left open does not swallow it.
+// annotate writes a message from the player, which stays visible even if the recorded output
+// stopped inside an escape sequence.
 func (s *safeScreen) annotate(text string) error {
 	s.state = inText
 	return s.write(text)

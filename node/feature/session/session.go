@@ -168,9 +168,9 @@ func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, req
 	if endingOf(cause) == Killed {
 		s.kill()
 	}
-	_ = s.conn.Close() // which hangs up; the client may have left
+	_ = s.conn.Close() // hangs up the commands; the client may have left
 	disconnected()
-	waitAtMost(&s.busy, flushTimeout) // hanging up needs the login, which may be stuck
+	waitAtMost(&s.busy, flushTimeout) // hangups go through the login process, which may be stuck
 	if late := context.Cause(ctx); endingOf(late) == Killed {
 		cause = late
 		s.login.Kill()
@@ -183,7 +183,7 @@ func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, req
 // kill ends all processes, and lets their last output and exit status reach the client.
 func (s *session) kill() {
 	s.broadcast(func(c *channel) { // errors mean that the process or the login has ended
-		if runtime.GOOS != "linux" { // only Linux finds them as descendants of the login
+		if runtime.GOOS != "linux" { // only on Linux does killing the login also kill its descendants
 			_ = c.command.process.Signal("KILL")
 		} else if c.terminal != nil { // interactive shells ignore SIGTERM
 			_ = c.command.process.Signal("HUP")

@@ -72,7 +72,7 @@ func readSFTPRequest(in io.Reader, buffer []byte) (r sftpRequest, data []byte, e
 	return r, data, nil
 }
 
-// sftpReply is a reply without its request ID. The zero value stands for a status.
+// sftpReply is a reply without its request ID. The zero value means that a status packet is sent.
 type sftpReply struct {
 	kind   byte
 	fields []any

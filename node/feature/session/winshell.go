@@ -40,8 +40,9 @@ func windowsCommand(line string, terminal, fleetClient bool) login.Command {
 // exactWord matches an argument as fleet exec writes it: plain, or quoted for a POSIX shell.
 var exactWord = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`[\w/.:%@,+=-]+|'[^']*'(?:\\''[^']*')*`) })
 
-// requote converts the quotes of a line that consists only of such arguments. Windows
-// shells would run part of an argument that contains a quote. Other lines are unchanged.
+// requote converts POSIX quoting with the quote function, if the line consists only of
+// arguments that match exactWord. Without this, Windows shells would execute part of an
+// argument that contains a quote. Other lines are returned unchanged.
 func requote(line string, quote func(string) string) (string, bool) {
 	words := exactWord().FindAllString(line, -1)
 	if strings.Join(words, " ") != line {

@@ -24,7 +24,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Answer serves the other voters.
+// Answer registers the RPC handlers that other voters call to request signatures.
 func (s *Service) Answer(server *rpc.Server) {
 	rpc.MethodProviders.Handle(server, rpc.IgnorePeer(s.signProviders))
 	rpc.MethodLogin.Handle(server, rpc.IgnorePeer(s.signLogin))
@@ -93,8 +93,8 @@ func (s *Service) derive(ctx context.Context, v state.View, p *fleet.IdentityPro
 	return &entry.Login{Request: request, Attestation: entry.Attestation{Statement: effect.Encode()}}, err
 }
 
-// collect returns this voter's signature of a message and those of others, until there are k.
-// With all, it waits for every voter. declined says why voters did not sign.
+// collect signs a message and requests signatures from the other voters until it has k. If all
+// is true, it waits for every voter. declined lists the reasons of voters that did not sign.
 func collect[Req any](ctx context.Context, s *Service, trust *identity.Trust, use identity.Use, message []byte, method rpc.Op[Req, rpc.SignatureResponse], req *Req,
 	all bool) (signatures []identity.KeySignature, declined []string, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -112,7 +112,7 @@ func collect[Req any](ctx context.Context, s *Service, trust *identity.Trust, us
 		asking.Go(func() {
 			resp, err := method.Call(ctx, s.QuorumRPC(), rpc.QuorumHost(voter.Node), req)
 			if err == nil && !identity.Verify(voter.Key, use, message, resp.Signature) {
-				err = errors.New("it has a different result; if no provider or role has just changed, compare the voters' releases")
+				err = errors.New("its signature does not match the expected login data; if no provider or role has just changed, check that all voters run the same release")
 			}
 			mu.Lock()
 			defer mu.Unlock()

@@ -34,7 +34,7 @@ type Host interface {
 	Notes() *audit.Notes
 }
 
-// Service is one voter's part in logins.
+// Service handles single sign-on requests on a voter.
 type Service struct {
 	Host
 	OpenSecret func(name string, sealed []byte) ([]byte, error)
@@ -144,7 +144,7 @@ func discover(ctx context.Context, v state.View, name string) (*fleet.IdentityPr
 		return nil, nil, err
 	}
 	if p.OIDC == nil {
-		return nil, nil, fleet.Errorf(fleet.Invalid, "identity provider %s takes a password", name)
+		return nil, nil, fleet.Errorf(fleet.Invalid, "identity provider %s uses password login, not OIDC", name)
 	}
 	found, err := oidc.Discover(ctx, p)
 	return p, found, err

@@ -35,7 +35,7 @@ func Call(ctx context.Context, address string, header http.Header, body []byte, 
 	}
 	request.Header.Set("User-Agent", "fleet")
 	maps.Copy(request.Header, header)
-	request.Header.Add("Via", "1.1 fleet") // the host's parameter endpoint refuses proxies, and this one runs as root
+	request.Header.Add("Via", "1.1 fleet") // the local parameter endpoint rejects Via, so a webhook cannot read it as root
 	request.Host = header.Get("Host")
 	answer, err := e.client.Do(request) // on a new connection, so net/http does not retry
 	if err != nil {
@@ -49,8 +49,8 @@ func Call(ctx context.Context, address string, header http.Header, body []byte, 
 	return answer.StatusCode, clip(strings.ToValidUTF8(e.hide(string(text), header), "\uFFFD"), limit), nil
 }
 
-// hide removes what a server echoes of a request's URL and headers. Values below 4 bytes stay,
-// because they occur in any text.
+// hide redacts the request's URL and header values from a response. Values shorter than 4
+// bytes are kept, because they would match unrelated text.
 func (e *endpoint) hide(text string, header http.Header) string {
 	whole := []string{e.url.String(), e.url.RequestURI(), e.url.Host, e.url.Hostname()}
 	credentials := []string{e.url.User.Username()}

@@ -20,7 +20,8 @@ const (
 	maxSimilar = 3
 )
 
-// A digest presents a message to a person. Its texts are single lines of printable characters.
+// A digest is a human-readable summary of a Message. Its strings are single lines of printable
+// characters.
 type digest struct {
 	items           []item // one of each kind of failure, the other failures, then the rest; large groups first
 	total, failures int    // events, including omitted ones
@@ -30,7 +31,7 @@ type digest struct {
 type item struct {
 	text    string
 	kind    string // see KindName
-	leads   bool   // it is the first of a kind of failure
+	leads   bool   // true for the first failure of each kind
 	time    string // of the last event
 	count   int
 	failure bool
@@ -94,7 +95,7 @@ func KindName(e *fleet.Event) string {
 	return clip(oneLine(strings.Join(strings.Fields(name), " ")), 60)
 }
 
-// groupBy keeps the order of first appearance.
+// groupBy groups events by key, in order of first appearance.
 func groupBy(events []fleet.Event, key func(*fleet.Event) string) (groups [][]fleet.Event) {
 	index := map[string]int{}
 	for _, e := range events {
@@ -107,7 +108,8 @@ func groupBy(events []fleet.Event, key func(*fleet.Event) string) (groups [][]fl
 	return groups
 }
 
-// kindOf is equal for events that report the same about different hosts, and for repetitions.
+// kindOf returns a grouping key. Events share a key if they are repeats, or report the same
+// thing about different hosts.
 func kindOf(e *fleet.Event) string {
 	subject := e.Text("command-id") + e.Text("association-id") + e.Text("compliance-type") + e.Text("code")
 	if e.Text(fleet.EventHostName) == "" {
@@ -187,7 +189,7 @@ func countEvents(events, failures int) string {
 // kind. The first lines are shortened until each kind of failure has one. No line starts with an
 // event's text.
 func (d digest) list(limit int, escape func(string) string) string {
-	const maxKinds, reserve = 200, 300 // bytes of the kinds in the last line, and of all of it
+	const maxKinds, reserve = 200, 300 // byte budgets for the last line's list of kinds, and for that whole line
 	const minLine = 64
 	var b strings.Builder
 	var kinds []string

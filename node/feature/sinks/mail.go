@@ -159,7 +159,7 @@ func (m *mail) greet(conn net.Conn) (*smtp.Client, error) {
 		return nil, fmt.Errorf("%s offers neither PLAIN nor LOGIN authentication", m.address)
 	}
 	if err != nil {
-		// The server's text can quote the password in any form.
+		// Report only the reply code: the server's text could echo the password in any encoding.
 		if reply, ok := errors.AsType[*textproto.Error](err); ok {
 			return nil, fmt.Errorf("%s refused the login of %s with code %d", m.address, m.cfg.Mail.User, reply.Code)
 		}
@@ -201,7 +201,7 @@ func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
 	out := gomail.NewMsg(gomail.WithNoDefaultUserAgent())
 	out.FromMailAddress(m.from)
 	out.ToMailAddress(m.to...)
-	out.Subject(strings.ReplaceAll(d.title(m.cfg), "=?", "= ?")) // a reader would decode an encoded word
+	out.Subject(strings.ReplaceAll(d.title(m.cfg), "=?", "= ?")) // stop mail clients from decoding it as an RFC 2047 encoded word
 	out.SetMessageIDWithValue(fleet.Sum([]byte(identity)).String()[:32] + m.from.Address[strings.LastIndex(m.from.Address, "@"):])
 	out.SetGenHeader("Auto-Submitted", "auto-generated")
 	out.SetBodyString(gomail.TypeTextPlain, body)
@@ -212,7 +212,7 @@ func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
 
 var validHostName = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)
 
-// ownName returns this host's name, if protocols can carry it.
+// ownName returns the host name, or the fallback if that name is not valid in a protocol header.
 func ownName(otherwise string) string {
 	if name, _ := os.Hostname(); validHostName.MatchString(name) {
 		return name

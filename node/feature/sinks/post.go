@@ -24,7 +24,7 @@ type endpoint struct {
 func newEndpoint(cfg Config, address string) (*endpoint, error) {
 	u, err := url.Parse(strings.TrimSpace(address))
 	if err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" {
-		return nil, errors.New("the URL must look like https://HOST/PATH") // err quotes it
+		return nil, errors.New("the URL must look like https://HOST/PATH") // err would reveal the secret URL
 	}
 	client, err := cfg.route().HTTPClient()
 	return &endpoint{url: u, client: client}, err
@@ -33,14 +33,16 @@ func newEndpoint(cfg Config, address string) (*endpoint, error) {
 func (e *endpoint) Close() { e.client.CloseIdleConnections() }
 
 var (
-	// quoted matches what net/http quotes of a malformed answer, which can be an echo of the request.
+	// quoted matches the excerpt of a malformed response in a net/http error. The excerpt could
+	// echo secrets from the request.
 	quoted = lazyregexp.New(`(?s):? *".*`)
 
-	// errorCode matches the only kind of body that errors quote: one such as "channel_not_found".
+	// errorCode matches response bodies such as "channel_not_found". No other body is included in
+	// an error.
 	errorCode = lazyregexp.New(`^[a-z]{1,16}(_[a-z]{1,16}){1,5}$`)
 )
 
-// post sends a body. rejects decides which answers are final.
+// post sends a body. The rejects callback reports which responses are permanent failures.
 func (e *endpoint) post(ctx context.Context, header http.Header, body []byte, rejects func(status int, code string) bool) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url.String(), bytes.NewReader(body))
 	if err != nil {
@@ -49,7 +51,7 @@ func (e *endpoint) post(ctx context.Context, header http.Header, body []byte, re
 	request.Header = header
 	header.Set("Content-Type", "application/json")
 	header.Set("User-Agent", "fleet")
-	header["Idempotency-Key"] = nil // is not sent; lets net/http retry if a kept connection was closed
+	header["Idempotency-Key"] = nil // a nil header is not sent, but lets net/http retry on a closed keep-alive connection
 	response, err := e.client.Do(request)
 	if err != nil {
 		if outer, ok := errors.AsType[*url.Error](err); ok {
@@ -58,7 +60,7 @@ func (e *endpoint) post(ctx context.Context, header http.Header, body []byte, re
 		return fmt.Errorf("post to %s: %s", e.url.Host, quoted.ReplaceAllString(err.Error(), ""))
 	}
 	defer response.Body.Close()
-	answer, _ := bounded.Excerpt(response.Body, 64<<10) // the status decides
+	answer, _ := bounded.Excerpt(response.Body, 64<<10) // only the status code determines success
 	status := response.StatusCode
 	if status/100 == 2 {
 		return nil

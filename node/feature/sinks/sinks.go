@@ -48,7 +48,7 @@ type Message struct {
 	// Counts of the events that a digest covers but does not list.
 	Omitted, OmittedFailures int
 
-	// Send sets Refused if it succeeded for only some recipients. It names the others.
+	// Refused lists the rejected recipients. Send sets it if only some were accepted.
 	Refused string
 }
 

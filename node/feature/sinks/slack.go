@@ -21,8 +21,9 @@ func newSlack(cfg Config) (Sink, error) {
 	return &slack{endpoint: e, cfg: cfg}, err
 }
 
-// chatEscaper disables mentions and links. Slack needs only the entities. The others act on
-// plain @names and Markdown, and share no escape syntax, so a zero-width space breaks those.
+// chatEscaper disables mentions and links. HTML entities are enough for Slack. The other chat
+// servers interpret plain @names and Markdown, and have no common escape syntax, so a
+// zero-width space is inserted to break those up.
 var chatEscaper = strings.NewReplacer(
 	"&", "&amp;", "<", "&lt;\u200b", ">", "&gt;", "@", "@\u200b", "](", "]\u200b(", "://", ":\u200b//",
 )

@@ -19,13 +19,14 @@ import (
 )
 
 const (
-	// maxSyslog is below rsyslog's default limit. It turns the rest of a longer message into another.
+	// maxSyslog is the maximum message size in bytes. It is below rsyslog's default limit, beyond
+	// which rsyslog splits a message in two.
 	maxSyslog = 8000
 
 	syslogError = 3<<3 | 3 // daemon.err
 	syslogInfo  = 3<<3 | 6 // daemon.info
 
-	// refusalTime is how long to listen for a sign that nothing reads the messages.
+	// refusalTime is how long to wait after sending for the server to refuse or close the connection.
 	refusalTime = 200 * time.Millisecond
 )
 
@@ -70,13 +71,14 @@ func (s *syslog) Send(ctx context.Context, m *Message) error {
 	return nil
 }
 
-// confirmRead stands in for the acknowledgement that syslog lacks; a write succeeds even if
-// the server is gone. A server that has read a whole stream closes it after the client does.
-// One that has not closes it earlier, resets it or leaves it open. UDP reveals only a closed port.
+// confirmRead infers whether the server read the messages. Syslog has no acknowledgements, and
+// a write can succeed even if the server is gone. Success means that the server closes the
+// stream after the client does; an earlier close, a reset or no close at all is a failure.
+// Over UDP, only a closed port can be detected.
 func confirmRead(conn net.Conn) error {
 	conn.SetReadDeadline(time.Now().Add(refusalTime))
 	if _, err := io.Copy(io.Discard, conn); !errors.Is(err, os.ErrDeadlineExceeded) {
-		return cmp.Or(err, errors.New("it closed the connection early"))
+		return cmp.Or(err, errors.New("the server closed the connection early"))
 	}
 	stream, ok := conn.(interface{ CloseWrite() error })
 	if !ok {
@@ -87,7 +89,7 @@ func confirmRead(conn net.Conn) error {
 		return err
 	}
 	if n, err := io.Copy(io.Discard, conn); err != nil || n > 0 {
-		return cmp.Or(err, errors.New("it is not a syslog server"))
+		return cmp.Or(err, errors.New("the server sent a reply, so it is not a syslog server"))
 	}
 	return nil
 }
@@ -152,7 +154,7 @@ func shorten(value any, limit int) any {
 	return value
 }
 
-// appendASCII appends JSON with all other characters escaped.
+// appendASCII appends JSON text, escaping characters other than printable ASCII.
 func appendASCII(b, text []byte) []byte {
 	for _, r := range string(text) {
 		if r <= '~' {

@@ -64,7 +64,7 @@ func (w *webhook) Send(ctx context.Context, m *Message) error {
 		if err != nil {
 			return &Error{Err: err, Rejected: true}
 		}
-		now := strconv.FormatInt(time.Now().Unix(), 10) // of the attempt: receivers refuse old ones
+		now := strconv.FormatInt(time.Now().Unix(), 10) // the time of this attempt, because receivers reject old timestamps
 		header := http.Header{"Webhook-Id": {e.ID}, "Webhook-Timestamp": {now}}
 		if len(w.key) > 0 {
 			header.Set("Webhook-Signature", signWebhook(w.key, e.ID, now, body))

@@ -103,7 +103,7 @@ func TestHTTPAnswers(t *testing.T) {
 	for _, c := range []struct {
 		status        int
 		body, want    string
-		webhook, chat bool // rejected
+		webhook, chat bool // whether each sink treats the response as a permanent rejection
 	}{
 		{302, "", "redirects are not followed", false, false},
 		{307, "", "redirects are not followed", false, false},

@@ -82,7 +82,8 @@ func foldPattern(pattern string) string {
 	})
 }
 
-// omissions are the files that a collection lacks. One busy journal should not cost all other logs.
+// omissions lists the files that could not be collected. They are skipped so that one changing
+// file, such as an active journal, does not fail the whole collection.
 type omissions struct {
 	reasons []string
 	more    int
@@ -103,7 +104,8 @@ func (o *omissions) String() string {
 	return strings.Join(o.reasons, "; ")
 }
 
-// err includes the files that the manifest already lacked.
+// err returns an error that lists the skipped files, including those that the host left out of
+// the manifest, or nil if there are none.
 func (o *omissions) err(m *Manifest) error {
 	if all := strings.Trim(m.Omitted+"; "+o.String(), "; "); all != "" {
 		return fmt.Errorf("collected everything except: %s", all)

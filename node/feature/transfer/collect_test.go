@@ -14,7 +14,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// collectFrom collects into dir/web1 from a host that serve stands for.
+// collectFrom collects into dir/web1 from a fake host, implemented by serve.
 func collectFrom(t *testing.T, dir string, serve func(conn net.Conn)) (Collected, error) {
 	root, err := os.OpenRoot(dir)
 	testcheck.NoError(t, err)

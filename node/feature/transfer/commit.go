@@ -15,7 +15,8 @@ import (
 	"fleet/node/lib/private"
 )
 
-// syncsAtOnce lets the file system combine the syncs of small files.
+// syncsAtOnce is the number of concurrent fsync calls. Concurrency lets the file system batch
+// those of small files.
 const syncsAtOnce = 16
 
 var errDamaged = errors.New("the received data was altered on this host's disk")
@@ -84,7 +85,7 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 		return err
 	}
 	want := d.want.of(e, info)
-	want.mode &= 0o777 // the privileges were granted to the old content
+	want.mode &= 0o777 // new content must not inherit the old file's setuid and setgid bits
 	return want.apply(f)
 }
 

@@ -14,8 +14,9 @@ import (
 	"fleet/node/system/disk"
 )
 
-// partialPrefix starts the name of a file that is being received. It is beside its destination,
-// so that a rename replaces that, and hidden, so that includes such as *.conf skip it.
+// partialPrefix is the name prefix of a file that is being received. The file is created next
+// to its destination, so that it can be renamed into place. The leading dot keeps include
+// patterns such as *.conf from matching it.
 const partialPrefix = ".fleet-partial-"
 
 // destination receives the files of a manifest into a folder. Only has, open and read may be
@@ -130,7 +131,8 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 	}
 	if old != nil {
 		defer old.Close()
-		// Other names of a hard link keep their permissions.
+		// Keep a file that already has the right content, unless it has several hard links and needs
+		// new permissions: changing them in place would affect the other links.
 		if info.Size() == e.Size && (idOf(info).links == 1 || d.want.of(e, info) == permissionsOf(info)) && d.verify(ctx, e, old) == nil {
 			_ = dir.Remove(d.partialName(name)) // of an abandoned copy, if any
 			for c := range d.m.chunksOf(e) {
@@ -144,7 +146,7 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 		return err
 	}
 	defer f.Close()
-	if old != nil && !hasPermissions { // the partial file has no private mode
+	if old != nil && !hasPermissions { // Windows has no mode 0600 to protect the partial file, so copy the ACL now
 		if err := private.CopyAttributes(old, f); err != nil {
 			return err
 		}
@@ -161,7 +163,7 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if s, err := disk.Free(dir.Name()); err == nil && s.Total > 0 { // otherwise, writing reports it
+	if s, err := disk.Free(dir.Name()); err == nil && s.Total > 0 { // if free space is unknown, a write will report a full disk
 		if free := max(0, s.Free-min(disk.Floor, s.Total/100)); d.needed[device] > free {
 			return fmt.Errorf("not enough disk space: at least %.1f MiB are needed, and %.1f MiB are available", float64(d.needed[device])/(1<<20), float64(free)/(1<<20))
 		}
@@ -184,7 +186,8 @@ func (d *destination) openOld(dir *os.Root, name string) (*os.File, fs.FileInfo,
 	}
 	f, info, err := openRegular(dir, name, os.O_RDONLY)
 	if err == nil && !trusted(info) && idOf(info).uid != d.want.uid {
-		// Anyone could create the name in /tmp, and would then own the new content.
+		// Ignore another user's file in a sticky directory such as /tmp. Otherwise anyone could create
+		// the file in advance and become the owner of the new content.
 		if parent, err := dir.Stat("."); err != nil || parent.Mode()&fs.ModeSticky != 0 {
 			return nil, nil, errors.Join(err, f.Close())
 		}
@@ -192,11 +195,12 @@ func (d *destination) openOld(dir *os.Root, name string) (*os.File, fs.FileInfo,
 	return f, info, err
 }
 
-// createPartial opens the partial file of an earlier attempt, if nobody else can have opened it, or a new one.
+// createPartial creates a partial file. It reuses one from an earlier attempt if no other user
+// could have opened it.
 func (d *destination) createPartial(e *entry, dir *os.Root, name string) (*os.File, error) {
 	f, info, err := openRegular(dir, name, os.O_RDWR)
 	if err != nil || !trusted(info) || info.Mode() != 0o600 || idOf(info).links != 1 || info.Size() > e.Size {
-		_, _ = f.Close(), dir.Remove(name) // creating it fails if it is still there
+		_, _ = f.Close(), dir.Remove(name) // if the removal fails, creating the file reports an error
 		if f, err = dir.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
 			return nil, err
 		}
@@ -245,7 +249,7 @@ func (d *destination) has(chunk int) bool { return d.have[chunk].Load() }
 // open opens a file for a peer, before or after it gets its final name.
 func (d *destination) open(i int) (*os.File, error) {
 	final, partial := d.paths(&d.m.entries[i])
-	if !d.closed.Load() { // otherwise it belongs to a later copy
+	if !d.closed.Load() { // after close, a partial file with this name belongs to a later copy
 		if f, _, err := openUnchecked(partial); err == nil {
 			return f, nil
 		}
@@ -254,11 +258,12 @@ func (d *destination) open(i int) (*os.File, error) {
 	return f, err
 }
 
-// read does not report corruption after the copy, when anyone may edit the files.
+// read reads a chunk for a peer. Once the copy has finished, users may edit the files, so a
+// checksum mismatch is reported as a change instead of corruption.
 func (d *destination) read(_ int, f *os.File, c chunk, buffer []byte) error {
 	err := c.read(f, buffer)
 	if errors.Is(err, errMismatch) && d.closed.Load() {
-		return errors.New("it has changed since it was copied")
+		return errors.New("the file has changed since it was copied")
 	}
 	return err
 }

@@ -1,7 +1,8 @@
 package transfer
 
-// The agent works as root in folders that other users control. So each operation is relative to
-// an open folder, and checks that it opened what it had examined.
+// The agent works as root in folders that other users control. To prevent symlink races, each
+// operation is relative to an open folder, and verifies that the file it opened is the one it
+// examined.
 
 import (
 	"cmp"
@@ -16,7 +17,7 @@ import (
 
 const maxLinks = 40 // in one path
 
-var errReplaced = errors.New("it was replaced during the copy")
+var errReplaced = errors.New("the file or folder was replaced during the copy")
 
 // fileID is what the system records about a file, beyond fs.FileInfo.
 type fileID struct {
@@ -81,7 +82,7 @@ func openChild(dir *os.Root, name string) (*os.Root, error) {
 	} else if !before.IsDir() {
 		return nil, fmt.Errorf("it is %s, not a folder", kindName(before))
 	}
-	child, err := dir.OpenRoot(name + "/.") // a pipe in its place would block
+	child, err := dir.OpenRoot(name + "/.") // "/." avoids blocking if the folder was just replaced with a FIFO
 	if err != nil {
 		return nil, err
 	}
@@ -148,7 +149,7 @@ func examine(dir *os.Root, name string) (target string, err error) {
 	return target, err
 }
 
-// openFolder is resolve for a folder.
+// openFolder resolves a path and opens it as a folder.
 func openFolder(path string, mkdir folderMaker) (*os.Root, error) {
 	parent, name, err := resolve(path, mkdir)
 	if err != nil {

@@ -56,7 +56,7 @@ func (l *listing) addSource(ctx context.Context, source string) error {
 	case err != nil:
 		return pathError(nil, source, err)
 	case as == "" || as == "." || as == "..":
-		// Of several folders, the most private one counts.
+		// When several source folders are merged, use the most restrictive combination of their modes.
 		l.mode = cmp.Or(l.mode, folderBits)&modeOf(info) | (l.mode|modeOf(info))&0o1000 | 0o700
 		return l.addContents(ctx, dir, name, "")
 	case !info.IsDir() && !info.Mode().IsRegular():

@@ -58,9 +58,10 @@ type header struct {
 	Single    bool     `msgpack:"s,omitempty"` // the source is one file, which the destination may rename
 	Notes     []string `msgpack:"n,omitempty"` // warnings for the user
 	Omitted   string   `msgpack:"o,omitempty"` // why a collection lacks some files
-	Mode      uint32   `msgpack:"m,omitempty"` // of a folder whose contents are copied, for a new destination
+	Mode      uint32   `msgpack:"m,omitempty"` // mode of the source folder, used if the destination folder must be created
 
-	// Salt keeps readers of the audit trail from testing guesses of a short file against the digest.
+	// Salt randomizes the digest, so that readers of the audit trail cannot use it to brute-force
+	// the content of a short file.
 	Salt string `msgpack:"r,omitempty"`
 }
 
@@ -74,7 +75,7 @@ type entry struct {
 	Sums     []byte `msgpack:"h,omitempty"` // SHA-256 of each chunk
 
 	first   int  // the number of its first chunk
-	omitted bool // from a collection
+	omitted bool // the file was skipped during a collection
 }
 
 // Digest identifies the manifest, and with it all content.

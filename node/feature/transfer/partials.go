@@ -56,14 +56,14 @@ func (p *partialFiles) claim(ctx context.Context, id fleet.CommandID, d *destina
 	file := filepath.Join(p.host.File(partialsFolder), fleet.Sum(list).String())
 	release = func(finished bool) {
 		if finished {
-			_ = os.Remove(file) // or else sweep does
+			_ = os.Remove(file) // on failure, sweep removes it later
 		} else {
-			_ = os.Chtimes(file, time.Time{}, time.Now()) // or else they expire earlier
+			_ = os.Chtimes(file, time.Time{}, time.Now()) // on failure, the partial files only expire sooner
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if maps.DeleteFunc(p.writers, func(_ string, writer fleet.CommandID) bool { return writer == id }); len(p.writers) == 0 {
-			p.writers = nil // a map never shrinks
+			p.writers = nil // free the memory, since Go maps never shrink
 		}
 	}
 	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), private.Replace(file, list, 0o600)); err != nil {

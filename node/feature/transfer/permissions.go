@@ -41,7 +41,7 @@ func parseMode(text string) (int, error) {
 	mode, err := document.ParseMode(text)
 	if err != nil {
 		return 0, fmt.Errorf("invalid mode %.40q: expected octal digits, such as 0644, or %s", text, PreserveMode)
-	} else if mode > 0o777 { // a role that is limited to one folder could otherwise make a root shell
+	} else if mode > 0o777 { // setuid would let a role that is limited to one folder install a root shell
 		return 0, fmt.Errorf("invalid mode %s: a copy cannot set the setuid, setgid or sticky bit; run chmod afterwards", text)
 	}
 	return mode, nil
@@ -69,7 +69,8 @@ func permissionsOf(info fs.FileInfo) permissions {
 	return p
 }
 
-// of completes p for an entry: from the existing file if old is not nil, and otherwise from the source.
+// of returns p with its unspecified fields filled in from the existing file, or from the
+// source entry if old is nil.
 func (p permissions) of(e *entry, old fs.FileInfo) permissions {
 	has := permissions{unset, unset, int(e.Mode)}
 	if old != nil {

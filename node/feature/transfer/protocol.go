@@ -41,7 +41,7 @@ type request struct {
 	Manifest bool            `msgpack:"m,omitempty"`
 	Chunks   []byte          `msgpack:"w,omitempty"` // bitmap of the wanted chunks, lowest bit first
 
-	// These need no answer.
+	// The following fields are status updates, to which the sender does not reply.
 	Present int64 `msgpack:"p,omitempty"` // bytes that the receiver has
 	Done    bool  `msgpack:"d,omitempty"` // the client has stored what it collected
 }
@@ -71,13 +71,14 @@ func (r Refusal) Error() string { return string(r) }
 
 type omission struct{ Refusal }
 
-// writeError keeps the end of a long text, which has the cause.
+// writeError sends an error record. A long message is truncated from the front, because the
+// cause is at its end.
 func writeError(w io.Writer, kind byte, err error) error {
 	text := err.Error()
 	return writeRecord(w, kind, []byte(text[max(0, len(text)-maxError):]))
 }
 
-// readData returns the length of the next data, which follows in r.
+// readData returns the length of the next data record. The caller reads the record's body from r.
 func readData(r io.Reader, limit int64) (int64, error) {
 	for {
 		var head [5]byte

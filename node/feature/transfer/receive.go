@@ -143,9 +143,9 @@ func (r *receiver) openDestination(m *Manifest, want permissions) (*destination,
 	return d, nil
 }
 
-// fromAnySource calls fetch with one sender after another, until it succeeds or fails on this host.
+// fromAnySource calls fetch with each sender in turn, until it succeeds or returns a local error.
 func (r *receiver) fromAnySource(ctx context.Context, fetch func(conn net.Conn, from fleet.NodeID) error) error {
-	last := errors.New("no peer can be dialled")
+	last := errors.New("no peer is reachable")
 	for len(r.sources) > 0 && ctx.Err() == nil {
 		peer := r.sources[0]
 		conn, err := r.dial(ctx, peer)

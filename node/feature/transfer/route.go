@@ -24,19 +24,22 @@ type Site struct {
 type Stop struct {
 	ID       fleet.NodeID
 	Outbound bool // the host cannot be dialed, so it serves no peers
-	Attached bool // the client connects to it, for progress and as its last resort
+	Attached bool // the client connects to this host to get progress, and to send the data if no peer can
 }
 
 const (
-	// maxChain bounds the time that the manifest and the first chunk take to reach the last host.
+	// maxChain is the maximum number of hosts in a chain. It bounds the time that the manifest and
+	// the first chunk take to reach the last host.
 	maxChain = 64
 
-	// fallbacks is how many ancestors a host tries, and then how many of the first hosts.
+	// fallbacks limits the senders that a host tries: up to this many of its ancestors, then up to
+	// this many hosts from the start of the route.
 	fallbacks = 8
 )
 
-// Fanout returns the faster shape for a site. In a chain, each host sends the data once instead of
-// twice, but it passes more hosts.
+// Fanout returns 1 (a chain) or 2 (a binary tree), whichever is faster for a site with this
+// many hosts. In a chain each host uploads the data once instead of twice, but there are more
+// hops.
 func (m *Manifest) Fanout(hosts int) int {
 	if hosts <= maxChain && int64(hosts)*(m.ChunkSize+int64(len(m.encoded))) < m.Size/2 {
 		return 1
@@ -114,15 +117,17 @@ func (r Route) Sources(site, stop int) (sources []fleet.NodeID) {
 		serving++
 	}
 	for _, i := range upstream(site, serving, 2) {
-		// The last hosts of a site have no receivers of their own.
+		// Prefer the last hosts of the upstream site, which have no receivers within their own site.
 		servers := r[i].servers()
 		sources = append(sources, servers[len(servers)-1-((site+1)%2+stop)%len(servers)].ID, servers[0].ID)
 	}
 	return slices.Compact(sources)
 }
 
-// upstream returns the sources of position i in a tree of which the first n positions serve: its
-// ancestors, and then the first positions. If all ancestors fail, their receivers thus agree on one successor.
+// upstream returns the positions that position i fetches from, in a tree in which only the
+// first n positions can send. The ancestors of i come first, followed by positions 0, 1 and so
+// on. That fixed order makes hosts whose ancestors have all failed choose the same
+// replacement.
 func upstream(i, n, fanout int) (sources []int) {
 	at := i
 	if i >= n && n > 0 {

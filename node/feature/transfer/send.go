@@ -20,7 +20,7 @@ type content interface {
 	read(entry int, f *os.File, c chunk, buffer []byte) error
 }
 
-// offer is what a sender has so far.
+// offer holds the manifest and content that a sender can serve so far.
 type offer struct {
 	uplink  *Uplink
 	omitted *omissions // set for a collection; if nil, an unreadable file ends the response
@@ -51,7 +51,8 @@ func (o *offer) manifestSize() int {
 	return len(o.m.encoded)
 }
 
-// await returns when ready, which is called with the lock, is true. It keeps the connection alive meanwhile.
+// await blocks until ready returns true, and sends keepalives meanwhile. ready is called with
+// o.mu held.
 func (o *offer) await(ctx context.Context, w *bufio.Writer, ready func() bool) error {
 	for alive := time.Now(); ; {
 		o.mu.Lock()

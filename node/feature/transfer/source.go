@@ -12,16 +12,16 @@ import (
 	"fleet/node/fleet"
 )
 
-// ErrChanged is in the error of a source that changed while it was read.
+// ErrChanged is wrapped in the error returned when a source file changes while it is being read.
 var ErrChanged = errors.New("the source changed during the copy")
 
 // Source is the original files of a copy.
 type Source struct {
 	*Manifest
 
-	collected bool // on a host, where a log may grow and other users control links
+	collected bool // the files are being collected from a host, where logs may grow and other users control links
 	originals []original
-	parents   map[string][]string // by source: the folders that a pattern matched, which it is copied into
+	parents   map[string][]string // for each glob match, the parent folders to recreate at the destination
 }
 
 type original struct {
@@ -114,8 +114,9 @@ func (s *Source) open(i int) (*os.File, error) {
 	return f, err
 }
 
-// check fails if a file has changed since it was listed. A collected file may grow: its start is
-// read twice, and the checksums show any other change.
+// check fails if a file's size or modification time has changed since it was listed. Collected
+// files are exempt, because logs grow: only the listed size is sent, and the checksums detect
+// changes to that part.
 func (s *Source) check(i int, f *os.File) error {
 	now, err := f.Stat()
 	if then := s.originals[i].info; err == nil && !s.collected && (now.Size() != then.Size() || !now.ModTime().Equal(then.ModTime())) {

@@ -29,5 +29,5 @@ func lockFolder(dir *os.Root) (unlock func(), err error) {
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
 		return nil, errors.Join(errors.New("another copy is writing to this folder"), f.Close())
 	}
-	return func() { _, _ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN), f.Close() }, nil // a forked child may share the lock
+	return func() { _, _ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN), f.Close() }, nil // unlock explicitly: a forked child may share the descriptor
 }

@@ -5,8 +5,9 @@ import (
 	"os"
 )
 
-// Files inherit their folder's access list. Owners are not read, so no link is followed and no
-// partial file is resumed. Each copy therefore creates its own, and needs no lock.
+// On Windows, files inherit their folder's ACL. Ownership is not checked, so no file is
+// trusted: links are never followed and partial files are never resumed. Each copy creates new
+// partial files, so no folder lock is needed.
 
 const hasPermissions = false
 

@@ -50,7 +50,7 @@ const (
 	// A host serves its newest finished copies for a while, because its receivers may be slower.
 	lingerTime = 15 * time.Minute
 	maxLinger  = 16
-	lingerSize = 1 << 20 // bytes of manifests, besides the newest
+	lingerSize = 1 << 20 // total bytes of retained manifests, not counting the newest
 )
 
 // Part runs the steps of copies, and serves their data to peers.
@@ -184,7 +184,7 @@ func (a action) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	case limited.Err() != nil:
 		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", o.Timeout)}
 	}
-	fmt.Fprintln(t.Stderr, err) // a long path would fill the reason
+	fmt.Fprintln(t.Stderr, err) // print the full error, since a long path can get the step's reason truncated
 	if Retryable(err) {
 		return runcmd.Outcome{State: fleet.Failed, Code: CodeRetry, Reason: err.Error()}
 	}

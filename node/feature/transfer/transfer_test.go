@@ -189,7 +189,7 @@ func TestEditAfterACopyIsNoCorruption(t *testing.T) {
 	conn, _ := n.hosts[1].Dial(t.Context(), "", 0, nodeID(0), 0)
 	testcheck.NoError(t, ask(conn, &request{Command: "1", Chunks: []byte{1}}))
 	_, err := readData(conn, minChunk)
-	wantError(t, err, "f: it has changed since")
+	wantError(t, err, "f: the file has changed since")
 }
 
 // The clock is simulated. At this rate, the last hosts wait longer than readTimeout for their first chunk.

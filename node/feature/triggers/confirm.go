@@ -18,7 +18,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// errNever marks a refusal that waiting does not change.
+// errNever marks a permanent rejection of an event, which is not retried.
 var errNever = errors.New("the event cannot start a run")
 
 func never(format string, args ...any) error {
@@ -63,7 +63,7 @@ func (t *Triggers) confirmCommand(v state.View, id fleet.CommandID, e *events.Ev
 	cancelled := cancelRequested(v, c)
 	for _, row := range v.Invocations(id) {
 		if row.State == fleet.Terminated && c.Failures() > maxErrors || row.State == fleet.Cancelled && cancelled {
-			continue // it follows from the other results, or from an operator's request
+			continue // this state is explained by MaxErrors or by a cancel request
 		}
 		if err := t.confirmResult(v, c, &row); err != nil {
 			return err
@@ -72,8 +72,9 @@ func (t *Triggers) confirmCommand(v state.View, id fleet.CommandID, e *events.Ev
 	return nil
 }
 
-// confirmExecution checks the results behind an execution and its child runs. k voters signed its
-// status, but they count any failure that the leader writes to the log.
+// confirmExecution verifies the host results of an execution and its child runs. The k
+// signatures on its status are not enough, because the signers accept any failure that the
+// leader writes to the log.
 func (t *Triggers) confirmExecution(v state.View, e *state.Execution) error {
 	if e == nil {
 		return nil
@@ -112,7 +113,7 @@ func (t *Triggers) confirmResult(v state.View, c *fleet.Command, row *fleet.Invo
 	host := c.Targets[row.Index]
 	switch derive.EvidenceOf(v, c, row) {
 	case derive.Signed:
-		if row.State == fleet.Cancelled && !cancelRequested(v, c) { // hosts obey one voter's order to cancel
+		if row.State == fleet.Cancelled && !cancelRequested(v, c) { // a single compromised voter can make a host cancel
 			return never("command %s was cancelled without a cancel request", c.ID)
 		}
 		return nil
@@ -136,13 +137,13 @@ func cancelRequested(v state.View, c *fleet.Command) bool {
 }
 
 const (
-	// A voter reports a change at most this long before or after another voter sees it. The return
-	// of a flapping host is reported after half an hour.
+	// How long before or after this voter sees a change another voter's report of it is accepted.
+	// reportedLate allows for a flapping host, whose recovery is reported after half an hour.
 	reportedEarly = 5 * time.Minute
 	reportedLate  = time.Hour
 )
 
-// confirmNote checks a line that one voter reported. That voter chose every field of it.
+// confirmNote verifies an audit line that a single voter reported. All of its fields are untrusted.
 func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Event) error {
 	r := e.Record
 	var seen change
@@ -177,7 +178,8 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 	case seen.finding != nil && !describes(r, seen.finding):
 		return fleet.Errorf(fleet.Conflict, "this voter has a different finding for %s", host.Name)
 	}
-	// Only the first report of a change counts, or one voter could repeat a true one at will.
+	// Accept only the first report of a change. Otherwise one voter could replay a genuine report
+	// to start more runs.
 	head, trail := v.Audit(), t.host.Trail()
 	first := max(trail.Seek(from), trail.DerivedFrom(head.Seq))
 	return t.search(ctx, head, first, r.Seq-1, string(host.ID), func(earlier *fleet.AuditRecord) error {
@@ -189,7 +191,8 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 	})
 }
 
-// describes reports whether a line says exactly what this voter would say about a finding.
+// describes reports whether an audit record exactly matches the one that this voter would
+// write for a finding.
 func describes(r *fleet.AuditRecord, f *events.Finding) bool {
 	own := *r
 	own.Activity = f.Activity(events.Status(r.Detail["Previous"]))

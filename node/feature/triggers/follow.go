@@ -81,7 +81,7 @@ func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 	if f.next = head.Seq + 1; store.PausedSince() != 0 {
 		return nil
 	}
-	relabelled, failure := f.relabelled(ctx, head, first) // an error costs only time: Observe checks it again
+	relabelled, failure := f.relabelled(ctx, head, first) // safe to continue after an error: Observe repeats this check
 	readers := f.readers(store)
 	return errors.Join(failure, f.host.Trail().ReadConfirmed(ctx, first, head.Seq, head, func(seq uint64, line []byte) error {
 		if audit.TimeOf(line) < oldest {

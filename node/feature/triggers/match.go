@@ -23,11 +23,11 @@ import (
 type subject struct {
 	events.Event
 	json    []byte
-	decoded map[string]any // as patterns need it
+	decoded map[string]any // the event in the generic form that patterns match against
 }
 
 func newSubject(e events.Event) (*subject, error) {
-	if e.DetailType == events.TypeAudit { // only the voter that the client called knows its address
+	if e.DetailType == events.TypeAudit { // drop the client's address, which other voters cannot verify
 		r := *e.Record
 		r.Address = ""
 		e.Detail = maps.Clone(e.Detail)
@@ -54,8 +54,9 @@ func (a *armed) match(s *subject) *derive.Triggered {
 	return run
 }
 
-// parameters evaluates those of a trigger. A selector that matches nothing is an error, because
-// the parameter's default could mean other hosts.
+// parameters evaluates a trigger's parameters against the event. A selector that matches
+// nothing is an error, because falling back to the parameter's default could target the wrong
+// hosts.
 func (s *subject) parameters(given map[string][]string) (map[string]runbook.Value, error) {
 	var event map[string]any
 	decoder := json.NewDecoder(bytes.NewReader(s.json))

@@ -60,7 +60,7 @@ func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.Even
 	return run, nil
 }
 
-// read calls each for a range of lines, and fails if one is missing.
+// read passes the audit lines from first to last to a callback, and fails if one is missing.
 func (t *Triggers) read(ctx context.Context, head state.Audit, first, last uint64, each func(seq uint64, line []byte) error) error {
 	next := first
 	err := t.host.Trail().ReadConfirmed(ctx, first, last, head, func(seq uint64, line []byte) error {
@@ -76,7 +76,7 @@ func (t *Triggers) read(ctx context.Context, head state.Audit, first, last uint6
 	return err
 }
 
-// search calls each for the records in a range of lines that contain a text.
+// search passes the audit records from first to last that contain text to a callback.
 func (t *Triggers) search(ctx context.Context, head state.Audit, first, last uint64, text string, each func(*fleet.AuditRecord) error) error {
 	wanted := []byte(text)
 	return t.read(ctx, head, first, last, func(_ uint64, line []byte) error {
@@ -91,8 +91,9 @@ func (t *Triggers) search(ctx context.Context, head state.Audit, first, last uin
 	})
 }
 
-// relabelled returns, by runbook, the last line from first on that paused or resumed it, or chose
-// its default version. The state does not say when a label was removed.
+// relabelled returns, for each runbook, the sequence number of the latest audit line that
+// paused it, resumed it or set its default version. It searches the trail starting at line
+// first, because the state does not record when a label was removed.
 func (t *Triggers) relabelled(ctx context.Context, head state.Audit, first uint64) (map[string]uint64, error) {
 	const action = "Define" + fleet.RunbookType
 	lines := map[string]uint64{}

@@ -24,13 +24,14 @@ const (
 )
 
 const (
-	// As in the leader's monitor of compliance, these are the longest time between evaluations,
-	// and the inverse of their share of the time.
+	// evaluateEvery is the longest interval between compliance evaluations. restFactor limits them
+	// to about 1/restFactor of the elapsed time. Both match the leader's compliance monitor.
 	evaluateEvery = 5 * time.Minute
 	restFactor    = 10
 )
 
-// A topic is the presence of a host, or its finding for a rule.
+// A topic identifies something that a voter watches: whether a host is online, or the host's
+// finding for one rule.
 type topic struct {
 	host fleet.NodeID
 	rule string
@@ -88,7 +89,7 @@ func (t *Triggers) Run(ctx context.Context) error {
 	return nil
 }
 
-// while runs work whenever this host votes and an armed runbook needs it.
+// while runs work for as long as this host is a voter and needs returns true for some armed runbook.
 func (t *Triggers) while(ctx context.Context, needs func(*armed) bool, work func(context.Context)) {
 	await := func(needed bool) {
 		for ctx.Err() == nil {
@@ -136,7 +137,7 @@ func (t *Triggers) watchHosts(ctx context.Context) {
 		}
 		for _, n := range v.Nodes() {
 			if connected[n.ID].IsZero() {
-				connected[n.ID] = now // a new host, or a voter that has just started, gets the same time
+				connected[n.ID] = now // start a full grace period for a new host, or after this voter starts
 			}
 			if now.Sub(connected[n.ID]) >= limit && !t.host.Heard(n.ID).Online(t.host.Now(), limit) {
 				t.hosts.see(topic{host: n.ID}, lost, false, nil, stamp)
@@ -174,7 +175,8 @@ func (t *Triggers) watchFindings(ctx context.Context) {
 	}
 }
 
-// evaluate notes each finding. An unknown host keeps the one that it has.
+// evaluate records the current compliance findings. A status of Unknown leaves the host's
+// previous finding in place.
 func (t *Triggers) evaluate(ctx context.Context) error {
 	applies, stamp := map[topic]bool{}, t.host.Stamp()
 	err := t.cfg.Findings(ctx, func(host fleet.NodeID, f *events.Finding) {

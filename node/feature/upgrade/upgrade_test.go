@@ -410,7 +410,7 @@ func TestGuardRetries(t *testing.T) {
 			}
 			h.restartFailures = 3
 			err := h.guard(func() {})
-			if err != nil { // the manager starts it again
+			if err != nil { // the service manager would restart the process
 				err = h.guard(func() {})
 			}
 			if err != nil || h.restarts != 1 || h.record().Stage != RolledBack || h.inPlace() != string(oldText) {

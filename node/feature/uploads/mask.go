@@ -8,7 +8,7 @@ import (
 const (
 	mask = "***"
 
-	minMasked     = 4 // bytes; masking shorter values would reveal them by what is missing
+	minMasked     = 4 // bytes; a shorter secret could be guessed from the ordinary text that gets masked
 	minMaskedLine = 8 // shortest line of a multi-line secret that is masked
 )
 
@@ -27,7 +27,7 @@ func newMasker(to io.Writer, secrets [][]byte) *masker {
 	for _, s := range secrets {
 		s = bytes.TrimSpace(s)
 		m.add(s, minMasked)
-		if bytes.ContainsRune(s, '\n') { // scripts indent, join and select the lines of keys
+		if bytes.ContainsRune(s, '\n') { // also mask each line, since scripts may reformat a multi-line key or print part of it
 			for line := range bytes.Lines(s) {
 				m.add(bytes.TrimSpace(line), minMaskedLine)
 			}

@@ -119,7 +119,7 @@ func (u *Uploader) classify(ctx context.Context, err error, host fleet.NodeID, w
 	}
 	all := answers(err)
 	if len(all) > 0 && u.host.Store().Node(host) == nil {
-		all[len(all)-1] = fleet.Errorf(fleet.NotFound, "the host was removed") // it is asked last
+		all[len(all)-1] = fleet.Errorf(fleet.NotFound, "the host was removed") // the last error is from the host that ran the command
 	}
 	if allNotFound(all) {
 		return rejectf("cannot upload %s: the output was deleted to free disk space, or lost", what)
@@ -156,7 +156,8 @@ func (u *Uploader) exposesSecret(c *fleet.Command) bool {
 func stepFolders(documentName string, steps []runcmd.StepDetail) []string {
 	var folders []string
 	for _, s := range steps {
-		// In schema 1.2, SSM uses the step's ID. Its versions of these two documents have that schema.
+		// Match SSM's object keys: for schema 1.2 it names the step "0.PLUGIN", and SSM's own versions
+		// of these two documents use that schema.
 		if s.Name == s.Plugin || documentName == "AWS-RunShellScript" || documentName == "AWS-RunPowerShellScript" {
 			s.Name = "0." + s.Plugin
 		}
@@ -171,7 +172,8 @@ func stepFolders(documentName string, steps []runcmd.StepDetail) []string {
 
 var unsafeInKey = lazyregexp.New(`[^\pL\pN ._-]|^\.*$`)
 
-// keySegment drops colons, as SSM does, and replaces what could leave the folder.
+// keySegment makes a name safe for an S3 key. It drops colons, as SSM does, and replaces
+// characters that would allow path traversal.
 func keySegment(name string) string {
 	return unsafeInKey.ReplaceAllString(strings.ReplaceAll(name, ":", ""), "_")
 }

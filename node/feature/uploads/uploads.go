@@ -50,7 +50,8 @@ func rejectf(format string, args ...any) error {
 	return &sinks.Error{Err: fmt.Errorf(format, args...), Rejected: true}
 }
 
-// unreadable marks an error of the content's source, unless it is nil or a rejection.
+// unreadable wraps a failure to read the content in a *sinks.Error with Unreadable set. It
+// returns nil and existing *sinks.Error values unchanged.
 func unreadable(err error) error {
 	if _, marked := errors.AsType[*sinks.Error](err); marked || err == nil {
 		return err

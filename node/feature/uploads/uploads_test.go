@@ -107,7 +107,8 @@ func TestOutputFailures(t *testing.T) {
 	server := s3test.Start(t)
 	v := &voter{store: state.New()}
 	txn := v.store.Write()
-	// Any document can have the name of a session's. Real sessions have no results to upload.
+	// Any document can be named like the session document, so that name must not prevent the
+	// upload. Real sessions have no results to upload.
 	txn.PutCommand(&fleet.Command{ID: id, DocumentName: entry.SessionDocument, Targets: []fleet.NodeID{host}, History: &fleet.History{}})
 	txn.Commit()
 	u := uploader(t, server, "out", v)

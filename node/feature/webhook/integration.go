@@ -22,7 +22,8 @@ type integration struct {
 	payload []byte // the default body
 }
 
-// parseIntegration reads a URL, or the JSON of an SSM webhook integration. Its errors quote nothing.
+// parseIntegration parses a URL, or the JSON of an SSM webhook integration. Its errors never
+// include the input, which is secret.
 func parseIntegration(text string) (*integration, error) {
 	decoded, err := savedtext.Decode([]byte(text))
 	if err != nil {
@@ -31,15 +32,15 @@ func parseIntegration(text string) (*integration, error) {
 	if text = strings.TrimSpace(string(decoded)); !strings.HasPrefix(text, "{") {
 		return &integration{url: text, header: http.Header{}}, nil
 	}
-	var stored struct { // keys match in any case
+	var stored struct { // JSON keys are case-insensitive
 		Description, URL string
 		Headers          map[string]string
-		Payload, Body    json.RawMessage // both names are in use
+		Payload, Body    json.RawMessage // alternative names for the request body
 	}
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if decoder.Decode(&stored) != nil || decoder.Decode(new(any)) != io.EOF || stored.URL == "" {
-		return nil, errors.New(`expected a URL, or a JSON object with "url" and optionally "headers" (a map of texts), "payload" and "description"`)
+		return nil, errors.New(`expected a URL, or a JSON object with "url" and optionally "headers" (a map of strings), "payload" and "description"`)
 	}
 	in := &integration{url: stored.URL, header: http.Header{}, payload: stored.Payload}
 	if in.payload == nil {

@@ -88,7 +88,7 @@ func inputs(ctx context.Context, t *runcmd.Task) (*integration, []byte, error) {
 	for _, name := range slices.Sorted(maps.Keys(t.Step.Inputs)) {
 		_, isText := t.Step.Inputs[name].(string)
 		if name != "timeoutSeconds" && (!isText || name != "integration" && name != "bodyBase64") {
-			return nil, nil, fmt.Errorf("invalid input %.64q: %s takes the texts integration and bodyBase64", name, t.Step.Action)
+			return nil, nil, fmt.Errorf("invalid input %.64q: %s expects the string inputs integration and bodyBase64", name, t.Step.Action)
 		}
 	}
 	encoded, _ := t.Step.Inputs["bodyBase64"].(string)

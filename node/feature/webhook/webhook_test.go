@@ -148,7 +148,7 @@ func TestNothingIsSent(t *testing.T) {
 	untrusted.Config.ErrorLog = log.New(io.Discard, "", 0)
 	untrusted.StartTLS()
 	defer untrusted.Close()
-	const badJSON = `invalid integration: expected a URL, or a JSON object with "url" and optionally "headers" (a map of texts), "payload" and "description"`
+	const badJSON = `invalid integration: expected a URL, or a JSON object with "url" and optionally "headers" (a map of strings), "payload" and "description"`
 	object := `{"url":"` + s.URL + `"`
 	for stored, reason := range map[string]string{
 		"":                                   "no grant",
@@ -163,9 +163,9 @@ func TestNothingIsSent(t *testing.T) {
 		check(t, newTask(t, stored, ""), "", reason)
 	}
 	for reason, change := range map[string]func(*runcmd.Task){
-		"fleet:webhook cannot run as another user":                                       func(task *runcmd.Task) { task.Account.Own = false },
-		"bodyBase64 is not valid base64":                                                 func(task *runcmd.Task) { task.Step.Inputs["bodyBase64"] = "{}" },
-		`invalid input "body": fleet:webhook takes the texts integration and bodyBase64`: func(task *runcmd.Task) { task.Step.Inputs["body"] = "x" },
+		"fleet:webhook cannot run as another user":                                                 func(task *runcmd.Task) { task.Account.Own = false },
+		"bodyBase64 is not valid base64":                                                           func(task *runcmd.Task) { task.Step.Inputs["bodyBase64"] = "{}" },
+		`invalid input "body": fleet:webhook expects the string inputs integration and bodyBase64`: func(task *runcmd.Task) { task.Step.Inputs["body"] = "x" },
 	} {
 		task := newTask(t, s.URL, "")
 		change(task)
