@@ -204,7 +204,8 @@ func TestLabelRequestsAreBounded(t *testing.T) {
 		w.must(w.label(webHost, fmt.Sprintf("build=%d", i)))
 		w.must(w.label(webHost, "role="+[]string{"db", "web"}[i%2]))
 	}
-	// The current build, and the oldest and newest request for each of the two access labels.
+	// Expect the newest request for the "build" label, plus the oldest and newest for each of
+	// role=db and role=web.
 	if n := len(w.fsm.Store().RequestsBelow(entry.KindAddTags, string(nodeID(webHost)))); n != 5 {
 		t.Errorf("%d label requests are stored, want 5", n)
 	}
@@ -417,7 +418,7 @@ func TestRoleLimitsCancel(t *testing.T) {
 	w.must(w.revoke("ci"))
 	w.must(w.lease("ci#2", 60, "sol"))
 	w.deny("ci#2", w.cancel(2), "only cancel their own")
-	w.allow("sol", w.cancel(2)) // the parent
+	w.allow("sol", w.cancel(2)) // the lease's issuer may cancel its commands
 
 	w.must(w.sendTo(3, dbHost))
 	w.deny("sol", w.cancel(3), "not found")

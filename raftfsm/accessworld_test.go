@@ -1,7 +1,7 @@
 package raftfsm
 
-// Builders for entries of feature level 5. Each is signed by the first operator unless
-// it is passed through as.
+// Builders for entries of feature level 5. The first operator signs each entry; use world.as
+// to sign as another principal.
 
 import (
 	"encoding/base64"

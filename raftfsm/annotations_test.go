@@ -17,7 +17,8 @@ func (w *world) annotate(expect uint32, set map[string]string, drop ...string) *
 	return w.define("", i)
 }
 
-// Voters below RoleLevel reject these keys with any value, so no value may count as absent.
+// Voters below RoleLevel reject the annotation fields even if they are null or empty, so this
+// release must not treat such values as absent.
 func TestEmptyAnnotationsNeedTheLevel(t *testing.T) {
 	for _, field := range []string{`"Annotations": null`, `"Annotations": {}`, `"DropAnnotations":null`, `"DropAnnotations": []`, `"Labels": null`} {
 		req, err := entry.ParseDefine(fmt.Appendf(nil, `{"Items": [{"Name": "null", "SHA256": "%s", %s}]}`, fleet.Sum(nil), field))

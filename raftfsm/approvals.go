@@ -31,8 +31,9 @@ func mayRequest(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 	return nil
 }
 
-// Awaited returns the step for which an execution needs approvals now, and from whom. Step 0
-// stands for its role. The approvers are nil if it needs none.
+// Awaited returns the step at which an execution is waiting for approval, and its approvers.
+// Step 0 means approval of the requested role, before any step. The approvers are nil if no
+// approval is pending.
 func Awaited(v state.View, e *fleet.Execution) (step int, _ *fleet.Approvers) {
 	switch n := len(e.Steps); {
 	case !e.Open() || v.StoppedBy(e.ID) != "":

@@ -15,7 +15,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// DeriveRollout is derive.Next for an association, and ListOf is derive.Catalog.List.
+// DeriveRollout wraps derive.Next for an association, and ListOf wraps derive.Catalog.List.
+// derivehook_test.go sets them, to avoid an import cycle.
 var (
 	DeriveRollout func(v state.View, name string, stamp int64, index uint64) (*entry.Derive, error)
 	ListOf        func(v state.View, host fleet.NodeID) *association.List
@@ -148,7 +149,7 @@ func TestRolloutSignedBeforeAChangeIsRejected(t *testing.T) {
 			return w.stopRun(id)
 		},
 	} {
-		for applied := range 3 { // the canary, the other hosts, the activation
+		for applied := range 3 { // test each record of the rollout: canary, remaining hosts, activation
 			w, id := newAssociation(t), ""
 			e := w.dueRollout()
 			for range applied {

@@ -29,7 +29,7 @@ type Trail interface {
 // SetTrail sets the destination of audit lines. It must be called before the first entry is applied.
 func (f *FSM) SetTrail(t Trail) { f.trail = t }
 
-// audit chains the lines of an accepted entry to the trail.
+// audit appends the audit lines of an accepted entry to the hash chain.
 func (s *step) audit(body entry.Body, answer any, trail Trail) {
 	if s.Features() < entry.AuditLevel {
 		return
@@ -234,7 +234,8 @@ func (r *restorer) loadAudit(row *state.Audit) error {
 	return nil
 }
 
-// checkAudit rejects a snapshot that shortens or replaces the known trail, or hides a notification.
+// checkAudit rejects a snapshot that shortens or replaces the known audit trail, or omits the
+// delivery state of a notification.
 func (r *restorer) checkAudit() error {
 	head, known := r.step.Audit(), r.old.Audit()
 	if head.Seq != 0 && r.step.Features() < entry.AuditLevel {

@@ -41,7 +41,8 @@ func (s *step) describeChanges(changes state.Changes, asked fleet.Activity) {
 	}
 }
 
-// isSession also compares the content, because any document can be sent under a built-in name.
+// isSession reports whether a command opens a session. It checks the document's content as
+// well as its name, because any content can be sent under a built-in name.
 func (s *step) isSession(c *fleet.Command) bool {
 	if c.DocumentName != entry.SessionDocument {
 		return false
@@ -90,7 +91,7 @@ func (s *step) describeCommand(c *fleet.Command, asked fleet.Activity) {
 		switch text := strings.Join(values, "\n"); {
 		case name == policy.CarriedTypes:
 		case name == policy.CarriedDocuments, name == policy.CarriedParameters, name == "Baselines" && builtIn(c.DocumentName):
-			for _, carried := range values { // a reference, then the stored content
+			for _, carried := range values { // each value is a reference, a newline and the stored content
 				if reference, _, found := strings.Cut(carried, "\n"); found {
 					uses = append(uses, reference)
 				}
@@ -207,7 +208,8 @@ func (s *step) describeExecution(change state.Change[state.Execution]) {
 		a.Hosts = AuditHosts(s.View, unsuccessful[:min(len(unsuccessful), entry.MaxLineHosts)]...)
 		s.record(a)
 	}
-	// Two approvals can follow each other in one record.
+	// One record can finish an approval step and start another without changing Status, so check
+	// for a new step.
 	waits := e.Status == fleet.ExecutionWaiting && len(e.Steps) > len(before.Steps)
 	if e.Status != before.Status && e.Open() && !waits {
 		recordExecution()

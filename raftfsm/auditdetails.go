@@ -9,7 +9,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// describeRequest adds labels in the form that people search for, and the former name of a host.
+// describeRequest adds searchable details to an audit line: labels as KEY=VALUE, and the
+// former name of a renamed host.
 func (s *step) describeRequest(d detail) {
 	var labels []string
 	addTags := func(tags []entry.Tag) {

@@ -36,7 +36,7 @@ func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator) (*fleet.Comma
 		return nil, err
 	}
 	var targets []fleet.NodeID
-	if op.Limited() { // first, because the other errors reveal names and values
+	if op.Limited() { // check permissions first, because later errors reveal names and values
 		targets, err = confine(s.View, op, s.stamp).commandTargets(req)
 	}
 	if err == nil {

@@ -32,7 +32,7 @@ func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) 
 			return r, policy.Denied("operator %q may not replace the stored value of parameter %.140q", c.by.Name, reference)
 		}
 	}
-	for _, carried := range req.Parameters[policy.CarriedTypes] { // Restore cannot check these: the version may be gone
+	for _, carried := range req.Parameters[policy.CarriedTypes] { // not checked during Restore, because the parameter version may have been deleted
 		reference, typ, _ := strings.Cut(carried, "\n")
 		if c.past == nil && !slices.ContainsFunc(req.Uses, func(u entry.UseV1) bool { return c.isTypeOf(&u, reference, typ) }) {
 			return r, policy.Denied("operator %q may not replace the stored type of parameter %.140q", c.by.Name, reference)
@@ -115,7 +115,8 @@ func (c *confinement) reads(cmd *fleet.Command) bool {
 	return c.may.Has(policy.ReadFleet) || slices.ContainsFunc(cmd.Targets, func(id fleet.NodeID) bool { return permitted(*c.host(id)) })
 }
 
-// cancel accepts the cancellation of the covered targets of another operator's command.
+// cancel checks that the principal may cancel another operator's command on every target for
+// which covered returns true.
 func (c *confinement) cancel(cmd *fleet.Command, covered func(index uint32) bool) error {
 	r := policy.Request{Operation: policy.CancelCommand, Account: policy.Account(cmd.RunAs), Document: cmd.DocumentName}
 	permitted := c.may.Hosts(r)

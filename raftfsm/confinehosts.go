@@ -51,7 +51,7 @@ func (c *confinement) createActivation(req *entry.CreateActivationV1) error {
 			}
 		}
 		if c.past != nil {
-			return nil // the labels that the host had then are unknown
+			return nil // during Restore, the host's labels at the time of the request are unknown
 		}
 		labels = c.host(id).Labels
 	}
@@ -69,9 +69,10 @@ func (c *confinement) deleteActivation(req *entry.DeleteActivationV1) error {
 	return c.may.Check(r)
 }
 
-// stillMayEnrol checks an activation of a role holder or lease again when a host joins,
-// so that it does not outlast their permissions. A replacement is also checked if its
-// creator has become a role holder since.
+// stillMayEnrol rechecks the permissions of an activation's creator when a host joins, so that
+// the activation does not outlast them. This applies if the creator was a role holder or a
+// lease. For an activation that replaces a host, it also applies if the creator has since
+// become a role holder.
 func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
 	if s.Features() < entry.RoleLevel {
 		return nil

@@ -12,7 +12,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// A confinedRequest is a stored request whose limits Restore checks once it has all rows.
+// A confinedRequest is a stored request that Restore checks against the signer's roles after
+// loading all rows.
 type confinedRequest struct {
 	by        *fleet.Operator
 	operation string
@@ -84,8 +85,9 @@ func (c *confinement) storedCancel(req *entry.CancelCommandV1) error {
 	return c.cancel(cmd, func(index uint32) bool { return covered(index) && c.Node(cmd.Targets[index]) != nil })
 }
 
-// storedCommand checks a command in a snapshot. A parameter that has not changed since
-// then must have the version that the command used.
+// storedCommand checks a command in a snapshot against its sender's roles. If a parameter has
+// not changed since the command was sent, the value that the command used must match the
+// stored version.
 func (c *confinement) storedCommand(cmd *fleet.Command, req *entry.SendCommandV1) error {
 	r, err := c.command(req)
 	if err != nil {
@@ -102,7 +104,8 @@ func (c *confinement) storedCommand(cmd *fleet.Command, req *entry.SendCommandV1
 		if u.Type != entry.ParameterType || d == nil || d.Newest().Stamp >= c.stamp {
 			continue
 		}
-		// In a full history, moving a label deletes the old version that it was on.
+		// The version may be missing only if the history is at its limit: moving a label off an old
+		// version then deletes that version.
 		if v := d.Version(u.Version); v == nil && len(d.Versions) < entry.KeptVersions || v != nil && v.Content != u.Digest() {
 			return fmt.Errorf("parameter %s never had the value that the command carries", u.Name)
 		}

@@ -139,7 +139,8 @@ func TestForgedAccess(t *testing.T) {
 			w.forgeLease(func(l *state.Lease) { l.Request = w.lease("ci", 600, "admin").Request })
 		}, "does not match its signature", "does not match its signature"},
 		{"lease by a lease", leased, func(w *world) {
-			// Leases load in the order of their keys, so the signer is either unknown or a lease.
+			// The error depends on the load order of the leases: the signer is rejected either as unknown
+			// or as a lease. Both errors name it.
 			force(w, "ci", w.lease("child", 60, "web"), createLease)
 		}, `"ci"`, `"ci"`},
 		{"command of a lease beyond its parent", nil, func(w *world) {

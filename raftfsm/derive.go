@@ -121,7 +121,8 @@ func (s *step) checkRollout(before, e *fleet.Execution) error {
 	return s.checkIdle(e)
 }
 
-// checkIdle rejects an execution of a window or association that has another one open.
+// checkIdle rejects an execution if its window or association already has another unfinished
+// execution.
 func (s *step) checkIdle(e *fleet.Execution) error {
 	other := OtherOpen(s.View, e)
 	switch {
@@ -152,8 +153,9 @@ func ChangedSince(v state.View, typ string, index uint64) bool {
 	})
 }
 
-// reservedID rejects an operator's command that has the ID of a derived one. The leader
-// chooses that ID, and could otherwise collect a signed success for a future canary.
+// reservedID returns the error for an operator's command whose ID is in the range reserved for
+// derived commands. The leader chooses command IDs, so a compromised leader could otherwise
+// use the ID of a future canary command, and replay the signed success as the canary's result.
 func reservedID(id string) error {
 	return fleet.Errorf(fleet.Invalid, "command ID %s is reserved for maintenance windows", id)
 }
@@ -212,7 +214,8 @@ func limitToStep(c *fleet.Command, e *fleet.Execution, step *fleet.ExecutionStep
 	c.Execution, c.NotAfter, c.Expires = e.ID, c.NotAfter-cut, c.Expires-cut
 }
 
-// cancelledStates returns the states of the rows that an execution cancels in one of its commands.
+// cancelledStates returns the states in which invocations of c must be cancelled, given the
+// current state of its execution e.
 func cancelledStates(v state.View, e *state.Execution, c *fleet.Command) []fleet.InvocationState {
 	switch step := e.Step(c.ID); {
 	case step.Cancelled:

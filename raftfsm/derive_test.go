@@ -334,7 +334,8 @@ func TestAlteredExecutionsAreRejected(t *testing.T) {
 	testcheck.Error(t, restoreInto(replica, snapshotOf(t, w.fsm)), fleet.Corrupt, "would be lost")
 }
 
-// The first voter's key alone satisfies the first trust.json for ever.
+// The first trust.json requires only the first voter's signature, so that voter can forge
+// records under it at any later time. Such records must never start commands.
 func TestRecordUnderFormerTrustIsOnlyHistory(t *testing.T) {
 	w := dueWindow(t)
 	forged, trust := w.derived("", "w"), w.voters(0, 0, 1, 2)

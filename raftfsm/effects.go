@@ -42,7 +42,7 @@ func (s *step) applyEffect(d *entry.Derived, sent *entry.DerivedEffect) error {
 		return nil
 	}
 	if sent == nil || d.Effect == nil || *d.Effect != fleet.Sum(sent.Attestation.Statement) || !sent.Attestation.SignedBy(s.Trust()) {
-		return fleet.Errorf(fleet.Unauthenticated, "the change is not the one that was signed for execution %s", e.ID)
+		return fleet.Errorf(fleet.Unauthenticated, "the label or lease change does not match what the voters signed for execution %s", e.ID)
 	}
 	effect, err := sent.Attestation.Parse(sent.Request)
 	if err != nil {

@@ -77,8 +77,9 @@ func rowLevel(row any) uint32 {
 	return level
 }
 
-// view returns the rows that a release of the given level can verify. It leaves out
-// newer rows and, by verifying the rest, those that depend on them.
+// view returns the subset of the snapshot that a release at the given feature level can
+// verify. It omits rows of higher levels. Rows that depend on omitted ones then fail
+// verification, and are omitted too.
 func (s *snapshot) view(level uint32) (*snapshot, error) {
 	var included []string
 	for l := range level + 1 {
@@ -174,7 +175,8 @@ func (f *FSM) Unwrap() (*FSM, error) {
 	if !f.IsEnvelope() {
 		return f, nil
 	}
-	// Contents are ordered by digest. The snapshot's trailer detects a missing one.
+	// Contents returns the chunks in digest order, so sort them by their numbered prefix. Restore
+	// detects a missing chunk from the snapshot's trailer.
 	var chunks []io.Reader
 	for _, content := range slices.SortedFunc(slices.Values(f.Store().Contents()), bytes.Compare) {
 		if rest, ok := bytes.CutPrefix(content, []byte(chunkMagic)); ok && len(rest) > 4 {

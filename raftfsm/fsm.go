@@ -154,7 +154,8 @@ func (f *FSM) evaluate(store *state.Store, index uint64, body entry.Body, commit
 	txn := store.Write()
 	defer txn.Abort()
 	s := &step{Txn: txn, fleet: f.fleet, index: index}
-	// A stored row may share an allocation that points to s, and must not keep earlier states alive.
+	// Clear s on return to avoid a memory leak: a stored row may share an allocation with a
+	// pointer to s, which would keep earlier states reachable.
 	defer func() { *s = step{} }()
 	if commit && s.Features() >= entry.AuditLevel {
 		txn.Track()

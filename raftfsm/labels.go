@@ -57,8 +57,8 @@ func (s *step) keepLabels(id fleet.NodeID, a *entry.Authority) error {
 
 func labelObject(id fleet.NodeID, index uint64) string { return fmt.Sprintf("%s/%016x", id, index) }
 
-// labelSet maps each label to the object of the first request that set it. That is empty
-// for a label that the host started with.
+// labelSet maps each label to the storage key (Request.Object) of the first request that set
+// it. The key is empty for a host's initial labels.
 type labelSet map[state.Label]string
 
 func (set labelSet) add(labels map[string]string, object string) {
@@ -82,8 +82,8 @@ func (set labelSet) hadBefore(l state.Label, object string) bool {
 type labelProofs struct {
 	state.View
 
-	// known is an earlier state that is trusted, or nil. For the hosts in it, only its
-	// labels and later requests count, so that a removed label cannot return.
+	// known is a trusted earlier state, or nil. For a host in that state, only its labels there
+	// and later requests count as proof, so that an old request cannot bring back a removed label.
 	known *state.Store
 
 	hosts       map[fleet.NodeID]labelSet
@@ -145,8 +145,8 @@ func (p *labelProofs) enrolledWith(id fleet.ActivationID) map[string]string {
 	return labels
 }
 
-// requireSignedLabels rejects rules that select a host by a label that cannot be proved.
-// An operator sets such a label again, which signs it.
+// requireSignedLabels rejects rules that select a host by a label with no stored signed
+// request. The operator can fix this by setting the label again.
 func (s *step) requireSignedLabels(rules []fleet.AccessRule) error {
 	proofs := newLabelProofs(s.View, nil)
 	for _, rule := range rules {

@@ -35,7 +35,7 @@ func readLease(l *state.Lease) error {
 		return err
 	}
 	if (l.Login == nil) == (e.Execution == "") || l.Login == nil && len(l.Roles) != 1 || l.Proof != nil || l.Created != l.Stamp {
-		return fleet.Errorf(fleet.Invalid, "lease %q is not that of an approved request or a login", l.Name)
+		return fleet.Errorf(fleet.Invalid, "lease %q is signed by voters, but is not a valid login or approved access request", l.Name)
 	}
 	l.Parent, l.ParentKey, l.Execution, l.Epoch = e.Operator, e.Key, e.Execution, e.Epoch
 	if l.Login != nil {
@@ -181,7 +181,7 @@ func (s *step) mayRevoke(by *fleet.Operator, l *state.Lease) error {
 // pruneLeases deletes ended leases that no stored request needs for its verification.
 func (s *step) pruneLeases() {
 	for _, l := range s.LeasesToReview(s.stamp, pruneLimit) {
-		if !s.HasSigned(l.Key.ID()) && s.LeaseCount(l.Key.ID()) == 0 { // a login is the parent of its approved leases
+		if !s.HasSigned(l.Key.ID()) && s.LeaseCount(l.Key.ID()) == 0 { // keep a login while leases that it requested still depend on it
 			s.DeleteLease(l)
 			continue
 		}

@@ -37,13 +37,14 @@ func PlanLogin(v state.View, login *fleet.Login, seconds, stamp int64) (*fleet.P
 	case len(plan.Roles) == 0:
 		return nil, fleet.Errorf(fleet.Denied, "the roles of %.80q no longer exist: %s", login.User, strings.Join(mapped, ", "))
 	case len(plan.Roles) > policy.MaxHeld:
-		return nil, fleet.Errorf(fleet.Denied, "the groups of %.80q give more than %d roles", login.User, policy.MaxHeld)
+		return nil, fleet.Errorf(fleet.Denied, "the groups of user %.80q map to more than %d roles", login.User, policy.MaxHeld)
 	}
 	plan.Name, err = (&step{Txn: &state.Txn{View: v}}).personName(login)
 	return plan, err
 }
 
-// personName returns the name that a person has, or else the first free one.
+// personName returns the operator name from a person's stored logins or, if there are none,
+// the first unused candidate from sso.Names.
 func (s *step) personName(login *fleet.Login) (fleet.OperatorName, error) {
 	if name := s.PersonName(login); name != "" {
 		return name, nil
@@ -69,11 +70,11 @@ func (s *step) admitLogin(l *state.Lease) error {
 	case l.Name != plan.Name || !sameSet(l.Roles, plan.Roles):
 		return fleet.Errorf(fleet.Conflict, "the name or the roles of %s have changed", l.Name).WithHint("log in again")
 	case l.Until <= s.stamp || l.Until > plan.Until*int64(time.Second)+int64(entry.DerivedLife):
-		return fleet.Errorf(fleet.Invalid, "the login would end at %s, which is past or beyond the provider's lifetime", formatTime(l.Until))
+		return fleet.Errorf(fleet.Invalid, "login expiry %s is in the past, or exceeds the provider's lifetime for logins", formatTime(l.Until))
 	case s.Lease(l.Key.ID()) != nil:
 		return fleet.Errorf(fleet.Conflict, "this login was already used").WithHint("log in again")
 	case s.LeaseCount(l.ParentKey) >= entry.MaxLeases || len(s.LeasesNamed(l.Name)) >= entry.MaxLogins:
-		return fleet.Errorf(fleet.TooLarge, "cannot log in %s: the limit is %d stored logins of a person, and %d of a console", l.Name, entry.MaxLogins, entry.MaxLeases).
+		return fleet.Errorf(fleet.TooLarge, "cannot log in %s: the limit is %d stored logins per person and %d per console", l.Name, entry.MaxLogins, entry.MaxLeases).
 			WithHint("a login is deleted an hour after it ends, or with the last command that it sent")
 	}
 	return s.checkNewKey(l.Key)

@@ -16,8 +16,8 @@ import (
 
 const testIssuer = "https://id.example.org"
 
-// provider stores the OIDC provider corp, or the directory ad with the console wes. Each group
-// has the role of its name.
+// provider returns an entry that defines an OIDC provider or, if name is "ad", an LDAP
+// provider whose console operator is "wes". Each group maps to the role of the same name.
 func (w *world) provider(name string, groups ...string) *entry.Define {
 	p := &fleet.IdentityProvider{OIDC: &fleet.OIDCProvider{Issuer: testIssuer, ClientID: "fleet"}}
 	if name == "ad" {
@@ -115,7 +115,7 @@ func TestLoginNeedsKVoters(t *testing.T) {
 	swapped := w.login("alice@corp", "web")
 	swapped.Request = w.login("alice@corp#thief", "web").Request
 	w.reject(swapped, "does not match what the voters signed")
-	w.reject(w.attested(w.loginRequest("alice@corp", func(r *entry.CreateLeaseV1) { r.Login = nil }, "web"), 0, 6), "not that of an approved request or a login")
+	w.reject(w.attested(w.loginRequest("alice@corp", func(r *entry.CreateLeaseV1) { r.Login = nil }, "web"), 0, 6), "not a valid login or approved access request")
 	w.reject(w.login("alice@ad", "web"), "has another issuer")
 
 	held, e := w.login("bob@corp", "db"), w.login("alice@corp", "web")
@@ -148,7 +148,7 @@ func TestConsoleStaysWithinItsProvider(t *testing.T) {
 		"the name or the roles":     func(r *entry.CreateLeaseV1) { r.Name = "bob@ad" },
 		"does not give role web":    func(r *entry.CreateLeaseV1) { r.Login.Groups = []string{"db"} },
 		"in no group":               func(r *entry.CreateLeaseV1) { r.Login.Groups = []string{"other"} },
-		"beyond the provider's":     func(r *entry.CreateLeaseV1) { r.Until += 8 * 3600 },
+		"exceeds the provider's":    func(r *entry.CreateLeaseV1) { r.Until += 8 * 3600 },
 		"has another issuer":        func(r *entry.CreateLeaseV1) { r.Login.Issuer = testIssuer },
 		"a login has Roles, not":    func(r *entry.CreateLeaseV1) { r.Roles, r.May = nil, []string{"Read"} },
 		"must have 1 to 512 bytes":  func(r *entry.CreateLeaseV1) { r.Login.Subject = "" },

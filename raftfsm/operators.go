@@ -290,8 +290,9 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 	if err := body.Check(); err != nil {
 		return err
 	}
-	// A root key that this replica knows to be replaced cannot have signed a newer row.
-	// checkAppointments compares the older ones.
+	// An appointment that is new to this replica must not be signed by a root key that the replica
+	// knows was replaced. checkAppointments verifies the appointments that the replica already
+	// has.
 	var oldest *identity.Trust
 	if row.Kind == entry.KindAppointOperator && len(r.step.Appointments()) >= len(r.old.Appointments()) {
 		oldest = r.old.Trust()

@@ -105,8 +105,10 @@ func (r *restorer) loadExecution(row *state.Execution) error {
 	return nil
 }
 
-// knownExecution returns this replica's row for an execution, or nil. A record that was signed
-// well after that row ended is a new run: the old one was retired, and clocks were set back.
+// knownExecution returns this replica's existing row for an execution in a snapshot, or nil.
+// It also returns nil if the snapshot's record was signed well after the existing run ended.
+// That is a new run with a reused ID, which happens if clocks are set back after the old run
+// was deleted.
 func (r *restorer) knownExecution(row *state.Execution) *state.Execution {
 	known := r.old.Execution(row.Key)
 	if d, err := entry.ParseDerived(row.Record); err == nil && known != nil && !known.Open() && d.Stamp > known.Stamp+int64(entry.DerivedLife) {

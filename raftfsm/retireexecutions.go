@@ -19,9 +19,9 @@ func newestScheduled(runs []*state.Execution) (newest *state.Execution) {
 	return newest
 }
 
-// retiredExecutions returns ended executions that have been kept long enough. The newest
-// scheduled run of a window stays, because the next one is counted from it. So do the last
-// and the active rollout of an association.
+// retiredExecutions returns the finished executions whose retention period has passed. It
+// excludes a window's newest scheduled run, from which the next run is computed, and an
+// association's last and active rollouts.
 func (s *step) retiredExecutions() (gone []*state.Execution) {
 	type class struct {
 		typ, name string

@@ -18,8 +18,9 @@ func (s *step) requireRoles() error {
 	return fleet.Errorf(fleet.Unavailable, "not all voters support roles, leases and service accounts yet").WithHint("upgrade them: fleet upgrade --help")
 }
 
-// defineRoles applies a Define of roles. It is also an appointment, because requests are
-// verified by the rules that applied when they were signed.
+// defineRoles applies a Define entry for roles. It also records the change in the permission
+// history (the appointments), because stored requests are verified against the rules in effect
+// when they were signed.
 func (s *step) defineRoles(e *entry.Define, by *fleet.Operator) error {
 	req, err := entry.ParseDefine(e.Request)
 	if err != nil {

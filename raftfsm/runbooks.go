@@ -25,8 +25,9 @@ func DefaultRunbook(v state.View, name string) *fleet.DefinitionVersion {
 	return nil
 }
 
-// Delegates reports whether a run that a person starts has the permissions of a service account.
-// Only the default version delegates, so that a corrected runbook replaces its predecessors.
+// Delegates reports whether a manually started run uses the permissions of the service account
+// that owns the runbook. Only the default version does, so that old versions lose those
+// permissions when a runbook is corrected.
 func Delegates(v state.View, name string, version uint32) bool {
 	d := DefaultRunbook(v, name)
 	return d != nil && d.N == version && d.Attributes[fleet.OwnerAttribute] != ""
@@ -66,7 +67,9 @@ func mayStartRunbook(v state.View, by *fleet.Operator, req *entry.SignalV1) erro
 // checkRun validates the first record of a run that no operator started. index is the log
 // index of the state from which the voters derived it.
 func (s *step) checkRun(e *fleet.Execution, index uint64) error {
-	// Otherwise a leader could have many runs signed before any of them counts for the rate limit.
+	// Reject the run if another triggered run was committed after the voters derived this one.
+	// Otherwise a leader could bypass the rate limit by having many runs signed before committing
+	// any.
 	uncounted := func(other *state.Execution) bool {
 		return other.Created > index && other.Run != nil && other.Run.Trigger != 0
 	}

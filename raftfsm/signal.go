@@ -68,8 +68,8 @@ func (s *step) checkOpenRuns(by *fleet.Operator) error {
 
 func answerExecutionID(_ *step, id string) any { return id }
 
-// pendingExecution returns the execution that a signal starts. Its ID follows from the
-// proof, so that one proof cannot start two.
+// pendingExecution returns the execution that a signal starts. The ID is derived from the
+// signal's proof, so that replaying the proof cannot start a second execution.
 func pendingExecution(signal *state.Request) (*fleet.Execution, error) {
 	req, err := entry.ParseSignal(signal.Request)
 	if err != nil {

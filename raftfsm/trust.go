@@ -89,7 +89,8 @@ func trust(s *step, e *entry.Trust) (any, error) {
 	return t, nil
 }
 
-// changeRoot revokes all activations, because their tokens would accept the previous root key.
+// changeRoot records a root key change in the audit trail. It also revokes all activations,
+// because their join tokens still trust the previous root key.
 func (s *step) changeRoot(before *identity.Trust) {
 	activations, approver := s.Activations(), "the previous key"
 	for _, a := range activations {

@@ -13,7 +13,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// DeriveNext is derive.Next. Hosts with the label rack=2 are offline.
+// DeriveNext wraps derive.Next, and treats hosts labeled rack=2 as offline. derivehook_test.go
+// sets it, to avoid an import cycle.
 var DeriveNext func(v state.View, execution, window string, wall, stamp int64, index uint64) (*entry.Derive, error)
 
 // derived returns the next entry of an execution, or else of a window, as the first two

@@ -55,7 +55,8 @@ type CreateActivationV1 struct {
 	// and the same entry removes it.
 	Replaces string `json:"Replaces,omitempty"`
 
-	// These are only returned to SSM clients, from the stored request. They need RoleLevel.
+	// These fields have no effect, and are stored only to be returned to SSM clients. They require
+	// RoleLevel.
 	IamRole     string `json:"IamRole,omitempty"`
 	LiteralTags bool   `json:"LiteralTags,omitempty"` // the client wrote PatchGroup, not "Patch Group"
 }

@@ -27,7 +27,7 @@ type Effect struct {
 	Kind      Kind         `msgpack:"k"` // KindAddTags, KindRemoveTags or KindCreateLease
 	Body      fleet.Digest `msgpack:"b"` // digest of the request
 
-	// The parent of an execution's lease.
+	// Operator and Key identify the parent operator if the effect creates a lease for an execution.
 	Operator fleet.OperatorName `msgpack:"o,omitempty"`
 	Key      fleet.KeyID        `msgpack:"p"`
 }
@@ -82,7 +82,8 @@ func (a *Attestation) SignedBy(t *identity.Trust) bool {
 	return a.Names(t)
 }
 
-// Names reports whether k of the signers are voters. It verifies no signature.
+// Names reports whether at least t.K of the signing keys belong to voters in t. It does not
+// verify the signatures.
 func (a *Attestation) Names(t *identity.Trust) bool {
 	signers := 0
 	for _, voter := range t.Voters {

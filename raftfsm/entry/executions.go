@@ -96,7 +96,7 @@ type Derive struct {
 	Effect     *DerivedEffect          `msgpack:"x,omitempty"`
 }
 
-// DerivedCommand has the fields of a SendCommand that do not follow from its step.
+// DerivedCommand holds the fields of a SendCommand that cannot be computed from the execution step.
 type DerivedCommand struct {
 	Request          []byte `msgpack:"q"` // a SendCommandV1
 	Document         []byte `msgpack:"d"`
@@ -188,7 +188,7 @@ func (r *SignalV1) check() error {
 		SignalV1{Action: fleet.SignalDeny, ExecutionId: r.ExecutionId, Step: r.Step, Comment: r.Comment},
 		SignalV1{Action: fleet.SignalResume, ExecutionId: r.ExecutionId, Step: r.Step, Comment: r.Comment}:
 	default:
-		return invalidf(validation, "expected the Action Start, or Stop, Approve, Deny or Resume with an ExecutionId")
+		return invalidf(validation, "invalid signal: Action must be Start, Stop, Approve, Deny or Resume, with only the fields that apply to that action")
 	}
 	if _, err := fleet.ParseCommandID(r.ExecutionId); err != nil {
 		return invalidf(validation, "invalid ExecutionId %.64q: expected a lower-case UUID", r.ExecutionId)

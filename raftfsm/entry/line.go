@@ -67,7 +67,8 @@ func EncodeLine(r *fleet.AuditRecord) []byte {
 	return append(b, '}')
 }
 
-// appendMap leaves out empty values. The key Truncated stands for those that did not fit.
+// appendMap appends m as a JSON object, omitting empty values. If some entries do not fit, it
+// drops them and adds the key "Truncated".
 func appendMap(b []byte, opening string, m map[string]string) []byte {
 	keys := make([]string, 0, maxLineKeys)
 	for key, value := range m {

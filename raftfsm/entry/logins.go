@@ -37,7 +37,7 @@ func (e *Login) Check() error {
 func CheckLogin(l *fleet.Login) error {
 	invalid := func(text string) bool { return text == "" || len(text) > sso.MaxField }
 	if len(l.Groups) > policy.MaxHeld {
-		return invalidf(validation, "the groups of %.80q give more than %d roles", l.User, policy.MaxHeld)
+		return invalidf(validation, "the groups of user %.80q map to more than %d roles", l.User, policy.MaxHeld)
 	}
 	if slices.ContainsFunc(slices.Concat([]string{l.Issuer, l.Subject, l.User}, l.Groups), invalid) {
 		return invalidf(validation, "invalid Login: the issuer, subject, user and groups must have 1 to %d bytes", sso.MaxField)

@@ -7,8 +7,9 @@ import (
 	"fleet/node/fleet"
 )
 
-// A packed ID is a zero and the ID's 17 hex digits, as bytes. In JSON, a full fleet then
-// takes about as much room as MaxTargetNodes IDs in text, so log entries need not grow.
+// A packed ID is a node ID's 17 hex digits, padded with a leading zero and decoded to 9 bytes.
+// In JSON, the packed IDs of a full fleet are about as large as MaxTargetNodes IDs in text, so
+// they fit within the size limit of a log entry.
 const (
 	packedIDSize = 9
 	nodeIDPrefix = "mi-"

@@ -21,7 +21,8 @@ func checkClosed(path string) (err error) {
 	if err != nil {
 		return fmt.Errorf("open quorum store: %w", err)
 	}
-	// Closing is not enough: a child process shares the lock between its fork and its exec.
+	// Unlock explicitly. Close alone would not release the lock while a forked child that has not
+	// called exec yet still holds the descriptor.
 	defer func() { err = errors.Join(err, syscall.Flock(int(f.Fd()), syscall.LOCK_UN), f.Close()) }()
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
 		return errInUse(filepath.Dir(path))

@@ -31,14 +31,15 @@ type staging struct {
 	restored uint64                   // index of the snapshot restored at startup
 	applied  atomic.Pointer[position] // the last applied entry
 	replayed chan struct{}            // closed after replay
-	ahead    uint64                   // the last replayed entry, until Raft reaches it
+	ahead    uint64                   // index of the last replayed entry; set until Raft catches up to it
 
 	// These need no lock, because Raft's main loop waits for the state machine's goroutine.
-	received  *stagedSink // complete, and not opened yet
+	received  *stagedSink // a fully received snapshot that Raft has not opened yet
 	restoring *stagedSink // opened for the next Restore
 }
 
-// Create treats every snapshot as received unless ownSnapshot persists it.
+// Create returns a staging sink. Raft calls it for both received and local snapshots;
+// ownSnapshot redirects a local one to the store.
 func (s *staging) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64,
 	t raft.Transport) (raft.SnapshotSink, error) {
 	return &stagedSink{staging: s, transport: t, meta: raft.SnapshotMeta{

@@ -17,10 +17,12 @@ import (
 // position identifies a log entry, and with it all entries before it.
 type position struct{ index, term uint64 }
 
-// errReplayed postpones a snapshot, which Raft would label with too low an index.
-var errReplayed = errors.New("the state is ahead of what the leader has confirmed")
+// errReplayed postpones snapshots while the replayed state is ahead of Raft's applied index,
+// because Raft would store them under that lower index.
+var errReplayed = errors.New("snapshot postponed: the leader has not yet confirmed the entries replayed at startup")
 
-// recordedPosition reads what diskProbe wrote. It is zero if an older release wrote the file.
+// recordedPosition returns the log position that diskProbe saved in the probe file. It returns
+// zero if the file is unreadable or from an older release.
 func recordedPosition(dir string) (p position) {
 	var written int64
 	text, err := os.ReadFile(filepath.Join(dir, probeFile))

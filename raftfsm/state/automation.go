@@ -30,7 +30,8 @@ func (v View) HoldsCommand(c *fleet.Command) bool {
 	return since != 0 && c.Created <= since && !c.Cancelled()
 }
 
-// HoldsExecution is HoldsCommand for a run of a window, a rollout or a runbook.
+// HoldsExecution reports whether an execution predates the restore and must wait until
+// automation resumes.
 func (v View) HoldsExecution(e *Execution) bool {
 	since := v.PausedSince()
 	return since != 0 && e.Due <= since && v.StoppedBy(e.ID) == ""

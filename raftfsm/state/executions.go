@@ -10,8 +10,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// Execution is the row of an execution. A pending one has no record yet: it follows from
-// the operator's signal.
+// Execution is the stored row of an execution. A pending execution has no voter-signed record
+// yet, and is derived from the operator's start request.
 type Execution struct {
 	fleet.Execution `msgpack:"-"`
 
@@ -132,8 +132,9 @@ type Rollouts struct {
 	Active *Execution // the newest that succeeded; hosts apply its revision
 }
 
-// Follows reports whether a rollout started after another one of its association, which can
-// be nil. It compares signed fields, so that a snapshot cannot reorder them.
+// Follows reports whether rollout e started after other, a rollout of the same association. It
+// returns true if other is nil. Only signed fields are compared, so that a forged snapshot
+// cannot reorder rollouts.
 func (e *Execution) Follows(other *Execution) bool {
 	return other == nil || cmp.Or(cmp.Compare(e.Source, other.Source), cmp.Compare(e.Due, other.Due)) > 0
 }

@@ -19,7 +19,8 @@ type Lease struct {
 	// login's end.
 	Withdrawn int64 `msgpack:"w,omitempty"`
 
-	// Attestation replaces Proof in an OIDC login, and in the lease of an approved request, which has one role.
+	// Attestation replaces Proof if voters signed the lease: for an OIDC login, or an approved
+	// request for a single role.
 	Attestation *entry.Attestation `msgpack:"a,omitempty"`
 
 	// The remaining fields are read from the request and the proof.
@@ -31,7 +32,7 @@ type Lease struct {
 	Until     int64              `msgpack:"-"`
 	Parent    fleet.OperatorName `msgpack:"-"`
 	ParentKey fleet.KeyID        `msgpack:"-"`
-	Login     *fleet.Login       `msgpack:"-"` // with Attestation, ParentKey is the person's ID
+	Login     *fleet.Login       `msgpack:"-"` // set for a login; if Attestation is also set, ParentKey holds the person's ID
 	Execution string             `msgpack:"-"` // copied from the attestation
 	Epoch     uint32             `msgpack:"-"` // copied from the attestation
 }
@@ -108,7 +109,7 @@ func (v View) LeaseStatus(l *Lease, now int64) string {
 	case !v.hasIssuer(l):
 		return fleet.LeaseRevoked
 	}
-	if o, err := v.leaseHolder(l, Present); err != nil || o.Over(now) { // the parent's expiry can be extended
+	if o, err := v.leaseHolder(l, Present); err != nil || o.Over(now) { // only suspended, because the parent's expiry may still be extended
 		return fleet.LeaseSuspended
 	}
 	return fleet.LeaseActive

@@ -115,8 +115,9 @@ func (v View) newestLogin(name fleet.OperatorName, now int64) (newest *Lease) {
 	return newest
 }
 
-// NamedSince returns a stamp since which a principal has had its name. For a person it rises
-// as logins are pruned, so nothing that Restore checks may depend on it.
+// NamedSince returns the earliest time at which a principal is known to have had its name. For
+// a person, the result moves forward as old logins are pruned, so Restore's checks must not
+// depend on it.
 func (v View) NamedSince(o *fleet.Operator) int64 {
 	since := o.Created
 	if o.Login != nil {

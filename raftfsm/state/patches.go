@@ -27,7 +27,8 @@ const (
 	PatchHostFailed    = "PatchFailed"
 )
 
-// PatchHost is a host that patching has taken out of service. It is zero for all others.
+// PatchHost is the status of a host that patching has taken out of service. Other hosts have
+// the zero value.
 type PatchHost struct {
 	Kind    string
 	Drained bool

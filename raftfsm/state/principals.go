@@ -222,9 +222,9 @@ func (v View) ServiceAccountAt(name fleet.OperatorName, stamp int64) *fleet.Oper
 	return v.WithRules(asOf(o, stamp), stamp)
 }
 
-// Owner returns the operator or service account that owns an object stored at stamp, or
-// nil if it was removed. One that was created later under the same name inherits nothing,
-// unless it was created before feature level 5.
+// Owner returns the operator or service account that owns an object stored at stamp, or nil if
+// the owner was removed. An operator re-created under the same name does not inherit the
+// object, unless the operator was re-created before feature level 5.
 func (v View) Owner(name fleet.OperatorName, stamp int64) *fleet.Operator {
 	o := v.Operator(name)
 	if since := v.RolesSince(); o == nil || since != 0 && o.Created > max(stamp, since) {

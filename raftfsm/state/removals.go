@@ -31,7 +31,7 @@ func (t *Txn) RemoveNode(r *fleet.Removal) {
 	t.PutRemoval(r)
 }
 
-// PutRemoval adds a removal whose node has no row.
+// PutRemoval records the removal of a node. The node must not be in the nodes table.
 func (t *Txn) PutRemoval(r *fleet.Removal) { t.put("removals", r) }
 
 // Removed returns the error that a removed host receives. Its kind is Denied, so that the host
@@ -56,7 +56,7 @@ func RemovedText(r *fleet.Removal) string {
 
 // Successor returns the latest replacement of a host, or id if it was not replaced.
 func (v View) Successor(id fleet.NodeID) fleet.NodeID {
-	// A snapshot could contain a cycle.
+	// Limit the number of hops, because a snapshot could contain a cycle of replacements.
 	for hops, r := 0, v.Removal(id); r != nil && r.ReplacedBy != "" && hops < 1000; hops, r = hops+1, v.Removal(id) {
 		id = r.ReplacedBy
 	}
