@@ -65,7 +65,7 @@ func TestApproversAreNotified(t *testing.T) {
 	w.check(t, 0, `^$`, ``, "event", "ls", "--on", "approval", "-o", "name", "--credential", key("eve"))
 	w.check(t, 1, `^$`, `not found`, "approve", id, "--show", "--credential", key("eve"))
 
-	// The request goes to the terminal even if stdout does not.
+	// The request under review is shown on the terminal even if stdout is redirected.
 	w.InTTY = true
 	w.stdin.WriteString("n\n")
 	w.check(t, 1, `^$`, `(?s)role secrets.*/db.*Approve request `+id+` by ann\? \[y/N\] error: aborted`, "approve", id, "--credential", key("bob"))

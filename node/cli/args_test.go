@@ -23,7 +23,7 @@ func TestGuessedCommandLine(t *testing.T) {
 		{[]string{"LANG=C", "find", "/", "-name=a,b", "{}", "50%", "é", "a#b"}, "LANG=C find / -name=a,b {} 50% é a#b", false},
 		{[]string{"[", "-f", "x", "]"}, "[ -f x ]", false},
 
-		// Unchanged since 0.2.0.
+		// These cases produce the same command line as in 0.2.0.
 		{[]string{"rmdir", "/tmp/Tom & Jerry"}, "rmdir /tmp/Tom & Jerry", true},
 		{[]string{"awk", "{print $1}", "F"}, "awk {print $1} F", true},
 		{[]string{"rm", "-f", "/a /b"}, "rm -f '/a /b'", true},
@@ -41,7 +41,7 @@ func TestGuessedCommandLine(t *testing.T) {
 		{[]string{"echo", ">", "a b"}, "echo > 'a b'", true},
 		{[]string{"touch", "a (1)"}, "touch 'a (1)'", true},
 
-		// These could only fail in 0.2.0.
+		// These cases differ from 0.2.0, whose quoting made the commands fail every time.
 		{[]string{"true", "&&", "uname -s"}, "true && uname -s", true},
 		{[]string{"true;", "/bin/uname -s", "|", "ls /tmp"}, "true; /bin/uname -s | ls /tmp", true},
 		{[]string{"touch", "é b", "&&", "uname -s"}, "touch 'é b' && uname -s", true},
@@ -66,7 +66,7 @@ func TestGuessedCommandLine(t *testing.T) {
 			t.Errorf("%q joined: got %q, stderr %q", tt.words, got, &w.stderr)
 		}
 	}
-	// In PowerShell a quoted string is a statement that works.
+	// For PowerShell the quotes are kept, because a quoted string is a valid statement there.
 	if got, _, _ := newWorld(t).CommandLine([]string{"date;", "a b"}, kit.ArgsAuto, run.PowerShell); got != "date; 'a b'" {
 		t.Errorf("PowerShell: got %q", got)
 	}
@@ -89,7 +89,7 @@ func TestArgumentsAgainstShells(t *testing.T) {
 		}
 	}
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "a"), nil, 0o600); err != nil { // for patterns to match
+	if err := os.WriteFile(filepath.Join(dir, "a"), nil, 0o600); err != nil { // gives glob patterns a file to match
 		t.Fatal(err)
 	}
 	for _, shell := range []string{"sh", "bash"} {

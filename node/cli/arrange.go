@@ -37,13 +37,13 @@ func (l *line) args() []string {
 // Unknown commands and flags are reported here, with suggestions.
 func arrange(tree []*cli.Command, args []string) (*line, error) {
 	l := &line{}
-	below := tree // where the next word is looked up; nil below a leaf
+	below := tree // subcommands that the next word can name; nil after a leaf command
 	for i := 0; i < len(args); i++ {
 		arg := args[i]
 		switch {
 		case arg == "--":
 			l.joinPaths(args[i+1:])
-			if name := l.name(); name == "fleet window put" || name == "fleet state put" { // they take arguments on both sides
+			if name := l.name(); name == "fleet window put" || name == "fleet state put" { // these take arguments before and after "--", so keep it
 				l.rest = append(l.rest, arg)
 			}
 			l.rest = append(l.rest, args[i+1:]...)
@@ -176,8 +176,8 @@ func dashNotes(args []string) (notes []string) {
 	return notes
 }
 
-// flagNotes reports flags that do less than they appear to. It prints no other values than
-// labels, because they can be secret.
+// flagNotes returns warnings about flags that probably do not do what the user intended. Flag
+// values can be secret, so the warnings quote only those of --label.
 func (l *line) flagNotes() (notes []string) {
 	for _, f := range l.flags {
 		text, ok := strings.CutPrefix(f, "--label=")
@@ -208,7 +208,7 @@ func (l *line) overridden() (flags []string) {
 	return flags
 }
 
-// commandFor maps words that users try to the commands that do the job.
+// commandFor maps commonly guessed command names to the real commands.
 var commandFor = map[string]string{
 	"rerun": "command rerun", "secret": "param", "secrets": "param", "ssh": "shell", "scp": "cp", "copy": "cp",
 	"host": "node", "hosts": "node ls", "ls": "node ls", "list": "node ls", "members": "node ls", "servers": "node ls",

@@ -48,7 +48,7 @@ import (
 	"fleet/node/system/service"
 )
 
-// env is one invocation.
+// env adds this package's methods to kit.Env, the environment of the running command.
 type env struct{ *kit.Env }
 
 // Main runs one command line and returns the exit code. version and commit identify the build.
@@ -77,7 +77,7 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 		},
 	}}
 	if e.OutTTY {
-		e.Width, _, _ = term.GetSize(int(os.Stdout.Fd())) // 0, no limit, when it is not known
+		e.Width, _, _ = term.GetSize(int(os.Stdout.Fd())) // 0 (no limit) if the width is unknown
 	}
 	code := e.main(ctx, args)
 	if prompted && code != kit.ExitDone {
@@ -169,12 +169,13 @@ func (e *env) main(ctx context.Context, args []string) int {
 		return max(code, e.Fail(err))
 	}
 	if len(args) == 3 && args[1] == patch.EnsureCommand {
-		// Neither a second SIGTERM nor the loss of the agent's pipes may end a transaction.
+		// Catch these signals, so that neither a second SIGTERM nor a broken pipe to the agent
+		// interrupts a package transaction.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGPIPE)
 		return e.Fail(patch.Ensure(ctx, args[2], e.Out, e.Err))
 	}
 	if len(args) == 3 && args[1] == session.ChildCommand {
-		signal.Reset(syscall.SIGTERM) // it does not watch ctx
+		signal.Reset(syscall.SIGTERM) // session.Child ignores ctx, so let SIGTERM kill the process
 		return e.Fail(session.Child(args[2]))
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -163,7 +163,7 @@ func TestArrange(t *testing.T) {
 	tree := newWorld(t).commands()
 	tests := []struct {
 		line string
-		want string // what urfave/cli reads
+		want string // the rearranged command line that is passed to urfave/cli
 	}{
 		{"node ls", "fleet node ls --"},
 		{"nodes list", "fleet node ls --"},
@@ -210,7 +210,7 @@ func TestMistakes(t *testing.T) {
 	tests := []struct {
 		name string
 		args []string
-		want string // in stderr
+		want string // expected in stderr
 	}{
 		{"unknown command", []string{"nodde", "ls"}, `fleet has no command "nodde"` + "\nhint:  did you mean fleet node?"},
 		{"unknown subcommand", []string{"node", "shwo", "x"}, `did you mean fleet node show?`},

@@ -114,7 +114,7 @@ func TestCommandVerbs(t *testing.T) {
 	w, _ := startFleet(t, 3, 1)
 	dir := shortDir(t)
 
-	// ls and its filters.
+	// Test "fleet command ls" and its filters.
 	w.check(t, 1, `^$`, `no command has run yet`, "command", "grep", "x")
 	w.check(t, 2, ``, ``, "run", "--all", "--", `echo hello; test $FLEET_NODE_ID != `+w.id(t, "node02")+` || exit 3`)
 	failed := w.newest(t)
@@ -135,7 +135,7 @@ func TestCommandVerbs(t *testing.T) {
 	w.check(t, 0, `^`+id+`\n`+failed+`\n$`, ``, "command", "ls", "--since", "yesterday", "--until", "today", "-o", "name")
 	w.check(t, 0, `^$`, ``, "command", "ls", "--until", "yesterday", "-o", "name")
 
-	// attach and show.
+	// Test "fleet command attach" and "fleet command show".
 	w.check(t, 2, `^node\[01-03\]|(?s)^node\[01,03\] \(2\)\n  hello\nnode02 \(1\)  Failed, exit code 3\n  hello\n$`, `2 Success, 1 Failed of 3`, "command", "attach", failed)
 	w.check(t, 2, `(?m)^node02: hello$`, ``, "command", "attach", failed, "--no-fold")
 	w.check(t, 0, `(?s)^command .*by  +`+by[1]+`.*node02 +mi-.* Failed`, `(?s)output: fleet command output.*not successful:\n  node02  Failed.*\n    see the output above, or run: fleet command output `+failed+` node02 --stderr`,
@@ -158,7 +158,7 @@ func TestCommandVerbs(t *testing.T) {
 	w.check(t, 2, `^node01: plain\n`, `node03: command .* was not sent to`, "command", "output", id, "node[01,03]")
 	w.check(t, 0, "^node01: plain\nnode01: =cmd.calc\nnode01: \x1b", ``, "command", "output", id, "node[01]", "--raw")
 
-	// grep.
+	// Test "fleet command grep".
 	w.check(t, 0, `^node01:3:\\x1b\]0;owned\\x07 match\nnode01!1:err match\nnode02:3:.*\nnode02!1:err match\n$`, `^$`, "command", "grep", "match")
 	w.check(t, 0, `^node01:2\nnode02:2\n$`, ``, "command", "grep", "-c", "match", id)
 	w.check(t, 0, `^node01:0\nnode02:1\nnode03:0\n$|^node01:1\nnode02:1\nnode03:1\n$`, ``, "command", "grep", "-c", "-i", "HELLO", failed)
@@ -170,7 +170,7 @@ func TestCommandVerbs(t *testing.T) {
 	w.check(t, 64, `^$`, `PATTERN: missing closing \)`, "command", "grep", "(")
 	w.check(t, 64, `^$`, `"xx"`, "command", "grep", "x", "xx")
 
-	// export.
+	// Test "fleet command export".
 	file := func(name string) []byte {
 		t.Helper()
 		b, err := os.ReadFile(filepath.Join(dir, name))
@@ -211,7 +211,7 @@ func TestCommandVerbs(t *testing.T) {
 	}
 	w.check(t, 0, `^node01:1\n$`, `^$`, "command", "grep", "-c", "=", long)
 
-	// rerun.
+	// Test "fleet command rerun".
 	w.check(t, 2, `^hello\n$`, `^rerunning on node02 \(1\): echo hello; test`, "command", "rerun", failed, "--failed")
 	w.check(t, 2, `node\[01,03\] \(2\)`, `rerunning on node\[01-03\] \(3\)`, "command", "rerun", failed)
 	w.check(t, 0, `^hello\n$`, ``, "command", "rerun", failed, "--node", "node03")
@@ -229,7 +229,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
 	dir := shortDir(t)
 	w.InTTY, w.ErrTTY = true, true
-	w.vars["TERM"] = "dumb" // no progress
+	w.vars["TERM"] = "dumb" // disables the progress display
 	begin := func(answer string) (interrupt func(), done chan int) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		w.stdin.Reset()

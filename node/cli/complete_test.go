@@ -122,7 +122,7 @@ func TestComplete(t *testing.T) {
 				value, _, _ := strings.Cut(strings.TrimSuffix(l, "\n"), "\t")
 				got = append(got, value)
 			}
-			if tt.line == "" || tt.line == "fleet" { // the commands
+			if tt.line == "" || tt.line == "fleet" { // these list all commands, so compare only the mode
 				got = got[:min(1, len(got))]
 			}
 			if strings.Join(got, " ") != tt.want {
@@ -153,7 +153,7 @@ func TestCompleteIsQuickAndSilent(t *testing.T) {
 	w := newWorld(t)
 	w.Now = time.Now
 	socket := filepath.Join(shortDir(t), "s")
-	l, err := net.Listen("unix", socket) // it never answers
+	l, err := net.Listen("unix", socket) // simulates an agent that never responds
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -289,7 +289,7 @@ func TestCompletionCoversHelpPlaceholders(t *testing.T) {
 	w := newWorld(t)
 	w.vars["FLEET_SOCKET"] = testAgent(t)
 	saveCredential(t, w, "acme")
-	needsFleet := []string{"COMMAND", "REQUEST", "SESSION", "ACTIVATION", "OPERATOR", "SECRET", "PROVIDER"} // the agent does not know them
+	needsFleet := []string{"COMMAND", "REQUEST", "SESSION", "ACTIVATION", "OPERATOR", "SECRET", "PROVIDER"} // the local agent cannot complete these placeholders
 	check := func(path []*cli.Command, where, kind string, r kit.Completion) {
 		if kind == "" || r.Mode != "" || len(r.Values) > 0 || slices.Contains(notCompleted, kind) || slices.Contains(needsFleet, kind) {
 			return

@@ -38,7 +38,7 @@ func TestEmergencyWithoutVoters(t *testing.T) {
 	if code := w.run(t, args...); code != 3 || !strings.Contains(w.stderr.String(), string(host.ID())) {
 		t.Errorf("root key: exit code %d, want 3 and the host's ID: %s", code, &w.stderr)
 	}
-	// Without the listener, the port answers as an earlier release does.
+	// Close the emergency listener to simulate a release without emergency access.
 	_ = host.Listener(transport.Emergency).Close()
 	if code := w.run(t, args...); code != kit.ExitSession || !strings.Contains(w.stderr.String(), "does not support emergency access") {
 		t.Errorf("earlier release: exit code %d: %s", code, &w.stderr)

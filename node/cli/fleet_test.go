@@ -22,7 +22,7 @@ import (
 // startFleet starts a fleet and returns a world configured to use it, as if DIR/env had been sourced.
 func startFleet(t *testing.T, nodes, voters int, edit ...func(*devfleet.Options)) (*world, *devfleet.Fleet) {
 	t.Helper()
-	t.Parallel() // most of a fleet's time is waiting
+	t.Parallel() // test fleets are mostly idle
 	opts := devfleet.Options{
 		Dir: filepath.Join(shortDir(t), "f"), Nodes: nodes, Quorum: voters, Version: "1.2.3", Logger: slog.New(slog.DiscardHandler),
 	}
@@ -78,7 +78,7 @@ func TestVerbs(t *testing.T) {
 	steps := []struct {
 		args     string
 		code     int
-		out, err string // patterns
+		out, err string // regular expressions for stdout and stderr
 	}{
 		{"status", 0, `(?s)host +node01.*quorum +reached.*nodes +3  3 Online`, `^WARNING  this fleet has one voter.*\n +add two more voters: fleet quorum add.*\nadvice   dev is the only administrator.*\n$`},
 		{"status -o name", 0, `^dev\n$`, ``},
@@ -394,7 +394,7 @@ func TestFirstHour(t *testing.T) {
 	}
 	mustFail(1, `has reached its limit`, "join", "--token-file", token, "--data-dir", data(4), "--listen", testcheck.FreeAddress(t), "--node-name", "host4", "--enroll-only")
 
-	// A lone second host stays eligible; the third makes a quorum.
+	// A second host becomes only an eligible non-voter. Adding a third gives three voters.
 	mustFail(64, `stdin is not a terminal; confirm with --yes`, "quorum", "add", "host2", "--root-key", key)
 	out = must("quorum", "add", "host2", "--root-key", key, "--yes")
 	if !strings.Contains(w.stderr.String(), "eligible: host2; add one more host to reach 3 voters") || !regexp.MustCompile(`host2 .* eligible`).MatchString(out) {
@@ -505,7 +505,7 @@ func TestWithoutQuorum(t *testing.T) {
 		t.Errorf("short timeout: exit %d: %s", code, w.stderr.String())
 	}
 
-	// An ordinary host, without a credential, notices after a few heartbeats.
+	// A non-voter without a credential detects the loss of quorum after a few heartbeats.
 	ordinary := newWorld(t)
 	ordinary.Now = time.Now
 	ordinary.vars["FLEET_SOCKET"] = strings.Replace(w.vars["FLEET_SOCKET"], "node01", "node04", 1)

@@ -33,7 +33,7 @@ func TestLeaveDisablesTheService(t *testing.T) {
 		installed  bool
 		code       int
 		calls      string
-		want       string // in either stream
+		want       string // expected in stdout or stderr
 	}{
 		"its own":         {fleet.RoleNameAgent, "d", true, 0, "disable", "service    stopped, and not started at boot any more"},
 		"another's":       {fleet.RoleNameAgent, "other", true, 0, "", "did not accept 2 results in time"},

@@ -77,7 +77,8 @@ func TestInputLimits(t *testing.T) {
 
 func TestQueryLimits(t *testing.T) {
 	memcap.Run(t, func(t *testing.T) {
-		// The leader evaluates the rules too, three heartbeats after its start. The cap has room for one such query.
+		// The memory cap allows only one large query at a time. The leader evaluates the rules three
+		// heartbeats after it starts, so a long heartbeat keeps it from doing so during the test.
 		w, _ := startFleet(t, 1, 1, func(o *devfleet.Options) { o.Timing = &node.Timing{Heartbeat: time.Minute, Fast: true} })
 		const rows = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 2000) "
 		_, out, stderr := w.runOutput(t, "query", rows+"SELECT iif(i = 2, printf('%.*c', 500000, 'x'), 'abc') AS v, i FROM n")
@@ -109,7 +110,8 @@ func TestQueryLimits(t *testing.T) {
 	})
 }
 
-// stalledInput signals the command at its first read, and never delivers anything.
+// stalledInput is a reader that simulates Ctrl-C on the first Read, then blocks without
+// returning data.
 type stalledInput struct {
 	signal context.CancelCauseFunc
 	end    <-chan struct{}

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	for _, path := range []*string{&config.DefaultFile, &config.DefaultDataDir, &config.DefaultSocket} {
 		*path = noRoot + *path
 	}
-	kit.CompleteWithin = time.Minute // a busy machine must not lose candidates
+	kit.CompleteWithin = time.Minute // keep completion from timing out on a busy machine
 	hostcmd.DevInventory = os.Getenv(noInventory) == ""
 	main := func(args []string) int {
 		return mainWith(args, "1.2.3", "", func() (service.Manager, error) { return nil, errNoManager })
@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(main(os.Args))
 	}
-	if len(os.Args) > 1 && os.Args[1] == session.ChildCommand { // its argument 0 is not always "fleet"
+	if len(os.Args) > 1 && os.Args[1] == session.ChildCommand { // a session child's argv[0] is not always "fleet"
 		fleet()
 	}
 	testscript.Main(cleanEnvironment{m}, map[string]func(){"fleet": fleet})

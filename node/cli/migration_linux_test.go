@@ -22,7 +22,7 @@ import (
 	"fleet/node/spec/folder"
 )
 
-// awkward is text that means something to YAML, JSON, a shell or an editor.
+// awkward holds strings that have a special meaning to YAML, JSON, a shell or an editor.
 var awkward = []string{
 	" ", "\t", "\n", "\r", "\r\n", "\n\n", "'", `"`, `\`, `\n`, `\u0041`, "$", "$V0", "${V1}", "$(id)", "`", "#", " #", ": ", "- ", "? ", ",", "=", "\nA=b\n",
 	"{", "}", "[", "]", "&a", "*a", "!", "|", ">", "%", "@", "<<", "---", "\n...\n", "~", "null", "yes", "0123", "1.10", "1e3", "{{ssm:/x}}", "schemaVersion",
@@ -112,7 +112,7 @@ func TestValuesSurviveMigration(t *testing.T) {
 			return kit.FirstOf(i.Attributes[folder.AttributeType], "String") + " " + string(i.Content) + " " + i.Attributes[folder.AttributeDescription]
 		}), func(p parameter) string {
 			if p.Type == "SecureString" {
-				return "" // must not be in a folder
+				return "" // secrets must not be written to the folder
 			}
 			return p.Type + " " + p.Value + " " + p.Description
 		})

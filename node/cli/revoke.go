@@ -62,8 +62,9 @@ func (e *env) revoke(c *cli.Context) error {
 	return kit.Usagef("%q cannot be revoked", kind).WithHint("use node, operator, activation or lease")
 }
 
-// revokeByName revokes a lease. Any other name is a usage error, so that a missing word
-// can neither remove a host or operator nor look like success.
+// revokeByName handles "fleet revoke NAME", which revokes only leases. Any other name is a
+// usage error, so that forgetting the word "node" or "operator" neither removes anything nor
+// appears to succeed.
 func (e *env) revokeByName(c *cli.Context, name string) error {
 	if slices.Contains([]string{"node", "operator", "activation", "lease", "quorum", fleet.RoleNameVoter}, strings.ToLower(name)) {
 		return kit.Usagef("fleet revoke requires %s", c.Command.ArgsUsage).WithHint("fleet revoke --help")

@@ -24,10 +24,12 @@ func runsDocument(flags, rest []string) bool {
 	return end < 0 && !slices.ContainsFunc(flags, kit.Selects) && slices.ContainsFunc(rest, is)
 }
 
-// joinPaths makes one argument of the paths of "param exec" when the parser reaches
-// the double dash, which the action does not see. The dash is optional, so in
-// "param exec /app /usr/bin/server -- --port 80" the second argument is the command:
-// an executable file is never taken for a path.
+// joinPaths joins the parameter paths of "param exec" into one argument. It runs when the
+// parser reaches "--", because the action does not see "--" and could not tell where the paths
+// end.
+//
+// The "--" is optional and may belong to the program, as in "param exec /app /usr/bin/server
+// -- --port 80". So nothing is joined if the second argument is an executable file.
 func (l *line) joinPaths(command []string) {
 	if l.name() != "fleet param exec" || len(l.rest) < 2 || len(command) == 0 || !strings.HasPrefix(l.rest[1], "/") {
 		return

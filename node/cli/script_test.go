@@ -69,7 +69,8 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The operator scripts add administrators or rely on dev being the only one.
+	// Serializes the operator scripts: some add administrators, and others assume that "dev" is
+	// the only one.
 	var administrators sync.Mutex
 	var providers sync.Map // *oidctest.Server by issuer
 	testscript.Run(t, testscript.Params{
@@ -89,7 +90,7 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 			switch name := filepath.Base(e.WorkDir); {
 			case strings.HasPrefix(name, "script-sso-") || name == "script-login-sso":
 				env, err = signOnEnv()
-			case name == "script-command-grep": // it searches the fleet's last commands
+			case name == "script-command-grep": // needs its own fleet, because it searches the most recent commands
 				env, err = startScriptFleet(t, 3)
 			}
 			if err != nil {

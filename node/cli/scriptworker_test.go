@@ -1,8 +1,8 @@
 package cli
 
-// Starting a process costs several times as much as a typical command. The consecutive
-// commands of a script therefore share one process, its worker. The released scripts, and
-// these with -processes, start a process for every command.
+// Starting a process costs several times as much as a typical command, so consecutive commands
+// of a script share one worker process. Scripts from the last release start a process for
+// every command, as do the current scripts with the -processes flag.
 
 import (
 	"encoding/gob"
@@ -72,7 +72,7 @@ type commandResult struct {
 func serveCommands(main func(args []string) int) error {
 	quorumcmd.PassphraseWork = 10
 	requests, results := gob.NewDecoder(os.Stdin), gob.NewEncoder(os.Stdout)
-	defer runtime.KeepAlive(os.Stderr) // for panics
+	defer runtime.KeepAlive(os.Stderr) // keep the original stderr open for panic output
 	for {
 		var args []string
 		if err := requests.Decode(&args); err != nil {

@@ -26,7 +26,7 @@ type fakeService struct {
 	status   service.Status
 	start    func()
 	log      []string
-	removes  []string // nil is the service file
+	removes  []string // files that uninstalling removes; nil means only the service file
 
 	mu    sync.Mutex // guards what follows
 	calls []string

@@ -22,8 +22,9 @@ import (
 	"fleet/node/operator/logins"
 )
 
-// scriptProvider starts an OIDC provider, sets ISSUER, ISSUER_PORT and BROWSER, and writes ca.pem.
-// As a shared console, ISSUER rejects every password and says what it received.
+// scriptProvider returns a script command that starts an OIDC provider, sets ISSUER,
+// ISSUER_PORT and BROWSER, and writes ca.pem. The server also acts as a fake shared console,
+// which rejects every password login and echoes the credentials in its error.
 func scriptProvider(t *testing.T, providers *sync.Map) func(*testscript.TestScript, bool, []string) {
 	return func(ts *testscript.TestScript, _ bool, _ []string) {
 		s := oidctest.Start(t)

@@ -141,7 +141,8 @@ func checkLayout(t *testing.T, fleetDir string) {
 	}
 	for _, format := range hosts {
 		_, others, err := enrol.Contents(filepath.Dir(format))
-		// Tests write custom inventory, and block the patch directory with a file.
+		// Ignore what the tests create themselves: custom inventory, and a file in place of the patch
+		// directory.
 		others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" || name == "patch" })
 		if err != nil || len(others) > 0 {
 			t.Errorf("node/cluster/enrol/layout.go does not list %v (%v)", others, err)
@@ -171,7 +172,8 @@ func TestSharedDataDirectory(t *testing.T) {
 	}
 }
 
-// A directory with trust.json but without FORMAT is not always an interrupted init.
+// A data directory with trust.json but no FORMAT file looks like an interrupted init, but may
+// not be one. Repeating init must therefore keep the existing root key.
 func TestRootKeyIsNeverDeleted(t *testing.T) {
 	w, _, dir := enrolled(t)
 	key := filepath.Join(w.CredentialDir(), "root")

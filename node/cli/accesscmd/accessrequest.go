@@ -220,7 +220,7 @@ func (e *CLI) accessWithdraw(c *cli.Context, api *client.Client) error {
 	if err := approvals.Withdraw(c.Context, api, v.ExecutionId); err != nil {
 		return err
 	}
-	// The last approval may have been committed first.
+	// Check the outcome: the final approval may have been committed before the withdrawal.
 	if v, err = executions.Wait(c.Context, api, v.ExecutionId, func(*fleet.ExecutionView, error) {}); err != nil {
 		return err
 	}

@@ -119,7 +119,8 @@ func requestText(v *fleet.ExecutionView) string {
 	return text + " with role " + v.Role
 }
 
-// targetText tells the child runs of one step apart.
+// targetText returns " for TARGET", which distinguishes the child runs of one step, or "" if
+// the run has no target.
 func targetText(v *fleet.ExecutionView, hostName func(string) string) string {
 	if v.Run == nil || v.Run.Target == "" {
 		return ""
@@ -127,7 +128,8 @@ func targetText(v *fleet.ExecutionView, hostName func(string) string) string {
 	return " for " + visible(hostName(v.Run.Target))
 }
 
-// waitingChildren names the child runs of the argument that wait for an approval, or returns "".
+// waitingChildren lists the child runs that await approval under the run named on the command
+// line. It returns "" if there are none.
 func waitingChildren(c *cli.Context, api *client.Client) string {
 	all, _ := approvals.WaitingBelow(c.Context, api, c.Args().First()) // best effort: only adds detail to another message
 	if len(all) == 0 {
@@ -144,7 +146,8 @@ func approvalCount(a *fleet.ApprovalView) string {
 	return fmt.Sprintf("%d of %d", a.Approvers.Required-approvals.Missing(a), a.Approvers.Required)
 }
 
-// findRequest returns the request that the argument names. It has an Approval.
+// findRequest returns the request named on the command line. On success, its
+// Execution.Approval is not nil.
 func findRequest(c *cli.Context, api *client.Client) (*approvals.Request, error) {
 	r, err := approvals.Get(c.Context, api, c.Args().First())
 	if err != nil && fleet.KindOf(err) != fleet.NotFound || err == nil && r.Execution.Approval != nil {
@@ -208,7 +211,9 @@ func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
 		if err := approvals.Approve(c.Context, api, v.ExecutionId, r.Subject.Step, r.Digest, opt.Comment.Get(c)); err != nil {
 			return err
 		}
-		// The approval stands even if this read fails, or the run has reached a later step.
+		// The approval has succeeded. Read the request again for the current count of missing
+		// approvals, and fall back to an estimate if the read fails or the run has moved to a later
+		// step.
 		missing = max(0, missing-1)
 		if after, err := approvals.Get(c.Context, api, v.ExecutionId); err == nil && after.Execution.Approval != nil && after.Execution.Approval.Step == a.Step {
 			r.Execution, missing = after.Execution, approvals.Missing(after.Execution.Approval)
@@ -218,7 +223,7 @@ func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
 	return show(func(io.Writer) {})
 }
 
-// review prints a request, and asks for confirmation unless a flag gives it.
+// review prints a request and asks for confirmation, unless --yes or --digest is set.
 func (e *CLI) review(c *cli.Context, r *approvals.Request) error {
 	id, confirmed := kit.ShortRunID(&r.Execution), kit.Opt.Yes.Get(c) || opt.Digest.IsSet(c)
 	switch prompts := !confirmed && e.InTTY; {
@@ -228,7 +233,7 @@ func (e *CLI) review(c *cli.Context, r *approvals.Request) error {
 		writeRequest(e.Out, r)
 	}
 	switch obstacle := r.Execution.Approval.Obstacle; {
-	case confirmed: // the voters decide, and record a denied attempt
+	case confirmed: // skip the local check, so that the voters record a denied attempt
 		return nil
 	case obstacle != "":
 		return fleet.Errorf(fleet.Denied, "you cannot answer request %s: %s", id, obstacle)

@@ -209,7 +209,7 @@ func OriginRows(parent fleet.OperatorName, login *fleet.Login) []string {
 func (e *CLI) LeaseRm(c *cli.Context, api *client.Client) (err error) {
 	own := false
 	for _, name := range c.Args().Slice() {
-		if name == string(api.Operator()) { // last, because no request is accepted after it
+		if name == string(api.Operator()) { // revoke the caller's own lease last, or the remaining requests would fail
 			own = true
 		} else if failed := access.RevokeLease(c.Context, api, name, e.Say); fleet.KindOf(failed) == fleet.NotFound {
 			err = errors.Join(err, failed)

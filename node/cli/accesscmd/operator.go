@@ -399,7 +399,7 @@ func (e *CLI) OperatorRm(c *cli.Context) error {
 		switch kind := fleet.KindOf(err); {
 		case kind == fleet.NoQuorum:
 			return err
-		case err != nil && kind != fleet.NotFound && kind != fleet.Denied: // the removal reports those two
+		case err != nil && kind != fleet.NotFound && kind != fleet.Denied: // the removal request itself reports NotFound and Denied
 			e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("cannot list what depends on %s: %v", name, err)}})
 		}
 		e.WarningLines(operator.Map(found, access.Dependent.Warning))

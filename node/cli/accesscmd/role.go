@@ -130,7 +130,8 @@ func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, 
 	}
 }
 
-// rulePairs describes rule i. matches follows its hosts, and excluded names the voters that it leaves out.
+// rulePairs returns alternating labels and values that describe rule i. The text in matches is
+// appended to the "hosts" value, and excluded lists the voters that the rule does not cover.
 func rulePairs(i int, r *fleet.AccessRule, matches, excluded string) []string {
 	pairs := []string{fmt.Sprintf("rule %d", i+1), strings.Join(r.Operations, ", ")}
 	if access.ActsOnHosts(r) {

@@ -79,7 +79,8 @@ Examples:
 }
 
 var (
-	// roleField also matches quoted values, so that they are left unchanged.
+	// roleField matches possible field names in an error message. It matches a quoted value as a
+	// whole, so that words inside it are not replaced.
 	roleField      = kit.OnFirstUse(`"[^"]*"|the Voters setting|\w+`)
 	roleFieldFlags = map[string]string{
 		"Operations": "--may", "Labels": "--label", "the Voters setting": "--voters", "Documents": "--document",
@@ -195,7 +196,7 @@ func (e *CLI) rolePut(c *cli.Context) error {
 			if role = &source.AccessRole; from == name {
 				ifVersion = &source.Version
 			} else if source.Name != name {
-				role.Description = "" // it describes the role without the new limits
+				role.Description = "" // the source role's description would not reflect the new limits
 			}
 			if err := limitRole(c, role); err != nil {
 				return err

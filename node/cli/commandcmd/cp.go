@@ -179,7 +179,7 @@ func parseByteRate(text string) (int64, error) {
 		return 0, nil
 	}
 	if m := byteRate().FindStringSubmatch(text); m != nil {
-		n, _ := strconv.ParseFloat(m[1], 64) // too many digits give infinity
+		n, _ := strconv.ParseFloat(m[1], 64) // overflow returns infinity, which the range check rejects
 		if n = math.Ldexp(n, 10*strings.Index(" KMG", strings.ToUpper(m[2]))); n >= 1<<10 && n <= 1<<40 {
 			return int64(n), nil
 		}

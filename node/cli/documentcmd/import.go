@@ -97,7 +97,7 @@ func (e *CLI) importNotes(label string, notes []folder.Note) {
 }
 
 func (e *CLI) importSecrets(c *cli.Context, api *client.Client, items []*folder.Item) error {
-	if len(items) > 100 { // each takes a few requests
+	if len(items) > 100 { // this will be slow: each secret takes several requests
 		fmt.Fprintf(e.Err, "encrypting %d secrets\n", len(items))
 	}
 	done, err := folders.PutSecrets(c.Context, api, items)

@@ -324,7 +324,7 @@ func (e *CLI) granted(c *cli.Context, operatorErr error, path string, names []st
 	switch fleet.KindOf(err) {
 	case fleet.Unavailable, fleet.Other:
 		if err != nil && e.EnrolledHere() {
-			return nil, kit.ExitError(e.Fail(kit.UnavailableAsNoQuorum(err))) // --stale would not help
+			return nil, kit.ExitError(e.Fail(kit.UnavailableAsNoQuorum(err))) // print the error here, without the hint to use --stale
 		}
 		if err != nil { // this machine is not enrolled
 			return nil, operatorErr

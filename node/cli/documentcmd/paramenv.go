@@ -16,7 +16,8 @@ import (
 
 // This file turns parameters into environment variables, for "param env" and "param exec".
 
-// PathSeparator cannot occur in an argument.
+// PathSeparator joins the parameter paths of "param exec" into one argument. It is NUL, which
+// cannot occur in a command-line argument.
 const PathSeparator = "\x00"
 
 func (e *CLI) paramEnv(c *cli.Context) error {

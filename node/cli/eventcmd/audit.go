@@ -85,7 +85,8 @@ func auditPeriodFlags() []cli.Flag {
 	}
 }
 
-// auditRejectedFlags are the filters of ls, which export takes only to explain why it rejects them.
+// auditRejectedFlags returns the filter flags of "audit ls". "audit export" defines them only
+// so that it can reject them with an explanation.
 func auditRejectedFlags() (all []cli.Flag) {
 	for _, f := range auditFilterFlags() {
 		if _, isBool := f.(*cli.BoolFlag); !isBool {

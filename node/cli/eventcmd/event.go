@@ -142,7 +142,7 @@ func (e *CLI) eventWatch(c *cli.Context) error {
 	return err
 }
 
-var errEnoughEvents = errors.New("the limit is reached")
+var errEnoughEvents = errors.New("event limit reached")
 
 // eachEvent calls each for the events that the flags select, and counts the missing audit lines.
 func (e *CLI) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) error) (missing uint64, _ error) {

@@ -209,7 +209,7 @@ func (e *CLI) notifyRm(c *cli.Context, api *client.Client) error {
 	}
 	gone, err := definitions.Remove(c.Context, api, fleet.NotificationType, c.Args().Slice())
 	for _, note := range gone {
-		_ = e.IgnoreNotFound(note) // it prints the note
+		_ = e.IgnoreNotFound(note) // called only to print the note
 	}
 	return err
 }

@@ -93,8 +93,9 @@ Exit codes: 0 stopped or ready, 1 failed, 3 no quorum, 64 usage error`,
 	})
 }
 
-// runAgent runs a host until ctx is done or it fails. A copy of another host idles until an
-// administrator decides what it is, because the service manager would restart it anyway.
+// runAgent runs the agent until ctx is done or the agent fails. If this machine is a clone of
+// another host, the agent idles until an administrator resolves its identity. Exiting would
+// only make the service manager restart it.
 func (e *CLI) runAgent(ctx context.Context, cfg *config.Config, notify *service.Notifier) error {
 	for {
 		reason := e.runHost(ctx, cfg, notify)

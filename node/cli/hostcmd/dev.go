@@ -21,7 +21,8 @@ import (
 // DevInventory is false in tests that do not need each host to inventory the whole machine.
 var DevInventory = true
 
-// forkerFrom is the number of hosts whose open files make forks slow.
+// forkerFrom is the fleet size at which "fleet dev" starts to use process.UseForker. With that
+// many hosts in one process, their open files make forking slow.
 const forkerFrom = 50
 
 func (e *CLI) DevCommand() *cli.Command {

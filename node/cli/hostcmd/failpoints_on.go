@@ -45,6 +45,6 @@ func failpoints() failpoint.Hook {
 // direct returns FLEET_DIRECT, the maximum number of targets that the leader delivers to
 // without relays. It lets small test fleets use relays. 0 selects the default.
 func direct() int {
-	n, _ := strconv.Atoi(os.Getenv("FLEET_DIRECT")) // not set: 0
+	n, _ := strconv.Atoi(os.Getenv("FLEET_DIRECT")) // 0 if the variable is not set
 	return n
 }

@@ -65,7 +65,7 @@ func (e *CLI) init(c *cli.Context) error {
 		key, err := identity.ReadRootKeyFile(opts.RootKeyPath)
 		switch {
 		case f.Name != opts.Name:
-		case errors.Is(err, fs.ErrNotExist): // it is stored offline, as it should be
+		case errors.Is(err, fs.ErrNotExist): // normal once the root key has been moved offline
 			fmt.Fprintf(e.Err, "%s not found; the root key was generated when the fleet was created\n", opts.RootKeyPath)
 			return e.resume(c, cfg, f)
 		case err == nil && key.Fleet == f.Fleet:

@@ -32,9 +32,10 @@ func (e *CLI) Token(path, activationID string) (identity.JoinToken, error) {
 	return parseToken(text, activationID)
 }
 
-// promptToken reads all lines of a wrapped token, which would otherwise go to the shell.
+// promptToken prompts for a join token. If the pasted token spans several lines, it reads them
+// all, so that the shell does not run the rest as commands.
 func (e *CLI) promptToken(activationID string) (identity.JoinToken, error) {
-	text, blanks := "", 0 // pasting Windows line endings adds single blank lines
+	text, blanks := "", 0 // only two blank lines in a row end the input, because a pasted CRLF adds one
 	for prompt := "Token: "; ; prompt = "Rest of the token (Enter twice to stop): " {
 		line, err := e.Secret(prompt)
 		if err != nil {

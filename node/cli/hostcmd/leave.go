@@ -51,7 +51,7 @@ func (e *CLI) leave(c *cli.Context) error {
 		}
 		return err
 	}
-	if status.Role != fleet.RoleNameAgent && !enrol.Moved(status.DataDir, e.Now()) { // the agent has other advice for a clone
+	if status.Role != fleet.RoleNameAgent && !enrol.Moved(status.DataDir, e.Now()) { // for a cloned voter, let the agent return its own error
 		return raftfsm.VoterRemovalError(&fleet.Node{ID: status.InstanceId, Name: status.Name})
 	}
 	if !kit.Opt.Yes.Get(c) {

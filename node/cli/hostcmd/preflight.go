@@ -26,12 +26,13 @@ func (e *CLI) preflight(c *cli.Context, cfg *config.Config, plan *setup.Plan) er
 // checkCopy fails if the data directory is a copy of another host's.
 func (e *CLI) checkCopy(ctx context.Context, cfg *config.Config) error {
 	if _, err := client.OpenLocal(cfg.Socket).Status(ctx); err == nil {
-		return nil // the agent has checked
+		return nil // a running agent has already made this check
 	}
 	return enrol.CheckCopy(ctx, enrol.RejoinOptions{DataDir: cfg.DataDir, Now: e.Now, Dial: e.Dial})
 }
 
-// binaryWarnings compares the installed binaries, and this one with the agent, if it runs.
+// binaryWarnings warns if another installed fleet binary shadows the service's, or if this
+// binary is newer than the running agent. agent is nil if none is running.
 func (e *CLI) binaryWarnings(ctx context.Context, agent *fleet.LocalStatus) (all []fleet.Warning) {
 	if manager, err := e.Manager(); err == nil {
 		all = service.Shadows(ctx, manager)
@@ -48,7 +49,8 @@ func (e *CLI) binaryWarnings(ctx context.Context, agent *fleet.LocalStatus) (all
 	return all
 }
 
-// warnOfHost reports what a repeated init or join would otherwise hide.
+// warnOfHost prints the version and identity warnings of a running agent, so that repeating
+// init or join does not report success without mentioning them.
 func (e *CLI) warnOfHost(ctx context.Context, cfg *config.Config) {
 	if agent, err := client.OpenLocal(cfg.Socket).Status(ctx); err == nil {
 		e.WarningLines(append(e.binaryWarnings(ctx, agent), doctor.IdentityWarnings(agent)...))

@@ -16,8 +16,8 @@ import (
 	"fleet/node/system/service"
 )
 
-// PlanService checks that the service can be installed and will read the
-// configuration that this command line has.
+// PlanService plans the installation of the service. It checks that the service can be
+// installed, and that it will use the same configuration as this command.
 func (e *CLI) PlanService(c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
 	manager, err := e.Manager()
 	if err != nil {

@@ -217,7 +217,7 @@ func (e *CLI) statusText(w io.Writer, s statusResult) {
 // diskText describes a host's disk usage.
 func diskText(d fleet.DiskState) string {
 	if d.Budget == 0 {
-		return "" // an agent of another version
+		return "" // an agent of another version may not report disk usage
 	}
 	text := fmt.Sprintf("%s of %s used", kit.Size(uint64(d.Used)), kit.Size(uint64(d.Budget)))
 	if d.Total > 0 {

@@ -17,7 +17,7 @@ import (
 
 // Values of --args and FLEET_ARGS.
 const (
-	ArgsAuto  = "auto"  // run guesses (see guessLine); exec is exact
+	ArgsAuto  = "auto"  // "fleet run" uses guessLine; "fleet exec" behaves as with ArgsExact
 	ArgsExact = "exact" // each word is one argument, unchanged
 	ArgsJoin  = "join"  // the words are joined with spaces, as ssh does
 )
@@ -121,8 +121,9 @@ func parseShell(parts []string) (*syntax.File, error) {
 	return syntax.NewParser().Parse(strings.NewReader(strings.Join(parts, " ")), "")
 }
 
-// unquotePrograms restores each quoted part that script would run as a program although
-// it is a command line, as in: true && 'uname -s'. It reports whether there was one.
+// unquotePrograms removes the added quotes from each part that is really a whole command line,
+// but that the shell would treat as a program name, as in: true && 'uname -s'. It reports
+// whether it changed any part.
 func unquotePrograms(script *syntax.File, parts, words []string) (changed bool) {
 	quotedAt, offset := map[uint]int{}, 0
 	for i, part := range parts {
@@ -138,7 +139,7 @@ func unquotePrograms(script *syntax.File, parts, words []string) (changed bool) 
 		}
 		for n, arg := range call.Args {
 			if i, quoted := quotedAt[arg.Pos().Offset()]; quoted {
-				wrapperArgument := n > 0 && (strings.HasPrefix(words[i], "-") || strings.Contains(words[i], "=")) // env 'A=b c'
+				wrapperArgument := n > 0 && (strings.HasPrefix(words[i], "-") || strings.Contains(words[i], "=")) // as in: env 'A=b c'
 				if !wrapperArgument && !mayBeProgram(words[i]) {
 					parts[i], changed = words[i], true
 				}
@@ -153,7 +154,7 @@ func unquotePrograms(script *syntax.File, parts, words []string) (changed bool) 
 	return changed
 }
 
-// wrappers run their first argument as a program.
+// wrappers lists the commands that run their first argument as a program.
 var wrappers = []string{"command", "doas", "env", "exec", "nice", "nohup", "setsid", "sudo", "xargs"}
 
 // laterArgument matches an option or an absolute path after whitespace.

@@ -105,7 +105,7 @@ const (
 	CategoryNouns = "Management commands:"
 )
 
-// RequestExits ends the description of a command that only makes requests.
+// RequestExits is the help text on exit codes for commands that only make API requests.
 const RequestExits = `
 
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,

@@ -43,8 +43,9 @@ type Completer struct {
 // A CompleteFunc returns the candidates for a word that starts with typed.
 type CompleteFunc func(c *Completer, typed string) Completion
 
-// Offer registers completion. A key is a placeholder from the help ("WINDOW"), a flag ("--target"),
-// or "*" for every argument. A command in front limits it to that command: "target NAME".
+// Offer registers f as the completion function for keys. A key is a placeholder from the help
+// ("WINDOW"), a flag ("--target"), or "*" for every argument. Prefix a key with a command name
+// to limit it to that command: "target NAME".
 func (e *Env) Offer(f CompleteFunc, keys ...string) {
 	if e.offers == nil {
 		e.offers = map[string]CompleteFunc{}
@@ -67,7 +68,8 @@ func (e *Env) OfferCommon() {
 	}
 }
 
-// valuesOf completes with the first of the keys that is registered, preferring the longest command.
+// valuesOf calls the completion function of the first registered key. If a key is registered
+// for several commands in path, the most specific command wins.
 func (e *Completer) valuesOf(path []*cli.Command, typed string, keys ...string) Completion {
 	for _, key := range keys {
 		for n := len(path); n >= 0; n-- {
@@ -263,7 +265,7 @@ func (e *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Com
 		return Choices(strings.Split(kind, "|")...)
 	}
 	e.Argument = n
-	return e.valuesOf(path, typed, "*", strings.TrimSuffix(kind, "-")) // KEY- removes KEY
+	return e.valuesOf(path, typed, "*", strings.TrimSuffix(kind, "-")) // complete KEY- (the syntax for removing a label) like KEY
 }
 
 func Choices(values ...string) Completion {

@@ -29,7 +29,8 @@ func ClientFlags() []cli.Flag {
 	return append(ContextFlags(), Opt.Connect.Define("voter `ADDRESS` to use instead of those in the credential: DNS name or IP, optional :PORT; repeatable (FLEET_ADDRESS)"))
 }
 
-// TimeoutFlag bounds the request; run has another --timeout.
+// TimeoutFlag returns the --timeout flag for API requests. "fleet run" defines its own
+// --timeout, with a different meaning.
 func TimeoutFlag() []cli.Flag {
 	return []cli.Flag{Opt.Timeout.Define("wait at most `DURATION` for a response, such as 30s (default 20s)")}
 }
@@ -101,8 +102,8 @@ func RunningCommand(c *cli.Context) (words string) {
 	return strings.TrimSpace(words)
 }
 
-// ConnectWithin connects and makes --timeout, if given, the limit for all that
-// follows, including waiting and reading. end closes the connection.
+// ConnectWithin connects to the fleet. If --timeout is set, it becomes the deadline for the
+// rest of the command, including waiting and reading. Call end to close the connection.
 func (e *Env) ConnectWithin(c *cli.Context) (_ *client.Client, end func(), err error) {
 	d, err := Opt.Timeout.Duration(c)
 	if err != nil {

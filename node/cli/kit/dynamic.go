@@ -50,7 +50,7 @@ var (
 // Described joins a candidate and its description.
 func Described(value, about string) string { return value + "	" + oneLine.Replace(about) }
 
-// Parses turns a parser into a check.
+// Parses returns a predicate that reports whether parse accepts a string.
 func Parses[T any](parse func(string) (T, error)) func(string) bool {
 	return func(value string) bool { _, err := parse(value); return err == nil }
 }
@@ -83,7 +83,8 @@ func StoredNames(typ string) CompleteFunc {
 var CompleteWithin = 300 * time.Millisecond
 
 const (
-	// completePages is the extra time for a fleet that answered, but has more than one page of hosts.
+	// completePages is the extra time that completion allows for fetching more pages of hosts once
+	// the first has arrived.
 	completePages = 2 * time.Second
 
 	// completeCacheTTL is how long cached completions are reused.

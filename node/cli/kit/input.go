@@ -21,8 +21,9 @@ func (e *Env) ReadBytes(path string, limit int64) ([]byte, error) {
 	return bounded.ReadFile(path, limit)
 }
 
-// ReadEncoded reads a file whose limit applies after decoding, which the caller checks.
-// In UTF-16 with Windows line endings, it can be four times as large.
+// ReadEncoded reads a text file without decoding it. limit is the maximum decoded size, which
+// the caller must check. The file itself may be four times as large, to allow for UTF-16 with
+// CRLF line endings.
 func (e *Env) ReadEncoded(path string, limit int64) ([]byte, error) {
 	b, err := e.ReadBytes(path, 4*limit+8)
 	if large, ok := errors.AsType[*bounded.Error](err); ok {

@@ -23,7 +23,7 @@ const (
 	FormName  = "name"
 )
 
-// OutputFlag is -o.
+// OutputFlag returns the --output (-o) flag.
 func OutputFlag() []cli.Flag {
 	return []cli.Flag{Opt.Output.Default(FormTable).Define("output `FORM`: table, json, yaml or name (default table)", "o")}
 }
@@ -89,7 +89,7 @@ func EncodeResult(v any, form string) (string, error) {
 	return datafile.ToYAML(b)
 }
 
-// maxPadded is the widest cell that its column is aligned to. A wider one is printed in
+// maxPadded is the maximum width to which a table column is padded. A wider cell is printed in
 // full and shifts the rest of its own row.
 const maxPadded = 512
 

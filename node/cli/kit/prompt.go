@@ -46,7 +46,7 @@ func RequireYes(answer string) error {
 	return nil
 }
 
-// maxTerminalLine is where Linux silently cuts a line that is typed or pasted.
+// maxTerminalLine is the length at which a Linux terminal silently truncates an input line.
 const maxTerminalLine = 4095
 
 // Secret prompts for a line without echoing it.
@@ -108,7 +108,8 @@ func (e *Env) NewPassphraseOf(what, variable string) ([]byte, error) {
 	return first, nil
 }
 
-// passphraseBytes is how much of a file forms the passphrase. Existing keys depend on it.
+// passphraseBytes is how many leading bytes of a passphrase file are used. Changing it could
+// make existing keys impossible to decrypt.
 const passphraseBytes = 4 << 10
 
 func (e *Env) ReadPassphrase(variable, path string) ([]byte, error) {

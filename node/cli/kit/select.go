@@ -118,7 +118,7 @@ func ReadSelection(c *cli.Context) (s targets.Selector, err error) {
 }
 
 // ActsOnLabels reports whether a command changes the hosts that its --label selects. The
-// exceptions only read, or have another syntax.
+// commands listed here do not: they are read-only, or their --label has a different syntax.
 func ActsOnLabels(command string) bool {
 	return !slices.Contains([]string{
 		"node ls", "inventory outliers", "patch status", "activation create", "role put", "param grant put", "param grant rm",
@@ -135,15 +135,15 @@ func (e *Env) checkLabels(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if command := RunningCommand(c); command == "window put" || command == "state put" {
-		without = nil // windows.Resolve checks them, as it does for a file
+		without = nil // windows.Resolve checks excluded labels later, for both flags and files
 	}
 	notes, err := targets.CheckLabels(c.Context, api, with, without)
-	if c.Command.Name == "put" && err == nil && len(notes) == 0 { // it may be meant for future hosts
+	if c.Command.Name == "put" && err == nil && len(notes) == 0 { // only warn: a stored label may be meant for future hosts
 		if suggestion := targets.SuggestLabel(c.Context, api, with); suggestion != "" {
 			notes = []string{"a label matches no host; " + suggestion}
 		}
 	}
-	if !Opt.Quiet.Get(c) { // from cron, it would be mailed on every run
+	if !Opt.Quiet.Get(c) { // otherwise cron would mail these notes on every run
 		e.Notes(notes)
 	}
 	return err
@@ -210,7 +210,7 @@ func (e *Env) NoteHidden(c *cli.Context, api *client.Client) {
 	}
 }
 
-// Where applies --where.
+// Where narrows s to the hosts that the --where query returns, if the flag is set.
 func (e *Env) Where(c *cli.Context, api *client.Client, s *targets.Selection) error {
 	if !Opt.Where.IsSet(c) {
 		return nil
@@ -231,7 +231,7 @@ func (e *Env) Where(c *cli.Context, api *client.Client, s *targets.Selection) er
 	return nil
 }
 
-// OnlyOnline applies --online.
+// OnlyOnline removes offline hosts from s if --online is set.
 func (e *Env) OnlyOnline(c *cli.Context, api *client.Client, s *targets.Selection) error {
 	if !Opt.Online.Get(c) {
 		return nil

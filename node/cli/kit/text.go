@@ -85,7 +85,7 @@ var reserved = strings.Fields("if then else elif fi for while until do done case
 func ShellWord(w string) string {
 	special := func(r rune) bool {
 		return !(r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || strings.ContainsRune("/.-_:%@,+", r) ||
-			r == '=' && w[0] == '-') // else it may be an assignment
+			r == '=' && w[0] == '-') // outside a flag, the shell could read "=" as a variable assignment
 	}
 	if w == "" || strings.ContainsFunc(w, special) || slices.Contains(reserved, w) {
 		return run.Quote(w)

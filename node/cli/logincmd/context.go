@@ -142,8 +142,8 @@ func (e *CLI) contextUse(c *cli.Context) error {
 	return nil
 }
 
-// forget deletes the credentials of contexts from this machine. With entirely, the next
-// single sign-on does not remember their fleets.
+// forget deletes the credentials of the named contexts from this machine. If entirely is true,
+// it also deletes the fleet details that are saved for the next single sign-on.
 func (e *CLI) forget(c *cli.Context, entirely bool, args ...string) error {
 	var names, logins []string
 	for _, name := range args {

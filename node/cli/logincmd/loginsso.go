@@ -88,11 +88,11 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 		return err
 	}
 	cred.Addresses = credentials.MergeAddresses(guest.Addresses(), nil)
-	// A short login may have expired already, and then waiting does not help.
+	// Wait until the voters accept the new login, but no longer than its lifetime.
 	ctx, cancel = context.WithTimeout(c.Context, min(kit.LeaseVisible, cmp.Or(time.Duration(seconds)*time.Second, kit.LeaseVisible)))
 	defer cancel()
 	admitted, err := l.Wait(ctx, cred, cred.Addresses, func(bool) {})
-	if errors.Is(err, context.DeadlineExceeded) { // ask again for the reason
+	if errors.Is(err, context.DeadlineExceeded) { // try once more, to report the real error instead of a timeout
 		admitted, err = l.Try(c.Context, cred, cred.Addresses)
 	}
 	if err != nil {
@@ -167,7 +167,8 @@ func (e *CLI) loginInBrowser(ctx context.Context, c *cli.Context, guest *client.
 	return &result.PlanLoginResult, key, nil
 }
 
-// loginWithPassword completes and sends req. account has the default user, and gets the one that was used.
+// loginWithPassword fills in and sends req. account supplies the default user name, and is
+// updated with the name that was used.
 func (e *CLI) loginWithPassword(ctx context.Context, c *cli.Context, offer *fleet.ProviderOffer, account *credentials.Account,
 	req logins.PasswordRequest) (_ *fleet.PlanLoginResult, key identity.PrivateKey, err error) {
 	if req.User = opt.User.Get(c); req.User == "" && e.InTTY && !opt.PasswordStdin.Get(c) {
@@ -264,7 +265,7 @@ func (e *CLI) endLogin(c *cli.Context, name string) error {
 	}
 	e.Say(fmt.Sprintf("logged %s out of fleet %s", who.Operator, who.FleetName))
 	e.WarningLines(warnings)
-	if revoked != nil && fleet.KindOf(revoked) != fleet.Unauthenticated { // otherwise it has ended already
+	if revoked != nil && fleet.KindOf(revoked) != fleet.Unauthenticated { // Unauthenticated means that the login has already ended
 		e.WarningLines([]fleet.Warning{{
 			Message: "the key was deleted, but its login was not revoked: " + strings.Join(strings.Fields(revoked.Error()), " "),
 			Remedy:  "it expires by itself; if the key may have been copied, run: fleet revoke " + string(who.Operator),

@@ -156,7 +156,7 @@ func (e *CLI) ssoRm(c *cli.Context) error {
 			return err
 		}
 		for _, note := range gone {
-			_ = e.IgnoreNotFound(note) // it prints the note
+			_ = e.IgnoreNotFound(note) // called only to print the note
 		}
 		for _, v := range found {
 			e.Say(fmt.Sprintf("deleted identity provider %s; %s stopped working", v.Name, kit.Count(v.ActiveLogins, "login")))

@@ -197,7 +197,8 @@ func (e *CLI) ssoPut(c *cli.Context) error {
 	})(c)
 }
 
-// providerNotes says what a put dropped, and what to do next. old may be nil.
+// providerNotes returns notes on the settings that "sso put" removed, and on the next setup
+// steps. old may be nil.
 func providerNotes(name string, old, p *fleet.IdentityProvider) (notes []string) {
 	if old != nil {
 		fields, mappings := providers.Dropped(old, p)
@@ -221,7 +222,8 @@ func providerNotes(name string, old, p *fleet.IdentityProvider) (notes []string)
 		"then check a login with: fleet sso test "+name)
 }
 
-// registration returns the settings that must match something outside the fleet.
+// registration returns the settings that require external setup: the client registration for
+// OIDC, or the shared console's URL for LDAP.
 func registration(p *fleet.IdentityProvider) [3]string {
 	if p.OIDC == nil {
 		return [3]string{p.LDAP.ConsoleURL}

@@ -165,7 +165,7 @@ type patchView struct {
 	c   *cli.Context
 	api *client.Client
 
-	notesToStderr bool // see remarks
+	notesToStderr bool // print host notes to stderr instead of stdout; see patchView.remarks
 }
 
 func (e *CLI) viewPatches(c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
@@ -271,7 +271,7 @@ func (e *CLI) patchScan(c *cli.Context, plan bool) error {
 	return err
 }
 
-// wouldFail warns of the patches that an installation would fail.
+// wouldFail warns about patches that would fail to install, and reports whether there are any.
 func (p *patchView) wouldFail() (some bool) {
 	p.hostLines(p.Err, func(h *patching.Host) []string {
 		if h.Report == nil || h.Report.Plan == nil || len(h.Report.Plan.Fails) == 0 {

@@ -42,7 +42,7 @@ Examples:
 	}, 1, 2, e.Connected(e.patchUndo))
 }
 
-// findUndo reads the run and the hosts.
+// findUndo looks up the patch run to undo, limited to the hosts selected on the command line, if any.
 func (e *CLI) findUndo(c *cli.Context, api *client.Client) (*patching.Undo, error) {
 	id, err := patchRunArgument(c)
 	if err == nil && c.NArg() > 1 {

@@ -102,7 +102,7 @@ func (p *patchView) hostNotes(h *patching.Host) []string {
 	if h.Report == nil {
 		return all
 	}
-	if h.CommandId == "" { // a stored result
+	if h.CommandId == "" { // the report is from an earlier scan, so show its age
 		all = append(all, "scanned "+p.age(h.Report))
 	}
 	for _, one := range h.Report.Of(patch.Missing, patch.Failed) {
@@ -152,7 +152,8 @@ func (e *CLI) patchShow(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-// age is how old a report is, rounded so that hosts share a line.
+// age formats the age of a report. It rounds coarsely, so that hosts scanned at similar times
+// are grouped on one line.
 func (p *patchView) age(r *patch.Report) string {
 	d := p.AsOf().Sub(r.Ended)
 	switch {

@@ -70,7 +70,8 @@ func (p *patchView) printPlan() error {
 	})
 }
 
-// planRows are a host's whole transaction, and the missing patches that it leaves out.
+// planRows returns a table row for each step of a host's planned package transaction, and for
+// each missing patch that the plan skips.
 func (p *patchView) planRows(r *patch.Report) [][]string {
 	return operator.Map(patching.Steps(r, r.Legacy() && opt.Reboot.Get(p.c) != "never"), func(s patch.Step) []string {
 		reason := kit.FirstOf(s.Reason, "patch")
@@ -176,7 +177,8 @@ func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, 
 	return p.finish(plan, err)
 }
 
-// detach starts a rollout that the voters run. It prints the ID, or follows a request without --detach.
+// detach starts a rollout that the voters run, and prints its ID. If the rollout needs
+// approval and --detach is not set, it instead waits for the approval and follows the rollout.
 func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits rollout.Options) error {
 	id, err := i.Detach(p.c.Context, p.api, plan, limits)
 	if p.CLI.Notes(p.Notes); err != nil {

@@ -254,7 +254,7 @@ func (e *CLI) openBackup(c *cli.Context, path string) (b *backup.Backup, ids []a
 	if ids, err = e.Identities(c); err != nil {
 		return nil, nil, err
 	}
-	e.Sent = true // any later error is about the file
+	e.Sent = true // from here on, an Invalid error means a bad file, not a usage error
 	b, err = backup.Read(f, ids...)
 	return b, ids, err
 }

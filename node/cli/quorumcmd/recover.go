@@ -92,7 +92,8 @@ func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enr
 	case r.AutomationPaused || kit.Opt.Yes.Get(c) || !e.InTTY:
 		return e.ConfirmUnlessYes(c, question)
 	}
-	// One question, so that a script that answers "y" on a terminal keeps working.
+	// Offer pausing as an extra answer instead of a second prompt, so that scripts that answer a
+	// single "y" keep working.
 	e.Say(`answer "p" to continue with automation paused (recommended)`)
 	answer, err := e.Ask(question)
 	if r.AutomationPaused = answer == "p" || answer == "pause"; err != nil || r.AutomationPaused {
@@ -136,7 +137,7 @@ func (e *CLI) quorumRecover(c *cli.Context) error {
 func (e *CLI) printRecovered(c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
 	e.WarningLines(voters.NoteTrust(file, done.TrustVersion))
 	start := hostcmd.AgentHint(c, cfg)
-	if _, err := hostcmd.On(e.Env).PlanService(c, cfg); err == nil && !opt.DataDir.IsSet(c) { // otherwise the agent is probably run in another way
+	if _, err := hostcmd.On(e.Env).PlanService(c, cfg); err == nil && !opt.DataDir.IsSet(c) { // suggest --service only if the agent is likely to run as a service
 		start += " --service"
 	}
 	return e.Print(c, kit.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {

@@ -133,7 +133,7 @@ func (e *CLI) changingRootKey(action func(*cli.Context, *rootkeys.Change) (chang
 		if path == "" {
 			return kit.Usagef("--new-root-key is required").WithHint("name a new file, preferably on removable media")
 		}
-		if cfg, err := hostcmd.On(e.Env).HostConfig(c); err == nil { // an operator may not be able to read it
+		if cfg, err := hostcmd.On(e.Env).HostConfig(c); err == nil { // skip the check if the user cannot read the host's configuration
 			if err := enrol.CheckRootKeyPath(cfg.DataDir, path); err != nil {
 				return err
 			}

@@ -28,7 +28,7 @@ func (e *CLI) RunbookCommand() *cli.Command {
 	e.Offer(completeRun, "runbook ID")
 	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
 	versionVerbs := slices.DeleteFunc(stored.On(e.Env).DefinitionVerbs(runbookNoun), func(c *cli.Command) bool {
-		c.Aliases = nil // "history" lists runs
+		c.Aliases = nil // drop the alias "history", because "runbook history" lists runs
 		return !slices.Contains([]string{"versions", "diff", "label"}, c.Name)
 	})
 	return &cli.Command{
@@ -160,7 +160,7 @@ func (e *CLI) runbookRm(c *cli.Context, api *client.Client) error {
 	var open []fleet.ExecutionView
 	for _, name := range c.Args().Slice() {
 		if window.CheckName(name) == nil {
-			runs, _ := runbooks.Unfinished(c.Context, api, name) // only for the notes
+			runs, _ := runbooks.Unfinished(c.Context, api, name) // best effort: the runs are only mentioned in notes
 			open = append(open, runs...)
 		}
 	}

@@ -3,10 +3,10 @@ package runbookcmd
 
 import "fleet/node/cli/kit"
 
-// CLI is one invocation with the methods of this package.
+// CLI adds this package's methods to kit.Env, the environment of the running command.
 type CLI struct{ *kit.Env }
 
-// On returns the CLI of an invocation.
+// On wraps e so that this package's methods can be called on it.
 func On(e *kit.Env) *CLI { return &CLI{e} }
 
 // opt has the flags of this package.

@@ -142,7 +142,7 @@ func delegationWarnings(c *cli.Context, api *client.Client, v *fleet.RunbookView
 	return runbooks.Unrestricted(v.Name, v.Owner, rb)
 }
 
-// pausedWarnings explains why triggers start nothing.
+// pausedWarnings returns warnings that explain why a runbook's triggers will not start runs.
 func pausedWarnings(v *fleet.RunbookView) (all []fleet.Warning) {
 	for _, note := range v.Notes {
 		all = append(all, fleet.Warning{Message: note, Remedy: "allow that, or choose another owner: fleet runbook put " + v.Name + " --owner NAME"})

@@ -107,7 +107,8 @@ func runbookPins(pins runbook.Pins) *kit.Table {
 	return t
 }
 
-// runsAsText says when a runbook has its owner's permissions. It is empty if it never has.
+// runsAsText describes which runs of a runbook use its owner's permissions: all, or only
+// triggered ones. It returns "" if none do.
 func runsAsText(v *fleet.RunbookView) string {
 	switch {
 	case v.Delegated:

@@ -20,11 +20,11 @@ func TestProgressText(t *testing.T) {
 	if got, want := progressText(a, 100*time.Millisecond, now), "1 of 3 done, 0.1s, waiting for web[1-2]"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	a.Counts.CompletedCount = 2 // its result has not arrived
+	a.Counts.CompletedCount = 2 // a second host has finished, but its result has not arrived
 	if got, want := progressText(a, 100*time.Millisecond, now), "2 of 3 done, 0.1s"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	// Two are down.
+	// Two of the four hosts are offline.
 	a.Counts = fleet.CommandEvent{TargetCount: 4, CompletedCount: 1, InProgressCount: 1, GivenUp: fleet.InstantOf(now.Add(140 * time.Second).UnixNano())}
 	if got, want := progressText(a, 10*time.Second, now), "1 of 4 done, 1 running, 10s, 2 not reached, giving up in 80s, waiting for web[1-2]"; got != want {
 		t.Errorf("got %q, want %q", got, want)

@@ -157,7 +157,7 @@ func myers(a, b []string) (kinds string, ok bool) {
 func backtrack(trace [][]int, x, y int) string {
 	var kinds []byte
 	for d := len(trace) - 1; d > 0; d-- {
-		v := func(k int) int { // before step d
+		v := func(k int) int { // the furthest x on diagonal k before step d
 			if k < -d || k > d {
 				return -1
 			}

@@ -358,7 +358,7 @@ func (v *viewer) reportOffline(lost map[fleet.NodeID]fleet.NodeView) {
 		until.Format("15:04:05"), kit.Short(left), offlineAdvice(kit.EscapeCell(text), kit.Opt.Online.Get(v.c)))
 }
 
-// offlineAdvice suggests --online after the names of hosts, unless it was given.
+// offlineAdvice appends a hint about --online to a list of hosts, unless that flag is already set.
 func offlineAdvice(hosts string, online bool) string {
 	if online {
 		return hosts
@@ -484,7 +484,8 @@ func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 	if left := run.ReachBy(a.Counts).Sub(now); pending > 0 && elapsed >= explainAfter && left > 0 {
 		text += fmt.Sprintf(", %d not reached, giving up in %s", pending, kit.Short(left))
 	}
-	// The counts can arrive before the results that they include.
+	// A host can be counted as done before its result arrives. Name the remaining hosts only if
+	// the list agrees with the counts.
 	if missing := a.Busy(); len(missing) > 0 && len(missing) <= all-done && len(a.Active) == 0 {
 		text += ", waiting for " + nodeset.Fold(missing)
 	}
@@ -504,7 +505,7 @@ const maxChecked = 1000
 // explainWait reports hosts that go offline after accepting the command, until ctx ends.
 func (v *viewer) explainWait(ctx context.Context) {
 	reported := map[fleet.NodeID]bool{}
-	explainPause := v.live != nil && v.progress.W == nil // else the progress line names them
+	explainPause := v.live != nil && v.progress.W == nil // a progress line would already name the remaining hosts
 	for completed := 0; sleep.For(ctx, offlineCheckInterval); {
 		open := map[fleet.NodeID]string{}
 		v.screen.Lock()

@@ -130,5 +130,5 @@ func (a *Answers) running(now time.Time) (lines []string) {
 	return lines
 }
 
-// StreamMarks follow the name of a host before a line of its output.
+// StreamMarks maps each stream to the separator between a host's name and a line of its output.
 var StreamMarks = map[string]string{fleet.StreamStdout: ":", fleet.StreamStderr: "!"}

@@ -14,7 +14,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// ParameterTable lists parameters. needed has " NAME=..." for each that has no default.
+// ParameterTable returns a table of parameters, and a usage string with " NAME=..." for each
+// required one.
 func ParameterTable(parameters map[string]document.Parameter) (t *kit.Table, needed string) {
 	t = kit.NewTable("PARAMETER", "TYPE", "DEFAULT", "ABOUT")
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {

@@ -51,7 +51,7 @@ func (e *CLI) CheckCanary(c *cli.Context) error {
 	return nil
 }
 
-// ReadCanary reads --canary: a number from least to most, or a node set.
+// ReadCanary parses --canary, which is either a node set or a number in the range [least, most].
 func ReadCanary(c *cli.Context, o *rollout.Options, least, most int, allowed string) (err error) {
 	text := Opt.Canary.Get(c)
 	if o.Canary, err = strconv.Atoi(text); err == nil && (o.Canary < least || o.Canary > most) {

@@ -137,7 +137,7 @@ func (l *stepLog) children(prefix string, r *fleet.ExecutionView, step int) {
 	if r.Steps[step].Runbook == "" {
 		return
 	}
-	all, _ := runbooks.Children(l.c.Context, l.api, r.ExecutionId) // the step's own line still counts them
+	all, _ := runbooks.Children(l.c.Context, l.api, r.ExecutionId) // best effort: the step's summary still shows the number of child runs
 	for _, child := range runbooks.StartedBy(r, step, all) {
 		l.child(prefix, &child)
 	}
@@ -181,7 +181,7 @@ func (l *stepLog) failures(s *fleet.StepView) {
 	e.Notes([]string{"see all of its output with: fleet command output " + string(s.CommandId)})
 }
 
-// hiddenOutputText replaces the advice to read a command that the caller may not read.
+// hiddenOutputText returns the note to print if the caller lacks permission to read a step's output.
 func hiddenOutputText(s *fleet.StepView) string {
 	return fmt.Sprintf("you may not read the output of step %q; give this command ID to someone who may read its hosts: %s", s.Task, s.CommandId)
 }
@@ -202,7 +202,8 @@ func roleWaitText(r *fleet.ExecutionView) string {
 	return runbooks.ApprovalText(r.Approval) + "; " + nextAction(r, 0)
 }
 
-// nextAction names the command that a step, counted from 1, waits for. Step 0 is a request for a role.
+// nextAction returns a hint with the CLI command that approves or continues a waiting step, or
+// "". Steps count from 1; step 0 is the run's request for a role.
 func nextAction(r *fleet.ExecutionView, step int) string {
 	switch {
 	case runbooks.AwaitsApproval(r, step):

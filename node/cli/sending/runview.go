@@ -26,8 +26,9 @@ func tookText(started, ended fleet.Instant) string {
 	return kit.Short(time.Duration(ended.Nanos() - started.Nanos()))
 }
 
-// valuePairs returns parameters, variables or outputs as arguments for properties, with a pair
-// for each line. label precedes a name in the output, and prefix precedes it in run.Lists.
+// valuePairs formats a run's parameters, variables or outputs as alternating keys and values,
+// one pair per printed line. Each key is label+name. A value is printed as a list if run.Lists
+// contains prefix+name.
 func valuePairs(run *fleet.RunView, label, prefix string, values map[string][]string) (pairs []string) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		key, text := kit.EscapeCell(label+name), strings.Join(values[name], ", ")
@@ -112,10 +113,11 @@ func answersTable(a *fleet.ApprovalView) *kit.Table {
 	return t
 }
 
-// RunZones returns the time zone for each run of the named window, or of any: its window's if
-// the caller can read that, or else the local one.
+// RunZones returns a function that gives the time zone in which to print a run: the zone of
+// its window, or the local zone if the caller cannot read that window. It loads the named
+// window, or all windows if name is empty.
 func RunZones(c *cli.Context, api *client.Client, name string) func(*fleet.ExecutionView) *time.Location {
-	all, _ := api.Windows(c.Context, name) // times are printed with their zone either way
+	all, _ := api.Windows(c.Context, name) // falling back to local time is safe, because the zone is printed
 	return func(r *fleet.ExecutionView) *time.Location {
 		for i := range all {
 			if r.Type == fleet.WindowType && r.Name == all[i].Name {
@@ -164,7 +166,7 @@ func (e *CLI) noteOutput(r *fleet.ExecutionView) {
 	}
 	if example != nil && example.CommandHidden {
 		e.Notes([]string{hiddenOutputText(example)})
-	} else if example != nil && !example.Status.Final() { // its output would wait for all hosts
+	} else if example != nil && !example.Status.Final() { // "fleet command output" would block until all hosts finish
 		e.Notes([]string{fmt.Sprintf("see each host of step %q with: fleet command show %s", windows.StepName(example), example.CommandId)})
 	} else if example != nil {
 		e.Notes([]string{fmt.Sprintf("see the output of step %q with: fleet command output %s", windows.StepName(example), example.CommandId)})

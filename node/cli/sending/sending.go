@@ -1,13 +1,13 @@
-// Package sending is what the commands that send work to hosts share: reading scripts and parameters,
-// and following commands and runs.
+// Package sending has helpers for the CLI commands that send work to hosts. It reads scripts
+// and parameters, and follows the progress of commands and runs.
 package sending
 
 import "fleet/node/cli/kit"
 
-// CLI is one invocation with the methods of this package.
+// CLI adds this package's methods to kit.Env, the environment of the running command.
 type CLI struct{ *kit.Env }
 
-// On returns the CLI of an invocation.
+// On wraps e so that this package's methods can be called on it.
 func On(e *kit.Env) *CLI { return &CLI{e} }
 
 // Opt has the flags that this package reads or defines.

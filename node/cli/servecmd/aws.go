@@ -58,7 +58,7 @@ func (e *CLI) aws(c *cli.Context) error {
 	}}
 	cmd := gateway.Command{Args: c.Args().Slice(), Env: os.Environ(), Stdin: e.In, Stdout: e.Out, Stderr: e.Err}
 	if out, ok := e.Out.(*kit.Results); ok {
-		cmd.Stdout = out.W // the file itself, which may be a terminal
+		cmd.Stdout = out.W // unwrap stdout, so that the child can detect a terminal
 	}
 	code, err := gateway.RunCommand(c.Context, cmd, key, gateway.Config{Dial: e.Dial, Directory: e.Store(), Log: log.New(e.Err, "warning: ", 0)})
 	if code == 0 {
@@ -73,7 +73,8 @@ func (e *CLI) aws(c *cli.Context) error {
 
 func isAWSService(word string) bool { return word == "ssm" || word == "sts" }
 
-// AWSHint shows the command line for the first word of a program. The other words may be secret.
+// AWSHint returns a hint with the correct "fleet aws" syntax for a command that starts with
+// word. It omits the remaining arguments, which may be secret.
 func AWSHint(word string) string {
 	if isAWSService(word) {
 		word = "aws " + word

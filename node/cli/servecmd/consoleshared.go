@@ -153,12 +153,13 @@ func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
 		found.addresses = credentials.LocalVoters(c.Context, local, "")
 	}
 	if len(found.addresses) == 0 && opt.Install.Get(c) { // otherwise, the console asks the agent again later
-		return found, kit.Usagef("this host's agent knows no voter yet").WithHint(hint)
+		return found, kit.Usagef("this host's agent does not have the address of any voter yet").WithHint(hint)
 	}
 	return found, nil
 }
 
-// consoleCredential also accepts systemd's copy of a credential, whose ACL looks like access for a group.
+// consoleCredential loads the console's credential. It skips the file permission check in
+// systemd's CREDENTIALS_DIRECTORY, where an ACL makes files appear group-readable.
 func (e *CLI) consoleCredential(c *cli.Context) (identity.Credential, string, error) {
 	path := kit.Opt.Credential.Get(c)
 	if filepath.Dir(path) != e.Getenv("CREDENTIALS_DIRECTORY") {
@@ -175,14 +176,14 @@ func (e *CLI) consoleCredential(c *cli.Context) (identity.Credential, string, er
 // passwordHostCheck returns a function that fails while this host is, or may be, a quorum member.
 func (e *CLI) passwordHostCheck(c *cli.Context) func(context.Context) error {
 	allowed, local := opt.OnVoter.Get(c), e.Local(c)
-	installed := e.Getenv("CREDENTIALS_DIRECTORY") != "" // --install has checked, and the service may lack access to the agent
+	installed := e.Getenv("CREDENTIALS_DIRECTORY") != "" // the installed service may be denied access to the agent, but --install has already run this check
 	return func(ctx context.Context) error {
 		if allowed {
 			return nil
 		}
 		switch status, err := local.Status(ctx); {
 		case err == nil && status.Role != fleet.RoleNameAgent:
-			return kit.Usagef("this host is a voter or eligible to vote, and passwords must not reach one").
+			return kit.Usagef("this host is a voter or eligible to vote, so it must not handle users' passwords").
 				WithHint("run the console on another host, omit --credential if you use only OIDC, or accept the risk with --on-voter")
 		case fleet.KindOf(err) == fleet.Denied && !installed:
 			return fleet.Errorf(fleet.Denied, "cannot check that this host is not a voter: %s", err).WithHint("%s; or use --on-voter", fleet.HintOf(err))

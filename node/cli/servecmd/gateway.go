@@ -104,7 +104,8 @@ func gatewayDirFlag() []cli.Flag {
 	return []cli.Flag{opt.Dir.Define("the gateway's private folder `DIR` (default ~/.config/fleet/.gateway)")}
 }
 
-// gatewayDir returns the folder for the value of --dir. No context can have the default's name.
+// gatewayDir returns the directory given by --dir. The default is ".gateway" in the credential
+// directory, a name that cannot collide with a context.
 func (e *CLI) gatewayDir(flag string) (gateway.KeyDir, error) {
 	if flag == "" && e.Store() == "" {
 		return "", kit.Usagef("--dir is required, because the home directory is unknown")
@@ -225,7 +226,8 @@ func (e *CLI) gatewayKeyLs(c *cli.Context, api *client.Client) error {
 	return e.Print(c, kit.Result{Value: map[string]any{"AccessKeys": keys}, Names: names, Table: t.Write})
 }
 
-// gatewayKeyRm disables all keys before it needs the fleet.
+// gatewayKeyRm removes the named access keys. It disables them all locally before it revokes
+// their leases, so that they stop working even if the fleet is unreachable.
 func (e *CLI) gatewayKeyRm(c *cli.Context) error {
 	dir, err := e.gatewayDir(opt.Dir.Get(c))
 	if err != nil {

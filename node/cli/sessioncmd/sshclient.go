@@ -56,7 +56,7 @@ func (e *CLI) sessionExit(ctx context.Context, err error) error {
 		if ended.Signal() != "" && ended.Msg() != "" {
 			fmt.Fprintf(e.Err, "%s\n", kit.Escape(ended.Msg()))
 		}
-		if ended.ExitStatus()%256 == 0 { // from Windows; Unix would truncate it to success
+		if ended.ExitStatus()%256 == 0 { // Unix would truncate a Windows exit code such as 256 to 0
 			return kit.ExitError(kit.ExitFailed)
 		}
 		return kit.ExitError(ended.ExitStatus())

@@ -68,7 +68,7 @@ func TestRejectedLogin(t *testing.T) {
 
 func TestKeepaliveNoticesDeadHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cut := time.Now().Add(time.Hour) // an idle host is not a dead one
+		cut := time.Now().Add(time.Hour) // an idle session must stay open until the connection is cut
 		code, stderr := runAgainst(t, func(_ ssh.NewChannel, link *lossyWriter) {
 			time.Sleep(time.Until(cut))
 			link.cut.Store(true)

@@ -212,7 +212,7 @@ func (e *CLI) stateHistory(c *cli.Context, api *client.Client) error {
 	}
 	read := limit
 	if limit > 0 {
-		read++ // a rollout is compared with the one before it
+		read++ // read one extra, because each rollout is compared with the previous one
 	}
 	known, err := associations.History(c.Context, api, name, read)
 	if err != nil {
@@ -292,7 +292,7 @@ func (e *CLI) stateRm(c *cli.Context, api *client.Client) error {
 	}
 	gone, err := definitions.Remove(c.Context, api, fleet.AssociationType, c.Args().Slice())
 	for _, note := range gone {
-		_ = e.IgnoreNotFound(note) // it prints the note
+		_ = e.IgnoreNotFound(note) // called only to print the note
 	}
 	all = slices.DeleteFunc(all, func(v fleet.AssociationView) bool { return !slices.Contains(c.Args().Slice(), v.Name) })
 	if err != nil || len(all) == 0 {

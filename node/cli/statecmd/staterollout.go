@@ -32,7 +32,7 @@ type stateResult struct {
 	Failures  []associations.Failure `json:"Failures,omitempty"`
 }
 
-// printState prints a result, whose table form is lines.
+// printState prints r. In table format, it prints the given lines instead.
 func (e *CLI) printState(c *cli.Context, r stateResult, lines ...string) error {
 	return e.Print(c, kit.Result{Value: r, Names: []string{r.Name}, Table: func(w io.Writer) {
 		for _, line := range lines {
@@ -54,7 +54,7 @@ func (e *CLI) stateRun(c *cli.Context, api *client.Client) error {
 	}
 	n, put := v.Hosts, definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true}
 	if associations.Busy(v) && !v.Paused {
-		if associations.Rolling(v) || v.Problem == "" { // otherwise the progress starts with the problem
+		if associations.Rolling(v) || v.Problem == "" { // otherwise followRollout reports v.Problem instead
 			e.Notes([]string{"a rollout is already running or waiting to start"})
 		}
 		return e.followRollout(c, api, put, "")

@@ -30,7 +30,7 @@ type Noun struct {
 	Name        string
 	Example     string // name used in help examples
 	ShowAliases []string
-	Paths       bool // names are paths, and ls takes one
+	Paths       bool // names are hierarchical paths, and "ls" accepts a path argument
 
 	Columns []string // extra columns of ls, after name, version and labels
 	Cells   func(v *fleet.DefinitionView) []string
@@ -44,7 +44,7 @@ type Noun struct {
 	Only    func(c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error)
 }
 
-// DefinitionVerbs are the commands that every noun has.
+// DefinitionVerbs returns the subcommands that all definition types share.
 func (e *CLI) DefinitionVerbs(n *Noun) []*cli.Command {
 	help := func(text string) string {
 		return strings.NewReplacer("NOUN", n.Name, "EXAMPLE", n.Example).Replace(text) + kit.RequestExits

@@ -42,7 +42,7 @@ func ByFieldFlag(flagOf map[string]string, err error) error {
 	return window.In("--"+flagOf[field.Field], field.Err)
 }
 
-// PutLine is the arguments of a put.
+// PutLine holds the arguments of a "put" command.
 type PutLine struct {
 	Noun                string
 	Name, Path          string
@@ -56,12 +56,13 @@ type PutInput[T any] struct {
 	Content *T                // nil keeps the stored content
 	Explain func(error) error // attributes an error to its flag or file
 
-	// A file can also state these.
+	// These fields can be set in the file as well as by flags.
 	Owner  fleet.OperatorName
 	Paused bool
 }
 
-// ReadPutFile reads the file of a put. The explain that parse returns may be nil.
+// ReadPutFile reads and parses the file given to a "put" command. parse may leave
+// PutInput.Explain nil.
 func ReadPutFile[T any](e *CLI, l PutLine, parse func(content []byte) (PutInput[T], error)) (in PutInput[T], _ error) {
 	base, content, err := e.ReadDefinition(l.Path)
 	if err != nil {

@@ -1,12 +1,13 @@
-// Package stored is what the commands for definitions share: the verbs that every type has, and "put".
+// Package stored has helpers for the CLI commands that manage definitions: the subcommands
+// that all definition types share, and the input handling of "put".
 package stored
 
 import "fleet/node/cli/kit"
 
-// CLI is one invocation with the methods of this package.
+// CLI adds this package's methods to kit.Env, the environment of the running command.
 type CLI struct{ *kit.Env }
 
-// On returns the CLI of an invocation.
+// On wraps e so that this package's methods can be called on it.
 func On(e *kit.Env) *CLI { return &CLI{e} }
 
 // Opt has the flags that this package reads or defines.

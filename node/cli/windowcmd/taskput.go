@@ -20,7 +20,8 @@ import (
 	"fleet/node/operator/windows"
 )
 
-// ReadPutLine reads the arguments of a put. content are the flags that a file replaces.
+// ReadPutLine reads the arguments of "window put" or "state put". content lists the flags that
+// define the content, and so cannot be combined with a file.
 func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (stored.PutLine, error) {
 	l, words := stored.PutLine{Noun: noun, Path: opt.File.Get(c)}, c.Args().Slice()
 	if i := slices.Index(words, "--"); i >= 0 {

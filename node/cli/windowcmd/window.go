@@ -217,7 +217,7 @@ func (e *CLI) windowRm(c *cli.Context, api *client.Client) error {
 	}
 	gone, err := definitions.Remove(c.Context, api, fleet.WindowType, c.Args().Slice())
 	for _, note := range gone {
-		_ = e.IgnoreNotFound(note) // it prints the note
+		_ = e.IgnoreNotFound(note) // called only to print the note
 	}
 	for _, w := range all {
 		if err == nil && windows.Running(&w) && slices.Contains(c.Args().Slice(), w.Name) {
