@@ -14,7 +14,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// model predicts the behaviour of a ring from memberlist's formulas, the production
+// model predicts the behavior of a ring from memberlist's formulas, the production
 // settings and the sizes of real messages. Results are seconds, or payload bytes that one
 // host sends. See docs/internals/scale.md.
 type model struct {

@@ -183,7 +183,7 @@ func (b *addressBook) neighbours() []fleet.NodeID {
 	return ids
 }
 
-// neighbourSample caches the result of neighbours. It is cached longer in a larger fleet,
+// neighborSample caches the result of neighbours. It is cached longer in a larger fleet,
 // because sampling hashes every host.
 type neighborSample struct {
 	ids   []fleet.NodeID

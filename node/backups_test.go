@@ -97,7 +97,7 @@ func TestScheduledBackups(t *testing.T) {
 			t.Errorf("no voter has the directory: %+v", status.Warnings)
 		}
 		for _, voter := range v.describe().Voters {
-			if !strings.Contains(voter.Problem, "backup directory "+dir+" does not exist") || voter.Remedy == "" || voter.Last != 0 {
+			if !strings.Contains(voter.Problem, "there is no directory "+dir) || voter.Remedy == "" || voter.Last != 0 {
 				t.Errorf("no voter has the directory: %+v", voter)
 			}
 		}

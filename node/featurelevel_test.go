@@ -56,7 +56,7 @@ func TestFeatureLevel(t *testing.T) {
 		var status fleet.GetStatusResult
 		b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &status)
 		if status.FeatureLevel != 1 || !slices.ContainsFunc(status.Warnings, func(w fleet.Warning) bool {
-			return w.Code == "QuorumHostBehind" && strings.HasPrefix(w.Message, "n2 ")
+			return w.Code == "QuorumHostBehind" && strings.HasPrefix(w.Message, "quorum member n2 ")
 		}) {
 			t.Errorf("status: feature level %d, warnings %+v; want 1 and that n2 is behind", status.FeatureLevel, status.Warnings)
 		}

@@ -104,7 +104,7 @@ func TestServeLargeFleet(t *testing.T) {
 	<-ctx.Done()
 }
 
-// enrolSimulated enrols hosts such as fra-web-0017, with one activation for each rack of 40.
+// enrolSimulated enrolls hosts such as fra-web-0017, with one activation for each rack of 40.
 func enrolSimulated(ctx context.Context, t *testing.T, f *devfleet.Fleet, count int, address string) (hosts []*simulatedHost) {
 	api, err := client.Open(ctx, f.Credential(), client.Options{})
 	testcheck.NoError(t, err)

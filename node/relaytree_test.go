@@ -20,7 +20,7 @@ func TestTreeOfWholeNodes(t *testing.T) {
 		const hosts = 80
 		b := newSimulation(t, 1, hosts-1)
 		defer b.stopAll()
-		time.Sleep(time.Minute) // every host is in gossip and was dialled
+		time.Sleep(time.Minute) // every host is in gossip and was dialed
 		c := b.client()
 		defer c.Close()
 
@@ -67,7 +67,7 @@ func TestPacedThroughRelays(t *testing.T) {
 		const hosts = 9
 		b := newSimulationWith(t, 1, hosts, simulationOptions{direct: 3})
 		defer b.stopAll()
-		time.Sleep(time.Minute) // every host is in gossip and was dialled
+		time.Sleep(time.Minute) // every host is in gossip and was dialed
 		c := b.client()
 		defer c.Close()
 		relays := map[string]bool{}

@@ -71,7 +71,7 @@ func TestServeHostGroup(t *testing.T) {
 	}
 }
 
-// start enrols a host from its own loopback address, and waits for its first heartbeat.
+// start enrolls a host from its own loopback address, and waits for its first heartbeat.
 func (g *hostGroup) start(ctx context.Context, i int, token identity.JoinToken, first *node.Node, packer *reportPacker) (*node.Node, error) {
 	name, ip := fmt.Sprintf("host%05d", i), net.IPv4(127, 39, byte(1+i/250), byte(1+i%250))
 	tcp, udp, err := transport.Listen(net.JoinHostPort(ip.String(), "0"))

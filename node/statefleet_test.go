@@ -247,7 +247,7 @@ func (f *stateFleet) token(hosts int, labels ...ssm.Tag) identity.JoinToken {
 	return identity.JoinToken{Root: fleet.Sum(public[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{f.addr("n1")}}
 }
 
-// join enrols and starts another host.
+// join enrolls and starts another host.
 func (f *stateFleet) join(name string) {
 	f.t.Helper()
 	h := f.net.Host(fmt.Sprintf("10.0.1.%d", len(f.hosts)))

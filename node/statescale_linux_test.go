@@ -76,7 +76,7 @@ func (h *lightHost) beat(ctx context.Context, voter quorumHalf) {
 	}
 }
 
-// enrolWeb enrols hosts with the label role=web through the log.
+// enrolWeb enrolls hosts with the label role=web through the log.
 func (f *stateFleet) enrolWeb(n int) (ids []fleet.NodeID) {
 	var token identity.JoinToken
 	leader := f.nodes[f.awaitLeader("")].half()

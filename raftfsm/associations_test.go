@@ -108,14 +108,14 @@ func TestOneLeaderCannotInventOrRepeatARollout(t *testing.T) {
 	w.refused(signedBy(first, 0), fleet.Unauthenticated)
 	w.refused(activated, fleet.Unauthenticated)
 	w.refused(signedBy(activated, 0), fleet.Unauthenticated)
-	w.reject(resigned(first, func(e *fleet.Execution) { e.ID = fleet.DerivedID("other") }), "nobody started")
+	w.reject(resigned(first, func(e *fleet.Execution) { e.ID = fleet.DerivedID("other") }), "no start request")
 	id := w.must(first).(*state.Execution).ID
 	w.reject(first, "cannot follow")
 	if w.dueRollout() != nil || w.derived(id, "") != nil {
 		t.Error("the voters sign another record while the canary is running")
 	}
 	next := w.succeed(id)
-	w.reject(resigned(next, func(e *fleet.Execution) { e.Revision = "other" }), "rewrites its past")
+	w.reject(resigned(next, func(e *fleet.Execution) { e.Revision = "other" }), "alters earlier records")
 	w.must(next)
 	last := w.succeed(id)
 	w.wantActive(0)

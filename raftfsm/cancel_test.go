@@ -361,7 +361,7 @@ func TestForgedCancelSnapshots(t *testing.T) {
 	before.must(before.send(1, nil))
 	old := snapshotOf(t, before.fsm)
 	before.must(before.cancel(1))
-	if err := before.fsm.Restore(io.NopCloser(bytes.NewReader(old))); !strings.Contains(fmt.Sprint(err), "was canceled, but the snapshot omits the cancel") {
+	if err := before.fsm.Restore(io.NopCloser(bytes.NewReader(old))); !strings.Contains(fmt.Sprint(err), "was cancelled, but the snapshot omits the cancel") {
 		t.Errorf("a snapshot without the cancel: %v", err)
 	}
 }

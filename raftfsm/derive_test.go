@@ -84,8 +84,8 @@ func TestOneLeaderCannotInventARun(t *testing.T) {
 			t.Errorf("%s: got %v, want Unauthenticated", name, err)
 		}
 	}
-	w.reject(resigned(func(d *entry.Derived) { d.Execution.ID = uuid(1) }), "nobody started")
-	w.reject(resigned(func(d *entry.Derived) { d.Execution.Type = fleet.RolloutType }), "nobody started")
+	w.reject(resigned(func(d *entry.Derived) { d.Execution.ID = uuid(1) }), "no start request")
+	w.reject(resigned(func(d *entry.Derived) { d.Execution.Type = fleet.RolloutType }), "no start request")
 	w.reject(resigned(func(d *entry.Derived) { d.Stamp += 121 * second }), "was signed at")
 	w.must(signedBy(e, 1, 2))
 }
@@ -102,8 +102,8 @@ func TestOneLeaderCannotRepeatOrReorderSteps(t *testing.T) {
 	next := w.derived(id, "")
 	w.refused(signedBy(next, 0), fleet.Unauthenticated)
 	w.reject(signedBy(altered(t, next, func(d *entry.Derived) { d.Execution.Sequence++ }), 0, 1), "cannot follow")
-	w.reject(signedBy(altered(t, next, func(d *entry.Derived) { d.Execution.StartBy++ }), 0, 1), "rewrites its past")
-	w.reject(signedBy(altered(t, next, func(d *entry.Derived) { d.Execution.Steps = d.Execution.Steps[1:] }), 0, 1), "rewrites its past")
+	w.reject(signedBy(altered(t, next, func(d *entry.Derived) { d.Execution.StartBy++ }), 0, 1), "alters earlier records")
+	w.reject(signedBy(altered(t, next, func(d *entry.Derived) { d.Execution.Steps = d.Execution.Steps[1:] }), 0, 1), "alters earlier records")
 	w.must(next)
 	w.complete(id)
 	w.reject(first, "cannot follow")

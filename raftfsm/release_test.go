@@ -404,10 +404,10 @@ func TestForgedRateControlSnapshots(t *testing.T) {
 		want   string
 	}{
 		"one more than there may be": {row(1, rl, released), "over its limit"},
-		"one that nobody released":   {row(0, ip, 0), "cannot be"},
-		"one that waits, released":   {row(1, st, released), "cannot be"},
-		"released before it was":     {row(2, rl, start-second), "cannot be"},
-		"one that runs, unreleased":  {row(3, ip, 0), "cannot be"},
+		"one that nobody released":   {row(0, ip, 0), "inconsistent with its release time"},
+		"one that waits, released":   {row(1, st, released), "inconsistent with its release time"},
+		"released before it was":     {row(2, rl, start-second), "inconsistent with its release time"},
+		"one that runs, unreleased":  {row(3, ip, 0), "inconsistent with its release time"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := restore(rewrite(t, b, c.change))

@@ -243,7 +243,7 @@ func (w *world) join(a, n int) *entry.Enrol {
 	return &entry.Enrol{Stamp: w.now, Request: b}
 }
 
-// hosts enrols hosts 1 to n-1 (0 is the first), so that there are n.
+// hosts enrolls hosts 1 to n-1 (0 is the first), so that there are n.
 func (w *world) hosts(n int) {
 	w.tb.Helper()
 	w.createActivation(1000, 1000)

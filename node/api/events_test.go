@@ -118,7 +118,7 @@ func TestScopedEvents(t *testing.T) {
 			"true Command web-deploy by admin failed: it did not succeed on web0",
 			"false Session of admin as deploy on web1 started",
 			"true Window web-window failed: 1 failed, 1 offline (web1)",
-			"true Host web2 is offline: no heartbeat since the host joined or the voters started",
+			"true Host web2 is offline: the voters have had no heartbeat since they started or it joined",
 			"false Host web0 was removed by admin",
 			"false Parameter /web/port was updated by admin",
 		}

@@ -455,7 +455,7 @@ func TestDev(t *testing.T) {
 		t.Fatal("fleet dev did not stop")
 	}
 	w = newWorld(t)
-	if got := w.run(t, "dev", "--nodes", "2", "--quorum", "3"); got != kit.ExitUsage || !strings.Contains(w.stderr.String(), "3 voters of 2 nodes") {
+	if got := w.run(t, "dev", "--nodes", "2", "--quorum", "3"); got != kit.ExitUsage || !strings.Contains(w.stderr.String(), "3 voters on 2 nodes") {
 		t.Errorf("exit %d: %s", got, w.stderr.String())
 	}
 }

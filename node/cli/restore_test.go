@@ -189,7 +189,7 @@ func TestRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	must(restore(2, filepath.Join(moved, filepath.Base(scheduled[0])), "--yes")...)
-	if stderr := w.stderr.String(); !strings.Contains(stderr, "backup schedule daily was restored, but cannot run: backup directory "+safe+" does not exist") {
+	if stderr := w.stderr.String(); !strings.Contains(stderr, "backup schedule daily was restored, but cannot run: there is no directory "+safe) {
 		t.Errorf("backup schedule warning: %s", stderr)
 	}
 	mustFail(1, `already has a quorum log`, restore(2, plain, "--yes")...)

@@ -259,7 +259,7 @@ func (f *Fleet) waitReady(ctx context.Context, n *node.Node) error {
 	}
 }
 
-// joinAll enrols and starts nodes 2 to N, a few at a time.
+// joinAll enrolls and starts nodes 2 to N, a few at a time.
 func (f *Fleet) joinAll(ctx context.Context, c *client.Client) error {
 	token, err := f.Token(ctx, c, f.opts.Nodes-1)
 	if err != nil {

@@ -148,7 +148,7 @@ func Peek(ctx context.Context, dialer DialFunc, addr string, now func() time.Tim
 
 // DialJoin opens a joiner's connection to any host of the fleet whose root
 // public key has the given SHA-256. Peer says whether a quorum host or an
-// ordinary one answered; an enrolment may be sent only to the former.
+// ordinary one answered; an enrollment may be sent only to the former.
 func DialJoin(ctx context.Context, dialer DialFunc, addr string, root fleet.Digest, now func() time.Time) (*Conn, error) {
 	c, _, err := dialJoin(ctx, dialer, addr, now, func(key fleet.PublicKey) error {
 		if fleet.Sum(key[:]) != root {

@@ -330,7 +330,7 @@ func TestSchedulerFailures(t *testing.T) {
 		want          string
 		next          string // time of the first backup after the fix
 	}{
-		"no directory": {away, back, "BackupFailed: backup schedule nightly did not create a backup: backup directory DIR does not exist", "20000102T030100"},
+		"no directory": {away, back, "BackupFailed: backup schedule nightly did not create a backup: there is no directory DIR", "20000102T030100"},
 		"a link": {func(k *testVoter) {
 			away(k)
 			testcheck.NoError(t, os.Symlink(aside, k.dir))

@@ -112,7 +112,7 @@ func newWorld(t testing.TB, n int) *world {
 		GossipKey: bytes.Repeat([]byte{9}, 32),
 	})
 	w.must(&entry.Genesis{Payload: genesis})
-	txn := w.fsm.Store().Write() // enrolment is not what is tested here
+	txn := w.fsm.Store().Write() // enrollment is not what is tested here
 	for i := range n {
 		row := w.row(i)
 		w.hosts[row.ID] = i

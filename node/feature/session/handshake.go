@@ -17,7 +17,7 @@ import (
 // output was closed, and "ssh HOST yes | head -1" never returns.
 const serverVersion = "SSH-2.0-OpenSSH_compatible_fleet"
 
-// isFleetClient recognises fleet exec and fleet shell. Earlier releases send the SSH
+// isFleetClient recognizes fleet exec and fleet shell. Earlier releases send the SSH
 // library's default version.
 func isFleetClient(c ssh.ConnMetadata) bool {
 	version := string(c.ClientVersion())

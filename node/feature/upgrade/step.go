@@ -285,7 +285,7 @@ func Exists(dir string) bool {
 // shadowPaths come before the service's binary in a shell's PATH.
 var shadowPaths = []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"}
 
-// RelinkCopies makes shells run the confirmed binary. It replaces copies of the previous
+// RelinkCopies puts the confirmed binary on PATH. It replaces copies of the previous
 // binary in shadowPaths with symlinks to it, and leaves other files alone.
 func RelinkCopies(dir string) error {
 	r, err := Load(dir)

@@ -137,7 +137,7 @@ func ParseInputs(inputs map[string]any) (Order, error) {
 		case "programs", "sources", "signatures":
 			list, ok := document.Strings(inputs[name])
 			if !ok {
-				return Order{}, fleet.Errorf(fleet.Invalid, "%s must be a list of texts", name)
+				return Order{}, fleet.Errorf(fleet.Invalid, "%s must be a list of strings", name)
 			}
 			values[name] = list
 		case "timeoutSeconds": // used only by the quorum, to time the host out

@@ -58,7 +58,7 @@ func Write(w http.ResponseWriter, status int, body []byte) {
 
 // WriteError sends an error.
 func WriteError(w http.ResponseWriter, code, message string) {
-	// The model spells the member in both ways, and some SDKs read only the modelled one.
+	// The model spells the member in both ways, and some SDKs read only the modeled one.
 	body, _ := json.Marshal(map[string]string{"__type": code, "message": message, "Message": message}) //nolint:errcheck // text always encodes
 	w.Header().Set("X-Amzn-Errortype", code)
 	Write(w, Status(code), body)

@@ -11,7 +11,7 @@ var (
 	// inside the release instead.
 	archSuffix     = lazyregexp.New(`^(.*)\.((?:x86_64|aarch64|i[3-6]86|ppc64|s390x|armv7|riscv64|loongarch64).*)$`)
 	releaseVariant = lazyregexp.New(`[.0-9](uek|rt|elrepo|plus)`)
-	// Debian and SUSE style: VERSION[-ABI]-FLAVOUR. A few flavours start with a digit.
+	// Debian and SUSE style: VERSION[-ABI]-FLAVOUR. A few flavors start with a digit.
 	versionField   = lazyregexp.New(`^(?:rc|arch)?[0-9]|^lp[0-9]`)
 	numericFlavour = lazyregexp.New(`^(?:[4-6]86(?:-pae)?$|[0-9]+k)`)
 )

@@ -117,7 +117,7 @@ func TestProblems(t *testing.T) {
 	stranger := other.Addr().String()
 	found = examine(t, func(o *doctor.Options) { o.Name = "" }, closed, stranger, "no.such.invalid:7790", "nonsense")
 	want(t, found, "", "name", doctor.Problem, "hostname")
-	want(t, found, closed, "tcp", doctor.Problem, "nothing is listening")
+	want(t, found, closed, "tcp", doctor.Problem, "nothing listens")
 	want(t, found, closed, "udp", doctor.Problem, "get no reply")
 	want(t, found, stranger, "tcp", doctor.Problem, "not a fleet agent")
 	want(t, found, "no.such.invalid:7790", "names", doctor.Problem, "no.such.invalid")

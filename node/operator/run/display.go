@@ -22,12 +22,12 @@ func Shorten(i *fleet.InvocationEvent, limit int) {
 	}
 }
 
-// styling matches the sequences that set colours, erase a line or reset the character set.
+// styling matches the sequences that set colors, erase a line or reset the character set.
 var styling = lazyregexp.New(`\x1b(\[[0-9;:]*[mK]|\(B)`)
 
 var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 
-// Plain prepares output for a display that is not a terminal: it removes colour codes,
+// Plain prepares output for a display that is not a terminal: it removes color codes,
 // and turns carriage returns into line breaks. The caller must escape other control characters.
 func Plain(output string) string {
 	return lineEnds.Replace(styling.ReplaceAllString(strings.ToValidUTF8(output, "\ufffd"), ""))

@@ -2,7 +2,7 @@ package warning
 
 import "fleet/node/fleet"
 
-// The catalogue. Events identify a warning by its code and remedy, so keep changing numbers out of the remedy.
+// The catalog. Events identify a warning by its code and remedy, so keep changing numbers out of the remedy.
 var (
 	AssociationCannotRun = define("AssociationCannotRun", Problem, "An association cannot run",
 		"association {name} cannot run: {cause}", "fleet state show {name}")
@@ -37,7 +37,7 @@ var (
 		fleet.ClonedRemedy)
 	DefinitionsNearlyFull = define("DefinitionsNearlyFull", Problem, "Definitions are close to their size limit",
 		"documents and parameters use {used} MiB of the fleet's {limit} MiB limit",
-		"delete unused ones, including all their versions: fleet document rm NAME, fleet param rm NAME")
+		"remove unused documents and parameters, with all their versions: fleet document rm NAME, fleet param rm NAME")
 	DiskBudget = define("DiskBudget", Notice, "The disk budget is used up",
 		"{count} old command outputs ({size}) were deleted to free space since the agent started, most recently at {time}",
 		"to keep output longer, increase disk-budget (currently {budget}), or free disk space")
@@ -144,7 +144,7 @@ var (
 	RootKeyOutdated    = define(fleet.WarnRootKeyOutdated, Problem, "Hosts still accept the first root key",
 		"these hosts run a release that is too old for the new root key, and still accept the original one: {hosts}", "upgrade them: fleet upgrade --help")
 	RootKeyPending = define(fleet.WarnRootKeyPending, Critical, "The root key is about to be replaced",
-		"the root key was declared lost; if all voters confirm it, key {fingerprint} can replace it from {time}",
+		"the root key was declared lost; if all voters confirm the loss, key {fingerprint} can replace it after {time}",
 		"see who confirmed it with: fleet root-key status; if you have the root key, stop it with: fleet root-key veto --root-key FILE")
 	RunbookCannotRun = define("RunbookCannotRun", Problem, "A runbook cannot run",
 		"runbook {name} cannot run: {cause}", "fleet runbook show {name}")

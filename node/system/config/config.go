@@ -38,7 +38,7 @@ type Config struct {
 	// Version is the file format version: 1.
 	Version int `yaml:"version"`
 
-	// Name is the host's name at enrolment; "" is the host name of the system.
+	// Name is the host's name at enrollment; "" is the host name of the system.
 	Name string `yaml:"name,omitempty"`
 
 	// Listen is the "host:port" for TCP and UDP. An empty host means all addresses.

@@ -273,7 +273,7 @@ func (c *Config) Values() []Value {
 }
 
 // Settings returns the values that a running agent uses, by key. The name is left
-// out because it only applies at enrolment.
+// out because it only applies at enrollment.
 func (c *Config) Settings() map[string]string {
 	all := map[string]string{}
 	for _, set := range settings {

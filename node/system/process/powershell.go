@@ -16,7 +16,7 @@ func WindowsPowerShells() []string {
 }
 
 const (
-	// plainOutput selects UTF-8 without colours or progress bars. It sets the code page of
+	// plainOutput selects UTF-8 without colors or progress bars. It sets the code page of
 	// the child's hidden console, so native programs follow. Constrained language mode
 	// forbids that, and the command must still run.
 	plainOutput = `$ProgressPreference = 'SilentlyContinue'; try { ` +

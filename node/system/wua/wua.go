@@ -97,7 +97,7 @@ func RebootRequired(apartment com.Apartment) (bool, error) {
 	return required, c.Err
 }
 
-// Download accepts an update's licence terms and downloads it.
+// Download accepts an update's license terms and downloads it.
 func (a *Agent) Download(u *Update) error {
 	c := newCalls()
 	if u.NeedsEULA {
