@@ -74,6 +74,9 @@ times and other values that vary replaced by examples.`,
 		})
 	}
 	p.run(h[1], "fleet status", 0)
+	if piped := h[1].Fleet("status").Stdout; !regexp.MustCompile(`(?m)^ring +\d+ alive$`).MatchString(piped) {
+		t.Errorf("piped output lacks the released label:\n%s", piped)
+	}
 	term = host1.Terminal()
 	term.Type("fleet quorum add host2 host3 --root-key /media/usb/acme.key")
 	term.Wait(`\[y/N\]`, time.Minute)
@@ -106,7 +109,6 @@ the command exits with an error, no hosts are selected, and host4 has no operato
 	p.text(`Once you open the port on host1, host8 can join and run commands, even though its own firewall drops all inbound connections:`)
 	host1.OpenFirewall()
 	host8.DropInbound()
-	p.run(host8, "nft list table inet firewall", 0)
 	p.run(host8, "fleet join --token-file t", 0)
 	p.run(host1, "fleet run --node host8 -- hostname", 0)
 
@@ -153,9 +155,9 @@ credential on host2, you can continue from there:`)
 	host1.Boot()
 	host1.WaitReady()
 	p.run(host1, "fleet run --all -- uname -s", 0)
-	p.text(`## Next steps`, `- [Targeting](../run/commands.md#select-hosts) and [running commands](../run/commands.md)
+	p.text(`## Next steps`, `- [Running commands](../run/commands.md)
 - [Shell sessions](../run/sessions.md), [inventory](../observe/inventory.md) and [patching](../patch/patching.md)
-- [Operations](../operate/hosts-and-voters.md): backups, upgrades and recovery`)
+- [Production checklist](production.md)`)
 	p.done()
 }
 
@@ -193,7 +195,12 @@ func (p *page) fence() {
 func (p *page) run(h *lab.Host, line string, code int) string {
 	p.t.Helper()
 	start := time.Now()
-	r := h.RunIn(lab.Input{Limit: 3 * time.Minute}, "bash", "-c", "exec 2>&1; "+line)
+	argv := []string{"bash", "-c", "exec 2>&1; " + line}
+	if line == "fleet status" || strings.HasPrefix(line, "fleet init ") { // their labels differ on a terminal
+		argv = []string{"env", "NO_COLOR=1", "script", "-qec", line, "/dev/null"}
+	}
+	r := h.RunIn(lab.Input{Limit: 3 * time.Minute}, argv...)
+	r.Stdout = strings.ReplaceAll(r.Stdout, "\r\n", "\n")
 	p.t.Logf("%s# %s\n%s(exit code %d, %v)", h.Name(), line, r.Stdout, r.Code, time.Since(start).Round(time.Millisecond))
 	if r.Code != code {
 		p.t.Errorf("%s# %s: exit code %d, want %d", h.Name(), line, r.Code, code)
@@ -250,7 +257,7 @@ var replaced = []struct {
 	{regexp.MustCompile(`WARNING +this host's clock is not synchronized.*\n.*\n`), ""}, // depends on the machine
 	{regexp.MustCompile(`ready after [\d.]+m?s`), "ready after 1.0s"},
 	{regexp.MustCompile(`(?m)( of \d+), [\d.]+m?s$`), "$1, 0.5s"},
-	{regexp.MustCompile(`(?m)^(ring +)\d+ alive`), "${1}7 alive"},
+	{regexp.MustCompile(`(?m)^(gossip +)\d+ online`), "${1}7 online"},
 	{regexp.MustCompile(`(?m)^(disk +)[\d.]+ \w+ of 1 GiB used, [\d.]+ MiB free`), "${1}1 MiB of 1 GiB used, 300 MiB free"},
 	{regexp.MustCompile(`(?m)^(containment +).*`), "${1}cgroup v2 (limits: processes, memory, CPU)"},
 	{regexp.MustCompile(`(  (yes) +)\d+(  +10\.77)`), "${1}20$3"}, // index applied
