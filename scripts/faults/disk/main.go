@@ -177,7 +177,7 @@ func (r *room) command(words []string) (string, error) {
 		d.delay = delay
 	case "cut":
 		if len(words) != 4 {
-			return "", errors.New("usage: cut DISK,... COUNT PID,...")
+			return "", errors.New("usage: cut DISKS COUNT PIDS")
 		}
 		steps, err := strconv.Atoi(words[2])
 		if err != nil || steps < 1 {
