@@ -276,7 +276,7 @@ func TestMistakes(t *testing.T) {
 		{"bad node set of a target", []string{"target", "put", "web", "web[1"}, `unclosed [`},
 		{"bad target in a target", []string{"target", "put", "web", "@-"}, `invalid host name "-"`},
 		{"short time limit", []string{"run", "--all", "--timeout", "1s", "x"}, `invalid --timeout 1s: expected 5s to 48h`},
-		{"two voters", []string{"dev", "--quorum", "2"}, `2 voters of 3 nodes`},
+		{"two voters", []string{"dev", "--quorum", "2"}, `2 voters on 3 nodes`},
 		{"limit", []string{"activation", "create", "--limit", "0"}, `invalid --limit 0: expected 1 to 1000`},
 	}
 	for _, tt := range tests {
