@@ -63,7 +63,7 @@ func TestInstallMistakes(t *testing.T) {
 	typeOn(t, host2, "fleet join "+host1.Address()).Want(64).Has("the join token contains the addresses")
 	server := host2.Start("/usr/bin/python3", "-uc", "import socket, time; s = socket.create_server(('', 7790)); print('ready'); time.sleep(600)")
 	server.WaitLog("ready")
-	typeOn(t, host2, join).Want(1).Has(`port 7790 is taken by process \d+ \(python3\)`)
+	typeOn(t, host2, join).Want(1).Has(`port 7790 is in use by process \d+ \(python3\)`)
 	server.Stop()
 	host2.FillDisk(data)
 	typeOn(t, host2, join).Want(1).Has("is full")
