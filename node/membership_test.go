@@ -967,3 +967,19 @@ func TestNotOutsideYet(t *testing.T) {
 		b.wait(time.Minute, "n2 has its place", func() bool { return n.addedToRaft(n.member.Load()) })
 	})
 }
+
+// A voter that stops during an election must not tell clients that the quorum is lost.
+func TestStoppingVoterIsOnlyUnavailable(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newSimulation(t, 3, 0)
+		defer b.stopAll()
+		b.crash("n2")
+		b.crash("n3")
+		time.Sleep(10 * time.Second)
+		ctx, stop := context.WithCancel(t.Context())
+		time.AfterFunc(50*time.Millisecond, stop)
+		_, err := b.nodes["n1"].member.Load().control.Enrol(ctx, nil)
+		testcheck.Error(t, err, fleet.Unavailable, "stopped waiting")
+	})
+}

@@ -178,6 +178,9 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 			return answer, err
 		}
 		if !sleep.For(deadline, leaderPoll) {
+			if errors.Is(ctx.Err(), context.Canceled) { // after NoQuorum, a client gives the other voters only a few seconds
+				return nil, fleet.Errorf(fleet.Unavailable, "this voter stopped waiting for a leader: %w", context.Cause(ctx))
+			}
 			return nil, c.noQuorum(deadline, err)
 		}
 	}
