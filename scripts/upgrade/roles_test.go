@@ -7,12 +7,14 @@ package upgrade
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"fleet/node/api/client"
@@ -56,23 +58,36 @@ func (w *world) rolesAreRejected(old *host) {
 	}
 }
 
-// equalStates waits until all voters serialize their states to the same bytes.
+// equalStates waits until all voters serialize their states to the same bytes. The leader's
+// marks change the state several times a second, so it reads all voters at once.
 func (w *world) equalStates(l *load) {
 	l.pause.Lock()
 	defer l.pause.Unlock()
 	w.await("equal states on all voters", func() bool {
-		states, voters := map[fleet.Digest]bool{}, map[fleet.NodeID]bool{}
+		var clients []*client.Client
 		for _, h := range w.hosts[:3] {
-			api := w.connect(h)
-			r, err := api.State(w.t.Context())
-			check(w.t, err)
-			b, err := io.ReadAll(r)
-			check(w.t, err)
-			states[fleet.Sum(b)], voters[api.Node()] = true, true
-			r.Close()
+			clients = append(clients, w.connect(h))
+		}
+		var wg sync.WaitGroup
+		var states [3][]byte
+		var errs [3]error
+		for i, api := range clients {
+			wg.Go(func() {
+				var r io.ReadCloser
+				if r, errs[i] = api.State(w.t.Context()); errs[i] == nil {
+					states[i], errs[i] = io.ReadAll(r)
+					r.Close()
+				}
+			})
+		}
+		wg.Wait()
+		voters := map[fleet.NodeID]bool{}
+		for _, api := range clients {
+			voters[api.Node()] = true
 			api.Close()
 		}
-		return len(states) == 1 && len(voters) == 3
+		check(w.t, errors.Join(errs[:]...))
+		return bytes.Equal(states[0], states[1]) && bytes.Equal(states[0], states[2]) && len(voters) == 3
 	})
 }
 
