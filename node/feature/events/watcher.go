@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -36,8 +37,11 @@ type Warning struct {
 // message change. Fleet-wide warnings with the same code are told apart by their remedy, which
 // names the voter, window or association.
 func (w *Warning) key() string {
-	return warningPrefix + cutAt(strings.ReplaceAll(w.Code, "/", "_"), 64) + "/" + cmp.Or(string(w.Host), fleet.Sum([]byte(w.Remedy)).String()[:16])
+	return warningPrefix + cutAt(strings.ReplaceAll(w.Code, "/", "_"), 64) + "/" + cmp.Or(string(w.Host), fleet.Sum([]byte(w.Remedy)).String()[:20])
 }
+
+// fromOlderRelease reports whether a key has the shorter hash of 0.3.0, whose remedies had another wording.
+func fromOlderRelease(key string) bool { return len(path.Base(key)) == 16 }
 
 // Condition keys are "lost/HOST" and "warning/CODE/HOST-OR-HASH". The value is markRaised or
 // markFlapping, followed for a warning by the start of its message.
@@ -79,7 +83,7 @@ func (w *Watcher) Run(context.Context) error { return nil }
 
 // Lead reports changes until ctx is done.
 func (w *Watcher) Lead(ctx context.Context) {
-	t := &term{Watcher: w, began: time.Now(), ended: map[string]time.Time{}, observed: map[string]bool{}}
+	t := &term{Watcher: w, began: time.Now(), ended: map[string]time.Time{}}
 	batches := []*debouncer{&t.lost, &t.back, &t.raised, &t.lingering, &t.cleared}
 	for _, d := range batches {
 		d.gather, d.longest = t.units(settle), t.units(longestHold)
@@ -102,8 +106,6 @@ type term struct {
 	*Watcher
 	began time.Time
 	ended map[string]time.Time // when conditions were recently cleared
-
-	observed map[string]bool // keys of open warnings that this leader has seen itself
 
 	lost, back, raised, lingering, cleared debouncer
 }
@@ -199,7 +201,7 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 	codes := map[string]bool{}
 	for i := range seen.Warnings {
 		key := seen.Warnings[i].key()
-		t.observed[key], codes[seen.Warnings[i].Code] = true, true
+		codes[seen.Warnings[i].Code] = true
 		present[key] = cmp.Or(present[key], &seen.Warnings[i])
 		switch {
 		case v.Condition(key) != nil:
@@ -209,7 +211,6 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 			raised[key] = t.units(raiseAfter)
 		}
 	}
-	maps.DeleteFunc(t.observed, func(key string, _ bool) bool { return present[key] == nil && v.Condition(key) == nil })
 	for _, c := range v.Conditions(warningPrefix) {
 		code, host := parseWarningKey(c.Key)
 		_, offline := seen.Offline[host]
@@ -219,7 +220,7 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 		case present[c.Key] != nil, offline: // nothing is known about an offline host
 		case host != "":
 			cleared[c.Key] = t.endsAfter(c, t.units(clearAfter))
-		case !t.observed[c.Key] && codes[code]: // possibly the same warning, with the remedy of another release
+		case fromOlderRelease(c.Key) && codes[code]: // possibly the same warning under a new key
 		default: // give a new leader time to rediscover the previous leader's warnings
 			cleared[c.Key] = t.endsAfter(c, t.notBefore(gracePeriod, clearAfter))
 		}

@@ -271,13 +271,26 @@ func TestWarningThatOutlastsALostVoter(t *testing.T) {
 
 func TestRewordedWarningIsNotCleared(t *testing.T) {
 	watch(t, 1, func(w *watched) {
-		w.warn(Warning{Warning: fleet.Warning{Code: "BackupFailed", Remedy: "the wording of one release"}})
-		w.after(2*time.Minute, "1 Warning")
-		w.warn()
+		change(w.store, func(txn *state.Txn) {
+			txn.PutCondition(&state.Condition{Key: "warning/BackupFailed/0123456789abcdef", Value: markRaised})
+		})
 		w.elect()
 		w.warn(Warning{Warning: fleet.Warning{Code: "BackupFailed", Remedy: "the wording of the next"}})
 		w.after(time.Hour, "1 Warning")
 		w.warn()
 		w.after(3*time.Minute, "2 WarningCleared")
+	})
+}
+
+func TestNewLeaderClearsOneOfTwoWarnings(t *testing.T) {
+	watch(t, 1, func(w *watched) {
+		a, b := Warning{Warning: fleet.Warning{Code: "WindowCannotRun", Remedy: "a"}}, Warning{Warning: fleet.Warning{Code: "WindowCannotRun", Remedy: "b"}}
+		w.warn(a, b)
+		w.after(2*time.Minute, "2 Warning")
+		w.warn(a)
+		w.elect()
+		w.after(time.Hour, "1 WarningCleared")
+		w.warn(a, b)
+		w.after(2*time.Minute, "1 Warning")
 	})
 }
