@@ -58,8 +58,8 @@ func (w *world) rolesAreRejected(old *host) {
 	}
 }
 
-// equalStates waits until all voters serialize their states to the same bytes. The leader's
-// marks change the state several times a second, so it reads all voters at once.
+// equalStates waits until all voters serialize their states to the same bytes. Each read adds an
+// audit line, which changes the state, so it reads all voters at once.
 func (w *world) equalStates(l *load) {
 	l.pause.Lock()
 	defer l.pause.Unlock()
