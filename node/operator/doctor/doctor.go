@@ -328,7 +328,8 @@ func (e *examination) commands() {
 	case !e.Running && e.denied:
 		e.add("commands", Skipped, "this user has no permission to query the agent", "")
 	case !e.Running:
-		e.add("commands", Skipped, "cannot check process containment (control groups): the agent is not running", "")
+		// Released scripts match "does not run".
+		e.add("commands", Skipped, "cannot check process containment (control groups) while the agent does not run", "")
 	case strings.HasPrefix(e.Containment, "process group only"):
 		e.add("commands", Warning, "contained by a "+e.Containment, "without control groups, child processes can keep running after a command is stopped; see docs/reference/documents.md")
 	default:
