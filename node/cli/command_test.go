@@ -6,6 +6,7 @@ import (
 	"encoding/csv"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -224,6 +225,37 @@ func TestCommandVerbs(t *testing.T) {
 	}
 }
 
+// signalingWriter reports that it was written to.
+type signalingWriter struct {
+	io.Writer
+	wrote chan struct{}
+}
+
+func (w *signalingWriter) Write(b []byte) (int, error) {
+	select {
+	case w.wrote <- struct{}{}:
+	default:
+	}
+	return w.Writer.Write(b)
+}
+
+// follow runs a script on all hosts, and returns once the CLI shows live output. A host can
+// start a script before the CLI watches it, so a marker file would appear too early.
+func (w *world) follow(ctx context.Context, t *testing.T, script string) (exit chan int) {
+	t.Helper()
+	out := &signalingWriter{Writer: &w.stdout, wrote: make(chan struct{}, 1)}
+	w.Out, exit = out, make(chan int, 1)
+	go func() {
+		exit <- w.main(ctx, []string{"fleet", "run", "--all", "--live", "--", "echo began; " + script})
+	}()
+	select {
+	case <-out.wrote:
+	case code := <-exit:
+		t.Fatalf("exit %d without output: %s", code, w.stderr.String())
+	}
+	return exit
+}
+
 // Ctrl-C on a terminal prompts: Enter keeps waiting, and d detaches.
 func TestInterruptOnATerminal(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
@@ -237,13 +269,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 		w.stdout.Reset()
 		w.stderr.Reset()
 		w.NewSignalContext = func() (context.Context, context.CancelFunc) { return context.WithCancel(t.Context()) }
-		done = make(chan int, 1)
-		began, end := filepath.Join(dir, "began"), filepath.Join(dir, "end")
-		_ = os.Remove(began)
-		go func() {
-			done <- w.main(ctx, []string{"fleet", "run", "--all", "--", "touch " + began + "; while ! test -e " + end + "; do sleep 0.1; done; echo over"})
-		}()
-		await(t, began)
+		done = w.follow(ctx, t, "while ! test -e "+dir+"/end; do sleep 0.1; done; echo over")
 		return func() { cancel(kit.Interrupted{Signal: os.Interrupt}) }, done
 	}
 	interrupt, done := begin("d\n")

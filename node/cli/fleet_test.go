@@ -222,11 +222,7 @@ func TestInterruptedRun(t *testing.T) {
 	marker := filepath.Join(shortDir(t), "done")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	code := make(chan int, 1)
-	go func() {
-		code <- w.main(ctx, []string{"fleet", "run", "--all", "--", "touch " + marker + ".began; sleep 2; touch " + marker})
-	}()
-	await(t, marker+".began")
+	code := w.follow(ctx, t, "sleep 2; touch "+marker)
 	cancel()
 	select {
 	case got := <-code:
