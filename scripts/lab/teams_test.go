@@ -3,6 +3,7 @@
 package lab_test
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -144,7 +145,11 @@ func TestTeams(t *testing.T) {
 	} {
 		r := f.as(c.operator, everything)
 		for _, text := range slices.Concat(c.sees, c.hidden) {
-			if got, want := strings.Contains(r.Stdout+r.Stderr, text), slices.Contains(c.sees, text); got != want {
+			pattern := regexp.QuoteMeta(text)
+			if text == "db1" { // random hexadecimal IDs can contain these characters
+				pattern = `\bdb1\b`
+			}
+			if got, want := regexp.MustCompile(pattern).MatchString(r.Stdout+r.Stderr), slices.Contains(c.sees, text); got != want {
 				t.Errorf("%s sees %q: %v, want %v\n%s%s", c.operator, text, got, want, r.Stdout, r.Stderr)
 			}
 		}
