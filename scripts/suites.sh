@@ -34,6 +34,13 @@ for group; do
 	done
 done
 
+# Repeat the failures, because CI systems often keep only the end of a long log.
+while read -r result _ _ target _; do
+	[ "$result" = FAILED ] || continue
+	printf '\n### failures of %s\n' "$target"
+	{ grep -A 15 -e '^ *--- FAIL' -e '^panic:' "$logs/$target.log" || tail -n 40 "$logs/$target.log"; } | cut -c 1-300 | sed 60q
+done <"$logs/summary"
+
 printf '\n### summary after %d s; the logs are in %s\n' "$SECONDS" "$logs"
 cat "$logs/summary"
 passed=$(grep -c ^passed "$logs/summary")
