@@ -202,3 +202,39 @@ func TestSessionEndsWhenPermissionIsLost(t *testing.T) {
 		n++
 	}
 }
+
+// laggingVoter catches up only when it reads consistently.
+type laggingVoter struct {
+	voter
+	catchUp func() error
+}
+
+func (v laggingVoter) Read(context.Context) (*state.Store, error) { return v.store, v.catchUp() }
+
+// A host accepts the first answer that lets a session continue, so a stale one would save a revoked operator.
+func TestLaggingVoterDoesNotLetASessionContinue(t *testing.T) {
+	const session, host, id = "6d5f1bb4-0000-4000-8000-000000000001", "mi-00000000000000002", "mi-00000000000000001"
+	key, err := identity.GenerateKey()
+	testcheck.NoError(t, err)
+	dir, store := t.TempDir(), state.New()
+	permit := func(may string) {
+		tx := store.Write()
+		defer tx.Commit()
+		tx.PutNode(&fleet.Node{ID: host, Name: "web1"})
+		tx.PutOperator(&fleet.Operator{Name: "kim", Keys: []fleet.PublicKey{key.Public()}, May: []string{may}})
+		tx.PutCommand(&fleet.Command{ID: session, DocumentName: entry.SessionDocument, Operator: "kim", Targets: []fleet.NodeID{host}})
+		tx.PutRequest(&state.Request{Kind: entry.KindSendCommand, Object: session, Proof: identity.SignProof(key, identity.Proof{
+			Fleet: fleet.IDOf(key.Public()), Operator: "kim", Operation: "SendCommand", NotAfter: 1,
+		})})
+	}
+	for want, catchUp := range map[fleet.Kind]func() error{
+		fleet.Denied:      func() error { permit("Read"); return nil },
+		fleet.Unavailable: func() error { return fleet.Errorf(fleet.NoQuorum, "cut off") },
+	} {
+		permit("StartSession")
+		net := &rpctest.Net{}
+		net.Serve(t, id, NewStore(laggingVoter{voter{dir: dir, budget: disk.New(dir, 1<<20, time.Now), store: store}, catchUp}).Answer)
+		_, err := rpc.MethodRecord.Call(t.Context(), net.Client(t, identity.Peer{Role: fleet.RoleAgent, Node: host}), rpc.QuorumHost(id), &rpc.RecordRequest{Command: session})
+		testcheck.Error(t, err, want, "")
+	}
+}

@@ -145,6 +145,10 @@ func (k *Store) Answer(s *rpc.Server) {
 		}
 		// A session ends when its operator loses permission. The host polls for that, with empty
 		// requests if necessary.
+		var behind error
+		if len(req.Sealed) == 0 {
+			behind = k.catchUp(ctx)
+		}
 		store, user := k.host.Store(), policy.Account(c.RunAs)
 		need := policy.Request{Operation: policy.StartSession, Host: store.Host(peer.Node), Account: user}
 		o, err := store.Signer(entry.KindSendCommand, string(c.ID))
@@ -157,7 +161,7 @@ func (k *Store) Answer(s *rpc.Server) {
 		if len(req.Sealed) == 0 && wasKilled(k.host.Store(), c) { // the host may have missed the Cancel
 			return nil, fleet.Errorf(fleet.Denied, killNotice).Because(fleet.SessionKilled)
 		}
-		return &rpc.Empty{}, nil
+		return &rpc.Empty{}, behind
 	})
 	rpc.MethodCopyRecord.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.appendChunk(req)
@@ -175,6 +179,17 @@ func (k *Store) Answer(s *rpc.Server) {
 		_, err = io.Copy(w, f)
 		return err
 	})
+}
+
+// catchUp waits until this voter knows of every committed revocation. If it fails, the host
+// must ask another voter.
+func (k *Store) catchUp(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if _, err := k.host.Read(ctx); err != nil {
+		return fleet.Errorf(fleet.Unavailable, "this voter may not know of a revocation: %v", err)
+	}
+	return nil
 }
 
 // revocation is part of the protocol: hosts up to 0.3.0 recognize a revocation only by this text.
