@@ -91,13 +91,21 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 	if op.Over(stamp) {
 		return refuse("the permissions of operator %q expired at %s", op.Name, formatTime(op.Until))
 	}
-	if op.Parent != "" && (changesAccess(operation) || operation == entry.KindCreateLease.Operation()) {
-		return nil, nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "lease %q may not %s: a lease cannot change operators, roles or leases", op.Name, operation).Because(fleet.MissingPermission.For(operation))
-	}
-	if !may(op, operation, level, request) {
-		return nil, nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s", op.Name, operation).Because(fleet.MissingPermission.For(operation))
+	if err := checkOperation(op, operation, level, request); err != nil {
+		return nil, nil, err
 	}
 	return p, op, nil
+}
+
+// checkOperation denies an operation that a principal may not perform anywhere.
+func checkOperation(op *fleet.Operator, operation string, level uint32, request []byte) error {
+	if op.Parent != "" && (changesAccess(operation) || operation == entry.KindCreateLease.Operation()) {
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "lease %q may not %s: a lease cannot change operators, roles or leases", op.Name, operation).Because(fleet.MissingPermission.For(operation))
+	}
+	if !may(op, operation, level, request) {
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s", op.Name, operation).Because(fleet.MissingPermission.For(operation))
+	}
+	return nil
 }
 
 // may reports whether an operator's permissions allow an operation. Operators who can send
@@ -163,7 +171,7 @@ func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err 
 			stamp = max(stamp, s.LastStamp()+1)
 		}
 		s.setTime(stamp)
-		p, op, err := Authorize(s.View, operation, s.stamp, a.Request, a.Proof)
+		p, op, err := s.authorize(operation, a)
 		if err != nil {
 			return nil, err
 		}

@@ -65,6 +65,9 @@ func rowLevel(row any) uint32 {
 		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Turns }) {
 			level = entry.PatchLevel
 		}
+		if row.LeftOut != nil {
+			level = entry.CoverageLevel
+		}
 	case *fleet.Command:
 		needsRoles = row.Open() // an open command may depend on a cancel request
 		if row.Turns {

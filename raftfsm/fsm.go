@@ -71,6 +71,7 @@ type FSM struct {
 	fleet fleet.ID
 	store atomic.Pointer[state.Store]
 	trail Trail // nil if audit lines are not stored
+	draft bool  // see Draft
 
 	mu          sync.Mutex    // guards the fields below
 	applied     uint64        // index of the last entry that was applied
@@ -153,7 +154,7 @@ func (f *FSM) Try(body entry.Body) Answer {
 func (f *FSM) evaluate(store *state.Store, index uint64, body entry.Body, commit bool) Answer {
 	txn := store.Write()
 	defer txn.Abort()
-	s := &step{Txn: txn, fleet: f.fleet, index: index}
+	s := &step{Txn: txn, fleet: f.fleet, index: index, draft: f.draft}
 	// Clear s on return to avoid a memory leak: a stored row may share an allocation with a
 	// pointer to s, which would keep earlier states reachable.
 	defer func() { *s = step{} }()
@@ -178,6 +179,7 @@ type step struct {
 	index uint64
 	stamp int64 // the entry's timestamp, never earlier than the previous entry's
 
+	draft  bool // see FSM.Draft
 	replay bool // Restore is replaying an appointment and has not loaded the feature level yet
 
 	by      *fleet.Operator     // the entry's signer; nil if the entry is unsigned or a retry

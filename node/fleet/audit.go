@@ -37,6 +37,7 @@ const (
 
 	ActionPatchReport    = "PatchReport"
 	ActionWindowUpcoming = "WindowUpcoming"
+	ActionEventCovered   = "EventCovered" // an event started no run, because another run covered it
 	ActionHostLost       = "HostLost"
 	ActionHostBack       = "HostBack"
 	ActionWarning        = "Warning"

@@ -66,6 +66,8 @@ type Execution struct {
 	Run      *Run      `msgpack:"rb,omitempty"`
 	Role     string    `msgpack:"ro,omitempty"` // the role requested at the start, which needs approval
 	Approved *Approved `msgpack:"ap,omitempty"`
+
+	LeftOut *LeftOut `msgpack:"lo,omitempty"` // from feature level 6
 }
 
 // Personal reports whether an execution runs with the permissions of the operator who started
@@ -273,6 +275,10 @@ type ExecutionView struct {
 	Offline    []string   `json:"Offline,omitempty"`
 	NotStarted []string   `json:"NotStarted,omitempty"`
 	Partial    []string   `json:"Partial,omitempty"`
+
+	// These hosts matched, but were outside the owner's roles. Hosts does not count them.
+	LeftOut      []string `json:"LeftOut,omitempty"`
+	LeftOutCount int      `json:"LeftOutCount,omitempty"`
 
 	Steps []StepView `json:"Steps"`
 

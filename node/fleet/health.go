@@ -1,6 +1,10 @@
 package fleet
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
 
 // Quorum health statuses, named as in monitoring systems.
 const (
@@ -32,6 +36,22 @@ func HealthOf(voters, answering int, leader bool) Health {
 		h.Status, h.Message = HealthCritical, h.Message+", and none leads: nothing can be decided now"
 	case answering == majority:
 		h.Status, h.Message = HealthWarning, h.Message+": one less and nothing can be decided"
+	}
+	return h
+}
+
+// Strict returns the health with every warning counted as a problem.
+func (h Health) Strict(warnings []Warning) Health {
+	if len(warnings) == 0 {
+		return h
+	}
+	var codes []string
+	for _, w := range warnings {
+		codes = append(codes, w.Code)
+	}
+	slices.Sort(codes)
+	if h.Message += "; warnings: " + strings.Join(slices.Compact(codes), ", "); h.Status == HealthOK {
+		h.Status = HealthWarning
 	}
 	return h
 }

@@ -37,6 +37,8 @@ type Warning struct {
 	Code    string `json:"Code"`    // stable one-word identifier
 	Message string `json:"Message"` // human-readable
 	Remedy  string `json:"Remedy"`  // a command to type, or what to change
+
+	Subject string `json:"Subject,omitempty"` // the name of the one host or object that it is about
 }
 
 // WarnCloned is the code of the warning that several hosts use the same node identity.
@@ -236,6 +238,9 @@ type GetStatusResult struct {
 	Warnings     []Warning      `json:"Warnings,omitempty"`
 
 	Backups []BackupScheduleView `json:"Backups,omitempty"`
+
+	Silenced []Warning `json:"Silenced,omitempty"` // these are not in Warnings
+	Silences []Silence `json:"Silences,omitempty"`
 }
 
 // WatchCommandRequest streams a command's progress as server-sent events, from its current

@@ -164,6 +164,8 @@ type WindowView struct {
 	Frozen string         `json:"Frozen,omitempty"` // the freeze that covers Next
 	Last   *ExecutionView `json:"Last,omitempty"`   // the newest run
 
+	OwnerUntil Instant `json:"OwnerUntil,omitzero"` // when the owner expires
+
 	// Hosts is how many hosts each task selects now. It is set only if one window was asked for.
 	Hosts map[string]int `json:"Hosts,omitempty"`
 

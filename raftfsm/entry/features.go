@@ -24,6 +24,7 @@ const (
 	SizeLevel   uint32 = 5 // enrollment stops at fleet.MaxHosts
 
 	PatchLevel    uint32 = 6 // steps that take turns until the cutoff; Like and Via in windows; patch notifications
+	CoverageLevel uint32 = 6 // executions list the hosts that they left out; heartbeats
 	RecoveryLevel uint32 = 6 // changes of the root key; paused automation; the epoch in audit lines; audit trails in scheduled backups
 )
 

@@ -20,3 +20,6 @@ func (t *Txn) PutActivation(a *fleet.Activation) { t.put("activations", a) }
 // DeleteActivation removes an activation but keeps its signed request, which is needed to
 // verify its hosts.
 func (t *Txn) DeleteActivation(a *fleet.Activation) { t.remove("activations", a) }
+
+// WatchActivations returns a channel that is closed when an activation changes.
+func (v View) WatchActivations() <-chan struct{} { return v.watch("activations") }

@@ -233,6 +233,16 @@ func (v View) Owner(name fleet.OperatorName, stamp int64) *fleet.Operator {
 	return v.WithRules(o, Present)
 }
 
+// OriginalOwner returns the owner of a version with the permissions that they had when it was
+// stored, or nil if they were removed.
+func (v View) OriginalOwner(version *fleet.DefinitionVersion) *fleet.Operator {
+	o := v.Owner(OwnerName(version), version.Stamp)
+	if o == nil {
+		return nil
+	}
+	return v.WithRules(asOf(o, version.Stamp), version.Stamp)
+}
+
 // OwnerName returns the name of the owner of a definition's version.
 func OwnerName(version *fleet.DefinitionVersion) fleet.OperatorName {
 	if name := version.Attributes[fleet.OwnerAttribute]; name != "" {

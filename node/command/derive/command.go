@@ -60,6 +60,9 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	pseudo := bind.PseudoParameters(r.e.Name, task.Name, r.e.ID, id)
 	if task.Runbook != "" {
 		hosts := r.remaining(task, anyCommand)
+		if task.TargetParameter != "" {
+			r.noteLeftOut(window.TargetsOf(r.window, task), anyCommand)
+		}
 		if len(hosts) == 0 && task.TargetParameter != "" {
 			return errNoHosts
 		}
@@ -71,6 +74,7 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	if err = cmp.Or(err, r.checkApprovedHosts(task.Name, window.TargetsOf(r.window, task))); err != nil {
 		return err
 	}
+	r.noteLeftOut(window.TargetsOf(r.window, task), b.need)
 	hosts := r.remaining(task, b.need)
 	if r.association != nil {
 		b.req.Parameters[document.Association] = association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}.Values()

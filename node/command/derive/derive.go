@@ -154,6 +154,8 @@ type run struct {
 	offline []uint32
 	effect  *entry.DerivedEffect
 	retry   error // why nothing can be derived yet
+
+	coveredBy string // see TriggerDue
 }
 
 const notEndorsed = "the voters that signed it were replaced, or the fleet was restored, during the run"

@@ -153,7 +153,8 @@ func (r *run) beginRollout() error {
 	r.e.Uses, r.e.Revision = r.uses, fleet.Sum(fmt.Appendf(uses, "%d %s", version.Stamp, version.Content)).String()[:32]
 	r.e.Status, r.e.Started, r.e.StartBy = fleet.ExecutionInProgress, r.in.Time, r.in.Time+int64(association.RolloutTime)
 	if skipped != "" {
-		r.decline(fleet.ExecutionSuccess, skipped)
+		r.noteLeftOut(r.association.Targets, b.need)
+		r.decline(r.withLeftOut(fleet.ExecutionSuccess, skipped))
 		r.e.Activated = true
 	}
 	return nil

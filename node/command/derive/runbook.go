@@ -275,5 +275,5 @@ func (r *run) endRun(status fleet.ExecutionStatus, reason string) {
 	hosts.addRun(r.View, &r.e)
 	r.e.Hosts = hosts.sum()
 	r.goTo(nil)
-	r.decline(status, reason)
+	r.decline(r.withLeftOut(status, reason))
 }

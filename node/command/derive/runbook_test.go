@@ -439,7 +439,7 @@ func TestEventDuringARun(t *testing.T) {
 			return Input{Trigger: &Triggered{Runbook: "r", Event: id, Number: 1, Stamp: w.stamp(), Queues: queues}, Time: w.now.UnixNano(), Stamp: w.stamp()}
 		}
 		first, second := event("first"), event("second")
-		if due, queued := TriggerDue(w.view(), first); due != queues || queued != queues {
+		if due, queued, by := TriggerDue(w.view(), first); due != queues || queued != queues || (by == "") != queues {
 			t.Errorf("queues %t: due %t, queued %t", queues, due, queued)
 		}
 		w.wait(time.Second)

@@ -123,6 +123,7 @@ func (r *run) sendStep(i int, s *runbook.Step) error {
 		return err
 	}
 	targets := []fleet.WindowTarget{*target}
+	r.noteLeftOut(targets, b.need)
 	hosts := r.selected(targets, b.need)
 	if err := cmp.Or(r.checkApprovedHosts(s.Name, targets), checkSelected(target, hosts), r.checkHosts(b, hosts)); err != nil {
 		return err

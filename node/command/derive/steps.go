@@ -234,7 +234,7 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 		status, reason = worst.Status, r.explain(worst.Status)
 	}
 	r.e.Hosts = hosts.sum()
-	r.decline(status, reason)
+	r.decline(r.withLeftOut(status, reason))
 }
 
 // explain returns the reason of the first step with a status, and names the other tasks that failed.

@@ -32,10 +32,11 @@ type Triggered struct {
 var ErrQueued = errors.New("a run with the same parameters has not ended")
 
 // TriggerDue reports whether Next would record a run for in.Trigger, and whether that run is
-// queued. It uses only the trigger and the times from in.
-func TriggerDue(v state.View, in Input) (due, queued bool) {
-	due, err := (&run{View: v, in: in}).triggered()
-	return due || err != nil, errors.Is(err, ErrQueued)
+// queued. coveredBy is the run that makes it unnecessary, if any. It uses only the trigger and the times from in.
+func TriggerDue(v state.View, in Input) (due, queued bool, coveredBy string) {
+	r := &run{View: v, in: in}
+	due, err := r.triggered()
+	return due || err != nil, errors.Is(err, ErrQueued), r.coveredBy
 }
 
 // triggered starts the run for an event, and reports whether one is due. The hourly rate limit
@@ -70,8 +71,9 @@ func (r *run) triggered() (due bool, err error) {
 	r.e.Run = &fleet.Run{Requester: raftfsm.Requester(r.View, &r.e), Delegated: true, Event: t.Event, Trigger: t.Number}
 	problem := cmp.Or(t.Problem, r.setInputs(t.Parameters))
 	covering := slices.DeleteFunc(others, func(e *state.Execution) bool { return problem != nil || !r.covers(e) })
-	switch {
-	case slices.ContainsFunc(covering, func(e *state.Execution) bool { return !t.Queues || e.Started >= t.Stamp+r.in.Time-r.in.Stamp }):
+	switch i := slices.IndexFunc(covering, func(e *state.Execution) bool { return !t.Queues || e.Started >= t.Stamp+r.in.Time-r.in.Stamp }); {
+	case i >= 0:
+		r.coveredBy = covering[i].ID
 		return false, nil
 	case slices.ContainsFunc(covering, (*state.Execution).Open):
 		return false, ErrQueued

@@ -80,6 +80,9 @@ func Check(n *fleet.Notification) error {
 	} else if Lead(n) == 0 {
 		return invalid("Lead", "invalid value %.40q: expected a duration from 1m to 30d, such as 24h", n.Lead)
 	}
+	if slices.Contains(n.On, Heartbeat) && (len(n.On) > 1 || n.Pattern != "" || n.Webhook == nil) { // a monitor would count any event as a heartbeat
+		return invalid("On", "%s requires a webhook, and no other preset or pattern", Heartbeat)
+	}
 	_, err := NewFilter(n)
 	return cmp.Or(sinks[0], err,
 		window.In("Description", CheckText(n.Description, maxDescription)),

@@ -22,6 +22,9 @@ const (
 	PatchReport    = "patch-report"
 )
 
+// Heartbeat is the preset that sends an event every minute. It requires entry.CoverageLevel.
+const Heartbeat = "heartbeat"
+
 // Lead returns how long before a window a notification announces it, or 0 if its Lead is invalid.
 func Lead(n *fleet.Notification) time.Duration {
 	text, unit := cmp.Or(n.Lead, "24h"), time.Duration(1)
@@ -54,8 +57,9 @@ var Presets = []Preset{
 	{"session", `{"detail-type": ["Session State Change"]}`},
 	{"denial", `{"detail-type": ["Audit Record"], "detail": {"record": {"Kind": ["denial"]}}}`},
 	{"audit", `{"detail-type": ["Audit Record"]}`},
+	{Heartbeat, `{"detail-type": ["Heartbeat"]}`},
 	{"all", `{"detail-type": [{"anything-but": ["Audit Record", "EC2 Command Invocation Status-change Notification",
-		"EC2 Automation Step Status-change Notification", "Security Hub Findings - Imported", "Upcoming Maintenance Window"]}]}`},
+		"EC2 Automation Step Status-change Notification", "Security Hub Findings - Imported", "Upcoming Maintenance Window", "Heartbeat"]}]}`},
 }
 
 // PresetNames returns the names of Presets.

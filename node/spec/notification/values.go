@@ -45,6 +45,7 @@ var EventTypes = []EventType{
 	{"Access Request State Change", "fleet", "status", executionStatuses},
 	{"Patch Report", "fleet", "", ""},
 	{"Upcoming Maintenance Window", "fleet", "", ""},
+	{"Heartbeat", "fleet", "", ""},
 	{"Audit Record", "fleet", "", ""},
 	{"Test Notification", "fleet", "", ""},
 }

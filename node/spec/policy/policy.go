@@ -265,6 +265,19 @@ func (p *Permissions) Lacks(other *Permissions) (what string, lacks bool) {
 	return what, lacks
 }
 
+// LacksRead is like Lacks, but compares only the permissions that decide which events are visible.
+func (p *Permissions) LacksRead(other *Permissions) (what string, lacks bool) {
+	if p.Has(ReadFleet) || other.Has(ReadFleet) {
+		return "Read without limits", !p.Has(ReadFleet)
+	}
+	for i := range other.list {
+		if one := &other.list[i]; slices.Contains([]string{ReadHosts, ReadCommands, ReadParameters}, one.operation) && !p.covers(one) {
+			return "the permission to read " + strings.ToLower(strings.TrimPrefix(one.operation, Read)) + strings.TrimPrefix(one.String(), one.operation), true
+		}
+	}
+	return "", false
+}
+
 func (p *Permissions) covers(want *permission) bool {
 	if p.all {
 		return true

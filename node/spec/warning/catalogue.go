@@ -4,6 +4,10 @@ import "fleet/node/fleet"
 
 // The catalog. Events identify a warning by its code and remedy, so keep changing numbers out of the remedy.
 var (
+	ApprovalBlocked = define("ApprovalBlocked", Problem, "A request has too few approvers",
+		"request {name} cannot be approved: {cause}", "add an approver, or stop the request; see: fleet approve {name} --show")
+	ApprovalLapsed = define("ApprovalLapsed", Problem, "An approval no longer counts",
+		"the approval of request {name} by {person} no longer counts: {cause}", "it needs another approval: fleet approve {name}")
 	AssociationCannotRun = define("AssociationCannotRun", Problem, "An association cannot run",
 		"association {name} cannot run: {cause}", "fleet state show {name}")
 	AssociationsStale = define("AssociationsStale", Problem, "The host's associations are out of date",
@@ -22,6 +26,8 @@ var (
 		"backup schedule {schedule} did not create a backup: {cause}; {newest}", "{steps}")
 	BackupOverdue = define("BackupOverdue", Problem, "A scheduled backup is overdue",
 		BackupFailed.Text, BackupFailed.Remedy)
+	CalendarEnding = define("CalendarEnding", Notice, "A freeze calendar runs out",
+		"freeze {name} has no periods after {time}", "store a newer calendar, or remove it: fleet freeze rm {name}")
 	CertificateExpiring = define("CertificateExpiring", Problem, "The host's certificate expires soon",
 		"this host's certificate expires {date} and was not renewed", "check that this host can reach the voters: fleet doctor")
 	ClockOff = define("ClockOff", Problem, "The host's clock is wrong",
@@ -53,12 +59,18 @@ var (
 		"free some space on that disk: new commands are refused below {minimum}")
 	VoterDiskFull = DiskFull.variant("the disk containing {directory} is full; this host does not vote", "free some space on that disk; no restart is needed")
 	DormantGrants = define("DormantGrants", Problem, "Grants have no effect",
-		"these grants give hosts no access, because their owners may no longer read the secrets: {grants}",
-		"change the owner with: fleet param grant put PATH --owner NAME; or revoke the grant with: fleet param grant rm PATH")
+		"grant {name} gives hosts no access: {cause}",
+		"change the owner with: fleet param grant put {name} --owner NAME; or revoke the grant with: fleet param grant rm {name}")
 	Emergency = define(fleet.WarnEmergency, Critical, "The root key opened an emergency session",
 		"emergency sessions opened on this host with the root key: {count} ({pending} open or not yet reported)", "review them: fleet session ls --emergency")
 	EmergencyOnOthers = Emergency.variant("the root key opened emergency sessions on {hosts}", "review them: fleet session ls --emergency")
-	Fenced            = define("Fenced", Notice, "A former voter was fenced by a recovery",
+	EventsHidden      = define("EventsHidden", Problem, "A notification or trigger misses events",
+		"{type} {name} misses events, because its owner {owner} lost {permission}",
+		"restore the permission or change the owner; to accept it, store {type} {name} with any change")
+	Expiring = define("Expiring", Notice, "An operator, key or token expires soon",
+		"{type} {name} expires at {time}", "if {type} {name} is needed for longer, {steps}")
+	Expired = Expiring.variant("{type} {name} expired at {time}", Expiring.Remedy)
+	Fenced  = define("Fenced", Notice, "A former voter was fenced by a recovery",
 		"{cause}; its old log is in {directory}",
 		"make it a voter again: fleet quorum add {host} --root-key FILE; to keep it as an ordinary host, delete that directory")
 	FindingsIncomplete = define("FindingsIncomplete", Problem, "Compliance findings are incomplete",
@@ -70,6 +82,10 @@ var (
 	ForgedGossip = define("ForgedGossip", Critical, "A host sends forged gossip",
 		"{host} is sending forged gossip: {count} packets were rejected in the last few minutes",
 		"commands and permissions are not affected; check whether {host} is compromised, and if so, remove it: fleet node rm {host}")
+	HostsDropped = define("HostsDropped", Problem, "Standing work has lost hosts",
+		"{type} {name} no longer covers {hosts}: {cause}", "restore the owner's role, change the owner, or exclude the hosts from {type} {name}")
+	HostsLeftOut = define("HostsLeftOut", Notice, "Standing work leaves out hosts that match",
+		"{type} {name} leaves out {hosts}: {cause}", "extend the owner's role, change the owner, or exclude the hosts from {type} {name}")
 	HostsMissWindow = define("HostsMissWindow", Problem, "Hosts keep missing a window",
 		"{hosts} missed the last two runs of window {name}", "fleet window history {name}")
 	Left = define("Left", Notice, "The host is no longer in the fleet",
@@ -79,6 +95,8 @@ var (
 		"if you moved the host here, confirm that with fleet join --rejoin; if this is a clone, run fleet uninstall --purge, then fleet join")
 	MetricsNotServed = define("MetricsNotServed", Problem, "Metrics are not served",
 		"{cause}", "free that address, or change the metrics setting in the configuration file")
+	NoHosts = define("NoHosts", Notice, "Standing work matches no host",
+		"{type} {name} matches no host", "compare the labels of {type} {name} with: fleet node ls")
 	NoQuorum = define("NoQuorum", Critical, "There is no quorum",
 		"no leader: the fleet cannot accept commands or changes", "find the unreachable voters with fleet quorum ls, and start fleet on them")
 	QuorumUnreachable = NoQuorum.variant("this host cannot reach the quorum, so it runs no new commands",
@@ -95,6 +113,8 @@ var (
 	OutputOnOneVoter = define("OutputOnOneVoter", Problem, "Command output has only one copy",
 		"{count} command outputs are stored only on this voter, because they could not be replicated: {cause}",
 		"start fleet on the other voters, or free disk space on them; replication then resumes automatically")
+	OwnerExpiring = define("OwnerExpiring", Problem, "The owner of standing work expires soon",
+		"{type} {name} stops at {time}, when its owner {owner} expires", "run fleet operator put {owner} --until DATE, or {steps}")
 	ParametersNotServed = define("ParametersNotServed", Problem, "Applications cannot read parameters",
 		"applications cannot read parameters at {address}: {cause}", "stop the process that uses that port, or set another port in fleet.yaml: parameters: 127.0.0.1:PORT")
 	PatchClusterIncomplete = define("PatchClusterIncomplete", Problem, "A host was patched while its cluster lacked a member",
@@ -105,6 +125,10 @@ var (
 		PatchFailed.Text, "check the console of {host}; the rest of its cluster is not patched until it is back")
 	PatchStalled = define("PatchStalled", Problem, "An installation hangs",
 		PatchFailed.Text, "kill the package's script, but not the package manager; find it with: fleet run {host} -- ps axf")
+	PausedLong = define("PausedLong", Problem, "Standing work has been paused for over a week",
+		"{type} {name} has been paused since {time}", "fleet {command} resume {name}")
+	PinOutdated = define("PinOutdated", Notice, "A pinned document has a newer default",
+		"{type} {name} still uses {versions}", "to use the current versions, put or apply {type} {name} again")
 	PortClosed = define("PortClosed", Problem, "A future voter cannot be reached directly",
 		"{cause}", "{steps}")
 	QuorumCertificateExpiring = define("QuorumCertificateExpiring", Critical, "A voter's certificate expires soon",
@@ -148,10 +172,17 @@ var (
 		"see who confirmed it with: fleet root-key status; if you have the root key, stop it with: fleet root-key veto --root-key FILE")
 	RunbookCannotRun = define("RunbookCannotRun", Problem, "A runbook cannot run",
 		"runbook {name} cannot run: {cause}", "fleet runbook show {name}")
+	ScanOld = define("ScanOld", Notice, "Patch scans are old",
+		"the last patch scan is more than {count} days old on {hosts}", "run fleet patch scan --all, and schedule it: fleet state put --help")
+	ScheduleEnding = define("ScheduleEnding", Problem, "A schedule runs out",
+		"{type} {name} runs for the last time at {time}", "extend the schedule, or remove it: fleet {command} rm {name}")
+	ScheduleEnded       = ScheduleEnding.variant("the schedule of {type} {name} has ended", ScheduleEnding.Remedy)
 	SessionsNotRecorded = define("SessionsNotRecorded", Problem, "Sessions may not be recorded",
 		"recording policies have no effect on {hosts}: the agent needs an upgrade", "upgrade the agent: fleet upgrade --help")
 	RecordingPoliciesStale = SessionsNotRecorded.variant("recording policies may be outdated on {hosts}",
 		"check which policies are in effect: fleet session recording status")
+	Stopped = define("Stopped", Problem, "A lease, role or identity provider does not work",
+		"{type} {name} does not work: {cause}", "fix the cause, or remove it: fleet {command} rm {name}")
 	TimeAhead = define(fleet.WarnTimeAhead, Notice, "Fleet time is ahead of the clocks",
 		"fleet time is {duration} ahead of the clock of {host}: a voter's clock was once ahead, and fleet time never moves backward",
 		"if that host's clock is wrong, set it (chronyc makestep); "+
@@ -161,8 +192,10 @@ var (
 	TriggerRateLimited = define("TriggerRateLimited", Problem, "A runbook skipped events",
 		"runbook {runbook} skipped events: {cause}", "fleet runbook history {runbook}")
 	TriggerUnconfirmed = define("TriggerUnconfirmed", Problem, "An event did not start its runbook",
-		"the voters could not confirm an event for runbook {runbook}: {cause}",
+		"an event did not start runbook {runbook}: {cause}",
 		"check the event with fleet event ls, and start it yourself if needed: fleet runbook run {runbook}")
+	TrustedCAExpiring = define("TrustedCAExpiring", Problem, "The CA certificate of a notification or identity provider expires soon",
+		"the CA certificate of {type} {name} is valid only until {time}", "store {type} {name} with a newer certificate")
 	Unreported = define("Unreported", Notice, "A host left with unreported results",
 		"the quorum did not accept {results} in time and records the commands as interrupted", "the output is in {directory}")
 	Unstable = define(fleet.WarnUnstable, Problem, "An agent keeps restarting",
@@ -186,10 +219,14 @@ var (
 		"quorum member {host} is unreachable", "start fleet on {host}, or check its network connection")
 	VotersUnreachable = define("VotersUnreachable", Problem, "The host cannot reach some voters",
 		"this host cannot reach {count} of {total} voters: {voters}", "check that fleet is running on those voters, and test the connection with: fleet doctor IP:PORT")
+	WarningsUnknown = define("WarningsUnknown", Problem, "The fleet's warnings cannot be read",
+		"the warnings of the fleet are unknown: {cause}", "fleet status")
 	WindowCannotRun = define("WindowCannotRun", Problem, "A window cannot run",
 		"window {name} cannot run: {cause}", "fleet window show {name}")
 	WindowMissed = define("WindowMissed", Problem, "A window missed its last run",
 		"window {name} missed its last run: {cause}", "run it now with: fleet window run {name}")
+	WindowSkipped = define("WindowSkipped", Problem, "A window keeps being skipped",
+		"window {name} skipped its last two runs: {cause}", "fleet window history {name}")
 	WindowStuck = define("WindowStuck", Problem, "A run cannot start or continue",
 		"{run}: {cause}", "check the clocks and releases of the voters: fleet quorum ls")
 	WindowPostponed = WindowStuck.variant(WindowStuck.Text, "the run continues automatically before its cutoff; see: fleet patch report --since 1d")

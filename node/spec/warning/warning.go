@@ -5,6 +5,7 @@ package warning
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
@@ -56,18 +57,53 @@ func (k Kind) With(values ...any) fleet.Warning {
 		return name
 	}
 	message := placeholder.ReplaceAllStringFunc(k.Text, fill)
-	return fleet.Warning{Code: k.Code, Message: message, Remedy: placeholder.ReplaceAllStringFunc(k.Remedy, fill)}
+	w := fleet.Warning{Code: k.Code, Message: message, Remedy: placeholder.ReplaceAllStringFunc(k.Remedy, fill)}
+	if i := slices.IndexFunc(names, func(name string) bool { return slices.Contains(subjects, name) }); i >= 0 {
+		w.Subject = fill(names[i])
+	}
+	return w
+}
+
+// subjects are the placeholders whose value is the Subject of a warning.
+var subjects = []string{"{name}", "{host}", "{runbook}", "{schedule}"}
+
+// Of returns the first row with a code, in any letter case. A code from a newer release is a Problem.
+func Of(code string) (_ Kind, known bool) {
+	for _, k := range catalogue {
+		if strings.EqualFold(k.Code, code) {
+			return k, true
+		}
+	}
+	return Kind{Code: code, Severity: Problem, Title: code}, false
+}
+
+// Codes returns all codes, sorted.
+func Codes() (codes []string) {
+	for _, k := range catalogue {
+		codes = append(codes, k.Code)
+	}
+	slices.Sort(codes)
+	return slices.Compact(codes)
+}
+
+// MoreWork returns one summary warning for n further pieces of standing work that have the same warning.
+func MoreWork(code string, n int) fleet.Warning {
+	return fleet.Warning{Code: code, Message: fmt.Sprintf("%d more warnings have the code %s", n, code), Remedy: "list them all with: fleet coverage"}
 }
 
 // OnHosts builds the warning for a code that other hosts reported. An unknown code, which may
 // come from a newer release, gets a generic message.
-func OnHosts(code, hosts string) fleet.Warning {
+func OnHosts(code string, hosts ...string) fleet.Warning {
+	w := fleet.Warning{Code: code, Message: fleet.FewOf(hosts) + ": " + code, Remedy: "run fleet status on the host for details"}
 	for _, k := range []Kind{RootKeyOutdated, EmergencyOnOthers} {
 		if k.Code == code {
-			return k.With(hosts)
+			w = k.With(fleet.FewOf(hosts))
 		}
 	}
-	return fleet.Warning{Code: code, Message: hosts + ": " + code, Remedy: "run fleet status on the host for details"}
+	if len(hosts) == 1 {
+		w.Subject = hosts[0]
+	}
+	return w
 }
 
 // MorePatchedHosts returns one summary warning for n further hosts that have the same patch warning.

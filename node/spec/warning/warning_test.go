@@ -11,7 +11,7 @@ import (
 )
 
 func TestValuesStayText(t *testing.T) {
-	want := fleet.Warning{Code: "WindowCannotRun", Message: "window {cause} cannot run: 100%s", Remedy: "fleet window show {cause}"}
+	want := fleet.Warning{Code: "WindowCannotRun", Message: "window {cause} cannot run: 100%s", Remedy: "fleet window show {cause}", Subject: "{cause}"}
 	if got := WindowCannotRun.With("{cause}", "100%s"); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

@@ -25,6 +25,7 @@ var (
 	RotateGossipKey           = signed[fleet.RotateGossipKeyRequest, fleet.RotateGossipKeyResult]("RotateGossipKey")
 	RotateSecretKey           = signed[fleet.RotateSecretKeyRequest, fleet.RotateSecretKeyResult]("RotateSecretKey")
 	ResumeAutomation          = Op[fleet.ResumeAutomationRequest, struct{}]{add("ResumeAutomation", Signed, Everything)}
+	SilenceWarning            = signed[fleet.Silence, struct{}]("SilenceWarning")
 	SignalExecution           = signed[fleet.SignalExecutionRequest, fleet.SignalExecutionResult]("SignalExecution")
 	CreateLease               = signed[fleet.CreateLeaseRequest, fleet.CreateLeaseResult]("CreateLease")
 	RevokeLease               = signed[fleet.RevokeLeaseRequest, fleet.RevokeLeaseResult]("RevokeLease")
@@ -42,6 +43,8 @@ var (
 	DescribeTargets             = Op[fleet.DescribeTargetsRequest, fleet.DescribeTargetsResult]{add("DescribeTargets", Read, "DescribeNodes")}
 	DescribeDefinitions         = Op[fleet.DescribeDefinitionsRequest, fleet.DescribeDefinitionsResult]{add("DescribeDefinitions", Read, "DescribeDefinitions")}
 	DescribeWindows             = Op[fleet.DescribeWindowsRequest, fleet.DescribeWindowsResult]{add("DescribeWindows", Read, "DescribeDefinitions")}
+	DescribeCoverage            = Op[fleet.DescribeCoverageRequest, fleet.DescribeCoverageResult]{add("DescribeCoverage", Read, "DescribeDefinitions")}
+	PreviewChanges              = Op[fleet.PreviewChangesRequest, fleet.PreviewChangesResult]{add("PreviewChanges", Read, "DescribeDefinitions")}
 	DescribeRunbooks            = Op[fleet.DescribeRunbooksRequest, fleet.DescribeRunbooksResult]{add("DescribeRunbooks", Read, "DescribeDefinitions")}
 	DescribeAssociations        = Op[fleet.DescribeAssociationsRequest, fleet.DescribeAssociationsResult]{add("DescribeAssociations", Read, "DescribeDefinitions")}
 	DescribeAssociationHosts    = Op[fleet.DescribeAssociationHostsRequest, fleet.DescribeAssociationHostsResult]{add("DescribeAssociationHosts", Read, "DescribeDefinitions")}
@@ -88,8 +91,9 @@ var (
 	// Restricted because it makes the leader connect to the sink.
 	TestNotification = Op[fleet.TestNotificationRequest, fleet.TestNotificationResult]{add("TestNotification", Content, "DefineNotification")}
 
-	LocalStatus = add("LocalStatus", Local, "LocalStatus")
-	LocalNodes  = add("LocalNodes", Local, "LocalNodes")
-	LocalTrust  = add("LocalTrust", Local, "LocalStatus")
-	LocalHealth = add("LocalHealth", Local, "LocalHealth")
+	LocalStatus   = add("LocalStatus", Local, "LocalStatus")
+	LocalWarnings = add("LocalWarnings", Local, "LocalStatus")
+	LocalNodes    = add("LocalNodes", Local, "LocalNodes")
+	LocalTrust    = add("LocalTrust", Local, "LocalStatus")
+	LocalHealth   = add("LocalHealth", Local, "LocalHealth")
 )

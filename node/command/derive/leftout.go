@@ -1,0 +1,117 @@
+package derive
+
+// The hosts that labels match, but that the owner's roles do not cover.
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+)
+
+// Standing is how a host relates to some work. Of several, the highest counts.
+type Standing uint8
+
+// The standings.
+const (
+	Unmatched Standing = iota
+	Covered
+	LeftOut // the host matches, but is outside the owner's roles
+	Dropped // as LeftOut, but the roles covered it when the work was stored
+)
+
+// A Reach gives the standing of each host. It is safe for concurrent use.
+type Reach func(*fleet.Node) Standing
+
+// reach returns the Reach of targets. d is the definition that gives the run its owner.
+func (r *run) reach(d *fleet.Definition, targets []fleet.WindowTarget, need policy.Request) Reach {
+	permitted := func(policy.Host) bool { return true }
+	if r.owner != nil && r.owner.Limited() {
+		permitted = policy.Of(r.owner).Hosts(need)
+	}
+	// Earlier versions count too, because "fleet apply" can narrow a role and store a window together.
+	earlier := sync.OnceValue(func() (tests []func(policy.Host) bool) {
+		anyContent := policy.Request{Operation: need.Operation, Account: need.Account, Document: need.Document, Partial: true}
+		for i := range d.Versions {
+			if o := r.OriginalOwner(&d.Versions[i]); o != nil && o.Name == r.owner.Name && !d.Versions[i].Removed {
+				tests = append(tests, policy.Of(o).Hosts(anyContent))
+			}
+		}
+		return tests
+	})
+	matches := make([]func(*fleet.Node) bool, len(targets))
+	for i := range targets {
+		matches[i] = matcher(r.View, &targets[i])
+	}
+	trust := r.Trust()
+	return func(n *fleet.Node) (s Standing) {
+		host := policy.Host{Labels: n.Labels, Voter: trust.HasVoter(n.ID) || slices.Contains(r.in.Eligible, n.ID)}
+		for i := range targets {
+			switch t := &targets[i]; {
+			case !matches[i](n):
+			case permitted(host):
+				return Covered
+			case slices.ContainsFunc(earlier(), func(had func(policy.Host) bool) bool { return had(host) }):
+				return Dropped
+			case len(t.Labels)+len(t.InstanceIds) > 0, permitted(policy.Host{Labels: n.Labels}):
+				s = LeftOut // "all hosts" means those with the labels of the owner's roles, including voters
+			}
+		}
+		return s
+	}
+}
+
+// noteLeftOut records the hosts that a step leaves out. A person's own run selects among their
+// hosts, as a command does.
+func (r *run) noteLeftOut(targets []fleet.WindowTarget, need policy.Request) {
+	root := &r.e
+	for r.Execution(root.Parent()) != nil {
+		root = &r.Execution(root.Parent()).Execution
+	}
+	d := r.Definition(root.Type, root.Name)
+	if r.Features() < entry.CoverageLevel || r.owner == nil || !r.owner.Limited() || root.Personal() || d == nil ||
+		!slices.ContainsFunc(targets, func(t fleet.WindowTarget) bool { return len(t.InstanceIds) == 0 }) {
+		return
+	}
+	reach, found := r.reach(d, targets, need), fleet.LeftOut{}
+	for _, n := range r.Nodes() {
+		if s := reach(n); s >= LeftOut {
+			found.Hosts, found.Dropped = append(found.Hosts, n.ID), found.Dropped || s == Dropped
+		}
+	}
+	r.addLeftOut(&found)
+}
+
+func (r *run) addLeftOut(more *fleet.LeftOut) {
+	if more == nil || len(more.Hosts) == 0 {
+		return
+	}
+	old := cmp.Or(r.e.LeftOut, &fleet.LeftOut{})
+	hosts := slices.Concat(old.Hosts, more.Hosts)
+	slices.Sort(hosts)
+	hosts = slices.Compact(hosts)
+	r.e.LeftOut = &fleet.LeftOut{Hosts: hosts[:min(len(hosts), fleet.MaxListedHosts)], Count: max(len(hosts), old.Count, more.Count), Dropped: old.Dropped || more.Dropped}
+}
+
+// withLeftOut qualifies the result of a run. A child run keeps its status, because its parent
+// would otherwise stop. So does a rollout, whose hosts are reported as unknown instead.
+func (r *run) withLeftOut(status fleet.ExecutionStatus, reason string) (fleet.ExecutionStatus, string) {
+	for i := range r.e.Steps {
+		for child := range childrenOf(r.View, &r.e, i) {
+			r.addLeftOut(child.LeftOut)
+		}
+	}
+	left := r.e.LeftOut
+	if left == nil {
+		return status, reason
+	}
+	if left.Dropped && status == fleet.ExecutionSuccess && r.e.Parent() == "" && r.association == nil {
+		status = fleet.ExecutionIncomplete
+	}
+	return status, strings.TrimPrefix(fmt.Sprintf("%s; the roles of its owner %s do not cover %d of the matching hosts", reason, r.e.Owner, left.Count), "; ")
+}
