@@ -19,9 +19,10 @@ GOLANGCI     ?= $(TOOLS)/golangci-lint-$(LINT_VERSION)
 # The tag omits an unused Markdown parser that would be initialized at every start.
 export CGO_ENABLED ?= 0
 RELEASE := -tags urfave_cli_no_docs -trimpath -buildvcs=false
-# These front ends are not CPU-bound, and inlining them would exceed MAX_LINUX.
+# These front ends are not CPU-bound, and inlining them would exceed MAX_LINUX. So would the
+# default padding between functions.
 SMALL := $(foreach package,cli/...cmd cli/stored console gateway,-gcflags=fleet/node/$(package)=-l)
-GOBUILD := $(GO) build $(RELEASE) $(SMALL) -ldflags "-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
+GOBUILD := $(GO) build $(RELEASE) $(SMALL) -ldflags "-s -w -funcalign=16 -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
 .DEFAULT_GOAL := build
 
@@ -109,8 +110,9 @@ PREFIX ?= /usr/local
 
 .PHONY: install
 install: $(BIN)/fleet ## install bin/fleet, its man pages and completions (PREFIX=/usr/local, DESTDIR=); "fleet init" and "fleet join" install the service
-	install -d $(addprefix $(DESTDIR)$(PREFIX)/,bin share/man/man1 share/bash-completion/completions share/zsh/site-functions share/fish/vendor_completions.d)
+	install -d $(addprefix $(DESTDIR)$(PREFIX)/,bin share/fleet share/man/man1 share/bash-completion/completions share/zsh/site-functions share/fish/vendor_completions.d)
 	install -m 0755 $(BIN)/fleet $(DESTDIR)$(PREFIX)/bin/fleet
+	install -m 0644 docs/observe/prometheus-rules.yml docs/observe/grafana-dashboard.json $(DESTDIR)$(PREFIX)/share/fleet
 	$(BIN)/fleet man $(DESTDIR)$(PREFIX)/share/man/man1
 	$(BIN)/fleet completion bash >$(DESTDIR)$(PREFIX)/share/bash-completion/completions/fleet
 	$(BIN)/fleet completion zsh >$(DESTDIR)$(PREFIX)/share/zsh/site-functions/_fleet

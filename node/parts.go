@@ -111,6 +111,6 @@ func (h quorumHalf) newScheduler() (s *scheduler.Scheduler, t *triggers.Triggers
 	})
 	s.Versions = h.referenceVersions
 	return s, triggers.New(h, triggers.Config{
-		Visible: api.VisibleEvents, Findings: h.newMonitor().Findings, Reports: h.facts.Watch, Starter: s.Starter,
+		Visible: api.VisibleEvents, Findings: h.newMonitor().Findings, Reports: h.facts.Watch, Starter: s.Starter, Note: h.Notes().Add,
 	})
 }

@@ -33,7 +33,7 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 	s := fleet.LocalStatus{
 		Version: sr.cfg.Version, FleetId: sr.info.Fleet, FleetName: sr.info.Name, InstanceId: sr.info.Node, Name: sr.Name(),
 		Role: sr.role(), DataDir: sr.dir.Path(), Address: sr.addressBook.Address(), Leader: sr.Leader(), HeartbeatAge: -1,
-		RingAlive: sr.gossipRing.ringAlive(), OpenInvocations: sr.orders.Open(), Disk: sr.disk.State(), Warnings: sr.hostWarnings(),
+		RingAlive: sr.gossipRing.ringAlive(), OpenInvocations: sr.orders.Open(), Disk: sr.disk.State(), Warnings: sr.ownWarnings(),
 		Containment: sr.cfg.Cgroups.String(), Settings: sr.cfg.Settings,
 	}
 	switch dial, _ := sr.gossipRing.inbound.get(); dial {
@@ -55,6 +55,9 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 		if left := m.expires().Sub(now); !m.expires().IsZero() && left < control.CertificateWarning {
 			s.Warnings = append(s.Warnings, control.CertificateExpiryWarning(sr.Name(), left))
 		}
+		s.Warnings = append(s.Warnings, m.api.StandingWarnings(sr.Life(), m.Store().Snapshot())...)
+		silences, _ := m.Store().Silences(now.UnixNano())
+		s.Warnings, _ = warning.Silences(silences).Split(s.Warnings)
 	} else {
 		s.Warnings = append(s.Warnings, sr.nextRoot.Warnings()...)
 	}
@@ -64,6 +67,42 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 		}
 	}
 	return s
+}
+
+// ownWarnings is hostWarnings with this host as their subject, as in the voters' list.
+func (sr *statusReport) ownWarnings() []fleet.Warning {
+	ws := sr.hostWarnings()
+	for i := range ws {
+		ws[i].Subject = sr.Name()
+	}
+	return ws
+}
+
+// LocalWarnings returns the warnings of this host. A quorum member adds those of the whole fleet.
+func (sr *statusReport) LocalWarnings(ctx context.Context) (list fleet.WarningList) {
+	own := sr.LocalStatus().Warnings
+	if m := sr.member.Load(); m != nil {
+		ctx, cancel := context.WithTimeout(ctx, healthTimeout)
+		defer cancel()
+		var err error
+		if list, err = m.api.Warnings(ctx, m.Store().Snapshot()); err != nil {
+			own = append(own, warning.WarningsUnknown.With(err))
+		}
+	}
+	list.AddOwn(own)
+	return list
+}
+
+// Certificates returns when this host's certificates expire, by their name in metrics.
+func (sr *statusReport) Certificates() map[string]time.Time {
+	ends := map[string]time.Time{}
+	if leaf := sr.agentTLS.Load().Leaf; leaf != nil {
+		ends["agent"] = leaf.NotAfter
+	}
+	if m := sr.member.Load(); m != nil && !m.expires().IsZero() {
+		ends["quorum"] = m.expires()
+	}
+	return ends
 }
 
 // LocalNodes returns this host's cached list of the fleet's nodes.
@@ -154,6 +193,18 @@ func (m *member) quorumWarnings() []fleet.Warning {
 		ws = append(ws, warning.NoQuorum.With())
 	}
 	return ws
+}
+
+// outage returns why this voter sees no way to commit anything, or nil.
+func (m *member) outage() *fleet.Warning {
+	switch err := m.checks.Disagreement(); {
+	case !m.n.trust.Load().HasVoter(m.n.info.Node):
+	case err != nil:
+		return new(warning.ClocksDisagree.With(err, fleet.ClockRemedy))
+	case m.quorum.Leader() == "":
+		return new(warning.NoQuorum.With())
+	}
+	return nil
 }
 
 // warnings returns the fleet-wide warnings that this member contributes, such as voters that

@@ -83,7 +83,7 @@ func (m quorumHalf) buildFeatures() {
 	m.disk.Part("recordings", m.recordings.Used)
 	m.disk.Part("session summaries", m.recordings.IndexUsed)
 	m.notifier = notifier.New(m, notifier.Config{
-		OpenSecret: m.keyring.Open, Visible: api.VisibleEvents, NewSink: sinks.New, PatchReport: m.patchReport,
+		OpenSecret: m.keyring.Open, Visible: api.VisibleEvents, NewSink: sinks.New, PatchReport: m.patchReport, Outage: m.outage,
 		NewUploader: func(cfg sinks.Config) (notifier.Uploader, error) { return uploads.New(m, cfg) },
 	})
 	m.facts, m.patchGate = facts.New(m), patchgate.New(m)

@@ -68,7 +68,8 @@ put() {
 linux() {
 	local name=$2/fleet_${release}_linux_$1
 	prepare linux "$1" "$name"
-	mkdir "$stage/man" "$stage/completions"
+	mkdir "$stage/man" "$stage/completions" "$stage/monitoring"
+	cp docs/observe/prometheus-rules.yml docs/observe/grafana-dashboard.json "$stage/monitoring"
 	"$fleet" man "$stage/man"
 	for shell in bash zsh fish; do
 		"$fleet" completion $shell >"$stage/completions/fleet.$shell"
@@ -83,6 +84,7 @@ linux() {
 	put "$stage/completions/fleet.zsh" usr/share/zsh/completions/_fleet
 	put "$stage/completions/fleet.fish" usr/share/fish/vendor_completions.d/fleet.fish
 	put "$stage/man" usr/share/man/man1
+	put "$stage/monitoring" usr/share/fleet
 	put LICENSE usr/share/doc/fleet/copyright
 	put CHANGELOG.md usr/share/doc/fleet/changelog
 	put "$stage/THIRD-PARTY-LICENSES" usr/share/doc/fleet/THIRD-PARTY-LICENSES

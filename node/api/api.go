@@ -34,6 +34,7 @@ import (
 	"fleet/node/cluster/control"
 	"fleet/node/command/derive"
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/coverage"
 	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
@@ -51,6 +52,9 @@ type Control interface {
 	// Mutate commits a signed request and returns the JSON response. It verifies the proof and the
 	// operator's permissions itself.
 	Mutate(ctx context.Context, operation string, body, proof []byte) ([]byte, error)
+
+	// Preview makes changes to a copy of the state, with the permissions of a principal.
+	Preview(ctx context.Context, by fleet.OperatorName, key fleet.KeyID, changes []fleet.ProposedChange) (before, after *state.Store, _ error)
 
 	// Read returns a state that includes every write acknowledged before the call, or this host's
 	// local state if stale is set.
@@ -199,6 +203,7 @@ type Server struct {
 	backups        chan struct{}               // semaphore for backups in progress
 	refusals       *transport.RefusalLog
 	listing        listingPresence
+	surveys        coverage.Cache
 
 	guests     *quota.Slots[netip.Addr]
 	guestRates *quota.Limiter[netip.Addr]

@@ -677,6 +677,10 @@ func (fakeLocal) LocalStatus() fleet.LocalStatus {
 	return fleet.LocalStatus{Name: "web1", HeartbeatAge: -1}
 }
 
+func (fakeLocal) LocalWarnings(context.Context) fleet.WarningList {
+	return fleet.WarningList{FleetWide: true}
+}
+
 func (fakeLocal) LocalNodes() fleet.LocalNodes {
 	return fleet.LocalNodes{AsOf: 1, Nodes: []fleet.LocalNode{{Name: "web1"}}}
 }

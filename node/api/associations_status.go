@@ -9,6 +9,7 @@ import (
 	"fmt"
 
 	"fleet/node/command/derive"
+	"fleet/node/feature/coverage"
 	"fleet/node/feature/facts"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
@@ -67,13 +68,17 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*f
 		return err
 	}
 	keeps, severity, obstacle := e.expect(d)
+	leftOut := e.leftOut(d)
 	for _, n := range e.nodes {
+		outside := ""
 		if !keeps(n) {
-			continue
+			if outside = leftOut(n); outside == "" {
+				continue
+			}
 		}
 		r, reported := reports[n.ID]
 		h := facts.AssociationState{Revision: r.Revision, Severity: severity, AssociationHost: fleet.AssociationHost{
-			Name: d.Name, InstanceId: n.ID, Host: n.Name, Status: fleet.SyncUnknown, Reason: cmp.Or(obstacle, e.unavailableReason(n.ID), e.gaps[n.ID]),
+			Name: d.Name, InstanceId: n.ID, Host: n.Name, Status: fleet.SyncUnknown, Reason: cmp.Or(outside, obstacle, e.unavailableReason(n.ID), e.gaps[n.ID]),
 			Reported: r.Status, Version: r.Version, Since: r.Since, Changes: r.Changes, Captured: r.Captured,
 			LastCorrected: r.LastCorrected, Corrections: r.Corrections, RecurringDrift: r.Corrections >= fleet.RecurringDrift,
 		}}
@@ -93,6 +98,24 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*f
 		each(&h)
 	}
 	return ctx.Err()
+}
+
+// leftOut returns a function that says why an association leaves out a host that it matches, or returns "".
+func (e *evidence) leftOut(d *fleet.Definition) func(*fleet.Node) string {
+	v, version := e.scope.store.View, d.Newest()
+	if active := e.active[d.Name]; active != nil {
+		version = cmp.Or(d.Version(active.Version), version)
+	}
+	var reach derive.Reach
+	if owner := v.Owner(state.OwnerName(version), version.Stamp); owner != nil && owner.Limited() {
+		reach, _ = derive.Outlook(v, d, version, derive.Input{Eligible: e.eligible}) // expect reports the problem
+	}
+	return func(n *fleet.Node) string {
+		if reach == nil || reach(n) < derive.LeftOut {
+			return ""
+		}
+		return "the association leaves it out: " + coverage.OutsideRoles(state.OwnerName(version))
+	}
 }
 
 // assessAll calls each for every association and host that the caller may read.

@@ -22,11 +22,11 @@ func sharedWarning(w fleet.Warning) bool {
 // warning on another.
 func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observation, error) {
 	c := &call{Server: s, scope: &scope{store: store, all: true}}
-	said, err := c.fetchClusterView(ctx)
+	view, err := c.fetchClusterView(ctx)
 	if err != nil {
 		return events.Observation{}, err
 	}
-	o := events.Observation{Offline: map[fleet.NodeID]time.Time{}}
+	o := events.Observation{Time: view.now, Offline: map[fleet.NodeID]time.Time{}}
 	add := func(host fleet.NodeID, warnings []fleet.Warning) {
 		for _, w := range warnings {
 			o.Warnings = append(o.Warnings, events.Warning{Warning: w, Host: host})
@@ -34,23 +34,28 @@ func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observ
 	}
 	var warned []*fleet.Node
 	for _, n := range store.Nodes() {
-		switch seen := said.seen[n.ID]; {
-		case said.ping(n.ID) != fleet.PingOnline:
+		switch seen := view.seen[n.ID]; {
+		case view.ping(n.ID) != fleet.PingOnline:
 			o.Offline[n.ID] = seen.LastSeen
 		case len(seen.Warnings) > 0 || seen.Clones != nil || seen.Starts >= fleet.UnstableStarts:
 			warned = append(warned, n)
-			add(n.ID, slices.DeleteFunc(said.hostWarnings([]*fleet.Node{n}, nil), sharedWarning))
+			add(n.ID, slices.DeleteFunc(view.hostWarnings([]*fleet.Node{n}, nil, nil), sharedWarning))
 		}
 	}
-	add("", slices.DeleteFunc(said.hostWarnings(warned, nil), func(w fleet.Warning) bool { return !sharedWarning(w) }))
-	add("", slices.Concat(said.quorumWarnings(c.scope), c.dormantGrants(store)))
+	add("", slices.DeleteFunc(view.hostWarnings(warned, nil, nil), func(w fleet.Warning) bool { return !sharedWarning(w) }))
+	add("", view.quorumWarnings(c.scope))
+	standing, err := c.standingWarnings(ctx)
+	if err != nil {
+		return o, err
+	}
+	o.Warnings = append(o.Warnings, standing...)
 	if s.cfg.Warnings != nil {
 		add("", s.cfg.Warnings())
 	}
-	said.markSecondary(o)
+	view.markSecondary(o)
 	for i := range o.Warnings {
 		if w := &o.Warnings[i]; w.Host == "" {
-			w.Others = said.hostsOf(w.Warning, warned, store)
+			w.Others = view.hostsOf(w.Warning, warned, store)
 		}
 	}
 	return o, nil

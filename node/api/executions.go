@@ -84,6 +84,9 @@ func (s *scope) executionView(e *state.Execution) fleet.ExecutionView {
 		Status: e.Status, Reason: e.Reason, Hosts: hosts.Counts, Failed: names(hosts.Failed), Offline: names(hosts.Offline), NotStarted: names(hosts.NotStarted),
 		Partial: names(hosts.Partial), Steps: []fleet.StepView{}, Activated: e.Activated,
 	}
+	if e.LeftOut != nil {
+		view.LeftOut, view.LeftOutCount = names(e.LeftOut.Hosts), e.LeftOut.Count
+	}
 	for _, u := range e.Uses {
 		if use := fmt.Sprintf("%s:%d", u.Name, u.Version); s.seesDefinition(u.Type, u.Name) && !slices.Contains(view.Uses, use) {
 			view.Uses = append(view.Uses, use)

@@ -240,6 +240,20 @@ func (f *fakeControl) set(change func(*fakeControl)) {
 	change(f)
 }
 
+// Preview ignores the changes, and removes all labels and permissions instead.
+func (f *fakeControl) Preview(context.Context, fleet.OperatorName, fleet.KeyID, []fleet.ProposedChange) (before, after *state.Store, _ error) {
+	before, after = f.store.Snapshot(), f.store.Snapshot()
+	tx := after.Write()
+	defer tx.Commit()
+	for _, n := range before.Nodes() {
+		tx.PutNode(&fleet.Node{ID: n.ID, Key: n.Key, Name: n.Name})
+	}
+	for _, o := range before.Operators() {
+		tx.PutOperator(&fleet.Operator{Name: o.Name, Keys: o.Keys, May: []string{"Read"}})
+	}
+	return before, after, nil
+}
+
 func (f *fakeControl) Mutate(_ context.Context, operation string, body, proof []byte) ([]byte, error) {
 	f.mu.Lock()
 	mutate := f.mutate

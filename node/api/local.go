@@ -27,6 +27,7 @@ import (
 // socket's file mode admits, and grants no fleet permissions.
 type Local interface {
 	LocalStatus() fleet.LocalStatus
+	LocalWarnings(context.Context) fleet.WarningList
 	LocalNodes() fleet.LocalNodes
 	Trust() *identity.Trust
 	Health(context.Context) fleet.Health
@@ -45,6 +46,7 @@ var localRoutes = []struct {
 	serve func(context.Context, Local) any
 }{
 	{ops.LocalStatus.Name, func(_ context.Context, l Local) any { return l.LocalStatus() }},
+	{ops.LocalWarnings.Name, func(ctx context.Context, l Local) any { return l.LocalWarnings(ctx) }},
 	{ops.LocalNodes.Name, func(_ context.Context, l Local) any { return l.LocalNodes() }},
 	{ops.LocalTrust.Name, func(_ context.Context, l Local) any { return fleet.GetTrustResult{Trust: l.Trust().Raw()} }},
 	{ops.LocalHealth.Name, func(ctx context.Context, l Local) any { return l.Health(ctx) }},

@@ -4,15 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"sync"
 
-	"fleet/node/cluster/control"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
-	"fleet/node/spec/warning"
 	"fleet/node/trust/authz"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
@@ -172,15 +168,9 @@ func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetSta
 			result.Unheard = append(result.Unheard, cmp.Or(n.Name, string(n.ID)))
 		}
 	}
-	var own []fleet.Warning
-	if c.cfg.Warnings != nil && c.scope.all {
-		own = c.cfg.Warnings()
-	}
-	result.Warnings = own
-	result.Warnings = append(result.Warnings, s.quorumWarnings(c.scope)...)
-	result.Warnings = append(result.Warnings, s.hostWarnings(nodes, own)...)
-	result.Warnings = append(result.Warnings, c.dormantGrants(store)...)
-	return result, nil
+	list, err := c.warningList(ctx, s, nodes)
+	result.Warnings, result.Silenced, result.Silences = list.Warnings, list.Silenced, list.Silences
+	return result, err
 }
 
 // voters returns the total and reachable number of voters.
@@ -194,85 +184,4 @@ func (s *clusterView) voters() (all, reachable int) {
 		}
 	}
 	return all, reachable
-}
-
-// unstable warns about hosts whose agent restarts repeatedly.
-func (s *clusterView) unstable(nodes []*fleet.Node) []fleet.Warning {
-	var hosts []string
-	for _, n := range nodes {
-		if starts := s.seen[n.ID].Starts; starts >= fleet.UnstableStarts {
-			hosts = append(hosts, fmt.Sprintf("%s (%d times)", n.Name, starts))
-		}
-	}
-	if len(hosts) == 0 {
-		return nil
-	}
-	return []fleet.Warning{warning.Unstable.With(fleet.FewOf(hosts))}
-}
-
-// quorumWarnings returns the problems that the voters' answers and the state show.
-func (s *clusterView) quorumWarnings(sc *scope) []fleet.Warning {
-	var all []fleet.Warning
-	store := sc.store
-	servers := slices.DeleteFunc(slices.Clone(s.quorum.Servers), func(server control.ServerView) bool { return !sc.sees(server.ID) })
-	for _, server := range servers {
-		if server.Reachable {
-			if left := server.Expires.Sub(s.now); !server.Expires.IsZero() && left < control.CertificateWarning {
-				all = append(all, control.CertificateExpiryWarning(nameOf(store, server.ID), left))
-			}
-			continue
-		}
-		name := store.NodeName(server.ID)
-		if slices.Contains(s.seen[server.ID].Warnings, fleet.WarnQuorumStore) {
-			all = append(all, warning.OtherStoreRefused.With(name))
-			continue
-		}
-		all = append(all, warning.VoterUnreachable.With(name))
-	}
-	newest := uint32(0)
-	for _, server := range s.quorum.Servers {
-		newest = max(newest, server.Level)
-	}
-	for _, server := range servers {
-		if server.Level == 0 || server.Level == newest {
-			continue
-		}
-		name := store.NodeName(server.ID)
-		all = append(all, warning.QuorumHostBehind.With(name, server.Level, newest))
-	}
-	if voters, reachable := s.voters(); sc.all && reachable < voters && reachable == voters/2+1 {
-		all = append(all, warning.NoSpareVoter.With(reachable, voters))
-	}
-	if n := store.DefinedBytes(); sc.all && n >= entry.MaxDefined/10*9 {
-		all = append(all, warning.DefinitionsNearlyFull.With(n>>20, entry.MaxDefined>>20))
-	}
-	return all
-}
-
-// hostWarnings returns the warnings that hosts reported in heartbeats. It skips codes that are
-// already in the list own.
-func (s *clusterView) hostWarnings(nodes []*fleet.Node, own []fleet.Warning) []fleet.Warning {
-	var all []fleet.Warning
-	for _, n := range nodes {
-		if clones := s.seen[n.ID].Clones; clones != nil {
-			all = append(all, warning.OtherCloned.With(n.Name, n.ID, strings.Join(clones, " and ")))
-		}
-	}
-	all = append(all, s.unstable(nodes)...)
-	known := map[string]bool{fleet.WarnCloned: true, fleet.WarnQuorumStore: true} // codes that are already reported
-	for _, w := range own {
-		known[w.Code] = true
-	}
-	hosts := map[string][]string{}
-	for _, n := range nodes {
-		for _, code := range s.seen[n.ID].Warnings {
-			if !known[code] {
-				hosts[code] = append(hosts[code], n.Name)
-			}
-		}
-	}
-	for _, code := range slices.Sorted(maps.Keys(hosts)) {
-		all = append(all, warning.OnHosts(code, fleet.FewOf(hosts[code])))
-	}
-	return all
 }

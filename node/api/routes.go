@@ -38,6 +38,8 @@ var routes = slices.Concat(signedRoutes(), auditRoutes, eventRoutes, notificatio
 	read(ops.DescribeTargets, describeTargets),
 	read(ops.DescribeDefinitions, describeDefinitions),
 	read(ops.DescribeWindows, describeWindows),
+	read(ops.DescribeCoverage, describeCoverage),
+	read(ops.PreviewChanges, previewChanges),
 	read(ops.DescribeRunbooks, describeRunbooks),
 	read(ops.DescribeAssociations, describeAssociations),
 	read(ops.DescribeAssociationHosts, describeAssociationHosts),

@@ -13,6 +13,7 @@ import (
 	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -50,6 +51,8 @@ func (s *scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
 		return r.Action != fleet.ActionAssociation || s.seesDefinition(fleet.AssociationType, r.Target)
 	case events.AboutParameter:
 		return s.seesDefinition(definition.Parameter, r.Target)
+	case events.AboutWarning:
+		return s.narrowWarning(r)
 	case events.AboutPatchRun:
 		return s.narrowPatchRun(r)
 	case events.AboutWindow, events.AboutUpcoming:
@@ -60,6 +63,16 @@ func (s *scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
 		return s.narrowCommand(r, subject == events.AboutSession)
 	}
 	return false
+}
+
+// narrowWarning shows owners the warnings about their own work, without the hosts and causes.
+func (s *scope) narrowWarning(r *fleet.AuditRecord) bool {
+	if !s.isCaller(fleet.OperatorName(r.Detail["Owner"]), r.Time) {
+		return false
+	}
+	kind, _ := warning.Of(r.Target)
+	r.Detail["Message"] = r.Detail["Subject"] + ": " + kind.Title
+	return true
 }
 
 // isCaller reports whether name referred to the caller at the given time, rather than to an
@@ -158,7 +171,9 @@ func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool 
 // unreadablePresets returns a note for each preset whose events are all hidden from the caller.
 func (s *scope) unreadablePresets(presets []string) (notes []string) {
 	for _, preset := range presets {
-		if needs := s.missingPermission(preset); needs != "" {
+		if needs := s.missingPermission(preset); needs != "" && preset == "warning" {
+			notes = append(notes, fmt.Sprintf("the preset warning sends only outages and the warnings about the owner's work: for all, %s needs %s", s.by.Name, needs))
+		} else if needs != "" {
 			notes = append(notes, fmt.Sprintf("the preset %s sends nothing: the owner %s needs %s", preset, s.by.Name, needs))
 		}
 	}

@@ -45,8 +45,10 @@ func (c *call) windowView(v state.View, d *fleet.Definition, countHosts bool) fl
 	}
 	if w, calendar, err := derive.Calendar(v, version); err == nil {
 		view.Description, view.Schedule, view.ScheduleTimezone, view.Duration = w.Description, w.Schedule, w.ScheduleTimezone, w.Duration
-		if owner := v.Owner(view.Owner, version.Stamp); countHosts && owner != nil {
-			view.Hosts = derive.Matching(v, w, owner)
+		if owner := v.Owner(view.Owner, version.Stamp); owner != nil {
+			if view.OwnerUntil = fleet.InstantOf(owner.Until); countHosts {
+				view.Hosts = derive.Matching(v, w, owner)
+			}
 		}
 		if next := calendar.Next(c.cfg.Now()); !next.IsZero() {
 			view.Next, view.Frozen = fleet.InstantOf(next.UnixNano()), derive.Frozen(v, d.Name, next)

@@ -102,12 +102,12 @@ func homeDir() string {
 // commands returns the command tree, in the order shown in help.
 func (e *env) commands() []*cli.Command {
 	e.OfferCommon()
-	return []*cli.Command{
+	return e.withStandingWork("", []*cli.Command{
 		commandcmd.On(e.Env).RunCommand(),
 		sessioncmd.On(e.Env).ShellCommand(), sessioncmd.On(e.Env).ExecCommand(), commandcmd.On(e.Env).CpCommand(), sessioncmd.On(e.Env).SSHConfigCommand(), sessioncmd.On(e.Env).SSHProxyCommand(),
 		querycmd.On(e.Env).QueryCommand(), querycmd.On(e.Env).ComplianceCommand(),
 		accesscmd.On(e.Env).ApproveCommand(), accesscmd.On(e.Env).DenyCommand(),
-		hostcmd.On(e.Env).StatusCommand(), servecmd.On(e.Env).ConsoleCommand(), servecmd.On(e.Env).AWSCommand(),
+		hostcmd.On(e.Env).StatusCommand(), eventcmd.On(e.Env).CoverageCommand(), servecmd.On(e.Env).ConsoleCommand(), servecmd.On(e.Env).AWSCommand(),
 		kit.Interruptible(documentcmd.On(e.Env).ApplyCommand()), kit.Interruptible(documentcmd.On(e.Env).DiffCommand()), kit.Interruptible(documentcmd.On(e.Env).ExportFolderCommand()), kit.Interruptible(documentcmd.On(e.Env).ImportCommand()),
 
 		hostcmd.On(e.Env).InitCommand(),
@@ -145,9 +145,9 @@ func (e *env) commands() []*cli.Command {
 		querycmd.On(e.Env).InventoryCommand(), kit.Interruptible(querycmd.On(e.Env).RuleCommand()),
 		kit.Interruptible(patchcmd.On(e.Env).BaselineCommand()), patchcmd.On(e.Env).PatchCommand(),
 		windowcmd.On(e.Env).WindowCommand(), statecmd.On(e.Env).StateCommand(), runbookcmd.On(e.Env).RunbookCommand(),
-		eventcmd.On(e.Env).AuditCommand(), eventcmd.On(e.Env).EventCommand(), eventcmd.On(e.Env).NotifyCommand(),
+		eventcmd.On(e.Env).AuditCommand(), eventcmd.On(e.Env).EventCommand(), eventcmd.On(e.Env).NotifyCommand(), eventcmd.On(e.Env).WarningCommand(),
 		quorumcmd.On(e.Env).BackupCommand(),
-	}
+	})
 }
 
 func (e *env) main(ctx context.Context, args []string) int {

@@ -480,6 +480,9 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 	}
 	var proof []byte
 	if op.Class == ops.Signed {
+		if withheld, err := c.withhold(ctx, operation, req, body); withheld {
+			return err
+		}
 		if proof, err = c.sign(ctx, operation, body); err != nil {
 			return err
 		}

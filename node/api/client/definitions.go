@@ -27,6 +27,13 @@ const (
 // sets are sent as several requests in order, and a failure does not undo the earlier ones.
 // Define fails with fleet.Conflict if a definition has changed since the caller read it.
 func (c *Client) Define(ctx context.Context, typ string, changes []Change) ([]fleet.DefinedItem, error) {
+	ctx, err := c.Review(ctx, func(ctx context.Context) error {
+		_, err := c.Define(ctx, typ, changes)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
 	var done []fleet.DefinedItem
 	for len(changes) > 0 {
 		var part defineBatch

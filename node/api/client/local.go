@@ -151,6 +151,12 @@ func (l *Local) Health(ctx context.Context) (*fleet.Health, error) {
 	return &h, l.get(ctx, ops.LocalHealth.Name, &h)
 }
 
+// Warnings returns the warnings of this host and, on a voter, those of the whole fleet.
+func (l *Local) Warnings(ctx context.Context) (*fleet.WarningList, error) {
+	var list fleet.WarningList
+	return &list, l.get(ctx, ops.LocalWarnings.Name, &list)
+}
+
 func (l *Local) get(ctx context.Context, operation string, into any) error {
 	return l.do(ctx, l.http, http.MethodGet, PathPrefix+operation, nil, into)
 }

@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
@@ -207,6 +208,9 @@ func OriginRows(parent fleet.OperatorName, login *fleet.Login) []string {
 
 // LeaseRm tries every name, so that a typo does not leave the other leases active.
 func (e *CLI) LeaseRm(c *cli.Context, api *client.Client) (err error) {
+	if kit.Opt.DryRun.Get(c) {
+		return stored.PreviewRevocations(c, api)
+	}
 	own := false
 	for _, name := range c.Args().Slice() {
 		if name == string(api.Operator()) { // revoke the caller's own lease last, or the remaining requests would fail

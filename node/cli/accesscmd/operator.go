@@ -11,13 +11,10 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
-	"fleet/node/operator/params"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/authz"
 	"fleet/node/trust/ops"
@@ -138,7 +135,7 @@ Examples:
   fleet operator rm kim --dry-run
   fleet operator rm ada@laptop --yes` + kit.RequestExits,
 				Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt when removing yourself"),
-					[]cli.Flag{sending.Opt.DryRun.Define("only list what would stop working")}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+					[]cli.Flag{kit.Opt.DryRun.Define("only list what would stop working")}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, -1, e.OperatorRm),
 		},
 	}
@@ -356,7 +353,6 @@ func (e *CLI) operatorPut(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	stopped := access.WatchDependents(c.Context, api, req.Name)
 	made, revoked, err := access.Update(c.Context, api, req, never)
 	if err != nil {
 		return err
@@ -367,11 +363,7 @@ func (e *CLI) operatorPut(c *cli.Context) error {
 			what = "the roles of %s replace: %s\n"
 		}
 		fmt.Fprintf(e.Err, what, kit.EscapeCell(string(name)), kit.EscapeCell(GrantText(revoked)))
-		if stopped == nil {
-			e.WarningLines(params.DormantGrantWarnings(c.Context, api, name, e.Now()))
-		}
 	}
-	stored.On(e.Env).WarnStopped(stopped)
 	return e.printPermissions(c, made, "")
 }
 
@@ -391,9 +383,10 @@ func (e *CLI) OperatorRm(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	if sending.Opt.DryRun.Get(c) {
+	if kit.Opt.DryRun.Get(c) {
 		return e.printDependents(c, api, names)
 	}
+	c.Context = client.WithReviewer(c.Context, nil) // the dependents include the standing work, and more
 	for _, name := range names {
 		found, err := access.Dependents(c.Context, api, name)
 		switch kind := fleet.KindOf(err); {

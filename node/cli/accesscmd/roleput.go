@@ -12,7 +12,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
@@ -216,12 +215,10 @@ func (e *CLI) rolePut(c *cli.Context) error {
 			return err
 		}
 		warnings = append(warnings, access.ReviewRoleApprovers(c.Context, api, name, before, role.Approvers)...)
-		stopped := access.WatchDependents(c.Context, api, "", name)
 		done, err := access.PutRole(c.Context, api, name, role, ifVersion)
 		if err != nil {
 			return err
 		}
-		defer stored.On(e.Env).WarnStopped(stopped)
 		defer e.WarningLines(warnings)
 		return e.Print(c, kit.Result{Value: []definitions.PutResult{done}, Names: []string{name}, Table: func(w io.Writer) {
 			if fmt.Fprintf(w, "%s version %d", name, done.Version); done.Unchanged {

@@ -67,7 +67,7 @@ func (e *CLI) rerun(c *cli.Context) error {
 	if e.Notes(notes); err != nil {
 		return err
 	}
-	if !sending.Opt.DryRun.Get(c) {
+	if !kit.Opt.DryRun.Get(c) {
 		fmt.Fprintf(e.Err, "rerunning on %s (%d): %s\n", kit.EscapeCell(kit.FoldViews(command.Nodes)), len(command.Nodes), kit.EscapeCell(kit.Cut(run.Summary(d.Command), 100)))
 	}
 	return sending.On(e.Env).Launch(c, api, command)

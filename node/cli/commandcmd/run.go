@@ -94,7 +94,7 @@ func sendFlags() []cli.Flag {
 	return []cli.Flag{
 		sending.Opt.DeliverWithin.Default("60s").Define("skip hosts that are not reached within `DURATION` (5s or more) of sending, or of getting a concurrency slot (default 60s)"),
 		sending.Opt.Detach.Define("print the command ID and do not wait for results"),
-		sending.Opt.DryRun.Define("list the target hosts without running anything"),
+		kit.Opt.DryRun.Define("list the target hosts without running anything"),
 		kit.Opt.Yes.Define("do not prompt; on a terminal, fleet prompts for 51 or more hosts (ask-from in the voters' fleet.yaml)", "y"),
 	}
 }
@@ -159,7 +159,7 @@ func (e *CLI) run(c *cli.Context) error {
 	if !sending.Opt.Stdin.Get(c) && kit.HasPendingInput(e.In) {
 		e.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
 	}
-	if role != "" && !sending.Opt.DryRun.Get(c) {
+	if role != "" && !kit.Opt.DryRun.Get(c) {
 		return sending.On(e.Env).RequestRun(c, api, command, role, reason)
 	}
 	return sending.On(e.Env).Launch(c, api, command)

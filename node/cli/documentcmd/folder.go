@@ -16,7 +16,6 @@ import (
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/operator/access"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/folders"
 	"fleet/node/operator/platforms"
@@ -117,11 +116,11 @@ func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 	}) {
 		e.Notes(platforms.OfFleet(c.Context, api))
 	}
-	if err := e.confirmPrune(c, removals, "from the fleet, including all versions"); err != nil {
+	if err := kit.Rehearse(c, api, found.Rehearsal(api)); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.RoleType }) {
-		defer stored.On(e.Env).WarnStopped(access.WatchDependents(c.Context, api, ""))
+	if err := e.confirmPrune(c, removals, "from the fleet, including all versions"); err != nil {
+		return err
 	}
 	suspended := func() []fleet.Warning { return nil }
 	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.ProviderType }) {
@@ -179,6 +178,9 @@ func (e *CLI) diff(c *cli.Context, api *client.Client, found *folders.Plan) erro
 	})
 	if err == nil && len(found.Changes) > 0 {
 		e.WarningLines(found.Obstacles(c.Context, api))
+		if _, err := api.Review(client.WithReviewer(c.Context, e.WarnOfConsequences), found.Rehearsal(api)); err != nil {
+			e.Notes([]string{"cannot check what these changes stop or narrow: " + err.Error()})
+		}
 		return kit.ExitError(kit.ExitFailed) // like diff(1)
 	}
 	return err

@@ -39,6 +39,7 @@ Presets for --on:
   findings                                  compliance in Security Hub's format
   audit, denial                             audit records, or only those of denials
   all                                       all but invocation, step, findings, audit and window-upcoming
+  heartbeat                                 alone, with --webhook: one request a minute while there is a quorum
 
 A SECRET is the path of a secret parameter ("fleet param put /PATH --secret"), never the
 value. --webhook, --slack, --s3-access-key and --proxy also accept one.

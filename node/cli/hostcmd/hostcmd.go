@@ -11,7 +11,7 @@ func On(e *kit.Env) *CLI { return &CLI{e} }
 
 // opt has the flags of this package.
 var opt = kit.Bind[struct {
-	Check, EnrollOnly, Force, Foreground, Passphrase, Purge, Rejoin, Service kit.Bool
+	Check, EnrollOnly, Force, Foreground, Passphrase, Purge, Rejoin, Service, Strict kit.Bool
 
 	Nodes, Quorum kit.Int
 

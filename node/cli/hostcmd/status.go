@@ -13,6 +13,7 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
+	"fleet/node/operator/standing"
 	"fleet/node/operator/voters"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/warning"
@@ -28,11 +29,13 @@ Warnings and their remedies are printed to stderr.
 --check prints one line for monitoring systems such as Nagios. It exits with 0 if
 healthy, 1 if losing one more voter would lose the quorum, 2 if there is no quorum or
 this host's agent is down, and 3 if there is no agent or credential to check with.
+With --strict, any warning that is not silenced also gives 1.
 
 Examples:
   fleet status
-  fleet status --check` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{opt.Check.Define("print one line and use monitoring exit codes")}, kit.OutputFlag(), kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet status --check --strict` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{opt.Check.Define("print one line and use monitoring exit codes"), opt.Strict.Define("with --check, fail on any warning")},
+			kit.OutputFlag(), kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, 0, kit.FormChecked(e.status))
 }
 
@@ -45,6 +48,9 @@ type statusResult struct {
 func (e *CLI) status(c *cli.Context) error {
 	if opt.Check.Get(c) {
 		return e.check(c)
+	}
+	if opt.Strict.Get(c) {
+		return kit.Usagef("--strict requires --check")
 	}
 	var s statusResult
 	local, localErr := e.Local(c).Status(c.Context)
@@ -81,6 +87,9 @@ func (e *CLI) status(c *cli.Context) error {
 		names = []string{s.Fleet.Name}
 	case s.Host != nil:
 		names = []string{s.Host.FleetName}
+	}
+	if s.Host != nil && s.Fleet != nil { // only voters know the silences
+		s.Host.Warnings, _ = warning.Silences(s.Fleet.Silences).Split(s.Host.Warnings)
 	}
 	quorumUnreachable := s.Host != nil && !s.Host.QuorumReachable
 	// Skip this warning if another one explains the cause, such as the host's removal.
@@ -135,6 +144,13 @@ func (e *CLI) check(c *cli.Context) error {
 	default:
 		h = e.remoteHealth(c, err)
 	}
+	if opt.Strict.Get(c) && (h.Status == fleet.HealthOK || h.Status == fleet.HealthWarning) {
+		if warnings, err := e.allWarnings(c); err != nil {
+			h.Status, h.Message = healthUnknown, h.Message+"; cannot read the warnings: "+err.Error()
+		} else {
+			*h = h.Strict(warnings)
+		}
+	}
 	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
 	if err := e.Print(c, kit.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s: %s\n", h.Status, kit.EscapeCell(e.ReasonText(h.Message)))
@@ -145,6 +161,29 @@ func (e *CLI) check(c *cli.Context) error {
 		return kit.ExitError(code)
 	}
 	return nil
+}
+
+// allWarnings returns the warnings of this host, and those of the fleet if the host is a voter
+// or there is a credential.
+func (e *CLI) allWarnings(c *cli.Context) ([]fleet.Warning, error) {
+	local, localErr := e.Local(c).Warnings(c.Context)
+	if local.FleetWide {
+		return local.Warnings, localErr
+	}
+	api, err := e.Connect(c)
+	if kit.IsNoCredential(err) {
+		return local.Warnings, localErr
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer api.Close()
+	list, err := standing.Warnings(c.Context, api)
+	if err != nil {
+		return nil, err
+	}
+	list.AddOwn(local.Warnings)
+	return list.Warnings, nil
 }
 
 // remoteHealth queries a voter. reason is why the local agent could not be queried.
@@ -210,7 +249,9 @@ func (e *CLI) statusText(w io.Writer, s statusResult) {
 				warnings = append(warnings, warning)
 			}
 		}
-		e.WarningLines(warnings)
+		if e.WarningLines(warnings); len(f.Silenced) > 0 {
+			e.Notes([]string{kit.Count(len(f.Silenced), "warning") + " silenced; see: fleet warning ls"})
+		}
 	}
 }
 

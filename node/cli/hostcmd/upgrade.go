@@ -59,7 +59,7 @@ Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no qu
 			opt.HealthyWithin.Define("roll back if the new agent does not reach the quorum within `DURATION`, 20s to 1h (default 3m)"),
 			opt.WaitForCommands.Define("wait at most `DURATION` for running commands on each host, up to 1h (default 10m)"),
 			opt.SignatureList.Define("`FILE` with a builder's signature; may be repeated (default: the binary's name plus .sig, if it exists)"),
-			sending.Opt.DryRun.Define("show the plan without upgrading"),
+			kit.Opt.DryRun.Define("show the plan without upgrading"),
 			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, 1, func(c *cli.Context) error {
@@ -96,7 +96,7 @@ func (e *CLI) upgrade(c *cli.Context) error {
 	}
 	e.Notes(u.Notes)
 	e.showUpgrade(binaries, u.Plan)
-	if sending.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
+	if kit.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
 		return e.upgraded(c, u, binaries.Name(), nil)
 	}
 	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Upgrade %s to %s?", kit.Count(u.Plan.Hosts(), "host"), binaries.Name())); err != nil {
@@ -203,7 +203,7 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 		}
 	}
 	printErr := e.Print(c, kit.Result{Value: u, Names: names, Table: func(w io.Writer) {
-		if sending.Opt.DryRun.Get(c) {
+		if kit.Opt.DryRun.Get(c) {
 			fmt.Fprintf(w, "%s would be upgraded\n", kit.Count(untouched, "host"))
 			return
 		}
@@ -217,7 +217,7 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 	case errors.As(err, &stopped):
 		fmt.Fprintf(e.Err, "%s\nfix the cause and run the command again to resume\n", kit.EscapeCell(err.Error()))
 		return kit.ExitError(kit.ExitSome)
-	case err == nil && !sending.Opt.DryRun.Get(c) && bad+len(u.Away) > 0:
+	case err == nil && !kit.Opt.DryRun.Get(c) && bad+len(u.Away) > 0:
 		return kit.ExitError(kit.ExitSome)
 	}
 	return err

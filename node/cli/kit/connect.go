@@ -54,7 +54,10 @@ func (e *Env) Connected(action func(*cli.Context, *client.Client) error) cli.Act
 			return err
 		}
 		defer api.Close()
-		return action(c, api)
+		if err = action(c, api); e.afterAction != nil && (err == nil || errors.As(err, new(ExitError))) {
+			e.afterAction(api)
+		}
+		return err
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/term"
 
+	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/system/service"
@@ -69,7 +70,8 @@ type Env struct {
 	// Password reads a line from the terminal without showing it.
 	Password func() ([]byte, error)
 
-	offers map[string]CompleteFunc // see Offer
+	offers      map[string]CompleteFunc // see Offer
+	afterAction func(*client.Client)    // see WithCoverage
 }
 
 // ProgramPath returns the path of this binary, with symlinks resolved.

@@ -52,7 +52,7 @@ func (r *rawValues) Serialize() string { return copied }
 
 // Opt has the flags that this package reads or defines.
 var Opt = Bind[struct {
-	All, Online, Quiet, Stale, Yes Bool
+	All, DryRun, Online, Quiet, Stale, Yes Bool
 
 	Connect, Exclude, Label, Node, Target List
 

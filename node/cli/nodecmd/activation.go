@@ -2,6 +2,7 @@ package nodecmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -249,6 +250,14 @@ func (e *CLI) ActivationRm(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+	if err := kit.Rehearse(c, api, func(ctx context.Context) (err error) {
+		for _, id := range c.Args().Slice() {
+			err = errors.Join(err, ops.DeleteActivation.Call(ctx, api, ssm.DeleteActivationRequest{ActivationId: id}, nil))
+		}
+		return err
+	}); err != nil {
+		return err
+	}
 	revoked := revokedActivations{ActivationIds: []string{}}
 	list := func(w io.Writer) {
 		for _, id := range revoked.ActivationIds {

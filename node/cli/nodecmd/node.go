@@ -1,6 +1,7 @@
 package nodecmd
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -238,6 +239,9 @@ func (e *CLI) nodeLabel(c *cli.Context) error {
 	}
 	nodes, err := e.NodesFor(c, api, c.Args().Slice()[:1], need...)
 	if err != nil {
+		return err
+	}
+	if err := kit.Rehearse(c, api, func(ctx context.Context) error { return targets.ProposeLabels(ctx, api, nodes, set, remove) }); err != nil {
 		return err
 	}
 	var tags ssm.ListTagsForResourceResult

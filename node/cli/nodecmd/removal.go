@@ -1,6 +1,7 @@
 package nodecmd
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -44,6 +45,9 @@ func (e *CLI) NodeRm(c *cli.Context, api *client.Client) error {
 		nodes, err = e.NodesFor(c, api, args, need)
 	}
 	if err != nil {
+		return err
+	}
+	if err := kit.Rehearse(c, api, func(ctx context.Context) error { _, err := access.RemoveNodes(ctx, api, nodes); return err }); err != nil {
 		return err
 	}
 	if err := e.ConfirmUnlessYes(c, removalQuestion(api.FleetName(), nodes)); err != nil {

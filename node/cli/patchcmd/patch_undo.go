@@ -36,7 +36,7 @@ Examples:
   fleet patch undo 3f2a91c4 web1` + patchExits,
 		Flags: kit.Flags(kit.SelectFlags(), sending.PhaseFlags("undo")[1:], installFlags(), []cli.Flag{
 			opt.Reboot.Define("reboot hosts `WHEN`: if-needed or never"),
-			sending.Opt.DryRun.Define("only show the plan"),
+			kit.Opt.DryRun.Define("only show the plan"),
 			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, patchSourceFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 1, 2, e.Connected(e.patchUndo))
@@ -75,7 +75,7 @@ func (e *CLI) patchUndo(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	u, err := e.findUndo(c, api)
-	if err == nil && !sending.Opt.DryRun.Get(c) {
+	if err == nil && !kit.Opt.DryRun.Get(c) {
 		err = u.CheckStopped()
 	}
 	if err != nil {
@@ -94,7 +94,7 @@ func (e *CLI) patchUndo(c *cli.Context, api *client.Client) error {
 			incomplete = kit.ExitError(kit.ExitSome)
 		}
 	}
-	if sending.Opt.DryRun.Get(c) || len(u.Changed.Hosts) == 0 {
+	if kit.Opt.DryRun.Get(c) || len(u.Changed.Hosts) == 0 {
 		p.notesToStderr = true
 		return cmp.Or(p.show(func(w io.Writer) { p.writeUndoPlan(w, u) }), incomplete)
 	}

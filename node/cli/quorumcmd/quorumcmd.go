@@ -11,8 +11,8 @@ func On(e *kit.Env) *CLI { return &CLI{e} }
 
 // opt has the flags of this package.
 var opt = kit.Bind[struct {
-	Compromised, DryRun, Force, Here, Passphrase, PauseAutomation, Wait, WithAudit, WithKeys kit.Bool
-	Withdraw, WithoutSecrets                                                                 kit.Bool
+	Compromised, Force, Here, Passphrase, PauseAutomation, Wait, WithAudit, WithKeys kit.Bool
+	Withdraw, WithoutSecrets                                                         kit.Bool
 
 	Keep kit.Int
 

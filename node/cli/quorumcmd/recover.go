@@ -53,7 +53,7 @@ Exit codes: 0 success, 1 failed and nothing changed, 64 usage error`,
 func recoveryFlags(force string) []cli.Flag {
 	return kit.Flags([]cli.Flag{
 		kit.RootKeyFlag(),
-		opt.DryRun.Define("only show what the fleet would go back to"),
+		kit.Opt.DryRun.Define("only show what the fleet would go back to"),
 		opt.PauseAutomation.Define(`hold associations, windows, triggers and parameter updates until "fleet backup resume"`),
 		opt.WithoutSecrets.Define("continue even if the root key cannot decrypt the secrets; store them again afterwards"),
 		opt.Force.Define(force),
@@ -86,7 +86,7 @@ func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enr
 		}})
 	}
 	switch {
-	case opt.DryRun.Get(c):
+	case kit.Opt.DryRun.Get(c):
 		e.Say("dry run: the checks passed; nothing was changed")
 		return errDryRun
 	case r.AutomationPaused || kit.Opt.Yes.Get(c) || !e.InTTY:

@@ -66,7 +66,7 @@ func (e *CLI) backupRestore(c *cli.Context) error {
 		return err
 	}
 	o := enrol.RestoreOptions{DataDir: cfg.DataDir, Path: c.Args().First(), By: e.localAccount(), Force: opt.Force.Get(c), WithoutSecrets: opt.WithoutSecrets.Get(c), Now: e.Now, Dial: e.Dial}
-	if !opt.DryRun.Get(c) || kit.Opt.RootKey.IsSet(c) {
+	if !kit.Opt.DryRun.Get(c) || kit.Opt.RootKey.IsSet(c) {
 		if o.File, o.Root, err = e.OpenRootKey(c); err != nil {
 			return err
 		}
@@ -75,7 +75,7 @@ func (e *CLI) backupRestore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if opt.DryRun.Get(c) {
+	if kit.Opt.DryRun.Get(c) {
 		if err := e.previewRestore(c, cfg, b); err != nil || o.File == nil {
 			return err
 		}
@@ -151,7 +151,7 @@ Before you resume, repeat the changes that the restore lost, for example with
 Examples:
   fleet backup resume --dry-run
   fleet backup resume` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{opt.DryRun.Define("only show what would change")},
+		Flags: kit.Flags([]cli.Flag{kit.Opt.DryRun.Define("only show what would change")},
 			kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, 0, e.Connected(e.backupResume))
 }
@@ -178,7 +178,7 @@ func (e *CLI) backupResume(c *cli.Context, api *client.Client) error {
 	if len(plan.Unknown) > 0 {
 		e.WarningLines([]fleet.Warning{{Message: "unknown changes on " + nodeset.Fold(plan.Unknown) + ": these hosts are offline, or run a release before 0.4.0"}})
 	}
-	if err != nil || plan.PausedSince == 0 || opt.DryRun.Get(c) {
+	if err != nil || plan.PausedSince == 0 || kit.Opt.DryRun.Get(c) {
 		return err
 	}
 	if err := e.ConfirmUnlessYes(c, "Resume automation?"); err != nil {

@@ -58,7 +58,7 @@ Examples:
   fleet root-key rotate --root-key acme.key --new-root-key acme-2.key
 
 ` + rootKeyHelp,
-				Flags: changeFlags(kit.RootKeyFlag(), opt.DryRun.Define("only show what the rotation affects")),
+				Flags: changeFlags(kit.RootKeyFlag(), kit.Opt.DryRun.Define("only show what the rotation affects")),
 			}, 0, 0, e.changingRootKey(e.rootKeyRotate)),
 			kit.Leaf(&cli.Command{
 				Name: "replace", Usage: "replace a lost root key, with the approval of all voters",
@@ -183,7 +183,7 @@ func (e *CLI) confirmRootChange(c *cli.Context, api *client.Client, impact *root
 	warn(len(impact.Offline) > 0, "offline: "+nodeset.Fold(impact.Offline)+"; these hosts accept the old key until they reconnect, and then switch to the new one if they run 0.4.0 or later", "")
 	warn(impact.Activations > 0, kit.Count(impact.Activations, "join token")+" will be revoked", "afterwards, create new ones: fleet activation create")
 	e.Say("clients older than 0.4.0 will not be able to add hosts, and will stop working when the voters next get new certificates")
-	if opt.DryRun.Get(c) {
+	if kit.Opt.DryRun.Get(c) {
 		e.Say("dry run: the root key can be rotated; nothing was changed")
 		return errDryRun
 	}

@@ -45,7 +45,7 @@ func (e *CLI) CheckCanary(c *cli.Context) error {
 		return kit.Usagef("--canary cannot be used with --detach: the client must check the canaries' results")
 	case kit.Opt.Output.Get(c) != kit.FormTable:
 		return kit.Usagef("--canary cannot be used with --output %s: it sends two commands", kit.Opt.Output.Get(c))
-	case pause == 0 && !e.InTTY && !kit.Opt.Yes.Get(c) && !Opt.DryRun.Get(c):
+	case pause == 0 && !e.InTTY && !kit.Opt.Yes.Get(c) && !kit.Opt.DryRun.Get(c):
 		return kit.Usagef("cannot prompt after the canaries: stdin is not a terminal").WithHint("use --pause 10m to wait instead, or --yes to continue immediately")
 	}
 	return nil
@@ -85,7 +85,7 @@ func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) e
 		others = fmt.Sprintf("the other %d", len(plan.Phases[1].Hosts))
 		fmt.Fprintf(e.Err, "first on %s, then on %s\n", kit.EscapeCell(FoldHosts(plan.Phases[0].Hosts)), others)
 	}
-	if Opt.DryRun.Get(c) {
+	if kit.Opt.DryRun.Get(c) {
 		return e.dryRun(c, command)
 	}
 	if err := e.ConfirmMany(c, len(command.Nodes)); err != nil {

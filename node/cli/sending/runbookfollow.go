@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/runbooks"
 	"fleet/node/operator/targets"
+	"fleet/node/operator/windows"
 	"fleet/node/spec/runbook"
 )
 
@@ -38,11 +39,13 @@ func (e *CLI) FollowRunbook(c *cli.Context, api *client.Client, id string) error
 		return err
 	}
 	if r.Status == fleet.ExecutionSuccess {
-		e.Say(kit.JoinSet(" in ", "run "+kit.ShortRunID(r)+" succeeded", tookText(r.Started, r.Ended)))
+		if e.Say(kit.JoinSet(" in ", "run "+kit.ShortRunID(r)+" succeeded", tookText(r.Started, r.Ended))); r.LeftOutCount > 0 {
+			e.Notes([]string{windows.Summary(r)})
+		}
 		return nil
 	}
 	err = fleet.Errorf(fleet.Other, "the run ended as %s", kit.JoinSet(": ", string(r.Status), r.Reason)).WithHint("see its steps with: fleet runbook show %s", kit.ShortRunID(r))
-	if r.Status != fleet.ExecutionCancelled && slices.ContainsFunc(r.Steps, failedOnHosts) {
+	if r.Status == fleet.ExecutionIncomplete || r.Status != fleet.ExecutionCancelled && slices.ContainsFunc(r.Steps, failedOnHosts) {
 		e.Fail(err)
 		return kit.ExitError(kit.ExitSome)
 	}

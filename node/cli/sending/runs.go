@@ -72,7 +72,7 @@ func (e *CLI) FollowRun(c *cli.Context, api *client.Client, id string) error {
 	if err := e.PrintRun(c, api, run); err != nil || run.Status == fleet.ExecutionSuccess {
 		return err
 	}
-	if n := run.Hosts; n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || fleet.PatchesUnmatched.In(run.Reason) {
+	if n := run.Hosts; n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || run.Status == fleet.ExecutionIncomplete || fleet.PatchesUnmatched.In(run.Reason) {
 		return kit.ExitError(kit.ExitSome)
 	}
 	failure := fleet.Errorf(fleet.Other, "the run ended as %s", strings.TrimSuffix(string(run.Status)+": "+run.Reason, ": "))

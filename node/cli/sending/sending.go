@@ -12,7 +12,7 @@ func On(e *kit.Env) *CLI { return &CLI{e} }
 
 // Opt has the flags that this package reads or defines.
 var Opt = kit.Bind[struct {
-	Detach, Diff, DryRun, Live, NoFold, Raw, Stdin kit.Bool
+	Detach, Diff, Live, NoFold, Raw, Stdin kit.Bool
 
 	Notify kit.List
 

@@ -15,6 +15,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/accesscmd"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/gateway"
 	"fleet/node/inbound"
@@ -229,6 +230,9 @@ func (e *CLI) gatewayKeyLs(c *cli.Context, api *client.Client) error {
 // gatewayKeyRm removes the named access keys. It disables them all locally before it revokes
 // their leases, so that they stop working even if the fleet is unreachable.
 func (e *CLI) gatewayKeyRm(c *cli.Context) error {
+	if kit.Opt.DryRun.Get(c) {
+		return e.Connected(stored.PreviewRevocations)(c)
+	}
 	dir, err := e.gatewayDir(opt.Dir.Get(c))
 	if err != nil {
 		return err

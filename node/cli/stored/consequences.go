@@ -2,21 +2,16 @@ package stored
 
 import (
 	"context"
+	"errors"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 	"fleet/node/operator/definitions"
 )
-
-// WarnStopped prints the warnings of access.WatchDependents.
-func (e *CLI) WarnStopped(stopped func() []fleet.Warning) {
-	if stopped != nil {
-		e.WarningLines(stopped())
-	}
-}
 
 // NoteStaleRoles names the roles that do not allow the current version of changed documents.
 func (e *CLI) NoteStaleRoles(c *cli.Context, api *client.Client, changed []string, files map[string]string) {
@@ -29,4 +24,14 @@ func (e *CLI) NoteStaleRoles(c *cli.Context, api *client.Client, changed []strin
 func (e *CLI) WarnOfStopped(c *cli.Context, api *client.Client, problems func(context.Context, *client.Client) []fleet.Warning) func() {
 	added := definitions.WatchProblems(c.Context, api, problems)
 	return func() { e.WarningLines(added()) }
+}
+
+// PreviewRevocations is the dry run of revoking the leases in the arguments.
+func PreviewRevocations(c *cli.Context, api *client.Client) error {
+	return kit.Rehearse(c, api, func(ctx context.Context) (err error) {
+		for _, name := range c.Args().Slice() {
+			err = errors.Join(err, access.RevokeLease(ctx, api, name, func(string) {}))
+		}
+		return err
+	})
 }

@@ -14,10 +14,7 @@ import (
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
-	"fleet/node/operator/notifications"
-	"fleet/node/operator/providers"
 	"fleet/node/operator/runbooks"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
@@ -237,13 +234,6 @@ func (e *CLI) definitionDiff(c *cli.Context, api *client.Client, n *Noun) error 
 }
 
 func (e *CLI) DefinitionRm(c *cli.Context, api *client.Client, n *Noun) error {
-	if slices.Contains([]string{definition.Parameter, "Document", "Baseline"}, n.Type) {
-		defer e.WarnOfStopped(c, api, associations.Problems)()
-	}
-	if n.Type == definition.Parameter {
-		defer e.WarnOfStopped(c, api, notifications.Problems)()
-		defer e.WarnOfStopped(c, api, providers.Problems)()
-	}
 	gone, err := definitions.Remove(c.Context, api, n.Type, c.Args().Slice())
 	for _, note := range gone {
 		_ = e.IgnoreNotFound(note) // prints the note

@@ -82,6 +82,8 @@ func writeUpcoming(w io.Writer, all []windows.Occurrence, named bool) {
 			skipped = "paused"
 		} else if o.Frozen != "" {
 			skipped = "change freeze " + o.Frozen
+		} else if o.Problem != "" {
+			skipped = "cannot run: " + o.Problem
 		}
 		t.Add(o.Window, o.Start.Format("Mon "+window.TimeLayout), o.Cutoff.Format("15:04"), o.End.Format("15:04 MST"), skipped)
 	}

@@ -251,8 +251,10 @@ func (c *Control) authenticate(operation string, body, proof []byte) error {
 	if err != nil {
 		return err
 	}
-	if err := VerifyProof(p, store.Fleet().ID, operator, operation, fleet.Sum(body), c.cfg.Now()); err != nil {
-		return err
+	if !c.cfg.FSM.IsDraft() {
+		if err := VerifyProof(p, store.Fleet().ID, operator, operation, fleet.Sum(body), c.cfg.Now()); err != nil {
+			return err
+		}
 	}
 	return authz.Allowed(*operator, operation)
 }
@@ -322,6 +324,9 @@ func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 	log, err := entry.Encode(body)
 	if err != nil {
 		return nil, err
+	}
+	if c.cfg.FSM.IsDraft() {
+		return c.cfg.FSM.ApplyDraft(body)
 	}
 	if err := c.mayStamp(body); err != nil {
 		return nil, err

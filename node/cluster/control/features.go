@@ -42,6 +42,9 @@ func (c *Control) requireLevel(ctx context.Context, need uint32) error {
 	if need <= c.cfg.FSM.Store().Features() {
 		return nil
 	}
+	if c.cfg.FSM.IsDraft() {
+		return fleet.Errorf(fleet.Conflict, "this change requires feature level %d", need).WithHint("upgrade the voters: fleet upgrade --help")
+	}
 	select {
 	case c.raising.turn <- struct{}{}:
 		defer func() { <-c.raising.turn }()

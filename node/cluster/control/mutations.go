@@ -35,6 +35,7 @@ var mutations = map[string]func(c *Control, ctx context.Context, body, proof []b
 	ops.RotateGossipKey.Name:           (*Control).rotateGossipKey,
 	ops.RotateSecretKey.Name:           (*Control).rotateSecretKey,
 	ops.ResumeAutomation.Name:          (*Control).resumeAutomation,
+	ops.SilenceWarning.Name:            (*Control).silenceWarning,
 	ops.SignalExecution.Name:           (*Control).signalExecution,
 	ops.CreateLease.Name:               (*Control).createLease,
 	ops.RevokeLease.Name:               (*Control).revokeLease,

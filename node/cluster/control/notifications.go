@@ -56,6 +56,9 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 	if v.Features() < entry.PatchLevel && (slices.Contains(n.On, notification.PatchReport) || slices.Contains(n.On, notification.WindowUpcoming)) {
 		return nil, window.In("On", entry.ErrPatchLevel)
 	}
+	if v.Features() < entry.CoverageLevel && slices.Contains(n.On, notification.Heartbeat) {
+		return nil, window.In("On", entry.ErrPatchLevel)
+	}
 	may := policy.Of(owner)
 	if n.S3 != nil && n.S3.Recordings && !may.Unlimited(policy.ReplaySession) {
 		return nil, policy.Denied("its owner %s needs %s on all hosts to upload recordings", owner.Name, policy.ReplaySession)

@@ -2,6 +2,8 @@ package metrics
 
 import (
 	"context"
+
+	"fleet/node/spec/warning"
 )
 
 // Gauges returns this host's metrics. Voters add voter reachability, and the leader adds
@@ -28,12 +30,19 @@ func (s *Server) Gauges(ctx context.Context) []Gauge {
 	add("fleet_disk_used_bytes", "Disk space used by command output and the journal on this host.", float64(own.Disk.Used))
 	if own.Disk.Total > 0 {
 		add("fleet_disk_free_bytes", "Free bytes of the file system with the data directory.", float64(own.Disk.Free))
+		add("fleet_disk_size_bytes", "Size of the file system with the data directory.", float64(own.Disk.Total))
 	}
-	codes := map[string]bool{}
-	for _, w := range own.Warnings {
-		if !codes[w.Code] {
+	for name, end := range s.Certificates() {
+		add("fleet_certificate_expiry_timestamp_seconds", "When a certificate of this host expires.", float64(end.Unix()), Label{Name: "certificate", Value: name})
+	}
+	list, codes := s.LocalWarnings(ctx), map[string]bool{}
+	for _, w := range list.Warnings {
+		if kind, _ := warning.Of(w.Code); !codes[w.Code] {
 			codes[w.Code] = true
-			add("fleet_warning", "1 for each kind of warning that fleet status shows on this host.", 1, Label{Name: "code", Value: w.Code})
+			code := Label{Name: "code", Value: w.Code}
+			add("fleet_warning", "1 for each kind of warning that fleet status shows on this host.", 1, code)
+			add("fleet_warning_info", "Like fleet_warning, with the severity and title.", 1, code,
+				Label{Name: "level", Value: string(kind.Severity)}, Label{Name: "title", Value: kind.Title})
 		}
 	}
 	store := s.CommittedState()
@@ -41,6 +50,7 @@ func (s *Server) Gauges(ctx context.Context) []Gauge {
 		return all
 	}
 	h := s.Health(ctx)
+	add("fleet_warnings_silenced", "Warnings that a silence hides.", float64(len(list.Silenced)))
 	add("fleet_voters", "Number of voters.", float64(h.Voters))
 	add("fleet_voters_answering", "Voters reachable from this voter, including itself.", float64(h.Answering))
 	add("fleet_leader", "1 if this voter is the leader.", flag(s.Leads()))

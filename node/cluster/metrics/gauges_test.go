@@ -22,11 +22,20 @@ type voter struct {
 	leads bool
 }
 
-func (voter) LocalStatus() fleet.LocalStatus      { return fleet.LocalStatus{} }
+func (voter) LocalStatus() fleet.LocalStatus {
+	return fleet.LocalStatus{Disk: fleet.DiskState{Total: 1}}
+}
 func (voter) Health(context.Context) fleet.Health { return fleet.HealthOf(3, 3, true) }
-func (voter) Backups() []backup.Status            { return nil }
-func (v voter) CommittedState() *state.Store      { return v.store }
-func (v voter) Leads() bool                       { return v.leads }
+func (voter) Backups() []backup.Status            { return []backup.Status{{Last: time.Unix(1, 0)}} }
+func (voter) Certificates() map[string]time.Time {
+	return map[string]time.Time{"quorum": time.Unix(1, 0)}
+}
+func (v voter) CommittedState() *state.Store { return v.store }
+func (v voter) Leads() bool                  { return v.leads }
+
+func (voter) LocalWarnings(context.Context) fleet.WarningList {
+	return fleet.WarningList{Warnings: []fleet.Warning{{Code: "DormantGrants"}}}
+}
 
 func (voter) Compliance() *Compliance {
 	return &Compliance{Time: time.Unix(1800000000, 0), Rules: []RuleCount{

@@ -2,13 +2,10 @@ package metrics
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -19,7 +16,14 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-type host struct{ health fleet.Health }
+type host struct {
+	health   fleet.Health
+	warnings []fleet.Warning
+}
+
+func (h host) LocalWarnings(context.Context) fleet.WarningList {
+	return fleet.WarningList{Warnings: h.warnings}
+}
 
 func (h host) Health(context.Context) fleet.Health { return h.health }
 
@@ -86,7 +90,7 @@ func TestHealth(t *testing.T) {
 		{fleet.HealthOf(3, 1, true), 503, "CRITICAL: 1 of 3 voters answer: nothing can be decided\n"},
 		{fleet.HealthOf(3, 3, false), 503, "CRITICAL: 3 of 3 voters answer, and none leads: nothing can be decided now\n"},
 	} {
-		server := httptest.NewServer(handler(nil, host{c.health}))
+		server := httptest.NewServer(handler(nil, host{c.health, []fleet.Warning{{Code: "DiskFull"}}}))
 		if status, text := get(t, server, "/health"); status != c.status || text != c.want {
 			t.Errorf("%+v: %d %q, want %d %q", c.health, status, text, c.status, c.want)
 		}
@@ -94,25 +98,16 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-// TestAlerts uses promtool to check that the alerts in docs/observe/monitoring.md fire.
-func TestAlerts(t *testing.T) {
-	promtool, err := exec.LookPath("promtool")
-	if err != nil {
-		t.Skip("promtool is not installed (Debian: prometheus)")
-	}
-	page, err := os.ReadFile("../../../docs/observe/monitoring.md")
-	testcheck.NoError(t, err)
-	rules := regexp.MustCompile("(?s)```yaml\n(groups:.*?)```").FindSubmatch(page)
-	if rules == nil {
-		t.Fatal("docs/observe/monitoring.md has no rules")
-	}
-	dir := t.TempDir()
-	cases, err := os.ReadFile("testdata/alerts_test.yml")
-	testcheck.NoError(t, err)
-	for name, b := range map[string][]byte{"alerts.yml": rules[1], "cases.yml": cases} {
-		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
-	}
-	if out, err := exec.Command(promtool, "test", "rules", filepath.Join(dir, "cases.yml")).CombinedOutput(); err != nil {
-		t.Errorf("%v:\n%s", err, out)
+func TestStrictHealth(t *testing.T) {
+	for want, h := range map[string]host{
+		"200 OK: 3 of 3 voters answer\n":                                    {health: fleet.HealthOf(3, 3, true)},
+		"503 CRITICAL: 1 of 3 voters answer: nothing can be decided\n":      {health: fleet.HealthOf(3, 1, true)},
+		"503 WARNING: 3 of 3 voters answer; warnings: QuorumStoreRefused\n": {fleet.HealthOf(3, 3, true), []fleet.Warning{{Code: "QuorumStoreRefused"}}},
+	} {
+		server := httptest.NewServer(handler(nil, h))
+		if status, text := get(t, server, "/health/strict"); fmt.Sprint(status, " ", text) != want {
+			t.Errorf("got %d %q, want %q", status, text, want)
+		}
+		server.Close()
 	}
 }

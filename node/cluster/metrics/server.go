@@ -21,6 +21,8 @@ import (
 // Host is the host whose metrics are served.
 type Host interface {
 	LocalStatus() fleet.LocalStatus
+	LocalWarnings(ctx context.Context) fleet.WarningList
+	Certificates() map[string]time.Time      // when each expires
 	Health(ctx context.Context) fleet.Health // quorum health as seen from this host
 	CommittedState() *state.Store            // nil on hosts outside the quorum
 	Leads() bool
@@ -84,9 +86,10 @@ func (s *Server) Run(ctx context.Context) error {
 type source interface {
 	Gauges(ctx context.Context) []Gauge
 	Health(ctx context.Context) fleet.Health
+	LocalWarnings(ctx context.Context) fleet.WarningList
 }
 
-// serve handles GET /metrics and GET /health until ctx is done. Both are read-only and
+// serve handles GET /metrics, /health and /health/strict until ctx is done. All are read-only and
 // unauthenticated; only the listen address restricts access.
 func serve(ctx context.Context, addr string, sink *Sink, from source, log *slog.Logger) error {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", addr)
@@ -120,14 +123,21 @@ func handler(sink *Sink, from source) http.Handler {
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 		_ = sink.write(w, from.Gauges(ctx)) // the client may be gone
 	})
-	mux.HandleFunc("GET /health", func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
-		defer cancel()
-		h := from.Health(ctx)
-		if h.Status == fleet.HealthCritical {
-			w.WriteHeader(http.StatusServiceUnavailable)
-		}
-		_, _ = fmt.Fprintf(w, "%s: %s\n", h.Status, h.Message)
-	})
+	for path, strict := range map[string]bool{"GET /health": false, "GET /health/strict": true} {
+		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
+			ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+			defer cancel()
+			var warnings []fleet.Warning
+			if strict {
+				warnings = from.LocalWarnings(ctx).Warnings
+			}
+			h := from.Health(ctx).Strict(warnings)
+			w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+			if h.Status == fleet.HealthCritical || len(warnings) > 0 {
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+			_, _ = fmt.Fprintf(w, "%s: %s\n", h.Status, h.Message)
+		})
+	}
 	return mux
 }

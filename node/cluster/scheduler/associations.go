@@ -2,8 +2,6 @@ package scheduler
 
 import (
 	"errors"
-	"maps"
-	"slices"
 
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
@@ -29,31 +27,30 @@ func (o *outdatedAssociations) jobs(store *state.Store) []job {
 	return o.found
 }
 
-// associationWarnings returns the warnings about the associations that problems lists.
-func associationWarnings(v state.View, problems map[string]error) (all warnings) {
-	for _, name := range slices.Sorted(maps.Keys(problems)) {
-		rollouts := v.Rollouts(name)
+// associationWarnings reports the rollouts that did not pass.
+func associationWarnings(v state.View, stamp int64) (all warnings) {
+	for _, d := range v.Definitions(fleet.AssociationType, "", "", 0) {
+		rollouts := v.Rollouts(d.Name)
 		switch last := rollouts.Last; {
-		case problems[name] != nil:
-			all.add(warning.AssociationCannotRun.With(name, problems[name]))
-		case last == nil || rollouts.Open != nil || v.SourceOf(&last.Execution) == nil || derive.Outdated(v, name):
-		case rollouts.Active == nil || rollouts.Active.Revision != last.Revision:
-			all.add(warning.RolloutStopped.With(name, last.Reason))
+		case last == nil || rollouts.Open != nil || v.SourceOf(&last.Execution) == nil || v.Paused(d.Type, d.Name) || derive.Outdated(v, d.Name):
+		case (rollouts.Active == nil || rollouts.Active.Revision != last.Revision) && !cannotRun(v, d.Name, stamp):
+			all.add(warning.RolloutStopped.With(d.Name, last.Reason))
 		}
 	}
 	return all
 }
 
-// addWaiting reports a rollout that does not start, unless another warning gives the cause.
+// cannotRun reports whether an association has the warning AssociationCannotRun, which gives the cause of the others.
+func cannotRun(v state.View, name string, stamp int64) bool {
+	version := v.Newest(fleet.AssociationType, name)
+	return version != nil && derive.AssociationProblem(v, version, stamp) != nil
+}
+
+// addWaiting reports a rollout that does not start.
 func (all *warnings) addWaiting(name string, err error) {
-	waiting := warning.RolloutWaiting.With(name, err)
-	if slices.ContainsFunc(*all, func(w fleet.Warning) bool {
-		return w.Code == warning.AssociationCannotRun.Code && w.Remedy == waiting.Remedy
-	}) {
-		return
-	}
 	if errors.Is(err, derive.ErrWaiting) {
-		waiting = warning.RolloutLacksCanary.With(name, err)
+		all.add(warning.RolloutLacksCanary.With(name, err))
+	} else {
+		all.add(warning.RolloutWaiting.With(name, err))
 	}
-	all.add(waiting)
 }

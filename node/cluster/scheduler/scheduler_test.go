@@ -184,8 +184,6 @@ func TestWarnings(t *testing.T) {
 		check("host offline in one run")
 		lead(t, s, time.Hour)
 		check("host offline in two runs", "HostsMissWindow")
-		v.define(fleet.WindowType, strings.Replace(hourly, `"Script":"true"`, `"Document":"absent"`, 1))
-		check("missing document", "WindowCannotRun", "HostsMissWindow")
 		v.define(fleet.WindowType, "")
 		check("window removed")
 		s.obstacles[job{association: "x"}] = obstacle{since: time.Now(), err: derive.ErrWaiting}

@@ -2,9 +2,9 @@ package scheduler
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"maps"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -28,14 +28,9 @@ type checkedWindows struct {
 	mu  sync.Mutex // guards all fields
 	due dueTimes
 
-	problems      map[string]error // by window
-	associations  map[string]error // problems by association name
-	runbooks      warnings
-	problemsStale watches
-
-	warnings      warnings
-	warningsStale watches
-	ownersUntil   int64 // the stamp at which the first owner expires
+	warnings warnings
+	stale    watches
+	until    int64 // a stamp; freezes also end with time
 }
 
 // warnings holds at most maxWarnings of each code.
@@ -58,14 +53,9 @@ func (c *checkedWindows) check(fsm *raftfsm.FSM, now time.Time, stamp int64) (wa
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	store := fsm.Store().Snapshot()
-	if c.problemsStale.fired() || stamp >= c.ownersUntil {
-		c.problemsStale = watches{store.WatchDefinitions(), store.WatchOperators(), store.WatchRoles(), store.WatchNodes(), store.WatchTrust(), store.Abandoned()}
-		c.findProblems(store.View, stamp)
-		c.warningsStale = nil
-	}
-	if c.warningsStale.fired() {
-		c.warnings, c.warningsStale = windowWarnings(store.View, c.problems), watches{store.WatchExecutions()}
-		c.warnings = slices.Concat(c.warnings, associationWarnings(store.View, c.associations), c.runbooks)
+	if c.stale.fired() || stamp >= c.until {
+		c.stale = watches{store.WatchExecutions(), store.WatchDefinitions(), store.WatchOperators(), store.WatchNodes(), store.Abandoned()}
+		c.warnings, c.until = slices.Concat(windowWarnings(store.View, now), associationWarnings(store.View, stamp)), stamp+int64(time.Minute)
 	}
 	if store.PausedSince() != 0 {
 		return slices.Clone(c.warnings), nil
@@ -74,40 +64,18 @@ func (c *checkedWindows) check(fsm *raftfsm.FSM, now time.Time, stamp int64) (wa
 	return slices.Clone(c.warnings), overdue
 }
 
-func (c *checkedWindows) findProblems(v state.View, stamp int64) {
-	c.problems, c.associations, c.ownersUntil = map[string]error{}, map[string]error{}, math.MaxInt64
-	for _, d := range slices.Concat(v.Definitions(fleet.WindowType, "", "", 0), v.Definitions(fleet.AssociationType, "", "", 0)) {
-		switch {
-		case d.Newest().Removed || v.Paused(d.Type, d.Name):
+// windowWarnings returns the warnings that follow from past runs. Package coverage has those about future runs.
+func windowWarnings(v state.View, now time.Time) (all warnings) {
+	for _, d := range v.Definitions(fleet.WindowType, "", "", 0) {
+		name, version := d.Name, d.Newest()
+		if version.Removed {
 			continue
-		case d.Type == fleet.WindowType:
-			c.problems[d.Name] = derive.Problem(v, d.Newest(), stamp)
-		default:
-			c.associations[d.Name] = derive.AssociationProblem(v, d.Newest(), stamp)
 		}
-		if owner, err := v.ActiveOwner(d.Newest(), stamp); err == nil && owner.Until != 0 {
-			c.ownersUntil = min(c.ownersUntil, owner.Until)
+		if reason := keepsSkipping(v, d, now); reason != "" {
+			all.add(warning.WindowSkipped.With(name, reason))
 		}
-	}
-	c.runbooks = nil
-	for name, version := range derive.OwnedRunbooks(v) {
-		if err := derive.RunbookProblem(v, name, version, stamp); err != nil {
-			c.runbooks.add(warning.RunbookCannotRun.With(name, err))
-		} else if owner, _ := v.ActiveOwner(version, stamp); owner.Until != 0 {
-			c.ownersUntil = min(c.ownersUntil, owner.Until)
-		}
-	}
-}
-
-// windowWarnings returns the warnings about the windows that problems lists.
-func windowWarnings(v state.View, problems map[string]error) (all warnings) {
-	for _, name := range slices.Sorted(maps.Keys(problems)) {
-		version := v.Window(name)
-		if version == nil {
-			continue // removed just now: the store closes its watches after it commits
-		}
-		if err := problems[name]; err != nil {
-			all.add(warning.WindowCannotRun.With(name, err))
+		if v.Paused(d.Type, name) {
+			continue
 		}
 		runs := slices.DeleteFunc(v.ExecutionsOf(fleet.WindowType, name), func(e *state.Execution) bool {
 			return e.Open() || e.Status == fleet.ExecutionSkipped || e.Status == fleet.ExecutionCancelled
@@ -123,7 +91,43 @@ func windowWarnings(v state.View, problems map[string]error) (all warnings) {
 	return all
 }
 
-// FleetWarnings reports windows that cannot run or were missed, and hosts that keep missing one.
+// keepsSkipping returns why a window skipped its last two scheduled runs, unless that has ended.
+func keepsSkipping(v state.View, d *fleet.Definition, now time.Time) string {
+	runs := slices.DeleteFunc(v.ExecutionsOf(d.Type, d.Name), func(e *state.Execution) bool { return !e.Scheduled() || v.SourceOf(&e.Execution) == nil })
+	slices.SortFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) })
+	if len(runs) < 2 || runs[0].Status != fleet.ExecutionSkipped || runs[1].Status != fleet.ExecutionSkipped {
+		return ""
+	}
+	w, calendar, err := derive.Calendar(v, d.Newest())
+	if err != nil || v.Paused(d.Type, d.Name) || len(w.Tasks) == 0 || derive.Frozen(v, d.Name, calendar.Next(now)) != "" ||
+		slices.ContainsFunc(v.ExecutionsOf(d.Type, d.Name), (*state.Execution).Open) {
+		return runs[0].Reason
+	}
+	return ""
+}
+
+// approvalWarnings reports waiting requests that have lost an approval or an approver.
+func (s *Scheduler) approvalWarnings() (all warnings) {
+	v, in := s.host.FSM().Store().Snapshot().View, derive.Input{Time: s.host.Now().UnixNano(), Stamp: s.host.Stamp().UnixNano()}
+	for _, e := range v.OpenExecutions() {
+		if _, approvers := raftfsm.Awaited(v, &e.Execution); approvers == nil {
+			continue
+		}
+		if err := derive.RequestProblem(v, e, in); err != nil {
+			all.add(warning.ApprovalBlocked.With(e.ID[:8], err))
+			continue
+		}
+		in.Eligible, _ = s.host.Eligible(context.Background()) // fails only while this voter stops
+		for _, a := range derive.Approval(v, e, in, false).Answers {
+			if a.Approved && a.Lapsed != "" {
+				all.add(warning.ApprovalLapsed.With(e.ID[:8], a.Person, a.Lapsed))
+			}
+		}
+	}
+	return all
+}
+
+// FleetWarnings reports runs that were missed, were skipped or cannot continue.
 func (s *Scheduler) FleetWarnings() []fleet.Warning {
 	all, overdue := s.checked.check(s.host.FSM(), s.host.Now(), s.host.Stamp().UnixNano())
 	s.mu.Lock()
@@ -139,7 +143,9 @@ func (s *Scheduler) FleetWarnings() []fleet.Warning {
 		return cmp.Compare(a.window+a.execution+a.association+a.parent, b.window+b.execution+b.association+b.parent)
 	}) {
 		if j.association != "" {
-			all.addWaiting(j.association, obstacles[j].err)
+			if !cannotRun(s.host.FSM().Store().Snapshot().View, j.association, s.host.Stamp().UnixNano()) {
+				all.addWaiting(j.association, obstacles[j].err)
+			}
 			continue
 		}
 		what := "window " + j.window + " cannot start"
@@ -152,7 +158,7 @@ func (s *Scheduler) FleetWarnings() []fleet.Warning {
 		}
 		all.add(kind.With(what, obstacles[j].err))
 	}
-	return all
+	return append(all, s.approvalWarnings()...)
 }
 
 // missing returns the names of the hosts that were offline or did not start a task in both of the

@@ -32,6 +32,7 @@ const (
 	TypeTest    = "Test Notification"
 	TypeAudit   = "Audit Record"
 
+	TypeHeartbeat   = "Heartbeat"
 	TypePatchReport = "Patch Report"
 	TypeUpcoming    = "Upcoming Maintenance Window"
 )

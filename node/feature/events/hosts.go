@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm"
 )
 
@@ -57,6 +58,8 @@ func (l Line) withFlapping(reason string) string {
 func (l Line) warning() []Event {
 	r := l.Record
 	d := detail{"code": r.Target, "status": "Raised", "message": r.Detail["Message"], "remedy": r.Detail["Remedy"]}
+	kind, _ := warning.Of(r.Target)
+	d["severity"] = string(kind.Severity)
 	failure := r.Detail["Secondary"] == ""
 	summary := sentence("Warning", join("; ", l.withFlapping(r.Detail["Message"]), r.Detail["Remedy"]), "")
 	if r.Action == fleet.ActionWarningCleared {

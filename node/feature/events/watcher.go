@@ -13,6 +13,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -22,6 +23,7 @@ import (
 type Observation struct {
 	Offline  map[fleet.NodeID]time.Time // with the last heartbeat; zero if no voter has had one
 	Warnings []Warning
+	Time     time.Time // the wall clock, by which silences end
 }
 
 // Warning is a status warning about the fleet, or about one host.
@@ -31,6 +33,11 @@ type Warning struct {
 	Others    []fleet.NodeID // the hosts that a warning about the fleet names
 	Secondary bool           // not reported as a failure, because the root cause has its own event
 	Lingers   bool           // the warning may be left over from a voter outage that has ended
+
+	// Standing is set for a warning about standing work. Every voter derives it from the state,
+	// and its message changes only when the problem does.
+	Standing bool
+	Owner    fleet.OperatorName // of that work
 }
 
 // key returns an identifier that stays stable when the numbers and hosts in the warning's
@@ -40,17 +47,22 @@ func (w *Warning) key() string {
 	return warningPrefix + cutAt(strings.ReplaceAll(w.Code, "/", "_"), 64) + "/" + cmp.Or(string(w.Host), fleet.Sum([]byte(w.Remedy)).String()[:20])
 }
 
+func (w *Warning) standingMark() string {
+	return markStanding + fleet.Sum([]byte(w.Message)).String()[:8] + ":"
+}
+
 // fromOlderRelease reports whether a key has the shorter hash of 0.3.0, whose remedies had another wording.
 func fromOlderRelease(key string) bool { return len(path.Base(key)) == 16 }
 
-// Condition keys are "lost/HOST" and "warning/CODE/HOST-OR-HASH". The value is markRaised or
-// markFlapping, followed for a warning by the start of its message.
+// Condition keys are "lost/HOST" and "warning/CODE/HOST-OR-HASH". The value is a mark,
+// followed for a warning by the start of its message.
 const (
 	lostPrefix    = "lost/"
 	warningPrefix = "warning/"
 
 	markRaised   = "raised:"
 	markFlapping = "flapping:"
+	markStanding = "standing-" // followed by a hash of the message, and a colon
 )
 
 // Times, in thirds of the heartbeat interval. By default that unit is 5 seconds.
@@ -199,13 +211,22 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 	present, raised, cleared := map[string]*Warning{}, map[string]time.Duration{}, map[string]time.Duration{}
 	lingering := map[string]time.Duration{} // separate, so that the wait starts when the voter returns
 	codes := map[string]bool{}
+	silences, ended := v.Silences(seen.Time.UnixNano())
+	for _, s := range ended {
+		key, _ := state.SilenceCondition(s)
+		notes = append(notes, entry.Note{Condition: key})
+	}
 	for i := range seen.Warnings {
 		key := seen.Warnings[i].key()
 		codes[seen.Warnings[i].Code] = true
 		present[key] = cmp.Or(present[key], &seen.Warnings[i])
-		switch {
-		case v.Condition(key) != nil:
-		case present[key].Lingers:
+		switch c, w := v.Condition(key), present[key]; {
+		case warning.Silences(silences).Hide(w.Warning):
+			if c != nil { // forget it without an event, so that it is raised again when the silence ends
+				notes = append(notes, entry.Note{Condition: key})
+			}
+		case c != nil && (!w.Standing || strings.HasPrefix(c.Value, w.standingMark())):
+		case w.Lingers:
 			lingering[key] = t.units(lingerAfter)
 		default:
 			raised[key] = t.units(raiseAfter)
@@ -218,7 +239,7 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 		case host != "" && v.Node(host) == nil:
 			notes = append(notes, entry.Note{Condition: c.Key})
 		case present[c.Key] != nil, offline: // nothing is known about an offline host
-		case host != "":
+		case host != "", strings.HasPrefix(c.Value, markStanding):
 			cleared[c.Key] = t.endsAfter(c, t.units(clearAfter))
 		case fromOlderRelease(c.Key) && codes[code]: // possibly the same warning under a new key
 		default: // give a new leader time to rediscover the previous leader's warnings
@@ -243,7 +264,12 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 		if present[key].Secondary {
 			a.Detail["Secondary"] = "true"
 		}
-		notes = append(notes, t.begin(key, a))
+		note := t.begin(key, a)
+		if w := present[key]; w.Standing {
+			delete(a.Detail, "Flapping") // it returns only when someone changes the fleet
+			a.Detail["Owner"], a.Detail["Subject"], note.Value = string(w.Owner), w.Subject, cutAt(w.standingMark()+w.Message, entry.MaxConditionValue)
+		}
+		notes = append(notes, note)
 	}
 	for _, key := range t.cleared.step(now, cleared) {
 		notes = append(notes, t.end(v.Condition(key), about(fleet.ActionWarningCleared, key)))

@@ -17,6 +17,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet/node/feature/inventory"
@@ -50,6 +51,7 @@ type Facts struct {
 
 	held       sync.Map      // fleet.NodeID -> held; read on each heartbeat
 	querySlots chan struct{} // semaphore for running queries
+	oldScans   atomic.Pointer[fleet.Warning]
 
 	mu        sync.Mutex // guards what follows
 	ended     bool
@@ -102,7 +104,10 @@ func (f *Facts) watch() <-chan struct{} {
 
 // Run replicates reports from the leader until ctx is done, and then closes the files.
 func (f *Facts) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	wg.Go(func() { f.watchScans(ctx) })
 	f.replicate(ctx)
+	wg.Wait()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ended = true

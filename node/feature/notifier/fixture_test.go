@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,6 +31,7 @@ type world struct {
 	others []fleet.NodeID
 	part   *Notifier
 	resign func()
+	outage atomic.Pointer[fleet.Warning]
 
 	mu       sync.Mutex // guards what follows
 	index    uint64
@@ -61,6 +63,7 @@ func inWorld(t *testing.T, test func(w *world)) {
 			Visible: func(store *state.Store, _ *fleet.Operator) func([]byte) ([]events.Event, error) {
 				return func(line []byte) ([]events.Event, error) { return events.Of(store.View, line) }
 			},
+			Outage:      w.outage.Load,
 			NewSink:     func(cfg sinks.Config) (sinks.Sink, error) { return sink{w, cfg}, nil },
 			NewUploader: func(cfg sinks.Config) (Uploader, error) { return sink{w, cfg}, nil },
 		})

@@ -4,6 +4,8 @@
 // in the trail, so a dead sink delays no other, and a backlog takes no memory. The position
 // is committed after a sink has accepted what lies before it. A new leader continues there,
 // and may repeat the last second of messages.
+//
+// Without a quorum, the trail does not grow. Each voter then reports the outage itself.
 package notifier
 
 import (
@@ -47,6 +49,9 @@ type Config struct {
 	// PatchReport returns the report of a run, as far as an owner may read it.
 	PatchReport func(ctx context.Context, owner *fleet.Operator, run string) (string, error)
 
+	// Outage returns why nothing can be committed, as far as this voter knows, or nil.
+	Outage func() *fleet.Warning
+
 	NewSink     func(sinks.Config) (sinks.Sink, error)
 	NewUploader func(sinks.Config) (Uploader, error)
 }
@@ -69,12 +74,6 @@ type Notifier struct {
 
 // New returns a notifier.
 func New(h Host, cfg Config) *Notifier { return &Notifier{host: h, cfg: cfg, log: h.Log("notifier")} }
-
-// Run waits: only a leader delivers.
-func (*Notifier) Run(ctx context.Context) error {
-	<-ctx.Done()
-	return nil
-}
 
 // Lead keeps one worker running for each notification.
 func (n *Notifier) Lead(ctx context.Context) {

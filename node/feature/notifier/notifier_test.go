@@ -209,8 +209,8 @@ func TestOwnerNeedsThePermissions(t *testing.T) {
 		may("Read")
 		w.parameters(1, 2)
 		time.Sleep(time.Hour)
-		if len(w.tried("hook")) != 0 || !slices.Equal(w.warnings(), []string{warning.NotificationFailing.Code}) {
-			t.Fatalf("without GetSecrets: %d attempts, warnings %v", len(w.tried("hook")), w.warnings())
+		if len(w.tried("hook")) != 0 || !strings.Contains(w.store.Delivery("hook").Error, "requires GetSecrets") {
+			t.Fatalf("without GetSecrets: %d attempts, %+v", len(w.tried("hook")), w.store.Delivery("hook"))
 		}
 		may("GetSecrets")
 		time.Sleep(maxBackoff + time.Second)

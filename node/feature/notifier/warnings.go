@@ -14,7 +14,8 @@ const (
 	warnDropped = 24 * time.Hour
 )
 
-// FleetWarnings names the notifications that do not reach their sinks.
+// FleetWarnings names the notifications that do not reach their sinks. Package coverage
+// reports those that are not permitted to send.
 func (n *Notifier) FleetWarnings() (all []fleet.Warning) {
 	store, now := n.host.Store().Snapshot(), n.host.Stamp().UnixNano()
 	for _, d := range store.Deliveries() {
@@ -22,9 +23,7 @@ func (n *Notifier) FleetWarnings() (all []fleet.Warning) {
 		if version == nil {
 			continue
 		}
-		if _, err := control.PermitNotification(store.View, version, now); err != nil {
-			all = append(all, warning.NotificationDenied.With(d.Name, err))
-		} else if d.Error != "" && now-d.FailingSince >= int64(warnAfter) {
+		if _, err := control.PermitNotification(store.View, version, now); err == nil && d.Error != "" && now-d.FailingSince >= int64(warnAfter) {
 			all = append(all, warning.NotificationFailing.With(d.Name, formatTime(d.FailingSince), d.Error))
 		}
 		for _, f := range slices.Backward(d.Failures) {

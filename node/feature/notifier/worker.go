@@ -49,10 +49,11 @@ type worker struct {
 	*Notifier
 	retry chan struct{}
 
-	route   *route
-	queue   queue
-	handled map[itemID]bool // items after the position that need not be sent again
-	due     time.Time       // when the next digest or object is sent
+	route    *route
+	queue    queue
+	handled  map[itemID]bool // items after the position that need not be sent again
+	due      time.Time       // when the next digest or object is sent
+	nextBeat time.Time
 
 	progress    fleet.Delivery
 	committed   fleet.Delivery
@@ -94,6 +95,9 @@ func (w *worker) run(ctx context.Context) {
 			pause = w.failed(err)
 		}
 		commitIn := w.commit(ctx)
+		if w.beats() {
+			pause, commitIn = min(pause, heartbeatEvery), min(commitIn, time.Until(w.nextBeat))
+		}
 		switch {
 		case pause > 0:
 			w.backOff(ctx, pause)
@@ -147,6 +151,9 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 		}
 	}
 	if len(w.queue.items) == 0 {
+		if err := w.beat(ctx); err != nil {
+			return false, err
+		}
 		w.recovered(w.progress.Seq)
 		return true, nil
 	}

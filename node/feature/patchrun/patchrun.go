@@ -155,6 +155,13 @@ func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation,
 			}
 		}
 	}
+	if left := r.Execution.LeftOut; left != nil && left.Dropped {
+		for _, id := range left.Hosts {
+			if !slices.ContainsFunc(all, func(h fleet.PatchRunHost) bool { return h.InstanceId == id }) {
+				all = append(all, fleet.PatchRunHost{InstanceId: id, Outcome: fleet.PatchNotStarted, Cause: "it is outside the roles of the owner, " + string(r.Execution.Owner)})
+			}
+		}
+	}
 	return all
 }
 

@@ -113,7 +113,7 @@ func (f *follower) readers(store *state.Store) (all []*reader) {
 	for _, a := range f.armed(store.View) {
 		owner, err := store.ActiveOwner(a.version, f.host.Stamp().UnixNano())
 		if err != nil {
-			continue // the scheduler warns about it
+			continue // package coverage warns about it
 		}
 		i := slices.IndexFunc(all, func(r *reader) bool { return r.owner == owner.Name })
 		if i < 0 {
@@ -152,14 +152,21 @@ func (f *follower) wait(c *candidate) {
 // checks that need no signature come first, so that a burst of events is cheap.
 func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
 	v, stamp := f.host.Store().Snapshot().View, f.host.Stamp()
-	due, queued := derive.TriggerDue(v, derive.Input{Trigger: c.run, Time: f.host.Now().UnixNano(), Stamp: stamp.UnixNano()})
+	due, queued, coveredBy := derive.TriggerDue(v, derive.Input{Trigger: c.run, Time: f.host.Now().UnixNano(), Stamp: stamp.UnixNano()})
+	if coveredBy != "" && c.event.Record.Action != fleet.ActionEventCovered { // a trigger can match this line too
+		f.cfg.Note(fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionEventCovered, Target: c.key.Runbook, Detail: map[string]string{"Event": c.event.ID, "Execution": coveredBy}})
+	}
 	if ctx.Err() != nil || !due {
 		return true
 	}
 	if queued {
 		c.pause = min(max(2*c.pause, minRetry), maxRetry)
 		c.retry = time.Now().Add(c.pause)
-		return stamp.Sub(timeOf(c.event.Record)) > maxAge
+		if done = stamp.Sub(timeOf(c.event.Record)) > maxAge; done {
+			c.err = derive.ErrQueued
+			f.abandon(c)
+		}
+		return done
 	}
 	if c.err != nil && stamp.Sub(timeOf(c.event.Record)) > maxAge {
 		f.abandon(c)

@@ -56,6 +56,8 @@ type Config struct {
 
 	// Starter returns the function with which a leader has an event's run signed and committed.
 	Starter func(ctx context.Context) func(rpc.EventKey) error
+
+	Note func(fleet.Activity) // adds a line to the audit trail
 }
 
 // Triggers starts runbooks from events on the leader, and confirms those events on each voter.

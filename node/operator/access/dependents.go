@@ -3,7 +3,6 @@ package access
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 
@@ -116,57 +115,6 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 
 func changeWindowOwner(name, owner string) string {
 	return "fleet window put " + name + " --owner " + owner
-}
-
-// WatchDependents must be called before changing an operator or roles. Call the returned
-// function afterwards to get a warning for each dependent object that the change broke. The
-// function is nil if the voters are too old to support DescribeDependents.
-func WatchDependents(ctx context.Context, api *client.Client, operator string, roles ...string) func() []fleet.Warning {
-	var before, after fleet.DescribeDependentsResult
-	req := fleet.DescribeDependentsRequest{Stopped: true, Name: operator, Roles: roles}
-	err := ops.DescribeDependents.Call(ctx, api, req, &before)
-	if fleet.KindOf(err) == fleet.NotFound {
-		return nil
-	}
-	return func() (warnings []fleet.Warning) {
-		if err == nil {
-			err = ops.DescribeDependents.Call(ctx, api, req, &after)
-		}
-		if err != nil {
-			return []fleet.Warning{{Message: fmt.Sprintf("cannot check whether grants, windows, associations, notifications, backup schedules or leases stopped working: %v", err)}}
-		}
-		replacement := leaseReplacer(ctx, api)
-		for _, d := range after.Dependents {
-			if slices.ContainsFunc(before.Dependents, func(old fleet.Dependent) bool { return old.Type == d.Type && old.Name == d.Name }) {
-				continue
-			}
-			remedy := "undo the change, or "
-			switch d.Type {
-			case typeGrant:
-				remedy += "change its owner with: fleet param grant put " + d.Name + " --owner NAME"
-			case typeWindow:
-				remedy += "change its owner with: " + changeWindowOwner(d.Name, "NAME")
-			case typeRunbook:
-				remedy += "change its owner with: fleet runbook put " + d.Name + " --owner NAME"
-			case typeAssociation:
-				remedy += "change its owner with: fleet state put " + d.Name + " --owner NAME"
-			case typeNotification:
-				remedy += "change its owner with: fleet notify put " + d.Name + " --owner NAME"
-			case typeSchedule:
-				remedy += "change its owner with: fleet backup schedule put " + d.Name + " --owner NAME"
-			case typeLogin:
-				remedy += "have them log in again once this passes: fleet sso test PROVIDER"
-			case typeProvider:
-				remedy += "change the provider; then check it with: fleet sso test " + d.Name
-			default:
-				if remedy += "replace it with: " + createLease; replacement(d.Name) != createLease {
-					remedy = "its holder can ask again with: " + replacement(d.Name)
-				}
-			}
-			warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("%s %s stopped working: %s", d.Type, d.Name, d.Reason), Remedy: remedy})
-		}
-		return warnings
-	}
 }
 
 // ProviderProblem returns why logins with an identity provider fail, or "".

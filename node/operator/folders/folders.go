@@ -230,6 +230,11 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
 	return nil
 }
 
+// Rehearsal returns a function for client.Client.Review, which leaves the plan as it is.
+func (r *Plan) Rehearsal(api *client.Client) func(context.Context) error {
+	return func(ctx context.Context) error { return (&Plan{Changes: slices.Clone(r.Changes)}).Apply(ctx, api) }
+}
+
 // Warnings returns the plan's warnings. They include pinned versions, and definitions that are
 // not pruned because the folder has none of their type, as happens when the last such file is
 // deleted.

@@ -286,21 +286,3 @@ func describeAccess(path string, r *fleet.Reader, params []fleet.DefinitionView,
 	}
 	return operator.Count(below, "parameter") + ", " + operator.Count(hosts, "host")
 }
-
-// DormantGrantWarnings names the grants of an owner who may no longer read their secrets.
-// Applications lose access to those parameters.
-func DormantGrantWarnings(ctx context.Context, api *client.Client, owner fleet.OperatorName, now time.Time) (warnings []fleet.Warning) {
-	all, err := describeGrants(ctx, api, now)
-	if err != nil {
-		return []fleet.Warning{{Message: fmt.Sprintf("cannot check the grants of %s: %v", owner, err), Remedy: "fleet param grant ls"}}
-	}
-	for _, v := range all.Definitions {
-		if ownerOf(&v) == owner && v.GrantStatus == fleet.GrantDormant {
-			warnings = append(warnings, fleet.Warning{
-				Message: fmt.Sprintf("the grant for %s no longer gives hosts access, because its owner %s may not read its secrets", GrantLabel(v.Name), owner),
-				Remedy:  fmt.Sprintf("take it over with: fleet param grant put %s --owner %s (or name a service account)", GrantLabel(v.Name), api.Operator()),
-			})
-		}
-	}
-	return warnings
-}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -129,22 +128,4 @@ func WatchLogins(ctx context.Context, api *client.Client) func() []fleet.Warning
 			Remedy:  "anyone who still has a mapped group can log in again; for the reason: fleet lease show " + names[0],
 		}}
 	}
-}
-
-// Problems names the providers whose secret is missing. It returns none if they cannot be read.
-func Problems(ctx context.Context, api *client.Client) (warnings []fleet.Warning) {
-	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.ProviderType, Contents: true})
-	if err != nil {
-		return nil
-	}
-	for _, d := range found.Definitions {
-		if p, err := sso.Decode(d.Bytes()); err == nil && fleet.KindOf(CheckSecret(ctx, api, p)) == fleet.NotFound {
-			_, secret := secretOf(p)
-			warnings = append(warnings, fleet.Warning{
-				Message: fmt.Sprintf("nobody can log in with identity provider %s: its secret %s is missing", d.Name, secret),
-				Remedy:  fmt.Sprintf("store it again with: fleet param put %s --secret", strings.Split(secret, ":")[0]),
-			})
-		}
-	}
-	return warnings
 }

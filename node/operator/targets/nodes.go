@@ -91,6 +91,20 @@ func Only(nodes []fleet.NodeView, name string) (*fleet.NodeView, error) {
 		WithHint("specify an ID (%s), or rename one host: fleet node rename ID NAME", strings.Join(IDs(nodes), ", "))
 }
 
+// ProposeLabels sends only the labels that would change, and reads nothing. It is the rehearsal of ChangeLabels.
+func ProposeLabels(ctx context.Context, api *client.Client, nodes []fleet.NodeView, set []ssm.Tag, remove []string) (err error) {
+	for _, n := range nodes {
+		kind, id := ssm.ResourceManagedInstance, string(n.InstanceId)
+		if tags := slices.DeleteFunc(slices.Clone(set), func(t ssm.Tag) bool { value, has := n.Labels[t.Key]; return has && value == t.Value }); len(tags) > 0 {
+			err = cmp.Or(err, ops.AddTagsToResource.Call(ctx, api, ssm.AddTagsToResourceRequest{ResourceType: kind, ResourceId: id, Tags: tags}, nil))
+		}
+		if keys := slices.DeleteFunc(slices.Clone(remove), func(key string) bool { _, has := n.Labels[key]; return !has }); len(keys) > 0 {
+			err = cmp.Or(err, ops.RemoveTagsFromResource.Call(ctx, api, ssm.RemoveTagsFromResourceRequest{ResourceType: kind, ResourceId: id, TagKeys: keys}, nil))
+		}
+	}
+	return err
+}
+
 // ChangeLabels sets and removes labels on a host, and returns the resulting labels. Unchanged
 // labels are sent too, so that labels set by an earlier release get a signature. They are
 // omitted only if the caller may not change a label that roles use.

@@ -26,6 +26,8 @@ type Occurrence struct {
 	End    time.Time `json:"End"`
 	Paused bool      `json:"Paused,omitempty"`
 	Frozen string    `json:"Frozen,omitempty"` // the change freeze that covers Start
+
+	Problem string `json:"Problem,omitempty"` // why the run would fail
 }
 
 // Detail is a window with its state and what it will do.
@@ -100,7 +102,10 @@ func (t *timetable) find(name string) *scheduled {
 func (t *timetable) upcoming(s *scheduled, now time.Time, limit int) []Occurrence {
 	all := []Occurrence{}
 	for at := s.calendar.Next(now); !at.IsZero() && len(all) < limit; at = s.calendar.Next(at) {
-		all = append(all, Occurrence{Window: s.Name, Start: at, Cutoff: at.Add(window.StartWithin(s.content)), End: at.Add(s.duration), Paused: s.Paused})
+		all = append(all, Occurrence{Window: s.Name, Start: at, Cutoff: at.Add(window.StartWithin(s.content)), End: at.Add(s.duration), Paused: s.Paused, Problem: s.Problem})
+		if s.OwnerUntil != 0 && at.UnixNano() >= s.OwnerUntil.Nanos() {
+			all[len(all)-1].Problem = "its owner " + string(s.Owner) + " has expired by then"
+		}
 	}
 	for _, v := range t.freezes {
 		f, unreadable := window.ParseFreeze(v.Bytes())

@@ -55,6 +55,7 @@ func HostSummary(r *fleet.ExecutionView) string {
 	add(n.Offline, "offline", r.Offline)
 	add(n.Partial, "partly done", r.Partial)
 	add(n.NotStarted, "not started", r.NotStarted)
+	add(r.LeftOutCount, "left out", r.LeftOut)
 	add(n.Running, "running or waiting", nil)
 	return strings.Join(parts, ", ")
 }

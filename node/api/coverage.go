@@ -1,0 +1,97 @@
+package api
+
+import (
+	"context"
+	"sync"
+
+	"fleet/node/command/derive"
+	"fleet/node/feature/coverage"
+	"fleet/node/fleet"
+	"fleet/node/peer/presence"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm/state"
+)
+
+// surveyInput returns what a survey needs besides the state.
+func (s *Server) surveyInput(ctx context.Context) (in derive.Input, err error) {
+	in.Time, in.Stamp = s.cfg.Now().UnixNano(), s.cfg.FleetTime().UnixNano()
+	in.Eligible, err = s.cfg.Control.Eligible(ctx)
+	return in, err
+}
+
+// seesWork reports whether the caller may read a piece of standing work.
+func (c *call) seesWork(w *coverage.Work) bool {
+	switch s := c.scope; {
+	case s.all:
+		return true
+	case w.Lease != nil:
+		return s.seesLease(w.Lease)
+	case w.Type.Name == coverage.BackupSchedule:
+		return s.hasAny(ops.ScheduleBackup.Name)
+	case w.Type.Name == coverage.Operator:
+		_, err := c.overseen(s.store, w.Name)
+		return err == nil
+	case w.Type.Name == coverage.Activation:
+		a := s.store.Activation(fleet.ActivationID(w.Name))
+		return a != nil && s.hasAny(ops.CreateActivation.Name) && s.seesActivation(a)
+	case s.store.Newest(w.Type.Name, w.Name) == nil: // the caller has just proposed it
+		return true
+	default:
+		v := s.store.Newest(w.Type.Name, w.Name)
+		return s.seesDefinition(w.Type.Name, w.Name) || w.Owner == s.by.Name && s.store.Owner(w.Owner, v.Stamp) != nil
+	}
+}
+
+func describeCoverage(ctx context.Context, c *call, store *state.Store, req *fleet.DescribeCoverageRequest) (*fleet.DescribeCoverageResult, error) {
+	in, err := c.surveyInput(ctx)
+	if err != nil {
+		return nil, err
+	}
+	seen := sync.OnceValue(func() map[fleet.NodeID]presence.Seen { return c.cfg.Control.Presence(ctx) })
+	survey, result := coverage.New(store, in, req.Type, req.Name), &fleet.DescribeCoverageResult{Coverage: []fleet.Coverage{}}
+	silences := c.silences()
+	for _, w := range survey.Work {
+		if w.Type.Name == coverage.Login || !c.seesWork(w) {
+			continue
+		}
+		view := survey.View(w, c.scope.sees, func(id fleet.NodeID) string {
+			if (w.Type.Name == fleet.AssociationType || w.Type.Name == fleet.RecordingPolicyType) && !seen()[id].LastSeen.IsZero() && !seen()[id].Associations {
+				return "the agent needs an upgrade"
+			}
+			if store.PausedSince() != 0 && w.Owned && w.Type.Name != fleet.NotificationType {
+				return derive.ErrPaused.Error()
+			}
+			return ""
+		})
+		view.Warnings, _ = silences.Split(view.Warnings)
+		result.Coverage = append(result.Coverage, view)
+	}
+	return result, nil
+}
+
+func previewChanges(ctx context.Context, c *call, _ *state.Store, req *fleet.PreviewChangesRequest) (*fleet.PreviewChangesResult, error) {
+	before, after, rejection := c.cfg.Control.Preview(ctx, c.caller.operator, c.caller.key, req.Changes)
+	if rejection != nil && (req.Check || ctx.Err() != nil) {
+		return nil, rejection
+	}
+	in, err := c.surveyInput(ctx)
+	if err == nil {
+		c.scope, err = c.scopeIn(before)
+	}
+	if err != nil {
+		return nil, err
+	}
+	result, listed := &fleet.PreviewChangesResult{Consequences: []fleet.Consequence{}}, map[fleet.Consequence]bool{}
+	coverage.Compare(coverage.New(before, in, "", ""), coverage.New(after, in, "", ""), c.scope.sees, func(w *coverage.Work, one fleet.Consequence) {
+		if !c.seesWork(w) {
+			if one.Effect == fleet.EffectWarns {
+				return
+			}
+			one.Name, one.Message, one.Remedy = hiddenName, "this change stops or narrows "+w.Plural()+" outside your roles", "tell an administrator"
+		}
+		if !listed[one] {
+			listed[one], result.Consequences = true, append(result.Consequences, one)
+		}
+	})
+	return result, nil
+}

@@ -1,0 +1,177 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/cluster/control"
+	"fleet/node/feature/events"
+	"fleet/node/fleet"
+	"fleet/node/spec/warning"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Warnings returns the warnings that GetStatus gives an administrator, from a snapshot of this voter's state.
+func (s *Server) Warnings(ctx context.Context, store *state.Store) (fleet.WarningList, error) {
+	c := &call{Server: s, scope: &scope{store: store, all: true}}
+	view, err := c.fetchClusterView(ctx)
+	if err != nil {
+		return fleet.WarningList{}, err
+	}
+	return c.warningList(ctx, view, store.Nodes())
+}
+
+// StandingWarnings returns the warnings about standing work. Unlike Warnings, it contacts no other voter.
+func (s *Server) StandingWarnings(ctx context.Context, store *state.Store) (all []fleet.Warning) {
+	standing, err := (&call{Server: s, scope: &scope{store: store, all: true}}).standingWarnings(ctx)
+	if err != nil {
+		all = append(all, warning.WarningsUnknown.With(err))
+	}
+	for _, w := range standing {
+		all = append(all, w.Warning)
+	}
+	return all
+}
+
+func (c *call) silences() warning.Silences {
+	active, _ := c.scope.store.Silences(c.cfg.Now().UnixNano())
+	return active
+}
+
+// warningList returns the warnings that the caller may read.
+func (c *call) warningList(ctx context.Context, view *clusterView, nodes []*fleet.Node) (list fleet.WarningList, _ error) {
+	var own []fleet.Warning
+	if c.cfg.Warnings != nil && c.scope.all {
+		own = c.cfg.Warnings()
+	}
+	silences := c.silences()
+	all := slices.Concat(own, view.quorumWarnings(c.scope), view.hostWarnings(nodes, own, silences))
+	standing, err := c.standingWarnings(ctx)
+	for _, w := range standing {
+		all = append(all, w.Warning)
+	}
+	list.Warnings, list.Silenced = silences.Split(all)
+	list.Silences = slices.DeleteFunc(silences, func(s fleet.Silence) bool { return !c.scope.all && !slices.ContainsFunc(list.Silenced, s.Hides) })
+	list.FleetWide = true
+	return list, err
+}
+
+// maxStandingWarnings limits the warnings of one code that are listed and not silenced.
+const maxStandingWarnings = 20
+
+// standingWarnings returns the warnings about the standing work that the caller may read.
+func (c *call) standingWarnings(ctx context.Context) (all []events.Warning, _ error) {
+	in, err := c.surveyInput(ctx)
+	if err != nil {
+		return nil, err
+	}
+	survey, silences, counts := c.surveys.Get(c.scope.store, in), c.silences(), map[string]int{}
+	for _, work := range survey.Work {
+		for _, w := range survey.Warnings(work, c.scope.sees) {
+			if !c.seesWork(work) {
+				break
+			}
+			if !silences.Hide(w) {
+				counts[w.Code]++
+			}
+			if counts[w.Code] <= maxStandingWarnings || silences.Hide(w) {
+				all = append(all, events.Warning{Warning: w, Standing: true, Owner: work.Owner})
+			}
+		}
+	}
+	for _, code := range slices.Sorted(maps.Keys(counts)) {
+		if more := counts[code] - maxStandingWarnings; more > 0 {
+			all = append(all, events.Warning{Warning: warning.MoreWork(code, more), Standing: true})
+		}
+	}
+	return all, nil
+}
+
+// unstable warns about hosts whose agent restarts repeatedly.
+func (s *clusterView) unstable(nodes []*fleet.Node) []fleet.Warning {
+	var hosts []string
+	for _, n := range nodes {
+		if starts := s.seen[n.ID].Starts; starts >= fleet.UnstableStarts {
+			hosts = append(hosts, fmt.Sprintf("%s (%d times)", n.Name, starts))
+		}
+	}
+	if len(hosts) == 0 {
+		return nil
+	}
+	return []fleet.Warning{warning.Unstable.With(fleet.FewOf(hosts))}
+}
+
+// quorumWarnings returns the problems that the voters' answers and the state show.
+func (s *clusterView) quorumWarnings(sc *scope) []fleet.Warning {
+	var all []fleet.Warning
+	store := sc.store
+	servers := slices.DeleteFunc(slices.Clone(s.quorum.Servers), func(server control.ServerView) bool { return !sc.sees(server.ID) })
+	for _, server := range servers {
+		if server.Reachable {
+			if left := server.Expires.Sub(s.now); !server.Expires.IsZero() && left < control.CertificateWarning {
+				all = append(all, control.CertificateExpiryWarning(nameOf(store, server.ID), left))
+			}
+			continue
+		}
+		name := store.NodeName(server.ID)
+		if slices.Contains(s.seen[server.ID].Warnings, fleet.WarnQuorumStore) {
+			all = append(all, warning.OtherStoreRefused.With(name))
+			continue
+		}
+		all = append(all, warning.VoterUnreachable.With(name))
+	}
+	newest := uint32(0)
+	for _, server := range s.quorum.Servers {
+		newest = max(newest, server.Level)
+	}
+	for _, server := range servers {
+		if server.Level == 0 || server.Level == newest {
+			continue
+		}
+		name := store.NodeName(server.ID)
+		all = append(all, warning.QuorumHostBehind.With(name, server.Level, newest))
+	}
+	if voters, reachable := s.voters(); sc.all && reachable < voters && reachable == voters/2+1 {
+		all = append(all, warning.NoSpareVoter.With(reachable, voters))
+	}
+	if n := store.DefinedBytes(); sc.all && n >= entry.MaxDefined/10*9 {
+		all = append(all, warning.DefinitionsNearlyFull.With(n>>20, entry.MaxDefined>>20))
+	}
+	return all
+}
+
+// hostWarnings returns the warnings that hosts reported in heartbeats. It skips codes that are
+// already in the list own. A host with a silence of its own is listed apart from the others.
+func (s *clusterView) hostWarnings(nodes []*fleet.Node, own []fleet.Warning, silences warning.Silences) []fleet.Warning {
+	var all []fleet.Warning
+	for _, n := range nodes {
+		if clones := s.seen[n.ID].Clones; clones != nil {
+			all = append(all, warning.OtherCloned.With(n.Name, n.ID, strings.Join(clones, " and ")))
+		}
+	}
+	all = append(all, s.unstable(nodes)...)
+	known := map[string]bool{fleet.WarnCloned: true, fleet.WarnQuorumStore: true} // codes that are already reported
+	for _, w := range own {
+		known[w.Code] = true
+	}
+	hosts := map[string][]string{}
+	for _, n := range nodes {
+		for _, code := range s.seen[n.ID].Warnings {
+			switch {
+			case known[code]:
+			case slices.ContainsFunc(silences, func(s fleet.Silence) bool { return s.Code == code && s.Subject == n.Name }):
+				all = append(all, warning.OnHosts(code, n.Name))
+			default:
+				hosts[code] = append(hosts[code], n.Name)
+			}
+		}
+	}
+	for _, code := range slices.Sorted(maps.Keys(hosts)) {
+		all = append(all, warning.OnHosts(code, hosts[code]...))
+	}
+	return all
+}

@@ -1,0 +1,58 @@
+package eventcmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/standing"
+)
+
+func (e *CLI) CoverageCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "coverage", Category: kit.CategoryDaily, ArgsUsage: "[NAME]", Usage: "show which hosts standing work covers, and what has stopped",
+		Description: `Standing work is whatever acts or grants access while nobody watches: windows,
+associations, runbooks with triggers, grants, notifications, recording policies, backup
+schedules, leases and more. For each, this shows how many hosts it covers, which hosts
+match but are left out, and when it or its owner expires.
+
+Examples:
+  fleet coverage
+  fleet coverage nightly -o json` + kit.RequestExits,
+		Flags: kit.ReadFlags(),
+	}, 0, 1, e.Connected(e.coverage))
+}
+
+func (e *CLI) coverage(c *cli.Context, api *client.Client) error {
+	all, err := standing.Coverage(c.Context, api, "", c.Args().First())
+	if err != nil {
+		return err
+	}
+	if len(all) == 0 && c.NArg() > 0 {
+		return fleet.Errorf(fleet.NotFound, "no standing work that you can see is named %.140q", c.Args().First()).WithHint("list it with: fleet coverage")
+	}
+	t := kit.NewTable("TYPE", "NAME", "OWNER", "HOSTS", "UNTIL", "LEFT OUT", "WHY")
+	var warnings []fleet.Warning
+	for _, w := range all {
+		hosts, leftOut, reasons := "", []string{}, []string{w.Stopped}
+		if w.Hosts != nil {
+			hosts = fmt.Sprint(*w.Hosts)
+		}
+		for _, g := range w.LeftOut {
+			leftOut, reasons = append(leftOut, g.Hosts), append(reasons, g.Reason)
+		}
+		if len(w.Frozen) > 0 {
+			reasons = append(reasons, "it skips its runs "+w.Frozen[0])
+		}
+		t.Add(w.Type, w.Name, string(w.Owner), hosts, kit.Date(w.Until), strings.Join(leftOut, "; "), kit.JoinSet("; ", slices.Compact(reasons)...))
+		warnings = append(warnings, w.Warnings...)
+	}
+	defer e.WarningLines(warnings)
+	return e.Print(c, kit.Result{Value: fleet.DescribeCoverageResult{Coverage: all}, Names: operator.Map(all, func(w fleet.Coverage) string { return w.Name }), Table: t.Write})
+}

@@ -1,0 +1,108 @@
+package eventcmd
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/standing"
+	"fleet/node/spec/warning"
+	"fleet/node/trust/ops"
+)
+
+func (e *CLI) WarningCommand() *cli.Command {
+	e.Offer(kit.OneOf(warning.Codes()...), "warning CODE")
+	return &cli.Command{
+		Name: "warning", Category: kit.CategoryNouns, Usage: "list and silence the warnings of \"fleet status\"",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list warnings and silences",
+				Description: "\"fleet status\" shows the remedies.\n\nExample:\n  fleet warning ls" + kit.RequestExits,
+				Flags:       kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.warningLs)),
+			kit.Leaf(&cli.Command{
+				Name: "silence", ArgsUsage: "CODE [SUBJECT]", Usage: "hide a warning for some time",
+				Description: `Hides a warning from "fleet status", strict checks, metrics and events, even if it gets
+worse. Without a SUBJECT, hides all warnings with the CODE, including new ones. "fleet
+warning ls" shows both. The audit trail records who silenced what, and why.
+
+Example:
+  fleet warning silence PausedLong nightly --until 14d --reason "migration, ticket 4711"` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{
+					kit.Opt.Until.Define("end the silence at `DATE`, or after a duration such as 7d; at most a year"),
+					opt.Reason.Define("`TEXT` that says why, up to 110 bytes"),
+				}, kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, 2, func(c *cli.Context) error {
+				if !kit.Opt.Until.IsSet(c) || !opt.Reason.IsSet(c) {
+					return kit.Usagef("fleet warning silence requires --until and --reason").WithHint(`for example: --until 7d --reason "ticket 4711"`)
+				}
+				return e.silence(c)
+			}),
+			kit.Leaf(&cli.Command{
+				Name: "unsilence", ArgsUsage: "CODE [SUBJECT]", Usage: "end a silence early",
+				Description: "Example:\n  fleet warning unsilence PausedLong nightly" + kit.RequestExits,
+				Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, 2, e.silence),
+		},
+	}
+}
+
+func (e *CLI) warningLs(c *cli.Context, api *client.Client) error {
+	list, stale := standing.Warnings(c.Context, api)
+	if list == nil {
+		return stale
+	}
+	t := kit.NewTable("CODE", "SUBJECT", "SEVERITY", "SILENCED", "MESSAGE")
+	add := func(w fleet.Warning, silenced string) {
+		kind, _ := warning.Of(w.Code)
+		t.Add(w.Code, w.Subject, string(kind.Severity), silenced, w.Message)
+	}
+	for _, w := range list.Warnings {
+		add(w, "")
+	}
+	for _, s := range list.Silences {
+		hidden := operator.Map(slices.DeleteFunc(slices.Clone(list.Silenced), func(w fleet.Warning) bool { return !s.Hides(w) }), func(w fleet.Warning) string { return w.Message })
+		add(fleet.Warning{Code: s.Code, Subject: s.Subject, Message: fleet.FewOf(hidden)}, "until "+kit.Date(s.Until)+": "+s.Reason)
+	}
+	return cmp.Or(e.Print(c, kit.Result{Value: list, Names: operator.Map(list.Warnings, func(w fleet.Warning) string { return w.Code }), Table: t.Write}), stale)
+}
+
+// silence starts a silence or, without --until, ends one.
+func (e *CLI) silence(c *cli.Context) error {
+	code, err := standing.ParseCode(c.Args().First())
+	until, invalid := kit.UntilFlag(c, e.Now())
+	s := fleet.Silence{Code: code, Subject: strings.TrimSpace(c.Args().Get(1)), Until: fleet.Instant(until), Reason: strings.TrimSpace(opt.Reason.Get(c))}
+	if err := cmp.Or(err, invalid, warning.CheckSilence(s, e.Now())); err != nil {
+		return err
+	}
+	if c.NArg() > 1 && s.Subject == "" {
+		return kit.Usagef("SUBJECT is empty").WithHint("omit it to select all warnings with the code")
+	}
+	return e.Connected(func(c *cli.Context, api *client.Client) error {
+		if err := ops.SilenceWarning.Call(c.Context, api, s, nil); err != nil {
+			return err
+		}
+		list, err := standing.Warnings(c.Context, api)
+		if err != nil {
+			return fmt.Errorf("the change is stored, but the warnings cannot be read: %w", err)
+		}
+		hidden := slices.DeleteFunc(list.Silenced, func(w fleet.Warning) bool { return !s.Hides(w) })
+		switch {
+		case s.Until != 0:
+			fmt.Fprintf(e.Out, "silenced %s until %s\n", kit.EscapeCell(kit.JoinSet(" for ", s.Code, s.Subject)), kit.Date(s.Until))
+			if len(hidden) == 0 {
+				e.Notes([]string{"no warning has this code and subject now; compare them with: fleet warning ls"})
+			}
+		case slices.ContainsFunc(list.Silences, func(other fleet.Silence) bool { return other.Code == s.Code }):
+			e.Notes([]string{"another silence for " + s.Code + " remains; list it with: fleet warning ls"})
+		}
+		return nil
+	})(c)
+}

@@ -1,0 +1,35 @@
+package cli
+
+import (
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+)
+
+// previewed lists the commands that can stop or narrow standing work, by noun.
+var previewed = map[string]string{
+	"": "apply revoke", "role": "put rm", "operator": "put rm", "lease": "create rm", "gateway key": "rm", "sso": "put rm", "node": "label rename rm",
+	"document": "put label rm", "baseline": "put label rm", "param": "label rm", "param grant": "put rm", "freeze": "put rm",
+	"window": "put pause rm", "state": "put pause rm", "runbook": "put label pause rm", "notify": "put rm", "session recording": "put rm",
+}
+
+// covering maps the nouns whose listings show coverage to their type of standing work.
+var covering = map[string]string{
+	"window": "window", "state": "association", "runbook": "runbook", "param grant": "grant", "notify": "notification", "session recording": "recording policy",
+}
+
+// withStandingWork adds previews and coverage to the commands of a noun, and to those below them.
+func (e *env) withStandingWork(noun string, commands []*cli.Command) []*cli.Command {
+	for verb := range strings.FieldsSeq(previewed[noun]) {
+		e.Previewed(kit.Find(commands, verb))
+	}
+	for _, cmd := range commands {
+		if typ := covering[noun]; typ != "" && (cmd.Name == "ls" || cmd.Name == "show") {
+			e.WithCoverage(cmd, typ)
+		}
+		e.withStandingWork(strings.TrimSpace(noun+" "+cmd.Name), cmd.Subcommands)
+	}
+	return commands
+}

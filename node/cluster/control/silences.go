@@ -1,0 +1,44 @@
+package control
+
+import (
+	"context"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/warning"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+const maxSilences = 1000
+
+// silenceWarning stores or ends a silence, together with its audit line. Like the warnings
+// themselves, silences are not verified by the other voters.
+func (c *Control) silenceWarning(ctx context.Context, body, proof []byte) ([]byte, error) {
+	var s fleet.Silence
+	if err := wire.StrictJSON(body, &s); err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the request: %v", err)
+	}
+	if err := warning.CheckSilence(s, c.cfg.Wall()); err != nil {
+		return nil, err
+	}
+	by, err := c.signer(proof)
+	if err != nil {
+		return nil, err
+	}
+	note := entry.Note{At: c.cfg.Now().UnixNano(), Activity: fleet.Activity{
+		Kind: fleet.AuditChange, Action: ops.SilenceWarning.Name, Outcome: fleet.OutcomeSuccess, Operator: by.Name, Parent: by.Parent,
+		Address: sourceOf(ctx), Target: s.Code, Detail: map[string]string{"Subject": s.Subject, "Reason": s.Reason, "Until": "ended"},
+	}}
+	note.Condition, note.Value = state.SilenceCondition(s)
+	if store := c.cfg.FSM.Store(); s.Until != 0 {
+		note.Detail["Until"] = time.Unix(0, s.Until.Nanos()).UTC().Format(time.RFC3339)
+		if active, _ := store.Silences(0); store.Condition(note.Condition) == nil && (len(active) >= maxSilences || store.Audit().Conditions >= entry.MaxConditions) {
+			return nil, fleet.Errorf(fleet.TooLarge, "the fleet has no room for more than %d silences", len(active))
+		}
+	}
+	_, err = c.propose(ctx, &entry.Notes{Stamp: note.At, Voter: c.cfg.Self, Notes: []entry.Note{note}})
+	return []byte("{}"), err
+}

@@ -1,0 +1,40 @@
+package coverage
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/command/derive"
+	"fleet/raftfsm/state"
+)
+
+// Cache keeps the latest survey, because every status request and metrics scrape needs one.
+// The zero value is ready, and safe for concurrent use.
+type Cache struct {
+	mu      sync.Mutex
+	survey  *Survey
+	changed []<-chan struct{}
+	until   int64 // a stamp
+}
+
+// Get returns a survey of a snapshot. What depends only on the time or on a rollout can be a minute old.
+func (c *Cache) Get(store *state.Store, in derive.Input) *Survey {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	// A watch stays the same channel until its table changes.
+	watches := []<-chan struct{}{
+		store.WatchDefinitions(), store.WatchOperators(), store.WatchRoles(), store.WatchNodes(), store.WatchTrust(),
+		store.WatchLeases(), store.WatchBackupSchedules(), store.WatchActivations(),
+	}
+	if in.Stamp < c.until && slices.Equal(watches, c.changed) {
+		return c.survey
+	}
+	c.survey, c.changed, c.until = New(store, in, "", ""), watches, in.Stamp+int64(time.Minute)
+	for _, w := range c.survey.Work {
+		if w.Until > in.Stamp {
+			c.until = min(c.until, w.Until)
+		}
+	}
+	return c.survey
+}

@@ -1,0 +1,143 @@
+package coverage
+
+import (
+	"fmt"
+	"slices"
+
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+	"fleet/node/spec/warning"
+)
+
+// workID tells apart the logins of one person, and leases that had the same name.
+type workID struct {
+	typ, name string
+	key       fleet.PublicKey
+}
+
+func (w *Work) id() workID {
+	id := workID{typ: w.Type.Name, name: w.Name}
+	if w.Lease != nil {
+		id.key = w.Lease.Key
+	}
+	return id
+}
+
+// Compare calls found for each way in which work does less after a change than before it.
+func Compare(before, after *Survey, sees Sees, found func(*Work, fleet.Consequence)) {
+	remaining := map[workID]*Work{}
+	for _, w := range after.Work {
+		remaining[w.id()] = w
+	}
+	for _, old := range before.Work {
+		c := comparison{before, after, old, remaining[old.id()], sees, found}
+		if c.compare(); c.changed != nil {
+			delete(remaining, old.id())
+		}
+	}
+	for _, w := range after.Work {
+		if remaining[w.id()] != nil && w.Owner != "" && w.Lease == nil { // a new definition
+			for _, one := range after.Warnings(w, sees) {
+				if one.Code != warning.NoHosts.Code { // each put says so itself
+					found(w, warns(w, one))
+				}
+			}
+		}
+	}
+}
+
+func warns(w *Work, one fleet.Warning) fleet.Consequence {
+	return fleet.Consequence{Type: w.Noun, Name: w.Name, Effect: fleet.EffectWarns, Message: one.Message, Remedy: one.Remedy}
+}
+
+// comparison is one piece of work before and after a change.
+type comparison struct {
+	before, after *Survey
+	old, changed  *Work // changed is nil if it is no longer standing work
+	sees          Sees
+	found         func(*Work, fleet.Consequence)
+}
+
+func (c *comparison) report(effect, remedy, format string, args ...any) {
+	if remedy != "" {
+		remedy = "to keep it working, " + remedy
+	}
+	message := fmt.Sprintf(format, append([]any{c.old.Noun + " " + c.old.Name}, args...)...)
+	c.found(c.old, fleet.Consequence{Type: c.old.Noun, Name: c.old.Name, Effect: effect, Message: "this change " + message, Remedy: remedy})
+}
+
+func (c *comparison) compare() {
+	switch old, w := c.old, c.changed; {
+	case w == nil && old.Type.Name == fleet.RunbookType && c.after.store.Newest(fleet.RunbookType, old.Name) != nil:
+		c.report(fleet.EffectStops, "", "makes %s run only on request, with the permissions of whoever starts it")
+	case w == nil:
+		if old.Type.Name != Operator && c.after.store.Newest(old.Type.Name, old.Name) == nil {
+			c.report(fleet.EffectRemoves, "", "removes %s")
+		}
+	case w.Stopped == old.Stopped && w.Stopped != "":
+	case w.Stopped == paused:
+		c.report(fleet.EffectPauses, "", "pauses %s")
+	case w.Stopped != "" && old.Stopped == "":
+		remedy := w.remedy
+		if w.missing {
+			remedy = "" // another owner would not help
+		}
+		c.report(fleet.EffectStops, remedy, "stops %s: %s", w.Stopped)
+	default:
+		c.compareRunning()
+	}
+}
+
+func (c *comparison) compareRunning() {
+	old, w := c.old, c.changed
+	reported := []string{warning.Expiring.Code} // codes that would repeat a consequence, or the change itself
+	if c.compareHosts() {
+		reported = append(reported, warning.HostsDropped.Code, warning.HostsLeftOut.Code)
+	}
+	if w.Until != 0 && (old.Until == 0 || w.Until < old.Until) && w.Owner != "" {
+		reported = append(reported, warning.OwnerExpiring.Code)
+		c.report(fleet.EffectEnds, w.remedy, "stops %s at %s", timeText(w.Until))
+	}
+	if added := slices.DeleteFunc(slices.Clone(w.Frozen), func(period string) bool { return slices.Contains(old.Frozen, period) }); len(added) > 0 {
+		c.report(fleet.EffectSkips, "", "makes %s skip its runs %s", fleet.FewOf(added))
+	}
+	known := c.before.Warnings(old, c.sees)
+	for _, one := range c.after.Warnings(w, c.sees) {
+		if !slices.Contains(known, one) && !slices.Contains(reported, one.Code) {
+			c.found(w, warns(w, one))
+		}
+	}
+}
+
+// compareHosts reports the hosts that work loses, and whether its owner's roles are a cause.
+func (c *comparison) compareHosts() bool {
+	if c.old.Reach == nil || c.old.Stopped != "" || c.changed.Reach == nil {
+		return false
+	}
+	var outside, unmatched, removed []*fleet.Node
+	notifies := c.old.Type.Name == fleet.NotificationType // it has no targets
+	for _, n := range c.before.nodes {
+		if c.old.Reach(n) != derive.Covered {
+			continue
+		}
+		switch now := c.after.store.Node(n.ID); {
+		case now == nil:
+			removed = append(removed, n)
+		case c.changed.Reach(now) == derive.Covered:
+		case c.changed.Reach(now) == derive.Unmatched && !notifies:
+			unmatched = append(unmatched, n)
+		default:
+			outside = append(outside, n)
+		}
+	}
+	lose := func(hosts []*fleet.Node, remedy, reason string) {
+		if hosts != nil {
+			c.report(fleet.EffectNarrows, remedy, "takes %[2]s out of %[1]s: %[3]s", c.sees.describe(hosts, maxNames), reason)
+		}
+	}
+	lose(outside, c.changed.remedy, c.after.outside(c.changed, outside))
+	if lose(unmatched, "", "no longer among its targets"); !notifies {
+		lose(removed, "", "removed from the fleet")
+	}
+	return outside != nil
+}

@@ -1,0 +1,225 @@
+// Package coverage describes standing work: everything that acts or grants access while nobody
+// watches. For each piece, a survey has the hosts that it covers, those that it leaves out, and
+// whether it has stopped or will stop.
+//
+// A survey is a pure function of the state and the time. Listings and warnings come from one
+// survey, and the preview of a change from comparing two.
+package coverage
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/warning"
+	"fleet/raftfsm/state"
+)
+
+// Types of work that are not definitions.
+const (
+	Activation     = "Activation"
+	BackupSchedule = "BackupSchedule"
+	Lease          = "Lease"
+	Login          = "Login"
+	Operator       = "Operator"
+)
+
+// Work is one piece of standing work.
+type Work struct {
+	definition.Type // only Noun, Command and Type.Name are always set
+
+	Name  string
+	Owner fleet.OperatorName
+	Lease *state.Lease // for a Lease or Login
+
+	Reach   derive.Reach // nil if it selects no hosts in advance
+	Stopped string       // why it does nothing
+	Frozen  []string     // the periods in which it skips runs
+	Until   int64        // when it or its owner expires; 0 for never
+
+	leftOut  map[derive.Standing][]*fleet.Node
+	remedy   string // how to make it work again, or for longer
+	missing  bool   // it stopped because something that it uses is gone
+	warnings []fleet.Warning
+}
+
+// Survey is all standing work in one state. It must not be changed.
+type Survey struct {
+	Work []*Work
+
+	store   *state.Store
+	in      derive.Input
+	nodes   []*fleet.Node
+	freezes func() []freeze
+}
+
+// New surveys a snapshot. It uses the times and Eligible of in. noun and name can limit it.
+func New(store *state.Store, in derive.Input, noun, name string) *Survey {
+	s := &Survey{store: store, in: in, nodes: store.Nodes()}
+	s.freezes = sync.OnceValue(s.readFreezes)
+	unwanted := func(t definition.Type, n string) bool { return noun != "" && noun != t.Noun || name != "" && name != n }
+	for _, t := range definition.Types {
+		if describe := describers[t.Name]; describe != nil {
+			for _, d := range store.Definitions(t.Name, name, "", 0) {
+				if !d.Newest().Removed && !unwanted(t, d.Name) {
+					describe(s, d)
+				}
+			}
+		}
+	}
+	s.addRecords()
+	s.Work = slices.DeleteFunc(s.Work, func(w *Work) bool { return unwanted(w.Type, w.Name) })
+	return s
+}
+
+func (s *Survey) add(typ, name string) *Work {
+	w := &Work{Type: definition.Of(typ), Name: name}
+	s.Work = append(s.Work, w)
+	return w
+}
+
+func (w *Work) warn(one fleet.Warning) { w.warnings = append(w.warnings, one) }
+
+// stop marks work as stopped if err is not nil, unless it already is.
+func (w *Work) stop(err error) {
+	if err == nil || w.Stopped != "" {
+		return
+	}
+	w.Stopped, w.missing = err.Error(), fleet.KindOf(err) == fleet.NotFound
+	switch w.Type.Name {
+	case fleet.WindowType:
+		w.warn(warning.WindowCannotRun.With(w.Name, err))
+	case fleet.AssociationType:
+		w.warn(warning.AssociationCannotRun.With(w.Name, err))
+	case fleet.RunbookType:
+		w.warn(warning.RunbookCannotRun.With(w.Name, err))
+	case fleet.NotificationType:
+		w.warn(warning.NotificationDenied.With(w.Name, err))
+	case fleet.GrantType:
+		w.warn(warning.DormantGrants.With(w.Name, err))
+	case BackupSchedule: // each voter reports BackupFailed
+	case Login: // its holder is present, and sees the error
+	default:
+		w.warn(warning.Stopped.With(w.Noun, w.Name, err, w.Command))
+	}
+}
+
+// setReach finds the hosts that work leaves out. Call it after stop.
+func (s *Survey) setReach(w *Work, reach derive.Reach) {
+	if w.Reach = reach; reach == nil || w.Stopped != "" {
+		return
+	}
+	owner := s.store.Operator(w.Owner)
+	w.leftOut = map[derive.Standing][]*fleet.Node{}
+	matched := false
+	for _, n := range s.nodes {
+		standing := reach(n)
+		if matched = matched || standing != derive.Unmatched; standing >= derive.LeftOut {
+			w.leftOut[standing] = append(w.leftOut[standing], n)
+		} else if matched && (owner == nil || !owner.Limited()) {
+			return // only roles leave hosts out
+		}
+	}
+	if !matched && w.Type.Name != fleet.NotificationType {
+		w.warn(warning.NoHosts.With(w.Noun, w.Name))
+	}
+}
+
+// Sees reports whether a reader may know of a host.
+type Sees func(fleet.NodeID) bool
+
+// Limits of node sets, in bytes.
+const (
+	maxNames  = 200     // in a message
+	maxListed = 2 << 20 // in all views of a survey together
+)
+
+// describe names hosts within about limit bytes. It only counts those that the reader may not see.
+func (sees Sees) describe(hosts []*fleet.Node, limit int) string {
+	var names, parts []string
+	for _, n := range hosts {
+		if sees(n.ID) {
+			names = append(names, n.Name)
+		}
+	}
+	slices.Sort(names)
+	if text := nodeset.Fold(names); len(text) > limit {
+		parts = append(parts, fleet.FewOf(names))
+	} else if text != "" {
+		parts = append(parts, text)
+	}
+	if hidden := len(hosts) - len(names); hidden == 1 {
+		parts = append(parts, "1 host that you cannot see")
+	} else if hidden > 1 {
+		parts = append(parts, fmt.Sprintf("%d hosts that you cannot see", hidden))
+	}
+	return strings.Join(parts, " and ")
+}
+
+// OutsideRoles is why a host that matches is left out.
+func OutsideRoles(owner fleet.OperatorName) string {
+	return "outside the roles of its owner " + string(owner)
+}
+
+// outside is OutsideRoles, with a hint if all hosts are voters.
+func (s *Survey) outside(w *Work, hosts []*fleet.Node) string {
+	if slices.ContainsFunc(hosts, func(n *fleet.Node) bool { return !s.store.Trust().HasVoter(n.ID) }) {
+		return OutsideRoles(w.Owner)
+	}
+	return OutsideRoles(w.Owner) + " (a role covers voters only with --voters)"
+}
+
+// Warnings returns the status warnings of one piece of work.
+func (s *Survey) Warnings(w *Work, sees Sees) []fleet.Warning {
+	all := slices.Clip(w.warnings)
+	if w.Type.Name == fleet.NotificationType { // it has EventsHidden instead
+		return all
+	}
+	if hosts := w.leftOut[derive.Dropped]; hosts != nil {
+		all = append(all, warning.HostsDropped.With(w.Noun, w.Name, sees.describe(hosts, maxNames), s.outside(w, hosts)))
+	}
+	if hosts := w.leftOut[derive.LeftOut]; hosts != nil {
+		all = append(all, warning.HostsLeftOut.With(w.Noun, w.Name, sees.describe(hosts, maxNames), s.outside(w, hosts)))
+	}
+	return all
+}
+
+// View returns work as the API shows it. unable returns why the agent of a covered host cannot do it, or "".
+func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) fleet.Coverage {
+	view := fleet.Coverage{Type: w.Noun, Name: w.Name, Owner: w.Owner, Stopped: w.Stopped, Frozen: w.Frozen, Until: fleet.InstantOf(w.Until), Warnings: s.Warnings(w, sees)}
+	if w.Reach == nil {
+		return view
+	}
+	view.Hosts = new(0)
+	byReason := map[string][]*fleet.Node{}
+	for _, n := range s.nodes {
+		reason := ""
+		switch standing := w.Reach(n); {
+		case standing >= derive.LeftOut && w.Stopped == "":
+			reason = OutsideRoles(w.Owner)
+		case standing == derive.Unmatched || !sees(n.ID):
+			continue
+		default:
+			reason = cmp.Or(w.Stopped, unable(n.ID))
+		}
+		byReason[reason] = append(byReason[reason], n)
+	}
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		if hosts := byReason[reason]; reason == "" {
+			*view.Hosts = len(hosts)
+		} else {
+			view.LeftOut = append(view.LeftOut, fleet.HostGroup{Count: len(hosts), Hosts: sees.describe(hosts, maxListed/len(s.Work)), Reason: reason})
+		}
+	}
+	return view
+}
+
+func timeText(ns int64) string { return time.Unix(0, ns).UTC().Format("2006-01-02 15:04 UTC") }

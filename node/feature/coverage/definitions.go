@@ -1,0 +1,277 @@
+package coverage
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/cluster/control"
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/notification"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/recording"
+	"fleet/node/spec/runbook"
+	"fleet/node/spec/warning"
+	"fleet/node/spec/window"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// describers add a definition to a survey, if it is standing work.
+var describers = map[string]func(*Survey, *fleet.Definition){
+	fleet.WindowType: (*Survey).addWindow, fleet.AssociationType: (*Survey).addAssociation, fleet.RunbookType: (*Survey).addRunbook,
+	fleet.GrantType: (*Survey).addGrant, fleet.NotificationType: (*Survey).addNotification, fleet.RecordingPolicyType: (*Survey).addRecording,
+	fleet.FreezeType: (*Survey).addFreeze, fleet.ProviderType: (*Survey).addProvider, fleet.RoleType: (*Survey).addRole,
+}
+
+const (
+	paused    = "it is paused"
+	longPause = 7 * 24 * time.Hour
+)
+
+// addOwned adds a definition that works with the permissions of a version's owner. The owner is
+// nil if they are gone.
+func (s *Survey) addOwned(d *fleet.Definition, version *fleet.DefinitionVersion) (*Work, *fleet.Operator) {
+	w := s.add(d.Type, d.Name)
+	w.setOwner(state.OwnerName(version))
+	for _, l := range d.Labels {
+		if r := s.store.DefineRequest(l.Index); l.Label == fleet.PausedLabel && w.Owned && r != nil {
+			if w.Stopped = paused; s.in.Stamp-r.Stamp > int64(longPause) {
+				w.warn(warning.PausedLong.With(w.Noun, w.Name, timeText(r.Stamp), w.Command))
+			}
+		}
+	}
+	owner, err := s.store.ActiveOwner(version, s.in.Stamp)
+	if w.stop(err); err == nil {
+		w.Until = owner.Until
+	}
+	return w, owner
+}
+
+func (w *Work) setOwner(name fleet.OperatorName) {
+	w.Owner, w.remedy = name, fmt.Sprintf("change its owner with: fleet %s put %s --owner NAME", w.Command, w.Name)
+}
+
+func (s *Survey) addWindow(d *fleet.Definition) {
+	w, _ := s.addOwned(d, d.Newest())
+	reach, problem := derive.Outlook(s.store.View, d, d.Newest(), s.in)
+	w.stop(problem)
+	if content, calendar, err := derive.Calendar(s.store.View, d.Newest()); err == nil {
+		s.checkSchedule(w, content.Schedule, calendar)
+		s.checkOwner(w, calendar.Next(s.now()))
+		s.findFreezes(w, calendar)
+		pins := runbook.Pins{}
+		for _, task := range content.Tasks {
+			if task.Runbook != "" {
+				addPins(pins, fleet.RunbookType, task.Pinned)
+			} else {
+				addPins(pins, entry.DocumentType, task.Pinned)
+			}
+		}
+		s.checkPins(w, pins)
+	}
+	s.setReach(w, reach)
+}
+
+// findFreezes lists the periods in which a window will skip runs.
+func (s *Survey) findFreezes(w *Work, calendar *window.Calendar) {
+	for _, f := range s.freezes() {
+		for _, p := range f.Periods {
+			if !p.Until.After(s.now()) || !window.Covers(f.Windows, w.Name) {
+				continue
+			}
+			if first := calendar.Next(time.Unix(0, max(s.in.Time, p.From.UnixNano()-1))); !first.IsZero() && first.Before(p.Until) {
+				w.Frozen = append(w.Frozen, fmt.Sprintf("from %s until %s (freeze %s)", timeText(first.UnixNano()), timeText(p.Until.UnixNano()), f.name))
+			}
+		}
+	}
+	slices.Sort(w.Frozen)
+}
+
+type freeze struct {
+	name string
+	*fleet.Freeze
+}
+
+func (s *Survey) readFreezes() (all []freeze) {
+	for _, d := range s.store.Definitions(fleet.FreezeType, "", "", 0) {
+		if f, err := window.ParseFreeze(s.store.DefinedContent(d.Newest().Content)); err == nil { // a removal has no content
+			all = append(all, freeze{d.Name, f})
+		}
+	}
+	return all
+}
+
+func (s *Survey) addAssociation(d *fleet.Definition) {
+	version := d.Newest()
+	w, _ := s.addOwned(d, version)
+	reach, problem := derive.Outlook(s.store.View, d, version, s.in)
+	w.stop(problem)
+	// After a failed rollout, hosts keep an earlier version, which has its own owner.
+	if r := s.store.Rollouts(d.Name); r.Active != nil && r.Active.Source != version.Index && r.Open == nil && !derive.Outdated(s.store.View, d.Name) {
+		if reach, problem = derive.Outlook(s.store.View, d, s.store.SourceOf(&r.Active.Execution), s.in); fleet.KindOf(problem) == fleet.Denied {
+			w.stop(problem)
+		}
+	}
+	if a, err := association.Parse(s.store.DefinedContent(version.Content)); err == nil {
+		s.checkCron(w, a.Schedule, a.ScheduleTimezone, version.Stamp)
+		s.checkPins(w, addPins(runbook.Pins{}, entry.DocumentType, a.Pinned))
+	}
+	s.checkOwner(w, time.Time{})
+	s.setReach(w, reach)
+}
+
+func (s *Survey) addRunbook(d *fleet.Definition) {
+	version := d.Select("")
+	book, err := derive.Runbook(s.store.View, version)
+	triggered := err == nil && len(book.Triggers) > 0
+	if !triggered && !raftfsm.Delegates(s.store.View, d.Name, version.N) {
+		return // it runs only with the permissions of whoever starts it
+	}
+	w, owner := s.addOwned(d, version)
+	reach, problem := derive.Outlook(s.store.View, d, version, s.in)
+	if w.stop(problem); triggered {
+		s.checkEvents(w, owner, version)
+	}
+	var pins runbook.Pins
+	if json.Unmarshal([]byte(version.Attributes[runbook.PinnedAttribute]), &pins) == nil {
+		s.checkPins(w, pins)
+	}
+	s.checkOwner(w, time.Time{})
+	s.setReach(w, reach)
+}
+
+func addPins(to runbook.Pins, typ string, pinned map[string]fleet.DocumentPin) runbook.Pins {
+	for reference, pin := range pinned {
+		to[typ+"/"+reference] = pin
+	}
+	return to
+}
+
+// checkPins warns about references that now resolve to other content than they are pinned to.
+func (s *Survey) checkPins(w *Work, pins runbook.Pins) {
+	var outdated []string
+	for _, key := range slices.Sorted(maps.Keys(pins)) {
+		typ, reference, _ := strings.Cut(key, "/")
+		name, selector := fleet.CutSelector(reference)
+		if now, err := s.store.FindVersion(typ, name, selector); err == nil && now.Content.String() != pins[key].SHA256 {
+			outdated = append(outdated, fmt.Sprintf("version %d of %s instead of %d", pins[key].Version, name, now.N))
+		}
+	}
+	if outdated != nil && w.Stopped == "" {
+		w.warn(warning.PinOutdated.With(w.Noun, w.Name, fleet.FewOf(outdated)))
+	}
+}
+
+// checkEvents warns if an owner may read fewer events than when a version was stored.
+func (s *Survey) checkEvents(w *Work, owner *fleet.Operator, version *fleet.DefinitionVersion) {
+	if w.Stopped != "" {
+		return
+	}
+	if what, lacks := policy.Of(owner).LacksRead(policy.Of(s.store.OriginalOwner(version))); lacks {
+		w.warn(warning.EventsHidden.With(w.Noun, w.Name, w.Owner, what))
+	}
+}
+
+func (s *Survey) addNotification(d *fleet.Definition) {
+	w, owner := s.addOwned(d, d.Newest())
+	n, err := control.PermitNotification(s.store.View, d.Newest(), s.in.Stamp)
+	if w.stop(err); err != nil {
+		return
+	}
+	s.checkOwner(w, time.Time{})
+	if s.checkCA(w, n.CA); slices.Contains(n.On, notification.Heartbeat) {
+		return
+	}
+	s.checkEvents(w, owner, d.Newest())
+	read, trust := policy.Request{Operation: policy.ReadHosts}, s.store.Trust()
+	reads := policy.Of(owner).Hosts(read)
+	had := policy.Of(s.store.OriginalOwner(d.Newest())).Hosts(read)
+	s.setReach(w, func(n *fleet.Node) derive.Standing {
+		switch host := (policy.Host{Labels: n.Labels, Voter: trust.HasVoter(n.ID)}); {
+		case reads(host):
+			return derive.Covered
+		case had(host):
+			return derive.Dropped
+		}
+		return derive.Unmatched
+	})
+}
+
+// byLabels is the Reach of work that covers every host that it matches.
+func byLabels(matches func(labels map[string]string) bool) derive.Reach {
+	return func(n *fleet.Node) derive.Standing {
+		if matches(n.Labels) {
+			return derive.Covered
+		}
+		return derive.Unmatched
+	}
+}
+
+func (s *Survey) addGrant(d *fleet.Definition) {
+	w, owner := s.addOwned(d, d.Newest())
+	if owner != nil && !policy.Of(owner).Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: d.Name}) {
+		w.stop(fmt.Errorf("its owner %s may not read its secrets", w.Owner))
+	}
+	s.checkOwner(w, time.Time{})
+	g, err := definition.ParseGrant(s.store.DefinedContent(d.Newest().Content))
+	if w.stop(err); err == nil {
+		s.setReach(w, byLabels(func(labels map[string]string) bool {
+			return slices.ContainsFunc(g.Readers, func(r fleet.Reader) bool { return r.Is(labels) })
+		}))
+	}
+}
+
+func (s *Survey) addRecording(d *fleet.Definition) {
+	w := s.add(d.Type, d.Name)
+	p, err := recording.Parse(s.store.DefinedContent(d.Newest().Content))
+	if w.stop(err); err == nil {
+		s.setReach(w, byLabels(func(labels map[string]string) bool { return recording.Covers(p, labels) }))
+	}
+}
+
+// addFreeze adds a calendar. A freeze with one period is meant to end.
+func (s *Survey) addFreeze(d *fleet.Definition) {
+	for _, f := range s.freezes() {
+		if f.name != d.Name || len(f.Periods) < 2 {
+			continue
+		}
+		w := s.add(d.Type, d.Name)
+		for _, p := range f.Periods {
+			w.Until = max(w.Until, p.Until.UnixNano())
+		}
+		if soon(s.in.Time, d.Newest().Stamp, w.Until) {
+			w.warn(warning.CalendarEnding.With(w.Name, timeText(w.Until)))
+		}
+	}
+}
+
+func (s *Survey) addProvider(d *fleet.Definition) {
+	w := s.add(d.Type, d.Name)
+	w.remedy = "change the provider; then check it with: fleet sso test " + d.Name
+	p, _, err := s.store.Provider(d.Name)
+	if w.stop(err); err != nil {
+		return
+	}
+	w.stop(control.ProviderProblem(s.store.View, p, s.in.Stamp))
+	if s.checkCA(w, p.CA); p.LDAP != nil && p.LDAP.ConsoleCA != p.CA {
+		s.checkCA(w, p.LDAP.ConsoleCA)
+	}
+}
+
+// addRole adds a role that depends on its approvers.
+func (s *Survey) addRole(d *fleet.Definition) {
+	if approvers := s.store.ApproversAt(d.Name, state.Present); approvers != nil {
+		w := s.add(d.Type, d.Name)
+		w.remedy = fmt.Sprintf("name other approvers: fleet role put %s --from %[1]s --approver NAMES", d.Name)
+		w.stop(derive.ApproversProblem(s.store.View, approvers, s.in.Stamp))
+	}
+}

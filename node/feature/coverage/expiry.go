@@ -1,0 +1,89 @@
+package coverage
+
+import (
+	"crypto/x509"
+	"encoding/pem"
+	"slices"
+	"sort"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/warning"
+	"fleet/node/spec/window"
+)
+
+const (
+	lead       = 21 * 24 * time.Hour // how long before its end something is announced
+	shortLife  = 25 * time.Hour      // a credential for one job or one day is meant to expire
+	expiredFor = 3 * 24 * time.Hour  // how long the warning about an expired credential stays
+)
+
+func (s *Survey) now() time.Time { return time.Unix(0, s.in.Time) }
+
+// soon reports whether the end of a life is near enough to announce.
+func soon(now, start, end int64) bool {
+	if life := end - start; life < int64(14*24*time.Hour) {
+		return now >= end-life/2
+	}
+	return now >= end-int64(lead)
+}
+
+// checkExpiry warns about a credential that was issued at start.
+func (s *Survey) checkExpiry(w *Work, start int64) {
+	if s.in.Stamp >= w.Until {
+		w.Stopped = "it has expired"
+	}
+	switch {
+	case w.Until-start <= int64(shortLife):
+	case w.Stopped != "":
+		w.warn(warning.Expired.With(w.Noun, w.Name, timeText(w.Until), w.remedy))
+	case soon(s.in.Stamp, start, w.Until):
+		w.warn(warning.Expiring.With(w.Noun, w.Name, timeText(w.Until), w.remedy))
+	}
+}
+
+// checkOwner warns about an owner who expires soon, or before the next run, which can be zero.
+func (s *Survey) checkOwner(w *Work, next time.Time) {
+	if w.Stopped == "" && w.Until != 0 && (soon(s.in.Stamp, 0, w.Until) || next.After(time.Unix(0, w.Until))) {
+		w.warn(warning.OwnerExpiring.With(w.Noun, w.Name, timeText(w.Until), w.Owner, w.remedy))
+	}
+}
+
+// checkSchedule warns about a recurring schedule whose last run is near or past.
+func (s *Survey) checkSchedule(w *Work, schedule string, calendar *window.Calendar) {
+	after := func(seconds int) time.Time { return calendar.Next(s.now().Add(time.Duration(seconds) * time.Second)) }
+	switch schedule = strings.ToLower(strings.TrimSpace(schedule)); {
+	case schedule == "" || strings.HasPrefix(schedule, "at") || w.Stopped != "" || !after(int(lead.Seconds())).IsZero():
+	case after(0).IsZero():
+		w.Stopped = "its schedule has ended"
+		w.warn(warning.ScheduleEnded.With(w.Noun, w.Name, w.Command))
+	default:
+		last := after(sort.Search(int(lead.Seconds()), func(seconds int) bool { return after(seconds).IsZero() }) - 1)
+		w.warn(warning.ScheduleEnding.With(w.Noun, w.Name, timeText(last.UnixNano()), w.Command))
+	}
+}
+
+// checkCron is checkSchedule for work without an end date. Its cron() expression can still name a year.
+func (s *Survey) checkCron(w *Work, schedule, zone string, stored int64) {
+	if calendar, err := window.CalendarOf(&fleet.Window{Schedule: schedule, ScheduleTimezone: zone}, time.Unix(0, stored)); err == nil { // "boot" and "once" have none
+		s.checkSchedule(w, schedule, calendar)
+	}
+}
+
+// checkCA warns about a PEM bundle in which a certificate is about to expire, or all have expired.
+func (s *Survey) checkCA(w *Work, bundle string) {
+	var ends []time.Time
+	for block, rest := pem.Decode([]byte(bundle)); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
+			ends = append(ends, c.NotAfter)
+		}
+	}
+	slices.SortFunc(ends, time.Time.Compare)
+	for i, end := range ends {
+		if end.Sub(s.now()) < lead && (end.After(s.now()) || i == len(ends)-1) {
+			w.warn(warning.TrustedCAExpiring.With(w.Noun, w.Name, timeText(end.UnixNano())))
+			return
+		}
+	}
+}

@@ -1,0 +1,69 @@
+package coverage
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"fleet/node/cluster/control"
+	"fleet/node/fleet"
+	"fleet/raftfsm"
+	"fleet/raftfsm/state"
+)
+
+// addRecords adds the standing work that is not a definition.
+func (s *Survey) addRecords() {
+	for _, b := range s.store.BackupSchedules() {
+		w := s.add(BackupSchedule, string(b.Name))
+		w.Noun, w.Command = "backup schedule", "backup schedule"
+		w.setOwner(cmp.Or(b.Owner, b.Operator))
+		w.stop(raftfsm.StillMayBackUp(s.store.View, b))
+		if owner := s.store.Owner(w.Owner, b.Modified); owner != nil {
+			w.Until = owner.Until
+		}
+		s.checkCron(w, b.Schedule, b.Timezone, b.Modified)
+		s.checkOwner(w, time.Time{})
+	}
+	for _, o := range s.store.Operators() {
+		if o.Until != 0 && s.in.Stamp < o.Until+int64(expiredFor) {
+			w := s.add(Operator, string(o.Name))
+			w.Until, w.remedy = o.Until, "extend it with: fleet operator put "+w.Name+" --until DATE"
+			s.checkExpiry(w, o.Created)
+		}
+	}
+	for _, l := range s.store.Leases() {
+		s.addLease(l)
+	}
+	for _, a := range s.store.Activations() {
+		if a.Used < a.Limit && s.in.Stamp < a.Expires+int64(expiredFor) && (s.in.Stamp < a.Expires || a.Expires-a.Created > int64(shortLife)) {
+			w := s.add(Activation, string(a.ID))
+			w.Owner, w.Until, w.remedy = a.Operator, a.Expires, "replace it with: fleet activation create"
+			s.checkExpiry(w, a.Created)
+		}
+	}
+}
+
+func (s *Survey) addLease(l *state.Lease) {
+	view, typ := control.LeaseView(s.store.View, l, s.in.Stamp), Lease
+	if l.Login != nil {
+		typ = Login
+	}
+	missed := typ == Lease && l.Until-l.Stamp > int64(shortLife) && s.in.Stamp < l.Until+int64(expiredFor) && s.store.LeaseNamed(l.Name, s.in.Stamp) == nil
+	if view.Status == fleet.LeaseRevoked || view.Status == fleet.LeaseExpired && !missed {
+		return
+	}
+	w := s.add(typ, string(l.Name))
+	w.Lease, w.Owner, w.Until, w.remedy = l, l.Parent, l.Until, "renew or replace it with: fleet lease create, or fleet gateway key create"
+	switch {
+	case typ == Login:
+		w.remedy = "have them log in again once this passes: fleet sso test " + l.Login.Provider
+	case l.Execution != "":
+		w.remedy = "its holder can ask again with: fleet access request " + l.Roles[0]
+	}
+	if view.Status == fleet.LeaseSuspended {
+		w.stop(errors.New(view.Reason))
+	} else if holder, err := s.store.Principal(l.Name, l.Key.ID()); err == nil && typ == Lease {
+		w.Until = holder.Until // its issuer may expire first
+		s.checkExpiry(w, l.Stamp)
+	}
+}

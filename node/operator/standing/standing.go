@@ -1,0 +1,83 @@
+// Package standing reads the coverage of standing work, previews changes to it, and silences warnings.
+package standing
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/voters"
+	"fleet/node/spec/warning"
+	"fleet/node/trust/ops"
+)
+
+// Coverage lists standing work. An empty type or name matches all.
+func Coverage(ctx context.Context, api *client.Client, typ, name string) ([]fleet.Coverage, error) {
+	var result fleet.DescribeCoverageResult
+	err := ops.DescribeCoverage.Call(ctx, api, fleet.DescribeCoverageRequest{Type: typ, Name: name}, &result)
+	return result.Coverage, err
+}
+
+// Remarks returns the warnings that a listing adds to its own report of what has stopped.
+// Older voters have none.
+func Remarks(ctx context.Context, api *client.Client, typ, name string) (warnings []fleet.Warning) {
+	all, err := Coverage(ctx, api, typ, name)
+	if err != nil && !fleet.UnknownOperation.In(err) {
+		return []fleet.Warning{{Message: "cannot check for hosts that are left out: " + err.Error()}}
+	}
+	for _, c := range all {
+		named := slices.ContainsFunc(c.Warnings, func(w fleet.Warning) bool {
+			return w.Code == warning.HostsDropped.Code || w.Code == warning.HostsLeftOut.Code
+		})
+		if c.Stopped == "" {
+			warnings = append(warnings, slices.DeleteFunc(c.Warnings, func(w fleet.Warning) bool { return w.Code == warning.NoHosts.Code && name != "" })...)
+		}
+		for _, g := range c.LeftOut {
+			if c.Stopped == "" && !named || c.Type == "grant" {
+				warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("%s %s leaves out %s: %s", c.Type, c.Name, g.Hosts, g.Reason)})
+			}
+		}
+	}
+	return warnings
+}
+
+// Preview returns what changes would stop or narrow. With check, it fails as they would.
+func Preview(ctx context.Context, api *client.Client, changes []fleet.ProposedChange, check bool) (*fleet.PreviewChangesResult, error) {
+	result := &fleet.PreviewChangesResult{Consequences: []fleet.Consequence{}}
+	if len(changes) == 0 {
+		return result, nil
+	}
+	return result, ops.PreviewChanges.Call(ctx, api, fleet.PreviewChangesRequest{Changes: changes, Check: check}, result)
+}
+
+// SideEffects returns the consequences that go beyond what the user asked for, as warnings.
+func SideEffects(all []fleet.Consequence) (warnings []fleet.Warning) {
+	for _, c := range all {
+		if c.Effect != fleet.EffectRemoves && c.Effect != fleet.EffectPauses {
+			warnings = append(warnings, fleet.Warning{Message: c.Message, Remedy: c.Remedy})
+		}
+	}
+	return warnings
+}
+
+// Warnings returns the fleet's warnings and silences. Without a quorum, it returns one voter's view with the error.
+func Warnings(ctx context.Context, api *client.Client) (*fleet.WarningList, error) {
+	s, err := voters.Status(ctx, api)
+	if s == nil {
+		return nil, err
+	}
+	return &fleet.WarningList{Warnings: append([]fleet.Warning{}, s.Warnings...), Silenced: s.Silenced, Silences: s.Silences, FleetWide: true}, err
+}
+
+// ParseCode returns the code of a warning, which can be typed in any letter case.
+func ParseCode(text string) (string, error) {
+	kind, known := warning.Of(strings.TrimSpace(text))
+	if !known {
+		return "", operator.Usagef("unknown warning code %.64q", text).WithHint("list the current warnings with: fleet warning ls")
+	}
+	return kind.Code, nil
+}

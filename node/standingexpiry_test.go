@@ -1,0 +1,83 @@
+package node
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
+)
+
+func caUntil(t *testing.T, end time.Time) string {
+	t.Helper()
+	public, private, err := ed25519.GenerateKey(rand.Reader)
+	testcheck.NoError(t, err)
+	template := &x509.Certificate{NotAfter: end, IsCA: true, BasicConstraintsValid: true}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	testcheck.NoError(t, err)
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+}
+
+// Nobody touches a fleet for 14 months. Each end is announced by an event two weeks ahead, or
+// halfway through a shorter life.
+func TestFourteenMonthsAlone(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	withStandingWork(t, func(f *standingFleet) {
+		start := f.now()
+		in := func(days time.Duration) time.Time { return start.Add(days * oneDay) }
+		f.lease("short", 8*oneDay)
+		f.lease("long", 90*oneDay)
+		_, public := f.newKey()
+		f.call("CreateActivation", map[string]any{"PublicKey": public, "ExpirationDate": in(29).Unix()}, nil)
+		f.keepWindow(in(120).Format(time.DateOnly))
+		f.keep(fleet.FreezeType, "holidays", fleet.Freeze{Periods: []fleet.FreezePeriod{{From: in(140), Until: in(141)}, {From: in(149), Until: in(150)}}})
+		f.keep(fleet.NotificationType, "private", fleet.Notification{CA: caUntil(t, in(200)), Webhook: &fleet.WebhookSink{URL: "https://127.0.0.1:1/unused"}})
+		f.account("archiver", "archive", 250*oneDay)
+		f.account("svc", "team", 300*oneDay)
+		ends := map[string]int{ // days, by the start of the message
+			"lease short expires": 8, "activation ": 29, "lease long expires": 90, "window window runs for the last time": 120, "freeze holidays": 150,
+			"the CA certificate of notification private": 200, "operator archiver expires": 250, "backup schedule backup stops": 250, "operator svc expires": 300,
+			"association association stops": 300, "runbook runbook stops": 300, "grant /app stops": 300, "notification notification stops": 300,
+			"the quorum certificate of n1": int(identity.QuorumValidity / oneDay),
+		}
+		announced, seen := map[string]int{}, []fleet.Warning{}
+		for day := 4; day <= 14*31; day += 6 {
+			since := f.now()
+			f.jumpTo(in(time.Duration(day)).Add(time.Hour))
+			time.Sleep(16 * time.Second)
+			now := f.nodes["n1"].LocalStatus().Warnings
+			known := !slices.ContainsFunc(now, func(w fleet.Warning) bool {
+				return !slices.ContainsFunc(seen, func(old fleet.Warning) bool { return old.Code == w.Code && old.Subject == w.Subject })
+			})
+			if seen = now; known || time.Duration(day)*oneDay >= identity.QuorumValidity { // after that, no client can connect
+				continue
+			}
+			time.Sleep(2 * time.Minute) // until the leader reports it
+			for _, e := range f.pastEvents(fleet.ListEventsRequest{Since: fleet.InstantOf(since.UnixNano()), On: []string{"failure"}}) {
+				for what := range ends {
+					if strings.HasPrefix(e.Text("message"), what) && announced[what] == 0 {
+						announced[what] = day
+					}
+				}
+			}
+		}
+		for _, what := range slices.Sorted(maps.Keys(ends)) {
+			ahead := ends[what] - announced[what]
+			if t.Logf("%s: %d days before day %d", what, ahead, ends[what]); announced[what] == 0 || ahead < min(14, ends[what]/2) {
+				t.Errorf("%s: announced on day %d, ends on day %d", what, announced[what], ends[what])
+			}
+		}
+		if text := messageOf(seen, "QuorumCertificateExpiring"); !strings.Contains(text, "has expired") {
+			t.Errorf("after 14 months: %v", seen)
+		}
+	})
+}
