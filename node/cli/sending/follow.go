@@ -236,6 +236,15 @@ func (v *viewer) fetchFull(i fleet.InvocationEvent) fleet.InvocationEvent {
 	return full
 }
 
+// totalsWait is how long an interrupted watch that has every result waits for the totals.
+const totalsWait = 5 * time.Second
+
+func (v *viewer) allAnswered() bool {
+	v.screen.Lock()
+	defer v.screen.Unlock()
+	return len(v.a.Final) > 0 && len(v.a.Final) >= v.a.Counts.TargetCount
+}
+
 // await waits for the watch to end. It stops the watch when the user detaches or the delivery
 // deadline passes.
 func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.CancelCauseFunc) error {
@@ -260,6 +269,13 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 			v.reportOffline(found)
 			v.screen.Unlock()
 		case <-interrupt.Done():
+			if v.allAnswered() { // printing the last result can close the pipe, and the totals follow at once
+				select {
+				case err := <-ended:
+					return err
+				case <-time.After(totalsWait):
+				}
+			}
 			// Hold the lock so that nothing overwrites the prompt.
 			v.screen.Lock()
 			next := v.PromptOnInterrupt(v.c, v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
