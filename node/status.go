@@ -124,8 +124,12 @@ func (sr *statusReport) LocalNodes() fleet.LocalNodes {
 		if slices.Contains(voters, row.ID) {
 			role = fleet.RoleNameVoter
 		}
+		address := row.Address
+		if row.ID == sr.info.Node { // the registry lags after a move or a restore
+			address = sr.addressBook.Address()
+		}
 		out.Nodes = append(out.Nodes, fleet.LocalNode{
-			InstanceId: row.ID, Name: row.Name, Labels: row.Labels, Address: row.Address, Role: role, Gossip: ring[row.ID],
+			InstanceId: row.ID, Name: row.Name, Labels: row.Labels, Address: address, Role: role, Gossip: ring[row.ID],
 		})
 	}
 	return out

@@ -94,7 +94,7 @@ func (m quorumHalf) buildFeatures() {
 func (m quorumHalf) buildServers() {
 	signOn := &signon.Service{Host: m, OpenSecret: m.keyring.Open, Commit: m.control.Login}
 	m.api = api.NewServer(api.Config{
-		OpenSecret: m.keyring.Open, Reach: m.sessionRoutes.Reach, Recording: m.recordings.Read, Sessions: m.recordings.List,
+		OpenSecret: m.keyring.Open, Reach: m.sessionRoutes.Reach, Recording: m.recordings.Read, Sessions: m.recordings.List, Address: m.addressBook.Address,
 		Control: m.control, Self: m.info.Node, Version: m.cfg.Version, Warnings: m.warnings, Backups: m.backups.VoterStatuses, Facts: m.facts,
 		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
 			return m.puller.Pull(ctx, node, true)

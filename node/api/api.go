@@ -126,6 +126,9 @@ type Config struct {
 	Control Control
 	RPC     *rpc.Client // calls hosts with this host's quorum identity
 
+	// Address returns the current address of this host. It may be nil.
+	Address func() string
+
 	// Warnings returns the quorum problems that this host has detected. It may be nil.
 	Warnings func() []fleet.Warning
 

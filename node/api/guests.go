@@ -45,7 +45,7 @@ func (s *Server) serveGuest(ctx context.Context, conn *authConn) error {
 	if trust == nil {
 		return fleet.Errorf(fleet.Unavailable, "this voter has no state yet")
 	}
-	if err := wire.WriteFrame(conn, wire.MustMarshal(client.Welcome{OK: true, Quorum: voterAddresses(store)})); err != nil {
+	if err := wire.WriteFrame(conn, wire.MustMarshal(client.Welcome{OK: true, Quorum: s.voterAddresses(store)})); err != nil {
 		return err
 	}
 	if err := wire.WriteFrame(conn, trust.Raw()); err != nil {

@@ -48,7 +48,7 @@ func (s *Server) authenticate(ctx context.Context, conn *authConn) (err error) {
 	}
 	w := client.Welcome{OK: err == nil, Time: s.cfg.FleetTime().UnixNano()}
 	if err == nil {
-		w.Quorum, w.AskFrom, w.Limited = voterAddresses(store), s.cfg.AskFrom, who.limited
+		w.Quorum, w.AskFrom, w.Limited = s.voterAddresses(store), s.cfg.AskFrom, who.limited
 		if t := store.Trust(); t != nil {
 			w.TrustEpoch, w.TrustVersion = t.Epoch, t.Version
 		}
@@ -105,8 +105,17 @@ func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ call
 	return who, store, nil
 }
 
+// addressOf returns a host's address. The registry lags when this voter has moved or was restored
+// elsewhere, and a credential or join token would keep the old address.
+func (s *Server) addressOf(n *fleet.Node) string {
+	if n.ID == s.cfg.Self && s.cfg.Address != nil {
+		return s.cfg.Address()
+	}
+	return n.Address
+}
+
 // voterAddresses returns the voters' addresses.
-func voterAddresses(store *state.Store) []string {
+func (s *Server) voterAddresses(store *state.Store) []string {
 	trust := store.Trust()
 	if trust == nil {
 		return nil
@@ -114,7 +123,7 @@ func voterAddresses(store *state.Store) []string {
 	var all []string
 	for _, v := range trust.Voters {
 		if n := store.Node(v.Node); n != nil {
-			all = append(all, n.Address)
+			all = append(all, s.addressOf(n))
 		}
 	}
 	return all

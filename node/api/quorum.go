@@ -50,7 +50,7 @@ func describeQuorum(ctx context.Context, c *call, store *state.Store,
 			m.Role = fleet.RoleNameVoter
 		}
 		if n := store.Node(server.ID); n != nil {
-			m.Name, m.Address = n.Name, n.Address
+			m.Name, m.Address = n.Name, c.addressOf(n)
 		}
 		if hidden {
 			m.Name = string(server.ID)

@@ -108,6 +108,9 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of another fleet: this host belongs to %s", file.Path, status.FleetName)
 	}
 	template := identity.Credential{Fleet: id, Name: status.FleetName, Addresses: credentials.LocalVoters(ctx, local, "")}
+	if len(template.Addresses) == 0 && status.Role == fleet.RoleNameVoter { // the agent has not loaded the registry yet
+		template.Addresses = []string{status.Address}
+	}
 	return &Grantor{template, func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
 		if req.Until != 0 || req.Service || len(req.Roles) > 0 { // a request signed by the root key has no fields for these options
 			return nil, operator.Usagef("the root key cannot set an expiry, assign roles or add a service account")
