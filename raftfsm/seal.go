@@ -25,7 +25,7 @@ func seal(s *step, e *entry.Seal) (any, error) {
 	case c.Open() || s.Running(c.Execution): // its execution still needs the rows
 		return nil, fleet.Errorf(fleet.Conflict, "command %s has not ended", c.ID)
 	case s.stamp < c.Ended+int64(entry.SealedAfter):
-		return nil, fleet.Errorf(fleet.Conflict, "command %s ended at %s, less than %s ago", c.ID, formatTime(c.Ended), entry.SealedAfter)
+		return nil, fleet.Errorf(fleet.Conflict, "cannot archive command %s yet: it ended at %s, less than %s ago", c.ID, formatTime(c.Ended), entry.SealedAfter)
 	}
 	history, err := historyOf(s.View, c)
 	if err != nil {

@@ -36,7 +36,7 @@ func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bo
 		return nil, err
 	}
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "cannot get a request to become a voter from %s (%s): %w", n.Name, n.Address, err).
+		return nil, fleet.Errorf(fleet.Unavailable, "cannot fetch the keys that %s (%s) needs as a voter: %w", n.Name, n.Address, err).
 			WithHint("check that fleet is running on %s and that the voters can reach %s", n.Name, n.Address)
 	}
 	if level, need := max(resp.Level, entry.BaseLevel), store.Features(); level < need {

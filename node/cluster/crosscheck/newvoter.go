@@ -48,7 +48,7 @@ func (c *Checker) awaitConfirmation(ctx context.Context) {
 		if c.votersAgree(ctx) {
 			c.confirmed.Store(true)
 			if err := os.Remove(c.host.File(UnconfirmedFile)); err != nil {
-				c.host.Log("crosscheck").Warn("the state must be confirmed again after a restart", "err", err)
+				c.host.Log("crosscheck").Warn("cannot record that this voter's data matches the other voters; the check will run again after a restart", "err", err)
 			}
 		} else if !sleep.For(ctx, pause) {
 			return

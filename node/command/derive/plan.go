@@ -257,8 +257,8 @@ func (r *run) planRunbook(p *plan, prefix string) {
 	}
 }
 
-// planReference adds a document or runbook to the plan, including the definitions that a
-// runbook references by default.
+// planReference adds a document or runbook to the plan. For a runbook, it also adds the documents
+// and runbooks that its steps use when all parameters have their default values.
 func (r *run) planReference(p *plan, ref runbook.Reference) {
 	if ref.Name == "" || len(p.uses) > maxPlanned {
 		return

@@ -131,7 +131,8 @@ func (t tokens) unquotedVersion() string {
 	return ""
 }
 
-// maxSpellings bounds how often tagVersions prepares the query.
+// maxSpellings limits the distinct column references that tagVersions examines. It has to
+// compile the query once for each.
 const maxSpellings = 32
 
 // tagVersions returns the query with each compared package version prefixed by its row's

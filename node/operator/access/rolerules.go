@@ -159,7 +159,7 @@ func (l Limits) Apply(role *fleet.AccessRole) error {
 		}
 		all = append(all, rules...)
 	}
-	// NormalizeRole reports the error for limits that apply to no rule.
+	// Add the limits that fit no rule to the first one, so that NormalizeRole rejects them with its usual message.
 	if len(all) > 0 {
 		rules, err := unused.narrow(all[0])
 		if err != nil {

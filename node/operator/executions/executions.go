@@ -41,8 +41,8 @@ func (k Kind[View]) FindRun(ctx context.Context, api *client.Client, text string
 	return run, err
 }
 
-// History returns the newest runs of a definition, even a removed one, or else All. A limit of
-// 0 means no limit.
+// History returns the newest runs of a definition, even if it was removed. With an empty name, it
+// returns the runs of all definitions of this kind. A limit of 0 means no limit.
 func (k Kind[View]) History(ctx context.Context, api *client.Client, name string, limit int) ([]fleet.ExecutionView, error) {
 	if name == "" {
 		return k.All(ctx, api, limit)

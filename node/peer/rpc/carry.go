@@ -68,7 +68,7 @@ func (o *CarryOrder) Validate() error {
 		return fleet.Errorf(fleet.Invalid, "relay order has %d targets, expected 1 to %d", n, MaxCarried)
 	}
 	if int(o.Items[0].Below) != len(o.Items)-1 {
-		return fleet.Errorf(fleet.Invalid, "invalid relay order: the first target is not the root of the tree")
+		return fleet.Errorf(fleet.Invalid, "cannot forward the command: the request has %d more hosts, but its first entry says %d", len(o.Items)-1, o.Items[0].Below)
 	}
 	if err := errors.Join(checkText("document name", o.DocumentName, 256), checkText("operator", string(o.Operator), 128)); err != nil {
 		return err
