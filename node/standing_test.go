@@ -39,7 +39,6 @@ func TestNothingStopsSilently(t *testing.T) {
 		runs      = "window association runbook"
 		cannotRun = "WindowCannotRun window; AssociationCannotRun association; RunbookCannotRun runbook"
 		orphaned  = cannotRun + "; DormantGrants /app; NotificationFailing notification"
-		hidden    = "EventsHidden runbook notification"
 	)
 	type F = *standingFleet
 	restoreRole := func(f F) { f.role("team", onProduction, onSecrets) }
@@ -60,12 +59,12 @@ func TestNothingStopsSilently(t *testing.T) {
 		preview, warnings string
 	}{
 		"narrower role": {func(f F) { f.role("team", onWeb, onSecrets) }, restoreRole,
-			"Narrows notification " + runs + "; Warns runbook notification", "HostsDropped " + runs + "; " + hidden},
+			"Narrows notification " + runs + "; Warns notification", "HostsDropped " + runs + "; EventsHidden notification"},
 		"another role": {func(f F) { f.role("web", onWeb, onSecrets); f.account("svc", "web", 0) }, func(f F) { f.account("svc", "team", 0) },
-			"Narrows notification " + runs + "; Warns runbook notification", "HostsDropped " + runs + "; " + hidden},
+			"Narrows notification " + runs + "; Warns notification", "HostsDropped " + runs + "; EventsHidden notification"},
 		"role without commands": {func(f F) { f.role("team", onSecrets) }, restoreRole,
 			"Stops " + runs + "; Narrows notification; Warns notification", cannotRun + "; EventsHidden notification"},
-		"role without secrets": {func(f F) { f.role("team", onProduction) }, restoreRole, "Stops /app; Warns runbook notification", "DormantGrants /app; " + hidden},
+		"role without secrets": {func(f F) { f.role("team", onProduction) }, restoreRole, "Stops /app; Warns runbook", "DormantGrants /app; EventsHidden runbook"},
 		"role without backups": {func(f F) { f.role("archive", onWeb) }, func(f F) { f.role("archive", onBackups) }, "Stops backup", "BackupFailed n1"},
 		"host leaves the role": {func(f F) { f.label("n3", "zone=b") }, relabel("zone=a"), "Narrows notification " + runs, "HostsLeftOut " + runs},
 		"voter matches":        {func(f F) { f.label("n1", "env=prod", "zone=a") }, func(f F) { f.label("n1", "env=control") }, "Warns " + runs, "HostsLeftOut " + runs},
@@ -85,6 +84,14 @@ func TestNothingStopsSilently(t *testing.T) {
 			f.nextDay()
 			f.nextDay()
 		}, func(f F) { f.drop(fleet.FreezeType, "freeze") }, "Skips window", "WindowSkipped window"},
+		"grant is removed": {func(f F) {
+			f.grantSecret("/app/key")
+			f.drop(fleet.GrantType, "/app/key")
+			f.keep(fleet.WindowType, "secret", fleet.Window{Duration: "1h", Targets: production, Tasks: []fleet.WindowTask{
+				{Name: "key", Document: "Fleet-File", Parameters: map[string][]string{"Path": {"/key"}, "Content": {"{{ssm-secure:/app/key}}"}}},
+			}})
+			f.drop(fleet.GrantType, "/app")
+		}, F.keepOwned, "Removes /app /app/key; Warns secret", "SecretNotGranted secret"},
 		"forgotten pause": {func(f F) { f.setPaused(true); f.nextDay(); f.skip(7 * oneDay) }, func(f F) { f.setPaused(false) },
 			"Pauses " + runs, "WindowSkipped window; PausedLong " + runs},
 		"issuer is demoted": {func(f F) { addKim(f); issuer("CreateLease")(f) }, issuer("CreateLease", "SendCommand"), "Stops lease", "Stopped lease"},

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
@@ -177,6 +178,9 @@ func TestTriggersStartRunbooks(t *testing.T) {
 			}
 		}
 		expect("at first")
+		if !bytes.Contains(f.trailFiles(f.awaitLeader("")), []byte(fleet.ActionEventCovered)) {
+			t.Error("the audit trail has no record of the events that an open run covered")
+		}
 		f.replaceLeader()
 		expect("with a new leader")
 

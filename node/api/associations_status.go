@@ -106,12 +106,12 @@ func (e *evidence) leftOut(d *fleet.Definition) func(*fleet.Node) string {
 	if active := e.active[d.Name]; active != nil {
 		version = cmp.Or(d.Version(active.Version), version)
 	}
-	var reach derive.Reach
+	var parts derive.Parts
 	if owner := v.Owner(state.OwnerName(version), version.Stamp); owner != nil && owner.Limited() {
-		reach, _ = derive.Outlook(v, d, version, derive.Input{Eligible: e.eligible}) // expect reports the problem
+		parts, _ = derive.Outlook(v, d, version, derive.Input{Eligible: e.eligible}) // expect reports the problem
 	}
 	return func(n *fleet.Node) string {
-		if reach == nil || reach(n) < derive.LeftOut {
+		if parts.Reach(n) < derive.LeftOut {
 			return ""
 		}
 		return "the association leaves it out: " + coverage.OutsideRoles(state.OwnerName(version))

@@ -242,6 +242,9 @@ func TestObserve(t *testing.T) {
 	testcheck.NoError(t, err)
 	var got []string
 	for _, warning := range o.Warnings {
+		if warning.Standing {
+			continue
+		}
 		got = append(got, warning.Code+":"+w.store.NodeName(warning.Host))
 		if warning.Lingers != (warning.Code == "VoterUnreachable" && !warning.Secondary) || (warning.Host == "") != (len(warning.Others) > 0) {
 			t.Errorf("%+v", warning)

@@ -85,7 +85,7 @@ func (s *scope) executionView(e *state.Execution) fleet.ExecutionView {
 		Partial: names(hosts.Partial), Steps: []fleet.StepView{}, Activated: e.Activated,
 	}
 	if e.LeftOut != nil {
-		view.LeftOut, view.LeftOutCount = names(e.LeftOut.Hosts), e.LeftOut.Count
+		view.LeftOut, view.LeftOutCount, view.HostsDropped = names(e.LeftOut.Hosts), e.LeftOut.Count, e.LeftOut.Dropped
 	}
 	for _, u := range e.Uses {
 		if use := fmt.Sprintf("%s:%d", u.Name, u.Version); s.seesDefinition(u.Type, u.Name) && !slices.Contains(view.Uses, use) {

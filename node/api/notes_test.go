@@ -118,7 +118,8 @@ func TestEverySuccessIsNoted(t *testing.T) {
 	for kind := range entry.Kind(255) {
 		logged[kind.Operation()] = true
 	}
-	delete(logged, "RotateGossipKey") // its entry has no address
+	logged[ops.SilenceWarning.Name] = true // its handler commits the line itself
+	delete(logged, "RotateGossipKey")      // its entry has no address
 	probes := readProbes()
 	probes["TestNotification"] = []object{{"Name": "alerts"}}
 	for _, r := range routes {

@@ -55,7 +55,7 @@ func TestScopedHosts(t *testing.T) {
 
 	s := ask[fleet.GetStatusResult](t, web, "GetStatus", nil)
 	if s.Nodes != 2 || s.PingStatus[fleet.PingOnline] != 1 || !slices.Equal(s.Unheard, []string{"web2"}) || s.OpenCommands != 1 || s.OnlyAdmin != "" ||
-		len(s.Warnings) != 1 || s.Warnings[0].Message != "web1: ClockOff" {
+		len(s.Warnings) == 0 || s.Warnings[0].Message != "web1: ClockOff" || strings.Contains(fmt.Sprint(s.Warnings), "hush") {
 		t.Errorf("status: %+v", s)
 	}
 

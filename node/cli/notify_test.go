@@ -91,7 +91,7 @@ func TestNotify(t *testing.T) {
 	w.stdin.WriteString("value")
 	w.succeeds(t, "param", "put", "/key", "--secret")
 	w.succeeds(t, "notify", "put", "hook", "--webhook", server.URL, "--signing-key", "/key")
-	w.check(t, 0, ``, `notification hook cannot send`, "param", "rm", "/key")
+	w.check(t, 0, ``, `this change stops notification hook`, "param", "rm", "/key")
 	w.check(t, 0, `hook +blocked `, `notification hook: .*/key`, "notify", "ls")
 
 	w.succeeds(t, "notify", "rm", "hook")
@@ -139,9 +139,9 @@ func TestNotificationsInFolders(t *testing.T) {
 
 	w.succeeds(t, "role", "put", "hosts", "--may", "SendCommand", "--label", "role=web")
 	w.succeeds(t, "operator", "add", "team", "--service", "--role", "hosts")
-	w.check(t, 0, ``, `^note: the preset audit sends nothing: the owner team needs Read without limits\nnote: the preset parameter .*\nnote: http`,
+	w.check(t, 0, ``, `\nnote: the preset audit sends nothing: the owner team needs Read without limits\nnote: the preset parameter .*\nnote: http`,
 		"notify", "put", "oncall", "--on", "audit,host,command,parameter", "--webhook", server.URL, "--owner", "team")
-	w.check(t, 0, `version`, `^note: http`, "notify", "put", "oncall", "--on", "audit", "--webhook", server.URL, "--owner", "robot")
+	w.check(t, 0, `version`, `^WARNING  this change removes the preset host.*\nnote: http`, "notify", "put", "oncall", "--on", "audit", "--webhook", server.URL, "--owner", "robot")
 
 	backup := filepath.Join(root, "backup")
 	recipient, _ := w.succeeds(t, "backup", "keygen", backup+".key")

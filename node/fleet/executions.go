@@ -279,6 +279,7 @@ type ExecutionView struct {
 	// These hosts matched, but were outside the owner's roles. Hosts does not count them.
 	LeftOut      []string `json:"LeftOut,omitempty"`
 	LeftOutCount int      `json:"LeftOutCount,omitempty"`
+	HostsDropped bool     `json:"HostsDropped,omitempty"` // the roles used to cover some of them
 
 	Steps []StepView `json:"Steps"`
 

@@ -11,7 +11,6 @@ import (
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/params"
 )
@@ -87,7 +86,6 @@ func (e *CLI) grantRm(c *cli.Context) error {
 		reader = &r
 	}
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
-		defer stored.On(e.Env).WarnOfStopped(c, api, associations.MissingGrants)()
 		return stored.On(e.Env).IfUnchanged(params.RemoveGrants(c.Context, api, c.Args().Slice(), reader))
 	})(c)
 }

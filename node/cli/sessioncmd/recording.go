@@ -95,6 +95,8 @@ func (e *CLI) recordingPut(c *cli.Context) (err error) {
 		return kit.Usagef("specify either --all or --label KEY=VALUE")
 	case path == "" && len(p.Auditors) == 0:
 		return kit.Usagef("specify who can replay the recordings").WithHint("use --new-key FILE to create a key, or --auditor age1...")
+	case path != "" && kit.Opt.DryRun.Get(c):
+		newKey = backups.ThrowawayRecipient
 	case path != "":
 		newKey = func() (string, error) {
 			key, created, err := backups.GenerateKey(path, e.Now())

@@ -178,7 +178,7 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 		})
 	}
 	switch n := rollout.Hosts; {
-	case rollout.Status != fleet.ExecutionCancelled && n.Failed+n.Offline+n.Partial+n.NotStarted > 0:
+	case rollout.Status != fleet.ExecutionCancelled && (n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || rollout.HostsDropped):
 		return kit.ExitError(kit.ExitSome)
 	case !rollout.Activated:
 		return kit.ExitError(kit.ExitFailed)

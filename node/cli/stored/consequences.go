@@ -8,9 +8,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
-	"fleet/node/fleet"
 	"fleet/node/operator/access"
-	"fleet/node/operator/definitions"
 )
 
 // NoteStaleRoles names the roles that do not allow the current version of changed documents.
@@ -18,12 +16,6 @@ func (e *CLI) NoteStaleRoles(c *cli.Context, api *client.Client, changed []strin
 	for _, stale := range access.StaleRoles(c.Context, api, changed, files) {
 		e.Notes([]string{stale.Message + "; " + stale.Remedy})
 	}
-}
-
-// WarnOfStopped is called before a removal. The function that it returns prints the problems that are new.
-func (e *CLI) WarnOfStopped(c *cli.Context, api *client.Client, problems func(context.Context, *client.Client) []fleet.Warning) func() {
-	added := definitions.WatchProblems(c.Context, api, problems)
-	return func() { e.WarningLines(added()) }
 }
 
 // PreviewRevocations is the dry run of revoking the leases in the arguments.

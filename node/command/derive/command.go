@@ -39,6 +39,7 @@ type bound struct {
 	document *document.Document
 	installs bool
 	need     policy.Request
+	secrets  []string
 }
 
 // start adds the next step of a task. If it cannot be sent, the step has failed.
@@ -236,8 +237,8 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	if b.installs && r.association != nil {
 		return nil, window.In("Parameters", association.ErrInstalls)
 	}
-	secrets, err := document.SecretsOf(b.document, req.Parameters)
-	for _, name := range secrets {
+	b.secrets, err = document.SecretsOf(b.document, req.Parameters)
+	for _, name := range b.secrets {
 		err = cmp.Or(err, may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}))
 	}
 	return b, err

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
@@ -17,17 +18,38 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// outlook collects the hosts and the first problem of one definition.
-type outlook struct {
-	of      *fleet.Definition
-	reaches []Reach
-	problem error
-	visited []*fleet.DefinitionVersion // runbooks
+// A Part is a task or step whose hosts are known before the run.
+type Part struct {
+	Name    string // such as "task restart"
+	Reach   Reach
+	Secrets []string // that its hosts must be able to read
 }
 
-// Outlook returns the hosts of a version of a window, association or runbook, and why it would
-// fail. The Reach is nil if no hosts are known before the run.
-func Outlook(v state.View, d *fleet.Definition, version *fleet.DefinitionVersion, in Input) (Reach, error) {
+// Parts are the parts of one definition.
+type Parts []Part
+
+// Reach returns the highest standing of a host in any part.
+func (parts Parts) Reach(n *fleet.Node) (s Standing) {
+	for _, p := range parts {
+		s = max(s, p.Reach(n))
+	}
+	return s
+}
+
+// maxOutlookRunbooks limits how many nested runbooks one outlook examines.
+const maxOutlookRunbooks = 100
+
+// outlook collects the parts and the first problem of one definition.
+type outlook struct {
+	of       *fleet.Definition
+	parts    Parts
+	problem  error
+	runbooks int                        // examined so far
+	callers  []*fleet.DefinitionVersion // the runbooks that are being examined
+}
+
+// Outlook returns the parts of a version of a window, association or runbook, and why it would fail.
+func Outlook(v state.View, d *fleet.Definition, version *fleet.DefinitionVersion, in Input) (Parts, error) {
 	o, content := &outlook{of: d}, v.DefinedContent(version.Content)
 	r := &run{View: v, in: in, owner: v.Owner(state.OwnerName(version), version.Stamp)}
 	switch d.Type { // each problem includes the error of parsing
@@ -41,24 +63,16 @@ func Outlook(v state.View, d *fleet.Definition, version *fleet.DefinitionVersion
 		}
 	default:
 		o.problem = RunbookProblem(v, d.Name, version, in.Stamp)
-		o.addRunbook(r, d.Name, version, nil)
+		o.addRunbook(r, d.Name, version, nil, "")
 	}
 	for _, task := range r.tasks() {
 		o.addTask(r, &task)
 	}
-	if len(o.reaches) == 0 {
-		return nil, o.problem
-	}
-	return func(n *fleet.Node) (s Standing) {
-		for _, reach := range o.reaches {
-			s = max(s, reach(n))
-		}
-		return s
-	}, o.problem
+	return o.parts, o.problem
 }
 
 func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
-	need := partialPermission(task)
+	part, need := Part{Name: "task " + task.Name}, partialPermission(task)
 	switch {
 	case r.owner == nil:
 	case task.Runbook != "":
@@ -68,41 +82,46 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 		}
 		given := runbook.Given(task.Parameters, fleet.FromPerson)
 		if version, err := r.FindVersion(fleet.RunbookType, name, selector); err == nil { // Problem reports the error
-			o.addRunbook(r, name, version, &runbook.Child{Parameters: given, TargetParameter: task.TargetParameter})
+			o.addRunbook(r, name, version, &runbook.Child{Parameters: given, TargetParameter: task.TargetParameter}, " of "+part.Name)
 		}
-	case r.owner.Limited():
+	case r.owner.Limited() || task.Document != "":
 		if b, err := r.bind(task, bind.SamplePseudoParameters(task.Name)); err == nil {
-			need = b.need
+			need, part.Secrets = b.need, b.secrets
 		}
 	}
 	if task.Runbook == "" || task.TargetParameter != "" {
-		o.reaches = append(o.reaches, r.reach(o.of, window.TargetsOf(r.window, task), need))
+		part.Reach = r.reach(o.of, window.TargetsOf(r.window, task), need)
+		o.parts = append(o.parts, part)
 	}
 }
 
-// addRunbook adds the steps whose inputs are known before the run. start is nil unless a task or step starts it.
-func (o *outlook) addRunbook(parent *run, name string, version *fleet.DefinitionVersion, start *runbook.Child) {
+// addRunbook adds the steps whose inputs are known before the run. If a task or step starts the
+// runbook, start has its inputs, and suffix names it. Otherwise both are empty.
+func (o *outlook) addRunbook(parent *run, name string, version *fleet.DefinitionVersion, start *runbook.Child, suffix string) {
 	book, err := Runbook(parent.View, version)
-	if err != nil || parent.owner == nil || slices.Contains(o.visited, version) {
+	if err != nil || parent.owner == nil || slices.Contains(o.callers, version) || o.runbooks == maxOutlookRunbooks {
 		return
 	}
-	o.visited = append(o.visited, version)
+	o.callers, o.runbooks = append(o.callers, version), o.runbooks+1
+	defer func() { o.callers = o.callers[:len(o.callers)-1] }()
 	r := &run{View: parent.View, in: parent.in, owner: parent.owner, book: book, source: version, e: fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}}}
 	for _, s := range book.Steps {
-		constant := true
+		// constant: the inputs have no references. given: they refer only to values that the window supplies.
+		constant, given := true, true
 		scope := func(name string) (runbook.Value, error) {
-			constant = false
-			return expectedValue(book, start, name)
+			value, err := expectedValue(book, start, name)
+			constant, given = false, given && o.of.Type == fleet.WindowType && start.Parameters[name].Data != nil && !strings.Contains(fmt.Sprint(value.Data), "{{")
+			return value, err
 		}
 		// An error may be due to a value that the run gets later, unless the inputs are constant.
 		check := func(err error) bool {
-			if err != nil && (constant || fleet.KindOf(err) == fleet.Denied) {
+			if err != nil && (constant || given && fleet.KindOf(err) == fleet.NotFound || fleet.KindOf(err) == fleet.Denied) {
 				o.problem = cmp.Or(o.problem, fmt.Errorf("step %s of runbook %s: %w", s.Name, name, err))
 			}
-			constant = true
+			constant, given = true, true
 			return err == nil
 		}
-		need := anyCommand
+		part, need := Part{Name: "step " + s.Name + suffix}, anyCommand
 		switch approvers := book.DefaultApprovers(s); {
 		case approvers != nil && start == nil:
 			check(ApproversProblem(r.View, approvers, r.in.Stamp))
@@ -110,19 +129,20 @@ func (o *outlook) addRunbook(parent *run, name string, version *fleet.Definition
 		case s.SendsCommand():
 			check(policy.Of(r.owner).Check(anyCommand))
 			if _, b, err := r.bindStep(s, scope); check(err) {
-				need = b.need
+				need, part.Secrets = b.need, b.secrets
 			}
 		case s.Action == runbook.ActionRunbook:
 			if c, err := s.Child(scope); check(err) {
 				if child, version, err := r.childRunbook(c.Runbook); check(err) {
-					o.addRunbook(r, child, version, c)
+					o.addRunbook(r, child, version, c, " of "+part.Name)
 				}
 			}
 		default:
 			continue
 		}
 		if target, err := r.targetOf(s, scope); check(err) && target != nil {
-			o.reaches = append(o.reaches, r.reach(o.of, []fleet.WindowTarget{*target}, need))
+			part.Reach = r.reach(o.of, []fleet.WindowTarget{*target}, need)
+			o.parts = append(o.parts, part)
 		}
 	}
 }
@@ -142,7 +162,7 @@ func expectedValue(book *runbook.Runbook, start *runbook.Child, name string) (ru
 	return runbook.Value{}, errLater
 }
 
-// ApproversProblem reports that too few people can approve any request.
+// ApproversProblem returns an error if fewer approvers exist than a request requires.
 func ApproversProblem(v state.View, approvers *fleet.Approvers, stamp int64) error {
 	able := slices.DeleteFunc(v.Operators(), func(o *fleet.Operator) bool { return o.Service() || o.Over(stamp) || !policy.IsApprover(approvers, o) })
 	if len(able) < approvers.Required && !v.MayLogInAs(approvers) {
@@ -151,7 +171,7 @@ func ApproversProblem(v state.View, approvers *fleet.Approvers, stamp int64) err
 	return nil
 }
 
-// RequestProblem reports that too few people can approve what an execution waits for.
+// RequestProblem returns an error if an execution waits for more approvals than it can still get.
 func RequestProblem(v state.View, row *state.Execution, in Input) error {
 	if _, approvers := raftfsm.Awaited(v, &row.Execution); approvers != nil {
 		return (&run{View: v, in: in, e: row.Execution}).checkQuorum(approvers)

@@ -2,6 +2,7 @@ package coverage
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"fleet/node/command/derive"
@@ -38,7 +39,7 @@ func Compare(before, after *Survey, sees Sees, found func(*Work, fleet.Consequen
 	for _, w := range after.Work {
 		if remaining[w.id()] != nil && w.Owner != "" && w.Lease == nil { // a new definition
 			for _, one := range after.Warnings(w, sees) {
-				if one.Code != warning.NoHosts.Code { // each put says so itself
+				if one.Code != warning.NoHosts.Code && (one.Code != warning.SecretNotGranted.Code || w.Type.Name != fleet.AssociationType) { // the put reports these itself
 					found(w, warns(w, one))
 				}
 			}
@@ -91,10 +92,10 @@ func (c *comparison) compare() {
 func (c *comparison) compareRunning() {
 	old, w := c.old, c.changed
 	reported := []string{warning.Expiring.Code} // codes that would repeat a consequence, or the change itself
-	if c.compareHosts() {
+	if c.compareEdits(); c.compareHosts() || maps.EqualFunc(old.leftOut, w.leftOut, sameHosts) {
 		reported = append(reported, warning.HostsDropped.Code, warning.HostsLeftOut.Code)
 	}
-	if w.Until != 0 && (old.Until == 0 || w.Until < old.Until) && w.Owner != "" {
+	if w.Until != 0 && (old.Until == 0 || w.Until < old.Until) && w.Owner != "" && old.Stopped == "" {
 		reported = append(reported, warning.OwnerExpiring.Code)
 		c.report(fleet.EffectEnds, w.remedy, "stops %s at %s", timeText(w.Until))
 	}
@@ -111,20 +112,22 @@ func (c *comparison) compareRunning() {
 
 // compareHosts reports the hosts that work loses, and whether its owner's roles are a cause.
 func (c *comparison) compareHosts() bool {
-	if c.old.Reach == nil || c.old.Stopped != "" || c.changed.Reach == nil {
+	if c.old.Parts == nil || c.old.Stopped != "" || c.changed.Parts == nil {
 		return false
 	}
-	var outside, unmatched, removed []*fleet.Node
+	c.compareParts()
+	var outside, unmatched, removed, gained []*fleet.Node
 	notifies := c.old.Type.Name == fleet.NotificationType // it has no targets
 	for _, n := range c.before.nodes {
-		if c.old.Reach(n) != derive.Covered {
-			continue
-		}
 		switch now := c.after.store.Node(n.ID); {
+		case c.old.Parts.Reach(n) != derive.Covered:
+			if c.changed.Owner != c.old.Owner && now != nil && c.old.Parts.Reach(n) != derive.Dropped && c.changed.Parts.Reach(now) == derive.Covered {
+				gained = append(gained, n)
+			}
 		case now == nil:
 			removed = append(removed, n)
-		case c.changed.Reach(now) == derive.Covered:
-		case c.changed.Reach(now) == derive.Unmatched && !notifies:
+		case c.changed.Parts.Reach(now) == derive.Covered:
+		case c.changed.Parts.Reach(now) == derive.Unmatched && !notifies:
 			unmatched = append(unmatched, n)
 		default:
 			outside = append(outside, n)
@@ -139,5 +142,42 @@ func (c *comparison) compareHosts() bool {
 	if lose(unmatched, "", "no longer among its targets"); !notifies {
 		lose(removed, "", "removed from the fleet")
 	}
+	if gained != nil && !notifies {
+		c.report(fleet.EffectWarns, "", "gives %s to %s, and extends it to %s", c.changed.Owner, c.sees.describe(gained, maxNames))
+	}
 	return outside != nil
+}
+
+// compareParts reports the hosts that one part loses, although the work as a whole still covers them.
+func (c *comparison) compareParts() {
+	for _, old := range c.old.Parts {
+		i := slices.IndexFunc(c.changed.Parts, func(p derive.Part) bool { return p.Name == old.Name })
+		if i < 0 || len(c.changed.Parts) == 1 {
+			continue
+		}
+		var lost []*fleet.Node
+		for _, n := range c.before.nodes {
+			now := c.after.store.Node(n.ID)
+			if now != nil && old.Reach(n) == derive.Covered && c.changed.Parts[i].Reach(now) == derive.Unmatched && c.changed.Parts.Reach(now) == derive.Covered {
+				lost = append(lost, n)
+			}
+		}
+		if lost != nil {
+			c.report(fleet.EffectNarrows, "", "takes %[2]s out of %[3]s of %[1]s: no longer among its targets", c.sees.describe(lost, maxNames), old.Name)
+		}
+	}
+}
+
+// compareEdits reports what an edit of the work itself switches off.
+func (c *comparison) compareEdits() {
+	if gone := slices.DeleteFunc(slices.Clone(c.old.elements), func(e string) bool { return slices.Contains(c.changed.elements, e) }); len(gone) > 0 && c.changed.Stopped == "" {
+		c.report(fleet.EffectNarrows, "", "removes %[2]s from %[1]s", fleet.FewOf(gone))
+	}
+	if c.changed.start > c.old.start {
+		c.report(fleet.EffectSkips, "", "makes %s skip its runs until %s", c.changed.start)
+	}
+}
+
+func sameHosts(a, b []*fleet.Node) bool {
+	return slices.EqualFunc(a, b, func(x, y *fleet.Node) bool { return x.ID == y.ID })
 }

@@ -40,15 +40,18 @@ type Work struct {
 	Owner fleet.OperatorName
 	Lease *state.Lease // for a Lease or Login
 
-	Reach   derive.Reach // nil if it selects no hosts in advance
+	Parts   derive.Parts // nil if it selects no hosts in advance
 	Stopped string       // why it does nothing
 	Frozen  []string     // the periods in which it skips runs
 	Until   int64        // when it or its owner expires; 0 for never
 
-	leftOut  map[derive.Standing][]*fleet.Node
-	remedy   string // how to make it work again, or for longer
-	missing  bool   // it stopped because something that it uses is gone
-	warnings []fleet.Warning
+	leftOut   map[derive.Standing][]*fleet.Node
+	ungranted map[string][]*fleet.Node // by secret, the covered hosts that cannot read it
+	elements  []string                 // what an edit can remove, such as "the schedule" or "task restart"
+	start     string                   // the start date of a window, if it is in the future
+	remedy    string                   // how to make it work again, or for longer
+	missing   bool                     // it stopped because something that it uses is gone
+	warnings  []fleet.Warning
 }
 
 // Survey is all standing work in one state. It must not be changed.
@@ -68,14 +71,15 @@ func New(store *state.Store, in derive.Input, noun, name string) *Survey {
 	unwanted := func(t definition.Type, n string) bool { return noun != "" && noun != t.Noun || name != "" && name != n }
 	for _, t := range definition.Types {
 		if describe := describers[t.Name]; describe != nil {
-			for _, d := range store.Definitions(t.Name, name, "", 0) {
-				if !d.Newest().Removed && !unwanted(t, d.Name) {
+			for _, d := range store.Definitions(t.Name, "", "", 0) {
+				if !d.Newest().Removed && (!unwanted(t, d.Name) || t.Name == fleet.GrantType) { // checkSecrets needs all grants
 					describe(s, d)
 				}
 			}
 		}
 	}
 	s.addRecords()
+	s.checkSecrets()
 	s.Work = slices.DeleteFunc(s.Work, func(w *Work) bool { return unwanted(w.Type, w.Name) })
 	return s
 }
@@ -112,24 +116,31 @@ func (w *Work) stop(err error) {
 	}
 }
 
-// setReach finds the hosts that work leaves out. Call it after stop.
-func (s *Survey) setReach(w *Work, reach derive.Reach) {
-	if w.Reach = reach; reach == nil || w.Stopped != "" {
+// setParts finds the hosts that work leaves out, and the parts that match none. Call it after stop.
+func (s *Survey) setParts(w *Work, parts ...derive.Part) {
+	if w.Parts = parts; parts == nil || w.Stopped != "" {
 		return
 	}
-	owner := s.store.Operator(w.Owner)
-	w.leftOut = map[derive.Standing][]*fleet.Node{}
-	matched := false
-	for _, n := range s.nodes {
-		standing := reach(n)
-		if matched = matched || standing != derive.Unmatched; standing >= derive.LeftOut {
-			w.leftOut[standing] = append(w.leftOut[standing], n)
-		} else if matched && (owner == nil || !owner.Limited()) {
-			return // only roles leave hosts out
+	if owner := s.store.Operator(w.Owner); owner != nil && owner.Limited() { // only roles leave hosts out
+		w.leftOut = map[derive.Standing][]*fleet.Node{}
+		for _, n := range s.nodes {
+			if standing := w.Parts.Reach(n); standing >= derive.LeftOut {
+				w.leftOut[standing] = append(w.leftOut[standing], n)
+			}
 		}
 	}
-	if !matched && w.Type.Name != fleet.NotificationType {
+	var idle []string
+	for _, p := range parts {
+		if !slices.ContainsFunc(s.nodes, func(n *fleet.Node) bool { return p.Reach(n) != derive.Unmatched }) {
+			idle = append(idle, p.Name)
+		}
+	}
+	switch {
+	case idle == nil || w.Type.Name == fleet.NotificationType:
+	case len(idle) == len(parts):
 		w.warn(warning.NoHosts.With(w.Noun, w.Name))
+	default:
+		w.warn(warning.PartHasNoHosts.With(w.Noun, w.Name, fleet.FewOf(idle)))
 	}
 }
 
@@ -189,20 +200,23 @@ func (s *Survey) Warnings(w *Work, sees Sees) []fleet.Warning {
 	if hosts := w.leftOut[derive.LeftOut]; hosts != nil {
 		all = append(all, warning.HostsLeftOut.With(w.Noun, w.Name, sees.describe(hosts, maxNames), s.outside(w, hosts)))
 	}
+	if secrets := slices.Sorted(maps.Keys(w.ungranted)); secrets != nil {
+		all = append(all, warning.SecretNotGranted.With(w.Noun, w.Name, secrets[0], sees.describe(w.ungranted[secrets[0]], maxNames)))
+	}
 	return all
 }
 
 // View returns work as the API shows it. unable returns why the agent of a covered host cannot do it, or "".
 func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) fleet.Coverage {
 	view := fleet.Coverage{Type: w.Noun, Name: w.Name, Owner: w.Owner, Stopped: w.Stopped, Frozen: w.Frozen, Until: fleet.InstantOf(w.Until), Warnings: s.Warnings(w, sees)}
-	if w.Reach == nil {
+	if w.Parts == nil {
 		return view
 	}
 	view.Hosts = new(0)
 	byReason := map[string][]*fleet.Node{}
 	for _, n := range s.nodes {
 		reason := ""
-		switch standing := w.Reach(n); {
+		switch standing := w.Parts.Reach(n); {
 		case standing >= derive.LeftOut && w.Stopped == "":
 			reason = OutsideRoles(w.Owner)
 		case standing == derive.Unmatched || !sees(n.ID):

@@ -62,14 +62,21 @@ func (w *Work) setOwner(name fleet.OperatorName) {
 
 func (s *Survey) addWindow(d *fleet.Definition) {
 	w, _ := s.addOwned(d, d.Newest())
-	reach, problem := derive.Outlook(s.store.View, d, d.Newest(), s.in)
+	parts, problem := derive.Outlook(s.store.View, d, d.Newest(), s.in)
 	w.stop(problem)
 	if content, calendar, err := derive.Calendar(s.store.View, d.Newest()); err == nil {
 		s.checkSchedule(w, content.Schedule, calendar)
 		s.checkOwner(w, calendar.Next(s.now()))
 		s.findFreezes(w, calendar)
+		if content.Schedule != "" {
+			w.elements = []string{"the schedule"}
+		}
+		if day, _, _ := strings.Cut(content.StartDate, "T"); day > s.now().UTC().Format(time.DateOnly) {
+			w.start = day
+		}
 		pins := runbook.Pins{}
 		for _, task := range content.Tasks {
+			w.elements = append(w.elements, "task "+task.Name)
 			if task.Runbook != "" {
 				addPins(pins, fleet.RunbookType, task.Pinned)
 			} else {
@@ -78,7 +85,7 @@ func (s *Survey) addWindow(d *fleet.Definition) {
 		}
 		s.checkPins(w, pins)
 	}
-	s.setReach(w, reach)
+	s.setParts(w, parts...)
 }
 
 // findFreezes lists the periods in which a window will skip runs.
@@ -113,20 +120,23 @@ func (s *Survey) readFreezes() (all []freeze) {
 func (s *Survey) addAssociation(d *fleet.Definition) {
 	version := d.Newest()
 	w, _ := s.addOwned(d, version)
-	reach, problem := derive.Outlook(s.store.View, d, version, s.in)
+	parts, problem := derive.Outlook(s.store.View, d, version, s.in)
 	w.stop(problem)
 	// After a failed rollout, hosts keep an earlier version, which has its own owner.
 	if r := s.store.Rollouts(d.Name); r.Active != nil && r.Active.Source != version.Index && r.Open == nil && !derive.Outdated(s.store.View, d.Name) {
-		if reach, problem = derive.Outlook(s.store.View, d, s.store.SourceOf(&r.Active.Execution), s.in); fleet.KindOf(problem) == fleet.Denied {
+		if parts, problem = derive.Outlook(s.store.View, d, s.store.SourceOf(&r.Active.Execution), s.in); fleet.KindOf(problem) == fleet.Denied {
 			w.stop(problem)
 		}
 	}
 	if a, err := association.Parse(s.store.DefinedContent(version.Content)); err == nil {
+		if strings.Contains(a.Schedule, "(") {
+			w.elements = []string{"the recurring schedule"}
+		}
 		s.checkCron(w, a.Schedule, a.ScheduleTimezone, version.Stamp)
 		s.checkPins(w, addPins(runbook.Pins{}, entry.DocumentType, a.Pinned))
 	}
 	s.checkOwner(w, time.Time{})
-	s.setReach(w, reach)
+	s.setParts(w, parts...)
 }
 
 func (s *Survey) addRunbook(d *fleet.Definition) {
@@ -137,16 +147,21 @@ func (s *Survey) addRunbook(d *fleet.Definition) {
 		return // it runs only with the permissions of whoever starts it
 	}
 	w, owner := s.addOwned(d, version)
-	reach, problem := derive.Outlook(s.store.View, d, version, s.in)
+	parts, problem := derive.Outlook(s.store.View, d, version, s.in)
 	if w.stop(problem); triggered {
-		s.checkEvents(w, owner, version)
+		var reads []string
+		for i, t := range book.Triggers {
+			w.elements = append(w.elements, fmt.Sprintf("trigger %d", i+1))
+			reads = append(reads, notification.Reads(&fleet.Notification{Pattern: t.Pattern})...)
+		}
+		s.checkEvents(w, owner, version, reads)
 	}
 	var pins runbook.Pins
 	if json.Unmarshal([]byte(version.Attributes[runbook.PinnedAttribute]), &pins) == nil {
 		s.checkPins(w, pins)
 	}
 	s.checkOwner(w, time.Time{})
-	s.setReach(w, reach)
+	s.setParts(w, parts...)
 }
 
 func addPins(to runbook.Pins, typ string, pinned map[string]fleet.DocumentPin) runbook.Pins {
@@ -172,11 +187,11 @@ func (s *Survey) checkPins(w *Work, pins runbook.Pins) {
 }
 
 // checkEvents warns if an owner may read fewer events than when a version was stored.
-func (s *Survey) checkEvents(w *Work, owner *fleet.Operator, version *fleet.DefinitionVersion) {
+func (s *Survey) checkEvents(w *Work, owner *fleet.Operator, version *fleet.DefinitionVersion, reads []string) {
 	if w.Stopped != "" {
 		return
 	}
-	if what, lacks := policy.Of(owner).LacksRead(policy.Of(s.store.OriginalOwner(version))); lacks {
+	if what, lacks := policy.Of(owner).LacksRead(policy.Of(s.store.OriginalOwner(version)), reads); lacks {
 		w.warn(warning.EventsHidden.With(w.Noun, w.Name, w.Owner, what))
 	}
 }
@@ -188,14 +203,23 @@ func (s *Survey) addNotification(d *fleet.Definition) {
 		return
 	}
 	s.checkOwner(w, time.Time{})
+	for _, preset := range n.On {
+		w.elements = append(w.elements, "the preset "+preset)
+	}
+	if n.Pattern != "" {
+		w.elements = append(w.elements, "the pattern")
+	}
 	if s.checkCA(w, n.CA); slices.Contains(n.On, notification.Heartbeat) {
 		return
 	}
-	s.checkEvents(w, owner, d.Newest())
+	needs := notification.Reads(n.Notification)
+	if s.checkEvents(w, owner, d.Newest(), needs); !slices.Contains(needs, policy.ReadHosts) {
+		return
+	}
 	read, trust := policy.Request{Operation: policy.ReadHosts}, s.store.Trust()
 	reads := policy.Of(owner).Hosts(read)
 	had := policy.Of(s.store.OriginalOwner(d.Newest())).Hosts(read)
-	s.setReach(w, func(n *fleet.Node) derive.Standing {
+	s.setParts(w, derive.Part{Reach: func(n *fleet.Node) derive.Standing {
 		switch host := (policy.Host{Labels: n.Labels, Voter: trust.HasVoter(n.ID)}); {
 		case reads(host):
 			return derive.Covered
@@ -203,7 +227,7 @@ func (s *Survey) addNotification(d *fleet.Definition) {
 			return derive.Dropped
 		}
 		return derive.Unmatched
-	})
+	}})
 }
 
 // byLabels is the Reach of work that covers every host that it matches.
@@ -224,9 +248,11 @@ func (s *Survey) addGrant(d *fleet.Definition) {
 	s.checkOwner(w, time.Time{})
 	g, err := definition.ParseGrant(s.store.DefinedContent(d.Newest().Content))
 	if w.stop(err); err == nil {
-		s.setReach(w, byLabels(func(labels map[string]string) bool {
-			return slices.ContainsFunc(g.Readers, func(r fleet.Reader) bool { return r.Is(labels) })
-		}))
+		var parts derive.Parts
+		for _, r := range g.Readers {
+			parts = append(parts, derive.Part{Name: "the entry for " + r.Hosts(), Reach: byLabels(r.Is)})
+		}
+		s.setParts(w, parts...)
 	}
 }
 
@@ -234,7 +260,7 @@ func (s *Survey) addRecording(d *fleet.Definition) {
 	w := s.add(d.Type, d.Name)
 	p, err := recording.Parse(s.store.DefinedContent(d.Newest().Content))
 	if w.stop(err); err == nil {
-		s.setReach(w, byLabels(func(labels map[string]string) bool { return recording.Covers(p, labels) }))
+		s.setParts(w, derive.Part{Reach: byLabels(func(labels map[string]string) bool { return recording.Covers(p, labels) })})
 	}
 }
 

@@ -1,6 +1,7 @@
 package facts
 
 import (
+	"slices"
 	"testing"
 
 	"fleet/node/feature/inventory"
@@ -8,6 +9,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc/rpctest"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
 )
 
@@ -89,4 +91,26 @@ func TestChangeLog(t *testing.T) {
 
 	days(2)
 	h.want(t, f, log, "", "web1 b <nil> no ?old")
+}
+
+func TestOldScanWarning(t *testing.T) {
+	h := newQuorumHost(t)
+	h.enrol(t, "web1", nil)
+	f, _ := h.start(t)
+	scan := func(command string) {
+		h.send(t, f, "web1", parts{summaryType: one(inventory.PatchSummary{Product: "p", ExecutionId: command, OperationStartTime: h.now, OperationEndTime: h.now})})
+	}
+	after := func(days int, want ...fleet.Warning) {
+		t.Helper()
+		h.now = h.now.AddDate(0, 0, days)
+		testcheck.NoError(t, f.checkScans(t.Context()))
+		if got := f.FleetWarnings(); !slices.Equal(got, want) {
+			t.Errorf("%d days later: got %v, want %v", days, got, want)
+		}
+	}
+	scan("c1")
+	after(13)
+	after(2, warning.ScanOld.With(14, "web1"))
+	scan("c2")
+	after(0)
 }

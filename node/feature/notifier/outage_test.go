@@ -8,6 +8,8 @@ import (
 
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/warning"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 func TestOutage(t *testing.T) {
@@ -51,6 +53,7 @@ func TestOutage(t *testing.T) {
 
 func TestHeartbeat(t *testing.T) {
 	inWorld(t, func(w *world) {
+		w.change(func(txn *state.Txn) { txn.SetFeatures(entry.CoverageLevel, 0) })
 		w.put("alive", webhook("heartbeat"))
 		w.put("other", webhook("all"))
 		after := func(d time.Duration, want int, warnings ...string) {

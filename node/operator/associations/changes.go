@@ -84,24 +84,6 @@ func Problems(ctx context.Context, api *client.Client) (warnings []fleet.Warning
 	return warnings
 }
 
-// MissingGrants names the active associations that use a secret which some of their hosts cannot read.
-func MissingGrants(ctx context.Context, api *client.Client) (warnings []fleet.Warning) {
-	all, _ := api.Associations(ctx, "")
-	for _, v := range all {
-		if v.ActiveVersion == 0 {
-			continue
-		}
-		a, err := Active(ctx, api, &v)
-		if err != nil {
-			continue
-		}
-		for _, w := range secretWarnings(ctx, api, a) {
-			warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("association %s cannot run: %s", v.Name, w.Message), Remedy: w.Remedy})
-		}
-	}
-	return warnings
-}
-
 // Triggers returns the parameters, documents and baselines, as NAME:VERSION, whose change
 // triggered rollouts[0]. rollouts is sorted newest first.
 func Triggers(rollouts []fleet.ExecutionView) []string {

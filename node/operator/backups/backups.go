@@ -39,6 +39,15 @@ const maxWorkFactor = 20
 // maxKeyFile bounds the files that name recipients and identities, in bytes.
 const maxKeyFile = 64 << 10
 
+// ThrowawayRecipient returns the recipient of a key that is not kept. It is only for dry runs.
+func ThrowawayRecipient() (string, error) {
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		return "", err
+	}
+	return key.Recipient().String(), nil
+}
+
 // GenerateKey writes a new age key to path and returns its recipient. If the file
 // already holds a key, it returns that key's recipient.
 func GenerateKey(path string, now time.Time) (recipient string, created bool, _ error) {

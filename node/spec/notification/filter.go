@@ -10,6 +10,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/eventpattern"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
 )
 
@@ -115,4 +116,22 @@ func (f *Filter) Matches(e *fleet.Event) bool {
 		return false // an event that cannot be encoded cannot be delivered anyway
 	}
 	return slices.ContainsFunc(f.patterns, func(p *eventpattern.Pattern) bool { return p.Matches(decoded) })
+}
+
+// Reads returns the read permissions that can decide which events a notification receives.
+func Reads(n *fleet.Notification) (permissions []string) {
+	const parameterChange = "Parameter Store Change"
+	f, err := NewFilter(n)
+	if err != nil || len(f.patterns) == 0 { // commands can still name it
+		return []string{policy.ReadHosts, policy.ReadCommands}
+	}
+	for _, p := range f.patterns {
+		if p.MayMatch(map[string]any{"detail-type": parameterChange, "detail": map[string]any{"failure": false}}) {
+			permissions = append(permissions, policy.ReadParameters)
+		}
+		if !slices.Equal(p.Texts("detail-type"), []string{parameterChange}) {
+			permissions = append(permissions, policy.ReadHosts, policy.ReadCommands)
+		}
+	}
+	return permissions
 }

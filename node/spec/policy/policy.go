@@ -265,14 +265,14 @@ func (p *Permissions) Lacks(other *Permissions) (what string, lacks bool) {
 	return what, lacks
 }
 
-// LacksRead is like Lacks, but compares only the permissions that decide which events are visible.
-func (p *Permissions) LacksRead(other *Permissions) (what string, lacks bool) {
+// LacksRead is like Lacks, but compares only ReadFleet and the given read permissions.
+func (p *Permissions) LacksRead(other *Permissions, reads []string) (what string, lacks bool) {
 	if p.Has(ReadFleet) || other.Has(ReadFleet) {
 		return "Read without limits", !p.Has(ReadFleet)
 	}
 	for i := range other.list {
-		if one := &other.list[i]; slices.Contains([]string{ReadHosts, ReadCommands, ReadParameters}, one.operation) && !p.covers(one) {
-			return "the permission to read " + strings.ToLower(strings.TrimPrefix(one.operation, Read)) + strings.TrimPrefix(one.String(), one.operation), true
+		if one := &other.list[i]; slices.Contains(reads, one.operation) && !p.covers(one) {
+			return one.String(), true
 		}
 	}
 	return "", false

@@ -83,9 +83,9 @@ var (
 		"{host} is sending forged gossip: {count} packets were rejected in the last few minutes",
 		"commands and permissions are not affected; check whether {host} is compromised, and if so, remove it: fleet node rm {host}")
 	HostsDropped = define("HostsDropped", Problem, "Standing work has lost hosts",
-		"{type} {name} no longer covers {hosts}: {cause}", "restore the owner's role, change the owner, or exclude the hosts from {type} {name}")
+		"{type} {name} no longer covers {hosts}: {cause}", "restore the owner's role, change the owner, or narrow the targets of {type} {name}")
 	HostsLeftOut = define("HostsLeftOut", Notice, "Standing work leaves out hosts that match",
-		"{type} {name} leaves out {hosts}: {cause}", "extend the owner's role, change the owner, or exclude the hosts from {type} {name}")
+		"{type} {name} leaves out {hosts}: {cause}", "extend the owner's role, change the owner, or narrow the targets of {type} {name}")
 	HostsMissWindow = define("HostsMissWindow", Problem, "Hosts keep missing a window",
 		"{hosts} missed the last two runs of window {name}", "fleet window history {name}")
 	Left = define("Left", Notice, "The host is no longer in the fleet",
@@ -97,7 +97,8 @@ var (
 		"{cause}", "free that address, or change the metrics setting in the configuration file")
 	NoHosts = define("NoHosts", Notice, "Standing work matches no host",
 		"{type} {name} matches no host", "compare the labels of {type} {name} with: fleet node ls")
-	NoQuorum = define("NoQuorum", Critical, "There is no quorum",
+	PartHasNoHosts = NoHosts.variant("{type} {name} matches no host in {parts}", NoHosts.Remedy)
+	NoQuorum       = define("NoQuorum", Critical, "There is no quorum",
 		"no leader: the fleet cannot accept commands or changes", "find the unreachable voters with fleet quorum ls, and start fleet on them")
 	QuorumUnreachable = NoQuorum.variant("this host cannot reach the quorum, so it runs no new commands",
 		"check that the voters are running and that this host can reach their port; list them with: fleet node ls")
@@ -176,7 +177,9 @@ var (
 		"the last patch scan is more than {count} days old on {hosts}", "run fleet patch scan --all, and schedule it: fleet state put --help")
 	ScheduleEnding = define("ScheduleEnding", Problem, "A schedule runs out",
 		"{type} {name} runs for the last time at {time}", "extend the schedule, or remove it: fleet {command} rm {name}")
-	ScheduleEnded       = ScheduleEnding.variant("the schedule of {type} {name} has ended", ScheduleEnding.Remedy)
+	ScheduleEnded    = ScheduleEnding.variant("the schedule of {type} {name} has ended", ScheduleEnding.Remedy)
+	SecretNotGranted = define("SecretNotGranted", Problem, "Standing work uses a secret that its hosts cannot read",
+		"{type} {name} cannot run: no grant gives the secret {secret} to {hosts}", "add one with: fleet param grant put {secret} --label KEY=VALUE")
 	SessionsNotRecorded = define("SessionsNotRecorded", Problem, "Sessions may not be recorded",
 		"recording policies have no effect on {hosts}: the agent needs an upgrade", "upgrade the agent: fleet upgrade --help")
 	RecordingPoliciesStale = SessionsNotRecorded.variant("recording policies may be outdated on {hosts}",

@@ -1,0 +1,41 @@
+package coverage
+
+import (
+	"slices"
+
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+)
+
+// checkSecrets finds the hosts on which work uses a secret that no grant gives them.
+func (s *Survey) checkSecrets() {
+	for _, w := range s.Work {
+		users := map[string]derive.Parts{}
+		for _, p := range w.Parts {
+			for _, secret := range p.Secrets {
+				users[secret] = append(users[secret], p)
+			}
+		}
+		if w.Stopped != "" {
+			continue
+		}
+		w.ungranted = map[string][]*fleet.Node{}
+		for secret, parts := range users {
+			readers := s.readersOf(secret)
+			for _, n := range s.nodes {
+				if parts.Reach(n) == derive.Covered && readers.Reach(n) != derive.Covered {
+					w.ungranted[secret] = append(w.ungranted[secret], n)
+				}
+			}
+		}
+	}
+}
+
+func (s *Survey) readersOf(secret string) (readers derive.Parts) {
+	for _, w := range s.Work {
+		if w.Type.Name == fleet.GrantType && w.Stopped == "" && fleet.Covers(w.Name, secret) {
+			readers = slices.Concat(readers, w.Parts)
+		}
+	}
+	return readers
+}
