@@ -97,7 +97,7 @@ func tcpUID(far, near netip.AddrPort) (uint32, error) {
 		return 0, fmt.Errorf("query socket owner: %w", err)
 	}
 	if b = b[:n]; n < unix.SizeofNlMsghdr+4 || binary.NativeEndian.Uint16(b[4:]) != unix.SOCK_DIAG_BY_FAMILY {
-		return 0, errors.New("connection not found in the kernel")
+		return 0, errors.New("query socket owner: the kernel does not list the caller's connection")
 	}
 	if b = b[unix.SizeofNlMsghdr:]; len(b) < diagSize || b[diagState] != unix.BPF_TCP_ESTABLISHED || binary.NativeEndian.Uint32(b[diagInode:]) == 0 {
 		return 0, errors.New("the connection is closed")

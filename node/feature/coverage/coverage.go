@@ -215,7 +215,7 @@ func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) flee
 	view.Hosts = new(0)
 	byReason := map[string][]*fleet.Node{}
 	for _, n := range s.nodes {
-		reason := ""
+		var reason string
 		switch standing := w.Parts.Reach(n); {
 		case standing >= derive.LeftOut && w.Stopped == "":
 			reason = OutsideRoles(w.Owner)

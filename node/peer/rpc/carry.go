@@ -114,7 +114,7 @@ const CarryUnreached DeliverState = 100
 type CarrySaid struct {
 	Index   uint32       `msgpack:"i"`
 	State   DeliverState `msgpack:"s"`
-	Receipt []byte       `msgpack:"k,omitempty"` // ticket.SignReceipt, with Accepted and Staged
+	Receipt []byte       `msgpack:"k,omitempty"` // from ticket.SignReceipt; set if the state is Accepted or Staged
 	Result  []byte       `msgpack:"r,omitempty"` // ticket.SignResult
 	Detail  []byte       `msgpack:"d,omitempty"`
 	Reason  string       `msgpack:"m,omitempty"`
