@@ -78,7 +78,7 @@ func TestNothingStopsSilently(t *testing.T) {
 		"owner has expired":   {func(f F) { f.account("svc", "team", 5*time.Second) }, func(f F) { f.account("svc", "team", 0) }, "Ends /app notification " + runs, orphaned},
 		"document is removed": {func(f F) { f.drop("Document", "job") }, func(f F) { f.keep("Document", "job", jobDocument); f.keepOwned() }, "Stops " + runs, cannotRun},
 		"newer document":      {func(f F) { f.keep("Document", "job", jobDocument+"\n") }, F.keepOwned, "Warns window association", "PinOutdated window association"},
-		"end date":            {func(f F) { f.keepWindow(f.now().Add(3 * oneDay).Format(time.DateOnly)) }, func(f F) { f.keepWindow("") }, "Warns window", "ScheduleEnding window"},
+		"end date":            {func(f F) { f.keepWindow(f.now().Add(3 * oneDay).Format(time.DateOnly)) }, func(f F) { f.keepWindow("") }, "Ends window; Warns window", "ScheduleEnding window"},
 		"freeze": {func(f F) {
 			f.keep(fleet.FreezeType, "freeze", fleet.Freeze{Periods: []fleet.FreezePeriod{{From: f.now(), Until: f.now().Add(9 * oneDay)}}})
 			f.nextDay()

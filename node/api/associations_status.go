@@ -108,7 +108,7 @@ func (e *evidence) leftOut(d *fleet.Definition) func(*fleet.Node) string {
 	}
 	var parts derive.Parts
 	if owner := v.Owner(state.OwnerName(version), version.Stamp); owner != nil && owner.Limited() {
-		parts, _ = derive.Outlook(v, d, version, derive.Input{Eligible: e.eligible}) // expect reports the problem
+		parts, _, _ = derive.Outlook(v, d, version, derive.Input{Eligible: e.eligible}) // expect reports the problem
 	}
 	return func(n *fleet.Node) string {
 		if parts.Reach(n) < derive.LeftOut {

@@ -141,7 +141,7 @@ func TestNotificationsInFolders(t *testing.T) {
 	w.succeeds(t, "operator", "add", "team", "--service", "--role", "hosts")
 	w.check(t, 0, ``, `\nnote: the preset audit sends nothing: the owner team needs Read without limits\nnote: the preset parameter .*\nnote: http`,
 		"notify", "put", "oncall", "--on", "audit,host,command,parameter", "--webhook", server.URL, "--owner", "team")
-	w.check(t, 0, `version`, `^WARNING  this change removes the preset host.*\nnote: http`, "notify", "put", "oncall", "--on", "audit", "--webhook", server.URL, "--owner", "robot")
+	w.check(t, 0, `version`, `^WARNING  this change removes or replaces .*: the preset host.*\nnote: http`, "notify", "put", "oncall", "--on", "audit", "--webhook", server.URL, "--owner", "robot")
 
 	backup := filepath.Join(root, "backup")
 	recipient, _ := w.succeeds(t, "backup", "keygen", backup+".key")

@@ -15,6 +15,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
+	"fleet/node/operator/standing"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/authz"
 	"fleet/node/trust/ops"
@@ -384,7 +385,10 @@ func (e *CLI) OperatorRm(c *cli.Context) error {
 	}
 	defer api.Close()
 	if kit.Opt.DryRun.Get(c) {
-		return e.printDependents(c, api, names)
+		if err = e.printDependents(c, api, names); err == nil {
+			e.WarningLines(standing.IndirectEffects(c.Context, api, names))
+		}
+		return err
 	}
 	c.Context = client.WithReviewer(c.Context, nil) // the dependents include the standing work, and more
 	for _, name := range names {
@@ -397,6 +401,7 @@ func (e *CLI) OperatorRm(c *cli.Context) error {
 		}
 		e.WarningLines(operator.Map(found, access.Dependent.Warning))
 	}
+	e.WarningLines(standing.IndirectEffects(c.Context, api, names))
 	if slices.Contains(names, api.Operator()) {
 		if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Revoke your own access to fleet %s (you are %s)?", api.FleetName(), api.Operator())); err != nil {
 			return err

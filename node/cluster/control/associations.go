@@ -47,8 +47,8 @@ func checkHandover(v state.View, item *entry.DefineItemV1, a *fleet.Association,
 		return nil
 	}
 	had, gets := derive.Intended(v, a, previous, nil), derive.Intended(v, a, owner, nil)
-	hadAtFirst := derive.Intended(v, a, v.OriginalOwner(old), nil) // a new owner may restore dropped hosts
-	if added := slices.DeleteFunc(v.Nodes(), func(n *fleet.Node) bool { return had(n) || hadAtFirst(n) || !gets(n) }); len(added) > 0 {
+	parts, _, _ := derive.Outlook(v, v.Definition(fleet.AssociationType, item.Name), old, derive.Input{}) // a new owner may restore dropped hosts
+	if added := slices.DeleteFunc(v.Nodes(), func(n *fleet.Node) bool { return had(n) || parts.Reach(n) == derive.Dropped || !gets(n) }); len(added) > 0 {
 		return fleet.Errorf(fleet.Invalid, "as owner, %s would extend it to hosts outside the roles of %s (%d more)", owner.Name, previous.Name, len(added)).
 			WithHint("choose an owner with the same roles, or confirm the hosts by also editing the association")
 	}

@@ -36,20 +36,27 @@ func (parts Parts) Reach(n *fleet.Node) (s Standing) {
 	return s
 }
 
+// Called is a runbook that a task or step starts.
+type Called struct {
+	Name    string
+	Version *fleet.DefinitionVersion
+}
+
 // maxOutlookRunbooks limits how many nested runbooks one outlook examines.
 const maxOutlookRunbooks = 100
 
 // outlook collects the parts and the first problem of one definition.
 type outlook struct {
-	of       *fleet.Definition
-	parts    Parts
-	problem  error
-	runbooks int                        // examined so far
-	callers  []*fleet.DefinitionVersion // the runbooks that are being examined
+	of      *fleet.Definition
+	parts   Parts
+	problem error
+	called  []Called
+	callers []*fleet.DefinitionVersion // the runbooks that are being examined
 }
 
-// Outlook returns the parts of a version of a window, association or runbook, and why it would fail.
-func Outlook(v state.View, d *fleet.Definition, version *fleet.DefinitionVersion, in Input) (Parts, error) {
+// Outlook returns the parts of a version of a window, association or runbook, the runbooks that it
+// starts, and why it would fail.
+func Outlook(v state.View, d *fleet.Definition, version *fleet.DefinitionVersion, in Input) (Parts, []Called, error) {
 	o, content := &outlook{of: d}, v.DefinedContent(version.Content)
 	r := &run{View: v, in: in, owner: v.Owner(state.OwnerName(version), version.Stamp)}
 	switch d.Type { // each problem includes the error of parsing
@@ -68,7 +75,7 @@ func Outlook(v state.View, d *fleet.Definition, version *fleet.DefinitionVersion
 	for _, task := range r.tasks() {
 		o.addTask(r, &task)
 	}
-	return o.parts, o.problem
+	return o.parts, o.called, o.problem
 }
 
 func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
@@ -82,7 +89,7 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 		}
 		given := runbook.Given(task.Parameters, fleet.FromPerson)
 		if version, err := r.FindVersion(fleet.RunbookType, name, selector); err == nil { // Problem reports the error
-			o.addRunbook(r, name, version, &runbook.Child{Parameters: given, TargetParameter: task.TargetParameter}, " of "+part.Name)
+			part.Secrets = o.addRunbook(r, name, version, &runbook.Child{Parameters: given, TargetParameter: task.TargetParameter}, " of "+part.Name)
 		}
 	case r.owner.Limited() || task.Document != "":
 		if b, err := r.bind(task, bind.SamplePseudoParameters(task.Name)); err == nil {
@@ -96,13 +103,17 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 }
 
 // addRunbook adds the steps whose inputs are known before the run. If a task or step starts the
-// runbook, start has its inputs, and suffix names it. Otherwise both are empty.
-func (o *outlook) addRunbook(parent *run, name string, version *fleet.DefinitionVersion, start *runbook.Child, suffix string) {
+// runbook, start has its inputs, and suffix names it. Otherwise both are empty. It returns the
+// secrets of the steps that run on the host in start.TargetParameter.
+func (o *outlook) addRunbook(parent *run, name string, version *fleet.DefinitionVersion, start *runbook.Child, suffix string) (secrets []string) {
 	book, err := Runbook(parent.View, version)
-	if err != nil || parent.owner == nil || slices.Contains(o.callers, version) || o.runbooks == maxOutlookRunbooks {
-		return
+	if err != nil || parent.owner == nil || slices.Contains(o.callers, version) || len(o.called) == maxOutlookRunbooks {
+		return nil
 	}
-	o.callers, o.runbooks = append(o.callers, version), o.runbooks+1
+	if start != nil {
+		o.called = append(o.called, Called{name, version})
+	}
+	o.callers = append(o.callers, version)
 	defer func() { o.callers = o.callers[:len(o.callers)-1] }()
 	r := &run{View: parent.View, in: parent.in, owner: parent.owner, book: book, source: version, e: fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}}}
 	for _, s := range book.Steps {
@@ -134,17 +145,24 @@ func (o *outlook) addRunbook(parent *run, name string, version *fleet.Definition
 		case s.Action == runbook.ActionRunbook:
 			if c, err := s.Child(scope); check(err) {
 				if child, version, err := r.childRunbook(c.Runbook); check(err) {
-					o.addRunbook(r, child, version, c, " of "+part.Name)
+					part.Secrets = o.addRunbook(r, child, version, c, " of "+part.Name)
 				}
 			}
 		default:
 			continue
 		}
-		if target, err := r.targetOf(s, scope); check(err) && target != nil {
+		hostScope := func(name string) (runbook.Value, error) {
+			if start != nil && name == start.TargetParameter {
+				secrets = append(secrets, part.Secrets...)
+			}
+			return scope(name)
+		}
+		if target, err := r.targetOf(s, hostScope); check(err) && target != nil {
 			part.Reach = r.reach(o.of, []fleet.WindowTarget{*target}, need)
 			o.parts = append(o.parts, part)
 		}
 	}
+	return secrets
 }
 
 // expectedValue returns the value that a parameter has in every unattended run.

@@ -119,9 +119,12 @@ func (c *comparison) compareHosts() bool {
 	var outside, unmatched, removed, gained []*fleet.Node
 	notifies := c.old.Type.Name == fleet.NotificationType // it has no targets
 	for _, n := range c.before.nodes {
-		switch now := c.after.store.Node(n.ID); {
-		case c.old.Parts.Reach(n) != derive.Covered:
-			if c.changed.Owner != c.old.Owner && now != nil && c.old.Parts.Reach(n) != derive.Dropped && c.changed.Parts.Reach(now) == derive.Covered {
+		was, now := c.old.Parts.Reach(n), c.after.store.Node(n.ID)
+		switch handover := c.changed.Owner != c.old.Owner && now != nil; {
+		case handover && was == derive.Dropped && c.changed.Parts.Reach(now) != derive.Covered:
+			outside = append(outside, n) // HostsDropped ends with the old owner
+		case was != derive.Covered:
+			if handover && was != derive.Dropped && c.changed.Parts.Reach(now) == derive.Covered {
 				gained = append(gained, n)
 			}
 		case now == nil:
@@ -171,7 +174,10 @@ func (c *comparison) compareParts() {
 // compareEdits reports what an edit of the work itself switches off.
 func (c *comparison) compareEdits() {
 	if gone := slices.DeleteFunc(slices.Clone(c.old.elements), func(e string) bool { return slices.Contains(c.changed.elements, e) }); len(gone) > 0 && c.changed.Stopped == "" {
-		c.report(fleet.EffectNarrows, "", "removes %[2]s from %[1]s", fleet.FewOf(gone))
+		c.report(fleet.EffectNarrows, "", "removes or replaces part of %s: %s", fleet.FewOf(gone))
+	}
+	if end := c.changed.end; end != "" && (c.old.end == "" || end < c.old.end) {
+		c.report(fleet.EffectEnds, "", "stops %s after %s", end)
 	}
 	if c.changed.start > c.old.start {
 		c.report(fleet.EffectSkips, "", "makes %s skip its runs until %s", c.changed.start)

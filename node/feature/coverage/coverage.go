@@ -49,6 +49,7 @@ type Work struct {
 	ungranted map[string][]*fleet.Node // by secret, the covered hosts that cannot read it
 	elements  []string                 // what an edit can remove, such as "the schedule" or "task restart"
 	start     string                   // the start date of a window, if it is in the future
+	end       string                   // the end date of a window
 	remedy    string                   // how to make it work again, or for longer
 	missing   bool                     // it stopped because something that it uses is gone
 	warnings  []fleet.Warning
@@ -213,6 +214,12 @@ func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) flee
 		return view
 	}
 	view.Hosts = new(0)
+	lacking := map[fleet.NodeID]string{}
+	for _, secret := range slices.Sorted(maps.Keys(w.ungranted)) {
+		for _, n := range w.ungranted[secret] {
+			lacking[n.ID] = "no grant for the secret " + secret
+		}
+	}
 	byReason := map[string][]*fleet.Node{}
 	for _, n := range s.nodes {
 		var reason string
@@ -222,7 +229,7 @@ func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) flee
 		case standing == derive.Unmatched || !sees(n.ID):
 			continue
 		default:
-			reason = cmp.Or(w.Stopped, unable(n.ID))
+			reason = cmp.Or(w.Stopped, unable(n.ID), lacking[n.ID])
 		}
 		byReason[reason] = append(byReason[reason], n)
 	}

@@ -1,9 +1,7 @@
 package coverage
 
 import (
-	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -62,7 +60,7 @@ func (w *Work) setOwner(name fleet.OperatorName) {
 
 func (s *Survey) addWindow(d *fleet.Definition) {
 	w, _ := s.addOwned(d, d.Newest())
-	parts, problem := derive.Outlook(s.store.View, d, d.Newest(), s.in)
+	parts, called, problem := derive.Outlook(s.store.View, d, d.Newest(), s.in)
 	w.stop(problem)
 	if content, calendar, err := derive.Calendar(s.store.View, d.Newest()); err == nil {
 		s.checkSchedule(w, content.Schedule, calendar)
@@ -74,6 +72,7 @@ func (s *Survey) addWindow(d *fleet.Definition) {
 		if day, _, _ := strings.Cut(content.StartDate, "T"); day > s.now().UTC().Format(time.DateOnly) {
 			w.start = day
 		}
+		w.end = content.EndDate
 		pins := runbook.Pins{}
 		for _, task := range content.Tasks {
 			w.elements = append(w.elements, "task "+task.Name)
@@ -83,7 +82,7 @@ func (s *Survey) addWindow(d *fleet.Definition) {
 				addPins(pins, entry.DocumentType, task.Pinned)
 			}
 		}
-		s.checkPins(w, pins)
+		s.checkPins(w, pins, called...)
 	}
 	s.setParts(w, parts...)
 }
@@ -120,11 +119,11 @@ func (s *Survey) readFreezes() (all []freeze) {
 func (s *Survey) addAssociation(d *fleet.Definition) {
 	version := d.Newest()
 	w, _ := s.addOwned(d, version)
-	parts, problem := derive.Outlook(s.store.View, d, version, s.in)
+	parts, _, problem := derive.Outlook(s.store.View, d, version, s.in)
 	w.stop(problem)
 	// After a failed rollout, hosts keep an earlier version, which has its own owner.
 	if r := s.store.Rollouts(d.Name); r.Active != nil && r.Active.Source != version.Index && r.Open == nil && !derive.Outdated(s.store.View, d.Name) {
-		if parts, problem = derive.Outlook(s.store.View, d, s.store.SourceOf(&r.Active.Execution), s.in); fleet.KindOf(problem) == fleet.Denied {
+		if parts, _, problem = derive.Outlook(s.store.View, d, s.store.SourceOf(&r.Active.Execution), s.in); fleet.KindOf(problem) == fleet.Denied {
 			w.stop(problem)
 		}
 	}
@@ -147,43 +146,21 @@ func (s *Survey) addRunbook(d *fleet.Definition) {
 		return // it runs only with the permissions of whoever starts it
 	}
 	w, owner := s.addOwned(d, version)
-	parts, problem := derive.Outlook(s.store.View, d, version, s.in)
+	parts, called, problem := derive.Outlook(s.store.View, d, version, s.in)
 	if w.stop(problem); triggered {
 		var reads []string
-		for i, t := range book.Triggers {
-			w.elements = append(w.elements, fmt.Sprintf("trigger %d", i+1))
+		for _, t := range book.Triggers {
+			w.elements = append(w.elements, "the trigger "+t.Pattern)
 			reads = append(reads, notification.Reads(&fleet.Notification{Pattern: t.Pattern})...)
 		}
 		s.checkEvents(w, owner, version, reads)
 	}
-	var pins runbook.Pins
-	if json.Unmarshal([]byte(version.Attributes[runbook.PinnedAttribute]), &pins) == nil {
-		s.checkPins(w, pins)
+	for i := 0; err == nil && i < len(book.Steps); i++ {
+		w.elements = append(w.elements, "step "+book.Steps[i].Name)
 	}
+	s.checkPins(w, pinsOf(version), called...)
 	s.checkOwner(w, time.Time{})
 	s.setParts(w, parts...)
-}
-
-func addPins(to runbook.Pins, typ string, pinned map[string]fleet.DocumentPin) runbook.Pins {
-	for reference, pin := range pinned {
-		to[typ+"/"+reference] = pin
-	}
-	return to
-}
-
-// checkPins warns about references that now resolve to other content than they are pinned to.
-func (s *Survey) checkPins(w *Work, pins runbook.Pins) {
-	var outdated []string
-	for _, key := range slices.Sorted(maps.Keys(pins)) {
-		typ, reference, _ := strings.Cut(key, "/")
-		name, selector := fleet.CutSelector(reference)
-		if now, err := s.store.FindVersion(typ, name, selector); err == nil && now.Content.String() != pins[key].SHA256 {
-			outdated = append(outdated, fmt.Sprintf("version %d of %s instead of %d", pins[key].Version, name, now.N))
-		}
-	}
-	if outdated != nil && w.Stopped == "" {
-		w.warn(warning.PinOutdated.With(w.Noun, w.Name, fleet.FewOf(outdated)))
-	}
 }
 
 // checkEvents warns if an owner may read fewer events than when a version was stored.
@@ -207,7 +184,7 @@ func (s *Survey) addNotification(d *fleet.Definition) {
 		w.elements = append(w.elements, "the preset "+preset)
 	}
 	if n.Pattern != "" {
-		w.elements = append(w.elements, "the pattern")
+		w.elements = append(w.elements, "the pattern "+strings.Join(strings.Fields(n.Pattern), " "))
 	}
 	if s.checkCA(w, n.CA); slices.Contains(n.On, notification.Heartbeat) {
 		return
@@ -251,6 +228,9 @@ func (s *Survey) addGrant(d *fleet.Definition) {
 		var parts derive.Parts
 		for _, r := range g.Readers {
 			parts = append(parts, derive.Part{Name: "the entry for " + r.Hosts(), Reach: byLabels(r.Is)})
+			for _, user := range r.Users {
+				w.elements = append(w.elements, "the account "+user+" on "+r.Hosts())
+			}
 		}
 		s.setParts(w, parts...)
 	}

@@ -3,6 +3,7 @@ package standing
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,7 +32,7 @@ func Remarks(ctx context.Context, api *client.Client, typ, name string) (warning
 	}
 	for _, c := range all {
 		named := slices.ContainsFunc(c.Warnings, func(w fleet.Warning) bool {
-			return w.Code == warning.HostsDropped.Code || w.Code == warning.HostsLeftOut.Code
+			return w.Code == warning.HostsDropped.Code || w.Code == warning.HostsLeftOut.Code || w.Code == warning.SecretNotGranted.Code
 		})
 		if c.Stopped == "" {
 			warnings = append(warnings, slices.DeleteFunc(c.Warnings, func(w fleet.Warning) bool { return w.Code == warning.NoHosts.Code && name != "" })...)
@@ -80,4 +81,19 @@ func ParseCode(text string) (string, error) {
 		return "", operator.Usagef("unknown warning code %.64q", text).WithHint("list the current warnings with: fleet warning ls")
 	}
 	return kind.Code, nil
+}
+
+// IndirectEffects returns the warnings that removing operators causes in work that they do not
+// own, such as a window that needs their grant.
+func IndirectEffects(ctx context.Context, api *client.Client, names []fleet.OperatorName) []fleet.Warning {
+	var changes []fleet.ProposedChange
+	for _, name := range names {
+		body, _ := json.Marshal(fleet.DeleteOperatorRequest{Name: string(name)}) // a string always encodes
+		changes = append(changes, fleet.ProposedChange{Operation: ops.DeleteOperator.Name, Body: body})
+	}
+	result, err := Preview(ctx, api, changes, false)
+	if err != nil && !fleet.UnknownOperation.In(err) {
+		return []fleet.Warning{{Message: "cannot check what else this change stops: " + err.Error()}}
+	}
+	return SideEffects(slices.DeleteFunc(result.Consequences, func(c fleet.Consequence) bool { return c.Effect != fleet.EffectWarns }))
 }

@@ -130,6 +130,8 @@ var (
 		"{type} {name} has been paused since {time}", "fleet {command} resume {name}")
 	PinOutdated = define("PinOutdated", Notice, "A pinned document has a newer default",
 		"{type} {name} still uses {versions}", "to use the current versions, put or apply {type} {name} again")
+	NestedPinOutdated = PinOutdated.variant("{type} {name} still uses {versions}, through runbook {runbook}",
+		"to use the current versions, put or apply runbook {runbook} again, and then {type} {name}")
 	PortClosed = define("PortClosed", Problem, "A future voter cannot be reached directly",
 		"{cause}", "{steps}")
 	QuorumCertificateExpiring = define("QuorumCertificateExpiring", Critical, "A voter's certificate expires soon",
@@ -179,7 +181,7 @@ var (
 		"{type} {name} runs for the last time at {time}", "extend the schedule, or remove it: fleet {command} rm {name}")
 	ScheduleEnded    = ScheduleEnding.variant("the schedule of {type} {name} has ended", ScheduleEnding.Remedy)
 	SecretNotGranted = define("SecretNotGranted", Problem, "Standing work uses a secret that its hosts cannot read",
-		"{type} {name} cannot run: no grant gives the secret {secret} to {hosts}", "add one with: fleet param grant put {secret} --label KEY=VALUE")
+		"{type} {name} cannot run: no grant gives the secret {secret} to {hosts}", "check fleet param grant ls; add a grant with: fleet param grant put {secret} --label KEY=VALUE")
 	SessionsNotRecorded = define("SessionsNotRecorded", Problem, "Sessions may not be recorded",
 		"recording policies have no effect on {hosts}: the agent needs an upgrade", "upgrade the agent: fleet upgrade --help")
 	RecordingPoliciesStale = SessionsNotRecorded.variant("recording policies may be outdated on {hosts}",
