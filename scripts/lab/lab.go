@@ -301,7 +301,14 @@ func (l *Lab) createWorld() {
 
 // inGroups is a command that runs in the given control groups.
 func (l *Lab) inGroups(groups []string, args ...string) *exec.Cmd {
-	const join = `for g in $1; do echo $$ >"$g/cgroup.procs" || exit 125; done; shift; exec "$@"`
+	// When a host's systemd reloads, it removes empty groups, including the one for logins.
+	const join = `for g in $1; do
+	tries=0
+	until { echo $$ >"$g/cgroup.procs"; } 2>/dev/null; do
+		[ "${g##*/}" = login ] && [ $((tries += 1)) -le 10 ] || { echo "lab: cannot join $g" >&2; exit 125; }
+		mkdir "$g" 2>/dev/null
+	done
+done; shift; exec "$@"`
 	cmd := exec.Command("/bin/sh", append([]string{"-c", join, "sh", strings.Join(groups, " ")}, args...)...)
 	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8"}
 	cmd.Dir = "/"
