@@ -138,7 +138,17 @@ func flood(t *testing.T, member bool) {
 		s.mu.Unlock()
 		testcheck.NoError(t, rings[i-1].UpdateRecord())
 	}
-	converged(t, rings)
+	// Gossip can miss a member, which then gets the record at its next state exchange.
+	eventually(t, 5*time.Minute, "everybody has the new records", func() bool {
+		for _, r := range rings {
+			for j := 1; j <= n; j++ {
+				if m, _ := find(r, j); m.State != Alive || m.Epoch != mustParse(t, s.records[j]).Epoch {
+					return false
+				}
+			}
+		}
+		return true
+	})
 	a := s.attacker(t)
 	known := n
 	if member {
