@@ -12,9 +12,9 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchcmd"
 	"fleet/node/cli/querycmd"
-	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
+	"fleet/node/lib/textdiff"
 	"fleet/node/operator"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/folders"
@@ -169,7 +169,7 @@ func (e *CLI) diff(c *cli.Context, api *client.Client, found *folders.Plan) erro
 		if f.Change != folders.Update {
 			return
 		}
-		for _, line := range sending.UnifiedDiff(f.Texts()) {
+		for _, line := range textdiff.Unified(f.Texts()) {
 			fmt.Fprintln(w, "    "+kit.Escape(line))
 		}
 		for _, line := range f.AttributeLines() {

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
+	"fleet/node/lib/textdiff"
 	"fleet/node/operator/run"
 	"fleet/node/spec/nodeset"
 )
@@ -111,7 +112,7 @@ func (e *CLI) writeDiff(w io.Writer, a *Answers, raw bool) {
 			name     string
 			old, new fleet.OutputText
 		}{{"stdout", most.Stdout, i.Stdout}, {"stderr", most.Stderr, i.Stderr}} {
-			lines := UnifiedDiff(run.Text(s.old), run.Text(s.new))
+			lines := textdiff.Unified(run.Text(s.old), run.Text(s.new))
 			if len(lines) > 0 {
 				same = false
 				if s.name == "stderr" {

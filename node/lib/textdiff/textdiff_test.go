@@ -1,4 +1,4 @@
-package sending
+package textdiff
 
 import (
 	"fmt"
@@ -32,7 +32,7 @@ func TestUnifiedDiff(t *testing.T) {
 		{"two hunks", lines(1, 20), strings.NewReplacer("2\n3\n", "3\n", "18\n", "x\n").Replace(lines(1, 20)),
 			"@@ -1,5 +1,4 @@| 1|-2| 3| 4| 5|@@ -15,6 +14,6 @@| 15| 16| 17|-18|+x| 19| 20"},
 	} {
-		if got := strings.Join(UnifiedDiff(c.old, c.new), "|"); got != c.want {
+		if got := strings.Join(Unified(c.old, c.new), "|"); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
@@ -93,7 +93,7 @@ func TestDiffIsBounded(t *testing.T) {
 		fmt.Fprintf(&b, "-%d\n", i)
 	}
 	took := testcheck.CPUTime(func() {
-		if got := len(UnifiedDiff(a.String(), b.String())); got != 48_001 {
+		if got := len(Unified(a.String(), b.String())); got != 48_001 {
 			t.Errorf("%d lines", got)
 		}
 	})

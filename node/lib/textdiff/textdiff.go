@@ -1,4 +1,5 @@
-package sending
+// Package textdiff compares texts line by line.
+package textdiff
 
 import (
 	"fmt"
@@ -13,9 +14,9 @@ const diffContext = 3
 // in more lines are shown as fully replaced.
 const maxEdits = 1000
 
-// UnifiedDiff returns a line diff in the format of diff -u, without the file header. It is
+// Unified returns a line diff in the format of diff -u, without the file header. It is
 // empty for equal texts. The caller must escape the lines before printing them.
-func UnifiedDiff(old, new string) []string {
+func Unified(old, new string) []string {
 	a, b := splitLines(old), splitLines(new)
 	ops := editScript(a, b)
 	var out []string
