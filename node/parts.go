@@ -43,7 +43,7 @@ func (h *hostServices) hostParts() []namedPart {
 		{"inventory", h.inventory},
 		{"apps", h.apps},
 		{"patches", h.patches},
-		{"resources", resource.New(h)},
+		{"resources", resource.New(h).WithValues(resource.Values{Record: h.assignments.OwnRecord, Table: h.inventory.Table, Parameter: h.apps.Parameter})},
 		{"associations", h.assignments},
 		{"sessions", sessions},
 		{"file copies", transfer.New(h, sessions.Admit)},

@@ -93,7 +93,7 @@ func (c *dataCheck) input(s *Step, key string) error {
 	case s.Action == "fleet:runScript" && key == "environment":
 		_, err := c.environment(s)
 		return err
-	case (action.Resource || action.AcceptsData) && key != "validate" && !slices.Contains(controlKeys, key):
+	case (action.Resource || action.AcceptsData) && !slices.Contains([]string{"validate", "verify", "health"}, key) && !slices.Contains(controlKeys, key):
 		return nil
 	}
 	return fmt.Errorf("parameter %s comes from a host, an event or stored data, and cannot set this input: give the parameter allowedValues, or use a fixed value", name)

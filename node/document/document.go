@@ -62,6 +62,8 @@ type Document struct {
 	// Idempotent allows a host to rerun the document after a crash interrupted it. It is a fleet
 	// extension.
 	Idempotent bool
+
+	sources map[string]SourceFile // by path relative to the document; see sourcefiles.go
 }
 
 // Step is one step of a document. In a Document its inputs are as written; Resolve substitutes
@@ -80,6 +82,10 @@ type Step struct {
 	// Old is set for schemas before 2.2, where a step that does not apply to a host fails instead
 	// of being skipped.
 	Old bool
+
+	// Resolve sets these for a step that changes files.
+	Sources    []SourceFile   // what the input source names, with parents first
+	Parameters map[string]any // the document's parameters, if the input template is true
 
 	spot     spot     // location in the document
 	warnings []string // set by Resolve; see Warnings

@@ -247,6 +247,8 @@ func (r *reader) document(s spot, tree any) *Document {
 	if d.SchemaVersion == "1.2" {
 		steps, other = other, steps
 	}
+	d.sources = readSources(m[sourcesKey])
+	delete(m, sourcesKey)
 	r.keys(s, m, []string{"schemaVersion", "description", "parameters", steps, "idempotent"}, []string{other})
 	d.Description = r.text(s, m, "description")
 	if !slices.Contains(schemas, d.SchemaVersion) {

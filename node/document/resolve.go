@@ -114,6 +114,9 @@ func variable(parameter string) string {
 func (r *resolver) step(s Step) (Step, error) {
 	out := Step{Name: s.Name, Action: s.Action, Inputs: make(map[string]any, len(s.Inputs)), Old: s.Old, spot: s.spot}
 	script, sh := s.scriptInput()
+	if err := r.fileStep(&s, &out); err != nil {
+		return out, fmt.Errorf("step %s: %w", s.Name, err)
+	}
 	for _, key := range slices.Sorted(maps.Keys(s.Inputs)) {
 		v := s.Inputs[key]
 		if err := loadStored(v, r.values, r.find); err != nil {
@@ -123,6 +126,8 @@ func (r *resolver) step(s Step) (Step, error) {
 		switch {
 		case script != "" && script == key:
 			v, err = r.script(&s, v, sh)
+		case s.takesSecret(key) && out.Parameters != nil && isTemplate(v):
+			v, err = r.templateText(asText(v))
 		case s.takesSecret(key):
 			v, err = r.exactText(v)
 		case s.takesMap(key):
@@ -142,6 +147,9 @@ func (r *resolver) step(s Step) (Step, error) {
 		out.Inputs[key] = v
 	}
 	out.warnings, r.warnings = r.warnings, nil
+	if r.impliesCheck(&s) {
+		out.Inputs["check"] = "true"
+	}
 	if s.Precondition != nil {
 		out.Precondition = Precondition{}
 		for operator, arguments := range s.Precondition {

@@ -3,6 +3,7 @@ package document
 import (
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"fleet/node/fleet"
@@ -14,6 +15,9 @@ const (
 	ActionPackage    = "fleet:package"
 	ActionService    = "fleet:service"
 	ActionFile       = "fleet:file"
+	ActionLine       = "fleet:line"
+	ActionBlock      = "fleet:block"
+	ActionTree       = "fleet:tree"
 	ActionUser       = "fleet:user"
 	ActionPort       = "fleet:port"
 	ActionDomainJoin = "aws:domainJoin"
@@ -97,4 +101,56 @@ func Spelled(v any) any {
 		return asText(v)
 	}
 	return v
+}
+
+// isOn reports whether a resolved input is true.
+func isOn(v any) bool {
+	return slices.Contains([]string{"true", "yes"}, strings.ToLower(strings.TrimSpace(asText(v))))
+}
+
+// impliesCheck reports whether a resource step without the input check must only check. That is
+// so if the parameter Check is true, unless the document uses it for another purpose.
+func (r *resolver) impliesCheck(s *Step) bool {
+	if s.Inputs["check"] != nil || !actions.All[s.Action].Resource && s.Action != ActionDomainJoin || !isOn(r.values["Check"]) {
+		return false
+	}
+	return slices.ContainsFunc(r.doc.Steps, func(other Step) bool {
+		m := wholeReference.FindStringSubmatch(asText(other.Inputs["check"]))
+		return m != nil && m[1] == "Check"
+	})
+}
+
+// fileStep sets the Sources and Parameters of a resolved step.
+func (r *resolver) fileStep(s, out *Step) (err error) {
+	if !actions.All[s.Action].ChangesFiles() {
+		return nil
+	}
+	if out.Sources = r.doc.sourcesOf(s); !isOn(r.replace(s.Inputs["template"])) {
+		return nil
+	}
+	out.Parameters = map[string]any{}
+	for name := range r.doc.Parameters {
+		out.Parameters[name] = r.values[name]
+	}
+	for i, f := range out.Sources {
+		if f.IsText() && err == nil {
+			out.Sources[i].Content, err = r.templateText(f.Content)
+		}
+	}
+	return err
+}
+
+// templateText replaces the references in a template with string constants, so that no value
+// can become template code.
+func (r *resolver) templateText(text string) (string, error) {
+	if _, err := expandStored([]string{text}, r.find); err != nil {
+		return "", err
+	}
+	err := loadStored(text, r.values, r.find)
+	return reference.ReplaceAllStringFunc(text, func(ref string) string {
+		if value, ok := r.values[reference.FindStringSubmatch(ref)[1]]; ok {
+			return "{{" + strconv.Quote(asText(value)) + "}}"
+		}
+		return ref
+	}), err
 }

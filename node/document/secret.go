@@ -87,6 +87,12 @@ func secretsOf(d *Document, parameters map[string][]string, credentials []string
 				return nil, err
 			}
 			texts = append(texts, more...)
+			if steps[i].Parameters != nil { // a template
+				texts = append(texts, asText(steps[i].Parameters))
+				for _, f := range steps[i].Sources {
+					texts = append(texts, f.Content)
+				}
+			}
 			if input := actions.All[steps[i].Action].Secret; input != "" {
 				texts = append(texts, asText(steps[i].Inputs[input]))
 			}

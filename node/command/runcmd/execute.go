@@ -299,7 +299,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 		return []StepDetail{r.detail(&j.steps[0], o, r.cfg.Now(), StreamDetail{}, StreamDetail{})}, []Outcome{o}, false
 	}
 	defer dir.Close() //nolint:errcheck // a directory handle has nothing to flush
-	inline := inlineBudget(len(j.steps))
+	inline, siblings := inlineBudget(len(j.steps)), NewSiblings(j.steps)
 	var beforeReboot *StepDetail
 	restarts := 0
 	if past != nil {
@@ -331,7 +331,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 			task := &Task{
 				Command: k.Command, Attempt: k.Attempt, Ticket: e.Ticket, Exclusive: r.exclusive, Dismissed: r.dismissal(), Step: s, Number: i, Account: j.account, Env: j.env, Limits: r.cfg.Limits,
 				Dir: dir, DirPath: path, Carried: j.carried, Space: r.cfg.Space, Start: r.starter(k, j, kept, r.attended(s), &left),
-				secret: r.secret,
+				secret: r.secret, Siblings: siblings, Resumed: past != nil && hasEntries(kept),
 			}
 			r.mu.Lock()
 			task.Operator = r.known[k].operator
@@ -344,8 +344,9 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 				o, stdout, stderr = after(s, Outcome{State: fleet.Failed, Code: beforeReboot.Code}), beforeReboot.Stdout, beforeReboot.Stderr
 			case j.local != nil:
 				task.Stdout, task.Stderr = j.local.Stdout, j.local.Stderr
-				o = after(s, r.callPlugin(ctx, task))
-				j.local.StepEnded()
+				if o = after(s, r.callPlugin(ctx, task)); !left { // a resumed step prints its output again
+					j.local.StepEnded()
+				}
 			default:
 				o, stdout, stderr = r.runStep(ctx, task, beforeReboot, inline)
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -163,4 +164,10 @@ func (r *Runner) keptDirs() (names []string) {
 		}
 	}
 	return slices.Clip(names)
+}
+
+// hasEntries reports whether a directory exists and is not empty.
+func hasEntries(dir string) bool {
+	entries, _ := os.ReadDir(dir)
+	return len(entries) > 0
 }

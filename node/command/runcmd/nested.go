@@ -77,6 +77,7 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 		return failed("%v", err)
 	}
 	var outcomes []Outcome
+	siblings := NewSiblings(steps)
 	for i := range steps {
 		s := &steps[i]
 		end := before(steps, outcomes, p.plugins.status(s.Action), platform())
@@ -86,6 +87,7 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 			return StoppedOutcome(ctx, -1)
 		default:
 			inner := *t
+			inner.Siblings, inner.Resumed = siblings, t.Resumed && i == 0
 			inner.Step, inner.Number, inner.Env, inner.depth = s, (t.Number+1)*document.MaxSteps+i, mergeEnv(t.Env, env, runtime.GOOS), t.depth+1
 			o := after(s, p.plugins[s.Action].Run(ctx, &inner))
 			end = &o

@@ -55,6 +55,9 @@ type Task struct {
 	Step    *document.Step
 	Number  int // zero-based index of the step in its document
 
+	Siblings Siblings
+	Resumed  bool // the step started a process before the agent restarted
+
 	// NoReboot is set when a Transactional step runs again without the reboot that it asked for, and says why.
 	NoReboot string
 

@@ -18,6 +18,7 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/secrets"
+	"fleet/node/spec/paramstore"
 )
 
 const (
@@ -251,33 +252,41 @@ func (c *paramCache) hasGrants() bool {
 	return c.current != nil && len(c.current.Granted.Grants) > 0
 }
 
-// Secret returns a version of a parameter for use in a command. Commands read with root's permissions.
+// Secret returns a version of a parameter for use in a command.
 func (d *Apps) Secret(ctx context.Context, name string, version uint32) (string, error) {
-	value, err := d.secret(ctx, name, version, false)
-	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.NotFound { // the grant or version may be newer than the cache
-		return d.secret(ctx, name, version, true)
+	v, err := d.Parameter(ctx, name, fmt.Sprint(version))
+	if err != nil {
+		return "", err
 	}
-	return value, err
+	return v.Content, nil
 }
 
-func (d *Apps) secret(ctx context.Context, name string, version uint32, force bool) (string, error) {
+// Parameter returns a parameter for use in a command, which reads with root's permissions.
+// selector is a version, a label, or "" for the default.
+func (d *Apps) Parameter(ctx context.Context, name, selector string) (*paramstore.Version, error) {
+	v, err := d.parameter(ctx, name, selector, false)
+	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.NotFound { // the grant or version may be newer than the cache
+		return d.parameter(ctx, name, selector, true)
+	}
+	return v, err
+}
+
+func (d *Apps) parameter(ctx context.Context, name, selector string, force bool) (*paramstore.Version, error) {
 	entry, age, err := d.cache.get(ctx, force)
 	if err == nil {
 		entry, err = d.cache.unpaused(ctx, entry)
 	}
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if !entry.allows(name, func(user string) bool { return user == "root" }) {
-		return "", fleet.Errorf(fleet.Denied, "no grant lets this host read %s%s", name, d.noteDenial(age)).
+		return nil, fleet.Errorf(fleet.Denied, "no grant lets this host read %s%s", name, d.noteDenial(age)).
 			WithHint("to create a grant: fleet param grant put %s --label KEY=VALUE", name)
 	}
-	if p := entry.find(name); p != nil {
-		for i := range p.Versions {
-			if p.Versions[i].N == version {
-				return string(p.Versions[i].Value), nil
-			}
-		}
+	if v := selected(entry.find(name), selector); v != nil {
+		return v, nil
+	} else if selector == "" {
+		return nil, fleet.Errorf(fleet.NotFound, "the parameter %s does not exist", name)
 	}
-	return "", fleet.Errorf(fleet.NotFound, "version %d of %s is not available on this host", version, name)
+	return nil, fleet.Errorf(fleet.NotFound, "version %s of %s is not available on this host", selector, name)
 }

@@ -164,6 +164,7 @@ func (k *Reconciler) update(ctx context.Context) error {
 	}
 	if list.Digest() != held.Digest() {
 		k.adopt(list, held)
+		defer k.refreshOwnRecord(ctx)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -70,6 +70,8 @@ type Reconciler struct {
 
 	confirming chan struct{} // semaphore that serializes ConfirmRecordingPolicies
 
+	asking sync.Mutex // serializes OwnRecord
+
 	disk     sync.RWMutex // locked to remove files, read-locked to write a record
 	unstored bool         // the list is not on disk; only follow uses this
 

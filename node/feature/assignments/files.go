@@ -105,11 +105,11 @@ func (f files) load(id fleet.ID, node fleet.NodeID) (*association.List, map[stri
 	return list, records, err
 }
 
-// prune removes fleet's files, except the list and those named.
+// prune removes fleet's files, except the list, the host's own record and those named.
 func (f files) prune(keep []string) error {
 	entries, err := os.ReadDir(f.dir)
 	for _, e := range entries {
-		if e.Name() != listFile && !slices.Contains(keep, e.Name()) && enrol.Owns(dirName+"/"+e.Name()) {
+		if e.Name() != listFile && e.Name() != ownFile && !slices.Contains(keep, e.Name()) && enrol.Owns(dirName+"/"+e.Name()) {
 			err = errors.Join(err, os.Remove(filepath.Join(f.dir, e.Name())))
 		}
 	}

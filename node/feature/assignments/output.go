@@ -26,12 +26,25 @@ const (
 type output struct {
 	checks bool // the parameter Check is set, so Ansible only pretends to change something
 
-	mu               sync.Mutex // guards what follows
-	tail, line       []byte
-	changes          []string
-	omitted          int
-	changed, drifted bool
-	play             play
+	mu         sync.Mutex // guards what follows
+	tail, line []byte
+	report
+	play play
+}
+
+// report is the changes that a run has printed.
+type report struct {
+	Changes []string `msgpack:"c"`
+	Omitted int      `msgpack:"o,omitempty"`
+	Changed bool     `msgpack:"ch,omitempty"`
+	Drifted bool     `msgpack:"d,omitempty"`
+}
+
+// reported returns the report so far.
+func (o *output) reported() report {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.report
 }
 
 type writerFunc func([]byte)
@@ -41,9 +54,12 @@ func (f writerFunc) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func observer(parameters map[string][]string, done func(runcmd.Outcome, *output)) runcmd.Observer {
-	out := &output{checks: slices.ContainsFunc(parameters["Check"], func(v string) bool { return strings.EqualFold(v, "true") })}
-	return runcmd.Observer{Stdout: writerFunc(out.stdout), Stderr: writerFunc(out.keep), StepEnded: out.endLine, Done: func(o runcmd.Outcome) { done(o, out) }}
+func newOutput(parameters map[string][]string) *output {
+	return &output{checks: slices.ContainsFunc(parameters["Check"], func(v string) bool { return strings.EqualFold(v, "true") })}
+}
+
+func (o *output) observer(done func(runcmd.Outcome)) runcmd.Observer {
+	return runcmd.Observer{Stdout: writerFunc(o.stdout), Stderr: writerFunc(o.keep), StepEnded: o.endLine, Done: done}
 }
 
 func (o *output) keep(b []byte) {
@@ -86,11 +102,11 @@ func (o *output) endLineLocked() {
 }
 
 func (o *output) note(change string, drift bool) {
-	o.changed, o.drifted = o.changed || !drift, o.drifted || drift
-	if len(o.changes) < maxChanges {
-		o.changes = append(o.changes, clean(change, maxLine))
+	o.Changed, o.Drifted = o.Changed || !drift, o.Drifted || drift
+	if len(o.Changes) < maxChanges {
+		o.Changes = append(o.Changes, clean(change, maxLine))
 	} else {
-		o.omitted++
+		o.Omitted++
 	}
 }
 
@@ -99,8 +115,8 @@ func (o *output) result() (changes []string, tail string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.endLineLocked()
-	if changes = o.changes; o.omitted > 0 {
-		changes = append(slices.Clip(changes), fmt.Sprintf("and %d more", o.omitted))
+	if changes = o.Changes; o.Omitted > 0 {
+		changes = append(slices.Clip(changes), fmt.Sprintf("and %d more", o.Omitted))
 	}
 	return changes, strings.ToValidUTF8(string(o.tail), "")
 }
@@ -118,9 +134,9 @@ func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason stri
 		return fleet.SyncFailed, outcome.Reason
 	case outcome.State != fleet.Success || outcome.Skipped:
 		return fleet.SyncUnknown, outcome.Reason
-	case o.drifted:
+	case o.Drifted:
 		return fleet.SyncDrifted, ""
-	case o.changed:
+	case o.Changed:
 		return fleet.SyncCorrected, ""
 	}
 	return fleet.SyncInSync, ""

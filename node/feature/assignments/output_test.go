@@ -43,8 +43,8 @@ func TestOutput(t *testing.T) {
 		"skipped":              {outcome: runcmd.Outcome{Skipped: true, Reason: "platform"}, status: fleet.SyncUnknown, reason: "platform"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var out *output
-			o := observer(map[string][]string{"Check": {test.check}}, func(_ runcmd.Outcome, got *output) { out = got })
+			out := newOutput(map[string][]string{"Check": {test.check}})
+			o := out.observer(func(runcmd.Outcome) {})
 			for step := range strings.SplitSeq(test.stdout, "|") {
 				o.StepEnded()
 				_, _ = io.WriteString(o.Stdout, step)

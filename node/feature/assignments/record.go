@@ -39,6 +39,8 @@ type run struct {
 	Spawned  *journal.Spawned `msgpack:"sp,omitempty"` // the last process of an open local run
 	Retry    bool             `msgpack:"rt,omitempty"` // the run has no result, and is safe to repeat
 
+	Report *report `msgpack:"rp,omitempty"` // what the finished steps of an open local run reported
+
 	Inherited int64 `msgpack:"in,omitempty"` // when inheritLost credited the run to this revision
 
 	// These accumulate over the runs of a revision.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -171,6 +172,27 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 	if !resume {
 		r.Started, r.Boot = fleet.InstantOf(k.host.Now().UnixNano()), k.boot
 	}
+	out := newOutput(job.Parameters)
+	if r.Report != nil {
+		out.report = *r.Report
+	}
+	observer := out.observer(func(o runcmd.Outcome) {
+		if o.State == fleet.Interrupted {
+			d, err := document.Parse(job.Document)
+			r.Retry = err == nil && d.Idempotent
+		}
+		r.Retry, r.Boot = r.Retry || o.State == fleet.Undeliverable, k.boot // the run may have rebooted the host
+		k.conclude(name, r, o, out)
+	})
+	observer.StepEnded = func() {
+		out.endLine()
+		if now := out.reported(); len(now.Changes) > 0 && !reflect.DeepEqual(r.Report, &now) {
+			r.Report = &now
+			if err := k.begin(name, r); err != nil {
+				k.log.Warn("failed to record association run", "association", name, "err", err)
+			}
+		}
+	}
 	return k.host.Runner().RunLocal(ctx, runcmd.Local{
 		ID: r.CommandId, Document: job.Document, Parameters: wire.MustMarshal(job.Parameters), RunAs: job.RunAs,
 		Resume: resume, Leftover: r.Spawned,
@@ -179,14 +201,7 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 			r.Spawned = &s
 			return k.begin(name, r)
 		},
-		Observer: observer(job.Parameters, func(o runcmd.Outcome, out *output) {
-			if o.State == fleet.Interrupted {
-				d, err := document.Parse(job.Document)
-				r.Retry = err == nil && d.Idempotent
-			}
-			r.Retry, r.Boot = r.Retry || o.State == fleet.Undeliverable, k.boot // the run may have rebooted the host
-			k.conclude(name, r, o, out)
-		}),
+		Observer: observer,
 	})
 }
 
@@ -207,7 +222,8 @@ func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []str
 	if err := k.begin(mark.Name, r); err != nil {
 		k.log.Warn("failed to record association run", "association", mark.Name, "err", err)
 	}
-	return new(observer(parameters, func(o runcmd.Outcome, out *output) {
+	out := newOutput(parameters)
+	return new(out.observer(func(o runcmd.Outcome) {
 		k.conclude(mark.Name, r, o, out)
 		k.release(mark.Name)
 	}))
@@ -250,7 +266,7 @@ func (k *Reconciler) conclude(name string, r run, o runcmd.Outcome, out *output)
 
 func (k *Reconciler) finish(name string, r run, status fleet.SyncStatus, reason string) {
 	r.Ended, r.Status, r.Reason, r.Spawned = fleet.InstantOf(k.host.Now().UnixNano()), status, clean(reason, maxReason), nil
-	if r.Started == 0 {
+	if r.Report = nil; r.Started == 0 {
 		r.Started = r.Ended
 	}
 	if status != fleet.SyncInSync {

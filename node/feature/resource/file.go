@@ -1,13 +1,13 @@
 package resource
 
-// The platform-independent parts of fleet:file.
+// The platform-independent parts of the file actions.
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"runtime"
 	"strconv"
+	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -15,14 +15,15 @@ import (
 
 const maxSavedFile = 16 << 20 // bytes
 
-// fileInputs are the inputs of fleet:file.
+// fileInputs are the inputs that the file actions share.
 type fileInputs struct {
 	path, state, target, owner, group, validate string
 
-	content *string // may contain secret references; nil keeps the current content
-	mode    int     // -1 leaves it as it is
-	service fileService
-	guard   string // "true", "false", or "" to decide by path and service
+	mode           int // -1 leaves it as it is
+	service        fileService
+	verify, health string // shell commands
+	guard          string // "true", "false", or "" to decide by path and service
+	diff           bool
 }
 
 func readFileInputs(s *step) (f fileInputs, err error) {
@@ -38,42 +39,26 @@ func readFileInputs(s *step) (f fileInputs, err error) {
 	in.note(err)
 	f.service, err = newFileService(in.line("reload"), in.line("restart"))
 	in.note(err)
-	switch content, isText := s.Step.Inputs["content"].(string); {
-	case f.path == "" || f.path == "/":
+	f.verify, f.health, f.diff = strings.Join(in.texts("verify"), "\n"), strings.Join(in.texts("health"), "\n"), in.flag("diff", true)
+	in.flag("template", false)
+	if f.path == "" || f.path == "/" {
 		in.note(errors.New("input path: expected an absolute path other than /"))
-	case !isText && s.Step.Inputs["content"] != nil:
-		in.note(errors.New("input content: expected text; put it in quotes"))
-	case isText && (f.state == "present" || f.state == "file"):
-		f.content = &content
-	case content != "" && f.state != "absent":
-		in.note(errors.New("input content requires the state present"))
+	}
+	if runtime.GOOS == "windows" && f.verify+f.health != "" {
+		in.note(errors.New("the inputs verify and health are not supported on Windows"))
 	}
 	return f, in.err
 }
 
-// openContent returns the wanted content, or nil, and whether it has a secret.
-func (f fileInputs) openContent(ctx context.Context, s *step) (content []byte, secret bool, err error) {
-	if f.content == nil {
-		return nil, false, nil
+// wantedContent returns the content of a fleet:file step.
+func (s *step) wantedContent(ctx context.Context) (content, error) {
+	switch text, _ := s.Step.Inputs["content"].(string); {
+	case s.file.state == "present" || s.file.state == "file":
+		return s.inputContent(ctx, "content")
+	case s.file.state != "absent" && (text != "" || s.Step.SourcePath() != ""):
+		return content{}, errors.New("content requires the state present")
 	}
-	text, secret, err := s.OpenSecrets(ctx, *f.content)
-	return append([]byte{}, text...), secret, err
-}
-
-// lockFile locks a path. If guarded is set, it acquires the guard first.
-func (s *step) lockFile(ctx context.Context, path string, guarded bool) (release func(), err error) {
-	releaseGuard := func() {}
-	if guarded {
-		if releaseGuard, err = s.guard.hold(ctx, s); err != nil {
-			return nil, err
-		}
-	}
-	unlock, err := lockResource(ctx, path)
-	if err != nil {
-		releaseGuard()
-		return nil, err
-	}
-	return func() { unlock(); releaseGuard() }, nil
+	return content{}, nil
 }
 
 // temporaryName returns the name of a file's temporary copy. The name is deterministic, so the
@@ -81,61 +66,4 @@ func (s *step) lockFile(ctx context.Context, path string, guarded bool) (release
 // *.conf do not match it.
 func temporaryName(name string) string {
 	return ".fleet-" + fleet.Sum([]byte(name)).String()[:16] + "~"
-}
-
-// A fileWriter prepares a file change, and then calls the around callback with a function that
-// commits it. This lets the caller run code before and after the commit.
-type fileWriter func(around func(commit func() error) error) error
-
-// changeFile applies a change, and then the reload.
-func (v fileService) changeFile(ctx context.Context, s *step, path, what string, apply fileWriter) error {
-	err := s.change(what, func() error {
-		return apply(func(commit func() error) error {
-			if err := v.markPending(s, path); err != nil {
-				return err
-			}
-			return commit()
-		})
-	})
-	if err != nil {
-		return err
-	}
-	if s.check {
-		return v.change(ctx, s)
-	}
-	return v.finish(ctx, s, path)
-}
-
-// changeGuarded applies a change and its reload as one unit, under the guard. No reload is
-// left pending, because the guard rolls back an interrupted change.
-func (v fileService) changeGuarded(ctx context.Context, s *step, what string, save func() (undo, error), apply fileWriter) error {
-	reload, err := v.due(ctx, s)
-	if err != nil {
-		return err
-	}
-	if reload {
-		what += ", " + v.String()
-	}
-	return s.change(what, func() error {
-		u, err := save()
-		if err != nil {
-			return err
-		}
-		if reload && runtime.GOOS != "linux" {
-			u.Restart = v.unit
-		} else if reload {
-			u.Commands = append(u.Commands, []string{"systemctl", "daemon-reload"},
-				[]string{"systemctl", "reset-failed", "--", v.unit}, []string{"systemctl", v.command(), "--", v.unit})
-		}
-		return apply(func(commit func() error) error {
-			// The inputs are safe to use as the ID: they contain each secret's name and version, but not
-			// its value.
-			return s.guard.protect(ctx, s, guarded{ID: fmt.Sprint(s.Step.Inputs), Undo: u}, func() error {
-				if err := commit(); err != nil || !reload {
-					return err
-				}
-				return v.apply(ctx, s, true)
-			})
-		})
-	})
 }

@@ -240,7 +240,8 @@ func TestFileKeepsAttributes(t *testing.T) {
 // withService installs a systemctl whose service rejects the content "bad". The returned function
 // reads what the service has loaded.
 func (r fileRig) withService(state string) func() string {
-	dir := r.programs(map[string]string{"ln": `exec /bin/ln "$@"`, "install": `exec /usr/bin/install "$@"`, "systemctl": `PATH=/usr/bin:/bin; cd "${0%/*}"
+	replace(r.t, &reloadSettle, 0)
+	dir := r.programs(map[string]string{"systemctl": `PATH=/usr/bin:/bin; cd "${0%/*}"
 case "$*" in
 show*) printf 'Id=app.service\nLoadState=loaded\nActiveState=` + state + `\n' ;;
 *reload-or-restart*) ! [ -e broken ] && ! grep -qs bad ` + r.path("f") + ` && { cat ` + r.path("f") + ` >>loaded || true; } ;;
@@ -317,7 +318,7 @@ func TestFileGuarded(t *testing.T) {
 		{"/etc/nftables.conf", "", "", true}, {"/etc/netplan/1.yaml", "", "", true}, {"/etc/hosts", "", "false", false},
 		{"/etc/motd", "nginx.service", "", false}, {"/etc/motd", "", "true", true}, {"/srv/f", "wg-quick@wg0.service", "", true},
 	} {
-		if f := (fileSpec{path: c.path, service: fileService{unit: c.unit}, guard: c.guard}); f.guarded() != c.want {
+		if f := (fileInputs{path: c.path, service: fileService{unit: c.unit}, guard: c.guard}); f.guarded() != c.want {
 			t.Errorf("%+v", c)
 		}
 	}

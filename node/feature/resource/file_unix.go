@@ -19,83 +19,98 @@ import (
 
 // fileSpec is the wanted state of a path.
 type fileSpec struct {
-	path    string
-	kind    uint32 // such as unix.S_IFREG; 0 is absent
-	content []byte // nil leaves it as it is
-	secret  bool   // content has a secret
-	target  string
-	want    permissions
+	content
 
-	validate string
-	service  fileService
-	guard    string // "true", "false", or "" to decide by path and service
+	path   string
+	kind   uint32 // such as unix.S_IFREG; 0 is absent
+	target string
+	want   permissions
+
+	// edit, if set, computes the file's bytes from the current ones, which are nil if it is missing.
+	// A result of nil leaves it missing. The content is then only the part that edit inserts.
+	edit func(old []byte) ([]byte, error)
+	what string // describes the edit
 }
 
 var fileKinds = map[string]uint32{"present": unix.S_IFREG, "file": unix.S_IFREG, "directory": unix.S_IFDIR, "link": unix.S_IFLNK}
 
-func readFileSpec(ctx context.Context, s *step) (*fileSpec, error) {
-	in, err := readFileInputs(s)
-	if err != nil {
-		return nil, err
-	}
-	f := &fileSpec{
-		path: in.path, kind: fileKinds[in.state], target: in.target, want: permissions{mode: in.mode},
-		validate: in.validate, service: in.service, guard: in.guard,
-	}
+// newFileSpec returns a fileSpec with a step's path and permissions.
+func newFileSpec(ctx context.Context, s *step, kind uint32) (f fileSpec, err error) {
+	in := s.file
+	f = fileSpec{path: in.path, kind: kind, target: in.target, want: permissions{mode: in.mode}}
 	switch {
 	case f.kind == 0: // state absent ignores the other inputs, so users need not remove them
 		return f, nil
 	case (f.target != "") != (f.kind == unix.S_IFLNK):
-		return nil, errors.New("state \"link\" and input \"target\" must be used together")
+		return f, errors.New(`state "link" and input "target" must be used together`)
 	case f.want.mode >= 0 && f.kind == unix.S_IFLNK:
-		return nil, errors.New("input mode: a symbolic link has no mode")
-	case f.validate != "" && !strings.Contains(f.validate, "%s"):
-		return nil, errors.New("input validate must contain %s, which is replaced by the path of the new content")
+		return f, errors.New("input mode: a symbolic link has no mode")
+	case in.validate != "" && !strings.Contains(in.validate, "%s"):
+		return f, errors.New("input validate must contain %s, which is replaced by the path of the new content; to check all files in place, use verify")
 	}
-	if f.want.uid, err = s.lookUpID(ctx, "passwd", in.owner); err != nil {
-		return nil, err
+	if f.want.uid, err = s.lookUpID(ctx, "passwd", in.owner); err == nil {
+		f.want.gid, err = s.lookUpID(ctx, "group", in.group)
 	}
-	if f.want.gid, err = s.lookUpID(ctx, "group", in.group); err != nil {
-		return nil, err
-	}
-	f.content, f.secret, err = in.openContent(ctx, s)
 	return f, err
 }
 
 func ensureFile(ctx context.Context, s *step) error {
-	f, err := readFileSpec(ctx, s)
+	f, err := newFileSpec(ctx, s, fileKinds[s.file.state])
+	if err == nil {
+		f.content, err = s.wantedContent(ctx)
+	}
 	if err != nil {
 		return err
 	}
+	return f.ensure(ctx, s)
+}
+
+// ensure makes one pass over the path.
+func (f *fileSpec) ensure(ctx context.Context, s *step) error {
 	s.subject = "file " + f.path
-	release, err := s.lockFile(ctx, f.path, f.guarded())
+	release, err := lockResource(ctx, f.path)
 	if err != nil {
 		return err
 	}
 	defer release()
 	e, err := openEntry(f.path, f.kind == unix.S_IFDIR && !s.check && !s.verifying)
 	switch missing := errors.Is(err, fs.ErrNotExist); {
-	case missing && f.kind == 0:
-		return f.service.finish(ctx, s, f.path)
+	case missing && s.file.state == "absent":
+		return nil
 	case missing: // in check mode, an earlier step may be about to create it
+		s.printDiff(&entry{path: f.path}, f.bytes, f.content)
 		return s.change("create", func() error { return fmt.Errorf("the directory %s does not exist", filepath.Dir(f.path)) })
 	case err != nil:
 		return err
 	}
 	defer e.close()
+	own := f.content
+	if f.edit != nil {
+		if f.bytes, err = e.edited(f.edit); f.bytes == nil {
+			return err
+		}
+	}
 	c, err := f.compare(e)
-	switch {
-	case err != nil:
+	if err == nil && f.secret {
+		err = s.markSecret(e)
+	}
+	if err != nil || len(c.what) == 0 {
 		return err
-	case len(c.what) == 0:
-		return f.service.finish(ctx, s, f.path)
 	}
-	what := strings.Join(c.what, ", ")
-	apply := func(around func(commit func() error) error) error { return f.apply(ctx, s, e, c, around) }
-	if f.guarded() {
-		return f.service.changeGuarded(ctx, s, what, func() (undo, error) { return f.undoFor(e) }, apply)
+	if c.replace && f.kind == unix.S_IFREG {
+		s.printDiff(e, f.bytes, own)
 	}
-	return f.service.changeFile(ctx, s, f.path, what, apply)
+	return s.change(strings.Join(c.what, ", "), func() error {
+		if s.file.guarded() && (e.movable || e.exposed()) { // that user could prevent the rollback
+			return errors.New("cannot prepare a rollback, because another user can write to a directory in the path; set guard to false")
+		}
+		return f.apply(e, c, func(temporary string, commit func() error) error {
+			if err := f.runValidation(ctx, s, temporary); err != nil {
+				return err
+			}
+			return s.commitFile(f.path, func() (savedFile, error) { return e.save(!c.replace && f.kind != 0) }, commit)
+		})
+	})
 }
 
 // fileChange is how an entry differs from a fileSpec.
@@ -113,7 +128,7 @@ func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
 		return fileChange{what: []string{"remove"}}, nil
 	case has == 0:
 		return fileChange{[]string{"create"}, true, f.initialPermissions()}, nil
-	case has == unix.S_IFLNK && f.content != nil:
+	case has == unix.S_IFLNK && f.bytes != nil:
 		return fileChange{[]string{"replace the symbolic link with a file"}, true, f.initialPermissions()}, nil
 	case has != f.kind:
 		return c, fmt.Errorf("%s is %s, not %s", f.path, kindName(has), kindName(f.kind))
@@ -121,13 +136,13 @@ func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
 		return c, fmt.Errorf("%s belongs to user ID %d in a shared directory; set the owner to write a secret to it", f.path, e.stat.Uid)
 	case e.target != f.target:
 		c.what = []string{fmt.Sprintf("set the target (was %.200q)", e.target)}
-	case f.content != nil:
-		old, err := e.content(len(f.content) + 1)
+	case f.bytes != nil:
+		old, err := e.content(len(f.bytes) + 1)
 		if err != nil {
 			return c, err
 		}
-		if !bytes.Equal(old, f.content) {
-			c.what = []string{"set the content"}
+		if !bytes.Equal(old, f.bytes) {
+			c.what = []string{cmp.Or(f.what, "set the content")}
 		}
 	}
 	has := e.permissions()
@@ -151,9 +166,11 @@ func (f *fileSpec) initialPermissions() permissions {
 	p := f.want
 	switch {
 	case p.mode >= 0:
+	case f.secret && f.executable:
+		p.mode = 0o700
 	case f.secret:
 		p.mode = 0o600
-	case f.kind == unix.S_IFDIR:
+	case f.kind == unix.S_IFDIR || f.executable:
 		p.mode = 0o755
 	default:
 		p.mode = 0o644
@@ -177,24 +194,22 @@ func (f *fileSpec) permissionsAfter(has permissions, kind uint32) permissions {
 	if p.mode = has.mode; f.secret {
 		p.mode &^= 0o007
 	}
+	if f.executable && p.mode&0o100 == 0 {
+		p.mode |= p.mode & 0o444 >> 2
+	}
 	if kind == unix.S_IFREG && (p.uid != has.uid || p.gid != has.gid) { // as chown does
 		p.mode &^= unix.S_ISUID | unix.S_ISGID
 	}
 	return p
 }
 
-// apply prepares and validates a change, and then calls the around callback with a function
-// that commits it.
-func (f *fileSpec) apply(ctx context.Context, s *step, e *entry, c fileChange, around func(commit func() error) error) error {
+// apply prepares a change, and calls install with a function that commits it. If there is new
+// content, install also gets the path of its temporary copy.
+func (f *fileSpec) apply(e *entry, c fileChange, install func(temporary string, commit func() error) error) error {
 	if c.replace && f.kind == unix.S_IFREG {
-		return e.write(f.content, c.to, func(path string, commit func() error) error {
-			if err := f.runValidation(ctx, s, path); err != nil {
-				return err
-			}
-			return around(commit)
-		})
+		return e.write(f.bytes, c.to, install)
 	}
-	return around(func() error {
+	return install("", func() error {
 		switch {
 		case f.kind == 0:
 			return e.remove()
@@ -208,10 +223,10 @@ func (f *fileSpec) apply(ctx context.Context, s *step, e *entry, c fileChange, a
 }
 
 func (f *fileSpec) runValidation(ctx context.Context, s *step, path string) error {
-	if f.validate == "" {
+	if s.file.validate == "" || path == "" {
 		return nil
 	}
-	script := strings.NewReplacer(`'%s'`, `"$1"`, `"%s"`, `"$1"`, `%s`, `"$1"`).Replace(f.validate)
+	script := strings.NewReplacer(`'%s'`, `"$1"`, `"%s"`, `"$1"`, `%s`, `"$1"`).Replace(s.file.validate)
 	stdout, err := s.read(ctx, "sh", "-c", script, "validate", path)
 	e, rejected := errors.AsType[*exitError](err)
 	switch {
@@ -220,6 +235,5 @@ func (f *fileSpec) runValidation(ctx context.Context, s *step, path string) erro
 	case f.secret:
 		return fmt.Errorf("not changed: the validate command exited with code %d; its output is hidden because the content has a secret", e.code)
 	}
-	fmt.Fprint(s.Stderr, stdout, e.stderr)
-	return fmt.Errorf("not changed: %w", &exitError{"the validate command", e.code, cmp.Or(e.stderr, stdout)})
+	return fmt.Errorf("not changed: %w", s.rejection("validate", e.code, strings.ReplaceAll(stdout+e.stderr, path, f.path)))
 }

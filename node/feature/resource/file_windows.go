@@ -13,7 +13,7 @@ import (
 )
 
 // checkForWindows rejects the inputs that only Unix supports.
-func (f fileInputs) checkForWindows() error {
+func (f *fileInputs) checkForWindows() error {
 	switch {
 	case f.state == "absent": // state absent ignores the other inputs, so users need not remove them
 	case f.state == "link" || f.target != "":
@@ -38,21 +38,17 @@ type fileSpec struct {
 var fileKinds = map[string]fileKind{"present": kindFile, "file": kindFile, "directory": kindDirectory}
 
 func ensureFile(ctx context.Context, s *step) error {
-	in, err := readFileInputs(s)
-	if err != nil {
-		return err
-	}
+	in := s.file
 	if err := in.checkForWindows(); err != nil {
 		return err
 	}
-	content, secret, err := in.openContent(ctx, s)
+	c, err := s.wantedContent(ctx)
 	if err != nil {
 		return err
 	}
 	s.subject = "file " + in.path
-	f, key := fileSpec{fileKinds[in.state], content, secret || in.mode >= 0}, strings.ToLower(in.path)
-	guard := in.guard == "true" || in.guard == "" && strings.HasSuffix(key, `\system32\drivers\etc\hosts`)
-	release, err := s.lockFile(ctx, key, guard)
+	f := fileSpec{fileKinds[in.state], c.bytes, c.secret || in.mode >= 0}
+	release, err := lockResource(ctx, in.key())
 	if err != nil {
 		return err
 	}
@@ -60,7 +56,7 @@ func ensureFile(ctx context.Context, s *step) error {
 	e, err := openEntry(in.path, f.kind == kindDirectory && !s.check && !s.verifying)
 	switch missing := errors.Is(err, fs.ErrNotExist); {
 	case missing && f.kind == kindAbsent:
-		return in.service.finish(ctx, s, key)
+		return nil
 	case missing: // in check mode, an earlier step may be about to create it
 		return s.change("create", func() error { return fmt.Errorf("the directory %s does not exist", filepath.Dir(in.path)) })
 	case err != nil:
@@ -68,22 +64,23 @@ func ensureFile(ctx context.Context, s *step) error {
 	}
 	defer e.close()
 	what, commit, err := f.compare(e)
-	apply := func(around func(func() error) error) error { return around(commit) }
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s: %w", s.subject, err)
 	case what == "":
-		return in.service.finish(ctx, s, key)
+		return nil
 	}
-	// Check the service name before changing the file. Otherwise, a rerun with a corrected name
-	// would find the file up to date and skip the restart.
-	if _, err := in.service.due(ctx, s); err != nil {
-		return err
-	}
-	if guard {
-		return in.service.changeGuarded(ctx, s, what, e.save, apply)
-	}
-	return in.service.changeFile(ctx, s, key, what, apply)
+	return s.change(what, func() error { return s.commitFile(in.path, e.save, commit) })
+}
+
+// Only Unix has these actions; step.admit rejects them.
+var ensureLine, ensureBlock, ensureTree action
+
+// key identifies the path in locks and markers.
+func (f *fileInputs) key() string { return strings.ToLower(f.path) }
+
+func (f *fileInputs) guarded() bool {
+	return f.guard == "true" || f.guard == "" && strings.HasSuffix(f.key(), `\system32\drivers\etc\hosts`)
 }
 
 // compare returns the change that an entry needs; what is "" if there is none.
@@ -126,16 +123,16 @@ func (f fileSpec) compare(e *entry) (what string, commit func() error, err error
 }
 
 // save returns the undo data that restores an entry.
-func (e *entry) save() (undo, error) {
+func (e *entry) save() (savedFile, error) {
 	if e.kind == kindAbsent {
-		return undo{Files: []savedFile{{Path: e.path, Absent: true}}}, nil
+		return savedFile{Path: e.path, Absent: true}, nil
 	}
 	if e.kind != kindFile || e.info.FileSizeHigh > 0 || e.info.FileSizeLow > maxSavedFile {
-		return undo{}, fmt.Errorf("cannot prepare a rollback: the path must be a regular file of at most %d bytes; set guard to false", maxSavedFile)
+		return savedFile{}, errCannotSave
 	}
 	content, err1 := e.content(maxSavedFile)
 	sddl, err2 := readSDDL(e.file)
-	return undo{Files: []savedFile{{Path: e.path, Content: content, SDDL: sddl}}}, errors.Join(err1, err2)
+	return savedFile{Path: e.path, Content: content, SDDL: sddl}, errors.Join(err1, err2)
 }
 
 func (f savedFile) restore() error {

@@ -31,6 +31,7 @@ type entry struct {
 	file       *os.File    // set for a regular file or a directory
 	target     string      // set for a symbolic link
 	movable    bool        // another user can rename a directory in the path
+	hidden     bool        // other users cannot enter a directory in the path
 }
 
 func fd(f *os.File) int { return int(f.Fd()) }
@@ -58,8 +59,9 @@ func openEntry(path string, parents bool) (*entry, error) {
 		}
 		parent := e.path
 		_ = e.dir.Close() // read-only, or nil
-		e = &entry{path: filepath.Join(parent, name), name: name, dir: e.file, movable: e.movable || e.dir != nil && e.replaceable()}
+		e = &entry{path: filepath.Join(parent, name), name: name, dir: e.file, movable: e.movable || e.dir != nil && e.replaceable(), hidden: e.hidden}
 		err = e.load()
+		e.hidden = e.hidden || e.dirStat.Mode&0o001 == 0
 		if err == nil && len(rest) > 0 && parents && e.kind() == 0 {
 			err = e.mkdir(permissions{-1, -1, 0o755})
 		}

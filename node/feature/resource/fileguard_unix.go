@@ -2,21 +2,19 @@
 
 package resource
 
-// Changes of files that can cut the host off from the fleet.
+// Which files can cut the host off from the fleet, and how files are saved and restored.
 
 import (
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
-
-	"fleet/node/lib/private"
 )
 
 // networkPaths are prefixes of the paths of firewall and network configuration.
@@ -32,7 +30,10 @@ var networkServices = []string{
 	"networking", "network", "systemd-networkd", "systemd-resolved", "NetworkManager", "wicked", "wg-quick",
 }
 
-func (f *fileSpec) guarded() bool {
+// key identifies the path in locks and markers.
+func (f *fileInputs) key() string { return f.path }
+
+func (f *fileInputs) guarded() bool {
 	if f.guard != "" {
 		return f.guard == "true"
 	}
@@ -41,62 +42,105 @@ func (f *fileSpec) guarded() bool {
 		return path == "/etc/hosts" || strings.HasPrefix(path, "/etc/resolver/")
 	}
 	name, _, _ := strings.Cut(strings.TrimSuffix(f.service.unit, ".service"), "@")
-	return slices.Contains(networkServices, name) || slices.ContainsFunc(networkPaths, func(p string) bool { return strings.HasPrefix(f.path, p) })
+	return slices.Contains(networkServices, name) || slices.ContainsFunc(networkPaths, func(p string) bool { return strings.HasPrefix(f.path+"/", p) })
 }
 
-// undoFor returns the undo record that restores an entry's current state.
-func (f *fileSpec) undoFor(e *entry) (u undo, err error) {
-	p := e.permissions()
-	switch kind := e.kind(); {
-	case e.movable || e.exposed(): // a rollback reopens the path, which another user could redirect
-		return u, errors.New("cannot prepare a rollback, because another user can write to a directory in the path; set guard to false")
-	case kind == 0:
-		u.Files = []savedFile{{Path: e.path, Absent: true}}
-		return u, nil
-	case kind == unix.S_IFLNK:
-		u.Commands = [][]string{{"ln", "-sfn", "--", e.target, e.path}}
-	case kind == unix.S_IFDIR:
-		u.Commands = [][]string{{"install", "-d", "-o", fmt.Sprint(p.uid), "-g", fmt.Sprint(p.gid), "-m", fmt.Sprintf("%05o", p.mode), "--", e.path}}
-	case kind != unix.S_IFREG || e.stat.Size > maxSavedFile:
-		return u, fmt.Errorf("cannot prepare a rollback of a special file or of more than %d bytes; set guard to false", maxSavedFile)
-	default:
-		info, err := e.file.Stat()
-		if err != nil {
-			return u, err
-		}
-		content, err := e.content(maxSavedFile)
-		if err != nil {
-			return u, err
-		}
-		u.Files = []savedFile{{Path: e.path, Content: content, UID: p.uid, GID: p.gid, Mode: info.Mode()}}
-	}
-	if lookPath("restorecon") != "" {
-		u.Commands = append(u.Commands, []string{"restorecon", "--", e.path})
-	}
-	return u, nil
-}
+// specialBits maps the mode bits of package fs to those of the kernel.
+var specialBits = map[fs.FileMode]int{fs.ModeSetuid: unix.S_ISUID, fs.ModeSetgid: unix.S_ISGID, fs.ModeSticky: unix.S_ISVTX}
 
-func (f savedFile) restore() error {
-	dir := filepath.Dir(f.Path)
-	if f.Absent {
-		if err := os.Remove(f.Path); errors.Is(err, fs.ErrNotExist) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		return private.SyncDir(dir)
+// save returns the record that restores an entry's current state.
+func (e *entry) save(sameContent bool) (savedFile, error) {
+	f := savedFile{Path: e.path, Absent: e.kind() == 0, UID: int(e.stat.Uid), GID: int(e.stat.Gid), Target: e.target, SameContent: sameContent}
+	withContent := e.kind() == unix.S_IFREG && !sameContent
+	switch {
+	case !utf8.ValidString(e.path + e.target): // JSON would alter it
+		return f, errors.New("cannot prepare a rollback, because the name is not UTF-8")
+	case f.Absent || e.kind() == unix.S_IFLNK:
+		return f, nil
+	case e.file == nil || withContent && e.stat.Size > maxSavedFile:
+		return f, errCannotSave
 	}
-	temp, err := os.CreateTemp(dir, ".fleet-*")
+	info, err := e.file.Stat()
 	if err != nil {
+		return f, err
+	}
+	f.Mode = info.Mode()
+	if f.Attributes, err = attributes(e.file); err == nil && withContent {
+		f.Content, err = e.content(maxSavedFile)
+	}
+	return f, err
+}
+
+// attributes returns a file's extended attributes, which include its ACL and SELinux label.
+func attributes(f *os.File) (map[string][]byte, error) {
+	all, buffer := map[string][]byte{}, make([]byte, 64<<10)
+	n, err := unix.Flistxattr(fd(f), buffer)
+	if errors.Is(err, unix.ENOTSUP) || runtime.GOOS != "linux" {
+		return all, nil
+	} else if err != nil {
+		return nil, err
+	}
+	for name := range strings.FieldsFuncSeq(string(buffer[:n]), func(r rune) bool { return r == 0 }) {
+		if n, err = unix.Fgetxattr(fd(f), name, buffer); err != nil {
+			return nil, err
+		}
+		all[name] = slices.Clone(buffer[:n])
+	}
+	delete(all, "security.evm") // the kernel computes it
+	return all, nil
+}
+
+func (f savedFile) spec() *fileSpec {
+	spec := &fileSpec{path: f.Path, kind: unix.S_IFREG, target: f.Target, want: permissions{f.UID, f.GID, int(f.Mode.Perm())}}
+	for bit, value := range specialBits {
+		if f.Mode&bit != 0 {
+			spec.want.mode |= value
+		}
+	}
+	switch {
+	case f.Absent:
+		spec.kind = 0
+	case f.Target != "":
+		spec.kind, spec.want.mode = unix.S_IFLNK, -1
+	case f.Mode.IsDir():
+		spec.kind = unix.S_IFDIR
+	case !f.SameContent:
+		spec.bytes = append([]byte{}, f.Content...)
+	}
+	return spec
+}
+
+// restore changes only what differs, so it succeeds if the change itself was refused.
+func (f savedFile) restore() error {
+	e, err := openEntry(f.Path, false)
+	if f.Absent && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR)) {
+		return nil
+	} else if err != nil {
 		return err
 	}
-	defer os.Remove(temp.Name())
-	_, err = temp.Write(f.Content)
-	if err = errors.Join(err, temp.Chown(f.UID, f.GID), temp.Chmod(f.Mode), temp.Sync(), temp.Close()); err != nil {
+	defer e.close()
+	spec := f.spec()
+	if spec.kind == unix.S_IFLNK && e.kind() == unix.S_IFREG {
+		return e.symlink(f.Target, spec.want)
+	}
+	c, err := spec.compare(e)
+	if err != nil || len(c.what) == 0 || f.SameContent && e.kind() == 0 {
 		return err
 	}
-	if err := os.Rename(temp.Name(), f.Path); err != nil {
+	err = spec.apply(e, c, func(_ string, commit func() error) error { return commit() })
+	if f.Absent && errors.Is(err, unix.ENOTEMPTY) { // the service has put its own files there
+		return nil
+	} else if err != nil || len(f.Attributes) == 0 {
 		return err
 	}
-	return private.SyncDir(dir)
+	_ = e.file.Close() // read-only, or nil
+	if err := errors.Join(e.load(), e.checkLinks()); err != nil || e.permissions() != spec.want {
+		return err // another user may have replaced the file
+	}
+	for name, value := range f.Attributes {
+		if err := unix.Fsetxattr(fd(e.file), name, value, 0); err != nil && !errors.Is(err, unix.ENOTSUP) {
+			return fmt.Errorf("%s: restore %s: %w", f.Path, name, err)
+		}
+	}
+	return nil
 }

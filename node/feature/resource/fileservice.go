@@ -11,15 +11,18 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
-	"fleet/node/lib/rmtree"
+	"fleet/node/lib/sleep"
+	"fleet/node/system/service"
 )
 
-// reloadsDir has an empty marker file for each pending reload. The marker is created before
-// the change, so that the next run retries a reload that failed or was interrupted.
+// reloadsDir has an empty marker file for each pending reload. It is created if a rollback
+// fails, so that later runs retry the reload. Release 0.3.0 created one for every change.
 const reloadsDir = "reloads"
 
 // fileService is the service that reads a file. The zero value is none.
@@ -69,108 +72,112 @@ func (v fileService) markPending(s *step, path string) error {
 	return errors.Join(private.Replace(marker, nil, 0o600), private.SyncDir(filepath.Dir(filepath.Dir(marker))))
 }
 
-// finish performs the pending reload, if there is one.
-func (v fileService) finish(ctx context.Context, s *step, path string) error {
-	if v.unit == "" {
-		return nil
+func (v fileService) isPending(s *step, path string) (bool, error) {
+	_, err := os.Stat(v.marker(s, path))
+	if v.unit == "" || errors.Is(err, fs.ErrNotExist) {
+		return false, nil
 	}
-	if _, err := os.Stat(v.marker(s, path)); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	if err := v.change(ctx, s); err != nil || s.check || s.verifying {
-		return err
-	}
-	return os.Remove(v.marker(s, path))
-}
-
-func (v fileService) change(ctx context.Context, s *step) error {
-	if due, err := v.due(ctx, s); !due {
-		return err
-	}
-	return s.change(v.String(), func() error { return v.apply(ctx, s, false) })
+	return err == nil, err
 }
 
 // due reports whether the service needs a reload or restart. A stopped service stays stopped,
 // and reads the file when it starts. A failed one is started, since the previous content may
-// have caused the failure.
-func (v fileService) due(ctx context.Context, s *step) (bool, error) {
-	if v.unit == "" {
-		return false, nil
-	}
+// have caused the failure. A restart runs a oneshot unit that never stays active.
+func (v fileService) due(ctx context.Context, s *step) (due, running bool, err error) {
 	if runtime.GOOS != "linux" {
 		return v.daemonDue(ctx, s, systemDaemon(s, v.unit))
 	}
 	u, err := showUnit(ctx, s, v.unit)
-	if err == nil && u["LoadState"] == "not-found" && !s.check {
+	due = u["ActiveState"] != "inactive" || v.verb == "restart" && isJob(u)
+	switch missing := u["LoadState"] == "not-found"; {
+	case err != nil:
+	case s.check: // an earlier step may install the unit
+	case missing && slices.ContainsFunc(s.file.tx.changed, func(path string) bool { return isUnitPath(path) && filepath.Base(path) == v.unit }):
+		due = false // the transaction removed it
+	case due || u["LoadState"] != "masked":
 		err = u.Usable()
 	}
 	if err != nil {
-		return false, fmt.Errorf("%s: %s: %w", s.subject, v, err)
+		return false, false, fmt.Errorf("%s: %s: %w", s.subject, v, err)
 	}
-	return u["ActiveState"] != "inactive", nil
+	return due, u.Running(), nil
 }
 
-// apply starts only one step process, because a restarted agent reattaches to processes by
-// position. Under the guard it starts none: a restarted agent rolls the change back, and would
-// then mistake the earlier reload for that of its own attempt.
-func (v fileService) apply(ctx context.Context, s *step, guarded bool) error {
+func isJob(u service.Unit) bool { return u["Type"] == "oneshot" && u["RemainAfterExit"] != "yes" }
+
+// reloadSettle is how long a service must survive a reload, which can be a mere signal. Tests replace it.
+var reloadSettle = time.Second
+
+// apply reloads or restarts the service, and reports whether that interrupted it. It starts no
+// process that outlives the agent: a restarted agent rolls the change back, and would then
+// mistake the earlier reload for that of its own attempt.
+func (v fileService) apply(ctx context.Context, s *step) (interrupted bool, err error) {
 	if runtime.GOOS != "linux" {
-		return v.restartDaemon(ctx, s, systemDaemon(s, v.unit), guarded)
+		if err := restartDaemon(ctx, systemDaemon(s, v.unit)); err != nil {
+			return true, fmt.Errorf("%s: %w", v, err)
+		}
+		return true, nil
 	}
-	unit := &unitStep{step: s}
-	err := unit.load(ctx, v.unit)
-	if err == nil && unit.unit["NeedDaemonReload"] == "yes" {
-		err = runDetached(ctx, []string{"systemctl", "daemon-reload"})
+	unit, began := &unitStep{step: s}, time.Now()
+	if err := unit.load(ctx, v.unit); err != nil {
+		return false, fmt.Errorf("%s: %w", v, err)
 	}
-	if err == nil && unit.unit["ActiveState"] == "failed" { // clears the start limit
+	before := unit.unit
+	if before["NeedDaemonReload"] == "yes" {
+		err = runDetached(ctx, daemonReload)
+	}
+	if err == nil && before["ActiveState"] == "failed" { // clears the start limit
 		err = runDetached(ctx, []string{"systemctl", "reset-failed", "--", v.unit})
 	}
-	if err == nil && guarded {
-		_, err = s.read(ctx, "systemctl", "--no-ask-password", v.command(), "--", v.unit)
-	} else if err == nil {
-		err = unit.systemctl(ctx, v.command(), "--", v.unit)
-	}
-	before := unit.unit["InvocationID"]
 	if err == nil {
-		err = unit.load(ctx, v.unit)
+		_, err = s.read(ctx, "systemctl", "--no-ask-password", v.command(), "--", v.unit)
 	}
-	if err == nil && (!unit.unit.Running() || unit.unit["InvocationID"] != before) {
+	if exitCode(err) > 0 {
+		err = fmt.Errorf("it failed (see journalctl -u %s)", v.unit)
+	} else if err == nil && v.verb == "reload" {
+		sleep.For(ctx, reloadSettle)
+	}
+	err = cmp.Or(err, unit.load(ctx, v.unit))
+	interrupted = !unit.unit.Running() || unit.unit["InvocationID"] != before["InvocationID"]
+	if err == nil && interrupted && !isJob(before) {
 		err = unit.staysUp(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", v, err)
+		return interrupted, fmt.Errorf("%s: %s", v, cmp.Or(s.file.tx.journalCause(ctx, s, began), err.Error()))
 	}
-	return nil
+	return interrupted, nil
 }
 
-// restarting is the marker key (normally a file path) that records a restart in progress.
-// Without that marker, a daemon that fleet stopped but failed to start would look
-// intentionally stopped.
-const restarting = "restarting"
+// addUndo makes a rollback reload or restart the service.
+func (v fileService) addUndo(u *undo) {
+	if runtime.GOOS != "linux" {
+		u.Restart = v.unit
+		return
+	}
+	reset := []string{"sh", "-c", `systemctl reset-failed -- "$1" || true`, "sh", v.unit} // fails if the unit is not loaded
+	u.Commands = append(u.Commands, reset, []string{"systemctl", v.command(), "--", v.unit})
+}
 
-func (v fileService) daemonDue(ctx context.Context, s *step, d daemon) (bool, error) {
+// undoAfterCrash covers a crash before the reload: after a reboot, the service has started, or
+// failed, with only some of the new files.
+func (v fileService) undoAfterCrash() undo {
+	if runtime.GOOS != "linux" || v.unit == "" {
+		return undo{}
+	}
+	const script = `[ "$(systemctl is-active -- "$2")" = inactive ] || { systemctl reset-failed -- "$2"; systemctl "$1" -- "$2"; }`
+	return undo{Commands: [][]string{daemonReload, {"sh", "-c", script, "sh", v.command(), v.unit}}}
+}
+
+// daemonDue is due for Windows and macOS. With a pending reload, the daemon may be one that
+// fleet stopped but failed to start.
+func (v fileService) daemonDue(ctx context.Context, s *step, d daemon) (due, running bool, err error) {
 	st, err := settledStatus(ctx, d)
 	if err == nil && st.missing && !s.check {
 		err = errNoService
 	}
 	if err != nil {
-		return false, fmt.Errorf("%s: %s: %w", s.subject, v, err)
+		return false, false, fmt.Errorf("%s: %s: %w", s.subject, v, err)
 	}
-	_, err = os.Stat(v.marker(s, restarting))
-	return st.state == daemonRunning || !st.barred && (st.state == daemonFailed || err == nil), nil
-}
-
-func (v fileService) restartDaemon(ctx context.Context, s *step, d daemon, guarded bool) (err error) {
-	if !guarded { // a guarded change needs no marker: its rollback restarts the daemon
-		err = v.markPending(s, restarting)
-	}
-	if err == nil {
-		err = restartDaemon(ctx, d)
-	}
-	if err != nil {
-		return fmt.Errorf("%s: %w", v, err)
-	}
-	return rmtree.All(v.marker(s, restarting))
+	running = st.state == daemonRunning
+	return running || !st.barred && (st.state == daemonFailed || s.file.pending), running, nil
 }

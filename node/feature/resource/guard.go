@@ -1,6 +1,6 @@
 package resource
 
-// The guard rolls back a change that cuts the host off from the fleet. An action uses it so:
+// The guard rolls back a change that fails or cuts the host off from the fleet. Usage:
 //
 //	release, err := s.guard.hold(ctx, s) // before it reads the state that it may change
 //	...
@@ -16,6 +16,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"reflect"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -58,7 +59,22 @@ type guarded struct {
 
 	// MustVerify rejects the change if its effect on connectivity cannot be tested.
 	MustVerify bool
+
+	Local bool // the change cannot affect connectivity, so that is not tested
 }
+
+// disruption is the error of a change that interrupted a service. Scheduled runs back off, as
+// after a change that cut the host off.
+type disruption struct{ error }
+
+func disruptionIf(interrupted bool, err error) error {
+	if interrupted && err != nil {
+		return disruption{err}
+	}
+	return err
+}
+
+var errRollbackFailed = errors.New("the rollback failed")
 
 // guardState is the content of guardFile.
 type guardState struct {
@@ -115,7 +131,8 @@ type guard struct {
 	holder atomic.Pointer[step]
 
 	// Only the guard's holder may use these.
-	restored  bool // fleet's nftables table has been loaded
+	open      *guardState // set while protect applies a change
+	restored  bool        // fleet's nftables table has been loaded
 	firewalld firewalldCache
 }
 
@@ -223,7 +240,7 @@ func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() er
 	}
 
 	var w links.Witnesses
-	if m, ok := g.host.(Member); ok {
+	if m, ok := g.host.(Member); ok && !c.Local {
 		w = m.Witnesses()
 	}
 	before := baseline(ctx, w, scheduled)
@@ -242,7 +259,12 @@ func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() er
 	if err := g.store(st); err != nil {
 		return fmt.Errorf("not applied: cannot store the rollback: %w", err)
 	}
+	g.open = st
+	defer func() { g.open = nil }()
 	if err := apply(); err != nil {
+		if errors.As(err, &disruption{}) {
+			st.remember(err.Error(), 1)
+		}
 		return g.rollBack(ctx, st, err, 1)
 	}
 	lost := verify(ctx, w, before)
@@ -267,6 +289,17 @@ func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() er
 	return err
 }
 
+// undo returns the undo record of the change that protect is applying, for apply to amend.
+func (g *guard) undo() *undo { return &g.open.Pending.Undo }
+
+// storeUndo makes an amended undo record survive a crash.
+func (g *guard) storeUndo() error {
+	if err := g.store(g.open); err != nil {
+		return fmt.Errorf("cannot store the rollback: %w", err)
+	}
+	return nil
+}
+
 // rollBack reverts the pending change, even if ctx has ended, and returns the step's error.
 // An undo that keeps failing is dropped, because it would overwrite later changes.
 func (g *guard) rollBack(ctx context.Context, st *guardState, cause error, attempts int) error {
@@ -282,7 +315,10 @@ func (g *guard) rollBack(ctx context.Context, st *guardState, cause error, attem
 	}
 	if err != nil {
 		g.log().Error("rollback failed", "subject", pending.Subject, "cause", cause, "err", err)
-		return fmt.Errorf("%w; the rollback failed: %w", cause, err)
+		return fmt.Errorf("%w; %w: %w", cause, errRollbackFailed, err)
+	}
+	if reflect.ValueOf(pending.Undo).IsZero() { // nothing had changed yet
+		return cause
 	}
 	g.log().Warn("change rolled back", "subject", pending.Subject, "cause", cause)
 	return fmt.Errorf("rolled back: %w", cause)

@@ -5,8 +5,10 @@ package resource
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,11 +21,14 @@ type undo struct {
 	Files    []savedFile `json:"files,omitempty"`
 	Commands [][]string  `json:"commands,omitempty"` // a program's name and its arguments
 
+	// Entries are restored first, in reverse order. Release 0.3.0 would misread them in Files.
+	Entries []savedFile `json:"entries,omitempty"`
+
 	Restart  string         `json:"restart,omitempty"` // a service of Windows or macOS
 	Firewall *savedFirewall `json:"firewall,omitempty"`
 }
 
-// savedFile is a regular file as it was before a change.
+// savedFile is a path as it was before a change.
 type savedFile struct {
 	Path    string      `json:"path"`
 	Absent  bool        `json:"absent,omitempty"` // restoring removes the file
@@ -32,6 +37,11 @@ type savedFile struct {
 	GID     int         `json:"gid"`
 	Mode    fs.FileMode `json:"mode"`
 	SDDL    string      `json:"sddl,omitempty"` // owner and ACL on Windows
+
+	// Only Entries use these, and a Mode with a file type.
+	Target      string            `json:"target,omitempty"`      // of a symbolic link
+	SameContent bool              `json:"sameContent,omitempty"` // only the permissions change
+	Attributes  map[string][]byte `json:"attributes,omitempty"`
 }
 
 const undoCommandTimeout = 2 * time.Minute
@@ -39,11 +49,18 @@ const undoCommandTimeout = 2 * time.Minute
 // run continues after an error, to revert as much as possible.
 func (u undo) run(ctx context.Context) error {
 	var errs []error
+	for _, f := range slices.Backward(u.Entries) {
+		errs = append(errs, f.restore())
+	}
 	for _, f := range u.Files {
 		errs = append(errs, f.restore())
 	}
 	for _, args := range u.Commands {
-		errs = append(errs, runDetached(ctx, args))
+		err := runDetached(ctx, args)
+		if err != nil && len(u.Entries) > 0 && errors.Join(errs...) == nil {
+			err = fmt.Errorf("the old files are back, but %w", err)
+		}
+		errs = append(errs, err)
 	}
 	if runtime.GOOS != "linux" && u.Restart != "" {
 		ctx, cancel := context.WithTimeout(ctx, undoCommandTimeout)

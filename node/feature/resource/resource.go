@@ -1,5 +1,5 @@
-// Package resource implements the idempotent actions: package, service, file, user, port and
-// domain join.
+// Package resource implements the idempotent actions: files, packages, services, accounts,
+// kernel settings, ports and domain joins.
 //
 // Each compares the host with its inputs, and changes only what differs. Comparing happens in
 // the agent, so a run that changes nothing is cheap. Programs that change the host are started
@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"time"
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
@@ -25,7 +26,8 @@ type action func(ctx context.Context, s *step) error
 
 // Part provides the resource actions as command plugins. They share one rollback guard.
 type Part struct {
-	guard *guard
+	guard  *guard
+	values Values
 }
 
 // New returns the Part for host.
@@ -44,6 +46,9 @@ func (p *Part) Plugins() runcmd.Plugins {
 		document.ActionPackage:    plugin{p, ensurePackage},
 		document.ActionService:    plugin{p, ensureService},
 		document.ActionFile:       plugin{p, ensureFile},
+		document.ActionLine:       plugin{p, ensureLine},
+		document.ActionBlock:      plugin{p, ensureBlock},
+		document.ActionTree:       plugin{p, ensureTree},
 		document.ActionUser:       plugin{p, ensureUser},
 		document.ActionPort:       plugin{p, ensurePort},
 		document.ActionDomainJoin: plugin{p, ensureDomain},
@@ -73,13 +78,27 @@ const exitReboot = 3010
 
 // Run implements runcmd.Plugin.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
-	timeout, err := t.Step.Timeout()
-	if err != nil {
-		return runcmd.Outcome{State: fleet.Failed, Code: -1, Reason: err.Error()}
+	if actions.All[t.Step.Action].ChangesFiles() {
+		return p.part.runFileSteps(ctx, t)
+	}
+	return runLimited(ctx, t, []*document.Step{t.Step}, func(ctx context.Context) error {
+		return p.converge(ctx, &step{Task: t, guard: p.part.guard})
+	})
+}
+
+// runLimited calls run with the sum of the steps' timeouts, and converts its error.
+func runLimited(ctx context.Context, t *runcmd.Task, steps []*document.Step, run func(context.Context) error) runcmd.Outcome {
+	var timeout time.Duration
+	for _, s := range steps {
+		own, err := s.Timeout()
+		if err != nil {
+			return runcmd.Outcome{State: fleet.Failed, Code: -1, Reason: err.Error()}
+		}
+		timeout += own
 	}
 	limited, cancel := context.WithTimeoutCause(ctx, timeout, errTimedOut)
 	defer cancel()
-	err = p.converge(limited, &step{Task: t, guard: p.part.guard})
+	err := run(limited)
 	switch reason, skipped := errors.AsType[skip](err); {
 	case err == nil:
 		return runcmd.Outcome{State: fleet.Success}
@@ -96,8 +115,8 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: err.Error()}
 }
 
-// converge repeats an action until a pass finds nothing to change.
-func (p plugin) converge(ctx context.Context, s *step) (err error) {
+// admit checks that a step can run on this host, and reads its input check.
+func (s *step) admit() (err error) {
 	if s.check, err = s.flag("check", false); err != nil {
 		return err
 	}
@@ -109,11 +128,21 @@ func (p plugin) converge(ctx context.Context, s *step) (err error) {
 	case !s.Account.Own: // the agent would read and write files with its own permissions
 		return fmt.Errorf("%s cannot run as another user", s.Step.Action)
 	}
+	return nil
+}
+
+// converge repeats an action until a pass finds nothing to change.
+func (p plugin) converge(ctx context.Context, s *step) error {
+	if err := s.admit(); err != nil {
+		return err
+	}
 	for pass := 1; ; pass++ {
 		s.differences, s.verifying = nil, pass == maxPasses
 		switch err := p.ensure(ctx, s); {
 		case err != nil:
 			return err
+		case len(s.differences) == 0 && pass == 1 && s.Resumed && !s.check:
+			return s.change("finished while the agent restarted", func() error { return nil })
 		case len(s.differences) == 0 && pass == 1:
 			fmt.Fprintf(s.Stdout, "unchanged: %s\n", s.subject)
 			return nil

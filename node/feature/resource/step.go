@@ -29,6 +29,8 @@ type step struct {
 	guard   *guard
 	subject string // set by the action, such as "service nginx"
 
+	file *fileStep // set if the action changes files
+
 	check       bool     // only report differences
 	verifying   bool     // this is the last pass, which changes nothing
 	differences []string // found in this pass
@@ -50,9 +52,9 @@ func (s *step) change(what string, do func() error) error {
 			return fmt.Errorf("%s: %w", s.subject, err)
 		}
 	}
-	if !slices.Contains(s.reported, what) {
-		s.reported = append(s.reported, what)
-		fmt.Fprintf(s.Stdout, "%s%s: %s\n", prefix, s.subject, what)
+	if line := prefix + s.subject + ": " + what; !slices.Contains(s.reported, line) {
+		s.reported = append(s.reported, line)
+		fmt.Fprintln(s.Stdout, line)
 	}
 	return nil
 }

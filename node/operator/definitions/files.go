@@ -33,6 +33,9 @@ func DecodeFile(path string, b []byte) (name string, content []byte, err error) 
 	if err == nil && len(strings.TrimSpace(string(content))) == 0 {
 		err = errors.New("file is empty")
 	}
+	if err == nil {
+		content, _, err = folder.EmbedSources(path, content)
+	}
 	if err != nil {
 		return "", nil, fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
 	}

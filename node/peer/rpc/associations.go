@@ -48,3 +48,11 @@ type OnceRunsRequest struct {
 type OnceRunsResponse struct {
 	Receipt []byte `msgpack:"r,omitempty"`
 }
+
+// OwnRecord is the name and labels of the calling host, for its templates.
+type OwnRecord struct {
+	Epoch  uint32            `msgpack:"e"`
+	Index  uint64            `msgpack:"i"` // the log index of the host's row
+	Name   string            `msgpack:"n"`
+	Labels map[string]string `msgpack:"l,omitempty"`
+}

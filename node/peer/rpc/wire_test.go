@@ -133,6 +133,7 @@ func samples() []any {
 		&JobsResponse{Jobs: [][]byte{[]byte("job")}},
 		&OnceRunsRequest{Receipts: [][]byte{[]byte("receipt")}, Drop: []string{"db"}, Name: "web", Revision: "revision"},
 		&OnceRunsResponse{Receipt: []byte("receipt")},
+		&OwnRecord{Epoch: 2, Index: 7, Name: "web1", Labels: map[string]string{"role": "web"}},
 		&HeartbeatRequest{Level: 6},
 		&HeartbeatResponse{NextRoot: &fleet.RootKeyConfirmation{Key: "key", Due: 1795300000, Approval: []byte("approval")}},
 		&RenewResponse{Root: []byte("root")},

@@ -5,6 +5,8 @@
 // how an action's inputs are validated or resolved once it is released.
 package actions
 
+import "slices"
+
 // Descriptor describes one action. The zero value is an action that runs only on Linux.
 type Descriptor struct {
 	Inputs      []string            // set for scripts, resources and actions with Required; other plugins validate their own inputs
@@ -57,6 +59,16 @@ var Flag = []string{"true", "false", "yes", "no"}
 
 var scriptInputs = []string{"runCommand", "workingDirectory", "timeoutSeconds"}
 
+// fileInputs returns the inputs of an action that changes files.
+func fileInputs(own ...string) []string {
+	return slices.Concat([]string{"path"}, own, []string{"template", "owner", "group", "mode", "validate", "reload", "restart", "verify", "health", "diff", "guard"})
+}
+
+var editChoices = map[string][]string{"check": Flag, "state": {"present", "absent"}, "create": Flag, "template": Flag, "diff": Flag, "guard": Flag}
+
+// ChangesFiles reports whether the action takes part in file transactions.
+func (d Descriptor) ChangesFiles() bool { return slices.Contains(d.Inputs, "reload") }
+
 // All has the descriptor of every action by name. It is read-only.
 var All = map[string]Descriptor{
 	"aws:runShellScript":        {Inputs: scriptInputs, Required: "runCommand", Shell: Bourne, Change: "scripts", Windows: Skipped, MacOS: NeverRun},
@@ -83,9 +95,21 @@ var All = map[string]Descriptor{
 		Change:  "services", Windows: Tested, MacOS: NeverRun,
 	},
 	"fleet:file": {
-		Resource: true, Inputs: []string{"path", "state", "content", "target", "owner", "group", "mode", "validate", "reload", "restart", "guard"},
+		Resource: true, Inputs: fileInputs("state", "content", "source", "target"),
 		Choices: map[string][]string{"check": Flag, "state": {"present", "file", "directory", "link", "absent"}, "guard": Flag},
 		Secret:  "content", Change: "files", Windows: Tested, MacOS: NeverRun,
+	},
+	"fleet:line": {
+		Resource: true, Inputs: fileInputs("state", "line", "regexp", "insertAfter", "insertBefore", "create"),
+		Choices: editChoices, Secret: "line",
+	},
+	"fleet:block": {
+		Resource: true, Inputs: fileInputs("state", "block", "source", "marker", "insertAfter", "insertBefore", "create"),
+		Choices: editChoices, Secret: "block",
+	},
+	"fleet:tree": {
+		Resource: true, Inputs: fileInputs("source", "directoryMode", "purge", "keep"),
+		Choices: map[string][]string{"check": Flag, "purge": Flag, "template": Flag, "diff": Flag, "guard": Flag},
 	},
 	"fleet:user": {
 		Resource: true, Secret: "passwordHash",

@@ -77,7 +77,9 @@ func (i *Item) Equal(j *Item) bool {
 
 // Read reads a folder, and reports the errors of all its files together. It ignores hidden
 // files and files that are not YAML, JSON or SQL. Symbolic links are followed.
-func Read(dir string) ([]*Item, error) {
+func Read(dir string) ([]*Item, error) { return readFolder(dir, false) }
+
+func readFolder(dir string, lenient bool) ([]*Item, error) {
 	info, err := os.Stat(dir)
 	if err != nil {
 		return nil, err
@@ -91,14 +93,13 @@ func Read(dir string) ([]*Item, error) {
 		problems = []error{err}
 		places   = map[string]string{}
 	)
-	for _, file := range files {
-		path := filepath.Join(dir, filepath.FromSlash(file))
-		found, err := readFile(path, file)
-		if err != nil {
-			problems = append(problems, fmt.Errorf("%s: %w", path, err))
+	for _, file := range readFiles(dir, files, lenient) {
+		path := file.path
+		if file.err != nil {
+			problems = append(problems, fmt.Errorf("%s: %w", path, file.err))
 			continue
 		}
-		for _, item := range found {
+		for _, item := range file.items {
 			if other, duplicate := places[item.Key()]; duplicate {
 				problems = append(problems, fmt.Errorf("%s: %s is also defined in %s", path, item.Name, other))
 				continue

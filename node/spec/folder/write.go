@@ -28,7 +28,7 @@ func Open(dir string) (*Folder, error) {
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
 		return &Folder{Dir: dir}, nil
 	}
-	items, err := Read(dir)
+	items, err := readFolder(dir, true)
 	if err != nil {
 		return nil, err
 	}

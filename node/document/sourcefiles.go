@@ -1,0 +1,200 @@
+package document
+
+// The input source of a file step names a file or directory beside the document. A client
+// appends those files to the document under sourcesKey, so they are versioned, signed and
+// delivered with it. The author's text and line numbers stay as they are.
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
+	"fleet/node/spec/actions"
+)
+
+const sourcesKey = "sourceFiles"
+
+// SourceType is the type of a SourceFile.
+type SourceType string
+
+// Values of SourceType.
+const (
+	SourceRegular    SourceType = "file"
+	SourceExecutable SourceType = "executable"
+	SourceDirectory  SourceType = "directory"
+)
+
+// SourceFile is a file or directory that is stored with a document.
+type SourceFile struct {
+	Path    string // set in Step.Sources: relative to the step's source, which itself is "."
+	Type    SourceType
+	Content string
+}
+
+// IsText reports whether the file can be a template.
+func (f SourceFile) IsText() bool {
+	return utf8.ValidString(f.Content) && !strings.ContainsRune(f.Content, 0)
+}
+
+// storedSource is the stored form of a SourceFile. Type is last, because the parser trims the
+// end of a document.
+type storedSource struct {
+	Text   string     `json:"text,omitempty"`
+	Base64 []byte     `json:"base64,omitempty"`
+	Type   SourceType `json:"type"`
+}
+
+// readSources returns nil if any entry is malformed. That cannot make the document invalid,
+// because earlier releases ignore the key. Instead, each step with a source fails.
+func readSources(v any) map[string]SourceFile {
+	entries, _ := v.(map[string]any)
+	var all map[string]SourceFile
+	for name, entry := range entries {
+		fields, _ := entry.(map[string]any)
+		var f SourceFile
+		for key, value := range fields {
+			text, ok := value.(string)
+			switch key {
+			case "type":
+				f.Type = SourceType(text)
+			case "text":
+				f.Content = text
+			default:
+				decoded, err := base64.StdEncoding.DecodeString(text)
+				f.Content, ok = string(decoded), ok && key == "base64" && err == nil
+			}
+			if !ok || len(fields) > 2 {
+				return nil
+			}
+		}
+		if name != path.Clean(name) || !slices.Contains([]SourceType{SourceRegular, SourceExecutable, SourceDirectory}, f.Type) {
+			return nil
+		}
+		if all == nil {
+			all = map[string]SourceFile{}
+		}
+		all[name] = f
+	}
+	return all
+}
+
+// SourcePath returns the path that a file step's input source names, or "".
+func (s *Step) SourcePath() string {
+	if a := actions.All[s.Action]; !a.ChangesFiles() || !slices.Contains(a.Inputs, "source") || s.inputLine("source") == "" {
+		return ""
+	}
+	return path.Clean(s.inputLine("source"))
+}
+
+func (d *Document) sourcesOf(s *Step) []SourceFile {
+	root := s.SourcePath()
+	top, ok := d.sources[root]
+	if !ok {
+		return nil
+	}
+	top.Path = "."
+	all := []SourceFile{top}
+	for _, name := range slices.Sorted(maps.Keys(d.sources)) {
+		if rest, below := strings.CutPrefix(name, root+"/"); below && fs.ValidPath(rest) {
+			all = append(all, SourceFile{rest, d.sources[name].Type, d.sources[name].Content})
+		}
+	}
+	return all
+}
+
+// WithSources returns content, the text of d, with files appended. Their keys are paths
+// relative to the document.
+func (d *Document) WithSources(content []byte, files map[string]SourceFile) ([]byte, error) {
+	switch {
+	case len(files) == 0 || maps.Equal(files, d.sources):
+		return content, nil
+	case d.sources != nil:
+		return nil, fmt.Errorf("the section %s differs from the source files beside the document: remove either that section or the files", sourcesKey)
+	}
+	joined, err := appendSources(content, files)
+	if errors.Is(err, errAltered) { // the YAML is indented or ends with "...", or the parser misreads a value
+		var text string
+		if text, err = ToJSON(content); err == nil {
+			return appendSources([]byte(text), files)
+		}
+	}
+	return joined, err
+}
+
+var errAltered = errors.New("cannot add the source files to the document; remove its section " + sourcesKey + " if it has one")
+
+// appendSources verifies that hosts will read the files back exactly.
+func appendSources(content []byte, files map[string]SourceFile) ([]byte, error) {
+	stored := map[string]storedSource{}
+	for name, f := range files {
+		if stored[name] = (storedSource{Text: f.Content, Type: f.Type}); !f.IsText() {
+			stored[name] = storedSource{Base64: []byte(f.Content), Type: f.Type}
+		}
+	}
+	section, err := json.MarshalIndent(map[string]any{sourcesKey: stored}, "", "  ")
+	if err != nil {
+		return nil, err
+	}
+	if IsJSON(content) {
+		open := bytes.TrimSpace(content[:bytes.LastIndexByte(content, '}')])
+		content = slices.Concat(open, []byte(","), section[1:], []byte("\n"))
+	} else if text, err := datafile.ToYAML(section); err != nil {
+		return nil, err
+	} else {
+		content = append(trimYAML(content), text...)
+	}
+	if len(content) > MaxContent {
+		return nil, ErrSourcesTooLarge
+	}
+	if d, _ := read(content); d == nil || !maps.Equal(d.sources, files) {
+		return nil, errAltered
+	}
+	return content, nil
+}
+
+// ErrSourcesTooLarge means that a document exceeds MaxContent with its source files.
+var ErrSourcesTooLarge = fmt.Errorf("a document and its source files can have %d KiB together: split the document, or distribute large files with fleet cp", MaxContent>>10)
+
+// Readable returns a document with its source files as plain lines, so that a diff shows what
+// changed in them. Any other text is returned unchanged.
+func Readable(text string) string {
+	at := max(strings.LastIndex(text, "\n"+sourcesKey+":\n"), strings.LastIndex(text, ",\n  \""+sourcesKey+"\": {\n"))
+	if at < 0 {
+		return text
+	}
+	own := text[:at] + "\n"
+	if IsJSON([]byte(text)) {
+		own += "}\n"
+	}
+	d, _ := read([]byte(text))
+	if d == nil {
+		return text
+	}
+	if again, _ := appendSources([]byte(own), d.sources); string(again) != text { // other keys may follow the section
+		return text
+	}
+	lines := []string{own}
+	for _, name := range slices.Sorted(maps.Keys(d.sources)) {
+		f := d.sources[name]
+		if !f.IsText() {
+			f.Content = fmt.Sprintf("(binary, SHA-256 %s)\n", fleet.Sum([]byte(f.Content)))
+		} else if f.Content != "" && !strings.HasSuffix(f.Content, "\n") {
+			f.Content += "\n(no newline at the end)\n"
+		}
+		lines = append(lines, fmt.Sprintf("%s (%s)\n", name, f.Type))
+		for line := range strings.Lines(f.Content) {
+			lines = append(lines, name+": "+line)
+		}
+	}
+	return strings.Join(lines, "")
+}

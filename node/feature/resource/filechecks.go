@@ -1,0 +1,166 @@
+package resource
+
+// The checks of a transaction: systemd's units, and the inputs verify and health.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/sleep"
+)
+
+const healthTimeout = 30 * time.Second // of one attempt
+
+// healthWait is how long a failing health command is retried. Tests replace it.
+var healthWait = 10 * time.Second
+
+func (tx *transaction) checkHealth(ctx context.Context) error {
+	for began := time.Now(); ; {
+		limited, cancel := context.WithTimeout(ctx, healthTimeout)
+		err := tx.runChecks(limited, "health", func(f *fileStep) string { return f.health })
+		if cancel(); err == nil || time.Since(began) >= healthWait || !sleep.For(ctx, 2*time.Second) {
+			return err
+		}
+	}
+}
+
+// runChecks runs each distinct command that the steps have in an input.
+func (tx *transaction) runChecks(ctx context.Context, input string, commandOf func(*fileStep) string) error {
+	done := map[string]bool{"": true}
+	for _, s := range tx.steps {
+		command := commandOf(s.file)
+		if done[command] {
+			continue
+		}
+		done[command] = true
+		stdout, err := s.read(ctx, "sh", "-ec", command)
+		if e, ok := errors.AsType[*exitError](err); ok {
+			return s.rejection(input, e.code, stdout+e.stderr)
+		} else if err != nil {
+			return fmt.Errorf("the %s command did not finish: %w", input, err)
+		}
+	}
+	return nil
+}
+
+var (
+	complaint = lazyregexp.New(`(?i)error|emerg|fatal|fail|invalid|unknown|unexpected|\bbad\b|cannot|missing`)
+	word      = lazyregexp.New(`[\pL\pN]{4,}`)
+)
+
+// rejection prints the output of a check that failed, and returns an error with its most
+// informative line.
+func (s *step) rejection(input string, code int, output string) error {
+	output = s.file.tx.mask(strings.TrimSpace(output))
+	if output != "" {
+		fmt.Fprintln(s.Stderr, output)
+	}
+	summary := output
+	for line := range strings.Lines(output) {
+		if word.MatchString(line) {
+			summary = line
+		}
+		if complaint.MatchString(line) {
+			break
+		}
+	}
+	return &exitError{"the " + input + " command", code, summary}
+}
+
+// mask hides the transaction's secrets in a program's output, which can also quote a part of one.
+func (tx *transaction) mask(output string) string {
+	secrets := strings.Join(tx.secrets, "\n")
+	for line := range strings.Lines(secrets) {
+		if line = strings.TrimSpace(line); line != "" {
+			output = strings.ReplaceAll(output, line, "***")
+		}
+	}
+	return word.ReplaceAllStringFunc(output, func(w string) string {
+		if strings.Contains(secrets, w) {
+			return "***"
+		}
+		return w
+	})
+}
+
+var (
+	daemonReload = []string{"systemctl", "daemon-reload"}
+
+	unitDir = lazyregexp.New(`^/(?:etc|run|lib|usr/lib|usr/local/lib)/systemd/system(?:/([^/]+)|$)`)
+
+	// ignoredSetting matches systemd's messages about a line that has no effect.
+	ignoredSetting = lazyregexp.New(`(?i)failed to|invalid|unknown|missing|outside of section|not absolute`)
+	missingProgram = lazyregexp.New(`Command (\S+) is not executable`)
+)
+
+// isUnitPath reports whether a running systemd reads units from a path.
+func isUnitPath(file string) bool {
+	if !unitDir.MatchString(file) {
+		return false
+	}
+	_, err := os.Stat(systemdDir)
+	return err == nil
+}
+
+// loadUnitFiles makes systemd read changed units and drop-ins. Its property NeedDaemonReload
+// misses a new drop-in directory.
+func (tx *transaction) loadUnitFiles(ctx context.Context) error {
+	if !slices.ContainsFunc(tx.changed, isUnitPath) {
+		return nil
+	}
+	for _, file := range tx.changed {
+		if err := tx.checkUnitFile(ctx, file); err != nil {
+			return err
+		}
+	}
+	return runDetached(ctx, daemonReload)
+}
+
+// checkUnitFile rejects a drop-in with a setting that systemd would ignore, and a missing program
+// that would fail the restart. For a whole unit, ignored settings are only printed, because
+// vendors write one unit for many versions of systemd.
+func (tx *transaction) checkUnitFile(ctx context.Context, file string) error {
+	m, s := unitDir.FindStringSubmatch(file), tx.steps[0]
+	if info, err := os.Lstat(file); m == nil || err != nil || !info.Mode().IsRegular() || lookPath("systemd-analyze") == "" {
+		return nil //nolint:nilerr // the file was removed
+	}
+	unit, dropIn := strings.CutSuffix(m[1], ".d")
+	if dropIn && path.Ext(file) != ".conf" {
+		fmt.Fprintf(s.Stderr, "%s: systemd ignores this file, because its name does not end in .conf\n", file)
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	// The exit code also reflects other units, so only the messages count.
+	output, _ := s.read(ctx, "sh", "-c", `systemd-analyze verify --man=no -- "$1" 2>&1`, "sh", unit)
+	for line := range strings.Lines(output) {
+		program, problem := missingProgram.FindStringSubmatch(line), tx.mask(strings.TrimSpace(line))
+		switch message, own := strings.CutPrefix(line, file+":"); {
+		case own && dropIn && ignoredSetting.MatchString(message),
+			program != nil && dropIn && s.file.service.unit == unit && strings.Contains(string(text), "="+program[1]):
+			return errors.New(problem)
+		case own:
+			fmt.Fprintln(s.Stderr, problem)
+		}
+	}
+	return nil
+}
+
+// journalCause returns the first message since a time in which the service names a changed file.
+func (tx *transaction) journalCause(ctx context.Context, s *step, since time.Time) string {
+	output, _ := s.read(ctx, "journalctl", "--quiet", "--output=cat", "--lines=50", fmt.Sprint("--since=@", since.Unix()), "--unit", s.file.service.unit) // optional
+	for line := range strings.Lines(output) {
+		if complaint.MatchString(line) && slices.ContainsFunc(tx.changed, func(file string) bool { return strings.Contains(line, path.Base(file)) }) {
+			return tx.mask(strings.TrimSpace(line))
+		}
+	}
+	return ""
+}

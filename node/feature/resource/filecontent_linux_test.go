@@ -1,0 +1,121 @@
+package resource
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"fleet/node/document"
+)
+
+func TestTemplates(t *testing.T) {
+	r := newSiteRig(t, `printf '{{ .Name }} {{ Text }} {{ssm-secure:/key}}' >src/t`)
+	r.parameters = map[string][]string{"Text": {`"}}{{ .Name }}`}}
+	r.succeeds("file path: @/t, source: src/t, template: true", "file path: @/plain, source: src/t", `file path: @/p, content: '{{ param "/key" }}', template: true`)
+	r.want("etc/t", "-rw------- 0:0 web1 \"}}{{ .Name }} hunter2\nswordfish\n")
+	r.want("etc/plain", "-rw-r--r-- 0:0 {{ .Name }} {{ Text }} {{ssm-secure:/key}}")
+	r.want("etc/p", "-rw------- 0:0 hunter2\nswordfish\n")
+	r.fails("imitates", `file path: @/t, content: '{{ "{{fleet-" }}secret:/key:1}}', template: true`)
+	r.fails("only be inserted", `file path: @/t, content: '{{ param "/key" | upper }}', template: true`)
+	r.fails("was not stored", "file path: @/t, source: src/missing")
+	r.fails("only one", "file path: @/t, source: src/t, content: x")
+	r.fails("use the action fleet:tree", "file path: @/t, source: src")
+}
+
+func TestDiffs(t *testing.T) {
+	for _, c := range []struct{ before, step, want string }{
+		{"printf 'a\nb\n' >etc/f", `file content: "a\nc\n"`, " a\n-b\n+c\n"},
+		{"printf 'a\nhunter\n' >etc/f; chmod 640 etc/f", `file content: "a\nc\n"`, " a\n-(hidden)\n+c\n"},
+		{"echo hunter >etc/f; chmod 750 etc", `line line: c`, " (hidden)\n+c\n"},
+		{"echo db_password=hunter >etc/f", `line line: c`, " (hidden)\n+c\n"},
+		{"echo k=hunter1 >etc/f", `file content: "k={{ssm-secure:/key}}z\n"`, "-(hidden)\n+k=(secret /key)\n+(secret /key)\n+z\n"},
+		{"printf 'a\r\n' >etc/f", `block block: "{{ssm-secure:/key}}", marker: '{mark}'`, " (hidden)\n+(hidden)\n+(secret /key)\n+(hidden)\n"},
+		{"echo a >etc/f", `file content: b, diff: false`, ""},
+	} {
+		got := newSiteRig(t, c.before).succeeds(c.step + ", path: @/f")
+		if _, diff, _ := strings.Cut(got.stderr, " @@\n"); diff != c.want {
+			t.Errorf("%s: got %q, want %q", c.step, got.stderr, c.want)
+		}
+	}
+	r := newSiteRig(t, "") // apply detects a secret that the second version reveals
+	r.succeeds("file path: @/f, mode: '644', content: '{{ssm-secure:/key}}'")
+	r.succeeds("file path: @/f, content: gone")
+}
+
+func TestEdits(t *testing.T) {
+	const block = "block marker: '{mark}', "
+	for _, c := range []struct{ before, step, want string }{
+		{"a", "line line: b", "a\nb\n"},
+		{"a\nb", "line line: b", "a\nb"},
+		{"\ufeffk=1\r\nz\r\n", "line line: k=2, regexp: '^k=.$'", "\ufeffk=2\r\nz\r\n"},
+		{"k=1\nk=2\n", "line line: k=3, regexp: ^k=", "k=1\nk=3\n"},
+		{"on\non\non\n", "line line: 'off', regexp: ^on", "off\noff\noff\n"},
+		{"a\nb\na\nc\n", "line line: $1, insertAfter: a", "a\nb\na\n$1\nc\n"},
+		{"a\nb\n", "line line: x, insertBefore: b", "a\nx\nb\n"},
+		{"a\n", "line line: x, insertBefore: BOF", "x\na\n"},
+		{"a\nab\na", "line line: a, state: absent", "ab\n"},
+		{"a\n", "line regexp: a, state: absent", ""},
+		{"a", block + "block: x", "a\nBEGIN\nx\nEND\n"},
+		{"a\nBEGIN\nold\nEND\nz", block + `block: "x\n\ny\n"`, "a\nBEGIN\nx\n\ny\nEND\nz"},
+		{"a\nBEGIN\nold\nEND\nz", block + "state: absent", "a\nz"},
+		{"a", block + "state: absent", "a"},
+	} {
+		r := newSiteRig(t, "touch etc/f")
+		r.must(os.WriteFile(r.path("etc/f"), []byte(c.before), 0))
+		r.succeeds(c.step + ", path: @/f")
+		r.want("etc/f", "-rw-r--r-- 0:0 "+c.want)
+	}
+	r := newSiteRig(t, "printf 'BEGIN\nmine\n' >etc/f; ln -s f etc/l")
+	r.fails("repair the markers", block+"path: @/f, block: x")
+	r.fails("symbolic link", "line path: @/l, line: x")
+	r.fails("does not exist", "line path: @/new, line: x")
+	r.fails("line is required", "line path: @/f, regexp: x")
+	r.fails("input regexp", "line path: @/f, line: x, regexp: '('")
+	r.succeeds("line path: @/new, line: x, create: true", "line path: @/none/f, line: x, state: absent")
+	r.want("etc/new", "-rw-r--r-- 0:0 x\n")
+}
+
+// FuzzEdits checks that edits are idempotent, and that removing a block loses no other line.
+func FuzzEdits(f *testing.F) {
+	f.Add("a\r\nk=1\nk=2", "k=3", "^k")
+	f.Add("B\nx\nE\n", "", "")
+	f.Fuzz(func(t *testing.T, text, line, pattern string) {
+		match, err := regexp.Compile(pattern)
+		if err != nil || strings.ContainsAny(line, "\r\n\ufeff") {
+			return
+		}
+		in, once := document.Edit{Match: match, After: match, Begin: "B", End: "E"}, splitLines(text)
+		once.setLine(in, line)
+		twice := splitLines(once.String())
+		if twice.setLine(in, line); twice.String() != once.String() {
+			t.Errorf("%q, then %q", once, twice)
+		}
+		if twice.setBlock(in, "") != nil {
+			return
+		}
+		before := strings.TrimRight(twice.String(), "\r\n")
+		if twice.setBlock(in, line) == nil && (twice.setBlock(in, "") != nil || strings.TrimRight(twice.String(), "\r\n") != before) {
+			t.Errorf("%q became %q", before, twice)
+		}
+	})
+}
+
+func TestTree(t *testing.T) {
+	r := newSiteRig(t, `mkdir -p src/d src/empty outside etc/f/sub etc/logs; printf '{{ .Name }}' >src/d/t; printf '{{\0' >src/.bin; printf x >src/f; chmod 700 src/f
+touch outside/t etc/f/sub/x etc/extra etc/logs/a.log etc/logs/b; ln -s ../outside etc/d; ln -s ../outside etc/l`)
+	const tree = "tree path: @, source: src/, template: true, reload: app"
+	r.fails("is a symbolic link, not a directory", tree)
+	r.succeeds(tree+", purge: true, keep: '*.log'", "file path: @/other")
+	for name, want := range map[string]string{
+		"etc/d/t": "-rw-r--r-- 0:0 web1", "etc/.bin": "-rw-r--r-- 0:0 {{\x00", "etc/f": "-rwxr-xr-x 0:0 x", "etc/empty": "drwxr-xr-x 0:0 ",
+		"etc/extra": "absent", "etc/l": "absent", "etc/logs/b": "absent", "etc/logs/a.log": "-rw-r--r-- 0:0 ", "outside/t": "-rw-r--r-- 0:0 ",
+	} {
+		r.want(name, want)
+	}
+	r.fails("was not stored", "tree path: @, source: scr, purge: true")
+	r.fails("overlaps fleet's data", "tree source: src, purge: true, path: "+r.data)
+	r.fails("system directory", "tree path: /etc, source: src, purge: true, check: true")
+	r.sh("cd etc; seq 1001 | xargs touch")
+	r.fails("more than 1000", tree+", purge: true")
+}

@@ -1,0 +1,97 @@
+//go:build unix
+
+package resource
+
+// Diffs of files. Output is stored on the voters, so a diff shows a line only if it comes from
+// the document, or if every user of the host can read it.
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/private"
+	"fleet/node/lib/textdiff"
+)
+
+const (
+	maxDiffFile  = 1 << 20 // bytes
+	maxDiffLines = 200
+
+	// secretsDir has an empty file for each path that has ever had a secret.
+	secretsDir = "secret-files"
+)
+
+func (s *step) secretMarker(e *entry) string {
+	return filepath.Join(s.guard.host.File(secretsDir), fleet.Sum([]byte(e.path)).String())
+}
+
+func (s *step) markSecret(e *entry) error {
+	marker := s.secretMarker(e)
+	if _, err := os.Stat(marker); err == nil {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
+		return err
+	}
+	return private.Replace(marker, nil, 0o600)
+}
+
+// credential matches a line that seems to contain a password, token or key.
+var credential = lazyregexp.New(`(?i)(pass(word|wd|phrase)?|pwd|secret|token|key|credentials?|community)["']?[\s:=,>]|bearer |://[^/\s]*:[^/\s]*@|\$\w+\$|[a-z0-9+=]{24}`)
+
+// printDiff prints on stderr how an entry differs from next, which contains the step's own
+// content. It does so for checks and unattended runs.
+func (s *step) printDiff(e *entry, next []byte, own content) {
+	if s.verifying || !s.file.diff || !s.check && len(s.Ticket) > 0 && !fleet.IsDerivedID(string(s.Command)) {
+		return
+	}
+	var old []byte
+	var err error
+	if e.kind() == unix.S_IFREG {
+		old, err = e.content(maxDiffFile + 1)
+	}
+	if err != nil || max(len(old), len(next)) > maxDiffFile || bytes.IndexByte(old, 0) >= 0 || bytes.IndexByte(next, 0) >= 0 {
+		return
+	}
+	_, err = os.Stat(s.secretMarker(e))
+	public := errors.Is(err, fs.ErrNotExist) && !e.hidden && e.stat.Mode&0o004 != 0 && !bytes.Contains(old, []byte("PRIVATE KEY"))
+	lines := maskDiff(textdiff.Unified(string(old), string(next)), own, public)
+	if n := len(lines) - maxDiffLines; n > 0 {
+		lines = append(lines[:maxDiffLines], fmt.Sprintf(`\ %d more lines`, n))
+	}
+	if len(lines) > 0 {
+		fmt.Fprintf(s.Stderr, "--- %s\n+++ %[1]s\n%s\n", e.path, strings.Join(lines, "\n"))
+	}
+}
+
+// maskDiff hides secrets, and lines of the old file unless it is public. It merges the runs of
+// equal lines that result.
+func maskDiff(diff []string, own content, public bool) (lines []string) {
+	known, masked := map[string]string{}, strings.Split(own.masked, "\n")
+	for i, line := range strings.Split(string(own.bytes), "\n") {
+		if key := strings.TrimSuffix(line, "\r"); known[key] == "" || masked[i] != line {
+			known[key] = strings.TrimSuffix(masked[i], "\r")
+		}
+	}
+	for _, line := range diff {
+		text, _, _ := strings.Cut(line[1:], "\n")
+		text = strings.TrimSuffix(text, "\r")
+		shown, ok := known[text]
+		if line[0] == '@' || shown == text || !ok && public && !credential.MatchString(text) {
+			lines = append(lines, line)
+		} else if line = line[:1] + cmp.Or(shown, "(hidden)"); line != lines[len(lines)-1] {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}

@@ -1,0 +1,81 @@
+package resource
+
+// Which file steps run together, and how they report their results.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/actions"
+)
+
+// fileStep is the state of a step in a transaction.
+type fileStep struct {
+	fileInputs
+
+	tx       *transaction
+	plugin   plugin
+	report   strings.Builder // printed only if the changes are kept
+	rendered map[string]content
+	pending  bool // an earlier run changed the file without a successful reload
+}
+
+// runFileSteps runs a file step and those that change together with it.
+func (p *Part) runFileSteps(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
+	if early, ok := t.Siblings.Results[t.Step]; ok {
+		fmt.Fprint(t.Stdout, early.Stdout)
+		return early.Outcome
+	}
+	group, tx, plugins := groupOf(t), &transaction{part: p}, p.Plugins()
+	for _, member := range group {
+		task, f := *t, &fileStep{tx: tx, rendered: map[string]content{}}
+		f.plugin, _ = plugins[member.Action].(plugin)
+		task.Step, task.Stdout = member, &f.report
+		tx.steps = append(tx.steps, &step{Task: &task, guard: p.guard, file: f})
+	}
+	o := runLimited(ctx, t, group, tx.run)
+	for i, s := range tx.steps {
+		result := runcmd.Result{Outcome: o}
+		if o.State == fleet.Success || !tx.protected {
+			result.Stdout = s.file.report.String()
+		}
+		if i == 0 {
+			fmt.Fprint(t.Stdout, result.Stdout)
+		} else {
+			t.Siblings.Results[s.Step] = result
+		}
+	}
+	return o
+}
+
+// groupOf returns t's step, the consecutive file steps that name the same service, and any file
+// steps without a service between them. Errors in inputs are reported later.
+func groupOf(t *runcmd.Task) []*document.Step {
+	key := func(d *document.Step) (unit string, check bool) {
+		in := &inputReader{s: &step{Task: &runcmd.Task{Step: d}}}
+		unit, _ = serviceName(cmp.Or(in.line("reload"), in.line("restart")))
+		return unit, in.flag("check", false)
+	}
+	unit, check := key(t.Step)
+	first := slices.Index(t.Siblings.Steps, t.Step)
+	if unit == "" || first < 0 {
+		return []*document.Step{t.Step}
+	}
+	steps, size := t.Siblings.Steps[first:], 1
+	for i := 1; i < len(steps); i++ {
+		u, c := key(steps[i])
+		if !actions.All[steps[i].Action].ChangesFiles() || u != "" && u != unit || c != check || steps[i].Finally || steps[i-1].OnSuccess == document.SuccessExit {
+			break
+		}
+		if u == unit {
+			size = i + 1
+		}
+	}
+	return steps[:size]
+}

@@ -1,0 +1,260 @@
+package resource
+
+// File steps that name the same service change together: write all, verify, reload once and
+// check the service. If any of that fails, the guard restores the files and reloads again.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
+	"fleet/node/peer/rpc"
+)
+
+// transaction is one or more file steps. They have the same check mode, and the first one names
+// their service, if they have one.
+type transaction struct {
+	part  *Part
+	steps []*step
+
+	network   bool // a changed file can cut the host off
+	protected bool // the guard rolls the changes back if they fail
+	saved     int  // bytes in the undo record
+	changed   []string
+
+	record  *rpc.OwnRecord
+	secrets []string
+}
+
+func (tx *transaction) run(ctx context.Context) (err error) {
+	lead, undoable := tx.steps[0], false
+	for _, s := range tx.steps {
+		if err = s.admit(); err == nil {
+			s.file.fileInputs, err = readFileInputs(s)
+		}
+		if err != nil {
+			return tx.blame(s, err)
+		}
+		f := s.file
+		undoable = undoable || f.service.unit+f.verify+f.health != "" || f.guarded() || isUnitPath(f.path)
+	}
+	if !undoable {
+		return tx.write(ctx)
+	}
+	release, err := tx.part.guard.hold(ctx, lead)
+	if err != nil {
+		return err
+	}
+	defer release()
+	switch differs, err := tx.compare(ctx); {
+	case err != nil:
+		return err
+	case !differs:
+		for _, s := range tx.steps {
+			fmt.Fprintf(s.Stdout, "unchanged: %s\n", s.subject)
+		}
+		return nil
+	case lead.check:
+		return tx.check(ctx)
+	}
+	return tx.apply(ctx)
+}
+
+// blame names the step that caused an error, unless the runner does.
+func (tx *transaction) blame(s *step, err error) error {
+	if s == tx.steps[0] {
+		return err
+	}
+	return fmt.Errorf("step %s failed: %w", s.Step.Name, err)
+}
+
+// compare makes a pass that changes nothing, and reports whether there is work to do.
+func (tx *transaction) compare(ctx context.Context) (differs bool, err error) {
+	for _, s := range tx.steps {
+		s.verifying = true
+		failure := s.file.plugin.ensure(ctx, s)
+		if failure != nil && !differs { // otherwise an earlier step may remove the cause
+			return false, tx.blame(s, failure)
+		}
+		if s.file.pending, err = s.file.service.isPending(s, s.file.key()); err != nil {
+			return false, err
+		}
+		if failure != nil || len(s.differences) > 0 || s.file.pending {
+			differs, tx.network = true, tx.network || s.file.guarded()
+		}
+	}
+	return differs, nil
+}
+
+func (tx *transaction) write(ctx context.Context) error {
+	for _, s := range tx.steps {
+		if err := s.file.plugin.converge(ctx, s); err != nil {
+			return tx.blame(s, err)
+		}
+	}
+	return nil
+}
+
+// trigger returns the last step that needs the service reloaded, or nil. A restart takes precedence.
+func (tx *transaction) trigger() (found *step) {
+	for _, s := range tx.steps {
+		v := s.file.service
+		if v.unit != "" && (len(s.reported) > 0 || s.file.pending) && (found == nil || v.verb == "restart" || found.file.service.verb == v.verb) {
+			found = s
+		}
+	}
+	return found
+}
+
+func (tx *transaction) check(ctx context.Context) error {
+	if err := tx.write(ctx); err != nil {
+		return err
+	}
+	s := tx.trigger()
+	if s == nil {
+		return nil
+	}
+	due, _, err := s.file.service.due(ctx, s)
+	if due {
+		s.reportReload(fleet.WouldChangePrefix)
+	}
+	return err
+}
+
+func (s *step) reportReload(prefix string) {
+	report, line := s.file.report.String(), fmt.Sprintf("%s%s: %s\n", prefix, s.subject, s.file.service)
+	switch s.file.report.Reset(); {
+	case len(s.reported) == 0:
+		report = line
+	case s.file.guarded(): // one line, as released
+		report = fmt.Sprintf("%s, %s\n", strings.TrimSuffix(report, "\n"), s.file.service)
+	default:
+		report += line
+	}
+	s.file.report.WriteString(report)
+}
+
+func (tx *transaction) apply(ctx context.Context) error {
+	lead := tx.steps[0]
+	change := guarded{Local: !tx.network, Undo: lead.file.service.undoAfterCrash()}
+	for _, s := range tx.steps { // these have each secret's name and version, but not its value
+		change.ID += fmt.Sprint(s.Step.Inputs, s.Step.Sources)
+		for _, name := range slices.Sorted(maps.Keys(s.file.rendered)) {
+			change.ID += s.file.rendered[name].masked
+		}
+	}
+	tx.protected = true
+	err := tx.part.guard.protect(ctx, lead, change, func() error { return tx.commit(ctx) })
+	failedUndo := errors.Is(err, errRollbackFailed)
+	for _, s := range tx.steps {
+		if v := s.file.service; failedUndo { // later runs fail until a reload succeeds
+			err = errors.Join(err, v.markPending(s, s.file.key()))
+		} else if err == nil && s.file.pending {
+			err = rmtree.All(v.marker(s, s.file.key()))
+		}
+	}
+	return err
+}
+
+// commit makes the changes under the guard.
+func (tx *transaction) commit(ctx context.Context) error {
+	guard := tx.part.guard
+	s, running, err := tx.prepare(ctx)
+	u := guard.undo()
+	if u.Commands, u.Restart = nil, ""; slices.ContainsFunc(tx.changed, isUnitPath) {
+		u.Commands = [][]string{daemonReload}
+	}
+	if err != nil { // the service has not read the files, so the rollback leaves it alone
+		return err
+	}
+	if s != nil {
+		if len(tx.changed) > 0 {
+			s.file.service.addUndo(u)
+		}
+		if err := guard.storeUndo(); err != nil {
+			return err
+		}
+		s.reportReload(fleet.ChangedPrefix)
+		if restarted, err := s.file.service.apply(ctx, s); err != nil {
+			return disruptionIf(running && restarted && ctx.Err() == nil, err)
+		}
+	}
+	if s == nil && tx.trigger() != nil { // the service is stopped
+		return nil
+	}
+	err = tx.checkHealth(ctx)
+	return disruptionIf(running && ctx.Err() == nil, err)
+}
+
+// prepare does everything before the reload. It returns the step whose reload is due, or nil,
+// and whether the service is running.
+func (tx *transaction) prepare(ctx context.Context) (s *step, running bool, err error) {
+	if err := tx.write(ctx); err != nil {
+		return nil, false, err
+	}
+	if err := tx.loadUnitFiles(ctx); err != nil {
+		return nil, false, err
+	}
+	if err := tx.runChecks(ctx, "verify", func(f *fileStep) string { return f.verify }); err != nil {
+		return nil, false, err
+	}
+	if s = tx.trigger(); s == nil {
+		return nil, false, nil
+	}
+	due, running, err := s.file.service.due(ctx, s)
+	if err == nil && !due {
+		fmt.Fprintf(s.Stderr, "did not %s, because it is not running; it reads the files when it starts\n", s.file.service)
+		s = nil
+	}
+	return s, running, err
+}
+
+var errCannotSave = fmt.Errorf("cannot prepare a rollback of a special file or of more than %d MiB", maxSavedFile>>20)
+
+// save adds a path to the undo record. The caller must call flush before it changes the path.
+func (tx *transaction) save(s *step, path string, current func() (savedFile, error)) error {
+	if tx.changed = append(tx.changed, path); !tx.protected {
+		return nil
+	}
+	f, err := current()
+	if err == nil && tx.saved+len(f.Content) > maxSavedFile {
+		err = errCannotSave
+	}
+	switch {
+	case err == nil:
+		u := tx.part.guard.undo()
+		u.Entries, tx.saved = append(u.Entries, f), tx.saved+len(f.Content)
+		return nil
+	case !errors.Is(err, errCannotSave) || s.Step.Action != document.ActionFile:
+		return fmt.Errorf("%s: %w", path, err)
+	case s.file.guarded():
+		return fmt.Errorf("%w; set guard to false", err)
+	}
+	fmt.Fprintf(s.Stderr, "%s: %v, so this change is final\n", path, err)
+	s.file.pending = true
+	return s.file.service.markPending(s, s.file.key())
+}
+
+func (tx *transaction) flush() error {
+	if !tx.protected {
+		return nil
+	}
+	return tx.part.guard.storeUndo()
+}
+
+// commitFile calls commit once the undo record has the current state of the path.
+func (s *step) commitFile(path string, current func() (savedFile, error), commit func() error) error {
+	if err := s.file.tx.save(s, path, current); err != nil {
+		return err
+	}
+	if err := s.file.tx.flush(); err != nil {
+		return err
+	}
+	return commit()
+}

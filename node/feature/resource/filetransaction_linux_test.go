@@ -1,0 +1,205 @@
+package resource
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/paramstore"
+	"fleet/node/system/process"
+)
+
+// siteRig runs whole documents. Its service reads the directory etc, and rejects the word bad.
+type siteRig struct {
+	fileRig
+	parameters map[string][]string
+}
+
+func newSiteRig(t *testing.T, before string) *siteRig {
+	r := &siteRig{fileRig: newFileRig(t)}
+	replace(t, &reloadSettle, 0)
+	replace(t, &healthWait, 0)
+	r.programs(map[string]string{"systemctl": `PATH=/usr/bin:/bin
+case "$*" in
+show*ngnix*) printf 'Id=ngnix.service\nLoadState=not-found\nActiveState=inactive\n' ;;
+show*job*) printf 'Id=job.service\nLoadState=loaded\nActiveState=inactive\nType=oneshot\n' ;;
+show*) printf 'Id=app.service\nLoadState=loaded\nActiveState=active\n' ;;
+*restart*) echo "$*" | grep -Eo '[a-z-]*restart' >>` + r.File("calls") + `; ! grep -rqs bad ` + r.path("etc") + ` ;;
+esac`})
+	r.sh("chmod 755 . ..; mkdir etc src; " + before)
+	r.secrets["/key"] = "hunter2\nswordfish\n"
+	return r
+}
+
+// calls returns the reloads and restarts since the last call.
+func (r *siteRig) calls() string {
+	b, _ := os.ReadFile(r.File("calls"))
+	os.Remove(r.File("calls"))
+	return strings.ReplaceAll(strings.Join(strings.Fields(string(b)), " "), "-or-restart", "")
+}
+
+// apply runs steps of the form "ACTION INPUTS", in which @ stands for the directory etc. The
+// outcome is that of the first step that fails.
+func (r *siteRig) apply(steps ...string) (got rigResult) {
+	r.t.Helper()
+	text := "schemaVersion: '2.2'\nparameters: {Check: {type: String, default: 'False'}, Text: {type: String, default: x}}\nmainSteps:\n"
+	for i, s := range steps {
+		action, inputs, _ := strings.Cut(strings.ReplaceAll(s, "@", r.path("etc")), " ")
+		text += fmt.Sprintf("- {action: 'fleet:%s', name: s%d, inputs: {%s}}\n", action, i, inputs)
+	}
+	whole, _, err := folder.EmbedSources(r.path("site.yaml"), []byte(text))
+	r.must(err)
+	d, err := document.Parse(whole)
+	r.must(err)
+	resolved, _, err := document.Resolve(d, r.parameters, func(_, name string) ([]byte, error) { return []byte(document.SecretMark(name, 1)), nil })
+	r.must(err)
+	plugins := New(r).WithValues(Values{
+		Record: func(context.Context, bool) (*rpc.OwnRecord, error) { return &rpc.OwnRecord{Name: "web1"}, nil },
+		Parameter: func(_ context.Context, name, _ string) (*paramstore.Version, error) {
+			return &paramstore.Version{Name: name, Version: 1, Content: r.secrets[name], Attributes: map[string]string{"Type": "SecureString"}}, nil
+		},
+	}).Plugins()
+	var stdout, stderr bytes.Buffer
+	siblings := runcmd.NewSiblings(resolved)
+	got.State = fleet.Success
+	for _, s := range siblings.Steps {
+		task := &runcmd.Task{Step: s, Siblings: siblings, Account: process.Account{Own: true}, Stdout: &stdout, Stderr: &stderr, Env: []string{"PATH=/usr/bin:/bin"}}
+		task.WithSecrets(func(_ context.Context, name string, _ uint32) (string, error) { return r.secrets[name], nil })
+		if o := plugins[s.Action].Run(r.t.Context(), task); got.State == fleet.Success {
+			got.Outcome = o
+		}
+	}
+	short := strings.NewReplacer(r.path("etc"), "@")
+	got.stdout, got.stderr = short.Replace(stdout.String()), short.Replace(stderr.String())
+	if all := fmt.Sprint(got); strings.Contains(all, "hunter") || strings.Contains(all, "sword") {
+		r.t.Errorf("a secret was revealed: %s", all)
+	}
+	return got
+}
+
+// succeeds requires that a check changes nothing, that a run succeeds, and that the next one is unchanged.
+func (r *siteRig) succeeds(steps ...string) rigResult {
+	r.t.Helper()
+	steps[0] += ", check: '{{ Check }}'" // the other steps must follow
+	before, parameters := r.tree(), r.parameters
+	r.parameters = map[string][]string{"Check": {"True"}}
+	if got := r.apply(steps...); got.State != fleet.Success || r.tree() != before || r.calls() != "" {
+		r.t.Fatalf("the check failed or changed the host: %+v", got)
+	}
+	r.parameters = parameters
+	got, again := r.apply(steps...), r.apply(steps...)
+	if got.State != fleet.Success || strings.Count(again.stdout, "unchanged: ") != len(steps) {
+		r.t.Fatalf("%q\nfirst: %+v\nsecond: %+v", steps, got, again)
+	}
+	return got
+}
+
+// fails requires that a run fails, reports no change and leaves none.
+func (r *siteRig) fails(reason string, steps ...string) {
+	r.t.Helper()
+	before := r.tree()
+	if got := r.apply(steps...); got.State != fleet.Failed || !strings.Contains(got.Reason, reason) || got.stdout != "" || r.tree() != before {
+		r.t.Errorf("%q: got %+v, want %q\nbefore:\n%s\nafter:\n%s", steps, got, reason, before, r.tree())
+	}
+}
+
+func (r *siteRig) wantCalls(want string) {
+	r.t.Helper()
+	if got := r.calls(); got != want {
+		r.t.Errorf("the service got %q, want %q", got, want)
+	}
+}
+
+func TestFilesChangeTogether(t *testing.T) {
+	r := newSiteRig(t, "echo 1 >etc/a; echo bad >etc/b") // as release 0.3.0 could leave it
+	const a, b = "file path: @/a, reload: app, content: ", "file path: @/b, reload: app.service, content: "
+	got := r.succeeds(a+"two", "file path: @/d, state: directory", b+"two")
+	if !strings.HasSuffix(got.stdout, "@/d: create\nchanged: file @/b: set the content\nchanged: file @/b: reload app\n") {
+		t.Error(got.stdout)
+	}
+	r.wantCalls("reload")
+	r.fails("rolled back: reload app", a+"three", b+"bad")
+	r.wantCalls("reload reload")
+
+	r.fails("the verify command exited with code 1: bad", a+"three, verify: '! grep -rh bad @'", b+"bad")
+	r.fails("step s1 failed", a+"three", b+"x, validate: 'false %s'")
+	r.fails("has no input", a+"three", b+"x, notify: app")
+	r.fails("no entry for key", a+"three", b+"'{{ .Labels.env }}', template: true")
+	r.fails("does not exist", "file path: @/a, content: three, reload: ngnix")
+	r.fails("code 1: *** ***", a+"'{{ssm-secure:/key}}', verify: 'echo $(cut -c1-6 @/a); false'")
+	r.wantCalls("")
+
+	r.fails("the health command", a+"three, health: 'false'")
+	r.fails("rolled back earlier", a+"three, health: 'false'") // a schedule must not repeat the outage
+	r.wantCalls("reload reload")
+
+	r.succeeds(a+"four", "file path: @/c, restart: app", b+"four")
+	r.wantCalls("restart")
+	r.succeeds(a+"five", "file path: @/c, restart: app")
+	r.wantCalls("reload")
+	r.succeeds("file path: @/job, restart: job")
+	r.wantCalls("restart")
+}
+
+const everyKind = `cd etc; mkdir -m 2750 dir empty; echo 1 >dir/f; echo 2 >f; ln -s f link; ln -s f link2; echo 3 >gone
+chown -h 71:72 . dir f link; chmod 4750 f; truncate -s 17M ../../large; echo new >../src/new`
+
+var everyChange = []string{
+	"line path: @/f, line: x, mode: '600', reload: app", "block path: @/f, block: y, reload: app",
+	"file path: @/link, content: x, reload: app", "file path: @/link2, state: link, target: x, reload: app",
+	"file path: @/gone, state: absent, reload: app", "file path: @/empty, state: absent, reload: app",
+	"tree path: @/dir, source: src, purge: true, directoryMode: '700', reload: app", "tree path: @/new, source: src, reload: app",
+}
+
+func TestRollbackRestoresEverything(t *testing.T) {
+	r := newSiteRig(t, everyKind)
+	supported := unix.Setxattr(r.path("etc/gone"), "user.note", []byte("kept"), 0) == nil
+	large := filepath.Join(r.dir, "../large")
+	r.fails("rolled back: reload", slices.Concat(everyChange, []string{"file mode: '600', reload: app, path: " + large, "file path: @/last, content: bad, reload: app"})...)
+	if n, err := unix.Getxattr(r.path("etc/gone"), "user.note", nil); supported && n != 4 {
+		t.Errorf("the attribute was lost: %v", err)
+	}
+	if info, err := os.Stat(large); err != nil || info.Size() != 17<<20 || info.Mode() != 0o644 {
+		t.Errorf("the large file: %v, %v", info, err)
+	}
+}
+
+func TestRollbackAfterCrash(t *testing.T) {
+	for _, moment := range []string{"verify", "health"} {
+		r := newSiteRig(t, everyKind)
+		before := r.tree()
+		r.succeeds(slices.Concat(everyChange, []string{fmt.Sprintf("file path: @/last, reload: app, %s: cp %s %s", moment, r.File(guardFile), r.File("crash"))})...)
+		r.must(os.Rename(r.File("crash"), r.File(guardFile)))
+		r.calls()
+		if newGuard(r).recover(t.Context()); r.tree() != before {
+			t.Errorf("%s: got\n%s\nwant\n%s", moment, r.tree(), before)
+		}
+		r.wantCalls("reload")
+	}
+}
+
+// If the service rejects the old files too, the version that has them must not be in sync.
+func TestFailedRollbackStaysVisible(t *testing.T) {
+	r := newSiteRig(t, "printf one >etc/a; echo bad >etc/foreign")
+	r.fails("the old files are back, but", "file path: @/a, content: two, reload: app")
+	r.fails("reload app", "file path: @/a, content: one, reload: app")
+	r.calls()
+	r.succeeds("file path: @/a, content: one, reload: app", "file path: @/foreign, state: absent, reload: app")
+}
+
+func TestValidationSummary(t *testing.T) {
+	r := newSiteRig(t, `printf '%s\n' 'echo "$1:1:5: syntax error"; echo "%ops ALL"; echo "    ^~~"; false' >visudo`)
+	r.fails("/etc/a:1:5: syntax error", "file path: @/a, content: x, validate: 'sh @/../visudo %s'")
+}

@@ -1,0 +1,207 @@
+//go:build unix
+
+package resource
+
+// The action fleet:tree.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/document"
+	"fleet/node/spec/actions"
+)
+
+const maxPurged = 1000 // paths in one run
+
+func ensureTree(ctx context.Context, s *step) error {
+	defer func() { s.subject = "tree " + s.file.path }()
+	in := &inputReader{s: s}
+	purge, keep := in.flag("purge", false), in.texts("keep")
+	specs, err := treeSpecs(ctx, s, in)
+	if err != nil {
+		return err
+	}
+	p := &purger{step: s, keep: keep, wanted: map[string]uint32{}}
+	if purge {
+		if err := p.plan(specs); err != nil {
+			return fmt.Errorf("cannot purge %s: %w", s.file.path, err)
+		}
+	}
+	if err := p.remove(p.obstacles); err != nil {
+		return err
+	}
+	for _, f := range specs {
+		if (s.check || s.verifying) && slices.ContainsFunc(p.obstacles, func(o string) bool { return isWithin(f.path, o) }) {
+			s.subject = "file " + f.path
+			err = s.change("create", nil)
+		} else {
+			err = f.ensure(ctx, s)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return p.remove(p.extra)
+}
+
+// treeSpecs renders all files first, so that a bad template changes nothing.
+func treeSpecs(ctx context.Context, s *step, in *inputReader) (specs []fileSpec, _ error) {
+	dirMode, err1 := document.ParseMode(in.line("directoryMode"))
+	base, err2 := newFileSpec(ctx, s, unix.S_IFREG)
+	sources, err3 := s.sources()
+	if err := cmp.Or(in.err, err1, err2, err3); err != nil {
+		return nil, err
+	} else if sources[0].Type != document.SourceDirectory {
+		return nil, errors.New("input source is not a directory; use the action fleet:file")
+	}
+	for _, source := range sources {
+		f, err := base, error(nil)
+		if f.path = path.Join(base.path, source.Path); source.Type == document.SourceDirectory {
+			f.kind, f.want.mode = unix.S_IFDIR, dirMode
+		} else if f.content, err = s.sourceContent(ctx, source); err != nil {
+			return nil, err
+		}
+		specs = append(specs, f)
+	}
+	return specs, nil
+}
+
+func isWithin(file, dir string) bool { return strings.HasPrefix(file+"/", dir+"/") }
+
+// purger removes what a directory has besides its source.
+type purger struct {
+	*step
+
+	keep   []string          // patterns
+	wanted map[string]uint32 // the kind of each path in the source
+	others []string          // paths that other steps manage
+	mounts string
+
+	// What to remove, with children before their parents. Obstacles are in the way of the source.
+	obstacles, extra []string
+}
+
+func (p *purger) plan(specs []fileSpec) error {
+	for i := range specs {
+		p.wanted[specs[i].path] = specs[i].kind
+	}
+	for _, other := range p.Siblings.Steps {
+		if file, ok := other.Inputs["path"].(string); ok && actions.All[other.Action].ChangesFiles() {
+			p.others = append(p.others, path.Clean(strings.TrimSpace(file)))
+		}
+	}
+	for i, pattern := range p.keep {
+		if _, err := path.Match(pattern, ""); err != nil || path.IsAbs(pattern) || strings.Contains(pattern, "**") {
+			return fmt.Errorf("input keep: %.80q is not a name or relative path with the wildcards *, ? and [...]", pattern)
+		}
+		p.keep[i] = path.Clean(pattern)
+	}
+	root, err := filepath.EvalSymlinks(p.file.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	data, err2 := filepath.EvalSymlinks(p.guard.host.File("."))
+	mounts, err3 := os.ReadFile("/proc/self/mountinfo")
+	switch p.mounts = string(mounts); {
+	case cmp.Or(err, err2, err3) != nil:
+		return cmp.Or(err, err2, err3)
+	case path.Dir(root) == "/" || path.Dir(root) == "/usr" || isWithin(data, root) || isWithin(root, data):
+		return errors.New("it is a system directory, or overlaps fleet's data directory")
+	}
+	_, err = p.visit(p.file.path, &p.extra)
+	return err
+}
+
+var mountEscapes = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
+
+// visit adds what must be removed at or below a path to list, and reports whether the path stays.
+func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
+	kind, wanted := p.wanted[file]
+	if kept := slices.Contains(p.others, file) || p.isKept(file); kept && file != p.file.path {
+		return true, nil
+	}
+	e, err := openEntry(file, false)
+	if err != nil {
+		return false, err
+	}
+	defer e.close()
+	if file != p.file.path && strings.Contains(p.mounts, " "+mountEscapes.Replace(e.path)+" ") {
+		return false, fmt.Errorf("%s is a mount point; add it to the input keep", file)
+	}
+	if stays = kind == e.kind() || file == p.file.path; wanted && !stays {
+		list = &p.obstacles
+	}
+	if e.kind() == unix.S_IFDIR {
+		names, err := e.file.Readdirnames(0)
+		if err != nil {
+			return false, err
+		}
+		slices.Sort(names)
+		for _, name := range names {
+			childStays, err := p.visit(file+"/"+name, list)
+			if stays = stays || childStays; err != nil {
+				return false, err
+			}
+		}
+	}
+	if !stays {
+		*list = append(*list, file)
+	}
+	if len(p.obstacles)+len(p.extra) > maxPurged {
+		return false, fmt.Errorf("more than %d files would be removed; check the path, or remove them yourself", maxPurged)
+	}
+	return stays, nil
+}
+
+func (p *purger) isKept(file string) bool {
+	return slices.ContainsFunc(p.keep, func(pattern string) bool {
+		byName, _ := path.Match(pattern, path.Base(file)) // plan has checked the pattern
+		byPath, _ := path.Match(pattern, strings.TrimPrefix(file, p.file.path+"/"))
+		return byName || byPath
+	})
+}
+
+// remove saves all files for the rollback before it removes any.
+func (p *purger) remove(files []string) error {
+	with := func(file string, use func(*entry) error) error {
+		e, err := openEntry(file, false)
+		if err != nil {
+			return err
+		}
+		defer e.close()
+		return use(e)
+	}
+	if tx := p.file.tx; !p.check && !p.verifying && len(files) > 0 {
+		for _, file := range files {
+			if err := with(file, func(e *entry) error {
+				return tx.save(p.step, file, func() (savedFile, error) { return e.save(false) })
+			}); err != nil {
+				return err
+			}
+		}
+		if err := tx.flush(); err != nil {
+			return err
+		}
+	}
+	for _, file := range files {
+		if p.subject = "file " + file; strings.ContainsFunc(file, unicode.IsControl) {
+			p.subject = fmt.Sprintf("file %q", file)
+		}
+		if err := p.change("remove", func() error { return with(file, (*entry).remove) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}

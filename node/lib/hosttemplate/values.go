@@ -1,0 +1,178 @@
+package hosttemplate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"strconv"
+	"strings"
+	"text/template"
+
+	"fleet/node/lib/lazyregexp"
+)
+
+// values is the dot of a template, which can call its exported methods.
+type values struct {
+	ctx        context.Context //nolint:containedctx // a template cannot pass one
+	host       Host
+	parameters map[string]any
+
+	name   string
+	labels map[string]string
+	built  int
+}
+
+func (v *values) Name() (_ string, err error) {
+	if v.name == "" {
+		v.name, v.labels, err = v.host.Record(v.ctx)
+	}
+	return v.name, err
+}
+
+func (v *values) Labels() (map[string]string, error) {
+	_, err := v.Name()
+	return v.labels, err
+}
+
+func (v *values) Addresses() ([]string, error) { return v.host.Addresses() }
+
+func (v *values) Address() (string, error) {
+	all, err := v.host.Addresses()
+	if len(all) == 0 {
+		return "", errors.Join(errors.New("the host has no address"), err)
+	}
+	return all[0], err
+}
+
+func (v *values) Facts() (map[string]string, error) {
+	facts := map[string]string{}
+	for _, table := range []string{"instance", "system"} {
+		rows, err := v.host.Inventory(v.ctx, table)
+		if err != nil {
+			return nil, err
+		}
+		for _, row := range rows {
+			maps.Copy(facts, row)
+		}
+	}
+	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" }) // unknown
+	return facts, nil
+}
+
+func (v *values) Parameters() map[string]any { return v.parameters }
+
+func (v *values) functions() template.FuncMap {
+	functions := template.FuncMap{
+		"param":     func(name string) (string, error) { return v.host.Parameter(v.ctx, name) },
+		"inventory": func(table string) ([]map[string]string, error) { return v.host.Inventory(v.ctx, table) },
+		"label":     v.label,
+		"index":     index,
+		"int":       integer,
+		"add":       arithmetic(func(a, b int64) int64 { return a + b }),
+		"mul":       arithmetic(func(a, b int64) int64 { return a * b }),
+		"div":       arithmetic(func(a, b int64) int64 { return a / b }), // text/template turns a panic into an error
+		"printf":    v.printf,
+		"split": func(separator, text string) ([]string, error) {
+			return strings.Split(text, separator), v.reserve(16, text)
+		},
+		"join": func(separator string, list any) (string, error) {
+			var texts []string
+			for _, item := range reflect.ValueOf(list).Seq2() {
+				if err := v.reserve(1, separator, item); err != nil {
+					return "", err
+				}
+				texts = append(texts, fmt.Sprint(item))
+			}
+			return strings.Join(texts, separator), nil
+		},
+	}
+	for name, build := range map[string]func(...any) string{
+		"print": fmt.Sprint, "println": fmt.Sprintln, "html": template.HTMLEscaper, "js": template.JSEscaper, "urlquery": template.URLQueryEscaper,
+		"lower": func(a ...any) string { return strings.ToLower(fmt.Sprint(a...)) },
+		"upper": func(a ...any) string { return strings.ToUpper(fmt.Sprint(a...)) },
+	} {
+		functions[name] = func(args ...any) (string, error) {
+			if err := v.reserve(1, args...); err != nil {
+				return "", err
+			}
+			return build(args...), nil
+		}
+	}
+	return functions
+}
+
+// reserve accounts for the memory that a function needs for its arguments.
+func (v *values) reserve(factor int, args ...any) error {
+	for _, arg := range args {
+		text := fmt.Sprint(arg)
+		if strings.Contains(text, "{{fleet-secret:") { // the function would get the placeholder
+			return errors.New("a secret can only be inserted as it is")
+		}
+		if v.built += factor * (len(text) + 1); v.built > maxBuilt {
+			return errLimit
+		}
+	}
+	return nil
+}
+
+var largeWidth = lazyregexp.New(`%[^a-zA-Z%]*(\*|\d{3})`)
+
+func (v *values) printf(format string, args ...any) (string, error) {
+	if largeWidth.MatchString(format) {
+		return "", errors.New("a width must be a number below 100")
+	}
+	if err := errors.Join(v.reserve(25, format), v.reserve(strings.Count(format, "%")+1, args...)); err != nil {
+		return "", err
+	}
+	text := fmt.Sprintf(format, args...)
+	if strings.Contains(text, "%!") && !strings.Contains(format+fmt.Sprint(args...), "%!") {
+		return "", fmt.Errorf("the format does not fit its arguments: %.80s", text)
+	}
+	return text, v.reserve(1, text)
+}
+
+// label returns a label, or the default if there is one.
+func (v *values) label(key string, otherwise ...string) (string, error) {
+	labels, err := v.Labels()
+	if value, ok := labels[key]; ok || err != nil {
+		return value, err
+	} else if len(otherwise) != 1 {
+		return "", fmt.Errorf("the host has no label %.80q", key)
+	}
+	return otherwise[0], nil
+}
+
+// index replaces the built-in function, which accepts a missing key.
+func index(collection any, keys ...any) (any, error) {
+	for _, key := range keys {
+		c := reflect.ValueOf(collection)
+		if c.Kind() != reflect.Map {
+			c = c.Index(int(reflect.ValueOf(key).Int()))
+		} else if c = c.MapIndex(reflect.ValueOf(key)); !c.IsValid() {
+			return nil, fmt.Errorf("map has no entry for key %.80q", key)
+		}
+		collection = c.Interface()
+	}
+	return collection, nil
+}
+
+func integer(v any) (int64, error) {
+	n, err := strconv.ParseInt(fmt.Sprint(v), 10, 64)
+	if err != nil {
+		return 0, fmt.Errorf("%.40q is not an integer", fmt.Sprint(v))
+	}
+	return n, nil
+}
+
+func arithmetic(operation func(a, b int64) int64) func(a, b any) (int64, error) {
+	return func(a, b any) (int64, error) {
+		x, err1 := integer(a)
+		y, err2 := integer(b)
+		if err := errors.Join(err1, err2); err != nil {
+			return 0, err
+		}
+		return operation(x, y), nil
+	}
+}

@@ -1,0 +1,131 @@
+package folder
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"fleet/node/document"
+	"fleet/node/lib/bounded"
+)
+
+// EmbedSources returns the document in file with the files that its steps name in the input
+// source, and their real paths. Validation reports an invalid document or a missing source.
+func EmbedSources(file string, content []byte) (whole []byte, sources []string, err error) {
+	if !bytes.Contains(content, []byte("source")) {
+		return content, nil, nil
+	}
+	d, _ := document.Parse(content)
+	if d == nil {
+		return content, nil, nil
+	}
+	r := &sourceReader{dir: filepath.Dir(file), files: map[string]document.SourceFile{}, room: document.MaxContent}
+	if r.dir, err = realPath(r.dir); err != nil {
+		return nil, nil, err
+	}
+	for i := range d.Steps {
+		name := d.Steps[i].SourcePath()
+		if _, err := os.Stat(r.path(name)); name == "" || path.IsAbs(name) || errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err := r.read(name); err != nil {
+			return nil, r.paths, fmt.Errorf("step %s: source: %w", d.Steps[i].Name, err)
+		}
+	}
+	whole, err = d.WithSources(content, r.files)
+	return whole, r.paths, err
+}
+
+type sourceReader struct {
+	dir   string
+	files map[string]document.SourceFile
+	paths []string
+	room  int // bytes
+}
+
+func (r *sourceReader) path(name string) string {
+	return filepath.Join(r.dir, filepath.FromSlash(name))
+}
+
+// read adds a file, or a directory with its contents. It follows symbolic links.
+func (r *sourceReader) read(name string) error {
+	if _, known := r.files[name]; known {
+		return nil
+	}
+	file, err := realPath(r.path(name))
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	info, err := os.Stat(file)
+	switch r.room -= len(name); {
+	case err != nil:
+		return err
+	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl):
+		return fmt.Errorf("%q: a name must be UTF-8 without control characters", name)
+	case r.room < 0 || !info.IsDir() && info.Size() > int64(r.room):
+		return fmt.Errorf("%s: %w", name, document.ErrSourcesTooLarge)
+	case within(file, r.dir):
+		return fmt.Errorf("%s contains the document itself", name)
+	case info.IsDir():
+		r.files[name] = document.SourceFile{Type: document.SourceDirectory}
+		entries, err := os.ReadDir(file)
+		for _, e := range entries {
+			if err == nil && e.Name() != ".git" {
+				err = r.read(name + "/" + e.Name())
+			}
+		}
+		return err
+	case !info.Mode().IsRegular():
+		return fmt.Errorf("%s is not a regular file", name)
+	}
+	b, err := bounded.ReadFile(file, document.MaxContent)
+	f := document.SourceFile{Type: document.SourceRegular, Content: string(b)}
+	if info.Mode()&0o100 != 0 {
+		f.Type = document.SourceExecutable
+	}
+	r.files[name], r.paths, r.room = f, append(r.paths, file), r.room-len(b)
+	return err
+}
+
+// parsedFile is the result of reading one file of a folder.
+type parsedFile struct {
+	path  string
+	items []*Item
+	err   error
+}
+
+// readFiles reads the files of a folder, and leaves out those that are sources of a document.
+// If lenient is set, a document whose sources cannot be added stays as it is written.
+func readFiles(dir string, files []string, lenient bool) (all []parsedFile) {
+	sources := map[string]bool{}
+	for _, file := range files {
+		f := parsedFile{path: filepath.Join(dir, filepath.FromSlash(file))}
+		if f.items, f.err = readFile(f.path, file); len(f.items) == 1 && f.items[0].Type == Document {
+			whole, paths, err := EmbedSources(f.path, f.items[0].Content)
+			if err == nil {
+				f.items[0].Content = whole
+			} else if !lenient {
+				f.err = err
+			}
+			for _, p := range paths {
+				sources[p] = true
+			}
+		}
+		all = append(all, f)
+	}
+	if len(sources) == 0 {
+		return all
+	}
+	return slices.DeleteFunc(all, func(f parsedFile) bool {
+		file, _ := realPath(f.path) // readFile has reported any error
+		return sources[file]
+	})
+}
