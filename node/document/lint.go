@@ -3,6 +3,8 @@ package document
 import (
 	"slices"
 	"strings"
+
+	"fleet/node/spec/actions"
 )
 
 // platforms lists the platforms that a precondition can name.
@@ -11,6 +13,10 @@ var platforms = []string{PlatformLinux, PlatformMacOS, PlatformWindows}
 // lint warns about constructs that are valid but behave unexpectedly, both here and in SSM.
 func (d *Document) lint() (all []Problem) {
 	warn := func(s spot, format string, args ...any) { all = append(all, s.problem(true, format, args...)) }
+	advise := func(s spot, format string, args ...any) {
+		warn(s, format, args...)
+		all[len(all)-1].Advice = true
+	}
 	for i := range d.Steps {
 		s := &d.Steps[i]
 		inputs := s.spot.key("inputs")
@@ -33,16 +39,21 @@ func (d *Document) lint() (all []Problem) {
 		if key, text := s.unsupported(); text != "" {
 			at := inputs.key(key)
 			if key == "action" {
-				at = s.spot.key(key)
+				at, text = s.spot.key(key), text+s.actionAdvice()
 			}
 			warn(at, "%s", text)
+		} else if advice := s.actionAdvice(); advice != "" {
+			warn(s.spot.key("action"), "fleet has no action %s%s", s.Action, advice)
 		}
-		s.lintResource(inputs, warn)
+		s.lintInputs(warn)
+		if actions.All[s.Action].Resource {
+			d.lintReferences(s, warn)
+		}
 		if next := d.after(i); next != nil && s.Inputs["onFailure"] == nil {
-			warn(s.spot, "if step %s fails, %s still runs; to stop the document, set inputs.onFailure: exit", s.Name, next.Name)
+			advise(s.spot, "if step %s fails, %s still runs; to stop the document, set inputs.onFailure: exit", s.Name, next.Name)
 		}
 		if script, sh := s.scriptInput(); script != "" {
-			d.lintScript(inputs.key(script), s.Inputs[script], sh, warn)
+			d.lintScript(inputs.key(script), s.Inputs[script], sh, warn, advise)
 		}
 	}
 	return all
@@ -77,7 +88,7 @@ func (s *Step) usesParameters() bool {
 }
 
 // lintScript checks the references in a script, and warns at most once per parameter.
-func (d *Document) lintScript(s spot, v any, sh shell, warn func(s spot, format string, args ...any)) {
+func (d *Document) lintScript(s spot, v any, sh shell, warn, advise warnFunc) {
 	lines, ok := v.([]any)
 	if !ok {
 		lines = []any{v}
@@ -99,10 +110,12 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn func(s spot, format 
 			}
 			free := len(p.AllowedValues) == 0 && p.pattern == nil
 			switch {
+			case !there && d.parameterAdvice(name) != "":
+				warn(at, undeclared, clip(ref), d.parameterAdvice(name))
 			case !there:
-				warn(at, "%s is not a declared parameter and is left unchanged", shorten(ref, maxName))
+				advise(at, undeclared, clip(ref), "")
 			case p.Interpolation == AsText && free && p.Type == String:
-				warn(at, "parameter %s is inserted into the script as text, which allows command injection: declare allowedPattern or allowedValues, "+
+				advise(at, "parameter %s is inserted into the script as text, which allows command injection: declare allowedPattern or allowedValues, "+
 					"or use interpolationType %s", name, EnvVar)
 			case p.Interpolation != AsText && free && p.Type == String:
 				where = append(where, at)
@@ -118,7 +131,7 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn func(s spot, format 
 	for i, place := range sh.places(strings.Join(texts, "\n")+"\n", marks) {
 		if name := marks.names[i]; place != "" && !warned[name] {
 			warned[name] = true
-			warn(where[i], "{{ %s }} is %s: values with characters other than letters, digits and %s are rejected", name, place, safePunctuation)
+			advise(where[i], "{{ %s }} is %s: values with characters other than letters, digits and %s are rejected", name, place, safePunctuation)
 		}
 	}
 }

@@ -22,6 +22,7 @@ type Problem struct {
 	Where        string // such as "mainSteps[0].inputs.runCommand"; "" for the whole document
 	Text         string // the message
 	Warning      bool   // the document is still valid
+	Advice       bool   // a warning about something that is often intended; --strict accepts it
 }
 
 // String formats the problem on one line: "12:5: parameters.Days: ...".
@@ -71,7 +72,10 @@ func Parse(content []byte) (*Document, error) {
 func Read(content []byte) (*Document, []Problem) {
 	d, problems := read(content)
 	if d != nil {
-		problems = append(problems, d.lint()...)
+		for i := range d.Steps {
+			d.Steps[i].suggestKeys(problems)
+		}
+		problems = slices.Concat(problems, d.lint(), d.lintCheck())
 		sortProblems(problems)
 	}
 	return d, problems
@@ -173,6 +177,8 @@ func (r *reader) object(s spot, v any) map[string]any {
 	return m
 }
 
+const unknownKey = "unknown key, ignored"
+
 // keys checks m for unknown keys. A likely misspelling of a known key is an error. Other keys,
 // including those in ignored (which SSM also ignores), produce a warning.
 func (r *reader) keys(s spot, m map[string]any, known, ignored []string) {
@@ -186,7 +192,7 @@ func (r *reader) keys(s spot, m map[string]any, known, ignored []string) {
 		}
 		switch {
 		case suggestion == "":
-			r.warn(s.key(k), "unknown key, ignored")
+			r.warn(s.key(k), unknownKey)
 		case m[suggestion] != nil:
 			r.fail(s.key(k), "unknown key %.64q, and %s is also set: remove one", k, suggestion)
 		default:

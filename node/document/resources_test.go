@@ -118,7 +118,7 @@ func TestLintResource(t *testing.T) {
 	for inputs, want := range map[string]string{
 		"path: /f, mode: 644, onFailure: exit, timeoutSeconds: 9": "[]",
 		"path: /f, contents: x":                                   "did you mean content?",
-		"path: /f, src: x":                                        "its inputs are check, content,",
+		"path: /f, xyz: x":                                        "its inputs are check, content,",
 		"path: /f, mode: 0644":                                    "strings in quotes",
 	} {
 		_, problems := Read([]byte("schemaVersion: '2.2'\nmainSteps:\n- {action: 'fleet:file', name: f, inputs: {" + inputs + "}}\n"))

@@ -1,0 +1,66 @@
+package document
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"fleet/node/spec/actions"
+)
+
+// A Claim is a resource that a step manages.
+type Claim struct {
+	Resource string // such as "path /etc/motd" or "service nginx"
+
+	platforms []string
+	part      bool // only a line or block of the file
+	metadata  bool // only the file's existence, owner and mode
+	below     bool // also everything below the path
+}
+
+// Conflicts reports whether two steps manage the same thing, and so can undo each other.
+func (c Claim) Conflicts(other Claim) bool {
+	covers := func(a, b *Claim) bool { return a.below && strings.HasPrefix(b.Resource, a.Resource+"/") }
+	shared := c.part && (other.part || other.metadata) || other.part && c.metadata
+	return (c.Resource == other.Resource && !shared || covers(&c, &other) || covers(&other, &c)) &&
+		slices.ContainsFunc(c.platforms, func(p string) bool { return slices.Contains(other.platforms, p) })
+}
+
+// claims returns the resources of a resolved step, with one spelling for each.
+func (s *Step) claims(on []string) (all []Claim) {
+	c, input := Claim{platforms: on}, s.identityInput()
+	_, kind, _ := strings.Cut(s.Action, ":")
+	id := s.inputLine(input)
+	switch {
+	case s.Action == ActionPackage:
+		texts, _ := Strings(s.Inputs[input])
+		for word := range strings.FieldsSeq(strings.ReplaceAll(strings.Join(texts, " "), ",", " ")) {
+			c.Resource, _, _ = strings.Cut("package "+word, "=")
+			all = append(all, c)
+		}
+		return all
+	case id == "" || !actions.All[s.Action].Resource:
+		return nil
+	case input == "path":
+		if IsWindowsPath(id) {
+			id = strings.ToLower(strings.ReplaceAll(id, `\`, "/"))
+		}
+		c.part, c.below = kind == "line" || kind == "block", isTrue(s.inputLine("purge"))
+		c.metadata = s.Action == ActionFile && s.Inputs["content"] == nil && s.inputLine("source") == "" &&
+			slices.Contains([]string{"", "present", "file"}, s.inputWord("state"))
+		kind, id = "path", path.Clean(id)
+	case s.Action == ActionService:
+		id = strings.TrimSuffix(id, ".service")
+	case s.Action == ActionPort:
+		p, _ := ParsePort(id, s.inputWord("protocol"), s.inputLine("source")) // Bind has reported any error
+		if id = fmt.Sprintf("%d/%s", p.Last, p.Protocol); p.First != p.Last {
+			id = fmt.Sprintf("%d-%s", p.First, id)
+		}
+		if p.Source.IsValid() {
+			id += " from " + p.Source.String()
+		}
+	}
+	c.Resource = kind + " " + id
+	return []Claim{c}
+}

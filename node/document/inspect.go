@@ -1,0 +1,128 @@
+package document
+
+// This file predicts what a bound command does to a host, and whether a check only checks.
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/actions"
+)
+
+// A Finding is a problem in a command's document, or in one that it runs.
+type Finding struct {
+	Problem
+	Document string // the name of a nested document, or ""
+}
+
+// Inspection is the result of Inspect.
+type Inspection struct {
+	Mistakes []Finding // in the inputs of resources
+	Claims   []Claim
+
+	// These are set only if the caller sets the parameter Check to true.
+	Unchecked []Finding // steps that can change any host
+	Implied   []Finding // steps that can change hosts older than 0.4.0, because they have no check input
+}
+
+// Inspect examines the steps of a command whose parameters Bind has returned.
+func Inspect(d *Document, parameters map[string][]string) (x Inspection) {
+	x.walk(d, "", parameters, CarriedBy(parameters), platforms, false)
+	if !AsksForCheck(parameters) {
+		x.Unchecked, x.Implied = nil, nil
+	}
+	return x
+}
+
+// AsksForCheck reports whether parameters set Check to true.
+func AsksForCheck(parameters map[string][]string) bool {
+	return isTrue(strings.Join(parameters["Check"], ""))
+}
+
+func isTrue(text string) bool {
+	return slices.Contains([]string{"true", "yes"}, strings.ToLower(strings.TrimSpace(text)))
+}
+
+// walk inspects one document on some platforms. passed is set if the step that runs it uses Check.
+func (x *Inspection) walk(d *Document, name string, parameters map[string][]string, find Find, on []string, passed bool) {
+	steps, _, _ := Resolve(d, parameters, find) // Bind has reported any error
+	values, _ := d.values(parameters, find)
+	value, declared := values["Check"]
+	checks := declared && isTrue(asText(value))
+	for i := range steps {
+		s := &steps[i]
+		on := slices.DeleteFunc(slices.Clone(on), func(p string) bool { met, _ := s.Precondition.Met(p); return !met })
+		if len(on) == 0 {
+			continue
+		}
+		s.lintInputs(func(at spot, format string, args ...any) {
+			x.Mistakes = append(x.Mistakes, Finding{at.problem(true, format, args...), name})
+		})
+		// A document without Check, such as AWS-RunShellScript, can receive it in another parameter.
+		aware := checks && d.Steps[i].usesCheck() || !declared && passed && isTemplate(fmt.Sprint(d.Steps[i].Inputs))
+		if in, err := s.Document(find); s.runsDocument() && err == nil && !in.Local {
+			content, _ := find(Documents, in.Path)
+			if inner, err := Parse(content); err == nil {
+				x.walk(inner, in.Path, in.Parameters, find, on, aware)
+				continue
+			}
+		}
+		switch {
+		case s.readOnly(), aware && !s.hasCheckMode() && !s.runsDocument() && !s.downloads():
+		case checks && actions.All[s.Action].Resource && s.Inputs["check"] == nil:
+			x.Implied = append(x.Implied, Finding{s.spot.problem(true, `step %s ignores Check on hosts older than 0.4.0; add the input check: "{{ Check }}"`, s.Name), name})
+		default:
+			x.Unchecked = append(x.Unchecked, Finding{s.ignoresCheck(checks), name})
+			x.Claims = append(x.Claims, s.claims(on)...)
+		}
+	}
+}
+
+var checkReference = lazyregexp.New(`\{\{\s*Check\s*\}\}|\b` + EnvPrefix + `Check\b`)
+
+// usesCheck reports whether an unresolved step refers to the parameter Check.
+func (s *Step) usesCheck() bool {
+	return checkReference.MatchString(fmt.Sprint(s.Inputs, s.Precondition))
+}
+
+func (s *Step) hasCheckMode() bool {
+	return actions.All[s.Action].Resource || s.Action == ActionDomainJoin
+}
+
+// readOnly reports whether a step is known to change nothing outside the command's directory.
+func (s *Step) readOnly() bool {
+	to := s.inputLine("destinationPath")
+	return s.hasCheckMode() && isTrue(s.inputLine("check")) || s.Action == ActionInventory ||
+		strings.HasPrefix(s.Action, "fleet:patch") && s.inputWord("operation") == "scan" ||
+		s.downloads() && (to == "" || filepath.IsLocal(to) && !strings.ContainsAny(to, `\:`))
+}
+
+// ignoresCheck describes a step that can change a host during a check. received is false if its
+// document is not told about the check.
+func (s *Step) ignoresCheck(received bool) Problem {
+	advice := `skip it with precondition: {StringEquals: ["{{ Check }}", "False"]}`
+	switch {
+	case !received:
+		advice = `pass Check: "{{ Check }}" in documentParameters, or ` + advice + " on the step that runs this document"
+	case s.hasCheckMode():
+		advice = `set the input check: "{{ Check }}"`
+	case actions.All[s.Action].Shell != "":
+		advice = "test {{ Check }} in the script, or " + advice
+	}
+	return s.spot.problem(true, "step %s can change the host during a check; %s", s.Name, advice)
+}
+
+// lintCheck finds the steps that ignore the parameter Check whatever the other parameters are.
+func (d *Document) lintCheck() (all []Problem) {
+	_, declared := d.Parameters["Check"]
+	for _, s := range d.Steps {
+		overrides := s.hasCheckMode() && s.Inputs["check"] != nil && !isTemplate(s.Inputs["check"])
+		if declared && !s.usesCheck() && !s.readOnly() && (overrides || actions.All[s.Action].Shell != "") {
+			all = append(all, s.ignoresCheck(true))
+		}
+	}
+	return all
+}

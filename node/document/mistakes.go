@@ -1,0 +1,178 @@
+package document
+
+// This file finds steps that a host would reject or misread. Only clients use it, so it can be
+// stricter than Parse and Bind.
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/actions"
+)
+
+type warnFunc = func(s spot, format string, args ...any)
+
+// ansibleInputs maps Ansible's keys to inputs. The first one that an action has is suggested.
+var ansibleInputs = map[string][]string{
+	"notify": {"reload"}, "src": {"source"}, "dest": {"path"}, "name": {"path"}, "pkg": {"name"}, "user": {"name", "owner"},
+	"password": {"passwordHash"}, "password_lock": {"locked"}, "key": {"authorizedKeys", "name"}, "exclusive": {"exclusiveKeys"},
+	"proto": {"protocol"}, "from_ip": {"source"}, "block": {"content"}, "regexp": {"match"}, "delete": {"purge"},
+}
+
+// ansibleKeywords has advice for Ansible's keys that have no equivalent input.
+var ansibleKeywords = map[string]string{
+	"notify": "set reload or restart in the inputs of the step that changes the file", "when": "use a precondition",
+	"become": "steps run as root by default", "loop": "write one step for each item", "with_items": "write one step for each item",
+	"ignore_errors": "the next step runs by default", "check_mode": "use the input check",
+}
+
+// ansibleModules maps Ansible's modules to actions.
+var ansibleModules = map[string]string{
+	"copy": ActionFile, "template": ActionFile, "lineinfile": "fleet:line", "blockinfile": "fleet:block", "synchronize": "fleet:tree",
+	"apt": ActionPackage, "dnf": ActionPackage, "yum": ActionPackage, "systemd": ActionService, "ufw": ActionPort, "firewalld": ActionPort,
+	"shell": "aws:runShellScript", "command": "aws:runShellScript",
+}
+
+// ansibleAdvice returns what to write instead of one of Ansible's keys, or "".
+func (s *Step) ansibleAdvice(key string) string {
+	if key == "src" && s.inputWord("state") == "link" {
+		return "use the input target"
+	}
+	for _, name := range ansibleInputs[key] {
+		if slices.Contains(actions.All[s.Action].Inputs, name) {
+			return "use the input " + name
+		}
+	}
+	return ansibleKeywords[key]
+}
+
+// suggestKeys adds advice to the reader's warnings about unknown keys beside a step's inputs.
+func (s *Step) suggestKeys(problems []Problem) {
+	inputs := slices.Concat(actions.All[s.Action].Inputs, controlKeys, []string{"timeoutSeconds"})
+	for i := range problems {
+		switch key, own := strings.CutPrefix(problems[i].Where, s.spot.path+"."); {
+		case !own || problems[i].Text != unknownKey:
+		case slices.Contains(inputs, key) || key == "check" && actions.All[s.Action].Resource:
+			problems[i].Text += "; move it into inputs"
+		case s.ansibleAdvice(key) != "":
+			problems[i].Text += "; " + s.ansibleAdvice(key)
+		}
+	}
+}
+
+// actionAdvice returns the end of a message about an unknown action, or "".
+func (s *Step) actionAdvice() string {
+	if actions.Implemented(s.Action) {
+		return ""
+	}
+	prefix, word, _ := strings.Cut(s.Action, ":")
+	known := slices.DeleteFunc(slices.Sorted(maps.Keys(actions.All)), func(name string) bool { return !actions.Implemented(name) })
+	for _, meant := range []string{ansibleModules[word], closestMatch("fleet:"+word, known), closestMatch("aws:"+word, known)} {
+		if actions.Implemented(meant) {
+			return "; did you mean " + meant + "?"
+		}
+	}
+	if prefix != "fleet" && prefix != "ansible" { // only a host knows its plugins
+		return ""
+	}
+	return "; the resource actions are " + strings.Join(slices.DeleteFunc(known, func(name string) bool { return !actions.All[name].Resource }), ", ")
+}
+
+// identityInput returns the input that identifies the resource of a step, or "".
+func (s *Step) identityInput() string {
+	for _, name := range actions.All[s.Action].Inputs {
+		if actions.All[s.Action].Resource && (name == "path" || name == "name" || name == "port") {
+			return name
+		}
+	}
+	return ""
+}
+
+// lintInputs checks the names and values of a resource's inputs. The step may be resolved.
+func (s *Step) lintInputs(warn warnFunc) {
+	action, inputs := actions.All[s.Action], s.spot.key("inputs")
+	if !action.Resource {
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Inputs)) {
+		alone := Step{Action: s.Action, Inputs: map[string]any{name: s.Inputs[name]}}
+		if slices.Contains(action.Inputs, name) || name == "check" {
+			if text := s.valueMistake(name); text != "" {
+				warn(inputs.key(name), "the step will fail: %s", text)
+			}
+		} else if advice := s.ansibleAdvice(name); advice != "" {
+			warn(inputs.key(name), "the step will fail: %s has no such input; %s", s.Action, advice)
+		} else {
+			alone.lintResource(inputs, warn)
+		}
+	}
+	if name := s.identityInput(); name != "" && (s.Inputs[name] == nil || s.Inputs[name] == "") {
+		warn(inputs, "the step will fail: %s requires the input %s", s.Action, name)
+	}
+}
+
+// valueMistake returns why a host would reject the value of an input, or "". It skips values
+// that depend on a parameter.
+func (s *Step) valueMistake(name string) string {
+	v, value, state := s.Inputs[name], s.inputLine(name), s.inputWord("state")
+	_, isText := v.(string)
+	_, isMap := v.(map[string]any)
+	switch file := s.Action == ActionFile && !isTemplate(state); {
+	case name == "content" && v != nil && !isText, isMap:
+		return fmt.Sprintf("expected text, got %s; put it in quotes", kindOf(v))
+	case value == "" || isTemplate(value), (name == "passwordHash" || name == "validate") && state == "absent":
+		return ""
+	case name == "validate" && !strings.Contains(value, "%s"):
+		return "the command must contain %s, which is replaced by the path of the new content"
+	case name == "restart" && s.inputLine("reload") != "" && !isTemplate(s.inputLine("reload")):
+		return "set only one of reload and restart"
+	case (name == "uid" || name == "gid") && strings.Trim(value, "0123456789") != "":
+		return "expected a number"
+	case file && name == "target" && state != "link" && state != "absent", file && name == "state" && state == "link" && s.inputLine("target") == "":
+		return "use state: link and target together"
+	case file && name == "mode" && state == "link", file && name == "content" && (state == "link" || state == "directory"):
+		return fmt.Sprintf("a %s has no %s; remove it", state, name)
+	}
+	alone := Step{Action: s.Action, Inputs: map[string]any{"port": "1"}} // a port's other inputs are checked only with a port
+	if alone.Inputs[name] = v; slices.Contains([]string{"path", "mode", "reload", "restart"}, name) && actions.All[s.Action].Choices[name] == nil && s.identityInput() == "path" {
+		alone.Action = ActionFile // all actions on paths share these inputs
+	}
+	if err := alone.checkResource(); err != nil {
+		return strings.TrimPrefix(err.Error(), "input "+name+": ")
+	}
+	return ""
+}
+
+var ansibleVariable = lazyregexp.New(`\{\{\s*(ansible_\w+|inventory_hostname|item)\b`)
+
+// lintReferences warns about references in a resource's inputs that will not be replaced. The
+// text of a file can contain another tool's templates, so there it reports only likely mistakes.
+func (d *Document) lintReferences(s *Step, warn warnFunc) {
+	for _, name := range slices.Sorted(maps.Keys(s.Inputs)) {
+		at, text := s.spot.key("inputs").key(name), s.inputLine(name)
+		if m := ansibleVariable.FindStringSubmatch(text); m != nil {
+			warn(at, "the Ansible variable %s is not replaced; use a parameter, or template: true with fleet's variables", clip(m[1]))
+			continue
+		}
+		for _, m := range reference.FindAllStringSubmatch(text, -1) {
+			_, declared := d.Parameters[m[1]]
+			_, stored := cutStored(m[1])
+			free := name == actions.All[s.Action].Secret
+			if meant := d.parameterAdvice(m[1]); !declared && !stored && (!free || meant != "" && !isTrue(s.inputLine("template"))) {
+				warn(at, undeclared, clip(m[0]), meant)
+			}
+		}
+	}
+}
+
+const undeclared = "%s is not a declared parameter and is left unchanged%s"
+
+func (d *Document) parameterAdvice(name string) string {
+	if meant := closestMatch(name, slices.Sorted(maps.Keys(d.Parameters))); meant != "" {
+		return "; did you mean " + meant + "?"
+	}
+	return ""
+}
