@@ -1,6 +1,7 @@
 package documentcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -48,16 +49,20 @@ Examples:
   fleet document put rotate-logs.yaml
   fleet document put documents/*.json
   fleet document put --name rotate-logs - < logs.json` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{stored.Opt.Name.Define("document `NAME`, instead of the file name (one file only)")}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		Flags: kit.Flags([]cli.Flag{stored.Opt.Name.Define("document `NAME`, instead of the file name (one file only)")}, strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, -1, func(c *cli.Context) error {
-		return stored.On(e.Env).PutFiles(c, documents, definition.CheckDocumentName, e.checkDocument)
+		return stored.On(e.Env).PutFiles(c, documents, definition.CheckDocumentName, func(path string, content []byte) (string, error) {
+			return e.checkDocument(c, path, content)
+		})
 	})
 	validate := kit.Leaf(&cli.Command{
-		Name: "validate", ArgsUsage: "FILE...", Usage: "check documents for errors without contacting the fleet",
+		Name: "validate", Aliases: []string{"lint"}, ArgsUsage: "FILE...", Usage: "check documents for errors without contacting the fleet",
 		Description: `Example:
   fleet document validate rotate-logs.yaml
 
-Exit codes: 0 all documents are valid, 1 some are invalid, 64 usage error`,
+Exit codes: 0 all documents are valid, 1 some are invalid or --strict found a mistake,
+64 usage error`,
+		Flags: strictFlag(),
 	}, 1, -1, e.documentValidate)
 	return &cli.Command{
 		Name: "document", Aliases: []string{"documents", "doc"}, Category: kit.CategoryNouns, Usage: "manage SSM documents",
@@ -75,7 +80,7 @@ func (e *CLI) documentValidate(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		summary, err := e.checkDocument(path, content)
+		summary, err := e.checkDocument(c, path, content)
 		if err != nil {
 			bad = true
 			e.Fail(err)
@@ -114,10 +119,11 @@ func parametersOf(v *fleet.DefinitionView) (all []string) {
 	return all
 }
 
-func (e *CLI) checkDocument(path string, content []byte) (string, error) {
+func (e *CLI) checkDocument(c *cli.Context, path string, content []byte) (string, error) {
 	summary, notes, err := definitions.CheckDocument(path, content)
-	e.Notes(notes)
-	return summary, err
+	mistakes := definitions.DocumentMistakes(path, content)
+	e.Notes(slices.DeleteFunc(notes, func(note string) bool { return slices.Contains(mistakes, fleet.Warning{Message: note}) }))
+	return summary, cmp.Or(err, stored.On(e.Env).ReportMistakes(mistakes, opt.Strict.Get(c)))
 }
 
 // parameterAssignments completes "NAME=" for the document or runbook that the line names.

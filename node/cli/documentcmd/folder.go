@@ -47,9 +47,9 @@ Examples:
   fleet apply infra/
   fleet apply infra/ --prune-path /app --confirm
 
-Exit codes: 0 success, 1 request failed or you declined, 3 no quorum,
-4 permission denied, 64 usage error`,
-		Flags: kit.Flags(pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"), confirmFlag(),
+Exit codes: 0 success, 1 request failed, you declined or --strict found a mistake,
+3 no quorum, 4 permission denied, 64 usage error`,
+		Flags: kit.Flags(pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"), confirmFlag(), strictFlag(),
 			kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, func(c *cli.Context) error { return e.withPlan(c, false, e.apply) })
 }
@@ -61,14 +61,14 @@ func (e *CLI) DiffCommand() *cli.Command {
   fleet diff infra/
   fleet diff infra/ --prune-path /app -o name
 
-Exit codes: 0 no differences, 1 differences found, 2 request failed, 3 no quorum,
-4 permission denied, 64 usage error`,
-		Flags: kit.Flags(pruneFlags("include what apply --prune would delete"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+Exit codes: 0 no differences, 1 differences found, 2 request failed or --strict found a
+mistake, 3 no quorum, 4 permission denied, 64 usage error`,
+		Flags: kit.Flags(pruneFlags("include what apply --prune would delete"), strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, func(c *cli.Context) error { return e.diffError(e.withPlan(c, true, e.diff)) })
 }
 
 // withPlan reads the named folder, compares it with the fleet and calls the action.
-func (e *CLI) withPlan(c *cli.Context, contents bool, action func(*cli.Context, *client.Client, *folders.Plan) error) error {
+func (e *CLI) withPlan(c *cli.Context, diff bool, action func(*cli.Context, *client.Client, *folders.Plan) error) error {
 	if err := kit.CheckForm(c); err != nil {
 		return err
 	}
@@ -81,8 +81,16 @@ func (e *CLI) withPlan(c *cli.Context, contents bool, action func(*cli.Context, 
 		return err
 	}
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
-		found, err := folders.Compare(c.Context, api, items, prune, contents)
+		found, err := folders.Compare(c.Context, api, c.Args().First(), items, prune, diff)
 		if err != nil {
+			return err
+		}
+		if err := found.CheckLimits(c.Context, api); err != nil && !diff {
+			return err
+		} else if err != nil {
+			found.Mistakes = append(found.Mistakes, fleet.Warning{Message: "apply would fail: " + err.Error(), Remedy: kit.HintOf(err)})
+		}
+		if err := stored.On(e.Env).ReportMistakes(found.Mistakes, opt.Strict.Get(c)); err != nil {
 			return err
 		}
 		return action(c, api, found)
@@ -204,6 +212,8 @@ func pruneFlags(usage string) []cli.Flag {
 		opt.PrunePath.Define("like --prune, but only parameters and grants at or below `PATH`; may be repeated"),
 	}
 }
+
+func strictFlag() []cli.Flag { return []cli.Flag{opt.Strict.Define(stored.StrictUsage)} }
 
 func confirmFlag() []cli.Flag {
 	return []cli.Flag{opt.Confirm.Define("list what would be pruned and ask for confirmation")}

@@ -194,7 +194,8 @@ func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
 			e.Notes([]string{fmt.Sprintf("see a host's output with: fleet state history %s %s", name, d.HostStatus[i].Host)})
 		}
 	}})
-	e.WarningLines(associations.ProblemWarnings(&d.AssociationView))
+	draft := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).Add(name, d.Content, definitions.File{})
+	e.WarningLines(slices.Concat(associations.ProblemWarnings(&d.AssociationView), draft.UnsafeCheck(), draft.Conflicts()))
 	e.NoteHidden(c, api)
 	return strictExit(c, associations.Healthy(&d.AssociationView), err)
 }

@@ -40,6 +40,9 @@ boot or once. The flags replace the whole association; --owner alone changes onl
 owner, whose permissions it runs with. Labels are evaluated continuously. Host names,
 patterns, saved targets and document versions are resolved now.
 
+Likely mistakes are printed as warnings. With --strict, nothing is stored and the exit
+code is 1. If a step could change hosts despite --check, the association is paused.
+
 Examples:
   fleet state put no-telnet --label role=web --schedule 'rate(30 minutes)' --document Fleet-Port Port=23 State=closed
   fleet state put motd --all --document Fleet-File Path=/etc/motd --param-from Content=motd.txt
@@ -49,6 +52,7 @@ Examples:
 		Flags: kit.Flags(stateFlags(), []cli.Flag{
 			opt.File.Define("read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 			opt.Paused.Define("also pause the association, so that nothing is rolled out"),
+			opt.Strict.Define(stored.StrictUsage),
 		}, kit.OwnerFlag(), followFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 0, -1, e.statePut)
 }
@@ -155,7 +159,11 @@ func (e *CLI) statePut(c *cli.Context) error {
 		if err != nil {
 			return in.Explain(err)
 		}
-		pause := opt.Paused.Get(c) || in.Paused
+		draft := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).Add(in.Name, a, in.File)
+		if err := stored.On(e.Env).ReportMistakes(append(draft.Mistakes(), draft.MissingGrants()...), opt.Strict.Get(c)); err != nil {
+			return err
+		}
+		pause := opt.Paused.Get(c) || in.Paused || len(draft.UnsafeCheck()) > 0
 		if err := e.confirmImpact(c, in.Name, associations.ImpactOf(c.Context, api, in.Name, a, cmp.Or(owner, in.Owner)), pause); err != nil {
 			return err
 		}
@@ -208,7 +216,6 @@ func (e *CLI) afterPut(c *cli.Context, api *client.Client, a *fleet.Association,
 			return err
 		}
 	}
-	e.WarningLines(associations.Warnings(c.Context, api, a))
 	switch settled := done.Unchanged && !associations.Busy(v); {
 	case v.Paused:
 		e.Notes([]string{"the association is paused, so nothing is rolled out; resume it with: fleet state resume " + v.Name})

@@ -55,6 +55,7 @@ type PutInput[T any] struct {
 	Name    string
 	Content *T                // nil keeps the stored content
 	Explain func(error) error // attributes an error to its flag or file
+	File    definitions.File
 
 	// These fields can be set in the file as well as by flags.
 	Owner  fleet.OperatorName
@@ -71,6 +72,7 @@ func ReadPutFile[T any](e *CLI, l PutLine, parse func(content []byte) (PutInput[
 	if in, err = parse(content); err != nil {
 		return in, fleet.Errorf(fleet.Invalid, "%s: %w", l.Path, err)
 	}
+	in.File = definitions.File{Path: l.Path, Content: content}
 	locate := in.Explain
 	in.Explain = func(err error) error {
 		if locate != nil {

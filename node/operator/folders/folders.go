@@ -87,18 +87,20 @@ type Plan struct {
 	spared  map[string][]string // names by type that are not pruned because the folder has nothing of that type
 
 	RoleFiles map[string]string `json:"-"` // the file of each role in the folder, by name
+	Mistakes  []fleet.Warning   `json:"-"` // what is valid but unlikely to work, also in unchanged files; can have duplicates
 	warnings  []fleet.Warning
+	counts    map[string]int  // stored definitions by type
 	pauses    map[string]bool // by Item.Key
 }
 
-// Compare plans the changes that make the fleet match the items. With contents, Change.Have
-// includes the content.
-func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prune Scope, contents bool) (*Plan, error) {
+// Compare plans the changes that make the fleet match the items of dir. With contents,
+// Change.Have includes the content.
+func Compare(ctx context.Context, api *client.Client, dir string, items []*folder.Item, prune Scope, contents bool) (*Plan, error) {
 	byType := map[string][]*folder.Item{}
 	for _, item := range items {
 		byType[item.Type] = append(byType[item.Type], item)
 	}
-	r := &Plan{Changes: []Change{}, spared: map[string][]string{}, pauses: map[string]bool{}}
+	r := &Plan{Changes: []Change{}, spared: map[string][]string{}, pauses: map[string]bool{}, counts: map[string]int{}}
 	for _, t := range definition.Types {
 		managed := len(byType[t.Name]) > 0
 		if !managed && !prune.on {
@@ -119,6 +121,7 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 		if err != nil {
 			return nil, err
 		}
+		r.counts[t.Name] = len(have.inUse)
 		for _, item := range byType[t.Name] {
 			v, exists := have.newest[item.Name]
 			delete(have.newest, item.Name)
@@ -147,6 +150,7 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 		}
 	}
 	slices.SortStableFunc(r.Changes, compareChanges)
+	r.lint(ctx, api, dir, items, byType)
 	return r, r.checkPrunedChildren(byType[fleet.RunbookType])
 }
 

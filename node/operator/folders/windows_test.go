@@ -34,7 +34,7 @@ func TestApplyAfterTheLastRun(t *testing.T) {
 		t.Errorf("a repeating schedule that was backdated: %v", err)
 	}
 	apply := func(text string) (changes int, err error) {
-		plan, err := Compare(ctx, api, []*folder.Item{{Type: fleet.WindowType, Name: "once", Content: []byte(text)}}, Scope{}, false)
+		plan, err := Compare(ctx, api, "", []*folder.Item{{Type: fleet.WindowType, Name: "once", Content: []byte(text)}}, Scope{}, false)
 		if err != nil {
 			return 0, err
 		}

@@ -155,6 +155,11 @@ func SuggestLabel(ctx context.Context, api *client.Client, filters []fleet.Label
 		return ""
 	}
 	nodes, _ := Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true}) // on an error, there is no suggestion
+	return SuggestLabelAmong(nodes, filters...)
+}
+
+// SuggestLabelAmong is SuggestLabel for hosts that the caller has already read.
+func SuggestLabelAmong(nodes []fleet.NodeView, filters ...fleet.LabelFilter) string {
 	known := labelValuesOf(nodes)
 	for _, f := range filters {
 		if slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, []fleet.LabelFilter{f}) }) {

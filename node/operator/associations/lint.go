@@ -1,0 +1,212 @@
+package associations
+
+// This file finds mistakes in associations before they are stored.
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/params"
+	"fleet/node/operator/targets"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/association"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
+)
+
+// A Linter reads the fleet once for any number of associations. It skips what the caller cannot read.
+type Linter struct {
+	Documents []definitions.File // messages name these files instead of the stored documents
+
+	ctx    context.Context
+	api    *client.Client
+	store  bind.Store
+	nodes  func() ([]fleet.NodeView, error)
+	grants func() ([]params.Access, error)
+	all    map[string]*Draft // by name; nil for one that will be removed
+	loaded bool              // all includes the stored associations
+}
+
+// NewLinter returns a Linter that finds documents and parameters in store.
+func NewLinter(ctx context.Context, api *client.Client, store bind.Store) *Linter {
+	found := map[[2]string]*fleet.DefinitionView{}
+	return &Linter{
+		ctx: ctx, api: api, all: map[string]*Draft{},
+		nodes: sync.OnceValues(func() ([]fleet.NodeView, error) { return targets.Describe(ctx, api, fleet.DescribeNodesRequest{}) }),
+		grants: sync.OnceValues(func() ([]params.Access, error) {
+			_, grants, err := params.Grants(ctx, api, time.Now())
+			return grants, err
+		}),
+		store: bind.StoreFunc(func(typ, reference string) (_ *fleet.DefinitionView, err error) {
+			key := [2]string{typ, reference}
+			if found[key] == nil {
+				found[key], err = store.Find(typ, reference)
+			}
+			return found[key], err
+		}),
+	}
+}
+
+// A Draft is a resolved association in a Linter.
+type Draft struct {
+	linter *Linter
+	name   string
+	file   definitions.File
+	a      *fleet.Association
+	hosts  func() []fleet.NodeView
+
+	steps     document.Inspection
+	secrets   []string
+	documents map[string][]byte // by name, including nested ones
+	err       error             // why the document could not be inspected
+}
+
+// Add adds a resolved association, in place of the stored one of that name.
+func (l *Linter) Add(name string, a *fleet.Association, file definitions.File) *Draft {
+	d := &Draft{linter: l, name: name, file: file, a: a, hosts: sync.OnceValue(func() []fleet.NodeView {
+		nodes, _ := l.nodes()
+		return windows.Matching(nodes, association.Rollout(a))
+	})}
+	if l.all[name] = d; a.Document != "" {
+		d.err = d.inspect()
+	}
+	return d
+}
+
+// Remove leaves out a stored association.
+func (l *Linter) Remove(name string) { l.all[name] = nil }
+
+func (d *Draft) inspect() error {
+	req, err := bind.Task(d.linter.store, &association.Rollout(d.a).Tasks[0], nil)
+	if err != nil {
+		return err
+	}
+	content, _, builtIn := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
+	if !builtIn {
+		v, err := d.linter.store.Find(folder.Document, req.DocumentName+":"+req.DocumentVersion)
+		if err != nil {
+			return err
+		}
+		content = v.Bytes()
+	}
+	parsed, err := document.Parse(content)
+	if err != nil {
+		return err
+	}
+	d.documents = map[string][]byte{d.a.Document: content}
+	for _, carried := range req.Parameters[document.Documents] {
+		name, text, _ := strings.Cut(carried, "\n")
+		d.documents[name] = []byte(text)
+	}
+	d.steps = document.Inspect(parsed, req.Parameters)
+	d.secrets, err = document.SecretsOf(parsed, req.Parameters)
+	return err
+}
+
+// warning returns a warning about the line of the association's file that has a key.
+func (d *Draft) warning(key, remedy, format string, args ...any) fleet.Warning {
+	return fleet.Warning{Message: d.file.At(key) + "association " + d.name + ": " + fmt.Sprintf(format, args...), Remedy: remedy}
+}
+
+// pathOf returns the file of one of the association's documents, or else its name.
+func (d *Draft) pathOf(name string) string {
+	for _, f := range d.linter.Documents {
+		if bytes.Equal(f.Content, d.documents[name]) {
+			return f.Path
+		}
+	}
+	return "document " + name
+}
+
+func (d *Draft) report(findings []document.Finding) (warnings []fleet.Warning) {
+	for _, f := range findings {
+		if name := cmp.Or(f.Document, d.a.Document); definition.BuiltIn(name) {
+			warnings = append(warnings, d.warning("Parameters", "", "%s: %s: %s", name, f.Where, f.Text))
+		} else {
+			warnings = append(warnings, fleet.Warning{Message: d.pathOf(name) + ":" + f.String()})
+		}
+	}
+	return warnings
+}
+
+// Mistakes returns what is valid but unlikely to work as intended, except for MissingGrants. Add
+// all associations first. A mistake in a document can be listed more than once.
+func (d *Draft) Mistakes() (all []fleet.Warning) {
+	for _, name := range slices.Sorted(maps.Keys(d.documents)) {
+		if !definition.BuiltIn(name) {
+			all = append(all, definitions.DocumentMistakes(d.pathOf(name), d.documents[name])...)
+		}
+	}
+	return slices.Concat(all, d.report(d.steps.Mistakes), d.UnsafeCheck(), d.settingWarnings(), d.Conflicts(),
+		d.linter.Labels("association "+d.name, association.Rollout(d.a), d.file))
+}
+
+// UnsafeCheck returns the reasons why an association with Check=True could change a host. Store
+// such an association paused, which hosts of every release respect.
+func (d *Draft) UnsafeCheck() []fleet.Warning {
+	if !document.AsksForCheck(d.a.Parameters) {
+		return nil
+	}
+	reasons := d.report(d.steps.Unchecked)
+	if d.err != nil {
+		reasons = append(reasons, d.warning("Document", "", "cannot inspect its steps: %v", d.err))
+	}
+	// Any old host counts, because it can get a matching label later.
+	if nodes, err := d.linter.nodes(); err != nil || slices.ContainsFunc(nodes, targets.Before040) ||
+		slices.ContainsFunc(d.hosts(), func(n fleet.NodeView) bool { return n.AgentVersion == "" }) {
+		reasons = append(reasons, d.report(d.steps.Implied)...)
+	}
+	if len(reasons) == 0 {
+		return nil
+	}
+	return append(reasons, d.warning("Check", "fix the steps above, store it again, and then run: fleet state resume "+d.name,
+		"this check can change hosts unless it is paused; each new version is stored paused"))
+}
+
+// Labels warns about the targets of a window or rollout whose labels match no host.
+func (l *Linter) Labels(what string, w *fleet.Window, file definitions.File) (warnings []fleet.Warning) {
+	nodes, err := l.nodes()
+	if err != nil {
+		return nil
+	}
+	unmatched := func(filters ...fleet.LabelFilter) bool {
+		return !slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, filters) })
+	}
+	all := slices.Clone(w.Targets)
+	for _, t := range w.Tasks {
+		if all = append(all, t.Targets...); t.CanaryHosts != nil {
+			all = append(all, *t.CanaryHosts)
+		}
+	}
+	const list = "list hosts and their labels with: fleet node ls"
+	for _, t := range all {
+		before := len(warnings)
+		for _, f := range t.Labels {
+			for i := range max(1, len(f.Values)) { // one mistyped value of several leaves hosts out too
+				one := fleet.LabelFilter{Key: f.Key, Values: f.Values[i:min(i+1, len(f.Values))]}
+				if words := append([]string{f.Key}, one.Values...); unmatched(one) {
+					warnings = append(warnings, fleet.Warning{
+						Message: fmt.Sprintf("%s%s: no host has the label %s", file.At(words...), what, strings.Join(words, "=")),
+						Remedy:  cmp.Or(targets.SuggestLabelAmong(nodes, one), list),
+					})
+				}
+			}
+		}
+		if len(warnings) == before && len(t.Labels) > 1 && unmatched(t.Labels...) {
+			warnings = append(warnings, fleet.Warning{Message: file.At(t.Labels[0].Key) + what + ": no host has all of these labels", Remedy: list})
+		}
+	}
+	return warnings
+}

@@ -1,0 +1,49 @@
+package definitions
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/spec/folder"
+)
+
+// A File is the text that a definition was read from. It is zero for one that flags define.
+type File struct {
+	Path    string
+	Content []byte
+}
+
+// At returns the prefix "PATH:LINE: " for a message. The line is the first on which the words
+// have all appeared, in order and outside comments and descriptions.
+func (f File) At(words ...string) string {
+	if f.Path == "" {
+		return ""
+	}
+	for i, line := range strings.Split(string(f.Content), "\n") {
+		line, _, _ = strings.Cut(strings.ToLower(line), "#")
+		for !strings.HasPrefix(strings.TrimLeft(line, ` "`), "description") {
+			if found, _ := regexp.MatchString(`\b`+regexp.QuoteMeta(strings.ToLower(words[0]))+`\b`, line); !found {
+				break
+			}
+			if words = words[1:]; len(words) == 0 {
+				return fmt.Sprintf("%s:%d: ", f.Path, i+1)
+			}
+		}
+	}
+	return f.Path + ": "
+}
+
+// DocumentMistakes returns the notes of CheckDocument that are more than advice.
+func DocumentMistakes(path string, content []byte) []fleet.Warning {
+	if folder.DocumentType(content) != folder.Document {
+		return nil
+	}
+	_, problems := document.Read(content)
+	texts, _ := Report(path, slices.DeleteFunc(problems, func(p document.Problem) bool { return p.Advice })) // CheckDocument reports errors
+	return operator.Map(texts, func(text string) fleet.Warning { return fleet.Warning{Message: text} })
+}

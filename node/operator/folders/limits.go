@@ -1,0 +1,42 @@
+package folders
+
+import (
+	"context"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/standing"
+	"fleet/node/spec/definition"
+)
+
+// CheckLimits returns the limit or invalid definition at which Apply would stop partway, if any.
+func (r *Plan) CheckLimits(ctx context.Context, api *client.Client) error {
+	added := map[string]int{}
+	for _, f := range r.Changes {
+		if f.Change == Create {
+			added[f.Type]++
+		}
+	}
+	for _, t := range definition.Types { // counted here, because older voters have no preview
+		if n := added[t.Name]; n > 0 && t.Max > 0 && r.counts[t.Name]+n > t.Max {
+			return fleet.Errorf(fleet.TooLarge, "the limit is %d %s: the fleet has %d, and the folder adds %d", t.Max, t.Plural(), r.counts[t.Name], n).
+				WithHint("combine some, or remove some first: apply prunes only after it has stored everything")
+		}
+	}
+	_, err := api.Review(client.WithReviewer(ctx, rejection), r.Rehearsal(api))
+	if kind := fleet.KindOf(err); err != nil && (kind == fleet.TooLarge || kind == fleet.Invalid) {
+		return err
+	}
+	return nil
+}
+
+// rejection returns the voters' reason to reject changes, or nil if they cannot preview them.
+func rejection(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
+	_, reason := standing.Preview(ctx, api, changes, true)
+	if reason != nil {
+		if _, err := standing.Preview(ctx, api, changes, false); err == nil {
+			return reason
+		}
+	}
+	return nil
+}

@@ -1,0 +1,77 @@
+package folders
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/association"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/window"
+)
+
+// lint sets r.Mistakes, and pauses each changed check that could change hosts. items are the
+// files in dir, and converted has them by type as they would be stored.
+func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items []*folder.Item, converted map[string][]*folder.Item) {
+	l, files := associations.NewLinter(ctx, api, r.store(ctx, api)), map[string]definitions.File{}
+	for _, item := range items {
+		f := definitions.File{Path: filepath.Join(dir, item.File), Content: item.Content}
+		if files[item.Key()] = f; item.Type == folder.Document {
+			l.Documents = append(l.Documents, f)
+			r.Mistakes = append(r.Mistakes, definitions.DocumentMistakes(f.Path, f.Content)...)
+		}
+	}
+	for _, item := range converted[fleet.WindowType] {
+		if w, err := window.Parse(item.Content); err == nil {
+			r.Mistakes = append(r.Mistakes, l.Labels("window "+item.Name, w, files[item.Key()])...)
+		}
+	}
+	drafts := map[string]*associations.Draft{}
+	for _, item := range converted[fleet.AssociationType] {
+		if a, err := association.Parse(item.Content); err == nil {
+			drafts[item.Name] = l.Add(item.Name, a, files[item.Key()])
+		}
+	}
+	if len(drafts) == 0 {
+		return
+	}
+	changed := map[string]bool{}
+	for i, f := range r.Changes {
+		if f.Type != fleet.AssociationType {
+			continue
+		}
+		if changed[f.Name] = true; f.Change == Remove {
+			l.Remove(f.Name)
+		} else if d := drafts[f.Name]; d != nil && len(d.UnsafeCheck()) > 0 {
+			r.Changes[i].Pause = true
+		}
+	}
+	grantsChange := slices.ContainsFunc(r.Changes, func(f Change) bool { return f.Type == fleet.GrantType })
+	for _, name := range slices.Sorted(maps.Keys(drafts)) {
+		if r.Mistakes = append(r.Mistakes, drafts[name].Mistakes()...); !grantsChange {
+			r.Mistakes = append(r.Mistakes, drafts[name].MissingGrants()...)
+		}
+	}
+	states, _ := api.Associations(ctx, "") // convert has just read them
+	for _, v := range states {
+		if drafts[v.Name] == nil || changed[v.Name] || v.Paused || associations.Busy(&v) || v.Rollout == nil || v.Rollout.Activated || v.Rollout.Version != v.Version {
+			continue
+		}
+		w := fleet.Warning{
+			Message: fmt.Sprintf("%s: association %s is stored, but the last rollout of version %d %s",
+				files[fleet.AssociationType+" "+v.Name].Path, v.Name, v.Version, associations.RolloutEnding(v.Rollout)),
+			Remedy: fmt.Sprintf("see why with: fleet state show %s; try again with: fleet state run %[1]s", v.Name),
+		}
+		if len(r.Changes) == 0 {
+			r.Mistakes = append(r.Mistakes, w)
+		} else { // --strict must not block a change that might be the fix
+			r.warnings = append(r.warnings, w)
+		}
+	}
+}
