@@ -51,7 +51,7 @@ func TestApplyResumesAfterDisconnect(t *testing.T) {
 		}
 	}
 	left := new(atomic.Int64)
-	left.Store(220_000) // the preview, and about half of the changes
+	left.Store(360_000) // the previews for limits and consequences, and about half of the changes
 	w.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if left.Load() < 0 {
 			return nil, errors.New("the cable is cut")
