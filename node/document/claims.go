@@ -1,6 +1,7 @@
 package document
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -14,15 +15,15 @@ type Claim struct {
 	Resource string // such as "path /etc/motd" or "service nginx"
 
 	platforms []string
-	part      bool // only a line or block of the file
-	metadata  bool // only the file's existence, owner and mode
-	below     bool // also everything below the path
+	part      string // identifies a line or block, if the step manages only that
+	metadata  bool   // only the file's existence, owner and mode
+	below     bool   // also everything below the path
 }
 
 // Conflicts reports whether two steps manage the same thing, and so can undo each other.
 func (c Claim) Conflicts(other Claim) bool {
 	covers := func(a, b *Claim) bool { return a.below && strings.HasPrefix(b.Resource, a.Resource+"/") }
-	shared := c.part && (other.part || other.metadata) || other.part && c.metadata
+	shared := c.part != other.part && (c.part != "" || c.metadata) && (other.part != "" || other.metadata)
 	return (c.Resource == other.Resource && !shared || covers(&c, &other) || covers(&other, &c)) &&
 		slices.ContainsFunc(c.platforms, func(p string) bool { return slices.Contains(other.platforms, p) })
 }
@@ -46,7 +47,14 @@ func (s *Step) claims(on []string) (all []Claim) {
 		if IsWindowsPath(id) {
 			id = strings.ToLower(strings.ReplaceAll(id, `\`, "/"))
 		}
-		c.part, c.below = kind == "line" || kind == "block", isTrue(s.inputLine("purge"))
+		if c.below = isTrue(s.inputLine("purge")) && s.Inputs["keep"] == nil; s.Action == ActionLine || s.Action == ActionBlock {
+			c.part = kind + cmp.Or(s.inputLine("marker"), s.inputLine("regexp"), s.inputLine("line"))
+		}
+		for _, f := range s.Sources {
+			if s.Action == ActionTree && f.Type != SourceDirectory {
+				all = append(all, Claim{Resource: "path " + path.Join(id, f.Path), platforms: on})
+			}
+		}
 		c.metadata = s.Action == ActionFile && s.Inputs["content"] == nil && s.inputLine("source") == "" &&
 			slices.Contains([]string{"", "present", "file"}, s.inputWord("state"))
 		kind, id = "path", path.Clean(id)
@@ -62,5 +70,5 @@ func (s *Step) claims(on []string) (all []Claim) {
 		}
 	}
 	c.Resource = kind + " " + id
-	return []Claim{c}
+	return append(all, c)
 }

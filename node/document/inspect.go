@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/actions"
 )
@@ -71,9 +72,9 @@ func (x *Inspection) walk(d *Document, name string, parameters map[string][]stri
 			}
 		}
 		switch {
-		case s.readOnly(), aware && !s.hasCheckMode() && !s.runsDocument() && !s.downloads():
-		case checks && actions.All[s.Action].Resource && s.Inputs["check"] == nil:
+		case d.Steps[i].Inputs["check"] == nil && s.Inputs["check"] != nil:
 			x.Implied = append(x.Implied, Finding{s.spot.problem(true, `step %s ignores Check on hosts older than 0.4.0; add the input check: "{{ Check }}"`, s.Name), name})
+		case s.readOnly(), aware && !s.hasCheckMode() && !s.runsDocument() && !s.downloads():
 		default:
 			x.Unchecked = append(x.Unchecked, Finding{s.ignoresCheck(checks), name})
 			x.Claims = append(x.Claims, s.claims(on)...)
@@ -81,9 +82,9 @@ func (x *Inspection) walk(d *Document, name string, parameters map[string][]stri
 	}
 }
 
-var checkReference = lazyregexp.New(`\{\{\s*Check\s*\}\}|\b` + EnvPrefix + `Check\b`)
+var checkReference = lazyregexp.New(`\{\{\s*Check\s*\}\}|\b` + EnvPrefix + `Check\b|` + fleet.WouldChangePrefix)
 
-// usesCheck reports whether an unresolved step refers to the parameter Check.
+// usesCheck reports whether an unresolved step refers to the parameter Check, or reports drift.
 func (s *Step) usesCheck() bool {
 	return checkReference.MatchString(fmt.Sprint(s.Inputs, s.Precondition))
 }

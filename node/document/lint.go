@@ -49,6 +49,9 @@ func (d *Document) lint() (all []Problem) {
 		if actions.All[s.Action].Resource {
 			d.lintReferences(s, warn)
 		}
+		if actions.All[s.Action].ChangesFiles() {
+			d.lintFileStep(i, warn, advise)
+		}
 		if next := d.after(i); next != nil && s.Inputs["onFailure"] == nil {
 			advise(s.spot, "if step %s fails, %s still runs; to stop the document, set inputs.onFailure: exit", s.Name, next.Name)
 		}

@@ -19,7 +19,7 @@ type warnFunc = func(s spot, format string, args ...any)
 var ansibleInputs = map[string][]string{
 	"notify": {"reload"}, "src": {"source"}, "dest": {"path"}, "name": {"path"}, "pkg": {"name"}, "user": {"name", "owner"},
 	"password": {"passwordHash"}, "password_lock": {"locked"}, "key": {"authorizedKeys", "name"}, "exclusive": {"exclusiveKeys"},
-	"proto": {"protocol"}, "from_ip": {"source"}, "block": {"content"}, "regexp": {"match"}, "delete": {"purge"},
+	"proto": {"protocol"}, "from_ip": {"source"}, "content": {"block", "line"}, "delete": {"purge"}, "exclude": {"keep"}, "no_log": {"diff"},
 }
 
 // ansibleKeywords has advice for Ansible's keys that have no equivalent input.
@@ -31,7 +31,7 @@ var ansibleKeywords = map[string]string{
 
 // ansibleModules maps Ansible's modules to actions.
 var ansibleModules = map[string]string{
-	"copy": ActionFile, "template": ActionFile, "lineinfile": "fleet:line", "blockinfile": "fleet:block", "synchronize": "fleet:tree",
+	"copy": ActionFile, "template": ActionFile, "lineinfile": ActionLine, "blockinfile": ActionBlock, "synchronize": ActionTree,
 	"apt": ActionPackage, "dnf": ActionPackage, "yum": ActionPackage, "systemd": ActionService, "ufw": ActionPort, "firewalld": ActionPort,
 	"shell": "aws:runShellScript", "command": "aws:runShellScript",
 }
@@ -121,12 +121,14 @@ func (s *Step) valueMistake(name string) string {
 	_, isText := v.(string)
 	_, isMap := v.(map[string]any)
 	switch file := s.Action == ActionFile && !isTemplate(state); {
-	case name == "content" && v != nil && !isText, isMap:
+	case slices.Contains([]string{"content", "line", "block"}, name) && v != nil && !isText, isMap:
 		return fmt.Sprintf("expected text, got %s; put it in quotes", kindOf(v))
 	case value == "" || isTemplate(value), (name == "passwordHash" || name == "validate") && state == "absent":
 		return ""
 	case name == "validate" && !strings.Contains(value, "%s"):
-		return "the command must contain %s, which is replaced by the path of the new content"
+		return "the command must contain %s, which is replaced by the path of the new content; to check all files in place, use verify"
+	case (name == "template" || name == "diff") && !slices.Contains(actions.Flag, strings.ToLower(value)):
+		return "expected true or false"
 	case name == "restart" && s.inputLine("reload") != "" && !isTemplate(s.inputLine("reload")):
 		return "set only one of reload and restart"
 	case (name == "uid" || name == "gid") && strings.Trim(value, "0123456789") != "":

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"fleet/node/spec/actions"
 )
 
 // lintDocument returns a document whose only step is on line 4. step is "ACTION {INPUTS}, OTHER KEYS".
@@ -18,29 +16,38 @@ func lintDocument(step string) []byte {
 
 func TestMistakes(t *testing.T) {
 	for step, want := range map[string]string{
-		"fleet:file {path: /f, notify: nginx}":                 "use the input reload",
-		"fleet:file {path: /f}, notify: nginx":                 "ignored; use the input reload",
-		"fleet:file {path: /f}, check: true":                   "move it into inputs",
-		"fleet:file {dest: /f}":                                "use the input path",
-		"fleet:file {path: /f, state: link, src: /g}":          "use the input target",
-		"fleet:file {path: /f, content: 1.10}":                 "put it in quotes",
-		"fleet:file {path: /f, validate: nginx -t}":            "must contain %s",
-		"fleet:file {path: f}":                                 "absolute path",
-		"fleet:file {path: /f, reload: a, restart: a}":         "only one",
-		"fleet:file {path: /f, target: /g}":                    "together",
-		"fleet:file {path: /f, state: directory, content: x}":  "has no content",
-		"fleet:file {path: /f, content: '{{ value }}'}":        "did you mean Value?",
-		"fleet:file {path: /f, content: '{{ ansible_fqdn }}'}": "Ansible variable",
-		"fleet:file {path: '/{{ Dir }}'}":                      "not a declared parameter",
-		"fleet:file {path: /f, check: false}":                  "during a check",
-		"fleet:service {state: running}":                       "requires the input name",
-		"fleet:service {name: a, state: restarted}":            "expected running",
-		"fleet:user {name: a, uid: a}":                         "expected a number",
-		"fleet:port {port: 99999}":                             "1 to 65535",
-		"fleet:usr {}":                                         "did you mean fleet:user?",
-		"ansible:apt {}":                                       "did you mean fleet:package?",
-		"aws:runShelScript {}":                                 "did you mean aws:runShellScript?",
-		"aws:runShellScript {runCommand: [date]}":              "during a check",
+		"fleet:file {path: /f, notify: nginx}":                                    "use the input reload",
+		"fleet:file {path: /f}, notify: nginx":                                    "ignored; use the input reload",
+		"fleet:file {path: /f}, check: true":                                      "move it into inputs",
+		"fleet:file {dest: /f}":                                                   "use the input path",
+		"fleet:file {path: /f, state: link, src: /g}":                             "use the input target",
+		"fleet:file {path: /f, content: 1.10}":                                    "put it in quotes",
+		"fleet:file {path: /f, validate: nginx -t}":                               "must contain %s",
+		"fleet:file {path: f}":                                                    "absolute path",
+		"fleet:file {path: /f, reload: a, restart: a}":                            "only one",
+		"fleet:file {path: /f, target: /g}":                                       "together",
+		"fleet:file {path: /f, state: directory, content: x}":                     "has no content",
+		"fleet:file {path: /f, content: '{{ value }}'}":                           "did you mean Value?",
+		"fleet:file {path: /f, content: '{{ ansible_fqdn }}'}":                    "Ansible variable",
+		"fleet:file {path: '/{{ Dir }}'}":                                         "not a declared parameter",
+		"fleet:file {path: /f, check: false}":                                     "during a check",
+		"fleet:service {state: running}":                                          "requires the input name",
+		"fleet:service {name: a, state: restarted}":                               "expected running",
+		"fleet:user {name: a, uid: a}":                                            "expected a number",
+		"fleet:port {port: 99999}":                                                "1 to 65535",
+		"fleet:grup {}":                                                           "did you mean fleet:group?",
+		"fleet:file {path: /f, src: f}":                                           "use the input source",
+		"fleet:file {path: /f, source: f}":                                        "f was not found",
+		"fleet:file {path: /f, content: '{{ .Name }}'}":                           "looks like a template",
+		"fleet:file {path: /f, content: '{{ .Nmae }}', template: true}":           "unknown value",
+		"fleet:file {path: /f, content: '{% if a %}', template: true}":            "Jinja",
+		"fleet:file {path: /f, content: '{{ Value }}{{ssm:/a}}', template: true}": "",
+		"fleet:line {path: /f, line: a, regexp: '('}":                             "input regexp",
+		"fleet:line {path: /f, line: a, insertafter: b}":                          "did you mean insertAfter?",
+		"fleet:usr {}":                            "did you mean fleet:user?",
+		"ansible:apt {}":                          "did you mean fleet:package?",
+		"aws:runShelScript {}":                    "did you mean aws:runShellScript?",
+		"aws:runShellScript {runCommand: [date]}": "during a check",
 
 		"fleet:file {path: '{{ Value }}', mode: 644, content: '{{ end }}', state: '{{ Value }}'}": "",
 		"fleet:port {port: 53, protocol: udp, source: 10.0.0.0/8}":                                "",
@@ -82,13 +89,12 @@ func TestUncheckedSteps(t *testing.T) {
 		{1, 0}: {
 			"fleet:file {path: /f, check: false, content: '{{ Check }}'}",
 			"aws:runShellScript {runCommand: [date]}",
-			"aws:domainJoin {directoryName: a.b}",
 			run + "Fleet-File, documentParameters: {Path: /f}}",
 			run + "AWS-RunShellScript, documentParameters: {commands: date}}",
 			"aws:runDocument {documentType: LocalPath, documentPath: f, documentParameters: {Check: '{{ Check }}'}}",
 			download + "/etc/f}",
 		},
-		{0, 1}: {"fleet:file {path: /f}"},
+		{0, 1}: {"fleet:file {path: /f}", "aws:domainJoin {directoryName: a.b}"},
 	} {
 		for _, step := range steps {
 			if x := inspectStep(t, step, "true"); [2]int{len(x.Unchecked), len(x.Implied)} != want {
@@ -99,27 +105,23 @@ func TestUncheckedSteps(t *testing.T) {
 }
 
 func TestClaims(t *testing.T) {
-	for _, action := range []string{"fleet:line", "fleet:block", "fleet:tree"} {
-		if !actions.Implemented(action) {
-			actions.All[action] = actions.Descriptor{Resource: true, Inputs: []string{"path"}}
-			defer delete(actions.All, action)
-		}
-	}
 	const on = ", precondition: {StringEquals: [platformType, "
 	for steps, want := range map[[2]string]bool{
-		{"file {path: /a/f}", "file {path: /a//f/}"}:           true,
-		{"file {path: /f}", "file {path: /f, check: true}"}:    false,
-		{"file {path: /f, content: ''}", "line {path: /f}"}:    true,
-		{"file {path: /f, state: absent}", "block {path: /f}"}: true,
-		{"file {path: /f, mode: 600}", "line {path: /f}"}:      false,
-		{"block {path: /f}", "line {path: /f}"}:                false,
-		{"tree {path: /a, purge: true}", "file {path: /a/f}"}:  true,
-		{"tree {path: /a, purge: true}", "file {path: /ab}"}:   false,
-		{"package {name: [a, b=1]}", "package {name: 'c,b'}"}:  true,
-		{"service {name: a}", "service {name: a.service}"}:     true,
-		{"service {name: a}", "user {name: a}"}:                false,
-		{"port {port: 53}", "port {port: 53/tcp}"}:             true,
-		{"port {port: 53}", "port {port: 53/udp}"}:             false,
+		{"file {path: /a/f}", "file {path: /a//f/}"}:               true,
+		{"file {path: /f}", "file {path: /f, check: true}"}:        false,
+		{"file {path: /f, content: ''}", "line {path: /f}"}:        true,
+		{"file {path: /f, state: absent}", "block {path: /f}"}:     true,
+		{"file {path: /f, mode: 600}", "line {path: /f}"}:          false,
+		{"block {path: /f}", "line {path: /f}"}:                    false,
+		{"block {path: /f}", "block {path: /f}"}:                   true,
+		{"block {path: /f}", "block {path: /f, marker: '{mark}'}"}: false,
+		{"tree {path: /a, purge: true}", "file {path: /a/f}"}:      true,
+		{"tree {path: /a, purge: true}", "file {path: /ab}"}:       false,
+		{"package {name: [a, b=1]}", "package {name: 'c,b'}"}:      true,
+		{"service {name: a}", "service {name: a.service}"}:         true,
+		{"service {name: a}", "user {name: a}"}:                    false,
+		{"port {port: 53}", "port {port: 53/tcp}"}:                 true,
+		{"port {port: 53}", "port {port: 53/udp}"}:                 false,
 
 		{"user {name: a}" + on + "Linux]}", "user {name: a}" + on + "MacOS]}"}: false,
 	} {

@@ -103,21 +103,14 @@ func Spelled(v any) any {
 	return v
 }
 
-// isOn reports whether a resolved input is true.
-func isOn(v any) bool {
-	return slices.Contains([]string{"true", "yes"}, strings.ToLower(strings.TrimSpace(asText(v))))
-}
-
 // impliesCheck reports whether a resource step without the input check must only check. That is
-// so if the parameter Check is true, unless the document uses it for another purpose.
+// so if the parameter Check is true, unless the document uses it only for another purpose.
 func (r *resolver) impliesCheck(s *Step) bool {
-	if s.Inputs["check"] != nil || !actions.All[s.Action].Resource && s.Action != ActionDomainJoin || !isOn(r.values["Check"]) {
+	if s.Inputs["check"] != nil || !s.hasCheckMode() || !isTrue(asText(r.values["Check"])) {
 		return false
 	}
-	return slices.ContainsFunc(r.doc.Steps, func(other Step) bool {
-		m := wholeReference.FindStringSubmatch(asText(other.Inputs["check"]))
-		return m != nil && m[1] == "Check"
-	})
+	return !slices.ContainsFunc(r.doc.Steps, func(other Step) bool { return other.usesCheck() }) ||
+		slices.ContainsFunc(r.doc.Steps, func(other Step) bool { return checkReference.MatchString(asText(other.Inputs["check"])) })
 }
 
 // fileStep sets the Sources and Parameters of a resolved step.
@@ -125,7 +118,7 @@ func (r *resolver) fileStep(s, out *Step) (err error) {
 	if !actions.All[s.Action].ChangesFiles() {
 		return nil
 	}
-	if out.Sources = r.doc.sourcesOf(s); !isOn(r.replace(s.Inputs["template"])) {
+	if out.Sources = r.doc.sourcesOf(s); !isTrue(asText(r.replace(s.Inputs["template"]))) {
 		return nil
 	}
 	out.Parameters = map[string]any{}

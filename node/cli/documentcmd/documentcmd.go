@@ -11,7 +11,7 @@ func On(e *kit.Env) *CLI { return &CLI{e} }
 
 // opt has the flags of this package.
 var opt = kit.Bind[struct {
-	Confirm, Exposed, Prune, Secret, Secrets, Strict kit.Bool
+	Confirm, Exposed, Prune, Secret, Secrets, Strict, Wait kit.Bool
 
 	IfVersion kit.Int
 

@@ -12,6 +12,7 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchcmd"
 	"fleet/node/cli/querycmd"
+	"fleet/node/cli/statecmd"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/lib/textdiff"
@@ -37,21 +38,39 @@ A role that names a document without SHA256 is pinned to its current version eac
 So are the documents of a window, and its host names are resolved again. If you change
 a window, you become its owner, unless a service account owns it. A file can pause a
 window, but only "fleet window resume" resumes it. The same applies to associations.
-The command does not wait for their rollouts; "fleet state ls" shows the results.
+With --wait, the command follows their rollouts, and retries a version that failed.
 A runbook is pinned again too, and keeps its service account and host.
 
 Pruning deletes definitions with all their versions. Limit it with --prune-path,
 and add --confirm to review the list first. Secrets are never pruned.
 
 Examples:
-  fleet apply infra/
+  fleet apply infra/ --strict --wait
   fleet apply infra/ --prune-path /app --confirm
 
 Exit codes: 0 success, 1 request failed, you declined or --strict found a mistake,
-3 no quorum, 4 permission denied, 64 usage error`,
+2 hosts failed (with --wait), 3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: kit.Flags(pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"), confirmFlag(), strictFlag(),
+			[]cli.Flag{opt.Wait.Define("wait for the rollouts of associations, and show how they change files")},
 			kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, func(c *cli.Context) error { return e.withPlan(c, false, e.apply) })
+	}, 1, 1, func(c *cli.Context) error {
+		if opt.Wait.Get(c) {
+			return e.applyAndWait(c)
+		}
+		return e.withPlan(c, false, e.apply)
+	})
+}
+
+func (e *CLI) applyAndWait(c *cli.Context) error {
+	if kit.Opt.Output.Get(c) != kit.FormTable {
+		return kit.Usagef("--wait cannot be used with --output").WithHint("afterward, get the results with: fleet state ls -o json")
+	}
+	return e.withPlan(c, false, func(c *cli.Context, api *client.Client, found *folders.Plan) error {
+		if err := e.apply(c, api, found); err != nil {
+			return err
+		}
+		return statecmd.On(e.Env).AwaitRollouts(c, api, found.Associations, found.States)
+	})
 }
 
 func (e *CLI) DiffCommand() *cli.Command {
@@ -138,8 +157,8 @@ func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 		return err
 	}
 	defer e.WarningLines(suspended())
-	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.AssociationType && f.To > 0 && !f.Pause }) {
-		defer e.Notes([]string{"apply does not wait for rollouts; see their results with: fleet state ls"})
+	if !opt.Wait.Get(c) && slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.AssociationType && f.To > 0 && !f.Pause }) {
+		defer e.Notes([]string{"apply does not wait for rollouts without --wait; see their results with: fleet state ls"})
 	}
 	defer stored.On(e.Env).NoteStaleRoles(c, api, changedDocuments, found.RoleFiles)
 	return e.printChanges(c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, kit.EscapeCell(f.String())) })

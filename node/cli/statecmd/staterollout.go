@@ -3,8 +3,13 @@ package statecmd
 // Following the rollout of an association.
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
+	"reflect"
+	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -144,6 +149,7 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 	if r.Failures, err = associations.Failures(c.Context, api, rollout); err != nil {
 		e.Notes([]string{"cannot read why hosts failed: " + err.Error()})
 	}
+	e.printDiffs(c, api, rollout)
 	ending := "passed"
 	if !rollout.Activated {
 		ending = associations.RolloutEnding(rollout)
@@ -195,4 +201,52 @@ func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) 
 		return fmt.Sprintf("; the hosts that ran version %d return to it", v.Version)
 	}
 	return fmt.Sprintf("; the hosts stay as version %d left them", v.Version)
+}
+
+// printDiffs prints on stderr how a rollout changed files, or would change them.
+func (e *CLI) printDiffs(c *cli.Context, api *client.Client, rollout *fleet.ExecutionView) {
+	diffs, more, err := associations.Diffs(c.Context, api, rollout)
+	for _, d := range diffs {
+		e.Say(kit.Cut(nodeset.Fold(d.Hosts), windowcmd.MaxHostList) + ":")
+		for line := range strings.Lines(d.Text) {
+			fmt.Fprintln(e.Err, "  "+kit.Escape(strings.TrimSuffix(line, "\n")))
+		}
+	}
+	if err != nil {
+		e.Notes([]string{"cannot read the diffs of files: " + err.Error()})
+	} else if more != "" && len(diffs) > 0 {
+		e.Notes([]string{"see the other hosts with: fleet command output " + string(more)})
+	}
+}
+
+// AwaitRollouts follows the rollouts of associations, and retries those whose last one failed.
+// before has their states from before they were stored. It returns the first failure.
+func (e *CLI) AwaitRollouts(c *cli.Context, api *client.Client, names []string, before []fleet.AssociationView) (failure error) {
+	for _, name := range names {
+		v, err := associations.State(c.Context, api, name)
+		if err != nil {
+			return err
+		}
+		settled := !associations.Busy(v) && slices.ContainsFunc(before, func(old fleet.AssociationView) bool {
+			return old.Name == name && old.Version == v.Version && reflect.DeepEqual(old.Rollout, v.Rollout)
+		})
+		if v.Paused {
+			e.Notes([]string{name + " is paused, so nothing is rolled out"})
+		}
+		if v.Paused || settled && associations.Passed(v) {
+			continue
+		}
+		fmt.Fprintf(e.Out, "association %s:\n", name)
+		if put := (definitions.PutResult{Name: name, Version: v.Version}); settled && v.ActiveVersion != v.Version {
+			e.Say("the last rollout did not pass; trying again")
+			err = e.startRollout(c, api, put)
+		} else {
+			err = e.followRollout(c, api, put, "")
+		}
+		if err != nil && !errors.As(err, new(kit.ExitError)) {
+			return err
+		}
+		failure = cmp.Or(failure, err)
+	}
+	return failure
 }

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/textdiff"
 	"fleet/node/operator"
@@ -220,7 +221,7 @@ func (e *CLI) definitionDiff(c *cli.Context, api *client.Client, n *Noun) error 
 		return err
 	}
 	a, b := definitions.DiffTexts(from), definitions.DiffTexts(to)
-	lines := slices.Concat(textdiff.Unified(a[0], b[0]), textdiff.Unified(a[1], b[1]))
+	lines := slices.Concat(textdiff.Unified(document.Readable(a[0]), document.Readable(b[0])), textdiff.Unified(a[1], b[1]))
 	return e.Print(c, kit.Result{Value: map[string]any{"From": from, "To": to}, Names: lines, Table: func(w io.Writer) {
 		if len(lines) == 0 {
 			fmt.Fprintf(e.Err, "versions %d and %d are identical\n", from.Version, to.Version)

@@ -163,9 +163,7 @@ func (d *Draft) UnsafeCheck() []fleet.Warning {
 	if d.err != nil {
 		reasons = append(reasons, d.warning("Document", "", "cannot inspect its steps: %v", d.err))
 	}
-	// Any old host counts, because it can get a matching label later.
-	if nodes, err := d.linter.nodes(); err != nil || slices.ContainsFunc(nodes, targets.Before040) ||
-		slices.ContainsFunc(d.hosts(), func(n fleet.NodeView) bool { return n.AgentVersion == "" }) {
+	if _, err := d.linter.nodes(); err != nil || slices.ContainsFunc(d.hosts(), func(n fleet.NodeView) bool { return n.AgentVersion == "" || targets.Before040(n) }) {
 		reasons = append(reasons, d.report(d.steps.Implied)...)
 	}
 	if len(reasons) == 0 {

@@ -179,10 +179,13 @@ func reasonOf(host *fleet.InvocationEvent) string {
 	if outcome == "Failed" {
 		outcome = fmt.Sprint("exit code ", host.ResponseCode)
 	}
-	reason, text := cmp.Or(host.Reason, outcome), strings.TrimSpace(run.Text(host.Stderr))
+	reason, text := cmp.Or(host.Reason, outcome), strings.TrimSpace(fileDiff.ReplaceAllString(run.Text(host.Stderr), ""))
 	last := text[strings.LastIndexByte(text, '\n')+1:]
 	if host.Stderr.Truncated || strings.Contains(reason, last) {
 		return reason
+	}
+	if before, _, cut := strings.Cut(reason, last[:min(len(last), 100)]); cut { // the reason has only the start of that line
+		return before + last
 	}
 	return reason + ": " + last
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"fleet/node/api/client"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 	"fleet/node/operator/definitions"
@@ -73,6 +74,8 @@ func (f *Change) Texts() (before, after string) {
 	text := forms[f.Type].text
 	if f.Type == fleet.RoleType {
 		text = func(content []byte) ([]byte, error) { return roleFile(f.Name, content) }
+	} else if f.Type == folder.Document {
+		return document.Readable(string(a)), document.Readable(string(b))
 	} else if text == nil {
 		return string(a), string(b)
 	}

@@ -86,6 +86,9 @@ type Plan struct {
 	Extra   int                 `json:"-"` // number of unpruned definitions of the folder's types that exist only in the fleet
 	spared  map[string][]string // names by type that are not pruned because the folder has nothing of that type
 
+	Associations []string                `json:"-"` // those in the folder
+	States       []fleet.AssociationView `json:"-"` // of the stored associations, before Apply
+
 	RoleFiles map[string]string `json:"-"` // the file of each role in the folder, by name
 	Mistakes  []fleet.Warning   `json:"-"` // what is valid but unlikely to work, also in unchanged files; can have duplicates
 	warnings  []fleet.Warning

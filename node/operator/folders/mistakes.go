@@ -53,13 +53,14 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 		}
 	}
 	grantsChange := slices.ContainsFunc(r.Changes, func(f Change) bool { return f.Type == fleet.GrantType })
-	for _, name := range slices.Sorted(maps.Keys(drafts)) {
+	r.Associations = slices.Sorted(maps.Keys(drafts))
+	for _, name := range r.Associations {
 		if r.Mistakes = append(r.Mistakes, drafts[name].Mistakes()...); !grantsChange {
 			r.Mistakes = append(r.Mistakes, drafts[name].MissingGrants()...)
 		}
 	}
-	states, _ := api.Associations(ctx, "") // convert has just read them
-	for _, v := range states {
+	r.States, _ = api.Associations(ctx, "") // convert has just read them
+	for _, v := range r.States {
 		if drafts[v.Name] == nil || changed[v.Name] || v.Paused || associations.Busy(&v) || v.Rollout == nil || v.Rollout.Activated || v.Rollout.Version != v.Version {
 			continue
 		}
