@@ -4,6 +4,7 @@ package lab_test
 
 import (
 	"cmp"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -27,7 +28,7 @@ func TestManual(t *testing.T) {
 	})
 	l := newManualLab(t)
 	for _, p := range pages {
-		if len(p.steps) > 0 {
+		if len(p.steps) > 0 && p.name != "web-server" { // TestWebServer runs that page
 			t.Run(p.name, func(t *testing.T) { runManualPage(t, l, p) })
 		}
 	}
@@ -42,7 +43,7 @@ set -a -o pipefail; eval "$2"`
 func runManualPage(t *testing.T, l *lab.Lab, p manualPage) {
 	l.In(t)
 	// The previous page may have just restarted an agent.
-	l.Host("ctl1").Fleet("run", "--all", "--", "true").OK().Has("6 Success of 6")
+	l.Host("ctl1").Fleet("run", "--all", "--", "true").OK().Has(fmt.Sprintf("%d Success of %[1]d", min(6, len(l.Hosts()))))
 	dir := "/root/" + p.name
 	actual := map[string]string{}
 	for _, s := range p.steps {

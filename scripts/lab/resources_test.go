@@ -49,7 +49,7 @@ func TestResources(t *testing.T) {
 	converge(file...)
 	h.Sh("stat -c '%a %U' /etc/app.conf").OK().Has("^600 labapp")
 
-	// A reload that failed is repeated, although the file is in sync by then.
+	// A change whose reload failed is made again.
 	h.Fleet("param", "put", "/app/port", "9090").OK()
 	h.WriteFile("/run/broken", "")
 	run(file...).Want(2)
@@ -59,9 +59,10 @@ func TestResources(t *testing.T) {
 		t.Errorf("the service loaded %q, want %q", got, want)
 	}
 
-	// A service that a change has broken is started by the next change.
+	// A change that breaks the service is rolled back.
 	unit := []string{"Fleet-File", "Path=/etc/systemd/system/app.service", "Restart=app"}
 	run(append(unit, "Content=[Service]\nExecStart=/bin/false\n")...).Want(2)
+	h.Sh("systemctl is-active app && grep sleep /etc/systemd/system/app.service").OK()
 	run(append(unit, "Content=[Service]\nExecStart=/bin/sleep 1d\n")...).OK().Has("restart app")
 	h.Sh("systemctl is-active app").OK()
 
