@@ -39,7 +39,7 @@ func Awaited(v state.View, e *fleet.Execution) (step int, _ *fleet.Approvers) {
 	case !e.Open() || v.StoppedBy(e.ID) != "":
 	case e.Sequence == 0 && e.Role != "":
 		return 0, v.ApproversAt(e.Role, state.Present)
-	case n > 0 && e.Steps[n-1].Status == fleet.ExecutionWaiting:
+	case n > 0 && e.Steps[n-1].Status == fleet.ExecutionWaiting && e.Steps[n-1].Lock == nil:
 		return n, e.Steps[n-1].Approvers
 	}
 	return 0, nil

@@ -221,7 +221,7 @@ func (s *step) describeExecution(change state.Change[state.Execution]) {
 		a := about(fleet.ActionStep, step.Status, step.Reason, step.Counts)
 		a.Detail["Step"], a.Detail["Task"], a.Detail["Command"], a.Detail["Started"] = fmt.Sprint(i+1), step.Task, string(step.Command), auditTime(step.Started)
 		if step.Action != "" {
-			a.Detail["Action"] = "aws:" + step.Action
+			a.Detail["Action"] = step.FullAction()
 		}
 		if step.Canaries {
 			a.Detail["Canaries"] = "true"

@@ -37,6 +37,9 @@ func derive(s *step, e *entry.Derive) (any, error) {
 	if err := s.checkOrder(&before, d); err != nil {
 		return nil, err
 	}
+	if err := s.checkLocks(&before, &d.Execution); err != nil {
+		return nil, err
+	}
 	added := slices.DeleteFunc(slices.Clone(row.Steps[len(before.Steps):]), func(step fleet.ExecutionStep) bool { return step.Command == "" })
 	switch {
 	case len(added) == 0 && e.Command == nil:
@@ -185,7 +188,7 @@ func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *en
 	}
 	changed := func(id fleet.NodeID) bool { return s.Node(id).Index > d.Index }
 	switch {
-	case owner.Name != e.Owner || !e.Open() || e.Halted || s.StoppedBy(e.ID) != "" && !step.Cleanup:
+	case owner.Name != e.Owner || !e.Open() || e.Halted || s.StepStopped(e.ID, step):
 		return fleet.Errorf(fleet.Conflict, "execution %s was stopped", e.ID)
 	case s.stamp >= step.NotAfter:
 		return fleet.Errorf(fleet.Expired, "the cutoff of execution %s has passed", e.ID)
@@ -220,7 +223,7 @@ func cancelledStates(v state.View, e *state.Execution, c *fleet.Command) []fleet
 	switch step := e.Step(c.ID); {
 	case step.Cancelled:
 		return []fleet.InvocationState{fleet.Pending, fleet.Staged, fleet.Released, fleet.InProgress}
-	case !e.Halted && (v.StoppedBy(e.ID) == "" || step.Cleanup):
+	case !e.Halted && !v.StepStopped(e.ID, step):
 		return nil
 	case !c.Staged() && (step.Installs || e.Open() && c.DeliverySeconds <= entry.PromptDelivery):
 		// Without rate control, a pending host may already have started. Canceling is worth that risk

@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -61,7 +62,13 @@ func rowLevel(row any) uint32 {
 		if row.Kind == entry.KindScheduleBackup && entry.NamesAudit(row.Request) {
 			level = entry.RecoveryLevel
 		}
+		if _, action, _ := strings.Cut(row.Object, "/"); row.Kind == entry.KindSignal && action == fleet.SignalForceStop {
+			level = entry.RunbookLevel
+		}
 	case *state.Execution:
+		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Protected || s.Lock != nil }) {
+			level = entry.RunbookLevel
+		}
 		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Turns }) {
 			level = entry.PatchLevel
 		}

@@ -49,7 +49,7 @@ func checkSignalObject(v state.View, row *state.Request) error {
 		id = pending.ID
 	}
 	object := state.SignalObject(id, req.Action)
-	if req.Action != fleet.SignalStart && req.Action != fleet.SignalStop {
+	if req.Action != fleet.SignalStart && req.Action != fleet.SignalStop && req.Action != fleet.SignalForceStop {
 		object = answerObject(v, req, row.Proof)
 	}
 	if row.Object != object {
@@ -93,7 +93,8 @@ func (r *restorer) loadExecution(row *state.Execution) error {
 	switch {
 	case row.ID == "" || row.ID != row.Key:
 		return fmt.Errorf("no signed request for execution %s", row.Key)
-	case known != nil && (row.Sequence < known.Sequence || r.old.StoppedBy(row.ID) != "" && r.step.StoppedBy(row.ID) == ""):
+	case known != nil && (row.Sequence < known.Sequence || r.old.StoppedBy(row.ID) != "" && r.step.StoppedBy(row.ID) == ""),
+		known != nil && r.old.ForceStopped(row.ID) && !r.step.ForceStopped(row.ID):
 		return fmt.Errorf("execution %s would be rolled back to an earlier state", row.ID)
 	}
 	for _, denial := range r.old.RequestsBelow(entry.KindSignal, state.SignalObject(row.ID, fleet.SignalDeny)) {

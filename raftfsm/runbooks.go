@@ -78,7 +78,7 @@ func (s *step) checkRun(e *fleet.Execution, index uint64) error {
 	}
 	if parent := s.Execution(e.Parent()); parent != nil {
 		if i := e.Run.Step; parent.Open() && i < len(parent.Steps) && !parent.Steps[i].Status.Final() && !parent.Steps[i].Cancelled &&
-			(s.StoppedBy(parent.ID) == "" || parent.Steps[i].Cleanup) {
+			!s.StepStopped(parent.ID, &parent.Steps[i]) {
 			return nil
 		}
 	} else if version := DefaultRunbook(s.View, e.Name); e.Parent() == "" && version != nil && version.Index == e.Source && !s.Paused(e.Type, e.Name) {

@@ -21,8 +21,11 @@ func signal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if req.Action == fleet.SignalStop {
-		return req.ExecutionId, s.stopExecution(req.ExecutionId, e, by)
+	if req.Action == fleet.SignalForceStop && s.Features() < entry.RunbookLevel {
+		return "", entry.ErrPatchLevel
+	}
+	if req.Action == fleet.SignalStop || req.Action == fleet.SignalForceStop {
+		return req.ExecutionId, s.stopExecution(req.ExecutionId, req.Action, e, by)
 	}
 	if req.Action != fleet.SignalStart {
 		return req.ExecutionId, s.answerExecution(req, e, by)
@@ -130,7 +133,7 @@ func MayStart(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 }
 
 // stopExecution is idempotent. Hosts that have started finish their command.
-func (s *step) stopExecution(id string, e *entry.Signal, by *fleet.Operator) error {
+func (s *step) stopExecution(id, action string, e *entry.Signal, by *fleet.Operator) error {
 	row, may := s.Execution(id), policy.Of(by)
 	if row == nil || !ReadsExecution(s.View, by, &row.Execution) {
 		return state.ExecutionNotFound(id)
@@ -138,8 +141,11 @@ func (s *step) stopExecution(id string, e *entry.Signal, by *fleet.Operator) err
 	if !Controls(s.View, by, &row.Execution) && !may.Unlimited(policy.CancelCommand) {
 		return policy.Denied("operator %q may not stop execution %s: that requires %s or %s", by.Name, id, policy.SignalExecution, policy.CancelCommand)
 	}
-	if row.Open() && s.StoppedBy(id) == "" {
-		s.storeRequest(entry.KindSignal, state.SignalObject(id, fleet.SignalStop), &e.Authority)
+	if action == fleet.SignalForceStop && row.Type != fleet.RunbookType {
+		return fleet.Errorf(fleet.Invalid, "%s applies only to the runs of runbooks", action)
+	}
+	if row.Open() && s.Signal(id, action) == nil {
+		s.storeRequest(entry.KindSignal, state.SignalObject(id, action), &e.Authority)
 		stopped := *row
 		stopped.Stamp = s.stamp
 		s.PutExecution(&stopped)

@@ -18,7 +18,7 @@ type ExecutionStatus string
 const (
 	ExecutionPending    ExecutionStatus = "Pending" // requested; the voters have not started it
 	ExecutionInProgress ExecutionStatus = "InProgress"
-	ExecutionWaiting    ExecutionStatus = "Waiting" // waiting for an approval, or to be resumed
+	ExecutionWaiting    ExecutionStatus = "Waiting" // waiting for an approval or a lock, or to be resumed
 	ExecutionSuccess    ExecutionStatus = "Success"
 	ExecutionIncomplete ExecutionStatus = "Incomplete" // no host failed, but some were offline or had to be left out
 	ExecutionCutOff     ExecutionStatus = "TimedOut"   // no host failed, but the cutoff left some work undone
@@ -136,6 +136,21 @@ type ExecutionStep struct {
 	Cleanup   bool       `msgpack:"cl,omitempty"` // an onCancel step, which runs even though the execution was stopped
 	Approvers *Approvers `msgpack:"ap,omitempty"`
 	Message   string     `msgpack:"m,omitempty"` // shown to the approvers
+
+	// These require feature level 6.
+	Protected bool  `msgpack:"pr,omitempty"` // the step has isCleanup
+	Lock      *Lock `msgpack:"lk,omitempty"` // awaited while the step is open, and held from its success until the run ends
+}
+
+// SurvivesStop reports whether only a forced stop cancels the step.
+func (s *ExecutionStep) SurvivesStop() bool { return s.Cleanup || s.Protected }
+
+// FullAction returns the action as it is written in a runbook.
+func (s *ExecutionStep) FullAction() string {
+	if strings.Contains(s.Action, ":") {
+		return s.Action
+	}
+	return "aws:" + s.Action
 }
 
 // HostCounts counts hosts by outcome.
@@ -193,6 +208,9 @@ func RolloutID(fleet ID, association, revision, previous string) string {
 const (
 	SignalStart = "Start"
 	SignalStop  = "Stop"
+
+	// SignalForceStop stops the run of a runbook without its onCancel and cleanup steps.
+	SignalForceStop = "ForceStop"
 
 	SignalApprove = "Approve"
 	SignalDeny    = "Deny"
@@ -318,6 +336,8 @@ type StepView struct {
 	Ended    Instant             `json:"Ended,omitzero"`
 	Deadline Instant             `json:"Deadline,omitzero"` // when it times out, or when a sleep ends
 	Outputs  map[string][]string `json:"Outputs,omitempty"`
+
+	Cleanup bool `json:"Cleanup,omitempty"` // only a forced stop cancels the step
 
 	// Loop is the step number of the innermost enclosing loop. Loop and Iteration are 1-based.
 	Loop      int `json:"Loop,omitempty"`

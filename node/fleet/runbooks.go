@@ -1,6 +1,9 @@
 package fleet
 
-import "strconv"
+import (
+	"slices"
+	"strconv"
+)
 
 // RunbookType is the definition type of runbooks, and the type of their executions. The
 // content is an SSM Automation document as its author wrote it.
@@ -79,6 +82,23 @@ type HeldLabel struct {
 	Host  NodeID `msgpack:"h"`
 	Key   string `msgpack:"k"`
 	Value string `msgpack:"v"`
+}
+
+// Lock is what a fleet:lock step takes.
+type Lock struct {
+	Name  string   `msgpack:"n,omitempty"`
+	Hosts []NodeID `msgpack:"h,omitempty"` // sorted; if empty, the lock covers all hosts
+}
+
+// Conflicts reports whether two locks exclude each other. other can be nil.
+func (l *Lock) Conflicts(other *Lock) bool {
+	if other == nil || l.Name != other.Name {
+		return false
+	}
+	return len(l.Hosts) == 0 || len(other.Hosts) == 0 || slices.ContainsFunc(l.Hosts, func(id NodeID) bool {
+		_, shared := slices.BinarySearch(other.Hosts, id)
+		return shared
+	})
 }
 
 // Children describes the runs that a step starts. ChildID computes their IDs.

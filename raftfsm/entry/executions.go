@@ -185,6 +185,7 @@ func (r *SignalV1) check() error {
 			return invalidf(validation, "an approval requires the SHA256 of its subject")
 		}
 	case SignalV1{Action: fleet.SignalStop, ExecutionId: r.ExecutionId},
+		SignalV1{Action: fleet.SignalForceStop, ExecutionId: r.ExecutionId},
 		SignalV1{Action: fleet.SignalDeny, ExecutionId: r.ExecutionId, Step: r.Step, Comment: r.Comment},
 		SignalV1{Action: fleet.SignalResume, ExecutionId: r.ExecutionId, Step: r.Step, Comment: r.Comment}:
 	default:

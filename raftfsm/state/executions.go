@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"fleet/node/fleet"
@@ -92,10 +93,36 @@ func (v View) Signal(id, action string) *Request {
 
 // StoppedBy returns who stopped an execution, or "".
 func (v View) StoppedBy(id string) fleet.OperatorName {
-	if p, err := v.proofOf(entry.KindSignal, SignalObject(id, fleet.SignalStop)); err == nil {
-		return p.Operator
+	for _, action := range []string{fleet.SignalForceStop, fleet.SignalStop} {
+		if v.Signal(id, action) == nil {
+			continue
+		}
+		if p, err := v.proofOf(entry.KindSignal, SignalObject(id, action)); err == nil {
+			return p.Operator
+		}
 	}
 	return ""
+}
+
+// ForceStopped reports whether an execution was stopped without its onCancel and cleanup steps.
+func (v View) ForceStopped(id string) bool { return v.Signal(id, fleet.SignalForceStop) != nil }
+
+// StepStopped reports whether a request to stop an execution applies to one of its steps.
+func (v View) StepStopped(id string, step *fleet.ExecutionStep) bool {
+	return v.StoppedBy(id) != "" && !step.SurvivesStop() || v.ForceStopped(id)
+}
+
+// Lineage yields an execution and then its ancestors.
+func (v View) Lineage(e *fleet.Execution) iter.Seq[*fleet.Execution] {
+	return func(yield func(*fleet.Execution) bool) {
+		for at := e; yield(at); {
+			parent := v.Execution(at.Parent())
+			if parent == nil {
+				return
+			}
+			at = &parent.Execution
+		}
+	}
 }
 
 // Window returns the newest version of a window, or nil.
