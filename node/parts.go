@@ -109,7 +109,7 @@ func (h quorumHalf) newScheduler() (s *scheduler.Scheduler, t *triggers.Triggers
 	s = scheduler.New(h, func(ctx context.Context, store *state.Store, key rpc.EventKey) (*derive.Triggered, error) {
 		return t.Observe(ctx, store, key)
 	})
-	s.Versions = h.referenceVersions
+	s.Versions, s.Platform = h.referenceVersions, h.facts.Platform
 	return s, triggers.New(h, triggers.Config{
 		Visible: api.VisibleEvents, Findings: h.newMonitor().Findings, Reports: h.facts.Watch, Starter: s.Starter, Note: h.Notes().Add,
 	})

@@ -182,3 +182,27 @@ func TestWaitingRunOutlivesItsVoters(t *testing.T) {
 		}
 	})
 }
+
+func TestLockSurvivesTheLeader(t *testing.T) {
+	t.Parallel()
+	withWindows(t, 3, 1, simulationOptions{}, func(f *windowFleet) {
+		f.define(fleet.RunbookType, RunbookOf("r", "{name: lock, action: 'fleet:lock', inputs: {InstanceIds: [n4]}}",
+			"{name: nap, action: 'aws:sleep', isCleanup: true, inputs: {Duration: PT30M}}"))
+		holds := func(e *fleet.Execution) bool { return len(e.Steps) == 2 }
+		first := f.startRunbook("r")
+		f.awaitRecord(first, holds)
+		leader := f.leader()
+		f.crash(leader)
+		f.awaitLeader(leader)
+		second := f.startRunbook("r")
+		if run := f.awaitRecord(second, func(e *fleet.Execution) bool { return len(e.Steps) > 0 }); !strings.Contains(run.Steps[0].Reason, first[:8]) {
+			f.t.Fatalf("it does not wait for the first run: %+v", run)
+		}
+		f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalForceStop, ExecutionId: first}, nil)
+		f.awaitRecord(second, holds)
+
+		var snapshot bytes.Buffer
+		testcheck.NoError(f.t, f.nodes[f.leader()].StateMachine().WriteState(&snapshot))
+		testcheck.NoError(f.t, raftfsm.New(f.cred.Fleet).Restore(io.NopCloser(&snapshot)))
+	})
+}

@@ -108,7 +108,12 @@ func (s *scope) executionView(e *state.Execution) fleet.ExecutionView {
 			v.Reason = strings.Trim(v.Reason+"; "+s.delays(cmd), "; ")
 		}
 		if step.Action != "" {
-			v.Action, v.Attempt = "aws:"+step.Action, step.Attempt+1
+			v.Action, v.Attempt, v.Cleanup = step.FullAction(), step.Attempt+1, step.SurvivesStop()
+		}
+		if step.Lock != nil && !step.Status.Final() {
+			if obstacle := derive.LockObstacle(s.store.View, &e.Execution, s.by); obstacle != nil {
+				v.Reason = obstacle.Error()
+			}
 		}
 		if all := step.Children; all != nil {
 			if v.Runbook = fmt.Sprintf("%s:%d", all.Runbook, all.Version); step.Counts.Succeeded+step.Counts.Failed+step.Counts.Running > 0 {

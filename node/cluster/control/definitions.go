@@ -58,6 +58,8 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 				err = checkRole(item.Name, b)
 			case fleet.ProviderType:
 				err = checkProvider(c.cfg.FSM.Store().View, b, c.cfg.Now().UnixNano())
+			case fleet.RunbookType:
+				err = window.In(item.Name, c.checkRunbook(ctx, b))
 			case fleet.WindowType:
 				err = window.In(item.Name, c.checkWindow(item, b, proof))
 			case fleet.AssociationType:
@@ -66,6 +68,11 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 				err = window.In(item.Name, c.checkNotification(item, b, proof))
 			}
 			if err != nil {
+				return nil, err
+			}
+		}
+		if item.Remove && t.Name == fleet.RunbookType {
+			if err := c.checkRunbookRemoval(item, proof); err != nil {
 				return nil, err
 			}
 		}

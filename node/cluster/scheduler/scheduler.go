@@ -63,7 +63,9 @@ var errSettling = fleet.Errorf(fleet.Unavailable, "the leader was waiting for of
 
 // Scheduler signs execution records on a quorum member, and proposes them on the leader.
 type Scheduler struct {
-	Versions Versions // set it before Run
+	// Set these before Run. Each voter reads its own inventory.
+	Versions Versions
+	Platform func(context.Context, fleet.NodeID) string
 
 	host    Host
 	observe Observer
@@ -237,6 +239,7 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 func (s *Scheduler) derive(ctx context.Context, store *state.Store, req *rpc.DeriveRequest, in derive.Input) (_ *entry.Derive, err error) {
 	in.Execution, in.Window, in.Association, in.Parent = req.Execution, req.Window, req.Association, req.Parent
 	in.Time, in.Stamp, in.Index, in.Obstacle = req.Time, req.Stamp, req.Index, req.Obstacle
+	in.Platform = func(id fleet.NodeID) string { return s.Platform(ctx, id) }
 	if in.Eligible, err = s.host.Eligible(ctx); err != nil {
 		return nil, err
 	}

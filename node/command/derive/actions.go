@@ -23,6 +23,8 @@ func (r *run) act(i int, s *runbook.Step) error {
 		return r.sendStep(i, s)
 	case runbook.ActionRunbook:
 		return r.startChildren(step, s)
+	case runbook.ActionLock:
+		return r.startLock(step, s)
 	case runbook.ActionLoop:
 		return r.startLoop(i, s)
 	case runbook.ActionAPI, runbook.ActionAssert:
@@ -84,10 +86,13 @@ func (r *run) startWaiting(step *fleet.ExecutionStep, s *runbook.Step) error {
 // poll ends the open step i if it can.
 func (r *run) poll(i int) {
 	step := &r.e.Steps[i]
-	stopped := r.e.Run.Stopping != 0 && !step.Cleanup
+	stopped := r.e.Run.Stopping != 0 && !r.survivesStop(step)
 	late := step.Deadline != 0 && r.in.Time >= step.Deadline
 	switch {
 	case step.Command != "":
+		if stopped && step.Cleanup && !step.Cancelled && !step.Installs {
+			r.e.Run.Stopping = r.in.Time // cancelTime counts from the forced stop, not from the first one
+		}
 		step.Cancelled = step.Cancelled || (stopped || late) && !step.Installs
 		r.pollCommand(i, stopped, late)
 		return
@@ -105,6 +110,8 @@ func (r *run) poll(i int) {
 		if late {
 			r.endStep(i, fleet.ExecutionSuccess, nil)
 		}
+	case runbook.ActionLock:
+		waiting = r.pollLock(i, s)
 	case runbook.ActionApprove:
 		r.pollApproval(i, s)
 	case runbook.ActionPause:

@@ -53,6 +53,8 @@ type Input struct {
 	// Like returns the value of a task's Like parameter: the package versions that its reference
 	// hosts signed.
 	Like func(task string, hosts []*fleet.Node) ([]string, error)
+	// Platform returns the PlatformType that a host signed in its inventory, or "".
+	Platform func(fleet.NodeID) string
 }
 
 // Next returns the next entry without signatures and stamp, or nil if there is nothing to do.

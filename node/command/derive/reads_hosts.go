@@ -15,6 +15,7 @@ import (
 	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
 	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
 )
 
 const describeHosts = "DescribeInstanceInformation"
@@ -122,7 +123,11 @@ func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (an
 			return nil, err
 		}
 	}
-	list := []ssm.InstanceInformation{}
+	type instance struct {
+		ssm.InstanceInformation
+		PlatformType string `json:"PlatformType,omitempty"`
+	}
+	list := []instance{}
 	for _, n := range q.candidates(r) {
 		if slices.ContainsFunc(q.filters, func(f ssm.InstanceInformationStringFilter) bool {
 			matches, err := ssmview.MatchesInstance(n, f, activations)
@@ -140,15 +145,18 @@ func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (an
 		if len(list) == runbook.MaxListed {
 			return nil, errTooMany("hosts", "add a filter")
 		}
-		info := ssmview.Instance(n, activations)
+		info := instance{InstanceInformation: ssmview.Instance(n, activations)}
 		info.PingStatus = ping
+		if r.Features() >= entry.RunbookLevel {
+			info.PlatformType = r.in.Platform(n.ID)
+		}
 		list = append(list, info)
 	}
-	return ssm.DescribeInstanceInformationResult{InstanceInformationList: list}, nil
+	return map[string]any{"InstanceInformationList": list}, nil
 }
 
 // trustCommitted marks outputs of describeHosts as not host-controlled if they do not depend
-// on host-chosen names or addresses. Later steps can then use the returned IDs as targets.
+// on host-chosen names, addresses or platforms. Later steps can then use the returned IDs as targets.
 func trustCommitted(outputs map[string]runbook.Value, s *runbook.Step, response any, request runbook.Origin) {
 	fields, _ := response.(map[string]any)
 	hosts, _ := fields["InstanceInformationList"].([]any)
@@ -156,6 +164,9 @@ func trustCommitted(outputs map[string]runbook.Value, s *runbook.Step, response 
 	for i := range hosts {
 		host := maps.Clone(hosts[i].(map[string]any))
 		host["Name"], host["ComputerName"], host["IPAddress"] = "", "", ""
+		if host["PlatformType"] != nil {
+			host["PlatformType"] = ""
+		}
 		blanked[i] = host
 	}
 	committed, err := s.Results(valueOf(map[string]any{"InstanceInformationList": blanked}, max(fleet.FromFleet, request)))

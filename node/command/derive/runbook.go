@@ -31,7 +31,7 @@ func (e errFinal) Unwrap() error { return e.error }
 func (r *run) advanceRunbook() {
 	for r.e.Open() && r.command == nil && r.effect == nil && r.retry == nil {
 		r.e.Halted = r.e.Halted || r.broken != nil
-		if r.e.Run.Stopping == 0 && stopReason(r.View, &r.e) != "" {
+		if r.e.Run.Stopping == 0 && stopReason(r.View, &r.e) != "" && !r.atCleanupStep() {
 			r.e.Run.Stopping = r.in.Time
 		}
 		r.e.Status = fleet.ExecutionInProgress
@@ -54,7 +54,9 @@ func isLoop(step *fleet.ExecutionStep) bool { return "aws:"+step.Action == runbo
 // does not wait for its parent's record of a stop, which a leader could withhold. Like a host,
 // a child run that has started finishes even if its window is stopped.
 func stopReason(v state.View, e *fleet.Execution) string {
-	if by := v.StoppedBy(e.ID); by != "" {
+	if by := v.StoppedBy(e.ID); v.ForceStopped(e.ID) {
+		return "stopped by " + string(by) + " without cleanup"
+	} else if by != "" {
 		return "stopped by " + string(by)
 	}
 	parent := v.Execution(e.Parent())
@@ -63,12 +65,36 @@ func stopReason(v state.View, e *fleet.Execution) string {
 	}
 	// The step index can be out of range only in a forged snapshot.
 	switch i, stopped := e.Run.Step, parent.Run != nil && stopReason(v, &parent.Execution) != ""; {
-	case i >= len(parent.Steps), stopped && !parent.Steps[i].Cleanup:
+	case i >= len(parent.Steps), stopped && (!parent.Steps[i].SurvivesStop() || forced(v, e)):
 		return "run " + parent.ID[:8] + ", which started it, was stopped"
 	case parent.Steps[i].Cancelled:
 		return "the step of run " + parent.ID[:8] + " that started it timed out"
 	}
 	return ""
+}
+
+// forced reports whether a run or one of its ancestors was stopped without cleanup.
+func forced(v state.View, e *fleet.Execution) bool {
+	for run := range v.Lineage(e) {
+		if v.ForceStopped(run.ID) {
+			return true
+		}
+	}
+	return false
+}
+
+// atCleanupStep reports whether a stop must wait for the step that is running or about to start.
+func (r *run) atCleanupStep() bool {
+	if r.book == nil {
+		return false
+	}
+	s := r.book.Step(r.e.Run.Next)
+	return s != nil && s.Cleanup && !forced(r.View, &r.e)
+}
+
+// survivesStop reports whether a step continues if its execution is stopped.
+func (r *run) survivesStop(step *fleet.ExecutionStep) bool {
+	return step.SurvivesStop() && !forced(r.View, &r.e)
 }
 
 // startNext starts the next step or ends the run. It reports false while an attempt is not due.
@@ -86,7 +112,7 @@ func (r *run) startNext() bool {
 		}
 	}
 	switch s := r.book.Step(progress.Next); {
-	case cleaning && (s == nil || r.in.Time >= r.limit()):
+	case cleaning && (s == nil || r.in.Time >= r.limit() || forced(r.View, &r.e)):
 		r.endRun(fleet.ExecutionCancelled, strings.TrimSuffix(stopReason(r.View, &r.e)+"; "+r.e.Reason, "; "))
 	case s == nil:
 		r.endRun(cmp.Or(progress.Failure, fleet.ExecutionSuccess), r.e.Reason)
@@ -104,7 +130,7 @@ func (r *run) startNext() bool {
 
 // limit returns the time after which no step starts or waits.
 func (r *run) limit() int64 {
-	if stopping := r.e.Run.Stopping; stopping != 0 {
+	if stopping := r.e.Run.Stopping; stopping != 0 && !r.atCleanupStep() {
 		return stopping + int64(cleanupTime)
 	}
 	return r.e.StartBy
@@ -114,9 +140,9 @@ func (r *run) startStep(s *runbook.Step) {
 	i, progress := len(r.e.Steps), r.e.Run
 	step := fleet.ExecutionStep{
 		Task: s.Name, Action: strings.TrimPrefix(s.Action, "aws:"), Attempt: progress.Attempt, Status: fleet.ExecutionInProgress,
-		Started: r.in.Time, Cleanup: progress.Stopping != 0,
+		Started: r.in.Time, Cleanup: progress.Stopping != 0, Protected: s.Cleanup,
 	}
-	if s.Timeout > 0 || step.Cleanup {
+	if s.Timeout > 0 || step.Cleanup && !step.Protected {
 		step.Deadline = min(r.in.Time+int64(cmp.Or(s.Timeout, cleanupTime)), r.limit())
 	}
 	r.e.Steps = append(r.e.Steps, step)
@@ -142,7 +168,10 @@ func (r *run) endStep(i int, status fleet.ExecutionStatus, err error) {
 	if err != nil {
 		step.Reason = short(explain(err))
 	}
-	if r.e.Halted || progress.Stopping != 0 && !step.Cleanup {
+	if status != fleet.ExecutionSuccess {
+		step.Lock = nil
+	}
+	if r.e.Halted || progress.Stopping != 0 && !r.survivesStop(step) {
 		return // startNext decides
 	}
 	s := r.book.Step(step.Task)
@@ -270,6 +299,7 @@ func (r *run) endRun(status fleet.ExecutionStatus, reason string) {
 		if step := &r.e.Steps[i]; !step.Status.Final() {
 			step.Status, step.Ended, step.Message, step.Children = status, r.in.Time, "", withoutInputs(step.Children)
 		}
+		r.e.Steps[i].Lock = nil
 	}
 	hosts := outcomes{}
 	hosts.addRun(r.View, &r.e)

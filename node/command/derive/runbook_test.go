@@ -449,3 +449,32 @@ func TestEventDuringARun(t *testing.T) {
 		}
 	}
 }
+
+// Below RunbookLevel, voters must agree with release 0.3.0.
+func TestRunbookLevel(t *testing.T) {
+	timeOut := func(w *world) {
+		w.runbook("ada", shell("slow", "a", "true"))
+		w.report(fleet.ExecutionTimedOut, "a")
+	}
+	read := func(host string) string {
+		return "{name: os, action: 'aws:assertAwsResourceProperty', inputs: {Service: ssm, Api: DescribeInstanceInformation, " +
+			"Filters: [{Key: InstanceIds, Values: [" + host + "]}], PropertySelector: '$.InstanceInformationList[0].PlatformType', DesiredValues: [Linux]}}"
+	}
+	w := newWorld(t)
+	timeOut(w)
+	w.want("Failed: slow[a] Failed")
+	w.runbook("ada", read("a"))
+	w.want("Failed: os[] Failed")
+	force := &entry.Signal{Authority: w.signed("ada", policy.SignalExecution, entry.SignalV1{Action: fleet.SignalForceStop, ExecutionId: w.run})}
+	if w.fsm.Try(force).Err == nil {
+		t.Error("a forced stop was accepted")
+	}
+
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.RunbookLevel})
+	timeOut(w)
+	w.want("TimedOut: slow[a] TimedOut")
+	w.runbook("ada", read("a"))
+	w.want("Success: os[] Success")
+	w.runbook("ada", read("b")) // it has no inventory
+	w.want("Failed: os[] Failed")
+}

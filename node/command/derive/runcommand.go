@@ -182,6 +182,8 @@ func (r *run) pollCommand(i int, stopped, late bool) {
 		status, err = fleet.ExecutionCutOff, timedOut(step)
 	case c.Count(fleet.Cancelled) > 0:
 		status, err = fleet.ExecutionCancelled, errFinal{errors.New("its command was cancelled")}
+	case r.Features() >= entry.RunbookLevel && n.Failed > 0 && c.Count(fleet.ExecutionTimedOut) == n.Failed+n.Offline:
+		status = fleet.ExecutionCutOff
 	case n.Succeeded == 0 && n.Failed+n.Offline <= tolerated && tolerated > 0:
 		err = fmt.Errorf("%w; %w", err, errNoneSucceeded)
 	}

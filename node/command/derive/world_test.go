@@ -222,8 +222,10 @@ func (w *world) tick(d time.Duration) {
 	}
 }
 
-func (w *world) step(in Input) bool {
+// signedRecord returns the next entry without applying it, or nil.
+func (w *world) signedRecord(in Input) *entry.Derive {
 	w.t.Helper()
+	in.Platform = func(id fleet.NodeID) string { return map[fleet.NodeID]string{nodeID("a"): "Linux"}[id] }
 	in.Time, in.Stamp, in.Index, in.Eligible = w.now.UnixNano(), w.stamp(), w.fsm.Applied(), w.eligible
 	in.Offline = func(id fleet.NodeID) bool {
 		return w.offline == "*" || strings.Contains(w.offline, w.view().NodeName(id))
@@ -238,7 +240,7 @@ func (w *world) step(in Input) bool {
 		w.obstacle, err = err, nil
 	}
 	if testcheck.NoError(w.t, err); e == nil {
-		return false
+		return nil
 	}
 	if len(w.entries) > 10000 {
 		w.t.Fatal("the voters derive entries without end")
@@ -247,6 +249,15 @@ func (w *world) step(in Input) bool {
 	if e.Effect != nil {
 		a := &e.Effect.Attestation
 		a.Signatures = []identity.KeySignature{{Key: key("quorum").Public().ID(), Signature: key("quorum").Sign(identity.UseEffect, a.Statement)}}
+	}
+	return e
+}
+
+func (w *world) step(in Input) bool {
+	w.t.Helper()
+	e := w.signedRecord(in)
+	if e == nil {
+		return false
 	}
 	w.entries = append(w.entries, e)
 	if row := w.must(e).(*state.Execution); row.Parent() == "" {

@@ -149,7 +149,7 @@ func (f *Facts) open(ctx context.Context) error {
 		}
 	}
 	err = f.reports.each(ctx, func(list *inventory.Signed) error {
-		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.otherPlatform(list)})
+		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
 		return nil
 	})
 	if err != nil {
@@ -265,7 +265,7 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 		if err := f.reports.put(list, contents); err != nil {
 			return err
 		}
-		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.otherPlatform(list)})
+		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
 		close(f.changed)
 		f.changed = make(chan struct{})
 		err := f.daily(ctx)

@@ -1,6 +1,7 @@
 package facts
 
 import (
+	"context"
 	"slices"
 
 	"fleet/node/document"
@@ -11,13 +12,28 @@ import (
 // OtherPlatform returns Windows or MacOS if a host last reported that platform, and otherwise
 // nothing. It never waits for the index.
 func (f *Facts) OtherPlatform(node fleet.NodeID) string {
+	if platform := f.heldPlatform(node); platform != document.PlatformLinux {
+		return platform
+	}
+	return ""
+}
+
+// Platform returns the PlatformType that a host last reported, or "".
+func (f *Facts) Platform(ctx context.Context, node fleet.NodeID) string {
+	if f.heldPlatform(node) == "" && f.exists() {
+		_ = f.use(ctx, func() error { return nil }) // loads the reports after a restart, and logs a failure
+	}
+	return f.heldPlatform(node)
+}
+
+func (f *Facts) heldPlatform(node fleet.NodeID) string {
 	has, _ := f.held.Load(node)
 	h, _ := has.(held)
 	return h.platform
 }
 
-// otherPlatform reads the result of OtherPlatform from a stored report.
-func (r *reports) otherPlatform(list *inventory.Signed) string {
+// platform reads the result of Platform from a stored report.
+func (r *reports) platform(list *inventory.Signed) string {
 	i := slices.IndexFunc(list.Parts, func(p inventory.Part) bool { return p.Type == "AWS:InstanceInformation" })
 	if i < 0 {
 		return ""
@@ -28,7 +44,7 @@ func (r *reports) otherPlatform(list *inventory.Signed) string {
 	}
 	c, err := inventory.Unpack(packed)
 	if column := slices.Index(c.Attributes, "PlatformType"); err == nil && column >= 0 && len(c.Rows) > 0 {
-		if platform := c.Rows[0][column]; platform == document.PlatformWindows || platform == document.PlatformMacOS {
+		if platform := c.Rows[0][column]; platform == document.PlatformLinux || platform == document.PlatformWindows || platform == document.PlatformMacOS {
 			return platform
 		}
 	}

@@ -18,6 +18,9 @@ func TestOtherPlatformSurvivesARestart(t *testing.T) {
 		testcheck.NoError(t, f.Take(t.Context(), list, packed))
 	}
 	for range 2 {
+		if got := f.Platform(t.Context(), fleet.NodeIDOf(h.keys["Linux"].Public())); got != "Linux" {
+			t.Errorf("before the first query, a Linux host has the platform %q", got)
+		}
 		h.want(t, f, "SELECT count(*) FROM instance", "", "4")
 		for platform, want := range want {
 			if got := f.OtherPlatform(fleet.NodeIDOf(h.keys[platform].Public())); got != want {

@@ -34,6 +34,8 @@ func (r *reader) checkValues(s *Step) {
 		r.try(s, func(s *Step) error { _, err := s.Child(beforeRun); return err })
 		r.try(s, func(s *Step) error { _, err := s.Hosts(beforeRun); return err })
 		r.checkDocument(at, s)
+	case ActionLock:
+		r.checkLock(at, s)
 	case ActionSleep:
 		r.try(s, func(s *Step) error { _, err := s.Wake(beforeRun, endOfTime); return err })
 	case ActionApprove:

@@ -76,6 +76,9 @@ func (e *evaluator) runCommand(s *Step, c *Command) {
 		e.trusted(parameters["shell"]) // the shell determines how the script is parsed
 		e.shellCommand(parameters, &c.Task)
 	}
+	if strict, _ := e.at(s.Inputs, "Strict").(bool); strict {
+		e.makeStrict(&c.Task)
+	}
 }
 
 // documentName returns NAME or NAME:VERSION of a document or runbook.

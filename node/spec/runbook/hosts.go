@@ -15,8 +15,8 @@ type Hosts struct {
 	Labels []fleet.LabelFilter
 }
 
-// Hosts returns the hosts of a step that SendsCommand, or the Targets of an ActionRunbook step.
-// It returns nil if a script or webhook names no host, or if there are no Targets that select hosts.
+// Hosts returns the hosts of a lock or a step that SendsCommand, or the Targets of an ActionRunbook step.
+// It returns nil if a lock, script or webhook names no host, or if there are no Targets that select hosts.
 func (s *Step) Hosts(scope Scope) (*Hosts, error) {
 	e := &evaluator{scope: scope}
 	switch {
@@ -26,6 +26,10 @@ func (s *Step) Hosts(scope Scope) (*Hosts, error) {
 			return evaluated[*Hosts](e, nil)
 		}
 		return evaluated(e, e.targetHosts(targets))
+	case s.Action == ActionLock:
+		if !s.locksHosts() {
+			return nil, nil
+		}
 	case s.Action != ActionCommand:
 		text, origin := e.scalar(e.at(s.Inputs, "InstanceId"))
 		if text == "" && origin == fleet.FromPerson {

@@ -15,6 +15,7 @@ type actionRule struct {
 	required []string
 	oneOf    []string // exactly one of these inputs is required
 	optional []string
+	flags    []string // optional inputs that are true or false, without references
 	ignored  []string // inputs that mean something only in AWS
 	outputs  []string // outputs that need no declaration
 	selects  bool     // the step can declare outputs
@@ -28,6 +29,7 @@ var actionRules = map[string]actionRule{
 		required: []string{"DocumentName"},
 		oneOf:    []string{"InstanceIds", "Targets"},
 		optional: []string{"DocumentVersion", "Parameters", "Comment", "TimeoutSeconds", "MaxConcurrency", "MaxErrors", "RunAs"},
+		flags:    []string{"Strict"},
 		ignored: []string{
 			"ServiceRoleArn", "NotificationConfig", "CloudWatchOutputConfig", "OutputS3BucketName", "OutputS3KeyPrefix", "OutputS3Region",
 			"DocumentHashType",
@@ -72,6 +74,7 @@ var actionRules = map[string]actionRule{
 		selects:  true,
 		timeout:  defaultAnswerTimeout,
 	},
+	ActionLock:   {optional: []string{"Name", "InstanceIds", "Targets"}, flags: []string{"Wait"}, timeout: time.Hour},
 	ActionPause:  {timeout: defaultAnswerTimeout},
 	ActionAPI:    {required: []string{"Service", "Api"}, selects: true},
 	ActionAssert: {required: []string{"Service", "Api", "PropertySelector", "DesiredValues"}, selects: true},
@@ -140,6 +143,11 @@ func (r *reader) action(s *Step) bool {
 		delete(m, "Steps")
 	}
 	s.Inputs = document.Decoded(m).(map[string]any)
+	for _, key := range rule.flags {
+		if m[key] != nil {
+			s.Inputs[key] = r.flag(at, m, key, false)
+		}
+	}
 	if s.Action == ActionScript {
 		r.checkImports(at.Key("Script"), s.Inputs["Script"])
 	}
@@ -148,7 +156,7 @@ func (r *reader) action(s *Step) bool {
 
 // inputKeys checks which inputs a step has, and removes those that it cannot use.
 func (r *reader) inputKeys(at document.Spot, s *Step, rule actionRule, m map[string]any) {
-	known := slices.Concat(rule.required, rule.oneOf, rule.optional)
+	known := slices.Concat(rule.required, rule.oneOf, rule.optional, rule.flags)
 	required := rule.required
 	if m["Attachment"] != nil || m["EnhancedApprovals"] != nil {
 		required = nil // the errors for these two inputs already name the missing one

@@ -22,7 +22,7 @@ type stepSource struct {
 
 var stepKeys = []string{
 	"name", "action", "description", "inputs", "outputs", "maxAttempts", "timeoutSeconds",
-	"onFailure", "onCancel", "nextStep", "isEnd", "isCritical",
+	"onFailure", "onCancel", "nextStep", "isEnd", "isCritical", "isCleanup",
 }
 
 // steps reads the steps of the runbook or of a loop, and returns the first one.
@@ -75,9 +75,22 @@ func (r *reader) step(at document.Spot, v any, loop *Step) *Step {
 	onFailure, _ := m["onFailure"].(string)
 	s.Continue = strings.EqualFold(strings.TrimSpace(onFailure), "Continue")
 	s.Critical, s.Ends = r.flag(at, m, "isCritical", !s.Continue), r.flag(at, m, "isEnd", false)
+	r.cleanup(at, m, s)
 	r.sources[s].rejected = !r.action(s)
 	r.stepOutputs(s)
+	r.rb.Extended = r.rb.Extended || m["isCleanup"] != nil || s.Inputs["Strict"] != nil || s.Action == ActionLock
 	return s
+}
+
+// cleanup reads isCleanup, which the steps of a loop inherit.
+func (r *reader) cleanup(at document.Spot, m map[string]any, s *Step) {
+	inherited := s.Loop != nil && s.Loop.Cleanup
+	switch s.Cleanup = r.flag(at, m, "isCleanup", inherited); {
+	case inherited && !s.Cleanup:
+		r.Fail(at.Key("isCleanup"), "cannot be false inside a loop that has isCleanup")
+	case s.Cleanup && (s.Action == ActionApprove || s.Action == ActionPause):
+		r.Fail(at, "%s cannot be a cleanup step, because a stopped run cannot wait for a person", s.Action)
+	}
 }
 
 // body reads the steps of a loop.

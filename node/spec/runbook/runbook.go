@@ -47,6 +47,7 @@ const (
 	ActionAPI      = "aws:executeAwsApi"
 	ActionAssert   = "aws:assertAwsResourceProperty"
 	ActionWait     = "aws:waitForAwsResourceProperty"
+	ActionLock     = "fleet:lock"
 )
 
 // The SSM operations that change something. Only ActionAPI can call them.
@@ -76,6 +77,8 @@ type Runbook struct {
 	// Fleet extensions to SSM's schema.
 	Triggers        []Trigger
 	FollowDocuments bool // use current instead of pinned documents and runbooks, even when running as the owner
+
+	Extended bool // a step has ActionLock, isCleanup or Strict, which release 0.3.0 rejects
 }
 
 // Step is one step. Its inputs are as written.
@@ -91,6 +94,7 @@ type Step struct {
 	Critical    bool          // its failure fails the run, even if other steps follow
 	Continue    bool          // on failure, continue with Next
 	Ends        bool          // isEnd, outside a loop; inside one it ends only the iteration
+	Cleanup     bool          // isCleanup, on the step or a loop around it: a stop lets it finish
 
 	Next      *Step // nil at the end of the runbook or of a loop's steps
 	OnFailure *Step // nil aborts the run, unless Continue is set
