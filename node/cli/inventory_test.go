@@ -28,6 +28,13 @@ func TestInventoryCollect(t *testing.T) {
 	wants(kit.ExitDone, "Room", "", "query", "--schema", "custom_rack")
 	wants(kit.ExitDone, "B12", "", "inventory", "show", "node02")
 
+	book := filepath.Join(t.TempDir(), "os.yaml")
+	placeFile(t, book, `schemaVersion: "0.3"
+mainSteps: [{name: os, action: "aws:assertAwsResourceProperty", inputs: {Service: ssm,
+  Api: DescribeInstanceInformation, PropertySelector: "$..PlatformType", DesiredValues: [Linux, MacOS, Windows]}}]`)
+	wants(kit.ExitDone, "version 1", "", "runbook", "put", book)
+	wants(kit.ExitDone, "", "os: Success", "runbook", "run", "os")
+
 	write("node01", "room.json", "{\n\"SchemaVersion\": \"1.0\",\n\"TypeName\"; \"Custom:Room\"}")
 	wants(kit.ExitSome, "room.json: line 3", "", "inventory", "collect", "node01")
 	wants(kit.ExitDone, "instance", "room.json: line 3", "inventory", "show", "node01")

@@ -69,7 +69,7 @@ Examples:
 				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
 				Description: `Without a NAME, lists the runs of all runbooks, except for child runs.
 
-  Waiting    for an approval, or for "fleet runbook continue"
+  Waiting    for an approval, a lock, or "fleet runbook continue"
   Success    every critical step succeeded
   Failed     a critical step failed, or an approver denied the run
   TimedOut   a critical step exceeded its time limit
@@ -82,12 +82,13 @@ Examples:
 			}, 0, 1, stored.On(e.Env).ForNames(e.runbookHistory)),
 			kit.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "ID|NAME", Usage: "stop a run",
-				Description: `Cancels the current step's command or child runs, and then runs its onCancel step. With a
-NAME, stops the runbook's run if there is only one. The command returns at once, and
-succeeds if nothing is running.
+				Description: `Cancels the current step's command or child runs, and then runs its onCancel step. Steps
+with isCleanup finish first. With a NAME, stops the runbook's run if there is only one.
+The command returns at once, and succeeds if nothing is running.
 
 Example:
-  fleet runbook stop 5f0c1a2e` + kit.RequestExits, Flags: changeFlags(),
+  fleet runbook stop 5f0c1a2e` + kit.RequestExits,
+				Flags: append(changeFlags(), opt.Force.Define("also cancel or skip onCancel and cleanup steps")),
 			}, 1, 1, stored.On(e.Env).ForNames(e.runbookStop)),
 			kit.Leaf(&cli.Command{
 				Name: "continue", ArgsUsage: "ID", Usage: "continue a run that waits at an aws:pause step",
@@ -110,11 +111,13 @@ Example:
 			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.runbookPause(c, api, false) })),
 			kit.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete runbooks and all their versions",
-				Description: `A run in progress finishes its current command and then fails, without its onCancel step;
-to avoid that, stop it first. "fleet runbook history NAME" still lists the runs.
+				Description: `Without --stop, a run in progress finishes its current command and then fails, without its
+onCancel step; if it has steps with isCleanup, the runbook is not deleted.
+"fleet runbook history NAME" still lists the runs.
 
 Example:
-  fleet runbook rm rolling-restart` + kit.RequestExits, Flags: changeFlags(),
+  fleet runbook rm --stop rolling-restart` + kit.RequestExits,
+				Flags: append(changeFlags(), opt.Stop.Define("first stop unfinished runs, and wait for their onCancel and cleanup steps")),
 			}, 1, -1, e.Connected(e.runbookRm)),
 		}, versionVerbs...),
 	}
@@ -157,20 +160,36 @@ func (e *CLI) runbookPause(c *cli.Context, api *client.Client, paused bool) erro
 }
 
 func (e *CLI) runbookRm(c *cli.Context, api *client.Client) error {
+	if opt.Stop.Get(c) {
+		if err := runbooks.StopAll(c.Context, api, c.Args().Slice(), e.reportStop); err != nil {
+			return err
+		}
+	}
 	var open []fleet.ExecutionView
 	for _, name := range c.Args().Slice() {
 		if window.CheckName(name) == nil {
-			runs, _ := runbooks.Unfinished(c.Context, api, name) // best effort: the runs are only mentioned in notes
+			runs, _ := runbooks.Unfinished(c.Context, api, name) // best effort: the runs are only mentioned in warnings
 			open = append(open, runs...)
 		}
 	}
 	err := stored.On(e.Env).DefinitionRm(c, api, runbookNoun)
 	if err == nil {
-		e.Notes(operator.Map(open, func(r fleet.ExecutionView) string {
-			return fmt.Sprintf("run %[1]s of %[2]s starts no further step; wait for it with: fleet runbook show %[1]s --follow", kit.ShortRunID(&r), r.Name)
+		e.WarningLines(operator.Map(open, func(r fleet.ExecutionView) fleet.Warning {
+			return fleet.Warning{
+				Message: fmt.Sprintf("run %s of %s starts no further step, not even onCancel or onFailure; --stop would have run onCancel first", kit.ShortRunID(&r), r.Name),
+				Remedy:  fmt.Sprintf("check what it left unfinished: fleet runbook show %s --follow", kit.ShortRunID(&r)),
+			}
 		}))
 	}
 	return err
+}
+
+func (e *CLI) reportStop(r *fleet.ExecutionView) {
+	if r.Status.Final() {
+		e.Say(kit.JoinSet(": ", "run "+kit.ShortRunID(r), string(r.Status), r.Reason))
+	} else {
+		e.Say(fmt.Sprintf("waiting for run %[1]s of %[2]s to stop; to skip its cleanup: fleet runbook stop --force %[1]s", kit.ShortRunID(r), r.Name))
+	}
 }
 
 var unfinishedRuns = kit.Source{Key: "runs", Valid: kit.ValidName, Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {

@@ -11,7 +11,7 @@ func On(e *kit.Env) *CLI { return &CLI{e} }
 
 // opt has the flags of this package.
 var opt = kit.Bind[struct {
-	Follow, Force kit.Bool
+	Follow, Force, Stop kit.Bool
 
 	Limit kit.Int
 

@@ -159,7 +159,9 @@ func (e *CLI) runbookHistory(c *cli.Context, api *client.Client) error {
 
 func (e *CLI) runbookStop(c *cli.Context, api *client.Client) error {
 	run, err := runbooks.Current(c.Context, api, c.Args().First())
-	if run != nil {
+	if run != nil && opt.Force.Get(c) {
+		run, err = runbooks.ForceStop(c.Context, api, run.ExecutionId)
+	} else if run != nil {
 		run, err = runbooks.Stop(c.Context, api, run.ExecutionId)
 	}
 	switch {
@@ -167,6 +169,9 @@ func (e *CLI) runbookStop(c *cli.Context, api *client.Client) error {
 	case run == nil || run.Status.Final():
 		fmt.Fprintf(e.Err, "nothing to do: %s is not running\n", c.Args().First())
 	default:
+		if n := len(run.Steps); n > 0 && run.Steps[n-1].Cleanup && !opt.Force.Get(c) {
+			e.Notes([]string{fmt.Sprintf("cleanup step %s finishes first; to cancel it, add --force", run.Steps[n-1].Task)})
+		}
 		e.Say(fmt.Sprintf("stopping run %[1]s; wait for it with: fleet runbook show %[1]s --follow", kit.ShortRunID(run)))
 	}
 	return err

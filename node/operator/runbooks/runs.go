@@ -13,6 +13,7 @@ import (
 	"fleet/node/operator/executions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/runbook"
+	"fleet/node/spec/window"
 )
 
 // Request describes a run to start.
@@ -71,6 +72,15 @@ func Stop(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionV
 	run, err := Find(ctx, api, id)
 	if err == nil {
 		_, err = executions.Stop(ctx, api, run)
+	}
+	return run, err
+}
+
+// ForceStop is like Stop, but also cancels or skips onCancel and cleanup steps.
+func ForceStop(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
+	run, err := Find(ctx, api, id)
+	if err == nil && !run.Status.Final() {
+		_, err = api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalForceStop, ExecutionId: run.ExecutionId})
 	}
 	return run, err
 }
@@ -152,16 +162,54 @@ func Current(ctx context.Context, api *client.Client, nameOrID string) (*fleet.E
 		return run, err
 	}
 	runs, err := Unfinished(ctx, api, nameOrID)
-	// Leave out child runs: under rate control, they have the same name as their parent.
-	all := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
-	runs = slices.DeleteFunc(runs, func(r fleet.ExecutionView) bool { return r.Run != nil && slices.Contains(all, r.Run.Parent) })
-	switch len(runs) {
+	switch runs = withoutChildren(runs); len(runs) {
 	case 0:
 		return nil, err
 	case 1:
 		return &runs[0], nil
 	}
 	return nil, fleet.Errorf(fleet.Conflict, "runbook %s has %d unfinished runs", nameOrID, len(runs)).WithHint("choose an ID from: fleet runbook history %s", nameOrID)
+}
+
+// withoutChildren omits the runs that another of them started. Under rate control, a child run
+// has the same name as its parent.
+func withoutChildren(runs []fleet.ExecutionView) []fleet.ExecutionView {
+	all := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
+	return slices.DeleteFunc(runs, func(r fleet.ExecutionView) bool { return r.Run != nil && slices.Contains(all, r.Run.Parent) })
+}
+
+// StopAll stops the runs of some runbooks, including those that start meanwhile, and waits until
+// they have ended. report receives each run before and after the wait for it.
+func StopAll(ctx context.Context, api *client.Client, names []string, report func(*fleet.ExecutionView)) error {
+	for {
+		var open []fleet.ExecutionView
+		for _, name := range names {
+			if err := window.CheckName(name); err != nil { // an empty name would match all
+				return err
+			}
+			runs, err := Unfinished(ctx, api, name)
+			if err != nil && fleet.KindOf(err) != fleet.NotFound {
+				return err
+			}
+			open = append(open, runs...)
+		}
+		if open = withoutChildren(open); len(open) == 0 {
+			return nil
+		}
+		for i := range open {
+			if _, err := executions.Stop(ctx, api, &open[i]); err != nil {
+				return err
+			}
+		}
+		for i := range open {
+			report(&open[i])
+			ended, err := executions.Wait(ctx, api, open[i].ExecutionId, func(*fleet.ExecutionView, error) {})
+			if err != nil {
+				return err
+			}
+			report(ended)
+		}
+	}
 }
 
 // HostTargets returns the rate control targets for the hosts that a selector matches now.

@@ -78,6 +78,8 @@ func StepSummary(r *fleet.ExecutionView, index int) string {
 		return "sleeping until " + operator.Date(s.Deadline)
 	case s.Action == runbook.ActionPause:
 		return "paused"
+	case s.Action == runbook.ActionLock:
+		return join("; ", s.Reason, "waiting until "+operator.Date(s.Deadline))
 	case s.Action == runbook.ActionWait:
 		return strings.TrimSuffix("waiting for the desired value until "+operator.Date(s.Deadline)+": "+s.Reason, ": ")
 	}
