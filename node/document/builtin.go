@@ -18,6 +18,7 @@ const (
 	Copy          = "Fleet-Copy"
 	Collect       = "Fleet-Collect"
 	ActionCopy    = "fleet:copy"
+	ActionCopyV2  = "fleet:copyV2" // 0.3.0 would ignore its new inputs in fleet:copy
 	ActionCollect = "fleet:collect"
 )
 

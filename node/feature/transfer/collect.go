@@ -156,7 +156,10 @@ func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string, p
 		progress(present, m.Size)
 	})
 	d.omitted = &omissions{}
-	if err = d.prepare(ctx); err == nil && d.missing() != nil {
+	if err = d.survey(ctx, nil); err == nil {
+		err = d.prepare(ctx)
+	}
+	if err == nil && d.missing() != nil {
 		c.Received, err = d.fetch(ctx, conn, "")
 	}
 	if err == nil {

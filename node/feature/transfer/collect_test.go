@@ -77,7 +77,6 @@ func TestHostCannotLeaveItsFolder(t *testing.T) {
 		"an absolute link":     {link("l", dir)},
 		"a chain of links":     {link("a", "."), link("b", "a/..")},
 		"through a new link":   {link("l", "planted"), file("l/f")},
-		"through an old link":  {folder("planted"), file("planted/f")},
 		"a name twice":         {folder("d"), link("d", "planted")},
 		"a setuid file":        {{Path: "f", Kind: kindFile, Mode: 0o4755}},
 		"a partial file":       {file(partialPrefix + "x")},
@@ -90,4 +89,13 @@ func TestHostCannotLeaveItsFolder(t *testing.T) {
 		}
 		wantTree(t, dir, before)
 	}
+}
+
+func TestCollectedFolderReplacesALink(t *testing.T) {
+	from, to := t.TempDir(), t.TempDir()
+	writeTree(t, from, tree{"planted/f": "new"})
+	writeTree(t, to, tree{"web2/f": "theirs", "web1/planted": "-> ../web2"})
+	_, err := collectFrom(t, to, honestHost(t, from+"/", nil))
+	testcheck.NoError(t, err)
+	wantTree(t, to, tree{"web2/f": "theirs", "web1/planted/f": "new"})
 }

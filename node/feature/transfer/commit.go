@@ -12,6 +12,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"cmp"
+
 	"fleet/node/lib/private"
 )
 
@@ -44,7 +46,7 @@ func (d *destination) commit(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	replaced := 0
 	err = d.each(ctx, func(e *entry, dir *os.Root, name string) error {
-		changed, err := d.replace(e, dir, name)
+		changed, err := d.replace(ctx, e, dir, name)
 		if changed && err == nil {
 			replaced++
 		}
@@ -56,13 +58,30 @@ func (d *destination) commit(ctx context.Context) error {
 		return err
 	}
 	synced := map[string]bool{}
-	return d.each(ctx, func(e *entry, dir *os.Root, _ string) error {
+	err = d.each(ctx, func(e *entry, dir *os.Root, _ string) error {
 		if synced[path.Dir(e.Path)] {
 			return nil
 		}
 		synced[path.Dir(e.Path)] = true
 		return private.SyncRoot(dir)
 	})
+	for i := range d.m.entries {
+		if e := &d.m.entries[i]; err == nil && d.swaps(e) {
+			err = d.swap(e)
+		}
+	}
+	return err
+}
+
+// swap replaces a file or link with its staged folder.
+func (d *destination) swap(e *entry) error {
+	dir, name, err := d.folders.at(e.Path)
+	if err != nil {
+		return err
+	} else if err = dir.Remove(name); err == nil {
+		err = cmp.Or(dir.Rename(path.Base(d.pathOf(e)), name), private.SyncRoot(dir))
+	}
+	return pathError(dir, name, err)
 }
 
 func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root, name string, f *os.File) error {
@@ -89,7 +108,15 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 	return want.apply(f)
 }
 
-func (d *destination) replace(e *entry, dir *os.Root, name string) (changed bool, err error) {
+func (d *destination) replace(ctx context.Context, e *entry, dir *os.Root, name string) (changed bool, err error) {
+	if e.Kind != kindFolder && isFolder(dir, name) {
+		if d.deletion != nil {
+			_, err = d.deletion.empty(ctx, dir, name, e.Path)
+		}
+		if err = cmp.Or(err, dir.Remove(name)); err != nil {
+			return false, err
+		}
+	}
 	partial := d.partialName(name)
 	if _, changes := d.partials[e]; changes {
 		if err = dir.Rename(partial, name); errors.Is(err, syscall.EBUSY) {

@@ -9,8 +9,12 @@ import (
 	"path/filepath"
 	"sync/atomic"
 
+	"cmp"
+	"path"
+
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
+	"fleet/node/lib/rmtree"
 	"fleet/node/system/disk"
 )
 
@@ -28,6 +32,12 @@ type destination struct {
 	writer  string // distinguishes the partial files of hosts that share a file system
 	want    permissions
 	omitted *omissions // set for a collection; if nil, all files are required
+
+	deletion *deletion // nil without --delete
+
+	// A folder that replaces a file or link is built under a partial name, so that a failed copy
+	// keeps the old one. staged has the temporary paths of such folders and their contents.
+	staged map[string]string
 
 	folders  cursor
 	buffer   []byte
@@ -52,8 +62,10 @@ func newDestination(m *Manifest, base *os.Root, want permissions, present func(b
 // permits resuming, it removes the partial files.
 func (d *destination) close(err error) {
 	for i := range d.m.entries {
-		if e := &d.m.entries[i]; err != nil && !resumable(err) && e.Kind == kindFile {
-			if dir, name, err := d.folders.at(d.pathOf(e)); err == nil {
+		if e := &d.m.entries[i]; err != nil && (d.swaps(e) || !resumable(err) && e.Kind == kindFile) {
+			if dir, name, err := d.folders.at(d.pathOf(e)); err == nil && d.swaps(e) {
+				_ = rmtree.In(dir, name) // on failure, the next attempt or sweep removes it
+			} else if err == nil {
 				_ = dir.Remove(d.partialName(name)) // it may not exist
 			}
 		}
@@ -68,10 +80,12 @@ func resumable(err error) bool {
 }
 
 func (d *destination) pathOf(e *entry) string {
-	if d.rename != "" {
-		return d.rename
-	}
-	return e.Path
+	return cmp.Or(d.rename, d.staged[e.Path], e.Path)
+}
+
+// swaps reports whether an entry is a folder that replaces a file or link.
+func (d *destination) swaps(e *entry) bool {
+	return d.staged[e.Path] != "" && d.staged[path.Dir(e.Path)] == ""
 }
 
 func (d *destination) partialName(name string) string {
@@ -108,15 +122,15 @@ func (d *destination) each(ctx context.Context, do func(e *entry, dir *os.Root, 
 // prepare creates the folders and partial files, and finds the chunks that are already there.
 func (d *destination) prepare(ctx context.Context) error {
 	return d.each(ctx, func(e *entry, dir *os.Root, name string) error {
-		old, err := dir.Lstat(name)
-		switch absent := errors.Is(err, fs.ErrNotExist); {
-		case err != nil && !absent:
-			return err
-		case e.Kind == kindFolder && absent:
+		if d.swaps(e) { // what a crash left may be from another source
+			if err := rmtree.In(dir, name); err != nil {
+				return err
+			}
+		}
+		switch {
+		case e.Kind == kindFolder && !isFolder(dir, name):
 			d.changed++
 			return d.want.mkdir(dir, name, e.Mode)
-		case !absent && (old.IsDir() != (e.Kind == kindFolder) || old.Mode().Type()&^(fs.ModeDir|fs.ModeSymlink) != 0):
-			return fmt.Errorf("it is %s, and the source is not; remove it or choose another destination", kindName(old))
 		case e.Kind == kindFile:
 			return d.prepareFile(ctx, e, dir, name)
 		}
@@ -179,9 +193,9 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 	return f.Close()
 }
 
-// openOld opens the file that a copy replaces; nil if there is none, or it is a link.
+// openOld opens the file that a copy replaces; nil if there is none, or it is a link or folder.
 func (d *destination) openOld(dir *os.Root, name string) (*os.File, fs.FileInfo, error) {
-	if info, err := dir.Lstat(name); errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().Type() == fs.ModeSymlink {
+	if info, err := dir.Lstat(name); errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode()&(fs.ModeSymlink|fs.ModeDir) != 0 {
 		return nil, nil, nil
 	}
 	f, info, err := openRegular(dir, name, os.O_RDONLY)
@@ -255,6 +269,9 @@ func (d *destination) open(i int) (*os.File, error) {
 		}
 	}
 	f, _, err := openUnchecked(final)
+	if at := d.m.entries[i].Path; err != nil && d.staged[at] != "" {
+		f, _, err = openUnchecked(filepath.Join(d.base, at))
+	}
 	return f, err
 }
 

@@ -12,9 +12,7 @@ import (
 
 // Each case runs twice, because cp and scp nest a folder the second time.
 func TestPathsAsInRsync(t *testing.T) {
-	if _, err := exec.LookPath("rsync"); err != nil && os.Getenv("FLEET_REQUIRE_TOOLS") == "" {
-		t.Skip(err)
-	}
+	needRsync(t)
 	for _, sources := range [][]string{{"f"}, {"d"}, {"d/"}, {"d/."}, {"f", "d/"}, {"d/", "e/"}} {
 		for _, destination := range []string{"new", "new/", "new/deeper", "folder", "link"} {
 			n, reference := newNetwork(t, 1, 1), t.TempDir()
@@ -35,15 +33,18 @@ func TestPathsAsInRsync(t *testing.T) {
 }
 
 func TestLinksDoNotRedirectACopy(t *testing.T) {
-	for destination, want := range map[string]string{"": "it is a symbolic link", "d/": "another user controls"} {
+	for destination, want := range map[string]string{"": "", "d/": "another user controls"} {
 		n, outside := newNetwork(t, 1, 1), t.TempDir()
 		h := n.hosts[0]
 		writeTree(t, n.from, tree{"d/f": "new"})
 		writeTree(t, h.dir, tree{"d": "-> " + outside})
 		testcheck.NoError(t, os.Chmod(h.dir, 0o777))
 		n.order.Destination = destination
-		n.copy("d")
-		wantError(t, h.err, want)
+		if n.copy("d"); want == "" {
+			n.wantCopied(h)
+		} else {
+			wantError(t, h.err, want)
+		}
 		wantTree(t, outside, tree{})
 	}
 }
@@ -80,6 +81,9 @@ func TestOwnerAndMode(t *testing.T) {
 		}
 		n.order.Owner, n.order.Mode = c.owner, c.mode
 		for _, changed := range []int{1, 0} {
+			if n.preview("f"); h.report.Changed != changed {
+				t.Errorf("%s: the dry run lists %q, want %d changes", name, h.changes, changed)
+			}
 			n.copy("f")
 			n.wantCopied(h)
 			if info, _ := os.Stat(h.dir + "/f"); permissionsOf(info) != c.want || h.report.Changed != changed {

@@ -5,7 +5,6 @@ package transfer
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -76,6 +75,7 @@ type testHost struct {
 	part      *Part
 	tap       tap
 	report    Report
+	changes   []string
 	err       error
 }
 
@@ -121,7 +121,7 @@ func (n *network) copy(sources ...string) {
 	for _, source := range sources {
 		paths = append(paths, n.from+"/"+source)
 	}
-	s, err := Scan(n.Context(), paths, func(_, _ int64) {})
+	s, err := Scan(n.Context(), paths, n.order.Rules, func(_, _ int64) {})
 	testcheck.NoError(n, err)
 	n.command, n.uplink = n.command+1, &Uplink{Rate: n.order.Rate}
 	var running sync.WaitGroup
@@ -141,7 +141,8 @@ func (n *network) copy(sources ...string) {
 			o := n.order
 			o.Destination, o.Manifest, h.report = h.dir+"/"+o.Destination, s.Digest(), Report{}
 			h.err = h.part.receive(ctx, &runcmd.Task{Command: fleet.CommandID(fmt.Sprint(n.command)), Stdout: &out}, &o)
-			if err := json.Unmarshal(out.Bytes(), &h.report); err != nil {
+			var err error
+			if h.report, h.changes, err = ParseReport(out.String()); err != nil {
 				n.Errorf("report of %s: %v", h.id, err)
 			}
 		})

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 )
@@ -90,6 +91,23 @@ func openChild(dir *os.Root, name string) (*os.Root, error) {
 		return nil, errors.Join(cmp.Or(err, errReplaced), child.Close())
 	}
 	return child, nil
+}
+
+func isFolder(dir *os.Root, name string) bool {
+	info, err := dir.Lstat(name)
+	return err == nil && info.IsDir()
+}
+
+// readNames returns the sorted names in a folder.
+func readNames(dir *os.Root) ([]string, error) {
+	f, err := dir.Open(".")
+	if err != nil {
+		return nil, pathError(dir, ".", err)
+	}
+	defer f.Close()
+	names, err := f.Readdirnames(0)
+	slices.Sort(names)
+	return names, pathError(dir, ".", err)
 }
 
 // folderMaker creates a missing folder of a path.

@@ -103,3 +103,28 @@ func TestNamesOnOtherSystems(t *testing.T) {
 		}
 	}
 }
+
+func FuzzExclude(f *testing.F) {
+	f.Add(`/a/**/[!b-d[:digit:]\]]?\*/`, "a/x/ef*")
+	f.Add(`a\(é`, "\xff")
+	f.Fuzz(func(t *testing.T, pattern, path string) {
+		x, err := parseExclusions([]string{pattern})
+		if err != nil {
+			return
+		}
+		if x.match(path, false) && !x.match(path, true) {
+			t.Errorf("%q matches the file %q, but not such a folder", pattern, path)
+		}
+		if !strings.ContainsAny(pattern, "*?[") && !x.match(strings.Trim(pattern, "/"), true) {
+			t.Errorf("%q does not match itself", pattern)
+		}
+	})
+}
+
+func TestUselessPatternsAreRejected(t *testing.T) {
+	for _, pattern := range []string{"", "/", ".", "./a", "a/../b", "a//b", "[a", "[]", "[z-a]", "[[:nope:]]", `*\`, "+ a", "- a", "!", "\xff", "a\nb"} {
+		if CheckExclude([]string{pattern}) == nil {
+			t.Errorf("accepted %q", pattern)
+		}
+	}
+}

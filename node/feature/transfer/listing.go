@@ -111,6 +111,8 @@ func (l *listing) add(ctx context.Context, dir *os.Root, name, as string) error 
 	info, err := dir.Lstat(name)
 	if err != nil {
 		return pathError(dir, name, err)
+	} else if l.exclude.match(as, info.IsDir()) {
+		return nil
 	}
 	e := entry{Path: as, Mode: modeOf(info)}
 	switch info.Mode().Type() {
@@ -127,6 +129,9 @@ func (l *listing) add(ctx context.Context, dir *os.Root, name, as string) error 
 			return nil
 		}
 	default:
+		if l.deletes {
+			return fmt.Errorf("%s is a device, pipe or socket, which cannot be copied; to use --delete, exclude it", full)
+		}
 		l.skip(full, "it is a device, pipe or socket")
 		return nil
 	}

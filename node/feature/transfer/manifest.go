@@ -81,6 +81,9 @@ type entry struct {
 // Digest identifies the manifest, and with it all content.
 func (m *Manifest) Digest() fleet.Digest { return fleet.Sum(m.encoded) }
 
+// hasContents reports whether a source stands for its contents, as "site/" does.
+func (m *Manifest) hasContents() bool { return m.Mode != 0 }
+
 // chunk is a part of one file.
 type chunk struct {
 	number       int // in the whole copy

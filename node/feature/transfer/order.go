@@ -26,15 +26,13 @@ type Order struct {
 	Destination, Owner, Mode string
 	Manifest                 fleet.Digest
 	Route                    Route
+	Rules
 }
 
-// Report is the output of a copy on one host, as JSON.
-type Report struct {
-	Changed int                    `json:"Changed"`           // files, folders and links
-	From    map[fleet.NodeID]int64 `json:"From,omitempty"`    // bytes by sender
-	Corrupt []fleet.NodeID         `json:"Corrupt,omitempty"` // senders whose data did not match
-
-	Unreachable []fleet.NodeID `json:"Unreachable,omitempty"`
+// Rules are the options that a copy to hosts shares with rsync.
+type Rules struct {
+	Exclude        []string // patterns of files that are neither copied nor deleted
+	Delete, DryRun bool
 }
 
 // Client stands for the operator's client among the senders.
@@ -49,13 +47,19 @@ func (o *Order) Command() (name string, parameters map[string][]string) {
 			"destination": {o.Destination}, "owner": {o.Owner}, "mode": {o.Mode}, "manifest": {o.Manifest.String()}, "route": o.Route.encode(),
 		}
 	}
+	if o.Delete { // otherwise only the client needs the patterns
+		parameters["delete"], parameters["exclude"] = []string{"true"}, o.Exclude
+	}
+	if o.DryRun {
+		parameters["dryRun"] = []string{"true"}
+	}
 	parameters["clientKey"] = []string{o.ClientKey.Text()}
 	for name, n := range map[string]int64{"bytesPerSecond": o.Rate, "executionTimeout": int64(o.Timeout / time.Second)} {
 		if n > 0 {
 			parameters[name] = []string{strconv.FormatInt(n, 10)}
 		}
 	}
-	maps.DeleteFunc(parameters, func(_ string, values []string) bool { return len(values) == 1 && values[0] == "" })
+	maps.DeleteFunc(parameters, func(_ string, values []string) bool { return len(values) == 0 || len(values) == 1 && values[0] == "" })
 	return name, parameters
 }
 
@@ -72,12 +76,17 @@ func parseOrder(step *document.Step) (*Order, error) {
 		return texts
 	}
 	o := &Order{Sources: list("source"), Destination: text("destination"), Owner: text("owner"), Mode: text("mode")}
-	var errs [5]error
+	var errs [7]error
 	o.ClientKey, errs[0] = fleet.ParsePublicKey(text("clientKey"))
 	o.Timeout, errs[1] = step.Timeout()
 	o.Rate, errs[2] = strconv.ParseInt(text("bytesPerSecond"), 10, 64)
 	paths := o.Sources
-	if step.Action == document.ActionCopy {
+	if step.Action == document.ActionCopyV2 {
+		o.Exclude = list("exclude")
+		o.Delete, errs[5] = strconv.ParseBool(text("delete"))
+		o.DryRun, errs[6] = strconv.ParseBool(text("dryRun"))
+	}
+	if step.Action != document.ActionCollect {
 		paths = []string{o.Destination}
 		o.Manifest, errs[3] = fleet.ParseDigest(text("manifest"))
 		o.Route, errs[4] = parseRoute(list("route"))

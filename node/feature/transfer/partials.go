@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
+	"fleet/node/lib/rmtree"
 	"fleet/node/lib/sleep"
 )
 
@@ -42,6 +43,8 @@ func (p *partialFiles) claim(ctx context.Context, id fleet.CommandID, d *destina
 		if e := &d.m.entries[i]; e.Kind != kindFolder {
 			_, partial := d.paths(e)
 			paths = append(paths, partial)
+		} else if d.swaps(e) {
+			paths = append(paths, filepath.Join(d.base, d.pathOf(e)))
 		}
 	}
 	for deadline := time.Now().Add(claimTimeout); ; {
@@ -117,7 +120,7 @@ func (p *partialFiles) removeLocked(file string) error {
 		if p.writers[path] != "" {
 			return nil
 		} else if strings.HasPrefix(filepath.Base(path), partialPrefix) {
-			if failed := os.Remove(path); failed != nil && !errors.Is(failed, fs.ErrNotExist) {
+			if failed := rmtree.All(path); failed != nil {
 				err = failed
 			}
 		}

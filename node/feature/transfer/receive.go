@@ -1,10 +1,9 @@
 package transfer
 
-// The action fleet:copy.
+// The actions fleet:copy and fleet:copyV2.
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -14,6 +13,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"cmp"
+	"io/fs"
 
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
@@ -51,7 +53,7 @@ func (p *Part) receive(ctx context.Context, t *runcmd.Task, o *Order) error {
 	if err != nil {
 		r.offer.update(func() { r.offer.err = errors.New("the copy failed on that peer") })
 	}
-	return errors.Join(err, json.NewEncoder(t.Stdout).Encode(r.report))
+	return errors.Join(err, r.report.write(t.Stdout))
 }
 
 // attach accepts the client's connection, and reports progress until ctx ends. A later
@@ -94,7 +96,11 @@ func (r *receiver) run(ctx context.Context) (err error) {
 	}
 	r.offer.update(func() { r.offer.m = m })
 	d, err := r.openDestination(m, want)
-	if err != nil {
+	if d == nil {
+		return err
+	}
+	if err := r.inspect(ctx, d); err != nil || r.DryRun {
+		d.close(nil)
 		return err
 	}
 	release, err := r.partials.claim(ctx, r.command, d)
@@ -117,25 +123,58 @@ func (r *receiver) run(ctx context.Context) (err error) {
 			return err
 		})
 	}
-	if err != nil {
+	if err == nil {
+		err = d.commit(ctx)
+	}
+	if err != nil || !r.Delete {
 		return err
 	}
-	return d.commit(ctx)
+	return d.deletion.run(ctx, m, d.folders.open[0])
 }
 
-// openDestination creates the folder that the manifest's paths are relative to.
+// inspect does the read-only part of a copy, which is all of a dry run.
+func (r *receiver) inspect(ctx context.Context, d *destination) error {
+	if r.Delete {
+		exclude, err := parseExclusions(r.Exclude)
+		if err != nil {
+			return err
+		} else if d.m.hasContents() && isRoot(d.folders.open[0]) {
+			return errors.New("refusing to delete from the root folder; check the destination")
+		}
+		d.deletion = &deletion{exclude, r.DryRun, &r.report}
+	}
+	if !r.DryRun {
+		return d.survey(ctx, nil)
+	} else if r.Delete { // list deletions first, because the output may be truncated
+		if err := d.deletion.run(ctx, d.m, d.folders.open[0]); err != nil {
+			return err
+		}
+	}
+	return d.survey(ctx, &r.report)
+}
+
+// openDestination creates the folder that the manifest's paths are relative to. If a dry run
+// finds it missing, it reports everything as new and returns nil.
 func (r *receiver) openDestination(m *Manifest, want permissions) (*destination, error) {
 	folder, name := filepath.Split(r.Destination)
 	if info, err := os.Stat(r.Destination); !m.Single || name == "." || name == ".." || err == nil && info.IsDir() {
 		folder, name = r.Destination, ""
 	}
 	base, err := openFolder(folder, func(dir *os.Root, name string, last bool) error {
-		if r.report.Changed++; last && m.Mode != 0 {
+		if r.DryRun {
+			return fs.ErrNotExist
+		} else if r.report.Changed++; last && m.hasContents() {
 			return want.mkdir(dir, name, m.Mode)
 		}
 		return want.mkdir(dir, name, 0o755)
 	})
-	if err != nil {
+	if r.DryRun && errors.Is(err, fs.ErrNotExist) {
+		r.report.add("create", ".", true)
+		for _, e := range m.entries {
+			r.report.add("create", cmp.Or(name, e.Path), e.Kind == kindFolder)
+		}
+		return nil, nil
+	} else if err != nil {
 		return nil, err
 	}
 	d := newDestination(m, base, want, func(n int64) { r.offer.update(func() { r.present.Add(n) }) })

@@ -20,6 +20,8 @@ type Source struct {
 	*Manifest
 
 	collected bool // the files are being collected from a host, where logs may grow and other users control links
+	deletes   bool // hosts delete what is not listed
+	exclude   exclusions
 	originals []original
 	parents   map[string][]string // for each glob match, the parent folders to recreate at the destination
 }
@@ -31,8 +33,12 @@ type original struct {
 
 // Scan lists local files and folders, and computes their checksums. A folder that ends with a
 // slash stands for its contents. progress is told how many bytes have been read.
-func Scan(ctx context.Context, paths []string, progress func(read, total int64)) (*Source, error) {
-	s := &Source{}
+func Scan(ctx context.Context, paths []string, rules Rules, progress func(read, total int64)) (*Source, error) {
+	exclude, err := parseExclusions(rules.Exclude)
+	if err != nil {
+		return nil, err
+	}
+	s := &Source{deletes: rules.Delete, exclude: exclude}
 	return s, s.scan(ctx, paths, progress)
 }
 
@@ -42,6 +48,11 @@ func (s *Source) scan(ctx context.Context, paths []string, progress func(read, t
 		if err := l.tolerate(l.addSource(ctx, p)); err != nil {
 			return err
 		}
+	}
+	if !l.folders && len(l.list) == 0 && s.exclude != nil {
+		return errors.New("all sources are excluded")
+	} else if !l.folders && s.deletes {
+		l.notes = append(l.notes, "no source is a folder, so --delete keeps the other files in the destination")
 	}
 	h := header{Version: manifestVersion, ChunkSize: minChunk, Single: !s.collected && len(paths) == 1 && !l.folders, Mode: l.mode, Salt: rand.Text()}
 	for h.ChunkSize < maxChunk && l.size/h.ChunkSize > fewChunks {

@@ -20,7 +20,7 @@ func TestDataEntersEachSiteOnce(t *testing.T) {
 	n := newNetwork(t, 2, 4, 4, 4)
 	big := randomChunks(4)
 	writeTree(t, n.from, tree{"big": big, "a/b/empty": "", "a/no files": "/", "a/link": "-> /etc", "a/\n*é\\": ""})
-	writeTree(t, n.hosts[4].dir, tree{"big": "/"}) // the first host of the second site fails
+	writeTree(t, n.hosts[4].dir, tree{"big/kept": ""}) // the first host of the second site fails
 	n.copy("")
 	wantError(t, n.hosts[4].err, "big: it is a folder")
 	n.wantCopied(slices.Concat(n.hosts[:4], n.hosts[5:])...)

@@ -217,8 +217,12 @@ func (p *pinning) run() error {
 
 // dropUnusedVersions restricts a rule for the patch document to the versions that the built-in
 // patcher role pins, unless the rule allows a parameter that only a later version has. With
-// the extra versions, the holder of an older role could not delegate the new role.
+// the extra versions, the holder of an older role could not delegate the new role. The same
+// applies to version 1 of the copy document.
 func dropUnusedVersions(d *fleet.DocumentRule) {
+	if _, version, _ := document.BuiltinFor(d.Name, d.Parameters); d.Name == document.Copy && version == "1" {
+		d.SHA256 = d.SHA256[:1]
+	}
 	patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
 	if content, _, _ := document.BuiltinFor(d.Name, d.Parameters); len(d.SHA256) > len(patcher.SHA256) && slices.Contains(patcher.SHA256, fleet.Sum(content).String()) {
 		d.SHA256 = d.SHA256[:len(patcher.SHA256)]
@@ -231,6 +235,9 @@ func (p *pinning) setParameters(pinned bool) error {
 		d.Parameters = map[string][]string{}
 		patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
 		for name := range p.declared {
+			if d.Name == document.Copy && slices.Contains([]string{"delete", "exclude", "dryRun"}, name) {
+				continue // a role allows these only by name
+			}
 			if _, safe := patcher.Parameters[name]; !pinned && !p.refresh && (safe || d.Name != patcher.Name) {
 				d.Parameters[name] = []string{}
 			}

@@ -63,6 +63,12 @@ func Summary(r *fleet.AuditRecord) string {
 	if r.Action == "SendCommand" {
 		add("%s", cmp.Or(r.Parameters["commands"], r.Detail["Document"]))
 		if name := r.Detail["Document"]; name == document.Copy || name == document.Collect {
+			if r.Parameters["delete"] == "true" {
+				add("%s", "--delete")
+			}
+			if r.Parameters["dryRun"] == "true" {
+				add("%s", "--dry-run")
+			}
 			add("%s", r.Parameters["destination"]+r.Parameters["source"])
 		}
 	}

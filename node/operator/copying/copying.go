@@ -32,6 +32,8 @@ type Options struct {
 	Sources     []string
 	Destination string
 
+	transfer.Rules // not for Collect
+
 	Owner, Mode string        // not for Collect
 	Rate        int64         // bytes per second: per sender, or in total for Collect; 0 is unlimited
 	Timeout     time.Duration // limit for each attempt; 0 means 24 hours
@@ -43,9 +45,10 @@ type Options struct {
 
 // The status of a host.
 const (
-	Copied    = "copied"
-	Unchanged = "unchanged"
-	Failed    = "failed"
+	Copied      = "copied"
+	Unchanged   = "unchanged"
+	Failed      = "failed"
+	WouldChange = "would change" // in a dry run
 )
 
 // Result is the outcome of a copy.
@@ -65,6 +68,8 @@ type Host struct {
 	Status      string           `json:"Status"`
 	Reason      string           `json:"Reason,omitempty"`
 	Changed     int              `json:"Changed"`               // files, folders and links
+	Deleted     int              `json:"Deleted,omitempty"`     // included in Changed
+	Changes     []string         `json:"Changes,omitempty"`     // the first deletions, or all kinds of changes in a dry run
 	Received    int64            `json:"Received"`              // bytes
 	From        map[string]int64 `json:"From,omitempty"`        // bytes received per sender: a host or "client"
 	Corrupt     []string         `json:"Corrupt,omitempty"`     // senders whose data this host rejected
@@ -113,7 +118,7 @@ func (o *Options) order() *transfer.Order {
 	if o.Collect {
 		return &transfer.Order{Sources: o.Sources, Rate: o.Rate, Timeout: o.Timeout}
 	}
-	return &transfer.Order{Destination: o.Destination, Owner: o.Owner, Mode: o.Mode, Rate: o.Rate, Timeout: o.Timeout}
+	return &transfer.Order{Destination: o.Destination, Owner: o.Owner, Mode: o.Mode, Rules: o.Rules, Rate: o.Rate, Timeout: o.Timeout}
 }
 
 // Permission returns what the copy needs on each host.

@@ -3,18 +3,20 @@ package copying
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"net"
 	"slices"
+
+	"strings"
 
 	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/run"
 )
 
 // distribute copies local files to the hosts.
 func (c *Copy) distribute(ctx context.Context, nodes []fleet.NodeView) error {
-	source, err := transfer.Scan(ctx, c.Sources, func(read, total int64) {
+	source, err := transfer.Scan(ctx, c.Sources, c.Rules, func(read, total int64) {
 		c.locked(func() { c.reading = Progress{Reading: true, Present: read, Total: total} })
 	})
 	if err != nil {
@@ -50,9 +52,12 @@ func (c *Copy) record(h *Host, result *fleet.InvocationEvent) {
 	if h.Status != "" { // the host had already finished, and only served data to its site
 		return
 	}
-	var report transfer.Report
-	unreadable := json.Unmarshal([]byte(result.Stdout.Text), &report)
-	h.unreported = h.unreported || unreadable != nil
+	report, changes, unreadable := transfer.ParseReport(run.Text(result.Stdout))
+	h.unreported = h.unreported || unreadable != nil && !c.DryRun
+	h.Deleted, h.Changes = h.Deleted+report.Deleted, append(h.Changes, changes...)
+	if len(report.Mounts) > 0 {
+		c.result.Notes = append(c.result.Notes, h.Name+": --delete skips mount points: "+strings.Join(report.Mounts, ", "))
+	}
 	name := func(id fleet.NodeID) string {
 		if peer := c.byID[id]; peer != nil {
 			return peer.Name
@@ -75,6 +80,10 @@ func (c *Copy) record(h *Host, result *fleet.InvocationEvent) {
 	switch {
 	case result.StatusDetails != fleet.Success.Details():
 		h.fail(h.failure(result))
+	case c.DryRun && unreadable != nil:
+		h.fail("the host's report is unavailable", false)
+	case c.DryRun && h.Changed > 0:
+		h.Status, h.Reason = WouldChange, ""
 	case unreadable != nil:
 		h.Status, h.Reason = Copied, "the host succeeded, but its report is unavailable"
 	default:

@@ -31,3 +31,14 @@ func TestResultNamesAnAlteringPeer(t *testing.T) {
 		t.Errorf("got %v and suspect=%v, want web1 named and avoided", h.Corrupt, peer.suspect)
 	}
 }
+
+func TestDryRunNeverReportsACopy(t *testing.T) {
+	for output, want := range map[string]string{"": Failed, "{}\n": Unchanged, "{\"Changed\":2}\ndelete a\ndelete trunc": WouldChange} {
+		c, h := &Copy{Options: Options{Rules: transfer.Rules{DryRun: true}}}, &Host{}
+		c.record(h, &fleet.InvocationEvent{StatusDetails: fleet.Interrupted.Details()})
+		c.record(h, &fleet.InvocationEvent{StatusDetails: fleet.Success.Details(), Stdout: fleet.OutputText{Text: output}})
+		if h.Status != want || want == WouldChange && !slices.Equal(h.Changes, []string{"delete a"}) {
+			t.Errorf("%q: got %s and %q, want %s", output, h.Status, h.Changes, want)
+		}
+	}
+}

@@ -108,6 +108,7 @@ var All = map[string]Descriptor{
 	"fleet:patchV3":         {RootOnly: true},
 	"fleet:upgrade":         {RootOnly: true},
 	"fleet:copy":            {RootOnly: true, Change: "file copies", Windows: Tested, MacOS: NeverRun},
+	"fleet:copyV2":          {RootOnly: true, Change: "file copies with --delete", Windows: NeverRun, MacOS: NeverRun},
 	"fleet:collect":         {RootOnly: true, Windows: Tested, MacOS: NeverRun},
 	"fleet:session":         {Change: "sessions", Windows: Tested, MacOS: NeverRun},
 	"fleet:webhook":         {Secret: "integration", Windows: NeverRun, MacOS: NeverRun},

@@ -1,0 +1,150 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+)
+
+// deletion removes what a manifest lacks. It follows no link and enters no other mount.
+type deletion struct {
+	exclude exclusions
+	dryRun  bool
+	report  *Report
+}
+
+// run deletes from the folders that were copied. As in rsync, base is one of them only if a
+// source stood for its contents.
+func (x deletion) run(ctx context.Context, m *Manifest, base *os.Root) error {
+	children := map[string][]*entry{}
+	for i := range m.entries {
+		e := &m.entries[i]
+		children[path.Dir(e.Path)] = append(children[path.Dir(e.Path)], e)
+	}
+	return x.walk(ctx, base, ".", children, m.hasContents())
+}
+
+func (x deletion) walk(ctx context.Context, dir *os.Root, at string, children map[string][]*entry, copied bool) error {
+	if copied {
+		names, err := extraNames(dir, children[at])
+		if err != nil {
+			return err
+		}
+		for _, name := range names {
+			if _, err := x.remove(ctx, dir, name, path.Join(at, name)); err != nil {
+				return err
+			}
+		}
+	}
+	for _, e := range children[at] {
+		name := path.Base(e.Path)
+		if e.Kind != kindFolder || x.dryRun && !isFolder(dir, name) {
+			continue
+		}
+		child, err := openChild(dir, name)
+		if err != nil {
+			return pathError(dir, name, err)
+		} else if !copied || x.sameMount(dir, child, e.Path) {
+			err = x.walk(ctx, child, e.Path, children, true)
+		}
+		if err := cmp.Or(err, child.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// extraNames lists a folder, except for the wanted entries and partial files.
+func extraNames(dir *os.Root, wanted []*entry) ([]string, error) {
+	names, err := readNames(dir)
+	keep := map[string]bool{}
+	for _, e := range wanted {
+		name := path.Base(e.Path)
+		if _, keep[name] = slices.BinarySearch(names, name); keep[name] {
+			continue
+		}
+		// A file system that ignores case or normalizes Unicode can list it under another name.
+		if info, err := dir.Lstat(name); err == nil {
+			for _, other := range names {
+				listed, _ := dir.Lstat(other) // nil is not the same file
+				keep[other] = keep[other] || strings.EqualFold(name, other) || os.SameFile(info, listed)
+			}
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return keep[name] || strings.HasPrefix(name, partialPrefix) }), err
+}
+
+// remove deletes a file or tree. Excluded files and mounts stay, with the folders above them.
+func (x deletion) remove(ctx context.Context, dir *os.Root, name, at string) (gone bool, _ error) {
+	info, err := dir.Lstat(name)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return true, nil
+	case err != nil || ctx.Err() != nil || x.exclude.match(at, info.IsDir()):
+		return false, cmp.Or(pathError(dir, name, err), ctx.Err())
+	case info.IsDir():
+		if emptied, err := x.empty(ctx, dir, name, at); !emptied {
+			return false, err
+		}
+	}
+	if !x.dryRun {
+		if err := dir.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return false, fmt.Errorf("cannot delete %w", pathError(dir, name, err))
+		}
+	}
+	x.report.Deleted++
+	x.report.add("delete", at, info.IsDir())
+	return true, nil
+}
+
+func (x deletion) empty(ctx context.Context, parent *os.Root, name, at string) (emptied bool, _ error) {
+	dir, err := openChild(parent, name)
+	if err != nil {
+		return false, pathError(parent, name, err)
+	}
+	defer dir.Close()
+	if !x.sameMount(parent, dir, at) {
+		return false, nil
+	}
+	names, err := readNames(dir)
+	emptied = err == nil
+	for _, name := range names {
+		gone, err := x.remove(ctx, dir, name, at+"/"+name)
+		if emptied = emptied && gone; err != nil {
+			return false, err
+		}
+	}
+	return emptied, err
+}
+
+// sameMount reports whether a folder is on its parent's mount, and records it if not.
+func (x deletion) sameMount(parent, dir *os.Root, at string) bool {
+	mount := mountOf(dir)
+	same := mount != "" && mount == mountOf(parent)
+	if !same && len(x.report.Mounts) < maxNotes {
+		x.report.Mounts = append(x.report.Mounts, fmt.Sprintf("%.200s", at))
+	}
+	return same
+}
+
+// mountOf identifies a folder's mount, or returns "". A bind mount can have its parent's device.
+func mountOf(dir *os.Root) string {
+	f, info, err := openExisting(dir, ".", kindFolder)
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	details, err := os.ReadFile(fmt.Sprintf("/proc/self/fdinfo/%d", f.Fd()))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // only Linux has it
+		return ""
+	}
+	_, id, _ := strings.Cut(string(details), "mnt_id:")
+	id, _, _ = strings.Cut(id, "\n")
+	return fmt.Sprint(idOf(info).device, id)
+}

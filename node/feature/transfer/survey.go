@@ -1,0 +1,105 @@
+package transfer
+
+// Comparing a destination with a manifest, without writing to it.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+)
+
+// survey rejects what a copy cannot replace, and fills d.staged. If preview is not nil, it gets
+// the changes that the copy would make.
+func (d *destination) survey(ctx context.Context, preview *Report) error {
+	created := map[string]bool{} // folders
+	staged := map[string]string{}
+	for i := range d.m.entries {
+		e, change := &d.m.entries[i], "create"
+		parent := path.Dir(e.Path)
+		if staged[parent] != "" {
+			staged[e.Path] = path.Join(staged[parent], path.Base(e.Path))
+		} else if !created[parent] {
+			dir, name, err := d.folders.at(d.pathOf(e))
+			if err = cmp.Or(err, ctx.Err()); err != nil {
+				return err
+			}
+			if change, err = d.compare(ctx, e, dir, name, preview); err != nil {
+				return pathError(dir, name, err)
+			} else if change == "replace" && e.Kind == kindFolder {
+				staged[e.Path] = path.Join(parent, d.partialName(name+"/"))
+			}
+		}
+		if change == "create" && e.Kind == kindFolder {
+			created[e.Path] = true
+		}
+		if change != "" && preview != nil {
+			preview.add(change, d.pathOf(e), e.Kind == kindFolder)
+		}
+	}
+	d.staged = staged
+	return nil
+}
+
+// compare returns the change to one entry, if any. Only a preview looks for updates.
+func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name string, preview *Report) (string, error) {
+	old, err := dir.Lstat(name)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return "create", nil
+	case err != nil:
+		return "", err
+	case old.Mode().Type()&^(fs.ModeDir|fs.ModeSymlink) != 0,
+		old.IsDir() != (e.Kind == kindFolder) && isRoot(dir): // replacing the link /lib would break the host
+		return "", fmt.Errorf("it is %s, and the source is not; remove it or choose another destination", kindName(old))
+	case old.IsDir() && e.Kind != kindFolder:
+		return "replace", d.checkFolderCanGo(ctx, e, dir, name, cmp.Or(preview, &Report{}))
+	case !old.IsDir() && e.Kind == kindFolder:
+		return "replace", nil
+	case preview == nil:
+		return "", nil
+	}
+	same := !hasPermissions || d.want.of(e, old) == permissionsOf(old)
+	switch e.Kind {
+	case kindLink:
+		target, _ := dir.Readlink(name) // "" for a file
+		same = target == e.Target
+	case kindFile:
+		f, _, err := d.openOld(dir, name)
+		if f == nil {
+			return "update", err
+		}
+		defer f.Close()
+		same = same && old.Size() == e.Size && d.verify(ctx, e, f) == nil
+	}
+	if same {
+		return "", nil
+	}
+	return "update", ctx.Err()
+}
+
+// checkFolderCanGo checks a folder that a file or link replaces. report gets its contents.
+func (d *destination) checkFolderCanGo(ctx context.Context, e *entry, dir *os.Root, name string, report *Report) error {
+	x, problem := deletion{dryRun: true, report: report}, "has excluded files or mounts, so remove it yourself"
+	if d.deletion != nil {
+		x.exclude = d.deletion.exclude
+	} else {
+		x.exclude, _ = parseExclusions([]string{"*"}) // it is valid
+		problem = "is not empty, so remove it, or copy to hosts with --delete"
+	}
+	if d.deletion != nil && x.exclude.match(e.Path, true) {
+		problem = "is excluded, so remove it yourself"
+	} else if emptied, err := x.empty(ctx, dir, name, e.Path); emptied || err != nil {
+		return err
+	}
+	return errors.New("it is a folder, and the source is not; it " + problem)
+}
+
+func isRoot(dir *os.Root) bool {
+	name := filepath.Clean(dir.Name())
+	return filepath.IsAbs(name) && name == filepath.Dir(name)
+}
