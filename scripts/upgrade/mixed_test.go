@@ -67,6 +67,12 @@ func TestMixedVersions(t *testing.T) {
 	w.exchange(r, w.hosts[2:3], "this")
 	w.await("the feature level of this version", func() bool { return w.level() == entry.MaxLevel })
 	w.mustFleet("this", "cp", w.path("old.yaml"), "h4:"+w.path("copy"))
+	for _, flag := range []string{"--delete", "--dry-run"} {
+		out, err := w.fleet("this", "cp", flag, w.path("old.yaml"), "h4:"+w.path("refused"))
+		if _, absent := os.Stat(w.path("refused")); err == nil || absent == nil || !strings.Contains(fmt.Sprintf("%s%v", out, err), "fleet:copyV2") {
+			t.Errorf("a host of the last release did not refuse cp %s: %s%v", flag, out, err)
+		}
+	}
 	w.exchange(r, w.hosts[3:], "this")
 	l.judge(node)
 	w.same("data after the upgrade", data, w.data())

@@ -11,9 +11,12 @@ func On(e *kit.Env) *CLI { return &CLI{e} }
 
 // opt has the flags of this package.
 var opt = kit.Bind[struct {
-	Count, Failed, Hosts, IgnoreCase, InvertMatch, Recursive, Stderr kit.Bool
+	Count, Delete, Failed, Hosts, IgnoreCase, InvertMatch, Recursive, Stderr kit.Bool
 
 	Last, Limit kit.Int
+
+	ExcludeHosts kit.List
+	ExcludeFiles kit.Raw
 
 	Bwlimit, Comment, Format, Mode, Operator, Since, Status, Step, User kit.String
 

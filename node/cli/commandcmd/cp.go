@@ -14,6 +14,7 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/document"
 	"fleet/node/feature/transfer"
+	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/copying"
 	"fleet/node/operator/platforms"
@@ -38,11 +39,14 @@ Collected files go to DIR/HOST/. Their PATH can be a pattern.
 Examples:
   fleet cp app.tar 'web[01-50]:/srv/'
   fleet cp --label role=web --owner www-data --mode 0640 site/ :/var/www/
+  fleet cp --delete --exclude '*.log' --dry-run site/ 'web*:/var/www/'
   fleet cp 'web*:/var/log/nginx/*.log' logs
 
 Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 4 permission denied, 64 usage error`,
-		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
+		Flags: kit.Flags(copySelectFlags(), []cli.Flag{
+			opt.Delete.Define("delete files that the source lacks from the copied folders, unless they are excluded"),
+			kit.Opt.DryRun.Define("list what would change on each host, and change nothing", "n"),
 			kit.Opt.Online.Define("skip offline hosts, which otherwise count as failed"),
 			kit.Opt.Owner.Define("set the `OWNER`: USER, USER:GROUP or :GROUP (default: that of the old file, or root)"),
 			opt.Mode.Define("set the mode of files to `OCTAL`, or to the source's with \"preserve\" (default: that of the old file, or the source's)"),
@@ -61,11 +65,9 @@ func (e *CLI) cp(c *cli.Context) error {
 	if err := cmp.Or(kit.CheckForm(c), readCopyPaths(c, &job.Options), readCopyFlags(c, &job.Options)); err != nil {
 		return err
 	}
-	selector, err := kit.ReadSelection(c)
-	if err == nil {
-		selector.For, err = job.Permission()
-	}
-	if err != nil {
+	sets, fileLike := splitExclude(c)
+	selector, err := kit.ReadSelectionExcept(c, slices.Concat(sets, opt.ExcludeHosts.Get(c)))
+	if err := cmp.Or(e.noteHostSets(c, sets...), err); err != nil {
 		return err
 	}
 	api, err := e.Connect(c)
@@ -73,7 +75,16 @@ func (e *CLI) cp(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+	if err = e.assignExclude(c, api, fileLike, &selector, &job.Options); err == nil {
+		selector.For, err = job.Permission()
+	}
+	if err != nil {
+		return err
+	}
 	hosts, err := targets.Resolve(c.Context, api, selector)
+	if fleet.KindOf(err) == fleet.Denied && (job.Delete || job.DryRun) {
+		e.Notes([]string{"a role for Fleet-Copy needs --parameter dryRun to allow --dry-run, and --parameter delete --parameter exclude to allow --delete"})
+	}
 	if err != nil {
 		return err
 	}
@@ -81,11 +92,15 @@ func (e *CLI) cp(c *cli.Context) error {
 	if err := cmp.Or(hosts.Require(), e.OnlyOnline(c, api, hosts)); err != nil {
 		return err
 	}
-	if !job.Collect {
+	if job.Delete {
+		e.Notes(platforms.OfAction(hosts.Nodes, document.ActionCopyV2))
+	} else if !job.Collect {
 		e.Notes(platforms.OfAction(hosts.Nodes, document.ActionCopy))
 	}
-	if err := e.ConfirmMany(c, len(hosts.Nodes)); err != nil {
-		return err
+	if !job.DryRun {
+		if err := e.ConfirmMany(c, len(hosts.Nodes)); err != nil {
+			return err
+		}
 	}
 	e.IgnoreBrokenPipe()
 	stop, began := e.showCopyProgress(c, job), e.Now()
@@ -156,6 +171,7 @@ func readCopyPaths(c *cli.Context, o *copying.Options) error {
 }
 
 func readCopyFlags(c *cli.Context, o *copying.Options) (err error) {
+	o.Rules = transfer.Rules{Exclude: opt.ExcludeFiles.Get(c), Delete: opt.Delete.Get(c), DryRun: kit.Opt.DryRun.Get(c)}
 	o.Owner, o.Mode = strings.TrimSpace(kit.Opt.Owner.Get(c)), strings.TrimSpace(opt.Mode.Get(c))
 	for _, flag := range kit.FlagNames(kit.Opt.Owner, opt.Mode, opt.Bwlimit) {
 		if c.IsSet(flag) && strings.TrimSpace(c.String(flag)) == "" {
@@ -170,7 +186,7 @@ func readCopyFlags(c *cli.Context, o *copying.Options) (err error) {
 	if o.Rate, err = parseByteRate(opt.Bwlimit.Get(c)); err == nil && kit.Opt.Timeout.IsSet(c) {
 		o.Timeout, err = run.ParseTimeout(kit.Opt.Timeout.Get(c))
 	}
-	return err
+	return cmp.Or(err, checkCopyRules(o))
 }
 
 // parseByteRate requires a unit, because a bare number means KiB to rsync and kilobits to scp.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -68,6 +69,7 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 			isolated = append(isolated, h.Name)
 		}
 		if h.Reason != "" || !kit.Opt.Quiet.Get(c) {
+			outcome = kit.EscapeCell(outcome) + listChanges(h, job.DryRun)
 			outcomes[outcome] = append(outcomes[outcome], h.Name)
 		}
 		for _, peer := range h.Corrupt {
@@ -85,13 +87,15 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 	}
 	err := e.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
-			fmt.Fprintf(w, "%s: %s\n", kit.EscapeCell(nodeset.Fold(outcomes[outcome])), kit.EscapeCell(outcome))
+			fmt.Fprintf(w, "%s: %s\n", kit.EscapeCell(nodeset.Fold(outcomes[outcome])), outcome)
 		}
 		traffic := "sent " + kit.Size(uint64(r.Sent))
 		if job.Collect {
 			traffic = "received " + kit.Size(uint64(received))
 		}
-		if !kit.Opt.Quiet.Get(c) {
+		if job.DryRun && !kit.Opt.Quiet.Get(c) {
+			fmt.Fprintf(e.Err, "hosts: %d would change, %d unchanged, %d failed (dry run)\n", statuses[copying.WouldChange], statuses[copying.Unchanged], statuses[copying.Failed])
+		} else if !kit.Opt.Quiet.Get(c) {
 			fmt.Fprintf(e.Err, "hosts: %d copied, %d unchanged, %d failed; %s, %s; %s in %s\n", statuses[copying.Copied], statuses[copying.Unchanged],
 				statuses[copying.Failed], kit.Count(r.Files, "file"), kit.Size(uint64(r.Size)), traffic, kit.Short(took))
 		}
@@ -100,4 +104,20 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		return kit.ExitError(kit.ExitSome)
 	}
 	return err
+}
+
+// listChanges returns the indented lines that follow a host's status.
+func listChanges(h *copying.Host, dryRun bool) string {
+	var b strings.Builder
+	for _, change := range h.Changes {
+		b.WriteString("\n  " + kit.EscapeCell(change))
+	}
+	total := h.Deleted
+	if dryRun {
+		total = h.Changed
+	}
+	if more := total - len(h.Changes); more > 0 {
+		fmt.Fprintf(&b, "\n  and %d more (%s in total); see: fleet command output last HOST", more, kit.Count(h.Deleted, "deletion"))
+	}
+	return b.String()
 }

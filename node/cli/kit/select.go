@@ -72,7 +72,12 @@ func HostSets(values []string) ([]string, error) {
 }
 
 // ReadSelection reads the host selection flags.
-func ReadSelection(c *cli.Context) (s targets.Selector, err error) {
+func ReadSelection(c *cli.Context) (targets.Selector, error) {
+	return ReadSelectionExcept(c, Opt.Exclude.Get(c))
+}
+
+// ReadSelectionExcept is ReadSelection with other values in place of those of --exclude.
+func ReadSelectionExcept(c *cli.Context, exclude []string) (s targets.Selector, err error) {
 	s.All = Opt.All.Get(c)
 	if s.Labels, s.Without, err = LabelFilters(c); err != nil {
 		return s, err
@@ -80,7 +85,7 @@ func ReadSelection(c *cli.Context) (s targets.Selector, err error) {
 	if s.Sets, err = HostSets(Opt.Node.Get(c)); err != nil {
 		return s, err
 	}
-	if s.Exclude, err = HostSets(Opt.Exclude.Get(c)); err != nil {
+	if s.Exclude, err = HostSets(exclude); err != nil {
 		return s, err
 	}
 	for _, name := range Opt.Target.Get(c) {

@@ -1,0 +1,83 @@
+package commandcmd
+
+// --exclude names hosts in other commands and in release 0.3.0, but files in rsync.
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/feature/transfer"
+	"fleet/node/operator/copying"
+	"fleet/node/operator/targets"
+)
+
+func copySelectFlags() []cli.Flag {
+	return append(slices.DeleteFunc(kit.SelectFlags(), func(f cli.Flag) bool { return f.Names()[0] == kit.Opt.Exclude.Name }),
+		opt.ExcludeHosts.Define("exclude the hosts in `SET` from the selection", "x"),
+		opt.ExcludeFiles.Define("neither copy nor delete files that match `PATTERN`, as in rsync; repeatable"),
+		kit.Opt.Exclude.Define("exclude the hosts in `SET`, or files if it is clearly a file pattern, such as '*.log', .git or tmp/"))
+}
+
+var fileSign = kit.OnFirstUse(`^\*?\.|[/_~]`)
+
+// splitExclude separates the values of --exclude that look like file patterns from node sets.
+func splitExclude(c *cli.Context) (sets, fileLike []string) {
+	for _, value := range kit.Opt.Exclude.Get(c) {
+		if bare := nodeRange().ReplaceAllString(value, "0"); fileSign().MatchString(bare) && !strings.ContainsAny(bare, "@,\r\n\ufeff") {
+			fileLike = append(fileLike, value)
+		} else {
+			sets = append(sets, value)
+		}
+	}
+	return sets, fileLike
+}
+
+// noteHostSets reports the values of --exclude that are read as hosts.
+func (e *CLI) noteHostSets(c *cli.Context, sets ...string) error {
+	for _, set := range sets {
+		if opt.Delete.Get(c) { // if it was meant to protect files, they would be deleted
+			return kit.Usagef("--exclude %.80q could mean hosts or files, which is unsafe with --delete", set).WithHint("use --exclude-hosts or --exclude-files")
+		} else if !kit.Opt.Quiet.Get(c) {
+			e.Notes([]string{fmt.Sprintf("reading --exclude %.80q as --exclude-hosts; for files, use --exclude-files", set)})
+		}
+	}
+	return nil
+}
+
+// assignExclude adds each value to the excluded hosts if it resembles any, or else to the
+// excluded files. A mistyped host thus fails when the selector is resolved.
+func (e *CLI) assignExclude(c *cli.Context, api *client.Client, values []string, s *targets.Selector, o *copying.Options) error {
+	if len(values) == 0 {
+		return nil
+	}
+	hosts, err := targets.NewDirectory(c.Context, api)
+	if err != nil {
+		return err
+	}
+	for _, value := range values {
+		if !hosts.Resembles(value) {
+			o.Exclude = append(o.Exclude, value)
+			e.Notes([]string{fmt.Sprintf("reading --exclude %.80q as --exclude-files, because it matches no hosts", value)})
+		} else if err := e.noteHostSets(c, value); err != nil {
+			return err
+		} else {
+			s.Exclude = append(s.Exclude, value)
+		}
+	}
+	return checkCopyRules(o)
+}
+
+func checkCopyRules(o *copying.Options) error {
+	if o.Collect && (o.Delete || o.DryRun || len(o.Exclude) > 0) {
+		return kit.Usagef("--delete, --dry-run and excluding files apply only when you copy to hosts").
+			WithHint("to collect only some files, use a pattern such as 'web1:/var/log/*.log'")
+	} else if err := transfer.CheckExclude(o.Exclude); err != nil {
+		return kit.Usagef("%s", err)
+	}
+	return nil
+}

@@ -1,0 +1,28 @@
+package targets
+
+import (
+	"strings"
+
+	"fleet/node/spec/nodeset"
+)
+
+// Resembles reports whether a word matches hosts, or may be a typo for a host or for *.DOMAIN.
+func (d *Directory) Resembles(word string) bool {
+	for _, set := range []string{word, strings.ReplaceAll(word, "_", "-")} {
+		if ids, _, _ := d.ids(set, nil); len(ids) > 0 {
+			return true
+		}
+	}
+	word, isDomain := strings.CutPrefix(word, "*.")
+	var known []string
+	for _, n := range d.all {
+		if !isDomain {
+			known = append(known, n.Name)
+			continue
+		}
+		for _, domain, more := strings.Cut(n.Name, "."); more; _, domain, more = strings.Cut(domain, ".") {
+			known = append(known, domain)
+		}
+	}
+	return !strings.Contains(word, "/") && nodeset.Nearest(known, word) != ""
+}
