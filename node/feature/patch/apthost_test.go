@@ -27,7 +27,7 @@ func newAptHost(t *testing.T, packages ...string) *aptHost {
 	h.env = []string{"APT_CONFIG=" + h.path("/apt.conf")}
 	h.write("/apt.conf", fmt.Sprintf(`Dir "%[1]s/"; Dir::State::status "%[1]s/var/lib/dpkg/status"; Dir::Bin::dpkg "%[1]s/usr/local/bin/dpkg";
 APT::Sandbox::User "root"; APT::Architecture "amd64"; APT::Architectures { "amd64"; "i386"; }; Acquire::Languages "none";`, h.root))
-	for _, name := range []string{"apt-get", "apt-cache", "apt-config"} {
+	for _, name := range []string{"apt-get", "apt-cache", "apt-config", "apt-mark"} {
 		h.program(name, "")
 	}
 	h.program("dpkg", "--root="+h.root+" --log=/dev/null --force-not-root,script-chrootless,unsafe-io,architecture")

@@ -117,8 +117,12 @@ func differences(ctx context.Context, t *tools, d Desired) ([]string, error) {
 		return nil, err
 	}
 	packages, err := e.query(ctx)
+	if err != nil {
+		return nil, err
+	}
 	_, texts := e.unmet(packages)
-	return texts, err
+	_, marks, err := e.automatic(ctx, packages)
+	return append(texts, marks...), err
 }
 
 // query lists at least the named packages. Listing all is slow with rpm.
@@ -242,7 +246,11 @@ func ensure(ctx context.Context, t *tools, d Desired) (changes []string, err err
 		return nil, err
 	}
 	defer release()
-	return e.converge(ctx)
+	if changes, err = e.converge(ctx); err != nil || ctx.Err() != nil {
+		return changes, err
+	}
+	marks, err := e.markManual(ctx)
+	return append(changes, marks...), err
 }
 
 func (e *ensurer) converge(ctx context.Context) (changes []string, err error) {

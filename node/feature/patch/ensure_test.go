@@ -65,6 +65,9 @@ func TestEnsureApt(t *testing.T) {
 	}
 	h.ensures("present old, NEW g++", "install dep 1, install g++ 1, install new 1")
 	same(t, "automatically installed", h.sh("sed -n 's/^Package: //p' var/lib/apt/extended_states"), "dep")
+	h.ensures("latest+check dep", "mark dep as manually installed")
+	h.ensures("present dep", "mark dep as manually installed")
+	same(t, "automatically installed", h.sh("apt-mark showauto"), "")
 	h.ensures("latest+check old", "upgrade old 1 -> 2")
 	h.ensures("latest old lib", "upgrade old 1 -> 2")
 	h.ensures("present old=1", "downgrade old 2 -> 1")
@@ -181,6 +184,30 @@ func TestEnsureRPM(t *testing.T) {
 		h.refuses("latest old", "cannot refresh")
 		h.refuses("absent lib", "would also remove app")
 		h.ensures("absent+removals lib new nothing", "remove app 1-1, remove lib 1-1, remove new 1-1")
+	})
+}
+
+func TestEnsureKeepsRPMDependency(t *testing.T) {
+	testcheck.Long(t)
+	dnfAndZypper(t, func(t *testing.T, osRelease string) {
+		h := newRPMHost(t, osRelease, `
+			updates app 1-1; Requires: lib3.1, unused
+			updates lib3.1 1-1
+			updates unused 1-1`)
+		h.ensures("present app", "install app 1-1, install lib3.1 1-1, install unused 1-1")
+		texts, err := differences(t.Context(), h.tools, h.desired("present app lib3.1.noarch"))
+		testcheck.NoError(t, err)
+		same(t, "differences", strings.Join(texts, ", "), "mark lib3.1.noarch as manually installed")
+		h.ensures("present lib3.1", "mark lib3.1 as manually installed")
+		h.sh("find usr/local/bin -type f ! -name rpm -exec chmod -x {} +") // an unchanged run starts only rpm
+		h.ensures("present lib3.1", "")
+		h.sh("chmod +x usr/local/bin/*")
+		remove := []string{"dnf", "-y", "autoremove", "app"}
+		if h.suse {
+			remove = []string{"zypper", "-n", "remove", "--clean-deps", "app"}
+		}
+		testcheck.NoError(t, h.tools.do(t.Context(), remove...))
+		same(t, "installed", h.sh(`rpm -qa --qf '%{NAME}\n' | sort`), "lib3.1\nrelease")
 	})
 }
 

@@ -176,8 +176,8 @@ func (tx *transaction) aptVersion(ctx context.Context, n Named, have []pkg) ([]s
 	return []string{n.Name + "=" + version}, nil
 }
 
-func (tx *transaction) frontend() frontend {
-	if m, ok := tx.m.(*rpm); ok {
+func (e *ensurer) frontend() frontend {
+	if m, ok := e.m.(*rpm); ok {
 		return m.frontend
 	}
 	return nil
