@@ -120,19 +120,19 @@ func (v *unitStep) systemctl(ctx context.Context, args ...string) error {
 	return v.run(ctx, process.Spec{Args: append([]string{"systemctl", "--no-ask-password"}, args...)})
 }
 
-// prepare reloads a changed unit file, and checks that the unit can be started or enabled.
+// prepare reloads the unit files, and checks that the unit can be started or enabled. It always
+// reloads, because NeedDaemonReload misses a new drop-in directory or overriding unit file.
 // A changed file alone is not drift: reloading would not affect the running service.
 func (v *unitStep) prepare(ctx context.Context) error {
-	if v.unit["NeedDaemonReload"] == "yes" {
-		if v.check || v.verifying { // this pass cannot reload, so systemd's data is too stale to check
-			return nil
-		}
-		if err := v.systemctl(ctx, "daemon-reload"); err != nil {
+	if !v.check && !v.verifying {
+		if _, err := v.read(ctx, "systemctl", "--no-ask-password", "daemon-reload"); err != nil {
 			return err
 		}
 		if err := v.load(ctx, v.unit["Id"]); err != nil {
 			return err
 		}
+	} else if v.unit["NeedDaemonReload"] == "yes" { // systemd's data is too stale to check
+		return nil
 	}
 	return v.unit.Usable()
 }
@@ -162,8 +162,16 @@ func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
 		return v.wrap(fmt.Errorf("the unit is %s and cannot be disabled; it is started by %s", state, strings.Join(starters, ", ")))
 	case "enabled-runtime":
 		verb = append(verb, "--runtime")
+	case "enabled":
+		if want {
+			missing := missingLinks(id)
+			if len(missing) == 0 {
+				return nil
+			}
+			state = "missing " + strings.Join(missing, ", ")
+		}
 	default:
-		if want == (state == "enabled") {
+		if !want {
 			return nil
 		}
 	}
