@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
-	"slices"
 	"strings"
 )
 
@@ -107,19 +106,17 @@ func ownAddress(s *step) netip.AddrPort {
 }
 
 // checkEffect fails if rules outside the backend's control defeat r.
-func checkEffect(ctx context.Context, s *step, r portRule, backend string) error {
-	legacy, _ := os.ReadFile("/proc/net/ip_tables_names") // absent without iptables-legacy
-	if lookPath("nft") == "" || slices.Contains(strings.Fields(string(legacy)), "filter") {
-		fmt.Fprintf(s.Stderr, "%s: rules that nft cannot list were not examined\n", s.subject)
-	}
+func checkEffect(ctx context.Context, s *step, r portRule, backend string) (err error) {
+	rules := &ruleset{rules: map[nftName][]nftObject{}}
 	if lookPath("nft") == "" {
-		return nil
-	}
-	rules, err := readRuleset(ctx, s)
-	if err != nil {
+		fmt.Fprintf(s.Stderr, "%s: nftables rules were not examined, because nft is not installed\n", s.subject)
+	} else if rules, err = readRuleset(ctx, s); err != nil {
 		return err
 	}
-	if !r.open && backend != "nftables" && !rules.has(backend) { // the backend uses iptables-legacy, whose rules nft cannot list
+	if err := rules.readLegacy(ctx, s); err != nil {
+		return err
+	}
+	if !r.open && backend != "nftables" && !rules.has(backend) { // the rule that closes the port may not be listed
 		return nil
 	}
 	rules.trustUFW = backend == "ufw"

@@ -81,10 +81,10 @@ func parseRuleset(listing string) (*ruleset, error) {
 	return rs, nil
 }
 
-// has reports whether firewalld or ufw has its rules in nftables.
+// has reports whether the ruleset includes the rules of firewalld or ufw.
 func (rs *ruleset) has(backend string) bool {
 	for name := range rs.rules {
-		if name.table == backend || strings.HasPrefix(name.name, backend+"-") {
+		if name.table == backend || strings.HasPrefix(name.name, backend+"-") || backend == "firewalld" && name.name == "INPUT_ZONES" {
 			return true
 		}
 	}

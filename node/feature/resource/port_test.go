@@ -178,3 +178,44 @@ func FuzzFirewallListing(f *testing.F) {
 		}
 	})
 }
+
+const legacyListing = `*raw
+:PREROUTING ACCEPT [0:0]
+-A PREROUTING -m rpfilter --invert -j DROP
+-A PREROUTING -p udp -m udp --dport 54 -j DROP
+*filter
+:INPUT DROP [0:0]
+:lan - [0:0]
+-A INPUT -i lo -j ACCEPT
+-A INPUT -m state --state RELATED,ESTABLISHED -j ACCEPT
+-A INPUT -m comment --comment "not \" -j DROP" -j LOG --log-prefix "-j DROP"
+-A INPUT -p tcp -m tcp --tcp-flags FIN,SYN,RST,ACK NONE -j DROP
+-A INPUT -p tcp -m tcp --dport 80 -m recent --update --seconds 60 --name x --rsource -j DROP
+-A INPUT ! -s 10.0.0.0/8 -p tcp -m tcp --dport 22 -j REJECT --reject-with tcp-reset
+-A INPUT -i eth+ -g lan
+-A lan -p tcp -m multiport --dports 22,80:90 -j ACCEPT
+-A lan -p udp -j ACCEPT
+COMMIT
+`
+
+func checkLegacy(t *testing.T, listing, rule string) error {
+	rules := &ruleset{rules: map[nftName][]nftObject{}}
+	rules.addLegacy("ip", listing)
+	return rules.check(mustPortRule(t, rule), []target{{"eth0", netip.MustParseAddr("192.0.2.1")}})
+}
+
+func TestLegacyRules(t *testing.T) {
+	for rule, want := range map[string]string{
+		"open 80-90/tcp": "<nil>", "open 22/tcp from 10.1.0.0/16": "<nil>", "open 53/udp": "<nil>", "closed 1-79/tcp": "<nil>",
+		"open 80-91/tcp": "the policy", "open 22/tcp": `rule 6 in chain "INPUT"`, "open 54/udp": "raw", "closed 80/tcp": "still accepts",
+	} {
+		if err := checkLegacy(t, legacyListing, rule); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %q", rule, err, want)
+		}
+	}
+}
+
+func FuzzLegacyRules(f *testing.F) {
+	f.Add(legacyListing)
+	f.Fuzz(func(t *testing.T, listing string) { checkLegacy(t, listing, "open 1-100/tcp") })
+}
